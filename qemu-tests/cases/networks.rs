@@ -30,6 +30,11 @@ pub(crate) fn cases() -> Vec<Case> {
         )
         .timeout(300),
         Case::new(
+            "t19_bridge: the same with a bridge of its own, which has the addresses",
+            inner_bridge,
+        )
+        .timeout(300),
+        Case::new(
             "t19_bridge: clients hear nothing of migrations that fail, and nothing is left of them",
             failures,
         )
@@ -133,18 +138,18 @@ const LOOK: &str = "ip -o link; ip -o address; ip route show table all; ip -6 ro
 /// The same without numbers that hosts give, and times.
 fn look(guest: &Guest, pid: u32) -> Result<String> {
     let text = format!(
-        "nsenter --net --target {pid} bash -c '{LOOK}' | sed -E 's/link-netnsid [0-9]+//; s/(valid_lft|preferred_lft|expires) [0-9a-z]+//g; s/inner0@if[0-9]+/inner0/' | sort"
+        "nsenter --net --target {pid} bash -c '{LOOK}' | sed -E 's/link-netnsid [0-9]+//; s/(valid_lft|preferred_lft|expires) [0-9a-z]+//g; s/@if[0-9]+//' | sort"
     );
     guest.run_ok(&text)
 }
 
 /// Lets clients use a server in such a network while it makes a journey that ends at the other host.
-fn serve_inside(cluster: &Cluster, journey: Journey<'_>) -> Result<()> {
+fn serve_inside(cluster: &Cluster, network: &str, journey: Journey<'_>) -> Result<()> {
     for guest in cluster.guests() {
         build_bridge(guest)?;
     }
     let (node1, node2) = (cluster.guest(0), cluster.guest(1));
-    node1.run_ok(BOX)?;
+    node1.run_ok(network)?;
     cluster.network().forget_neighbours()?;
     let inside = "network=/run/netns/box";
     serve_with(cluster, SERVICE, inside, &|agents, workload| {
@@ -202,17 +207,26 @@ ip link set box0 master br0 up";
 }
 
 fn bridge(cluster: &Cluster) -> Result<()> {
-    serve_inside(cluster, &to_and_fro(cluster))
+    serve_inside(cluster, BOX, &to_and_fro(cluster))
+}
+
+fn inner_bridge(cluster: &Cluster) -> Result<()> {
+    const BRIDGED: &str = "name port0 netns box
+ip -n box link add inner0 type bridge
+ip -n box link set port0 mtu 1400 master inner0 up";
+    let network = BOX.replace("name inner0 netns box", BRIDGED);
+    ensure!(network != BOX, "the network is made otherwise");
+    serve_inside(cluster, &network, &to_and_fro(cluster))
 }
 
 fn failures(cluster: &Cluster) -> Result<()> {
-    serve_inside(cluster, &with_failures(cluster))
+    serve_inside(cluster, BOX, &with_failures(cluster))
 }
 
 /// It is looked at again when the processes are about to run.
 fn changed(cluster: &Cluster) -> Result<()> {
     let node2 = cluster.guest(1);
-    serve_inside(cluster, &|agents, workload| {
+    serve_inside(cluster, BOX, &|agents, workload| {
         let filter =
             |on: u8| node2.run_ok(&format!("ip link set br0 type bridge vlan_filtering {on}"));
         fail_at_the_thaw(cluster, agents, workload, || filter(1))?;

@@ -12,6 +12,7 @@ use neli::consts::nl::NlmF;
 use neli::consts::socket::NlFamily;
 use nix::sched::CloneFlags;
 use pmig_wire::namespace::NetworkDevice;
+use pmig_wire::namespace::DEVICE_BRIDGE;
 use pmig_wire::namespace::DEVICE_CLOSED;
 use pmig_wire::namespace::DEVICE_MACVLAN;
 use pmig_wire::namespace::DEVICE_TUN;
@@ -56,7 +57,9 @@ const HIGH: u8 = 0xfe;
 const LOCAL: [&[u8]; 3] = [b"veth", b"tun", b"dummy"];
 /// What bridges do otherwise than a new one, and would have to do there too: STP and VLANs (`IFLA_BR_*`).
 const USUAL_BRIDGE: [(u16, u8); 2] = [(5, 0), (7, 0)];
-/// The same of devices in a bridge (`IFLA_BRPORT_*`): whom they answer and reach, and what they learn.
+/// What else is set of a bridge: times, priority, and what it does with multicast.
+const BRIDGE_SETTINGS: [u16; 9] = [1, 2, 3, 4, 6, 9, 22, 23, 25];
+/// The same as [`USUAL_BRIDGE`] of devices in a bridge (`IFLA_BRPORT_*`): whom they answer and reach, and what they learn.
 const USUAL_PORT: [(u16, u8); 14] = [
     (4, 0),
     (5, 0),
@@ -100,6 +103,8 @@ pub struct Device {
     order: Vec<u8>,
     /// As a bridge, or in one, it has no settings but those of a new one.
     is_plain: bool,
+    /// The values of [`BRIDGE_SETTINGS`].
+    settings: Vec<u8>,
 }
 
 /// What a device is to the programs of its network.
@@ -111,6 +116,9 @@ pub struct Looks {
     address: Vec<u8>,
     mtu: u32,
     queue: u32,
+    master: Option<u32>,
+    is_plain: bool,
+    settings: Vec<u8>,
 }
 
 fn number(bytes: &[u8]) -> u32 {
@@ -171,6 +179,9 @@ impl Device {
                             }
                             libc::IFLA_INFO_DATA if found.kind == b"bridge" => {
                                 found.is_plain &= is_usual(payload, &USUAL_BRIDGE);
+                                let own = attributes(payload).into_iter();
+                                let own = own.filter(|(kind, _)| BRIDGE_SETTINGS.contains(kind));
+                                found.settings.extend(own.flat_map(|(_, value)| value));
                             }
                             libc::IFLA_INFO_DATA if found.kind == b"macvlan" => {
                                 let own = attributes(payload).into_iter();
@@ -212,11 +223,15 @@ impl Device {
         let usual = procfs::read("/proc/sys/net/core/default_qdisc").unwrap_or_default();
         let orders = [usual.trim_ascii(), b"pfifo_fast", b"noqueue", b"noop"];
         let is_free = self.master.is_none() && orders.contains(&self.order.as_slice());
-        is_free.then_some(())?;
+        self.described(0).filter(|_| is_free)
+    }
+
+    /// What is told of devices of all kinds, with these flags more.
+    fn described(&self, flags: u32) -> Option<NetworkDevice> {
         let is_up = if self.is_up() { DEVICE_UP } else { 0 };
         Some(NetworkDevice {
             index: self.index.into(),
-            flags: is_up.into(),
+            flags: (is_up | flags).into(),
             mtu: self.mtu.into(),
             queue: self.queue.into(),
             name: padded(&self.name)?,
@@ -224,6 +239,7 @@ impl Device {
             bridge: [0; 16],
             address: padded(&self.address)?,
             mode: 0.into(),
+            master: self.master.unwrap_or(0).into(),
         })
     }
 
@@ -236,6 +252,9 @@ impl Device {
             address: self.address.clone(),
             mtu: self.mtu,
             queue: self.queue,
+            master: self.master,
+            is_plain: self.is_plain,
+            settings: self.settings.clone(),
         }
     }
 }
@@ -291,6 +310,9 @@ pub fn describe(
                 ..own
             });
         }
+        if one.kind == b"bridge" {
+            return one.described(DEVICE_BRIDGE);
+        }
         if one.kind == b"macvlan" {
             let is_below = |other: &&Device| Some(other.index) == one.link && one.network == host;
             return macvlan(one, here.iter().find(is_below)?);
@@ -303,24 +325,15 @@ pub fn describe(
         let leads_out = |other: &Device| {
             other.master == Some(bridge.index) && !LOCAL.contains(&other.kind.as_slice())
         };
-        let mut flags = if one.is_up() { DEVICE_UP } else { 0 };
-        if !here.iter().any(leads_out) {
-            flags |= DEVICE_CLOSED;
-        }
+        let is_open = here.iter().any(leads_out);
         let is_plain = peer.is_plain && peer.order == b"noqueue" && bridge.is_plain;
-        if !is_plain || one.kind != b"veth" || one.master.is_some() || one.address.len() != 6 {
+        if !is_plain || one.kind != b"veth" || one.address.len() != 6 {
             return None;
         }
         Some(NetworkDevice {
-            index: one.index.into(),
-            flags: flags.into(),
-            mtu: one.mtu.into(),
-            queue: one.queue.into(),
-            name: padded(&one.name)?,
             peer: padded(&peer.name)?,
             bridge: padded(&bridge.name)?,
-            address: padded(&one.address)?,
-            mode: 0.into(),
+            ..one.described(if is_open { 0 } else { DEVICE_CLOSED })?
         })
     };
     Ok(own.iter().map(of).collect())
@@ -331,17 +344,10 @@ fn macvlan(one: &Device, below: &Device) -> Option<NetworkDevice> {
     if !MODES.contains(&one.mode) || one.master.is_some() {
         return None;
     }
-    let is_up = if one.is_up() { DEVICE_UP } else { 0 };
     Some(NetworkDevice {
-        index: one.index.into(),
-        flags: (is_up | DEVICE_MACVLAN).into(),
-        mtu: one.mtu.into(),
-        queue: one.queue.into(),
-        name: padded(&one.name)?,
-        peer: [0; 16],
         bridge: padded(&below.name)?,
-        address: padded(&one.address)?,
         mode: (one.mode as u16).into(),
+        ..one.described(DEVICE_MACVLAN)?
     })
 }
 
@@ -372,6 +378,27 @@ fn name(bytes: &[u8; 16]) -> Vec<u8> {
     attribute(libc::IFLA_IFNAME, &[device_name(bytes), b"\0"].concat())
 }
 
+/// What makes a device, but for its kind.
+fn request(one: &NetworkDevice) -> Vec<u8> {
+    let mut device = header(one.index.get(), 0, 0);
+    device.extend(name(&one.name));
+    device.extend(attribute(libc::IFLA_ADDRESS, &one.address));
+    device.extend(attribute(libc::IFLA_MTU, &one.mtu.get().to_ne_bytes()));
+    device.extend(attribute(libc::IFLA_TXQLEN, &one.queue.get().to_ne_bytes()));
+    device.extend(attribute(
+        libc::IFLA_MASTER,
+        &one.master.get().to_ne_bytes(),
+    ));
+    device
+}
+
+/// Makes a bridge in the network of the calling thread.
+pub fn make_bridge(one: &NetworkDevice) -> io::Result<()> {
+    let info = attribute(libc::IFLA_INFO_KIND, b"bridge");
+    let device = [request(one), attribute(libc::IFLA_LINKINFO, &info)].concat();
+    tell(device, NlmF::CREATE | NlmF::EXCL)
+}
+
 /// What says how a `macvlan` passes packets.
 fn mode(number: u32) -> Vec<u8> {
     let mut info = attribute(libc::IFLA_INFO_KIND, b"macvlan");
@@ -397,11 +424,7 @@ fn order(message: u16, index: u32, flags: NlmF) -> io::Result<()> {
 /// is switched over: its address is in use elsewhere.
 fn make_macvlan(one: &NetworkDevice, ends: BorrowedFd<'_>) -> io::Result<()> {
     let network = view::file("thread-self", CloneFlags::CLONE_NEWNET)?;
-    let mut device = header(one.index.get(), 0, 0);
-    device.extend(name(&one.name));
-    device.extend(attribute(libc::IFLA_ADDRESS, &one.address));
-    device.extend(attribute(libc::IFLA_MTU, &one.mtu.get().to_ne_bytes()));
-    device.extend(attribute(libc::IFLA_TXQLEN, &one.queue.get().to_ne_bytes()));
+    let mut device = request(one);
     device.extend(mode(SILENT));
     let there = network.as_raw_fd().to_ne_bytes();
     device.extend(attribute(libc::IFLA_NET_NS_FD, &there));
@@ -458,11 +481,7 @@ pub fn make(one: &NetworkDevice, ends: BorrowedFd<'_>) -> io::Result<()> {
     }
     let mut info = attribute(libc::IFLA_INFO_KIND, b"veth");
     info.extend(attribute(libc::IFLA_INFO_DATA, &attribute(PEER, &peer)));
-    let mut device = header(one.index.get(), 0, 0);
-    device.extend(name(&one.name));
-    device.extend(attribute(libc::IFLA_ADDRESS, &one.address));
-    device.extend(attribute(libc::IFLA_MTU, &one.mtu.get().to_ne_bytes()));
-    device.extend(attribute(libc::IFLA_TXQLEN, &one.queue.get().to_ne_bytes()));
+    let mut device = request(one);
     device.extend(attribute(libc::IFLA_LINKINFO, &info));
     tell(device, NlmF::CREATE | NlmF::EXCL)?;
     // Packets pass when both ends are on (veth_open() of drivers/net/veth.c).

@@ -268,6 +268,10 @@ fn others() -> io::Result<BTreeSet<Vec<u8>>> {
         *flags = PROXY;
     }
     found.extend(question(&NEIGHBOURS, proxies)?);
+    // Where a bridge was told that somebody is (`bridge fdb add … static`).
+    let bridges = [&[libc::AF_BRIDGE as u8], &[0; NEIGHBOURS.header - 1][..]].concat();
+    let places = question(&NEIGHBOURS, bridges)?.into_iter();
+    found.extend(places.filter(|one| one.get(8..10) == Some(&libc::NUD_NOARP.to_ne_bytes())));
     if is_loaded("ip_set") {
         // `IPSET_ATTR_PROTOCOL`
         let version = attribute(1, &[7]);

@@ -14,6 +14,7 @@ use pmig_wire::namespace::NamespaceKind;
 use pmig_wire::namespace::NetworkDevice;
 use pmig_wire::namespace::OwnNamespace;
 use pmig_wire::namespace::UserNamespace;
+use pmig_wire::namespace::DEVICE_BRIDGE;
 use pmig_wire::namespace::DEVICE_TUN;
 use pmig_wire::namespace::DEVICE_UP;
 use pmig_wire::namespace::LOOPBACK_UP;
@@ -99,7 +100,7 @@ pub struct NamespaceImage {
 impl NamespaceImage {
     /// The devices that lead to the host.
     pub fn plugged(&self) -> impl Iterator<Item = &NetworkDevice> {
-        let leads = |one: &&NetworkDevice| one.flags.get() & DEVICE_TUN == 0;
+        let leads = |one: &&NetworkDevice| one.flags.get() & (DEVICE_TUN | DEVICE_BRIDGE) == 0;
         self.devices.iter().filter(leads)
     }
 

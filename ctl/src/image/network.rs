@@ -7,6 +7,7 @@ use super::ImageError;
 use super::NamespaceImage;
 use super::Tree;
 use pmig_wire::namespace::NetworkSetup;
+use pmig_wire::namespace::DEVICE_BRIDGE;
 use pmig_wire::namespace::DEVICE_CLOSED;
 use pmig_wire::namespace::DEVICE_MACVLAN;
 use pmig_wire::namespace::DEVICE_TUN;
@@ -180,12 +181,12 @@ pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
         let index = one.index.get();
         let is = |flag: u32| one.flags.get() & flag != 0;
         let are_names = is_name(&one.name)
-            && (is(DEVICE_TUN) || is_name(&one.bridge))
-            && (is(DEVICE_TUN | DEVICE_MACVLAN) || is_name(&one.peer));
+            && (is(DEVICE_TUN | DEVICE_BRIDGE) || is_name(&one.bridge))
+            && (is(DEVICE_TUN | DEVICE_BRIDGE | DEVICE_MACVLAN) || is_name(&one.peer));
         // The first is `lo`.
         if index <= 1
             || i32::try_from(index).is_err()
-            || one.flags.get() & !(DEVICE_UP | DEVICE_CLOSED | DEVICE_MACVLAN | DEVICE_TUN) != 0
+            || is(!(DEVICE_UP | DEVICE_CLOSED | DEVICE_MACVLAN | DEVICE_TUN | DEVICE_BRIDGE))
         {
             return invalid(Kind::NetworkDevice, index.into(), "there is no such device");
         }

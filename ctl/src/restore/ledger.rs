@@ -122,6 +122,9 @@ pub struct Plug {
     /// How it passes packets, as a `macvlan`, which has no other end.
     #[serde(default)]
     pub macvlan: Option<u16>,
+    /// The number of the bridge of their network that their end is in, and that has the addresses then.
+    #[serde(default)]
+    pub master: Option<u32>,
 }
 
 impl Plug {
@@ -133,6 +136,7 @@ impl Plug {
             bridge: device_name(&one.bridge).to_vec(),
             index: one.index.get(),
             macvlan: (one.flags.get() & DEVICE_MACVLAN != 0).then(|| one.mode.get()),
+            master: Some(one.master.get()).filter(|index| *index != 0),
         };
         all.map(plug).collect()
     }
@@ -370,7 +374,7 @@ impl Ledger {
     /// hear nothing of it before.
     pub fn announce(&self, kernel: &mut dyn Kernel) {
         for one in &self.plugs {
-            if let Err(error) = kernel.announce(one.index) {
+            if let Err(error) = kernel.announce(one.master.unwrap_or(one.index)) {
                 tracing::warn!(%error, "the neighbours are not told of a network");
             }
         }

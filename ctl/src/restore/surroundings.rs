@@ -17,6 +17,7 @@ use nix::sched::setns;
 use nix::sched::unshare;
 use nix::sched::CloneFlags;
 use pmig_wire::namespace::NetworkDevice;
+use pmig_wire::namespace::DEVICE_BRIDGE;
 use pmig_wire::namespace::DEVICE_MACVLAN;
 use pmig_wire::namespace::DEVICE_TUN;
 use pmig_wire::namespace::LOOPBACK_UP;
@@ -130,6 +131,9 @@ pub(crate) fn network(image: &NamespaceImage, plugs: Plugs) -> io::Result<Namesp
             devices::start_loopback()?;
         }
         let _tuns = make_tuns(image)?;
+        let is_bridge = |one: &&NetworkDevice| one.flags.get() & DEVICE_BRIDGE != 0;
+        let bridges = image.devices.iter().filter(is_bridge);
+        bridges.clone().try_for_each(devices::make_bridge)?;
         for one in image.plugged() {
             let ends = match plugs {
                 Plugs::Trial => nowhere()?,
@@ -143,6 +147,10 @@ pub(crate) fn network(image: &NamespaceImage, plugs: Plugs) -> io::Result<Namesp
             if is_macvlan && plugs == Plugs::Trial {
                 devices::switch_over(one.index.get(), one.mode.get())?;
             }
+            start(one, &image.settings)?;
+        }
+        // Packets pass through them when they do through what is in them.
+        for one in bridges {
             start(one, &image.settings)?;
         }
         setup::complete(&image.setup)

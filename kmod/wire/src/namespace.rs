@@ -81,9 +81,11 @@ pub const DEVICE_CLOSED: u32 = 2;
 pub const DEVICE_MACVLAN: u32 = 4;
 /// Programs read and write the packets of the device (drivers/net/tun.c). It uses nothing of the host.
 pub const DEVICE_TUN: u32 = 8;
+/// The device is a bridge between others of the same network.
+pub const DEVICE_BRIDGE: u32 = 16;
 
 /// A device of the network that the processes have for themselves, other than `lo`: one end of a pair (`veth`) whose other end is in a
-/// bridge of the host, a [`DEVICE_MACVLAN`] or a [`DEVICE_TUN`]. Names end with their first zero.
+/// bridge of the host, a [`DEVICE_MACVLAN`], a [`DEVICE_TUN`] or a [`DEVICE_BRIDGE`]. Names end with their first zero.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
@@ -91,7 +93,7 @@ pub const DEVICE_TUN: u32 = 8;
 pub struct NetworkDevice {
     /// Its number in that network.
     pub index: U32,
-    /// [`DEVICE_UP`], [`DEVICE_CLOSED`], [`DEVICE_MACVLAN`], [`DEVICE_TUN`]
+    /// [`DEVICE_UP`], [`DEVICE_CLOSED`], [`DEVICE_MACVLAN`], [`DEVICE_TUN`], [`DEVICE_BRIDGE`]
     pub flags: U32,
     /// The most bytes that a packet has.
     pub mtu: U32,
@@ -107,8 +109,10 @@ pub struct NetworkDevice {
     pub address: [u8; 6],
     /// `MACVLAN_MODE_*`, or `IFF_*` of a [`DEVICE_TUN`].
     pub mode: U16,
+    /// The number of the [`DEVICE_BRIDGE`] that it is in, or 0.
+    pub master: U32,
 }
-const _: () = assert!(size_of::<NetworkDevice>() == 72);
+const _: () = assert!(size_of::<NetworkDevice>() == 76);
 payload!(NetworkDevice, NetworkDevice);
 
 /// An address, a route, a rule or a neighbour of that network. The tail is what the kernel tells of it, as rtnetlink(7) has it,

@@ -922,6 +922,7 @@ fn records() -> Vec<(&'static str, Vec<u8>)> {
                     bridge: *b"br0\0\0\0\0\0\0\0\0\0\0\0\0\0",
                     address: [1, 2, 3, 4, 5, 6],
                     mode: 4.into(),
+                    master: half(5).into(),
                 },
                 &[],
             ),
