@@ -35,6 +35,11 @@ pub(crate) fn cases() -> Vec<Case> {
         )
         .timeout(180),
         Case::new(
+            "t19_overlay: what has changed in overlays, as root directory and elsewhere, there and back",
+            overlays,
+        )
+        .timeout(180),
+        Case::new(
             "t19_container: what crun has started in a directory that both hosts have, there and back",
             container,
         )
@@ -143,6 +148,56 @@ fn make_root(guest: &Guest) -> Result<()> {
     Ok(())
 }
 
+fn overlays(cluster: &Cluster) -> Result<()> {
+    const LAYER: &str = "mkdir -p /srv/layer/data/replaced; cd /srv/layer/data
+        for name in kept changed removed replaced/old; do echo old >$name; touch -d 2026-01-01 $name; done";
+    const MOUNT: &str = "mount -t overlay overlay -o lowerdir=/srv/layer:/srv/box,upperdir=/srv/parts/upper,workdir=/srv/parts/work /mnt";
+    const CHANGE: &str = "echo new >>changed; rm removed; rm -r replaced; mkdir replaced; echo new >replaced/new; ln -s kept link";
+    const CONTENTS: &str =
+        "stat -f -c %T .; find . -printf '%p %M %u %l\n' | sort; grep -r . | sort";
+    let (node1, node2) = (cluster.guest(0), cluster.guest(1));
+    let agents = agents(cluster)?;
+    cluster.guests().iter().try_for_each(make_root)?;
+    node1.run_ok(LAYER)?;
+    for (data, start) in [
+        ("mnt/data", "unshare --pid --fork unshare --mount-proc"),
+        (
+            "data",
+            "bwrap --unshare-pid --as-pid-1 --bind /mnt / --proc /proc --dev /dev --ro-bind /usr /usr --ro-bind /pmig /pmig --bind /shared /shared",
+        ),
+    ] {
+        node1.run_ok("rm -rf /srv/parts; mkdir -p /srv/parts/{upper,work}")?;
+        let inside = format!("exec 8</{data}/kept 9>>/{data}/open; exec bash {SCRIPT}");
+        node1.put("/shared/first.sh", inside.as_bytes(), 0o644)?;
+        let start = format!("unshare --mount bash -c \"{MOUNT}; exec {start} bash /shared/first.sh\"");
+        let mut workload = launch(node1, &start)?;
+        if data == "mnt/data" {
+            refuses(&agents, workload.pid, "mount-missing")?;
+            node2.run_ok(LAYER)?;
+        }
+        for (from, to, change) in [(0, 1, CHANGE), (1, 0, "echo more >>open; rm changed")] {
+            let run = |index, pid, script: &str| {
+                let script = format!("cd /proc/{pid}/root/{data} && {{ {script}; }}");
+                cluster.guest(index).run_ok(&script)
+            };
+            let before = run(from, workload.pid, &format!("{change}; {CONTENTS}"))?;
+            migrate(cluster, &agents, &mut workload, from, to)?;
+            let pid = workload.pid;
+            same(&before, &run(to, pid, CONTENTS)?)?;
+            run(to, pid, &format!("[ open -ef /proc/{pid}/fd/9 ]"))?;
+        }
+        end(&workload, node1)?;
+    }
+    for guest in cluster.guests() {
+        let lower = guest.run_ok("cat $(find /srv/layer -type f); rm -rf /srv/layer /srv/parts")?;
+        ensure!(
+            lower == ["old"; 4].join("\n"),
+            "a lower layer has changed: {lower}"
+        );
+    }
+    Ok(())
+}
+
 /// Describes a container in that directory for crun: what it runs, and the rest in Python.
 fn describe(guest: &Guest, arguments: &str, rest: &str) -> Result<()> {
     guest.run_ok(&format!(
@@ -241,13 +296,14 @@ fn refused(cluster: &Cluster) -> Result<()> {
     node1.run_ok(
         "cp /bin/busybox /srv/box/tmp/sleep
         mkdir -p /run/parts/{upper,work} /run/merged
-        mount -t overlay overlay -o lowerdir=/srv/box,upperdir=/run/parts/upper,workdir=/run/parts/work /run/merged",
+        cd /run/parts; mount -t overlay overlay -o lowerdir=/srv/box,upperdir=upper,workdir=work /run/merged",
     )?;
     let sandbox = |options: &str| {
         format!("bwrap --unshare-pid --as-pid-1 {options} --ro-bind /usr /usr sleep 600")
     };
     for (start, code) in [
         ("bash -c 'cd /run/box; exec crun run box'", "device-filter"),
+        // Nobody knows any more what the paths of its layers were relative to.
         (&sandbox("--bind /run/merged / --proc /proc"), "mount-kind"),
         (&sandbox("--bind /srv/box /"), "mount-kind"),
         (

@@ -7,6 +7,7 @@ use super::groups;
 use super::namespace;
 use crate::host::mountinfo;
 use crate::host::mountinfo::MountInfo;
+use crate::host::overlay::Layers;
 use crate::host::podman::Container;
 use crate::host::process::directory_of_group;
 use crate::host::view;
@@ -116,6 +117,9 @@ pub(super) fn describe(tree: &mut Tree, container: Option<&Container>) {
     }
     if let Some(own) = container {
         tree.mounts.iter_mut().for_each(|one| take_along(one, own));
+    }
+    for one in tree.mounts.iter_mut() {
+        take_layers(one, tid, (&theirs, &own));
     }
     // These hide something, and nobody sees later what is in them.
     let root = PathBuf::from(format!("/proc/{tid}/root"));
@@ -254,6 +258,29 @@ fn take_along(one: &mut MountPoint, container: &Container) {
     }
 }
 
+/// Describes an overlay by its layers, if it is the thread's own: its root directory, or one that the host has not mounted.
+fn take_layers(one: &mut MountPoint, tid: u32, (theirs, own): (&[MountInfo], &[MountInfo])) {
+    let is_it = |info: &&MountInfo| info.point == one.path && info.kind == "overlay";
+    let Some(info) = theirs.iter().find(is_it) else {
+        return;
+    };
+    let is_same = |other: &&MountInfo| other.device == info.device;
+    let is_own = one.path == b"/" || own.iter().filter(is_same).count() == 0;
+    if one.source != MountSource::Other || !is_own || theirs.iter().filter(is_same).count() != 1 {
+        return;
+    }
+    match Layers::of(tid, info) {
+        Ok(layers) => {
+            one.source = MountSource::Overlay;
+            one.from = layers.lower.join(":").into_bytes();
+            if layers.upper.is_none() {
+                one.flags |= property::READ_ONLY;
+            }
+        }
+        Err(odd) => one.from = format!("overlay: {odd}").into_bytes(),
+    }
+}
+
 /// What is odd about another root directory than that of the host, which is at `root` for this one.
 fn odd_root(tree: &Tree, theirs: &[MountInfo], root: &Path) -> Option<&'static str> {
     if !tree.has_other_root() {
@@ -283,7 +310,7 @@ fn odd_root(tree: &Tree, theirs: &[MountInfo], root: &Path) -> Option<&'static s
 
 /// Refuses to take files along that processes use as well which stay here: all but `pids`.
 pub(super) fn refuse_common(tree: &mut Tree, pids: &[u32]) {
-    let is_memory = |one: &MountPoint| one.source == MountSource::Memory;
+    let is_memory = |one: &MountPoint| one.source.has_own_files();
     if !tree.mounts.iter().any(is_memory) {
         return;
     }
@@ -389,7 +416,7 @@ fn source(one: &MountInfo, own: &[MountInfo], theirs: &[MountInfo]) -> (MountSou
     let odd = match one.kind.as_str() {
         // Somebody else's there.
         "devpts" if one.root != b"/" => Some("a terminal"),
-        // Its parts are in directories that only this host has.
+        // Unless it can be told by its layers.
         "overlay" if !is_of_host => Some("overlay"),
         _ => None,
     };

@@ -103,8 +103,7 @@ pub(super) fn describe(
                 directories.insert(way.to_vec(), directory);
             }
         }
-        // What is there comes from the image of the container.
-        let is_newer = tree.container.is_some() && tree.is_private(&of.path);
+        let is_newer = tree.is_layered(&of.path);
         let mode = if is_newer { CopyMode::Replace } else { mode };
         let mut record = contents(of, &status, mode);
         if is_untraced {

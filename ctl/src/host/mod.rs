@@ -19,6 +19,7 @@ pub mod filters;
 mod found;
 pub mod limits;
 pub mod mountinfo;
+pub mod overlay;
 pub mod packets;
 pub mod podman;
 pub mod process;

@@ -136,7 +136,7 @@ impl View {
             return Self::of(tid, false);
         }
         let memory = mountinfo::of(&tid.to_string())?.into_iter();
-        let memory = memory.filter(|one| one.kind == "tmpfs");
+        let memory = memory.filter(|one| one.kind == "tmpfs" || one.kind == "overlay");
         let memory = memory.map(|one| CString::new(one.point).unwrap_or_default());
         let memory: Vec<CString> = memory.collect();
         let mounts = file(&tid.to_string(), CloneFlags::CLONE_NEWNS)?;

@@ -65,7 +65,7 @@ pub fn is_harmless(special: u64) -> bool {
     DEVICES.contains(&(libc::major(special), libc::minor(special)))
 }
 
-/// Whether a node says that something of a container's image is gone.
+/// Whether a node says that something of a lower layer is gone.
 pub fn is_whiteout(node: &MountNode) -> bool {
     node.flags.get() & NODE_GONE != 0
 }
@@ -149,6 +149,15 @@ pub fn is_below(path: &[u8], directory: &[u8]) -> bool {
 }
 
 impl MountPoint {
+    /// The files and directories of the host that it shows.
+    pub fn host_paths(&self) -> Vec<&[u8]> {
+        match self.source {
+            MountSource::Bind => vec![&self.from],
+            MountSource::Overlay => self.from.split(|byte| *byte == b':').collect(),
+            _ => Vec::new(),
+        }
+    }
+
     /// The PID of the first process that a procfs of [`MountSource::Processes`] shows, and its options.
     pub fn shown_init(&self) -> Option<(u32, &str)> {
         let (init, options) = std::str::from_utf8(&self.from).ok()?.split_once(',')?;
@@ -166,9 +175,18 @@ impl Tree {
 
     /// Whether a path leads to files that only these processes have: they have to travel.
     pub fn is_private(&self, path: &[u8]) -> bool {
+        self.source_at(path).is_some_and(MountSource::has_own_files)
+    }
+
+    /// Whether such files hide others, which the destination has: those of lower layers, or of the image of a container.
+    pub fn is_layered(&self, path: &[u8]) -> bool {
+        self.source_at(path) == Some(MountSource::Overlay)
+            || self.container.is_some() && self.is_private(path)
+    }
+
+    fn source_at(&self, path: &[u8]) -> Option<MountSource> {
         let around = self.mounts.iter().filter(|one| is_below(path, &one.path));
-        let nearest = around.max_by_key(|one| one.path.len());
-        nearest.is_some_and(|one| one.source == MountSource::Memory)
+        Some(around.max_by_key(|one| one.path.len())?.source)
     }
 
     /// Whether a node is one of a mount: what that is mounted on, or in it with nothing else around.
@@ -190,7 +208,11 @@ pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
         }
         let can_be_root = matches!(
             one.source,
-            MountSource::Host | MountSource::Bind | MountSource::Memory | MountSource::Other
+            MountSource::Host
+                | MountSource::Bind
+                | MountSource::Memory
+                | MountSource::Overlay
+                | MountSource::Other
         );
         if is_root && !can_be_root {
             return wrong("nothing of this kind is a root directory");
@@ -205,6 +227,10 @@ pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
             | MountSource::Sys
             | MountSource::Groups => one.from.is_empty(),
             MountSource::Bind | MountSource::Own => one.from == b"/" || is_plain(&one.from),
+            MountSource::Overlay => {
+                let mut layers = one.host_paths().into_iter();
+                layers.all(|path| path == b"/" || is_plain(path))
+            }
             MountSource::Processes => {
                 one.from.iter().all(u8::is_ascii_graphic) && one.shown_init().is_some()
             }
@@ -227,8 +253,8 @@ pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
         }
         let node = &one.node;
         let mut memory = tree.mounts.iter();
-        let is_there = memory
-            .any(|mount| mount.source == MountSource::Memory && tree.has_node(mount, &one.path));
+        let is_there =
+            memory.any(|mount| mount.source.has_own_files() && tree.has_node(mount, &one.path));
         if !(one.path == b"/" || is_plain(&one.path)) || !is_there {
             return wrong("it is in no mount with files of its own");
         }
@@ -241,7 +267,7 @@ pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
         let is_good = match node.mode.get() & libc::S_IFMT {
             libc::S_IFDIR | libc::S_IFREG | libc::S_IFIFO => one.target.is_empty(),
             libc::S_IFLNK => !one.target.is_empty() && !one.target.contains(&0),
-            _ if is_whiteout(node) => tree.container.is_some(),
+            _ if is_whiteout(node) => tree.is_layered(&one.path),
             libc::S_IFCHR => is_harmless(node.special.get()),
             libc::S_IFBLK => node.special.get() == 0,
             _ => false,

@@ -1,26 +1,26 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Mounts that processes see and this host does not: a namespace of mounts like the one that they had, of what this host has.
 
+mod nodes;
+
+pub(super) use nodes::refresh;
+
 use super::check::Report;
 use super::links;
-use super::links::Parent;
 use super::VesselError;
+use crate::host::overlay;
 use crate::host::tree::first_alive;
 use crate::host::view;
 use crate::host::view::is_covered;
 use crate::host::view::Namespace;
 use crate::image::is_below;
-use crate::image::is_whiteout;
 use crate::image::MountPoint;
-use crate::image::Node;
 use crate::image::SpaceImage;
 use crate::image::Tree;
 use crate::image::BOOT;
 use crate::sys::mount;
 use nix::dir::Dir;
-use nix::errno::Errno;
 use nix::fcntl::openat;
-use nix::fcntl::AtFlags;
 use nix::fcntl::OFlag;
 use nix::mount::mount as mount_new;
 use nix::mount::umount2;
@@ -29,35 +29,23 @@ use nix::mount::MsFlags;
 use nix::sched::setns;
 use nix::sched::unshare;
 use nix::sched::CloneFlags;
-use nix::sys::stat::fchmodat;
-use nix::sys::stat::fstatat;
-use nix::sys::stat::mkdirat;
-use nix::sys::stat::mknodat;
-use nix::sys::stat::utimensat;
-use nix::sys::stat::FchmodatFlags;
 use nix::sys::stat::Mode;
-use nix::sys::stat::SFlag;
-use nix::sys::stat::UtimensatFlags;
-use nix::sys::time::TimeSpec;
 use nix::unistd::chdir;
-use nix::unistd::fchownat;
+use nix::unistd::chroot;
+use nix::unistd::fchdir;
 use nix::unistd::pivot_root;
-use nix::unistd::symlinkat;
-use nix::unistd::unlinkat;
-use nix::unistd::Gid;
-use nix::unistd::Uid;
-use nix::unistd::UnlinkatFlags;
+use nodes::empty;
+use nodes::make_node;
+use nodes::make_nodes;
 use pmig_core::obstacle::destination;
 use pmig_wire::mount::property;
 use pmig_wire::mount::MountSource;
 use std::collections::BTreeSet;
-use std::collections::HashMap;
 use std::ffi::CString;
 use std::ffi::OsStr;
 use std::fs::File;
 use std::io;
 use std::os::fd::AsFd;
-use std::os::fd::BorrowedFd;
 use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::ffi::OsStringExt;
@@ -110,12 +98,9 @@ fn place(tree: &Tree, one: &MountPoint) -> Option<Vec<u8>> {
 
 /// Reports what this host lacks to mount the same.
 pub(super) fn check(tree: &Tree, report: &mut Report) {
-    let binds = tree
-        .mounts
-        .iter()
-        .filter(|one| one.source == MountSource::Bind);
+    let shown = tree.mounts.iter().flat_map(MountPoint::host_paths);
     let places = tree.mounts.iter().filter_map(|one| place(tree, one));
-    let needed: BTreeSet<Vec<u8>> = binds.map(|one| one.from.clone()).chain(places).collect();
+    let needed: BTreeSet<Vec<u8>> = shown.map(<[u8]>::to_vec).chain(places).collect();
     for path in needed {
         if links::resolve(&path, true).is_err() {
             let text = path_of(&path).display().to_string();
@@ -152,10 +137,7 @@ pub(super) fn make(
 
 /// Where mounts are that have files of their own.
 pub(super) fn in_memory(tree: &Tree) -> Vec<CString> {
-    let memory = tree
-        .mounts
-        .iter()
-        .filter(|one| one.source == MountSource::Memory);
+    let memory = tree.mounts.iter().filter(|one| one.source.has_own_files());
     memory.map(|one| c_path(&one.path)).collect()
 }
 
@@ -183,6 +165,11 @@ fn waits_for_proc(tree: &Tree, one: &MountPoint) -> bool {
 fn copies(tree: &Tree, group: &Path) -> io::Result<Vec<Option<OwnedFd>>> {
     let copy = |one: &MountPoint| match one.source {
         MountSource::Bind => copy_of_host(&one.from).map(Some),
+        MountSource::Overlay => {
+            let open = |path| File::open(path_of(&links::resolve(path, true)?));
+            let lower: io::Result<Vec<File>> = one.host_paths().into_iter().map(open).collect();
+            overlay::make(&lower?).map(Some)
+        }
         MountSource::Groups => {
             let path = c_path(group.as_os_str().as_bytes());
             mount::copy(&path, false).map(Some)
@@ -258,7 +245,7 @@ fn mount_all(tree: &Tree, mut copies: Vec<Option<OwnedFd>>) -> io::Result<()> {
             }
         }
         made.push(one);
-        if one.source == MountSource::Memory {
+        if one.source.has_own_files() {
             let mut inside = tree
                 .nodes
                 .iter()
@@ -301,12 +288,14 @@ fn enter_root(root: &MountPoint, copy: Option<OwnedFd>) -> io::Result<()> {
         path: b"/proc".to_vec(),
         ..root.clone()
     };
-    attach(&place, copy)?;
-    chdir("/proc")?;
+    attach(&place, copy.as_ref().map(OwnedFd::try_clone).transpose()?)?;
+    copy.map_or_else(|| chdir("/proc"), fchdir)?;
     // The old root comes to lie on the new one (pivot_root(2)).
     pivot_root(".", ".")?;
     umount2(".", MntFlags::MNT_DETACH)?;
-    Ok(chdir("/")?)
+    // So does an overlay on its tmpfs. Two dots lead to what lies uppermost (`handle_dots()`, fs/namei.c).
+    chdir("/..")?;
+    Ok(chroot(".")?)
 }
 
 fn attach(one: &MountPoint, copy: Option<OwnedFd>) -> io::Result<()> {
@@ -319,7 +308,9 @@ fn attach(one: &MountPoint, copy: Option<OwnedFd>) -> io::Result<()> {
         return mount::attach(copy.as_fd(), &c_path(&one.path));
     }
     match one.source {
-        MountSource::Host | MountSource::Bind | MountSource::Groups => Ok(()),
+        MountSource::Host | MountSource::Bind | MountSource::Groups | MountSource::Overlay => {
+            Ok(())
+        }
         MountSource::Own => {
             let copy = mount::copy(&c_path(&one.from), false)?;
             mount::attach(copy.as_fd(), &c_path(&one.path))
@@ -456,135 +447,6 @@ fn set_properties(one: &MountPoint, propagation: u64) -> io::Result<()> {
     let all = ATTRIBUTES.iter().fold(0, |sum, (_, bit)| sum | bit);
     let clear = (all & !set) | libc::MOUNT_ATTR__ATIME;
     mount::set_attributes(&c_path(&one.path), set, clear, propagation)
-}
-
-/// Removes all that is in a directory.
-fn empty(inside: &mut Dir) -> nix::Result<()> {
-    let names: Vec<CString> = inside
-        .iter()
-        .flatten()
-        .map(|entry| entry.file_name().to_owned())
-        .filter(|name| !matches!(name.to_bytes(), b"." | b".."))
-        .collect();
-    // Copies of files that are on their way would be lost.
-    if names
-        .iter()
-        .any(|name| name.to_bytes().starts_with(b".pmig-"))
-    {
-        return Err(Errno::EBUSY);
-    }
-    for name in names {
-        remove_all(inside.as_fd(), name.to_bytes())?;
-    }
-    Ok(())
-}
-
-/// Removes something, with all that is in it.
-fn remove_all(directory: BorrowedFd<'_>, name: &[u8]) -> nix::Result<()> {
-    match unlinkat(directory, name, UnlinkatFlags::NoRemoveDir) {
-        Err(Errno::EISDIR) => {}
-        Err(Errno::ENOENT) => return Ok(()),
-        result => return result,
-    }
-    let how = OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
-    let mut inside = Dir::openat(directory, name, how, Mode::empty())?;
-    empty(&mut inside)?;
-    unlinkat(directory, name, UnlinkatFlags::RemoveDir)
-}
-
-fn make_node(one: &Node) -> io::Result<()> {
-    // Whoever may write there could put a link on the way. There may be no procfs yet to reach it by.
-    let parent = Parent::of(&one.path)?;
-    let (directory, name) = parent.entry(&one.path);
-    let node = &one.node;
-    if is_whiteout(node) {
-        return Ok(remove_all(directory, name)?);
-    }
-    let mode = node.mode.get();
-    let kind = mode & libc::S_IFMT;
-    let made = match kind {
-        libc::S_IFDIR => mkdirat(directory, name, Mode::S_IRWXU),
-        libc::S_IFLNK => symlinkat(path_of(&one.target), directory, name),
-        _ => {
-            let kind = SFlag::from_bits_truncate(kind);
-            mknodat(directory, name, kind, Mode::S_IRUSR, node.special.get())
-        }
-    };
-    match made {
-        // The root of the mount, or what was there before. Where a link was, root would follow it.
-        Err(Errno::EEXIST) => {
-            let found = fstatat(directory, name, AtFlags::AT_SYMLINK_NOFOLLOW)?;
-            if found.st_mode & libc::S_IFMT != kind {
-                return Err(Errno::EEXIST.into());
-            }
-        }
-        made => made?,
-    }
-    let owner = Some(Uid::from_raw(node.uid.get()));
-    let group = Some(Gid::from_raw(node.gid.get()));
-    fchownat(directory, name, owner, group, AtFlags::AT_SYMLINK_NOFOLLOW)?;
-    if kind != libc::S_IFLNK {
-        let mode = Mode::from_bits_truncate(mode & 0o7777);
-        fchmodat(directory, name, mode, FchmodatFlags::FollowSymlink)?;
-    }
-    let time = TimeSpec::new(
-        node.mtime_seconds.get(),
-        node.mtime_nanoseconds.get().into(),
-    );
-    let stay = UtimensatFlags::NoFollowSymlink;
-    Ok(utimensat(directory, name, &time, &time, stay)?)
-}
-
-/// Whether two nodes differ in no more than can be changed.
-fn is_same(one: &Node, other: &Node) -> bool {
-    let kind = |one: &Node| one.node.mode.get() & libc::S_IFMT;
-    (kind(one), one.node.special, &one.target) == (kind(other), other.node.special, &other.target)
-}
-
-fn remove_node(one: &Node) -> io::Result<()> {
-    let parent = Parent::of(&one.path)?;
-    let (directory, name) = parent.entry(&one.path);
-    Ok(remove_all(directory, name)?)
-}
-
-/// Brings what is in the mounts up to date, for a thread that sees them: `before` is the survey.
-pub(super) fn refresh<'a>(before: &'a Tree, tree: &'a Tree) -> Result<(), VesselError> {
-    // What takes the place of something that is gone has two nodes.
-    let by_name = |tree: &'a Tree| -> HashMap<(&'a [u8], bool), &'a Node> {
-        let nodes = tree.nodes.iter();
-        nodes.map(|one| (name_of(one), one)).collect()
-    };
-    let (then, now) = (by_name(before), by_name(tree));
-    let is_other = |one: &&Node| now.get(&name_of(one)).is_none_or(|new| !is_same(one, new));
-    let nodes = before.nodes.iter().filter(|one| !is_whiteout(&one.node));
-    for one in nodes.filter(is_other).rev() {
-        let what = VesselError::agent(format!("remove {}", path_of(&one.path).display()));
-        remove_node(one).map_err(what)?;
-    }
-    // What was gone then has been removed: there may be copies of files in its place by now.
-    let is_done = |one: &Node| is_whiteout(&one.node) && then.contains_key(&name_of(one));
-    make_nodes(tree, is_done).map_err(VesselError::agent("make what is in mounts"))
-}
-
-fn name_of(one: &Node) -> (&[u8], bool) {
-    (&one.path, is_whiteout(&one.node))
-}
-
-/// Makes what is in the mounts that have files of their own and is not done, and changes what is there already.
-fn make_nodes(tree: &Tree, is_done: impl Fn(&Node) -> bool) -> io::Result<()> {
-    // What something else is mounted on is hidden.
-    let is_hidden = |node: &&Node| {
-        let mut at = tree.mounts.iter().filter(|one| one.path == node.path);
-        at.any(|one| one.source != MountSource::Memory)
-    };
-    let nodes = tree.nodes.iter().filter(|one| !is_done(one));
-    for one in nodes.filter(|one| !is_hidden(one)) {
-        make_node(one).map_err(|error| {
-            let text = format!("{}: {error}", path_of(&one.path).display());
-            io::Error::new(error.kind(), text)
-        })?;
-    }
-    Ok(())
 }
 
 /// Whether all that is in a mount of a container comes with the processes.

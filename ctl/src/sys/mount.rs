@@ -30,41 +30,67 @@ pub fn copy(path: &CStr, tree: bool) -> io::Result<OwnedFd> {
     Ok(copy)
 }
 
-/// A procfs that shows the processes of this PID namespace, with these options of mount(8), mounted nowhere.
-pub fn processes(namespace: BorrowedFd<'_>, options: &str) -> io::Result<OwnedFd> {
+/// A file system that is being set up.
+#[derive(Debug)]
+pub struct FileSystem(OwnedFd);
+
+impl FileSystem {
     /// `FSCONFIG_SET_FLAG`, `_SET_STRING`, `_SET_FD`, `_CMD_CREATE` of include/uapi/linux/mount.h.
     const FLAG: u32 = 0;
     const STRING: u32 = 1;
     const DESCRIPTOR: u32 = 5;
     const CREATE: u32 = 6;
-    const HARMLESS: u64 =
-        libc::MOUNT_ATTR_NOSUID | libc::MOUNT_ATTR_NODEV | libc::MOUNT_ATTR_NOEXEC;
-    let made = |result: libc::c_long| {
-        let fd = answer(result)?;
+
+    /// One of this kind.
+    pub fn new(kind: &CStr) -> io::Result<Self> {
+        // SAFETY: the name ends with a zero and lives as long as the call. `FSOPEN_CLOEXEC` is 1.
+        let fd = answer(unsafe { libc::syscall(libc::SYS_fsopen, kind.as_ptr(), 1) })?;
         // SAFETY: the kernel has just made this descriptor for us.
-        Ok::<_, io::Error>(unsafe { OwnedFd::from_raw_fd(fd as i32) })
-    };
-    // SAFETY: the name ends with a zero and lives as long as the call. `FSOPEN_CLOEXEC` is 1.
-    let system = made(unsafe { libc::syscall(libc::SYS_fsopen, c"proc".as_ptr(), 1) })?;
-    let set = |command: u32, key: Option<&CStr>, value: Option<&CStr>, number: i32| {
-        let [key, value] = [key, value].map(|text| text.map_or(std::ptr::null(), CStr::as_ptr));
-        let system = system.as_raw_fd();
-        // SAFETY: the texts end with a zero and live as long as the call.
-        answer(unsafe { libc::syscall(libc::SYS_fsconfig, system, command, key, value, number) })
-    };
-    set(DESCRIPTOR, Some(c"pidns"), None, namespace.as_raw_fd())?;
-    for option in options.split(',').filter(|option| !option.is_empty()) {
-        let (key, value) = option.split_once('=').unwrap_or((option, ""));
-        let [key, value] = [key, value].map(CString::new);
-        let (key, value) = (key?, value?);
-        match value.is_empty() {
-            true => set(FLAG, Some(&key), None, 0)?,
-            false => set(STRING, Some(&key), Some(&value), 0)?,
-        };
+        Ok(Self(unsafe { OwnedFd::from_raw_fd(fd as i32) }))
     }
-    set(CREATE, None, None, 0)?;
-    // SAFETY: the descriptor is open. `FSMOUNT_CLOEXEC` is 1.
-    made(unsafe { libc::syscall(libc::SYS_fsmount, system.as_raw_fd(), 1, HARMLESS) })
+
+    fn tell(&self, command: u32, texts: [Option<&CStr>; 2], number: i32) -> io::Result<()> {
+        let [key, value] = texts.map(|text| text.map_or(std::ptr::null(), CStr::as_ptr));
+        let system = self.0.as_raw_fd();
+        // SAFETY: the texts end with a zero and live as long as the call.
+        answer(unsafe { libc::syscall(libc::SYS_fsconfig, system, command, key, value, number) })?;
+        Ok(())
+    }
+
+    /// Sets an option as mount(8) takes it.
+    fn set(&self, option: &str) -> io::Result<()> {
+        let (key, value) = option.split_once('=').unwrap_or((option, ""));
+        let (key, value) = (CString::new(key)?, CString::new(value)?);
+        match value.is_empty() {
+            true => self.tell(Self::FLAG, [Some(&key), None], 0),
+            false => self.tell(Self::STRING, [Some(&key), Some(&value)], 0),
+        }
+    }
+
+    /// Sets an option whose value is an open file.
+    pub fn set_file(&self, key: &CStr, file: BorrowedFd<'_>) -> io::Result<()> {
+        self.tell(Self::DESCRIPTOR, [Some(key), None], file.as_raw_fd())
+    }
+
+    /// Makes it, mounted nowhere, with these `MOUNT_ATTR_*`.
+    pub fn mount(self, attributes: u64) -> io::Result<OwnedFd> {
+        self.tell(Self::CREATE, [None, None], 0)?;
+        let system = self.0.as_raw_fd();
+        // SAFETY: the descriptor is open. `FSMOUNT_CLOEXEC` is 1.
+        let fd = answer(unsafe { libc::syscall(libc::SYS_fsmount, system, 1, attributes) })?;
+        // SAFETY: the kernel has just made this descriptor for us.
+        Ok(unsafe { OwnedFd::from_raw_fd(fd as i32) })
+    }
+}
+
+/// A procfs that shows the processes of this PID namespace, with these options of mount(8), mounted nowhere.
+pub fn processes(namespace: BorrowedFd<'_>, options: &str) -> io::Result<OwnedFd> {
+    let system = FileSystem::new(c"proc")?;
+    system.set_file(c"pidns", namespace)?;
+    for option in options.split(',').filter(|option| !option.is_empty()) {
+        system.set(option)?;
+    }
+    system.mount(libc::MOUNT_ATTR_NOSUID | libc::MOUNT_ATTR_NODEV | libc::MOUNT_ATTR_NOEXEC)
 }
 
 /// Mounts a copy at `path`.

@@ -136,7 +136,7 @@ pub const FEATURES: &[Feature] = &[
     feature("T18", "seccomp", Coverage::Part),
     feature(
         "T19",
-        "namespaces: mounts of services (`PrivateTmp=`, `ProtectSystem=` and their kin), root directories, host names, users (`PrivateUsers=`), IPC (`PrivateIPC=`), networks (`PrivateNetwork=`, `veth` devices in a bridge, `macvlan`, filters of nftables), PIDs with their init (`PrivatePIDs=`), cgroups (`ProtectControlGroups=private`); mounts, host names and PID namespaces may differ within a tree",
+        "namespaces: mounts of services (`PrivateTmp=`, `ProtectSystem=` and their kin), root directories, overlays, host names, clocks (`unshare --time`), users (`PrivateUsers=`), IPC (`PrivateIPC=`), networks (`PrivateNetwork=`, `veth` devices in a bridge, `macvlan`, bridges, filters of nftables), PIDs with their init (`PrivatePIDs=`), cgroups (`ProtectControlGroups=private`); mounts, host names and PID namespaces may differ within a tree",
         Coverage::Part,
     ),
     feature(

@@ -43,9 +43,17 @@ pub enum MountSource {
     /// A procfs that shows a PID namespace below that of the first process; the tail ends with the PID of the first process there, then a
     /// comma and its options.
     Processes = 12,
+    /// An overlayfs. What differs from its lower layers is in [`MountNode`]s and files; the tail ends with the paths of these layers on the
+    /// host, the highest first, with colons between them.
+    Overlay = 13,
 }
 
 impl MountSource {
+    /// Whether only the processes have what is written there: it travels with them.
+    pub fn has_own_files(self) -> bool {
+        matches!(self, Self::Memory | Self::Overlay)
+    }
+
     /// The source with this number on the wire.
     pub fn from_wire(number: u32) -> Option<Self> {
         [
@@ -61,6 +69,7 @@ impl MountSource {
             Self::Groups,
             Self::Terminals,
             Self::Processes,
+            Self::Overlay,
         ]
         .into_iter()
         .find(|source| *source as u32 == number)
@@ -109,7 +118,7 @@ pub struct Mount {
 const _: () = assert!(size_of::<Mount>() == 12);
 payload!(Mount, Mount, tail = true);
 
-/// What the image of a container has there is gone, and nothing is made. [`MountNode::flags`]
+/// What a lower layer, or the image of a container, has there is gone, and nothing is made. [`MountNode::flags`]
 pub const NODE_GONE: u32 = 1;
 
 /// Something in a [`MountSource::Memory`] that is no regular file with a content: a directory, a link, a device, or an empty

@@ -113,6 +113,7 @@ impl HostMachine {
                         path => Found::new(&obstacle::source::CGROUP_KIND, path),
                     });
                     all.extend(odd);
+                    all.extend(overlays(&tree));
                     // systemd and podman make that of a service or a container again.
                     let is_kept = tree.services.is_empty() && tree.container.is_none();
                     if tree.has_other_root() && is_kept {
@@ -248,6 +249,14 @@ fn makers_of_devices(tree: &Tree) -> Vec<Found> {
         )
     })
     .collect()
+}
+
+/// Overlays whose upper layers go along.
+fn overlays(tree: &Tree) -> impl Iterator<Item = Found> + '_ {
+    let all = tree.mounts.iter();
+    let all = all.filter(|one| one.source == MountSource::Overlay);
+    let paths = all.map(|one| String::from_utf8_lossy(&one.path));
+    paths.map(|path| Found::new(&obstacle::source::OVERLAY_MOVES, path))
 }
 
 /// What is mounted for the processes and cannot be elsewhere.

@@ -2,8 +2,10 @@
 //! What is in mounts that have files of their own.
 
 use crate::capture::remnants::follower;
+use crate::host::overlay::Layers;
 use crate::host::view;
 use crate::image::is_harmless;
+use crate::image::Image;
 use crate::image::MountPoint;
 use crate::image::Node;
 use crate::image::OpenFile;
@@ -20,6 +22,7 @@ use std::ffi::OsStr;
 use std::fs;
 use std::io::Error;
 use std::io::ErrorKind;
+use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::ffi::OsStringExt;
 use std::os::unix::fs::MetadataExt;
@@ -45,9 +48,10 @@ pub(in crate::capture) fn contents(tree: &mut Tree) {
         .map(|of| (of.file.device.get(), of.file.inode.get()))
         .collect();
     let mut next = tree.files.last().map_or(1, |of| of.id().saturating_add(1));
+    let tid = tree.first().map_or(0, Image::host_tid);
     let mut mounts = std::mem::take(&mut tree.mounts);
     for mount in &mut mounts {
-        if mount.source != MountSource::Memory || view::is_covered(&mount.path) {
+        if !mount.source.has_own_files() || view::is_covered(&mount.path) {
             continue;
         }
         let mut walk = Walk {
@@ -59,7 +63,8 @@ pub(in crate::capture) fn contents(tree: &mut Tree) {
         };
         let changes = tree.container.as_ref().filter(|_| mount.path == b"/");
         let walked = match changes {
-            Some(own) => walk.changes(&view::on_host(&own.changes)),
+            Some(own) => walk.changes(Path::new("/"), &view::on_host(&own.changes)),
+            None if mount.source == MountSource::Overlay => walk.overlay(tid, &mount.path),
             None => walk.all(&mount.path),
         };
         match walked {
@@ -139,11 +144,21 @@ impl Walk<'_> {
         Ok(())
     }
 
-    /// All that is in a layer of overlayfs, which is the uppermost of the root directory.
-    fn changes(&mut self, layer: &Path) -> Result<(), String> {
-        let mut paths = vec![PathBuf::from("/")];
+    /// All that differs from the lower layers in the overlay that the thread `tid` has at `point`.
+    fn overlay(&mut self, tid: u32, point: &[u8]) -> Result<(), String> {
+        let layers = Layers::at(tid, point).map_err(|odd| format!("overlay: {odd}"))?;
+        let Some(upper) = layers.upper else {
+            return Ok(());
+        };
+        let layer = PathBuf::from(format!("/proc/self/fd/{}/", upper.as_raw_fd()));
+        self.changes(Path::new(OsStr::from_bytes(point)), &layer)
+    }
+
+    /// All that is in the upper layer of the overlay at `point`.
+    fn changes(&mut self, point: &Path, layer: &Path) -> Result<(), String> {
+        let mut paths = vec![point.to_owned()];
         while let Some(path) = paths.pop() {
-            let above = layer.join(path.strip_prefix("/").unwrap_or(&path));
+            let above = layer.join(path.strip_prefix(point).unwrap_or(&path));
             let odd = |error: &Error| format!("{error}: {}", path.display());
             let found = match above.symlink_metadata() {
                 Err(error) if is_gone(&error) => continue,
@@ -156,11 +171,11 @@ impl Walk<'_> {
             let value = |name| attribute::value(&c_above, name).ok().flatten();
             if value(c"trusted.overlay.redirect").is_some() {
                 return Err(format!(
-                    "a renamed directory of the image: {}",
+                    "a renamed directory of a lower layer: {}",
                     path.display()
                 ));
             }
-            let is_point = name != b"/" && self.points.contains(name);
+            let is_point = path != point && self.points.contains(name);
             // It takes the place of what the image has, whole; a directory only if it was made where another one had been.
             let is_new = match kind {
                 libc::S_IFDIR => value(c"trusted.overlay.opaque").as_deref() == Some(b"y"),

@@ -427,7 +427,10 @@ obstacles! {
         "such processes cannot be moved together yet";
     MOUNT_KIND, Refusal, Source, "T19", "mount-kind",
         "{object} is mounted for these processes, and cannot be so on another host",
-        "containers of docker, and of podman without root, cannot be moved; those that root starts with podman can";
+        "directories of the host, tmpfs, overlays of directories of the host, proc, sysfs, devpts and mqueue can";
+    OVERLAY_MOVES, Note, Source, "T19", "overlay-moves",
+        "what has changed in the overlay at {object} goes along, and is in memory there",
+        "nothing to do unless it has to outlive the processes: the upper directory here stays as it is now";
     DEVICE_FILTER, Refusal, Source, "T19", "device-filter",
         "{object} of a container may make devices, and what keeps it from using them stays here",
         "start the container without the capability CAP_MKNOD";
@@ -439,7 +442,7 @@ obstacles! {
         "move all processes of the namespace together, by a common parent or their cgroup";
     NETWORK_NAMESPACE, Refusal, Source, "T19", "network-namespace",
         "{object} has a network that cannot be made elsewhere, or that processes which stay here have too",
-        "its devices can be veth in a bridge of the host, without queues; move all who are in it together";
+        "its devices can be veth, macvlan, tun and plain bridges, without queues; move all who are in it together";
     PID_NAMESPACE, Refusal, Source, "T19", "pid-namespace",
         "{object} is in a PID namespace that would not be moved as a whole and alone",
         "name its first process (PID 1 in there), and let nobody else enter it";
@@ -450,8 +453,8 @@ obstacles! {
         "{object} is in a cgroup namespace that not all have in common, or that begins above its cgroup",
         "move the first process of the container, with all others";
     TIME_NAMESPACE, Refusal, Source, "T19", "time-namespace",
-        "{object} is in a time namespace that pmig did not make",
-        "start it without unshare --time";
+        "{object} is in a time namespace that a user has made, or that not all have in common",
+        "name the first process that is in it";
     CHILD_NAMESPACE, Refusal, Source, "T19", "child-namespace",
         "children of {object} will be in a time namespace, or in a PID namespace without a first process",
         "start its child first (unshare --fork), or do without unshare --time";

@@ -1,0 +1,137 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The layers of an overlayfs (Documentation/filesystems/overlayfs.rst).
+//!
+//! An overlay that has moved has its upper layer in a tmpfs, which is mounted beneath it: so that lives exactly as long as the overlay does,
+//! and is found again for the next move.
+
+use super::mountinfo;
+use super::mountinfo::MountInfo;
+use super::view;
+use crate::sys::mount;
+use crate::sys::mount::FileSystem;
+use nix::fcntl::openat;
+use nix::fcntl::OFlag;
+use nix::mount::umount2;
+use nix::mount::MntFlags;
+use nix::mount::MsFlags;
+use nix::sched::setns;
+use nix::sched::unshare;
+use nix::sched::CloneFlags;
+use nix::sys::stat::mkdirat;
+use nix::sys::stat::Mode;
+use std::ffi::CString;
+use std::ffi::OsStr;
+use std::fs;
+use std::fs::File;
+use std::io;
+use std::os::fd::AsFd;
+use std::os::fd::AsRawFd;
+use std::os::fd::OwnedFd;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::path::PathBuf;
+
+/// The directories of that tmpfs.
+const UPPER: &str = "pmig-upper";
+const WORK: &str = "pmig-work";
+
+/// What an overlay is made of.
+#[derive(Debug)]
+pub struct Layers {
+    /// Directories of the host, the highest first.
+    pub lower: Vec<String>,
+    /// The directory with what has changed; none if nothing can.
+    pub upper: Option<File>,
+}
+
+impl Layers {
+    /// Those of the overlay that the thread `tid` has at `point`.
+    pub fn at(tid: u32, point: &[u8]) -> io::Result<Self> {
+        let mut all = mountinfo::of(&tid.to_string())?.into_iter();
+        let found = all.find(|one| one.point == point);
+        Self::of(tid, &found.ok_or(io::ErrorKind::NotFound)?)
+    }
+
+    /// Those of a mount of that thread. Fails if they cannot be found: the kernel tells the paths as they were meant when it was mounted.
+    pub fn of(tid: u32, mount: &MountInfo) -> io::Result<Self> {
+        let values = |name| {
+            let options = mount.file_system_options.iter();
+            options.filter_map(move |option| option.strip_prefix(name))
+        };
+        if mount.root != b"/" {
+            return Err(io::Error::other("a part of one"));
+        }
+        if let Some(name) = ["userxattr", "datadir+"]
+            .iter()
+            .find(|name| values(**name).count() != 0)
+        {
+            return Err(io::Error::other(format!("the option {name}")));
+        }
+        let lost = |path: &str| io::Error::other(format!("its layer {path} is not found"));
+        let on_host = |path: &str| view::on_host(Path::new(path));
+        let lower = values("lowerdir=").flat_map(|list| list.split(':'));
+        let lower = lower.chain(values("lowerdir+=")).map(|path| {
+            let is_there = path.starts_with('/') && !path.contains(':') && on_host(path).is_dir();
+            let plain: PathBuf = Path::new(path).components().collect();
+            is_there
+                .then(|| plain.display().to_string())
+                .ok_or_else(|| lost(path))
+        });
+        let point = Path::new(OsStr::from_bytes(&mount.point));
+        let upper = values("upperdir=").next().map(|path| {
+            if path.strip_prefix('/') == Some(UPPER) {
+                return beneath(tid, point);
+            }
+            // An overlay tells of its root what the upper directory does (`ovl_getattr()`, fs/overlayfs/inode.c).
+            let identity = |status: fs::Metadata| (status.created().ok(), status.mode());
+            let root = fs::metadata(format!("/proc/{tid}/root{}", point.display()))?;
+            let found = File::open(on_host(path)).map_err(|_| lost(path))?;
+            let is_it = identity(found.metadata()?) == identity(root);
+            is_it.then_some(found).ok_or_else(|| lost(path))
+        });
+        Ok(Self {
+            lower: lower.collect::<io::Result<_>>()?,
+            upper: upper.transpose()?,
+        })
+    }
+}
+
+/// The upper layer of an overlay that [`make`] has made: it comes to light in a copy of the thread's mounts.
+fn beneath(tid: u32, point: &Path) -> io::Result<File> {
+    let kind = CloneFlags::CLONE_NEWNS;
+    view::aside(|| {
+        // There may be no procfs of this host among them.
+        let own = File::open("/proc/thread-self/ns")?;
+        setns(view::file(&tid.to_string(), kind)?, kind)?;
+        unshare(kind)?;
+        let (none, private) = (None::<&str>, MsFlags::MS_REC | MsFlags::MS_PRIVATE);
+        nix::mount::mount(none, "/", none, private, none)?;
+        umount2(point, MntFlags::MNT_DETACH)?;
+        // It may have been the root directory.
+        setns(openat(&own, "mnt", OFlag::O_CLOEXEC, Mode::empty())?, kind)?;
+        File::open(point.join(UPPER))
+    })
+}
+
+/// A tmpfs that is mounted nowhere, with an overlay of these directories on it in which nothing has changed yet.
+pub fn make(lower: &[File]) -> io::Result<OwnedFd> {
+    let memory = FileSystem::new(c"tmpfs")?.mount(0)?;
+    let overlay = FileSystem::new(c"overlay")?;
+    for layer in lower {
+        overlay.set_file(c"lowerdir+", layer.as_fd())?;
+    }
+    for (key, name) in [(c"upperdir", UPPER), (c"workdir", WORK)] {
+        mkdirat(&memory, name, Mode::S_IRWXU)?;
+        let directory = File::from(openat(&memory, name, OFlag::O_CLOEXEC, Mode::empty())?);
+        if let Some(highest) = lower.first() {
+            let status = highest.metadata()?;
+            std::os::unix::fs::fchown(&directory, Some(status.uid()), Some(status.gid()))?;
+            directory.set_permissions(status.permissions())?;
+        }
+        overlay.set_file(key, directory.as_fd())?;
+    }
+    let root = CString::new(format!("/proc/self/fd/{}/.", memory.as_raw_fd()))?;
+    mount::attach(overlay.mount(0)?.as_fd(), &root)?;
+    Ok(memory)
+}
