@@ -29,8 +29,14 @@ pub(crate) fn cases() -> Vec<Case> {
     vec![
         Case::new(
             "o19_podman: a container is listed, logged, entered and stopped wherever it is",
-            container,
+            |cluster| container(cluster, "crun"),
         )
+        .systemd()
+        .timeout(900),
+        Case::new("o19_runc: the same with the runtime runc", |cluster| {
+            container(cluster, "runc")
+        })
+        .thorough()
         .systemd()
         .timeout(900),
         Case::new(
@@ -81,15 +87,15 @@ fn time() -> u64 {
 }
 
 /// Starts a container with a volume, whose first process holds a deleted file.
-fn start(guest: &Guest) -> Result<Workload> {
+fn start(guest: &Guest, runtime: &str) -> Result<Workload> {
     guest.run_ok(
         "echo 'exec 9<>/tmp/gone; rm /tmp/gone; echo kept >&9; exec bash /shared/inside.sh' >/shared/first.sh",
     )?;
     launch(
         guest,
-        "podman run --detach --name box --restart always --log-driver k8s-file --volume data:/data \
+        &format!("podman --runtime {runtime} run --detach --name box --restart always --log-driver k8s-file --volume data:/data \
             --health-cmd true --health-interval 1h \
-            --volume /pmig:/pmig:ro --volume /shared:/shared localhost/box bash /shared/first.sh",
+            --volume /pmig:/pmig:ro --volume /shared:/shared localhost/box bash /shared/first.sh"),
     )
 }
 
@@ -210,7 +216,7 @@ fn system(cluster: &Cluster) -> Result<()> {
 fn look(guest: &Guest) -> Result<String> {
     guest.run_ok_within(
         120,
-        r#"podman container inspect box --format '{{.Id}} {{.Name}} {{.State.Status}} {{.HostConfig.RestartPolicy.Name}} {{range .Mounts}}{{.Destination}} {{end}}'
+        r#"podman container inspect box --format '{{.Id}} {{.Name}} {{.OCIRuntime}} {{.State.Status}} {{.HostConfig.RestartPolicy.Name}} {{range .Mounts}}{{.Destination}} {{end}}'
         podman exec box sh -c 'cat /etc/changed /etc/new /data/file /dev/shm/file /proc/1/fd/9; stat -c "%N %a %u" /etc/link /etc/owned; ls /etc /etc/replaced /data /dev; cat /proc/1/comm'"#,
     )
 }
@@ -224,11 +230,11 @@ fn say(guest: &Guest) -> Result<String> {
     Ok(text)
 }
 
-fn container(cluster: &Cluster) -> Result<()> {
+fn container(cluster: &Cluster, runtime: &str) -> Result<()> {
     make_image(cluster)?;
     let agents = agents(cluster)?;
     let node1 = cluster.guest(0);
-    let mut workload = start(node1)?;
+    let mut workload = start(node1, runtime)?;
     node1.run_ok_within(
         60,
         "podman exec box sh -c 'echo new >/etc/changed; echo new >/etc/new; rm /etc/removed; echo a >/data/file
@@ -318,7 +324,7 @@ fn refused(cluster: &Cluster) -> Result<()> {
 fn failures(cluster: &Cluster) -> Result<()> {
     make_image(cluster)?;
     let agents = agents(cluster)?;
-    let mut workload = start(cluster.guest(0))?;
+    let mut workload = start(cluster.guest(0), "crun")?;
     for fault in some_of(&[
         "destination:prepare:end:kill",
         "source:prepare:end:kill",

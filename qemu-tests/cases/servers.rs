@@ -4,6 +4,7 @@
 
 use anyhow::Context;
 use anyhow::Result;
+use qemu_tests::extent::is_thorough;
 use qemu_tests::extent::rounds;
 use qemu_tests::Case;
 use qemu_tests::Cluster;
@@ -150,9 +151,10 @@ pub(crate) const READERS: &str = "http_clients.py digests=/shared/nginx/digests"
 /// Makes a site for nginx with these settings more, and starts that.
 pub(crate) fn site(more: &str, start: &str) -> String {
     let settings = SITE.replace("ADDRESS", SERVICE);
+    let megabytes = if is_thorough() { 200 } else { 30 };
     format!(
         "mkdir -p /shared/nginx/www && cd /shared/nginx && echo '{more} {settings}' >settings &&
-         head -c 20000 /dev/urandom >www/small.bin && head -c 30000000 /dev/urandom >www/large.bin &&
+         head -c 20000 /dev/urandom >www/small.bin && head -c {megabytes}M /dev/urandom >www/large.bin &&
          chmod -R a+rX . && sha256sum www/* >digests && {start} &&
          until [ -s pid ]; do sleep 0.1; done"
     )
