@@ -30,6 +30,7 @@ module! {
 struct Pmig {
     #[pin]
     registration: kx::netlink::Registration,
+    hooks: kx::inet::HooksGuard,
 }
 
 impl kernel::InPlaceModule for Pmig {
@@ -39,6 +40,7 @@ impl kernel::InPlaceModule for Pmig {
                 release::check()?;
                 kx::table::init();
             },
+            hooks: kx::inet::HooksGuard::new(),
             registration <- kx::netlink::Registration::new::<channel::Channel>(module),
         })
     }

@@ -156,6 +156,24 @@ impl Moving {
     }
 }
 
+/// While this exists, a [`Hold`] begins and ends without a change to the kernel's code.
+pub(crate) struct HooksGuard(());
+
+impl HooksGuard {
+    pub(crate) fn new() -> Self {
+        // SAFETY: It only counts static keys up, and may sleep as the loading of a module may (kernel/jump_label.c).
+        unsafe { sys::pmig_hooks_expect(true) };
+        Self(())
+    }
+}
+
+impl Drop for HooksGuard {
+    fn drop(&mut self) {
+        // SAFETY: `new` has counted the same keys up.
+        unsafe { sys::pmig_hooks_expect(false) };
+    }
+}
+
 /// Packets to and from some addresses are lost while this exists: at first only those that begin a connection.
 pub(crate) struct Hold(NonNull<sys::pmig_hold>);
 

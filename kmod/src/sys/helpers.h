@@ -875,6 +875,7 @@ int pmig_tcp_queue(struct file *file, struct file *listener);
 void pmig_tcp_pause(struct file *file);
 void pmig_tcp_wake(struct file *file, u32 milliseconds);
 void pmig_tcp_silence(struct file *file);
+void pmig_hooks_expect(bool are_expected);
 struct pmig_hold *pmig_hold_new(const u8 (*addresses)[16], u32 count);
 int pmig_hold_whole(struct pmig_hold *hold);
 bool pmig_closed_read(struct pmig_hold *hold, u32 place, struct pmig_inet *read);

@@ -287,34 +287,56 @@ static unsigned int pmig_hold_packet(void *priv, struct sk_buff *skb, const stru
 	return NF_STOLEN;
 }
 
+static const struct nf_hook_ops pmig_hooks[] = {
+	{ .pf = NFPROTO_IPV4, .hooknum = NF_INET_PRE_ROUTING, .priority = NF_IP_PRI_FIRST },
+	{ .pf = NFPROTO_IPV4, .hooknum = NF_INET_LOCAL_OUT, .priority = NF_IP_PRI_FIRST },
+	{ .pf = NFPROTO_IPV6, .hooknum = NF_INET_PRE_ROUTING, .priority = NF_IP6_PRI_FIRST },
+	{ .pf = NFPROTO_IPV6, .hooknum = NF_INET_LOCAL_OUT, .priority = NF_IP6_PRI_FIRST },
+#ifdef CONFIG_NETFILTER_FAMILY_ARP
+	{ .pf = NFPROTO_ARP, .hooknum = NF_ARP_IN, .priority = NF_IP_PRI_FIRST },
+	{ .pf = NFPROTO_ARP, .hooknum = NF_ARP_OUT, .priority = NF_IP_PRI_FIRST },
+#endif
+};
+
+/*
+ * The kernel rewrites its code on all processors when the first hook of a kind comes and when the last one goes (nf_static_key_inc(),
+ * net/netfilter/core.c). That shall not happen while processes stand still and their peers' packets run through that code: it takes time,
+ * and a processor that QEMU emulates may go on executing the breakpoint that was there meanwhile, which ends its kernel ("Oops: int3").
+ */
+void pmig_hooks_expect(bool are_expected)
+{
+#ifdef CONFIG_JUMP_LABEL
+	u32 index;
+
+	for (index = 0; index < ARRAY_SIZE(pmig_hooks); index++) {
+		struct static_key *key = &nf_hooks_needed[pmig_hooks[index].pf][pmig_hooks[index].hooknum];
+
+		if (are_expected)
+			static_key_slow_inc(key);
+		else
+			static_key_slow_dec(key);
+	}
+#endif
+}
+
 /* In the network of the caller. IPv4 addresses are mapped ones. Returns null without memory. */
 struct pmig_hold *pmig_hold_new(const u8 (*addresses)[16], u32 count)
 {
-	static const struct nf_hook_ops hooks[] = {
-		{ .pf = NFPROTO_IPV4, .hooknum = NF_INET_PRE_ROUTING, .priority = NF_IP_PRI_FIRST },
-		{ .pf = NFPROTO_IPV4, .hooknum = NF_INET_LOCAL_OUT, .priority = NF_IP_PRI_FIRST },
-		{ .pf = NFPROTO_IPV6, .hooknum = NF_INET_PRE_ROUTING, .priority = NF_IP6_PRI_FIRST },
-		{ .pf = NFPROTO_IPV6, .hooknum = NF_INET_LOCAL_OUT, .priority = NF_IP6_PRI_FIRST },
-#ifdef CONFIG_NETFILTER_FAMILY_ARP
-		{ .pf = NFPROTO_ARP, .hooknum = NF_ARP_IN, .priority = NF_IP_PRI_FIRST },
-		{ .pf = NFPROTO_ARP, .hooknum = NF_ARP_OUT, .priority = NF_IP_PRI_FIRST },
-#endif
-	};
 	struct pmig_hold *hold = kzalloc(struct_size(hold, addresses, count), GFP_KERNEL);
 	u32 index;
 
-	static_assert(ARRAY_SIZE(hooks) <= ARRAY_SIZE(hold->hooks));
+	static_assert(ARRAY_SIZE(pmig_hooks) <= ARRAY_SIZE(hold->hooks));
 	if (!hold)
 		return NULL;
 	hold->count = count;
 	skb_queue_head_init(&hold->kept);
 	memcpy(hold->addresses, addresses, count * sizeof(*addresses));
-	memcpy(hold->hooks, hooks, sizeof(hooks));
-	for (index = 0; index < ARRAY_SIZE(hooks); index++) {
-		hold->hooks[index].hook = hooks[index].pf == NFPROTO_ARP ? pmig_hold_arp : pmig_hold_packet;
+	memcpy(hold->hooks, pmig_hooks, sizeof(pmig_hooks));
+	for (index = 0; index < ARRAY_SIZE(pmig_hooks); index++) {
+		hold->hooks[index].hook = pmig_hooks[index].pf == NFPROTO_ARP ? pmig_hold_arp : pmig_hold_packet;
 		hold->hooks[index].priv = hold;
 	}
-	hold->hook_count = ARRAY_SIZE(hooks);
+	hold->hook_count = ARRAY_SIZE(pmig_hooks);
 	hold->net = get_net(current->nsproxy->net_ns);
 	if (nf_register_net_hooks(hold->net, hold->hooks, hold->hook_count)) {
 		/* Packets may have passed the first hooks. */
