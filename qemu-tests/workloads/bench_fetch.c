@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: GPL-2.0 */
 /*
  * How long 4 KiB take that one process asks another for by TCP, over the same network as the pages of a benchmark's victim, and at the same
- * time. The one who asks goes before all others, as the victim does. LOG.turns is as the victim's.
+ * time. Both go before all others, as the victim does and who answers it. LOG.turns is as the victim's.
  */
 #include "check.h"
 #include <arpa/inet.h>
@@ -37,12 +37,12 @@ int main(int argc, char **argv)
 	CHECK_CALL("bind", bind(listener, (struct sockaddr *)&address, length));
 	CHECK_CALL("listen", listen(listener, 1));
 	CHECK_CALL("getsockname", getsockname(listener, (struct sockaddr *)&address, &length));
+	CHECK_CALL("sched_setscheduler", sched_setscheduler(0, SCHED_FIFO, &(struct sched_param){ .sched_priority = 1 }));
 	if (!CHECK_CALL("fork", fork()))
 		serve(listener);
 	fd = CHECK_CALL("socket", socket(AF_INET, SOCK_STREAM, 0));
 	CHECK_CALL("connect", connect(fd, (struct sockaddr *)&address, length));
 	CHECK_CALL("setsockopt", setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &(int){ 1 }, sizeof(int)));
-	CHECK_CALL("sched_setscheduler", sched_setscheduler(0, SCHED_FIFO, &(struct sched_param){ .sched_priority = 1 }));
 	check_ready();
 	do {
 		struct turn turn = { .begin = check_clock(CLOCK_REALTIME) };

@@ -32,6 +32,8 @@ use crate::agent::Supply;
 use crate::kernel::Kernel;
 use crate::kernel::KernelError;
 use crate::restore::Ahead;
+use crate::sys::process;
+use crate::sys::process::Scheduling;
 use crate::sys::userfaultfd;
 use crate::transport::Connection;
 use nix::poll::poll;
@@ -40,8 +42,10 @@ use nix::poll::PollFlags;
 use nix::poll::PollTimeout;
 use nix::sys::eventfd::EfdFlags;
 use nix::sys::eventfd::EventFd;
+use request::Line;
 use state::Chunk;
 use state::State;
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io;
@@ -59,7 +63,11 @@ use std::time::Duration;
 
 /// How many connections a supplier needs: one for threads that wait, and one for the rest.
 pub const LINES: usize = 2;
-/// How much is brought with a page that somebody waits for: what lies around it is often needed next. Bytes.
+/// How much is put into its place at a time, bytes. Nobody hears meanwhile who waits.
+const SLICE: u64 = 32 << 10;
+/// How often it is looked whether something is still missing while nothing can be brought.
+const IDLE: Duration = Duration::from_millis(200);
+/// How much is brought with a page that somebody waits for who has just needed one near it, bytes.
 const AROUND: u64 = 64 << 10;
 /// How many requests are under way at a time, and for how much: what was written to while the rest was sent lies in many small pieces.
 const DEPTH: usize = 64;
@@ -71,6 +79,21 @@ const PAUSE: Duration = Duration::from_millis(1);
 /// How often it is tried again to put memory there before it is fetched anew. A program that changes its mappings all the time would
 /// otherwise wait for what is fetched again and again.
 const PATIENCE: usize = 1000;
+
+/// Lets the calling thread go before all ordinary ones, even while these are in the kernel: it only works when a thread of a process waits
+/// for it, and would wait itself for those that copy the rest of the memory.
+fn hurry() {
+    let first = Scheduling {
+        policy: libc::SCHED_FIFO as u32,
+        reset_on_fork: true,
+        nice: 0,
+        priority: 1,
+        deadline: None,
+    };
+    if let Err(error) = process::set_scheduling(0, first) {
+        tracing::debug!(%error, "threads wait longer for their pages");
+    }
+}
 
 /// What both threads of a supplier have.
 #[derive(Debug)]
@@ -96,53 +119,44 @@ impl Shared {
     }
 
     /// Brings `chunks`, from the source by `line` if one of them is there. Tries so often to put each of them where it belongs.
-    fn fetch(
-        &self,
-        chunks: &[Chunk],
-        line: &mut Option<Box<dyn Connection>>,
-        tries: usize,
-    ) -> io::Result<bool> {
-        let missing = || io::Error::from(io::ErrorKind::NotConnected);
-        let remote = || chunks.iter().filter(|one| !one.piece.is_here);
-        for one in remote() {
-            let line = line.as_mut().ok_or_else(missing)?;
-            request::ask(line.as_mut(), one.whose, &one.source())?;
+    fn fetch(&self, chunks: &[Chunk], line: &mut Option<Line>, tries: usize) -> io::Result<bool> {
+        let remote = chunks.iter().filter(|one| !one.piece.is_here);
+        let remote: Vec<_> = remote.map(|one| (one.whose, one.source())).collect();
+        if let Some(line) = line {
+            line.ask(&remote)?;
         }
         let mut is_done = true;
         for one in chunks {
-            let source = one.source();
-            let bytes = match one.piece.is_here {
-                true => self.store.read(one.whose, &source)?,
-                false => {
-                    let line = line.as_mut().ok_or_else(missing)?;
-                    request::hear(line.as_mut(), &source)?
-                }
+            let bytes = match (one.piece.is_here, line.as_mut()) {
+                (true, _) => Cow::from(self.store.read(one.whose, &one.source())?),
+                (false, Some(line)) => line.hear(&one.source())?.into(),
+                (false, None) => return Err(io::ErrorKind::NotConnected.into()),
             };
-            let mut left = tries;
-            while !self.state().deliver(one, &bytes, &self.store) {
-                left -= 1;
-                if left == 0 {
-                    is_done = false;
-                    break;
-                }
-                thread::sleep(PAUSE);
+            let mut slices = one.slices(SLICE).zip(bytes.chunks(SLICE as usize));
+            let is_placed = slices.all(|(slice, bytes)| self.place(&slice, bytes, tries));
+            if is_placed && one.piece.is_here && self.state().is_needless(one) {
+                self.store.free(one.whose, &one.source());
             }
+            is_done &= is_placed;
         }
         Ok(is_done)
     }
 
-    /// The same; a line that has failed is given up.
-    fn bring(
-        &self,
-        chunks: &[Chunk],
-        line: &mut Option<Box<dyn Connection>>,
-        tries: usize,
-    ) -> bool {
+    fn place(&self, chunk: &Chunk, bytes: &[u8], tries: usize) -> bool {
+        (0..tries).any(|number| {
+            if number > 0 {
+                thread::sleep(PAUSE);
+            }
+            self.state().deliver(chunk, bytes)
+        })
+    }
+
+    /// The same as [`Shared::fetch`]; a line that has failed is given up.
+    fn bring(&self, chunks: &[Chunk], line: &mut Option<Line>, tries: usize) -> bool {
         let fetched = self.fetch(chunks, line, tries);
         fetched.unwrap_or_else(|error| {
-            if let Some(line) = line.take() {
+            if line.take().is_some() {
                 tracing::warn!(%error, "processes wait for memory until the source is there again");
-                line.shutdown();
             } else {
                 tracing::error!(%error, "memory that has come cannot be read");
             }
@@ -152,64 +166,67 @@ impl Shared {
 
     /// Answers threads that wait for pages, until the end.
     fn answer(&self) {
+        hurry();
         let mut waiting: BTreeSet<(usize, u64)> = BTreeSet::new();
-        let mut line = None;
-        loop {
-            let watches = match self.state().watches() {
-                Some(watches) => watches,
-                None => return,
-            };
-            let all = watches.iter().map(|one| one.as_fd());
+        let (mut line, mut is_hindered) = (None, false);
+        let mut watches = self.state().watches();
+        while let Some(files) = &watches {
+            let all = files.iter().map(|one| one.as_fd());
             let all = all.chain([self.bell.as_fd()]);
             let mut all: Vec<PollFd<'_>> =
                 all.map(|one| PollFd::new(one, PollFlags::POLLIN)).collect();
-            if let Err(error) = poll(&mut all, PollTimeout::NONE) {
+            let limit = is_hindered.then_some(PAUSE.as_millis() as u8);
+            if let Err(error) = poll(&mut all, PollTimeout::from(limit)) {
                 tracing::debug!(%error, "poll");
             }
-            // What it was rung for is looked at now.
-            let _ = self.bell.read();
+            if all.last().and_then(PollFd::any) != Some(false) {
+                // What it was rung for is looked at now.
+                let _ = self.bell.read();
+            }
             let mut state = self.state();
             state.hear(&mut waiting);
-            let mut wanted = Vec::new();
-            waiting.retain(|(memory, address)| match state.around(*memory, *address) {
-                None => !state.fill_with_zeros(*memory, *address),
-                Some(chunk) => {
-                    if !wanted.contains(&chunk) {
-                        wanted.push(chunk);
-                    }
-                    true
+            watches = state.watches();
+            line = line.or_else(|| Some(Line::new(state.take_line()?, true)));
+            let mut wanted: Vec<Chunk> = Vec::new();
+            is_hindered = false;
+            waiting.retain(|(memory, address)| {
+                if wanted.iter().any(|one| one.has(*memory, *address)) {
+                    return true;
                 }
+                let Some(chunk) = state.around(*memory, *address) else {
+                    let waits = !state.fill_with_zeros(*memory, *address);
+                    is_hindered |= waits;
+                    return waits;
+                };
+                wanted.extend(Some(chunk).filter(|one| one.piece.is_here || line.is_some()));
+                true
             });
-            line = line.or_else(|| state.take_line());
             drop(state);
-            let has_line = line.is_some();
-            wanted.retain(|one| one.piece.is_here || has_line);
             for some in wanted.chunks(DEPTH) {
                 // Once: what has changed is heard by this thread.
-                self.bring(some, &mut line, 1);
-            }
-            if !wanted.is_empty() {
-                // Whoever still waits is looked at again.
-                let _ = self.bell.write(1);
-                self.changed.notify_all();
+                match self.bring(some, &mut line, 1) {
+                    true => waiting.retain(|(of, at)| !some.iter().any(|one| one.has(*of, *at))),
+                    false => is_hindered = true,
+                }
             }
         }
     }
 
     /// Brings everything, until nothing is missing.
     fn push(&self) {
-        let mut line: Option<Box<dyn Connection>> = None;
+        let mut line = None;
         let mut state = self.state();
         while !state.is_over() {
-            line = line.or_else(|| state.take_line());
+            line = line.or_else(|| Some(Line::new(state.take_line()?, false)));
             let chunks = state.next(line.is_some());
             if chunks.is_empty() {
                 if state.is_complete() {
                     state.finish();
                     break;
                 }
-                let woken = self.changed.wait(state);
-                state = woken.unwrap_or_else(PoisonError::into_inner);
+                // The processes may get the rest by waiting for it, give it up, or end.
+                let woken = self.changed.wait_timeout(state, IDLE);
+                (state, _) = woken.unwrap_or_else(PoisonError::into_inner);
                 continue;
             }
             drop(state);

@@ -2,6 +2,7 @@
 //! How pages are asked for, and how they come. Whoever asks sends a [`PageRequest`]; the answer is a stream of pages as in
 //! [`pmig_wire::pages`], without those of zeros. Requests may follow each other at once, and are answered in their order.
 
+use super::hurry;
 use crate::host::tree::first_alive;
 use crate::sys::memory::SpareMemory;
 use crate::transport::Connection;
@@ -11,10 +12,15 @@ use pmig_wire::pages::PageRequest;
 use pmig_wire::pages::MAX_PAGES;
 use pmig_wire::pages::PAGE_MAGIC;
 use pmig_wire::pages::REQUEST_MAGIC;
+use pmig_wire::pages::URGENT_MAGIC;
 use pmig_wire::PAGE_SIZE;
 use std::collections::HashMap;
 use std::fs::File;
 use std::io;
+use std::io::BufReader;
+use std::io::BufWriter;
+use std::io::Read;
+use std::io::Write;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::sync::atomic::AtomicU64;
@@ -24,6 +30,8 @@ use zerocopy::IntoBytes;
 
 /// The most bytes of one request.
 pub(super) const MOST: u64 = MAX_PAGES as u64 * PAGE_SIZE;
+/// An answer of up to so many bytes is written, and read, by one call.
+const SMALL: usize = 8 << 10;
 /// Parts of a sample, and the length of each, bytes.
 const SAMPLES: usize = 16;
 const SAMPLE: usize = 64 << 10;
@@ -32,37 +40,83 @@ fn odd(text: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, text)
 }
 
-/// Asks for at most [`MOST`] bytes of the process `pid`.
-pub(super) fn ask(to: &mut dyn Connection, pid: u32, range: &Range<u64>) -> io::Result<()> {
-    let request = PageRequest {
-        magic: REQUEST_MAGIC.into(),
-        pid: pid.into(),
-        start: range.start.into(),
-        end: range.end.into(),
-    };
-    to.write_all(request.as_bytes())
+/// A connection on which pages are asked for.
+#[derive(Debug)]
+pub(super) struct Line {
+    connection: BufReader<Box<dyn Connection>>,
+    /// Threads wait for them.
+    is_urgent: bool,
+    /// The last answer.
+    bytes: Vec<u8>,
 }
 
-/// Reads the answer.
-pub(super) fn hear(from: &mut dyn Connection, range: &Range<u64>) -> io::Result<Vec<u8>> {
-    let mut all = vec![0; range.end.saturating_sub(range.start) as usize];
-    loop {
-        let mut header = PageHeader::new_zeroed();
-        from.read_exact(header.as_mut_bytes())?;
-        if header.magic.get() != PAGE_MAGIC {
-            return Err(odd("the stream has lost its place"));
+impl Line {
+    pub(super) fn new(connection: Box<dyn Connection>, is_urgent: bool) -> Self {
+        Self {
+            connection: BufReader::with_capacity(SMALL, connection),
+            is_urgent,
+            bytes: Vec::new(),
         }
-        let pages = u64::from(header.pages.get());
-        if pages == 0 {
-            return Ok(all);
-        }
-        let place = header.address.get().checked_sub(range.start);
-        let part = place.and_then(|place| {
-            let end = place.checked_add(pages.checked_mul(PAGE_SIZE)?)?;
-            all.get_mut(usize::try_from(place).ok()?..usize::try_from(end).ok()?)
-        });
-        from.read_exact(part.ok_or_else(|| odd("nobody has asked for these pages"))?)?;
     }
+
+    /// Asks for parts of the memory of processes, by their PIDs; each of at most [`MOST`] bytes.
+    pub(super) fn ask(&mut self, parts: &[(u32, Range<u64>)]) -> io::Result<()> {
+        let magic = if self.is_urgent {
+            URGENT_MAGIC
+        } else {
+            REQUEST_MAGIC
+        };
+        let request = |(pid, range): &(u32, Range<u64>)| PageRequest {
+            magic: magic.into(),
+            pid: (*pid).into(),
+            start: range.start.into(),
+            end: range.end.into(),
+        };
+        let all: Vec<PageRequest> = parts.iter().map(request).collect();
+        self.connection.get_mut().write_all(all.as_bytes())
+    }
+
+    /// Reads the next answer, which is for `range`.
+    pub(super) fn hear(&mut self, range: &Range<u64>) -> io::Result<&[u8]> {
+        let all = room(&mut self.bytes, range);
+        let (mut rest, mut next) = (&mut *all, range.start);
+        loop {
+            let mut header = PageHeader::new_zeroed();
+            self.connection.read_exact(header.as_mut_bytes())?;
+            if header.magic.get() != PAGE_MAGIC {
+                return Err(odd("the stream has lost its place"));
+            }
+            let (start, length) = (
+                header.address.get(),
+                u64::from(header.pages.get()) * PAGE_SIZE,
+            );
+            if length == 0 {
+                rest.fill(0);
+                return Ok(all);
+            }
+            if start < next || start.saturating_add(length) > range.end {
+                return Err(odd("nobody has asked for these pages"));
+            }
+            let (zeros, behind) = rest.split_at_mut((start - next) as usize);
+            let (pages, behind) = behind.split_at_mut(length as usize);
+            zeros.fill(0);
+            self.connection.read_exact(pages)?;
+            (rest, next) = (behind, start + length);
+        }
+    }
+}
+
+impl Drop for Line {
+    fn drop(&mut self) {
+        self.connection.get_ref().shutdown();
+    }
+}
+
+/// As much of a buffer as these pages need, with whatever was in it: to make a new one costs more than to fill it.
+fn room<'a>(buffer: &'a mut Vec<u8>, pages: &Range<u64>) -> &'a mut [u8] {
+    let length = pages.end.saturating_sub(pages.start) as usize;
+    buffer.resize(length.max(buffer.len()), 0);
+    buffer.split_at_mut(length).0
 }
 
 /// Memory of processes, by their PIDs on this host: `/proc/PID/mem`, because `process_vm_readv(2)` pins pages, and what a process shares
@@ -127,31 +181,38 @@ impl Memory {
         connection: &mut dyn Connection,
         sent: &AtomicU64,
     ) -> io::Result<()> {
+        let mut connection = BufWriter::with_capacity(SMALL, connection);
+        let (mut buffer, mut hurries) = (Vec::new(), false);
         loop {
             let mut request = PageRequest::new_zeroed();
-            match connection.read_exact(request.as_mut_bytes()) {
+            match connection.get_mut().read_exact(request.as_mut_bytes()) {
                 Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(()),
                 other => other?,
             }
             let range = request.start.get()..request.end.get();
             let length = range.end.saturating_sub(range.start);
-            let is_good = request.magic.get() == REQUEST_MAGIC
+            let is_good = [REQUEST_MAGIC, URGENT_MAGIC].contains(&request.magic.get())
                 && (1..=MOST).contains(&length)
                 && range.start % PAGE_SIZE == 0
                 && length % PAGE_SIZE == 0;
             if !is_good {
                 return Err(odd("somebody asks for what nobody has"));
             }
-            let mut bytes = vec![0; length as usize];
-            self.read(request.pid.get(), &mut bytes, range.start)?;
-            let count = answer(connection, range.start, &bytes)?;
+            if request.magic.get() == URGENT_MAGIC && !hurries {
+                hurries = true;
+                hurry();
+            }
+            let bytes = room(&mut buffer, &range);
+            self.read(request.pid.get(), bytes, range.start)?;
+            let count = answer(&mut connection, range.start, bytes)?;
+            connection.flush()?;
             sent.fetch_add(count, Ordering::Relaxed);
         }
     }
 }
 
 /// Sends pages that are not zeros. Returns how many bytes that were.
-fn answer(to: &mut dyn Connection, start: u64, bytes: &[u8]) -> io::Result<u64> {
+fn answer(to: &mut dyn Write, start: u64, bytes: &[u8]) -> io::Result<u64> {
     let mut count = size_of::<PageHeader>() as u64;
     let page = PAGE_SIZE as usize;
     let has_content = |page: &[u8]| page.iter().any(|byte| *byte != 0);
@@ -183,12 +244,12 @@ mod tests {
     use std::time::Duration;
 
     /// Lets somebody ask for memory of this process; gives what the server says at the end.
-    fn asked(ask: impl FnOnce(&mut dyn Connection)) -> (io::Result<()>, u64) {
+    fn asked(ask: impl FnOnce(&mut Line)) -> (io::Result<()>, u64) {
         let network = Network::default();
         let listener = network.listen("source");
         let source = PeerAddress::parse("source", 1).expect("a name");
         let transport = network.transport("destination");
-        let mut client = transport
+        let client = transport
             .connect(&source, Duration::ZERO)
             .expect("connected");
         let server = listener.accept(Duration::from_secs(5)).expect("accepted");
@@ -201,8 +262,7 @@ mod tests {
                 server.shutdown();
                 served
             });
-            ask(client.as_mut());
-            client.shutdown();
+            ask(&mut Line::new(client, false));
             (served.join().expect("an end"), sent.load(Ordering::Relaxed))
         })
     }
@@ -220,18 +280,19 @@ mod tests {
         let pid = std::process::id();
         let parts = [
             start..start + 5 * PAGE_SIZE,
-            start + PAGE_SIZE..start + 2 * PAGE_SIZE,
+            // Its zeros come to where the first answer had others.
+            start + 2 * PAGE_SIZE..start + 4 * PAGE_SIZE,
         ];
         let (served, sent) = asked(|client| {
             // Both at once.
-            for part in &parts {
-                ask(client, pid, part).expect("asked");
-            }
+            client
+                .ask(&parts.clone().map(|part| (pid, part)))
+                .expect("asked");
             for part in &parts {
                 let place = first + (part.start - start) as usize;
                 let length = (part.end - part.start) as usize;
-                let heard = hear(client, part).expect("an answer");
-                assert!(heard == bytes[place..place + length]);
+                let heard = client.hear(part).expect("an answer");
+                assert!(*heard == bytes[place..place + length]);
             }
         });
         served.expect("served");
@@ -265,8 +326,8 @@ mod tests {
         ];
         for (pid, range) in odd {
             let (served, sent) = asked(|client| {
-                ask(client, pid, &range).expect("asked");
-                assert!(hear(client, &(0..PAGE_SIZE)).is_err());
+                client.ask(&[(pid, range.clone())]).expect("asked");
+                assert!(client.hear(&(0..PAGE_SIZE)).is_err());
             });
             assert!(served.is_err() && sent == 0, "{pid} {range:x?}");
         }

@@ -17,11 +17,15 @@ use crate::sys::userfaultfd::Event;
 use crate::transport::Connection;
 use pmig_wire::PAGE_SIZE;
 use std::collections::BTreeSet;
+use std::collections::VecDeque;
 use std::fs::File;
 use std::io;
 use std::ops::Range;
 use std::os::fd::AsFd;
 use std::sync::Arc;
+
+/// So many of the last faults are remembered.
+const RECENT: usize = 16;
 
 /// Memory of one process.
 #[derive(Debug)]
@@ -50,6 +54,20 @@ impl Chunk {
     pub(super) fn source(&self) -> Range<u64> {
         let length = self.piece.end.saturating_sub(self.start);
         self.piece.from..self.piece.from.saturating_add(length)
+    }
+
+    /// Its parts of at most `size` bytes.
+    pub(super) fn slices(self, size: u64) -> impl Iterator<Item = Self> {
+        let starts = (self.start..self.piece.end).step_by(size as usize);
+        starts.map(move |start| Self {
+            start,
+            piece: Piece {
+                end: self.piece.end.min(start + size),
+                from: self.piece.from + (start - self.start),
+                ..self.piece
+            },
+            ..self
+        })
     }
 
     /// Whether it has the page at `address`.
@@ -91,14 +109,16 @@ impl Memory {
             let done = match copied.map_err(|error| error.raw_os_error()) {
                 Ok(0) => return Err(Obstacle::Busy),
                 Ok(done) => done as usize,
-                // The process has made a page there itself.
-                Err(Some(libc::EEXIST)) => page,
                 // It lies in several mappings now, or in none.
                 Err(Some(libc::ENOENT)) if part.len() > page => {
                     most = page;
                     continue;
                 }
-                Err(Some(libc::ENOENT)) => page,
+                // Or the process has made a page there itself. Whoever waits looks again, if there is still somebody.
+                Err(Some(libc::ENOENT | libc::EEXIST)) => {
+                    let _ = userfaultfd::wake(self.supply.as_fd(), &(address..address + PAGE_SIZE));
+                    page
+                }
                 Err(Some(libc::ESRCH)) => return Err(Obstacle::Gone),
                 Err(_) => return Err(Obstacle::Busy),
             };
@@ -121,6 +141,8 @@ struct Owner {
 #[derive(Debug, Default)]
 pub(super) struct State {
     memories: Vec<Memory>,
+    /// Where threads have waited last: the place of the memory, and the address.
+    recent: VecDeque<(usize, u64)>,
     /// Connections to the source that nobody uses.
     lines: Vec<Box<dyn Connection>>,
     /// Other handles of all of them.
@@ -132,6 +154,8 @@ pub(super) struct State {
     is_whole: bool,
     /// The processes run.
     is_running: bool,
+    /// One of them has moved a mapping.
+    has_moved: bool,
     is_over: bool,
 }
 
@@ -225,6 +249,7 @@ impl State {
                 return self.keep_rest().map_err(io::Error::other);
             }
             Event::Move { from, to, length } => {
+                self.has_moved = true;
                 memory.pieces.shift(from, to, length);
                 Note::Move {
                     memory: number,
@@ -248,11 +273,19 @@ impl State {
         }
     }
 
-    /// What lacks at an address and around it.
-    pub(super) fn around(&self, memory: usize, address: u64) -> Option<Chunk> {
+    /// What lacks at an address, and around it unless the process seems to jump about: then it would wait for more than it needs.
+    pub(super) fn around(&mut self, memory: usize, address: u64) -> Option<Chunk> {
         let own = self.memories.get(memory)?;
-        let start = address & !(AROUND - 1);
-        let window = start..start.saturating_add(AROUND);
+        let is_near = |(of, at): &(usize, u64)| *of == memory && at.abs_diff(address) <= AROUND;
+        let size = if self.recent.iter().any(is_near) {
+            AROUND
+        } else {
+            PAGE_SIZE
+        };
+        self.recent.truncate(RECENT - 1);
+        self.recent.push_front((memory, address));
+        let start = address & !(size - 1);
+        let window = start..start.saturating_add(size);
         let all = own.pieces.within(&window).into_iter();
         let mut all = all.map(|(start, piece)| Chunk {
             memory,
@@ -324,7 +357,7 @@ impl State {
     }
 
     /// Puts `bytes` where `chunk` still belongs. Returns whether that was possible.
-    pub(super) fn deliver(&mut self, chunk: &Chunk, bytes: &[u8], store: &Ahead) -> bool {
+    pub(super) fn deliver(&mut self, chunk: &Chunk, bytes: &[u8]) -> bool {
         let Some(memory) = self.memories.get_mut(chunk.memory) else {
             return true;
         };
@@ -345,11 +378,13 @@ impl State {
                 }
             }
         }
-        let others = self.memories.iter().filter(|one| one.whose == chunk.whose);
-        if chunk.piece.is_here && others.count() == 1 {
-            store.free(chunk.whose, &chunk.source());
-        }
         true
+    }
+
+    /// Whether these pages are in their place for everybody who is to get them: the process may have made children, or moved some.
+    pub(super) fn is_needless(&self, chunk: &Chunk) -> bool {
+        let others = self.memories.iter().filter(|one| one.whose == chunk.whose);
+        others.count() == 1 && !self.has_moved
     }
 
     /// See [`super::Supplier::keep`].

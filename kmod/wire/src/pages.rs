@@ -89,6 +89,8 @@ impl PageHeader {
 
 /// The first field of a request for pages.
 pub const REQUEST_MAGIC: u32 = 0x676d_5251;
+/// The same of one that a thread waits for. Such have a connection of their own.
+pub const URGENT_MAGIC: u32 = 0x676d_5551;
 
 /// Asks the source for pages of a process that runs on the destination already, at most [`MAX_PAGES`]. The answer is a stream.
 #[derive(
@@ -96,7 +98,7 @@ pub const REQUEST_MAGIC: u32 = 0x676d_5251;
 )]
 #[repr(C)]
 pub struct PageRequest {
-    /// [`REQUEST_MAGIC`].
+    /// [`REQUEST_MAGIC`] or [`URGENT_MAGIC`].
     pub magic: U32,
     /// PID of the frozen process on the source.
     pub pid: U32,
