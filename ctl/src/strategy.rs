@@ -3,11 +3,17 @@
 #![forbid(unsafe_code)]
 
 use crate::proto::StrategyName;
+use std::time::Duration;
 
 /// From so many bytes on, memory takes longer to be sent than it takes to watch who writes to it.
 pub const WORTHWHILE: u64 = 16 << 20;
-/// So much is sent while processes stand still rather than let them depend on two hosts, bytes.
+/// So much is sent while processes stand still rather than let them depend on two hosts, bytes, as long as nothing is known of the link.
 const BEARABLE: u64 = 64 << 20;
+/// Afterwards it is what the link carries in this time.
+const BEARABLE_TIME: Duration = Duration::from_millis(250);
+/// The most connections that carry pages side by side, and how many do unless the user says so.
+pub const MAX_STREAMS: u8 = 16;
+const USUAL_STREAMS: u64 = 4;
 
 /// A way to move the memory of processes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,14 +72,40 @@ pub const FLUSH: Strategy = Strategy {
     ..HYBRID
 };
 
-/// The one that is wanted for processes with so many bytes in memory.
-pub fn choose(wanted: StrategyName, bytes: u64) -> Strategy {
+impl Strategy {
+    /// The same for a link that carries `rate` bytes a second, and processes that may stand still for `downtime`. One that always or never
+    /// leaves memory behind stays as it is.
+    pub fn for_link(self, rate: f64, downtime: Option<Duration>) -> Self {
+        // The rest of it is for all else than memory.
+        let time = downtime.map_or(BEARABLE_TIME, |all| BEARABLE_TIME.min(all / 3));
+        let bearable = (rate * time.as_secs_f64()) as u64;
+        let leaves_behind = self
+            .leaves_behind
+            .map(|least| if least == 0 { 0 } else { bearable });
+        Self {
+            leaves_behind,
+            ..self
+        }
+    }
+}
+
+/// On how many connections so many bytes of memory go: each needs a processor, and has to be worth its handshake.
+pub fn streams(bytes: u64) -> u8 {
+    let wanted = (bytes / WORTHWHILE).min(USUAL_STREAMS) as usize;
+    match wanted {
+        0 | 1 => 1,
+        _ => std::thread::available_parallelism().map_or(1, |all| all.get().min(wanted) as u8),
+    }
+}
+
+/// The one that is wanted for processes with so many bytes in memory, which may have to keep to a `downtime`.
+pub fn choose(wanted: StrategyName, bytes: u64, downtime: Option<Duration>) -> Strategy {
     match wanted {
         StrategyName::PreCopy => PRE_COPY,
         StrategyName::PostCopy => POST_COPY,
         StrategyName::Hybrid => HYBRID,
         StrategyName::Flush => FLUSH,
-        StrategyName::Auto if bytes >= WORTHWHILE => Strategy {
+        StrategyName::Auto if bytes >= WORTHWHILE || downtime.is_some() => Strategy {
             leaves_behind: Some(BEARABLE),
             ..HYBRID
         },
@@ -87,7 +119,7 @@ mod tests {
 
     #[test]
     fn little_memory_is_not_sent_ahead_unless_wanted() {
-        let chosen = |wanted, bytes| choose(wanted, bytes);
+        let chosen = |wanted, bytes| choose(wanted, bytes, None);
         assert_eq!(chosen(StrategyName::Auto, WORTHWHILE - 1), STOP_AND_COPY);
         assert_eq!(chosen(StrategyName::Auto, WORTHWHILE).name, "hybrid");
         assert_eq!(chosen(StrategyName::PreCopy, 0), PRE_COPY);
@@ -95,8 +127,19 @@ mod tests {
     }
 
     #[test]
+    fn what_is_bearable_depends_on_the_link_and_the_limit() {
+        let limit = Some(Duration::from_millis(375));
+        let auto = choose(StrategyName::Auto, 0, limit);
+        assert_eq!(auto.for_link(4e6, None).leaves_behind, Some(1_000_000));
+        assert_eq!(auto.for_link(4e6, limit).leaves_behind, Some(500_000));
+        for fixed in [PRE_COPY, HYBRID] {
+            assert_eq!(fixed.for_link(4e6, limit), fixed);
+        }
+    }
+
+    #[test]
     fn processes_depend_on_two_hosts_only_if_that_is_wanted_or_pays() {
-        let leaves = |wanted| choose(wanted, WORTHWHILE).leaves_behind;
+        let leaves = |wanted| choose(wanted, WORTHWHILE, None).leaves_behind;
         assert_eq!(leaves(StrategyName::PreCopy), None);
         assert_eq!(leaves(StrategyName::Hybrid), Some(0));
         assert_eq!(leaves(StrategyName::Auto), Some(BEARABLE));

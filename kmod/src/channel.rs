@@ -160,7 +160,7 @@ fn memory(task: &Task) -> Result<Mm, Failure> {
 }
 
 fn send_pages(request: &Request<'_>) -> Result<Job, Failure> {
-    let session = session(request)?;
+    let session = any_session(request)?;
     let task = task(request)?;
     let is_member = session.inner.lock().member(&task).map(|_| ());
     let runs = match session.role {
@@ -183,7 +183,7 @@ fn send_pages(request: &Request<'_>) -> Result<Job, Failure> {
 }
 
 fn receive_pages(request: &Request<'_>) -> Result<Job, Failure> {
-    let session = session(request)?;
+    let session = any_session(request)?;
     let task = task(request)?;
     if session.role != Role::Destination {
         return Err(Failure::new(

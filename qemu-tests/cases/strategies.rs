@@ -96,6 +96,16 @@ pub(crate) fn cases() -> Vec<Case> {
         )
         .timeout(300),
         Case::new(
+            "x8_streams: memory goes on several connections at a time, and stays where it is if one of them breaks",
+            streams,
+        )
+        .timeout(300),
+        Case::new(
+            "x2_soft_dirty: memory is sent ahead on a host without userfaultfd",
+            soft_dirty,
+        )
+        .timeout(180),
+        Case::new(
             "x2_idle: a program stands still for what it writes to, not for what it has",
             idle_memory,
         )
@@ -402,7 +412,7 @@ fn moved_on(cluster: &Cluster) -> Result<()> {
 const STRATEGIES: [&str; 6] = [
     "pre-copy",
     "post-copy",
-    "hybrid",
+    "hybrid --streams 3",
     STORE,
     "stop-and-copy",
     "auto",
@@ -460,6 +470,44 @@ fn lossy(cluster: &Cluster) -> Result<()> {
         cluster.delay_link(index, 0, 0)?;
     }
     workload.finish(cluster.guest(end?))?;
+    Ok(())
+}
+
+fn streams(cluster: &Cluster) -> Result<()> {
+    // The ports of connections that have carried a megabyte.
+    const BUSY: &str = "ss -HOtin dport = :7788 | grep -E 'bytes_acked:[0-9]{7}' | awk '{ sub(/.*:/, \"\", $4); print $4 }'";
+    let agents = agents(cluster)?.by("pre-copy --streams 3");
+    let node1 = cluster.guest(0);
+    let workload = Workload::start(node1, "bench_victim size=24 processes=5 pause=50")?;
+    cluster.limit_link(0, 10)?;
+    let command = format!(
+        "migrate --strategy stop-and-copy --streams 3 {} node2",
+        workload.pid
+    );
+    let moving = agents.spawn(0, &command)?;
+    node1.wait_until(60, &format!("[ $({BUSY} | wc -l) = 3 ]"))?;
+    node1.run_ok(&format!("ss --kill --tcp sport = :$({BUSY} | head -n 1)"))?;
+    let broken = moving.wait(Duration::from_secs(60))?;
+    cluster.limit_link(0, 0)?;
+    ensure!(!broken.success(), "{broken}");
+    workload.ensure_only_in(cluster, 0)?;
+    workload.wait_for_beat(node1)?;
+    let moved = agents.pmigctl(0, &command)?;
+    ensure!(moved.success(), "{moved}");
+    workload.finish(cluster.guest(1))?;
+    travel_with(cluster, &agents, "x2_writes", &[1])
+}
+
+fn soft_dirty(cluster: &Cluster) -> Result<()> {
+    let agents = agents(cluster)?.by("pre-copy");
+    let node1 = cluster.guest(0);
+    let workload = Workload::start(node1, "x2_writes large=16 rest=4 sleep=20")?;
+    node1.run_ok("mv /dev/userfaultfd /dev/away")?;
+    let report = migrate(cluster, &agents, &workload, 0, 1);
+    node1.run_ok("mv /dev/away /dev/userfaultfd")?;
+    let report: Value = serde_json::from_str(&report?)?;
+    ensure!(report["pages_ahead"].as_u64() > Some(1000), "{report}");
+    workload.finish(cluster.guest(1))?;
     Ok(())
 }
 

@@ -2,6 +2,7 @@
 //! The destination's side of a migration, from the hello to the end.
 
 use super::doubt::Doubt;
+use super::page_link::PageLink;
 use super::peer;
 use super::phases::Phases;
 use super::registry::ActiveGuard;
@@ -42,6 +43,7 @@ use crate::proto::Side;
 use crate::proto::Supplied;
 use crate::proto::TimeReply;
 use crate::proto::TimeRequest;
+use crate::strategy::MAX_STREAMS;
 use crate::supply::Shelf;
 use crate::supply::LINES;
 use crate::transport::Connection;
@@ -181,10 +183,10 @@ impl DestinationRun<'_> {
             return Ok(());
         };
         let (mut vessel, ahead) = self.prepare(&survey, &prepare)?;
-        self.precopy(vessel.as_mut(), ahead)?;
+        let pages = self.precopy(vessel.as_mut(), prepare.streams, ahead)?;
         let captured = self.freeze()?;
         self.capture(vessel.as_mut(), (&captured, &survey.user), prepare.copies)?;
-        self.transfer(vessel.as_mut())?;
+        self.transfer(vessel.as_mut(), pages)?;
         let ready = self.rebuild(vessel)?;
         self.decide(ready)
     }
@@ -267,21 +269,26 @@ impl DestinationRun<'_> {
         })
     }
 
-    /// Takes in memory of processes that run, if some comes.
-    fn precopy(&mut self, vessel: &mut dyn Destination, comes: bool) -> Result<(), Failure> {
+    /// Takes so many connections for pages, and memory of processes that run if some `comes`.
+    fn precopy(
+        &mut self,
+        vessel: &mut dyn Destination,
+        streams: u8,
+        comes: bool,
+    ) -> Result<PageLink, Failure> {
         let (link, active, cancel) = (self.link, self.active, &self.cancel);
-        self.phases.run(Phase::Precopy, |_| {
-            let mut receive = || {
-                let pages = wait_for(&active.pages, cancel)?;
-                let lost = super::system_error("the page connection");
-                let _guard = cancel.guard(pages.as_ref()).map_err(lost)?;
-                vessel.receive_ahead(pages.as_ref())
-            };
+        let mut receive = || {
+            let first = wait_for(&active.pages, cancel)?;
+            let others = (1..streams.min(MAX_STREAMS)).map(|_| wait_for(&active.stripes, cancel));
+            let pages = PageLink::new(first, others, cancel, |all| vessel.use_streams(all))?;
             if comes {
-                let pages = receive().map_err(|failure| reason_or(cancel, failure))?;
+                let pages = vessel.receive_ahead(pages.first.as_ref())?;
                 link.send(&PagesSent { pages })?;
             }
-            Ok(())
+            Ok(pages)
+        };
+        self.phases.run(Phase::Precopy, |_| {
+            receive().map_err(|failure| reason_or(cancel, failure))
         })
     }
 
@@ -323,15 +330,15 @@ impl DestinationRun<'_> {
         })
     }
 
-    fn transfer(&mut self, vessel: &mut dyn Destination) -> Result<PageTotals, Failure> {
+    fn transfer(
+        &mut self,
+        vessel: &mut dyn Destination,
+        pages: PageLink,
+    ) -> Result<PageTotals, Failure> {
         let (link, cancel, active) = (self.link, &self.cancel, self.active);
         let limit = self.agent.options.step_limit;
         let mut receive = || {
-            let pages = wait_for(&active.pages, cancel)?;
-            let _guard = cancel
-                .guard(pages.as_ref())
-                .map_err(super::system_error("the page connection"))?;
-            let totals = vessel.receive_pages(pages.as_ref())?;
+            let totals = vessel.receive_pages(pages.first.as_ref())?;
             let sent: PagesSent = link.receive(limit)?;
             if sent.pages != totals.pages {
                 let message = format!(

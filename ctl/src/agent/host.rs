@@ -7,6 +7,7 @@ mod judgement;
 mod looks;
 mod parked;
 mod source;
+mod streams;
 mod survey;
 
 use super::harvest;
@@ -77,6 +78,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 use std::time::Instant;
+use streams::Streams;
 
 /// How long the kernel may take to give a new network the addresses that it gives by itself.
 const SETTLING: Duration = Duration::from_secs(5);
@@ -318,7 +320,8 @@ impl Machine for HostMachine {
             shelf: None,
             leaves: false,
             watched: Vec::new(),
-            packer: None,
+            streams: Streams::default(),
+            machine: self.clone(),
             ledger: self.copies.as_ref().map(ledger).unwrap_or_default(),
             parting: Parting::new(self.visits.clone()),
         }))
@@ -379,6 +382,7 @@ impl Machine for HostMachine {
             berth,
             copies,
             ahead: Ahead::default(),
+            streams: Streams::default(),
             shelf: None,
             supplier: None,
             moment: Moment::Running,

@@ -117,6 +117,10 @@ pub trait Source: Send + fmt::Debug {
     ) -> Result<u64, Failure> {
         Ok(0)
     }
+    /// Pages go by these connections, side by side. Where one is given later it is the first of them.
+    fn use_streams(&mut self, _connections: &[Box<dyn Connection>]) -> Result<(), Failure> {
+        Ok(())
+    }
     /// Sends memory while the processes run. They are frozen for a moment first. Calls `progress` now and then with what is sent. What they
     /// write to afterwards is sent by [`Source::send_pages`], and all of it if it cannot be noticed.
     fn send_ahead(
@@ -179,7 +183,11 @@ pub trait Destination: fmt::Debug {
     fn has_room(&self, bytes: u64) -> bool;
     /// Memory comes by this way.
     fn use_shelf(&mut self, _shelf: Shelf) {}
-    /// Receives memory that comes before that. Returns the number of pages.
+    /// Pages come by these connections, side by side. Where one is given later it is the first of them.
+    fn use_streams(&mut self, _connections: &[Box<dyn Connection>]) -> Result<(), Failure> {
+        Ok(())
+    }
+    /// Receives memory that comes before the processes are frozen. Returns the number of pages.
     fn receive_ahead(&mut self, connection: &dyn Connection) -> Result<u64, Failure>;
     /// Whether it will run before it has all its memory.
     fn is_supplied(&self) -> bool {

@@ -14,6 +14,7 @@ pub mod fake;
 mod harvest;
 mod host;
 mod machine;
+mod page_link;
 mod peer;
 mod peers;
 mod phases;

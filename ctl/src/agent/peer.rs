@@ -58,7 +58,11 @@ pub(crate) fn greet(
         Purpose::Migrate(_) | Purpose::Inspect | Purpose::Join => {
             silence.saturating_mul(FACTS_PATIENCE)
         }
-        Purpose::Copies(_) | Purpose::Pages(_) | Purpose::Memory(_) | Purpose::Query(_) => silence,
+        Purpose::Copies(_)
+        | Purpose::Pages(_)
+        | Purpose::Stripes(_)
+        | Purpose::Memory(_)
+        | Purpose::Query(_) => silence,
     };
     connection
         .set_read_timeout(Some(limit))

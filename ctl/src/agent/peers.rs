@@ -142,6 +142,7 @@ fn answer(agent: &Agent, mut connection: Box<dyn Connection>) -> Result<(), Fail
         Purpose::Migrate(migration) => take_in(agent, connection, &hello, migration),
         Purpose::Copies(migration) => deliver(agent, connection, migration, Carries::Copies),
         Purpose::Pages(migration) => deliver(agent, connection, migration, Carries::Pages),
+        Purpose::Stripes(migration) => deliver(agent, connection, migration, Carries::Stripes),
         Purpose::Memory(migration) => deliver(agent, connection, migration, Carries::Memory),
         Purpose::Query(migration) => settle(agent, connection, migration),
         Purpose::Inspect => {
@@ -238,7 +239,7 @@ fn deliver(
         .wait_for_ever()
         .map_err(super::system_error("the page connection"))?;
     let rest = match carries {
-        Carries::Copies | Carries::Pages => Some(connection),
+        Carries::Copies | Carries::Pages | Carries::Stripes => Some(connection),
         Carries::Memory => agent.supplies.connect(migration, connection),
     };
     rest.map_or(Ok(()), |connection| {

@@ -7,6 +7,7 @@ use crate::proto::Failure;
 use crate::proto::FailureCode;
 use crate::proto::MigrationId;
 use crate::proto::Role;
+use crate::strategy::MAX_STREAMS;
 use crate::supply::LINES;
 use crate::transport::Connection;
 use std::collections::HashMap;
@@ -45,6 +46,7 @@ struct Active {
     cancel: Cancel,
     copies: SyncSender<Box<dyn Connection>>,
     pages: SyncSender<Box<dyn Connection>>,
+    stripes: SyncSender<Box<dyn Connection>>,
     lines: SyncSender<Box<dyn Connection>>,
 }
 
@@ -55,6 +57,8 @@ pub(crate) enum Carries {
     Copies,
     /// Contents and pages, as far as they are sent before the process runs here.
     Pages,
+    /// More of these pages.
+    Stripes,
     /// Memory that is asked for.
     Memory,
 }
@@ -66,8 +70,10 @@ pub(crate) struct ActiveGuard<'a> {
     key: Key,
     /// The connection for files. It may arrive after the first one for pages.
     pub(crate) copies: Receiver<Box<dyn Connection>>,
-    /// The page connections that arrive for it.
+    /// The first connection for pages.
     pub(crate) pages: Receiver<Box<dyn Connection>>,
+    /// The others.
+    pub(crate) stripes: Receiver<Box<dyn Connection>>,
     /// Those on which memory can be asked for.
     pub(crate) lines: Receiver<Box<dyn Connection>>,
 }
@@ -123,6 +129,7 @@ impl Registry {
         // A source makes no more at a time: whoever does shall not fill this agent's table of descriptors.
         let (copy_sender, copies) = sync_channel(1);
         let (page_sender, pages) = sync_channel(1);
+        let (stripe_sender, stripes) = sync_channel(MAX_STREAMS.into());
         let (line_sender, lines) = sync_channel(LINES);
         let active = Active {
             pid,
@@ -132,6 +139,7 @@ impl Registry {
             cancel,
             copies: copy_sender,
             pages: page_sender,
+            stripes: stripe_sender,
             lines: line_sender,
         };
         inner.active.insert(key, active);
@@ -140,6 +148,7 @@ impl Registry {
             key,
             copies,
             pages,
+            stripes,
             lines,
         })
     }
@@ -185,6 +194,7 @@ impl Registry {
         let to = match carries {
             Carries::Copies => &active.copies,
             Carries::Pages => &active.pages,
+            Carries::Stripes => &active.stripes,
             Carries::Memory => &active.lines,
         };
         to.try_send(connection).map_err(refused)

@@ -3,6 +3,7 @@
 
 mod decision;
 mod hold;
+mod precopy;
 
 use super::peer;
 use super::phases::Observer;
@@ -10,7 +11,6 @@ use super::phases::Phases;
 use super::Agent;
 use super::Cancel;
 use super::Captured;
-use super::Rounds;
 use super::Source;
 use super::Survey;
 use crate::host::Found;
@@ -49,7 +49,6 @@ use pmig_core::obstacle::destination;
 use pmig_core::obstacle::selection;
 use pmig_core::obstacle::source;
 use pmig_core::phase::Phase;
-use std::cell::Cell;
 use std::io;
 use std::net::TcpStream;
 use std::path::Path;
@@ -156,6 +155,8 @@ fn migrate_once(
         phases,
         strategy: strategy::STOP_AND_COPY,
         pid: request.target.pid(),
+        streams: 1,
+        rate: None,
         lines: Vec::new(),
     }
     .run()
@@ -170,6 +171,10 @@ struct SourceRun<'a> {
     address: PeerAddress,
     phases: Phases<'a>,
     strategy: Strategy,
+    /// On how many connections pages go.
+    streams: u8,
+    /// What they have carried, bytes a second, if enough was sent ahead to tell.
+    rate: Option<f64>,
     /// PID of the first process.
     pid: u32,
     /// Connections for memory that may stay until the processes run on the destination. To make them takes time.
@@ -219,7 +224,13 @@ impl SourceRun<'_> {
                 ..self.report()
             });
         }
-        self.strategy = strategy::choose(self.request.strategy, survey.memory_bytes);
+        let bytes = survey.memory_bytes;
+        self.strategy = strategy::choose(self.request.strategy, bytes, self.downtime());
+        let streams = self
+            .request
+            .streams
+            .unwrap_or_else(|| strategy::streams(bytes));
+        self.streams = streams.clamp(1, strategy::MAX_STREAMS);
         let (mut source, copied, has_room) = self.prepare(peer, &survey)?;
         let (ahead, pages) = self.precopy(source.as_mut(), &peer.link, &survey, has_room)?;
         if self.strategy.leaves_behind.is_some() && !self.strategy.needs_store {
@@ -227,7 +238,7 @@ impl SourceRun<'_> {
         }
         let moved = self.hold(source.as_mut()).and_then(|held| {
             let captured = held.captured;
-            let lines = (&peer.link, pages.as_ref());
+            let lines = (&peer.link, pages.first.as_ref());
             let totals =
                 self.transfer(source.as_mut(), lines, &captured, survey.copies.is_some())?;
             let server = self.serve(source.as_ref())?;
@@ -263,6 +274,7 @@ impl SourceRun<'_> {
                 .saturating_add(later),
             pages: totals.pages.saturating_add(ahead.pages),
             pages_ahead: ahead.pages,
+            streams: self.streams,
             zero_pages: totals.zero_pages,
             strategy_reason: self.reason(survey.memory_bytes, &captured),
             notes: ready.notes.iter().map(|note| printable(note)).collect(),
@@ -287,8 +299,10 @@ impl SourceRun<'_> {
             return String::new();
         }
         let missing = captured.memory_bytes.saturating_add(captured.later_bytes);
+        let link = |rate| format!("; the link carries {}/s", HumanBytes(rate as u64));
+        let link = self.rate.map(link).unwrap_or_default();
         format!(
-            "{} in memory, of which {} were missing when it stood still",
+            "{} in memory, of which {} were missing when it stood still{link}",
             HumanBytes(before),
             HumanBytes(missing)
         )
@@ -415,6 +429,7 @@ impl SourceRun<'_> {
                 container: source.container().len() as u64,
                 ahead,
                 store,
+                streams: self.streams,
             })?;
             peer.link.send_records(source.container())?;
             let prepared: Prepared = peer.link.receive(agent.options.step_limit)?;
@@ -437,77 +452,6 @@ impl SourceRun<'_> {
         })
     }
 
-    /// Sends memory while the processes run, if the strategy does that and the destination `has_room`. Then the connection is made on which
-    /// the rest comes.
-    fn precopy(
-        &mut self,
-        source: &mut dyn Source,
-        link: &Link,
-        survey: &Survey,
-        has_room: bool,
-    ) -> Result<(PageTotals, Box<dyn Connection>), Failure> {
-        let (agent, cancel, migration) = (self.agent, self.cancel, self.migration);
-        let address = self.address_of(link);
-        let needs_store = self.strategy.needs_store;
-        if !has_room && self.strategy.sends_ahead && !needs_store {
-            self.strategy = match self.strategy.leaves_behind {
-                Some(_) => strategy::POST_COPY,
-                None => strategy::STOP_AND_COPY,
-            };
-        }
-        let deadline = self.freeze_deadline();
-        let slows_down = self.strategy.slows_down;
-        self.phases.run(Phase::Precopy, |phases| {
-            let connect = || connect_for(agent, &address, Purpose::Pages(migration), cancel);
-            if !has_room && !needs_store {
-                return Ok((PageTotals::default(), connect()?));
-            }
-            let mut send = || {
-                let pages = match needs_store {
-                    true => None,
-                    false => Some(connect()?),
-                };
-                let lost = super::system_error("the page connection");
-                let guard = pages.as_deref().map(|pages| cancel.guard(pages));
-                let _guard = guard.transpose().map_err(lost)?;
-                let last = Cell::new((0, Instant::now()));
-                let begun = |number, bytes| {
-                    let (before, since) = last.replace((bytes, Instant::now()));
-                    let rate = before as f64 / since.elapsed().as_secs_f64();
-                    phases.report(Progress::Round {
-                        number,
-                        bytes,
-                        downtime_ms: (rate > 0.0).then(|| (bytes as f64 / rate * 1e3) as u64),
-                    });
-                };
-                let rounds = Rounds {
-                    connection: pages.as_deref(),
-                    begun: &begun,
-                    cancel,
-                    deadline,
-                    slows_down,
-                };
-                let total = survey.memory_bytes;
-                let mut progress = |sent: PageTotals| {
-                    let done = sent.bytes.min(total);
-                    phases.report(Progress::Bytes { done, total });
-                };
-                source.send_ahead(&rounds, &mut progress)
-            };
-            let sent = send().map_err(|failure| reason_or(cancel, failure))?;
-            if needs_store {
-                return Ok((sent, connect()?));
-            }
-            // The processes need not stand still for what is on its way.
-            let come: PagesSent = link.receive(agent.options.step_limit)?;
-            if come.pages != sent.pages {
-                tracing::info!("the destination had no room for memory that was sent ahead");
-                source.forget_ahead();
-            }
-            Ok((sent, connect()?))
-        })
-    }
-
     fn transfer(
         &mut self,
         source: &mut dyn Source,
@@ -526,8 +470,6 @@ impl SourceRun<'_> {
             if copies {
                 source.want(&peer::receive_wanted(agent, link)?)?;
             }
-            let lost = super::system_error("the page connection");
-            let _guard = cancel.guard(pages).map_err(&lost)?;
             let total = captured.memory_bytes;
             let mut progress = |sent: PageTotals| {
                 phases.report(Progress::Bytes {

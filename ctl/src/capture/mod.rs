@@ -40,6 +40,7 @@ mod placement;
 mod polling;
 mod remnants;
 mod rounds;
+mod soft_dirty;
 mod spaces;
 mod sysv;
 #[cfg(test)]

@@ -4,6 +4,7 @@
 use super::files;
 use super::offers;
 use super::pages;
+use super::soft_dirty;
 use crate::host::tree;
 use crate::image::Image;
 use crate::image::OpenFile;
@@ -63,7 +64,10 @@ pub fn has_unnoticed_writes(tree: &Tree) -> bool {
 pub struct Watched {
     /// PID on this host.
     pub pid: u32,
-    watch: OwnedFd,
+    /// Its userfaultfd; see [`soft_dirty`] for those that have none.
+    watch: Option<OwnedFd>,
+    /// A round has begun.
+    has_begun: bool,
     /// Its parent, whose memory is sent ahead too, runs the same program.
     is_heir: bool,
     /// What was sent at some time, in ascending order.
@@ -123,11 +127,15 @@ fn neighbours(text: &str) -> Vec<Neighbours> {
     all
 }
 
-fn scan(pid: u32, parts: Vec<Range<u64>>, wanted: &Wanted) -> io::Result<Vec<Range<u64>>> {
+pub(super) fn scan(
+    pid: u32,
+    parts: impl IntoIterator<Item = Range<u64>>,
+    wanted: &Wanted,
+) -> io::Result<Vec<Range<u64>>> {
     let mut found = Vec::new();
     // Another program may run in it since the last time.
     let pagemap = File::open(format!("/proc/{pid}/pagemap"))?;
-    for part in pages::join(parts) {
+    for part in pages::join(parts.into_iter().collect()) {
         let scanned = pages::scan_for(&pagemap, part, wanted, &mut found);
         scanned.map_err(|error| io::Error::other(error.to_string()))?;
     }
@@ -163,7 +171,7 @@ fn is_heir(pid: u32, others: &[u32]) -> bool {
 /// The pages of a frozen process that can be sent ahead, if it is moved with `others`.
 pub fn watchable_pages(pid: u32, others: &[u32]) -> io::Result<Vec<Range<u64>>> {
     let all = mappings(pid)?.into_iter().flat_map(|one| one.mappings);
-    let found = scan(pid, all.collect(), &pagemap::OWN)?;
+    let found = scan(pid, all, &pagemap::OWN)?;
     match is_heir(pid, others) {
         true => exclusive(pid, &found),
         false => Ok(found),
@@ -171,12 +179,16 @@ pub fn watchable_pages(pid: u32, others: &[u32]) -> io::Result<Vec<Range<u64>>> 
 }
 
 impl Watched {
-    /// Begins with a process that has made `watch`. `others` are sent ahead too.
-    pub fn new(pid: u32, watch: OwnedFd, others: &[u32]) -> io::Result<Self> {
-        userfaultfd::begin_watching(watch.as_fd())?;
+    /// Begins with a frozen process, and the userfaultfd that it has made if it could. `others` are sent ahead too.
+    pub fn new(pid: u32, watch: Option<OwnedFd>, others: &[u32]) -> io::Result<Self> {
+        match &watch {
+            Some(watch) => userfaultfd::begin_watching(watch.as_fd())?,
+            None => soft_dirty::clear(pid)?,
+        }
         Ok(Self {
             pid,
             watch,
+            has_begun: false,
             is_heir: is_heir(pid, others),
             sent: Vec::new(),
         })
@@ -197,7 +209,10 @@ impl Watched {
     /// The process may change them at any time, and what is watched is apart from what is not: where a mapping ended a moment ago there may
     /// be the middle of another one, which `mremap(2)` would not take for one any more. So all are watched that are in the same room.
     fn mappings(&self) -> io::Result<Vec<Range<u64>>> {
-        let watch = |part: &Range<u64>| userfaultfd::watch(self.watch.as_fd(), part).is_ok();
+        let watch = |part: &Range<u64>| {
+            let own = self.watch.as_ref();
+            own.is_none_or(|own| userfaultfd::watch(own.as_fd(), part).is_ok())
+        };
         let mut found = Vec::new();
         for one in mappings(self.pid)? {
             let is_whole = watch(&one.room);
@@ -207,15 +222,45 @@ impl Watched {
         Ok(found)
     }
 
+    /// What says of a page that nobody has written to it since the round began.
+    fn clean(&self) -> &'static Wanted {
+        self.watch
+            .as_ref()
+            .map_or(&soft_dirty::CLEAN, |_| &UNWRITTEN)
+    }
+
+    /// Those of some pages of this round, in ascending order, that are still worth being sent. The others have been written to again
+    /// already, and would be sent once more.
+    pub fn unwritten(&mut self, all: &[PageRange]) -> Vec<PageRange> {
+        let ends = all.first().zip(all.last());
+        let span = ends.map(|(first, last)| first.start.get()..last.end.get());
+        let clean = scan(self.pid, span, self.clean()).unwrap_or_default();
+        let written: Vec<PageRange> = pages::outside(all, &clean)
+            .iter()
+            .map(pages::wire)
+            .collect();
+        self.forget(&written);
+        let rest = clean.iter().flat_map(|part| pages::within(all, part));
+        rest.map(|part| pages::wire(&part)).collect()
+    }
+
     /// Some of these pages could not be sent.
     pub fn forget(&mut self, pages: &[PageRange]) {
+        if pages.is_empty() {
+            return;
+        }
         let pages: Vec<Range<u64>> = pages.iter().map(pages::range).collect();
         let sent: Vec<PageRange> = self.sent.iter().map(pages::wire).collect();
         self.sent = pages::outside(&sent, &pages);
     }
 
     fn written(&mut self) -> io::Result<Vec<PageRange>> {
-        let found = scan(self.pid, self.mappings()?, &WRITTEN)?;
+        let which = match (&self.watch, std::mem::replace(&mut self.has_begun, true)) {
+            (Some(_), _) => &WRITTEN,
+            (None, false) => &soft_dirty::CLEAN,
+            (None, true) => return Ok(Vec::new()),
+        };
+        let found = scan(self.pid, self.mappings()?, which)?;
         let wanted = match self.is_heir {
             // What a fork has left shared is sent once.
             true => exclusive(self.pid, &found)?,
@@ -229,9 +274,12 @@ impl Watched {
 
     /// The pages of the frozen process that are still what was sent. Nobody watches it any more.
     pub fn finish(self) -> Vec<Range<u64>> {
+        if self.watch.is_none() && soft_dirty::ensure_reliable(self.pid).is_err() {
+            return Vec::new();
+        }
         let clean = self
             .mappings()
-            .and_then(|all| scan(self.pid, all, &UNWRITTEN));
+            .and_then(|all| scan(self.pid, all, self.clean()));
         let clean = clean.unwrap_or_default();
         let sent: Vec<PageRange> = self.sent.iter().map(pages::wire).collect();
         let clean = clean.iter().flat_map(|part| pages::within(&sent, part));

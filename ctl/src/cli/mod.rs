@@ -16,6 +16,7 @@ pub use progress::Progress;
 use crate::proto::CopyMode;
 use crate::proto::StrategyName;
 use crate::proto::Target;
+use crate::strategy::MAX_STREAMS;
 use crate::trust;
 use crate::trust::Invitation;
 use clap::error::ErrorKind;
@@ -230,6 +231,9 @@ pub struct MigrateArgs {
     /// Send its memory by way of this directory, which both hosts have (NFS, say): once it runs there, this host may be switched off
     #[arg(long, value_name = "DIR", required_if_eq("strategy", "flush"))]
     pub store: Option<PathBuf>,
+    /// Send its memory on so many connections at a time; otherwise on up to four, if there are processors and memory for them
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=i64::from(MAX_STREAMS)))]
+    pub streams: Option<u8>,
     /// Let the process go on here if it would stand still for longer than this time (`200ms`, `2s`)
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     pub max_downtime: Option<Duration>,

@@ -42,11 +42,12 @@ impl Progress {
         }
     }
 
-    /// So many bytes are sent while the processes run. To send them while they stand still would take `downtime`.
-    pub fn round(&self, number: u32, bytes: u64, downtime: Option<Duration>) {
-        let mut text = format!("round {number}: {}", HumanBytes(bytes));
-        if let Some(downtime) = downtime {
-            text.push_str(&format!(", {} ms if it stopped now", downtime.as_millis()));
+    /// So many bytes are sent while the processes run, over a link that carries `rate` of them a second.
+    fn round(&self, number: u32, bytes: u64, rate: Option<u64>) {
+        let mut text = format!("round {number}: {} dirty", HumanBytes(bytes));
+        if let Some(rate) = rate.filter(|rate| *rate > 0) {
+            let (time, rate) = (bytes.saturating_mul(1000) / rate, HumanBytes(rate));
+            text.push_str(&format!(", {time} ms at {rate}/s if it stopped now"));
         }
         self.phase(&text);
     }
@@ -70,8 +71,8 @@ impl Progress {
             proto::Progress::Round {
                 number,
                 bytes,
-                downtime_ms,
-            } => self.round(number, bytes, downtime_ms.map(Duration::from_millis)),
+                rate,
+            } => self.round(number, bytes, rate),
             proto::Progress::Bytes { done, total } => self.bytes(done, total),
         }
     }
@@ -90,6 +91,8 @@ fn spinner_style() -> ProgressStyle {
 }
 
 fn bar_style() -> ProgressStyle {
-    ProgressStyle::with_template("{prefix}: {msg} {wide_bar} {bytes}/{total_bytes} {elapsed}")
-        .unwrap_or_else(|_| ProgressStyle::default_bar())
+    ProgressStyle::with_template(
+        "{prefix}: {msg} {wide_bar} {bytes}/{total_bytes} {bytes_per_sec} {elapsed}",
+    )
+    .unwrap_or_else(|_| ProgressStyle::default_bar())
 }

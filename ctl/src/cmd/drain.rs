@@ -112,6 +112,7 @@ impl Host for LocalHost {
             timeout_ms: self.timeout_ms,
             store: None,
             max_downtime_ms: None,
+            streams: None,
             user: None,
         };
         let what = if is_dry { "asking for" } else { "moving" };

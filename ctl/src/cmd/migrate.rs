@@ -35,6 +35,7 @@ pub(super) fn run(context: &Context, arguments: &MigrateArgs) -> anyhow::Result<
         store: store.transpose()?,
         timeout_ms: arguments.timeout.map(in_milliseconds),
         max_downtime_ms: arguments.max_downtime.map(in_milliseconds),
+        streams: arguments.streams,
         user: None,
     };
     let progress = cli::Progress::new(
@@ -81,6 +82,7 @@ fn print(report: &MigrationReport) -> io::Result<()> {
             reason => format!(" ({reason})"),
         };
         writeln!(out, "  strategy  {}{reason}", report.strategy)?;
+        writeln!(out, "  streams   {}", report.streams)?;
         for (index, phase) in report.phases.iter().enumerate() {
             let title = if index == 0 { "phases" } else { "" };
             writeln!(

@@ -39,6 +39,8 @@ pub enum Purpose {
     Join,
     /// To carry contents of files before the processes of a migration are frozen.
     Copies(MigrationId),
+    /// To carry pages beside the first such connection.
+    Stripes(MigrationId),
 }
 
 /// Names a journal, and with it what the agent remembers.
@@ -136,6 +138,8 @@ pub struct Prepare {
     pub ahead: u64,
     /// The directory, on both hosts, that memory comes by.
     pub store: Option<PathBuf>,
+    /// On how many connections pages come, at most [`MAX_STREAMS`](crate::strategy::MAX_STREAMS).
+    pub streams: u8,
 }
 body!(Prepare, Prepare);
 

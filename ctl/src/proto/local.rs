@@ -131,6 +131,8 @@ pub struct MigrateRequest {
     pub strategy: StrategyName,
     /// A directory that both hosts have, for [`StrategyName::Flush`].
     pub store: Option<PathBuf>,
+    /// On how many connections pages go; the agent chooses without.
+    pub streams: Option<u8>,
     /// Give up after this time.
     pub timeout_ms: Option<u64>,
     /// Give up if it would stand still for longer than this time.
@@ -163,8 +165,8 @@ pub enum Progress {
         number: u32,
         /// Bytes that are sent now.
         bytes: u64,
-        /// How long it would take to send them while the processes stand still, milliseconds, if that is known.
-        downtime_ms: Option<u64>,
+        /// What the link has carried so far, bytes a second, if that is known.
+        rate: Option<u64>,
     },
     /// Memory that is moved, of what has to be moved.
     Bytes {
@@ -223,6 +225,8 @@ pub struct MigrationReport {
     pub pages: u64,
     /// How many of them were sent while the process ran.
     pub pages_ahead: u64,
+    /// On how many connections they went.
+    pub streams: u8,
     /// Pages that hold only zeros and were not sent.
     pub zero_pages: u64,
     /// How long each phase took on the source.

@@ -27,12 +27,15 @@ use std::os::fd::AsFd;
 use std::os::unix::fs::FileExt;
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::net::UnixStream;
+use std::sync::Mutex;
+use std::sync::MutexGuard;
+use std::sync::PoisonError;
 use std::thread;
 use zerocopy::FromZeros;
 use zerocopy::IntoBytes;
 
-/// After so many bytes it is looked whether this host has still room for them.
-const STEP: u64 = 64 << 20;
+/// After so many bytes of a stream it is looked whether this host has still room for them.
+const STEP: u64 = 16 << 20;
 /// What has to be left for others, bytes.
 const RESERVE: u64 = 64 << 20;
 /// So many files are kept.
@@ -66,16 +69,9 @@ pub fn regions(pid: u32, range: &Range<u64>) -> impl Iterator<Item = (Region, Ra
 #[derive(Debug, Default)]
 pub struct Ahead(HashMap<Region, File>);
 
-/// How far a stream has been taken in.
-struct Intake {
-    /// PID on the source of the process whose pages come.
-    whose: Option<u32>,
-    /// Bytes since it was last looked whether there is room for more.
-    unchecked: u64,
-    /// Pages.
-    count: u64,
-    has_room: bool,
-}
+/// Takes in memory by several streams at a time. It holds none any more once there was no room for some.
+#[derive(Debug)]
+pub struct Intake(Mutex<Option<Ahead>>);
 
 fn odd(text: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, text)
@@ -157,75 +153,6 @@ impl Ahead {
         Ok(())
     }
 
-    /// Takes in all that comes. Returns the number of pages: none if there was no room for them.
-    pub fn receive(&mut self, from: &mut dyn Read) -> Result<u64, VesselError> {
-        let received = self.take(from);
-        received.map_err(VesselError::agent("receive memory of processes that run"))
-    }
-
-    fn take(&mut self, from: &mut dyn Read) -> io::Result<u64> {
-        let mut intake = Intake {
-            whose: None,
-            unchecked: 0,
-            count: 0,
-            has_room: true,
-        };
-        if self.take_frames(from, &mut intake)? == PACKED_MAGIC {
-            let mut rest = unpack(from)?;
-            if self.take_frames(&mut rest, &mut intake)? != PAGE_MAGIC {
-                return Err(odd("the stream is compressed twice"));
-            }
-            // The last bytes of the connection only say that it is complete. They may hold anything else, and without end.
-            if rest.read(&mut [0])? != 0 {
-                return Err(odd("something follows the last page"));
-            }
-        }
-        Ok(intake.count)
-    }
-
-    /// Takes frames until a header says that no others like them follow. Returns its magic number.
-    fn take_frames(&mut self, from: &mut dyn Read, intake: &mut Intake) -> io::Result<u32> {
-        let mut buffer = vec![0; MOST_AT_ONCE as usize];
-        loop {
-            let mut header = PageHeader::new_zeroed();
-            from.read_exact(header.as_mut_bytes())?;
-            let (address, pages) = (header.address.get(), header.pages.get());
-            let magic = header.magic.get();
-            if magic == PACKED_MAGIC {
-                return Ok(magic);
-            }
-            let length = u64::from(pages) * PAGE_SIZE;
-            let is_known = magic == PAGE_MAGIC && pages <= MAX_PAGES;
-            if !is_known || address.saturating_add(length) > END {
-                return Err(odd("the stream has lost its place"));
-            }
-            if pages == 0 {
-                match u32::try_from(address) {
-                    Ok(0) => return Ok(magic),
-                    pid => intake.whose = Some(pid.map_err(|_| odd("there is no such process"))?),
-                }
-                continue;
-            }
-            let pid = intake.whose.filter(|_| address % PAGE_SIZE == 0);
-            let pid = pid.ok_or_else(|| odd("pages are nobody's"))?;
-            let bytes = buffer.get_mut(..length as usize).unwrap_or_default();
-            from.read_exact(bytes)?;
-            intake.unchecked += length;
-            if intake.unchecked > STEP {
-                intake.unchecked = 0;
-                intake.has_room &= self.fits();
-            }
-            intake.has_room = intake.has_room && self.keep(pid, bytes, address).is_ok();
-            if intake.has_room {
-                intake.count += u64::from(pages);
-            } else {
-                // The rest comes all the same.
-                self.0.clear();
-                intake.count = 0;
-            }
-        }
-    }
-
     /// Lets `receive` read a stream of pages of a process from the socket that it gets.
     pub fn give<T>(
         &self,
@@ -259,6 +186,75 @@ impl Ahead {
             }
         }
         to.write_all(PageHeader::new(0, 0).as_bytes())
+    }
+}
+
+impl Intake {
+    /// One that adds to what is `there`.
+    pub fn new(there: Ahead) -> Self {
+        Self(Mutex::new(Some(there)))
+    }
+
+    fn store(&self) -> MutexGuard<'_, Option<Ahead>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// All that has come; none if there was no room for it.
+    pub fn finish(&self) -> Option<Ahead> {
+        self.store().take()
+    }
+
+    /// Takes in all that comes by one stream. Returns the number of pages.
+    pub fn receive(&self, from: &mut dyn Read) -> io::Result<u64> {
+        let mut count = 0;
+        if self.take_frames(from, &mut count)? == PACKED_MAGIC {
+            let mut rest = unpack(from)?;
+            if self.take_frames(&mut rest, &mut count)? != PAGE_MAGIC {
+                return Err(odd("the stream is compressed twice"));
+            }
+            // The last bytes only say that it is complete. They may hold anything else, and without end.
+            if rest.read(&mut [0])? != 0 {
+                return Err(odd("something follows the last page"));
+            }
+        }
+        Ok(count)
+    }
+
+    /// Takes frames, and counts their pages, until a header says that no others like them follow. Returns its magic number.
+    fn take_frames(&self, from: &mut dyn Read, count: &mut u64) -> io::Result<u32> {
+        let mut buffer = vec![0; MOST_AT_ONCE as usize];
+        let mut whose = None;
+        loop {
+            let mut header = PageHeader::new_zeroed();
+            from.read_exact(header.as_mut_bytes())?;
+            let (address, pages) = (header.address.get(), header.pages.get());
+            let magic = header.magic.get();
+            if magic == PACKED_MAGIC {
+                return Ok(magic);
+            }
+            let length = u64::from(pages) * PAGE_SIZE;
+            let is_known = magic == PAGE_MAGIC && pages <= MAX_PAGES;
+            if !is_known || address.saturating_add(length) > END {
+                return Err(odd("the stream has lost its place"));
+            }
+            if pages == 0 {
+                match u32::try_from(address) {
+                    Ok(0) => return Ok(magic),
+                    pid => whose = Some(pid.map_err(|_| odd("there is no such process"))?),
+                }
+                continue;
+            }
+            let pid = whose.filter(|_| address % PAGE_SIZE == 0);
+            let pid = pid.ok_or_else(|| odd("pages are nobody's"))?;
+            let bytes = buffer.get_mut(..length as usize).unwrap_or_default();
+            from.read_exact(bytes)?;
+            *count += u64::from(pages);
+            let is_due = *count * PAGE_SIZE % STEP < length;
+            // Without room the rest comes all the same.
+            self.store().take_if(|store| {
+                is_due && !store.fits() || store.keep(pid, bytes, address).is_err()
+            });
+        }
     }
 }
 
@@ -301,9 +297,10 @@ mod tests {
             (0x6000, &page(4)),
             (0, b""),
         ];
-        let mut ahead = Ahead::default();
-        let received = ahead.receive(&mut stream(&all).as_slice());
+        let intake = Intake::new(Ahead::default());
+        let received = intake.receive(&mut stream(&all).as_slice());
         assert_eq!(received.expect("received"), 4);
+        let ahead = intake.finish().expect("room");
         let wanted = [PageRange {
             start: 0x5000.into(),
             end: 0x7000.into(),
@@ -343,10 +340,12 @@ mod tests {
             &[(7, b""), (END, &page)],
             &[(7, b"")],
         ] {
-            let received = Ahead::default().receive(&mut stream(all).as_slice());
+            let received = Intake::new(Ahead::default()).receive(&mut stream(all).as_slice());
             assert!(received.is_err());
         }
         let garbage = [7; 64];
-        assert!(Ahead::default().receive(&mut garbage.as_slice()).is_err());
+        assert!(Intake::new(Ahead::default())
+            .receive(&mut garbage.as_slice())
+            .is_err());
     }
 }

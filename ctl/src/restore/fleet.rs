@@ -419,7 +419,7 @@ impl Fleet {
         memory::supply(self.node(place)?, image)
     }
 
-    /// Goes on when the pages of a process have arrived: makes those that inherit them.
+    /// Goes on to the next process. The pages of one that [makes others](Fleet::is_maker) have to be there by now.
     pub fn filled(&mut self, tree: &Tree) -> Result<(), VesselError> {
         self.advance(tree)
     }

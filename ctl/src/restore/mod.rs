@@ -111,6 +111,7 @@ use std::time::Duration;
 
 pub use ahead::regions;
 pub use ahead::Ahead;
+pub use ahead::Intake;
 pub use ahead::Region;
 pub use check::available_memory;
 pub use copies::Copies;

@@ -125,6 +125,7 @@ pub(crate) fn request(pid: u32, to: &str) -> MigrateRequest {
         timeout_ms: None,
         store: None,
         max_downtime_ms: None,
+        streams: Some(2),
         user: None,
     }
 }

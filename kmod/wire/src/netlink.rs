@@ -39,7 +39,8 @@ pub enum Command {
     Capture = 7,
     /// Sends the pages in `Ranges` of `Pid` of `Session` on the connected socket `Socket`. Reply: `Pages`, `ZeroPages`,
     /// `Bytes`. With the flag `Last` the end of the stream is sent too. For a source the process may run, and then pages of zeros
-    /// are sent as well, because they may have been something else when they were sent before.
+    /// are sent as well, because they may have been something else when they were sent before. Like the next one it may come from
+    /// another socket than the owner, so that several streams work at the same time.
     SendPages = 8,
     /// Receives pages for the vessel `Pid` of `Session` from the connected socket `Socket` until the stream ends.
     /// Reply: `Pages`, `Bytes`.

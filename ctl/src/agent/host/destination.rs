@@ -7,6 +7,7 @@ use super::hold_back;
 use super::parked::HostParked;
 use super::peer_tree;
 use super::reports;
+use super::streams::Streams;
 use super::HostMachine;
 use crate::agent::machine::Captured;
 use crate::agent::machine::Destination;
@@ -31,6 +32,7 @@ use crate::restore::Ahead;
 use crate::restore::Copies;
 use crate::restore::Fleet;
 use crate::restore::Hull;
+use crate::restore::Intake;
 use crate::restore::Moment;
 use crate::restore::PidPlace;
 use crate::restore::PreparedGroup;
@@ -129,6 +131,8 @@ pub(super) struct HostDestination {
     pub(super) machine: HostMachine,
     pub(super) migration: MigrationId,
     pub(super) options: SpawnOptions,
+    /// What their pages come by. Dropped before the vessels, whose memory these may hold.
+    pub(super) streams: Streams,
     pub(super) berth: Berth,
     pub(super) copies: Copies,
     pub(super) moment: Moment,
@@ -264,6 +268,11 @@ impl Destination for HostDestination {
         self.shelf = Some(shelf);
     }
 
+    fn use_streams(&mut self, connections: &[Box<dyn Connection>]) -> Result<(), Failure> {
+        self.streams = Streams::new(connections, || self.machine.open_outside())?;
+        Ok(())
+    }
+
     fn receive_ahead(&mut self, connection: &dyn Connection) -> Result<u64, Failure> {
         let lost = crate::agent::system_error("the page connection");
         let mut stream = connection.try_clone().map_err(&lost)?;
@@ -271,8 +280,21 @@ impl Destination for HostDestination {
         visits
             .recall(&host, &self.tree, &mut self.ahead, &mut stream)
             .map_err(lost)?;
-        let received = self.ahead.receive(&mut stream);
-        received.map_err(failure(FailureCode::RestoreFailed))
+        let intake = Arc::new(Intake::new(std::mem::take(&mut self.ahead)));
+        let shared = intake.clone();
+        self.streams.begin(move |stream| {
+            let received = shared.receive(&mut stream.connection);
+            Ok(PageTotals {
+                pages: received.map_err(failure(FailureCode::RestoreFailed))?,
+                ..PageTotals::default()
+            })
+        });
+        let pages = self.streams.wait()?.pages;
+        let Some(all) = intake.finish() else {
+            return Ok(0);
+        };
+        self.ahead = all;
+        Ok(pages)
     }
 
     fn is_supplied(&self) -> bool {
@@ -319,8 +341,14 @@ impl Destination for HostDestination {
                 let given = ahead.give(image.host_pid(), &lack.before, &mut receive);
                 given.map_err(&failed)??;
             }
-            let received = kernel.receive_pages(session, pid, connection.socket())?;
-            totals.add(received);
+            self.streams.begin(move |stream| {
+                let socket = stream.connection.socket();
+                Ok(stream.kernel.receive_pages(session, pid, socket)?)
+            });
+            // Others get their pages while the next ones are built.
+            if !lack.is_empty() || self.berth.fleet.is_maker(place) {
+                totals.add(self.streams.wait()?);
+            }
             if !lack.is_empty() {
                 let supply = self.berth.fleet.supply(&self.tree, place);
                 let supply = supply.map_err(&failed)?;
@@ -337,6 +365,7 @@ impl Destination for HostDestination {
             self.berth.fleet.filled(&self.tree).map_err(&failed)?;
             self.berth.enlist()?;
         }
+        totals.add(self.streams.wait()?);
         if !ahead.is_empty() {
             // To free it takes time, for which nobody has to wait.
             std::thread::spawn(move || drop(ahead));

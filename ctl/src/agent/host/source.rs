@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Processes of this host that are being moved away.
 
+mod precopy;
+
 use super::enter;
 use super::failure;
 use super::frozen::Frozen;
@@ -9,7 +11,10 @@ use super::own_tree;
 use super::parked::is_gone;
 use super::parked::HostParked;
 use super::reports;
+use super::streams::Stream;
+use super::streams::Streams;
 use super::view_of;
+use super::HostMachine;
 use crate::agent::machine::Captured;
 use crate::agent::machine::Parked;
 use crate::agent::machine::Rounds;
@@ -35,7 +40,6 @@ use crate::image::ranges;
 use crate::image::Image;
 use crate::image::ServiceImage;
 use crate::image::Tree;
-use crate::kernel::KernelError;
 use crate::kernel::PageTotals;
 use crate::proto::CopyMode;
 use crate::proto::Failure;
@@ -45,45 +49,25 @@ use crate::restore::Ledger;
 use crate::restore::Moment;
 use crate::restore::Outline;
 use crate::restore::Plug;
-use crate::supply::leave_out_known;
-use crate::supply::Known;
 use crate::supply::Memory;
 use crate::supply::Parting;
 use crate::supply::Shelf;
-use crate::sys::userfaultfd;
-use crate::transport::packing_pays;
 use crate::transport::Connection;
-use crate::transport::Packer;
 use pmig_wire::inet::MovedAddress;
 use pmig_wire::inet::OUTSIDE;
-use pmig_wire::pages::PageHeader;
 use pmig_wire::pages::PageRange;
-use pmig_wire::pages::PACKED_MAGIC;
-use pmig_wire::PAGE_SIZE;
 use std::collections::HashMap;
 use std::io;
-use std::io::Write;
 use std::ops::Range;
-use std::os::fd::AsFd;
 use std::time::Duration;
-use std::time::Instant;
-use zerocopy::IntoBytes;
 
 /// Pages are sent in batches of about this size, so that progress can be shown.
 const BATCH_BYTES: u64 = 32 * 1024 * 1024;
-/// How often memory is sent ahead at most, and what is left to the last time, bytes.
-const ROUNDS: u32 = 10;
-const ENOUGH: u64 = 512 * 1024;
-/// After so many bytes it is decided whether it pays to compress the rest.
-const PROBE_BYTES: u64 = 8 * 1024 * 1024;
-/// Processes that write faster than that is sent stand still for so many quarters of the time at most, and for no longer at once than
-/// [`SLOWEST`] such batches take.
-const SLOWEST: usize = 3;
-const SLOW_BATCH_BYTES: u64 = 1024 * 1024;
 
 /// Processes of this host that are being moved away.
 #[derive(Debug)]
 pub(super) struct HostSource {
+    pub(super) machine: HostMachine,
     pub(super) frozen: Frozen,
     pub(super) contents: Vec<Content>,
     pub(super) copies: Option<CopyMode>,
@@ -108,8 +92,8 @@ pub(super) struct HostSource {
     pub(super) shelf: Option<Shelf>,
     /// Those whose memory is sent ahead.
     pub(super) watched: Vec<Watched>,
-    /// Compresses it, from so many sent bytes on, if that pays.
-    pub(super) packer: Option<(Packer, u64)>,
+    /// What their pages go by.
+    pub(super) streams: Streams,
     /// Where it is noted what leaves this host.
     pub(super) ledger: Ledger,
     /// What they see, if that is not what this host sees.
@@ -135,53 +119,17 @@ impl Source for HostSource {
         self.shelf = Some(shelf);
     }
 
+    fn use_streams(&mut self, connections: &[Box<dyn Connection>]) -> Result<(), Failure> {
+        self.streams = Streams::new(connections, || self.machine.open())?;
+        Ok(())
+    }
+
     fn send_ahead(
         &mut self,
         rounds: &Rounds<'_>,
         progress: &mut dyn FnMut(PageTotals),
     ) -> Result<PageTotals, Failure> {
-        let lost = crate::agent::system_error("the page connection");
-        if self.is_watchable {
-            if let Err(error) = self.watch(rounds.deadline) {
-                tracing::info!(%error, "it cannot be noticed who writes to memory, which is sent later");
-                self.watched.clear();
-            }
-            self.thaw()?;
-        }
-        let mut totals = PageTotals::default();
-        let mut last = u64::MAX;
-        let mut slowness = 0;
-        for number in 1..=ROUNDS {
-            // After one that is no shorter than the last, as much is missing as before.
-            let most = match rounds.slows_down {
-                true => u64::MAX,
-                false => last / 4 * 3,
-            };
-            let round = (number, most, slowness);
-            let bytes = self.send_round(rounds, round, &mut totals, progress)?;
-            if bytes < ENOUGH {
-                break;
-            }
-            if bytes > last / 4 * 3 {
-                if slowness == SLOWEST {
-                    break;
-                }
-                slowness += 1;
-                tracing::info!(slowness, "the processes write faster than that is sent");
-            }
-            last = bytes;
-        }
-        if let Some(connection) = rounds.connection {
-            let end = PageHeader::new(0, 0);
-            self.write_ahead(connection, &end).map_err(&lost)?;
-        }
-        if let Some((packer, before)) = self.packer.take() {
-            let packed = packer.finish().map_err(&lost)?;
-            let plain = totals.bytes - before;
-            tracing::info!(plain, packed, "memory was compressed for a slow link");
-            totals.bytes = before.saturating_add(packed);
-        }
-        Ok(totals)
+        self.send_rounds(rounds, progress)
     }
 
     fn forget_ahead(&mut self) {
@@ -327,17 +275,24 @@ impl Source for HostSource {
             progress(totals);
         }
         capture::send_end(&mut stream).map_err(&lost)?;
+        let session = self.frozen.session;
         for (pid, ranges) in &self.ranges {
             let all = batches(ranges, BATCH_BYTES);
-            for (index, batch) in all.iter().enumerate() {
-                let frozen = &mut self.frozen;
-                let (kernel, session) = (&mut frozen.kernel, frozen.session);
-                let is_last = index + 1 == all.len();
-                let sent = kernel.send_pages(session, *pid, connection.socket(), batch, is_last)?;
-                totals.add(sent);
-                progress(totals);
+            let (whose, count) = ((session, *pid), all.len());
+            for (number, batch) in (1..).zip(all) {
+                let send =
+                    move |stream: &mut Stream| Ok(stream.send(whose, &batch, number == count)?);
+                self.streams.begin(send);
             }
         }
+        let mut told = 0;
+        totals.add(self.streams.follow(|mut sent| {
+            if sent.bytes >= told + BATCH_BYTES / 8 {
+                told = sent.bytes;
+                sent.add(totals);
+                progress(sent);
+            }
+        })?);
         Ok(totals)
     }
 
@@ -414,188 +369,6 @@ impl Source for HostSource {
 }
 
 impl HostSource {
-    /// Freezes all processes, and lets each of them make what notices who writes to its memory.
-    fn watch(&mut self, deadline: Duration) -> Result<(), Failure> {
-        let failed = crate::agent::system_error("userfaultfd");
-        let device = userfaultfd::device().map_err(&failed)?;
-        self.freeze(deadline)?;
-        let Frozen {
-            kernel,
-            session,
-            pids,
-            ..
-        } = &mut self.frozen;
-        for pid in pids.iter() {
-            match kernel.watch(*session, *pid, device.as_fd()) {
-                Ok(watch) => self
-                    .watched
-                    .push(Watched::new(*pid, watch, pids).map_err(&failed)?),
-                // One that is stopped, say.
-                Err(error) => tracing::debug!(%error, pid, "its memory is sent later"),
-            }
-        }
-        Ok(())
-    }
-
-    /// Sends what the processes have written to since the last time, unless it is more than is `worthwhile`, or the destination has it from an
-    /// earlier visit; returns how much that was, bytes. They stand still for `slowness` batches out of one more.
-    fn send_round(
-        &mut self,
-        rounds: &Rounds<'_>,
-        (number, worthwhile, slowness): (u32, u64, usize),
-        totals: &mut PageTotals,
-        progress: &mut dyn FnMut(PageTotals),
-    ) -> Result<u64, Failure> {
-        let before = totals.bytes;
-        let most = match (number, slowness) {
-            (1, _) => PROBE_BYTES,
-            (_, 0) => BATCH_BYTES,
-            _ => SLOW_BATCH_BYTES,
-        };
-        let mut count = 0;
-        let all = self.watched.iter_mut().map(|one| (one.pid, one.advance()));
-        let mut all: Vec<(u32, Vec<PageRange>)> = all.collect();
-        let mut known = Known::default();
-        if let Some(connection) = rounds.connection.filter(|_| number == 1) {
-            let lost = crate::agent::system_error("the page connection");
-            let mut stream = connection.try_clone().map_err(&lost)?;
-            known = leave_out_known(&mut stream, &mut all).map_err(lost)?;
-            totals.bytes += known.heard;
-            if known.memory > 0 {
-                let bytes = known.memory;
-                tracing::info!(bytes, "the destination has memory of an earlier visit");
-            }
-        }
-        let found = all.iter().flat_map(|(_, own)| own).map(length).sum();
-        if found > worthwhile {
-            for (one, (_, ranges)) in self.watched.iter_mut().zip(&all) {
-                one.forget(ranges);
-            }
-            return Ok(0);
-        }
-        (rounds.begun)(number, found);
-        for (place, (pid, ranges)) in all.into_iter().enumerate() {
-            if let Some(connection) = rounds.connection {
-                let whose = PageHeader::new(pid.into(), 0);
-                let lost = crate::agent::system_error("the page connection");
-                self.write_ahead(connection, &whose).map_err(lost)?;
-            }
-            for batch in batches(&ranges, most) {
-                rounds.cancel.check()?;
-                match count % (slowness + 1) {
-                    _ if slowness == 0 => {}
-                    0 => self.thaw()?,
-                    1 => self.slow_down(rounds.deadline)?,
-                    _ => {}
-                }
-                count += 1;
-                let (begin, sent) = (Instant::now(), totals.bytes);
-                let missed = self.send_batch(rounds, pid, &batch, totals)?;
-                let sent = totals.bytes - sent;
-                if let Some(connection) = rounds.connection.filter(|_| number == 1 && count == 1) {
-                    let rate = (sent, begin.elapsed());
-                    self.pack_if_it_pays(connection, (pid, &batch), totals.bytes, rate)?;
-                }
-                if let Some(one) = self.watched.get_mut(place) {
-                    one.forget(&missed);
-                }
-                progress(*totals);
-            }
-        }
-        if slowness > 0 {
-            self.thaw()?;
-        }
-        if let Some(shelf) = &self.shelf {
-            shelf.publish().map_err(no_room)?;
-        }
-        Ok(totals.bytes - before + known.memory)
-    }
-
-    /// Writes a header where pages of processes go that run.
-    fn write_ahead(&self, connection: &dyn Connection, header: &PageHeader) -> io::Result<()> {
-        match &self.packer {
-            Some((packer, _)) => packer.socket().write_all(header.as_bytes()),
-            None => connection.try_clone()?.write_all(header.as_bytes()),
-        }
-    }
-
-    /// Compresses the rest of what goes over a connection, if that saves time for memory like this, of which so many bytes took that time.
-    fn pack_if_it_pays(
-        &mut self,
-        connection: &dyn Connection,
-        (pid, pages): (u32, &[PageRange]),
-        before: u64,
-        (sent, time): (u64, Duration),
-    ) -> Result<(), Failure> {
-        let lost = crate::agent::system_error("the page connection");
-        // Less than that says nothing of a link: it may still wait here.
-        if sent < PROBE_BYTES / 2 {
-            return Ok(());
-        }
-        let memory = Memory::open(&[pid]);
-        let pays = memory.and_then(|own| packing_pays(&own.sample(pid, pages), (sent, time)));
-        if !pays.unwrap_or(false) {
-            return Ok(());
-        }
-        let mut header = PageHeader::new(0, 0);
-        header.magic.set(PACKED_MAGIC);
-        self.write_ahead(connection, &header).map_err(&lost)?;
-        let to = connection.try_clone().map_err(&lost)?;
-        self.packer = Some((Packer::new(to).map_err(lost)?, before));
-        Ok(())
-    }
-
-    /// Freezes the processes, if that is possible now.
-    fn slow_down(&mut self, deadline: Duration) -> Result<(), Failure> {
-        self.freeze(deadline).or_else(|failure| {
-            tracing::debug!(%failure, "the processes go on as fast as before");
-            self.thaw()
-        })
-    }
-
-    /// Sends pages of a process that runs. Returns those that were not sent.
-    fn send_batch(
-        &mut self,
-        rounds: &Rounds<'_>,
-        pid: u32,
-        batch: &[PageRange],
-        totals: &mut PageTotals,
-    ) -> Result<Vec<PageRange>, Failure> {
-        let wanted: u64 = batch.iter().map(length).sum();
-        let frozen = &mut self.frozen;
-        let Some(connection) = rounds.connection else {
-            let memory = Memory::open(&[pid]);
-            let (Some(shelf), Ok(memory)) = (&mut self.shelf, memory) else {
-                // It has ended.
-                return Ok(batch.to_vec());
-            };
-            let missed = shelf.put(&memory, pid, batch).map_err(no_room)?;
-            let bytes = wanted - missed.iter().map(length).sum::<u64>();
-            totals.add(PageTotals {
-                pages: bytes / PAGE_SIZE,
-                bytes,
-                ..PageTotals::default()
-            });
-            return Ok(missed);
-        };
-        let socket = match &self.packer {
-            Some((packer, _)) => packer.socket().as_fd(),
-            None => connection.socket(),
-        };
-        let sent = frozen
-            .kernel
-            .send_pages(frozen.session, pid, socket, batch, false);
-        if sent.as_ref().is_err_and(KernelError::is_gone) {
-            return Ok(batch.to_vec());
-        }
-        let sent = sent?;
-        totals.add(sent);
-        Ok(match sent.pages == wanted / PAGE_SIZE {
-            true => Vec::new(),
-            false => batch.to_vec(),
-        })
-    }
-
     /// Puts the memory on the shelf that would stay here.
     fn shelve(&mut self, tree: &mut Tree) -> Result<(), Failure> {
         let Some(shelf) = &mut self.shelf else {
@@ -663,6 +436,7 @@ fn length(range: &PageRange) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use pmig_wire::PAGE_SIZE;
 
     fn range(pages: u64) -> PageRange {
         PageRange {

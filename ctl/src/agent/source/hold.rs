@@ -65,7 +65,7 @@ fn until_decision(downtime: Duration) -> Duration {
 
 impl SourceRun<'_> {
     /// How long the processes may stand still, if the user has said that.
-    fn downtime(&self) -> Option<Duration> {
+    pub(super) fn downtime(&self) -> Option<Duration> {
         self.request.max_downtime_ms.map(Duration::from_millis)
     }
 

@@ -49,6 +49,12 @@ impl Fleet {
         }
     }
 
+    /// Whether the process at `place` has still to make others, which get its pages by that.
+    pub fn is_maker(&self, place: usize) -> bool {
+        let mut steps = self.steps.iter();
+        steps.any(|step| matches!(step, Step::Make { by, .. } if *by == Who::Node(place)))
+    }
+
     fn make(&mut self, tree: &Tree, who: Who, by: Who, pid: u32) -> Result<(), VesselError> {
         let mut birth = Birth {
             pid,

@@ -1,0 +1,253 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The rounds in which memory is sent while the processes run.
+
+use super::batches;
+use super::length;
+use super::no_room;
+use super::HostSource;
+use super::BATCH_BYTES;
+use crate::agent::machine::Rounds;
+use crate::agent::machine::Source;
+use crate::agent::system_error;
+use crate::capture::Watched;
+use crate::kernel::PageTotals;
+use crate::proto::Failure;
+use crate::supply::leave_out_known;
+use crate::supply::Memory;
+use crate::sys::userfaultfd;
+use crate::transport::packing_pays;
+use crate::transport::Packer;
+use pmig_wire::pages::PageHeader;
+use pmig_wire::pages::PageRange;
+use pmig_wire::pages::PACKED_MAGIC;
+use pmig_wire::PAGE_SIZE;
+use std::os::fd::AsFd;
+use std::time::Duration;
+use std::time::Instant;
+
+/// How often memory is sent ahead at most, and what is left to the last time, bytes.
+const ROUNDS: u32 = 10;
+const ENOUGH: u64 = 512 * 1024;
+/// After so many bytes it is decided whether it pays to compress the rest.
+const PROBE_BYTES: u64 = 8 * 1024 * 1024;
+/// Processes that write faster than that is sent stand still for so many quarters of the time at most, and for no longer at once than
+/// [`SLOWEST`] such batches take.
+const SLOWEST: usize = 3;
+const SLOW_BATCH_BYTES: u64 = 1024 * 1024;
+
+/// What the rounds have come to.
+#[derive(Default)]
+struct Course {
+    totals: PageTotals,
+    /// The processes stand still for so many batches out of one more.
+    slowness: usize,
+    /// Whether it has been decided if it pays to compress.
+    is_probed: bool,
+    /// How many bytes were sent before the rest was compressed.
+    packed_from: Option<u64>,
+}
+
+/// Pages by the PID of their process, in the order of [`HostSource::watched`].
+type Pages = Vec<(u32, Vec<PageRange>)>;
+
+fn bytes_of(all: &Pages) -> u64 {
+    all.iter().flat_map(|(_, own)| own).map(length).sum()
+}
+
+impl HostSource {
+    /// See [`Source::send_ahead`].
+    pub(super) fn send_rounds(
+        &mut self,
+        rounds: &Rounds<'_>,
+        progress: &mut dyn FnMut(PageTotals),
+    ) -> Result<PageTotals, Failure> {
+        if self.is_watchable {
+            match self.freeze(rounds.deadline) {
+                Ok(()) => self.watch(),
+                Err(error) => tracing::info!(%error, "all memory is sent later"),
+            }
+            self.thaw()?;
+        }
+        let mut course = Course::default();
+        let mut last = u64::MAX;
+        for number in 1..=ROUNDS {
+            let all = self.watched.iter_mut().map(|one| (one.pid, one.advance()));
+            let mut all: Pages = all.collect();
+            let bytes = bytes_of(&all);
+            // After a round that is no shorter than the last, as much is missing as before.
+            if bytes > last / 4 * 3 && bytes >= ENOUGH {
+                if !rounds.slows_down || course.slowness == SLOWEST {
+                    let unsent = self.watched.iter_mut().zip(&all);
+                    unsent.for_each(|(one, (_, pages))| one.forget(pages));
+                    break;
+                }
+                course.slowness += 1;
+                tracing::info!(
+                    course.slowness,
+                    "the processes write faster than that is sent"
+                );
+            }
+            if let Some(connection) = rounds.connection.filter(|_| number == 1) {
+                let lost = system_error("the page connection");
+                let mut stream = connection.try_clone().map_err(&lost)?;
+                let known = leave_out_known(&mut stream, &mut all).map_err(lost)?;
+                course.totals.bytes += known.heard;
+                tracing::debug!(bytes = known.memory, "are there from an earlier visit");
+            }
+            (rounds.begun)(number, bytes_of(&all));
+            self.send_round(rounds, all, &mut course, progress)?;
+            if bytes < ENOUGH {
+                break;
+            }
+            last = bytes;
+        }
+        if rounds.connection.is_some() {
+            self.end_rounds(&mut course)?;
+        }
+        Ok(course.totals)
+    }
+
+    /// Begins to notice who writes to the memory of the frozen processes.
+    fn watch(&mut self) {
+        let device = userfaultfd::device().ok();
+        let frozen = &mut self.frozen;
+        for pid in &frozen.pids {
+            // One that is stopped makes none.
+            let make = |device| frozen.kernel.watch(frozen.session, *pid, device).ok();
+            let watch = device.as_ref().map(AsFd::as_fd).and_then(make);
+            match Watched::new(*pid, watch, &frozen.pids) {
+                Ok(one) => self.watched.push(one),
+                Err(error) => tracing::info!(%error, pid, "its memory is sent later"),
+            }
+        }
+    }
+
+    fn send_round(
+        &mut self,
+        rounds: &Rounds<'_>,
+        all: Pages,
+        course: &mut Course,
+        progress: &mut dyn FnMut(PageTotals),
+    ) -> Result<(), Failure> {
+        let slowness = course.slowness;
+        let most = match slowness {
+            0 => (bytes_of(&all) / 16).clamp(PROBE_BYTES, BATCH_BYTES) / PAGE_SIZE * PAGE_SIZE,
+            _ => SLOW_BATCH_BYTES,
+        };
+        let mut count = 0;
+        for (place, (pid, pages)) in all.into_iter().enumerate() {
+            for batch in batches(&pages, most) {
+                rounds.cancel.check()?;
+                let still = self.watched.get_mut(place).map(|one| one.unwritten(&batch));
+                let Some(batch) = still.filter(|batch| !batch.is_empty()) else {
+                    continue;
+                };
+                match count % (slowness + 1) {
+                    _ if slowness == 0 => {}
+                    0 => self.thaw()?,
+                    1 => self.slow_down(rounds.deadline)?,
+                    _ => {}
+                }
+                count += 1;
+                let missed = match rounds.connection {
+                    Some(_) => self.send_batch(pid, batch, course)?,
+                    None => self.shelve_batch(pid, batch, &mut course.totals)?,
+                };
+                if let Some(one) = self.watched.get_mut(place) {
+                    one.forget(&missed);
+                }
+                progress(course.totals);
+            }
+        }
+        if slowness > 0 {
+            self.thaw()?;
+        }
+        let published = self.shelf.as_ref().map(|shelf| shelf.publish());
+        published.unwrap_or(Ok(())).map_err(no_room)
+    }
+
+    /// Freezes the processes, if that is possible now.
+    fn slow_down(&mut self, deadline: Duration) -> Result<(), Failure> {
+        self.freeze(deadline).or_else(|failure| {
+            tracing::debug!(%failure, "the processes go on as fast as before");
+            self.thaw()
+        })
+    }
+
+    /// Sends pages of a process that runs. Returns those that may not have been sent.
+    fn send_batch(
+        &mut self,
+        pid: u32,
+        batch: Vec<PageRange>,
+        course: &mut Course,
+    ) -> Result<Vec<PageRange>, Failure> {
+        let (whose, pages, begin) = ((self.frozen.session, pid), batch.clone(), Instant::now());
+        self.streams.begin(move |stream| {
+            stream.tell(&PageHeader::new(pid.into(), 0))?;
+            match stream.send(whose, &pages, false) {
+                Err(error) if error.is_gone() => Ok(PageTotals::default()),
+                sent => Ok(sent?),
+            }
+        });
+        let sent = self.streams.wait()?;
+        course.totals.add(sent);
+        // Less than that says nothing of a link: it may still wait here.
+        if !course.is_probed && sent.bytes >= PROBE_BYTES / 2 {
+            course.is_probed = true;
+            let rate = (sent.bytes, begin.elapsed());
+            let pays = |memory: Memory| packing_pays(&memory.sample(pid, &batch), rate);
+            if Memory::open(&[pid]).and_then(pays).unwrap_or(false) {
+                course.packed_from = Some(course.totals.bytes);
+                self.pack();
+            }
+        }
+        let is_whole = sent.pages * PAGE_SIZE == batch.iter().map(length).sum::<u64>();
+        Ok(if is_whole { Vec::new() } else { batch })
+    }
+
+    /// The same to the shelf.
+    fn shelve_batch(
+        &mut self,
+        pid: u32,
+        batch: Vec<PageRange>,
+        totals: &mut PageTotals,
+    ) -> Result<Vec<PageRange>, Failure> {
+        let (Some(shelf), Ok(memory)) = (&mut self.shelf, Memory::open(&[pid])) else {
+            // It has ended.
+            return Ok(batch);
+        };
+        let missed = shelf.put(&memory, pid, &batch).map_err(no_room)?;
+        let [wanted, left] = [&batch, &missed].map(|all| all.iter().map(length).sum::<u64>());
+        totals.bytes += wanted - left;
+        totals.pages += (wanted - left) / PAGE_SIZE;
+        Ok(missed)
+    }
+
+    /// Compresses the rest of the rounds.
+    fn pack(&mut self) {
+        self.streams.begin(|stream| {
+            let mut header = PageHeader::new(0, 0);
+            header.magic.set(PACKED_MAGIC);
+            let told = stream.tell(&header)?;
+            let packer = stream.connection.try_clone().and_then(Packer::new);
+            stream.packer = Some(packer.map_err(system_error("the page connection"))?);
+            Ok(told)
+        });
+    }
+
+    fn end_rounds(&mut self, course: &mut Course) -> Result<(), Failure> {
+        self.streams.begin(|stream| {
+            let told = stream.tell(&PageHeader::new(0, 0))?;
+            let packed = stream.packer.take().map_or(Ok(0), Packer::finish);
+            let bytes = packed.map_err(system_error("the page connection"))?;
+            Ok(PageTotals { bytes, ..told })
+        });
+        let packed = self.streams.wait()?.bytes;
+        if let Some(before) = course.packed_from {
+            let plain = course.totals.bytes - before;
+            tracing::info!(plain, packed, "memory was compressed for a slow link");
+            course.totals.bytes = before + packed;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,190 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Connections on which pages go side by side, each with a thread of its own: one processor does not fill a fast link, least of all when
+//! it encrypts, and one connection uses only one of several links.
+//!
+//! Memory is dealt out in stripes. A page always takes the same stream, so of one that is sent several times the last still comes last.
+
+use crate::agent::system_error;
+use crate::image::ranges;
+use crate::kernel::Kernel;
+use crate::kernel::KernelError;
+use crate::kernel::PageTotals;
+use crate::proto::Failure;
+use crate::proto::FailureCode;
+use crate::transport::Connection;
+use crate::transport::Packer;
+use pmig_wire::pages::PageHeader;
+use pmig_wire::pages::PageRange;
+use std::io::Write;
+use std::os::fd::AsFd;
+use std::sync::mpsc::channel;
+use std::sync::mpsc::Receiver;
+use std::sync::mpsc::Sender;
+use std::sync::Arc;
+use std::thread;
+use zerocopy::IntoBytes;
+
+/// Bytes of a stripe: those of a huge page, which two threads would both make otherwise.
+const STRIPE: u64 = 2 << 20;
+
+type Outcome = Result<PageTotals, Failure>;
+type Job = Arc<dyn Fn(&mut Stream) -> Outcome + Send + Sync>;
+
+/// One of them, as its thread has it.
+pub(super) struct Stream {
+    pub(super) kernel: Box<dyn Kernel>,
+    pub(super) connection: Box<dyn Connection>,
+    /// Compresses what is sent, if that pays.
+    pub(super) packer: Option<Packer>,
+    /// Which one it is, of how many.
+    place: (u64, u64),
+}
+
+impl Stream {
+    /// Sends a header without pages.
+    pub(super) fn tell(&mut self, header: &PageHeader) -> Outcome {
+        let written = match &self.packer {
+            Some(packer) => packer.socket().write_all(header.as_bytes()),
+            None => self.connection.write_all(header.as_bytes()),
+        };
+        written.map_err(system_error("the page connection"))?;
+        Ok(PageTotals::default())
+    }
+
+    /// Sends its share of these pages of a process, and the end of them if they are the `last`.
+    pub(super) fn send(
+        &mut self,
+        (session, pid): (u32, u32),
+        pages: &[PageRange],
+        last: bool,
+    ) -> Result<PageTotals, KernelError> {
+        let socket = match &self.packer {
+            Some(packer) => packer.socket().as_fd(),
+            None => self.connection.socket(),
+        };
+        let own = share(pid, pages, self.place);
+        self.kernel.send_pages(session, pid, socket, &own, last)
+    }
+}
+
+/// The pages that one of so many streams carries. Children of one parent have theirs at the same addresses, so the PID counts too.
+fn share(pid: u32, pages: &[PageRange], (place, count): (u64, u64)) -> Vec<PageRange> {
+    let parts = pages.iter().map(ranges::range).flat_map(|range| {
+        let stripes = range.start / STRIPE..range.end.div_ceil(STRIPE);
+        let own = stripes.filter(move |stripe| (stripe + u64::from(pid)) % count == place);
+        own.map(move |stripe| {
+            range.start.max(stripe * STRIPE)..range.end.min((stripe + 1) * STRIPE)
+        })
+    });
+    parts.map(|part| ranges::wire(&part)).collect()
+}
+
+/// All of them. Their connections are closed with this value, and broken off if they still have work.
+#[derive(Debug)]
+pub(super) struct Streams {
+    workers: Vec<(Sender<Job>, Box<dyn Connection>)>,
+    outcomes: Receiver<Outcome>,
+    /// How many outcomes have not been heard of.
+    pending: usize,
+}
+
+impl Default for Streams {
+    fn default() -> Self {
+        Self {
+            workers: Vec::new(),
+            outcomes: channel().1,
+            pending: 0,
+        }
+    }
+}
+
+impl Streams {
+    /// Starts a thread for each connection, with a way to the module that `open` makes.
+    pub(super) fn new(
+        connections: &[Box<dyn Connection>],
+        open: impl Fn() -> Result<Box<dyn Kernel>, Failure>,
+    ) -> Result<Self, Failure> {
+        let lost = system_error("the page connection");
+        let (done, outcomes) = channel();
+        let mut workers = Vec::new();
+        for (place, connection) in (0..).zip(connections) {
+            let mut stream = Stream {
+                kernel: open()?,
+                connection: connection.try_clone().map_err(&lost)?,
+                packer: None,
+                place: (place, connections.len() as u64),
+            };
+            let ((queue, jobs), done) = (channel::<Job>(), done.clone());
+            let work = move || jobs.iter().all(|job| done.send(job(&mut stream)).is_ok());
+            let thread = thread::Builder::new().name("pmig-stream".into());
+            thread.spawn(work).map_err(system_error("a thread"))?;
+            workers.push((queue, connection.try_clone().map_err(&lost)?));
+        }
+        Ok(Self {
+            workers,
+            outcomes,
+            pending: 0,
+        })
+    }
+
+    /// Lets each stream do `job` when it has done those before.
+    pub(super) fn begin(&mut self, job: impl Fn(&mut Stream) -> Outcome + Send + Sync + 'static) {
+        let job: Job = Arc::new(job);
+        for (queue, _) in &self.workers {
+            // Its thread lives as long as the queue does.
+            let _ = queue.send(job.clone());
+            self.pending += 1;
+        }
+    }
+
+    /// Waits until all is done, or something has failed. `progress` hears of the sum whenever that has grown.
+    pub(super) fn follow(&mut self, mut progress: impl FnMut(PageTotals)) -> Outcome {
+        let died = |_| Failure::new(FailureCode::SystemError, "a thread has panicked");
+        let mut totals = PageTotals::default();
+        while self.pending > 0 {
+            self.pending -= 1;
+            totals.add(self.outcomes.recv().map_err(died)??);
+            progress(totals);
+        }
+        Ok(totals)
+    }
+
+    /// The same in silence.
+    pub(super) fn wait(&mut self) -> Outcome {
+        self.follow(|_| {})
+    }
+}
+
+impl Drop for Streams {
+    fn drop(&mut self) {
+        if self.pending > 0 {
+            self.workers.iter().for_each(|(_, one)| one.shutdown());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use pmig_wire::PAGE_SIZE;
+    use proptest::prelude::*;
+
+    proptest! {
+        #[test]
+        fn each_page_takes_one_stream_whatever_it_is_sent_with(
+            pid in 1u32..99, first in 0u64..2000, pages in 1u64..3000, count in 1u64..6,
+        ) {
+            let all = [ranges::wire(&(first * PAGE_SIZE..(first + pages) * PAGE_SIZE))];
+            let mut seen = Vec::new();
+            for place in 0..count {
+                for part in share(pid, &all, (place, count)).iter().map(ranges::range) {
+                    let last = [ranges::wire(&(part.end - PAGE_SIZE..part.end))];
+                    prop_assert_eq!(share(pid, &last, (place, count)), last);
+                    seen.extend(part.start / PAGE_SIZE..part.end / PAGE_SIZE);
+                }
+            }
+            seen.sort_unstable();
+            prop_assert!(seen.into_iter().eq(first..first + pages));
+        }
+    }
+}

@@ -1,0 +1,110 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The phase in which memory is sent while the processes run, and what is learned of the link in it.
+
+use super::connect_for;
+use super::reason_or;
+use super::SourceRun;
+use crate::agent::page_link::PageLink;
+use crate::agent::phases::Phases;
+use crate::agent::Rounds;
+use crate::agent::Source;
+use crate::agent::Survey;
+use crate::kernel::PageTotals;
+use crate::proto::Failure;
+use crate::proto::Link;
+use crate::proto::PagesSent;
+use crate::proto::Progress;
+use crate::proto::Purpose;
+use crate::strategy;
+use pmig_core::phase::Phase;
+use std::cell::Cell;
+use std::time::Instant;
+
+/// Fewer bytes than that say nothing of a link.
+const TELLING: u64 = 4 << 20;
+
+/// Measures how fast memory is sent, from the beginning of the first round on.
+#[derive(Default)]
+struct Meter {
+    since: Cell<Option<Instant>>,
+    bytes: Cell<u64>,
+}
+
+impl Meter {
+    /// Bytes a second.
+    fn rate(&self) -> Option<f64> {
+        let since = self.since.get().filter(|_| self.bytes.get() >= TELLING)?;
+        Some(self.bytes.get() as f64 / since.elapsed().as_secs_f64())
+    }
+}
+
+impl SourceRun<'_> {
+    /// Makes the connections for pages, and sends memory while the processes run if the strategy does that and the destination `has_room`.
+    pub(super) fn precopy(
+        &mut self,
+        source: &mut dyn Source,
+        link: &Link,
+        survey: &Survey,
+        has_room: bool,
+    ) -> Result<(PageTotals, PageLink), Failure> {
+        let (agent, cancel, migration) = (self.agent, self.cancel, self.migration);
+        let (address, deadline) = (self.address_of(link), self.freeze_deadline());
+        if !has_room && self.strategy.sends_ahead && !self.strategy.needs_store {
+            self.strategy = match self.strategy.leaves_behind {
+                Some(_) => strategy::POST_COPY,
+                None => strategy::STOP_AND_COPY,
+            };
+        }
+        let (strategy, streams, meter) = (self.strategy, self.streams, Meter::default());
+        let mut send = |phases: &Phases<'_>| {
+            let connect = |purpose| connect_for(agent, &address, purpose, cancel);
+            let first = connect(Purpose::Pages(migration))?;
+            let others = (1..streams).map(|_| connect(Purpose::Stripes(migration)));
+            let pages = PageLink::new(first, others, cancel, |all| source.use_streams(all))?;
+            if !strategy.sends_ahead {
+                return Ok((PageTotals::default(), pages));
+            }
+            let begun = |number, bytes| {
+                meter.since.set(meter.since.get().or(Some(Instant::now())));
+                let rate = meter.rate().map(|rate| rate as u64);
+                phases.report(Progress::Round {
+                    number,
+                    bytes,
+                    rate,
+                });
+            };
+            let rounds = Rounds {
+                connection: Some(pages.first.as_ref()).filter(|_| !strategy.needs_store),
+                begun: &begun,
+                cancel,
+                deadline,
+                slows_down: strategy.slows_down,
+            };
+            let total = survey.memory_bytes;
+            let sent = source.send_ahead(&rounds, &mut |sent| {
+                meter.bytes.set(sent.bytes);
+                let done = sent.bytes.min(total);
+                phases.report(Progress::Bytes { done, total });
+            })?;
+            // What is sent from here on is not compressed.
+            meter.bytes.set(sent.bytes);
+            if !strategy.needs_store {
+                // The processes need not stand still for what is on its way.
+                let come: PagesSent = link.receive(agent.options.step_limit)?;
+                if come.pages != sent.pages {
+                    tracing::info!("the destination had no room for memory that was sent ahead");
+                    source.forget_ahead();
+                }
+            }
+            Ok((sent, pages))
+        };
+        let sent = self.phases.run(Phase::Precopy, |phases| {
+            send(phases).map_err(|failure| reason_or(cancel, failure))
+        })?;
+        self.rate = meter.rate();
+        if let Some(rate) = self.rate {
+            self.strategy = strategy.for_link(rate, self.downtime());
+        }
+        Ok(sent)
+    }
+}
