@@ -9,6 +9,7 @@ use qemu_tests::Case;
 mod bpf;
 mod calls;
 mod cluster;
+mod config;
 mod containers;
 mod copies;
 mod cost;
@@ -81,6 +82,7 @@ pub(crate) fn all() -> Vec<Case> {
     cases.extend(trace::cases());
     cases.extend(trust::cases());
     cases.extend(users::cases());
+    cases.extend(config::cases());
     cases.extend(sockets::cases());
     cases.extend(tcp_states::cases());
     cases.extend(datagrams::cases());

@@ -9,6 +9,7 @@ use qemu_tests::Case;
 use qemu_tests::Cluster;
 use qemu_tests::Guest;
 
+use crate::cases::config::configure;
 use crate::cases::refusals::exit;
 use crate::cases::workload::agents;
 use crate::cases::workload::Workload;
@@ -80,6 +81,9 @@ fn users(cluster: &Cluster) -> Result<()> {
         (exit::PERMISSION, "only root"),
     )?;
     refuses(node1, "alice", "1", (exit::PERMISSION, "is not yours"))?;
+    configure(node1, "[users]\nalice = ['node3']\nbob = ['*']")?;
+    refuses(node1, "alice", &pid, (exit::PERMISSION, "\"forbidden\""))?;
+    configure(node1, "[users]\n'@helpers' = ['node2']")?;
     let (code, told) = ask(node1, "alice", &pid)?;
     ensure!(code == Some(0), "alice cannot move her own process: {told}");
     own.ensure_only_in(cluster, 1)?;

@@ -474,7 +474,7 @@ fn tidy_guest(guest: &Guest, mode: Mode) -> Result<()> {
             tc qdisc del dev eth0 root 2>/dev/null
             cd /
             find /shared /tmp -mindepth 1 -delete
-            rm -rf /var/lib/pmig /run/pmig
+            rm -rf /var/lib/pmig /run/pmig /etc/pmig/pmig.toml
             while [ -d /sys/module/pmig ] && ! rmmod pmig; do sleep 0.1; done"
         ))
     });

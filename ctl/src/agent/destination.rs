@@ -5,6 +5,7 @@ use super::doubt::Doubt;
 use super::page_link::PageLink;
 use super::peer;
 use super::phases::Phases;
+use super::policy;
 use super::registry::ActiveGuard;
 use super::source::no_store;
 use super::source::reason_or;
@@ -13,8 +14,8 @@ use super::Cancel;
 use super::Captured;
 use super::Destination;
 use super::Survey;
+use crate::config::PeerPolicy;
 use crate::history::Past;
-use crate::host::user::judge_guest;
 use crate::journal::Entry;
 use crate::journal::State;
 use crate::kernel::PageTotals;
@@ -73,6 +74,7 @@ pub(crate) fn take_in(
     migration: MigrationId,
     cancel: Cancel,
     active: &ActiveGuard<'_>,
+    policy: &PeerPolicy,
 ) -> Result<(), Failure> {
     let peer = PeerAddress {
         host: connection.peer(),
@@ -92,6 +94,7 @@ pub(crate) fn take_in(
         migration,
         cancel,
         active,
+        policy,
         phases,
     }
     .run()
@@ -110,13 +113,15 @@ pub(crate) fn inspect(
     connection: Box<dyn Connection>,
     hello: &Hello,
 ) -> Result<(), Failure> {
+    let peer = connection.identity();
     let link = Link::start(connection, agent.options.link, Cancel::new())
         .map_err(super::system_error("the connection"))?;
     let look = || {
         let mut obstacles = agent.machine.compare(&hello.facts, Role::Destination)?;
         let (_, survey) = receive_offer(&link)?;
-        obstacles.extend(agent.machine.receive(&survey)?);
-        obstacles.extend(judge_guest(&survey.user, &survey.records)?);
+        let policy = agent.options.config.read()?.peer(&peer);
+        policy::ensure_welcome(&policy)?;
+        obstacles.extend(judge(agent, &policy, &survey)?);
         link.send(&Obstacles(listed(obstacles)))
     };
     let result = look().map_err(|failure: Failure| failure.on(Side::Destination));
@@ -126,6 +131,20 @@ pub(crate) fn inspect(
     // The other side ends the connection when it has read that.
     let _ = link.receive::<Abort>(STEP_LIMIT);
     result
+}
+
+/// What stands against processes here.
+fn judge(
+    agent: &Agent,
+    policy: &PeerPolicy,
+    survey: &Survey,
+) -> Result<Vec<ObstacleReport>, Failure> {
+    let mut all = policy::judge(policy, &survey.user, &survey.records, survey.memory_bytes)?;
+    // To see whether they could be made, their mounts and networks are: not for who may not send them.
+    if all.is_empty() || policy.users.is_none() {
+        all.extend(agent.machine.receive(survey)?);
+    }
+    Ok(all)
 }
 
 /// Answers questions for the time until an offer comes, and takes its records.
@@ -170,6 +189,7 @@ struct DestinationRun<'a> {
     migration: MigrationId,
     cancel: Cancel,
     active: &'a ActiveGuard<'a>,
+    policy: &'a PeerPolicy,
     phases: Phases<'a>,
 }
 
@@ -202,25 +222,27 @@ impl DestinationRun<'_> {
         })
     }
 
-    /// Says what stands against the process, and waits whether it comes all the same, or is described anew. A source that
+    /// Says what stands against the process, and waits whether it comes, or is described anew. A source that
     /// stays away now has nothing to be told.
     fn admit(
         &mut self,
         mut survey: Survey,
         differences: &[ObstacleReport],
     ) -> Result<Option<(Survey, Prepare)>, Failure> {
-        let (agent, link) = (self.agent, self.link);
+        let (agent, link, policy) = (self.agent, self.link, self.policy);
         self.phases.run(Phase::Admit, |_| loop {
             let mut obstacles = differences.to_vec();
-            obstacles.extend(agent.machine.receive(&survey)?);
-            obstacles.extend(judge_guest(&survey.user, &survey.records)?);
+            obstacles.extend(judge(agent, policy, &survey)?);
             obstacles.dedup();
             let obstacles = listed(obstacles);
-            link.send(&Obstacles(obstacles))?;
+            link.send(&Obstacles(obstacles.clone()))?;
             let frame = link.receive_frame(STEP_LIMIT)?;
             match frame.kind {
                 MessageKind::Abort => return Ok(None),
                 MessageKind::Offer => (_, survey) = take_offer(link, &frame)?,
+                _ if obstacles.iter().any(ObstacleReport::refuses) => {
+                    return Err(Failure::not_movable(obstacles))
+                }
                 _ => return Ok(Some((survey, frame.parse()?))),
             }
         })
@@ -315,7 +337,7 @@ impl DestinationRun<'_> {
         let (agent, link, migration) = (self.agent, self.link, self.migration);
         self.phases.run(Phase::Capture, |_| {
             // They may have changed since they were offered.
-            let odd = judge_guest(user, &captured.records)?;
+            let odd = policy::judge(self.policy, user, &captured.records, captured.memory_bytes)?;
             if !odd.is_empty() {
                 return Err(Failure::not_movable(odd));
             }

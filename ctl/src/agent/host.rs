@@ -20,6 +20,7 @@ use crate::agent::machine::Supply;
 use crate::capture;
 use crate::capture::Deltas;
 use crate::capture::Leftovers;
+use crate::config::ConfigFile;
 use crate::host;
 use crate::host::podman;
 use crate::host::process::directory_of_group;
@@ -87,6 +88,7 @@ const SETTLING: Duration = Duration::from_secs(5);
 #[derive(Clone, Debug)]
 pub struct HostMachine {
     device: Arc<dyn Device>,
+    config: ConfigFile,
     /// Where it is noted which files are being copied here.
     copies: Option<PathBuf>,
     /// Memory of processes that have left, for the case that they come back.
@@ -94,10 +96,11 @@ pub struct HostMachine {
 }
 
 impl HostMachine {
-    /// This machine, with its module behind `device`.
-    pub fn new(device: Arc<dyn Device>) -> Self {
+    /// This machine, with its module behind `device`, and these settings.
+    pub fn new(device: Arc<dyn Device>, config: ConfigFile) -> Self {
         Self {
             device,
+            config,
             copies: None,
             visits: Arc::default(),
         }
@@ -250,7 +253,16 @@ impl Machine for HostMachine {
     }
 
     fn survey(&self, target: &Target, luggage: &Luggage) -> Result<Survey, Failure> {
-        self.look_at(target, luggage)
+        let mut luggage = luggage.clone();
+        for (bearer, addresses) in self.config.read()?.addresses() {
+            let own = host::tree::roots(bearer).map_err(failure(FailureCode::SystemError))?;
+            let moved = members(target)?;
+            let first = host::tree::below(&own).first().copied();
+            if first.is_some_and(|pid| moved.contains(&pid)) {
+                luggage.addresses.extend(addresses);
+            }
+        }
+        self.look_at(target, &luggage)
     }
 
     fn admit(&self, records: &[u8]) -> Result<Vec<ObstacleReport>, Failure> {

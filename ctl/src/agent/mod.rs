@@ -18,6 +18,7 @@ mod page_link;
 mod peer;
 mod peers;
 mod phases;
+mod policy;
 mod recovery;
 mod registry;
 mod requests;
@@ -47,6 +48,7 @@ pub use phases::Faults;
 pub use phases::Observer;
 pub use requests::LocalSocket;
 
+use crate::config::ConfigFile;
 use crate::history::History;
 use crate::history::Past;
 use crate::journal::Journal;
@@ -63,6 +65,7 @@ use crate::transport::Listener;
 use crate::transport::Transport;
 use doubt::Doubts;
 use pmig_wire::netlink::SessionState;
+use policy::Arrivals;
 use registry::Registry;
 use std::io;
 use std::sync::atomic::AtomicBool;
@@ -94,6 +97,8 @@ pub struct Options {
     pub doubt_wait: Duration,
     /// Where it is kept what was moved.
     pub history: History,
+    /// Where it is set who may move what.
+    pub config: ConfigFile,
 }
 
 impl Default for Options {
@@ -108,6 +113,7 @@ impl Default for Options {
             doubt_last_delay: Duration::from_secs(15),
             doubt_wait: Duration::from_secs(20),
             history: History::default(),
+            config: ConfigFile::default(),
         }
     }
 }
@@ -123,6 +129,7 @@ pub struct Agent {
     pub(crate) registry: Registry,
     pub(crate) doubts: Doubts,
     pub(crate) supplies: Supplies,
+    arrivals: Arrivals,
     /// Migrations that go on for users who are not root.
     users: AtomicUsize,
     port: AtomicU16,
@@ -148,6 +155,7 @@ impl Agent {
             registry,
             doubts: Doubts::default(),
             supplies: Supplies::default(),
+            arrivals: Arrivals::default(),
             users: AtomicUsize::new(0),
             port: AtomicU16::new(0),
             ended: AtomicBool::new(false),

@@ -21,6 +21,7 @@ use crate::proto::Purpose;
 use crate::proto::Query;
 use crate::proto::Released;
 use crate::proto::Role;
+use crate::proto::Side;
 use crate::proto::Welcome;
 use crate::transport::Caller;
 use crate::transport::Connection;
@@ -197,18 +198,20 @@ fn take_in(
     migration: MigrationId,
 ) -> Result<(), Failure> {
     let cancel = Cancel::new();
-    let begun = agent
-        .registry
-        .begin(
-            migration,
-            Role::Destination,
-            0,
-            connection.peer(),
-            cancel.clone(),
-        )
-        .and_then(|active| welcome(agent, connection.as_mut(), true).map(|()| active));
-    match begun {
-        Ok(active) => destination::take_in(agent, connection, hello, migration, cancel, &active),
+    let mut begin = || {
+        let (name, peer) = (connection.identity(), connection.peer());
+        let policy = agent.options.config.read()?.peer(&name);
+        let permit = agent.arrivals.permit(&name, policy)?;
+        let active = agent
+            .registry
+            .begin(migration, Role::Destination, 0, peer, cancel.clone())?;
+        welcome(agent, connection.as_mut(), true).map(|()| (active, permit))
+    };
+    match begin().map_err(|failure| failure.on(Side::Destination)) {
+        Ok((active, permit)) => {
+            let policy = &permit.policy;
+            destination::take_in(agent, connection, hello, migration, cancel, &active, policy)
+        }
         Err(failure) => {
             let _ = write_body(connection.as_mut(), &Abort(failure.clone()));
             connection.shutdown();

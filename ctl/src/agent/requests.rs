@@ -19,8 +19,6 @@ use crate::proto::Target;
 use crate::transport::wait_readable;
 use nix::sys::socket::getsockopt;
 use nix::sys::socket::sockopt::PeerCredentials;
-use nix::sys::stat::umask;
-use nix::sys::stat::Mode;
 use nix::unistd::geteuid;
 use std::fs;
 use std::fs::Permissions;
@@ -58,9 +56,8 @@ pub struct LocalSocket {
 }
 
 impl LocalSocket {
-    /// Listens at `path`, where nobody else may listen: whoever calls has made sure that no other agent runs. Besides root only members of
-    /// `group` may ask, all users without.
-    pub fn listen(path: &Path, group: Option<&str>) -> io::Result<Self> {
+    /// Listens at `path`, where nobody else may listen: whoever calls has made sure that no other agent runs.
+    pub fn listen(path: &Path) -> io::Result<Self> {
         if let Some(dir) = path.parent() {
             fs::DirBuilder::new()
                 .recursive(true)
@@ -71,19 +68,8 @@ impl LocalSocket {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}
         }
-        // The socket must never exist with wider permissions, not even for a moment.
-        let old = umask(Mode::from_bits_truncate(0o177));
-        let listener = UnixListener::bind(path);
-        umask(old);
-        let listener = listener?;
-        let mode = match group {
-            Some(group) => {
-                tool::run(&["chgrp", "--", group, &path.to_string_lossy()])?;
-                0o660
-            }
-            None => 0o666,
-        };
-        fs::set_permissions(path, Permissions::from_mode(mode))?;
+        let listener = UnixListener::bind(path)?;
+        fs::set_permissions(path, Permissions::from_mode(0o666))?;
         listener.set_nonblocking(true)?;
         Ok(Self {
             listener,
@@ -181,6 +167,20 @@ fn as_user(
 ) -> Result<(MigrateRequest, Turn<'_>), Failure> {
     let failed = super::system_error("the user who asks");
     let user = User::with_uid(uid).map_err(&failed)?;
+    let groups = tool::run(&["id", "-Gnz", "--", &user.name]).unwrap_or_default();
+    let groups: Vec<&str> = groups.split('\0').collect();
+    if !agent
+        .options
+        .config
+        .read()?
+        .lets(&user.name, &groups, &request.host)
+    {
+        let text = format!(
+            "{} may not have processes moved to {}",
+            user.name, request.host
+        );
+        return Err(Failure::new(FailureCode::Forbidden, text));
+    }
     let luggage = &request.luggage;
     let is_container = matches!(request.target, Target::Container(_));
     if luggage.copies.is_some()

@@ -108,7 +108,7 @@ Exit codes:
   12  drain: something stayed; doctor: something is wrong
   13  no agent runs on this host
 
-Environment: PMIG_SOCKET, PMIG_STATE_DIR, PMIG_LOG (log filter), NO_COLOR.";
+Environment: PMIG_CONFIG, PMIG_SOCKET, PMIG_STATE_DIR, PMIG_LOG (log filter), NO_COLOR.";
 
 #[cfg(test)]
 mod tests {

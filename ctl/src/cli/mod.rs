@@ -13,6 +13,7 @@ pub use output::Document;
 pub use output::SCHEMA;
 pub use progress::Progress;
 
+use crate::config;
 use crate::proto::CopyMode;
 use crate::proto::StrategyName;
 use crate::proto::Target;
@@ -87,6 +88,9 @@ pub struct GlobalArgs {
     /// What this host is trusted by
     #[arg(long, global = true, value_name = "DIR", env = "PMIG_TRUST_DIR", default_value = trust::DEFAULT_DIRECTORY)]
     pub trust_dir: PathBuf,
+    /// The settings of this host
+    #[arg(long, global = true, value_name = "FILE", env = "PMIG_CONFIG", default_value = config::DEFAULT_PATH)]
+    pub config: PathBuf,
 }
 
 /// The verbs of `trust`.
@@ -261,9 +265,6 @@ pub struct AgentArgs {
     /// A peer that says nothing for so long is lost, and a migration that may be undone is undone (`5`, `1m`)
     #[arg(long, value_name = "TIME", default_value = "5", value_parser = parse_peer_timeout)]
     pub peer_timeout: Duration,
-    /// Of users who are not root, let only members of this group have their processes moved; with `root` nobody
-    #[arg(long, value_name = "GROUP")]
-    pub group: Option<String>,
     /// Keep the memory of processes that leave, so that less has to be sent if they come back. It may take so many per cent of what is
     /// available, and goes when others need it
     #[arg(long, value_name = "PERCENT", default_value_t = 0, value_parser = clap::value_parser!(u32).range(0..=100))]

@@ -4,7 +4,6 @@
 use super::Context;
 use crate::agent::Agent;
 use crate::agent::Faults;
-use crate::agent::HostMachine;
 use crate::agent::LocalSocket;
 use crate::agent::Options;
 use crate::cli::AgentArgs;
@@ -12,7 +11,6 @@ use crate::cli::ExitStatus;
 use crate::history::History;
 use crate::journal::Journal;
 use crate::journal::State;
-use crate::kernel::netlink::Netlink;
 use crate::proto::Failure;
 use crate::proto::FailureCode;
 use crate::proto::LinkOptions;
@@ -64,8 +62,12 @@ pub(super) fn run(context: &Context, arguments: &AgentArgs) -> anyhow::Result<Ex
     let _host = lock(&context.socket.with_extension("lock"))?;
     let _state = lock(&arguments.state_dir.join("lock"))?;
     let journal = Journal::open(&arguments.state_dir)?;
-    let device = Arc::new(Netlink);
-    let machine = HostMachine::new(device)
+    // It starts all the same: frozen processes may wait for it.
+    if let Err(failure) = context.config.read() {
+        tracing::error!(%failure, "nothing is moved until that is mended");
+    }
+    let machine = context
+        .machine()
         .with_state(&arguments.state_dir)
         .with_memories(arguments.keep_memory);
     let machine = Arc::new(machine);
@@ -82,6 +84,7 @@ pub(super) fn run(context: &Context, arguments: &AgentArgs) -> anyhow::Result<Ex
             ..LinkOptions::default()
         },
         history: History::new(&arguments.state_dir),
+        config: context.config.clone(),
         ..Options::default()
     };
     let faults = Faults::new(arguments.fault.clone());
@@ -90,7 +93,7 @@ pub(super) fn run(context: &Context, arguments: &AgentArgs) -> anyhow::Result<Ex
     agent.recover()?;
     let port = TcpPort::listen(arguments.listen)
         .with_context(|| format!("cannot listen on {}", arguments.listen))?;
-    let socket = LocalSocket::listen(&context.socket, arguments.group.as_deref())
+    let socket = LocalSocket::listen(&context.socket)
         .with_context(|| format!("cannot listen at {}", context.socket.display()))?;
     raise_file_limit();
     stop_on_signal(agent.clone())?;

@@ -19,7 +19,6 @@ use crate::drain::Outcome;
 use crate::host::process::Own;
 use crate::host::process::ProcessFacts;
 use crate::host::Found;
-use crate::kernel::netlink::Netlink;
 use crate::proto::Failure;
 use crate::proto::FailureCode;
 use crate::proto::Luggage;
@@ -35,7 +34,6 @@ use serde::Serialize;
 use std::io;
 use std::io::Write;
 use std::path::PathBuf;
-use std::sync::Arc;
 
 /// Runs the verb.
 pub(super) fn run(context: &Context, arguments: &DrainArgs) -> anyhow::Result<ExitStatus> {
@@ -58,7 +56,7 @@ pub(super) fn run(context: &Context, arguments: &DrainArgs) -> anyhow::Result<Ex
     };
     let processes = ProcessFacts::all().context("cannot list the processes")?;
     let host = LocalHost {
-        machine: HostMachine::new(Arc::new(Netlink)),
+        machine: context.machine(),
         socket: context.socket.clone(),
         // Several bars would be drawn over each other.
         silent: context.json || addresses.len() > 1,

@@ -15,7 +15,6 @@ use crate::host::process::ProcessFacts;
 use crate::host::tree;
 use crate::host::view;
 use crate::host::Found;
-use crate::kernel::netlink::Netlink;
 use crate::proto::Failure;
 use crate::proto::FailureCode;
 use crate::proto::Luggage;
@@ -25,7 +24,6 @@ use crate::transport::PeerAddress;
 use serde::Serialize;
 use std::io;
 use std::io::Write;
-use std::sync::Arc;
 
 /// What is known about one process.
 #[derive(Debug, Serialize)]
@@ -89,7 +87,7 @@ fn look(
     target: &Target,
     arguments: &ExplainArgs,
 ) -> anyhow::Result<Vec<ObstacleReport>> {
-    let machine = HostMachine::new(Arc::new(Netlink));
+    let machine = context.machine();
     let luggage = Luggage {
         copies: arguments.copy_files,
         addresses: arguments.addresses.clone(),

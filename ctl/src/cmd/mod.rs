@@ -17,11 +17,14 @@ mod table;
 mod trust;
 mod wait_in_call;
 
+use crate::agent::HostMachine;
 use crate::cli;
 use crate::cli::Cli;
 use crate::cli::Command;
 use crate::cli::ExitStatus;
+use crate::config::ConfigFile;
 use crate::host::podman;
+use crate::kernel::netlink::Netlink;
 use crate::proto::Failure;
 use crate::proto::FailureCode;
 use crate::transport::TcpTransport;
@@ -45,9 +48,16 @@ pub struct Context {
     pub socket: PathBuf,
     /// What this host is trusted by.
     pub trust_dir: PathBuf,
+    /// Its settings.
+    pub config: ConfigFile,
 }
 
 impl Context {
+    /// This host.
+    fn machine(&self) -> HostMachine {
+        HostMachine::new(Arc::new(Netlink), self.config.clone())
+    }
+
     /// How other hosts are called: as their agents call each other.
     fn transport(&self) -> Arc<dyn Transport> {
         let trust = Trust::new(&self.trust_dir);
@@ -80,6 +90,7 @@ pub fn main() -> ExitCode {
         json: cli.global.json,
         socket: cli.global.socket,
         trust_dir: cli.global.trust_dir,
+        config: ConfigFile::new(&cli.global.config),
     };
     let (name, result) = match cli.command {
         Command::Migrate(arguments) => ("migrate", migrate::run(&context, &arguments)),

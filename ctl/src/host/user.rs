@@ -195,7 +195,8 @@ impl User {
     }
 }
 
-fn tree_of(records: &[u8]) -> Result<Tree, Failure> {
+/// The processes that somebody has described.
+pub fn tree_of(records: &[u8]) -> Result<Tree, Failure> {
     let tree = Tree::from_records(records);
     tree.map_err(|error| Failure::new(FailureCode::ProtocolError, error.to_string()))
 }

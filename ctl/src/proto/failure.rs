@@ -135,6 +135,10 @@ codes! {
     NotResolvable = "not-resolvable" => Failure,
     /// An error of the operating system.
     SystemError = "system-error" => Failure,
+    /// The file with the settings cannot be read.
+    BadConfig = "bad-config" => Failure,
+    /// The policy of one of the two hosts forbids it.
+    Forbidden = "forbidden" => Permission,
 }
 
 impl fmt::Display for FailureCode {

@@ -14,6 +14,9 @@ obstacles! {
     USER_PLACE, Refusal, Destination, "O18", "user-place",
         "{object} is missing on the destination, and you may not make it there",
         "make it there before, or let root move the process";
+    OVER_LIMIT, Refusal, Destination, "O18", "over-limit",
+        "the destination takes less from this host at once: {object}",
+        "move less, or raise the limit in /etc/pmig/pmig.toml there";
     // Between the two hosts.
     ABI_VERSION, Refusal, Both, "O16", "abi-version",
         "pmig on the two hosts speaks different protocol versions: {object}",

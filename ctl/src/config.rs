@@ -1,0 +1,176 @@
+// SPDX-License-Identifier: GPL-2.0
+//! What the administrator of a host has set; `packaging/pmig.toml` says what each key means. The file is read whenever it is needed, so no
+//! agent has to be started again for a change.
+#![forbid(unsafe_code)]
+
+use crate::host::view;
+use crate::proto::Failure;
+use crate::proto::FailureCode;
+use crate::proto::ParseTargetError;
+use crate::proto::Target;
+use bytesize::ByteSize;
+use serde::Deserialize;
+use std::collections::HashMap;
+use std::fs;
+use std::io::ErrorKind;
+use std::net::IpAddr;
+use std::path::Path;
+use std::path::PathBuf;
+
+/// Where it is unless another file is named.
+pub const DEFAULT_PATH: &str = "/etc/pmig/pmig.toml";
+/// Stands for all hosts, or all users.
+const ANY: &str = "*";
+
+/// All settings.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Config {
+    /// The other hosts.
+    pub nodes: Vec<String>,
+    addresses: HashMap<Bearer, Vec<IpAddr>>,
+    users: Option<HashMap<String, Vec<String>>>,
+    peers: HashMap<String, PeerPolicy>,
+}
+
+/// Who takes addresses along, as the command line would name it.
+#[derive(Debug, PartialEq, Eq, Hash, Deserialize)]
+#[serde(try_from = "String")]
+struct Bearer(Target);
+
+impl TryFrom<String> for Bearer {
+    type Error = ParseTargetError;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        text.parse().map(Self)
+    }
+}
+
+/// What this host takes in from another one. None is no limit.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
+pub struct PeerPolicy {
+    /// Only processes that one of these users could have started here.
+    pub users: Option<Vec<String>>,
+    /// Memory of one migration.
+    pub max_memory: Option<ByteSize>,
+    /// Processes of one migration.
+    pub max_processes: Option<usize>,
+    /// Threads of one migration.
+    pub max_threads: Option<usize>,
+    /// Migrations at the same time.
+    pub max_at_once: Option<usize>,
+    /// Migrations that begin within a minute.
+    pub max_per_minute: Option<usize>,
+}
+
+impl Config {
+    /// Who takes which addresses along.
+    pub fn addresses(&self) -> impl Iterator<Item = (&Target, &[IpAddr])> {
+        self.addresses
+            .iter()
+            .map(|(Bearer(who), all)| (who, all.as_slice()))
+    }
+
+    /// Whether a user who is not root, and is in these groups, may have processes moved to `host`.
+    pub fn lets(&self, user: &str, groups: &[&str], host: &str) -> bool {
+        let Some(users) = &self.users else {
+            return true;
+        };
+        let is_meant = |name: &str| match name.strip_prefix('@') {
+            Some(group) => groups.contains(&group),
+            None => name == user || name == ANY,
+        };
+        let own = users.iter().filter(|(name, _)| is_meant(name));
+        let mut hosts = own.flat_map(|(_, hosts)| hosts);
+        hosts.any(|one| one == host || one == ANY)
+    }
+
+    /// The policy for the node with this name.
+    pub fn peer(&self, name: &str) -> PeerPolicy {
+        let found = self.peers.get(name).or(self.peers.get(ANY));
+        found.cloned().unwrap_or_default()
+    }
+}
+
+/// Where the settings are; by default nowhere.
+#[derive(Clone, Debug, Default)]
+pub struct ConfigFile(Option<PathBuf>);
+
+impl ConfigFile {
+    /// The file at `path`.
+    pub fn new(path: &Path) -> Self {
+        Self(Some(
+            std::path::absolute(path).unwrap_or_else(|_| path.to_owned()),
+        ))
+    }
+
+    /// What it says now. Only the usual file may be missing: a policy that cannot be read allows nothing.
+    pub fn read(&self) -> Result<Config, Failure> {
+        let Some(path) = &self.0 else {
+            return Ok(Config::default());
+        };
+        let wrong = |what| {
+            Failure::new(
+                FailureCode::BadConfig,
+                format!("{}: {what}", path.display()),
+            )
+        };
+        let text = match fs::read_to_string(view::on_host(path)) {
+            Err(error)
+                if error.kind() == ErrorKind::NotFound && path == Path::new(DEFAULT_PATH) =>
+            {
+                String::new()
+            }
+            text => text.map_err(|error| wrong(error.to_string()))?,
+        };
+        toml::from_str(&text).map_err(|error| {
+            let before = error.span().and_then(|span| text.get(..span.start));
+            let line = before.unwrap_or_default().split('\n').count();
+            wrong(format!("line {line}: {}", error.message()))
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(text: &str) -> Result<Config, Failure> {
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        fs::write(&file, text).expect("written");
+        ConfigFile::new(file.path()).read()
+    }
+
+    #[test]
+    fn the_examples_of_the_package_mean_what_they_say() {
+        let lines = include_str!("../../packaging/pmig.toml").lines();
+        let lines = lines.filter(|line| !line.starts_with("# "));
+        let lines: Vec<&str> = lines.map(|line| line.trim_start_matches('#')).collect();
+        let config = read(&lines.join("\n")).expect("settings");
+        assert_eq!(config.addresses().count(), 2);
+        assert!(config.lets("alice", &[], "node2") && !config.lets("alice", &[], "node3"));
+        assert!(config.lets("bob", &["batch"], "node3") && !config.lets("batch", &[], "node3"));
+        assert_eq!(config.peer("node2").max_memory, Some(ByteSize::gib(16)));
+        assert_eq!(config.peer("laptop").max_memory, None);
+    }
+
+    #[test]
+    fn an_empty_table_of_users_lets_nobody() {
+        let lets = |text| read(text).expect("settings").lets("alice", &[], "node2");
+        assert!(lets("") && !lets("[users]"));
+    }
+
+    #[test]
+    fn mistakes_are_found_with_their_line() {
+        for text in [
+            "\nnode = []",
+            "[peers.a]\nmax-memory = 'much'",
+            "[addresses]\nredis = []",
+        ] {
+            let failure = read(text).expect_err(text);
+            assert!(failure.message.contains("line 2"), "{failure}");
+        }
+        assert!(ConfigFile::new(Path::new("/no/such/file")).read().is_err());
+    }
+}
