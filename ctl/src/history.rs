@@ -65,7 +65,6 @@ impl Past {
         let now = Self::now(pid, peer, Role::Source);
         match result {
             Ok(report) => Self {
-                migration: report.migration,
                 pid: report.pid,
                 downtime_us: report.downtime_us,
                 total_us: report.total_us,

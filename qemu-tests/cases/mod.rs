@@ -26,6 +26,7 @@ mod mqueue;
 mod namespaces;
 mod networks;
 mod objects;
+mod operations;
 mod podman;
 mod prediction;
 mod probe;
@@ -83,6 +84,7 @@ pub(crate) fn all() -> Vec<Case> {
     cases.extend(trust::cases());
     cases.extend(users::cases());
     cases.extend(config::cases());
+    cases.extend(operations::cases());
     cases.extend(sockets::cases());
     cases.extend(tcp_states::cases());
     cases.extend(datagrams::cases());

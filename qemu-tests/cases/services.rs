@@ -117,6 +117,7 @@ fn whatever_fails(cluster: &Cluster) -> Result<()> {
     let output = node1.run("pmigctl drain --to node2 --service redis-server")?;
     ensure!(output.success(), "{output}");
     ensure_runs(node2, node1, &pid).context("there")?;
+    node1.run_ok("pmigctl undrain")?;
 
     let output = migrate(node2, "node1")?;
     ensure!(

@@ -17,6 +17,8 @@ use crate::rig::Rig;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Accel {
     Kvm,
+    /// Emulation with a thread for each processor. When the guest's kernel rewrites code that another processor is executing, that may keep
+    /// the breakpoint which was there meanwhile: "Oops: int3". A loop over `sysctl kernel.sched_schedstats` under load shows it without pmig.
     Tcg,
     /// Emulation in which an instruction takes 4 ns, whatever it does, and in which a guest that waits waits for nobody outside. So times
     /// are the same however busy this machine is.

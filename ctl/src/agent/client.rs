@@ -3,6 +3,7 @@
 
 use crate::proto::write_body;
 use crate::proto::Decision;
+use crate::proto::Event;
 use crate::proto::Failure;
 use crate::proto::FailureCode;
 use crate::proto::Frame;
@@ -88,6 +89,25 @@ impl Client {
         }
     }
 
+    /// Calls a migration off.
+    pub fn cancel(self, migration: &str) -> Result<MigrationId, Failure> {
+        match self.ask(&Request::Cancel(migration.to_owned()))? {
+            Reply::Cancelled(migration) => Ok(migration),
+            other => Err(unexpected(other)),
+        }
+    }
+
+    /// All that happens from now on. Only a failure ends that.
+    pub fn events(mut self) -> Result<impl FnMut() -> Result<Event, Failure>, Failure> {
+        write_body(&mut self.stream, &Request::Events).map_err(gone)?;
+        Ok(
+            move || match Frame::read(&mut self.stream).map_err(gone)?.parse()? {
+                Reply::Event(event) => Ok(event),
+                other => Err(unexpected(other)),
+            },
+        )
+    }
+
     fn ask(mut self, request: &Request) -> Result<Reply, Failure> {
         write_body(&mut self.stream, request).map_err(gone)?;
         Ok(Frame::read(&mut self.stream).map_err(gone)?.parse()?)
@@ -105,7 +125,7 @@ fn gone(error: FrameError) -> Failure {
     }
 }
 
-fn unexpected(reply: Reply) -> Failure {
+pub(super) fn unexpected(reply: Reply) -> Failure {
     match reply {
         Reply::Failed(failure) => failure,
         _ => Failure::new(

@@ -499,7 +499,7 @@ impl DestinationRun<'_> {
             Ok(())
         })?;
         let pid = doubt.entry.pid;
-        agent.options.history.add(&Past {
+        agent.remember(Past {
             migration: Some(migration),
             ..Past::now(pid, &self.peer.host, Role::Destination)
         });

@@ -10,6 +10,7 @@ mod cancel;
 mod client;
 mod destination;
 mod doubt;
+mod events;
 pub mod fake;
 mod harvest;
 mod host;
@@ -42,6 +43,7 @@ pub use machine::Supply;
 pub use machine::Survey;
 pub use peer::ask_to_join;
 pub use peer::inspect;
+pub use peer::status_of;
 pub use peer::tell;
 pub use peer::Inspection;
 pub use phases::Faults;
@@ -49,21 +51,26 @@ pub use phases::Observer;
 pub use requests::LocalSocket;
 
 use crate::config::ConfigFile;
+use crate::drain::Cordon;
 use crate::history::History;
 use crate::history::Past;
 use crate::journal::Journal;
 use crate::proto::Decision;
+use crate::proto::Event;
 use crate::proto::Failure;
 use crate::proto::FailureCode;
 use crate::proto::LinkOptions;
 use crate::proto::MigrateRequest;
 use crate::proto::MigrationId;
 use crate::proto::MigrationReport;
+use crate::proto::Progress;
 use crate::proto::SessionReport;
 use crate::proto::StatusReport;
+use crate::restore::available_memory;
 use crate::transport::Listener;
 use crate::transport::Transport;
 use doubt::Doubts;
+use events::Events;
 use pmig_wire::netlink::SessionState;
 use policy::Arrivals;
 use registry::Registry;
@@ -73,6 +80,8 @@ use std::sync::atomic::AtomicU16;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering;
 use std::sync::Arc;
+use std::sync::Mutex;
+use std::sync::PoisonError;
 use std::time::Duration;
 use supplies::Supplies;
 
@@ -99,6 +108,8 @@ pub struct Options {
     pub history: History,
     /// Where it is set who may move what.
     pub config: ConfigFile,
+    /// Says whether the host was drained.
+    pub cordon: Cordon,
 }
 
 impl Default for Options {
@@ -114,6 +125,7 @@ impl Default for Options {
             doubt_wait: Duration::from_secs(20),
             history: History::default(),
             config: ConfigFile::default(),
+            cordon: Cordon::default(),
         }
     }
 }
@@ -130,6 +142,7 @@ pub struct Agent {
     pub(crate) doubts: Doubts,
     pub(crate) supplies: Supplies,
     arrivals: Arrivals,
+    events: Events,
     /// Migrations that go on for users who are not root.
     users: AtomicUsize,
     port: AtomicU16,
@@ -156,6 +169,7 @@ impl Agent {
             doubts: Doubts::default(),
             supplies: Supplies::default(),
             arrivals: Arrivals::default(),
+            events: Events::default(),
             users: AtomicUsize::new(0),
             port: AtomicU16::new(0),
             ended: AtomicBool::new(false),
@@ -192,12 +206,30 @@ impl Agent {
         cancel: &Cancel,
         observer: Observer<'_>,
     ) -> Result<MigrationReport, Failure> {
-        let result = source::migrate(self, request, cancel, observer);
+        let last = Mutex::new(None);
+        let name = || last.lock().unwrap_or_else(PoisonError::into_inner);
+        let result = source::migrate(self, request, cancel, &|progress| {
+            if let Progress::Started(migration) = progress {
+                *name() = Some(migration);
+            }
+            observer(progress);
+        });
         if !request.dry_run {
             let past = Past::of(request.target.pid(), &request.host, &result);
-            self.options.history.add(&past);
+            let migration = *name();
+            self.remember(Past { migration, ..past });
         }
         result
+    }
+
+    fn remember(&self, past: Past) {
+        self.options.history.add(&past);
+        self.events.tell(&Event::End(past));
+    }
+
+    /// Calls a migration off, on whichever side this host is. `name` may be the beginning of its name.
+    pub fn cancel(&self, name: &str) -> Result<MigrationId, Failure> {
+        self.registry.cancel(name)
     }
 
     /// What goes on.
@@ -206,6 +238,8 @@ impl Agent {
         Ok(StatusReport {
             agent: env!("CARGO_PKG_VERSION").to_owned(),
             stopping: self.registry.is_stopping(),
+            drained: self.options.cordon.is_set(),
+            available_bytes: available_memory().unwrap_or(0),
             active: self.registry.list(),
             in_doubt: self.doubts.list(),
             sessions: sessions

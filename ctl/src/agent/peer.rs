@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Calling another host's agent.
 
+use super::client::unexpected;
 use super::Agent;
 use super::Cancel;
 use super::Survey;
@@ -20,6 +21,8 @@ use crate::proto::Obstacles;
 use crate::proto::Offer;
 use crate::proto::Purpose;
 use crate::proto::Query;
+use crate::proto::Reply;
+use crate::proto::StatusReport;
 use crate::proto::TimeReply;
 use crate::proto::TimeRequest;
 use crate::proto::Wanted;
@@ -62,6 +65,7 @@ pub(crate) fn greet(
         | Purpose::Pages(_)
         | Purpose::Stripes(_)
         | Purpose::Memory(_)
+        | Purpose::Status
         | Purpose::Query(_) => silence,
     };
     connection
@@ -185,6 +189,17 @@ fn call(
 /// Lets the agent at `address` know who is trusted no more.
 pub fn tell(transport: &dyn Transport, address: &PeerAddress) -> Result<(), Failure> {
     call(transport, address, Purpose::Inspect).map(drop)
+}
+
+/// Asks the agent at `address` what goes on there.
+pub fn status_of(
+    transport: &dyn Transport,
+    address: &PeerAddress,
+) -> Result<StatusReport, Failure> {
+    match read_body(call(transport, address, Purpose::Status)?.as_mut())? {
+        Reply::Status(report) => Ok(report),
+        other => Err(unexpected(other).sanitized()),
+    }
 }
 
 /// Asks the agent at `address` for a certificate.

@@ -20,6 +20,7 @@ use crate::proto::MigrationId;
 use crate::proto::Purpose;
 use crate::proto::Query;
 use crate::proto::Released;
+use crate::proto::Reply;
 use crate::proto::Role;
 use crate::proto::Side;
 use crate::proto::Welcome;
@@ -146,6 +147,11 @@ fn answer(agent: &Agent, mut connection: Box<dyn Connection>) -> Result<(), Fail
         Purpose::Stripes(migration) => deliver(agent, connection, migration, Carries::Stripes),
         Purpose::Memory(migration) => deliver(agent, connection, migration, Carries::Memory),
         Purpose::Query(migration) => settle(agent, connection, migration),
+        Purpose::Status => {
+            welcome(agent, connection.as_mut(), false)?;
+            let reply = agent.status().map_or_else(Reply::Failed, Reply::Status);
+            Ok(write_body(connection.as_mut(), &reply)?)
+        }
         Purpose::Inspect => {
             welcome(agent, connection.as_mut(), true)?;
             destination::inspect(agent, connection, &hello)
@@ -199,6 +205,10 @@ fn take_in(
 ) -> Result<(), Failure> {
     let cancel = Cancel::new();
     let mut begin = || {
+        if agent.options.cordon.is_set() {
+            let text = "the destination was drained: it takes nothing in until `pmigctl undrain`";
+            return Err(Failure::new(FailureCode::Drained, text));
+        }
         let (name, peer) = (connection.identity(), connection.peer());
         let policy = agent.options.config.read()?.peer(&name);
         let permit = agent.arrivals.permit(&name, policy)?;

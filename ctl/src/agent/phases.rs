@@ -4,6 +4,7 @@
 
 use super::Agent;
 use super::Cancel;
+use crate::proto::Event;
 use crate::proto::Failure;
 use crate::proto::FailureCode;
 use crate::proto::MigrationId;
@@ -124,9 +125,6 @@ impl<'a> Phases<'a> {
         let begin = Instant::now();
         let span = tracing::info_span!("phase", name = phase.name());
         let _entered = span.enter();
-        self.agent
-            .registry
-            .set_phase(self.migration, self.role, phase.name());
         self.report(Progress::Phase(phase.name().to_owned()));
         let result = self
             .look(phase)
@@ -156,6 +154,10 @@ impl<'a> Phases<'a> {
 
     /// Tells whoever watches.
     pub(crate) fn report(&self, progress: Progress) {
+        let registry = &self.agent.registry;
+        if let Some(now) = registry.advance((self.migration, self.role), &progress) {
+            self.agent.events.tell(&Event::Phase(now));
+        }
         (self.observer)(progress);
     }
 

@@ -6,6 +6,7 @@ use crate::proto::ActiveMigration;
 use crate::proto::Failure;
 use crate::proto::FailureCode;
 use crate::proto::MigrationId;
+use crate::proto::Progress;
 use crate::proto::Role;
 use crate::strategy::MAX_STREAMS;
 use crate::supply::LINES;
@@ -41,13 +42,30 @@ struct Inner {
 struct Active {
     pid: u32,
     peer: String,
-    phase: &'static str,
+    phase: String,
+    /// Moved in this phase, of so many.
+    bytes: (u64, u64),
     since: Instant,
     cancel: Cancel,
     copies: SyncSender<Box<dyn Connection>>,
     pages: SyncSender<Box<dyn Connection>>,
     stripes: SyncSender<Box<dyn Connection>>,
     lines: SyncSender<Box<dyn Connection>>,
+}
+
+impl Active {
+    fn report(&self, (migration, role): Key) -> ActiveMigration {
+        ActiveMigration {
+            migration,
+            role,
+            pid: self.pid,
+            peer: self.peer.clone(),
+            phase: self.phase.clone(),
+            age_ms: u64::try_from(self.since.elapsed().as_millis()).unwrap_or(u64::MAX),
+            done_bytes: self.bytes.0,
+            total_bytes: self.bytes.1,
+        }
+    }
 }
 
 /// What a connection of a migration is for, besides the one on which the agents talk.
@@ -134,7 +152,8 @@ impl Registry {
         let active = Active {
             pid,
             peer,
-            phase: "negotiate",
+            phase: "negotiate".to_owned(),
+            bytes: (0, 0),
             since: Instant::now(),
             cancel,
             copies: copy_sender,
@@ -153,10 +172,43 @@ impl Registry {
         })
     }
 
-    pub(crate) fn set_phase(&self, migration: MigrationId, role: Role, phase: &'static str) {
-        if let Some(active) = self.inner().active.get_mut(&(migration, role)) {
-            active.phase = phase;
+    /// Takes notice of how far a migration is. Returns that if a phase begins.
+    pub(crate) fn advance(&self, key: Key, progress: &Progress) -> Option<ActiveMigration> {
+        let mut inner = self.inner();
+        let active = inner.active.get_mut(&key)?;
+        match progress {
+            Progress::Phase(name) => {
+                (active.phase, active.bytes) = (name.clone(), (0, 0));
+                return Some(active.report(key));
+            }
+            Progress::Bytes { done, total } => active.bytes = (*done, *total),
+            Progress::Started(_) | Progress::Round { .. } => {}
         }
+        None
+    }
+
+    /// Calls the migration off whose name begins like this.
+    pub(crate) fn cancel(&self, name: &str) -> Result<MigrationId, Failure> {
+        let inner = self.inner();
+        let is_meant = |key: &Key| !name.is_empty() && key.0.to_string().starts_with(name);
+        let found: Vec<_> = inner
+            .active
+            .iter()
+            .filter(|(key, _)| is_meant(key))
+            .collect();
+        let [((migration, _), active)] = found.as_slice() else {
+            let text = format!(
+                "`{name}` names {} of the migrations that go on here",
+                found.len()
+            );
+            return Err(Failure::new(FailureCode::NoSuchMigration, text));
+        };
+        let reason = Failure::new(FailureCode::Cancelled, "an administrator has called it off");
+        if !active.cancel.trip(reason) {
+            let text = format!("migration {migration} cannot be called off here any more");
+            return Err(Failure::new(FailureCode::TooLate, text));
+        }
+        Ok(*migration)
     }
 
     pub(crate) fn set_pid(&self, migration: MigrationId, role: Role, pid: u32) {
@@ -231,14 +283,7 @@ impl Registry {
         let mut list: Vec<ActiveMigration> = inner
             .active
             .iter()
-            .map(|((migration, role), active)| ActiveMigration {
-                migration: *migration,
-                role: *role,
-                pid: active.pid,
-                peer: active.peer.clone(),
-                phase: active.phase.to_owned(),
-                age_ms: u64::try_from(active.since.elapsed().as_millis()).unwrap_or(u64::MAX),
-            })
+            .map(|(key, active)| active.report(*key))
             .collect();
         list.sort_by_key(|active| std::cmp::Reverse(active.age_ms));
         list

@@ -9,6 +9,7 @@ use crate::host::tree;
 use crate::host::user::User;
 use crate::proto::read_body;
 use crate::proto::write_body;
+use crate::proto::Event;
 use crate::proto::Failure;
 use crate::proto::FailureCode;
 use crate::proto::MigrateRequest;
@@ -34,6 +35,7 @@ use std::path::PathBuf;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering;
+use std::sync::mpsc::RecvTimeoutError;
 use std::sync::Arc;
 use std::sync::Mutex;
 use std::sync::PoisonError;
@@ -139,6 +141,8 @@ fn answer(agent: &Agent, uid: Option<u32>, mut stream: UnixStream) -> Result<(),
             "only root may ask the agent for more than to move a process",
         )),
         (Request::Migrate(request), None) => migrate(agent, &request, &stream),
+        (Request::Cancel(name), None) => agent.cancel(&name).map(Reply::Cancelled),
+        (Request::Events, None) => tell_events(agent, &mut stream),
         (Request::Status, None) => agent.status().map(Reply::Status),
         (
             Request::Resolve {
@@ -152,6 +156,25 @@ fn answer(agent: &Agent, uid: Option<u32>, mut stream: UnixStream) -> Result<(),
         &mut stream,
         &reply.unwrap_or_else(Reply::Failed),
     )?)
+}
+
+/// Tells all that happens, until the caller or the agent goes away; then says why it does no more.
+fn tell_events(agent: &Agent, stream: &mut UnixStream) -> Result<Reply, Failure> {
+    let events = agent.events.listen();
+    write_body(stream, &Reply::Event(Event::Status(agent.status()?)))?;
+    while !agent.is_ended() && !wait_readable(stream.as_fd(), Duration::ZERO).unwrap_or(true) {
+        match events.recv_timeout(REQUEST_LIMIT) {
+            Ok(event) => write_body(stream, &Reply::Event(event))?,
+            Err(RecvTimeoutError::Timeout) => {}
+            Err(RecvTimeoutError::Disconnected) => {
+                return Err(Failure::new(
+                    FailureCode::Busy,
+                    "events come faster than they are read",
+                ))
+            }
+        }
+    }
+    Err(Failure::new(FailureCode::NoAgent, "the agent has ended"))
 }
 
 fn denied(message: impl Into<String>) -> Failure {

@@ -158,6 +158,20 @@ pub enum Command {
     Explain(ExplainArgs),
     /// Show the migrations and the sessions of this host, and what is in doubt
     Status,
+    /// Show the same again and again, with the last migrations that have ended
+    Top,
+    /// Print a line of JSON for each phase that begins and each migration that ends on this host
+    Events,
+    /// Show whether other hosts take processes in
+    Nodes {
+        /// The hosts; otherwise the `nodes` of the settings
+        hosts: Vec<String>,
+    },
+    /// Call a migration off: the process goes on where it was
+    Cancel {
+        /// The migration, as `status` shows it, or the beginning of that
+        migration: String,
+    },
     /// Show what was moved, from here and to here
     History(HistoryArgs),
     /// Decide by hand where the process of a migration in doubt runs
@@ -166,6 +180,8 @@ pub enum Command {
     Doctor(DoctorArgs),
     /// Move everything movable away from this host
     Drain(DrainArgs),
+    /// Let this host take processes in again after a drain
+    Undrain,
     /// Say which hosts may move processes here, and where this one may move them
     #[command(subcommand)]
     Trust(TrustCommand),
@@ -341,8 +357,8 @@ pub struct DoctorArgs {
 /// Arguments of `drain`.
 #[derive(Args, Clone, Debug)]
 pub struct DrainArgs {
-    /// The destination; several share the work, and what one does not take goes to another
-    #[arg(long, value_name = "HOST", required = true, value_delimiter = ',')]
+    /// The destination; several share the work, and what one does not take goes to another. Otherwise the `nodes` of the settings
+    #[arg(long, value_name = "HOST", value_delimiter = ',')]
     pub to: Vec<String>,
     /// Port of the destinations' agents
     #[arg(long, value_name = "PORT", default_value_t = DEFAULT_PORT)]
@@ -362,6 +378,13 @@ pub struct DrainArgs {
     /// Also this service of systemd, although it is a system daemon; may be given several times
     #[arg(long, value_name = "UNIT")]
     pub service: Vec<String>,
+    /// Not these processes, nor those above and below them: a PID, `session:SID`, `cgroup:PATH`, `NAME.service`, `container:NAME`; may be
+    /// given several times
+    #[arg(long, value_name = "TARGET")]
+    pub except: Vec<Target>,
+    /// Not the processes of this user, nor those above and below them; may be given several times
+    #[arg(long, value_name = "USER")]
+    pub except_user: Vec<String>,
     /// Also consider system daemons
     #[arg(long)]
     pub system: bool,

@@ -8,6 +8,7 @@ use crate::agent::LocalSocket;
 use crate::agent::Options;
 use crate::cli::AgentArgs;
 use crate::cli::ExitStatus;
+use crate::drain::Cordon;
 use crate::history::History;
 use crate::journal::Journal;
 use crate::journal::State;
@@ -85,6 +86,7 @@ pub(super) fn run(context: &Context, arguments: &AgentArgs) -> anyhow::Result<Ex
         },
         history: History::new(&arguments.state_dir),
         config: context.config.clone(),
+        cordon: Cordon::of(&context.socket),
         ..Options::default()
     };
     let faults = Faults::new(arguments.fault.clone());

@@ -10,6 +10,7 @@ use crate::cli;
 use crate::cli::DrainArgs;
 use crate::cli::ExitStatus;
 use crate::cli::Progress;
+use crate::drain::Cordon;
 use crate::drain::Criteria;
 use crate::drain::Drain;
 use crate::drain::DrainReport;
@@ -18,6 +19,7 @@ use crate::drain::Item;
 use crate::drain::Outcome;
 use crate::host::process::Own;
 use crate::host::process::ProcessFacts;
+use crate::host::tree;
 use crate::host::Found;
 use crate::proto::Failure;
 use crate::proto::FailureCode;
@@ -37,13 +39,9 @@ use std::path::PathBuf;
 
 /// Runs the verb.
 pub(super) fn run(context: &Context, arguments: &DrainArgs) -> anyhow::Result<ExitStatus> {
-    let parse = |host: &String| {
-        PeerAddress::parse(host, arguments.to_port)
-            .map_err(|error| Failure::new(FailureCode::UnknownHost, error.to_string()))
-    };
-    let addresses: Vec<PeerAddress> = arguments.to.iter().map(parse).collect::<Result<_, _>>()?;
+    let addresses = context.nodes(&arguments.to, arguments.to_port)?;
     let names: Vec<String> = addresses.iter().map(ToString::to_string).collect();
-    let criteria = Criteria {
+    let mut criteria = Criteria {
         users: arguments
             .user
             .iter()
@@ -53,8 +51,30 @@ pub(super) fn run(context: &Context, arguments: &DrainArgs) -> anyhow::Result<Ex
         cgroups: arguments.cgroup.clone(),
         services: arguments.service.clone(),
         system: arguments.system,
+        excepted: Vec::new(),
     };
+    let excepted_users: anyhow::Result<Vec<u32>> = arguments
+        .except_user
+        .iter()
+        .map(|name| user(name))
+        .collect();
+    let excepted_users = excepted_users?;
+    // Before the processes are listed: what came later would stay.
+    if criteria.is_whole_host() && !arguments.dry_run {
+        // Who has no agent, or no right to it, hears that.
+        Client::connect(&context.socket)?.status()?;
+        Cordon::of(&context.socket)
+            .set()
+            .context("cannot mark this host as drained")?;
+    }
     let processes = ProcessFacts::all().context("cannot list the processes")?;
+    let theirs = processes
+        .iter()
+        .filter(|one| excepted_users.contains(&one.uid));
+    criteria.excepted.extend(theirs.map(|one| one.pid));
+    for target in &arguments.except {
+        criteria.excepted.extend(tree::roots(target)?);
+    }
     let host = LocalHost {
         machine: context.machine(),
         socket: context.socket.clone(),
@@ -142,6 +162,12 @@ fn finish(context: &Context, report: &DrainReport) -> anyhow::Result<ExitStatus>
         print_plan(report)?;
     } else {
         print_result(report)?;
+        if Cordon::of(&context.socket).is_set() {
+            writeln!(
+                io::stdout(),
+                "This host takes nothing in until `pmigctl undrain` or the next boot."
+            )?;
+        }
     }
     Ok(report.exit_status())
 }

@@ -34,7 +34,8 @@ pub(super) fn run(context: &Context, arguments: &HistoryArgs) -> anyhow::Result<
     Ok(ExitStatus::Success)
 }
 
-fn row(one: &Past) -> Vec<String> {
+/// The cells that tell of one.
+pub(super) fn row(one: &Past) -> Vec<String> {
     let time = OffsetDateTime::from_unix_timestamp(one.time);
     let time = time.map_or_else(|_| String::new(), |time| time.to_string());
     // Without the nanoseconds and the zone, which is always UTC.

@@ -3,18 +3,23 @@
 #![forbid(unsafe_code)]
 
 mod agent;
+mod cancel;
 mod completions;
 mod doctor;
 mod drain;
+mod events;
 mod explain;
 mod history;
 mod man;
 mod migrate;
+mod nodes;
 mod resolve;
 pub(crate) mod runtime;
 mod status;
 mod table;
+mod top;
 mod trust;
+mod undrain;
 mod wait_in_call;
 
 use crate::agent::HostMachine;
@@ -27,6 +32,7 @@ use crate::host::podman;
 use crate::kernel::netlink::Netlink;
 use crate::proto::Failure;
 use crate::proto::FailureCode;
+use crate::transport::PeerAddress;
 use crate::transport::TcpTransport;
 use crate::transport::TlsTransport;
 use crate::transport::Transport;
@@ -56,6 +62,23 @@ impl Context {
     /// This host.
     fn machine(&self) -> HostMachine {
         HostMachine::new(Arc::new(Netlink), self.config.clone())
+    }
+
+    /// The hosts that were `named`, or else those of the settings. Their agents are at `port` unless they say another one.
+    fn nodes(&self, named: &[String], port: u16) -> Result<Vec<PeerAddress>, Failure> {
+        let all = match named {
+            [] => self.config.read()?.nodes,
+            named => named.to_vec(),
+        };
+        if all.is_empty() {
+            let text = "no host is named, and the settings have no `nodes`";
+            return Err(Failure::new(FailureCode::NoNodes, text));
+        }
+        let all: Result<_, _> = all
+            .iter()
+            .map(|one| PeerAddress::parse(one, port))
+            .collect();
+        all.map_err(|error| Failure::new(FailureCode::UnknownHost, error.to_string()))
     }
 
     /// How other hosts are called: as their agents call each other.
@@ -98,6 +121,11 @@ pub fn main() -> ExitCode {
         Command::Explain(arguments) => ("explain", explain::run(&context, &arguments)),
         Command::History(arguments) => ("history", history::run(&context, &arguments)),
         Command::Status => ("status", status::run(&context)),
+        Command::Top => ("top", top::run(&context)),
+        Command::Events => ("events", events::run(&context)),
+        Command::Nodes { hosts } => ("nodes", nodes::run(&context, &hosts)),
+        Command::Cancel { migration } => ("cancel", cancel::run(&context, &migration)),
+        Command::Undrain => ("undrain", undrain::run(&context)),
         Command::Resolve(arguments) => ("resolve", resolve::run(&context, &arguments)),
         Command::Doctor(arguments) => ("doctor", doctor::run(&context, &arguments)),
         Command::Drain(arguments) => ("drain", drain::run(&context, &arguments)),

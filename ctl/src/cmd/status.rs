@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! `pmigctl status`
 
+use super::table;
 use super::Context;
 use crate::agent::Client;
 use crate::cli;
@@ -15,7 +16,7 @@ pub(super) fn run(context: &Context) -> anyhow::Result<ExitStatus> {
     if context.json {
         cli::print_json("status", &report)?;
     } else {
-        print(&report)?;
+        write(&mut io::stdout(), &report)?;
     }
     Ok(if report.in_doubt.is_empty() {
         ExitStatus::Success
@@ -24,17 +25,33 @@ pub(super) fn run(context: &Context) -> anyhow::Result<ExitStatus> {
     })
 }
 
-fn print(report: &StatusReport) -> io::Result<()> {
-    let mut out = io::stdout().lock();
-    let stopping = if report.stopping { ", stopping" } else { "" };
-    writeln!(out, "agent {}{stopping}", report.agent)?;
+/// Whether a host takes processes in, in a word.
+pub(super) fn state(report: &StatusReport) -> &'static str {
+    match (report.stopping, report.drained) {
+        (true, _) => "stopping",
+        (_, true) => "drained",
+        _ => "ready",
+    }
+}
+
+/// Writes it for people.
+pub(super) fn write(out: &mut dyn Write, report: &StatusReport) -> io::Result<()> {
+    writeln!(out, "agent {}, {}", report.agent, state(report))?;
     if report.active.is_empty() && report.in_doubt.is_empty() && report.sessions.is_empty() {
         writeln!(out, "nothing goes on")?;
     }
     for active in &report.active {
+        let moved = match active.total_bytes {
+            0 => String::new(),
+            total => format!(
+                ", {} of {}",
+                table::size(active.done_bytes),
+                table::size(total)
+            ),
+        };
         writeln!(
             out,
-            "active   {} {} process {} with {}, phase {}, for {} ms",
+            "active   {} {} process {} with {}, phase {}{moved}, for {} ms",
             active.migration, active.role, active.pid, active.peer, active.phase, active.age_ms
         )?;
     }

@@ -5,10 +5,12 @@
 //! one after another, and says what stayed and why.
 #![forbid(unsafe_code)]
 
+mod cordon;
 mod report;
 mod run;
 mod selection;
 
+pub use cordon::Cordon;
 pub use report::DrainReport;
 pub use report::Item;
 pub use report::Outcome;

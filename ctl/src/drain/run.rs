@@ -98,9 +98,9 @@ impl Work<'_> {
         let goes_on = failure.owner == Owner::SourceRunning
             && !failure.obstacles.iter().any(is_of_source)
             && !is_gone(failure.code);
-        if concerns_all(failure.code) {
+        if concerns_all(failure.code) && failure.side != Some(Side::Destination) {
             self.lose(|_| true);
-        } else if concerns_destination(failure.code) {
+        } else if concerns_all(failure.code) || concerns_destination(failure.code) {
             self.lose(|one| one == to);
         }
         (item.outcome, item.obstacles) = after(failure, std::mem::take(&mut item.obstacles));
@@ -143,6 +143,7 @@ impl Drain {
                     let reason = match reason {
                         LeftAlone::Protected(found) => found.message,
                         LeftAlone::SystemDaemon => "a system daemon".to_owned(),
+                        LeftAlone::Excepted => "excepted".to_owned(),
                         LeftAlone::OwnSession => {
                             "part of the session that drain was started from".to_owned()
                         }
@@ -257,7 +258,7 @@ fn is_gone(code: FailureCode) -> bool {
     matches!(code, FailureCode::NoSuchProcess | FailureCode::ProcessDied)
 }
 
-/// Whether nothing can be moved away from here for the same reason.
+/// Whether the host that says so can move nothing at all for the same reason.
 fn concerns_all(code: FailureCode) -> bool {
     matches!(
         code,
@@ -267,6 +268,7 @@ fn concerns_all(code: FailureCode) -> bool {
             | FailureCode::PermissionDenied
             | FailureCode::ShuttingDown
             | FailureCode::NotTrusted
+            | FailureCode::BadConfig
     )
 }
 
@@ -281,6 +283,8 @@ fn concerns_destination(code: FailureCode) -> bool {
             | FailureCode::CertificateRevoked
             | FailureCode::CertificateUnknown
             | FailureCode::NotEncrypted
+            | FailureCode::Drained
+            | FailureCode::Forbidden
     )
 }
 

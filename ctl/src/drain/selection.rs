@@ -7,6 +7,7 @@ use crate::host::tree::is_below;
 use crate::host::Found;
 use pmig_core::obstacle::selection::NO_SUCH_PROCESS;
 use std::collections::HashMap;
+use std::collections::HashSet;
 
 /// What was asked for. Different criteria narrow each other; several values of one widen it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -21,6 +22,8 @@ pub struct Criteria {
     pub services: Vec<String>,
     /// System daemons as well.
     pub system: bool,
+    /// PIDs of processes that stay whatever else is said.
+    pub excepted: Vec<u32>,
 }
 
 /// Why a process is no candidate.
@@ -32,6 +35,8 @@ pub enum LeftAlone {
     SystemDaemon,
     /// It belongs to the session that the drain was started from, and nobody asked for it by PID.
     OwnSession,
+    /// It is excepted, or below or above one that is: a process takes all below it along.
+    Excepted,
 }
 
 /// What becomes of one process.
@@ -47,10 +52,16 @@ pub enum Choice {
 
 /// Chooses among `processes`. What does not fit the criteria is not in the result; a PID that was asked for always is.
 pub fn select(processes: &[ProcessFacts], criteria: &Criteria, own: &Own) -> Vec<Choice> {
+    let excepted = with_kin(&criteria.excepted, processes);
     let mut choices: Vec<Choice> = processes
         .iter()
         .filter(|process| criteria.fit(process))
-        .map(|process| choose(process, criteria, own))
+        .map(|process| match choose(process, criteria, own) {
+            Choice::Selected(process) if excepted.contains(&process.pid) => {
+                Choice::Left(process, LeftAlone::Excepted)
+            }
+            other => other,
+        })
         .collect();
     for pid in &criteria.pids {
         if processes.iter().all(|process| process.pid != *pid) {
@@ -63,6 +74,20 @@ pub fn select(processes: &[ProcessFacts], criteria: &Criteria, own: &Own) -> Vec
         }
     }
     choices
+}
+
+/// These processes, and all that are above or below one of them.
+fn with_kin(pids: &[u32], processes: &[ProcessFacts]) -> HashSet<u32> {
+    let parents: HashMap<u32, u32> = processes.iter().map(|one| (one.pid, one.parent)).collect();
+    // Init is above all, and so nobody's kin.
+    let line = |pid: &u32| {
+        let all = std::iter::successors(Some(*pid), |pid| parents.get(pid).copied());
+        all.take(parents.len()).take_while(|pid| *pid > 1)
+    };
+    let below = parents
+        .keys()
+        .filter(|pid| line(pid).any(|one| pids.contains(&one)));
+    pids.iter().flat_map(line).chain(below.copied()).collect()
 }
 
 /// How many of the selected processes go along with each that has no selected process above it.
@@ -112,6 +137,11 @@ fn choose(process: &ProcessFacts, criteria: &Criteria, own: &Own) -> Choice {
 }
 
 impl Criteria {
+    /// Whether all work of the host is meant, but for exceptions.
+    pub fn is_whole_host(&self) -> bool {
+        self.users.is_empty() && self.pids.is_empty() && self.cgroups.is_empty()
+    }
+
     fn names_service(&self, cgroup: &str) -> bool {
         let is_it = |name: &String| {
             let stem = name.strip_suffix(".service").unwrap_or(name);
@@ -232,6 +262,18 @@ mod tests {
                 _ => None,
             })
             .collect()
+    }
+
+    #[test]
+    fn who_would_take_an_excepted_process_along_stays_too() {
+        let all =
+            [(1, 0), (2, 1), (3, 2), (4, 3), (5, 2), (6, 1)].map(|(pid, parent)| ProcessFacts {
+                pid,
+                parent,
+                ..ProcessFacts::default()
+            });
+        assert_eq!(with_kin(&[3], &all), HashSet::from([2, 3, 4]));
+        assert_eq!(with_kin(&[1], &all), HashSet::new());
     }
 
     #[test]

@@ -41,6 +41,8 @@ pub enum Purpose {
     Copies(MigrationId),
     /// To carry pages beside the first such connection.
     Stripes(MigrationId),
+    /// To hear what goes on there.
+    Status,
 }
 
 /// Names a journal, and with it what the agent remembers.

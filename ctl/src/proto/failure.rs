@@ -139,6 +139,12 @@ codes! {
     BadConfig = "bad-config" => Failure,
     /// The policy of one of the two hosts forbids it.
     Forbidden = "forbidden" => Permission,
+    /// The destination was drained, and takes nothing in.
+    Drained = "drained" => StillHere,
+    /// The migration is past its point of no return.
+    TooLate = "too-late" => Failure,
+    /// Neither the command nor the settings name a host.
+    NoNodes = "no-nodes" => Usage,
 }
 
 impl fmt::Display for FailureCode {
@@ -348,6 +354,15 @@ impl Failure {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_page_for_administrators_has_every_code() {
+        let page = include_str!("../../../docs/operations.md");
+        for code in FailureCode::ALL {
+            let row = format!("| `{code}` | {} |", code.exit_status().number());
+            assert!(page.contains(&row), "{row}");
+        }
+    }
 
     #[test]
     fn what_a_peer_says_cannot_command_a_terminal() {

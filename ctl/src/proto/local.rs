@@ -6,6 +6,7 @@ use super::Failure;
 use super::MigrationId;
 use super::ObstacleReport;
 use super::Target;
+use crate::history::Past;
 use crate::host::user::User;
 use pmig_wire::message::MessageKind;
 use pmig_wire::netlink;
@@ -67,6 +68,10 @@ pub enum Request {
         /// What becomes of the copy here.
         decision: Decision,
     },
+    /// Call a migration off, by its name or the beginning of that.
+    Cancel(String),
+    /// Tell all that happens from now on, by one [`Reply::Event`] after the other.
+    Events,
 }
 
 impl Body for Request {
@@ -192,10 +197,26 @@ pub enum Reply {
     Resolved(MigrationId),
     /// It was not done.
     Failed(Failure),
+    /// The migration is being undone.
+    Cancelled(MigrationId),
+    /// Something has happened.
+    Event(Event),
 }
 
 impl Body for Reply {
     const KIND: MessageKind = MessageKind::Reply;
+}
+
+/// Something that happens on a host.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Event {
+    /// The first of all: what goes on already.
+    Status(StatusReport),
+    /// A phase of a migration begins.
+    Phase(ActiveMigration),
+    /// A migration is over, as the history has it.
+    End(Past),
 }
 
 /// A migration that succeeded, or would have.
@@ -253,6 +274,10 @@ pub struct StatusReport {
     pub agent: String,
     /// The agent takes nothing new.
     pub stopping: bool,
+    /// The host was drained, and takes nothing in.
+    pub drained: bool,
+    /// Memory that is there for more processes, bytes.
+    pub available_bytes: u64,
     /// Migrations that go on.
     pub active: Vec<ActiveMigration>,
     /// Migrations whose outcome this host does not know.
@@ -276,6 +301,10 @@ pub struct ActiveMigration {
     pub phase: String,
     /// For how long it has been going on, milliseconds.
     pub age_ms: u64,
+    /// Memory that is moved in this phase, as far as this side knows, bytes.
+    pub done_bytes: u64,
+    /// Of so many.
+    pub total_bytes: u64,
 }
 
 /// A migration whose outcome is not known here.

@@ -54,6 +54,7 @@ pub use local::ActiveMigration;
 pub use local::CopyMode;
 pub use local::Decision;
 pub use local::DoubtfulMigration;
+pub use local::Event;
 pub use local::Luggage;
 pub use local::MigrateRequest;
 pub use local::MigrationReport;

@@ -22,13 +22,12 @@
 //!                 ◄──────────────── Wanted, Records …   if files are to be copied: which, and what is there
 //!   Hello (pages) ────────────────►             if any are wanted: on a connection of its own, then their contents
 //!                 ◄────────────────   Welcome
-//!   Hello (pages) ────────────────►             if there is room for memory that is sent ahead: the same for that
+//!   Hello (pages) ────────────────►             on a connection of its own; `Hello (stripes)` on each one more
 //!                 ◄────────────────   Welcome, digests of pages that are there already
-//!                 ◄──────────────── PagesSent   it is all there
+//!                 ◄──────────────── PagesSent   if memory is sent ahead: it is all there
 //! Capture, Records … ─────────────►             the frozen process
 //!                 ◄──────────────── Wanted, Records …   the same again, for what has changed
-//!   Hello (pages) ────────────────►             on a connection of its own, then page frames
-//!                 ◄────────────────   Welcome
+//!   page frames ──────────────────►
 //! PagesSent ──────────────────────►
 //!                 ◄──────────────── Ready       parked, journaled
 //! Commit ─────────────────────────►             journaled before

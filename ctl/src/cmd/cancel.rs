@@ -1,0 +1,20 @@
+// SPDX-License-Identifier: GPL-2.0
+//! `pmigctl cancel`
+
+use super::Context;
+use crate::agent::Client;
+use crate::cli;
+use crate::cli::ExitStatus;
+use serde_json::json;
+use std::io;
+use std::io::Write;
+
+/// Calls a migration off.
+pub(super) fn run(context: &Context, name: &str) -> anyhow::Result<ExitStatus> {
+    let migration = Client::connect(&context.socket)?.cancel(name)?;
+    match context.json {
+        true => cli::print_json("cancel", json!({ "migration": migration }))?,
+        false => writeln!(io::stdout(), "migration {migration} is called off")?,
+    }
+    Ok(ExitStatus::Success)
+}

@@ -1,0 +1,59 @@
+// SPDX-License-Identifier: GPL-2.0
+//! `pmigctl nodes`
+
+use super::status;
+use super::table;
+use super::Context;
+use crate::agent;
+use crate::cli;
+use crate::cli::ExitStatus;
+use crate::proto::printable;
+use crate::proto::Failure;
+use crate::proto::StatusReport;
+use serde_json::json;
+use std::io;
+use std::panic::resume_unwind;
+use std::thread;
+
+/// Asks other hosts how they are, all at once. One that does not answer makes it fail, so that a script notices.
+pub(super) fn run(context: &Context, hosts: &[String]) -> anyhow::Result<ExitStatus> {
+    let (nodes, transport) = (
+        context.nodes(hosts, cli::DEFAULT_PORT)?,
+        context.transport(),
+    );
+    let answers: Vec<_> = thread::scope(|scope| {
+        let transport = transport.as_ref();
+        let ask = |node| scope.spawn(move || agent::status_of(transport, node));
+        let threads: Vec<_> = nodes.iter().map(ask).collect();
+        let ends = threads.into_iter().map(|thread| thread.join());
+        ends.map(|end| end.unwrap_or_else(|panic| resume_unwind(panic)))
+            .collect()
+    });
+    let all = nodes.iter().map(ToString::to_string).zip(&answers);
+    if context.json {
+        let all = all.map(|(node, answer)| match answer {
+            Ok(status) => json!({ "node": node, "status": status }),
+            Err(error) => json!({ "node": node, "error": error }),
+        });
+        cli::print_json("nodes", json!({ "nodes": all.collect::<Vec<_>>() }))?;
+    } else {
+        table::write_rows(&mut io::stdout(), &all.map(row).collect::<Vec<_>>())?;
+    }
+    let failure = answers.into_iter().find_map(Result::err);
+    Ok(failure.map_or(ExitStatus::Success, |first| first.exit_status()))
+}
+
+fn row((node, answer): (String, &Result<StatusReport, Failure>)) -> Vec<String> {
+    let report = match answer {
+        Ok(report) => report,
+        Err(failure) => return vec![node, failure.code.to_string(), failure.message.clone()],
+    };
+    let detail = format!(
+        "agent {}, {} available, {} migrations going on, {} in doubt",
+        printable(&report.agent),
+        table::size(report.available_bytes),
+        report.active.len(),
+        report.in_doubt.len()
+    );
+    vec![node, status::state(report).to_owned(), detail]
+}

@@ -1,0 +1,49 @@
+// SPDX-License-Identifier: GPL-2.0
+//! `pmigctl top`
+
+use super::history;
+use super::status;
+use super::table;
+use super::Context;
+use crate::agent::Client;
+use crate::cli::ExitStatus;
+use crate::proto::Event;
+use std::collections::VecDeque;
+use std::io;
+use std::io::IsTerminal;
+use std::io::Write;
+use std::sync::mpsc;
+use std::thread;
+use std::time::Duration;
+
+/// How often it is shown anew.
+const INTERVAL: Duration = Duration::from_millis(500);
+/// How many migrations that have ended are shown.
+const ENDED: usize = 10;
+/// Lets a terminal begin at the top of an empty screen (ECMA-48).
+const CLEAR: &str = "\x1b[H\x1b[J";
+
+/// Shows what goes on until it is interrupted; once if nobody looks at it.
+pub(super) fn run(context: &Context) -> anyhow::Result<ExitStatus> {
+    if context.json || !io::stdout().is_terminal() {
+        return status::run(context);
+    }
+    let mut next = Client::connect(&context.socket)?.events()?;
+    let (sender, events) = mpsc::channel();
+    thread::spawn(move || while next().is_ok_and(|event| sender.send(event).is_ok()) {});
+    let mut ended = VecDeque::new();
+    loop {
+        for event in events.try_iter() {
+            if let Event::End(past) = event {
+                ended.push_front(history::row(&past));
+                ended.truncate(ENDED);
+            }
+        }
+        let mut screen = CLEAR.as_bytes().to_vec();
+        status::write(&mut screen, &Client::connect(&context.socket)?.status()?)?;
+        writeln!(screen)?;
+        table::write_rows(&mut screen, ended.make_contiguous())?;
+        io::stdout().write_all(&screen)?;
+        thread::sleep(INTERVAL);
+    }
+}
