@@ -303,10 +303,10 @@ impl DestinationRun<'_> {
             let first = wait_for(&active.pages, cancel)?;
             let others = (1..streams.min(MAX_STREAMS)).map(|_| wait_for(&active.stripes, cancel));
             let pages = PageLink::new(first, others, cancel, |all| vessel.use_streams(all))?;
-            if comes {
-                let pages = vessel.receive_ahead(pages.first.as_ref())?;
-                link.send(&PagesSent { pages })?;
-            }
+            let come = comes.then(|| vessel.receive_ahead(pages.first.as_ref()));
+            link.send(&PagesSent {
+                pages: come.unwrap_or(Ok(0))?,
+            })?;
             Ok(pages)
         };
         self.phases.run(Phase::Precopy, |_| {

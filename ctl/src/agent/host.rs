@@ -45,7 +45,6 @@ use crate::proto::ObstacleReport;
 use crate::proto::Role;
 use crate::proto::Target;
 use crate::restore;
-use crate::restore::Ahead;
 use crate::restore::Copies;
 use crate::restore::Finding;
 use crate::restore::Hull;
@@ -393,7 +392,8 @@ impl Machine for HostMachine {
             migration,
             berth,
             copies,
-            ahead: Ahead::default(),
+            ahead: Arc::default(),
+            spare: None,
             streams: Streams::default(),
             shelf: None,
             supplier: None,
@@ -447,6 +447,7 @@ impl Machine for HostMachine {
             view: view.map(Arc::new),
             supplier,
             parting: None,
+            _streams: Streams::default(),
         }))
     }
 }

@@ -230,6 +230,8 @@ impl State {
                 }
                 Err(error) => {
                     tracing::error!(%error, "what happens in memory cannot be heard");
+                    // It is tried again at once, by a thread that goes before all others.
+                    std::thread::sleep(super::PAUSE);
                     place += 1;
                 }
             }

@@ -24,7 +24,7 @@
 //!                 ◄────────────────   Welcome
 //!   Hello (pages) ────────────────►             on a connection of its own; `Hello (stripes)` on each one more
 //!                 ◄────────────────   Welcome, digests of pages that are there already
-//!                 ◄──────────────── PagesSent   if memory is sent ahead: it is all there
+//!                 ◄──────────────── PagesSent   all that is sent ahead is there
 //! Capture, Records … ─────────────►             the frozen process
 //!                 ◄──────────────── Wanted, Records …   the same again, for what has changed
 //!   page frames ──────────────────►

@@ -139,7 +139,9 @@ pub(super) struct HostDestination {
     /// That of the survey, then that of the frozen processes.
     pub(super) tree: Tree,
     /// Memory that has come while they ran.
-    pub(super) ahead: Ahead,
+    pub(super) ahead: Arc<Ahead>,
+    /// A supplier of that, made while they still run, and not needed so far.
+    pub(super) spare: Option<Supplier>,
     /// Where more of it is.
     pub(super) shelf: Option<Shelf>,
     /// Brings them memory that they lack when they run.
@@ -277,10 +279,11 @@ impl Destination for HostDestination {
         let lost = crate::agent::system_error("the page connection");
         let mut stream = connection.try_clone().map_err(&lost)?;
         let (visits, host) = (&self.machine.visits, connection.identity());
+        let mut known = Ahead::default();
         visits
-            .recall(&host, &self.tree, &mut self.ahead, &mut stream)
+            .recall(&host, &self.tree, &mut known, &mut stream)
             .map_err(lost)?;
-        let intake = Arc::new(Intake::new(std::mem::take(&mut self.ahead)));
+        let intake = Arc::new(Intake::new(known));
         let shared = intake.clone();
         self.streams.begin(move |stream| {
             let received = shared.receive(&mut stream.connection);
@@ -293,7 +296,8 @@ impl Destination for HostDestination {
         let Some(all) = intake.finish() else {
             return Ok(0);
         };
-        self.ahead = all;
+        self.ahead = Arc::new(all);
+        self.spare = Supplier::new(self.ahead.clone()).ok();
         Ok(pages)
     }
 
@@ -321,9 +325,9 @@ impl Destination for HostDestination {
             .map_err(&failed)?;
         if let Some(shelf) = self.shelf.take() {
             let taken = self.take_from(&shelf);
-            self.ahead = taken.map_err(failure(FailureCode::StoreUnavailable))?;
+            self.ahead = Arc::new(taken.map_err(failure(FailureCode::StoreUnavailable))?);
         }
-        let ahead = Arc::new(std::mem::take(&mut self.ahead));
+        let ahead = std::mem::take(&mut self.ahead);
         while let Some(place) = self.berth.fleet.fill(&self.tree).map_err(&failed)? {
             let pid = self.berth.fleet.pid(place).unwrap_or(0);
             let (kernel, session) = (&mut self.berth.kernel, self.berth.session);
@@ -355,8 +359,11 @@ impl Destination for HostDestination {
                 let supplier = match &self.supplier {
                     Some(supplier) => supplier,
                     None => {
-                        let new = Supplier::new(ahead.clone()).map_err(&failed_to_supply)?;
-                        self.supplier.insert(new)
+                        let new = self
+                            .spare
+                            .take()
+                            .map_or_else(|| Supplier::new(ahead.clone()), Ok);
+                        self.supplier.insert(new.map_err(&failed_to_supply)?)
                     }
                 };
                 let added = supplier.add(supply, image.host_pid(), &lack);
@@ -366,9 +373,10 @@ impl Destination for HostDestination {
             self.berth.enlist()?;
         }
         totals.add(self.streams.wait()?);
-        if !ahead.is_empty() {
+        if self.supplier.is_none() && !ahead.is_empty() {
+            let unused = (ahead, self.spare.take());
             // To free it takes time, for which nobody has to wait.
-            std::thread::spawn(move || drop(ahead));
+            std::thread::spawn(move || drop(unused));
         }
         Ok(totals)
     }
@@ -449,6 +457,7 @@ impl Destination for HostDestination {
             view: self.options.surroundings.map(|own| own.view.clone()),
             supplier: self.supplier,
             parting: None,
+            _streams: self.streams,
         }))
     }
 }

@@ -4,6 +4,7 @@
 use super::enter;
 use super::failure;
 use super::own_tree;
+use super::streams::Streams;
 use crate::agent::machine::Parked;
 use crate::agent::machine::Supply;
 use crate::agent::peer::realtime_ns;
@@ -85,6 +86,8 @@ pub(super) struct HostParked {
     pub(super) supplier: Option<Supplier>,
     /// Remembers their memory when they run elsewhere.
     pub(super) parting: Option<Parting>,
+    /// Their threads end when nobody stands still for that.
+    pub(super) _streams: Streams,
 }
 
 impl Parked for HostParked {

@@ -350,6 +350,7 @@ impl Source for HostSource {
             view: None,
             supplier: None,
             parting: Some(self.parting),
+            _streams: self.streams,
         }))
     }
 

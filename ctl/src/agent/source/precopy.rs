@@ -61,7 +61,10 @@ impl SourceRun<'_> {
             let first = connect(Purpose::Pages(migration))?;
             let others = (1..streams).map(|_| connect(Purpose::Stripes(migration)));
             let pages = PageLink::new(first, others, cancel, |all| source.use_streams(all))?;
+            // The processes need not stand still for what is on its way, nor for the threads that take it in.
+            let wait = || link.receive::<PagesSent>(agent.options.step_limit);
             if !strategy.sends_ahead {
+                wait()?;
                 return Ok((PageTotals::default(), pages));
             }
             let begun = |number, bytes| {
@@ -88,13 +91,9 @@ impl SourceRun<'_> {
             })?;
             // What is sent from here on is not compressed.
             meter.bytes.set(sent.bytes);
-            if !strategy.needs_store {
-                // The processes need not stand still for what is on its way.
-                let come: PagesSent = link.receive(agent.options.step_limit)?;
-                if come.pages != sent.pages {
-                    tracing::info!("the destination had no room for memory that was sent ahead");
-                    source.forget_ahead();
-                }
+            if wait()?.pages != sent.pages && !strategy.needs_store {
+                tracing::info!("the destination had no room for memory that was sent ahead");
+                source.forget_ahead();
             }
             Ok((sent, pages))
         };
