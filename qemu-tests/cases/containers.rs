@@ -305,6 +305,10 @@ fn refused(cluster: &Cluster) -> Result<()> {
         ("bash -c 'cd /run/box; exec crun run box'", "device-filter"),
         // Nobody knows any more what the paths of its layers were relative to.
         (&sandbox("--bind /run/merged / --proc /proc"), "mount-kind"),
+        (
+            "unshare --mount --fork sh -c 'mount -t tmpfs none /mnt; mount -t overlay -o lowerdir=/mnt:/srv none /opt; exec sleep 600'",
+            "mount-kind",
+        ),
         (&sandbox("--bind /srv/box /"), "mount-kind"),
         (
             "bwrap --unshare-pid --as-pid-1 --bind /srv/box / /tmp/sleep 600",

@@ -269,7 +269,19 @@ fn take_layers(one: &mut MountPoint, tid: u32, (theirs, own): (&[MountInfo], &[M
     if one.source != MountSource::Other || !is_own || theirs.iter().filter(is_same).count() != 1 {
         return;
     }
+    // Under the same path the host has something else then.
+    let is_private = |layer: &String| {
+        let around = theirs
+            .iter()
+            .filter(|other| other.id != info.id && is_below(layer.as_bytes(), &other.point));
+        let nearest = around.max_by_key(|other| other.point.len());
+        one.path != b"/"
+            && nearest.is_some_and(|near| host_path(near, own).as_ref() != Some(&near.point))
+    };
     match Layers::of(tid, info) {
+        Ok(layers) if layers.lower.iter().any(is_private) => {
+            one.from = b"overlay: a layer is no directory of the host".to_vec();
+        }
         Ok(layers) => {
             one.source = MountSource::Overlay;
             one.from = layers.lower.join(":").into_bytes();
