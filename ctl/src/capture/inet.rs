@@ -10,6 +10,7 @@ use crate::host::addresses::InterfaceAddress;
 use crate::host::podman;
 use crate::host::setup;
 use crate::host::translation::Translation;
+use crate::host::tree::below;
 use crate::host::view;
 use crate::image::inet::address_of;
 use crate::image::inet::to_wire;
@@ -36,6 +37,8 @@ use std::collections::HashSet;
 use std::fs;
 use std::net::IpAddr;
 use std::net::SocketAddr;
+use std::thread;
+use std::time::Duration;
 
 /// Finds the options of all sockets that a new socket does not have. One that a running process has closed has none.
 pub(super) fn describe(tree: &mut Tree, moment: Moment) -> Result<(), CaptureError> {
@@ -126,7 +129,7 @@ pub fn moving(tree: &Tree, wanted: &[IpAddr]) -> Result<Vec<MovedAddress>, Captu
         let brought: HashSet<IpAddr> = setup::of_tuns(&tree.tuns).collect();
         here.retain(|one| !brought.contains(&one.address));
         let used = tree.inet_sockets.iter().map(own_address).collect();
-        return Ok(given(&here, wanted, &used, &others(tree), 0));
+        return Ok(given(&here, wanted, &used, &others(tree, &used), 0));
     }
     // All that is in it, and by which it is known outside.
     let own = addresses::all().map_err(failed())?.into_iter();
@@ -185,17 +188,31 @@ fn own_address(end: &InetEnd) -> IpAddr {
     end.own().ip().to_canonical()
 }
 
-/// The addresses that sockets of other processes have, if they have a certain one.
-fn others(tree: &Tree) -> HashSet<IpAddr> {
+/// Those of the addresses that are `used` which sockets of other processes have too.
+fn others(tree: &Tree, used: &HashSet<IpAddr>) -> HashSet<IpAddr> {
+    /// Before each look at who has them, milliseconds: a socket has no descriptor while it is being accepted, or its process is ending.
+    const PAUSES: [u64; 3] = [0, 10, 50];
     let inode = |end: &InetEnd| tree.file(end.id()).map(|of| of.file.inode.get());
     let own: HashSet<u64> = tree.inet_sockets.iter().filter_map(inode).collect();
     // Connections that nobody has any more, and those that wait, have no inode.
     let is_other = |one: &Listed| one.inode != 0 && !own.contains(&one.inode);
     let mut found: Vec<Listed> = listed().into_iter().filter(is_other).collect();
-    if !found.is_empty() {
-        // The processes may have accepted some since they were looked at, and what they have closed by now was theirs, too.
+    let may_move = |address: IpAddr| {
+        used.contains(&address) && !address.is_unspecified() && !address.is_loopback()
+    };
+    found.retain(|one| may_move(one.end.ip()));
+    let pids: Vec<u32> = tree.processes.iter().map(Image::host_pid).collect();
+    for pause in PAUSES {
+        if found.is_empty() {
+            break;
+        }
+        thread::sleep(Duration::from_millis(pause));
+        // The processes may have accepted some since they were looked at, and left them to new children: in this order none is missed.
+        // What they have closed by now was theirs, too.
         let tables = tree.processes.iter().flat_map(Image::tables);
-        let fresh: HashSet<u64> = tables.flat_map(|table| sockets(table.host_tid)).collect();
+        let mut fresh: HashSet<u64> = tables.flat_map(|table| sockets(table.host_tid)).collect();
+        let born = below(&pids).into_iter().filter(|pid| !pids.contains(pid));
+        fresh.extend(born.flat_map(sockets));
         let left: HashSet<u64> = listed().into_iter().map(|one| one.inode).collect();
         found.retain(|one| left.contains(&one.inode) && !fresh.contains(&one.inode));
     }
