@@ -352,7 +352,8 @@ fn cut_off(cluster: &Cluster) -> Result<()> {
     const SENT: &str = "cat /sys/class/net/eth0/statistics/tx_bytes";
     let agents = agents(cluster)?;
     let (node1, node2) = (cluster.guest(0), cluster.guest(1));
-    let workload = Workload::start(node1, "x2_writes large=24")?;
+    // One that has a child just when it is frozen gets all its memory at once.
+    let workload = Workload::start(node1, "x2_writes large=24 forks=0")?;
     let pid = workload.pid;
     cluster.limit_link(0, 20)?;
     let moving = agents.spawn(

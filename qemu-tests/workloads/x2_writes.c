@@ -173,7 +173,9 @@ int main(int argc, char **argv)
 	CHECK(!pthread_create(&threads[WRITERS], NULL, change_mappings, NULL), "no thread");
 	check_ready();
 	do {
-		fork_and_write(pages, SHARED, turn++);
+		if (check_number("forks", 1))
+			fork_and_write(pages, SHARED, turn);
+		turn++;
 	} while (!check_turn());
 	ends = true;
 	for (int i = 0; i <= WRITERS; i++)
