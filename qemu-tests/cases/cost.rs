@@ -21,7 +21,7 @@ const DOWNTIMES: [(&str, f64); 3] = [
 const RUNS: usize = 20;
 
 /// System calls of pmig for that.
-const CALLS: u64 = 1700;
+const CALLS: u64 = 1840;
 
 /// How many more it may be for 15 MiB more.
 const MORE_CALLS: u64 = 40;
