@@ -166,12 +166,12 @@ const LACKS: &[Lack] = &[
         "not-enough-memory",
         "much-memory",
         [
-            // What has ended before may give memory back for a while yet, so it is filled again and again.
+            // Free pages on the lists of processors do not count as available, and are taken first: to fill once is not enough. What has
+            // ended before may still give memory back, but not the 100 MiB that the program lacks.
             "mount -t tmpfs -o size=100% hog /mnt; \
-             fill() { free=$(awk '/^MemAvailable:/ { print $2 }' /proc/meminfo); \
-             [ $free -lt 55000 ] || head -c $((free - 50000))K /dev/zero >>/mnt/hog; }; \
-             fill; while sleep 0.1; do fill; done >/dev/null 2>&1 & echo $! >/tmp/holder",
-            "kill $(cat /tmp/holder); until umount /mnt 2>/dev/null; do sleep 0.1; done",
+             while free=$(awk '/^MemAvailable:/ { print $2 }' /proc/meminfo); [ $free -gt 55000 ]; do \
+             head -c $((free - 50000))K /dev/zero >>/mnt/hog || exit; done",
+            "umount /mnt",
         ],
     ),
     limit(

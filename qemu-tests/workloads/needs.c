@@ -42,7 +42,7 @@ static void low_memory(void)
 
 static void much_memory(void)
 {
-	static char memory[64 << 20];
+	static char memory[160 << 20];
 
 	check_fill(memory, sizeof(memory), 7);
 	check_filled("memory", memory, sizeof(memory), 7);
