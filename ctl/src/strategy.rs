@@ -73,6 +73,11 @@ pub const FLUSH: Strategy = Strategy {
 };
 
 impl Strategy {
+    /// Whether the source may be asked for memory when the processes run on the destination.
+    pub fn may_serve(&self) -> bool {
+        self.leaves_behind.is_some() && !self.needs_store
+    }
+
     /// The same for a link that carries `rate` bytes a second, and processes that may stand still for `downtime`. One that always or never
     /// leaves memory behind stays as it is.
     pub fn for_link(self, rate: f64, downtime: Option<Duration>) -> Self {

@@ -273,6 +273,9 @@ impl DestinationRun<'_> {
                 vessel.use_shelf(shelf);
             }
             let ahead = prepare.ahead != 0 && vessel.has_room(prepare.ahead);
+            if prepare.later && !ahead && prepare.store.is_none() {
+                vessel.expect_lack();
+            }
             link.send(&Prepared { ahead })?;
             if prepare.copies {
                 let wanted = vessel.wanted()?;

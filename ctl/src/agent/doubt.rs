@@ -144,7 +144,7 @@ impl Doubt {
         };
         let (peer, migration, cancel) = (&self.entry.peer, self.migration, Cancel::new());
         let connect = || connect_for(agent, peer, Purpose::Memory(migration), &cancel);
-        self.server = Some(Server::start(parked.memory()?, Server::lines(connect)?)?);
+        self.server = Some(Server::new(connect)?.serve(parked.memory()?));
         Ok(())
     }
 

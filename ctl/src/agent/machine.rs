@@ -189,6 +189,9 @@ pub trait Destination: fmt::Debug {
     }
     /// Receives memory that comes before the processes are frozen. Returns the number of pages.
     fn receive_ahead(&mut self, connection: &dyn Connection) -> Result<u64, Failure>;
+    /// Makes, while the processes still run, what it takes to bring them memory afterwards.
+    fn expect_lack(&mut self) {}
+
     /// Whether it will run before it has all its memory.
     fn is_supplied(&self) -> bool {
         false

@@ -157,7 +157,7 @@ fn migrate_once(
         pid: request.target.pid(),
         streams: 1,
         rate: None,
-        lines: Vec::new(),
+        server: None,
     }
     .run()
 }
@@ -177,8 +177,8 @@ struct SourceRun<'a> {
     rate: Option<f64>,
     /// PID of the first process.
     pid: u32,
-    /// Connections for memory that may stay until the processes run on the destination. To make them takes time.
-    lines: Vec<Box<dyn Connection>>,
+    /// For memory that may stay until the processes run on the destination. To make it takes time, and so does to end it.
+    server: Option<Server>,
 }
 
 /// A peer that both sides have said hello to.
@@ -233,8 +233,8 @@ impl SourceRun<'_> {
         self.streams = streams.clamp(1, strategy::MAX_STREAMS);
         let (mut source, copied, has_room) = self.prepare(peer, &survey)?;
         let (ahead, pages) = self.precopy(source.as_mut(), &peer.link, &survey, has_room)?;
-        if self.strategy.leaves_behind.is_some() && !self.strategy.needs_store {
-            self.lines = self.connect_lines(&peer.link)?;
+        if self.strategy.may_serve() {
+            self.server = Some(self.make_server(&peer.link)?);
         }
         let moved = self.hold(source.as_mut()).and_then(|held| {
             let captured = held.captured;
@@ -428,6 +428,7 @@ impl SourceRun<'_> {
                 copies: copies.is_some(),
                 container: source.container().len() as u64,
                 ahead,
+                later: self.strategy.may_serve(),
                 store,
                 streams: self.streams,
             })?;
@@ -488,16 +489,15 @@ impl SourceRun<'_> {
         })
     }
 
-    fn connect_lines(&self, link: &Link) -> Result<Vec<Box<dyn Connection>>, Failure> {
+    fn make_server(&self, link: &Link) -> Result<Server, Failure> {
         let address = self.address_of(link);
         let purpose = Purpose::Memory(self.migration);
-        let lines = Server::lines(|| connect_for(self.agent, &address, purpose, self.cancel));
-        lines.map_err(|failure| reason_or(self.cancel, failure))
+        let server = Server::new(|| connect_for(self.agent, &address, purpose, self.cancel));
+        server.map_err(|failure| reason_or(self.cancel, failure))
     }
 
     /// Answers the destination from here on when it asks for memory that stays.
     fn serve(&mut self, source: &dyn Source) -> Result<Option<Server>, Failure> {
-        let lines = std::mem::take(&mut self.lines);
         let Some(memory) = source.memory()? else {
             // It is what pre-copy would have been.
             if self.strategy.sends_ahead {
@@ -505,7 +505,7 @@ impl SourceRun<'_> {
             }
             return Ok(None);
         };
-        Server::start(memory, lines).map(Some)
+        Ok(self.server.take().map(|server| server.serve(memory)))
     }
 
     fn rebuild(&mut self, link: &Link) -> Result<Ready, Failure> {

@@ -138,6 +138,8 @@ pub struct Prepare {
     pub container: u64,
     /// Bytes of memory that the source would send before it freezes the processes; 0 for none.
     pub ahead: u64,
+    /// Some memory may stay on the source until the processes run.
+    pub later: bool,
     /// The directory, on both hosts, that memory comes by.
     pub store: Option<PathBuf>,
     /// On how many connections pages come, at most [`MAX_STREAMS`](crate::strategy::MAX_STREAMS).

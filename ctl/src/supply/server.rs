@@ -8,6 +8,8 @@ use crate::proto::Failure;
 use crate::transport::Connection;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering;
+use std::sync::mpsc::channel;
+use std::sync::mpsc::Sender;
 use std::sync::Arc;
 use std::thread;
 use std::thread::JoinHandle;
@@ -17,25 +19,32 @@ use std::thread::JoinHandle;
 pub struct Server {
     handles: Vec<Box<dyn Connection>>,
     threads: Vec<JoinHandle<()>>,
+    /// What the threads wait for before they answer.
+    waiting: Vec<Sender<Arc<Memory>>>,
     sent: Arc<AtomicU64>,
 }
 
 impl Server {
-    /// Begins, on the connections that [`Server::lines`] has made.
-    pub fn start(memory: Memory, lines: Vec<Box<dyn Connection>>) -> Result<Self, Failure> {
-        let memory = Arc::new(memory);
+    /// Makes its connections and threads, for which nobody has to be frozen. It answers from [`Server::serve`] on.
+    pub fn new(
+        connect: impl Fn() -> Result<Box<dyn Connection>, Failure>,
+    ) -> Result<Self, Failure> {
         let mut server = Self {
             handles: Vec::new(),
             threads: Vec::new(),
+            waiting: Vec::new(),
             sent: Arc::default(),
         };
-        for mut line in lines {
+        for _ in 0..LINES {
+            let mut line = connect()?;
             let handle = line.try_clone();
             server
                 .handles
                 .push(handle.map_err(system_error("the page connection"))?);
-            let (memory, sent) = (memory.clone(), server.sent.clone());
+            let ((giver, memory), sent) = (channel(), server.sent.clone());
+            server.waiting.push(giver);
             let serve = move || {
+                let Ok(memory) = memory.recv() else { return };
                 if let Err(error) = memory.serve(line.as_mut(), &sent) {
                     tracing::warn!(%error, "a destination gets no more memory by this connection");
                 }
@@ -48,11 +57,14 @@ impl Server {
         Ok(server)
     }
 
-    /// Makes as many connections as it needs.
-    pub fn lines(
-        connect: impl Fn() -> Result<Box<dyn Connection>, Failure>,
-    ) -> Result<Vec<Box<dyn Connection>>, Failure> {
-        (0..LINES).map(|_| connect()).collect()
+    /// Answers from this memory.
+    pub fn serve(mut self, memory: Memory) -> Self {
+        let memory = Arc::new(memory);
+        for thread in self.waiting.drain(..) {
+            // It cannot have ended before it has heard this.
+            let _ = thread.send(memory.clone());
+        }
+        self
     }
 
     /// Whether a connection has ended.
@@ -68,6 +80,7 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
+        self.waiting.clear();
         self.handles.iter().for_each(|one| one.shutdown());
         for thread in self.threads.drain(..) {
             if thread.join().is_err() {

@@ -297,8 +297,12 @@ impl Destination for HostDestination {
             return Ok(0);
         };
         self.ahead = Arc::new(all);
-        self.spare = Supplier::new(self.ahead.clone()).ok();
+        self.expect_lack();
         Ok(pages)
+    }
+
+    fn expect_lack(&mut self) {
+        self.spare = Supplier::new(self.ahead.clone()).ok();
     }
 
     fn is_supplied(&self) -> bool {
