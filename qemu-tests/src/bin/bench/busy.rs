@@ -45,6 +45,8 @@ pub(crate) struct Writer {
     pub(crate) slower: f64,
     /// The longest time between two of its turns before it is frozen, seconds.
     pub(crate) pause: f64,
+    /// For how long it stands still, seconds.
+    pub(crate) downtime: f64,
     /// Whether it got some of its memory when it ran on the destination.
     pub(crate) is_late: bool,
 }
@@ -58,6 +60,8 @@ pub(crate) struct Reader {
     pub(crate) fetch: [f64; 2],
     /// How many of the pages that it read were not there.
     pub(crate) missing: f64,
+    /// How fast all of its memory comes, beside that of a program that reads nothing.
+    pub(crate) push: f64,
 }
 
 /// All of that.
@@ -139,6 +143,7 @@ fn write(counted: &Counted<'_>, size: u32, pages: u32, strategy: &str) -> Result
         sent: of(|one| one.sent),
         slower: of(|one| one.slower),
         pause: of(|one| one.pause),
+        downtime: of(|one| one.downtime),
         is_late: all.iter().all(|one| one.is_late),
     })
 }
@@ -146,7 +151,10 @@ fn write(counted: &Counted<'_>, size: u32, pages: u32, strategy: &str) -> Result
 fn writer(counted: &Counted<'_>, size: f64, pages: f64, cost: &Cost) -> Result<Writer> {
     let time = |name| Ok::<_, anyhow::Error>(phase(&cost.report, name)? * 1e9);
     let turns = turns(counted, "/run/victim/log.turns")?;
-    let frozen = gap(&turns, standstill(cost)?)?.start;
+    let Range {
+        start: frozen,
+        end: thawed,
+    } = gap(&turns, standstill(cost)?)?;
     let begin = frozen - time("precopy")?;
     let during = within(&turns, begin..frozen);
     let before = within(&turns, 0.0..begin - time("prepare")?);
@@ -159,6 +167,7 @@ fn writer(counted: &Counted<'_>, size: f64, pages: f64, cost: &Cost) -> Result<W
         sent: cost.wire_bytes / (size * MIB),
         slower: mean(&during) / work(&before) - 1.0,
         pause: pauses.fold(0.0, f64::max) / 1e9,
+        downtime: (thawed - frozen) / 1e9,
         is_late: cost.report["strategy"] == "hybrid" && phase(&cost.report, "postcopy")? > 0.1,
     })
 }
@@ -185,7 +194,9 @@ fn read(counted: &Counted<'_>) -> Result<Reader> {
         let others = within(&turns(counted, "/run/fetch/log.turns")?, late);
         fetches.extend(others.iter().map(|turn| turn[2] / 1e9));
     }
+    let time = |victim| phase(&counted.migrate(victim, LATE)?.report, "postcopy");
     Ok(Reader {
+        push: time("size=64")? / time("size=64 read=1")?,
         wait: [0.5, 0.99].map(|part| share(&waits, part)),
         fetch: [0.5, 0.99].map(|part| share(&fetches, part)),
         missing: waits.len() as f64 / reads as f64,
@@ -216,7 +227,7 @@ fn held(counted: &Counted<'_>, strategy: &str) -> Result<f64> {
 
 /// How much memory the kernel holds more after so many migrations, bytes for each.
 fn left(counted: &Counted<'_>) -> Result<f64> {
-    const MANY: u32 = 50;
+    const MANY: u32 = 100;
     let held = || -> Result<f64> {
         let told = counted.guest().run_ok(
             "echo 3 >/proc/sys/vm/drop_caches; sleep 1; awk '/^(SUnreclaim|KernelStack|VmallocUsed|Percpu)/ { n += $2 } END { print n }' /proc/meminfo",

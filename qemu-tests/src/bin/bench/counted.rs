@@ -32,12 +32,12 @@ const SERIES: [(&str, &[&str]); 9] = [
     ("size=1", &[EAGER, AHEAD, LATE, CRIU, CRIU_TWICE]),
     ("size=16", &[EAGER, AHEAD, LATE, CRIU, CRIU_TWICE]),
     ("size=64", &[EAGER, AHEAD, LATE, CRIU, CRIU_TWICE]),
-    ("size=256", &[LATE]),
+    ("size=1024", &[LATE]),
     ("size=1 threads=16", &[EAGER, CRIU]),
     ("size=1 threads=64", &[EAGER, CRIU]),
     ("size=1 processes=2", &[EAGER, CRIU]),
     ("size=1 processes=16", &[EAGER, CRIU]),
-    ("size=1 processes=32", &[EAGER, CRIU]),
+    ("size=1 processes=64", &[EAGER, CRIU]),
 ];
 
 /// For how long a victim did not run, seconds: the median, the shortest and the longest time.
@@ -69,6 +69,8 @@ pub(crate) struct Counts {
     pub(crate) gaps: Vec<Gap>,
     /// Bytes between the hosts for each byte of 64 MiB of memory.
     pub(crate) wire: f64,
+    /// Bytes that are sent of a process with 1 MiB besides its pages.
+    pub(crate) records: f64,
     /// How long it took to freeze 64 threads, seconds, and by CRIU.
     pub(crate) freeze: f64,
     pub(crate) criu_freeze: f64,
@@ -90,7 +92,7 @@ impl Counts {
 
 /// Counts everything.
 pub(crate) fn count(rig: &Rig, criu: &Path) -> Result<Counts> {
-    let cluster = Cluster::builder().counting().memory_mib(2048);
+    let cluster = Cluster::builder().counting().memory_mib(3072);
     let cluster = cluster.logs(rig.fresh_logs("counted")?).boot()?;
     let counted = Counted::start(&cluster)?;
     rival::unpack(counted.guest(), criu)?;
@@ -112,6 +114,10 @@ pub(crate) fn count(rig: &Rig, criu: &Path) -> Result<Counts> {
                     match (victim, *mover) {
                         ("size=64", EAGER) => wire.push(cost.wire_bytes / f64::from(64 << 20)),
                         ("size=1 threads=64", _) => freezes.push(phase(&cost.report, "freeze")?),
+                        ("size=1", EAGER) => {
+                            let told = |name: &str| cost.report[name].as_f64().unwrap_or(f64::NAN);
+                            counts.records = told("bytes") - told("pages") * 4096.0;
+                        }
                         _ => {}
                     }
                     cost.downtime

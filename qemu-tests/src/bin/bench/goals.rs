@@ -119,8 +119,13 @@ pub(crate) fn all(counts: &Counts, work: &Work, rows: &[Row]) -> Vec<Goal> {
             ("64 MiB", AHEAD),
         ),
         alone(
-            "downtime of 256 MiB beside 16 MiB, memory later",
-            gap("size=256", LATE) / gap("size=16", LATE),
+            "instructions in that time for each page that was sent before",
+            (gap("size=64", AHEAD) - gap(one, AHEAD)).max(0.0) / 4e-9 / (63.0 * 256.0),
+            [60.0, 60.0, 0.0],
+        ),
+        alone(
+            "downtime of 1 GiB beside 16 MiB, memory later",
+            gap("size=1024", LATE) / gap("size=16", LATE),
             [1.5, 1.1, 1.02],
         ),
         alone(
@@ -133,15 +138,25 @@ pub(crate) fn all(counts: &Counts, work: &Work, rows: &[Row]) -> Vec<Goal> {
             counts.wire,
             [1.02, 1.005, 0.5],
         ),
+        alone(
+            "what is sent of a process besides its pages, KiB",
+            counts.records / 1024.0,
+            [8.0, 3.0, f64::NAN],
+        ),
+        alone(
+            "system calls for 64 MiB",
+            counts.calls[1] as f64,
+            [40.0, 40.0, f64::NAN],
+        ),
         beside(
             "downtime for each process more, with 1 MiB",
-            slope("size=1 processes=32", "size=1 processes=2", 30.0),
+            slope("size=1 processes=64", one, 63.0),
             [1.0 / 4.0, 1.0 / 10.0, 1.0 / 20.0],
             ("32 processes", EAGER),
         ),
         beside(
             "downtime for each thread more",
-            slope("size=1 threads=64", "size=1 threads=16", 48.0),
+            slope("size=1 threads=64", one, 63.0),
             [1.0 / 4.0, 1.0 / 12.0, 1.0 / 24.0],
             ("64 threads", EAGER),
         ),
@@ -194,6 +209,7 @@ pub(crate) fn all(counts: &Counts, work: &Work, rows: &[Row]) -> Vec<Goal> {
         wait,
         fetch,
         missing,
+        push,
     }) = &work.reader
     {
         let late = |what, place: usize, limits| Goal {
@@ -212,6 +228,11 @@ pub(crate) fn all(counts: &Counts, work: &Work, rows: &[Row]) -> Vec<Goal> {
                 *missing,
                 [0.3, 0.1, f64::NAN],
             ),
+            alone(
+                "rate at which its memory comes, beside that of a program that reads nothing",
+                *push,
+                [0.7, 0.7, 1.0],
+            ),
         ]);
     }
     if let Some([ahead, late, left]) = work.held {
@@ -226,7 +247,7 @@ pub(crate) fn all(counts: &Counts, work: &Work, rows: &[Row]) -> Vec<Goal> {
             ),
             alone("the same while they come later", late / kib, limits),
             alone(
-                "what is left of it after each of 50 migrations, KiB",
+                "what is left of it after each of 100 migrations, KiB",
                 left / kib,
                 [1.0, f64::NAN, f64::NAN],
             ),

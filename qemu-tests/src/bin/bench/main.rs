@@ -118,6 +118,8 @@ struct Results {
     rows: Vec<Row>,
     /// Bytes of pages a second beside those of a stream of TCP.
     stream: Option<Ratio>,
+    /// The same if the agents encrypt.
+    encrypted: Option<Ratio>,
     /// The longest that clients have waited when their server was moved.
     stalls: Vec<Gap>,
     /// Out of so many measurements.
@@ -218,6 +220,8 @@ fn pairs(rig: &Rig, arguments: &Arguments, results: &mut Results) -> Result<()> 
             results.stream = Some(stream(&cluster, &agents, arguments.pairs)?);
         }
     }
+    let agents = cluster.with_trusting_agents()?.by(STRATEGIES[0]);
+    results.encrypted = Some(stream(&cluster, &agents, arguments.pairs.div_ceil(5))?);
     Ok(())
 }
 

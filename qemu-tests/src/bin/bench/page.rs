@@ -151,6 +151,13 @@ pub(crate) fn text(results: &Results) -> String {
             interval(stream)
         );
     }
+    if let Some(stream) = &results.encrypted {
+        let _ = writeln!(
+            text,
+            "With TLS it is {}, in a fifth as many pairs, on processors whose AES is emulated.",
+            interval(stream)
+        );
+    }
     text.push_str(&stalls(results));
     text
 }

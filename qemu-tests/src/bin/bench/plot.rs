@@ -19,11 +19,14 @@ use crate::counted::LATE;
 use crate::Results;
 
 /// The files beside the page, and what they show.
-pub(crate) const NAMES: [(&str, &str); 3] = [
+pub(crate) const NAMES: [(&str, &str); 4] = [
     ("memory", "downtime and memory"),
     ("threads", "downtime and threads"),
     ("processes", "downtime and processes"),
+    (WRITES, "downtime and dirty rate"),
 ];
+
+const WRITES: &str = "writes";
 
 const SIZE: (u32, u32) = (800, 400);
 const MOVERS: [(&str, RGBColor); 5] = [
@@ -55,22 +58,48 @@ fn amount(victim: &str, of: &str) -> Option<f64> {
     };
     let is_plain = victim == "size=1";
     match of {
-        "memory" if !victim.contains(' ') => word("size"),
+        // Only one strategy is measured with more, and the others would be squeezed.
+        "memory" if !victim.contains(' ') => word("size").filter(|size| *size <= 64.0),
         "memory" => None,
         _ => word(of).or(is_plain.then_some(1.0)),
     }
 }
 
-fn draw(path: &Path, of: &str, results: &Results) -> Result<()> {
-    let series = MOVERS.map(|(mover, color)| {
+/// A line of a diagram: its name, and milliseconds for each amount.
+type Line = (&'static str, RGBColor, Vec<(f64, f64)>);
+
+fn lines(of: &str, results: &Results) -> Vec<Line> {
+    if of == WRITES {
+        let idle = (0.0, results.counts.gap("size=64", AHEAD));
+        let writers = results
+            .work
+            .writers
+            .iter()
+            .map(|one| (one.rate, one.downtime));
+        let points = [idle]
+            .into_iter()
+            .chain(writers)
+            .map(|(rate, time)| (rate, time * 1e3));
+        return vec![("pre-copy; auto beyond 1", GREEN, points.collect())];
+    }
+    let all = MOVERS.map(|(mover, color)| {
         let gaps = results.counts.gaps.iter().filter(|gap| gap.mover == mover);
         let points = gaps.filter_map(|gap| Some((amount(&gap.victim, of)?, gap.time * 1e3)));
         (mover, color, points.collect::<Vec<_>>())
     });
+    all.into()
+}
+
+fn draw(path: &Path, of: &str, results: &Results) -> Result<()> {
+    let series = lines(of, results);
     let points = || series.iter().flat_map(|(.., points)| points);
     let most = |axis: fn(&(f64, f64)) -> f64| points().map(axis).fold(1.0, f64::max) * 1.1;
     let (wide, high) = (most(|point| point.0), most(|point| point.1));
-    let unit = if of == "memory" { "memory, MiB" } else { of };
+    let unit = match of {
+        "memory" => "memory, MiB",
+        WRITES => "dirty rate ÷ rate of the link",
+        _ => of,
+    };
     let failed = || format!("cannot draw {}", path.display());
     let root = SVGBackend::new(path, SIZE).into_drawing_area();
     root.fill(&WHITE).with_context(failed)?;
@@ -90,13 +119,10 @@ fn draw(path: &Path, of: &str, results: &Results) -> Result<()> {
             .label(mover.replace('`', ""))
             .legend(move |(x, y)| PathElement::new([(x, y), (x + 20, y)], color));
     }
-    // Where no lines are: those that grow with memory end early.
-    let corner = match of {
-        "memory" => SeriesLabelPosition::UpperRight,
-        _ => SeriesLabelPosition::UpperLeft,
-    };
     let mut labels = chart.configure_series_labels();
-    let labels = labels.position(corner).border_style(BLACK);
+    let labels = labels
+        .position(SeriesLabelPosition::UpperLeft)
+        .border_style(BLACK);
     labels.background_style(WHITE).draw().with_context(failed)?;
     root.present().with_context(failed)?;
     Ok(())

@@ -15,6 +15,9 @@ use qemu_tests::Guest;
 /// How its program is started: it comes with its own libraries.
 const PROGRAM: &str = "LD_LIBRARY_PATH=/run/criu/usr/lib/x86_64-linux-gnu /run/criu/usr/sbin/criu";
 
+/// How long one step may take, seconds.
+const PATIENCE: u64 = 600;
+
 /// Where its server of pages listens.
 const PORT: u16 = 27;
 
@@ -123,7 +126,7 @@ impl Criu {
         node1.run_ok(fresh)?;
         if strategy == "pre-copy" {
             let first = format!("pre-dump -t {pid} --track-mem");
-            node1.run_ok_within(120, &run(&first, "first"))?;
+            node1.run_ok_within(PATIENCE, &run(&first, "first"))?;
             dump.push_str(" --track-mem --prev-images-dir ../first");
         }
         // What the harness itself takes for a command is nobody's downtime.
@@ -132,9 +135,9 @@ impl Criu {
         let overhead = begin.elapsed();
         let copy = || -> Result<Duration> {
             let begin = Instant::now();
-            node1.run_ok_within(120, "tar -C /run/images -cf /shared/images.tar .")?;
+            node1.run_ok_within(PATIENCE, "tar -C /run/images -cf /shared/images.tar .")?;
             let take = "tar -C /run/images -xf /shared/images.tar; rm /shared/images.tar";
-            node2.run_ok_within(120, &format!("{fresh}; {take}"))?;
+            node2.run_ok_within(PATIENCE, &format!("{fresh}; {take}"))?;
             Ok(begin.elapsed())
         };
         if strategy == "post-copy" {
@@ -142,7 +145,7 @@ impl Criu {
             let server = format!("{dump} --lazy-pages --port {PORT} --status-fd 3");
             let server = run(&server, "last");
             node1.run_ok_within(
-                120,
+                PATIENCE,
                 &format!(
                     "{leave}({server}) 3>/run/images/ready </dev/null >/run/images/told 2>&1 &
                     until [ -s /run/images/ready ]; do sleep 0.001; done"
@@ -156,20 +159,20 @@ impl Criu {
             let client = run(&client, "last").replace("-o log", "-o lazy.log");
             let restore = run(&format!("{restore} --lazy-pages"), "last");
             node2.run_ok_within(
-                120,
+                PATIENCE,
                 &format!(
                     "cd /run/images/last; ({client}) </dev/null >/run/images/told 2>&1 &
                     cd /run/images/last; until [ -S lazy-pages.socket ]; do sleep 0.001; done; {arrive}{restore}{answer}"
                 ),
             )?;
             // What is measured is for how long the victim stands still, however long this takes.
-            node2.wait_until(120, "! pgrep -f '[l]azy-pages --page-server'")?;
+            node2.wait_until(PATIENCE, "! pgrep -f '[l]azy-pages --page-server'")?;
             return Ok(spared.as_secs_f64());
         }
-        node1.run_ok_within(120, &format!("{leave}{}", run(&dump, "last")))?;
+        node1.run_ok_within(PATIENCE, &format!("{leave}{}", run(&dump, "last")))?;
         let spared = copy()? + overhead;
         let restore = run(&restore, "last");
-        node2.run_ok_within(120, &format!("{arrive}{restore}{answer}"))?;
+        node2.run_ok_within(PATIENCE, &format!("{arrive}{restore}{answer}"))?;
         Ok(spared.as_secs_f64())
     }
 }

@@ -7,7 +7,7 @@ use std::path::Path;
 use anyhow::ensure;
 use anyhow::Context;
 use anyhow::Result;
-use qemu_tests::agents::Agents;
+use qemu_tests::agents::TOOL;
 use qemu_tests::rig::Rig;
 use qemu_tests::Cluster;
 
@@ -25,10 +25,12 @@ const SERVICE: &str = "10.77.0.100";
 /// Who moves them; CRIU's last one serves memory when the server runs already.
 pub(crate) const AUTO: &str = "auto";
 pub(crate) const CRIU_LATE: &str = "CRIU with `lazy-pages`";
-const MOVERS: [(&str, &str); 7] = [
+const MOVERS: [(&str, &str); 9] = [
     (EAGER, EAGER),
     (AHEAD, AHEAD),
     (LATE, LATE),
+    ("hybrid", "hybrid"),
+    ("flush", "flush --store /shared"),
     (AUTO, AUTO),
     (CRIU, EAGER),
     (CRIU_TWICE, AHEAD),
@@ -48,12 +50,12 @@ pub(crate) struct Server {
 /// What their commands have in common. Their directory is on each host.
 pub(crate) const SERVERS: [Server; 2] = [
     Server {
-        name: "redis, 64 MiB",
+        name: "redis, 512 MiB",
         prepare: "true",
         start: "rm -f pid; redis-server --bind $A --protected-mode no --save '' --rdbcompression no --rdbchecksum no --daemonize yes \
                     --dir $PWD --pidfile $PWD/pid >/dev/null 2>&1 &&
                 until redis-cli -h $A ping 2>&1 | grep -q PONG; do sleep 0.1; done; cat pid",
-        clients: "redis_clients.py values=4096",
+        clients: "redis_clients.py values=32768",
     },
     Server {
         name: "PostgreSQL",
@@ -72,10 +74,10 @@ pub(crate) const SERVERS: [Server; 2] = [
 
 /// Has one of them moved so often by everybody.
 pub(crate) fn measure(rig: &Rig, archive: &Path, server: &Server, runs: u32) -> Result<Vec<Gap>> {
-    let cluster = Cluster::builder().guests(3).memory_mib(2048);
+    let cluster = Cluster::builder().guests(3).memory_mib(4096);
     let cluster = cluster.logs(rig.fresh_logs("clients")?).boot()?;
     let criu = Criu::install(&cluster, archive)?;
-    let mut agents = cluster.with_agents()?;
+    let _agents = cluster.with_agents()?;
     // Otherwise clients would only ask again after as long a time as they have waited already, most of it for the copying of CRIU's images,
     // which does not count.
     cluster
@@ -90,9 +92,8 @@ pub(crate) fn measure(rig: &Rig, archive: &Path, server: &Server, runs: u32) -> 
     // Whatever else the machine does then is spread over all of them.
     for _ in 0..runs {
         for ((name, strategy), times) in MOVERS.iter().zip(&mut times) {
-            agents = agents.by(strategy);
             let rival = name.starts_with(CRIU).then_some(&criu);
-            let time = stall(&cluster, &agents, rival, server, strategy);
+            let time = stall(&cluster, rival, server, strategy);
             let time = time.with_context(|| format!("{}, {name}", server.name))?;
             eprintln!("{}, {name}: {time:.3} s", server.name);
             times.push(time);
@@ -108,13 +109,7 @@ fn command(text: &str) -> String {
 }
 
 /// Starts a server and its clients, moves it, and gives the longest time that one of them has waited for an answer, seconds.
-fn stall(
-    cluster: &Cluster,
-    agents: &Agents<'_>,
-    criu: Option<&Criu>,
-    server: &Server,
-    strategy: &str,
-) -> Result<f64> {
+fn stall(cluster: &Cluster, criu: Option<&Criu>, server: &Server, strategy: &str) -> Result<f64> {
     const LOG: &str = "/shared/clients.log";
     let (node1, node2, host) = (cluster.guest(0), cluster.guest(1), cluster.guest(2));
     node1.run_ok(&format!("ip address add {SERVICE}/24 dev eth0"))?;
@@ -126,7 +121,7 @@ fn stall(
         .unwrap_or((server.clients, ""));
     // Nobody has told the host that the address is in its first place again.
     host.run_ok_within(
-        300,
+        900,
         &format!(
             "ip neighbour flush dev eth0; rm -f {LOG}*
             python3 /pmig/workloads/{program} {LOG} host={SERVICE} {options} || {{ cat {LOG} >&2; exit 1; }}"
@@ -139,7 +134,10 @@ fn stall(
     )?;
     let spared = match criu {
         Some(criu) => criu.migrate(cluster, pid, strategy, Some(SERVICE))?,
-        None => agents.migrate(0, pid, 1).map(|_| 0.0)?,
+        None => {
+            let command = format!("{TOOL} migrate --strategy {strategy} {pid} node2");
+            node1.run_ok_within(600, &command).map(|_| 0.0)?
+        }
     };
     let told = host.run_ok_within(
         600,
