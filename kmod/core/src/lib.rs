@@ -32,6 +32,7 @@ pub mod session;
 pub mod trace;
 pub mod validate;
 pub mod vma;
+pub mod xstate;
 
 /// Whether a capability set holds the capability `number`.
 pub fn has_capability(set: u64, number: u32) -> bool {

@@ -55,7 +55,7 @@ pub(super) fn capture(records: &mut Records, first: &Task, parks: &Parks) -> Res
     if let Some(leader) = first.ended_leader() {
         survey(records, &[leader])?;
     }
-    let mut buffer = KVVec::with_capacity(regset::MAX_SIZE, GFP_KERNEL)?;
+    let mut buffer = KVVec::new();
     for park in parks.iter() {
         let task = park.task();
         let mut thread = Thread::new_zeroed();
@@ -85,10 +85,9 @@ pub(super) fn capture(records: &mut Records, first: &Task, parks: &Parks) -> Res
             found |= facts::COMPAT;
         }
         for note in [NOTE_PRSTATUS, NOTE_XSTATE] {
-            buffer.clear();
-            regset::get(&held, note, &mut buffer)?;
+            let bytes = regset::get(&held, note, &mut buffer)?;
             if let (NOTE_PRSTATUS, Some(answer)) = (note, ring::answer_elsewhere(&held)) {
-                let place = buffer.get_mut(ANSWER..).ok_or(EINVAL)?;
+                let place = bytes.get_mut(ANSWER..).ok_or(EINVAL)?;
                 let place = place.first_chunk_mut().ok_or(EINVAL)?;
                 *place = answer.to_le_bytes();
             }
@@ -96,7 +95,7 @@ pub(super) fn capture(records: &mut Records, first: &Task, parks: &Parks) -> Res
                 tid: thread.tid,
                 note: U32::new(note),
             };
-            records.add_with_tail(&registers, &buffer)?;
+            records.add_with_tail(&registers, bytes)?;
         }
         match restart::get(&held) {
             Some(block) => records.add(&block)?,

@@ -4,7 +4,7 @@
 
 use crate::kx::mm::Mm;
 use crate::sys;
-use core::ptr;
+use core::mem::MaybeUninit;
 use core::ptr::NonNull;
 use kernel::bindings;
 use kernel::prelude::*;
@@ -21,19 +21,28 @@ pub(crate) enum Access {
     Write,
 }
 
-/// Counts references to up to `pages.len()` pages from `address` on. Returns how many.
-fn get(mm: &Mm, address: u64, flags: u32, pages: &mut [*mut bindings::page]) -> Result<usize> {
+/// Counts references to up to `pages.len()` pages from `address` on, or pins those that are written to. Returns how many.
+fn get(
+    mm: &Mm,
+    address: u64,
+    (access, flags): (Access, u32),
+    pages: &mut [MaybeUninit<*mut bindings::page>],
+) -> Result<usize> {
+    let take = match access {
+        Access::Read => bindings::get_user_pages_remote,
+        Access::Write => bindings::pin_user_pages_remote,
+    };
     let mut locked = 1;
     mm.lock()?;
     // SAFETY: The mm is alive and locked; `pages` has room for as many as are asked for; `locked` says afterwards whether
     // the lock is still held.
     let result = unsafe {
-        let result = bindings::get_user_pages_remote(
+        let result = take(
             mm.as_ptr(),
             address as usize,
             pages.len(),
             flags,
-            pages.as_mut_ptr(),
+            pages.as_mut_ptr().cast(),
             &mut locked,
         );
         if locked != 0 {
@@ -46,11 +55,11 @@ fn get(mm: &Mm, address: u64, flags: u32, pages: &mut [*mut bindings::page]) -> 
 
 /// Takes the page at `address`, as these flags say, and lets go of it.
 fn visit(mm: &Mm, address: u64, flags: u32) -> Result {
-    let mut page = [ptr::null_mut()];
-    let taken = get(mm, address, flags, &mut page)?;
+    let mut page = [MaybeUninit::uninit()];
+    let taken = get(mm, address, (Access::Read, flags), &mut page)?;
     for page in page.iter().take(taken) {
-        // SAFETY: The reference is ours to drop.
-        unsafe { sys::pmig_put_page(*page) };
+        // SAFETY: `get` has put a reference there, which is ours to drop.
+        unsafe { sys::pmig_put_page(page.assume_init()) };
     }
     Ok(())
 }
@@ -99,15 +108,22 @@ impl PageBatch {
 
     /// Lets go of all pages.
     pub(crate) fn clear(&mut self) {
-        for page in self.pages.iter() {
-            // SAFETY: The reference is ours to drop. A page that was written is made dirty first, under its lock, so
-            // that it is not taken for a clean copy of a file or of swap (mm/gup.c).
-            unsafe {
-                if self.access == Access::Write {
-                    bindings::set_page_dirty_lock(*page);
+        match self.access {
+            Access::Read => {
+                for page in self.pages.iter() {
+                    // SAFETY: The reference is ours to drop.
+                    unsafe { sys::pmig_put_page(*page) };
                 }
-                sys::pmig_put_page(*page);
             }
+            // SAFETY: The pins are ours to drop. The pages are made dirty first, a huge one once, so that they are not taken for clean
+            // copies of a file or of swap (mm/gup.c).
+            Access::Write => unsafe {
+                bindings::unpin_user_pages_dirty_lock(
+                    self.pages.as_mut_ptr(),
+                    self.pages.len(),
+                    true,
+                );
+            },
         }
         self.pages.clear();
         self.vectors.clear();
@@ -116,27 +132,22 @@ impl PageBatch {
     /// Adds up to `count` pages from `address` on, and says how many. None if there is a page of zeros at `address` that
     /// nobody wrote. Fails for a page whose content cannot be had.
     pub(crate) fn take(&mut self, mm: &Mm, address: u64, count: usize) -> Result<usize> {
-        let mut pages = [ptr::null_mut(); 32];
-        let room = CAPACITY
-            .saturating_sub(self.pages.len())
-            .min(count)
-            .min(pages.len());
+        let count = CAPACITY.saturating_sub(self.pages.len()).min(count);
+        let room = self.pages.spare_capacity_mut().get_mut(..count);
         let flags = match self.access {
             // FOLL_DUMP: the page of zeros is an error, and a hole stays one.
             Access::Read => bindings::FOLL_FORCE | bindings::FOLL_DUMP,
             Access::Write => bindings::FOLL_FORCE | bindings::FOLL_WRITE,
         };
-        let taken = match get(mm, address, flags, pages.get_mut(..room).ok_or(EINVAL)?) {
+        let taken = match get(mm, address, (self.access, flags), room.ok_or(EINVAL)?) {
             Err(error) if error == EFAULT && self.access == Access::Read => {
                 ensure_readable(mm, address)?;
                 return Ok(0);
             }
             result => result?,
         };
-        for page in pages.iter().take(taken) {
-            // There is room: the vectors were made with the capacity of a whole batch.
-            self.pages.push(*page, GFP_KERNEL)?;
-        }
+        // SAFETY: `get` has written so many behind the others, within the capacity.
+        unsafe { self.pages.inc_len(taken) };
         Ok(taken)
     }
 

@@ -6,11 +6,17 @@ use crate::kx::park::Held;
 use crate::kx::task::Task;
 use crate::kx::trace::Stopped;
 use crate::sys;
+use core::arch::x86_64::__cpuid_count;
+use core::ops::Range;
 use kernel::error::to_result;
 use kernel::prelude::*;
+use kernel::sync::atomic::Atomic;
+use kernel::sync::atomic::Relaxed;
+use pmig_core::xstate;
+use pmig_wire::thread::NOTE_XSTATE;
 
 /// The most bytes that a register set may have: all state components that x86 defines fit.
-pub(crate) const MAX_SIZE: usize = 32 * 1024;
+const MAX_SIZE: usize = 32 * 1024;
 
 static ZEROS: [u8; 512] = [0; 512];
 
@@ -25,33 +31,67 @@ fn find(task: &Task, note: u32) -> Result<&'static sys::user_regset> {
     }
 }
 
-/// Appends the register set `note` of a frozen task to `buffer`.
-pub(crate) fn get(held: &Held<'_>, note: u32, buffer: &mut KVVec<u8>) -> Result {
-    let set = find(held.task(), note)?;
-    let size = (set.n as usize)
-        .checked_mul(set.size as usize)
-        .filter(|size| *size <= MAX_SIZE);
-    let size = size.ok_or(EOVERFLOW)?;
-    let start = buffer.len();
-    buffer.reserve(size, GFP_KERNEL)?;
-    // `resize` writes one byte after the other, and there are thousands for each thread.
-    while let Some(missing @ 1..) = start.saturating_add(size).checked_sub(buffer.len()) {
-        let zeros = ZEROS.get(..missing).unwrap_or(&ZEROS);
-        buffer.extend_from_slice(zeros, GFP_KERNEL)?;
+/// Bytes of a register set.
+fn size_of_set(set: &sys::user_regset) -> Result<usize> {
+    let size = (set.n as usize).checked_mul(set.size as usize);
+    size.filter(|size| *size <= MAX_SIZE).ok_or(EOVERFLOW)
+}
+
+/// The [`xstate::Layout`] of this host, found as `setup_xstate_cache()` does (arch/x86/kernel/fpu/xstate.c), whose tables are not exported.
+fn layout(component: u32) -> Range<usize> {
+    // Each CPUID costs a virtual machine an exit.
+    static KNOWN: [Atomic<u64>; 64] = [const { Atomic::new(0) }; 64];
+    let Some(known) = KNOWN.get(component as usize) else {
+        return 0..0;
+    };
+    if known.load(Relaxed) == 0 {
+        // SAFETY: Each CPU of x86-64 has the instruction.
+        let told = unsafe { __cpuid_count(0xd, component) };
+        // Those of the supervisor have no place in the standard format.
+        if told.ebx != 0 {
+            known.store((u64::from(told.ebx) << 32) | u64::from(told.eax), Relaxed);
+        }
     }
-    let room = buffer.get_mut(start..).ok_or(EINVAL)?;
-    // SAFETY: The task is held and off its CPU, so its registers are in memory; `room` is `size` bytes long.
+    let both = known.load(Relaxed);
+    let start = (both >> 32) as usize;
+    start..start.saturating_add(both as u32 as usize)
+}
+
+/// So many bytes of a buffer, with whatever was in them.
+fn room(buffer: &mut KVVec<u8>, size: usize) -> Result<&mut [u8]> {
+    buffer.reserve(size.saturating_sub(buffer.len()), GFP_KERNEL)?;
+    // `resize` writes one byte after the other.
+    while let Some(missing @ 1..) = size.checked_sub(buffer.len()) {
+        buffer.extend_from_slice(ZEROS.get(..missing).unwrap_or(&ZEROS), GFP_KERNEL)?;
+    }
+    buffer.get_mut(..size).ok_or(EINVAL)
+}
+
+/// The register set `note` of a frozen task as it travels, somewhere in `buffer`.
+pub(crate) fn get<'a>(
+    held: &Held<'_>,
+    note: u32,
+    buffer: &'a mut KVVec<u8>,
+) -> Result<&'a mut [u8]> {
+    let set = find(held.task(), note)?;
+    let size = size_of_set(set)?;
+    let both = room(buffer, size.saturating_mul(2))?;
+    let (own, spare) = both.split_at_mut_checked(size).ok_or(EINVAL)?;
+    // SAFETY: The task is held and off its CPU, so its registers are in memory; `own` is `size` bytes long.
     let result = unsafe {
         sys::regset_get(
             held.task().as_ptr(),
             set,
             size as u32,
-            room.as_mut_ptr().cast(),
+            own.as_mut_ptr().cast(),
         )
     };
     let used = usize::try_from(result).map_err(|_| Error::from_errno(result))?;
-    buffer.truncate(start.saturating_add(used.min(size)));
-    Ok(())
+    let own = own.get_mut(..used).ok_or(EINVAL)?;
+    match note {
+        NOTE_XSTATE => xstate::pack(own, layout, spare).ok_or(EINVAL),
+        _ => Ok(own),
+    }
 }
 
 /// Gives the register set `note` to a parked task.
@@ -59,6 +99,15 @@ pub(crate) fn get(held: &Held<'_>, note: u32, buffer: &mut KVVec<u8>) -> Result 
 /// The kernel checks the contents as it does for a debugger: selectors, flags, segment bases, reserved bits of the
 /// extended state (arch/x86/kernel/ptrace.c, arch/x86/kernel/fpu/regset.c).
 pub(crate) fn set(held: &Held<'_>, note: u32, bytes: &[u8]) -> Result {
+    let mut buffer = KVVec::new();
+    let bytes = match note {
+        NOTE_XSTATE => {
+            let area = room(&mut buffer, size_of_set(find(held.task(), note)?)?)?;
+            xstate::unpack(bytes, layout, area).ok_or(EINVAL)?;
+            &*area
+        }
+        _ => bytes,
+    };
     // SAFETY: The task is held, and off its CPU.
     unsafe { set_of(held.task(), note, bytes) }
 }
@@ -76,10 +125,7 @@ pub(crate) fn set_stopped(stopped: &Stopped<'_>, note: u32, bytes: &[u8]) -> Res
 unsafe fn set_of(task: &Task, note: u32, bytes: &[u8]) -> Result {
     let set = find(task, note)?;
     let function = set.set.ok_or(ENODEV)?;
-    let size = (set.n as usize)
-        .checked_mul(set.size as usize)
-        .ok_or(EOVERFLOW)?;
-    if bytes.len() > size {
+    if bytes.len() > size_of_set(set)? {
         return Err(EINVAL);
     }
     // SAFETY: As the caller says, so the task is not the current one; the function reads no more than `bytes.len()` bytes.

@@ -576,10 +576,10 @@ pub(super) fn is_asked_again(task: &Task) -> bool {
 
 /// The general registers of a parked task.
 pub(crate) fn registers(held: &Held<'_>) -> Result<Registers> {
-    let mut buffer = KVVec::with_capacity(GENERAL_REGISTERS * 8, GFP_KERNEL)?;
-    super::regset::get(held, pmig_wire::thread::NOTE_PRSTATUS, &mut buffer)?;
+    let mut buffer = KVVec::new();
+    let bytes = super::regset::get(held, pmig_wire::thread::NOTE_PRSTATUS, &mut buffer)?;
     let mut registers = [0u64; GENERAL_REGISTERS];
-    for (to, from) in registers.iter_mut().zip(buffer.chunks_exact(8)) {
+    for (to, from) in registers.iter_mut().zip(bytes.chunks_exact(8)) {
         *to = from
             .first_chunk::<8>()
             .map_or(0, |word| u64::from_ne_bytes(*word));

@@ -122,7 +122,7 @@ payload!(Registers, Registers, tail = true);
 
 /// `NT_PRSTATUS`: general registers, segment bases, `orig_ax`.
 pub const NOTE_PRSTATUS: u32 = 1;
-/// `NT_X86_XSTATE`: all extended state.
+/// `NT_X86_XSTATE`: the extended state that is in use, as `pmig_core::xstate` packs it.
 pub const NOTE_XSTATE: u32 = 0x202;
 
 /// Where a thread runs and how its input and output are ranked. The agent reads and sets it. The tail is the set of CPUs, bit
