@@ -126,7 +126,7 @@ impl Socket {
         let vectors = batch.vectors(0, batch.len())?;
         let bytes = batch.len().saturating_mul(bindings::PAGE_SIZE);
         // SAFETY: As in `send_pages`; the pages are writable memory of the vessel.
-        let result = unsafe {
+        unsafe {
             let mut message = MaybeUninit::<bindings::msghdr>::zeroed().assume_init();
             bindings::iov_iter_bvec(
                 &mut message.msg_iter,
@@ -135,10 +135,16 @@ impl Socket {
                 vectors.len(),
                 bytes,
             );
-            bindings::sock_recvmsg(self.0.as_ptr(), &mut message, bindings::MSG_WAITALL as i32)
-        };
-        if transferred(result)? != bytes {
-            return Err(EPIPE);
+            // Only the next call says why one has given less.
+            let mut received = 0;
+            while received < bytes {
+                let result = bindings::sock_recvmsg(
+                    self.0.as_ptr(),
+                    &mut message,
+                    bindings::MSG_WAITALL as i32,
+                );
+                received = received.saturating_add(transferred(result)?);
+            }
         }
         Ok(())
     }
