@@ -7,6 +7,7 @@ use crate::proto::FailureCode;
 use crate::proto::MigrationId;
 use crate::proto::MigrationReport;
 use crate::proto::Role;
+use crate::strategy::WORTHWHILE;
 use serde::Deserialize;
 use serde::Serialize;
 use std::fmt::Write as _;
@@ -36,7 +37,7 @@ pub struct Past {
     pub pid: u32,
     /// The other host.
     pub peer: String,
-    /// Whether the process came here.
+    /// Whether the process came here, or was to.
     pub arrived: bool,
     /// Why it was not moved.
     pub failure: Option<FailureCode>,
@@ -108,6 +109,15 @@ impl History {
         options.open(path)?.write_all(&line)
     }
 
+    /// How fast memory has gone to other hosts at best, bytes a second; none if there was never enough of it to tell.
+    pub fn rate(&self) -> Option<f64> {
+        let all = self.read().ok()?.into_iter();
+        let telling = all.filter(|one| one.bytes >= WORTHWHILE && one.total_us > 0);
+        telling
+            .map(|one| one.bytes as f64 * 1e6 / one.total_us as f64)
+            .reduce(f64::max)
+    }
+
     /// All that is known, the last at the end.
     pub fn read(&self) -> io::Result<Vec<Past>> {
         let Some(path) = &self.0 else {
@@ -148,10 +158,13 @@ pub fn metrics(all: &[Past]) -> String {
                 "{outcome=\"left\"}",
                 count(|one| !one.arrived && one.failure.is_none()) as f64,
             ),
-            ("{outcome=\"arrived\"}", count(|one| one.arrived) as f64),
+            (
+                "{outcome=\"arrived\"}",
+                count(|one| one.arrived && one.failure.is_none()) as f64,
+            ),
             (
                 "{outcome=\"failed\"}",
-                count(|one| one.failure.is_some()) as f64,
+                count(|one| !one.arrived && one.failure.is_some()) as f64,
             ),
         ],
     );

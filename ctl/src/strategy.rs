@@ -11,6 +11,9 @@ pub const WORTHWHILE: u64 = 16 << 20;
 const BEARABLE: u64 = 64 << 20;
 /// Afterwards it is what the link carries in this time.
 const BEARABLE_TIME: Duration = Duration::from_millis(250);
+/// What a link is taken to carry that nothing is known of, bytes a second.
+const GIGABIT: f64 = 125e6;
+
 /// The most connections that carry pages side by side, and how many do unless the user says so.
 pub const MAX_STREAMS: u8 = 16;
 const USUAL_STREAMS: u64 = 4;
@@ -76,6 +79,14 @@ impl Strategy {
     /// Whether the source may be asked for memory when the processes run on the destination.
     pub fn may_serve(&self) -> bool {
         self.leaves_behind.is_some() && !self.needs_store
+    }
+
+    /// For how long processes that write little wait for their `bytes`, if the link carries `rate` of them a second.
+    pub fn standstill(&self, bytes: u64, rate: Option<f64>) -> Duration {
+        match self.sends_ahead || self.leaves_behind.is_some() {
+            true => Duration::ZERO,
+            false => Duration::from_millis((bytes as f64 * 1e3 / rate.unwrap_or(GIGABIT)) as u64),
+        }
     }
 
     /// The same for a link that carries `rate` bytes a second, and processes that may stand still for `downtime`. One that always or never

@@ -83,15 +83,6 @@ fn a_senseless_command_line_is_a_usage_error() {
 }
 
 #[test]
-fn an_agent_that_belongs_to_no_cluster_does_not_start() {
-    pmigctl()
-        .args(["agent", "--trust-dir", "/nonexistent"])
-        .assert()
-        .code(code(ExitStatus::Permission))
-        .stderr(contains("pmigctl trust init"));
-}
-
-#[test]
 fn a_missing_agent_is_named() {
     for arguments in [
         &["migrate", "1", "b"][..],

@@ -93,6 +93,9 @@ fn selected(cluster: &Cluster) -> Result<()> {
         ensure!(outcome(&plan, pid) == Some("refused"), "{plan:#}");
     }
 
+    let (code, spared) = drain("--except-user root")?;
+    ensure!(code == Some(0) && spared["moved"] == 0, "{spared:#}");
+
     let (code, report) = drain("")?;
     ensure!(code == Some(exit::STAYED), "{report:#}");
     for workload in &movable {
@@ -211,9 +214,10 @@ fn installed(cluster: &Cluster) -> Result<()> {
     }
     let told = on(node1, "pmigctl trust init")?;
     let join = told.lines().last().context("no invitation")?.trim();
-    node1.wait_until(30, "systemctl --quiet is-active pmig-agent")?;
+    let listens = format!("ss -Htln | grep -q ':{PORT} '");
+    node1.wait_until(30, &listens)?;
     on(node2, join)?;
-    node2.wait_until(30, "systemctl --quiet is-active pmig-agent")?;
+    node2.wait_until(30, &listens)?;
     on(node1, &format!("pmigctl migrate {} node2", workload.pid))?;
     workload.wait_for_beat(node2)?;
     // Who stops it means that.

@@ -108,6 +108,12 @@ impl Client {
         )
     }
 
+    /// Becomes a connection of the agent of the host `from`.
+    pub fn relay(mut self, from: &str) -> Result<UnixStream, Failure> {
+        write_body(&mut self.stream, &Request::Relay(from.to_owned())).map_err(gone)?;
+        Ok(self.stream)
+    }
+
     fn ask(mut self, request: &Request) -> Result<Reply, Failure> {
         write_body(&mut self.stream, request).map_err(gone)?;
         Ok(Frame::read(&mut self.stream).map_err(gone)?.parse()?)

@@ -121,6 +121,7 @@ pub(crate) fn inspect(
         let (_, survey) = receive_offer(&link)?;
         let policy = agent.options.config.read()?.peer(&peer);
         policy::ensure_welcome(&policy)?;
+        agent.options.cordon.ensure_lifted()?;
         obstacles.extend(judge(agent, &policy, &survey)?);
         link.send(&Obstacles(listed(obstacles)))
     };
@@ -202,13 +203,24 @@ impl DestinationRun<'_> {
         let Some((survey, prepare)) = self.admit(survey, &differences)? else {
             return Ok(());
         };
-        let (mut vessel, ahead) = self.prepare(&survey, &prepare)?;
+        let ready = self.build(&survey, &prepare).inspect_err(|failure| {
+            self.agent.remember(Past {
+                migration: Some(self.migration),
+                failure: Some(failure.code),
+                ..Past::now(survey.pid, &self.peer.host, Role::Destination)
+            });
+        })?;
+        self.decide(ready)
+    }
+
+    /// All from the admission up to the decision.
+    fn build(&mut self, survey: &Survey, prepare: &Prepare) -> Result<(Doubt, Ready), Failure> {
+        let (mut vessel, ahead) = self.prepare(survey, prepare)?;
         let pages = self.precopy(vessel.as_mut(), prepare.streams, ahead)?;
         let captured = self.freeze()?;
         self.capture(vessel.as_mut(), (&captured, &survey.user), prepare.copies)?;
         self.transfer(vessel.as_mut(), pages)?;
-        let ready = self.rebuild(vessel)?;
-        self.decide(ready)
+        self.rebuild(vessel)
     }
 
     fn negotiate(&mut self) -> Result<Survey, Failure> {

@@ -14,12 +14,15 @@ use super::Parked;
 use crate::journal::Entry;
 use crate::journal::State;
 use crate::kernel::SessionInfo;
+use crate::proto::read_body;
+use crate::proto::write_body;
 use crate::proto::Answer;
 use crate::proto::Asker;
 use crate::proto::Decision;
 use crate::proto::DoubtfulMigration;
 use crate::proto::Failure;
 use crate::proto::FailureCode;
+use crate::proto::JournalId;
 use crate::proto::MigrationId;
 use crate::proto::Owner;
 use crate::proto::Purpose;
@@ -27,6 +30,7 @@ use crate::proto::Query;
 use crate::proto::Released;
 use crate::proto::Role;
 use crate::supply::Server;
+use crate::transport::Connection;
 use pmig_core::commit;
 use pmig_core::commit::Deed;
 use pmig_core::commit::Vessel;
@@ -301,7 +305,9 @@ pub(crate) fn settle_all(agent: &Agent) {
         }
         for doubt in agent.doubts.due() {
             if !agent.is_ended() {
-                attempt(agent, &doubt);
+                attempt(agent, &doubt, |migration, entry| {
+                    ask(agent, migration, entry)
+                });
             }
         }
         agent.doubts.sleep(
@@ -313,13 +319,39 @@ pub(crate) fn settle_all(agent: &Agent) {
     }
 }
 
-fn attempt(agent: &Agent, shared: &Mutex<Doubt>) {
+/// Asks about all that has come from the agent with this `journal`, which has called for that.
+pub(crate) fn ask_caller(agent: &Agent, journal: JournalId, connection: &mut dyn Connection) {
+    let all: Vec<_> = lock(&agent.doubts.list).values().cloned().collect();
+    let is_its = |doubt: &&SharedDoubt| {
+        let entry = &lock(doubt).entry;
+        (entry.role, entry.peer_journal) == (Role::Destination, journal)
+    };
+    for doubt in all.iter().filter(is_its) {
+        attempt(agent, doubt, |migration, _| {
+            write_body(
+                connection,
+                &Query {
+                    migration,
+                    asker: Asker::Destination,
+                    journal,
+                },
+            )?;
+            Ok((read_body(connection)?, None))
+        });
+    }
+}
+
+fn attempt(
+    agent: &Agent,
+    shared: &Mutex<Doubt>,
+    ask: impl FnOnce(MigrationId, &Entry) -> Result<Asked, Failure>,
+) {
     let (migration, entry) = {
         let doubt = lock(shared);
         (doubt.migration, doubt.entry.clone())
     };
     // Without the lock: the peer may be asking us about the same migration right now.
-    let asked = ask(agent, migration, &entry);
+    let asked = ask(migration, &entry);
     let mut doubt = lock(shared);
     if doubt.outcome.is_some() || agent.is_ended() {
         return;
@@ -329,10 +361,7 @@ fn attempt(agent: &Agent, shared: &Mutex<Doubt>) {
         let outcome = apply(agent, &mut doubt, answer)?;
         if (outcome, doubt.entry.role) == (Outcome::OnDestination, Role::Source) {
             // If the peer does not hear it, it remembers the migration for longer than it has to.
-            drop(
-                connection
-                    .map(|mut connection| crate::proto::write_body(connection.as_mut(), &Released)),
-            );
+            drop(connection.map(|mut connection| write_body(connection.as_mut(), &Released)));
         }
         Ok(outcome)
     });
@@ -347,9 +376,14 @@ fn attempt(agent: &Agent, shared: &Mutex<Doubt>) {
     }
 }
 
-type Asked = (Answer, Option<Box<dyn crate::transport::Connection>>);
+type Asked = (Answer, Option<Box<dyn Connection>>);
 
 fn ask(agent: &Agent, migration: MigrationId, entry: &Entry) -> Result<Asked, Failure> {
+    if entry.peer.port == 0 {
+        return Err(in_doubt(
+            "the source cannot be called: it answers when it calls again by ssh",
+        ));
+    }
     let asker = match entry.role {
         Role::Source => Asker::Source,
         Role::Destination => Asker::Destination,

@@ -50,6 +50,7 @@ pub use phases::Faults;
 pub use phases::Observer;
 pub use requests::LocalSocket;
 
+use crate::cli::DEFAULT_PORT;
 use crate::config::ConfigFile;
 use crate::drain::Cordon;
 use crate::history::History;
@@ -171,7 +172,7 @@ impl Agent {
             arrivals: Arrivals::default(),
             events: Events::default(),
             users: AtomicUsize::new(0),
-            port: AtomicU16::new(0),
+            port: AtomicU16::new(DEFAULT_PORT),
             ended: AtomicBool::new(false),
         })
     }
@@ -287,7 +288,7 @@ impl Agent {
         self.ended.load(Ordering::Acquire)
     }
 
-    /// The port on which this agent can be called, 0 if it cannot.
+    /// The port on which this agent can be called.
     pub(crate) fn port(&self) -> u16 {
         self.port.load(Ordering::Relaxed)
     }

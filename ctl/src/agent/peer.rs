@@ -2,6 +2,7 @@
 //! Calling another host's agent.
 
 use super::client::unexpected;
+use super::doubt;
 use super::Agent;
 use super::Cancel;
 use super::Survey;
@@ -12,6 +13,7 @@ use crate::proto::Abort;
 use crate::proto::Answer;
 use crate::proto::Failure;
 use crate::proto::FailureCode;
+use crate::proto::FrameError;
 use crate::proto::Hello;
 use crate::proto::JournalId;
 use crate::proto::Link;
@@ -66,6 +68,7 @@ pub(crate) fn greet(
         | Purpose::Stripes(_)
         | Purpose::Memory(_)
         | Purpose::Status
+        | Purpose::Doubts
         | Purpose::Query(_) => silence,
     };
     connection
@@ -108,6 +111,22 @@ pub(crate) fn query(
     write_body(connection.as_mut(), query)?;
     let answer = read_body(connection.as_mut())?;
     Ok((answer, connection))
+}
+
+/// Lets the agent at `address`, which cannot call this one, ask all that it is in doubt about.
+pub(crate) fn be_asked(agent: &Agent, address: &PeerAddress) -> Result<(), Failure> {
+    let mut connection = agent.transport.connect(address, CONNECT_LIMIT)?;
+    greet(
+        connection.as_mut(),
+        &hello(agent, Purpose::Doubts, Vec::new()),
+        ANSWER_LIMIT,
+    )?;
+    loop {
+        match read_body(connection.as_mut()) {
+            Err(FrameError::Closed) => return Ok(()),
+            query => write_body(connection.as_mut(), &doubt::answer(agent, &query?)?)?,
+        }
+    }
 }
 
 /// The real-time clock of this host, nanoseconds.

@@ -3,6 +3,7 @@
 
 use super::destination;
 use super::doubt;
+use super::policy;
 use super::registry::Carries;
 use super::Agent;
 use super::Cancel;
@@ -23,6 +24,7 @@ use crate::proto::Released;
 use crate::proto::Reply;
 use crate::proto::Role;
 use crate::proto::Side;
+use crate::proto::StatusReport;
 use crate::proto::Welcome;
 use crate::transport::Caller;
 use crate::transport::Connection;
@@ -44,7 +46,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 pub(crate) fn serve(agent: &Arc<Agent>, listener: &dyn Listener) -> io::Result<()> {
     let open = Arc::new(AtomicUsize::new(0));
     while !agent.is_ended() {
-        let connection = match listener.accept(ACCEPT_LIMIT) {
+        let mut connection = match listener.accept(ACCEPT_LIMIT) {
             Ok(Some(connection)) => connection,
             Ok(None) => continue,
             Err(error) if error.kind() == io::ErrorKind::NotConnected => return Err(error),
@@ -63,7 +65,8 @@ pub(crate) fn serve(agent: &Arc<Agent>, listener: &dyn Listener) -> io::Result<(
         let spawned = thread::Builder::new().name("peer".into()).spawn(move || {
             let _slot = slot;
             let peer = connection.peer();
-            if let Err(failure) = answer(&agent, connection) {
+            let caller = agent.transport.receive(connection.as_mut());
+            if let Err(failure) = caller.and_then(|caller| answer(&agent, connection, caller)) {
                 tracing::info!(peer, code = failure.code.name(), %failure, "a connection ended");
             }
         });
@@ -109,9 +112,12 @@ fn refuse(mut connection: Box<dyn Connection>, limit: usize) {
 }
 
 /// Reads the hello and does what it asks for.
-fn answer(agent: &Agent, mut connection: Box<dyn Connection>) -> Result<(), Failure> {
+pub(super) fn answer(
+    agent: &Agent,
+    mut connection: Box<dyn Connection>,
+    caller: Caller,
+) -> Result<(), Failure> {
     let silence = agent.options.link.silence;
-    let caller = agent.transport.receive(connection.as_mut())?;
     connection
         .set_read_timeout(Some(silence))
         .map_err(super::system_error("the connection"))?;
@@ -149,14 +155,39 @@ fn answer(agent: &Agent, mut connection: Box<dyn Connection>) -> Result<(), Fail
         Purpose::Query(migration) => settle(agent, connection, migration),
         Purpose::Status => {
             welcome(agent, connection.as_mut(), false)?;
-            let reply = agent.status().map_or_else(Reply::Failed, Reply::Status);
+            let reply =
+                status_for(agent, &connection.identity()).map_or_else(Reply::Failed, Reply::Status);
             Ok(write_body(connection.as_mut(), &reply)?)
+        }
+        // It would tell a member the names of migrations that are not his.
+        Purpose::Doubts if caller != Caller::Anybody => Err(Failure::new(
+            FailureCode::ProtocolError,
+            "members of the cluster are called back",
+        )),
+        Purpose::Doubts => {
+            welcome(agent, connection.as_mut(), false)?;
+            doubt::ask_caller(agent, hello.journal, connection.as_mut());
+            Ok(())
         }
         Purpose::Inspect => {
             welcome(agent, connection.as_mut(), true)?;
             destination::inspect(agent, connection, &hello)
         }
     }
+}
+
+/// What goes on, as far as `peer` may know.
+fn status_for(agent: &Agent, peer: &str) -> Result<StatusReport, Failure> {
+    policy::ensure_welcome(&agent.options.config.read()?.peer(peer))?;
+    let mut report = agent.status()?;
+    report.sessions.clear();
+    // Who knows the name of a migration can send pages for it, and say that it is decided.
+    let active = report.active.iter_mut().map(|one| &mut one.migration);
+    let in_doubt = report.in_doubt.iter_mut().map(|one| &mut one.migration);
+    active
+        .chain(in_doubt)
+        .for_each(|name| *name = MigrationId::HIDDEN);
+    Ok(report)
 }
 
 fn welcome(
@@ -205,16 +236,14 @@ fn take_in(
 ) -> Result<(), Failure> {
     let cancel = Cancel::new();
     let mut begin = || {
-        if agent.options.cordon.is_set() {
-            let text = "the destination was drained: it takes nothing in until `pmigctl undrain`";
-            return Err(Failure::new(FailureCode::Drained, text));
-        }
         let (name, peer) = (connection.identity(), connection.peer());
         let policy = agent.options.config.read()?.peer(&name);
         let permit = agent.arrivals.permit(&name, policy)?;
         let active = agent
             .registry
             .begin(migration, Role::Destination, 0, peer, cancel.clone())?;
+        // Only now: a drain sets the mark, and then waits for those that are listed.
+        agent.options.cordon.ensure_lifted()?;
         welcome(agent, connection.as_mut(), true).map(|()| (active, permit))
     };
     match begin().map_err(|failure| failure.on(Side::Destination)) {

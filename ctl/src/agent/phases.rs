@@ -161,6 +161,11 @@ impl<'a> Phases<'a> {
         (self.observer)(progress);
     }
 
+    /// How long all phases have taken so far, microseconds.
+    pub(crate) fn total_us(&self) -> u64 {
+        self.times.iter().map(|one| one.time_us).sum()
+    }
+
     /// How long the phases took.
     pub(crate) fn into_times(self) -> Vec<PhaseTime> {
         self.times

@@ -2,6 +2,7 @@
 //! Requests of the tool on this host, over a Unix socket. The kernel says who asks: root may everything, others may have their own processes
 //! moved.
 
+use super::peers;
 use super::Agent;
 use super::Cancel;
 use crate::host::tool;
@@ -18,6 +19,9 @@ use crate::proto::Reply;
 use crate::proto::Request;
 use crate::proto::Target;
 use crate::transport::wait_readable;
+use crate::transport::Caller;
+use crate::transport::PeerAddress;
+use crate::transport::UnixConnection;
 use nix::sys::socket::getsockopt;
 use nix::sys::socket::sockopt::PeerCredentials;
 use nix::unistd::geteuid;
@@ -142,6 +146,13 @@ fn answer(agent: &Agent, uid: Option<u32>, mut stream: UnixStream) -> Result<(),
         )),
         (Request::Migrate(request), None) => migrate(agent, &request, &stream),
         (Request::Cancel(name), None) => agent.cancel(&name).map(Reply::Cancelled),
+        (Request::Relay(peer), None) => {
+            return peers::answer(
+                agent,
+                Box::new(UnixConnection { stream, peer }),
+                Caller::Anybody,
+            )
+        }
         (Request::Events, None) => tell_events(agent, &mut stream),
         (Request::Status, None) => agent.status().map(Reply::Status),
         (
@@ -210,9 +221,10 @@ fn as_user(
         || !luggage.addresses.is_empty()
         || request.store.is_some()
         || is_container
+        || PeerAddress::parse(&request.host, request.port).is_ok_and(|peer| peer.is_by_ssh())
     {
         let text =
-            "only root may copy files, take addresses along, use a store, and move containers";
+            "only root may copy files, take addresses along, use a store or ssh, and move containers";
         return Err(denied(text));
     }
     let all = tree::below(&tree::roots(&request.target).map_err(failed)?);

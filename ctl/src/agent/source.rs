@@ -86,6 +86,9 @@ pub(crate) fn migrate(
     let begin = Instant::now();
     let address = PeerAddress::parse(&request.host, request.port)
         .map_err(|error| Failure::new(FailureCode::UnknownHost, error.to_string()))?;
+    if address.is_by_ssh() {
+        peer::be_asked(agent, &address)?;
+    }
     let mut attempt = 1;
     loop {
         match migrate_once(agent, request, &address, &cancel.attempt()?, observer) {
@@ -213,6 +216,8 @@ impl SourceRun<'_> {
         own: Vec<ObstacleReport>,
     ) -> Result<MigrationReport, Failure> {
         let (obstacles, survey) = self.admit(&peer.link, survey, own)?;
+        let bytes = survey.memory_bytes;
+        self.strategy = strategy::choose(self.request.strategy, bytes, self.downtime());
         if self.request.dry_run {
             let _ = peer.link.send(&Abort(Failure::new(
                 FailureCode::Cancelled,
@@ -220,15 +225,16 @@ impl SourceRun<'_> {
             )));
             return Ok(MigrationReport {
                 dry_run: true,
+                downtime_us: self.estimate(bytes),
                 obstacles,
                 ..self.report()
             });
         }
-        let bytes = survey.memory_bytes;
-        self.strategy = strategy::choose(self.request.strategy, bytes, self.downtime());
         let streams = self
             .request
             .streams
+            // Those of ssh would all share one connection.
+            .or(self.address.is_by_ssh().then_some(1))
             .unwrap_or_else(|| strategy::streams(bytes));
         self.streams = streams.clamp(1, strategy::MAX_STREAMS);
         let (mut source, copied, has_room) = self.prepare(peer, &survey)?;
@@ -293,6 +299,15 @@ impl SourceRun<'_> {
         }
     }
 
+    /// For how long processes with so many `bytes` would stand still, microseconds. To describe and to build them takes about as long as it
+    /// has just taken both hosts to look at them.
+    fn estimate(&self, bytes: u64) -> u64 {
+        let memory = self
+            .strategy
+            .standstill(bytes, self.agent.options.history.rate());
+        self.phases.total_us().saturating_add(microseconds(memory))
+    }
+
     /// Why memory was moved as it was.
     fn reason(&self, before: u64, captured: &Captured) -> String {
         if self.request.strategy != StrategyName::Auto {
@@ -342,7 +357,10 @@ impl SourceRun<'_> {
             let facts = agent.machine.facts()?;
             let mut connection = agent.transport.connect(&address, peer::CONNECT_LIMIT)?;
             phases.set_connection(connection.as_ref())?;
-            let hello = peer::hello(agent, Purpose::Migrate(migration), facts);
+            let mut hello = peer::hello(agent, Purpose::Migrate(migration), facts);
+            if address.is_by_ssh() {
+                hello.port = 0;
+            }
             let silence = agent.options.link.silence;
             let lost = super::system_error("the connection");
             let guard = cancel.guard(connection.as_ref()).map_err(&lost)?;

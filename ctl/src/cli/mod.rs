@@ -178,7 +178,7 @@ pub enum Command {
     Resolve(ResolveArgs),
     /// Check what this host, or this host together with a peer, lacks
     Doctor(DoctorArgs),
-    /// Move everything movable away from this host
+    /// Move everything movable away from a host
     Drain(DrainArgs),
     /// Let this host take processes in again after a drain
     Undrain,
@@ -189,6 +189,9 @@ pub enum Command {
     Completions(CompletionsArgs),
     /// Print the manual page
     Man,
+    /// Pass a connection that has come by ssh on to the agent
+    #[command(hide = true, name = crate::transport::RELAY_VERB)]
+    Relay,
     /// Wait in a system call
     #[command(hide = true, name = crate::agent::WAIT_VERB)]
     WaitInCall {
@@ -229,7 +232,7 @@ pub struct MigrateArgs {
     /// A process with all below it, by its PID; or `session:SID`, `cgroup:PATH`, `unit:NAME`, `NAME.service`,
     /// `container:NAME` of podman
     pub target: Target,
-    /// The destination: a name or address, with `:PORT` if it is not the default
+    /// The destination: a name or address, with `:PORT` if it is not the default; or `USER@HOST` to go there by ssh
     pub host: String,
     /// Port of the destination's agent
     #[arg(long, value_name = "PORT", default_value_t = DEFAULT_PORT)]
@@ -357,6 +360,11 @@ pub struct DoctorArgs {
 /// Arguments of `drain`.
 #[derive(Args, Clone, Debug)]
 pub struct DrainArgs {
+    /// Drain this host, `HOST` or `USER@HOST`, by ssh; otherwise the one that this runs on
+    pub node: Option<String>,
+    /// This is that host
+    #[arg(long, hide = true)]
+    pub here: bool,
     /// The destination; several share the work, and what one does not take goes to another. Otherwise the `nodes` of the settings
     #[arg(long, value_name = "HOST", value_delimiter = ',')]
     pub to: Vec<String>,

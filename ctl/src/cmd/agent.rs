@@ -16,10 +16,7 @@ use crate::proto::Failure;
 use crate::proto::FailureCode;
 use crate::proto::LinkOptions;
 use crate::proto::Role;
-use crate::transport::TcpPort;
-use crate::transport::TcpTransport;
-use crate::transport::TlsTransport;
-use crate::transport::Transport;
+use crate::transport::Gate;
 use crate::trust::Trust;
 use anyhow::Context as _;
 use nix::fcntl::Flock;
@@ -51,14 +48,7 @@ pub(super) fn run(context: &Context, arguments: &AgentArgs) -> anyhow::Result<Ex
             Failure::new(FailureCode::PermissionDenied, "the agent must run as root").into(),
         );
     }
-    let transport: Arc<dyn Transport> = match arguments.insecure {
-        true => Arc::new(TcpTransport),
-        false => {
-            let trust = Trust::new(&context.trust_dir);
-            trust.name().map_err(Failure::from)?;
-            Arc::new(TlsTransport::new(Arc::new(trust)))
-        }
-    };
+    let transport = context.transport_with(!arguments.insecure);
     // Held until the end. The first is for the host, the second for the journal.
     let _host = lock(&context.socket.with_extension("lock"))?;
     let _state = lock(&arguments.state_dir.join("lock"))?;
@@ -93,7 +83,8 @@ pub(super) fn run(context: &Context, arguments: &AgentArgs) -> anyhow::Result<Ex
     let agent = Agent::new(machine, transport, journal, options, faults);
     crate::restore::clean_up();
     agent.recover()?;
-    let port = TcpPort::listen(arguments.listen)
+    let trust = (!arguments.insecure).then(|| Trust::new(&context.trust_dir));
+    let port = Gate::new(arguments.listen, trust)
         .with_context(|| format!("cannot listen on {}", arguments.listen))?;
     let socket = LocalSocket::listen(&context.socket)
         .with_context(|| format!("cannot listen at {}", context.socket.display()))?;

@@ -26,19 +26,36 @@ use crate::proto::FailureCode;
 use crate::proto::Luggage;
 use crate::proto::MigrateRequest;
 use crate::proto::MigrationReport;
+use crate::proto::Role;
 use crate::proto::StrategyName;
 use crate::proto::Target;
 use crate::transport::PeerAddress;
+use crate::transport::Ssh;
 use anyhow::bail;
 use anyhow::Context as _;
 use nix::unistd::User;
 use serde::Serialize;
 use std::io;
 use std::io::Write;
+use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
+use std::thread;
+use std::time::Duration;
+use std::time::Instant;
+
+/// How long other migrations are waited for: a little longer than `max-per-minute` remembers them.
+const PATIENCE: Duration = Duration::from_secs(65);
+
+/// Between two looks whether they are over.
+const PAUSE: Duration = Duration::from_millis(500);
 
 /// Runs the verb.
 pub(super) fn run(context: &Context, arguments: &DrainArgs) -> anyhow::Result<ExitStatus> {
+    if let Some(node) = arguments.node.as_ref().filter(|_| !arguments.here) {
+        if nix::unistd::gethostname()? != node.as_str() {
+            return elsewhere(context, node);
+        }
+    }
     let addresses = context.nodes(&arguments.to, arguments.to_port)?;
     let names: Vec<String> = addresses.iter().map(ToString::to_string).collect();
     let mut criteria = Criteria {
@@ -66,6 +83,7 @@ pub(super) fn run(context: &Context, arguments: &DrainArgs) -> anyhow::Result<Ex
         Cordon::of(&context.socket)
             .set()
             .context("cannot mark this host as drained")?;
+        wait_for_arrivals(context)?;
     }
     let processes = ProcessFacts::all().context("cannot list the processes")?;
     let theirs = processes
@@ -91,6 +109,30 @@ pub(super) fn run(context: &Context, arguments: &DrainArgs) -> anyhow::Result<Ex
     }
     let report = plan.run(&host, arguments.dry_run, &|_| {});
     finish(context, &report)
+}
+
+/// Gives the same command on another host. Members of a cluster cannot order each other to give their work away, so it takes a login.
+fn elsewhere(context: &Context, node: &str) -> anyhow::Result<ExitStatus> {
+    let words: Vec<String> = std::env::args().skip(1).collect();
+    let words = shlex::try_join(words.iter().map(String::as_str).chain(["--here"]))?;
+    Err(context.ssh().pmigctl(&[], node, &words).exec()).context("cannot start ssh")
+}
+
+/// Calls off what is on its way here, or waits for it if it is too late for that.
+fn wait_for_arrivals(context: &Context) -> Result<(), Failure> {
+    let agent = || Client::connect(&context.socket);
+    let begin = Instant::now();
+    while begin.elapsed() < PATIENCE {
+        let active = agent()?.status()?.active;
+        let Some(one) = active.iter().find(|one| one.role == Role::Destination) else {
+            break;
+        };
+        if let Err(failure) = agent()?.cancel(&one.migration.to_string()) {
+            tracing::debug!(%failure, "a process arrives all the same");
+        }
+        thread::sleep(PAUSE);
+    }
+    Ok(())
 }
 
 fn user(name: &str) -> anyhow::Result<u32> {
@@ -120,6 +162,7 @@ impl Host for LocalHost {
     fn migrate(&self, pid: u32, to: usize, is_dry: bool) -> Result<MigrationReport, Failure> {
         let unknown = || Failure::new(FailureCode::UnknownHost, "there is no such destination");
         let address = self.addresses.get(to).ok_or_else(unknown)?;
+        Ssh::of(&self.socket).log_in(address)?;
         let request = MigrateRequest {
             luggage: Luggage::default(),
             target: Target::Process(pid),
@@ -135,7 +178,15 @@ impl Host for LocalHost {
         };
         let what = if is_dry { "asking for" } else { "moving" };
         let progress = Progress::new(&format!("{what} {pid}"), self.silent);
-        let result = Client::connect(&self.socket)?.migrate(&request, |event| progress.show(event));
+        let begin = Instant::now();
+        let result = loop {
+            match Client::connect(&self.socket)?.migrate(&request, |event| progress.show(event)) {
+                Err(failure) if failure.code == FailureCode::Busy && begin.elapsed() < PATIENCE => {
+                    thread::sleep(PAUSE)
+                }
+                result => break result,
+            }
+        };
         progress.finish();
         result
     }
@@ -214,7 +265,12 @@ fn rows(item: &Item) -> Vec<Vec<String>> {
         &item.command
     };
     let (word, detail) = match &item.outcome {
-        Outcome::WouldMove => ("move", item.destination.clone().unwrap_or_default()),
+        Outcome::WouldMove => {
+            let plan = item.destination.as_ref().zip(item.estimate_us);
+            let plan = plan
+                .map(|(to, time)| format!("to {to}, downtime about {} ms", time.div_ceil(1000)));
+            ("move", plan.unwrap_or_default())
+        }
         Outcome::Moved {
             destination_pid,
             downtime_us,

@@ -41,6 +41,7 @@ pub(super) fn row(one: &Past) -> Vec<String> {
     // Without the nanoseconds and the zone, which is always UTC.
     let time = time.split('.').next().unwrap_or_default().to_owned();
     let (way, detail) = match one.failure {
+        Some(code) if one.arrived => ("was to come from", code.name().to_owned()),
         Some(code) => ("stayed; was to go to", code.name().to_owned()),
         None if one.arrived => ("came from", String::new()),
         None => (

@@ -11,6 +11,7 @@ use crate::proto::Luggage;
 use crate::proto::MigrateRequest;
 use crate::proto::MigrationReport;
 use crate::proto::StrategyName;
+use crate::transport::PeerAddress;
 use std::io;
 use std::io::Write;
 use std::time::Duration;
@@ -38,6 +39,10 @@ pub(super) fn run(context: &Context, arguments: &MigrateArgs) -> anyhow::Result<
         streams: arguments.streams,
         user: None,
     };
+    // The agent says what is wrong with a name.
+    if let Ok(peer) = PeerAddress::parse(&request.host, request.port) {
+        context.ssh().log_in(&peer)?;
+    }
     let progress = cli::Progress::new(
         &format!("{} → {}", arguments.target, arguments.host),
         context.json,
@@ -61,6 +66,12 @@ fn print(report: &MigrationReport) -> io::Result<()> {
     let mut out = io::stdout().lock();
     if report.dry_run {
         writeln!(out, "{} can be moved to {}", report.pid, report.destination)?;
+        writeln!(
+            out,
+            "  downtime  about {} ms, by {}",
+            report.downtime_us.div_ceil(1000),
+            report.strategy
+        )?;
     } else {
         writeln!(
             out,

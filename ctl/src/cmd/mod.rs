@@ -13,6 +13,7 @@ mod history;
 mod man;
 mod migrate;
 mod nodes;
+mod relay;
 mod resolve;
 pub(crate) mod runtime;
 mod status;
@@ -33,9 +34,12 @@ use crate::kernel::netlink::Netlink;
 use crate::proto::Failure;
 use crate::proto::FailureCode;
 use crate::transport::PeerAddress;
+use crate::transport::Ssh;
+use crate::transport::SshTransport;
 use crate::transport::TcpTransport;
 use crate::transport::TlsTransport;
 use crate::transport::Transport;
+use crate::transport::RELAY_VERB;
 use crate::trust::Trust;
 use clap::Parser;
 use std::io;
@@ -83,11 +87,22 @@ impl Context {
 
     /// How other hosts are called: as their agents call each other.
     fn transport(&self) -> Arc<dyn Transport> {
-        let trust = Trust::new(&self.trust_dir);
-        match trust.exists() {
-            true => Arc::new(TlsTransport::new(Arc::new(trust))),
+        self.transport_with(Trust::new(&self.trust_dir).exists())
+    }
+
+    fn transport_with(&self, tls: bool) -> Arc<dyn Transport> {
+        let others: Arc<dyn Transport> = match tls {
+            true => Arc::new(TlsTransport::new(Arc::new(Trust::new(&self.trust_dir)))),
             false => Arc::new(TcpTransport),
-        }
+        };
+        Arc::new(SshTransport {
+            ssh: self.ssh(),
+            others,
+        })
+    }
+
+    fn ssh(&self) -> Ssh {
+        Ssh::of(&self.socket)
     }
 }
 
@@ -131,6 +146,7 @@ pub fn main() -> ExitCode {
         Command::Drain(arguments) => ("drain", drain::run(&context, &arguments)),
         Command::Trust(command) => ("trust", trust::run(&context, &command)),
         Command::Completions(arguments) => ("completions", completions::run(&arguments)),
+        Command::Relay => (RELAY_VERB, relay::run(&context)),
         Command::Man => ("man", man::run()),
         Command::ContainerRuntime {
             runtime,

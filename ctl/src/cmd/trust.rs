@@ -19,6 +19,7 @@ use crate::trust::JoinRequest;
 use crate::trust::Trust;
 use crate::trust::TrustError;
 use serde::Serialize;
+use std::collections::BTreeMap;
 use std::io;
 use std::io::Write;
 use std::sync::Arc;
@@ -120,7 +121,9 @@ pub(super) fn run(context: &Context, command: &TrustCommand) -> anyhow::Result<E
                 since: one.since,
                 revoked: one.revoked,
             });
-            let nodes: Vec<Node> = nodes.collect();
+            // Of each the last certificate.
+            let nodes: BTreeMap<_, _> = nodes.map(|one| (one.name.clone(), one)).collect();
+            let nodes: Vec<Node> = nodes.into_values().collect();
             if context.json {
                 cli::print_json("trust", Listed { nodes })?;
                 return Ok(ExitStatus::Success);

@@ -3,6 +3,8 @@
 //!
 //! It is a file beside the agent's socket. So it outlives the agent, and not the boot.
 
+use crate::proto::Failure;
+use crate::proto::FailureCode;
 use std::fs;
 use std::io;
 use std::path::Path;
@@ -21,6 +23,15 @@ impl Cordon {
     /// Whether the host takes nothing in.
     pub fn is_set(&self) -> bool {
         self.0.exists()
+    }
+
+    /// Fails if that is so.
+    pub fn ensure_lifted(&self) -> Result<(), Failure> {
+        let text = "the destination was drained: it takes nothing in until `pmigctl undrain`";
+        match self.is_set() {
+            true => Err(Failure::new(FailureCode::Drained, text)),
+            false => Ok(()),
+        }
     }
 
     /// From now on it does not.

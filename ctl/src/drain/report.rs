@@ -67,6 +67,8 @@ pub struct Item {
     pub processes: usize,
     /// Where it went, or would go.
     pub destination: Option<String>,
+    /// For how long it would stand still, microseconds, if the destination was only asked.
+    pub estimate_us: Option<u64>,
     /// What became of it.
     #[serde(flatten)]
     pub outcome: Outcome,

@@ -85,6 +85,7 @@ impl Work<'_> {
                 item.outcome = Outcome::WouldMove;
                 // Not what stood against another destination.
                 item.obstacles = migration.obstacles;
+                item.estimate_us = self.is_dry.then_some(migration.downtime_us);
                 if !self.is_dry {
                     item.outcome = Outcome::Moved {
                         destination_pid: migration.destination_pid,
@@ -240,6 +241,7 @@ fn item(process: &ProcessFacts, outcome: Outcome, obstacles: Vec<ObstacleReport>
         resident_bytes: process.resident,
         processes: 1,
         destination: None,
+        estimate_us: None,
         outcome,
         obstacles,
     }

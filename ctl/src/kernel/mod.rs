@@ -256,6 +256,11 @@ impl From<KernelError> for Failure {
                 errno: libc::ESRCH, ..
             } => FailureCode::ProcessDied,
             KernelError::Refused {
+                errno: libc::EBADMSG,
+                command: Command::ReceivePages,
+                ..
+            } => FailureCode::Tampered,
+            KernelError::Refused {
                 command: Command::Freeze,
                 ..
             } => FailureCode::FreezeFailed,

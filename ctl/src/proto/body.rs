@@ -43,6 +43,8 @@ pub enum Purpose {
     Stripes(MigrationId),
     /// To hear what goes on there.
     Status,
+    /// To be asked how migrations ended that came from the caller, which cannot be called back.
+    Doubts,
 }
 
 /// Names a journal, and with it what the agent remembers.
@@ -59,7 +61,7 @@ pub struct Hello {
     pub purpose: Purpose,
     /// Its journal.
     pub journal: JournalId,
-    /// The port on which the calling agent can be asked later.
+    /// The port on which the calling agent can be asked later; 0 for none.
     pub port: u16,
     /// Facts about the calling host, as its machine describes them.
     pub facts: Vec<u8>,

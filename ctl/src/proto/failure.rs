@@ -145,6 +145,8 @@ codes! {
     TooLate = "too-late" => Failure,
     /// Neither the command nor the settings name a host.
     NoNodes = "no-nodes" => Usage,
+    /// What has come is not what the peer has sent just now.
+    Tampered = "tampered" => Protocol,
 }
 
 impl fmt::Display for FailureCode {

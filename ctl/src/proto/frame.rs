@@ -82,6 +82,10 @@ impl From<FrameError> for Failure {
     fn from(error: FrameError) -> Self {
         let code = match &error {
             FrameError::Aborted(failure) => return (**failure).clone(),
+            // What the kernel says of a record that is not authentic (net/tls/tls_sw.c).
+            FrameError::Io(error) if error.raw_os_error() == Some(libc::EBADMSG) => {
+                FailureCode::Tampered
+            }
             FrameError::Closed | FrameError::Silent | FrameError::Io(_) => FailureCode::LinkLost,
             FrameError::Version(_) => FailureCode::PeerVersion,
             FrameError::Garbage(_) | FrameError::Unexpected { .. } | FrameError::Body(_) => {

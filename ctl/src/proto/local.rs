@@ -72,6 +72,8 @@ pub enum Request {
     Cancel(String),
     /// Tell all that happens from now on, by one [`Reply::Event`] after the other.
     Events,
+    /// What follows is said by the agent of this other host, which root has let in.
+    Relay(String),
 }
 
 impl Body for Request {
@@ -236,7 +238,7 @@ pub struct MigrationReport {
     pub strategy_reason: String,
     /// Nothing was moved, this only says that it could be.
     pub dry_run: bool,
-    /// From the last instruction on the source to the first on the destination, microseconds.
+    /// From the last instruction on the source to the first on the destination, microseconds. A dry run estimates it.
     pub downtime_us: u64,
     /// From the request to the end, microseconds.
     pub total_us: u64,

@@ -13,6 +13,9 @@ use std::str::FromStr;
 pub struct MigrationId([u8; 16]);
 
 impl MigrationId {
+    /// Stands for a name that is not told.
+    pub const HIDDEN: Self = Self([0; 16]);
+
     /// A new one.
     pub fn random() -> Result<Self, getrandom::Error> {
         let mut bytes = [0; 16];

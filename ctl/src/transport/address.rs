@@ -9,7 +9,7 @@ use std::net::Ipv6Addr;
 /// A host, by name or address, and the port of its agent.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct PeerAddress {
-    /// Name or address, without brackets.
+    /// Name or address, without brackets; with `user@` if it is reached by ssh.
     pub host: String,
     /// Port.
     pub port: u16,
@@ -17,13 +17,28 @@ pub struct PeerAddress {
 
 /// The text names no host.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("`{0}` is not a host, host:port or [address]:port")]
+#[error("`{0}` is not a host, host:port, [address]:port or user@host")]
 pub struct ParsePeerError(String);
 
 impl PeerAddress {
-    /// Reads `host`, `host:port`, `address`, `[address]` or `[address]:port`. `port` is used where none is given.
+    /// Reads `host`, `host:port`, `address`, `[address]`, `[address]:port` or `user@host`. `port` is used where none is given.
     pub fn parse(text: &str, port: u16) -> Result<Self, ParsePeerError> {
         let error = || ParsePeerError(text.to_owned());
+        if let Some((user, host)) = text.split_once('@') {
+            // Neither has a port, which is a matter of ssh's own settings.
+            let is_name = |name: &str| {
+                !name.starts_with('-')
+                    && !name.contains('@')
+                    && Self::parse(name, port).is_ok_and(|own| own.host == name)
+            };
+            let whole = Self {
+                host: text.to_owned(),
+                port,
+            };
+            return (is_name(user) && is_name(host))
+                .then_some(whole)
+                .ok_or_else(error);
+        }
         let (host, port) = if text.parse::<Ipv6Addr>().is_ok() {
             (text, port)
         } else if let Some(rest) = text.strip_prefix('[') {
@@ -49,11 +64,18 @@ impl PeerAddress {
             port,
         })
     }
+
+    /// Whether it is reached by ssh.
+    pub fn is_by_ssh(&self) -> bool {
+        self.host.contains('@')
+    }
 }
 
 impl fmt::Display for PeerAddress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.host.contains(':') {
+        if self.is_by_ssh() {
+            f.write_str(&self.host)
+        } else if self.host.contains(':') {
             write!(f, "[{}]:{}", self.host, self.port)
         } else {
             write!(f, "{}:{}", self.host, self.port)
@@ -64,6 +86,17 @@ impl fmt::Display for PeerAddress {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn ssh_gets_nothing_but_a_user_and_a_host() {
+        for text in ["root@node2", "a.b@fd77::2"] {
+            let peer = PeerAddress::parse(text, 1).expect("a peer");
+            assert!(peer.is_by_ssh() && peer.to_string() == text);
+        }
+        for text in ["@b", "a@", "a@b@c", "-oX@b", "a@-b", "a;id@b", "a@b:22"] {
+            assert!(PeerAddress::parse(text, 1).is_err(), "{text}");
+        }
+    }
 
     #[test]
     fn every_form_is_understood() {

@@ -6,13 +6,10 @@ use super::Connection;
 use super::Listener;
 use super::PeerAddress;
 use super::Transport;
+use super::UnixConnection;
 use std::collections::HashMap;
 use std::io;
-use std::io::Read;
-use std::io::Write;
 use std::net::Shutdown;
-use std::os::fd::AsFd;
-use std::os::fd::BorrowedFd;
 use std::os::unix::net::UnixStream;
 use std::sync::mpsc::channel;
 use std::sync::mpsc::Receiver;
@@ -32,7 +29,7 @@ pub struct Network {
 
 #[derive(Debug, Default)]
 struct Wires {
-    listeners: HashMap<String, Sender<MemoryConnection>>,
+    listeners: HashMap<String, Sender<UnixConnection>>,
     open: Vec<UnixStream>,
     cut: bool,
 }
@@ -115,12 +112,12 @@ impl Transport for MemoryTransport {
             wires.open.push(stream.try_clone().map_err(unreachable)?);
         }
         let listener = wires.listeners.get(&peer.host).ok_or_else(refused)?;
-        let other = MemoryConnection {
+        let other = UnixConnection {
             stream: there,
             peer: self.name.clone(),
         };
         listener.send(other).map_err(|_| refused())?;
-        Ok(Box::new(MemoryConnection {
+        Ok(Box::new(UnixConnection {
             stream: here,
             peer: peer.host.clone(),
         }))
@@ -130,7 +127,7 @@ impl Transport for MemoryTransport {
 /// Takes the connections of one host of a [`Network`].
 #[derive(Debug)]
 pub struct MemoryListener {
-    receiver: Mutex<Receiver<MemoryConnection>>,
+    receiver: Mutex<Receiver<UnixConnection>>,
 }
 
 impl Listener for MemoryListener {
@@ -145,66 +142,5 @@ impl Listener for MemoryListener {
 
     fn port(&self) -> u16 {
         1
-    }
-}
-
-/// A connection over a [`Network`].
-#[derive(Debug)]
-struct MemoryConnection {
-    stream: UnixStream,
-    peer: String,
-}
-
-impl Read for MemoryConnection {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        self.stream.read(buffer)
-    }
-}
-
-impl Write for MemoryConnection {
-    fn write(&mut self, buffer: &[u8]) -> io::Result<usize> {
-        self.stream.write(buffer)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
-}
-
-impl Connection for MemoryConnection {
-    fn set_read_timeout(&self, timeout: Option<Duration>) -> io::Result<()> {
-        self.stream.set_read_timeout(timeout)
-    }
-
-    fn set_write_timeout(&self, timeout: Option<Duration>) -> io::Result<()> {
-        self.stream.set_write_timeout(timeout)
-    }
-
-    fn wait_for_ever(&self) -> io::Result<()> {
-        self.stream.set_read_timeout(None)?;
-        self.stream.set_write_timeout(None)
-    }
-
-    fn try_clone(&self) -> io::Result<Box<dyn Connection>> {
-        Ok(Box::new(Self {
-            stream: self.stream.try_clone()?,
-            peer: self.peer.clone(),
-        }))
-    }
-
-    fn shutdown(&self) {
-        let _ = self.stream.shutdown(Shutdown::Both);
-    }
-
-    fn peer(&self) -> String {
-        self.peer.clone()
-    }
-
-    fn identify(&mut self, name: String) {
-        self.peer = name;
-    }
-
-    fn socket(&self) -> BorrowedFd<'_> {
-        self.stream.as_fd()
     }
 }

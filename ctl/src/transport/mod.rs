@@ -1,25 +1,34 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Connections between agents: TCP, encrypted by the kernel unless the user has said that it need not be.
+//! Connections between agents: TCP, encrypted by the kernel unless the user has said that it need not be; or ssh.
 #![forbid(unsafe_code)]
 
 mod address;
+mod gate;
 mod memory;
 mod packer;
+mod ssh;
 mod tcp;
 mod tls;
+mod unix;
 
 pub use address::ParsePeerError;
 pub use address::PeerAddress;
+pub use gate::Gate;
 pub use memory::MemoryListener;
 pub use memory::MemoryTransport;
 pub use memory::Network;
 pub use packer::pays as packing_pays;
 pub use packer::unpack;
 pub use packer::Packer;
+pub use ssh::Ssh;
+pub use ssh::SshTransport;
+pub(crate) use ssh::RELAYS;
+pub(crate) use ssh::RELAY_VERB;
 pub(crate) use tcp::wait_readable;
 pub use tcp::TcpPort;
 pub use tcp::TcpTransport;
 pub use tls::TlsTransport;
+pub(crate) use unix::UnixConnection;
 
 use crate::proto::Failure;
 use crate::proto::FailureCode;

@@ -170,6 +170,10 @@ fn failure(error: rustls::Error) -> Failure {
             FailureCode::CertificateUnknown,
             "the peer says that this host belongs to another cluster",
         ),
+        rustls::Error::DecryptError | rustls::Error::AlertReceived(Alert::BadRecordMac) => (
+            FailureCode::Tampered,
+            "the handshake was changed on its way, or is that of an earlier connection",
+        ),
         _ => return Failure::new(FailureCode::ProtocolError, format!("TLS: {error}")),
     };
     Failure::new(code, text)

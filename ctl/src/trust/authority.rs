@@ -114,7 +114,7 @@ impl<'a> Authority<'a> {
         self.trust.write(MEMBERS, &list)
     }
 
-    /// A certificate for the node `name`, in PEM. It replaces those that the node has had.
+    /// A certificate for the node `name`, in PEM.
     fn sign(&self, name: &str, key: &impl PublicKeyData) -> Result<String, TrustError> {
         let what = "a certificate";
         let mut wanted = params(name);
@@ -140,10 +140,13 @@ impl<'a> Authority<'a> {
         Ok(signed.pem())
     }
 
-    /// A certificate for whoever has made `request`, in PEM.
+    /// A certificate for whoever has made `request`, in PEM. Those that the node has had are revoked: its old key may be why it asks.
     pub(super) fn admit(&self, name: &str, request: &[u8]) -> Result<String, TrustError> {
         let request = CertificateSigningRequestParams::from_der(&request.into());
         let request = request.map_err(odd("a request for a certificate"))?;
+        if self.members()?.iter().any(|one| one.name == name) {
+            self.revoke(name)?;
+        }
         self.sign(name, &request.public_key)
     }
 

@@ -253,7 +253,7 @@ impl Trust {
         let (_, authority) = X509Certificate::from_der(&authority).map_err(odd(what))?;
         let signed = new.verify_signature(authority.public_key());
         signed.map_err(odd(what))?;
-        tracing::info!("a node of the cluster is trusted no more");
+        tracing::info!("a certificate of the cluster is trusted no more");
         self.write(REVOKED, list)
     }
 }
