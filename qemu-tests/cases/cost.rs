@@ -5,6 +5,7 @@
 use anyhow::bail;
 use anyhow::ensure;
 use anyhow::Result;
+use qemu_tests::agents::TOOL;
 use qemu_tests::counted::Counted;
 use qemu_tests::Case;
 use qemu_tests::Cluster;
@@ -63,6 +64,16 @@ fn cost(cluster: &Cluster) -> Result<()> {
             bail!("{strategy}: {time:.1} ms, allowed are {most}\n{phases}\n{threads}");
         }
     }
+    // It is called off while its pages are on their way.
+    let hasty = format!("{TOOL} --socket /run/source/socket migrate --strategy stop-and-copy --max-downtime 20ms $PID localhost:7789");
+    let time = counted.gap(
+        "size=16",
+        &format!("{hasty} 2>&1 | grep downtime-exceeded || exit 1"),
+    )?;
+    ensure!(
+        time < 0.22,
+        "it stood still for {time:.3} s, although that was given up"
+    );
     let calls = |victim| counted.calls(victim, "stop-and-copy");
     let (few, many) = (calls("size=1")?, calls("size=16")?);
     ensure!(

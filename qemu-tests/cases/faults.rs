@@ -12,6 +12,7 @@ use qemu_tests::agents::Agents;
 use qemu_tests::agents::TOOL;
 use qemu_tests::command::Output;
 use qemu_tests::command::Running;
+use qemu_tests::extent::rounds;
 use qemu_tests::extent::some_of;
 use qemu_tests::rig::patience;
 use qemu_tests::Case;
@@ -19,6 +20,7 @@ use qemu_tests::Cluster;
 use qemu_tests::Guest;
 
 use crate::cases::refusals::exit;
+use crate::cases::strategies::STRATEGIES;
 use crate::cases::workload::agents;
 use crate::cases::workload::migrate;
 use crate::cases::workload::Workload;
@@ -69,11 +71,13 @@ pub(crate) fn cases() -> Vec<Case> {
                 Case::new(name, move |cluster| {
                     each_point(cluster, index, action, points)
                 })
-                .timeout(900),
+                .timeout(900 * u64::from(rounds(20))),
             );
         }
     }
     cases.extend([
+Case::new("o11_full_disk: the journal of either host finds no more room", full_disk).thorough().timeout(300),
+Case::new("o11_crash: the host that does not own the process loses its power, and comes back", crash).thorough().spoils().timeout(300),
         Case::new(
             "o11_exactly_one: the link is cut in each phase and comes back",
             |cluster| cut(cluster, Duration::from_secs(4)),
@@ -200,10 +204,12 @@ fn each_point(cluster: &Cluster, index: usize, action: &str, points: &[&str]) ->
     let agents = agents(cluster)?;
     let side = SIDES.get(index).context("there are two sides")?;
     let mut failures = Vec::new();
-    for point in points {
+    // `auto`, which is the last one, comes first: a usual run has no other.
+    let strategies = STRATEGIES.iter().rev().cycle().take(rounds(20) as usize);
+    for (strategy, point) in strategies.flat_map(|by| points.iter().map(move |at| (by, at))) {
         let fault = format!("{side}:{point}:{action}");
-        if let Err(error) = one_fault(cluster, &agents, index, &fault) {
-            failures.push(format!("{fault}: {error:#}"));
+        if let Err(error) = one_fault(cluster, &agents, index, &fault, strategy) {
+            failures.push(format!("{fault}, {strategy}: {error:#}"));
             begin_anew(cluster, &agents)?;
         }
     }
@@ -211,7 +217,7 @@ fn each_point(cluster: &Cluster, index: usize, action: &str, points: &[&str]) ->
         failures.is_empty(),
         "{} of {}:\n{}",
         failures.len(),
-        points.len(),
+        points.len() * rounds(20) as usize,
         failures.join("\n\n")
     );
     Ok(())
@@ -232,10 +238,19 @@ fn begin_anew(cluster: &Cluster, agents: &Agents<'_>) -> Result<()> {
     Ok(())
 }
 
-fn one_fault(cluster: &Cluster, agents: &Agents<'_>, index: usize, fault: &str) -> Result<()> {
+fn one_fault(
+    cluster: &Cluster,
+    agents: &Agents<'_>,
+    index: usize,
+    fault: &str,
+    strategy: &str,
+) -> Result<()> {
     let node1 = cluster.guest(0);
     let workload = Workload::start(node1, "m1_anonymous_memory large=8")?;
-    let command = format!("migrate --json --timeout 20 {} node2", workload.pid);
+    let command = format!(
+        "migrate --json --timeout 20 --strategy {strategy} {} node2",
+        workload.pid
+    );
     let output = attempt(agents, fault, &command)?;
     if !fault.ends_with(":kill") {
         workload
@@ -314,6 +329,53 @@ fn cut_around_commit(cluster: &Cluster) -> Result<()> {
             .with_context(|| format!("{point}: {output}"))?;
         without_fault(&agents, 0)?;
         recover(cluster, &agents, &workload, &format!("{point}: {output}"))?;
+    }
+    Ok(())
+}
+
+fn full_disk(cluster: &Cluster) -> Result<()> {
+    let agents = agents(cluster)?;
+    for (index, guest) in cluster.guests().iter().enumerate() {
+        agents.stop(index)?;
+        guest.run_ok("mount -t tmpfs -o size=64k small /var/lib/pmig")?;
+        agents.start(index)?;
+        guest.run_ok("! cat /dev/zero >/var/lib/pmig/hog")?;
+        // Until the last page of the journal is full as well.
+        let (workload, output) = loop {
+            let workload = Workload::start(cluster.guest(0), "needs need=nothing")?;
+            let output = agents.pmigctl(0, &format!("migrate {} node2", workload.pid))?;
+            if !output.success() {
+                break (workload, output);
+            }
+            workload.finish(cluster.guest(1))?;
+        };
+        ensure!(output.errors().contains("[journal-error]"), "{output}");
+        guest.run_ok("rm /var/lib/pmig/hog")?;
+        recover(cluster, &agents, &workload, &format!("{output}"))?;
+        agents.stop(index)?;
+        guest.run_ok("umount /var/lib/pmig")?;
+        agents.start(index)?;
+    }
+    Ok(())
+}
+
+/// Just when the source has decided and the destination has not heard it.
+fn crash(cluster: &Cluster) -> Result<()> {
+    for (crashes, survives) in [(1, 0), (0, 1)] {
+        let agents = agents(cluster)?;
+        let workload = Workload::start(cluster.guest(0), "m1_anonymous_memory large=8")?;
+        with_fault(&agents, 0, "source:commit:end:delay=10000")?;
+        let _moving = agents.spawn(0, &format!("migrate {} node2", workload.pid))?;
+        agents.wait_for_log(0, "a fault was asked for here", Duration::from_secs(30))?;
+        cluster.guest(crashes).pass_log()?;
+        cluster.guest(crashes).kill_qemu();
+        cluster.guest(crashes).power_on_again()?;
+        agents.load(crashes)?;
+        agents.start(crashes)?;
+        ensure!(workload.wait_for_one_copy(cluster)? == survives);
+        recover(cluster, &agents, &workload, SIDES[crashes])?;
+        agents.stop(0)?;
+        agents.stop(1)?;
     }
     Ok(())
 }

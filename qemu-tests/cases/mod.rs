@@ -37,8 +37,10 @@ mod rings;
 mod scale;
 mod servers;
 mod services;
+mod soak;
 mod sockets;
 mod specification;
+mod ssh;
 mod strategies;
 mod sysv;
 mod tcp_states;
@@ -82,6 +84,7 @@ pub(crate) fn all() -> Vec<Case> {
     cases.extend(copies::cases());
     cases.extend(trace::cases());
     cases.extend(trust::cases());
+    cases.extend(ssh::cases());
     cases.extend(users::cases());
     cases.extend(config::cases());
     cases.extend(operations::cases());
@@ -103,6 +106,7 @@ pub(crate) fn all() -> Vec<Case> {
     cases.extend(services::cases());
     cases.extend(drain::cases());
     cases.extend(faults::cases());
+    cases.extend(soak::cases());
     cases.extend(frozen::cases());
     cases
 }

@@ -410,7 +410,7 @@ fn moved_on(cluster: &Cluster) -> Result<()> {
 }
 
 /// All of them.
-const STRATEGIES: [&str; 6] = [
+pub(crate) const STRATEGIES: [&str; 6] = [
     "pre-copy",
     "post-copy",
     "hybrid --streams 3",

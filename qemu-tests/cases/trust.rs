@@ -2,12 +2,15 @@
 
 //! Who may move processes where.
 
+use std::time::Duration;
+
 use anyhow::ensure;
 use anyhow::Result;
 use qemu_tests::agents::Agents;
 use qemu_tests::agents::TOOL;
 use qemu_tests::agents::TRUST;
 use qemu_tests::case::skip;
+use qemu_tests::extent::is_thorough;
 use qemu_tests::Case;
 use qemu_tests::Cluster;
 
@@ -29,6 +32,7 @@ pub(crate) fn cases() -> Vec<Case> {
         )
         .guests(3)
         .timeout(180),
+Case::new("o17_tampered: a stream that is replayed, or has one wrong bit, thaws nothing", tampered).timeout(120 + 5 * flips()),
     ]
 }
 
@@ -50,7 +54,11 @@ fn encrypted(cluster: &Cluster) -> Result<()> {
     let node2 = cluster.guest(1);
     let key = format!("sha256sum {TRUST}/node.key");
     let before = node2.run_ok(&key)?;
-    node2.run_ok(&format!("{TOOL} --trust-dir {TRUST} trust renew node1"))?;
+    node2.run_ok(&format!(
+        "cp -r {TRUST} /tmp/old; {TOOL} --trust-dir {TRUST} trust renew node1"
+    ))?;
+    let old = agents.pmigctl(1, "--trust-dir /tmp/old nodes node1")?;
+    ensure!(old.text().contains("certificate-revoked"), "{old}");
     ensure!(node2.run_ok(&key)? != before, "it has the same key");
     travel_with(cluster, &agents, "f1_files", &[1, 0])?;
     // While a connection is open its kernel says who encrypts.
@@ -62,7 +70,7 @@ fn encrypted(cluster: &Cluster) -> Result<()> {
         "ss --tcp --info state established dport = :7788 | grep -q 'tcp-ulp-tls version: 1.3'";
     cluster.guest(0).wait_until(60, looks)?;
     cluster.limit_link(0, 0)?;
-    let moved = moving.wait(std::time::Duration::from_secs(60))?;
+    let moved = moving.wait(Duration::from_secs(60))?;
     ensure!(moved.success(), "{moved}");
     workload.finish(node2)?;
     Ok(())
@@ -117,5 +125,59 @@ fn strangers(cluster: &Cluster) -> Result<()> {
     agents.start(2)?;
     migrate(cluster, &agents, &workload, 2, 1)?;
     workload.finish(cluster.guest(1))?;
+    Ok(())
+}
+
+fn flips() -> u64 {
+    if is_thorough() {
+        1000
+    } else {
+        12
+    }
+}
+
+fn tampered(cluster: &Cluster) -> Result<()> {
+    const PATIENCE: Duration = Duration::from_secs(30);
+    const VICTIM: &str = "bench_victim size=1 pulse=0 pause=100";
+    let agents = trusting(cluster)?;
+    let (node1, node2) = (cluster.guest(0), cluster.guest(1));
+    let mut meddler = node1
+        .command(["python3", "/pmig/workloads/meddler.py"])
+        .piped_input()
+        .spawn()?;
+    meddler.wait_for_line("ready", PATIENCE)?;
+    let mut order = |what: &str| {
+        meddler.write(format!("{what}\n").as_bytes())?;
+        meddler.wait_for_line(&format!("<{what}>"), PATIENCE)
+    };
+    let send = |one: &Workload| agents.pmigctl(0, &format!("migrate {} 127.0.0.1:7790", one.pid));
+
+    let first = Workload::start(node1, VICTIM)?;
+    let told = send(&first)?;
+    ensure!(told.success(), "{told}");
+    first.finish(node2)?;
+    order("replay")?;
+    agents.wait_for_log(1, "tampered", PATIENCE)?;
+
+    let workload = Workload::start(node1, VICTIM)?;
+    for number in 1..=flips() {
+        // Every other one before the pages, which are most of it.
+        let bits = if number % 2 == 0 { 8 << 20 } else { 8 << 14 };
+        let bit = number * 2_654_435_761 % bits;
+        order(&bit.to_string())?;
+        let told = send(&workload)?;
+        ensure!(!told.success(), "bit {bit}: {told}");
+    }
+    let log = agents.log(1)?;
+    let ends = log
+        .lines()
+        .filter(|line| line.contains("a connection ended"));
+    // Not all: a handshake with a wrong bit may make no sense at all, and the end of another connection may be noticed first.
+    let named = ends.filter(|line| line.contains("tampered")).count() - 1;
+    println!("          {named} of {} were named as that", flips());
+    ensure!(log.matches("\"thaw\"}").count() == 1 && named > 0, "{log}");
+    workload.ensure_only_in(cluster, 0)?;
+    migrate(cluster, &agents, &workload, 0, 1)?;
+    workload.finish(node2)?;
     Ok(())
 }

@@ -1,0 +1,91 @@
+// SPDX-License-Identifier: GPL-2.0
+
+//! Two hosts that know nothing of each other but a login.
+
+use std::time::Duration;
+
+use anyhow::ensure;
+use anyhow::Result;
+use qemu_tests::agents::MODULE;
+use qemu_tests::agents::PORT;
+use qemu_tests::agents::TOOL;
+use qemu_tests::command::Running;
+use qemu_tests::Case;
+use qemu_tests::Cluster;
+use qemu_tests::Guest;
+
+use crate::cases::refusals::exit;
+use crate::cases::workload::Workload;
+
+const PATIENCE: Duration = Duration::from_secs(40);
+
+/// Only the tool is told where the key is, not pmig's agent.
+const KEY: &str = "SSH_AUTH_SOCK=/tmp/keys";
+
+pub(crate) fn cases() -> Vec<Case> {
+    vec![Case::new(
+        "o1_ssh: hosts without a cluster move processes, settle doubts and drain by ssh",
+        by_ssh,
+    )
+    .timeout(300)]
+}
+
+fn agent(guest: &Guest, options: &str) -> Result<Running> {
+    let mut agent = guest.spawn(&format!("exec {TOOL} agent --peer-timeout 20 {options}"))?;
+    agent.wait_for_line("the agent is ready", PATIENCE)?;
+    Ok(agent)
+}
+
+fn by_ssh(cluster: &Cluster) -> Result<()> {
+    let (node1, node2) = (cluster.guest(0), cluster.guest(1));
+    node1.run_ok(&format!(
+        "ssh-keygen -q -t ed25519 -N '' -f /shared/key && ssh-agent -a /tmp/keys && {KEY} ssh-add /shared/key"
+    ))?;
+    for guest in [node1, node2] {
+        guest.run_ok(&format!(
+            "insmod {MODULE} && mkdir -p -m 755 /run/sshd /root/.ssh && echo 'StrictHostKeyChecking no' >/root/.ssh/config &&
+            /usr/sbin/sshd -o StrictModes=no -o AuthorizedKeysFile=/shared/key.pub -o SetEnv=PATH=/pmig:$PATH &&
+            until ss -Htln | grep -q ':22 '; do sleep 0.1; done"
+        ))?;
+    }
+    node2.run_ok("cp -p /shared/key /root/.ssh/id_ed25519")?;
+    let workload = Workload::start(node1, "m1_anonymous_memory large=4")?;
+    let pid = workload.pid;
+    let migrate = format!("{TOOL} migrate {pid} root@node2");
+    let fails = |before: &str, code: i32, text: &str| {
+        let told = node1.run(&format!("{before} {migrate}"))?;
+        ensure!(
+            told.code == Some(code) && told.errors().contains(text),
+            "{told}"
+        );
+        Ok(())
+    };
+
+    let doomed = agent(node1, "--fault source:commit:kill")?;
+    fails("", exit::UNREACHABLE, "ssh cannot log in")?;
+    fails(KEY, exit::UNREACHABLE, "no agent runs")?;
+    let _second = agent(node2, "")?;
+    node2.run_ok(&format!("! ss -Htln | grep ':{PORT} '"))?;
+    fails("runuser -u nobody --", exit::PERMISSION, "only root")?;
+
+    // The destination holds a copy, and has no way to ask what has become of the other one.
+    fails(KEY, exit::IN_DOUBT, "went away")?;
+    doomed.wait(PATIENCE)?;
+    node2.wait_until(30, &format!("{TOOL} status | grep -q '^in doubt'"))?;
+    let _first = agent(node1, "")?;
+
+    for strategy in ["pre-copy", "post-copy"] {
+        node1.run_ok(&format!("{KEY} {migrate} --strategy {strategy}"))?;
+        workload.ensure_only_in(cluster, 1)?;
+        workload.wait_for_beat(node2)?;
+        node1.run_ok(&format!(
+            "{KEY} {TOOL} drain node2 --to root@node1 --pid {pid}"
+        ))?;
+        workload.ensure_only_in(cluster, 0)?;
+    }
+    workload.finish(node1)?;
+    for guest in [node1, node2] {
+        guest.run_ok(&format!("{TOOL} status && rm -r /root/.ssh"))?;
+    }
+    Ok(())
+}
