@@ -353,7 +353,11 @@ fn cut_off(cluster: &Cluster) -> Result<()> {
     let agents = agents(cluster)?;
     let (node1, node2) = (cluster.guest(0), cluster.guest(1));
     // One that has a child just when it is frozen gets all its memory at once.
-    let workload = Workload::start(node1, "x2_writes large=24 forks=0")?;
+    // About a MiB gets through between two cuts.
+    let workload = Workload::start(
+        node1,
+        &format!("x2_writes large={} forks=0", 20 + 2 * rounds(50)),
+    )?;
     let pid = workload.pid;
     cluster.limit_link(0, 20)?;
     let moving = agents.spawn(
