@@ -13,6 +13,7 @@ use crate::cases::objects::Objects;
 use crate::cases::refusals::refuses;
 use crate::cases::workload::agents;
 use crate::cases::workload::migrate;
+use crate::cases::workload::move_and_check;
 use crate::cases::workload::Workload;
 
 pub(crate) fn cases() -> Vec<Case> {
@@ -22,6 +23,7 @@ pub(crate) fn cases() -> Vec<Case> {
             |cluster| OBJECTS.there_and_back(cluster, "m5_shm"),
         )
         .timeout(120),
+Case::new("m5_namesake: a segment and other shared memory with the same inode number both keep their contents", |cluster| move_and_check(cluster, "m5_namesake.py")),
         Case::new(
             "m5_sem: System V semaphores, what is undone at an end, calls that wait, there and back",
             |cluster| OBJECTS.there_and_back(cluster, "m5_sem"),

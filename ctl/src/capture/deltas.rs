@@ -29,7 +29,7 @@ use std::os::fd::AsFd;
 use zerocopy::IntoBytes;
 
 /// See [`OpenFile::object`].
-type Object = (FileKind, u64, u64);
+type Object = (FileKind, u64, u64, bool);
 
 /// What was sent of a file before the freeze.
 #[derive(Debug)]

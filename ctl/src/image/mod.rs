@@ -260,9 +260,11 @@ impl OpenFile {
         self.is_memory_file() || self.is_deleted() || self.kind() == FileKind::Fifo
     }
 
-    /// What is the same for all open files that lead to one file.
-    pub fn object(&self) -> (FileKind, u64, u64) {
-        (self.kind(), self.file.device.get(), self.file.inode.get())
+    /// What is the same for all open files that lead to one file. The inode of a System V segment has the identifier for its number
+    /// (`newseg()`, ipc/shm.c), which other shared memory on the same device may have too.
+    pub fn object(&self) -> (FileKind, u64, u64, bool) {
+        let (device, inode) = (self.file.device.get(), self.file.inode.get());
+        (self.kind(), device, inode, self.is_segment())
     }
 
     /// The path for a message.

@@ -23,9 +23,11 @@ pub(super) fn make(maker: &Maker<'_>) -> Result<(), VesselError> {
             && !of.is_memory_file()
             && views.any(|(_, one)| one.flags.get() & vma::SHARED_ANONYMOUS != 0)
     };
-    let mut objects: BTreeMap<u64, Vec<&OpenFile>> = BTreeMap::new();
+    let mut objects: BTreeMap<(u64, u64), Vec<&OpenFile>> = BTreeMap::new();
     for of in maker.tree.files.iter().filter(is_anonymous) {
-        objects.entry(of.file.inode.get()).or_default().push(of);
+        // Each size of pages has a device of its own.
+        let inode = (of.file.device.get(), of.file.inode.get());
+        objects.entry(inode).or_default().push(of);
     }
     for files in objects.into_values() {
         let size = files.iter().map(|of| of.file.size.get()).max();
