@@ -32,12 +32,13 @@ const SERIES: [(&str, &[&str]); 9] = [
     ("size=1", &[EAGER, AHEAD, LATE, CRIU, CRIU_TWICE]),
     ("size=16", &[EAGER, AHEAD, LATE, CRIU, CRIU_TWICE]),
     ("size=64", &[EAGER, AHEAD, LATE, CRIU, CRIU_TWICE]),
-    ("size=1024", &[LATE]),
     ("size=1 threads=16", &[EAGER, CRIU]),
     ("size=1 threads=64", &[EAGER, CRIU]),
     ("size=1 processes=2", &[EAGER, CRIU]),
     ("size=1 processes=16", &[EAGER, CRIU]),
     ("size=1 processes=64", &[EAGER, CRIU]),
+    // Last: whatever has followed it has taken twice as long for a while.
+    ("size=1024", &[LATE]),
 ];
 
 /// For how long a victim did not run, seconds: the median, the shortest and the longest time.

@@ -44,11 +44,10 @@ use statistics::Ratio;
 use victim::Victim;
 
 /// What is moved: a name for it, and what the victim is told.
-const SUBJECTS: [(&str, &str); 6] = [
+const SUBJECTS: [(&str, &str); 5] = [
     ("1 MiB", "size=1"),
     ("16 MiB", "size=16"),
     ("64 MiB", "size=64"),
-    ("256 MiB", "size=256"),
     ("64 threads", "size=1 threads=64"),
     ("32 processes", "size=1 processes=32"),
 ];
@@ -75,8 +74,8 @@ struct Arguments {
     /// Only see how long clients of servers wait
     #[arg(long, conflicts_with_all = ["counted", "working"])]
     clients: bool,
-    /// Only compare subjects between two guests whose names contain this
-    #[arg(long, value_name = "TEXT", conflicts_with_all = ["counted", "working", "clients"])]
+    /// Only compare subjects between two guests, or servers, whose names contain this
+    #[arg(long, value_name = "TEXT", conflicts_with_all = ["counted", "working"])]
     only: Option<String>,
     /// Write the results as JSON; what is not measured this time stays as it is there
     #[arg(long, value_name = "FILE")]
@@ -151,7 +150,7 @@ fn main() -> Result<ExitCode> {
         results.work = busy::measure(&rig)?;
         save(&arguments, &mut results)?;
     }
-    if arguments.only.is_some() || all {
+    if arguments.only.is_some() && !clients || all {
         pairs(&rig, &arguments, &mut results)?;
         save(&arguments, &mut results)?;
     }
@@ -159,7 +158,8 @@ fn main() -> Result<ExitCode> {
         // Each takes about as long as five pairs.
         let runs = arguments.pairs.div_ceil(5);
         results.clients_runs = runs;
-        for server in &stalls::SERVERS {
+        let only = arguments.only.as_deref().unwrap_or_default();
+        for server in stalls::SERVERS.iter().filter(|one| one.name.contains(only)) {
             let gaps = stalls::measure(&rig, &arguments.criu, server, runs)?;
             results.stalls.retain(|gap| gap.victim != server.name);
             results.stalls.extend(gaps);

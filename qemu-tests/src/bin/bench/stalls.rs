@@ -68,7 +68,7 @@ pub(crate) const SERVERS: [Server; 2] = [
                     $(ls -d /usr/lib/postgresql/*/bin)/pg_ctl -D $D -l $D/log -w -t 300 \
                     -o \"-h $A -k $D -F -B 16MB -N 20 -c dynamic_shared_memory_type=sysv\" start >/dev/null && head -1 $D/postmaster.pid",
         // pgbench does not tell how long it has waited before its first transaction, so it shall not begin anew meanwhile.
-        clients: "sql_clients.py transactions=500",
+        clients: "sql_clients.py transactions=200",
     },
 ];
 
@@ -149,7 +149,13 @@ fn stall(cluster: &Cluster, criu: Option<&Criu>, server: &Server, strategy: &str
         .lines()
         .find_map(|line| line.strip_prefix("the longest wait took "));
     let wait = wait.and_then(|rest| rest.split(' ').next()?.parse::<f64>().ok());
-    let wait = wait.with_context(|| format!("a client is not content: {told}"))?;
+    let wait = wait.with_context(|| {
+        let logs = node2.run_ok("tail -n 30 /shared/data/log; dmesg | tail");
+        format!(
+            "a client is not content: {told}\n{}",
+            logs.unwrap_or_default()
+        )
+    })?;
     node2.run_ok(&format!(
         "kill {pid}; while [ -d /proc/{pid} ]; do sleep 0.1; done; ip address del {SERVICE}/24 dev eth0"
     ))?;
