@@ -43,8 +43,8 @@ use std::thread;
 use std::time::Duration;
 use std::time::Instant;
 
-/// How long other migrations are waited for: a little longer than `max-per-minute` remembers them.
-const PATIENCE: Duration = Duration::from_secs(65);
+/// How long migrations to this host are waited for.
+const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Between two looks whether they are over.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -178,15 +178,7 @@ impl Host for LocalHost {
         };
         let what = if is_dry { "asking for" } else { "moving" };
         let progress = Progress::new(&format!("{what} {pid}"), self.silent);
-        let begin = Instant::now();
-        let result = loop {
-            match Client::connect(&self.socket)?.migrate(&request, |event| progress.show(event)) {
-                Err(failure) if failure.code == FailureCode::Busy && begin.elapsed() < PATIENCE => {
-                    thread::sleep(PAUSE)
-                }
-                result => break result,
-            }
-        };
+        let result = Client::connect(&self.socket)?.migrate(&request, |event| progress.show(event));
         progress.finish();
         result
     }

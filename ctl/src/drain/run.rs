@@ -24,6 +24,11 @@ use std::sync::atomic::Ordering;
 use std::sync::Mutex;
 use std::sync::PoisonError;
 use std::thread;
+use std::time::Duration;
+
+/// How often, and after what pause, busy destinations are asked again: for a little longer than `max-per-minute` remembers.
+const RETRIES: u32 = 13;
+const PAUSE: Duration = Duration::from_secs(5);
 
 /// What a drain needs of its host.
 pub trait Host: Sync {
@@ -31,6 +36,11 @@ pub trait Host: Sync {
     fn explain(&self, process: &ProcessFacts) -> Result<Vec<Found>, Failure>;
     /// Moves the process to the destination at the place `to`, or only asks that whether it could come.
     fn migrate(&self, pid: u32, to: usize, is_dry: bool) -> Result<MigrationReport, Failure>;
+
+    /// Lets time pass while all destinations are busy.
+    fn pause(&self) {
+        thread::sleep(PAUSE);
+    }
 }
 
 /// What the threads of a drain have in common, one for each destination.
@@ -67,13 +77,33 @@ impl Work<'_> {
             progress(item);
             let others = (0..self.lost.len()).filter(|to| *to != own);
             item.outcome = Outcome::NotTried;
-            for to in [own].into_iter().chain(others) {
-                if !self.is_lost(to) && !self.try_at(item, to) {
-                    break;
-                }
-            }
+            self.offer(item, [own].into_iter().chain(others).collect());
             progress(item);
         }
+    }
+
+    /// Offers a process to one destination after the other, and then again to those that were busy.
+    fn offer(&self, item: &mut Item, mut left: Vec<usize>) {
+        for retry in 0..=RETRIES {
+            if retry > 0 && !left.is_empty() {
+                self.host.pause();
+            }
+            for to in std::mem::take(&mut left)
+                .into_iter()
+                .filter(|to| !self.is_lost(*to))
+            {
+                if !self.try_at(item, to) {
+                    return;
+                }
+                if matches!(&item.outcome, Outcome::Failed { failure }
+                    if (failure.code, failure.side) == (FailureCode::Busy, Some(Side::Destination)))
+                {
+                    left.push(to);
+                }
+            }
+        }
+        // Or each of the other processes would wait as long.
+        self.lose(|to| left.contains(&to));
     }
 
     /// Returns whether another destination may take what this one has not.
@@ -303,6 +333,8 @@ mod tests {
         tried: Mutex<Vec<(u32, usize)>>,
         /// The first destination cannot be reached from this PID on.
         peer_lost_at: u32,
+        /// It is busy during so many attempts.
+        busy_for: usize,
     }
 
     impl Fates {
@@ -320,6 +352,8 @@ mod tests {
     const NOTED: u32 = 15;
 
     impl Host for Fates {
+        fn pause(&self) {}
+
         fn explain(&self, process: &ProcessFacts) -> Result<Vec<Found>, Failure> {
             match process.pid {
                 SOCKET => Ok(vec![Found::new(&source::SOCKET, "descriptor 3")]),
@@ -331,6 +365,9 @@ mod tests {
 
         fn migrate(&self, pid: u32, to: usize, _: bool) -> Result<MigrationReport, Failure> {
             self.tried.lock().expect("not poisoned").push((pid, to));
+            if to == 0 && self.tried().len() <= self.busy_for {
+                return Err(Failure::new(FailureCode::Busy, "later").on(Side::Destination));
+            }
             if to == 0 && self.peer_lost_at != 0 && pid >= self.peer_lost_at {
                 return Err(Failure::new(FailureCode::CannotConnect, "no route"));
             }
@@ -487,6 +524,19 @@ mod tests {
             .into_iter()
             .filter(|(pid, to)| *pid >= 20 && *to == 0);
         assert!(lost.count() <= 1);
+    }
+
+    #[test]
+    fn a_busy_destination_is_waited_for_only_if_there_is_no_other_and_not_for_ever() {
+        for (destinations, busy_for, moved, most) in [(1, 3, 2, 5), (2, 99, 2, 4), (1, 99, 0, 14)] {
+            let host = Fates {
+                busy_for,
+                ..Fates::default()
+            };
+            let drain = plan_for(destinations, &[process(5), process(6)], &host);
+            assert_eq!(drain.run(&host, false, &|_| {}).moved(), moved);
+            assert!(host.tried().len() <= most, "{:?}", host.tried());
+        }
     }
 
     #[test]
