@@ -61,6 +61,12 @@ fn by_ssh(cluster: &Cluster) -> Result<()> {
         Ok(())
     };
 
+    let told = node1.run(&format!("{TOOL} drain --json node2 --to node1"))?;
+    ensure!(
+        told.code == Some(exit::UNREACHABLE) && told.text().contains("cannot-connect"),
+        "{told}"
+    );
+
     let doomed = agent(node1, "--fault source:commit:kill")?;
     fails("", exit::UNREACHABLE, "ssh cannot log in")?;
     fails(KEY, exit::UNREACHABLE, "no agent runs")?;

@@ -37,7 +37,6 @@ use nix::unistd::User;
 use serde::Serialize;
 use std::io;
 use std::io::Write;
-use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::thread;
 use std::time::Duration;
@@ -115,7 +114,13 @@ pub(super) fn run(context: &Context, arguments: &DrainArgs) -> anyhow::Result<Ex
 fn elsewhere(context: &Context, node: &str) -> anyhow::Result<ExitStatus> {
     let words: Vec<String> = std::env::args().skip(1).collect();
     let words = shlex::try_join(words.iter().map(String::as_str).chain(["--here"]))?;
-    Err(context.ssh().pmigctl(&[], node, &words).exec()).context("cannot start ssh")
+    let status = context.ssh().pmigctl(&[], node, &words).status();
+    // Higher ones are those of the shell and of ssh.
+    if let Some(code @ ..126) = status.context("cannot start ssh")?.code() {
+        std::process::exit(code);
+    }
+    let text = format!("ssh could not run pmigctl on {node} to its end: `pmigctl history` there says what has left");
+    Err(Failure::new(FailureCode::CannotConnect, text).into())
 }
 
 /// Calls off what is on its way here, or waits for it if it is too late for that.
