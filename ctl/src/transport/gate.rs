@@ -45,7 +45,14 @@ impl Gate {
 
 impl Listener for Gate {
     fn accept(&self, timeout: Duration) -> io::Result<Option<Box<dyn Connection>>> {
-        match self.open()? {
+        // That ends the agent, as it would have at its start.
+        let closed = |error| {
+            io::Error::new(
+                io::ErrorKind::NotConnected,
+                format!("cannot listen on {}: {error}", self.address),
+            )
+        };
+        match self.open().map_err(closed)? {
             Some(port) => port.accept(timeout),
             None => {
                 thread::sleep(timeout);
