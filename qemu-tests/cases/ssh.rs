@@ -72,13 +72,18 @@ fn by_ssh(cluster: &Cluster) -> Result<()> {
     fails(KEY, exit::UNREACHABLE, "no agent runs")?;
     let _second = agent(node2, "")?;
     node2.run_ok(&format!("! ss -Htln | grep ':{PORT} '"))?;
+    let told = node1.run(&format!("{TOOL} migrate {pid} node2"))?;
+    ensure!(
+        told.code == Some(exit::PERMISSION) && told.errors().contains("pmigctl trust init"),
+        "{told}"
+    );
     fails("runuser -u nobody --", exit::PERMISSION, "only root")?;
 
     // The destination holds a copy, and has no way to ask what has become of the other one.
     fails(KEY, exit::IN_DOUBT, "went away")?;
     doomed.wait(PATIENCE)?;
     node2.wait_until(30, &format!("{TOOL} status | grep -q '^in doubt'"))?;
-    let _first = agent(node1, "")?;
+    let first = agent(node1, "")?;
 
     for strategy in ["pre-copy", "post-copy"] {
         node1.run_ok(&format!("{KEY} {migrate} --strategy {strategy}"))?;
@@ -89,9 +94,22 @@ fn by_ssh(cluster: &Cluster) -> Result<()> {
         ))?;
         workload.ensure_only_in(cluster, 0)?;
     }
-    workload.finish(node1)?;
+
+    // The login breaks when the source has decided and still has the memory. Its agent has no key, and waits for the next login.
+    first.signal(libc::SIGTERM)?;
+    first.wait(PATIENCE)?;
+    let doomed = agent(node1, "--fault source:commit:end:kill")?;
+    node1.run(&format!("{KEY} {migrate} --strategy post-copy"))?;
+    doomed.wait(PATIENCE)?;
+    node1.run_ok("ssh -S /run/pmig/ssh-%C -O exit root@node2")?;
+    let _first = agent(node1, "")?;
+    node1.wait_until(30, &format!("{TOOL} status | grep -q 'Permission denied'"))?;
+    node1.run(&format!("{KEY} {migrate} --dry-run"))?;
+    ensure!(workload.wait_for_one_copy(cluster)? == 1);
+    workload.finish(node2)?;
     for guest in [node1, node2] {
-        guest.run_ok(&format!("{TOOL} status && rm -r /root/.ssh"))?;
+        guest.wait_until(30, &format!("{TOOL} status"))?;
+        guest.run_ok("rm -r /root/.ssh")?;
     }
     Ok(())
 }
