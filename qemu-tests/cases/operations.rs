@@ -25,6 +25,7 @@ pub(crate) fn cases() -> Vec<Case> {
     vec![
         Case::new("o12_cancel: a migration is seen in top and events, and called off on either host until it is too late", cancelled).timeout(180),
         Case::new("o2_undrain: a drained host keeps what is excepted, and takes nothing in until it is undrained", undrained),
+        Case::new("o2_arrival: a drain calls off what is on its way in, whose name no other host is told", arrival),
     ]
 }
 
@@ -100,5 +101,46 @@ fn undrained(cluster: &Cluster) -> Result<()> {
     migrate(cluster, &agents, &goes, 1, 0)?;
     goes.finish(node1)?;
     stays.finish(node1)?;
+    Ok(())
+}
+
+fn arrival(cluster: &Cluster) -> Result<()> {
+    let agents = agents(cluster)?;
+    let (node1, node2) = (cluster.guest(0), cluster.guest(1));
+    let workload = Workload::start(node1, "m1_anonymous_memory large=4")?;
+    let pid = workload.pid;
+    let ask = |words: &str| -> Result<Value> {
+        Ok(serde_json::from_str(
+            &node1.run_ok(&format!("{TOOL} --json {words}"))?,
+        )?)
+    };
+    with_fault(&agents, 0, "source:transfer:delay=60000")?;
+    let moving = agents.spawn(0, &format!("migrate {pid} node2"))?;
+    agents.wait_for_log(0, "a fault was asked for here", PATIENCE)?;
+    let (own, theirs) = (ask("status")?, ask("nodes node2")?);
+    let name = own["active"][0]["migration"].as_str().context("no name")?;
+    let is_counted = theirs["nodes"][0]["status"]["active"][0].is_object();
+    ensure!(is_counted && !theirs.to_string().contains(name), "{theirs}");
+
+    let drained = agents.pmigctl(1, "drain --to node1")?;
+    let moved = moving.wait(PATIENCE)?;
+    ensure!(moved.errors().contains("[cancelled]"), "{drained}\n{moved}");
+    workload.ensure_only_in(cluster, 0)?;
+    let told = agents.pmigctl(0, &format!("explain --to node2 {pid}"))?;
+    ensure!(told.errors().contains("[drained]"), "{told}");
+    node2.run_ok(&format!(
+        "{TOOL} history | grep 'was to come from' && {TOOL} undrain"
+    ))?;
+
+    let plan = ask(&format!("drain --dry-run --to node2 --pid {pid}"))?;
+    let estimate = plan["processes"][0]["estimate_us"]
+        .as_u64()
+        .context("no estimate")?;
+    let report: Value = serde_json::from_str(&migrate(cluster, &agents, &workload, 0, 1)?)?;
+    println!(
+        "          {estimate} µs were estimated, it took {}",
+        report["downtime_us"]
+    );
+    workload.finish(node2)?;
     Ok(())
 }
