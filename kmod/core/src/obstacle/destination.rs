@@ -21,9 +21,9 @@ obstacles! {
     ABI_VERSION, Refusal, Both, "O16", "abi-version",
         "pmig on the two hosts speaks different protocol versions: {object}",
         "install the same version of pmig on both";
-    MODULE_VERSION, Refusal, Both, "O16", "module-version",
+    MODULE_VERSION, Note, Both, "O16", "module-version",
         "the two hosts have different versions of pmig.ko: {object}",
-        "install the same version of pmig on both";
+        "nothing to do: they speak the same protocol";
     KERNEL_RELEASE, Refusal, Both, "O16", "kernel-release",
         "the two hosts run different kernels: {object}",
         "boot both with the same kernel package";
