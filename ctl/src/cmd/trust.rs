@@ -105,8 +105,9 @@ pub(super) fn run(context: &Context, command: &TrustCommand) -> anyhow::Result<E
             tell: hosts,
             port,
         } => {
-            let authority = Authority::open(&trust).map_err(failed)?;
-            authority.revoke(name).map_err(failed)?;
+            Authority::open(&trust)
+                .and_then(|authority| authority.revoke(name))
+                .map_err(failed)?;
             let transport = TlsTransport::new(trust.clone());
             for host in hosts {
                 let address = PeerAddress::parse(host, *port)?;

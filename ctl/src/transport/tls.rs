@@ -393,7 +393,7 @@ mod tests {
         let [one, two, other] = directories
             .each_ref()
             .map(|directory| Trust::new(directory.path()));
-        let authority = Authority::begin(&one, "one").expect("begun");
+        Authority::begin(&one, "one").expect("begun");
         let invitation = Invitation::new(&one, Duration::from_secs(60)).expect("made");
         trust::join(&two, &invitation, "two", |wanted| one.admit(wanted, None)).expect("joined");
         Authority::begin(&other, "one").expect("begun");
@@ -401,6 +401,7 @@ mod tests {
         assert_eq!(meet(&two, &one), [Ok(()), Ok(())]);
         let unknown = Err(FailureCode::CertificateUnknown);
         assert_eq!(meet(&other, &one), [unknown, unknown]);
+        let authority = Authority::open(&one).expect("there");
         authority.revoke("two").expect("revoked");
         let revoked = Err(FailureCode::CertificateRevoked);
         assert_eq!(meet(&two, &one), [revoked, revoked]);

@@ -9,6 +9,8 @@ use super::AUTHORITY;
 use super::NODE;
 use super::NODE_KEY;
 use super::REVOKED;
+use nix::fcntl::Flock;
+use nix::fcntl::FlockArg;
 use rcgen::BasicConstraints;
 use rcgen::CertificateParams;
 use rcgen::CertificateRevocationListParams;
@@ -26,6 +28,7 @@ use rcgen::RevokedCertParams;
 use rcgen::SerialNumber;
 use serde::Deserialize;
 use serde::Serialize;
+use std::fs::File;
 use time::Duration;
 use time::OffsetDateTime;
 
@@ -55,6 +58,8 @@ pub struct Member {
 pub struct Authority<'a> {
     trust: &'a Trust,
     issuer: Issuer<'static, KeyPair>,
+    /// One at a time changes the lists: a node that got lost from them could never be revoked.
+    _lock: Flock<File>,
 }
 
 fn params(name: &str) -> CertificateParams {
@@ -87,7 +92,7 @@ impl<'a> Authority<'a> {
         Ok(authority)
     }
 
-    /// The authority that is kept with `trust`.
+    /// The authority that is kept with `trust`. Waits while somebody else has it.
     pub fn open(trust: &'a Trust) -> Result<Self, TrustError> {
         let text = |name| Ok(String::from_utf8_lossy(&trust.read(name)?).into_owned());
         let certificate: String = text(AUTHORITY)?;
@@ -98,7 +103,17 @@ impl<'a> Authority<'a> {
         let what = "the authority";
         let key = KeyPair::from_pem(&key).map_err(odd(what))?;
         let issuer = Issuer::from_ca_cert_pem(&certificate, key).map_err(odd(what))?;
-        Ok(Self { trust, issuer })
+        let path = trust.path(AUTHORITY_KEY);
+        let lock =
+            |file| Flock::lock(file, FlockArg::LockExclusive).map_err(|(_, error)| error.into());
+        let _lock = File::open(&path)
+            .and_then(lock)
+            .map_err(|source| TrustError::File { path, source })?;
+        Ok(Self {
+            trust,
+            issuer,
+            _lock,
+        })
     }
 
     /// All that were let in.

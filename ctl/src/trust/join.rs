@@ -167,6 +167,26 @@ mod tests {
     use std::time::Duration;
 
     #[test]
+    fn all_that_join_at_once_are_on_the_list() {
+        let directories = [0; 9].map(|_| tempfile::tempdir().expect("a directory"));
+        let [first, others @ ..] = &directories.each_ref().map(|one| Trust::new(one.path()));
+        Authority::begin(first, "first").expect("begun");
+        let invitation = &Invitation::new(first, Duration::from_secs(60)).expect("made");
+        std::thread::scope(|scope| {
+            for (number, one) in others.iter().enumerate() {
+                scope.spawn(move || {
+                    join(one, invitation, &number.to_string(), |wanted| {
+                        first.admit(wanted, None)
+                    })
+                    .expect("joined")
+                });
+            }
+        });
+        let members = Authority::open(first).and_then(|own| own.members());
+        assert_eq!(members.expect("a list").len(), 9);
+    }
+
+    #[test]
     fn who_is_invited_joins_and_nobody_else() {
         let [one, two] = [0; 2].map(|_| tempfile::tempdir().expect("a directory"));
         let [one, two] = [&one, &two].map(|directory| Trust::new(directory.path()));
