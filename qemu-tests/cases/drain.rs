@@ -119,7 +119,10 @@ fn selected(cluster: &Cluster) -> Result<()> {
     // Nothing that was asked for is left.
     let last = Workload::start(node1, "t1_threads")?;
     let output = agents.pmigctl(0, &format!("drain --to node2 --pid {}", last.pid))?;
-    ensure!(output.success(), "{output}");
+    ensure!(
+        output.success() && output.text().contains("to node2:7788, downtime about"),
+        "{output}"
+    );
     last.finish(node2)?;
     // Without a choice, the system itself is left alone.
     let output = agents.pmigctl(0, "drain --to node2 --dry-run --json")?;

@@ -95,6 +95,19 @@ fn by_ssh(cluster: &Cluster) -> Result<()> {
         workload.ensure_only_in(cluster, 0)?;
     }
 
+    // A drain ends with who has asked for it.
+    first.signal(libc::SIGTERM)?;
+    first.wait(PATIENCE)?;
+    let mut first = agent(node1, "--fault source:transfer:delay=100000")?;
+    node1.run_ok(&format!("{KEY} {migrate} --dry-run"))?;
+    let _drain = node2.spawn(&format!(
+        "{TOOL} drain --json node1 --to root@node2 --pid {pid}"
+    ))?;
+    first.wait_for_line("a fault was asked for here", PATIENCE)?;
+    node2.run_ok("pkill -INT -f '^ssh.*--here'")?;
+    first.wait_for_line("cancelled", PATIENCE)?;
+    ensure!(workload.wait_for_one_copy(cluster)? == 0);
+
     // The login breaks when the source has decided and still has the memory. Its agent has no key, and waits for the next login.
     first.signal(libc::SIGTERM)?;
     first.wait(PATIENCE)?;

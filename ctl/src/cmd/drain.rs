@@ -33,10 +33,17 @@ use crate::transport::PeerAddress;
 use crate::transport::Ssh;
 use anyhow::bail;
 use anyhow::Context as _;
+use nix::poll::poll;
+use nix::poll::PollFd;
+use nix::poll::PollFlags;
+use nix::poll::PollTimeout;
+use nix::sys::signal::raise;
+use nix::sys::signal::Signal;
 use nix::unistd::User;
 use serde::Serialize;
 use std::io;
 use std::io::Write;
+use std::os::fd::AsFd;
 use std::path::PathBuf;
 use std::thread;
 use std::time::Duration;
@@ -54,6 +61,9 @@ pub(super) fn run(context: &Context, arguments: &DrainArgs) -> anyhow::Result<Ex
         if nix::unistd::gethostname()? != node.as_str() {
             return elsewhere(context, node);
         }
+    }
+    if arguments.here {
+        thread::spawn(end_with_login);
     }
     let addresses = context.nodes(&arguments.to, arguments.to_port)?;
     let names: Vec<String> = addresses.iter().map(ToString::to_string).collect();
@@ -102,12 +112,30 @@ pub(super) fn run(context: &Context, arguments: &DrainArgs) -> anyhow::Result<Ex
             .timeout
             .map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX)),
     };
-    let plan = Drain::plan(&names, &processes, &criteria, &Own::read()?, &host)?;
-    if !context.json && !arguments.dry_run {
-        print_plan(plan.report())?;
+    let mut drain = Drain::plan(&names, &processes, &criteria, &Own::read()?, &host)?;
+    if arguments.dry_run {
+        drain.ask(&host);
+        return finish(context, drain.report());
     }
-    let report = plan.run(&host, arguments.dry_run, &|_| {});
-    finish(context, &report)
+    // A plan that nobody sees would only take time.
+    if !context.json {
+        drain.ask(&host);
+        print_plan(drain.report())?;
+    }
+    finish(context, &drain.run(&host))
+}
+
+/// Ends this program as Ctrl-C would when nobody reads its output any more. Without a terminal, sshd sends no signal when its client is gone.
+fn end_with_login() {
+    let out = io::stdout();
+    if poll(
+        &mut [PollFd::new(out.as_fd(), PollFlags::empty())],
+        PollTimeout::NONE,
+    )
+    .is_ok()
+    {
+        let _ = raise(Signal::SIGHUP);
+    }
 }
 
 /// Gives the same command on another host. Members of a cluster cannot order each other to give their work away, so it takes a login.

@@ -65,9 +65,12 @@ pub struct Item {
     pub resident_bytes: u64,
     /// How many selected processes it is, with those below it.
     pub processes: usize,
+    /// The place among the destinations of the one that has said that it would take it.
+    #[serde(skip)]
+    pub(super) planned: Option<usize>,
     /// Where it went, or would go.
     pub destination: Option<String>,
-    /// For how long it would stand still, microseconds, if the destination was only asked.
+    /// For how long it would stand still, microseconds, by the plan.
     pub estimate_us: Option<u64>,
     /// What became of it.
     #[serde(flatten)]

@@ -18,7 +18,6 @@ use crate::proto::MigrationReport;
 use crate::proto::ObstacleReport;
 use crate::proto::Owner;
 use crate::proto::Side;
-use std::slice;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering;
 use std::sync::Mutex;
@@ -50,7 +49,7 @@ struct Work<'a> {
     /// Which destinations nothing can be moved to any more.
     lost: Vec<AtomicBool>,
     /// Those whose turn has not come yet.
-    rest: Mutex<slice::IterMut<'a, Item>>,
+    rest: Mutex<Vec<&'a mut Item>>,
 }
 
 impl Work<'_> {
@@ -67,19 +66,21 @@ impl Work<'_> {
     }
 
     /// Moves one process after the other to a destination, and elsewhere if that does not take it.
-    fn do_for(&self, own: usize, progress: &(dyn Fn(&Item) + Sync)) {
-        while !self.is_lost(own) {
-            let next = {
-                let mut rest = self.rest.lock().unwrap_or_else(PoisonError::into_inner);
-                rest.find(|item| item.outcome == Outcome::WouldMove)
-            };
-            let Some(item) = next else { return };
-            progress(item);
+    fn do_for(&self, own: usize) {
+        while let Some(item) = self.next(own) {
             let others = (0..self.lost.len()).filter(|to| *to != own);
-            item.outcome = Outcome::NotTried;
             self.offer(item, [own].into_iter().chain(others).collect());
-            progress(item);
         }
+    }
+
+    /// The next process that the plan has for a destination, or for none yet.
+    fn next(&self, to: usize) -> Option<&mut Item> {
+        let mut rest = self.rest.lock().unwrap_or_else(PoisonError::into_inner);
+        let place = rest.iter().position(|item| {
+            item.planned
+                .map_or(!self.is_lost(to), |planned| planned == to)
+        })?;
+        Some(rest.remove(place))
     }
 
     /// Offers a process to one destination after the other, and then again to those that were busy.
@@ -111,12 +112,14 @@ impl Work<'_> {
         let failure = match self.host.migrate(item.pid, to, self.is_dry) {
             Err(failure) => failure,
             Ok(migration) => {
+                item.planned = Some(to);
                 item.destination = Some(migration.destination);
                 item.outcome = Outcome::WouldMove;
                 // Not what stood against another destination.
                 item.obstacles = migration.obstacles;
-                item.estimate_us = self.is_dry.then_some(migration.downtime_us);
-                if !self.is_dry {
+                if self.is_dry {
+                    item.estimate_us = Some(migration.downtime_us);
+                } else {
                     item.outcome = Outcome::Moved {
                         destination_pid: migration.destination_pid,
                         downtime_us: migration.downtime_us,
@@ -200,44 +203,52 @@ impl Drain {
         })
     }
 
-    /// What would be done, as far as this host knows.
+    /// What would be done.
     pub fn report(&self) -> &DrainReport {
         &self.report
     }
 
-    /// Moves what can be moved, or only asks the destinations: each takes one after the other, all at the same time. `progress` hears of
-    /// each process before its turn and after it.
-    pub fn run(
-        self,
-        host: &dyn Host,
-        is_dry: bool,
-        progress: &(dyn Fn(&Item) + Sync),
-    ) -> DrainReport {
-        let mut report = self.report;
+    /// Asks the destinations, and so decides what goes where. Nothing is moved.
+    pub fn ask(&mut self, host: &dyn Host) {
+        self.go_through(host, true);
+    }
+
+    /// Moves what can be moved, if possible to where it was planned.
+    pub fn run(mut self, host: &dyn Host) -> DrainReport {
+        self.go_through(host, false);
+        self.report
+    }
+
+    /// Each destination takes one process after the other, all at the same time.
+    fn go_through(&mut self, host: &dyn Host, is_dry: bool) {
+        let report = &mut self.report;
         report.dry_run = is_dry;
-        let work = Work {
+        let mut rest = Vec::new();
+        for item in &mut report.processes {
+            if matches!(
+                item.outcome,
+                Outcome::WouldMove | Outcome::Failed { .. } | Outcome::NotTried
+            ) {
+                (item.outcome, item.destination) = (Outcome::NotTried, None);
+                rest.push(item);
+            }
+        }
+        let lost = report
+            .destinations
+            .iter()
+            .map(|_| AtomicBool::default())
+            .collect();
+        let work = &Work {
             host,
             is_dry,
-            lost: report
-                .destinations
-                .iter()
-                .map(|_| AtomicBool::default())
-                .collect(),
-            rest: Mutex::new(report.processes.iter_mut()),
+            lost,
+            rest: Mutex::new(rest),
         };
         thread::scope(|scope| {
             for to in 0..work.lost.len() {
-                let work = &work;
-                scope.spawn(move || work.do_for(to, progress));
+                scope.spawn(move || work.do_for(to));
             }
         });
-        // Those that nobody could take any more. In a plan, what can be moved says where to.
-        let is_left =
-            |item: &&mut Item| item.outcome == Outcome::WouldMove && item.destination.is_none();
-        for item in report.processes.iter_mut().filter(is_left) {
-            item.outcome = Outcome::NotTried;
-        }
-        report
     }
 }
 
@@ -270,6 +281,7 @@ fn item(process: &ProcessFacts, outcome: Outcome, obstacles: Vec<ObstacleReport>
         command: process.command.clone(),
         resident_bytes: process.resident,
         processes: 1,
+        planned: None,
         destination: None,
         estimate_us: None,
         outcome,
@@ -438,15 +450,9 @@ mod tests {
     #[test]
     fn movable_ones_are_moved_and_the_others_reported() {
         let host = Fates::default();
-        let heard = Mutex::new(0);
-        let report = plan(&[5, SOCKET, VANISHES_LATER, FAILS, REFUSED_THERE], &host).run(
-            &host,
-            false,
-            &|_| *heard.lock().expect("not poisoned") += 1,
-        );
+        let report = plan(&[5, SOCKET, VANISHES_LATER, FAILS, REFUSED_THERE], &host).run(&host);
         let tried = [5, VANISHES_LATER, FAILS, REFUSED_THERE].map(|pid| (pid, 0));
         assert_eq!(host.tried(), tried);
-        assert_eq!(*heard.lock().expect("not poisoned"), 8);
         assert_eq!(
             outcome(&report, 5),
             &Outcome::Moved {
@@ -473,7 +479,9 @@ mod tests {
     #[test]
     fn the_destination_is_asked_for_a_plan() {
         let host = Fates::default();
-        let report = plan(&[5, REFUSED_THERE], &host).run(&host, true, &|_| {});
+        let mut drain = plan(&[5, REFUSED_THERE], &host);
+        drain.ask(&host);
+        let report = drain.report;
         assert!(report.dry_run);
         assert_eq!(outcome(&report, 5), &Outcome::WouldMove);
         assert_eq!(outcome(&report, REFUSED_THERE), &Outcome::Refused);
@@ -481,11 +489,29 @@ mod tests {
     }
 
     #[test]
+    fn the_plan_is_followed_while_its_destination_is_there() {
+        let lost_at = |peer_lost_at| Fates {
+            peer_lost_at,
+            ..Fates::default()
+        };
+        let mut drain = plan_for(2, &[5, 6, 7, 8].map(process), &lost_at(0));
+        drain.ask(&lost_at(1));
+        for item in &mut drain.report.processes[1..] {
+            item.planned = Some(0);
+        }
+        let moved = drain.run(&lost_at(7)).processes.into_iter();
+        assert_eq!(
+            moved.flat_map(|item| item.destination).collect::<String>(),
+            "cbcc"
+        );
+    }
+
+    #[test]
     fn nothing_stayed_is_success() {
         let host = Fates::default();
-        let report = plan(&[5, 6, VANISHES_LATER], &host).run(&host, false, &|_| {});
+        let report = plan(&[5, 6, VANISHES_LATER], &host).run(&host);
         assert_eq!(report.exit_status(), ExitStatus::Success);
-        let report = plan(&[], &host).run(&host, false, &|_| {});
+        let report = plan(&[], &host).run(&host);
         assert_eq!(report.exit_status(), ExitStatus::Success);
     }
 
@@ -495,7 +521,7 @@ mod tests {
             peer_lost_at: 6,
             ..Fates::default()
         };
-        let report = plan(&[5, 6, 7, 8], &host).run(&host, false, &|_| {});
+        let report = plan(&[5, 6, 7, 8], &host).run(&host);
         assert_eq!(host.tried(), [(5, 0), (6, 0)]);
         assert!(matches!(outcome(&report, 6), Outcome::Failed { .. }));
         assert_eq!(outcome(&report, 7), &Outcome::NotTried);
@@ -510,7 +536,7 @@ mod tests {
         };
         let pids = [5, FAILS, REFUSED_THERE, 20, 21, 22];
         let processes: Vec<_> = pids.iter().map(|pid| process(*pid)).collect();
-        let report = plan_for(2, &processes, &host).run(&host, false, &|_| {});
+        let report = plan_for(2, &processes, &host).run(&host);
         for pid in [5, REFUSED_THERE, 20, 21, 22] {
             let item = report.processes.iter().find(|item| item.pid == pid);
             let item = item.expect("in the report");
@@ -534,7 +560,7 @@ mod tests {
                 ..Fates::default()
             };
             let drain = plan_for(destinations, &[process(5), process(6)], &host);
-            assert_eq!(drain.run(&host, false, &|_| {}).moved(), moved);
+            assert_eq!(drain.run(&host).moved(), moved);
             assert!(host.tried().len() <= most, "{:?}", host.tried());
         }
     }
@@ -548,14 +574,14 @@ mod tests {
         };
         let processes = [sized(5, 300), sized(6, 100), sized(7, 200)];
         let drain = plan_for(1, &processes, &host);
-        drain.run(&host, false, &|_| {});
+        drain.run(&host);
         assert_eq!(host.tried(), [(6, 0), (7, 0), (5, 0)]);
     }
 
     #[test]
     fn the_report_is_json_of_a_known_form() {
         let host = Fates::default();
-        let report = plan(&[5, FAILS], &host).run(&host, false, &|_| {});
+        let report = plan(&[5, FAILS], &host).run(&host);
         let json = serde_json::to_value(&report).expect("serializable");
         assert_eq!(json["processes"][0]["outcome"], "moved");
         assert_eq!(json["processes"][0]["downtime_us"], 7);
