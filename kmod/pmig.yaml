@@ -347,12 +347,15 @@ operations:
     -
       name: receive-pages
       value: 9
-      doc: Receives pages for the vessel from the connected socket until the stream ends.
+      doc: >-
+        Receives pages for the vessel from the connected socket until the stream ends. If pages is given, it fails when the session has got
+        more than that by all of its streams.
       attribute-set: pmig
       flags: [ admin-perm ]
       do:
         request:
           attributes:
+            - pages
             - session
             - pid
             - socket

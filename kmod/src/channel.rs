@@ -53,7 +53,13 @@ pub(crate) enum Job {
         last: bool,
     },
     /// `ReceivePages`
-    Receive { mm: Mm, socket: Socket, stub: Span },
+    Receive {
+        mm: Mm,
+        socket: Socket,
+        stub: Span,
+        session: Arc<Session>,
+        most: u64,
+    },
 }
 
 fn any_session(request: &Request<'_>) -> Result<Arc<Session>, Failure> {
@@ -197,6 +203,8 @@ fn receive_pages(request: &Request<'_>) -> Result<Job, Failure> {
         mm: memory(&task)?,
         socket,
         stub,
+        session,
+        most: request.u64(Attribute::Pages).unwrap_or(u64::MAX),
     })
 }
 
@@ -371,7 +379,13 @@ impl Handler for Channel {
                 runs,
                 last,
             } => stream::send(&mm, &socket, &ranges, runs, last)?,
-            Job::Receive { mm, socket, stub } => stream::receive(&mm, &socket, stub)?,
+            Job::Receive {
+                mm,
+                socket,
+                stub,
+                session,
+                most,
+            } => stream::receive(&mm, &socket, stub, &session.received, most)?,
         };
         Ok([
             (Attribute::Pages, pages),

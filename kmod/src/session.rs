@@ -29,6 +29,7 @@ use crate::restore::Index;
 use crate::restore::Labels;
 use crate::trace;
 use core::sync::atomic::AtomicU32;
+use core::sync::atomic::AtomicU64;
 use core::sync::atomic::Ordering;
 use kernel::new_mutex;
 use kernel::prelude::*;
@@ -204,6 +205,8 @@ pub(crate) struct Session {
     pub(crate) role: Role,
     /// Port ID of the owner's socket, 0 for none.
     owner: AtomicU32,
+    /// Pages that have come for its vessels, by all streams.
+    pub(crate) received: AtomicU64,
     #[pin]
     pub(crate) inner: Mutex<Inner>,
     /// The leaders of processes that it has or is about to freeze, by their addresses. Other sessions look here, so this is never
@@ -225,6 +228,7 @@ impl Session {
                 migration,
                 role,
                 owner: AtomicU32::new(owner),
+                received: AtomicU64::new(0),
                 inner <- new_mutex!(Inner {
                     core,
                     members: KVec::new(),

@@ -9,6 +9,8 @@ use crate::kx::pages;
 use crate::kx::pages::Access;
 use crate::kx::pages::PageBatch;
 use crate::kx::socket::Socket;
+use core::sync::atomic::AtomicU64;
+use core::sync::atomic::Ordering;
 use kernel::prelude::*;
 use pmig_core::validate;
 use pmig_core::validate::Span;
@@ -192,8 +194,15 @@ pub(crate) fn send(
     Ok(counts)
 }
 
-/// Fills memory with the frames that arrive, until the stream ends. Nothing is written into `stub`.
-pub(crate) fn receive(mm: &Mm, socket: &Socket, stub: Span) -> Result<Counts, Failure> {
+/// Fills memory with the frames that arrive, until the stream ends. Nothing is written into `stub`. Pages are counted in
+/// `received` before they take memory, and it fails if that gets above `most`.
+pub(crate) fn receive(
+    mm: &Mm,
+    socket: &Socket,
+    stub: Span,
+    received: &AtomicU64,
+    most: u64,
+) -> Result<Counts, Failure> {
     let mut counts = Counts::default();
     let mut batch = PageBatch::new(Access::Write)?;
     loop {
@@ -209,6 +218,13 @@ pub(crate) fn receive(mm: &Mm, socket: &Socket, stub: Span) -> Result<Counts, Fa
         };
         let bytes = end.saturating_sub(start);
         let pages = (bytes / PAGE_SIZE) as usize;
+        let before = received.fetch_add(pages as u64, Ordering::Relaxed);
+        if before.saturating_add(pages as u64) > most {
+            return Err(Failure::new(
+                ENOSPC,
+                format_args!("more memory comes than is allowed"),
+            ));
+        }
         batch.clear();
         while batch.len() < pages {
             let address = start.saturating_add((batch.len() as u64).saturating_mul(PAGE_SIZE));

@@ -6,10 +6,12 @@ use super::page_link::PageLink;
 use super::peer;
 use super::phases::Phases;
 use super::policy;
+use super::policy::max_records;
 use super::registry::ActiveGuard;
 use super::source::no_store;
 use super::source::reason_or;
 use super::Agent;
+use super::Allowance;
 use super::Cancel;
 use super::Captured;
 use super::Destination;
@@ -57,8 +59,6 @@ use std::thread;
 use std::time::Duration;
 use std::time::Instant;
 
-/// The most bytes that the state of one process may have, its memory aside.
-const MAX_RECORDS: u64 = 256 * 1024 * 1024;
 /// How long the source may take between two steps that cost it nothing.
 const STEP_LIMIT: Duration = Duration::from_secs(60);
 /// How long to wait for the last word of the source, which changes nothing any more.
@@ -118,11 +118,11 @@ pub(crate) fn inspect(
         .map_err(super::system_error("the connection"))?;
     let look = || {
         let mut obstacles = agent.machine.compare(&hello.facts, Role::Destination)?;
-        let (_, survey) = receive_offer(&link)?;
         let policy = agent.options.config.read()?.peer(&peer);
+        let (_, survey) = receive_offer(&link, &policy)?;
         policy::ensure_welcome(&policy)?;
         agent.options.cordon.ensure_lifted()?;
-        obstacles.extend(judge(agent, &policy, &survey)?);
+        obstacles.extend(judge(agent, &policy, &survey)?.1);
         link.send(&Obstacles(listed(obstacles)))
     };
     let result = look().map_err(|failure: Failure| failure.on(Side::Destination));
@@ -134,22 +134,22 @@ pub(crate) fn inspect(
     result
 }
 
-/// What stands against processes here.
+/// What processes may have here, and what stands against them.
 fn judge(
     agent: &Agent,
     policy: &PeerPolicy,
     survey: &Survey,
-) -> Result<Vec<ObstacleReport>, Failure> {
-    let mut all = policy::judge(policy, &survey.user, &survey.records, survey.memory_bytes)?;
+) -> Result<(Allowance, Vec<ObstacleReport>), Failure> {
+    let (allowance, mut all) = Allowance::choose(policy, survey)?;
     // To see whether they could be made, their mounts and networks are: not for who may not send them.
-    if all.is_empty() || policy.users.is_none() {
+    if !all.iter().any(ObstacleReport::refuses) || policy.users.is_none() {
         all.extend(agent.machine.receive(survey)?);
     }
-    Ok(all)
+    Ok((allowance, all))
 }
 
 /// Answers questions for the time until an offer comes, and takes its records.
-fn receive_offer(link: &Link) -> Result<(Offer, Survey), Failure> {
+fn receive_offer(link: &Link, policy: &PeerPolicy) -> Result<(Offer, Survey), Failure> {
     let begin = Instant::now();
     loop {
         let limit = STEP_LIMIT.checked_sub(begin.elapsed()).unwrap_or_default();
@@ -160,15 +160,15 @@ fn receive_offer(link: &Link) -> Result<(Offer, Survey), Failure> {
                 realtime_ns: peer::realtime_ns(),
             })?;
         } else {
-            return take_offer(link, &frame);
+            return take_offer(link, &frame, policy);
         }
     }
 }
 
 /// Takes an offer with its records.
-fn take_offer(link: &Link, frame: &Frame) -> Result<(Offer, Survey), Failure> {
+fn take_offer(link: &Link, frame: &Frame, policy: &PeerPolicy) -> Result<(Offer, Survey), Failure> {
     let offer: Offer = frame.parse()?;
-    let records = link.receive_records(offer.length, MAX_RECORDS, STEP_LIMIT)?;
+    let records = link.receive_records(offer.length, max_records(policy), STEP_LIMIT)?;
     let survey = Survey {
         pid: offer.pid,
         records,
@@ -200,25 +200,32 @@ impl DestinationRun<'_> {
         let machine = &self.agent.machine;
         let differences = machine.compare(&self.hello.facts, Role::Destination)?;
         let survey = self.negotiate()?;
-        let Some((survey, prepare)) = self.admit(survey, &differences)? else {
+        let Some((survey, prepare, allowance)) = self.admit(survey, &differences)? else {
             return Ok(());
         };
-        let ready = self.build(&survey, &prepare).inspect_err(|failure| {
-            self.agent.remember(Past {
-                migration: Some(self.migration),
-                failure: Some(failure.code),
-                ..Past::now(survey.pid, &self.peer.host, Role::Destination)
-            });
-        })?;
+        let ready = self
+            .build(&survey, &prepare, &allowance)
+            .inspect_err(|failure| {
+                self.agent.remember(Past {
+                    migration: Some(self.migration),
+                    failure: Some(failure.code),
+                    ..Past::now(survey.pid, &self.peer.host, Role::Destination)
+                });
+            })?;
         self.decide(ready)
     }
 
     /// All from the admission up to the decision.
-    fn build(&mut self, survey: &Survey, prepare: &Prepare) -> Result<(Doubt, Ready), Failure> {
-        let (mut vessel, ahead) = self.prepare(survey, prepare)?;
+    fn build(
+        &mut self,
+        survey: &Survey,
+        prepare: &Prepare,
+        allowance: &Allowance,
+    ) -> Result<(Doubt, Ready), Failure> {
+        let (mut vessel, ahead) = self.prepare(survey, prepare, allowance)?;
         let pages = self.precopy(vessel.as_mut(), prepare.streams, ahead)?;
         let captured = self.freeze()?;
-        self.capture(vessel.as_mut(), (&captured, &survey.user), prepare.copies)?;
+        self.capture(vessel.as_mut(), &captured, allowance, prepare.copies)?;
         self.transfer(vessel.as_mut(), pages)?;
         self.rebuild(vessel)
     }
@@ -226,7 +233,7 @@ impl DestinationRun<'_> {
     fn negotiate(&mut self) -> Result<Survey, Failure> {
         let (agent, link, migration) = (self.agent, self.link, self.migration);
         self.phases.run(Phase::Negotiate, |_| {
-            let (offer, survey) = receive_offer(link)?;
+            let (offer, survey) = receive_offer(link, self.policy)?;
             agent
                 .registry
                 .set_pid(migration, Role::Destination, offer.pid);
@@ -240,22 +247,23 @@ impl DestinationRun<'_> {
         &mut self,
         mut survey: Survey,
         differences: &[ObstacleReport],
-    ) -> Result<Option<(Survey, Prepare)>, Failure> {
+    ) -> Result<Option<(Survey, Prepare, Allowance)>, Failure> {
         let (agent, link, policy) = (self.agent, self.link, self.policy);
         self.phases.run(Phase::Admit, |_| loop {
             let mut obstacles = differences.to_vec();
-            obstacles.extend(judge(agent, policy, &survey)?);
+            let (allowance, found) = judge(agent, policy, &survey)?;
+            obstacles.extend(found);
             obstacles.dedup();
             let obstacles = listed(obstacles);
             link.send(&Obstacles(obstacles.clone()))?;
             let frame = link.receive_frame(STEP_LIMIT)?;
             match frame.kind {
                 MessageKind::Abort => return Ok(None),
-                MessageKind::Offer => (_, survey) = take_offer(link, &frame)?,
+                MessageKind::Offer => (_, survey) = take_offer(link, &frame, policy)?,
                 _ if obstacles.iter().any(ObstacleReport::refuses) => {
                     return Err(Failure::not_movable(obstacles))
                 }
-                _ => return Ok(Some((survey, frame.parse()?))),
+                _ => return Ok(Some((survey, frame.parse()?, allowance))),
             }
         })
     }
@@ -264,11 +272,17 @@ impl DestinationRun<'_> {
         &mut self,
         survey: &Survey,
         prepare: &Prepare,
+        allowance: &Allowance,
     ) -> Result<(Box<dyn Destination>, bool), Failure> {
         let (agent, link, migration) = (self.agent, self.link, self.migration);
         let (active, cancel) = (self.active, &self.cancel);
         self.phases.run(Phase::Prepare, |_| {
-            let container = link.receive_records(prepare.container, MAX_RECORDS, STEP_LIMIT)?;
+            if prepare.store.is_some() && allowance.guest.is_some() {
+                let text = "the destination reads a store only for root";
+                return Err(Failure::new(FailureCode::Forbidden, text));
+            }
+            let container =
+                link.receive_records(prepare.container, max_records(self.policy), STEP_LIMIT)?;
             // While this thread sees what this host does.
             let shelf = prepare.store.as_deref().map(|store| {
                 let found = Shelf::find(store, migration);
@@ -280,6 +294,7 @@ impl DestinationRun<'_> {
                 &survey.records,
                 prepare.clock_offset_ns,
                 &container,
+                allowance,
             )?;
             if let Some(shelf) = shelf {
                 vessel.use_shelf(shelf);
@@ -334,7 +349,8 @@ impl DestinationRun<'_> {
         let (link, limit) = (self.link, self.agent.options.step_limit);
         self.phases.run(Phase::Freeze, |_| {
             let capture: Capture = link.receive(limit)?;
-            let records = link.receive_records(capture.length, MAX_RECORDS, STEP_LIMIT)?;
+            let records =
+                link.receive_records(capture.length, max_records(self.policy), STEP_LIMIT)?;
             Ok(Captured {
                 records,
                 memory_bytes: capture.memory_bytes,
@@ -346,14 +362,15 @@ impl DestinationRun<'_> {
     fn capture(
         &mut self,
         vessel: &mut dyn Destination,
-        (captured, user): (&Captured, &str),
+        captured: &Captured,
+        allowance: &Allowance,
         copies: bool,
     ) -> Result<(), Failure> {
         let (agent, link, migration) = (self.agent, self.link, self.migration);
         self.phases.run(Phase::Capture, |_| {
             // They may have changed since they were offered.
-            let odd = policy::judge(self.policy, user, &captured.records, captured.memory_bytes)?;
-            if !odd.is_empty() {
+            let odd = allowance.judge(&captured.records, captured.memory_bytes)?;
+            if odd.iter().any(ObstacleReport::refuses) {
                 return Err(Failure::not_movable(odd));
             }
             vessel.build(captured)?;

@@ -11,6 +11,7 @@ use super::machine::Source;
 use super::machine::Supply;
 use super::machine::Survey;
 use super::peer::realtime_ns;
+use super::Allowance;
 use crate::kernel::fake::FakeHost;
 use crate::kernel::Kernel;
 use crate::kernel::KernelError;
@@ -197,6 +198,10 @@ impl Machine for FakeMachine {
         }
     }
 
+    fn fit(&self, _facts: &[u8], _records: &[u8]) -> Result<Vec<ObstacleReport>, Failure> {
+        Ok(Vec::new())
+    }
+
     fn survey(&self, target: &Target, _luggage: &Luggage) -> Result<Survey, Failure> {
         let pid = target.pid();
         let records = self.open()?.call(|kernel| kernel.survey(&[pid]))?;
@@ -248,6 +253,7 @@ impl Machine for FakeMachine {
         _survey: &[u8],
         _clock_offset_ns: i64,
         _container: &[u8],
+        _allowance: &Allowance,
     ) -> Result<Box<dyn Destination>, Failure> {
         self.step("vessel")?;
         let kernel = self.open()?;

@@ -16,6 +16,7 @@ use super::machine::Machine;
 use super::machine::Parked;
 use super::machine::Source;
 use super::machine::Survey;
+use super::Allowance;
 use crate::agent::machine::Supply;
 use crate::capture;
 use crate::capture::Deltas;
@@ -218,6 +219,19 @@ fn peer_tree(records: &[u8]) -> Result<Tree, Failure> {
     })
 }
 
+/// The same, without what is more than it is allowed.
+fn allowed_tree(
+    records: &[u8],
+    allowance: &Allowance,
+    migration: MigrationId,
+) -> Result<Tree, Failure> {
+    let mut tree = peer_tree(records)?;
+    if let Some(guest) = &allowance.guest {
+        guest.confine(&mut tree, migration);
+    }
+    Ok(tree)
+}
+
 fn reports<'a>(found: impl IntoIterator<Item = &'a Found>) -> Vec<ObstacleReport> {
     found.into_iter().map(Found::report).collect()
 }
@@ -249,6 +263,22 @@ impl Machine for HostMachine {
             Role::Source => host::compare(&own, &theirs),
             Role::Destination => host::compare(&theirs, &own),
         }))
+    }
+
+    fn fit(&self, facts: &[u8], records: &[u8]) -> Result<Vec<ObstacleReport>, Failure> {
+        let there = HostFacts::from_bytes(facts)
+            .map_err(failure(FailureCode::ProtocolError))?
+            .cpu;
+        let here = &HostFacts::lasting()
+            .map_err(failure(FailureCode::SystemError))?
+            .cpu;
+        if *here == there {
+            return Ok(Vec::new());
+        }
+        let found = host::cpu_use::check(&own_tree(records)?, here, &there);
+        Ok(reports(
+            &found.map_err(failure(FailureCode::CaptureFailed))?,
+        ))
     }
 
     fn survey(&self, target: &Target, luggage: &Luggage) -> Result<Survey, Failure> {
@@ -344,8 +374,9 @@ impl Machine for HostMachine {
         survey: &[u8],
         clock_offset_ns: i64,
         container: &[u8],
+        allowance: &Allowance,
     ) -> Result<Box<dyn Destination>, Failure> {
-        let tree = peer_tree(survey)?;
+        let tree = allowed_tree(survey, allowance, migration)?;
         let mut options = spawn_options(&tree, clock_offset_ns)?;
         let (standby, note) = stand_by(&tree)?;
         let (group, missed) = prepare_group(&tree);
@@ -390,6 +421,7 @@ impl Machine for HostMachine {
         Ok(Box::new(HostDestination {
             machine: self.clone(),
             migration,
+            allowance: allowance.clone(),
             berth,
             copies,
             ahead: Arc::default(),

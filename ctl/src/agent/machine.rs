@@ -5,6 +5,7 @@
 //! vessel; after [`Source::commit`] or [`Destination::commit`] neither does, and what is left is a [`Parked`] process that
 //! waits for the decision.
 
+use super::Allowance;
 use super::Cancel;
 use crate::kernel::PageTotals;
 use crate::kernel::SessionInfo;
@@ -28,6 +29,8 @@ pub trait Machine: Send + Sync + fmt::Debug {
     /// What the difference between this host, which plays the `role`, and the one with the `facts` forbids. The clocks are
     /// compared as well: the facts have to be fresh.
     fn compare(&self, facts: &[u8], role: Role) -> Result<Vec<ObstacleReport>, Failure>;
+    /// What the processes of this host that `records` describe would miss in the CPU of the one with the `facts`.
+    fn fit(&self, facts: &[u8], records: &[u8]) -> Result<Vec<ObstacleReport>, Failure>;
     /// Describes running processes, and what goes along.
     fn survey(&self, target: &Target, luggage: &Luggage) -> Result<Survey, Failure>;
     /// What stands against moving the frozen process away that `records` describe.
@@ -48,6 +51,7 @@ pub trait Machine: Send + Sync + fmt::Debug {
         survey: &[u8],
         clock_offset_ns: i64,
         container: &[u8],
+        allowance: &Allowance,
     ) -> Result<Box<dyn Destination>, Failure>;
     /// The sessions of the module.
     fn sessions(&self) -> Result<Vec<SessionInfo>, Failure>;

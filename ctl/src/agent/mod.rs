@@ -48,6 +48,7 @@ pub use peer::tell;
 pub use peer::Inspection;
 pub use phases::Faults;
 pub use phases::Observer;
+pub use policy::Allowance;
 pub use requests::LocalSocket;
 
 use crate::cli::DEFAULT_PORT;

@@ -1,16 +1,25 @@
 // SPDX-License-Identifier: GPL-2.0
 //! What this host takes in from others, by the [`PeerPolicy`] for each.
 
+use super::system_error;
+use super::Survey;
 use crate::config::PeerPolicy;
-use crate::host::user::judge_guest;
 use crate::host::user::tree_of;
+use crate::host::user::User;
 use crate::host::Found;
+use crate::host::Guest;
+use crate::image::OpenFile;
+use crate::image::Tree;
 use crate::proto::Failure;
 use crate::proto::FailureCode;
 use crate::proto::ObstacleReport;
 use bytesize::ByteSize;
 use pmig_core::obstacle::destination::OVER_LIMIT;
+use pmig_core::obstacle::destination::USER_MISSING;
+use pmig_wire::file::FileKind;
+use pmig_wire::mm::vma;
 use std::collections::HashMap;
+use std::collections::HashSet;
 use std::fmt::Display;
 use std::sync::Arc;
 use std::sync::Mutex;
@@ -19,6 +28,9 @@ use std::time::Duration;
 use std::time::Instant;
 
 const MINUTE: Duration = Duration::from_secs(60);
+/// The most bytes that the state of processes may have, their memory aside; and what it may have under any policy.
+const MAX_RECORDS: u64 = 256 << 20;
+const MIN_RECORDS: u64 = 4 << 20;
 
 /// The migrations that have come lately, by the names of their sources.
 #[derive(Debug, Default)]
@@ -82,37 +94,127 @@ pub(super) fn ensure_welcome(policy: &PeerPolicy) -> Result<(), Failure> {
     }
 }
 
-/// What the policy, and the rights here of the `user` who asks (none for root), have against processes that `records` describe. They have so
-/// many bytes of `memory`, besides what the records say comes before or later.
-pub(super) fn judge(
-    policy: &PeerPolicy,
-    user: &str,
-    records: &[u8],
-    memory: u64,
-) -> Result<Vec<ObstacleReport>, Failure> {
-    let mut found = match &policy.users {
-        Some(users) if user.is_empty() => {
-            let all: Result<Vec<_>, _> =
-                users.iter().map(|one| judge_guest(one, records)).collect();
-            let nearest = all?.into_iter().min_by_key(Vec::len);
-            nearest.ok_or_else(|| forbidden("root"))?
+/// The most bytes that a peer may describe processes with.
+pub(super) fn max_records(policy: &PeerPolicy) -> u64 {
+    let memory = policy.max_memory.map_or(u64::MAX, |most| most.0);
+    ensure_welcome(policy)
+        .map_or(0, |()| memory)
+        .clamp(MIN_RECORDS, MAX_RECORDS)
+}
+
+/// What the processes of one migration may be and take here, whatever their source says.
+#[derive(Clone, Debug)]
+pub struct Allowance {
+    /// Whose they have to be; none for root.
+    pub(super) guest: Option<Guest>,
+    policy: PeerPolicy,
+}
+
+impl Allowance {
+    /// That for processes which are offered, and what it has against them. Of the users that they could be sent for, the one counts whom
+    /// they fit best.
+    pub(super) fn choose(
+        policy: &PeerPolicy,
+        survey: &Survey,
+    ) -> Result<(Self, Vec<ObstacleReport>), Failure> {
+        let new = |guest| Self {
+            guest,
+            policy: policy.clone(),
+        };
+        let judged = |own: Self| {
+            own.judge(&survey.records, survey.memory_bytes)
+                .map(|found| (own, found))
+        };
+        let names = match (&policy.users, survey.user.is_empty()) {
+            (None, true) => return judged(new(None)),
+            (Some(users), true) => users.as_slice(),
+            (Some(users), false) if !users.contains(&survey.user) => {
+                return Err(forbidden(&survey.user))
+            }
+            (_, false) => std::slice::from_ref(&survey.user),
+        };
+        let mut all = Vec::new();
+        for name in names {
+            all.push(match User::named(name) {
+                Ok(user) => judged(new(Some(
+                    Guest::new(user).map_err(system_error("the limits of a user"))?,
+                )))?,
+                Err(_) => (new(None), vec![Found::new(&USER_MISSING, name).report()]),
+            });
         }
-        Some(users) if !users.iter().any(|one| one == user) => return Err(forbidden(user)),
-        _ => judge_guest(user, records)?,
-    };
-    if policy.max_memory.is_some() || policy.max_processes.or(policy.max_threads).is_some() {
-        let all = tree_of(records)?.processes;
-        let threads = all.iter().map(|one| one.threads.len()).sum();
-        let apart = all
-            .iter()
-            .flat_map(|one| one.sent_ahead.iter().chain(&one.left_behind));
-        let apart = apart.map(|one| one.end.get().saturating_sub(one.start.get()));
-        let memory = ByteSize(apart.fold(memory, u64::saturating_add));
-        found.extend(over("max-memory", memory, policy.max_memory));
-        found.extend(over("max-processes", all.len(), policy.max_processes));
-        found.extend(over("max-threads", threads, policy.max_threads));
+        let best = all
+            .into_iter()
+            .min_by_key(|(_, found)| found.iter().filter(|one| one.refuses()).count());
+        best.ok_or_else(|| forbidden("root"))
     }
-    Ok(found)
+
+    /// The most bytes of memory that may come.
+    pub(super) fn memory(&self) -> u64 {
+        self.policy.max_memory.map_or(u64::MAX, |most| most.0)
+    }
+
+    /// What it has against processes that `records` describe. The source says that so many bytes of `memory` come while they are frozen.
+    pub(super) fn judge(
+        &self,
+        records: &[u8],
+        memory: u64,
+    ) -> Result<Vec<ObstacleReport>, Failure> {
+        let PeerPolicy {
+            max_memory,
+            max_processes,
+            max_threads,
+            ..
+        } = self.policy;
+        if self.guest.is_none() && max_memory.is_none() && max_processes.or(max_threads).is_none() {
+            return Ok(Vec::new());
+        }
+        let tree = tree_of(records)?;
+        let mut found = Vec::new();
+        if let Some(guest) = &self.guest {
+            let all = guest
+                .judge(&tree)
+                .map_err(system_error("the rights of a user"))?;
+            found.extend(all.iter().map(Found::report));
+        }
+        found.extend(over("max-memory", weigh(&tree, memory), max_memory));
+        found.extend(over(
+            "max-processes",
+            tree.processes.len() + tree.zombies.len(),
+            max_processes,
+        ));
+        found.extend(over("max-threads", tree.thread_count(), max_threads));
+        Ok(found)
+    }
+}
+
+/// How much memory processes bring: what is `told`, or what the description alone lets them take if that is more; and what comes before or
+/// later.
+fn weigh(tree: &Tree, told: u64) -> ByteSize {
+    let is_filled =
+        |of: &&OpenFile| of.kind() == FileKind::Memfd || tree.contents(of.id()).is_some();
+    let files: HashSet<_> = tree
+        .files
+        .iter()
+        .filter(is_filled)
+        .map(|of| (of.object(), of.file.size.get()))
+        .collect();
+    let locked = tree
+        .processes
+        .iter()
+        .flat_map(|one| &one.vmas)
+        .filter(|one| one.flags.get() & (vma::LOCKED | vma::HUGETLB) != 0);
+    let locked = locked.map(|one| one.end.get().saturating_sub(one.start.get()));
+    let described = files
+        .iter()
+        .map(|(_, size)| *size)
+        .chain(locked)
+        .fold(0, u64::saturating_add);
+    let apart = tree
+        .processes
+        .iter()
+        .flat_map(|one| one.sent_ahead.iter().chain(&one.left_behind));
+    let apart = apart.map(|one| one.end.get().saturating_sub(one.start.get()));
+    ByteSize(apart.fold(told.max(described), u64::saturating_add))
 }
 
 fn over<T: Ord + Display>(key: &str, value: T, most: Option<T>) -> Option<ObstacleReport> {

@@ -215,7 +215,7 @@ impl SourceRun<'_> {
         survey: Survey,
         own: Vec<ObstacleReport>,
     ) -> Result<MigrationReport, Failure> {
-        let (obstacles, survey) = self.admit(&peer.link, survey, own)?;
+        let (obstacles, survey) = self.admit(peer, survey, own)?;
         let bytes = survey.memory_bytes;
         self.strategy = strategy::choose(self.request.strategy, bytes, self.downtime());
         if self.request.dry_run {
@@ -242,18 +242,20 @@ impl SourceRun<'_> {
         if self.strategy.may_serve() {
             self.server = Some(self.make_server(&peer.link)?);
         }
-        let moved = self.hold(source.as_mut()).and_then(|held| {
-            let captured = held.captured;
-            let lines = (&peer.link, pages.first.as_ref());
-            let totals =
-                self.transfer(source.as_mut(), lines, &captured, survey.copies.is_some())?;
-            let server = self.serve(source.as_ref())?;
-            let ready = self.rebuild(&peer.link)?;
-            // Only now: the kernel gives a connection up sooner that nobody has open, whatever is still on its way.
-            drop(pages);
-            let times = (held.frozen_at, held.limit);
-            Ok((captured, totals, times, (ready, server)))
-        });
+        let moved = self
+            .hold(source.as_mut(), &peer.welcome.facts)
+            .and_then(|held| {
+                let captured = held.captured;
+                let lines = (&peer.link, pages.first.as_ref());
+                let totals =
+                    self.transfer(source.as_mut(), lines, &captured, survey.copies.is_some())?;
+                let server = self.serve(source.as_ref())?;
+                let ready = self.rebuild(&peer.link)?;
+                // Only now: the kernel gives a connection up sooner that nobody has open, whatever is still on its way.
+                drop(pages);
+                let times = (held.frozen_at, held.limit);
+                Ok((captured, totals, times, (ready, server)))
+            });
         let (captured, totals, (frozen_at, limit), (ready, server)) = match moved {
             Ok(moved) => moved,
             Err(failure) => return Err(give_back(source, failure)),
@@ -388,7 +390,7 @@ impl SourceRun<'_> {
     /// judged last.
     fn admit(
         &mut self,
-        link: &Link,
+        Peer { link, welcome, .. }: &Peer,
         mut survey: Survey,
         mut own: Vec<ObstacleReport>,
     ) -> Result<(Vec<ObstacleReport>, Survey), Failure> {
@@ -396,6 +398,7 @@ impl SourceRun<'_> {
         self.phases.run(Phase::Admit, |_| {
             let mut asked = 0;
             loop {
+                own.extend(agent.machine.fit(&welcome.facts, &survey.records)?);
                 peer::send_offer(link, &survey)?;
                 let theirs = link.receive::<Obstacles>(peer::REPLY_LIMIT)?.0;
                 let all = both_sides(own, theirs);

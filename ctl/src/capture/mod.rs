@@ -30,7 +30,7 @@ mod namespace;
 mod netlink;
 mod network;
 mod offers;
-mod options;
+pub(crate) mod options;
 mod owners;
 mod packet;
 mod pages;

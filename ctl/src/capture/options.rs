@@ -153,6 +153,35 @@ const OF_DATAGRAMS: [(i32, i32); 6] = [
     (NEW_IP, 29),
 ];
 
+/// Those that may take a capability: `SO_MARK`, `SO_BUSY_POLL`, `SO_TXTIME`, `SO_PREFER_BUSY_POLL`, `SO_BUSY_POLL_BUDGET`, `IP_TRANSPARENT`,
+/// `IPV6_TRANSPARENT`, `NETLINK_LISTEN_ALL_NSID`.
+const PRIVILEGED: [(i32, i32); 8] = [
+    (SOCKET, 36),
+    (SOCKET, 46),
+    (SOCKET, 61),
+    (SOCKET, 69),
+    (SOCKET, 70),
+    (IP, 19),
+    (NEW_IP, 75),
+    (netlink_socket::LEVEL as i32, 8),
+];
+
+/// Whether it is an option that travels, and that anybody may set. Others change the firewall, for instance.
+pub(crate) fn is_for_anybody(one: &OptionValue) -> bool {
+    let own = (one.level as i32, one.name as i32);
+    let is_listed = |(level, names): &(i32, &[i32])| *level == own.0 && names.contains(&own.1);
+    match own {
+        // `sk_set_prio_allowed()`, net/core/sock.c
+        (SOCKET, libc::SO_PRIORITY) => matches!(one.value[..], [0..=6, 0, 0, 0]),
+        _ if PRIVILEGED.contains(&own) => false,
+        _ => {
+            OPTIONS.iter().any(is_listed)
+                || OF_NETLINK.contains(&own)
+                || one.is(SOCKET, FILTER as i32)
+        }
+    }
+}
+
 /// Family, type and protocol of a socket, as `socket` takes them.
 type SocketKind = [u32; 3];
 

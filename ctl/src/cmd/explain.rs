@@ -105,6 +105,7 @@ fn look(
             machine.facts()?,
             Some(&survey),
         )?;
+        obstacles.extend(machine.fit(&inspection.facts, &survey.records)?);
         // Both sides compare the hosts, and say the same in slightly different words.
         for obstacle in inspection.obstacles {
             let known = obstacles

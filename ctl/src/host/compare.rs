@@ -87,22 +87,7 @@ fn cpu(source: &HostFacts, destination: &HostFacts, found: &mut Vec<Found>) {
         .map(String::as_str)
         .collect();
     if !missing.is_empty() {
-        found.push(Found::new(&between::CPU_FEATURES, missing.join(", ")));
-    }
-    let lost = here.xcr0 & !there.xcr0;
-    if lost != 0 {
-        found.push(Found::new(
-            &between::CPU_STATE,
-            format!("XCR0 bits {lost:#x} are missing there"),
-        ));
-    } else if here.xstate_size > there.xstate_size {
-        found.push(Found::new(
-            &between::CPU_STATE,
-            format!(
-                "{} bytes here, {} bytes there",
-                here.xstate_size, there.xstate_size
-            ),
-        ));
+        found.push(Found::new(&between::CPU_OLDER, missing.join(", ")));
     }
     if (&here.vendor, &here.model) != (&there.vendor, &there.model) {
         found.push(Found::new(
@@ -155,6 +140,7 @@ mod tests {
                 features: ["sse2", "avx"].map(String::from).into(),
                 xcr0: 7,
                 xstate_size: 832,
+                offsets: [(2, 576)].into(),
             },
             ..HostFacts::default()
         }
@@ -189,8 +175,6 @@ mod tests {
         assert_eq!(codes(|host| host.build_id = "bb".into()), ["kernel-build"]);
         assert_eq!(codes(|host| host.vdso = "ff".into()), ["vdso"]);
         assert_eq!(codes(|host| host.page_size = 65536), ["page-size"]);
-        assert_eq!(codes(|host| host.cpu.xcr0 = 3), ["cpu-state"]);
-        assert_eq!(codes(|host| host.cpu.xstate_size = 576), ["cpu-state"]);
         assert_eq!(codes(|host| host.cpu.model = "N".into()), ["cpu-vendor"]);
         assert_eq!(codes(|host| host.harvested = 0), ["restart-unknown"]);
         assert_eq!(
@@ -207,7 +191,7 @@ mod tests {
         );
         assert_eq!(
             codes(|host| host.cpu.features.retain(|name| name != "avx")),
-            ["cpu-features"]
+            ["cpu-older"]
         );
     }
 
@@ -227,6 +211,6 @@ mod tests {
             host.vdso.clear();
             host.cpu.features.clear();
         });
-        assert_eq!(found, ["abi-version", "vdso", "cpu-features"]);
+        assert_eq!(found, ["abi-version", "vdso", "cpu-older"]);
     }
 }

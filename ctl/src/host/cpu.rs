@@ -1,9 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The CPU as programs see it.
 
+use crate::sys::process;
 use raw_cpuid::cpuid;
 use serde::Deserialize;
 use serde::Serialize;
+use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 
 /// What a program can find out about the CPU and rely on from then on.
@@ -16,22 +18,28 @@ pub struct CpuFacts {
     pub model: String,
     /// Features that programs can use, by their names in `/proc/cpuinfo`.
     pub features: BTreeSet<String>,
-    /// Register state that the CPU can save (the bits of XCR0), as CPUID leaf 0xD says it.
+    /// Register state that is switched on: XCR0.
     pub xcr0: u64,
     /// Bytes of the register state that is in use on this host.
     pub xstate_size: u32,
+    /// Where XSAVE puts each component behind its header, by their numbers; version 0.1 does not tell.
+    pub offsets: BTreeMap<u32, u32>,
 }
 
 impl CpuFacts {
     /// The CPU of this host. `cpuinfo` is the text of `/proc/cpuinfo`.
     pub fn read(cpuinfo: &str) -> Self {
-        let state = cpuid!(0xd, 0);
+        let xcr0 = process::state_components();
+        let components = (2..u64::BITS).filter(|number| xcr0 >> number & 1 != 0);
         Self {
             vendor: field(cpuinfo, "vendor_id").unwrap_or_default().to_owned(),
             model: field(cpuinfo, "model name").unwrap_or_default().to_owned(),
             features: features(cpuinfo),
-            xcr0: u64::from(state.edx) << 32 | u64::from(state.eax),
-            xstate_size: state.ebx,
+            xcr0,
+            xstate_size: cpuid!(0xd, 0).ebx,
+            offsets: components
+                .map(|number| (number, cpuid!(0xd, number).ebx))
+                .collect(),
         }
     }
 }

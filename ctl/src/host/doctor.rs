@@ -144,12 +144,8 @@ pub fn check_peer(here: &HostFacts, there: &HostFacts) -> Vec<Check> {
         ("vdso", "the same code".to_owned()),
         ("page-size", format!("both have {} bytes", here.page_size)),
         (
-            "cpu-features",
+            "cpu-older",
             "the peer has all that programs can see here".to_owned(),
-        ),
-        (
-            "cpu-state",
-            "the peer saves all register state of this CPU".to_owned(),
         ),
         ("clock-skew", "the clocks agree".to_owned()),
     ] {

@@ -182,17 +182,8 @@ pub struct HostFacts {
 }
 
 impl HostFacts {
-    /// The facts about this host, and about its module if that is loaded. What does not change while this program runs is found
-    /// out once.
+    /// The facts about this host, and about its module if that is loaded.
     pub fn collect(module: Option<&ModuleInfo>) -> Result<Self, HostError> {
-        static LASTING: OnceLock<HostFacts> = OnceLock::new();
-        let lasting = match LASTING.get() {
-            Some(lasting) => lasting,
-            None => {
-                let found = Self::lasting()?;
-                LASTING.get_or_init(|| found)
-            }
-        };
         Ok(Self {
             hostname: read("/proc/sys/kernel/hostname")?,
             module_version: module
@@ -204,12 +195,17 @@ impl HostFacts {
             harvested: module.map_or(0, |module| module.harvested),
             clocks: HostClocks::now()?,
             limits: HostLimits::read(),
-            ..lasting.clone()
+            ..Self::lasting()?.clone()
         })
     }
 
-    fn lasting() -> Result<Self, HostError> {
-        Ok(Self {
+    /// Those that do not change while this program runs. They are found out once.
+    pub fn lasting() -> Result<&'static Self, HostError> {
+        static LASTING: OnceLock<HostFacts> = OnceLock::new();
+        if let Some(known) = LASTING.get() {
+            return Ok(known);
+        }
+        let found = Self {
             release: read("/proc/sys/kernel/osrelease")?,
             build_id: build_id()?,
             vdso: vdso()?,
@@ -219,7 +215,8 @@ impl HostFacts {
             boot_id: read("/proc/sys/kernel/random/boot_id")?,
             namespaces: HostNamespaces::own(),
             ..Self::default()
-        })
+        };
+        Ok(LASTING.get_or_init(|| found))
     }
 
     /// The facts as they travel.

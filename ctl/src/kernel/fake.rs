@@ -345,6 +345,7 @@ impl Kernel for FakeKernel {
         _session: u32,
         pid: u32,
         _socket: BorrowedFd<'_>,
+        _most: u64,
     ) -> Result<PageTotals, KernelError> {
         self.identity(pid, Command::ReceivePages)?;
         Ok(PageTotals::default())

@@ -75,12 +75,13 @@ pub trait Kernel: Send + fmt::Debug {
     fn keep(&mut self, session: u32, file: BorrowedFd<'_>) -> Result<u32, KernelError>;
     /// A file that the session keeps.
     fn kept(&mut self, session: u32, number: u32) -> Result<OwnedFd, KernelError>;
-    /// Receives pages for the vessel `pid` from `socket` until the stream ends.
+    /// Receives pages for the vessel `pid` from `socket` until the stream ends. Fails when the session has got more than `most` pages.
     fn receive_pages(
         &mut self,
         session: u32,
         pid: u32,
         socket: BorrowedFd<'_>,
+        most: u64,
     ) -> Result<PageTotals, KernelError>;
     /// Gives the process `pid`, whose stub occupies the addresses `stub`, to a destination session.
     fn vessel(&mut self, session: u32, pid: u32, stub: Range<u64>) -> Result<(), KernelError>;

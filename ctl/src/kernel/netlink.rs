@@ -370,8 +370,10 @@ impl Kernel for NetlinkKernel {
         session: u32,
         pid: u32,
         socket: BorrowedFd<'_>,
+        most: u64,
     ) -> Result<PageTotals, KernelError> {
         let request = Request::session(Command::ReceivePages, session)
+            .u64(Attribute::Pages, most)
             .u32(Attribute::Pid, pid)
             .u32(Attribute::Socket, descriptor_number(socket));
         self.call(request, page_totals)

@@ -71,7 +71,10 @@ pub struct Ahead(HashMap<Region, File>);
 
 /// Takes in memory by several streams at a time. It holds none any more once there was no room for some.
 #[derive(Debug)]
-pub struct Intake(Mutex<Option<Ahead>>);
+pub struct Intake {
+    store: Mutex<Option<Ahead>>,
+    most: u64,
+}
 
 fn odd(text: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, text)
@@ -129,11 +132,11 @@ impl Ahead {
         available_memory().is_some_and(|free| free > needed)
     }
 
-    /// Whether there is still room for all that is there a second time.
-    fn fits(&self) -> bool {
+    /// Whether there is still room for all that is there a second time, and that is no more than `most` bytes.
+    fn fits(&self, most: u64) -> bool {
         let held = self.0.values().flat_map(File::metadata);
         let held: u64 = held.map(|status| status.blocks() * BLOCK).sum();
-        available_memory().is_some_and(|free| free > held + RESERVE)
+        held <= most && available_memory().is_some_and(|free| free > held + RESERVE)
     }
 
     /// Takes in pages of a process.
@@ -190,13 +193,16 @@ impl Ahead {
 }
 
 impl Intake {
-    /// One that adds to what is `there`.
-    pub fn new(there: Ahead) -> Self {
-        Self(Mutex::new(Some(there)))
+    /// One that adds to what is `there`, and has room for `most` bytes if this host has.
+    pub fn new(there: Ahead, most: u64) -> Self {
+        Self {
+            store: Mutex::new(Some(there)),
+            most,
+        }
     }
 
     fn store(&self) -> MutexGuard<'_, Option<Ahead>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.store.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// All that has come; none if there was no room for it.
@@ -252,7 +258,7 @@ impl Intake {
             let is_due = *count * PAGE_SIZE % STEP < length;
             // Without room the rest comes all the same.
             self.store().take_if(|store| {
-                is_due && !store.fits() || store.keep(pid, bytes, address).is_err()
+                is_due && !store.fits(self.most) || store.keep(pid, bytes, address).is_err()
             });
         }
     }
@@ -297,7 +303,7 @@ mod tests {
             (0x6000, &page(4)),
             (0, b""),
         ];
-        let intake = Intake::new(Ahead::default());
+        let intake = Intake::new(Ahead::default(), u64::MAX);
         let received = intake.receive(&mut stream(&all).as_slice());
         assert_eq!(received.expect("received"), 4);
         let ahead = intake.finish().expect("room");
@@ -340,11 +346,12 @@ mod tests {
             &[(7, b""), (END, &page)],
             &[(7, b"")],
         ] {
-            let received = Intake::new(Ahead::default()).receive(&mut stream(all).as_slice());
+            let received =
+                Intake::new(Ahead::default(), u64::MAX).receive(&mut stream(all).as_slice());
             assert!(received.is_err());
         }
         let garbage = [7; 64];
-        assert!(Intake::new(Ahead::default())
+        assert!(Intake::new(Ahead::default(), u64::MAX)
             .receive(&mut garbage.as_slice())
             .is_err());
     }

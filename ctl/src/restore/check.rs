@@ -51,6 +51,7 @@ use pmig_wire::file::FileKind;
 use pmig_wire::mm::vma;
 use pmig_wire::mm::Vma;
 use pmig_wire::thread::Deadline;
+use pmig_wire::thread::NO_NEW_PRIVS;
 use std::collections::HashSet;
 use std::ffi::CString;
 use std::io;
@@ -106,6 +107,7 @@ pub(super) fn check(
     numbers(tree, moment, is_more, &mut report);
     terminals(tree, moment, &mut report);
     deadlines(tree, &mut report);
+    sandbox(tree, &mut report);
     settings::check(tree, &mut report);
     if let Some(text) = policy::missing_of_files(tree) {
         report.add(&destination::NUMA_NODE_MISSING, text);
@@ -319,6 +321,26 @@ fn capabilities(image: &Image, report: &mut Report) {
             );
             return;
         }
+    }
+}
+
+/// What processes inherit from the agent, and the kernel lets nobody take back.
+fn sandbox(tree: &Tree, report: &mut Report) {
+    let threads = || tree.processes.iter().flat_map(|image| &image.threads);
+    let wanted = threads()
+        .flat_map(|one| &one.credentials)
+        .fold(0, |all, own| all | own.credentials.bounding.get());
+    let lost = wanted & !process::own_capabilities().1;
+    if lost != 0 {
+        report.add(
+            &destination::AGENT_CONFINED,
+            format!("it can never get the capabilities {lost:#x}"),
+        );
+    }
+    if nix::sys::prctl::get_no_new_privs() == Ok(true)
+        && threads().any(|one| one.thread.flags.get() & NO_NEW_PRIVS == 0)
+    {
+        report.add(&destination::AGENT_CONFINED, "no new privileges".to_owned());
     }
 }
 

@@ -56,6 +56,27 @@ fn path_of(name: &[u8]) -> &Path {
     Path::new(OsStr::from_bytes(name))
 }
 
+/// Does something to a file, to which no link of another user leads ([`links`]).
+fn at<T>(path: &Path, work: impl FnOnce(&Path) -> io::Result<T>) -> io::Result<T> {
+    let path = path.as_os_str().as_bytes();
+    let parent = links::Parent::of(path)?;
+    work(&parent.reach(path))
+}
+
+/// Gives a file another name in its directory.
+fn rename(from: &Path, to: &Path) -> io::Result<()> {
+    at(from, |from| {
+        fs::rename(
+            from,
+            from.with_file_name(to.file_name().unwrap_or_default()),
+        )
+    })
+}
+
+fn remove(path: &Path) -> io::Result<()> {
+    at(path, |path| fs::remove_file(path))
+}
+
 fn inode_of(of: &Metadata) -> (u64, u64) {
     (of.dev(), of.ino())
 }
@@ -91,7 +112,7 @@ impl SocketPaths {
             Err(error) => Err(failed("look at", path)(error)),
             Ok(found) if found.file_type().is_socket() => {
                 let other = beside(path)?;
-                fs::rename(path, &other).map_err(failed("set aside", path))?;
+                rename(path, &other).map_err(failed("set aside", path))?;
                 self.aside.push((other, path.to_owned()));
                 Ok(())
             }
@@ -106,11 +127,9 @@ impl SocketPaths {
         };
         let path = path_of(&end.name);
         // Somebody may put another file there at any time.
-        let held = OpenOptions::new()
-            .read(true)
-            .custom_flags(libc::O_PATH | libc::O_NOFOLLOW)
-            .open(path)
-            .map_err(failed("look at", path))?;
+        let mut how = OpenOptions::new();
+        how.read(true).custom_flags(libc::O_PATH | libc::O_NOFOLLOW);
+        let held = at(path, |path| how.open(path)).map_err(failed("look at", path))?;
         let found = held.metadata().map_err(failed("look at", path))?;
         if !found.file_type().is_socket() {
             return Err(no_socket(path));
@@ -132,14 +151,14 @@ impl SocketPaths {
         };
         if was_there.is_some() || !is_found {
             made.at = beside(path)?;
-            fs::rename(path, &made.at).map_err(failed("rename", path))?;
+            rename(path, &made.at).map_err(failed("rename", path))?;
             let key = (end.socket.kind.get(), end.name.clone());
             let detour = made.at.as_os_str().as_bytes().to_vec();
             self.detours.insert(key, detour);
         }
         self.made.push(made);
         match was_there.map(|place| self.aside.remove(place)) {
-            Some((other, path)) => fs::rename(&other, &path).map_err(failed("put back", &path)),
+            Some((other, path)) => rename(&other, &path).map_err(failed("put back", &path)),
             None => Ok(()),
         }
     }
@@ -156,7 +175,7 @@ impl SocketPaths {
         for made in &self.made {
             let at = made.at.as_os_str().as_bytes().to_vec();
             let Some(goal) = &made.goal else {
-                fs::remove_file(&made.at).map_err(failed("remove", &made.at))?;
+                remove(&made.at).map_err(failed("remove", &made.at))?;
                 continue;
             };
             let path = goal.as_os_str().as_bytes().to_vec();
@@ -186,13 +205,13 @@ impl Drop for SocketPaths {
         for made in self.made.drain(..) {
             let found = fs::symlink_metadata(&made.at);
             if found.is_ok_and(|found| inode_of(&found) == made.inode) {
-                if let Err(error) = fs::remove_file(&made.at) {
+                if let Err(error) = remove(&made.at) {
                     tracing::warn!(path = ?made.at, %error, "a file is left that was made");
                 }
             }
         }
         for (other, path) in self.aside.drain(..) {
-            if let Err(error) = fs::rename(&other, &path) {
+            if let Err(error) = rename(&other, &path) {
                 tracing::warn!(?path, at = ?other, %error, "the file of a unix socket is not in its place");
             }
         }

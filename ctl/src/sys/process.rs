@@ -286,6 +286,21 @@ pub fn own_capabilities() -> (u64, u64) {
     })
 }
 
+/// Gives the calling thread these groups, and no other thread: the function of the C library would.
+pub fn set_thread_groups(groups: &[u32]) -> io::Result<()> {
+    // SAFETY: the list has this many entries, and is only read.
+    answer(unsafe { libc::syscall(libc::SYS_setgroups, groups.len(), groups.as_ptr()) }).map(drop)
+}
+
+/// XCR0: the components of the register state that the kernel has switched on.
+pub fn state_components() -> u64 {
+    match is_x86_feature_detected!("xsave") {
+        // SAFETY: the CPU has the instruction, and the kernel allows it.
+        true => unsafe { std::arch::x86_64::_xgetbv(0) },
+        false => 0,
+    }
+}
+
 /// The CPUs that a thread may run on: bit n of byte n / 8 for each.
 pub fn cpus(tid: u32) -> io::Result<Vec<u8>> {
     let mut set = vec![0u8; pmig_wire::thread::MAX_CPU_SET];

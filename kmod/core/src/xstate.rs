@@ -12,6 +12,10 @@ const IN_USE: usize = 512;
 /// The components behind the header. All of them are zeros in their initial state.
 const EXTENDED: Range<u32> = 2..63;
 
+/// PKRU, and its size. The kernel gives it a value in each thread, which means nothing without protection keys.
+const KEYS: u32 = 9;
+const KEYS_SIZE: usize = 8;
+
 /// Where a CPU has a component in the standard format, by its number; nowhere if it lacks it.
 pub type Layout = fn(u32) -> Range<usize>;
 
@@ -45,11 +49,21 @@ pub fn pack<'a>(area: &[u8], layout: Layout, room: &'a mut [u8]) -> Option<&'a m
     room.get_mut(..end)
 }
 
-/// Puts what is `packed` into an `area` in the standard format. None if the CPU lacks a component, or if the length is not theirs.
+/// Puts what is `packed` into an `area` in the standard format. None if the CPU lacks another component than PKRU, or if the length is not theirs.
 pub fn unpack(packed: &[u8], layout: Layout, area: &mut [u8]) -> Option<()> {
     let (first, mut rest) = packed.split_at_checked(XSTATE_MINIMUM)?;
     put(area, 0, first)?;
-    for number in components(in_use(first)?) {
+    let bits = in_use(first)?;
+    for number in components(bits) {
+        if number == KEYS && layout(KEYS).is_empty() {
+            put(
+                area,
+                IN_USE,
+                &(bits & !1u64.wrapping_shl(KEYS)).to_le_bytes(),
+            )?;
+            rest = rest.get(KEYS_SIZE..)?;
+            continue;
+        }
         let place = Some(layout(number)).filter(|place| !place.is_empty())?;
         let (bytes, behind) = rest.split_at_checked(place.end.saturating_sub(place.start))?;
         put(area, place.start, bytes)?;

@@ -43,7 +43,7 @@ pub enum Command {
     /// another socket than the owner, so that several streams work at the same time.
     SendPages = 8,
     /// Receives pages for the vessel `Pid` of `Session` from the connected socket `Socket` until the stream ends.
-    /// Reply: `Pages`, `Bytes`.
+    /// With `Pages` it fails when the session has got more than that by all of its streams. Reply: `Pages`, `Bytes`.
     ReceivePages = 9,
     /// Gives the frozen vessel `Pid` of `Session` what `Records` say: threads, registers, restarts, pending signals.
     Restore = 10,

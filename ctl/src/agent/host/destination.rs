@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Processes that are being rebuilt on this host.
 
+use super::allowed_tree;
 use super::failure;
 use super::found;
 use super::hold_back;
 use super::parked::HostParked;
-use super::peer_tree;
 use super::reports;
 use super::streams::Streams;
 use super::HostMachine;
@@ -13,6 +13,7 @@ use crate::agent::machine::Captured;
 use crate::agent::machine::Destination;
 use crate::agent::machine::Parked;
 use crate::agent::machine::Supply;
+use crate::agent::Allowance;
 use crate::capture::Leftovers;
 use crate::host::filters;
 use crate::host::view::ViewGuard;
@@ -43,6 +44,7 @@ use crate::supply::Lack;
 use crate::supply::Shelf;
 use crate::supply::Supplier;
 use crate::transport::Connection;
+use pmig_wire::PAGE_SIZE;
 use std::io;
 use std::os::fd::AsFd;
 use std::os::unix::net::UnixStream;
@@ -131,6 +133,7 @@ pub(super) struct HostDestination {
     pub(super) machine: HostMachine,
     pub(super) migration: MigrationId,
     pub(super) options: SpawnOptions,
+    pub(super) allowance: Allowance,
     /// What their pages come by. Dropped before the vessels, whose memory these may hold.
     pub(super) streams: Streams,
     pub(super) berth: Berth,
@@ -169,7 +172,7 @@ impl Destination for HostDestination {
     }
 
     fn build(&mut self, captured: &Captured) -> Result<(), Failure> {
-        let tree = peer_tree(&captured.records)?;
+        let tree = allowed_tree(&captured.records, &self.allowance, self.migration)?;
         tree.require_complete()
             .map_err(failure(FailureCode::ProtocolError))?;
         let failed = failure(FailureCode::RestoreFailed);
@@ -283,7 +286,7 @@ impl Destination for HostDestination {
         visits
             .recall(&host, &self.tree, &mut known, &mut stream)
             .map_err(lost)?;
-        let intake = Arc::new(Intake::new(known));
+        let intake = Arc::new(Intake::new(known, self.allowance.memory()));
         let shared = intake.clone();
         self.streams.begin(move |stream| {
             let received = shared.receive(&mut stream.connection);
@@ -320,6 +323,7 @@ impl Destination for HostDestination {
         let failed = failure(FailureCode::RestoreFailed);
         let failed_to_supply = crate::agent::system_error("userfaultfd");
         let mut totals = PageTotals::default();
+        let most = self.allowance.memory() / PAGE_SIZE;
         let mut stream = connection
             .try_clone()
             .map_err(crate::agent::system_error("the page connection"))?;
@@ -345,13 +349,13 @@ impl Destination for HostDestination {
             }
             if !lack.before.is_empty() {
                 let mut receive =
-                    |from: &UnixStream| kernel.receive_pages(session, pid, from.as_fd());
+                    |from: &UnixStream| kernel.receive_pages(session, pid, from.as_fd(), most);
                 let given = ahead.give(image.host_pid(), &lack.before, &mut receive);
                 given.map_err(&failed)??;
             }
             self.streams.begin(move |stream| {
                 let socket = stream.connection.socket();
-                Ok(stream.kernel.receive_pages(session, pid, socket)?)
+                Ok(stream.kernel.receive_pages(session, pid, socket, most)?)
             });
             // Others get their pages while the next ones are built.
             if !lack.is_empty() || self.berth.fleet.is_maker(place) {

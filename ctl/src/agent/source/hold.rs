@@ -76,8 +76,8 @@ impl SourceRun<'_> {
         wanted.map_or(usual, |wanted| usual.min(wanted))
     }
 
-    /// Freezes the processes and describes them.
-    pub(super) fn hold(&mut self, source: &mut dyn Source) -> Result<Held, Failure> {
+    /// Freezes the processes and describes them, for the host with these `facts`.
+    pub(super) fn hold(&mut self, source: &mut dyn Source, facts: &[u8]) -> Result<Held, Failure> {
         let mut attempt = 1;
         loop {
             let frozen_at = peer::realtime_ns();
@@ -85,7 +85,7 @@ impl SourceRun<'_> {
             let limit = limit.map(|downtime| Limit::new(self.cancel, downtime));
             let limit = limit.transpose()?;
             self.freeze(source)?;
-            match self.capture(source) {
+            match self.capture(source, facts) {
                 Ok(captured) => {
                     return Ok(Held {
                         captured,
@@ -111,13 +111,14 @@ impl SourceRun<'_> {
         })
     }
 
-    fn capture(&mut self, source: &mut dyn Source) -> Result<Captured, Failure> {
+    fn capture(&mut self, source: &mut dyn Source, facts: &[u8]) -> Result<Captured, Failure> {
         let (machine, least) = (&self.agent.machine, self.strategy.leaves_behind);
         let user = self.request.user.as_ref();
         self.phases.run(Phase::Capture, |_| {
             let captured = source.capture(least)?;
             // Things may have changed between the survey and the freeze.
             let mut obstacles = machine.admit(&captured.records)?;
+            obstacles.extend(machine.fit(facts, &captured.records)?);
             if let Some(user) = user {
                 obstacles.extend(user.judge(&captured.records)?);
             }

@@ -12,8 +12,11 @@ obstacles! {
         "{object} may do more than you may on the destination",
         "have the same UID and the same groups on both hosts, or let root move the process";
     USER_PLACE, Refusal, Destination, "O18", "user-place",
-        "{object} is missing on the destination, and you may not make it there",
-        "make it there before, or let root move the process";
+        "you may not open, make or replace {object} on the destination",
+        "compare its owner and mode on both hosts, or let root move the process";
+    USER_LIMITS, Note, Destination, "O18", "user-limits",
+        "the process gets no more than its user has on the destination: {object}",
+        "nothing to do unless it needs more: see limits.conf(5) and the user's slice there";
     OVER_LIMIT, Refusal, Destination, "O18", "over-limit",
         "the destination takes less from this host at once: {object}",
         "move less, or raise the limit in /etc/pmig/pmig.toml there";
@@ -37,14 +40,17 @@ obstacles! {
         "the two hosts have different page sizes: {object}",
         "use hosts of one architecture";
     CPU_FEATURES, Refusal, Both, "O15", "cpu-features",
-        "the destination's CPU lacks {object}",
+        "the destination's CPU lacks what the process may use: {object}",
         "move to a host with the same or a newer CPU";
     CPU_STATE, Refusal, Both, "O15", "cpu-state",
-        "the CPUs of the two hosts save different register state: {object}",
-        "move to a host with the same CPU state (XCR0)";
+        "the destination's CPU saves registers otherwise than the process counts on: {object}",
+        "try again if it is for a signal handler; else move to a host with the same CPU state (XCR0)";
+    CPU_OLDER, Note, Both, "O15", "cpu-older",
+        "the destination's CPU lacks {object}: only processes that have no code for that go there",
+        "nothing to do unless a process loads such code later";
     CPU_VENDOR, Note, Both, "O15", "cpu-vendor",
         "the CPUs of the two hosts differ: {object}",
-        "nothing to do: all features that programs can see are there";
+        "nothing to do: what counts is which features the process uses";
     CLOCK_SKEW, Note, Both, "T7", "clock-skew",
         "the clocks of the two hosts differ by {object}: the process sees CLOCK_REALTIME jump",
         "run a time service (chrony, systemd-timesyncd) on both";
@@ -97,7 +103,10 @@ obstacles! {
         "raise nr_hugepages there (sysctl vm.nr_hugepages, or /sys/kernel/mm/hugepages)";
     CAPABILITY_MISSING, Refusal, Destination, "T17", "capability-missing",
         "the destination's agent may not give the process {object}",
-        "run the agent there as root with all capabilities, outside containers";
+        "run the agent there as root with all capabilities, outside containers and without its sandbox";
+    AGENT_CONFINED, Note, Destination, "T17", "agent-confined",
+        "the process inherits the sandbox of the destination's agent: {object}",
+        "nothing to do unless it starts programs that gain rights, such as sudo";
     MAPPING_LIMIT, Refusal, Destination, "M1", "mapping-limit",
         "the process has more mappings than the destination allows: {object}",
         "raise vm.max_map_count there (sysctl)";

@@ -1,0 +1,236 @@
+// SPDX-License-Identifier: GPL-2.0
+//! What processes use of the CPU, and whether another one has that.
+//!
+//! A program asks once what the CPU can do, and what it has made of the answer cannot be seen. So it uses whatever it has instructions for,
+//! and everything if it makes code itself.
+
+use super::CpuFacts;
+use super::Found;
+use crate::image::Image;
+use crate::image::ThreadImage;
+use crate::image::Tree;
+use iced_x86::CpuidFeature;
+use iced_x86::Decoder;
+use iced_x86::DecoderOptions;
+use pmig_core::obstacle::destination::CPU_FEATURES;
+use pmig_core::obstacle::destination::CPU_STATE;
+use pmig_wire::mm::vma;
+use pmig_wire::mm::Vma;
+use pmig_wire::thread::NOTE_PRSTATUS;
+use std::collections::BTreeMap;
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::io;
+use std::io::Read;
+use std::io::Seek;
+use std::io::SeekFrom;
+use std::ops::Range;
+use std::sync::Mutex;
+use std::sync::PoisonError;
+
+/// Flags of `/proc/cpuinfo` that only make something faster, or whose instructions other CPUs pass over.
+const HARMLESS: [&str; 6] = ["erms", "fsrm", "hle", "mpx", "ibt", "user_shstk"];
+/// Those of protection keys. The C library has their instructions, but only for who has got a key from the kernel.
+const KEYS: [&str; 2] = ["pku", "ospke"];
+const C_LIBRARY: &str = "/libc.so.6";
+/// The components behind SSE that glibc saves when it binds a function (`STATE_SAVE_MASK`, sysdeps/x86/sysdep.h).
+const SAVED_BY_LOADER: u64 = 0b1110_1100 | 1 << 19;
+/// `FP_XSTATE_MAGIC1`, and where it is in the registers of a signal frame, which are aligned so (arch/x86/include/uapi/asm/sigcontext.h).
+const FRAME_MAGIC: [u8; 4] = *b"SXPF";
+const FRAME_MAGIC_AT: u64 = 464;
+const FRAME_ALIGNMENT: u64 = 64;
+/// How much of a stack is looked at, bytes.
+const STACK: u64 = 8 << 20;
+/// Of so many files it is remembered what their code needs.
+const REMEMBERED: usize = 4096;
+
+type Features = BTreeSet<CpuidFeature>;
+
+/// What keeps processes of this host, which has the CPU `here`, from going on with the CPU `there`.
+pub fn check(tree: &Tree, here: &CpuFacts, there: &CpuFacts) -> io::Result<Vec<Found>> {
+    let lost = here
+        .features
+        .difference(&there.features)
+        .map(String::as_str);
+    let mut lost: Vec<_> = lost.filter(|flag| !HARMLESS.contains(flag)).collect();
+    let lacks_keys = KEYS.iter().any(|flag| lost.contains(flag));
+    let mut overflows = outgrows(here, there);
+    let mut found = Vec::new();
+    for image in &tree.processes {
+        if lacks_keys && image.keys.is_some_and(|own| own.allocated.get() > 1) {
+            found.push(Found::new(&CPU_FEATURES, "protection keys"));
+        }
+        for code in image
+            .vmas
+            .iter()
+            .filter(|one| one.flags.get() & (vma::EXEC | vma::SPECIAL) == vma::EXEC)
+        {
+            if lost.is_empty() && !overflows {
+                break;
+            }
+            let (name, needed) = needs(tree, image, code)?;
+            let is_used = |flag: &&str| {
+                feature(flag).is_none_or(|one| needed.contains(&one))
+                    && !(KEYS.contains(flag) && name.ends_with(C_LIBRARY))
+            };
+            let used: Vec<_>;
+            (used, lost) = lost.into_iter().partition(is_used);
+            if !used.is_empty() {
+                found.push(Found::new(
+                    &CPU_FEATURES,
+                    format!("{} in {name}", used.join(", ")),
+                ));
+            }
+            if overflows && is_used(&"xsave") {
+                found.push(Found::new(&CPU_STATE, format!("{name} has room for fewer")));
+                overflows = false;
+            }
+        }
+        for one in image.threads.iter().filter(|_| !reads_frames(here, there)) {
+            if is_in_handler(image, one)? {
+                found.push(Found::new(
+                    &CPU_STATE,
+                    format!("thread {} seems to be in a signal handler", one.tid()),
+                ));
+            }
+        }
+    }
+    Ok(found)
+}
+
+/// Whether XSAVE writes more there than who has asked here has made room for. XSAVEC leaves out what is not in use.
+fn outgrows(here: &CpuFacts, there: &CpuFacts) -> bool {
+    here.xcr0 != 0
+        && !here.features.contains("xsavec")
+        && there.xcr0 & !here.xcr0 & SAVED_BY_LOADER != 0
+}
+
+/// Whether the kernel there takes all registers back from a signal frame of here (`check_xstate_in_sigframe()`,
+/// arch/x86/kernel/fpu/signal.c). If not, it clears them without a word.
+fn reads_frames(here: &CpuFacts, there: &CpuFacts) -> bool {
+    (here.xcr0, here.xstate_size) == (there.xcr0, there.xstate_size)
+        || here
+            .offsets
+            .iter()
+            .all(|(number, offset)| there.offsets.get(number) == Some(offset))
+}
+
+/// Whether a thread has a signal frame on its stack, or what is left of one. That is only known while it is frozen.
+fn is_in_handler(image: &Image, one: &ThreadImage) -> io::Result<bool> {
+    let stack = || {
+        let general = one
+            .registers
+            .iter()
+            .find(|set| set.registers.note == NOTE_PRSTATUS)?;
+        let pointer = general
+            .bytes
+            .get(std::mem::offset_of!(libc::user_regs_struct, rsp)..)?;
+        let pointer = u64::from_le_bytes(*pointer.first_chunk()?);
+        let end = image.mapping_at(pointer)?.end.get().min(pointer + STACK);
+        Some(pointer.next_multiple_of(FRAME_ALIGNMENT) + FRAME_MAGIC_AT..end)
+    };
+    let bytes = stack().map_or(Ok(Vec::new()), |range| read(image, range))?;
+    Ok(bytes
+        .chunks(FRAME_ALIGNMENT as usize)
+        .any(|line| line.starts_with(&FRAME_MAGIC)))
+}
+
+/// Memory of a process, as far as it is there: it may be running.
+fn read(image: &Image, range: Range<u64>) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    let read = File::open(format!("/proc/{}/mem", image.host_tid())).and_then(|mut memory| {
+        memory.seek(SeekFrom::Start(range.start))?;
+        memory
+            .take(range.end.saturating_sub(range.start))
+            .read_to_end(&mut bytes)
+    });
+    match read {
+        Err(error)
+            if !matches!(
+                error.raw_os_error(),
+                Some(libc::EIO | libc::ENOENT | libc::ESRCH)
+            ) =>
+        {
+            Err(error)
+        }
+        _ => Ok(bytes),
+    }
+}
+
+/// The name of a mapping of code, and what its instructions need.
+fn needs(tree: &Tree, image: &Image, code: &Vma) -> io::Result<(String, Features)> {
+    // So that nothing is read again while the processes are frozen.
+    static KNOWN: Mutex<BTreeMap<[u64; 6], Features>> = Mutex::new(BTreeMap::new());
+    let is_fixed = code.flags.get() & (vma::WRITE | vma::SHARED) == 0;
+    let Some(of) = tree.file(code.file.get()).filter(|_| is_fixed) else {
+        return Ok((
+            "code that it makes itself".to_owned(),
+            CpuidFeature::values().collect(),
+        ));
+    };
+    let (file, length) = (&of.file, code.end.get() - code.start.get());
+    let key = [
+        file.device.get(),
+        file.inode.get(),
+        file.mtime_seconds.get() as u64,
+        file.mtime_nanoseconds.get().into(),
+        code.offset.get(),
+        length,
+    ];
+    let known = || KNOWN.lock().unwrap_or_else(PoisonError::into_inner);
+    if let Some(needed) = known().get(&key) {
+        return Ok((of.display(), needed.clone()));
+    }
+    let bytes = read(image, Image::range(code))?;
+    let needed = features_of(&bytes);
+    let mut known = known();
+    if known.len() >= REMEMBERED {
+        known.clear();
+    }
+    if bytes.len() as u64 == length {
+        known.insert(key, needed.clone());
+    }
+    Ok((of.display(), needed))
+}
+
+fn features_of(code: &[u8]) -> Features {
+    let mut all = Features::new();
+    for instruction in Decoder::new(64, code, DecoderOptions::NONE) {
+        all.extend(instruction.cpuid_features());
+    }
+    all
+}
+
+/// What the decoder calls a flag of `/proc/cpuinfo`. One that it does not know counts as used.
+fn feature(flag: &str) -> Option<CpuidFeature> {
+    let name = match flag {
+        "pni" => "sse3",
+        "ospke" => "pku",
+        "abm" => "lzcnt",
+        "sha_ni" => "sha",
+        "cx16" => "cmpxchg16b",
+        "mwaitx" => "monitorx",
+        "3dnowprefetch" => "prefetchw",
+        same => same,
+    };
+    let plain = |name: &str| name.replace('_', "").to_lowercase();
+    CpuidFeature::values().find(|one| plain(&format!("{one:?}")) == plain(name))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn instructions_are_known_by_the_flags_of_the_kernel() {
+        // sha256msg1, vpaddb with ymm, pmulld
+        let needed = features_of(b"\x0f\x38\xcc\xc1\xc5\xfd\xfc\xc1\x66\x0f\x38\x40\xc1");
+        assert_eq!(
+            needed,
+            ["sha_ni", "avx2", "sse4_1"]
+                .map(|flag| feature(flag).expect(flag))
+                .into()
+        );
+        assert_eq!(feature("of_tomorrow"), None);
+    }
+}

@@ -1,0 +1,108 @@
+// SPDX-License-Identifier: GPL-2.0
+//! A user of this host for whom processes come from another one. They get no more than he has here.
+
+use super::privileges;
+use super::reach;
+use super::service;
+use super::tool;
+use super::user::User;
+use super::Found;
+use crate::image::GroupPlace;
+use crate::image::Tree;
+use crate::proto::MigrationId;
+use pmig_core::obstacle::destination;
+use pmig_wire::process::LIMIT_COUNT;
+use std::io;
+
+/// Where a line of `/proc/PID/limits` has its values (`proc_pid_limits()`, fs/proc/base.c).
+const VALUES: usize = 26;
+
+/// Such a user.
+#[derive(Clone, Debug)]
+pub struct Guest {
+    user: User,
+    /// The names and values of his hard limits, in the kernel's order.
+    limits: [(String, u64); LIMIT_COUNT],
+}
+
+impl Guest {
+    /// Asks PAM which limits the user gets.
+    pub fn new(user: User) -> io::Result<Self> {
+        let text = tool::run(&[
+            "runuser",
+            "-u",
+            &user.name,
+            "--",
+            "cat",
+            "/proc/self/limits",
+        ])?;
+        let hard = |line: &str| {
+            let (name, values) = line.split_at_checked(VALUES)?;
+            let value = match values.split_ascii_whitespace().nth(1)? {
+                "unlimited" => u64::MAX,
+                number => number.parse().ok()?,
+            };
+            Some((name.trim().to_lowercase(), value))
+        };
+        let limits: Vec<_> = text.lines().filter_map(hard).collect();
+        let limits = limits.try_into().map_err(|_| io::ErrorKind::InvalidData)?;
+        Ok(Self { user, limits })
+    }
+
+    /// What stands against these processes as his, and what [`Guest::confine`] would take from them.
+    pub fn judge(&self, tree: &Tree) -> io::Result<Vec<Found>> {
+        let rights = privileges::beyond(&self.user, tree).into_iter();
+        let mut found: Vec<_> = rights
+            .map(|object| Found::new(&destination::USER_RIGHTS, object))
+            .collect();
+        let paths = reach::beyond(&self.user, tree)?.into_iter();
+        found.extend(paths.map(|path| Found::new(&destination::USER_PLACE, path)));
+        for (place, (name, most)) in self.limits.iter().enumerate() {
+            if tree
+                .processes
+                .iter()
+                .any(|image| image.limits.limits[place].maximum.get() > *most)
+            {
+                found.push(Found::new(
+                    &destination::USER_LIMITS,
+                    format!("{name} {most}"),
+                ));
+            }
+        }
+        if !tree.groups.is_empty() {
+            found.push(Found::new(
+                &destination::USER_LIMITS,
+                "its control groups stay behind",
+            ));
+        }
+        Ok(found)
+    }
+
+    /// Gives them his limits, and a place in his slice.
+    pub fn confine(&self, tree: &mut Tree, migration: MigrationId) {
+        for image in &mut tree.processes {
+            for (own, (_, most)) in image.limits.limits.iter_mut().zip(&self.limits) {
+                own.current.set(own.current.get().min(*most));
+                own.maximum.set(own.maximum.get().min(*most));
+            }
+        }
+        // Without these root opens nothing for him that he cannot, whatever has changed since they were judged.
+        tree.access.clear();
+        for way in tree.ways.iter_mut().map(|one| &mut one.directory) {
+            if let (false, Some(group)) = (self.user.is(way.uid, way.gid), self.user.groups.first())
+            {
+                (way.uid, way.gid) = (self.user.uid.into(), (*group).into());
+            }
+        }
+        tree.groups.clear();
+        tree.group_place = service::is_managed().then(|| GroupPlace {
+            // Only a part of the name, which is a secret.
+            path: format!(
+                "user.slice/user-{}.slice/run-pmig-{:.8}.scope",
+                self.user.uid,
+                migration.to_string()
+            ),
+            is_scope: true,
+        });
+    }
+}

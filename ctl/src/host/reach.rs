@@ -1,0 +1,206 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Which files of this host a user could open, make and replace himself. The kernel is asked, by a thread that is that user for file
+//! systems: so access lists count, and all directories on the way.
+
+use super::user::User;
+use super::view;
+use crate::image::OpenFile;
+use crate::image::Tree;
+use crate::sys::process;
+use nix::errno::Errno;
+use nix::fcntl::AtFlags;
+use nix::fcntl::AT_FDCWD;
+use nix::unistd;
+use nix::unistd::AccessFlags;
+use pmig_wire::file::open;
+use pmig_wire::file::FileKind;
+use std::collections::BTreeSet;
+use std::ffi::OsStr;
+use std::fs;
+use std::io;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+/// The paths that root would open, make, replace or remove for these processes, and `user` could not.
+pub(super) fn beyond(user: &User, tree: &Tree) -> io::Result<BTreeSet<String>> {
+    view::aside(|| {
+        process::set_thread_groups(&user.groups)?;
+        let group = user.groups.first().ok_or(io::ErrorKind::InvalidData)?;
+        unistd::setfsgid((*group).into());
+        unistd::setfsuid(user.uid.into());
+        // It only ever says who the thread was before.
+        if unistd::setfsuid(user.uid.into()).as_raw() != user.uid {
+            return Err(io::ErrorKind::PermissionDenied.into());
+        }
+        let opened = tree
+            .files
+            .iter()
+            .filter(|of| !may_have(user, tree, of))
+            .map(|of| &of.path);
+        let watched = tree
+            .watches
+            .iter()
+            .map(|one| &one.path)
+            .filter(|path| !may(path_of(path), AccessFlags::R_OK));
+        let offered = tree.offered().into_iter().map(|one| &one.first.path);
+        let sockets = tree
+            .unix_sockets
+            .iter()
+            .filter(|end| end.file.is_some())
+            .map(|end| &end.name);
+        let left = tree.remnants.iter().map(|one| &one.path);
+        let left = left.filter(|path| !matches!(path_of(path).try_exists(), Ok(false)));
+        let placed = offered
+            .chain(sockets)
+            .chain(left)
+            .filter(|path| !may_place(user, path_of(path)));
+        Ok(opened
+            .chain(watched)
+            .chain(placed)
+            .map(|path| path_of(path).display().to_string())
+            .collect())
+    })
+}
+
+fn path_of(bytes: &[u8]) -> &Path {
+    Path::new(OsStr::from_bytes(bytes))
+}
+
+/// What is missing has an obstacle of its own.
+fn may(path: &Path, what: AccessFlags) -> bool {
+    matches!(
+        unistd::faccessat(AT_FDCWD, path, what, AtFlags::AT_EACCESS),
+        Ok(()) | Err(Errno::ENOENT)
+    )
+}
+
+fn may_have(user: &User, tree: &Tree, of: &OpenFile) -> bool {
+    let path = path_of(&of.path);
+    let mut how = AccessFlags::empty();
+    how.set(AccessFlags::W_OK, of.is_writable());
+    how.set(
+        AccessFlags::R_OK,
+        of.has(open::READ) || !of.is_writable() && !of.has(open::PATH),
+    );
+    match of.kind() {
+        _ if tree.kernel_file(of.id()).is_some() => {
+            !of.is_writable() && is_public(tree, &of.display())
+        }
+        _ if of.is_deleted() => may_make(path),
+        FileKind::Fifo => may_place(user, path),
+        FileKind::Regular | FileKind::Directory | FileKind::MemoryDevice | FileKind::Path => {
+            may(path, how)
+        }
+        _ => true,
+    }
+}
+
+/// Whether a file of the kernel tells him nothing new if root opens it: some look at who has.
+fn is_public(tree: &Tree, path: &str) -> bool {
+    let is_own = |pid: &str| pid.parse().is_ok_and(|pid| tree.place_of(pid).is_some());
+    match path.split('/').collect::<Vec<_>>()[..] {
+        [.., "kallsyms" | "modules" | "iomem" | "ioports" | "pagemap" | "stack" | "config"] => {
+            false
+        }
+        ["", "proc", pid, _] | ["", "proc", pid, "task", _, _] if is_own(pid) => true,
+        ["", "proc" | "sys", first, ..] if first.parse::<u32>().is_err() => {
+            fs::canonicalize(path).is_ok_and(|real| real.as_os_str() == path)
+                && may(Path::new(path), AccessFlags::R_OK)
+        }
+        _ => false,
+    }
+}
+
+/// Whether he may make something in the last directory on the way that is there.
+fn may_make(path: &Path) -> bool {
+    let last = path
+        .ancestors()
+        .skip(1)
+        .find(|one| !matches!(one.try_exists(), Ok(false)));
+    last.is_some_and(|last| may(last, AccessFlags::W_OK | AccessFlags::X_OK))
+}
+
+/// The same, and what is there is his.
+fn may_place(user: &User, path: &Path) -> bool {
+    may_make(path)
+        && fs::symlink_metadata(path)
+            .ok()
+            .is_none_or(|found| found.uid() == user.uid)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::host::privileges::tests::alice;
+    use crate::image::Image;
+    use pmig_wire::contents::CONTENTS_OFFERED;
+    use pmig_wire::file::File;
+    use std::os::unix::fs::chown;
+    use std::os::unix::fs::PermissionsExt;
+    use zerocopy::FromZeros;
+
+    #[test]
+    fn she_gets_only_at_what_she_could_herself() {
+        let top = tempfile::tempdir_in("/tmp").expect("a directory");
+        let at = |name: &str| top.path().join(name);
+        fs::create_dir(at("closed")).expect("made");
+        for (name, uid, mode) in [
+            ("", 0, 0o1777),
+            ("closed", 0, 0o700),
+            ("closed/hers", 1500, 0o666),
+            ("public", 0, 0o644),
+            ("secret", 0, 0o600),
+            ("hers", 1500, 0o600),
+        ] {
+            if !at(name).exists() {
+                fs::write(at(name), "").expect("made");
+            }
+            chown(at(name), Some(uid), None).expect("root runs this");
+            fs::set_permissions(at(name), PermissionsExt::from_mode(mode)).expect("set");
+        }
+        for (name, flags, comes, is_allowed) in [
+            ("public", open::READ, false, true),
+            ("public", open::WRITE, false, false),
+            ("public", open::READ, true, false),
+            ("secret", 0, false, false),
+            ("closed/hers", open::READ, false, false),
+            ("closed/new", open::READ, true, false),
+            ("hers", open::WRITE, true, true),
+            ("new/new", open::WRITE, true, true),
+        ] {
+            let mut tree = Tree::default();
+            let file = File {
+                kind: (FileKind::Regular as u16).into(),
+                flags: flags.into(),
+                ..File::new_zeroed()
+            };
+            tree.files.push(OpenFile {
+                file,
+                path: at(name).as_os_str().as_bytes().to_vec(),
+            });
+            if comes {
+                tree.contents.push(FromZeros::new_zeroed());
+                tree.contents[0].flags.set(CONTENTS_OFFERED);
+            }
+            let found = beyond(&alice(), &tree).expect("asked");
+            assert_eq!(found.is_empty(), is_allowed, "{name} {flags} {comes}");
+        }
+    }
+
+    #[test]
+    fn no_way_leads_to_other_processes() {
+        let tree = Tree::from(Image::empty(5));
+        assert!(is_public(&tree, "/proc/5/stat") && is_public(&tree, "/proc/meminfo"));
+        for path in [
+            "/proc/1/maps",
+            "/proc/5/../1/maps",
+            "/proc//1/maps",
+            "/proc/self/maps",
+            "/tmp/link",
+            "/proc/kallsyms",
+        ] {
+            assert!(!is_public(&tree, path), "{path}");
+        }
+    }
+}
