@@ -92,7 +92,7 @@ kernel_image() {
 # kernel_tree ROOT RELEASE VERSION SERIES DEST makes DEST a tree that modules for RELEASE can be built against.
 kernel_tree() {
 	# shellcheck disable=SC2016 # the inner shell expands
-	PMIG_PASS="" chroot_run "$1" --bind "$5:/pmig/kernel" -- sh -euc '
+	PMIG_PASS="" chroot_run "$1" --bind "$5:/pmig/kernel" --bind-ro "$PMIG_REPO:/pmig/repo" -- sh -euc '
 		release=$1 version=$2 series=$3
 		work=$(mktemp -d) && cd "$work"
 		echo "    downloading the source of $release ($version)" >&2
@@ -101,28 +101,9 @@ kernel_tree() {
 		dpkg-deb --fsys-tarfile linux-source-*.deb | tar -x -C source --wildcards "./usr/src/linux-source-$series.tar.*"
 		dpkg-deb -x linux-headers-*.deb headers
 		rm ./*.deb
-		echo "    unpacking it" >&2
-		tar -x -C /pmig/kernel --strip-components=1 -f source/usr/src/linux-source-"$series".tar.*
-		rm -rf source
-
-		stock=headers/usr/src/linux-headers-$release
-		cd /pmig/kernel
-		cp "$work/$stock/.config" .config.stock
-		cp .config.stock .config
-		local=${release#"$(make -s kernelversion)"}
-		[ "$local" != "$release" ] || { echo "error: the source is not that of $release" >&2; exit 1; }
-		set -- ARCH=x86_64 CC=x86_64-linux-gnu-gcc-14 HOSTCC=gcc-14 LOCALVERSION="$local"
-		printf "%s\n" "$local" > .pmig-localversion
-		echo "    configuring and preparing it" >&2
-		make -s "$@" olddefconfig >&2
-		diff .config.stock .config >.config.diff || true
-		grep -qx "CONFIG_RUST=y" .config || { echo "error: this toolchain cannot build Rust for $release:" >&2; make "$@" rustavailable >&2; exit 1; }
-		make -s -j"$(nproc)" "$@" prepare modules_prepare >&2
-		got=$(make -s "$@" kernelrelease)
-		[ "$got" = "$release" ] || { echo "error: the tree calls itself $got, the image $release" >&2; exit 1; }
-		cp "$work/$stock/Module.symvers" .
-		# A stub that holds the BTF of the image: pahole deduplicates the BTF of modules against it.
-		if [ -f "$work/$stock/vmlinux" ]; then cp "$work/$stock/vmlinux" .; fi
+		echo "    unpacking, configuring and preparing it" >&2
+		/pmig/repo/packaging/dkms/prepare-kernel "$release" "$work/headers/usr/src/linux-headers-$release" \
+			source/usr/src/linux-source-"$series".tar.* /pmig/kernel >&2
 		rm -rf "$work"
 	' kernel_tree "$2" "$3" "$4"
 }
