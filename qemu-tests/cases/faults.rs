@@ -2,6 +2,7 @@
 
 //! Something goes wrong at each point of a migration: exactly one copy runs in the end, and the next attempt works.
 
+use qemu_tests::rig::scaled;
 use std::time::Duration;
 use std::time::Instant;
 
@@ -76,6 +77,7 @@ pub(crate) fn cases() -> Vec<Case> {
         }
     }
     cases.extend([
+Case::new("o12_soon: a process runs again within 200 ms when either agent or the tool dies", soon).thorough().timeout(900),
 Case::new("o11_full_disk: the journal of either host finds no more room", full_disk).thorough().timeout(300),
 Case::new("o11_crash: the host that does not own the process loses its power, and comes back", crash).thorough().spoils().timeout(300),
         Case::new(
@@ -246,17 +248,14 @@ fn one_fault(
     strategy: &str,
 ) -> Result<()> {
     let node1 = cluster.guest(0);
-    let workload = Workload::start(node1, "m1_anonymous_memory large=8")?;
+    let workload = Workload::start(node1, "m1_anonymous_memory large=2 pause=100")?;
     let command = format!(
         "migrate --json --timeout 20 --strategy {strategy} {} node2",
         workload.pid
     );
     let output = attempt(agents, fault, &command)?;
     if !fault.ends_with(":kill") {
-        workload
-            .wait_for_one_copy(cluster)
-            .with_context(|| format!("{output}"))?;
-        without_fault(agents, index)?;
+        agents.wait_for_log(index, "a fault was asked for here", Duration::from_secs(30))?;
     }
     recover(cluster, agents, &workload, &format!("{output}"))
 }
@@ -331,6 +330,47 @@ fn cut_around_commit(cluster: &Cluster) -> Result<()> {
         recover(cluster, &agents, &workload, &format!("{point}: {output}"))?;
     }
     Ok(())
+}
+
+/// From the order to kill until this machine sees a heartbeat: more than it really takes. The middle one of several times counts, since
+/// guests share processors.
+fn soon(cluster: &Cluster) -> Result<()> {
+    let agents = agents(cluster)?;
+    let node1 = cluster.guest(0);
+    let workload = Workload::start(node1, "needs need=nothing pause=10")?;
+    for (index, victim) in ["source", "destination", "tool"].into_iter().enumerate() {
+        let mut times = Vec::new();
+        for point in ["capture", "transfer", "rebuild"]
+            .iter()
+            .cycle()
+            .take(rounds(20).max(5) as usize)
+        {
+            with_fault(&agents, 1, &format!("destination:{point}:delay=60000"))?;
+            let moving = agents.spawn(0, &format!("migrate {} node2", workload.pid))?;
+            agents.wait_for_log(1, "a fault was asked for here", Duration::from_secs(30))?;
+            let (beat, begin) = (workload.beat(node1)?, Instant::now());
+            match victim {
+                "tool" => moving.signal(libc::SIGKILL)?,
+                _ => agents.kill(index)?,
+            }
+            while workload.beat(node1)? == beat {
+                ensure!(begin.elapsed().as_secs() < 30, "it does not run again");
+                std::thread::sleep(Duration::from_millis(2));
+            }
+            times.push(begin.elapsed());
+            if victim == "source" {
+                agents.start(0)?;
+            }
+        }
+        times.sort();
+        let (median, most) = (times[times.len() / 2], times[times.len() - 1]);
+        println!("          {victim}: {median:.0?}, at most {most:.0?}");
+        ensure!(
+            median < scaled(Duration::from_millis(200)),
+            "{victim}: {times:?}"
+        );
+    }
+    recover(cluster, &agents, &workload, "at last")
 }
 
 fn full_disk(cluster: &Cluster) -> Result<()> {

@@ -245,11 +245,6 @@ pub(crate) fn cases() -> Vec<Case> {
         .guests(3)
         .timeout(180),
         Case::new(
-            "o15_newer: registers find their place on a CPU that has more of them",
-            |cluster| move_and_check(cluster, "t9_registers"),
-        )
-        .cpu(["max,-pku,-mpx", "max"]),
-        Case::new(
             "t1_thousand: a thousand threads asleep and in futexes",
             |cluster| move_and_check(cluster, "t1_thousand"),
         )

@@ -36,7 +36,7 @@ pub(crate) struct Workload {
     pub(crate) log: String,
     name: String,
     /// How many processes it consists of.
-    count: usize,
+    pub(crate) count: usize,
 }
 
 impl Workload {
@@ -306,6 +306,22 @@ pub(crate) fn migrate(
         ))
         .with_context(|| format!("{there} is not its PID there"))?;
     Ok(report)
+}
+
+/// Fails unless `pmigctl migrate` with these arguments fails in a guest, and says all of these texts.
+pub(crate) fn is_refused(
+    agents: &Agents<'_>,
+    from: usize,
+    arguments: &str,
+    texts: &[&str],
+) -> Result<()> {
+    let told = agents.pmigctl(from, &format!("migrate --json {arguments}"))?;
+    let is_named = texts.iter().all(|text| told.text().contains(text));
+    ensure!(
+        !told.success() && is_named,
+        "{arguments} is not refused with {texts:?}: {told}"
+    );
+    Ok(())
 }
 
 /// Starts a program in the first guest, moves it to the second, lets it work on, check itself and end.

@@ -124,13 +124,14 @@ class Clients:
         self.done[threading.get_ident()] = self.done.get(threading.get_ident(), 0) + 1
 
     def turns(self):
-        """Counts until the program is to finish. In each turn the thread waits for an answer."""
+        """Counts until the program is to finish. In each turn the thread waits for an answer, and then for rest=<milliseconds>."""
         number = 0
         while not self.stop.is_set():
             begin = time.monotonic()
             number += 1
             yield number
             self.note(begin)
+            time.sleep(self.check.number("rest", 0) / 1000)
 
     def _run(self, work, *arguments):
         try:

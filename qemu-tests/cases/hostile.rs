@@ -1,0 +1,150 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Root of another host gets no more here than the policy, and the sandbox of the agent, let him.
+
+use crate::cases::config::configure;
+use crate::cases::drain::install;
+use crate::cases::workload::agents;
+use crate::cases::workload::is_refused;
+use crate::cases::workload::migrate;
+use crate::cases::workload::Workload;
+use crate::cases::workload::PROGRAMS;
+use anyhow::ensure;
+use anyhow::Result;
+use qemu_tests::Case;
+use qemu_tests::Cluster;
+use qemu_tests::Guest;
+use std::time::Duration;
+
+const ONLY_NOBODY: &str = "[peers.'*']\nusers = ['nobody']";
+
+pub(crate) fn cases() -> Vec<Case> {
+    vec![
+        Case::new("o18_hostile: who may only send processes of a user gets at nothing of root's", rights).timeout(180),
+        Case::new("o18_liar: memory that was not announced is not taken in", liar).timeout(120),
+        Case::new("o18_sandbox: an agent in its sandbox takes in a user's process, into his slice, and none of root's", sandbox)
+            .systemd().spoils().thorough().timeout(300),
+    ]
+}
+
+/// Starts a process of the user nobody, to which root leaves what a script has `prepared`.
+fn of_nobody(guest: &Guest, prepared: &str) -> Result<Workload> {
+    let script = format!(
+        "sh -ec 'chmod 1777 /shared; chmod 666 LOG; echo 0 >/proc/self/oom_score_adj; {prepared}
+        exec setpriv --reuid nobody --regid nogroup --clear-groups {PROGRAMS}/python_pure.py LOG pause=300 foreground=1'"
+    );
+    Workload::launch(guest, "python_pure", &script)
+}
+
+fn rights(cluster: &Cluster) -> Result<()> {
+    let agents = agents(cluster)?;
+    let (node1, node2) = (cluster.guest(0), cluster.guest(1));
+    configure(node2, ONLY_NOBODY)?;
+    node2.run_ok("echo precious >/tmp/taken")?;
+    let attempts: [(&str, &str, &[&str]); 3] = [
+        (
+            "exec 5</etc/shadow 6>>/proc/sys/kernel/core_pattern; renice -n -1 $$",
+            "",
+            &[
+                "replace /etc/shadow",
+                "replace /proc/sys/kernel/core_pattern",
+                "the priority of",
+            ],
+        ),
+        (
+            "install -o nobody -g nogroup /bin/true /tmp/taken; exec 5</tmp/taken",
+            "--copy-files=replace",
+            &["replace /tmp/taken"],
+        ),
+        (
+            "install -m 4755 /bin/true /tmp/tool; exec 5</tmp/tool; rm /tmp/tool",
+            "",
+            &["/tmp/tool may do more"],
+        ),
+    ];
+    for (prepared, options, texts) in attempts {
+        let greedy = of_nobody(node1, prepared)?;
+        is_refused(
+            &agents,
+            0,
+            &format!("{options} {} node2", greedy.pid),
+            texts,
+        )?;
+        greedy.finish(node1)?;
+    }
+    node2.run_ok("grep precious /tmp/taken")?;
+
+    let modest = of_nobody(
+        node1,
+        "ulimit -l unlimited; exec 5</etc/passwd 6</proc/meminfo",
+    )?;
+    let pid = modest.pid;
+    is_refused(
+        &agents,
+        0,
+        &format!("--store /shared {pid} node2"),
+        &["forbidden"],
+    )?;
+    let report = migrate(cluster, &agents, &modest, 0, 1)?;
+    ensure!(report.contains("max locked memory"), "{report}");
+    node2.run_ok(&format!(
+        "grep locked /proc/{pid}/limits | grep -v unlimited"
+    ))?;
+    modest.finish(node2).map(drop)
+}
+
+fn liar(cluster: &Cluster) -> Result<()> {
+    let agents = agents(cluster)?;
+    let (node1, node2) = (cluster.guest(0), cluster.guest(1));
+    let mut liar = node1.spawn(&format!("exec python3 {PROGRAMS}/liar.py"))?;
+    liar.wait_for_line("ready", Duration::from_secs(30))?;
+    let workload = Workload::start(node1, "bench_victim size=6 pulse=0 pause=100")?;
+    let by = |strategy: &str| {
+        format!(
+            "--strategy {strategy} --streams 2 {} 127.0.0.1:7790",
+            workload.pid
+        )
+    };
+    // Each stream alone would be within it.
+    configure(node2, "[peers.'*']\nmax-memory = '5 MiB'")?;
+    for (strategy, text) in [
+        ("stop-and-copy", "more memory comes than is allowed"),
+        ("pre-copy", "over-limit"),
+        ("post-copy", "over-limit"),
+    ] {
+        is_refused(&agents, 0, &by(strategy), &[text])?;
+        workload.ensure_only_in(cluster, 0)?;
+    }
+    configure(node2, "[peers.'*']\nmax-memory = '9 MiB'")?;
+    let told = agents.pmigctl(0, &format!("migrate {}", by("stop-and-copy")))?;
+    ensure!(told.success(), "{told}");
+    workload.finish(node2).map(drop)
+}
+
+fn sandbox(cluster: &Cluster) -> Result<()> {
+    let (node1, node2) = (cluster.guest(0), cluster.guest(1));
+    for guest in [node1, node2] {
+        install(guest, "PMIG_AGENT_OPTIONS=--insecure\n")?;
+    }
+    node2.run_ok_within(60, "systemctl edit --stdin --drop-in sandbox pmig-agent </usr/share/pmig/sandbox.conf && systemctl restart pmig-agent")?;
+    let of_root = Workload::start(node1, "t1_threads")?;
+    let told = node1.run(&format!("pmigctl migrate {} node2", of_root.pid))?;
+    ensure!(
+        !told.success() && told.to_string().contains("capability-missing"),
+        "{told}"
+    );
+    of_root.finish(node1)?;
+
+    configure(node2, ONLY_NOBODY)?;
+    let workload = of_nobody(node1, "")?;
+    let pid = workload.pid;
+    let told = node1.run_ok(&format!(
+        "pmigctl migrate --json --strategy post-copy {pid} node2"
+    ))?;
+    ensure!(told.contains("agent-confined"), "{told}");
+    node2.run_ok(&format!(
+        "grep 'NoNewPrivs:.1' /proc/{pid}/status && grep /user-65534.slice/ /proc/{pid}/cgroup"
+    ))?;
+    workload.wait_for_beat(node2)?;
+    node2.run_ok(&format!("pmigctl migrate --strategy pre-copy {pid} node1"))?;
+    workload.finish(node1).map(drop)
+}
