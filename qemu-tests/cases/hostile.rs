@@ -73,10 +73,7 @@ fn rights(cluster: &Cluster) -> Result<()> {
     }
     node2.run_ok("grep precious /tmp/taken")?;
 
-    let modest = of_nobody(
-        node1,
-        "ulimit -l unlimited; exec 5</etc/passwd 6</proc/meminfo",
-    )?;
+    let modest = of_nobody(node1, "ulimit -l unlimited; exec 5</etc/passwd")?;
     let pid = modest.pid;
     is_refused(
         &agents,

@@ -19,9 +19,9 @@ const WORK: [(&str, usize); 7] = [
     ("m1_anonymous_memory large=1", 3),
     ("m2_private_file", 3),
     ("f1_files", 3),
-    ("f4_pipes", 4),
-    ("t4_signals", 4),
-    ("python_pure.py", 3),
+    ("f3_deleted", 4),
+    ("m3_shared_file", 4),
+    ("f1_devices", 3),
 ];
 
 /// Services of systemd: the name of the unit and of the program, its arguments, and its clients.
@@ -81,7 +81,7 @@ fn set_up(cluster: &Cluster, index: usize) -> Result<()> {
     }
     guest.run_ok(&format!(
         "cd /etc/systemd/system && mkdir pmig-drain.service.d &&
-        printf '[Service]\\nStandardOutput=truncate:{REPORT}\\nStandardError=journal\\n' >pmig-drain.service.d/report.conf"
+        printf '[Service]\\nStandardOutput=append:{REPORT}\\nStandardError=journal\\n' >pmig-drain.service.d/report.conf"
     ))?;
     install(guest, &format!("PMIG_AGENT_OPTIONS='--insecure --peer-timeout 20'\nPMIG_DRAIN_TO=node2,node3\nPMIG_DRAIN_OPTIONS='{OPTIONS}'\n"))
 }
@@ -95,7 +95,7 @@ fn drain(cluster: &Cluster, reboots: bool) -> Result<()> {
     })?;
     let start = |command: &str| {
         let (program, arguments) = command.split_once(' ').unwrap_or((command, ""));
-        Workload::launch(node1, program, &format!("systemd-run --quiet --scope {PROGRAMS}/{program} LOG {arguments} pause=4000 foreground=1"))
+        Workload::launch(node1, program, &format!("systemd-run --quiet --scope {PROGRAMS}/{program} LOG {arguments} pause=5000 foreground=1"))
     };
     let work = WORK
         .iter()
@@ -114,7 +114,7 @@ fn drain(cluster: &Cluster, reboots: bool) -> Result<()> {
         clients.push((
             name,
             pid,
-            Workload::start(outside, &format!("{program} host={address} rest=500"))?,
+            Workload::start(outside, &format!("{program} host={address} rest=2000"))?,
         ));
     }
     let count = work.iter().map(|one| one.count).sum::<usize>() + SERVICES.len();
@@ -124,7 +124,10 @@ fn drain(cluster: &Cluster, reboots: bool) -> Result<()> {
         let boots = node1.boots()?;
         node1.pass_log()?;
         node1.run_ok("systemctl --no-block reboot")?;
-        outside.wait_until(600, &format!("grep -q moved {REPORT}"))?;
+        outside.run_ok_within(
+            600,
+            &format!("until grep -q moved {REPORT}; do sleep 3; done"),
+        )?;
         node1.wait_for_boots(boots + 1)?;
     } else {
         node1.run_ok_within(
@@ -134,7 +137,9 @@ fn drain(cluster: &Cluster, reboots: bool) -> Result<()> {
         stays.finish(node1)?;
     }
 
-    let report: Value = serde_json::from_slice(&outside.get(REPORT)?)?;
+    // When the unit starts, it says something there too.
+    let report: Value =
+        serde_json::from_str(&outside.run_ok(&format!("sed -n '/^{{/,/^}}/p' {REPORT}"))?)?;
     let items = report["processes"].as_array().context("no processes")?;
     let odd: Vec<_> = items
         .iter()
@@ -171,8 +176,11 @@ fn drain(cluster: &Cluster, reboots: bool) -> Result<()> {
         clients.finish(outside)?;
     }
     for one in &work {
+        one.ensure_only_in(cluster, place(one.pid, one.count)?)?;
+        outside.put(&format!("{}.finish", one.log), b"", 0o644)?;
+    }
+    for one in &work {
         let there = place(one.pid, one.count)?;
-        one.ensure_only_in(cluster, there)?;
         one.finish(cluster.guest(there))?;
     }
     ensure!(used.len() == 2, "one host has got all");

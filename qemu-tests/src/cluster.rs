@@ -144,8 +144,8 @@ impl Builder {
 
     /// Boots all guests at once and waits until they are ready.
     pub fn boot(self) -> Result<Cluster> {
-        if !(1..=3).contains(&self.shape.guests) {
-            bail!("a cluster has one to three guests");
+        if !(1..=4).contains(&self.shape.guests) {
+            bail!("a cluster has one to four guests");
         }
         let begin = Instant::now();
         let rig = Rig::find()?;

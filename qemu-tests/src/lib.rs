@@ -17,7 +17,7 @@
 //! # }
 //! ```
 //!
-//! A [`Cluster`] is one to three guests on a private network with a shared directory. [`Guest`] runs commands in one of
+//! A [`Cluster`] is one to four guests on a private network with a shared directory. [`Guest`] runs commands in one of
 //! them. [`Case`] is a test that takes a cluster; [`pool`] runs many of them on few clusters. Everything that a
 //! cluster has started ends with it, and with this process, however that ends.
 

@@ -42,6 +42,8 @@ const PRODUCTS: &[&str] = &[
     "pmig.yaml",
     "workloads",
     "ynl",
+    "previous",
+    "dkms",
 ];
 
 /// The size of the disk for it.

@@ -151,7 +151,7 @@ class Clients:
             # It only beats when all are served.
             before = dict(self.done)
             while any(self.done[thread] == count for thread, count in before.items()):
-                time.sleep(0.01)
+                time.sleep(self.check.number("rest", 10) / 1000)
         self.stop.set()
         for thread in threads:
             thread.join()
