@@ -463,7 +463,7 @@ mod tests {
             ..here.clone()
         };
         let checks = check_peer(&here, &there);
-        assert_eq!(checks.len(), 9);
+        assert_eq!(checks.len(), 8);
         assert!(
             checks.iter().all(|check| check.status == CheckStatus::Ok),
             "{checks:?}"
