@@ -17,6 +17,7 @@ use pmig_wire::aio::AioEvents;
 use pmig_wire::record::Record;
 
 /// Gives a context its address, and its ring the size and the positions that it had.
+#[inline(never)]
 pub(super) fn restore_context(finder: &mut Finder<'_>, record: &Record<'_>) -> Result<(), Failure> {
     let (one, _) = record
         .parse::<AioContext>()
@@ -41,6 +42,7 @@ pub(super) fn restore_context(finder: &mut Finder<'_>, record: &Record<'_>) -> R
 }
 
 /// Fills a part of a ring.
+#[inline(never)]
 pub(super) fn restore_events(finder: &mut Finder<'_>, record: &Record<'_>) -> Result<(), Failure> {
     let (piece, bytes) = record
         .parse::<AioEvents>()

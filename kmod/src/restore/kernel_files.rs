@@ -14,6 +14,7 @@ use pmig_wire::record::Record;
 const FILE_SYSTEMS: [u64; 3] = [0x9fa0, 0x6265_6572, 0x6367_7270];
 
 /// Makes a file of the kernel that the agent has opened one that the process has opened itself.
+#[inline(never)]
 pub(super) fn restore_opener(finder: &mut Finder<'_>, record: &Record<'_>) -> Result<(), Failure> {
     let (one, _) = record
         .parse::<KernelFile>()

@@ -38,6 +38,7 @@ impl Labels {
 }
 
 /// Finds a label on this host.
+#[inline(never)]
 pub(super) fn restore_label(labels: &mut Labels, record: &Record<'_>) -> Result<(), Failure> {
     let (one, name) = record
         .parse::<pmig_wire::label::Label>()
@@ -59,6 +60,7 @@ pub(super) fn restore_label(labels: &mut Labels, record: &Record<'_>) -> Result<
 }
 
 /// Confines a thread.
+#[inline(never)]
 pub(super) fn restore_thread(
     finder: &mut Finder<'_>,
     labels: &Labels,
@@ -84,6 +86,7 @@ pub(super) fn restore_thread(
 }
 
 /// Makes an open file, which the caller has too, one of who had opened it.
+#[inline(never)]
 pub(super) fn restore_file(labels: &Labels, record: &Record<'_>) -> Result<(), Failure> {
     let (own, _) = record
         .parse::<FileLabel>()

@@ -13,6 +13,7 @@ use pmig_wire::mm::Memory;
 use pmig_wire::record::Record;
 
 /// Lets the kernel find room for new mappings where it found it on the source.
+#[inline(never)]
 pub(super) fn restore_memory(finder: &mut Finder<'_>, record: &Record<'_>) -> Result<(), Failure> {
     let (memory, _) = record.parse::<Memory>().map_err(|_| garbled(record.kind))?;
     let base = validate::map_base(memory).map_err(bad)?;

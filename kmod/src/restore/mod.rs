@@ -126,6 +126,7 @@ pub(crate) fn restore(
         let record = record.map_err(|error| {
             Failure::new(EBADMSG, format_args!("the records are garbled: {error:?}"))
         })?;
+        // None of these is inlined: with KASAN they would not share their room, and take 24 KiB of the stack together.
         let result = match record.kind {
             Kind::Memory => memory::restore_memory(&mut finder, &record),
             Kind::Process => process::restore_process(&mut finder, &record),

@@ -14,6 +14,7 @@ use pmig_wire::record::Record;
 const FILE_SYSTEM: u64 = 0x5049_4446;
 
 /// Gives the pidfds of a process the number that they had. They have it as long as one of them is open (fs/pidfs.c).
+#[inline(never)]
 pub(super) fn restore_inode(finder: &mut Finder<'_>, record: &Record<'_>) -> Result<(), Failure> {
     let (one, _) = record
         .parse::<PidfdInode>()

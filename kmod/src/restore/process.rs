@@ -14,6 +14,7 @@ use pmig_wire::process::Zombie;
 use pmig_wire::record::Record;
 
 /// Gives a child of the vessel, which has ended, the status that its parent is to be told.
+#[inline(never)]
 pub(super) fn restore_zombie(finder: &mut Finder<'_>, record: &Record<'_>) -> Result<(), Failure> {
     let (zombie, _) = record.parse::<Zombie>().map_err(|_| garbled(record.kind))?;
     let status = validate::end_status(zombie).map_err(bad)?;
@@ -28,6 +29,7 @@ pub(super) fn restore_zombie(finder: &mut Finder<'_>, record: &Record<'_>) -> Re
 /// Lets those look into the vessel who may look into its process, and stops it as that was stopped.
 ///
 /// Not before it is frozen, and all others with it: who can write to its memory can write to the lists of all of them.
+#[inline(never)]
 pub(super) fn restore_process(finder: &mut Finder<'_>, record: &Record<'_>) -> Result<(), Failure> {
     let (process, _) = record
         .parse::<Process>()

@@ -20,6 +20,7 @@ use pmig_wire::ring::RingData;
 use pmig_wire::ring::RingGroup;
 
 /// Sets how far the kernel has come in a ring, what it allows, how it waits, and whose memory is charged.
+#[inline(never)]
 pub(super) fn restore_ring(finder: &mut Finder<'_>, record: &Record<'_>) -> Result<(), Failure> {
     let (one, _) = record.parse::<Ring>().map_err(|_| garbled(record.kind))?;
     let setup = judge::ring(one).map_err(bad)?;
@@ -56,6 +57,7 @@ pub(super) fn restore_ring(finder: &mut Finder<'_>, record: &Record<'_>) -> Resu
 }
 
 /// Fills a part of a ring's memory.
+#[inline(never)]
 pub(super) fn restore_data(finder: &mut Finder<'_>, record: &Record<'_>) -> Result<(), Failure> {
     let (piece, bytes) = record
         .parse::<RingData>()
@@ -76,6 +78,7 @@ pub(super) fn restore_data(finder: &mut Finder<'_>, record: &Record<'_>) -> Resu
 }
 
 /// Sets how far the kernel has come in the ring of a group of buffers, or makes its list.
+#[inline(never)]
 pub(super) fn restore_group(finder: &mut Finder<'_>, record: &Record<'_>) -> Result<(), Failure> {
     let (one, list) = record
         .parse::<RingGroup>()
@@ -100,6 +103,7 @@ pub(super) fn restore_group(finder: &mut Finder<'_>, record: &Record<'_>) -> Res
 }
 
 /// Lets a ring submit with the credentials of a thread, which are complete.
+#[inline(never)]
 pub(super) fn restore_credentials(
     finder: &mut Finder<'_>,
     record: &Record<'_>,

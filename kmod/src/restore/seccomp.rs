@@ -31,6 +31,7 @@ impl Filters {
 }
 
 /// Makes a filter.
+#[inline(never)]
 pub(super) fn restore_filter(filters: &mut Filters, record: &Record<'_>) -> Result<(), Failure> {
     let (filter, bytes) = record
         .parse::<SeccompFilter>()
@@ -50,6 +51,7 @@ pub(super) fn restore_filter(filters: &mut Filters, record: &Record<'_>) -> Resu
 }
 
 /// Restricts a thread.
+#[inline(never)]
 pub(super) fn restore_thread(
     finder: &mut Finder<'_>,
     filters: &Filters,

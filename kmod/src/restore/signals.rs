@@ -19,6 +19,7 @@ use pmig_wire::timer::PosixTimer;
 use pmig_wire::timer::EXPIRED;
 
 /// Gives a timer, which the vessel has made, what no system call sets.
+#[inline(never)]
 pub(super) fn restore_timer(finder: &mut Finder<'_>, record: &Record<'_>) -> Result<(), Failure> {
     let (timer, _) = record
         .parse::<PosixTimer>()
@@ -41,6 +42,7 @@ pub(super) fn restore_timer(finder: &mut Finder<'_>, record: &Record<'_>) -> Res
 }
 
 /// Gives an interval timer of CPU time, which the vessel has set, its time.
+#[inline(never)]
 pub(super) fn restore_interval_timer(
     finder: &mut Finder<'_>,
     record: &Record<'_>,
@@ -60,6 +62,7 @@ pub(super) fn restore_interval_timer(
 }
 
 /// Lets a signal wait again.
+#[inline(never)]
 pub(super) fn restore_pending(finder: &mut Finder<'_>, record: &Record<'_>) -> Result<(), Failure> {
     let (pending, _) = record
         .parse::<Pending>()

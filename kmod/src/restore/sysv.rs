@@ -46,6 +46,7 @@ fn stamp(
 }
 
 /// Sets who made a segment, who used it last, and when.
+#[inline(never)]
 pub(super) fn restore_segment(finder: &mut Finder<'_>, record: &Record<'_>) -> Result<(), Failure> {
     let (one, _) = record
         .parse::<SharedMemory>()
@@ -56,6 +57,7 @@ pub(super) fn restore_segment(finder: &mut Finder<'_>, record: &Record<'_>) -> R
 }
 
 /// Sets who changed each semaphore of a set last, and when that was.
+#[inline(never)]
 pub(super) fn restore_set(finder: &mut Finder<'_>, record: &Record<'_>) -> Result<(), Failure> {
     let (one, tail) = record
         .parse::<SemaphoreSet>()
@@ -73,6 +75,7 @@ pub(super) fn restore_set(finder: &mut Finder<'_>, record: &Record<'_>) -> Resul
 }
 
 /// Sets who used a queue last, and when.
+#[inline(never)]
 pub(super) fn restore_queue(finder: &mut Finder<'_>, record: &Record<'_>) -> Result<(), Failure> {
     let (one, _) = record
         .parse::<MessageQueue>()

@@ -32,6 +32,7 @@ use pmig_wire::thread::RESTORE_MASK;
 const MAX_POLL: u32 = i32::MAX as u32;
 
 /// Gives a thread its masks and its rseq registration.
+#[inline(never)]
 pub(super) fn restore_thread(finder: &mut Finder<'_>, record: &Record<'_>) -> Result<(), Failure> {
     let (thread, _) = record.parse::<Thread>().map_err(|_| garbled(record.kind))?;
     validate::thread(thread, |tid| finder.has(tid)).map_err(bad)?;
@@ -57,6 +58,7 @@ pub(super) fn restore_thread(finder: &mut Finder<'_>, record: &Record<'_>) -> Re
 }
 
 /// Says which system calls of a thread send a signal. The vessel makes none any more.
+#[inline(never)]
 pub(super) fn restore_dispatch(
     finder: &mut Finder<'_>,
     record: &Record<'_>,
@@ -71,6 +73,7 @@ pub(super) fn restore_dispatch(
 }
 
 /// Gives a thread a segment of its own.
+#[inline(never)]
 pub(super) fn restore_segment(finder: &mut Finder<'_>, record: &Record<'_>) -> Result<(), Failure> {
     let (one, _) = record
         .parse::<Segment>()
@@ -82,6 +85,7 @@ pub(super) fn restore_segment(finder: &mut Finder<'_>, record: &Record<'_>) -> R
 }
 
 /// Lets the first thread of the process, which has ended, have ended as it did.
+#[inline(never)]
 pub(super) fn restore_ended(finder: &mut Finder<'_>, record: &Record<'_>) -> Result<(), Failure> {
     let (ended, _) = record.parse::<Ended>().map_err(|_| garbled(record.kind))?;
     let leader = finder.ended(ended.tid.get());
@@ -93,6 +97,7 @@ pub(super) fn restore_ended(finder: &mut Finder<'_>, record: &Record<'_>) -> Res
 }
 
 /// Gives a thread one of its register sets.
+#[inline(never)]
 pub(super) fn restore_registers(
     finder: &mut Finder<'_>,
     record: &Record<'_>,
@@ -112,6 +117,7 @@ pub(super) fn restore_registers(
 }
 
 /// Gives a thread its restart block.
+#[inline(never)]
 pub(super) fn restore_restart(finder: &mut Finder<'_>, record: &Record<'_>) -> Result<(), Failure> {
     let (restart, _) = record
         .parse::<Restart>()
@@ -128,6 +134,7 @@ pub(super) fn restore_restart(finder: &mut Finder<'_>, record: &Record<'_>) -> R
 }
 
 /// Lets the input and output of a thread be ranked together with that of another one, which may belong to another vessel.
+#[inline(never)]
 pub(super) fn restore_io_context(
     finder: &mut Finder<'_>,
     record: &Record<'_>,

@@ -22,6 +22,7 @@ use pmig_wire::trace::SYSCALLS;
 use pmig_wire::trace::TOLD;
 
 /// Gives a thread back to its tracer as it was. It comes to its stop when it is released.
+#[inline(never)]
 pub(super) fn restore_trace(finder: &mut Finder<'_>, record: &Record<'_>) -> Result<(), Failure> {
     let (one, _) = record.parse::<Trace>().map_err(|_| garbled(record.kind))?;
     let stop = check(one, |tid| finder.has(tid)).map_err(bad)?;

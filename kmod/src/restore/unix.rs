@@ -13,6 +13,7 @@ use pmig_wire::record::Record;
 use pmig_wire::unix::UnixPeer;
 
 /// Sets what `SO_PEERCRED` shows.
+#[inline(never)]
 pub(super) fn restore_peer(finder: &mut Finder<'_>, record: &Record<'_>) -> Result<(), Failure> {
     let (peer, _) = record
         .parse::<UnixPeer>()

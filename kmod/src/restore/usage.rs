@@ -33,6 +33,7 @@ fn count(finder: &mut Finder<'_>, more: &Usage) -> Result<(), Failure> {
 }
 
 /// Gives a thread what it has used, and since when.
+#[inline(never)]
 pub(super) fn restore_thread(finder: &mut Finder<'_>, record: &Record<'_>) -> Result<(), Failure> {
     let (all, _) = record
         .parse::<ThreadUsage>()
@@ -51,6 +52,7 @@ pub(super) fn restore_thread(finder: &mut Finder<'_>, record: &Record<'_>) -> Re
 }
 
 /// Gives the process what its ended threads and its children have used.
+#[inline(never)]
 pub(super) fn restore_process(finder: &mut Finder<'_>, record: &Record<'_>) -> Result<(), Failure> {
     let (all, _) = record
         .parse::<ProcessUsage>()

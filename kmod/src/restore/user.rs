@@ -12,6 +12,7 @@ use pmig_wire::namespace::UserNamespace;
 use pmig_wire::record::Record;
 
 /// Lets the threads of one user live in the user namespace that the agent has made.
+#[inline(never)]
 pub(super) fn restore_namespace(
     finder: &mut Finder<'_>,
     record: &Record<'_>,

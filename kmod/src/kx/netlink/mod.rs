@@ -86,6 +86,8 @@ impl Failure {
     }
 
     /// A failure with words, which are cut off at 79 bytes.
+    #[cold]
+    #[inline(never)]
     pub(crate) fn new(errno: Error, text: core::fmt::Arguments<'_>) -> Self {
         let mut failure = Self {
             errno,
