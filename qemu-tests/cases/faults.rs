@@ -57,6 +57,9 @@ const FAULTS: &[(&str, &[&str])] = &[
     ),
 ];
 
+/// Is moved two thousand times in a thorough run, so it does little: it notices a second copy, and checks its memory in the end.
+const VICTIM: &str = "bench_victim size=1 threads=2 pulse=0 pause=150";
+
 /// The phases in which the link is cut.
 const CUTS: &[&str] = &["prepare", "freeze", "transfer", "commit", "thaw"];
 
@@ -248,9 +251,10 @@ fn one_fault(
     strategy: &str,
 ) -> Result<()> {
     let node1 = cluster.guest(0);
-    let workload = Workload::start(node1, "m1_anonymous_memory large=2 pause=100")?;
+    let workload = Workload::start(node1, VICTIM)?;
     let command = format!(
-        "migrate --json --timeout 20 --strategy {strategy} {} node2",
+        "migrate --json --timeout {} --strategy {strategy} {} node2",
+        scaled(Duration::from_secs(20)).as_secs(),
         workload.pid
     );
     let output = attempt(agents, fault, &command)?;
@@ -268,7 +272,7 @@ fn cut(cluster: &Cluster, gone: Duration) -> Result<()> {
         let fault = format!("source:{phase}:delay=1500");
         let one = || -> Result<()> {
             let node1 = cluster.guest(0);
-            let workload = Workload::start(node1, "m1_anonymous_memory large=8")?;
+            let workload = Workload::start(node1, VICTIM)?;
             with_fault(&agents, 0, &fault)?;
             let migration = node1.spawn(&format!(
                 "exec {TOOL} migrate --json --timeout 30 {} node2",
