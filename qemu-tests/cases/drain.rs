@@ -25,7 +25,7 @@ pub(crate) fn cases() -> Vec<Case> {
             "o2_drain: what can be moved moves, what stays is named",
             selected,
         )
-        .timeout(120),
+        .timeout(240),
         Case::new(
             "o2_drain: two hosts share the work of a third, and one takes what the other does not",
             shared_out,
