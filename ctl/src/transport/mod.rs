@@ -96,8 +96,8 @@ pub trait Transport: Send + Sync + fmt::Debug {
 pub enum Caller {
     /// Nobody has asked.
     Anybody,
-    /// The node of the cluster with this name.
-    Member(String),
+    /// The node of the cluster that has shown this certificate, in DER.
+    Member(Vec<u8>),
     /// Somebody who does not encrypt. That is enough to ask for a certificate.
     Stranger,
 }

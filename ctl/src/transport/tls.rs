@@ -104,16 +104,16 @@ impl Transport for TlsTransport {
         let tls = ServerConnection::new(identity.server).map_err(odd)?;
         let mut tls = rustls::Connection::Server(tls);
         shake_hands(&mut tls, connection)?;
-        let name = name_of_peer(&tls).unwrap_or_default();
+        let shown = shown(&tls).unwrap_or_default().to_vec();
         tls.writer().write_all(&[TRUSTED]).map_err(odd)?;
         send(&mut tls, connection)?;
         hand_over(tls, connection.socket())?;
-        Ok(Caller::Member(name))
+        Ok(Caller::Member(shown))
     }
 
     fn admit(&self, wanted: &JoinRequest, caller: &Caller) -> Result<JoinReply, Failure> {
         let member = match caller {
-            Caller::Member(name) => Some(name.as_str()),
+            Caller::Member(shown) => Some(shown.as_slice()),
             _ => None,
         };
         self.trust.admit(wanted, member)
@@ -130,9 +130,9 @@ impl Transport for TlsTransport {
     }
 }
 
-/// The name in the certificate that the peer has shown.
-fn name_of_peer(tls: &rustls::Connection) -> Option<String> {
-    name_of(tls.peer_certificates()?.first()?)
+/// The certificate that the peer has shown.
+fn shown(tls: &rustls::Connection) -> Option<&[u8]> {
+    Some(tls.peer_certificates()?.first()?)
 }
 
 fn odd<E: ToString>(error: E) -> Failure {
@@ -251,7 +251,7 @@ fn shake_hands(tls: &mut rustls::Connection, with: &mut dyn Connection) -> Resul
             take(tls, &mut records)?;
         }
     }
-    if let Some(name) = name_of_peer(tls) {
+    if let Some(name) = shown(tls).and_then(name_of) {
         records.connection.identify(name);
     }
     send(tls, records.connection)

@@ -31,6 +31,9 @@ use serde::Serialize;
 use std::fs::File;
 use time::Duration;
 use time::OffsetDateTime;
+use x509_parser::num_bigint::BigUint;
+use x509_parser::prelude::FromDer;
+use x509_parser::prelude::X509Certificate;
 
 /// Its key, and whom it has signed certificates for.
 const AUTHORITY_KEY: &str = "authority.key";
@@ -155,24 +158,37 @@ impl<'a> Authority<'a> {
         Ok(signed.pem())
     }
 
-    /// A certificate for whoever has made `request`, in PEM. Those that the node has had are revoked: its old key may be why it asks.
+    /// A certificate for whoever has made `request`, in PEM.
     pub(super) fn admit(&self, name: &str, request: &[u8]) -> Result<String, TrustError> {
         let request = CertificateSigningRequestParams::from_der(&request.into());
         let request = request.map_err(odd("a request for a certificate"))?;
-        if self.members()?.iter().any(|one| one.name == name) {
-            self.revoke(name)?;
-        }
         self.sign(name, &request.public_key)
     }
 
     /// From here on nobody trusts the node `name` who has heard of that.
     pub fn revoke(&self, name: &str) -> Result<(), TrustError> {
+        self.revoke_but(name, None)
+    }
+
+    /// Who has this certificate of the cluster, in DER, if it is still trusted.
+    pub(super) fn holder(&self, certificate: &[u8]) -> Result<Option<Member>, TrustError> {
+        let (_, shown) = X509Certificate::from_der(certificate).map_err(odd("a certificate"))?;
+        let mut members = self.members()?.into_iter();
+        Ok(members.find(|one| {
+            one.revoked.is_none() && BigUint::from_bytes_be(&one.serial) == shown.serial
+        }))
+    }
+
+    /// Revokes all certificates of a node but the one that is `kept`.
+    pub(super) fn revoke_but(&self, name: &str, kept: Option<&Member>) -> Result<(), TrustError> {
         let mut members = self.members()?;
         let now = OffsetDateTime::now_utc();
         let mut found = false;
         for one in members.iter_mut().filter(|one| one.name == name) {
             found = true;
-            one.revoked.get_or_insert(now.unix_timestamp());
+            if kept != Some(one) {
+                one.revoked.get_or_insert(now.unix_timestamp());
+            }
         }
         if !found {
             return Err(TrustError::NoSuchNode(name.to_owned()));

@@ -26,7 +26,7 @@ const NAME_MOST: usize = 64;
 pub struct JoinRequest {
     /// Name of the node.
     pub name: String,
-    /// PKCS#10, in DER.
+    /// PKCS#10, in DER. Empty if a member only shows that it has got its new certificate.
     request: Vec<u8>,
     /// Number of the invitation, and what says that the caller has it; none of a member.
     invitation: Option<(u32, Proof)>,
@@ -66,8 +66,8 @@ impl From<TrustError> for Failure {
 }
 
 impl Trust {
-    /// Answers who wants to join; `member` is the name of a caller that belongs to the cluster already.
-    pub fn admit(&self, wanted: &JoinRequest, member: Option<&str>) -> Result<JoinReply, Failure> {
+    /// Answers who wants to join; `shown` is the certificate of a caller that belongs to the cluster already.
+    pub fn admit(&self, wanted: &JoinRequest, shown: Option<&[u8]>) -> Result<JoinReply, Failure> {
         let is_plain = |letter: char| letter.is_ascii_alphanumeric() || ".-_".contains(letter);
         let is_name = (1..=NAME_MOST).contains(&wanted.name.len());
         if !is_name || !wanted.name.chars().all(is_plain) {
@@ -82,7 +82,11 @@ impl Trust {
         let parts = [wanted.name.as_bytes(), wanted.request.as_slice()];
         let is_invited = invitation.as_ref().zip(wanted.invitation);
         let is_invited = is_invited.is_some_and(|(own, (_, proof))| own.is_proven(&parts, &proof));
-        if !is_invited && member != Some(wanted.name.as_str()) {
+        // It may have been revoked since the handshake.
+        let member = shown.map(|shown| authority.holder(shown)).transpose()?;
+        if let Some(member) = member.flatten().filter(|one| one.name == wanted.name) {
+            authority.revoke_but(&member.name, Some(&member))?;
+        } else if !is_invited {
             return Err(refused("the invitation is unknown here, or has expired"));
         }
         let mut members = authority.members()?.into_iter();
@@ -94,7 +98,10 @@ impl Trust {
             return Err(refused(&text));
         }
         let mut reply = JoinReply {
-            certificate: authority.admit(&wanted.name, &wanted.request)?,
+            certificate: match wanted.request.is_empty() {
+                true => String::new(),
+                false => authority.admit(&wanted.name, &wanted.request)?,
+            },
             authority: String::from_utf8_lossy(&self.read(AUTHORITY)?).into_owned(),
             revoked: self.revoked()?,
             proof: Proof::default(),
@@ -147,24 +154,54 @@ pub fn join(
 }
 
 /// Gets a new key and certificate for this node, which `ask` brings from the authority over a connection that is trusted.
+///
+/// The old one is revoked only when the node calls with the new one, so that an answer which gets lost locks nobody out.
 pub fn renew(
     trust: &Trust,
-    ask: impl FnOnce(&JoinRequest) -> Result<JoinReply, Failure>,
+    ask: impl Fn(&JoinRequest) -> Result<JoinReply, Failure>,
 ) -> Result<(), Failure> {
     let name = trust.name()?;
     let (key, request) = request(&name)?;
-    let reply = ask(&JoinRequest {
+    let mut wanted = JoinRequest {
         name,
         request,
         invitation: None,
-    })?;
-    Ok(trust.accept(&key, &reply)?)
+    };
+    trust.accept(&key, &ask(&wanted)?)?;
+    wanted.request.clear();
+    Ok(trust.learn(&ask(&wanted)?.revoked)?)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use rustls::pki_types::pem::PemObject;
+    use rustls::pki_types::CertificateDer;
     use std::time::Duration;
+
+    fn shown(trust: &Trust) -> CertificateDer<'static> {
+        CertificateDer::from_pem_file(trust.path(NODE)).expect("a certificate")
+    }
+
+    #[test]
+    fn a_lost_answer_locks_nobody_out_and_a_revoked_key_renews_nothing() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let one = &Trust::new(directory.path());
+        Authority::begin(one, "one").expect("begun");
+        let old = shown(one);
+        let ask = |wanted: &JoinRequest| one.admit(wanted, Some(&shown(one)));
+        renew(one, |wanted| ask(wanted).and(Err(refused("lost")))).expect_err("no answer");
+        one.identity().expect("an identity");
+        renew(one, ask).expect("renewed");
+        renew(one, |wanted| one.admit(wanted, Some(&old))).expect_err("revoked");
+        let members = Authority::open(one)
+            .and_then(|own| own.members())
+            .expect("a list");
+        assert!(members
+            .iter()
+            .map(|one| one.revoked.is_some())
+            .eq([true, true, false]));
+    }
 
     #[test]
     fn all_that_join_at_once_are_on_the_list() {
@@ -208,8 +245,8 @@ mod tests {
         assert_eq!(two.name().expect("a name"), "two");
         two.identity().expect("an identity");
         assert!(join(&two, &invitation, "two", ask).is_err());
-        assert!(renew(&two, |wanted| one.admit(wanted, Some("one"))).is_err());
-        renew(&two, |wanted| one.admit(wanted, Some("two"))).expect("renewed");
+        assert!(renew(&two, |wanted| one.admit(wanted, Some(&shown(&one)))).is_err());
+        renew(&two, |wanted| one.admit(wanted, Some(&shown(&two)))).expect("renewed");
         assert!(two
             .admit(
                 &JoinRequest {
@@ -217,7 +254,7 @@ mod tests {
                     request: Vec::new(),
                     invitation: None
                 },
-                Some("three"),
+                None,
             )
             .is_err());
     }

@@ -237,6 +237,8 @@ impl Trust {
 
     /// Takes over a newer list that another node has. One that the authority has not signed is none.
     pub fn learn(&self, list: &[u8]) -> Result<(), TrustError> {
+        // One at a time, or an older list could be written last.
+        let _known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         let own = self.revoked()?;
         if list.is_empty() || list == own {
             return Ok(());
