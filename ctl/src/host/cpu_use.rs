@@ -4,6 +4,7 @@
 //! A program asks once what the CPU can do, and what it has made of the answer cannot be seen. So it uses whatever it has instructions for,
 //! and everything if it makes code itself.
 
+use super::view;
 use super::CpuFacts;
 use super::Found;
 use crate::image::Image;
@@ -54,7 +55,12 @@ pub fn check(tree: &Tree, here: &CpuFacts, there: &CpuFacts) -> io::Result<Vec<F
         .map(String::as_str);
     let mut lost: Vec<_> = lost.filter(|flag| !HARMLESS.contains(flag)).collect();
     let lacks_keys = KEYS.iter().any(|flag| lost.contains(flag));
-    let mut overflows = outgrows(here, there);
+    let has_moved = || {
+        tree.processes
+            .iter()
+            .any(|one| view::own_time(one.host_tid()).is_some())
+    };
+    let mut overflows = outgrows(here, there, has_moved);
     let mut found = Vec::new();
     for image in &tree.processes {
         if lacks_keys && image.keys.is_some_and(|own| own.allocated.get() > 1) {
@@ -82,7 +88,10 @@ pub fn check(tree: &Tree, here: &CpuFacts, there: &CpuFacts) -> io::Result<Vec<F
                 ));
             }
             if overflows && is_used(&"xsave") {
-                found.push(Found::new(&CPU_STATE, format!("{name} has room for fewer")));
+                found.push(Found::new(
+                    &CPU_STATE,
+                    format!("{name} may have room for fewer"),
+                ));
                 overflows = false;
             }
         }
@@ -98,11 +107,12 @@ pub fn check(tree: &Tree, here: &CpuFacts, there: &CpuFacts) -> io::Result<Vec<F
     Ok(found)
 }
 
-/// Whether XSAVE writes more there than who has asked here has made room for. XSAVEC leaves out what is not in use.
-fn outgrows(here: &CpuFacts, there: &CpuFacts) -> bool {
+/// Whether XSAVE writes more there than a process has made room for. XSAVEC leaves out what is not in use; but one that `has_moved` may have
+/// begun on a CPU without it.
+fn outgrows(here: &CpuFacts, there: &CpuFacts, has_moved: impl Fn() -> bool) -> bool {
     here.xcr0 != 0
-        && !here.features.contains("xsavec")
         && there.xcr0 & !here.xcr0 & SAVED_BY_LOADER != 0
+        && (!here.features.contains("xsavec") || has_moved())
 }
 
 /// Whether the kernel there takes all registers back from a signal frame of here (`check_xstate_in_sigframe()`,
@@ -220,6 +230,20 @@ fn feature(flag: &str) -> Option<CpuidFeature> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_host_in_between_makes_no_room_for_more_registers() {
+        let cpu = |xcr0, flag: &str| CpuFacts {
+            xcr0,
+            features: [flag.to_owned()].into(),
+            ..CpuFacts::default()
+        };
+        let (haswell, zen, skylake) = (cpu(7, "xsave"), cpu(7, "xsavec"), cpu(0xe7, "xsavec"));
+        assert!(outgrows(&haswell, &skylake, || false));
+        assert!(!outgrows(&haswell, &zen, || true));
+        assert!(outgrows(&zen, &skylake, || true));
+        assert!(!outgrows(&zen, &skylake, || false));
+    }
 
     #[test]
     fn instructions_are_known_by_the_flags_of_the_kernel() {

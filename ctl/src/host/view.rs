@@ -64,6 +64,12 @@ pub fn is_apart(tid: u32) -> bool {
     is_in_other(tid, CloneFlags::CLONE_NEWNS)
 }
 
+/// The time namespace of a thread, unless it is that of this host. What has come from another host has one, and so has all that it starts.
+pub fn own_time(tid: u32) -> Option<u64> {
+    let namespace = |who: &str| Some(fs::metadata(format!("/proc/{who}/ns/time")).ok()?.ino());
+    namespace(&tid.to_string()).filter(|own| Some(*own) != namespace("self"))
+}
+
 /// Whether a process is in another namespace of this kind than this host.
 fn is_in_other(tid: u32, kind: CloneFlags) -> bool {
     let own = HostNamespaces::own();

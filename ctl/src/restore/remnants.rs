@@ -4,6 +4,7 @@
 
 use super::ledger::Stamp;
 use crate::host::tree::first_alive;
+use crate::host::view;
 use crate::image::Remnant;
 use crate::image::Tree;
 use std::collections::HashSet;
@@ -19,9 +20,7 @@ const NOTES: &str = "/proc/self/root/run/pmig/remnants";
 /// The note about a process that was moved here, and about all that it has made since: they have a time namespace that nobody
 /// else is in.
 fn note_of(pid: u32) -> Option<PathBuf> {
-    let namespace = |who: &str| Some(fs::metadata(format!("/proc/{who}/ns/time")).ok()?.ino());
-    let own = namespace(&first_alive(pid).to_string())?;
-    (Some(own) != namespace("self")).then(|| PathBuf::from(format!("{NOTES}/{own}")))
+    view::own_time(first_alive(pid)).map(|own| PathBuf::from(format!("{NOTES}/{own}")))
 }
 
 /// What the process with this PID on this host, and those around it, have left behind on other hosts.
