@@ -58,13 +58,16 @@ const FAULTS: &[(&str, &[&str])] = &[
 ];
 
 /// Is moved two thousand times in a thorough run, so it does little: it notices a second copy, and checks its memory in the end.
-const VICTIM: &str = "bench_victim size=1 threads=2 pulse=0 pause=150";
+pub(crate) const VICTIM: &str = "bench_victim size=1 threads=2 pulse=0 pause=150";
+
+/// The phases in which a process stands still and may stay.
+const FROZEN: &[&str] = &["capture", "transfer", "rebuild"];
 
 /// The phases in which the link is cut.
 const CUTS: &[&str] = &["prepare", "freeze", "transfer", "commit", "thaw"];
 
 /// The name of each side, by the number of its guest.
-const SIDES: [&str; 2] = ["source", "destination"];
+pub(crate) const SIDES: [&str; 2] = ["source", "destination"];
 
 pub(crate) fn cases() -> Vec<Case> {
     let mut cases = Vec::new();
@@ -80,9 +83,9 @@ pub(crate) fn cases() -> Vec<Case> {
         }
     }
     cases.extend([
-Case::new("o12_soon: a process runs again within 200 ms when either agent or the tool dies", soon).thorough().timeout(900),
-Case::new("o11_full_disk: the journal of either host finds no more room", full_disk).thorough().timeout(300),
-Case::new("o11_crash: the host that does not own the process loses its power, and comes back", crash).thorough().spoils().timeout(300),
+        Case::new("o12_soon: a process runs again within 200 ms whatever ends its migration", soon).thorough().timeout(1800),
+        Case::new("o11_full_disk: the journal of either host finds no more room", full_disk).thorough().timeout(300),
+        Case::new("o11_crash: the host that does not own the process loses its power, and comes back", crash).thorough().spoils().timeout(300),
         Case::new(
             "o11_exactly_one: the link is cut in each phase and comes back",
             |cluster| cut(cluster, Duration::from_secs(4)),
@@ -180,13 +183,28 @@ pub(crate) fn recover(
     let here = workload
         .wait_for_one_copy(cluster)
         .with_context(|| during.to_owned())?;
+    try_again(cluster, agents, workload, here, during)?;
+    workload.finish(cluster.guest(1 - here))?;
+    let status = agents.pmigctl(0, "status --json")?;
+    ensure!(status.success(), "{during}: {status}");
+    Ok(())
+}
+
+/// Moves a program from the guest in which a fault has left it to the other one.
+pub(crate) fn try_again(
+    cluster: &Cluster,
+    agents: &Agents<'_>,
+    workload: &Workload,
+    here: usize,
+    during: &str,
+) -> Result<()> {
     let there = 1 - here;
     // What is left of the failed attempt may take a moment to be noticed; but not for ever.
     let deadline = Instant::now() + patience(Duration::from_secs(40));
     let mut first = None;
     loop {
         let Err(error) = migrate(cluster, agents, workload, here, there) else {
-            break;
+            return Ok(());
         };
         let first = first.get_or_insert(error);
         ensure!(
@@ -196,13 +214,9 @@ pub(crate) fn recover(
         std::thread::sleep(Duration::from_millis(500));
         workload.wait_for_one_copy(cluster)?;
         if workload.processes(cluster.guest(there))? == [workload.pid] {
-            break;
+            return Ok(());
         }
     }
-    workload.finish(cluster.guest(there))?;
-    let status = agents.pmigctl(0, "status --json")?;
-    ensure!(status.success(), "{during}: {status}");
-    Ok(())
 }
 
 fn each_point(cluster: &Cluster, index: usize, action: &str, points: &[&str]) -> Result<()> {
@@ -342,37 +356,44 @@ fn soon(cluster: &Cluster) -> Result<()> {
     let agents = agents(cluster)?;
     let node1 = cluster.guest(0);
     let workload = Workload::start(node1, "needs need=nothing pause=10")?;
-    for (index, victim) in ["source", "destination", "tool"].into_iter().enumerate() {
+    let faults = FAULTS
+        .iter()
+        .flat_map(|(action, _)| [(0, *action), (1, *action)]);
+    // While the destination takes its time the tool is killed.
+    for (index, action) in faults.chain([(1, "delay=60000")]) {
         let mut times = Vec::new();
-        for point in ["capture", "transfer", "rebuild"]
+        for point in FROZEN
             .iter()
             .cycle()
-            .take(rounds(20).max(5) as usize)
+            .take(FROZEN.len() * rounds(20) as usize)
         {
-            with_fault(&agents, 1, &format!("destination:{point}:delay=60000"))?;
+            with_fault(
+                &agents,
+                index,
+                &format!("{}:{point}:{action}", SIDES[index]),
+            )?;
             let moving = agents.spawn(0, &format!("migrate {} node2", workload.pid))?;
-            agents.wait_for_log(1, "a fault was asked for here", Duration::from_secs(30))?;
+            agents.wait_for_log(index, "a fault was asked for here", Duration::from_secs(30))?;
             let (beat, begin) = (workload.beat(node1)?, Instant::now());
-            match victim {
-                "tool" => moving.signal(libc::SIGKILL)?,
-                _ => agents.kill(index)?,
+            if action.starts_with("delay") {
+                moving.signal(libc::SIGKILL)?;
             }
             while workload.beat(node1)? == beat {
                 ensure!(begin.elapsed().as_secs() < 30, "it does not run again");
                 std::thread::sleep(Duration::from_millis(2));
             }
             times.push(begin.elapsed());
-            if victim == "source" {
-                agents.start(0)?;
-            }
+            let told = moving.wait(Duration::from_secs(60))?;
+            ensure!(!told.success(), "{point}:{action}: {told}");
         }
+        without_fault(&agents, index)?;
         times.sort();
         let (median, most) = (times[times.len() / 2], times[times.len() - 1]);
-        println!("          {victim}: {median:.0?}, at most {most:.0?}");
-        ensure!(
-            median < scaled(Duration::from_millis(200)),
-            "{victim}: {times:?}"
+        println!(
+            "          {}, {action}: {median:.0?}, at most {most:.0?}",
+            SIDES[index]
         );
+        ensure!(median < scaled(Duration::from_millis(200)), "{times:?}");
     }
     recover(cluster, &agents, &workload, "at last")
 }

@@ -2,6 +2,7 @@
 
 //! Who may move processes where.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::ensure;
@@ -14,6 +15,7 @@ use qemu_tests::extent::is_thorough;
 use qemu_tests::Case;
 use qemu_tests::Cluster;
 
+use crate::cases::workload::is_refused;
 use crate::cases::workload::migrate;
 use crate::cases::workload::travel_with;
 use crate::cases::workload::Workload;
@@ -32,7 +34,7 @@ pub(crate) fn cases() -> Vec<Case> {
         )
         .guests(3)
         .timeout(180),
-Case::new("o17_tampered: a stream that is replayed, or has one wrong bit, thaws nothing", tampered).timeout(120 + 5 * flips()),
+        Case::new("o17_tampered: a stream that is replayed, or has one wrong bit, thaws nothing", tampered).timeout(120 + 5 * flips()),
     ]
 }
 
@@ -81,12 +83,17 @@ fn strangers(cluster: &Cluster) -> Result<()> {
     let (node1, node3) = (cluster.guest(0), cluster.guest(2));
     let workload = Workload::start(node3, "m1_anonymous_memory large=4")?;
     let refuses = |host: &str, code: &str| -> Result<()> {
-        let command = format!("migrate --json {} {host}", workload.pid);
-        let refused = agents.pmigctl(2, &command)?;
-        let is_told = refused.text().contains(&format!("\"{code}\""));
-        ensure!(!refused.success() && is_told, "{code}: {refused}");
+        is_refused(
+            &agents,
+            2,
+            &format!("{} {host}", workload.pid),
+            &[&format!("\"{code}\"")],
+        )?;
         workload.ensure_only_in(cluster, 2)
     };
+    // One that encrypts and shows no certificate.
+    node3.run("openssl s_client -ign_eof -connect node2:7788")?;
+    agents.wait_for_log(1, "certificate-missing", Duration::from_secs(30))?;
     // One that the authority trusts no more, where that was told.
     node1.run_ok(&format!(
         "{TOOL} --trust-dir {TRUST} trust revoke node3 --tell node2"
@@ -150,34 +157,44 @@ fn tampered(cluster: &Cluster) -> Result<()> {
         meddler.write(format!("{what}\n").as_bytes())?;
         meddler.wait_for_line(&format!("<{what}>"), PATIENCE)
     };
-    let send = |one: &Workload| agents.pmigctl(0, &format!("migrate {} 127.0.0.1:7790", one.pid));
+    let send = |one: &Workload, by: &str| {
+        agents.pmigctl(
+            0,
+            &format!("migrate --strategy {by} {} 127.0.0.1:7790", one.pid),
+        )
+    };
 
     let first = Workload::start(node1, VICTIM)?;
-    let told = send(&first)?;
+    let told = send(&first, "auto")?;
     ensure!(told.success(), "{told}");
     first.finish(node2)?;
     order("replay")?;
     agents.wait_for_log(1, "tampered", PATIENCE)?;
 
     let workload = Workload::start(node1, VICTIM)?;
+    let mut codes = BTreeMap::<String, u64>::new();
     for number in 1..=flips() {
         // Every other one before the pages, which are most of it.
         let bits = if number % 2 == 0 { 8 << 20 } else { 8 << 14 };
         let bit = number * 2_654_435_761 % bits;
         order(&bit.to_string())?;
-        let told = send(&workload)?;
+        let strategy = ["stop-and-copy", "pre-copy"][number as usize / 2 % 2];
+        let told = send(&workload, strategy)?;
         ensure!(!told.success(), "bit {bit}: {told}");
+        let errors = told.errors();
+        let code = errors.split(['[', ']']).nth(1).unwrap_or(&errors);
+        *codes.entry(code.to_owned()).or_default() += 1;
     }
+    println!("          {codes:?}");
+    // Not all: a first message with a wrong bit may make no sense, and a connection may be reset before the reason is read.
+    ensure!(codes.get("tampered") > Some(&(flips() / 2)), "{codes:?}");
     let log = agents.log(1)?;
-    let ends = log
-        .lines()
-        .filter(|line| line.contains("a connection ended"));
-    // Not all: a handshake with a wrong bit may make no sense at all, and the end of another connection may be noticed first.
-    let named = ends.filter(|line| line.contains("tampered")).count() - 1;
-    println!("          {named} of {} were named as that", flips());
-    ensure!(log.matches("\"thaw\"}").count() == 1 && named > 0, "{log}");
+    ensure!(log.matches("\"thaw\"}").count() == 1, "{log}");
     workload.ensure_only_in(cluster, 0)?;
-    migrate(cluster, &agents, &workload, 0, 1)?;
+    // Memory that follows the process is asked for again.
+    order(&(7 << 20).to_string())?;
+    let told = send(&workload, "post-copy")?;
+    ensure!(workload.wait_for_one_copy(cluster)? == 1, "{told}");
     workload.finish(node2)?;
     Ok(())
 }

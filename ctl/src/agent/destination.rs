@@ -100,11 +100,16 @@ pub(crate) fn take_in(
     .run()
     .map_err(|failure| failure.on(Side::Destination));
     if let Err(failure) = &result {
-        if !agent.is_ended() {
-            let _ = link.send(&Abort(failure.clone()));
-        }
+        abort(agent, &link, failure);
     }
     result
+}
+
+/// Tells the source why this side does not go on, if it still hears.
+fn abort(agent: &Agent, link: &Link, failure: &Failure) {
+    if !agent.is_ended() {
+        let _ = link.send(&Abort(failure.clone()));
+    }
 }
 
 /// Answers what another host wants to know about this one and about a process that might come.
@@ -222,12 +227,22 @@ impl DestinationRun<'_> {
         prepare: &Prepare,
         allowance: &Allowance,
     ) -> Result<(Doubt, Ready), Failure> {
-        let (mut vessel, ahead) = self.prepare(survey, prepare, allowance)?;
-        let pages = self.precopy(vessel.as_mut(), prepare.streams, ahead)?;
-        let captured = self.freeze()?;
-        self.capture(vessel.as_mut(), &captured, allowance, prepare.copies)?;
-        self.transfer(vessel.as_mut(), pages)?;
-        self.rebuild(vessel)
+        let (vessel, ahead) = self.prepare(survey, prepare, allowance)?;
+        let mut held = None;
+        let fill = || {
+            let vessel = held.insert(vessel).as_mut();
+            let pages = self.precopy(vessel, prepare.streams, ahead)?;
+            let captured = self.freeze()?;
+            self.capture(vessel, &captured, allowance, prepare.copies)?;
+            self.transfer(vessel, pages)?;
+            self.rebuild(&mut held)
+        };
+        fill().map_err(|failure| {
+            // Before the vessel is taken apart, which may take seconds: the processes stand still until the source hears this.
+            abort(self.agent, self.link, &failure);
+            // The source answers with its own reason if it had one.
+            reason_or(&self.cancel, failure)
+        })
     }
 
     fn negotiate(&mut self) -> Result<Survey, Failure> {
@@ -340,7 +355,7 @@ impl DestinationRun<'_> {
             Ok(pages)
         };
         self.phases.run(Phase::Precopy, |_| {
-            receive().map_err(|failure| reason_or(cancel, failure))
+            receive().map_err(|failure| cancel.check().err().unwrap_or(failure))
         })
     }
 
@@ -409,17 +424,22 @@ impl DestinationRun<'_> {
             Ok(totals)
         };
         self.phases.run(Phase::Transfer, |_| {
-            receive().map_err(|failure| reason_or(cancel, failure))
+            receive().map_err(|failure| cancel.check().err().unwrap_or(failure))
         })
     }
 
     /// Parks the finished process so that it outlives this agent, and remembers that the source may decide from now on.
-    /// Nobody has heard of `ready` when this fails, so the copy goes.
-    fn rebuild(&mut self, mut vessel: Box<dyn Destination>) -> Result<(Doubt, Ready), Failure> {
+    /// Nobody has heard of `ready` when this fails, so the copy goes, or is left in `held`.
+    fn rebuild(
+        &mut self,
+        held: &mut Option<Box<dyn Destination>>,
+    ) -> Result<(Doubt, Ready), Failure> {
         let (agent, migration, cancel) = (self.agent, self.migration, self.cancel.clone());
         let (peer, peer_journal) = (self.peer.clone(), self.hello.journal);
+        let unbuilt = || Failure::new(FailureCode::SystemError, "no process was built");
         let mut made = None;
         let result = self.phases.run(Phase::Rebuild, |_| {
+            let vessel = held.as_mut().ok_or_else(unbuilt)?;
             let entry = Entry {
                 role: Role::Destination,
                 state: State::Ready,
@@ -434,13 +454,18 @@ impl DestinationRun<'_> {
             // Until the source has heard that it may decide, this only says that it has not: the disk need not be waited for.
             let (built, written) = thread::scope(|scope| {
                 let writer = scope.spawn(|| agent.journal.write(migration, entry.clone()));
-                let built = vessel.finish().and_then(|()| {
-                    let ready = Ready {
-                        pid: vessel.pid(),
-                        notes: vessel.notes(),
-                    };
-                    Ok((vessel.commit()?, ready))
-                });
+                let built = held
+                    .as_mut()
+                    .ok_or_else(unbuilt)
+                    .and_then(|vessel| vessel.finish())
+                    .and_then(|()| {
+                        let vessel = held.take().ok_or_else(unbuilt)?;
+                        let ready = Ready {
+                            pid: vessel.pid(),
+                            notes: vessel.notes(),
+                        };
+                        Ok((vessel.commit()?, ready))
+                    });
                 (built, writer.join())
             });
             match built {
@@ -459,10 +484,7 @@ impl DestinationRun<'_> {
         });
         match (result, made) {
             (Ok(()), Some(made)) => Ok(made),
-            (Ok(()), None) => Err(Failure::new(
-                FailureCode::SystemError,
-                "no process was built",
-            )),
+            (Ok(()), None) => Err(unbuilt()),
             (Err(failure), Some((mut doubt, _))) if !agent.is_ended() => {
                 if let Err(undo) = doubt.give_up_here(agent) {
                     tracing::warn!(%undo, "the copy that nobody waits for could not be killed");

@@ -203,6 +203,16 @@ impl SourceRun<'_> {
                 // Only a courtesy: the destination asks when it hears nothing, and nothing was decided for it.
                 if failure.owner == Owner::SourceRunning && !self.agent.is_ended() {
                     let _ = peer.link.send(&Abort(failure.clone()));
+                    if failure.code == FailureCode::LinkLost {
+                        return Err(reason_or(self.cancel, failure.clone())
+                            .in_phase(&failure.phase)
+                            .on(Side::Source)
+                            .owned_by(failure.owner));
+                    }
+                    // What it has built would be in the way of the next attempt.
+                    if failure.side == Some(Side::Destination) {
+                        peer.link.wait_for_end(peer::REPLY_LIMIT);
+                    }
                 }
                 Err(failure)
             }

@@ -281,6 +281,16 @@ pub struct Failure {
     pub obstacles: Vec<ObstacleReport>,
 }
 
+impl FailureCode {
+    /// This one, unless reading from a peer has failed with the kernel's `errno` for a record that is not authentic (net/tls/tls_sw.c).
+    pub fn or_tampered(self, errno: Option<i32>) -> Self {
+        match errno {
+            Some(libc::EBADMSG) => Self::Tampered,
+            _ => self,
+        }
+    }
+}
+
 impl Failure {
     /// A failure before anything was decided: the source owns the process.
     pub fn new(code: FailureCode, message: impl Into<String>) -> Self {

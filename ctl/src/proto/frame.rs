@@ -80,13 +80,16 @@ impl From<io::Error> for FrameError {
 
 impl From<FrameError> for Failure {
     fn from(error: FrameError) -> Self {
-        let code = match &error {
+        Self::from(&error)
+    }
+}
+
+impl From<&FrameError> for Failure {
+    fn from(error: &FrameError) -> Self {
+        let code = match error {
             FrameError::Aborted(failure) => return (**failure).clone(),
-            // What the kernel says of a record that is not authentic (net/tls/tls_sw.c).
-            FrameError::Io(error) if error.raw_os_error() == Some(libc::EBADMSG) => {
-                FailureCode::Tampered
-            }
-            FrameError::Closed | FrameError::Silent | FrameError::Io(_) => FailureCode::LinkLost,
+            FrameError::Io(error) => FailureCode::LinkLost.or_tampered(error.raw_os_error()),
+            FrameError::Closed | FrameError::Silent => FailureCode::LinkLost,
             FrameError::Version(_) => FailureCode::PeerVersion,
             FrameError::Garbage(_) | FrameError::Unexpected { .. } | FrameError::Body(_) => {
                 FailureCode::ProtocolError

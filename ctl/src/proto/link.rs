@@ -187,6 +187,15 @@ impl Link {
         self.handle.shutdown();
     }
 
+    /// Waits until the peer has ended the connection, for at most `limit`.
+    pub fn wait_for_end(&self, limit: Duration) {
+        let begin = Instant::now();
+        while limit
+            .checked_sub(begin.elapsed())
+            .is_some_and(|left| self.frame(left, false).is_ok())
+        {}
+    }
+
     fn frame(&self, limit: Duration, cancellable: bool) -> Result<Frame, Failure> {
         let begin = Instant::now();
         loop {
@@ -233,7 +242,7 @@ fn read_all(
                 frame.parse::<Ping>().err().map(Failure::from)
             }
             Ok(_) => None,
-            Err(error) => Some(Failure::new(FailureCode::LinkLost, error.to_string())),
+            Err(error) => Some(Failure::from(error)),
         };
         let is_over = result.is_err();
         // First the message, so that whoever waits for it hears the peer's own reason.

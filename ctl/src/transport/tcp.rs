@@ -122,7 +122,13 @@ struct TcpConnection {
 
 impl Read for TcpConnection {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        self.stream.read(buffer)
+        self.stream.read(buffer).inspect_err(|error| {
+            // After a record that is not authentic the kernel sends nothing until that is taken note of, not even why this side gives up
+            // (`tls_err_abort()`, net/tls/tls_sw.c).
+            if error.raw_os_error() == Some(libc::EBADMSG) {
+                let _ = self.stream.take_error();
+            }
+        })
     }
 }
 

@@ -72,6 +72,14 @@ pub(super) fn spawn_options(tree: &Tree, clock_offset_ns: i64) -> Result<SpawnOp
     })
 }
 
+/// The failure if memory or files could not be taken in.
+fn unreceived(errno: Option<i32>, error: impl ToString) -> Failure {
+    Failure::new(
+        FailureCode::RestoreFailed.or_tampered(errno),
+        error.to_string(),
+    )
+}
+
 /// Vessels and the session that they belong to.
 #[derive(Debug)]
 pub(super) struct Berth {
@@ -262,7 +270,7 @@ impl Destination for HostDestination {
             .map_err(crate::agent::system_error("the page connection"))?;
         self.copies
             .receive_first(&self.tree, &mut stream)
-            .map_err(failure(FailureCode::RestoreFailed))
+            .map_err(|error| unreceived(error.errno(), error))
     }
 
     fn has_room(&self, bytes: u64) -> bool {
@@ -280,18 +288,18 @@ impl Destination for HostDestination {
 
     fn receive_ahead(&mut self, connection: &dyn Connection) -> Result<u64, Failure> {
         let lost = crate::agent::system_error("the page connection");
-        let mut stream = connection.try_clone().map_err(&lost)?;
+        let mut stream = connection.try_clone().map_err(lost)?;
         let (visits, host) = (&self.machine.visits, connection.identity());
         let mut known = Ahead::default();
         visits
             .recall(&host, &self.tree, &mut known, &mut stream)
-            .map_err(lost)?;
+            .map_err(|error| unreceived(error.raw_os_error(), error))?;
         let intake = Arc::new(Intake::new(known, self.allowance.memory()));
         let shared = intake.clone();
         self.streams.begin(move |stream| {
             let received = shared.receive(&mut stream.connection);
             Ok(PageTotals {
-                pages: received.map_err(failure(FailureCode::RestoreFailed))?,
+                pages: received.map_err(|error| unreceived(error.raw_os_error(), error))?,
                 ..PageTotals::default()
             })
         });
@@ -330,7 +338,7 @@ impl Destination for HostDestination {
         let fleet = &mut self.berth.fleet;
         totals.bytes = fleet
             .receive_contents(&self.tree, &mut stream)
-            .map_err(&failed)?;
+            .map_err(|error| unreceived(error.errno(), error))?;
         if let Some(shelf) = self.shelf.take() {
             let taken = self.take_from(&shelf);
             self.ahead = Arc::new(taken.map_err(failure(FailureCode::StoreUnavailable))?);
