@@ -3,6 +3,7 @@
 
 use crate::cases::config::configure;
 use crate::cases::drain::install;
+use crate::cases::faults::with_fault;
 use crate::cases::workload::agents;
 use crate::cases::workload::is_refused;
 use crate::cases::workload::migrate;
@@ -12,9 +13,9 @@ use anyhow::ensure;
 use anyhow::Result;
 use qemu_tests::Case;
 use qemu_tests::Cluster;
-use qemu_tests::Guest;
 use std::time::Duration;
 
+const LIMITS: &str = "/etc/security/limits.d/nobody.conf";
 const ONLY_NOBODY: &str = "[peers.'*']\nusers = ['nobody']";
 
 pub(crate) fn cases() -> Vec<Case> {
@@ -26,13 +27,16 @@ pub(crate) fn cases() -> Vec<Case> {
     ]
 }
 
-/// Starts a process of the user nobody, to which root leaves what a script has `prepared`.
-fn of_nobody(guest: &Guest, prepared: &str) -> Result<Workload> {
+/// Starts a process of the user nobody in the first guest, to which root leaves what a script has `prepared`. That may `set` its options.
+fn of_nobody(cluster: &Cluster, prepared: &str) -> Result<Workload> {
+    for guest in cluster.guests() {
+        guest.run_ok("install -d -o nobody -g nogroup /tmp/own{,/working,/watched}")?;
+    }
     let script = format!(
         "sh -ec 'chmod 1777 /shared; chmod 666 LOG; echo 0 >/proc/self/oom_score_adj; {prepared}
-        exec setpriv --reuid nobody --regid nogroup --clear-groups {PROGRAMS}/python_pure.py LOG pause=300 foreground=1'"
+        exec setpriv --reuid nobody --regid nogroup --clear-groups {PROGRAMS}/o18_own.py LOG pause=300 foreground=1 $*'"
     );
-    Workload::launch(guest, "python_pure", &script)
+    Workload::launch(cluster.guest(0), "o18_own", &script)
 }
 
 fn rights(cluster: &Cluster) -> Result<()> {
@@ -57,12 +61,12 @@ fn rights(cluster: &Cluster) -> Result<()> {
         ),
         (
             "install -m 4755 /bin/true /tmp/tool; exec 5</tmp/tool; rm /tmp/tool",
-            "",
-            &["/tmp/tool may do more"],
+            "--dry-run",
+            &["/tmp/tool takes more"],
         ),
     ];
     for (prepared, options, texts) in attempts {
-        let greedy = of_nobody(node1, prepared)?;
+        let greedy = of_nobody(cluster, prepared)?;
         is_refused(
             &agents,
             0,
@@ -73,7 +77,7 @@ fn rights(cluster: &Cluster) -> Result<()> {
     }
     node2.run_ok("grep precious /tmp/taken")?;
 
-    let modest = of_nobody(node1, "ulimit -l unlimited; exec 5</etc/passwd")?;
+    let modest = of_nobody(cluster, "ulimit -l unlimited; install -o nobody -g nogroup /etc/passwd /dev/shm/his; exec 5</etc/passwd 6</dev/shm/his")?;
     let pid = modest.pid;
     is_refused(
         &agents,
@@ -81,11 +85,42 @@ fn rights(cluster: &Cluster) -> Result<()> {
         &format!("--store /shared {pid} node2"),
         &["forbidden"],
     )?;
+    let before = node2.run_ok("sysctl fs.pipe-max-size net.core.wmem_max")?;
+    node2.run_ok(&format!(
+        "sysctl fs.pipe-max-size=16384 net.core.wmem_max=65536; echo nobody - memlock 0 >{LIMITS}"
+    ))?;
+    let refused = is_refused(
+        &agents,
+        0,
+        &format!("--dry-run {pid} node2"),
+        &[
+            "fs.pipe-max-size",
+            "net.core.wmem_max",
+            "locked memory above 0",
+        ],
+    );
+    node2.run_ok(&format!("rm {LIMITS}; echo '{before}' | sysctl -p -"))?;
+    refused?;
+    // Judged as his, and root's when it is used.
+    for place in ["/tmp/own/watched", "/tmp/own/working"] {
+        with_fault(&agents, 1, "destination:capture:end:delay=3000")?;
+        let moving = agents.spawn(0, &format!("migrate {pid} node2"))?;
+        agents.wait_for_log(1, "a fault was asked for here", Duration::from_secs(60))?;
+        node2.run_ok(&format!("install -d -m 700 -o root {place}"))?;
+        let told = moving.wait(Duration::from_secs(60))?;
+        ensure!(
+            told.errors()
+                .contains(&format!("{place}: Permission denied")),
+            "{told}"
+        );
+        node2.run_ok(&format!("chown nobody {place}"))?;
+    }
     let report = migrate(cluster, &agents, &modest, 0, 1)?;
     ensure!(report.contains("max locked memory"), "{report}");
     node2.run_ok(&format!(
         "grep locked /proc/{pid}/limits | grep -v unlimited"
     ))?;
+    node2.run_ok("grep root /dev/shm/his")?;
     modest.finish(node2).map(drop)
 }
 
@@ -132,7 +167,7 @@ fn sandbox(cluster: &Cluster) -> Result<()> {
     of_root.finish(node1)?;
 
     configure(node2, ONLY_NOBODY)?;
-    let workload = of_nobody(node1, "")?;
+    let workload = of_nobody(cluster, "set journal=1")?;
     let pid = workload.pid;
     let told = node1.run_ok(&format!(
         "pmigctl migrate --json --strategy post-copy {pid} node2"
@@ -141,7 +176,7 @@ fn sandbox(cluster: &Cluster) -> Result<()> {
     node2.run_ok(&format!(
         "grep 'NoNewPrivs:.1' /proc/{pid}/status && grep /user-65534.slice/ /proc/{pid}/cgroup"
     ))?;
-    workload.wait_for_beat(node2)?;
+    node2.wait_until(30, "journalctl -q _UID=65534 | grep 'a line of his'")?;
     node2.run_ok(&format!("pmigctl migrate --strategy pre-copy {pid} node1"))?;
     workload.finish(node1).map(drop)
 }

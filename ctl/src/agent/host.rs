@@ -33,6 +33,7 @@ use crate::host::Found;
 use crate::host::HostFacts;
 use crate::host::HostLimits;
 use crate::image::inet;
+use crate::image::path_of;
 use crate::image::ImageError;
 use crate::image::Tree;
 use crate::kernel::Device;
@@ -70,9 +71,7 @@ use pmig_wire::inet::OUTSIDE;
 use pmig_wire::mount::MountSource;
 use pmig_wire::netlink::SessionState;
 use source::HostSource;
-use std::ffi::OsStr;
 use std::fmt::Display;
-use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -498,7 +497,7 @@ fn prepare_service(tree: &mut Tree) -> Result<Option<Found>, Failure> {
         )));
     };
     tree.mounts.retain(|one| {
-        let path = Path::new(OsStr::from_bytes(&one.from));
+        let path = path_of(&one.from);
         // So are the files of its control group, which systemd mounts for it (`memory.pressure`).
         let is_group = || path.iter().any(|part| part == name.as_str());
         let will_be_there = directories.iter().any(|made| path.starts_with(made))

@@ -94,11 +94,14 @@ pub(super) fn ensure_welcome(policy: &PeerPolicy) -> Result<(), Failure> {
     }
 }
 
+fn max_memory(policy: &PeerPolicy) -> u64 {
+    policy.max_memory.map_or(u64::MAX, |most| most.0)
+}
+
 /// The most bytes that a peer may describe processes with.
 pub(super) fn max_records(policy: &PeerPolicy) -> u64 {
-    let memory = policy.max_memory.map_or(u64::MAX, |most| most.0);
     ensure_welcome(policy)
-        .map_or(0, |()| memory)
+        .map_or(0, |()| max_memory(policy))
         .clamp(MIN_RECORDS, MAX_RECORDS)
 }
 
@@ -150,7 +153,7 @@ impl Allowance {
 
     /// The most bytes of memory that may come.
     pub(super) fn memory(&self) -> u64 {
-        self.policy.max_memory.map_or(u64::MAX, |most| most.0)
+        max_memory(&self.policy)
     }
 
     /// What it has against processes that `records` describe. The source says that so many bytes of `memory` come while they are frozen.

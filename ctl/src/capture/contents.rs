@@ -8,6 +8,7 @@ use crate::image::HugeImage;
 use crate::image::OpenFile;
 use crate::image::Tree;
 use crate::image::Uses;
+use crate::restore::Moment;
 use crate::sys::file;
 use crate::sys::process;
 use pmig_wire::contents::Contents;
@@ -119,8 +120,8 @@ pub fn send_end(to: &mut dyn Write) -> std::io::Result<()> {
     to.write_all(header(0, 0, 0).as_bytes())
 }
 
-/// Says how the files are made that the destination cannot have.
-pub(super) fn describe(tree: &mut Tree) -> Result<(), CaptureError> {
+/// Says how the files are made that the destination cannot have. Those of processes that run are not opened for it.
+pub(super) fn describe(tree: &mut Tree, moment: Moment) -> Result<(), CaptureError> {
     let mut all = Vec::new();
     {
         let (uses, places) = (tree.uses(), files::places(tree));
@@ -130,15 +131,26 @@ pub(super) fn describe(tree: &mut Tree) -> Result<(), CaptureError> {
             };
             let what = || format!("look at {}", of.display());
             let path = CString::new(link.clone()).unwrap_or_default();
-            let status = file::status_of_path(&path, true).map_err(io(what()))?;
+            let status = file::status_of_path(&path, true);
+            // The number of its descriptor may be that of another file by now.
+            if moment == Moment::Running
+                && !status
+                    .as_ref()
+                    .is_ok_and(|now| now.inode == of.file.inode.get())
+            {
+                continue;
+            }
+            let status = status.map_err(io(what()))?;
             let mut record = Contents::new_zeroed();
             record.file.set(of.id());
             record.uid.set(status.uid);
             record.gid.set(status.gid);
             record.atime_seconds.set(status.atime_seconds);
             record.atime_nanoseconds.set(status.atime_nanoseconds);
-            // Who opens a named pipe wakes others.
-            if of.kind() == FileKind::Fifo {
+            if moment == Moment::Running {
+                record.bytes.set(status.allocated.min(status.size));
+            } else if of.kind() == FileKind::Fifo {
+                // Who opens a named pipe wakes others.
                 if has_hung_up(&uses, &group)? {
                     record.flags.set(CONTENTS_HUNG_UP);
                 }

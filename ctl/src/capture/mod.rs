@@ -177,10 +177,10 @@ pub fn describe(
     moment: Moment,
     copies: Option<CopyMode>,
 ) -> Result<(), CaptureError> {
-    match moment {
-        Moment::Frozen => contents::describe(tree)?,
-        Moment::Running => files::find_names(tree),
+    if moment == Moment::Running {
+        files::find_names(tree);
     }
+    contents::describe(tree, moment)?;
     mounts::contents(tree);
     remnants::follow(tree);
     builds::describe(tree);

@@ -12,6 +12,7 @@ use crate::host::podman::Container;
 use crate::host::process::directory_of_group;
 use crate::host::view;
 use crate::image::is_below;
+use crate::image::path_of;
 use crate::image::space_numbers;
 use crate::image::Image;
 use crate::image::MountPoint;
@@ -21,9 +22,7 @@ use pmig_wire::mount::property;
 use pmig_wire::mount::MountSource;
 use pmig_wire::namespace::Boot;
 use std::collections::HashSet;
-use std::ffi::OsStr;
 use std::fs;
-use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::path::PathBuf;
@@ -126,7 +125,7 @@ pub(super) fn describe(tree: &mut Tree, container: Option<&Container>) {
     let is_mask =
         |one: &&mut MountPoint| one.source == MountSource::Memory && view::is_covered(&one.path);
     for one in tree.mounts.iter_mut().filter(is_mask) {
-        let inside = Path::new(OsStr::from_bytes(&one.path)).strip_prefix("/");
+        let inside = path_of(&one.path).strip_prefix("/");
         let inside = inside.map(|path| fs::read_dir(root.join(path)));
         if !inside.is_ok_and(|found| found.is_ok_and(|mut all| all.next().is_none())) {
             one.source = MountSource::Other;
@@ -144,7 +143,7 @@ pub(super) fn describe(tree: &mut Tree, container: Option<&Container>) {
     let group = groups::root(tree, tid).unwrap_or_else(|| directory_of_group(tid));
     let is_root = group == directory_of_group(1);
     let shows_group = |one: &&mut MountPoint| {
-        let is_it = Path::new(OsStr::from_bytes(&one.from)) == group;
+        let is_it = path_of(&one.from) == group;
         one.source == MountSource::Bind && is_it && !is_root
     };
     let is_its_own = tree.service().is_some() || tree.container.is_some();
@@ -159,7 +158,7 @@ pub(super) fn describe(tree: &mut Tree, container: Option<&Container>) {
         one.from.clear();
     }
     if container.is_some() {
-        let path = Path::new(OsStr::from_bytes(BOOT)).strip_prefix("/");
+        let path = path_of(BOOT).strip_prefix("/");
         let text = path.map(|path| fs::read(root.join(path)).unwrap_or_default());
         let number = text.unwrap_or_default().first_chunk().copied();
         tree.boot = number.map(|number| Boot { number });

@@ -6,6 +6,7 @@ use super::io;
 use super::CaptureError;
 use crate::host::mountinfo;
 use crate::host::mountinfo::MountInfo;
+use crate::image::path_of;
 use crate::image::Tree;
 use crate::procfs;
 use crate::restore::Moment;
@@ -184,7 +185,6 @@ fn mount(device: u64) -> Option<File> {
 fn candidates(tree: &Tree) -> HashMap<(u64, u64), Vec<u8>> {
     let paths = tree.files.iter().map(|of| of.path.as_slice());
     let named = paths.filter(|path| path.starts_with(b"/"));
-    let path_of = |bytes| Path::new(OsStr::from_bytes(bytes));
     let all: BTreeSet<&Path> = named.flat_map(|path| path_of(path).ancestors()).collect();
     all.into_iter()
         .filter_map(|path| {

@@ -2,6 +2,7 @@
 //! A user of this host for whom processes come from another one. They get no more than he has here.
 
 use super::privileges;
+use super::quotas;
 use super::reach;
 use super::service;
 use super::tool;
@@ -51,8 +52,11 @@ impl Guest {
 
     /// What stands against these processes as his, and what [`Guest::confine`] would take from them.
     pub fn judge(&self, tree: &Tree) -> io::Result<Vec<Found>> {
-        let rights = privileges::beyond(&self.user, tree).into_iter();
+        let mut rights = privileges::beyond(&self.user, tree);
+        let (_, lockable) = self.limits[libc::RLIMIT_MEMLOCK as usize];
+        rights.extend(quotas::beyond(tree, lockable)?);
         let mut found: Vec<_> = rights
+            .into_iter()
             .map(|object| Found::new(&destination::USER_RIGHTS, object))
             .collect();
         let paths = reach::beyond(&self.user, tree)?.into_iter();
@@ -78,7 +82,7 @@ impl Guest {
         Ok(found)
     }
 
-    /// Gives them his limits, and a place in his slice.
+    /// Gives them his limits, his rights to files, and a place in his slice.
     pub fn confine(&self, tree: &mut Tree, migration: MigrationId) {
         for image in &mut tree.processes {
             for (own, (_, most)) in image.limits.limits.iter_mut().zip(&self.limits) {
@@ -86,7 +90,8 @@ impl Guest {
                 own.maximum.set(own.maximum.get().min(*most));
             }
         }
-        // Without these root opens nothing for him that he cannot, whatever has changed since they were judged.
+        // What paths lead to may have changed since they were judged.
+        tree.guest = Some(self.user.clone());
         tree.access.clear();
         for way in tree.ways.iter_mut().map(|one| &mut one.directory) {
             if let (false, Some(group)) = (self.user.is(way.uid, way.gid), self.user.groups.first())

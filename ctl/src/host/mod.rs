@@ -26,6 +26,7 @@ pub mod packets;
 pub mod podman;
 mod privileges;
 pub mod process;
+mod quotas;
 mod reach;
 mod rtnetlink;
 pub mod service;

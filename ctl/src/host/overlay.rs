@@ -7,6 +7,7 @@
 use super::mountinfo;
 use super::mountinfo::MountInfo;
 use super::view;
+use crate::image::path_of;
 use crate::sys::mount;
 use crate::sys::mount::FileSystem;
 use nix::fcntl::openat;
@@ -20,14 +21,12 @@ use nix::sched::CloneFlags;
 use nix::sys::stat::mkdirat;
 use nix::sys::stat::Mode;
 use std::ffi::CString;
-use std::ffi::OsStr;
 use std::fs;
 use std::fs::File;
 use std::io;
 use std::os::fd::AsFd;
 use std::os::fd::AsRawFd;
 use std::os::fd::OwnedFd;
-use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::path::PathBuf;
@@ -78,7 +77,7 @@ impl Layers {
                 .then(|| plain.display().to_string())
                 .ok_or_else(|| lost(path))
         });
-        let point = Path::new(OsStr::from_bytes(&mount.point));
+        let point = path_of(&mount.point);
         let upper = values("upperdir=").next().map(|path| {
             if path.strip_prefix('/') == Some(UPPER) {
                 return beneath(tid, point);

@@ -77,7 +77,8 @@ pub(super) fn beyond(user: &User, tree: &Tree) -> Vec<String> {
         kernel_files: _,
         watches: _,
         remnants: _,
-        // `Guest::confine` takes these away.
+        // `Guest::confine` sees to these.
+        guest: _,
         access: _,
         ways: _,
         groups: _,
@@ -381,6 +382,50 @@ pub(super) mod tests {
             found(|tree| tree.processes[0].threads[0].thread.nice.set(-1)),
             "the priority of process 5"
         );
+    }
+
+    /// Zeros are root's.
+    #[test]
+    fn objects_of_root_are_named() {
+        fn add<T: FromZeros>(all: &mut Vec<T>) -> &mut T {
+            all.push(T::new_zeroed());
+            &mut all[0]
+        }
+        let is = |name: &str, change: fn(&mut Tree)| assert_eq!(found(change), name);
+        is("process 0", |tree| add(&mut tree.zombies).uid.set(1500));
+        is("a System V object", |tree| {
+            add(&mut tree.sysv.segments).ipc.creator_uid.set(1500)
+        });
+        is("a System V object", |tree| {
+            add(&mut tree.sysv.queues).ipc.creator_gid.set(1500)
+        });
+        is("a terminal", |tree| add(&mut tree.terminals).uid.set(1501));
+        is("a file that sends signals", |tree| {
+            add(&mut tree.owners).owner.set(1)
+        });
+        is("an alarm", |tree| add(&mut tree.timerfds).clock.set(8));
+        is("an alarm of process 5", |tree| {
+            add(&mut tree.processes[0].posix_timers).clock.set(9)
+        });
+        is("a lease of process 5", |tree| {
+            add(&mut tree.processes[0].locks)
+                .kind
+                .set(LockKind::Lease as _)
+        });
+        is("a fanotify group", |tree| {
+            tree.fanotifies.push(FromZeros::new_zeroed())
+        });
+        is("a network", |tree| {
+            tree.epoll_polling.push(FromZeros::new_zeroed())
+        });
+        is("the priority of process 5", |tree| {
+            tree.processes[0].process.oom_score_adj.set(-1)
+        });
+        is("port 80", |tree| {
+            tree.inet_sockets
+                .push(InetEnd::new(FromZeros::new_zeroed()));
+            tree.inet_sockets[0].socket.port.set(80);
+        });
     }
 
     #[test]

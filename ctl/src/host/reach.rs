@@ -1,12 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Which files of this host a user could open, make and replace himself. The kernel is asked, by a thread that is that user for file
-//! systems: so access lists count, and all directories on the way.
+//! Which files of this host a user could open, make and replace himself. The kernel is asked: so access lists count, and all
+//! directories on the way.
 
 use super::user::User;
-use super::view;
+use crate::image::path_of;
 use crate::image::OpenFile;
 use crate::image::Tree;
-use crate::sys::process;
 use nix::errno::Errno;
 use nix::fcntl::AtFlags;
 use nix::fcntl::AT_FDCWD;
@@ -15,24 +14,14 @@ use nix::unistd::AccessFlags;
 use pmig_wire::file::open;
 use pmig_wire::file::FileKind;
 use std::collections::BTreeSet;
-use std::ffi::OsStr;
 use std::fs;
 use std::io;
-use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 /// The paths that root would open, make, replace or remove for these processes, and `user` could not.
 pub(super) fn beyond(user: &User, tree: &Tree) -> io::Result<BTreeSet<String>> {
-    view::aside(|| {
-        process::set_thread_groups(&user.groups)?;
-        let group = user.groups.first().ok_or(io::ErrorKind::InvalidData)?;
-        unistd::setfsgid((*group).into());
-        unistd::setfsuid(user.uid.into());
-        // It only ever says who the thread was before.
-        if unistd::setfsuid(user.uid.into()).as_raw() != user.uid {
-            return Err(io::ErrorKind::PermissionDenied.into());
-        }
+    user.act(|| {
         let opened = tree
             .files
             .iter()
@@ -61,10 +50,6 @@ pub(super) fn beyond(user: &User, tree: &Tree) -> io::Result<BTreeSet<String>> {
             .map(|path| path_of(path).display().to_string())
             .collect())
     })
-}
-
-fn path_of(bytes: &[u8]) -> &Path {
-    Path::new(OsStr::from_bytes(bytes))
 }
 
 /// What is missing has an obstacle of its own.
@@ -136,6 +121,7 @@ mod tests {
     use crate::image::Image;
     use pmig_wire::contents::CONTENTS_OFFERED;
     use pmig_wire::file::File;
+    use std::os::unix::ffi::OsStrExt;
     use std::os::unix::fs::chown;
     use std::os::unix::fs::PermissionsExt;
     use zerocopy::FromZeros;

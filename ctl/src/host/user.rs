@@ -4,11 +4,14 @@
 
 use super::privileges;
 use super::tool;
+use super::view;
 use super::Found;
 use crate::image::Tree;
 use crate::proto::Failure;
 use crate::proto::FailureCode;
 use crate::proto::ObstacleReport;
+use crate::sys::process;
+use nix::unistd;
 use pmig_core::obstacle::selection;
 use pmig_wire::copy::Access;
 use pmig_wire::file::open;
@@ -57,6 +60,21 @@ impl User {
     /// Whether a process is his, as far as a look at it from outside says: the kernel gives what was told to dump no core to root.
     pub fn has(&self, pid: u32) -> bool {
         fs::metadata(format!("/proc/{pid}")).is_ok_and(|status| status.uid() == self.uid)
+    }
+
+    /// Does something in a thread that is this user for file systems.
+    pub fn act<T: Send>(&self, work: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
+        view::aside(|| {
+            process::set_thread_groups(&self.groups)?;
+            let group = self.groups.first().ok_or(io::ErrorKind::InvalidData)?;
+            unistd::setfsgid((*group).into());
+            unistd::setfsuid(self.uid.into());
+            // It only ever says who the thread was before.
+            if unistd::setfsuid(self.uid.into()).as_raw() != self.uid {
+                return Err(io::ErrorKind::PermissionDenied.into());
+            }
+            work()
+        })
     }
 
     /// Whether he could make something that has this owner and this group.

@@ -14,6 +14,9 @@ use pmig_wire::contents::CONTENTS_UNTRACED;
 use pmig_wire::contents::CONTENTS_YIELDS;
 use pmig_wire::record::Kind;
 use std::collections::HashSet;
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
 
 /// All seals that there are (include/uapi/linux/fcntl.h): seal, shrink, grow, write, future write, exec.
 const SEALS: u32 = 0x3f;
@@ -24,6 +27,11 @@ const FLAGS: u32 =
     CONTENTS_HUNG_UP | CONTENTS_OFFERED | CONTENTS_REPLACES | CONTENTS_UNTRACED | CONTENTS_YIELDS;
 /// `-1` means "unchanged" to `chown`.
 const NOBODY: u32 = u32::MAX;
+
+/// A path of an image, as the standard library takes it.
+pub(crate) fn path_of(bytes: &[u8]) -> &Path {
+    Path::new(OsStr::from_bytes(bytes))
+}
 
 /// Directory and name of a path. None if it does not lead to a file of a directory.
 pub(crate) fn split(path: &[u8]) -> Option<(&[u8], &[u8])> {

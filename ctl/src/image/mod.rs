@@ -77,6 +77,7 @@ pub use apart::Holder;
 pub use apart::Table;
 pub use bpf::BpfImage;
 pub use containers::ContainerImage;
+pub(crate) use contents::path_of;
 pub(crate) use contents::split;
 pub(crate) use copies::ways;
 pub use copies::FileAttribute;

@@ -40,6 +40,7 @@ use super::UnixWaiting;
 use super::UsersImage;
 use super::Watch;
 use super::Way;
+use crate::host::user::User;
 use pmig_wire::contents::Contents;
 use pmig_wire::copy::Access;
 use pmig_wire::event::EpollEntry;
@@ -191,6 +192,8 @@ pub struct Tree {
     pub group_place: Option<GroupPlace>,
     /// Labels of AppArmor.
     pub labels: Labels,
+    /// The user of the destination with whose rights alone their files are reached. No record says that: the destination does.
+    pub guest: Option<User>,
 }
 
 /// Which descriptors and mappings belong to which open file, and who has them.

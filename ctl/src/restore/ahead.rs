@@ -324,6 +324,25 @@ mod tests {
     }
 
     #[test]
+    fn more_than_is_allowed_is_not_kept() {
+        let pages = vec![1; MOST_AT_ONCE as usize];
+        let mut all = vec![(7, &b""[..])];
+        all.extend(
+            (0..STEP)
+                .step_by(pages.len())
+                .map(|address| (address, &pages[..])),
+        );
+        all.push((0, b""));
+        for (most, is_kept) in [(STEP, true), (STEP / 2, false)] {
+            let intake = Intake::new(Ahead::default(), most);
+            intake
+                .receive(&mut stream(&all).as_slice())
+                .expect("received");
+            assert_eq!(intake.finish().is_some(), is_kept);
+        }
+    }
+
+    #[test]
     fn no_file_is_as_long_as_an_address_space() {
         let cut = |range: Range<u64>| regions(7, &range).collect::<Vec<_>>();
         assert_eq!(cut(5..5), []);

@@ -10,11 +10,13 @@ use super::ledger::Stamp;
 use super::links::Parent;
 use super::offers;
 use super::offers::Verdict;
+use super::opener::act;
 use super::remnants;
 use super::Moment;
 use super::VesselError;
 use crate::image::blocks;
 use crate::image::blocks::Want;
+use crate::image::path_of;
 use crate::image::split;
 use crate::image::Offer;
 use crate::image::Tree;
@@ -26,7 +28,6 @@ use pmig_wire::file::open;
 use std::collections::BTreeMap;
 use std::collections::HashMap;
 use std::collections::HashSet;
-use std::ffi::OsStr;
 use std::fs::DirBuilder;
 use std::fs::File;
 use std::fs::OpenOptions;
@@ -36,7 +37,6 @@ use std::io::Read;
 use std::io::Seek;
 use std::io::SeekFrom;
 use std::os::fd::AsFd;
-use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::fchown;
 use std::os::unix::fs::DirBuilderExt;
 use std::os::unix::fs::OpenOptionsExt;
@@ -65,10 +65,6 @@ pub struct Copies {
     copies: HashMap<Vec<u8>, Copy>,
     /// The names by open file of the tree that was told last.
     paths: HashMap<u32, Vec<u8>>,
-}
-
-fn path_of(bytes: &[u8]) -> &Path {
-    Path::new(OsStr::from_bytes(bytes))
 }
 
 /// Whether a process of the tree may change the file.
@@ -158,11 +154,11 @@ impl Copies {
         self.ledger.write()?;
         for way in ways.into_values() {
             let what = format!("make {}", path_of(&way.path).display());
-            make_directory(way).map_err(VesselError::agent(what))?;
+            act(tree, || make_directory(way)).map_err(VesselError::agent(what))?;
         }
         for one in begun {
             let what = format!("begin a copy of {}", path_of(&one.entry.path).display());
-            let copy = begin(&one).map_err(VesselError::agent(what))?;
+            let copy = act(tree, || begin(&one)).map_err(VesselError::agent(what))?;
             self.copies.insert(one.entry.path, copy);
         }
         Ok(())
@@ -325,6 +321,7 @@ fn begin(one: &Beginning) -> io::Result<Copy> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::host::user::User;
     use crate::image::Image;
     use crate::image::OpenFile;
     use pmig_wire::contents::Contents;
@@ -333,6 +330,7 @@ mod tests {
     use pmig_wire::copy::Directory;
     use pmig_wire::file::FileKind;
     use std::fs;
+    use std::os::unix::ffi::OsStrExt;
     use std::path::PathBuf;
     use zerocopy::FromZeros;
 
@@ -389,6 +387,27 @@ mod tests {
             assert_eq!(names(root.path()), std::slice::from_ref(&old));
             assert_eq!(fs::read(&old).expect("read"), b"what was here");
             assert!(names(state.path()).is_empty());
+        }
+    }
+
+    #[test]
+    fn no_copy_for_a_guest_begins_with_what_he_may_not_read() {
+        let root = tempfile::tempdir_in("/tmp").expect("a directory");
+        fs::set_permissions(&root, Permissions::from_mode(0o777)).expect("set");
+        let path = root.path().join("secret");
+        fs::write(&path, "theirs").expect("written");
+        let mut tree = offered(&path, 6, i64::from(u32::MAX));
+        tree.guest = Some(User::named("nobody").expect("a user"));
+        for (mode, refusal) in [(0o644, None), (0o600, Some(Some(libc::EACCES)))] {
+            fs::set_permissions(&path, Permissions::from_mode(mode)).expect("set");
+            let mut copies = Copies::new(Some(root.path()), MigrationId::from_bytes([9; 16]));
+            assert_eq!(
+                copies
+                    .prepare(&tree, Moment::Frozen)
+                    .err()
+                    .map(|error| error.errno()),
+                refusal
+            );
         }
     }
 

@@ -98,13 +98,16 @@ fn fifo(
         object: first.display(),
     };
     let (parent, name) = split(&first.path).ok_or_else(unsupported)?;
+    let namer = maker.namer_of(first.id())?;
     let directory = made::directory(maker, parent)?;
     let mut list = List::new();
     let path = list.path(name);
     let mode = libc::S_IFIFO | 0o600;
     let arguments = args![directory, path, mode, 0];
     let what = format!("make {}", first.display());
+    namer.begin(&mut list);
     let node = list.attempt(what.clone(), libc::SYS_mknodat, arguments);
+    namer.end(&mut list);
     let result = maker.keeper.run(&list)?.of(node);
     let is_new = result >= 0;
     if !is_new && result != -i64::from(libc::EEXIST) {
@@ -117,7 +120,9 @@ fn fifo(
     let path = list.path(name);
     let how = libc::O_RDWR | libc::O_NONBLOCK | libc::O_NOFOLLOW | libc::O_CLOEXEC | direct;
     let what = format!("open {}", first.display());
+    namer.begin(&mut list);
     let opened = list.call(what, libc::SYS_openat, args![directory, path, how, 0]);
+    namer.end(&mut list);
     let lifted = maker.lift(&mut list, opened);
     let number = maker.keeper.run(&list)?.of(lifted) as u32;
     let copy = |number| process::pidfd_getfd(maker.keeper.pidfd(), number);
@@ -153,9 +158,10 @@ fn fifo(
     let has_writer = group.iter().any(|of| of.is_writable());
     let is_quiet = !has_writer && contents.flags.get() & CONTENTS_HUNG_UP == 0;
     let mut list = List::new();
-    let path = list.path(name);
-    let how = libc::O_PATH | libc::O_NOFOLLOW | libc::O_CLOEXEC;
-    let arguments = args![directory, path, how, 0];
+    // Not by its name, which may be that of another file by now.
+    let path = list.path(made::own_link(number).as_bytes());
+    let how = libc::O_PATH | libc::O_CLOEXEC;
+    let arguments = args![libc::AT_FDCWD, path, how, 0];
     let opened = list.call("find a named pipe", libc::SYS_openat, arguments);
     let lifted = maker.lift(&mut list, opened);
     if is_quiet {

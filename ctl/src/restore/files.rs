@@ -57,12 +57,12 @@ pub(super) fn directories(
     if let Some(of) = file(own.working) {
         let what = format!("change to {}", of.display());
         let path = tree.path_for(image, of);
-        go(vessel, what, libc::SYS_chdir, path, Opener::of(image))?;
+        go(vessel, tree, what, libc::SYS_chdir, path, Opener::of(image))?;
     }
     if let Some(of) = file(own.root).filter(|of| of.path != b"/") {
         let what = format!("take {} as root", of.display());
         let path = tree.path_for(image, of);
-        go(vessel, what, libc::SYS_chroot, path, Opener::Root)?;
+        go(vessel, tree, what, libc::SYS_chroot, path, Opener::Root)?;
     }
     let mut list = List::new();
     list.call("set the umask", libc::SYS_umask, args![own.umask]);
@@ -72,6 +72,7 @@ pub(super) fn directories(
 
 fn go(
     vessel: &Vessel,
+    tree: &Tree,
     what: String,
     number: libc::c_long,
     path: &[u8],
@@ -84,7 +85,7 @@ fn go(
         let call = list.attempt(what.clone(), number, args![path]);
         opener.end(&mut list);
         let result = vessel.run(&list)?.of(call);
-        match opener.next(result) {
+        match opener.next(tree, result) {
             Some(next) => opener = next,
             None if result < 0 => return Err(VesselError::call(what, result)),
             None => return Ok(()),

@@ -3,6 +3,7 @@
 
 use super::VesselError;
 use crate::host::process::CGROUPS;
+use crate::image::path_of;
 use crate::image::GroupImage;
 use crate::image::Tree;
 use crate::image::CONTROLLERS;
@@ -10,20 +11,18 @@ use crate::procfs;
 use crate::sys::attribute;
 use std::collections::HashMap;
 use std::ffi::CString;
-use std::ffi::OsStr;
 use std::fs;
 use std::fs::File;
 use std::io;
 use std::io::ErrorKind;
 use std::os::fd::AsFd;
-use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::chown;
 use std::path::Path;
 use std::path::PathBuf;
 
 /// Whether a path leads to a file of the groups that the processes have for themselves: it is there when they are.
 pub(super) fn will_be_there(tree: &Tree, path: &[u8]) -> bool {
-    let path = Path::new(OsStr::from_bytes(path));
+    let path = path_of(path);
     let is_own = match (tree.service(), &tree.group_place) {
         (Some(service), _) => path.iter().any(|part| part == service.name.as_str()),
         (None, Some(place)) => path.starts_with(Path::new(CGROUPS).join(&place.path)),

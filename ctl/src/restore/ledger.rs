@@ -16,6 +16,7 @@ use crate::host::podman;
 use crate::host::translation::Translation;
 use crate::host::view;
 use crate::image::device_name;
+use crate::image::path_of;
 use crate::image::NamespaceImage;
 use crate::image::Remnant;
 use crate::image::Tree;
@@ -34,14 +35,12 @@ use serde::Deserialize;
 use serde::Serialize;
 use std::collections::BTreeSet;
 use std::ffi::CString;
-use std::ffi::OsStr;
 use std::fs;
 use std::fs::DirBuilder;
 use std::fs::File;
 use std::io;
 use std::io::Write;
 use std::os::fd::AsFd;
-use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 use std::path::PathBuf;
@@ -191,10 +190,6 @@ pub struct Ledger {
     /// The same of one that leaves this host, and PID of its monitor.
     #[serde(default)]
     pub left_container: Option<(String, u32)>,
-}
-
-fn path_of(bytes: &[u8]) -> &Path {
-    Path::new(OsStr::from_bytes(bytes))
 }
 
 impl Ledger {
@@ -480,7 +475,8 @@ impl Ledger {
         self.entries.iter().for_each(Entry::remove);
         for directory in self.directories.iter().rev() {
             // Somebody else may use it by now.
-            let _ = fs::remove_dir(path_of(directory));
+            let _ =
+                Parent::of(directory).and_then(|parent| fs::remove_dir(parent.reach(directory)));
         }
         self.forget();
     }
@@ -569,6 +565,7 @@ mod tests {
     use nix::sys::wait::WaitStatus;
     use nix::unistd::Pid;
     use std::io::Read;
+    use std::os::unix::ffi::OsStrExt;
     use std::os::unix::process::CommandExt;
     use std::process::Command;
     use std::process::Stdio;

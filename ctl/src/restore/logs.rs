@@ -4,6 +4,7 @@
 use super::check::Report;
 use super::list::args;
 use super::list::List;
+use super::opener::Opener;
 use super::store::Maker;
 use super::unix::address;
 use super::VesselError;
@@ -50,7 +51,20 @@ pub(super) fn connect(maker: &Maker<'_>, own: &LogSocket, number: u32) -> Result
     let mut list = List::new();
     let (place, length) = address(&mut list, service.path().as_bytes());
     let what = format!("connect to {}", service.path());
+    // The journal takes lines for those of the effective user who has connected (`SO_PEERCRED`).
+    let user = match maker.opener_of(own.file.get())? {
+        Opener::User { uid, gid } if service == LogService::Lines => Some((uid, gid)),
+        _ => None,
+    };
+    if let Some((uid, gid)) = user {
+        list.attempt("become the user", libc::SYS_setresgid, args![-1, gid, -1]);
+        list.attempt("become the user", libc::SYS_setresuid, args![-1, uid, -1]);
+    }
     list.call(what, libc::SYS_connect, args![number, place, length]);
+    if user.is_some() {
+        list.attempt("become root", libc::SYS_setresuid, args![-1, 0, -1]);
+        list.attempt("become root", libc::SYS_setresgid, args![-1, 0, -1]);
+    }
     if service == LogService::Lines {
         let text = greeting(maker.tree, own);
         let bytes = list.data(text.as_bytes());

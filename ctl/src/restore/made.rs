@@ -276,7 +276,8 @@ fn maps_sealed(maker: &Maker<'_>, of: &OpenFile) -> bool {
     of.is_writable() && mappings.any(|(_, one)| is_sealed(one.flags.get()))
 }
 
-fn own_link(number: u32) -> String {
+/// Where the keeper finds what it has open as `number`.
+pub(super) fn own_link(number: u32) -> String {
     format!("/proc/self/fd/{number}")
 }
 
@@ -398,7 +399,7 @@ fn unnamed(
         let made = list.attempt(what, libc::SYS_openat, arguments);
         opener.end(&mut list);
         let result = maker.keeper.run(&list)?.of(made);
-        match opener.next(result) {
+        match opener.next(maker.tree, result) {
             Some(next) => opener = next,
             None if result < 0 => return Ok(result),
             None => break result as u32,
@@ -466,7 +467,7 @@ fn named(
         );
         opener.end(&mut list);
         let result = maker.keeper.run(&list)?.of(made);
-        match opener.next(result) {
+        match opener.next(maker.tree, result) {
             Some(next) => opener = next,
             None if result == -i64::from(libc::EEXIST) && attempt < NAMES => attempt += 1,
             None if result < 0 => return Err(VesselError::call(what, result)),

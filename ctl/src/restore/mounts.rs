@@ -14,6 +14,7 @@ use crate::host::view;
 use crate::host::view::is_covered;
 use crate::host::view::Namespace;
 use crate::image::is_below;
+use crate::image::path_of;
 use crate::image::MountPoint;
 use crate::image::SpaceImage;
 use crate::image::Tree;
@@ -66,10 +67,6 @@ const ATTRIBUTES: [(u32, u64); 7] = [
 const HARMLESS: MsFlags = MsFlags::MS_NOSUID
     .union(MsFlags::MS_NODEV)
     .union(MsFlags::MS_NOEXEC);
-
-fn path_of(bytes: &[u8]) -> &Path {
-    Path::new(OsStr::from_bytes(bytes))
-}
 
 fn c_path(bytes: &[u8]) -> CString {
     CString::new(bytes).unwrap_or_default()

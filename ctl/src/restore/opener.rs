@@ -9,7 +9,9 @@ use super::vessel::Vessel;
 use super::VesselError;
 use crate::image::Image;
 use crate::image::OpenFile;
+use crate::image::Tree;
 use pmig_wire::file::open;
+use std::io;
 
 /// Flags of a description that `fcntl(F_SETFL)` sets.
 const SETTABLE: [(u32, i32); 4] = [
@@ -97,10 +99,22 @@ impl Opener {
         }
     }
 
-    /// Who tries next if this one was refused with `result`.
-    pub(super) fn next(self, result: i64) -> Option<Self> {
+    /// Who tries next if this one was refused with `result`. Nobody does for a guest.
+    pub(super) fn next(self, tree: &Tree, result: i64) -> Option<Self> {
         let refused = [libc::EACCES, libc::EPERM].map(|number| -i64::from(number));
-        (self != Self::Root && refused.contains(&result)).then_some(Self::Root)
+        (self != Self::Root && tree.guest.is_none() && refused.contains(&result))
+            .then_some(Self::Root)
+    }
+}
+
+/// Lets the agent do something to files: as the guest if the processes are of one, else as root.
+pub(super) fn act<T: Send>(
+    tree: &Tree,
+    work: impl FnOnce() -> io::Result<T> + Send,
+) -> io::Result<T> {
+    match &tree.guest {
+        Some(user) => user.act(work),
+        None => work(),
     }
 }
 

@@ -64,7 +64,7 @@ fn attempt<'a>(
     let mut refused = Vec::new();
     for ((of, opener), request) in wanted.into_iter().zip(requests) {
         let result = answers.of(request.opened);
-        match opener.next(result) {
+        match opener.next(maker.tree, result) {
             Some(next) => refused.push((of, next)),
             None => {
                 request.check(maker, &list, of, &answers)?;

@@ -10,7 +10,9 @@ use super::ledger::Entry;
 use super::ledger::Ledger;
 use super::ledger::Stamp;
 use super::links;
+use super::opener::act;
 use super::VesselError;
+use crate::image::path_of;
 use crate::image::split;
 use crate::image::Tree;
 use crate::image::UnixEnd;
@@ -18,7 +20,6 @@ use crate::procfs;
 use pmig_core::obstacle::destination;
 use pmig_wire::unix::property;
 use std::collections::HashMap;
-use std::ffi::OsStr;
 use std::fs;
 use std::fs::Metadata;
 use std::fs::OpenOptions;
@@ -50,10 +51,6 @@ struct Made {
     inode: (u64, u64),
     /// Where it belongs in the end, if anywhere.
     goal: Option<PathBuf>,
-}
-
-fn path_of(name: &[u8]) -> &Path {
-    Path::new(OsStr::from_bytes(name))
 }
 
 /// Does something to a file, to which no link of another user leads ([`links`]).
@@ -102,7 +99,7 @@ fn beside(path: &Path) -> Result<PathBuf, VesselError> {
 
 impl SocketPaths {
     /// Makes room for the file of a socket that is about to be bound.
-    pub(super) fn clear(&mut self, end: &UnixEnd) -> Result<(), VesselError> {
+    pub(super) fn clear(&mut self, tree: &Tree, end: &UnixEnd) -> Result<(), VesselError> {
         if end.file.is_none() {
             return Ok(());
         }
@@ -112,7 +109,7 @@ impl SocketPaths {
             Err(error) => Err(failed("look at", path)(error)),
             Ok(found) if found.file_type().is_socket() => {
                 let other = beside(path)?;
-                rename(path, &other).map_err(failed("set aside", path))?;
+                act(tree, || rename(path, &other)).map_err(failed("set aside", path))?;
                 self.aside.push((other, path.to_owned()));
                 Ok(())
             }
@@ -121,7 +118,7 @@ impl SocketPaths {
     }
 
     /// Gives the file of a socket that has been bound its owner and its place.
-    pub(super) fn settle(&mut self, end: &UnixEnd) -> Result<(), VesselError> {
+    pub(super) fn settle(&mut self, tree: &Tree, end: &UnixEnd) -> Result<(), VesselError> {
         let Some(file) = &end.file else {
             return Ok(());
         };
@@ -137,10 +134,11 @@ impl SocketPaths {
         let own = format!("/proc/self/fd/{}", held.as_raw_fd());
         let (uid, gid) = (file.uid.get(), file.gid.get());
         if (found.uid(), found.gid()) != (uid, gid) {
-            chown(&own, Some(uid), Some(gid)).map_err(failed("set the owner of", path))?;
+            act(tree, || chown(&own, Some(uid), Some(gid)))
+                .map_err(failed("set the owner of", path))?;
         }
         let mode = Permissions::from_mode(file.mode.get());
-        fs::set_permissions(&own, mode).map_err(failed("set the mode of", path))?;
+        act(tree, || fs::set_permissions(&own, mode)).map_err(failed("set the mode of", path))?;
         let was_there = self.aside.iter().position(|(_, of)| of == path);
         // One that stands for another socket, which is not here, only helps to accept connections.
         let is_found = end.has(property::OWN_NAME) && !end.is_gone();
@@ -151,7 +149,7 @@ impl SocketPaths {
         };
         if was_there.is_some() || !is_found {
             made.at = beside(path)?;
-            rename(path, &made.at).map_err(failed("rename", path))?;
+            act(tree, || rename(path, &made.at)).map_err(failed("rename", path))?;
             let key = (end.socket.kind.get(), end.name.clone());
             let detour = made.at.as_os_str().as_bytes().to_vec();
             self.detours.insert(key, detour);
@@ -302,9 +300,9 @@ mod tests {
         let old_inode = inode_of(&fs::metadata(&path).expect("status"));
         for released in [false, true] {
             let mut paths = SocketPaths::default();
-            paths.clear(&end).expect("room");
+            paths.clear(&Tree::default(), &end).expect("room");
             let new = UnixListener::bind(&path).expect("bind");
-            paths.settle(&end).expect("place");
+            paths.settle(&Tree::default(), &end).expect("place");
             assert_eq!(
                 inode_of(&fs::metadata(&path).expect("status")),
                 old_inode,
@@ -348,9 +346,9 @@ mod tests {
         let end = end(&path, 0);
         for stays in [false, true] {
             let mut paths = SocketPaths::default();
-            paths.clear(&end).expect("room");
+            paths.clear(&Tree::default(), &end).expect("room");
             let _socket = UnixListener::bind(&path).expect("bind");
-            paths.settle(&end).expect("place");
+            paths.settle(&Tree::default(), &end).expect("place");
             let mut ledger =
                 Ledger::new(&directory.join("state"), MigrationId::from_bytes([7; 16]));
             paths.hand_over(&mut ledger).expect("noted");
@@ -370,15 +368,20 @@ mod tests {
         let path = directory.join("name");
         let end = end(&path, PATH_GONE);
         let mut paths = SocketPaths::default();
-        paths.clear(&end).expect("room");
+        paths.clear(&Tree::default(), &end).expect("room");
         let _socket = UnixListener::bind(&path).expect("bind");
-        paths.settle(&end).expect("place");
+        paths.settle(&Tree::default(), &end).expect("place");
         assert!(!path.exists());
         let mut ledger = Ledger::default();
         paths.hand_over(&mut ledger).expect("nothing to note");
         assert_eq!(fs::read_dir(&directory).expect("list").count(), 0);
         fs::write(&path, "").expect("write");
-        assert!(SocketPaths::default().clear(&end).is_err(), "no socket");
+        assert!(
+            SocketPaths::default()
+                .clear(&Tree::default(), &end)
+                .is_err(),
+            "no socket"
+        );
         fs::remove_dir_all(&directory).expect("rm");
     }
 

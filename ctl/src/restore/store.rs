@@ -332,6 +332,14 @@ impl Maker<'_> {
         Ok(opener)
     }
 
+    /// Who gives a socket or a named pipe its name.
+    pub(super) fn namer_of(&self, id: u32) -> Result<Opener, VesselError> {
+        match self.tree.guest {
+            Some(_) => self.opener_of(id),
+            None => Ok(Opener::Root),
+        }
+    }
+
     /// Adds the moving of a fresh descriptor above all numbers that the processes use.
     pub(super) fn lift(&self, list: &mut List, fresh: impl Into<Argument> + Copy) -> Call {
         let arguments = [

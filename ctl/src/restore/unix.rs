@@ -116,16 +116,25 @@ impl<'a> Builder<'a> {
     /// Adds the naming of a socket as `end`, if that has a name. What it is the file of is settled afterwards.
     fn bind(&self, list: &mut List, socket: Call, end: &UnixEnd) -> Result<(), VesselError> {
         if !end.name.is_empty() {
-            self.maker.socket_paths.borrow_mut().clear(end)?;
+            self.maker
+                .socket_paths
+                .borrow_mut()
+                .clear(self.maker.tree, end)?;
+            let namer = self.maker.namer_of(end.id())?;
             let (place, length) = address(list, &end.name);
             let arguments = args![socket, place, length];
+            namer.begin(list);
             list.call("name a unix socket", libc::SYS_bind, arguments);
+            namer.end(list);
         }
         Ok(())
     }
 
     fn settle(&self, end: &UnixEnd) -> Result<(), VesselError> {
-        self.maker.socket_paths.borrow_mut().settle(end)
+        self.maker
+            .socket_paths
+            .borrow_mut()
+            .settle(self.maker.tree, end)
     }
 
     /// Runs a list that makes and names one socket.

@@ -6,6 +6,7 @@ use super::check::Report;
 use super::groups;
 use super::links;
 use super::offers::Plan;
+use super::opener;
 use super::vessel::Vessel;
 use super::VesselError;
 use crate::image::Mark;
@@ -94,9 +95,10 @@ fn instance(tree: &Tree, of: &OpenFile, instance: BorrowedFd<'_>) -> Result<(), 
     let of_instance = |one: &&Watch| one.watch.file.get() == of.id();
     let mut watches: Vec<&Watch> = tree.watches.iter().filter(of_instance).collect();
     watches.sort_by_key(|one| one.watch.number.get());
-    for one in watches {
-        add(instance, one)?;
-    }
+    let added = opener::act(tree, || {
+        Ok(watches.iter().try_for_each(|one| add(instance, one)))
+    });
+    added.map_err(VesselError::agent("become the user"))??;
     match u32::try_from(of.file.special.get()) {
         Ok(next) if next != 0 => {
             let what = VesselError::agent("set the number of the next watch");

@@ -5,6 +5,7 @@ use crate::capture::remnants::follower;
 use crate::host::overlay::Layers;
 use crate::host::view;
 use crate::image::is_harmless;
+use crate::image::path_of;
 use crate::image::Image;
 use crate::image::MountPoint;
 use crate::image::Node;
@@ -18,7 +19,6 @@ use pmig_wire::mount::MountSource;
 use pmig_wire::mount::NODE_GONE;
 use std::collections::HashSet;
 use std::ffi::CString;
-use std::ffi::OsStr;
 use std::fs;
 use std::io::Error;
 use std::io::ErrorKind;
@@ -131,7 +131,7 @@ impl Walk<'_> {
             self.one(&path, &status, is_point)?;
             let is_covered = path != root && view::is_covered(&path);
             if status.kind() == libc::S_IFDIR && !is_point && !is_covered {
-                let entries = match fs::read_dir(Path::new(OsStr::from_bytes(&path))) {
+                let entries = match fs::read_dir(path_of(&path)) {
                     Err(error) if is_gone(&error) => continue,
                     entries => entries.map_err(|error| odd(&error))?,
                 };
@@ -151,7 +151,7 @@ impl Walk<'_> {
             return Ok(());
         };
         let layer = PathBuf::from(format!("/proc/self/fd/{}/", upper.as_raw_fd()));
-        self.changes(Path::new(OsStr::from_bytes(point)), &layer)
+        self.changes(path_of(point), &layer)
     }
 
     /// All that is in the upper layer of the overlay at `point`.
@@ -228,7 +228,7 @@ impl Walk<'_> {
                 return Ok(());
             }
             libc::S_IFLNK => {
-                let link = fs::read_link(Path::new(OsStr::from_bytes(path)));
+                let link = fs::read_link(path_of(path));
                 target = link
                     .map(|link| link.as_os_str().as_bytes().to_vec())
                     .unwrap_or_default();

@@ -9,8 +9,8 @@ obstacles! {
         "the destination knows no user {object}",
         "ask its administrator for an account, or let root move the process";
     USER_RIGHTS, Refusal, Destination, "O18", "user-rights",
-        "{object} may do more than you may on the destination",
-        "have the same UID and the same groups on both hosts, or let root move the process";
+        "{object} takes more rights than you have on the destination",
+        "let root move the process; if it is all yours, compare your UID, groups and limits on both hosts";
     USER_PLACE, Refusal, Destination, "O18", "user-place",
         "you may not open, make or replace {object} on the destination",
         "compare its owner and mode on both hosts, or let root move the process";
