@@ -3,6 +3,7 @@
 //! What the module does with requests of the generic netlink family ([`pmig_wire::netlink`]).
 
 use crate::capture;
+use crate::kx::fault;
 use crate::kx::file::FileRef;
 use crate::kx::inet;
 use crate::kx::label;
@@ -332,6 +333,7 @@ impl Handler for Channel {
     type Job = Job;
 
     fn request(request: &Request<'_>) -> Result<Option<Job>, Failure> {
+        fault::point(format_args!("request {:?}", request.command()))?;
         match request.command() {
             Command::Hello => hello(request),
             Command::SessionNew => session_new(request),
@@ -395,6 +397,7 @@ impl Handler for Channel {
     }
 
     fn dump(request: &Request<'_>) -> Result<Dump, Failure> {
+        fault::point(format_args!("request {:?}", request.command()))?;
         match request.command() {
             Command::Survey => survey(request),
             Command::Capture => capture_session(request),

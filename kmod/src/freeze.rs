@@ -2,6 +2,7 @@
 
 //! Freezing and thawing all threads of processes.
 
+use crate::kx::fault;
 use crate::kx::netlink::Failure;
 use crate::kx::park::Park;
 use crate::kx::park::ParkState;
@@ -48,6 +49,7 @@ impl Subject {
                 continue;
             }
             let key = thread.key();
+            fault::point(format_args!("parking a thread"))?;
             // Room first: nobody would release a park that finds no place.
             self.parks.reserve(1, GFP_KERNEL)?;
             match Park::queue(thread) {

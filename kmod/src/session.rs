@@ -9,6 +9,7 @@ use crate::capture;
 use crate::freeze;
 use crate::freeze::Parks;
 use crate::freeze::Subject;
+use crate::kx::fault;
 use crate::kx::file::FileRef;
 use crate::kx::inet::Hold;
 use crate::kx::inet::Moving;
@@ -114,6 +115,7 @@ impl Member {
         for park in self.parks.iter() {
             park.mark_restored();
         }
+        fault::point(format_args!("unmapping a stub"))?;
         // Waking for that is not the program's.
         let unmap = || first.send_on(Errand::Unmap(stub.start, stub.end));
         usage::unaccounted(first, unmap).map_err(|errno| {

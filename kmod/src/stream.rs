@@ -2,6 +2,7 @@
 
 //! Page frames between the memory of frozen processes and a socket ([`pmig_wire::pages`]).
 
+use crate::kx::fault;
 use crate::kx::mm::Mapping;
 use crate::kx::mm::Mm;
 use crate::kx::netlink::Failure;
@@ -149,6 +150,7 @@ fn send_range(
         if content == Content::Whole {
             touch_pinned(mm, batch, first)?;
         }
+        fault::point(format_args!("sending pages"))?;
         batch.prepare()?;
         send_batch(socket, batch, first, content, counts)?;
     }
@@ -236,6 +238,7 @@ pub(crate) fn receive(
                 )
             })?;
         }
+        fault::point(format_args!("receiving pages"))?;
         batch.prepare()?;
         socket
             .receive_pages(&batch)

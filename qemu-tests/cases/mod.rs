@@ -18,6 +18,7 @@ mod datagrams;
 mod destination;
 mod drain;
 mod endurance;
+mod fault_points;
 mod faults;
 mod features;
 mod frozen;
@@ -114,6 +115,7 @@ pub(crate) fn all() -> Vec<Case> {
     cases.extend(drain::cases());
     cases.extend(hundred::cases());
     cases.extend(faults::cases());
+    cases.extend(fault_points::cases());
     cases.extend(soak::cases());
     cases.extend(frozen::cases());
     cases

@@ -30,6 +30,7 @@ mod unix;
 mod usage;
 
 use crate::freeze::Parks;
+use crate::kx::fault;
 use crate::kx::inet::Hold;
 use crate::kx::inet::Moving;
 use crate::kx::kin::Kin;
@@ -109,6 +110,7 @@ pub(crate) fn capture(
     // Files come first, but who else holds them is known only when all processes have been looked at.
     let mut sections = Records(KVVec::new());
     for (place, subject) in subjects.iter().enumerate() {
+        fault::point(format_args!("describing a process"))?;
         section(
             &mut sections,
             *subject,
@@ -139,6 +141,7 @@ pub(crate) fn capture(
     for leader in leaders.iter() {
         threads::io_contexts(&mut records, leader, &kin)?;
     }
+    fault::point(format_args!("the end of a description"))?;
     records.0.extend_from_slice(&sections.0, GFP_KERNEL)?;
     Ok((records.0, moving))
 }

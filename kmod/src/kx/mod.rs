@@ -13,6 +13,7 @@ pub(crate) mod deferred;
 mod description;
 pub(crate) mod dispatch;
 mod facts;
+pub(crate) mod fault;
 pub(crate) mod file;
 pub(crate) mod host;
 pub(crate) mod hugetlb;

@@ -24,6 +24,7 @@ mod usage;
 mod user;
 
 use crate::freeze::Parks;
+use crate::kx::fault;
 use crate::kx::netlink::Failure;
 use crate::kx::park::Park;
 use crate::kx::task::Task;
@@ -126,6 +127,7 @@ pub(crate) fn restore(
         let record = record.map_err(|error| {
             Failure::new(EBADMSG, format_args!("the records are garbled: {error:?}"))
         })?;
+        fault::point(format_args!("restoring {:?}", record.kind))?;
         // None of these is inlined: with KASAN they would not share their room, and take 24 KiB of the stack together.
         let result = match record.kind {
             Kind::Memory => memory::restore_memory(&mut finder, &record),

@@ -304,6 +304,16 @@ void pmig_set_exit_addresses(unsigned long robust_list, unsigned long clear_chil
 	current->clear_child_tid = (int __user *)clear_child_tid;
 }
 
+/* Parameters that the `module!` macro declares cannot be changed once the module is loaded (rust/macros/module.rs). */
+static atomic_t fail_nth;
+module_param_named(fail_nth, fail_nth.counter, int, 0600);
+MODULE_PARM_DESC(fail_nth, "For tests: so many fault points from now, one fails");
+
+bool pmig_fault_is_due(void)
+{
+	return atomic_dec_if_positive(&fail_nth) == 0;
+}
+
 bool pmig_module_try_get(void)
 {
 	return try_module_get(THIS_MODULE);

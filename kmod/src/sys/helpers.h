@@ -210,6 +210,7 @@ u32 pmig_crc32(u32 seed, const void *data, size_t length);
 void pmig_module_get(void);
 bool pmig_module_try_get(void);
 void pmig_module_put(void);
+bool pmig_fault_is_due(void);
 
 /* What a POSIX timer is, read under its lock. */
 struct pmig_posix_timer {

@@ -5,6 +5,7 @@
 use super::family;
 use super::Asker;
 use super::Request;
+use crate::kx::fault;
 use crate::sys;
 use core::ptr::NonNull;
 use kernel::bindings;
@@ -36,6 +37,7 @@ impl Reply {
 
     /// An empty answer for `asker`.
     pub(in crate::kx) fn to(asker: Asker, size: usize) -> Result<Self> {
+        fault::point(format_args!("answer to {:?}", asker.command))?;
         // SAFETY: Both calls return null if there is no room.
         unsafe {
             let skb = NonNull::new(sys::pmig_genlmsg_new(size)).ok_or(ENOMEM)?;
