@@ -22,6 +22,10 @@ const PATIENCE: Duration = Duration::from_secs(40);
 /// Only the tool is told where the key is, not pmig's agent.
 const KEY: &str = "SSH_AUTH_SOCK=/tmp/keys";
 
+/// Where sudo finds the tool, and what allows it.
+const LINK: &str = "/usr/local/sbin/pmigctl";
+const SUDOERS: &str = "/etc/sudoers.d/pmig";
+
 pub(crate) fn cases() -> Vec<Case> {
     vec![Case::new(
         "o1_ssh: hosts without a cluster move processes, settle doubts and drain by ssh",
@@ -94,6 +98,24 @@ fn by_ssh(cluster: &Cluster) -> Result<()> {
         ))?;
         workload.ensure_only_in(cluster, 0)?;
     }
+
+    // Somebody else than root needs sudo.
+    let by_user = format!("{KEY} {TOOL} migrate {pid} user@node2");
+    let told = node1.run(&by_user)?;
+    ensure!(
+        told.code == Some(exit::UNREACHABLE) && told.errors().contains("sudo: "),
+        "{told}"
+    );
+    node2.run_ok(&format!(
+        "ln -s {TOOL} {LINK} && echo 'user ALL=NOPASSWD: {LINK}' >{SUDOERS}"
+    ))?;
+    node1.run_ok(&by_user)?;
+    workload.ensure_only_in(cluster, 1)?;
+    node1.run_ok(&format!(
+        "{KEY} {TOOL} drain user@node2 --to root@node1 --pid {pid}"
+    ))?;
+    workload.ensure_only_in(cluster, 0)?;
+    node2.run_ok(&format!("rm {LINK} {SUDOERS}"))?;
 
     // A drain ends with who has asked for it.
     first.signal(libc::SIGTERM)?;

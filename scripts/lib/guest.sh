@@ -15,8 +15,8 @@ GUEST_PACKAGES=(
 	aardvark-dns bash bubblewrap busybox-static ca-certificates coreutils criu crun dbus dnsmasq-base e2fsprogs gcc
 	gdb gzip iperf3 iproute2 iputils-ping kmod libc6-dev make memcached nano nftables nginx-light nodejs
 	openjdk-21-jre-headless openssh-client openssh-server perl podman postgresql procps psmisc python3 python3-numpy
-	python3-websockets python3-yaml redis-server redis-tools runc sqlite3 strace systemd systemd-sysv tmux util-linux
-	vim-tiny xz-utils
+	python3-websockets python3-yaml redis-server redis-tools runc sqlite3 strace sudo systemd systemd-sysv tmux
+	util-linux vim-tiny xz-utils
 )
 
 # Drivers that the initramfs loads, where they are not built in.
