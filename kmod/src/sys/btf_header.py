@@ -16,7 +16,7 @@ STRUCTURES = (
     "unix_skb_parms seccomp_filter action_cache shmid_kernel sem sem_array sem_undo sem_undo_list msg_queue"
     " posix_msg_tree_node ext_wait_queue mqueue_inode_info msg_msgseg io_rsrc_node io_mapped_ubuf io_ev_fd"
     " io_buffer_list io_buffer io_sq_data"
-    " aio_ring kioctx_table kioctx_cpu kioctx io_wait_queue aa_file_ctx aa_task_ctx aa_sk_ctx".split()
+    " aio_ring kioctx_table kioctx_cpu kioctx aa_file_ctx aa_task_ctx aa_sk_ctx".split()
 )
 
 # Structures of which only some members are looked at: what their names begin with in the header, and the members.
@@ -25,6 +25,7 @@ PARTS = {
         "N_TTY",
         "read_head canon_head read_tail read_buf read_flags echo_head echo_tail lnext".split(),
     ),
+    "io_wait_queue": ("IO_WAIT", "wq ctx cq_tail hit_timeout".split()),
     "io_worker": ("IO_WORKER", ["flags"]),
     "mnt_namespace": ("MNT_NAMESPACE", ["ns"]),
     "cgroup_file_ctx": ("CGROUP_FILE", ["psi"]),

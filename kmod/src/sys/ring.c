@@ -62,6 +62,7 @@ struct io_ev_fd {
 	struct rcu_head rcu;
 };
 
+/* Only its beginning: updates of the kernel add members at its end. */
 struct io_wait_queue {
 	struct wait_queue_entry wq;
 	struct io_ring_ctx *ctx;
@@ -69,23 +70,18 @@ struct io_wait_queue {
 	unsigned int cq_min_tail;
 	unsigned int nr_timeouts;
 	int hit_timeout;
-	ktime_t min_timeout;
-	ktime_t timeout;
-	struct hrtimer t;
-#ifdef CONFIG_NET_RX_BUSY_POLL
-	ktime_t napi_busy_poll_dt;
-	bool napi_prefer_busy_poll;
-#endif
 };
 
 #define PMIG_SAME_MEMBER(type, name, offset) static_assert(offsetof(struct type, name) == (offset));
 PMIG_MEMBERS_OF_io_mapped_ubuf(PMIG_SAME_MEMBER)
 PMIG_MEMBERS_OF_io_ev_fd(PMIG_SAME_MEMBER)
-PMIG_MEMBERS_OF_io_wait_queue(PMIG_SAME_MEMBER)
+PMIG_SAME_MEMBER(io_wait_queue, wq, PMIG_IO_WAIT_WQ / 8)
+PMIG_SAME_MEMBER(io_wait_queue, ctx, PMIG_IO_WAIT_CTX / 8)
+PMIG_SAME_MEMBER(io_wait_queue, cq_tail, PMIG_IO_WAIT_CQ_TAIL / 8)
+PMIG_SAME_MEMBER(io_wait_queue, hit_timeout, PMIG_IO_WAIT_HIT_TIMEOUT / 8)
 static_assert(sizeof(struct io_rsrc_node) == PMIG_SIZE_OF_io_rsrc_node);
 static_assert(sizeof(struct io_mapped_ubuf) == PMIG_SIZE_OF_io_mapped_ubuf);
 static_assert(sizeof(struct io_ev_fd) == PMIG_SIZE_OF_io_ev_fd);
-static_assert(sizeof(struct io_wait_queue) == PMIG_SIZE_OF_io_wait_queue);
 
 /* The flags in the address of a registered file (io_uring/filetable.h), and that of a buffer which a driver has lent. */
 #define FFS_MASK ~3UL
