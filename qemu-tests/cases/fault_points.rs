@@ -8,6 +8,7 @@ use anyhow::ensure;
 use anyhow::Context;
 use anyhow::Result;
 use qemu_tests::agents::Agents;
+use qemu_tests::agents::TOOL;
 use qemu_tests::extent::rounds;
 use qemu_tests::Case;
 use qemu_tests::Cluster;
@@ -86,6 +87,9 @@ fn each_point(
         let told = agents.pmigctl(here, &command)?;
         let during = format!("point {number}: {told}");
         let left = faulty.run_ok(&format!("cat {PARAMETER}; echo 0 >{PARAMETER}"))?;
+        faulty
+            .wait_until(30, &format!("[[ $({TOOL} status) = *'nothing goes on' ]]"))
+            .context(during.clone())?;
         let is_reached = left.trim() == "0";
         let now = workload
             .wait_for_one_copy(cluster)

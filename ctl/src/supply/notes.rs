@@ -43,6 +43,8 @@ pub(super) enum Note {
     },
     /// It wants nothing any more that was there.
     Drop { memory: u32, start: u64, end: u64 },
+    /// All have all. What was brought is not noted otherwise, and the source may be gone by now.
+    Complete,
 }
 
 pub(super) fn make() -> io::Result<File> {
@@ -99,6 +101,7 @@ pub(super) fn read(
                     own.take(&(start..end));
                 }
             }
+            Note::Complete => memories.clear(),
         }
     }
     let memory = |(file, pid, pieces)| {

@@ -466,7 +466,12 @@ impl State {
         }) = self.owner.take()
         {
             if let Err(error) = kernel.session_end(session) {
-                tracing::error!(%error, session, "a session that nobody needs is left behind");
+                // It has no owner in a moment, and is taken over as that of an earlier agent is.
+                let noted = self
+                    .notes
+                    .as_ref()
+                    .map(|own| notes::write(own, &Note::Complete));
+                tracing::warn!(%error, session, ?noted, "a session that nobody needs is ended later");
             }
         }
     }
