@@ -204,10 +204,7 @@ impl SourceRun<'_> {
                 if failure.owner == Owner::SourceRunning && !self.agent.is_ended() {
                     let _ = peer.link.send(&Abort(failure.clone()));
                     if failure.code == FailureCode::LinkLost {
-                        return Err(reason_or(self.cancel, failure.clone())
-                            .in_phase(&failure.phase)
-                            .on(Side::Source)
-                            .owned_by(failure.owner));
+                        return Err(self.cause_of(failure));
                     }
                     // What it has built would be in the way of the next attempt.
                     if failure.side == Some(Side::Destination) {
@@ -217,6 +214,14 @@ impl SourceRun<'_> {
                 Err(failure)
             }
         }
+    }
+
+    /// The reason behind a failure, if one comes. The processes must run again by now: it is waited for.
+    fn cause_of(&self, failure: Failure) -> Failure {
+        reason_or(self.cancel, failure.clone())
+            .in_phase(&failure.phase)
+            .on(Side::Source)
+            .owned_by(failure.owner)
     }
 
     fn move_to(
@@ -261,15 +266,18 @@ impl SourceRun<'_> {
                     self.transfer(source.as_mut(), lines, &captured, survey.copies.is_some())?;
                 let server = self.serve(source.as_ref())?;
                 let ready = self.rebuild(&peer.link)?;
-                // Only now: the kernel gives a connection up sooner that nobody has open, whatever is still on its way.
-                drop(pages);
                 let times = (held.frozen_at, held.limit);
                 Ok((captured, totals, times, (ready, server)))
             });
         let (captured, totals, (frozen_at, limit), (ready, server)) = match moved {
             Ok(moved) => moved,
+            Err(failure) if failure.phase == Phase::Transfer.name() => {
+                return Err(self.cause_of(give_back(source, failure)))
+            }
             Err(failure) => return Err(give_back(source, failure)),
         };
+        // Only now: the kernel gives a connection up sooner that nobody has open, whatever is still on its way.
+        drop(pages);
         let served = server.as_ref().map(|own| (own, captured.later_bytes));
         let thawed_at = self.decide(source, peer, served)?;
         let later = server.map_or(0, |server| server.bytes());
@@ -491,8 +499,8 @@ impl SourceRun<'_> {
         captured: &Captured,
         copies: bool,
     ) -> Result<PageTotals, Failure> {
-        let (agent, cancel) = (self.agent, self.cancel);
-        let mut send = |phases: &Phases<'_>| {
+        let agent = self.agent;
+        self.phases.run(Phase::Transfer, |phases| {
             let length = captured.records.len() as u64;
             link.send(&Capture {
                 length,
@@ -514,9 +522,6 @@ impl SourceRun<'_> {
                 pages: totals.pages,
             })?;
             Ok(totals)
-        };
-        self.phases.run(Phase::Transfer, |phases| {
-            send(phases).map_err(|failure| reason_or(cancel, failure))
         })
     }
 
