@@ -1,16 +1,30 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Other builds of pmig than the usual one, which scripts/lib/releases.sh makes for thorough runs.
+//! Other builds of pmig and of the kernel than the usual ones, which scripts/lib/releases.sh makes for thorough runs.
 
 use crate::cases::strategies::STRATEGIES;
 use crate::cases::workload::agents;
 use crate::cases::workload::travel_with;
 use anyhow::ensure;
+use anyhow::Context;
 use anyhow::Result;
 use qemu_tests::agents::TOOL;
 use qemu_tests::agents::TRUST;
 use qemu_tests::case::skip;
 use qemu_tests::Case;
 use qemu_tests::Cluster;
+use std::process::Command;
+
+const PROGRAMS: [&str; 4] = ["t9_registers", "t2_tree", "f6_unix", "f13_events"];
+/// Those whose state rests most on what a build of the kernel has of its own: its vdso, its functions, its private structures.
+const OF_THE_KERNEL: [&str; 7] = [
+    "m1_vdso_and_auxv",
+    "t7_clocks",
+    "t5_blocked_call call=nanosleep wait=8000 slack=30000 skew=3000",
+    "t6_timers",
+    "t18_seccomp",
+    "f19_rings",
+    "python_pure.py",
+];
 
 pub(crate) fn cases() -> Vec<Case> {
     vec![
@@ -21,6 +35,13 @@ pub(crate) fn cases() -> Vec<Case> {
         .thorough()
         .spoils()
         .timeout(300),
+        Case::new(
+            "o16_kernels: processes go to a host with another update of the kernel, and come back",
+            kernels,
+        )
+        .thorough()
+        .spoils()
+        .timeout(400),
         Case::new(
             "o19_dkms: the module that DKMS has built loads, and moves processes",
             dkms,
@@ -45,7 +66,7 @@ fn previous(cluster: &Cluster) -> Result<()> {
         told.text().contains("different versions of pmig.ko"),
         "{told}"
     );
-    for program in ["t9_registers", "t2_tree", "f6_unix", "f13_events"] {
+    for program in PROGRAMS {
         travel_with(cluster, &agents, program, &[1, 0])?;
     }
     for strategy in STRATEGIES {
@@ -53,6 +74,38 @@ fn previous(cluster: &Cluster) -> Result<()> {
         travel_with(cluster, &agents, "m1_anonymous_memory large=4", &[1, 0])?;
     }
     Ok(())
+}
+
+fn kernels(cluster: &Cluster) -> Result<()> {
+    let (node1, node2) = (cluster.guest(0), cluster.guest(1));
+    let other = node2.spec().rig.products().join("other-kernel");
+    if !other.exists() {
+        return skip("no other kernel of this series is built");
+    }
+    let shared = node2.shared_file("/shared/other").context("no /shared")?;
+    ensure!(Command::new("cp")
+        .arg("-a")
+        .args([&other, &shared])
+        .status()?
+        .success());
+    node2.change_kernel(other)?;
+    node2.run_ok(
+        "mount --bind /shared/other/modules /usr/lib/modules && insmod /shared/other/pmig.ko",
+    )?;
+    let releases = [node1.run_ok("uname -r")?, node2.run_ok("uname -r")?];
+    let differ = format!("{} here, {} there", releases[0].trim(), releases[1].trim());
+    println!("          {differ}");
+    let mut agents = cluster.with_trusting_agents()?;
+    let told = agents.pmigctl(0, &format!("--trust-dir {TRUST} doctor --peer node2"))?;
+    ensure!(told.text().contains(&differ), "{told}");
+    if told.text().contains("different vdso code") {
+        return skip("the vdso of the other kernel has other code");
+    }
+    for program in PROGRAMS.iter().chain(&OF_THE_KERNEL) {
+        travel_with(cluster, &agents, program, &[1, 0])?;
+    }
+    agents = agents.by("hybrid");
+    travel_with(cluster, &agents, "m1_anonymous_memory large=4", &[1, 0])
 }
 
 fn dkms(cluster: &Cluster) -> Result<()> {

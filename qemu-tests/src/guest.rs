@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::Mutex;
 use std::sync::MutexGuard;
+use std::sync::OnceLock;
 use std::sync::PoisonError;
 use std::time::Duration;
 use std::time::Instant;
@@ -36,6 +37,8 @@ use crate::rig::scaled;
 pub struct Guest {
     spec: Spec,
     machine: Mutex<Option<Machine>>,
+    /// The directory of the kernel that it boots instead of the rig's.
+    other_kernel: OnceLock<PathBuf>,
     /// Up to where the kernel log is known to be clean: boot and next record.
     mark: Mutex<(String, u64)>,
     /// No operation lasts beyond this.
@@ -47,6 +50,7 @@ impl Guest {
         Self {
             spec,
             machine: Mutex::default(),
+            other_kernel: OnceLock::new(),
             mark: Mutex::default(),
             limit,
         }
@@ -320,7 +324,7 @@ impl Guest {
     // ---- power
 
     pub(crate) fn power_on(&self) -> Result<()> {
-        let machine = self.spec.power_on()?;
+        let machine = self.spec.power_on(self.other_kernel.get())?;
         *self.machine() = Some(machine);
         Ok(())
     }
@@ -386,6 +390,15 @@ impl Guest {
         self.kill_qemu();
         self.power_on()?;
         self.wait_ready()
+    }
+
+    /// Lets it crash and come back with the `vmlinuz` and `initramfs.cpio` of a directory, for good.
+    pub fn change_kernel(&self, directory: PathBuf) -> Result<()> {
+        self.pass_log()?;
+        if self.other_kernel.set(directory).is_err() {
+            bail!("{} has another kernel already", self.name());
+        }
+        self.power_on_again()
     }
 
     /// Stops its virtual processors, as a host that hangs; [`Guest::resume`] lets them go on.

@@ -154,16 +154,12 @@ impl Spec {
             .into())
     }
 
-    /// The kernel's own initramfs and the runner behind it.
-    fn initrd(&self) -> Result<PathBuf> {
-        let path = self.directory.join("initrd");
-        if !path.exists() {
-            let mut bytes = fs::read(self.rig.initramfs()).context("cannot read the initramfs")?;
-            append_to_archive(&mut bytes, "runner", &fs::read(self.rig.runner())?)?;
-            let partial = self.directory.join(format!("initrd.{}", self.index));
-            fs::write(&partial, bytes)?;
-            fs::rename(&partial, &path)?;
-        }
+    /// A kernel's own initramfs and the runner behind it.
+    fn initrd(&self, initramfs: &Path) -> Result<PathBuf> {
+        let path = self.directory.join(format!("{}.initrd", self.name()));
+        let mut bytes = fs::read(initramfs).context("cannot read the initramfs")?;
+        append_to_archive(&mut bytes, "runner", &fs::read(self.rig.runner())?)?;
+        fs::write(&path, bytes)?;
         Ok(path)
     }
 
@@ -192,8 +188,9 @@ impl Spec {
         Child::start(command, None, vec![listener], self.outlive).context("cannot run virtiofsd")
     }
 
-    /// Starts it; the link's first greeting says when it is ready.
-    pub fn power_on(&self) -> Result<Machine> {
+    /// Starts it, with `vmlinuz` and `initramfs.cpio` of a directory if it has an `other_kernel`. The link's first greeting says when it is
+    /// ready.
+    pub fn power_on(&self, other_kernel: Option<&PathBuf>) -> Result<Machine> {
         let products = self.products()?;
         // Without caching, so that a node sees at once what another has written.
         let shared = self.share(
@@ -249,8 +246,12 @@ impl Spec {
                 args(&["-numa", &format!("node,nodeid={node},memdev={id}")]);
             }
         }
-        args(&["-kernel", &self.rig.kernel().display().to_string()]);
-        args(&["-initrd", &self.initrd()?.display().to_string()]);
+        let (kernel, initramfs) = match other_kernel {
+            Some(other) => (other.join("vmlinuz"), other.join("initramfs.cpio")),
+            None => (self.rig.kernel().to_owned(), self.rig.initramfs()),
+        };
+        args(&["-kernel", &kernel.display().to_string()]);
+        args(&["-initrd", &self.initrd(&initramfs)?.display().to_string()]);
         let init = match self.mode {
             Mode::Fast => "/run/pmig-runner",
             Mode::Systemd => "/sbin/init",

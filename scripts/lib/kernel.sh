@@ -1,10 +1,10 @@
 # shellcheck shell=bash
 # SPDX-License-Identifier: GPL-2.0
 #
-# Finding the kernel to build for, and preparing its tree. Everything here works on a chroot given as ROOT.
+# Finding the kernel to build for, preparing its tree, and building the module against that. ROOT is a chroot.
 
-# kernel_candidates ROOT prints "RELEASE VERSION SERIES" for every kernel whose image, headers and source packages
-# exist in one Debian version, the newest first.
+# kernel_candidates ROOT [PREFIX] prints "RELEASE VERSION SERIES" for every kernel whose image, headers and source packages
+# exist in one Debian version, the newest first. The name of the image's package is PREFIX, or linux-image-, and the release.
 kernel_candidates() {
 	# shellcheck disable=SC2016 # the inner shell and awk expand
 	chroot_run "$1" -- sh -c '
@@ -12,14 +12,14 @@ kernel_candidates() {
 			while read -r list; do /usr/lib/apt/apt-helper cat-file "$list"; done' |
 		awk '
 			$1 == "Package:" { package = $2 }
-			$1 == "Version:" && package ~ /^linux-(image|headers|source)-[0-9]/ { print package, $2 }' |
-		awk -v flavour=cloud-amd64 '
+			$1 == "Version:" && package ~ /^linux-/ { print package, $2 }' |
+		awk -v flavour=cloud-amd64 -v prefix="${2:-linux-image-}" '
 			{ have[$1, $2] = 1 }
-			$1 ~ "^linux-image-[0-9].*-" flavour "$" { image[$0] = 1 }
+			$1 ~ "^" prefix "[0-9].*-" flavour "$" { image[$0] = 1 }
 			END {
 				for (line in image) {
 					split(line, f, " ")
-					release = substr(f[1], length("linux-image-") + 1)
+					release = substr(f[1], length(prefix) + 1)
 					split(release, v, /[.+-]/)
 					series = v[1] "." v[2]
 					if ((("linux-headers-" release), f[2]) in have && (("linux-source-" series), f[2]) in have)
@@ -54,14 +54,14 @@ kernel_choose() {
 	die "none of $count kernels in the archive (image, headers and source of one version) was built with Rust support for this compiler"
 }
 
-# kernel_image ROOT RELEASE VERSION DEST unpacks the signed kernel into DEST: vmlinuz, config,
+# kernel_image ROOT RELEASE VERSION DEST [PACKAGES] unpacks the signed kernel, or these packages, into DEST: vmlinuz, config,
 # System.map, and the modules below lib/modules.
 kernel_image() {
 	# shellcheck disable=SC2016 # the inner shell expands
 	chroot_run "$1" --bind "$4:/pmig/out" -- sh -euc '
 		work=$(mktemp -d) && cd "$work"
 		seen=" "
-		todo=linux-image-$1
+		todo=$3
 		# The image package may be a mere list of the packages that hold its parts.
 		while [ -n "$todo" ]; do
 			next=
@@ -78,6 +78,7 @@ kernel_image() {
 		rm -rf "$work"
 		cd /pmig/out
 		if [ ! -e lib ]; then ln -s usr/lib lib; fi
+		if [ -e "usr/lib/modules/$1/vmlinuz.unsigned" ]; then ln -s vmlinuz.unsigned "usr/lib/modules/$1/vmlinuz"; fi
 		# Newer packages keep everything below usr/lib/modules. One name for both:
 		mkdir -p boot
 		for file in vmlinuz config System.map; do
@@ -85,7 +86,7 @@ kernel_image() {
 			ln -s "boot/$file-$1" "$file"
 		done
 		depmod -b /pmig/out "$1"
-	' kernel_image "$2" "$3"
+	' kernel_image "$2" "$3" "${5:-linux-image-$2}"
 	[ -f "$4/vmlinuz" ] || die "the packages of linux-image-$2 hold no vmlinuz"
 }
 
@@ -106,4 +107,16 @@ kernel_tree() {
 			source/usr/src/linux-source-"$series".tar.* /pmig/kernel >&2
 		rm -rf "$work"
 	' kernel_tree "$2" "$3" "$4"
+}
+
+# module_build DIR [MAKE-ARGUMENT…] builds the module with its objects in target/pmig/DIR.
+module_build() {
+	local dir=$1 localversion quiet
+	shift
+	need_setup
+	localversion=$(cat "$PMIG_CACHE/kernel/.pmig-localversion")
+	mkdir -p "$PMIG_REPO/target/pmig/$dir"
+	[ "${V:-}" = 1 ] && quiet=(V=1) || quiet=(-s)
+	tools_run -- make "${quiet[@]}" -C /pmig/kernel -j"$(nproc)" ARCH=x86_64 CC=x86_64-linux-gnu-gcc-14 HOSTCC=gcc-14 \
+		LOCALVERSION="$localversion" M=/pmig/repo MO="/pmig/target/$dir" "$@" modules >&2
 }

@@ -1,10 +1,11 @@
 # shellcheck shell=bash
 # SPDX-License-Identifier: GPL-2.0
 #
-# Other builds of pmig that guest tests try. Source common.sh and chroot.sh first.
+# Other builds of pmig that guest tests try. Source common.sh, chroot.sh, kernel.sh and guest.sh first.
 #
-#   target/pmig/previous/   pmigctl and pmig.ko of the previous release
-#   target/pmig/dkms/       the module as DKMS builds it from the package
+#   target/pmig/previous/       pmigctl and pmig.ko of the previous release
+#   target/pmig/dkms/           the module as DKMS builds it from the package
+#   target/pmig/other-kernel/   vmlinuz, initramfs.cpio, modules/ and pmig.ko of another release of the kernel
 
 # previous_build builds the last commit that had another version.
 previous_build() {
@@ -40,4 +41,31 @@ dkms_build() {
 		! find /lib/modules /var/lib/dkms /usr/src -maxdepth 4 -name "pmig*" | grep .
 	' dkms_build "$(cache_release)" >&2
 	rm -rf "$root"
+}
+
+# other_kernel_build builds the module for another kernel of the same series, if the archive has one. Updates are there unsigned first.
+other_kernel_build() {
+	local tools own release version series to=$PMIG_REPO/target/pmig/other-kernel
+	tools=$(readlink -f "$PMIG_CACHE/tools") own=$(cache_release)
+	rm -rf "$to"
+	read -r release version series < <(kernel_candidates "$tools" linux-binary-unsigned- |
+		awk -v own="$own" '$1 != own && index(own, $3 ".") == 1') || return 0
+	# A cache of its own, for the functions that look there.
+	local cache=$PMIG_CACHE/other-$release
+	local PMIG_CACHE=$cache
+	if [ ! -f "$cache/initramfs.cpio" ]; then
+		rm -rf "$cache"
+		mkdir -p "$cache"/{image/bin,"kernel-$release"}
+		ln -s "$tools" "$cache/tools"
+		ln -s "kernel-$release" "$cache/kernel"
+		ln -s image "$cache/root"
+		kernel_image "$tools" "$release" "$version" "$cache/image" "linux-binary-unsigned-$release linux-modules-$release"
+		kernel_tree "$tools" "$release" "$version" "$series" "$cache/kernel-$release"
+		cp "$tools/bin/busybox" "$cache/root/bin/"
+		guest_initramfs "$cache"
+	fi
+	module_build kbuild-other
+	install -D -t "$to" "$cache/image/vmlinuz" "$cache/initramfs.cpio" "$PMIG_REPO/target/pmig/kbuild-other/pmig.ko"
+	strip --strip-debug "$to/pmig.ko"
+	cp -a "$cache/image/usr/lib/modules" "$to/"
 }

@@ -34,23 +34,34 @@ pub fn compare(source: &HostFacts, destination: &HostFacts) -> Vec<Found> {
         shown(&source.module_version),
         shown(&destination.module_version),
     );
-    equal(
-        &between::KERNEL_RELEASE,
-        &source.release,
-        &destination.release,
-    );
-    if source.release == destination.release {
+    // Updates within a series give programs no calls that they would miss on the way back.
+    if series(&source.release) != series(&destination.release) {
+        equal(
+            &between::KERNEL_RELEASE,
+            &source.release,
+            &destination.release,
+        );
+    } else if source.release != destination.release {
+        equal(
+            &between::KERNEL_BUILD,
+            &source.release,
+            &destination.release,
+        );
+    } else {
         equal(
             &between::KERNEL_BUILD,
             &source.build_id,
             &destination.build_id,
         );
     }
-    equal(
-        &between::VDSO,
-        short(&source.vdso),
-        short(&destination.vdso),
-    );
+    // Programs know where its functions are, and threads may be in the middle of one.
+    if source.vdso_code.is_empty() || source.vdso_code != destination.vdso_code {
+        equal(
+            &between::VDSO,
+            short(&source.vdso),
+            short(&destination.vdso),
+        );
+    }
     equal(
         &between::PAGE_SIZE,
         &source.page_size.to_string(),
@@ -71,6 +82,11 @@ pub fn compare(source: &HostFacts, destination: &HostFacts) -> Vec<Found> {
         ));
     }
     found
+}
+
+/// The first two numbers of a release of the kernel.
+fn series(release: &str) -> Vec<&str> {
+    release.split(['.', '+', '-']).take(2).collect()
 }
 
 /// Two agents on one kernel are still two hosts if they are apart in network and PIDs.
@@ -169,7 +185,7 @@ mod tests {
             ["module-version"]
         );
         assert_eq!(
-            codes(|host| host.release = "7.3.5".into()),
+            codes(|host| host.release = "7.4.4".into()),
             ["kernel-release"]
         );
         assert_eq!(codes(|host| host.build_id = "bb".into()), ["kernel-build"]);
@@ -181,6 +197,30 @@ mod tests {
             codes(|host| host.clocks.realtime = 5_000_000_000),
             ["clock-skew"]
         );
+    }
+
+    #[test]
+    fn an_update_of_the_kernel_is_no_obstacle_unless_the_code_of_its_vdso_differs() {
+        let source = HostFacts {
+            vdso_code: "cc".into(),
+            ..host("a")
+        };
+        let found = |code: &str| -> Vec<_> {
+            let updated = HostFacts {
+                release: "7.3.8+deb13".into(),
+                vdso: "ff".into(),
+                vdso_code: code.into(),
+                ..host("b")
+            };
+            let all = compare(&source, &updated);
+            all.iter()
+                .map(|one| (one.obstacle.code, one.refuses()))
+                .collect()
+        };
+        assert_eq!(found("cc"), [("kernel-build", false)]);
+        for code in ["dd", ""] {
+            assert_eq!(found(code), [("kernel-build", false), ("vdso", true)]);
+        }
     }
 
     #[test]

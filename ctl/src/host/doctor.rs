@@ -139,8 +139,8 @@ pub fn check_peer(here: &HostFacts, there: &HostFacts) -> Vec<Check> {
             "module-version",
             format!("both have {}", here.module_version),
         ),
-        ("kernel-release", format!("both run {}", here.release)),
-        ("kernel-build", "the same build".to_owned()),
+        ("kernel-release", "the same series".to_owned()),
+        ("kernel-build", format!("both run {}", here.release)),
         ("vdso", "the same code".to_owned()),
         ("page-size", format!("both have {} bytes", here.page_size)),
         (
@@ -149,7 +149,7 @@ pub fn check_peer(here: &HostFacts, there: &HostFacts) -> Vec<Check> {
         ),
         ("clock-skew", "the clocks agree".to_owned()),
     ] {
-        // Builds of different releases are not compared.
+        // Builds of different series are not compared.
         let moot = code == "kernel-build" && named.contains("kernel-release");
         if !named.contains(code) && !moot {
             checks.push(Check::new(code, CheckStatus::Ok, detail, ""));

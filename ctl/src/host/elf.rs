@@ -88,30 +88,14 @@ pub fn identity_of(
 
 /// Which build the file is. `None` if it is no program or library, or does not say.
 pub fn identity(file: &File) -> io::Result<Option<Identity>> {
-    let Some(header) = read(file, 0, HEADER)?.filter(|bytes| bytes.starts_with(&MAGIC)) else {
+    let Some((offset, length)) = read(file, 0, HEADER)?.and_then(|header| table(&header)) else {
         return Ok(None);
     };
-    let half = |at: usize| {
-        header
-            .get(at..at + 2)
-            .map_or(0, |b| u16::from_le_bytes([b[0], b[1]]))
-    };
-    let (offset, size, count) = (long(&header, 32).unwrap_or(0), half(54), half(56));
-    if usize::from(size) != SEGMENT || count == 0 {
-        return Ok(None);
-    }
-    let Some(table) = read(file, offset, SEGMENT * usize::from(count))? else {
+    let Some(table) = read(file, offset, length)? else {
         return Ok(None);
     };
-    for segment in table.chunks_exact(SEGMENT) {
-        let is_notes = word(segment, 0) == Some(PT_NOTE);
-        let (at, size) = (long(segment, 8), long(segment, 32));
-        let (Some(at), Some(size)) = (at, size.filter(|size| is_notes && *size <= NOTES_MOST))
-        else {
-            continue;
-        };
-        let align = if long(segment, 48) == Some(8) { 8 } else { 4 };
-        let Some(notes) = read(file, at, usize::try_from(size).unwrap_or(0))? else {
+    for (at, size, align) in table.chunks_exact(SEGMENT).filter_map(notes) {
+        let Some(notes) = read(file, at, size)? else {
             continue;
         };
         if let Some(id) = build_id(&notes, align) {
@@ -122,6 +106,31 @@ pub fn identity(file: &File) -> io::Result<Option<Identity>> {
         }
     }
     Ok(None)
+}
+
+/// Offset and length of the program headers, bytes, in the file that begins with `header`.
+fn table(header: &[u8]) -> Option<(u64, usize)> {
+    let both = word(header, 54).filter(|_| header.starts_with(&MAGIC))? as usize;
+    let (size, count) = (both & 0xffff, both >> 16);
+    (size == SEGMENT && count != 0).then_some((long(header, 32)?, SEGMENT * count))
+}
+
+/// Offset, length and alignment of a segment, bytes, if it has notes.
+fn notes(segment: &[u8]) -> Option<(u64, usize, usize)> {
+    let size = long(segment, 32).filter(|size| *size <= NOTES_MOST)?;
+    let align = if long(segment, 48)? == 8 { 8 } else { 4 };
+    (word(segment, 0)? == PT_NOTE).then_some((long(segment, 8)?, size as usize, align))
+}
+
+/// A whole file with zeros in place of its notes. `None` if it is no program or library.
+pub(super) fn without_notes(bytes: &[u8]) -> Option<Vec<u8>> {
+    let (offset, length) = table(bytes)?;
+    let table = bytes.get(offset as usize..)?.get(..length)?;
+    let mut bare = bytes.to_vec();
+    for (at, size, _) in table.chunks_exact(SEGMENT).filter_map(notes) {
+        bare.get_mut(at as usize..)?.get_mut(..size)?.fill(0);
+    }
+    Some(bare)
 }
 
 /// The build-id among notes.
@@ -200,6 +209,17 @@ mod tests {
         far[32..40].copy_from_slice(&u64::MAX.to_le_bytes());
         assert!(!matches!(identity(&file(&far)), Ok(Some(_))));
         assert_eq!(build_id(&[0xff; 32], 4), None);
+    }
+
+    #[test]
+    fn without_notes_only_code_tells_builds_apart() {
+        let bare = |id: u8, code: u8| {
+            let bytes = [program(&note(b"GNU\0", 3, &[id; 20])), vec![code]].concat();
+            without_notes(&bytes).expect("a program")
+        };
+        assert_eq!(bare(1, 9), bare(2, 9));
+        assert_ne!(bare(1, 9), bare(1, 8));
+        assert_eq!(without_notes(b"#!/bin/sh\n"), None);
     }
 
     #[test]

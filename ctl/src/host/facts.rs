@@ -159,6 +159,8 @@ pub struct HostFacts {
     pub build_id: String,
     /// SHA-256 of the vdso's bytes, in hexadecimal; empty without a vdso.
     pub vdso: String,
+    /// The same without its notes, which name the release and the build (arch/x86/entry/vdso/common/note.S). Empty if not known.
+    pub vdso_code: String,
     /// Size of a page, bytes.
     pub page_size: u64,
     /// [`pmig_wire::ABI_VERSION`] of the tool.
@@ -205,10 +207,15 @@ impl HostFacts {
         if let Some(known) = LASTING.get() {
             return Ok(known);
         }
+        let vdso = vdso()?;
+        let digest = |bytes: &[u8]| hex(&Sha256::digest(bytes));
         let found = Self {
             release: read("/proc/sys/kernel/osrelease")?,
             build_id: build_id()?,
-            vdso: vdso()?,
+            vdso: vdso.as_deref().map(digest).unwrap_or_default(),
+            vdso_code: vdso
+                .and_then(|bytes| elf::without_notes(&bytes))
+                .map_or_else(String::new, |bytes| digest(&bytes)),
             page_size: page_size()?,
             abi: pmig_wire::ABI_VERSION,
             cpu: CpuFacts::read(&read("/proc/cpuinfo")?),
@@ -266,10 +273,10 @@ fn build_id() -> Result<String, HostError> {
         })
 }
 
-fn vdso() -> Result<String, HostError> {
+fn vdso() -> Result<Option<Vec<u8>>, HostError> {
     let maps = read("/proc/self/maps")?;
     let Some((start, end)) = vdso_range(&maps) else {
-        return Ok(String::new());
+        return Ok(None);
     };
     let path = "/proc/self/mem";
     let error = |source| HostError::Read {
@@ -280,7 +287,7 @@ fn vdso() -> Result<String, HostError> {
     File::open(path)
         .and_then(|file| file.read_exact_at(&mut bytes, start))
         .map_err(error)?;
-    Ok(hex(&Sha256::digest(&bytes)))
+    Ok(Some(bytes))
 }
 
 fn vdso_range(maps: &str) -> Option<(u64, u64)> {

@@ -28,14 +28,14 @@ obstacles! {
         "the two hosts have different versions of pmig.ko: {object}",
         "nothing to do: they speak the same protocol";
     KERNEL_RELEASE, Refusal, Both, "O16", "kernel-release",
-        "the two hosts run different kernels: {object}",
-        "boot both with the same kernel package";
-    KERNEL_BUILD, Refusal, Both, "O16", "kernel-build",
-        "the two hosts run different builds of one kernel release: {object}",
-        "boot both with the same kernel package";
+        "the two hosts run kernels of different series: {object}",
+        "boot both with kernels whose first two numbers are the same";
+    KERNEL_BUILD, Note, Both, "O16", "kernel-build",
+        "the two hosts run different builds of the kernel: {object}",
+        "nothing to do, unless the program needs a driver or an option that only one of them has";
     VDSO, Refusal, Both, "O16", "vdso",
         "the kernels of the two hosts give programs different vdso code: {object}",
-        "boot both with the same kernel package";
+        "boot both with the same kernel package; CPUs that differ in RDPID or RDTSCP need clearcpuid= as well";
     PAGE_SIZE, Refusal, Both, "O16", "page-size",
         "the two hosts have different page sizes: {object}",
         "use hosts of one architecture";
