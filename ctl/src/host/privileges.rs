@@ -401,7 +401,7 @@ pub(super) mod tests {
         });
         is("a terminal", |tree| add(&mut tree.terminals).uid.set(1501));
         is("a file that sends signals", |tree| {
-            add(&mut tree.owners).owner.set(1)
+            add(&mut tree.owners).owner.set(Owner::Process as _)
         });
         is("an alarm", |tree| add(&mut tree.timerfds).clock.set(8));
         is("an alarm of process 5", |tree| {
