@@ -192,11 +192,13 @@ fn altered_network(cluster: &Cluster) -> Result<()> {
     ];
     let agents = agents(cluster)?;
     let node1 = cluster.guest(0);
-    let workload = Workload::start(node1, "t19_network")?;
+    // It must send nothing: a device drops packets while it gets another qdisc (dev_deactivate(), net/sched/sch_generic.c).
+    let workload = Workload::start(node1, "t19_network up=0")?;
     let inside = |guest: &Guest, command: &str| {
         let inside = format!("nsenter --net --target {} {command}", workload.pid);
         guest.run_ok(&inside)
     };
+    inside(node1, "ip link set lo up")?;
     for [change, back] in CHANGES {
         inside(node1, change)?;
         refuses(&agents, workload.pid, "network-namespace").context(change)?;
