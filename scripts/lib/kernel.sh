@@ -120,3 +120,11 @@ module_build() {
 	tools_run -- make "${quiet[@]}" -C /pmig/kernel -j"$(nproc)" ARCH=x86_64 CC=x86_64-linux-gnu-gcc-14 HOSTCC=gcc-14 \
 		LOCALVERSION="$localversion" M=/pmig/repo MO="/pmig/target/$dir" "$@" modules >&2
 }
+
+# module_install DIR TO puts the module that was built in target/pmig/DIR into the directory TO.
+module_install() {
+	# A new file, so that a guest which still has the old one open is not disturbed. What debuggers need stays behind: it is
+	# most of the file, and all of that is read whenever the module is loaded.
+	strip --strip-debug -o "$2/pmig.ko.new" "$PMIG_REPO/target/pmig/$1/pmig.ko"
+	mv "$2/pmig.ko.new" "$2/pmig.ko"
+}

@@ -65,7 +65,7 @@ other_kernel_build() {
 		guest_initramfs "$cache"
 	fi
 	module_build kbuild-other
-	install -D -t "$to" "$cache/image/vmlinuz" "$cache/initramfs.cpio" "$PMIG_REPO/target/pmig/kbuild-other/pmig.ko"
-	strip --strip-debug "$to/pmig.ko"
+	install -D -t "$to" "$cache/image/vmlinuz" "$cache/initramfs.cpio"
+	module_install kbuild-other "$to"
 	cp -a "$cache/image/usr/lib/modules" "$to/"
 }
