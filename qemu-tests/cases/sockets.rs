@@ -32,9 +32,11 @@ use qemu_tests::Cluster;
 use crate::cases::faults::attempt;
 use crate::cases::faults::with_fault;
 use crate::cases::faults::without_fault;
+use crate::cases::refusals::refuses;
 use crate::cases::refusals::refuses_to;
 use crate::cases::workload::agents;
 use crate::cases::workload::migrate;
+use crate::cases::workload::travel;
 use crate::cases::workload::Workload;
 
 /// The address that moves with the servers; each guest has another one in the same network.
@@ -81,10 +83,43 @@ pub(crate) fn cases() -> Vec<Case> {
             answer,
         ),
         Case::new(
+            "f9_forsaken: connections inside a host move whose peers have closed them, there and back",
+            |cluster| travel(cluster, "f9_forsaken", &[1, 0]),
+        ),
+        Case::new(
+            "f9_translated: one whose peer still reads does not, also if the host translates its port",
+            translated,
+        ),
+        Case::new(
             "f8_agents: the address over which the agents talk does not move along",
             address_of_agents,
         ),
     ]
+}
+
+/// The client calls another port than the server has, and neither socket has the other one's ends.
+fn translated(cluster: &Cluster) -> Result<()> {
+    const RULE: &str = "nft 'table ip f9 { chain out { type nat hook output priority -100; tcp dport 7301 redirect to :7302; }; }'";
+    const SERVER: &str = "python3 -c 'import socket, time
+one, _ = socket.create_server((\"127.0.0.1\", 7302)).accept()
+one.shutdown(socket.SHUT_WR)
+time.sleep(600)'";
+    const CLIENT: &str =
+        "bash -c 'exec 3<>/dev/tcp/127.0.0.1/7301; cat <&3; echo READY $$; exec -a LOG sleep 600'";
+    let agents = agents(cluster)?;
+    let node1 = cluster.guest(0);
+    node1.run_ok(RULE)?;
+    let server = node1.start(SERVER, "/tmp/server.log")?;
+    node1.wait_until(60, "ss -Htl sport 7302 | grep -q .")?;
+    let client = Workload::launch(node1, "client", CLIENT)?;
+    refuses(&agents, client.pid, "connection-outside")?;
+    node1.run_ok(&format!("kill {server}"))?;
+    node1.wait_until(60, &format!("[ ! -e /proc/{server}/fd/0 ]"))?;
+    agents.migrate(0, client.pid, 1)?;
+    let state = "ss -Ht state close-wait dport 7301 | grep -q .";
+    let end = format!("{state} && kill {}", client.pid);
+    cluster.guest(1).run_ok(&end)?;
+    node1.run_ok("nft delete table ip f9").map(drop)
 }
 
 /// What [`check_word`] of the workloads gives.

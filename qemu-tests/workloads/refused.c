@@ -178,6 +178,21 @@ static void tcp_outside(void)
 	close(fds[0]);
 }
 
+/* The stranger has said all, and waits for the answer. */
+static void tcp_half_outside(void)
+{
+	int fds[2], accepted;
+	char byte;
+
+	to_itself(SOCK_STREAM, fds);
+	accepted = CHECK_CALL("accept", accept(fds[0], NULL, NULL));
+	CHECK_CALL("shutdown", shutdown(accepted, SHUT_WR));
+	CHECK_EQUAL("read", read(fds[1], &byte, 1), 0);
+	stranger(fds[1]);
+	close(accepted);
+	close(fds[0]);
+}
+
 /* A port of the host's own address. */
 static void tcp_of_host(void)
 {
@@ -1223,6 +1238,7 @@ static const struct {
 	{ "tcp-socket-begins", "socket-begins", tcp_begins },
 	{ "tcp-socket-shared", "socket-shared", tcp_shared },
 	{ "tcp-socket-outside", "connection-outside", tcp_outside },
+	{ "tcp-socket-half-outside", "connection-outside", tcp_half_outside },
 	{ "tcp-socket-of-host", "address-stays", tcp_of_host },
 	{ "tcp-socket-locked", "socket-state", tcp_locked },
 	{ "unix-socket-pair", "unix-peer-outside", unix_pair },

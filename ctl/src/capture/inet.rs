@@ -9,6 +9,7 @@ use crate::host::addresses;
 use crate::host::addresses::InterfaceAddress;
 use crate::host::podman;
 use crate::host::setup;
+use crate::host::translation;
 use crate::host::translation::Translation;
 use crate::host::tree::below;
 use crate::host::view;
@@ -21,6 +22,7 @@ use crate::image::Tree;
 use crate::procfs;
 use crate::restore::Moment;
 use crate::sys::process;
+use nix::sched::CloneFlags;
 use pmig_core::obstacle::source;
 use pmig_core::obstacle::Obstacle;
 use pmig_wire::inet;
@@ -37,6 +39,7 @@ use std::collections::HashSet;
 use std::fs;
 use std::net::IpAddr;
 use std::net::SocketAddr;
+use std::os::fd::AsFd;
 use std::thread;
 use std::time::Duration;
 
@@ -241,6 +244,8 @@ fn moved(tree: &Tree) -> HashSet<IpAddr> {
 /// A socket of this host.
 struct Listed {
     end: SocketAddr,
+    peer: SocketAddr,
+    /// 0 if no program has it.
     inode: u64,
 }
 
@@ -257,10 +262,16 @@ fn listed() -> Vec<Listed> {
 
 fn line(text: &str) -> Option<Listed> {
     let mut words = text.split_ascii_whitespace();
-    let (address, port) = words.nth(1)?.split_once(':')?;
-    let end = SocketAddr::new(parse(address)?, u16::from_str_radix(port, 16).ok()?);
-    let inode = words.nth(7)?.parse().ok()?;
-    Some(Listed { end, inode })
+    let end_in = |word: &str| {
+        let (address, port) = word.split_once(':')?;
+        let port = u16::from_str_radix(port, 16).ok()?;
+        Some(SocketAddr::new(parse(address)?, port))
+    };
+    Some(Listed {
+        end: end_in(words.nth(1)?)?,
+        peer: end_in(words.next()?)?,
+        inode: words.nth(6)?.parse().ok()?,
+    })
 }
 
 /// An address as `/proc/thread-self/net/tcp` writes it: words of 32 bits in the byte order of the machine.
@@ -273,6 +284,24 @@ fn parse(text: &str) -> Option<IpAddr> {
     let old = <[u8; 4]>::try_from(bytes.as_slice()).map(IpAddr::from);
     let any = old.or_else(|_| <[u8; 16]>::try_from(bytes.as_slice()).map(IpAddr::from));
     any.ok().map(|address| address.to_canonical())
+}
+
+/// Those of these connections inside a host that lose nothing when they leave it: their peers have sent all, and closed their sockets.
+/// A peer that has only shut its half down still reads.
+fn forsaken(tree: &Tree, mut ends: Vec<&InetEnd>) -> HashSet<u32> {
+    ends.retain(|end| end.socket.state.get() == state::CLOSE_WAIT);
+    let Some(first) = tree.first().filter(|_| !ends.is_empty()) else {
+        return HashSet::new();
+    };
+    let look = || {
+        let open = listed().into_iter().filter(|one| one.inode != 0);
+        let open: HashSet<_> = open.map(|one| (one.end, one.peer)).collect();
+        ends.retain(|end| !open.contains(&translation::opposite(end.own(), end.peer())));
+        Ok(ends.iter().map(|end| end.id()).collect())
+    };
+    let network = view::file(&first.host_tid().to_string(), CloneFlags::CLONE_NEWNET);
+    let found = network.and_then(|network| view::within(network.as_fd(), look));
+    found.unwrap_or_default()
 }
 
 /// The sockets that would lose their peers, or come to them from elsewhere, and why.
@@ -295,22 +324,29 @@ pub fn stranded(tree: &Tree) -> Vec<(u32, &'static Obstacle)> {
         open.contains(&peer) || open.contains(&SocketAddr::new(any, peer.port()))
     };
     let is_routed = is_routed(tree);
+    let is_here = |end: &InetEnd| {
+        let address = own_address(end);
+        address.is_loopback() || address == end.peer().ip().to_canonical()
+    };
+    let is_inside = |end: &InetEnd| {
+        let (own, peer) = (end.own(), end.peer());
+        ends.contains(&(peer, own)) || (end.socket.protocol.get() != TCP && is_open(peer))
+    };
+    let is_outside = |end: &InetEnd| end.peer().port() != 0 && is_here(end) && !is_inside(end);
+    let outside = tree.inet_sockets.iter().filter(|end| is_outside(end));
+    let forsaken: HashSet<u32> = forsaken(tree, outside.collect());
     let mut found = Vec::new();
     for end in &tree.inet_sockets {
-        let (own, peer) = (end.own(), end.peer());
-        let address = own_address(end);
+        let (address, peer) = (own_address(end), end.peer());
         // Where one leads that is just being made is known when it is there.
         if end.socket.state.get() == state::SYN_SENT {
             continue;
         }
-        let is_here = address.is_loopback() || address == peer.ip().to_canonical();
-        let is_inside =
-            ends.contains(&(peer, own)) || (end.socket.protocol.get() != TCP && is_open(peer));
-        if peer.port() != 0 && is_here && !is_inside {
+        if is_outside(end) && !forsaken.contains(&end.id()) {
             found.push((end.id(), &source::CONNECTION_OUTSIDE));
         } else if !address.is_unspecified() && !address.is_loopback() && !moved.contains(&address) {
             // To itself it comes only under this address.
-            let leads_away = peer.port() == 0 || !is_here;
+            let leads_away = peer.port() == 0 || !is_here(end);
             let why = match end.can_change_address() && leads_away {
                 true => &source::ADDRESS_CHANGES,
                 false => &source::ADDRESS_STAYS,
@@ -319,7 +355,8 @@ pub fn stranded(tree: &Tree) -> Vec<(u32, &'static Obstacle)> {
         } else if is_routed
             && end.socket.protocol.get() == TCP
             && peer.port() != 0
-            && !is_inside
+            && !is_here(end)
+            && !is_inside(end)
             && !end.outside().is_some_and(|own| moved.contains(&own.ip()))
         {
             found.push((end.id(), &source::CONNECTION_ROUTED));
@@ -351,6 +388,7 @@ mod tests {
         let found = line(text).expect("a socket");
         let own = "127.0.0.1:22".parse().expect("an end");
         assert_eq!((found.end, found.inode), (own, 17554));
+        assert_eq!(found.peer, "0.0.0.0:0".parse().expect("an end"));
     }
 
     /// What is said of a socket of UDP with this end and peer, beside another one.

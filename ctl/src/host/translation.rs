@@ -109,32 +109,49 @@ fn way(content: &[u8]) -> Option<Way> {
     ))
 }
 
+/// An end as packets have it: a socket of IPv6 tells addresses of IPv4 in a form of its own.
+pub fn plain(end: SocketAddr) -> SocketAddr {
+    SocketAddr::new(end.ip().to_canonical(), end.port())
+}
+
+/// What the network of the calling thread remembers of the connection that has packets go this way.
+fn ask(way: Way) -> Option<Vec<u8>> {
+    if !is_loaded("nf_nat") {
+        return None;
+    }
+    let question = [header(way.0.ip()), tuple(FIRST, way)].concat();
+    // It is an error that there is none.
+    exchange(&message(GET, 0, &question)).ok()
+}
+
+/// The way in an answer that is not `own`, and whether `own` is that of the first packet.
+fn other_way(own: Way, answer: &[u8]) -> Option<(Way, bool)> {
+    let parts = attributes(answer.get(HEADER..)?);
+    let [first, back] = [FIRST, ANSWER].map(|wanted| {
+        let found = parts.iter().find(|(kind, _)| *kind == wanted);
+        found.and_then(|(_, payload)| way(payload))
+    });
+    let (first, back) = (first?, back?);
+    let is_first = first == own;
+    Some((if is_first { back } else { first }, is_first))
+}
+
+/// The own end and the peer that the socket has at the other side of a connection, in the network of the calling thread.
+pub fn opposite(own: SocketAddr, peer: SocketAddr) -> (SocketAddr, SocketAddr) {
+    let way = (plain(own), plain(peer));
+    let known = ask(way).and_then(|answer| other_way(way, &answer));
+    known.map_or((way.1, way.0), |(other, _)| other)
+}
+
 impl Translation {
     /// That of the connection between these ends in the network of the calling thread. None if it is not translated, or only its peer is.
     pub fn of(own: SocketAddr, peer: SocketAddr) -> Option<Self> {
-        let plain = |end: SocketAddr| SocketAddr::new(end.ip().to_canonical(), end.port());
         let (own, peer) = (plain(own), plain(peer));
-        if !is_loaded("nf_nat") {
-            return None;
-        }
-        let question = [header(own.ip()), tuple(FIRST, (own, peer))].concat();
-        // It is an error that there is none.
-        let answer = exchange(&message(GET, 0, &question)).ok()?;
-        Self::parse(own, peer, &answer)
+        Self::parse(own, peer, &ask((own, peer))?)
     }
 
     fn parse(own: SocketAddr, peer: SocketAddr, answer: &[u8]) -> Option<Self> {
-        let parts = attributes(answer.get(HEADER..)?);
-        let [first, back] = [FIRST, ANSWER].map(|wanted| {
-            let found = parts.iter().find(|(kind, _)| *kind == wanted);
-            found.and_then(|(_, payload)| way(payload))
-        });
-        let (first, back) = (first?, back?);
-        let begun_inside = first == (own, peer);
-        let (outside, other) = match begun_inside {
-            true => (back.1, back.0),
-            false => (first.1, first.0),
-        };
+        let ((other, outside), begun_inside) = other_way((own, peer), answer)?;
         (outside != own && other == peer).then_some(Self {
             own,
             peer,

@@ -14,6 +14,7 @@ use crate::host::addresses;
 use crate::host::addresses::InterfaceAddress;
 use crate::host::devices;
 use crate::host::setup;
+use crate::host::translation::plain;
 use crate::host::translation::Translation;
 use crate::host::view;
 use crate::image::device_name;
@@ -471,7 +472,6 @@ pub(super) fn translations(tree: &Tree) -> Vec<Translation> {
     let come = tree.host_addresses();
     let come = come.map(|one| address_of(one.family.get(), one.address));
     let come: HashSet<IpAddr> = come.collect();
-    let plain = |end: SocketAddr| SocketAddr::new(end.ip().to_canonical(), end.port());
     let of = |end: &InetEnd| {
         let outside = end.outside().filter(|own| come.contains(&own.ip()))?;
         let flags = end.translation.as_ref()?.flags.get();

@@ -641,6 +641,9 @@ void pmig_sock_go_on(struct sock *sk)
 		inet_csk_reset_xmit_timer(sk, ICSK_TIME_RETRANS, 1, TCP_RTO_MAX);
 	else if (!tcp_write_queue_empty(sk))
 		inet_csk_reset_xmit_timer(sk, ICSK_TIME_PROBE0, 1, TCP_RTO_MAX);
+	/* A peer that has sent all waits for no news. It may be gone, and its host would answer with a reset. */
+	if (sk->sk_state == TCP_CLOSE_WAIT)
+		return;
 	tcp_mstamp_refresh_inline(tp);
 	__tcp_send_ack(sk, tp->rcv_nxt, 0);
 }
