@@ -220,9 +220,8 @@ impl Workload {
         while !self.processes(guest)?.is_empty() {
             if Instant::now() >= deadline {
                 let pid = self.processes(guest)?.first().copied().unwrap_or(self.pid);
-                let state = guest.run(&format!(
-                    "cat /proc/{pid}/status /proc/{pid}/wchan /proc/{pid}/stack /proc/{pid}/syscall"
-                ))?;
+                // Where it waits comes first: a summary has room for the beginning only.
+                let state = guest.run(&format!("cd /proc/{pid} && cat syscall stack status"))?;
                 bail!("{} does not end\n{}\n{state}", self.name, self.text(guest)?);
             }
             std::thread::sleep(Duration::from_millis(50));
