@@ -108,6 +108,9 @@ time.sleep(600)'";
         "bash -c 'exec 3<>/dev/tcp/127.0.0.1/7301; cat <&3; echo READY $$; exec -a LOG sleep 600'";
     let agents = agents(cluster)?;
     let node1 = cluster.guest(0);
+    if !node1.run("modprobe nft_redir")?.success() {
+        return skip("this kernel was built without CONFIG_NFT_REDIR");
+    }
     node1.run_ok(RULE)?;
     let server = node1.start(SERVER, "/tmp/server.log")?;
     node1.wait_until(60, "ss -Htl sport 7302 | grep -q .")?;
