@@ -37,6 +37,7 @@ use pmig_wire::namespace::DEVICE_CLOSED;
 use std::collections::HashMap;
 use std::collections::HashSet;
 use std::fs;
+use std::io::ErrorKind;
 use std::net::IpAddr;
 use std::net::SocketAddr;
 use std::os::fd::AsFd;
@@ -132,7 +133,8 @@ pub fn moving(tree: &Tree, wanted: &[IpAddr]) -> Result<Vec<MovedAddress>, Captu
         let brought: HashSet<IpAddr> = setup::of_tuns(&tree.tuns).collect();
         here.retain(|one| !brought.contains(&one.address));
         let used = tree.inet_sockets.iter().map(own_address).collect();
-        return Ok(given(&here, wanted, &used, &others(tree, &used), 0));
+        let others = others(tree, &used).map_err(io("list the sockets of this host"))?;
+        return Ok(given(&here, wanted, &used, &others, 0));
     }
     // All that is in it, and by which it is known outside.
     let own = addresses::all().map_err(failed())?.into_iter();
@@ -147,7 +149,7 @@ pub fn moving(tree: &Tree, wanted: &[IpAddr]) -> Result<Vec<MovedAddress>, Captu
     let outside = view::outside(|| {
         let here = addresses::all()?;
         // podman may keep others from using these ports.
-        let others = listed().into_iter().map(|one| one.end);
+        let others = listed()?.into_iter().map(|one| one.end);
         let others = others.filter(|end| !ports.contains(end));
         let others = others.chain(id.map(podman::ports_of_others).unwrap_or_default());
         let others = others.map(|end| end.ip()).collect();
@@ -192,14 +194,14 @@ fn own_address(end: &InetEnd) -> IpAddr {
 }
 
 /// Those of the addresses that are `used` which sockets of other processes have too.
-fn others(tree: &Tree, used: &HashSet<IpAddr>) -> HashSet<IpAddr> {
+fn others(tree: &Tree, used: &HashSet<IpAddr>) -> std::io::Result<HashSet<IpAddr>> {
     /// Before each look at who has them, milliseconds: a socket has no descriptor while it is being accepted, or its process is ending.
     const PAUSES: [u64; 3] = [0, 10, 50];
     let inode = |end: &InetEnd| tree.file(end.id()).map(|of| of.file.inode.get());
     let own: HashSet<u64> = tree.inet_sockets.iter().filter_map(inode).collect();
     // Connections that nobody has any more, and those that wait, have no inode.
     let is_other = |one: &Listed| one.inode != 0 && !own.contains(&one.inode);
-    let mut found: Vec<Listed> = listed().into_iter().filter(is_other).collect();
+    let mut found: Vec<Listed> = listed()?.into_iter().filter(is_other).collect();
     let may_move = |address: IpAddr| {
         used.contains(&address) && !address.is_unspecified() && !address.is_loopback()
     };
@@ -216,10 +218,10 @@ fn others(tree: &Tree, used: &HashSet<IpAddr>) -> HashSet<IpAddr> {
         let mut fresh: HashSet<u64> = tables.flat_map(|table| sockets(table.host_tid)).collect();
         let born = below(&pids).into_iter().filter(|pid| !pids.contains(pid));
         fresh.extend(born.flat_map(sockets));
-        let left: HashSet<u64> = listed().into_iter().map(|one| one.inode).collect();
+        let left: HashSet<u64> = listed()?.into_iter().map(|one| one.inode).collect();
         found.retain(|one| left.contains(&one.inode) && !fresh.contains(&one.inode));
     }
-    found.into_iter().map(|one| one.end.ip()).collect()
+    Ok(found.into_iter().map(|one| one.end.ip()).collect())
 }
 
 /// The inodes of the sockets that a thread has now.
@@ -250,14 +252,16 @@ struct Listed {
 }
 
 /// All sockets of TCP and UDP.
-fn listed() -> Vec<Listed> {
+fn listed() -> std::io::Result<Vec<Listed>> {
     let mut found = Vec::new();
     for name in ["tcp", "tcp6", "udp", "udp6"] {
-        let text =
-            procfs::read_to_string(format!("/proc/thread-self/net/{name}")).unwrap_or_default();
-        found.extend(text.lines().skip(1).filter_map(line));
+        match procfs::read_to_string(format!("/proc/thread-self/net/{name}")) {
+            // A host without IPv6.
+            Err(error) if error.kind() == ErrorKind::NotFound => {}
+            text => found.extend(text?.lines().skip(1).filter_map(line)),
+        }
     }
-    found
+    Ok(found)
 }
 
 fn line(text: &str) -> Option<Listed> {
@@ -294,13 +298,14 @@ fn forsaken(tree: &Tree, mut ends: Vec<&InetEnd>) -> HashSet<u32> {
         return HashSet::new();
     };
     let look = || {
-        let open = listed().into_iter().filter(|one| one.inode != 0);
+        let open = listed()?.into_iter().filter(|one| one.inode != 0);
         let open: HashSet<_> = open.map(|one| (one.end, one.peer)).collect();
         ends.retain(|end| !open.contains(&translation::opposite(end.own(), end.peer())));
         Ok(ends.iter().map(|end| end.id()).collect())
     };
     let network = view::file(&first.host_tid().to_string(), CloneFlags::CLONE_NEWNET);
     let found = network.and_then(|network| view::within(network.as_fd(), look));
+    // A peer that cannot be looked for may be there.
     found.unwrap_or_default()
 }
 
