@@ -12,22 +12,22 @@
 
 GUEST_SUITE=trixie
 GUEST_PACKAGES=(
-	aardvark-dns bash bubblewrap busybox-static ca-certificates coreutils criu crun dbus dnsmasq-base e2fsprogs gcc
-	gdb gzip iperf3 iproute2 iputils-ping kmod libc6-dev make memcached nano nftables nginx-light nodejs
-	openjdk-21-jre-headless openssh-client openssh-server perl podman postgresql procps psmisc python3 python3-numpy
-	python3-websockets python3-yaml redis-server redis-tools runc sqlite3 strace sudo systemd systemd-sysv tmux
-	util-linux vim-tiny xz-utils
+	aardvark-dns bash bubblewrap busybox-static ca-certificates caddy coreutils criu crun curl dbus dbus-user-session
+	dnsmasq-base e2fsprogs gcc gdb gzip iperf3 iproute2 iputils-ping kmod libc6-dev libnss-myhostname libnss-systemd
+	libpam-systemd make memcached nano nftables nginx-light nodejs openjdk-21-jdk-headless openssh-client openssh-server
+	perl podman postgresql procps psmisc python3 python3-numpy python3-websockets python3-yaml redis-server redis-tools
+	runc sqlite3 strace sudo systemd systemd-sysv tmux util-linux vim-tiny x11-apps x11-utils xvfb xz-utils zstd
 )
 
 # Drivers that the initramfs loads, where they are not built in.
 GUEST_DRIVERS=(virtio_pci virtio_blk virtio_net virtio_console virtiofs virtio-rng ext4)
 
-# Units that have nothing to do in a guest that lives for minutes and has neither udev nor a login.
+# Units that have nothing to do in a guest that lives for minutes and has neither udev nor a console.
 GUEST_MASKED_UNITS=(
 	apt-daily.timer apt-daily-upgrade.timer dpkg-db-backup.timer e2scrub_all.timer e2scrub_reap.service
 	fstrim.timer getty.target getty-static.service systemd-tmpfiles-clean.timer systemd-firstboot.service
 	systemd-update-utmp.service systemd-update-utmp-runlevel.service systemd-pstore.service
-	systemd-binfmt.service systemd-random-seed.service systemd-user-sessions.service systemd-hwdb-update.service
+	systemd-binfmt.service systemd-random-seed.service systemd-hwdb-update.service
 	ldconfig.service systemd-update-done.service systemd-journal-catalog-update.service modprobe@.service
 	systemd-tpm2-setup.service systemd-tpm2-setup-early.service systemd-sysusers.service systemd-modules-load.service
 	kmod-static-nodes.service proc-sys-fs-binfmt_misc.automount systemd-sysext.socket
@@ -128,7 +128,7 @@ guest_configure() {
 
 	for unit in "$root"/etc/systemd/system/*.wants/*; do
 		case ${unit##*/} in
-		iperf3* | memcached* | nginx* | postgresql* | redis* | ssh*) rm -f "$unit" ;;
+		caddy* | iperf3* | memcached* | nginx* | postgresql* | redis* | ssh*) rm -f "$unit" ;;
 		esac
 	done
 	for unit in "${GUEST_MASKED_UNITS[@]}"; do
