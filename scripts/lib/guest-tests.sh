@@ -3,32 +3,22 @@
 #
 # Builds what the guest tests need into target/pmig/. Source common.sh first.
 #
-#   guest-runner      runs inside guests, statically linked
+#   guest-runner      runs inside guests
 #   workloads/        programs to be migrated
 #   ynl/, pmig.yaml   the kernel source's netlink tool, and the specification for it
 #   qemu-tests, demo  the harness's programs
 #
 # To run the tests: target/pmig/qemu-tests [--list] [--summary-file FILE] [FILTER…]
 
-GUEST_TESTS_TARGET=x86_64-unknown-linux-gnu
-
 guest_tests_build() {
-	guest_runner_build
+	local program
 	guest_workloads_build
 	guest_ynl_copy
-	# As the unit tests build it, whose parts need not be built again then.
-	(cd "$PMIG_REPO" && cargo build -p qemu-tests --bin qemu-tests --bin demo) >&2
-	guest_tests_install "$PMIG_REPO/target/debug/qemu-tests" qemu-tests
-	guest_tests_install "$PMIG_REPO/target/debug/demo" demo
-}
-
-guest_runner_build() {
-	(
-		cd "$PMIG_REPO"
-		RUSTFLAGS="-C target-feature=+crt-static" \
-			cargo build --release --target "$GUEST_TESTS_TARGET" -p qemu-tests --bin guest-runner
-	) >&2
-	guest_tests_install "$PMIG_REPO/target/$GUEST_TESTS_TARGET/release/guest-runner" guest-runner
+	# With the whole workspace, libraries have the same features as for the unit tests, and are not built again.
+	(cd "$PMIG_REPO" && cargo build --workspace --bin qemu-tests --bin demo --bin guest-runner) >&2
+	for program in qemu-tests demo guest-runner; do
+		guest_tests_install "$PMIG_REPO/target/debug/$program" "$program"
+	done
 }
 
 # guest_tests_install FILE NAME puts a new file in place of an old one that may be in use.
