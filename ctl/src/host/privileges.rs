@@ -77,6 +77,8 @@ pub(super) fn beyond(user: &User, tree: &Tree) -> Vec<String> {
         kernel_files: _,
         watches: _,
         remnants: _,
+        // The link is made with the user's rights, or not at all.
+        former_names: _,
         // `Guest::confine` sees to these.
         guest: _,
         access: _,
@@ -88,6 +90,8 @@ pub(super) fn beyond(user: &User, tree: &Tree) -> Vec<String> {
         pipe_data: _,
         builds: _,
         fifo_data: _,
+        detached_locks: _,
+        unread_texts: _,
         eventfds: _,
         signalfds: _,
         pidfds: _,

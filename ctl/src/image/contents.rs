@@ -10,6 +10,7 @@ use pmig_core::admission::MEMFD;
 use pmig_wire::contents::CONTENTS_HUNG_UP;
 use pmig_wire::contents::CONTENTS_OFFERED;
 use pmig_wire::contents::CONTENTS_REPLACES;
+use pmig_wire::contents::CONTENTS_UNLINKED;
 use pmig_wire::contents::CONTENTS_UNTRACED;
 use pmig_wire::contents::CONTENTS_YIELDS;
 use pmig_wire::record::Kind;
@@ -23,8 +24,12 @@ const SEALS: u32 = 0x3f;
 /// The longest name of a memory file (mm/memfd.c).
 const MEMFD_NAME_MOST: usize = 249;
 /// All flags.
-const FLAGS: u32 =
-    CONTENTS_HUNG_UP | CONTENTS_OFFERED | CONTENTS_REPLACES | CONTENTS_UNTRACED | CONTENTS_YIELDS;
+const FLAGS: u32 = CONTENTS_HUNG_UP
+    | CONTENTS_OFFERED
+    | CONTENTS_REPLACES
+    | CONTENTS_UNTRACED
+    | CONTENTS_YIELDS
+    | CONTENTS_UNLINKED;
 /// `-1` means "unchanged" to `chown`.
 const NOBODY: u32 = u32::MAX;
 
@@ -57,7 +62,8 @@ pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
         let flags = one.flags.get();
         let is_offered = flags & CONTENTS_OFFERED != 0;
         let is_good = match is_offered {
-            true => of.can_be_offered() && flags & CONTENTS_HUNG_UP == 0,
+            true => of.can_be_offered() && flags & (CONTENTS_HUNG_UP | CONTENTS_UNLINKED) == 0,
+            false if of.is_unlinked_node() => flags & !CONTENTS_HUNG_UP == CONTENTS_UNLINKED,
             false => of.is_made() && flags & !CONTENTS_HUNG_UP == 0,
         };
         if !is_good {
@@ -162,6 +168,20 @@ mod tests {
             0,
             &[b"/memfd:".to_vec(), vec![b'x'; 250]].concat()
         ));
+    }
+
+    #[test]
+    fn unlinked_fifos_and_directories_are_flagged() {
+        for kind in [FileKind::Fifo, FileKind::Directory] {
+            let is_valid = |of_file, of_contents| {
+                let mut tree = tree(kind, of_file, b"/tmp/x");
+                tree.contents[0].flags.set(of_contents);
+                validate(&tree).is_ok()
+            };
+            assert!(is_valid(open::UNLINKED, CONTENTS_UNLINKED));
+            assert!(!is_valid(open::UNLINKED, 0));
+            assert!(!is_valid(0, CONTENTS_UNLINKED));
+        }
     }
 
     #[test]

@@ -24,6 +24,7 @@ use pmig_wire::record::Kind;
 use pmig_wire::record::Record;
 use serde::Deserialize;
 use serde::Serialize;
+use std::collections::BTreeSet;
 use std::collections::HashMap;
 
 /// The most bytes of all extended attributes.
@@ -84,6 +85,13 @@ pub struct Way {
     pub directory: Directory,
     /// Its path as seen from the initial root.
     pub path: Vec<u8>,
+}
+
+impl Way {
+    /// Whether the source has removed it.
+    pub fn is_removed(&self) -> bool {
+        self.directory.mode.get() & copy::DIRECTORY_REMOVED != 0
+    }
 }
 
 fn parse<'a, T: pmig_wire::record::Payload>(
@@ -246,6 +254,16 @@ impl Tree {
         let own = self.attributes.get(first..).unwrap_or_default().iter();
         own.take_while(move |one| one.file == id)
             .filter_map(|one| Some((one.name.as_slice(), one.value.as_deref()?)))
+    }
+
+    /// The paths at which the destination makes a file that is not a copy: deleted files and directories, FIFOs, unix sockets.
+    pub fn made_paths(&self) -> BTreeSet<&[u8]> {
+        let is_in_directory = |of: &&OpenFile| of.is_made() && !of.is_memory_file();
+        let files = self.files.iter().filter(is_in_directory);
+        let sockets = self.unix_sockets.iter().filter(|end| end.file.is_some());
+        let paths = files.map(|of| of.path.as_slice());
+        let paths = paths.chain(sockets.map(|end| end.name.as_slice()));
+        paths.filter(|path| is_plain(path)).collect()
     }
 
     /// The files that are offered: the open file that stands for each, all that lead to it, and what it is like.

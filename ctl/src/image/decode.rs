@@ -127,6 +127,7 @@ struct Draft {
     terminal_bytes: usize,
     socket_bytes: usize,
     attribute_bytes: usize,
+    text_bytes: usize,
     sysv_bytes: usize,
     mqueue_bytes: usize,
     ring_bytes: usize,
@@ -196,6 +197,9 @@ impl Draft {
             Kind::Contents => push(&mut tree.contents, kind, MAX_FILES, *parse(record)?.0),
             Kind::Build | Kind::Access | Kind::Attribute | Kind::Directory | Kind::Remnant => {
                 super::copies::take(tree, &mut self.attribute_bytes, record)
+            }
+            Kind::DetachedLock | Kind::FormerName | Kind::KernelText => {
+                super::file_states::take(tree, &mut self.text_bytes, record)
             }
             Kind::FifoData => {
                 let (data, bytes) = parse::<FifoData>(record)?;

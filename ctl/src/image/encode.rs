@@ -133,6 +133,7 @@ pub(super) fn encode(tree: &Tree) -> Vec<u8> {
     for one in &tree.remnants {
         buffer.record(&pmig_wire::copy::Remnant::from(one), &one.path);
     }
+    super::file_states::encode(tree, &mut buffer);
     for data in &tree.fifo_data {
         let record = FifoData {
             file: data.file.into(),
@@ -425,6 +426,7 @@ fn kernel_files(tree: &Tree, uses: &Uses<'_>, place: usize, buffer: &mut Buffer)
             here.fd = first.descriptor.fd;
             here.tid.set(first.tid);
             buffer.record(&here, &[]);
+            super::file_states::encode_text(tree, one.file.get(), (first.tid, first.fd()), buffer);
         }
     }
 }

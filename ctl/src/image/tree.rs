@@ -37,6 +37,7 @@ use super::TerminalBytes;
 use super::TunImage;
 use super::UnixEnd;
 use super::UnixWaiting;
+use super::UnreadText;
 use super::UsersImage;
 use super::Watch;
 use super::Way;
@@ -50,6 +51,7 @@ use pmig_wire::event::Fanotify;
 use pmig_wire::event::Inotify;
 use pmig_wire::event::Signalfd;
 use pmig_wire::event::Timerfd;
+use pmig_wire::file::FileLock;
 use pmig_wire::inet::MovedAddress;
 use pmig_wire::kernel_file::KernelFile;
 use pmig_wire::log::LogSocket;
@@ -92,10 +94,16 @@ pub struct Tree {
     pub access: Vec<Access>,
     /// The extended attributes of files that are made, likewise.
     pub attributes: Vec<FileAttribute>,
-    /// Directories on the way to files that are offered, each behind its parent.
+    /// Directories on the way to files that are offered or made, each behind its parent.
     pub ways: Vec<Way>,
     /// What the processes have left behind on other hosts.
     pub remnants: Vec<Remnant>,
+    /// The unlinked names through which files were opened that have another hard link, by open file.
+    pub former_names: BTreeMap<u32, Vec<u8>>,
+    /// Locks of open files that have no file descriptor.
+    pub detached_locks: Vec<FileLock>,
+    /// What has not been read of files of the kernel, by open file.
+    pub unread_texts: BTreeMap<u32, UnreadText>,
     /// What waits in the named pipes, in order for each.
     pub fifo_data: Vec<FifoBytes>,
     /// What the eventfds hold, in ascending order of their files.

@@ -19,6 +19,7 @@ use super::Tree;
 use pmig_core::validate::SCHED_DEADLINE;
 use pmig_wire::file::open;
 use pmig_wire::file::FileKind;
+use pmig_wire::file::FileLock;
 use pmig_wire::file::LockKind;
 use pmig_wire::record::Kind;
 use pmig_wire::thread::NOTE_PRSTATUS;
@@ -58,6 +59,7 @@ pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
     files(tree)?;
     contents::validate(tree)?;
     copies::validate(tree)?;
+    super::file_states::validate(tree)?;
     events::events(tree)?;
     owners::owners(tree)?;
     terminals::terminals(tree)?;
@@ -182,17 +184,19 @@ fn descriptors(tree: &Tree, table: &Table<'_>) -> Result<(), ImageError> {
 }
 
 fn locks(tree: &Tree, table: &Table<'_>) -> Result<(), ImageError> {
-    for lock in table.locks {
-        let id = lock.file.get();
-        resolve(tree, Kind::FileLock, id.into(), id)?;
-        if LockKind::from_wire(lock.kind.get()).is_none() || lock.exclusive.get() > 1 {
-            return invalid(Kind::FileLock, id.into(), "there is no such lock");
-        }
-        let (start, last) = (lock.start.get(), lock.last.get());
-        let is_offset = |offset: u64| i64::try_from(offset).is_ok();
-        if start > last || !is_offset(start) || !(last == u64::MAX || is_offset(last)) {
-            return invalid(Kind::FileLock, id.into(), "the range is none");
-        }
+    table.locks.iter().try_for_each(|one| lock(tree, one))
+}
+
+pub(super) fn lock(tree: &Tree, lock: &FileLock) -> Result<(), ImageError> {
+    let id = lock.file.get();
+    resolve(tree, Kind::FileLock, id.into(), id)?;
+    if LockKind::from_wire(lock.kind.get()).is_none() || lock.exclusive.get() > 1 {
+        return invalid(Kind::FileLock, id.into(), "there is no such lock");
+    }
+    let (start, last) = (lock.start.get(), lock.last.get());
+    let is_offset = |offset: u64| i64::try_from(offset).is_ok();
+    if start > last || !is_offset(start) || !(last == u64::MAX || is_offset(last)) {
+        return invalid(Kind::FileLock, id.into(), "the range is none");
     }
     Ok(())
 }

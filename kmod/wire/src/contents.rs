@@ -30,6 +30,9 @@ pub const CONTENTS_YIELDS: u32 = 16;
 /// [`Contents::flags`].
 pub const CONTENTS_UNTRACED: u32 = 8;
 
+/// A FIFO or directory whose name is gone: it is unlinked once it is open. A bit of [`Contents::flags`].
+pub const CONTENTS_UNLINKED: u32 = 32;
+
 /// What a file is like that is made on the destination, beside what [`crate::file::File`] says.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
@@ -39,7 +42,7 @@ pub struct Contents {
     /// Identity of the [`crate::file::File`]. Others of the same device and inode are other open files of it.
     pub file: U32,
     /// [`CONTENTS_HUNG_UP`], [`CONTENTS_OFFERED`], [`CONTENTS_REPLACES`], [`CONTENTS_UNTRACED`],
-    /// [`CONTENTS_YIELDS`].
+    /// [`CONTENTS_YIELDS`], [`CONTENTS_UNLINKED`].
     pub flags: U32,
     /// Its owner.
     pub uid: U32,

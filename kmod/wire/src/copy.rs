@@ -77,14 +77,18 @@ pub struct Attribute {
 }
 payload!(Attribute, Attribute, tail = true);
 
-/// A directory on the way to a file that is offered, in case that the destination lacks it too. The tail is its path as seen
+/// The source has removed the directory. If the destination lacks it too, it exists there only while deleted files are made in
+/// it. A bit of [`Directory::mode`].
+pub const DIRECTORY_REMOVED: u32 = 1 << 31;
+
+/// A directory on the way to a file that is offered or made, in case that the destination lacks it. The tail is its path as seen
 /// from the initial root.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
 pub struct Directory {
-    /// Type and permissions as `st_mode`.
+    /// Type and permissions as `st_mode`, and [`DIRECTORY_REMOVED`].
     pub mode: U32,
     /// Its owner.
     pub uid: U32,

@@ -198,7 +198,8 @@ pub struct File {
     pub outside: U32,
     /// Device number of a device file as `st_rdev`; capacity of a pipe in bytes; the number that an inotify instance would give
     /// its next watch, 0 for the first; the number of a BPF map; of a file of pressure the trigger that was made of it: its
-    /// threshold, its window above the lower 32 bits, both in microseconds, and [`TRIGGER_FULL`].
+    /// threshold, its window above the lower 32 bits, both in microseconds, and [`TRIGGER_FULL`]; of a memfd,
+    /// [`MEMFD_WRITER`].
     pub special: U64,
 }
 const _: () = assert!(size_of::<File>() == 72);
@@ -206,6 +207,22 @@ payload!(File, File, tail = true, reserved = reserved);
 
 /// All tasks have to wait, not only some. A bit of [`File::special`].
 pub const TRIGGER_FULL: u64 = 1 << 63;
+
+/// The open file of a memfd holds write access to its inode (`FMODE_WRITER`), so executing the memfd fails with `ETXTBSY`. That is
+/// so for one that was opened through procfs, and not for the one that `memfd_create` returns. A bit of [`File::special`].
+pub const MEMFD_WRITER: u64 = 1;
+
+/// The name through which a file was opened, which has been unlinked since. The tail is that path; the [`File`] carries the path of
+/// a remaining hard link.
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
+)]
+#[repr(C)]
+pub struct FormerName {
+    /// Identity of the [`File`].
+    pub file: U32,
+}
+payload!(FormerName, FormerName, tail = true);
 
 /// Closed by a successful `execve`. A bit of [`Descriptor::flags`].
 pub const DESCRIPTOR_CLOEXEC: u32 = 1;
@@ -289,3 +306,15 @@ pub struct FileLock {
 }
 const _: () = assert!(size_of::<FileLock>() == 32);
 payload!(FileLock, FileLock, reserved = reserved);
+
+/// A `flock` or OFD lock of an open file that has no file descriptor: a mapping or a message keeps it open. The module reads
+/// these, because no `fdinfo` shows them.
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
+)]
+#[repr(C)]
+pub struct DetachedLock {
+    /// The lock, of the kind [`LockKind::Whole`] or [`LockKind::OpenFile`].
+    pub lock: FileLock,
+}
+payload!(DetachedLock, DetachedLock, reserved = lock.reserved);

@@ -116,6 +116,10 @@ pub enum Kind {
     Contents = 64,
     /// [`crate::contents::FifoData`]
     FifoData = 65,
+    /// [`crate::file::DetachedLock`]
+    DetachedLock = 66,
+    /// [`crate::file::FormerName`]
+    FormerName = 67,
     /// [`crate::terminal::TerminalFile`]
     TerminalFile = 56,
     /// [`crate::terminal::Terminal`]
@@ -184,6 +188,8 @@ pub enum Kind {
     Access = 109,
     /// [`crate::kernel_file::KernelFile`]
     KernelFile = 110,
+    /// [`crate::kernel_file::KernelText`]
+    KernelText = 111,
     /// [`crate::hugetlb::HugeFile`]
     HugeFile = 114,
     /// [`crate::thread::Apart`]
@@ -288,7 +294,7 @@ pub enum Kind {
 
 impl Kind {
     /// Every kind, in the order of the numbers.
-    pub const ALL: [Kind; 121] = [
+    pub const ALL: [Kind; 124] = [
         Kind::Process,
         Kind::Limits,
         Kind::Clocks,
@@ -335,6 +341,8 @@ impl Kind {
         Kind::ControllingTerminal,
         Kind::Contents,
         Kind::FifoData,
+        Kind::DetachedLock,
+        Kind::FormerName,
         Kind::Pidfd,
         Kind::EpollPolling,
         Kind::Inotify,
@@ -360,6 +368,7 @@ impl Kind {
         Kind::Remnant,
         Kind::Access,
         Kind::KernelFile,
+        Kind::KernelText,
         Kind::HugeFile,
         Kind::Apart,
         Kind::Deadline,

@@ -30,9 +30,11 @@ use pmig_wire::event::Signalfd;
 use pmig_wire::event::Timerfd;
 use pmig_wire::file::open;
 use pmig_wire::file::Descriptor;
+use pmig_wire::file::DetachedLock;
 use pmig_wire::file::File;
 use pmig_wire::file::FileKind;
 use pmig_wire::file::FileLock;
+use pmig_wire::file::FormerName;
 use pmig_wire::file::PipeData;
 use pmig_wire::hugetlb::HugeFile;
 use pmig_wire::inet::Datagram;
@@ -44,6 +46,7 @@ use pmig_wire::inet::TcpConnection;
 use pmig_wire::inet::TcpData;
 use pmig_wire::inet::Translation;
 use pmig_wire::kernel_file::KernelFile;
+use pmig_wire::kernel_file::KernelText;
 use pmig_wire::label::FileLabel;
 use pmig_wire::label::Label;
 use pmig_wire::label::Profile;
@@ -1294,6 +1297,44 @@ fn records() -> Vec<(&'static str, Vec<u8>)> {
                     flags: half(6).into(),
                 },
                 b"",
+            ),
+        ),
+        (
+            "kernel-text",
+            record(
+                &KernelText {
+                    file: half(1).into(),
+                    fd: half(2).into(),
+                    tid: half(3).into(),
+                    flags: half(4).into(),
+                    position: word(5).into(),
+                },
+                b"text",
+            ),
+        ),
+        (
+            "detached-lock",
+            record(
+                &DetachedLock {
+                    lock: FileLock {
+                        file: half(1).into(),
+                        kind: half(2).into(),
+                        exclusive: half(3).into(),
+                        reserved: 0.into(),
+                        start: word(4).into(),
+                        last: word(5).into(),
+                    },
+                },
+                b"",
+            ),
+        ),
+        (
+            "former-name",
+            record(
+                &FormerName {
+                    file: half(1).into(),
+                },
+                b"/old",
             ),
         ),
         (

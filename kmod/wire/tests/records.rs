@@ -27,9 +27,11 @@ use pmig_wire::event::InotifyWatch;
 use pmig_wire::event::Signalfd;
 use pmig_wire::event::Timerfd;
 use pmig_wire::file::Descriptor;
+use pmig_wire::file::DetachedLock;
 use pmig_wire::file::File;
 use pmig_wire::file::FileKind;
 use pmig_wire::file::FileLock;
+use pmig_wire::file::FormerName;
 use pmig_wire::file::PipeData;
 use pmig_wire::hugetlb::HugeFile;
 use pmig_wire::inet::Datagram;
@@ -41,6 +43,7 @@ use pmig_wire::inet::TcpConnection;
 use pmig_wire::inet::TcpData;
 use pmig_wire::inet::Translation;
 use pmig_wire::kernel_file::KernelFile;
+use pmig_wire::kernel_file::KernelText;
 use pmig_wire::label::FileLabel;
 use pmig_wire::label::Label;
 use pmig_wire::label::Profile;
@@ -273,6 +276,9 @@ fn parse(record: &Record<'_>) -> Result<(), DecodeError> {
         Kind::Remnant => record.parse::<Remnant>().map(drop),
         Kind::HugeFile => record.parse::<HugeFile>().map(drop),
         Kind::KernelFile => record.parse::<KernelFile>().map(drop),
+        Kind::KernelText => record.parse::<KernelText>().map(drop),
+        Kind::DetachedLock => record.parse::<DetachedLock>().map(drop),
+        Kind::FormerName => record.parse::<FormerName>().map(drop),
         Kind::Label => record.parse::<Label>().map(drop),
         Kind::ThreadLabel => record.parse::<ThreadLabel>().map(drop),
         Kind::FileLabel => record.parse::<FileLabel>().map(drop),
@@ -404,6 +410,9 @@ fn shape(kind: Kind) -> (usize, bool) {
         Kind::Remnant => of::<Remnant>(),
         Kind::HugeFile => of::<HugeFile>(),
         Kind::KernelFile => of::<KernelFile>(),
+        Kind::KernelText => of::<KernelText>(),
+        Kind::DetachedLock => of::<DetachedLock>(),
+        Kind::FormerName => of::<FormerName>(),
         Kind::Label => of::<Label>(),
         Kind::ThreadLabel => of::<ThreadLabel>(),
         Kind::FileLabel => of::<FileLabel>(),
@@ -517,6 +526,7 @@ fn reserved_bytes_are_checked() {
         (Kind::Signalfd, 4),
         (Kind::Timerfd, 4),
         (Kind::FileLock, 4),
+        (Kind::DetachedLock, 4),
         (Kind::Restart, 4),
         (Kind::SeccompFilter, 4),
         (Kind::Seccomp, 4),
