@@ -3,6 +3,12 @@
 //! reads them in many small pieces; many are read while processes stand still.
 #![forbid(unsafe_code)]
 
+mod names;
+
+pub use names::escape;
+pub use names::unescape;
+pub use names::unescape_path;
+
 use std::fs::File;
 use std::io;
 use std::io::Read;
@@ -19,10 +25,9 @@ pub fn read(path: impl AsRef<Path>) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// What [`std::fs::read_to_string`] gives.
+/// The file as text. Names in it may be any bytes, so it is passed through [`escape`]: [`unescape`] a name before it is used.
 pub fn read_to_string(path: impl AsRef<Path>) -> io::Result<String> {
-    String::from_utf8(read(path)?)
-        .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
+    Ok(escape(&read(path)?))
 }
 
 #[cfg(test)]

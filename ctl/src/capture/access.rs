@@ -4,6 +4,7 @@
 use super::files;
 use crate::image::OpenFile;
 use crate::image::Tree;
+use crate::procfs;
 use crate::sys::file;
 use pmig_wire::copy::Access;
 use pmig_wire::file::open;
@@ -23,7 +24,8 @@ pub(super) fn describe(tree: &mut Tree) {
         let is_named =
             |of: &&OpenFile| kinds.contains(&of.kind()) && !of.has(open::UNLINKED) && !is_root;
         let access = |of: &OpenFile| {
-            let link = CString::new(files::link(tree, &uses, &places, of)?).ok()?;
+            let link = files::link(tree, &uses, &places, of)?;
+            let link = CString::new(procfs::unescape(&link)).ok()?;
             let status = file::status_of_path(&link, true).ok()?;
             Some(Access {
                 file: of.id().into(),

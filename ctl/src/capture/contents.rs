@@ -8,6 +8,7 @@ use crate::image::HugeImage;
 use crate::image::OpenFile;
 use crate::image::Tree;
 use crate::image::Uses;
+use crate::procfs;
 use crate::restore::Moment;
 use crate::sys::file;
 use crate::sys::process;
@@ -201,7 +202,7 @@ pub(super) fn open_again(of: &OpenFile, link: &str) -> Result<File, CaptureError
     OpenOptions::new()
         .read(true)
         .custom_flags(libc::O_NOATIME | libc::O_NONBLOCK)
-        .open(link)
+        .open(procfs::unescape_path(link))
         .map_err(io(format!("open {} through {link}", of.display())))
 }
 

@@ -7,6 +7,7 @@ use crate::image::Image;
 use crate::image::OpenFile;
 use crate::image::Tree;
 use crate::image::Uses;
+use crate::procfs;
 use crate::sys::file;
 use crate::sys::file::Status;
 use crate::sys::process;
@@ -124,7 +125,7 @@ pub(super) fn reach(
     let Some(path) = link(tree, uses, places, of) else {
         return Ok(None);
     };
-    match File::open(&path) {
+    match File::open(procfs::unescape_path(&path)) {
         Ok(file) => Ok(Some(file.into())),
         Err(source) => {
             let what = format!("open {} through {path}", of.display());
@@ -134,6 +135,7 @@ pub(super) fn reach(
 }
 
 /// The link of procfs that leads to the file. Whoever opens it gets an open file, and a position, of his own.
+/// For a file that is not open it is the path, as [`procfs::escape`] gives it.
 pub(super) fn link(
     tree: &Tree,
     uses: &Uses<'_>,
@@ -150,7 +152,7 @@ pub(super) fn link(
         return Some(format!("/proc/{tid}/map_files/{start:x}-{end:x}"));
     }
     if of.has(open::FOLLOWS) {
-        return String::from_utf8(of.path.clone()).ok();
+        return Some(procfs::escape(&of.path));
     }
     let (pid, name) = places.get(&of.id())?;
     Some(format!("/proc/{pid}/{name}"))

@@ -56,14 +56,18 @@ fn place(tree: &Tree) -> Option<GroupPlace> {
         found.map(Path::to_owned).unwrap_or_default()
     };
     let root = homes.reduce(common)?;
-    GroupPlace::of(root.strip_prefix(CGROUPS).ok()?.to_str()?)
+    let path = root.strip_prefix(CGROUPS).ok()?;
+    GroupPlace::of(&procfs::escape(path.as_os_str().as_bytes()))
 }
 
 /// Whether somebody else than the processes is in one of the groups from `root` on.
 fn is_shared(tree: &Tree, root: &Path, groups: &[GroupImage]) -> bool {
     let own: Vec<u32> = tree.processes.iter().map(Image::host_pid).collect();
     groups.iter().any(|one| {
-        let all = procfs::read_to_string(root.join(&one.path).join("cgroup.procs"));
+        let all = procfs::read_to_string(
+            root.join(procfs::unescape_path(&one.path))
+                .join("cgroup.procs"),
+        );
         let all = all.unwrap_or_default();
         let mut all = all.lines().filter_map(|line| line.parse().ok());
         all.any(|pid| !is_below(pid, &own) && !is_keeper(pid))
@@ -76,7 +80,7 @@ pub(super) fn describe(tree: &mut Tree) {
     let is_managed = !tree.services.is_empty() || tree.container.is_some();
     tree.group_place = (!is_managed).then(|| place(tree)).flatten();
     let root = match &tree.group_place {
-        Some(place) => Some(Path::new(CGROUPS).join(&place.path)),
+        Some(place) => Some(Path::new(CGROUPS).join(procfs::unescape_path(&place.path))),
         None => root(tree, tree.first().map_or(0, Image::host_tid)),
     };
     let Some(root) = root else { return };
@@ -99,7 +103,7 @@ pub(super) fn left_behind(tree: &Tree) -> Vec<PathBuf> {
     let Some(place) = &tree.group_place else {
         return Vec::new();
     };
-    let root = Path::new(CGROUPS).join(&place.path);
+    let root = Path::new(CGROUPS).join(procfs::unescape_path(&place.path));
     let is_made = |directory: &&Path| {
         let path = CString::new(directory.as_os_str().as_bytes()).unwrap_or_default();
         matches!(attribute::value(&path, MADE), Ok(Some(_)))
@@ -110,7 +114,11 @@ pub(super) fn left_behind(tree: &Tree) -> Vec<PathBuf> {
     let around = root.ancestors().skip(1).take_while(is_made);
     let mut all: Vec<PathBuf> = around.map(Path::to_owned).collect();
     all.reverse();
-    all.extend(tree.groups.iter().map(|one| root.join(&one.path)));
+    all.extend(
+        tree.groups
+            .iter()
+            .map(|one| root.join(procfs::unescape_path(&one.path))),
+    );
     all
 }
 
@@ -129,7 +137,7 @@ fn all(tree: &Tree, root: &Path) -> io::Result<Vec<GroupImage>> {
             one => one?,
         };
         let path = directory.strip_prefix(root).unwrap_or(root);
-        one.path = path.to_string_lossy().into_owned();
+        one.path = procfs::escape(path.as_os_str().as_bytes());
         let members = homes.iter().filter(|(home, _)| *home == directory);
         one.processes = members.map(|(_, pid)| *pid).collect();
         found.push(one);

@@ -18,6 +18,7 @@ use crate::image::Image;
 use crate::image::MountPoint;
 use crate::image::Tree;
 use crate::image::BOOT;
+use crate::procfs;
 use pmig_wire::mount::property;
 use pmig_wire::mount::MountSource;
 use pmig_wire::namespace::Boot;
@@ -193,9 +194,9 @@ pub(super) fn take_inner(
         let is_seen = seen.insert(one.point.clone());
         let is_it = is_seen && one.kind == "proc" && one.root == b"/";
         let shown = || {
-            let point = String::from_utf8_lossy(&one.point);
-            let path = format!("/proc/{tid}/root{point}/1/ns/pid");
-            let namespace = fs::metadata(path).ok()?.ino() as u32;
+            let root = format!("/proc/{tid}/root");
+            let path = [root.as_bytes(), &one.point, b"/1/ns/pid"].concat();
+            let namespace = fs::metadata(path_of(&path)).ok()?.ino() as u32;
             let init = tree.init_of(namespace);
             init.filter(|_| !is_all_theirs(namespace))
         };
@@ -270,9 +271,10 @@ fn take_layers(one: &mut MountPoint, tid: u32, (theirs, own): (&[MountInfo], &[M
     }
     // Under the same path the host has something else then.
     let is_private = |layer: &String| {
+        let layer = procfs::unescape(layer);
         let around = theirs
             .iter()
-            .filter(|other| other.id != info.id && is_below(layer.as_bytes(), &other.point));
+            .filter(|other| other.id != info.id && is_below(&layer, &other.point));
         let nearest = around.max_by_key(|other| other.point.len());
         one.path != b"/"
             && nearest.is_some_and(|near| host_path(near, own).as_ref() != Some(&near.point))
@@ -283,7 +285,7 @@ fn take_layers(one: &mut MountPoint, tid: u32, (theirs, own): (&[MountInfo], &[M
         }
         Ok(layers) => {
             one.source = MountSource::Overlay;
-            one.from = layers.lower.join(":").into_bytes();
+            one.from = procfs::unescape(&layers.lower.join(":"));
             if layers.upper.is_none() {
                 one.flags |= property::READ_ONLY;
             }

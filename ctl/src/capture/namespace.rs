@@ -201,8 +201,8 @@ pub(super) fn is_below(pid: u32, all: &[u32]) -> bool {
 pub(super) fn settings(paths: &[String]) -> Vec<(String, String)> {
     let directory = Path::new("/proc/sys");
     let mut found = Vec::new();
-    for path in paths {
-        let files = fs::read_dir(directory.join(path)).into_iter().flatten();
+    for path in paths.iter().map(|path| procfs::unescape_path(path)) {
+        let files = fs::read_dir(directory.join(&path)).into_iter().flatten();
         let files = files.flatten().map(|file| file.path());
         for file in files.chain([directory.join(path)]) {
             let mode = fs::metadata(&file).map_or(0, |found| found.mode());
@@ -210,7 +210,10 @@ pub(super) fn settings(paths: &[String]) -> Vec<(String, String)> {
             let text = is_set.then(|| procfs::read_to_string(&file).ok()).flatten();
             let name = file.strip_prefix(directory).unwrap_or(&file);
             if let Some(text) = text.filter(|text| text.trim().lines().count() <= 1) {
-                found.push((name.display().to_string(), text.trim().to_owned()));
+                found.push((
+                    procfs::escape(name.as_os_str().as_bytes()),
+                    text.trim().to_owned(),
+                ));
             }
         }
     }

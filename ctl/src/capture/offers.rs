@@ -9,6 +9,7 @@ use crate::image::ways;
 use crate::image::OpenFile;
 use crate::image::Tree;
 use crate::image::Way;
+use crate::procfs;
 use crate::proto::CopyMode;
 use crate::restore::Moment;
 use crate::sys::file;
@@ -68,7 +69,7 @@ pub(super) fn describe(
     let known = tree.remnants.iter().map(|one| one.path.clone());
     let known: HashSet<Vec<u8>> = known.collect();
     for (of, link, is_mapped) in candidates(tree) {
-        let mut path = CString::new(link).unwrap_or_default();
+        let mut path = CString::new(procfs::unescape(&link)).unwrap_or_default();
         if moment == Moment::Running && file::status_of_path(&path, true).is_err() {
             // A process has closed it since. It may open it again.
             path = CString::new(of.path.clone()).unwrap_or_default();

@@ -26,14 +26,15 @@ pub struct MountInfo {
     pub follows: bool,
     /// The kind of the file system.
     pub kind: String,
-    /// Options of the file system.
+    /// Options of the file system, as [`procfs::escape`] gives them.
     pub file_system_options: Vec<String>,
 }
 
 /// Spaces, tabs, line feeds and backslashes are shown as three octal digits.
 fn unescape(word: &str) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(word.len());
-    let mut rest = word.as_bytes();
+    let word = procfs::unescape(word);
+    let mut rest = word.as_slice();
     while let Some((first, tail)) = rest.split_first() {
         let digits = tail
             .get(..3)
@@ -124,6 +125,14 @@ mod tests {
         assert!(one.is_shared && one.options == ["ro", "noatime"]);
         assert_eq!(one.file_system_options, ["rw", "errors=continue"]);
         assert_eq!(line("36 35 98:0 / /x rw"), None);
+    }
+
+    #[test]
+    fn paths_are_bytes() {
+        let text = procfs::escape(b"36 35 98:0 /\xe9t\xe9 /caf\xe9\\040 rw - tmpfs \xff rw");
+        let one = line(&text).expect("readable");
+        assert_eq!(one.root, b"/\xe9t\xe9");
+        assert_eq!(one.point, b"/caf\xe9 ");
     }
 
     #[test]

@@ -8,6 +8,7 @@ use super::mountinfo;
 use super::mountinfo::MountInfo;
 use super::view;
 use crate::image::path_of;
+use crate::procfs;
 use crate::sys::mount;
 use crate::sys::mount::FileSystem;
 use nix::fcntl::openat;
@@ -38,7 +39,7 @@ const WORK: &str = "pmig-work";
 /// What an overlay is made of.
 #[derive(Debug)]
 pub struct Layers {
-    /// Directories of the host, the highest first.
+    /// Directories of the host, the highest first, as [`procfs::escape`] gives them.
     pub lower: Vec<String>,
     /// The directory with what has changed; none if nothing can.
     pub upper: Option<File>,
@@ -68,7 +69,7 @@ impl Layers {
             return Err(io::Error::other(format!("the option {name}")));
         }
         let lost = |path: &str| io::Error::other(format!("its layer {path} is not found"));
-        let on_host = |path: &str| view::on_host(Path::new(path));
+        let on_host = |path: &str| view::on_host(&procfs::unescape_path(path));
         let lower = values("lowerdir=").flat_map(|list| list.split(':'));
         let lower = lower.chain(values("lowerdir+=")).map(|path| {
             let is_there = path.starts_with('/') && !path.contains(':') && on_host(path).is_dir();
@@ -84,7 +85,8 @@ impl Layers {
             }
             // An overlay tells of its root what the upper directory does (`ovl_getattr()`, fs/overlayfs/inode.c).
             let identity = |status: fs::Metadata| (status.created().ok(), status.mode());
-            let root = fs::metadata(format!("/proc/{tid}/root{}", point.display()))?;
+            let inside = point.strip_prefix("/").unwrap_or(point);
+            let root = fs::metadata(Path::new(&format!("/proc/{tid}/root")).join(inside))?;
             let found = File::open(on_host(path)).map_err(|_| lost(path))?;
             let is_it = identity(found.metadata()?) == identity(root);
             is_it.then_some(found).ok_or_else(|| lost(path))

@@ -84,7 +84,9 @@ impl ProcessFacts {
             .map(|line| command(&line))
             .unwrap_or_default();
         facts.executable = executable_in(&directory);
-        facts.cgroup = text("cgroup").map(|text| cgroup(&text)).unwrap_or_default();
+        facts.cgroup = procfs::read_to_string(directory.join("cgroup"))
+            .map(|text| cgroup(&text))
+            .unwrap_or_default();
         Ok(Some(facts))
     }
 
@@ -248,7 +250,9 @@ pub const CGROUPS: &str = "/sys/fs/cgroup";
 
 /// The directory of the cgroup of a process.
 pub fn directory_of_group(pid: u32) -> PathBuf {
-    Path::new(CGROUPS).join(cgroup_of(pid).trim_start_matches('/'))
+    Path::new(CGROUPS).join(procfs::unescape_path(
+        cgroup_of(pid).trim_start_matches('/'),
+    ))
 }
 
 /// The line of the unified hierarchy, or that of systemd's own where there is none.

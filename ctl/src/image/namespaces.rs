@@ -7,6 +7,7 @@ use super::network::SetupImage;
 use super::validate::invalid;
 use super::ImageError;
 use super::Tree;
+use crate::procfs;
 use pmig_wire::namespace::Boot;
 use pmig_wire::namespace::HostNames;
 use pmig_wire::namespace::IdRange;
@@ -80,7 +81,7 @@ pub const NETWORK_SETTINGS: [&str; 14] = [
 
 /// Where the settings of the device with this name are.
 pub fn device_settings(name: &[u8]) -> [String; 4] {
-    let name = String::from_utf8_lossy(name);
+    let name = procfs::escape(name);
     ["ipv4/conf", "ipv4/neigh", "ipv6/conf", "ipv6/neigh"].map(|kind| format!("net/{kind}/{name}"))
 }
 

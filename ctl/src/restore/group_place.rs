@@ -54,7 +54,7 @@ pub struct PreparedGroup {
 impl PreparedGroup {
     /// Makes it, without limits: processes that are being made need more than others.
     pub fn make(place: &GroupPlace, groups: &[GroupImage]) -> io::Result<Self> {
-        let directory = Path::new(CGROUPS).join(&place.path);
+        let directory = Path::new(CGROUPS).join(procfs::unescape_path(&place.path));
         let events = procfs::read_to_string(directory.join("cgroup.events"));
         if events.is_ok_and(|text| text.contains("populated 1")) {
             let text = format!("there are processes in {} already", place.path);

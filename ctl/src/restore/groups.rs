@@ -25,7 +25,9 @@ pub(super) fn will_be_there(tree: &Tree, path: &[u8]) -> bool {
     let path = path_of(path);
     let is_own = match (tree.service(), &tree.group_place) {
         (Some(service), _) => path.iter().any(|part| part == service.name.as_str()),
-        (None, Some(place)) => path.starts_with(Path::new(CGROUPS).join(&place.path)),
+        (None, Some(place)) => {
+            path.starts_with(Path::new(CGROUPS).join(procfs::unescape_path(&place.path)))
+        }
         (None, None) => tree.container.is_some(),
     };
     !tree.groups.is_empty()
@@ -57,7 +59,7 @@ impl Groups {
         if tree.groups.is_empty() {
             return Ok(None);
         }
-        let of = |group: &GroupImage| root.join(&group.path);
+        let of = |group: &GroupImage| root.join(procfs::unescape_path(&group.path));
         let homes = tree.groups.iter().flat_map(|group| {
             let each = group.processes.iter();
             each.map(move |pid| (*pid, of(group)))
@@ -73,7 +75,7 @@ impl Groups {
 
     fn prepare(&self, tree: &Tree) -> io::Result<()> {
         for one in tree.groups.iter().skip(1) {
-            let directory = self.root.join(&one.path);
+            let directory = self.root.join(procfs::unescape_path(&one.path));
             match fs::create_dir(&directory) {
                 Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
                 made => made?,
@@ -95,7 +97,7 @@ impl Groups {
             let Some((name, wanted)) = one.settings.iter().find(is_it) else {
                 continue;
             };
-            let directory = self.root.join(&one.path);
+            let directory = self.root.join(procfs::unescape_path(&one.path));
             // Some are there on the source only because others need them.
             let here = procfs::read_to_string(directory.join("cgroup.controllers"))?;
             let is_here = |word: &&str| here.split_whitespace().any(|own| own == *word);
@@ -124,7 +126,7 @@ impl Groups {
     pub(super) fn set(&self, tree: &Tree) -> Vec<String> {
         let mut notes = Vec::new();
         for one in &tree.groups {
-            let directory = self.root.join(&one.path);
+            let directory = self.root.join(procfs::unescape_path(&one.path));
             for (name, value) in &one.settings {
                 if let Err(error) = set(&directory, name, value) {
                     notes.push(format!("{name} of the control group {}: {error}", one.path));
@@ -169,7 +171,7 @@ fn give(directory: &Path, one: &GroupImage) -> io::Result<()> {
 /// Removes the groups again, in which there are no processes any more but one that waits for a service to come.
 pub fn remove(tree: &Tree, root: &Path) {
     for one in tree.groups.iter().rev() {
-        let directory = root.join(&one.path);
+        let directory = root.join(procfs::unescape_path(&one.path));
         let controllers = directory.join(CONTROLLERS);
         let there = procfs::read_to_string(&controllers).unwrap_or_default();
         let words = there.split_whitespace().map(|word| format!("-{word} "));

@@ -173,9 +173,9 @@ fn make_tuns(image: &NamespaceImage) -> io::Result<Vec<File>> {
 
 /// Switches a device on. Nobody is asked whether its addresses are free: they were in use a moment ago.
 fn start(one: &NetworkDevice, settings: &[(String, String)]) -> io::Result<()> {
-    let name = String::from_utf8_lossy(device_name(&one.name));
+    let name = procfs::escape(device_name(&one.name));
     identify(&name, settings)?;
-    let asks = format!("/proc/sys/net/ipv6/conf/{name}/accept_dad");
+    let asks = procfs::unescape_path(&format!("/proc/sys/net/ipv6/conf/{name}/accept_dad"));
     // This host may have no IPv6.
     let usual = procfs::read_to_string(&asks).ok();
     let set = |value: &str| usual.as_ref().map_or(Ok(()), |_| fs::write(&asks, value));
@@ -213,12 +213,12 @@ pub(super) fn settle<'a>(
     settings: impl IntoIterator<Item = &'a (String, String)>,
 ) -> io::Result<()> {
     for (name, value) in settings {
-        let file = Path::new("/proc/sys").join(name);
+        let file = Path::new("/proc/sys").join(procfs::unescape_path(name));
         // One may have changed others, and some cannot be read before they are set.
         let now = procfs::read_to_string(&file).unwrap_or_default();
         let set = match now.trim() == value {
             true => Ok(()),
-            false => fs::write(&file, value),
+            false => fs::write(&file, procfs::unescape(value)),
         };
         set.map_err(|error| io::Error::new(error.kind(), format!("{name}: {error}")))?;
     }

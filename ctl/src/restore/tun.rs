@@ -18,6 +18,7 @@ use crate::host::view;
 use crate::image::device_name;
 use crate::image::Tree;
 use crate::image::TunImage;
+use crate::procfs;
 use pmig_core::obstacle::destination;
 use pmig_wire::namespace::NetworkDevice;
 use pmig_wire::record::Kind;
@@ -85,7 +86,7 @@ pub(super) fn make(maker: &Maker<'_>) -> Result<(), VesselError> {
 
 fn set_up(device: &NetworkDevice, one: &TunImage) -> io::Result<()> {
     view::outside(|| {
-        let name = String::from_utf8_lossy(device_name(&device.name));
+        let name = procfs::escape(device_name(&device.name));
         surroundings::identify(&name, &one.settings)?;
         let index = devices::adjust(device)?;
         devices::start(device, index)?;
