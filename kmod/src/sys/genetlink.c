@@ -40,6 +40,11 @@ struct sock *pmig_netlink_sock_hold(struct sk_buff *skb)
 	return sock;
 }
 
+struct file *pmig_sock_file(struct sock *sock)
+{
+	return sock->sk_socket ? sock->sk_socket->file : NULL;
+}
+
 void pmig_sock_put(struct sock *sock)
 {
 	sock_put(sock);

@@ -409,6 +409,7 @@ int pmig_genlmsg_unicast(struct sk_buff *skb, u32 port);
 int pmig_genlmsg_multicast(const struct genl_family *family, struct sk_buff *skb);
 struct sk_buff *pmig_skb_get(struct sk_buff *skb);
 struct sock *pmig_netlink_sock_hold(struct sk_buff *skb);
+struct file *pmig_sock_file(struct sock *sock);
 void pmig_sock_put(struct sock *sock);
 const struct genl_info *pmig_genl_info_dump(struct netlink_callback *cb);
 void pmig_consume_skb(struct sk_buff *skb);
