@@ -54,6 +54,7 @@ pub(super) fn beyond(user: &User, tree: &Tree) -> Vec<String> {
         unix_sockets,
         unix_messages,
         inet_sockets,
+        socket_states,
         netlink_sockets,
         packet_sockets,
         tuns,
@@ -165,9 +166,10 @@ pub(super) fn beyond(user: &User, tree: &Tree) -> Vec<String> {
         ("a netlink socket", !options.all(is_for_anybody)),
         (
             "a unix socket",
-            !unix_sockets
-                .iter()
-                .all(|end| is_plain_unix(user, tree, end)),
+            !socket_states.places.is_empty()
+                || !unix_sockets
+                    .iter()
+                    .all(|end| is_plain_unix(user, tree, end)),
         ),
         (
             "a message of another user",
@@ -307,7 +309,9 @@ fn is_plain_unix(user: &User, tree: &Tree, end: &UnixEnd) -> bool {
     let is_log = tree.logs.iter().any(|one| one.file == own.file);
     // Root would connect by the path, at which the user could have put a link to a socket of root's by then.
     let is_reached = || {
+        let mut listeners = tree.socket_states.pending.values();
         !end.has(unix::property::OWN_NAME)
+            || listeners.any(|id| *id == end.id())
             || tree
                 .unix_sockets
                 .iter()

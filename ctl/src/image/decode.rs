@@ -215,6 +215,9 @@ impl Draft {
             }
             Kind::UnixSocket => super::unix::take_socket(tree, record),
             Kind::UnixFile => super::unix::take_file(tree, record),
+            Kind::UnixPlace | Kind::UnixPending | Kind::InetShutdown => {
+                super::socket_states::take(tree, record)
+            }
             Kind::LogSocket => push(&mut tree.logs, kind, MAX_FILES, *parse(record)?.0),
             Kind::UnixMessage => super::unix::take_message(tree, &mut self.socket_bytes, record),
             Kind::Eventfd => push(&mut tree.eventfds, kind, MAX_FILES, *parse(record)?.0),

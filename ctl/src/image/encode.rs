@@ -208,6 +208,7 @@ pub(super) fn encode(tree: &Tree) -> Vec<u8> {
     super::spaces::encode(tree, &mut buffer);
     super::hugetlb::encode(tree, &mut buffer);
     super::inet::encode(tree, &mut buffer);
+    super::socket_states::encode(tree, &mut buffer);
     super::netlink::encode(tree, &mut buffer);
     super::packet::encode(tree, &mut buffer);
     super::tun::encode(tree, &mut buffer);

@@ -31,6 +31,7 @@ use super::RangePolicy;
 use super::Remnant;
 use super::RingImage;
 use super::ServiceImage;
+use super::SocketStates;
 use super::SpaceImage;
 use super::Sysv;
 use super::TerminalBytes;
@@ -146,7 +147,9 @@ pub struct Tree {
     pub logs: Vec<LogSocket>,
     /// Sockets of IPv4 and IPv6, in ascending order of their identities.
     pub inet_sockets: Vec<InetEnd>,
-    /// Sockets of netlink, likewise.
+    /// What only some of these and of the unix sockets have.
+    pub socket_states: SocketStates,
+    /// Sockets of netlink, in ascending order of their identities.
     pub netlink_sockets: Vec<NetlinkEnd>,
     /// Packet sockets, likewise.
     pub packet_sockets: Vec<PacketEnd>,
@@ -469,6 +472,15 @@ impl Tree {
         let mut uses = Uses::default();
         for (place, image) in self.processes.iter().enumerate() {
             uses.add(place, image);
+        }
+        for one in &self.socket_states.borrowed {
+            let list = uses.descriptors.entry(one.descriptor.file.get());
+            list.or_default().push(Holder {
+                place: 0,
+                tid: 0,
+                host_tid: std::process::id(),
+                descriptor: &one.descriptor,
+            });
         }
         uses
     }

@@ -22,10 +22,13 @@ use pmig_wire::unix::DATAGRAM;
 use pmig_wire::unix::MAX_NAME;
 use pmig_wire::unix::MAX_PATH;
 use pmig_wire::unix::MAX_RIGHTS;
+use pmig_wire::unix::OF_IN_FLIGHT;
+use pmig_wire::unix::OF_PENDING;
 use pmig_wire::unix::PACKETS;
 use pmig_wire::unix::PATH_GONE;
 use pmig_wire::unix::STREAM;
 use std::cell::LazyCell;
+use std::collections::HashMap;
 use std::collections::HashSet;
 use zerocopy::FromZeros;
 
@@ -193,7 +196,9 @@ pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
         let id = u64::from(end.id());
         let wrong = |reason| invalid(Kind::UnixSocket, id, reason);
         let own = &end.socket;
-        if resolve(tree, Kind::UnixSocket, id, end.id())?.kind() != FileKind::Socket {
+        let is_pending = tree.socket_states.pending.contains_key(&end.id());
+        if !is_pending && resolve(tree, Kind::UnixSocket, id, end.id())?.kind() != FileKind::Socket
+        {
             return wrong("the file is no socket");
         }
         if !seen.insert(end.id()) {
@@ -214,13 +219,17 @@ pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
         if let Some(file) = &end.file {
             let is_path = split(&end.name).is_some() && !end.name.contains(&0);
             let is_movable = is_path && end.name.len() <= MAX_PATH;
-            if !is_movable && !end.has(property::ODD_PATH) {
+            if !is_movable && !end.has(property::ODD_PATH) && !end.has(property::PLACED) {
                 return wrong("the name is no path");
             }
             let is_owned = file.uid.get() != NOBODY && file.gid.get() != NOBODY;
             if !is_owned || file.flags.get() & !PATH_GONE != 0 || file.mode.get() > 0o7777 {
                 return wrong("its file is unlike any");
             }
+        }
+        let has_lost_peer = end.has(property::PEER_CLOSED) && own.kind.get() != DATAGRAM;
+        if end.has(property::RESET) && !has_lost_peer {
+            return wrong("only a closed peer resets a connection");
         }
         let times = [own.send_timeout.get(), own.receive_timeout.get()];
         let sizes = [own.send_buffer, own.receive_buffer, own.low_water].map(|size| size.get());
@@ -272,6 +281,19 @@ pub(super) fn complete(tree: &Tree) -> Result<(), ImageError> {
 pub(super) fn makers(tree: &Tree, uses: &Uses<'_>, place: usize) -> Vec<UnixPeer> {
     let known: LazyCell<HashSet<u32>, _> = LazyCell::new(|| tree.numbers().collect());
     let first = |id: u32| uses.descriptors(id).first().copied();
+    // Sockets without a descriptor are reached through the one that holds them.
+    let holders: LazyCell<HashMap<u32, (u32, u32)>, _> = LazyCell::new(|| {
+        let flying = tree.in_flight().into_iter();
+        let flying = flying.filter(|one| first(one.carrier).is_some());
+        let flying = flying.map(|one| (one.file, (one.carrier, OF_IN_FLIGHT | one.index)));
+        let mut counts: HashMap<u32, u32> = HashMap::new();
+        let pending = tree.socket_states.pending.iter().map(|(id, listener)| {
+            let count = counts.entry(*listener).or_default();
+            let index = std::mem::replace(count, *count + 1);
+            (*id, (*listener, OF_PENDING | index))
+        });
+        flying.chain(pending).collect()
+    });
     let mut all = Vec::new();
     for end in &tree.unix_sockets {
         if !end.has(property::PEER_CREDENTIALS) {
@@ -279,7 +301,11 @@ pub(super) fn makers(tree: &Tree, uses: &Uses<'_>, place: usize) -> Vec<UnixPeer
         }
         let own = first(end.id()).map(|found| (found, 0));
         let through = || first(end.peer()).map(|found| (found, 1));
-        let Some((holder, other)) = own.or_else(through) else {
+        let held = || {
+            let (id, other) = holders.get(&end.id())?;
+            Some((first(*id)?, *other))
+        };
+        let Some((holder, other)) = own.or_else(through).or_else(held) else {
             continue;
         };
         if holder.place != place {

@@ -64,6 +64,7 @@ pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
     owners::owners(tree)?;
     terminals::terminals(tree)?;
     super::unix::validate(tree)?;
+    super::socket_states::validate(tree)?;
     super::logs::validate(tree)?;
     super::services::validate(tree)?;
     super::containers::validate(tree)?;

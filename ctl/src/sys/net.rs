@@ -102,3 +102,22 @@ pub fn connect(socket: BorrowedFd<'_>, address: &[u8]) -> io::Result<()> {
     };
     answer(result.into()).map(drop)
 }
+
+/// Opens the file that a unix socket is bound to with `O_PATH`, wherever that is now. Needs `CAP_NET_ADMIN`.
+pub fn unix_file(socket: BorrowedFd<'_>) -> io::Result<OwnedFd> {
+    /// Of include/uapi/linux/un.h.
+    const SIOCUNIXFILE: libc::Ioctl = 0x89e0;
+    // Other families give this number another meaning.
+    let family = option(
+        socket,
+        (libc::SOL_SOCKET, libc::SO_DOMAIN),
+        size_of::<i32>(),
+    )?;
+    if family != libc::AF_UNIX.to_ne_bytes() {
+        return Err(io::Error::from_raw_os_error(libc::EAFNOSUPPORT));
+    }
+    // SAFETY: for a unix socket the request takes no argument.
+    let fd = answer(unsafe { libc::ioctl(socket.as_raw_fd(), SIOCUNIXFILE) }.into())?;
+    // SAFETY: the kernel has just made this descriptor for us.
+    Ok(unsafe { OwnedFd::from_raw_fd(fd as i32) })
+}

@@ -82,8 +82,10 @@ pub mod property {
     pub const FILTER: u32 = 1 << 9;
     /// It waits for connections of MPTCP as well.
     pub const MULTIPATH: u32 = 1 << 10;
+    /// It cannot be made without its [`super::InetShutdown`].
+    pub const SHUT: u32 = 1 << 11;
     /// All of them.
-    pub const ALL: u32 = (1 << 11) - 1;
+    pub const ALL: u32 = (1 << 12) - 1;
 }
 
 /// A socket of IPv4 or IPv6.
@@ -127,6 +129,77 @@ pub struct InetSocket {
 }
 const _: () = assert!(size_of::<InetSocket>() == 88);
 payload!(InetSocket, InetSocket);
+
+/// What `connect` has made of a socket so far (`socket_state`, include/uapi/linux/net.h).
+pub mod connect {
+    /// `SS_UNCONNECTED`
+    pub const UNCONNECTED: u32 = 1;
+    /// `SS_CONNECTING`
+    pub const CONNECTING: u32 = 2;
+    /// `SS_CONNECTED`
+    pub const CONNECTED: u32 = 3;
+    /// `SS_DISCONNECTING`
+    pub const DISCONNECTING: u32 = 4;
+}
+
+/// The peer's FIN has arrived (`SOCK_DONE`). A bit of [`InetShutdown::flags`].
+pub const GOT_FIN: u32 = 1;
+
+/// What is left of a TCP socket in `TCP_CLOSE` that was in use. For other protocols only `socket` is set, and the record asks
+/// for [`InetSocket::shutdown`] and [`InetSocket::error`] to be restored. It is not critical: see [`property::SHUT`].
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
+)]
+#[repr(C)]
+pub struct InetShutdown {
+    /// [`InetSocket::socket`]
+    pub socket: U32,
+    /// [`GOT_FIN`] or 0.
+    pub flags: U32,
+    /// One of [`connect`].
+    pub connect: U32,
+    /// `sk_err_soft`: what `SO_ERROR` reports after [`InetSocket::error`].
+    pub soft_error: U32,
+    /// The port that `getsockname` reports, also after it was released.
+    pub port: U32,
+    /// The port of the former peer, 0 for none.
+    pub peer_port: U32,
+    /// With a former peer: the address that `getsockname` reports. Of IPv4 the first four bytes.
+    pub address: [u8; 16],
+    /// The address of the former peer, likewise.
+    pub peer: [u8; 16],
+}
+const _: () = assert!(size_of::<InetShutdown>() == 56);
+payload!(InetShutdown, InetShutdown, critical = false);
+
+impl InetShutdown {
+    /// Whether the kernel can leave `socket` in this state.
+    pub fn fits(&self, socket: &InetSocket) -> bool {
+        const MAX_ERRNO: u32 = 4095;
+        let is_tcp = socket.protocol.get() == TCP && socket.flags.get() & property::RAW == 0;
+        let is_closed = socket.state.get() == state::CLOSE && socket.peer_port.get() == 0;
+        let ports = [self.port.get(), self.peer_port.get()];
+        let is_possible = match self.connect.get() {
+            0 => !is_tcp && ports == [0, 0],
+            // Such a socket may listen or connect, which a former peer would disturb.
+            connect::UNCONNECTED => is_tcp && is_closed && self.peer_port.get() == 0,
+            connect::CONNECTING..=connect::DISCONNECTING => is_tcp && is_closed,
+            _ => false,
+        };
+        is_possible
+            && self.socket == socket.socket
+            && socket.socket.get() < FIRST_WAITING
+            && socket.shutdown.get() <= 3
+            && self.flags.get() & !GOT_FIN == 0
+            && socket.error.get().max(self.soft_error.get()) <= MAX_ERRNO
+            && ports.iter().all(|port| u16::try_from(*port).is_ok())
+    }
+
+    /// Whether `socket` may hold unread bytes: it was connected, and receives no more.
+    pub fn has_queue(&self, socket: &InetSocket) -> bool {
+        self.peer_port.get() != 0 && socket.shutdown.get() & 1 != 0
+    }
+}
 
 /// Bits of [`TcpConnection::options`].
 pub mod option {

@@ -138,6 +138,12 @@ pub enum Kind {
     UnixFile = 51,
     /// [`crate::log::LogSocket`]
     LogSocket = 52,
+    /// [`crate::unix::UnixPlace`]
+    UnixPlace = 53,
+    /// [`crate::unix::UnixPending`]
+    UnixPending = 54,
+    /// [`crate::inet::InetShutdown`]
+    InetShutdown = 55,
     /// [`crate::pidfd::Pidfd`]
     Pidfd = 72,
     /// [`crate::event::EpollPolling`]
@@ -294,7 +300,7 @@ pub enum Kind {
 
 impl Kind {
     /// Every kind, in the order of the numbers.
-    pub const ALL: [Kind; 124] = [
+    pub const ALL: [Kind; 127] = [
         Kind::Process,
         Kind::Limits,
         Kind::Clocks,
@@ -335,6 +341,9 @@ impl Kind {
         Kind::UnixPeer,
         Kind::UnixFile,
         Kind::LogSocket,
+        Kind::UnixPlace,
+        Kind::UnixPending,
+        Kind::InetShutdown,
         Kind::TerminalFile,
         Kind::Terminal,
         Kind::TerminalData,
@@ -438,6 +447,8 @@ pub trait Payload: FromBytes + IntoBytes + KnownLayout + Immutable + Unaligned {
     const VERSION: u8 = 1;
     /// Whether bytes may follow the structure.
     const TAIL: bool = false;
+    /// Whether a reader that does not know the kind must refuse the stream. Otherwise it skips the record.
+    const CRITICAL: bool = true;
 
     /// Whether every reserved byte is zero.
     fn reserved_is_zero(&self) -> bool;
@@ -477,7 +488,7 @@ pub fn write<T: Payload, S: Sink>(sink: &mut S, payload: &T, tail: &[u8]) -> Res
     let header = RecordHeader {
         kind: U16::new(T::KIND as u16),
         version: T::VERSION,
-        flags: FLAG_CRITICAL,
+        flags: if T::CRITICAL { FLAG_CRITICAL } else { 0 },
         length: U32::new(u32::try_from(length).unwrap_or(u32::MAX)),
     };
     sink.put(header.as_bytes())?;
@@ -588,10 +599,11 @@ impl<'a> Iterator for Reader<'a> {
 
 /// Declares that a structure is the payload of a kind.
 macro_rules! payload {
-    ($type:ty, $kind:ident $(, tail = $tail:literal)? $(, reserved = $($field:ident).+)?) => {
+    ($type:ty, $kind:ident $(, tail = $tail:literal)? $(, critical = $critical:literal)? $(, reserved = $($field:ident).+)?) => {
         impl $crate::record::Payload for $type {
             const KIND: $crate::record::Kind = $crate::record::Kind::$kind;
             $(const TAIL: bool = $tail;)?
+            $(const CRITICAL: bool = $critical;)?
             fn reserved_is_zero(&self) -> bool {
                 true $(&& zerocopy::IntoBytes::as_bytes(&self.$($field).+).iter().all(|byte| *byte == 0))?
             }

@@ -19,9 +19,9 @@ pub mod property {
     pub const PEER_OUTSIDE: u32 = 1 << 1;
     /// It was connected to a socket that is closed.
     pub const PEER_CLOSED: u32 = 1 << 2;
-    /// It is connected, but the other side has not accepted it yet.
+    /// It is connected to a listener that none of the processes has, and is not accepted yet.
     pub const PEER_PENDING: u32 = 1 << 3;
-    /// Connections wait to be accepted.
+    /// Connections wait to be accepted that no [`super::UnixPending`] describes.
     pub const PENDING: u32 = 1 << 4;
     /// Urgent data waits (`MSG_OOB`).
     pub const URGENT: u32 = 1 << 5;
@@ -42,14 +42,18 @@ pub mod property {
     /// There is something for `SO_PEERCRED` to show.
     pub const PEER_CREDENTIALS: u32 = 1 << 13;
     /// Its name is a path on which others do not find it: it is relative, leads over a symbolic link, is that of another
-    /// root directory, or is too long.
+    /// root directory, is too long, or its file was renamed. The agent replaces this with [`PLACED`] when it has found the file.
     pub const ODD_PATH: u32 = 1 << 14;
     /// `SO_TIMESTAMP`, or `SO_TIMESTAMPNS` with [`FINE_TIME_STAMPS`].
     pub const TIME_STAMPS: u32 = 1 << 15;
     /// In nanoseconds.
     pub const FINE_TIME_STAMPS: u32 = 1 << 16;
+    /// A [`super::UnixPlace`] says where its file is.
+    pub const PLACED: u32 = 1 << 17;
+    /// Its peer was closed with unread data, and the next call fails with `ECONNRESET`.
+    pub const RESET: u32 = 1 << 18;
     /// All of them.
-    pub const ALL: u32 = (1 << 17) - 1;
+    pub const ALL: u32 = (1 << 19) - 1;
 }
 
 /// `SOCK_STREAM`
@@ -70,7 +74,7 @@ pub const MAX_RIGHTS: usize = 253;
 )]
 #[repr(C)]
 pub struct UnixSocket {
-    /// Identity of its [`crate::file::File`].
+    /// Identity of its [`crate::file::File`], or a number from [`FIRST_PENDING`] on.
     pub file: U32,
     /// Identity of the one that it is connected to; 0 for none.
     pub peer: U32,
@@ -106,7 +110,7 @@ pub struct UnixSocket {
 const _: () = assert!(size_of::<UnixSocket>() == 72);
 payload!(UnixSocket, UnixSocket, tail = true);
 
-/// The longest path that a socket is moved with, bytes: beside it there must be room for a name that is not in use.
+/// The longest path that a socket is moved with without a [`UnixPlace`], bytes: beside it there must be room for a name that is not in use.
 pub const MAX_PATH: usize = 90;
 
 /// The file of a socket whose name is a path has been removed. A bit of [`UnixFile::flags`].
@@ -133,6 +137,41 @@ pub struct UnixFile {
 }
 const _: () = assert!(size_of::<UnixFile>() == 24);
 payload!(UnixFile, UnixFile, reserved = reserved);
+
+/// The bound name was unlinked, and this is another link to the file. A bit of [`UnixPlace::flags`].
+pub const PLACE_LINKED: u32 = 1;
+
+/// Where the file of a unix socket is, if that is not its name. The tail is the absolute path. It is not critical: a socket
+/// that cannot be made without it has [`property::PLACED`].
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
+)]
+#[repr(C)]
+pub struct UnixPlace {
+    /// Identity of the socket's [`crate::file::File`].
+    pub file: U32,
+    /// [`PLACE_LINKED`] or 0.
+    pub flags: U32,
+}
+const _: () = assert!(size_of::<UnixPlace>() == 8);
+payload!(UnixPlace, UnixPlace, tail = true, critical = false);
+
+/// The server end of a connection has no open file until it is accepted. Such sockets are numbered from here on, in queue order.
+pub const FIRST_PENDING: u32 = 1 << 30;
+
+/// A connection in the accept queue of a listener. Its [`UnixSocket`] has no name: it inherits the listener's.
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
+)]
+#[repr(C)]
+pub struct UnixPending {
+    /// [`UnixSocket::file`] of its server end.
+    pub socket: U32,
+    /// Identity of the listener.
+    pub listener: U32,
+}
+const _: () = assert!(size_of::<UnixPending>() == 8);
+payload!(UnixPending, UnixPending);
 
 /// Bits of [`UnixMessage::flags`].
 pub mod message {
@@ -174,6 +213,11 @@ pub struct UnixMessage {
 const _: () = assert!(size_of::<UnixMessage>() == 32);
 payload!(UnixMessage, UnixMessage, tail = true, reserved = reserved);
 
+/// In [`UnixPeer::other`]: the lower bits are an index into the accept queue of the socket.
+pub const OF_PENDING: u32 = 1 << 30;
+/// In [`UnixPeer::other`]: the lower bits are an index among the open files in flight in the socket.
+pub const OF_IN_FLIGHT: u32 = 1 << 31;
+
 /// Who shall be shown as the maker of a connection. Only the agent of the destination writes it, for the module.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
@@ -182,7 +226,8 @@ payload!(UnixMessage, UnixMessage, tail = true, reserved = reserved);
 pub struct UnixPeer {
     /// A descriptor of the process.
     pub fd: U32,
-    /// 1 if the socket that it is connected to is meant, 0 if it is meant itself.
+    /// 1 if the socket that it is connected to is meant, 0 if it is meant itself; or an index with [`OF_PENDING`] or
+    /// [`OF_IN_FLIGHT`].
     pub other: U32,
     /// PID in the namespace of the process; 0 for none.
     pub pid: U32,

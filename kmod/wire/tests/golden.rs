@@ -39,6 +39,7 @@ use pmig_wire::file::PipeData;
 use pmig_wire::hugetlb::HugeFile;
 use pmig_wire::inet::Datagram;
 use pmig_wire::inet::Group;
+use pmig_wire::inet::InetShutdown;
 use pmig_wire::inet::InetSocket;
 use pmig_wire::inet::MovedAddress;
 use pmig_wire::inet::SocketOption;
@@ -152,6 +153,8 @@ use pmig_wire::tun::Tun;
 use pmig_wire::unix::UnixFile;
 use pmig_wire::unix::UnixMessage;
 use pmig_wire::unix::UnixPeer;
+use pmig_wire::unix::UnixPending;
+use pmig_wire::unix::UnixPlace;
 use pmig_wire::unix::UnixSocket;
 use pmig_wire::usage::Io;
 use pmig_wire::usage::ProcessUsage;
@@ -831,6 +834,42 @@ fn records() -> Vec<(&'static str, Vec<u8>)> {
                     uid: half(4).into(),
                     gid: half(5).into(),
                     reserved: 0.into(),
+                },
+                b"",
+            ),
+        ),
+        (
+            "unix-place",
+            record(
+                &UnixPlace {
+                    file: half(1).into(),
+                    flags: half(2).into(),
+                },
+                b"/run",
+            ),
+        ),
+        (
+            "unix-pending",
+            record(
+                &UnixPending {
+                    socket: half(1).into(),
+                    listener: half(2).into(),
+                },
+                b"",
+            ),
+        ),
+        (
+            "inet-shutdown",
+            record(
+                &InetShutdown {
+                    socket: half(1).into(),
+                    flags: half(2).into(),
+                    connect: half(3).into(),
+                    soft_error: half(4).into(),
+                    port: half(5).into(),
+                    peer_port: half(6).into(),
+                    address: [7; 16],
+                    peer: [8; 16],
                 },
                 b"",
             ),

@@ -36,6 +36,7 @@ use pmig_wire::file::PipeData;
 use pmig_wire::hugetlb::HugeFile;
 use pmig_wire::inet::Datagram;
 use pmig_wire::inet::Group;
+use pmig_wire::inet::InetShutdown;
 use pmig_wire::inet::InetSocket;
 use pmig_wire::inet::MovedAddress;
 use pmig_wire::inet::SocketOption;
@@ -135,6 +136,8 @@ use pmig_wire::tun::Tun;
 use pmig_wire::unix::UnixFile;
 use pmig_wire::unix::UnixMessage;
 use pmig_wire::unix::UnixPeer;
+use pmig_wire::unix::UnixPending;
+use pmig_wire::unix::UnixPlace;
 use pmig_wire::unix::UnixSocket;
 use pmig_wire::usage::ProcessUsage;
 use pmig_wire::usage::ThreadUsage;
@@ -227,6 +230,9 @@ fn parse(record: &Record<'_>) -> Result<(), DecodeError> {
         Kind::UnixMessage => record.parse::<UnixMessage>().map(drop),
         Kind::UnixPeer => record.parse::<UnixPeer>().map(drop),
         Kind::UnixFile => record.parse::<UnixFile>().map(drop),
+        Kind::UnixPlace => record.parse::<UnixPlace>().map(drop),
+        Kind::UnixPending => record.parse::<UnixPending>().map(drop),
+        Kind::InetShutdown => record.parse::<InetShutdown>().map(drop),
         Kind::LogSocket => record.parse::<LogSocket>().map(drop),
         Kind::HostNames => record.parse::<HostNames>().map(drop),
         Kind::UserNamespace => record.parse::<UserNamespace>().map(drop),
@@ -361,6 +367,9 @@ fn shape(kind: Kind) -> (usize, bool) {
         Kind::UnixMessage => of::<UnixMessage>(),
         Kind::UnixPeer => of::<UnixPeer>(),
         Kind::UnixFile => of::<UnixFile>(),
+        Kind::UnixPlace => of::<UnixPlace>(),
+        Kind::UnixPending => of::<UnixPending>(),
+        Kind::InetShutdown => of::<InetShutdown>(),
         Kind::LogSocket => of::<LogSocket>(),
         Kind::HostNames => of::<HostNames>(),
         Kind::UserNamespace => of::<UserNamespace>(),

@@ -1,0 +1,261 @@
+// SPDX-License-Identifier: GPL-2.0
+//! State that only some sockets have: a file away from the bound name, a place in an accept queue, a shutdown.
+
+use super::contents::split;
+use super::encode::Buffer;
+use super::validate::invalid;
+use super::ImageError;
+use super::InetEnd;
+use super::Tree;
+use super::UnixEnd;
+use super::MAX_FILES;
+use pmig_wire::file::Descriptor;
+use pmig_wire::inet;
+use pmig_wire::inet::InetShutdown;
+use pmig_wire::inet::TcpData;
+use pmig_wire::record::Kind;
+use pmig_wire::record::Record;
+use pmig_wire::unix::property;
+use pmig_wire::unix::UnixPending;
+use pmig_wire::unix::UnixPlace;
+use pmig_wire::unix::DATAGRAM;
+use pmig_wire::unix::FIRST_PENDING;
+use pmig_wire::unix::PLACE_LINKED;
+use std::collections::BTreeMap;
+use std::collections::HashMap;
+use std::os::fd::OwnedFd;
+use std::sync::Arc;
+
+/// Bytes of a receive queue that one record carries.
+const PIECE: usize = 32 * 1024;
+
+/// Where the file of a unix socket is.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SocketPlace {
+    /// Its absolute path.
+    pub path: Vec<u8>,
+    /// See [`PLACE_LINKED`].
+    pub is_linked: bool,
+}
+
+/// The source agent's descriptor of an open file that the processes have only in flight.
+#[derive(Debug, Clone)]
+pub struct Borrowed {
+    /// Its number in the agent, and the identity of the open file.
+    pub descriptor: Descriptor,
+    /// Keeps that number valid.
+    pub fd: Arc<OwnedFd>,
+}
+
+impl PartialEq for Borrowed {
+    fn eq(&self, other: &Self) -> bool {
+        self.descriptor == other.descriptor
+    }
+}
+
+impl Eq for Borrowed {}
+
+/// An open file in a queued `SCM_RIGHTS` message.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct InFlight {
+    /// Its identity.
+    pub file: u32,
+    /// The socket that holds the message, itself or in a pending connection.
+    pub carrier: u32,
+    /// Its index among all files in flight in the carrier.
+    pub index: u32,
+}
+
+/// Additional state of sockets, by their identities.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct SocketStates {
+    /// Files of unix sockets that are not at the bound name.
+    pub places: BTreeMap<u32, SocketPlace>,
+    /// The listener of each pending unix connection. Identities ascend in the order of the accept queue.
+    pub pending: BTreeMap<u32, u32>,
+    /// IP sockets that are closed or shut down.
+    pub shutdowns: BTreeMap<u32, InetShutdown>,
+    /// Only on the source; no record carries them.
+    pub borrowed: Vec<Borrowed>,
+}
+
+impl Tree {
+    /// The absolute path of the file of a unix socket that has one.
+    pub fn unix_path<'a>(&'a self, end: &'a UnixEnd) -> &'a [u8] {
+        let place = self.socket_states.places.get(&end.id());
+        place.map_or(&end.name, |place| &place.path)
+    }
+
+    /// Whether clients reach a unix socket through its file.
+    pub fn is_reachable(&self, end: &UnixEnd) -> bool {
+        let place = self.socket_states.places.get(&end.id());
+        let is_linked = !end.is_gone() || place.is_some_and(|place| place.is_linked);
+        end.file.is_some() && end.has(property::OWN_NAME) && is_linked
+    }
+
+    /// Whether it was a TCP connection that is over, so that it needs neither its address nor its peer.
+    pub fn is_disconnected(&self, end: &InetEnd) -> bool {
+        let own = self.socket_states.shutdowns.get(&end.id());
+        own.is_some_and(|own| own.peer_port.get() != 0)
+    }
+
+    /// All open files in flight in unix sockets, in queue order.
+    pub fn in_flight(&self) -> Vec<InFlight> {
+        let mut counts: HashMap<u32, u32> = HashMap::new();
+        let mut all = Vec::new();
+        for waiting in &self.unix_messages {
+            let id = waiting.message.file.get();
+            let carrier = self.socket_states.pending.get(&id).copied().unwrap_or(id);
+            for file in waiting.rights.iter().copied() {
+                let count = counts.entry(carrier).or_default();
+                let index = std::mem::replace(count, count.saturating_add(1));
+                all.push(InFlight {
+                    file,
+                    carrier,
+                    index,
+                });
+            }
+        }
+        all
+    }
+
+    /// The requests by which the module closes or shuts down an IP socket and refills its receive queue.
+    pub fn shutdown_records(&self, end: &InetEnd) -> Vec<Vec<u8>> {
+        let Some(own) = self.socket_states.shutdowns.get(&end.id()) else {
+            return Vec::new();
+        };
+        let request = |data: Option<&[u8]>| {
+            let mut buffer = Buffer(Vec::new());
+            buffer.record(&end.socket, &[]);
+            buffer.record(own, &[]);
+            if let Some(bytes) = data {
+                let (socket, queue) = (own.socket, inet::RECEIVED.into());
+                buffer.record(&TcpData { socket, queue }, bytes);
+            }
+            buffer.0
+        };
+        let pieces = end.received.chunks(PIECE).map(Some);
+        std::iter::once(None).chain(pieces).map(request).collect()
+    }
+}
+
+fn insert<T>(all: &mut BTreeMap<u32, T>, kind: Kind, id: u32, one: T) -> Result<(), ImageError> {
+    if all.len() >= MAX_FILES {
+        return Err(ImageError::TooMany(kind));
+    }
+    match all.insert(id, one) {
+        Some(_) => Err(ImageError::Duplicate(kind, id.into())),
+        None => Ok(()),
+    }
+}
+
+/// Reads one of the records.
+pub(super) fn take(tree: &mut Tree, record: &Record<'_>) -> Result<(), ImageError> {
+    let (states, kind) = (&mut tree.socket_states, record.kind);
+    match kind {
+        Kind::UnixPlace => {
+            let (own, path) = record.parse::<UnixPlace>().map_err(ImageError::Decode)?;
+            let (id, flags) = (own.file.get(), own.flags.get());
+            if flags & !PLACE_LINKED != 0 || path.len() >= libc::PATH_MAX as usize {
+                return invalid(kind, id.into(), "unknown flags, or the path is too long");
+            }
+            let place = SocketPlace {
+                path: path.to_vec(),
+                is_linked: flags != 0,
+            };
+            insert(&mut states.places, kind, id, place)
+        }
+        Kind::UnixPending => {
+            let (own, _) = record.parse::<UnixPending>().map_err(ImageError::Decode)?;
+            let (id, listener) = (own.socket.get(), own.listener.get());
+            insert(&mut states.pending, kind, id, listener)
+        }
+        _ => {
+            let (own, _) = record.parse::<InetShutdown>().map_err(ImageError::Decode)?;
+            insert(&mut states.shutdowns, kind, own.socket.get(), *own)
+        }
+    }
+}
+
+/// Adds the records.
+pub(super) fn encode(tree: &Tree, buffer: &mut Buffer) {
+    let states = &tree.socket_states;
+    for (id, place) in &states.places {
+        let own = UnixPlace {
+            file: (*id).into(),
+            flags: if place.is_linked { PLACE_LINKED } else { 0 }.into(),
+        };
+        buffer.record(&own, &place.path);
+    }
+    for (id, listener) in &states.pending {
+        let (socket, listener) = ((*id).into(), (*listener).into());
+        buffer.record(&UnixPending { socket, listener }, &[]);
+    }
+    for own in states.shutdowns.values() {
+        buffer.record(own, &[]);
+    }
+}
+
+/// Whether `id` is a nameless end of a connection that `listener` can accept.
+fn is_pending(tree: &Tree, id: u32, listener: u32) -> bool {
+    let (Some(end), Some(listener)) = (tree.unix_socket(id), tree.unix_socket(listener)) else {
+        return false;
+    };
+    let has_client = match tree.unix_socket(end.peer()) {
+        Some(client) => {
+            client.peer() == id && client.id() < FIRST_PENDING && !client.has(property::LISTENING)
+        }
+        None => end.has(property::PEER_CLOSED),
+    };
+    id >= FIRST_PENDING
+        && has_client
+        && end.name.is_empty()
+        && !end.has(property::LISTENING)
+        && listener.has(property::LISTENING)
+        && listener.socket.kind == end.socket.kind
+        && end.socket.kind.get() != DATAGRAM
+}
+
+/// Each record belongs to a socket that can be in that state.
+pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
+    let states = &tree.socket_states;
+    for (id, place) in &states.places {
+        let is_bound =
+            |end: &UnixEnd| end.file.is_some() && !end.name.is_empty() && !end.name.contains(&0);
+        if !tree.unix_socket(*id).is_some_and(is_bound) {
+            return invalid(Kind::UnixPlace, (*id).into(), "no socket has this file");
+        }
+        if split(&place.path).is_none() || place.path.contains(&0) {
+            return invalid(Kind::UnixPlace, (*id).into(), "it is no path");
+        }
+    }
+    for end in &tree.unix_sockets {
+        if end.has(property::PLACED) && !states.places.contains_key(&end.id()) {
+            return Err(ImageError::Missing(Kind::UnixPlace));
+        }
+    }
+    for (id, listener) in &states.pending {
+        if !is_pending(tree, *id, *listener) {
+            let reason = "the listener cannot have this connection";
+            return invalid(Kind::UnixPending, (*id).into(), reason);
+        }
+    }
+    let mut known = 0;
+    for end in &tree.inet_sockets {
+        let Some(own) = states.shutdowns.get(&end.id()) else {
+            match end.has(inet::property::SHUT) {
+                true => return Err(ImageError::Missing(Kind::InetShutdown)),
+                false => continue,
+            }
+        };
+        known += 1;
+        if !own.fits(&end.socket) || !(end.received.is_empty() || own.has_queue(&end.socket)) {
+            let reason = "the socket cannot be in this state";
+            return invalid(Kind::InetShutdown, end.id().into(), reason);
+        }
+    }
+    match known == states.shutdowns.len() {
+        true => Ok(()),
+        false => Err(ImageError::Missing(Kind::InetSocket)),
+    }
+}
