@@ -30,7 +30,7 @@ pub(super) fn describe(tree: &mut Tree, moment: Moment) -> Result<(), CaptureErr
             let Some((of, link)) = link_of(tree, &uses, &places, &group) else {
                 continue;
             };
-            if of.kind() == FileKind::Fifo {
+            if matches!(of.kind(), FileKind::Fifo | FileKind::Directory) {
                 continue;
             }
             match read(of, link) {

@@ -166,7 +166,7 @@ fn is_written(uses: &Uses<'_>, of: &OpenFile) -> bool {
 /// Makes sure that other hosts see the data, and asks what the file is now.
 fn settled(uses: &Uses<'_>, of: &OpenFile, file: BorrowedFd<'_>) -> Result<Status, CaptureError> {
     let status = || file::status_of(file).map_err(io(format!("look at {}", of.display())));
-    let travels = of.has(open::UNLINKED) && leads_to(of, &status()?) != Some(true);
+    let travels = of.has(open::UNLINKED) && status()?.links == 0;
     let is_written = of.kind() == FileKind::Regular && is_written(uses, of) && !of.has(open::PATH);
     if is_written && !travels && file::may_be_shared(file) {
         file::sync(file).map_err(io(format!("write {} out to storage", of.display())))?;

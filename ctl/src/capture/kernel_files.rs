@@ -6,6 +6,7 @@ use super::CaptureError;
 use crate::image::Image;
 use crate::image::OpenFile;
 use crate::image::Tree;
+use crate::image::UnreadText;
 use crate::restore::Moment;
 use crate::sys::file;
 use crate::sys::process;
@@ -37,7 +38,8 @@ pub(super) fn describe(tree: &mut Tree, moment: Moment) -> Result<(), CaptureErr
             continue;
         };
         let pid = tree.processes.get(holder.place).map_or(0, Image::pid);
-        match look(of, holder.name(), &alive, moment) {
+        let text = tree.unread_texts.get(&of.id());
+        match look(of, text, holder.name(), &alive, moment) {
             // Whoever opens it here or there finds other processes.
             Ok(mut one)
                 if !tree.inner_numbers(pid).is_empty()
@@ -53,12 +55,23 @@ pub(super) fn describe(tree: &mut Tree, moment: Moment) -> Result<(), CaptureErr
             Err(error) => return Err(error),
         }
     }
+    // The text travels in place of the refusal. Files that need none get no record, which an earlier release would reject.
+    let mut texts = std::mem::take(&mut tree.unread_texts);
+    for one in &mut all {
+        let id = one.file.get();
+        let text = texts.remove(&id).filter(|text| text.is_complete);
+        if let (Some(text), KERNEL_FILE_HALF_READ) = (text, one.flags.get()) {
+            one.flags.set(KERNEL_FILE_AT_END);
+            tree.unread_texts.insert(id, text);
+        }
+    }
     tree.kernel_files = all;
     Ok(())
 }
 
 fn look(
     of: &OpenFile,
+    text: Option<&UnreadText>,
     (pid, fd): (u32, u32),
     alive: &HashSet<u32>,
     moment: Moment,
@@ -81,7 +94,8 @@ fn look(
         other => other,
     };
     let flags = match subject {
-        Subject::Host | Subject::Task => progress(of, &copy, (pid, fd), moment),
+        Subject::Task if is_from_memory(of) => 0,
+        Subject::Host | Subject::Task => progress(of, text, &copy, (pid, fd), moment),
         Subject::Outside | Subject::Other => 0,
     };
     Ok(KernelFile {
@@ -143,6 +157,12 @@ fn is_memory(of: &OpenFile) -> bool {
     of.path.ends_with(b"/mem") || of.path.ends_with(b"/pagemap")
 }
 
+/// Whether each read takes its bytes from state that moves with the process, so that the position alone says what comes next.
+fn is_from_memory(of: &OpenFile) -> bool {
+    let names: [&[u8]; 3] = [b"/cmdline", b"/environ", b"/auxv"];
+    names.iter().any(|name| of.path.ends_with(name))
+}
+
 /// Whether it shows memory that its process has given up by executing another program: then there is nothing to be read.
 fn has_lost(of: &OpenFile, copy: &File) -> bool {
     const SOMEWHERE: u64 = 4096;
@@ -154,7 +174,13 @@ fn has_lost(of: &OpenFile, copy: &File) -> bool {
 }
 
 /// How far it has been read. Nothing is taken from who reads it.
-fn progress(of: &OpenFile, copy: &File, (pid, fd): (u32, u32), moment: Moment) -> u32 {
+fn progress(
+    of: &OpenFile,
+    text: Option<&UnreadText>,
+    copy: &File,
+    (pid, fd): (u32, u32),
+    moment: Moment,
+) -> u32 {
     let position = of.file.position.get();
     // Whoever has made a trigger of it waits, and writing that has moved the position.
     let is_trigger = of.file.special.get() != 0;
@@ -162,11 +188,14 @@ fn progress(of: &OpenFile, copy: &File, (pid, fd): (u32, u32), moment: Moment) -
     if position == 0 || is_trigger || !is_text || !of.has(open::READ) || of.has(open::PATH) {
         return 0;
     }
-    let rest = match moment {
+    let rest = match (moment, text) {
+        // A read would consume the buffer of the seq_file.
+        (Moment::Frozen, Some(text)) if !text.is_complete => return KERNEL_FILE_HALF_READ,
+        (Moment::Frozen, Some(text)) => Ok(text.bytes.len()),
         // This is what a reader would get next.
-        Moment::Frozen => copy.read_at(&mut [0], position),
+        (Moment::Frozen, None) => copy.read_at(&mut [0], position),
         // The text may have grown since it was read, though hardly to twice its length.
-        Moment::Running => File::open(format!("/proc/{pid}/fd/{fd}"))
+        (Moment::Running, _) => File::open(format!("/proc/{pid}/fd/{fd}"))
             .and_then(|fresh| fresh.read_at(&mut [0], position.saturating_mul(2))),
     };
     match rest {
@@ -220,7 +249,7 @@ mod tests {
         );
         let mut at = |position: u64| {
             of.file.position.set(position);
-            [Moment::Running, Moment::Frozen].map(|moment| progress(&of, &file, own, moment))
+            [Moment::Running, Moment::Frozen].map(|moment| progress(&of, None, &file, own, moment))
         };
         assert_eq!(at(0), [0, 0]);
         assert_eq!(at(1), [KERNEL_FILE_HALF_READ; 2]);

@@ -12,6 +12,7 @@ mod bpf;
 mod builds;
 mod contents;
 mod deltas;
+mod directories;
 mod events;
 mod fanotify;
 mod files;
@@ -189,6 +190,7 @@ pub fn describe(
         offers::describe(tree, mode, moment)?;
         remnants::leave(tree);
     }
+    directories::describe(tree, copies);
     attributes::describe(tree, moment)?;
     events::describe(tree, moment)?;
     polling::describe(tree, moment)?;

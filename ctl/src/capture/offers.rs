@@ -127,8 +127,12 @@ pub(super) fn describe(
 fn candidates(tree: &Tree) -> Vec<(&OpenFile, String, bool)> {
     let (uses, places) = (tree.uses(), files::places(tree));
     let executables = builds::executables(tree);
+    // A running process may unlink a file between the looks at two of its open files. It cannot be both made and offered.
+    let deleted = tree.files.iter().filter(|of| of.is_deleted());
+    let deleted: HashSet<_> = deleted.map(OpenFile::object).collect();
     let is_needed = |of: &&OpenFile| {
         of.can_be_offered()
+            && !deleted.contains(&of.object())
             && !of.has(open::WRITE_LEASE)
             && (executables.contains(&of.id()) || uses.any(of.id()) || of.has(open::FOLLOWS))
     };

@@ -72,7 +72,7 @@ fn may_have(user: &User, tree: &Tree, of: &OpenFile) -> bool {
         _ if tree.kernel_file(of.id()).is_some() => {
             !of.is_writable() && is_public(tree, &of.display())
         }
-        _ if of.is_deleted() => may_make(path),
+        _ if of.is_deleted() || of.is_unlinked_node() => may_make(path),
         FileKind::Fifo => may_place(user, path),
         FileKind::Regular | FileKind::Directory | FileKind::MemoryDevice | FileKind::Path => {
             may(path, how)

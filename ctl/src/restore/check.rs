@@ -3,6 +3,7 @@
 
 use super::aio;
 use super::bpf;
+use super::directories;
 use super::groups;
 use super::hugepages;
 use super::identity;
@@ -122,7 +123,8 @@ pub(super) fn check(
     let uses = tree.uses();
     let named = named(tree);
     watched::check(tree, &mut report);
-    let plan = offers::check(tree, moment, &mut report);
+    let mut plan = offers::check(tree, moment, &mut report);
+    directories::check(tree, &mut plan, &mut report);
     watched::check_copies(tree, &plan, &mut report);
     kernel_files::check(tree, &mut report);
     inet::check(tree, &mut report);

@@ -3,6 +3,7 @@
 //! their own until it is decided that the processes run here.
 
 use super::contents;
+use super::directories;
 use super::ledger;
 use super::ledger::Entry;
 use super::ledger::Ledger;
@@ -141,15 +142,20 @@ impl Copies {
             let fate = remnants::fate(tree);
             self.ledger.removed = fate.removed;
             self.ledger.remnants = fate.elsewhere;
+            let missing = directories::missing(tree).into_iter();
+            ways.extend(missing.map(|way| (way.path.as_slice(), way)));
         }
         let has_news = !self.ledger.removed.is_empty() || !self.ledger.remnants.is_empty();
-        if begun.is_empty() && !has_news {
+        if begun.is_empty() && ways.is_empty() && !has_news {
             return Ok(());
         }
         let entries = begun.iter().map(|one| one.entry.clone());
         self.ledger.entries.extend(entries);
         let directories = ways.keys().map(|path| path.to_vec());
         self.ledger.directories.extend(directories);
+        let removed = ways.values().filter(|way| way.is_removed());
+        let removed = removed.map(|way| way.path.clone());
+        self.ledger.transient.extend(removed);
         self.ledger.has_other_root = tree.has_other_root();
         self.ledger.write()?;
         for way in ways.into_values() {
@@ -242,6 +248,11 @@ impl Copies {
     /// The copy that an open file is of.
     pub(super) fn copy_of(&self, id: u32) -> Option<&Copy> {
         self.copies.get(self.paths.get(&id)?)
+    }
+
+    /// Whether this directory was made here, and is removed again before the thaw.
+    pub(super) fn is_transient(&self, path: &[u8]) -> bool {
+        self.ledger.transient.iter().any(|own| own == path)
     }
 
     /// Lets go of the files: they are open elsewhere, as long as anything is written to them.

@@ -87,6 +87,32 @@ pub(super) fn make(maker: &Maker<'_>) -> Result<(), VesselError> {
     Ok(())
 }
 
+/// Makes the inode, unless a FIFO that has its name is there already. Returns its name, and whether it is new.
+fn node(
+    maker: &Maker<'_>,
+    of: &OpenFile,
+    (directory, name): (u32, &[u8]),
+) -> Result<(Vec<u8>, bool), VesselError> {
+    let mode = libc::S_IFIFO | 0o600;
+    if of.has(open::UNLINKED) {
+        let name = made::node(maker, of, (directory, name), (libc::SYS_mknodat, mode))?;
+        return Ok((name, true));
+    }
+    let namer = maker.namer_of(of.id())?;
+    let mut list = List::new();
+    let path = list.path(name);
+    let arguments = args![directory, path, mode, 0];
+    let what = format!("make {}", of.display());
+    namer.begin(&mut list);
+    let node = list.attempt(what.clone(), libc::SYS_mknodat, arguments);
+    namer.end(&mut list);
+    let result = maker.keeper.run(&list)?.of(node);
+    if result < 0 && result != -i64::from(libc::EEXIST) {
+        return Err(VesselError::call(what, result));
+    }
+    Ok((name.to_vec(), result >= 0))
+}
+
 fn fifo(
     maker: &Maker<'_>,
     first: &OpenFile,
@@ -100,19 +126,8 @@ fn fifo(
     let (parent, name) = split(&first.path).ok_or_else(unsupported)?;
     let namer = maker.namer_of(first.id())?;
     let directory = made::directory(maker, parent)?;
-    let mut list = List::new();
-    let path = list.path(name);
-    let mode = libc::S_IFIFO | 0o600;
-    let arguments = args![directory, path, mode, 0];
-    let what = format!("make {}", first.display());
-    namer.begin(&mut list);
-    let node = list.attempt(what.clone(), libc::SYS_mknodat, arguments);
-    namer.end(&mut list);
-    let result = maker.keeper.run(&list)?.of(node);
-    let is_new = result >= 0;
-    if !is_new && result != -i64::from(libc::EEXIST) {
-        return Err(VesselError::call(what, result));
-    }
+    let (name, is_new) = node(maker, first, (directory, name))?;
+    let name = name.as_slice();
     // Open for both, it waits for nobody, and keeps what is in it.
     let packets = group.iter().any(|of| of.has(open::WRITE | open::DIRECT));
     let direct = if packets { libc::O_DIRECT } else { 0 };
@@ -135,12 +150,17 @@ fn fifo(
         });
     }
     if is_new {
-        maker.names.borrow_mut().0.push(Name {
+        let made = Name {
             directory: copy(directory).map_err(failed("reach"))?,
             name: CString::new(name).map_err(|_| unsupported())?,
             inode: (status.device, status.inode),
             path: first.path.clone(),
-        });
+        };
+        match first.has(open::UNLINKED) {
+            // Dropping the name unlinks it.
+            true => drop(Names(vec![made])),
+            false => maker.names.borrow_mut().0.push(made),
+        }
         fchown(&pipe, Some(contents.uid.get()), Some(contents.gid.get()))
             .map_err(failed("set the owner of"))?;
         let mode = Permissions::from_mode(first.file.mode.get() & 0o7777);

@@ -5,6 +5,7 @@ use super::list::args;
 use super::list::List;
 use super::opener;
 use super::opener::Opener;
+use super::removed;
 use super::store::Store;
 use super::vessel::Vessel;
 use super::VesselError;
@@ -49,6 +50,7 @@ pub(super) fn directories(
     tree: &Tree,
     image: &Image,
     own: &Directories,
+    store: &Store,
 ) -> Result<(), VesselError> {
     if Opener::of(image) != Opener::Root {
         opener::take_groups(vessel, image)?;
@@ -57,12 +59,18 @@ pub(super) fn directories(
     if let Some(of) = file(own.working) {
         let what = format!("change to {}", of.display());
         let path = tree.path_for(image, of);
-        go(vessel, tree, what, libc::SYS_chdir, path, Opener::of(image))?;
+        match of.is_made() {
+            true => removed::change_to(vessel, what, store.number_of(of.id())?)?,
+            false => go(vessel, tree, what, libc::SYS_chdir, path, Opener::of(image))?,
+        }
     }
     if let Some(of) = file(own.root).filter(|of| of.path != b"/") {
         let what = format!("take {} as root", of.display());
         let path = tree.path_for(image, of);
-        go(vessel, tree, what, libc::SYS_chroot, path, Opener::Root)?;
+        match of.is_made() {
+            true => removed::take_as_root(vessel, what, store.number_of(of.id())?)?,
+            false => go(vessel, tree, what, libc::SYS_chroot, path, Opener::Root)?,
+        }
     }
     let mut list = List::new();
     list.call("set the umask", libc::SYS_umask, args![own.umask]);

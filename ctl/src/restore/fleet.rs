@@ -477,7 +477,8 @@ impl Fleet {
             terminals::settle(self.node(place)?, tree, image, &self.store)?;
         }
         for place in 0..alive {
-            self.node(place)?.change_directories(tree, place)?;
+            self.node(place)?
+                .change_directories(tree, place, &self.store)?;
         }
         pidfds::open(&self.keeper, tree, &mut self.store)?;
         kernel_files::open(&self.keeper, tree, &mut self.store)?;

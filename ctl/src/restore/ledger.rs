@@ -149,6 +149,9 @@ pub struct Ledger {
     pub(super) entries: Vec<Entry>,
     /// Each behind its parent.
     pub(super) directories: Vec<Vec<u8>>,
+    /// Those of them that the source has removed: they exist only until the files in them are open and unlinked.
+    #[serde(default)]
+    pub(super) transient: Vec<Vec<u8>>,
     /// What the processes have left here before, and is gone where they were since.
     pub(super) removed: Vec<(Vec<u8>, Stamp)>,
     /// What they have left behind on other hosts.
@@ -288,6 +291,7 @@ impl Ledger {
         }
         self.entries.clear();
         self.directories.clear();
+        self.transient.clear();
         self.removed.clear();
         self.remnants.clear();
         self.arriving.clear();
@@ -338,6 +342,10 @@ impl Ledger {
                     "a copied file could not get its name and keeps another");
             }
         }
+        self.transient
+            .iter()
+            .rev()
+            .for_each(|path| remove_directory(path));
     }
 
     /// Gives this host the addresses that have come, and lets it translate connections over them. Nobody hears of them before they
@@ -473,11 +481,10 @@ impl Ledger {
             service::dismiss(name);
         }
         self.entries.iter().for_each(Entry::remove);
-        for directory in self.directories.iter().rev() {
-            // Somebody else may use it by now.
-            let _ =
-                Parent::of(directory).and_then(|parent| fs::remove_dir(parent.reach(directory)));
-        }
+        self.directories
+            .iter()
+            .rev()
+            .for_each(|path| remove_directory(path));
         self.forget();
     }
 }
@@ -527,6 +534,11 @@ pub(super) fn remove(path: &[u8]) {
         }
         _ => {}
     }
+}
+
+/// Removes a directory that was made, unless another process has put files into it.
+fn remove_directory(path: &[u8]) {
+    let _ = Parent::of(path).and_then(|parent| fs::remove_dir(parent.reach(path)));
 }
 
 fn place(one: &Entry) -> io::Result<()> {

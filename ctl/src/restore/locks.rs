@@ -4,10 +4,12 @@
 
 use super::list::args;
 use super::list::List;
+use super::store::Store;
 use super::vessel::Vessel;
 use super::VesselError;
 use crate::image::Table;
 use crate::image::Tree;
+use pmig_wire::file::FileLock;
 use pmig_wire::file::LockKind;
 use pmig_wire::record::Kind;
 use std::collections::HashMap;
@@ -23,12 +25,48 @@ pub(super) fn take(vessel: &Vessel, tree: &Tree, table: &Table<'_>) -> Result<()
     for one in table.descriptors {
         numbers.entry(one.file.get()).or_insert(one.fd.get());
     }
-    for locks in table.locks.chunks(BATCH) {
+    take_through(vessel, tree, table.locks, |id| {
+        let fd = numbers.get(&id).copied();
+        fd.ok_or(VesselError::Incomplete(Kind::Descriptor))
+    })
+}
+
+/// Takes the locks of open files without a file descriptor that the process at `place` is the first to map. `vessel` still has the
+/// keeper's file descriptors; the locks outlive them, as they belong to the open file.
+pub(super) fn take_detached(
+    vessel: &Vessel,
+    tree: &Tree,
+    place: usize,
+    store: &Store,
+) -> Result<(), VesselError> {
+    let mapping = |place: usize, id: u32| {
+        let mut all = tree.processes.get(place)?.vmas.iter();
+        all.find(|one| one.file.get() == id)
+    };
+    let is_own = |lock: &&FileLock| {
+        let mut places = 0..tree.processes.len();
+        let first = places.find(|place| mapping(*place, lock.file.get()).is_some());
+        first.unwrap_or(0) == place
+    };
+    let locks: Vec<FileLock> = tree.detached_locks.iter().filter(is_own).copied().collect();
+    take_through(vessel, tree, &locks, |id| match mapping(place, id) {
+        Some(one) => store.number_to_map(one),
+        None => store.number_of(id),
+    })
+}
+
+/// Takes locks through the file descriptors that `descriptor` gives for their open files.
+fn take_through(
+    vessel: &Vessel,
+    tree: &Tree,
+    locks: &[FileLock],
+    descriptor: impl Fn(u32) -> Result<u32, VesselError>,
+) -> Result<(), VesselError> {
+    for locks in locks.chunks(BATCH) {
         let mut list = List::new();
         for lock in locks {
             let id = lock.file.get();
-            let fd = numbers.get(&id).copied();
-            let fd = fd.ok_or(VesselError::Incomplete(Kind::Descriptor))?;
+            let fd = descriptor(id)?;
             let name = tree.file(id).map_or_else(String::new, |of| of.display());
             let what = format!("take a lock of {name}");
             let exclusive = lock.exclusive.get() != 0;

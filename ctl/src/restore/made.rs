@@ -10,6 +10,7 @@ use super::opener;
 use super::opener::access;
 use super::opener::status_flags;
 use super::opener::Opener;
+use super::removed;
 use super::store::Maker;
 use super::VesselError;
 use crate::image::split;
@@ -20,13 +21,17 @@ use crate::sys::attribute;
 use crate::sys::file;
 use crate::sys::file::Status;
 use crate::sys::process;
+use nix::fcntl::fcntl;
 use nix::fcntl::FallocateFlags;
+use nix::fcntl::FcntlArg;
+use nix::fcntl::OFlag;
 use pmig_core::admission::MEMFD;
 use pmig_core::vma::MAP_HUGE_SHIFT;
 use pmig_wire::contents::Contents;
 use pmig_wire::contents::CONTENTS_OFFERED;
 use pmig_wire::file::open;
 use pmig_wire::file::FileKind;
+use pmig_wire::file::MEMFD_WRITER;
 use pmig_wire::mm::vma;
 use pmig_wire::PAGE_SIZE;
 use std::ffi::CString;
@@ -67,6 +72,8 @@ pub(super) struct Master {
     attributes: Vec<(Vec<u8>, Vec<u8>)>,
     seals: u32,
     is_copy: bool,
+    /// Status flags, if a process gets this very open file. They are set last: `O_APPEND` and `O_DIRECT` would affect filling it.
+    status_flags: Option<i32>,
 }
 
 /// The time of a number of seconds, which may be negative, and nanoseconds.
@@ -102,6 +109,7 @@ impl Master {
                 .collect(),
             is_copy: contents.flags.get() & CONTENTS_OFFERED != 0,
             seals: contents.seals.get(),
+            status_flags: None,
         }
     }
 
@@ -123,6 +131,13 @@ impl Master {
     /// Gives the file everything but its seals, now that it has its contents. Says whether it is to be sealed when it is
     /// mapped: [`Master::seal`] does it now otherwise.
     pub(super) fn dress(&self) -> Result<bool, VesselError> {
+        if let Some(flags) = self.status_flags {
+            let result = fcntl(
+                &self.file,
+                FcntlArg::F_SETFL(OFlag::from_bits_retain(flags)),
+            );
+            result.map_err(|errno| self.failed("set the flags")(errno.into()))?;
+        }
         let (uid, gid) = self.owner;
         let status = file::status_of(self.file.as_fd()).map_err(self.failed("read the owner"))?;
         if (status.uid, status.gid) != (uid, gid) {
@@ -185,6 +200,7 @@ pub(super) fn make(maker: &Maker<'_>) -> Result<(), VesselError> {
         match first.kind() {
             FileKind::Memfd => memory_file(maker, first, contents, &group)?,
             FileKind::Regular => deleted(maker, first, contents, &group)?,
+            FileKind::Directory => removed::make(maker, first, contents, &group)?,
             _ => {}
         }
     }
@@ -248,9 +264,6 @@ fn memory_file(
     let lifted = maker.lift(&mut list, fresh);
     let number = maker.keeper.run(&list)?.of(lifted) as u32;
     let made = master(maker, number, first, contents)?;
-    for of in group {
-        again(maker, of, number)?;
-    }
     if seals_late(seals) {
         // What was mapped after the seal can never be made writable, as if its file were open for reading only.
         for of in group.iter().filter(|of| maps_sealed(maker, of)) {
@@ -264,7 +277,42 @@ fn memory_file(
             maker.keep_read_only(of.id(), number);
         }
     }
-    close(maker, number)?;
+    let own = group.iter().copied().find(|of| is_from_memfd_create(of));
+    distribute(maker, first, group, own, (number, made))
+}
+
+/// Whether it is the open file that `memfd_create` returned. That one is writable without holding write access to the inode
+/// (memfd_alloc_file(), mm/memfd.c), so the memfd can be executed; one that is opened through procfs would cause `ETXTBSY`.
+fn is_from_memfd_create(of: &OpenFile) -> bool {
+    of.has(open::READ | open::WRITE) && of.file.special.get() & MEMFD_WRITER == 0
+}
+
+/// Makes all open files of a file that the keeper has just made as `number`. `own` is that open file itself.
+fn distribute(
+    maker: &Maker<'_>,
+    first: &OpenFile,
+    group: &[&OpenFile],
+    own: Option<&OpenFile>,
+    (number, mut made): (u32, Master),
+) -> Result<(), VesselError> {
+    for of in group
+        .iter()
+        .filter(|of| own.is_none_or(|own| own.id() != of.id()))
+    {
+        again(maker, of, number)?;
+    }
+    match own {
+        Some(of) => {
+            made.status_flags = Some(status_flags(of));
+            let mut list = List::new();
+            let position = of.file.position.get();
+            let arguments = args![number, position, libc::SEEK_SET];
+            list.expect("seek in a file", libc::SYS_lseek, arguments, position);
+            maker.keeper.run(&list)?;
+            maker.keep(of.id(), number);
+        }
+        None => close(maker, number)?,
+    }
     maker.keep_master(first.id(), made);
     Ok(())
 }
@@ -281,7 +329,7 @@ pub(super) fn own_link(number: u32) -> String {
     format!("/proc/self/fd/{number}")
 }
 
-fn close(maker: &Maker<'_>, number: u32) -> Result<(), VesselError> {
+pub(super) fn close(maker: &Maker<'_>, number: u32) -> Result<(), VesselError> {
     let mut list = List::new();
     list.call("close a file", libc::SYS_close, args![number]);
     maker.keeper.run(&list)?;
@@ -307,6 +355,9 @@ pub(super) fn again(maker: &Maker<'_>, of: &OpenFile, number: u32) -> Result<(),
 
 /// Adds the flags and the position of an open file that has just been opened.
 fn settle(list: &mut List, of: &OpenFile, call: Call) {
+    if of.has(open::PATH) {
+        return;
+    }
     let arguments = args![call, libc::F_SETFL, status_flags(of)];
     let what = format!("set flags of {}", of.display());
     list.call(what, libc::SYS_fcntl, arguments);
@@ -314,11 +365,15 @@ fn settle(list: &mut List, of: &OpenFile, call: Call) {
     if of.kind() != FileKind::Fifo && position != 0 {
         let what = format!("seek in {}", of.display());
         let arguments = args![call, position, libc::SEEK_SET];
-        list.expect(what, libc::SYS_lseek, arguments, position);
+        match of.kind() {
+            // The cookie of another file system may be invalid here, and a removed directory has no entries at any position.
+            FileKind::Directory => list.attempt(what, libc::SYS_lseek, arguments),
+            _ => list.expect(what, libc::SYS_lseek, arguments, position),
+        };
     }
 }
 
-fn unsupported(of: &OpenFile) -> VesselError {
+pub(super) fn unsupported(of: &OpenFile) -> VesselError {
     VesselError::Unsupported {
         object: of.display(),
     }
@@ -409,26 +464,7 @@ fn unnamed(
     let lifted = maker.lift(&mut list, fresh);
     let number = maker.keeper.run(&list)?.of(lifted) as u32;
     let made = master(maker, number, first, contents)?;
-    for of in group
-        .iter()
-        .filter(|of| own.is_none_or(|own| own.id() != of.id()))
-    {
-        again(maker, of, number)?;
-    }
-    match own {
-        Some(of) => {
-            let mut list = List::new();
-            let arguments = args![number, libc::F_SETFL, status_flags(of)];
-            list.call("set the flags of a file", libc::SYS_fcntl, arguments);
-            let position = of.file.position.get();
-            let arguments = args![number, position, libc::SEEK_SET];
-            list.expect("seek in a file", libc::SYS_lseek, arguments, position);
-            maker.keeper.run(&list)?;
-            maker.keep(of.id(), number);
-        }
-        None => close(maker, number)?,
-    }
-    maker.keep_master(first.id(), made);
+    distribute(maker, first, group, own.copied(), (number, made))?;
     Ok(0)
 }
 
@@ -439,6 +475,32 @@ fn candidate(name: &[u8], attempt: u32) -> Vec<u8> {
         attempt => {
             let part = name.get(..NAME_PART).unwrap_or(name);
             [b".", part, format!(".{attempt}").as_bytes()].concat()
+        }
+    }
+}
+
+/// Makes an inode in a directory by `mkdirat` or `mknodat`, under the name of a deleted one or, if that is taken, under another.
+/// Returns the name.
+pub(super) fn node(
+    maker: &Maker<'_>,
+    of: &OpenFile,
+    (parent, name): (u32, &[u8]),
+    (call, mode): (libc::c_long, u32),
+) -> Result<Vec<u8>, VesselError> {
+    let namer = maker.namer_of(of.id())?;
+    let what = format!("make {}", of.display());
+    let mut attempt = 0;
+    loop {
+        let name = candidate(name, attempt);
+        let mut list = List::new();
+        let path = list.path(&name);
+        namer.begin(&mut list);
+        let made = list.attempt(what.clone(), call, args![parent, path, mode, 0]);
+        namer.end(&mut list);
+        match maker.keeper.run(&list)?.of(made) {
+            0 => return Ok(name),
+            result if result == -i64::from(libc::EEXIST) && attempt < NAMES => attempt += 1,
+            result => return Err(VesselError::call(what, result)),
         }
     }
 }

@@ -4,6 +4,7 @@
 use super::check::available_memory;
 use super::check::Report;
 use super::links;
+use super::offers::missing_ways;
 use super::offers::Plan;
 use crate::image::split;
 use crate::image::HugeImage;
@@ -15,6 +16,7 @@ use nix::sys::statfs::statfs;
 use nix::sys::statfs::HUGETLBFS_MAGIC;
 use nix::sys::statfs::TMPFS_MAGIC;
 use pmig_core::obstacle::destination;
+use pmig_wire::file::open;
 use pmig_wire::file::FileKind;
 use std::collections::BTreeMap;
 use std::ffi::CString;
@@ -31,7 +33,7 @@ pub(super) fn check(tree: &Tree, plan: &Plan, report: &mut Report) {
         let Some(of) = group.first().filter(|of| of.kind() != FileKind::Memfd) else {
             continue;
         };
-        let Some((device, free)) = place(of, report) else {
+        let Some((device, free)) = place(of, plan, report) else {
             continue;
         };
         if let Some(huge) = tree.huge_file(of.id()) {
@@ -67,11 +69,14 @@ pub(super) fn check(tree: &Tree, plan: &Plan, report: &mut Report) {
 }
 
 /// The file system that a file will be made on, and the bytes that are free there.
-fn place(of: &OpenFile, report: &mut Report) -> Option<(u64, u64)> {
+fn place(of: &OpenFile, plan: &Plan, report: &mut Report) -> Option<(u64, u64)> {
     let c_path = |path: &[u8]| CString::new(path).ok();
-    let (parent, _) = split(&of.path)?;
+    let (mut parent, _) = split(&of.path)?;
+    if plan.directories.contains(parent) {
+        (_, parent) = missing_ways(&of.path);
+    }
     let directory = c_path(parent)?;
-    if of.kind() == FileKind::Fifo {
+    if of.kind() == FileKind::Fifo && !of.has(open::UNLINKED) {
         let path = c_path(&of.path)?;
         if let Ok(status) = file::status_of_path(&path, false) {
             if status.kind() != libc::S_IFIFO {

@@ -8,6 +8,7 @@ use super::copies::Copies;
 use super::events;
 use super::fifos;
 use super::fifos::Names;
+use super::former_names;
 use super::inet;
 use super::inventory::Inventory;
 use super::list::args;
@@ -256,6 +257,7 @@ impl Maker<'_> {
         }
         self.flush()?;
         paths::open(self, &named)?;
+        former_names::reopen(self)?;
         objects::make(self)?;
         sysv::make(self)?;
         mqueue::make(self)?;
@@ -287,6 +289,11 @@ impl Maker<'_> {
     /// Remembers where the open file `id` is.
     pub(super) fn keep(&self, id: u32, number: u32) {
         self.numbers.borrow_mut().insert(id, number);
+    }
+
+    /// Where the open file `id` is, if it has been made.
+    pub(super) fn kept(&self, id: u32) -> Option<u32> {
+        self.numbers.borrow().get(&id).copied()
     }
 
     /// The place of the first process that has an open file.

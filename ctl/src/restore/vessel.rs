@@ -532,12 +532,17 @@ impl Vessel {
     }
 
     /// Changes to the directories of the process, unless another one has the same.
-    pub(super) fn change_directories(&self, tree: &Tree, place: usize) -> Result<(), VesselError> {
+    pub(super) fn change_directories(
+        &self,
+        tree: &Tree,
+        place: usize,
+        store: &Store,
+    ) -> Result<(), VesselError> {
         let Some(image) = tree.processes.get(place) else {
             return Err(VesselError::Incomplete(Kind::Process));
         };
         for own in image.directories() {
-            files::directories(&self.through(own.tid)?, tree, image, &own)?;
+            files::directories(&self.through(own.tid)?, tree, image, &own, store)?;
         }
         Ok(())
     }
@@ -554,6 +559,7 @@ impl Vessel {
         let Some(image) = tree.processes.get(place) else {
             return Err(VesselError::Incomplete(Kind::Process));
         };
+        locks::take_detached(self, tree, place, store)?;
         for table in image.tables() {
             let vessel = self.through(table.tid)?;
             let own = sets.first_in(place, table.tid);

@@ -1,0 +1,92 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Directories in which the destination makes unix sockets, FIFOs and deleted files, and which it may lack.
+
+use super::offers::is_elsewhere;
+use crate::image::ways;
+use crate::image::Tree;
+use crate::image::Way;
+use crate::proto::CopyMode;
+use crate::sys::file;
+use crate::sys::file::Status;
+use nix::sys::statfs::statfs;
+use nix::sys::statfs::TMPFS_MAGIC;
+use pmig_wire::copy::Directory;
+use pmig_wire::copy::DIRECTORY_REMOVED;
+use pmig_wire::file::FileKind;
+use std::collections::BTreeMap;
+use std::ffi::CString;
+use std::io;
+use std::io::ErrorKind;
+
+/// Mode bits of a directory such as /tmp: sticky, and writable by all.
+const FOR_TEMPORARY_FILES: u32 = libc::S_ISVTX | libc::S_IWOTH;
+
+/// Adds them to the ways of the tree: those that were removed, temporary ones, and all of local file systems if copies were
+/// asked for.
+pub(super) fn describe(tree: &mut Tree, copies: Option<CopyMode>) {
+    let is_asked_for = copies.is_some_and(|mode| mode != CopyMode::Memory);
+    let known = std::mem::take(&mut tree.ways).into_iter();
+    let mut all: BTreeMap<_, _> = known.map(|way| (way.path, way.directory)).collect();
+    for path in tree.made_paths() {
+        let mut existing = Vec::new();
+        for way in ways(path) {
+            match status_of(way) {
+                Ok(status) if status.kind() == libc::S_IFDIR => existing.push((way, status)),
+                Err(error) if error.kind() == ErrorKind::NotFound => {
+                    all.insert(way.to_vec(), removed(tree, way));
+                }
+                _ => {}
+            }
+        }
+        if !may_be_made(&existing, is_asked_for) {
+            continue;
+        }
+        for (way, status) in existing {
+            let directory = Directory {
+                mode: status.mode.into(),
+                uid: status.uid.into(),
+                gid: status.gid.into(),
+            };
+            all.insert(way.to_vec(), directory);
+        }
+    }
+    // Each behind its parent, whose path is the beginning of its own.
+    let all = all.into_iter();
+    tree.ways = all
+        .map(|(path, directory)| Way { directory, path })
+        .collect();
+}
+
+fn status_of(path: &[u8]) -> io::Result<Status> {
+    file::status_of_path(&CString::new(path)?, false)
+}
+
+/// Whether the destination may make these directories, each of which is in the one before. On a network file system a missing
+/// directory means a missing mount.
+fn may_be_made(directories: &[(&[u8], Status)], is_asked_for: bool) -> bool {
+    let Some(last) = directories
+        .last()
+        .and_then(|(path, _)| CString::new(*path).ok())
+    else {
+        return false;
+    };
+    let is_temporary = |status: &Status| status.mode & FOR_TEMPORARY_FILES == FOR_TEMPORARY_FILES;
+    let is_tmpfs = || statfs(last.as_c_str()).is_ok_and(|one| one.filesystem_type() == TMPFS_MAGIC);
+    let is_local = is_asked_for || directories.iter().any(|(_, status)| is_temporary(status));
+    (is_local || is_tmpfs()) && !is_elsewhere(&last)
+}
+
+/// A directory that was removed. Its owner and mode are known only if a process has it open.
+fn removed(tree: &Tree, path: &[u8]) -> Directory {
+    let open = tree.contents.iter().find_map(|contents| {
+        let of = tree.file(contents.file.get())?;
+        let is_it = of.kind() == FileKind::Directory && of.path == path;
+        is_it.then(|| (of.file.mode.get(), contents.uid, contents.gid))
+    });
+    let (mode, uid, gid) = open.unwrap_or((libc::S_IFDIR | 0o755, 0.into(), 0.into()));
+    Directory {
+        mode: (mode | DIRECTORY_REMOVED).into(),
+        uid,
+        gid,
+    }
+}

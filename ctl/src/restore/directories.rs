@@ -1,0 +1,47 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Directories that this host lacks, and makes for unix sockets, FIFOs and deleted files.
+
+use super::check::Report;
+use super::links;
+use super::offers::missing_ways;
+use super::offers::Plan;
+use crate::image::path_of;
+use crate::image::Tree;
+use crate::image::Way;
+use crate::sys::file;
+use pmig_core::obstacle::destination;
+use std::collections::HashMap;
+use std::ffi::CString;
+
+/// Those that are missing and can be made, each behind its parent. A file for which that fails is refused by the check of its
+/// kind.
+pub(super) fn missing(tree: &Tree) -> Vec<&Way> {
+    let known = tree.ways.iter().map(|way| (way.path.as_slice(), way));
+    let known: HashMap<&[u8], &Way> = known.collect();
+    let of_file = |path: &[u8]| {
+        let (missing, last) = missing_ways(path);
+        let ways = missing.iter().map(|way| known.get(way).copied());
+        let ways: Option<Vec<&Way>> = ways.collect();
+        ways.filter(|ways| !ways.is_empty() && is_writable(last))
+    };
+    let paths = tree.made_paths().into_iter();
+    paths.filter_map(of_file).flatten().collect()
+}
+
+fn is_writable(directory: &[u8]) -> bool {
+    let mount = CString::new(directory).map(|path| file::mount_flags(&path));
+    path_of(directory).is_dir()
+        && links::resolve(directory, true).is_ok()
+        && mount.is_ok_and(|mount| !mount.unwrap_or_default().read_only)
+}
+
+/// Adds them to the plan, and notes those that stay.
+pub(super) fn check(tree: &Tree, plan: &mut Plan, report: &mut Report) {
+    for way in missing(tree) {
+        let is_visible = !way.is_removed() && !tree.is_private(&way.path);
+        if plan.directories.insert(way.path.clone()) && is_visible {
+            let text = String::from_utf8_lossy(&way.path).into_owned();
+            report.add(&destination::DIRECTORY_MADE, text);
+        }
+    }
+}

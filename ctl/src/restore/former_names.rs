@@ -1,0 +1,74 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Files that were opened through a hard link that is gone. The keeper has opened them by a remaining one; it links the former
+//! name, opens that and unlinks it, so that procfs shows what it showed on the source.
+
+use super::list::args;
+use super::list::List;
+use super::made;
+use super::store::Maker;
+use super::VesselError;
+use crate::image::split;
+use crate::image::OpenFile;
+use crate::sys::file;
+use crate::sys::process;
+use std::os::fd::AsFd;
+
+/// Opens all of them again. A file whose former name is taken, or has no directory here, stays open under the remaining one.
+pub(super) fn reopen(maker: &Maker<'_>) -> Result<(), VesselError> {
+    for (id, former) in &maker.tree.former_names {
+        let found = (maker.tree.file(*id), maker.kept(*id), split(former));
+        let (Some(of), Some(number), Some((parent, name))) = found else {
+            continue;
+        };
+        let Ok(parent) = made::directory(maker, parent) else {
+            continue;
+        };
+        if let Some(link) = through_link(maker, of, number, (parent, name))? {
+            if inode(maker, link)? == inode(maker, number)? {
+                made::again(maker, of, link)?;
+                made::close(maker, number)?;
+            }
+            made::close(maker, link)?;
+        }
+        made::close(maker, parent)?;
+    }
+    Ok(())
+}
+
+/// Links the file that the keeper has as `number`, and returns an `O_PATH` file descriptor of the link, which is unlinked again.
+fn through_link(
+    maker: &Maker<'_>,
+    of: &OpenFile,
+    number: u32,
+    (parent, name): (u32, &[u8]),
+) -> Result<Option<u32>, VesselError> {
+    let namer = maker.namer_of(of.id())?;
+    let what = format!("open {} by its former name", of.display());
+    let mut list = List::new();
+    let own = list.path(made::own_link(number).as_bytes());
+    let path = list.path(name);
+    let arguments = args![libc::AT_FDCWD, own, parent, path, libc::AT_SYMLINK_FOLLOW];
+    namer.begin(&mut list);
+    let linked = list.attempt(what.clone(), libc::SYS_linkat, arguments);
+    namer.end(&mut list);
+    if maker.keeper.run(&list)?.of(linked) < 0 {
+        return Ok(None);
+    }
+    let mut list = List::new();
+    let path = list.path(name);
+    let how = libc::O_PATH | libc::O_NOFOLLOW | libc::O_CLOEXEC;
+    namer.begin(&mut list);
+    let opened = list.attempt(what.clone(), libc::SYS_openat, args![parent, path, how, 0]);
+    list.call(what, libc::SYS_unlinkat, args![parent, path, 0]);
+    namer.end(&mut list);
+    let lifted = maker.lift(&mut list, opened);
+    Ok(Some(maker.keeper.run(&list)?.of(lifted) as u32))
+}
+
+/// Device and inode of a file descriptor of the keeper.
+fn inode(maker: &Maker<'_>, number: u32) -> Result<(u64, u64), VesselError> {
+    let copy = process::pidfd_getfd(maker.keeper.pidfd(), number);
+    let status = copy.and_then(|copy| file::status_of(copy.as_fd()));
+    let status = status.map_err(VesselError::agent("look at a file of the keeper"))?;
+    Ok((status.device, status.inode))
+}
