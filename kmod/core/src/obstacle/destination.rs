@@ -169,6 +169,9 @@ obstacles! {
     SERVICE_MISSING, Note, Destination, "T20", "service-missing",
         "systemd cannot take over {object} there: its processes come without it",
         "install the same service on the destination, and stop it there";
+    HOOKS_MISSING, Refusal, Destination, "T20", "service-hooks-missing",
+        "systemd cannot take over {object} there, so its hooks (OnSuccess=, ExecStopPost= and the like) would never run",
+        "install the same service on the destination, and stop it there";
     CONTAINER_TOOL, Refusal, Destination, "O19", "container-tool",
         "podman there cannot take over a container: {object}",
         "install podman and criu there; pmig does not use criu, but podman asks for it";

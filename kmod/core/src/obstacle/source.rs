@@ -65,6 +65,15 @@ obstacles! {
     SERVICE_PARTED, Refusal, Source, "T20", "service-parted",
         "{object} is a service of systemd that would not be moved as a whole, or not alone",
         "move it by its name: pmigctl migrate NAME.service HOST";
+    SERVICE_TRIGGERED, Refusal, Source, "T20", "service-triggered",
+        "{object} would start the service again on this host when it has left",
+        "stop that unit here (systemctl stop --job-mode=ignore-requirements UNIT), or remove its Upholds=; start it there after the move";
+    SERVICE_HOOKS, Note, Source, "T20", "service-hooks",
+        "what follows the end of {object} (OnSuccess=, ExecStopPost= and the like) is up to its unit on the destination",
+        "give it the same hooks there; it stands still while systemd reloads its units on both hosts";
+    USER_SERVICE, Refusal, Source, "T20", "user-service",
+        "{object} is a service of a user's systemd, which would take the move for its end: it would restart it, or run its hooks",
+        "remove that setting (systemctl --user edit --full NAME), or run it as a service of the system with User=";
     CONTAINER_MOVES, Note, Source, "O19", "container-moves",
         "{object} moves: podman here forgets it and its volumes, and podman there knows them",
         "nothing to do; its logs stay here if the journal keeps them";
