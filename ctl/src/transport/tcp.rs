@@ -6,12 +6,14 @@ use super::Connection;
 use super::Listener;
 use super::PeerAddress;
 use super::Transport;
+use crate::host::view;
 use nix::poll::poll;
 use nix::poll::PollFd;
 use nix::poll::PollFlags;
 use nix::poll::PollTimeout;
 use nix::sys::socket::setsockopt;
 use nix::sys::socket::sockopt;
+use std::fs;
 use std::io;
 use std::io::Read;
 use std::io::Write;
@@ -22,6 +24,7 @@ use std::net::TcpStream;
 use std::net::ToSocketAddrs;
 use std::os::fd::AsFd;
 use std::os::fd::BorrowedFd;
+use std::os::unix::fs::MetadataExt;
 use std::time::Duration;
 
 /// Data that stays unacknowledged for so many milliseconds means that the link is cut.
@@ -47,9 +50,7 @@ impl Transport for TcpTransport {
             peer: peer.clone(),
             source,
         };
-        let addresses = (peer.host.as_str(), peer.port)
-            .to_socket_addrs()
-            .map_err(unknown)?;
+        let addresses = resolve(peer).map_err(unknown)?;
         let mut error = None;
         for address in addresses {
             match TcpStream::connect_timeout(&address, timeout).and_then(prepare) {
@@ -64,6 +65,18 @@ impl Transport for TcpTransport {
                 "the name has no address",
             )),
         })
+    }
+}
+
+/// Looks up the addresses of a peer, always among the host's mounts: glibc would read resolv.conf, and load NSS modules into the agent, from
+/// the root directory of a container that the calling thread has entered.
+fn resolve(peer: &PeerAddress) -> io::Result<Vec<SocketAddr>> {
+    let look_up = || Ok((peer.host.as_str(), peer.port).to_socket_addrs()?.collect());
+    let mounts = |task: &str| Some(fs::metadata(format!("/proc/{task}/ns/mnt")).ok()?.ino());
+    // setns() takes privileges that the tool may lack.
+    match mounts("thread-self") == mounts("self") {
+        true => look_up(),
+        false => view::outside(look_up),
     }
 }
 
