@@ -31,11 +31,6 @@ pub(crate) fn cases() -> Vec<Case> {
         )
         .timeout(240),
         Case::new(
-            "make with four jobs and gcc: every job is done once, there and back",
-            |cluster| there_and_back(cluster, "make_jobs.py"),
-        )
-        .timeout(300),
-        Case::new(
             "sqlite3 with four writers, a reader and their locks, there and back",
             |cluster| {
                 there_and_back(cluster, "sqlite_writers.py")?;
@@ -51,11 +46,6 @@ pub(crate) fn cases() -> Vec<Case> {
             },
         )
         .timeout(180),
-        Case::new("node with timers and children, there and back", |cluster| {
-            let command = format!("node {PROGRAMS}/node_children.js LOG");
-            launched(cluster, "node_children", &told(&command))
-        })
-        .timeout(300),
         Case::new(
             "java with threads, timers and garbage, there and back",
             |cluster| {
@@ -84,19 +74,19 @@ pub(crate) fn cases() -> Vec<Case> {
     ]
 }
 
-fn there_and_back(cluster: &Cluster, command: &str) -> Result<()> {
+pub(crate) fn there_and_back(cluster: &Cluster, command: &str) -> Result<()> {
     let agents = agents(cluster)?;
     let workload = Workload::start(cluster.guest(0), command)?;
     tour(cluster, &agents, &workload)
 }
 
 /// The command for a program that does not tell its PID by itself.
-fn told(command: &str) -> String {
+pub(crate) fn told(command: &str) -> String {
     format!("sh -c 'echo READY $$ >>LOG; exec {command}'")
 }
 
 /// The same for a program that does not leave its starter by itself, and may take long to begin where processors are slow.
-fn launched(cluster: &Cluster, name: &str, command: &str) -> Result<()> {
+pub(crate) fn launched(cluster: &Cluster, name: &str, command: &str) -> Result<()> {
     let agents = agents(cluster)?;
     let node1 = cluster.guest(0);
     let workload = Workload::launch(node1, name, command)?;

@@ -11,24 +11,29 @@ import time
 sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
 from check import Check  # noqa: E402
 
-FILES = 12
+FILES = 2
 MODULUS = 1000003
 
 MAKEFILE = """
-OBJECTS := $(addsuffix .o,$(basename $(wildcard *.c)))
-program: $(OBJECTS)
+OBJECTS := $(addsuffix .o,$(basename $(wildcard part*.c)))
+all: program whole
+program: main.c $(OBJECTS)
+	@echo $@ >>jobs
+	gcc -o $@ $^
+# The objects of this one wait in /tmp, closed, until all are compiled.
+whole: $(wildcard *.c)
 	@echo $@ >>jobs
 	gcc -o $@ $^
 %.o: %.c
 	@echo $@ >>jobs
-	gcc -O2 -Wall -c -o $@ $<
+	gcc -c -o $@ $<
 """
 
 check = Check("make_jobs")
 directory = check.log + ".d"
 jobs = f"{directory}/jobs"
-# Compilers find their intermediate files again where they have made them.
-os.environ.update(TMPDIR=directory, PMIG_CASE=check.log)
+os.environ.update(PMIG_CASE=check.log)
+commands = open("/tmp/make.log", "w", encoding="ascii")
 
 
 def source(number, turn):
@@ -40,7 +45,7 @@ def source(number, turn):
     )
     calls = "".join(f"\tx = f{k}(x);\n" for k in range(12))
     return (
-        f"#include <stdio.h>\nstatic const unsigned table[200] = {{ {table} }};\n{functions}"
+        f"static const unsigned table[200] = {{ {table} }};\n{functions}"
         f"unsigned part{number}(unsigned x)\n{{\n{calls}\treturn x;\n}}\n"
     )
 
@@ -78,7 +83,7 @@ def write(name, text):
 turns = 0
 while True:
     prepare(turns)
-    make = subprocess.Popen(["make", "-s", "-j4"], cwd=directory)
+    make = subprocess.Popen(["make", "-j4"], cwd=directory, stdout=commands)
     done = 0
     while make.poll() is None:
         # A heartbeat is a job that has begun.
@@ -92,11 +97,12 @@ while True:
     check.equal("exit status of make", make.returncode, 0)
     with open(jobs, encoding="ascii") as file:
         begun = sorted(file.read().split())
-    wanted = sorted(["program", "main.o"] + [f"part{number}.o" for number in range(FILES)])
+    wanted = sorted(["program", "whole"] + [f"part{number}.o" for number in range(FILES)])
     check.equal("jobs", begun, wanted)
-    output = subprocess.run([f"{directory}/program"], stdout=subprocess.PIPE, check=True).stdout
-    check.equal("what the program prints", output.decode(), expected(turns))
-    check.equal("temporary files", [name for name in os.listdir(directory) if name.startswith("cc")], [])
+    for program in ("program", "whole"):
+        output = subprocess.run([f"{directory}/{program}"], stdout=subprocess.PIPE, check=True).stdout
+        check.equal("what the program prints", output.decode(), expected(turns))
+    check.equal("temporary files", [name for name in os.listdir("/tmp") if name.startswith("cc")], [])
     turns += 1
     if check.finished():
         break

@@ -3,6 +3,8 @@
 //! behind elsewhere is older. What is gone by now goes there too, when the processes come back; a journal of a database that
 //! comes to life again would undo what was done since.
 
+mod temporaries;
+
 use crate::image::Image;
 use crate::image::OpenFile;
 use crate::image::Remnant;
@@ -19,10 +21,11 @@ use std::ffi::CString;
 use std::io::ErrorKind;
 use zerocopy::FromZeros;
 
-/// Adds what is known of earlier moves, and the files that follow the processes.
+/// Adds what is known of earlier moves, and the files that follow the processes: those, and their temporary files.
 pub(super) fn follow(tree: &mut Tree) {
     let mut remnants = restore::remnants_of(tree.first().map_or(0, Image::host_pid));
-    let paths: BTreeSet<Vec<u8>> = remnants.iter().map(|one| one.path.clone()).collect();
+    let mut paths: BTreeSet<Vec<u8>> = remnants.iter().map(|one| one.path.clone()).collect();
+    paths.extend(temporaries::find(tree));
     let open = tree.files.iter().filter(|of| of.can_be_offered());
     let open: HashSet<&[u8]> = open.map(|of| of.path.as_slice()).collect();
     let is_open = |path: &Vec<u8>| open.contains(path.as_slice());
