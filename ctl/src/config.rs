@@ -3,6 +3,8 @@
 //! agent has to be started again for a change.
 #![forbid(unsafe_code)]
 
+mod mistakes;
+
 use crate::host::view;
 use crate::proto::Failure;
 use crate::proto::FailureCode;
@@ -116,19 +118,21 @@ impl ConfigFile {
                 format!("{}: {what}", path.display()),
             )
         };
-        let text = match fs::read_to_string(view::on_host(path)) {
+        let bytes = match fs::read(view::on_host(path)) {
             Err(error)
                 if error.kind() == ErrorKind::NotFound && path == Path::new(DEFAULT_PATH) =>
             {
-                String::new()
+                Vec::new()
             }
-            text => text.map_err(|error| wrong(error.to_string()))?,
+            bytes => bytes.map_err(|error| wrong(error.to_string()))?,
         };
-        toml::from_str(&text).map_err(|error| {
-            let before = error.span().and_then(|span| text.get(..span.start));
-            let line = before.unwrap_or_default().split('\n').count();
-            wrong(format!("line {line}: {}", error.message()))
-        })
+        let text = std::str::from_utf8(&bytes).map_err(|error| {
+            let line = mistakes::line_of(&bytes, error.valid_up_to());
+            wrong(format!(
+                "line {line} is not UTF-8: save the file in that encoding"
+            ))
+        })?;
+        toml::from_str(text).map_err(|error| wrong(mistakes::describe(text, &error)))
     }
 }
 
@@ -159,6 +163,42 @@ mod tests {
     fn an_empty_table_of_users_lets_nobody() {
         let lets = |text| read(text).expect("settings").lets("alice", &[], "node2");
         assert!(lets("") && !lets("[users]"));
+    }
+
+    #[test]
+    fn wrong_values_get_an_example() {
+        for (text, expected) in [
+            (
+                "[peers.a]\nmax-memory = 'lots'",
+                "expected a size; for example `max-memory = \"16 GiB\"`",
+            ),
+            (
+                "[peers.a]\nmax-memory = 16 GiB",
+                "`max-memory = \"16 GiB\"`",
+            ),
+            (
+                "[peers.a]\nmax-threads = '5'",
+                "expected a whole number; for example `max-threads = ",
+            ),
+            (
+                "[peers.a]\nusers = 'bob'",
+                "expected a list of users; for example `users = [",
+            ),
+            ("nodes =\u{a0}['a']", "no-break spaces"),
+            ("[peers.a.example]", "`[peers.\"node2.example.org\"]`"),
+            ("nodes = [\n  node2,\n]", "for example `nodes = [\"node2\""),
+            (
+                "[users]\nnodes = 'a'",
+                "expected a list of hosts; for example `\"@batch\" = ",
+            ),
+            (
+                "[addresses]\nweb.service = []",
+                "for example `\"redis-server.service\" = ",
+            ),
+        ] {
+            let failure = read(text).expect_err(text);
+            assert!(failure.message.contains(expected), "{failure}");
+        }
     }
 
     #[test]

@@ -189,3 +189,58 @@ fn completions_and_the_manual_are_made_from_the_same_definition() {
         .stdout(contains(".TH"))
         .stdout(contains("Exit codes"));
 }
+
+#[test]
+fn help_takes_a_verb() {
+    for verb in [&["migrate"][..], &["trust", "join"]] {
+        let by_flag = pmigctl().args(verb).arg("--help").assert().success();
+        let expected = String::from_utf8_lossy(&by_flag.get_output().stdout).into_owned();
+        pmigctl()
+            .arg("help")
+            .args(verb)
+            .assert()
+            .success()
+            .stdout(expected);
+    }
+}
+
+#[test]
+fn time_spans_are_those_of_systemd() {
+    for span in ["30", "1.5s", "1m30s", "2min", "1h 5min", "infinity"] {
+        pmigctl()
+            .args([
+                "migrate",
+                "1",
+                "b",
+                "--timeout",
+                span,
+                "--max-downtime",
+                span,
+            ])
+            .assert()
+            .code(code(ExitStatus::NoAgent));
+    }
+}
+
+#[test]
+fn a_wrong_value_gets_an_example() {
+    for (arguments, example) in [
+        ("migrate 1 b --timeout soon", "1.5min"),
+        ("migrate 1 b --to-port http", "7788"),
+        ("migrate 1 b --address 192.0.2.5/24", "192.0.2.5 or"),
+        ("migrate 1 b --streams many", "4"),
+        ("migrate no-such-program b", "4711"),
+        ("agent --listen 7788", "0.0.0.0:7788"),
+        ("agent --keep-memory 10%", "25"),
+        ("drain --pid x", "4711"),
+        ("drain --except x", "4711"),
+        ("drain --dry-run --user no-such-user", "alice"),
+        ("trust join b x", "the last word"),
+    ] {
+        pmigctl()
+            .args(arguments.split(' '))
+            .assert()
+            .code(code(ExitStatus::Usage))
+            .stderr(contains(format!("for example {example}")));
+    }
+}

@@ -2,11 +2,19 @@
 //! What can be asked of `pmigctl`: the one definition from which help, man page, completions and parsing come.
 #![forbid(unsafe_code)]
 
+mod duration;
+mod examples;
 mod exit;
+mod names;
+mod obstacles;
 mod output;
 mod progress;
 
+pub use duration::parse_duration;
+pub(crate) use examples::with_example;
 pub use exit::ExitStatus;
+pub(crate) use obstacles::is_routine;
+pub(crate) use obstacles::write_obstacles;
 pub use output::print_failure;
 pub use output::print_json;
 pub use output::Document;
@@ -25,6 +33,8 @@ use clap::Args;
 use clap::CommandFactory;
 use clap::Parser;
 use clap::Subcommand;
+use duration::parse_peer_timeout;
+use names::parse_target;
 use pmig_core::phase::Fault;
 use std::ffi::OsString;
 use std::net::IpAddr;
@@ -45,7 +55,6 @@ pub const DEFAULT_STATE_DIR: &str = "/var/lib/pmig";
     name = "pmigctl",
     version,
     propagate_version = true,
-    disable_help_subcommand = true,
     after_help = exit::HELP,
     max_term_width = 100
 )]
@@ -229,8 +238,9 @@ pub enum WaitCall {
 /// Arguments of `migrate`.
 #[derive(Args, Clone, Debug)]
 pub struct MigrateArgs {
-    /// A process with all below it, by its PID; or `session:SID`, `cgroup:PATH`, `unit:NAME`, `NAME.service`,
-    /// `container:NAME` of podman
+    /// A process with all below it, by its PID; the name of one running unit or program; or `session:SID`, `cgroup:PATH`,
+    /// `unit:NAME`, `NAME.service`, `container:NAME` of podman
+    #[arg(value_parser = parse_target)]
     pub target: Target,
     /// The destination: a name or address, with `:PORT` if it is not the default; or `USER@HOST` to go there by ssh
     pub host: String,
@@ -260,7 +270,7 @@ pub struct MigrateArgs {
     /// Let the process go on here if it would stand still for longer than this time (`200ms`, `2s`)
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     pub max_downtime: Option<Duration>,
-    /// Give up, and let the process go on here, if it is not moved after this time (`30`, `500ms`, `2m`)
+    /// Give up, and let the process go on here, if it is not moved after this time (`30`, `1.5s`, `2min`, `1m30s`)
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     pub timeout: Option<Duration>,
 }
@@ -307,8 +317,9 @@ pub struct HistoryArgs {
 /// Arguments of `explain`.
 #[derive(Args, Clone, Debug)]
 pub struct ExplainArgs {
-    /// A process with all below it, by its PID; or `session:SID`, `cgroup:PATH`, `unit:NAME`, `NAME.service`,
-    /// `container:NAME` of podman
+    /// A process with all below it, by its PID; the name of one running unit or program; or `session:SID`, `cgroup:PATH`,
+    /// `unit:NAME`, `NAME.service`, `container:NAME` of podman
+    #[arg(value_parser = parse_target)]
     pub target: Target,
     /// Ask this host too what it lacks for the process
     #[arg(long, value_name = "HOST")]
@@ -408,35 +419,6 @@ pub struct CompletionsArgs {
     pub shell: clap_complete::Shell,
 }
 
-/// Reads a time: a number with `ms`, `s`, `m` or `h`; seconds without a unit.
-pub fn parse_duration(text: &str) -> Result<Duration, String> {
-    let digits = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
-    let unit = &text[digits.len()..];
-    let number: u64 = digits
-        .parse()
-        .map_err(|_| format!("`{text}` is not a time"))?;
-    let milliseconds = match unit {
-        "ms" => Some(number),
-        "" | "s" => number.checked_mul(1_000),
-        "m" => number.checked_mul(60_000),
-        "h" => number.checked_mul(3_600_000),
-        _ => return Err(format!("`{unit}` is not a unit of time: use ms, s, m or h")),
-    };
-    milliseconds
-        .filter(|milliseconds| *milliseconds > 0)
-        .map(Duration::from_millis)
-        .ok_or_else(|| format!("`{text}` is not a usable time"))
-}
-
-/// The same, for the silence of a peer: one that is well says something every second.
-fn parse_peer_timeout(text: &str) -> Result<Duration, String> {
-    const SHORTEST: Duration = Duration::from_secs(3);
-    match parse_duration(text)? {
-        time if time < SHORTEST => Err(format!("less than {} s", SHORTEST.as_secs())),
-        time => Ok(time),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -445,25 +427,5 @@ mod tests {
     #[test]
     fn definition_is_consistent() {
         Cli::command().debug_assert();
-    }
-
-    #[test]
-    fn durations() {
-        assert_eq!(parse_duration("30"), Ok(Duration::from_secs(30)));
-        assert_eq!(parse_duration("500ms"), Ok(Duration::from_millis(500)));
-        assert_eq!(parse_duration("2m"), Ok(Duration::from_secs(120)));
-        for wrong in [
-            "",
-            "0",
-            "-1",
-            "1d",
-            "x",
-            "99999999999999999999",
-            "18446744073709551615h",
-        ] {
-            assert!(parse_duration(wrong).is_err(), "{wrong}");
-        }
-        assert_eq!(parse_peer_timeout("3"), Ok(Duration::from_secs(3)));
-        assert!(parse_peer_timeout("2999ms").is_err());
     }
 }

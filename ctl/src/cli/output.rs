@@ -2,6 +2,7 @@
 //! How results are printed: text for people, JSON with a schema number for programs. The result goes to stdout, and
 //! everything else to stderr.
 
+use super::write_obstacles;
 use crate::proto::Failure;
 use serde::Serialize;
 use std::io;
@@ -44,7 +45,7 @@ pub fn print_failure(command: &str, failure: &Failure, json: bool) -> io::Result
         return print_json(command, Outcome { error: failure });
     }
     let mut out = io::stderr().lock();
-    write!(out, "pmigctl: {} [{}]", failure.message, failure.code)?;
+    write!(out, "pmigctl: {} [{}]", headline(failure), failure.code)?;
     if let Some(side) = failure.side {
         write!(out, " on the {side}")?;
     }
@@ -56,12 +57,13 @@ pub fn print_failure(command: &str, failure: &Failure, json: bool) -> io::Result
         write!(out, "; process: {}", failure.owner)?;
     }
     writeln!(out)?;
-    for obstacle in &failure.obstacles {
-        writeln!(
-            out,
-            "  {} [{}] ({})",
-            obstacle.message, obstacle.code, obstacle.side
-        )?;
-    }
-    Ok(())
+    write_obstacles(&mut out, &failure.obstacles, &[])
+}
+
+/// The message of a failure, without the refusal that is listed below it.
+fn headline(failure: &Failure) -> &str {
+    let message = failure.message.as_str();
+    let first = failure.obstacles.iter().find(|one| one.refuses());
+    let rest = first.and_then(|one| message.strip_suffix(&format!(": {}", one.message)));
+    rest.unwrap_or(message)
 }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Progress on stderr: a bar on a terminal, one line a phase elsewhere.
+//! Progress on stderr: a bar on a terminal, and elsewhere one line a phase if the log is verbose.
 
 use crate::proto;
 use indicatif::HumanBytes;
@@ -36,7 +36,7 @@ impl Progress {
     pub fn phase(&self, name: &str) {
         match &self.bar {
             Some(bar) => bar.set_message(name.to_owned()),
-            None if self.silent => {}
+            None if self.silent || !tracing::enabled!(tracing::Level::INFO) => {}
             // Nobody reads the progress if this fails, and the work goes on.
             None => drop(writeln!(io::stderr(), "pmigctl: {name}")),
         }

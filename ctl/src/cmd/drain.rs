@@ -31,8 +31,8 @@ use crate::proto::StrategyName;
 use crate::proto::Target;
 use crate::transport::PeerAddress;
 use crate::transport::Ssh;
-use anyhow::bail;
 use anyhow::Context as _;
+use nix::errno::Errno;
 use nix::poll::poll;
 use nix::poll::PollFd;
 use nix::poll::PollFlags;
@@ -65,8 +65,6 @@ pub(super) fn run(context: &Context, arguments: &DrainArgs) -> anyhow::Result<Ex
     if arguments.here {
         thread::spawn(end_with_login);
     }
-    let addresses = context.nodes(&arguments.to, arguments.to_port)?;
-    let names: Vec<String> = addresses.iter().map(ToString::to_string).collect();
     let mut criteria = Criteria {
         users: arguments
             .user
@@ -85,6 +83,8 @@ pub(super) fn run(context: &Context, arguments: &DrainArgs) -> anyhow::Result<Ex
         .map(|name| user(name))
         .collect();
     let excepted_users = excepted_users?;
+    let addresses = context.nodes(&arguments.to, arguments.to_port)?;
+    let names: Vec<String> = addresses.iter().map(ToString::to_string).collect();
     // Before the processes are listed: what came later would stay.
     if criteria.is_whole_host() && !arguments.dry_run {
         // Who has no agent, or no right to it, hears that.
@@ -172,9 +172,16 @@ fn user(name: &str) -> anyhow::Result<u32> {
     if let Ok(number) = name.parse() {
         return Ok(number);
     }
-    match User::from_name(name)? {
-        Some(user) => Ok(user.uid.as_raw()),
-        None => bail!("there is no user `{name}`"),
+    match User::from_name(name) {
+        Ok(Some(user)) => Ok(user.uid.as_raw()),
+        // NSS modules also report an unknown name by these errors (getpwnam(3)).
+        Ok(None) | Err(Errno::ENOENT | Errno::ESRCH) => {
+            let text = format!(
+                "there is no user `{name}`: give a login name or a UID, for example alice or 1000"
+            );
+            Err(Failure::new(FailureCode::UnknownUser, text).into())
+        }
+        Err(error) => Err(error).with_context(|| format!("cannot look up the user `{name}`")),
     }
 }
 
@@ -334,6 +341,11 @@ fn rows(item: &Item) -> Vec<Vec<String>> {
             format!("→ {}", obstacle.code),
             obstacle.message.clone(),
         ]);
+        if !obstacle.hint.is_empty() {
+            let mut remedy = vec![String::new(); 4];
+            remedy.push(format!("→ {}", obstacle.hint));
+            rows.push(remedy);
+        }
     }
     rows
 }

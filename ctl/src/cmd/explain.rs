@@ -143,10 +143,7 @@ fn print(explanation: &Explanation) -> io::Result<()> {
         explanation.pid,
         table::shortened(name, 60)
     )?;
-    table::write_rows(
-        &mut out,
-        &table::obstacle_rows("  ", &explanation.obstacles),
-    )
+    cli::write_obstacles(&mut out, &explanation.obstacles, &[])
 }
 
 /// Everything that stands against moving a process, and what it could notice, as `explain` says it.

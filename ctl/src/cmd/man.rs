@@ -9,7 +9,7 @@ use std::io::Write;
 
 /// Prints the manual pages, that of the tool first and then one for each verb.
 pub(super) fn run() -> anyhow::Result<ExitStatus> {
-    let mut command = Cli::command();
+    let mut command = Cli::command().disable_help_subcommand(true);
     command.build();
     let mut buffer = Vec::new();
     clap_mangen::Man::new(command.clone()).render(&mut buffer)?;

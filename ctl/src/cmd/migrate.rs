@@ -17,7 +17,11 @@ use std::io::Write;
 use std::time::Duration;
 
 /// Moves the process.
-pub(super) fn run(context: &Context, arguments: &MigrateArgs) -> anyhow::Result<ExitStatus> {
+pub(super) fn run(
+    context: &Context,
+    arguments: &MigrateArgs,
+    verbose: bool,
+) -> anyhow::Result<ExitStatus> {
     let store = arguments.store.as_deref().map(std::path::absolute);
     let strategy = match arguments.strategy {
         StrategyName::Auto if store.is_some() => StrategyName::Flush,
@@ -53,7 +57,7 @@ pub(super) fn run(context: &Context, arguments: &MigrateArgs) -> anyhow::Result<
     if context.json {
         cli::print_json("migrate", &report)?;
     } else {
-        print(&report)?;
+        print(report, verbose)?;
     }
     Ok(ExitStatus::Success)
 }
@@ -62,7 +66,7 @@ fn in_milliseconds(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
-fn print(report: &MigrationReport) -> io::Result<()> {
+fn print(mut report: MigrationReport, verbose: bool) -> io::Result<()> {
     let mut out = io::stdout().lock();
     if report.dry_run {
         writeln!(out, "{} can be moved to {}", report.pid, report.destination)?;
@@ -80,35 +84,40 @@ fn print(report: &MigrationReport) -> io::Result<()> {
         )?;
         writeln!(out, "  downtime  {}", milliseconds(report.downtime_us))?;
         writeln!(out, "  total     {}", milliseconds(report.total_us))?;
-        writeln!(
-            out,
-            "  sent      {:.1} MiB in {} pages ({} of them while it ran; {} pages of zeros not sent)",
-            report.bytes as f64 / f64::from(1 << 20),
-            report.pages,
-            report.pages_ahead,
-            report.zero_pages
-        )?;
-        let reason = match report.strategy_reason.as_str() {
-            "" => String::new(),
-            reason => format!(" ({reason})"),
-        };
-        writeln!(out, "  strategy  {}{reason}", report.strategy)?;
-        writeln!(out, "  streams   {}", report.streams)?;
-        for (index, phase) in report.phases.iter().enumerate() {
-            let title = if index == 0 { "phases" } else { "" };
-            writeln!(
-                out,
-                "  {title:<8}  {:<10} {:>12}",
-                phase.phase,
-                milliseconds(phase.time_us)
-            )?;
+        if verbose {
+            write_details(&mut out, &report)?;
         }
     }
-    for note in &report.notes {
-        writeln!(out, "  note      {note}")?;
-    }
-    for obstacle in &report.obstacles {
-        writeln!(out, "  note      {} [{}]", obstacle.message, obstacle.code)?;
+    report
+        .obstacles
+        .retain(|one| verbose || !cli::is_routine(one));
+    cli::write_obstacles(&mut out, &report.obstacles, &report.notes)
+}
+
+/// Writes what was sent and how, and the time of each phase.
+fn write_details(out: &mut dyn Write, report: &MigrationReport) -> io::Result<()> {
+    writeln!(
+        out,
+        "  sent      {:.1} MiB in {} pages ({} of them while it ran; {} pages of zeros not sent)",
+        report.bytes as f64 / f64::from(1 << 20),
+        report.pages,
+        report.pages_ahead,
+        report.zero_pages
+    )?;
+    let reason = match report.strategy_reason.as_str() {
+        "" => String::new(),
+        reason => format!(" ({reason})"),
+    };
+    writeln!(out, "  strategy  {}{reason}", report.strategy)?;
+    writeln!(out, "  streams   {}", report.streams)?;
+    for (index, phase) in report.phases.iter().enumerate() {
+        let title = if index == 0 { "phases" } else { "" };
+        writeln!(
+            out,
+            "  {title:<8}  {:<10} {:>12}",
+            phase.phase,
+            milliseconds(phase.time_us)
+        )?;
     }
     Ok(())
 }

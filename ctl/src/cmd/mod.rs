@@ -108,7 +108,10 @@ impl Context {
 
 /// Parses the command line, does what it asks, and says how it ended.
 pub fn main() -> ExitCode {
-    let cli = match Cli::try_parse().and_then(Cli::checked) {
+    let cli = match Cli::try_parse()
+        .map_err(cli::with_example)
+        .and_then(Cli::checked)
+    {
         Ok(cli) => cli,
         Err(error) => {
             // A closed stdout or stderr changes nothing about the outcome.
@@ -124,6 +127,7 @@ pub fn main() -> ExitCode {
     // A daemon says what it does; a tool only what it must.
     let is_agent = matches!(cli.command, Command::Agent(_));
     start_log(cli.global.verbose.saturating_add(is_agent.into()));
+    let verbose = cli.global.verbose > 0;
     let context = Context {
         json: cli.global.json,
         socket: cli.global.socket,
@@ -131,7 +135,7 @@ pub fn main() -> ExitCode {
         config: ConfigFile::new(&cli.global.config),
     };
     let (name, result) = match cli.command {
-        Command::Migrate(arguments) => ("migrate", migrate::run(&context, &arguments)),
+        Command::Migrate(arguments) => ("migrate", migrate::run(&context, &arguments, verbose)),
         Command::Agent(arguments) => ("agent", agent::run(&context, &arguments)),
         Command::Explain(arguments) => ("explain", explain::run(&context, &arguments)),
         Command::History(arguments) => ("history", history::run(&context, &arguments)),
@@ -159,12 +163,12 @@ pub fn main() -> ExitCode {
         Command::WaitInCall { call } => ("wait-in-call", wait_in_call::run(call)),
     };
     result
-        .unwrap_or_else(|error| fail(name, &error, context.json))
+        .unwrap_or_else(|error| fail(name, &error, context.json, verbose))
         .into()
 }
 
 /// Prints `error`, which made the verb `name` fail, and chooses the exit code.
-fn fail(name: &str, error: &anyhow::Error, json: bool) -> ExitStatus {
+fn fail(name: &str, error: &anyhow::Error, json: bool, verbose: bool) -> ExitStatus {
     if error
         .downcast_ref::<io::Error>()
         .is_some_and(|error| error.kind() == io::ErrorKind::BrokenPipe)
@@ -172,10 +176,13 @@ fn fail(name: &str, error: &anyhow::Error, json: bool) -> ExitStatus {
         // Whoever read the result has read enough.
         return ExitStatus::Success;
     }
-    let failure = match error.downcast_ref::<Failure>() {
+    let mut failure = match error.downcast_ref::<Failure>() {
         Some(failure) => failure.clone(),
         None => Failure::new(FailureCode::SystemError, format!("{error:#}")),
     };
+    failure
+        .obstacles
+        .retain(|one| json || verbose || !cli::is_routine(one));
     drop(cli::print_failure(name, &failure, json));
     failure.exit_status()
 }

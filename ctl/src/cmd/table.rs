@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Lists for people.
 
-use crate::proto::ObstacleReport;
 use std::io;
 use std::io::Write;
 
@@ -29,31 +28,6 @@ pub(super) fn write_rows(out: &mut dyn Write, rows: &[Vec<String>]) -> io::Resul
         writeln!(out, "{}", line.trim_end())?;
     }
     Ok(())
-}
-
-/// The rows for obstacles: weight, code and words, and below them what can be done.
-pub(super) fn obstacle_rows(indent: &str, obstacles: &[ObstacleReport]) -> Vec<Vec<String>> {
-    let mut rows = Vec::new();
-    for obstacle in obstacles {
-        let weight = if obstacle.refuses() {
-            "refusal"
-        } else {
-            "note"
-        };
-        rows.push(vec![
-            format!("{indent}{weight}"),
-            obstacle.code.clone(),
-            obstacle.message.clone(),
-        ]);
-        if !obstacle.hint.is_empty() && obstacle.refuses() {
-            rows.push(vec![
-                String::new(),
-                String::new(),
-                format!("→ {}", obstacle.hint),
-            ]);
-        }
-    }
-    rows
 }
 
 /// A size for people.

@@ -2,6 +2,7 @@
 //! From what the module says about a process to obstacles with words for them.
 
 use super::process::ProcessFacts;
+use super::process::CGROUPS;
 use super::Found;
 use super::HostNamespaces;
 use crate::capture;
@@ -17,6 +18,8 @@ use pmig_wire::record::Kind;
 use pmig_wire::record::Reader;
 use std::collections::HashMap;
 use std::collections::HashSet;
+use std::fs;
+use std::path::Path;
 
 /// The processes that records describe.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -103,9 +106,27 @@ pub fn notes(process: &ProcessFacts) -> Vec<Found> {
         .map(|obstacle| Found::process(obstacle))
         .collect();
     if !matches!(process.cgroup.as_str(), "" | "/") {
-        found.push(Found::process(&source::CGROUP_CHANGES));
+        found.push(match limit_of(&process.cgroup) {
+            Some(limit) => Found::new(
+                &source::CGROUP_CHANGES,
+                format!("the process (limited by {limit})"),
+            ),
+            None => Found::process(&source::CGROUP_CHANGES),
+        });
     }
     found
+}
+
+/// The innermost control file that limits memory, CPU time or I/O in `cgroup`. `pids.max` does not count: systemd sets it for every unit.
+fn limit_of(cgroup: &str) -> Option<String> {
+    const FILES: [&str; 4] = ["memory.max", "memory.high", "cpu.max", "io.max"];
+    let ancestors = Path::new(cgroup.trim_start_matches('/')).ancestors();
+    let mut files = ancestors.flat_map(|group| FILES.map(|name| group.join(name)));
+    let found = files.find(|file| {
+        let value = fs::read_to_string(Path::new(CGROUPS).join(file));
+        value.is_ok_and(|value| value.starts_with(|c: char| c.is_ascii_digit()))
+    });
+    Some(found?.display().to_string())
 }
 
 /// How the things in a record stream are called.

@@ -147,6 +147,8 @@ codes! {
     NoNodes = "no-nodes" => Usage,
     /// What has come is not what the peer has sent just now.
     Tampered = "tampered" => Protocol,
+    /// The command names a user that this host does not know.
+    UnknownUser = "unknown-user" => Usage,
 }
 
 impl fmt::Display for FailureCode {
