@@ -43,10 +43,9 @@ fn memory(pid: u32) -> fs::File {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn only_pages_with_contents_are_found_and_quickly() {
-    if !possible() {
-        return;
-    }
+    require_root();
     let mut image = image(free_pid(1));
     let sparse = 0x1000_0000_0000;
     add_vma(
@@ -110,10 +109,9 @@ fn only_pages_with_contents_are_found_and_quickly() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn pipes_are_read_without_being_consumed() {
-    if !possible() {
-        return;
-    }
+    require_root();
     let mut image = image(free_pid(1));
     let mut ends = Vec::new();
     for (inode, flags) in [
@@ -173,10 +171,9 @@ fn pipes_are_read_without_being_consumed() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn files_are_settled() {
-    if !possible() {
-        return;
-    }
+    require_root();
     let mut image = image(free_pid(1));
     let directory = directory();
     let [log, gone, moved] = ["log", "gone", "moved"].map(|name| directory.path().join(name));
@@ -233,10 +230,9 @@ fn know_inodes(tree: &mut Tree, pid: u32) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn what_waits_for_events_is_described_as_it_was_made() {
-    if !possible() {
-        return;
-    }
+    require_root();
     let mut image = image(free_pid(1));
     let none = Path::new("");
     let both = open::READ | open::WRITE;

@@ -237,10 +237,9 @@ mod tests {
     use std::time::Duration;
 
     #[test]
+    #[ignore = "needs root"]
     fn a_thread_sees_the_mounts_of_others_for_a_while() {
-        if !testing::possible() {
-            return;
-        }
+        testing::require_root();
         let directory = testing::directory();
         let place = directory.path().to_owned();
         let path = CString::new(place.as_os_str().as_encoded_bytes()).expect("a path");

@@ -164,7 +164,9 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn only_links_of_root_are_followed() {
+        crate::restore::testing::require_root();
         let root = tempfile::tempdir().expect("a directory");
         let root = fs::canonicalize(root.path()).expect("a path");
         let (real, link) = (root.join("a/real"), root.join("a/link"));
@@ -183,14 +185,12 @@ mod tests {
         assert!(parent.reach(b"/other/file").exists());
         symlink("circle", root.join("circle")).expect("a link");
         assert_eq!(resolved(&root.join("circle"), true), Err(Some(libc::ELOOP)));
-        if geteuid().is_root() {
-            lchown(&link, Some(1000), None).expect("another owner");
-            for path in [link.join("file"), root.join("far")] {
-                assert_eq!(resolved(&path, true), Err(Some(libc::ELOOP)));
-                assert!(is_foreign(&bytes(&path), true));
-                assert!(Parent::of(&bytes(&path)).is_err() || path == root.join("far"));
-            }
-            assert_eq!(resolved(&link, false), Ok(bytes(&link)));
+        lchown(&link, Some(1000), None).expect("another owner");
+        for path in [link.join("file"), root.join("far")] {
+            assert_eq!(resolved(&path, true), Err(Some(libc::ELOOP)));
+            assert!(is_foreign(&bytes(&path), true));
+            assert!(Parent::of(&bytes(&path)).is_err() || path == root.join("far"));
         }
+        assert_eq!(resolved(&link, false), Ok(bytes(&link)));
     }
 }

@@ -27,15 +27,11 @@ use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering;
 use zerocopy::FromZeros;
 
-/// Whether real vessels can be made here. Prints why not.
-pub(crate) fn possible() -> bool {
+/// Fails unless real vessels can be made here. Tests that call it are `#[ignore = "needs root"]`; `scripts/test` runs them.
+pub(crate) fn require_root() {
     let (effective, _) = process::own_capabilities();
     let needed = 1 << 21; // CAP_SYS_ADMIN
-    if effective & needed == 0 {
-        println!("skipped: needs root");
-        return false;
-    }
-    true
+    assert!(effective & needed != 0, "this test needs root");
 }
 
 /// Lower numbers are the kernel's own tasks.

@@ -24,10 +24,9 @@ use std::path::Path;
 use zerocopy::FromZeros;
 
 #[test]
+#[ignore = "needs root"]
 fn mappings_come_to_lie_at_their_addresses() {
-    if !possible() {
-        return;
-    }
+    require_root();
     let pid = free_pid(1);
     let mut image = image(pid);
     let rw = vma::READ | vma::WRITE | vma::MAY_WRITE;
@@ -125,10 +124,9 @@ fn mappings_come_to_lie_at_their_addresses() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn descriptors_get_their_numbers() {
-    if !possible() {
-        return;
-    }
+    require_root();
     let pid = free_pid(1);
     let mut image = image(pid);
     let directory = directory();
@@ -254,10 +252,9 @@ fn descriptors_get_their_numbers() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn signals_and_boundaries_are_set() {
-    if !possible() {
-        return;
-    }
+    require_root();
     let pid = free_pid(1);
     let mut image = image(pid);
     let program = Path::new("/bin/true").canonicalize().expect("true");
@@ -317,10 +314,9 @@ fn signals_and_boundaries_are_set() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn the_vdso_moves_to_its_place() {
-    if !possible() {
-        return;
-    }
+    require_root();
     // The layout of this process's own vdso, somewhere else.
     let maps = fs::read_to_string("/proc/self/maps").expect("maps");
     let special: Vec<(u64, u64)> = maps
@@ -333,8 +329,7 @@ fn the_vdso_moves_to_its_place() {
         })
         .collect();
     let (Some(first), Some(last)) = (special.first(), special.last()) else {
-        println!("skipped: no vdso");
-        return;
+        panic!("this process has no vdso");
     };
     let pid = free_pid(1);
     let mut image = image(pid);
@@ -383,10 +378,9 @@ fn unix_end(file: u32, peer: u32, kind: u32, flags: u32, name: &[u8]) -> UnixEnd
 }
 
 #[test]
+#[ignore = "needs root"]
 fn unix_sockets_are_connected_and_filled() {
-    if !possible() {
-        return;
-    }
+    require_root();
     let pid = free_pid(1);
     let mut image = image(pid);
     let name = format!("\0pmig-test-{pid}").into_bytes();

@@ -20,10 +20,9 @@ use std::path::Path;
 use zerocopy::FromZeros;
 
 #[test]
+#[ignore = "needs root"]
 fn root_follows_no_link_of_a_user() {
-    if !possible() {
-        return;
-    }
+    require_root();
     let directory = directory();
     let (secret, link) = (
         directory.path().join("secret"),
@@ -48,10 +47,9 @@ fn root_follows_no_link_of_a_user() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_vessel_has_the_pid_that_it_must_have() {
-    if !possible() {
-        return;
-    }
+    require_root();
     let pid = free_pid(1);
     let image = image(pid);
     let vessel = built(&image, &SpawnOptions::default());
@@ -74,10 +72,9 @@ fn a_vessel_has_the_pid_that_it_must_have() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn another_file_under_the_same_name_is_refused() {
-    if !possible() {
-        return;
-    }
+    require_root();
     let pid = free_pid(1);
     let mut image = image(pid);
     let directory = directory();
@@ -109,10 +106,9 @@ fn another_file_under_the_same_name_is_refused() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_thousand_threads_have_their_tids() {
-    if !possible() {
-        return;
-    }
+    require_root();
     let pid = free_pid(1001);
     let mut image = image(pid);
     add_threads(&mut image, pid + 1..pid + 1000);
@@ -134,11 +130,9 @@ fn a_thousand_threads_have_their_tids() {
 
 /// In a namespace, where all numbers are free.
 #[test]
+#[ignore = "needs root and a kernel.threads-max of 20000"]
 fn ten_thousand_threads_have_their_tids() {
-    let most = fs::read_to_string("/proc/sys/kernel/threads-max").expect("threads-max");
-    if !possible() || most.trim().parse::<u32>().expect("a number") < 20_000 {
-        return;
-    }
+    require_root();
     let mut image = image(20_000);
     add_threads(&mut image, 20_001..30_000);
     let options = SpawnOptions {
@@ -156,10 +150,9 @@ fn ten_thousand_threads_have_their_tids() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_taken_pid_is_had_in_a_namespace() {
-    if !possible() {
-        return;
-    }
+    require_root();
     let own = std::process::id();
     let mut image = image(own);
     add_threads(&mut image, [own + 1, own + 7].into_iter());
@@ -208,23 +201,16 @@ fn a_taken_pid_is_had_in_a_namespace() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn clocks_go_on_in_a_time_namespace() {
-    if !possible() {
-        return;
-    }
+    require_root();
     let image = image(free_pid(1));
     let options = SpawnOptions {
         monotonic_offset: 5_000_000_000_000,
         boottime_offset: 7_000_000_000_001,
         ..SpawnOptions::default()
     };
-    let mut vessel = match Fleet::spawn(&image, &options) {
-        Err(VesselError::Spawn { step, source }) if step.contains("time") => {
-            println!("skipped: {source}");
-            return;
-        }
-        fleet => Vessel(fleet.expect("spawn")),
-    };
+    let mut vessel = Vessel(Fleet::spawn(&image, &options).expect("spawn"));
     vessel.build(&image).expect("build");
     let text =
         fs::read_to_string(format!("/proc/{}/timens_offsets", vessel.pid())).expect("offsets");
@@ -235,10 +221,9 @@ fn clocks_go_on_in_a_time_namespace() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_thread_becomes_its_user() {
-    if !possible() {
-        return;
-    }
+    require_root();
     let pid = free_pid(2);
     let mut image = image(pid);
     add_threads(&mut image, [pid + 1].into_iter());
@@ -333,10 +318,9 @@ fn a_thread_becomes_its_user() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_vessel_outlives_its_release() {
-    if !possible() {
-        return;
-    }
+    require_root();
     let image = image(free_pid(1));
     let vessel = built(&image, &SpawnOptions::default());
     let pid = vessel.pid();
@@ -350,10 +334,9 @@ fn a_vessel_outlives_its_release() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_killed_vessel_is_noticed() {
-    if !possible() {
-        return;
-    }
+    require_root();
     let image = image(free_pid(1));
     let mut vessel = built(&image, &SpawnOptions::default());
     let pidfd = process::pidfd_open(vessel.pid()).expect("lives");
@@ -367,10 +350,9 @@ fn a_killed_vessel_is_noticed() {
 
 /// The parents, sessions and groups of a tree with a daemon, a pipeline and children that have ended.
 #[test]
+#[ignore = "needs root"]
 fn a_tree_has_its_parents_sessions_and_groups() {
-    if !possible() {
-        return;
-    }
+    require_root();
     for place in [PidPlace::Auto, PidPlace::Namespace] {
         let first = free_pid(16);
         let mut tree = image(first);
@@ -443,10 +425,9 @@ fn a_tree_has_its_parents_sessions_and_groups() {
 
 /// A child that inherits memory, and its own child that does not: it runs another program.
 #[test]
+#[ignore = "needs root"]
 fn a_child_of_an_heir_has_its_own_memory() {
-    if !possible() {
-        return;
-    }
+    require_root();
     let first = free_pid(4);
     let rw = vma::READ | vma::WRITE | vma::MAY_WRITE;
     let mut tree = image(first);

@@ -51,10 +51,9 @@ fn told(pid: u32, fd: u32, key: &str) -> Option<i64> {
 }
 
 #[test]
+#[ignore = "needs root and io_uring"]
 fn rings_belong_to_their_process() {
-    if !possible() || fs::read("/proc/sys/kernel/io_uring_disabled").ok() != Some(b"0\n".to_vec()) {
-        return;
-    }
+    require_root();
     let pid = free_pid(1);
     let mut tree = image(pid);
     add_vma(&mut tree, 0x40_0000, 16, READ_WRITE);

@@ -71,10 +71,9 @@ fn add_apart(
 }
 
 #[test]
+#[ignore = "needs root"]
 fn threads_have_tables_of_their_own() {
-    if !possible() {
-        return;
-    }
+    require_root();
     let pid = free_pid(6);
     let mut tree = image(pid);
     add_threads(&mut tree, pid + 1..pid + 6);
@@ -124,10 +123,9 @@ fn threads_have_tables_of_their_own() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn processes_share_with_others_than_their_parents() {
-    if !possible() {
-        return;
-    }
+    require_root();
     let pid = free_pid(5);
     let mut tree = image(pid);
     let null = Path::new("/dev/null");

@@ -120,17 +120,17 @@ fn check(place: PidPlace) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn terminals_are_made_with_what_waits_in_them() {
-    if possible() {
-        check(PidPlace::Host);
-    }
+    require_root();
+    check(PidPlace::Host);
 }
 
 #[test]
+#[ignore = "needs root"]
 fn terminals_of_a_namespace_have_their_numbers() {
-    if possible() {
-        check(PidPlace::Namespace);
-    }
+    require_root();
+    check(PidPlace::Namespace);
 }
 
 #[test]
