@@ -40,6 +40,11 @@ need_setup() {
 	[ "$(id -u)" = 0 ] || die "this needs root (it enters a chroot)"
 }
 
+# need_commit COMMIT ends the script with advice when the clone is too shallow to have it.
+need_commit() {
+	git -C "$PMIG_REPO" cat-file -e "$1^{commit}" 2>/dev/null || die "this clone lacks commit $1: run git fetch --unshallow"
+}
+
 # with_lock NAME COMMAND… runs COMMAND while holding the lock NAME of the cache.
 with_lock() {
 	local name=$1 fd
