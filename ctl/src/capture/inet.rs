@@ -134,7 +134,7 @@ pub fn moving(tree: &Tree, wanted: &[IpAddr]) -> Result<Vec<MovedAddress>, Captu
         here.retain(|one| !brought.contains(&one.address));
         let used = tree.inet_sockets.iter().map(own_address).collect();
         let others = others(tree, &used).map_err(io("list the sockets of this host"))?;
-        return Ok(given(&here, wanted, &used, &others, 0));
+        return given(&here, wanted, &used, &others, 0).map_err(failed());
     }
     // All that is in it, and by which it is known outside.
     let own = addresses::all().map_err(failed())?.into_iter();
@@ -153,29 +153,32 @@ pub fn moving(tree: &Tree, wanted: &[IpAddr]) -> Result<Vec<MovedAddress>, Captu
         let others = others.filter(|end| !ports.contains(end));
         let others = others.chain(id.map(podman::ports_of_others).unwrap_or_default());
         let others = others.map(|end| end.ip()).collect();
-        Ok(given(&here, wanted, &used, &others, OUTSIDE))
+        given(&here, wanted, &used, &others, OUTSIDE)
     });
     all.extend(outside.map_err(failed())?);
     Ok(all)
 }
 
-/// Those of the addresses `here` that move: `wanted` ones, and those that are `used` and nobody else's.
+/// Those of the addresses `here` that move: `wanted` ones, and permanent ones that are `used` and nobody else's.
 fn given(
     here: &[InterfaceAddress],
     wanted: &[IpAddr],
     used: &HashSet<IpAddr>,
     others: &HashSet<IpAddr>,
     flags: u32,
-) -> Vec<MovedAddress> {
+) -> std::io::Result<Vec<MovedAddress>> {
+    // A DHCPv6 lease is a /128 too, and belongs to the host.
+    let leased = addresses::leased()?;
     let is_apart = |one: &InterfaceAddress| {
         one.is_secondary || one.prefix == if one.address.is_ipv4() { 32 } else { 128 }
     };
     let moves = |one: &&InterfaceAddress| {
         let is_own = used.contains(&one.address) && is_apart(one) && !others.contains(&one.address);
+        let is_own = is_own && !leased.contains(&one.address);
         !one.address.is_loopback() && (wanted.contains(&one.address) || is_own)
     };
     let given = here.iter().filter(moves);
-    given.map(|one| to_move(one, flags)).collect()
+    Ok(given.map(|one| to_move(one, flags)).collect())
 }
 
 fn to_move(one: &InterfaceAddress, flags: u32) -> MovedAddress {

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The addresses of this host's interfaces, by rtnetlink.
 
+use super::rtnetlink::consistent;
 use neli::consts::nl::NlmF;
 use neli::consts::rtnl::Ifa;
 use neli::consts::rtnl::IfaF;
@@ -9,7 +10,6 @@ use neli::consts::rtnl::RtScope;
 use neli::consts::rtnl::Rtm;
 use neli::consts::socket::NlFamily;
 use neli::nl::NlPayload;
-use neli::nl::Nlmsghdr;
 use neli::router::synchronous::NlRouter;
 use neli::rtnl::Ifaddrmsg;
 use neli::rtnl::IfaddrmsgBuilder;
@@ -21,6 +21,7 @@ use nix::net::if_::if_indextoname;
 use nix::net::if_::if_nametoindex;
 use serde::Deserialize;
 use serde::Serialize;
+use std::collections::HashSet;
 use std::ffi::CString;
 use std::fmt::Display;
 use std::io;
@@ -59,6 +60,17 @@ pub(super) fn address_in(bytes: &[u8]) -> Option<IpAddr> {
 
 /// All addresses of all interfaces.
 pub fn all() -> io::Result<Vec<InterfaceAddress>> {
+    Ok(with_flags()?.into_iter().map(|(one, _)| one).collect())
+}
+
+/// The addresses that have a finite lifetime, as those of DHCP and SLAAC do: they were leased to this host, which renews them.
+pub fn leased() -> io::Result<HashSet<IpAddr>> {
+    let all = with_flags()?.into_iter();
+    let leased = all.filter(|(_, flags)| !flags.contains(IfaF::PERMANENT));
+    Ok(leased.map(|(one, _)| one.address).collect())
+}
+
+fn with_flags() -> io::Result<Vec<(InterfaceAddress, IfaF)>> {
     let question = IfaddrmsgBuilder::default()
         .ifa_family(RtAddrFamily::Unspecified)
         .ifa_prefixlen(0)
@@ -66,14 +78,16 @@ pub fn all() -> io::Result<Vec<InterfaceAddress>> {
         .ifa_index(0)
         .build()
         .map_err(failed)?;
-    let payload = NlPayload::Payload(question);
     let router = connect()?;
-    let answers = router
-        .send::<_, _, Rtm, Ifaddrmsg>(Rtm::Getaddr, NlmF::DUMP, payload)
-        .map_err(failed)?;
+    let answers = consistent(|| {
+        let payload = NlPayload::Payload(question.clone());
+        let answers = router
+            .send::<_, _, Rtm, Ifaddrmsg>(Rtm::Getaddr, NlmF::DUMP, payload)
+            .map_err(failed)?;
+        answers.map(|answer| answer.map_err(failed)).collect()
+    })?;
     let mut found = Vec::new();
     for answer in answers {
-        let answer: Nlmsghdr<Rtm, Ifaddrmsg> = answer.map_err(failed)?;
         let Some(one) = answer.get_payload() else {
             continue;
         };
@@ -84,13 +98,14 @@ pub fn all() -> io::Result<Vec<InterfaceAddress>> {
         };
         // On a point-to-point link `Address` is the other end.
         if let Some(address) = of(Ifa::Local).or_else(|| of(Ifa::Address)) {
-            found.push(InterfaceAddress {
+            let own = InterfaceAddress {
                 address,
                 prefix: *one.ifa_prefixlen(),
                 interface: *one.ifa_index(),
                 // To those of IPv6 the same flag says that they are temporary.
                 is_secondary: address.is_ipv4() && one.ifa_flags().contains(IfaF::SECONDARY),
-            });
+            };
+            found.push((own, *one.ifa_flags()));
         }
     }
     Ok(found)

@@ -3,6 +3,7 @@
 
 use super::addresses::failed;
 use crate::sys::net;
+use neli::consts::nl::NlType;
 use neli::consts::nl::NlmF;
 use neli::consts::socket::NlFamily;
 use neli::nl::NlPayload;
@@ -17,11 +18,16 @@ use nix::sys::socket::sockopt::SndBufForce;
 use nix::sys::socket::MsgFlags;
 use std::io;
 use std::os::fd::AsRawFd;
+use std::thread;
+use std::time::Duration;
 
 /// Bits of an attribute's type that say how it is coded.
 const CODING: u16 = 0xc000;
 /// Length and type.
 const HEADER: usize = 4;
+/// How often an interrupted dump is tried, and by how much the pause before it grows each time: about a second in all.
+const DUMP_ATTEMPTS: u32 = 64;
+const DUMP_BACKOFF: Duration = Duration::from_micros(500);
 
 /// A connection to the network that the calling thread was in when it was made.
 pub(super) struct Rtnetlink(NlRouter);
@@ -40,15 +46,33 @@ impl Rtnetlink {
         flags: NlmF,
         content: Vec<u8>,
     ) -> io::Result<Vec<Vec<u8>>> {
-        let payload = NlPayload::Payload(Buffer::from(content));
-        let answers = self.0.send::<_, _, u16, Buffer>(message, flags, payload);
-        let mut found = Vec::new();
-        for answer in answers.map_err(failed)? {
-            let answer: Nlmsghdr<u16, Buffer> = answer.map_err(failed)?;
-            found.extend(answer.get_payload().map(|bytes| bytes.as_ref().to_vec()));
-        }
-        Ok(found)
+        let answers = consistent(|| {
+            let payload = NlPayload::Payload(Buffer::from(content.clone()));
+            let answers = self.0.send::<_, _, u16, Buffer>(message, flags, payload);
+            let answers = answers.map_err(failed)?;
+            answers.map(|answer| answer.map_err(failed)).collect()
+        })?;
+        let payloads = answers.iter().filter_map(Nlmsghdr::get_payload);
+        Ok(payloads.map(|bytes| bytes.as_ref().to_vec()).collect())
     }
+}
+
+/// Repeats a request until no reply has `NLM_F_DUMP_INTR`. The kernel sets that on one message of a dump, possibly on `NLMSG_DONE`, if the
+/// list has changed meanwhile: entries may then be missing or doubled.
+pub(super) fn consistent<T: NlType, P>(
+    mut request: impl FnMut() -> io::Result<Vec<Nlmsghdr<T, P>>>,
+) -> io::Result<Vec<Nlmsghdr<T, P>>> {
+    for attempt in 0..DUMP_ATTEMPTS {
+        thread::sleep(DUMP_BACKOFF * attempt);
+        let replies = request()?;
+        let is_interrupted = |reply: &Nlmsghdr<T, P>| reply.nl_flags().contains(NlmF::DUMP_INTR);
+        if !replies.iter().any(is_interrupted) {
+            return Ok(replies);
+        }
+    }
+    Err(io::Error::other(format!(
+        "the network configuration changed during each of {DUMP_ATTEMPTS} netlink dumps"
+    )))
 }
 
 /// A message with its header.
@@ -122,6 +146,30 @@ pub(super) fn attributes(mut rest: &[u8]) -> Vec<(u16, &[u8])> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use neli::nl::NlmsghdrBuilder;
+
+    /// A dump of one entry, whose `NLMSG_DONE` has `flags`.
+    fn dump(entry: u8, flags: NlmF) -> Vec<Nlmsghdr<u16, Buffer>> {
+        let reply = |kind, flags, payload| {
+            let reply = NlmsghdrBuilder::default().nl_type(kind);
+            let reply = reply.nl_flags(NlmF::MULTI | flags).nl_payload(payload);
+            reply.build().expect("a message")
+        };
+        let entry = NlPayload::Payload(Buffer::from(vec![entry]));
+        vec![
+            reply(libc::RTM_NEWADDR, NlmF::empty(), entry),
+            reply(libc::NLMSG_DONE as u16, flags, NlPayload::Empty),
+        ]
+    }
+
+    #[test]
+    fn an_interrupted_dump_is_repeated_and_never_believed() {
+        let flags = [NlmF::DUMP_INTR, NlmF::DUMP_INTR, NlmF::empty()];
+        let mut dumps = (1..).zip(flags).map(|(entry, flags)| dump(entry, flags));
+        let replies = consistent(|| Ok(dumps.next().expect("no fourth request")));
+        assert_eq!(replies.expect("a dump"), dump(3, NlmF::empty()));
+        assert!(consistent(|| Ok(dump(1, NlmF::DUMP_INTR))).is_err());
+    }
 
     #[test]
     fn attributes_are_found_again() {
