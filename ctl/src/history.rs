@@ -19,6 +19,8 @@ use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::path::PathBuf;
+use std::sync::Mutex;
+use std::sync::PoisonError;
 use time::OffsetDateTime;
 
 /// Name of the file in the state directory; the one before it has another ending.
@@ -80,6 +82,63 @@ impl Past {
     }
 }
 
+/// The counters that are exported.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+struct Totals {
+    left: u64,
+    arrived: u64,
+    failed: u64,
+    downtime_us: u64,
+    bytes: u64,
+}
+
+impl Totals {
+    fn plus(mut self, one: &Past) -> Self {
+        let add = |counter: &mut u64, more| *counter = counter.saturating_add(more);
+        match (one.arrived, one.failure) {
+            (false, None) => {
+                add(&mut self.left, 1);
+                add(&mut self.downtime_us, one.downtime_us);
+                add(&mut self.bytes, one.bytes);
+            }
+            (false, Some(_)) => add(&mut self.failed, 1),
+            (true, None) => add(&mut self.arrived, 1),
+            (true, Some(_)) => {}
+        }
+        self
+    }
+
+    /// The same after the lines of one file.
+    fn after(self, text: &str) -> Self {
+        let lines = text.lines().flat_map(serde_json::from_str::<Line>);
+        lines.fold(self, |sum, line| {
+            line.earlier.unwrap_or(sum).plus(&line.past)
+        })
+    }
+}
+
+/// One line of a file.
+#[derive(Debug, Serialize, Deserialize)]
+struct Line {
+    #[serde(flatten)]
+    past: Past,
+    /// In the first line of a file: the totals of all files before it, so that counters do not fall when these are dropped.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    earlier: Option<Totals>,
+}
+
+/// Held while a line is added: two rotations at once would drop a file.
+static WRITING: Mutex<()> = Mutex::new(());
+
+/// The text of a file; empty if it is missing.
+fn text_of(path: &Path) -> io::Result<String> {
+    match fs::read_to_string(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(String::new()),
+        text => text,
+    }
+}
+
 /// Where it is kept; nowhere without a directory.
 #[derive(Clone, Debug, Default)]
 pub struct History(Option<PathBuf>);
@@ -99,10 +158,15 @@ impl History {
 
     fn write(&self, past: &Past) -> io::Result<()> {
         let Some(path) = &self.0 else { return Ok(()) };
+        let _writing = WRITING.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut earlier = None;
         if fs::metadata(path).is_ok_and(|file| file.len() > MOST) {
-            fs::rename(path, path.with_extension("old"))?;
+            let (totals, old) = (self.totals()?, path.with_extension("old"));
+            fs::rename(path, old)?;
+            earlier = Some(totals);
         }
-        let mut line = serde_json::to_vec(past)?;
+        let past = past.clone();
+        let mut line = serde_json::to_vec(&Line { past, earlier })?;
         line.push(b'\n');
         let mut options = OpenOptions::new();
         let options = options.append(true).create(true).mode(0o600);
@@ -120,27 +184,45 @@ impl History {
 
     /// All that is known, the last at the end.
     pub fn read(&self) -> io::Result<Vec<Past>> {
-        let Some(path) = &self.0 else {
-            return Ok(Vec::new());
-        };
         let mut all = Vec::new();
-        for path in [&path.with_extension("old"), path] {
-            let text = match fs::read_to_string(path) {
-                Err(error) if error.kind() == ErrorKind::NotFound => continue,
-                text => text?,
-            };
+        for text in self.texts()? {
             // A later version may have written others.
             all.extend(text.lines().flat_map(serde_json::from_str::<Past>));
         }
         Ok(all)
     }
+
+    /// Counters for Prometheus, in its text format, of all migrations ever added: also of those that are no longer listed.
+    pub fn metrics(&self) -> io::Result<String> {
+        self.totals().map(exposition)
+    }
+
+    fn totals(&self) -> io::Result<Totals> {
+        let [old, current] = self.texts()?;
+        Ok(Totals::default().after(&old).after(&current))
+    }
+
+    /// The previous file and the current one, with no rotation in between.
+    fn texts(&self) -> io::Result<[String; 2]> {
+        let Some(path) = &self.0 else {
+            return Ok(Default::default());
+        };
+        let old = path.with_extension("old");
+        loop {
+            let texts = [text_of(&old)?, text_of(path)?];
+            if text_of(&old)? == texts[0] {
+                return Ok(texts);
+            }
+        }
+    }
 }
 
 /// The same as numbers for Prometheus, in its text format.
 pub fn metrics(all: &[Past]) -> String {
-    let count = |is_it: fn(&&Past) -> bool| all.iter().filter(is_it).count();
-    let left = |one: &&Past| !one.arrived && one.failure.is_none();
-    let sum = |of: fn(&Past) -> u64| all.iter().filter(left).map(of).sum::<u64>();
+    exposition(all.iter().fold(Totals::default(), Totals::plus))
+}
+
+fn exposition(totals: Totals) -> String {
     let seconds = |microseconds: u64| microseconds as f64 / 1e6;
     let mut text = String::new();
     let mut put = |name: &str, help: &str, lines: &[(&str, f64)]| {
@@ -154,29 +236,20 @@ pub fn metrics(all: &[Past]) -> String {
         "pmig_migrations_total",
         "Processes that were moved, or were to be.",
         &[
-            (
-                "{outcome=\"left\"}",
-                count(|one| !one.arrived && one.failure.is_none()) as f64,
-            ),
-            (
-                "{outcome=\"arrived\"}",
-                count(|one| one.arrived && one.failure.is_none()) as f64,
-            ),
-            (
-                "{outcome=\"failed\"}",
-                count(|one| !one.arrived && one.failure.is_some()) as f64,
-            ),
+            ("{outcome=\"left\"}", totals.left as f64),
+            ("{outcome=\"arrived\"}", totals.arrived as f64),
+            ("{outcome=\"failed\"}", totals.failed as f64),
         ],
     );
     put(
         "pmig_downtime_seconds_total",
         "Time for which processes stood still that have left.",
-        &[("", seconds(sum(|one| one.downtime_us)))],
+        &[("", seconds(totals.downtime_us))],
     );
     put(
         "pmig_sent_bytes_total",
         "What was sent of them.",
-        &[("", sum(|one| one.bytes) as f64)],
+        &[("", totals.bytes as f64)],
     );
     text
 }
@@ -220,5 +293,22 @@ mod tests {
         ] {
             assert!(metrics.lines().any(|one| one == line), "{metrics}");
         }
+    }
+
+    #[test]
+    fn counters_do_not_fall_when_files_are_dropped() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let history = History::new(directory.path());
+        // Four of them fill a file.
+        let one = Past {
+            bytes: 1000,
+            ..Past::now(7, &"b".repeat(MOST as usize / 4), Role::Source)
+        };
+        for count in 1..=14 {
+            history.add(&one);
+            let expected = metrics(&vec![one.clone(); count]);
+            assert_eq!(history.metrics().expect("read"), expected);
+        }
+        assert_eq!(history.read().expect("read"), vec![one; 6]);
     }
 }

@@ -6,7 +6,6 @@ use super::Context;
 use crate::cli;
 use crate::cli::ExitStatus;
 use crate::cli::HistoryArgs;
-use crate::history;
 use crate::history::History;
 use crate::history::Past;
 use serde::Serialize;
@@ -21,14 +20,15 @@ struct Outcome {
 
 /// Shows what this host's agent has moved.
 pub(super) fn run(context: &Context, arguments: &HistoryArgs) -> anyhow::Result<ExitStatus> {
-    let all = History::new(&arguments.state_dir).read()?;
+    let history = History::new(&arguments.state_dir);
     let mut out = io::stdout().lock();
     if arguments.metrics {
-        write!(out, "{}", history::metrics(&all))?;
+        write!(out, "{}", history.metrics()?)?;
     } else if context.json {
-        cli::print_json("history", Outcome { migrations: all })?;
+        let migrations = history.read()?;
+        cli::print_json("history", Outcome { migrations })?;
     } else {
-        let rows: Vec<Vec<String>> = all.iter().map(row).collect();
+        let rows: Vec<Vec<String>> = history.read()?.iter().map(row).collect();
         table::write_rows(&mut out, &rows)?;
     }
     Ok(ExitStatus::Success)
