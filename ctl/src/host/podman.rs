@@ -36,6 +36,8 @@ const RUNTIMES: [(&str, &str); 2] = [
 ];
 /// What shows that a container was only made, beside these notes.
 const FRESH: &str = "exec.fifo";
+/// Length of the IDs that `podman ps` prints.
+const SHORT_ID: usize = 12;
 
 /// A container whose first process is one of this host.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -66,8 +68,16 @@ fn ask(name: &str, format: &str) -> io::Result<String> {
 
 /// PID of the first process of a container that runs.
 pub fn first_process(name: &str) -> Option<u32> {
-    let found = ask(name, "{{.State.Pid}}");
-    found.ok()?.parse().ok().filter(|pid| *pid != 0)
+    pid_if_named(&ask(name, "{{.State.Pid}} {{.Id}} {{.Name}}").ok()?, name)
+}
+
+/// The PID in `PID ID NAME`, if `wanted` is that name, or that ID as podman prints it. podman itself takes any prefix of an ID, so it
+/// answers for another container when asked for a missing one named `db` or `cafe`.
+fn pid_if_named(answer: &str, wanted: &str) -> Option<u32> {
+    let mut words = answer.split(' ');
+    let (pid, id, name) = (words.next()?, words.next()?, words.next()?);
+    let is_it = name == wanted || (wanted.len() >= SHORT_ID && id.starts_with(wanted));
+    pid.parse().ok().filter(|pid| is_it && *pid != 0)
 }
 
 /// The container whose first process has this PID. None if podman knows none, or has not started it as root.
@@ -239,18 +249,34 @@ pub fn lacks(one: &ContainerImage) -> Option<(&'static Obstacle, String)> {
             return Some((&destination::CONTAINER_TOOL, error.to_string()));
         }
     }
-    let exists =
-        |kind: &str, name: &str| tool::run(&["podman", kind, "exists", "--", name]).is_ok();
-    if !exists("image", &one.image) {
+    if tool::run(&["podman", "image", "exists", "--", &one.image]).is_err() {
         let short = one.image.get(..12).unwrap_or_default();
         return Some((&destination::IMAGE_MISSING, short.to_owned()));
     }
-    if exists("container", &one.name) || exists("container", &one.id) {
-        return Some((&destination::CONTAINER_TAKEN, one.name.clone()));
+    match taken(one) {
+        Ok(name) => name.map(|name| (&destination::CONTAINER_TAKEN, name.clone())),
+        Err(error) => Some((&destination::CONTAINER_TOOL, error.to_string())),
+    }
+}
+
+/// The name of the container, or of one of its volumes, if it is in use on this host. `podman container exists` and `podman volume exists`
+/// cannot tell: they also match prefixes of IDs and of volume names.
+fn taken(one: &ContainerImage) -> io::Result<Option<&String>> {
+    let format = "--format={{.ID}} {{.Names}}";
+    let containers = tool::run(&["podman", "ps", "--all", "--no-trunc", format])?;
+    if is_listed(&containers, &one.name) || is_listed(&containers, &one.id) {
+        return Ok(Some(&one.name));
+    }
+    if one.volumes.is_empty() {
+        return Ok(None);
     }
     // What is in one is somebody else's, or older.
-    let taken = one.volumes.iter().find(|name| exists("volume", name));
-    taken.map(|name| (&destination::CONTAINER_TAKEN, name.clone()))
+    let volumes = tool::run(&["podman", "volume", "ls", "--quiet"])?;
+    Ok(one.volumes.iter().find(|name| is_listed(&volumes, name)))
+}
+
+fn is_listed(list: &str, name: &str) -> bool {
+    list.split_whitespace().any(|word| word == name)
 }
 
 /// Lets podman start a container again when it ends, as it is wanted.
@@ -359,4 +385,24 @@ pub fn adopt(id: &str, pid: u32) -> io::Result<()> {
 
 fn text_of(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ID: &str = "db41c7a0e5f2993d6b1c7a0e5f2993d6b1c7a0e5f2993d6b1c7a0e5f2993d6b1";
+
+    #[test]
+    fn a_name_does_not_match_the_prefix_of_an_id() {
+        let answer = format!("77 {ID} web");
+        for wanted in ["web", ID, &ID[..SHORT_ID]] {
+            assert_eq!(pid_if_named(&answer, wanted), Some(77), "{wanted}");
+        }
+        assert_eq!(pid_if_named(&answer, "db"), None);
+        assert_eq!(pid_if_named(&format!("0 {ID} web"), "web"), None);
+        let list = format!("{ID} web\n");
+        assert!(is_listed(&list, "web") && is_listed(&list, ID));
+        assert!(!is_listed(&list, "db") && !is_listed(&list, "we"));
+    }
 }
