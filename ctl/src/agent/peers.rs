@@ -65,7 +65,7 @@ pub(crate) fn serve(agent: &Arc<Agent>, listener: &dyn Listener) -> io::Result<(
         let spawned = thread::Builder::new().name("peer".into()).spawn(move || {
             let _slot = slot;
             let peer = connection.peer();
-            let caller = agent.transport.receive(connection.as_mut());
+            let caller = agent.transport.accept(&mut connection);
             if let Err(failure) = caller.and_then(|caller| answer(&agent, connection, caller)) {
                 tracing::info!(peer, code = failure.code.name(), %failure, "a connection ended");
             }

@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Sockets.
 
+pub mod tls;
+
 use super::answer;
 use std::io;
 use std::os::fd::AsRawFd;

@@ -4,8 +4,10 @@
 
 mod address;
 mod gate;
+mod keys;
 mod memory;
 mod packer;
+mod rekeying;
 mod ssh;
 mod tcp;
 mod tls;
@@ -62,6 +64,10 @@ pub trait Connection: Read + Write + Send + fmt::Debug {
     }
     /// It has shown a certificate with this name.
     fn identify(&mut self, name: String);
+    /// Whether a write may be preceded by a TLS key update, which only a read of the peer's agent can take.
+    fn renews_keys(&self) -> bool {
+        false
+    }
     /// The socket that the module sends pages on, or receives them from.
     fn socket(&self) -> BorrowedFd<'_>;
 }
@@ -77,6 +83,10 @@ pub trait Transport: Send + Sync + fmt::Debug {
     /// Finds out who is calling, before anything else is read from a connection that was taken.
     fn receive(&self, _connection: &mut dyn Connection) -> Result<Caller, Failure> {
         Ok(Caller::Anybody)
+    }
+    /// The same, but may put another handle in the place of the connection: one that renews its keys.
+    fn accept(&self, connection: &mut Box<dyn Connection>) -> Result<Caller, Failure> {
+        self.receive(connection.as_mut())
     }
     /// Answers who wants to belong to the cluster.
     fn admit(&self, _wanted: &JoinRequest, _caller: &Caller) -> Result<JoinReply, Failure> {

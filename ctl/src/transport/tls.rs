@@ -2,6 +2,11 @@
 //! TLS 1.3 between members of a cluster. The handshake is made here. Then the kernel encrypts (kTLS), so that the module sends and receives
 //! pages by the same socket as without.
 
+use super::keys;
+use super::keys::Cipher;
+use super::keys::SecretLog;
+use super::keys::TrafficKeys;
+use super::rekeying::Rekeying;
 use super::tcp::TcpTransport;
 use super::Caller;
 use super::ConnectError;
@@ -11,6 +16,7 @@ use super::Transport;
 use crate::proto::Failure;
 use crate::proto::FailureCode;
 use crate::trust::name_of;
+use crate::trust::Identity;
 use crate::trust::JoinReply;
 use crate::trust::JoinRequest;
 use crate::trust::Trust;
@@ -19,13 +25,14 @@ use nix::errno::Errno;
 use nix::sys::socket::recv;
 use nix::sys::socket::setsockopt;
 use nix::sys::socket::sockopt;
-use nix::sys::socket::sockopt::TlsCryptoInfo;
 use nix::sys::socket::MsgFlags;
 use rustls::pki_types::ServerName;
+use rustls::pki_types::UnixTime;
 use rustls::AlertDescription;
 use rustls::CertificateError;
+use rustls::ClientConfig;
 use rustls::ClientConnection;
-use rustls::ConnectionTrafficSecrets;
+use rustls::ServerConfig;
 use rustls::ServerConnection;
 use std::io;
 use std::io::ErrorKind;
@@ -36,6 +43,7 @@ use std::os::fd::AsRawFd;
 use std::os::fd::BorrowedFd;
 use std::sync::Arc;
 use std::time::Duration;
+use time::OffsetDateTime;
 
 /// How long a peer may take to answer in a handshake.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -45,8 +53,6 @@ const HEADER: usize = 5;
 const HANDSHAKE: u8 = 22;
 /// The types that there are.
 const RECORDS: RangeInclusive<u8> = 20..=24;
-/// `TLS_1_3_VERSION` of include/uapi/linux/tls.h.
-const VERSION: u16 = 0x0304;
 /// What the called side says when it trusts the caller: a caller hears only then whether it does.
 const TRUSTED: u8 = 1;
 
@@ -60,6 +66,30 @@ impl TlsTransport {
     /// For the node with this `trust`.
     pub fn new(trust: Arc<Trust>) -> Self {
         Self { trust }
+    }
+
+    /// The handshake of the called side, which agrees to these application `protocols`.
+    fn answer(
+        &self,
+        connection: &mut dyn Connection,
+        protocols: &[&[u8]],
+    ) -> Result<(Caller, Option<TrafficKeys>), Failure> {
+        connection.set_read_timeout(Some(PATIENCE)).map_err(odd)?;
+        connection.set_write_timeout(Some(PATIENCE)).map_err(odd)?;
+        let mut first = [0];
+        let descriptor = connection.socket().as_raw_fd();
+        recv(descriptor, &mut first, MsgFlags::MSG_PEEK).map_err(odd)?;
+        if first != [HANDSHAKE] {
+            return Ok((Caller::Stranger, None));
+        }
+        let identity = self.trust.identity()?;
+        let (mut tls, log) = server(&identity, protocols)?;
+        shake_hands(&mut tls, connection)?;
+        let shown = shown(&tls).unwrap_or_default().to_vec();
+        tls.writer().write_all(&[TRUSTED]).map_err(odd)?;
+        send(&mut tls, connection)?;
+        let keys = hand_over(tls, &log, connection.socket())?;
+        Ok((Caller::Member(shown), keys))
     }
 }
 
@@ -79,36 +109,28 @@ impl Transport for TlsTransport {
             .identity()
             .map_err(|error| refused(error.into()))?;
         let mut connection = TcpTransport.connect(peer, timeout)?;
-        let begin = || {
-            let name = ServerName::try_from(ANY_NODE).map_err(odd)?;
-            let tls = ClientConnection::new(identity.client, name).map_err(odd)?;
-            let mut tls = rustls::Connection::Client(tls);
+        let mut begin = || {
+            let (mut tls, log) = client(&identity)?;
             shake_hands(&mut tls, connection.as_mut())?;
             hear(&mut tls, connection.as_mut())?;
-            hand_over(tls, connection.socket())
+            hand_over(tls, &log, connection.socket())
         };
-        begin().map_err(refused)?;
-        Ok(connection)
+        Ok(match begin().map_err(refused)? {
+            Some(keys) => Box::new(Rekeying::new(connection, keys)),
+            None => connection,
+        })
     }
 
     fn receive(&self, connection: &mut dyn Connection) -> Result<Caller, Failure> {
-        connection.set_read_timeout(Some(PATIENCE)).map_err(odd)?;
-        connection.set_write_timeout(Some(PATIENCE)).map_err(odd)?;
-        let mut first = [0];
-        let descriptor = connection.socket().as_raw_fd();
-        recv(descriptor, &mut first, MsgFlags::MSG_PEEK).map_err(odd)?;
-        if first != [HANDSHAKE] {
-            return Ok(Caller::Stranger);
+        Ok(self.answer(connection, &[])?.0)
+    }
+
+    fn accept(&self, connection: &mut Box<dyn Connection>) -> Result<Caller, Failure> {
+        let (caller, keys) = self.answer(connection.as_mut(), &[keys::ALPN])?;
+        if let Some(keys) = keys {
+            *connection = Box::new(Rekeying::new(connection.try_clone().map_err(odd)?, keys));
         }
-        let identity = self.trust.identity()?;
-        let tls = ServerConnection::new(identity.server).map_err(odd)?;
-        let mut tls = rustls::Connection::Server(tls);
-        shake_hands(&mut tls, connection)?;
-        let shown = shown(&tls).unwrap_or_default().to_vec();
-        tls.writer().write_all(&[TRUSTED]).map_err(odd)?;
-        send(&mut tls, connection)?;
-        hand_over(tls, connection.socket())?;
-        Ok(Caller::Member(shown))
+        Ok(caller)
     }
 
     fn admit(&self, wanted: &JoinRequest, caller: &Caller) -> Result<JoinReply, Failure> {
@@ -130,6 +152,30 @@ impl Transport for TlsTransport {
     }
 }
 
+/// The calling side of a handshake that offers key updates, and where it leaves its secrets.
+fn client(identity: &Identity) -> Result<(rustls::Connection, Arc<SecretLog>), Failure> {
+    let log = Arc::new(SecretLog::default());
+    let mut config = ClientConfig::clone(&identity.client);
+    config.alpn_protocols = vec![keys::ALPN.to_vec()];
+    config.key_log = log.clone();
+    let name = ServerName::try_from(ANY_NODE).map_err(odd)?;
+    let tls = ClientConnection::new(Arc::new(config), name).map_err(odd)?;
+    Ok((tls.into(), log))
+}
+
+/// The same for the called side.
+fn server(
+    identity: &Identity,
+    protocols: &[&[u8]],
+) -> Result<(rustls::Connection, Arc<SecretLog>), Failure> {
+    let log = Arc::new(SecretLog::default());
+    let mut config = ServerConfig::clone(&identity.server);
+    config.alpn_protocols = protocols.iter().map(|one| one.to_vec()).collect();
+    config.key_log = log.clone();
+    let tls = ServerConnection::new(Arc::new(config)).map_err(odd)?;
+    Ok((tls.into(), log))
+}
+
 /// The certificate that the peer has shown.
 fn shown(tls: &rustls::Connection) -> Option<&[u8]> {
     Some(tls.peer_certificates()?.first()?)
@@ -137,6 +183,30 @@ fn shown(tls: &rustls::Connection) -> Option<&[u8]> {
 
 fn odd<E: ToString>(error: E) -> Failure {
     Failure::new(FailureCode::LinkLost, error.to_string())
+}
+
+/// A time of a certificate or a clock, for people.
+fn date(time: UnixTime) -> String {
+    let seconds = i64::try_from(time.as_secs()).unwrap_or(i64::MAX);
+    match OffsetDateTime::from_unix_timestamp(seconds) {
+        Ok(time) => format!(
+            "{} {:02}:{:02} UTC",
+            time.date(),
+            time.hour(),
+            time.minute()
+        ),
+        Err(_) => format!("{seconds} s after 1970"),
+    }
+}
+
+/// The peer's certificate is valid `until` or `from` a `limit` that this host's clock, at `now`, is beyond.
+fn out_of_date(word: &str, limit: UnixTime, now: UnixTime) -> Failure {
+    let text = format!(
+        "the peer's certificate is valid {word} {}, and this host's clock says {}: check the clocks of both hosts",
+        date(limit),
+        date(now)
+    );
+    Failure::new(FailureCode::CertificateUnknown, text)
 }
 
 /// What an error of the handshake means for people.
@@ -159,6 +229,16 @@ fn failure(error: rustls::Error) -> Failure {
         rustls::Error::AlertReceived(Alert::CertificateRequired) => (
             FailureCode::CertificateMissing,
             "the peer wants a certificate",
+        ),
+        rustls::Error::InvalidCertificate(Certificate::ExpiredContext { time, not_after }) => {
+            return out_of_date("until", *not_after, *time)
+        }
+        rustls::Error::InvalidCertificate(Certificate::NotValidYetContext { time, not_before }) => {
+            return out_of_date("from", *not_before, *time)
+        }
+        rustls::Error::AlertReceived(Alert::CertificateExpired) => (
+            FailureCode::CertificateUnknown,
+            "by the peer's clock this host's certificate has expired or is not valid yet: check the clocks of both hosts",
         ),
         rustls::Error::InvalidCertificate(_) => (
             FailureCode::CertificateUnknown,
@@ -278,8 +358,13 @@ fn hear(tls: &mut rustls::Connection, from: &mut dyn Connection) -> Result<(), F
     }
 }
 
-/// Lets the kernel encrypt and decrypt from here on.
-fn hand_over(tls: rustls::Connection, socket: BorrowedFd<'_>) -> Result<(), Failure> {
+/// Lets the kernel encrypt and decrypt from here on. Returns the keys if they are to be renewed.
+fn hand_over(
+    tls: rustls::Connection,
+    log: &SecretLog,
+    socket: BorrowedFd<'_>,
+) -> Result<Option<TrafficKeys>, Failure> {
+    let keys = log.keys(&tls).map_err(odd)?;
     let secrets = match tls {
         rustls::Connection::Client(tls) => tls.dangerous_extract_secrets(),
         rustls::Connection::Server(tls) => tls.dangerous_extract_secrets(),
@@ -293,55 +378,10 @@ fn hand_over(tls: rustls::Connection, socket: BorrowedFd<'_>) -> Result<(), Fail
         Failure::new(FailureCode::SystemError, text)
     };
     setsockopt(&socket, sockopt::TcpUlp::default(), b"tls").map_err(failed)?;
+    let parameters = |secrets| Cipher::of_handshake(secrets).map_err(odd);
     setsockopt(&socket, sockopt::TcpTlsTx, &parameters(secrets.tx)?).map_err(failed)?;
-    setsockopt(&socket, sockopt::TcpTlsRx, &parameters(secrets.rx)?).map_err(failed)
-}
-
-/// `N` bytes from a place on.
-fn part<const N: usize>(bytes: &[u8], place: usize) -> [u8; N] {
-    let part = bytes.get(place..).and_then(<[u8]>::first_chunk);
-    part.copied().unwrap_or([0; N])
-}
-
-/// What the kernel needs to go on (Documentation/networking/tls.rst).
-fn parameters(
-    (sequence, secrets): (u64, ConnectionTrafficSecrets),
-) -> Result<TlsCryptoInfo, Failure> {
-    let info = |cipher_type| libc::tls_crypto_info {
-        version: VERSION,
-        cipher_type,
-    };
-    let rec_seq = sequence.to_be_bytes();
-    Ok(match secrets {
-        ConnectionTrafficSecrets::Aes128Gcm { key, iv } => {
-            TlsCryptoInfo::Aes128Gcm(libc::tls12_crypto_info_aes_gcm_128 {
-                info: info(libc::TLS_CIPHER_AES_GCM_128),
-                iv: part(iv.as_ref(), 4),
-                key: part(key.as_ref(), 0),
-                salt: part(iv.as_ref(), 0),
-                rec_seq,
-            })
-        }
-        ConnectionTrafficSecrets::Aes256Gcm { key, iv } => {
-            TlsCryptoInfo::Aes256Gcm(libc::tls12_crypto_info_aes_gcm_256 {
-                info: info(libc::TLS_CIPHER_AES_GCM_256),
-                iv: part(iv.as_ref(), 4),
-                key: part(key.as_ref(), 0),
-                salt: part(iv.as_ref(), 0),
-                rec_seq,
-            })
-        }
-        ConnectionTrafficSecrets::Chacha20Poly1305 { key, iv } => {
-            TlsCryptoInfo::Chacha20Poly1305(libc::tls12_crypto_info_chacha20_poly1305 {
-                info: info(libc::TLS_CIPHER_CHACHA20_POLY1305),
-                iv: part(iv.as_ref(), 0),
-                key: part(key.as_ref(), 0),
-                salt: [],
-                rec_seq,
-            })
-        }
-        _ => return Err(odd("the kernel does not know this cipher")),
-    })
+    setsockopt(&socket, sockopt::TcpTlsRx, &parameters(secrets.rx)?).map_err(failed)?;
+    Ok(keys)
 }
 
 #[cfg(test)]
@@ -352,6 +392,7 @@ mod tests {
     use crate::trust;
     use crate::trust::Authority;
     use crate::trust::Invitation;
+    use rustls::time_provider::TimeProvider;
     use std::thread;
 
     /// Lets two shake hands; gives what the caller and the called say.
@@ -406,5 +447,99 @@ mod tests {
         let revoked = Err(FailureCode::CertificateRevoked);
         assert_eq!(meet(&two, &one), [revoked, revoked]);
         assert_eq!(meet(&one, &two), [revoked, revoked]);
+    }
+
+    /// A node that calls itself.
+    fn identity() -> Identity {
+        let directory = tempfile::tempdir().expect("a directory");
+        let trust = Trust::new(directory.path());
+        Authority::begin(&trust, "one").expect("begun");
+        trust.identity().expect("an identity")
+    }
+
+    /// Passes on what `from` has to say.
+    fn pass(from: &mut rustls::Connection, to: &mut rustls::Connection) -> Result<(), Failure> {
+        let mut bytes = Vec::new();
+        while from.wants_write() {
+            from.write_tls(&mut bytes).expect("written");
+        }
+        let mut rest = bytes.as_slice();
+        while !rest.is_empty() {
+            to.read_tls(&mut rest).expect("read");
+            to.process_new_packets().map_err(failure)?;
+        }
+        Ok(())
+    }
+
+    fn shake(caller: &mut rustls::Connection, called: &mut rustls::Connection) {
+        while caller.is_handshaking() || called.is_handshaking() {
+            pass(caller, called).expect("accepted");
+            pass(called, caller).expect("accepted");
+        }
+    }
+
+    /// A clock that is wrong by so many days.
+    #[derive(Debug)]
+    struct Clock(i64);
+
+    impl TimeProvider for Clock {
+        fn current_time(&self) -> Option<UnixTime> {
+            let seconds = UnixTime::now()
+                .as_secs()
+                .checked_add_signed(self.0 * 86_400)?;
+            Some(UnixTime::since_unix_epoch(Duration::from_secs(seconds)))
+        }
+    }
+
+    #[test]
+    fn a_certificate_that_is_out_of_date_names_the_clock() {
+        for (days, limit) in [(-2, "is valid from 2"), (3660, "is valid until 2")] {
+            let mut identity = identity();
+            Arc::make_mut(&mut identity.client).time_provider = Arc::new(Clock(days));
+            let (mut caller, _) = client(&identity).expect("a client");
+            let (mut called, _) = server(&identity, &[keys::ALPN]).expect("a server");
+            pass(&mut caller, &mut called).expect("a hello");
+            let here = pass(&mut called, &mut caller).expect_err("out of date");
+            assert!(here.message.contains(limit), "{here}");
+            assert!(here.message.contains("this host's clock says 2"), "{here}");
+            let there = pass(&mut caller, &mut called).expect_err("an alert");
+            assert!(there.message.contains("the peer's clock"), "{there}");
+            assert_eq!(
+                [here.code, there.code],
+                [FailureCode::CertificateUnknown; 2]
+            );
+        }
+    }
+
+    #[test]
+    fn renewed_keys_are_those_of_tls() {
+        let identity = identity();
+        let (mut caller, log) = client(&identity).expect("a client");
+        let (mut called, _) = server(&identity, &[keys::ALPN]).expect("a server");
+        shake(&mut caller, &mut called);
+        let keys = log.keys(&caller).expect("secrets").expect("agreed");
+        let mut own = None;
+        for _ in 0..3 {
+            own = Some(keys.next_for_sending().expect("a key"));
+            caller.refresh_traffic_keys().expect("an update");
+            pass(&mut caller, &mut called).expect("accepted");
+        }
+        let theirs = called.dangerous_extract_secrets().expect("secrets").rx;
+        let theirs = Cipher::of_handshake(theirs).expect("a known cipher");
+        assert_eq!(format!("{own:?}"), format!("{:?}", Some(theirs)));
+    }
+
+    #[test]
+    fn keys_are_not_renewed_with_a_peer_that_does_not_offer_it() {
+        let identity = identity();
+        let (mut caller, log) = client(&identity).expect("a client");
+        let old = ServerConnection::new(identity.server.clone()).expect("a server");
+        shake(&mut caller, &mut old.into());
+        assert!(log.keys(&caller).expect("no error").is_none());
+        let (mut called, log) = server(&identity, &[keys::ALPN]).expect("a server");
+        let name = ServerName::try_from(ANY_NODE).expect("a name");
+        let old = ClientConnection::new(identity.client, name).expect("a client");
+        shake(&mut old.into(), &mut called);
+        assert!(log.keys(&called).expect("no error").is_none());
     }
 }

@@ -361,10 +361,8 @@ impl Destination for HostDestination {
                 let given = ahead.give(image.host_pid(), &lack.before, &mut receive);
                 given.map_err(&failed)??;
             }
-            self.streams.begin(move |stream| {
-                let socket = stream.connection.socket();
-                Ok(stream.kernel.receive_pages(session, pid, socket, most)?)
-            });
+            self.streams
+                .begin(move |stream| stream.receive((session, pid), most));
             // Others get their pages while the next ones are built.
             if !lack.is_empty() || self.berth.fleet.is_maker(place) {
                 totals.add(self.streams.wait()?);

@@ -11,10 +11,12 @@ use crate::kernel::KernelError;
 use crate::kernel::PageTotals;
 use crate::proto::Failure;
 use crate::proto::FailureCode;
+use crate::proto::FrameError;
 use crate::transport::Connection;
 use crate::transport::Packer;
 use pmig_wire::pages::PageHeader;
 use pmig_wire::pages::PageRange;
+use std::io::Read;
 use std::io::Write;
 use std::os::fd::AsFd;
 use std::sync::mpsc::channel;
@@ -64,6 +66,40 @@ impl Stream {
         };
         let own = share(pid, pages, self.place);
         self.kernel.send_pages(session, pid, socket, &own, last)
+    }
+
+    /// The same for pages that the peer's module receives. That cannot take a TLS key update, so on a connection that renews its keys each
+    /// batch is a stream of its own, followed by a byte from agent to agent that says whether it was the last. Updates come before that byte.
+    pub(super) fn send_frozen(
+        &mut self,
+        whose: (u32, u32),
+        pages: &[PageRange],
+        last: bool,
+    ) -> Outcome {
+        let renews = self.connection.renews_keys();
+        let totals = self.send(whose, pages, last || renews)?;
+        if renews {
+            let written = self.connection.write_all(&[last.into()]);
+            written.map_err(FrameError::from)?;
+        }
+        Ok(totals)
+    }
+
+    /// Receives all that [`Self::send_frozen`] sends of a process, unless the session gets more than `most` pages by that.
+    pub(super) fn receive(&mut self, (session, pid): (u32, u32), most: u64) -> Outcome {
+        let mut totals = PageTotals::default();
+        loop {
+            let socket = self.connection.socket();
+            totals.add(self.kernel.receive_pages(session, pid, socket, most)?);
+            let mut last = [1];
+            if self.connection.renews_keys() {
+                let read = self.connection.read_exact(&mut last);
+                read.map_err(FrameError::from)?;
+            }
+            if last != [0] {
+                return Ok(totals);
+            }
+        }
     }
 }
 
