@@ -12,6 +12,7 @@ use crate::cli::ExitStatus;
 use crate::cli::ExplainArgs;
 use crate::host::process::Own;
 use crate::host::process::ProcessFacts;
+use crate::host::service;
 use crate::host::tree;
 use crate::host::view;
 use crate::host::Found;
@@ -115,6 +116,7 @@ fn look(
                 obstacles.push(obstacle);
             }
         }
+        obstacles.extend(service::hooks_missing(&obstacles));
     }
     obstacles.sort_by_key(|obstacle| !obstacle.refuses());
     Ok(obstacles)

@@ -1,6 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Services of systemd on this host, by systemd's own tools. On a host without systemd there are none.
 
+mod hooks;
+mod manager;
+mod obstacles;
+
 use super::process;
 pub use super::tool::run as tool;
 use super::tree;
@@ -17,6 +21,13 @@ use std::thread;
 use std::time::Duration;
 use std::time::Instant;
 
+pub(crate) use hooks::has_hooks;
+pub(crate) use hooks::hides_hooks;
+pub(crate) use hooks::NO_HOOKS;
+use manager::Manager;
+pub use obstacles::hooks_missing;
+pub(crate) use obstacles::obstacles;
+
 /// It is there if systemd manages the host (`sd_booted(3)`). What is in it lasts until the next boot.
 const MANAGED: &str = "/run/systemd/system";
 /// Settings of a unit come from several files; the last one wins.
@@ -26,6 +37,7 @@ const ENDING: Duration = Duration::from_secs(10);
 /// The processes of the service go on elsewhere: their end here is no failure, and nothing follows from it.
 const LEAVING: &str = "[Service]
 Restart=no
+RestartForceExitStatus=
 RemainAfterExit=no
 SuccessExitStatus=SIGKILL
 ExecStop=
@@ -53,17 +65,16 @@ pub fn is_managed() -> bool {
 
 /// Asks for properties of a service; without a name for those of systemd itself.
 pub fn properties(name: Option<&str>, wanted: &str) -> io::Result<Properties> {
-    let wanted = format!("--property={wanted}");
-    let mut words = vec!["systemctl", "show", &wanted];
-    words.extend(name.into_iter().flat_map(|name| ["--", name]));
-    let text = tool(&words)?;
-    let pairs = text.lines().filter_map(|line| line.split_once('='));
-    Ok(pairs
-        .map(|(name, value)| (name.to_owned(), value.to_owned()))
-        .collect())
+    Manager::System.properties(name, wanted)
 }
 
-fn word<'a>(found: &'a Properties, name: &str) -> &'a str {
+/// Asks for properties of several units at once; one answer for each, in their order.
+pub fn properties_of_each(names: &[&str], wanted: &str) -> io::Result<Vec<Properties>> {
+    Manager::System.properties_of_each(names, wanted)
+}
+
+/// The value of a property; empty if it is missing.
+pub(crate) fn word<'a>(found: &'a Properties, name: &str) -> &'a str {
     found.get(name).map_or("", String::as_str)
 }
 
@@ -75,7 +86,7 @@ pub fn main_process(name: &str) -> io::Result<u32> {
 
 /// The service that a cgroup belongs to. Those of a user are the business of the user's own service manager, whose service
 /// comes first.
-fn name_of(cgroup: &str) -> Option<&str> {
+pub(crate) fn name_of(cgroup: &str) -> Option<&str> {
     cgroup.split('/').find(|part| part.ends_with(".service"))
 }
 
@@ -172,6 +183,11 @@ impl Settings {
         }
     }
 
+    /// Their text; none if the service has its own.
+    pub(crate) fn text(&self) -> Option<String> {
+        fs::read_to_string(&self.file).ok()
+    }
+
     /// The services that have some.
     pub fn all() -> Vec<String> {
         let entries = fs::read_dir(view::on_host(Path::new(MANAGED)));
@@ -222,24 +238,37 @@ impl Settings {
 pub struct Departure {
     name: String,
     main: u32,
+    /// The service keeps its own settings until [`Self::commit`], because its job may end before that.
+    has_hooks: bool,
 }
 
 impl Departure {
     /// Tells systemd that the end of the service `name` is no failure, and nothing follows from it; and that its main process may be
     /// silent.
     pub fn begin(name: &str, main: u32) -> io::Result<Option<Self>> {
-        // A host that goes down starts nothing again.
-        let state = properties(None, "SystemState")?;
-        if word(&state, "SystemState") == "stopping" {
+        let has_hooks = has_hooks(name)?;
+        // A host that goes down starts nothing again, but still runs hooks.
+        if !has_hooks && Manager::System.is_stopping()? {
             return Ok(None);
         }
         let departure = Self {
             name: name.to_owned(),
             main,
+            has_hooks,
         };
-        let _settings = Settings::of(name).set(LEAVING)?;
+        if !has_hooks {
+            let _settings = Settings::of(name).set(LEAVING)?;
+        }
         watch(main, false);
         Ok(Some(departure))
+    }
+
+    /// Turns the hooks of the service off. Its processes must be frozen, so that its job cannot end meanwhile.
+    pub fn commit(&self) -> io::Result<()> {
+        match self.has_hooks {
+            true => hide_hooks(&self.name),
+            false => Ok(()),
+        }
     }
 
     /// Leaves it to somebody else to finish or to call it off.
@@ -254,6 +283,12 @@ impl Drop for Departure {
             stay(&self.name, self.main);
         }
     }
+}
+
+/// Tells systemd that nothing follows from the end of a service with hooks.
+pub(crate) fn hide_hooks(name: &str) -> io::Result<()> {
+    let _settings = Settings::of(name).set(&[LEAVING, NO_HOOKS].concat())?;
+    hooks::ensure_hidden(name)
 }
 
 /// A service has not gone away after all.

@@ -5,6 +5,7 @@
 //! When they run, systemd is told which of them is the main process.
 
 use crate::host::process::CGROUPS;
+use crate::host::service::has_hooks;
 use crate::host::service::is_managed;
 use crate::host::service::main_process;
 use crate::host::service::notify;
@@ -13,6 +14,7 @@ use crate::host::service::tool;
 use crate::host::service::watch;
 use crate::host::service::Properties;
 use crate::host::service::Settings;
+use crate::host::service::NO_HOOKS;
 use crate::host::tree::is_ending;
 use crate::host::view;
 use crate::procfs;
@@ -47,6 +49,7 @@ ExecStartPost=
 ExecStop=
 ExecStopPost=
 Restart=no
+RestartForceExitStatus=
 KillMode=control-group
 KillSignal=SIGKILL
 SuccessExitStatus=SIGKILL
@@ -152,7 +155,9 @@ impl Standby {
             return Err(io::Error::other(format!("{name} runs there already")));
         }
         let start = || {
-            let _settings = Settings::of(name).set(SETTINGS)?;
+            // The end of the placeholder is not the end of the job.
+            let hooks = if has_hooks(name)? { NO_HOOKS } else { "" };
+            let _settings = Settings::of(name).set(&[SETTINGS, hooks].concat())?;
             tool(&["systemctl", "start", "--", name])?;
             match is_placeholder(&main_process(name)?) {
                 true => cgroup(name),
@@ -171,6 +176,11 @@ impl Standby {
                 Err(error)
             }
         }
+    }
+
+    /// Ends the wait of a service that was released: `main` becomes its main process, and it gets its own settings.
+    pub(crate) fn hand_over(name: &str, main: u32) {
+        take_over(name, main);
     }
 
     /// Directory of the cgroup that its processes belong in.
@@ -213,6 +223,10 @@ fn end(name: &str) {
 /// process.
 pub(super) fn take_over(name: &str, main: u32) {
     let _decision = decide();
+    // One with hooks was taken over before the thaw.
+    if Settings::of(name).text().is_none() {
+        return;
+    }
     let is_alive = || !is_ending(main);
     let is_known = || main_process(name).is_ok_and(|found| found == main);
     let end = Instant::now() + PATIENCE;

@@ -68,6 +68,12 @@ impl HostMachine {
             all.push(of_process(&members, pid, &obstacle::source::VDSO_APART));
         }
         let tree = Tree::from_records(records);
+        // It takes too long to ask systemd while processes are frozen.
+        if let Some(tree) = tree.as_ref().ok().filter(|_| !frozen) {
+            let names: Vec<&str> = tree.services.iter().map(|one| one.name.as_str()).collect();
+            let found = host::service::obstacles(&names, &members.host_pids);
+            all.extend(found.map_err(failure(FailureCode::SystemError))?);
+        }
         if let Some((tree, one)) = tree
             .as_ref()
             .ok()

@@ -90,6 +90,33 @@ pub(super) struct HostParked {
     pub(super) _streams: Streams,
 }
 
+impl HostParked {
+    /// Gives a service whose hooks are off its own settings, while its processes are still frozen: the job may end as soon as it runs.
+    /// Returns that service, and its main process.
+    fn restore_hooks(&mut self) -> Option<(String, u32)> {
+        let arriving = self.copies.service.clone();
+        if let Some((name, main)) = arriving.filter(|(name, _)| service::hides_hooks(name)) {
+            restore::Standby::hand_over(&name, main);
+            return Some((name, main));
+        }
+        let (name, main) = self
+            .departs
+            .take_if(|(name, _)| service::hides_hooks(name))?;
+        service::stay(&name, main);
+        Some((name, main))
+    }
+
+    /// Undoes that when they cannot be thawed: this copy is going to be killed, like one that has left.
+    fn hide_hooks(&mut self, (name, main): (String, u32)) {
+        if let Err(error) = service::hide_hooks(&name) {
+            tracing::error!(%error, service = name, "its hooks will run although its job has not ended");
+        }
+        self.copies.service = None;
+        self.copies.departs = Some((name.clone(), main));
+        self.departs = Some((name, main));
+    }
+}
+
 impl Parked for HostParked {
     fn pid(&self) -> u32 {
         self.pid
@@ -109,9 +136,15 @@ impl Parked for HostParked {
                 tracing::warn!(%error, "it is not noted what the processes have left on other hosts");
             }
         }
+        let hooked = self.restore_hooks();
         // Before packets pass: what peers answer to the first ones shall come here.
         self.copies.announce(self.kernel.as_mut());
-        self.kernel.thaw(self.session)?;
+        if let Err(error) = self.kernel.thaw(self.session) {
+            if let Some(service) = hooked {
+                self.hide_hooks(service);
+            }
+            return Err(error.into());
+        }
         let thawed_at = realtime_ns();
         self.copies.settle();
         if let Some((name, main)) = self.departs.take() {

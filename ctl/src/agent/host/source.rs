@@ -281,7 +281,7 @@ impl Source for HostSource {
             let (whose, count) = ((session, *pid), all.len());
             for (number, batch) in (1..).zip(all) {
                 let send =
-                    move |stream: &mut Stream| Ok(stream.send(whose, &batch, number == count)?);
+                    move |stream: &mut Stream| stream.send_frozen(whose, &batch, number == count);
                 self.streams.begin(send);
             }
         }
@@ -297,6 +297,10 @@ impl Source for HostSource {
     }
 
     fn commit(mut self: Box<Self>) -> Result<Box<dyn Parked>, Failure> {
+        if let Some(departure) = &self.departure {
+            let hidden = departure.commit();
+            hidden.map_err(failure(FailureCode::SystemError))?;
+        }
         let mut addresses = self.addresses.unwrap_or_default();
         addresses.retain(|one| !self.has_network || one.flags.get() & OUTSIDE != 0);
         let departs = self.departure.take().map(Departure::release);

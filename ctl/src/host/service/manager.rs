@@ -1,0 +1,66 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Queries to a service manager: that of the system, or that of a user.
+
+use super::tool;
+use super::word;
+use super::Properties;
+use std::io;
+
+/// An instance of systemd.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Manager {
+    System,
+    /// `systemd --user` of this UID.
+    User(u32),
+}
+
+impl Manager {
+    /// Properties of a unit; without a name those of the manager itself.
+    pub(super) fn properties(self, name: Option<&str>, wanted: &str) -> io::Result<Properties> {
+        Ok(parse(&self.show(name.as_slice(), wanted)?))
+    }
+
+    /// Properties of several units, in their order.
+    pub(super) fn properties_of_each(
+        self,
+        names: &[&str],
+        wanted: &str,
+    ) -> io::Result<Vec<Properties>> {
+        if names.is_empty() {
+            return Ok(Vec::new());
+        }
+        // Every unit has an ID, so none of the paragraphs is empty.
+        let text = self.show(names, &format!("Id,{wanted}"))?;
+        Ok(text.split("\n\n").map(parse).collect())
+    }
+
+    /// Whether it is shutting down, and so starts nothing any more.
+    pub(super) fn is_stopping(self) -> io::Result<bool> {
+        let state = self.properties(None, "SystemState")?;
+        Ok(word(&state, "SystemState") == "stopping")
+    }
+
+    fn show(self, names: &[&str], wanted: &str) -> io::Result<String> {
+        let systemctl = match self {
+            Self::System => "systemctl".to_owned(),
+            // The socket is in a directory of the user, so it is opened without root's rights.
+            Self::User(uid) => format!(
+                "setpriv --reuid={uid} --regid=65534 --clear-groups \
+                 env -i XDG_RUNTIME_DIR=/run/user/{uid} systemctl --user"
+            ),
+        };
+        let wanted = format!("--property={wanted}");
+        let mut words: Vec<&str> = systemctl.split(' ').collect();
+        words.extend(["show", &wanted, "--"]);
+        words.extend(names);
+        tool(&words)
+    }
+}
+
+/// Reads the `NAME=VALUE` lines of `systemctl show`.
+pub(super) fn parse(text: &str) -> Properties {
+    let pairs = text.lines().filter_map(|line| line.split_once('='));
+    pairs
+        .map(|(name, value)| (name.to_owned(), value.to_owned()))
+        .collect()
+}

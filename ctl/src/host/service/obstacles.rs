@@ -1,0 +1,136 @@
+// SPDX-License-Identifier: GPL-2.0
+//! What systemd would do on this host when the processes of a service have left, and pmig cannot keep it from.
+
+use super::hooks;
+use super::hooks::HOOKS;
+use super::is_managed;
+use super::word;
+use super::Manager;
+use super::Properties;
+use crate::host::process::cgroup_of;
+use crate::host::Found;
+use crate::proto::ObstacleReport;
+use pmig_core::obstacle::destination;
+use pmig_core::obstacle::source;
+use std::collections::BTreeSet;
+use std::io;
+
+/// The properties that name units which start a service when it does not run.
+const STARTERS: &str = "TriggeredBy,UpheldBy";
+
+/// The obstacles of these services of the system, and of the services of users whose main processes are among `pids`.
+pub(crate) fn obstacles(services: &[&str], pids: &[u32]) -> io::Result<Vec<Found>> {
+    let mut all = Vec::new();
+    if !is_managed() {
+        return Ok(all);
+    }
+    for name in services {
+        let unit = Manager::System.properties(Some(name), &format!("{STARTERS},{HOOKS}"))?;
+        all.extend(triggers(Manager::System, &unit)?);
+        if !hooks::among(&unit).is_empty() {
+            all.push(Found::new(&source::SERVICE_HOOKS, name));
+        }
+    }
+    let of_user = |pid: &u32| user_service(&cgroup_of(*pid));
+    for (manager, name) in pids.iter().filter_map(of_user).collect::<BTreeSet<_>>() {
+        let wanted = format!("MainPID,Restart,{STARTERS},{HOOKS}");
+        let unit = manager.properties(Some(&name), &wanted)?;
+        if word(&unit, "MainPID")
+            .parse()
+            .is_ok_and(|main| pids.contains(&main))
+        {
+            all.extend(triggers(manager, &unit)?);
+            all.extend(
+                reacts_to_kill(&unit).map(|setting| {
+                    Found::new(&source::USER_SERVICE, format!("{name} ({setting}=)"))
+                }),
+            );
+        }
+    }
+    Ok(all)
+}
+
+/// The refusal that follows from the notes of both hosts if a service with hooks would arrive without its unit.
+pub fn hooks_missing(all: &[ObstacleReport]) -> Option<ObstacleReport> {
+    let find = |code: &str| all.iter().find(|one| one.code == code);
+    let service = find(destination::SERVICE_MISSING.code).and(find(source::SERVICE_HOOKS.code))?;
+    Some(Found::new(&destination::HOOKS_MISSING, &service.object).report())
+}
+
+/// The service of a user's own manager that a cgroup belongs to.
+fn user_service(cgroup: &str) -> Option<(Manager, String)> {
+    let mut units = cgroup.split('/').filter(|part| part.ends_with(".service"));
+    let uid = units
+        .next()?
+        .strip_prefix("user@")?
+        .strip_suffix(".service")?;
+    Some((Manager::User(uid.parse().ok()?), units.next()?.to_owned()))
+}
+
+/// A setting by which systemd acts on the end of a service that is killed.
+fn reacts_to_kill(unit: &Properties) -> Option<&'static str> {
+    match word(unit, "Restart") {
+        "always" | "on-failure" | "on-abnormal" | "on-abort" => Some("Restart"),
+        _ => hooks::among(unit).first().copied(),
+    }
+}
+
+/// The units that would start a second copy of a service.
+fn triggers(manager: Manager, unit: &Properties) -> io::Result<Vec<Found>> {
+    let lists = STARTERS.split(',').map(|name| word(unit, name));
+    let names: Vec<&str> = lists.flat_map(str::split_whitespace).collect();
+    let mut armed = manager.properties_of_each(&names, "ActiveState,Accept")?;
+    armed.retain(is_armed);
+    if armed.is_empty() || manager.is_stopping()? {
+        return Ok(Vec::new());
+    }
+    let found = |one: &Properties| Found::new(&source::SERVICE_TRIGGERED, word(one, "Id"));
+    Ok(armed.iter().map(found).collect())
+}
+
+/// A socket with `Accept=yes` starts a new instance for each connection, never the same one again.
+fn is_armed(trigger: &Properties) -> bool {
+    let is_idle = matches!(word(trigger, "ActiveState"), "inactive" | "failed");
+    !is_idle && word(trigger, "Accept") != "yes"
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::manager::parse;
+    use super::*;
+
+    #[test]
+    fn only_active_triggers_start_a_service_again() {
+        for (trigger, expected) in [
+            ("ActiveState=active", true),
+            ("ActiveState=activating", true),
+            ("ActiveState=active\nAccept=no", true),
+            ("ActiveState=active\nAccept=yes", false),
+            ("ActiveState=inactive", false),
+            ("ActiveState=failed", false),
+        ] {
+            assert_eq!(is_armed(&parse(trigger)), expected, "{trigger}");
+        }
+    }
+
+    #[test]
+    fn services_of_users_are_known_by_their_cgroups() {
+        let manager = "/user.slice/user-7.slice/user@7.service";
+        let found = user_service(&format!("{manager}/app.slice/job.service/worker"));
+        assert_eq!(found, Some((Manager::User(7), "job.service".to_owned())));
+        assert_eq!(user_service(&format!("{manager}/app.slice/a.scope")), None);
+        assert_eq!(user_service("/system.slice/a.service/b.service"), None);
+    }
+
+    #[test]
+    fn a_kill_is_followed_by_restarts_and_hooks() {
+        for (unit, expected) in [
+            ("Restart=no\nFailureAction=none", None),
+            ("Restart=on-success", None),
+            ("Restart=on-failure", Some("Restart")),
+            ("Restart=no\nOnFailure=mail.service", Some("OnFailure")),
+        ] {
+            assert_eq!(reacts_to_kill(&parse(unit)), expected, "{unit}");
+        }
+    }
+}
