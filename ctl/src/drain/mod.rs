@@ -6,6 +6,7 @@
 #![forbid(unsafe_code)]
 
 mod cordon;
+mod infrastructure;
 mod report;
 mod run;
 mod selection;

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Moving the selected processes, one after another to each destination.
 
+use super::infrastructure;
 use super::report::DrainReport;
 use super::report::Item;
 use super::report::Outcome;
@@ -11,6 +12,8 @@ use super::selection::Criteria;
 use super::selection::LeftAlone;
 use crate::host::process::Own;
 use crate::host::process::ProcessFacts;
+use crate::host::service;
+use crate::host::service::Properties;
 use crate::host::Found;
 use crate::proto::Failure;
 use crate::proto::FailureCode;
@@ -18,6 +21,7 @@ use crate::proto::MigrationReport;
 use crate::proto::ObstacleReport;
 use crate::proto::Owner;
 use crate::proto::Side;
+use std::io;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering;
 use std::sync::Mutex;
@@ -35,6 +39,11 @@ pub trait Host: Sync {
     fn explain(&self, process: &ProcessFacts) -> Result<Vec<Found>, Failure>;
     /// Moves the process to the destination at the place `to`, or only asks that whether it could come.
     fn migrate(&self, pid: u32, to: usize, is_dry: bool) -> Result<MigrationReport, Failure>;
+
+    /// The `wanted` properties of each of these units of systemd, in their order.
+    fn units(&self, names: &[&str], wanted: &str) -> io::Result<Vec<Properties>> {
+        service::properties_of_each(names, wanted)
+    }
 
     /// Lets time pass while all destinations are busy.
     fn pause(&self) {
@@ -158,7 +167,12 @@ impl Drain {
         host: &dyn Host,
     ) -> Result<Self, Failure> {
         let mut items = Vec::new();
-        let choices = select(processes, criteria, own);
+        let mut choices = select(processes, criteria, own);
+        let spared = infrastructure::spare(&mut choices, criteria, |names, wanted| {
+            host.units(names, wanted)
+        });
+        let spared =
+            spared.map_err(|error| Failure::new(FailureCode::SystemError, error.to_string()))?;
         let trees = trees(&choices);
         for choice in choices {
             items.push(match choice {
@@ -176,7 +190,10 @@ impl Drain {
                 Choice::Left(process, reason) => {
                     let reason = match reason {
                         LeftAlone::Protected(found) => found.message,
-                        LeftAlone::SystemDaemon => "a system daemon".to_owned(),
+                        LeftAlone::SystemDaemon => match spared.get(&process.pid) {
+                            Some(why) => format!("belongs to this host: {why}"),
+                            None => "a system daemon".to_owned(),
+                        },
                         LeftAlone::Excepted => "excepted".to_owned(),
                         LeftAlone::OwnSession => {
                             "part of the session that drain was started from".to_owned()

@@ -142,7 +142,7 @@ impl Criteria {
         self.users.is_empty() && self.pids.is_empty() && self.cgroups.is_empty()
     }
 
-    fn names_service(&self, cgroup: &str) -> bool {
+    pub(super) fn names_service(&self, cgroup: &str) -> bool {
         let is_it = |name: &String| {
             let stem = name.strip_suffix(".service").unwrap_or(name);
             cgroup
