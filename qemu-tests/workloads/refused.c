@@ -226,27 +226,19 @@ static socklen_t unix_name(struct sockaddr_un *address)
 	return offsetof(struct sockaddr_un, sun_path) + 1 + strlen(address->sun_path + 1);
 }
 
+/* The client stays behind. */
 static void unix_pending(void)
 {
 	struct sockaddr_un address;
 	socklen_t length = unix_name(&address);
-	int fd = CHECK_CALL("socket", socket(AF_UNIX, SOCK_STREAM, 0));
+	int fd = CHECK_CALL("socket", socket(AF_UNIX, SOCK_STREAM, 0)), client;
 
 	CHECK_CALL("bind", bind(fd, (void *)&address, length));
 	CHECK_CALL("listen", listen(fd, 5));
-	fd = CHECK_CALL("socket", socket(AF_UNIX, SOCK_STREAM, 0));
-	CHECK_CALL("connect", connect(fd, (void *)&address, length));
-}
-
-static void unix_path(void)
-{
-	struct sockaddr_un address = { .sun_family = AF_UNIX };
-	int fd = CHECK_CALL("socket", socket(AF_UNIX, SOCK_DGRAM, 0));
-
-	CHECK_CALL("chdir", chdir("/tmp"));
-	snprintf(address.sun_path, sizeof(address.sun_path), "pmig-refused-%d", getpid());
-	unlink(address.sun_path);
-	CHECK_CALL("bind", bind(fd, (void *)&address, sizeof(address)));
+	client = CHECK_CALL("socket", socket(AF_UNIX, SOCK_STREAM, 0));
+	CHECK_CALL("connect", connect(client, (void *)&address, length));
+	stranger(fd);
+	close(client);
 }
 
 static void unix_urgent(void)
@@ -323,7 +315,7 @@ static void netlink_unread(void)
 /* The set watches a file that is only on its way through a socket. */
 static void epoll_target(void)
 {
-	int set = CHECK_CALL("epoll_create1", epoll_create1(0)), pair[2], fd = CHECK_CALL("eventfd", eventfd(0, 0));
+	int set = CHECK_CALL("epoll_create1", epoll_create1(0)), pair[2], fd = CHECK_CALL("inotify_init", inotify_init());
 	struct epoll_event event = { .events = EPOLLIN };
 	union {
 		struct cmsghdr header;
@@ -1243,7 +1235,6 @@ static const struct {
 	{ "tcp-socket-locked", "socket-state", tcp_locked },
 	{ "unix-socket-pair", "unix-peer-outside", unix_pair },
 	{ "unix-socket-pending", "unix-pending", unix_pending },
-	{ "unix-socket-path", "unix-path", unix_path },
 	{ "unix-socket-urgent", "unix-state", unix_urgent },
 	{ "unix-socket-sender-gone", "unix-sender-gone", unix_sender_gone },
 	{ "file-in-flight", "unix-in-flight", epoll_target },

@@ -2,6 +2,8 @@
 //! What some processes see otherwise than the first one, as services do that a systemd in a container has started: their mounts are
 //! described by those of the first process, and so are the paths of their files.
 
+mod socket_files;
+
 use super::files;
 use super::mounts;
 use super::namespace;
@@ -28,6 +30,7 @@ use std::os::fd::AsFd;
 /// Describes what they see. What cannot be described is refused.
 pub(super) fn describe(tree: &mut Tree) {
     tree.spaces.clear();
+    socket_files::describe(tree);
     let Some(first) = tree.first() else { return };
     let (own, first) = (space_numbers(first), first.host_tid());
     let mut others: BTreeMap<(u32, u32), u32> = BTreeMap::new();
@@ -169,7 +172,7 @@ fn refuse_sockets(tree: &mut Tree, place: usize, (theirs, own): (&[MountInfo], &
     let sockets = tree.unix_sockets.iter();
     let sockets = sockets.filter(|end| end.file.is_some() && files.contains(&end.id()));
     let is_elsewhere = |name: &&[u8]| elsewhere(name, theirs, own).as_deref() != Some(*name);
-    let names = sockets.map(|end| end.name.as_slice());
+    let names = sockets.map(|end| tree.unix_path(end));
     let names: Vec<Vec<u8>> = names.filter(is_elsewhere).map(<[u8]>::to_vec).collect();
     let Some(space) = tree.spaces.get_mut(place) else {
         return;

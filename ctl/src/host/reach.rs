@@ -37,7 +37,10 @@ pub(super) fn beyond(user: &User, tree: &Tree) -> io::Result<BTreeSet<String>> {
             .unix_sockets
             .iter()
             .filter(|end| end.file.is_some())
-            .map(|end| &end.name);
+            .map(|end| {
+                let place = tree.socket_states.places.get(&end.id());
+                place.map_or(&end.name, |place| &place.path)
+            });
         let left = tree.remnants.iter().map(|one| &one.path);
         let left = left.filter(|path| !matches!(path_of(path).try_exists(), Ok(false)));
         let placed = offered

@@ -260,9 +260,9 @@ impl Tree {
     pub fn made_paths(&self) -> BTreeSet<&[u8]> {
         let is_in_directory = |of: &&OpenFile| of.is_made() && !of.is_memory_file();
         let files = self.files.iter().filter(is_in_directory);
-        let sockets = self.unix_sockets.iter().filter(|end| end.file.is_some());
+        let sockets = self.unix_sockets.iter().filter(|end| self.needs_place(end));
         let paths = files.map(|of| of.path.as_slice());
-        let paths = paths.chain(sockets.map(|end| end.name.as_slice()));
+        let paths = paths.chain(sockets.map(|end| self.unix_path(end)));
         paths.filter(|path| is_plain(path)).collect()
     }
 

@@ -93,6 +93,12 @@ impl Tree {
         end.file.is_some() && end.has(property::OWN_NAME) && is_linked
     }
 
+    /// Whether the destination makes a file at [`Self::unix_path`], if only for a moment.
+    pub fn needs_place(&self, end: &UnixEnd) -> bool {
+        let is_displaced = self.socket_states.places.contains_key(&end.id());
+        end.file.is_some() && (!is_displaced || self.is_reachable(end))
+    }
+
     /// Whether it was a TCP connection that is over, so that it needs neither its address nor its peer.
     pub fn is_disconnected(&self, end: &InetEnd) -> bool {
         let own = self.socket_states.shutdowns.get(&end.id());

@@ -4,23 +4,37 @@
 //! To bind a socket is to make its file. Where there is one already, which on a file system that both hosts have is the
 //! source's own, it is set aside for that moment, and the new one waits beside it under another name until the processes
 //! are this host's. The socket keeps the name that it was bound with.
+//!
+//! A socket whose file is not at its name is bound in an empty directory that is the keeper's root for that moment, so any
+//! name is free and has no effect outside. Its file then waits beside its place in the same way.
 
 use super::check::Report;
+use super::directories;
 use super::ledger::Entry;
 use super::ledger::Ledger;
 use super::ledger::Stamp;
 use super::links;
+use super::list::args;
+use super::list::Call;
+use super::list::List;
 use super::opener::act;
+use super::opener::Opener;
+use super::unix::address;
 use super::VesselError;
 use crate::image::path_of;
 use crate::image::split;
 use crate::image::Tree;
 use crate::image::UnixEnd;
 use crate::procfs;
+use nix::errno::Errno;
+use nix::sys::socket::connect;
+use nix::sys::socket::UnixAddr;
 use pmig_core::obstacle::destination;
-use pmig_wire::unix::property;
+use pmig_wire::unix::MAX_NAME;
 use std::collections::HashMap;
 use std::fs;
+use std::fs::DirBuilder;
+use std::fs::File;
 use std::fs::Metadata;
 use std::fs::OpenOptions;
 use std::fs::Permissions;
@@ -28,10 +42,12 @@ use std::io;
 use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::chown;
+use std::os::unix::fs::DirBuilderExt;
 use std::os::unix::fs::FileTypeExt;
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::fs::OpenOptionsExt;
 use std::os::unix::fs::PermissionsExt;
+use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::path::PathBuf;
 
@@ -41,8 +57,18 @@ pub(super) struct SocketPaths {
     made: Vec<Made>,
     /// What was set aside: where it is, and where it belongs.
     aside: Vec<(PathBuf, PathBuf)>,
-    /// Where sockets are found for the time being, by type and name.
-    detours: HashMap<(u32, Vec<u8>), Vec<u8>>,
+    /// Where sockets are found for the time being, by identity.
+    detours: HashMap<u32, Vec<u8>>,
+    /// Sockets that are being bound away from their places, by identity.
+    staged: HashMap<u32, Staged>,
+}
+
+#[derive(Debug)]
+struct Staged {
+    /// The empty directory in which the socket is bound.
+    root: PathBuf,
+    /// Where its file is afterwards, beside that directory.
+    file: PathBuf,
 }
 
 #[derive(Debug)]
@@ -74,6 +100,42 @@ fn remove(path: &Path) -> io::Result<()> {
     at(path, |path| fs::remove_file(path))
 }
 
+fn remove_all(path: &Path) -> io::Result<()> {
+    at(path, |path| fs::remove_dir_all(path))
+}
+
+/// Opens the file itself with `O_PATH`.
+fn hold(path: &Path) -> io::Result<File> {
+    let mut how = OpenOptions::new();
+    how.read(true).custom_flags(libc::O_PATH | libc::O_NOFOLLOW);
+    at(path, |path| how.open(path))
+}
+
+fn bytes_of(path: &Path) -> &[u8] {
+    path.as_os_str().as_bytes()
+}
+
+/// Adds the opening of a directory to change to.
+fn open_directory(list: &mut List, opener: Opener, path: &[u8]) -> Call {
+    let how = libc::O_PATH | libc::O_DIRECTORY | libc::O_CLOEXEC;
+    let (number, arguments) = opener.open(list, path, how);
+    let what = format!("open {}", path_of(path).display());
+    list.call(what, number, &arguments)
+}
+
+/// Adds changing to an open directory, and closing it.
+pub(super) fn enter(list: &mut List, directory: Call) {
+    list.call("change directory", libc::SYS_fchdir, args![directory]);
+    list.call("close a directory", libc::SYS_close, args![directory]);
+}
+
+/// Adds making an open directory the root and working directory, and closing it.
+fn enter_root(list: &mut List, directory: Call) {
+    enter(list, directory);
+    let here = list.path(b".");
+    list.call("change the root", libc::SYS_chroot, args![here]);
+}
+
 fn inode_of(of: &Metadata) -> (u64, u64) {
     (of.dev(), of.ino())
 }
@@ -103,6 +165,9 @@ impl SocketPaths {
         if end.file.is_none() {
             return Ok(());
         }
+        if tree.socket_states.places.contains_key(&end.id()) {
+            return self.stage(tree, end);
+        }
         let path = path_of(&end.name);
         match fs::symlink_metadata(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
@@ -117,16 +182,65 @@ impl SocketPaths {
         }
     }
 
+    /// Makes the empty directory for a socket whose file is not at its name. It must be in the file system of that place.
+    fn stage(&mut self, tree: &Tree, end: &UnixEnd) -> Result<(), VesselError> {
+        let mut path = path_of(tree.unix_path(end));
+        if !tree.is_reachable(end) {
+            // Its file is removed again, and its directory may be gone.
+            let has_parent = |path: &&Path| path.parent().is_some_and(Path::is_dir);
+            path = path.ancestors().find(has_parent).unwrap_or(path);
+        }
+        let (root, file) = (beside(path)?, beside(path)?);
+        let make = || at(&root, |path| DirBuilder::new().mode(0o700).create(path));
+        act(tree, make).map_err(failed("make", &root))?;
+        self.staged.insert(end.id(), Staged { root, file });
+        Ok(())
+    }
+
+    /// Adds the binding of `socket` to the name of `end`, between [`Self::clear`] and [`Self::settle`].
+    pub(super) fn bind(&self, list: &mut List, socket: Call, end: &UnixEnd, namer: Opener) {
+        let bind = |list: &mut List| {
+            let (name, length) = address(list, &end.name);
+            let arguments = args![socket, name, length];
+            list.call("name a unix socket", libc::SYS_bind, arguments);
+        };
+        let Some(staged) = self.staged.get(&end.id()) else {
+            namer.begin(list);
+            bind(list);
+            return namer.end(list);
+        };
+        let (directory, file) = split(bytes_of(&staged.file)).unwrap_or_default();
+        let root = open_directory(list, Opener::Root, b"/");
+        let working = open_directory(list, Opener::Root, b".");
+        namer.begin(list);
+        let directory = open_directory(list, namer, directory);
+        let empty = open_directory(list, namer, bytes_of(&staged.root));
+        enter_root(list, empty);
+        let slashes = (0..).zip(&end.name).filter(|(_, byte)| **byte == b'/');
+        for parent in slashes.filter_map(|(length, _)| end.name.get(..length)) {
+            let arguments = args![list.path(parent), 0o700];
+            // `.`, `..` and the root exist. Any other failure shows in `bind`.
+            list.attempt("make a directory", libc::SYS_mkdir, arguments);
+        }
+        bind(list);
+        let (from, to) = (list.path(&end.name), list.path(file));
+        let arguments = args![libc::AT_FDCWD, from, directory, to];
+        list.call("move a socket's file", libc::SYS_renameat, arguments);
+        namer.end(list);
+        list.call("close a directory", libc::SYS_close, args![directory]);
+        enter_root(list, root);
+        enter(list, working);
+    }
+
     /// Gives the file of a socket that has been bound its owner and its place.
     pub(super) fn settle(&mut self, tree: &Tree, end: &UnixEnd) -> Result<(), VesselError> {
         let Some(file) = &end.file else {
             return Ok(());
         };
-        let path = path_of(&end.name);
+        let staged = self.staged.get(&end.id()).map(|one| one.file.clone());
+        let path = staged.as_deref().unwrap_or(path_of(&end.name));
         // Somebody may put another file there at any time.
-        let mut how = OpenOptions::new();
-        how.read(true).custom_flags(libc::O_PATH | libc::O_NOFOLLOW);
-        let held = at(path, |path| how.open(path)).map_err(failed("look at", path))?;
+        let held = hold(path).map_err(failed("look at", path))?;
         let found = held.metadata().map_err(failed("look at", path))?;
         if !found.file_type().is_socket() {
             return Err(no_socket(path));
@@ -141,18 +255,21 @@ impl SocketPaths {
         act(tree, || fs::set_permissions(&own, mode)).map_err(failed("set the mode of", path))?;
         let was_there = self.aside.iter().position(|(_, of)| of == path);
         // One that stands for another socket, which is not here, only helps to accept connections.
-        let is_found = end.has(property::OWN_NAME) && !end.is_gone();
+        let is_found = tree.is_reachable(end);
         let mut made = Made {
             at: path.to_owned(),
             inode: inode_of(&found),
-            goal: is_found.then(|| path.to_owned()),
+            goal: is_found.then(|| path_of(tree.unix_path(end)).to_owned()),
         };
+        if let Some(Staged { root, .. }) = self.staged.remove(&end.id()) {
+            self.detours.insert(end.id(), bytes_of(path).to_vec());
+            self.made.push(made);
+            return act(tree, || remove_all(&root)).map_err(failed("remove", &root));
+        }
         if was_there.is_some() || !is_found {
             made.at = beside(path)?;
             act(tree, || rename(path, &made.at)).map_err(failed("rename", path))?;
-            let key = (end.socket.kind.get(), end.name.clone());
-            let detour = made.at.as_os_str().as_bytes().to_vec();
-            self.detours.insert(key, detour);
+            self.detours.insert(end.id(), bytes_of(&made.at).to_vec());
         }
         self.made.push(made);
         match was_there.map(|place| self.aside.remove(place)) {
@@ -161,10 +278,26 @@ impl SocketPaths {
         }
     }
 
-    /// Where a socket of this type and name is found now.
+    /// Where a socket that has been bound is found now.
     pub(super) fn address<'a>(&'a self, end: &'a UnixEnd) -> &'a [u8] {
-        let key = (end.socket.kind.get(), end.name.clone());
-        self.detours.get(&key).unwrap_or(&end.name)
+        self.detours.get(&end.id()).unwrap_or(&end.name)
+    }
+
+    /// The same as a name that fits into `sun_path`. For a longer path this adds changing to its directory, and returns the
+    /// directory to [`enter`] again afterwards.
+    pub(super) fn approach<'a>(
+        &'a self,
+        list: &mut List,
+        end: &'a UnixEnd,
+    ) -> (&'a [u8], Option<Call>) {
+        let path = self.address(end);
+        let Some((directory, name)) = split(path).filter(|_| path.len() > MAX_NAME) else {
+            return (path, None);
+        };
+        let working = open_directory(list, Opener::Root, b".");
+        let directory = open_directory(list, Opener::Root, directory);
+        enter(list, directory);
+        (name, Some(working))
     }
 
     /// Leaves the files to `ledger`, which puts them where they belong once the processes are this host's, or away.
@@ -208,6 +341,13 @@ impl Drop for SocketPaths {
                 }
             }
         }
+        for (_, Staged { root, file }) in self.staged.drain() {
+            // It exists only if the socket was bound.
+            remove(&file).ok();
+            if let Err(error) = remove_all(&root) {
+                tracing::warn!(path = ?root, %error, "a temporary directory is left");
+            }
+        }
         for (other, path) in self.aside.drain(..) {
             if let Err(error) = rename(&other, &path) {
                 tracing::warn!(?path, at = ?other, %error, "the file of a unix socket is not in its place");
@@ -218,18 +358,20 @@ impl Drop for SocketPaths {
 
 /// Looks whether there is a place for the files of sockets on this host.
 pub(super) fn check(tree: &Tree, report: &mut Report) {
-    let all = tree.unix_sockets.iter().filter(|end| end.file.is_some());
-    let mut names: Vec<&[u8]> = all.map(|end| end.name.as_slice()).collect();
+    let all = tree.unix_sockets.iter().filter(|end| tree.needs_place(end));
+    let mut names: Vec<&[u8]> = all.map(|end| tree.unix_path(end)).collect();
     names.sort_unstable();
     names.dedup();
     if names.is_empty() {
         return;
     }
     let taken = procfs::read("/proc/thread-self/net/unix").unwrap_or_default();
+    let planned = directories::missing(tree);
     for name in names {
         let path = path_of(name);
         let parent = split(name).map_or(&b""[..], |(parent, _)| parent);
-        let is_place = path_of(parent).is_dir() && links::resolve(parent, true).is_ok();
+        let is_place = planned.iter().any(|way| way.path == parent)
+            || (path_of(parent).is_dir() && links::resolve(parent, true).is_ok());
         let object = path.display().to_string();
         match fs::symlink_metadata(path) {
             _ if !is_place => {
@@ -240,10 +382,28 @@ pub(super) fn check(tree: &Tree, report: &mut Report) {
                 report.add(&destination::FILE_KIND_DIFFERS, object);
             }
             // The file of one that has gone may stay.
-            Ok(_) if is_bound(&taken, name) => report.add(&destination::UNIX_PATH_BUSY, object),
+            Ok(_) if is_bound(&taken, name) || has_socket(path) => {
+                report.add(&destination::UNIX_PATH_BUSY, object);
+            }
             _ => {}
         }
     }
+}
+
+/// Whether a socket of this host is reached through a file, whatever name it was bound to. That socket notices nothing: the
+/// probe is connected already, which `unix_stream_connect()` checks only after it has found the other one.
+fn has_socket(path: &Path) -> bool {
+    let probe = || -> io::Result<_> {
+        let file = hold(path)?;
+        let name = UnixAddr::new(format!("/proc/self/fd/{}", file.as_raw_fd()).as_str())?;
+        let (probe, _peer) = UnixStream::pair()?;
+        probe.set_nonblocking(true)?;
+        Ok(connect(probe.as_raw_fd(), &name))
+    };
+    matches!(
+        probe(),
+        Ok(Err(Errno::EISCONN | Errno::EAGAIN | Errno::EPROTOTYPE))
+    )
 }
 
 /// Whether a line of /proc/thread-self/net/unix ends with a name.
@@ -258,12 +418,12 @@ fn is_bound(lines: &[u8], name: &[u8]) -> bool {
 mod tests {
     use super::*;
     use crate::proto::MigrationId;
+    use pmig_wire::unix::property;
     use pmig_wire::unix::UnixFile;
     use pmig_wire::unix::UnixSocket;
     use pmig_wire::unix::PATH_GONE;
     use pmig_wire::unix::STREAM;
     use std::os::unix::net::UnixListener;
-    use std::os::unix::net::UnixStream;
     use zerocopy::FromZeros;
 
     fn end(path: &Path, flags: u32) -> UnixEnd {
@@ -383,6 +543,19 @@ mod tests {
             "no socket"
         );
         fs::remove_dir_all(&directory).expect("rm");
+    }
+
+    #[test]
+    fn a_renamed_listener_is_found_and_gets_no_connection() {
+        let directory = directory("socket-renamed");
+        let (first, path) = (directory.join("first"), directory.join("name"));
+        let listener = UnixListener::bind(&first).expect("bind");
+        fs::rename(&first, &path).expect("rename");
+        assert!(has_socket(&path));
+        listener.set_nonblocking(true).expect("fcntl");
+        listener.accept().expect_err("no connection");
+        fs::remove_dir_all(&directory).expect("rm");
+        assert!(!has_socket(&path));
     }
 
     #[test]

@@ -9,6 +9,7 @@ use super::list::Data;
 use super::list::List;
 use super::logs;
 use super::opener::status_flags;
+use super::socket_paths::enter;
 use super::store::Maker;
 use super::store::Store;
 use super::vessel::Vessel;
@@ -16,6 +17,7 @@ use super::VesselError;
 use crate::image::Tree;
 use crate::image::UnixEnd;
 use crate::image::UnixWaiting;
+use pmig_wire::record::Kind;
 use pmig_wire::unix::message;
 use pmig_wire::unix::property;
 use pmig_wire::unix::DATAGRAM;
@@ -32,6 +34,14 @@ const BACKLOG: u32 = 4096;
 const SO_PASSPIDFD: i32 = 76;
 const SO_PASSRIGHTS: i32 = 83;
 
+/// Options that a connection inherits from its listener: the flag, the option, and whether a new socket has it.
+const INHERITED: [(u32, i32, bool); 4] = [
+    (property::PASS_CREDENTIALS, libc::SO_PASSCRED, false),
+    (property::PASS_SECURITY, libc::SO_PASSSEC, false),
+    (property::PASS_PIDFD, SO_PASSPIDFD, false),
+    (property::PASS_RIGHTS, SO_PASSRIGHTS, true),
+];
+
 const CLOSE_ON_EXEC: u32 = libc::SOCK_CLOEXEC as u32;
 
 /// An address with this name. Returns where it is, and its length.
@@ -41,11 +51,15 @@ pub(super) fn address(list: &mut List, name: &[u8]) -> (Data, usize) {
     (list.data(&bytes), bytes.len())
 }
 
+/// The type of a socket, its name, and the path of its file.
+type Binding<'a> = (u32, &'a [u8], &'a [u8]);
+
 /// Makes unix sockets in the keeper.
 struct Builder<'a> {
     maker: &'a Maker<'a>,
-    /// Sockets that wait for connections, by type and name. Those that no process has are there for a while only.
-    listeners: HashMap<(u32, Vec<u8>), u32>,
+    /// Sockets that wait for connections, each with the socket that it was bound as. Those that no process has are there
+    /// for a while only.
+    listeners: HashMap<Binding<'a>, (u32, &'a UnixEnd)>,
     made: HashMap<u32, u32>,
     /// Those that are made or wait in `pairs`.
     begun: HashSet<u32>,
@@ -63,7 +77,18 @@ pub(super) fn one_sided(tree: &Tree) -> Vec<u32> {
             })
     };
     let all = tree.unix_sockets.iter().filter(is_one_sided);
-    all.map(UnixEnd::id).collect()
+    let mut all: Vec<u32> = all.map(UnixEnd::id).collect();
+    if !tree.socket_states.pending.is_empty() {
+        // The module sets `SO_PEERCRED` of a pending connection through a descriptor of its client or its listener.
+        let uses = tree.uses();
+        let is_closed = |id: u32| uses.descriptors(id).is_empty();
+        let pending = tree.socket_states.pending.iter();
+        all.extend(pending.filter_map(|(id, listener)| {
+            let client = tree.unix_socket(*id)?.peer();
+            (is_closed(client) && is_closed(*listener)).then_some(*listener)
+        }));
+    }
+    all
 }
 
 /// Makes all of them.
@@ -79,10 +104,17 @@ pub(super) fn make(maker: &Maker<'_>) -> Result<(), VesselError> {
     for end in all.iter().filter(|end| end.has(property::LISTENING)) {
         builder.listener(end)?;
     }
-    for end in all {
+    let pending = &maker.tree.socket_states.pending;
+    let is_pending =
+        |end: &UnixEnd| pending.contains_key(&end.id()) || pending.contains_key(&end.peer());
+    for end in all.iter().filter(|end| !is_pending(end)) {
         builder.end(end)?;
     }
     builder.make_pairs()?;
+    // Last, because the others are accepted from the same queues.
+    for (id, listener) in pending {
+        builder.pending(*id, *listener)?;
+    }
     // By name, when all that have names are there.
     for end in all.iter().filter(|end| end.socket.kind.get() == DATAGRAM) {
         builder.connect(end)?;
@@ -121,11 +153,8 @@ impl<'a> Builder<'a> {
                 .borrow_mut()
                 .clear(self.maker.tree, end)?;
             let namer = self.maker.namer_of(end.id())?;
-            let (place, length) = address(list, &end.name);
-            let arguments = args![socket, place, length];
-            namer.begin(list);
-            list.call("name a unix socket", libc::SYS_bind, arguments);
-            namer.end(list);
+            let paths = self.maker.socket_paths.borrow();
+            paths.bind(list, socket, end, namer);
         }
         Ok(())
     }
@@ -144,24 +173,33 @@ impl<'a> Builder<'a> {
         Ok(number)
     }
 
-    /// Adds the connecting of a socket to one that has the type and the name of `end`.
+    /// Adds the connecting of a socket to the one that was bound as `end`.
     fn join(&self, list: &mut List, socket: impl Into<Argument>, end: &UnixEnd) {
         let paths = self.maker.socket_paths.borrow();
-        let (place, length) = address(list, paths.address(end));
+        let (name, working) = paths.approach(list, end);
+        let (place, length) = address(list, name);
         let arguments = [socket.into(), place.into(), length.into()];
         list.call("connect a unix socket", libc::SYS_connect, &arguments);
+        if let Some(working) = working {
+            enter(list, working);
+        }
+    }
+
+    /// What a listener has in common with the sockets that it has accepted.
+    fn key(&self, end: &'a UnixEnd) -> Binding<'a> {
+        let path = self.maker.tree.unix_path(end);
+        (end.socket.kind.get(), &end.name, path)
     }
 
     /// A socket that waits for connections.
-    fn listener(&mut self, end: &UnixEnd) -> Result<u32, VesselError> {
+    fn listener(&mut self, end: &'a UnixEnd) -> Result<u32, VesselError> {
         let mut list = List::new();
         let made = self.socket(&mut list, end)?;
         self.bind(&mut list, made, end)?;
         let arguments = args![made, BACKLOG];
         list.call("listen", libc::SYS_listen, arguments);
         let number = self.run(&list, made, end)?;
-        let key = (end.socket.kind.get(), end.name.clone());
-        self.listeners.insert(key, number);
+        self.listeners.insert(self.key(end), (number, end));
         if end.has(property::LISTENING) {
             self.keep(end, number);
         }
@@ -276,18 +314,17 @@ impl<'a> Builder<'a> {
     }
 
     /// A socket that came from `accept`, and the one that connected to it.
-    fn accepted(&mut self, end: &UnixEnd, peer: Option<&UnixEnd>) -> Result<(), VesselError> {
-        let key = (end.socket.kind.get(), end.name.clone());
-        let listener = match self.listeners.get(&key) {
-            Some(number) => *number,
-            None => self.listener(end)?,
+    fn accepted(&mut self, end: &'a UnixEnd, peer: Option<&UnixEnd>) -> Result<(), VesselError> {
+        let (listener, bound) = match self.listeners.get(&self.key(end)) {
+            Some(found) => *found,
+            None => (self.listener(end)?, end),
         };
         let mut list = List::new();
         let client = self.socket(&mut list, peer.unwrap_or(end))?;
         if let Some(peer) = peer {
             self.bind(&mut list, client, peer)?;
         }
-        self.join(&mut list, client, end);
+        self.join(&mut list, client, bound);
         let opener = self.maker.opener_of(end.id())?;
         opener.begin(&mut list);
         let arguments = args![listener, 0, 0, libc::SOCK_CLOEXEC];
@@ -297,6 +334,51 @@ impl<'a> Builder<'a> {
         let answers = self.maker.keeper.run(&list)?;
         peer.map_or(Ok(()), |peer| self.settle(peer))?;
         self.keep(end, answers.of(server) as u32);
+        self.keep_other(end, peer, answers.of(client) as u32);
+        Ok(())
+    }
+
+    /// The client of the connection `id`, which stays in the accept queue of `listener`.
+    fn pending(&mut self, id: u32, listener: u32) -> Result<(), VesselError> {
+        let tree = self.maker.tree;
+        let (Some(end), Some(bound), Some(number)) = (
+            tree.unix_socket(id),
+            tree.unix_socket(listener),
+            self.made.get(&listener).copied(),
+        ) else {
+            return Err(VesselError::Incomplete(Kind::UnixPending));
+        };
+        let peer = tree.unix_socket(end.peer());
+        let mut list = List::new();
+        let client = self.socket(&mut list, peer.unwrap_or(bound))?;
+        if let Some(peer) = peer {
+            self.bind(&mut list, client, peer)?;
+        }
+        // The keeper must not block if `somaxconn` is smaller here.
+        let arguments = args![client, libc::F_SETFL, libc::O_NONBLOCK];
+        list.call("set the flags of a unix socket", libc::SYS_fcntl, arguments);
+        // The connection inherits these options from its listener in `connect`.
+        let changed = INHERITED.iter();
+        let changed = changed.filter(|(flag, _, default)| end.has(*flag) != *default);
+        for (_, option, default) in changed.clone() {
+            set_option(
+                &mut list,
+                number,
+                *option,
+                &u32::from(!default).to_le_bytes(),
+            );
+        }
+        self.join(&mut list, client, bound);
+        for (_, option, default) in changed {
+            set_option(
+                &mut list,
+                number,
+                *option,
+                &u32::from(*default).to_le_bytes(),
+            );
+        }
+        let answers = self.maker.keeper.run(&list)?;
+        peer.map_or(Ok(()), |peer| self.settle(peer))?;
         self.keep_other(end, peer, answers.of(client) as u32);
         Ok(())
     }
@@ -325,7 +407,7 @@ impl<'a> Builder<'a> {
     fn finish(self) -> Result<(), VesselError> {
         let mut list = List::new();
         let made: HashSet<u32> = self.made.into_values().collect();
-        for number in self.listeners.values() {
+        for (number, _) in self.listeners.values() {
             if !made.contains(number) {
                 list.call("close a unix socket", libc::SYS_close, args![*number]);
             }
@@ -350,7 +432,8 @@ pub(super) fn fill(keeper: &Vessel, tree: &Tree, store: &Store) -> Result<(), Ve
     sender.flush()?;
     for some in tree.unix_sockets.chunks(BATCH) {
         let mut list = List::new();
-        for end in some {
+        let is_open = |end: &&UnixEnd| !tree.socket_states.pending.contains_key(&end.id());
+        for end in some.iter().filter(is_open) {
             settings(&mut list, tree, store, end)?;
         }
         keeper.run(&list)?;
@@ -457,9 +540,12 @@ impl Sender<'_> {
         let vector = list.words(&[0, waiting.bytes.len() as u64]);
         self.batch.pointers.push((vector, 0, bytes));
         let control = control(waiting, self.store)?;
+        let mut working = None;
         let name = match to.and(self.tree.unix_socket(waiting.message.file.get())) {
             Some(receiver) => {
-                let (place, length) = address(list, self.store.socket_paths.address(receiver));
+                let name;
+                (name, working) = self.store.socket_paths.approach(list, receiver);
+                let (place, length) = address(list, name);
                 if let Some(size) = header.get_mut(8..12) {
                     size.copy_from_slice(&(length as u32).to_le_bytes());
                 }
@@ -496,6 +582,9 @@ impl Sender<'_> {
                 list.expect(what, libc::SYS_sendmsg, arguments, expected);
             }
         }
+        if let Some(working) = working {
+            enter(list, working);
+        }
         Ok(())
     }
 }
@@ -525,16 +614,24 @@ fn control(waiting: &UnixWaiting, store: &Store) -> Result<Vec<u8>, VesselError>
     Ok(bytes)
 }
 
+fn set_option(list: &mut List, socket: u32, option: i32, value: &[u8]) {
+    let place = list.data(value);
+    let arguments = args![socket, libc::SOL_SOCKET, option, place, value.len()];
+    let what = format!("set option {option} of a unix socket");
+    list.call(what, libc::SYS_setsockopt, arguments);
+}
+
 /// Adds what gives a socket its settings, when nothing is sent to it or through it any more.
 fn settings(list: &mut List, tree: &Tree, store: &Store, end: &UnixEnd) -> Result<(), VesselError> {
     let number = store.number_of(end.id())?;
     let own = &end.socket;
-    let set = |list: &mut List, option: i32, value: &[u8]| {
-        let place = list.data(value);
-        let arguments = args![number, libc::SOL_SOCKET, option, place, value.len()];
-        let what = format!("set option {option} of a unix socket");
-        list.call(what, libc::SYS_setsockopt, arguments);
-    };
+    let set = |list: &mut List, option: i32, value: &[u8]| set_option(list, number, option, value);
+    if end.has(property::RESET) {
+        // Its peer resets the connection when it is closed with this byte unread (`unix_release_sock()`).
+        let how = libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL;
+        let arguments = args![number, list.data(&[0]), 1, how, 0, 0];
+        list.call("reset a unix socket", libc::SYS_sendto, arguments);
+    }
     let half = |size: u32| (size / 2).to_le_bytes();
     set(list, libc::SO_SNDBUFFORCE, &half(own.send_buffer.get()));
     set(list, libc::SO_RCVBUFFORCE, &half(own.receive_buffer.get()));
