@@ -33,6 +33,7 @@ use pmig_wire::inet::SENT;
 use pmig_wire::inet::TCP;
 use pmig_wire::record::Kind;
 use pmig_wire::record::Record;
+use std::collections::HashMap;
 use std::collections::HashSet;
 use std::net::IpAddr;
 use std::net::Ipv6Addr;
@@ -337,7 +338,7 @@ pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
         }
     }
     let listeners = tree.inet_sockets.iter().filter(|end| end.is_listening());
-    let listeners: HashSet<u32> = listeners.map(InetEnd::id).collect();
+    let listeners: HashMap<u32, &InetEnd> = listeners.map(|end| (end.id(), end)).collect();
     let mut seen = HashSet::new();
     for one in &tree.inet_sockets {
         let (id, socket) = (one.id(), &one.socket);
@@ -345,6 +346,8 @@ pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
         if !seen.insert(id) {
             return Err(ImageError::Duplicate(Kind::InetSocket, id.into()));
         }
+        // Admission refuses it by name, whatever it is related to.
+        let is_refused = one.has(property::SPECIAL);
         match socket.listener.get() {
             0 if one.is_closed() => {
                 if !state::CONNECTED.contains(&socket.state.get()) {
@@ -358,10 +361,18 @@ pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
                 }
             }
             listener => {
-                if id < FIRST_WAITING || !listeners.contains(&listener) {
+                let Some(listener) = listeners.get(&listener).filter(|_| id >= FIRST_WAITING)
+                else {
                     return wrong("it waits in no socket");
+                };
+                if !is_refused && !inet::can_wait(socket, &listener.socket) {
+                    return wrong("its listener cannot have made it");
                 }
             }
+        }
+        let is_foreign = |(datagram, _): &(Datagram, _)| !inet::can_receive(socket, datagram);
+        if !is_refused && one.datagrams.iter().any(is_foreign) {
+            return invalid(Kind::Datagram, id.into(), "its socket cannot have got it");
         }
         let is_family = [IPV4, IPV6].contains(&socket.family.get());
         let ports = [socket.port.get(), socket.peer_port.get()];
@@ -470,6 +481,57 @@ mod tests {
         tree.inet_sockets[0].received.clear();
         tree.inet_sockets[0].sent.clear();
         assert_eq!(Tree::from_records(&tree.to_records()).as_ref(), Ok(&tree));
+    }
+
+    /// The connection of [`tree`], in the accept queue of a listener.
+    fn waiting() -> Tree {
+        let mut tree = tree();
+        let mut listener = tree.inet_sockets[0].socket;
+        listener.state.set(state::LISTEN);
+        let end = &mut tree.inet_sockets[0];
+        end.socket.socket.set(FIRST_WAITING);
+        end.socket.listener.set(3);
+        end.sent.clear();
+        end.connection.as_mut().unwrap().socket.set(FIRST_WAITING);
+        tree.inet_sockets.insert(0, InetEnd::new(listener));
+        tree
+    }
+
+    #[test]
+    fn a_connection_waits_only_in_a_listener_that_can_have_made_it() {
+        assert_eq!(validate(&waiting()), Ok(()));
+        let changes: [fn(&mut [InetEnd]); 5] = [
+            |ends| ends[0].socket.family.set(IPV6),
+            |ends| ends[1].socket.family.set(IPV6),
+            |ends| ends[0].socket.protocol.set(pmig_wire::inet::UDP),
+            |ends| ends[0].socket.flags.set(property::RAW),
+            |ends| ends[1].socket.state.set(state::LAST_ACK),
+        ];
+        let id = FIRST_WAITING.into();
+        let refusal = invalid(Kind::InetSocket, id, "its listener cannot have made it");
+        for (index, change) in changes.into_iter().enumerate() {
+            let mut tree = waiting();
+            change(&mut tree.inet_sockets);
+            assert_eq!(validate(&tree), refusal, "{index}");
+        }
+    }
+
+    #[test]
+    fn a_datagram_waits_only_in_a_socket_of_its_family() {
+        for (own, sent, fits) in [(IPV4, IPV4, true), (IPV6, IPV4, true), (IPV4, IPV6, false)] {
+            let mut tree = tree();
+            let mut socket = tree.inet_sockets[0].socket;
+            socket.protocol.set(pmig_wire::inet::UDP);
+            socket.state.set(state::CLOSE);
+            socket.family.set(own);
+            let mut datagram = Datagram::new_zeroed();
+            datagram.family.set(sent);
+            tree.inet_sockets[0] = InetEnd {
+                datagrams: vec![(datagram, vec![1])],
+                ..InetEnd::new(socket)
+            };
+            assert_eq!(validate(&tree).is_ok(), fits, "{own} {sent}");
+        }
     }
 
     #[test]

@@ -3,12 +3,15 @@
 
 use crate::validate::Reason;
 use pmig_wire::inet::option;
+use pmig_wire::inet::property;
 use pmig_wire::inet::state;
 use pmig_wire::inet::Datagram;
 use pmig_wire::inet::InetSocket;
 use pmig_wire::inet::TcpConnection;
 use pmig_wire::inet::IPV4;
 use pmig_wire::inet::IPV6;
+use pmig_wire::inet::TCP;
+use pmig_wire::inet::UDP;
 
 /// `TCP_MAX_WSCALE`
 const MAX_SCALE: u32 = 14;
@@ -54,6 +57,26 @@ pub fn datagram(one: &Datagram) -> Result<(), Reason> {
         true => Ok(()),
         false => Err(Reason::Datagram),
     }
+}
+
+fn is_of(socket: &InetSocket, protocol: u32) -> bool {
+    socket.protocol.get() == protocol && socket.flags.get() & property::RAW == 0
+}
+
+/// Whether a socket can have received a datagram: only one of IPv6 receives both families.
+pub fn can_receive(socket: &InetSocket, one: &Datagram) -> bool {
+    is_of(socket, UDP) && (one.family.get() == IPV4 || socket.family.get() == IPV6)
+}
+
+/// Whether a connection can be in the accept queue of `listener`. No program has had it, so none has shut it down.
+pub fn can_wait(socket: &InetSocket, listener: &InetSocket) -> bool {
+    let own = socket.state.get();
+    let is_used = is_ending(own) || [state::FIN_WAIT2, state::LISTEN].contains(&own);
+    is_of(listener, TCP)
+        && listener.state.get() == state::LISTEN
+        && is_of(socket, TCP)
+        && socket.family == listener.family
+        && !is_used
 }
 
 /// Checks a connection.

@@ -310,6 +310,10 @@ fn describe(records: &mut Records, files: &Files, is_frozen: bool, holds: &[Hold
         let mut place = 0u32;
         while let Some(facts) = end.facts() {
             teller.tell(end, &facts, names)?;
+            // A running process may begin to listen now, but what waits there belongs to no listener that was described.
+            if place == 0 && facts.state != state::LISTEN {
+                break;
+            }
             place = place.saturating_add(1);
             end = End::Of(socket, place);
             names = (0, id);

@@ -191,11 +191,12 @@ fn describe_message(
 ) -> Result<bool> {
     let mut tail = KVVec::new();
     let mut rights = 0u32;
+    let is_frozen = !buffer.is_empty();
     let each = |file: FileRef| {
         let right = files.id_at(file.key());
-        // It was sent after the others were looked at, by a process that runs.
+        // It was sent after the others were looked at. A frozen process got it from outside, and must not move without it.
         if right == 0 {
-            return Ok(());
+            return if is_frozen { Err(EAGAIN) } else { Ok(()) };
         }
         rights = rights.saturating_add(1);
         Ok(tail.extend_from_slice(&right.to_le_bytes(), GFP_KERNEL)?)

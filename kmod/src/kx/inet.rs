@@ -105,7 +105,7 @@ impl<'a> InetRef<'a> {
         if !self.is_tcp() {
             return Err(EINVAL);
         }
-        // SAFETY: The file is alive and a socket of TCP, and this may sleep.
+        // SAFETY: The file is alive and a socket, whose type the helper checks under its lock, and this may sleep.
         match unsafe { sys::pmig_tcp_restore(self.0.as_ptr(), ptr::from_ref(from)) } {
             true => Ok(()),
             false => Err(EINVAL),
@@ -117,7 +117,7 @@ impl<'a> InetRef<'a> {
         if !self.is_tcp() || !listener.is_tcp() || ptr::eq(self.0.as_ptr(), listener.0.as_ptr()) {
             return Err(EINVAL);
         }
-        // SAFETY: Both files are alive and sockets of TCP, and this may sleep.
+        // SAFETY: Both files are alive and sockets, which the helper compares under their locks, and this may sleep.
         to_result(unsafe { sys::pmig_tcp_queue(self.0.as_ptr(), listener.0.as_ptr()) })
     }
 }
@@ -139,19 +139,19 @@ impl Moving {
 
     /// Lets no time pass for it until it is woken: no packet of it passes either.
     pub(crate) fn pause(&self) {
-        // SAFETY: The file is alive and a socket of TCP, and this may sleep.
+        // SAFETY: The file is alive and a socket, whose type the helper checks under its lock, and this may sleep.
         unsafe { sys::pmig_tcp_pause(self.0.as_ptr()) };
     }
 
     /// Lets it go on at once, when it was cut off for a while, or made anew.
     pub(crate) fn wake(&self, silence: Msecs) {
-        // SAFETY: The file is alive and a socket of TCP, and this may sleep.
+        // SAFETY: The file is alive and a socket, whose type the helper checks under its lock, and this may sleep.
         unsafe { sys::pmig_tcp_wake(self.0.as_ptr(), silence) };
     }
 
     /// Lets it end without a word to its peers: it goes on elsewhere.
     pub(crate) fn silence(&self) {
-        // SAFETY: The file is alive and a socket of TCP, and this may sleep.
+        // SAFETY: The file is alive and a socket, whose type the helper checks under its lock, and this may sleep.
         unsafe { sys::pmig_tcp_silence(self.0.as_ptr()) };
     }
 }

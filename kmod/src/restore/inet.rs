@@ -31,6 +31,7 @@ fn next<'a, T: Payload + 'a>(records: &mut Reader<'a>) -> Result<&'a T, Failure>
 fn facts_of(socket: &InetSocket, one: &TcpConnection) -> Facts {
     let is = |bit| socket.flags.get() & bit != 0;
     Facts {
+        family: socket.family.get(),
         state: socket.state.get(),
         send_buffer: socket.send_buffer.get(),
         receive_buffer: socket.receive_buffer.get(),

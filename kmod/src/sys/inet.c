@@ -127,6 +127,17 @@ static struct sock *pmig_waiting_connection(struct sock *sk, u32 index)
 }
 
 /*
+ * Whether a locked socket from pmig_inet_sock() still stands for its file. An MPTCP socket that has stopped listening does not: it
+ * is no tcp_sock itself, and its first subflow may be part of a connection by now.
+ */
+static bool pmig_inet_is_current(struct file *file, const struct sock *sk)
+{
+	if (sk != sock_from_file(file)->sk)
+		return sk_is_tcp(sk) && sk->sk_state == TCP_LISTEN;
+	return sk_is_tcp(sk) || sk_is_udp(sk) || pmig_sk_is_plain(sk);
+}
+
+/*
  * The socket of a file for 0, else one of the connections that wait in it; with its lock, and a reference. That of the file, which is
  * `own`, is locked in any case: who ends the waiting takes for granted that nobody has locked what waits (inet_csk_listen_stop()). NULL
  * if there is none, or if the lock cannot be had.
@@ -137,7 +148,10 @@ static struct sock *pmig_inet_lock(struct file *file, u32 place, struct sock **o
 
 	if ((place && inet_sk_state_load(sk) != TCP_LISTEN) || !pmig_sock_lock(sk))
 		return NULL;
-	waiting = place ? pmig_waiting_connection(sk, place - 1) : sk;
+	if (!pmig_inet_is_current(file, sk))
+		waiting = NULL;
+	else
+		waiting = place ? pmig_waiting_connection(sk, place - 1) : sk;
 	if (!waiting) {
 		release_sock(sk);
 		return NULL;
@@ -156,6 +170,24 @@ static void pmig_inet_unlock(struct sock *own, struct sock *sk)
 		release_sock(own);
 	}
 	sock_put(own);
+}
+
+/* As pmig_inet_lock(), for callers that need a tcp_sock. */
+static struct sock *pmig_tcp_lock(struct file *file, u32 place, struct sock **own)
+{
+	struct sock *sk = pmig_inet_lock(file, place, own);
+
+	if (sk && !sk_is_tcp(sk)) {
+		pmig_inet_unlock(*own, sk);
+		return NULL;
+	}
+	return sk;
+}
+
+/* Whether a locked socket is a TCP connection under repair, with no upper layer that keeps state of its own. */
+static bool pmig_tcp_is_in_repair(const struct sock *sk)
+{
+	return sk_is_tcp(sk) && tcp_sk(sk)->repair && !inet_csk_has_ulp(sk) && !rcu_access_pointer(sk->sk_user_data);
 }
 
 static void pmig_inet_addresses(const struct sock *sk, struct pmig_inet *read)
@@ -392,7 +424,7 @@ u32 pmig_sock_bytes(struct sock *sk, bool received, u32 sequence, u8 *bytes, u32
 
 int pmig_tcp_bytes(struct file *file, u32 place, bool received, u32 sequence, u8 *bytes, u32 size)
 {
-	struct sock *own, *sk = pmig_inet_lock(file, place, &own);
+	struct sock *own, *sk = pmig_tcp_lock(file, place, &own);
 	int copied;
 
 	if (!sk)
@@ -424,7 +456,7 @@ void pmig_tcp_pause(struct file *file)
 	struct sock *sk, *own;
 	u32 place;
 
-	for (place = 0; (sk = pmig_inet_lock(file, place, &own)); place++) {
+	for (place = 0; (sk = pmig_tcp_lock(file, place, &own)); place++) {
 		pmig_sock_pause(sk);
 		pmig_inet_unlock(own, sk);
 	}
@@ -447,12 +479,12 @@ bool pmig_tcp_restore(struct file *file, const struct pmig_inet *socket)
 {
 	const struct pmig_tcp *from = &socket->tcp;
 	u32 state = socket->state;
-	struct sock *sk __free(pmig_sock) = pmig_inet_sock(file);
+	struct sock *sk = sock_from_file(file)->sk;
 	struct tcp_sock *tp = tcp_sk(sk);
 	bool fits;
 
 	lock_sock(sk);
-	fits = tp->repair && sk->sk_state == TCP_ESTABLISHED && !tp->snd_wnd;
+	fits = pmig_tcp_is_in_repair(sk) && sk->sk_family == socket->family && sk->sk_state == TCP_ESTABLISHED && !tp->snd_wnd;
 	if (!fits)
 		goto out;
 	tp->repair = 0;
@@ -570,31 +602,48 @@ static struct request_sock *pmig_request_new(struct sock *listener, struct sock 
 }
 
 /*
+ * Whether a listener could have made this connection; both are locked. accept() gives the connection the operations of the
+ * listener's family, and expects that nothing has been sent on it: it would not charge that memory (__sk_charge()).
+ */
+static bool pmig_tcp_can_wait(const struct sock *sk, const struct sock *listener)
+{
+	return pmig_tcp_is_in_repair(sk) && sk->sk_family == listener->sk_family && net_eq(sock_net(sk), sock_net(listener)) &&
+	       (1 << sk->sk_state) & (TCPF_ESTABLISHED | TCPF_CLOSE_WAIT) && !sk->sk_wmem_queued;
+}
+
+/*
  * Lets the connection of a file wait in a socket to be accepted, behind those that do so already, as inet_csk_reqsk_queue_add()
  * does. The file, which nobody else uses, gets a socket without a connection.
  */
 int pmig_tcp_queue(struct file *file, struct file *listener)
 {
-	struct sock *parent __free(pmig_sock) = pmig_inet_sock(listener), *sk;
-	struct request_sock_queue *queue = &inet_csk(parent)->icsk_accept_queue;
 	struct socket *socket = sock_from_file(file), *spare;
-	struct request_sock *request;
+	struct sock *sk = socket->sk, *parent, *own;
+	struct request_sock *request = NULL;
+	struct request_sock_queue *queue;
 	int error;
 
-	/* Nobody has written to what waits: who accepts it would not pay for that (__sk_charge()). */
-	if (socket->sk->sk_wmem_queued)
-		return -EINVAL;
-	error = sock_create_kern(sock_net(parent), parent->sk_family, SOCK_STREAM, IPPROTO_TCP, &spare);
+	error = sock_create_kern(sock_net(sk), sk->sk_family, SOCK_STREAM, IPPROTO_TCP, &spare);
 	if (error)
 		return error;
-	lock_sock(parent);
-	request = parent->sk_state == TCP_LISTEN ? pmig_request_new(parent, socket->sk) : NULL;
+	/* The file may outlive the network namespace, which a kernel socket does not keep. */
+	sk_net_refcnt_upgrade(spare->sk);
+	error = -EINVAL;
+	parent = pmig_tcp_lock(listener, 0, &own);
+	if (!parent)
+		goto free;
+	if (parent == sk || parent->sk_state != TCP_LISTEN)
+		goto out;
+	lock_sock_nested(sk, SINGLE_DEPTH_NESTING);
+	if (pmig_tcp_can_wait(sk, parent)) {
+		request = pmig_request_new(parent, sk);
+		error = request ? 0 : -ENOMEM;
+	}
 	if (!request) {
-		error = parent->sk_state == TCP_LISTEN ? -ENOMEM : -EINVAL;
+		release_sock(sk);
 		goto out;
 	}
-	sk = socket->sk;
-	lock_sock_nested(sk, SINGLE_DEPTH_NESTING);
+	queue = &inet_csk(parent)->icsk_accept_queue;
 	pmig_sock_disown(sk);
 	write_lock_bh(&sk->sk_callback_lock);
 	rcu_assign_pointer(sk->sk_wq, NULL);
@@ -614,7 +663,8 @@ int pmig_tcp_queue(struct file *file, struct file *listener)
 	}
 	parent->sk_data_ready(parent);
 out:
-	release_sock(parent);
+	pmig_inet_unlock(own, parent);
+free:
 	sock_release(spare);
 	return error;
 }
@@ -654,7 +704,7 @@ void pmig_tcp_wake(struct file *file, u32 milliseconds)
 	struct sock *sk, *own;
 	u32 place;
 
-	for (place = 0; (sk = pmig_inet_lock(file, place, &own)); place++) {
+	for (place = 0; (sk = pmig_tcp_lock(file, place, &own)); place++) {
 		pmig_sock_go_on(sk);
 		pmig_sock_hurry(sk, milliseconds);
 		pmig_inet_unlock(own, sk);
@@ -667,7 +717,7 @@ void pmig_tcp_silence(struct file *file)
 	struct sock *sk, *own;
 	u32 place;
 
-	for (place = 0; (sk = pmig_inet_lock(file, place, &own)); place++) {
+	for (place = 0; (sk = pmig_tcp_lock(file, place, &own)); place++) {
 		if (sk->sk_state != TCP_LISTEN)
 			tcp_sk(sk)->repair = 1;
 		pmig_inet_unlock(own, sk);

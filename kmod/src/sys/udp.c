@@ -42,7 +42,7 @@ static struct sk_buff *pmig_udp_find(struct sock *sk, u32 place)
 	return NULL;
 }
 
-/* Whether a datagram waits that is too long for a record. */
+/* Whether a datagram waits that is too long for a record, or is of IPv6 in a socket that IPV6_ADDRFORM has changed since. */
 bool pmig_udp_has_long(struct sock *sk)
 {
 	struct sk_buff *skb;
@@ -53,8 +53,10 @@ bool pmig_udp_has_long(struct sock *sk)
 		struct sk_buff_head *queue = pmig_udp_queue(sk, index);
 
 		guard(spinlock_bh)(&queue->lock);
-		skb_queue_walk(queue, skb)
+		skb_queue_walk(queue, skb) {
 			found |= (skb_is_gso(skb) ? skb_shinfo(skb)->gso_size : skb->len) > PMIG_MAX_DATAGRAM;
+			found |= skb->protocol == htons(ETH_P_IPV6) && sk->sk_family != AF_INET6;
+		}
 	}
 	return found;
 }
@@ -239,8 +241,12 @@ int pmig_udp_deliver(struct file *file, const struct pmig_datagram *from, const 
 	struct sk_filter *filter;
 	__be32 peer;
 	u32 before;
-	struct sk_buff *skb = alloc_skb_with_frags(room, from->length, PAGE_ALLOC_COSTLY_ORDER, &error, GFP_KERNEL);
+	struct sk_buff *skb;
 
+	/* No lookup chooses the socket, so nothing else keeps udpv6_rcv() from using one of IPv4, or a tunnel's. */
+	if (!sk_is_udp(sk) || (is_new && READ_ONCE(sk->sk_family) != AF_INET6) || READ_ONCE(udp_sk(sk)->encap_type))
+		return -EINVAL;
+	skb = alloc_skb_with_frags(room, from->length, PAGE_ALLOC_COSTLY_ORDER, &error, GFP_KERNEL);
 	if (!skb)
 		return error;
 	memcpy(&peer, from->peer, sizeof(peer));

@@ -146,9 +146,10 @@ void pmig_read_unix(struct file *file, struct task_struct *task, u32 level, stru
 	peer = unix_peer(sk);
 	if (peer) {
 		read->has_peer = true;
-		read->peer_closed = sock_flag(peer, SOCK_DEAD) && !unix_sk(peer)->listener;
+		/* The peer is not locked: it is read in the order in which it is accepted, gets its file and is closed. */
 		read->peer_pending = READ_ONCE(unix_sk(peer)->listener);
 		read->peer_file = pmig_unix_file_of(peer);
+		read->peer_closed = !read->peer_pending && sock_flag(peer, SOCK_DEAD);
 	}
 	address = smp_load_acquire(&own->addr);
 	if (address) {
@@ -170,7 +171,7 @@ static struct sk_buff *pmig_unix_message_at(struct sock *sk, u32 index)
 {
 	struct sk_buff *skb;
 
-	if (sk->sk_state == TCP_LISTEN)
+	if (READ_ONCE(sk->sk_state) == TCP_LISTEN)
 		return NULL;
 	skb_queue_walk(&sk->sk_receive_queue, skb)
 		if (!index--)
@@ -187,8 +188,9 @@ bool pmig_read_unix_message(struct file *file, struct task_struct *task, u32 lev
 {
 	struct sock *sk = pmig_unix_sock(file);
 	struct unix_skb_parms *parms;
+	struct scm_fp_list *rights;
 	struct sk_buff *skb;
-	u32 left;
+	u32 consumed, left;
 
 	guard(rcu)();
 	guard(spinlock)(&sk->sk_receive_queue.lock);
@@ -196,23 +198,29 @@ bool pmig_read_unix_message(struct file *file, struct task_struct *task, u32 lev
 	if (!skb)
 		return false;
 	parms = PMIG_UNIXCB(skb);
-	*read = (struct pmig_unix_message){ .length = skb->len - parms->consumed };
+	/*
+	 * A stream reader changes both under iolock alone, which it can hold for as long as a page fault takes. But it takes the queue
+	 * lock before it frees or installs the files (unix_stream_read_generic()), so one snapshot stays valid here.
+	 */
+	consumed = READ_ONCE(parms->consumed);
+	rights = READ_ONCE(parms->fp);
+	*read = (struct pmig_unix_message){ .length = skb->len - consumed };
 	if (parms->pid) {
 		read->has_credentials = true;
 		read->pid = pid_nr_ns(parms->pid, pmig_task_numbers(task, level));
 		read->uid = from_kuid_munged(&init_user_ns, parms->uid);
 		read->gid = from_kgid_munged(&init_user_ns, parms->gid);
 	}
-	if (skb->sk) {
+	if (skb->sk && sk_is_unix(skb->sk)) {
 		read->sender_file = pmig_unix_file_of(skb->sk);
-		read->sender_has_name = unix_sk(skb->sk)->addr;
+		read->sender_has_name = READ_ONCE(unix_sk(skb->sk)->addr);
 	}
-	if (parms->fp)
-		for (; read->files < parms->fp->count && read->files < most; read->files++)
-			files[read->files] = get_file(parms->fp->fp[read->files]);
+	if (rights)
+		for (; read->files < rights->count && read->files < most; read->files++)
+			files[read->files] = get_file(rights->fp[read->files]);
 	left = read->length > offset ? read->length - offset : 0;
 	read->copied = min(left, size);
-	if (read->copied && skb_copy_bits(skb, parms->consumed + offset, bytes, read->copied))
+	if (read->copied && skb_copy_bits(skb, consumed + offset, bytes, read->copied))
 		read->copied = 0;
 	return true;
 }
