@@ -19,18 +19,20 @@ use crate::kx::task::Task;
 use crate::kx::watch::Watch;
 use crate::release;
 use crate::restore;
+use crate::session::Inner;
 use crate::session::Session;
 use crate::stream;
 use crate::stream::Counts;
 use kernel::prelude::*;
 use kernel::sync::Arc;
 use pmig_core::validate;
-use pmig_core::validate::Span;
 use pmig_wire::netlink::Attribute;
 use pmig_wire::netlink::Command;
 use pmig_wire::netlink::Role;
 use pmig_wire::netlink::SessionState;
 use pmig_wire::pages::PageRange;
+use pmig_wire::record::Reader;
+use pmig_wire::thread::IoContext;
 use pmig_wire::thread::RestartKind;
 use zerocopy::byteorder::NativeEndian;
 use zerocopy::byteorder::U32;
@@ -41,27 +43,6 @@ const MAX_DEADLINE: u32 = 60_000;
 
 /// The family's requests.
 pub(crate) struct Channel;
-
-/// A stream of pages, which may take as long as the link does.
-pub(crate) enum Job {
-    /// `SendPages`
-    Send {
-        mm: Mm,
-        socket: Socket,
-        ranges: KVVec<PageRange>,
-        /// The process may write to its memory meanwhile.
-        runs: bool,
-        last: bool,
-    },
-    /// `ReceivePages`
-    Receive {
-        mm: Mm,
-        socket: Socket,
-        stub: Span,
-        session: Arc<Session>,
-        most: u64,
-    },
-}
 
 fn any_session(request: &Request<'_>) -> Result<Arc<Session>, Failure> {
     Session::find(request.u32(Attribute::Session)?)
@@ -166,30 +147,28 @@ fn memory(task: &Task) -> Result<Mm, Failure> {
     Mm::of(task).ok_or_else(|| Failure::new(ESRCH, format_args!("the process has ended")))
 }
 
-fn send_pages(request: &Request<'_>) -> Result<Job, Failure> {
-    let session = any_session(request)?;
-    let task = task(request)?;
-    let is_member = session.inner.lock().member(&task).map(|_| ());
-    let runs = match session.role {
-        Role::Source => is_member.is_err(),
-        Role::Destination => is_member.map(|()| false)?,
-    };
-    let blob = request.blob(Attribute::Ranges)?;
-    let found = <[PageRange]>::ref_from_bytes(blob)
-        .map_err(|_| Failure::new(EINVAL, format_args!("the page ranges are garbled")))?;
-    let mut ranges = KVVec::with_capacity(found.len(), GFP_KERNEL)?;
-    ranges.extend_from_slice(found, GFP_KERNEL)?;
-    let socket = Socket::from_fd(request.u32(Attribute::Socket)?)?;
-    Ok(Job::Send {
-        mm: memory(&task)?,
-        socket,
-        ranges,
-        runs,
-        last: request.flag(Attribute::Last),
-    })
+fn reply_counts(request: &Request<'_>, counts: Counts) -> Result<(), Failure> {
+    Ok(Reply::new(request, 128)?
+        .put(Attribute::Pages, &counts.pages.to_ne_bytes())?
+        .put(Attribute::ZeroPages, &counts.zero_pages.to_ne_bytes())?
+        .put(Attribute::Bytes, &counts.bytes.to_ne_bytes())?
+        .send()?)
 }
 
-fn receive_pages(request: &Request<'_>) -> Result<Job, Failure> {
+fn send_pages(request: &Request<'_>) -> Result<(), Failure> {
+    let session = any_session(request)?;
+    let task = task(request)?;
+    let runs = session.is_running(&task)?;
+    let blob = request.blob(Attribute::Ranges)?;
+    let ranges = <[PageRange]>::ref_from_bytes(blob)
+        .map_err(|_| Failure::new(EINVAL, format_args!("the page ranges are garbled")))?;
+    let socket = Socket::from_fd(request.u32(Attribute::Socket)?)?;
+    let last = request.flag(Attribute::Last);
+    let counts = stream::send(&memory(&task)?, &socket, ranges, runs, last)?;
+    reply_counts(request, counts)
+}
+
+fn receive_pages(request: &Request<'_>) -> Result<(), Failure> {
     let session = any_session(request)?;
     let task = task(request)?;
     if session.role != Role::Destination {
@@ -200,13 +179,19 @@ fn receive_pages(request: &Request<'_>) -> Result<Job, Failure> {
     }
     let stub = session.inner.lock().member(&task)?.stub.ok_or(EINVAL)?;
     let socket = Socket::from_fd(request.u32(Attribute::Socket)?)?;
-    Ok(Job::Receive {
-        mm: memory(&task)?,
-        socket,
-        stub,
-        session,
-        most: request.u64(Attribute::Pages).unwrap_or(u64::MAX),
-    })
+    let most = request.u64(Attribute::Pages).unwrap_or(u64::MAX);
+    let counts = stream::receive(&memory(&task)?, &socket, stub, &session.received, most)?;
+    reply_counts(request, counts)
+}
+
+/// Fails if a record names a thread outside the session as the one whose I/O context is shared.
+fn require_io_contexts(inner: &Inner, records: &[u8]) -> Result<(), Failure> {
+    for record in Reader::new(records).flatten() {
+        if let Ok((one, _)) = record.parse::<IoContext>() {
+            inner.member(&Task::find(one.first.get()).ok_or(ESRCH)?.leader())?;
+        }
+    }
+    Ok(())
 }
 
 fn restore_records(request: &Request<'_>) -> Result<(), Failure> {
@@ -225,6 +210,7 @@ fn restore_records(request: &Request<'_>) -> Result<(), Failure> {
             format_args!("the vessel is not frozen"),
         ));
     }
+    require_io_contexts(&inner, request.blob(Attribute::Records)?)?;
     let member = inner.frozen_mut(&task)?;
     restore::restore(
         &member.parks,
@@ -330,9 +316,7 @@ fn status() -> Result<Dump, Failure> {
 }
 
 impl Handler for Channel {
-    type Job = Job;
-
-    fn request(request: &Request<'_>) -> Result<Option<Job>, Failure> {
+    fn request(request: &Request<'_>) -> Result<(), Failure> {
         fault::point(format_args!("request {:?}", request.command()))?;
         match request.command() {
             Command::Hello => hello(request),
@@ -340,8 +324,8 @@ impl Handler for Channel {
             Command::SessionEnd => session(request)?.abort(),
             Command::Freeze => freeze(request),
             Command::Thaw => session(request)?.thaw(),
-            Command::SendPages => return send_pages(request).map(Some),
-            Command::ReceivePages => return receive_pages(request).map(Some),
+            Command::SendPages => send_pages(request),
+            Command::ReceivePages => receive_pages(request),
             Command::Restore => restore_records(request),
             Command::Commit => session(request)?.commit(),
             Command::Kill => session(request)?.kill(),
@@ -365,35 +349,6 @@ impl Handler for Channel {
                 Err(EOPNOTSUPP.into())
             }
         }
-        .map(|()| None)
-    }
-
-    fn perform(job: Job) -> Result<[(Attribute, u64); 3], Failure> {
-        let Counts {
-            pages,
-            zero_pages,
-            bytes,
-        } = match job {
-            Job::Send {
-                mm,
-                socket,
-                ranges,
-                runs,
-                last,
-            } => stream::send(&mm, &socket, &ranges, runs, last)?,
-            Job::Receive {
-                mm,
-                socket,
-                stub,
-                session,
-                most,
-            } => stream::receive(&mm, &socket, stub, &session.received, most)?,
-        };
-        Ok([
-            (Attribute::Pages, pages),
-            (Attribute::ZeroPages, zero_pages),
-            (Attribute::Bytes, bytes),
-        ])
     }
 
     fn dump(request: &Request<'_>) -> Result<Dump, Failure> {

@@ -13,6 +13,7 @@ mod freeze;
 mod kx;
 mod release;
 mod restore;
+mod scope;
 mod session;
 mod stream;
 mod sys;

@@ -28,6 +28,7 @@ use crate::restore;
 use crate::restore::Filters;
 use crate::restore::Index;
 use crate::restore::Labels;
+use crate::scope;
 use crate::trace;
 use core::sync::atomic::AtomicU32;
 use core::sync::atomic::AtomicU64;
@@ -358,13 +359,34 @@ impl Session {
         let mut inner = self.inner.lock();
         let (next, action) = inner.ask(Event::Freeze)?;
         self.claim(&leaders)?;
-        let result = self.park(&mut inner, leaders, milliseconds);
+        let result = self
+            .add_to_scope(&leaders)
+            .and_then(|()| self.park(&mut inner, leaders, milliseconds));
         self.keep_claims(&inner);
         let threads = result?;
         if inner.members.iter().any(Member::is_frozen) {
             self.apply(&mut inner, next, action);
         }
         Ok(threads)
+    }
+
+    /// Lets later sessions of the same migration read these processes while they run.
+    fn add_to_scope(&self, leaders: &[Task]) -> Result<(), Failure> {
+        if self.role == Role::Source {
+            scope::extend(self.owner.load(Ordering::Relaxed), self.migration, leaders)?;
+        }
+        Ok(())
+    }
+
+    /// Whether a process runs whose memory is to be sent. Fails for one that is none of the migration's.
+    pub(crate) fn is_running(&self, leader: &Task) -> Result<bool, Failure> {
+        let member = self.inner.lock().member(leader).map(Member::is_frozen);
+        let owner = self.owner.load(Ordering::Relaxed);
+        match (self.role, member) {
+            (Role::Source, Ok(is_frozen)) => Ok(!is_frozen),
+            (Role::Source, Err(_)) if scope::contains(owner, self.migration, leader) => Ok(true),
+            (_, member) => member.map(|_| false),
+        }
     }
 
     /// Freezes processes that are claimed, and makes them members.
@@ -688,6 +710,7 @@ impl Session {
 
     /// The socket `port` was closed.
     pub(crate) fn owner_gone(port: u32) {
+        scope::forget(port);
         // One at a time, so that nothing has to be allocated: this cannot fail.
         while let Some(session) = table::with(|sessions| {
             let owned = |session: &&Arc<Self>| session.owner.load(Ordering::Relaxed) == port;

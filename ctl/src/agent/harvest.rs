@@ -23,6 +23,8 @@ use std::time::Instant;
 pub const WAIT_VERB: &str = "wait-in-call";
 /// How long a fresh process may take until it waits.
 const START_LIMIT: Duration = Duration::from_secs(10);
+/// How many processes are tried for one kind of call.
+const ATTEMPTS: u32 = 3;
 /// How long freezing one that waits may take.
 const FREEZE_LIMIT: Duration = Duration::from_secs(5);
 
@@ -59,7 +61,9 @@ pub(super) fn teach(device: &dyn Device) -> Result<Vec<(RestartKind, HarvestErro
         .into_iter()
         .filter(|kind| !module.has_harvested(*kind))
     {
-        if let Err(error) = teach_one(device, kind) {
+        // The module refuses a process that it has not found asleep in the call itself.
+        let again = |result: Result<(), _>, _| result.or_else(|_| teach_one(device, kind));
+        if let Err(error) = (1..ATTEMPTS).fold(teach_one(device, kind), again) {
             failed.push((kind, error));
         }
     }

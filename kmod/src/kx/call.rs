@@ -16,7 +16,7 @@ pub(super) fn registers() -> &'static mut bindings::pt_regs {
 /// What a call answers that is to start anew unless a signal is handled (include/linux/errno.h).
 const ERESTARTNOHAND: i64 = 514;
 /// What one answers that is to go on by `restart_syscall()`, likewise.
-const ERESTART_RESTARTBLOCK: i64 = 516;
+pub(super) const ERESTART_RESTARTBLOCK: i64 = 516;
 
 /// Turns the `EINTR` of a call that the freeze interrupted, and that the kernel never restarts by itself, into a restart; also the
 /// answer of one that the program's own filters would not let go on.

@@ -1,16 +1,17 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Requests whose work takes long.
+//! Requests are handled outside of generic netlink's lock.
 //!
-//! Generic netlink holds a lock for reading while it handles a request (`cb_lock`), and whoever wants to register a family
-//! waits for it, and everybody else behind that one. So a stream of pages is not handled there: the asking task does it on
-//! its way back to user mode, as a task work, and sends answer and acknowledgement itself. To the asker it looks the same.
+//! Generic netlink holds `cb_lock` for reading while it calls a family. Registering another family waits for that, and every request
+//! on the host waits behind the registration. Nearly all of our requests can wait for a process or a peer, so the asking task handles
+//! them on its way back to user mode, as a task work, and sends reply and acknowledgement itself. To the caller it looks the same.
 
+use crate::kx::file::FileRef;
 use crate::kx::module::ModuleRef;
-use crate::kx::netlink::Asker;
+use crate::kx::netlink;
 use crate::kx::netlink::Failure;
 use crate::kx::netlink::Handler;
-use crate::kx::netlink::Reply;
+use crate::kx::netlink::Parsed;
 use crate::sys;
 use core::mem::MaybeUninit;
 use core::ptr;
@@ -23,6 +24,8 @@ struct Message {
     skb: NonNull<bindings::sk_buff>,
     socket: NonNull<bindings::sock>,
     header: *const bindings::nlmsghdr,
+    /// Keeps the socket open: a session made after its release would never end.
+    _file: Option<FileRef>,
 }
 
 impl Drop for Message {
@@ -55,87 +58,140 @@ impl Message {
     }
 }
 
-#[repr(C)]
-struct Deferred<H: Handler> {
-    work: bindings::callback_head,
-    job: H::Job,
-    asker: Asker,
+/// A request that waits for the task that has sent it.
+struct Pending {
+    /// The address of that task.
+    task: usize,
+    parsed: Parsed,
     message: Message,
-    _module: ModuleRef,
 }
 
-/// Leaves `job` to the current task's way back to user mode.
+// SAFETY: All pointers lead into what `message` counts references to, and those may be dropped anywhere.
+unsafe impl Send for Pending {}
+
+kernel::sync::global_lock! {
+    // SAFETY: `init` runs in the module's init, before the family is registered.
+    unsafe(uninit) static PENDING: Mutex<KVVec<Pending>> = KVVec::new();
+}
+
+/// Sets the queue up.
 ///
 /// # Safety
 ///
-/// `skb` must be the message that is being handled, and `header` the request in it.
+/// Must be called once, before the family is registered.
+pub(super) unsafe fn init() {
+    // SAFETY: As the caller says.
+    unsafe { PENDING.init() };
+}
+
+/// Frees the queue, which is empty: each request holds the module. For the module's exit.
+pub(super) fn clear() {
+    *PENDING.lock() = KVVec::new();
+}
+
+fn current() -> *mut bindings::task_struct {
+    // SAFETY: Only reads a per-CPU variable.
+    unsafe { bindings::get_current() }
+}
+
+/// There is one for each pending request. Task works run last in, first out, so each takes its task's oldest request.
+#[repr(C)]
+struct Work {
+    head: bindings::callback_head,
+    _module: ModuleRef,
+}
+
+/// Leaves a request to the current task's way back to user mode.
+///
+/// # Safety
+///
+/// `skb` must be the message that is being handled, `header` the request in it, and `parsed` made of that.
 pub(super) unsafe fn defer<H: Handler>(
-    job: H::Job,
-    asker: Asker,
+    parsed: Parsed,
     skb: *mut bindings::sk_buff,
     header: *const bindings::nlmsghdr,
-) -> Result<(), Failure> {
-    // SAFETY: The message is valid, as the caller says, and so is the socket that it came from while it is handled.
+) -> Result {
+    // SAFETY: The message is valid, as the caller says, and its sender is in `sendmsg()` with the socket and its file.
     let message = unsafe {
+        let socket = NonNull::new(sys::pmig_netlink_sock_hold(skb)).ok_or(EINVAL)?;
         Message {
             skb: NonNull::new(sys::pmig_skb_get(skb)).ok_or(EINVAL)?,
-            socket: NonNull::new(sys::pmig_netlink_sock_hold(skb)).ok_or(EINVAL)?,
+            socket,
             header,
+            _file: FileRef::count(sys::pmig_sock_file(socket.as_ptr())),
         }
     };
-    let work = bindings::callback_head {
-        next: ptr::null_mut(),
-        func: Some(run::<H>),
-    };
-    let deferred = KBox::new(
-        Deferred::<H> {
-            work,
-            job,
-            asker,
-            message,
-            _module: ModuleRef::new()?,
+    let work = Work {
+        head: bindings::callback_head {
+            next: ptr::null_mut(),
+            func: Some(run::<H>),
         },
-        GFP_KERNEL,
-    )?;
-    let deferred = KBox::into_raw(deferred);
+        _module: ModuleRef::new()?,
+    };
+    let work = KBox::new(work, GFP_KERNEL)?;
+    let request = Pending {
+        task: current() as usize,
+        parsed,
+        message,
+    };
+    let mut pending = PENDING.lock();
+    pending.push(request, GFP_KERNEL)?;
+    let work = KBox::into_raw(work);
     // SAFETY: The current task is alive; the work stays valid until `run` takes it back.
     let result = unsafe {
-        bindings::task_work_add(
-            bindings::get_current(),
-            deferred.cast(),
-            bindings::task_work_notify_mode_TWA_RESUME,
-        )
+        let mode = bindings::task_work_notify_mode_TWA_RESUME;
+        bindings::task_work_add(current(), work.cast(), mode)
     };
     if result != 0 {
+        drop(pending.pop());
         // SAFETY: It was not queued, so it is ours again.
-        drop(unsafe { KBox::from_raw(deferred) });
-        return Err(ESRCH.into());
+        drop(unsafe { KBox::from_raw(work) });
+        return Err(ESRCH);
     }
     Ok(())
 }
 
-fn answer(asker: Asker, numbers: [(pmig_wire::netlink::Attribute, u64); 3]) -> Result<(), Failure> {
-    let mut reply = Reply::to(asker, 128)?;
-    for (attribute, number) in numbers {
-        reply = reply.put(attribute, &number.to_ne_bytes())?;
-    }
-    Ok(reply.send()?)
+fn take_oldest() -> Option<Pending> {
+    let mut pending = PENDING.lock();
+    let task = current() as usize;
+    let index = pending.iter().position(|request| request.task == task)?;
+    pending.remove(index).ok()
 }
 
-/// Does the work.
+fn handle<H: Handler>(
+    Pending {
+        parsed, message, ..
+    }: &Pending,
+) {
+    // SAFETY: `message` keeps what the attributes point into.
+    let request = unsafe { parsed.request() };
+    if !netlink::is_dump(request.command()) {
+        return message.acknowledge(H::request(&request));
+    }
+    let started = H::dump(&request).and_then(|dump| {
+        let (socket, skb) = (message.socket.as_ptr(), message.skb.as_ptr());
+        // SAFETY: All three are kept by `message`, and belong together.
+        Ok(unsafe { dump.start(&request, socket, skb, message.header) }?)
+    });
+    // A dump ends with NLMSG_DONE instead.
+    if started.is_err() {
+        message.acknowledge(started);
+    }
+}
+
+/// Handles one request.
 ///
 /// # Safety
 ///
 /// Only as the function of a work that `defer` has queued.
 unsafe extern "C" fn run<H: Handler>(work: *mut bindings::callback_head) {
-    // SAFETY: The work is the first field of what `defer` gave away.
-    let deferred = KBox::into_inner(unsafe { KBox::from_raw(work.cast::<Deferred<H>>()) });
-    // SAFETY: Only a flag of the current task is read.
-    let is_exiting = unsafe { (*bindings::get_current()).flags } & bindings::PF_EXITING != 0;
-    if is_exiting {
-        return;
+    // SAFETY: The head is the first field of what `defer` gave away.
+    let work = unsafe { KBox::from_raw(work.cast::<Work>()) };
+    // SAFETY: Only the current task writes its flags.
+    let is_exiting = unsafe { (*current()).flags } & bindings::PF_EXITING != 0;
+    if let Some(request) = take_oldest().filter(|_| !is_exiting) {
+        handle::<H>(&request);
     }
-    let asker = deferred.asker;
-    let result = H::perform(deferred.job).and_then(|numbers| answer(asker, numbers));
-    deferred.message.acknowledge(result);
+    // Last: nothing may sleep in the module once it can be unloaded.
+    drop(work);
 }

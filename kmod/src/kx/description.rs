@@ -2,6 +2,8 @@
 
 //! What records tell of a task, its process and its children that have ended.
 
+use crate::kx::live::read_once;
+use crate::kx::live::Live;
 use crate::kx::settings;
 use crate::kx::task::Task;
 use crate::sys;
@@ -68,8 +70,7 @@ impl Task {
     /// The resource limits.
     pub(crate) fn limits(&self) -> Limits {
         let mut limits = Limits::new_zeroed();
-        // SAFETY: `signal` lives as long as the task; each limit is two words.
-        let from = unsafe { &(*self.raw().signal).rlim };
+        let from = read_once!(self.signal(), rlim);
         for (to, from) in limits.limits.iter_mut().zip(from) {
             to.current.set(from.rlim_cur as u64);
             to.maximum.set(from.rlim_max as u64);
@@ -122,18 +123,18 @@ impl Task {
         let raw = self.raw();
         let first = self.first_alive();
         process.umask.set(first.umask());
-        // SAFETY: The task is alive and `signal` lives as long; single words are read.
-        unsafe {
-            let signal = &*raw.signal;
-            process.dumpable = sys::pmig_task_dumpable(self.as_ptr()) as u8;
-            process.oom_score_adj.set(i32::from(signal.oom_score_adj));
-            process.subreaper = u8::from(signal.is_child_subreaper);
-        }
+        let signal = self.signal();
+        // SAFETY: The task is alive.
+        process.dumpable = unsafe { sys::pmig_task_dumpable(self.as_ptr()) } as u8;
+        process
+            .oom_score_adj
+            .set(i32::from(read_once!(signal, oom_score_adj)));
+        process.subreaper = u8::from(read_once!(signal, is_child_subreaper));
         process.stop.set(first.stop());
-        process.personality.set(raw.personality);
+        process.personality.set(read_once!(raw, personality));
         process
             .exit_signal
-            .set(u32::try_from(raw.exit_signal).unwrap_or(0));
+            .set(u32::try_from(read_once!(raw, exit_signal)).unwrap_or(0));
     }
 
     /// As `PR_SET_DUMPABLE`, which takes no 2. For a frozen task.
@@ -145,16 +146,15 @@ impl Task {
     /// How a process that has ended is to be told of (`wait_task_zombie()`, kernel/exit.c), and what is left of it.
     pub(crate) fn describe_end(&self, zombie: &mut Zombie) {
         let raw = self.raw();
-        // SAFETY: `signal` lives as long as the task; what is read does not change any more.
-        let signal = unsafe { &*raw.signal };
-        let status = match signal.flags & bindings::SIGNAL_GROUP_EXIT != 0 {
-            true => signal.group_exit_code,
-            false => raw.exit_code,
+        let signal = self.signal();
+        let status = match read_once!(signal, flags) & bindings::SIGNAL_GROUP_EXIT != 0 {
+            true => read_once!(signal, group_exit_code),
+            false => read_once!(raw, exit_code),
         };
         zombie.status.set(status as u32);
         zombie
             .exit_signal
-            .set(u32::try_from(raw.exit_signal).unwrap_or(0));
+            .set(u32::try_from(read_once!(raw, exit_signal)).unwrap_or(0));
         zombie.comm = self.comm();
         self.with_cred(|cred| {
             // SAFETY: The credentials are alive, see `with_cred`; the initial user namespace always is.
@@ -180,14 +180,14 @@ impl Task {
             }
             let found = bindings::find_pid_ns(number, namespace);
             let found = bindings::pid_task(found, bindings::pid_type_PIDTYPE_TGID);
-            let child = found.as_mut().ok_or(ESRCH)?;
-            let parent = child.real_parent.as_ref().ok_or(ESRCH)?;
-            let is_own = parent.group_leader == self.raw().group_leader;
-            if !is_own || child.exit_state as u32 != bindings::EXIT_ZOMBIE {
+            let child = Live::from_ptr(found).ok_or(ESRCH)?;
+            let parent = Live::from_ptr(read_once!(child, real_parent)).ok_or(ESRCH)?;
+            let is_own = read_once!(parent, group_leader) == read_once!(self.raw(), group_leader);
+            if !is_own || read_once!(child, exit_state) as u32 != bindings::EXIT_ZOMBIE {
                 return Err(ESRCH);
             }
-            child.exit_code = status as i32;
-            (*child.signal).group_exit_code = status as i32;
+            (*found).exit_code = status as i32;
+            (*(*found).signal).group_exit_code = status as i32;
         }
         Ok(())
     }
@@ -203,10 +203,11 @@ impl Task {
             }
             thread.nice.set(sys::pmig_task_nice(self.as_ptr()));
         }
-        if raw.sched_reset_on_fork() != 0 {
+        // SAFETY: The task is alive; one bit is read.
+        if unsafe { bindings::task_struct::sched_reset_on_fork_raw(self.as_ptr()) } != 0 {
             flags |= RESET_ON_FORK;
         }
-        if !raw.user_cpus_ptr.is_null() {
+        if !read_once!(raw, user_cpus_ptr).is_null() {
             flags |= PINNED;
         }
         self.with_cred(|cred| {
@@ -220,19 +221,25 @@ impl Task {
         thread.tid.set(self.own_tid());
         thread.host_tid.set(self.global_tid());
         thread.flags.set(flags);
-        thread.policy.set(raw.policy);
-        thread.priority.set(raw.rt_priority);
-        thread.altstack_start.set(raw.sas_ss_sp as u64);
-        thread.altstack_size.set(raw.sas_ss_size as u64);
-        thread.altstack_flags.set(raw.sas_ss_flags);
+        thread.policy.set(read_once!(raw, policy));
+        thread.priority.set(read_once!(raw, rt_priority));
+        thread.altstack_start.set(read_once!(raw, sas_ss_sp) as u64);
+        thread
+            .altstack_size
+            .set(read_once!(raw, sas_ss_size) as u64);
+        thread.altstack_flags.set(read_once!(raw, sas_ss_flags));
         thread
             .parent_death_signal
-            .set(u32::try_from(raw.pdeath_signal).unwrap_or(0));
-        thread.robust_list.set(raw.futex.robust_list as u64);
-        thread.clear_child_tid.set(raw.clear_child_tid as u64);
-        thread.rseq_start.set(raw.rseq.usrptr as u64);
-        thread.rseq_length.set(raw.rseq.len);
-        thread.rseq_signature.set(raw.rseq.sig);
+            .set(u32::try_from(read_once!(raw, pdeath_signal)).unwrap_or(0));
+        thread
+            .robust_list
+            .set(read_once!(raw, futex.robust_list) as u64);
+        thread
+            .clear_child_tid
+            .set(read_once!(raw, clear_child_tid) as u64);
+        thread.rseq_start.set(read_once!(raw, rseq.usrptr) as u64);
+        thread.rseq_length.set(read_once!(raw, rseq.len));
+        thread.rseq_signature.set(read_once!(raw, rseq.sig));
         // SAFETY: The task is alive; one byte is read.
         let version = unsafe { sys::pmig_rseq_version(self.as_ptr()) };
         thread.rseq_version.set(u32::from(version));
@@ -242,7 +249,7 @@ impl Task {
         thread.rseq_cpu.set(cpu);
         thread.rseq_node.set(node);
         thread.rseq_concurrency.set(concurrency);
-        thread.timer_slack.set(raw.timer_slack_ns);
+        thread.timer_slack.set(read_once!(raw, timer_slack_ns));
         thread.comm = self.comm();
     }
 

@@ -2,6 +2,7 @@
 
 //! System calls that send a signal to who makes them (kernel/entry/syscall_user_dispatch.c).
 
+use super::live::read_once;
 use super::park::Held;
 use super::task::Task;
 use crate::sys;
@@ -13,7 +14,7 @@ use zerocopy::little_endian::U64;
 pub(crate) fn get(task: &Task) -> Option<SyscallDispatch> {
     // SAFETY: The task is alive; a bit is read.
     let is_on = unsafe { sys::pmig_task_dispatches_syscalls(task.as_ptr()) };
-    let own = &task.raw().syscall_dispatch;
+    let own = read_once!(task.raw(), syscall_dispatch);
     is_on.then(|| SyscallDispatch {
         tid: U32::new(task.own_tid()),
         reserved: U32::new(0),

@@ -3,13 +3,13 @@
 //! What is true of a task and may keep it from being moved.
 
 use super::aio;
+use super::live::read_once;
 use super::ring;
 use super::seccomp;
 use super::seccomp::Mode;
 use super::task::Task;
 use super::timer;
 use crate::sys;
-use core::ptr;
 use kernel::bindings;
 use pmig_wire::process::facts;
 
@@ -21,7 +21,8 @@ impl Task {
         let raw = self.raw();
         let task = self.as_ptr();
         let restricted = seccomp::mode(self);
-        let has_thread_flag = |bit: u32| raw.thread_info.flags as u64 & (1 << bit) != 0;
+        let has_thread_flag =
+            |bit: u32| read_once!(raw, thread_info.flags) as u64 & (1 << bit) != 0;
         // SAFETY: The task is alive; every helper reads one word or compares list heads of it.
         let found = unsafe {
             [
@@ -40,8 +41,8 @@ impl Task {
                 (facts::SHADOW_STACK, sys::pmig_task_has_shadow_stack(task)),
                 (facts::LSM_LABEL, sys::pmig_task_is_confined(task)),
                 (facts::PERF_EVENTS, sys::pmig_task_has_perf_events(task)),
-                (facts::SCHED_SPECIAL, raw.policy == SCHED_EXT),
-                (facts::UPROBES, !raw.utask.is_null()),
+                (facts::SCHED_SPECIAL, read_once!(raw, policy) == SCHED_EXT),
+                (facts::UPROBES, !read_once!(raw, utask).is_null()),
             ]
         };
         let mut all = if self.has_keys() { facts::KEYRINGS } else { 0 };
@@ -69,19 +70,20 @@ impl Task {
     /// What is true of the process that this task leads, threads and memory apart.
     pub(crate) fn process_facts(&self) -> u64 {
         let raw = self.raw();
-        // SAFETY: `signal` lives as long as the task; single words or list heads are read.
+        let signal = self.signal();
+        // SAFETY: The task is alive; the helper reads one word.
         let found = unsafe {
-            let signal = &*raw.signal;
             [
-                (facts::INIT, raw.tgid == 1),
+                (facts::INIT, read_once!(raw, tgid) == 1),
                 (facts::VFORK_CHILD, self.is_vfork_child()),
                 (facts::IO_URING, ring::has_work(self)),
                 (facts::POSIX_TIMER, !timer::are_movable(self)),
                 (
                     facts::EXITING,
-                    signal.flags & bindings::SIGNAL_GROUP_EXIT != 0 || !signal.core_state.is_null(),
+                    read_once!(signal, flags) & bindings::SIGNAL_GROUP_EXIT != 0
+                        || !read_once!(signal, core_state).is_null(),
                 ),
-                (facts::TERMINAL, !signal.tty.is_null()),
+                (facts::TERMINAL, !read_once!(signal, tty).is_null()),
                 (facts::AMX, sys::pmig_process_may_amx(self.as_ptr())),
             ]
         };
@@ -100,11 +102,7 @@ impl Task {
     pub(crate) fn is_vfork_child(&self) -> bool {
         let raw = self.raw();
         // Its maker says so just before it runs for the first time, when others see it already (kernel_clone(), kernel/fork.c).
-        // SAFETY: Both fields live as long as the task, and are read in this order while others may write to them.
-        let (state, vfork_done) = unsafe {
-            let state = ptr::read_volatile(&raw.__state);
-            (state, ptr::read_volatile(&raw.vfork_done))
-        };
+        let (state, vfork_done) = (read_once!(raw, __state), read_once!(raw, vfork_done));
         state & bindings::TASK_NEW != 0 || !vfork_done.is_null()
     }
 }

@@ -3,6 +3,8 @@
 //! Open files, and the paths that lead to them.
 
 use crate::kx::bpf::MapRef;
+use crate::kx::live::read_once;
+use crate::kx::live::Live;
 use crate::kx::park::Held;
 use crate::kx::task::Task;
 use crate::sys;
@@ -193,9 +195,9 @@ impl FileRef {
         unsafe { sys::pmig_inode_count(self.0.as_ptr()) }
     }
 
-    fn raw(&self) -> &bindings::file {
-        // SAFETY: The reference keeps the file alive. What changes is read as single words.
-        unsafe { self.0.as_ref() }
+    fn raw(&self) -> Live<'_, bindings::file> {
+        // SAFETY: The reference keeps the file alive.
+        unsafe { Live::new(self.0) }
     }
 
     fn path(&self) -> &bindings::path {
@@ -221,17 +223,17 @@ impl FileRef {
 
     /// `O_*` flags without the access mode.
     pub(crate) fn open_flags(&self) -> u32 {
-        self.raw().f_flags
+        read_once!(self.raw(), f_flags)
     }
 
     /// `FMODE_*`: bit 0 for reading, bit 1 for writing.
     pub(crate) fn mode(&self) -> u32 {
-        self.raw().f_mode
+        read_once!(self.raw(), f_mode)
     }
 
     /// The file position.
     pub(crate) fn position(&self) -> u64 {
-        u64::try_from(self.raw().f_pos).unwrap_or(0)
+        u64::try_from(read_once!(self.raw(), f_pos)).unwrap_or(0)
     }
 
     /// Whether somebody asked for signals from it.
@@ -267,7 +269,7 @@ impl FileRef {
     /// Whether `task` holds a lock or lease through it.
     pub(crate) fn has_locks(&self, task: &Task) -> bool {
         // SAFETY: Both are alive; the table's address is only compared.
-        unsafe { sys::pmig_file_has_locks(self.0.as_ptr(), task.raw().files) }
+        unsafe { sys::pmig_file_has_locks(self.0.as_ptr(), read_once!(task.raw(), files)) }
     }
 
     /// Whether a lease to write was taken through it.
@@ -294,7 +296,7 @@ impl FileRef {
         unsafe { sys::pmig_file_is_internal(self.0.as_ptr()) }
     }
 
-    /// The number that an inotify instance gives its next watch. The file must be one.
+    /// The number that an inotify instance gives its next watch; 0 for any other file.
     pub(crate) fn inotify_next(&self) -> u64 {
         // SAFETY: The file is alive, and what it leads to is asked for in the helper.
         unsafe { sys::pmig_inotify_next(self.0.as_ptr()) }.into()

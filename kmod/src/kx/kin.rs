@@ -3,6 +3,8 @@
 //! Which of several processes share what with each other and with others, and which of their children have ended.
 
 use super::io_context::IoContexts;
+use super::live::read_once;
+use super::live::Live;
 use super::task::Numbered;
 use super::task::Task;
 use crate::sys;
@@ -41,13 +43,13 @@ const FACTS: [u64; KINDS] = [
 ];
 
 /// Addresses of what a task has, to compare by.
-fn belongings(task: &Raw) -> [usize; KINDS] {
+fn belongings(task: Live<'_, Raw>) -> [usize; KINDS] {
     [
-        task.mm as usize,
-        task.files as usize,
-        task.fs as usize,
-        task.sighand as usize,
-        task.sysvsem.undo_list as usize,
+        read_once!(task, mm) as usize,
+        read_once!(task, files) as usize,
+        read_once!(task, real_fs) as usize,
+        read_once!(task, sighand) as usize,
+        read_once!(task, sysvsem.undo_list) as usize,
     ]
 }
 
@@ -168,17 +170,13 @@ impl<'a> Kin<'a> {
         let own = self.place(process);
         let mut thread = process;
         // SAFETY: As the caller says; a tracer lives as long as what it traces, in the eyes of RCU.
-        while let Some(task) = unsafe { thread.as_ref() } {
-            if task.ptrace != 0 {
+        while let Some(task) = unsafe { Live::from_ptr(thread) } {
+            if read_once!(task, ptrace) != 0 {
+                let (tracer, parent) = (read_once!(task, parent), read_once!(task, real_parent));
                 // SAFETY: As above.
-                let [tracer, parent] = unsafe {
-                    [task.parent, task.real_parent].map(|of| {
-                        let of = of.as_ref();
-                        of.map_or(ptr::null_mut(), |of| of.group_leader)
-                    })
-                };
+                let (tracer, parent) = unsafe { (leader_of(tracer), leader_of(parent)) };
                 // An ended child that nobody else has to notice is like any other.
-                let is_alive = task.exit_state == 0;
+                let is_alive = read_once!(task, exit_state) == 0;
                 let is_child = tracer == parent && is_zombie(task);
                 match (own, self.place(tracer)) {
                     (Some(place), None) => self.add_fact(place, facts::TRACED),
@@ -194,7 +192,7 @@ impl<'a> Kin<'a> {
 
     /// Whether the process of a task is among them.
     pub(crate) fn has_process_of(&self, task: &Task) -> bool {
-        self.place(task.raw().group_leader).is_some()
+        self.place(read_once!(task.raw(), group_leader)).is_some()
     }
 
     /// What a process that is not among them shares with one that is.
@@ -210,8 +208,8 @@ impl<'a> Kin<'a> {
     ) {
         let mut thread = process;
         // SAFETY: As the caller says.
-        while let Some(task) = unsafe { thread.as_ref() } {
-            if task.flags & (bindings::PF_EXITING | bindings::PF_KTHREAD) == 0 {
+        while let Some(task) = unsafe { Live::from_ptr(thread) } {
+            if read_once!(task, flags) & (bindings::PF_EXITING | bindings::PF_KTHREAD) == 0 {
                 for (kind, address) in belongings(task).into_iter().enumerate() {
                     if let Some(first) = firsts.get(&(kind, address)).filter(|_| address != 0) {
                         let found = (kind, *first);
@@ -238,13 +236,11 @@ impl<'a> Kin<'a> {
             let Some(task) = NonNull::new(process) else {
                 return Ok(());
             };
-            let Some(parent) = (*process).real_parent.as_ref() else {
+            let child = Live::new(task);
+            let Some(place) = self.place(leader_of(read_once!(child, real_parent))) else {
                 return Ok(());
             };
-            let Some(place) = self.place(parent.group_leader) else {
-                return Ok(());
-            };
-            if !is_zombie(&*process) {
+            if !is_zombie(child) {
                 self.add_fact(place, facts::CHILDREN);
                 return Ok(());
             }
@@ -306,18 +302,13 @@ impl<'a> Kin<'a> {
         let _guard = rcu::read_lock();
         // SAFETY: RCU keeps the tasks and the structures of their numbers alive; null is accepted everywhere.
         unsafe {
-            let signal = task.raw().signal;
-            let pid = (*signal)
-                .pids
-                .get(of as usize)
-                .copied()
-                .unwrap_or(ptr::null_mut());
-            match bindings::pid_task(pid, bindings::pid_type_PIDTYPE_TGID).as_ref() {
+            let pids = read_once!(task.signal(), pids);
+            let pid = pids.get(of as usize).copied().unwrap_or(ptr::null_mut());
+            match Live::from_ptr(bindings::pid_task(pid, bindings::pid_type_PIDTYPE_TGID)) {
                 None => false,
                 Some(leader) => {
-                    let parent = leader.real_parent.as_ref();
-                    let parent = parent.map_or(ptr::null_mut(), |parent| parent.group_leader);
-                    let is_inside = self.place(leader).is_some()
+                    let parent = leader_of(read_once!(leader, real_parent));
+                    let is_inside = self.place(leader.as_ptr()).is_some()
                         || (is_zombie(leader) && self.place(parent).is_some());
                     !is_inside
                 }
@@ -386,10 +377,10 @@ fn look_at_threads(
         // SAFETY: RCU keeps the list intact, which the leader was in when the lock was taken, and its tasks alive.
         let thread = unsafe {
             next = sys::pmig_next_thread(next);
-            next.as_ref()
+            Live::from_ptr(next)
         };
         let Some(thread) = thread else { return Ok(()) };
-        if thread.flags & bindings::PF_EXITING != 0 {
+        if read_once!(thread, flags) & bindings::PF_EXITING != 0 {
             continue;
         }
         for own in belongings(thread).into_iter().enumerate() {
@@ -401,7 +392,20 @@ fn look_at_threads(
 }
 
 /// Whether a process has ended and waits for its parent to notice: all of its threads are gone.
-fn is_zombie(task: &Raw) -> bool {
-    // SAFETY: `signal` lives as long as the task; a word is read.
-    task.exit_state as u32 == bindings::EXIT_ZOMBIE && unsafe { (*task.signal).nr_threads } <= 1
+fn is_zombie(task: Live<'_, Raw>) -> bool {
+    // SAFETY: `signal` lives as long as the task.
+    let signal = unsafe { Live::from_ptr(read_once!(task, signal)) };
+    read_once!(task, exit_state) as u32 == bindings::EXIT_ZOMBIE
+        && signal.is_some_and(|signal| read_once!(signal, nr_threads) <= 1)
+}
+
+/// The address of the first thread of a task's process, to compare by.
+///
+/// # Safety
+///
+/// RCU must keep `task` alive, unless it is null.
+unsafe fn leader_of(task: *mut Raw) -> *mut Raw {
+    // SAFETY: As the caller says.
+    let task = unsafe { Live::from_ptr(task) };
+    task.map_or(ptr::null_mut(), |task| read_once!(task, group_leader))
 }

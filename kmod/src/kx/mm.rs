@@ -3,6 +3,8 @@
 //! The memory of a process: its boundaries, its mappings, its pages.
 
 use crate::kx::file::FileRef;
+use crate::kx::live::read_once;
+use crate::kx::live::Live;
 use crate::kx::policy::Policy;
 use crate::kx::task::Task;
 use crate::sys;
@@ -205,32 +207,30 @@ impl Mm {
         result
     }
 
-    fn fields(&self) -> &bindings::mm_struct__bindgen_ty_1 {
-        // SAFETY: The mm is alive; the fields that are read through this are words whose races need no more than a
-        // hint, or the process is frozen.
-        unsafe { &(*self.0.as_ptr()).__bindgen_anon_1 }
+    fn fields(&self) -> Live<'_, bindings::mm_struct__bindgen_ty_1> {
+        // SAFETY: The mm is alive, and begins with this structure (include/linux/mm_types.h).
+        unsafe { Live::new(self.0.cast()) }
     }
 
     /// Its boundaries.
     pub(crate) fn boundaries(&self) -> Boundaries {
         let mm = self.fields();
-        // SAFETY: Both views of the union are plain words.
-        let future = unsafe { mm.__bindgen_anon_2.def_flags } as u64;
+        let future = read_once!(mm, __bindgen_anon_2.def_flags) as u64;
         Boundaries {
-            start_code: mm.start_code as u64,
-            end_code: mm.end_code as u64,
-            start_data: mm.start_data as u64,
-            end_data: mm.end_data as u64,
-            start_brk: mm.start_brk as u64,
-            brk: mm.brk as u64,
-            start_stack: mm.start_stack as u64,
-            arg_start: mm.arg_start as u64,
-            arg_end: mm.arg_end as u64,
-            env_start: mm.env_start as u64,
-            env_end: mm.env_end as u64,
+            start_code: read_once!(mm, start_code) as u64,
+            end_code: read_once!(mm, end_code) as u64,
+            start_data: read_once!(mm, start_data) as u64,
+            end_data: read_once!(mm, end_data) as u64,
+            start_brk: read_once!(mm, start_brk) as u64,
+            brk: read_once!(mm, brk) as u64,
+            start_stack: read_once!(mm, start_stack) as u64,
+            arg_start: read_once!(mm, arg_start) as u64,
+            arg_end: read_once!(mm, arg_end) as u64,
+            env_start: read_once!(mm, env_start) as u64,
+            env_end: read_once!(mm, env_end) as u64,
             // SAFETY: The mm is alive.
             vdso: unsafe { sys::pmig_mm_vdso(self.0.as_ptr()) } as u64,
-            map_base: mm.mmap_base as u64,
+            map_base: read_once!(mm, mmap_base) as u64,
             locks_future: future & sys::pmig_vm_PMIG_VM_LOCKED as u64 != 0,
             locks_on_fault: future & sys::pmig_vm_PMIG_VM_LOCKONFAULT as u64 != 0,
         }
@@ -245,7 +245,7 @@ impl Mm {
 
     /// The auxiliary vector that the program got, as bytes in the machine's order.
     pub(crate) fn auxv(&self) -> Result<KVec<u8>> {
-        let words = &self.fields().saved_auxv;
+        let words = &read_once!(self.fields(), saved_auxv);
         let mut bytes = KVec::with_capacity(size_of_val(words), GFP_KERNEL)?;
         for word in words {
             bytes.extend_from_slice(&word.to_ne_bytes(), GFP_KERNEL)?;
@@ -275,7 +275,7 @@ impl Mm {
 
     /// Number of mappings.
     pub(crate) fn mapping_count(&self) -> usize {
-        usize::try_from(self.fields().map_count).unwrap_or(0)
+        usize::try_from(read_once!(self.fields(), map_count)).unwrap_or(0)
     }
 
     /// All mappings in ascending order.

@@ -20,6 +20,7 @@ use crate::kx::aio;
 use crate::kx::call;
 use crate::kx::deadline;
 use crate::kx::mm;
+use crate::kx::restart;
 use crate::kx::ring;
 use crate::kx::share::Share;
 use crate::kx::signal;
@@ -46,6 +47,7 @@ use kernel::sync::Mutex;
 use kernel::time::msecs_to_jiffies;
 use kernel::time::Msecs;
 use kernel::types::Opaque;
+use pmig_wire::thread::RestartKind;
 
 /// How far a park is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -93,6 +95,12 @@ impl Errand {
             Self::Watch(watch) => watch.make(),
         }
     }
+
+    /// Whether it relies on what its sender holds frozen: the other task's tables, or the other threads that use its descriptors.
+    /// These wait for no program. The others may wait for a userfaultfd, and own all that they use.
+    fn needs_sender(&self) -> bool {
+        matches!(self, Self::Take(..) | Self::Watch(_))
+    }
 }
 
 /// How long a task that was stopped and is continued may take to come to the callback, milliseconds.
@@ -130,6 +138,8 @@ pub(crate) struct Park {
     sleeps: AtomicU64,
     /// When the interrupted call ends, if it starts anew: likewise, 0 for none.
     deadline: AtomicI64,
+    /// The [`RestartKind`] of the call that the park has woken the task from; `None` if that is not certain.
+    interrupted: AtomicU32,
     robust_list: AtomicU64,
     clear_child_tid: AtomicU64,
     /// Whether the work has been queued with all that belongs to it.
@@ -190,6 +200,7 @@ impl Park {
                 slept_since: AtomicI64::new(0),
                 sleeps: AtomicU64::new(0),
                 deadline: AtomicI64::new(0),
+                interrupted: AtomicU32::new(RestartKind::None as u32),
                 robust_list: AtomicU64::new(0),
                 clear_child_tid: AtomicU64::new(0),
                 armed: AtomicBool::new(false),
@@ -261,15 +272,12 @@ impl Park {
         self.slept_since.store(since, Ordering::Relaxed);
     }
 
-    /// When the current task went to sleep in the call that the park has interrupted: `CLOCK_MONOTONIC`, nanoseconds.
-    fn waits_since(&self) -> i64 {
+    /// When the current task went to sleep in the call that the park has interrupted: `CLOCK_MONOTONIC`, nanoseconds. None if it
+    /// did not sleep, or has slept or stopped again since.
+    fn waits_since(&self) -> Option<i64> {
         let since = self.slept_since.load(Ordering::Relaxed);
         let is_same = self.task.sleeps() == self.sleeps.load(Ordering::Relaxed);
-        if is_same && since != 0 {
-            since
-        } else {
-            time::monotonic()
-        }
+        (is_same && since != 0).then_some(since)
     }
 
     /// Frees a work and gives its reference.
@@ -454,7 +462,8 @@ impl Park {
             .store(clear_child_tid, Ordering::Relaxed);
     }
 
-    /// Makes the parked task do something and wait again.
+    /// Makes the parked task do something and wait again. If the wait fails, an errand that has not begun is withdrawn, and one
+    /// that [needs its sender](Errand::needs_sender) is awaited.
     pub(crate) fn send_on(&self, errand: Errand) -> Result {
         // One that was killed just now does not come back.
         let is_parked = self.state.compare_exchange(
@@ -466,11 +475,22 @@ impl Park {
         if is_parked.is_err() {
             return Err(ESRCH);
         }
+        let needs_sender = errand.needs_sender();
         *self.errand.lock() = Some(errand);
         // SAFETY: The completion was initialised, and nobody waits for it: the caller holds the session.
         unsafe { sys::pmig_reinit_completion(self.arrived.get()) };
         self.tell(Command::Errand);
-        self.wait_parked(10_000)?;
+        if let Err(error) = self.wait_parked(10_000) {
+            // The task holds this lock while it runs the errand.
+            let pending = match needs_sender {
+                true => Some(self.errand.lock()),
+                false => self.errand.try_lock(),
+            };
+            if let Some(mut pending) = pending {
+                *pending = None;
+            }
+            return Err(error);
+        }
         match (self.state(), self.errand.lock().take()) {
             (ParkState::Parked, None) => Ok(()),
             (ParkState::Parked, Some(_)) => Err(EFAULT),
@@ -535,6 +555,10 @@ impl Park {
             return;
         }
         let waits_since = self.waits_since();
+        // Only then can no tracer have changed the registers that name the call.
+        let kind = waits_since.map_or(RestartKind::None, |_| restart::of_call(&self.task));
+        self.interrupted.store(kind as u32, Ordering::Release);
+        let waits_since = waits_since.unwrap_or_else(time::monotonic);
         let is_anew = deadline::unmark();
         if self.task.is_traced() {
             match trace::course(&self.task, || self.armed.load(Ordering::Acquire)) {
@@ -585,6 +609,11 @@ impl Held<'_> {
     /// The task.
     pub(crate) fn task(&self) -> &Task {
         &self.park.task
+    }
+
+    /// The kind of call that the freeze has certainly interrupted.
+    pub(super) fn interrupted(&self) -> Option<RestartKind> {
+        RestartKind::from_wire(self.park.interrupted.load(Ordering::Acquire))
     }
 }
 

@@ -5,7 +5,10 @@
 //! The block names a function of the kernel that is not exported. The agent teaches the module which one belongs to which
 //! kind of call: it lets a process block in such a call, freezes it and asks the module to remember what it finds.
 
+use crate::kx::call;
+use crate::kx::live::read_once;
 use crate::kx::park::Held;
+use crate::kx::seccomp;
 use crate::kx::task::Task;
 use crate::kx::time;
 use core::sync::atomic::AtomicUsize;
@@ -27,22 +30,49 @@ fn slot(kind: RestartKind) -> Option<&'static AtomicUsize> {
     FUNCTIONS.get(kind as usize)
 }
 
-fn function(held: &Held<'_>) -> usize {
-    held.task()
-        .raw()
-        .restart_block
-        .fn_
-        .map_or(0, |function| function as usize)
+fn function(block: &bindings::restart_block) -> usize {
+    block.fn_.map_or(0, |function| function as usize)
 }
 
-/// Remembers that the frozen thread waits in a call of this kind.
+/// The kind of restart block that the call has set up from which `task`, the current one, comes.
+pub(super) fn of_call(task: &Task) -> RestartKind {
+    let regs = call::registers();
+    // A listener can answer any call with any number.
+    if regs.ax as i64 != -call::ERESTART_RESTARTBLOCK || seccomp::has_listener(task) {
+        return RestartKind::None;
+    }
+    let clock = u32::try_from(regs.di as i32);
+    match (u32::try_from(regs.orig_ax), clock) {
+        (Ok(bindings::__NR_poll), _) => RestartKind::Poll,
+        (Ok(bindings::__NR_futex), _) => RestartKind::Futex,
+        (Ok(bindings::__NR_clock_nanosleep), Ok(bindings::CLOCK_MONOTONIC)) => {
+            RestartKind::Nanosleep
+        }
+        // Negative clocks name a process or a thread.
+        (Ok(bindings::__NR_clock_nanosleep), Err(_) | Ok(bindings::CLOCK_PROCESS_CPUTIME_ID)) => {
+            RestartKind::CpuSleep
+        }
+        _ => RestartKind::None,
+    }
+}
+
+/// Remembers the function that goes on with the call of the frozen thread, which must be of this kind: it is later called with
+/// that kind's member of the union, filled in by a peer. What is known never changes.
 pub(crate) fn learn(held: &Held<'_>, kind: RestartKind) -> Result {
-    let address = function(held);
-    if address == 0 {
+    let address = function(&read_once!(held.task().raw(), restart_block));
+    let is_of_kind = match kind {
+        // SAFETY: The idle task makes no system call, so its block keeps `do_no_restart_syscall()` (init/init_task.c).
+        RestartKind::None => address == function(&unsafe { bindings::init_task.restart_block }),
+        kind => held.interrupted() == Some(kind),
+    };
+    if address == 0 || !is_of_kind {
         return Err(EINVAL);
     }
-    slot(kind).ok_or(EINVAL)?.store(address, Ordering::Release);
-    Ok(())
+    let slot = slot(kind).ok_or(EINVAL)?;
+    match slot.compare_exchange(0, address, Ordering::AcqRel, Ordering::Acquire) {
+        Err(known) if known != address => Err(EINVAL),
+        _ => Ok(()),
+    }
 }
 
 /// A bit for each kind that is known.
@@ -58,7 +88,7 @@ pub(crate) fn known() -> u32 {
 
 /// The kind of call that a restart block goes on with, if that function was taught.
 fn kind_of(block: &bindings::restart_block) -> Option<RestartKind> {
-    let address = block.fn_.map_or(0, |function| function as usize);
+    let address = function(block);
     let is_it = |kind: &RestartKind| {
         slot(*kind).is_some_and(|slot| slot.load(Ordering::Acquire) == address)
     };
@@ -74,7 +104,7 @@ fn nanoseconds(time: &bindings::timespec64) -> i64 {
 /// When the call ends that the current task was just interrupted in and that would go on by `restart_syscall()`:
 /// `CLOCK_MONOTONIC`, nanoseconds. None if nothing ends it, or another clock does.
 pub(super) fn ends(task: &Task) -> Option<i64> {
-    let block = &task.raw().restart_block;
+    let block = &read_once!(task.raw(), restart_block);
     // SAFETY: The function says which member of the union is in use; all are plain words.
     unsafe {
         match kind_of(block)? {
@@ -150,11 +180,11 @@ fn is_own(task: &Task, clock: u32) -> bool {
 /// is another process's.
 pub(crate) fn get(held: &Held<'_>) -> Option<Restart> {
     let task = held.task();
-    let kind = kind_of(&task.raw().restart_block)?;
+    let block = &read_once!(task.raw(), restart_block);
+    let kind = kind_of(block)?;
     let mut restart = Restart::new_zeroed();
     restart.tid.set(task.own_tid());
     restart.kind.set(kind as u32);
-    let block = &task.raw().restart_block;
     // SAFETY: The function says which member of the union is in use; all are plain words.
     unsafe {
         match kind {

@@ -8,6 +8,7 @@
 //!
 //! They are made here and not by `seccomp()` in the vessel, whose next system call would be filtered already.
 
+use super::live::read_once;
 use super::park::Held;
 use super::signal::SiglockGuard;
 use super::task::Task;
@@ -70,11 +71,12 @@ pub(crate) enum Mode {
 
 /// How a thread is restricted. Exact for a frozen one.
 pub(crate) fn mode(task: &Task) -> Mode {
-    let state = &task.raw().seccomp;
-    match state.mode as u32 {
+    match read_once!(task.raw(), seccomp.mode) as u32 {
         0 => Mode::Free,
         sys::pmig_seccomp_PMIG_SECCOMP_MODE_STRICT => Mode::Strict,
-        sys::pmig_seccomp_PMIG_SECCOMP_MODE_FILTER => Mode::Filter(state.filter as usize),
+        sys::pmig_seccomp_PMIG_SECCOMP_MODE_FILTER => {
+            Mode::Filter(read_once!(task.raw(), seccomp.filter) as usize)
+        }
         _ => Mode::Dead,
     }
 }

@@ -5,6 +5,7 @@
 //! The vessel takes away the TSC and CPUID from itself. Its speculation is set here: a host whose CPU needs no such care has
 //! no call for it, and a program that asked for it has to have it where it goes next.
 
+use super::live::read_once;
 use super::park::Held;
 use super::task::Task;
 use crate::sys;
@@ -41,8 +42,8 @@ const THREAD: [(u32, u32); 3] = [
 /// What a thread has set.
 pub(super) fn of(task: &Task) -> u32 {
     let raw = task.raw();
-    let atomic = ATOMIC.map(|(flag, bit)| (flag, raw.atomic_flags as u64 >> bit));
-    let thread = THREAD.map(|(flag, bit)| (flag, raw.thread_info.flags as u64 >> bit));
+    let atomic = ATOMIC.map(|(flag, bit)| (flag, read_once!(raw, atomic_flags) as u64 >> bit));
+    let thread = THREAD.map(|(flag, bit)| (flag, read_once!(raw, thread_info.flags) as u64 >> bit));
     let all = atomic.into_iter().chain(thread);
     all.fold(0, |flags, (flag, word)| match word & 1 {
         0 => flags,

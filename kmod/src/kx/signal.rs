@@ -2,6 +2,7 @@
 
 //! Signal state of a frozen task, read and written under its siglock.
 
+use crate::kx::live::read_once;
 use crate::kx::park::Held;
 use crate::kx::task::Task;
 use crate::sys;
@@ -93,7 +94,7 @@ pub(crate) fn action(held: &Held<'_>, number: u32) -> Result<Action> {
     let task = held.task();
     let _guard = SiglockGuard::lock(held);
     // SAFETY: The siglock is held.
-    let actions = unsafe { &(*task.raw().sighand).action };
+    let actions = unsafe { &(*read_once!(task.raw(), sighand)).action };
     let action = &actions.get(index).ok_or(EINVAL)?.sa;
     Ok(Action {
         handler: action
@@ -112,8 +113,8 @@ pub(crate) fn masks(held: &Held<'_>) -> Masks {
     let task = held.task();
     let _guard = SiglockGuard::lock(held);
     Masks {
-        blocked: task.raw().blocked.sig[0] as u64,
-        saved: task.raw().saved_sigmask.sig[0] as u64,
+        blocked: read_once!(task.raw(), blocked).sig[0] as u64,
+        saved: read_once!(task.raw(), saved_sigmask).sig[0] as u64,
         // SAFETY: The task is alive.
         restore: unsafe { sys::pmig_restore_sigmask(task.as_ptr()) },
     }
@@ -224,7 +225,9 @@ impl Census {
         let is_first = task.is_first_alive();
         let _guard = SiglockGuard::lock(held);
         if task.is_traced() {
-            self.tracers = self.tracers.wrapping_add(task.raw().parent as usize);
+            self.tracers = self
+                .tracers
+                .wrapping_add(read_once!(task.raw(), parent) as usize);
         }
         if is_first {
             self.stop = task.stop();

@@ -3,6 +3,7 @@
 //! Job control: whether it has stopped a process, and what the parent has heard of it (`do_signal_stop()`,
 //! kernel/signal.c).
 
+use super::live::read_once;
 use super::park::Held;
 use super::signal::SiglockGuard;
 use super::task::Task;
@@ -18,17 +19,17 @@ const JOBCTL_SIGNAL: usize = bindings::JOBCTL_STOP_SIGMASK as usize;
 impl Task {
     /// What [`pmig_wire::process::Process::stop`] says of its process. The task is the first one alive there.
     pub(crate) fn stop(&self) -> u32 {
-        // SAFETY: `signal` lives as long as the task; single words are read.
-        let signal = unsafe { &*self.raw().signal };
-        let has_stopped = signal.flags & bindings::SIGNAL_STOP_STOPPED != 0;
-        if !has_stopped && signal.group_stop_count <= 0 {
-            let continued = signal.flags & bindings::SIGNAL_STOP_CONTINUED != 0;
+        let signal = self.signal();
+        let flags = read_once!(signal, flags);
+        let has_stopped = flags & bindings::SIGNAL_STOP_STOPPED != 0;
+        if !has_stopped && read_once!(signal, group_stop_count) <= 0 {
+            let continued = flags & bindings::SIGNAL_STOP_CONTINUED != 0;
             return if continued { stop::CONTINUED } else { 0 };
         }
         // The threads know the signal even when the parent has taken it (`wait_task_stopped()`, kernel/exit.c).
-        let code = signal.group_exit_code as u32 & stop::SIGNAL;
+        let code = read_once!(signal, group_exit_code) as u32 & stop::SIGNAL;
         let number = match code {
-            0 => self.raw().jobctl & JOBCTL_SIGNAL,
+            0 => read_once!(self.raw(), jobctl) & JOBCTL_SIGNAL,
             code => code as usize,
         };
         let flag = match (has_stopped, code) {
@@ -58,12 +59,12 @@ pub(crate) fn stop_at_thaw(leader: &Held<'_>, how: u32) -> Result {
     let _guard = SiglockGuard::lock(leader);
     // SAFETY: The leader is held, so its threads are in its list; all of this is protected by the siglock, which is taken.
     unsafe {
-        let signal = &mut *leader.task().raw().signal;
-        if signal.flags & bindings::SIGNAL_GROUP_EXIT != 0 {
+        let signal = leader.task().signal().as_ptr();
+        if (*signal).flags & bindings::SIGNAL_GROUP_EXIT != 0 {
             return Err(ESRCH);
         }
-        signal.flags = signal.flags & !bindings::SIGNAL_STOP_MASK | flag;
-        signal.group_exit_code = match how & stop::SEEN {
+        (*signal).flags = (*signal).flags & !bindings::SIGNAL_STOP_MASK | flag;
+        (*signal).group_exit_code = match how & stop::SEEN {
             0 => number as i32,
             _ => 0,
         };
@@ -72,13 +73,13 @@ pub(crate) fn stop_at_thaw(leader: &Held<'_>, how: u32) -> Result {
         }
         let mut count = 0i32;
         let mut thread = leader.task().as_ptr();
-        while let Some(task) = thread.as_mut() {
-            task.jobctl = task.jobctl & !JOBCTL_SIGNAL | job;
+        while !thread.is_null() {
+            (*thread).jobctl = (*thread).jobctl & !JOBCTL_SIGNAL | job;
             count = count.saturating_add(1);
             thread = sys::pmig_next_thread(thread);
         }
         if is_coming {
-            signal.group_stop_count = count;
+            (*signal).group_stop_count = count;
         }
     }
     Ok(())

@@ -3,6 +3,8 @@
 //! The one table of sessions. Statics with locks need `unsafe` to be set up.
 
 use crate::kx::deadline;
+use crate::kx::deferred;
+use crate::scope::Scope;
 use crate::session::Session;
 use core::sync::atomic::AtomicBool;
 use core::sync::atomic::Ordering;
@@ -14,26 +16,40 @@ kernel::sync::global_lock! {
     unsafe(uninit) static SESSIONS: Mutex<KVVec<Arc<Session>>> = KVVec::new();
 }
 
+kernel::sync::global_lock! {
+    // SAFETY: As above.
+    unsafe(uninit) static SCOPES: Mutex<KVVec<Scope>> = KVVec::new();
+}
+
 static READY: AtomicBool = AtomicBool::new(false);
 
-/// Sets the table up, and that of deadlines.
+/// Sets the table up, and those of scopes, requests and deadlines.
 pub(crate) fn init() {
     if !READY.swap(true, Ordering::AcqRel) {
         // SAFETY: Runs once, before the family is registered.
         unsafe {
             SESSIONS.init();
+            SCOPES.init();
+            deferred::init();
             deadline::init();
         }
     }
 }
 
-/// Gives back what the table of sessions, which is empty, and that of deadlines have. For the module's exit.
+/// Gives back what the tables have; that of sessions is empty. For the module's exit.
 pub(crate) fn clear() {
     *SESSIONS.lock() = KVVec::new();
+    *SCOPES.lock() = KVVec::new();
+    deferred::clear();
     deadline::clear();
 }
 
 /// Runs `body` with the table locked.
 pub(crate) fn with<T>(body: impl FnOnce(&mut KVVec<Arc<Session>>) -> T) -> T {
     body(&mut SESSIONS.lock())
+}
+
+/// Runs `body` with the table of scopes locked. No other lock is taken within.
+pub(crate) fn with_scopes<T>(body: impl FnOnce(&mut KVVec<Scope>) -> T) -> T {
+    body(&mut SCOPES.lock())
 }

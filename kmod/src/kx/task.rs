@@ -2,6 +2,8 @@
 
 //! Tasks: a counted reference, and what can be read of a task that is not the current one.
 
+use crate::kx::live::read_once;
+use crate::kx::live::Live;
 use crate::kx::time;
 use crate::sys;
 use core::ptr::NonNull;
@@ -118,17 +120,32 @@ impl Task {
         self.task.as_ptr() as usize
     }
 
-    /// A plain read of the task.
-    pub(super) fn raw(&self) -> &bindings::task_struct {
-        // SAFETY: The reference keeps the task alive. Fields that others change are single words, and every reader of
-        // them here either holds the lock that belongs to them or works with a task that is parked, or needs no more
-        // than a hint.
-        unsafe { self.task.as_ref() }
+    /// Its fields, for [`read_once!`].
+    pub(super) fn raw(&self) -> Live<'_, bindings::task_struct> {
+        // SAFETY: The reference keeps the task alive.
+        unsafe { Live::new(self.task) }
+    }
+
+    /// Those of its process.
+    pub(super) fn signal(&self) -> Live<'_, bindings::signal_struct> {
+        // SAFETY: `signal` is set before the task can be found, and freed with it (`__put_task_struct()`, kernel/fork.c).
+        unsafe { Live::new(NonNull::new_unchecked(read_once!(self.raw(), signal))) }
+    }
+
+    /// Follows a pointer of this task to a relative. None once it has been released: nothing updates its pointers then, and the
+    /// relative may have been freed.
+    fn relative<'a>(
+        &self,
+        _guard: &'a rcu::Guard,
+        pointer: impl FnOnce(Live<'_, bindings::task_struct>) -> *mut bindings::task_struct,
+    ) -> Option<Live<'a, bindings::task_struct>> {
+        // SAFETY: The task is alive. It was not released when the guard was taken, so neither were its relatives, which RCU keeps.
+        unsafe { Live::from_ptr(sys::pmig_pid_alive(self.as_ptr()).then(|| pointer(self.raw()))?) }
     }
 
     /// Whether this is the leader of its thread group.
     pub(crate) fn is_leader(&self) -> bool {
-        self.raw().group_leader == self.task.as_ptr()
+        read_once!(self.raw(), group_leader) == self.task.as_ptr()
     }
 
     /// The first thread of its process that has not ended, which has all that belongs to the process: the leader, unless that
@@ -149,22 +166,22 @@ impl Task {
         unsafe { sys::pmig_first_alive(self.as_ptr()) == self.as_ptr() }
     }
 
-    /// The leader of its thread group.
+    /// The leader of its thread group; itself if it has been released.
     pub(crate) fn leader(&self) -> Self {
-        let _guard = rcu::read_lock();
-        // SAFETY: A leader is there as long as others of its process are, which RCU keeps.
-        unsafe { self.beside(NonNull::new(self.raw().group_leader).unwrap_or(self.task)) }
+        let guard = rcu::read_lock();
+        let leader = self.relative(&guard, |task| read_once!(task, group_leader));
+        let leader = leader.and_then(|leader| NonNull::new(leader.as_ptr()));
+        // SAFETY: The guard keeps the leader.
+        unsafe { self.beside(leader.unwrap_or(self.task)) }
     }
 
-    /// The first thread of its parent.
+    /// The first thread of its parent; itself if it has been released.
     pub(crate) fn parent(&self) -> Self {
-        let _guard = rcu::read_lock();
-        // SAFETY: RCU keeps the parent of a task alive, and the first thread with it.
-        unsafe {
-            let parent = self.raw().real_parent.as_ref();
-            let leader = parent.and_then(|parent| NonNull::new(parent.group_leader));
-            self.beside(leader.unwrap_or(self.task))
-        }
+        let guard = rcu::read_lock();
+        let parent = self.relative(&guard, |task| read_once!(task, real_parent));
+        let leader = parent.and_then(|parent| NonNull::new(read_once!(parent, group_leader)));
+        // SAFETY: The guard keeps the parent, and its first thread with it.
+        unsafe { self.beside(leader.unwrap_or(self.task)) }
     }
 
     /// The first thread of its process, if that has ended while this one runs.
@@ -175,12 +192,12 @@ impl Task {
 
     /// ID of the thread group in the initial PID namespace.
     pub(crate) fn global_tgid(&self) -> u32 {
-        self.raw().tgid as u32
+        read_once!(self.raw(), tgid) as u32
     }
 
     /// ID in the initial PID namespace.
     pub(crate) fn global_tid(&self) -> u32 {
-        self.raw().pid as u32
+        read_once!(self.raw(), pid) as u32
     }
 
     /// The number of a task in the PID namespace by which this one is numbered, or that of its group or session; 0 if there is none.
@@ -228,10 +245,12 @@ impl Task {
 
     /// The parent's IDs, of its thread group and of its thread, 0 if it is not in the same PID namespace.
     pub(crate) fn own_parent(&self) -> [u32; 2] {
-        let _guard = rcu::read_lock();
+        let guard = rcu::read_lock();
+        let parent = self.relative(&guard, |task| read_once!(task, real_parent));
+        let parent = parent.map_or(core::ptr::null_mut(), Live::as_ptr);
         [Numbered::Process, Numbered::Thread].map(|of| {
-            // SAFETY: RCU keeps the parent alive.
-            unsafe { self.number_of(self.raw().real_parent, of) }
+            // SAFETY: The guard keeps the parent.
+            unsafe { self.number_of(parent, of) }
         })
     }
 
@@ -261,9 +280,9 @@ impl Task {
     /// Whose descriptors and directories it has, and whose changes to semaphores are undone with its own.
     pub(crate) fn tables(&self) -> Tables {
         Tables {
-            descriptors: self.raw().files as usize,
-            directories: self.raw().fs as usize,
-            undo: self.raw().sysvsem.undo_list as usize,
+            descriptors: read_once!(self.raw(), files) as usize,
+            directories: read_once!(self.raw(), real_fs) as usize,
+            undo: read_once!(self.raw(), sysvsem.undo_list) as usize,
         }
     }
 
@@ -275,27 +294,22 @@ impl Task {
 
     /// Its name, padded with zeros.
     pub(crate) fn comm(&self) -> [u8; 16] {
-        let mut comm = [0; 16];
-        for (to, from) in comm.iter_mut().zip(self.raw().comm.iter()) {
-            *to = *from;
-        }
-        comm
+        read_once!(self.raw(), comm)
     }
 
     /// Whether it is exiting.
     pub(crate) fn is_exiting(&self) -> bool {
-        self.raw().flags & bindings::PF_EXITING != 0
+        read_once!(self.raw(), flags) & bindings::PF_EXITING != 0
     }
 
     /// Whether its whole process is ending.
     pub(crate) fn is_ending(&self) -> bool {
-        // SAFETY: `signal` lives as long as the task; a single word is read.
-        unsafe { (*self.raw().signal).flags & bindings::SIGNAL_GROUP_EXIT != 0 }
+        read_once!(self.signal(), flags) & bindings::SIGNAL_GROUP_EXIT != 0
     }
 
     /// How it has ended, as `waitpid(2)` tells of a process.
     pub(crate) fn exit_status(&self) -> u32 {
-        self.raw().exit_code as u32
+        read_once!(self.raw(), exit_code) as u32
     }
 
     /// Sets that for the leader of a frozen process, which has ended.
@@ -306,32 +320,31 @@ impl Task {
 
     /// Whether it is exiting and still has something to give up.
     pub(crate) fn is_half_gone(&self) -> bool {
-        self.is_exiting() && self.raw().exit_state == 0
+        self.is_exiting() && read_once!(self.raw(), exit_state) == 0
     }
 
     /// Whether it is a kernel thread, or one that the kernel made for a process (io_uring, vhost).
     pub(crate) fn is_kernel_thread(&self) -> bool {
-        let flags = self.raw().flags;
+        let flags = read_once!(self.raw(), flags);
         flags & (bindings::PF_KTHREAD | bindings::PF_USER_WORKER | bindings::PF_IO_WORKER) != 0
     }
 
     /// When the task went to sleep, in the scheduler's clock; none if it does not sleep.
     pub(super) fn sleeps_since(&self) -> Option<u64> {
         let raw = self.raw();
-        if raw.__state & bindings::TASK_INTERRUPTIBLE == 0 || raw.on_cpu != 0 {
+        let is_asleep = read_once!(raw, __state) & bindings::TASK_INTERRUPTIBLE != 0;
+        if !is_asleep || read_once!(raw, on_cpu) != 0 {
             return None;
         }
         // When it got the CPU last, and how long it ran then (kernel/sched/stats.h, kernel/sched/fair.c).
-        let ran = raw
-            .se
-            .sum_exec_runtime
-            .saturating_sub(raw.se.prev_sum_exec_runtime);
-        Some(raw.sched_info.last_arrival.saturating_add(ran))
+        let before = read_once!(raw, se.prev_sum_exec_runtime);
+        let ran = read_once!(raw, se.sum_exec_runtime).saturating_sub(before);
+        Some(read_once!(raw, sched_info.last_arrival).saturating_add(ran))
     }
 
     /// How often it has gone to sleep by itself, preemption apart (`__schedule()`, kernel/sched/core.c).
     pub(super) fn sleeps(&self) -> u64 {
-        self.raw().nvcsw as u64
+        read_once!(self.raw(), nvcsw) as u64
     }
 
     /// Whether job control has stopped it.
@@ -359,7 +372,7 @@ impl Task {
 
     /// Whether another task traces it.
     pub(crate) fn is_traced(&self) -> bool {
-        self.raw().ptrace != 0
+        read_once!(self.raw(), ptrace) != 0
     }
 
     /// How many tracers are above it: its own, that of this one, and so on.
@@ -369,8 +382,11 @@ impl Task {
         let _guard = rcu::read_lock();
         let mut task = self.raw();
         for depth in 0..MOST {
-            // SAFETY: RCU keeps a tracer alive that has not let go yet.
-            match unsafe { task.parent.as_ref() }.filter(|_| task.ptrace != 0) {
+            if read_once!(task, ptrace) == 0 {
+                return depth;
+            }
+            // SAFETY: A task that is traced has not been released, so RCU keeps its tracer.
+            match unsafe { Live::from_ptr(read_once!(task, parent)) } {
                 Some(tracer) => task = tracer,
                 None => return depth,
             }
@@ -409,7 +425,7 @@ impl Task {
             // Nobody keeps the lists of a task that has been released.
             return;
         }
-        let mut next = self.raw().group_leader;
+        let mut next = read_once!(self.raw(), group_leader);
         while let Some(task) = NonNull::new(next) {
             // SAFETY: RCU keeps the threads of the list alive, as the task was in it when the lock was taken.
             let thread = unsafe { self.beside(task) };
@@ -423,9 +439,7 @@ impl Task {
 
     /// Number of threads.
     pub(crate) fn thread_count(&self) -> usize {
-        // SAFETY: `signal` lives as long as the task.
-        let count = unsafe { (*self.raw().signal).nr_threads };
-        usize::try_from(count).unwrap_or(0)
+        usize::try_from(read_once!(self.signal(), nr_threads)).unwrap_or(0)
     }
 
     /// All threads of the process, the leader first. Threads that come meanwhile may be missing.
@@ -492,11 +506,11 @@ impl Task {
     pub(super) fn with_cred<T>(&self, body: impl FnOnce(&bindings::cred) -> T) -> T {
         let _guard = rcu::read_lock();
         // SAFETY: RCU keeps the credentials alive; they never change (Documentation/security/credentials.rst).
-        body(unsafe { &*self.raw().real_cred })
+        body(unsafe { &*read_once!(self.raw(), real_cred) })
     }
 
     /// The address of the credentials, to compare by.
     pub(crate) fn cred_key(&self) -> usize {
-        self.raw().real_cred as usize
+        read_once!(self.raw(), real_cred) as usize
     }
 }

@@ -3,6 +3,7 @@
 //! Pairs of pseudo terminals (drivers/tty/pty.c).
 
 use super::file::FileRef;
+use super::live::read_once;
 use super::task::Task;
 use crate::sys;
 use core::mem::MaybeUninit;
@@ -134,6 +135,5 @@ impl<'a> End<'a> {
 /// Identifies the pair whose slave is the controlling terminal of the process that `leader` leads; 0 for none. As
 /// [`End::key`], to compare by.
 pub(crate) fn controlling(leader: &Task) -> usize {
-    // SAFETY: `signal` lives as long as the task; a word is read.
-    unsafe { (*leader.raw().signal).tty as usize }
+    read_once!(leader.signal(), tty) as usize
 }

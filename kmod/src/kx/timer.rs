@@ -2,6 +2,7 @@
 
 //! Timers of a process that send signals (kernel/time/itimer.c, kernel/time/posix-timers.c).
 
+use super::live::read_once;
 use super::park::Held;
 use super::signal;
 use super::task::Task;
@@ -49,15 +50,17 @@ pub(crate) fn set_cpu_interval_timer(leader: &Held<'_>, which: u32, expires: u64
 pub(crate) fn interval_timers(leader: &Task) -> [Option<IntervalTimer>; 3] {
     // SAFETY: `signal` lives as long as the task; single words are read.
     unsafe {
-        let signal = &*leader.raw().signal;
-        let is_set = sys::pmig_timer_active(&signal.real_timer) || signal.it_real_incr != 0;
+        let signal = leader.signal();
+        let real_timer = &raw const (*signal.as_ptr()).real_timer;
+        let (interval, of_cpu) = (read_once!(signal, it_real_incr), read_once!(signal, it));
+        let is_set = sys::pmig_timer_active(real_timer) || interval != 0;
         let real = is_set.then(|| IntervalTimer {
             which: bindings::ITIMER_REAL,
-            expires: sys::pmig_timer_expires(&signal.real_timer),
-            interval: signal.it_real_incr,
+            expires: sys::pmig_timer_expires(real_timer),
+            interval,
         });
         let cpu = |which: u32| {
-            let timer = signal.it.get(cpu_index(which)? as usize);
+            let timer = of_cpu.get(cpu_index(which)? as usize);
             let timer = timer.filter(|timer| timer.expires != 0)?;
             Some(IntervalTimer {
                 which,

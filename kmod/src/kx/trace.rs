@@ -12,6 +12,7 @@
 //! The two are told apart by `TIF_NOTIFY_SIGNAL`: it is set after the work was queued, `get_signal()` clears it before it
 //! runs works, `ptrace_notify()` does not. When in doubt the task goes on: it meets another work soon.
 
+use crate::kx::live::read_once;
 use crate::kx::park::Held;
 use crate::kx::park::Park;
 use crate::kx::seccomp;
@@ -154,14 +155,14 @@ pub(crate) fn look(task: &Task) -> Option<View> {
 pub(crate) fn has_synchronous_signal(held: &Held<'_>) -> bool {
     /// ILL, TRAP, BUS, FPE, SEGV, SYS (kernel/signal.c).
     const SYNCHRONOUS: u64 = 1 << 3 | 1 << 4 | 1 << 6 | 1 << 7 | 1 << 10 | 1 << 30;
-    held.task().raw().pending.signal.sig[0] as u64 & SYNCHRONOUS != 0
+    read_once!(held.task().raw(), pending.signal).sig[0] as u64 & SYNCHRONOUS != 0
 }
 
 /// The task that traces it, none if that has let go. It may do so just now: then another task.
 pub(crate) fn tracer(task: &Task) -> Option<Task> {
     let _guard = rcu::read_lock();
     // A task that has been released is not traced, and its parent may be gone.
-    let tracer = NonNull::new(task.raw().parent).filter(|_| task.is_traced())?;
+    let tracer = NonNull::new(read_once!(task.raw(), parent)).filter(|_| task.is_traced())?;
     // SAFETY: RCU keeps it alive, as the task was traced after the lock was taken.
     Some(unsafe { task.beside(tracer) })
 }
@@ -528,7 +529,7 @@ pub(super) fn course(task: &Task, is_armed: impl Fn() -> bool) -> Course {
         time::sleep(1);
     }
     let raw = task.raw();
-    let has_thread_flag = |bit: u32| raw.thread_info.flags as u64 & (1 << bit) != 0;
+    let has_thread_flag = |bit: u32| read_once!(raw, thread_info.flags) as u64 & (1 << bit) != 0;
     let Some(found) = read(task) else {
         return Course::Parks;
     };
@@ -539,13 +540,12 @@ pub(super) fn course(task: &Task, is_armed: impl Fn() -> bool) -> Course {
             false => Course::Parks,
         };
     }
-    // SAFETY: `signal` lives as long as the task; the task's saved registers are its own.
-    let (is_ending, call, result) = unsafe {
+    // SAFETY: The task's saved registers are its own.
+    let (call, result) = unsafe {
         let regs = &*sys::pmig_task_pt_regs(task.as_ptr());
-        let ending = (*raw.signal).flags & bindings::SIGNAL_GROUP_EXIT != 0;
-        (ending, regs.orig_ax as i64, regs.ax as i64)
+        (regs.orig_ax as i64, regs.ax as i64)
     };
-    let is_other = is_ending
+    let is_other = task.is_ending()
         || !found.syscalls
         || found.steps
         || found.emulates
@@ -608,6 +608,6 @@ pub(crate) fn park_of_tracer<'a>(
     task: &Task,
     mut parks: impl Iterator<Item = &'a Park>,
 ) -> Option<&'a Park> {
-    let tracer = task.raw().parent;
+    let tracer = read_once!(task.raw(), parent);
     parks.find(|park| core::ptr::eq(park.task().as_ptr(), tracer))
 }

@@ -6,6 +6,8 @@
 //! `signal_struct` belong to `stats_lock` (`__exit_signal()`, kernel/exit.c), under which both are summed up
 //! (`thread_group_cputime()`, kernel/sched/cputime.c).
 
+use crate::kx::live::read_once;
+use crate::kx::live::Live;
 use crate::kx::mm::Mm;
 use crate::kx::park::Held;
 use crate::kx::park::Park;
@@ -87,22 +89,22 @@ pub(crate) fn of_ended(held: &Held<'_>, task: &Task) -> ThreadUsage {
     all.tid.set(task.own_tid());
     // One that began before the host was booted, seen from here, is below zero in the host's view.
     all.start
-        .set((raw.start_time as i64).wrapping_add(monotonic));
+        .set((read_once!(raw, start_time) as i64).wrapping_add(monotonic));
     all.start_boottime
-        .set((raw.start_boottime as i64).wrapping_add(boottime));
-    all.usage.user_time = word(raw.utime);
-    all.usage.system_time = word(raw.stime);
-    all.usage.guest_time = word(raw.gtime);
-    all.usage.run_time = word(raw.se.sum_exec_runtime);
-    all.usage.voluntary_switches = word(raw.nvcsw);
-    all.usage.involuntary_switches = word(raw.nivcsw);
-    all.usage.minor_faults = word(raw.min_flt);
-    all.usage.major_faults = word(raw.maj_flt);
+        .set((read_once!(raw, start_boottime) as i64).wrapping_add(boottime));
+    all.usage.user_time = word(read_once!(raw, utime));
+    all.usage.system_time = word(read_once!(raw, stime));
+    all.usage.guest_time = word(read_once!(raw, gtime));
+    all.usage.run_time = word(read_once!(raw, se.sum_exec_runtime));
+    all.usage.voluntary_switches = word(read_once!(raw, nvcsw));
+    all.usage.involuntary_switches = word(read_once!(raw, nivcsw));
+    all.usage.minor_faults = word(read_once!(raw, min_flt));
+    all.usage.major_faults = word(read_once!(raw, maj_flt));
     all.told.user_time = word(user);
     all.told.system_time = word(system);
-    all.io = io(&raw.ioac);
-    all.runs = word(raw.sched_info.pcount);
-    all.run_delay = word(raw.sched_info.run_delay);
+    all.io = io(&read_once!(raw, ioac));
+    all.runs = word(read_once!(raw, sched_info.pcount));
+    all.run_delay = word(read_once!(raw, sched_info.run_delay));
     all
 }
 
@@ -148,38 +150,38 @@ pub(crate) fn of_process(leader: &Held<'_>) -> ProcessUsage {
     }
     let (mut user, mut system) = (0, 0);
     let _guard = StatsGuard::lock(leader);
+    let signal = task.signal();
     // SAFETY: `signal` lives as long as the task, and its counters are stable under the lock.
-    let signal = unsafe {
-        let told = addr_of_mut!((*task.raw().signal).prev_cputime);
+    unsafe {
+        let told = addr_of_mut!((*signal.as_ptr()).prev_cputime);
         sys::pmig_read_prev_cputime(told, &mut user, &mut system);
-        &*task.raw().signal
-    };
+    }
     all.told.user_time = word(user);
     all.told.system_time = word(system);
-    all.io = io(&signal.ioac);
-    all.peak_before = word(signal.maxrss);
-    all.peak_of_children = word(signal.cmaxrss);
+    all.io = io(&read_once!(signal, ioac));
+    all.peak_before = word(read_once!(signal, maxrss));
+    all.peak_of_children = word(read_once!(signal, cmaxrss));
     let ended = &mut all.ended;
-    ended.user_time = word(signal.utime);
-    ended.system_time = word(signal.stime);
-    ended.guest_time = word(signal.gtime);
-    ended.run_time = word(signal.sum_sched_runtime);
-    ended.voluntary_switches = word(signal.nvcsw);
-    ended.involuntary_switches = word(signal.nivcsw);
-    ended.minor_faults = word(signal.min_flt);
-    ended.major_faults = word(signal.maj_flt);
-    ended.blocks_in = word(signal.inblock);
-    ended.blocks_out = word(signal.oublock);
+    ended.user_time = word(read_once!(signal, utime));
+    ended.system_time = word(read_once!(signal, stime));
+    ended.guest_time = word(read_once!(signal, gtime));
+    ended.run_time = word(read_once!(signal, sum_sched_runtime));
+    ended.voluntary_switches = word(read_once!(signal, nvcsw));
+    ended.involuntary_switches = word(read_once!(signal, nivcsw));
+    ended.minor_faults = word(read_once!(signal, min_flt));
+    ended.major_faults = word(read_once!(signal, maj_flt));
+    ended.blocks_in = word(read_once!(signal, inblock));
+    ended.blocks_out = word(read_once!(signal, oublock));
     let children = &mut all.children;
-    children.user_time = word(signal.cutime);
-    children.system_time = word(signal.cstime);
-    children.guest_time = word(signal.cgtime);
-    children.voluntary_switches = word(signal.cnvcsw);
-    children.involuntary_switches = word(signal.cnivcsw);
-    children.minor_faults = word(signal.cmin_flt);
-    children.major_faults = word(signal.cmaj_flt);
-    children.blocks_in = word(signal.cinblock);
-    children.blocks_out = word(signal.coublock);
+    children.user_time = word(read_once!(signal, cutime));
+    children.system_time = word(read_once!(signal, cstime));
+    children.guest_time = word(read_once!(signal, cgtime));
+    children.voluntary_switches = word(read_once!(signal, cnvcsw));
+    children.involuntary_switches = word(read_once!(signal, cnivcsw));
+    children.minor_faults = word(read_once!(signal, cmin_flt));
+    children.major_faults = word(read_once!(signal, cmaj_flt));
+    children.blocks_in = word(read_once!(signal, cinblock));
+    children.blocks_out = word(read_once!(signal, coublock));
     add_workers(task, &mut all);
     all
 }
@@ -196,19 +198,25 @@ fn add_workers(leader: &Task, all: &mut ProcessUsage) {
     // SAFETY: RCU keeps the threads of a task that is held, and the list of them.
     let mut next = unsafe { sys::pmig_next_ring_worker(leader.as_ptr()) };
     // SAFETY: As above; what may change while it is read are single words.
-    while let Some(worker) = unsafe { next.as_ref() } {
+    while let Some(worker) = unsafe { Live::from_ptr(next) } {
         let ended = &mut all.ended;
-        add(&mut ended.user_time, worker.utime);
-        add(&mut ended.system_time, worker.stime);
-        add(&mut ended.guest_time, worker.gtime);
-        add(&mut ended.run_time, worker.se.sum_exec_runtime);
-        add(&mut ended.voluntary_switches, worker.nvcsw);
-        add(&mut ended.involuntary_switches, worker.nivcsw);
-        add(&mut ended.minor_faults, worker.min_flt);
-        add(&mut ended.major_faults, worker.maj_flt);
-        add(&mut ended.blocks_in, worker.ioac.read_bytes / SECTOR);
-        add(&mut ended.blocks_out, worker.ioac.write_bytes / SECTOR);
-        let (sum, own) = (&mut all.io, io(&worker.ioac));
+        add(&mut ended.user_time, read_once!(worker, utime));
+        add(&mut ended.system_time, read_once!(worker, stime));
+        add(&mut ended.guest_time, read_once!(worker, gtime));
+        add(&mut ended.run_time, read_once!(worker, se.sum_exec_runtime));
+        add(&mut ended.voluntary_switches, read_once!(worker, nvcsw));
+        add(&mut ended.involuntary_switches, read_once!(worker, nivcsw));
+        add(&mut ended.minor_faults, read_once!(worker, min_flt));
+        add(&mut ended.major_faults, read_once!(worker, maj_flt));
+        add(
+            &mut ended.blocks_in,
+            read_once!(worker, ioac.read_bytes) / SECTOR,
+        );
+        add(
+            &mut ended.blocks_out,
+            read_once!(worker, ioac.write_bytes) / SECTOR,
+        );
+        let (sum, own) = (&mut all.io, io(&read_once!(worker, ioac)));
         add(&mut sum.read, own.read.get());
         add(&mut sum.written, own.written.get());
         add(&mut sum.read_calls, own.read_calls.get());
@@ -229,7 +237,7 @@ pub(crate) fn set_process(leader: &Held<'_>, all: &ProcessUsage) {
         mm.set_peaks(all.peak_resident.get(), all.peak_mapped.get());
     }
     let _guard = StatsGuard::lock(leader);
-    let signal = task.raw().signal;
+    let signal = task.signal().as_ptr();
     // SAFETY: `signal` lives as long as the task, and its counters are written under the lock.
     unsafe {
         (*signal).ioac = accounting(&all.io);
@@ -266,10 +274,9 @@ pub(crate) fn ticks(leader: &Held<'_>) -> u64 {
     let task = leader.task();
     let _stats = StatsGuard::lock(leader);
     let _guard = rcu::read_lock();
-    // SAFETY: `signal` lives as long as the task.
-    let signal = unsafe { &*task.raw().signal };
-    let mut sum = signal.utime.saturating_add(signal.stime);
-    let mut next = task.raw().group_leader;
+    let signal = task.signal();
+    let mut sum = read_once!(signal, utime).saturating_add(read_once!(signal, stime));
+    let mut next = read_once!(task.raw(), group_leader);
     while !next.is_null() {
         // SAFETY: RCU keeps the threads of a task that is held, and the list of them; two words are read.
         unsafe {

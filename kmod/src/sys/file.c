@@ -114,7 +114,7 @@ bool pmig_file_has_owner(struct file *file)
 {
 	struct fown_struct *owner = file_f_owner(file);
 
-	return owner && (owner->pid || owner->signum);
+	return owner && (READ_ONCE(owner->pid) || READ_ONCE(owner->signum));
 }
 
 /* Whether the file was opened by who had the privileges that the task has now. */
@@ -146,11 +146,18 @@ void pmig_file_set_inode_number(struct file *file, u64 number)
 	WRITE_ONCE(file_inode(file)->i_ino, number);
 }
 
+/* Only the kernel names an anonymous inode, and never renames it. */
+static bool pmig_file_is_anonymous(struct file *file, const char *name)
+{
+	return file_inode(file)->i_sb->s_magic == ANON_INODE_FS_MAGIC && !(file->f_mode & FMODE_PATH) &&
+	       !strcmp(file->f_path.dentry->d_name.name, name);
+}
+
 unsigned int pmig_inotify_next(struct file *file)
 {
 	struct fsnotify_group *group = file->private_data;
 
-	return idr_get_cursor(&group->inotify_data.idr);
+	return pmig_file_is_anonymous(file, "inotify") ? idr_get_cursor(&group->inotify_data.idr) : 0;
 }
 
 /* Threshold and window, microseconds, and in the highest bit whether all tasks have to wait. */
@@ -227,9 +234,10 @@ bool pmig_task_working_directory(struct task_struct *task, struct path *path)
 	bool found;
 
 	task_lock(task);
-	found = task->fs;
+	/* Not task->fs, which a running task replaces for a moment without the lock (scoped_with_init_fs()). */
+	found = task->real_fs;
 	if (found)
-		get_fs_pwd(task->fs, path);
+		get_fs_pwd(task->real_fs, path);
 	task_unlock(task);
 	return found;
 }
@@ -239,9 +247,9 @@ bool pmig_task_root(struct task_struct *task, struct path *path)
 	bool found;
 
 	task_lock(task);
-	found = task->fs;
+	found = task->real_fs;
 	if (found)
-		get_fs_root(task->fs, path);
+		get_fs_root(task->real_fs, path);
 	task_unlock(task);
 	return found;
 }
@@ -251,7 +259,7 @@ int pmig_task_umask(struct task_struct *task)
 	int umask;
 
 	task_lock(task);
-	umask = task->fs ? task->fs->umask : 0;
+	umask = task->real_fs ? task->real_fs->umask : 0;
 	task_unlock(task);
 	return umask;
 }
@@ -268,6 +276,8 @@ unsigned int pmig_pipe_slots(void *pipe)
 
 bool pmig_makes_watches(struct file *device)
 {
+	/* A rename frees a long name after a grace period. */
+	guard(rcu)();
 	return S_ISCHR(file_inode(device)->i_mode) && imajor(file_inode(device)) == MISC_MAJOR &&
 	       !strcmp(file_dentry(device)->d_name.name, "userfaultfd") && device->f_op->unlocked_ioctl;
 }
@@ -281,6 +291,13 @@ struct file *pmig_watch_own(struct file *device)
 		return ERR_PTR(number);
 	/* The program, which is frozen, never has the descriptor. */
 	watch = fget(number);
+	if (!watch)
+		return ERR_PTR(-EBADF);
+	/* Another device under that name may answer with any number, and that descriptor is the program's. */
+	if (!pmig_file_is_anonymous(watch, "[userfaultfd]")) {
+		fput(watch);
+		return ERR_PTR(-ENOTTY);
+	}
 	close_fd(number);
-	return watch ?: ERR_PTR(-EBADF);
+	return watch;
 }

@@ -57,7 +57,7 @@ bool pmig_file_policy(struct file *file, u64 from, u64 *start, u64 *end, struct 
 
 	if (!shmem_mapping(file->f_mapping))
 		return false;
-	shared = &SHMEM_I(file_inode(file))->policy;
+	shared = &SHMEM_I(file->f_mapping->host)->policy;
 	read_lock(&shared->lock);
 	node = shared->root.rb_node;
 	while (node) {

@@ -7,9 +7,11 @@
  * either stays right, and both are freed by the kernel.
  */
 
+#include <linux/cred.h>
 #include <linux/fdtable.h>
 #include <linux/fs_struct.h>
 #include <linux/mm_types.h>
+#include <linux/nsproxy.h>
 #include <linux/sched/signal.h>
 #include <linux/sched/task.h>
 
@@ -46,6 +48,9 @@ int pmig_take_fs(struct task_struct *first)
 	struct fs_struct *old = current->fs, *shared = first->fs;
 	bool is_last;
 
+	/* As clone() and setns() have it: else one of them could change the other's root to a mount that it cannot reach. */
+	if (first->nsproxy->mnt_ns != current->nsproxy->mnt_ns || task_cred_xxx(first, user_ns) != current_user_ns())
+		return -EINVAL;
 	task_lock(current);
 	/* The same is true of free_fs_struct(). */
 	read_seqlock_excl(&old->seq);
@@ -67,17 +72,22 @@ int pmig_take_fs(struct task_struct *first)
 int pmig_exchange_actions(struct task_struct **some, struct task_struct **others, unsigned int count)
 {
 	struct sighand_struct *own = some[0]->sighand, *shared = others[0]->sighand;
-	unsigned int i;
+	unsigned int i, j;
 
 	if (own == shared || some[0]->mm == others[0]->mm)
 		return -EINVAL;
-	for (i = 0; i < count; i++)
-		if (some[i]->sighand != own || some[i]->signal != some[0]->signal)
+	for (i = 0; i < count; i++) {
+		if (some[i]->sighand != own || some[i]->signal != some[0]->signal || others[i]->mm != others[0]->mm)
 			return -EINVAL;
+		/* A task that came twice would be exchanged with one that has the same memory by then. */
+		for (j = 0; j < i; j++)
+			if (some[j] == some[i] || others[j] == others[i])
+				return -EINVAL;
+	}
 	if (refcount_read(&shared->count) == 1)
 		return 0;
 	for (i = 0; i < count; i++)
-		if (others[i]->sighand != shared || others[i]->mm != others[0]->mm)
+		if (others[i]->sighand != shared)
 			return -EINVAL;
 	/*
 	 * Whoever locks the actions of a task looks whether it still has them (lock_task_sighand()). Only who tells a parent of the end

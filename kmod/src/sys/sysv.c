@@ -119,6 +119,9 @@ int pmig_take_undo(struct task_struct *first)
 
 	if (current->sysvsem.undo_list)
 		return -EBUSY;
+	/* As clone() has it: exit_sem() looks the sets of the list up in the namespace of the last task. */
+	if (first->nsproxy->ipc_ns != current->nsproxy->ipc_ns)
+		return -EINVAL;
 	if (!list) {
 		list = kzalloc(sizeof(*list), GFP_KERNEL_ACCOUNT);
 		if (!list)

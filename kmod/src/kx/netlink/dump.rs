@@ -4,16 +4,16 @@
 
 use super::family;
 use super::reply::put;
-use super::Failure;
-use super::Handler;
+use super::Asker;
 use super::Request;
 use crate::sys;
+use core::ptr;
 use core::ptr::NonNull;
 use kernel::bindings;
+use kernel::error::to_result;
 use kernel::ffi::c_int;
 use kernel::prelude::*;
 use pmig_wire::netlink::Attribute;
-use pmig_wire::netlink::Command;
 
 /// What a dump sends: messages, each of them attributes that are put as they are.
 pub(crate) struct Dump {
@@ -74,48 +74,68 @@ fn next_records(bytes: &[u8]) -> usize {
 struct DumpState {
     dump: Dump,
     offset: usize,
+    asker: Asker,
 }
 
-/// Makes the state of a dump that is about to begin.
-///
-/// # Safety
-///
-/// Only for generic netlink, as `genl_ops::start`.
-pub(super) unsafe extern "C" fn start<H: Handler>(cb: *mut bindings::netlink_callback) -> c_int {
-    // SAFETY: Generic netlink calls this with a dump that it is about to begin; `args` is ours.
-    let (info, skb) = unsafe { (&*sys::pmig_genl_info_dump(cb), (*cb).skb) };
-    // SAFETY: As above.
-    let Some(command) = Command::from_wire(unsafe { (*info.genlhdr).cmd }) else {
-        return EOPNOTSUPP.to_errno();
-    };
-    let request = Request::new(info, skb, command);
-    let result = match request.is_allowed() {
-        true => H::dump(&request),
-        false => Err(EPERM.into()),
-    };
-    let state = result.and_then(|dump| {
-        KBox::new(DumpState { dump, offset: 0 }, GFP_KERNEL).map_err(Failure::from)
-    });
-    match state {
-        Ok(state) => {
-            // SAFETY: The callback's storage is ours until `done`.
-            unsafe {
-                (*cb).min_dump_alloc = DUMP_BYTES;
-                (*cb).__bindgen_anon_1.args[0] = KBox::into_raw(state) as isize;
-            }
-            0
+impl Dump {
+    /// Sends the first messages in reply to `request`. Netlink asks for the others as they are read.
+    ///
+    /// # Safety
+    ///
+    /// `skb` must be the valid message of the request, `header` the request in it, and `socket` its sender.
+    pub(in crate::kx) unsafe fn start(
+        self,
+        request: &Request<'_>,
+        socket: *mut bindings::sock,
+        skb: *mut bindings::sk_buff,
+        header: *const bindings::nlmsghdr,
+    ) -> Result {
+        let state = DumpState {
+            dump: self,
+            offset: 0,
+            asker: request.asker(),
+        };
+        // It is dropped here unless netlink gets as far as `adopt`.
+        let mut state = Some(KBox::new(state, GFP_KERNEL)?);
+        let mut control = bindings::netlink_dump_control {
+            start: Some(adopt),
+            dump: Some(dumpit),
+            done: Some(done),
+            extack: ptr::null_mut(),
+            data: (&raw mut state).cast(),
+            // SAFETY: The family was written before any request came.
+            module: unsafe { (*family::raw()).module },
+            min_dump_alloc: DUMP_BYTES,
+            flags: 0,
+        };
+        // SAFETY: As the caller says. The socket only names the network namespace and the protocol.
+        match to_result(unsafe {
+            bindings::__netlink_dump_start(socket, skb, header, &mut control)
+        }) {
+            // That is how it reports success.
+            Err(error) if error == EINTR => Ok(()),
+            result => result,
         }
-        Err(failure) => request.report(&failure),
     }
 }
 
-fn fill(
-    state: &mut DumpState,
-    skb: NonNull<bindings::sk_buff>,
-    port: u32,
-    seq: u32,
-    cmd: u8,
-) -> Result<bool> {
+/// Makes the state the dump's own.
+///
+/// # Safety
+///
+/// Only for netlink, within [`Dump::start`].
+unsafe extern "C" fn adopt(cb: *mut bindings::netlink_callback) -> c_int {
+    // SAFETY: `data` points to the variable of `Dump::start`, and is ours until `done`.
+    unsafe {
+        let Some(state) = (*(*cb).data.cast::<Option<KBox<DumpState>>>()).take() else {
+            return EINVAL.to_errno();
+        };
+        (*cb).data = KBox::into_raw(state).cast();
+    }
+    0
+}
+
+fn fill(state: &mut DumpState, skb: NonNull<bindings::sk_buff>) -> Result<bool> {
     let dump = &mut state.dump;
     let rest = dump.bytes.get(state.offset..).unwrap_or(&[]);
     let (attributes, length): (&[(Attribute, usize)], usize) = match &dump.parts {
@@ -135,11 +155,11 @@ fn fill(
     let header = unsafe {
         bindings::genlmsg_put(
             skb.as_ptr(),
-            port,
-            seq,
+            state.asker.port,
+            state.asker.sequence,
             family::raw(),
             bindings::NLM_F_MULTI as c_int,
-            cmd,
+            state.asker.command as u8,
         )
     };
     let header = NonNull::new(header).ok_or(EMSGSIZE)?;
@@ -168,26 +188,19 @@ fn fill(
 ///
 /// # Safety
 ///
-/// Only for generic netlink, as `genl_ops::dumpit` after `start` has succeeded.
-pub(super) unsafe extern "C" fn dumpit(
+/// Only for netlink, after [`adopt`].
+unsafe extern "C" fn dumpit(
     skb: *mut bindings::sk_buff,
     cb: *mut bindings::netlink_callback,
 ) -> c_int {
-    // SAFETY: `start` left the state there; only one call of a dump runs at a time (nl_cb_mutex).
-    let (state, info) = unsafe {
-        (
-            &mut *((*cb).__bindgen_anon_1.args[0] as usize as *mut DumpState),
-            &*sys::pmig_genl_info_dump(cb),
-        )
-    };
-    // SAFETY: As above.
-    let (port, cmd) = unsafe { (info.snd_portid, (*info.genlhdr).cmd) };
+    // SAFETY: `adopt` left the state there; only one call of a dump runs at a time (nl_cb_mutex).
+    let state = unsafe { &mut *(*cb).data.cast::<DumpState>() };
     let Some(message) = NonNull::new(skb) else {
         return EINVAL.to_errno();
     };
     let mut any = false;
     loop {
-        match fill(state, message, port, info.snd_seq, cmd) {
+        match fill(state, message) {
             Ok(true) => any = true,
             // Nothing left: 0 ends the dump once nothing was put.
             Ok(false) => break,
@@ -203,15 +216,9 @@ pub(super) unsafe extern "C" fn dumpit(
 ///
 /// # Safety
 ///
-/// Only for generic netlink, as `genl_ops::done`.
-pub(super) unsafe extern "C" fn done(cb: *mut bindings::netlink_callback) -> c_int {
-    // SAFETY: `start` left the state there, or zero if it failed.
-    unsafe {
-        let state = (*cb).__bindgen_anon_1.args[0] as usize as *mut DumpState;
-        (*cb).__bindgen_anon_1.args[0] = 0;
-        if !state.is_null() {
-            drop(KBox::from_raw(state));
-        }
-    }
+/// Only for netlink, once, after [`adopt`].
+unsafe extern "C" fn done(cb: *mut bindings::netlink_callback) -> c_int {
+    // SAFETY: `adopt` left the state there.
+    drop(unsafe { KBox::from_raw((*cb).data.cast::<DumpState>()) });
     0
 }

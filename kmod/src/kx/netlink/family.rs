@@ -2,10 +2,10 @@
 
 //! The family itself.
 
-use super::dump;
 use super::Handler;
-use super::Request;
+use super::Parsed;
 use crate::kx::deferred;
+use crate::sys;
 use core::cell::UnsafeCell;
 use core::mem::MaybeUninit;
 use core::ptr;
@@ -58,7 +58,7 @@ static TABLES: Tables = Tables {
 };
 
 /// Whether a command is a dump.
-fn is_dump(command: Command) -> bool {
+pub(in crate::kx) fn is_dump(command: Command) -> bool {
     matches!(
         command,
         Command::Survey | Command::Capture | Command::Status
@@ -96,7 +96,20 @@ fn policy_of(attribute: u16) -> (u32, u16) {
     }
 }
 
-/// Hands a request to the handler.
+/// Whether the sender has the capabilities for a command in the initial user namespace, as had the opener of its socket.
+///
+/// # Safety
+///
+/// `skb` must be the message that is being handled.
+unsafe fn is_allowed(skb: *mut bindings::sk_buff, command: Command) -> bool {
+    // SAFETY: As the caller says.
+    let has = |capability: u32| unsafe { bindings::netlink_capable(skb, capability as c_int) };
+    // The others lead to the memory and the registers of processes, as a tracer has them.
+    let is_about_module = matches!(command, Command::Hello | Command::Status);
+    has(bindings::CAP_SYS_ADMIN) && (is_about_module || has(bindings::CAP_SYS_PTRACE))
+}
+
+/// Queues a request for the handler.
 ///
 /// # Safety
 ///
@@ -106,26 +119,31 @@ unsafe extern "C" fn doit<H: Handler>(
     info: *mut bindings::genl_info,
 ) -> c_int {
     // SAFETY: Generic netlink calls this with a request that it has parsed.
-    let (info, number) = unsafe { (&*info, (*(*info).genlhdr).cmd) };
-    let Some(command) = Command::from_wire(number) else {
-        return EOPNOTSUPP.to_errno();
+    let result = unsafe {
+        let info = &*info;
+        match Command::from_wire((*info.genlhdr).cmd) {
+            None => Err(EOPNOTSUPP),
+            Some(command) if !is_allowed(skb, command) => Err(EPERM),
+            Some(command) => deferred::defer::<H>(Parsed::new(info, command), skb, info.nlhdr),
+        }
     };
-    let request = Request::new(info, skb, command);
-    let result = match request.is_allowed() {
-        true => H::request(&request),
-        false => Err(EPERM.into()),
-    };
-    let result = match result {
-        Ok(None) => return 0,
-        // SAFETY: The message is the one that is being handled, and `info` was parsed from it.
-        Ok(Some(job)) => unsafe { deferred::defer::<H>(job, request.asker(), skb, info.nlhdr) },
-        Err(failure) => Err(failure),
-    };
-    match result {
-        // Netlink sends no acknowledgement for this one (netlink_rcv_skb): the deferred work does, when it is done.
-        Ok(()) => EINTR.to_errno(),
-        Err(failure) => request.report(&failure),
-    }
+    // Netlink sends no acknowledgement for EINTR (netlink_rcv_skb()): the deferred work does, when it is done.
+    result.err().unwrap_or(EINTR).to_errno()
+}
+
+/// The same for a dump. To generic netlink it has failed; the deferred work starts one of its own.
+///
+/// # Safety
+///
+/// Only for generic netlink, as `genl_ops::start`.
+unsafe extern "C" fn start<H: Handler>(cb: *mut bindings::netlink_callback) -> c_int {
+    // SAFETY: The callback has the request and what was parsed of it (genl_start()), which `doit` only reads.
+    unsafe { doit::<H>((*cb).skb, sys::pmig_genl_info_dump(cb).cast_mut()) }
+}
+
+/// Generic netlink takes dumps only for operations with such a function. It is never called, as [`start`] never succeeds.
+extern "C" fn no_dump(_skb: *mut bindings::sk_buff, _cb: *mut bindings::netlink_callback) -> c_int {
+    EOPNOTSUPP.to_errno()
 }
 
 /// Hears of netlink sockets that are closed.
@@ -223,9 +241,8 @@ unsafe fn write_tables<H: Handler>(module: &'static ThisModule) {
             let op = ops.add(index);
             (*op).cmd = command as u8;
             if is_dump(command) {
-                (*op).start = Some(dump::start::<H>);
-                (*op).dumpit = Some(dump::dumpit);
-                (*op).done = Some(dump::done);
+                (*op).start = Some(start::<H>);
+                (*op).dumpit = Some(no_dump);
             } else {
                 (*op).doit = Some(doit::<H>);
             }

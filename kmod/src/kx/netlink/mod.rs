@@ -10,7 +10,6 @@ use core::ptr;
 use kernel::bindings;
 use kernel::ffi::c_int;
 use kernel::prelude::*;
-use pmig_wire::netlink::Attribute;
 
 mod dump;
 mod event;
@@ -20,19 +19,17 @@ mod request;
 
 pub(crate) use dump::Dump;
 pub(crate) use event::announce;
+pub(super) use family::is_dump;
 pub(crate) use family::Registration;
 pub(crate) use reply::Reply;
-pub(super) use request::Asker;
+use request::Asker;
+pub(super) use request::Parsed;
 pub(crate) use request::Request;
 
 /// What the module does with requests.
 pub(crate) trait Handler {
-    /// Work that takes long and is done after netlink has let go of its locks.
-    type Job: Send;
-    /// Answers a request, or says what is to be done before it is answered.
-    fn request(request: &Request<'_>) -> Result<Option<Self::Job>, Failure>;
-    /// Does such work. The numbers are the answer.
-    fn perform(job: Self::Job) -> Result<[(Attribute, u64); 3], Failure>;
+    /// Answers a request. No lock of netlink is held, so it may wait.
+    fn request(request: &Request<'_>) -> Result<(), Failure>;
     /// Makes the records that a dump sends.
     fn dump(request: &Request<'_>) -> Result<Dump, Failure>;
     /// The socket with this port ID was closed.

@@ -36,7 +36,7 @@ impl Reply {
     }
 
     /// An empty answer for `asker`.
-    pub(in crate::kx) fn to(asker: Asker, size: usize) -> Result<Self> {
+    pub(super) fn to(asker: Asker, size: usize) -> Result<Self> {
         fault::point(format_args!("answer to {:?}", asker.command))?;
         // SAFETY: Both calls return null if there is no room.
         unsafe {

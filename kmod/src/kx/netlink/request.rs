@@ -5,35 +5,65 @@
 use super::Failure;
 use core::ptr::NonNull;
 use kernel::bindings;
-use kernel::ffi::c_int;
 use kernel::prelude::*;
 use pmig_wire::netlink::Attribute;
 use pmig_wire::netlink::Command;
 
-/// A request, with one method for each way to read an attribute.
-pub(crate) struct Request<'a> {
-    info: &'a bindings::genl_info,
-    skb: *mut bindings::sk_buff,
-    command: Command,
+/// What generic netlink has found in a message, for use after it has freed its own table.
+pub(in crate::kx) struct Parsed {
+    /// By number; they point into the message.
+    attributes: [*mut bindings::nlattr; Attribute::MAX as usize + 1],
+    asker: Asker,
 }
 
-impl<'a> Request<'a> {
+impl Parsed {
+    /// Copies that.
+    ///
+    /// # Safety
+    ///
+    /// `info` must be that of a request to our family that is being handled.
+    pub(super) unsafe fn new(info: &bindings::genl_info, command: Command) -> Self {
+        // SAFETY: `attrs` has an entry for each attribute of the family's policy.
+        let attributes = unsafe { *info.attrs.cast::<[_; Attribute::MAX as usize + 1]>() };
+        Self {
+            attributes,
+            asker: Asker {
+                port: info.snd_portid,
+                sequence: info.snd_seq,
+                command,
+            },
+        }
+    }
+
+    /// The request.
+    ///
+    /// # Safety
+    ///
+    /// The message must outlive the result.
+    pub(in crate::kx) unsafe fn request(&self) -> Request<'_> {
+        Request(self)
+    }
+}
+
+/// A request, with one method for each way to read an attribute.
+pub(crate) struct Request<'a>(&'a Parsed);
+
+impl Request<'_> {
     /// What is asked for.
     pub(crate) fn command(&self) -> Command {
-        self.command
+        self.0.asker.command
     }
 
     /// The port ID of the socket that asks.
     pub(crate) fn port(&self) -> u32 {
-        self.info.snd_portid
+        self.0.asker.port
     }
 
     /// The payload of an attribute, if it is there.
     pub(crate) fn bytes(&self, attribute: Attribute) -> Option<&[u8]> {
-        // SAFETY: `attrs` has an entry for each attribute of the family's policy; the message outlives the request; the
-        // policy has checked the lengths.
+        let header = NonNull::new(*self.0.attributes.get(attribute as usize)?)?;
+        // SAFETY: The message outlives the request; the policy has checked the lengths.
         unsafe {
-            let header = NonNull::new(*self.info.attrs.add(attribute as usize))?;
             let length =
                 usize::from(header.as_ref().nla_len).saturating_sub(size_of::<bindings::nlattr>());
             let data = header.as_ptr().add(1).cast::<u8>();
@@ -81,45 +111,15 @@ impl<'a> Request<'a> {
         Ok(u64::from_ne_bytes(self.array(attribute)?))
     }
 
-    /// Wraps what generic netlink has parsed.
-    pub(super) fn new(
-        info: &'a bindings::genl_info,
-        skb: *mut bindings::sk_buff,
-        command: Command,
-    ) -> Self {
-        Self { info, skb, command }
-    }
-
-    /// Whether the sender has `CAP_SYS_ADMIN` in the initial user namespace, as had who opened the socket.
-    pub(super) fn is_allowed(&self) -> bool {
-        // SAFETY: The message is the one that is being handled.
-        unsafe { bindings::netlink_capable(self.skb, bindings::CAP_SYS_ADMIN as c_int) }
-    }
-
     /// Where the answer goes.
     pub(super) fn asker(&self) -> Asker {
-        Asker {
-            port: self.info.snd_portid,
-            sequence: self.info.snd_seq,
-            command: self.command,
-        }
-    }
-
-    /// Puts the words of a failure where netlink finds them, and gives its number.
-    pub(super) fn report(&self, failure: &Failure) -> c_int {
-        // SAFETY: The extended acknowledgement belongs to the request that is being handled.
-        unsafe { failure.write_to(self.info.extack) };
-        match failure.errno == EINTR {
-            // To netlink it says that there is an answer already (netlink_rcv_skb()), and who asks would wait for ever.
-            true => EAGAIN.to_errno(),
-            false => failure.errno.to_errno(),
-        }
+        self.0.asker
     }
 }
 
 /// Who asked for what.
 #[derive(Clone, Copy)]
-pub(in crate::kx) struct Asker {
+pub(super) struct Asker {
     pub(super) port: u32,
     pub(super) sequence: u32,
     pub(super) command: Command,

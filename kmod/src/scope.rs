@@ -1,0 +1,55 @@
+// SPDX-License-Identifier: GPL-2.0
+
+//! Which running processes a source session may read.
+//!
+//! Pre-copy freezes processes for a moment, ends that session, and reads their memory in a new one while they run. So the right to
+//! read belongs to the owner's socket and the migration, and begins with a `Freeze` that no other session stood against.
+
+use crate::kx::table;
+use crate::kx::task::Task;
+use kernel::prelude::*;
+
+/// The processes of the migration that one socket has last frozen any for.
+pub(crate) struct Scope {
+    port: u32,
+    migration: [u8; 16],
+    leaders: KVVec<Task>,
+}
+
+/// Adds processes to a migration of the socket `port`.
+pub(crate) fn extend(port: u32, migration: [u8; 16], leaders: &[Task]) -> Result {
+    table::with_scopes(|scopes| {
+        scopes.retain(|scope| scope.port != port || scope.migration == migration);
+        if scopes.iter().all(|scope| scope.port != port) {
+            let scope = Scope {
+                port,
+                migration,
+                leaders: KVVec::new(),
+            };
+            scopes.push(scope, GFP_KERNEL)?;
+        }
+        let scope = scopes.iter_mut().find(|scope| scope.port == port);
+        let known = &mut scope.ok_or(EINVAL)?.leaders;
+        known.retain(|leader| leader.thread_count() != 0);
+        for leader in leaders {
+            if !known.contains(leader) {
+                known.push(leader.clone(), GFP_KERNEL)?;
+            }
+        }
+        Ok(())
+    })
+}
+
+/// Whether a process belongs to a migration of the socket `port`.
+pub(crate) fn contains(port: u32, migration: [u8; 16], leader: &Task) -> bool {
+    table::with_scopes(|scopes| {
+        let is_own = |scope: &&Scope| scope.port == port && scope.migration == migration;
+        let own = scopes.iter().find(is_own);
+        own.is_some_and(|scope| scope.leaders.contains(leader))
+    })
+}
+
+/// The socket `port` was closed.
+pub(crate) fn forget(port: u32) {
+    table::with_scopes(|scopes| scopes.retain(|scope| scope.port != port));
+}
