@@ -1,8 +1,112 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Reads of processes that change their state on another CPU.
 
+use crate::cases::faults::with_fault;
+use crate::cases::workload::agents;
+use crate::cases::workload::Workload;
+use crate::cases::workload::PROGRAMS;
+use anyhow::bail;
+use anyhow::ensure;
+use anyhow::Result;
+use qemu_tests::agents::Agents;
+use qemu_tests::agents::TOOL;
+use qemu_tests::extent;
 use qemu_tests::Case;
+use qemu_tests::Cluster;
+use qemu_tests::Guest;
+
+/// The exit status of `pmigctl` for a refusal by name, which a state that lasts only a moment may cause.
+const NOT_MOVABLE: i32 = 4;
+/// That for a migration which has failed, and left the processes where they were.
+const STILL_HERE: i32 = 10;
+/// Calls of `explain` in a thorough run, and how many come between two migrations.
+const EXPLAINS: usize = 10_000;
+const EXPLAINS_PER_ROUND: usize = 200;
+/// How often a migration may be refused before it comes to its pre-copy.
+const ATTEMPTS: usize = 5;
 
 pub(crate) fn cases() -> Vec<Case> {
-    Vec::new()
+    let timeout = if extent::is_thorough() { 4 * 3600 } else { 240 };
+    vec![Case::new(
+        "races: programs that never pause are unharmed by explain, dry runs and aborted pre-copies",
+        races,
+    )
+    .timeout(timeout)]
+}
+
+/// The children of the workload, one for each kind of change.
+fn children(guest: &Guest, workload: &Workload) -> Result<Vec<String>> {
+    let text = workload.text(guest)?;
+    let pids = text.lines().filter_map(|line| line.strip_prefix("CHILD "));
+    Ok(pids.map(str::to_owned).collect())
+}
+
+/// Runs `pmigctl` on the first CPU. It must come to a verdict.
+fn judge(guest: &Guest, arguments: &str) -> Result<()> {
+    let told = guest.run(&format!("taskset 1 {TOOL} {arguments}"))?;
+    ensure!(
+        matches!(told.code, Some(0 | NOT_MOVABLE)),
+        "{arguments}: {told}"
+    );
+    Ok(())
+}
+
+/// Lets the module alone describe the processes for a while.
+fn survey(guest: &Guest, pids: &[String]) -> Result<()> {
+    let milliseconds = if extent::is_thorough() { 30_000 } else { 1500 };
+    let pids = pids.join(",");
+    guest.run_ok_within(
+        120,
+        &format!(
+            "log=$(mktemp -d)/log
+            taskset 1 {PROGRAMS}/surveys $log foreground=1 beat=0 duration={milliseconds} pids={pids}
+            told=$(cat $log); rm -r ${{log%/log}}; echo \"$told\"; [[ $told = *'OK surveys'* ]]"
+        ),
+    )?;
+    Ok(())
+}
+
+fn abort_precopy(agents: &Agents<'_>, pid: u32) -> Result<()> {
+    with_fault(agents, 0, "source:precopy:end:error")?;
+    for _ in 0..ATTEMPTS {
+        let told = agents.pmigctl(0, &format!("migrate --strategy pre-copy {pid} node2"))?;
+        if told.code != Some(NOT_MOVABLE) {
+            let is_fault = told.errors().contains("a fault was asked for");
+            ensure!(told.code == Some(STILL_HERE) && is_fault, "{told}");
+            return Ok(());
+        }
+    }
+    bail!("no pre-copy has begun:\n{}", agents.log(0)?)
+}
+
+fn races(cluster: &Cluster) -> Result<()> {
+    let agents = agents(cluster)?;
+    let guest = cluster.guest(0);
+    let (rounds, explains) = match extent::is_thorough() {
+        true => (EXPLAINS / EXPLAINS_PER_ROUND / 2, EXPLAINS_PER_ROUND),
+        false => (1, 4),
+    };
+    for is_movable in [true, false] {
+        let workload = Workload::start(guest, &format!("races movable={}", u8::from(is_movable)))?;
+        let pids = children(guest, &workload)?;
+        ensure!(pids.len() >= 3, "{}", workload.text(guest)?);
+        survey(guest, &pids)?;
+        for _ in 0..rounds {
+            for pid in pids.iter().cycle().take(explains) {
+                judge(guest, &format!("explain {pid}"))?;
+            }
+            judge(guest, &format!("migrate --dry-run {} node2", workload.pid))?;
+            if is_movable {
+                abort_precopy(&agents, workload.pid)?;
+            }
+            workload.ensure_unharmed(guest)?;
+        }
+        workload.finish(guest)?;
+    }
+    for index in 0..2 {
+        let log = agents.log(index)?;
+        let is_up = agents.pmigctl(index, "status")?.success();
+        ensure!(is_up && !log.contains("panicked"), "{log}");
+    }
+    Ok(())
 }
