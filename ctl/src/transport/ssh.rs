@@ -159,6 +159,10 @@ impl Transport for SshTransport {
         self.others.receive(connection)
     }
 
+    fn accept(&self, connection: &mut Box<dyn Connection>) -> Result<Caller, Failure> {
+        self.others.accept(connection)
+    }
+
     fn admit(&self, wanted: &JoinRequest, caller: &Caller) -> Result<JoinReply, Failure> {
         self.others.admit(wanted, caller)
     }
