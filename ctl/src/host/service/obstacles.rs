@@ -59,6 +59,8 @@ pub fn hooks_missing(all: &[ObstacleReport]) -> Option<ObstacleReport> {
 
 /// The service of a user's own manager that a cgroup belongs to.
 fn user_service(cgroup: &str) -> Option<(Manager, String)> {
+    // Managers in containers are elsewhere.
+    let cgroup = cgroup.strip_prefix("/user.slice/")?;
     let mut units = cgroup.split('/').filter(|part| part.ends_with(".service"));
     let uid = units
         .next()?
@@ -119,7 +121,8 @@ mod tests {
         let found = user_service(&format!("{manager}/app.slice/job.service/worker"));
         assert_eq!(found, Some((Manager::User(7), "job.service".to_owned())));
         assert_eq!(user_service(&format!("{manager}/app.slice/a.scope")), None);
-        assert_eq!(user_service("/system.slice/a.service/b.service"), None);
+        let contained = format!("/machine.slice/libpod-1.scope{manager}/job.service");
+        assert_eq!(user_service(&contained), None);
     }
 
     #[test]
