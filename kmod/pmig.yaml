@@ -516,7 +516,7 @@ operations:
       value: 22
       doc: >-
         Makes a userfaultfd for the memory of a frozen process through a descriptor of the device /dev/userfaultfd, which the
-        attribute socket names. The answer names the new descriptor.
+        attribute socket names; if that is 0xffffffff, a write tracker for pre-copy. The answer names the new descriptor.
       attribute-set: pmig
       flags: [ admin-perm ]
       do:

@@ -75,6 +75,24 @@ pub(crate) fn touch(mm: &Mm, address: u64) -> Result {
     visit(mm, address, bindings::FOLL_FORCE | bindings::FOLL_WRITE)
 }
 
+/// Whether the page at `address` can be written to without a page fault, by the process or by a debugger.
+pub(super) fn is_writable(mm: &Mm, address: u64) -> Result<bool> {
+    let flags = bindings::FOLL_FORCE | bindings::FOLL_WRITE | bindings::FOLL_NOFAULT;
+    match visit(mm, address, flags) {
+        Err(error) if error == EFAULT => Ok(false),
+        result => result.map(|()| true),
+    }
+}
+
+/// Maps the transparent huge page at `address`, if there is one, by ordinary page table entries. The folio stays whole.
+pub(super) fn split_huge_mapping(mm: &Mm, address: u64) -> Result {
+    let flags = bindings::FOLL_FORCE | bindings::FOLL_SPLIT_PMD | bindings::FOLL_NOFAULT;
+    match visit(mm, address, flags) {
+        Err(error) if error == EFAULT => Ok(()),
+        result => result,
+    }
+}
+
 /// Counted references to some pages, in ascending order of addresses.
 pub(crate) struct PageBatch {
     pages: KVec<*mut bindings::page>,

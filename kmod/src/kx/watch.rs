@@ -1,9 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0
 
 //! Who writes to the memory of a process is noticed by a userfaultfd (fs/userfaultfd.c). One belongs to the memory of the task that
-//! makes it: a frozen process makes it for the agent, and keeps nothing of it.
+//! makes it: a frozen process makes it for the agent, and keeps nothing of it. Pre-copy uses a [`tracker`] instead.
+
+mod tracker;
 
 use super::file::FileRef;
+use super::task::Task;
 use crate::sys;
 use core::ptr;
 use core::sync::atomic::AtomicPtr;
@@ -11,31 +14,47 @@ use core::sync::atomic::Ordering;
 use kernel::bindings;
 use kernel::prelude::*;
 use kernel::sync::Arc;
+use kernel::sync::SetOnce;
+use pmig_wire::pages::tracker::NO_DEVICE;
 
-/// A userfaultfd that is being made.
+/// A userfaultfd or a write tracker that is being made.
 pub(crate) struct Watch {
-    /// The open device.
-    device: FileRef,
+    /// The open device; none for a write tracker.
+    device: Option<FileRef>,
+    /// The process to be tracked.
+    leader: SetOnce<Task>,
     /// A counted reference to what was made.
     made: AtomicPtr<bindings::file>,
 }
 
 impl Watch {
-    /// One to be made through the open device behind a descriptor of the calling task.
+    /// One to be made through the open device behind a descriptor of the calling task, or a write tracker for [`NO_DEVICE`].
     pub(crate) fn new(device: u32) -> Result<Arc<Self>> {
-        let device = FileRef::of_caller(device)?;
+        let device = (device != NO_DEVICE).then(|| FileRef::of_caller(device));
+        let device = device.transpose()?;
         // SAFETY: The file is alive.
-        if !unsafe { sys::pmig_makes_watches(device.as_ptr()) } {
+        let is_other = |file: &FileRef| !unsafe { sys::pmig_makes_watches(file.as_ptr()) };
+        if device.as_ref().is_some_and(is_other) {
             return Err(ENOTTY);
         }
-        let made = AtomicPtr::new(ptr::null_mut());
-        Ok(Arc::new(Self { device, made }, GFP_KERNEL)?)
+        let watch = Self {
+            device,
+            leader: SetOnce::new(),
+            made: AtomicPtr::new(ptr::null_mut()),
+        };
+        Ok(Arc::new(watch, GFP_KERNEL)?)
     }
 
     /// Makes it for the memory of the current task.
     pub(super) fn make(&self) -> Result {
+        let Some(device) = &self.device else {
+            // The agent registers the notifier: a pending signal would interrupt this task (`mm_take_all_locks()`, mm/vma.c).
+            let pid = u32::try_from(current!().tgid_nr_ns(None))?;
+            self.leader.populate(Task::find(pid).ok_or(ESRCH)?);
+            return Ok(());
+        };
         // SAFETY: The file is alive and that device, as `new` has checked, and this may sleep.
-        let made = unsafe { sys::pmig_watch_own(self.device.as_ptr()) };
+        let made = unsafe { sys::pmig_watch_own(device.as_ptr()) };
         let made = kernel::error::from_err_ptr(made)?;
         // SAFETY: What was there before is a reference that is ours.
         drop(unsafe { FileRef::from_counted(self.made.swap(made, Ordering::AcqRel)) });
@@ -44,6 +63,9 @@ impl Watch {
 
     /// Gives it to the calling task; returns its descriptor.
     pub(crate) fn receive(&self) -> Result<u32> {
+        if let Some(leader) = self.leader.as_ref() {
+            return tracker::open(leader.clone())?.receive();
+        }
         // SAFETY: The file is alive if there is one: this value has a reference.
         let made = unsafe { FileRef::count(self.made.load(Ordering::Acquire)) };
         made.ok_or(EBADF)?.receive()

@@ -4,6 +4,7 @@
  * bindgen_parameters beside this file.
  */
 
+#include <linux/anon_inodes.h>
 #include <linux/fs_struct.h>
 #include <linux/regset.h>
 #include <linux/user_namespace.h>

@@ -75,7 +75,8 @@ pub enum Command {
     /// before and after, and nothing is frozen in the session yet.
     Share = 21,
     /// Makes a userfaultfd for the memory of the frozen process `Pid` of `Session` through `Socket`, which is the open device
-    /// `/dev/userfaultfd`. Reply: `Socket`, a descriptor of the caller. The process has none of it.
+    /// `/dev/userfaultfd`. Reply: `Socket`, a descriptor of the caller. The process has none of it. With
+    /// [`crate::pages::tracker::NO_DEVICE`] it makes a write tracker instead.
     Watch = 22,
     /// Keeps the open file behind `Socket` until `Session` ends, whoever else closes it: the destination's processes will run while
     /// their memory comes through it. Reply: `Kind`, its number among those that the session keeps.

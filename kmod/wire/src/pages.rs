@@ -18,6 +18,8 @@
 //!
 //! For pages that a process gets when it runs on the destination there are two more connections, on which that asks ([`PageRequest`]).
 
+pub mod tracker;
+
 use zerocopy::little_endian::U32;
 use zerocopy::little_endian::U64;
 use zerocopy_derive::FromBytes;

@@ -1,0 +1,237 @@
+// SPDX-License-Identifier: GPL-2.0
+
+//! The write tracker of pre-copy ([`pmig_wire::pages::tracker`]): an MMU notifier behind a file.
+//!
+//! `clear_refs` write-protects all pages. From then on a page can only change if its page table entry is writable, or has been
+//! invalidated (Documentation/mm/mmu_notifier.rst). The notifier changes no VMA, so the process cannot tell that it is there.
+//!
+//! The lock of the log is taken under any lock of the memory management, and nothing is locked or allocated under it.
+
+use crate::kx::file::FileRef;
+use crate::kx::mm::Mm;
+use crate::kx::pages;
+use crate::kx::task::Task;
+use crate::sys;
+use core::mem;
+use kernel::bindings;
+use kernel::error::from_err_ptr;
+use kernel::error::to_result;
+use kernel::ffi;
+use kernel::module::this_module;
+use kernel::new_spinlock;
+use kernel::prelude::*;
+use kernel::sync::SpinLock;
+use kernel::types::ForeignOwnable;
+use kernel::types::Opaque;
+use kernel::uaccess::UserSlice;
+use pmig_wire::pages::tracker;
+use pmig_wire::pages::tracker::Probe;
+use pmig_wire::pages::tracker::SLOTS;
+use pmig_wire::pages::PageRange;
+use pmig_wire::PAGE_SIZE;
+use zerocopy::FromZeros;
+
+/// The invalidations since the last reset.
+struct Log {
+    /// Both halves, as [`tracker::READ_LOG`] returns them.
+    slots: KVec<PageRange>,
+    /// Soft-dirty bits have been cleared.
+    is_stale: bool,
+}
+
+fn empty_slots() -> Result<KVec<PageRange>> {
+    let unused = PageRange::new_zeroed();
+    Ok(KVec::from_elem(unused, 2 * SLOTS, GFP_KERNEL)?)
+}
+
+/// # Invariants
+///
+/// `notifier` is the first field, and is registered exactly if its `mm` is not null.
+#[repr(C)]
+#[pin_data(PinnedDrop)]
+struct Tracker {
+    #[pin]
+    notifier: Opaque<bindings::mmu_notifier>,
+    #[pin]
+    log: SpinLock<Log>,
+    leader: Task,
+}
+
+static NOTIFIER_OPERATIONS: bindings::mmu_notifier_ops = bindings::mmu_notifier_ops {
+    invalidate_range_start: Some(invalidation_starts),
+    // An invalidation that spans a reset must be in the new log too.
+    invalidate_range_end: Some(invalidated),
+    // SAFETY: The other fields are optional functions.
+    ..unsafe { mem::zeroed() }
+};
+
+const FILE_OPERATIONS: &bindings::file_operations = &bindings::file_operations {
+    owner: this_module::<crate::Pmig>().as_ptr(),
+    unlocked_ioctl: Some(ioctl),
+    release: Some(release),
+    // SAFETY: The other fields are optional functions and flags.
+    ..unsafe { mem::zeroed() }
+};
+
+/// Starts to track the memory of the process that `leader` leads.
+pub(super) fn open(leader: Task) -> Result<FileRef> {
+    let mm = Mm::of(&leader).ok_or(ESRCH)?;
+    let notifier = Opaque::new(bindings::mmu_notifier {
+        ops: &NOTIFIER_OPERATIONS,
+        // SAFETY: The other fields are pointers and integers.
+        ..unsafe { mem::zeroed() }
+    });
+    let empty = Log {
+        slots: empty_slots()?,
+        is_stale: false,
+    };
+    let tracker = KBox::pin_init(
+        pin_init!(Tracker {
+            notifier,
+            log <- new_spinlock!(empty),
+            leader,
+        }),
+        GFP_KERNEL,
+    )?;
+    // SAFETY: `mm` counts a user. The notifier is pinned, and unregistered before it is freed.
+    // INVARIANT: `__mmu_notifier_register()` sets `mm` only if it succeeds.
+    to_result(unsafe { bindings::mmu_notifier_register(tracker.notifier.get(), mm.as_ptr()) })?;
+    let data = tracker.into_foreign();
+    let name = c"[pmig-tracker]".as_char_ptr();
+    // SAFETY: The name and the operations are static, and the file pins the module that owns them.
+    let file = unsafe { sys::anon_inode_getfile(name, FILE_OPERATIONS, data, 0) };
+    let file = from_err_ptr(file).inspect_err(|_| {
+        // SAFETY: No file has taken over what `into_foreign` gave.
+        drop(unsafe { Pin::<KBox<Tracker>>::from_foreign(data) });
+    })?;
+    // SAFETY: The only reference to the new file is ours.
+    unsafe { FileRef::from_counted(file) }.ok_or(ENOMEM)
+}
+
+impl Tracker {
+    /// The tracked memory, if the process still has it.
+    fn mm(&self) -> Result<Mm> {
+        // SAFETY: The field does not change after the registration, which also keeps its address from being reused.
+        let tracked = unsafe { (*self.notifier.get()).mm };
+        let mm = Mm::of(&self.leader).filter(|mm| mm.as_ptr() == tracked);
+        mm.ok_or(ESTALE)
+    }
+
+    fn request(&self, request: u32, argument: usize) -> Result {
+        let mm = self.mm()?;
+        match request {
+            tracker::RESET => {
+                let mut log = self.log.lock();
+                log.slots.fill(PageRange::new_zeroed());
+                log.is_stale = false;
+                Ok(())
+            }
+            tracker::READ_LOG => self.read_log(UserPtr::from_addr(argument)),
+            tracker::PROBE => probe(&mm, UserPtr::from_addr(argument)),
+            tracker::SPLIT => pages::split_huge_mapping(&mm, argument as u64),
+            _ => Err(ENOTTY),
+        }
+    }
+
+    fn read_log(&self, to: UserPtr) -> Result {
+        let mut copy = empty_slots()?;
+        {
+            let log = self.log.lock();
+            if log.is_stale {
+                return Err(ESTALE);
+            }
+            for (to, from) in copy.iter_mut().zip(log.slots.iter()) {
+                *to = *from;
+            }
+        }
+        let bytes = copy.as_slice().as_bytes();
+        UserSlice::new(to, bytes.len()).writer().write_slice(bytes)
+    }
+}
+
+fn probe(mm: &Mm, argument: UserPtr) -> Result {
+    let (mut reader, mut writer) = UserSlice::new(argument, size_of::<Probe>()).reader_writer();
+    let mut probe = Probe::new_zeroed();
+    reader.read_slice(probe.range.as_mut_bytes())?;
+    let (mut address, end) = (probe.range.start.get(), probe.range.end.get());
+    let count = end.checked_sub(address).ok_or(EINVAL)? / PAGE_SIZE;
+    for answer in probe.writable.get_mut(..count as usize).ok_or(EINVAL)? {
+        *answer = pages::is_writable(mm, address)?.into();
+        address = address.saturating_add(PAGE_SIZE);
+    }
+    writer.write_slice(probe.as_bytes())
+}
+
+#[pinned_drop]
+impl PinnedDrop for Tracker {
+    fn drop(self: Pin<&mut Self>) {
+        let notifier = self.notifier.get();
+        // SAFETY: By the invariant it is registered with that mm. The call waits for callbacks that are running.
+        unsafe {
+            let mm = (*notifier).mm;
+            if !mm.is_null() {
+                bindings::mmu_notifier_unregister(notifier, mm);
+            }
+        }
+    }
+}
+
+/// # Safety
+///
+/// `notifier` must be that of a live [`Tracker`], and `range` valid.
+unsafe extern "C" fn invalidated(
+    notifier: *mut bindings::mmu_notifier,
+    range: *const bindings::mmu_notifier_range,
+) {
+    // SAFETY: The caller promises both, and the notifier is the first field.
+    let (this, range) = unsafe { (&*notifier.cast::<Tracker>(), &*range) };
+    let mut log = this.log.lock();
+    let half = match range.event {
+        bindings::mmu_notifier_event_MMU_NOTIFY_SOFT_DIRTY => {
+            log.is_stale = true;
+            return;
+        }
+        bindings::mmu_notifier_event_MMU_NOTIFY_UNMAP => log.slots.get_mut(..SLOTS),
+        _ => log.slots.get_mut(SLOTS..),
+    };
+    if let Some(slots) = half {
+        tracker::record(slots, range.start as u64, range.end as u64);
+    }
+}
+
+/// # Safety
+///
+/// As for [`invalidated`].
+unsafe extern "C" fn invalidation_starts(
+    notifier: *mut bindings::mmu_notifier,
+    range: *const bindings::mmu_notifier_range,
+) -> ffi::c_int {
+    // SAFETY: The caller promises the same.
+    unsafe { invalidated(notifier, range) };
+    0
+}
+
+/// # Safety
+///
+/// `file` must be a live file that [`open`] has made.
+unsafe extern "C" fn ioctl(
+    file: *mut bindings::file,
+    request: ffi::c_uint,
+    argument: ffi::c_ulong,
+) -> ffi::c_long {
+    // SAFETY: `open` has put the tracker there, and only `release` takes it away.
+    let this = unsafe { Pin::<KBox<Tracker>>::borrow((*file).private_data) };
+    match this.request(request, argument) {
+        Ok(()) => 0,
+        Err(error) => error.to_errno() as ffi::c_long,
+    }
+}
+
+/// # Safety
+///
+/// `file` must be a file that [`open`] has made, and is not used again.
+unsafe extern "C" fn release(_: *mut bindings::inode, file: *mut bindings::file) -> ffi::c_int {
+    // SAFETY: `open` has put the tracker there, and this is its last use.
+    drop(unsafe { Pin::<KBox<Tracker>>::from_foreign((*file).private_data) });
+    0
+}
