@@ -8,6 +8,7 @@ use super::CaptureError;
 use crate::image::FileAttribute;
 use crate::image::OpenFile;
 use crate::image::Tree;
+use crate::procfs;
 use crate::restore::Moment;
 use crate::sys::attribute;
 use pmig_wire::copy::MAX_ATTRIBUTE;
@@ -47,7 +48,7 @@ pub(super) fn describe(tree: &mut Tree, moment: Moment) -> Result<(), CaptureErr
 
 fn read(of: &OpenFile, link: String) -> Result<Vec<FileAttribute>, CaptureError> {
     let what = || io(format!("read the extended attributes of {}", of.display()));
-    let path = CString::new(link).unwrap_or_default();
+    let path = CString::new(procfs::unescape(&link)).unwrap_or_default();
     let names = attribute::names(&path).map_err(what())?;
     let mut attributes = Vec::new();
     for name in names.split(|byte| *byte == 0).filter(|name| is_own(name)) {

@@ -28,8 +28,11 @@ use std::fs::OpenOptions;
 use std::io::Write;
 use std::ops::Range;
 use std::os::fd::AsFd;
+use std::os::fd::AsRawFd;
 use std::os::unix::fs::FileExt;
+use std::os::unix::fs::MetadataExt;
 use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
 use zerocopy::FromZeros;
 use zerocopy::IntoBytes;
 
@@ -197,12 +200,21 @@ pub(super) fn link_of<'a>(
     all.find_map(|of| Some((*of, files::link(tree, uses, places, of)?)))
 }
 
-/// Opens a file of a frozen process by a link of procfs, without a trace.
+/// Opens a file of a process by a link of procfs, without a trace.
+///
+/// A running process may have reused the descriptor, and opening a FIFO or a device has effects: the type is checked first.
 pub(super) fn open_again(of: &OpenFile, link: &str) -> Result<File, CaptureError> {
-    OpenOptions::new()
-        .read(true)
-        .custom_flags(libc::O_NOATIME | libc::O_NONBLOCK)
-        .open(procfs::unescape_path(link))
+    let open = |path: &Path, flags| OpenOptions::new().read(true).custom_flags(flags).open(path);
+    let reopen = |handle: File| {
+        let kind = handle.metadata()?.mode() & libc::S_IFMT;
+        if kind != libc::S_IFREG && kind != of.file.mode.get() & libc::S_IFMT {
+            return Err(std::io::Error::other("it is another file now"));
+        }
+        let path = format!("/proc/thread-self/fd/{}", handle.as_raw_fd());
+        open(Path::new(&path), libc::O_NOATIME | libc::O_NONBLOCK)
+    };
+    open(&procfs::unescape_path(link), libc::O_PATH)
+        .and_then(reopen)
         .map_err(io(format!("open {} through {link}", of.display())))
 }
 

@@ -24,7 +24,9 @@ use pmig_wire::kernel_file::KERNEL_FILE_HALF_READ;
 use std::collections::HashSet;
 use std::ffi::CString;
 use std::fs::File;
+use std::os::fd::AsRawFd;
 use std::os::unix::fs::FileExt;
+use std::os::unix::fs::MetadataExt;
 
 /// Describes them.
 pub(super) fn describe(tree: &mut Tree, moment: Moment) -> Result<(), CaptureError> {
@@ -79,6 +81,13 @@ fn look(
     // The thread that has it need not be the first one of its process.
     let copy = process::copy_descriptor((pid, fd));
     let copy = File::from(copy.map_err(io(format!("copy descriptor {fd}")))?);
+    // Opening or reading another file, such as a FIFO, would have effects.
+    let is_other = |now: std::fs::Metadata| now.ino() != of.file.inode.get();
+    if moment == Moment::Running && copy.metadata().is_ok_and(is_other) {
+        return Err(CaptureError::Lost(format!(
+            "descriptor {fd} has been reused"
+        )));
+    }
     let system = fstatfs(&copy).map_err(|errno| {
         io(format!("look at the file system of {}", of.display()))(errno.into())
     })?;
@@ -95,7 +104,7 @@ fn look(
     };
     let flags = match subject {
         Subject::Task if is_from_memory(of) => 0,
-        Subject::Host | Subject::Task => progress(of, text, &copy, (pid, fd), moment),
+        Subject::Host | Subject::Task => progress(of, text, &copy, moment),
         Subject::Outside | Subject::Other => 0,
     };
     Ok(KernelFile {
@@ -174,13 +183,7 @@ fn has_lost(of: &OpenFile, copy: &File) -> bool {
 }
 
 /// How far it has been read. Nothing is taken from who reads it.
-fn progress(
-    of: &OpenFile,
-    text: Option<&UnreadText>,
-    copy: &File,
-    (pid, fd): (u32, u32),
-    moment: Moment,
-) -> u32 {
+fn progress(of: &OpenFile, text: Option<&UnreadText>, copy: &File, moment: Moment) -> u32 {
     let position = of.file.position.get();
     // Whoever has made a trigger of it waits, and writing that has moved the position.
     let is_trigger = of.file.special.get() != 0;
@@ -195,7 +198,7 @@ fn progress(
         // This is what a reader would get next.
         (Moment::Frozen, None) => copy.read_at(&mut [0], position),
         // The text may have grown since it was read, though hardly to twice its length.
-        (Moment::Running, _) => File::open(format!("/proc/{pid}/fd/{fd}"))
+        (Moment::Running, _) => File::open(format!("/proc/thread-self/fd/{}", copy.as_raw_fd()))
             .and_then(|fresh| fresh.read_at(&mut [0], position.saturating_mul(2))),
     };
     match rest {
@@ -243,13 +246,9 @@ mod tests {
         };
         of.file.mode.set(libc::S_IFREG | 0o444);
         of.file.flags.set(open::READ);
-        let own = (
-            std::process::id(),
-            std::os::fd::AsRawFd::as_raw_fd(&file) as u32,
-        );
         let mut at = |position: u64| {
             of.file.position.set(position);
-            [Moment::Running, Moment::Frozen].map(|moment| progress(&of, None, &file, own, moment))
+            [Moment::Running, Moment::Frozen].map(|moment| progress(&of, None, &file, moment))
         };
         assert_eq!(at(0), [0, 0]);
         assert_eq!(at(1), [KERNEL_FILE_HALF_READ; 2]);

@@ -85,7 +85,14 @@ impl HostMachine {
             if !are_still && looks.are_few() && found.iter().any(Found::refuses) {
                 continue;
             }
-            let mut survey = self.describe(&pids, records, tree, &vforked, luggage, still)?;
+            let mut survey = match self.describe(&pids, records, tree, &vforked, luggage, still) {
+                // A running process closes, unmaps and executes while it is read. Only a failure with frozen processes is believed.
+                Err(failure) if !are_still && !is_last => {
+                    tracing::debug!(%failure, "the processes are surveyed again");
+                    continue;
+                }
+                survey => survey?,
+            };
             let refusals = survey.obstacles.iter().filter(|one| one.refuses());
             let refusals: Vec<String> = refusals.map(|one| one.message.clone()).collect();
             let moves = !refusals.is_empty()
