@@ -11,6 +11,8 @@ pub const WORTHWHILE: u64 = 16 << 20;
 const BEARABLE: u64 = 64 << 20;
 /// Afterwards it is what the link carries in this time.
 const BEARABLE_TIME: Duration = Duration::from_millis(250);
+/// So much pre-copied memory is put in place in about that time, bytes.
+const PLACEABLE: u64 = 256 << 20;
 /// What a link is taken to carry that nothing is known of, bytes a second.
 const GIGABIT: f64 = 125e6;
 
@@ -81,6 +83,13 @@ impl Strategy {
         self.leaves_behind.is_some() && !self.needs_store
     }
 
+    /// Whether processes with so many `bytes` may run before their pre-copied pages are in place. That shortens the downtime, but takes a
+    /// userfaultfd, which a program can notice.
+    pub fn may_defer(&self, bytes: u64, downtime: Option<Duration>) -> bool {
+        let is_chosen = self.leaves_behind == Some(0);
+        self.may_serve() && (is_chosen || downtime.is_some() || bytes > PLACEABLE)
+    }
+
     /// For how long processes that write little wait for their `bytes`, if the link carries `rate` of them a second.
     pub fn standstill(&self, bytes: u64, rate: Option<f64>) -> Duration {
         match self.sends_ahead || self.leaves_behind.is_some() {
@@ -140,6 +149,17 @@ mod tests {
         assert_eq!(chosen(StrategyName::Auto, WORTHWHILE).name, "hybrid");
         assert_eq!(chosen(StrategyName::PreCopy, 0), PRE_COPY);
         assert_eq!(chosen(StrategyName::StopAndCopy, u64::MAX), STOP_AND_COPY);
+    }
+
+    #[test]
+    fn precopied_pages_are_in_place_before_the_thaw_unless_that_takes_too_long() {
+        let defers = |wanted, bytes, limit| choose(wanted, bytes, limit).may_defer(bytes, limit);
+        let limit = Some(Duration::from_millis(100));
+        assert!(!defers(StrategyName::PreCopy, u64::MAX, limit));
+        assert!(!defers(StrategyName::Auto, PLACEABLE, None));
+        assert!(defers(StrategyName::Auto, PLACEABLE + 1, None));
+        assert!(defers(StrategyName::Auto, PLACEABLE, limit));
+        assert!(defers(StrategyName::Hybrid, 0, None));
     }
 
     #[test]

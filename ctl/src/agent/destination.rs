@@ -315,6 +315,9 @@ impl DestinationRun<'_> {
                 vessel.use_shelf(shelf);
             }
             let ahead = prepare.ahead != 0 && vessel.has_room(prepare.ahead);
+            if prepare.later || prepare.store.is_some() {
+                vessel.allow_deferral();
+            }
             if prepare.later && !ahead && prepare.store.is_none() {
                 vessel.expect_lack();
             }

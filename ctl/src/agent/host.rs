@@ -425,6 +425,7 @@ impl Machine for HostMachine {
             copies,
             ahead: Arc::default(),
             spare: None,
+            may_defer: false,
             streams: Streams::default(),
             shelf: None,
             supplier: None,

@@ -195,6 +195,8 @@ pub trait Destination: fmt::Debug {
     fn receive_ahead(&mut self, connection: &dyn Connection) -> Result<u64, Failure>;
     /// Makes, while the processes still run, what it takes to bring them memory afterwards.
     fn expect_lack(&mut self) {}
+    /// Lets the processes run before their pre-copied pages are in place.
+    fn allow_deferral(&mut self) {}
 
     /// Whether it will run before it has all its memory.
     fn is_supplied(&self) -> bool {

@@ -454,6 +454,9 @@ impl SourceRun<'_> {
             false => 0,
         };
         let needs_store = self.strategy.needs_store;
+        let later = self
+            .strategy
+            .may_defer(survey.memory_bytes, self.downtime());
         self.phases.run(Phase::Prepare, |_| {
             let copies = survey.copies;
             let machine = &agent.machine;
@@ -467,7 +470,7 @@ impl SourceRun<'_> {
                 copies: copies.is_some(),
                 container: source.container().len() as u64,
                 ahead,
-                later: self.strategy.may_serve(),
+                later,
                 store,
                 streams: self.streams,
             })?;

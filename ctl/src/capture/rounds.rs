@@ -5,15 +5,15 @@ use super::files;
 use super::offers;
 use super::pages;
 use super::soft_dirty;
+use super::soft_dirty::DirtyLog;
 use crate::host::tree;
 use crate::image::Image;
 use crate::image::OpenFile;
 use crate::image::Tree;
-use crate::image::ADDRESS_END;
 use crate::procfs;
 use crate::sys::pagemap;
 use crate::sys::pagemap::Wanted;
-use crate::sys::userfaultfd;
+use crate::sys::tracker::Tracker;
 use pmig_wire::file::open;
 use pmig_wire::file::FileKind;
 use pmig_wire::pages::PageRange;
@@ -23,23 +23,9 @@ use std::fs;
 use std::fs::File;
 use std::io;
 use std::ops::Range;
-use std::os::fd::AsFd;
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::FileExt;
-
-/// Those that were written to since the last time, which begins here.
-const WRITTEN: Wanted = Wanted {
-    all: pagemap::WRITTEN,
-    protects: true,
-    ..pagemap::OWN
-};
-
-/// Those that were not. What nobody watches is not known.
-const UNWRITTEN: Wanted = Wanted {
-    all: pagemap::WATCHED,
-    none: pagemap::OWN.none | pagemap::WRITTEN,
-    ..pagemap::OWN
-};
+use std::thread;
 
 /// Bytes of an entry of `/proc/PID/pagemap`, how much memory is looked up at a time, and what the last byte of an entry says of a page that
 /// is mapped once (`PM_MMAP_EXCLUSIVE` of fs/proc/task_mmu.c).
@@ -64,33 +50,23 @@ pub fn has_unnoticed_writes(tree: &Tree) -> bool {
 pub struct Watched {
     /// PID on this host.
     pub pid: u32,
-    /// Its userfaultfd; see [`soft_dirty`] for those that have none.
-    watch: Option<OwnedFd>,
-    /// A round has begun.
-    has_begun: bool,
+    /// None if its writes are not tracked: all its memory is sent at the end.
+    log: Option<DirtyLog>,
     /// Its parent, whose memory is sent ahead too, runs the same program.
     is_heir: bool,
-    /// What was sent at some time, in ascending order.
+    /// The pages that the destination has, unless they have changed since the log was cleared; in ascending order.
     sent: Vec<Range<u64>>,
-}
-
-/// Mappings that lie between others which cannot be watched.
-#[derive(Debug, Default, PartialEq, Eq)]
-struct Neighbours {
-    /// From one of those others to the next.
-    room: Range<u64>,
-    mappings: Vec<Range<u64>>,
 }
 
 /// The private mappings of a process that may be watched: those without files. When a page of a file is changed anew after
 /// `MADV_DONTNEED`, there is a moment in which it is another one and looks as if nobody had written to it (`set_pte_range()`,
 /// mm/memory.c).
-fn mappings(pid: u32) -> io::Result<Vec<Neighbours>> {
+fn mappings(pid: u32) -> io::Result<Vec<Range<u64>>> {
     let text = procfs::read_to_string(format!("/proc/{pid}/maps"))?;
-    Ok(neighbours(&text))
+    Ok(anonymous(&text))
 }
 
-fn neighbours(text: &str) -> Vec<Neighbours> {
+fn anonymous(text: &str) -> Vec<Range<u64>> {
     let line = |line: &str| {
         let mut words = line.split_ascii_whitespace();
         let (start, end) = words.next()?.split_once('-')?;
@@ -104,27 +80,9 @@ fn neighbours(text: &str) -> Vec<Neighbours> {
                 .iter()
                 .any(|own| name.starts_with(own));
         let number = |text| u64::from_str_radix(text, 16).ok();
-        Some((number(start)?..number(end)?, is_own))
+        is_own.then_some(number(start)?..number(end)?)
     };
-    let mut all = vec![Neighbours::default()];
-    for (mapping, is_own) in text.lines().filter_map(line) {
-        let Some(last) = all.last_mut() else { break };
-        if is_own {
-            last.mappings.push(mapping);
-            continue;
-        }
-        last.room.end = mapping.start.min(ADDRESS_END);
-        let room = mapping.end..mapping.end;
-        all.push(Neighbours {
-            room,
-            mappings: Vec::new(),
-        });
-    }
-    if let Some(last) = all.last_mut() {
-        last.room.end = ADDRESS_END.max(last.room.start);
-    }
-    all.retain(|one| !one.mappings.is_empty());
-    all
+    text.lines().filter_map(line).collect()
 }
 
 pub(super) fn scan(
@@ -170,8 +128,7 @@ fn is_heir(pid: u32, others: &[u32]) -> bool {
 
 /// The pages of a frozen process that can be sent ahead, if it is moved with `others`.
 pub fn watchable_pages(pid: u32, others: &[u32]) -> io::Result<Vec<Range<u64>>> {
-    let all = mappings(pid)?.into_iter().flat_map(|one| one.mappings);
-    let found = scan(pid, all, &pagemap::OWN)?;
+    let found = scan(pid, mappings(pid)?, &pagemap::OWN)?;
     match is_heir(pid, others) {
         true => exclusive(pid, &found),
         false => Ok(found),
@@ -179,69 +136,56 @@ pub fn watchable_pages(pid: u32, others: &[u32]) -> io::Result<Vec<Range<u64>>> 
 }
 
 impl Watched {
-    /// Begins with a frozen process, and the userfaultfd that it has made if it could. `others` are sent ahead too.
+    /// Begins with a frozen process and its write tracker ([`crate::kernel::Kernel::track`]); without one, nothing is sent ahead. `others`
+    /// are sent ahead too.
     pub fn new(pid: u32, watch: Option<OwnedFd>, others: &[u32]) -> io::Result<Self> {
-        match &watch {
-            Some(watch) => userfaultfd::begin_watching(watch.as_fd())?,
-            None => soft_dirty::clear(pid)?,
-        }
+        let start = |file| DirtyLog::start(pid, Tracker::new(file), mappings(pid)?);
         Ok(Self {
             pid,
-            watch,
-            has_begun: false,
+            log: watch.map(start).transpose()?,
             is_heir: is_heir(pid, others),
             sent: Vec::new(),
         })
     }
 
-    /// The pages that have to be sent now. One that has ended, or runs another program, has none.
-    pub fn advance(&mut self) -> Vec<PageRange> {
-        let found = self.written();
-        found.unwrap_or_else(|error| {
+    /// Prepares another round: pages that have changed count as not sent, and all are clean again. The process must be frozen, because
+    /// soft-dirty bits cannot be read and cleared in one step.
+    pub fn checkpoint(&mut self) {
+        // Before the bits are read: no such writer can appear in a frozen process.
+        let may_clear = !soft_dirty::has_unfrozen_writers(self.pid);
+        let renewed = self.unchanged().and_then(|unchanged| {
+            self.sent = unchanged;
+            let log = self.log.as_ref().filter(|_| may_clear);
+            log.map_or(Ok(()), DirtyLog::clear)
+        });
+        if let Err(error) = renewed {
             tracing::debug!(%error, pid = self.pid, "its memory is sent later");
             self.sent.clear();
-            Vec::new()
-        })
-    }
-
-    /// The mappings that nobody else watches. Some are new. Those that cannot be watched are sent at the end.
-    ///
-    /// The process may change them at any time, and what is watched is apart from what is not: where a mapping ended a moment ago there may
-    /// be the middle of another one, which `mremap(2)` would not take for one any more. So all are watched that are in the same room.
-    fn mappings(&self) -> io::Result<Vec<Range<u64>>> {
-        let watch = |part: &Range<u64>| {
-            let own = self.watch.as_ref();
-            own.is_none_or(|own| userfaultfd::watch(own.as_fd(), part).is_ok())
-        };
-        let mut found = Vec::new();
-        for one in mappings(self.pid)? {
-            let is_whole = watch(&one.room);
-            let own = one.mappings.into_iter();
-            found.extend(own.filter(|part| is_whole || watch(part)));
+            self.undo();
         }
-        Ok(found)
     }
 
-    /// What says of a page that nobody has written to it since the round began.
-    fn clean(&self) -> &'static Wanted {
-        self.watch
-            .as_ref()
-            .map_or(&soft_dirty::CLEAN, |_| &UNWRITTEN)
+    /// The pages that have to be sent now. One that has ended, or runs another program, has none.
+    pub fn advance(&mut self) -> Vec<PageRange> {
+        let found = self.unsent().unwrap_or_else(|error| {
+            tracing::debug!(%error, pid = self.pid, "its memory is sent later");
+            Vec::new()
+        });
+        self.sent = pages::join([self.sent.as_slice(), &found].concat());
+        found.iter().map(pages::wire).collect()
     }
 
     /// Those of some pages of this round, in ascending order, that are still worth being sent. The others have been written to again
     /// already, and would be sent once more.
     pub fn unwritten(&mut self, all: &[PageRange]) -> Vec<PageRange> {
-        let ends = all.first().zip(all.last());
-        let span = ends.map(|(first, last)| first.start.get()..last.end.get());
-        let clean = scan(self.pid, span, self.clean()).unwrap_or_default();
+        let clean = self.log.as_ref().and_then(|log| log.unchanged(all).ok());
+        let clean = clean.unwrap_or_default();
         let written: Vec<PageRange> = pages::outside(all, &clean)
             .iter()
             .map(pages::wire)
             .collect();
         self.forget(&written);
-        let rest = clean.iter().flat_map(|part| pages::within(all, part));
-        rest.map(|part| pages::wire(&part)).collect()
+        clean.iter().map(pages::wire).collect()
     }
 
     /// Some of these pages could not be sent.
@@ -254,36 +198,56 @@ impl Watched {
         self.sent = pages::outside(&sent, &pages);
     }
 
-    fn written(&mut self) -> io::Result<Vec<PageRange>> {
-        let which = match (&self.watch, std::mem::replace(&mut self.has_begun, true)) {
-            (Some(_), _) => &WRITTEN,
-            (None, false) => &soft_dirty::CLEAN,
-            (None, true) => return Ok(Vec::new()),
-        };
-        let found = scan(self.pid, self.mappings()?, which)?;
-        let wanted = match self.is_heir {
+    fn unsent(&self) -> io::Result<Vec<Range<u64>>> {
+        if !self.log.as_ref().is_some_and(DirtyLog::is_valid) {
+            return Ok(Vec::new());
+        }
+        let present = scan(self.pid, mappings(self.pid)?, &pagemap::OWN)?;
+        let present: Vec<PageRange> = present.iter().map(pages::wire).collect();
+        let unsent = pages::outside(&present, &self.sent);
+        match self.is_heir {
             // What a fork has left shared is sent once.
-            true => exclusive(self.pid, &found)?,
-            false => found.clone(),
+            true => exclusive(self.pid, &unsent),
+            false => Ok(unsent),
+        }
+    }
+
+    /// The pages of the frozen process that are still what was sent.
+    fn unchanged(&self) -> io::Result<Vec<Range<u64>>> {
+        let Some(log) = &self.log else {
+            return Ok(Vec::new());
         };
-        let before: Vec<PageRange> = self.sent.iter().map(pages::wire).collect();
-        let still = pages::outside(&before, &found);
-        self.sent = pages::join([still, wanted.clone()].concat());
-        Ok(wanted.iter().map(pages::wire).collect())
+        soft_dirty::ensure_reliable(self.pid)?;
+        let sent: Vec<PageRange> = self.sent.iter().map(pages::wire).collect();
+        // `maps` was read while it ran: a file may have been mapped there by the time that the pages were found.
+        let all = pages::join(mappings(self.pid)?);
+        let sent = all.iter().flat_map(|part| pages::within(&sent, part));
+        log.unchanged(&sent.map(|part| pages::wire(&part)).collect::<Vec<_>>())
     }
 
     /// The pages of the frozen process that are still what was sent. Nobody watches it any more.
-    pub fn finish(self) -> Vec<Range<u64>> {
-        if self.watch.is_none() && soft_dirty::ensure_reliable(self.pid).is_err() {
-            return Vec::new();
-        }
-        let clean = self
-            .mappings()
-            .and_then(|all| scan(self.pid, all, self.clean()));
-        let clean = clean.unwrap_or_default();
-        let sent: Vec<PageRange> = self.sent.iter().map(pages::wire).collect();
-        let clean = clean.iter().flat_map(|part| pages::within(&sent, part));
-        clean.collect()
+    pub fn finish(mut self) -> Vec<Range<u64>> {
+        let unchanged = self.unchanged().unwrap_or_default();
+        in_background(self.log.take(), drop);
+        unchanged
+    }
+
+    fn undo(&mut self) {
+        in_background(self.log.take(), DirtyLog::undo);
+    }
+}
+
+impl Drop for Watched {
+    fn drop(&mut self) {
+        self.undo();
+    }
+}
+
+/// Ends a log without making a frozen process wait for it.
+fn in_background(log: Option<DirtyLog>, end: fn(DirtyLog)) {
+    if let Some(log) = log {
+        // Without a thread it is dropped here.
+        let _ = thread::Builder::new().spawn(move || end(log));
     }
 }
 
@@ -334,12 +298,11 @@ mod tests {
         let found = mappings(std::process::id()).expect("mappings");
         let local = 0u8;
         let address = std::ptr::from_ref(&local) as u64;
-        let mut all = found.iter().flat_map(|one| &one.mappings);
-        assert!(all.any(|part| part.contains(&address)));
+        assert!(found.iter().any(|part| part.contains(&address)));
     }
 
     #[test]
-    fn mappings_are_watched_with_the_room_around_them() {
+    fn only_private_anonymous_mappings_are_tracked() {
         let text = "1000-2000 r-xp 00000000 fe:00 5 /bin/true
 3000-4000 rw-p 00000000 00:00 0 [heap]
 5000-6000 rw-p 00000000 00:00 0
@@ -349,11 +312,7 @@ c000-d000 rw-p 00000000 00:00 0
 d000-e000 rw-p 00000000 00:00 0 [stack]
 ffffffffff600000-ffffffffff601000 --xp 00000000 00:00 0 [vsyscall]
 ";
-        let expected = [
-            (0x2000..0x8000, vec![0x3000..0x4000, 0x5000..0x6000]),
-            (0xb000..ADDRESS_END, vec![0xc000..0xd000, 0xd000..0xe000]),
-        ];
-        let expected = expected.map(|(room, mappings)| Neighbours { room, mappings });
-        assert_eq!(neighbours(text), expected);
+        let expected = [0x3000, 0x5000, 0xc000, 0xd000].map(|start| start..start + 0x1000);
+        assert_eq!(anonymous(text), expected);
     }
 }

@@ -71,6 +71,10 @@ pub trait Kernel: Send + fmt::Debug {
         pid: u32,
         device: BorrowedFd<'_>,
     ) -> Result<OwnedFd, KernelError>;
+    /// Makes a write tracker ([`crate::sys::tracker`]) for the memory of the frozen process `pid`.
+    fn track(&mut self, _session: u32, _pid: u32) -> Result<OwnedFd, KernelError> {
+        Err(KernelError::Io(io::ErrorKind::Unsupported.into()))
+    }
     /// Keeps an open file until the session ends, whoever else closes it. Returns its number there.
     fn keep(&mut self, session: u32, file: BorrowedFd<'_>) -> Result<u32, KernelError>;
     /// A file that the session keeps.

@@ -25,6 +25,7 @@ use pmig_wire::netlink::Command;
 use pmig_wire::netlink::Role;
 use pmig_wire::netlink::SessionState;
 use pmig_wire::netlink::FAMILY;
+use pmig_wire::pages::tracker::NO_DEVICE;
 use pmig_wire::pages::PageRange;
 use pmig_wire::record::Reader;
 use pmig_wire::thread::RestartKind;
@@ -349,6 +350,14 @@ impl Kernel for NetlinkKernel {
         let request = Request::session(Command::Watch, session)
             .u32(Attribute::Pid, pid)
             .u32(Attribute::Socket, descriptor_number(device));
+        let number = self.call(request, |attributes| attributes.u32(Attribute::Socket))?;
+        Ok(process::own_descriptor(number))
+    }
+
+    fn track(&mut self, session: u32, pid: u32) -> Result<OwnedFd, KernelError> {
+        let request = Request::session(Command::Watch, session)
+            .u32(Attribute::Pid, pid)
+            .u32(Attribute::Socket, NO_DEVICE);
         let number = self.call(request, |attributes| attributes.u32(Attribute::Socket))?;
         Ok(process::own_descriptor(number))
     }

@@ -140,7 +140,7 @@ pub struct Prepare {
     pub container: u64,
     /// Bytes of memory that the source would send before it freezes the processes; 0 for none.
     pub ahead: u64,
-    /// Some memory may stay on the source until the processes run.
+    /// The processes may run before their pre-copied pages are in place, and some memory is likely to stay on the source until then.
     pub later: bool,
     /// The directory, on both hosts, that memory comes by.
     pub store: Option<PathBuf>,

@@ -25,6 +25,11 @@ pub struct Lack {
 impl Lack {
     /// That of the process at `place`.
     pub fn of(tree: &Tree, place: usize) -> Self {
+        Self::with_deferral(tree, place, true)
+    }
+
+    /// The same. Unless `may_defer`, pre-copied pages come later only for a process that needs a userfaultfd anyway.
+    pub fn with_deferral(tree: &Tree, place: usize, may_defer: bool) -> Self {
         let Some(image) = tree.processes.get(place) else {
             return Self::default();
         };
@@ -37,7 +42,7 @@ impl Lack {
         let there = within(&image.left_behind);
         let here = within(&image.sent_ahead);
         let bytes: u64 = here.iter().map(|part| part.end - part.start).sum();
-        let here = match there.is_empty() && bytes < WORTHWHILE {
+        let here = match there.is_empty() && (!may_defer || bytes < WORTHWHILE) {
             true => Vec::new(),
             false => here,
         };

@@ -15,6 +15,7 @@ pub mod net;
 pub mod pagemap;
 pub mod process;
 pub mod sysv;
+pub mod tracker;
 pub mod tun;
 pub mod userfaultfd;
 

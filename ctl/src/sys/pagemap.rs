@@ -20,6 +20,8 @@ pub const PRESENT: u64 = 1 << 3;
 pub const SWAPPED: u64 = 1 << 4;
 /// The page is the kernel's page of zeros.
 pub const ZERO: u64 = 1 << 5;
+/// The page is part of a huge page that is mapped as a whole.
+pub const HUGE: u64 = 1 << 6;
 /// Somebody has written to it since `/proc/PID/clear_refs` was told 4.
 pub const SOFT_DIRTY: u64 = 1 << 7;
 

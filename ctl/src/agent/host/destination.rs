@@ -153,6 +153,8 @@ pub(super) struct HostDestination {
     pub(super) ahead: Arc<Ahead>,
     /// A supplier of that, made while they still run, and not needed so far.
     pub(super) spare: Option<Supplier>,
+    /// They may run before it is in place.
+    pub(super) may_defer: bool,
     /// Where more of it is.
     pub(super) shelf: Option<Shelf>,
     /// Brings them memory that they lack when they run.
@@ -308,12 +310,18 @@ impl Destination for HostDestination {
             return Ok(0);
         };
         self.ahead = Arc::new(all);
-        self.expect_lack();
+        if self.may_defer {
+            self.expect_lack();
+        }
         Ok(pages)
     }
 
     fn expect_lack(&mut self) {
         self.spare = Supplier::new(self.ahead.clone()).ok();
+    }
+
+    fn allow_deferral(&mut self) {
+        self.may_defer = true;
     }
 
     fn is_supplied(&self) -> bool {
@@ -350,7 +358,7 @@ impl Destination for HostDestination {
             let Some(image) = self.tree.processes.get(place) else {
                 continue;
             };
-            let lack = Lack::of(&self.tree, place);
+            let lack = Lack::with_deferral(&self.tree, place, self.may_defer);
             if !lack.is_empty() {
                 // What comes now would fill whole huge pages, and so what comes later too.
                 self.berth.fleet.hold_huge_pages(place).map_err(&failed)?;

@@ -14,14 +14,13 @@ use crate::kernel::PageTotals;
 use crate::proto::Failure;
 use crate::supply::leave_out_known;
 use crate::supply::Memory;
-use crate::sys::userfaultfd;
 use crate::transport::packing_pays;
 use crate::transport::Packer;
 use pmig_wire::pages::PageHeader;
 use pmig_wire::pages::PageRange;
 use pmig_wire::pages::PACKED_MAGIC;
 use pmig_wire::PAGE_SIZE;
-use std::os::fd::AsFd;
+use std::collections::HashSet;
 use std::time::Duration;
 use std::time::Instant;
 
@@ -71,6 +70,9 @@ impl HostSource {
         let mut course = Course::default();
         let mut last = u64::MAX;
         for number in 1..=ROUNDS {
+            if number > 1 && !self.checkpoint(rounds.deadline)? {
+                break;
+            }
             let all = self.watched.iter_mut().map(|one| (one.pid, one.advance()));
             let mut all: Pages = all.collect();
             let bytes = bytes_of(&all);
@@ -109,17 +111,36 @@ impl HostSource {
 
     /// Begins to notice who writes to the memory of the frozen processes.
     fn watch(&mut self) {
-        let device = userfaultfd::device().ok();
         let frozen = &mut self.frozen;
-        for pid in &frozen.pids {
-            // One that is stopped makes none.
-            let make = |device| frozen.kernel.watch(frozen.session, *pid, device).ok();
-            let watch = device.as_ref().map(AsFd::as_fd).and_then(make);
-            match Watched::new(*pid, watch, &frozen.pids) {
+        // Of processes that share memory (`CLONE_VM`) only the last to start keeps a valid log, and pages are sent for the first.
+        for pid in frozen.pids.iter().rev() {
+            let start = |tracker| Watched::new(*pid, Some(tracker), &frozen.pids);
+            let tracker = frozen.kernel.track(frozen.session, *pid);
+            match tracker.map_err(std::io::Error::other).and_then(start) {
                 Ok(one) => self.watched.push(one),
                 Err(error) => tracing::info!(%error, pid, "its memory is sent later"),
             }
         }
+        self.watched.reverse();
+    }
+
+    /// Freezes the processes for a moment, to find the pages for another round. Returns whether that was possible.
+    fn checkpoint(&mut self, deadline: Duration) -> Result<bool, Failure> {
+        if self.watched.is_empty() {
+            return Ok(false);
+        }
+        let frozen = self.freeze(deadline);
+        match &frozen {
+            Ok(()) => {
+                let pids: HashSet<u32> = self.frozen.pids.iter().copied().collect();
+                // One that has left the tree is not frozen.
+                self.watched.retain(|one| pids.contains(&one.pid));
+                self.watched.iter_mut().for_each(Watched::checkpoint);
+            }
+            Err(error) => tracing::info!(%error, "the rest of the memory is sent later"),
+        }
+        self.thaw()?;
+        Ok(frozen.is_ok())
     }
 
     fn send_round(
