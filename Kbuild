@@ -61,7 +61,8 @@ clean-files += $(pmig_sys)/btf_generated.h
 ccflags-y += -I$(obj)/$(pmig_sys)
 $(addprefix $(obj)/,$(pmig_helpers)): $(obj)/$(pmig_sys)/btf_generated.h
 
-$(obj)/$(pmig_sys)/bindings_generated.rs: $(src)/$(pmig_sys)/bindings.h $(src)/$(pmig_sys)/bindgen_parameters FORCE
+$(obj)/$(pmig_sys)/bindings_generated.rs: $(src)/$(pmig_sys)/bindings.h $(src)/$(pmig_sys)/bindgen_parameters \
+		$(obj)/$(pmig_sys)/btf_generated.h FORCE
 	$(call if_changed_dep,pmig_bindgen)
 
 targets += $(pmig_sys)/bindings_generated.rs

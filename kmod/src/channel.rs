@@ -7,6 +7,7 @@ use crate::kx::fault;
 use crate::kx::file::FileRef;
 use crate::kx::inet;
 use crate::kx::label;
+use crate::kx::landlock;
 use crate::kx::mm::Mm;
 use crate::kx::netlink::Dump;
 use crate::kx::netlink::Failure;
@@ -98,6 +99,7 @@ fn tasks(request: &Request<'_>, skip: bool) -> Result<KVVec<Task>, Failure> {
 
 fn hello(request: &Request<'_>) -> Result<(), Failure> {
     label::learn();
+    landlock::learn();
     Reply::new(request, 256)?
         .put(Attribute::Abi, &pmig_wire::ABI_VERSION.to_ne_bytes())?
         .put(Attribute::ModuleVersion, release::MODULE_VERSION)?

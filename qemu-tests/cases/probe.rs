@@ -37,7 +37,7 @@ pub(crate) fn cases() -> Vec<Case> {
 }
 
 /// The names in the first column: `*` at the end stands for any rest.
-fn listed() -> Result<Vec<&'static str>> {
+pub(crate) fn listed() -> Result<Vec<&'static str>> {
     let (_, rest) = PAGE.split_once(HEADING).context("the list is gone")?;
     let rows = rest
         .lines()
@@ -54,7 +54,7 @@ fn listed() -> Result<Vec<&'static str>> {
     Ok(names)
 }
 
-fn fits(name: &str, key: &str) -> bool {
+pub(crate) fn fits(name: &str, key: &str) -> bool {
     match name.strip_suffix('*') {
         Some(start) => key.starts_with(start),
         None => key == name,

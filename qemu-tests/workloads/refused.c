@@ -713,13 +713,16 @@ static void seccomp_listener_outside(void)
 
 static void landlock(void)
 {
-	struct landlock_ruleset_attr attr = { .handled_access_fs = LANDLOCK_ACCESS_FS_MAKE_BLOCK };
-	int ruleset = syscall(SYS_landlock_create_ruleset, &attr, sizeof(attr), 0);
+	/* struct landlock_ruleset_attr with LANDLOCK_SCOPE_SIGNAL, which older headers lack. */
+	uint64_t attr[3] = { 0, 0, 2 };
+	int ends[2], ruleset = syscall(SYS_landlock_create_ruleset, &attr, sizeof(attr), 0);
 
 	try("landlock", ruleset);
 	CHECK_CALL("PR_SET_NO_NEW_PRIVS", prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0));
 	CHECK_CALL("landlock_restrict_self", syscall(SYS_landlock_restrict_self, ruleset, 0));
 	close(ruleset);
+	CHECK_CALL("pipe", pipe(ends));
+	CHECK_CALL("F_SETOWN", fcntl(ends[0], F_SETOWN, -getpgrp()));
 }
 
 static int open_own(const char *suffix, int flags)
@@ -1274,7 +1277,7 @@ static const struct {
 	{ "alarm-timer", "posix-timer", timer_that_wakes },
 	{ "seccomp-listener", "seccomp-listener", seccomp_listener },
 	{ "seccomp-listener-outside", "seccomp-listener", seccomp_listener_outside },
-	{ "landlock", "lsm-label", landlock },
+	{ "landlock", "landlock-sigio", landlock },
 	{ "deleted-file", "deleted-file", deleted_file },
 	{ "deleted-file-shared", "deleted-file-shared", deleted_shared },
 	{ "lease", "file-lock", lease },

@@ -23,8 +23,10 @@ mod inherit;
 mod inotify;
 mod kernel_files;
 mod labels;
+mod landlock;
 mod locks;
 mod logs;
+mod membership;
 mod mounts;
 mod mqueue;
 mod namespace;
@@ -212,6 +214,8 @@ pub fn describe(
     locks::describe(tree, moment)?;
     sysv::describe(tree, moment)?;
     labels::describe(tree, moment);
+    landlock::describe(tree, &mut search);
+    membership::describe(tree)?;
     for image in &mut tree.processes {
         guards::describe(image, moment)?;
         placement::describe(image)?;

@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! From what the module says about a process to obstacles with words for them.
 
+use super::landlock;
+use super::proc_settings;
 use super::process::ProcessFacts;
 use super::process::CGROUPS;
 use super::Found;
@@ -71,7 +73,11 @@ pub fn of_records(records: &[u8], members: &Members, is_frozen: bool) -> Vec<Fou
             && members.host_pids.first().is_some_and(pids_move),
         own_pid: std::process::id(),
     };
-    judge(records, members, &context)
+    let mut found = judge(records, members, &context);
+    if !is_frozen {
+        found.extend(proc_settings::notes(&members.host_pids));
+    }
+    found
 }
 
 fn judge(records: &[u8], members: &Members, context: &Context<'_>) -> Vec<Found> {
@@ -92,6 +98,12 @@ fn judge(records: &[u8], members: &Members, context: &Context<'_>) -> Vec<Found>
             });
         },
     );
+    let name = |file| {
+        names
+            .of_object(0, Object::File { file })
+            .unwrap_or_default()
+    };
+    found.extend(landlock::obstacles(records, name));
     // Several things that have no names may hinder in the same way.
     let mut told = HashSet::new();
     found.retain(|found| told.insert((found.obstacle.code, found.object.clone())));

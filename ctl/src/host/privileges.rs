@@ -21,6 +21,7 @@ use pmig_wire::ring;
 use pmig_wire::thread::NO_NEW_PRIVS;
 use pmig_wire::trace::OPTION_SUSPEND_SECCOMP;
 use pmig_wire::unix;
+use std::collections::HashSet;
 
 /// The first port that needs no rights.
 const FIRST_FREE_PORT: u32 = 1024;
@@ -73,6 +74,7 @@ pub(super) fn beyond(user: &User, tree: &Tree) -> Vec<String> {
         user_namespace,
         services,
         container,
+        landlock,
         // These have paths.
         files: _,
         kernel_files: _,
@@ -86,6 +88,8 @@ pub(super) fn beyond(user: &User, tree: &Tree) -> Vec<String> {
         ways: _,
         groups: _,
         group_place: _,
+        // These are restored with the user's rights and login UID, whatever is described.
+        memberships: _,
         // These take no rights, or only come with one of the above.
         inner_numbers: _,
         pipe_data: _,
@@ -150,6 +154,16 @@ pub(super) fn beyond(user: &User, tree: &Tree) -> Vec<String> {
         .filter(|one| one.owner.get() != Owner::Nobody as u32);
     let mut options = netlink_sockets.iter().flat_map(|end| &end.options);
     let mut queues = mqueues.iter().map(|one| &one.queue);
+    // As a seccomp filter, a domain can keep a set-user-ID program from doing what it must.
+    let confined: HashSet<u32> = landlock
+        .threads
+        .iter()
+        .filter(|one| one.subject.domain.get() != 0)
+        .map(|one| one.tid.get())
+        .collect();
+    let threads = processes.iter().flat_map(|image| &image.threads);
+    let mut confined = threads.filter(|one| confined.contains(&one.tid()));
+    let may_gain_privileges = |one: &ThreadImage| one.thread.flags.get() & NO_NEW_PRIVS == 0;
     let kinds = named([
         ("a container", container.is_some() || boot.is_some()),
         ("what is mounted", !mounts.is_empty() || !spaces.is_empty()),
@@ -178,6 +192,10 @@ pub(super) fn beyond(user: &User, tree: &Tree) -> Vec<String> {
         (
             "a file that sends signals",
             senders.any(|one| [one.uid.get(), one.euid.get()] != [user.uid; 2]),
+        ),
+        (
+            "a Landlock domain without no_new_privs",
+            confined.any(may_gain_privileges),
         ),
         ("a BPF map", !bpf_maps.is_empty()),
         ("a fanotify group", !fanotifies.is_empty()),
@@ -467,6 +485,20 @@ pub(super) mod tests {
                 one.thread.flags.set(flags);
             };
             assert_eq!(found(filtered), expected);
+        }
+    }
+
+    #[test]
+    fn a_landlock_domain_needs_no_new_privs() {
+        for (flags, expected) in [
+            (0, "a Landlock domain without no_new_privs"),
+            (NO_NEW_PRIVS, ""),
+        ] {
+            let confined = |tree: &mut Tree| {
+                tree.landlock = crate::image::landlock::tests::tree().landlock;
+                tree.processes[0].threads[0].thread.flags.set(flags);
+            };
+            assert_eq!(found(confined), expected);
         }
     }
 

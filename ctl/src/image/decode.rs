@@ -259,6 +259,13 @@ impl Draft {
             Kind::Label | Kind::FileLabel | Kind::Profile => {
                 super::labels::take(&mut tree.labels, record)
             }
+            Kind::LandlockDomain
+            | Kind::LandlockRule
+            | Kind::LandlockThread
+            | Kind::LandlockFile => super::landlock::take(&mut tree.landlock, record),
+            Kind::Login | Kind::CgroupV1 | Kind::Autogroup => {
+                super::membership::take(&mut tree.memberships, record)
+            }
             Kind::Mount | Kind::MountNode => super::mounts::take(tree, record),
             Kind::Space | Kind::SpacePath => super::spaces::take(tree, record),
             Kind::HostNames | Kind::UserNamespace | Kind::OwnNamespace | Kind::Boot => {

@@ -33,7 +33,7 @@ const RANGES: usize = 2048;
 
 /// A vector that grows.
 #[derive(Default)]
-pub(super) struct Buffer(pub(super) Vec<u8>);
+pub(crate) struct Buffer(pub(crate) Vec<u8>);
 
 impl Sink for Buffer {
     type Error = Infallible;
@@ -50,7 +50,7 @@ impl Buffer {
         &self.0
     }
 
-    pub(super) fn record<T: Payload>(&mut self, payload: &T, tail: &[u8]) {
+    pub(crate) fn record<T: Payload>(&mut self, payload: &T, tail: &[u8]) {
         let Ok(()) = write(self, payload, tail);
     }
 }
@@ -221,6 +221,8 @@ pub(super) fn encode(tree: &Tree) -> Vec<u8> {
     super::mqueue::encode(&tree.mqueues, &mut buffer);
     super::bpf::encode(&tree.bpf_maps, &mut buffer);
     super::labels::encode(&tree.labels, &mut buffer);
+    super::landlock::encode(&tree.landlock, &mut buffer);
+    super::membership::encode(&tree.memberships, &mut buffer);
     for image in &tree.processes {
         process(&mut buffer, image);
     }

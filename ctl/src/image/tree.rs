@@ -17,7 +17,9 @@ use super::Image;
 use super::ImageError;
 use super::InetEnd;
 use super::Labels;
+use super::Landlock;
 use super::Mark;
+use super::Memberships;
 use super::MountPoint;
 use super::NamesImage;
 use super::NamespaceImage;
@@ -203,6 +205,10 @@ pub struct Tree {
     pub group_place: Option<GroupPlace>,
     /// Labels of AppArmor.
     pub labels: Labels,
+    /// Landlock domains.
+    pub landlock: Landlock,
+    /// Audit sessions, cgroups of version 1, autogroups.
+    pub memberships: Memberships,
     /// The user of the destination with whose rights alone their files are reached. No record says that: the destination does.
     pub guest: Option<User>,
 }

@@ -85,6 +85,8 @@ pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
     super::mqueue::validate(tree)?;
     super::bpf::validate(tree)?;
     super::labels::validate(tree)?;
+    super::landlock::validate(tree)?;
+    super::membership::validate(tree)?;
     for (place, image) in tree.processes.iter().enumerate() {
         memory::left_behind(tree, place, image)?;
         processes::process(tree, image)?;

@@ -3,6 +3,7 @@
 
 use super::aio;
 use super::bpf;
+use super::cgroups_v1;
 use super::directories;
 use super::groups;
 use super::hugepages;
@@ -11,6 +12,7 @@ use super::identity::Difference;
 use super::inet;
 use super::kernel_files;
 use super::labels;
+use super::landlock;
 use super::links;
 use super::logs;
 use super::mounts;
@@ -137,6 +139,8 @@ pub(super) fn check(
     mqueue::check(tree, &mut report);
     bpf::check(tree, &mut report);
     labels::check(tree, &mut report);
+    landlock::check(tree, &plan, &mut report);
+    cgroups_v1::check(tree, &mut report);
     names::check(tree, &mut report);
     let surveyed = || survey.into_iter().flat_map(|survey| &survey.files);
     let same: HashSet<_> = surveyed().filter_map(description).collect();

@@ -4,6 +4,8 @@
 mod steps;
 
 use super::abi;
+use super::autogroups;
+use super::cgroups_v1::CgroupsV1;
 use super::contents;
 use super::control::Control;
 use super::copies::Copies;
@@ -13,8 +15,10 @@ use super::inet;
 use super::kernel_files;
 use super::kinship;
 use super::labels;
+use super::landlock::Domains;
 use super::layout;
 use super::ledger::Ledger;
+use super::logins::Logins;
 use super::memory;
 use super::mounts;
 use super::namespaces;
@@ -36,6 +40,7 @@ use super::spawn::Spawned;
 use super::spawn::Spawner;
 use super::store;
 use super::store::Store;
+use super::subjects::Subjects;
 use super::surroundings;
 use super::sysv;
 use super::terminals;
@@ -113,6 +118,9 @@ pub struct Fleet {
     store: Store,
     /// Open files that the module has to give a label, by their identities.
     labelled: HashMap<u32, OwnedFd>,
+    /// Landlock domains and audit sessions that the module has to hand on.
+    subjects: Subjects,
+    cgroups_v1: CgroupsV1,
     /// Directory of the cgroup that the keeper was made in, if that is not the agent's.
     group: Option<PathBuf>,
     /// Those that the processes have below it.
@@ -231,6 +239,8 @@ impl Fleet {
             apart: BTreeSet::new(),
             store: Store::default(),
             labelled: HashMap::new(),
+            subjects: Subjects::default(),
+            cgroups_v1: CgroupsV1::default(),
             group: options.cgroup.clone(),
             groups: None,
             spaces: Spaces::default(),
@@ -328,6 +338,8 @@ impl Fleet {
         (self.plan, self.apart) = (plan, apart);
         self.note(tree);
         self.keeper.relax_limits(store::limit(tree))?;
+        let of_namespace = |tid| (tid == 0).then(|| self.keeper.pid());
+        self.notes.extend(self.cgroups_v1.join(tree, of_namespace));
         namespaces::part(&self.keeper, tree)?;
         // The cgroup namespace begins where the keeper was.
         if let Some(group) = &self.group {
@@ -497,6 +509,7 @@ impl Fleet {
             vessel.place_files(&self.keeper, tree, place, &sets, &self.store)?;
         }
         self.labelled = labels::reach(&self.keeper, tree, &self.store)?;
+        self.subjects.domains = Domains::prepare(&self.keeper, tree, &self.store)?;
         self.keeper.exit()?;
         if let Some(init) = place_of_init(tree) {
             self.node(init)?.reap(&self.keeper)?;
@@ -527,6 +540,12 @@ impl Fleet {
             self.notes.extend(groups.set(tree));
         }
         mounts::show_processes(tree, |place| self.pid(place))?;
+        let host_tid = |tid| self.nodes.values().find_map(|vessel| vessel.host_tid(tid));
+        self.notes.extend(self.cgroups_v1.join(tree, host_tid));
+        self.notes
+            .extend(autogroups::set(tree, |place| self.pid(place)));
+        self.subjects.domains.create(tree)?;
+        self.subjects.logins = Logins::open(tree, &mut self.notes);
         // Nobody opens or closes a file any more that could be watched.
         watched::watch(tree, |place| self.node(place))
     }
@@ -614,6 +633,10 @@ impl Fleet {
         };
         let donors = self.users.as_ref().map(Users::donors).unwrap_or_default();
         tree.restore_records(place, uses, host_tid, descriptor, &donors)
+            .and_then(|records| {
+                self.subjects
+                    .around(tree, place, |place| self.pid(place), &records)
+            })
             .ok_or(VesselError::Incomplete(Kind::Thread))
     }
 

@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Other processes.
 
+pub mod landlock;
+
 use super::answer;
 use crate::procfs;
 use pmig_core::validate::SCHED_DEADLINE;

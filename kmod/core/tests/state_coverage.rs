@@ -43,7 +43,8 @@ const REASONS: &str = "\
 | maps of BPF with types (BTF) | not done yet: the types are an object of their own (`btf_get_by_fd()`, `kernel/bpf/btf.c`), and can say that locks, timers and pointers of the kernel are among the values |
 | other kinds of BPF maps | they hold programs, sockets, devices or events of one kernel (`enum bpf_map_type`), or no call tells all that is in them (`kernel/bpf/queue_stack_maps.c`, `kernel/bpf/bloom_filter.c`) |
 | performance events | counts are those of one host's CPUs, and only the kernel writes them (`kernel/events/core.c`) |
-| Landlock | a domain is a pointer in the credentials that nothing turns back into rules (`security/landlock/cred.h`); it is found because these bytes differ from pmig's own |
+| a Landlock rule for a file without a known path | a rule holds only the inode (`landlock_append_fs_rule()`, `security/landlock/fs.c`); once the dentry of a file that is no directory has been evicted, a file handle leads to no name (`exportfs_decode_fh_raw()`, `fs/exportfs/expfs.c`). A deleted file that is still open has none |
+| a file that signals other processes within a Landlock scope, and an open ruleset | not done yet: the file keeps the domain that has set its owner (`hook_file_set_fowner()`, `security/landlock/fs.c`); a ruleset is a file of its own kind (`security/landlock/syscalls.c`) |
 | unread events of inotify and fanotify | `read` takes them off the queue, and nothing but the same change of the same file puts one there (`fs/notify/inotify/inotify_user.c`) |
 | a tracee in a stop for an event | it is inside `kernel_clone()`, `exec_binprm()` or `do_exit()` (`kernel/fork.c`, `fs/exec.c`, `kernel/exit.c`), whose rest runs when it goes on, and which nothing exported enters there; tracers let it go on at once, and the freeze waits for that |
 | a listener of seccomp filters (user notification) | not done yet: `init_listener()` makes one only with a new filter, for who installs it, and requests under way have numbers that the kernel draws at random (`kernel/seccomp.c`) |
@@ -74,6 +75,8 @@ changed than this:
 |---|---|
 | `uname:nodename` | the other host has another name |
 | `oom_score`, `cgroup`, `cpuset` | follow from the memory and the control groups of the host |
+| `sessionid` | each host numbers its own audit sessions, so the session gets a new ID, which a note names; the login UID stays, except that the processes of an unprivileged user or a restricted peer get that user's |
+| in the audit log, the ID and the creator of a Landlock domain | the agent creates the domain anew; processes that share one and are moved separately get one each |
 | the own address of sockets of UDP for which the program has chosen none | the kernel chose one, and does so again on the next host (note `address-changes`) |
 | packets that wait in raw sockets and those of ping | they are lost, as any may be |
 | what is told by sockets of netlink | it is the network of the other host (note `netlink-leaves`) |

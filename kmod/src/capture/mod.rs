@@ -7,12 +7,14 @@
 
 mod aio;
 mod apart;
+mod audit;
 mod bpf;
 mod creds;
 mod files;
 mod hugetlb;
 mod inet;
 mod labels;
+mod landlock;
 mod mm;
 mod mqueue;
 mod numbers;
@@ -138,6 +140,8 @@ pub(crate) fn capture(
     bpf::capture(&mut records, &files)?;
     labels.files(&mut records, &files)?;
     labels.finish(&mut records)?;
+    landlock::capture(&mut records, &leaders, &kin, &files)?;
+    audit::capture(&mut records, &leaders, &kin)?;
     for leader in leaders.iter() {
         threads::io_contexts(&mut records, leader, &kin)?;
     }

@@ -3,6 +3,7 @@
 //! What is true of a task and may keep it from being moved.
 
 use super::aio;
+use super::landlock;
 use super::live::read_once;
 use super::ring;
 use super::seccomp;
@@ -39,7 +40,10 @@ impl Task {
                 (facts::IO_PORTS, sys::pmig_task_has_ioports(task)),
                 (facts::BREAKPOINT, sys::pmig_task_has_breakpoints(task)),
                 (facts::SHADOW_STACK, sys::pmig_task_has_shadow_stack(task)),
-                (facts::LSM_LABEL, sys::pmig_task_is_confined(task)),
+                (
+                    facts::LSM_LABEL,
+                    sys::pmig_task_is_confined(task, landlock::cred_bytes()),
+                ),
                 (facts::PERF_EVENTS, sys::pmig_task_has_perf_events(task)),
                 (facts::SCHED_SPECIAL, read_once!(raw, policy) == SCHED_EXT),
                 (facts::UPROBES, !read_once!(raw, utask).is_null()),

@@ -6,6 +6,7 @@
 //! lock of one POSIX timer, siglock of one task; or the lock of the counters of one process.
 
 pub(crate) mod aio;
+pub(crate) mod audit;
 pub(crate) mod bpf;
 mod call;
 mod deadline;
@@ -21,6 +22,7 @@ pub(crate) mod inet;
 pub(crate) mod io_context;
 pub(crate) mod kin;
 pub(crate) mod label;
+pub(crate) mod landlock;
 mod live;
 pub(crate) mod mm;
 pub(crate) mod module;
@@ -39,6 +41,7 @@ pub(crate) mod share;
 pub(crate) mod signal;
 pub(crate) mod socket;
 pub(crate) mod stop;
+pub(crate) mod subject;
 pub(crate) mod sysv;
 pub(crate) mod table;
 pub(crate) mod task;

@@ -16,6 +16,7 @@ mod rings;
 mod seccomp;
 mod share;
 mod signals;
+mod subject;
 mod sysv;
 mod threads;
 mod trace;
@@ -147,6 +148,9 @@ pub(crate) fn restore(
             Kind::Label => labels::restore_label(labels, &record),
             Kind::ThreadLabel => labels::restore_thread(&mut finder, labels, &record),
             Kind::FileLabel => labels::restore_file(labels, &record),
+            Kind::LandlockThread => subject::restore_domain(&mut finder, &record),
+            Kind::LandlockFile => subject::restore_file(&record),
+            Kind::Login => subject::restore_login(&mut finder, &record),
             Kind::PendingSignal => signals::restore_pending(&mut finder, &record),
             Kind::IntervalTimer => signals::restore_interval_timer(&mut finder, &record),
             Kind::PosixTimer => signals::restore_timer(&mut finder, &record),

@@ -30,6 +30,15 @@ PARTS = {
     "mnt_namespace": ("MNT_NAMESPACE", ["ns"]),
     "cgroup_file_ctx": ("CGROUP_FILE", ["psi"]),
     "mptcp_sock": ("MPTCP_SOCK", ["first"]),
+    "access_masks": ("LL_MASKS", ["fs", "net", "scope"]),
+    "landlock_cred_security": ("LL_CRED", ["domain", "domain_exec", "log_subdomains_off"]),
+    "landlock_file_security": ("LL_FILE", ["allowed_access", "deny_masks", "quiet_optional_accesses", "fown_subject"]),
+    "landlock_rules": ("LL_RULES", ["root_inode", "root_net_port", "num_rules"]),
+    "landlock_domain": ("LL_DOMAIN", ["rules", "hierarchy"]),
+    "landlock_hierarchy": ("LL_HIERARCHY", ["parent", "log_status", "id", "log_same_exec", "log_new_exec", "quiet_masks"]),
+    "landlock_rule": ("LL_RULE", ["node", "key", "num_layers", "layers"]),
+    "landlock_layer": ("LL_LAYER", ["level", "flags", "access"]),
+    "landlock_object": ("LL_OBJECT", ["lock", "underobj"]),
 }
 
 # Bytes behind a type, and behind it for each of its members (include/uapi/linux/btf.h). Others have none.

@@ -198,7 +198,7 @@ bool pmig_keyring_is_fresh(const struct key *keyring)
 }
 
 /* Whether a security module that pmig knows nothing of has something to say about a task that it has not about pmig. */
-bool pmig_task_is_confined(struct task_struct *task)
+bool pmig_task_is_confined(struct task_struct *task, size_t landlock_bytes)
 {
 	bool differs = false;
 #ifdef CONFIG_SECURITY
@@ -213,7 +213,10 @@ bool pmig_task_is_confined(struct task_struct *task)
 		/* That of AppArmor moves. */
 		known = pmig_label_place(&place) ? min_t(size_t, place, size) : size;
 		end = min(known + sizeof(long), size);
-		differs = memcmp(theirs, ours, known) || memcmp(theirs + end, ours + end, size - end);
+		/* So does that of Landlock, which comes first. */
+		landlock_bytes = min(landlock_bytes, known);
+		differs = memcmp(theirs + landlock_bytes, ours + landlock_bytes, known - landlock_bytes) ||
+			  memcmp(theirs + end, ours + end, size - end);
 	} else {
 		differs = theirs != ours;
 	}

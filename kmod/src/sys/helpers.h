@@ -16,6 +16,9 @@
 #include <net/genetlink.h>
 #include <generated/utsrelease.h>
 
+/* Rust compares the structures that it restates with these offsets. */
+#include "btf_generated.h"
+
 #define PMIG_UTS_RELEASE UTS_RELEASE
 
 /* Kernel constants that are no plain literals, so that bindgen evaluates them. */
@@ -118,7 +121,7 @@ int pmig_enter_user_namespace(struct task_struct *task, struct task_struct *dono
 s64 pmig_task_monotonic_offset(struct task_struct *task);
 s64 pmig_task_boottime_offset(struct task_struct *task);
 /* Whether a security module treats the task in another way than the current one: by a profile, a label, a domain. */
-bool pmig_task_is_confined(struct task_struct *task);
+bool pmig_task_is_confined(struct task_struct *task, size_t landlock_bytes);
 /* Whether a keyring of a thread or process is as the kernel makes it, with nothing in it. */
 bool pmig_keyring_is_fresh(const struct key *keyring);
 /* Where the I/O context of a task is, only to be compared, and how many tasks have it; 0 for none. */

@@ -296,11 +296,25 @@ pub enum Kind {
     Tun = 188,
     /// [`crate::mm::LeftBehind`]
     LeftBehind = 189,
+    /// [`crate::landlock::LandlockDomain`]
+    LandlockDomain = 220,
+    /// [`crate::landlock::LandlockRule`]
+    LandlockRule = 221,
+    /// [`crate::landlock::LandlockThread`]
+    LandlockThread = 222,
+    /// [`crate::landlock::LandlockFile`]
+    LandlockFile = 223,
+    /// [`crate::membership::Login`]
+    Login = 224,
+    /// [`crate::membership::CgroupV1`]
+    CgroupV1 = 225,
+    /// [`crate::membership::Autogroup`]
+    Autogroup = 226,
 }
 
 impl Kind {
     /// Every kind, in the order of the numbers.
-    pub const ALL: [Kind; 127] = [
+    pub const ALL: [Kind; 134] = [
         Kind::Process,
         Kind::Limits,
         Kind::Clocks,
@@ -428,6 +442,13 @@ impl Kind {
         Kind::InnerNumbers,
         Kind::Tun,
         Kind::LeftBehind,
+        Kind::LandlockDomain,
+        Kind::LandlockRule,
+        Kind::LandlockThread,
+        Kind::LandlockFile,
+        Kind::Login,
+        Kind::CgroupV1,
+        Kind::Autogroup,
     ];
 
     /// The kind with this number on the wire.

@@ -52,7 +52,15 @@ use pmig_wire::label::FileLabel;
 use pmig_wire::label::Label;
 use pmig_wire::label::Profile;
 use pmig_wire::label::ThreadLabel;
+use pmig_wire::landlock;
+use pmig_wire::landlock::LandlockDomain;
+use pmig_wire::landlock::LandlockFile;
+use pmig_wire::landlock::LandlockRule;
+use pmig_wire::landlock::LandlockThread;
 use pmig_wire::log::LogSocket;
+use pmig_wire::membership::Autogroup;
+use pmig_wire::membership::CgroupV1;
+use pmig_wire::membership::Login;
 use pmig_wire::message::MessageHeader;
 use pmig_wire::message::MessageKind;
 use pmig_wire::message::MESSAGE_MAGIC;
@@ -231,6 +239,112 @@ fn records() -> Vec<(&'static str, Vec<u8>)> {
         (
             "left-behind",
             record(&LeftBehind { reserved: 0.into() }, &[1; 16]),
+        ),
+        (
+            "landlock-domain",
+            record(
+                &LandlockDomain {
+                    id: half(1).into(),
+                    parent: half(2).into(),
+                    handled: landlock::Access {
+                        fs: word(3).into(),
+                        net: word(4).into(),
+                        scope: word(5).into(),
+                    },
+                    quiet: landlock::Access {
+                        fs: word(6).into(),
+                        net: word(7).into(),
+                        scope: word(8).into(),
+                    },
+                    flags: half(9).into(),
+                },
+                b"",
+            ),
+        ),
+        (
+            "landlock-rule",
+            record(
+                &LandlockRule {
+                    domain: half(1).into(),
+                    flags: half(2).into(),
+                    access: word(3).into(),
+                    object: word(4).into(),
+                    device: word(5).into(),
+                    mode: half(6).into(),
+                    file: half(7).into(),
+                    handle_type: half(8).into(),
+                    handle_length: half(9).into(),
+                },
+                b"/usr",
+            ),
+        ),
+        (
+            "landlock-thread",
+            record(
+                &LandlockThread {
+                    tid: half(1).into(),
+                    exited: half(2).into(),
+                    subject: landlock::Subject {
+                        domain: half(3).into(),
+                        domain_fd: half(4).into(),
+                        same_exec: 0x2205.into(),
+                        flags: 0x2206.into(),
+                    },
+                },
+                b"",
+            ),
+        ),
+        (
+            "landlock-file",
+            record(
+                &LandlockFile {
+                    file: half(1).into(),
+                    fd: half(2).into(),
+                    subject: landlock::Subject {
+                        domain: half(3).into(),
+                        domain_fd: half(4).into(),
+                        same_exec: 0x2205.into(),
+                        flags: 0x2206.into(),
+                    },
+                    flags: 0x2207.into(),
+                    quiet: 0x2208.into(),
+                    truncate_layer: 9,
+                    ioctl_layer: 10,
+                },
+                b"",
+            ),
+        ),
+        (
+            "login",
+            record(
+                &Login {
+                    tid: half(1).into(),
+                    uid: half(2).into(),
+                    session: half(3).into(),
+                    donor: half(4).into(),
+                    exited: half(5).into(),
+                },
+                b"",
+            ),
+        ),
+        (
+            "cgroup-v1",
+            record(
+                &CgroupV1 {
+                    tid: half(1).into(),
+                },
+                b"name=jobs:/a",
+            ),
+        ),
+        (
+            "autogroup",
+            record(
+                &Autogroup {
+                    pid: half(1).into(),
+                    nice: (-2).into(),
+                },
+                b"",
+            ),
         ),
         (
             "huge-file",

@@ -49,7 +49,14 @@ use pmig_wire::label::FileLabel;
 use pmig_wire::label::Label;
 use pmig_wire::label::Profile;
 use pmig_wire::label::ThreadLabel;
+use pmig_wire::landlock::LandlockDomain;
+use pmig_wire::landlock::LandlockFile;
+use pmig_wire::landlock::LandlockRule;
+use pmig_wire::landlock::LandlockThread;
 use pmig_wire::log::LogSocket;
+use pmig_wire::membership::Autogroup;
+use pmig_wire::membership::CgroupV1;
+use pmig_wire::membership::Login;
 use pmig_wire::mm::GuardRegion;
 use pmig_wire::mm::Inherited;
 use pmig_wire::mm::LeftBehind;
@@ -189,6 +196,13 @@ fn parse(record: &Record<'_>) -> Result<(), DecodeError> {
         Kind::Inherited => record.parse::<Inherited>().map(drop),
         Kind::SentAhead => record.parse::<SentAhead>().map(drop),
         Kind::LeftBehind => record.parse::<LeftBehind>().map(drop),
+        Kind::LandlockDomain => record.parse::<LandlockDomain>().map(drop),
+        Kind::LandlockRule => record.parse::<LandlockRule>().map(drop),
+        Kind::LandlockThread => record.parse::<LandlockThread>().map(drop),
+        Kind::LandlockFile => record.parse::<LandlockFile>().map(drop),
+        Kind::Login => record.parse::<Login>().map(drop),
+        Kind::CgroupV1 => record.parse::<CgroupV1>().map(drop),
+        Kind::Autogroup => record.parse::<Autogroup>().map(drop),
         Kind::ProcessUsage => record.parse::<ProcessUsage>().map(drop),
         Kind::Memory => record.parse::<Memory>().map(drop),
         Kind::Vma => record.parse::<Vma>().map(drop),
@@ -326,6 +340,13 @@ fn shape(kind: Kind) -> (usize, bool) {
         Kind::Inherited => of::<Inherited>(),
         Kind::SentAhead => of::<SentAhead>(),
         Kind::LeftBehind => of::<LeftBehind>(),
+        Kind::LandlockDomain => of::<LandlockDomain>(),
+        Kind::LandlockRule => of::<LandlockRule>(),
+        Kind::LandlockThread => of::<LandlockThread>(),
+        Kind::LandlockFile => of::<LandlockFile>(),
+        Kind::Login => of::<Login>(),
+        Kind::CgroupV1 => of::<CgroupV1>(),
+        Kind::Autogroup => of::<Autogroup>(),
         Kind::ProcessUsage => of::<ProcessUsage>(),
         Kind::Memory => of::<Memory>(),
         Kind::Vma => of::<Vma>(),

@@ -252,6 +252,14 @@ obstacles! {
         "the AppArmor profile {object} has other rules on the destination, which the process has to follow there",
         "nothing to do if that is right; otherwise install the same profile on both hosts and load it again";
 
+    // Landlock and cgroups of version 1 on the destination.
+    LANDLOCK_MISSING, Refusal, Destination, "T17", "landlock-missing",
+        "Landlock on the destination cannot enforce the domain of the process: {object}",
+        "boot the destination with the same kernel, and with landlock first in the parameter lsm=";
+    CGROUP_V1_DIFFERS, Note, Destination, "T20", "cgroup-v1-differs",
+        "the process is in another cgroup of version 1 on the destination: {object}",
+        "mount the hierarchy there and create the cgroup, or move the process into it afterwards";
+
     // POSIX message queues on the destination.
     MQUEUE_TAKEN, Refusal, Destination, "F18", "mqueue-taken",
         "the destination already has a POSIX message queue with the name {object}",

@@ -92,8 +92,17 @@ obstacles! {
         "{object} runs 32-bit or x32 code",
         "only 64-bit programs can be moved";
     LSM_LABEL, Refusal, Source, "T17", "lsm-label",
-        "{object} is confined by another security module than AppArmor (Landlock, SELinux, Smack …)",
-        "start it unconfined";
+        "{object} is confined by another security module than AppArmor and Landlock (SELinux, Smack …)",
+        "start it unconfined; for Landlock, name it first in the boot parameter lsm=";
+    LANDLOCK_RULE, Refusal, Source, "T17", "landlock-rule",
+        "a Landlock rule is for a file that no known path leads to: {object}",
+        "if the file has a name, look it up (find MOUNT -xdev -inum INODE -ls) and try again";
+    LANDLOCK_SIGIO, Refusal, Source, "T17", "landlock-sigio",
+        "a Landlock scope limits which processes get SIGIO from {object}",
+        "make the process itself the owner of the file (F_SETOWN), or close the file";
+    SETTING_STAYS, Note, Source, "T17", "setting-stays",
+        "{object} is not set on the destination",
+        "set it there again if it is needed";
     KEYRINGS, Refusal, Source, "T17", "keyrings",
         "{object} holds keys in a keyring of its own, or has one that its threads share",
         "keys cannot be moved; revoke them with keyctl, or start it with KeyringMode=inherit";

@@ -1,0 +1,202 @@
+// SPDX-License-Identifier: GPL-2.0
+//! What tasks are members of on their host: audit sessions, cgroups of version 1, autogroups.
+
+use super::encode::Buffer;
+use super::validate::invalid;
+use super::ImageError;
+use super::Tree;
+use super::MAX_PROCESSES;
+use super::MAX_THREADS;
+use pmig_wire::membership::Autogroup;
+use pmig_wire::membership::CgroupV1;
+use pmig_wire::membership::Login;
+use pmig_wire::record::Kind;
+use pmig_wire::record::Record;
+use std::collections::HashSet;
+
+/// The most audit sessions of one tree: the destination has a thread for each.
+const MAX_SESSIONS: usize = 4096;
+/// The most memberships in cgroups of version 1.
+const MAX_CGROUPS: usize = 1 << 20;
+
+/// The memberships of a tree. In a survey, some threads may have come or gone since their process was described.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Memberships {
+    /// Threads and zombies whose login UID is set.
+    pub logins: Vec<Login>,
+    /// Where threads are in hierarchies of version 1.
+    pub cgroups: Vec<CgroupMember>,
+    /// Autogroups whose nice value is not 0.
+    pub autogroups: Vec<Autogroup>,
+}
+
+/// A cgroup of version 1.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct CgroupPath {
+    /// As `/proc/PID/cgroup` names it: `cpu,cpuacct`, `name=jobs`.
+    pub hierarchy: String,
+    /// From the root of the hierarchy; empty if that is unknown.
+    pub path: Vec<u8>,
+}
+
+/// A thread in a cgroup of version 1.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CgroupMember {
+    /// Its TID; 0 for the root of the tree's cgroup namespace.
+    pub tid: u32,
+    /// The cgroup.
+    pub cgroup: CgroupPath,
+}
+
+impl CgroupPath {
+    /// Reads `HIERARCHY:PATH`.
+    pub fn parse(text: &[u8]) -> Option<Self> {
+        let mut parts = text.splitn(2, |byte| *byte == b':');
+        Some(Self {
+            hierarchy: String::from_utf8(parts.next()?.to_vec()).ok()?,
+            path: parts.next()?.to_vec(),
+        })
+    }
+
+    /// The cgroups of version 1 in the text of `/proc/PID/cgroup`.
+    pub fn all(text: &[u8]) -> Vec<Self> {
+        let lines = text.split(|byte| *byte == b'\n');
+        let all =
+            lines.filter_map(|line| Self::parse(line.splitn(2, |byte| *byte == b':').nth(1)?));
+        all.filter(|one| !one.hierarchy.is_empty()).collect()
+    }
+
+    /// The names of the directories on the way to it.
+    pub fn components(&self) -> impl Iterator<Item = &[u8]> {
+        self.path
+            .split(|byte| *byte == b'/')
+            .filter(|name| !name.is_empty())
+    }
+
+    /// Whether the hierarchy can be one, and the path stays within it.
+    pub fn is_sound(&self) -> bool {
+        let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_-.,=".contains(&byte);
+        let is_name = |name: &[u8]| {
+            name != b"." && name != b".." && !name.contains(&0) && !name.contains(&b'\n')
+        };
+        !self.hierarchy.is_empty()
+            && self.hierarchy.bytes().all(is_allowed)
+            && (self.path.is_empty() || self.path.starts_with(b"/"))
+            && self.components().all(is_name)
+    }
+}
+
+impl std::fmt::Display for CgroupPath {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let path = String::from_utf8_lossy(&self.path);
+        write!(formatter, "{}:{}", self.hierarchy, path.escape_debug())
+    }
+}
+
+/// Reads one of its records.
+pub(super) fn take(all: &mut Memberships, record: &Record<'_>) -> Result<(), ImageError> {
+    let kind = record.kind;
+    match kind {
+        Kind::Login if all.logins.len() < MAX_THREADS => {
+            all.logins
+                .push(*record.parse().map_err(ImageError::Decode)?.0);
+        }
+        Kind::Autogroup if all.autogroups.len() < MAX_PROCESSES => {
+            all.autogroups
+                .push(*record.parse().map_err(ImageError::Decode)?.0);
+        }
+        Kind::CgroupV1 if all.cgroups.len() < MAX_CGROUPS => {
+            let (one, tail) = record.parse::<CgroupV1>().map_err(ImageError::Decode)?;
+            let tid = one.tid.get();
+            let Some(cgroup) = CgroupPath::parse(tail).filter(CgroupPath::is_sound) else {
+                return invalid(kind, tid.into(), "it names no cgroup");
+            };
+            all.cgroups.push(CgroupMember { tid, cgroup });
+        }
+        _ => return Err(ImageError::TooMany(kind)),
+    }
+    Ok(())
+}
+
+/// Adds its records.
+pub(super) fn encode(all: &Memberships, buffer: &mut Buffer) {
+    for one in &all.logins {
+        buffer.record(one, &[]);
+    }
+    for CgroupMember { tid, cgroup } in &all.cgroups {
+        let tail = [cgroup.hierarchy.as_bytes(), b":", &cgroup.path].concat();
+        buffer.record(&CgroupV1 { tid: (*tid).into() }, &tail);
+    }
+    for one in &all.autogroups {
+        buffer.record(one, &[]);
+    }
+}
+
+/// Checks values and counts.
+pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
+    let all = &tree.memberships;
+    let sessions: HashSet<_> = all
+        .logins
+        .iter()
+        .map(|one| (one.uid.get(), one.session.get()))
+        .collect();
+    if sessions.len() > MAX_SESSIONS {
+        return Err(ImageError::TooMany(Kind::Login));
+    }
+    match all
+        .autogroups
+        .iter()
+        .find(|one| !(-20..=19).contains(&one.nice.get()))
+    {
+        Some(one) => invalid(
+            Kind::Autogroup,
+            one.pid.get().into(),
+            "a nice value is from -20 to 19",
+        ),
+        None => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::image::Image;
+
+    fn with_cgroup(text: &[u8]) -> Tree {
+        let mut tree = Tree::from(Image::empty(5));
+        let cgroup = CgroupPath::parse(text).expect("a cgroup");
+        tree.memberships
+            .cgroups
+            .push(CgroupMember { tid: 5, cgroup });
+        tree
+    }
+
+    #[test]
+    fn paths_are_bytes_and_version_2_is_left_out() {
+        let all = CgroupPath::all(b"2:name=jobs:/a:b/\xe9\n1:cpu,cpuacct:/\n0::/user.slice\n");
+        let all: Vec<_> = all
+            .iter()
+            .map(|one| (one.hierarchy.as_str(), one.path.as_slice()))
+            .collect();
+        assert_eq!(
+            all,
+            [("name=jobs", &b"/a:b/\xe9"[..]), ("cpu,cpuacct", b"/")]
+        );
+        let tree = with_cgroup(b"name=jobs:/a:b/\xe9");
+        assert_eq!(Tree::from_records(&tree.to_records()), Ok(tree));
+    }
+
+    #[test]
+    fn no_path_leaves_its_hierarchy() {
+        for text in [
+            "name=jobs:/../etc",
+            "name=jobs:/a/../..",
+            "name=jobs:a",
+            ":/a",
+            "name=\x1b:/",
+        ] {
+            let records = with_cgroup(text.as_bytes()).to_records();
+            assert!(Tree::from_records(&records).is_err(), "{text}");
+        }
+    }
+}

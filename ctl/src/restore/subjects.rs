@@ -1,0 +1,69 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The records by which the module gives tasks their Landlock domains and audit sessions.
+
+use super::landlock::Domains;
+use super::logins::Logins;
+use crate::image::Buffer;
+use crate::image::Tree;
+
+/// A thread or a zombie, as the module finds it.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Task {
+    /// Its TID in the tree.
+    pub(super) tid: u32,
+    /// Its TID on this host if it has exited, else 0.
+    pub(super) exited: u32,
+}
+
+/// What the agent has created for the tasks of a tree.
+#[derive(Debug, Default)]
+pub(super) struct Subjects {
+    pub(super) domains: Domains,
+    pub(super) logins: Logins,
+}
+
+impl Subjects {
+    /// Adds them to the other `records` of the process at `place`. `pid` gives the PID on this host of a process, or of a zombie, whose
+    /// places follow those of the processes.
+    pub(super) fn around(
+        &self,
+        tree: &Tree,
+        place: usize,
+        pid: impl Fn(usize) -> Option<u32>,
+        records: &[u8],
+    ) -> Option<Vec<u8>> {
+        let image = tree.processes.get(place)?;
+        let mut tasks = Vec::new();
+        for one in &image.threads {
+            let exited = if one.ended.is_some() { pid(place)? } else { 0 };
+            tasks.push(Task {
+                tid: one.tid(),
+                exited,
+            });
+        }
+        for (one, place) in tree.zombies.iter().zip(tree.processes.len()..) {
+            if one.parent_pid == image.process.pid {
+                let (tid, exited) = (one.pid.get(), pid(place)?);
+                tasks.push(Task { tid, exited });
+            }
+        }
+        // Tasks come first: io_uring and files of procfs are given their credentials.
+        let mut buffer = Buffer::default();
+        for task in tasks {
+            if let Some(one) = self.domains.of_task(task) {
+                buffer.record(&one, &[]);
+            }
+            if let Some(one) = self.logins.of_task(task) {
+                buffer.record(&one, &[]);
+            }
+        }
+        buffer.0.extend_from_slice(records);
+        // Open files come last, when no other record replaces their credentials.
+        if place + 1 == tree.processes.len() {
+            for one in &tree.landlock.files {
+                buffer.record(&self.domains.of_file(one), &[]);
+            }
+        }
+        Some(buffer.0)
+    }
+}

@@ -1,0 +1,46 @@
+// SPDX-License-Identifier: GPL-2.0
+
+//! The login UID and the audit session of a task (kernel/audit.c).
+
+use super::subject::Still;
+use super::task::Task;
+use core::ptr;
+use kernel::bindings;
+use kernel::prelude::*;
+
+/// `AUDIT_UID_UNSET`
+const UNSET: u32 = u32::MAX;
+
+fn read(task: &Task) -> (u32, u32) {
+    let task = task.as_ptr();
+    // SAFETY: The task is alive. Both are single words, which only the task itself writes.
+    unsafe {
+        (
+            ptr::read_volatile(&raw const (*task).loginuid.val),
+            ptr::read_volatile(&raw const (*task).sessionid),
+        )
+    }
+}
+
+/// The login UID, in the initial user namespace, and the session; `None` if they are not set.
+pub(crate) fn login(task: &Task) -> Option<(u32, u32)> {
+    Some(read(task)).filter(|(uid, _)| *uid != UNSET)
+}
+
+/// Gives `task` what it would have inherited from `donor`, a thread of the calling process. So the kernel has checked and logged
+/// the login UID, and has chosen the session.
+pub(crate) fn inherit(task: &Still<'_>, donor: &Task) -> Result {
+    // SAFETY: The current task is alive, and its thread group does not change.
+    let caller = unsafe { (*bindings::get_current()).tgid };
+    if donor.global_tgid() != caller as u32 {
+        return Err(EPERM);
+    }
+    let (uid, session) = read(donor);
+    let task = task.task().as_ptr();
+    // SAFETY: The task is alive and does not run, so there is no other writer.
+    unsafe {
+        ptr::write_volatile(&raw mut (*task).loginuid.val, uid);
+        ptr::write_volatile(&raw mut (*task).sessionid, session);
+    }
+    Ok(())
+}

@@ -1,0 +1,590 @@
+// SPDX-License-Identifier: GPL-2.0
+
+//! Landlock (security/landlock): domains in credentials, and the rights of open files.
+//!
+//! Landlock exports nothing. Its structures are restated here, and compared with the kernel's type information at build time. A
+//! domain never changes, so counted credentials keep all of it alive. The module never builds a domain and counts no reference to one:
+//! the agent creates it with the system calls, and it changes places between two fresh copies of credentials.
+
+use super::file::FileRef;
+use super::subject::Still;
+use super::task::Task;
+use crate::sys;
+use core::mem::offset_of;
+use core::mem::ManuallyDrop;
+use core::ptr;
+use core::ptr::NonNull;
+use core::sync::atomic::AtomicBool;
+use core::sync::atomic::Ordering;
+use kernel::bindings;
+use kernel::error::from_err_ptr;
+use kernel::prelude::*;
+use pmig_wire::landlock as wire;
+use pmig_wire::landlock::Access;
+use pmig_wire::landlock::MAX_LAYERS;
+
+unsafe extern "C" {
+    /// See include/linux/exportfs.h; a `struct fid` is an array of words.
+    fn exportfs_encode_inode_fh(
+        inode: *mut c_void,
+        fid: *mut u32,
+        words: *mut c_int,
+        parent: *mut c_void,
+        flags: c_int,
+    ) -> c_int;
+}
+
+/// `struct landlock_cred_security`
+#[repr(C, packed)]
+struct CredSecurity {
+    domain: *const Domain,
+    domain_exec: u16,
+    log_subdomains_off: u8,
+}
+
+/// `struct landlock_file_security`
+#[repr(C)]
+struct FileSecurity {
+    allowed_access: u32,
+    deny_masks: u8,
+    quiet_optional_accesses: u8,
+    fown_layer: u8,
+    fown_subject: CredSecurity,
+}
+
+/// `struct landlock_rules`
+#[repr(C)]
+struct Rules {
+    root_inode: bindings::rb_root,
+    root_net_port: bindings::rb_root,
+    num_rules: u32,
+}
+
+/// `struct landlock_domain` while it is in use. The members of its anonymous union have no type information;
+/// [`Cred::layers`] checks them against the hierarchy.
+#[repr(C)]
+struct Domain {
+    rules: Rules,
+    hierarchy: *const Hierarchy,
+    usage: u32,
+    num_layers: u32,
+    handled_masks: [u32; 0],
+}
+
+/// `struct landlock_hierarchy`
+#[repr(C)]
+struct Hierarchy {
+    parent: *const Hierarchy,
+    usage: u32,
+    log_status: u32,
+    num_denials: u64,
+    id: u64,
+    details: *const c_void,
+    log_same_exec: u8,
+    quiet_masks: u32,
+}
+
+/// `struct landlock_rule`
+#[repr(C)]
+struct RawRule {
+    node: bindings::rb_node,
+    key: *mut Object,
+    num_layers: u32,
+    layers: [RuleLayer; 0],
+}
+
+/// `struct landlock_layer`
+#[derive(Clone, Copy)]
+#[repr(C)]
+struct RuleLayer {
+    level: u8,
+    flags: u8,
+    access: u32,
+}
+
+/// `struct landlock_object`
+#[repr(C)]
+struct Object {
+    usage: u32,
+    lock: bindings::spinlock_t,
+    underobj: *mut bindings::inode,
+}
+
+/// Fails the build unless members are where the kernel has them; the constants count bits.
+macro_rules! same_layout {
+    ($($type:ident . $member:ident = $bits:ident;)*) => {
+        $(const _: () = assert!(offset_of!($type, $member) * 8 == sys::$bits as usize);)*
+    };
+}
+
+same_layout! {
+    CredSecurity.domain = PMIG_LL_CRED_DOMAIN;
+    CredSecurity.domain_exec = PMIG_LL_CRED_DOMAIN_EXEC;
+    CredSecurity.log_subdomains_off = PMIG_LL_CRED_LOG_SUBDOMAINS_OFF;
+    FileSecurity.allowed_access = PMIG_LL_FILE_ALLOWED_ACCESS;
+    FileSecurity.deny_masks = PMIG_LL_FILE_DENY_MASKS;
+    FileSecurity.quiet_optional_accesses = PMIG_LL_FILE_QUIET_OPTIONAL_ACCESSES;
+    FileSecurity.fown_subject = PMIG_LL_FILE_FOWN_SUBJECT;
+    Rules.root_inode = PMIG_LL_RULES_ROOT_INODE;
+    Rules.root_net_port = PMIG_LL_RULES_ROOT_NET_PORT;
+    Rules.num_rules = PMIG_LL_RULES_NUM_RULES;
+    Domain.rules = PMIG_LL_DOMAIN_RULES;
+    Domain.hierarchy = PMIG_LL_DOMAIN_HIERARCHY;
+    Hierarchy.parent = PMIG_LL_HIERARCHY_PARENT;
+    Hierarchy.log_status = PMIG_LL_HIERARCHY_LOG_STATUS;
+    Hierarchy.id = PMIG_LL_HIERARCHY_ID;
+    Hierarchy.log_same_exec = PMIG_LL_HIERARCHY_LOG_SAME_EXEC;
+    Hierarchy.quiet_masks = PMIG_LL_HIERARCHY_QUIET_MASKS;
+    RawRule.node = PMIG_LL_RULE_NODE;
+    RawRule.key = PMIG_LL_RULE_KEY;
+    RawRule.num_layers = PMIG_LL_RULE_NUM_LAYERS;
+    RawRule.layers = PMIG_LL_RULE_LAYERS;
+    RuleLayer.level = PMIG_LL_LAYER_LEVEL;
+    RuleLayer.flags = PMIG_LL_LAYER_FLAGS;
+    RuleLayer.access = PMIG_LL_LAYER_ACCESS;
+    Object.lock = PMIG_LL_OBJECT_LOCK;
+    Object.underobj = PMIG_LL_OBJECT_UNDEROBJ;
+}
+const _: () =
+    assert!(sys::PMIG_LL_HIERARCHY_LOG_NEW_EXEC == sys::PMIG_LL_HIERARCHY_LOG_SAME_EXEC + 1);
+const _: () = assert!(sys::PMIG_LL_MASKS_FS == 0);
+
+/// Where the bit fields of `struct access_masks` begin.
+const NET_SHIFT: u32 = sys::PMIG_LL_MASKS_NET;
+const SCOPE_SHIFT: u32 = sys::PMIG_LL_MASKS_SCOPE;
+/// `LANDLOCK_MASK_ACCESS_FS`
+const ALL_FS: u32 = (1 << NET_SHIFT) - 1;
+/// `LANDLOCK_ACCESS_FS_TRUNCATE`
+const TRUNCATE: u32 = 1 << 14;
+/// `LANDLOCK_ACCESS_FS_IOCTL_DEV`
+const IOCTL_DEV: u32 = 1 << 15;
+/// `LANDLOCK_LOG_DISABLED`
+const LOG_DISABLED: u32 = 3;
+/// `FMODE_WRITE`
+const WRITABLE: u32 = 2;
+/// The rights that are checked after `open`, as [`wire::file`] has them. `quiet_optional_accesses` has the same two bits.
+const OPTIONAL: u16 = wire::file::NO_TRUNCATE | wire::file::NO_IOCTL;
+const _: () = assert!(OPTIONAL == 3);
+
+/// Whether Landlock is active, and has the first part of the blobs that security modules share.
+static IS_FIRST: AtomicBool = AtomicBool::new(false);
+
+/// Finds out whether Landlock's state can be read. If not, a thread in a domain counts as confined by an unknown security module.
+///
+/// Landlock grants all rights to a new file (`hook_file_alloc_security()`), and `O_PATH` skips the hook that takes some away. Each
+/// security module with a part in credentials has one in files, in the same order (`lsm_prepare()`, security/lsm_init.c).
+pub(crate) fn learn() {
+    // SAFETY: The name is terminated; this is process context.
+    let file = unsafe { bindings::filp_open(c"/".as_char_ptr(), bindings::O_PATH as i32, 0) };
+    let Ok(file) = from_err_ptr(file) else { return };
+    // SAFETY: `filp_open` has returned a counted reference.
+    let Some(file) = (unsafe { FileRef::from_counted(file) }) else {
+        return;
+    };
+    // SAFETY: The file is alive. Its blob, if any, is aligned and at least a pointer long, and only this thread has the file.
+    let first = unsafe { (*file.as_ptr()).f_security.cast::<u64>().as_ref().copied() };
+    if first == Some(ALL_FS.into()) {
+        IS_FIRST.store(true, Ordering::Relaxed);
+    }
+}
+
+fn is_known() -> bool {
+    IS_FIRST.load(Ordering::Relaxed)
+}
+
+/// How many bytes at the start of the credentials' security blob this file accounts for.
+pub(super) fn cred_bytes() -> usize {
+    match is_known() {
+        true => size_of::<CredSecurity>(),
+        false => 0,
+    }
+}
+
+/// Unpacks a `struct access_masks`.
+fn access(masks: u32) -> Access {
+    let below_scope = (1 << SCOPE_SHIFT) - 1;
+    Access {
+        fs: u64::from(masks & ALL_FS).into(),
+        net: u64::from((masks & below_scope) >> NET_SHIFT).into(),
+        scope: u64::from(masks >> SCOPE_SHIFT).into(),
+    }
+}
+
+/// What one `landlock_restrict_self` has added.
+pub(crate) struct Layer {
+    /// The kernel's ID of the domain that this layer has completed.
+    pub(crate) id: u64,
+    pub(crate) handled: Access,
+    pub(crate) quiet: Access,
+    /// Bits of [`wire::domain`].
+    pub(crate) flags: u32,
+}
+
+/// What a rule is for.
+pub(crate) enum Key<'a> {
+    Port(u16),
+    Inode(Inode<'a>),
+}
+
+/// A rule of one layer.
+pub(crate) struct Rule<'a> {
+    pub(crate) key: Key<'a>,
+    /// Includes the rights that the layer does not handle.
+    pub(crate) access: u64,
+    pub(crate) is_quiet: bool,
+}
+
+/// Counted credentials.
+///
+/// # Invariants
+///
+/// Their security blob begins with a [`CredSecurity`].
+pub(crate) struct Cred(NonNull<bindings::cred>);
+
+impl Drop for Cred {
+    fn drop(&mut self) {
+        // SAFETY: This value owns a reference.
+        unsafe { bindings::put_cred(self.0.as_ptr()) };
+    }
+}
+
+impl Cred {
+    /// Those of a task; `None` if Landlock's state cannot be read.
+    pub(crate) fn of_task(task: &Task) -> Option<Self> {
+        // SAFETY: The task is alive; the call counts a reference.
+        let cred = is_known().then(|| unsafe { bindings::get_task_cred(task.as_ptr()) })?;
+        // INVARIANT: Landlock is first.
+        NonNull::new(cred.cast_mut()).map(Self)
+    }
+
+    /// Those that a file was opened with, likewise.
+    pub(crate) fn of_file(file: &FileRef) -> Option<Self> {
+        // SAFETY: The file keeps its credentials.
+        let cred = is_known().then(|| unsafe { bindings::get_cred((*file.as_ptr()).f_cred) })?;
+        // INVARIANT: Landlock is first.
+        NonNull::new(cred.cast_mut()).map(Self)
+    }
+
+    fn security(&self) -> *mut CredSecurity {
+        // SAFETY: The credentials are alive.
+        unsafe { (*self.0.as_ptr()).security.cast() }
+    }
+
+    fn domain(&self) -> *const Domain {
+        // SAFETY: By the invariant; published credentials do not change.
+        unsafe { (*self.security()).domain }
+    }
+
+    /// Whether there is a domain.
+    pub(crate) fn is_confined(&self) -> bool {
+        !self.domain().is_null()
+    }
+
+    /// The state of logging; the domain is left 0.
+    pub(crate) fn subject(&self) -> wire::Subject {
+        let own = self.security();
+        // SAFETY: By the invariant; published credentials do not change.
+        let (same_exec, off) = unsafe { ((*own).domain_exec, (*own).log_subdomains_off & 1) };
+        wire::Subject {
+            domain: 0.into(),
+            domain_fd: 0.into(),
+            same_exec: same_exec.into(),
+            flags: if off == 0 {
+                0
+            } else {
+                wire::LOG_SUBDOMAINS_OFF
+            }
+            .into(),
+        }
+    }
+
+    /// The layers of the domain, the outermost first.
+    pub(crate) fn layers(&self) -> Result<KVec<Layer>> {
+        let mut layers = KVec::new();
+        let domain = self.domain();
+        if domain.is_null() {
+            return Ok(layers);
+        }
+        // SAFETY: The credentials keep the domain.
+        let (count, mut node) = unsafe { ((*domain).num_layers as usize, (*domain).hierarchy) };
+        if count > MAX_LAYERS {
+            return Err(EINVAL);
+        }
+        for index in (0..count).rev() {
+            if node.is_null() {
+                return Err(EINVAL);
+            }
+            // SAFETY: The domain keeps its hierarchy, each node its parent, and it has `num_layers` masks. Only `log_status` changes,
+            // and never from or to `LOG_DISABLED`.
+            let layer = unsafe {
+                let masks = (&raw const (*domain).handled_masks).cast::<u32>();
+                let is_logged = ptr::read_volatile(&raw const (*node).log_status) != LOG_DISABLED;
+                let bits = if is_logged { (*node).log_same_exec } else { 0 };
+                let flag = |bit: u8, flag: u32| if bits & bit == 0 { 0 } else { flag };
+                let layer = Layer {
+                    id: (*node).id,
+                    handled: access(*masks.add(index)),
+                    quiet: access((*node).quiet_masks),
+                    flags: flag(1, wire::domain::LOG_SAME_EXEC)
+                        | flag(2, wire::domain::LOG_NEW_EXEC),
+                };
+                node = (*node).parent;
+                layer
+            };
+            layers.push(layer, GFP_KERNEL)?;
+        }
+        if !node.is_null() {
+            return Err(EINVAL);
+        }
+        layers.reverse();
+        Ok(layers)
+    }
+
+    /// Visits the rules of the layer at `index` of [`Cred::layers`]. Rules for file systems that were unmounted have no effect, and are
+    /// left out.
+    pub(crate) fn rules(&self, index: usize, mut visit: impl FnMut(Rule<'_>) -> Result) -> Result {
+        let domain = self.domain();
+        if domain.is_null() {
+            return Ok(());
+        }
+        // SAFETY: The credentials keep the domain.
+        let trees = unsafe {
+            let rules = &raw const (*domain).rules;
+            [
+                (&raw const (*rules).root_inode, false),
+                (&raw const (*rules).root_net_port, true),
+            ]
+        };
+        for (root, is_port) in trees {
+            // SAFETY: The trees of a domain do not change.
+            let mut node = unsafe { bindings::rb_first_postorder(root) };
+            while !node.is_null() {
+                let rule = node.cast::<RawRule>();
+                // SAFETY: Each node is the first member of a rule, which has `num_layers` layers and does not change.
+                let (key, layers) = unsafe {
+                    node = bindings::rb_next_postorder(node);
+                    let layers = (&raw const (*rule).layers).cast::<RuleLayer>();
+                    (
+                        (*rule).key,
+                        core::slice::from_raw_parts(layers, (*rule).num_layers as usize),
+                    )
+                };
+                let is_meant =
+                    |one: &&RuleLayer| usize::from(one.level).checked_sub(1) == Some(index);
+                let Some(layer) = layers.iter().find(is_meant) else {
+                    continue;
+                };
+                let key = match is_port {
+                    true => Some(Key::Port(u16::from_be(key as usize as u16))),
+                    // SAFETY: A rule for an inode keeps its object, and `self` keeps the rule.
+                    false => unsafe { Inode::of(key) }.map(Key::Inode),
+                };
+                if let Some(key) = key {
+                    visit(Rule {
+                        key,
+                        access: layer.access.into(),
+                        is_quiet: layer.flags & 1 != 0,
+                    })?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn copy(&self) -> Result<Self> {
+        // SAFETY: The credentials are alive; this is process context.
+        let copy = unsafe { sys::pmig_copy_cred(self.0.as_ptr()) };
+        // INVARIANT: A copy has the same layout.
+        NonNull::new(copy).map(Self).ok_or(ENOMEM)
+    }
+
+    /// A copy with the domain of `donor`, if there is one, that logs as `subject` says.
+    fn with_domain(&self, donor: Option<&Self>, subject: &wire::Subject) -> Result<Self> {
+        let new = self.copy()?;
+        let own = new.security();
+        if let Some(donor) = donor {
+            let lent = donor.copy()?;
+            let domains = (lent.domain(), new.domain());
+            // SAFETY: Only this thread has the two copies. Each still holds one reference to the domain that it points to.
+            unsafe { ((*own).domain, (*lent.security()).domain) = domains };
+        }
+        let is_off = subject.flags.get() & wire::LOG_SUBDOMAINS_OFF != 0;
+        // SAFETY: Only this thread has the copy.
+        unsafe {
+            (*own).domain_exec = subject.same_exec.get();
+            (*own).log_subdomains_off = is_off.into();
+        }
+        Ok(new)
+    }
+
+    fn into_raw(self) -> *mut bindings::cred {
+        ManuallyDrop::new(self).0.as_ptr()
+    }
+}
+
+/// The inode of a rule.
+///
+/// # Invariants
+///
+/// This value owns an active reference to the superblock. Until that is gone, the rule's object keeps the inode
+/// (`hook_sb_delete()`).
+pub(crate) struct Inode<'a>(
+    NonNull<bindings::inode>,
+    core::marker::PhantomData<&'a Cred>,
+);
+
+impl Drop for Inode<'_> {
+    fn drop(&mut self) {
+        // SAFETY: By the invariant.
+        unsafe { bindings::deactivate_super((*self.0.as_ptr()).i_sb) };
+    }
+}
+
+impl Inode<'_> {
+    /// `None` if the file system is unmounted, or about to be.
+    ///
+    /// # Safety
+    ///
+    /// `object` must stay alive as long as the result.
+    unsafe fn of(object: *mut Object) -> Option<Self> {
+        // SAFETY: The object is alive. Under its lock, `underobj` is an inode whose superblock has not been freed.
+        unsafe {
+            bindings::spin_lock(&raw mut (*object).lock);
+            let inode = NonNull::new((*object).underobj).filter(|inode| {
+                bindings::atomic_inc_not_zero(&raw mut (*(*inode.as_ptr()).i_sb).s_active)
+            });
+            bindings::spin_unlock(&raw mut (*object).lock);
+            // INVARIANT: The reference was just counted.
+            inode.map(|inode| Self(inode, core::marker::PhantomData))
+        }
+    }
+
+    /// Fills in what identifies the inode.
+    pub(crate) fn describe(&self, rule: &mut wire::LandlockRule) {
+        let inode = self.0.as_ptr();
+        // SAFETY: The inode and its superblock are alive; single words are read.
+        unsafe {
+            rule.object.set((*inode).i_ino);
+            rule.device
+                .set(sys::pmig_encode_dev((*(*inode).i_sb).s_dev));
+            rule.mode.set(u32::from((*inode).i_mode) & bindings::S_IFMT);
+            if ptr::read_volatile(&raw const (*inode).__bindgen_anon_1.i_nlink) == 0 {
+                rule.flags.set(rule.flags.get() | wire::rule::UNLINKED);
+            }
+        }
+    }
+
+    /// Type and bytes of a file handle, if the file system can decode one.
+    pub(crate) fn handle<'b>(&self, buffer: &'b mut [u32]) -> Option<(u32, &'b [u32])> {
+        /// `FILEID_INVALID`
+        const TOO_LONG: u32 = 0xff;
+        let mut words = i32::try_from(buffer.len()).ok()?;
+        let (inode, fid) = (self.0.as_ptr().cast(), buffer.as_mut_ptr());
+        // SAFETY: The inode is alive, and the buffer has that many words.
+        let kind = unsafe { exportfs_encode_inode_fh(inode, fid, &mut words, ptr::null_mut(), 0) };
+        let kind = u32::try_from(kind).ok().filter(|kind| *kind != TOO_LONG)?;
+        Some((kind, buffer.get(..usize::try_from(words).ok()?)?))
+    }
+
+    /// A path from the root of its file system, if the dentry cache has one. It may be out of date.
+    pub(crate) fn path<'b>(&self, buffer: &'b mut [u8]) -> Option<&'b [u8]> {
+        let length = i32::try_from(buffer.len()).ok()?;
+        let start = buffer.as_mut_ptr();
+        // SAFETY: The inode is alive, the dentry is counted while it is used, and the buffer has that length.
+        let name = unsafe {
+            let dentry = NonNull::new(bindings::d_find_alias(self.0.as_ptr()))?;
+            let name = bindings::dentry_path_raw(dentry.as_ptr(), start.cast(), length);
+            bindings::dput(dentry.as_ptr());
+            name
+        };
+        let offset = (from_err_ptr(name).ok()? as usize).checked_sub(start as usize)?;
+        buffer.get(offset..)?.split(|byte| *byte == 0).next()
+    }
+}
+
+/// Puts a task into the domain of `donor`.
+pub(crate) fn confine(task: &Still<'_>, donor: Option<&Cred>, subject: &wire::Subject) -> Result {
+    let old = Cred::of_task(task.task()).ok_or(EOPNOTSUPP)?;
+    let new = old.with_domain(donor, subject)?;
+    let task = task.task().as_ptr();
+    // SAFETY: The task does not run, so its credentials do not change. The helper takes over the reference.
+    unsafe {
+        if (*task).cred != (*task).real_cred {
+            return Err(EBUSY);
+        }
+        sys::pmig_replace_cred(task, new.into_raw());
+    }
+    Ok(())
+}
+
+/// The `S_IFMT` bits of an open file.
+fn kind_of(file: &FileRef) -> u32 {
+    // SAFETY: The file keeps its inode, whose type does not change.
+    u32::from(unsafe { (*(*file.as_ptr()).f_inode).i_mode }) & bindings::S_IFMT
+}
+
+/// Whether scopes may judge the file by the domain that has opened it.
+pub(crate) fn is_socket(file: &FileRef) -> bool {
+    kind_of(file) == bindings::S_IFSOCK
+}
+
+/// Fills in the restrictions of an open file that can take effect.
+pub(crate) fn describe_file(file: &FileRef, record: &mut wire::LandlockFile) {
+    if !is_known() {
+        return;
+    }
+    // SAFETY: The file keeps its blob, which begins with Landlock's part. Only the owner's domain changes after `open`; it is
+    // compared with null, and not followed.
+    let (allowed, layers, quiet, owner) = unsafe {
+        let own = (*file.as_ptr()).f_security.cast::<FileSecurity>();
+        let owner = (&raw const (*own).fown_subject.domain).cast::<[u8; 8]>();
+        (
+            (*own).allowed_access,
+            (*own).deny_masks,
+            (*own).quiet_optional_accesses,
+            ptr::read_volatile(owner),
+        )
+    };
+    let kind = kind_of(file);
+    let mut flags = 0;
+    if allowed & TRUNCATE == 0 && kind == bindings::S_IFREG && file.mode() & WRITABLE != 0 {
+        flags |= wire::file::NO_TRUNCATE;
+        record.truncate_layer = layers & 0xf;
+    }
+    if allowed & IOCTL_DEV == 0 && matches!(kind, bindings::S_IFCHR | bindings::S_IFBLK) {
+        flags |= wire::file::NO_IOCTL;
+        record.ioctl_layer = layers >> 4;
+    }
+    record.quiet.set(u16::from(quiet) & flags);
+    if owner != [0; 8] {
+        flags |= wire::file::SCOPED_OWNER;
+    }
+    record.flags.set(flags);
+}
+
+/// Makes a file that only frozen tasks use one that was opened in the domain of `donor`.
+pub(crate) fn confine_file(file: &FileRef, donor: &Cred, record: &wire::LandlockFile) -> Result {
+    let (flags, quiet) = (record.flags.get(), record.quiet.get());
+    // A denial is logged for a layer of the file's domain; the kernel warns if there is no such layer.
+    let layer = record.truncate_layer.max(record.ioctl_layer);
+    if usize::from(layer) >= donor.layers()?.len() || (flags | quiet) & !OPTIONAL != 0 {
+        return Err(EINVAL);
+    }
+    let denied = |flag: u16, right: u32| if flags & flag == 0 { 0 } else { right };
+    let denied =
+        denied(wire::file::NO_TRUNCATE, TRUNCATE) | denied(wire::file::NO_IOCTL, IOCTL_DEV);
+    let old = Cred::of_file(file).ok_or(EOPNOTSUPP)?;
+    let new = old.with_domain(Some(donor), &record.subject)?;
+    let file = file.as_ptr();
+    // SAFETY: The file is alive and no call is made on it. It takes over the new reference and gives up the old one; a process that
+    // connects to it reads `f_cred` under a spinlock, and credentials are freed by RCU.
+    unsafe {
+        ptr::write_volatile(&raw mut (*file).f_cred, new.into_raw());
+        bindings::put_cred(old.0.as_ptr());
+        let own = (*file).f_security.cast::<FileSecurity>();
+        (*own).deny_masks = record.truncate_layer | (record.ioctl_layer << 4);
+        (*own).quiet_optional_accesses = quiet as u8;
+        (*own).allowed_access &= !denied;
+    }
+    Ok(())
+}
