@@ -88,7 +88,7 @@ changed than this:
 | `ns:time*`, `timens_offsets` | a time namespace lets the clocks go on |
 | `ns:pid*`, `ns:mnt`, `mountinfo` | where PIDs are taken, a PID namespace keeps them, with a procfs of its own |
 | for a process with other mounts than the first one of its tree, a file that is open may be written to, by way of `/proc/self/fd`, where its mount is read-only | it is opened as the first process sees it, directories excepted |
-| `mremap` over the border of two mappings that were made one after the other may fail while memory is sent ahead | the kernel does not join them while somebody watches them (`is_mergeable_vma()`, `mm/vma.c`) |
+| after a post-copy, which `--strategy pre-copy` and `stop-and-copy` never are: while pages are missing, a mapping that lacks some cannot be moved together with others or registered with a userfaultfd, and a mapping made next to it in that time stays apart, so that `mremap` across both fails | a userfaultfd brings the pages (`is_mergeable_vma()`, `mm/vma.c`; `vma_multi_allowed()`, `mm/mremap.c`) |
 | in private places of services, the file system, its size, and the times of directories | what was a directory of the host (`PrivateTmp=`) is a tmpfs on the next one |
 | the name, the priority and the unit of lines in the journal | the journal is told the program's name, and the usual priority |
 | `fd:st_ino of *`, `fd:st_dev of *`, `fd:link of *`, `fdinfo:ino of *`, `fdinfo:mnt_id of *`, `fdinfo:tfd of *`, `fdinfo:eventfd-id of *` | numbers of pipes, sockets, mounts and files of the kernel; files on disk are told by the note `inode-changes` |
