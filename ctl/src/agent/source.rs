@@ -13,6 +13,7 @@ use super::Cancel;
 use super::Captured;
 use super::Source;
 use super::Survey;
+use crate::host::service;
 use crate::host::Found;
 use crate::kernel::PageTotals;
 use crate::proto::listed;
@@ -620,6 +621,7 @@ fn both_sides(mut all: Vec<ObstacleReport>, theirs: Vec<ObstacleReport>) -> Vec<
             all.push(obstacle);
         }
     }
+    all.extend(service::hooks_missing(&all));
     all
 }
 
