@@ -23,7 +23,11 @@ use crate::cases::workload::PROGRAMS;
 const CGROUPS: &str = "/run/pmigtest";
 
 /// Keys that differ here besides those that the page on state coverage lists.
-const DIFFERENT: [&str; 2] = [
+const DIFFERENT: [&str; 4] = [
+    // How many pages it shares with its child, as the other sums of smaps.
+    "smaps:Shared_Dirty",
+    // The start time, which the reader sees by the clock of its own host.
+    "stat:22",
     // The workload has a namespace of its own, which is created anew.
     "ns:cgroup",
     // See `sessions`.
@@ -39,6 +43,9 @@ const COUNTERS: [&str; 6] = [
     "status:voluntary_ctxt_switches",
     "status:nonvoluntary_ctxt_switches",
 ];
+
+/// The flag of a task that has used a capability, as each does while it is restored. Only process accounting reads it.
+const PF_SUPERPRIV: u64 = 0x100;
 
 /// Values by directory and key.
 type Walk = BTreeMap<String, BTreeMap<String, String>>;
@@ -119,7 +126,9 @@ fn compare(before: &Walk, after: &Walk) -> Result<()> {
             let (old, new) = (old.get(key), new.get(key));
             let number = |value: Option<&String>| value.and_then(|value| value.parse::<u64>().ok());
             let has_grown = COUNTERS.contains(&key.as_str()) && number(new) > number(old);
-            if old != new && !has_grown && !listed.iter().any(|name| fits(name, key)) {
+            let flags = |value: Option<&String>| number(value).map(|all| all | PF_SUPERPRIV);
+            let is_same = old == new || (key == "stat:9" && flags(old) == flags(new));
+            if !is_same && !has_grown && !listed.iter().any(|name| fits(name, key)) {
                 differences.push(format!("{directory} {key}: {old:?} | {new:?}"));
             }
         }

@@ -11,9 +11,10 @@ from errno import EACCES, ENOTTY, EPERM
 
 import landlock
 from check import Check
-from landlock import ABSTRACT_SOCKETS, ALL_FS, BIND_TCP, READ_DIR, READ_FILE, SIGNALS, TRUNCATE, WRITE_FILE
+from landlock import ABSTRACT_SOCKETS, ALL_FS, BIND_TCP, READ_DIR, READ_FILE, SIGNALS, WRITE_FILE
 
 check = Check("t17_landlock")
+check.beating = 0
 main = os.getpid()
 top = check.log + ".d"
 for name in ("open/inner", "append", "closed"):
@@ -136,6 +137,8 @@ def nest() -> None:
     landlock.restrict({f"{top}/open/inner": WRITE_FILE}, fs=WRITE_FILE, scope=SIGNALS)
 
 
+# On virtiofs, only the inodes of open files have a known path. The rules for /usr, /etc, /proc and /dev are for closed ones.
+held = [os.open(f"{top}/{name}", os.O_RDONLY) for name in ("open/inner", "closed/one")]
 early = os.open(f"{top}/append/file", os.O_WRONLY)
 outside = listen("outside")
 free = Worker(False, lambda: None, unconfined)
@@ -146,7 +149,6 @@ landlock.restrict(
         "/proc": READ_FILE,
         "/etc/passwd": READ_FILE,
         "/dev/zero": READ_FILE,
-        check.log + ".beat": READ_FILE | WRITE_FILE | TRUNCATE,
         f"{top}/open": ALL_FS,
         f"{top}/append": WRITE_FILE,
         f"{top}/closed/one": READ_FILE,

@@ -7,8 +7,9 @@ import landlock
 from check import Check
 
 check = Check("t17_landlock_paths")
+check.beating = 0
 top = check.option("top", "")
-paths = [f"{top}/directory", f"{top}/file", f"{top}/deleted", check.log + ".beat"]
+paths = [f"{top}/directory", f"{top}/file", f"{top}/deleted"]
 landlock.restrict(dict.fromkeys(paths, landlock.READ_FILE), fs=landlock.READ_FILE)
 os.unlink(f"{top}/deleted")
 check.ready()

@@ -164,6 +164,11 @@ pub(super) fn finish(
         let arguments = args![PR_SET_TIMERSLACK, thread.timer_slack.get()];
         list.call("set the timer slack", libc::SYS_prctl, arguments);
     }
+    // Each thread has its own, and inherits it when it is created. Only the leader's is described.
+    if image.process.personality.get() != 0 {
+        let arguments = args![image.process.personality.get()];
+        list.call("set the personality", libc::SYS_personality, arguments);
+    }
     policy::of_thread(list, image, one.tid());
     // The addresses that the kernel writes to when a thread ends are the module's to set, with the thaw.
     alternate_stack(list, one);
