@@ -30,6 +30,11 @@ pub(crate) fn cases() -> Vec<Case> {
             |cluster| there_and_back(cluster, "make_jobs.py"),
         )
         .timeout(300),
+        Case::new(
+            "everyday: xz and zstd in a pipeline of a script with a file from mktemp, there and back",
+            compressors,
+        )
+        .timeout(180),
         Case::new("everyday: Xvfb keeps its picture and its clients, there and back", xvfb).timeout(300),
         Case::new("everyday: caddy keeps its settings and serves, there and back", caddy).timeout(300),
     ]
@@ -58,6 +63,44 @@ fn start_script(cluster: &Cluster, script: &str) -> Result<u32> {
     let node1 = cluster.guest(0);
     node1.put("/shared/everyday.sh", script.as_bytes(), 0o755)?;
     node1.start("sh /shared/everyday.sh", LOG)
+}
+
+fn compressors(cluster: &Cluster) -> Result<()> {
+    const SCRIPT: &str = r#"cd /shared
+        file=$(mktemp)
+        echo kept >"$file"
+        numbers() {
+            n=0
+            until [ -e finish ]; do
+                seq $((n + 1)) $((n + 2000))
+                n=$((n + 2000))
+                echo $n >>counts
+                sleep 0.2
+            done
+        }
+        { numbers | tee /dev/fd/3 | xz >numbers.xz; } 3>&1 | zstd >numbers.zst
+        mv "$file" result"#;
+    let agents = agents(cluster)?;
+    let node1 = cluster.guest(0);
+    let pid = start_script(cluster, SCRIPT)?;
+    let goes_on = |guest: &Guest| {
+        guest.wait_until(60, "pgrep -x xz && pgrep -x zstd && [ -s /shared/counts ]")?;
+        let before = guest.run_ok("wc -l </shared/counts")?;
+        guest.wait_until(
+            60,
+            &format!("[ $(wc -l </shared/counts) -gt $(({before} + 1)) ]"),
+        )?;
+        guest.run_ok("grep -qx kept /tmp/tmp.*").map(drop)
+    };
+    goes_on(node1)?;
+    round_trip(cluster, &agents, pid, goes_on)?;
+    node1.run_ok("touch /shared/finish")?;
+    node1.wait_until(60, &format!("[ ! -d /proc/{pid} ]"))?;
+    node1.run_ok(
+        "set -eo pipefail; cd /shared; grep -qx kept result; seq $(tail -n 1 counts) >expected
+        xz -dc numbers.xz | cmp - expected; zstd -dc numbers.zst | cmp - expected",
+    )?;
+    Ok(())
 }
 
 /// The clients move with their server: one has a window, and one reports changes of a property.
