@@ -14,6 +14,7 @@ use crate::sys::file;
 use crate::sys::process;
 use pmig_wire::contents::Contents;
 use pmig_wire::contents::CONTENTS_HUNG_UP;
+use pmig_wire::contents::CONTENTS_UNLINKED;
 use pmig_wire::file::open;
 use pmig_wire::file::FileKind;
 use pmig_wire::mm::vma;
@@ -158,13 +159,16 @@ pub(super) fn describe(tree: &mut Tree, moment: Moment) -> Result<(), CaptureErr
                 if has_hung_up(&uses, &group)? {
                     record.flags.set(CONTENTS_HUNG_UP);
                 }
-            } else {
+            } else if of.kind() != FileKind::Directory {
                 let file = open_again(of, &link)?;
                 if of.is_memory_file() {
                     let seals = file::seals(file.as_fd()).map_err(io(what()))?;
                     record.seals.set(seals);
                 }
                 record.bytes.set(content(tree, of, file)?.size());
+            }
+            if of.is_unlinked_node() {
+                record.flags.set(record.flags.get() | CONTENTS_UNLINKED);
             }
             all.push(record);
         }
@@ -227,7 +231,8 @@ pub(super) fn contents(tree: &Tree) -> Result<Vec<Content>, CaptureError> {
             && views.any(|(_, one)| one.flags.get() & vma::SHARED_ANONYMOUS != 0)
     };
     let is_made = |of: &OpenFile| {
-        of.kind() != FileKind::Fifo && of.is_made() && tree.contents(of.id()).is_some()
+        let has_data = !matches!(of.kind(), FileKind::Fifo | FileKind::Directory);
+        has_data && of.is_made() && tree.contents(of.id()).is_some()
     };
     let mut seen = HashSet::new();
     let mut contents = Vec::new();

@@ -18,6 +18,7 @@ mod fanotify;
 mod files;
 mod groups;
 mod guards;
+mod hard_links;
 mod inet;
 mod inherit;
 mod inotify;
@@ -183,6 +184,7 @@ pub fn describe(
     if moment == Moment::Running {
         files::find_names(tree);
     }
+    hard_links::describe(tree);
     contents::describe(tree, moment)?;
     mounts::contents(tree);
     remnants::follow(tree);

@@ -273,7 +273,10 @@ impl OpenFile {
 
     /// Whether it is made on the destination as a [`pmig_wire::contents::Contents`] says.
     pub fn is_made(&self) -> bool {
-        self.is_memory_file() || self.is_deleted() || self.kind() == FileKind::Fifo
+        self.is_memory_file()
+            || self.is_deleted()
+            || self.is_unlinked_node()
+            || self.kind() == FileKind::Fifo
     }
 
     /// What is the same for all open files that lead to one file. The inode of a System V segment has the identifier for its number

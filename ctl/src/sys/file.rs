@@ -236,6 +236,37 @@ pub fn open_by_handle(mount: BorrowedFd<'_>, kind: i32, bytes: &[u8]) -> io::Res
     Ok(unsafe { OwnedFd::from_raw_fd(fd as i32) })
 }
 
+/// Type and bytes of the file handle of what `path` leads to.
+pub fn handle_of(path: &CStr) -> io::Result<(i32, Vec<u8>)> {
+    const MOST: usize = libc::MAX_HANDLE_SZ as usize;
+    /// `struct file_handle`
+    #[repr(C)]
+    struct Handle {
+        length: u32,
+        kind: i32,
+        bytes: [u8; MOST],
+    }
+    let mut handle = Handle {
+        length: MOST as u32,
+        kind: 0,
+        bytes: [0; MOST],
+    };
+    let mut mount = 0i32;
+    // SAFETY: the path ends with a zero; the handle has as many bytes as it says, and lives as long as the call, as `mount` does.
+    answer(unsafe {
+        libc::syscall(
+            libc::SYS_name_to_handle_at,
+            libc::AT_FDCWD,
+            path.as_ptr(),
+            &raw mut handle,
+            &raw mut mount,
+            libc::AT_SYMLINK_FOLLOW,
+        )
+    })?;
+    let bytes = handle.bytes.get(..handle.length as usize);
+    Ok((handle.kind, bytes.unwrap_or_default().to_vec()))
+}
+
 /// Adds or changes a watch of an inotify instance. Returns its number.
 pub fn inotify_watch(instance: BorrowedFd<'_>, path: &CStr, mask: u32) -> io::Result<u32> {
     // SAFETY: the path ends with a zero.

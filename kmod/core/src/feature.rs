@@ -154,7 +154,7 @@ pub const FEATURES: &[Feature] = &[
         "contents of files that are not on a shared file system, with `--copy-files`; programs verified by build-id",
         Coverage::Moved,
     ),
-    feature("F3", "deleted files that are still open", Coverage::Part),
+    feature("F3", "deleted files, FIFOs and directories that are still in use", Coverage::Part),
     feature(
         "F4",
         "pipes and named pipes with their contents",

@@ -58,7 +58,7 @@ const REASONS: &str = "\
 | keys in a keyring of a thread or process | a key is known by a number that the kernel draws at random (`key_alloc_serial()`, `security/keys/key.c`), in a tree whose lock no module can take, and programs keep such numbers; keys of the type `logon` show nobody what they hold. Empty keyrings are made again |
 | requests of asynchronous I/O that wait for something else than a disk (`IOCB_CMD_POLL`) | they are in a list of the kernel's own, with functions that are not exported (`struct aio_kiocb`, `fs/aio.c`); those of files are waited for |
 | the log of the kernel, files of debugfs, tracefs, BPF, of namespaces | what they show is one kernel's, or lasts as long as they are open (`kernel/printk/printk.c`, `fs/nsfs.c`) |
-| a file of procfs that has been read in part | the kernel has the rest of the text in a buffer of the open file (`struct seq_file`), and would go on elsewhere at the same byte of another text; the freeze waits for the reader |
+| a file of the kernel that has been read in part and is no `seq_file`, such as a string below `/proc/sys` | each read produces the text anew and skips to the position (`_proc_do_string()`, `kernel/sysctl.c`), so the open file has no buffer for the old text; the freeze waits for the reader |
 | a hardware breakpoint | it is a performance event whose function is not exported (`ptrace_triggered()`, `arch/x86/kernel/ptrace.c`), and only the tracer of a stopped thread can set one |
 | pidfds that kill | the flag is given at the making of a process only (`pidfs_export_open()`, `fs/pidfs.c`) |
 
@@ -85,6 +85,7 @@ changed than this:
 | `SO_TIMESTAMP` of what waited in a unix socket | it is the time at which the program reads it |
 | `/proc/sys/kernel/random/boot_id` | it is the other host's, but for containers of podman, which have the number of the first one mounted there |
 | `keyctl of -3`, `keyctl of -4`, `keyctl of -5` | the keyrings of sessions and users are the host's (note `session-keyring`) |
+| the name that `/proc/PID` shows for a deleted file or directory | where that name is in use on the destination it gets another one, or that of its remaining hard link |
 | `ns:time*`, `timens_offsets` | a time namespace lets the clocks go on |
 | `ns:pid*`, `ns:mnt`, `mountinfo` | where PIDs are taken, a PID namespace keeps them, with a procfs of its own |
 | for a process with other mounts than the first one of its tree, a file that is open may be written to, by way of `/proc/self/fd`, where its mount is read-only | it is opened as the first process sees it, directories excepted |

@@ -10,6 +10,7 @@ use crate::kx::file::Attributes;
 use crate::kx::file::DirectoryRef;
 use crate::kx::file::FileRef;
 use crate::kx::hugetlb::HugeFileRef;
+use crate::kx::lock;
 use crate::kx::mm::Mm;
 use crate::kx::mqueue::QueueRef;
 use crate::kx::ring;
@@ -17,11 +18,14 @@ use crate::kx::task::Task;
 use kernel::bindings;
 use kernel::prelude::*;
 use kernel::rbtree::RBTree;
+use pmig_core::admission::MEMFD;
 use pmig_wire::file::open;
 use pmig_wire::file::Descriptor;
+use pmig_wire::file::DetachedLock;
 use pmig_wire::file::File;
 use pmig_wire::file::FileKind;
 use pmig_wire::file::DESCRIPTOR_CLOEXEC;
+use pmig_wire::file::MEMFD_WRITER;
 use pmig_wire::mm::vma;
 use zerocopy::little_endian::I64;
 use zerocopy::little_endian::U16;
@@ -34,6 +38,9 @@ const FIRST_PLACE: u32 = 0x8000_0000;
 
 /// `TMPFS_MAGIC` (include/uapi/linux/magic.h).
 const TMPFS: u64 = 0x0102_1994;
+
+/// `FMODE_WRITER` (include/linux/fs.h).
+const FMODE_WRITER: u32 = 1 << 16;
 
 /// The longest path that a record carries, bytes.
 const MAX_PATH: usize = 4096;
@@ -79,6 +86,8 @@ pub(super) struct Files {
     ids: RBTree<usize, u32>,
     /// How many open files of each pipe, and of each memory file, are known.
     objects: RBTree<usize, u32>,
+    /// How many open files of each inode are known that count for [`FileRef::openers`].
+    openers: RBTree<usize, u32>,
     places: KVVec<Place>,
 }
 
@@ -153,9 +162,13 @@ fn kind_of(attributes: &Attributes, name: &[u8], unlinked: bool, flags: u32) -> 
         let is_nowhere = !name.is_empty() && !name.starts_with(b"/");
         let is_made_up =
             attributes.magic == MQUEUE || KERNEL_FILE_SYSTEMS.contains(&attributes.magic);
-        return match is_nowhere || is_made_up {
-            true => FileKind::Kernel,
-            false => FileKind::Path,
+        // A deleted file or directory is made again, together with its other open files.
+        let is_deleted = unlinked && attributes.links == 0 && !is_nameless(name);
+        return match attributes.mode & bindings::S_IFMT {
+            _ if is_nowhere || is_made_up => FileKind::Kernel,
+            bindings::S_IFREG if is_deleted => FileKind::Regular,
+            bindings::S_IFDIR if is_deleted => FileKind::Directory,
+            _ => FileKind::Path,
         };
     }
     if attributes.magic == PIDFS {
@@ -282,6 +295,7 @@ impl Files {
             known: KVVec::new(),
             ids: RBTree::new(),
             objects: RBTree::new(),
+            openers: RBTree::new(),
             places: KVVec::new(),
         }
     }
@@ -325,6 +339,11 @@ impl Files {
         let seen = self.objects.get(&object).copied().unwrap_or(0);
         self.objects
             .try_create_and_insert(object, seen.saturating_add(1), GFP_KERNEL)?;
+        if file.open_flags() & bindings::O_PATH == 0 {
+            let seen = self.openers.get(&file.inode()).copied().unwrap_or(0);
+            self.openers
+                .try_create_and_insert(file.inode(), seen.saturating_add(1), GFP_KERNEL)?;
+        }
         self.known.push(
             Known {
                 file,
@@ -496,6 +515,28 @@ impl Files {
             })
     }
 
+    /// Whether a file of tmpfs is open in other processes, through whichever name, while it is open for writing.
+    fn is_written_with_others(&self, file: &FileRef) -> bool {
+        let own = self.openers.get(&file.inode()).copied().unwrap_or(0);
+        file.openers() > own && file.has_writers()
+    }
+
+    /// Describes the locks of an open file that has no file descriptor. Returns false if they cannot move: it has a lease, or
+    /// other processes hold the open file and so its locks.
+    fn detached_locks(&self, records: &mut Records, id: u32, known: &Known) -> Result<bool> {
+        let Some(locks) = lock::of_open_file(&known.file)? else {
+            return Ok(false);
+        };
+        if !locks.is_empty() && self.outside(known) != 0 {
+            return Ok(false);
+        }
+        for mut lock in locks {
+            lock.file.set(id);
+            records.add(&DetachedLock { lock })?;
+        }
+        Ok(true)
+    }
+
     fn describe_file(
         &self,
         records: &mut Records,
@@ -539,7 +580,13 @@ impl Files {
         }
         let holds = |task: &Task| known.file.has_locks(task);
         let is_held = || self.tasks.iter().any(holds) || self.apart.iter().any(holds);
-        if known.file.may_have_locks() && is_held() {
+        let is_detached =
+            !known.is_descriptor && matches!(kind, FileKind::Regular | FileKind::Memfd);
+        let is_locked = match is_detached {
+            true => !self.detached_locks(records, id, known)?,
+            false => known.file.may_have_locks() && is_held(),
+        };
+        if is_locked {
             flags |= open::LOCKED;
             if known.file.has_write_lease() {
                 flags |= open::WRITE_LEASE;
@@ -565,6 +612,9 @@ impl Files {
         } else if kind == FileKind::Kernel {
             record.special = U64::new(known.file.pressure_trigger());
         } else if kind == FileKind::Memfd {
+            if name.starts_with(MEMFD) && known.file.mode() & FMODE_WRITER != 0 {
+                record.special = U64::new(MEMFD_WRITER);
+            }
             // Others may have opened it again through procfs.
             outside = outside.saturating_add(known.file.opened().saturating_sub(inside) as usize);
         } else if kind == FileKind::MessageQueue {
@@ -575,12 +625,13 @@ impl Files {
             outside = outside.saturating_add(known.file.opened().saturating_sub(own) as usize);
         } else if kind == FileKind::Regular && unlinked {
             flags |= gone(known, &attributes, outside, inside);
+            if attributes.magic == TMPFS && self.is_written_with_others(&known.file) {
+                flags |= open::CONTENT_SHARED;
+            }
         } else if kind == FileKind::Regular && attributes.magic == TMPFS {
-            // Such a file system holds each name itself, as it is nowhere else. Who knows the file by another name, which may be
-            // gone as that of each new semaphore is, counts there.
-            let is_shared =
-                known.file.opened() > inside.saturating_add(1) || known.file.names() > 1;
-            if is_shared && known.file.has_writers() {
+            // Such a file system holds each name itself, as it is nowhere else. A copy would not have the other names.
+            let is_shared = known.file.opened() > inside.saturating_add(1) || attributes.links > 1;
+            if (is_shared && known.file.has_writers()) || self.is_written_with_others(&known.file) {
                 flags |= open::CONTENT_SHARED;
             }
         }

@@ -13,6 +13,7 @@ mod creds;
 mod files;
 mod hugetlb;
 mod inet;
+mod kernel_files;
 mod labels;
 mod landlock;
 mod mm;
@@ -129,6 +130,7 @@ pub(crate) fn capture(
     rings::know_registered(&mut files)?;
     unix::know_in_flight(&mut files)?;
     files.finish(&mut records)?;
+    kernel_files::capture(&mut records, &files, is_frozen)?;
     hugetlb::capture(&mut records, &files)?;
     policy::of_files(&mut records, &files)?;
     terminals::capture(&mut records, &files, is_frozen)?;

@@ -189,10 +189,26 @@ impl FileRef {
         unsafe { sys::pmig_dentry_count(self.path().dentry) }
     }
 
-    /// How many names, and other users, the file itself has.
-    pub(crate) fn names(&self) -> u32 {
+    /// The address of its inode, to compare by.
+    pub(crate) fn inode(&self) -> usize {
+        // SAFETY: The file is alive, and its inode is constant.
+        unsafe { (*self.0.as_ptr()).f_inode as usize }
+    }
+
+    /// How many open files of its inode there are for reading or writing, through whichever name (do_dentry_open(), fs/open.c).
+    pub(crate) fn openers(&self) -> u32 {
         // SAFETY: The file keeps its inode.
-        unsafe { sys::pmig_inode_count(self.0.as_ptr()) }
+        let counts = unsafe {
+            let inode = (*self.0.as_ptr()).f_inode;
+            [
+                &raw const (*inode).i_readcount,
+                &raw const (*inode).i_writecount,
+            ]
+            .map(|count| bindings::atomic_read(count))
+        };
+        // The second is negative while the file is executed.
+        let [readers, writers] = counts.map(|count| u32::try_from(count).unwrap_or(0));
+        readers.saturating_add(writers)
     }
 
     fn raw(&self) -> Live<'_, bindings::file> {

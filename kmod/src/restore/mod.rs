@@ -158,6 +158,7 @@ pub(crate) fn restore(
             Kind::ProcessUsage => usage::restore_process(&mut finder, &record),
             Kind::UnixPeer => unix::restore_peer(&mut finder, &record),
             Kind::KernelFile => kernel_files::restore_opener(&mut finder, &record),
+            Kind::KernelText => kernel_files::restore_text(&mut finder, &record),
             Kind::PidfdInode => pidfds::restore_inode(&mut finder, &record),
             Kind::Ring => rings::restore_ring(&mut finder, &record),
             Kind::RingData => rings::restore_data(&mut finder, &record),

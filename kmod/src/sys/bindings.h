@@ -5,7 +5,9 @@
  */
 
 #include <linux/anon_inodes.h>
+#include <linux/filelock.h>
 #include <linux/fs_struct.h>
+#include <linux/proc_fs.h>
 #include <linux/regset.h>
 #include <linux/user_namespace.h>
 #include <net/genetlink.h>

@@ -29,6 +29,8 @@ PARTS = {
     "io_worker": ("IO_WORKER", ["flags"]),
     "mnt_namespace": ("MNT_NAMESPACE", ["ns"]),
     "cgroup_file_ctx": ("CGROUP_FILE", ["psi"]),
+    "proc_inode": ("PROC_INODE", ["pde", "vfs_inode"]),
+    "proc_dir_entry": ("PDE", "in_use pde_unload_completion proc_iops write".split()),
     "mptcp_sock": ("MPTCP_SOCK", ["first"]),
     "access_masks": ("LL_MASKS", ["fs", "net", "scope"]),
     "landlock_cred_security": ("LL_CRED", ["domain", "domain_exec", "log_subdomains_off"]),

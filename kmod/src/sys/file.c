@@ -56,9 +56,33 @@ unsigned int pmig_dentry_count(struct dentry *dentry)
 	return dentry->d_sb->s_magic == OVERLAYFS_SUPER_MAGIC ? DIV_ROUND_UP(count, 2) : count;
 }
 
-unsigned int pmig_inode_count(struct file *file)
+loff_t pmig_lock_start(struct file_lock_core *lock)
 {
-	return icount_read_once(file_inode(file));
+	return container_of(lock, struct file_lock, c)->fl_start;
+}
+
+loff_t pmig_lock_end(struct file_lock_core *lock)
+{
+	return container_of(lock, struct file_lock, c)->fl_end;
+}
+
+/* PDE() of fs/proc/internal.h, for an inode of procfs. */
+bool pmig_pde(struct inode *inode, struct pmig_pde *entry)
+{
+#if defined(PMIG_HAS_PROC_INODE) && defined(PMIG_HAS_PDE)
+	void *pde = *(void **)((void *)inode - PMIG_PROC_INODE_VFS_INODE / 8 + PMIG_PROC_INODE_PDE / 8);
+
+	/* proc_ops is in the first of two unions without a name. */
+	static_assert(PMIG_PDE_WRITE == PMIG_PDE_PROC_IOPS + 3 * BITS_PER_LONG);
+	if (!pde)
+		return false;
+	entry->in_use = pde + PMIG_PDE_IN_USE / 8;
+	entry->unload_completion = pde + PMIG_PDE_PDE_UNLOAD_COMPLETION / 8;
+	entry->proc_ops = pde + PMIG_PDE_PROC_IOPS / 8 + sizeof(void *);
+	return true;
+#else
+	return false;
+#endif
 }
 
 bool pmig_file_is_linkable(struct file *file)

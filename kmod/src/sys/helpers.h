@@ -396,7 +396,16 @@ bool pmig_task_root(struct task_struct *task, struct path *path);
 int pmig_task_umask(struct task_struct *task);
 bool pmig_file_may_have_locks(struct file *file);
 unsigned int pmig_dentry_count(struct dentry *dentry);
-unsigned int pmig_inode_count(struct file *file);
+struct file_lock_core;
+loff_t pmig_lock_start(struct file_lock_core *lock);
+loff_t pmig_lock_end(struct file_lock_core *lock);
+/* Where members of struct proc_dir_entry are, which is private to fs/proc. */
+struct pmig_pde {
+	atomic_t *in_use;
+	struct completion **unload_completion;
+	const struct proc_ops **proc_ops;
+};
+bool pmig_pde(struct inode *inode, struct pmig_pde *entry);
 bool pmig_file_is_linkable(struct file *file);
 bool pmig_file_has_writers(struct file *file);
 bool pmig_file_is_internal(struct file *file);

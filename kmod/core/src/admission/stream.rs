@@ -54,6 +54,7 @@ use pmig_wire::event::FanotifyMark;
 use pmig_wire::event::Inotify;
 use pmig_wire::event::InotifyWatch;
 use pmig_wire::event::FANOTIFY_FLAGS;
+use pmig_wire::file::DetachedLock;
 use pmig_wire::file::File;
 use pmig_wire::file::FileKind;
 use pmig_wire::file::FileLock;
@@ -511,6 +512,11 @@ pub(super) fn record(
             };
             let (pid, object) = named(records, lock.file.get());
             all(pid, obstacle, object);
+        }
+        Kind::DetachedLock => {
+            let (one, _) = item.parse::<DetachedLock>()?;
+            let (pid, object) = named(records, one.lock.file.get());
+            all(pid, &found::FILE_LOCK_LEAVES, object);
         }
         Kind::Terminal => {
             let (own, _) = item.parse::<Terminal>()?;

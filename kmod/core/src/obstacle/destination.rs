@@ -128,7 +128,7 @@ obstacles! {
         "{object} takes the place of another version of the file on the destination",
         "nothing to do unless processes that stay here use the file too: each has its own from then on";
     DIRECTORY_MADE, Note, Destination, "F2", "directory-made",
-        "the directory {object} does not exist on the destination and is made there for files that are copied",
+        "the directory {object} does not exist on the destination and is made there for files or sockets that move",
         "nothing to do unless the program needs more files of it than those that it has open";
     FILE_REMOVED, Note, Destination, "F2", "file-removed",
         "{object} was left on the destination by these processes, is gone where they are now, and is removed there too",
@@ -156,7 +156,7 @@ obstacles! {
         "wait until nobody uses it there";
     DIRECTORY_MISSING, Refusal, Destination, "F3", "directory-missing",
         "{object} was deleted or has to be made, but its directory on the destination is missing or read-only",
-        "make the directory there";
+        "make the directory there, or let it be made with --copy-files";
     NOT_ENOUGH_DISK, Refusal, Destination, "F3", "not-enough-disk",
         "the destination has too little space for files that travel along: {object}",
         "free space there";

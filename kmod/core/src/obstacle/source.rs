@@ -380,7 +380,7 @@ obstacles! {
         "{object} is a file of procfs that tells of a process that has ended or is not moved along",
         "move the two together, by a common parent or their cgroup, or let the program close it";
     KERNEL_FILE_HALF, Refusal, Source, "F1", "kernel-file-half-read",
-        "{object} has been read in part, and the kernel would go on elsewhere with another text",
+        "{object} has been read in part, and the rest of its text is too long or is produced anew by each read",
         "try again when the program has read it to its end";
     KERNEL_FILE_PRIVILEGES, Refusal, Source, "F1", "kernel-file-privileges",
         "{object} is a file of the kernel, opened with other privileges than the program has now",
@@ -406,7 +406,7 @@ obstacles! {
 
     // Descriptors and files, by state.
     UNLINKED, Refusal, Source, "F3", "deleted-file",
-        "{object} was deleted but has other names, is hidden by a mount, or is no regular file",
+        "{object} is hidden by a mount, was deleted but has another hard link that was not found, or is a deleted device or symbolic link",
         "let the program close it or open it by its present name";
     UNLINKED_SHARED, Refusal, Source, "F3", "deleted-file-shared",
         "{object} was deleted, and another process also holds it while it is open for writing",
@@ -421,7 +421,7 @@ obstacles! {
         "{object} is a directory that is watched with F_NOTIFY, or owned by somebody",
         "let the program close it; inotify watches can be moved";
     FILE_LOCK, Refusal, Source, "F17", "file-lock",
-        "{object} holds a lease that is being broken or cannot be kept, or a lock that others or a mapping also hold",
+        "{object} holds a lease that is being broken or cannot be kept, or a lock that other processes also hold",
         "try again when the program has released it";
     FILE_LOCK_LEAVES, Note, Source, "F17", "file-lock-leaves",
         "the locks of {object} are held on the destination from then on",

@@ -1,0 +1,225 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Files that were opened through a name that is gone, and that live on under another hard link, as each semaphore of
+//! `sem_open` does. They move as files of that other name.
+
+use super::files;
+use crate::image::path_of;
+use crate::image::OpenFile;
+use crate::image::Tree;
+use crate::sys::file;
+use crate::sys::file::Status;
+use nix::fcntl::openat2;
+use nix::fcntl::OFlag;
+use nix::fcntl::OpenHow;
+use nix::fcntl::ResolveFlag;
+use pmig_wire::file::open;
+use pmig_wire::file::FileKind;
+use std::collections::HashMap;
+use std::collections::HashSet;
+use std::collections::VecDeque;
+use std::ffi::CStr;
+use std::ffi::CString;
+use std::fs;
+use std::fs::File;
+use std::os::fd::AsFd;
+use std::os::fd::AsRawFd;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::ffi::OsStringExt;
+use std::os::unix::fs::DirEntryExt;
+use std::path::Path;
+use std::path::PathBuf;
+
+/// Directory entries that the search for one link reads at most: the processes may be frozen meanwhile.
+const MAX_ENTRIES: usize = 100_000;
+
+/// Gives such files the path of a remaining link. Those for which none is found get [`open::NAMED_ELSEWHERE`], and are refused.
+pub(super) fn describe(tree: &mut Tree) {
+    let (found, hidden) = {
+        let (uses, places) = (tree.uses(), files::places(tree));
+        let kinds = [
+            FileKind::Regular,
+            FileKind::Directory,
+            FileKind::Fifo,
+            FileKind::Path,
+        ];
+        let is_unlinked = |of: &&OpenFile| kinds.contains(&of.kind()) && of.has(open::UNLINKED);
+        let (mut found, mut hidden) = (Vec::new(), Vec::new());
+        let mut known = HashMap::new();
+        for of in tree.files.iter().filter(is_unlinked) {
+            let link = files::link(tree, &uses, &places, of);
+            let Some(link) = link.and_then(|link| CString::new(link).ok()) else {
+                continue;
+            };
+            // A running process may have reused the file descriptor.
+            let status = file::status_of_path(&link, true).ok();
+            let Some(status) = status.filter(|now| now.inode == of.file.inode.get()) else {
+                continue;
+            };
+            if status.kind() == libc::S_IFDIR {
+                if status.links != 0 || is_in_other_mounts(tree, of.id()) {
+                    hidden.push(of.id());
+                }
+            } else if status.links != 0 {
+                let path = known.entry((status.device, status.inode));
+                match path.or_insert_with(|| find(tree, of, &link, &status)) {
+                    Some(path) => found.push((of.id(), path.clone())),
+                    None => hidden.push(of.id()),
+                }
+            }
+        }
+        (found, hidden)
+    };
+    for id in hidden {
+        add_flags(tree, id, open::NAMED_ELSEWHERE);
+    }
+    let mut shared = HashSet::new();
+    for (id, path) in found {
+        shared.extend(rename(tree, id, path));
+    }
+    // Any of the open files of one file may come to stand for it.
+    for of in tree
+        .files
+        .iter_mut()
+        .filter(|of| shared.contains(&of.object()))
+    {
+        of.file
+            .flags
+            .set(of.file.flags.get() | open::CONTENT_SHARED);
+    }
+}
+
+fn add_flags(tree: &mut Tree, id: u32, flags: u32) {
+    if let Some(of) = tree.file_mut(id) {
+        of.file.flags.set(of.file.flags.get() | flags);
+    }
+}
+
+/// Makes an open file one of `path`. Returns its object if processes that stay share its content.
+fn rename(tree: &mut Tree, id: u32, path: Vec<u8>) -> Option<(FileKind, u64, u64, bool)> {
+    let of = tree.file_mut(id)?;
+    let mut gone = open::UNLINKED | open::NAMED_ELSEWHERE | open::LINKABLE;
+    if of.has(open::TMPFILE) {
+        // O_TMPFILE contains O_DIRECTORY.
+        gone |= open::TMPFILE | open::DIRECTORY;
+    }
+    of.file.flags.set(of.file.flags.get() & !gone);
+    let former = std::mem::replace(&mut of.path, path);
+    let shared = of.has(open::CONTENT_SHARED).then(|| of.object());
+    if of.can_be_offered() && former != of.path && former.starts_with(b"/") {
+        tree.former_names.insert(id, former);
+    }
+    shared
+}
+
+/// Whether a process has the directory that sees other mounts than the first one. The keeper would make it among those of the
+/// first, to which `..` would then lead.
+fn is_in_other_mounts(tree: &Tree, id: u32) -> bool {
+    let images = tree.processes.iter();
+    let mut images = images.filter(|image| tree.space_of(image).is_some());
+    images.any(|image| {
+        let mut descriptors = image.tables().flat_map(|table| table.descriptors);
+        let mut directories = image.directories();
+        descriptors.any(|one| one.file.get() == id)
+            || directories.any(|own| own.working == id || own.root == id)
+    })
+}
+
+fn status_of(path: &Path) -> Option<Status> {
+    let path = CString::new(path.as_os_str().as_bytes()).ok()?;
+    file::status_of_path(&path, false).ok()
+}
+
+/// A path of the file that the procfs `link` leads to.
+fn find(tree: &Tree, of: &OpenFile, link: &CStr, status: &Status) -> Option<Vec<u8>> {
+    let is_it = |path: &Path| {
+        let found = status_of(path).filter(|_| path.is_absolute());
+        found.is_some_and(|found| (found.device, found.inode) == (status.device, status.inode))
+    };
+    let same = |other: &&OpenFile| other.file.inode == of.file.inode;
+    let mut open = tree.files.iter().filter(same);
+    if let Some(other) = open.find(|other| is_it(path_of(&other.path))) {
+        return Some(other.path.clone());
+    }
+    let directories = directories_around(path_of(&of.path));
+    let cached = directories.first().and_then(|near| cached(near, link));
+    let cached = cached.filter(|path| is_it(path));
+    let path = cached.or_else(|| search(&directories, status.inode, is_it))?;
+    Some(path.into_os_string().into_vec())
+}
+
+/// The directories above a path that still exist, from the nearest up to the root of their mount.
+fn directories_around(path: &Path) -> Vec<&Path> {
+    let mut all = Vec::new();
+    for directory in path.ancestors().skip(1) {
+        let Some(status) = status_of(directory).filter(|one| one.kind() == libc::S_IFDIR) else {
+            continue;
+        };
+        all.push(directory);
+        if status.attributes & libc::STATX_ATTR_MOUNT_ROOT as u64 != 0 {
+            break;
+        }
+    }
+    all
+}
+
+/// The name of the inode that entered the dentry cache last (d_obtain_alias(), fs/dcache.c). That is the remaining link if it was
+/// made after the file was opened, however far away.
+fn cached(directory: &Path, link: &CStr) -> Option<PathBuf> {
+    let (kind, handle) = file::handle_of(link).ok()?;
+    let mount = File::open(directory).ok()?;
+    let found = file::open_by_handle(mount.as_fd(), kind, &handle).ok()?;
+    fs::read_link(format!("/proc/self/fd/{}", found.as_raw_fd())).ok()
+}
+
+/// Searches below each of the directories in turn, breadth first. It enters no other mount, whose server might be frozen.
+fn search(directories: &[&Path], inode: u64, is_it: impl Fn(&Path) -> bool) -> Option<PathBuf> {
+    let how = OpenHow::new()
+        .flags(OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC)
+        .resolve(ResolveFlag::RESOLVE_NO_XDEV | ResolveFlag::RESOLVE_NO_SYMLINKS);
+    let mut left = MAX_ENTRIES;
+    let mut searched = None;
+    for top in directories {
+        let root = File::open(top).ok()?;
+        let mut queue = VecDeque::from([PathBuf::new()]);
+        while let Some(below) = queue.pop_front() {
+            let Ok(held) = openat2(&root, &Path::new(".").join(&below), how) else {
+                continue;
+            };
+            let entries = fs::read_dir(format!("/proc/self/fd/{}", held.as_raw_fd()));
+            for entry in entries.into_iter().flatten().flatten() {
+                left = left.checked_sub(1)?;
+                let relative = below.join(entry.file_name());
+                let path = top.join(&relative);
+                if entry.ino() == inode && is_it(&path) {
+                    return Some(path);
+                }
+                let is_directory = entry.file_type().is_ok_and(|kind| kind.is_dir());
+                if is_directory && searched != Some(path.as_path()) {
+                    queue.push_back(relative);
+                }
+            }
+        }
+        searched = Some(*top);
+    }
+    None
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_link_in_another_directory_is_found() {
+        let root = tempfile::tempdir().expect("a directory");
+        let (near, far) = (root.path().join("a/b"), root.path().join("c/d/link"));
+        fs::create_dir_all(&near).expect("made");
+        fs::create_dir_all(root.path().join("c/d")).expect("made");
+        fs::write(&far, "").expect("written");
+        let inode = status_of(&far).expect("a status").inode;
+        let gone = near.join("removed/name");
+        let directories = directories_around(&gone);
+        assert_eq!(directories[0], near);
+        assert_eq!(search(&directories[..2], inode, |_| true), None);
+        assert_eq!(search(&directories, inode, |_| true), Some(far));
+    }
+}
