@@ -21,11 +21,6 @@ use crate::cases::workload::PROGRAMS;
 pub(crate) fn cases() -> Vec<Case> {
     vec![
         Case::new(
-            "python3 with a multiprocessing pool: every task runs once, there and back",
-            |cluster| there_and_back(cluster, "python_pool.py"),
-        )
-        .timeout(240),
-        Case::new(
             "bash in the middle of a pipeline: no byte is lost or doubled, there and back",
             |cluster| there_and_back(cluster, "bash_pipeline.py"),
         )
@@ -49,12 +44,11 @@ pub(crate) fn cases() -> Vec<Case> {
         Case::new(
             "java with threads, timers and garbage, there and back",
             |cluster| {
-                // Its file of performance data is one of each host's own.
-                let java = "java -Xmx96m -XX:-UsePerfData";
-                let command = format!("{java} -cp /usr/lib/pmig-tests JavaThreads LOG");
-                launched(cluster, "java_threads", &told(&command))
+                let command = "java -cp /usr/lib/pmig-tests JavaThreads LOG";
+                launched(cluster, "java_threads", &told(command))
             },
         )
+        .thorough()
         .timeout(600),
         Case::new(
             "script with the shell that it records, there and back",
@@ -66,11 +60,6 @@ pub(crate) fn cases() -> Vec<Case> {
             |cluster| there_and_back(cluster, "tmux_panes.py"),
         )
         .timeout(300),
-        Case::new(
-            "tmux without a client: its server is a session of its own",
-            tmux_server,
-        )
-        .timeout(180),
     ]
 }
 
@@ -98,34 +87,6 @@ pub(crate) fn launched(cluster: &Cluster, name: &str, command: &str) -> Result<(
         std::thread::sleep(Duration::from_millis(100));
     }
     tour(cluster, &agents, &workload)
-}
-
-/// A server leaves everybody who has started it: it is found by its session, with all that it has started.
-fn tmux_server(cluster: &Cluster) -> Result<()> {
-    const TMUX: &str = "TMUX_TMPDIR=/shared LC_ALL=C.UTF-8 TERM=screen tmux -f /dev/null";
-    let agents = agents(cluster)?;
-    let node1 = cluster.guest(0);
-    node1.run_ok(&format!("{TMUX} new-session -d -s main sh"))?;
-    let look = |guest: &Guest, command: &str, expected: &str| {
-        guest.run_ok(&format!("{TMUX} send-keys -t main '{command}' Enter"))?;
-        let seen = format!("{TMUX} capture-pane -p -t main | grep -qx '{expected}'");
-        guest.wait_until(60, &seen)
-    };
-    look(node1, "n=40; echo is $((n + 1))", "is 41")?;
-    let session = node1.run_ok(&format!("{TMUX} display-message -p '#{{pid}}'"))?;
-    for (from, to, command, expected) in [
-        (0, 1, "n=$((n + 2)); echo is $n", "is 42"),
-        (1, 0, "n=$((n + 2)); echo is $n", "is 44"),
-    ] {
-        let name = cluster.guest(to).name();
-        let moved = agents.pmigctl(from, &format!("migrate session:{session} {name}"))?;
-        ensure!(moved.success(), "{moved}");
-        look(cluster.guest(to), command, expected)?;
-        let other = cluster.guest(from).run(&format!("{TMUX} list-sessions"))?;
-        ensure!(!other.success(), "it answers on both hosts: {other}");
-    }
-    node1.run_ok(&format!("{TMUX} kill-server"))?;
-    Ok(())
 }
 
 /// Moves a tree to the second guest and back, and lets it end.

@@ -327,9 +327,9 @@ fn bad_input(cluster: &Cluster) -> Result<()> {
 fn several(cluster: &Cluster) -> Result<()> {
     let agents = agents(cluster)?;
     let node1 = cluster.guest(0);
-    // A socket of generic netlink and a deleted file at once, of a tree.
+    // A socket of generic netlink and a deleted symbolic link (O_PATH | O_NOFOLLOW) at once, of a tree.
     let pid = node1.start(
-        "perl -e 'socket(S, 16, 3, 16); open F, q(>), q(/tmp/gone); link q(/tmp/gone), q(/tmp/other); \
+        "perl -e 'socket(S, 16, 3, 16); symlink q(target), q(/tmp/gone); sysopen F, q(/tmp/gone), 0x220000; \
          unlink q(/tmp/gone); \
          fork or sleep 1000; sleep 1000'",
         "/tmp/several.log",

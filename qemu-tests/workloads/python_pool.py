@@ -1,6 +1,9 @@
 #!/usr/bin/python3
 # SPDX-License-Identifier: GPL-2.0
-"""A multiprocessing pool with shared counters, a lock and a manager: every result is right, and every task ran once."""
+"""A multiprocessing pool with shared counters, a lock and a manager: every result is right, and every task ran once.
+
+method= is the start method. On each host that it comes to it starts a new process, which gets the lock that the others use: with
+forkserver and spawn it opens the semaphore by its name."""
 
 import collections
 import hashlib
@@ -11,13 +14,7 @@ import sys
 sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
 from check import Check  # noqa: E402
 
-WORKERS = 4
 PENDING = 24
-
-check = Check("python_pool")
-directory = check.log + ".tmp"
-os.makedirs(directory, exist_ok=True)
-os.environ.update(TMPDIR=directory, PMIG_CASE=check.log)
 
 
 def digest(number):
@@ -25,6 +22,12 @@ def digest(number):
     for _ in range(100 + number % 7 * 300):
         value = hashlib.sha256(value).digest()
     return value.hex()
+
+
+def join(path, *state):
+    global journal, counter, shared, table
+    journal = os.open(path, os.O_WRONLY | os.O_APPEND)
+    counter, shared, table = state
 
 
 def work(number):
@@ -38,39 +41,70 @@ def work(number):
     return value, os.getpid()
 
 
-journal = os.open(check.log + ".journal", os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_TRUNC, 0o666)
-counter = multiprocessing.Value("q", 0)
-shared = multiprocessing.Array("q", 16)
-manager = multiprocessing.Manager()
-table = manager.dict()
-pool = multiprocessing.Pool(WORKERS)
-workers = {process.pid for process in multiprocessing.active_children()}
-check.equal("processes", len(workers), WORKERS + 1)
-check.ready()
+def newcomer(lock, semaphore):
+    """The parent holds the lock, and waits for the semaphore."""
+    if lock.acquire(False):
+        sys.exit("the lock is not the one that the parent holds")
+    semaphore.release()
 
-pending = collections.deque()
-pids = collections.Counter()
-tasks = 0
-finish = False
-while not finish or pending:
-    while not finish and len(pending) < PENDING:
-        pending.append((tasks, pool.apply_async(work, (tasks,))))
-        tasks += 1
-    number, result = pending.popleft()
-    value, pid = result.get(600)
-    check.equal(f"result {number}", value, digest(number))
-    pids[pid] += 1
-    if not finish:
+
+def main():
+    check = Check("python_pool")
+    os.environ.update(PMIG_CASE=check.log)
+    context = multiprocessing.get_context(check.option("method", None))
+    count = check.number("workers", 4)
+    journal = check.log + ".journal"
+    open(journal, "w").close()
+    counter = context.Value("q", 0)
+    shared = context.Array("q", 16)
+    # Only the parent has this one mapped, by the temporary name that sem_open has unlinked.
+    semaphore = context.Semaphore(0)
+    manager = context.Manager()
+    table = manager.dict()
+    pool = context.Pool(count, join, (journal, counter, shared, table))
+    workers = {process.pid for process in multiprocessing.active_children()}
+    check.equal("processes", len(workers), count + 1)
+
+    pending = collections.deque()
+    pids = collections.Counter()
+    host = os.uname().nodename
+    tasks = 0
+    ready = finish = False
+    while not finish or pending:
+        while not finish and len(pending) < PENDING:
+            pending.append((tasks, pool.apply_async(work, (tasks,))))
+            tasks += 1
+        number, result = pending.popleft()
+        value, pid = result.get(600)
+        check.equal(f"result {number}", value, digest(number))
+        pids[pid] += 1
         # Not before each worker has got a task.
-        finish = check.turn() and len(pids) == WORKERS
-pool.close()
-pool.join()
-check.equal("tasks counted", counter.value, tasks)
-check.equal("sum", sum(shared), tasks * (tasks - 1) // 2)
-with open(check.log + ".journal", encoding="ascii") as file:
-    check.equal("tasks run", sorted(int(line) for line in file), list(range(tasks)))
-check.equal("table", dict(table), {number: digest(number) for number in range(0, tasks, 8)})
-check.true(set(pids) <= workers, f"workers {workers} became {set(pids)}")
-check.true(min(pids.values()) > 0 and len(pids) == WORKERS, f"a worker did nothing: {pids}")
-manager.shutdown()
-check.done(tasks)
+        if finish or len(pids) < count:
+            continue
+        if not ready:
+            check.ready()
+            ready = True
+        if os.uname().nodename != host:
+            host = os.uname().nodename
+            with counter.get_lock():
+                process = context.Process(target=newcomer, args=(counter.get_lock(), semaphore))
+                process.start()
+                process.join()
+            check.equal(f"exit status of a new process on {host}", process.exitcode, 0)
+            check.true(semaphore.acquire(False), "the new process has released another semaphore")
+            check.say(f"CHECKED {host}")
+        finish = check.turn()
+    pool.close()
+    pool.join()
+    check.equal("tasks counted", counter.value, tasks)
+    check.equal("sum", sum(shared), tasks * (tasks - 1) // 2)
+    with open(journal, encoding="ascii") as file:
+        check.equal("tasks run", sorted(int(line) for line in file), list(range(tasks)))
+    check.equal("table", dict(table), {number: digest(number) for number in range(0, tasks, 8)})
+    check.true(set(pids) <= workers, f"workers {workers} became {set(pids)}")
+    manager.shutdown()
+    check.done(tasks)
+
+
+if __name__ == "__main__":
+    main()

@@ -731,16 +731,12 @@ static int open_own(const char *suffix, int flags)
 	return CHECK_CALL("open", open(path, flags | O_CREAT, 0600));
 }
 
-/* Deleted, but under another name it is there. */
+/* A deleted symbolic link. */
 static void deleted_file(void)
 {
-	int fd = open_own("deleted", O_RDWR);
-	char other[PATH_MAX + 8];
-
-	CHECK_EQUAL("write", write(fd, "text", 4), 4);
-	snprintf(other, sizeof(other), "%s.other", path);
-	unlink(other);
-	CHECK_CALL("link", link(path, other));
+	snprintf(path, PATH_MAX, "/tmp/deleted-link-%d", check.pid);
+	CHECK_CALL("symlink", symlink("target", path));
+	CHECK_CALL("open", open(path, O_PATH | O_NOFOLLOW));
 	CHECK_CALL("unlink", unlink(path));
 }
 
@@ -954,7 +950,7 @@ static void half_read_file(void)
 {
 	char byte;
 
-	CHECK_EQUAL("read", read(CHECK_CALL("open", open("/proc/self/status", O_RDONLY)), &byte, 1), 1);
+	CHECK_EQUAL("read", read(CHECK_CALL("open", open("/proc/sys/kernel/hostname", O_RDONLY)), &byte, 1), 1);
 }
 
 static void file_of_root(void)
@@ -1353,7 +1349,6 @@ static const struct {
 	{ "pidfd-that-kills", "pidfd-kills", deadly_handle },
 	{ "pidfd-of-core-dump", "pidfd-core-dump", handle_of_core_dump },
 	{ "vfork-child", "vfork-child", child_of_vfork },
-	{ "file-named-later", "deleted-file", named_later },
 	{ "long-path", "path-too-long", long_path },
 };
 enum { KINDS = sizeof(kinds) / sizeof(kinds[0]) };

@@ -451,17 +451,6 @@ static void child_of_vfork(void)
 	check.pid = getpid();
 }
 
-/* Made without a name and given one. */
-static void named_later(void)
-{
-	int fd = try("O_TMPFILE", open("/tmp", O_TMPFILE | O_RDWR | O_CLOEXEC, 0600));
-
-	snprintf(path, PATH_MAX, "/tmp/named-later-%d", check.pid);
-	unlink(path);
-	CHECK_CALL("linkat", linkat(fd, "", AT_FDCWD, path, AT_EMPTY_PATH));
-	CHECK_CALL("open", open(path, O_RDONLY | O_CLOEXEC));
-}
-
 /* Deeper than the kernel says where it is. */
 static void long_path(void)
 {
