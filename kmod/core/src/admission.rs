@@ -371,8 +371,12 @@ pub fn file(
     if has(open::OTHER_PRIVILEGES) {
         report(&found::KERNEL_FILE_PRIVILEGES, object);
     }
-    if kind == FileKind::Regular && has(open::UNLINKED) && !has(open::NAMED_ELSEWHERE) {
-        // Its content moves.
+    let can_be_made = matches!(
+        kind,
+        FileKind::Regular | FileKind::Directory | FileKind::Fifo
+    );
+    if can_be_made && has(open::UNLINKED) && !has(open::NAMED_ELSEWHERE) {
+        // It is made again, with its content.
         if has(open::CONTENT_SHARED) {
             report(&found::UNLINKED_SHARED, object);
         }

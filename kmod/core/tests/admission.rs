@@ -360,10 +360,12 @@ fn states_of_files_are_refused() {
         assert_eq!(regular(elsewhere | more), ["deleted-file"]);
         assert_eq!(regular(shared | more), ["deleted-file-shared"]);
     }
-    for kind in [FileKind::Directory, FileKind::Fifo, FileKind::MemoryDevice] {
-        let codes = of_file(&file(kind, open::UNLINKED, 0));
-        assert_eq!(codes, ["deleted-file"], "{kind:?}");
+    for kind in [FileKind::Directory, FileKind::Fifo] {
+        assert_eq!(of_file(&file(kind, open::UNLINKED, 0)), [""; 0]);
+        assert_eq!(of_file(&file(kind, elsewhere, 0)), ["deleted-file"]);
     }
+    let device = file(FileKind::MemoryDevice, open::UNLINKED, 0);
+    assert_eq!(of_file(&device), ["deleted-file"]);
     let signals = open::OWNER | open::ASYNC;
     assert_eq!(regular(signals), [""; 0]);
     assert_eq!(
