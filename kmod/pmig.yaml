@@ -5,7 +5,8 @@
 name: pmig
 protocol: genetlink
 doc: >-
-  Moves running processes between hosts. Every request needs CAP_SYS_ADMIN in the initial user namespace. A session
+  Moves running processes between hosts. Every request needs CAP_SYS_ADMIN in the initial user namespace, and all but
+  hello and status need CAP_SYS_PTRACE too. A session
   belongs to the socket that made it, and only that socket may ask for anything with it. When the socket closes, a source
   session thaws what it froze and a destination session kills its vessels, unless the session was committed, in which case
   it waits for another socket that adopts it.

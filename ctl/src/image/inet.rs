@@ -492,7 +492,9 @@ mod tests {
         end.socket.socket.set(FIRST_WAITING);
         end.socket.listener.set(3);
         end.sent.clear();
-        end.connection.as_mut().unwrap().socket.set(FIRST_WAITING);
+        if let Some(connection) = &mut end.connection {
+            connection.socket.set(FIRST_WAITING);
+        }
         tree.inet_sockets.insert(0, InetEnd::new(listener));
         tree
     }

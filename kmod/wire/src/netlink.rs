@@ -2,7 +2,8 @@
 //! The generic netlink family between the module and the tool. `kmod/pmig.yaml` describes the same for other tools; a
 //! test keeps the two equal.
 //!
-//! Every request needs `CAP_SYS_ADMIN` in the initial user namespace. A session belongs to the socket that made it: when
+//! Every request needs `CAP_SYS_ADMIN` in the initial user namespace, and all but `Hello` and `Status` need
+//! `CAP_SYS_PTRACE` too. A session belongs to the socket that made it: when
 //! the socket closes, a source session thaws what it froze and a destination session kills its vessels, unless the
 //! session was committed, in which case it waits for another socket to go on with it.
 
