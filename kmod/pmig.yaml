@@ -559,6 +559,20 @@ operations:
         reply:
           attributes:
             - socket
+    -
+      name: in-flight
+      value: 25
+      doc: Gives the caller a descriptor of a file in flight in a unix socket, by its index. The message stays queued.
+      attribute-set: pmig
+      flags: [ admin-perm ]
+      do:
+        request:
+          attributes:
+            - socket
+            - kind
+        reply:
+          attributes:
+            - socket
 
 mcast-groups:
   list:

@@ -17,6 +17,7 @@ use crate::kx::netlink::Request;
 use crate::kx::restart;
 use crate::kx::socket::Socket;
 use crate::kx::task::Task;
+use crate::kx::unix::UnixRef;
 use crate::kx::watch::Watch;
 use crate::release;
 use crate::restore;
@@ -266,6 +267,17 @@ fn kept(request: &Request<'_>) -> Result<(), Failure> {
         .send()?)
 }
 
+/// The caller has the socket, so it could receive the file itself.
+fn in_flight(request: &Request<'_>) -> Result<(), Failure> {
+    let socket = FileRef::of_caller(request.u32(Attribute::Socket)?)?;
+    let socket = UnixRef::of(&socket).ok_or(ENOTSOCK)?;
+    let reply = Reply::new(request, 64)?;
+    let number = socket.in_flight(request.u32(Attribute::Kind)?)?.receive()?;
+    Ok(reply
+        .put(Attribute::Socket, &number.to_ne_bytes())?
+        .send()?)
+}
+
 fn survey(request: &Request<'_>) -> Result<Dump, Failure> {
     let tasks = tasks(request, true)?;
     let mut subjects = KVVec::with_capacity(tasks.len(), GFP_KERNEL)?;
@@ -346,6 +358,7 @@ impl Handler for Channel {
             Command::Watch => watch(request),
             Command::Keep => keep(request),
             Command::Kept => kept(request),
+            Command::InFlight => in_flight(request),
             Command::Share => session(request)?.share(request.blob(Attribute::Records)?),
             Command::Survey | Command::Capture | Command::Status | Command::Event => {
                 Err(EOPNOTSUPP.into())

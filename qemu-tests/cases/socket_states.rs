@@ -16,7 +16,7 @@ pub(crate) fn cases() -> Vec<Case> {
 }
 
 fn there_and_back(cluster: &Cluster) -> Result<()> {
-    let result = travel(cluster, "socket_states.py parts=names", &[1, 0]);
+    let result = travel(cluster, "socket_states.py", &[1, 0]);
     // The file of a socket stays on a host that its process has left.
     let remove = "rm -f /tmp/pmig-states-* /tmp/.pmig-states-* /tmp/pending-[0-9]*";
     cluster.guest(1).run_ok(remove)?;

@@ -58,7 +58,7 @@ pub(super) fn describe(tree: &mut Tree, moment: Moment) -> Result<(), CaptureErr
             .iter()
             .filter(|end| end.id() < FIRST_WAITING)
         {
-            // One on its way in a unix socket has no descriptor, and is refused.
+            // Only an io_uring holds it, or a running process has just received it.
             let Some(holder) = uses.descriptors(end.id()).first() else {
                 continue;
             };
@@ -346,8 +346,8 @@ pub fn stranded(tree: &Tree) -> Vec<(u32, &'static Obstacle)> {
     let mut found = Vec::new();
     for end in &tree.inet_sockets {
         let (address, peer) = (own_address(end), end.peer());
-        // Where one leads that is just being made is known when it is there.
-        if end.socket.state.get() == state::SYN_SENT {
+        // Where one leads that is just being made is known when it is there. One that is over leads nowhere.
+        if end.socket.state.get() == state::SYN_SENT || tree.is_disconnected(end) {
             continue;
         }
         if is_outside(end) && !forsaken.contains(&end.id()) {

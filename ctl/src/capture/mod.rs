@@ -18,6 +18,7 @@ mod fanotify;
 mod files;
 mod groups;
 mod guards;
+mod in_flight;
 mod hard_links;
 mod inet;
 mod inherit;
@@ -44,6 +45,7 @@ mod placement;
 mod polling;
 mod remnants;
 mod rounds;
+mod socket_files;
 mod soft_dirty;
 mod spaces;
 mod sysv;
@@ -68,6 +70,7 @@ pub use contents::send_end;
 pub use contents::Content;
 pub use deltas::Delta;
 pub use deltas::Deltas;
+pub use in_flight::borrow_in_flight;
 pub use inet::moving;
 pub use inet::stranded;
 pub use rounds::has_unnoticed_writes;
@@ -160,6 +163,8 @@ pub fn pipe_contents(tree: &mut Tree) -> Result<(), CaptureError> {
 /// Describes what is mounted for the processes and not for this host, or for some of them only. `container` is that of podman which they are.
 pub fn describe_mounts(tree: &mut Tree, container: Option<&Container>) {
     mounts::describe(tree, container);
+    // Whether a socket's file is in a mount of its own depends on where it is.
+    socket_files::describe(tree);
     spaces::describe(tree);
 }
 

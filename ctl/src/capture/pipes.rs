@@ -4,7 +4,6 @@
 use super::io;
 use super::CaptureError;
 use crate::image::FifoBytes;
-use crate::image::Image;
 use crate::image::PipeBytes;
 use crate::image::Tree;
 use crate::sys::file;
@@ -25,16 +24,11 @@ const PIECE: usize = 32 * 1024;
 pub(super) fn contents(tree: &mut Tree) -> Result<(), CaptureError> {
     // One descriptor to read from for each pipe. A pipe that nobody can read has contents that nobody misses.
     let mut readers: BTreeMap<u64, (u32, u32)> = BTreeMap::new();
-    for table in tree.processes.iter().flat_map(Image::tables) {
-        for descriptor in table.descriptors {
-            let Some(of) = tree.file(descriptor.file.get()) else {
-                continue;
-            };
-            if of.kind() == FileKind::Pipe && of.has(open::READ) {
-                readers
-                    .entry(of.file.inode.get())
-                    .or_insert((table.host_tid, descriptor.fd.get()));
-            }
+    let uses = tree.uses();
+    for of in &tree.files {
+        let is_reader = of.kind() == FileKind::Pipe && of.has(open::READ);
+        if let Some(holder) = uses.descriptors(of.id()).first().filter(|_| is_reader) {
+            readers.entry(of.file.inode.get()).or_insert(holder.name());
         }
     }
     let mut all = Vec::new();

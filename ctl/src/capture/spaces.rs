@@ -2,8 +2,6 @@
 //! What some processes see otherwise than the first one, as services do that a systemd in a container has started: their mounts are
 //! described by those of the first process, and so are the paths of their files.
 
-mod socket_files;
-
 use super::files;
 use super::mounts;
 use super::namespace;
@@ -30,7 +28,6 @@ use std::os::fd::AsFd;
 /// Describes what they see. What cannot be described is refused.
 pub(super) fn describe(tree: &mut Tree) {
     tree.spaces.clear();
-    socket_files::describe(tree);
     let Some(first) = tree.first() else { return };
     let (own, first) = (space_numbers(first), first.host_tid());
     let mut others: BTreeMap<(u32, u32), u32> = BTreeMap::new();

@@ -55,7 +55,6 @@ pub(super) fn beyond(user: &User, tree: &Tree) -> Vec<String> {
         unix_sockets,
         unix_messages,
         inet_sockets,
-        socket_states,
         netlink_sockets,
         packet_sockets,
         tuns,
@@ -77,6 +76,7 @@ pub(super) fn beyond(user: &User, tree: &Tree) -> Vec<String> {
         landlock,
         // These have paths.
         files: _,
+        socket_states: _,
         kernel_files: _,
         watches: _,
         remnants: _,
@@ -180,10 +180,9 @@ pub(super) fn beyond(user: &User, tree: &Tree) -> Vec<String> {
         ("a netlink socket", !options.all(is_for_anybody)),
         (
             "a unix socket",
-            !socket_states.places.is_empty()
-                || !unix_sockets
-                    .iter()
-                    .all(|end| is_plain_unix(user, tree, end)),
+            !unix_sockets
+                .iter()
+                .all(|end| is_plain_unix(user, tree, end)),
         ),
         (
             "a message of another user",

@@ -390,7 +390,8 @@ pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
             }
         }
         let Some(connection) = &one.connection else {
-            match is_connection || !one.received.is_empty() || !one.sent.is_empty() {
+            let has_stray_bytes = !one.received.is_empty() && !one.has(property::SHUT);
+            match is_connection || has_stray_bytes || !one.sent.is_empty() {
                 true => return Err(ImageError::Missing(Kind::TcpConnection)),
                 false => continue,
             }

@@ -265,3 +265,94 @@ pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
         false => Err(ImageError::Missing(Kind::InetSocket)),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::image::tests::file;
+    use crate::image::Image;
+    use pmig_wire::file::FileKind;
+    use pmig_wire::inet::InetSocket;
+    use pmig_wire::unix::UnixFile;
+    use pmig_wire::unix::UnixSocket;
+    use pmig_wire::unix::STREAM;
+    use zerocopy::FromZeros;
+
+    fn end(id: u32, peer: u32, flags: u32, name: &[u8]) -> UnixEnd {
+        let mut socket = UnixSocket::new_zeroed();
+        socket.file.set(id);
+        socket.peer.set(peer);
+        socket.kind.set(STREAM);
+        socket.flags.set(flags);
+        let file = (flags & property::PATH != 0).then(|| UnixFile {
+            file: id.into(),
+            ..UnixFile::new_zeroed()
+        });
+        let name = name.to_vec();
+        UnixEnd { socket, name, file }
+    }
+
+    /// A listener with a relative name, its pending connection and client, and a TCP connection that was reset.
+    fn tree() -> Tree {
+        let mut tree = Tree::from(Image::empty(5));
+        tree.files = (1..=3).map(|id| file(id, FileKind::Socket, "")).collect();
+        let listens = property::LISTENING | property::PATH | property::PLACED;
+        tree.unix_sockets = vec![
+            end(1, 0, listens, b"socket"),
+            end(2, FIRST_PENDING, 0, b""),
+            end(FIRST_PENDING, 2, 0, b""),
+        ];
+        let mut socket = InetSocket::new_zeroed();
+        socket.socket.set(3);
+        socket.family.set(inet::IPV4);
+        socket.protocol.set(inet::TCP);
+        socket.state.set(inet::state::CLOSE);
+        socket.flags.set(inet::property::SHUT);
+        socket.shutdown.set(3);
+        tree.inet_sockets.push(InetEnd {
+            received: b"unread".to_vec(),
+            ..InetEnd::new(socket)
+        });
+        let mut left = InetShutdown::new_zeroed();
+        left.socket.set(3);
+        left.connect.set(inet::connect::CONNECTED);
+        left.peer_port.set(80);
+        let place = SocketPlace {
+            path: b"/run/socket".to_vec(),
+            is_linked: false,
+        };
+        let states = &mut tree.socket_states;
+        states.places.insert(1, place);
+        states.pending.insert(FIRST_PENDING, 1);
+        states.shutdowns.insert(3, left);
+        tree
+    }
+
+    #[test]
+    fn states_are_read_as_they_were_written() {
+        let tree = tree();
+        assert_eq!(Tree::from_records(&tree.to_records()), Ok(tree));
+    }
+
+    #[test]
+    fn impossible_states_are_refused() {
+        let changes: [fn(&mut Tree); 10] = [
+            |tree| tree.socket_states.places.clear(),
+            |tree| tree.socket_states.shutdowns.clear(),
+            |tree| tree.socket_states.pending.extend([(FIRST_PENDING, 2)]),
+            |tree| tree.socket_states.pending.extend([(2, 1)]),
+            |tree| tree.unix_sockets[0].name.clear(),
+            |tree| tree.unix_sockets[1].socket.peer.set(0),
+            |tree| tree.inet_sockets[0].socket.state.set(inet::state::LISTEN),
+            |tree| tree.inet_sockets[0].socket.protocol.set(inet::UDP),
+            |tree| tree.inet_sockets[0].socket.shutdown.set(0),
+            |tree| tree.inet_sockets[0].socket.error.set(4096),
+        ];
+        assert_eq!(validate(&tree()), Ok(()));
+        for (index, change) in changes.into_iter().enumerate() {
+            let mut tree = tree();
+            change(&mut tree);
+            assert!(validate(&tree).is_err(), "{index}");
+        }
+    }
+}

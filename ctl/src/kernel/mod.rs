@@ -79,6 +79,10 @@ pub trait Kernel: Send + fmt::Debug {
     fn keep(&mut self, session: u32, file: BorrowedFd<'_>) -> Result<u32, KernelError>;
     /// A file that the session keeps.
     fn kept(&mut self, session: u32, number: u32) -> Result<OwnedFd, KernelError>;
+    /// The open file at `index` among those in flight in a unix socket. The message stays queued.
+    fn in_flight(&mut self, _socket: BorrowedFd<'_>, _index: u32) -> Result<OwnedFd, KernelError> {
+        Err(io::Error::from(io::ErrorKind::Unsupported).into())
+    }
     /// Receives pages for the vessel `pid` from `socket` until the stream ends. Fails when the session has got more than `most` pages.
     fn receive_pages(
         &mut self,

@@ -368,6 +368,14 @@ impl Kernel for NetlinkKernel {
         self.call(request, |attributes| attributes.u32(Attribute::Kind))
     }
 
+    fn in_flight(&mut self, socket: BorrowedFd<'_>, index: u32) -> Result<OwnedFd, KernelError> {
+        let request = Request::new(Command::InFlight)
+            .u32(Attribute::Socket, descriptor_number(socket))
+            .u32(Attribute::Kind, index);
+        let number = self.call(request, |attributes| attributes.u32(Attribute::Socket))?;
+        Ok(process::own_descriptor(number))
+    }
+
     fn kept(&mut self, session: u32, number: u32) -> Result<OwnedFd, KernelError> {
         let request = Request::session(Command::Kept, session).u32(Attribute::Kind, number);
         let number = self.call(request, |attributes| attributes.u32(Attribute::Socket))?;

@@ -399,12 +399,14 @@ pub(super) fn list_of(set: &[u8]) -> String {
     parts.join(",")
 }
 
-/// Files that are the executable or a directory of a process.
+/// Files that are the executable or a directory of a process, or in flight.
 fn named(tree: &Tree) -> HashSet<u32> {
     let executables = tree.processes.iter().map(|image| &image.process.executable);
     let directories = tree.processes.iter().flat_map(Image::directories);
     let directories = directories.flat_map(|own| [own.working, own.root]);
-    executables.map(|id| id.get()).chain(directories).collect()
+    let in_flight = tree.in_flight().into_iter().map(|one| one.file);
+    let executables = executables.map(|id| id.get());
+    executables.chain(directories).chain(in_flight).collect()
 }
 
 /// Whether a file must be opened here: by a descriptor, a mapping, or as executable or directory.

@@ -372,7 +372,10 @@ impl Fleet {
             let what = VesselError::agent("copy a descriptor of the keeper");
             process::copy_descriptor(name).map_err(what)
         };
-        let has_more = |end: &&InetEnd| end.connection.is_some() || !end.datagrams.is_empty();
+        let has_more = |end: &&InetEnd| {
+            let is_shut = tree.socket_states.shutdowns.contains_key(&end.id());
+            end.connection.is_some() || !end.datagrams.is_empty() || is_shut
+        };
         let ends = tree.inet_sockets.iter().filter(has_more);
         ends.map(move |end| {
             let listener = Some(end.socket.listener.get()).filter(|id| *id != 0);
@@ -380,7 +383,7 @@ impl Fleet {
             let number = listener.as_ref().map_or(0, |fd| fd.as_raw_fd() as u32);
             Ok(Unfinished {
                 socket: copy(end.id())?,
-                records: end.state_records(number),
+                records: [end.state_records(number), tree.shutdown_records(end)].concat(),
                 _listener: listener,
             })
         })

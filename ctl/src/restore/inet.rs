@@ -233,6 +233,16 @@ impl Builder<'_> {
             .attempt("bind a socket", libc::SYS_bind, &arguments);
     }
 
+    /// Gives it an address, but no port yet: it has released the one that it had.
+    fn bind_address(&mut self, own: SocketAddr) {
+        let option = (libc::IPPROTO_IP, libc::IP_BIND_ADDRESS_NO_PORT);
+        let mut options = self.end.options.iter();
+        let has_option = options.any(|one| one.is(option.0, option.1));
+        self.set_number("bind without a port", option, 1);
+        self.bind_loosely(own);
+        self.set_number("bind without a port", option, has_option.into());
+    }
+
     fn connect(&mut self) {
         let arguments = self.with_address(self.end.peer());
         self.list
@@ -316,12 +326,17 @@ fn make_one(maker: &Maker<'_>, end: &InetEnd) -> Result<u32, VesselError> {
     builder.options();
     builder.groups();
     builder.let_roam(true);
+    let is_closed = end.kind() == libc::SOCK_STREAM as u32
+        && maker.tree.socket_states.shutdowns.contains_key(&end.id());
     match &end.connection {
         Some(connection) => builder.reconnect(connection),
         None => {
             match Port::of(maker.tree, end) {
                 Port::None => {}
                 Port::Any(own) => builder.bind_loosely(own),
+                Port::Fixed(own) if own.port() == 0 && is_closed => builder.bind_address(own),
+                // It shared its port with other connections, and needs it only to connect again.
+                Port::Fixed(own) if maker.tree.is_disconnected(end) => builder.bind_loosely(own),
                 Port::Fixed(own) => builder.bind(own),
             }
             if end.has_peer() {
@@ -385,7 +400,9 @@ fn fill(
 pub(super) fn make(maker: &Maker<'_>) -> Result<(), VesselError> {
     let all = &maker.tree.inet_sockets;
     // Who waits for connections shares its port with them, which it cannot take any more when they are there.
-    let (first, then): (Vec<_>, Vec<_>) = all.iter().partition(|end| end.connection.is_none());
+    let (first, then): (Vec<_>, Vec<_>) = all
+        .iter()
+        .partition(|end| end.connection.is_none() && !maker.tree.is_disconnected(end));
     for end in first.into_iter().chain(then) {
         let number = make_one(maker, end)?;
         maker.keep(end.id(), number);
@@ -524,6 +541,9 @@ pub(super) fn check(tree: &Tree, report: &mut Report) {
     for end in &tree.inet_sockets {
         let is_stream = end.kind() == libc::SOCK_STREAM as u32;
         if is_stream && !end.is_listening() && end.socket.state.get() != state::CLOSE {
+            continue;
+        }
+        if tree.is_disconnected(end) {
             continue;
         }
         let name = match end.socket.protocol.get() {

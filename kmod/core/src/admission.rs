@@ -46,6 +46,7 @@ use pmig_wire::thread::RestartKind;
 use pmig_wire::thread::Thread;
 
 pub use stream::records;
+pub use unix::moves_in_socket;
 
 /// What has to be known beside the records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

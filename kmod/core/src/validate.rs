@@ -35,6 +35,8 @@ use pmig_wire::thread::SyscallDispatch;
 use pmig_wire::thread::Thread;
 use pmig_wire::timer::is_cpu_clock;
 use pmig_wire::unix::UnixPeer;
+use pmig_wire::unix::OF_IN_FLIGHT;
+use pmig_wire::unix::OF_PENDING;
 use pmig_wire::PAGE_SIZE;
 
 /// First address that no program on x86-64 has, with four levels of page tables (`TASK_SIZE_MAX`).
@@ -543,7 +545,9 @@ pub fn restart(
 
 /// Checks who shall be shown as the maker of a connection.
 pub fn unix_peer(record: &UnixPeer) -> Result<(), Reason> {
-    ensure(record.other.get() <= 1, Reason::Flags)?;
+    let other = record.other.get();
+    let is_index = (other & OF_PENDING != 0) != (other & OF_IN_FLIGHT != 0);
+    ensure(other <= 1 || is_index, Reason::Flags)?;
     ensure(record.pid.get() < PID_MAX_LIMIT, Reason::Tid)
 }
 

@@ -1190,6 +1190,8 @@ fn unix_sockets_are_moved_if_their_peers_are() {
     let mut failed = unix_socket(0);
     failed.error.set(104);
     assert_eq!(found(failed, 0), ["unix-state"]);
+    failed.flags.set(property::PEER_CLOSED | property::RESET);
+    assert_eq!(found(failed, 0), [""; 0]);
     let mut odd = unix_socket(0);
     odd.kind.set(3);
     assert_eq!(found(odd, 0), ["unix-state"]);
@@ -1215,11 +1217,13 @@ fn what_is_on_its_way_in_a_socket_must_be_movable() {
     let alone = open::NOT_A_DESCRIPTOR;
     assert_eq!(found(file(regular, alone | open::READ, 0), plain), [""; 0]);
     assert_eq!(found(file(FileKind::Eventfd, 0, 0), plain), [""; 0]);
+    for kind in [regular, FileKind::Eventfd, FileKind::Memfd, FileKind::Pipe] {
+        assert_eq!(found(file(kind, alone | open::WRITE, 0), plain), [""; 0]);
+    }
     for of in [
-        file(regular, alone | open::WRITE, 0),
         file(regular, alone | open::READ, 1),
-        file(FileKind::Eventfd, alone, 0),
-        file(FileKind::Memfd, alone, 0),
+        file(FileKind::Eventfd, alone, 1),
+        file(FileKind::Epoll, alone, 0),
     ] {
         assert_eq!(found(of, plain), ["unix-in-flight"]);
     }

@@ -83,6 +83,7 @@ changed than this:
 | what `TCP_INFO` counts and measures | a connection is counted and measured anew by each host |
 | file handles of pidfds (`name_to_handle_at`), though their inode numbers stay, which a process that was started there may have as well | each kernel counts its processes (`fs/pidfs.c`) |
 | `SO_TIMESTAMP` of what waited in a unix socket | it is the time at which the program reads it |
+| `getpeername` of a unix socket whose peer is closed | the peer is made again without its name |
 | `/proc/sys/kernel/random/boot_id` | it is the other host's, but for containers of podman, which have the number of the first one mounted there |
 | `keyctl of -3`, `keyctl of -4`, `keyctl of -5` | the keyrings of sessions and users are the host's (note `session-keyring`) |
 | the name that `/proc/PID` shows for a deleted file or directory | where that name is in use on the destination it gets another one, or that of its remaining hard link |

@@ -11,21 +11,25 @@ use crate::kx::inet::InetRef;
 use crate::kx::inet::Moving;
 use crate::kx::time;
 use kernel::prelude::*;
+use pmig_wire::inet::connect;
 use pmig_wire::inet::option;
 use pmig_wire::inet::property;
 use pmig_wire::inet::state;
 use pmig_wire::inet::Datagram;
 use pmig_wire::inet::Group;
+use pmig_wire::inet::InetShutdown;
 use pmig_wire::inet::InetSocket;
 use pmig_wire::inet::TcpConnection;
 use pmig_wire::inet::TcpData;
 use pmig_wire::inet::FIRST_WAITING;
+use pmig_wire::inet::GOT_FIN;
 use pmig_wire::inet::MAX_DATAGRAM;
 use pmig_wire::inet::RECEIVED;
 use pmig_wire::inet::SENT;
 use pmig_wire::inet::TCP;
 use zerocopy::little_endian::I64;
 use zerocopy::little_endian::U32;
+use zerocopy::FromZeros;
 
 /// How often connections are looked at until nothing of them changes meanwhile.
 const ATTEMPTS: usize = 20;
@@ -69,6 +73,49 @@ fn socket_of(facts: &Facts, (id, listener): (u32, u32), is_frozen: bool) -> Inet
         address: facts.address,
         peer: facts.peer,
     }
+}
+
+/// What is left of a socket that is closed or shut down, if it differs from a new one. What only its past connection needed is
+/// taken out of `socket`.
+fn shutdown_of(facts: &Facts, socket: &mut InetSocket) -> Option<InetShutdown> {
+    let is_tcp = facts.protocol == TCP && !facts.raw;
+    if facts.special || (is_tcp && facts.state != state::CLOSE) {
+        return None;
+    }
+    let mut left = InetShutdown::new_zeroed();
+    left.socket = socket.socket;
+    let mut is_shut = facts.shutdown != 0 || facts.error != 0;
+    if is_tcp {
+        is_shut |= facts.socket_state != connect::UNCONNECTED;
+        left.flags = U32::new(bits(&[(facts.done, GOT_FIN)]));
+        left.connect = U32::new(facts.socket_state);
+        left.soft_error = U32::new(facts.soft_error);
+        left.port = U32::new(facts.last_port);
+    }
+    if !is_shut {
+        // A blocking `connect` that has failed leaves its port to be seen.
+        return (left.port.get() > facts.port).then_some(left);
+    }
+    if is_tcp && facts.peer_port != 0 {
+        left.peer_port = core::mem::take(&mut socket.peer_port);
+        left.peer = core::mem::take(&mut socket.peer);
+        // As `inet_getname()`.
+        left.address = match facts.address == [0; 16] {
+            true => facts.source,
+            false => facts.address,
+        };
+        if !facts.own_address {
+            socket.address = [0; 16];
+        }
+    }
+    let fits = left.fits(socket);
+    let flag = if fits {
+        property::SHUT
+    } else {
+        property::SPECIAL
+    };
+    socket.flags = U32::new(socket.flags.get() | flag);
+    fits.then_some(left)
 }
 
 fn connection_of(tcp: &Connection, id: u32) -> TcpConnection {
@@ -214,8 +261,15 @@ impl Teller<'_> {
             }
             id => id,
         };
-        self.records
-            .add(&socket_of(facts, (id, listener), self.is_frozen))?;
+        let mut record = socket_of(facts, (id, listener), self.is_frozen);
+        let left = shutdown_of(facts, &mut record);
+        self.records.add(&record)?;
+        if let Some(left) = left {
+            self.records.add(&left)?;
+            if left.has_queue(&record) {
+                self.waiting(end, id, (RECEIVED, facts.tcp.receive_first))?;
+            }
+        }
         if let End::Of(socket, 0) = end {
             self.groups(socket, id)?;
             self.datagrams(socket, id)?;

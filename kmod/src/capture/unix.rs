@@ -8,13 +8,21 @@ use crate::kx::file::FileRef;
 use crate::kx::task::Task;
 use crate::kx::unix::Facts;
 use crate::kx::unix::Message;
+use crate::kx::unix::Pending;
 use crate::kx::unix::UnixRef;
+use crate::kx::unix::MAX_MESSAGES;
+use crate::kx::unix::MAX_PENDING;
+use kernel::bindings;
 use kernel::prelude::*;
+use kernel::rbtree::RBTree;
 use pmig_wire::unix::message;
 use pmig_wire::unix::property;
 use pmig_wire::unix::UnixFile;
 use pmig_wire::unix::UnixMessage;
+use pmig_wire::unix::UnixPending;
 use pmig_wire::unix::UnixSocket;
+use pmig_wire::unix::DATAGRAM;
+use pmig_wire::unix::FIRST_PENDING;
 use pmig_wire::unix::MAX_PATH;
 use pmig_wire::unix::PATH_GONE;
 use zerocopy::little_endian::I32;
@@ -24,9 +32,6 @@ use zerocopy::FromZeros;
 
 /// Bytes of a message that one record carries; with the open files, below the limit of a record's payload.
 const PIECE: usize = 32 * 1024;
-
-/// The most messages of one socket. Whoever has more of them loses nothing: such a socket is refused as `SPECIAL`.
-const MAX_MESSAGES: u32 = 1 << 16;
 
 /// Makes the open files known that are on their way in the sockets that are known.
 pub(super) fn know_in_flight(files: &mut Files) -> Result {
@@ -38,11 +43,9 @@ pub(super) fn know_in_flight(files: &mut Files) -> Result {
     while let Some(file) = files.file(id) {
         let mut found = KVVec::new();
         if let Some(socket) = UnixRef::of(file) {
-            for index in 0..MAX_MESSAGES {
-                let each = |file| Ok(found.push(file, GFP_KERNEL)?);
-                if socket.message(&task, index, 0, &mut [], each)?.is_none() {
-                    break;
-                }
+            find_in_flight(&task, socket, &mut found)?;
+            for pending in (0..MAX_PENDING).map_while(|index| socket.pending(index)) {
+                find_in_flight(&task, pending.socket(), &mut found)?;
             }
         }
         for file in found {
@@ -53,15 +56,80 @@ pub(super) fn know_in_flight(files: &mut Files) -> Result {
     Ok(())
 }
 
+fn find_in_flight(task: &Task, socket: UnixRef<'_>, found: &mut KVVec<FileRef>) -> Result {
+    for index in 0..MAX_MESSAGES {
+        let each = |file| Ok(found.push(file, GFP_KERNEL)?);
+        if socket.message(task, index, 0, &mut [], each)?.is_none() {
+            break;
+        }
+    }
+    Ok(())
+}
+
+/// The accept queues of all listeners, read once, so that both ends of a connection are described alike even if it is accepted
+/// meanwhile.
+struct Queues {
+    /// The connections whose clients are known or closed, each with the identities of its listener and its client.
+    connections: KVVec<(Pending, u32, u32)>,
+    /// The identities of these connections, by those of their clients.
+    of_client: RBTree<u32, u32>,
+    /// Listeners that have other connections.
+    incomplete: KVVec<u32>,
+}
+
+impl Queues {
+    fn of(files: &Files, task: &Task) -> Result<Self> {
+        let mut all = Self {
+            connections: KVVec::new(),
+            of_client: RBTree::new(),
+            incomplete: KVVec::new(),
+        };
+        for (id, file) in files.all() {
+            if let Some(socket) = UnixRef::of(file) {
+                if !all.add(files, task, id, socket)? {
+                    all.incomplete.push(id, GFP_KERNEL)?;
+                }
+            }
+        }
+        Ok(all)
+    }
+
+    /// Adds the queue of one socket. Returns whether all of it can be described.
+    fn add(&mut self, files: &Files, task: &Task, id: u32, socket: UnixRef<'_>) -> Result<bool> {
+        let mut is_complete = socket.pending(MAX_PENDING).is_none();
+        for pending in (0..MAX_PENDING).map_while(|index| socket.pending(index)) {
+            let facts = pending.socket().facts(task);
+            let client = files.id_at(facts.peer_file);
+            // `accept` reports the name even of a closed client, which is not restored.
+            let is_known = client != 0 || (facts.peer_closed && !facts.peer_has_name);
+            if !is_known || self.of_client.get(&client).is_some() {
+                is_complete = false;
+                continue;
+            }
+            if client != 0 {
+                let own = FIRST_PENDING
+                    .saturating_add(u32::try_from(self.connections.len()).map_err(|_| E2BIG)?);
+                self.of_client
+                    .try_create_and_insert(client, own, GFP_KERNEL)?;
+            }
+            self.connections.push((pending, id, client), GFP_KERNEL)?;
+        }
+        Ok(is_complete)
+    }
+}
+
 fn flags_of(facts: &Facts, peer: u32, is_crowded: bool) -> u32 {
     let is_odd = facts.path_odd || facts.name_length as usize > MAX_PATH;
     let is_outside = facts.has_peer && peer == 0 && !facts.peer_closed && !facts.peer_pending;
+    let is_reset =
+        facts.error == bindings::ECONNRESET && facts.peer_closed && facts.kind != DATAGRAM;
     let all = [
         (facts.listening, property::LISTENING),
         (is_outside, property::PEER_OUTSIDE),
         (facts.peer_closed, property::PEER_CLOSED),
         (facts.peer_pending, property::PEER_PENDING),
         (facts.pending, property::PENDING),
+        (is_reset, property::RESET),
         (facts.urgent, property::URGENT),
         (facts.special || is_crowded, property::SPECIAL),
         (facts.has_path, property::PATH),
@@ -84,37 +152,54 @@ pub(super) fn capture(records: &mut Records, files: &Files, is_frozen: bool) -> 
     let Some(task) = files.any_task() else {
         return Ok(());
     };
+    let queues = Queues::of(files, task)?;
     let mut buffer = KVVec::new();
-    let mut id = 1u32;
-    while let Some(file) = files.file(id) {
-        if let Some(socket) = UnixRef::of(file) {
+    let mut whole =
+        |records: &mut Records, id, socket: UnixRef<'_>, facts: &Facts, peer| -> Result {
             if is_frozen {
                 buffer.resize(PIECE, 0u8, GFP_KERNEL)?;
             }
-            describe(records, files, task, id, socket)?;
+            describe(records, task, (id, socket), facts, peer)?;
             for index in 0..MAX_MESSAGES {
                 if !describe_message(records, files, task, (id, socket, index), &mut buffer)? {
                     break;
                 }
             }
+            Ok(())
+        };
+    for (id, file) in files.all() {
+        let Some(socket) = UnixRef::of(file) else {
+            continue;
+        };
+        let mut facts = socket.facts(task);
+        let mut peer = files.id_at(facts.peer_file);
+        facts.pending = queues.incomplete.contains(&id);
+        if let Some(own) = queues.of_client.get(&id) {
+            (peer, facts.peer_pending, facts.peer_closed) = (*own, false, false);
         }
-        id = id.saturating_add(1);
+        whole(records, id, socket, &facts, peer)?;
+    }
+    for (id, (pending, listener, client)) in (FIRST_PENDING..).zip(queues.connections.iter()) {
+        let mut facts = pending.socket().facts(task);
+        // It inherits its name from the listener.
+        (facts.name_length, facts.has_path) = (0, false);
+        facts.peer_closed = *client == 0;
+        whole(records, id, pending.socket(), &facts, *client)?;
+        records.add(&UnixPending {
+            socket: U32::new(id),
+            listener: U32::new(*listener),
+        })?;
     }
     Ok(())
 }
 
 fn describe(
     records: &mut Records,
-    files: &Files,
     task: &Task,
-    id: u32,
-    socket: UnixRef<'_>,
+    (id, socket): (u32, UnixRef<'_>),
+    facts: &Facts,
+    peer: u32,
 ) -> Result {
-    let facts = socket.facts(task);
-    let peer = match facts.peer_file {
-        0 => 0,
-        address => files.id_at(address),
-    };
     let last = MAX_MESSAGES.saturating_sub(1);
     let is_crowded = socket
         .message(task, last, 0, &mut [], |_| Ok(()))?
@@ -123,7 +208,7 @@ fn describe(
         file: U32::new(id),
         peer: U32::new(peer),
         kind: U32::new(facts.kind),
-        flags: U32::new(flags_of(&facts, peer, is_crowded)),
+        flags: U32::new(flags_of(facts, peer, is_crowded)),
         shutdown: U32::new(facts.shutdown),
         backlog: U32::new(facts.backlog),
         error: U32::new(facts.error),

@@ -40,6 +40,7 @@ pub(crate) mod segment;
 pub(crate) mod seq_file;
 pub(crate) mod settings;
 pub(crate) mod share;
+pub(crate) mod shutdown;
 pub(crate) mod signal;
 pub(crate) mod socket;
 pub(crate) mod stop;

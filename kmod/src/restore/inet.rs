@@ -11,13 +11,16 @@ use crate::kx::inet::InetRef;
 use crate::kx::inet::Message;
 use crate::kx::inet::Moving;
 use crate::kx::netlink::Failure;
+use crate::kx::shutdown::InetGuard;
 use kernel::prelude::*;
 use pmig_core::inet as judge;
 use pmig_wire::inet::option;
 use pmig_wire::inet::property;
 use pmig_wire::inet::Datagram;
+use pmig_wire::inet::InetShutdown;
 use pmig_wire::inet::InetSocket;
 use pmig_wire::inet::TcpConnection;
+use pmig_wire::inet::TcpData;
 use pmig_wire::inet::TCP;
 use pmig_wire::record::Payload;
 use pmig_wire::record::Reader;
@@ -105,12 +108,31 @@ fn datagrams(fd: u32, records: Reader<'_>) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Closes or shuts down the socket behind a descriptor of the caller. If `records` go on with bytes, it is closed already, and
+/// gets these.
+fn shutdown(fd: u32, socket: &InetSocket, mut records: Reader<'_>) -> Result<(), Failure> {
+    let left: &InetShutdown = next(&mut records)?;
+    let file = FileRef::of_caller(fd)?;
+    let guard = InetGuard::lock(&file)?;
+    let result = match records.next() {
+        None => guard.shut_down(socket, left),
+        Some(record) => {
+            let data = record.and_then(|record| record.parse::<TcpData>());
+            guard.append(data.map_err(|_| garbled(TcpData::KIND))?.1)
+        }
+    };
+    result.map_err(|errno| Failure::new(errno, format_args!("socket {fd} cannot be shut down")))
+}
+
 /// Brings a socket behind a descriptor of the caller to the state that `bytes`, a record stream, say: gives it datagrams, or
 /// how far a connection is, which then waits to be accepted if it did so. What is returned has to be woken before anybody can
 /// use it.
 pub(crate) fn socket(fd: u32, bytes: &[u8]) -> Result<Option<Moving>, Failure> {
     let mut records = Reader::new(bytes);
     let socket: &InetSocket = next(&mut records)?;
+    if next::<InetShutdown>(&mut records.clone()).is_ok() {
+        return shutdown(fd, socket, records).map(|()| None);
+    }
     if socket.protocol.get() != TCP {
         return datagrams(fd, records).map(|()| None);
     }

@@ -16,6 +16,8 @@
 #include <net/genetlink.h>
 #include <generated/utsrelease.h>
 
+#include "sock.h"
+
 /* Rust compares the structures that it restates with these offsets. */
 #include "btf_generated.h"
 
@@ -447,6 +449,7 @@ struct pmig_unix {
 	bool has_peer;
 	bool peer_closed;
 	bool peer_pending;
+	bool peer_has_name;
 	bool has_peer_cred;
 	bool pass_credentials;
 	bool pass_security;
@@ -482,10 +485,10 @@ struct pmig_unix_message {
 };
 
 bool pmig_file_is_unix(struct file *file);
-void pmig_read_unix(struct file *file, struct task_struct *task, u32 level, struct pmig_unix *read);
-bool pmig_read_unix_message(struct file *file, struct task_struct *task, u32 level, u32 index,
+void pmig_read_unix(struct sock *sk, struct task_struct *task, u32 level, struct pmig_unix *read);
+bool pmig_read_unix_message(struct sock *sk, struct task_struct *task, u32 level, u32 index,
 			    struct pmig_unix_message *read, struct file **files, u32 most, u32 offset, u8 *bytes, u32 size);
-int pmig_set_unix_peer(struct file *file, bool other, struct task_struct *task, u32 level, u32 number, u32 uid, u32 gid);
+int pmig_set_unix_peer(struct sock *own, bool other, struct task_struct *task, u32 level, u32 number, u32 uid, u32 gid);
 
 /* How a task stands to its tracer. What only a stop has is zero outside of one. */
 struct pmig_stop {
@@ -829,6 +832,12 @@ struct pmig_inet {
 	bool filter;
 	/* It waits for connections of MPTCP as well. */
 	bool multipath;
+	/* Of TCP: see struct InetShutdown of pmig_wire::inet. */
+	bool done;
+	u32 socket_state;
+	u32 soft_error;
+	u32 last_port;
+	u8 source[16];
 	struct pmig_tcp tcp;
 };
 

@@ -196,16 +196,19 @@ static void pmig_inet_addresses(const struct sock *sk, struct pmig_inet *read)
 
 	/* One that has lost its port still tells it. */
 	read->port = inet->inet_num ? ntohs(inet->inet_sport) : 0;
+	read->last_port = ntohs(inet->inet_sport);
 	read->peer_port = ntohs(inet->inet_dport);
 #if IS_ENABLED(CONFIG_IPV6)
 	if (sk->sk_family == AF_INET6) {
 		memcpy(read->address, &sk->sk_v6_rcv_saddr, sizeof(read->address));
 		memcpy(read->peer, &sk->sk_v6_daddr, sizeof(read->peer));
+		memcpy(read->source, &inet6_sk(sk)->saddr, sizeof(read->source));
 		return;
 	}
 #endif
 	memcpy(read->address, &inet->inet_rcv_saddr, sizeof(inet->inet_rcv_saddr));
 	memcpy(read->peer, &inet->inet_daddr, sizeof(inet->inet_daddr));
+	memcpy(read->source, &inet->inet_saddr, sizeof(inet->inet_saddr));
 }
 
 /* Whether its filter can be told: one of eBPF has no program that it was made from (sk_get_filter(), net/core/filter.c). */
@@ -338,16 +341,18 @@ void pmig_sock_read(struct sock *sk, struct pmig_inet *read)
 	if (sk_is_tcp(sk)) {
 		read->multipath = sk_is_mptcp(sk);
 		read->special |= pmig_tcp_is_special(sk);
-		/* One that is over keeps what was not read, and where it led to. */
-		read->special |= sk->sk_state == TCP_CLOSE &&
-				 (sk->sk_shutdown || !skb_queue_empty_lockless(&sk->sk_receive_queue));
+		/* It was reset in an accept queue. */
+		read->special |= sk->sk_state == TCP_CLOSE && !sk->sk_socket;
+		read->done = sock_flag(sk, SOCK_DONE);
+		read->socket_state = sk->sk_socket ? sk->sk_socket->state : SS_FREE;
+		read->soft_error = abs(READ_ONCE(sk->sk_err_soft));
 		read->begins = pmig_tcp_begins(sk);
 		read->stuck = sk->sk_state == TCP_SYN_SENT && inet_csk(sk)->icsk_retransmits;
 		read->connecting = sk->sk_socket && sk->sk_socket->state == SS_CONNECTING;
 		pmig_tcp_read(sk, &read->tcp);
 		return;
 	}
-	read->special |= sk->sk_shutdown || !skb_queue_empty_lockless(&sk->sk_write_queue) || pmig_inet_chooses_senders(sk);
+	read->special |= !skb_queue_empty_lockless(&sk->sk_write_queue) || pmig_inet_chooses_senders(sk);
 	if (sk_is_udp(sk)) {
 		read->special |= READ_ONCE(udp_sk(sk)->encap_type) || pmig_udp_has_long(sk);
 	} else if (sk->sk_type == SOCK_RAW) {

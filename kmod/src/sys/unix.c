@@ -43,11 +43,6 @@ bool pmig_file_is_unix(struct file *file)
 	return socket && socket->sk && socket->sk->sk_family == PF_UNIX;
 }
 
-static struct sock *pmig_unix_sock(struct file *file)
-{
-	return sock_from_file(file)->sk;
-}
-
 /* The address of the open file of a socket, to compare by. The caller keeps the socket. */
 static unsigned long pmig_unix_file_of(struct sock *sk)
 {
@@ -111,12 +106,13 @@ static void pmig_unix_of_path(const struct path *path, const char *name, u32 len
 	read->path_gid = from_kgid(&init_user_ns, inode->i_gid);
 }
 
-/* The file is one of a unix socket; the PIDs are those that `task` sees. */
-void pmig_read_unix(struct file *file, struct task_struct *task, u32 level, struct pmig_unix *read)
+/* The caller has a reference to the unix socket, which may be closed meanwhile. The PIDs are those that `task` sees. */
+void pmig_read_unix(struct sock *sk, struct task_struct *task, u32 level, struct pmig_unix *read)
 {
-	struct sock *sk = pmig_unix_sock(file), *peer;
 	struct unix_sock *own = unix_sk(sk);
 	struct unix_address *address;
+	struct path path = {};
+	struct sock *peer;
 
 	unix_state_lock(sk);
 	*read = (struct pmig_unix){
@@ -149,7 +145,10 @@ void pmig_read_unix(struct file *file, struct task_struct *task, u32 level, stru
 		/* The peer is not locked: it is read in the order in which it is accepted, gets its file and is closed. */
 		read->peer_pending = READ_ONCE(unix_sk(peer)->listener);
 		read->peer_file = pmig_unix_file_of(peer);
-		read->peer_closed = !read->peer_pending && sock_flag(peer, SOCK_DEAD);
+		read->peer_closed = sock_flag(peer, SOCK_DEAD);
+		/* A connection that was closed with its listener still points to that. */
+		read->peer_pending &= !read->peer_closed;
+		read->peer_has_name = READ_ONCE(unix_sk(peer)->addr);
 	}
 	address = smp_load_acquire(&own->addr);
 	if (address) {
@@ -158,11 +157,17 @@ void pmig_read_unix(struct file *file, struct task_struct *task, u32 level, stru
 		read->has_name = true;
 		read->name_length = clamp_t(int, length, 0, sizeof(read->name));
 		memcpy(read->name, address->name->sun_path, read->name_length);
+		/* unix_release_sock() takes it away under this lock. */
+		path = own->path;
+		if (path.dentry)
+			path_get(&path);
 	}
 	read->pending = read->listening && !skb_queue_empty_lockless(&sk->sk_receive_queue);
 	unix_state_unlock(sk);
-	if (address && own->path.dentry)
-		pmig_unix_of_path(&own->path, (const char *)read->name, read->name_length, read);
+	if (path.dentry) {
+		pmig_unix_of_path(&path, (const char *)read->name, read->name_length, read);
+		path_put(&path);
+	}
 	pmig_unix_of_peer(sk, task, level, read);
 }
 
@@ -181,12 +186,11 @@ static struct sk_buff *pmig_unix_message_at(struct sock *sk, u32 index)
 
 /*
  * Reads the message at a place of the queue, and up to `size` of its bytes from `offset` on. Counts references to the open
- * files that it carries, at most `most`. Whether there is such a message.
+ * files that it carries, at most `most`. Whether there is such a message. Without a task it reads no credentials.
  */
-bool pmig_read_unix_message(struct file *file, struct task_struct *task, u32 level, u32 index,
+bool pmig_read_unix_message(struct sock *sk, struct task_struct *task, u32 level, u32 index,
 			    struct pmig_unix_message *read, struct file **files, u32 most, u32 offset, u8 *bytes, u32 size)
 {
-	struct sock *sk = pmig_unix_sock(file);
 	struct unix_skb_parms *parms;
 	struct scm_fp_list *rights;
 	struct sk_buff *skb;
@@ -205,7 +209,7 @@ bool pmig_read_unix_message(struct file *file, struct task_struct *task, u32 lev
 	consumed = READ_ONCE(parms->consumed);
 	rights = READ_ONCE(parms->fp);
 	*read = (struct pmig_unix_message){ .length = skb->len - consumed };
-	if (parms->pid) {
+	if (parms->pid && task) {
 		read->has_credentials = true;
 		read->pid = pid_nr_ns(parms->pid, pmig_task_numbers(task, level));
 		read->uid = from_kuid_munged(&init_user_ns, parms->uid);
@@ -226,17 +230,14 @@ bool pmig_read_unix_message(struct file *file, struct task_struct *task, u32 lev
 }
 
 /* Sets what SO_PEERCRED shows of a unix socket, or of the one that it is connected to. */
-int pmig_set_unix_peer(struct file *file, bool other, struct task_struct *task, u32 level, u32 number, u32 uid, u32 gid)
+int pmig_set_unix_peer(struct sock *own, bool other, struct task_struct *task, u32 level, u32 number, u32 uid, u32 gid)
 {
 	const struct cred *old_cred;
 	struct pid_namespace *numbers;
 	struct pid *pid, *old_pid;
-	struct sock *sk, *own;
 	struct cred *cred;
+	struct sock *sk;
 
-	if (!pmig_file_is_unix(file))
-		return -ENOTSOCK;
-	own = pmig_unix_sock(file);
 	sk = other ? unix_peer_get(own) : own;
 	if (!sk)
 		return -ENOTCONN;

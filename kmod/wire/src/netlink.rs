@@ -68,7 +68,8 @@ pub enum Command {
     /// their way.
     Hold = 18,
     /// Brings `Socket` to the state that `Records` say: an [`crate::inet::InetSocket`], then a [`crate::inet::TcpConnection`] for
-    /// one that is under repair, or [`crate::inet::Datagram`]s that wait. It can be used after the thaw of `Session`.
+    /// one that is under repair, or [`crate::inet::Datagram`]s that wait, or an [`crate::inet::InetShutdown`], which
+    /// later requests repeat with one [`crate::inet::TcpData`] each. It can be used after the thaw of `Session`.
     Socket = 19,
     /// Tells the neighbours of `Interface` which addresses it has.
     Announce = 20,
@@ -84,11 +85,14 @@ pub enum Command {
     Keep = 23,
     /// Gives the caller the file number `Kind` that `Session` keeps. Reply: `Socket`, a descriptor.
     Kept = 24,
+    /// Gives the caller the open file number `Kind` among those in flight in the unix socket `Socket`, or in its pending
+    /// connections. The message stays queued. Reply: `Socket`, a descriptor.
+    InFlight = 25,
 }
 
 impl Command {
     /// Every command, in the order of the numbers.
-    pub const ALL: [Command; 24] = [
+    pub const ALL: [Command; 25] = [
         Command::Hello,
         Command::Survey,
         Command::SessionNew,
@@ -113,6 +117,7 @@ impl Command {
         Command::Watch,
         Command::Keep,
         Command::Kept,
+        Command::InFlight,
     ];
 
     /// The command with this number.

@@ -158,6 +158,8 @@ impl Source for HostSource {
         tree.services = self.services.clone();
         tree.services
             .retain(|one| tree.processes.iter().any(|image| image.pid() == one.main));
+        let kernel = self.frozen.kernel.as_mut();
+        capture::borrow_in_flight(&mut tree, kernel, Moment::Frozen).map_err(&failed)?;
         capture::describe_mounts(&mut tree, self.container.as_ref());
         self.view = view_of(&tree)?;
         let _view = enter(self.view.as_ref())?;
@@ -229,6 +231,7 @@ impl Source for HostSource {
         self.frozen.thaw()?;
         // What was opened to be sent would be taken for another process's the next time.
         self.contents.clear();
+        self.tree.socket_states.borrowed.clear();
         Ok(())
     }
 

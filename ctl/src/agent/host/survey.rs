@@ -151,6 +151,10 @@ impl HostMachine {
             let failed = failure(FailureCode::CaptureFailed);
             let mode = copies.unwrap_or(CopyMode::Memory);
             let container = pids.first().and_then(|pid| podman::container(*pid));
+            if !tree.unix_messages.is_empty() {
+                capture::borrow_in_flight(&mut tree, self.open()?.as_mut(), Moment::Running)
+                    .map_err(&failed)?;
+            }
             capture::describe_mounts(&mut tree, container.as_ref());
             capture::refuse_common_mounts(&mut tree, pids);
             let view = view_of(&tree)?;

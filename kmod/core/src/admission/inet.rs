@@ -9,7 +9,8 @@ use pmig_wire::inet::InetSocket;
 /// Reports the obstacles in one `InetSocket` record. Whether its peers find it again only the tree can tell.
 pub(super) fn inet_socket(socket: &InetSocket, report: &mut impl FnMut(&'static Obstacle)) {
     let flags = socket.flags.get();
-    if flags & property::SPECIAL != 0 || socket.error.get() != 0 {
+    let loses_error = socket.error.get() != 0 && flags & property::SHUT == 0;
+    if flags & property::SPECIAL != 0 || loses_error {
         report(&found::SOCKET_STATE);
     }
     if flags & !property::ALL != 0 {

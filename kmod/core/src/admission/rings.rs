@@ -2,7 +2,7 @@
 //! io_uring.
 
 use super::each_of;
-use super::unix::moves_in_flight;
+use super::unix::moves_without_descriptor;
 use crate::obstacle::source as found;
 use crate::obstacle::Obstacle;
 use crate::ring::group_at;
@@ -60,7 +60,7 @@ fn is_whole(ring: &Ring, one: &Vma, records: &Reader<'_>) -> bool {
 
 /// Whether what is registered with a ring can be registered again.
 pub(super) fn slot_moves(one: &RingSlot, records: &Reader<'_>) -> bool {
-    one.kind.get() != SLOT_LONE_FILE || moves_in_flight(records, one.target.get())
+    one.kind.get() != SLOT_LONE_FILE || moves_without_descriptor(records, one.target.get())
 }
 
 /// Whether the process `pid` has this thread.

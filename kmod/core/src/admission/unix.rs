@@ -40,7 +40,8 @@ pub(super) fn unix_socket(
         }
     }
     let is_known = [STREAM, DATAGRAM, PACKETS].contains(&socket.kind.get());
-    if socket.error.get() != 0 || !is_known {
+    let loses_error = socket.error.get() != 0 && flags & property::RESET == 0;
+    if loses_error || !is_known {
         report(&found::UNIX_STATE);
     }
     let shows = flags & property::PEER_CREDENTIALS != 0;
@@ -61,9 +62,40 @@ pub(super) fn sender_is_there(waiting: &UnixMessage, context: &Context<'_>) -> b
     is_known && flags & message::SENDER_OUTSIDE == 0
 }
 
-/// Whether a file that is on its way in a socket can be moved: it is open elsewhere too, or needs no descriptor to be
-/// described.
+/// Whether an open file can move that the processes have only in flight. The agent borrows a descriptor to describe it. Other
+/// kinds are restored through a descriptor of a process.
+pub fn moves_in_socket(file: &File) -> bool {
+    use FileKind as Of;
+    let is_independent = matches!(
+        FileKind::from_wire(file.kind.get()),
+        Some(
+            Of::Regular
+                | Of::Directory
+                | Of::Path
+                | Of::MemoryDevice
+                | Of::Memfd
+                | Of::Pipe
+                | Of::Fifo
+                | Of::Socket
+                | Of::Eventfd
+                | Of::Signalfd
+                | Of::Timerfd
+        )
+    );
+    is_independent && file.outside.get() == 0
+}
+
+/// Whether the open file `id`, which is in flight in a socket, can be moved.
 pub(super) fn moves_in_flight(records: &Reader<'_>, id: u32) -> bool {
+    let mut all = each_of::<File>(records, Kind::File);
+    all.find(|(_, file)| file.id.get() == id)
+        .is_some_and(|(_, file)| {
+            file.flags.get() & open::NOT_A_DESCRIPTOR == 0 || moves_in_socket(file)
+        })
+}
+
+/// Whether a file that an io_uring holds can be moved: it is open elsewhere too, or needs no descriptor to be described.
+pub(super) fn moves_without_descriptor(records: &Reader<'_>, id: u32) -> bool {
     let mut all = each_of::<File>(records, Kind::File);
     let Some((_, file)) = all.find(|(_, file)| file.id.get() == id) else {
         return false;

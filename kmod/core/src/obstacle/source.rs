@@ -266,8 +266,8 @@ obstacles! {
         "the network device of {object} moves with its addresses and routes, without packets that wait in it",
         "nothing to do: programs send again what is lost on the way";
     SOCKET_STATE, Refusal, Source, "F10", "socket-state",
-        "{object} is a closed connection, or a network socket with a filter of eBPF, kTLS, urgent or unfinished data",
-        "try again when the program has closed what is over, or let it do without";
+        "{object} is a network socket with an eBPF filter, kTLS, urgent or unfinished data, queued errors, or a connection that was reset before accept",
+        "try again when the program has handled what is queued, or let it do without";
     SOCKET_BEGINS, Refusal, Source, "F7", "socket-begins",
         "{object} is a network socket with a connection whose handshake does not end",
         "try again in a moment";
@@ -296,17 +296,17 @@ obstacles! {
         "{object} leads to the log of this host, and from then on to that of the destination",
         "nothing to do: look for later messages in the log there";
     UNIX_PENDING, Refusal, Source, "F6", "unix-pending",
-        "{object} is a unix socket with a connection that is not accepted yet",
+        "{object} is a unix socket with a connection that is not accepted yet, and whose other side does not move along",
         "try again in a moment";
     UNIX_PATH, Refusal, Source, "F6", "unix-path",
-        "{object} is a unix socket whose name is a path that is relative, leads over a symbolic link, or is very long",
+        "{object} is a unix socket whose file is not at its name and cannot be found",
         "let the program name it by the absolute path of its file, of 90 bytes at most";
     UNIX_STATE, Refusal, Source, "F6", "unix-state",
         "{object} is a unix socket with urgent data, an error, a filter or another property that cannot be rebuilt yet",
         "try again when the program has read what waits";
     UNIX_IN_FLIGHT, Refusal, Source, "F6", "unix-in-flight",
-        "{object} is on its way in a unix socket and open nowhere else",
-        "try again when the program has received it; only what it reads from, and unix sockets, can be moved so";
+        "{object} is in flight in a unix socket, and is shared with a process that stays or cannot move without a file descriptor",
+        "try again when the program has received it; files, pipes, sockets, eventfds, signalfds and timerfds move in flight";
     UNIX_SENDER, Refusal, Source, "F6", "unix-sender-gone",
         "{object} is a unix socket in which a message waits whose sender is gone or is not moved along",
         "try again when the program has read what waits";

@@ -1,0 +1,86 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Open files that the processes have only in queued `SCM_RIGHTS` messages.
+//!
+//! The agent describes open files through descriptors. For these the module gives it one of its own, and the message stays queued.
+
+use super::io;
+use super::CaptureError;
+use crate::image::Borrowed;
+use crate::image::InFlight;
+use crate::image::Tree;
+use crate::kernel::Kernel;
+use crate::restore::Moment;
+use crate::sys::process;
+use nix::sys::stat::fstat;
+use pmig_core::admission::moves_in_socket;
+use pmig_wire::file::open;
+use pmig_wire::file::Descriptor;
+use std::collections::HashMap;
+use std::os::fd::AsFd;
+use std::os::fd::AsRawFd;
+use std::os::fd::OwnedFd;
+use std::sync::Arc;
+
+/// Borrows a descriptor of each such file that can move, until the tree is dropped. Running processes may have received some.
+pub fn borrow_in_flight(
+    tree: &mut Tree,
+    kernel: &mut dyn Kernel,
+    moment: Moment,
+) -> Result<(), CaptureError> {
+    let mut wanted = tree.in_flight();
+    wanted.retain(|one| {
+        let of = tree.file(one.file);
+        of.is_some_and(|of| of.has(open::NOT_A_DESCRIPTOR) && moves_in_socket(&of.file))
+    });
+    if wanted.is_empty() {
+        return Ok(());
+    }
+    let uses = tree.uses();
+    let mut found: HashMap<u32, Arc<OwnedFd>> = HashMap::new();
+    // A socket in flight comes before the files in it: the module numbers them as it finds them.
+    wanted.sort_by_key(|one| one.carrier);
+    for one in wanted {
+        if found.contains_key(&one.file) {
+            continue;
+        }
+        let carrier = match (
+            uses.descriptors(one.carrier).first(),
+            found.get(&one.carrier),
+        ) {
+            (Some(holder), _) => process::copy_descriptor(holder.name()).map(Arc::new),
+            (None, Some(fd)) => Ok(Arc::clone(fd)),
+            // Admission refuses the carrier, or only an io_uring holds it.
+            (None, None) => continue,
+        };
+        match carrier.and_then(|carrier| borrow(tree, kernel, &carrier, one)) {
+            Ok(fd) => drop(found.insert(one.file, Arc::new(fd))),
+            Err(_) if moment == Moment::Running => {}
+            Err(error) => return Err(io("reach a file in flight")(error)),
+        }
+    }
+    let borrowed = found.into_iter().map(|(file, fd)| Borrowed {
+        descriptor: Descriptor {
+            fd: (fd.as_raw_fd() as u32).into(),
+            file: file.into(),
+            flags: 0.into(),
+        },
+        fd,
+    });
+    tree.socket_states.borrowed = borrowed.collect();
+    Ok(())
+}
+
+fn borrow(
+    tree: &Tree,
+    kernel: &mut dyn Kernel,
+    carrier: &OwnedFd,
+    one: InFlight,
+) -> std::io::Result<OwnedFd> {
+    let fd = kernel.in_flight(carrier.as_fd(), one.index);
+    let fd = fd.map_err(std::io::Error::other)?;
+    let inode = tree.file(one.file).map(|of| of.file.inode.get());
+    match Some(fstat(&fd)?.st_ino) == inode {
+        true => Ok(fd),
+        false => Err(std::io::Error::other("the queue has changed")),
+    }
+}
