@@ -51,7 +51,7 @@ fn addresses(cluster: &Cluster) -> Result<()> {
 }
 
 fn policy(cluster: &Cluster) -> Result<()> {
-    let agents = cluster.with_trusting_agents()?;
+    let agents = agents(cluster)?;
     let (node1, node2) = (cluster.guest(0), cluster.guest(1));
     let workload = Workload::start(node1, "bench_victim size=4 processes=3 threads=4 pause=50")?;
     for (setting, code) in [

@@ -240,7 +240,7 @@ fn ends_frozen(cluster: &Cluster) -> Result<()> {
 }
 
 fn port_noise(cluster: &Cluster) -> Result<()> {
-    let agents = agents(cluster)?;
+    let agents = cluster.with_insecure_agents()?;
     let (node1, node2) = (cluster.guest(0), cluster.guest(1));
     // Real records to begin with, as the module of the first guest makes them.
     let source = Workload::start(node1, "fuzz_netlink count=2000 seed=3")?;

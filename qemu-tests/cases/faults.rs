@@ -57,6 +57,17 @@ const FAULTS: &[(&str, &[&str])] = &[
     ),
 ];
 
+/// One fault in each phase. Those of a group are given to one agent, and each attempt gets as far as the next one.
+const ONE_IN_EACH_PHASE: [&[&str]; 7] = [
+    &["negotiate:error", "admit:error", "prepare:kill"],
+    &["precopy:error", "freeze:error", "capture:kill"],
+    &["transfer:error", "rebuild:disconnect"],
+    &["commit:end:kill"],
+    &["thaw:disconnect"],
+    &["postcopy:disconnect"],
+    &["release:kill"],
+];
+
 /// Is moved two thousand times in a thorough run, so it does little: it notices a second copy, and checks its memory in the end.
 pub(crate) const VICTIM: &str = "bench_victim size=1 threads=2 pulse=0 pause=150";
 
@@ -71,6 +82,12 @@ pub(crate) const SIDES: [&str; 2] = ["source", "destination"];
 
 pub(crate) fn cases() -> Vec<Case> {
     let mut cases = Vec::new();
+    for (index, side) in SIDES.iter().enumerate() {
+        let name = format!(
+            "o11_each_phase: one fault in each phase of the {side} leaves exactly one copy"
+        );
+        cases.push(Case::new(name, move |cluster| each_phase(cluster, index)).timeout(240));
+    }
     for &(action, points) in FAULTS {
         for (index, side) in SIDES.iter().enumerate() {
             let name = format!("o11_exactly_one: {action} on the {side} in each phase");
@@ -78,6 +95,7 @@ pub(crate) fn cases() -> Vec<Case> {
                 Case::new(name, move |cluster| {
                     each_point(cluster, index, action, points)
                 })
+                .thorough()
                 .timeout(900 * u64::from(rounds(20))),
             );
         }
@@ -217,6 +235,51 @@ pub(crate) fn try_again(
             return Ok(());
         }
     }
+}
+
+fn each_phase(cluster: &Cluster, index: usize) -> Result<()> {
+    const PATIENCE: Duration = Duration::from_secs(30);
+    let agents = agents(cluster)?;
+    let workload = Workload::start(cluster.guest(0), VICTIM)?;
+    let command = format!("migrate --json --strategy hybrid {} node2", workload.pid);
+    let mut is_undone = true;
+    for group in ONE_IN_EACH_PHASE {
+        let faults = group
+            .iter()
+            .map(|at| format!("--fault={}:{at}", SIDES[index]));
+        let faults: Vec<String> = faults.collect();
+        agents.stop(index)?;
+        agents.start_with(
+            index,
+            &faults.iter().map(String::as_str).collect::<Vec<_>>(),
+        )?;
+        for fault in group {
+            let phase = fault.split(':').next().unwrap_or(fault);
+            is_undone &= phase != "commit";
+            let moving = agents.spawn(0, &command)?;
+            let struck = format!("\"{phase}\"}}: a fault was asked for here");
+            agents.wait_for_log(index, &struck, PATIENCE)?;
+            if fault.ends_with(":kill") {
+                agents.wait_for_death(index, PATIENCE)?;
+                agents.start(index)?;
+            }
+            let told = moving.wait(2 * PATIENCE)?;
+            let during = format!("{fault}: {told}");
+            let is_idle = format!("[[ $({TOOL} status) = *'nothing goes on' ]]");
+            cluster
+                .in_each_guest(|_, guest| guest.wait_until(60, &is_idle))
+                .context(during.clone())?;
+            let here = workload
+                .wait_for_one_copy(cluster)
+                .context(during.clone())?;
+            ensure!(!is_undone || here == 0, "it has moved in spite of {during}");
+            ensure!(!told.success() || here == 1, "it has not moved: {during}");
+            if here == 1 {
+                try_again(cluster, &agents, &workload, 1, &during)?;
+            }
+        }
+    }
+    workload.finish(cluster.guest(0)).map(drop)
 }
 
 fn each_point(cluster: &Cluster, index: usize, action: &str, points: &[&str]) -> Result<()> {

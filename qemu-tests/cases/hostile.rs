@@ -125,7 +125,7 @@ fn rights(cluster: &Cluster) -> Result<()> {
 }
 
 fn liar(cluster: &Cluster) -> Result<()> {
-    let agents = agents(cluster)?;
+    let agents = cluster.with_insecure_agents()?;
     let (node1, node2) = (cluster.guest(0), cluster.guest(1));
     let mut liar = node1.spawn(&format!("exec python3 {PROGRAMS}/liar.py"))?;
     liar.wait_for_line("ready", Duration::from_secs(30))?;
@@ -154,8 +154,9 @@ fn liar(cluster: &Cluster) -> Result<()> {
 
 fn sandbox(cluster: &Cluster) -> Result<()> {
     let (node1, node2) = (cluster.guest(0), cluster.guest(1));
+    cluster.with_trust()?;
     for guest in [node1, node2] {
-        install(guest, "PMIG_AGENT_OPTIONS=--insecure\n")?;
+        install(guest, "")?;
     }
     node2.run_ok_within(60, "systemctl edit --stdin --drop-in sandbox pmig-agent </usr/share/pmig/sandbox.conf && systemctl restart pmig-agent")?;
     let of_root = Workload::start(node1, "t1_threads")?;

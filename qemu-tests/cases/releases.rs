@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Other builds of pmig and of the kernel than the usual ones, which scripts/lib/releases.sh makes for thorough runs.
+//! Other builds of pmig and of the kernel than the usual ones, which scripts/lib/releases.sh makes.
 
 use crate::cases::strategies::STRATEGIES;
 use crate::cases::workload::agents;
@@ -8,8 +8,8 @@ use anyhow::ensure;
 use anyhow::Context;
 use anyhow::Result;
 use qemu_tests::agents::TOOL;
-use qemu_tests::agents::TRUST;
 use qemu_tests::case::skip;
+use qemu_tests::extent::some_of;
 use qemu_tests::Case;
 use qemu_tests::Cluster;
 use std::process::Command;
@@ -32,8 +32,6 @@ pub(crate) fn cases() -> Vec<Case> {
             "o16_previous: processes go to a host with the previous release, and come back",
             previous,
         )
-        .thorough()
-        .spoils()
         .timeout(300),
         Case::new(
             "o16_kernels: processes go to a host with another update of the kernel, and come back",
@@ -52,28 +50,26 @@ pub(crate) fn cases() -> Vec<Case> {
 
 fn previous(cluster: &Cluster) -> Result<()> {
     let node2 = cluster.guest(1);
-    if !node2.run("test -d /pmig/previous")?.success() {
-        return skip("the previous release is not built");
-    }
     let version = format!("{TOOL} --version");
     node2.run_ok(
         "mount --bind /pmig/previous/pmigctl /pmig/pmigctl && insmod /pmig/previous/pmig.ko",
     )?;
     ensure!(node2.run_ok(&version)? != cluster.guest(0).run_ok(&version)?);
-    let mut agents = cluster.with_trusting_agents()?;
-    let told = agents.pmigctl(0, &format!("--trust-dir {TRUST} doctor --peer node2"))?;
+    let mut agents = agents(cluster)?;
+    let told = agents.pmigctl(0, "doctor --peer node2")?;
     ensure!(
         told.text().contains("different versions of pmig.ko"),
         "{told}"
     );
-    for program in PROGRAMS {
+    for program in some_of(&PROGRAMS) {
         travel_with(cluster, &agents, program, &[1, 0])?;
     }
-    for strategy in STRATEGIES {
+    for strategy in some_of(&STRATEGIES[1..]).into_iter().chain([STRATEGIES[0]]) {
         agents = agents.by(strategy);
         travel_with(cluster, &agents, "m1_anonymous_memory large=4", &[1, 0])?;
     }
-    Ok(())
+    agents.stop(1)?;
+    node2.run_ok("umount --lazy /pmig/pmigctl").map(drop)
 }
 
 fn kernels(cluster: &Cluster) -> Result<()> {
@@ -95,8 +91,8 @@ fn kernels(cluster: &Cluster) -> Result<()> {
     let releases = [node1.run_ok("uname -r")?, node2.run_ok("uname -r")?];
     let differ = format!("{} here, {} there", releases[0].trim(), releases[1].trim());
     println!("          {differ}");
-    let mut agents = cluster.with_trusting_agents()?;
-    let told = agents.pmigctl(0, &format!("--trust-dir {TRUST} doctor --peer node2"))?;
+    let mut agents = agents(cluster)?;
+    let told = agents.pmigctl(0, "doctor --peer node2")?;
     ensure!(told.text().contains(&differ), "{told}");
     if told.text().contains("different vdso code") {
         return skip("the vdso of the other kernel has other code");

@@ -17,7 +17,7 @@ pub(crate) const SERVICE: &str = "10.77.0.100";
 
 /// How often a server moves: an even number.
 pub(crate) fn moves() -> u32 {
-    2 * rounds(50)
+    2 * if is_thorough() { rounds(50) } else { 1 }
 }
 
 /// How long a test may take whose server needs so many seconds to start.

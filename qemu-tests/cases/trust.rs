@@ -7,10 +7,8 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use anyhow::Result;
-use qemu_tests::agents::Agents;
 use qemu_tests::agents::TOOL;
 use qemu_tests::agents::TRUST;
-use qemu_tests::case::skip;
 use qemu_tests::extent::is_thorough;
 use qemu_tests::Case;
 use qemu_tests::Cluster;
@@ -38,16 +36,8 @@ pub(crate) fn cases() -> Vec<Case> {
     ]
 }
 
-/// Agents that trust each other.
-fn trusting(cluster: &Cluster) -> Result<Agents<'_>> {
-    if !cluster.has_products() {
-        skip("pmig.ko or pmigctl is not built")?;
-    }
-    cluster.with_trusting_agents()
-}
-
 fn encrypted(cluster: &Cluster) -> Result<()> {
-    let mut agents = trusting(cluster)?;
+    let mut agents = cluster.with_agents()?;
     for strategy in ["stop-and-copy", "pre-copy", "post-copy"] {
         agents = agents.by(strategy);
         travel_with(cluster, &agents, "m1_anonymous_memory large=32", &[1, 2, 0])?;
@@ -56,9 +46,7 @@ fn encrypted(cluster: &Cluster) -> Result<()> {
     let node2 = cluster.guest(1);
     let key = format!("sha256sum {TRUST}/node.key");
     let before = node2.run_ok(&key)?;
-    node2.run_ok(&format!(
-        "cp -r {TRUST} /tmp/old; {TOOL} --trust-dir {TRUST} trust renew node1"
-    ))?;
+    node2.run_ok(&format!("cp -r {TRUST} /tmp/old; {TOOL} trust renew node1"))?;
     let old = agents.pmigctl(1, "--trust-dir /tmp/old nodes node1")?;
     ensure!(old.text().contains("certificate-revoked"), "{old}");
     ensure!(node2.run_ok(&key)? != before, "it has the same key");
@@ -79,7 +67,7 @@ fn encrypted(cluster: &Cluster) -> Result<()> {
 }
 
 fn strangers(cluster: &Cluster) -> Result<()> {
-    let agents = trusting(cluster)?;
+    let agents = cluster.with_agents()?;
     let (node1, node3) = (cluster.guest(0), cluster.guest(2));
     let workload = Workload::start(node3, "m1_anonymous_memory large=4")?;
     let refuses = |host: &str, code: &str| -> Result<()> {
@@ -95,14 +83,12 @@ fn strangers(cluster: &Cluster) -> Result<()> {
     node3.run("openssl s_client -ign_eof -connect node2:7788")?;
     agents.wait_for_log(1, "certificate-missing", Duration::from_secs(30))?;
     // One that the authority trusts no more, where that was told.
-    node1.run_ok(&format!(
-        "{TOOL} --trust-dir {TRUST} trust revoke node3 --tell node2"
-    ))?;
+    node1.run_ok(&format!("{TOOL} trust revoke node3 --tell node2"))?;
     refuses("node2", "certificate-revoked")?;
     refuses("node1", "certificate-revoked")?;
     // One of another cluster.
     agents.stop(2)?;
-    let own = format!("rm -r {TRUST}; {TOOL} --trust-dir {TRUST} trust init");
+    let own = format!("rm -r {TRUST}; {TOOL} trust init");
     node3.run_ok(&own)?;
     agents.start(2)?;
     refuses("node2", "certificate-unknown")?;
@@ -116,18 +102,13 @@ fn strangers(cluster: &Cluster) -> Result<()> {
     ensure!(refused.text().contains("\"not-encrypted\""), "{refused}");
     other.finish(node1)?;
     // A guess is no invitation.
-    let guess = format!(
-        "rm -r {TRUST}; {TOOL} --trust-dir {TRUST} trust join node1 {}",
-        "0".repeat(40)
-    );
+    let guess = format!("rm -r {TRUST}; {TOOL} trust join node1 {}", "0".repeat(40));
     let refused = node3.run(&guess)?.to_string();
     ensure!(refused.contains("the invitation is unknown"), "{refused}");
     // It may come back.
-    let told = node1.run_ok(&format!("{TOOL} --trust-dir {TRUST} trust invite"))?;
+    let told = node1.run_ok(&format!("{TOOL} trust invite"))?;
     let invitation = told.split_ascii_whitespace().last().unwrap_or_default();
-    node3.run_ok(&format!(
-        "{TOOL} --trust-dir {TRUST} trust join node1 {invitation}"
-    ))?;
+    node3.run_ok(&format!("{TOOL} trust join node1 {invitation}"))?;
     agents.stop(2)?;
     agents.start(2)?;
     migrate(cluster, &agents, &workload, 2, 1)?;
@@ -146,7 +127,7 @@ fn flips() -> u64 {
 fn tampered(cluster: &Cluster) -> Result<()> {
     const PATIENCE: Duration = Duration::from_secs(30);
     const VICTIM: &str = "bench_victim size=1 pulse=0 pause=100";
-    let agents = trusting(cluster)?;
+    let agents = cluster.with_agents()?;
     let (node1, node2) = (cluster.guest(0), cluster.guest(1));
     let mut meddler = node1
         .command(["python3", "/pmig/workloads/meddler.py"])

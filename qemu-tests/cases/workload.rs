@@ -271,11 +271,8 @@ fn interpreter(program: &str) -> &'static str {
     }
 }
 
-/// Agents in all guests; a reason to skip if there is nothing to test yet.
+/// Agents in all guests.
 pub(crate) fn agents(cluster: &Cluster) -> Result<Agents<'_>> {
-    if !cluster.has_products() {
-        skip("pmig.ko or pmigctl is not built")?;
-    }
     cluster.with_agents()
 }
 

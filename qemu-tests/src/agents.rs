@@ -5,6 +5,8 @@
 use std::fmt::Write;
 use std::net::SocketAddr;
 use std::net::TcpStream;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering;
 use std::sync::Mutex;
 use std::sync::MutexGuard;
 use std::sync::PoisonError;
@@ -29,8 +31,11 @@ pub const MODULE: &str = "/pmig/pmig.ko";
 /// The tool as guests see it.
 pub const TOOL: &str = "/pmig/pmigctl";
 
-/// What guests are trusted by, if that is wanted.
-pub const TRUST: &str = "/tmp/trust";
+/// The default directory of a node's TLS certificates.
+pub const TRUST: &str = "/etc/pmig/trust";
+
+/// A copy of [`TRUST`] as it was after `trust join`, so that guests join once and each test may change its own.
+const JOINED: &str = "/var/lib/pmig-joined";
 
 /// The documented port of agents.
 pub const PORT: u16 = 7788;
@@ -52,53 +57,45 @@ impl Cluster {
             running: self.guests().iter().map(|_| Mutex::new(None)).collect(),
             strategy: "auto",
             security,
+            reusable: AtomicBool::new(false),
         }
     }
 
-    /// The same as [`Cluster::with_agents`], and all guests belong to a cluster that the first one has made.
-    pub fn with_trusting_agents(&self) -> Result<Agents<'_>> {
-        let agents = self.agents(&["--trust-dir", TRUST]);
-        let tool = format!("{TOOL} --trust-dir {TRUST} trust");
-        let told = self.guest(0).run_ok(&format!("{tool} init"))?;
-        let invitation = told.split_ascii_whitespace().last();
-        let invitation = invitation.context("no invitation")?;
-        for (index, guest) in self.guests().iter().enumerate() {
-            if index != 0 {
-                guest.run_ok(&format!("{tool} join node1 {invitation}"))?;
+    /// Loads the module in every guest and starts an agent in each, with TLS. They are stopped when the result is dropped,
+    /// unless the test [shares them](crate::Case::shares_agents).
+    pub fn with_agents(&self) -> Result<Agents<'_>> {
+        let agents = self.agents(&[]);
+        let idle = self.idle_agents().as_mut().map(std::mem::take);
+        match idle.filter(|idle| !idle.is_empty()) {
+            Some(idle) => {
+                for (index, agent) in idle.into_iter().enumerate() {
+                    *agents.running(index) = Some(agent);
+                }
             }
-            agents.load(index)?;
-            agents.start(index)?;
+            None => agents.start_all()?,
         }
+        agents.reusable.store(true, Ordering::Relaxed);
         Ok(agents)
     }
 
-    /// Loads the module in every guest and starts an agent in each. They are stopped when the result is dropped.
-    pub fn with_agents(&self) -> Result<Agents<'_>> {
-        // Encryption takes long on emulated processors.
+    /// Gives all guests their certificates, for tests that start agents in their own way.
+    pub fn with_trust(&self) -> Result<()> {
+        let agents = self.with_agents()?;
+        self.in_each_guest(|index, _| {
+            agents.stop(index)?;
+            agents.unload(index)
+        })
+        .map(drop)
+    }
+
+    /// The same as [`Cluster::with_agents`] with `--insecure`, for tests that read or write the bytes between agents.
+    pub fn with_insecure_agents(&self) -> Result<Agents<'_>> {
         let agents = self.agents(&["--insecure"]);
-        thread::scope(|scope| {
-            let threads: Vec<_> = (0..self.guests().len())
-                .map(|index| {
-                    let agents = &agents;
-                    scope.spawn(move || {
-                        agents.load(index)?;
-                        agents.start(index)
-                    })
-                })
-                .collect();
-            threads.into_iter().try_for_each(|thread| {
-                thread
-                    .join()
-                    .map_err(|_| anyhow::anyhow!("panic while starting an agent"))?
-            })
+        self.in_each_guest(|index, _| {
+            agents.load(index)?;
+            agents.start(index)
         })?;
         Ok(agents)
-    }
-
-    /// Whether the build has left both products.
-    pub fn has_products(&self) -> bool {
-        let products = self.guest(0).spec().rig.products();
-        products.join("pmig.ko").exists() && products.join("pmigctl").exists()
     }
 }
 
@@ -118,6 +115,8 @@ pub struct Agents<'cluster> {
     strategy: &'static str,
     /// Options that say whom they trust.
     security: &'static [&'static str],
+    /// They use TLS and none was stopped or started again, so the next test may have them.
+    reusable: AtomicBool,
 }
 
 impl Agents<'_> {
@@ -129,6 +128,36 @@ impl Agents<'_> {
         self.running[index]
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Starts all with their certificates. Guests that have none yet make a cluster first, as the README says.
+    fn start_all(&self) -> Result<()> {
+        let cluster = self.cluster;
+        let restore = format!(
+            "[ -d {TRUST} ] || {{ mkdir -p /etc/pmig && cp -a {JOINED} {TRUST} && sync -f {TRUST}; }}"
+        );
+        let joined = cluster.in_each_guest(|index, guest| {
+            self.load(index)?;
+            Ok(guest.run(&restore)?.success())
+        })?;
+        if !joined.contains(&false) {
+            return cluster
+                .in_each_guest(|index, _| self.start(index))
+                .map(drop);
+        }
+        let told = self.guest(0).run_ok(&format!("{TOOL} trust init"))?;
+        let invitation = told.split_ascii_whitespace().last();
+        let invitation = invitation.context("no invitation")?;
+        for (index, guest) in cluster.guests().iter().enumerate() {
+            if index != 0 {
+                guest.run_ok(&format!("{TOOL} trust join node1 {invitation}"))?;
+            }
+            self.start(index)?;
+        }
+        let keep = format!("cp -a {TRUST} {JOINED} && sync -f {JOINED}");
+        cluster
+            .in_each_guest(|_, guest| guest.run_ok(&keep))
+            .map(drop)
     }
 
     /// Loads the module in guest `index`, unless it is.
@@ -151,6 +180,7 @@ impl Agents<'_> {
 
     /// The same with more options, for instance to inject a fault.
     pub fn start_with(&self, index: usize, options: &[&str]) -> Result<()> {
+        self.reusable.store(false, Ordering::Relaxed);
         let guest = self.guest(index);
         let timeout = scaled(PEER_TIMEOUT).min(LONGEST_PEER_TIMEOUT);
         let timeout = timeout.as_secs().to_string();
@@ -291,6 +321,14 @@ impl Agents<'_> {
 
 impl Drop for Agents<'_> {
     fn drop(&mut self) {
+        let all = 0..self.running.len();
+        let all_run = all.clone().all(|index| self.running(index).is_some());
+        if all_run && self.reusable.load(Ordering::Relaxed) {
+            if let Some(idle) = self.cluster.idle_agents().as_mut() {
+                *idle = all.filter_map(|index| self.running(index).take()).collect();
+                return;
+            }
+        }
         for index in 0..self.running.len() {
             let agent = self.running(index).take();
             if let Some(mut agent) = agent {

@@ -14,6 +14,15 @@ use crate::cluster::Shape;
 /// What a test does.
 type Body = Box<dyn Fn(&Cluster) -> Result<()> + Send + Sync>;
 
+/// Which runs a test belongs to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Tier {
+    /// Every run. It fails if it cannot be tried.
+    Merge,
+    /// Thorough runs, and those that ask for it by name.
+    Thorough,
+}
+
 /// A test that has not been run yet.
 pub struct Case {
     pub(crate) name: String,
@@ -22,7 +31,8 @@ pub struct Case {
     pub(crate) fresh: bool,
     pub(crate) spoils: bool,
     pub(crate) unclean: bool,
-    pub(crate) thorough: bool,
+    pub(crate) tier: Tier,
+    pub(crate) shares_agents: bool,
     pub(crate) body: Body,
 }
 
@@ -42,7 +52,8 @@ impl Case {
             fresh: false,
             spoils: false,
             unclean: false,
-            thorough: false,
+            tier: Tier::Merge,
+            shares_agents: false,
             body: Box::new(body),
         }
     }
@@ -119,10 +130,21 @@ impl Case {
         self
     }
 
-    /// Takes long for what it finds: it only belongs to a thorough run, or to one that asks for it by name.
+    /// Belongs to [`Tier::Thorough`]: a merge test covers its feature, and it takes long for what it adds.
     pub fn thorough(mut self) -> Self {
-        self.thorough = true;
+        self.tier = Tier::Thorough;
         self
+    }
+
+    /// May get the loaded module and the running agents of an earlier test, with their history, and leaves them to the next.
+    pub fn shares_agents(mut self) -> Self {
+        self.shares_agents = true;
+        self
+    }
+
+    /// Its tier.
+    pub fn tier(&self) -> Tier {
+        self.tier
     }
 
     /// Its name.
@@ -163,7 +185,7 @@ impl fmt::Display for Skip {
 
 impl std::error::Error for Skip {}
 
-/// `return skip("why")` in a test that cannot be tried here.
+/// `return skip("why")` in a test that cannot be tried here. In the merge tier on the stock kernel that is a failure.
 pub fn skip(reason: impl Into<String>) -> Result<()> {
     Err(Skip(reason.into()).into())
 }

@@ -8,10 +8,13 @@ use std::path::Path;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::Mutex;
+use std::sync::MutexGuard;
 use std::sync::PoisonError;
+use std::thread;
 use std::time::Duration;
 use std::time::Instant;
 
+use anyhow::anyhow;
 use anyhow::bail;
 use anyhow::Context;
 use anyhow::Result;
@@ -20,6 +23,7 @@ use nix::fcntl::FlockArg;
 
 use crate::accel::Accel;
 use crate::children;
+use crate::command::Running;
 use crate::guest::Guest;
 use crate::network::Network;
 use crate::qemu::Spec;
@@ -205,6 +209,7 @@ impl Builder {
             guest.wait_ready()?;
         }
         Ok(Cluster {
+            idle_agents: Mutex::default(),
             guests,
             network,
             shape: self.shape,
@@ -254,6 +259,7 @@ fn remove_orphans(directory: &Path) {
 #[derive(Debug)]
 pub struct Cluster {
     // In the order in which they have to go.
+    idle_agents: Mutex<Option<Vec<Running>>>,
     guests: Vec<Guest>,
     network: Network,
     shape: Shape,
@@ -281,6 +287,34 @@ impl Cluster {
 
     pub fn guests(&self) -> &[Guest] {
         &self.guests
+    }
+
+    /// Does something in all guests at the same time.
+    pub fn in_each_guest<T: Send>(
+        &self,
+        work: impl Fn(usize, &Guest) -> Result<T> + Sync,
+    ) -> Result<Vec<T>> {
+        let work = &work;
+        thread::scope(|scope| {
+            let all = self.guests.iter().enumerate();
+            let all: Vec<_> = all
+                .map(|(index, guest)| scope.spawn(move || work(index, guest)))
+                .collect();
+            all.into_iter()
+                .map(|thread| {
+                    thread
+                        .join()
+                        .map_err(|_| anyhow!("panic in a guest's thread"))?
+                })
+                .collect()
+        })
+    }
+
+    /// The agents that the last test has left running, one for each guest or none. `None` while agents are not shared.
+    pub(crate) fn idle_agents(&self) -> MutexGuard<'_, Option<Vec<Running>>> {
+        self.idle_agents
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     pub fn shape(&self) -> &Shape {

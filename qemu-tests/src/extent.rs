@@ -2,8 +2,8 @@
 
 //! How much a run of the tests does.
 //!
-//! What has to pass before a change is merged must not take an hour on two processors. So the usual run makes series short
-//! and leaves out what is rarely the first to fail; a thorough one, with `PMIG_THOROUGH` in the environment, does it all.
+//! The merge tier has a quarter of an hour on two cores. So it makes series short, and leaves out the cases of
+//! [`Tier::Thorough`](crate::Tier); a thorough run, with `PMIG_THOROUGH` in the environment, does it all.
 
 use std::env;
 

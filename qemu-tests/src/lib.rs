@@ -39,12 +39,15 @@ pub mod network;
 pub mod pool;
 pub mod protocol;
 pub mod qemu;
+pub mod report;
 pub mod rig;
 pub mod shell;
+mod tidy;
 pub mod wire;
 
 pub use case::Case;
 pub use case::Outcome;
+pub use case::Tier;
 pub use cluster::Builder;
 pub use cluster::Cluster;
 pub use cluster::Mode;

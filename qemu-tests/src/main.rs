@@ -7,18 +7,19 @@ mod cases;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
-use std::time::Duration;
 
 use anyhow::Result;
 use clap::Parser;
 use qemu_tests::children;
 use qemu_tests::extent;
 use qemu_tests::pool;
+use qemu_tests::Case;
+use qemu_tests::Tier;
 
 /// Runs pmig's tests in guests with the stock kernel.
 #[derive(Debug, Parser)]
 struct Arguments {
-    /// Only tests whose name contains one of these
+    /// Only tests whose name contains one of these, of any tier; otherwise the merge tier, or all with PMIG_THOROUGH
     filter: Vec<String>,
     /// Filters are whole names
     #[arg(long)]
@@ -38,16 +39,15 @@ struct Arguments {
     /// End after the first failure
     #[arg(long)]
     fail_fast: bool,
-    /// No test begins later than that; those that are left are skipped
-    #[arg(long, value_name = "MINUTES")]
-    minutes: Option<u64>,
-    /// Write one line for each test, and the totals, to this file
+    /// Write one line for each test to this file
     #[arg(long, value_name = "FILE")]
     summary_file: Option<PathBuf>,
 }
 
 impl Arguments {
-    fn wants(&self, name: &str) -> bool {
+    fn wants(&self, case: &Case) -> bool {
+        let name = case.name();
+        let is_in_tier = case.tier() == Tier::Merge || extent::is_thorough();
         let matches = |text: &String| {
             if self.exact {
                 name == text
@@ -55,7 +55,7 @@ impl Arguments {
                 name.contains(text.as_str())
             }
         };
-        (self.filter.is_empty() || self.filter.iter().any(matches))
+        (self.filter.is_empty() && is_in_tier || self.filter.iter().any(matches))
             && !self.skip.iter().any(|text| name.contains(text.as_str()))
     }
 }
@@ -64,7 +64,7 @@ fn main() -> Result<ExitCode> {
     let arguments = Arguments::parse();
     if arguments.list {
         for case in cases::all() {
-            if arguments.wants(case.name()) {
+            if arguments.wants(&case) {
                 println!("{}", case.name());
             }
         }
@@ -73,14 +73,11 @@ fn main() -> Result<ExitCode> {
     children::end_on_signals()?;
     let selected = (0..arguments.repeat)
         .flat_map(|_| cases::all())
-        .filter(|case| arguments.wants(case.name()));
+        .filter(|case| arguments.wants(case));
     let options = pool::Options {
         jobs: arguments.jobs.unwrap_or_else(pool::fitting_jobs),
         fail_fast: arguments.fail_fast,
-        thorough: extent::is_thorough() || !arguments.filter.is_empty(),
-        time: arguments
-            .minutes
-            .map(|minutes| Duration::from_secs(60 * minutes)),
+        may_skip: std::env::var_os("PMIG_GUEST_KERNEL").is_some(),
         summary: arguments.summary_file.clone(),
     };
     let success = pool::run(selected.collect(), &options)?;

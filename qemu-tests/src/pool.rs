@@ -18,18 +18,21 @@ use std::time::Duration;
 use std::time::Instant;
 
 use anyhow::anyhow;
-use anyhow::Context;
 use anyhow::Result;
 
 use crate::case::Case;
 use crate::case::Outcome;
+use crate::case::Tier;
 use crate::cluster::Builder;
 use crate::cluster::Cluster;
 use crate::cluster::Mode;
-use crate::guest::Guest;
+use crate::cluster::Shape;
 use crate::kmemleak;
+use crate::report;
+use crate::report::Report;
 use crate::rig::patience;
 use crate::rig::Rig;
+use crate::tidy;
 
 /// How a pool works.
 #[derive(Clone, Debug)]
@@ -38,33 +41,10 @@ pub struct Options {
     pub jobs: usize,
     /// End after the first failure.
     pub fail_fast: bool,
-    /// A file for the result of each test and the totals.
+    /// A file for the result of each test.
     pub summary: Option<PathBuf>,
-    /// Also those that belong to a thorough run only.
-    pub thorough: bool,
-    /// No test begins later than that after the first.
-    pub time: Option<Duration>,
-}
-
-/// One test that has been run.
-#[derive(Clone, Debug)]
-pub struct Report {
-    /// The name of the test.
-    pub name: String,
-    /// How it has ended.
-    pub outcome: Outcome,
-    /// Without booting.
-    pub time: Duration,
-}
-
-impl Report {
-    fn skipped(case: &Case, reason: &str) -> Self {
-        Self {
-            name: case.name.clone(),
-            outcome: Outcome::Skipped(reason.into()),
-            time: Duration::ZERO,
-        }
-    }
+    /// A merge test may be skipped, because the kernel is not the stock one and lacks what it needs.
+    pub may_skip: bool,
 }
 
 /// How long it may take to make a cluster ready for the next test.
@@ -98,13 +78,10 @@ pub fn run(cases: Vec<Case>, options: &Options) -> Result<bool> {
         options.jobs,
         logs.display()
     );
-    let (meant, others): (Vec<_>, _) = cases
-        .into_iter()
-        .partition(|case| options.thorough || !case.thorough);
-    let others = others.iter();
-    let others = others.map(|case| Report::skipped(case, "only a thorough run has it"));
-    let reports: Mutex<Vec<Report>> = Mutex::new(others.collect());
-    let queue = Mutex::new(VecDeque::from(meant));
+    let reports: Mutex<Vec<Report>> = Mutex::default();
+    let queue = Mutex::new(VecDeque::from(cases));
+    // The shapes that any worker has begun with.
+    let busy: Mutex<Vec<Shape>> = Mutex::default();
     let failed = |reports: &Vec<Report>| {
         reports
             .iter()
@@ -112,7 +89,7 @@ pub fn run(cases: Vec<Case>, options: &Options) -> Result<bool> {
     };
     thread::scope(|scope| {
         for number in 0..options.jobs.max(1) {
-            let (queue, reports, logs) = (&queue, &reports, &logs);
+            let (queue, reports, logs, busy) = (&queue, &reports, &logs, &busy);
             scope.spawn(move || {
                 let mut worker = Worker {
                     number,
@@ -126,7 +103,7 @@ pub fn run(cases: Vec<Case>, options: &Options) -> Result<bool> {
                 // Not one of the tests that were asked for.
                 let keep = |report: Option<Report>| {
                     if let Some(report) = report {
-                        print(&report, total, total);
+                        report.print(total, total);
                         lock(reports).push(report);
                     }
                 };
@@ -134,24 +111,21 @@ pub fn run(cases: Vec<Case>, options: &Options) -> Result<bool> {
                     if options.fail_fast && failed(&lock(reports)) {
                         break;
                     }
-                    // Where there is no time for all, short ones are not left out for long ones.
-                    let order = if number % 2 == 0 {
-                        Order::Long
-                    } else {
-                        Order::Short
-                    };
-                    let case = next(&mut lock(queue), worker.cluster.as_ref(), order);
-                    let Some(case) = case else {
+                    let mut shapes = lock(busy);
+                    let Some(case) = next(&mut lock(queue), worker.cluster.as_ref(), &shapes)
+                    else {
                         break;
                     };
-                    let report = match options.time {
-                        Some(time) if begin.elapsed() > time => {
-                            Report::skipped(&case, "no time was left for it")
+                    shapes.push(case.shape.clone());
+                    drop(shapes);
+                    let mut report = worker.run(&case);
+                    if let Outcome::Skipped(reason) = &report.outcome {
+                        if case.tier == Tier::Merge && !options.may_skip {
+                            report.outcome = Outcome::Failed(format!("it did not run: {reason}"));
                         }
-                        _ => worker.run(&case),
-                    };
+                    }
                     let mut reports = lock(reports);
-                    print(&report, reports.len() + 1, total);
+                    report.print(reports.len() + 1, total);
                     reports.push(report);
                     drop(reports);
                     keep(worker.lost.take());
@@ -161,101 +135,41 @@ pub fn run(cases: Vec<Case>, options: &Options) -> Result<bool> {
             });
         }
     });
-    let reports = reports.into_inner().unwrap_or_else(PoisonError::into_inner);
-    finish(&reports, total, begin.elapsed(), options)
+    let mut reports = reports.into_inner().unwrap_or_else(PoisonError::into_inner);
+    reports.extend(lock(&queue).drain(..).map(|case| Report {
+        name: case.name,
+        outcome: Outcome::Failed("it did not run: an earlier test has failed".into()),
+        time: Duration::ZERO,
+    }));
+    report::finish(&reports, begin.elapsed(), options.summary.as_deref())
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Which tests come first.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Order {
-    /// Those that may take long, so that none of them is left alone in the end.
-    Long,
-    /// The others.
-    Short,
-}
-
-/// The next test that fits the cluster, else one and a cluster for it. Those that need a cluster of their own, or leave none,
-/// come last.
-fn next(queue: &mut VecDeque<Case>, cluster: Option<&Cluster>, order: Order) -> Option<Case> {
-    let first = |is_meant: &dyn Fn(&Case) -> bool| {
-        let meant = queue.iter().enumerate();
-        let meant = meant.filter(|(_, case)| is_meant(case));
-        let time = |(_, case): &(usize, &Case)| case.timeout;
-        let first = match order {
-            Order::Long => meant.rev().max_by_key(time),
-            Order::Short => meant.min_by_key(time),
-        };
-        first.map(|(position, _)| position)
+/// Takes the next test for a worker: one that fits its cluster, else one of a shape that it has to boot.
+///
+/// Booting costs more than most tests. So a worker keeps to a shape until none of its tests is left, and shapes of
+/// few tests go first: the usual shape has many short ones, which all workers share in the end.
+fn next(queue: &mut VecDeque<Case>, cluster: Option<&Cluster>, busy: &[Shape]) -> Option<Case> {
+    let has_agents = cluster.is_some_and(tidy::has_idle_agents);
+    let rank = |case: &Case| {
+        let fits = !case.fresh && cluster.is_some_and(|own| *own.shape() == case.shape);
+        let is_usual = case.shape == Shape::default();
+        (
+            !fits,
+            !fits && busy.contains(&case.shape),
+            !fits && is_usual,
+            !fits && case.shape.mode != Mode::Systemd,
+            !case.fresh,
+            case.spoils,
+            fits && case.shares_agents != has_agents,
+        )
     };
-    let fits = |case: &Case| !case.fresh && cluster.is_some_and(|own| *own.shape() == case.shape);
-    let position = first(&|case| fits(case) && !case.spoils)
-        .or_else(|| first(&fits))
-        .or_else(|| first(&|case| !case.spoils))
-        .or_else(|| first(&|_| true));
-    queue.remove(position?)
-}
-
-fn print(report: &Report, number: usize, total: usize) {
-    let seconds = report.time.as_secs_f64();
-    let name = &report.name;
-    match &report.outcome {
-        Outcome::Passed => println!("[{number:3}/{total}] ok      {name} ({seconds:.1} s)"),
-        Outcome::Skipped(reason) => println!("[{number:3}/{total}] skipped {name}: {reason}"),
-        Outcome::Failed(message) => {
-            println!("[{number:3}/{total}] FAILED  {name} ({seconds:.1} s)");
-            for line in message.lines() {
-                println!("          {line}");
-            }
-        }
-    }
-}
-
-fn finish(reports: &[Report], total: usize, time: Duration, options: &Options) -> Result<bool> {
-    let mut lines = Vec::new();
-    let (mut passed, mut failed, mut skipped) = (0, 0, total.saturating_sub(reports.len()));
-    for report in reports {
-        let seconds = report.time.as_secs_f64();
-        lines.push(match &report.outcome {
-            Outcome::Passed => {
-                passed += 1;
-                format!("PASS\t{}\t{seconds:.1}", report.name)
-            }
-            Outcome::Failed(message) => {
-                failed += 1;
-                format!("FAIL\t{}\t{}", report.name, on_one_line(message))
-            }
-            Outcome::Skipped(reason) => {
-                skipped += 1;
-                format!("SKIP\t{}\t{reason}", report.name)
-            }
-        });
-    }
-    for line in lines.iter().filter(|line| !line.starts_with("PASS")) {
-        println!("{line}");
-    }
-    let totals = format!("{passed} passed, {failed} failed, {skipped} skipped");
-    println!("guest tests took {:.0} s", time.as_secs_f64());
-    println!("{totals}");
-    if let Some(path) = &options.summary {
-        lines.push(totals);
-        fs::write(path, lines.join("\n") + "\n").with_context(|| path.display().to_string())?;
-    }
-    Ok(failed == 0)
-}
-
-/// What there is room for in a summary.
-fn on_one_line(message: &str) -> String {
-    const MOST: usize = 600;
-    let lines: Vec<&str> = message.lines().map(str::trim).collect();
-    let mut line: String = lines.join(" | ");
-    if let Some((cut, _)) = line.char_indices().nth(MOST) {
-        line.replace_range(cut.., "…");
-    }
-    line
+    let all = queue.iter().enumerate();
+    let (position, _) = all.min_by_key(|(_, case)| rank(case))?;
+    queue.remove(position)
 }
 
 struct Worker {
@@ -291,23 +205,25 @@ impl Worker {
         self.ran.push(case.name.clone());
         let begin = Instant::now();
         cluster.set_limit(Some(begin + patience(case.timeout)));
-        let result =
-            catch_unwind(AssertUnwindSafe(|| (case.body)(cluster))).unwrap_or_else(|panic| {
-                let text = panic.downcast_ref::<String>().map(String::as_str);
-                Err(anyhow!(
-                    "panic: {}",
-                    text.or(panic.downcast_ref::<&str>().copied())
-                        .unwrap_or("?")
-                ))
-            });
-        let time = begin.elapsed();
+        let body = || {
+            tidy::share_agents(cluster, case.shares_agents)?;
+            (case.body)(cluster)
+        };
+        let result = catch_unwind(AssertUnwindSafe(body)).unwrap_or_else(|panic| {
+            let text = panic.downcast_ref::<String>().map(String::as_str);
+            Err(anyhow!(
+                "panic: {}",
+                text.or(panic.downcast_ref::<&str>().copied())
+                    .unwrap_or("?")
+            ))
+        });
         cluster.set_limit(Some(Instant::now() + patience(TIDYING)));
         let mut outcome = Outcome::from(result);
         if matches!(outcome, Outcome::Failed(_)) || case.spoils {
             if !case.unclean {
-                outcome = with_log(outcome, cluster);
+                outcome = tidy::with_log(outcome, cluster);
             }
-        } else if let Err(error) = tidy(cluster) {
+        } else if let Err(error) = tidy::tidy(cluster) {
             outcome = Outcome::Failed(format!("{error:#}"));
         }
         let is_failed = matches!(outcome, Outcome::Failed(_));
@@ -318,7 +234,7 @@ impl Worker {
         if is_failed || case.spoils {
             self.cluster = None;
         }
-        report(outcome, time)
+        report(outcome, begin.elapsed())
     }
 
     /// Sees to it that there is a cluster that fits.
@@ -407,78 +323,4 @@ impl Worker {
             let _ = writeln!(file, "failed here: {}", case.name);
         }
     }
-}
-
-/// A complaint of a kernel is a failure, whatever the test says, and so is a task that is still frozen.
-fn with_log(outcome: Outcome, cluster: &Cluster) -> Outcome {
-    let mut complaints = Vec::new();
-    for guest in cluster.guests() {
-        if let Err(error) = guest.assert_clean_log() {
-            complaints.push(format!("{error:#}"));
-        }
-        if matches!(outcome, Outcome::Passed) {
-            if let Err(error) = ensure_nothing_frozen(guest) {
-                complaints.push(format!("{error:#}"));
-            }
-        }
-    }
-    match (outcome, complaints.is_empty()) {
-        (outcome, true) => outcome,
-        (Outcome::Failed(message), false) => {
-            Outcome::Failed(format!("{message}\n{}", complaints.join("\n")))
-        }
-        (_, false) => Outcome::Failed(complaints.join("\n")),
-    }
-}
-
-/// A frozen task holds the module. What the end of an agent undoes may take a moment.
-fn ensure_nothing_frozen(guest: &Guest) -> Result<()> {
-    if !guest.is_alive() {
-        return Ok(());
-    }
-    let users = "cat /sys/module/pmig/refcnt 2>/dev/null || echo 0";
-    guest
-        .wait_until(20, &format!("[ $({users}) = 0 ]"))
-        .with_context(|| format!("a task is still frozen in {}", guest.name()))
-}
-
-/// Makes a cluster as good as new. What its kernels have complained about is an error.
-fn tidy(cluster: &Cluster) -> Result<()> {
-    for index in 0..cluster.guests().len() {
-        cluster.restore_link(index)?;
-    }
-    let mode = cluster.shape().mode;
-    thread::scope(|scope| {
-        let all = cluster.guests().iter();
-        let all: Vec<_> = all
-            .map(|guest| scope.spawn(move || tidy_guest(guest, mode)))
-            .collect();
-        all.into_iter().try_for_each(|thread| {
-            thread
-                .join()
-                .map_err(|_| anyhow!("panic while tidying up"))?
-        })
-    })
-}
-
-fn tidy_guest(guest: &Guest, mode: Mode) -> Result<()> {
-    let kill = match mode {
-        // All but init and the shell that says it.
-        Mode::Fast => "kill -KILL -1",
-        Mode::Systemd => "true",
-    };
-    // A process that is just ending holds the module for a moment.
-    let tidied = ensure_nothing_frozen(guest).and_then(|()| {
-        guest.run_ok(&format!(
-            "{kill}
-            tc qdisc del dev eth0 root 2>/dev/null
-            cd /
-            find /shared /tmp -mindepth 1 -delete
-            rm -rf /var/lib/pmig /run/pmig /etc/pmig/pmig.toml
-            while [ -d /sys/module/pmig ] && ! rmmod pmig; do sleep 0.1; done"
-        ))
-    });
-    guest.pass_log()?;
-    tidied.with_context(|| format!("{} cannot be tidied up", guest.name()))?;
-    Ok(())
 }

@@ -197,7 +197,7 @@ fn pairs(rig: &Rig, arguments: &Arguments, results: &mut Results) -> Result<()> 
     results.rows.clear();
     let only = arguments.only.as_deref().unwrap_or_default();
     for strategy in STRATEGIES {
-        let agents = cluster.with_agents()?.by(strategy);
+        let agents = cluster.with_insecure_agents()?.by(strategy);
         for (subject, options) in SUBJECTS {
             // Memory that is sent ahead is what the strategies differ in.
             let is_small = strategy != STRATEGIES[0] && !subject.contains("MiB");
@@ -220,7 +220,7 @@ fn pairs(rig: &Rig, arguments: &Arguments, results: &mut Results) -> Result<()> 
             results.stream = Some(stream(&cluster, &agents, arguments.pairs)?);
         }
     }
-    let agents = cluster.with_trusting_agents()?.by(STRATEGIES[0]);
+    let agents = cluster.with_agents()?.by(STRATEGIES[0]);
     results.encrypted = Some(stream(&cluster, &agents, arguments.pairs.div_ceil(5))?);
     Ok(())
 }

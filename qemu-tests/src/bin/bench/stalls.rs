@@ -77,7 +77,7 @@ pub(crate) fn measure(rig: &Rig, archive: &Path, server: &Server, runs: u32) -> 
     let cluster = Cluster::builder().guests(3).memory_mib(4096);
     let cluster = cluster.logs(rig.fresh_logs("clients")?).boot()?;
     let criu = Criu::install(&cluster, archive)?;
-    let _agents = cluster.with_agents()?;
+    let _agents = cluster.with_insecure_agents()?;
     // Otherwise clients would only ask again after as long a time as they have waited already, most of it for the copying of CRIU's images,
     // which does not count.
     cluster
