@@ -109,7 +109,7 @@ kernel_tree() {
 	' kernel_tree "$2" "$3" "$4"
 }
 
-# module_build DIR [MAKE-ARGUMENT…] builds the module with its objects in target/pmig/DIR.
+# module_build DIR [MAKE-ARGUMENT…] builds the module, or only MODULE_GOAL, with its objects in target/pmig/DIR.
 module_build() {
 	local dir=$1 localversion quiet
 	shift
@@ -118,7 +118,7 @@ module_build() {
 	mkdir -p "$PMIG_REPO/target/pmig/$dir"
 	[ "${V:-}" = 1 ] && quiet=(V=1) || quiet=(-s)
 	tools_run -- make "${quiet[@]}" -C /pmig/kernel -j"$(nproc)" ARCH=x86_64 CC=x86_64-linux-gnu-gcc-14 HOSTCC=gcc-14 \
-		LOCALVERSION="$localversion" M=/pmig/repo MO="/pmig/target/$dir" "$@" modules >&2
+		LOCALVERSION="$localversion" M=/pmig/repo MO="/pmig/target/$dir" "$@" "${MODULE_GOAL:-modules}" >&2
 }
 
 # module_install DIR TO puts the module that was built in target/pmig/DIR into the directory TO.

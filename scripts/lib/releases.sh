@@ -7,23 +7,30 @@
 #   target/pmig/dkms/           the module as DKMS builds it from the package
 #   target/pmig/other-kernel/   vmlinuz, initramfs.cpio, modules/ and pmig.ko of another release of the kernel
 
-# previous_build builds the last commit that had another version.
+# The release that processes have to move to and from.
+PREVIOUS_RELEASE=ffbccd01e965db16a3b8ddb3f07e99667d986d6a
+
+# previous_build builds that commit, once for each kernel.
 previous_build() {
-	local commit tree to=$PMIG_REPO/target/pmig/previous
-	commit=$(git -C "$PMIG_REPO" log -1 --format=%P -G '^version = ' -- ctl/Cargo.toml)
-	[ -n "$commit" ] || die "this clone has no history back to the previous release"
-	tree=$PMIG_CACHE/release-$commit
-	if [ ! -d "$tree" ]; then
-		rm -rf "$tree.new"
-		mkdir -p "$tree.new/target"
-		git -C "$PMIG_REPO" archive "$commit" | tar -xm -C "$tree.new"
-		# Libraries need not be built again.
-		cp -a "$PMIG_REPO/Cargo.lock" "$tree.new/"
-		cp -a "$PMIG_REPO"/target/{release,x86_64-unknown-linux-gnu} "$tree.new/target/"
-		mv "$tree.new" "$tree"
+	local built tree
+	built=$PMIG_CACHE/previous-$PREVIOUS_RELEASE-$(cache_release)
+	tree=$built.new
+	if [ ! -d "$built" ]; then
+		need_commit "$PREVIOUS_RELEASE"
+		rm -rf "$tree"
+		mkdir -p "$tree/target"
+		git -C "$PMIG_REPO" archive "$PREVIOUS_RELEASE" | tar -xm -C "$tree"
+		# With this tree's libraries and profile, and its own code unoptimised, it builds in a fraction of the time.
+		cp -a "$PMIG_REPO"/Cargo.{lock,toml} "$tree/"
+		cp -a "$PMIG_REPO/target/release" "$tree/target/"
+		(cd "$tree" && CARGO_TARGET_DIR=target cargo build --release -p pmig-ctl --bin pmigctl \
+			--config profile.release.package.pmig-ctl.opt-level=0) >&2
+		"$tree/scripts/build" module
+		install -D -t "$tree/built" "$tree"/target/{release/pmigctl,pmig/pmig.ko}
+		mv "$tree/built" "$built"
+		rm -rf "$tree"
 	fi
-	"$tree/scripts/build"
-	install -D -t "$to" "$tree"/target/pmig/{pmigctl,pmig.ko}
+	install -D -t "$PMIG_REPO/target/pmig/previous" "$built"/*
 }
 
 # dkms_build installs and removes the package in a copy of the tools chroot. A guest would compile for an hour.

@@ -10,6 +10,8 @@ TEST_FAILED=0
 # "name: reason" each.
 TEST_SKIPS=()
 TEST_FAILURES=()
+# "seconds<tab>name" of each stage and guest test.
+TEST_TIMES=()
 
 pass() { TEST_PASSED=$((TEST_PASSED + ${1:-1})); }
 
@@ -38,6 +40,7 @@ run_stage() {
 	) 2>&1 | tee "$log" >&2
 	status=${PIPESTATUS[0]}
 	set -e
+	TEST_TIMES+=("$((SECONDS - begin))"$'\t'"stage: $name")
 	if [ "$status" = 0 ]; then
 		note "$name: $((SECONDS - begin)) s"
 	else
@@ -65,25 +68,39 @@ stage() {
 	fi
 }
 
+# unit_test_needs TEST REASON COMMAND… skips a unit test, and says why, unless the command succeeds.
+unit_test_needs() {
+	if ! "${@:3}"; then
+		skip "$1" "$2"
+		UNIT_SKIPS+=(--skip "$1")
+	fi
+}
+
 # unit_tests runs the tests of all host crates and counts them, by nextest where that is installed.
 unit_tests() {
-	local name="unit and property tests"
+	local name="unit and property tests" UNIT_SKIPS=()
 	cd "$PMIG_REPO"
+	# Tests that need root are marked as ignored, for those who run cargo by hand. Some need more than that.
+	unit_test_needs rings_belong_to_their_process "io_uring is disabled" grep -qsx 0 /proc/sys/kernel/io_uring_disabled
+	unit_test_needs clocks_go_on_in_a_time_namespace "the kernel has no time namespaces" test -e /proc/self/ns/time
+	unit_test_needs ten_thousand_threads_have_their_tids "kernel.threads-max is below 20000" \
+		test "$(cat /proc/sys/kernel/threads-max)" -ge 20000
 	if cargo nextest --version >/dev/null 2>&1; then
-		run_stage "$name" cargo nextest run --workspace --no-fail-fast --color never || true
+		run_stage "$name" cargo nextest run --workspace --no-fail-fast --color never --status-level slow -- \
+			--include-ignored "${UNIT_SKIPS[@]}" || true
 		count_nextest "$name"
 		# nextest runs everything but these.
 		name="documentation examples"
 		run_stage "$name" cargo test --workspace --doc --no-fail-fast --color never || true
 	else
-		run_stage "$name" cargo test --workspace --no-fail-fast --color never || true
+		run_stage "$name" cargo test --workspace --no-fail-fast --color never -- --include-ignored "${UNIT_SKIPS[@]}" || true
 	fi
 	count_cargo_test "$name"
 }
 
 # count_nextest NAME counts from the log's line "Summary [  1.2s] 12 tests run: 11 passed (1 slow), 1 failed, 2 skipped".
 count_nextest() {
-	local log summary run passed skipped line failed=0
+	local log summary run passed line failed=0
 	log=$(test_log "$1")
 	summary=$(grep -E '^ *Summary \[' "$log" | tail -n 1 || true)
 	if [ -z "$summary" ]; then
@@ -92,17 +109,12 @@ count_nextest() {
 	fi
 	run=$(sed -nE 's/.*\] +([0-9]+)(\/[0-9]+)? tests? run.*/\1/p' <<<"$summary")
 	passed=$(sed -nE 's/.* ([0-9]+) passed.*/\1/p' <<<"$summary")
-	skipped=$(sed -nE 's/.* ([0-9]+) skipped.*/\1/p' <<<"$summary")
 	pass "${passed:-0}"
 	while read -r line; do
 		fail "$1" "$line"
 		failed=$((failed + 1))
 	done < <(grep -E '^ *(FAIL|TIMEOUT|SIG[A-Z]+|ABORT|LEAK-FAIL) \[' "$log" | sed -E 's/^ *[A-Z-]+ \[[^]]*\] *(\([^)]*\) *)?//' | sort -u)
 	if [ "$failed" = 0 ] && [ "${passed:-0}" -lt "${run:-0}" ]; then fail "$1" "$summary"; fi
-	if [ "${skipped:-0}" -gt 0 ]; then
-		while read -r line; do skip "$line" "marked as ignored"; done \
-			< <(cargo nextest list --workspace --run-ignored ignored-only --message-format oneline 2>/dev/null || true)
-	fi
 }
 
 # count_cargo_test NAME counts from the log's lines "test result: ok. 12 passed; 0 failed; 1 ignored; …" and
@@ -128,7 +140,7 @@ count_cargo_test() {
 
 # guest_tests NAME [ARGUMENT…] runs the guest tests and counts them. The arguments go to the harness.
 guest_tests() {
-	local name=$1 summary result line reason
+	local name=$1 summary result line seconds reason
 	summary=$TEST_LOGS/guest-tests.summary
 	shift
 	rm -f "$summary"
@@ -138,7 +150,8 @@ guest_tests() {
 		fail "$name" "the harness has not come to an end"
 		return
 	fi
-	while IFS=$'\t' read -r result line reason; do
+	while IFS=$'\t' read -r result line seconds reason; do
+		TEST_TIMES+=("${seconds%.*}"$'\t'"case: $line")
 		case $result in
 		PASS) pass ;;
 		FAIL) fail "$line" "$reason" ;;
@@ -147,9 +160,20 @@ guest_tests() {
 	done <"$summary"
 }
 
-# test_end prints what has failed and what was skipped, and the totals; fails if anything has.
+# slowest stage|case prints the ten that took longest.
+slowest() {
+	printf '%s\n' "${TEST_TIMES[@]}" | sort -rn | awk -F '\t' -v kind="$1" '
+		sub("^" kind ": ", "", $2) && ++count <= 10 {
+			if (count == 1) print "==> the slowest " kind "s"
+			printf "%6d s  %s\n", $1, $2
+		}' >&2
+}
+
+# test_end prints where the time went, what has failed and what was skipped, and the totals; fails if anything has.
 test_end() {
 	local line
+	slowest stage
+	slowest case
 	step "all stages took $SECONDS s"
 	for line in ${TEST_FAILURES[@]+"${TEST_FAILURES[@]}"}; do printf 'failed: %s\n' "$line"; done
 	for line in ${TEST_SKIPS[@]+"${TEST_SKIPS[@]}"}; do printf 'skipped: %s\n' "$line"; done
