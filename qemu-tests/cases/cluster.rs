@@ -24,6 +24,12 @@ pub(crate) fn cases() -> Vec<Case> {
             .spoils()
             .unclean(),
         Case::new(
+            "logins by ssh get a session of logind and a user manager, as on servers",
+            logins,
+        )
+        .systemd()
+        .timeout(180),
+        Case::new(
             "a guest with the distribution's own init reboots and comes back",
             reboot,
         )
@@ -152,4 +158,20 @@ fn complaint(cluster: &Cluster) -> Result<()> {
     ensure!(guest.assert_clean_log().is_err());
     guest.mark_log()?;
     guest.assert_clean_log()
+}
+
+fn logins(cluster: &Cluster) -> Result<()> {
+    let node1 = cluster.guest(0);
+    let told = node1.run_ok_within(
+        120,
+        "set -e; ssh-keygen -q -t ed25519 -N '' -f /tmp/key
+        install -D -o user -m 600 /tmp/key.pub ~user/.ssh/authorized_keys
+        systemctl start ssh
+        ssh -q -i /tmp/key -o StrictHostKeyChecking=no -o UserKnownHostsFile=/dev/null user@localhost \
+            'cat /proc/self/loginuid; echo; systemctl is-active user@1000; cat /proc/self/cgroup'
+        systemctl stop ssh user@1000; rm -r ~user/.ssh",
+    )?;
+    let expected = "1000\nactive\n0::/user.slice/user-1000.slice/session-";
+    ensure!(told.starts_with(expected), "{told}");
+    Ok(())
 }

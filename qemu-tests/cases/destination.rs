@@ -344,7 +344,7 @@ fn few_capabilities(cluster: &Cluster) -> Result<()> {
     let workload = Workload::start(node1, "needs")?;
     agents.stop(1)?;
     let agent = node2.start(
-        "setpriv --bounding-set -mac_override /pmig/pmigctl agent --insecure",
+        "setpriv --bounding-set -mac_override /pmig/pmigctl agent",
         "/shared/agent.log",
     )?;
     node2.wait_until(30, "/pmig/pmigctl status")?;

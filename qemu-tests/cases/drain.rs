@@ -298,9 +298,9 @@ fn hears(guest: &Guest) -> Result<()> {
 
 fn reboot(cluster: &Cluster) -> Result<()> {
     let (node1, node2) = (cluster.guest(0), cluster.guest(1));
-    let agent = "PMIG_AGENT_OPTIONS=\"--insecure\"\n";
-    install(node1, &format!("{agent}PMIG_DRAIN_TO=\"node2\"\n"))?;
-    install(node2, agent)?;
+    cluster.with_trust()?;
+    install(node1, "PMIG_DRAIN_TO=node2\n")?;
+    install(node2, "")?;
     let workload = Workload::launch(
         node1,
         "t1_threads",

@@ -35,13 +35,15 @@ pub(crate) fn cases() -> Vec<Case> {
             |what| format!("o11_module: the module of the {name} fails at each point, {what}");
         let by = |strategy| {
             let run = move |cluster: &Cluster| alone(cluster, side, strategy);
-            Case::new(name(format!("by {strategy}")), run).timeout(1200)
+            Case::new(name(format!("by {strategy}")), run)
+                .thorough()
+                .timeout(1200)
         };
         let serves = move |cluster: &Cluster| with_clients(cluster, side);
         cases.extend([
             by("hybrid"),
-            by("post-copy").thorough(),
-            by("stop-and-copy").thorough(),
+            by("post-copy"),
+            by("stop-and-copy"),
             Case::new(name("with clients".into()), serves)
                 .thorough()
                 .timeout(2400),

@@ -31,10 +31,6 @@ const MOVES: &[(&str, &str)] = &[
         "m1_anonymous_memory",
     ),
     (
-        "m1_sparse_memory: few pages in 64 GiB, holes, zero pages",
-        "m1_sparse_memory size=256",
-    ),
-    (
         "m1_vdso_and_auxv: the vdso answers at its address",
         "m1_vdso_and_auxv pause=150",
     ),
@@ -65,10 +61,6 @@ const MOVES: &[(&str, &str)] = &[
         "m9_settings",
     ),
     (
-        "m9_settings_advised: huge pages where they were asked for",
-        "m9_settings advised=1",
-    ),
-    (
         "t1_threads: 64 threads with mutexes, conditions, a barrier, a semaphore",
         "t1_threads",
     ),
@@ -88,14 +80,6 @@ const MOVES: &[(&str, &str)] = &[
     ("t8_times: start times and what was used go on", "t8_times"),
     ("t9_registers: all that the CPU has", "t9_registers"),
     (
-        "t9_registers_avx: up to YMM registers",
-        "t9_registers isa=avx",
-    ),
-    (
-        "t9_registers_sse: up to XMM registers",
-        "t9_registers isa=sse",
-    ),
-    (
         "t9_segments: segments of a process and of its threads",
         "t9_segments",
     ),
@@ -112,10 +96,6 @@ const MOVES: &[(&str, &str)] = &[
         "t13_robust",
     ),
     (
-        "t13_priority_inheritance: a held mutex with waiters",
-        "t13_robust pi=1",
-    ),
-    (
         "t15_scheduling: classes, priorities, nice values",
         "t15_scheduling",
     ),
@@ -128,14 +108,6 @@ const MOVES: &[(&str, &str)] = &[
         "t17_credentials pause=150",
     ),
     (
-        "t17_capabilities_of_root: root with few capabilities",
-        "t17_credentials keep_root=1 pause=150",
-    ),
-    (
-        "t17_credentials_without_nnp: the same without no_new_privs",
-        "t17_credentials nnp=0 pause=150",
-    ),
-    (
         "t17_threads: each thread its own user, groups and capabilities",
         "t17_threads",
     ),
@@ -144,22 +116,10 @@ const MOVES: &[(&str, &str)] = &[
         "t17_environment pause=150",
     ),
     (
-        "t17_chroot: another root directory",
-        "t17_environment chroot=/shared pause=150",
-    ),
-    (
         "t18_seccomp: filters of one thread and of many, with every action",
         "t18_seccomp pause=150",
     ),
-    (
-        "t18_seccomp_log: what filters want to be logged is logged",
-        "t18_seccomp log=1 nnp=0 pause=150",
-    ),
     ("t18_strict: a thread in strict mode", "t18_strict"),
-    (
-        "t18_strict_leader: the first thread in strict mode",
-        "t18_strict leader=1",
-    ),
     (
         "f1_files: positions, flags, shared descriptions, a directory half-way",
         "f1_files",
@@ -168,14 +128,6 @@ const MOVES: &[(&str, &str)] = &[
     (
         "f4_pipes: bytes in full and large pipes, numbers in flow",
         "f4_pipes",
-    ),
-    (
-        "f4_pipes_with_one_end: the other end closed",
-        "f4_pipes one_end=1",
-    ),
-    (
-        "f4_pipes_in_packet_mode: packets stay packets",
-        "f4_pipes packets=1",
     ),
     ("f4_named_pipe: bytes in a named pipe", "f4_pipes fifo=1"),
     (
@@ -186,10 +138,6 @@ const MOVES: &[(&str, &str)] = &[
     (
         "f1_kernel_files: files of procfs and sysfs that stay open",
         "f1_kernel_files",
-    ),
-    (
-        "f1_kernel_files: the same as an ordinary user, who sees less",
-        "f1_kernel_files user=1000",
     ),
     (
         "f14_pidfd: handles on processes and threads, alive, ended and gone",
@@ -210,13 +158,73 @@ const MOVES: &[(&str, &str)] = &[
     ),
 ];
 
+/// The same for the thorough tier: programs of the first list with other arguments, and slow ones.
+const VARIANTS: &[(&str, &str)] = &[
+    (
+        "m1_sparse_memory: few pages in 64 GiB, holes, zero pages",
+        "m1_sparse_memory size=256",
+    ),
+    (
+        "m9_settings_advised: huge pages where they were asked for",
+        "m9_settings advised=1",
+    ),
+    (
+        "t9_registers_avx: up to YMM registers",
+        "t9_registers isa=avx",
+    ),
+    (
+        "t9_registers_sse: up to XMM registers",
+        "t9_registers isa=sse",
+    ),
+    (
+        "t13_priority_inheritance: a held mutex with waiters",
+        "t13_robust pi=1",
+    ),
+    (
+        "t17_capabilities_of_root: root with few capabilities",
+        "t17_credentials keep_root=1 pause=150",
+    ),
+    (
+        "t17_credentials_without_nnp: the same without no_new_privs",
+        "t17_credentials nnp=0 pause=150",
+    ),
+    (
+        "t17_chroot: another root directory",
+        "t17_environment chroot=/shared pause=150",
+    ),
+    (
+        "t18_seccomp_log: what filters want to be logged is logged",
+        "t18_seccomp log=1 nnp=0 pause=150",
+    ),
+    (
+        "t18_strict_leader: the first thread in strict mode",
+        "t18_strict leader=1",
+    ),
+    (
+        "f4_pipes_with_one_end: the other end closed",
+        "f4_pipes one_end=1",
+    ),
+    (
+        "f4_pipes_in_packet_mode: packets stay packets",
+        "f4_pipes packets=1",
+    ),
+    (
+        "f1_kernel_files: the same as an ordinary user, who sees less",
+        "f1_kernel_files user=1000",
+    ),
+];
+
 /// A CPU that the kernel can keep from bypassing stores (`bsp_init_amd()`, arch/x86/kernel/cpu/amd.c); usual guests have none.
 const SAFER: &str = "max,family=22,model=48";
 
 pub(crate) fn cases() -> Vec<Case> {
+    let moves = |&(name, command): &(&str, &'static str)| {
+        Case::new(name, move |cluster| move_and_check(cluster, command)).shares_agents()
+    };
     let mut cases: Vec<Case> = MOVES
         .iter()
-        .map(|&(name, command)| Case::new(name, move |cluster| move_and_check(cluster, command)))
+        .map(moves)
+        .chain(VARIANTS.iter().map(moves).map(Case::thorough))
         .collect();
     cases.extend([
         Case::new(

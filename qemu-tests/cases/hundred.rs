@@ -83,11 +83,12 @@ fn set_up(cluster: &Cluster, index: usize) -> Result<()> {
         "cd /etc/systemd/system && mkdir pmig-drain.service.d &&
         printf '[Service]\\nStandardOutput=append:{REPORT}\\nStandardError=journal\\n' >pmig-drain.service.d/report.conf"
     ))?;
-    install(guest, &format!("PMIG_AGENT_OPTIONS='--insecure --peer-timeout 20'\nPMIG_DRAIN_TO=node2,node3\nPMIG_DRAIN_OPTIONS='{OPTIONS}'\n"))
+    install(guest, &format!("PMIG_AGENT_OPTIONS='--peer-timeout 20'\nPMIG_DRAIN_TO=node2,node3\nPMIG_DRAIN_OPTIONS='{OPTIONS}'\n"))
 }
 
 fn drain(cluster: &Cluster, reboots: bool) -> Result<()> {
     let (node1, outside) = (cluster.guest(0), cluster.guest(3));
+    cluster.with_trust()?;
     thread::scope(|scope| {
         let all = [0, 1, 2].map(|index| scope.spawn(move || set_up(cluster, index)));
         all.into_iter()

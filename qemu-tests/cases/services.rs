@@ -6,6 +6,7 @@ use super::same;
 use anyhow::ensure;
 use anyhow::Context;
 use anyhow::Result;
+use qemu_tests::agents::TOOL;
 use qemu_tests::command::Output;
 use qemu_tests::Case;
 use qemu_tests::Cluster;
@@ -14,9 +15,16 @@ use qemu_tests::Guest;
 use crate::cases::drain::install;
 use crate::cases::refusals::exit;
 use crate::cases::refusals::take_pid;
+use crate::cases::workload::agents;
 
 pub(crate) fn cases() -> Vec<Case> {
     vec![
+        Case::new(
+            "t20_redis: Debian's redis-server.service moves, and is the same service there",
+            moves,
+        )
+        .systemd()
+        .timeout(300),
         Case::new(
             "t20_service: redis as Debian has it is a service on the host where it is, whatever fails on the way",
             whatever_fails,
@@ -46,6 +54,14 @@ pub(crate) fn cases() -> Vec<Case> {
 }
 
 const UNIT: &str = "redis-server.service";
+
+/// The packages with their default settings, in guests that trust each other.
+fn install_all(cluster: &Cluster) -> Result<()> {
+    cluster.with_trust()?;
+    cluster
+        .in_each_guest(|_, guest| install(guest, ""))
+        .map(drop)
+}
 
 /// What systemd says of the unit.
 fn property(guest: &Guest, name: &str) -> Result<String> {
@@ -97,12 +113,31 @@ fn migrate(from: &Guest, to: &str) -> Result<Output> {
     from.run(&text)
 }
 
+fn moves(cluster: &Cluster) -> Result<()> {
+    let (node1, node2) = (cluster.guest(0), cluster.guest(1));
+    let _agents = agents(cluster)?;
+    node1.run_ok_within(60, &format!("systemctl start {UNIT}"))?;
+    node1.wait_until(30, "redis-cli set word kept")?;
+    let pid = property(node1, "MainPID")?;
+    // By the name that users know it by.
+    node1.run_ok_within(
+        120,
+        &format!("{TOOL} migrate --copy-files redis-server node2"),
+    )?;
+    ensure_runs(node2, node1, &pid)?;
+    node2.run_ok_within(60, &format!("systemctl stop {UNIT}"))?;
+    cluster
+        .in_each_guest(|_, guest| guest.run_ok("rm -f /var/lib/redis/dump.rdb"))
+        .map(drop)
+}
+
 fn whatever_fails(cluster: &Cluster) -> Result<()> {
     let (node1, node2) = (cluster.guest(0), cluster.guest(1));
     // The first attempt fails; on the way back the destination's agent dies when the process is its own.
-    let options = |fault: &str| format!("PMIG_AGENT_OPTIONS=\"--insecure --fault {fault}\"\n");
-    install(node1, &options("destination:thaw:kill"))?;
-    install(node2, &options("destination:rebuild:end:error"))?;
+    let options = |fault: &str| format!("PMIG_AGENT_OPTIONS=\"--fault {fault}\"\n");
+    let faults = ["destination:thaw:kill", "destination:rebuild:end:error"];
+    cluster.with_trust()?;
+    cluster.in_each_guest(|index, guest| install(guest, &options(faults[index])))?;
     node1.run_ok_within(60, &format!("systemctl start {UNIT}"))?;
     node1.wait_until(30, "redis-cli set word kept")?;
     let pid = property(node1, "MainPID")?;
@@ -155,8 +190,8 @@ fn groups(cluster: &Cluster) -> Result<()> {
     const SERVICE: &str =
         "[Service]\\nExecStart=/bin/bash /shared/groups.sh\\nDelegate=yes\\nUser=nobody\\n";
     let (node1, node2) = (cluster.guest(0), cluster.guest(1));
+    install_all(cluster)?;
     for guest in cluster.guests() {
-        install(guest, "PMIG_AGENT_OPTIONS=\"--insecure\"\n")?;
         guest.run_ok(&format!(
             "printf '{SERVICE}' >/run/systemd/system/groups.service; systemctl daemon-reload"
         ))?;
@@ -189,9 +224,7 @@ fn limits(cluster: &Cluster) -> Result<()> {
     const SCOPE: &str = "setsid systemd-run --scope --unit job --property MemoryMax=100M --property TasksMax=30 --property CPUQuota=40% \
             sleep infinity </dev/null >/dev/null 2>&1 & echo PID $!";
     const NAMES: [&str; 2] = ["node1", "node2"];
-    for guest in cluster.guests() {
-        install(guest, "PMIG_AGENT_OPTIONS=\"--insecure\"\n")?;
-    }
+    install_all(cluster)?;
     for (start, place) in [(BY_HAND, "batch/job"), (SCOPE, "system.slice/job.scope")] {
         let node1 = cluster.guest(0);
         let started = node1.run_ok(start)?;
@@ -253,9 +286,7 @@ fn stop_all(cluster: &Cluster) -> Result<()> {
 
 fn whatever_is_there(cluster: &Cluster) -> Result<()> {
     let (node1, node2) = (cluster.guest(0), cluster.guest(1));
-    for guest in cluster.guests() {
-        install(guest, "PMIG_AGENT_OPTIONS=\"--insecure\"\n")?;
-    }
+    install_all(cluster)?;
     node1.run_ok_within(60, &format!("systemctl start {UNIT}"))?;
     node1.wait_until(30, "redis-cli ping")?;
 

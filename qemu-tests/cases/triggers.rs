@@ -77,8 +77,6 @@ printf '[Unit]\nUpholds=job.service\n' >job.target
 "#;
 const TRIGGERS: &str = "job.path job.timer job.target";
 const MIGRATE: &str = "migrate --json job.service node2";
-/// Settings of an agent that the package has started, outside of any cluster.
-const INSECURE: &str = "PMIG_AGENT_OPTIONS=\"--insecure\"\n";
 
 fn add_units(guest: &Guest, more: &str) -> Result<()> {
     let script = format!("{UNITS}{more}\nsystemctl daemon-reload");
@@ -254,7 +252,8 @@ fn reinstalled(cluster: &Cluster) -> Result<()> {
     const STATES: &str =
         "systemctl is-enabled pmig-agent pmig-drain; systemctl is-active pmig-agent";
     let node1 = cluster.guest(0);
-    install(node1, INSECURE)?;
+    cluster.with_trust()?;
+    install(node1, "")?;
     node1.run_ok_within(120, AGAIN)?;
     let states = node1.run(STATES)?.text();
     ensure!(states == "enabled\nenabled\nactive", "{states}");
@@ -267,8 +266,9 @@ fn reinstalled(cluster: &Cluster) -> Result<()> {
 fn shutdown(cluster: &Cluster) -> Result<()> {
     const PROGRAM: &str = "--network none localhost/sleeper /busybox sleep 1d";
     let (node1, node2) = (cluster.guest(0), cluster.guest(1));
-    install(node1, &format!("{INSECURE}PMIG_DRAIN_TO=\"node2\"\n"))?;
-    install(node2, INSECURE)?;
+    cluster.with_trust()?;
+    install(node1, "PMIG_DRAIN_TO=node2\n")?;
+    install(node2, "")?;
     node1.run_ok_within(
         120,
         "tar -C /usr/bin -c busybox | podman import --quiet - localhost/sleeper && podman save --quiet --output /shared/sleeper.tar sleeper",
@@ -343,7 +343,7 @@ fn leases(cluster: &Cluster) -> Result<()> {
 
 /// The module receives the pages of a frozen process, the agent those of a pre-copy.
 fn rekey(cluster: &Cluster) -> Result<()> {
-    let agents = cluster.with_trusting_agents()?;
+    let agents = agents(cluster)?;
     let renewed = |index: usize, direction: &str| -> Result<u64> {
         let script = format!(
             "modprobe tls; awk '/^Tls{direction}RekeyOk/ {{ print $2 }}' /proc/net/tls_stat"
