@@ -17,7 +17,7 @@ pub(crate) const BUILT_FOR: &[u8] = trim(sys::PMIG_UTS_RELEASE);
 pub(crate) const RELEASE: &[u8] = sys::PMIG_UTS_RELEASE;
 
 /// Version of the module, as an attribute has it.
-pub(crate) const MODULE_VERSION: &[u8] = b"0.2.0\0";
+pub(crate) const MODULE_VERSION: &[u8] = b"0.3.0\0";
 
 const fn trim(text: &'static [u8]) -> &'static [u8] {
     match text.split_last() {
