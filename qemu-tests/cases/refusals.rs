@@ -362,7 +362,7 @@ while True:
 ";
 
 fn strange_peers(cluster: &Cluster) -> Result<()> {
-    let agents = agents(cluster)?;
+    let agents = cluster.with_insecure_agents()?;
     let (node1, node2) = (cluster.guest(0), cluster.guest(1));
     let workload = Workload::start(node1, "t1_threads")?;
     agents.stop(1)?;

@@ -33,7 +33,6 @@ check = Check("make_jobs")
 directory = check.log + ".d"
 jobs = f"{directory}/jobs"
 os.environ.update(PMIG_CASE=check.log)
-commands = open("/tmp/make.log", "w", encoding="ascii")
 
 
 def source(number, turn):
@@ -83,7 +82,7 @@ def write(name, text):
 turns = 0
 while True:
     prepare(turns)
-    make = subprocess.Popen(["make", "-j4"], cwd=directory, stdout=commands)
+    make = subprocess.Popen(["make", "-j4"], cwd=directory, stdout=subprocess.DEVNULL)
     done = 0
     while make.poll() is None:
         # A heartbeat is a job that has begun.

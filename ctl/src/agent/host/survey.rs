@@ -160,7 +160,9 @@ impl HostMachine {
             let view = view_of(&tree)?;
             let _view = enter(view.as_ref())?;
             capture::describe(&mut tree, Moment::Running, Some(mode)).map_err(&failed)?;
-            copies = copies.or(tree.offered().first().map(|_| mode));
+            // Children come and go with their temporary files, so a tree may have one at the freeze that it has not now.
+            let may_offer = pids.len() > 1 || !tree.offered().is_empty();
+            copies = copies.or(may_offer.then_some(mode));
             tree.addresses = capture::moving(&tree, &luggage.addresses).map_err(&failed)?;
             records = tree.to_records();
         }
