@@ -19,7 +19,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
-from check import Check  # noqa: E402
+from check import Check
 
 Verify = Callable[[], None]
 # Half-read files are used up by their check: one set for each move, and one for the end.

@@ -11,7 +11,15 @@ from errno import EACCES, ENOTTY, EPERM
 
 import landlock
 from check import Check
-from landlock import ABSTRACT_SOCKETS, ALL_FS, BIND_TCP, READ_DIR, READ_FILE, SIGNALS, WRITE_FILE
+from landlock import (
+    ABSTRACT_SOCKETS,
+    ALL_FS,
+    BIND_TCP,
+    READ_DIR,
+    READ_FILE,
+    SIGNALS,
+    WRITE_FILE,
+)
 
 check = Check("t17_landlock")
 check.beating = 0

@@ -238,3 +238,37 @@ fn prepare(stream: TcpStream) -> io::Result<TcpConnection> {
     setsockopt(&stream, sockopt::TcpUserTimeout, &USER_TIMEOUT_MS)?;
     Ok(TcpConnection { stream, name: None })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::restore::testing;
+    use nix::mount::mount;
+    use nix::mount::MsFlags;
+    use nix::sched::unshare;
+    use nix::sched::CloneFlags;
+
+    #[test]
+    #[ignore = "needs root"]
+    fn a_thread_among_other_mounts_resolves_names_as_the_host_does() {
+        testing::require_root();
+        let hosts = tempfile::NamedTempFile::new().expect("a file");
+        fs::write(&hosts, "192.0.2.1 localhost\n").expect("written");
+        let peer = PeerAddress::parse("localhost", 1).expect("a peer");
+        let found = view::aside(|| {
+            unshare(CloneFlags::CLONE_NEWNS)?;
+            let none = None::<&str>;
+            mount(none, "/", none, MsFlags::MS_REC | MsFlags::MS_PRIVATE, none)?;
+            mount(
+                Some(hosts.path()),
+                "/etc/hosts",
+                none,
+                MsFlags::MS_BIND,
+                none,
+            )?;
+            resolve(&peer)
+        });
+        let found = found.expect("addresses");
+        assert!(found.iter().all(|one| one.ip().is_loopback()), "{found:?}");
+    }
+}
