@@ -17,13 +17,13 @@ pub(crate) fn cases() -> Vec<Case> {
         Case::new(
             "f15_maps: BPF maps with what is in them, there and back",
             |cluster| travel(cluster, "f15_maps", &[1, 0]),
-        ),
+        ).shares_agents(),
         Case::new(
             "f15_refused: programs, other maps, and maps that others use, are refused by name, and so are other numbers of CPUs",
             refused,
         )
         .most_cpus([2, 16])
-        .timeout(180),
+        .timeout(180).thorough(),
     ]
 }
 

@@ -79,26 +79,26 @@ pub(crate) fn cases() -> Vec<Case> {
             "t5_time_left: what the kernel would start anew takes only the time that is left",
             |cluster| time_left(cluster, STARTED_ANEW),
         )
-        .timeout(180),
+        .timeout(180).thorough(),
         Case::new(
             "t5_time_left: the same in a sandbox that forbids to go on with interrupted calls, and of io_uring",
             |cluster| time_left(cluster, SANDBOXED),
         )
-        .timeout(180),
+        .timeout(180).thorough(),
         Case::new(
             "t5_next_call: what was left of one wait is not taken for the time of the next",
             next_call,
-        ),
+        ).shares_agents(),
         Case::new(
             "t5_short_calls: no wait ends early, also if it begins just before the freeze",
             never_early,
         )
-        .timeout(300),
+        .timeout(300).thorough(),
         Case::new(
             "t5_one_long_call: a sleep goes on over three moves",
             long_call,
         )
-        .timeout(120),
+        .timeout(120).shares_agents(),
     ]
 }
 

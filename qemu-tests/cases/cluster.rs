@@ -18,11 +18,14 @@ pub(crate) fn cases() -> Vec<Case> {
         ),
         Case::new("files of any size pass in and out unchanged", files),
         Case::new("a cut link passes nothing until it is restored", cut),
-        Case::new("a guest whose host crashes comes back with its disk", crash).spoils(),
+        Case::new("a guest whose host crashes comes back with its disk", crash)
+            .spoils()
+            .thorough(),
         Case::new("a complaint of a kernel is noticed, once", complaint).unclean(),
         Case::new("a kernel that panics ends what waits for its guest", panic)
             .spoils()
-            .unclean(),
+            .unclean()
+            .thorough(),
         Case::new(
             "logins by ssh get a session of logind and a user manager, as on servers",
             logins,
@@ -34,7 +37,8 @@ pub(crate) fn cases() -> Vec<Case> {
             reboot,
         )
         .systemd()
-        .timeout(240),
+        .timeout(240)
+        .thorough(),
     ]
 }
 

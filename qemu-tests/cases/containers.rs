@@ -33,33 +33,33 @@ pub(crate) fn cases() -> Vec<Case> {
             "t19_sandbox: what bwrap has put together, there and back",
             sandbox,
         )
-        .timeout(180),
+        .timeout(180).shares_agents(),
         Case::new(
             "t19_overlay: what has changed in overlays, as root directory and elsewhere, there and back",
             overlays,
         )
-        .timeout(180),
+        .timeout(180).thorough(),
         Case::new(
             "t19_container: what crun has started in a directory that both hosts have, there and back",
             container,
         )
         .systemd()
-        .timeout(180),
+        .timeout(180).thorough(),
         Case::new(
             "t19_container: what would have more power elsewhere, or less of its files, is refused by name",
             refused,
-        ),
+        ).thorough(),
         Case::new(
             "t19_container: whatever fails on the way, one copy runs",
             failures,
         )
-        .timeout(300),
+        .timeout(300).thorough(),
         Case::new(
             "redis in a container with a network of its own: no answer is lost, doubled or out of order, there and back",
             server,
         )
         .guests(3)
-        .timeout(300),
+        .timeout(300).thorough(),
     ]
 }
 

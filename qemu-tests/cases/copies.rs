@@ -34,68 +34,68 @@ pub(crate) fn cases() -> Vec<Case> {
             "f2_missing: files, their directories, owners, holes and mappings come along and back",
             missing,
         )
-        .timeout(240),
+        .timeout(240).shares_agents(),
         Case::new(
             "f2_older: of a file that is there in an older version only the difference is sent",
             older,
         )
-        .timeout(240),
+        .timeout(240).thorough(),
         Case::new(
             "f2_newer: a newer file is overwritten only if that was said",
             newer,
         )
-        .timeout(180),
+        .timeout(180).thorough(),
         Case::new(
             "f2_attributes: extended attributes and access lists of files of every kind",
             attributes,
         )
-        .timeout(180),
+        .timeout(180).thorough(),
         Case::new(
             "f2_build: a program is known by its build-id, and another build is refused",
             build,
         )
-        .timeout(180),
+        .timeout(180).thorough(),
         Case::new(
             "m7_named: a file of huge pages that has a name comes along as others do, and back",
             huge_pages,
         )
-        .timeout(180),
-        Case::new("f2_space: a disk that is too small is refused", space).timeout(120),
+        .timeout(180).thorough(),
+        Case::new("f2_space: a disk that is too small is refused", space).timeout(120).thorough(),
         Case::new(
             "f2_returns: files that were closed or deleted elsewhere are so where the program comes back to",
             returns,
         )
-        .timeout(180),
+        .timeout(180).thorough(),
         Case::new(
             "f2_returns_killed: an agent dies between the removal of a file that was deleted elsewhere and the thaw",
             returns_to_dying_agent,
         )
-        .timeout(240),
+        .timeout(240).thorough(),
         Case::new(
             "f2_sqlite: a database on a disk of the source, in a transaction",
             |cluster| sqlite(cluster, "delete"),
         )
-        .timeout(240),
+        .timeout(240).thorough(),
         Case::new(
             "f2_sqlite_wal: the same with a write-ahead log and shared memory",
             |cluster| sqlite(cluster, "wal"),
         )
-        .timeout(240),
+        .timeout(240).thorough(),
         Case::new(
             "f2_aborted: whatever fails, the destination's files are as they were",
             |cluster| aborted(cluster, ABORTS),
         )
-        .timeout(900),
+        .timeout(900).thorough(),
         Case::new(
             "f2_agent_killed: whichever agent dies, the files are whole on the host that has the process",
             |cluster| aborted(cluster, KILLS),
         )
-        .timeout(900),
+        .timeout(900).thorough(),
         Case::new(
             "f6_paths_aborted: the path of a unix socket leads to where the process is, whatever fails",
             socket_paths,
         )
-        .timeout(180),
+        .timeout(180).thorough(),
     ]
 }
 

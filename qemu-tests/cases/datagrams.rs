@@ -36,23 +36,23 @@ pub(crate) fn cases() -> Vec<Case> {
         Case::new(
             "f10_udp: datagrams that wait are read elsewhere, there and back",
             datagrams,
-        ),
+        ).shares_agents(),
         Case::new(
             "f10_numbers: each datagram arrives that is sent once during the moves",
             numbers,
-        ),
+        ).thorough(),
         Case::new(
             "f10_sender: a socket that hears one sender of a group is refused by name",
             sender,
-        ),
+        ).thorough(),
         Case::new(
             "f12_raw: ping, a raw socket and a client of UDP go on from the address of the other host, there and back",
             clients,
-        ),
+        ).shares_agents(),
         Case::new(
             "f12_programs: ping and ip monitor, there and back",
             programs,
-        ),
+        ).thorough(),
     ]
 }
 

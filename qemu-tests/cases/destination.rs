@@ -21,20 +21,20 @@ pub(crate) fn cases() -> Vec<Case> {
             "what a destination lacks or does not allow is refused by name, and moves when it is there",
             lacks,
         )
-        .timeout(300),
+        .timeout(300).thorough(),
         Case::new(
             "an agent that may not give a capability away refuses who has it",
             few_capabilities,
-        ),
+        ).thorough(),
         Case::new(
             "a file system without extended attributes is refused for files that have some",
             no_attributes,
-        ),
+        ).thorough(),
         Case::new(
             "a user gets no file of others by having one of the same name, and keeps what root has opened for him",
             others_files,
-        ),
-        Case::new("a host is not its own destination", same_host),
+        ).thorough(),
+        Case::new("a host is not its own destination", same_host).thorough(),
     ]
 }
 

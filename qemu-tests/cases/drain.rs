@@ -31,14 +31,14 @@ pub(crate) fn cases() -> Vec<Case> {
             shared_out,
         )
         .guests(3)
-        .timeout(240),
+        .timeout(240).thorough(),
         Case::new(
             "o2_drain: a node that is told to reboot moves its work away first",
             reboot,
         )
         .systemd()
         .spoils()
-        .timeout(300),
+        .timeout(300).thorough(),
         Case::new(
             "o19_packages: from nothing to the first migration with a few commands; upgraded and removed, and programs run on",
             installed,
@@ -46,7 +46,7 @@ pub(crate) fn cases() -> Vec<Case> {
         .systemd()
         .fresh()
         .spoils()
-        .timeout(300),
+        .timeout(300).thorough(),
     ]
 }
 

@@ -44,32 +44,32 @@ pub(crate) fn cases() -> Vec<Case> {
             "the module loads and unloads again and again and leaves nothing",
             load_cycles,
         )
-        .timeout(240),
+        .timeout(240).thorough(),
         Case::new(
             "the netlink family takes thousands of requests of any kind without a complaint or growth",
             netlink_noise,
         )
-        .timeout(420),
+        .timeout(420).thorough(),
         Case::new(
             "a process is killed, ends, runs another program or makes threads at any moment of its freeze",
             ends_frozen,
         )
-        .timeout(420),
+        .timeout(420).thorough(),
         Case::new(
             "the agent's port takes thousands of messages of any kind without harm or growth",
             port_noise,
         )
-        .timeout(900),
+        .timeout(900).thorough(),
         Case::new(
             "a program goes there and back again and again, and nothing grows",
             many_times,
         )
-        .timeout(900),
+        .timeout(900).thorough(),
         Case::new(
             "two agents move eight programs at the same time",
             many_at_once,
         )
-        .timeout(240),
+        .timeout(240).thorough(),
     ]
 }
 

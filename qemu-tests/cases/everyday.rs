@@ -24,19 +24,19 @@ pub(crate) fn cases() -> Vec<Case> {
             let command = format!("node {PROGRAMS}/node_children.js LOG");
             launched(cluster, "node_children", &told(&command))
         })
-        .timeout(300),
+        .timeout(300).shares_agents(),
         Case::new(
             "everyday: make -j4 and gcc: every job is done once, there and back",
             |cluster| there_and_back(cluster, "make_jobs.py"),
         )
-        .timeout(300),
+        .timeout(300).shares_agents(),
         Case::new(
             "everyday: xz and zstd in a pipeline of a script with a file from mktemp, there and back",
             compressors,
         )
-        .timeout(180),
-        Case::new("everyday: Xvfb keeps its picture and its clients, there and back", xvfb).timeout(300),
-        Case::new("everyday: caddy keeps its settings and serves, there and back", caddy).timeout(300),
+        .timeout(180).shares_agents(),
+        Case::new("everyday: Xvfb keeps its picture and its clients, there and back", xvfb).timeout(300).shares_agents(),
+        Case::new("everyday: caddy keeps its settings and serves, there and back", caddy).timeout(300).shares_agents(),
     ]
 }
 

@@ -108,47 +108,47 @@ pub(crate) fn cases() -> Vec<Case> {
             "o11_exactly_one: the link is cut in each phase and comes back",
             |cluster| cut(cluster, Duration::from_secs(4)),
         )
-        .timeout(600),
+        .timeout(600).thorough(),
         Case::new(
             "o11_exactly_one: the link is cut for long around the commit",
             cut_around_commit,
         )
-        .timeout(300),
+        .timeout(300).thorough(),
         Case::new(
             "o12_source_resumes: the destination runs out of memory",
             out_of_memory,
         )
-        .timeout(180),
+        .timeout(180).thorough(),
         Case::new(
             "o12_source_resumes: the time for a migration is over",
             timeout,
         )
-        .timeout(120),
+        .timeout(120).thorough(),
         Case::new(
             "a destination that takes its time gets all pages",
             slow_destination,
         )
-        .timeout(120),
+        .timeout(120).thorough(),
         Case::new(
             "both agents die while a process is frozen, and come back",
             both_die,
         )
-        .timeout(180),
+        .timeout(180).thorough(),
         Case::new(
             "an error, and an agent that dies, while processes of a tree with namespaces of its own exchange memory",
             exchange,
         )
-        .timeout(240),
+        .timeout(240).thorough(),
         Case::new(
             "an administrator decides where a host has gone for good",
             resolved_by_hand,
         )
-        .timeout(120),
+        .timeout(120).thorough(),
         Case::new(
             "the parent hears nothing of a migration that was aborted",
             parent,
         )
-        .timeout(120),
+        .timeout(120).thorough(),
     ]);
     cases
 }

@@ -234,29 +234,29 @@ pub(crate) fn cases() -> Vec<Case> {
                 travel(cluster, "f12_tun.py", &[1, 0])?;
                 aborted_late(cluster, "f12_tun.py")
             },
-        ),
+        ).thorough(),
         Case::new(
             "f12_tun_own: such devices in a network of the program's own, and such that stay when it ends",
             own_tuns,
         )
-        .timeout(180),
+        .timeout(180).thorough(),
         Case::new(
             "t18_dispatch: threads that intercept their own system calls, there and back, and where nobody may",
             intercepting,
         )
-        .timeout(180),
+        .timeout(180).thorough(),
         Case::new(
             "t9_settings_speculation: ways to speculate less, there and back, and a host without them",
             unsafe_destination,
         )
         .cpu([SAFER, SAFER, "max"])
         .guests(3)
-        .timeout(180),
+        .timeout(180).thorough(),
         Case::new(
             "t1_thousand: a thousand threads asleep and in futexes",
             |cluster| move_and_check(cluster, "t1_thousand"),
         )
-        .timeout(180),
+        .timeout(180).thorough(),
         Case::new(
             "t1_leaderless: processes whose first thread has ended while others run, there and back",
             |cluster| {
@@ -264,32 +264,32 @@ pub(crate) fn cases() -> Vec<Case> {
                 travel(cluster, "t1_leaderless exit=3", &[1])
             },
         )
-        .timeout(180),
+        .timeout(180).shares_agents(),
         Case::new(
             "t1_leaderless: such processes go on when the migration is aborted, and move with the next one",
             |cluster| aborted_late(cluster, "t1_leaderless"),
         )
-        .timeout(180),
+        .timeout(180).thorough(),
         Case::new(
             "t2_tree: parents, sessions, groups, orphans, ended children, shared memory, files, tables",
             |cluster| move_and_check(cluster, "t2_tree"),
         )
-        .timeout(120),
+        .timeout(120).shares_agents(),
         Case::new(
             "t2_tables: threads with descriptors and directories of their own, there and back",
             |cluster| travel(cluster, "t2_tables", &[1, 0, 1]),
         )
-        .timeout(180),
+        .timeout(180).thorough(),
         Case::new(
             "t2_sharing: threads and processes that share any of what clone and unshare give and part, there and back",
             |cluster| travel(cluster, "t2_sharing", &[1, 0, 1]),
         )
-        .timeout(180),
+        .timeout(180).thorough(),
         Case::new(
             "t2_reaper: who leads a session has left whoever adopted from it, there and back",
             |cluster| travel(cluster, "t2_reaper", &[1, 0, 1]),
         )
-        .timeout(180),
+        .timeout(180).thorough(),
         Case::new(
             "t2_tree_of_a_hundred: the same with a hundred processes more",
             |cluster| move_and_check(cluster, "t2_tree workers=100 quiet=1"),
@@ -300,17 +300,17 @@ pub(crate) fn cases() -> Vec<Case> {
             "o8_tree_there_and_back: a tree back where it came from, and there again",
             |cluster| travel(cluster, "t2_tree", &[1, 0, 1]),
         )
-        .timeout(180),
+        .timeout(180).thorough(),
         Case::new(
             "t2_generated: random trees of processes, or the one of PMIG_SEED",
             generated,
         )
-        .timeout(900),
+        .timeout(900).thorough(),
         Case::new(
             "t17_apparmor: what profiles, hats, stacks forbid stays forbidden, and what they allow works, there and back",
             confined,
         )
-        .timeout(180),
+        .timeout(180).thorough(),
         Case::new(
             "t17_apparmor_tree: processes, and sockets with files on their way, under a profile, there and back",
             |cluster| {
@@ -319,17 +319,17 @@ pub(crate) fn cases() -> Vec<Case> {
                 travel(cluster, "f6_unix profile=pmig-test", &[1, 0])
             },
         )
-        .timeout(240),
+        .timeout(240).thorough(),
         Case::new(
             "f3_deleted: files without a name, on each host's own disk",
             |cluster| move_and_check(cluster, "f3_deleted at=/root"),
         )
-        .timeout(180),
+        .timeout(180).thorough(),
         Case::new(
             "f3_deleted_on_shared_storage: the same on a file system that both hosts have",
             |cluster| move_and_check(cluster, "f3_deleted megabytes=4 sparse=1"),
         )
-        .timeout(180),
+        .timeout(180).shares_agents(),
         Case::new(
             "o8_made_files_there_and_back: memory files, deleted files and named pipes",
             |cluster| {
@@ -338,27 +338,27 @@ pub(crate) fn cases() -> Vec<Case> {
                 travel(cluster, "f3_deleted at=/dev/shm megabytes=4 sparse=1", &[1, 0])
             },
         )
-        .timeout(240),
+        .timeout(240).thorough(),
         Case::new(
             "f16_pty: pseudo terminals, what waits in them, sessions that they control, there and back",
             |cluster| travel(cluster, "f16_pty", &[1, 0]),
         )
-        .timeout(180),
+        .timeout(180).shares_agents(),
         Case::new(
             "f16_pty: terminals whose numbers are taken on the destination keep them",
             taken_terminals,
         )
-        .timeout(180),
+        .timeout(180).thorough(),
         Case::new(
             "f16_bash: an interactive bash with job control, there and back",
             |cluster| travel(cluster, "f16_bash.py", &[1, 0]),
         )
-        .timeout(180),
+        .timeout(180).thorough(),
         Case::new(
             "f6_unix: unix sockets with messages, files and credentials on their way, names, settings, calls that wait",
             |cluster| travel(cluster, "f6_unix", &[1, 0]),
         )
-        .timeout(120),
+        .timeout(120).shares_agents(),
         Case::new(
             "f6_paths: unix sockets that are found by their paths, there and back",
             |cluster| {
@@ -366,11 +366,11 @@ pub(crate) fn cases() -> Vec<Case> {
                 travel(cluster, "f6_paths base=/run closed=1", &[1, 0])
             },
         )
-        .timeout(120),
+        .timeout(120).thorough(),
         Case::new(
             "f13_inotify: watches of files and directories, under their numbers, there and back",
             |cluster| watches(cluster, "f13_inotify"),
-        ),
+        ).shares_agents(),
         Case::new(
             "f15_fanotify: marks of files and directories, there and back; what else fanotify can do is refused by name",
             |cluster| {
@@ -378,20 +378,20 @@ pub(crate) fn cases() -> Vec<Case> {
                 watches(cluster, "f15_fanotify")
             },
         )
-        .timeout(180),
+        .timeout(180).thorough(),
         Case::new(
             "t4_stopped: what is stopped stays stopped until it is continued",
             stopped,
-        ),
+        ).shares_agents(),
         Case::new(
             "t4_jobs: stopped children whose parent has seen it or has not, and continued ones",
             |cluster| travel(cluster, "t4_jobs", &[1, 0]),
-        ),
+        ).shares_agents(),
         Case::new(
             "o8_there_and_back: back where it came from, and there again",
             |cluster| travel(cluster, "m1_anonymous_memory large=16", &[1, 0, 1, 0]),
         )
-        .timeout(120),
+        .timeout(120).thorough(),
         Case::new(
             "o8_threads_there_and_back: the same with 64 threads",
             |cluster| travel(cluster, "t1_threads", &[1, 0, 1, 0]),

@@ -18,14 +18,16 @@ pub(crate) fn cases() -> Vec<Case> {
         let name = format!(
             "file_states: python3 with a multiprocessing pool by {method}: every task runs once, and new workers get its locks"
         );
-        Case::new(name, move |cluster| python_pool(cluster, method, workers)).timeout(240)
+        Case::new(name, move |cluster| python_pool(cluster, method, workers))
+            .shares_agents()
+            .timeout(240)
     };
     vec![
         Case::new(
             "file_states: executed memfds, removed directories, hard links, locks of mappings and half-read files of procfs",
             states,
         )
-        .timeout(240),
+        .timeout(240).shares_agents(),
         pool("fork", 4),
         pool("forkserver", 2),
         pool("spawn", 2),
@@ -33,12 +35,12 @@ pub(crate) fn cases() -> Vec<Case> {
             "file_states: java serves HTTP there and back, and answers jcmd",
             java,
         )
-        .timeout(600),
+        .timeout(600).shares_agents(),
         Case::new(
             "file_states: tmux moves to a host where it has never run, and is attached there",
             tmux,
         )
-        .timeout(180),
+        .timeout(180).shares_agents(),
     ]
 }
 

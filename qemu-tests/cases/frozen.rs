@@ -27,18 +27,21 @@ pub(crate) fn cases() -> Vec<Case> {
             "a thread that cannot be frozen is named, and nobody notices",
             unfreezable,
         )
-        .timeout(120),
+        .timeout(120)
+        .thorough(),
         Case::new("a frozen process can be killed", killed_while_frozen).timeout(120),
         Case::new(
             "a frozen process that is stopped, continued or traced stays here, and it takes effect",
             touched_while_frozen,
         )
-        .timeout(120),
+        .timeout(120)
+        .thorough(),
         Case::new(
             "memory that cannot be read is not taken for zeros",
             broken_memory,
         )
-        .unclean(),
+        .unclean()
+        .thorough(),
     ]
 }
 

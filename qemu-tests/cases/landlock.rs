@@ -12,9 +12,9 @@ use crate::cases::workload::Workload;
 
 pub(crate) fn cases() -> Vec<Case> {
     vec![
-        Case::new("t17_landlock_domains: shared and nested domains allow and forbid the same, there and back", domains),
-        Case::new("t17_landlock_paths: a rule needs a path on both hosts, and one for a deleted file allows nothing", paths),
-        Case::new("t17_landlock_xz: xz, which confines itself, moves and goes on", xz),
+        Case::new("t17_landlock_domains: shared and nested domains allow and forbid the same, there and back", domains).shares_agents(),
+        Case::new("t17_landlock_paths: a rule needs a path on both hosts, and one for a deleted file allows nothing", paths).shares_agents(),
+        Case::new("t17_landlock_xz: xz, which confines itself, moves and goes on", xz).thorough(),
     ]
 }
 

@@ -20,21 +20,21 @@ pub(crate) fn cases() -> Vec<Case> {
             "m8_inherited: what a fork copies and a child changes: guards, keys, policies, filters, CPU time",
             |cluster| travel(cluster, "m8_inherited", &[1, 0]),
         )
-        .timeout(180),
+        .timeout(180).shares_agents(),
         Case::new(
             "m8_fork: pages that fork left shared stay shared",
             shared_by_fork,
         )
-        .timeout(240),
-        Case::new("m1_swapped: memory that is swapped out", swapped),
+        .timeout(240).thorough(),
+        Case::new("m1_swapped: memory that is swapped out", swapped).thorough(),
         Case::new(
             "m7_hugetlb: huge pages of every protection, and back",
             |cluster| huge_pages(cluster, 2048, 7, "m7_hugetlb", &[1, 0, 1]),
-        ),
+        ).shares_agents(),
         Case::new(
             "m7_shared_hugetlb: huge pages of several processes, in files and segments, and back",
             |cluster| huge_pages(cluster, 2048, 13, "m7_shared_hugetlb", &[1, 0]),
-        ),
+        ).thorough(),
         Case::new("m7_hugetlb_gigantic: a page of 1 GiB, private and shared", |cluster| {
             travel(cluster, "m7_shared_hugetlb shift=30 alone=1", &[1])?;
             huge_pages(cluster, 1 << 20, 1, "m7_hugetlb shift=30 alone=1", &[1])
@@ -42,14 +42,14 @@ pub(crate) fn cases() -> Vec<Case> {
         .memory_mib(5120)
         // Later so much memory in one piece may not be found.
         .append("hugepagesz=1G hugepages=1")
-        .timeout(180),
+        .timeout(180).thorough(),
         Case::new(
             "m9_nodes: policies that name two nodes move where there are two, and are refused elsewhere",
             two_nodes,
         )
         .guests(3)
         .nodes([2, 2, 1])
-        .timeout(120),
+        .timeout(120).thorough(),
         Case::new(
             "o8_memory_there_and_back: the same with guards, keys, policies and settings",
             |cluster| {

@@ -35,7 +35,8 @@ pub(crate) fn cases() -> Vec<Case> {
         Case::new(
             "the module can be unloaded while a process that it froze is stopped",
             stopped_meanwhile,
-        ),
+        )
+        .thorough(),
     ]
 }
 

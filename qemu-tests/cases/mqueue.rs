@@ -22,22 +22,22 @@ pub(crate) fn cases() -> Vec<Case> {
             "f18_mqueue: POSIX message queues with their messages, calls that wait, who is told, there and back",
             |cluster| QUEUES.there_and_back(cluster, "f18_mqueue"),
         )
-        .timeout(120),
+        .timeout(120).shares_agents(),
         Case::new(
             "f18_abort: nothing is left of message queues when a migration is called off",
             called_off,
         )
-        .timeout(180),
+        .timeout(180).thorough(),
         Case::new(
             "f18_agents_die: nothing is left of message queues, and they come once, when agents die",
             |cluster| QUEUES.agents_die(cluster, "f18_mqueue"),
         )
-        .timeout(240),
+        .timeout(240).thorough(),
         Case::new(
             "f18_refused: message queues that cannot be moved, and names that are taken, are refused by name",
             refused,
         )
-        .timeout(180),
+        .timeout(180).thorough(),
     ]
 }
 

@@ -21,50 +21,50 @@ pub(crate) fn cases() -> Vec<Case> {
         Case::new(
             "t19_mounts: what a service sees: private files, read-only and hidden directories, there and back",
             mounts,
-        ),
+        ).shares_agents(),
         Case::new(
             "t19_namespaces: a name for the host and a user namespace as services have them, there and back",
             |cluster| travel(cluster, "t19_namespaces", &[1, 0]),
-        ),
+        ).shares_agents(),
         Case::new(
             "t19_spaces: children that see other mounts than their parent, and another name of the host, there and back",
             |cluster| travel(cluster, "t19_spaces.py", &[1, 0]),
         )
-        .timeout(180),
+        .timeout(180).thorough(),
         Case::new(
             "t19_nested: PID namespaces within each other, and who makes processes in another one than its own, there and back",
             |cluster| travel(cluster, "t19_nested.py", &[1, 0]),
         )
-        .timeout(180),
+        .timeout(180).thorough(),
         Case::new(
             "t19_unshared: unshare, which waits for the first process of a PID namespace and sees its procfs, there and back",
             unshared,
         )
-        .timeout(180),
+        .timeout(180).thorough(),
         Case::new(
             "t19_ipc: an IPC namespace of its own with all that is in it, there and back",
             own_ipc,
         )
-        .timeout(180),
+        .timeout(180).thorough(),
         Case::new(
             "t19_network: a network of its own that leads nowhere, with what is connected inside it, there and back",
             own_network,
         )
-        .timeout(180),
+        .timeout(180).thorough(),
         Case::new(
             "t19_network: routes and rules in such a network move along; what would be lost is named",
             altered_network,
-        ),
+        ).thorough(),
         Case::new(
             "t19_pids: the init of a PID namespace with all that is in it, there and back",
             own_pids,
         )
-        .timeout(180),
+        .timeout(180).shares_agents(),
         Case::new(
             "t19_mounts: a service whose PID is taken sees the same, and moves on",
             mounts_inside,
         )
-        .timeout(120),
+        .timeout(120).thorough(),
     ]
 }
 

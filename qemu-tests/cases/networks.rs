@@ -28,39 +28,39 @@ pub(crate) fn cases() -> Vec<Case> {
             "t19_bridge: a server in a network of its own, with its device, addresses and routes, moves to and fro while clients use it",
             bridge,
         )
-        .timeout(300),
+        .timeout(300).shares_agents(),
         Case::new(
             "t19_bridge: the same with a bridge of its own, which has the addresses",
             inner_bridge,
         )
-        .timeout(300),
+        .timeout(300).thorough(),
         Case::new(
             "t19_bridge: clients hear nothing of migrations that fail, and nothing is left of them",
             failures,
         )
-        .timeout(300),
+        .timeout(300).thorough(),
         Case::new(
             "t19_bridge: a bridge that has changed meanwhile gives the processes back",
             changed,
         )
-        .timeout(180),
+        .timeout(180).thorough(),
         Case::new(
             "t19_macvlan: a server in a network of its own that uses an interface of its host, to and fro while clients use it",
             macvlan,
         )
-        .timeout(300),
+        .timeout(300).thorough(),
         Case::new(
             "t19_bridge: who hears a group on a device of such a network still does",
             group,
-        ),
+        ).thorough(),
         Case::new(
             "t19_bridge: without the bridge the destination is refused by name",
             no_bridge,
-        ),
+        ).thorough(),
         Case::new(
             "t19_bridge: connections that only the first host routes are refused by name",
             routed,
-        ),
+        ).thorough(),
     ]
 }
 

@@ -32,7 +32,7 @@ pub(crate) fn cases() -> Vec<Case> {
             |cluster| container(cluster, "crun"),
         )
         .systemd()
-        .timeout(900),
+        .timeout(900).shares_agents(),
         Case::new("o19_runc: the same with the runtime runc", |cluster| {
             container(cluster, "runc")
         })
@@ -44,7 +44,7 @@ pub(crate) fn cases() -> Vec<Case> {
             system,
         )
         .systemd()
-        .timeout(900),
+        .timeout(900).thorough(),
         Case::new(
             "o19_refused: what podman lacks there, or cannot make again, is refused by name",
             refused,
@@ -65,7 +65,7 @@ pub(crate) fn cases() -> Vec<Case> {
         )
         .systemd()
         .guests(3)
-        .timeout(time()),
+        .timeout(time()).thorough(),
         Case::new(
             "o19_nginx: clients of nginx in a container of podman, there and back",
             nginx,

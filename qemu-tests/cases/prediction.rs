@@ -32,16 +32,16 @@ pub(crate) fn cases() -> Vec<Case> {
             "o13_one_thing: what explain says of a process is what migrate does, for each thing alone",
             one_thing,
         )
-        .timeout(420),
+        .timeout(420).thorough(),
         Case::new(
             "o13_mixed: the same for random trees that hold random things, or the one of PMIG_SEED",
             mixed,
         )
-        .timeout(420),
+        .timeout(420).thorough(),
         Case::new(
             "o13_name_taken: a unix socket whose name the destination has already is refused",
             name_taken,
-        ),
+        ).thorough(),
     ]
 }
 

@@ -55,11 +55,11 @@ pub(crate) fn cases() -> Vec<Case> {
         Case::new(
             "t17_procfs_walk: all below /proc/PID is as it was, with login UIDs and a named cgroup hierarchy",
             |cluster| with_hierarchy(cluster, everything),
-        ),
+        ).shares_agents(),
         Case::new(
             "t17_procfs_notes: a user gets no other's login UID or cgroup, and what stays behind is named",
             |cluster| with_hierarchy(cluster, notes),
-        ),
+        ).shares_agents(),
     ]
 }
 

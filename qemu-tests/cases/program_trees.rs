@@ -24,7 +24,8 @@ pub(crate) fn cases() -> Vec<Case> {
             "bash in the middle of a pipeline: no byte is lost or doubled, there and back",
             |cluster| there_and_back(cluster, "bash_pipeline.py"),
         )
-        .timeout(240),
+        .timeout(240)
+        .thorough(),
         Case::new(
             "sqlite3 with four writers, a reader and their locks, there and back",
             |cluster| {
@@ -32,7 +33,8 @@ pub(crate) fn cases() -> Vec<Case> {
                 there_and_back(cluster, "sqlite_writers.py wal=1")
             },
         )
-        .timeout(300),
+        .timeout(300)
+        .thorough(),
         Case::new(
             "perl with a timer and children that come and go, there and back",
             |cluster| {
@@ -40,7 +42,8 @@ pub(crate) fn cases() -> Vec<Case> {
                 launched(cluster, "perl_children", &command)
             },
         )
-        .timeout(180),
+        .timeout(180)
+        .thorough(),
         Case::new(
             "java with threads, timers and garbage, there and back",
             |cluster| {
@@ -54,12 +57,14 @@ pub(crate) fn cases() -> Vec<Case> {
             "script with the shell that it records, there and back",
             |cluster| there_and_back(cluster, "script_shell.py"),
         )
-        .timeout(180),
+        .timeout(180)
+        .thorough(),
         Case::new(
             "tmux with a shell, vim, nano and an attached client, there and back",
             |cluster| there_and_back(cluster, "tmux_panes.py"),
         )
-        .timeout(300),
+        .timeout(300)
+        .thorough(),
     ]
 }
 

@@ -25,30 +25,36 @@ pub(crate) fn cases() -> Vec<Case> {
             "python3 counts and hashes 64 MiB of live data on the way",
             demo,
         )
-        .timeout(180),
+        .timeout(180)
+        .thorough(),
         Case::new(
             "python3 with threads, generators and an open file",
             |cluster| move_and_check(cluster, "python_pure.py"),
         )
-        .timeout(120),
+        .timeout(120)
+        .thorough(),
         Case::new("python3 with numpy", |cluster| {
             move_and_check(cluster, "python_numpy.py")
         })
-        .timeout(120),
+        .timeout(120)
+        .thorough(),
         Case::new("python3 in a sandbox of libseccomp", |cluster| {
             move_and_check(cluster, "python_seccomp.py")
         })
-        .timeout(120),
+        .timeout(120)
+        .thorough(),
         Case::new("perl with hashes and a digest chain", |cluster| {
             move_and_check(cluster, "perl_hashes.pl")
-        }),
-        Case::new("bash in a loop of its own commands", bash),
+        })
+        .thorough(),
+        Case::new("bash in a loop of its own commands", bash).thorough(),
         Case::new("gzip half-way through a large file", |cluster| {
             half_way(cluster, "gzip -9 -c", |file| {
                 format!("gzip -dc <{file}.out | cmp - {file}.in")
             })
         })
-        .timeout(240),
+        .timeout(240)
+        .thorough(),
         Case::new("sha256sum half-way through a large file", |cluster| {
             half_way(cluster, "sha256sum", |file| {
                 format!(

@@ -42,65 +42,65 @@ pub(crate) fn cases() -> Vec<Case> {
             "everything that cannot be moved yet is refused by name, and goes on",
             |cluster| by_name(cluster, None),
         )
-        .timeout(480),
+        .timeout(480).thorough(),
         Case::new(
             "io_uring that is busy, shared or special is refused by name",
             |cluster| by_name(cluster, Some("io-uring")),
-        ),
+        ).thorough(),
         Case::new(
             "asynchronous I/O that waits, or is mapped in parts, is refused by name",
             |cluster| by_name(cluster, Some("aio")),
-        ),
+        ).thorough(),
         Case::new(
             "what may be over in a moment, and lasts, is refused by name when the program is frozen",
             |cluster| by_name(cluster, Some(ONLY_FROZEN)),
-        ),
+        ).thorough(),
         Case::new(
             "f12_moments: what cannot be moved and is there for a moment keeps a program for no longer",
             moments,
-        ),
-        Case::new("a traced process is refused by name", traced),
+        ).thorough(),
+        Case::new("a traced process is refused by name", traced).thorough(),
         Case::new("bad input has its exit codes", bad_input),
         Case::new(
             "a peer of another version, or that speaks something else, is refused by name",
             strange_peers,
-        ),
-        Case::new("explain names all obstacles of a process at once", several),
+        ).thorough(),
+        Case::new("explain names all obstacles of a process at once", several).shares_agents(),
         Case::new(
             "explain and a dry run find nothing against a movable process, and touch nothing",
             movable,
-        ),
+        ).thorough(),
         Case::new(
             "what hinders for a moment only hinders no longer than that",
             at_times,
         )
-        .timeout(180),
+        .timeout(180).thorough(),
         Case::new(
             "a file that is missing on the destination is named",
             missing_file,
-        ),
+        ).shares_agents(),
         Case::new(
             "a different file under the same name is named",
             different_file,
-        ),
+        ).thorough(),
         Case::new(
             "a PID that is taken on the destination stays the program's own",
             taken_pid,
         )
-        .timeout(180),
+        .timeout(180).shares_agents(),
         Case::new(
             "a destination with too few huge pages is refused",
             |cluster| {
                 few_huge_pages(cluster, "m7_hugetlb", 7)?;
                 few_huge_pages(cluster, "m7_shared_hugetlb", 13)
             },
-        ),
+        ).thorough(),
         Case::new(
             "a destination whose CPU has fewer features is refused",
             fewer_features,
         )
         .cpu(["max", "max,-avx2,-avx,-fma,-avx512f"])
-        .timeout(180),
+        .timeout(180).thorough(),
     ]
 }
 

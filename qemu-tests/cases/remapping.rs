@@ -24,16 +24,16 @@ pub(crate) fn cases() -> Vec<Case> {
             "remap_grows: a shared mapping grows and shrinks without pause while its process moves there and back",
             grows,
         )
-        .timeout(if is_thorough() { 3600 } else { 180 }),
+        .timeout(if is_thorough() { 3600 } else { 180 }).shares_agents(),
         Case::new(
             "remap_across: no mremap fails and no write is lost during a pre-copy or after an aborted one, and little is sent twice",
             across,
         )
-        .timeout(180),
+        .timeout(180).shares_agents(),
         Case::new(
             "byte_names: a process name, files and mount points that are not UTF-8, there and back",
             byte_names,
-        ),
+        ).shares_agents(),
     ]
 }
 

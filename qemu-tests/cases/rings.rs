@@ -19,33 +19,33 @@ pub(crate) fn cases() -> Vec<Case> {
         Case::new(
             "f19_rings: io_uring at rest, with what waits in it, there and back",
             rings,
-        ),
+        ).shares_agents(),
         Case::new(
             "f19_registered: io_uring for one thread, with registered buffers, files and eventfd, there and back",
             |cluster| travel(cluster, "f19_registered", &[1, 0]),
-        ),
+        ).thorough(),
         Case::new(
             "f19_executes: programs that execute others while requests to io_uring are under way, there and back",
             |cluster| travel(cluster, "f19_executes", &[1, 0, 1, 0, 1, 0]),
-        ),
+        ).thorough(),
         Case::new(
             "f19_provided: io_uring that chooses buffers, from rings and a list, there and back",
             |cluster| travel(cluster, "f19_provided", &[1, 0]),
-        ),
+        ).thorough(),
         Case::new(
             "f19_polled: io_uring with threads of the kernel, in memory of the program, and with credentials, there and back",
             |cluster| travel(cluster, "f19_polled", &[1, 0]),
-        ),
+        ).thorough(),
         Case::new(
             "f19_aio: asynchronous I/O of a tree, with results that wait, there and back",
             |cluster| travel(cluster, "f19_aio", &[1, 0]),
-        ),
+        ).shares_agents(),
         Case::new(
             "f19_aio_cpus: asynchronous I/O on hosts with other numbers of CPUs",
             other_cpus,
         )
         .most_cpus([2, 16])
-        .timeout(180),
+        .timeout(180).thorough(),
     ]
 }
 

@@ -36,7 +36,8 @@ pub(crate) fn cases() -> Vec<Case> {
             |cluster| grows_evenly(cluster, "processes", &[1, 10, 100, 500]),
         )
         .memory_mib(2048)
-        .timeout(300),
+        .timeout(300)
+        .thorough(),
         Case::new("o11_threads: 10,000 threads in one process", |cluster| {
             for guest in cluster.guests() {
                 guest.run_ok(
@@ -47,7 +48,8 @@ pub(crate) fn cases() -> Vec<Case> {
             grows_evenly(cluster, "threads", &[100, 1_000, 10_000])
         })
         .memory_mib(2048)
-        .timeout(600),
+        .timeout(600)
+        .thorough(),
         Case::new(
             "o11_descriptors: 50,000 descriptors in one process",
             |cluster| {
@@ -58,7 +60,8 @@ pub(crate) fn cases() -> Vec<Case> {
             },
         )
         .memory_mib(2048)
-        .timeout(600),
+        .timeout(600)
+        .thorough(),
         Case::new("o11_mappings: 100,000 mappings in one process", |cluster| {
             for guest in cluster.guests() {
                 guest.run_ok("echo 200000 >/proc/sys/vm/max_map_count")?;
@@ -66,12 +69,14 @@ pub(crate) fn cases() -> Vec<Case> {
             grows_evenly(cluster, "mappings", &[10_000, 100_000])
         })
         .memory_mib(2048)
-        .timeout(600),
+        .timeout(600)
+        .thorough(),
         Case::new("o11_sparse: 64 GiB with a page in each", |cluster| {
             grows_evenly(cluster, "sparse", &[8, 64])
         })
         .memory_mib(2048)
-        .timeout(300),
+        .timeout(300)
+        .thorough(),
     ]
 }
 

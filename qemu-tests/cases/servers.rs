@@ -32,49 +32,49 @@ pub(crate) fn cases() -> Vec<Case> {
             redis,
         )
         .guests(3)
-        .timeout(time(240)),
+        .timeout(time(240)).shares_agents(),
         Case::new(
             "nginx with two workers: connections and downloads go on, there and back again and again",
             nginx,
         )
         .guests(3)
-        .timeout(time(240)),
+        .timeout(time(240)).shares_agents(),
         Case::new(
             "postgres under pgbench: no transaction fails, and the books balance, there and back again and again",
             postgres,
         )
         .guests(3)
-        .timeout(time(360)),
+        .timeout(time(360)).shares_agents(),
         Case::new(
             "memcached: what is stored is found, and each count is the next one, there and back again and again",
             memcached,
         )
         .guests(3)
-        .timeout(time(240)),
+        .timeout(time(240)).thorough(),
         Case::new(
             "dnsmasq: names are known over UDP and TCP, there and back again and again",
             dnsmasq,
         )
         .guests(3)
-        .timeout(time(240)),
+        .timeout(time(240)).thorough(),
         Case::new(
             "websockets at a port of MPTCP, as servers in Go have: each message comes back, in order, there and back again and again",
             websockets,
         )
         .guests(3)
-        .timeout(time(240)),
+        .timeout(time(240)).thorough(),
         Case::new(
             "sshd with its sessions: shells go on in the middle of their output, there and back again and again",
             sshd,
         )
         .guests(3)
-        .timeout(time(240)),
+        .timeout(time(240)).thorough(),
         Case::new(
             "iperf3: streams in both directions, there and back again and again",
             iperf3,
         )
         .guests(3)
-        .timeout(time(240)),
+        .timeout(time(240)).thorough(),
     ]
 }
 

@@ -24,13 +24,13 @@ pub(crate) fn cases() -> Vec<Case> {
             moves,
         )
         .systemd()
-        .timeout(300),
+        .timeout(300).shares_agents(),
         Case::new(
             "t20_service: redis as Debian has it is a service on the host where it is, whatever fails on the way",
             whatever_fails,
         )
         .systemd()
-        .timeout(600),
+        .timeout(600).thorough(),
         Case::new(
             "t20_service: the same where its PID is taken, with PIDs of its own, and where it runs already",
             whatever_is_there,
@@ -43,13 +43,13 @@ pub(crate) fn cases() -> Vec<Case> {
             groups,
         )
         .systemd()
-        .timeout(300),
+        .timeout(300).thorough(),
         Case::new(
             "t20_limits: a control group made by hand, and a scope, with their limits, there and back",
             limits,
         )
         .systemd()
-        .timeout(300),
+        .timeout(300).thorough(),
     ]
 }
 

@@ -12,7 +12,8 @@ pub(crate) fn cases() -> Vec<Case> {
         "socket_states: renamed, pending, in-flight and closed sockets move there and back",
         there_and_back,
     )
-    .timeout(180)]
+    .timeout(180)
+    .shares_agents()]
 }
 
 fn there_and_back(cluster: &Cluster) -> Result<()> {

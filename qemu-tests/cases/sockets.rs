@@ -50,7 +50,7 @@ pub(crate) fn cases() -> Vec<Case> {
             "f8_echo: a server moves to and fro while its clients send and receive",
             echo,
         )
-        .timeout(300),
+        .timeout(300).thorough(),
         Case::new("f8_echo_ipv6: the same over IPv6", new_echo)
             .timeout(300)
             .thorough(),
@@ -58,42 +58,42 @@ pub(crate) fn cases() -> Vec<Case> {
             "f8_aborted: clients hear nothing of migrations that fail when their connections are there",
             aborted,
         )
-        .timeout(300),
+        .timeout(300).thorough(),
         Case::new(
             "f7_queue: connections that wait to be accepted do so elsewhere",
             queue,
-        ),
+        ).shares_agents(),
         Case::new(
             "f7_storm: clients that come and go all the time are all served while the server moves",
             storm,
         )
-        .timeout(300),
+        .timeout(300).thorough(),
         Case::new(
             "f8_homeless: a server whose address the destination does not get stays where it is",
             homeless,
         )
-        .timeout(180),
+        .timeout(180).thorough(),
         Case::new(
             "f8_returned: an address comes back from a destination that has told everybody that it has it",
             returned,
         )
-        .timeout(300),
+        .timeout(300).thorough(),
         Case::new(
             "f8_answer: what a program has sent and closed reaches its client after the address has moved",
             answer,
-        ),
+        ).thorough(),
         Case::new(
             "f9_forsaken: connections inside a host move whose peers have closed them, there and back",
             |cluster| travel(cluster, "f9_forsaken", &[1, 0]),
-        ),
+        ).shares_agents(),
         Case::new(
             "f9_translated: one whose peer still reads does not, also if the host translates its port",
             translated,
-        ),
+        ).thorough(),
         Case::new(
             "f8_agents: the address over which the agents talk does not move along",
             address_of_agents,
-        ),
+        ).thorough(),
     ]
 }
 

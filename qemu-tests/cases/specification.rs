@@ -23,19 +23,23 @@ pub(crate) fn cases() -> Vec<Case> {
         Case::new(
             "the kernel's netlink tool makes a session and sees it in the list",
             sessions,
-        ),
+        )
+        .thorough(),
         Case::new(
             "the kernel's netlink tool hears what becomes of a session",
             events,
-        ),
+        )
+        .thorough(),
         Case::new(
             "the kernel's netlink tool describes a process without touching it",
             survey,
-        ),
+        )
+        .thorough(),
         Case::new(
             "the kernel's netlink tool prints the text of a refusal",
             refusal,
-        ),
+        )
+        .thorough(),
     ]
 }
 

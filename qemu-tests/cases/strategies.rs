@@ -39,42 +39,42 @@ pub(crate) fn cases() -> Vec<Case> {
             "x2_writes: memory that is written to, mapped, moved and forked while it is sent, to and fro",
             |cluster| by(cluster, "pre-copy", &["x2_writes"], &[1, 0]),
         )
-        .timeout(300),
+        .timeout(300).shares_agents(),
         Case::new(
             "x3_writes: memory that is written to, mapped, moved and forked while it comes later, to and fro",
             |cluster| by(cluster, "post-copy", &["x2_writes"], &[1, 0, 1, 0, 1]),
         )
-        .timeout(300),
+        .timeout(300).shares_agents(),
         Case::new(
             "x4_hybrid: the same, and most of it has come before",
             |cluster| by(cluster, "hybrid", &["x2_writes", "mixed"], &[1, 0]),
         )
-        .timeout(300),
+        .timeout(300).shares_agents(),
         Case::new(
             "x3_later: memory of every kind, some of which can come when a program runs already",
             |cluster| by(cluster, "post-copy", &PROGRAMS, &[1]),
         )
-        .timeout(300),
+        .timeout(300).thorough(),
         Case::new(
             "x3_onward: a program that lacks memory is moved on when it has come",
             moved_on,
         )
-        .timeout(180),
+        .timeout(180).thorough(),
         Case::new(
             "o13_later: a program waits for its memory when connections break and agents die, and goes on",
             interrupted,
         )
-        .timeout(300),
+        .timeout(300).thorough(),
         Case::new(
             "o13_cut: a program gets its memory although the link is cut again and again, for moments and for long",
             cut_off,
         )
-        .timeout(300),
+        .timeout(300).thorough(),
         Case::new(
             "x2_ahead: memory of every kind, and what devices write to, sent ahead",
             |cluster| by(cluster, "pre-copy", &PROGRAMS, &[1]),
         )
-        .timeout(300),
+        .timeout(300).thorough(),
         Case::new(
             "x5_flush: memory that goes by way of a directory that both hosts have, and the source is gone at once",
             flush,
@@ -89,12 +89,12 @@ pub(crate) fn cases() -> Vec<Case> {
             "x6_all: a program whose memory changes in every way goes to and fro by each strategy in turn",
             hammered,
         )
-        .timeout(if is_thorough() { 1800 } else { 420 }),
+        .timeout(if is_thorough() { 1800 } else { 420 }).thorough(),
         Case::new(
             "x6_loss: each strategy on a network that is slow to answer and loses packets",
             lossy,
         )
-        .timeout(300),
+        .timeout(300).thorough(),
         Case::new(
             "x8_streams: memory goes on several connections at a time, and stays where it is if one of them breaks",
             streams,
@@ -104,20 +104,20 @@ pub(crate) fn cases() -> Vec<Case> {
             "x2_soft_dirty: memory is sent ahead on a host without userfaultfd",
             soft_dirty,
         )
-        .timeout(180),
+        .timeout(180).thorough(),
         Case::new(
             "x2_idle: a program stands still for what it writes to, not for what it has",
             idle_memory,
         )
-        .timeout(180),
+        .timeout(180).thorough(),
         Case::new(
             "x2_downtime: a program that would stand still for longer than wanted goes on where it is",
             wanted_downtime,
-        ),
+        ).thorough(),
         Case::new(
             "x9_bytes: little more goes over the network than what a program has in memory, once for all who share it",
             bytes,
-        ),
+        ).thorough(),
         Case::new(
             "x9_packed: what goes over a slow network is compressed, and pages that are there several times go once",
             packed,
@@ -127,17 +127,17 @@ pub(crate) fn cases() -> Vec<Case> {
             "x9_broken: the link, an agent or the user ends a migration whose memory is being compressed",
             broken_while_packing,
         )
-        .timeout(300),
+        .timeout(300).thorough(),
         Case::new(
             "x9_returns: of a program that comes back only what has changed is sent, and it finds all of it",
             returns,
         )
-        .timeout(180),
+        .timeout(180).thorough(),
         Case::new(
             "x9_room: memory of programs that have left is there for others who need it",
             gives_room,
         )
-        .timeout(180),
+        .timeout(180).thorough(),
     ]
 }
 

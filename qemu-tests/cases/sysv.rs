@@ -22,23 +22,23 @@ pub(crate) fn cases() -> Vec<Case> {
             "m5_shm: System V shared memory of two processes, with all that is told of it, there and back",
             |cluster| OBJECTS.there_and_back(cluster, "m5_shm"),
         )
-        .timeout(120),
-Case::new("m5_namesake: a segment and other shared memory with the same inode number both keep their contents", |cluster| move_and_check(cluster, "m5_namesake.py")),
+        .timeout(120).shares_agents(),
+Case::new("m5_namesake: a segment and other shared memory with the same inode number both keep their contents", |cluster| move_and_check(cluster, "m5_namesake.py")).thorough(),
         Case::new(
             "m5_sem: System V semaphores, what is undone at an end, calls that wait, there and back",
             |cluster| OBJECTS.there_and_back(cluster, "m5_sem"),
         )
-        .timeout(120),
+        .timeout(120).shares_agents(),
         Case::new(
             "m5_msg: System V message queues with their messages, calls that wait, there and back",
             |cluster| OBJECTS.there_and_back(cluster, "m5_msg"),
         )
-        .timeout(120),
+        .timeout(120).shares_agents(),
         Case::new(
             "m5_abort: nothing is left of System V objects when a migration is called off",
             called_off,
         )
-        .timeout(180),
+        .timeout(180).thorough(),
         Case::new(
             "m5_agents_die: nothing is left of System V objects, and they come once, when agents die",
             |cluster| {
@@ -46,12 +46,12 @@ Case::new("m5_namesake: a segment and other shared memory with the same inode nu
                 OBJECTS.agents_die(cluster, "m5_sem")
             },
         )
-        .timeout(240),
+        .timeout(240).thorough(),
         Case::new(
             "m5_taken: an identifier that is taken, a limit and an object of nobody are named",
             taken,
         )
-        .timeout(120),
+        .timeout(120).thorough(),
     ]
 }
 

@@ -33,7 +33,8 @@ pub(crate) fn cases() -> Vec<Case> {
         "f8_states: connections in every state go on, and no peer notices",
         states,
     )
-    .timeout(180)]
+    .timeout(180)
+    .thorough()]
 }
 
 /// When the server ends its stream, when the client does, and the state of `/proc/net/tcp` in which the server then is.

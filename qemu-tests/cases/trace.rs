@@ -29,61 +29,61 @@ pub(crate) fn cases() -> Vec<Case> {
             "t14_trace: tracees that run, sleep, make calls and have stopped, there and back",
             |cluster| travel(cluster, "t14_trace", &[1, 0, 1]),
         )
-        .timeout(180),
+        .timeout(180).shares_agents(),
         Case::new(
             "t14_trace_by_thread: a tracer that is not the first thread of its process, there and back",
             |cluster| travel(cluster, "t14_trace thread=1", &[1, 0]),
         )
-        .timeout(180),
+        .timeout(180).thorough(),
         Case::new(
             "t14_trace: a tracer hears nothing of a migration that was aborted",
             |cluster| aborted(cluster, "t14_trace"),
         )
-        .timeout(180),
+        .timeout(180).thorough(),
         Case::new(
             "what a tracer does that cannot be moved is refused by name",
             |cluster| by_name(cluster, Some("trace")),
         )
-        .timeout(240),
+        .timeout(240).thorough(),
         Case::new("a tracer is refused where nobody may trace", forbidden)
             // The setting cannot be taken back: guests of its own.
             .append("pmig.guests=traced")
-            .timeout(120),
+            .timeout(120).thorough(),
         Case::new(
             "t14_seccomp: a tracer that filters ask about calls, or whose tracees have none in force, there and back",
             |cluster| travel(cluster, "t14_seccomp", &[1, 0]),
         )
-        .timeout(180),
+        .timeout(180).thorough(),
         Case::new(
             "t14_seccomp: filters ask nothing twice when a migration is aborted",
             |cluster| aborted(cluster, "t14_seccomp"),
         )
-        .timeout(180),
+        .timeout(180).thorough(),
         Case::new(
             "t14_strace: strace -f of a python program sees every call once, there and back",
             |cluster| strace(cluster, ""),
         )
-        .timeout(240),
+        .timeout(240).thorough(),
         Case::new(
             "t14_strace_seccomp: the same with filters that tell strace of some calls only",
             |cluster| strace(cluster, "--seccomp-bpf -e trace=write,clock_nanosleep,execve"),
         )
-        .timeout(240),
+        .timeout(240).thorough(),
         Case::new(
             "t14_killed: a program whose tracer is killed in the middle of a migration goes on, and takes signals",
             tracer_killed,
         )
-        .timeout(180),
+        .timeout(180).thorough(),
         Case::new(
             "t14_trace_chain: a tracer that strace traces itself, there and back",
             chain,
         )
-        .timeout(240),
+        .timeout(240).thorough(),
         Case::new(
             "t14_gdb: gdb at its prompt and the program at a breakpoint, there and back",
             |cluster| travel(cluster, "t14_gdb.py state=stopped", &[1, 0]),
         )
-        .timeout(300),
+        .timeout(300).thorough(),
         Case::new(
             "t14_gdb: gdb that was attached to a program, which runs",
             |cluster| travel(cluster, "t14_gdb.py state=running attach=1", &[1, 0]),
@@ -94,7 +94,7 @@ pub(crate) fn cases() -> Vec<Case> {
             "t14_gdb: gdb that lets a program pass a breakpoint again and again",
             |cluster| travel(cluster, "t14_gdb.py state=passing", &[1, 0]),
         )
-        .timeout(300),
+        .timeout(300).thorough(),
     ]
 }
 

@@ -24,7 +24,7 @@ pub(crate) fn cases() -> Vec<Case> {
             triggers,
         )
         .systemd()
-        .timeout(300),
+        .timeout(300).shares_agents(),
         Case::new(
             "t20_hooks: hooks run once if a move fails, if the job ends during one, and if it fails after one",
             hooks,
@@ -55,8 +55,8 @@ pub(crate) fn cases() -> Vec<Case> {
         .systemd()
         .spoils()
         .timeout(900),
-        Case::new("f8_leases: only permanent addresses move by themselves", leases),
-        Case::new("o17_rekey: TLS keys are renewed while memory is sent", rekey).timeout(240),
+        Case::new("f8_leases: only permanent addresses move by themselves", leases).shares_agents(),
+        Case::new("o17_rekey: TLS keys are renewed while memory is sent", rekey).timeout(240).thorough(),
     ]
 }
 

@@ -25,13 +25,13 @@ pub(crate) fn cases() -> Vec<Case> {
             encrypted,
         )
         .guests(3)
-        .timeout(300),
+        .timeout(300).thorough(),
         Case::new(
             "o17_strangers: who is not, or no more, of the cluster is refused by name, and its processes stay",
             strangers,
         )
         .guests(3)
-        .timeout(180),
+        .timeout(180).thorough(),
         Case::new("o17_tampered: a stream that is replayed, or has one wrong bit, thaws nothing", tampered).timeout(120 + 5 * flips()),
     ]
 }

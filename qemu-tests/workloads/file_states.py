@@ -221,7 +221,7 @@ def locks_of_mappings() -> Verify:
 
 def begin_to_read(path: str | Path, count: int) -> Callable[[], bytes]:
     """Reads the beginning of a file. The result reads the rest, and returns both."""
-    file = open(path, "rb", buffering=0)
+    file = open(path, "rb", buffering=0)  # noqa: SIM115 (it stays open across migrations)
     head = file.read(count)
 
     def finish() -> bytes:
@@ -251,7 +251,7 @@ def half_read() -> Verify:
     status, sockets = begin_to_read("/proc/self/status", 5), begin_to_read("/proc/net/unix", 10)
     maps = Path("/proc/self/maps").read_bytes()
     readers = [begin_to_read(f"/proc/self/{file}", maps.index(b"\n") + 1) for file in ("maps", "smaps")]
-    rewound = open("/proc/self/status", "rb", buffering=0)
+    rewound = open("/proc/self/status", "rb", buffering=0)  # noqa: SIM115
     rewound.read(5)
 
     def verify() -> None:
