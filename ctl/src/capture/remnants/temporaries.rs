@@ -64,7 +64,10 @@ pub(super) fn find(tree: &Tree) -> BTreeSet<Vec<u8>> {
             continue;
         }
         let memory = strings(image, &mut budget);
+        // dash keeps a variable as one string, `NAME=VALUE`, and options such as `--output=PATH` look the same.
         let paths = memory.split(|byte| *byte == 0);
+        let paths =
+            paths.flat_map(|text| text.splitn(2, |byte| *byte == b'=').skip(1).chain([text]));
         let paths = paths.filter(|path| path.starts_with(b"/") && younger.contains(path));
         found.extend(paths.map(<[u8]>::to_vec));
     }
