@@ -12,9 +12,11 @@ use qemu_tests::Cluster;
 use serde_json::Value;
 
 /// For how long a program with 1 MiB may stand still, milliseconds: an eighth more than when this was written.
-const DOWNTIMES: [(&str, f64); 3] = [
+const DOWNTIMES: [(&str, f64); 4] = [
     ("stop-and-copy", 28.0),
-    ("pre-copy", 21.0),
+    // Its pre-copied pages are put in place before the thaw, those of `hybrid` after it.
+    ("pre-copy", 34.0),
+    ("hybrid", 21.0),
     ("post-copy", 20.5),
 ];
 
