@@ -17,6 +17,8 @@ use pmig_wire::ring::GROUP_INCREMENTAL;
 use pmig_wire::ring::GROUP_MAPPED;
 use std::fs;
 use std::path::Path;
+use std::time::Duration;
+use std::time::Instant;
 use zerocopy::FromZeros;
 
 const READ_WRITE: u64 = vma::READ | vma::WRITE | vma::MAY_WRITE;
@@ -109,7 +111,12 @@ fn rings_belong_to_their_process() {
     assert_eq!(thread(6), -1);
     // All that the program has given is there.
     vessel.finish(&tree).expect("finish");
-    let name = fs::read_to_string(format!("/proc/{pid}/task/{}/comm", thread(5)));
-    assert!(name.expect("alive").starts_with("iou-sqp-"));
+    // The thread names itself when it first runs (`io_sq_thread()`, io_uring/sqpoll.c).
+    let name = || fs::read_to_string(format!("/proc/{pid}/task/{}/comm", thread(5)));
+    let deadline = Instant::now() + Duration::from_secs(30);
+    while !name().expect("alive").starts_with("iou-sqp-") {
+        assert!(Instant::now() < deadline, "{:?}", name());
+        std::thread::yield_now();
+    }
     vessel.kill();
 }
