@@ -225,7 +225,7 @@ fn time_spans_are_those_of_systemd() {
 #[test]
 fn a_wrong_value_gets_an_example() {
     for (arguments, example) in [
-        ("migrate 1 b --timeout soon", "1.5min"),
+        ("migrate 1 b --timeout soon", "30s, 1.5min"),
         ("migrate 1 b --to-port http", "7788"),
         ("migrate 1 b --address 192.0.2.5/24", "192.0.2.5 or"),
         ("migrate 1 b --streams many", "4"),

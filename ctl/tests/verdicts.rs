@@ -51,7 +51,7 @@ fn explain_for_people_shows_code_words_and_hint() {
     let text = String::from_utf8_lossy(&assert.get_output().stdout).into_owned();
     for part in [
         "cannot be moved: 1 obstacle",
-        "refusal",
+        "Refusals:",
         "init-process",
         "→ ",
     ] {
@@ -118,7 +118,7 @@ fn drain_refuses_nonsense() {
         "--dry-run",
     ])
     .assert()
-    .code(1);
+    .code(2);
 }
 
 #[test]
