@@ -23,9 +23,7 @@ use crate::cases::workload::PROGRAMS;
 const CGROUPS: &str = "/run/pmigtest";
 
 /// Keys that differ here besides those that the page on state coverage lists.
-const DIFFERENT: [&str; 4] = [
-    // How many pages it shares with its child, as the other sums of smaps.
-    "smaps:Shared_Dirty",
+const DIFFERENT: [&str; 3] = [
     // The start time, which the reader sees by the clock of its own host.
     "stat:22",
     // The workload has a namespace of its own, which is created anew.

@@ -103,8 +103,9 @@ changed than this:
 | the time that `nanosleep` says is left when a signal handler ends it, in a program whose own filters forbid `restart_syscall` | such a call starts anew, and is ended in time |
 | threads with names like `iou-wrk-*` and `iou-sqp-*` | the kernel makes workers of io_uring when it needs them; those that submit for rings (`IORING_SETUP_SQPOLL`) have other TIDs, and the nice value 0 |
 | `io_uring_enter` that has submitted something and waits comes back with fewer results than it asked for, or before its time is over | its answer is what it has submitted, which a call that begins anew would not find again; a signal, also `SIGSTOP`, ends such a wait in the same way |
-| `smaps:Anonymous`, `smaps:Private_Dirty`, `smaps:Private_Clean`, `smaps:Shared_Clean`, `smaps:Pss*`, `smaps:Referenced`, `smaps:Rss`, `smaps:Swap*`, `stat:24`, `statm:2`, `statm:3`, `status:RssAnon`, `status:RssFile`, `status:VmRSS`, `status:VmPTE`, `status:VmSwap` | pages of zeros, and pages of files that were not read again, take no memory |
+| `smaps:Anonymous`, `smaps:Private_Dirty`, `smaps:Private_Clean`, `smaps:Shared_Clean`, `smaps:Shared_Dirty`, `smaps:Pss*`, `smaps:Referenced`, `smaps:Rss`, `smaps:Swap*`, `stat:24`, `statm:2`, `statm:3`, `status:RssAnon`, `status:RssFile`, `status:VmRSS`, `status:VmPTE`, `status:VmSwap` | pages of zeros, and pages of files that were not read again, take no memory |
 | `smaps:AnonHugePages`, `smaps:THPeligible`, `smaps:soft-dirty of *` | huge pages are found anew; all pages were written by pmig |
+| the flag `PF_SUPERPRIV`, which only process accounting reads | each task uses a capability while it is restored |
 | `status:VmPeak`, `status:VmHWM` | the kernel keeps peaks of the memory that it has seen itself |
 
 ";

@@ -67,12 +67,12 @@ obstacles! {
         "move it by its name: pmigctl migrate NAME.service HOST";
     SERVICE_TRIGGERED, Refusal, Source, "T20", "service-triggered",
         "{object} would start the service again on this host when it has left",
-        "stop that unit here (systemctl stop --job-mode=ignore-requirements UNIT), or remove its Upholds=; start it there after the move";
+        "stop it (systemctl stop --job-mode=ignore-requirements UNIT) or remove its Upholds=, and start it there later";
     SERVICE_HOOKS, Note, Source, "T20", "service-hooks",
         "what follows the end of {object} (OnSuccess=, ExecStopPost= and the like) is up to its unit on the destination",
         "give it the same hooks there; it stands still while systemd reloads its units on both hosts";
     USER_SERVICE, Refusal, Source, "T20", "user-service",
-        "{object} is a service of a user's systemd, which would take the move for its end: it would restart it, or run its hooks",
+        "{object} is a service of a user's systemd, which would restart it or run its hooks after the move",
         "remove that setting (systemctl --user edit --full NAME), or run it as a service of the system with User=";
     CONTAINER_MOVES, Note, Source, "O19", "container-moves",
         "{object} moves: podman here forgets it and its volumes, and podman there knows them",
@@ -266,7 +266,7 @@ obstacles! {
         "the network device of {object} moves with its addresses and routes, without packets that wait in it",
         "nothing to do: programs send again what is lost on the way";
     SOCKET_STATE, Refusal, Source, "F10", "socket-state",
-        "{object} is a network socket with an eBPF filter, kTLS, urgent or unfinished data, queued errors, or a connection that was reset before accept",
+        "{object} is a socket with an eBPF filter, kTLS, urgent or corked data, queued errors, or a reset before accept",
         "try again when the program has handled what is queued, or let it do without";
     SOCKET_BEGINS, Refusal, Source, "F7", "socket-begins",
         "{object} is a network socket with a connection whose handshake does not end",
@@ -305,8 +305,8 @@ obstacles! {
         "{object} is a unix socket with urgent data, an error, a filter or another property that cannot be rebuilt yet",
         "try again when the program has read what waits";
     UNIX_IN_FLIGHT, Refusal, Source, "F6", "unix-in-flight",
-        "{object} is in flight in a unix socket, and is shared with a process that stays or cannot move without a file descriptor",
-        "try again when the program has received it; files, pipes, sockets, eventfds, signalfds and timerfds move in flight";
+        "{object} is in flight in a unix socket, and is shared with a process that stays or cannot move in flight",
+        "try again when it has been received; files, pipes, sockets, eventfds, signalfds and timerfds move in flight";
     UNIX_SENDER, Refusal, Source, "F6", "unix-sender-gone",
         "{object} is a unix socket in which a message waits whose sender is gone or is not moved along",
         "try again when the program has read what waits";
@@ -406,7 +406,7 @@ obstacles! {
 
     // Descriptors and files, by state.
     UNLINKED, Refusal, Source, "F3", "deleted-file",
-        "{object} is hidden by a mount, was deleted but has another hard link that was not found, or is a deleted device or symbolic link",
+        "{object} is hidden by a mount, is a deleted device or symbolic link, or has a hard link that was not found",
         "let the program close it or open it by its present name";
     UNLINKED_SHARED, Refusal, Source, "F3", "deleted-file-shared",
         "{object} was deleted, and another process also holds it while it is open for writing",
