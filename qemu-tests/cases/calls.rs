@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use anyhow::Result;
+use qemu_tests::extent::some_of;
 use qemu_tests::rig::scaled;
 use qemu_tests::Case;
 use qemu_tests::Cluster;
@@ -72,9 +73,9 @@ pub(crate) fn cases() -> Vec<Case> {
     vec![
         Case::new(
             "t5_blocked_calls: every call waits for its remaining time, without EINTR",
-            |cluster| blocked_calls(cluster, CALLS, 3000),
+            |cluster| blocked_calls(cluster, &some_of(CALLS), 3000),
         )
-        .timeout(240),
+        .timeout(240).shares_agents(),
         Case::new(
             "t5_time_left: what the kernel would start anew takes only the time that is left",
             |cluster| time_left(cluster, STARTED_ANEW),
@@ -88,7 +89,7 @@ pub(crate) fn cases() -> Vec<Case> {
         Case::new(
             "t5_next_call: what was left of one wait is not taken for the time of the next",
             next_call,
-        ).shares_agents(),
+        ).thorough(),
         Case::new(
             "t5_short_calls: no wait ends early, also if it begins just before the freeze",
             never_early,
@@ -98,7 +99,7 @@ pub(crate) fn cases() -> Vec<Case> {
             "t5_one_long_call: a sleep goes on over three moves",
             long_call,
         )
-        .timeout(120).shares_agents(),
+        .timeout(120).thorough(),
     ]
 }
 

@@ -33,7 +33,7 @@ pub(crate) fn cases() -> Vec<Case> {
             "t19_sandbox: what bwrap has put together, there and back",
             sandbox,
         )
-        .timeout(180).shares_agents(),
+        .timeout(180).thorough(),
         Case::new(
             "t19_overlay: what has changed in overlays, as root directory and elsewhere, there and back",
             overlays,

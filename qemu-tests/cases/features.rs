@@ -28,7 +28,7 @@ use crate::cases::workload::Workload;
 const MOVES: &[(&str, &str)] = &[
     (
         "m1_anonymous_memory: heap, stack and mappings of every protection",
-        "m1_anonymous_memory",
+        "m1_anonymous_memory large=8",
     ),
     (
         "m1_vdso_and_auxv: the vdso answers at its address",
@@ -160,6 +160,10 @@ const MOVES: &[(&str, &str)] = &[
 
 /// The same for the thorough tier: programs of the first list with other arguments, and slow ones.
 const VARIANTS: &[(&str, &str)] = &[
+    (
+        "m1_anonymous_memory: the same with 64 MiB",
+        "m1_anonymous_memory",
+    ),
     (
         "m1_sparse_memory: few pages in 64 GiB, holes, zero pages",
         "m1_sparse_memory size=256",

@@ -29,7 +29,9 @@ pub(crate) fn cases() -> Vec<Case> {
         )
         .timeout(120)
         .thorough(),
-        Case::new("a frozen process can be killed", killed_while_frozen).timeout(120),
+        Case::new("a frozen process can be killed", killed_while_frozen)
+            .timeout(120)
+            .thorough(),
         Case::new(
             "a frozen process that is stopped, continued or traced stays here, and it takes effect",
             touched_while_frozen,

@@ -31,7 +31,8 @@ pub(crate) fn cases() -> Vec<Case> {
         Case::new(
             "the module is in use as long as it holds a process, and lets it go unharmed",
             in_use,
-        ),
+        )
+        .thorough(),
         Case::new(
             "the module can be unloaded while a process that it froze is stopped",
             stopped_meanwhile,

@@ -35,7 +35,7 @@ pub(crate) fn cases() -> Vec<Case> {
             "t19_nested: PID namespaces within each other, and who makes processes in another one than its own, there and back",
             |cluster| travel(cluster, "t19_nested.py", &[1, 0]),
         )
-        .timeout(180).thorough(),
+        .timeout(180).shares_agents(),
         Case::new(
             "t19_unshared: unshare, which waits for the first process of a PID namespace and sees its procfs, there and back",
             unshared,
@@ -50,7 +50,7 @@ pub(crate) fn cases() -> Vec<Case> {
             "t19_network: a network of its own that leads nowhere, with what is connected inside it, there and back",
             own_network,
         )
-        .timeout(180).thorough(),
+        .timeout(180).shares_agents(),
         Case::new(
             "t19_network: routes and rules in such a network move along; what would be lost is named",
             altered_network,
@@ -59,7 +59,7 @@ pub(crate) fn cases() -> Vec<Case> {
             "t19_pids: the init of a PID namespace with all that is in it, there and back",
             own_pids,
         )
-        .timeout(180).shares_agents(),
+        .timeout(180).thorough(),
         Case::new(
             "t19_mounts: a service whose PID is taken sees the same, and moves on",
             mounts_inside,

@@ -28,7 +28,7 @@ pub(crate) fn cases() -> Vec<Case> {
             "t19_bridge: a server in a network of its own, with its device, addresses and routes, moves to and fro while clients use it",
             bridge,
         )
-        .timeout(300).shares_agents(),
+        .timeout(300).thorough(),
         Case::new(
             "t19_bridge: the same with a bridge of its own, which has the addresses",
             inner_bridge,

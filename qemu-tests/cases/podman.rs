@@ -28,11 +28,18 @@ use crate::cases::workload::Workload;
 pub(crate) fn cases() -> Vec<Case> {
     vec![
         Case::new(
+            "o19_container: a container of podman moves, counts on, and is podman's there",
+            counts_on,
+        )
+        .systemd()
+        .shares_agents()
+        .timeout(300),
+        Case::new(
             "o19_podman: a container is listed, logged, entered and stopped wherever it is",
             |cluster| container(cluster, "crun"),
         )
         .systemd()
-        .timeout(900).shares_agents(),
+        .timeout(900).thorough(),
         Case::new("o19_runc: the same with the runtime runc", |cluster| {
             container(cluster, "runc")
         })
@@ -228,6 +235,34 @@ fn say(guest: &Guest) -> Result<String> {
         "podman exec box sh -c 'echo {text} >/proc/1/fd/1'"
     ))?;
     Ok(text)
+}
+
+fn counts_on(cluster: &Cluster) -> Result<()> {
+    const COUNT: &str = "n=0; while [ ! -e /shared/finish ]; do n=$((n + 1)); echo $n >>/counted; /busybox sleep 0.5; done; /busybox cat /counted; exit 42";
+    let agents = agents(cluster)?;
+    let (node1, node2) = (cluster.guest(0), cluster.guest(1));
+    let import = "tar -C /usr/bin -c busybox | podman import --quiet - localhost/counter && podman save --quiet --output /shared/counter.tar counter";
+    node1.run_ok_within(120, import)?;
+    let run = format!(
+        "podman run --detach --name counter --network none --volume /shared:/shared localhost/counter /busybox sh -c '{COUNT}'"
+    );
+    let steps = [
+        run.as_str(),
+        "podman load --quiet --input /shared/counter.tar",
+    ];
+    cluster.in_each_guest(|index, guest| guest.run_ok_within(120, steps[index]))?;
+    let told = agents.pmigctl(0, "migrate container:counter node2")?;
+    ensure!(told.success(), "{told}");
+    let left = node1.run_ok("podman ps --all --quiet")?;
+    ensure!(left.is_empty(), "podman still has {left}");
+    let told = node2.run_ok_within(120, "touch /shared/finish; podman wait counter; podman logs counter; podman rm counter >/dev/null")?;
+    let numbers: Vec<usize> = told.lines().map(str::parse).collect::<Result<_, _>>()?;
+    let is_whole = numbers.iter().skip(1).copied().eq(1..numbers.len());
+    ensure!(
+        numbers.first() == Some(&42) && numbers.len() > 2 && is_whole,
+        "{told}"
+    );
+    Ok(())
 }
 
 fn container(cluster: &Cluster, runtime: &str) -> Result<()> {

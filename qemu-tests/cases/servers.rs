@@ -168,9 +168,10 @@ fn nginx(cluster: &Cluster) -> Result<()> {
 
 fn postgres(cluster: &Cluster) -> Result<()> {
     let server = format!(
-        "B=$(ls -d /usr/lib/postgresql/*/bin); D=/shared/postgres; mkdir $D && chown postgres $D && cd $D &&
+        "B=$(ls -d /usr/lib/postgresql/*/bin); D=/shared/postgres; cd /tmp &&
          run() {{ setpriv --reuid postgres --regid postgres --init-groups \"$@\"; }};
-         run $B/initdb -D $D -A trust --no-sync -N >/dev/null && echo 'host all all 10.77.0.0/24 trust' >>$D/pg_hba.conf &&
+         run $B/initdb -D /tmp/postgres -A trust --no-sync -N >/dev/null && mv /tmp/postgres $D && cd $D &&
+         echo 'host all all 10.77.0.0/24 trust' >>$D/pg_hba.conf &&
          run $B/pg_ctl -D $D -l $D/log -w -t 2000 -o '-h {SERVICE} -k {PLACE} -F -B 16MB -N 20' start >/dev/null &&
          head -1 $D/postmaster.pid",
         PLACE = "/shared/postgres"

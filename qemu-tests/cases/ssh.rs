@@ -27,11 +27,19 @@ const LINK: &str = "/usr/local/sbin/pmigctl";
 const SUDOERS: &str = "/etc/sudoers.d/pmig";
 
 pub(crate) fn cases() -> Vec<Case> {
-    vec![Case::new(
-        "o1_ssh: hosts without a cluster move processes, settle doubts and drain by ssh",
-        by_ssh,
-    )
-    .timeout(300)]
+    vec![
+        Case::new(
+            "o1_ssh_once: hosts without a cluster move a process by ssh",
+            once,
+        )
+        .timeout(120),
+        Case::new(
+            "o1_ssh: hosts without a cluster move processes, settle doubts and drain by ssh",
+            by_ssh,
+        )
+        .timeout(300)
+        .thorough(),
+    ]
 }
 
 fn agent(guest: &Guest, options: &str) -> Result<Running> {
@@ -40,7 +48,8 @@ fn agent(guest: &Guest, options: &str) -> Result<Running> {
     Ok(agent)
 }
 
-fn by_ssh(cluster: &Cluster) -> Result<()> {
+/// Loads the module and starts sshd in both guests, and gives the first one an ssh-agent with a key for them.
+fn prepare(cluster: &Cluster) -> Result<()> {
     let (node1, node2) = (cluster.guest(0), cluster.guest(1));
     node1.run_ok(&format!(
         "ssh-keygen -q -t ed25519 -N '' -f /shared/key && ssh-agent -a /tmp/keys && {KEY} ssh-add /shared/key"
@@ -52,7 +61,27 @@ fn by_ssh(cluster: &Cluster) -> Result<()> {
             until ss -Htln | grep -q ':22 '; do sleep 0.1; done"
         ))?;
     }
-    node2.run_ok("cp -p /shared/key /root/.ssh/id_ed25519")?;
+    node2
+        .run_ok("cp -p /shared/key /root/.ssh/id_ed25519")
+        .map(drop)
+}
+
+fn once(cluster: &Cluster) -> Result<()> {
+    prepare(cluster)?;
+    let _agents = cluster.in_each_guest(|_, guest| agent(guest, ""))?;
+    let workload = Workload::start(cluster.guest(0), "m1_anonymous_memory large=2")?;
+    let command = format!("{KEY} {TOOL} migrate {} root@node2", workload.pid);
+    cluster.guest(0).run_ok(&command)?;
+    workload.ensure_only_in(cluster, 1)?;
+    workload.finish(cluster.guest(1))?;
+    cluster
+        .in_each_guest(|_, guest| guest.run_ok("rm -r /root/.ssh"))
+        .map(drop)
+}
+
+fn by_ssh(cluster: &Cluster) -> Result<()> {
+    prepare(cluster)?;
+    let (node1, node2) = (cluster.guest(0), cluster.guest(1));
     let workload = Workload::start(node1, "m1_anonymous_memory large=4")?;
     let pid = workload.pid;
     let migrate = format!("{TOOL} migrate {pid} root@node2");

@@ -36,20 +36,26 @@ const PROGRAMS: [&str; 8] = [
 pub(crate) fn cases() -> Vec<Case> {
     vec![
         Case::new(
+            "x6_each: memory that is written to, mapped, moved and forked goes by each strategy once",
+            each_strategy,
+        )
+        .shares_agents()
+        .timeout(180),
+        Case::new(
             "x2_writes: memory that is written to, mapped, moved and forked while it is sent, to and fro",
             |cluster| by(cluster, "pre-copy", &["x2_writes"], &[1, 0]),
         )
-        .timeout(300).shares_agents(),
+        .timeout(300).thorough(),
         Case::new(
             "x3_writes: memory that is written to, mapped, moved and forked while it comes later, to and fro",
             |cluster| by(cluster, "post-copy", &["x2_writes"], &[1, 0, 1, 0, 1]),
         )
-        .timeout(300).shares_agents(),
+        .timeout(300).thorough(),
         Case::new(
             "x4_hybrid: the same, and most of it has come before",
             |cluster| by(cluster, "hybrid", &["x2_writes", "mixed"], &[1, 0]),
         )
-        .timeout(300).shares_agents(),
+        .timeout(300).thorough(),
         Case::new(
             "x3_later: memory of every kind, some of which can come when a program runs already",
             |cluster| by(cluster, "post-copy", &PROGRAMS, &[1]),
@@ -79,7 +85,7 @@ pub(crate) fn cases() -> Vec<Case> {
             "x5_flush: memory that goes by way of a directory that both hosts have, and the source is gone at once",
             flush,
         )
-        .timeout(300),
+        .timeout(300).thorough(),
         Case::new(
             "x7_slow: a program that writes faster than its memory is sent gets less time, and is as it was",
             slow,
@@ -99,7 +105,7 @@ pub(crate) fn cases() -> Vec<Case> {
             "x8_streams: memory goes on several connections at a time, and stays where it is if one of them breaks",
             streams,
         )
-        .timeout(300),
+        .timeout(300).thorough(),
         Case::new(
             "x2_soft_dirty: memory is sent ahead on a host without userfaultfd",
             soft_dirty,
@@ -518,6 +524,21 @@ fn soft_dirty(cluster: &Cluster) -> Result<()> {
 
 /// Where both guests see the same files.
 const STORE: &str = "flush --store /shared";
+
+fn each_strategy(cluster: &Cluster) -> Result<()> {
+    let mut agents = agents(cluster)?;
+    let workload = Workload::start(cluster.guest(0), "x2_writes large=2 sleep=20")?;
+    let mut here = 0;
+    for strategy in STRATEGIES {
+        agents = agents.by(strategy);
+        migrate(cluster, &agents, &workload, here, 1 - here).context(strategy)?;
+        here = 1 - here;
+        workload
+            .wait_for_beat(cluster.guest(here))
+            .context(strategy)?;
+    }
+    workload.finish(cluster.guest(here)).map(drop)
+}
 
 fn flush(cluster: &Cluster) -> Result<()> {
     let agents = agents(cluster)?;
