@@ -12,6 +12,7 @@ use qemu_tests::Case;
 use qemu_tests::Cluster;
 use serde_json::Value;
 
+use crate::cases::strategies::collapsed_pages;
 use crate::cases::workload::agents;
 use crate::cases::workload::migrate;
 use crate::cases::workload::travel;
@@ -49,11 +50,13 @@ fn across(cluster: &Cluster) -> Result<()> {
     let workload = Workload::start(cluster.guest(0), "remaps pause=20")?;
     meddle_during_precopy(cluster, &agents, &workload, 0, Ending::Aborted)?;
 
+    let before = collapsed_pages(cluster.guest(0))?;
     let report: Value = serde_json::from_str(&migrate(cluster, &agents, &workload, 0, 1)?)?;
+    let collapsed = collapsed_pages(cluster.guest(0))? - before;
     let number = |name: &str| report[name].as_u64().with_context(|| format!("no {name}"));
     let (ahead, all) = (number("pages_ahead")?, number("pages")?);
     ensure!(
-        ahead >= LARGE_PAGES && all < LARGE_PAGES * 3 / 2,
+        ahead >= LARGE_PAGES && all < LARGE_PAGES * 3 / 2 + collapsed,
         "the pre-copy was not incremental: {report}"
     );
     workload.wait_for_beat(cluster.guest(1))?;

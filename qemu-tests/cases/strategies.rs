@@ -13,6 +13,7 @@ use qemu_tests::extent::rounds;
 use qemu_tests::extent::some_of;
 use qemu_tests::Case;
 use qemu_tests::Cluster;
+use qemu_tests::Guest;
 use serde_json::Value;
 
 use crate::cases::faults::recover;
@@ -252,6 +253,12 @@ while not os.path.exists('/shared/finish'):
 print('same' if memory == block * 48 else 'other', flush=True)
 ";
 
+/// How many pages khugepaged has collapsed since the boot. It wakes every ten seconds, and a pre-copy sends those pages again.
+pub(crate) fn collapsed_pages(guest: &Guest) -> Result<u64> {
+    let huge = guest.get_text("/sys/kernel/mm/transparent_hugepage/khugepaged/pages_collapsed")?;
+    Ok(huge.trim().parse::<u64>()? * 512)
+}
+
 fn packed(cluster: &Cluster) -> Result<()> {
     let agents = agents(cluster)?.by("pre-copy");
     let (node1, node2) = (cluster.guest(0), cluster.guest(1));
@@ -259,12 +266,15 @@ fn packed(cluster: &Cluster) -> Result<()> {
     let pid = node1.start("python3 /shared/repeated.py", "/shared/repeated.log")?;
     node1.wait_until(60, "grep -q ready /shared/repeated.log")?;
     cluster.limit_link(0, 20)?;
+    let before = collapsed_pages(node1)?;
     let report: Value = serde_json::from_str(&agents.migrate(0, pid, 1)?)?;
+    let collapsed = (collapsed_pages(node1)? - before) >> 8;
     cluster.limit_link(0, 0)?;
     let megabytes = report["bytes"].as_u64().context("no bytes")? >> 20;
+    println!("          {megabytes} MiB were sent, khugepaged collapsed {collapsed}");
     let log = agents.log(0)?;
     ensure!(
-        megabytes < 24 && log.contains("memory was compressed"),
+        megabytes < 24 + collapsed && log.contains("memory was compressed"),
         "{megabytes} MiB were sent of 48\n{log}"
     );
     node2.run_ok("touch /shared/finish")?;
