@@ -16,8 +16,8 @@ pub(crate) fn cases() -> Vec<Case> {
             "commands give back their output, their errors and how they ended",
             commands,
         ),
-        Case::new("files of any size pass in and out unchanged", files),
-        Case::new("a cut link passes nothing until it is restored", cut),
+        Case::new("files of any size pass in and out unchanged", files).thorough(),
+        Case::new("a cut link passes nothing until it is restored", cut).thorough(),
         Case::new("a guest whose host crashes comes back with its disk", crash)
             .spoils()
             .thorough(),

@@ -85,8 +85,10 @@ pub(crate) fn all() -> Vec<Case> {
     cases.extend(cluster::cases());
     cases.extend(module::cases());
     cases.extend(specification::cases());
-    // The longest of all; at the end most processors would have nothing to do beside them.
+    // Long ones first: at the end most processors would have nothing to do beside them.
     cases.extend(endurance::cases());
+    cases.extend(file_states::cases());
+    cases.extend(everyday::cases());
     cases.extend(features::cases());
     cases.extend(namespaces::cases());
     cases.extend(networks::cases());
@@ -135,8 +137,6 @@ pub(crate) fn all() -> Vec<Case> {
     cases.extend(landlock::cases());
     cases.extend(triggers::cases());
     cases.extend(usability::cases());
-    cases.extend(everyday::cases());
     cases.extend(socket_states::cases());
-    cases.extend(file_states::cases());
     cases
 }

@@ -50,7 +50,7 @@ pub(crate) fn cases() -> Vec<Case> {
             "t19_network: a network of its own that leads nowhere, with what is connected inside it, there and back",
             own_network,
         )
-        .timeout(180).shares_agents(),
+        .timeout(180).thorough(),
         Case::new(
             "t19_network: routes and rules in such a network move along; what would be lost is named",
             altered_network,

@@ -78,7 +78,7 @@ pub(crate) fn cases() -> Vec<Case> {
         Case::new(
             "a file that is missing on the destination is named",
             missing_file,
-        ).shares_agents(),
+        ).thorough(),
         Case::new(
             "a different file under the same name is named",
             different_file,
