@@ -279,7 +279,10 @@ fn shutdown(cluster: &Cluster) -> Result<()> {
     )?;
     let other = node2.run_ok_within(120, &format!("podman create {PROGRAM}"))?;
     let name = other.get(..2).context("no ID")?;
-    let run = format!("podman run --detach --name {name} --restart always {PROGRAM}");
+    // As from a login: below a service, such as the runner, podman gives its monitor no scope of its own.
+    let run = format!(
+        "env -u INVOCATION_ID podman run --detach --name {name} --restart always {PROGRAM}"
+    );
     let id = node1.run_ok_within(120, &run)?;
     let ordered = node1.run_ok("systemctl show --value --property After pmig-drain.service")?;
     for unit in ["libpod-conmon", "libpod"] {
