@@ -61,6 +61,21 @@ clean-files += $(pmig_sys)/btf_generated.h
 ccflags-y += -I$(obj)/$(pmig_sys)
 $(addprefix $(obj)/,$(pmig_helpers)): $(obj)/$(pmig_sys)/btf_generated.h
 
+# Rust mirrors of the kernel's private types, and the CRC-32 of its BTF, which the module compares with the running
+# kernel's when it is loaded. sys/btf.rs includes the file through this variable.
+export PMIG_BTF := $(abspath $(obj))/$(pmig_sys)/btf_generated.rs
+
+quiet_cmd_pmig_mirrors = BTF     $(quiet_modtag) $@
+      cmd_pmig_mirrors = python3 $(real-prereqs) > $@
+
+$(obj)/$(pmig_sys)/btf_generated.rs: $(src)/$(pmig_sys)/btf_mirrors.py $(objtree)/vmlinux $(src)/$(pmig_sys)/btf_types \
+		$(objtree)/rust/bindings/bindings_generated.rs FORCE
+	$(call if_changed,pmig_mirrors)
+
+targets += $(pmig_sys)/btf_generated.rs
+clean-files += $(pmig_sys)/btf_generated.rs
+$(obj)/$(pmig_main).o: $(obj)/$(pmig_sys)/btf_generated.rs
+
 $(obj)/$(pmig_sys)/bindings_generated.rs: $(src)/$(pmig_sys)/bindings.h $(src)/$(pmig_sys)/bindgen_parameters \
 		$(obj)/$(pmig_sys)/btf_generated.h FORCE
 	$(call if_changed_dep,pmig_bindgen)

@@ -19,4 +19,6 @@
     unsafe_op_in_unsafe_fn
 )]
 
+pub(crate) mod btf;
+
 include!(env!("PMIG_BINDINGS"));
