@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Asynchronous I/O (fs/aio.c): contexts of a process and the results in their rings.
+//! Linux AIO (fs/aio.c): the contexts of a process and the completion events in their rings.
 
 use super::mm::Mm;
 use super::task::Task;
@@ -12,12 +12,12 @@ use pmig_wire::aio::AIO_EVENT;
 
 pub(crate) use crate::sys::pmig_aio as Facts;
 
-/// How the kernel calls the file of a ring.
+/// The file name of an AIO ring.
 pub(crate) const NAME: &[u8] = b"/[aio] (deleted)";
-/// `AIO_RING_MAGIC`, which is also that of their file system.
+/// `AIO_RING_MAGIC`, which is also the magic number of the aio file system.
 pub(crate) const MAGIC: u64 = 0xa10a_10a1;
 
-/// The first context at `*index` or behind it, which becomes its place.
+/// Returns the first context at or after `*index`, and sets `*index` to its index.
 pub(crate) fn next(mm: &Mm, index: &mut u32) -> Option<Facts> {
     let mut read = Facts::default();
     // SAFETY: The mm is alive.
@@ -25,7 +25,7 @@ pub(crate) fn next(mm: &Mm, index: &mut u32) -> Option<Facts> {
     found.then_some(read)
 }
 
-/// How many requests are under way; none if the process of `task` has no context.
+/// Returns the number of requests in flight, or `None` if the process of `task` has no AIO context.
 pub(crate) fn requests(task: &Task) -> Option<usize> {
     let mm = Mm::of(task)?;
     let (mut index, mut sum) = (0, None);
@@ -41,18 +41,18 @@ fn count_of(events: &[u8]) -> u32 {
     u32::try_from(events.len() as u64 / AIO_EVENT).unwrap_or(0)
 }
 
-/// Copies results from the place `first` on, as many as fit and lie on one page. Returns how many.
+/// Copies events from ring slot `first` on, as many as fit in `events` and lie on one page. Returns their count.
 pub(crate) fn read(mm: &Mm, index: u32, first: u32, events: &mut [u8]) -> u32 {
     let count = count_of(events);
-    // SAFETY: The mm is alive, and there is room for so many.
+    // SAFETY: The mm is alive, and `events` has room for `count` events.
     unsafe { sys::pmig_aio_copy(mm.as_ptr(), index, first, events.as_mut_ptr(), count, false) }
 }
 
-/// Writes results, which lie on one page, as the program could itself.
+/// Writes events that lie on one page of the ring. The process could write them itself.
 pub(crate) fn write(mm: &Mm, index: u32, first: u32, events: &[u8]) -> Result {
     let count = count_of(events);
     let from = events.as_ptr().cast_mut();
-    // SAFETY: The mm is alive, there are so many, and they are only read.
+    // SAFETY: The mm is alive, and `events` holds `count` events, which are only read.
     let written = unsafe { sys::pmig_aio_copy(mm.as_ptr(), index, first, from, count, true) };
     match written == count {
         true => Ok(()),
@@ -60,19 +60,19 @@ pub(crate) fn write(mm: &Mm, index: u32, first: u32, events: &[u8]) -> Result {
     }
 }
 
-/// Lets a fresh context of the current task go on where another was. Only while all others in its memory are parked.
+/// Restores the ring state of a new AIO context of the current task. All other tasks that share its mm must be parked.
 pub(super) fn place_own(index: u32, from: &Facts) -> Result {
     // SAFETY: The task is in process context with no lock held; the call checks its arguments.
     to_result(unsafe { sys::pmig_aio_place(index, ptr::from_ref(from)) })
 }
 
-/// Lets the interrupted call of the current task begin anew if it waits for more results than it has taken.
+/// Makes the current task's interrupted system call restart if it waits for more events than it has consumed.
 pub(super) fn put_back() -> bool {
     // SAFETY: The task is in process context with no lock held, and its saved user registers are its own to change.
     unsafe { sys::pmig_aio_put_back() }
 }
 
-/// Whether a task waits in `io_submit` for something else than a disk.
+/// Returns whether a task is blocked in `io_submit` on something other than disk I/O.
 pub(super) fn submits_slowly(task: &Task) -> bool {
     // SAFETY: The task is alive; the helper reads what may change as a hint.
     unsafe { sys::pmig_task_submits_slowly(task.as_ptr()) }

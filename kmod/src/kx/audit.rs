@@ -22,13 +22,13 @@ fn read(task: &Task) -> (u32, u32) {
     }
 }
 
-/// The login UID, in the initial user namespace, and the session; `None` if they are not set.
+/// Returns the login UID (in the initial user namespace) and the audit session ID, or `None` if they are unset.
 pub(crate) fn login(task: &Task) -> Option<(u32, u32)> {
     Some(read(task)).filter(|(uid, _)| *uid != UNSET)
 }
 
-/// Gives `task` what it would have inherited from `donor`, a thread of the calling process. So the kernel has checked and logged
-/// the login UID, and has chosen the session.
+/// Copies the login UID and audit session ID of `donor`, a thread of the calling process, to `task`. Going through a
+/// donor means that the kernel has checked and logged the login UID, and has chosen the session ID.
 pub(crate) fn inherit(task: &Still<'_>, donor: &Task) -> Result {
     // SAFETY: The current task is alive, and its thread group does not change.
     let caller = unsafe { (*bindings::get_current()).tgid };

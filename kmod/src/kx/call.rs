@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! The system call that the current task comes from, or is in the middle of.
+//! The system call that the current task is in or is returning from.
 
 use crate::kx::restart;
 use crate::kx::seccomp;
@@ -13,22 +13,21 @@ pub(super) fn registers() -> &'static mut bindings::pt_regs {
     unsafe { &mut *sys::pmig_task_pt_regs(bindings::get_current()) }
 }
 
-/// What a call answers that is to start anew unless a signal is handled (include/linux/errno.h).
+/// Restart the system call unless a signal handler runs (include/linux/errno.h).
 const ERESTARTNOHAND: i64 = 514;
-/// What one answers that is to go on by `restart_syscall()`, likewise.
+/// Continue through `restart_syscall()` unless a signal handler runs.
 pub(super) const ERESTART_RESTARTBLOCK: i64 = 516;
 
-/// Turns the `EINTR` of a call that the freeze interrupted, and that the kernel never restarts by itself, into a restart; also the
-/// answer of one that the program's own filters would not let go on.
+/// Makes a system call restart if the freeze interrupted it and the kernel would return `EINTR`, or if the task's
+/// seccomp filters forbid `restart_syscall()`. Returns whether it did so.
 ///
 /// `ERESTARTNOHAND` becomes `EINTR` again if a signal handler is about to run (arch/x86/kernel/signal.c).
-/// Says whether it was one.
 pub(super) fn restart() -> bool {
     let is_one = is_interrupted();
     if is_one {
         let regs = registers();
         regs.ax = (-ERESTARTNOHAND) as usize;
-        // It has gone on by this already, when there was no filter yet.
+        // It was already restarted this way once, before the filter was installed.
         if regs.orig_ax == bindings::__NR_restart_syscall as usize {
             if let Some(call) = restart::original(regs) {
                 regs.orig_ax = call as usize;
@@ -38,12 +37,12 @@ pub(super) fn restart() -> bool {
     is_one
 }
 
-/// Whether the current task is about to make the call anew that it comes from.
+/// Returns whether the current task is about to restart its system call from the beginning.
 pub(super) fn is_to_restart() -> bool {
     registers().ax as i64 == -ERESTARTNOHAND
 }
 
-/// Whether the current task comes from a call that [`restart`] changes.
+/// Returns whether the current task is returning from a system call that [`restart`] applies to.
 pub(super) fn is_interrupted() -> bool {
     const CALLS: [u32; 15] = [
         bindings::__NR_epoll_wait,
@@ -66,9 +65,9 @@ pub(super) fn is_interrupted() -> bool {
     let call = regs.orig_ax as i64;
     let interrupted = match regs.ax as i64 {
         answer if answer == -i64::from(bindings::EINTR) => true,
-        // The only one that the kernel starts anew by itself, and with all of its time (fs/aio.c).
+        // The only one that the kernel restarts by itself, and with its full timeout (fs/aio.c).
         answer if answer == -ERESTARTNOHAND => call == i64::from(bindings::__NR_io_pgetevents),
-        // Who comes from no call may have any number there.
+        // Outside a system call, `ax` may hold any value.
         answer => {
             return call >= 0 && answer == -ERESTART_RESTARTBLOCK && !seccomp::may_restart();
         }
@@ -76,8 +75,8 @@ pub(super) fn is_interrupted() -> bool {
     interrupted && CALLS.iter().any(|number| i64::from(*number) == call)
 }
 
-/// Whether the current task is in the middle of a call that ends its program, or itself. Before it does, requests to io_uring are
-/// called off, and works run meanwhile (`io_uring_cancel_generic()`, io_uring/cancel.c).
+/// Returns whether the current task is inside `exit` or `execve`. Both cancel io_uring requests first, and run task
+/// work meanwhile (`io_uring_cancel_generic()`, io_uring/cancel.c).
 pub(super) fn is_leaving() -> bool {
     const CALLS: [u32; 3] = [
         bindings::__NR_exit,

@@ -1,16 +1,18 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Calls with a time that the kernel starts anew, with all of their time, after an interruption: `rt_sigtimedwait`,
-//! `semtimedop`, the kinds of `epoll_wait` and `io_getevents`, and `io_uring_enter`.
+//! Keeps the deadline of system calls that restart with their full timeout: `rt_sigtimedwait`, `semtimedop`, the
+//! `epoll_wait` and `io_getevents` families, and `io_uring_enter`.
 //!
-//! The kernel restarts `nanosleep`, `poll` and `futex` with the time that is left, unless the program's own filters forbid that: then
-//! they are among these. These calls return `EINTR` instead, and
-//! the freeze turns that into a restart from the beginning, with the program's own timeout: nothing that the
-//! program could see may be changed. So the module remembers when the call would have ended, and ends it then: it wakes
-//! the thread and gives the call the result that it has when its time is over.
+//! When interrupted, these return `EINTR`. The freeze turns that into a restart with the original arguments, because
+//! nothing that the program can see may change. So the module remembers when the system call would have timed out. At
+//! that time it wakes the thread and makes the system call return its timeout result.
 //!
-//! A wait for results of io_uring is not interrupted by the freeze: the thread is parked in the middle of it, and only on
-//! another host does the call start anew. Nor does waking end it, so there the kernel is told that the time is over.
+//! The kernel restarts `nanosleep`, `poll` and `futex` with the remaining time. They are handled here only if a seccomp
+//! filter forbids `restart_syscall()`.
+//!
+//! The freeze does not interrupt a wait for io_uring completions: the thread is parked inside it, and the system call
+//! restarts only on the destination. A wake-up does not end that wait either, so the kernel is told that it has timed
+//! out.
 
 use crate::kx::call;
 use crate::kx::call::registers;
@@ -46,29 +48,29 @@ use kernel::time::Monotonic;
 use kernel::uaccess::UserPtr;
 use kernel::uaccess::UserSlice;
 
-/// The shortest time that a restarted call gets, nanoseconds: it has to come to its wait first.
+/// Minimum timeout of a restarted system call, in nanoseconds: the thread has to reach its wait first.
 const SHORTEST: i64 = 20_000_000;
 
-/// How many times [`SHORTEST`] a thread gets that has not come to any wait yet: on a busy host it may take a while.
+/// How many [`SHORTEST`] periods a thread gets to reach its wait, which can take a while on a busy host.
 const ATTEMPTS: u32 = 50;
 
-/// How a call is told how long it may take.
+/// How a system call receives its timeout.
 enum Limit {
     /// Milliseconds in the fourth argument, negative for no limit.
     Milliseconds,
     /// The argument is the address of a `struct __kernel_timespec`, null for no limit.
     Timespec(fn(&bindings::pt_regs) -> usize),
-    /// Those of `io_uring_enter`.
-    Results,
-    /// The kernel has noted when it ends, to go on with it.
-    Noted,
+    /// The extended arguments of `io_uring_enter`.
+    IoUring,
+    /// The kernel has stored the expiry time in the restart block.
+    RestartBlock,
 }
 
-/// A call that starts anew, and ends.
+/// A restartable system call with a timeout.
 struct Timed {
     call: u32,
     limit: Limit,
-    /// What it answers when its time is over; none if the kernel says that itself.
+    /// Its return value on timeout, or `None` if the kernel sets that itself.
     over: Option<i64>,
 }
 
@@ -76,22 +78,22 @@ struct Timed {
 static CALLS: [Timed; 12] = [
     Timed {
         call: bindings::__NR_poll,
-        limit: Limit::Noted,
+        limit: Limit::RestartBlock,
         over: Some(0),
     },
     Timed {
         call: bindings::__NR_nanosleep,
-        limit: Limit::Noted,
+        limit: Limit::RestartBlock,
         over: Some(0),
     },
     Timed {
         call: bindings::__NR_clock_nanosleep,
-        limit: Limit::Noted,
+        limit: Limit::RestartBlock,
         over: Some(0),
     },
     Timed {
         call: bindings::__NR_futex,
-        limit: Limit::Noted,
+        limit: Limit::RestartBlock,
         over: Some(-(bindings::ETIMEDOUT as i64)),
     },
     Timed {
@@ -121,7 +123,7 @@ static CALLS: [Timed; 12] = [
     },
     Timed {
         call: bindings::__NR_io_uring_enter,
-        limit: Limit::Results,
+        limit: Limit::IoUring,
         over: None,
     },
     Timed {
@@ -136,7 +138,7 @@ static CALLS: [Timed; 12] = [
     },
 ];
 
-/// How long a `struct __kernel_timespec` of the current task is, nanoseconds.
+/// Reads a `struct __kernel_timespec` from the current task's memory, as nanoseconds.
 fn timespec(address: usize) -> Option<i64> {
     // Seconds and nanoseconds.
     let mut reader = UserSlice::new(UserPtr::from_addr(address), 16).reader();
@@ -145,16 +147,16 @@ fn timespec(address: usize) -> Option<i64> {
     seconds.checked_mul(1_000_000_000)?.checked_add(nanoseconds)
 }
 
-/// How long a wait for results of io_uring may take, nanoseconds.
-fn wait_for_results(regs: &bindings::pt_regs) -> Option<i64> {
+/// Returns the timeout of a wait for io_uring completions, in nanoseconds.
+fn io_uring_timeout(regs: &bindings::pt_regs) -> Option<i64> {
     const IORING_ENTER_EXT_ARG: usize = 1 << 3;
     const IORING_ENTER_ABS_TIMER: usize = 1 << 5;
     let how = regs.r10 & (IORING_ENTER_EXT_ARG | IORING_ENTER_ABS_TIMER);
-    // A call that has submitted something has its answer, and does not start anew. A point in time stays one.
+    // A call that submitted SQEs returns their count and is not restarted. An absolute timeout needs no correction.
     if how != IORING_ENTER_EXT_ARG || regs.si as u32 != 0 {
         return None;
     }
-    // The end of `struct io_uring_getevents_arg`: the shortest time, microseconds, and the address of the longest.
+    // The tail of `struct io_uring_getevents_arg`: `min_wait_usec` and the address of the timeout.
     let mut reader = UserSlice::new(UserPtr::from_addr(regs.r8.checked_add(12)?), 12).reader();
     let shortest = reader.read::<u32>().ok()?;
     match (reader.read::<usize>().ok()?, shortest) {
@@ -165,7 +167,7 @@ fn wait_for_results(regs: &bindings::pt_regs) -> Option<i64> {
 }
 
 impl Limit {
-    /// How long the call that the current task is in may take, nanoseconds.
+    /// Returns the timeout of the current task's system call, in nanoseconds.
     fn length(&self) -> Option<i64> {
         match self {
             Self::Milliseconds => {
@@ -176,13 +178,13 @@ impl Limit {
                 0 => None,
                 address => timespec(address),
             },
-            Self::Results => wait_for_results(registers()),
-            Self::Noted => None,
+            Self::IoUring => io_uring_timeout(registers()),
+            Self::RestartBlock => None,
         }
     }
 }
 
-/// Which call, at which place of the program.
+/// Identifies a system call by its number and call site.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Frame {
     call: i64,
@@ -191,7 +193,7 @@ struct Frame {
 }
 
 impl Frame {
-    /// The current task's.
+    /// Returns the frame of the current task.
     fn current() -> Self {
         let regs = registers();
         Self {
@@ -201,7 +203,7 @@ impl Frame {
         }
     }
 
-    /// What kind of call it is, if it is one that ends.
+    /// Returns the entry of [`CALLS`] for this system call, if any.
     fn timed(&self) -> Option<&'static Timed> {
         CALLS
             .iter()
@@ -209,18 +211,18 @@ impl Frame {
     }
 }
 
-/// A call that ends at a certain time.
+/// The expiry time of one restarted system call.
 #[pin_data]
 #[repr(C)]
 struct Deadline {
     work: UnsafeCell<bindings::callback_head>,
     task: Task,
     frame: Frame,
-    /// The result that it waits for, if it is one of io_uring.
+    /// For `io_uring_enter`, the completion that it waits for.
     awaited: Option<u32>,
     /// `CLOCK_MONOTONIC`, nanoseconds.
     ends: i64,
-    /// How often the thread had gone to sleep before the restart.
+    /// The thread's count of voluntary context switches before the restart.
     sleeps: AtomicU64,
     attempts: AtomicU32,
     fired: AtomicBool,
@@ -259,16 +261,16 @@ impl HrTimerCallback for Deadline {
 }
 
 impl Deadline {
-    /// How often the thread has gone to sleep since the restart.
+    /// Returns how often the thread has slept since the restart.
     fn slept(&self) -> u64 {
         let before = self.sleeps.load(Ordering::Relaxed);
         self.task.sleeps().wrapping_sub(before)
     }
 
-    /// Wakes the thread if it still waits in the call. In interrupt context.
+    /// Wakes the thread if it still waits in the system call. Runs in interrupt context.
     fn fire(self: ArcBorrow<'_, Self>) {
-        // The restarted call is the first thing that the thread sleeps in. If it has slept more often, it is in another
-        // call by now, or was woken and has gone on waiting: that one takes all of its time again.
+        // The restarted system call is the thread's first sleep. After more sleeps it is in another system call, or was
+        // woken and resumed waiting; that wait gets its full timeout.
         let waits = self.slept() == 1 && self.task.sleeps_since().is_some();
         if self.fired.swap(true, Ordering::AcqRel) || !waits {
             return;
@@ -296,21 +298,21 @@ impl Deadline {
         }
     }
 
-    /// Gives the call its result. In the context of the thread.
+    /// Sets the system call's timeout result. Runs in the context of the thread.
     fn end_call(&self) {
-        let is_anew = unmark() || self.task.is_traced();
+        let is_restarted = unmark() || self.task.is_traced();
         let is_this = Frame::current() == self.frame;
-        let interrupted = is_this && is_anew && call::is_interrupted();
+        let interrupted = is_this && is_restarted && call::is_interrupted();
         let over = self.frame.timed().and_then(|timed| timed.over);
         match (over, self.awaited) {
             (Some(over), _) if interrupted => registers().ax = over as usize,
             (None, Some(awaited)) if is_this && ring::is_in_wait() => {
                 ring::end_wait(&self.task, awaited);
             }
-            // It was in another call after all, which goes on.
+            // A different system call was interrupted after all: restart it.
             _ => {
                 if call::restart() {
-                    if let Some(ends) = noted_end(&self.task) {
+                    if let Some(ends) = restart_block_expiry(&self.task) {
                         arm(&self.task, ends);
                     }
                 }
@@ -319,11 +321,11 @@ impl Deadline {
     }
 }
 
-/// What the kernel calls in the context of the thread.
+/// The task work callback.
 ///
 /// # Safety
 ///
-/// Only as the function of a work that `Deadline::fire` has queued.
+/// Must only be called as the function of a task work that `Deadline::fire` has queued.
 unsafe extern "C" fn wake_callback(work: *mut bindings::callback_head) {
     // SAFETY: `work` is the field of a deadline whose reference `fire` gave away for this call.
     let deadline = unsafe {
@@ -341,31 +343,32 @@ unsafe extern "C" fn wake_callback(work: *mut bindings::callback_head) {
     unsafe { sys::pmig_module_put() };
 }
 
-/// A deadline and what keeps its timer going.
+/// A deadline and the handle that keeps its timer armed.
 type Armed = (Arc<Deadline>, ArcHrTimerHandle<Deadline>);
 
-/// The last one of each thread, by the address of the thread: very many may be frozen or go on at once.
+/// The latest deadline of each thread, by task address. A tree, since very many threads may be frozen or thawed at
+/// once.
 struct Deadlines {
     all: RBTree<usize, Armed>,
-    /// Up to where was looked for those that are over.
-    looked: usize,
+    /// The key at which the scan for expired entries stopped.
+    scanned: usize,
 }
 
 impl Deadlines {
     fn new() -> Self {
         Self {
             all: RBTree::new(),
-            looked: 0,
+            scanned: 0,
         }
     }
 
-    /// Looks at the next one, and takes it out if it is over: it keeps its thread.
-    fn take_old(&mut self) -> Option<RBTreeNode<usize, Armed>> {
-        let next = self.looked.wrapping_add(1);
+    /// Checks the next entry and removes it if it has expired, since it holds a reference to its task.
+    fn take_expired(&mut self) -> Option<RBTreeNode<usize, Armed>> {
+        let next = self.scanned.wrapping_add(1);
         let next = self.all.cursor_lower_bound(&next).map_or(0, |_| next);
         let cursor = self.all.cursor_lower_bound_mut(&next)?;
         let (place, (deadline, _)) = cursor.current();
-        self.looked = *place;
+        self.scanned = *place;
         let is_over = deadline.fired.load(Ordering::Acquire) || deadline.task.is_exiting();
         is_over.then(|| cursor.remove_current().1)
     }
@@ -373,70 +376,74 @@ impl Deadlines {
 
 kernel::sync::global_lock! {
     // SAFETY: `init` runs in the module's init, before a task is parked.
-    // No mutex: who had waited for one could be woken once more later (`wake_q_add()`, kernel/sched/core.c), and
-    // `rt_sigtimedwait` answers `EINTR` then.
+    // Not a mutex: a task that waited for one can get a spurious wake-up later (`wake_q_add()`, kernel/sched/core.c),
+    // which makes `rt_sigtimedwait` return `EINTR`.
     unsafe(uninit) static DEADLINES: SpinLock<Option<Deadlines>> = None;
 }
 
-/// Sets the list of deadlines up.
+/// Initializes the deadline table.
 ///
 /// # Safety
 ///
-/// May be called once, before anything else here.
+/// Must be called once, before any other function of this module.
 pub(super) unsafe fn init() {
-    // SAFETY: As the caller says.
+    // SAFETY: Guaranteed by the caller.
     unsafe { DEADLINES.init() };
 }
 
-/// Forgets all deadlines: the calls go on for all of their time. For the module's exit.
+/// Drops all deadlines at module exit. The system calls then wait for their full timeout.
 pub(super) fn clear() {
-    // Dropped after the list is unlocked: that waits for timers that fire just now.
+    // Dropped after unlocking, because dropping waits for running timer callbacks.
     let _all = DEADLINES.lock().take();
 }
 
-/// Takes out that of a thread.
+/// Removes and returns the deadline of a thread.
 fn take(task: &Task) -> Option<Armed> {
     DEADLINES.lock().as_mut()?.all.remove(&task.key())
 }
 
-/// The result of io_uring that the current task waits for in its call, or is about to.
+/// Returns the io_uring completion that the current task waits for, or is about to wait for.
 fn awaited(task: &Task) -> Option<u32> {
     let is_one = Frame::current().call == i64::from(bindings::__NR_io_uring_enter);
     is_one.then(|| ring::awaited(task)).flatten()
 }
 
-/// When the call ends that the current task was just interrupted in, if the kernel has noted that.
-fn noted_end(task: &Task) -> Option<i64> {
-    let is_noted = |timed: &Timed| matches!(timed.limit, Limit::Noted);
-    let is_one = Frame::current().timed().is_some_and(is_noted);
+/// Returns the expiry time of the current task's interrupted system call, if its restart block has one.
+fn restart_block_expiry(task: &Task) -> Option<i64> {
+    let has_block = |timed: &Timed| matches!(timed.limit, Limit::RestartBlock);
+    let is_one = Frame::current().timed().is_some_and(has_block);
     is_one.then(|| restart::ends(task)).flatten()
 }
 
-/// Says in the number of a call that it is one that was started anew: `pmig`. The kernel looks at the lower half only, and keeps the
-/// upper one until the call comes back (arch/x86/include/asm/syscall.h, arch/x86/entry/entry_64.S). So it is told from the next one
-/// that the program makes at the same place.
-const ANEW: usize = 0x706d_6967 << 32;
+/// Marks a restarted system call in the upper half of `orig_ax` (ASCII `pmig`). The kernel reads only the lower half,
+/// and preserves the upper one until the system call returns (arch/x86/include/asm/syscall.h,
+/// arch/x86/entry/entry_64.S). This tells the restart from the program's next system call at the same call site.
+const RESTART_MARK: usize = 0x706d_6967 << 32;
 
-/// Takes that off the call that the current task comes from, and says whether it was there.
+/// Removes the restart mark from the current task's `orig_ax`. Returns whether it was set.
 pub(super) fn unmark() -> bool {
     let regs = registers();
     let number = regs.orig_ax as u32 as usize;
-    let is_marked = regs.orig_ax == number | ANEW;
+    let is_marked = regs.orig_ax == number | RESTART_MARK;
     if is_marked {
         regs.orig_ax = number;
     }
     is_marked
 }
 
-/// When the call ends that the freeze has just interrupted, or parked in its middle, if it is one of those that start anew:
-/// `CLOCK_MONOTONIC`, nanoseconds. `waits_since` is when the current task went to sleep, in the same; `is_anew` says whether
-/// the call had been marked.
-pub(super) fn of_interrupted_call(task: &Task, waits_since: i64, is_anew: bool) -> Option<i64> {
+/// Returns the deadline of the system call that the freeze has just interrupted or parked in, if it is one that
+/// restarts with its full timeout. `waits_since` is when the current task went to sleep; both are `CLOCK_MONOTONIC`
+/// nanoseconds. `is_restarted` says whether the system call had the restart mark.
+pub(super) fn of_interrupted_call(
+    task: &Task,
+    waits_since: i64,
+    is_restarted: bool,
+) -> Option<i64> {
     let frame = Frame::current();
     let timed = frame.timed()?;
     let before = take(task);
-    // Loops make the same call at the same place again, with all of its time.
-    let is_known = is_anew || task.is_traced() || matches!(timed.limit, Limit::Results);
+    // A loop repeats the same system call at the same call site, each time with a new timeout.
+    let is_known = is_restarted || task.is_traced() || matches!(timed.limit, Limit::IoUring);
     let is_this = |one: &Deadline| {
         let slept = task
             .sleeps()
@@ -446,13 +453,13 @@ pub(super) fn of_interrupted_call(task: &Task, waits_since: i64, is_anew: bool) 
     if let Some((deadline, _)) = before.as_ref().filter(|(one, _)| is_this(one)) {
         return Some(deadline.ends);
     }
-    if matches!(timed.limit, Limit::Noted) {
-        return noted_end(task);
+    if matches!(timed.limit, Limit::RestartBlock) {
+        return restart_block_expiry(task);
     }
     let length = timed.limit.length()?;
     let ends = waits_since.checked_add(length)?;
-    // If that is over, the wait that was seen has ended by itself, and the thread was told to stop when it began the next one. A wait
-    // may end late, and never too early.
+    // If that time has passed, the observed wait timed out by itself and the freeze hit the next one. A wait may end
+    // late, but never early.
     let now = time::monotonic();
     let is_over = ends <= now.saturating_add(park::uncertainty(length));
     match is_over {
@@ -461,7 +468,7 @@ pub(super) fn of_interrupted_call(task: &Task, waits_since: i64, is_anew: bool) 
     }
 }
 
-/// Lets the call that the current task is about to start anew end at `ends`.
+/// Makes the system call that the current task is about to restart time out at `ends`.
 pub(super) fn arm(task: &Task, ends: i64) {
     if Frame::current().timed().is_none() {
         return;
@@ -485,24 +492,24 @@ pub(super) fn arm(task: &Task, ends: i64) {
         GFP_KERNEL,
     );
     let (Ok(deadline), Ok(room)) = (deadline, room) else {
-        // Without memory for it the call takes all of its time again.
+        // Out of memory: the system call gets its full timeout again.
         return;
     };
     if call::is_to_restart() && deadline.awaited.is_none() && !task.is_traced() {
-        registers().orig_ax |= ANEW;
+        registers().orig_ax |= RESTART_MARK;
     }
-    // Only now: to get memory may have been sleep.
+    // Read only here, because the allocations above may have slept.
     deadline.sleeps.store(task.sleeps(), Ordering::Relaxed);
     let left = ends.saturating_sub(time::monotonic()).max(SHORTEST);
     let mut list = DEADLINES.lock();
     let deadlines = list.get_or_insert_with(Deadlines::new);
     let handle = deadline.clone().start(Delta::from_nanos(left));
     let node = room.into_node(task.key(), (deadline, handle));
-    // One comes, so two may go. They are dropped after the list is unlocked.
+    // Each insertion removes up to two expired entries. They are dropped after unlocking.
     let _old = [
         deadlines.all.insert(node),
-        deadlines.take_old(),
-        deadlines.take_old(),
+        deadlines.take_expired(),
+        deadlines.take_expired(),
     ];
     drop(list);
 }

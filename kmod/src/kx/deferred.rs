@@ -1,10 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Requests are handled outside of generic netlink's lock.
+//! Handles requests outside generic netlink's lock.
 //!
-//! Generic netlink holds `cb_lock` for reading while it calls a family. Registering another family waits for that, and every request
-//! on the host waits behind the registration. Nearly all of our requests can wait for a process or a peer, so the asking task handles
-//! them on its way back to user mode, as a task work, and sends reply and acknowledgement itself. To the caller it looks the same.
+//! Generic netlink holds `cb_lock` for reading while it calls a family. Registering another family waits for that lock,
+//! and every request on the host then waits behind the registration. Nearly all our requests can block on a process or
+//! a peer. So the sender handles them in a task work on its return to user mode, and sends the reply and the ACK
+//! itself. The caller sees no difference.
 
 use crate::kx::file::FileRef;
 use crate::kx::module::ModuleRef;
@@ -24,7 +25,7 @@ struct Message {
     skb: NonNull<bindings::sk_buff>,
     socket: NonNull<bindings::sock>,
     header: *const bindings::nlmsghdr,
-    /// Keeps the socket open: a session made after its release would never end.
+    /// Keeps the socket open: a session created after its release would never be cleaned up.
     _file: Option<FileRef>,
 }
 
@@ -58,7 +59,7 @@ impl Message {
     }
 }
 
-/// A request that waits for the task that has sent it.
+/// A request that waits to be handled by the task that sent it.
 struct Pending {
     /// The address of that task.
     task: usize,
@@ -74,17 +75,17 @@ kernel::sync::global_lock! {
     unsafe(uninit) static PENDING: Mutex<KVVec<Pending>> = KVVec::new();
 }
 
-/// Sets the queue up.
+/// Initializes the queue.
 ///
 /// # Safety
 ///
 /// Must be called once, before the family is registered.
 pub(super) unsafe fn init() {
-    // SAFETY: As the caller says.
+    // SAFETY: Guaranteed by the caller.
     unsafe { PENDING.init() };
 }
 
-/// Frees the queue, which is empty: each request holds the module. For the module's exit.
+/// Frees the queue at module exit. It is empty, since each request holds a module reference.
 pub(super) fn clear() {
     *PENDING.lock() = KVVec::new();
 }
@@ -94,24 +95,24 @@ fn current() -> *mut bindings::task_struct {
     unsafe { bindings::get_current() }
 }
 
-/// There is one for each pending request. Task works run last in, first out, so each takes its task's oldest request.
+/// The task work of one pending request. Task works run last in, first out, so each handles its task's oldest request.
 #[repr(C)]
 struct Work {
     head: bindings::callback_head,
     _module: ModuleRef,
 }
 
-/// Leaves a request to the current task's way back to user mode.
+/// Defers a request until the current task returns to user mode.
 ///
 /// # Safety
 ///
-/// `skb` must be the message that is being handled, `header` the request in it, and `parsed` made of that.
+/// `skb` must be the message that is being handled, `header` the request in it, and `parsed` built from that request.
 pub(super) unsafe fn defer<H: Handler>(
     parsed: Parsed,
     skb: *mut bindings::sk_buff,
     header: *const bindings::nlmsghdr,
 ) -> Result {
-    // SAFETY: The message is valid, as the caller says, and its sender is in `sendmsg()` with the socket and its file.
+    // SAFETY: The message is valid, as the caller guarantees, and its sender is in `sendmsg()` with the socket and its file.
     let message = unsafe {
         let socket = NonNull::new(sys::pmig_netlink_sock_hold(skb)).ok_or(EINVAL)?;
         Message {
@@ -183,7 +184,7 @@ fn handle<H: Handler>(
 ///
 /// # Safety
 ///
-/// Only as the function of a work that `defer` has queued.
+/// Must only be called as the function of a task work that `defer` has queued.
 unsafe extern "C" fn run<H: Handler>(work: *mut bindings::callback_head) {
     // SAFETY: The head is the first field of what `defer` gave away.
     let work = unsafe { KBox::from_raw(work.cast::<Work>()) };

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! What records tell of a task, its process and its children that have ended.
+//! Fills in the wire records that describe a thread, its process and its zombie children.
 
 use crate::kx::live::read_once;
 use crate::kx::live::Live;
@@ -27,7 +27,7 @@ use zerocopy::little_endian::U32;
 use zerocopy::FromZeros;
 
 impl Task {
-    /// The credentials, as the wire has them, with numbers of the initial user namespace.
+    /// Returns the credentials and supplementary groups in wire format, with IDs of the initial user namespace.
     pub(crate) fn credentials(&self) -> Result<(Credentials, KVVec<U32>)> {
         let mut groups = KVVec::with_capacity(MAX_GROUPS, GFP_KERNEL)?;
         let mut result = Credentials::new_zeroed();
@@ -78,7 +78,7 @@ impl Task {
         limits
     }
 
-    /// The namespaces, by inode number, and how far PIDs are given.
+    /// Returns the inode numbers of its namespaces, and the last PID allocated in its PID namespace.
     pub(crate) fn namespaces(&self) -> Namespaces {
         // SAFETY: The task is alive; the helper takes the locks that it needs.
         let number = |which| U32::new(unsafe { sys::pmig_task_namespace(self.as_ptr(), which) });
@@ -98,16 +98,16 @@ impl Task {
         }
     }
 
-    /// Whether its children are in another PID namespace than it is.
+    /// Returns whether its `pid_for_children` namespace differs from its own PID namespace.
     pub(crate) fn makes_children_elsewhere(&self) -> bool {
         // SAFETY: The task is alive; the helper takes the locks that it needs.
         let number = |which| unsafe { sys::pmig_task_namespace(self.as_ptr(), which) };
         let children = number(sys::pmig_namespace_PMIG_NS_PID_CHILDREN);
-        // One that has ended has none.
+        // An exited task has none.
         children != 0 && children != number(sys::pmig_namespace_PMIG_NS_PID)
     }
 
-    /// What its time namespace adds to the host's clocks, nanoseconds: monotonic, boottime.
+    /// Returns the monotonic and boottime offsets of its time namespace, in nanoseconds.
     pub(crate) fn clock_offsets(&self) -> (i64, i64) {
         // SAFETY: The task is alive; the helpers take the lock that they need.
         unsafe {
@@ -118,7 +118,7 @@ impl Task {
         }
     }
 
-    /// As `umask(2)`, `personality(2)`, `PR_GET_DUMPABLE`, `/proc/PID/oom_score_adj`, exit signal, job control.
+    /// Fills in umask, personality, dumpable, `oom_score_adj`, subreaper, exit signal and job-control state.
     pub(crate) fn describe(&self, process: &mut Process) {
         let raw = self.raw();
         let first = self.first_alive();
@@ -137,13 +137,13 @@ impl Task {
             .set(u32::try_from(read_once!(raw, exit_signal)).unwrap_or(0));
     }
 
-    /// As `PR_SET_DUMPABLE`, which takes no 2. For a frozen task.
+    /// Sets the dumpable mode of a frozen task. Unlike `PR_SET_DUMPABLE`, accepts 2.
     pub(crate) fn set_dumpable(&self, value: u32) {
         // SAFETY: The task is alive; the helper takes the lock that it needs.
         unsafe { sys::pmig_task_set_dumpable(self.as_ptr(), value) };
     }
 
-    /// How a process that has ended is to be told of (`wait_task_zombie()`, kernel/exit.c), and what is left of it.
+    /// Fills in a zombie's wait status (`wait_task_zombie()`, kernel/exit.c), exit signal, name and IDs.
     pub(crate) fn describe_end(&self, zombie: &mut Zombie) {
         let raw = self.raw();
         let signal = self.signal();
@@ -166,13 +166,12 @@ impl Task {
         });
     }
 
-    /// Gives a child of this process that has ended the status that its parent is told. Fails with `ESRCH` if there is no
-    /// such child.
+    /// Sets the wait status of a zombie child of this process. Fails with `ESRCH` if there is no such child.
     pub(crate) fn set_end_of_child(&self, pid: u32, status: u32) -> Result {
         let number = i32::try_from(pid).map_err(|_| ESRCH)?;
         let _guard = rcu::read_lock();
-        // SAFETY: RCU keeps the child alive that is found. A zombie changes only when its parent waits for it, and that is
-        // parked, and so has its namespace.
+        // SAFETY: RCU keeps the child alive. A zombie changes only when its parent reaps it. The parent is parked, so
+        // it also still has its PID namespace.
         unsafe {
             let namespace = sys::pmig_task_numbers(self.as_ptr(), self.level());
             if namespace.is_null() {
@@ -192,7 +191,7 @@ impl Task {
         Ok(())
     }
 
-    /// The thread's own state, masks and names of other records apart.
+    /// Fills in the per-thread state, except what other records hold, such as signal masks.
     pub(crate) fn describe_thread(&self, thread: &mut Thread) {
         let raw = self.raw();
         let mut flags = settings::of(self);
@@ -253,10 +252,10 @@ impl Task {
         thread.comm = self.comm();
     }
 
-    /// Registers the rseq area of a record that [`pmig_core::validate::thread`] has found good for this parked task.
+    /// Registers the rseq area for this parked task. The record must have passed [`pmig_core::validate::thread`].
     pub(crate) fn set_rseq(&self, thread: &Thread) -> Result {
         let version = u8::try_from(thread.rseq_version.get()).map_err(|_| EINVAL)?;
-        // SAFETY: The task is parked: it looks at the registration when it goes back to user mode.
+        // SAFETY: The task is parked: it reads the registration when it goes back to user mode.
         unsafe {
             sys::pmig_set_rseq(
                 self.as_ptr(),

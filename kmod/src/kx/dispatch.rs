@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! System calls that send a signal to who makes them (kernel/entry/syscall_user_dispatch.c).
+//! Syscall user dispatch (kernel/entry/syscall_user_dispatch.c).
 
 use super::live::read_once;
 use super::park::Held;
@@ -10,7 +10,7 @@ use pmig_wire::thread::SyscallDispatch;
 use zerocopy::little_endian::U32;
 use zerocopy::little_endian::U64;
 
-/// Which calls of a thread do that, if it has asked for it.
+/// Returns the thread's syscall user dispatch configuration, if it is enabled.
 pub(crate) fn get(task: &Task) -> Option<SyscallDispatch> {
     // SAFETY: The task is alive; a bit is read.
     let is_on = unsafe { sys::pmig_task_dispatches_syscalls(task.as_ptr()) };
@@ -24,10 +24,10 @@ pub(crate) fn get(task: &Task) -> Option<SyscallDispatch> {
     })
 }
 
-/// Lets calls of a frozen thread do that, as [`pmig_core::validate::dispatch`] has found good.
+/// Enables syscall user dispatch for a frozen thread. The record must have passed [`pmig_core::validate::dispatch`].
 pub(crate) fn set(held: &Held<'_>, from: &SyscallDispatch) {
     let (start, length) = (from.start.get(), from.length.get());
-    // SAFETY: The task is held, and makes no call.
+    // SAFETY: The task is held, so it makes no system call.
     unsafe {
         sys::pmig_set_syscall_dispatch(held.task().as_ptr(), start, length, from.selector.get())
     };

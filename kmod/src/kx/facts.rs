@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! What is true of a task and may keep it from being moved.
+//! Detects properties of a task that may prevent its migration.
 
 use super::aio;
 use super::landlock;
@@ -14,9 +14,9 @@ use crate::sys;
 use kernel::bindings;
 use pmig_wire::process::facts;
 
-/// What is true of a task, for the facts of [`pmig_wire::process::facts`].
+/// Computes the bits of [`pmig_wire::process::facts`].
 impl Task {
-    /// What is true of this thread alone.
+    /// Returns the facts of this thread alone.
     pub(crate) fn thread_facts(&self) -> u64 {
         const SCHED_EXT: u32 = 7;
         let raw = self.raw();
@@ -29,7 +29,7 @@ impl Task {
             [
                 (facts::KERNEL_THREAD, self.is_kernel_thread()),
                 (facts::SECCOMP_LISTENER, seccomp::has_listener(self)),
-                // Its death waits for it on the way to user mode, and is that of the process.
+                // Seccomp kills it, and with it the process, on its return to user mode.
                 (
                     facts::EXITING,
                     restricted == Mode::Dead && !self.is_exiting(),
@@ -58,7 +58,8 @@ impl Task {
         all
     }
 
-    /// Whether it has a keyring of its own that cannot be made again: one with keys, or one that threads share.
+    /// Returns whether it has a thread or process keyring that cannot be recreated: one with keys, or one that threads
+    /// share.
     fn has_keys(&self) -> bool {
         let is_alone = self.thread_count() == 1;
         self.with_cred(|cred| {
@@ -71,7 +72,7 @@ impl Task {
         })
     }
 
-    /// What is true of the process that this task leads, threads and memory apart.
+    /// Returns the facts of the process that this task leads, except those of its threads and its mm.
     pub(crate) fn process_facts(&self) -> u64 {
         let raw = self.raw();
         let signal = self.signal();
@@ -102,10 +103,11 @@ impl Task {
 }
 
 impl Task {
-    /// Whether it was made by `vfork` and runs no program yet: its parent waits for that.
+    /// Returns whether it is a `vfork` child that has not called `execve` yet, so that its parent is blocked.
     pub(crate) fn is_vfork_child(&self) -> bool {
         let raw = self.raw();
-        // Its maker says so just before it runs for the first time, when others see it already (kernel_clone(), kernel/fork.c).
+        // `vfork_done` is set just before the child first runs, when it is already visible (kernel_clone(),
+        // kernel/fork.c).
         let (state, vfork_done) = (read_once!(raw, __state), read_once!(raw, vfork_done));
         state & bindings::TASK_NEW != 0 || !vfork_done.is_null()
     }

@@ -1,15 +1,15 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Fault points: places at which tests let a step of the module fail.
+//! Fault injection points for tests.
 //!
-//! They are numbered in the order in which they are reached, as with the kernel's own `fail-nth`, which distributions leave out
-//! (Documentation/fault-injection/fault-injection.rst): after N was written to `/sys/module/pmig/parameters/fail_nth`, the Nth fails,
-//! and no other. The file then reads 0.
+//! Points are numbered in the order in which they are reached, as with the kernel's `fail-nth`, which distributions
+//! disable (Documentation/fault-injection/fault-injection.rst). After N is written to
+//! `/sys/module/pmig/parameters/fail_nth`, only the Nth point fails. The file then reads 0.
 
 use crate::sys;
 use kernel::prelude::*;
 
-/// Fails with `ENOMEM` if it is the turn of this point, and tells the kernel's log what it stands before.
+/// Fails with `ENOMEM` if this is the selected point, and logs `what`, the step that it precedes.
 pub(crate) fn point(what: core::fmt::Arguments<'_>) -> Result {
     // SAFETY: Only counts an `atomic_t` down, which may be done in any context.
     if unsafe { sys::pmig_fault_is_due() } {

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Open files, and the paths that lead to them.
+//! References to open files and directories.
 
 use crate::kx::bpf::MapRef;
 use crate::kx::live::read_once;
@@ -38,10 +38,10 @@ impl Drop for FileRef {
     }
 }
 
-/// What `stat` says of a file, and what kind of file system it is on.
+/// The `stat` attributes of a file, and its file system type.
 pub(crate) struct Attributes {
     pub(crate) mode: u32,
-    /// Names that it has.
+    /// Link count.
     pub(crate) links: u32,
     pub(crate) device: u64,
     pub(crate) special: u64,
@@ -53,9 +53,9 @@ pub(crate) struct Attributes {
     pub(crate) magic: u64,
 }
 
-/// What a pipe is like from outside.
+/// The properties of a pipe.
 pub(crate) struct PipeFacts {
-    /// Open files that lead to it.
+    /// Number of open files that refer to it.
     pub(crate) files: u32,
     /// Its capacity in bytes.
     pub(crate) capacity: u64,
@@ -93,7 +93,7 @@ fn attributes_of(path: &bindings::path) -> Result<Attributes> {
     })
 }
 
-/// The path as the caller sees it, and whether the name is gone.
+/// Returns the path as the caller sees it, and whether it is unlinked.
 fn name_of<'a>(path: &bindings::path, buffer: &'a mut [u8]) -> Result<(&'a [u8], bool)> {
     let length = i32::try_from(buffer.len()).map_err(|_| EINVAL)?;
     let start = buffer.as_mut_ptr();
@@ -109,7 +109,7 @@ fn name_of<'a>(path: &bindings::path, buffer: &'a mut [u8]) -> Result<(&'a [u8],
     let bytes = buffer.get(offset..).ok_or(EINVAL)?;
     let end = bytes.iter().position(|byte| *byte == 0).ok_or(EINVAL)?;
     let bytes = bytes.get(..end).ok_or(EINVAL)?;
-    // What d_path appends to a name that is gone (fs/d_path.c).
+    // d_path appends this to an unlinked name (fs/d_path.c).
     let bytes = match unlinked {
         true => bytes.strip_suffix(b" (deleted)").unwrap_or(bytes),
         false => bytes,
@@ -118,7 +118,7 @@ fn name_of<'a>(path: &bindings::path, buffer: &'a mut [u8]) -> Result<(&'a [u8],
 }
 
 impl FileRef {
-    /// Takes over a counted reference, or nothing.
+    /// Takes ownership of a reference. Returns `None` for null.
     ///
     /// # Safety
     ///
@@ -127,26 +127,26 @@ impl FileRef {
         NonNull::new(file).map(Self)
     }
 
-    /// Counts a reference to `file`, or to nothing.
+    /// Takes a new reference to `file`. Returns `None` for null.
     ///
     /// # Safety
     ///
     /// `file` must be null or valid during the call.
     pub(super) unsafe fn count(file: *mut bindings::file) -> Option<Self> {
         let file = NonNull::new(file)?;
-        // SAFETY: Valid, as the caller says.
+        // SAFETY: Valid, as the caller guarantees.
         unsafe { bindings::get_file(file.as_ptr()) };
         Some(Self(file))
     }
 
-    /// The open file behind a descriptor of the calling task.
+    /// Looks up a file descriptor of the calling task.
     pub(crate) fn of_caller(fd: u32) -> Result<Self> {
         // SAFETY: Called in the context of the task whose descriptor it is; returns a counted reference or null.
         let file = unsafe { bindings::fget_raw(fd) };
         NonNull::new(file).map(Self).ok_or(EBADF)
     }
 
-    /// Gives it to the calling task; returns its descriptor.
+    /// Installs the file in the calling task and returns the new file descriptor.
     pub(crate) fn receive(&self) -> Result<u32> {
         // SAFETY: The file is alive: this value has a reference. The descriptor gets another one.
         let number =
@@ -154,7 +154,7 @@ impl FileRef {
         u32::try_from(number).map_err(|_| Error::from_errno(number))
     }
 
-    /// The next open file of `task` at or after descriptor `*fd`, which becomes its number.
+    /// Returns the first open file of `task` at or after `*fd`, and sets `*fd` to its file descriptor.
     pub(crate) fn next_of(task: &Task, fd: &mut u32) -> Option<Self> {
         // SAFETY: The task is alive; the call returns a counted reference or null (fs/file.c).
         NonNull::new(unsafe { bindings::fget_task_next(task.as_ptr(), fd) }).map(Self)
@@ -164,13 +164,13 @@ impl FileRef {
         self.0.as_ptr()
     }
 
-    /// The address, to compare and sort by: the identity of the open file description.
+    /// Returns the address that identifies the open file description.
     pub(crate) fn key(&self) -> usize {
         self.0.as_ptr() as usize
     }
 
-    /// The address of what it leads to, a pipe, a map of BPF or an entry of a directory, to compare by: several open files may
-    /// have one.
+    /// Returns the address of the underlying pipe, BPF map or dentry, for identity comparisons. Several open files may
+    /// share it.
     pub(crate) fn object(&self) -> usize {
         if let Some(map) = MapRef::of(self) {
             return map.key();
@@ -183,19 +183,19 @@ impl FileRef {
         }
     }
 
-    /// How many open files, and other users, the name of a file has that has no other name.
+    /// Returns the dentry's reference count: the open files and other users of a file that has only this name.
     pub(crate) fn opened(&self) -> u32 {
         // SAFETY: The file keeps its path.
         unsafe { sys::pmig_dentry_count(self.path().dentry) }
     }
 
-    /// The address of its inode, to compare by.
+    /// Returns the address of its inode, for identity comparisons.
     pub(crate) fn inode(&self) -> usize {
         // SAFETY: The file is alive, and its inode is constant.
         unsafe { (*self.0.as_ptr()).f_inode as usize }
     }
 
-    /// How many open files of its inode there are for reading or writing, through whichever name (do_dentry_open(), fs/open.c).
+    /// Returns how often the inode is open for reading or writing, through any name (do_dentry_open(), fs/open.c).
     pub(crate) fn openers(&self) -> u32 {
         // SAFETY: The file keeps its inode.
         let counts = unsafe {
@@ -206,7 +206,7 @@ impl FileRef {
             ]
             .map(|count| bindings::atomic_read(count))
         };
-        // The second is negative while the file is executed.
+        // `i_writecount` is negative while the file is being executed.
         let [readers, writers] = counts.map(|count| u32::try_from(count).unwrap_or(0));
         readers.saturating_add(writers)
     }
@@ -227,12 +227,12 @@ impl FileRef {
         unsafe { sys::pmig_file_count(self.0.as_ptr()) }
     }
 
-    /// What `stat` says of it.
+    /// Returns its `stat` attributes.
     pub(crate) fn attributes(&self) -> Result<Attributes> {
         attributes_of(self.path())
     }
 
-    /// The path that the caller sees, and whether the name is gone.
+    /// Returns the path as the caller sees it, and whether it is unlinked.
     pub(crate) fn name<'a>(&self, buffer: &'a mut [u8]) -> Result<(&'a [u8], bool)> {
         name_of(self.path(), buffer)
     }
@@ -252,49 +252,49 @@ impl FileRef {
         u64::try_from(read_once!(self.raw(), f_pos)).unwrap_or(0)
     }
 
-    /// Whether somebody asked for signals from it.
+    /// Returns whether it has an owner for signals (`F_SETOWN`).
     pub(crate) fn has_owner(&self) -> bool {
         // SAFETY: The file is alive.
         unsafe { sys::pmig_file_has_owner(self.0.as_ptr()) }
     }
 
-    /// Whether it was opened with the privileges that `task` has now.
+    /// Returns whether its `f_cred` has the same privileges as `task` currently has.
     pub(crate) fn is_openers(&self, task: &Task) -> bool {
         // SAFETY: Both are alive, and keep their credentials for the call.
         unsafe { sys::pmig_file_is_openers(self.0.as_ptr(), task.as_ptr()) }
     }
 
-    /// Makes it one that `task`, which is frozen like all who have it open, has opened with the privileges that it has now.
+    /// Sets its `f_cred` to the current credentials of `task`. All tasks that have the file open must be frozen.
     pub(crate) fn set_opener(&self, task: &Held<'_>) {
-        // SAFETY: Both are alive; nobody looks at the credentials of a file that is not used.
+        // SAFETY: Both are alive; nobody reads the credentials of a file that is not in use.
         unsafe { sys::pmig_file_set_opener(self.0.as_ptr(), task.task().as_ptr()) };
     }
 
-    /// Gives its inode, which only pidfds lead to, another number.
+    /// Changes the inode number of a pidfd.
     pub(crate) fn set_inode_number(&self, number: u64) {
-        // SAFETY: The file is alive, and keeps its inode. The number is only shown: nothing finds the inode by it.
+        // SAFETY: The file keeps its inode alive. The number is only displayed: it is no lookup key.
         unsafe { sys::pmig_file_set_inode_number(self.0.as_ptr(), number) };
     }
 
-    /// Whether anybody ever took a lock on the file.
+    /// Returns whether the inode has a lock context, that is, whether it was ever locked.
     pub(crate) fn may_have_locks(&self) -> bool {
         // SAFETY: The file is alive.
         unsafe { sys::pmig_file_may_have_locks(self.0.as_ptr()) }
     }
 
-    /// Whether `task` holds a lock or lease through it.
+    /// Returns whether `task` holds a lock or lease through it.
     pub(crate) fn has_locks(&self, task: &Task) -> bool {
         // SAFETY: Both are alive; the table's address is only compared.
         unsafe { sys::pmig_file_has_locks(self.0.as_ptr(), read_once!(task.raw(), files)) }
     }
 
-    /// Whether a lease to write was taken through it.
+    /// Returns whether a write lease was taken through it.
     pub(crate) fn has_write_lease(&self) -> bool {
         // SAFETY: The file is alive.
         unsafe { sys::pmig_file_has_write_lease(self.0.as_ptr()) }
     }
 
-    /// Whether a file without a name may be given one.
+    /// Returns whether the unlinked file may be linked (`I_LINKABLE`).
     pub(crate) fn is_linkable(&self) -> bool {
         // SAFETY: The file keeps its inode.
         unsafe { sys::pmig_file_is_linkable(self.0.as_ptr()) }
@@ -306,25 +306,25 @@ impl FileRef {
         unsafe { sys::pmig_file_has_writers(self.0.as_ptr()) }
     }
 
-    /// Whether its file system is the kernel's own and mounted nowhere.
+    /// Returns whether its file system is kernel-internal (`SB_KERNMOUNT`).
     pub(crate) fn is_internal(&self) -> bool {
         // SAFETY: The file keeps its inode, and that its file system.
         unsafe { sys::pmig_file_is_internal(self.0.as_ptr()) }
     }
 
-    /// The number that an inotify instance gives its next watch; 0 for any other file.
+    /// Returns the next watch descriptor of an inotify instance, or 0 for any other file.
     pub(crate) fn inotify_next(&self) -> u64 {
         // SAFETY: The file is alive, and what it leads to is asked for in the helper.
         unsafe { sys::pmig_inotify_next(self.0.as_ptr()) }.into()
     }
 
-    /// What the program waits for that has made a trigger of it, as [`pmig_wire::file::File::special`]; 0 for nothing.
+    /// Returns its PSI trigger, encoded as in [`pmig_wire::file::File::special`], or 0 if it has none.
     pub(crate) fn pressure_trigger(&self) -> u64 {
-        // SAFETY: The file is alive; the helper looks whether it is one that can have a trigger.
+        // SAFETY: The file is alive; the helper checks whether it is one that can have a trigger.
         unsafe { sys::pmig_pressure_trigger(self.0.as_ptr()) }
     }
 
-    /// Facts of the pipe that it is an end of, if it is one.
+    /// Returns the properties of the pipe, if the file is one.
     pub(crate) fn pipe(&self) -> Option<PipeFacts> {
         // SAFETY: The file is alive; a pipe belongs to its inode, which the file keeps.
         let pipe = unsafe { NonNull::new(sys::pmig_file_pipe(self.0.as_ptr())) }?;
@@ -342,7 +342,7 @@ impl FileRef {
     }
 }
 
-/// Whether descriptor `fd` of `task` is closed by `execve`.
+/// Returns whether file descriptor `fd` of `task` has `FD_CLOEXEC`.
 pub(crate) fn close_on_exec(task: &Task, fd: u32) -> bool {
     // SAFETY: The task is alive.
     unsafe { sys::pmig_close_on_exec(task.as_ptr(), fd) }
@@ -381,12 +381,12 @@ impl DirectoryRef {
         Self::of(task, sys::pmig_task_root)
     }
 
-    /// What `stat` says of it.
+    /// Returns its `stat` attributes.
     pub(crate) fn attributes(&self) -> Result<Attributes> {
         attributes_of(&self.0)
     }
 
-    /// The path that the caller sees, and whether the name is gone.
+    /// Returns the path as the caller sees it, and whether it is unlinked.
     pub(crate) fn name<'a>(&self, buffer: &'a mut [u8]) -> Result<(&'a [u8], bool)> {
         name_of(&self.0, buffer)
     }

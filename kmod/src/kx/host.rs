@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! The kernel that runs.
+//! Identifies the running kernel.
 
 use crate::sys;
 use core::ptr;
@@ -9,13 +9,13 @@ use kernel::bindings;
 use kernel::error::from_err_ptr;
 use kernel::prelude::*;
 
-/// Its release, as `uname -r`.
+/// Returns the kernel release, as `uname -r` does.
 pub(crate) fn release() -> &'static [u8] {
     // SAFETY: The release of the initial UTS namespace is written only at boot and ends with a zero.
     unsafe { CStr::from_char_ptr(sys::pmig_release()) }.to_bytes()
 }
 
-/// CRC-32 of the type information of the kernel that the module was built for, 0 if it had none.
+/// Returns the CRC-32 of the BTF of the kernel that the module was built for, or 0 if it had none.
 pub(crate) fn btf_checksum_of_build() -> u32 {
     // SAFETY: A constant.
     unsafe { sys::pmig_btf_checksum_of_build() }
@@ -31,7 +31,7 @@ impl Drop for OpenFile {
     }
 }
 
-/// CRC-32 of the type information of the kernel that runs.
+/// Returns the CRC-32 of the running kernel's BTF.
 pub(crate) fn btf_checksum() -> Result<u32> {
     let path = c"/sys/kernel/btf/vmlinux";
     // SAFETY: Process context; the path ends with a zero.
@@ -41,7 +41,7 @@ pub(crate) fn btf_checksum() -> Result<u32> {
     let mut position = 0;
     let mut checksum = !0;
     loop {
-        // SAFETY: The file is open; the buffer is as long as is said.
+        // SAFETY: The file is open; the buffer has the given length.
         let read = unsafe {
             bindings::kernel_read(
                 file.0.as_ptr(),

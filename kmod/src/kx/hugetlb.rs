@@ -1,16 +1,16 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Files of huge pages (fs/hugetlbfs/inode.c): where they have any.
+//! Finds the populated ranges of hugetlbfs files (fs/hugetlbfs/inode.c).
 
 use super::file::FileRef;
 use crate::sys;
 use core::ops::Range;
 
-/// An open file that consists of huge pages.
+/// An open hugetlbfs file.
 ///
 /// # Invariants
 ///
-/// `is_file_hugepages()` says so, and `shift` is the size of the pages of its file system.
+/// `is_file_hugepages()` holds for `file`, and `shift` is the page shift of its file system.
 #[derive(Clone, Copy)]
 pub(crate) struct HugeFileRef<'a> {
     file: &'a FileRef,
@@ -18,26 +18,26 @@ pub(crate) struct HugeFileRef<'a> {
 }
 
 impl<'a> HugeFileRef<'a> {
-    /// `file`, if it is one.
+    /// Returns `None` unless `file` is on hugetlbfs.
     pub(crate) fn of(file: &'a FileRef) -> Option<Self> {
         // SAFETY: The reference keeps the file alive, and the file its file system.
         let shift = unsafe { sys::pmig_file_page_shift(file.as_ptr()) } as u8;
-        // INVARIANT: The helper gives the size for such files only.
+        // INVARIANT: The helper returns a shift only for hugetlbfs files.
         (shift != 0).then_some(Self { file, shift })
     }
 
-    /// The size of its pages, as a power of two.
+    /// Returns log2 of its page size.
     pub(crate) fn page_shift(self) -> u8 {
         self.shift
     }
 
-    /// How many pages it has or may still take because they were set aside for it.
+    /// Returns the number of its allocated or reserved huge pages.
     pub(crate) fn pages(self) -> u64 {
         // SAFETY: The file is alive and such a file by the type's invariant.
         unsafe { sys::pmig_huge_file_pages(self.file.as_ptr()) as u64 }
     }
 
-    /// Where it has pages, in bytes and in ascending order.
+    /// Returns its populated byte ranges, in ascending order.
     pub(crate) fn ranges(self) -> impl Iterator<Item = Range<u64>> + 'a {
         let mut from = 0u64;
         core::iter::from_fn(move || {

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Sockets of IPv4 and IPv6 (net/ipv4/tcp.c): how far they are, and how their peers hear nothing while they move.
+//! IPv4 and IPv6 sockets (net/ipv4/tcp.c): their state and queues, and hiding a migration from their peers.
 
 use super::file::FileRef;
 use crate::sys;
@@ -18,18 +18,19 @@ pub(crate) use crate::sys::pmig_tcp as Connection;
 
 const _: () = assert!(sys::PMIG_MAX_DATAGRAM as usize == MAX_DATAGRAM);
 
-/// An open file that is a socket of TCP, UDP or ping, or a raw one.
+/// An open TCP, UDP, ping or raw socket.
 #[derive(Clone, Copy)]
 pub(crate) struct InetRef<'a>(&'a FileRef);
 
 impl<'a> InetRef<'a> {
-    /// `file`, if it is such a socket.
+    /// Returns `None` unless `file` is such a socket.
     pub(crate) fn of(file: &'a FileRef) -> Option<Self> {
         // SAFETY: The reference keeps the file alive, and the file its socket.
         unsafe { sys::pmig_file_is_inet(file.as_ptr()) }.then_some(Self(file))
     }
 
-    /// What it is for 0, else one of the connections that wait in it to be accepted, if there are so many.
+    /// Returns the state of the socket itself for `place` 0, otherwise that of a connection in its accept queue, if
+    /// any.
     pub(crate) fn facts(self, place: u32) -> Option<Facts> {
         let mut read = Facts::default();
         // SAFETY: The file is alive and such a socket by the type's invariant, and this may sleep.
@@ -47,8 +48,8 @@ impl<'a> InetRef<'a> {
         unsafe { sys::pmig_file_is_udp(self.0.as_ptr()) }
     }
 
-    /// Copies bytes that wait in a connection of TCP from a sequence number on. Returns how many, 0 at the end. Fails with
-    /// `EBUSY` if a program uses the connection all the time.
+    /// Copies queued data of a TCP connection, starting at `sequence`. Returns the byte count, 0 at the end. Fails with
+    /// `EBUSY` if a process keeps the socket busy.
     pub(crate) fn bytes(
         self,
         place: u32,
@@ -57,7 +58,7 @@ impl<'a> InetRef<'a> {
         bytes: &mut [u8],
     ) -> Result<usize> {
         let size = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
-        // SAFETY: The file is alive and such a socket by the type's invariant, the array has the length that is said, and
+        // SAFETY: The file is alive and such a socket by the type's invariant, the array has the given length, and
         // this may sleep.
         let copied = unsafe {
             let to = bytes.as_mut_ptr();
@@ -66,8 +67,8 @@ impl<'a> InetRef<'a> {
         usize::try_from(copied).map_err(|_| Error::from_errno(copied))
     }
 
-    /// The datagram at a place, from the offset `next` on, and its bytes, if there are so many. Then `next` is where the next one
-    /// begins at the same place, 0 for none.
+    /// Copies the queued datagram at index `place` and offset `*next`, if any. Sets `*next` to the offset of the next
+    /// datagram at the same index, or to 0 if there is none.
     pub(crate) fn datagram(self, place: u32, next: &mut u32, bytes: &mut [u8]) -> Option<Message> {
         if !self.is_udp() {
             return None;
@@ -75,12 +76,12 @@ impl<'a> InetRef<'a> {
         let size = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
         let mut read = Message::default();
         let (file, to) = (self.0.as_ptr(), bytes.as_mut_ptr());
-        // SAFETY: The file is alive and a socket of UDP, and the array has the length that is said.
+        // SAFETY: The file is alive and a UDP socket, and the array has the given length.
         let is_there = unsafe { sys::pmig_udp_read(file, place, next, &mut read, to, size) };
         is_there.then_some(read)
     }
 
-    /// One of the groups that it has joined, if there are so many.
+    /// Returns the multicast group membership at index `place`, if any.
     pub(crate) fn group(self, place: u32) -> Option<Membership> {
         if self.is_tcp() {
             return None;
@@ -91,16 +92,16 @@ impl<'a> InetRef<'a> {
         is_there.then_some(read)
     }
 
-    /// Lets a datagram come once more, to a socket that nobody reads yet.
+    /// Puts a datagram back into the receive queue of a socket that nobody reads yet.
     pub(crate) fn deliver(self, from: &Message, bytes: &[u8]) -> Result {
         if !self.is_udp() || from.length as usize != bytes.len() || bytes.len() > MAX_DATAGRAM {
             return Err(EINVAL);
         }
-        // SAFETY: The file is alive and a socket of UDP, the bytes are as many as is said, and this may sleep.
+        // SAFETY: The file is alive and a UDP socket, the buffer has the given length, and this may sleep.
         to_result(unsafe { sys::pmig_udp_deliver(self.0.as_ptr(), from, bytes.as_ptr()) })
     }
 
-    /// Brings a connection that was made under repair to the state that it had.
+    /// Restores the state of a connection that was created in `TCP_REPAIR` mode.
     pub(crate) fn restore(self, from: &Facts) -> Result {
         if !self.is_tcp() {
             return Err(EINVAL);
@@ -112,7 +113,8 @@ impl<'a> InetRef<'a> {
         }
     }
 
-    /// Lets the connection wait in `listener` to be accepted. The file, which nobody else may use, has none from then on.
+    /// Moves the connection into the accept queue of `listener`. The file, which nobody else may use, loses its
+    /// connection.
     pub(crate) fn queue(self, listener: InetRef<'_>) -> Result {
         if !self.is_tcp() || !listener.is_tcp() || ptr::eq(self.0.as_ptr(), listener.0.as_ptr()) {
             return Err(EINVAL);
@@ -122,41 +124,41 @@ impl<'a> InetRef<'a> {
     }
 }
 
-/// A connection of TCP, or a socket in which some wait, that moves: its peers do not hear of it.
+/// A TCP connection or listener that is being migrated without its peers noticing.
 pub(crate) struct Moving(FileRef);
 
 impl Moving {
-    /// `file`, if it is a socket of TCP.
+    /// Returns `None` unless `file` is a TCP socket.
     pub(crate) fn of(file: &FileRef) -> Option<Self> {
         let is_tcp = InetRef::of(file).is_some_and(InetRef::is_tcp);
         is_tcp.then(|| Self(file.clone()))
     }
 
-    /// Whether both are the same.
+    /// Returns whether both are the same open file.
     pub(crate) fn is(&self, other: &Self) -> bool {
         self.0.key() == other.0.key()
     }
 
-    /// Lets no time pass for it until it is woken: no packet of it passes either.
+    /// Suspends its timers until [`Self::wake`], while its packets are blocked.
     pub(crate) fn pause(&self) {
         // SAFETY: The file is alive and a socket, whose type the helper checks under its lock, and this may sleep.
         unsafe { sys::pmig_tcp_pause(self.0.as_ptr()) };
     }
 
-    /// Lets it go on at once, when it was cut off for a while, or made anew.
+    /// Resumes it immediately, after its packets were blocked for `silence` or after it was restored.
     pub(crate) fn wake(&self, silence: Msecs) {
         // SAFETY: The file is alive and a socket, whose type the helper checks under its lock, and this may sleep.
         unsafe { sys::pmig_tcp_wake(self.0.as_ptr(), silence) };
     }
 
-    /// Lets it end without a word to its peers: it goes on elsewhere.
+    /// Makes it close without sending a FIN or RST, because it continues on the other host.
     pub(crate) fn silence(&self) {
         // SAFETY: The file is alive and a socket, whose type the helper checks under its lock, and this may sleep.
         unsafe { sys::pmig_tcp_silence(self.0.as_ptr()) };
     }
 }
 
-/// While this exists, a [`Hold`] begins and ends without a change to the kernel's code.
+/// Keeps the netfilter static keys enabled, so that a [`Hold`] begins and ends without patching kernel text.
 pub(crate) struct HooksGuard(());
 
 impl HooksGuard {
@@ -174,41 +176,40 @@ impl Drop for HooksGuard {
     }
 }
 
-/// Packets to and from some addresses are lost while this exists: at first only those that begin a connection.
+/// Drops packets to and from a set of addresses while it exists; at first only those that open a connection.
 pub(crate) struct Hold(NonNull<sys::pmig_hold>);
 
 // SAFETY: It may be ended and freed by any thread.
 unsafe impl Send for Hold {}
 
 impl Hold {
-    /// Begins, in the network of the caller. An address of IPv4 is a mapped one.
+    /// Starts a hold in the caller's network namespace. IPv4 addresses are given as IPv4-mapped.
     pub(crate) fn new(addresses: &[[u8; 16]]) -> Result<Self> {
         let count = u32::try_from(addresses.len()).map_err(|_| EINVAL)?;
-        // SAFETY: The array has the length that is said, and this may sleep.
+        // SAFETY: The array has the given length, and this may sleep.
         let hold = unsafe { sys::pmig_hold_new(addresses.as_ptr(), count) };
         NonNull::new(hold).map(Self).ok_or(ENOMEM)
     }
 
-    /// No packet passes from here on. Connections that no program has any more, but whose peers have not got everything, are
-    /// known then.
+    /// Starts dropping all packets, and collects the orphaned connections that still have unacknowledged data.
     pub(crate) fn close(&self) -> Result {
         // SAFETY: It exists until it is dropped, and this may sleep.
         to_result(unsafe { sys::pmig_hold_whole(self.0.as_ptr()) })
     }
 
-    /// From here on, another host may answer for the addresses: neighbours hear nothing of them any more.
+    /// Stops answering ARP and neighbour solicitations for the addresses, so that another host may take them over.
     pub(crate) fn give(&self) {
         // SAFETY: It exists until it is dropped.
         unsafe { sys::pmig_hold_give(self.0.as_ptr()) };
     }
 
-    /// For how long no packet has passed.
+    /// Returns for how long all packets have been dropped.
     pub(crate) fn age(&self) -> Msecs {
         // SAFETY: It exists until it is dropped.
         unsafe { sys::pmig_hold_age(self.0.as_ptr()) }
     }
 
-    /// What one of those connections is, if there are so many.
+    /// Returns the state of the orphaned connection at index `place`, if any.
     pub(crate) fn facts(&self, place: u32) -> Option<Facts> {
         let mut read = Facts::default();
         // SAFETY: It exists until it is dropped, and this may sleep.
@@ -225,7 +226,7 @@ impl Hold {
         bytes: &mut [u8],
     ) -> usize {
         let size = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
-        // SAFETY: It exists until it is dropped, the array has the length that is said, and this may sleep.
+        // SAFETY: It exists until it is dropped, the array has the given length, and this may sleep.
         let copied = unsafe {
             let to = bytes.as_mut_ptr();
             sys::pmig_closed_bytes(self.0.as_ptr(), place, is_received, sequence, to, size)
@@ -233,13 +234,13 @@ impl Hold {
         copied as usize
     }
 
-    /// Lets those connections end: they go on elsewhere.
+    /// Discards the orphaned connections, because they continue on the other host.
     pub(crate) fn forget(&self) {
         // SAFETY: It exists until it is dropped, and this may sleep.
         unsafe { sys::pmig_hold_forget(self.0.as_ptr()) };
     }
 
-    /// Packets pass from here on, and those connections go on. What is left to do is done when this value is dropped, and takes longer.
+    /// Lets packets pass again and resumes the orphaned connections. The slower cleanup is left to `drop`.
     pub(crate) fn end(&self) {
         // SAFETY: It exists until it is dropped.
         unsafe { sys::pmig_hold_end(self.0.as_ptr()) };
@@ -253,7 +254,7 @@ impl Drop for Hold {
     }
 }
 
-/// Tells the neighbours of an interface which addresses it has.
+/// Announces the addresses of an interface to its neighbours.
 pub(crate) fn announce(interface: u32) {
     // SAFETY: May sleep here.
     unsafe { sys::pmig_announce(interface) };

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! By what the input and output of tasks is ranked: who is made with `CLONE_IO` has that of its maker (block/blk-ioc.c).
+//! I/O contexts, which hold the I/O priority and are shared by `CLONE_IO` (block/blk-ioc.c).
 
 use super::task::Task;
 use crate::sys;
@@ -8,7 +8,7 @@ use kernel::error::to_result;
 use kernel::prelude::*;
 use kernel::rbtree::RBTree;
 
-/// One that several tasks have.
+/// An I/O context that several tasks share.
 #[derive(Clone, Copy)]
 struct Shared {
     /// TID of the first thread that has it.
@@ -17,10 +17,10 @@ struct Shared {
     seen: u32,
 }
 
-/// Those that threads of some processes share, with each other or with strangers.
+/// The I/O contexts that threads of the given processes share, with each other or with tasks outside.
 pub(crate) struct IoContexts(RBTree<usize, Shared>);
 
-/// Where it is, only to be compared, and how many tasks have it.
+/// Returns the address of the task's I/O context, only for comparisons, and the number of tasks that use it.
 fn of_task(task: &Task) -> (usize, u32) {
     let mut holders = 0;
     // SAFETY: The task is alive; the helper takes the lock that guards the pointer. The number lives as long as the call.
@@ -29,7 +29,7 @@ fn of_task(task: &Task) -> (usize, u32) {
 }
 
 impl IoContexts {
-    /// Looks at all threads of these processes.
+    /// Scans all threads of these processes.
     pub(super) fn of(leaders: &[&Task]) -> Result<Self> {
         let mut all: RBTree<usize, Shared> = RBTree::new();
         for leader in leaders {
@@ -49,14 +49,14 @@ impl IoContexts {
         Ok(Self(all))
     }
 
-    /// Whether somebody else has the one of `thread` as well.
+    /// Returns whether a task outside these processes shares the I/O context of `thread`.
     pub(crate) fn is_outside(&self, thread: &Task) -> bool {
         let (address, holders) = of_task(thread);
         let seen = self.0.get(&address).map_or(1, |shared| shared.seen);
         holders > seen
     }
 
-    /// TID of the first thread that has that of `thread`, if it is another one.
+    /// Returns the TID of the first thread that shares the I/O context of `thread`, unless that is `thread` itself.
     pub(crate) fn first(&self, thread: &Task) -> Option<u32> {
         let (address, _) = of_task(thread);
         let first = self.0.get(&address)?.first;
@@ -64,7 +64,7 @@ impl IoContexts {
     }
 }
 
-/// Gives a frozen task that of another one.
+/// Makes a frozen task share the I/O context of `first`.
 pub(crate) fn share(task: &Task, first: &Task) -> Result {
     // SAFETY: Both tasks are alive; the helper takes the locks that guard the pointers.
     to_result(unsafe { sys::pmig_share_io_context(task.as_ptr(), first.as_ptr()) })

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Which of several processes share what with each other and with others, and which of their children have ended.
+//! Relations of a set of processes: what they share (`CLONE_VM`, `CLONE_FILES`, ...) with each other and with processes
+//! outside, who traces them, and their zombie children.
 
 use super::io_context::IoContexts;
 use super::live::read_once;
@@ -33,7 +34,7 @@ const DIRECTORIES: usize = 2;
 const ACTIONS: usize = 3;
 const UNDO: usize = 4;
 
-/// What it means that a process shares it with one that is not among them.
+/// The fact that is reported for each kind when it is shared with a process outside the set.
 const FACTS: [u64; KINDS] = [
     facts::MEMORY_SHARED,
     facts::FILES_SHARED,
@@ -42,8 +43,8 @@ const FACTS: [u64; KINDS] = [
     facts::SEM_UNDO,
 ];
 
-/// Addresses of what a task has, to compare by.
-fn belongings(task: Live<'_, Raw>) -> [usize; KINDS] {
+/// Returns the addresses of the task's shareable structures, for identity comparisons.
+fn shareables(task: Live<'_, Raw>) -> [usize; KINDS] {
     [
         read_once!(task, mm) as usize,
         read_once!(task, files) as usize,
@@ -57,7 +58,7 @@ fn belongings(task: Live<'_, Raw>) -> [usize; KINDS] {
 #[derive(Clone, Copy, Default)]
 struct Relation {
     facts: u64,
-    /// The first process that has the same, by its place.
+    /// For each kind, the index of the first process that shares it.
     first: [usize; KINDS],
 }
 
@@ -70,11 +71,11 @@ pub(crate) struct Kin<'a> {
     io_contexts: IoContexts,
 }
 
-/// Room for children that have ended, beyond one for each process.
+/// Capacity for zombie children, in addition to one for each process.
 const SPARE: usize = 4096;
 
 impl<'a> Kin<'a> {
-    /// Looks at all tasks of the host. Of processes that run, the answer may be a little old.
+    /// Scans all tasks of the host. For running processes the result may be slightly stale.
     pub(crate) fn of(leaders: &'a [&'a Task]) -> Result<Self> {
         let mut places = RBTree::new();
         let mut relations: KVVec<Relation> = KVVec::with_capacity(leaders.len(), GFP_KERNEL)?;
@@ -83,7 +84,7 @@ impl<'a> Kin<'a> {
             places.try_create_and_insert(leader.key(), place, GFP_KERNEL)?;
             let mut relation = Relation::default();
             let first = leader.first_alive();
-            let owned = belongings(first.raw()).into_iter().enumerate();
+            let owned = shareables(first.raw()).into_iter().enumerate();
             for ((kind, address), first) in owned.zip(&mut relation.first) {
                 *first = match firsts.get(&(kind, address)) {
                     Some(first) if address != 0 => *first,
@@ -96,7 +97,7 @@ impl<'a> Kin<'a> {
             relations.push(relation, GFP_KERNEL)?;
         }
         for (place, leader) in leaders.iter().enumerate() {
-            look_at_threads(leader, place, &mut firsts)?;
+            scan_threads(leader, place, &mut firsts)?;
         }
         let zombies = KVVec::with_capacity(leaders.len().saturating_add(SPARE), GFP_KERNEL)?;
         let mut kin = Self {
@@ -106,7 +107,7 @@ impl<'a> Kin<'a> {
             zombies,
             io_contexts: IoContexts::of(leaders)?,
         };
-        kin.look(&firsts)?;
+        kin.scan(&firsts)?;
         Ok(kin)
     }
 
@@ -120,9 +121,9 @@ impl<'a> Kin<'a> {
         }
     }
 
-    fn look(&mut self, firsts: &RBTree<(usize, usize), usize>) -> Result {
-        // What is shared with a stranger, as the place of its first holder.
-        let mut strangers: KVVec<(usize, usize)> =
+    fn scan(&mut self, firsts: &RBTree<(usize, usize), usize>) -> Result {
+        // What is shared with a process outside, as kind and index of its first holder.
+        let mut shared_outside: KVVec<(usize, usize)> =
             KVVec::with_capacity(self.leaders.len().saturating_mul(KINDS), GFP_KERNEL)?;
         {
             let _guard = rcu::read_lock();
@@ -131,10 +132,10 @@ impl<'a> Kin<'a> {
             loop {
                 // SAFETY: RCU keeps the lists of processes and threads intact and their tasks alive.
                 unsafe {
-                    self.look_at_tracers(process);
+                    self.scan_tracers(process);
                     if self.place(process).is_none() {
-                        self.look_at_stranger(process, firsts, &mut strangers);
-                        self.look_at_child(process)?;
+                        self.scan_outsider(process, firsts, &mut shared_outside);
+                        self.scan_child(process)?;
                     }
                     process = sys::pmig_next_process(process);
                 }
@@ -143,13 +144,14 @@ impl<'a> Kin<'a> {
                 }
             }
         }
-        for (kind, first) in strangers {
+        for (kind, first) in shared_outside {
             self.add_fact_to_sharers(kind, first);
         }
         Ok(())
     }
 
-    /// Says of all who have the same as the process at `first`, or as a thread of it, that this cannot be rebuilt.
+    /// Sets the fact for `kind` on all processes that share it with the process at index `first`, or with one of its
+    /// threads.
     fn add_fact_to_sharers(&mut self, kind: usize, first: usize) {
         let fact = FACTS.get(kind).copied().unwrap_or(0);
         self.add_fact(first, fact);
@@ -160,22 +162,22 @@ impl<'a> Kin<'a> {
         }
     }
 
-    /// Threads of a process that are traced by one on the other side, inside or outside; and those that have ended and wait
-    /// for a tracer to notice.
+    /// Finds threads of `process` whose tracer is on the other side of the set's boundary, and exited threads that wait
+    /// for a tracer to reap them.
     ///
     /// # Safety
     ///
     /// RCU must keep `process` alive.
-    unsafe fn look_at_tracers(&mut self, process: *mut Raw) {
+    unsafe fn scan_tracers(&mut self, process: *mut Raw) {
         let own = self.place(process);
         let mut thread = process;
-        // SAFETY: As the caller says; a tracer lives as long as what it traces, in the eyes of RCU.
+        // SAFETY: Guaranteed by the caller; under RCU a tracer outlives its tracee.
         while let Some(task) = unsafe { Live::from_ptr(thread) } {
             if read_once!(task, ptrace) != 0 {
                 let (tracer, parent) = (read_once!(task, parent), read_once!(task, real_parent));
                 // SAFETY: As above.
                 let (tracer, parent) = unsafe { (leader_of(tracer), leader_of(parent)) };
-                // An ended child that nobody else has to notice is like any other.
+                // A zombie that is traced by its own parent is an ordinary zombie.
                 let is_alive = read_once!(task, exit_state) == 0;
                 let is_child = tracer == parent && is_zombie(task);
                 match (own, self.place(tracer)) {
@@ -190,48 +192,48 @@ impl<'a> Kin<'a> {
         }
     }
 
-    /// Whether the process of a task is among them.
+    /// Returns whether the process of `task` is in the set.
     pub(crate) fn has_process_of(&self, task: &Task) -> bool {
         self.place(read_once!(task.raw(), group_leader)).is_some()
     }
 
-    /// What a process that is not among them shares with one that is.
+    /// Records what a process outside the set shares with one inside.
     ///
     /// # Safety
     ///
     /// RCU must keep `process` alive.
-    unsafe fn look_at_stranger(
+    unsafe fn scan_outsider(
         &mut self,
         process: *mut Raw,
         firsts: &RBTree<(usize, usize), usize>,
-        strangers: &mut KVVec<(usize, usize)>,
+        shared_outside: &mut KVVec<(usize, usize)>,
     ) {
         let mut thread = process;
-        // SAFETY: As the caller says.
+        // SAFETY: Guaranteed by the caller.
         while let Some(task) = unsafe { Live::from_ptr(thread) } {
             if read_once!(task, flags) & (bindings::PF_EXITING | bindings::PF_KTHREAD) == 0 {
-                for (kind, address) in belongings(task).into_iter().enumerate() {
+                for (kind, address) in shareables(task).into_iter().enumerate() {
                     if let Some(first) = firsts.get(&(kind, address)).filter(|_| address != 0) {
                         let found = (kind, *first);
-                        // There is room for all that can be different.
-                        if !strangers.contains(&found) {
-                            let _ = strangers.push(found, GFP_ATOMIC);
+                        // The capacity covers all distinct pairs.
+                        if !shared_outside.contains(&found) {
+                            let _ = shared_outside.push(found, GFP_ATOMIC);
                         }
                     }
                 }
             }
-            // SAFETY: As the caller says.
+            // SAFETY: Guaranteed by the caller.
             thread = unsafe { sys::pmig_next_thread(thread) };
         }
     }
 
-    /// A child that is not among them: one that has ended, or one that stands in the way.
+    /// Handles a child that is outside the set: a zombie is collected, a live one is an obstacle.
     ///
     /// # Safety
     ///
     /// RCU must keep `process` alive.
-    unsafe fn look_at_child(&mut self, process: *mut Raw) -> Result {
-        // SAFETY: As the caller says; a parent lives as long as its child, in the eyes of RCU.
+    unsafe fn scan_child(&mut self, process: *mut Raw) -> Result {
+        // SAFETY: Guaranteed by the caller; under RCU a parent outlives its child.
         unsafe {
             let Some(task) = NonNull::new(process) else {
                 return Ok(());
@@ -252,40 +254,40 @@ impl<'a> Kin<'a> {
         }
     }
 
-    /// By what the input and output of their threads is ranked.
+    /// Returns the shared I/O contexts of their threads.
     pub(crate) fn io_contexts(&self) -> &IoContexts {
         &self.io_contexts
     }
 
-    /// What is true of the process at `place` because of others.
+    /// Returns the facts that the process at index `place` has because of other processes.
     pub(crate) fn facts(&self, place: usize) -> u64 {
         self.relations
             .get(place)
             .map_or(0, |relation| relation.facts)
     }
 
-    /// Whether an earlier process has the same.
+    /// Returns the first earlier process that shares `kind` with the one at index `place`, if any.
     fn first(&self, place: usize, kind: usize) -> Option<&'a Task> {
         let first = *self.relations.get(place)?.first.get(kind)?;
         self.leaders.get(first).copied().filter(|_| first != place)
     }
 
-    /// Whether memory and mappings are described with an earlier process.
+    /// Returns whether the mm is captured with an earlier process.
     pub(crate) fn shares_memory(&self, place: usize) -> bool {
         self.first(place, MEMORY).is_some()
     }
 
-    /// Whether descriptors are described with an earlier process.
+    /// Returns whether the file descriptor table is captured with an earlier process.
     pub(crate) fn shares_descriptors(&self, place: usize) -> bool {
         self.first(place, DESCRIPTORS).is_some()
     }
 
-    /// Whether signal actions are described with an earlier process.
+    /// Returns whether the signal handlers are captured with an earlier process.
     pub(crate) fn shares_actions(&self, place: usize) -> bool {
         self.first(place, ACTIONS).is_some()
     }
 
-    /// What the process at `place` shares with earlier ones.
+    /// Returns what the process at index `place` shares with earlier ones.
     pub(crate) fn sharing(&self, place: usize) -> Sharing {
         let pid = |kind| self.first(place, kind).map_or(0, Task::own_tgid).into();
         Sharing {
@@ -297,10 +299,10 @@ impl<'a> Kin<'a> {
         }
     }
 
-    /// Whether the leader of the group or session of `task` lives and is not among them.
+    /// Returns whether the leader of the process group or session of `task` is alive and outside the set.
     fn is_outside(&self, task: &Task, of: Numbered) -> bool {
         let _guard = rcu::read_lock();
-        // SAFETY: RCU keeps the tasks and the structures of their numbers alive; null is accepted everywhere.
+        // SAFETY: RCU keeps the tasks and their `struct pid` alive; null is accepted everywhere.
         unsafe {
             let pids = read_once!(task.signal(), pids);
             let pid = pids.get(of as usize).copied().unwrap_or(ptr::null_mut());
@@ -316,7 +318,7 @@ impl<'a> Kin<'a> {
         }
     }
 
-    /// Group, session, and whether their leaders are outside, of a leader of a thread group.
+    /// Returns the PGID and SID of a thread group leader, and flags for whether their leaders are outside the set.
     fn numbers(&self, task: &Task) -> (U32, U32, u8) {
         let mut outside = 0;
         for (of, bit) in [
@@ -331,7 +333,7 @@ impl<'a> Kin<'a> {
         (number(Numbered::Group), number(Numbered::Session), outside)
     }
 
-    /// Where `task`, which leads one of the processes, stands among the others.
+    /// Fills in the parent, process group and session of the process that `task` leads.
     pub(crate) fn place_in_tree(&self, task: &Task, process: &mut Process) {
         let [parent_pid, parent_tid] = task.own_parent();
         process.parent_pid.set(parent_pid);
@@ -339,12 +341,12 @@ impl<'a> Kin<'a> {
         (process.group, process.session, process.outside) = self.numbers(task);
     }
 
-    /// The children that have ended.
+    /// Returns the zombie children.
     pub(crate) fn ended(&self) -> &[Task] {
         &self.zombies
     }
 
-    /// What is told of them.
+    /// Returns the records of the zombie children.
     pub(crate) fn zombies(&self) -> impl Iterator<Item = Zombie> + '_ {
         self.zombies.iter().filter_map(|task| {
             let mut zombie = Zombie::new_zeroed();
@@ -355,18 +357,14 @@ impl<'a> Kin<'a> {
             zombie.parent_tid.set(parent_tid);
             (zombie.group, zombie.session, zombie.outside) = self.numbers(task);
             task.describe_end(&mut zombie);
-            // One that its parent has waited for meanwhile has no numbers any more.
+            // A zombie that was reaped meanwhile has no PID.
             (task.own_tgid() != 0).then_some(zombie)
         })
     }
 }
 
-/// What threads have of their own: `firsts` gets the place of their process for it, unless others have it too.
-fn look_at_threads(
-    leader: &Task,
-    place: usize,
-    firsts: &mut RBTree<(usize, usize), usize>,
-) -> Result {
+/// Adds to `firsts` the structures that threads have unshared from their leader, unless they are already known.
+fn scan_threads(leader: &Task, place: usize, firsts: &mut RBTree<(usize, usize), usize>) -> Result {
     let _guard = rcu::read_lock();
     // SAFETY: The task is alive.
     if !unsafe { sys::pmig_pid_alive(leader.as_ptr()) } {
@@ -383,7 +381,7 @@ fn look_at_threads(
         if read_once!(thread, flags) & bindings::PF_EXITING != 0 {
             continue;
         }
-        for own in belongings(thread).into_iter().enumerate() {
+        for own in shareables(thread).into_iter().enumerate() {
             if firsts.get(&own).is_none() {
                 firsts.try_create_and_insert(own, place, GFP_ATOMIC)?;
             }
@@ -391,7 +389,7 @@ fn look_at_threads(
     }
 }
 
-/// Whether a process has ended and waits for its parent to notice: all of its threads are gone.
+/// Returns whether the process is a zombie that can be reaped: all of its other threads are gone.
 fn is_zombie(task: Live<'_, Raw>) -> bool {
     // SAFETY: `signal` lives as long as the task.
     let signal = unsafe { Live::from_ptr(read_once!(task, signal)) };
@@ -399,13 +397,13 @@ fn is_zombie(task: Live<'_, Raw>) -> bool {
         && signal.is_some_and(|signal| read_once!(signal, nr_threads) <= 1)
 }
 
-/// The address of the first thread of a task's process, to compare by.
+/// Returns the address of the task's thread group leader, for identity comparisons.
 ///
 /// # Safety
 ///
 /// RCU must keep `task` alive, unless it is null.
 unsafe fn leader_of(task: *mut Raw) -> *mut Raw {
-    // SAFETY: As the caller says.
+    // SAFETY: Guaranteed by the caller.
     let task = unsafe { Live::from_ptr(task) };
     task.map_or(ptr::null_mut(), |task| read_once!(task, group_leader))
 }

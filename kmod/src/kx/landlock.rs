@@ -1,10 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Landlock (security/landlock): domains in credentials, and the rights of open files.
+//! Landlock (security/landlock): domains in credentials, and the access rights of open files.
 //!
-//! Landlock exports nothing. Its structures are restated here, and compared with the kernel's type information at build time. A
-//! domain never changes, so counted credentials keep all of it alive. The module never builds a domain and counts no reference to one:
-//! the agent creates it with the system calls, and it changes places between two fresh copies of credentials.
+//! Landlock exports nothing. Its structures are restated here, and checked against the kernel's BTF at build time. A
+//! domain is immutable, so a reference to the credentials keeps all of it alive. The module never builds a domain or
+//! takes a reference to one: the agent creates it with the system calls, and the module swaps it between two fresh
+//! copies of credentials.
 
 use super::file::FileRef;
 use super::subject::Still;
@@ -60,7 +61,7 @@ struct Rules {
     num_rules: u32,
 }
 
-/// `struct landlock_domain` while it is in use. The members of its anonymous union have no type information;
+/// `struct landlock_domain` while it is in use. BTF does not describe the members of its anonymous union;
 /// [`Cred::layers`] checks them against the hierarchy.
 #[repr(C)]
 struct Domain {
@@ -166,13 +167,14 @@ const WRITABLE: u32 = 2;
 const OPTIONAL: u16 = wire::file::NO_TRUNCATE | wire::file::NO_IOCTL;
 const _: () = assert!(OPTIONAL == 3);
 
-/// Whether Landlock is active, and has the first part of the blobs that security modules share.
+/// Whether Landlock is active and comes first in the security blobs that LSMs share.
 static IS_FIRST: AtomicBool = AtomicBool::new(false);
 
-/// Finds out whether Landlock's state can be read. If not, a thread in a domain counts as confined by an unknown security module.
+/// Probes whether Landlock's state can be read. If not, a thread in a domain counts as confined by an unknown LSM.
 ///
-/// Landlock grants all rights to a new file (`hook_file_alloc_security()`), and `O_PATH` skips the hook that takes some away. Each
-/// security module with a part in credentials has one in files, in the same order (`lsm_prepare()`, security/lsm_init.c).
+/// Landlock grants all rights to a new file (`hook_file_alloc_security()`), and `O_PATH` skips the hook that removes
+/// some. Each LSM with a part in the credentials blob has one in the file blob, in the same order (`lsm_prepare()`,
+/// security/lsm_init.c).
 pub(crate) fn learn() {
     // SAFETY: The name is terminated; this is process context.
     let file = unsafe { bindings::filp_open(c"/".as_char_ptr(), bindings::O_PATH as i32, 0) };
@@ -192,7 +194,7 @@ fn is_known() -> bool {
     IS_FIRST.load(Ordering::Relaxed)
 }
 
-/// How many bytes at the start of the credentials' security blob this file accounts for.
+/// Returns how many bytes at the start of the credentials' security blob belong to Landlock.
 pub(super) fn cred_bytes() -> usize {
     match is_known() {
         true => size_of::<CredSecurity>(),
@@ -210,7 +212,7 @@ fn access(masks: u32) -> Access {
     }
 }
 
-/// What one `landlock_restrict_self` has added.
+/// The layer that one `landlock_restrict_self` added.
 pub(crate) struct Layer {
     /// The kernel's ID of the domain that this layer has completed.
     pub(crate) id: u64,
@@ -220,7 +222,7 @@ pub(crate) struct Layer {
     pub(crate) flags: u32,
 }
 
-/// What a rule is for.
+/// The object that a rule applies to.
 pub(crate) enum Key<'a> {
     Port(u16),
     Inode(Inode<'a>),
@@ -234,7 +236,7 @@ pub(crate) struct Rule<'a> {
     pub(crate) is_quiet: bool,
 }
 
-/// Counted credentials.
+/// A reference to credentials.
 ///
 /// # Invariants
 ///
@@ -249,7 +251,7 @@ impl Drop for Cred {
 }
 
 impl Cred {
-    /// Those of a task; `None` if Landlock's state cannot be read.
+    /// Returns the credentials of a task, or `None` if Landlock's state cannot be read.
     pub(crate) fn of_task(task: &Task) -> Option<Self> {
         // SAFETY: The task is alive; the call counts a reference.
         let cred = is_known().then(|| unsafe { bindings::get_task_cred(task.as_ptr()) })?;
@@ -257,7 +259,7 @@ impl Cred {
         NonNull::new(cred.cast_mut()).map(Self)
     }
 
-    /// Those that a file was opened with, likewise.
+    /// Returns the credentials that a file was opened with, or `None` if Landlock's state cannot be read.
     pub(crate) fn of_file(file: &FileRef) -> Option<Self> {
         // SAFETY: The file keeps its credentials.
         let cred = is_known().then(|| unsafe { bindings::get_cred((*file.as_ptr()).f_cred) })?;
@@ -280,7 +282,7 @@ impl Cred {
         !self.domain().is_null()
     }
 
-    /// The state of logging; the domain is left 0.
+    /// Returns the audit logging state; the domain is left 0.
     pub(crate) fn subject(&self) -> wire::Subject {
         let own = self.security();
         // SAFETY: By the invariant; published credentials do not change.
@@ -398,7 +400,7 @@ impl Cred {
         NonNull::new(copy).map(Self).ok_or(ENOMEM)
     }
 
-    /// A copy with the domain of `donor`, if there is one, that logs as `subject` says.
+    /// Returns a copy with the domain of `donor`, if given, and the logging state of `subject`.
     fn with_domain(&self, donor: Option<&Self>, subject: &wire::Subject) -> Result<Self> {
         let new = self.copy()?;
         let own = new.security();
@@ -474,7 +476,7 @@ impl Inode<'_> {
         }
     }
 
-    /// Type and bytes of a file handle, if the file system can decode one.
+    /// Returns the type and contents of the inode's file handle, if the file system can decode one.
     pub(crate) fn handle<'b>(&self, buffer: &'b mut [u32]) -> Option<(u32, &'b [u32])> {
         /// `FILEID_INVALID`
         const TOO_LONG: u32 = 0xff;
@@ -523,7 +525,7 @@ fn kind_of(file: &FileRef) -> u32 {
     u32::from(unsafe { (*(*file.as_ptr()).f_inode).i_mode }) & bindings::S_IFMT
 }
 
-/// Whether scopes may judge the file by the domain that has opened it.
+/// Returns whether the file is a socket, which scopes check against the domain that opened it.
 pub(crate) fn is_socket(file: &FileRef) -> bool {
     kind_of(file) == bindings::S_IFSOCK
 }
@@ -562,7 +564,7 @@ pub(crate) fn describe_file(file: &FileRef, record: &mut wire::LandlockFile) {
     record.flags.set(flags);
 }
 
-/// Makes a file that only frozen tasks use one that was opened in the domain of `donor`.
+/// Makes a file look as if it was opened in the domain of `donor`. Only frozen tasks may have it open.
 pub(crate) fn confine_file(file: &FileRef, donor: &Cred, record: &wire::LandlockFile) -> Result {
     let (flags, quiet) = (record.flags.get(), record.quiet.get());
     // A denial is logged for a layer of the file's domain; the kernel warns if there is no such layer.
@@ -576,8 +578,8 @@ pub(crate) fn confine_file(file: &FileRef, donor: &Cred, record: &wire::Landlock
     let old = Cred::of_file(file).ok_or(EOPNOTSUPP)?;
     let new = old.with_domain(Some(donor), &record.subject)?;
     let file = file.as_ptr();
-    // SAFETY: The file is alive and no call is made on it. It takes over the new reference and gives up the old one; a process that
-    // connects to it reads `f_cred` under a spinlock, and credentials are freed by RCU.
+    // SAFETY: The file is alive and no system call uses it. It takes over the new reference and gives up the old one; a
+    // process that connects to it reads `f_cred` under a spinlock, and credentials are freed by RCU.
     unsafe {
         ptr::write_volatile(&raw mut (*file).f_cred, new.into_raw());
         bindings::put_cred(old.0.as_ptr());

@@ -10,10 +10,10 @@ use pmig_wire::file::FileLock;
 use pmig_wire::file::LockKind;
 use zerocopy::FromZeros;
 
-/// The most locks of one open file that are read. Room for them is allocated before the spinlock is taken.
+/// Maximum number of locks read for one open file. Their space is allocated before the spinlock is taken.
 const MAX_LOCKS: usize = 1024;
 
-/// The locks of an open file, without its identity. `None` if it has a lease, or too many locks.
+/// Returns the locks of an open file, with the file ID left unset. Returns `None` if it has a lease or too many locks.
 pub(crate) fn of_open_file(file: &FileRef) -> Result<Option<KVVec<FileLock>>> {
     if !file.may_have_locks() {
         return Ok(Some(KVVec::new()));

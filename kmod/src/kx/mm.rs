@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! The memory of a process: its boundaries, its mappings, its pages.
+//! The address space of a process: its layout and its VMAs.
 
 use crate::kx::file::FileRef;
 use crate::kx::live::read_once;
@@ -16,7 +16,7 @@ use kernel::time::delay::fsleep;
 use kernel::time::Delta;
 use pmig_wire::mm::vma;
 
-/// A counted reference to the memory of a process, as `get_task_mm` gives it.
+/// A reference to the mm of a process, from `get_task_mm`.
 pub(crate) struct Mm(NonNull<bindings::mm_struct>);
 
 // SAFETY: A reference to an mm may be used and dropped anywhere that may sleep.
@@ -26,17 +26,17 @@ unsafe impl Sync for Mm {}
 
 impl Drop for Mm {
     fn drop(&mut self) {
-        // The last one waits for asynchronous I/O of the process, and frees all of its memory: nobody is to wait for that here.
+        // Asynchronous, because the last put waits for the process's AIO and frees all of its memory.
         // SAFETY: The reference is ours to drop.
         unsafe { bindings::mmput_async(self.0.as_ptr()) };
     }
 }
 
 impl Mm {
-    /// The most pages that were in memory, and the most that were mapped.
+    /// Returns the RSS and virtual size high-water marks, in pages.
     pub(super) fn peaks(&self) -> (u64, u64) {
         let mm = self.0.as_ptr();
-        // SAFETY: The mm is kept; both are sums of words that any thread may change.
+        // SAFETY: The mm is referenced; both are sums of words that any thread may change.
         unsafe {
             (
                 sys::pmig_mm_peak_resident(mm) as u64,
@@ -45,9 +45,9 @@ impl Mm {
         }
     }
 
-    /// Sets them. What there is now counts if it is more.
+    /// Sets the high-water marks. The current values count if they are higher.
     pub(super) fn set_peaks(&self, resident: u64, mapped: u64) {
-        // SAFETY: The mm is kept. Two words are written, which only its own threads write, and these are frozen.
+        // SAFETY: The mm is referenced. Two words are written, which only its own threads write, and these are frozen.
         unsafe { sys::pmig_set_mm_peaks(self.0.as_ptr(), resident as usize, mapped as usize) };
     }
 }
@@ -72,7 +72,7 @@ pub(crate) struct Boundaries {
     pub(crate) locks_on_fault: bool,
 }
 
-/// One mapping, as it was when the lock was held.
+/// A snapshot of one VMA, taken under the mmap lock.
 pub(crate) struct Mapping {
     pub(crate) start: u64,
     pub(crate) end: u64,
@@ -81,24 +81,24 @@ pub(crate) struct Mapping {
     /// In the bits of [`pmig_wire::mm::vma`], without those that need the file.
     pub(crate) flags: u64,
     pub(crate) file: Option<FileRef>,
-    /// The size of its pages as a power of two, if it is hugetlb memory; else 0.
+    /// log2 of its page size for hugetlb memory, otherwise 0.
     pub(crate) page_shift: u8,
     pub(crate) protection_key: u8,
     pub(crate) policy: Option<KBox<Policy>>,
 }
 
-/// What a process may have done to its memory as a whole.
+/// Per-mm settings that a process may have changed.
 pub(crate) struct Peculiarities {
     pub(crate) flags: usize,
     /// The allocated protection keys, bit n for key n; 0 if the CPU has none.
     pub(crate) protection_keys: u16,
-    /// The one that the kernel took for what can only be executed; 0 for none.
+    /// The key that the kernel allocated for execute-only mappings; 0 for none.
     pub(crate) execute_only_key: u16,
     /// `MEMBARRIER_STATE_*` of include/linux/sched/mm.h.
     pub(crate) membarrier: u32,
 }
 
-/// Kernel flag and wire flag, where one says what the other says.
+/// Kernel VMA flags and the wire flags that map to them one to one.
 const SAME: [(u64, u64); 23] = [
     (sys::pmig_vm_PMIG_VM_READ as u64, vma::READ),
     (sys::pmig_vm_PMIG_VM_WRITE as u64, vma::WRITE),
@@ -133,20 +133,20 @@ const USERFAULTFD: u64 = sys::pmig_vm_PMIG_VM_UFFD_MISSING as u64
     | sys::pmig_vm_PMIG_VM_UFFD_MINOR as u64;
 const PKEYS: u64 = sys::pmig_vm_PMIG_VM_PKEYS as u64;
 
-/// The protection key among the `kernel` flags of a mapping.
+/// Extracts the protection key from the `kernel` flags of a VMA.
 fn key(kernel: u64) -> u8 {
     ((kernel & PKEYS) >> PKEYS.trailing_zeros()) as u8
 }
 
 const SYNC: u64 = sys::pmig_vm_PMIG_VM_SYNC as u64;
-/// Flags that follow from others, or say nothing that a program could notice.
+/// Flags that follow from others, or that a program cannot observe.
 const IMPLIED: u64 = sys::pmig_vm_PMIG_VM_SHARED as u64
     | sys::pmig_vm_PMIG_VM_MAYREAD as u64
     | sys::pmig_vm_PMIG_VM_MAYEXEC as u64
     | sys::pmig_vm_PMIG_VM_DONTEXPAND as u64
     | sys::pmig_vm_PMIG_VM_SOFTDIRTY as u64;
 
-/// The flags of the wire for `kernel` flags of an ordinary mapping. What is not understood is said to be so.
+/// Translates the `kernel` flags of an ordinary VMA to wire flags. Unknown bits set `vma::UNKNOWN`.
 fn flags_to_wire(kernel: u64) -> u64 {
     let mut flags = 0;
     let mut known = IMPLIED | DEVICE | USERFAULTFD | PKEYS | SYNC;
@@ -171,7 +171,7 @@ fn flags_to_wire(kernel: u64) -> u64 {
 }
 
 impl Mm {
-    /// The memory of the process of `task`; none for a kernel thread or a process that has exited.
+    /// Returns the mm of the process of `task`, or `None` for a kernel thread or an exited process.
     pub(crate) fn of(task: &Task) -> Option<Self> {
         let task = task.first_alive();
         // SAFETY: The task is alive; the call returns a counted reference or null.
@@ -183,8 +183,8 @@ impl Mm {
         self.0.as_ptr()
     }
 
-    /// Locks it for reading. Fails with `EBUSY` if that takes long: a program that maps a file has the lock, and may be the server of
-    /// the file as well, which does not answer (`fuse_file_mmap()`, fs/fuse/file.c).
+    /// Takes the mmap lock for reading. Fails with `EBUSY` after a timeout: a process holds the lock while it maps a
+    /// file, and may itself be that file's FUSE server and never reply (`fuse_file_mmap()`, fs/fuse/file.c).
     pub(super) fn lock(&self) -> Result {
         const PAUSE: Delta = Delta::from_micros(100);
         const ATTEMPTS: u32 = 50_000;
@@ -236,14 +236,14 @@ impl Mm {
         }
     }
 
-    /// Sets where the kernel begins to look for room for new mappings (`mm_get_unmapped_area()`, mm/mmap.c).
+    /// Sets `mmap_base`, where the search for free address ranges starts (`mm_get_unmapped_area()`, mm/mmap.c).
     pub(crate) fn set_map_base(&self, base: usize) {
-        // SAFETY: The mm is alive. The word is only read by its own tasks, all of which are parked when this is called, and
-        // any address is good: those outside user addresses only find no room.
+        // SAFETY: The mm is alive. Only its own tasks read the word, and all of them are parked. Any value is safe:
+        // outside user addresses the search merely fails.
         unsafe { (*self.0.as_ptr()).__bindgen_anon_1.mmap_base = base };
     }
 
-    /// The auxiliary vector that the program got, as bytes in the machine's order.
+    /// Returns the saved auxiliary vector, as bytes in native order.
     pub(crate) fn auxv(&self) -> Result<KVec<u8>> {
         let words = &read_once!(self.fields(), saved_auxv);
         let mut bytes = KVec::with_capacity(size_of_val(words), GFP_KERNEL)?;
@@ -253,7 +253,7 @@ impl Mm {
         Ok(bytes)
     }
 
-    /// What decides whether it can be moved, apart from its mappings.
+    /// Returns the per-mm settings that admission checks.
     pub(crate) fn peculiarities(&self) -> Peculiarities {
         let mm = self.0.as_ptr();
         // SAFETY: The mm is alive; all of these are reads of one word.
@@ -301,7 +301,7 @@ impl Mm {
                     let kernel = found.__bindgen_anon_2.vm_flags as u64;
                     let is_hugetlb = sys::pmig_vma_is_anonymous_hugetlb(found);
                     let file = match is_hugetlb {
-                        // To the program there is none.
+                        // The program sees anonymous memory.
                         true => None,
                         false => FileRef::count(found.vm_file),
                     };

@@ -9,7 +9,7 @@ use kernel::prelude::*;
 pub(crate) struct ModuleRef(());
 
 impl ModuleRef {
-    /// Counts a reference. Fails with `ENODEV` if the module is being unloaded: requests may come until the family is gone.
+    /// Takes a reference. Fails with `ENODEV` during unloading: requests can arrive until the family is unregistered.
     pub(crate) fn new() -> Result<Self> {
         // SAFETY: May be called in any context.
         if unsafe { sys::pmig_module_try_get() } {

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! POSIX message queues (ipc/mqueue.c): what they are, and what waits in them.
+//! POSIX message queues (ipc/mqueue.c): their attributes and queued messages.
 
 use super::file::FileRef;
 use super::task::Task;
@@ -11,7 +11,7 @@ use kernel::prelude::*;
 
 pub(crate) use crate::sys::pmig_mqueue as Facts;
 
-/// Bytes before each message that is read: its length, its priority, four reserved ones.
+/// Size of the header before each copied message: length, priority and four reserved bytes.
 const HEAD: usize = size_of::<sys::pmig_mqueue_message>();
 const _: () = assert!(HEAD == 16);
 
@@ -24,13 +24,13 @@ pub(crate) const SIGEV_NONE: i32 = bindings::SIGEV_NONE as i32;
 pub(crate) struct QueueRef<'a>(&'a FileRef);
 
 impl<'a> QueueRef<'a> {
-    /// `file`, if `mq_open` has made it in the IPC namespace that `task` is in.
+    /// Returns `None` unless `file` is a message queue in the IPC namespace of `task`.
     pub(crate) fn of(file: &'a FileRef, task: &Task) -> Option<Self> {
         // SAFETY: The references keep both alive, and the file its mount and its inode.
         unsafe { sys::pmig_file_is_mqueue(file.as_ptr(), task.as_ptr()) }.then_some(Self(file))
     }
 
-    /// What it is.
+    /// Returns the queue's attributes.
     pub(crate) fn facts(self) -> Facts {
         let mut read = MaybeUninit::<Facts>::zeroed();
         // SAFETY: The file is alive and such a queue, and zeroes are a valid value.
@@ -52,11 +52,11 @@ impl<'a> QueueRef<'a> {
             return Ok(());
         }
         let mut buffer = KVVec::from_elem(0u8, size, GFP_KERNEL)?;
-        // SAFETY: The file is alive and such a queue; the buffer has the length that is said.
+        // SAFETY: The file is alive and such a queue; the buffer has the given length.
         let used = unsafe {
             sys::pmig_mqueue_messages(self.0.as_ptr(), buffer.as_mut_ptr(), buffer.len())
         };
-        // Somebody has sent more meanwhile.
+        // More messages were sent meanwhile.
         let used = usize::try_from(used).map_err(|_| EAGAIN)?;
         let mut rest = buffer.get(..used).ok_or(EINVAL)?;
         while let Some((head, more)) = rest.split_first_chunk::<HEAD>() {
@@ -72,7 +72,7 @@ impl<'a> QueueRef<'a> {
     }
 }
 
-/// Names the process of a task as [`Facts`] names who is notified; to compare by.
+/// Returns the key by which [`Facts`] identifies the `mq_notify` owner, for the process of `task`.
 pub(crate) fn process_number(task: &Task) -> usize {
     // SAFETY: The task is alive.
     unsafe { sys::pmig_task_process_number(task.as_ptr()) }

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Pages of a process that is not the current one, held for a moment.
+//! Short-lived references to the pages of another process (`get_user_pages_remote()`).
 
 use crate::kx::mm::Mm;
 use crate::sys;
@@ -9,19 +9,19 @@ use core::ptr::NonNull;
 use kernel::bindings;
 use kernel::prelude::*;
 
-/// The most pages of one batch, as of one frame.
+/// Maximum number of pages in a batch, which is one frame.
 const CAPACITY: usize = pmig_wire::pages::MAX_PAGES as usize;
 
-/// What the pages are taken for.
+/// How the pages are accessed.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Access {
-    /// To read what is there; a page of zeros that nobody wrote is none.
+    /// Read existing contents; the shared zero page and holes are skipped.
     Read,
-    /// To write into, whatever the protection of a private mapping says.
+    /// Write, regardless of the protection of a private mapping.
     Write,
 }
 
-/// Counts references to up to `pages.len()` pages from `address` on, or pins those that are written to. Returns how many.
+/// Gets up to `pages.len()` pages from `address` on, pinning them if they will be written. Returns their count.
 fn get(
     mm: &Mm,
     address: u64,
@@ -53,7 +53,7 @@ fn get(
     usize::try_from(result).map_err(|_| Error::from_errno(result as i32))
 }
 
-/// Takes the page at `address`, as these flags say, and lets go of it.
+/// Gets the page at `address` with the given GUP flags, and puts it again.
 fn visit(mm: &Mm, address: u64, flags: u32) -> Result {
     let mut page = [MaybeUninit::uninit()];
     let taken = get(mm, address, (Access::Read, flags), &mut page)?;
@@ -64,13 +64,13 @@ fn visit(mm: &Mm, address: u64, flags: u32) -> Result {
     Ok(())
 }
 
-/// Fails if what is at `address` cannot be read: a page in broken memory, or one that cannot be read back from swap. To
-/// `FOLL_DUMP` that is the same as a page of zeros (mm/gup.c).
+/// Fails if the page at `address` cannot be read, because it is hwpoisoned or swap-in fails. `FOLL_DUMP` reports those
+/// like the zero page (mm/gup.c).
 fn ensure_readable(mm: &Mm, address: u64) -> Result {
     visit(mm, address, bindings::FOLL_FORCE | bindings::FOLL_HWPOISON)
 }
 
-/// Lets it be noticed that the page at `address` is written to, as if the process did it.
+/// Write-faults the page at `address`, so that dirty tracking sees it as if the process had written to it.
 pub(crate) fn touch(mm: &Mm, address: u64) -> Result {
     visit(mm, address, bindings::FOLL_FORCE | bindings::FOLL_WRITE)
 }
@@ -93,7 +93,7 @@ pub(super) fn split_huge_mapping(mm: &Mm, address: u64) -> Result {
     }
 }
 
-/// Counted references to some pages, in ascending order of addresses.
+/// References to a batch of pages, in ascending address order.
 pub(crate) struct PageBatch {
     pages: KVec<*mut bindings::page>,
     vectors: KVec<bindings::bio_vec>,
@@ -124,7 +124,7 @@ impl PageBatch {
         self.pages.len()
     }
 
-    /// Lets go of all pages.
+    /// Releases all pages.
     pub(crate) fn clear(&mut self) {
         match self.access {
             Access::Read => {
@@ -133,8 +133,8 @@ impl PageBatch {
                     unsafe { sys::pmig_put_page(*page) };
                 }
             }
-            // SAFETY: The pins are ours to drop. The pages are made dirty first, a huge one once, so that they are not taken for clean
-            // copies of a file or of swap (mm/gup.c).
+            // SAFETY: The pins are ours to drop. The pages are marked dirty first, a huge page once, so that they are
+            // not taken for clean copies of a file or of swap (mm/gup.c).
             Access::Write => unsafe {
                 bindings::unpin_user_pages_dirty_lock(
                     self.pages.as_mut_ptr(),
@@ -147,13 +147,13 @@ impl PageBatch {
         self.vectors.clear();
     }
 
-    /// Adds up to `count` pages from `address` on, and says how many. None if there is a page of zeros at `address` that
-    /// nobody wrote. Fails for a page whose content cannot be had.
+    /// Adds up to `count` pages from `address` on and returns their count, which is 0 at a hole or the shared zero
+    /// page. Fails for an unreadable page.
     pub(crate) fn take(&mut self, mm: &Mm, address: u64, count: usize) -> Result<usize> {
         let count = CAPACITY.saturating_sub(self.pages.len()).min(count);
         let room = self.pages.spare_capacity_mut().get_mut(..count);
         let flags = match self.access {
-            // FOLL_DUMP: the page of zeros is an error, and a hole stays one.
+            // FOLL_DUMP: the zero page is an error, and holes are not populated.
             Access::Read => bindings::FOLL_FORCE | bindings::FOLL_DUMP,
             Access::Write => bindings::FOLL_FORCE | bindings::FOLL_WRITE,
         };
@@ -164,12 +164,12 @@ impl PageBatch {
             }
             result => result?,
         };
-        // SAFETY: `get` has written so many behind the others, within the capacity.
+        // SAFETY: `get` has initialized `taken` more elements, within the capacity.
         unsafe { self.pages.inc_len(taken) };
         Ok(taken)
     }
 
-    /// Makes the vectors that the network reads, one for each page.
+    /// Builds one `bio_vec` for each page, for socket I/O.
     pub(crate) fn prepare(&mut self) -> Result {
         self.vectors.clear();
         for page in self.pages.iter() {
@@ -195,7 +195,7 @@ impl PageBatch {
         NonNull::new(*self.pages.get(index)?)
     }
 
-    /// Whether a page belongs to the process alone and not to a file.
+    /// Returns whether a page is anonymous rather than file-backed.
     pub(crate) fn is_anonymous(&self, index: usize) -> bool {
         self.page(index).is_some_and(|page| {
             // SAFETY: The batch holds the page.
@@ -203,7 +203,7 @@ impl PageBatch {
         })
     }
 
-    /// Whether a device may write to a page, of which page tables know nothing.
+    /// Returns whether a page is pinned for DMA, whose writes bypass the page tables.
     pub(crate) fn is_pinned(&self, index: usize) -> bool {
         self.page(index).is_some_and(|page| {
             // SAFETY: The batch holds the page.

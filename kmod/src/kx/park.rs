@@ -1,20 +1,20 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Parking a task: it stops at the point where it would go back to user mode, and waits there.
+//! Parks a task: it blocks at the point where it would return to user mode.
 //!
 //! A [`Park`] is queued on a task with `task_work_add(TWA_SIGNAL)` (kernel/task_work.c). The task runs the callback at
-//! the top of `get_signal()`, before a signal is dequeued, with its complete user frame saved. Nothing of this is visible
-//! to the program or its parent: no signal is sent and no job-control state changes.
+//! the top of `get_signal()`, before a signal is dequeued, with its complete user frame saved. Neither the program nor
+//! its parent can see this: no signal is sent and no job-control state changes.
 //!
-//! # Who owns a park
+//! # Ownership
 //!
-//! The session holds one reference, the queued work another. `task_work_cancel` is not exported, so a work that was queued
-//! stays queued until the task runs it; [`Park::release`] before that makes the callback return at once. The work's
-//! reference, and the reference to the module that goes with it, are dropped by the callback. The callback's last
-//! instructions run after that: [`drain`] waits for them before the module goes away.
+//! The session holds one reference to the park, and the queued task work another. `task_work_cancel` is not exported,
+//! so a task work stays queued until the task runs it; an earlier [`Park::release`] makes the callback return at once.
+//! The callback drops the task work's reference and the module reference that goes with it. Its last instructions run
+//! after that, so [`drain`] waits for them before the module is unloaded.
 //!
-//! A task that job control has stopped may not run for days. When it is released, its work becomes one that only frees
-//! itself, with a function of the kernel, and both references are dropped at once.
+//! A task that job control has stopped may not run for days. When it is released, the callback of its task work is
+//! replaced with `kfree`, and both references are dropped at once.
 
 use crate::kx::aio;
 use crate::kx::call;
@@ -49,11 +49,11 @@ use kernel::time::Msecs;
 use kernel::types::Opaque;
 use pmig_wire::thread::RestartKind;
 
-/// How far a park is.
+/// The state of a park.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u32)]
 pub(crate) enum ParkState {
-    /// The task has not come to the callback yet.
+    /// The task has not reached the callback yet.
     Queued = 0,
     /// The task waits in the callback, or is about to.
     Parked = 1,
@@ -61,8 +61,7 @@ pub(crate) enum ParkState {
     Released = 2,
     /// The task was killed or exits.
     Dead = 3,
-    /// The task is on its way to a stop for its tracer, to another program or to its end, and needs another work
-    /// ([`Park::requeue`]).
+    /// The task is heading for a ptrace stop, `execve` or exit, and needs another task work ([`Park::requeue`]).
     Passed = 4,
 }
 
@@ -74,15 +73,15 @@ enum Command {
     Errand = 2,
 }
 
-/// What a parked task can do in its own context.
+/// An operation that a parked task runs in its own context.
 pub(crate) enum Errand {
-    /// Unmaps the addresses from the first up to the second.
+    /// Unmaps the range from the first address up to the second.
     Unmap(u64, u64),
-    /// Lets a fresh context of asynchronous I/O, by its place, go on where another was.
+    /// Restores the ring state of the new AIO context with this index.
     PlaceAio(u32, aio::Facts),
-    /// Has something in common with another task from here on.
+    /// Starts sharing a structure with another task.
     Take(Share, Task),
-    /// Makes what notices who writes to its memory.
+    /// Creates a dirty tracker for its mm.
     Watch(Arc<Watch>),
 }
 
@@ -96,17 +95,18 @@ impl Errand {
         }
     }
 
-    /// Whether it relies on what its sender holds frozen: the other task's tables, or the other threads that use its descriptors.
-    /// These wait for no program. The others may wait for a userfaultfd, and own all that they use.
+    /// Returns whether it relies on what the sender keeps frozen: the other task's tables, or the other threads that
+    /// use its file descriptors. Such errands never block on user space. The others may block on a userfaultfd, and own
+    /// all that they use.
     fn needs_sender(&self) -> bool {
         matches!(self, Self::Take(..) | Self::Watch(_))
     }
 }
 
-/// How long a task that was stopped and is continued may take to come to the callback, milliseconds.
+/// How long a stopped task may take to reach the callback after `SIGCONT`, in milliseconds.
 const CONTINUED: Msecs = 1000;
 
-/// A completion of C. That of the `kernel` crate has no killable wait.
+/// Initializes a C completion. The `kernel` crate's has no killable wait.
 fn new_completion() -> impl PinInit<Opaque<bindings::completion>> {
     Opaque::ffi_init(|slot: *mut bindings::completion| {
         // SAFETY: `slot` is valid for writes and stays where it is, as `ffi_init` guarantees.
@@ -114,7 +114,7 @@ fn new_completion() -> impl PinInit<Opaque<bindings::completion>> {
     })
 }
 
-/// What is queued on a task. It is its own allocation, because a stopped task keeps it for longer than the park lives.
+/// The queued task work. It is a separate allocation, because a stopped task keeps it longer than the park lives.
 #[repr(C)]
 struct Work {
     head: bindings::callback_head,
@@ -125,31 +125,33 @@ struct Work {
 /// One task that is or will be parked.
 #[pin_data]
 pub(crate) struct Park {
-    /// The [`Work`], null once it was taken back. Looked at only while the task cannot run it, because running frees it.
+    /// The [`Work`], or null once it was taken back. Accessed only while the task cannot run it, because running frees
+    /// it.
     work: AtomicPtr<Work>,
     task: Task,
     state: AtomicU32,
     command: AtomicU32,
-    /// The task becomes another process when it is released.
+    /// Whether the task is a vessel that resumes as the restored process.
     restored: AtomicBool,
-    /// When the task went to sleep before it was woken for this: `CLOCK_MONOTONIC`, nanoseconds. 0 if it did not sleep.
+    /// When the task went to sleep before the park woke it, in `CLOCK_MONOTONIC` nanoseconds; 0 if it was not asleep.
     slept_since: AtomicI64,
-    /// How often it had gone to sleep then. It may have woken by itself since, and be in another call.
+    /// Its count of voluntary context switches at that time. It may since have woken by itself and entered another
+    /// system call.
     sleeps: AtomicU64,
-    /// When the interrupted call ends, if it starts anew: likewise, 0 for none.
+    /// The deadline of the interrupted system call if it restarts, in `CLOCK_MONOTONIC` nanoseconds; 0 for none.
     deadline: AtomicI64,
-    /// The [`RestartKind`] of the call that the park has woken the task from; `None` if that is not certain.
+    /// The [`RestartKind`] of the system call that the park interrupted; `None` if that is not certain.
     interrupted: AtomicU32,
     robust_list: AtomicU64,
     clear_child_tid: AtomicU64,
-    /// Whether the work has been queued with all that belongs to it.
+    /// Whether queueing the task work has completed.
     armed: AtomicBool,
-    /// Whether the task has to wait with its end, because what it traces is on its way.
+    /// Whether the task must delay its exit if killed, for example while its tracees are moving to their stops.
     awaited: AtomicBool,
-    /// Where a tracee has to come to when it is released, and of a tracer whether it hears of that.
+    /// For a tracee, the ptrace stop to reach on release; for a tracer, whether its notifications are suppressed.
     #[pin]
     pub(crate) trip: Trip,
-    /// What the parked task is to do, until that is done.
+    /// The pending errand, until it has succeeded.
     #[pin]
     errand: Mutex<Option<Errand>>,
     #[pin]
@@ -163,21 +165,23 @@ pub(crate) struct Park {
 
 // SAFETY: Completions are made to be shared; the rest is `Sync` by itself.
 unsafe impl Sync for Park {}
-// SAFETY: Nothing in a park is bound to the task that made it.
+// SAFETY: Nothing in a park is bound to the task that created it.
 unsafe impl Send for Park {}
 
-/// By less than this part the scheduler's clock runs faster than `CLOCK_MONOTONIC`.
+/// The scheduler clock runs faster than `CLOCK_MONOTONIC` by less than one part in this.
 const DRIFT: i64 = 1000;
 
-/// By less than this those of two CPUs differ, nanoseconds: a tick, if the hardware has no good clock (kernel/sched/clock.c).
+/// Maximum skew between the scheduler clocks of two CPUs, in nanoseconds: one tick without a stable TSC
+/// (kernel/sched/clock.c).
 const SKEW: i64 = 1_000_000_000 / bindings::CONFIG_HZ as i64;
 
-/// By how much it may be less that a task has slept than the scheduler's clock says, nanoseconds.
+/// Returns by how much the scheduler clock may overstate a sleep of `slept` nanoseconds.
 pub(super) fn uncertainty(slept: i64) -> i64 {
     (slept / DRIFT).saturating_add(SKEW)
 }
 
-/// When a sleeping task went to sleep: `CLOCK_MONOTONIC`, nanoseconds. A wait may end a little late, and never too early.
+/// Returns when a sleeping task went to sleep, in `CLOCK_MONOTONIC` nanoseconds. Errs late, since a wait must never end
+/// early.
 fn slept_since(task: &Task) -> Option<i64> {
     let since = task.sleeps_since()?;
     let slept = i64::try_from(time::scheduler().saturating_sub(since)).ok()?;
@@ -217,7 +221,7 @@ impl Park {
         Ok(park)
     }
 
-    /// Queues another work for a task that has gone on to a stop. Fails with `ESRCH` if the task is exiting.
+    /// Queues another task work after [`ParkState::Passed`]. Fails with `ESRCH` if the task is exiting.
     pub(crate) fn requeue(park: &Arc<Self>) -> Result {
         park.state
             .store(ParkState::Queued as u32, Ordering::Release);
@@ -241,10 +245,10 @@ impl Park {
         )?;
         let work = KBox::into_raw(work);
         park.work.store(work, Ordering::Release);
-        // SAFETY: The session that this is done for has a reference, so there is one to add to.
+        // SAFETY: The calling session holds a module reference, so the count is not zero.
         unsafe { sys::pmig_module_get() };
-        // SAFETY: The work is not queued yet, so it is ours. The task is kept by `Task`. The work stays valid until its
-        // function has run, because only that, or `take_back` through the function that it leaves there, frees it.
+        // SAFETY: The work is not queued yet, so it is ours. `Task` keeps the task alive. The work stays valid until
+        // its function has run, because only that function, or the one that `take_back` installs, frees it.
         let result = unsafe {
             (*work).park = Arc::into_raw(park.clone());
             bindings::task_work_add(
@@ -272,21 +276,21 @@ impl Park {
         self.slept_since.store(since, Ordering::Relaxed);
     }
 
-    /// When the current task went to sleep in the call that the park has interrupted: `CLOCK_MONOTONIC`, nanoseconds. None if it
-    /// did not sleep, or has slept or stopped again since.
+    /// Returns when the current task went to sleep in the system call that the park interrupted, in `CLOCK_MONOTONIC`
+    /// nanoseconds. Returns `None` if it was not asleep, or has slept or stopped again since.
     fn waits_since(&self) -> Option<i64> {
         let since = self.slept_since.load(Ordering::Relaxed);
         let is_same = self.task.sleeps() == self.sleeps.load(Ordering::Relaxed);
         (is_same && since != 0).then_some(since)
     }
 
-    /// Frees a work and gives its reference.
+    /// Frees a work and returns its reference to the park.
     ///
     /// # Safety
     ///
-    /// `work` must be one that `queue` has made, and nobody may use it any more.
+    /// `work` must have been created by `queue`, and nobody may use it any more.
     unsafe fn from_work(work: *mut Work) -> Arc<Self> {
-        // SAFETY: As the caller says; `queue` has made it a box and counted the reference.
+        // SAFETY: Guaranteed by the caller; `queue` has made it a box and counted the reference.
         unsafe { Arc::from_raw(KBox::from_raw(work).park) }
     }
 
@@ -295,7 +299,7 @@ impl Park {
         &self.task
     }
 
-    /// How far the park is.
+    /// Returns the state of the park.
     pub(crate) fn state(&self) -> ParkState {
         match self.state.load(Ordering::Acquire) {
             0 => ParkState::Queued,
@@ -312,17 +316,17 @@ impl Park {
         unsafe { bindings::complete_all(self.arrived.get()) };
     }
 
-    /// Waits until the task is parked, is stopped by job control or its tracer, needs another work, or is dead.
+    /// Waits until the task is parked, is stopped by job control or its tracer, needs another task work, or is dead.
     ///
-    /// A stopped task does not run the callback before it continues, and runs it then before anything else: it counts as
-    /// parked. Returns `ETIMEDOUT` if none of this happens within `timeout` milliseconds, `EINTR` if the caller is killed.
+    /// A stopped task counts as parked: when it continues, it runs the callback before anything else. Returns
+    /// `ETIMEDOUT` after `timeout` milliseconds, and `EINTR` if the caller is killed.
     pub(crate) fn wait_parked(&self, timeout: Msecs) -> Result {
         let mut left = msecs_to_jiffies(timeout).max(1);
         loop {
             if self.state() != ParkState::Queued || self.task.is_halted() {
                 return Ok(());
             }
-            // A stopped task sends no event, so look again from time to time.
+            // A task that stops signals no completion, so poll.
             let pause = if self.task.is_traced() { 1 } else { 20 };
             let slice = left.min(msecs_to_jiffies(pause).max(1));
             // SAFETY: The completion was initialised and lives as long as the park.
@@ -350,14 +354,14 @@ impl Park {
         }
     }
 
-    /// Keeps the frozen task from going away. Fails with `ESRCH` if it was killed.
+    /// Keeps the frozen task from exiting. Fails with `ESRCH` if it was killed.
     pub(crate) fn hold(&self) -> Result<Held<'_>> {
         let access = self.access.lock();
         while !self.is_frozen() {
             if self.state() != ParkState::Queued {
                 return Err(ESRCH);
             }
-            // It was stopped and is continued just now, so it comes to the callback.
+            // It was stopped and has just been continued, so it is about to reach the callback.
             self.wait_parked(CONTINUED)?;
         }
         self.task.wait_off_cpu(|| true);
@@ -370,14 +374,14 @@ impl Park {
     /// The last step of the callback of a task that was killed.
     fn die(&self) {
         self.arrive(ParkState::Dead);
-        // Whoever holds the task found it frozen, and needs its stack and its signal handlers for a moment.
+        // A holder found the task frozen, and still needs its stack and its `sighand` briefly.
         drop(self.access.lock());
         while self.awaited.load(Ordering::Acquire) {
             time::sleep(1);
         }
     }
 
-    /// Lets the task wait with its end, if it is killed, until [`Park::dismiss`]. False if it is ending already.
+    /// Delays the task's exit, should it be killed, until [`Park::dismiss`]. Returns false if it is already dying.
     pub(crate) fn detain(&self) -> bool {
         let _access = self.access.lock();
         let is_there = self.state() != ParkState::Dead;
@@ -390,7 +394,7 @@ impl Park {
         self.awaited.store(false, Ordering::Release);
     }
 
-    /// The last step of the callback of a task that needs another work. One that was killed may die before it gets that.
+    /// The last step of the callback of a task that needs another task work. A killed task may die before it gets one.
     fn pass(&self) {
         self.arrive(ParkState::Passed);
         drop(self.access.lock());
@@ -402,14 +406,14 @@ impl Park {
         unsafe { bindings::complete(self.wake.get()) };
     }
 
-    /// Lets the task run, whether it has come to the callback already or not.
+    /// Lets the task run, whether or not it has reached the callback.
     pub(crate) fn release(&self) {
         if !self.take_back() {
             self.tell(Command::Release);
         }
     }
 
-    /// Makes the work of a stopped task one that has nothing to do with this module. Says whether it could.
+    /// Detaches the task work of a stopped task from this module. Returns whether that succeeded.
     fn take_back(&self) -> bool {
         if self.state() != ParkState::Queued || !self.task.is_halted() {
             return false;
@@ -427,8 +431,8 @@ impl Park {
             }
             // SAFETY: The task has not run the work, and cannot before this returns.
             let (head, park) = unsafe { (&raw mut (*work).head, (*work).park) };
-            // SAFETY: The two types are called alike, with one pointer. The work is a box of its own and begins with
-            // `head`, so the kernel frees all of it.
+            // SAFETY: Both function types have the same ABI, with one pointer argument. The work is its own allocation
+            // and begins with `head`, so `kfree` frees all of it.
             unsafe {
                 (*head).func = Some(core::mem::transmute::<
                     unsafe extern "C" fn(*const core::ffi::c_void),
@@ -450,22 +454,22 @@ impl Park {
         true
     }
 
-    /// Makes the release one into another life: user state was replaced while the task was parked.
+    /// Notes that the task's user state was replaced while it was parked, so it resumes as the restored process.
     pub(crate) fn mark_restored(&self) {
         self.restored.store(true, Ordering::Release);
     }
 
-    /// Sets the addresses that the kernel writes to when the thread ends. They take effect with the release.
+    /// Sets the addresses that the kernel writes to when the thread exits. They take effect on release.
     pub(crate) fn set_exit_addresses(&self, robust_list: u64, clear_child_tid: u64) {
         self.robust_list.store(robust_list, Ordering::Relaxed);
         self.clear_child_tid
             .store(clear_child_tid, Ordering::Relaxed);
     }
 
-    /// Makes the parked task do something and wait again. If the wait fails, an errand that has not begun is withdrawn, and one
-    /// that [needs its sender](Errand::needs_sender) is awaited.
+    /// Makes the parked task run an errand and park again. If the wait fails, an errand that has not started is
+    /// withdrawn, and one that [needs its sender](Errand::needs_sender) is waited for.
     pub(crate) fn send_on(&self, errand: Errand) -> Result {
-        // One that was killed just now does not come back.
+        // A task that was just killed will not park again.
         let is_parked = self.state.compare_exchange(
             ParkState::Parked as u32,
             ParkState::Queued as u32,
@@ -529,7 +533,7 @@ impl Park {
         self.leave();
     }
 
-    /// The last step of the callback of a task that goes on.
+    /// The last step of the callback of a task that resumes.
     fn leave(&self) {
         match self.deadline() {
             0 => {}
@@ -538,28 +542,29 @@ impl Park {
         self.arrive(ParkState::Released);
     }
 
-    /// When the interrupted call ends, if it is one that starts anew: `CLOCK_MONOTONIC`, nanoseconds; 0 for none.
+    /// Returns the deadline of the interrupted system call if it restarts, in `CLOCK_MONOTONIC` nanoseconds; 0 for
+    /// none.
     pub(crate) fn deadline(&self) -> i64 {
         self.deadline.load(Ordering::Acquire)
     }
 
-    /// Sets when the call ends that starts anew with the release.
+    /// Sets the deadline of the system call that restarts on release.
     pub(crate) fn set_deadline(&self, ends: i64) {
         self.deadline.store(ends, Ordering::Release);
     }
 
-    /// The callback's work, in the context of the task.
+    /// The body of the callback, in the context of the task.
     fn run(&self) {
         if self.task.is_exiting() {
             self.die();
             return;
         }
         let waits_since = self.waits_since();
-        // Only then can no tracer have changed the registers that name the call.
+        // Only a task that was asleep rules out that a tracer changed the system call registers.
         let kind = waits_since.map_or(RestartKind::None, |_| restart::of_call(&self.task));
         self.interrupted.store(kind as u32, Ordering::Release);
         let waits_since = waits_since.unwrap_or_else(time::monotonic);
-        let is_anew = deadline::unmark();
+        let is_restarted = deadline::unmark();
         if self.task.is_traced() {
             match trace::course(&self.task, || self.armed.load(Ordering::Acquire)) {
                 Course::GoesOn => {
@@ -570,7 +575,7 @@ impl Park {
                 Course::Parks => {}
             }
         }
-        // It takes no kill any more, which would wake it here.
+        // An exiting thread group ignores further `SIGKILL`s, so nothing would wake it here.
         if self.task.is_ending() {
             self.die();
             return;
@@ -579,9 +584,9 @@ impl Park {
             self.pass();
             return;
         }
-        // Also if the freeze was given up meanwhile: it is what has interrupted the call.
+        // Needed even if the freeze was aborted meanwhile, since it did interrupt the system call.
         if call::restart() || aio::put_back() || ring::is_in_wait() {
-            let ends = deadline::of_interrupted_call(&self.task, waits_since, is_anew);
+            let ends = deadline::of_interrupted_call(&self.task, waits_since, is_restarted);
             self.deadline.store(ends.unwrap_or(0), Ordering::Release);
         }
         if self.task.is_traced() && trace::is_asked_again(&self.task) {
@@ -595,11 +600,11 @@ impl Park {
     }
 }
 
-/// A frozen task that does not go away as long as this lives, even if it is killed: its registers, its stack and its signal
-/// handlers stay what they are.
+/// A frozen task that cannot exit while this lives, even if it is killed: its registers, kernel stack and `sighand`
+/// stay valid.
 ///
-/// A killed task runs the callback before it gives any of them up, also one that was stopped by job control: at the latest
-/// in `exit_task_work()` (kernel/exit.c).
+/// A killed task, even one stopped by job control, runs the callback before it releases any of them: at the latest in
+/// `exit_task_work()` (kernel/exit.c).
 pub(crate) struct Held<'a> {
     park: &'a Park,
     _access: MutexGuard<'a, ()>,
@@ -611,17 +616,17 @@ impl Held<'_> {
         &self.park.task
     }
 
-    /// The kind of call that the freeze has certainly interrupted.
+    /// Returns the kind of system call that the freeze is known to have interrupted.
     pub(super) fn interrupted(&self) -> Option<RestartKind> {
         RestartKind::from_wire(self.park.interrupted.load(Ordering::Acquire))
     }
 }
 
-/// What the kernel calls in the context of the task.
+/// The task work callback.
 ///
 /// # Safety
 ///
-/// Only as the function of a work that `Park::queue` has queued.
+/// Must only be called as the function of a task work that `Park::queue` has queued.
 unsafe extern "C" fn park_callback(head: *mut bindings::callback_head) {
     // SAFETY: `head` is the first field of a work that `queue` gave away for this call.
     let park = unsafe { Park::from_work(head.cast()) };
@@ -632,7 +637,7 @@ unsafe extern "C" fn park_callback(head: *mut bindings::callback_head) {
     unsafe { sys::pmig_module_put() };
 }
 
-/// Waits until no task is in the last instructions of the callback. For the module's exit.
+/// Waits at module exit until no task is in the last instructions of the callback.
 pub(crate) fn drain() {
     // SAFETY: May sleep here. Every task that was in the callback has switched voluntarily or gone to user mode after
     // this (kernel/rcu/tasks.h), so none is in the callback, which does neither after dropping its reference.

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! NUMA policies of threads and mappings.
+//! NUMA memory policies of threads, VMAs and tmpfs files.
 
 use crate::kx::file::FileRef;
 use crate::kx::task::Task;
@@ -14,29 +14,29 @@ use pmig_wire::policy::RELATIVE_NODES;
 use pmig_wire::policy::STATIC_NODES;
 use zerocopy::FromZeros;
 
-/// A policy, as it was when its lock was held.
+/// A snapshot of a memory policy, taken under its lock.
 pub(crate) struct Policy(sys::pmig_policy);
 
 impl Policy {
-    /// That of a thread.
+    /// Returns the policy of a thread, if it has one.
     pub(crate) fn of_task(task: &Task) -> Option<Self> {
         let mut read = sys::pmig_policy::default();
         // SAFETY: The task is alive; the call takes the lock that guards its policy.
         unsafe { sys::pmig_task_policy(task.as_ptr(), &mut read) }.then_some(Self(read))
     }
 
-    /// That of a mapping.
+    /// Returns the policy of a VMA, if it has one.
     ///
     /// # Safety
     ///
-    /// The mmap lock of the mapping's memory is held.
+    /// The mmap lock of the VMA's mm must be held.
     pub(super) unsafe fn of_mapping(mapping: &bindings::vm_area_struct) -> Option<Self> {
         let mut read = sys::pmig_policy::default();
-        // SAFETY: As the caller says.
+        // SAFETY: Guaranteed by the caller.
         unsafe { sys::pmig_vma_policy(mapping, &mut read) }.then_some(Self(read))
     }
 
-    /// Those of a file of tmpfs, with the bytes that they are for, in ascending order.
+    /// Returns the shared policies of a tmpfs file with their byte ranges, in ascending order.
     pub(crate) fn of_file(file: &FileRef) -> impl Iterator<Item = (Range<u64>, Self)> + '_ {
         let mut from = 0u64;
         core::iter::from_fn(move || {
@@ -57,7 +57,7 @@ impl Policy {
         })
     }
 
-    /// The record, which says not yet whose it is.
+    /// Returns the wire record, with its owner left unset.
     pub(crate) fn record(&self) -> MemoryPolicy {
         let mut record = MemoryPolicy::new_zeroed();
         record.mode = u8::try_from(self.0.mode).unwrap_or(u8::MAX);
@@ -76,7 +76,7 @@ impl Policy {
         record
     }
 
-    /// Its nodes, bit n of byte n / 8 for each.
+    /// Returns the node mask as bytes, without trailing zeros.
     pub(crate) fn nodes(&self) -> &[u8] {
         let last = self.0.nodes.iter().rposition(|byte| *byte != 0);
         let length = last.map_or(0, |index| index.saturating_add(1));

@@ -15,7 +15,7 @@ use kernel::sync::atomic::Relaxed;
 use pmig_core::xstate;
 use pmig_wire::thread::NOTE_XSTATE;
 
-/// The most bytes that a register set may have: all state components that x86 defines fit.
+/// Maximum size of a register set. All XSAVE components that x86 defines fit.
 const MAX_SIZE: usize = 32 * 1024;
 
 static ZEROS: [u8; 512] = [0; 512];
@@ -39,7 +39,7 @@ fn size_of_set(set: &sys::user_regset) -> Result<usize> {
 
 /// The [`xstate::Layout`] of this host, found as `setup_xstate_cache()` does (arch/x86/kernel/fpu/xstate.c), whose tables are not exported.
 fn layout(component: u32) -> Range<usize> {
-    // Each CPUID costs a virtual machine an exit.
+    // Cached, because each CPUID causes a VM exit.
     static KNOWN: [Atomic<u64>; 64] = [const { Atomic::new(0) }; 64];
     let Some(known) = KNOWN.get(component as usize) else {
         return 0..0;
@@ -47,7 +47,7 @@ fn layout(component: u32) -> Range<usize> {
     if known.load(Relaxed) == 0 {
         // SAFETY: Each CPU of x86-64 has the instruction.
         let told = unsafe { __cpuid_count(0xd, component) };
-        // Those of the supervisor have no place in the standard format.
+        // Supervisor components have no offset in the standard format.
         if told.ebx != 0 {
             known.store((u64::from(told.ebx) << 32) | u64::from(told.eax), Relaxed);
         }
@@ -57,7 +57,7 @@ fn layout(component: u32) -> Range<usize> {
     start..start.saturating_add(both as u32 as usize)
 }
 
-/// So many bytes of a buffer, with whatever was in them.
+/// Returns the first `size` bytes of `buffer`, growing it if needed. The contents are unspecified.
 fn room(buffer: &mut KVVec<u8>, size: usize) -> Result<&mut [u8]> {
     buffer.reserve(size.saturating_sub(buffer.len()), GFP_KERNEL)?;
     // `resize` writes one byte after the other.
@@ -67,7 +67,7 @@ fn room(buffer: &mut KVVec<u8>, size: usize) -> Result<&mut [u8]> {
     buffer.get_mut(..size).ok_or(EINVAL)
 }
 
-/// The register set `note` of a frozen task as it travels, somewhere in `buffer`.
+/// Returns the register set `note` of a frozen task in wire format, stored within `buffer`.
 pub(crate) fn get<'a>(
     held: &Held<'_>,
     note: u32,
@@ -94,10 +94,10 @@ pub(crate) fn get<'a>(
     }
 }
 
-/// Gives the register set `note` to a parked task.
+/// Sets the register set `note` of a parked task.
 ///
-/// The kernel checks the contents as it does for a debugger: selectors, flags, segment bases, reserved bits of the
-/// extended state (arch/x86/kernel/ptrace.c, arch/x86/kernel/fpu/regset.c).
+/// The kernel validates it as it does for ptrace: selectors, flags, segment bases and reserved XSAVE bits
+/// (arch/x86/kernel/ptrace.c, arch/x86/kernel/fpu/regset.c).
 pub(crate) fn set(held: &Held<'_>, note: u32, bytes: &[u8]) -> Result {
     let mut buffer = KVVec::new();
     let bytes = match note {
@@ -112,7 +112,8 @@ pub(crate) fn set(held: &Held<'_>, note: u32, bytes: &[u8]) -> Result {
     unsafe { set_of(held.task(), note, bytes) }
 }
 
-/// Gives the register set `note`, which is set without sleeping, to a task in a stop for its tracer, unless that is over.
+/// Sets the register set `note` of a task in a ptrace stop, unless the stop has ended. Setting that regset must not
+/// sleep.
 pub(crate) fn set_stopped(stopped: &Stopped<'_>, note: u32, bytes: &[u8]) -> Result {
     // SAFETY: The task cannot leave its stop meanwhile, so it has its stack and is off its CPU.
     let set = || unsafe { set_of(stopped.task(), note, bytes) };
@@ -121,14 +122,14 @@ pub(crate) fn set_stopped(stopped: &Stopped<'_>, note: u32, bytes: &[u8]) -> Res
 
 /// # Safety
 ///
-/// The task must be kept where it is, and off its CPU.
+/// The task must be off its CPU, and unable to run or exit.
 unsafe fn set_of(task: &Task, note: u32, bytes: &[u8]) -> Result {
     let set = find(task, note)?;
     let function = set.set.ok_or(ENODEV)?;
     if bytes.len() > size_of_set(set)? {
         return Err(EINVAL);
     }
-    // SAFETY: As the caller says, so the task is not the current one; the function reads no more than `bytes.len()` bytes.
+    // SAFETY: Guaranteed by the caller, so the task is not the current one; the function reads no more than `bytes.len()` bytes.
     to_result(unsafe {
         function(
             task.as_ptr(),

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! The restart block of a thread: how an interrupted call goes on (include/linux/restart_block.h).
+//! A thread's restart block, which continues an interrupted system call (include/linux/restart_block.h).
 //!
-//! The block names a function of the kernel that is not exported. The agent teaches the module which one belongs to which
-//! kind of call: it lets a process block in such a call, freezes it and asks the module to remember what it finds.
+//! The block points to a kernel function that is not exported. The agent probes which function belongs to which kind of
+//! system call: it lets a process block in such a call, freezes it, and asks the module to record the function.
 
 use crate::kx::call;
 use crate::kx::live::read_once;
@@ -34,10 +34,10 @@ fn function(block: &bindings::restart_block) -> usize {
     block.fn_.map_or(0, |function| function as usize)
 }
 
-/// The kind of restart block that the call has set up from which `task`, the current one, comes.
+/// Returns the kind of restart block that the system call of `task`, the current task, has set up.
 pub(super) fn of_call(task: &Task) -> RestartKind {
     let regs = call::registers();
-    // A listener can answer any call with any number.
+    // A seccomp listener can make any system call return any value.
     if regs.ax as i64 != -call::ERESTART_RESTARTBLOCK || seccomp::has_listener(task) {
         return RestartKind::None;
     }
@@ -48,7 +48,7 @@ pub(super) fn of_call(task: &Task) -> RestartKind {
         (Ok(bindings::__NR_clock_nanosleep), Ok(bindings::CLOCK_MONOTONIC)) => {
             RestartKind::Nanosleep
         }
-        // Negative clocks name a process or a thread.
+        // Negative clock IDs are the CPU clocks of a process or thread.
         (Ok(bindings::__NR_clock_nanosleep), Err(_) | Ok(bindings::CLOCK_PROCESS_CPUTIME_ID)) => {
             RestartKind::CpuSleep
         }
@@ -56,8 +56,8 @@ pub(super) fn of_call(task: &Task) -> RestartKind {
     }
 }
 
-/// Remembers the function that goes on with the call of the frozen thread, which must be of this kind: it is later called with
-/// that kind's member of the union, filled in by a peer. What is known never changes.
+/// Records the restart function of a frozen thread. Its system call must be of this kind, because the function is later
+/// called with that kind's union member, filled in by a peer. A recorded function never changes.
 pub(crate) fn learn(held: &Held<'_>, kind: RestartKind) -> Result {
     let address = function(&read_once!(held.task().raw(), restart_block));
     let is_of_kind = match kind {
@@ -75,7 +75,7 @@ pub(crate) fn learn(held: &Held<'_>, kind: RestartKind) -> Result {
     }
 }
 
-/// A bit for each kind that is known.
+/// Returns a bit mask of the kinds that have been probed.
 pub(crate) fn known() -> u32 {
     let mut bits = 0;
     for kind in RestartKind::ALL {
@@ -86,7 +86,7 @@ pub(crate) fn known() -> u32 {
     bits
 }
 
-/// The kind of call that a restart block goes on with, if that function was taught.
+/// Returns the kind of a restart block, if its function has been probed.
 fn kind_of(block: &bindings::restart_block) -> Option<RestartKind> {
     let address = function(block);
     let is_it = |kind: &RestartKind| {
@@ -101,8 +101,8 @@ fn nanoseconds(time: &bindings::timespec64) -> i64 {
         .saturating_add(time.tv_nsec as i64)
 }
 
-/// When the call ends that the current task was just interrupted in and that would go on by `restart_syscall()`:
-/// `CLOCK_MONOTONIC`, nanoseconds. None if nothing ends it, or another clock does.
+/// Returns the expiry time in the current task's restart block, in `CLOCK_MONOTONIC` nanoseconds. Returns `None` if
+/// there is no timeout, or if it is on an unrelated clock.
 pub(super) fn ends(task: &Task) -> Option<i64> {
     let block = &read_once!(task.raw(), restart_block);
     // SAFETY: The function says which member of the union is in use; all are plain words.
@@ -130,8 +130,8 @@ pub(super) fn ends(task: &Task) -> Option<i64> {
     }
 }
 
-/// The number of the call that the current task has gone on with by `restart_syscall()`. Its arguments are still in the registers, of
-/// which the first tells the two kinds of sleeps apart: a clock or an address.
+/// Returns the number of the system call that the current task continued through `restart_syscall()`. Its arguments are
+/// still in the registers; the first, a clock ID or an address, tells `clock_nanosleep` from `nanosleep`.
 pub(super) fn original(regs: &bindings::pt_regs) -> Option<u32> {
     const CLOCKS: usize = 32;
     // SAFETY: The current task lives, and its restart block is its own.
@@ -147,7 +147,7 @@ pub(super) fn original(regs: &bindings::pt_regs) -> Option<u32> {
     })
 }
 
-/// The offset that turns a time of `clock` on this host into the view of `task`.
+/// Returns the offset of `clock` in the time namespace of `task`.
 fn view(task: &Task, clock: u32) -> i64 {
     let (monotonic, boottime) = task.clock_offsets();
     match clock {
@@ -157,7 +157,7 @@ fn view(task: &Task, clock: u32) -> i64 {
     }
 }
 
-/// `FLAGS_CLOCKRT` of kernel/futex/futex.h: the time is one of `CLOCK_REALTIME`.
+/// `FLAGS_CLOCKRT` of kernel/futex/futex.h: the timeout is on `CLOCK_REALTIME`.
 const FUTEX_REALTIME: u32 = 0x20;
 
 fn futex_clock(flags: u32) -> u32 {
@@ -170,14 +170,15 @@ fn futex_clock(flags: u32) -> u32 {
 
 const NANOSECONDS: i64 = 1_000_000_000;
 
-/// Whether a clock of CPU time is that of the task's own process or of a thread of it. Other processes are elsewhere.
+/// Returns whether a CPU clock is that of the task's own process or one of its threads. Other processes may not migrate
+/// with it.
 fn is_own(task: &Task, clock: u32) -> bool {
     let id = cpu_clock_id(clock);
     clock & CPU_CLOCK_OF_THREAD != 0 || id == 0 || id == task.inmost_tgid()
 }
 
-/// What the restart block of a frozen thread says. None if its function is one that nobody taught, or if it waits for what
-/// is another process's.
+/// Returns the restart block of a frozen thread. Returns `None` if its function was not probed, or if it sleeps on the
+/// CPU clock of another process.
 pub(crate) fn get(held: &Held<'_>) -> Option<Restart> {
     let task = held.task();
     let block = &read_once!(task.raw(), restart_block);
@@ -226,7 +227,7 @@ pub(crate) fn get(held: &Held<'_>) -> Option<Restart> {
     Some(restart)
 }
 
-/// Gives a parked thread its restart block, which [`pmig_core::validate::restart`] has found good.
+/// Sets the restart block of a parked thread. The record must have passed [`pmig_core::validate::restart`].
 pub(crate) fn set(held: &Held<'_>, restart: &Restart) -> Result {
     let kind = RestartKind::from_wire(restart.kind.get()).ok_or(EINVAL)?;
     let address = slot(kind).ok_or(EINVAL)?.load(Ordering::Acquire);

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! io_uring (io_uring/io_uring.c): rings that have nothing under way, and their memory.
+//! io_uring (io_uring/io_uring.c): the state and memory of rings with no requests in flight.
 
 use super::call::registers;
 use super::file::FileRef;
@@ -17,7 +17,7 @@ pub(crate) use crate::sys::pmig_ring_group as Group;
 pub(crate) use crate::sys::pmig_ring_poller as Poller;
 pub(crate) use crate::sys::pmig_ring_slot as Slot;
 
-/// How the kernel calls the file of a ring.
+/// The file name of an io_uring.
 pub(crate) const NAME: &[u8] = b"anon_inode:[io_uring]";
 
 /// An open file that is an io_uring.
@@ -25,17 +25,17 @@ pub(crate) const NAME: &[u8] = b"anon_inode:[io_uring]";
 pub(crate) struct RingRef<'a>(&'a FileRef);
 
 impl<'a> RingRef<'a> {
-    /// `file`, if it is a ring.
+    /// Returns `None` unless `file` is an io_uring.
     pub(crate) fn of(file: &'a FileRef) -> Option<Self> {
         let mut buffer = [0; 64];
         let is_ring = matches!(file.name(&mut buffer), Ok((name, _)) if name == NAME);
-        // A descriptor that only names a file (O_PATH) has the name of a ring, and none behind it.
+        // An `O_PATH` file has the name of a ring but no ring behind it.
         let is_open = file.open_flags() & bindings::O_PATH == 0;
         // INVARIANT: Only the kernel gives an anonymous inode its name, and this one to rings alone.
         (is_ring && is_open).then_some(Self(file))
     }
 
-    /// What it is. Who submits is numbered as `task` is.
+    /// Returns the ring's state. The submitter's TID is in the PID namespace by which `task` is numbered.
     pub(crate) fn facts(self, task: &Task) -> Facts {
         let mut read = MaybeUninit::<Facts>::zeroed();
         // SAFETY: The file is alive and a ring by the type's invariant, zeroes are a valid value, and this may sleep.
@@ -45,23 +45,23 @@ impl<'a> RingRef<'a> {
         }
     }
 
-    /// Whether the buffers that are registered with it are the memory of `task`.
+    /// Returns whether its registered buffers are in the mm of `task`.
     pub(crate) fn is_of(self, task: &Task) -> bool {
         // SAFETY: Both are alive, and the file is a ring by the type's invariant; addresses are compared.
         unsafe { sys::pmig_ring_is_of(self.0.as_ptr(), task.as_ptr()) }
     }
 
-    /// Whether `other` is the eventfd that it tells of results.
+    /// Returns whether `other` is its registered eventfd.
     pub(crate) fn tells(self, other: &FileRef) -> bool {
         // SAFETY: Both are alive, the file is a ring by the type's invariant, and this may sleep.
         unsafe { sys::pmig_ring_tells(self.0.as_ptr(), other.as_ptr()) }
     }
 
-    /// The first file that is registered at `*index` or behind it, which becomes its place, and its tag.
+    /// Returns the first registered file at or after `*index` with its tag, and sets `*index` to its index.
     pub(crate) fn next_file(self, index: &mut u32) -> Option<(FileRef, u64)> {
         let mut slot = Slot::default();
-        // SAFETY: The file is alive and a ring by the type's invariant, and this may sleep. What is found comes with a
-        // reference, else it stays null.
+        // SAFETY: The file is alive and a ring by the type's invariant, and this may sleep. `slot.file` is a counted
+        // reference or stays null.
         let file = unsafe {
             sys::pmig_ring_next_file(self.0.as_ptr(), index, &mut slot);
             FileRef::from_counted(slot.file)
@@ -69,7 +69,8 @@ impl<'a> RingRef<'a> {
         file.map(|file| (file, slot.tag))
     }
 
-    /// The first buffer that is registered at `*index` or behind it, which becomes its place. `task` has the memory.
+    /// Returns the first registered buffer at or after `*index`, and sets `*index` to its index. Addresses are in the
+    /// mm of `task`.
     pub(crate) fn next_buffer(self, task: &Task, index: &mut u32) -> Option<Slot> {
         let mut slot = Slot::default();
         // SAFETY: Both are alive, the file is a ring by the type's invariant, and this may sleep.
@@ -78,7 +79,8 @@ impl<'a> RingRef<'a> {
         found.then_some(slot)
     }
 
-    /// The first group of buffers with the number `*number` or a higher one, which becomes its number. `task` has the memory.
+    /// Returns the first provided buffer group with an ID of at least `*number`, and sets `*number` to its ID.
+    /// Addresses are in the mm of `task`.
     pub(crate) fn next_group(self, task: &Task, number: &mut u32) -> Option<Group> {
         let mut group = Group::default();
         // SAFETY: Both are alive, the file is a ring by the type's invariant, and this may sleep.
@@ -88,13 +90,13 @@ impl<'a> RingRef<'a> {
         found.then_some(group)
     }
 
-    /// Where `task` has the memory of a region, if it has given that.
+    /// Returns the address of a region in the mm of `task`, if user space provided its memory.
     pub(crate) fn address(self, task: &Task, region: u32) -> u64 {
         // SAFETY: Both are alive, the file is a ring by the type's invariant, and this may sleep.
         unsafe { sys::pmig_ring_address(self.0.as_ptr(), task.as_ptr(), region) }
     }
 
-    /// The thread of the kernel that submits for it.
+    /// Returns its SQPOLL thread, if any.
     pub(crate) fn poller(self) -> Option<Poller> {
         let mut poller = Poller::default();
         // SAFETY: The file is alive and a ring by the type's invariant.
@@ -102,8 +104,8 @@ impl<'a> RingRef<'a> {
         found.then_some(poller)
     }
 
-    /// The first credentials for submissions with the number `*number` or a higher one, which becomes their number: what
-    /// [`Task::cred_key`] is of who has them.
+    /// Returns the first personality with an ID of at least `*number`, as a [`Task::cred_key`], and sets `*number` to
+    /// its ID.
     pub(crate) fn next_credentials(self, number: &mut u32) -> Option<usize> {
         let mut key = 0;
         // SAFETY: The file is alive and a ring by the type's invariant, and this may sleep.
@@ -111,7 +113,7 @@ impl<'a> RingRef<'a> {
         found.then_some(key)
     }
 
-    /// Gives it the credentials of `task`, which does not run.
+    /// Sets personality `number` to the credentials of `task`, which must not be running.
     pub(crate) fn set_credentials(self, number: u32, task: &Task) -> Result {
         // SAFETY: Both are alive, the file is a ring by the type's invariant, and this may sleep.
         match unsafe { sys::pmig_ring_set_cred(self.0.as_ptr(), number, task.as_ptr()) } {
@@ -120,20 +122,20 @@ impl<'a> RingRef<'a> {
         }
     }
 
-    /// Copies the list of a group of buffers. Returns its bytes.
+    /// Copies the buffer list of a provided buffer group. Returns the byte count.
     pub(crate) fn read_list(self, number: u32, list: &mut [u8]) -> Result<usize> {
         let size = u32::try_from(list.len()).map_err(|_| EINVAL)?;
-        // SAFETY: The file is alive and a ring by the type's invariant, the array has the length that is said, and this may
+        // SAFETY: The file is alive and a ring by the type's invariant, the array has the given length, and this may
         // sleep.
         let count =
             unsafe { sys::pmig_ring_read_list(self.0.as_ptr(), number, list.as_mut_ptr(), size) };
         Ok(count as usize)
     }
 
-    /// Lets a group of buffers go on where another was, or adds buffers to its list.
+    /// Restores the state of a provided buffer group, or adds buffers to its list.
     pub(crate) fn restore_group(self, number: u32, from: &Group, list: &[u8]) -> Result {
         let size = u32::try_from(list.len()).map_err(|_| EINVAL)?;
-        // SAFETY: The file is alive and a ring by the type's invariant, the array has the length that is said, and this may
+        // SAFETY: The file is alive and a ring by the type's invariant, the array has the given length, and this may
         // sleep.
         let fits = unsafe {
             let file = self.0.as_ptr();
@@ -145,10 +147,10 @@ impl<'a> RingRef<'a> {
         }
     }
 
-    /// Copies bytes of a part of its memory, a region and a group, from `offset` on. Returns how many there were.
+    /// Copies ring memory from `offset` on; `part` is a region and a buffer group. Returns the byte count.
     pub(crate) fn read(self, part: (u32, u32), offset: u64, bytes: &mut [u8]) -> Result<usize> {
         let size = u32::try_from(bytes.len()).map_err(|_| EINVAL)?;
-        // SAFETY: The file is alive and a ring by the type's invariant, the array has the length that is said, and this may
+        // SAFETY: The file is alive and a ring by the type's invariant, the array has the given length, and this may
         // sleep.
         let count = unsafe {
             let (file, (region, group)) = (self.0.as_ptr(), part);
@@ -157,10 +159,10 @@ impl<'a> RingRef<'a> {
         usize::try_from(count).map_err(|_| EBUSY)
     }
 
-    /// Writes such bytes, as the program could itself.
+    /// Writes ring memory. The process could write it itself.
     pub(crate) fn write(self, part: (u32, u32), offset: u64, bytes: &[u8]) -> Result {
         let size = u32::try_from(bytes.len()).map_err(|_| EINVAL)?;
-        // SAFETY: The file is alive and a ring by the type's invariant, the array has the length that is said, and this may
+        // SAFETY: The file is alive and a ring by the type's invariant, the array has the given length, and this may
         // sleep.
         let written = unsafe {
             let (file, (region, group)) = (self.0.as_ptr(), part);
@@ -172,7 +174,7 @@ impl<'a> RingRef<'a> {
         }
     }
 
-    /// Makes a fresh ring go on where another was, as one of `task`.
+    /// Restores the state of a new ring and makes `task` its owner.
     pub(crate) fn restore(self, task: &Task, from: &Facts) -> Result {
         // SAFETY: Both are alive, the file is a ring by the type's invariant, and this may sleep.
         let fits =
@@ -184,20 +186,20 @@ impl<'a> RingRef<'a> {
     }
 }
 
-/// The open file with the number `fd` of `task`.
+/// Looks up file descriptor `fd` of `task`.
 pub(crate) fn file_of(task: &Task, fd: u32) -> Result<FileRef> {
     let mut found = fd;
     let file = FileRef::next_of(task, &mut found).filter(|_| found == fd);
     file.ok_or(EBADF)
 }
 
-/// The ring that a thread has registered for its own calls under the number `index`.
+/// Returns the ring that a thread has registered at `index` (`IORING_REGISTER_RING_FDS`).
 pub(crate) fn handle_of(task: &Task, index: u32) -> Option<FileRef> {
-    // SAFETY: The task is alive; what is found comes with a reference.
+    // SAFETY: The task is alive; the helper returns a counted reference or null.
     unsafe { FileRef::from_counted(sys::pmig_task_ring(task.as_ptr(), index)) }
 }
 
-/// The TIDs on this host of the threads of the kernel that submit for rings of a task's process, in ascending order.
+/// Returns the host TIDs of the SQPOLL threads of a task's process, in ascending order.
 pub(crate) fn pollers(task: &Task) -> impl Iterator<Item = u32> + '_ {
     let next = |after: &u32| {
         // SAFETY: The task is alive.
@@ -207,21 +209,21 @@ pub(crate) fn pollers(task: &Task) -> impl Iterator<Item = u32> + '_ {
     core::iter::successors(next(&0), next)
 }
 
-/// The ring that a thread waits for results of, if its call holds a reference to it.
+/// Returns the ring on which a thread waits for completions, if its system call holds a reference to it.
 pub(crate) fn waited_for(task: &Task) -> Option<FileRef> {
     // SAFETY: The task is alive; the helper reads what may change as a hint.
     let fd = unsafe { sys::pmig_task_ring_fd(task.as_ptr()) };
     file_of(task, u32::try_from(fd).ok()?).ok()
 }
 
-/// Whether the current task is in the middle of a call that waits for results: queued work runs there, and does not end it.
+/// Returns whether the current task is inside `io_uring_enter`, which runs task work without returning.
 pub(super) fn is_in_wait() -> bool {
     let regs = registers();
     let is_unanswered = regs.ax as i64 == -i64::from(bindings::ENOSYS);
     is_unanswered && regs.orig_ax == bindings::__NR_io_uring_enter as usize
 }
 
-/// The ring that the call of a task, the current one, is for.
+/// Returns the ring that the system call of `task`, the current task, operates on.
 fn of_call(task: &Task) -> Option<FileRef> {
     const IORING_ENTER_REGISTERED_RING: usize = 1 << 4;
     let regs = registers();
@@ -233,14 +235,15 @@ fn of_call(task: &Task) -> Option<FileRef> {
     file.filter(|file| RingRef::of(file).is_some())
 }
 
-/// The number of the result that the call of a task, the current one, waits for, if that has just begun or found none yet.
+/// Returns the CQ position that the system call of `task`, the current task, waits for. Valid if the wait has just
+/// begun or has found no completion yet.
 pub(super) fn awaited(task: &Task) -> Option<u32> {
     let (ring, count) = (of_call(task)?, registers().dx);
     // SAFETY: The file is alive and a ring.
     Some(unsafe { sys::pmig_ring_awaited(ring.as_ptr(), count as u32) })
 }
 
-/// Ends the wait for the result `awaited` that a task, the current one, is in the middle of: its time is over.
+/// Makes the wait of `task`, the current task, for the completion `awaited` time out.
 pub(super) fn end_wait(task: &Task, awaited: u32) {
     if let Some(ring) = of_call(task) {
         // SAFETY: The file is alive and a ring. The helper changes only what the current task waits with.
@@ -248,26 +251,27 @@ pub(super) fn end_wait(task: &Task, awaited: u32) {
     }
 }
 
-/// Whether a task is in a call of io_uring that nothing begins again, or is restricted in its use.
+/// Returns whether a task is in an io_uring system call that cannot be restarted, or has per-task io_uring
+/// restrictions.
 pub(super) fn is_bound(task: &Task) -> bool {
     // SAFETY: The task is alive; the helper reads what may change as a hint.
     unsafe { sys::pmig_task_is_bound_to_ring(task.as_ptr()) }
 }
 
-/// Whether a thread of the kernel has something to do for a ring of the process that `leader` leads.
+/// Returns whether an io_uring kernel thread of the process that `leader` leads is busy.
 pub(super) fn has_work(leader: &Task) -> bool {
     // SAFETY: The task is alive; the helper reads what may change as a hint.
     unsafe { sys::pmig_process_has_ring_work(leader.as_ptr()) }
 }
 
-/// Whether a ring that a parked thread has used has requests under way.
+/// Returns whether a ring that a parked thread has used has requests in flight.
 pub(crate) fn has_requests(held: &Held<'_>) -> bool {
     // SAFETY: The task is parked and held, so it gives up none of its rings.
     unsafe { sys::pmig_task_has_ring_requests(held.task().as_ptr()) }
 }
 
-/// What a frozen thread that waits for results finds as the answer of its call, if it is not here that it goes on: the wait
-/// itself has not ended, because queued work runs inside of it.
+/// For a frozen thread that waits for completions, returns the system call result that it must have on the destination.
+/// Here the wait has not returned, because task work runs inside it.
 pub(crate) fn answer_elsewhere(held: &Held<'_>) -> Option<i64> {
     let mut answer = 0;
     // SAFETY: The task is frozen, and cannot give up its stack.

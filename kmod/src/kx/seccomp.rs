@@ -2,11 +2,11 @@
 
 //! Seccomp filters of frozen tasks (kernel/seccomp.c).
 //!
-//! A filter never changes once a task has it. Filters form a tree, each with a reference to the one that it was added to;
-//! threads that share a path share the objects, and the kernel compares their addresses when a thread wants all others to
-//! have its filters (`SECCOMP_FILTER_FLAG_TSYNC`). So a process gets one object for each that it had.
+//! An installed filter is immutable. Filters form a tree, each with a reference to its parent. Threads share these
+//! objects, and `SECCOMP_FILTER_FLAG_TSYNC` compares their addresses. So the restored process gets exactly one object
+//! for each that it had.
 //!
-//! They are made here and not by `seccomp()` in the vessel, whose next system call would be filtered already.
+//! Filters are created here rather than by `seccomp()` in the vessel, whose next system call would already be filtered.
 
 use super::live::read_once;
 use super::park::Held;
@@ -37,39 +37,39 @@ const WORD: usize = usize::BITS as usize;
 const _: () = assert!(size_of::<bindings::sock_filter>() == size_of::<Instruction>());
 const _: () = assert!(align_of::<Instruction>() == 1);
 
-/// Whether a filter of a task, which may run, asks a listener that is there.
+/// Returns whether a filter of a task, which may be running, has an open user notification listener.
 pub(crate) fn has_listener(task: &Task) -> bool {
     // SAFETY: The task is alive, and the helper takes the locks that its filters need.
     unsafe { sys::pmig_has_listener(task.as_ptr()) }
 }
 
-/// Whether the filters of the current task let it make the call with which the kernel goes on with one that was interrupted.
+/// Returns whether the current task's filters allow `restart_syscall()`.
 pub(super) fn may_restart() -> bool {
     // SAFETY: In process context, where a task keeps its filters.
     unsafe { sys::pmig_may_restart() }
 }
 
-/// Whether the filters of a task ask its tracer about the call that it makes or, if that was interrupted, goes on with. The task
-/// has stopped for its tracer or is the current one; for others the answer is no.
+/// Returns whether a task's filters return `SECCOMP_RET_TRACE` for its system call, or for the restart of an
+/// interrupted one. Always false unless the task is in a ptrace stop or is the current task.
 pub(super) fn ask_tracer(task: &Task) -> bool {
     // SAFETY: The task is alive, and the helper takes the locks that its filters and registers need.
     unsafe { sys::pmig_filters_ask_tracer(task.as_ptr()) }
 }
 
-/// How a frozen thread is restricted.
+/// The seccomp mode of a thread.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Mode {
-    /// Not at all.
+    /// `SECCOMP_MODE_DISABLED`
     Free,
     /// `SECCOMP_MODE_STRICT`
     Strict,
-    /// By filters; the address of the last one.
+    /// `SECCOMP_MODE_FILTER`, with the address of the newest filter.
     Filter(usize),
-    /// It has done what kills it, and is about to die (`SECCOMP_MODE_DEAD`).
+    /// `SECCOMP_MODE_DEAD`: it has violated its policy and is about to be killed.
     Dead,
 }
 
-/// How a thread is restricted. Exact for a frozen one.
+/// Returns the seccomp mode of a thread. Exact if it is frozen.
 pub(crate) fn mode(task: &Task) -> Mode {
     match read_once!(task.raw(), seccomp.mode) as u32 {
         0 => Mode::Free,
@@ -81,7 +81,7 @@ pub(crate) fn mode(task: &Task) -> Mode {
     }
 }
 
-/// Which calls a program always allows, a bit for each.
+/// The action cache: a bit for each system call that a program always allows.
 struct Cache {
     native: [usize; NATIVE_WORDS],
     compat: [usize; COMPAT_WORDS],
@@ -123,14 +123,15 @@ pub(crate) struct Found<'a> {
     pub(crate) key: usize,
     /// [`LOG`], [`WAIT_KILLABLE`].
     pub(crate) flags: u32,
-    /// What was given to the kernel.
+    /// The original classic BPF program.
     pub(crate) program: &'a [Instruction],
     allow_native: &'a [usize],
     allow_compat: &'a [usize],
 }
 
 impl Found<'_> {
-    /// Whether the kernel has found of the filter, which was added to `parent`, what this module would find.
+    /// Returns whether the kernel's action cache for this filter, a child of `parent`, equals the one that this module
+    /// computes.
     pub(crate) fn is_understood(&self, parent: Option<&Found<'_>>) -> bool {
         let own = Cache::of(self.program);
         let agree = |own: &[usize], there: &[usize], above: Option<&[usize]>, calls: usize| {
@@ -146,7 +147,7 @@ impl Found<'_> {
     }
 }
 
-/// A counted reference to a filter, which keeps those that it was added to.
+/// A reference to a filter, which keeps its ancestors alive.
 pub(crate) struct Filter(NonNull<bindings::seccomp_filter>);
 
 // SAFETY: A filter does not change, and its references are counted atomically.
@@ -154,13 +155,13 @@ unsafe impl Send for Filter {}
 // SAFETY: Likewise.
 unsafe impl Sync for Filter {}
 
-/// What the kernel has a program checked by.
+/// The callback with which the kernel validates and translates a program.
 ///
 /// # Safety
 ///
 /// `program` must be `length` instructions that nobody else uses.
 unsafe extern "C" fn check(program: *mut bindings::sock_filter, length: u32) -> c_int {
-    // SAFETY: As the caller says; an instruction has the same size as there, and needs no alignment.
+    // SAFETY: Guaranteed by the caller; an instruction has the same size as there, and needs no alignment.
     let program =
         unsafe { slice::from_raw_parts_mut(program.cast::<Instruction>(), length as usize) };
     match seccomp::translate(program) {
@@ -170,23 +171,23 @@ unsafe extern "C" fn check(program: *mut bindings::sock_filter, length: u32) -> 
 }
 
 impl Filter {
-    /// The last filter of a frozen thread, none if it has been killed: it leaves its filters before it comes to its work
-    /// (`do_exit()`, kernel/exit.c).
+    /// Returns the newest filter of a frozen thread. Returns `None` if it was killed: it drops its filters before it
+    /// runs its task work (`do_exit()`, kernel/exit.c).
     pub(crate) fn of(held: &Held<'_>) -> Option<Self> {
-        // SAFETY: The task is alive; what is found comes with a reference.
+        // SAFETY: The task is alive; the helper returns a counted reference or null.
         NonNull::new(unsafe { sys::pmig_get_filter(held.task().as_ptr()) }).map(Self)
     }
 
-    /// This one and those that it was added to, the last one first.
+    /// Returns this filter and its ancestors, newest first.
     ///
-    /// Fails with `EOPNOTSUPP` if one has a listener or no classic program.
+    /// Fails with `EOPNOTSUPP` if one has a listener or no classic BPF program.
     pub(crate) fn path(&self) -> Result<KVVec<Found<'_>>> {
         let mut all = KVVec::new();
         let mut filter = self.0.as_ptr();
         while !filter.is_null() {
             let mut read = MaybeUninit::<sys::pmig_filter>::zeroed();
-            // SAFETY: The reference keeps the filter; each keeps the one that it was added to, and its program and cache until
-            // its end.
+            // SAFETY: The reference keeps the filter alive; each filter keeps its parent, program and cache until it is
+            // freed.
             let (read, found) = unsafe {
                 sys::pmig_read_filter(filter, read.as_mut_ptr());
                 let read = read.assume_init();
@@ -210,7 +211,7 @@ impl Filter {
         Ok(all)
     }
 
-    /// Makes a filter, added to `parent`. The kernel checks the program, and how many instructions a path has.
+    /// Creates a filter as a child of `parent`. The kernel checks the program and the total length of the chain.
     pub(crate) fn new(
         parent: Option<&Filter>,
         program: &[Instruction],

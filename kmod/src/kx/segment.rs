@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Segments that programs have made: of a memory (arch/x86/kernel/ldt.c), and of a thread (arch/x86/kernel/tls.c).
+//! x86 segment descriptors: the LDT of an mm (arch/x86/kernel/ldt.c) and the TLS entries of a thread
+//! (arch/x86/kernel/tls.c).
 
 use super::mm::Mm;
 use super::park::Held;
@@ -9,7 +10,7 @@ use kernel::prelude::*;
 use pmig_core::segment;
 use pmig_wire::segment::Segment;
 
-/// Those of a memory whose tasks are frozen.
+/// Returns the LDT entries of an mm whose tasks are frozen.
 pub(crate) fn of_memory(mm: &Mm) -> Result<KVVec<Segment>> {
     let mut all = KVVec::new();
     let read = |room: &mut [u64]| {
@@ -30,17 +31,17 @@ pub(crate) fn of_memory(mm: &Mm) -> Result<KVVec<Segment>> {
     Ok(all)
 }
 
-/// Those of a frozen thread.
+/// Returns the TLS entries of a frozen thread.
 pub(crate) fn of_thread(held: &Held<'_>) -> impl Iterator<Item = Segment> {
     let tid = held.task().own_tid();
     let mut descriptors = [0; segment::OWN];
-    // SAFETY: The task is held; it has as many.
+    // SAFETY: The task is held, and the array has room for all of its TLS entries.
     unsafe { sys::pmig_read_own_segments(held.task().as_ptr(), descriptors.as_mut_ptr()) };
     let numbered = (segment::FIRST_OWN..).zip(descriptors);
     numbered.filter_map(move |(number, descriptor)| segment::read(tid, number, descriptor))
 }
 
-/// Gives a frozen thread a segment that [`segment::check`] has found good.
+/// Sets a TLS entry of a frozen thread. The record must have passed [`segment::check`].
 pub(crate) fn set(held: &Held<'_>, one: &Segment) {
     let index = one.number.get().saturating_sub(segment::FIRST_OWN);
     let descriptor = segment::descriptor(one);
@@ -48,7 +49,7 @@ pub(crate) fn set(held: &Held<'_>, one: &Segment) {
     unsafe { sys::pmig_set_own_segment(held.task().as_ptr(), index, descriptor) };
 }
 
-/// Whether a frozen thread is where 64-bit code runs. The registers and calls of other code are other ones.
+/// Returns whether a frozen thread runs in 64-bit mode. Other modes have different registers and system calls.
 pub(crate) fn are_those_of_64_bits(held: &Held<'_>) -> bool {
     // SAFETY: The task is held, so it has its registers.
     unsafe { sys::pmig_task_is_in_64_bits(held.task().as_ptr()) }

@@ -84,7 +84,7 @@ pub(crate) struct SeqFile<'a> {
 }
 
 impl<'a> SeqFile<'a> {
-    /// The file as one, if it is one and is open for reading.
+    /// Returns `None` unless `file` is a `seq_file` and open for reading.
     pub(crate) fn of(file: &'a FileRef) -> Option<Self> {
         let raw = file.as_ptr();
         // SAFETY: The file keeps its inode, its operations and its file system; these members are constant.
@@ -127,14 +127,14 @@ impl<'a> SeqFile<'a> {
         })
     }
 
-    /// Whether it has been read from, and the next `read` goes on where that ended.
+    /// Returns whether it has been read from, and the next `read` continues at that position.
     pub(crate) fn is_being_read(&self) -> bool {
         // SAFETY: By the invariant; a single word, which a running reader may change.
         let end = unsafe { ptr::read_volatile(&raw const (*self.seq).read_pos) };
         end > 0 && end.unsigned_abs() == self.file.position()
     }
 
-    /// Locks it, unless a read is under way: that may wait for a page fault without end.
+    /// Locks it, unless a read is in progress: that may block indefinitely on a page fault.
     pub(crate) fn try_lock(&self) -> Option<SeqGuard<'_>> {
         // SAFETY: By the invariant.
         let is_locked = unsafe { bindings::mutex_trylock(&raw mut (*self.seq).lock) } != 0;

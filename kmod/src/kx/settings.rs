@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! What a thread has set of the CPU for itself, as bits of [`pmig_wire::thread::Thread::flags`].
+//! Per-thread CPU controls (TSC, CPUID faulting, speculation), as bits of [`pmig_wire::thread::Thread::flags`].
 //!
-//! The vessel takes away the TSC and CPUID from itself. Its speculation is set here: a host whose CPU needs no such care has
-//! no call for it, and a program that asked for it has to have it where it goes next.
+//! The vessel disables the TSC and CPUID itself. Speculation controls are set here, because a host with an unaffected
+//! CPU refuses the `prctl`, and the process must still have them after its next migration.
 
 use super::live::read_once;
 use super::park::Held;
@@ -14,7 +14,7 @@ use pmig_wire::thread::speculation;
 use pmig_wire::thread::NO_CPUID;
 use pmig_wire::thread::NO_TSC;
 
-/// What is in `task_struct::atomic_flags` (include/linux/sched.h).
+/// Controls in `task_struct::atomic_flags` (include/linux/sched.h).
 const ATOMIC: [(u32, u32); 5] = [
     (speculation::STORES, bindings::PFA_SPEC_SSB_DISABLE),
     (
@@ -32,14 +32,14 @@ const ATOMIC: [(u32, u32); 5] = [
     ),
 ];
 
-/// What is in `thread_info::flags` (arch/x86/include/asm/thread_info.h).
+/// Controls in `thread_info::flags` (arch/x86/include/asm/thread_info.h).
 const THREAD: [(u32, u32); 3] = [
     (NO_TSC, bindings::TIF_NOTSC),
     (NO_CPUID, bindings::TIF_NOCPUID),
     (speculation::CACHE, bindings::TIF_SPEC_L1D_FLUSH),
 ];
 
-/// What a thread has set.
+/// Returns the controls that a thread has set.
 pub(super) fn of(task: &Task) -> u32 {
     let raw = task.raw();
     let atomic = ATOMIC.map(|(flag, bit)| (flag, read_once!(raw, atomic_flags) as u64 >> bit));
@@ -51,7 +51,7 @@ pub(super) fn of(task: &Task) -> u32 {
     })
 }
 
-/// Lets a frozen thread speculate as these flags say. The CPU learns of it when the thread runs.
+/// Sets the speculation controls of a frozen thread. They take effect when it is next scheduled.
 pub(crate) fn set_speculation(held: &Held<'_>, flags: u32) {
     let has = |(flag, _): &&(u32, u32)| flags & flag != 0;
     let atomic = ATOMIC

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! What threads can have in common, whoever made them.
+//! Makes existing tasks share kernel structures, regardless of how they were cloned.
 
 use super::park::Park;
 use super::task::Task;
@@ -12,26 +12,26 @@ use kernel::error::to_result;
 use kernel::prelude::*;
 use kernel::time::Msecs;
 
-/// How long threads that are parked may take until all of them sleep, milliseconds.
+/// How long parked threads may take until all of them are asleep, in milliseconds.
 const ASLEEP: Msecs = 10_000;
 
-/// What a thread gets.
+/// The structure to share.
 #[derive(Clone, Copy)]
 pub(crate) enum Share {
-    /// The table of descriptors.
+    /// The file descriptor table (`CLONE_FILES`).
     Descriptors,
-    /// Working directory, root directory and umask.
+    /// Working directory, root directory and umask (`CLONE_FS`).
     Directories,
-    /// What is undone on semaphores.
+    /// The semaphore undo list (`CLONE_SYSVSEM`).
     Undo,
 }
 
 impl Share {
-    /// Gives the current task what `first` has, which is parked and held.
+    /// Makes the current task share the structure of `first`, which is parked and held.
     pub(super) fn take(self, first: &Task) -> Result {
         let first = first.as_ptr();
-        // SAFETY: The other task is alive, does not run and cannot end meanwhile. The current one is at its way to user mode, in
-        // no call that uses what it loses.
+        // SAFETY: The other task is alive, and can neither run nor exit meanwhile. The current task is returning to
+        // user mode, so no system call uses the structure that it drops.
         to_result(unsafe {
             match self {
                 Self::Descriptors => sys::pmig_take_files(first),
@@ -45,8 +45,8 @@ impl Share {
 /// Two parked threads.
 pub(crate) type Pair<'a> = (&'a Park, &'a Park);
 
-/// Lets the first of each pair, which are all threads of a process, have the memory of the second from here on, and its signal
-/// actions if that shares them. The second has what they had.
+/// Swaps the mm of each pair's tasks, and their `sighand` if the second task's is shared. The first tasks of the pairs
+/// must be all threads of one process.
 pub(crate) fn exchange(pairs: &[Pair<'_>]) -> Result {
     let all = || pairs.iter().flat_map(|(one, other)| [*one, *other]);
     let result = match all().all(Park::detain) {
@@ -61,7 +61,7 @@ fn exchange_detained(pairs: &[Pair<'_>]) -> Result {
     let Some(first) = pairs.first() else {
         return Ok(());
     };
-    // None of them may be left behind.
+    // No thread may be left out.
     if first.0.task().thread_count() != pairs.len() {
         return Err(EBUSY);
     }
@@ -72,7 +72,8 @@ fn exchange_detained(pairs: &[Pair<'_>]) -> Result {
         others.push(other.task().as_ptr(), GFP_KERNEL)?;
     }
     let count = u32::try_from(pairs.len())?;
-    // After the first exchange there is no way back. None of them wakes then, unless it is killed, and it sleeps again at once.
+    // The first swap cannot be undone. After this wait a task wakes only if it is killed, and then sleeps again at
+    // once.
     let patience = Patience::of(ASLEEP);
     while pairs
         .iter()
@@ -82,7 +83,8 @@ fn exchange_detained(pairs: &[Pair<'_>]) -> Result {
             return Err(ETIMEDOUT);
         }
     }
-    // SAFETY: Both have so many tasks, which are parked and detained: they have memory and signal actions, and use neither.
+    // SAFETY: Both arrays hold `count` tasks, which are parked and detained: they have an mm and a `sighand`, and use
+    // neither.
     to_result(unsafe {
         sys::pmig_exchange_actions(some.as_mut_ptr(), others.as_mut_ptr(), count)
     })?;

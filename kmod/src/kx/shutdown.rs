@@ -65,7 +65,7 @@ impl<'a> InetGuard<'a> {
         }
     }
 
-    /// Brings a socket that was never connected by TCP to the state of the records.
+    /// Puts a socket that never had a TCP connection into the recorded shutdown state.
     pub(crate) fn shut_down(&self, socket: &InetSocket, left: &InetShutdown) -> Result {
         // SAFETY: Both are alive by the invariants; the lock protects the state.
         let (family, is_stream, is_new) = unsafe {
@@ -173,7 +173,7 @@ impl<'a> InetGuard<'a> {
             let first = next.wrapping_sub(sys::pmig_sock_is_done(sk).into());
             *sys::pmig_tcp_skb_seq(skb) = first;
             *sys::pmig_tcp_skb_end_seq(skb) = first.wrapping_add(length.into());
-            // The bytes fitted on the source, where the buffer may have grown by itself.
+            // The data fitted on the source, where autotuning may have grown the buffer.
             let limit = sys::pmig_sk_rcvbuf(sk).replace(i32::MAX);
             let stored = bindings::skb_store_bits(skb, 0, bytes.as_ptr().cast(), length.into());
             let result =

@@ -28,42 +28,42 @@ impl<'a> SiglockGuard<'a> {
 
 impl Drop for SiglockGuard<'_> {
     fn drop(&mut self) {
-        // SAFETY: Locked when the guard was made.
+        // SAFETY: Locked when the guard was created.
         unsafe { sys::pmig_unlock_siglock(self.0.as_ptr()) };
     }
 }
 
-/// Runs `body` if job control has stopped the task, or a tracer has, which can neither continue nor die meanwhile: both need
-/// the siglock (`prepare_signal()` and `get_signal()`, kernel/signal.c; `ptrace_resume()`, kernel/ptrace.c).
+/// Runs `body` if the task is in a job-control or ptrace stop. It can neither continue nor die meanwhile: both need the
+/// siglock (`prepare_signal()` and `get_signal()`, kernel/signal.c; `ptrace_resume()`, kernel/ptrace.c).
 pub(super) fn while_stopped<T>(held: &Held<'_>, body: impl FnOnce() -> T) -> Option<T> {
     let _guard = SiglockGuard::lock(held);
     held.task().is_halted().then(body)
 }
 
-/// Lets a task that a tracer has stopped, and whose works are all taken back, make its next call undisturbed. For
-/// [`while_stopped`].
+/// Clears `TIF_NOTIFY_SIGNAL` of a task in a ptrace stop whose task works were all taken back, so that its next system
+/// call is not interrupted. Call within [`while_stopped`].
 pub(super) fn forget_works(held: &Held<'_>) {
     if held.task().is_trace_stopped() {
-        // SAFETY: The task is kept and stopped, and its siglock is held.
+        // SAFETY: The task is referenced and stopped, and its siglock is held.
         unsafe { sys::pmig_forget_notify_signal(held.task().as_ptr()) };
     }
 }
 
-/// Lets timers of CPU time count what the threads of a frozen vessel have been given.
+/// Makes the CPU timers of a frozen vessel account for the restored CPU times of its threads.
 pub(super) fn restart_cpu_timers(held: &Held<'_>) {
     let _guard = SiglockGuard::lock(held);
-    // SAFETY: The task is kept and its siglock is held.
+    // SAFETY: The task is referenced and its siglock is held.
     unsafe { sys::pmig_restart_cpu_timers(held.task().as_ptr()) };
 }
 
-/// Sets when an interval timer of CPU time expires that the vessel has set, by its index in `signal_struct::it`.
+/// Sets the expiry of a CPU itimer that the vessel has armed, by its index in `signal_struct::it`.
 pub(super) fn set_cpu_interval_timer(held: &Held<'_>, index: u32, expires: u64) -> bool {
     let _guard = SiglockGuard::lock(held);
-    // SAFETY: The task is kept and its siglock is held.
+    // SAFETY: The task is referenced and its siglock is held.
     unsafe { sys::pmig_set_cpu_interval_timer(held.task().as_ptr(), index, expires) }
 }
 
-/// One action.
+/// A signal action.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Action {
     pub(crate) handler: u64,
@@ -72,23 +72,23 @@ pub(crate) struct Action {
     pub(crate) mask: u64,
 }
 
-/// The three masks of a thread.
+/// The signal masks of a thread.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Masks {
     pub(crate) blocked: u64,
     pub(crate) saved: u64,
-    /// Whether `saved` replaces `blocked` when the interrupted call ends.
+    /// Whether `saved` replaces `blocked` when the interrupted system call returns.
     pub(crate) restore: bool,
 }
 
-/// A signal that waits.
+/// A pending signal.
 #[derive(Clone, Copy)]
 pub(crate) struct Waiting {
     pub(crate) shared: bool,
     pub(crate) info: [u8; SIGINFO_SIZE],
 }
 
-/// What signal `number` (1 to 64) does in the process of `held`.
+/// Returns the action for signal `number` (1 to 64) in the process of `held`.
 pub(crate) fn action(held: &Held<'_>, number: u32) -> Result<Action> {
     let index = number.checked_sub(1).ok_or(EINVAL)? as usize;
     let task = held.task();
@@ -120,7 +120,7 @@ pub(crate) fn masks(held: &Held<'_>) -> Masks {
     }
 }
 
-/// Gives a parked thread its masks. The thread looks again at what waits when it is released.
+/// Sets the signal masks of a parked thread. It rechecks its pending signals on release.
 pub(crate) fn set_masks(held: &Held<'_>, masks: Masks) {
     const KILL_AND_STOP: u64 = (1 << (bindings::SIGKILL - 1)) | (1 << (bindings::SIGSTOP - 1));
     let task = held.task();
@@ -134,7 +134,7 @@ pub(crate) fn set_masks(held: &Held<'_>, masks: Masks) {
     }
 }
 
-/// Appends the signals that wait for a frozen thread, and for its whole process if it is the first one alive, in their order.
+/// Appends the pending signals of a frozen thread in queue order, plus the shared ones if it is the first live thread.
 pub(crate) fn waiting(held: &Held<'_>, found: &mut KVVec<Waiting>) -> Result {
     const MOST: usize = 4096;
     let task = held.task();
@@ -187,19 +187,19 @@ pub(crate) fn waiting(held: &Held<'_>, found: &mut KVVec<Waiting>) -> Result {
 ///
 /// `queue` must be valid.
 unsafe fn is_of_timer(queue: *const bindings::sigqueue) -> bool {
-    // SAFETY: As the caller says.
+    // SAFETY: Guaranteed by the caller.
     unsafe { (*queue).flags & bindings::SIGQUEUE_PREALLOC as i32 != 0 }
 }
 
-/// Whether a queued signal comes from a timer of the process: those go on while it is frozen, and expire on the other host
-/// too.
+/// Returns whether a queued signal comes from a timer of the process. Timers keep running during the freeze, and also
+/// expire on the destination.
 ///
 /// # Safety
 ///
 /// `queue` must be valid.
 unsafe fn is_from_timer(queue: *const bindings::sigqueue) -> bool {
     const SI_KERNEL: i32 = 0x80;
-    // SAFETY: As the caller says.
+    // SAFETY: Guaranteed by the caller.
     unsafe {
         let info = &(*queue).info.__bindgen_anon_1;
         let is_alarm = info.si_signo == bindings::SIGALRM as i32 && info.si_code == SI_KERNEL;
@@ -207,8 +207,8 @@ unsafe fn is_from_timer(queue: *const bindings::sigqueue) -> bool {
     }
 }
 
-/// What others may do to frozen threads: the signals that wait for them and for their process, whether it is stopped,
-/// whether it is traced. Signals only become more as long as they are frozen.
+/// A summary of what others can change about frozen threads: pending signals, job-control stop and tracers. Pending
+/// signals only accumulate during the freeze.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Census {
     entries: usize,
@@ -219,7 +219,7 @@ pub(crate) struct Census {
 }
 
 impl Census {
-    /// Counts what waits for this thread, and for its whole process if it is the first one alive.
+    /// Adds the state of this thread, plus that of its process if it is the first live thread.
     pub(crate) fn add(&mut self, held: &Held<'_>) {
         let task = held.task();
         let is_first = task.is_first_alive();
@@ -259,13 +259,13 @@ impl Census {
     }
 }
 
-/// The last entry of a queue that is not a timer's: those come at any time. `list` itself if there is none.
+/// Returns the last queue entry that is not a timer's, since those arrive at any time; `list` itself if there is none.
 ///
 /// # Safety
 ///
 /// `list` must be the head of a queue whose siglock is held.
 unsafe fn last_ordinary(list: *mut bindings::list_head) -> *mut bindings::list_head {
-    // SAFETY: As the caller says; the entries are stable under the lock.
+    // SAFETY: Guaranteed by the caller; the entries are stable under the lock.
     unsafe {
         let mut entry = (*list).prev;
         while entry != list && is_of_timer(kernel::container_of!(entry, bindings::sigqueue, list)) {
@@ -275,10 +275,10 @@ unsafe fn last_ordinary(list: *mut bindings::list_head) -> *mut bindings::list_h
     }
 }
 
-/// Lets a signal wait for a parked thread, all of whose signals are blocked.
+/// Makes a signal pending for a parked thread that blocks all signals.
 ///
-/// `send_sig_info` queues to the thread in 7.3 (kernel/signal.c), and changes the sender's PID and UID as it sees fit; so
-/// what it queued is then given the contents that it had, and moved if it is for the whole process.
+/// In 7.3 `send_sig_info` queues to the thread (kernel/signal.c), and may rewrite the sender's PID and UID. So the
+/// queued entry then gets its original siginfo back, and is moved to the shared queue if it is process-directed.
 pub(crate) fn queue(held: &Held<'_>, signal: &Waiting) -> Result {
     let task = held.task();
     let mut info = MaybeUninit::<bindings::kernel_siginfo>::zeroed();
@@ -306,12 +306,12 @@ pub(crate) fn queue(held: &Held<'_>, signal: &Waiting) -> Result {
         let (before, own) = {
             let _guard = SiglockGuard::lock(held);
             if signal.shared && number < bindings::SIGRTMIN as i32 && *shared_set & bit != 0 {
-                // A standard signal that waits already is not queued twice.
+                // A standard signal that is already pending is not queued twice.
                 return Ok(());
             }
             let own = *own_set & bit;
             if signal.shared {
-                // One that waits for the thread alone would count as this one.
+                // Otherwise a pending thread-directed signal would absorb this one.
                 *own_set &= !bit;
             }
             (last_ordinary(list), own)
@@ -328,7 +328,7 @@ pub(crate) fn queue(held: &Held<'_>, signal: &Waiting) -> Result {
             if is_queued {
                 sys::pmig_list_move_tail(entry, addr_of_mut!((*shared).list));
             }
-            // No other bit is touched: that of a kill has no entry in the queue, and is what wakes a parked task.
+            // No other bit is touched: `SIGKILL` has no queue entry, and its bit is what wakes a parked task.
             *shared_set |= *own_set & bit;
             *own_set = *own_set & !bit | own;
         }

@@ -30,7 +30,7 @@ fn transferred(result: i32) -> Result<usize> {
 }
 
 impl Socket {
-    /// The stream socket behind a descriptor of the calling task.
+    /// Looks up a stream socket by a file descriptor of the calling task.
     pub(crate) fn from_fd(fd: u32) -> Result<Self> {
         let fd = i32::try_from(fd).map_err(|_| EBADF)?;
         let mut error = 0;
@@ -47,7 +47,7 @@ impl Socket {
         Ok(socket)
     }
 
-    /// Sends all of `bytes`; `more` says that something follows at once.
+    /// Sends all of `bytes`; `more` sets `MSG_MORE`.
     pub(crate) fn send(&self, bytes: &[u8], more: bool) -> Result {
         let mut sent = 0;
         while let Some(rest) = bytes.get(sent..).filter(|rest| !rest.is_empty()) {
@@ -135,7 +135,7 @@ impl Socket {
                 vectors.len(),
                 bytes,
             );
-            // Only the next call says why one has given less.
+            // After a short read, only the next call reports the error.
             let mut received = 0;
             while received < bytes {
                 let result = bindings::sock_recvmsg(

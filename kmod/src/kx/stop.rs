@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Job control: whether it has stopped a process, and what the parent has heard of it (`do_signal_stop()`,
+//! Job-control state: whether a process is stopped, and what its parent has been told (`do_signal_stop()`,
 //! kernel/signal.c).
 
 use super::live::read_once;
@@ -17,7 +17,7 @@ use pmig_wire::process::stop;
 const JOBCTL_SIGNAL: usize = bindings::JOBCTL_STOP_SIGMASK as usize;
 
 impl Task {
-    /// What [`pmig_wire::process::Process::stop`] says of its process. The task is the first one alive there.
+    /// Returns the [`pmig_wire::process::Process::stop`] value of its process. The task must be the first live thread.
     pub(crate) fn stop(&self) -> u32 {
         let signal = self.signal();
         let flags = read_once!(signal, flags);
@@ -26,7 +26,8 @@ impl Task {
             let continued = flags & bindings::SIGNAL_STOP_CONTINUED != 0;
             return if continued { stop::CONTINUED } else { 0 };
         }
-        // The threads know the signal even when the parent has taken it (`wait_task_stopped()`, kernel/exit.c).
+        // The threads keep the signal number even after the parent has consumed it (`wait_task_stopped()`,
+        // kernel/exit.c).
         let code = read_once!(signal, group_exit_code) as u32 & stop::SIGNAL;
         let number = match code {
             0 => read_once!(self.raw(), jobctl) & JOBCTL_SIGNAL,
@@ -41,8 +42,9 @@ impl Task {
     }
 }
 
-/// Stops a frozen vessel, whose first thread alive is `leader`, as its process was: at the thaw its threads stop before they
-/// run the program, and the parent hears of it only if it had not yet. `how` is [`pmig_wire::process::Process::stop`].
+/// Restores the job-control state `how` ([`pmig_wire::process::Process::stop`]) of a frozen vessel whose first live
+/// thread is `leader`. On thaw its threads stop before they return to user mode, and the parent is notified only if it
+/// had not been yet.
 pub(crate) fn stop_at_thaw(leader: &Held<'_>, how: u32) -> Result {
     let (number, is_coming) = (how & stop::SIGNAL, how & stop::COMING != 0);
     let flag = match how {

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! System V objects (ipc/shm.c, ipc/sem.c, ipc/msg.c): what processes undo on semaphores, and what no call sets.
+//! System V IPC (ipc/shm.c, ipc/sem.c, ipc/msg.c): semaphore undo lists, and the fields that no system call sets.
 
 use super::task::Task;
 use crate::sys;
@@ -20,23 +20,23 @@ pub(crate) enum Kind {
     Messages = sys::pmig_ipc_kind_PMIG_IPC_MSG as isize,
 }
 
-/// What is undone on a set of semaphores.
+/// The `SEM_UNDO` adjustments for one semaphore set.
 pub(crate) struct Undo<'a> {
     /// Identifier of the set.
     pub(crate) set: u32,
-    /// Names the list of those who undo it, as [`super::task::Tables::undo`].
+    /// Identifies the undo list, as in [`super::task::Tables::undo`].
     pub(crate) owner: usize,
-    /// By semaphore.
+    /// Indexed by semaphore.
     pub(crate) adjustments: &'a [i16],
 }
 
-/// Calls `each` for all that anybody undoes on the semaphores of the task's IPC namespace.
+/// Calls `each` for every `SEM_UNDO` entry in the task's IPC namespace.
 pub(crate) fn undos(task: &Task, mut each: impl FnMut(Undo<'_>) -> Result) -> Result {
     let mut adjustments = KVVec::from_elem(0i16, MAX_SEMAPHORES, GFP_KERNEL)?;
     let (mut place, mut skip): (c_int, u32) = (0, 0);
     loop {
         let mut read = MaybeUninit::<sys::pmig_undo>::zeroed();
-        // SAFETY: The task is alive, zeroes are a valid value, the array has the length that is said, and this may sleep.
+        // SAFETY: The task is alive, zeroes are a valid value, the array has the given length, and this may sleep.
         let (is_there, read) = unsafe {
             let is_there = sys::pmig_next_undo(
                 task.as_ptr(),
@@ -59,11 +59,11 @@ pub(crate) fn undos(task: &Task, mut each: impl FnMut(Undo<'_>) -> Result) -> Re
     }
 }
 
-/// Gives an object in the task's IPC namespace what `stamp` says, and each semaphore who changed it last.
+/// Applies `stamp` to an object in the task's IPC namespace, and sets each semaphore's `sempid` from `pids`.
 pub(crate) fn stamp(task: &Task, kind: Kind, mut stamp: Stamp, pids: &[u32]) -> Result {
     stamp.kind = kind as u32;
     let count = u32::try_from(pids.len()).map_err(|_| EINVAL)?;
-    // SAFETY: The task is alive, the array has the length that is said, and this may sleep.
+    // SAFETY: The task is alive, the array has the given length, and this may sleep.
     let is_there = unsafe {
         let stamp = ptr::from_ref(&stamp);
         sys::pmig_stamp_ipc(task.as_ptr(), task.level(), stamp, pids.as_ptr(), count)

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! The one table of sessions. Statics with locks need `unsafe` to be set up.
+//! The global session table. It is here because initializing static locks needs `unsafe`.
 
 use crate::kx::deadline;
 use crate::kx::deferred;
@@ -23,7 +23,7 @@ kernel::sync::global_lock! {
 
 static READY: AtomicBool = AtomicBool::new(false);
 
-/// Sets the table up, and those of scopes, requests and deadlines.
+/// Initializes the tables of sessions, scopes, requests and deadlines.
 pub(crate) fn init() {
     if !READY.swap(true, Ordering::AcqRel) {
         // SAFETY: Runs once, before the family is registered.
@@ -36,7 +36,7 @@ pub(crate) fn init() {
     }
 }
 
-/// Gives back what the tables have; that of sessions is empty. For the module's exit.
+/// Frees the tables at module exit. The session table is empty by then.
 pub(crate) fn clear() {
     *SESSIONS.lock() = KVVec::new();
     *SCOPES.lock() = KVVec::new();

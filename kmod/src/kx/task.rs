@@ -14,10 +14,10 @@ use kernel::time::Msecs;
 use pmig_wire::process::InnerNumber;
 use pmig_wire::process::MAX_INNER_NUMBERS;
 
-/// A counted reference to a task, whose numbers are those of one of the PID namespaces that it is in.
+/// A reference to a task. Its PIDs are reported in one chosen PID namespace among those that it is in.
 pub(crate) struct Task {
     task: NonNull<bindings::task_struct>,
-    /// How deep that namespace is (`level` of `struct pid_namespace`).
+    /// The depth of that namespace (`level` of `struct pid_namespace`).
     level: u32,
 }
 
@@ -41,16 +41,16 @@ impl Drop for Task {
     }
 }
 
-/// Addresses of what threads of a process may have apart from each other, to compare by.
+/// Addresses of the structures that a thread may have unshared from its process, for identity comparisons.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Tables {
     pub(crate) descriptors: usize,
     pub(crate) directories: usize,
-    /// What is undone on semaphores; 0 as long as there is nothing.
+    /// The semaphore undo list; 0 if there is none yet.
     pub(crate) undo: usize,
 }
 
-/// What has a number.
+/// A PID type (`enum pid_type`).
 #[derive(Clone, Copy)]
 pub(crate) enum Numbered {
     Thread = bindings::pid_type_PIDTYPE_PID as isize,
@@ -66,7 +66,7 @@ impl PartialEq for Task {
 }
 
 impl Task {
-    /// The task with this ID in the PID namespace of the caller, numbered as in its own.
+    /// Finds a task by its TID in the caller's PID namespace. The result reports PIDs in the task's own namespace.
     pub(crate) fn find(id: u32) -> Option<Self> {
         let id = i32::try_from(id).ok().filter(|id| *id > 0)?;
         // SAFETY: Both calls accept null; `get_pid_task` returns a counted reference.
@@ -82,29 +82,30 @@ impl Task {
         Some(Self { task, level })
     }
 
-    /// Counts a reference to a task that RCU or another reference keeps alive. Its numbers are those of the same PID namespace.
+    /// Takes a reference to a task that RCU or another reference keeps alive. It reports PIDs in the same namespace as
+    /// `self`.
     ///
     /// # Safety
     ///
     /// `task` must be valid during the call.
     pub(super) unsafe fn beside(&self, task: NonNull<bindings::task_struct>) -> Self {
-        // SAFETY: Valid, as the caller says.
+        // SAFETY: Valid, as the caller guarantees.
         unsafe { bindings::get_task_struct(task.as_ptr()) };
         Self { task, ..*self }
     }
 
-    /// The same, numbered as in the PID namespace by which `other` is.
+    /// Returns the same task, reporting PIDs in the same namespace as `other`.
     pub(crate) fn numbered_with(mut self, other: &Self) -> Self {
         self.level = other.level;
         self
     }
 
-    /// How deep the PID namespace is by which it is numbered, for helpers.
+    /// Returns the depth of the PID namespace in which it reports PIDs.
     pub(super) fn level(&self) -> u32 {
         self.level
     }
 
-    /// Whether it is in a PID namespace below that.
+    /// Returns whether it is in a PID namespace nested below the one in which it reports PIDs.
     pub(crate) fn has_inner_numbers(&self) -> bool {
         // SAFETY: The task is alive.
         unsafe { sys::pmig_task_level(self.as_ptr()) > self.level }
@@ -126,14 +127,14 @@ impl Task {
         unsafe { Live::new(self.task) }
     }
 
-    /// Those of its process.
+    /// Its `signal_struct`, for [`read_once!`].
     pub(super) fn signal(&self) -> Live<'_, bindings::signal_struct> {
         // SAFETY: `signal` is set before the task can be found, and freed with it (`__put_task_struct()`, kernel/fork.c).
         unsafe { Live::new(NonNull::new_unchecked(read_once!(self.raw(), signal))) }
     }
 
-    /// Follows a pointer of this task to a relative. None once it has been released: nothing updates its pointers then, and the
-    /// relative may have been freed.
+    /// Follows a pointer from this task to a related one. Returns `None` once the task has been released: nothing
+    /// updates its pointers then, and the other task may have been freed.
     fn relative<'a>(
         &self,
         _guard: &'a rcu::Guard,
@@ -148,8 +149,8 @@ impl Task {
         read_once!(self.raw(), group_leader) == self.task.as_ptr()
     }
 
-    /// The first thread of its process that has not ended, which has all that belongs to the process: the leader, unless that
-    /// has ended while others run. The task itself if all have ended.
+    /// Returns the first thread of its process that has not exited, which stands for the process: the leader, unless
+    /// that has exited while others run. Returns the task itself if all have exited.
     pub(crate) fn first_alive(&self) -> Self {
         let _guard = rcu::read_lock();
         // SAFETY: The task is alive, and RCU keeps the threads that are found.
@@ -159,7 +160,7 @@ impl Task {
         }
     }
 
-    /// Whether it is that.
+    /// Returns whether it is the thread that [`Self::first_alive`] finds.
     pub(crate) fn is_first_alive(&self) -> bool {
         let _guard = rcu::read_lock();
         // SAFETY: The task is alive; an address is compared.
@@ -175,7 +176,7 @@ impl Task {
         unsafe { self.beside(leader.unwrap_or(self.task)) }
     }
 
-    /// The first thread of its parent; itself if it has been released.
+    /// Returns the thread group leader of its parent, or the task itself if it has been released.
     pub(crate) fn parent(&self) -> Self {
         let guard = rcu::read_lock();
         let parent = self.relative(&guard, |task| read_once!(task, real_parent));
@@ -184,7 +185,7 @@ impl Task {
         unsafe { self.beside(leader.unwrap_or(self.task)) }
     }
 
-    /// The first thread of its process, if that has ended while this one runs.
+    /// Returns its thread group leader, if that has exited while this thread lives.
     pub(crate) fn ended_leader(&self) -> Option<Self> {
         let leader = self.leader();
         (leader.is_exiting() && !self.is_exiting()).then_some(leader)
@@ -200,13 +201,13 @@ impl Task {
         read_once!(self.raw(), pid) as u32
     }
 
-    /// The number of a task in the PID namespace by which this one is numbered, or that of its group or session; 0 if there is none.
+    /// Returns a PID of `task` in the namespace in which `self` reports PIDs, or 0 if it has none there.
     ///
     /// # Safety
     ///
     /// RCU must keep `task` alive, unless it is null.
     unsafe fn number_of(&self, task: *mut bindings::task_struct, of: Numbered) -> u32 {
-        // SAFETY: As the caller says. A task that has been released has no namespace any more.
+        // SAFETY: Guaranteed by the caller. A task that has been released has no namespace any more.
         let number = unsafe {
             let namespace = sys::pmig_task_numbers(self.as_ptr(), self.level);
             if namespace.is_null() || task.is_null() {
@@ -218,24 +219,24 @@ impl Task {
         u32::try_from(number).unwrap_or(0)
     }
 
-    /// Its number, or that of its process, group or session.
+    /// Returns its TID, TGID, PGID or SID.
     pub(crate) fn number(&self, of: Numbered) -> u32 {
         let _guard = rcu::read_lock();
         // SAFETY: The task is alive.
         unsafe { self.number_of(self.as_ptr(), of) }
     }
 
-    /// Its ID.
+    /// Returns its TID.
     pub(crate) fn own_tid(&self) -> u32 {
         self.number(Numbered::Thread)
     }
 
-    /// ID of the thread group.
+    /// Returns its TGID.
     pub(crate) fn own_tgid(&self) -> u32 {
         self.number(Numbered::Process)
     }
 
-    /// ID of the thread group in the innermost PID namespace: what it believes.
+    /// Returns its TGID in its innermost PID namespace, as `getpid` does.
     pub(crate) fn inmost_tgid(&self) -> u32 {
         let mut inmost = self.clone();
         // SAFETY: The task is alive.
@@ -243,7 +244,7 @@ impl Task {
         inmost.own_tgid()
     }
 
-    /// The parent's IDs, of its thread group and of its thread, 0 if it is not in the same PID namespace.
+    /// Returns the TGID and TID of its parent, or zeros if the parent is outside the PID namespace.
     pub(crate) fn own_parent(&self) -> [u32; 2] {
         let guard = rcu::read_lock();
         let parent = self.relative(&guard, |task| read_once!(task, real_parent));
@@ -254,13 +255,13 @@ impl Task {
         })
     }
 
-    /// The same in the PID namespaces below that by which it is numbered, from outside inwards.
+    /// Returns its PIDs in the namespaces nested below the one in which it reports PIDs, outermost first.
     pub(crate) fn inner_numbers(&self, of: Numbered) -> Result<KVec<InnerNumber>> {
         let mut found: [_; MAX_INNER_NUMBERS] = core::array::from_fn(|_| sys::pmig_inner_number {
             namespace: 0,
             number: 0,
         });
-        // SAFETY: The task is alive, and the array has the length that is said.
+        // SAFETY: The task is alive, and the array has the given length.
         let count = unsafe {
             let most = MAX_INNER_NUMBERS as u32;
             let of = of as bindings::pid_type;
@@ -277,7 +278,7 @@ impl Task {
         Ok(numbers)
     }
 
-    /// Whose descriptors and directories it has, and whose changes to semaphores are undone with its own.
+    /// Returns the addresses of its `files_struct`, `fs_struct` and semaphore undo list.
     pub(crate) fn tables(&self) -> Tables {
         Tables {
             descriptors: read_once!(self.raw(), files) as usize,
@@ -302,34 +303,34 @@ impl Task {
         read_once!(self.raw(), flags) & bindings::PF_EXITING != 0
     }
 
-    /// Whether its whole process is ending.
+    /// Returns whether its whole thread group is exiting.
     pub(crate) fn is_ending(&self) -> bool {
         read_once!(self.signal(), flags) & bindings::SIGNAL_GROUP_EXIT != 0
     }
 
-    /// How it has ended, as `waitpid(2)` tells of a process.
+    /// Returns its exit status, in the format of `waitpid(2)`.
     pub(crate) fn exit_status(&self) -> u32 {
         read_once!(self.raw(), exit_code) as u32
     }
 
-    /// Sets that for the leader of a frozen process, which has ended.
+    /// Sets the exit status of the exited leader of a frozen process.
     pub(crate) fn set_exit_status(&self, status: u32) {
         // SAFETY: The task is alive, and has written this word for the last time.
         unsafe { (*self.as_ptr()).exit_code = status as i32 };
     }
 
-    /// Whether it is exiting and still has something to give up.
+    /// Returns whether it is exiting but not yet a zombie.
     pub(crate) fn is_half_gone(&self) -> bool {
         self.is_exiting() && read_once!(self.raw(), exit_state) == 0
     }
 
-    /// Whether it is a kernel thread, or one that the kernel made for a process (io_uring, vhost).
+    /// Returns whether it is a kernel thread, or a worker that the kernel created in a process (io_uring, vhost).
     pub(crate) fn is_kernel_thread(&self) -> bool {
         let flags = read_once!(self.raw(), flags);
         flags & (bindings::PF_KTHREAD | bindings::PF_USER_WORKER | bindings::PF_IO_WORKER) != 0
     }
 
-    /// When the task went to sleep, in the scheduler's clock; none if it does not sleep.
+    /// Returns when the task went to sleep, on the scheduler clock, or `None` if it is not asleep.
     pub(super) fn sleeps_since(&self) -> Option<u64> {
         let raw = self.raw();
         let is_asleep = read_once!(raw, __state) & bindings::TASK_INTERRUPTIBLE != 0;
@@ -342,7 +343,7 @@ impl Task {
         Some(read_once!(raw, sched_info.last_arrival).saturating_add(ran))
     }
 
-    /// How often it has gone to sleep by itself, preemption apart (`__schedule()`, kernel/sched/core.c).
+    /// Returns its count of voluntary context switches (`__schedule()`, kernel/sched/core.c).
     pub(super) fn sleeps(&self) -> u64 {
         read_once!(self.raw(), nvcsw) as u64
     }
@@ -359,7 +360,7 @@ impl Task {
         unsafe { sys::pmig_task_is_trace_stopped(self.task.as_ptr()) }
     }
 
-    /// Whether it does not run before somebody else lets it: job control, or a tracer, which has to be frozen itself.
+    /// Returns whether it is in a job-control or ptrace stop. For the latter to last, the tracer has to be frozen too.
     pub(crate) fn is_halted(&self) -> bool {
         self.is_stopped() || self.is_trace_stopped()
     }
@@ -375,7 +376,7 @@ impl Task {
         read_once!(self.raw(), ptrace) != 0
     }
 
-    /// How many tracers are above it: its own, that of this one, and so on.
+    /// Returns the length of its chain of tracers.
     pub(crate) fn trace_depth(&self) -> usize {
         // Two tasks may even trace each other.
         const MOST: usize = 32;
@@ -394,35 +395,35 @@ impl Task {
         MOST
     }
 
-    /// Whether it has a CPU, or waits for one.
+    /// Returns whether it is on a CPU or a run queue.
     pub(crate) fn is_awake(&self) -> bool {
         // SAFETY: The task is alive.
         unsafe { sys::pmig_task_is_awake(self.task.as_ptr()) }
     }
 
-    /// Waits until the task, which has announced that it is about to sleep, has left its CPU for good.
+    /// Waits until the task, which has set a sleeping state, has been fully descheduled.
     ///
-    /// Only then are its registers in memory, and stay what they are set to: one that was preempted on the way comes back
-    /// once more, and leaves with the segment bases that the CPU has. It is a matter of microseconds, unless others want the CPU.
-    /// Gives up when `lasts` says that the task goes on instead.
+    /// Only then are its registers in memory and safe to change: a task that was preempted on the way runs once more,
+    /// and saves the CPU's segment bases again. This takes microseconds, unless the CPU is contended. Gives up when
+    /// `lasts` returns false because the task resumes instead.
     pub(crate) fn wait_off_cpu(&self, lasts: impl Fn() -> bool) {
         const PAUSE: Msecs = 1;
         let mut spins = 0..200;
         while lasts() && self.is_awake() {
             match spins.next() {
                 Some(_) => core::hint::spin_loop(),
-                // It may want this CPU, or spin itself, for a lock that the caller has.
+                // It may need this CPU, or be spinning on a lock that the caller holds.
                 None => time::sleep(PAUSE),
             }
         }
     }
 
-    /// All threads of the process, as far as `room` goes.
+    /// Collects the threads of the process, at most `room` of them.
     fn collect(&self, threads: &mut KVVec<Self>, room: usize) {
         let _guard = rcu::read_lock();
         // SAFETY: The task is alive.
         if !unsafe { sys::pmig_pid_alive(self.as_ptr()) } {
-            // Nobody keeps the lists of a task that has been released.
+            // The list pointers of a released task are stale.
             return;
         }
         let mut next = read_once!(self.raw(), group_leader);
@@ -442,21 +443,21 @@ impl Task {
         usize::try_from(read_once!(self.signal(), nr_threads)).unwrap_or(0)
     }
 
-    /// All threads of the process, the leader first. Threads that come meanwhile may be missing.
+    /// Returns all threads of the process, the leader first. Threads created meanwhile may be missing.
     pub(crate) fn threads(&self) -> Result<KVVec<Self>> {
-        // Nothing can be allocated under the RCU lock, so the room is made before; a little more for new ones.
+        // Allocate before taking the RCU lock, with some slack for new threads.
         let room = self.thread_count().saturating_add(16);
         let mut threads = KVVec::with_capacity(room, GFP_KERNEL)?;
         self.collect(&mut threads, room);
         Ok(threads)
     }
 
-    /// How many calls its threads are in that may hold references to open files while the process runs.
+    /// Returns how many system calls of its threads may hold file references while the process runs.
     ///
-    /// A table of descriptors with one user lends its files without counting (`__fget_light()`, fs/file.c); only `poll` and
-    /// its kin count as long as they wait (`__pollwait()`, fs/select.c).
+    /// An unshared file descriptor table lends its files without taking references (`__fget_light()`, fs/file.c); only
+    /// `poll` and `select` hold them while they wait (`__pollwait()`, fs/select.c).
     pub(crate) fn calls_with_files(&self) -> usize {
-        // The last one goes on with a poll that was interrupted.
+        // The last one continues an interrupted poll.
         const POLLS: [u32; 5] = [
             bindings::__NR_poll,
             bindings::__NR_ppoll,
@@ -469,23 +470,23 @@ impl Task {
         if threads > 1 || unsafe { sys::pmig_task_files_users(self.as_ptr()) } > 1 {
             return threads;
         }
-        // SAFETY: The task is kept; its stack may go, which the helper expects.
+        // SAFETY: The task is referenced; its stack may go, which the helper expects.
         let call = unsafe { sys::pmig_task_last_call(self.as_ptr()) };
         usize::from(POLLS.iter().any(|number| i64::from(*number) == call as i64))
     }
 
     /// Kills the process.
     pub(crate) fn kill(&self) {
-        // Who has ended takes no signal, not even for the others.
+        // An exited thread accepts no signals, not even for its thread group.
         let task = self.first_alive();
         // SAFETY: The task is alive. `priv` 1: from the kernel, so an init process is killed too.
         unsafe { bindings::send_sig(bindings::SIGKILL as i32, task.as_ptr(), 1) };
     }
 
-    /// The last touch before the current task goes to user mode as another process.
+    /// The last step before the current task returns to user mode as the restored process.
     ///
-    /// Only now does it get the addresses that the kernel writes to when a task dies: had it died before, they might have
-    /// been in memory that it shares with the process on the source.
+    /// The addresses that the kernel writes to on exit are set only here: had the vessel died earlier, they might have
+    /// pointed into memory that it shares with the process on the source.
     pub(super) fn refresh_restored_current(robust_list: u64, clear_child_tid: u64) {
         // SAFETY: All of these concern the current task only and may be called in process context.
         unsafe {
@@ -497,7 +498,8 @@ impl Task {
             sys::pmig_unlock_siglock(current);
             // The kernel must write CPU numbers to the program's own rseq area and abort a critical section.
             sys::pmig_rseq_force_update();
-            // Wherever the vessel was parked, the interrupted call of the new frame is dealt with before user mode.
+            // Wherever the vessel was parked, the restored frame's interrupted system call must be handled before user
+            // mode.
             sys::pmig_set_notify_signal();
         }
     }
@@ -509,7 +511,7 @@ impl Task {
         body(unsafe { &*read_once!(self.raw(), real_cred) })
     }
 
-    /// The address of the credentials, to compare by.
+    /// The address of the credentials, for identity comparisons.
     pub(crate) fn cred_key(&self) -> usize {
         read_once!(self.raw(), real_cred) as usize
     }

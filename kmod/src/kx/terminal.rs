@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Pairs of pseudo terminals (drivers/tty/pty.c).
+//! Pseudoterminal pairs (drivers/tty/pty.c).
 
 use super::file::FileRef;
 use super::live::read_once;
@@ -29,7 +29,7 @@ pub(crate) enum Side {
     Slave,
 }
 
-/// What waits at an end.
+/// The queued data of one end.
 pub(crate) struct Waiting {
     pub(crate) bytes: KVVec<u8>,
     /// For each byte whether it ends a line.
@@ -37,11 +37,11 @@ pub(crate) struct Waiting {
     pub(crate) queue: Queue,
 }
 
-/// The buffers of an end hold less: one page in the line discipline, 8 KiB before it with as much waste.
+/// More than an end can buffer: one page in the line discipline, and 8 KiB in the flip buffers with as much slack.
 const MOST: usize = 32 * 1024;
 
 impl<'a> End<'a> {
-    /// The end that `file` is, if it is one whose pair is whole.
+    /// Returns `None` unless `file` is an end of a pty pair that still has both ends.
     pub(crate) fn of(file: &'a FileRef) -> Option<Self> {
         // SAFETY: The file is alive, and keeps its terminal and the other end, which are given up together
         // (tty_release() of drivers/tty/tty_io.c).
@@ -72,13 +72,14 @@ impl<'a> End<'a> {
         }
     }
 
-    /// Identifies the pair: the address of its slave, to compare by.
+    /// Identifies the pair: the address of its slave, for identity comparisons.
     pub(crate) fn key(self) -> usize {
         let [_, slave] = self.ends();
         slave as usize
     }
 
-    /// What is set, by the master. Sessions and groups are numbered as `task` is.
+    /// Returns the pair's settings; only for the master. SID and PGID are in the PID namespace by which `task` is
+    /// numbered.
     pub(crate) fn facts(self, task: &Task) -> Option<Facts> {
         let [master, slave] = self.ends();
         if !self.is_master || master.is_null() || slave.is_null() {
@@ -100,7 +101,7 @@ impl<'a> End<'a> {
         })
     }
 
-    /// Whether an end has the line discipline whose buffer can be read.
+    /// Returns whether an end uses `N_TTY`, the line discipline whose buffer can be read.
     pub(crate) fn is_usual(self, side: Side) -> bool {
         match self.side(side) {
             // SAFETY: The end is alive.
@@ -109,7 +110,7 @@ impl<'a> End<'a> {
         }
     }
 
-    /// What waits at an end of a frozen pair: read, not taken.
+    /// Copies the queued data of one end without consuming it. The pair's users must be frozen.
     pub(crate) fn waiting(self, side: Side) -> Result<Option<Waiting>> {
         let mut bytes = KVVec::from_elem(0u8, MOST, GFP_KERNEL)?;
         let mut ends = KVVec::from_elem(0u8, MOST, GFP_KERNEL)?;
@@ -132,8 +133,7 @@ impl<'a> End<'a> {
     }
 }
 
-/// Identifies the pair whose slave is the controlling terminal of the process that `leader` leads; 0 for none. As
-/// [`End::key`], to compare by.
+/// Returns the [`End::key`] of the controlling terminal of the process that `leader` leads, or 0 for none.
 pub(crate) fn controlling(leader: &Task) -> usize {
     read_once!(leader.signal(), tty) as usize
 }

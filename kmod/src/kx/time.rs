@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! The host's clocks, nanoseconds.
+//! The host's clocks, in nanoseconds.
 
 use crate::sys;
 use kernel::bindings;
@@ -26,24 +26,23 @@ pub(crate) fn realtime() -> i64 {
     unsafe { sys::pmig_ktime_get_real() }
 }
 
-/// The scheduler's clock of this CPU, in which it notes when tasks come and go.
+/// This CPU's scheduler clock, which timestamps context switches.
 pub(super) fn scheduler() -> u64 {
     // SAFETY: May be called anywhere.
     unsafe { sys::pmig_local_clock() }
 }
 
-/// What is left of the time that waits for passing states may take, all of them together: a program can make very many that do
-/// not pass.
+/// A time budget shared by all waits for transient states, since a program can have very many that never end.
 pub(crate) struct Patience(i64);
 
 impl Patience {
-    /// Of so many milliseconds from now on.
+    /// Creates a budget that ends `milliseconds` from now.
     pub(crate) fn of(milliseconds: Msecs) -> Self {
         let length = i64::from(milliseconds).saturating_mul(1_000_000);
         Self(monotonic().saturating_add(length))
     }
 
-    /// Sleeps for a moment; false, at once, if the time is over.
+    /// Sleeps briefly. Returns false without sleeping if the budget is used up.
     pub(crate) fn wait(&self) -> bool {
         let is_left = monotonic() < self.0;
         if is_left {
@@ -53,7 +52,7 @@ impl Patience {
     }
 }
 
-/// Sleeps for about so many milliseconds.
+/// Sleeps for about `milliseconds`.
 pub(crate) fn sleep(milliseconds: Msecs) {
     fsleep(Delta::from_millis(i64::from(milliseconds)));
 }

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Timers of a process that send signals (kernel/time/itimer.c, kernel/time/posix-timers.c).
+//! Interval timers and POSIX timers (kernel/time/itimer.c, kernel/time/posix-timers.c).
 
 use super::live::read_once;
 use super::park::Held;
@@ -16,18 +16,18 @@ use pmig_wire::timer::is_cpu_clock;
 
 pub(crate) use crate::sys::pmig_posix_timer as PosixTimer;
 
-/// An interval timer that is set.
+/// An armed interval timer.
 #[derive(Clone, Copy)]
 pub(crate) struct IntervalTimer {
     /// `ITIMER_*`.
     pub(crate) which: u32,
-    /// `ITIMER_REAL`: by `CLOCK_MONOTONIC`; the others: by the ticks that the process has used. Nanoseconds.
+    /// In nanoseconds: `CLOCK_MONOTONIC` for `ITIMER_REAL`, otherwise the process's tick-based CPU time.
     pub(crate) expires: i64,
     /// Nanoseconds.
     pub(crate) interval: i64,
 }
 
-/// Where `signal_struct` keeps an interval timer of CPU time: `CPUCLOCK_PROF` is 0 and `CPUCLOCK_VIRT` is 1
+/// Returns the index of a CPU itimer in `signal_struct::it`: `CPUCLOCK_PROF` is 0 and `CPUCLOCK_VIRT` is 1
 /// (include/uapi/linux/time.h has neither).
 fn cpu_index(which: u32) -> Option<u32> {
     match which {
@@ -37,7 +37,7 @@ fn cpu_index(which: u32) -> Option<u32> {
     }
 }
 
-/// Sets when an interval timer of CPU time expires. The vessel has set it for a time far away.
+/// Sets the expiry of a CPU itimer, which the vessel has armed for the far future.
 pub(crate) fn set_cpu_interval_timer(leader: &Held<'_>, which: u32, expires: u64) -> Result {
     let index = cpu_index(which).ok_or(EINVAL)?;
     match signal::set_cpu_interval_timer(leader, index, expires) {
@@ -46,7 +46,7 @@ pub(crate) fn set_cpu_interval_timer(leader: &Held<'_>, which: u32, expires: u64
     }
 }
 
-/// The interval timers that are set in the process that `leader` leads. Exact for a frozen one.
+/// Returns the armed interval timers of the process that `leader` leads. Exact if it is frozen.
 pub(crate) fn interval_timers(leader: &Task) -> [Option<IntervalTimer>; 3] {
     // SAFETY: `signal` lives as long as the task; single words are read.
     unsafe {
@@ -81,7 +81,7 @@ fn each_posix_timer(leader: &Task, mut body: impl FnMut(PosixTimer)) {
     let _guard = rcu::read_lock();
     let mut timer = ptr::null_mut();
     loop {
-        // SAFETY: RCU keeps the list and the timers; the task is kept, and with it its `signal`. A task that has been
+        // SAFETY: RCU keeps the list and the timers; the task is referenced, and with it its `signal`. A task that has been
         // released has no timers.
         let read = unsafe {
             timer = sys::pmig_next_posix_timer(leader.as_ptr(), timer);
@@ -98,7 +98,7 @@ fn each_posix_timer(leader: &Task, mut body: impl FnMut(PosixTimer)) {
     }
 }
 
-/// Whether a timer is of a kind that can be set again on another host.
+/// Returns whether a timer can be restored on another host.
 fn is_movable(timer: &PosixTimer) -> bool {
     const CLOCKS: [u32; 4] = [
         bindings::CLOCK_REALTIME,
@@ -110,7 +110,7 @@ fn is_movable(timer: &PosixTimer) -> bool {
     timer.movable && (is_cpu_clock(clock) || CLOCKS.contains(&clock))
 }
 
-/// Whether all POSIX timers of the process that `leader` leads can be set again on another host.
+/// Returns whether all POSIX timers of the process that `leader` leads can be restored on another host.
 pub(crate) fn are_movable(leader: &Task) -> bool {
     let mut all = true;
     each_posix_timer(leader, |timer| all &= is_movable(&timer));
@@ -124,23 +124,23 @@ pub(crate) fn posix_timers(leader: &Task) -> Result<KVVec<PosixTimer>> {
     each_posix_timer(leader, |_| count = count.saturating_add(1));
     let mut timers = KVVec::with_capacity(count, GFP_KERNEL)?;
     each_posix_timer(leader, |timer| {
-        // A frozen process makes no new ones.
+        // A frozen process creates no new timers.
         let _ = timers.push_within_capacity(timer);
     });
     Ok(timers)
 }
 
-/// Sets what `timer_getoverrun` says of a timer's last signal.
+/// Sets the value that `timer_getoverrun` returns for a timer.
 pub(crate) fn set_last_overrun(leader: &Task, id: u32, overrun: i64) -> Result {
     let id = i32::try_from(id).map_err(|_| EINVAL)?;
-    // SAFETY: The task is kept; the helper takes the locks that it needs.
+    // SAFETY: The task is referenced; the helper takes the locks that it needs.
     match unsafe { sys::pmig_set_last_overrun(leader.as_ptr(), id, overrun) } {
         true => Ok(()),
         false => Err(ENOENT),
     }
 }
 
-/// Gives a timer of CPU time, which the vessel has made, its clock, and its time unless that is 0.
+/// Sets the clock of a CPU timer that the vessel has created, and its expiry unless that is 0.
 pub(crate) fn set_cpu_timer(leader: &Held<'_>, id: u32, clock: u32, expires: u64) -> Result {
     let id = i32::try_from(id).map_err(|_| EINVAL)?;
     // SAFETY: The task is held, so it has its siglock; the helper takes the locks that it needs.
@@ -150,8 +150,8 @@ pub(crate) fn set_cpu_timer(leader: &Held<'_>, id: u32, clock: u32, expires: u64
     }
 }
 
-/// Whether the program chooses the numbers of its timers.
+/// Returns whether the process chooses its timer IDs (`PR_TIMER_CREATE_RESTORE_IDS`).
 pub(crate) fn chooses_ids(leader: &Task) -> bool {
-    // SAFETY: The task is kept, and its `signal` lives as long; one word is read.
+    // SAFETY: The task is referenced, and its `signal` lives as long; one word is read.
     unsafe { sys::pmig_process_chooses_timer_ids(leader.as_ptr()) }
 }

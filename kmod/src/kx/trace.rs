@@ -1,16 +1,17 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Tasks that are traced: where they have stopped for their tracers, and how a frozen one comes to such a stop.
+//! Ptrace: which stop a tracee is in, and how a frozen tracee is brought back to such a stop.
 //!
-//! # What a frozen tracee does
+//! # Freezing a tracee
 //!
-//! Tracers are frozen first; so a tracee that has stopped stays there. Of the others, one that runs is parked as every task.
-//! One whose call the freeze has interrupted is on its way to the stop at the end of the call (`ptrace_notify()` runs works
-//! before it stops, kernel/signal.c), which its tracer must not see: it is parked there and has a [`Goal::Again`]. Whoever
-//! is on the way to any other stop goes on, and is looked at again there.
+//! Tracers are frozen first, so a tracee in a ptrace stop stays there. A running tracee is parked like any task. A
+//! tracee whose system call the freeze interrupted is heading for the syscall-exit stop, which its tracer must not see.
+//! `ptrace_notify()` runs task work before it stops (kernel/signal.c), so the tracee is parked there with
+//! [`Goal::Again`]. A tracee that is heading for any other stop continues, and is checked again there.
 //!
-//! The two are told apart by `TIF_NOTIFY_SIGNAL`: it is set after the work was queued, `get_signal()` clears it before it
-//! runs works, `ptrace_notify()` does not. When in doubt the task goes on: it meets another work soon.
+//! `TIF_NOTIFY_SIGNAL` tells the cases apart: it is set after the task work is queued, and `get_signal()` clears it
+//! before running task work while `ptrace_notify()` does not. When in doubt the task continues, and soon meets another
+//! task work.
 
 use crate::kx::live::read_once;
 use crate::kx::park::Held;
@@ -41,14 +42,14 @@ use zerocopy::IntoBytes;
 /// Words of the general registers (`struct user_regs_struct`).
 pub(crate) const GENERAL_REGISTERS: usize = 27;
 
-/// How a thread stands to its tracer.
+/// The ptrace state of a thread.
 pub(crate) struct View {
     pub(crate) stop: Stop,
     /// `PTRACE_O_*`
     pub(crate) options: u32,
-    /// Bits of [`pmig_wire::trace::Trace::flags`], as far as the thread itself says.
+    /// The bits of [`pmig_wire::trace::Trace::flags`] that can be read from the thread itself.
     pub(crate) flags: u32,
-    /// It is about to stop, or stops for each instruction.
+    /// It is about to stop, or is being single-stepped.
     pub(crate) is_unsettled: bool,
     pub(crate) siginfo: [u8; SIGINFO_SIZE],
 }
@@ -58,7 +59,7 @@ fn word(siginfo: &[u8], at: usize) -> u32 {
     bytes.map_or(0, |bytes| u32::from_ne_bytes(*bytes))
 }
 
-/// What kind of stop it is, as `PTRACE_GET_SYSCALL_INFO` tells them apart (kernel/ptrace.c).
+/// Classifies a stop as `PTRACE_GET_SYSCALL_INFO` does (kernel/ptrace.c).
 fn stop_of(stop: &sys::pmig_stop) -> Stop {
     const SYSTEM_CALL: u32 = bindings::SIGTRAP | 0x80;
     const SECCOMP: u32 = bindings::SIGTRAP | bindings::PTRACE_EVENT_SECCOMP << 8;
@@ -66,7 +67,7 @@ fn stop_of(stop: &sys::pmig_stop) -> Stop {
         return Stop::Running;
     }
     if !stop.has_siginfo {
-        // Only a stop of the whole process has none, if the tracer has not seized the task.
+        // Only the group-stop of a tracee that was not seized has none.
         return Stop::Trap;
     }
     let (signal, code) = (word(&stop.siginfo, 0), word(&stop.siginfo, 8));
@@ -87,27 +88,28 @@ fn tells_calls(stop: &sys::pmig_stop) -> bool {
     stop.options & bindings::PTRACE_O_TRACESYSGOOD != 0
 }
 
-/// Whether the signal of a stop is that of a trap.
+/// Returns whether the signal of a stop is `SIGTRAP`.
 fn has_trap(stop: &sys::pmig_stop) -> bool {
     stop.has_siginfo && word(&stop.siginfo, 0) == bindings::SIGTRAP
 }
 
 fn read(task: &Task) -> Option<sys::pmig_stop> {
     let mut stop = MaybeUninit::<sys::pmig_stop>::zeroed();
-    // SAFETY: The task is kept; the helper expects it to be going away, and fills the structure.
+    // SAFETY: The task is referenced; the helper copes with its exit, and fills the structure.
     let is_there = unsafe { sys::pmig_stop_read(task.as_ptr(), stop.as_mut_ptr()) };
-    // SAFETY: Filled, or zeros, which are a value of it as well.
+    // SAFETY: It was filled in or is zeroed, which is a valid value.
     is_there.then(|| unsafe { stop.assume_init() })
 }
 
-/// How a thread stands to its tracer; none if it has none.
+/// Returns the ptrace state of a thread, or `None` if it is not traced.
 pub(crate) fn look(task: &Task) -> Option<View> {
     if !task.is_traced() {
         return None;
     }
     let found = read(task)?;
     let stop = match stop_of(&found) {
-        // The filters have to ask again, after a stop at the beginning of the call. A tracer may have changed the call.
+        // Restoring this stop reruns the filters after a syscall-entry stop. The tracer may have changed the system
+        // call since.
         Stop::Seccomp if !tells_calls(&found) || !seccomp::ask_tracer(task) => Stop::Other,
         stop => stop,
     };
@@ -118,7 +120,7 @@ pub(crate) fn look(task: &Task) -> Option<View> {
         (trace::SYSCALLS, found.syscalls),
         (trace::TOLD, found.stopped && found.exit_code == 0),
         (trace::LISTENS, found.listening),
-        // SAFETY: The task is kept.
+        // SAFETY: The task is referenced.
         (trace::OTHER_PRIVILEGES, unsafe {
             !sys::pmig_trace_privileges_match(task.as_ptr())
         }),
@@ -130,7 +132,7 @@ pub(crate) fn look(task: &Task) -> Option<View> {
     let process = task.stop();
     let is_stopped = process & job_stop::SIGNAL != 0;
     let is_odd = match stop {
-        // The signal that stopped the process, or that of a trap: the kernel chooses by what the process is.
+        // The kernel reports the stop signal if the process is group-stopped, and `SIGTRAP` otherwise.
         Stop::Trap => {
             let is_trap = has_trap(&found);
             process & job_stop::COMING != 0 || is_trap == is_stopped
@@ -151,14 +153,14 @@ pub(crate) fn look(task: &Task) -> Option<View> {
     })
 }
 
-/// Whether a signal of the kind that an instruction causes waits for a frozen thread: it would come first.
+/// Returns whether a synchronous signal is pending for a frozen thread. It would be delivered first.
 pub(crate) fn has_synchronous_signal(held: &Held<'_>) -> bool {
     /// ILL, TRAP, BUS, FPE, SEGV, SYS (kernel/signal.c).
     const SYNCHRONOUS: u64 = 1 << 3 | 1 << 4 | 1 << 6 | 1 << 7 | 1 << 10 | 1 << 30;
     read_once!(held.task().raw(), pending.signal).sig[0] as u64 & SYNCHRONOUS != 0
 }
 
-/// The task that traces it, none if that has let go. It may do so just now: then another task.
+/// Returns the tracer, or `None` if it has detached. A concurrent detach may yield another task.
 pub(crate) fn tracer(task: &Task) -> Option<Task> {
     let _guard = rcu::read_lock();
     // A task that has been released is not traced, and its parent may be gone.
@@ -170,59 +172,59 @@ pub(crate) fn tracer(task: &Task) -> Option<Task> {
 /// The general registers of a task.
 pub(crate) type Registers = [u64; GENERAL_REGISTERS];
 
-/// What a vessel must have when it has come to its stop.
+/// The state that a vessel must have once it has reached its ptrace stop.
 pub(crate) struct Scene {
     pub(crate) siginfo: [u8; SIGINFO_SIZE],
     pub(crate) registers: Registers,
     pub(crate) is_told: bool,
     pub(crate) listens: bool,
     pub(crate) syscalls: bool,
-    /// Where there is a system-call instruction.
+    /// The address of a `syscall` instruction.
     pub(crate) gate: u64,
 }
 
-/// Where a parked tracee has to come to before its tracer may look at it.
+/// The state that a parked tracee must reach before its tracer may run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u32)]
 pub(crate) enum Goal {
-    /// It just runs.
+    /// Running.
     None = 0,
-    /// In the middle of the call that the freeze has interrupted.
+    /// Inside the system call that the freeze interrupted.
     Again = 1,
-    /// In a stop at the beginning of a call.
+    /// Syscall-entry stop.
     Entry = 2,
-    /// In a stop at the end of a call.
+    /// Syscall-exit stop.
     Exit = 3,
-    /// In a stop before a signal is delivered.
+    /// Signal-delivery stop.
     Signal = 4,
-    /// In a stop with its process, or one that its tracer wanted.
+    /// Group-stop or `PTRACE_INTERRUPT` stop.
     Trap = 5,
-    /// In a stop in which a seccomp filter asks the tracer about a call.
+    /// `PTRACE_EVENT_SECCOMP` stop.
     Seccomp = 6,
 }
 
 impl Goal {
-    /// Whether the way there is a system call that is none.
+    /// Returns whether the stop is reached through a dummy system call.
     pub(crate) fn is_in_call(self) -> bool {
         matches!(self, Self::Entry | Self::Exit | Self::Seccomp)
     }
 }
 
-/// How far it has come.
+/// A tracee's progress towards its goal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u32)]
 pub(crate) enum Stage {
     /// Parked.
     Ready = 0,
-    /// On the way.
+    /// Running towards a stop.
     Moving = 1,
-    /// In its stop, from which it goes on.
+    /// In an intermediate stop, from which it will be resumed.
     Waiting = 2,
-    /// There, or gone.
+    /// At its goal, or dead.
     Done = 3,
 }
 
-/// The way of a parked tracee to its goal.
+/// The state of a tracee on its way from the park to its goal.
 #[pin_data]
 pub(crate) struct Trip {
     goal: AtomicU32,
@@ -232,7 +234,7 @@ pub(crate) struct Trip {
     restore: AtomicBool,
     filtered: AtomicBool,
     dispatches: AtomicBool,
-    /// Of a tracer: whether this is what keeps it from hearing of stops.
+    /// For a tracer: whether this module has suppressed its stop notifications.
     quiet: AtomicBool,
     #[pin]
     scene: Mutex<Option<KBox<Scene>>>,
@@ -253,7 +255,7 @@ impl Trip {
         })
     }
 
-    /// Where it has to come to.
+    /// Returns the goal.
     pub(crate) fn goal(&self) -> Goal {
         match self.goal.load(Ordering::Acquire) {
             1 => Goal::Again,
@@ -266,13 +268,13 @@ impl Trip {
         }
     }
 
-    /// Sets where it has to come to, and what it must have there.
+    /// Sets the goal, and the state to restore there.
     pub(crate) fn set_goal(&self, goal: Goal, scene: Option<KBox<Scene>>) {
         *self.scene.lock() = scene;
         self.goal.store(goal as u32, Ordering::Release);
     }
 
-    /// How far it has come.
+    /// Returns the progress.
     pub(crate) fn stage(&self) -> Stage {
         match self.stage.load(Ordering::Acquire) {
             0 => Stage::Ready,
@@ -282,19 +284,19 @@ impl Trip {
         }
     }
 
-    /// Notes how far it has come.
+    /// Records the progress.
     pub(crate) fn set_stage(&self, stage: Stage) {
         self.stage.store(stage as u32, Ordering::Release);
     }
 
-    /// Keeps masks until it is there.
+    /// Saves the signal masks until the goal is reached.
     pub(crate) fn keep_masks(&self, masks: Masks) {
         self.blocked.store(masks.blocked, Ordering::Relaxed);
         self.saved.store(masks.saved, Ordering::Relaxed);
         self.restore.store(masks.restore, Ordering::Relaxed);
     }
 
-    /// The masks that were kept.
+    /// Returns the saved signal masks.
     pub(crate) fn masks(&self) -> Masks {
         Masks {
             blocked: self.blocked.load(Ordering::Relaxed),
@@ -303,14 +305,14 @@ impl Trip {
         }
     }
 
-    /// Runs `body` with what it must have when it is there.
+    /// Runs `body` with the state to restore at the goal.
     pub(crate) fn with_scene<T>(&self, body: impl FnOnce(&mut Scene) -> T) -> Option<T> {
         self.scene.lock().as_deref_mut().map(body)
     }
 
-    /// Keeps the process of a tracer that does not run from being sent signals for stops.
+    /// Suppresses `SIGCHLD` for stops to the process of a tracer that is not running.
     pub(crate) fn quiet(&self, tracer: &Task) {
-        // SAFETY: The tracer is kept; the helper expects it to be going away.
+        // SAFETY: The tracer is referenced; the helper copes with its exit.
         let was = unsafe { sys::pmig_tracer_quiet(tracer.as_ptr(), true) };
         if !was {
             self.quiet.store(true, Ordering::Relaxed);
@@ -326,20 +328,20 @@ impl Trip {
     }
 }
 
-/// A task in a stop for its tracer. Not even a kill ends it as long as this lives, only the end of the tracer does: then most of what
-/// is done here has no effect.
+/// A task that is held in a ptrace stop. While this lives not even `SIGKILL` ends the stop. The tracer's exit does, and
+/// most methods then have no effect.
 pub(crate) struct Stopped<'a>(&'a Task);
 
 impl<'a> Stopped<'a> {
-    /// Holds the stop of a task, none if it is over. Its tracer must be frozen.
+    /// Holds a task in its stop, or returns `None` if the stop has ended. Its tracer must be frozen.
     pub(crate) fn hold(task: &'a Task) -> Option<Self> {
-        // SAFETY: The task is kept; the helper expects it to be going away.
+        // SAFETY: The task is referenced; the helper copes with its exit.
         let is_held = unsafe { sys::pmig_stop_hold(task.as_ptr()) };
         if !is_held {
             return None;
         }
         let stopped = Self(task);
-        // Without its tracer it may run for as long as it likes.
+        // If its tracer has died, it may run indefinitely.
         task.wait_off_cpu(|| task.is_trace_stopped());
         task.is_trace_stopped().then_some(stopped)
     }
@@ -349,9 +351,9 @@ impl<'a> Stopped<'a> {
         self.0
     }
 
-    /// Runs `body`, which must not sleep, while the task cannot leave its stop; none if it has.
+    /// Runs `body`, which must not sleep, while the task cannot leave its stop. Returns `None` if it already has.
     pub(crate) fn while_held<T>(&self, body: impl FnOnce() -> T) -> Option<T> {
-        // SAFETY: The task is kept; the helper expects the stop to be over.
+        // SAFETY: The task is referenced; the helper copes with the stop having ended.
         if !unsafe { sys::pmig_stop_lock(self.0.as_ptr()) } {
             return None;
         }
@@ -361,13 +363,13 @@ impl<'a> Stopped<'a> {
         Some(result)
     }
 
-    /// Makes it the stop for this signal, all zeros for the stop that it is, and one of which the tracer has been told.
+    /// Sets the siginfo of the stop, unless `siginfo` is all zeros, and whether the tracer has already waited for it.
     pub(crate) fn describe(&self, siginfo: &[u8; SIGINFO_SIZE], is_told: bool) {
         // SAFETY: The stop is held; as many bytes are read as there are.
         unsafe { sys::pmig_stop_describe(self.0.as_ptr(), siginfo.as_ptr(), is_told) };
     }
 
-    /// Lets it wait for `SIGCONT` in its stop.
+    /// Makes it wait for `SIGCONT` in its stop, as `PTRACE_LISTEN` does.
     pub(crate) fn listen(&self) {
         // SAFETY: The stop is held; a bit is set.
         unsafe { sys::pmig_stop_listen(self.0.as_ptr()) };
@@ -375,7 +377,7 @@ impl<'a> Stopped<'a> {
 
     /// Sets the masks.
     pub(crate) fn set_masks(&self, masks: Masks) {
-        // SAFETY: The stop is held, so the task has its signal handlers, and does not look at its masks.
+        // SAFETY: The stop is held, so the task has its signal handlers, and does not read its masks.
         unsafe { set_masks(self.0, masks) };
     }
 
@@ -385,7 +387,7 @@ impl<'a> Stopped<'a> {
         unsafe { sys::pmig_stop_set_syscalls(self.0.as_ptr(), on) };
     }
 
-    /// Keeps seccomp filters from looking at a call that is none.
+    /// Keeps seccomp filters from seeing the dummy system call.
     pub(crate) fn suspend_filters(&self, trip: &Trip) {
         // SAFETY: The stop is held; a bit is cleared.
         let was = unsafe { sys::pmig_stop_set_seccomp(self.0.as_ptr(), false) };
@@ -408,12 +410,12 @@ impl<'a> Stopped<'a> {
         }
     }
 
-    /// Whether seccomp filters ask its tracer about the call that it is in.
+    /// Returns whether its seccomp filters return `SECCOMP_RET_TRACE` for its system call.
     pub(crate) fn is_asked(&self) -> bool {
         seccomp::ask_tracer(self.0)
     }
 
-    /// Lets the task go on, without a signal.
+    /// Resumes the task without a signal.
     pub(crate) fn resume(self) {
         // SAFETY: The stop is held, once.
         unsafe { sys::pmig_stop_let_go(self.0.as_ptr(), true) };
@@ -430,15 +432,15 @@ impl Drop for Stopped<'_> {
 
 /// # Safety
 ///
-/// The task must be kept in a place where it does not look at its masks and has its signal handlers.
+/// The task must have its `sighand`, and be held where it does not read its signal masks.
 unsafe fn set_masks(task: &Task, masks: Masks) {
-    // SAFETY: As the caller says.
+    // SAFETY: Guaranteed by the caller.
     unsafe {
         sys::pmig_stop_set_masks(task.as_ptr(), masks.blocked, masks.saved, masks.restore);
     }
 }
 
-/// Sets the masks of a parked task, also such as no program can have.
+/// Sets the signal masks of a parked task, including masks that user space cannot set.
 pub(crate) fn set_masks_of(held: &Held<'_>, masks: Masks) {
     // SAFETY: The task is held.
     unsafe { set_masks(held.task(), masks) };
@@ -450,7 +452,7 @@ pub(crate) fn set_syscalls_of(held: &Held<'_>, on: bool) {
     unsafe { sys::pmig_stop_set_syscalls(held.task().as_ptr(), on) };
 }
 
-/// Keeps a call that is none from sending a signal to a parked task, whatever it does with its calls.
+/// Disables syscall user dispatch of a parked task, so that the dummy system call raises no `SIGSYS`.
 pub(crate) fn suspend_dispatch(held: &Held<'_>, trip: &Trip) {
     let task = held.task().as_ptr();
     // SAFETY: The task is held; a bit is read and cleared.
@@ -462,13 +464,14 @@ pub(crate) fn suspend_dispatch(held: &Held<'_>, trip: &Trip) {
     trip.dispatches.store(was, Ordering::Relaxed);
 }
 
-/// Lets a parked task stop before it goes to user mode. Fails if its process is not stopped although only that could stop it.
+/// Makes a parked task stop before it returns to user mode. Fails if only a group-stop could stop it and its process is
+/// not stopped.
 pub(crate) fn request_stop(held: &Held<'_>) -> Result {
     // SAFETY: The task is held.
     to_result(unsafe { sys::pmig_stop_request(held.task().as_ptr()) })
 }
 
-/// Gives a parked task, which `tracer` has seized, what its tracer had set.
+/// Restores the ptrace options and flags of a parked task that `tracer` has seized.
 pub(crate) fn restore(
     held: &Held<'_>,
     tracer: &Task,
@@ -476,7 +479,7 @@ pub(crate) fn restore(
     seized: bool,
     syscalls: bool,
 ) -> Result {
-    // SAFETY: The task is held; the tracer is kept, and compared with the one that it has.
+    // SAFETY: The task is held; the tracer is referenced, and compared with the one that it has.
     to_result(unsafe {
         sys::pmig_trace_restore(
             held.task().as_ptr(),
@@ -488,7 +491,7 @@ pub(crate) fn restore(
     })
 }
 
-/// Finds a system-call instruction in the vdso of a parked task, at or behind `start`.
+/// Finds a `syscall` instruction in the vDSO of a parked task, at or after `start`.
 pub(crate) fn gate(held: &Held<'_>, start: u64) -> Result<u64> {
     const LENGTH: usize = 8192;
     const SYSCALL: [u8; 2] = [0x0f, 0x05];
@@ -511,21 +514,21 @@ pub(crate) fn gate(held: &Held<'_>, start: u64) -> Result<u64> {
         .ok_or(ENOENT)
 }
 
-/// Where a traced task is when it comes to its work.
+/// Where a tracee is heading when it runs its task work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Course {
-    /// On the way to user mode: it can be parked.
+    /// To user mode: it can be parked.
     Parks,
-    /// On the way to a stop.
+    /// To a ptrace stop.
     GoesOn,
-    /// On the way to the stop at the end of a call that only this work has interrupted.
+    /// To the syscall-exit stop of a system call that only this task work interrupted.
     Interrupted,
 }
 
-/// Where the current task is, which `task` is. `is_armed` says that the one who has queued the work is done with it.
+/// Returns where `task`, the current task, is heading. `is_armed` says whether queueing the task work has completed.
 pub(super) fn course(task: &Task, is_armed: impl Fn() -> bool) -> Course {
     while !is_armed() {
-        // The other one is between two instructions, but may want this CPU.
+        // The queueing task is nearly done, but may need this CPU.
         time::sleep(1);
     }
     let raw = task.raw();
@@ -534,7 +537,7 @@ pub(super) fn course(task: &Task, is_armed: impl Fn() -> bool) -> Course {
         return Course::Parks;
     };
     if !has_thread_flag(bindings::TIF_NOTIFY_SIGNAL) {
-        // A stop that it has been asked for is next.
+        // A requested stop comes next.
         return match found.group_stop {
             true => Course::GoesOn,
             false => Course::Parks,
@@ -558,13 +561,14 @@ pub(super) fn course(task: &Task, is_armed: impl Fn() -> bool) -> Course {
     }
 }
 
-/// What an interrupted call answers that is made again: `ERESTARTSYS`, `ERESTARTNOINTR`, `ERESTARTNOHAND`,
+/// Returns whether a system call result means restart: `ERESTARTSYS`, `ERESTARTNOINTR`, `ERESTARTNOHAND` or
 /// `ERESTART_RESTARTBLOCK` (include/linux/errno.h).
 fn is_restart(answer: i64) -> bool {
     matches!(answer, -514..=-512 | -516)
 }
 
-/// Whether the current task, which `task` is, goes on with a call of which its filters would tell its tracer once more.
+/// Returns whether `task`, the current task, restarts a system call that its seccomp filters would report to its tracer
+/// again.
 pub(super) fn is_asked_again(task: &Task) -> bool {
     // SAFETY: The task's saved registers are its own.
     let (call, answer) = unsafe {

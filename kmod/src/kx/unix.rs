@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Unix sockets (net/unix/af_unix.c): what they are, and what waits in them.
+//! Unix sockets (net/unix/af_unix.c): their state and queued messages.
 
 use super::file::FileRef;
 use super::task::Task;
@@ -19,9 +19,9 @@ use pmig_wire::unix::OF_PENDING;
 pub(crate) use crate::sys::pmig_unix as Facts;
 pub(crate) use crate::sys::pmig_unix_message as Message;
 
-/// The most messages of one socket that are read. A socket with more is refused.
+/// Maximum number of messages read from one socket. A socket with more is refused.
 pub(crate) const MAX_MESSAGES: u32 = 1 << 16;
-/// The same for the connections in one accept queue: `SOMAXCONN`, and the one that the kernel allows beyond it.
+/// Maximum number of connections in an accept queue: `SOMAXCONN`, plus the one that the kernel allows beyond it.
 pub(crate) const MAX_PENDING: u32 = 4097;
 
 /// A unix socket.
@@ -54,7 +54,7 @@ impl Drop for Pending {
 }
 
 impl<'a> UnixRef<'a> {
-    /// `file`, if it is a unix socket.
+    /// Returns `None` unless `file` is a unix socket.
     pub(crate) fn of(file: &'a FileRef) -> Option<Self> {
         // SAFETY: The reference keeps the file alive, and the file its socket.
         let sk = unsafe {
@@ -64,7 +64,7 @@ impl<'a> UnixRef<'a> {
         Some(Self(NonNull::new(sk?)?, PhantomData))
     }
 
-    /// The connection at `index` of the accept queue, if it is a listener and has so many.
+    /// Returns the connection at `index` in the accept queue, if any.
     pub(crate) fn pending(self, index: u32) -> Option<Pending> {
         let sk = self.0.as_ptr();
         // SAFETY: The socket is alive by the invariants. A listener was never connected, so each buffer in its queue belongs to a
@@ -90,7 +90,8 @@ impl<'a> UnixRef<'a> {
         }
     }
 
-    /// The open file at `index` among those in flight in its queue, or in those of its pending connections.
+    /// Returns the file at `index` among those in flight (`SCM_RIGHTS`) in its queue and in those of its pending
+    /// connections.
     pub(crate) fn in_flight(self, index: u32) -> Result<FileRef> {
         let mut left = index;
         let mut found = self.skip_in_flight(&mut left)?;
@@ -102,7 +103,7 @@ impl<'a> UnixRef<'a> {
         found.ok_or(ENOENT)
     }
 
-    /// Counts `left` down by the files in flight in its own queue. Returns the one at which that is zero.
+    /// Decrements `left` for each file in flight in its own queue. Returns the file at which it is zero.
     fn skip_in_flight(self, left: &mut u32) -> Result<Option<FileRef>> {
         let mut found = None;
         for index in 0..MAX_MESSAGES {
@@ -120,7 +121,7 @@ impl<'a> UnixRef<'a> {
         Ok(found)
     }
 
-    /// What it is. PIDs are as that of `task`.
+    /// Returns the socket's state. PIDs are in the namespace by which `task` is numbered.
     pub(crate) fn facts(self, task: &Task) -> Facts {
         let mut read = MaybeUninit::<Facts>::zeroed();
         // SAFETY: Both are alive, it is a unix socket, and zeroes are a valid value.
@@ -135,8 +136,8 @@ impl<'a> UnixRef<'a> {
         }
     }
 
-    /// The message at place `index` of the queue, as many of its bytes from `offset` on as fit into `bytes`, and with `each`
-    /// the open files that are on their way with it.
+    /// Returns the queued message at `index`, if any. Copies its data from `offset` on into `bytes`, and calls `each`
+    /// with its `SCM_RIGHTS` files.
     pub(crate) fn message(
         self,
         task: &Task,
@@ -160,8 +161,8 @@ impl<'a> UnixRef<'a> {
         let mut read = MaybeUninit::<Message>::zeroed();
         let mut files = KVec::from_elem(ptr::null_mut::<bindings::file>(), MAX_RIGHTS, GFP_KERNEL)?;
         let size = u32::try_from(bytes.len()).map_err(|_| EINVAL)?;
-        // SAFETY: Both are alive, it is a unix socket, zeroes are a valid value, and both arrays have the lengths that are
-        // said.
+        // SAFETY: Both are alive, it is a unix socket, zeroes are a valid value, and both arrays have the given
+        // lengths.
         let (is_there, read) = unsafe {
             let is_there = sys::pmig_read_unix_message(
                 self.0.as_ptr(),
@@ -189,7 +190,7 @@ impl<'a> UnixRef<'a> {
     }
 }
 
-/// Sets whom `SO_PEERCRED` of the socket `fd` of `task` shows, or of the one that `other` names, as in
+/// Sets `SO_PEERCRED` of the socket `fd` of `task`, or of the related socket that `other` selects, as in
 /// [`pmig_wire::unix::UnixPeer`].
 pub(crate) fn set_peer(
     task: &Task,

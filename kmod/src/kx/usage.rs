@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! What threads and processes have used, read and written while they are frozen.
+//! Reads and writes the resource usage counters of frozen threads and processes.
 //!
-//! A thread's counters are its own: it writes them while it runs, and nobody does while it is off its CPU. Those of
-//! `signal_struct` belong to `stats_lock` (`__exit_signal()`, kernel/exit.c), under which both are summed up
-//! (`thread_group_cputime()`, kernel/sched/cputime.c).
+//! Only a thread itself writes its counters, so they are stable while it is off its CPU. Those of `signal_struct` are
+//! protected by `stats_lock` (`__exit_signal()`, kernel/exit.c), under which both are summed (`thread_group_cputime()`,
+//! kernel/sched/cputime.c).
 
 use crate::kx::live::read_once;
 use crate::kx::live::Live;
@@ -24,12 +24,12 @@ use pmig_wire::usage::ThreadUsage;
 use zerocopy::little_endian::U64;
 use zerocopy::FromZeros;
 
-/// Holds the lock of the counters of a process while it lives.
+/// Holds the `stats_lock` of a process while it lives.
 struct StatsGuard<'a>(&'a Task);
 
 impl<'a> StatsGuard<'a> {
     fn lock(held: &'a Held<'_>) -> Self {
-        // SAFETY: The task is kept, and its `signal` lives as long.
+        // SAFETY: The task is referenced, and its `signal` lives as long.
         unsafe { sys::pmig_lock_stats(held.task().as_ptr()) };
         Self(held.task())
     }
@@ -37,7 +37,7 @@ impl<'a> StatsGuard<'a> {
 
 impl Drop for StatsGuard<'_> {
     fn drop(&mut self) {
-        // SAFETY: Locked when the guard was made.
+        // SAFETY: Locked when the guard was created.
         unsafe { sys::pmig_unlock_stats(self.0.as_ptr()) };
     }
 }
@@ -70,16 +70,16 @@ fn accounting(from: &Io) -> bindings::task_io_accounting {
     }
 }
 
-/// What a frozen thread has used.
+/// Returns the usage of a frozen thread.
 pub(crate) fn of_thread(held: &Held<'_>) -> ThreadUsage {
     of_ended(held, held.task())
 }
 
-/// What `task` has used, which is the frozen thread, or the leader of its process and has ended.
+/// Returns the usage of `task`, which is the frozen thread or its exited thread group leader.
 pub(crate) fn of_ended(held: &Held<'_>, task: &Task) -> ThreadUsage {
     let raw = task.raw();
     let (mut user, mut system) = (0, 0);
-    // SAFETY: The task is kept; the helper takes the lock of what it reads.
+    // SAFETY: The task is referenced; the helper takes the lock of what it reads.
     unsafe {
         let told = addr_of_mut!((*task.as_ptr()).prev_cputime);
         sys::pmig_read_prev_cputime(told, &mut user, &mut system);
@@ -87,7 +87,7 @@ pub(crate) fn of_ended(held: &Held<'_>, task: &Task) -> ThreadUsage {
     let (monotonic, boottime) = held.task().clock_offsets();
     let mut all = ThreadUsage::new_zeroed();
     all.tid.set(task.own_tid());
-    // One that began before the host was booted, seen from here, is below zero in the host's view.
+    // A start time before this host booted is negative in the host's view.
     all.start
         .set((read_once!(raw, start_time) as i64).wrapping_add(monotonic));
     all.start_boottime
@@ -108,18 +108,18 @@ pub(crate) fn of_ended(held: &Held<'_>, task: &Task) -> ThreadUsage {
     all
 }
 
-/// Gives a parked thread what it has used, which [`pmig_core::validate::thread_usage`] has found good.
+/// Sets the usage of a parked thread. The record must have passed [`pmig_core::validate::thread_usage`].
 pub(crate) fn set_thread(held: &Held<'_>, all: &ThreadUsage) {
     set_ended(held, held.task(), all);
 }
 
-/// Gives `task` what it has used, which is the parked thread, or the leader of its process and has ended.
+/// Sets the usage of `task`, which is the parked thread or its exited thread group leader.
 pub(crate) fn set_ended(held: &Held<'_>, task: &Task, all: &ThreadUsage) {
     let (monotonic, boottime) = held.task().clock_offsets();
     let _guard = StatsGuard::lock(held);
     let raw = task.as_ptr();
-    // SAFETY: The task is kept and off its CPU, so nobody else writes these. Who reads them expects that they change; the
-    // sums over a process are made under the lock that is held.
+    // SAFETY: The task is referenced and off its CPU, so nobody else writes these. Readers expect them to change;
+    // process-wide sums are computed under the lock that is held.
     unsafe {
         (*raw).start_time = all.start.get().wrapping_sub(monotonic) as u64;
         (*raw).start_boottime = all.start_boottime.get().wrapping_sub(boottime) as u64;
@@ -139,7 +139,7 @@ pub(crate) fn set_ended(held: &Held<'_>, task: &Task, all: &ThreadUsage) {
     }
 }
 
-/// What ended threads and children of the frozen process have used.
+/// Returns the usage of the exited threads and reaped children of a frozen process.
 pub(crate) fn of_process(leader: &Held<'_>) -> ProcessUsage {
     let task = leader.task();
     let mut all = ProcessUsage::new_zeroed();
@@ -190,8 +190,8 @@ fn add(sum: &mut U64, number: impl TryInto<u64>) {
     sum.set(sum.get().saturating_add(word(number).get()));
 }
 
-/// Workers of io_uring stay behind, and new ones come when they are needed: they count as threads that have ended
-/// (`__exit_signal()`, kernel/exit.c). The caller has the lock of the counters.
+/// Counts io_uring workers as exited threads (`__exit_signal()`, kernel/exit.c): they do not migrate, and new ones
+/// start on demand. The caller holds `stats_lock`.
 fn add_workers(leader: &Task, all: &mut ProcessUsage) {
     const SECTOR: u64 = 512;
     let _guard = rcu::read_lock();
@@ -229,8 +229,8 @@ fn add_workers(leader: &Task, all: &mut ProcessUsage) {
     }
 }
 
-/// Gives a frozen vessel what its ended threads and its children have used, which
-/// [`pmig_core::validate::process_usage`] has found good.
+/// Sets the usage of exited threads and reaped children in a frozen vessel. The record must have passed
+/// [`pmig_core::validate::process_usage`].
 pub(crate) fn set_process(leader: &Held<'_>, all: &ProcessUsage) {
     let task = leader.task();
     if let Some(mm) = Mm::of(task) {
@@ -269,7 +269,7 @@ pub(crate) fn set_process(leader: &Held<'_>, all: &ProcessUsage) {
     }
 }
 
-/// The ticks that all threads of a frozen process have used, ended ones too.
+/// Returns the tick-based CPU time of all threads of a frozen process, including exited ones.
 pub(crate) fn ticks(leader: &Held<'_>) -> u64 {
     let task = leader.task();
     let _stats = StatsGuard::lock(leader);
@@ -288,8 +288,8 @@ pub(crate) fn ticks(leader: &Held<'_>) -> u64 {
     sum
 }
 
-/// Lets the first thread of a frozen vessel do `work` that does not count as the program's. It is the last that happens
-/// before the release, so timers of CPU time count what the program has used from here on.
+/// Runs `work` without charging it to the first thread of a frozen vessel. This is the last step before the release, so
+/// it also restarts the CPU timers.
 pub(crate) fn unaccounted(first: &Park, work: impl FnOnce() -> Result) -> Result {
     let (thread, process) = {
         let held = first.hold()?;

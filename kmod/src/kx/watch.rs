@@ -1,7 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Who writes to the memory of a process is noticed by a userfaultfd (fs/userfaultfd.c). One belongs to the memory of the task that
-//! makes it: a frozen process makes it for the agent, and keeps nothing of it. Pre-copy uses a [`tracker`] instead.
+//! Creates a userfaultfd (fs/userfaultfd.c) or, for pre-copy, a [`tracker`] for the mm of a frozen process.
+//!
+//! A userfaultfd is bound to the mm of the task that creates it. So the frozen process creates it for the agent, and
+//! keeps no file descriptor of it.
 
 mod tracker;
 
@@ -17,18 +19,19 @@ use kernel::sync::Arc;
 use kernel::sync::SetOnce;
 use pmig_wire::pages::tracker::NO_DEVICE;
 
-/// A userfaultfd or a write tracker that is being made.
+/// A userfaultfd or a write tracker that is being created.
 pub(crate) struct Watch {
-    /// The open device; none for a write tracker.
+    /// The open `/dev/userfaultfd`; `None` for a write tracker.
     device: Option<FileRef>,
     /// The process to be tracked.
     leader: SetOnce<Task>,
-    /// A counted reference to what was made.
+    /// A reference to the new userfaultfd.
     made: AtomicPtr<bindings::file>,
 }
 
 impl Watch {
-    /// One to be made through the open device behind a descriptor of the calling task, or a write tracker for [`NO_DEVICE`].
+    /// Prepares a userfaultfd, with `device` as the caller's file descriptor of `/dev/userfaultfd`, or a write tracker
+    /// for [`NO_DEVICE`].
     pub(crate) fn new(device: u32) -> Result<Arc<Self>> {
         let device = (device != NO_DEVICE).then(|| FileRef::of_caller(device));
         let device = device.transpose()?;
@@ -45,7 +48,7 @@ impl Watch {
         Ok(Arc::new(watch, GFP_KERNEL)?)
     }
 
-    /// Makes it for the memory of the current task.
+    /// Creates it for the mm of the current task.
     pub(super) fn make(&self) -> Result {
         let Some(device) = &self.device else {
             // The agent registers the notifier: a pending signal would interrupt this task (`mm_take_all_locks()`, mm/vma.c).
@@ -61,7 +64,7 @@ impl Watch {
         Ok(())
     }
 
-    /// Gives it to the calling task; returns its descriptor.
+    /// Installs it in the calling task and returns the new file descriptor.
     pub(crate) fn receive(&self) -> Result<u32> {
         if let Some(leader) = self.leader.as_ref() {
             return tracker::open(leader.clone())?.receive();

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Answers of several messages.
+//! Netlink dumps: multipart replies.
 
 use super::family;
 use super::reply::put;
@@ -15,7 +15,7 @@ use kernel::ffi::c_int;
 use kernel::prelude::*;
 use pmig_wire::netlink::Attribute;
 
-/// What a dump sends: messages, each of them attributes that are put as they are.
+/// The contents of a dump: messages made of raw attributes.
 pub(crate) struct Dump {
     bytes: KVVec<u8>,
     /// Where each message's payload ends, and the attributes it is made of.
@@ -51,14 +51,14 @@ impl Dump {
     }
 }
 
-/// Bytes of records in one message: with header and alignment it fits into the 16 KiB that a reader offers at first, or
-/// into one page frame more if a record is longer.
+/// Bytes of records per message. With header and alignment this fits the 16 KiB that a reader offers at first; a longer
+/// record gets a larger message.
 const MESSAGE_BYTES: usize = 14 * 1024;
 
-/// Room that a dump asks netlink for: the longest record, and its frame.
+/// Minimum buffer size that a dump requests from netlink: the longest record plus headers.
 const DUMP_BYTES: u32 = pmig_wire::record::MAX_PAYLOAD as u32 + 4096;
 
-/// How many bytes of whole records, at least one, make the next message.
+/// Returns the length of the whole records, at least one, that go into the next message.
 fn next_records(bytes: &[u8]) -> usize {
     let mut length = 0;
     for record in pmig_wire::record::Reader::new(bytes).flatten() {
@@ -108,7 +108,7 @@ impl Dump {
             min_dump_alloc: DUMP_BYTES,
             flags: 0,
         };
-        // SAFETY: As the caller says. The socket only names the network namespace and the protocol.
+        // SAFETY: Guaranteed by the caller. The socket only names the network namespace and the protocol.
         match to_result(unsafe {
             bindings::__netlink_dump_start(socket, skb, header, &mut control)
         }) {
@@ -119,11 +119,11 @@ impl Dump {
     }
 }
 
-/// Makes the state the dump's own.
+/// Moves the state into the netlink callback.
 ///
 /// # Safety
 ///
-/// Only for netlink, within [`Dump::start`].
+/// Must only be called by netlink, within [`Dump::start`].
 unsafe extern "C" fn adopt(cb: *mut bindings::netlink_callback) -> c_int {
     // SAFETY: `data` points to the variable of `Dump::start`, and is ours until `done`.
     unsafe {
@@ -188,7 +188,7 @@ fn fill(state: &mut DumpState, skb: NonNull<bindings::sk_buff>) -> Result<bool> 
 ///
 /// # Safety
 ///
-/// Only for netlink, after [`adopt`].
+/// Must only be called by netlink, after [`adopt`].
 unsafe extern "C" fn dumpit(
     skb: *mut bindings::sk_buff,
     cb: *mut bindings::netlink_callback,
@@ -216,7 +216,7 @@ unsafe extern "C" fn dumpit(
 ///
 /// # Safety
 ///
-/// Only for netlink, once, after [`adopt`].
+/// Must only be called by netlink, once, after [`adopt`].
 unsafe extern "C" fn done(cb: *mut bindings::netlink_callback) -> c_int {
     // SAFETY: `adopt` left the state there.
     drop(unsafe { KBox::from_raw((*cb).data.cast::<DumpState>()) });

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! What is told to everybody who listens.
+//! Multicast events.
 
 use super::family;
 use super::reply::Reply;
@@ -14,7 +14,7 @@ use pmig_wire::netlink::Command;
 /// Room for the attributes of an event, bytes.
 const EVENT_BYTES: usize = 128;
 
-/// Tells all listeners of the multicast group. Sleeps. That nobody listens is no failure.
+/// Sends an event to the multicast group. May sleep. Having no listeners is not an error.
 pub(crate) fn announce(attributes: &[(Attribute, &[u8])]) -> Result {
     let nobody = Asker {
         port: 0,
@@ -26,8 +26,8 @@ pub(crate) fn announce(attributes: &[(Attribute, &[u8])]) -> Result {
         event = event.put(*attribute, bytes)?;
     }
     let message = event.into_message();
-    // SAFETY: The message is complete; sending takes it over, whatever comes of it. The family is registered: requests
-    // and the end of sockets come only while it is, and this happens in the course of them.
+    // SAFETY: The message is complete, and sending consumes it even on failure. The family is registered: this runs
+    // within a request or a socket release, which only arrive while it is.
     match unsafe { to_result(sys::pmig_genlmsg_multicast(family::raw(), message.as_ptr())) } {
         Err(error) if error == ESRCH => Ok(()),
         result => result,

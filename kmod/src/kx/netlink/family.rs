@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! The family itself.
+//! Registers the generic netlink family, its policy and its operations.
 
 use super::Handler;
 use super::Parsed;
@@ -35,7 +35,7 @@ impl FamilyState {
     }
 }
 
-/// The family, for calls that want to know it.
+/// Returns the family for kernel functions that take it.
 pub(super) fn raw() -> *mut bindings::genl_family {
     FAMILY_STATE.raw()
 }
@@ -65,7 +65,7 @@ pub(in crate::kx) fn is_dump(command: Command) -> bool {
     )
 }
 
-/// Type and length of an attribute's payload for the policy: exact for numbers, the most for the rest.
+/// Returns the policy type and maximum length of an attribute. Integer types imply their exact length.
 fn policy_of(attribute: u16) -> (u32, u16) {
     const U8: u32 = bindings::NLA_U8;
     const U32: u32 = bindings::NLA_U32;
@@ -96,15 +96,16 @@ fn policy_of(attribute: u16) -> (u32, u16) {
     }
 }
 
-/// Whether the sender has the capabilities for a command in the initial user namespace, as had the opener of its socket.
+/// Returns whether both the sender and the opener of its socket have the command's capabilities in the initial user
+/// namespace.
 ///
 /// # Safety
 ///
 /// `skb` must be the message that is being handled.
 unsafe fn is_allowed(skb: *mut bindings::sk_buff, command: Command) -> bool {
-    // SAFETY: As the caller says.
+    // SAFETY: Guaranteed by the caller.
     let has = |capability: u32| unsafe { bindings::netlink_capable(skb, capability as c_int) };
-    // The others lead to the memory and the registers of processes, as a tracer has them.
+    // The other commands access the memory and registers of processes, as ptrace does.
     let is_about_module = matches!(command, Command::Hello | Command::Status);
     has(bindings::CAP_SYS_ADMIN) && (is_about_module || has(bindings::CAP_SYS_PTRACE))
 }
@@ -113,7 +114,7 @@ unsafe fn is_allowed(skb: *mut bindings::sk_buff, command: Command) -> bool {
 ///
 /// # Safety
 ///
-/// Only for generic netlink, with a message and what it has parsed of it.
+/// Must only be called by generic netlink, with a message and what it has parsed of it.
 unsafe extern "C" fn doit<H: Handler>(
     skb: *mut bindings::sk_buff,
     info: *mut bindings::genl_info,
@@ -131,26 +132,26 @@ unsafe extern "C" fn doit<H: Handler>(
     result.err().unwrap_or(EINTR).to_errno()
 }
 
-/// The same for a dump. To generic netlink it has failed; the deferred work starts one of its own.
+/// Queues a dump request. Generic netlink sees a failure; the deferred work starts its own dump.
 ///
 /// # Safety
 ///
-/// Only for generic netlink, as `genl_ops::start`.
+/// Must only be called by generic netlink, as `genl_ops::start`.
 unsafe extern "C" fn start<H: Handler>(cb: *mut bindings::netlink_callback) -> c_int {
     // SAFETY: The callback has the request and what was parsed of it (genl_start()), which `doit` only reads.
     unsafe { doit::<H>((*cb).skb, sys::pmig_genl_info_dump(cb).cast_mut()) }
 }
 
-/// Generic netlink takes dumps only for operations with such a function. It is never called, as [`start`] never succeeds.
+/// Generic netlink accepts dumps only for operations with a `dumpit`. Never called, as [`start`] never succeeds.
 extern "C" fn no_dump(_skb: *mut bindings::sk_buff, _cb: *mut bindings::netlink_callback) -> c_int {
     EOPNOTSUPP.to_errno()
 }
 
-/// Hears of netlink sockets that are closed.
+/// Notifier callback for released netlink sockets.
 ///
 /// # Safety
 ///
-/// Only for the netlink notifier chain.
+/// Must only be called by the netlink notifier chain.
 unsafe extern "C" fn notified<H: Handler>(
     _block: *mut bindings::notifier_block,
     event: c_ulong,
@@ -169,7 +170,7 @@ unsafe extern "C" fn notified<H: Handler>(
     bindings::NOTIFY_DONE as c_int
 }
 
-/// The family is known as long as this lives.
+/// Keeps the family registered while it lives.
 #[pin_data(PinnedDrop)]
 pub(crate) struct Registration {
     #[pin]
@@ -225,7 +226,7 @@ impl PinnedDrop for Registration {
 ///
 /// Nothing else may use the tables yet.
 unsafe fn write_tables<H: Handler>(module: &'static ThisModule) {
-    // SAFETY: As the caller says. Zeroes are valid for all of these structures.
+    // SAFETY: Guaranteed by the caller. Zeroes are valid for all of these structures.
     unsafe {
         let policy = TABLES.policy.get().cast::<bindings::nla_policy>();
         for number in 1..=Attribute::MAX {
@@ -251,7 +252,7 @@ unsafe fn write_tables<H: Handler>(module: &'static ThisModule) {
         for (to, from) in (*group).name.iter_mut().zip(EVENTS.bytes()) {
             *to = from;
         }
-        // GENL_MCAST_CAP_SYS_ADMIN: who may not ask may not listen (include/net/genetlink.h).
+        // GENL_MCAST_CAP_SYS_ADMIN: listening needs the same capability as requests (include/net/genetlink.h).
         (*group).flags = 1 << 1;
         let family = FAMILY_STATE.raw();
         for (to, from) in (*family).name.iter_mut().zip(FAMILY.bytes()) {
@@ -265,7 +266,7 @@ unsafe fn write_tables<H: Handler>(module: &'static ThisModule) {
         (*family).mcgrps = group;
         (*family).n_mcgrps = 1;
         (*family).resv_start_op = Command::Adopt as u8 + 1;
-        // Requests of different agents, and streams of one, run side by side.
+        // Requests of different agents, and the streams of one agent, run in parallel.
         (*family).set_parallel_ops(1);
         (*family).module = module.as_ptr();
     }

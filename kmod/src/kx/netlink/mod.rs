@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! The generic netlink family: registration, requests, answers, dumps and events.
+//! The generic netlink family: registration, requests, replies, dumps and events.
 //!
-//! The `kernel` crate has families and multicast but no requests, so this is on top of the raw calls
+//! The `kernel` crate has families and multicast but no requests, so this builds on the C API
 //! (include/net/genetlink.h).
 
 use core::fmt::Write;
@@ -26,17 +26,17 @@ use request::Asker;
 pub(super) use request::Parsed;
 pub(crate) use request::Request;
 
-/// What the module does with requests.
+/// The module's request handlers.
 pub(crate) trait Handler {
-    /// Answers a request. No lock of netlink is held, so it may wait.
+    /// Handles a request. No netlink lock is held, so it may block.
     fn request(request: &Request<'_>) -> Result<(), Failure>;
-    /// Makes the records that a dump sends.
+    /// Builds the contents of a dump.
     fn dump(request: &Request<'_>) -> Result<Dump, Failure>;
     /// The socket with this port ID was closed.
     fn closed(port: u32);
 }
 
-/// Why a request failed, in words that netlink's extended acknowledgement carries to the user.
+/// A failed request: an errno and a message for netlink's extended ACK.
 pub(crate) struct Failure {
     errno: Error,
     text: [u8; 80],
@@ -59,7 +59,7 @@ impl Write for Failure {
 }
 
 impl Failure {
-    /// Puts the words where netlink finds them.
+    /// Copies the message into the extended ACK.
     ///
     /// # Safety
     ///
@@ -68,7 +68,7 @@ impl Failure {
         if self.length == 0 || extack.is_null() {
             return;
         }
-        // SAFETY: Valid, as the caller says; the buffer is in it.
+        // SAFETY: Valid, as the caller guarantees; the buffer is in it.
         unsafe {
             let buffer = ptr::addr_of_mut!((*extack)._msg_buf).cast::<u8>();
             let length = self.text.len().min(size_of_val(&(*extack)._msg_buf));
@@ -82,7 +82,7 @@ impl Failure {
         self.errno.to_errno()
     }
 
-    /// A failure with words, which are cut off at 79 bytes.
+    /// Creates a failure with a message, which is truncated to 79 bytes.
     #[cold]
     #[inline(never)]
     pub(crate) fn new(errno: Error, text: core::fmt::Arguments<'_>) -> Self {

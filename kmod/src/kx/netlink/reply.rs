@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! What goes out.
+//! Builds and sends replies.
 
 use super::family;
 use super::Asker;
@@ -15,7 +15,7 @@ use kernel::ffi::c_void;
 use kernel::prelude::*;
 use pmig_wire::netlink::Attribute;
 
-/// An answer to a request.
+/// A reply to a request.
 pub(crate) struct Reply {
     skb: NonNull<bindings::sk_buff>,
     header: NonNull<c_void>,
@@ -30,12 +30,12 @@ impl Drop for Reply {
 }
 
 impl Reply {
-    /// An empty answer to `request` with room for `size` bytes of attributes.
+    /// Creates an empty reply to `request` with room for `size` bytes of attributes.
     pub(crate) fn new(request: &Request<'_>, size: usize) -> Result<Self> {
         Self::to(request.asker(), size)
     }
 
-    /// An empty answer for `asker`.
+    /// Creates an empty reply to `asker`.
     pub(super) fn to(asker: Asker, size: usize) -> Result<Self> {
         fault::point(format_args!("answer to {:?}", asker.command))?;
         // SAFETY: Both calls return null if there is no room.
@@ -69,15 +69,15 @@ impl Reply {
         Ok(self)
     }
 
-    /// Sends the answer.
+    /// Sends the reply.
     pub(crate) fn send(self) -> Result {
         let port = self.port;
         let message = self.into_message();
-        // SAFETY: The message is complete; sending takes it over, whatever comes of it.
+        // SAFETY: The message is complete, and sending consumes it even on failure.
         to_result(unsafe { sys::pmig_genlmsg_unicast(message.as_ptr(), port) })
     }
 
-    /// The complete message. It is the caller's to send.
+    /// Finalizes the message and passes its ownership to the caller.
     pub(super) fn into_message(self) -> NonNull<bindings::sk_buff> {
         let this = core::mem::ManuallyDrop::new(self);
         // SAFETY: The message is ours, and `header` is where it begins.

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! What comes in.
+//! Parsed requests and their attributes.
 
 use super::Failure;
 use core::ptr::NonNull;
@@ -9,15 +9,15 @@ use kernel::prelude::*;
 use pmig_wire::netlink::Attribute;
 use pmig_wire::netlink::Command;
 
-/// What generic netlink has found in a message, for use after it has freed its own table.
+/// The attributes that generic netlink parsed, copied for use after it frees its own table.
 pub(in crate::kx) struct Parsed {
-    /// By number; they point into the message.
+    /// Indexed by attribute type; they point into the message.
     attributes: [*mut bindings::nlattr; Attribute::MAX as usize + 1],
     asker: Asker,
 }
 
 impl Parsed {
-    /// Copies that.
+    /// Copies the attribute table and the sender from `info`.
     ///
     /// # Safety
     ///
@@ -49,12 +49,12 @@ impl Parsed {
 pub(crate) struct Request<'a>(&'a Parsed);
 
 impl Request<'_> {
-    /// What is asked for.
+    /// Returns the command.
     pub(crate) fn command(&self) -> Command {
         self.0.asker.command
     }
 
-    /// The port ID of the socket that asks.
+    /// Returns the sender's port ID.
     pub(crate) fn port(&self) -> u32 {
         self.0.asker.port
     }
@@ -81,12 +81,12 @@ impl Request<'_> {
             .ok_or_else(|| Failure::new(EINVAL, format_args!("attribute {attribute:?} is missing")))
     }
 
-    /// Bytes that must be there.
+    /// Returns the payload of a required attribute.
     pub(crate) fn blob(&self, attribute: Attribute) -> Result<&[u8], Failure> {
         self.need(attribute)
     }
 
-    /// Exactly `N` bytes that must be there.
+    /// Returns the payload of a required attribute of exactly `N` bytes.
     pub(crate) fn array<const N: usize>(&self, attribute: Attribute) -> Result<[u8; N], Failure> {
         self.need(attribute)?.try_into().map_err(|_| {
             Failure::new(
@@ -96,28 +96,28 @@ impl Request<'_> {
         })
     }
 
-    /// A number that must be there.
+    /// Returns a required `u8` attribute.
     pub(crate) fn u8(&self, attribute: Attribute) -> Result<u8, Failure> {
         Ok(u8::from_ne_bytes(self.array(attribute)?))
     }
 
-    /// A number that must be there.
+    /// Returns a required `u32` attribute.
     pub(crate) fn u32(&self, attribute: Attribute) -> Result<u32, Failure> {
         Ok(u32::from_ne_bytes(self.array(attribute)?))
     }
 
-    /// A number that must be there.
+    /// Returns a required `u64` attribute.
     pub(crate) fn u64(&self, attribute: Attribute) -> Result<u64, Failure> {
         Ok(u64::from_ne_bytes(self.array(attribute)?))
     }
 
-    /// Where the answer goes.
+    /// Returns the addressee of the reply.
     pub(super) fn asker(&self) -> Asker {
         self.0.asker
     }
 }
 
-/// Who asked for what.
+/// The sender, sequence number and command of a request.
 #[derive(Clone, Copy)]
 pub(super) struct Asker {
     pub(super) port: u32,

@@ -109,7 +109,7 @@ pub(super) fn open(leader: Task) -> Result<FileRef> {
 }
 
 impl Tracker {
-    /// The tracked memory, if the process still has it.
+    /// Returns the tracked mm, if the process still has it.
     fn mm(&self) -> Result<Mm> {
         // SAFETY: The field does not change after the registration, which also keeps its address from being reused.
         let tracked = unsafe { (*self.notifier.get()).mm };
@@ -213,7 +213,7 @@ unsafe extern "C" fn invalidation_starts(
 
 /// # Safety
 ///
-/// `file` must be a live file that [`open`] has made.
+/// `file` must be a live file that [`open`] has created.
 unsafe extern "C" fn ioctl(
     file: *mut bindings::file,
     request: ffi::c_uint,
@@ -229,7 +229,7 @@ unsafe extern "C" fn ioctl(
 
 /// # Safety
 ///
-/// `file` must be a file that [`open`] has made, and is not used again.
+/// `file` must be a file that [`open`] has created, and is not used again.
 unsafe extern "C" fn release(_: *mut bindings::inode, file: *mut bindings::file) -> ffi::c_int {
     // SAFETY: `open` has put the tracker there, and this is its last use.
     drop(unsafe { Pin::<KBox<Tracker>>::from_foreign((*file).private_data) });
