@@ -249,9 +249,9 @@ impl DestinationRun<'_> {
         let (agent, link, migration) = (self.agent, self.link, self.migration);
         self.phases.run(Phase::Negotiate, |_| {
             let (offer, survey) = receive_offer(link, self.policy)?;
-            agent
-                .registry
-                .set_pid(migration, Role::Destination, offer.pid);
+            let registry = &agent.registry;
+            registry.wait_for_rollback(Role::Destination, offer.pid);
+            registry.set_pid(migration, Role::Destination, offer.pid);
             Ok(survey)
         })
     }

@@ -24,6 +24,9 @@ use std::time::Instant;
 
 type Key = (MigrationId, Role);
 
+/// How long a new migration waits for the rollback of a cancelled one of the same process.
+const ROLLBACK_LIMIT: Duration = Duration::from_secs(20);
+
 /// All migrations that go on, and their limit.
 #[derive(Debug)]
 pub(crate) struct Registry {
@@ -172,6 +175,20 @@ impl Registry {
         })
     }
 
+    /// Waits until cancelled migrations of `pid` in this role have been rolled back. Ctrl-C and `pmigctl cancel` return
+    /// before that, and a retry would find the process busy or its PID taken.
+    pub(crate) fn wait_for_rollback(&self, role: Role, pid: u32) {
+        let is_rolling_back = |(key, active): (&Key, &Active)| {
+            key.1 == role && active.pid == pid && active.cancel.check().is_err()
+        };
+        let wait = self
+            .changed
+            .wait_timeout_while(self.inner(), ROLLBACK_LIMIT, |inner| {
+                inner.active.iter().any(is_rolling_back)
+            });
+        drop(wait);
+    }
+
     /// Takes notice of how far a migration is. Returns that if a phase begins.
     pub(crate) fn advance(&self, key: Key, progress: &Progress) -> Option<ActiveMigration> {
         let mut inner = self.inner();
@@ -294,5 +311,35 @@ impl Drop for ActiveGuard<'_> {
     fn drop(&mut self) {
         self.registry.inner().active.remove(&self.key);
         self.registry.changed.notify_all();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::thread;
+
+    fn begin<'a>(registry: &'a Registry, cancel: &Cancel) -> Result<ActiveGuard<'a>, Failure> {
+        registry.wait_for_rollback(Role::Source, 7);
+        let id = MigrationId::random().expect("an id");
+        registry.begin(id, Role::Source, 7, "b".to_owned(), cancel.clone())
+    }
+
+    #[test]
+    fn a_retry_waits_for_the_rollback_of_a_cancelled_migration() {
+        let (registry, cancel) = (Registry::new(4), Cancel::new());
+        let first = begin(&registry, &cancel).expect("the first");
+        let concurrent = begin(&registry, &Cancel::new()).expect_err("a concurrent one");
+        assert_eq!(concurrent.code, FailureCode::Busy);
+
+        cancel.trip(Failure::new(FailureCode::Cancelled, "Ctrl-C"));
+        let (done, result) = sync_channel(1);
+        thread::scope(|scope| {
+            scope.spawn(|| done.send(begin(&registry, &Cancel::new()).map(drop)));
+            let early = result.recv_timeout(Duration::from_millis(100));
+            assert!(early.is_err(), "it has not waited: {early:?}");
+            drop(first);
+            assert_eq!(result.recv(), Ok(Ok(())));
+        });
     }
 }

@@ -138,10 +138,12 @@ fn migrate_once(
             format!("no random number: {error}"),
         )
     })?;
+    let pid = request.target.pid();
+    agent.registry.wait_for_rollback(Role::Source, pid);
     let _active = agent.registry.begin(
         migration,
         Role::Source,
-        request.target.pid(),
+        pid,
         address.to_string(),
         cancel.clone(),
     )?;
@@ -158,7 +160,7 @@ fn migrate_once(
         address: address.clone(),
         phases,
         strategy: strategy::STOP_AND_COPY,
-        pid: request.target.pid(),
+        pid,
         streams: 1,
         rate: None,
         server: None,
