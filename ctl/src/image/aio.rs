@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Asynchronous I/O: contexts and the results in their rings.
+//! Image records of Linux AIO contexts and the completion events in their rings.
 
 use super::encode::Buffer;
 use super::Image;
@@ -13,17 +13,17 @@ use pmig_wire::record::Kind;
 use pmig_wire::record::Record;
 use pmig_wire::PAGE_SIZE;
 
-/// The most contexts of one process.
+/// Maximum number of AIO contexts per process.
 const MAX_CONTEXTS: usize = 1 << 16;
-/// The most bytes of results in the rings of one process.
+/// Maximum total size of the completion events of one process, in bytes.
 const MAX_BYTES: usize = 1 << 30;
 
-/// A context of asynchronous I/O.
+/// An AIO context (`io_setup(2)`).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AioImage {
     /// The fixed part.
     pub context: AioContext,
-    /// Results that nobody has taken; none in a survey of a running process.
+    /// Unreaped completion events; empty in a survey.
     pub events: Vec<(AioEvents, Vec<u8>)>,
 }
 
@@ -35,7 +35,7 @@ fn invalid<T>(kind: Kind, one: &AioContext, reason: &'static str) -> Result<T, I
     })
 }
 
-/// Reads an `AioContext`, or results that follow theirs. `all` counts the bytes of those of the process.
+/// Decodes an `AioContext` record, or the events that follow it. `all` accumulates the event bytes of the process.
 pub(super) fn take(
     contexts: &mut Vec<AioImage>,
     all: &mut usize,
@@ -66,12 +66,12 @@ pub(super) fn take(
         _ => Err(ImageError::Invalid {
             kind,
             object: events.context.get().into(),
-            reason: "it does not follow its context",
+            reason: "it does not follow its AIO context",
         }),
     }
 }
 
-/// Adds the records.
+/// Appends the AIO records.
 pub(super) fn encode(image: &Image, buffer: &mut Buffer) {
     for one in &image.aio {
         buffer.record(&one.context, &[]);
@@ -81,25 +81,25 @@ pub(super) fn encode(image: &Image, buffer: &mut Buffer) {
     }
 }
 
-/// The contexts are numbered, and their results lie in their rings.
+/// Checks that contexts are numbered consecutively and that their events fit into their rings.
 pub(super) fn validate(image: &Image) -> Result<(), ImageError> {
     for (index, one) in image.aio.iter().enumerate() {
         let own = &one.context;
         if own.index.get() as usize != index || aio::context(own).is_err() {
-            return invalid(Kind::AioContext, own, "no context is like this");
+            return invalid(Kind::AioContext, own, "invalid AIO context");
         }
         let end = aio::places(own.pages.get());
         for (events, bytes) in &one.events {
             let count = aio::events(events, bytes).unwrap_or(u32::MAX);
             if events.first.get().saturating_add(count) > end {
-                return invalid(Kind::AioEvents, own, "the ring has no such places");
+                return invalid(Kind::AioEvents, own, "the events do not fit into the ring");
             }
         }
     }
     Ok(())
 }
 
-/// Each ring is a mapping, each such mapping a ring, and the results are those that nobody has taken.
+/// Checks that rings and AIO mappings correspond one to one, and that all unreaped events are present.
 pub(super) fn complete(image: &Image) -> Result<(), ImageError> {
     let is_ring = |flags: u64| flags & vma::AIO != 0;
     let rings = image.vmas.iter().filter(|one| is_ring(one.flags.get()));
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_context_is_refused() {
+    fn invalid_contexts_are_refused() {
         for change in [
             (|one| one.context.index.set(1)) as fn(&mut AioImage),
             |one| one.context.pages.set(0),

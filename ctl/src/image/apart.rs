@@ -1,5 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Tables of descriptors. Most processes have one; threads may have their own, and directories too, or those of other processes.
+//! File descriptor tables, `fs_struct`s and `SEM_UNDO` lists that threads do not share with their process.
+//!
+//! Most processes have one of each. A thread may have its own, or share that of another process.
 
 use super::encode::Buffer;
 use super::Image;
@@ -11,86 +13,87 @@ use std::collections::HashMap;
 use zerocopy::little_endian::U32;
 use zerocopy::FromZeros;
 
-/// A thread that has not all that its process has.
+/// A thread that does not share its `files_struct`, `fs_struct` or `SEM_UNDO` list with its process.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ApartThread {
-    /// What it has instead.
+    /// The owners of the structures that it uses instead.
     pub apart: Apart,
-    /// The descriptors of its own table in ascending order; none if an earlier thread has the same.
+    /// The descriptors of its own table, in ascending order; empty if an earlier thread shares the table.
     pub descriptors: Vec<Descriptor>,
-    /// Locks that belong to its own table.
+    /// File locks owned by its own table.
     pub locks: Vec<FileLock>,
 }
 
 impl ApartThread {
-    /// Whether it is the first that has its directories.
+    /// Returns whether this is the first thread that uses its `fs_struct`.
     pub fn has_own_directories(&self) -> bool {
         self.apart.directories == self.apart.tid
     }
 
-    /// Whether it is the first that has its descriptors.
+    /// Returns whether this is the first thread that uses its file descriptor table.
     pub fn has_own_descriptors(&self) -> bool {
         self.apart.descriptors == self.apart.tid
     }
 }
 
-/// A table of descriptors.
+/// A file descriptor table (`files_struct`).
 #[derive(Debug, Clone, Copy)]
 pub struct Table<'a> {
-    /// The first thread that has it apart from its process; 0 for the table of the process.
+    /// TID of the first thread that uses it; 0 for the table of the process.
     pub tid: u32,
-    /// TID of a thread that has it, on the host that it was described on.
+    /// TID of a thread that uses it, on the host where it was captured.
     pub host_tid: u32,
-    /// Its descriptors in ascending order.
+    /// Its descriptors, in ascending order.
     pub descriptors: &'a [Descriptor],
-    /// Locks that belong to it.
+    /// File locks that it owns.
     pub locks: &'a [FileLock],
 }
 
-/// A descriptor, and who has it.
+/// A file descriptor and the task that holds it.
 #[derive(Debug, Clone, Copy)]
 pub struct Holder<'a> {
-    /// The place of the process.
+    /// Index of the process in the tree.
     pub place: usize,
     /// As [`Table::tid`].
     pub tid: u32,
-    /// TID of a thread that has it, on the host that it was described on.
+    /// TID of a thread that holds it, on the host where it was captured.
     pub host_tid: u32,
     /// The descriptor.
     pub descriptor: &'a Descriptor,
 }
 
 impl Holder<'_> {
-    /// Its number.
+    /// Returns the fd.
     pub fn fd(&self) -> u32 {
         self.descriptor.fd.get()
     }
 
-    /// The thread and the number, as the kernel takes them.
+    /// Returns `(host_tid, fd)`, which identifies the descriptor to the kernel.
     pub fn name(&self) -> (u32, u32) {
         (self.host_tid, self.fd())
     }
 }
 
-/// Where paths begin for threads that have this in common.
+/// Working directory, root directory and umask (`fs_struct`).
 #[derive(Debug, Clone, Copy)]
 pub struct Directories {
-    /// The first thread that has it apart from its process; 0 for that of the process.
+    /// TID of the first thread that uses it; 0 for that of the process.
     pub tid: u32,
-    /// TID of a thread that has it, on the host that it was described on.
+    /// TID of a thread that uses it, on the host where it was captured.
     pub host_tid: u32,
-    /// Identity of the working directory.
+    /// File ID of the working directory.
     pub working: u32,
-    /// Identity of the root directory.
+    /// File ID of the root directory.
     pub root: u32,
     /// As `umask(2)`.
     pub umask: u32,
 }
 
-/// Descriptors, directories, what is undone on semaphores: who has each of them first.
+/// TIDs of the first users of a `files_struct`, an `fs_struct` and a `SEM_UNDO` list.
 type Owners = [u32; 3];
 
-/// The records with which the module lets threads of a process exchange memory with helpers: TIDs on this host.
+/// Encodes the records that make the module swap the address spaces of threads and their helpers. TIDs are those of
+/// this host.
 pub fn exchanges(threads: &[(u32, u32)]) -> Vec<u8> {
     let mut buffer = Buffer::default();
     for (tid, helper) in threads {
@@ -103,8 +106,10 @@ pub fn exchanges(threads: &[(u32, u32)]) -> Vec<u8> {
 }
 
 impl Tree {
-    /// The records with which the module gives threads what they have of others: none if each has what its process has, and that
-    /// alone. `host_tid` says which thread of this host a thread has become; none if it does not know one.
+    /// Encodes the records that make the module give threads the structures that they share with other tasks. The
+    /// result is empty if each thread uses those of its process and no other process does.
+    ///
+    /// `host_tid` maps a TID of the image to that of the restored thread. Returns `None` if it fails for one.
     pub fn shares(&self, host_tid: impl Fn(u32) -> Option<u32>) -> Option<Vec<u8>> {
         let mut buffer = Buffer::default();
         let here = |tid: u32| match tid {
@@ -112,7 +117,7 @@ impl Tree {
             tid => host_tid(tid).map(U32::new),
         };
         for image in &self.processes {
-            for (tid, [descriptors, directories, undo]) in image.wishes() {
+            for (tid, [descriptors, directories, undo]) in image.shared_structures() {
                 let mut record = Apart::new_zeroed();
                 record.tid = here(tid)?;
                 record.descriptors = here(descriptors)?;
@@ -126,8 +131,8 @@ impl Tree {
 }
 
 impl Image {
-    /// The threads that have something of others, by their TIDs, and of whom; 0 for what is their own.
-    fn wishes(&self) -> impl Iterator<Item = (u32, Owners)> + '_ {
+    /// Returns the TID of each thread that uses a structure of another task, with the owners; 0 marks the thread's own.
+    fn shared_structures(&self) -> impl Iterator<Item = (u32, Owners)> + '_ {
         let own = &self.sharing;
         let common: Owners = [own.descriptors, own.directories, own.undo].map(U32::get);
         let apart = self.apart.iter().map(|one| &one.apart);
@@ -151,7 +156,8 @@ impl Image {
         all.filter(|(_, owners)| *owners != [0; 3])
     }
 
-    /// Whether a thread has the same list of what is undone on semaphores as its process, and the process has it first.
+    /// Returns whether thread `tid` uses the `SEM_UNDO` list of its process, and the process is the first user of that
+    /// list.
     pub fn undoes_with_process(&self, tid: u32) -> bool {
         let mut apart = self.apart.iter().map(|one| &one.apart);
         self.sharing.undo.get() == 0
@@ -164,7 +170,7 @@ impl Image {
         thread.map_or(self.host_pid(), |one| one.thread.host_tid.get())
     }
 
-    /// The directories that are described with the process: its own first, unless an earlier process has the same.
+    /// Returns the `fs_struct`s recorded with this process: its own first, unless an earlier process shares it.
     pub fn directories(&self) -> impl Iterator<Item = Directories> + '_ {
         let common = Directories {
             tid: 0,
@@ -185,7 +191,7 @@ impl Image {
         is_own.then_some(common).into_iter().chain(apart)
     }
 
-    /// A descriptor by its number. `tid` is as [`Table::tid`].
+    /// Looks up `fd` in the table that `tid` names, as in [`Table::tid`].
     pub fn descriptor(&self, tid: u32, fd: u32) -> Option<&Descriptor> {
         let table = self.tables().find(|one| one.tid == tid)?;
         let all = table.descriptors;
@@ -193,7 +199,8 @@ impl Image {
         all.get(index)
     }
 
-    /// The tables that are described with the process: its own first, unless an earlier process has the same.
+    /// Returns the file descriptor tables recorded with this process: its own first, unless an earlier process shares
+    /// it.
     pub fn tables(&self) -> impl Iterator<Item = Table<'_>> {
         let common = Table {
             tid: 0,

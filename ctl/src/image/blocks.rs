@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! What a host has of a file, block by block, and what it says about that to the other one.
+//! Per-block digests of files, and the records with which the destination requests the blocks that it lacks.
 
 use super::ImageError;
 use super::MAX_FILES;
@@ -23,22 +23,22 @@ use std::ops::Range;
 use std::os::fd::AsFd;
 use std::os::unix::fs::FileExt;
 
-/// Digests that fit into one record.
+/// Number of digests per record.
 const PER_RECORD: usize = 1024;
-/// The number of blocks that the longest file has.
+/// Number of blocks in a file of maximum size.
 const MAX_BLOCKS: u64 = i64::MAX as u64 / BLOCK + 1;
 
-/// The digests of the blocks of a file that hold data, by number.
+/// Digests of the data blocks of a file, by block index. Holes have none.
 pub type Digests = BTreeMap<u64, [u8; DIGEST]>;
 
-/// A file that the destination wants.
+/// A file that the destination requests.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Want {
-    /// The [`pmig_wire::file::File`] that was offered.
+    /// ID of the [`pmig_wire::file::File`] that was offered.
     pub file: u32,
-    /// It has what the first copy gave it; then `blocks` says nothing.
+    /// The destination has the copy sent before the freeze; `blocks` is then meaningless.
     pub has_first_copy: bool,
-    /// The blocks that it has.
+    /// The blocks that the destination already has.
     pub blocks: Digests,
 }
 
@@ -54,7 +54,7 @@ impl Sink for Buffer {
 }
 
 impl Want {
-    /// The record stream that says all of them.
+    /// Encodes `wants` as a record stream.
     pub fn to_records(wants: &[Want]) -> Vec<u8> {
         let mut buffer = Buffer(Vec::new());
         for want in wants {
@@ -95,7 +95,7 @@ impl Want {
         buffer.0
     }
 
-    /// What a record stream says.
+    /// Decodes a record stream of requests.
     pub fn from_records(bytes: &[u8]) -> Result<Vec<Want>, ImageError> {
         let mut wants: BTreeMap<u32, Want> = BTreeMap::new();
         for record in Reader::new(bytes) {
@@ -126,12 +126,12 @@ impl Want {
     }
 }
 
-/// The digest of a block.
+/// Returns the SHA-256 digest of a block.
 pub fn digest(block: &[u8]) -> [u8; DIGEST] {
     Sha256::digest(block).into()
 }
 
-/// Where the first `size` bytes of a file hold data.
+/// Returns the data extents within the first `size` bytes of a file.
 pub fn parts(file: &File, size: u64) -> io::Result<Vec<Range<u64>>> {
     let mut parts = Vec::new();
     let mut offset = 0;
@@ -146,7 +146,7 @@ pub fn parts(file: &File, size: u64) -> io::Result<Vec<Range<u64>>> {
     Ok(parts)
 }
 
-/// The numbers of the blocks that these parts touch, in ascending order and apart from each other.
+/// Returns the indices of the blocks that `parts` overlap, as disjoint ranges in ascending order.
 pub fn numbers(parts: &[Range<u64>]) -> Vec<Range<u64>> {
     let mut numbers: Vec<Range<u64>> = Vec::new();
     for part in parts {
@@ -159,13 +159,13 @@ pub fn numbers(parts: &[Range<u64>]) -> Vec<Range<u64>> {
     numbers
 }
 
-/// The bytes of a file of this size that a block has.
+/// Returns the byte range of block `number` in a file of `size` bytes.
 pub fn span(number: u64, size: u64) -> Range<u64> {
     let start = number.saturating_mul(BLOCK);
     start..start.saturating_add(BLOCK).min(size).max(start)
 }
 
-/// Reads a block into the beginning of `buffer`; behind the end of the file there are zeros. Gives what was read.
+/// Reads a block into the start of `buffer` and returns it. Bytes past the end of the file read as zero.
 pub fn read<'a>(file: &File, span: &Range<u64>, buffer: &'a mut [u8]) -> io::Result<&'a [u8]> {
     let length = usize::try_from(span.end - span.start).unwrap_or(buffer.len());
     let block = buffer.get_mut(..length).unwrap_or_default();
@@ -185,7 +185,7 @@ pub fn read<'a>(file: &File, span: &Range<u64>, buffer: &'a mut [u8]) -> io::Res
     Ok(block)
 }
 
-/// The digests of the first `size` bytes of a file.
+/// Computes the block digests of the first `size` bytes of a file.
 pub fn digests(file: &File, size: u64) -> io::Result<Digests> {
     let mut buffer = vec![0; BLOCK as usize];
     let mut digests = Digests::new();
@@ -201,7 +201,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_wanted_is_read_as_it_was_written() {
+    fn requests_round_trip() {
         let many = (0..3000).chain(5000..5002).chain([9000]);
         let wants = [
             Want {
@@ -232,7 +232,7 @@ mod tests {
         };
         let bytes = Want::to_records(&[want]);
         let read = Want::from_records(&bytes).expect("records");
-        assert!(read[0].blocks.is_empty(), "no file is that long");
+        assert!(read[0].blocks.is_empty(), "file size out of range");
         for cut in 1..bytes.len() {
             assert!(Want::from_records(&bytes[..cut]).is_err());
         }

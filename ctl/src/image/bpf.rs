@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Maps of BPF of a tree: how they are read, written and checked.
+//! Decodes, encodes and validates the image records of BPF maps.
 
 use super::encode::Buffer;
 use super::validate::invalid;
@@ -15,20 +15,20 @@ use pmig_wire::record::Kind;
 use pmig_wire::record::Record;
 use std::collections::HashSet;
 
-/// Bytes of elements that one record carries.
+/// Bytes of map elements per record.
 const PIECE: usize = 32 * 1024;
 
-/// A map, and what is in it.
+/// A BPF map and its elements.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BpfImage {
     /// The fixed part.
     pub map: BpfMap,
-    /// The keys of all elements, and behind them all values.
+    /// All keys, followed by all values.
     pub elements: Vec<u8>,
 }
 
 impl Tree {
-    /// The open files that lead to a map.
+    /// Returns the open files that refer to `map`.
     pub fn files_of_map(&self, map: &BpfImage) -> impl Iterator<Item = &OpenFile> {
         let number = self.file(map.map.file.get()).map(|of| of.file.special);
         let leads_there =
@@ -37,7 +37,7 @@ impl Tree {
     }
 }
 
-/// Takes a record of one of these kinds.
+/// Decodes a `BpfMap` or `BpfData` record.
 pub(super) fn take(maps: &mut Vec<BpfImage>, record: &Record<'_>) -> Result<(), ImageError> {
     if record.kind == Kind::BpfMap {
         if maps.len() >= super::MAX_FILES {
@@ -51,7 +51,11 @@ pub(super) fn take(maps: &mut Vec<BpfImage>, record: &Record<'_>) -> Result<(), 
     }
     let (data, bytes) = record.parse::<BpfData>().map_err(ImageError::Decode)?;
     match maps.last_mut().filter(|one| one.map.file == data.file) {
-        None => invalid(record.kind, data.file.get().into(), "it follows no map"),
+        None => invalid(
+            record.kind,
+            data.file.get().into(),
+            "it does not follow its BPF map",
+        ),
         Some(one) if (one.elements.len() + bytes.len()) as u64 > MAX_BPF_BYTES => {
             Err(ImageError::TooMany(record.kind))
         }
@@ -62,7 +66,7 @@ pub(super) fn take(maps: &mut Vec<BpfImage>, record: &Record<'_>) -> Result<(), 
     }
 }
 
-/// Writes all of it.
+/// Appends the records of all maps.
 pub(super) fn encode(maps: &[BpfImage], out: &mut Buffer) {
     for one in maps {
         out.record(&one.map, &[]);
@@ -73,14 +77,14 @@ pub(super) fn encode(maps: &[BpfImage], out: &mut Buffer) {
     }
 }
 
-/// Each map has its open files, and whole elements, no more than fit.
+/// Checks that each map has an open file, and a whole number of elements within `max_entries`.
 pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
     let mut seen = HashSet::new();
     for one in &tree.bpf_maps {
         let id = one.map.file.get();
         let of = resolve(tree, Kind::BpfMap, id.into(), id)?;
         if of.kind() != FileKind::BpfMap {
-            return invalid(Kind::BpfMap, id.into(), "the file is of another kind");
+            return invalid(Kind::BpfMap, id.into(), "wrong file type");
         }
         if !seen.insert(of.file.special) {
             return Err(ImageError::Duplicate(Kind::BpfMap, id.into()));
@@ -90,13 +94,17 @@ pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
         if size != 0 && (element == 0 || size % element != 0)
             || size > one.map.bytes(one.map.most.get())
         {
-            return invalid(Kind::BpfMap, id.into(), "what is in it does not fit");
+            return invalid(
+                Kind::BpfMap,
+                id.into(),
+                "the elements do not match the map's sizes",
+            );
         }
     }
     Ok(())
 }
 
-/// Each open file of a map has its map.
+/// Checks that each open file of a BPF map has a map record.
 pub(super) fn complete(tree: &Tree) -> Result<(), ImageError> {
     let described = tree.bpf_maps.iter().flat_map(|one| tree.files_of_map(one));
     let described: HashSet<u32> = described.map(OpenFile::id).collect();
@@ -114,7 +122,7 @@ mod tests {
     use crate::image::Image;
     use zerocopy::FromZeros;
 
-    /// A map of two open files, with as many elements as fit.
+    /// Builds a tree with a full map that two open files refer to.
     fn tree() -> Tree {
         let mut tree = Tree::from(Image::empty(5));
         for id in [1, 2] {
@@ -150,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_is_refused() {
+    fn invalid_records_are_refused() {
         let broken = |change: fn(&mut Tree)| {
             let mut tree = tree();
             change(&mut tree);

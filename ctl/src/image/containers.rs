@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The container of podman that the processes of a tree are.
+//! Image record of the Podman container that a tree runs as.
 
 use super::encode::Buffer;
 use super::validate::invalid;
@@ -11,33 +11,33 @@ use pmig_wire::record::Record;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-/// The longest name.
+/// Maximum length of a container or volume name.
 const MAX_NAME: usize = 255;
 
-/// A container.
+/// A Podman container.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ContainerImage {
-    /// Its number: 64 hexadecimal digits.
+    /// Container ID: 64 hexadecimal digits.
     pub id: String,
-    /// That of the image that it was made of.
+    /// ID of the container image.
     pub image: String,
     /// Its name.
     pub name: String,
-    /// What keeps podman from making it again, if there is something.
+    /// Why Podman cannot recreate the container, if it cannot.
     pub odd: Option<String>,
-    /// When podman starts it again: `--restart`.
+    /// Restart policy (`--restart`).
     pub restart: String,
     /// The names of its volumes.
     pub volumes: Vec<String>,
-    /// The ports of the host that lead to it.
+    /// Published host ports.
     pub ports: Vec<SocketAddr>,
-    /// Inode numbers on the source of the pipes that take its output and its errors; 0 without.
+    /// Inode numbers, on the source, of its stdout and stderr pipes; 0 if there is none.
     pub outputs: [u64; 2],
-    /// Where the source keeps what differs from the image. Nobody else is told.
+    /// Upper layer of its root overlay on the source. Not encoded.
     pub changes: PathBuf,
 }
 
-/// Whether podman can have given a container this name (`NameRegex`, libpod/define/config.go).
+/// Returns whether `name` is a valid Podman name (`NameRegex`, libpod/define/config.go).
 fn is_name(name: &str) -> bool {
     let is_good = |letter: char| letter.is_ascii_alphanumeric() || "_.-".contains(letter);
     name.starts_with(|letter: char| letter.is_ascii_alphanumeric())
@@ -45,12 +45,12 @@ fn is_name(name: &str) -> bool {
         && name.len() <= MAX_NAME
 }
 
-fn is_number(text: &str) -> bool {
+fn is_hex_id(text: &str) -> bool {
     let is_digit = |byte: u8| byte.is_ascii_digit() || (b'a'..=b'f').contains(&byte);
     text.len() == 64 && text.bytes().all(is_digit)
 }
 
-/// Takes a record of this kind.
+/// Decodes a `Container` record.
 pub(super) fn take<'a>(tree: &mut Tree, record: &Record<'a>) -> Result<(), ImageError> {
     let (own, tail) = record.parse::<Container>().map_err(ImageError::Decode)?;
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
@@ -66,9 +66,9 @@ pub(super) fn take<'a>(tree: &mut Tree, record: &Record<'a>) -> Result<(), Image
             Some(("volume", name)) => volumes.push(name.to_owned()),
             Some(("port", port)) => match port.parse() {
                 Ok(port) => ports.push(port),
-                Err(_) => return invalid(record.kind, 0, "there is no such port"),
+                Err(_) => return invalid(record.kind, 0, "invalid port"),
             },
-            _ => return invalid(record.kind, 0, "a container has no such thing"),
+            _ => return invalid(record.kind, 0, "unknown container attribute"),
         }
     }
     let image = ContainerImage {
@@ -106,7 +106,7 @@ pub(super) fn encode(tree: &Tree, buffer: &mut Buffer) {
     buffer.record(&own, tail.as_bytes());
 }
 
-/// What is said of a container names nothing but a container.
+/// Checks that IDs, names and restart policy are well-formed, and that the tree has the container's init and root.
 pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
     let Some(one) = &tree.container else {
         return Ok(());
@@ -115,12 +115,20 @@ pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
         text.chars()
             .all(|letter| letter.is_ascii_alphanumeric() || "-:".contains(letter))
     };
-    let is_known = is_number(&one.id) && is_number(&one.image) && is_name(&one.name);
+    let is_known = is_hex_id(&one.id) && is_hex_id(&one.image) && is_name(&one.name);
     if !is_known || !is_policy(&one.restart) || !one.volumes.iter().all(|name| is_name(name)) {
-        return invalid(Kind::Container, 0, "no container is called so");
+        return invalid(
+            Kind::Container,
+            0,
+            "invalid container ID, name, volume or restart policy",
+        );
     }
     if tree.place_of(1).is_none() || !tree.has_other_root() {
-        return invalid(Kind::Container, 0, "its first process is missing");
+        return invalid(
+            Kind::Container,
+            0,
+            "the container's init or root directory is missing",
+        );
     }
     Ok(())
 }
@@ -130,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_is_read() {
+    fn records_round_trip() {
         let mut tree = Tree::from(crate::image::Image::empty(1));
         let mut root = crate::image::MountPoint {
             source: pmig_wire::mount::MountSource::Memory,
@@ -159,14 +167,14 @@ mod tests {
     }
 
     #[test]
-    fn names_are_no_options_and_lead_nowhere() {
+    fn names_cannot_be_options_or_paths() {
         for good in ["web", "a_b.c-1", "0"] {
             assert!(is_name(good), "{good}");
         }
         for bad in ["", "--all", "../a", "a/b", "a b", &"a".repeat(MAX_NAME + 1)] {
             assert!(!is_name(bad), "{bad}");
         }
-        assert!(is_number(&"0f".repeat(32)));
-        assert!(!is_number(&"0F".repeat(32)) && !is_number("0f"));
+        assert!(is_hex_id(&"0f".repeat(32)));
+        assert!(!is_hex_id(&"0F".repeat(32)) && !is_hex_id("0f"));
     }
 }

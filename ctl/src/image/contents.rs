@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! What must hold for files that are made on the destination.
+//! Validates the records of ghost files: deleted files, memfds and FIFOs that the destination creates.
 
 use super::validate::invalid;
 use super::validate::resolve;
@@ -19,11 +19,11 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
-/// All seals that there are (include/uapi/linux/fcntl.h): seal, shrink, grow, write, future write, exec.
+/// All seals (include/uapi/linux/fcntl.h): `F_SEAL_SEAL`, `SHRINK`, `GROW`, `WRITE`, `FUTURE_WRITE`, `EXEC`.
 const SEALS: u32 = 0x3f;
-/// The longest name of a memory file (mm/memfd.c).
-const MEMFD_NAME_MOST: usize = 249;
-/// All flags.
+/// Maximum length of a memfd name (mm/memfd.c).
+const MAX_MEMFD_NAME: usize = 249;
+/// All known flags.
 const FLAGS: u32 = CONTENTS_HUNG_UP
     | CONTENTS_OFFERED
     | CONTENTS_REPLACES
@@ -33,12 +33,12 @@ const FLAGS: u32 = CONTENTS_HUNG_UP
 /// `-1` means "unchanged" to `chown`.
 const NOBODY: u32 = u32::MAX;
 
-/// A path of an image, as the standard library takes it.
+/// Converts a path of an image to a [`Path`].
 pub(crate) fn path_of(bytes: &[u8]) -> &Path {
     Path::new(OsStr::from_bytes(bytes))
 }
 
-/// Directory and name of a path. None if it does not lead to a file of a directory.
+/// Splits an absolute path into directory and file name. Returns `None` if it is relative or has no file name.
 pub(crate) fn split(path: &[u8]) -> Option<(&[u8], &[u8])> {
     let slash = path.iter().rposition(|byte| *byte == b'/')?;
     let (directory, name) = (path.get(..slash)?, path.get(slash + 1..)?);
@@ -52,7 +52,7 @@ pub(crate) fn split(path: &[u8]) -> Option<(&[u8], &[u8])> {
     (is_name && is_absolute).then_some((directory, name))
 }
 
-/// Each record belongs to a file that can be made, and no file has two.
+/// Checks that each record belongs to a ghost file or an offered file, and that no file has two.
 pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
     let mut seen = HashSet::new();
     for one in &tree.contents {
@@ -67,7 +67,7 @@ pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
             false => of.is_made() && flags & !CONTENTS_HUNG_UP == 0,
         };
         if !is_good {
-            return wrong("the file is none that is made");
+            return wrong("the file is neither a ghost file nor offered");
         }
         if !seen.insert(of.object()) {
             return Err(ImageError::Duplicate(Kind::Contents, id));
@@ -76,39 +76,47 @@ pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
             return wrong("unknown flags");
         }
         if one.uid.get() == NOBODY || one.gid.get() == NOBODY {
-            return wrong("nobody owns it");
+            return wrong("invalid UID or GID");
         }
         if one.atime_nanoseconds.get() >= 1_000_000_000 {
-            return wrong("a second has a billion nanoseconds");
+            return wrong("nanoseconds out of range");
         }
         let most = if of.is_memory_file() { SEALS } else { 0 };
         if one.seals.get() & !most != 0 {
-            return wrong("there are no such seals");
+            return wrong("invalid seals");
         }
         if i64::try_from(of.file.size.get()).is_err() {
-            return wrong("no file is that long");
+            return wrong("file size out of range");
         }
         let is_named = match of.path.strip_prefix(MEMFD) {
-            Some(name) if of.is_memory_file() => name.len() <= MEMFD_NAME_MOST,
+            Some(name) if of.is_memory_file() => name.len() <= MAX_MEMFD_NAME,
             _ => split(&of.path).is_some(),
         };
         if !is_named {
-            return wrong("a file cannot have this name");
+            return wrong("invalid file name");
         }
     }
     for data in &tree.fifo_data {
         if tree.contents(data.file).is_none() {
-            return invalid(Kind::FifoData, data.file.into(), "it is in no named pipe");
+            return invalid(
+                Kind::FifoData,
+                data.file.into(),
+                "the data belongs to no FIFO",
+            );
         }
         let of = resolve(tree, Kind::FifoData, data.file.into(), data.file)?;
         if of.kind() != pmig_wire::file::FileKind::Fifo {
-            return invalid(Kind::FifoData, data.file.into(), "it is in no named pipe");
+            return invalid(
+                Kind::FifoData,
+                data.file.into(),
+                "the data belongs to no FIFO",
+            );
         }
     }
     Ok(())
 }
 
-/// Each file that is made has its record.
+/// Checks that each ghost file has a `Contents` record.
 pub(super) fn complete(tree: &Tree) -> Result<(), ImageError> {
     let described = |group: &Vec<&OpenFile>| {
         let mut ids = group.iter().map(|of| of.id());
@@ -154,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn only_files_that_can_be_made_have_contents() {
+    fn only_ghost_files_have_contents() {
         let is_valid = |kind, flags, path: &[u8]| validate(&tree(kind, flags, path)).is_ok();
         assert!(is_valid(FileKind::Regular, open::UNLINKED, b"/tmp/x"));
         assert!(is_valid(FileKind::Memfd, open::UNLINKED, b"/memfd:a/b"));

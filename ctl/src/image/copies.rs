@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! What is known of files beside their records: builds of programs, extended attributes, directories on the way.
+//! Image records for file synchronization: build IDs, ownership, extended attributes, parent directories, stale copies.
 
 use super::split;
 use super::validate::invalid;
@@ -27,14 +27,14 @@ use serde::Serialize;
 use std::collections::BTreeSet;
 use std::collections::HashMap;
 
-/// The most bytes of all extended attributes.
+/// Maximum total size of all extended attributes, in bytes.
 const MAX_ATTRIBUTE_BYTES: usize = 1 << 26;
-/// The longest name of an attribute (include/uapi/linux/limits.h, XATTR_NAME_MAX).
-const NAME_MOST: usize = 255;
+/// `XATTR_NAME_MAX` of include/uapi/linux/limits.h.
+const MAX_XATTR_NAME: usize = 255;
 /// `-1` means "unchanged" to `chown`.
 const NOBODY: u32 = u32::MAX;
 
-/// Which build of a program or library a file is.
+/// Identifies the build of an executable or library.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FileBuild {
     /// The fixed part.
@@ -46,24 +46,24 @@ pub struct FileBuild {
 /// An extended attribute of a file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FileAttribute {
-    /// The [`pmig_wire::file::File`] that its [`Contents`] names.
+    /// ID of the [`pmig_wire::file::File`] that the file's [`Contents`] names.
     pub file: u32,
     /// Its name.
     pub name: Vec<u8>,
-    /// Its value; `None` if that is too long to travel.
+    /// Its value; `None` if it is too large for a record.
     pub value: Option<Vec<u8>>,
 }
 
-/// A file that the processes could change and have left behind on a host.
+/// A stale copy: a file that the processes could write and left behind on an earlier host.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Remnant {
     /// Its path as seen from the initial root.
     pub path: Vec<u8>,
-    /// Its inode number there.
+    /// Its inode number on that host.
     pub inode: u64,
-    /// Its size when they left, bytes.
+    /// Its size when the processes left, in bytes.
     pub size: u64,
-    /// When it had been changed last: seconds and nanoseconds.
+    /// Its mtime: seconds and nanoseconds.
     pub mtime: (i64, u32),
 }
 
@@ -78,7 +78,7 @@ impl From<&Remnant> for copy::Remnant {
     }
 }
 
-/// A directory on the way to a file.
+/// An ancestor directory of a file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Way {
     /// The fixed part.
@@ -88,7 +88,7 @@ pub struct Way {
 }
 
 impl Way {
-    /// Whether the source has removed it.
+    /// Returns whether it has been removed on the source.
     pub fn is_removed(&self) -> bool {
         self.directory.mode.get() & copy::DIRECTORY_REMOVED != 0
     }
@@ -100,7 +100,7 @@ fn parse<'a, T: pmig_wire::record::Payload>(
     record.parse().map_err(ImageError::Decode)
 }
 
-/// Takes a record of one of these kinds. `size` is the sum of all bytes of attributes so far.
+/// Decodes one record of this module. `size` accumulates the bytes of extended attributes.
 pub(super) fn take(
     tree: &mut Tree,
     size: &mut usize,
@@ -167,7 +167,7 @@ fn bounded(kind: Kind, count: usize) -> Result<(), ImageError> {
     }
 }
 
-/// Whether a path names one place and nothing else: no `.`, `..` or empty part.
+/// Returns whether `path` is absolute and has no `.`, `..` or empty component.
 pub(super) fn is_plain(path: &[u8]) -> bool {
     let is_part = |part: &[u8]| !part.is_empty() && part != b"." && part != b"..";
     !path.contains(&0)
@@ -176,7 +176,7 @@ pub(super) fn is_plain(path: &[u8]) -> bool {
             .is_some_and(|rest| rest.split(|byte| *byte == b'/').all(is_part))
 }
 
-/// Whether a file can be offered: it is regular and has a name.
+/// Returns whether a file can be offered: it is a regular file with a path.
 pub(super) fn can_be_offered(of: &OpenFile) -> bool {
     of.kind() == FileKind::Regular
         && !of.has(open::UNLINKED)
@@ -185,16 +185,16 @@ pub(super) fn can_be_offered(of: &OpenFile) -> bool {
         && is_plain(&of.path)
 }
 
-/// What is said of files is said of files that there are.
+/// Checks that each record refers to an existing file and has valid names, paths and owners.
 pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
     for one in &tree.builds {
         let id = one.build.file.get();
         let wrong = |reason| invalid(Kind::Build, id.into(), reason);
         if resolve(tree, Kind::Build, id.into(), id)?.kind() != FileKind::Regular {
-            return wrong("only a regular file is a program");
+            return wrong("only a regular file has a build ID");
         }
         if one.id.is_empty() || one.id.len() > MAX_BUILD_ID {
-            return wrong("no build-id is that long");
+            return wrong("invalid build ID length");
         }
     }
     for pair in tree.builds.windows(2) {
@@ -213,27 +213,27 @@ pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
         let id = one.file;
         let wrong = |reason| invalid(Kind::Attribute, id.into(), reason);
         resolve(tree, Kind::Attribute, id.into(), id)?;
-        if one.name.is_empty() || one.name.len() > NAME_MOST || one.name.contains(&0) {
-            return wrong("an attribute cannot have this name");
+        if one.name.is_empty() || one.name.len() > MAX_XATTR_NAME || one.name.contains(&0) {
+            return wrong("invalid extended attribute name");
         }
     }
     if !tree.remnants.iter().all(|one| is_plain(&one.path)) {
-        return invalid(Kind::Remnant, 0, "a file cannot have this path");
+        return invalid(Kind::Remnant, 0, "invalid file path");
     }
     for one in &tree.ways {
         let wrong = |reason| invalid(Kind::Directory, 0, reason);
         if !is_plain(&one.path) {
-            return wrong("a directory cannot have this path");
+            return wrong("invalid directory path");
         }
         if one.directory.uid.get() == NOBODY || one.directory.gid.get() == NOBODY {
-            return wrong("nobody owns it");
+            return wrong("invalid UID or GID");
         }
     }
     Ok(())
 }
 
 impl Tree {
-    /// Which build the file with this identity is, if it is a program that says so.
+    /// Returns the build of file `id`, if it is an ELF file with a build ID.
     pub fn build(&self, id: u32) -> Option<&FileBuild> {
         let index = self
             .builds
@@ -242,13 +242,13 @@ impl Tree {
         self.builds.get(index)
     }
 
-    /// Whom the file with this identity belonged to where it was open, if that matters.
+    /// Returns the owner and mode that file `id` had on the source, if they were recorded.
     pub fn access(&self, id: u32) -> Option<&Access> {
         let found = self.access.binary_search_by_key(&id, |one| one.file.get());
         self.access.get(found.ok()?)
     }
 
-    /// The extended attributes of the file that the open file `id` stands for.
+    /// Returns the extended attributes of the inode that open file `id` represents.
     pub fn attributes_of(&self, id: u32) -> impl Iterator<Item = (&[u8], &[u8])> {
         let first = self.attributes.partition_point(|one| one.file < id);
         let own = self.attributes.get(first..).unwrap_or_default().iter();
@@ -256,7 +256,8 @@ impl Tree {
             .filter_map(|one| Some((one.name.as_slice(), one.value.as_deref()?)))
     }
 
-    /// The paths at which the destination makes a file that is not a copy: deleted files and directories, FIFOs, unix sockets.
+    /// Returns the paths at which the destination creates something other than a copy: deleted files and directories,
+    /// FIFOs, unix sockets.
     pub fn made_paths(&self) -> BTreeSet<&[u8]> {
         let is_in_directory = |of: &&OpenFile| of.is_made() && !of.is_memory_file();
         let files = self.files.iter().filter(is_in_directory);
@@ -266,7 +267,7 @@ impl Tree {
         paths.filter(|path| is_plain(path)).collect()
     }
 
-    /// The files that are offered: the open file that stands for each, all that lead to it, and what it is like.
+    /// Returns the file manifest: the files that the source offers.
     pub fn offered(&self) -> Vec<Offer<'_>> {
         let mut of_object: HashMap<_, Vec<&OpenFile>> = HashMap::new();
         for of in self.files.iter().filter(|of| can_be_offered(of)) {
@@ -292,15 +293,15 @@ impl Tree {
 /// A file that the source offers.
 #[derive(Debug)]
 pub struct Offer<'a> {
-    /// The open file that stands for it.
+    /// The open file that represents it.
     pub first: &'a OpenFile,
-    /// All open files that lead to it, under the same name.
+    /// All open files that refer to it by the same path.
     pub group: Vec<&'a OpenFile>,
-    /// What it is like.
+    /// Its metadata.
     pub contents: Contents,
 }
 
-/// The directories that lead to a path, from the root down, without the root.
+/// Returns the ancestor directories of `path` from the top down, excluding `/`.
 pub(crate) fn ways(path: &[u8]) -> Vec<&[u8]> {
     let mut ways = Vec::new();
     let mut rest = split(path);
@@ -361,14 +362,14 @@ mod tests {
     }
 
     #[test]
-    fn ways_lead_from_the_root_down() {
+    fn ancestors_are_listed_from_the_root_down() {
         assert_eq!(ways(b"/a/b/c"), [&b"/a"[..], b"/a/b"]);
         assert!(ways(b"/a").is_empty());
         assert!(ways(b"a").is_empty());
     }
 
     #[test]
-    fn what_is_written_is_read() {
+    fn records_round_trip() {
         let tree = tree();
         assert_eq!(Tree::from_records(&tree.to_records()), Ok(tree.clone()));
         assert_eq!(tree.build(1).map(|one| one.id.len()), Some(20));

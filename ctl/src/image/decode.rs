@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! From records to a tree. What refers to what is checked afterwards, in `validate`.
+//! Decodes a record stream into a tree. References between records are checked afterwards, in `validate`.
 
 use super::AioImage;
 use super::ApartThread;
@@ -86,7 +86,7 @@ use std::collections::HashMap;
 use zerocopy::FromBytes;
 use zerocopy::FromZeros;
 
-/// What has been read of one process so far.
+/// The records of the process that is being decoded.
 #[derive(Default)]
 struct Section {
     process: Option<Process>,
@@ -118,7 +118,7 @@ struct Section {
     usage: Option<ProcessUsage>,
 }
 
-/// What has been read so far.
+/// Decoder state: the partial tree, and the byte counts that are limited.
 #[derive(Default)]
 struct Draft {
     tree: Tree,
@@ -134,7 +134,7 @@ struct Draft {
     inet_bytes: usize,
 }
 
-/// Reads all records of `bytes`.
+/// Decodes all records in `bytes`.
 pub(super) fn decode(bytes: &[u8]) -> Result<Tree, ImageError> {
     let mut draft = Draft::default();
     for record in Reader::new(bytes) {
@@ -272,7 +272,7 @@ impl Draft {
                 super::namespaces::take(tree, record)
             }
             Kind::Tun => super::tun::take(tree, record),
-            // Those of a network come first.
+            // The records of a network namespace precede those of TUN devices.
             Kind::NetworkDevice | Kind::NetworkSetup if !tree.tuns.is_empty() => {
                 super::tun::take(tree, record)
             }
@@ -283,7 +283,7 @@ impl Draft {
             Kind::HugeFile => super::hugetlb::take(tree, record),
             Kind::FilePolicy => super::policy::take(tree, record),
             Kind::IoContext => push(&mut tree.io_contexts, kind, MAX_THREADS, *parse(record)?.0),
-            // Those of IP come first, and packet sockets last.
+            // Options belong to the last socket; IP sockets are encoded first, packet sockets last.
             Kind::SocketOption if !tree.packet_sockets.is_empty() => {
                 super::packet::take(tree, &mut self.inet_bytes, record)
             }
@@ -328,7 +328,7 @@ impl Draft {
             ),
             Kind::TerminalData => {
                 let (data, bytes) = parse::<TerminalData>(record)?;
-                // An empty line has a cost as well.
+                // An empty line counts against the limit too.
                 let cost = bytes.len().saturating_add(1);
                 self.terminal_bytes = self.terminal_bytes.saturating_add(cost);
                 let most = tree.terminals.len().saturating_mul(MAX_TERMINAL_BYTES);
@@ -601,7 +601,7 @@ impl Section {
             return Err(ImageError::Invalid {
                 kind: Kind::Credentials,
                 object: tid.into(),
-                reason: "the list of groups is too long or not a list of numbers",
+                reason: "the supplementary group list is too long or malformed",
             });
         }
         let groups = groups

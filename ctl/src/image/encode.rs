@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! From a tree to records.
+//! Encodes a tree as a record stream.
 
 use super::Image;
 use super::ThreadImage;
@@ -28,10 +28,10 @@ use zerocopy::little_endian::U64;
 use zerocopy::FromZeros;
 use zerocopy::IntoBytes;
 
-/// Ranges of one record; below the limit of a record's payload.
+/// Page ranges per record; stays below the payload limit.
 const RANGES: usize = 2048;
 
-/// A vector that grows.
+/// A record sink that appends to a vector.
 #[derive(Default)]
 pub(crate) struct Buffer(pub(crate) Vec<u8>);
 
@@ -60,7 +60,7 @@ fn thread(buffer: &mut Buffer, thread: &ThreadImage) {
     details(buffer, thread);
 }
 
-/// What follows a thread.
+/// Appends the records that follow a `Thread` record.
 fn details(buffer: &mut Buffer, thread: &ThreadImage) {
     if let Some(ended) = &thread.ended {
         buffer.record(ended, &[]);
@@ -82,7 +82,7 @@ fn details(buffer: &mut Buffer, thread: &ThreadImage) {
     }
 }
 
-/// The filters, then who has which.
+/// Appends the seccomp filters, then the seccomp state of each thread.
 fn seccomp(buffer: &mut Buffer, image: &Image) {
     for one in &image.filters {
         buffer.record(&one.filter, one.program.as_bytes());
@@ -92,10 +92,10 @@ fn seccomp(buffer: &mut Buffer, image: &Image) {
     }
 }
 
-/// The whole tree: what is shared, then each process.
+/// Encodes the whole tree: shared state first, then each process.
 pub(super) fn encode(tree: &Tree) -> Vec<u8> {
     let mut buffer = Buffer(Vec::new());
-    // Whoever looks at a process looks for them.
+    // First, because handling a process needs its PIDs in nested namespaces.
     super::numbers::encode(tree, &mut buffer);
     for open in &tree.files {
         buffer.record(&open.file, &open.path);
@@ -232,7 +232,7 @@ pub(super) fn encode(tree: &Tree) -> Vec<u8> {
     buffer.0
 }
 
-/// One process.
+/// Appends the records of one process.
 fn process(buffer: &mut Buffer, image: &Image) {
     buffer.record(&image.process, &[]);
     if !image.is_alive() {
@@ -262,7 +262,7 @@ fn process(buffer: &mut Buffer, image: &Image) {
         buffer.record(one, &[]);
     }
     if let Some(ranges) = &image.inherited {
-        // At least one, which says that there is something in common.
+        // Write at least one record: its presence says that pages are inherited.
         buffer.record(&Inherited::new_zeroed(), &[]);
         for part in ranges.chunks(RANGES) {
             buffer.record(&Inherited::new_zeroed(), part.as_bytes());
@@ -341,10 +341,10 @@ pub(super) fn restore_records(
     if image.sharing.memory.get() == 0 {
         buffer.record(&image.memory, &image.auxv);
     }
-    // Before what is used is set: the vessel has to run for it.
+    // Before resource usage is restored: the vessel has to run to create AIO contexts.
     super::aio::encode(image, &mut buffer);
     buffer.record(&image.process, &[]);
-    // Before anything gets the credentials of the threads.
+    // Before any object takes the credentials of the threads.
     for donor in donors {
         let mut here = UserNamespace::new_zeroed();
         here.donor.set(*donor);
@@ -356,7 +356,7 @@ pub(super) fn restore_records(
     }
     for one in &image.threads {
         if one.ended.is_some() {
-            // All else that it had is gone with it.
+            // The rest of its state was released when it exited.
             details(&mut buffer, one);
             continue;
         }
@@ -364,7 +364,7 @@ pub(super) fn restore_records(
         here.thread.host_tid.set(host_tid(one.tid())?);
         thread(&mut buffer, &here);
     }
-    // Those of the memory are made by the vessel.
+    // LDT entries, which belong to the address space, are created by the vessel.
     for one in image.segments.iter().filter(|one| one.tid.get() != 0) {
         buffer.record(one, &[]);
     }
@@ -379,7 +379,7 @@ pub(super) fn restore_records(
     for pending in &image.pending {
         buffer.record(pending, &[]);
     }
-    // All else of a timer is set by the vessel, except the times of those that count its own CPU time.
+    // The vessel restores timers, except for overrun counts and the expiry of CPU-time timers.
     let is_cpu_timer = |timer: &&IntervalTimer| timer.which.get() != ITIMER_REAL;
     for timer in image.interval_timers.iter().filter(is_cpu_timer) {
         buffer.record(timer, &[]);
@@ -404,7 +404,7 @@ pub(super) fn restore_records(
     Some(buffer.0)
 }
 
-/// The inode numbers of the pidfds that the process at `place` is the first to have.
+/// Appends the inode numbers of the pidfds whose first holder is the process at index `place`.
 fn pidfds(tree: &Tree, uses: &Uses<'_>, place: usize, buffer: &mut Buffer) {
     for one in &tree.pidfds {
         let first = uses.descriptors(one.file.get()).first();
@@ -420,7 +420,7 @@ fn pidfds(tree: &Tree, uses: &Uses<'_>, place: usize, buffer: &mut Buffer) {
     }
 }
 
-/// The files of the kernel that the process at `place` is the first to have.
+/// Appends the pseudo-files (procfs, sysfs, cgroupfs) whose first holder is the process at index `place`.
 fn kernel_files(tree: &Tree, uses: &Uses<'_>, place: usize, buffer: &mut Buffer) {
     for one in &tree.kernel_files {
         let first = uses.descriptors(one.file.get()).first();

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! State of open files beyond their `File` records: former names, locks without a file descriptor, unread text of the kernel.
+//! State of open files beyond their `File` records: former names, locks without a file descriptor, unread `seq_file`
+//! text.
 
 use super::copies::is_plain;
 use super::encode::Buffer;
@@ -23,7 +24,7 @@ use pmig_wire::kernel_file::MAX_KERNEL_TEXT;
 use pmig_wire::record::Kind;
 use pmig_wire::record::Record;
 
-/// What a reader of a `seq_file` gets next.
+/// The buffered text that a reader of a `seq_file` gets next.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UnreadText {
     /// The text; empty in a survey.
@@ -33,13 +34,13 @@ pub struct UnreadText {
 }
 
 impl OpenFile {
-    /// Whether it is a removed directory or an unlinked FIFO.
+    /// Returns whether it is a removed directory or an unlinked FIFO.
     pub fn is_unlinked_node(&self) -> bool {
         matches!(self.kind(), FileKind::Directory | FileKind::Fifo) && self.has(open::UNLINKED)
     }
 }
 
-/// Takes a record of one of these kinds. `size` is the sum of all bytes of text so far.
+/// Decodes one record of this module. `size` accumulates the bytes of `seq_file` text.
 pub(super) fn take(
     tree: &mut Tree,
     size: &mut usize,
@@ -101,7 +102,7 @@ pub(super) fn encode(tree: &Tree, buffer: &mut Buffer) {
     }
 }
 
-/// Adds the unread text of an open file, if it has any. The module finds the file by `fd` in the table of thread `tid`.
+/// Appends the unread text of an open file, if any. The module finds the file as `fd` in the table of thread `tid`.
 pub(super) fn encode_text(tree: &Tree, id: u32, (tid, fd): (u32, u32), buffer: &mut Buffer) {
     let Some((text, of)) = tree.unread_texts.get(&id).zip(tree.file(id)) else {
         return;
@@ -122,7 +123,7 @@ pub(super) fn encode_text(tree: &Tree, id: u32, (tid, fd): (u32, u32), buffer: &
     }
 }
 
-/// Each record belongs to a file that can have that state.
+/// Checks that each record belongs to a file that can have that state.
 pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
     let file = |kind, id: u32| resolve(tree, kind, id.into(), id);
     for one in &tree.detached_locks {
@@ -140,20 +141,12 @@ pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
     for (id, path) in &tree.former_names {
         let of = file(Kind::FormerName, *id)?;
         if !of.can_be_offered() || !is_plain(path) || path.len() >= libc::PATH_MAX as usize {
-            return invalid(
-                Kind::FormerName,
-                (*id).into(),
-                "the file cannot have this name",
-            );
+            return invalid(Kind::FormerName, (*id).into(), "invalid former name");
         }
     }
     for id in tree.unread_texts.keys() {
         if file(Kind::KernelText, *id)?.kind() != FileKind::Kernel {
-            return invalid(
-                Kind::KernelText,
-                (*id).into(),
-                "it is no file of the kernel",
-            );
+            return invalid(Kind::KernelText, (*id).into(), "not a pseudo-file");
         }
     }
     Ok(())
@@ -187,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read() {
+    fn records_round_trip() {
         assert_eq!(Tree::from_records(&tree().to_records()), Ok(tree()));
     }
 

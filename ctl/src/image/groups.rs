@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Control groups that the processes have for themselves, as a service manager in a container makes them.
+//! Image records of the cgroups that belong to the tree, such as those that a service manager creates in a container.
 
 use super::encode::Buffer;
 use super::validate::invalid;
@@ -18,31 +18,31 @@ use zerocopy::little_endian::U32;
 use zerocopy::FromBytes;
 use zerocopy::IntoBytes;
 
-/// The most groups.
+/// Maximum number of cgroups.
 const MAX_GROUPS: usize = 1 << 16;
-/// How many processes one record tells of.
-const MOST_AT_ONCE: usize = 4096;
-/// The longest path.
+/// PIDs per record.
+const PIDS_PER_RECORD: usize = 4096;
+/// Maximum length of a cgroup path.
 const MAX_PATH: usize = 4096;
 
-/// Files that say which controllers the groups below have.
+/// The interface file that enables controllers for child cgroups.
 pub const CONTROLLERS: &str = "cgroup.subtree_control";
 
-/// An extended attribute of groups that pmig has made: they are removed when the processes go elsewhere.
+/// Extended attribute that marks cgroups created by pmig. They are removed when the processes migrate away.
 pub const MADE: &CStr = c"trusted.pmig";
 
-/// Where a group is on its host that only the processes are in, and that is neither a service's nor a container's.
+/// Location of a cgroup that contains only the tree and belongs to neither a service nor a container.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupPlace {
-    /// Its path below that of all processes of the host.
+    /// Its path relative to the root cgroup of the host.
     pub path: String,
-    /// It is a scope of systemd.
+    /// Whether it is a systemd scope.
     pub is_scope: bool,
 }
 
 impl GroupPlace {
-    /// What is at a path, if another host can have the same there: a scope that somebody has started, or a group that has nothing to do
-    /// with systemd.
+    /// Returns the location for `path` if another host can recreate it: a scope other than a login session, or a cgroup
+    /// that systemd does not manage.
     pub fn of(path: &str) -> Option<Self> {
         let is_unit = |part: &&str| {
             let kinds = [".slice", ".scope", ".service", ".socket", ".mount", ".swap"];
@@ -50,7 +50,7 @@ impl GroupPlace {
         };
         let parts: Vec<&str> = path.split('/').collect();
         let (name, around) = parts.split_last()?;
-        // Those of sessions come with a login.
+        // Session scopes are created by logind.
         let is_scope = name.ends_with(".scope")
             && !name.starts_with("session-")
             && !around.is_empty()
@@ -63,31 +63,31 @@ impl GroupPlace {
     }
 }
 
-/// Whether a path leads down, and no further than it says.
+/// Returns whether `path` is a relative path without `.`, `..`, empty components or control characters.
 fn is_path(path: &str) -> bool {
     let is_name = |name: &str| !matches!(name, "" | "." | "..") && !name.contains(char::is_control);
     path.split('/').all(is_name) && path.len() <= MAX_PATH
 }
 
-/// A control group.
+/// A cgroup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupImage {
-    /// Where it is below that of all.
+    /// Its path relative to the tree's top cgroup.
     pub path: String,
-    /// The processes in it.
+    /// PIDs of its members.
     pub processes: Vec<u32>,
-    /// User and group that own it.
+    /// UID and GID of its directory.
     pub owner: (u32, u32),
-    /// They own all of its files.
+    /// Whether the owner also owns all of its interface files.
     pub is_whole: bool,
-    /// It is of a kind that is not made again.
+    /// Whether its `cgroup.type` is other than `domain`, which cannot be restored.
     pub is_odd: bool,
-    /// What is set: names of files and extended attributes, with their values.
+    /// Names and values of its interface files and extended attributes.
     pub settings: Vec<(String, String)>,
 }
 
-/// Whether a file of a control group, or an extended attribute, says how the group is, and can say so on another host. Of others
-/// writing does something at once, they are those of one host's disks, or they repeat what another one says.
+/// Returns whether an interface file or extended attribute of a cgroup is a setting that can be applied on another
+/// host. The others trigger an action when written, name block devices of one host, or duplicate another setting.
 pub fn is_setting(name: &str) -> bool {
     const OTHERS: [&str; 5] = [
         "trusted.pmig",
@@ -96,9 +96,9 @@ pub fn is_setting(name: &str) -> bool {
         "memory.swap.peak",
         "cpu.weight.nice",
     ];
-    const OF_ALL: [&str; 3] = [CONTROLLERS, "cgroup.max.depth", "cgroup.max.descendants"];
+    const CORE_SETTINGS: [&str; 3] = [CONTROLLERS, "cgroup.max.depth", "cgroup.max.descendants"];
     let is_known = match name.split_once('.') {
-        Some(("cgroup", _)) => OF_ALL.contains(&name),
+        Some(("cgroup", _)) => CORE_SETTINGS.contains(&name),
         Some(("io", rest)) => rest == "weight",
         Some(("security" | "system", _)) => false,
         Some(_) => !OTHERS.contains(&name) && !name.ends_with(".pressure"),
@@ -108,19 +108,19 @@ pub fn is_setting(name: &str) -> bool {
     is_known && name.chars().all(is_good)
 }
 
-/// Whether a setting of the group of all comes from who manages the groups below it.
+/// Returns whether a setting of the tree's top cgroup is set by the manager of its child cgroups.
 pub fn is_of_root(name: &str) -> bool {
     name == CONTROLLERS || name.starts_with("user.") || name.starts_with("trusted.")
 }
 
-/// Takes a record of one of these kinds.
+/// Decodes an `OwnGroup` or `ControlGroup` record.
 pub(super) fn take(tree: &mut Tree, record: &Record<'_>) -> Result<(), ImageError> {
     if record.kind == Kind::OwnGroup {
         let (own, path) = record.parse::<OwnGroup>().map_err(ImageError::Decode)?;
         let place = GroupPlace::of(&String::from_utf8_lossy(path));
         let is_scope = own.flags.get() == GROUP_SCOPE;
         let Some(place) = place.filter(|place| place.is_scope == is_scope) else {
-            return invalid(record.kind, 0, "no group of theirs can be there");
+            return invalid(record.kind, 0, "invalid location for the top cgroup");
         };
         return match tree.group_place.replace(place) {
             Some(_) => Err(ImageError::TooMany(record.kind)),
@@ -177,7 +177,7 @@ pub(super) fn encode(tree: &Tree, buffer: &mut Buffer) {
         let mut flags = if one.is_whole { GROUP_WHOLE } else { 0 };
         flags |= if one.is_odd { GROUP_ODD } else { 0 };
         loop {
-            let (some, next) = rest.split_at(rest.len().min(MOST_AT_ONCE));
+            let (some, next) = rest.split_at(rest.len().min(PIDS_PER_RECORD));
             let own = ControlGroup {
                 path: (one.path.len() as u32).into(),
                 processes: (some.len() as u32).into(),
@@ -197,22 +197,23 @@ pub(super) fn encode(tree: &Tree, buffer: &mut Buffer) {
     }
 }
 
-/// Paths lead to nothing else, and what is written with the rights of the agent are settings.
+/// Checks that paths stay below the top cgroup and that only settings are listed: the agent writes them with its own
+/// privileges.
 pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
     for (index, one) in tree.groups.iter().enumerate() {
         let wrong = |reason| invalid(Kind::ControlGroup, index as u64, reason);
         if !one.path.is_empty() && !is_path(&one.path) {
-            return wrong("no group can be there");
+            return wrong("invalid cgroup path");
         }
         if one.path.is_empty() != (index == 0) {
-            return wrong("that of all comes first");
+            return wrong("the top cgroup must come first");
         }
-        // The limits of all come with the service or the container.
+        // The limits of the top cgroup come from the service or container.
         let is_made = !one.path.is_empty() || tree.group_place.is_some();
         let is_own = |name: &str| is_made || is_of_root(name);
         let mut names = one.settings.iter().map(|(name, _)| name);
         if !names.all(|name| is_setting(name) && is_own(name)) {
-            return wrong("there is no such setting");
+            return wrong("unsupported setting");
         }
     }
     Ok(())
@@ -235,14 +236,14 @@ mod tests {
     }
 
     #[test]
-    fn groups_travel() {
+    fn cgroups_round_trip() {
         let mut tree = Tree::from(Image::empty(7));
         tree.groups = vec![
             group("", "cgroup.subtree_control"),
             group("system.slice/a.service", "memory.max"),
         ];
         assert_eq!(Tree::from_records(&tree.to_records()), Ok(tree.clone()));
-        // Without a service or a container around it, it brings its limits along.
+        // Outside a service or container, the top cgroup carries its own limits.
         tree.group_place = GroupPlace::of("batch/job1");
         tree.groups[0] = group("", "memory.max");
         assert_eq!(Tree::from_records(&tree.to_records()), Ok(tree));
@@ -269,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn groups_of_others_are_nobodys_place() {
+    fn only_scopes_and_unmanaged_cgroups_are_recreated() {
         let place = |path: &str| GroupPlace::of(path).map(|place| place.is_scope);
         assert_eq!(place("batch/job1"), Some(false));
         assert_eq!(place("system.slice/run-r1.scope"), Some(true));
@@ -290,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn what_writing_does_at_once_is_no_setting() {
+    fn action_files_are_not_settings() {
         for name in [
             "memory.max",
             "pids.max",

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Files of huge pages.
+//! Image records of hugetlbfs files.
 
 use super::encode::Buffer;
 use super::validate::invalid;
@@ -20,33 +20,33 @@ use std::collections::HashSet;
 use zerocopy::FromBytes;
 use zerocopy::IntoBytes;
 
-/// The sizes of huge pages: 2 MiB and 1 GiB.
+/// Supported huge page sizes, as shifts: 2 MiB and 1 GiB.
 const HUGE_SHIFTS: [u8; 2] = [21, 30];
-/// Ranges of one record; below the limit of a record's payload.
+/// Page ranges per record; stays below the payload limit.
 const RANGES: usize = 2048;
 
-/// An open file that consists of huge pages.
+/// An open file on hugetlbfs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HugeImage {
     /// The fixed part.
     pub file: HugeFile,
-    /// Where it has pages, in bytes.
+    /// The byte ranges that are backed by pages.
     pub ranges: Vec<PageRange>,
 }
 
 impl HugeImage {
-    /// Names its open file.
+    /// Returns the ID of its open file.
     pub fn id(&self) -> u32 {
         self.file.file.get()
     }
 
-    /// The size of its pages, bytes.
+    /// Returns its page size in bytes.
     pub fn page_size(&self) -> u64 {
         1 << self.file.page_shift
     }
 }
 
-/// Reads a `HugeFile` record.
+/// Decodes a `HugeFile` record.
 pub(super) fn take(tree: &mut Tree, record: &Record<'_>) -> Result<(), ImageError> {
     let kind = record.kind;
     let (file, tail) = record.parse::<HugeFile>().map_err(ImageError::Decode)?;
@@ -67,10 +67,10 @@ pub(super) fn take(tree: &mut Tree, record: &Record<'_>) -> Result<(), ImageErro
     Ok(())
 }
 
-/// Adds the records.
+/// Appends the `HugeFile` records.
 pub(super) fn encode(tree: &Tree, buffer: &mut Buffer) {
     for one in &tree.huge_files {
-        // At least one, which says what the file is.
+        // Write at least one record, which describes the file.
         let (first, rest) = one.ranges.split_at(one.ranges.len().min(RANGES));
         buffer.record(&one.file, first.as_bytes());
         for part in rest.chunks(RANGES) {
@@ -79,7 +79,7 @@ pub(super) fn encode(tree: &Tree, buffer: &mut Buffer) {
     }
 }
 
-/// Each belongs to a file that can be one, has whole pages, and is mapped as what it is.
+/// Checks that each record belongs to a hugetlbfs file, and that ranges and mappings match its page size.
 pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
     let mut seen = HashSet::new();
     for one in &tree.huge_files {
@@ -88,13 +88,13 @@ pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
         let of = resolve(tree, Kind::HugeFile, id.into(), id)?;
         let is_memory = [FileKind::Memfd, FileKind::Regular].contains(&of.kind());
         if !is_memory || !of.has(open::HUGE_PAGES) {
-            return wrong("the file is of another kind");
+            return wrong("wrong file type");
         }
         if !seen.insert(id) {
             return Err(ImageError::Duplicate(Kind::HugeFile, id.into()));
         }
         if !HUGE_SHIFTS.contains(&one.file.page_shift) {
-            return wrong("there are no pages of this size");
+            return wrong("unsupported huge page size");
         }
         let (mut last, size) = (0, one.page_size());
         for range in &one.ranges {
@@ -113,12 +113,12 @@ pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
         let shift = tree.huge_file(one.file.get()).map(|of| of.file.page_shift);
         let has_file = one.file.get() != 0;
         if has_file && shift.unwrap_or(0) != one.page_shift {
-            let reason = "its file has pages of another size";
+            let reason = "the mapped file has a different page size";
             return invalid(Kind::Vma, one.start.get(), reason);
         }
         let is_huge = one.flags.get() & vma::HUGETLB != 0;
         if is_huge != HUGE_SHIFTS.contains(&one.page_shift) || (!is_huge && one.page_shift != 0) {
-            let reason = "there are no pages of this size";
+            let reason = "unsupported huge page size";
             return invalid(Kind::Vma, one.start.get(), reason);
         }
         let place = one.start.get() | one.end.get() | one.offset.get();
@@ -147,7 +147,7 @@ mod tests {
         }
     }
 
-    /// A process that shares three pages, of which one is a hole.
+    /// Builds a process with a shared mapping of three huge pages, one of them a hole.
     fn tree() -> Tree {
         let mut image = Image::empty(5);
         let mut one = Vma::new_zeroed();
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_is_refused() {
+    fn invalid_records_are_refused() {
         let changes: [fn(&mut Tree); 9] = [
             |tree| tree.huge_files.clear(),
             |tree| tree.huge_files.push(tree.huge_files[0].clone()),

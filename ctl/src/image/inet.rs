@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Sockets of IPv4 and IPv6 of a tree, and the addresses that move with them.
+//! Image records of IPv4 and IPv6 sockets, and of the IP addresses that migrate with them.
 
 use super::encode::Buffer;
 use super::options;
@@ -39,16 +39,16 @@ use std::net::IpAddr;
 use std::net::Ipv6Addr;
 use std::net::SocketAddr;
 
-/// Bytes that one record carries.
+/// Bytes of queued data per record.
 const PIECE: usize = 32 * 1024;
-/// The most groups that a socket is in.
+/// Maximum number of multicast groups per socket.
 const MAX_GROUPS: usize = 1024;
-/// The longest name of an interface, bytes (`IFNAMSIZ`).
+/// Maximum length of an interface name (`IFNAMSIZ` without the NUL).
 const MAX_NAME: usize = 15;
-/// The most addresses that move.
+/// Maximum number of addresses that migrate.
 const MAX_ADDRESSES: usize = 256;
 
-/// The address in these bytes.
+/// Decodes an IP address from its wire form.
 pub fn address_of(family: u32, bytes: [u8; 16]) -> IpAddr {
     match (family, bytes) {
         (IPV4, [a, b, c, d, ..]) => IpAddr::from([a, b, c, d]),
@@ -56,7 +56,7 @@ pub fn address_of(family: u32, bytes: [u8; 16]) -> IpAddr {
     }
 }
 
-/// An address as it is in a record: family and bytes.
+/// Encodes an IP address in its wire form: family and bytes.
 pub fn to_wire(address: IpAddr) -> (u32, [u8; 16]) {
     match address {
         IpAddr::V6(own) => (IPV6, own.octets()),
@@ -68,29 +68,29 @@ pub fn to_wire(address: IpAddr) -> (u32, [u8; 16]) {
     }
 }
 
-/// A socket of IPv4 or IPv6.
+/// An IPv4 or IPv6 socket.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct InetEnd {
     /// The fixed part.
     pub socket: InetSocket,
-    /// How far it is, if it is a connection of TCP.
+    /// Its TCP state, if it is a TCP connection.
     pub connection: Option<TcpConnection>,
-    /// Bytes that the program has not read.
+    /// Receive queue: bytes that the program has not read.
     pub received: Vec<u8>,
-    /// Bytes that the peer has not acknowledged.
+    /// Send queue: bytes that the peer has not acknowledged.
     pub sent: Vec<u8>,
-    /// Groups that it has joined, each with the name of the interface.
+    /// Its multicast memberships, each with the interface name.
     pub groups: Vec<(Group, Vec<u8>)>,
-    /// Datagrams that wait, each with its bytes.
+    /// Queued datagrams, each with its payload.
     pub datagrams: Vec<(Datagram, Vec<u8>)>,
-    /// What a new socket does not have.
+    /// Socket options that differ from the defaults.
     pub options: Vec<OptionValue>,
-    /// How its peer knows it, if its host translates the connection.
+    /// The address that its peer sees, if the host applies conntrack NAT to the connection.
     pub translation: Option<Translation>,
 }
 
 impl InetEnd {
-    /// A socket in which nothing waits.
+    /// Creates a socket with empty queues.
     pub fn new(socket: InetSocket) -> Self {
         Self {
             socket,
@@ -104,12 +104,12 @@ impl InetEnd {
         }
     }
 
-    /// Identity of its open file, or a number from [`FIRST_WAITING`] on.
+    /// Returns the ID of its open file, or an ID from [`FIRST_WAITING`] up if it has no file.
     pub fn id(&self) -> u32 {
         self.socket.socket.get()
     }
 
-    /// `SOCK_*`
+    /// Returns its type (`SOCK_*`).
     pub fn kind(&self) -> u32 {
         let kind = match self.socket.protocol.get() {
             _ if self.has(property::RAW) => libc::SOCK_RAW,
@@ -119,7 +119,7 @@ impl InetEnd {
         kind as u32
     }
 
-    /// The protocol as `socket` takes it.
+    /// Returns the protocol argument for `socket(2)`.
     pub fn protocol(&self) -> u32 {
         match self.has(property::MULTIPATH) {
             true => MPTCP,
@@ -127,12 +127,12 @@ impl InetEnd {
         }
     }
 
-    /// Whether the program has closed it: only its peer has not got everything.
+    /// Returns whether it is an orphan: closed by the program, but not yet fully delivered to the peer.
     pub fn is_closed(&self) -> bool {
         self.id() >= FIRST_WAITING && self.socket.listener.get() == 0
     }
 
-    /// Whether it waits for connections.
+    /// Returns whether it is a listening socket.
     pub fn is_listening(&self) -> bool {
         self.socket.state.get() == state::LISTEN
     }
@@ -142,17 +142,17 @@ impl InetEnd {
         SocketAddr::new(address, u16::try_from(port).unwrap_or(0))
     }
 
-    /// Its own address and port.
+    /// Returns its local address and port.
     pub fn own(&self) -> SocketAddr {
         self.end_of(self.socket.address, self.socket.port.get())
     }
 
-    /// What it is connected to; address and port are zero without a peer.
+    /// Returns its remote address and port; both are zero without a peer.
     pub fn peer(&self) -> SocketAddr {
         self.end_of(self.socket.peer, self.socket.peer_port.get())
     }
 
-    /// The address and port by which its peer knows it, if these are others.
+    /// Returns the address and port that its peer sees, if NAT changes them.
     pub fn outside(&self) -> Option<SocketAddr> {
         let own = self.translation.as_ref()?;
         let address = address_of(own.family.get(), own.address);
@@ -162,8 +162,8 @@ impl InetEnd {
         ))
     }
 
-    /// What the module has to know to bring a socket to its state, as much at a time as it takes. `listener` is a descriptor of the
-    /// socket that it waits in, 0 for none.
+    /// Encodes the requests with which the module restores the socket's state, one per buffer. `listener` is the fd of
+    /// the socket whose accept queue holds it, or 0.
     pub fn state_records(&self, listener: u32) -> Vec<Vec<u8>> {
         let mut socket = self.socket;
         socket.listener.set(listener);
@@ -182,25 +182,25 @@ impl InetEnd {
         connection.chain(datagrams).collect()
     }
 
-    /// Whether it is connected, or will be.
+    /// Returns whether it is connected or connecting.
     pub fn has_peer(&self) -> bool {
         self.socket.peer_port.get() != 0 || self.socket.state.get() == state::ESTABLISHED
     }
 
-    /// Whether it gets another address where it goes, if that does not move along: the program has chosen none, and no connection
-    /// depends on it.
+    /// Returns whether it may get another local address on the destination if its own does not migrate: the program has
+    /// not bound one, and no connection depends on it.
     pub fn can_change_address(&self) -> bool {
         self.kind() != libc::SOCK_STREAM as u32 && !self.has(property::OWN_ADDRESS)
     }
 
-    /// Whether all of these bits of [`property`] are set.
+    /// Returns whether all of these [`property`] bits are set.
     pub fn has(&self, flags: u32) -> bool {
         self.socket.flags.get() & flags == flags
     }
 }
 
 impl Tree {
-    /// Those of the addresses that move which their host has, not a network of the processes' own.
+    /// Returns the migrating addresses that belong to the host rather than to the tree's own network namespace.
     pub fn host_addresses(&self) -> impl Iterator<Item = &MovedAddress> {
         let is_of_host =
             |one: &&MovedAddress| self.network.is_none() || one.flags.get() & OUTSIDE != 0;
@@ -208,7 +208,7 @@ impl Tree {
     }
 }
 
-/// Reads one of the records.
+/// Decodes one record of this module. `size` accumulates the bytes of socket records.
 pub(super) fn take(
     tree: &mut Tree,
     size: &mut usize,
@@ -257,7 +257,7 @@ pub(super) fn take(
             match data.queue.get() {
                 RECEIVED => last.received.extend_from_slice(bytes),
                 SENT => last.sent.extend_from_slice(bytes),
-                _ => return wrong("there is no such queue"),
+                _ => return wrong("unknown TCP queue"),
             }
         }
         Kind::Translation => {
@@ -269,10 +269,10 @@ pub(super) fn take(
         Kind::Group => {
             let (group, name) = record.parse::<Group>().map_err(ImageError::Decode)?;
             if group.socket != id || last.groups.len() >= MAX_GROUPS {
-                return wrong("it does not follow its socket, or there are too many");
+                return wrong("it does not follow its socket, or the socket has too many");
             }
             if ![IPV4, IPV6].contains(&group.family.get()) || name.len() > MAX_NAME {
-                return wrong("no group is like this");
+                return wrong("invalid multicast group");
             }
             last.groups.push((*group, name.to_vec()));
         }
@@ -282,7 +282,7 @@ pub(super) fn take(
                 return wrong("it does not follow its socket");
             }
             if inet::datagram(datagram).is_err() || bytes.len() > MAX_DATAGRAM {
-                return wrong("no datagram is like this");
+                return wrong("invalid datagram");
             }
             last.datagrams.push((*datagram, bytes.to_vec()));
         }
@@ -291,7 +291,7 @@ pub(super) fn take(
     Ok(())
 }
 
-/// Adds the records.
+/// Appends the records of all addresses and sockets.
 pub(super) fn encode(tree: &Tree, buffer: &mut Buffer) {
     for address in &tree.addresses {
         buffer.record(address, &[]);
@@ -321,7 +321,8 @@ pub(super) fn encode(tree: &Tree, buffer: &mut Buffer) {
     }
 }
 
-/// Each belongs to a file or waits in a socket, and is one that there can be.
+/// Checks that addresses and socket states are valid, and that each socket has an open file, is in an accept queue, or
+/// is an orphan.
 pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
     for address in &tree.addresses {
         let most = match address.family.get() {
@@ -334,7 +335,7 @@ pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
         let is_known =
             address.flags.get() == 0 || (address.flags.get() == OUTSIDE && tree.network.is_some());
         if !is_one || !is_known || !(1..=most).contains(&address.prefix.get()) {
-            return invalid(Kind::MovedAddress, 0, "it is no address of an interface");
+            return invalid(Kind::MovedAddress, 0, "invalid interface address");
         }
     }
     let listeners = tree.inet_sockets.iter().filter(|end| end.is_listening());
@@ -346,39 +347,43 @@ pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
         if !seen.insert(id) {
             return Err(ImageError::Duplicate(Kind::InetSocket, id.into()));
         }
-        // Admission refuses it by name, whatever it is related to.
+        // Admission reports it as an obstacle, so its relations are not checked.
         let is_refused = one.has(property::SPECIAL);
         match socket.listener.get() {
             0 if one.is_closed() => {
                 if !state::CONNECTED.contains(&socket.state.get()) {
-                    return wrong("it has no file, and no connection");
+                    return wrong("the socket has no file and is not connected");
                 }
             }
             0 => {
                 let of = resolve(tree, Kind::InetSocket, id.into(), id)?;
                 if of.kind() != FileKind::Socket {
-                    return wrong("the file is no socket");
+                    return wrong("the file is not a socket");
                 }
             }
             listener => {
                 let Some(listener) = listeners.get(&listener).filter(|_| id >= FIRST_WAITING)
                 else {
-                    return wrong("it waits in no socket");
+                    return wrong("its listener is missing");
                 };
                 if !is_refused && !inet::can_wait(socket, &listener.socket) {
-                    return wrong("its listener cannot have made it");
+                    return wrong("the connection does not match its listener");
                 }
             }
         }
         let is_foreign = |(datagram, _): &(Datagram, _)| !inet::can_receive(socket, datagram);
         if !is_refused && one.datagrams.iter().any(is_foreign) {
-            return invalid(Kind::Datagram, id.into(), "its socket cannot have got it");
+            return invalid(
+                Kind::Datagram,
+                id.into(),
+                "the datagram does not match its socket",
+            );
         }
         let is_family = [IPV4, IPV6].contains(&socket.family.get());
         let ports = [socket.port.get(), socket.peer_port.get()];
         let has_ports = ports.iter().all(|port| u16::try_from(*port).is_ok());
         if !is_family || !has_ports || socket.flags.get() & !property::ALL != 0 {
-            return wrong("no socket has such an address");
+            return wrong("invalid address family, port or flags");
         }
         let is_stream = one.kind() == libc::SOCK_STREAM as u32;
         let is_connection = is_stream && state::CONNECTED.contains(&socket.state.get());
@@ -386,7 +391,7 @@ pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
             let is_known = translation.flags.get() & !BEGUN_INSIDE == 0;
             let has_port = one.outside().is_some_and(|end| end.port() != 0);
             if !is_connection || !is_known || !has_port || tree.network.is_none() {
-                return invalid(Kind::Translation, id.into(), "nobody translates it so");
+                return invalid(Kind::Translation, id.into(), "invalid NAT entry");
             }
         }
         let Some(connection) = &one.connection else {
@@ -397,22 +402,30 @@ pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
             }
         };
         if !is_connection || inet::connection(socket, connection).is_err() {
-            return invalid(Kind::TcpConnection, id.into(), "no connection is like this");
+            return invalid(
+                Kind::TcpConnection,
+                id.into(),
+                "invalid TCP connection state",
+            );
         }
         let lengths = [
             (one.received.len(), inet::received(socket, connection)),
             (one.sent.len(), inet::sent(socket, connection)),
         ];
-        // A survey tells of no bytes.
+        // A survey carries no queued data.
         let fits = |(length, told): &(usize, u32)| *length == 0 || *length == *told as usize;
         if !lengths.iter().all(fits) {
-            return invalid(Kind::TcpData, id.into(), "bytes are missing");
+            return invalid(
+                Kind::TcpData,
+                id.into(),
+                "the queued data does not match the sequence numbers",
+            );
         }
     }
     Ok(())
 }
 
-/// The address as the module takes it: that of IPv4 is a mapped one.
+/// Returns the address in the form that the module takes: IPv6, or IPv4-mapped.
 pub fn mapped(address: &MovedAddress) -> [u8; 16] {
     match address_of(address.family.get(), address.address) {
         IpAddr::V4(own) => own.to_ipv6_mapped().octets(),
@@ -427,7 +440,7 @@ mod tests {
     use crate::image::Image;
     use zerocopy::FromZeros;
 
-    /// A connection with bytes in both directions, whose peer has ended its stream.
+    /// Builds a connection in `CLOSE_WAIT` with queued data in both directions.
     fn tree() -> Tree {
         let mut tree = Tree::from(Image::empty(5));
         tree.files.push(file(3, FileKind::Socket, ""));
@@ -442,7 +455,7 @@ mod tests {
         socket.peer[..4].copy_from_slice(&[10, 0, 0, 2]);
         let mut connection = TcpConnection::new_zeroed();
         connection.socket.set(3);
-        // Numbers begin anew at their end.
+        // Sequence numbers wrap around.
         connection.receive_first.set(u32::MAX);
         connection.receive_next.set(2);
         connection.send_first.set(10);
@@ -478,13 +491,13 @@ mod tests {
         assert_eq!(end.peer().to_string(), "10.0.0.2:4711");
         let mapped = Ipv6Addr::from(mapped(&tree.addresses[0]));
         assert_eq!(mapped.to_string(), "::ffff:10.0.0.1");
-        // A survey tells of no bytes.
+        // A survey carries no queued data.
         tree.inet_sockets[0].received.clear();
         tree.inet_sockets[0].sent.clear();
         assert_eq!(Tree::from_records(&tree.to_records()).as_ref(), Ok(&tree));
     }
 
-    /// The connection of [`tree`], in the accept queue of a listener.
+    /// Builds the connection of [`tree`] in the accept queue of a listener.
     fn waiting() -> Tree {
         let mut tree = tree();
         let mut listener = tree.inet_sockets[0].socket;
@@ -501,7 +514,7 @@ mod tests {
     }
 
     #[test]
-    fn a_connection_waits_only_in_a_listener_that_can_have_made_it() {
+    fn a_pending_connection_must_match_its_listener() {
         assert_eq!(validate(&waiting()), Ok(()));
         let changes: [fn(&mut [InetEnd]); 5] = [
             |ends| ends[0].socket.family.set(IPV6),
@@ -511,7 +524,11 @@ mod tests {
             |ends| ends[1].socket.state.set(state::LAST_ACK),
         ];
         let id = FIRST_WAITING.into();
-        let refusal = invalid(Kind::InetSocket, id, "its listener cannot have made it");
+        let refusal = invalid(
+            Kind::InetSocket,
+            id,
+            "the connection does not match its listener",
+        );
         for (index, change) in changes.into_iter().enumerate() {
             let mut tree = waiting();
             change(&mut tree.inet_sockets);
@@ -520,7 +537,7 @@ mod tests {
     }
 
     #[test]
-    fn a_datagram_waits_only_in_a_socket_of_its_family() {
+    fn a_queued_datagram_must_match_the_socket_family() {
         for (own, sent, fits) in [(IPV4, IPV4, true), (IPV6, IPV4, true), (IPV4, IPV6, false)] {
             let mut tree = tree();
             let mut socket = tree.inet_sockets[0].socket;
@@ -538,7 +555,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_is_refused() {
+    fn invalid_records_are_refused() {
         let changes: [fn(&mut Tree); 11] = [
             |tree| tree.inet_sockets[0].connection = None,
             |tree| tree.inet_sockets.push(tree.inet_sockets[0].clone()),

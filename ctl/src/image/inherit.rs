@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: GPL-2.0
-//! What a child made by `fork` still has in common with its parent.
+//! Finds the address ranges in which a forked child may still share copy-on-write pages with its parent.
 
 use super::Image;
 use pmig_wire::mm::vma;
 use pmig_wire::mm::Vma;
 use std::ops::Range;
 
-/// Properties that a child's mapping has only if its parent's has them, and that are set when a mapping is made.
-const COMMON: u64 = vma::READ
+/// VMA flags that must be equal in parent and child, because they are set when the mapping is created.
+const MUST_MATCH: u64 = vma::READ
     | vma::WRITE
     | vma::EXEC
     | vma::SHARED
@@ -22,9 +22,9 @@ const COMMON: u64 = vma::READ
     | vma::NOHUGEPAGE
     | vma::DROPPABLE;
 
-/// What a child does not inherit, what belongs to nobody or to everybody, and where pages come from somewhere else: a mapping
-/// keeps the NUMA policy that it was made with.
-const APART: u64 = vma::SHARED
+/// VMA flags that rule out inheritance: the mapping is not copied by `fork`, is shared or special, or gets its pages
+/// elsewhere. A mapping keeps the NUMA policy that it was created with.
+const NOT_INHERITED: u64 = vma::SHARED
     | vma::DONTFORK
     | vma::WIPEONFORK
     | vma::SPECIAL
@@ -36,13 +36,13 @@ const APART: u64 = vma::SHARED
 fn is_inherited(parent: &Vma, child: &Vma) -> bool {
     let (old, new) = (parent.flags.get(), child.flags.get());
     let shift = |one: &Vma| one.offset.get().wrapping_sub(one.start.get());
-    old & COMMON == new & COMMON
-        && (old | new) & APART == 0
+    old & MUST_MATCH == new & MUST_MATCH
+        && (old | new) & NOT_INHERITED == 0
         && parent.file == child.file
         && (old & vma::FILE == 0 || shift(parent) == shift(child))
 }
 
-/// The parts of private mappings that a child has as its parent has them, in ascending order.
+/// Returns the ranges of private mappings that are mapped alike in `parent` and `child`, in ascending order.
 pub fn in_common(parent: &Image, child: &Image) -> Vec<Range<u64>> {
     let mut parts: Vec<Range<u64>> = Vec::new();
     let mut others = parent.vmas.iter().peekable();
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn what_both_have_alike_is_common() {
+    fn matching_private_mappings_are_common() {
         let rw = vma::READ | vma::WRITE;
         let parent = image(&[
             (0x1000, 0x9000, rw),

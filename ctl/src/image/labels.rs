@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Labels of AppArmor: of threads, open files and sockets.
+//! Image records of the AppArmor labels of threads, open files and sockets.
 
 use super::encode::Buffer;
 use super::validate::invalid;
@@ -22,21 +22,21 @@ use pmig_wire::record::Record;
 use std::collections::HashSet;
 use zerocopy::little_endian::U32;
 
-/// The labels that a tree has.
+/// The AppArmor labels of a tree.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Labels {
-    /// Their names; the first has the number 1.
+    /// Label names, indexed by label ID minus 1.
     pub names: Vec<Vec<u8>>,
-    /// Whom open files belong to.
+    /// The labels of open files.
     pub files: Vec<FileLabel>,
-    /// The profiles of the labels, as the source has them.
+    /// The profiles that the labels name, as loaded on the source.
     pub profiles: Vec<ProfileImage>,
 }
 
-/// A profile of the source.
+/// An AppArmor profile on the source.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ProfileImage {
-    /// What it is like.
+    /// Its mode and policy hash.
     pub profile: Profile,
     /// Its name.
     pub name: Vec<u8>,
@@ -46,7 +46,7 @@ fn parse<'a, T: Payload>(record: &Record<'a>) -> Result<(&'a T, &'a [u8]), Image
     record.parse().map_err(ImageError::Decode)
 }
 
-/// Reads a record that belongs to no process.
+/// Decodes a `Label`, `FileLabel` or `Profile` record.
 pub(super) fn take(labels: &mut Labels, record: &Record<'_>) -> Result<(), ImageError> {
     let kind = record.kind;
     match kind {
@@ -63,7 +63,7 @@ pub(super) fn take(labels: &mut Labels, record: &Record<'_>) -> Result<(), Image
         Kind::Label if labels.names.len() < MAX_LABELS => {
             let (label, name) = parse::<Label>(record)?;
             if label.id.get() as usize != labels.names.len() + 1 {
-                return invalid(kind, label.id.get().into(), "the number is not the next");
+                return invalid(kind, label.id.get().into(), "label IDs are not consecutive");
             }
             labels.names.push(name.to_vec());
         }
@@ -78,7 +78,7 @@ fn names(labels: &Labels, buffer: &mut Buffer) {
     }
 }
 
-/// Adds the records that belong to no process.
+/// Appends the tree-wide label records.
 pub(super) fn encode(labels: &Labels, buffer: &mut Buffer) {
     names(labels, buffer);
     for one in &labels.files {
@@ -89,15 +89,15 @@ pub(super) fn encode(labels: &Labels, buffer: &mut Buffer) {
     }
 }
 
-/// Adds how threads are confined.
+/// Appends the label of each confined thread.
 pub(super) fn threads(image: &Image, buffer: &mut Buffer) {
     for own in image.threads.iter().filter_map(|one| one.label.as_ref()) {
         buffer.record(own, &[]);
     }
 }
 
-/// Adds what the module needs for the process at `place`. `descriptor` says where the agent has an open file; the first process
-/// stands for all that have it.
+/// Appends the label records that the module needs for the process at index `place`. File labels go with the first
+/// process; `descriptor` maps a file ID to the agent's fd.
 pub(super) fn objects(
     tree: &Tree,
     place: usize,
@@ -127,18 +127,18 @@ pub(super) fn objects(
     }
 }
 
-/// Names are names, and everything that is referred to is there.
+/// Checks that label names are valid and unique, and that all references resolve.
 pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
     let labels = &tree.labels;
     let mut seen = HashSet::new();
     for (name, id) in labels.names.iter().zip(1u64..) {
-        // AppArmor separates words by spaces, and reads no others.
+        // AppArmor strips surrounding whitespace when it parses a name.
         let is_name = !name.is_empty()
             && name.len() <= MAX_NAME
             && !name.iter().any(u8::is_ascii_control)
             && name.trim_ascii() == name.as_slice();
         if !is_name || !seen.insert(name) {
-            return invalid(Kind::Label, id, "it is no name, or another has it");
+            return invalid(Kind::Label, id, "invalid or duplicate label name");
         }
     }
     let has = |numbers: &[U32]| {
@@ -151,12 +151,12 @@ pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
         resolve(tree, Kind::FileLabel, id.into(), id)?;
         let is_known = has(&[one.label, one.socket, one.peer]);
         if !is_known || one.flags.get() & !PEER_SEEN != 0 || !files.insert(id) {
-            return invalid(Kind::FileLabel, id.into(), "there is no such label");
+            return invalid(Kind::FileLabel, id.into(), "unknown label");
         }
     }
     for one in &labels.profiles {
         if Mode::from_wire(one.profile.mode.get()).is_none() {
-            return invalid(Kind::Profile, 0, "there is no such mode");
+            return invalid(Kind::Profile, 0, "unknown mode");
         }
     }
     let threads = tree.processes.iter().flat_map(|image| &image.threads);
@@ -169,11 +169,7 @@ pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
             ..
         } = *own;
         if !has(&[label, previous, next, bound]) {
-            return invalid(
-                Kind::ThreadLabel,
-                own.tid.get().into(),
-                "there is no such label",
-            );
+            return invalid(Kind::ThreadLabel, own.tid.get().into(), "unknown label");
         }
     }
     Ok(())
@@ -222,7 +218,7 @@ mod tests {
         objects(&tree(), 0, |id| (id == 3).then_some(40), &mut buffer);
         let records = Reader::new(buffer.bytes()).map(|one| one.expect("a record"));
         let kinds: Vec<Kind> = records.clone().map(|one| one.kind).collect();
-        // Labels come before those who have them.
+        // Labels precede the records that refer to them.
         assert_eq!(
             kinds,
             [Kind::Label, Kind::Label, Kind::ThreadLabel, Kind::FileLabel]
@@ -233,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_is_refused() {
+    fn invalid_records_are_refused() {
         let changes: [fn(&mut Tree); 9] = [
             |tree| tree.labels.names[0].clear(),
             |tree| tree.labels.names[0] = b"web".to_vec(),

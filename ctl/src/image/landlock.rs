@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Landlock domains, their rules, and the tasks and open files that have them.
+//! Image records of Landlock domains, their rules, and the tasks and open files that use them.
 
 use super::encode::Buffer;
 use super::validate::invalid;
@@ -24,14 +24,14 @@ use pmig_wire::record::DecodeError;
 use pmig_wire::record::Kind;
 use pmig_wire::record::Record;
 
-/// All that a tree has of Landlock.
+/// The Landlock state of a tree.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Landlock {
-    /// The domains in the order of their IDs, each behind its parent.
+    /// The domains in ID order, parents first.
     pub domains: Vec<LandlockDomain>,
     /// Their rules.
     pub rules: Vec<RuleImage>,
-    /// Threads and zombies. In a survey, some may have come or gone since their process was described.
+    /// Threads and zombies. In a survey, some may have started or exited since their process was inspected.
     pub threads: Vec<LandlockThread>,
     /// Open files.
     pub files: Vec<LandlockFile>,
@@ -49,12 +49,12 @@ pub struct RuleImage {
 }
 
 impl RuleImage {
-    /// Whether any of these bits of [`rule`] is set.
+    /// Returns whether any of these [`rule`] bits is set.
     pub fn has(&self, flags: u32) -> bool {
         self.rule.flags.get() & flags != 0
     }
 
-    /// Reads a record of a rule.
+    /// Decodes a `LandlockRule` record.
     pub(crate) fn parse(record: &Record<'_>) -> Result<Self, DecodeError> {
         let (rule, tail) = record.parse::<LandlockRule>()?;
         let parts = tail.split_at_checked(rule.handle_length.get() as usize);
@@ -67,7 +67,7 @@ impl RuleImage {
     }
 }
 
-/// Reads one of its records.
+/// Decodes one Landlock record.
 pub(super) fn take(all: &mut Landlock, record: &Record<'_>) -> Result<(), ImageError> {
     let taken = match record.kind {
         Kind::LandlockDomain if all.domains.len() < MAX_DOMAINS => {
@@ -87,7 +87,7 @@ pub(super) fn take(all: &mut Landlock, record: &Record<'_>) -> Result<(), ImageE
     taken.map_err(ImageError::Decode)
 }
 
-/// Adds its records.
+/// Appends the Landlock records.
 pub(super) fn encode(all: &Landlock, buffer: &mut Buffer) {
     for one in &all.domains {
         buffer.record(one, &[]);
@@ -117,7 +117,7 @@ pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
                 return invalid(
                     Kind::LandlockDomain,
                     one.id.get().into(),
-                    "its ID, parent or flags cannot be",
+                    "invalid ID, parent or flags",
                 )
             }
         }
@@ -134,7 +134,7 @@ pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
             return invalid(
                 Kind::LandlockRule,
                 id.into(),
-                "its domain, object or flags cannot be",
+                "invalid domain, object or flags",
             );
         }
         if one.rule.file.get() != 0 {
@@ -146,11 +146,7 @@ pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
         depth.filter(|_| subject.flags.get() & !LOG_SUBDOMAINS_OFF == 0)
     };
     if let Some(one) = all.threads.iter().find(|one| depth(&one.subject).is_none()) {
-        return invalid(
-            Kind::LandlockThread,
-            one.tid.get().into(),
-            "there is no such domain",
-        );
+        return invalid(Kind::LandlockThread, one.tid.get().into(), "unknown domain");
     }
     for one in &all.files {
         let (id, flags) = (one.file.get(), one.flags.get());
@@ -162,7 +158,7 @@ pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
             return invalid(
                 Kind::LandlockFile,
                 id.into(),
-                "its domain, layers or flags cannot be",
+                "invalid domain, layers or flags",
             );
         }
     }
@@ -176,7 +172,7 @@ pub(crate) mod tests {
     use pmig_wire::file::FileKind;
     use zerocopy::FromZeros;
 
-    /// A thread and a file in the inner one of two domains, which has a rule for `/`.
+    /// Builds a thread and a file in the inner of two nested domains, which has a rule for `/`.
     pub(crate) fn tree() -> Tree {
         let mut tree = Tree::from(Image::empty(5));
         tree.files.push(crate::image::tests::file(
@@ -216,7 +212,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn what_cannot_be_is_refused() {
+    fn invalid_records_are_refused() {
         let changes: [fn(&mut Landlock); 11] = [
             |all| all.domains[0].parent.set(1),
             |all| all.domains[1].id.set(1),

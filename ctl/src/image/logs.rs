@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Sockets of a tree that lead to the log of a host.
+//! Validates the records of sockets that are connected to syslog or journald.
 
 use super::validate::invalid;
 use super::ImageError;
@@ -8,7 +8,7 @@ use pmig_wire::log::LogService;
 use pmig_wire::record::Kind;
 use std::collections::HashSet;
 
-/// Each is a unix socket that can be connected to its service.
+/// Checks that each record names a unix socket that has no peer in the tree and the type that its log service needs.
 pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
     let mut seen = HashSet::new();
     for own in &tree.logs {
@@ -21,10 +21,10 @@ pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
             tree.unix_socket(id),
             LogService::from_wire(own.service.get()),
         ) else {
-            return wrong("there is no such socket, or no such log");
+            return wrong("unknown socket or log service");
         };
         if end.peer() != 0 || end.socket.kind.get() != service.kind() {
-            return wrong("the socket cannot be connected to it");
+            return wrong("the socket cannot be connected to this log service");
         }
     }
     Ok(())
@@ -40,7 +40,7 @@ mod tests {
     use zerocopy::FromZeros;
 
     #[test]
-    fn a_log_is_reached_by_a_free_socket_of_its_type() {
+    fn a_log_socket_has_no_peer_and_the_right_type() {
         let mut socket = UnixSocket::new_zeroed();
         socket.file.set(1);
         socket.kind.set(STREAM);

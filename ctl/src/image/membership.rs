@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! What tasks are members of on their host: audit sessions, cgroups of version 1, autogroups.
+//! Image records of audit sessions, cgroup v1 memberships and autogroups.
 
 use super::encode::Buffer;
 use super::validate::invalid;
@@ -14,32 +14,32 @@ use pmig_wire::record::Kind;
 use pmig_wire::record::Record;
 use std::collections::HashSet;
 
-/// The most audit sessions of one tree: the destination has a thread for each.
+/// Maximum number of audit sessions per tree: the destination needs a thread for each.
 const MAX_SESSIONS: usize = 4096;
-/// The most memberships in cgroups of version 1.
+/// Maximum number of cgroup v1 memberships.
 const MAX_CGROUPS: usize = 1 << 20;
 
-/// The memberships of a tree. In a survey, some threads may have come or gone since their process was described.
+/// The memberships of a tree. In a survey, some threads may have started or exited since their process was inspected.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Memberships {
     /// Threads and zombies whose login UID is set.
     pub logins: Vec<Login>,
-    /// Where threads are in hierarchies of version 1.
+    /// The cgroup of each thread in each v1 hierarchy.
     pub cgroups: Vec<CgroupMember>,
     /// Autogroups whose nice value is not 0.
     pub autogroups: Vec<Autogroup>,
 }
 
-/// A cgroup of version 1.
+/// A cgroup in a v1 hierarchy.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct CgroupPath {
     /// As `/proc/PID/cgroup` names it: `cpu,cpuacct`, `name=jobs`.
     pub hierarchy: String,
-    /// From the root of the hierarchy; empty if that is unknown.
+    /// Path from the root of the hierarchy; empty if unknown.
     pub path: Vec<u8>,
 }
 
-/// A thread in a cgroup of version 1.
+/// The membership of a thread in a v1 cgroup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CgroupMember {
     /// Its TID; 0 for the root of the tree's cgroup namespace.
@@ -49,7 +49,7 @@ pub struct CgroupMember {
 }
 
 impl CgroupPath {
-    /// Reads `HIERARCHY:PATH`.
+    /// Parses `HIERARCHY:PATH`.
     pub fn parse(text: &[u8]) -> Option<Self> {
         let mut parts = text.splitn(2, |byte| *byte == b':');
         Some(Self {
@@ -58,7 +58,7 @@ impl CgroupPath {
         })
     }
 
-    /// The cgroups of version 1 in the text of `/proc/PID/cgroup`.
+    /// Parses the v1 entries of `/proc/PID/cgroup`.
     pub fn all(text: &[u8]) -> Vec<Self> {
         let lines = text.split(|byte| *byte == b'\n');
         let all =
@@ -66,14 +66,14 @@ impl CgroupPath {
         all.filter(|one| !one.hierarchy.is_empty()).collect()
     }
 
-    /// The names of the directories on the way to it.
+    /// Returns the components of its path.
     pub fn components(&self) -> impl Iterator<Item = &[u8]> {
         self.path
             .split(|byte| *byte == b'/')
             .filter(|name| !name.is_empty())
     }
 
-    /// Whether the hierarchy can be one, and the path stays within it.
+    /// Returns whether the hierarchy name is valid and the path cannot escape the hierarchy.
     pub fn is_sound(&self) -> bool {
         let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_-.,=".contains(&byte);
         let is_name = |name: &[u8]| {
@@ -93,7 +93,7 @@ impl std::fmt::Display for CgroupPath {
     }
 }
 
-/// Reads one of its records.
+/// Decodes a `Login`, `Autogroup` or `CgroupV1` record.
 pub(super) fn take(all: &mut Memberships, record: &Record<'_>) -> Result<(), ImageError> {
     let kind = record.kind;
     match kind {
@@ -109,7 +109,7 @@ pub(super) fn take(all: &mut Memberships, record: &Record<'_>) -> Result<(), Ima
             let (one, tail) = record.parse::<CgroupV1>().map_err(ImageError::Decode)?;
             let tid = one.tid.get();
             let Some(cgroup) = CgroupPath::parse(tail).filter(CgroupPath::is_sound) else {
-                return invalid(kind, tid.into(), "it names no cgroup");
+                return invalid(kind, tid.into(), "invalid cgroup path");
             };
             all.cgroups.push(CgroupMember { tid, cgroup });
         }
@@ -118,7 +118,7 @@ pub(super) fn take(all: &mut Memberships, record: &Record<'_>) -> Result<(), Ima
     Ok(())
 }
 
-/// Adds its records.
+/// Appends the membership records.
 pub(super) fn encode(all: &Memberships, buffer: &mut Buffer) {
     for one in &all.logins {
         buffer.record(one, &[]);
@@ -151,7 +151,7 @@ pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
         Some(one) => invalid(
             Kind::Autogroup,
             one.pid.get().into(),
-            "a nice value is from -20 to 19",
+            "the nice value is not between -20 and 19",
         ),
         None => Ok(()),
     }

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Processes as owned values, read from and written to a record stream.
+//! The process image: owned values that are decoded from and encoded to a record stream.
 //!
-//! A [`Tree`] is what one module exported of processes that are moved together, decoded once and checked once: every
-//! reference resolves, counts are bounded, mappings are in order and disjoint. The code behind it can rely on that and never
-//! looks at the bytes of a peer again.
+//! A [`Tree`] holds what the module exported of the processes that migrate together. It is decoded and validated once:
+//! every reference resolves, counts are bounded, mappings are sorted and disjoint. Later code relies on that and never
+//! parses a peer's bytes again.
 #![forbid(unsafe_code)]
 
 mod aio;
@@ -151,75 +151,75 @@ pub use tun::TunImage;
 pub use unix::UnixEnd;
 pub use unix::UnixWaiting;
 
-/// The most processes of a tree, and the most children that have ended.
+/// Maximum number of processes in a tree, and of zombies.
 pub const MAX_PROCESSES: usize = 1 << 16;
-/// The most mappings of one process.
+/// Maximum number of mappings per process.
 pub const MAX_VMAS: usize = 1 << 20;
-/// The most guard regions of one process.
+/// Maximum number of guard regions per process.
 pub const MAX_GUARDS: usize = 1 << 20;
-/// The most open files, and the most descriptors, of one process.
+/// Maximum number of open files, and of file descriptors, per process.
 pub const MAX_FILES: usize = 1 << 20;
-/// The most threads of one process: `PID_MAX_LIMIT` on 64 bits is 1 << 22.
+/// Maximum number of threads per process. `PID_MAX_LIMIT` on 64 bits is 1 << 22.
 pub const MAX_THREADS: usize = 1 << 18;
-/// The most segments: those of the memory, and those of each thread.
+/// Maximum number of segment descriptors: the LDT, plus the TLS entries of each thread.
 pub const MAX_SEGMENTS: usize = segment::COMMON as usize + segment::OWN * MAX_THREADS;
-/// The most signals that wait.
+/// Maximum number of pending signals.
 pub const MAX_PENDING: usize = 1 << 20;
-/// The most ranges of pages that a process does not have in common with its parent.
+/// Maximum number of ranges in one list of pages, such as those that a process does not share with its parent.
 pub const MAX_RANGES: usize = 1 << 22;
-/// The most bytes that wait in the pipes of one process.
+/// Maximum size of the data queued in the pipes of a tree, in bytes.
 pub const MAX_PIPE_BYTES: usize = 1 << 30;
-/// The most pairs of pseudo terminals (`NR_UNIX98_PTY_MAX`), and so the end of their numbers.
+/// Maximum number of pty pairs (`NR_UNIX98_PTY_MAX`), which also bounds their indices.
 pub const MAX_TERMINALS: usize = 1 << 20;
-/// The most bytes that wait in one of them.
+/// Maximum size of the data queued in one pty pair, in bytes.
 pub const MAX_TERMINAL_BYTES: usize = 1 << 16;
-/// The most locks of one process.
+/// Maximum number of file locks per process.
 pub const MAX_LOCKS: usize = 1 << 20;
-/// The most POSIX timers of one process.
+/// Maximum number of POSIX timers per process.
 pub const MAX_TIMERS: usize = 1 << 20;
-/// The most entries of all epoll sets of one process.
+/// Maximum total number of epoll entries.
 pub const MAX_EPOLL_ENTRIES: usize = 1 << 20;
-/// The most watches of all inotify instances, and the most marks of all fanotify groups, of one process.
+/// Maximum total number of inotify watches, and of fanotify marks.
 pub const MAX_WATCHES: usize = 1 << 20;
-/// The end of the addresses that a program gets without asking for more than 47 bits.
+/// End of the default 47-bit user address space.
 pub const ADDRESS_END: u64 = (1 << 47) - pmig_wire::PAGE_SIZE;
 
-/// Why a record stream is not the image of a process.
+/// Why a record stream is not a valid image.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ImageError {
-    /// The bytes are not records.
+    /// The stream cannot be parsed as records.
     #[error("the record stream is damaged: {0:?}")]
     Decode(DecodeError),
-    /// A record of a known kind that an image has no place for.
-    #[error("a record of the kind {0:?} has no place in an image")]
+    /// A record of a known kind that does not belong in an image.
+    #[error("unexpected record {0:?} in an image")]
     Unconsumed(Kind),
-    /// A record that every image needs is not there.
+    /// A required record is missing.
     #[error("the record {0:?} is missing")]
     Missing(Kind),
-    /// Two records say what only one can say.
-    #[error("the record {0:?} of {1} comes twice")]
+    /// A record that must be unique occurs twice.
+    #[error("duplicate record {0:?} of {1}")]
     Duplicate(Kind, u64),
-    /// More records of a kind than an image may have.
-    #[error("too many records of the kind {0:?}")]
+    /// The records of one kind exceed their limit.
+    #[error("too many {0:?} records")]
     TooMany(Kind),
-    /// A record names something that no other record describes.
+    /// A record refers to an object that the image does not contain.
     #[error("the record {kind:?} of {object:#x} refers to {target:?} {reference}, which is not in the image")]
     Unresolved {
-        /// The record that refers.
+        /// Kind of the referring record.
         kind: Kind,
-        /// Which one of its kind.
+        /// ID of the referring record.
         object: u64,
-        /// What it refers to.
+        /// Kind of the missing object.
         target: Kind,
-        /// By which number.
+        /// ID of the missing object.
         reference: u64,
     },
-    /// A value that cannot be.
+    /// A record holds an invalid value.
     #[error("the record {kind:?} of {object:#x} is invalid: {reason}")]
     Invalid {
-        /// The record.
+        /// Kind of the record.
         kind: Kind,
-        /// Which one of its kind.
+        /// ID of the record.
         object: u64,
         /// What is wrong.
         reason: &'static str,
@@ -231,47 +231,47 @@ pub enum ImageError {
 pub struct OpenFile {
     /// The fixed part.
     pub file: File,
-    /// Its path as seen from the initial root; empty for what has none.
+    /// Its path as seen from the initial root; empty if it has none.
     pub path: Vec<u8>,
 }
 
 impl OpenFile {
-    /// What it is.
+    /// Returns its kind.
     pub fn kind(&self) -> FileKind {
         FileKind::from_wire(self.file.kind.get()).unwrap_or(FileKind::Other)
     }
 
-    /// Names it within the image.
+    /// Returns its file ID, which is unique within the image.
     pub fn id(&self) -> u32 {
         self.file.id.get()
     }
 
-    /// Whether all of these bits of [`open`] are set.
+    /// Returns whether all of these [`open`] bits are set.
     pub fn has(&self, flags: u32) -> bool {
         self.file.flags.get() & flags == flags
     }
 
-    /// Whether it can be written through.
+    /// Returns whether it is open for writing.
     pub fn is_writable(&self) -> bool {
         self.has(open::WRITE)
     }
 
-    /// Whether it is a file that `memfd_create` has made.
+    /// Returns whether it was created by `memfd_create`.
     pub fn is_memory_file(&self) -> bool {
         self.kind() == FileKind::Memfd && self.path.starts_with(MEMFD)
     }
 
-    /// Whether it was deleted, or never had a name, so that its content must travel.
+    /// Returns whether it is a regular file that was unlinked or never linked, so that its data must be sent.
     pub fn is_deleted(&self) -> bool {
         self.kind() == FileKind::Regular && self.has(open::UNLINKED)
     }
 
-    /// Whether the source may offer its content.
+    /// Returns whether the source may offer its data for copying.
     pub fn can_be_offered(&self) -> bool {
         copies::can_be_offered(self)
     }
 
-    /// Whether it is made on the destination as a [`pmig_wire::contents::Contents`] says.
+    /// Returns whether it is a ghost file, which the destination creates from a [`pmig_wire::contents::Contents`].
     pub fn is_made(&self) -> bool {
         self.is_memory_file()
             || self.is_deleted()
@@ -279,14 +279,16 @@ impl OpenFile {
             || self.kind() == FileKind::Fifo
     }
 
-    /// What is the same for all open files that lead to one file. The inode of a System V segment has the identifier for its number
-    /// (`newseg()`, ipc/shm.c), which other shared memory on the same device may have too.
+    /// Returns a key that is equal for all open files of one inode.
+    ///
+    /// The inode number of a System V segment is its shmid (`newseg()`, ipc/shm.c) and may collide with other shared
+    /// memory on the same device, so the key also says whether it is a segment.
     pub fn object(&self) -> (FileKind, u64, u64, bool) {
         let (device, inode) = (self.file.device.get(), self.file.inode.get());
         (self.kind(), device, inode, self.is_segment())
     }
 
-    /// The path for a message.
+    /// Returns its path for use in messages, or its kind and inode number if it has none.
     pub fn display(&self) -> String {
         if self.path.is_empty() {
             format!("{:?} {}", self.kind(), self.file.inode.get())
@@ -296,7 +298,7 @@ impl OpenFile {
     }
 }
 
-/// Some of the bytes that wait in a pipe; one packet of a pipe in packet mode.
+/// A chunk of the data queued in a pipe; one packet if the pipe is in packet mode.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PipeBytes {
     /// Inode number of the pipe, as in [`File::inode`].
@@ -305,19 +307,19 @@ pub struct PipeBytes {
     pub bytes: Vec<u8>,
 }
 
-/// Some of the bytes that wait in a named pipe.
+/// A chunk of the data queued in a FIFO.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FifoBytes {
-    /// The [`File`] that its [`pmig_wire::contents::Contents`] names.
+    /// ID of the [`File`] that the FIFO's [`pmig_wire::contents::Contents`] names.
     pub file: u32,
     /// The bytes.
     pub bytes: Vec<u8>,
 }
 
-/// Some of the bytes that wait in a pair of pseudo terminals.
+/// A chunk of the data queued in a pty pair.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TerminalBytes {
-    /// The pair, and what the bytes are.
+    /// The pair, and the kind of data.
     pub data: TerminalData,
     /// The bytes.
     pub bytes: Vec<u8>,
@@ -328,23 +330,23 @@ pub struct TerminalBytes {
 pub struct Watch {
     /// The fixed part.
     pub watch: InotifyWatch,
-    /// The path of what is watched as seen from the initial root.
+    /// The watched path as seen from the initial root.
     pub path: Vec<u8>,
 }
 
-/// A file that a fanotify group watches.
+/// A mark of a fanotify group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Mark {
     /// The fixed part.
     pub mark: FanotifyMark,
-    /// The path of what is watched as seen from the initial root.
+    /// The marked path as seen from the initial root.
     pub path: Vec<u8>,
 }
 
 /// One register set of a thread.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RegisterSet {
-    /// Which.
+    /// The thread and the ELF note type.
     pub registers: Registers,
     /// Its bytes.
     pub bytes: Vec<u8>,
@@ -364,50 +366,50 @@ pub struct ThreadCredentials {
 pub struct Filter {
     /// The fixed part.
     pub filter: SeccompFilter,
-    /// What it executes.
+    /// Its BPF program.
     pub program: Vec<Instruction>,
 }
 
-/// Where a thread runs and how its input and output are ranked.
+/// The CPU affinity and I/O priority of a thread.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ThreadPlacement {
     /// The fixed part.
     pub placement: Placement,
-    /// The CPUs, as [`Placement`] says; empty for all.
+    /// The CPU mask, encoded as [`Placement`] describes; empty for all CPUs.
     pub cpus: Vec<u8>,
 }
 
-/// All that is known of one thread.
+/// The state of one thread.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ThreadImage {
     /// The fixed part.
     pub thread: Thread,
-    /// Its register sets; none in a survey of a running process.
+    /// Its register sets; empty in a survey.
     pub registers: Vec<RegisterSet>,
-    /// The call it was in; none in a survey of a running process.
+    /// How to restart its interrupted system call; `None` in a survey.
     pub restart: Option<Restart>,
-    /// Its own credentials, if they are not those of the leader.
+    /// Its credentials, if they differ from the leader's.
     pub credentials: Option<ThreadCredentials>,
-    /// Where it runs; none in a survey of a thread that runs anywhere.
+    /// Its CPU affinity and I/O priority; `None` in a survey if they are the defaults.
     pub placement: Option<ThreadPlacement>,
-    /// Its time, if it is of the deadline class.
+    /// Its `SCHED_DEADLINE` parameters, if it has that policy.
     pub deadline: Option<Deadline>,
-    /// Which of its system calls send a signal; none if all are made.
+    /// Its syscall user dispatch configuration, if enabled.
     pub dispatch: Option<SyscallDispatch>,
-    /// How its system calls are restricted; none in a survey, or if they are not.
+    /// Its seccomp state; `None` in a survey, or without seccomp.
     pub seccomp: Option<Seccomp>,
-    /// How AppArmor confines it, if it does.
+    /// Its AppArmor label, if it is confined.
     pub label: Option<ThreadLabel>,
-    /// What it has used; none in a survey of a running process.
+    /// Its resource usage; `None` in a survey.
     pub usage: Option<ThreadUsage>,
-    /// Who traces it, if another process of the tree does.
+    /// Its ptrace state, if another process of the tree traces it.
     pub trace: Option<Trace>,
-    /// How it has ended, if it is the first one of a process whose others run.
+    /// Its exit status, if it is a leader that has exited while other threads run.
     pub ended: Option<Ended>,
 }
 
 impl ThreadImage {
-    /// TID of the thread.
+    /// Returns the TID.
     pub fn tid(&self) -> u32 {
         self.thread.tid.get()
     }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Mounts that the processes of a tree see and their host does not.
+//! Image records of the mounts in which the tree's mount namespace differs from the host's.
 
 use super::copies::is_plain;
 use super::copies::ways;
@@ -19,10 +19,10 @@ use pmig_wire::record::Payload;
 use pmig_wire::record::Record;
 use std::collections::HashSet;
 
-/// The most mounts.
+/// Maximum number of mounts.
 const MAX_MOUNTS: usize = 1 << 12;
-/// Devices that a peer may ask for, major and minor: none at all, null, zero, full, random, urandom, tty, ptmx. Whoever may open
-/// them gains nothing.
+/// Device nodes that a peer may request, as (major, minor): whiteout, null, zero, full, random, urandom, tty, ptmx.
+/// Opening them grants no privilege.
 const DEVICES: [(u32, u32); 8] = [
     (0, 0),
     (1, 3),
@@ -41,36 +41,36 @@ const NOBODY: u32 = u32::MAX;
 pub struct MountPoint {
     /// What is mounted.
     pub source: MountSource,
-    /// Bits of [`property`].
+    /// [`property`] bits.
     pub flags: u32,
-    /// Where it is.
+    /// The mount point.
     pub path: Vec<u8>,
-    /// More about the source, as that says.
+    /// Source path or mount options, depending on `source`.
     pub from: Vec<u8>,
 }
 
-/// Something in a mount with files of its own.
+/// An inode in a mount whose files migrate with the tree, such as a private tmpfs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Node {
     /// The fixed part.
     pub node: MountNode,
-    /// Where it is.
+    /// Its path.
     pub path: Vec<u8>,
-    /// Where it leads, if it is a link.
+    /// Its target, if it is a symbolic link.
     pub target: Vec<u8>,
 }
 
-/// Whether a device has no state and no secrets.
+/// Returns whether a device has no state and exposes no secrets.
 pub fn is_harmless(special: u64) -> bool {
     DEVICES.contains(&(libc::major(special), libc::minor(special)))
 }
 
-/// Whether a node says that something of a lower layer is gone.
+/// Returns whether a node is a whiteout, which hides an entry of a lower layer.
 pub fn is_whiteout(node: &MountNode) -> bool {
     node.flags.get() & NODE_GONE != 0
 }
 
-/// Splits a tail into a path of this length and the rest.
+/// Parses a record and splits its tail into a path of `length` bytes and the rest.
 fn parts<'a, T: Payload>(
     record: &Record<'a>,
     length: fn(&T) -> u32,
@@ -82,7 +82,7 @@ fn parts<'a, T: Payload>(
     Ok((fixed, path.to_vec(), rest.to_vec()))
 }
 
-/// Takes a record of one of these kinds.
+/// Decodes a `Mount` or `MountNode` record.
 pub(super) fn take(tree: &mut Tree, record: &Record<'_>) -> Result<(), ImageError> {
     let kind = record.kind;
     if kind == Kind::MountNode {
@@ -101,7 +101,7 @@ pub(super) fn take(tree: &mut Tree, record: &Record<'_>) -> Result<(), ImageErro
     let (mount, path, from) = parts::<Mount>(record, |mount| mount.path.get())?;
     let number = mount.source.get();
     let Some(source) = MountSource::from_wire(number) else {
-        return invalid(kind, number.into(), "the source is unknown");
+        return invalid(kind, number.into(), "unknown mount source");
     };
     let mounts = match tree.spaces.last_mut() {
         Some(space) => &mut space.mounts,
@@ -123,7 +123,7 @@ fn length(path: &[u8]) -> u32 {
     u32::try_from(path.len()).unwrap_or(u32::MAX)
 }
 
-/// Writes the mounts, then what is in them.
+/// Appends the mounts, then their nodes.
 pub(super) fn encode(mounts: &[MountPoint], nodes: &[Node], buffer: &mut Buffer) {
     for one in mounts {
         let mount = Mount {
@@ -140,7 +140,7 @@ pub(super) fn encode(mounts: &[MountPoint], nodes: &[Node], buffer: &mut Buffer)
     }
 }
 
-/// Whether `path` is `directory` or lies below it.
+/// Returns whether `path` is `directory` or lies below it.
 pub fn is_below(path: &[u8], directory: &[u8]) -> bool {
     match path.strip_prefix(directory) {
         Some(rest) => directory == b"/" || rest.is_empty() || rest.starts_with(b"/"),
@@ -149,7 +149,7 @@ pub fn is_below(path: &[u8], directory: &[u8]) -> bool {
 }
 
 impl MountPoint {
-    /// The files and directories of the host that it shows.
+    /// Returns the host paths that it exposes: the bind source, or the overlay layers.
     pub fn host_paths(&self) -> Vec<&[u8]> {
         match self.source {
             MountSource::Bind => vec![&self.from],
@@ -158,7 +158,7 @@ impl MountPoint {
         }
     }
 
-    /// The PID of the first process that a procfs of [`MountSource::Processes`] shows, and its options.
+    /// For a [`MountSource::Processes`] procfs, returns the PID of its PID namespace's init and its mount options.
     pub fn shown_init(&self) -> Option<(u32, &str)> {
         let (init, options) = std::str::from_utf8(&self.from).ok()?.split_once(',')?;
         let is_it = self.source == MountSource::Processes;
@@ -167,18 +167,19 @@ impl MountPoint {
 }
 
 impl Tree {
-    /// Whether the root directory of the processes is not that of their host.
+    /// Returns whether the tree's root directory differs from the host's.
     pub fn has_other_root(&self) -> bool {
         let root = self.mounts.first();
         root.is_some_and(|root| root.source != MountSource::Host)
     }
 
-    /// Whether a path leads to files that only these processes have: they have to travel.
+    /// Returns whether `path` is in a mount that is private to the tree, whose files must be sent.
     pub fn is_private(&self, path: &[u8]) -> bool {
         self.source_at(path).is_some_and(MountSource::has_own_files)
     }
 
-    /// Whether such files hide others, which the destination has: those of lower layers, or of the image of a container.
+    /// Returns whether `path` is in a private mount that overlays files of the destination: lower layers, or a
+    /// container image.
     pub fn is_layered(&self, path: &[u8]) -> bool {
         self.source_at(path) == Some(MountSource::Overlay)
             || self.container.is_some() && self.is_private(path)
@@ -189,7 +190,7 @@ impl Tree {
         Some(around.max_by_key(|one| one.path.len())?.source)
     }
 
-    /// Whether a node is one of a mount: what that is mounted on, or in it with nothing else around.
+    /// Returns whether `path` belongs to `mount`: it is the mount point, or `mount` is the nearest mount above it.
     pub fn has_node(&self, mount: &MountPoint, path: &[u8]) -> bool {
         let is_around = |one: &&MountPoint| one.path != path && is_below(path, &one.path);
         let nearest = self.mounts.iter().filter(is_around);
@@ -198,13 +199,13 @@ impl Tree {
     }
 }
 
-/// The root comes first, and what is told of mounts can be made of what a host has.
+/// Checks that the root mount comes first, and that all mounts and nodes are safe to create on a host.
 pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
     for (index, one) in tree.mounts.iter().enumerate() {
         let wrong = |reason| invalid(Kind::Mount, index as u64, reason);
         let is_root = one.path == b"/";
         if is_root != (index == 0) || !(is_root || is_plain(&one.path)) {
-            return wrong("it is not where a mount can be");
+            return wrong("invalid mount point");
         }
         let can_be_root = matches!(
             one.source,
@@ -215,7 +216,7 @@ pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
                 | MountSource::Other
         );
         if is_root && !can_be_root {
-            return wrong("nothing of this kind is a root directory");
+            return wrong("this kind of mount cannot be the root");
         }
         if one.flags & !property::ALL != 0 {
             return wrong("unknown flags");
@@ -240,7 +241,7 @@ pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
             MountSource::Other => true,
         };
         if !is_good {
-            return wrong("the source cannot be found");
+            return wrong("invalid mount source");
         }
     }
     let is_link = |one: &&Node| one.node.mode.get() & libc::S_IFMT == libc::S_IFLNK;
@@ -249,20 +250,20 @@ pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
     for (index, one) in tree.nodes.iter().enumerate() {
         let wrong = |reason| invalid(Kind::MountNode, index as u64, reason);
         if ways(&one.path).iter().any(|way| links.contains(way)) {
-            return wrong("a link is on the way to it");
+            return wrong("its path leads through a symbolic link");
         }
         let node = &one.node;
         let mut memory = tree.mounts.iter();
         let is_there =
             memory.any(|mount| mount.source.has_own_files() && tree.has_node(mount, &one.path));
         if !(one.path == b"/" || is_plain(&one.path)) || !is_there {
-            return wrong("it is in no mount with files of its own");
+            return wrong("it is not in a private mount");
         }
         if node.flags.get() & !NODE_GONE != 0 {
             return wrong("unknown flags");
         }
         if node.uid.get() == NOBODY || node.gid.get() == NOBODY {
-            return wrong("nobody owns it");
+            return wrong("invalid UID or GID");
         }
         let is_good = match node.mode.get() & libc::S_IFMT {
             libc::S_IFDIR | libc::S_IFREG | libc::S_IFIFO => one.target.is_empty(),
@@ -273,7 +274,7 @@ pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
             _ => false,
         };
         if !is_good {
-            return wrong("nothing of this kind is made");
+            return wrong("unsupported file type or device");
         }
     }
     Ok(())
@@ -297,7 +298,7 @@ mod tests {
     fn node(mode: u32, path: &[u8], target: &[u8]) -> Node {
         let mut node = MountNode::new_zeroed();
         node.mode.set(mode);
-        // As it is read again.
+        // The decoder sets this field too.
         node.path.set(length(path));
         let (path, target) = (path.to_vec(), target.to_vec());
         Node { node, path, target }
@@ -320,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read() {
+    fn records_round_trip() {
         let tree = tree();
         assert_eq!(Tree::from_records(&tree.to_records()), Ok(tree.clone()));
         let private = [&b"/tmp"[..], b"/tmp/a/b", b"/tmpa", b"/tmp/data/x", b"/usr"];
@@ -350,13 +351,13 @@ mod tests {
             tree.nodes
                 .push(node(libc::S_IFREG, b"/tmp/link/shadow", b""));
         }));
-        // The first disk.
+        // /dev/sda
         let disk = |tree: &mut Tree| {
             tree.nodes[0].node.mode.set(libc::S_IFBLK | 0o666);
             tree.nodes[0].node.special.set(libc::makedev(8, 0));
         };
         assert!(broken(disk));
-        // Memory.
+        // /dev/mem
         let memory = |tree: &mut Tree| {
             tree.nodes[0].node.mode.set(libc::S_IFCHR | 0o666);
             tree.nodes[0].node.special.set(libc::makedev(1, 1));

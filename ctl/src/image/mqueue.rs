@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! POSIX message queues of a tree: how they are read, written and checked.
+//! Decodes, encodes and validates the image records of POSIX message queues.
 
 use super::encode::Buffer;
 use super::validate::invalid;
@@ -21,49 +21,49 @@ use pmig_wire::record::Payload;
 use pmig_wire::record::Record;
 use std::collections::HashSet;
 
-/// The most bytes of all messages, what each costs included.
+/// Maximum total size of all messages, including record overhead.
 const MAX_BYTES: usize = 1 << 30;
-/// Bytes of a message that one record carries.
+/// Message bytes per record.
 const PIECE: usize = 32 * 1024;
 /// `HARD_MSGMAX` and `HARD_MSGSIZEMAX` of include/linux/ipc_namespace.h.
 const MAX_MESSAGES: u64 = 65536;
 const MAX_SIZE: u64 = 16 * 1024 * 1024;
 /// `NAME_MAX`.
 const MAX_NAME: usize = 255;
-/// What `fchown` takes for "no change".
+/// `-1` means "unchanged" to `fchown`.
 const NOBODY: u32 = u32::MAX;
-/// The largest signal (`_NSIG`).
+/// The highest signal number (`_NSIG`).
 const LAST_SIGNAL: u32 = 64;
 
-/// A queue, what waits in it, and who is told of more.
+/// A POSIX message queue with its messages and `mq_notify` registration.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PosixQueue {
     /// The fixed part.
     pub queue: Mqueue,
-    /// What waits, in the order in which it is received.
+    /// Queued messages, in receive order.
     pub messages: Vec<PosixMessage>,
-    /// Who is told of the next message in the empty queue.
+    /// The `mq_notify` registration, if any.
     pub notification: Option<MqueueNotification>,
 }
 
-/// A message that waits.
+/// A queued message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PosixMessage {
     /// Its priority.
     pub priority: u32,
-    /// Its text.
+    /// Its payload.
     pub bytes: Vec<u8>,
 }
 
 impl PosixQueue {
-    /// Identity of the first open file that leads to it.
+    /// Returns the ID of the first open file that refers to it.
     pub fn id(&self) -> u32 {
         self.queue.file.get()
     }
 }
 
 impl OpenFile {
-    /// The name of a queue, as `mq_open` of the kernel takes it; none for one that has lost it.
+    /// Returns the queue name as the `mq_open` system call takes it; `None` for an unlinked queue.
     pub fn queue_name(&self) -> Option<&[u8]> {
         let is_named = self.kind() == FileKind::MessageQueue && !self.has(open::UNLINKED);
         let name = self.path.strip_prefix(b"/").filter(|_| is_named)?;
@@ -73,7 +73,7 @@ impl OpenFile {
 }
 
 impl Tree {
-    /// The open files that lead to a queue.
+    /// Returns the open files that refer to `queue`.
     pub fn files_of_queue<'a>(
         &'a self,
         queue: &PosixQueue,
@@ -83,7 +83,7 @@ impl Tree {
         self.files.iter().filter(is_it)
     }
 
-    /// A descriptor of a queue that the process at `place` has.
+    /// Returns an fd of `queue` in the process at index `place`.
     pub fn descriptor_of_queue(&self, queue: &PosixQueue, place: usize) -> Option<u32> {
         let files: HashSet<u32> = self.files_of_queue(queue).map(OpenFile::id).collect();
         let image = self.processes.get(self.descriptors_of(place))?;
@@ -97,7 +97,7 @@ fn parse<'a, T: Payload>(record: &Record<'a>) -> Result<(&'a T, &'a [u8]), Image
     record.parse().map_err(ImageError::Decode)
 }
 
-/// Takes a record of one of these kinds. `size` is the cost of all messages so far.
+/// Decodes one record of this module. `size` accumulates the size of all message records.
 pub(super) fn take(
     queues: &mut Vec<PosixQueue>,
     size: &mut usize,
@@ -120,7 +120,7 @@ pub(super) fn take(
         let (one, _) = parse::<MqueueNotification>(record)?;
         let id = one.file.get();
         return match last.filter(|queue| queue.id() == id) {
-            None => invalid(kind, id.into(), "it follows no queue"),
+            None => invalid(kind, id.into(), "it does not follow its queue"),
             Some(queue) => match queue.notification.replace(*one) {
                 None => Ok(()),
                 Some(_) => Err(ImageError::Duplicate(kind, id.into())),
@@ -134,7 +134,7 @@ pub(super) fn take(
     }
     let (id, priority) = (message.file.get(), message.priority.get());
     let Some(queue) = last.filter(|queue| queue.id() == id) else {
-        return invalid(kind, id.into(), "it follows no queue");
+        return invalid(kind, id.into(), "it does not follow its queue");
     };
     match (message.goes_on.get(), queue.messages.last_mut()) {
         (0, _) => {
@@ -150,7 +150,7 @@ pub(super) fn take(
     }
 }
 
-/// Writes all of it.
+/// Appends the records of all queues.
 pub(super) fn encode(queues: &[PosixQueue], out: &mut Buffer) {
     for one in queues {
         out.record(&one.queue, &[]);
@@ -173,12 +173,12 @@ pub(super) fn encode(queues: &[PosixQueue], out: &mut Buffer) {
     }
 }
 
-/// Queues are what the kernel can make, hold what they can hold, and have names that can be.
+/// Checks that queue names, attributes, messages and notifications are within the kernel's limits.
 pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
     let is_queue = |of: &&OpenFile| of.kind() == FileKind::MessageQueue;
     for of in tree.files.iter().filter(is_queue) {
         if !of.has(open::UNLINKED) && of.queue_name().is_none() {
-            return invalid(Kind::File, of.id().into(), "no queue has such a name");
+            return invalid(Kind::File, of.id().into(), "invalid message queue name");
         }
     }
     let mut seen = HashSet::new();
@@ -186,7 +186,7 @@ pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
         let id = one.id();
         let of = resolve(tree, Kind::Mqueue, id.into(), id)?;
         if of.kind() != FileKind::MessageQueue {
-            return invalid(Kind::Mqueue, id.into(), "the file is of another kind");
+            return invalid(Kind::Mqueue, id.into(), "wrong file type");
         }
         if !seen.insert(of.object()) {
             return Err(ImageError::Duplicate(Kind::Mqueue, id.into()));
@@ -204,18 +204,18 @@ fn queue(tree: &Tree, one: &PosixQueue) -> Result<(), ImageError> {
     }
     let (most, size) = (queue.most.get(), queue.size.get());
     if !(1..=MAX_MESSAGES).contains(&most) || !(1..=MAX_SIZE).contains(&size) {
-        return wrong("no queue is so large");
+        return wrong("mq_maxmsg or mq_msgsize out of range");
     }
     if [queue.uid, queue.gid, queue.payer].contains(&NOBODY.into()) {
-        return wrong("nobody owns it");
+        return wrong("invalid UID or GID");
     }
     let lengths = one.messages.iter().map(|one| one.bytes.len() as u64);
     let fits = lengths.clone().all(|length| length <= size);
     if !fits || one.messages.len() as u64 > most || lengths.sum::<u64>() > MAX_MQUEUE_BYTES {
-        return wrong("more waits than can be in it");
+        return wrong("the messages exceed the queue's limits");
     }
     if one.messages.iter().any(|one| one.priority >= PRIORITY_END) {
-        return wrong("there is no such priority");
+        return wrong("message priority out of range");
     }
     let Some(notification) = &one.notification else {
         return Ok(());
@@ -223,18 +223,18 @@ fn queue(tree: &Tree, one: &PosixQueue) -> Result<(), ImageError> {
     let (pid, signal) = (notification.pid.get(), notification.signal.get());
     let is_signal = match NotificationKind::from_wire(notification.kind.get()) {
         Some(kind) => kind == NotificationKind::Signal,
-        None => return wrong("it tells of messages in an unknown way"),
+        None => return wrong("unknown notification method"),
     };
     if is_signal && !(1..=LAST_SIGNAL).contains(&signal) {
-        return wrong("there is no such signal");
+        return wrong("invalid signal");
     }
     match pid == 0 || tree.place_of(pid).is_some() {
         true => Ok(()),
-        false => wrong("there is no process to be told"),
+        false => wrong("the process to notify is not in the tree"),
     }
 }
 
-/// Each queue has its record, and who is told has a descriptor of it.
+/// Checks that each queue has a record, and that a process registered for notification holds an fd of the queue.
 pub(super) fn complete(tree: &Tree) -> Result<(), ImageError> {
     let of = |one: &PosixQueue| tree.file(one.id()).map(OpenFile::object);
     let known: HashSet<_> = tree.mqueues.iter().filter_map(of).collect();
@@ -264,7 +264,7 @@ mod tests {
     use pmig_wire::file::Descriptor;
     use zerocopy::FromZeros;
 
-    /// A process that has a queue open twice, in which messages wait, and that is told of more by a signal.
+    /// Builds a process with two open files of a non-empty queue and a `SIGEV_SIGNAL` registration.
     fn tree() -> Tree {
         let mut tree = Tree::from(Image::empty(5));
         for id in [1, 2] {
@@ -324,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_is_refused() {
+    fn invalid_records_are_refused() {
         let broken = |change: fn(&mut Tree)| {
             let mut tree = tree();
             change(&mut tree);
@@ -352,7 +352,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_is_noticed() {
+    fn missing_records_are_noticed() {
         let mut lost = tree();
         lost.mqueues.clear();
         assert_eq!(complete(&lost), Err(ImageError::Missing(Kind::Mqueue)));

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Namespaces that the processes of a tree have in common, apart from those of mounts and numbers.
+//! Image records of the tree's UTS, IPC, network, cgroup and user namespaces, and of its boot ID.
 
 use super::encode::Buffer;
 use super::network;
@@ -31,19 +31,19 @@ const MAX_HOST_NAME: usize = 64;
 /// `UID_GID_MAP_MAX_EXTENTS`
 const MAX_RANGES: usize = 340;
 
-/// Where the number of the boot is ([`Boot`]).
+/// Path of the boot ID ([`Boot`]).
 pub const BOOT: &[u8] = b"/proc/sys/kernel/random/boot_id";
 
-/// How a host is called.
+/// The names of a UTS namespace.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NamesImage {
-    /// What `gethostname` says.
+    /// The hostname.
     pub host: Vec<u8>,
-    /// What `getdomainname` says.
+    /// The NIS domain name.
     pub domain: Vec<u8>,
 }
 
-/// Settings that each IPC namespace has, by their paths below `/proc/sys` (ipc/ipc_sysctl.c, ipc/mq_sysctl.c).
+/// Per-IPC-namespace sysctls, relative to `/proc/sys` (ipc/ipc_sysctl.c, ipc/mq_sysctl.c).
 pub const IPC_SETTINGS: [&str; 13] = [
     "kernel/shmmax",
     "kernel/shmall",
@@ -60,8 +60,8 @@ pub const IPC_SETTINGS: [&str; 13] = [
     "fs/mqueue/msgsize_default",
 ];
 
-/// Where the settings of a network are, likewise, without those of its devices. What is set for all devices changes the others, and
-/// comes first.
+/// Sysctl directories of a network namespace, excluding those of devices other than `lo`. `conf/all` comes before the
+/// per-device directories, because writing it changes them.
 pub const NETWORK_SETTINGS: [&str; 14] = [
     "net/core",
     "net/ipv4",
@@ -79,33 +79,33 @@ pub const NETWORK_SETTINGS: [&str; 14] = [
     "net/ipv6/neigh/lo",
 ];
 
-/// Where the settings of the device with this name are.
+/// Returns the sysctl directories of the network device `name`.
 pub fn device_settings(name: &[u8]) -> [String; 4] {
     let name = procfs::escape(name);
     ["ipv4/conf", "ipv4/neigh", "ipv6/conf", "ipv6/neigh"].map(|kind| format!("net/{kind}/{name}"))
 }
 
-/// A namespace that is made anew.
+/// A namespace that the destination recreates.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct NamespaceImage {
     /// [`LOOPBACK_UP`], or 0.
     pub flags: u32,
-    /// What is set: each the path below `/proc/sys`, and the value.
+    /// Sysctls: path relative to `/proc/sys`, and value.
     pub settings: Vec<(String, String)>,
-    /// The devices of a network, without `lo`.
+    /// The devices of a network namespace, except `lo`.
     pub devices: Vec<NetworkDevice>,
-    /// What is set up in a network.
+    /// The addresses, routes, neighbours, rules and nftables of a network namespace.
     pub setup: Vec<SetupImage>,
 }
 
 impl NamespaceImage {
-    /// The devices that lead to the host.
+    /// Returns the devices that connect the network namespace to the host.
     pub fn plugged(&self) -> impl Iterator<Item = &NetworkDevice> {
         let leads = |one: &&NetworkDevice| one.flags.get() & (DEVICE_TUN | DEVICE_BRIDGE) == 0;
         self.devices.iter().filter(leads)
     }
 
-    /// Whether programs find the same in both networks, whatever these are connected to.
+    /// Returns whether both network namespaces look the same from inside, however they are attached to their hosts.
     pub fn is_like(&self, other: &Self) -> bool {
         let devices = |one: &Self| {
             let mut all = one.devices.clone();
@@ -129,7 +129,7 @@ impl NamespaceImage {
     }
 }
 
-/// Reads settings, a line for each.
+/// Parses sysctls, one `NAME VALUE` per line.
 pub(super) fn settings_of(text: &[u8]) -> Option<Vec<(String, String)>> {
     let text = std::str::from_utf8(text).ok()?;
     let pair = |line: &str| {
@@ -139,32 +139,32 @@ pub(super) fn settings_of(text: &[u8]) -> Option<Vec<(String, String)>> {
     text.lines().map(pair).collect()
 }
 
-/// The same as lines.
+/// Formats sysctls, one `NAME VALUE` per line.
 pub(super) fn lines(settings: &[(String, String)]) -> String {
     let all = settings.iter();
     all.map(|(name, value)| format!("{name} {value}\n"))
         .collect()
 }
 
-/// Whether a setting is a file in one of these directories below `/proc/sys`.
+/// Returns whether sysctl `name` is directly in one of `directories`.
 pub(super) fn is_in(name: &str, directories: &[impl AsRef<str>]) -> bool {
     let mut all = directories.iter();
     name.rsplit_once('/')
         .is_some_and(|(at, name)| all.any(|own| own.as_ref() == at) && name != "..")
 }
 
-/// The IDs that there are in a user namespace.
+/// The ID mappings of a user namespace.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UsersImage {
-    /// Of users.
+    /// `uid_map`.
     pub users: Vec<IdRange>,
-    /// Of groups.
+    /// `gid_map`.
     pub groups: Vec<IdRange>,
-    /// Groups may not be set in it.
+    /// Whether `setgroups` is denied.
     pub no_groups: bool,
 }
 
-/// Takes a record of one of these kinds.
+/// Decodes a `HostNames`, `Boot`, `OwnNamespace` or `UserNamespace` record.
 pub(super) fn take(tree: &mut Tree, record: &Record<'_>) -> Result<(), ImageError> {
     let kind = record.kind;
     let damaged = || ImageError::Decode(DecodeError::Size(kind as u16));
@@ -191,7 +191,7 @@ pub(super) fn take(tree: &mut Tree, record: &Record<'_>) -> Result<(), ImageErro
                 Some(NamespaceKind::Ipc) => &mut tree.ipc_namespace,
                 Some(NamespaceKind::Network) => &mut tree.network,
                 Some(NamespaceKind::Cgroup) => &mut tree.cgroup_namespace,
-                None => return invalid(kind, own.kind.get().into(), "the kind is unknown"),
+                None => return invalid(kind, own.kind.get().into(), "unknown kind"),
             };
             place.replace(image).is_some()
         }
@@ -260,19 +260,23 @@ pub(super) fn encode(tree: &Tree, buffer: &mut Buffer) {
 
 pub(super) fn validate_names(names: &NamesImage) -> Result<(), ImageError> {
     match names.host.len() > MAX_HOST_NAME || names.domain.len() > MAX_HOST_NAME {
-        true => invalid(Kind::HostNames, 0, "a name is too long"),
+        true => invalid(
+            Kind::HostNames,
+            0,
+            "the hostname or domain name is too long",
+        ),
         false => Ok(()),
     }
 }
 
-/// They are such as the kernel has. Which ranges go together it says itself when the namespace is made.
+/// Checks names, flags and sysctls. The kernel checks the ID ranges itself when the user namespace is created.
 pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
     tree.host_names.as_ref().map_or(Ok(()), validate_names)?;
     let is_digit = |byte: &u8| byte.is_ascii_hexdigit() || *byte == b'-';
     if tree.boot.iter().any(|one| !one.number.iter().all(is_digit)) {
-        return invalid(Kind::Boot, 0, "no boot has such a number");
+        return invalid(Kind::Boot, 0, "invalid boot ID");
     }
-    // They are written with the rights of the agent.
+    // The agent writes sysctls with its own privileges.
     let is_good = |one: &Option<NamespaceImage>, is_known: &dyn Fn(&str) -> bool| {
         let mut settings = one.iter().flat_map(|one| &one.settings);
         settings.all(|(name, _)| is_known(name))
@@ -290,11 +294,11 @@ pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
         || !is_good(&tree.network, &is_of_network)
         || !is_good(&tree.cgroup_namespace, &|_| false)
     {
-        return invalid(Kind::OwnNamespace, 0, "there is no such setting");
+        return invalid(Kind::OwnNamespace, 0, "unsupported setting");
     }
     if let Some(image) = &tree.user_namespace {
         if image.users.len() > MAX_RANGES || image.groups.len() > MAX_RANGES {
-            return invalid(Kind::UserNamespace, 0, "there are too many ranges");
+            return invalid(Kind::UserNamespace, 0, "too many ID ranges");
         }
     }
     Ok(())
@@ -306,7 +310,7 @@ mod tests {
     use crate::image::Image;
 
     #[test]
-    fn namespaces_travel() {
+    fn namespaces_round_trip() {
         let range = |inside: u32| IdRange {
             inside: inside.into(),
             outside: 5.into(),

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Sockets of netlink.
+//! Image records of netlink sockets.
 
 use super::encode::Buffer;
 use super::options;
@@ -19,28 +19,28 @@ use pmig_wire::record::Kind;
 use pmig_wire::record::Record;
 use std::collections::HashSet;
 
-/// A socket of netlink.
+/// A netlink socket.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NetlinkEnd {
     /// The fixed part.
     pub socket: NetlinkSocket,
-    /// What a new socket does not have.
+    /// Socket options that differ from the defaults.
     pub options: Vec<OptionValue>,
 }
 
 impl NetlinkEnd {
-    /// Identity of its open file.
+    /// Returns the ID of its open file.
     pub fn id(&self) -> u32 {
         self.socket.socket.get()
     }
 
-    /// The groups that it has joined.
+    /// Returns the multicast groups that it has joined.
     pub fn groups(&self) -> Vec<u32> {
         let mut options = self.options.iter();
         let joined = options.find(|one| one.is(LEVEL as i32, GROUPS as i32));
         let bytes = joined.map_or(&[][..], |one| &one.value);
         let is_set = |group: &u32| {
-            // The first has the number 1.
+            // Groups are numbered from 1.
             let bit = group - 1;
             let byte = bytes.get(bit as usize / 8);
             byte.is_some_and(|byte| byte & 1 << (bit % 8) != 0)
@@ -50,7 +50,7 @@ impl NetlinkEnd {
     }
 }
 
-/// Reads a socket, or an option of the last one.
+/// Decodes a socket, or an option of the preceding socket.
 pub(super) fn take(
     tree: &mut Tree,
     size: &mut usize,
@@ -77,7 +77,7 @@ pub(super) fn take(
     Ok(())
 }
 
-/// Adds the records.
+/// Appends the records of all netlink sockets.
 pub(super) fn encode(tree: &Tree, buffer: &mut Buffer) {
     for one in &tree.netlink_sockets {
         buffer.record(&one.socket, &[]);
@@ -85,7 +85,7 @@ pub(super) fn encode(tree: &Tree, buffer: &mut Buffer) {
     }
 }
 
-/// Each belongs to a file, and is one that can be made elsewhere.
+/// Checks that each record belongs to a socket file and has a supported protocol and type.
 pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
     let mut seen = HashSet::new();
     for one in &tree.netlink_sockets {
@@ -95,12 +95,12 @@ pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
             return Err(ImageError::Duplicate(Kind::NetlinkSocket, id.into()));
         }
         if resolve(tree, Kind::NetlinkSocket, id.into(), id)?.kind() != FileKind::Socket {
-            return wrong("the file is no socket");
+            return wrong("the file is not a socket");
         }
         let kinds = [libc::SOCK_RAW, libc::SOCK_DGRAM].map(|kind| kind as u32);
         if !MOVABLE.contains(&one.socket.protocol.get()) || !kinds.contains(&one.socket.kind.get())
         {
-            return wrong("no such socket moves");
+            return wrong("unsupported netlink protocol or socket type");
         }
     }
     Ok(())

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! What is in a network that processes have for themselves: devices, and what is set up for them.
+//! Image records of the tree's own network namespace: devices, addresses, routes, neighbours, rules and nftables.
 
 use super::encode::Buffer;
 use super::validate::invalid;
@@ -16,14 +16,14 @@ use pmig_wire::record::Kind;
 use pmig_wire::record::Record;
 use std::cmp::Ordering;
 
-/// The most devices of a network.
+/// Maximum number of devices in a network namespace.
 const MAX_DEVICES: usize = 256;
-/// The most that is set up in it.
+/// Maximum number of configuration messages.
 const MAX_SETUP: usize = 65_536;
-/// The most bytes of one message.
+/// Maximum size of one netlink message, in bytes.
 const MAX_MESSAGE: usize = 16_384;
 
-/// The messages that set something up, besides those of filters: addresses, routes, neighbours, rules.
+/// The rtnetlink messages that configure a network namespace: addresses, routes, neighbours, rules.
 pub const SETUP: [u16; 4] = [
     libc::RTM_NEWADDR,
     libc::RTM_NEWROUTE,
@@ -31,36 +31,36 @@ pub const SETUP: [u16; 4] = [
     libc::RTM_NEWRULE,
 ];
 
-/// Those of a single device.
+/// The rtnetlink messages that configure a single device.
 pub(super) const SETUP_OF_DEVICE: [u16; 3] =
     [libc::RTM_NEWADDR, libc::RTM_NEWROUTE, libc::RTM_NEWNEIGH];
 
-/// The messages that make filters, in this order: tables, sets, objects, chains, elements, flow tables, rules. The upper byte is
-/// `NFNL_SUBSYS_NFTABLES`, the lower one `NFT_MSG_NEW*` (include/uapi/linux/netfilter/nf_tables.h).
+/// The messages that create an nftables ruleset, in order: tables, sets, objects, chains, elements, flowtables, rules.
+/// The upper byte is `NFNL_SUBSYS_NFTABLES`, the lower one `NFT_MSG_NEW*` (include/uapi/linux/netfilter/nf_tables.h).
 pub const FILTERS: [u16; 7] = [0xa00, 0xa09, 0xa12, 0xa03, 0xa0c, 0xa16, 0xa06];
 
-/// Something that is set up in a network.
+/// A netlink message that configures a network namespace.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SetupImage {
-    /// One of [`SETUP`], or of [`FILTERS`].
+    /// The message type: one of [`SETUP`] or [`FILTERS`].
     pub message: u16,
-    /// What follows the header of netlink.
+    /// The payload after the netlink header.
     pub content: Vec<u8>,
-    /// For how long.
+    /// The remaining lifetime of an address or route.
     pub lifetime: Lifetime,
 }
 
-/// For how long an address or a route is there, seconds. That passes, so it makes no difference between two of them.
+/// The remaining lifetime of an address or route, in seconds. It counts down, so all values compare equal.
 #[derive(Debug, Clone, Copy)]
 pub struct Lifetime {
-    /// For how long it is used for new connections.
+    /// Preferred lifetime (`preferred_lft`).
     pub preferred: u32,
-    /// For how long it is there.
+    /// Valid lifetime (`valid_lft`).
     pub valid: u32,
 }
 
 impl Lifetime {
-    /// It has no end.
+    /// An infinite lifetime.
     pub const EVER: Self = Self {
         preferred: u32::MAX,
         valid: u32::MAX,
@@ -88,13 +88,13 @@ impl Ord for Lifetime {
 }
 
 impl NamespaceImage {
-    /// The filters of a network: they change while it is used.
+    /// Returns the nftables messages. The ruleset changes while the namespace is in use.
     pub fn filters(&self) -> Vec<&SetupImage> {
         let is_filter = |one: &&SetupImage| FILTERS.contains(&one.message);
         self.setup.iter().filter(is_filter).collect()
     }
 
-    /// The same without them.
+    /// Returns a copy without the nftables messages.
     pub fn without_filters(&self) -> Self {
         let mut rest = self.clone();
         rest.setup.retain(|one| !FILTERS.contains(&one.message));
@@ -102,17 +102,17 @@ impl NamespaceImage {
     }
 }
 
-/// A name of a device, without the zeros behind it.
+/// Returns a device name without its NUL padding.
 pub fn device_name(bytes: &[u8; 16]) -> &[u8] {
     let name = bytes.split(|byte| *byte == 0).next();
     name.unwrap_or_default()
 }
 
-/// Takes a record of one of these kinds. The network comes first.
+/// Decodes a `NetworkDevice` or `NetworkSetup` record, which must follow the namespace's record.
 pub(super) fn take(tree: &mut Tree, record: &Record<'_>) -> Result<(), ImageError> {
     let kind = record.kind;
     let Some(network) = &mut tree.network else {
-        return invalid(kind, 0, "there is no network for it");
+        return invalid(kind, 0, "it does not follow a network namespace");
     };
     if kind == Kind::NetworkDevice {
         let (device, _) = record.parse().map_err(ImageError::Decode)?;
@@ -125,7 +125,7 @@ pub(super) fn take(tree: &mut Tree, record: &Record<'_>) -> Result<(), ImageErro
     take_setup(&mut network.setup, record)
 }
 
-/// Takes one more that is set up.
+/// Decodes a `NetworkSetup` record into `all`.
 pub(super) fn take_setup(all: &mut Vec<SetupImage>, record: &Record<'_>) -> Result<(), ImageError> {
     let (setup, content) = record.parse::<NetworkSetup>().map_err(ImageError::Decode)?;
     if all.len() >= MAX_SETUP {
@@ -150,7 +150,7 @@ pub(super) fn encode(tree: &Tree, buffer: &mut Buffer) {
     encode_setup(&network.setup, buffer);
 }
 
-/// Adds what is set up.
+/// Appends `NetworkSetup` records.
 pub(super) fn encode_setup(all: &[SetupImage], buffer: &mut Buffer) {
     for one in all {
         let setup = NetworkSetup {
@@ -162,7 +162,7 @@ pub(super) fn encode_setup(all: &[SetupImage], buffer: &mut Buffer) {
     }
 }
 
-/// Whether a name is one that a device can have (`dev_valid_name()` of net/core/dev.c).
+/// Returns whether a device name is valid (`dev_valid_name()`, net/core/dev.c).
 pub(super) fn is_name(bytes: &[u8; 16]) -> bool {
     let name = device_name(bytes);
     let is_good = |byte: &u8| byte.is_ascii_graphic() && !b"/:".contains(byte);
@@ -172,7 +172,8 @@ pub(super) fn is_name(bytes: &[u8; 16]) -> bool {
         && !name.starts_with(b".")
 }
 
-/// What is sent to the kernel with the rights of the agent is what it says, and in the new network only.
+/// Checks devices and message types. The agent sends the messages with its own privileges, so they must affect only the
+/// new network namespace.
 pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
     let Some(network) = &tree.network else {
         return Ok(());
@@ -183,25 +184,29 @@ pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
         let are_names = is_name(&one.name)
             && (is(DEVICE_TUN | DEVICE_BRIDGE) || is_name(&one.bridge))
             && (is(DEVICE_TUN | DEVICE_BRIDGE | DEVICE_MACVLAN) || is_name(&one.peer));
-        // The first is `lo`.
+        // Index 1 is `lo`.
         if index <= 1
             || i32::try_from(index).is_err()
             || is(!(DEVICE_UP | DEVICE_CLOSED | DEVICE_MACVLAN | DEVICE_TUN | DEVICE_BRIDGE))
         {
-            return invalid(Kind::NetworkDevice, index.into(), "there is no such device");
+            return invalid(Kind::NetworkDevice, index.into(), "invalid network device");
         }
         if !are_names {
-            return invalid(Kind::NetworkDevice, index.into(), "a name is none");
+            return invalid(Kind::NetworkDevice, index.into(), "invalid device name");
         }
     }
     validate_setup(&network.setup, &[&SETUP[..], &FILTERS].concat())
 }
 
-/// What is set up is of some kinds only.
+/// Checks that each message is of one of `kinds` and within the size limit.
 pub(super) fn validate_setup(all: &[SetupImage], kinds: &[u16]) -> Result<(), ImageError> {
     for one in all {
         if !kinds.contains(&one.message) || one.content.len() > MAX_MESSAGE {
-            return invalid(Kind::NetworkSetup, one.message.into(), "it sets nothing up");
+            return invalid(
+                Kind::NetworkSetup,
+                one.message.into(),
+                "unsupported or oversized netlink message",
+            );
         }
     }
     Ok(())
@@ -242,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn networks_travel_with_their_devices() {
+    fn network_namespaces_round_trip() {
         let tree = tree();
         let mut buffer = Buffer(Vec::new());
         super::super::namespaces::encode(&tree, &mut buffer);
@@ -266,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_sets_nothing_else_up() {
+    fn invalid_devices_and_messages_are_refused() {
         let refused = |change: fn(&mut NamespaceImage)| {
             let mut tree = tree();
             change(tree.network.as_mut().expect("a network"));

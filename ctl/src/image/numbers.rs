@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! What threads, process groups and sessions are called in PID namespaces below that of the first process.
+//! TIDs, PGIDs and SIDs in PID namespaces nested below that of the root process.
 
 use super::encode::Buffer;
 use super::validate::invalid;
@@ -16,12 +16,13 @@ use std::collections::HashMap;
 use zerocopy::IntoBytes;
 
 impl Tree {
-    /// What `number` is in the PID namespaces that it is in below the first process's, from outside inwards.
+    /// Returns the PIDs of `number` in the nested PID namespaces, outermost first.
     pub fn inner_numbers(&self, number: u32) -> &[InnerNumber] {
         self.inner_numbers.get(&number).map_or(&[], Vec::as_slice)
     }
 
-    /// What somebody calls `number` who has the numbers `viewer` himself; none if he cannot see it.
+    /// Translates `number` into the PID namespace of a task whose nested PIDs are `viewer`. Returns `None` if it is not
+    /// visible there.
     pub fn number_for(&self, viewer: &[InnerNumber], number: u32) -> Option<u32> {
         let Some(own) = viewer.last().filter(|_| number != 0) else {
             return Some(number);
@@ -31,12 +32,12 @@ impl Tree {
         seen.map(|one| one.number.get())
     }
 
-    /// PID of the first process of a PID namespace below the first process's.
+    /// Returns the PID of the init of a nested PID namespace.
     pub fn init_of(&self, namespace: u32) -> Option<u32> {
         self.inits().get(&namespace).copied()
     }
 
-    /// The same of all, by their PID namespaces.
+    /// Returns the PID of the init of each nested PID namespace, by namespace.
     pub fn inits(&self) -> HashMap<u32, u32> {
         let all = self.inner_numbers.iter();
         let inmost = all.filter_map(|(number, inner)| Some((*number, inner.last()?)));
@@ -46,7 +47,7 @@ impl Tree {
             .collect()
     }
 
-    /// Whether the process with this PID is the first one of its PID namespace.
+    /// Returns whether process `pid` is the init of its PID namespace.
     pub fn is_init(&self, pid: u32) -> bool {
         let inmost = self.inner_numbers(pid).last();
         inmost.map_or(pid, |one| one.number.get()) == 1
@@ -78,13 +79,13 @@ pub(super) fn encode(tree: &Tree, buffer: &mut Buffer) {
 pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
     let is_number = |number: u32| (1..=i32::MAX as u32).contains(&number);
     if !tree.inner_numbers(tree.pid()).is_empty() {
-        let reason = "all others are numbered as the first process";
+        let reason = "the root process cannot be in a nested PID namespace";
         return invalid(Kind::InnerNumbers, tree.pid().into(), reason);
     }
     for (number, inner) in &tree.inner_numbers {
         let mut all = inner.iter().map(|one| one.number.get());
         if inner.is_empty() || !is_number(*number) || !all.all(is_number) {
-            let reason = "it is no list of numbers";
+            let reason = "invalid PID list";
             return invalid(Kind::InnerNumbers, (*number).into(), reason);
         }
     }
@@ -104,7 +105,7 @@ mod tests {
         all.iter().map(one).collect()
     }
 
-    /// 10 is the first process of a namespace, 12 that of another one in it.
+    /// Builds a tree in which 10 is the init of a nested PID namespace, and 12 the init of one nested in that.
     fn tree() -> Tree {
         let mut tree = Tree::from(Image::empty(5));
         tree.inner_numbers.insert(10, inner(&[(7, 1)]));
@@ -114,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn everybody_has_names_for_those_below() {
+    fn pids_translate_between_nested_namespaces() {
         let tree = tree();
         assert_eq!(Tree::from_records(&tree.to_records()), Ok(tree.clone()));
         let seen = |viewer: u32, number: u32| {
@@ -141,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_number_is_refused() {
+    fn invalid_pids_are_refused() {
         for (number, list) in [(0, vec![(7, 1)]), (10, vec![]), (10, vec![(7, 0)])] {
             let mut tree = Tree::from(Image::empty(5));
             tree.inner_numbers.insert(number, inner(&list));

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Options of network sockets.
+//! Image records of socket options.
 
 use super::encode::Buffer;
 use super::validate::invalid;
@@ -11,28 +11,28 @@ use pmig_wire::inet::MAX_OPTION;
 use pmig_wire::record::Record;
 use zerocopy::little_endian::U32;
 
-/// The most options that a socket has.
+/// Maximum number of options per socket.
 const MAX_OPTIONS: usize = 128;
 
-/// An option of a socket that a new one does not have.
+/// A socket option that differs from the default.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OptionValue {
     /// `SOL_SOCKET`, `IPPROTO_TCP` …
     pub level: u32,
     /// `SO_REUSEADDR`, `TCP_NODELAY` …
     pub name: u32,
-    /// As `getsockopt` tells it.
+    /// The value as `getsockopt` returns it.
     pub value: Vec<u8>,
 }
 
 impl OptionValue {
-    /// Whether it is this one, by level and name.
+    /// Returns whether it has this level and name.
     pub fn is(&self, level: i32, name: i32) -> bool {
         (self.level, self.name) == (level as u32, name as u32)
     }
 }
 
-/// Reads an option of the last socket, which is `socket`.
+/// Decodes an option of the preceding socket, whose ID is `socket`.
 pub(super) fn take(
     options: &mut Vec<OptionValue>,
     socket: U32,
@@ -41,14 +41,14 @@ pub(super) fn take(
     let (option, value) = record.parse::<SocketOption>().map_err(ImageError::Decode)?;
     let wrong = |reason| invalid(record.kind, socket.get().into(), reason);
     if option.socket != socket || options.len() >= MAX_OPTIONS {
-        return wrong("it does not follow its socket, or there are too many");
+        return wrong("it does not follow its socket, or the socket has too many");
     }
     let most = match (option.level.get() as i32, option.name.get()) {
         (libc::SOL_SOCKET, FILTER) => MAX_FILTER,
         _ => MAX_OPTION,
     };
     if value.is_empty() || value.len() > most {
-        return wrong("no option has such a value");
+        return wrong("invalid option length");
     }
     options.push(OptionValue {
         level: option.level.get(),
@@ -58,7 +58,7 @@ pub(super) fn take(
     Ok(())
 }
 
-/// Adds the records, behind that of the socket.
+/// Appends the option records, which must follow that of the socket.
 pub(super) fn encode(options: &[OptionValue], socket: U32, buffer: &mut Buffer) {
     for option in options {
         let record = SocketOption {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Packet sockets.
+//! Image records of packet sockets.
 
 use super::encode::Buffer;
 use super::options;
@@ -17,7 +17,7 @@ use pmig_wire::record::Kind;
 use pmig_wire::record::Record;
 use std::collections::HashSet;
 
-/// The most that a socket has asked its interfaces for, and how often it may have asked for the same.
+/// Maximum number of `PACKET_ADD_MEMBERSHIP` entries per socket, and maximum reference count of each.
 const MAX_MEMBERSHIPS: usize = 64;
 const MAX_COUNT: u32 = 16;
 
@@ -26,20 +26,20 @@ const MAX_COUNT: u32 = 16;
 pub struct PacketEnd {
     /// The fixed part.
     pub socket: PacketSocket,
-    /// What a new socket does not have.
+    /// Socket options that differ from the defaults.
     pub options: Vec<OptionValue>,
-    /// What it hears beyond the packets of its host.
+    /// Its `PACKET_ADD_MEMBERSHIP` entries, such as promiscuous mode or multicast addresses.
     pub memberships: Vec<PacketMembership>,
 }
 
 impl PacketEnd {
-    /// Identity of its open file.
+    /// Returns the ID of its open file.
     pub fn id(&self) -> u32 {
         self.socket.socket.get()
     }
 }
 
-/// Reads a socket, or what belongs to the last one.
+/// Decodes a socket, or an option or membership of the preceding socket.
 pub(super) fn take(
     tree: &mut Tree,
     size: &mut usize,
@@ -79,7 +79,7 @@ pub(super) fn take(
     Ok(())
 }
 
-/// Adds the records.
+/// Appends the records of all packet sockets.
 pub(super) fn encode(tree: &Tree, buffer: &mut Buffer) {
     for one in &tree.packet_sockets {
         buffer.record(&one.socket, &[]);
@@ -90,7 +90,7 @@ pub(super) fn encode(tree: &Tree, buffer: &mut Buffer) {
     }
 }
 
-/// Each belongs to a file, and is one that can be made elsewhere.
+/// Checks that each record belongs to a socket file and has a valid type, protocol and memberships.
 pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
     let mut seen = HashSet::new();
     for one in &tree.packet_sockets {
@@ -100,17 +100,17 @@ pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
             return Err(ImageError::Duplicate(Kind::PacketSocket, id.into()));
         }
         if resolve(tree, Kind::PacketSocket, id.into(), id)?.kind() != FileKind::Socket {
-            return wrong("the file is no socket");
+            return wrong("the file is not a socket");
         }
         let kinds = [libc::SOCK_RAW, libc::SOCK_DGRAM].map(|kind| kind as u32);
         if !kinds.contains(&one.socket.kind.get()) || one.socket.protocol.get() > u16::MAX.into() {
-            return wrong("there is no such socket");
+            return wrong("invalid socket type or protocol");
         }
         let is_good = |own: &PacketMembership| {
             own.length.get() as usize <= own.address.len() && own.count.get() <= MAX_COUNT
         };
         if !one.memberships.iter().all(is_good) {
-            return wrong("no interface can be asked for that");
+            return wrong("invalid packet membership");
         }
     }
     Ok(())

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! NUMA policies of threads, of mappings, and of files of tmpfs.
+//! Image records of the NUMA memory policies of threads, mappings and tmpfs files.
 
 use super::encode::Buffer;
 use super::validate::invalid;
@@ -19,26 +19,26 @@ use pmig_wire::record::Kind;
 use pmig_wire::record::Record;
 use pmig_wire::PAGE_SIZE;
 
-/// From which memory nodes a thread, a mapping, or a range of a file gets its pages.
+/// The NUMA memory policy of a thread, a mapping or a file range.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodePolicy {
     /// The fixed part.
     pub policy: MemoryPolicy,
-    /// The nodes, as [`MemoryPolicy`] says.
+    /// The node mask, encoded as [`MemoryPolicy`] describes.
     pub nodes: Vec<u8>,
 }
 
 impl NodePolicy {
-    /// By which the policies of an image are sorted: mappings first.
+    /// Returns the sort key of policies in an image: mappings first.
     pub(super) fn key(&self) -> (u32, u64) {
         (self.policy.tid.get(), self.policy.start.get())
     }
 
-    /// Why the kernel would not take it.
+    /// Returns why the kernel would reject the policy, if it would.
     pub(super) fn flaw(&self) -> Option<&'static str> {
         let policy = &self.policy;
         let Some(mode) = PolicyMode::from_wire(policy.mode) else {
-            return Some("there is no such mode");
+            return Some("unknown mode");
         };
         let binds = [PolicyMode::Bind, PolicyMode::PreferredMany].contains(&mode);
         let both = STATIC_NODES | RELATIVE_NODES;
@@ -51,27 +51,27 @@ impl NodePolicy {
         }
         let is_empty = self.nodes.iter().all(|byte| *byte == 0);
         if self.nodes.len() > MAX_NODE_SET || is_empty != (mode == PolicyMode::Local) {
-            return Some("the set of nodes is none");
+            return Some("invalid node mask");
         }
         let home = policy.home_node.get();
         let is_node = (home as usize) < MAX_NODE_SET * 8;
         if home != NO_NODE && (policy.tid.get() != 0 || !binds || !is_node) {
-            return Some("there is no such node to begin at");
+            return Some("invalid home node");
         }
         None
     }
 }
 
-/// The policy of a range of a file.
+/// The NUMA policy of a file range.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RangePolicy {
-    /// Names an open file of it.
+    /// ID of an open file of the inode.
     pub file: u32,
-    /// The policy, with the bytes that it is for.
+    /// The policy, with its byte range.
     pub own: NodePolicy,
 }
 
-/// Reads a `FilePolicy` record.
+/// Decodes a `FilePolicy` record.
 pub(super) fn take(tree: &mut Tree, record: &Record<'_>) -> Result<(), ImageError> {
     let (one, nodes) = record.parse::<FilePolicy>().map_err(ImageError::Decode)?;
     if tree.file_policies.len() >= MAX_VMAS {
@@ -87,7 +87,7 @@ pub(super) fn take(tree: &mut Tree, record: &Record<'_>) -> Result<(), ImageErro
     Ok(())
 }
 
-/// Adds the records.
+/// Appends the `FilePolicy` records.
 pub(super) fn encode(tree: &Tree, buffer: &mut Buffer) {
     for one in &tree.file_policies {
         let record = FilePolicy {
@@ -98,7 +98,7 @@ pub(super) fn encode(tree: &Tree, buffer: &mut Buffer) {
     }
 }
 
-/// Each is for whole pages of a file, behind those of the one before.
+/// Checks that the policies are valid, and their ranges page-aligned, sorted and disjoint.
 pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
     let mut last = (0, 0);
     for one in &tree.file_policies {
@@ -107,7 +107,7 @@ pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
         resolve(tree, Kind::FilePolicy, id.into(), id)?;
         let (start, end) = (one.own.policy.start.get(), one.own.policy.end.get());
         if start >= end || (start | end) % PAGE_SIZE != 0 || one.own.policy.tid.get() != 0 {
-            return wrong("it is for no range of pages");
+            return wrong("invalid page range");
         }
         if (id, start) < last {
             return wrong("the ranges are not in order");
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_is_refused() {
+    fn invalid_records_are_refused() {
         let changes: [fn(&mut Tree); 7] = [
             |tree| tree.file_policies.swap(0, 1),
             |tree| tree.file_policies.swap(0, 2),

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! One process of a tree.
+//! The image of one process of a tree.
 
 use super::AioImage;
 use super::ApartThread;
@@ -32,12 +32,12 @@ use pmig_wire::usage::ProcessUsage;
 use std::ops::Range;
 use zerocopy::FromZeros;
 
-/// All that is known of one process, except the contents of its memory and what it shares with others.
+/// The state of one process, except its memory contents and the objects that are shared across the tree.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Image {
     /// The process itself.
     pub process: Process,
-    /// What it shares with earlier processes of the tree. What is shared is described there, and empty here.
+    /// What it shares with earlier processes of the tree. Shared state is recorded there and is empty here.
     pub sharing: Sharing,
     /// Resource limits.
     pub limits: Limits,
@@ -53,44 +53,44 @@ pub struct Image {
     pub vmas: Vec<Vma>,
     /// Guard regions in ascending order.
     pub guards: Vec<GuardRegion>,
-    /// Protection keys; none if the CPU has none.
+    /// Protection keys; `None` if the CPU has none.
     pub keys: Option<ProtectionKeys>,
     /// NUMA policies: those of mappings in ascending order, then those of threads.
     pub policies: Vec<NodePolicy>,
-    /// Given if it shares contents of memory with its parent ([`super::in_common`]): all but these ranges.
+    /// Set if it shares copy-on-write pages with its parent: all of [`super::in_common`] except these ranges.
     pub inherited: Option<Vec<PageRange>>,
-    /// Pages that the destination has got already, in ascending order.
+    /// Pre-copied pages, in ascending order.
     pub sent_ahead: Vec<PageRange>,
-    /// Pages that it gets when the process runs there, in ascending order.
+    /// Pages left to post-copy, in ascending order.
     pub left_behind: Vec<PageRange>,
-    /// Contexts of asynchronous I/O.
+    /// AIO contexts.
     pub aio: Vec<AioImage>,
-    /// Segments that the program has made.
+    /// x86 segment descriptors (LDT and TLS entries) that the program has set.
     pub segments: Vec<Segment>,
-    /// Descriptors in ascending order.
+    /// File descriptors in ascending order.
     pub descriptors: Vec<Descriptor>,
-    /// Locks that are held.
+    /// File locks that it holds.
     pub locks: Vec<FileLock>,
-    /// Threads that have descriptors or directories of their own.
+    /// Threads that do not share the process's `files_struct`, `fs_struct` or `SEM_UNDO` list.
     pub apart: Vec<ApartThread>,
     /// Threads, the leader first.
     pub threads: Vec<ThreadImage>,
-    /// Seccomp filters of all threads, in the order of their numbers.
+    /// Seccomp filters of all threads, in ID order.
     pub filters: Vec<Filter>,
     /// Signal actions other than the default.
     pub actions: Vec<Action>,
-    /// Signals that wait, in the order of their queues.
+    /// Pending signals, in queue order.
     pub pending: Vec<Pending>,
-    /// Timers of `setitimer` that are set.
+    /// Armed `setitimer` timers.
     pub interval_timers: Vec<IntervalTimer>,
-    /// Timers of `timer_create`.
+    /// POSIX timers (`timer_create`).
     pub posix_timers: Vec<PosixTimer>,
-    /// What it has used, its threads apart; none in a survey of a running process.
+    /// Its resource usage, excluding that of its live threads; `None` in a survey.
     pub usage: Option<ProcessUsage>,
 }
 
 impl Image {
-    /// The user and the group that the process is for file systems.
+    /// Returns the fsuid and fsgid of the leader.
     pub fn file_user(&self) -> (u32, u32) {
         let leader = self.threads.first();
         let own = leader.and_then(|one| one.credentials.as_ref());
@@ -100,7 +100,7 @@ impl Image {
         })
     }
 
-    /// One mapping-less, file-less process of these numbers, for tests of what works on images.
+    /// Creates a process with this PID and no mappings or files, for tests.
     pub fn empty(pid: u32) -> Self {
         let mut process = Process::new_zeroed();
         process.pid.set(pid);
@@ -168,38 +168,38 @@ impl Image {
         }
     }
 
-    /// PID of the process.
+    /// Returns the PID.
     pub fn pid(&self) -> u32 {
         self.process.pid.get()
     }
 
-    /// PID on the host that it was described on.
+    /// Returns the PID on the host where it was captured.
     pub fn host_pid(&self) -> u32 {
         self.process.host_pid.get()
     }
 
-    /// The first thread that has not ended, which has all that belongs to the process.
+    /// Returns the first thread that has not exited, which holds the process-wide state.
     pub fn first_alive(&self) -> Option<&ThreadImage> {
         self.threads.iter().find(|one| one.ended.is_none())
     }
 
-    /// Its TID on the host that it was described on: what procfs says of memory, files and namespaces, it says of this one.
+    /// Returns the host TID of [`Self::first_alive`]. procfs shows memory, files and namespaces only for a live thread.
     pub fn host_tid(&self) -> u32 {
         self.first_alive()
             .map_or(self.host_pid(), |one| one.thread.host_tid.get())
     }
 
-    /// Whether all of these bits of [`facts`] are set.
+    /// Returns whether all of these [`facts`] bits are set.
     pub fn has_fact(&self, fact: u64) -> bool {
         self.process.facts.get() & fact == fact
     }
 
-    /// Whether the process has memory and files of its own: kernel threads and exiting processes have none.
+    /// Returns whether the process has memory and files; kernel threads and exiting processes have none.
     pub fn is_alive(&self) -> bool {
         self.process.facts.get() & (facts::KERNEL_THREAD | facts::EXITING) == 0
     }
 
-    /// The credentials of a thread: its own, or those of the leader.
+    /// Returns the credentials of a thread: its own, or else the leader's.
     pub fn credentials_of<'a>(&'a self, thread: &'a ThreadImage) -> Option<&'a ThreadCredentials> {
         thread
             .credentials
@@ -207,7 +207,7 @@ impl Image {
             .or_else(|| self.threads.first()?.credentials.as_ref())
     }
 
-    /// The NUMA policy of the thread `tid`, or of the mapping at `start` if `tid` is 0.
+    /// Returns the NUMA policy of thread `tid`, or of the mapping at `start` if `tid` is 0.
     pub fn policy(&self, tid: u32, start: u64) -> Option<&NodePolicy> {
         let index = self
             .policies
@@ -216,7 +216,7 @@ impl Image {
         self.policies.get(index)
     }
 
-    /// The mapping that `address` is in.
+    /// Returns the mapping that contains `address`.
     pub fn mapping_at(&self, address: u64) -> Option<&Vma> {
         let index = self.vmas.partition_point(|one| one.end.get() <= address);
         self.vmas
@@ -224,12 +224,12 @@ impl Image {
             .filter(|one| one.start.get() <= address)
     }
 
-    /// The addresses that a mapping covers.
+    /// Returns the address range of a mapping.
     pub fn range(vma: &Vma) -> Range<u64> {
         vma.start.get()..vma.end.get()
     }
 
-    /// Bytes of the mappings whose contents travel, an upper bound of what is in memory.
+    /// Returns the total size of the mappings whose contents migrate, an upper bound of the resident size.
     pub fn movable_bytes(&self) -> u64 {
         let moves = |flags: u64| flags & (vma::SPECIAL | vma::DEVICE) == 0;
         self.vmas

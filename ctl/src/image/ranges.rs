@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Ranges of pages, in ascending order.
+//! Set operations on sorted lists of page ranges.
 
 use pmig_wire::pages::PageRange;
 use std::ops::Range;
 
-/// Ranges in ascending order, adjacent ones as one.
+/// Sorts ranges, and merges those that overlap or touch.
 pub(crate) fn join(mut ranges: Vec<Range<u64>>) -> Vec<Range<u64>> {
     ranges.sort_by_key(|range| range.start);
     let mut joined: Vec<Range<u64>> = Vec::with_capacity(ranges.len());
@@ -17,7 +17,7 @@ pub(crate) fn join(mut ranges: Vec<Range<u64>>) -> Vec<Range<u64>> {
     joined
 }
 
-/// As it travels.
+/// Converts a range to its wire form.
 pub(crate) fn wire(range: &Range<u64>) -> PageRange {
     PageRange {
         start: range.start.into(),
@@ -25,12 +25,12 @@ pub(crate) fn wire(range: &Range<u64>) -> PageRange {
     }
 }
 
-/// The same as a range.
+/// Converts a range from its wire form.
 pub(crate) fn range(wire: &PageRange) -> Range<u64> {
     wire.start.get()..wire.end.get()
 }
 
-/// The parts of `ranges`, in ascending order, that lie in `part`.
+/// Intersects the sorted `ranges` with `part`.
 pub(crate) fn within<'a>(
     ranges: &'a [PageRange],
     part: &Range<u64>,
@@ -42,7 +42,7 @@ pub(crate) fn within<'a>(
         .map(move |range| range.start.get().max(start)..range.end.get().min(end))
 }
 
-/// The parts of `ranges` that lie in none of `parts`, both in ascending order.
+/// Subtracts `parts` from `ranges`. Both must be sorted.
 pub(crate) fn outside(ranges: &[PageRange], parts: &[Range<u64>]) -> Vec<Range<u64>> {
     let mut found = Vec::new();
     let mut from = 0;

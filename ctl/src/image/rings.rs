@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! io_uring: rings and their memory.
+//! Image records of io_uring instances, their registered resources and their ring memory.
 
 use super::encode::Buffer;
 use super::ImageError;
@@ -30,29 +30,29 @@ use pmig_wire::ring::SLOT_BUFFER;
 use std::collections::HashSet;
 use zerocopy::little_endian::U32;
 
-/// The most bytes in the rings of a tree.
+/// Maximum total size of the ring memory of a tree, in bytes.
 const MAX_BYTES: usize = 1 << 30;
-/// The most groups of buffers of a ring: their numbers have 16 bits.
+/// Maximum number of provided buffer groups per ring: group IDs have 16 bits.
 const MAX_GROUPS: usize = 1 << 16;
-/// The most credentials of a ring, likewise, and those of its thread.
+/// Maximum number of credentials per ring: 16-bit personality IDs, plus those of its SQPOLL thread.
 const MAX_CREDENTIALS: usize = (1 << 16) + 1;
 
-/// An io_uring.
+/// An io_uring instance.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RingImage {
     /// The fixed part.
     pub ring: Ring,
-    /// What is registered with it, in ascending order for each kind.
+    /// Its registered files and buffers, each kind in ascending order.
     pub slots: Vec<RingSlot>,
-    /// The groups of buffers that are provided for it, in ascending order, each with its list.
+    /// Its provided buffer groups in ascending order, each with its buffer list.
     pub groups: Vec<(RingGroup, Vec<u8>)>,
-    /// The thread of the kernel that submits for it.
+    /// Its SQPOLL thread.
     pub poller: Option<RingPoller>,
-    /// Where the program has its memory, if that is there.
+    /// The addresses of its rings, if the program supplied the memory (`IORING_SETUP_NO_MMAP`).
     pub memory: Option<RingMemory>,
-    /// The credentials that it has for submissions.
+    /// The credentials under which it runs submissions.
     pub credentials: Vec<RingCredentials>,
-    /// What is in its memory; none in a survey of a running process.
+    /// The contents of its ring memory; empty in a survey.
     pub data: Vec<(RingData, Vec<u8>)>,
 }
 
@@ -71,19 +71,19 @@ impl From<Ring> for RingImage {
 }
 
 impl RingImage {
-    /// Names its open file.
+    /// Returns the ID of its open file.
     pub fn id(&self) -> u32 {
         self.ring.file.get()
     }
 
-    /// The open files that it holds.
+    /// Returns the IDs of its registered files and its eventfd.
     pub fn targets(&self) -> impl Iterator<Item = u32> + '_ {
         let files = self.slots.iter().map(|one| one.target.get());
         let files = files.chain([self.ring.eventfd.get()]);
         files.filter(|id| *id != 0)
     }
 
-    /// Bytes of the region that `data` is a part of.
+    /// Returns the size in bytes of the region that `data` belongs to.
     fn size(&self, data: &RingData) -> u64 {
         if data.region.get() != REGION_BUFFERS {
             return ring::size(&self.ring, data.region.get());
@@ -103,7 +103,7 @@ fn invalid<T>(kind: Kind, id: u32, reason: &'static str) -> Result<T, ImageError
     })
 }
 
-/// The ring with this identity, which a record of `kind` must follow.
+/// Returns the last decoded ring, which must be ring `id`, for a record of `kind` that follows it.
 fn last(tree: &mut Tree, kind: Kind, id: U32) -> Result<&mut RingImage, ImageError> {
     let found = tree.rings.last_mut().filter(|one| one.ring.file == id);
     match found {
@@ -116,7 +116,7 @@ fn parse<'a, T: Payload>(record: &Record<'a>) -> Result<(&'a T, &'a [u8]), Image
     record.parse().map_err(ImageError::Decode)
 }
 
-/// Reads a `Ring`, a `RingHandle`, or one of the records that follow their ring. `bytes` counts those in all rings.
+/// Decodes a `Ring`, a `RingHandle`, or a record that follows its ring. `bytes` accumulates the data of all rings.
 pub(super) fn take(
     tree: &mut Tree,
     bytes: &mut usize,
@@ -160,7 +160,7 @@ pub(super) fn take(
         Kind::RingGroup => {
             let (group, list) = parse::<RingGroup>(record)?;
             if ring::group(group, list).is_err() {
-                return invalid(kind, group.file.get(), "no buffers are like this");
+                return invalid(kind, group.file.get(), "invalid provided buffer group");
             }
             *bytes = bytes.saturating_add(list.len());
             let one = last(tree, kind, group.file)?;
@@ -185,14 +185,14 @@ pub(super) fn take(
     }
 }
 
-/// Adds a group of buffers, with as much of its list at a time as a record takes.
+/// Appends a provided buffer group, splitting its list over as many records as needed.
 fn encode_group(group: &RingGroup, list: &[u8], buffer: &mut Buffer) {
     let mut pieces = list.chunks(PIECE);
     buffer.record(group, pieces.next().unwrap_or(&[]));
     pieces.for_each(|piece| buffer.record(group, piece));
 }
 
-/// Adds the records.
+/// Appends the records of all rings.
 pub(super) fn encode(tree: &Tree, buffer: &mut Buffer) {
     for one in &tree.rings {
         buffer.record(&one.ring, &[]);
@@ -223,7 +223,7 @@ pub(super) fn encode(tree: &Tree, buffer: &mut Buffer) {
     }
 }
 
-/// Adds what the module restores of the rings of the process at `place`.
+/// Appends the records from which the module restores the rings of the process at index `place`.
 pub(super) fn objects(tree: &Tree, place: usize, buffer: &mut Buffer) {
     let Some(image) = tree.processes.get(place) else {
         return;
@@ -255,7 +255,8 @@ pub(super) fn objects(tree: &Tree, place: usize, buffer: &mut Buffer) {
     }
 }
 
-/// Whether what is registered with a ring has its places, one after the other, and is there.
+/// Returns whether the registered files, buffers and eventfd of a ring are sorted, in range, and refer to suitable
+/// files.
 fn has_slots(tree: &Tree, one: &RingImage) -> bool {
     let place = |slot: &RingSlot| (slot.kind.get() == SLOT_BUFFER, slot.index.get());
     let is_ordered = one
@@ -275,7 +276,7 @@ fn has_slots(tree: &Tree, one: &RingImage) -> bool {
     is_ordered && one.slots.iter().all(is_there) && (eventfd == 0 || is_told)
 }
 
-/// Each ring belongs to a file of its kind, and its memory to it.
+/// Checks that each ring belongs to an io_uring file, and that its resources, memory and mappings are consistent.
 pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
     let mut seen = HashSet::new();
     for one in &tree.rings {
@@ -289,7 +290,7 @@ pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
             });
         };
         if file.kind() != FileKind::IoUring {
-            return invalid(Kind::Ring, id, "the file is of another kind");
+            return invalid(Kind::Ring, id, "wrong file type");
         }
         if !seen.insert(id) {
             return Err(ImageError::Duplicate(Kind::Ring, id.into()));
@@ -302,26 +303,30 @@ pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
                 .iter()
                 .all(|own| ring::credentials(own).is_ok());
         if ring::ring(&one.ring).is_err() || !is_whole {
-            return invalid(Kind::Ring, id, "no ring is like this");
+            return invalid(Kind::Ring, id, "invalid io_uring parameters");
         }
         if !has_slots(tree, one) {
-            return invalid(Kind::RingSlot, id, "the ring cannot hold this");
+            return invalid(
+                Kind::RingSlot,
+                id,
+                "invalid registered file, buffer or eventfd",
+            );
         }
         let numbers = one.groups.iter().map(|(group, _)| group.group.get());
         if !numbers.is_sorted_by(|group, next| group < next) {
-            return invalid(Kind::RingGroup, id, "buffers are provided twice");
+            return invalid(Kind::RingGroup, id, "duplicate or unsorted buffer groups");
         }
         for (data, bytes) in &one.data {
             let end = data.offset.get().checked_add(bytes.len() as u64);
             if ring::data(data, bytes).is_err() || end.is_none_or(|end| end > one.size(data)) {
-                return invalid(Kind::RingData, id, "the ring has no such memory");
+                return invalid(Kind::RingData, id, "the data is outside the ring's memory");
             }
         }
     }
     for one in &tree.ring_handles {
         let id = one.file.get();
         if !seen.contains(&id) || ring::handle(one).is_err() {
-            return invalid(Kind::RingHandle, id, "there is no such ring");
+            return invalid(Kind::RingHandle, id, "invalid registered ring");
         }
     }
     for one in tree.processes.iter().flat_map(|image| &image.vmas) {
@@ -332,14 +337,14 @@ pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
             return Err(ImageError::Invalid {
                 kind: Kind::Vma,
                 object: one.start.get(),
-                reason: "its file is of another kind",
+                reason: "the mapped file has the wrong type",
             });
         }
     }
     Ok(())
 }
 
-/// Each ring is described, with the positions that its memory begins with.
+/// Checks that each io_uring file has a ring record and ring memory, which starts with the head and tail indices.
 pub(super) fn complete(tree: &Tree) -> Result<(), ImageError> {
     let described: HashSet<u32> = tree.rings.iter().map(RingImage::id).collect();
     let mut rings = tree
@@ -399,47 +404,47 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_ring_is_refused() {
+    fn invalid_rings_are_refused() {
         for (change, reason) in [
             (
                 (|tree| tree.rings[0].ring.sq_entries.set(7)) as fn(&mut Tree),
-                "no ring is like this",
+                "invalid io_uring parameters",
             ),
             (
                 |tree| tree.rings[0].ring.setup.set(setup::SQPOLL),
-                "no ring is like this",
+                "invalid io_uring parameters",
             ),
             (
                 |tree| tree.rings[0].memory = Some(RingMemory::new_zeroed()),
-                "no ring is like this",
+                "invalid io_uring parameters",
             ),
             (
                 |tree| tree.rings[0].data[0].0.offset.set(4096),
-                "the ring has no such memory",
+                "the data is outside the ring's memory",
             ),
             (
                 |tree| tree.rings[0].slots.push(RingSlot::new_zeroed()),
-                "the ring cannot hold this",
+                "invalid registered file, buffer or eventfd",
             ),
             (
                 |tree| tree.rings[0].ring.eventfd.set(3),
-                "the ring cannot hold this",
+                "invalid registered file, buffer or eventfd",
             ),
             (
                 |tree| tree.rings[0].groups = vec![(RingGroup::new_zeroed(), Vec::new()); 2],
-                "buffers are provided twice",
+                "duplicate or unsorted buffer groups",
             ),
             (
                 |tree| tree.rings[0].data[0].0.region.set(REGION_BUFFERS),
-                "the ring has no such memory",
+                "the data is outside the ring's memory",
             ),
             (
                 |tree| tree.ring_handles.push(RingHandle::new_zeroed()),
-                "there is no such ring",
+                "invalid registered ring",
             ),
             (
                 |tree| tree.files[0].file.kind.set(FileKind::Epoll as u16),
-                "the file is of another kind",
+                "wrong file type",
             ),
             (
                 |tree| {
@@ -447,7 +452,7 @@ mod tests {
                     one.file.set(3);
                     tree.processes[0].vmas.push(one);
                 },
-                "its file is of another kind",
+                "the mapped file has the wrong type",
             ),
         ] {
             let mut tree = tree();
@@ -460,7 +465,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_list_of_buffers_travels_in_pieces() {
+    fn a_long_buffer_list_spans_several_records() {
         let mut tree = tree();
         let mut group = RingGroup::new_zeroed();
         group.file.set(3);
@@ -471,7 +476,7 @@ mod tests {
                 bytes
             })
         };
-        // What is an obstacle is not lost on the way.
+        // Records that cause an obstacle must survive encoding.
         tree.ring_strangers.push(RingPoller::new_zeroed());
         let mut other = group;
         other.group.set(1);

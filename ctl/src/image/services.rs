@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The service of systemd that the processes of a tree are.
+//! Image records of the systemd service that a tree runs as.
 
 use super::encode::Buffer;
 use super::validate::invalid;
@@ -10,30 +10,30 @@ use pmig_wire::record::Record;
 use pmig_wire::service::Service;
 use pmig_wire::service::PARTED;
 
-/// The most services whose processes can be among those that are moved.
+/// Maximum number of services that may have processes in one tree.
 const MAX_SERVICES: usize = 1 << 10;
-/// The longest name of a unit (src/basic/unit-name.h of systemd).
+/// Maximum length of a unit name (src/basic/unit-name.h of systemd).
 const MAX_NAME: usize = 255;
 
-/// A service whose main process is moved.
+/// A systemd service whose main process is in the tree.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ServiceImage {
     /// The name of its unit.
     pub name: String,
     /// PID of the main process.
     pub main: u32,
-    /// Not all of its processes are moved, or others with them.
+    /// The tree lacks some processes of the service, or contains others too.
     pub is_parted: bool,
 }
 
-/// Whether a service can have this name.
+/// Returns whether `name` is a valid service unit name.
 fn is_name(name: &str) -> bool {
     let is_good = |letter: char| letter.is_ascii_alphanumeric() || r":-_.\@".contains(letter);
     let stem = name.strip_suffix(".service").unwrap_or_default();
     !stem.is_empty() && name.len() <= MAX_NAME && name.chars().all(is_good)
 }
 
-/// Takes a record of this kind.
+/// Decodes a `Service` record.
 pub(super) fn take(tree: &mut Tree, record: &Record<'_>) -> Result<(), ImageError> {
     let (own, name) = record.parse::<Service>().map_err(ImageError::Decode)?;
     tree.services.push(ServiceImage {
@@ -57,25 +57,25 @@ pub(super) fn encode(tree: &Tree, buffer: &mut Buffer) {
     }
 }
 
-/// Each has a name, and its main process is there. One that is not parted is alone.
+/// Checks that each service has a valid name and its main process, and that a complete service is the only one.
 pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
     for one in &tree.services {
         let wrong = |reason| invalid(Kind::Service, one.main.into(), reason);
         if !is_name(&one.name) {
-            return wrong("no service has such a name");
+            return wrong("invalid service name");
         }
         if tree.place_of(one.main).is_none() {
             return wrong("its main process is missing");
         }
         if !one.is_parted && tree.services.len() > 1 {
-            return wrong("it is not alone");
+            return wrong("a complete service must be the only one");
         }
     }
     Ok(())
 }
 
 impl Tree {
-    /// The service that the processes are, if they are one.
+    /// Returns the service, if the tree is exactly one.
     pub fn service(&self) -> Option<&ServiceImage> {
         self.services.first().filter(|one| !one.is_parted)
     }
@@ -87,7 +87,7 @@ mod tests {
     use crate::image::Image;
 
     #[test]
-    fn names_lead_to_no_other_place() {
+    fn only_service_unit_names_are_accepted() {
         for good in ["a.service", "postgresql@17-main.service", r"a\x2db.service"] {
             assert!(is_name(good), "{good}");
         }

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! State that only some sockets have: a file away from the bound name, a place in an accept queue, a shutdown.
+//! Less common socket state: a socket file that is not at the bound name, pending unix connections, shutdown IP
+//! sockets.
 
 use super::contents::split;
 use super::encode::Buffer;
@@ -26,10 +27,10 @@ use std::collections::HashMap;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
-/// Bytes of a receive queue that one record carries.
+/// Bytes of a receive queue per record.
 const PIECE: usize = 32 * 1024;
 
-/// Where the file of a unix socket is.
+/// The location of a unix socket's file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SocketPlace {
     /// Its absolute path.
@@ -38,12 +39,12 @@ pub struct SocketPlace {
     pub is_linked: bool,
 }
 
-/// The source agent's descriptor of an open file that the processes have only in flight.
+/// The source agent's file descriptor for an open file that the tree has only in flight.
 #[derive(Debug, Clone)]
 pub struct Borrowed {
-    /// Its number in the agent, and the identity of the open file.
+    /// The agent's fd, and the ID of the open file.
     pub descriptor: Descriptor,
-    /// Keeps that number valid.
+    /// Keeps that fd open.
     pub fd: Arc<OwnedFd>,
 }
 
@@ -58,7 +59,7 @@ impl Eq for Borrowed {}
 /// An open file in a queued `SCM_RIGHTS` message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct InFlight {
-    /// Its identity.
+    /// Its file ID.
     pub file: u32,
     /// The socket that holds the message, itself or in a pending connection.
     pub carrier: u32,
@@ -66,12 +67,12 @@ pub struct InFlight {
     pub index: u32,
 }
 
-/// Additional state of sockets, by their identities.
+/// Additional socket state, by socket ID.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SocketStates {
     /// Files of unix sockets that are not at the bound name.
     pub places: BTreeMap<u32, SocketPlace>,
-    /// The listener of each pending unix connection. Identities ascend in the order of the accept queue.
+    /// The listener of each pending unix connection. IDs ascend in accept queue order.
     pub pending: BTreeMap<u32, u32>,
     /// IP sockets that are closed or shut down.
     pub shutdowns: BTreeMap<u32, InetShutdown>,
@@ -80,32 +81,32 @@ pub struct SocketStates {
 }
 
 impl Tree {
-    /// The absolute path of the file of a unix socket that has one.
+    /// Returns the absolute path of a bound unix socket's file.
     pub fn unix_path<'a>(&'a self, end: &'a UnixEnd) -> &'a [u8] {
         let place = self.socket_states.places.get(&end.id());
         place.map_or(&end.name, |place| &place.path)
     }
 
-    /// Whether clients reach a unix socket through its file.
+    /// Returns whether clients can reach a unix socket through its file.
     pub fn is_reachable(&self, end: &UnixEnd) -> bool {
         let place = self.socket_states.places.get(&end.id());
         let is_linked = !end.is_gone() || place.is_some_and(|place| place.is_linked);
         end.file.is_some() && end.has(property::OWN_NAME) && is_linked
     }
 
-    /// Whether the destination makes a file at [`Self::unix_path`], if only for a moment.
+    /// Returns whether the destination creates a file at [`Self::unix_path`], even if only temporarily.
     pub fn needs_place(&self, end: &UnixEnd) -> bool {
         let is_displaced = self.socket_states.places.contains_key(&end.id());
         end.file.is_some() && (!is_displaced || self.is_reachable(end))
     }
 
-    /// Whether it was a TCP connection that is over, so that it needs neither its address nor its peer.
+    /// Returns whether it is a terminated TCP connection, which needs neither its address nor its peer.
     pub fn is_disconnected(&self, end: &InetEnd) -> bool {
         let own = self.socket_states.shutdowns.get(&end.id());
         own.is_some_and(|own| own.peer_port.get() != 0)
     }
 
-    /// All open files in flight in unix sockets, in queue order.
+    /// Returns all open files in flight in unix sockets, in queue order.
     pub fn in_flight(&self) -> Vec<InFlight> {
         let mut counts: HashMap<u32, u32> = HashMap::new();
         let mut all = Vec::new();
@@ -125,7 +126,7 @@ impl Tree {
         all
     }
 
-    /// The requests by which the module closes or shuts down an IP socket and refills its receive queue.
+    /// Encodes the requests with which the module closes or shuts down an IP socket and refills its receive queue.
     pub fn shutdown_records(&self, end: &InetEnd) -> Vec<Vec<u8>> {
         let Some(own) = self.socket_states.shutdowns.get(&end.id()) else {
             return Vec::new();
@@ -155,7 +156,7 @@ fn insert<T>(all: &mut BTreeMap<u32, T>, kind: Kind, id: u32, one: T) -> Result<
     }
 }
 
-/// Reads one of the records.
+/// Decodes a `UnixPlace`, `UnixPending` or `InetShutdown` record.
 pub(super) fn take(tree: &mut Tree, record: &Record<'_>) -> Result<(), ImageError> {
     let (states, kind) = (&mut tree.socket_states, record.kind);
     match kind {
@@ -183,7 +184,7 @@ pub(super) fn take(tree: &mut Tree, record: &Record<'_>) -> Result<(), ImageErro
     }
 }
 
-/// Adds the records.
+/// Appends the records of all socket states.
 pub(super) fn encode(tree: &Tree, buffer: &mut Buffer) {
     let states = &tree.socket_states;
     for (id, place) in &states.places {
@@ -202,7 +203,7 @@ pub(super) fn encode(tree: &Tree, buffer: &mut Buffer) {
     }
 }
 
-/// Whether `id` is a nameless end of a connection that `listener` can accept.
+/// Returns whether `id` is the unnamed server end of a connection that `listener` can accept.
 fn is_pending(tree: &Tree, id: u32, listener: u32) -> bool {
     let (Some(end), Some(listener)) = (tree.unix_socket(id), tree.unix_socket(listener)) else {
         return false;
@@ -222,17 +223,21 @@ fn is_pending(tree: &Tree, id: u32, listener: u32) -> bool {
         && end.socket.kind.get() != DATAGRAM
 }
 
-/// Each record belongs to a socket that can be in that state.
+/// Checks that each record belongs to a socket that can be in that state.
 pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
     let states = &tree.socket_states;
     for (id, place) in &states.places {
         let is_bound =
             |end: &UnixEnd| end.file.is_some() && !end.name.is_empty() && !end.name.contains(&0);
         if !tree.unix_socket(*id).is_some_and(is_bound) {
-            return invalid(Kind::UnixPlace, (*id).into(), "no socket has this file");
+            return invalid(
+                Kind::UnixPlace,
+                (*id).into(),
+                "the socket is missing or not bound to a path",
+            );
         }
         if split(&place.path).is_none() || place.path.contains(&0) {
-            return invalid(Kind::UnixPlace, (*id).into(), "it is no path");
+            return invalid(Kind::UnixPlace, (*id).into(), "invalid path");
         }
     }
     for end in &tree.unix_sockets {
@@ -292,7 +297,7 @@ mod tests {
         UnixEnd { socket, name, file }
     }
 
-    /// A listener with a relative name, its pending connection and client, and a TCP connection that was reset.
+    /// Builds a listener with a relative name, its pending connection and client, and a TCP connection that was reset.
     fn tree() -> Tree {
         let mut tree = Tree::from(Image::empty(5));
         tree.files = (1..=3).map(|id| file(id, FileKind::Socket, "")).collect();

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! What some processes of a tree see otherwise than the first one: mounts, and how their host is called.
+//! Image records of mount and UTS namespaces that differ from those of the root process. A "space" is one such pair.
 
 use super::encode::Buffer;
 use super::mounts;
@@ -17,26 +17,26 @@ use pmig_wire::mount::SpacePath;
 use pmig_wire::record::Kind;
 use pmig_wire::record::Record;
 
-/// The most of them.
+/// Maximum number of spaces.
 const MAX_SPACES: usize = 1 << 10;
 
-/// What some processes see.
+/// A pair of mount and UTS namespaces, described relative to those of the root process.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SpaceImage {
-    /// The namespaces by which the processes are known that see it: of mounts, and of names of hosts.
+    /// The inode numbers of the mount and UTS namespaces, which identify the member processes.
     pub numbers: (u32, u32),
-    /// How the mounts differ from those of the first process; none if they do not.
+    /// The mounts that differ from those of the root process; empty if none do.
     pub mounts: Vec<MountPoint>,
-    /// What is in those of them that have files of their own.
+    /// The inodes in those mounts whose files migrate with the tree.
     pub nodes: Vec<Node>,
-    /// How the host is called, if that differs.
+    /// The hostname and domain name, if they differ.
     pub host_names: Option<NamesImage>,
-    /// Files and directories that have another path there than for the first process, in ascending order.
+    /// Open files whose path here differs from that for the root process, by ascending file ID.
     pub paths: Vec<(u32, Vec<u8>)>,
 }
 
 impl SpaceImage {
-    /// One in which nothing differs yet, for processes with these namespaces.
+    /// Creates a space with no differences for these namespaces.
     pub fn new(numbers: (u32, u32)) -> Self {
         Self {
             numbers,
@@ -47,7 +47,7 @@ impl SpaceImage {
         }
     }
 
-    /// The mounts, as those of a tree of its own whose host is what the first process sees.
+    /// Returns the mounts as a tree of their own, whose "host" is the mount namespace of the root process.
     pub fn as_tree(&self) -> Tree {
         Tree {
             mounts: self.mounts.clone(),
@@ -57,19 +57,19 @@ impl SpaceImage {
     }
 }
 
-/// The namespaces by which it is known what a process sees.
+/// Returns the inode numbers of the mount and UTS namespaces of a process.
 pub fn numbers(image: &Image) -> (u32, u32) {
     (image.namespaces.mnt.get(), image.namespaces.uts.get())
 }
 
 impl Tree {
-    /// The place of what a process sees; none if that is the same as for the first one.
+    /// Returns the index of a process's space; `None` if it has the namespaces of the root process.
     pub fn space_of(&self, image: &Image) -> Option<usize> {
         let own = numbers(image);
         self.spaces.iter().position(|space| space.numbers == own)
     }
 
-    /// The path that a directory has for a process.
+    /// Returns the path of an open file in the mount namespace of a process.
     pub fn path_for<'a>(&'a self, image: &Image, of: &'a OpenFile) -> &'a [u8] {
         let space = self
             .space_of(image)
@@ -80,7 +80,7 @@ impl Tree {
     }
 }
 
-/// Takes a record of one of these kinds.
+/// Decodes a `Space` or `SpacePath` record.
 pub(super) fn take(tree: &mut Tree, record: &Record<'_>) -> Result<(), ImageError> {
     if record.kind == Kind::Space {
         let (own, _) = record.parse::<Space>().map_err(ImageError::Decode)?;
@@ -117,20 +117,20 @@ pub(super) fn encode(tree: &Tree, buffer: &mut Buffer) {
     }
 }
 
-/// They are seen by somebody, and what is told of them is as it is of the mounts of all.
+/// Checks that spaces are distinct, and validates their paths, mounts and names like those of the tree.
 pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
     let first = tree.first().map(numbers);
     for (index, one) in tree.spaces.iter().enumerate() {
         let wrong = |reason| invalid(Kind::Space, index as u64, reason);
         let mut others = tree.spaces.iter().take(index);
         if Some(one.numbers) == first || others.any(|other| other.numbers == one.numbers) {
-            return wrong("others are known by the same namespaces");
+            return wrong("duplicate namespaces");
         }
         let is_known = |(file, path): &(u32, Vec<u8>)| {
             tree.file(*file).is_some() && path.starts_with(b"/") && !path.contains(&0)
         };
         if !one.paths.iter().all(is_known) {
-            return wrong("there is no such file");
+            return wrong("unknown file or invalid path");
         }
         mounts::validate(&one.as_tree())?;
         one.host_names
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read() {
+    fn records_round_trip() {
         let tree = tree();
         assert_eq!(Tree::from_records(&tree.to_records()), Ok(tree.clone()));
         let mut image = Image::empty(6);
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn each_is_one_of_its_own() {
+    fn invalid_or_duplicate_spaces_are_refused() {
         let refused = |change: fn(&mut Tree)| {
             let mut tree = tree();
             change(&mut tree);

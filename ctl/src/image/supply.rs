@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Whose memory may come when the process runs already.
+//! Selects the mappings that are eligible for post-copy.
 
 use super::Image;
 use super::Tree;
@@ -7,8 +7,8 @@ use pmig_wire::mm::vma;
 use pmig_wire::mm::LOCK_FUTURE;
 use std::ops::Range;
 
-/// What a userfaultfd cannot supply, or has to be there at once.
-const APART: u64 = vma::SHARED
+/// VMA flags of mappings that a userfaultfd cannot fill, or that must be present from the start.
+const NOT_POSTCOPY: u64 = vma::SHARED
     | vma::SHARED_ANONYMOUS
     | vma::FILE
     | vma::SPECIAL
@@ -24,8 +24,8 @@ const APART: u64 = vma::SHARED
     | vma::AIO;
 
 impl Tree {
-    /// The mappings of the process at `place` whose pages may come when it runs already, in ascending order. There are none if another
-    /// process is made with its memory, or if the kernel has to find pages there before.
+    /// Returns the mappings of the process at index `place` that are eligible for post-copy, in ascending order. There
+    /// are none if another process shares or inherits its memory, or if the kernel needs its pages during the restore.
     pub fn supplied(&self, place: usize) -> Vec<Range<u64>> {
         let Some(image) = self.processes.get(place) else {
             return Vec::new();
@@ -36,17 +36,19 @@ impl Tree {
                 && parent.is_some_and(|parent| self.memory_of(parent) == place);
             other != place && (inherits || self.memory_of(other) == place)
         };
-        let is_apart = image.inherited.is_none()
+        let is_eligible = image.inherited.is_none()
             && image.sharing.memory.get() == 0
             && image.aio.is_empty()
             && image.memory.lock_flags.get() & LOCK_FUTURE == 0
             && self.rings.is_empty()
             && !self.processes.iter().enumerate().any(needs);
-        let own = image.vmas.iter().filter(|_| is_apart);
-        // What the program cannot read nobody else can (`mem_rw()` of fs/proc/base.c).
-        own.filter(|one| one.flags.get() & (APART | vma::READ) == vma::READ && one.page_shift == 0)
-            .map(Image::range)
-            .collect()
+        let own = image.vmas.iter().filter(|_| is_eligible);
+        // Pages that the program cannot read are unreadable through procfs too (`mem_rw()`, fs/proc/base.c).
+        own.filter(|one| {
+            one.flags.get() & (NOT_POSTCOPY | vma::READ) == vma::READ && one.page_shift == 0
+        })
+        .map(Image::range)
+        .collect()
     }
 }
 
@@ -69,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn memory_of_which_others_are_made_comes_before() {
+    fn inherited_memory_is_not_post_copied() {
         let mut tree = Tree::from(image(5));
         let own = [4096..8192, 16384..20480];
         assert_eq!(tree.supplied(0), own);

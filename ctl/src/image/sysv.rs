@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! System V objects of a tree: how they are read, written and checked.
+//! Decodes, encodes and validates the image records of System V IPC objects.
 
 use super::encode::Buffer;
 use super::validate::invalid;
@@ -26,37 +26,37 @@ use std::collections::HashSet;
 use zerocopy::FromBytes;
 use zerocopy::IntoBytes;
 
-/// How the kernel calls segments (ipc/shm.c); the key follows.
+/// Prefix of the file name of a shared memory segment (ipc/shm.c); the key follows.
 const SEGMENT: &[u8] = b"/SYSV";
-/// The most objects of a kind: the kernel's limit with extended identifiers.
+/// Maximum number of objects of one kind: the kernel's limit with `ipcmni_extend`.
 const MAX_OBJECTS: usize = 1 << 24;
-/// The most records of adjustments.
+/// Maximum number of `SEM_UNDO` records.
 const MAX_UNDOS: usize = 1 << 20;
-/// The most bytes of all messages, what each costs included.
+/// Maximum total size of all messages, including record overhead.
 const MAX_BYTES: usize = 1 << 30;
-/// Bytes of a message that one record carries.
+/// Message bytes per record.
 const PIECE: usize = 32 * 1024;
 /// The largest value of a semaphore (`SEMVMX`).
 const MAX_VALUE: u32 = 32767;
-/// What `IPC_SET` takes for "no such user".
+/// `-1`, which `IPC_SET` rejects as an invalid ID.
 const NOBODY: u32 = u32::MAX;
 
-/// System V objects.
+/// The System V IPC objects of a tree.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Sysv {
-    /// Segments of shared memory that processes have attached.
+    /// Shared memory segments that the processes have attached.
     pub segments: Vec<SharedMemory>,
-    /// Sets of semaphores.
+    /// Semaphore sets.
     pub sets: Vec<Semaphores>,
-    /// What is undone when threads end.
+    /// `SEM_UNDO` adjustments, applied when threads exit.
     pub undos: Vec<Undo>,
-    /// Queues of messages.
+    /// Message queues.
     pub queues: Vec<MessageQueue>,
-    /// What waits in them, in order for each.
+    /// Queued messages, in order for each queue.
     pub messages: Vec<SysvMessage>,
 }
 
-/// A set of semaphores.
+/// A semaphore set.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Semaphores {
     /// The fixed part.
@@ -65,39 +65,39 @@ pub struct Semaphores {
     pub all: Vec<Semaphore>,
 }
 
-/// What is added to the semaphores of a set when the last thread ends that has it to undo.
+/// The `SEM_UNDO` adjustments of one set, applied when the last thread that shares the undo list exits.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Undo {
     /// The fixed part.
     pub undo: SemaphoreUndo,
-    /// By semaphore.
+    /// One adjustment per semaphore.
     pub adjustments: Vec<i16>,
 }
 
-/// A message that waits.
+/// A queued message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SysvMessage {
     /// Identifier of its queue.
     pub queue: u32,
     /// Its type.
     pub kind: i64,
-    /// Its text.
+    /// Its payload.
     pub bytes: Vec<u8>,
 }
 
 impl OpenFile {
-    /// Whether it is a segment of System V shared memory.
+    /// Returns whether it is a System V shared memory segment.
     pub fn is_segment(&self) -> bool {
         self.kind() == FileKind::Memfd && self.path.starts_with(SEGMENT)
     }
 
-    /// The identifier of a segment, which is the number of its inode.
+    /// Returns the shmid of a segment, which is its inode number.
     pub fn segment_id(&self) -> Option<u32> {
         let id = u32::try_from(self.file.inode.get()).ok();
         id.filter(|_| self.is_segment())
     }
 
-    /// The key that a segment was made with.
+    /// Returns the key that a segment was created with.
     pub fn segment_key(&self) -> Option<u32> {
         let key = self.path.strip_prefix(SEGMENT)?.get(..8)?;
         u32::from_str_radix(std::str::from_utf8(key).ok()?, 16).ok()
@@ -105,7 +105,7 @@ impl OpenFile {
 }
 
 impl Tree {
-    /// The segment that an open file is.
+    /// Returns the segment that an open file refers to.
     pub fn segment_of(&self, of: &OpenFile) -> Option<&SharedMemory> {
         let id = of.segment_id()?;
         let mut segments = self.sysv.segments.iter();
@@ -113,7 +113,7 @@ impl Tree {
     }
 }
 
-/// Whether a mapping is an attached segment.
+/// Returns whether a mapping is an attached segment.
 pub fn is_attached(one: &Vma) -> bool {
     one.flags.get() & vma::SYSV != 0
 }
@@ -132,7 +132,7 @@ fn push<T>(list: &mut Vec<T>, kind: Kind, most: usize, value: T) -> Result<(), I
     Ok(())
 }
 
-/// Takes a record of one of these kinds. `size` is the cost of all messages so far.
+/// Decodes one record of this module. `size` accumulates the size of all message records.
 pub(super) fn take(
     sysv: &mut Sysv,
     size: &mut usize,
@@ -150,7 +150,7 @@ pub(super) fn take(
             let (set, tail) = parse::<SemaphoreSet>(record)?;
             let all = <[Semaphore]>::ref_from_bytes(tail);
             let Ok(all) = all else {
-                return invalid(kind, set.ipc.id.into(), "the semaphores are cut off");
+                return invalid(kind, set.ipc.id.into(), "the semaphores are truncated");
             };
             let one = Semaphores {
                 set: *set,
@@ -162,7 +162,7 @@ pub(super) fn take(
             let (undo, tail) = parse::<SemaphoreUndo>(record)?;
             let adjustments = tail.chunks_exact(2);
             if !adjustments.remainder().is_empty() {
-                return invalid(kind, undo.set.into(), "the adjustments are cut off");
+                return invalid(kind, undo.set.into(), "the adjustments are truncated");
             }
             let adjustments = adjustments.filter_map(|bytes| bytes.first_chunk());
             let one = Undo {
@@ -183,7 +183,7 @@ pub(super) fn take(
     }
 }
 
-/// A record that says that it goes on leaves a message that the next one completes.
+/// Decodes a `QueuedMessage` record. One with `goes_on` set continues the previous message.
 fn message(sysv: &mut Sysv, size: &mut usize, record: &Record<'_>) -> Result<(), ImageError> {
     let (message, bytes) = parse::<QueuedMessage>(record)?;
     *size = size.saturating_add(record.bytes.len());
@@ -209,7 +209,7 @@ fn message(sysv: &mut Sysv, size: &mut usize, record: &Record<'_>) -> Result<(),
     }
 }
 
-/// Writes the objects, without what is in them.
+/// Appends the records of the objects, without messages and `SEM_UNDO` adjustments.
 pub(super) fn objects(sysv: &Sysv, out: &mut Buffer) {
     for one in &sysv.segments {
         out.record(one, &[]);
@@ -222,7 +222,7 @@ pub(super) fn objects(sysv: &Sysv, out: &mut Buffer) {
     }
 }
 
-/// Writes all of it.
+/// Appends all System V records.
 pub(super) fn encode(sysv: &Sysv, out: &mut Buffer) {
     objects(sysv, out);
     for one in &sysv.undos {
@@ -256,30 +256,30 @@ fn common(
             return Err(ImageError::Duplicate(kind, id.into()));
         }
         if i32::try_from(id).is_err() {
-            return wrong("there is no such identifier");
+            return wrong("identifier out of range");
         }
         if ipc.mode.get() & !0o777 != 0 || ipc.flags.get() & !FLAGS != 0 {
             return wrong("unknown flags");
         }
         let owners = [ipc.uid, ipc.gid, ipc.creator_uid, ipc.creator_gid];
         if owners.iter().any(|owner| owner.get() == NOBODY) {
-            return wrong("nobody owns it");
+            return wrong("invalid UID or GID");
         }
         if ipc.key.get() != 0 && !keys.insert(ipc.key.get()) {
-            return wrong("another one has its key");
+            return wrong("duplicate key");
         }
     }
     Ok(())
 }
 
-/// Objects have what they can have, and refer to what there is.
+/// Checks that values are within the kernel's limits and that references resolve.
 pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
     let sysv = &tree.sysv;
     let mut segments = HashSet::new();
     let doomed = pmig_wire::sysv::SEGMENT_DOOMED;
     common(
         Kind::SharedMemory,
-        // Those that are to be removed may have lost their keys to others.
+        // The key of a segment marked `SHM_DEST` may have been reused.
         sysv.segments.iter().map(|one| {
             let mut ipc = one.ipc;
             if ipc.flags.get() & doomed != 0 {
@@ -294,7 +294,7 @@ pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
             return invalid(
                 Kind::SharedMemory,
                 one.ipc.id.into(),
-                "no segment is so long",
+                "segment size out of range",
             );
         }
     }
@@ -312,7 +312,7 @@ pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
         let id = one.set.ipc.id.get();
         let is_good = one.all.iter().all(|one| one.value.get() <= MAX_VALUE);
         if !is_good || one.all.len() > MAX_SEMAPHORES {
-            return invalid(Kind::SemaphoreSet, id.into(), "there is no such set");
+            return invalid(Kind::SemaphoreSet, id.into(), "invalid semaphore set");
         }
         counts.insert(id, one.all.len());
     }
@@ -324,7 +324,7 @@ pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
                 .get(&set)
                 .is_some_and(|count| *count != one.adjustments.len())
         {
-            return invalid(Kind::SemaphoreUndo, set.into(), "there is no such set");
+            return invalid(Kind::SemaphoreUndo, set.into(), "invalid semaphore set");
         }
     }
     let mut queues = HashSet::new();
@@ -335,7 +335,11 @@ pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
     )?;
     for one in &sysv.messages {
         if !queues.contains(&one.queue) || one.kind <= 0 {
-            return invalid(Kind::QueuedMessage, one.queue.into(), "it is in no queue");
+            return invalid(
+                Kind::QueuedMessage,
+                one.queue.into(),
+                "unknown queue or invalid message type",
+            );
         }
     }
     Ok(())
@@ -346,9 +350,9 @@ fn attachments(tree: &Tree, image: &Image) -> Result<(), ImageError> {
         let start = one.start.get();
         let wrong = |reason| invalid(Kind::Vma, start, reason);
         if one.flags.get() & (vma::FILE | vma::SHARED) != vma::FILE | vma::SHARED {
-            return wrong("a segment is attached that is no shared file");
+            return wrong("an attached segment is not a shared file mapping");
         }
-        // One that is not described is found by admission.
+        // Admission reports a segment without a record.
         let of = tree.file(one.file.get());
         let Some(segment) = of.and_then(|of| tree.segment_of(of)) else {
             continue;
@@ -357,13 +361,13 @@ fn attachments(tree: &Tree, image: &Image) -> Result<(), ImageError> {
         let page = tree.page_size_of(one.file.get());
         let size = segment.size.get().next_multiple_of(page);
         if one.offset.get().saturating_add(length) > size {
-            return wrong("more is attached than the segment has");
+            return wrong("the mapping extends beyond the segment");
         }
     }
     Ok(())
 }
 
-/// Each attached segment has its record, and each adjustment its set.
+/// Checks that each attached segment has a record, and each adjustment a set.
 pub(super) fn complete(tree: &Tree) -> Result<(), ImageError> {
     let all = tree.processes.iter().flat_map(|image| &image.vmas);
     for one in all.filter(|one| is_attached(one)) {
@@ -395,7 +399,7 @@ mod tests {
         ipc
     }
 
-    /// A process that has attached a segment of two pages, uses two semaphores, and has sent a message.
+    /// Builds a process that has attached a two-page segment, uses two semaphores, and has sent messages.
     fn tree() -> Tree {
         let mut tree = Tree::from(Image::empty(5));
         let mut file = File::new_zeroed();
@@ -460,7 +464,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_is_refused() {
+    fn invalid_records_are_refused() {
         let broken = |change: fn(&mut Tree)| {
             let mut tree = tree();
             change(&mut tree);

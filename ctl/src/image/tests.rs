@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! What is written is read again, and nothing else is believed.
+//! Tests that images survive a round trip and that invalid record streams are rejected.
 
 use super::*;
 use pmig_wire::event::EpollEntry;
@@ -116,7 +116,7 @@ fn segment(tid: u32, number: u32) -> Segment {
 }
 
 prop_compose! {
-    /// Any image that is one.
+    /// Generates an arbitrary valid image.
     fn any_image()(
         pid in 2u32..4_000_000,
         gaps in prop::collection::vec((1u64..50, 1u64..50, any::<bool>()), 0..20),
@@ -257,7 +257,7 @@ prop_compose! {
 
 proptest! {
     #[test]
-    fn what_is_written_is_read_again(image in any_image()) {
+    fn images_round_trip(image in any_image()) {
         let records = image.to_records();
         let again = Tree::from_records(&records).expect("valid");
         prop_assert_eq!(&again, &image);
@@ -302,7 +302,7 @@ fn the_process_comes_first() {
 }
 
 #[test]
-fn what_only_one_can_say_is_said_once() {
+fn duplicate_records_are_refused() {
     let image = Tree::from(Image::empty(5));
     let twice = |result: Result<Tree, ImageError>| {
         assert!(
@@ -335,7 +335,7 @@ fn references_must_resolve() {
 }
 
 #[test]
-fn threads_apart_have_what_is_described() {
+fn unshared_thread_state_is_validated() {
     let mut image = Tree::from(Image::empty(5));
     image.files.push(file(1, FileKind::Directory, "/"));
     for tid in [6, 7] {
@@ -373,7 +373,7 @@ fn threads_apart_have_what_is_described() {
         assert!(with(&image, &odd, &[]).is_err(), "{odd:?}");
     }
     assert!(with(&first, &apart(6, 6, 6, 0), &[]).is_err());
-    // The last one has the directories, and undoes what a child of the process has to.
+    // The last thread shares the `fs_struct` and `SEM_UNDO` list of a child process.
     let mut tree = second;
     let mut child = Image::empty(9);
     child.process.parent_pid.set(5);
@@ -401,7 +401,7 @@ fn threads_apart_have_what_is_described() {
 }
 
 #[test]
-fn what_waits_for_events_belongs_to_a_file_of_its_kind() {
+fn event_records_belong_to_a_file_of_their_kind() {
     let mut image = Tree::from(Image::empty(5));
     image.files.push(file(1, FileKind::Eventfd, ""));
     image.files.push(file(2, FileKind::Timerfd, ""));
@@ -435,7 +435,7 @@ fn what_waits_for_events_belongs_to_a_file_of_its_kind() {
 }
 
 #[test]
-fn a_first_thread_has_ended_only_if_another_runs() {
+fn an_exited_leader_needs_a_live_thread() {
     let ended = |tid: u32| Ended {
         tid: tid.into(),
         status: 0x300.into(),
@@ -456,7 +456,7 @@ fn a_first_thread_has_ended_only_if_another_runs() {
 }
 
 #[test]
-fn files_of_the_kernel_tell_of_threads_that_are_there() {
+fn pseudo_files_refer_to_threads_of_the_tree() {
     let mut image = Tree::from(Image::empty(5));
     image.files.push(file(1, FileKind::Kernel, "/proc/5/mem"));
     image.files.push(file(2, FileKind::Regular, "/x"));
@@ -497,7 +497,7 @@ fn files_of_the_kernel_tell_of_threads_that_are_there() {
 }
 
 #[test]
-fn pidfds_are_of_tasks_that_are_there_or_have_ended() {
+fn pidfds_refer_to_tasks_of_the_tree_or_reaped_ones() {
     let mut image = Tree::from(Image::empty(5));
     let mut thread = image.processes[0].threads[0].clone();
     thread.thread.tid.set(6);
@@ -527,7 +527,7 @@ fn pidfds_are_of_tasks_that_are_there_or_have_ended() {
     for status in [0, 7 << 8, 15, 9, 0x8b, 64] {
         found(1, 0, gone, status).expect("an end");
     }
-    // Stopped, by a signal that ends nothing, and by none that there is.
+    // Stopped, killed by a non-fatal signal, or killed by a nonexistent one.
     for status in [0x137f, 17, 19, 28, 65, 0x80, 1 << 16] {
         assert!(found(1, 0, gone, status).is_err(), "{status:#x}");
     }
@@ -597,7 +597,7 @@ fn groups_mark_files_once() {
 }
 
 #[test]
-fn epoll_sets_poll_as_they_can() {
+fn busy_poll_parameters_are_validated() {
     let mut image = Tree::from(Image::empty(5));
     image.files.push(file(1, FileKind::Epoll, ""));
     image.files.push(file(2, FileKind::Eventfd, ""));
@@ -638,7 +638,7 @@ fn locks_belong_to_files_and_have_ranges() {
 }
 
 #[test]
-fn timers_are_such_that_can_be_made() {
+fn timers_are_validated() {
     let image = Tree::from(Image::empty(5));
     let mut timer = IntervalTimer::new_zeroed();
     timer.which.set(3);
@@ -665,7 +665,7 @@ fn timers_are_such_that_can_be_made() {
 }
 
 #[test]
-fn filters_are_a_tree_and_threads_have_what_is_there() {
+fn seccomp_filters_form_a_tree() {
     let mut image = Tree::from(Image::empty(5));
     image.filters.push(filter(1, 0, 3));
     let next =
@@ -693,7 +693,7 @@ fn filters_are_a_tree_and_threads_have_what_is_there() {
 }
 
 #[test]
-fn segments_are_those_of_the_memory_or_of_a_thread() {
+fn segments_are_ldt_or_tls_entries() {
     let image = Tree::from(Image::empty(5));
     for (tid, number, expected) in [
         (0, 0, true),
@@ -710,7 +710,7 @@ fn segments_are_those_of_the_memory_or_of_a_thread() {
 }
 
 #[test]
-fn timers_of_cpu_time_count_what_is_there() {
+fn cpu_timers_refer_to_existing_tasks() {
     let image = Tree::from(Image::empty(5));
     let mut timer = PosixTimer::new_zeroed();
     timer.signal.set(64);
@@ -995,7 +995,7 @@ fn unix_sockets_and_messages_are_checked() {
         end.file = Some(UnixFile::new_zeroed());
     };
     assert!(check(&|tree| file(tree, b"/run/a")));
-    // It is described, to be refused by name, and cannot be rebuilt.
+    // Valid, so that admission can name the obstacle, but it cannot be restored.
     let odd = |tree: &mut Tree| {
         file(tree, b"a");
         let flags = property::PATH | property::ODD_PATH;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Processes that are moved together, and what they share.
+//! The image of a process tree: the processes that migrate together, and the objects that they share.
 
 use super::decode;
 use super::encode;
@@ -76,144 +76,146 @@ use pmig_wire::PAGE_SIZE;
 use std::collections::BTreeMap;
 use std::collections::HashMap;
 
-/// All that is known of some processes, except the contents of their memory.
+/// The state of a process tree, except its memory contents.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Tree {
-    /// The processes, each behind its parent. The first is the one that was asked for.
+    /// The processes, parents first. The first is the root process, which the user named.
     pub processes: Vec<Image>,
-    /// Children of theirs that have ended.
+    /// Their unreaped children.
     pub zombies: Vec<Zombie>,
-    /// What threads, groups and sessions are called in PID namespaces below that of the first process, by what they are there.
+    /// The IDs of threads, process groups and sessions in nested PID namespaces, keyed by their IDs in the namespace of
+    /// the root process.
     pub inner_numbers: BTreeMap<u32, Vec<InnerNumber>>,
-    /// Open files in ascending order of their identity.
+    /// Open files, sorted by file ID.
     pub files: Vec<OpenFile>,
-    /// What waits in the pipes, in order for each pipe.
+    /// Data queued in pipes, in order for each pipe.
     pub pipe_data: Vec<PipeBytes>,
-    /// How files are made that the destination cannot have, or may lack, in ascending order of their files.
+    /// Metadata of ghost files and offered files, sorted by file ID.
     pub contents: Vec<Contents>,
-    /// Which builds programs and libraries are, likewise.
+    /// Build IDs of executables and libraries, sorted by file ID.
     pub builds: Vec<FileBuild>,
-    /// Whom files belong to, likewise.
+    /// Owners and modes of files, sorted by file ID.
     pub access: Vec<Access>,
-    /// The extended attributes of files that are made, likewise.
+    /// Extended attributes of ghost files and offered files, sorted by file ID.
     pub attributes: Vec<FileAttribute>,
-    /// Directories on the way to files that are offered or made, each behind its parent.
+    /// Ancestor directories of ghost files and offered files, parents first.
     pub ways: Vec<Way>,
-    /// What the processes have left behind on other hosts.
+    /// Stale copies that the processes have left on other hosts.
     pub remnants: Vec<Remnant>,
-    /// The unlinked names through which files were opened that have another hard link, by open file.
+    /// For files that survive under another hard link: the unlinked name they were opened by, by file ID.
     pub former_names: BTreeMap<u32, Vec<u8>>,
     /// Locks of open files that have no file descriptor.
     pub detached_locks: Vec<FileLock>,
-    /// What has not been read of files of the kernel, by open file.
+    /// Unread `seq_file` text, by file ID.
     pub unread_texts: BTreeMap<u32, UnreadText>,
-    /// What waits in the named pipes, in order for each.
+    /// Data queued in FIFOs, in order for each.
     pub fifo_data: Vec<FifoBytes>,
-    /// What the eventfds hold, in ascending order of their files.
+    /// Eventfd counters, sorted by file ID.
     pub eventfds: Vec<Eventfd>,
-    /// What the signalfds wait for, likewise.
+    /// Signalfd masks, sorted by file ID.
     pub signalfds: Vec<Signalfd>,
-    /// How the timerfds are set, likewise.
+    /// Timerfd settings, sorted by file ID.
     pub timerfds: Vec<Timerfd>,
-    /// What the pidfds are of, likewise.
+    /// Pidfd targets, sorted by file ID.
     pub pidfds: Vec<Pidfd>,
-    /// What the files of the kernel are, likewise.
+    /// Open pseudo-files (procfs, sysfs, cgroupfs), sorted by file ID.
     pub kernel_files: Vec<KernelFile>,
-    /// Whom open files signal, likewise.
+    /// `F_SETOWN` owners of open files, sorted by file ID.
     pub owners: Vec<FileOwner>,
-    /// How epoll sets poll network devices, likewise.
+    /// Busy poll parameters of epoll instances, sorted by file ID.
     pub epoll_polling: Vec<EpollPolling>,
-    /// What the inotify instances hold, likewise.
+    /// Inotify instances, sorted by file ID.
     pub inotifies: Vec<Inotify>,
-    /// What they watch.
+    /// Inotify watches.
     pub watches: Vec<Watch>,
-    /// What the fanotify groups are, in ascending order of their files.
+    /// Fanotify groups, sorted by file ID.
     pub fanotifies: Vec<Fanotify>,
-    /// What they watch.
+    /// Fanotify marks.
     pub marks: Vec<Mark>,
-    /// What the epoll sets watch.
+    /// The interest lists of epoll instances.
     pub epoll_entries: Vec<EpollEntry>,
-    /// Pairs of pseudo terminals.
+    /// Pty pairs.
     pub terminals: Vec<Terminal>,
-    /// Which open files are their ends.
+    /// The open files that are pty masters or slaves.
     pub terminal_files: Vec<TerminalFile>,
-    /// What waits in them, in order for each.
+    /// Data queued in ptys, in order for each.
     pub terminal_data: Vec<TerminalBytes>,
-    /// Whose controlling terminals they are.
+    /// The controlling terminals of processes.
     pub controlling_terminals: Vec<ControllingTerminal>,
-    /// Unix sockets, in ascending order of their files.
+    /// Unix sockets, sorted by file ID.
     pub unix_sockets: Vec<UnixEnd>,
-    /// What waits in them, in order for each.
+    /// Data queued in unix sockets, in order for each.
     pub unix_messages: Vec<UnixWaiting>,
-    /// Those of them that lead to the log of the host.
+    /// The unix sockets that are connected to syslog or journald.
     pub logs: Vec<LogSocket>,
-    /// Sockets of IPv4 and IPv6, in ascending order of their identities.
+    /// IPv4 and IPv6 sockets, sorted by ID.
     pub inet_sockets: Vec<InetEnd>,
-    /// What only some of these and of the unix sockets have.
+    /// Additional state of some IP and unix sockets.
     pub socket_states: SocketStates,
-    /// Sockets of netlink, in ascending order of their identities.
+    /// Netlink sockets, sorted by file ID.
     pub netlink_sockets: Vec<NetlinkEnd>,
-    /// Packet sockets, likewise.
+    /// Packet sockets, sorted by file ID.
     pub packet_sockets: Vec<PacketEnd>,
-    /// Network devices whose packets they read and write.
+    /// Open TUN/TAP devices.
     pub tuns: Vec<TunImage>,
-    /// Addresses that move with the processes.
+    /// IP addresses that migrate with the processes.
     pub addresses: Vec<MovedAddress>,
-    /// Which open files consist of huge pages, in ascending order.
+    /// Open hugetlbfs files, sorted by file ID.
     pub huge_files: Vec<HugeImage>,
-    /// NUMA policies of files, in ascending order of the files and of the bytes that they are for.
+    /// NUMA policies of files, sorted by file ID and offset.
     pub file_policies: Vec<RangePolicy>,
-    /// Instances of io_uring.
+    /// io_uring instances.
     pub rings: Vec<RingImage>,
-    /// Those that threads have registered for their own calls.
+    /// Ring fds that threads have registered (`IORING_REGISTER_RING_FDS`).
     pub ring_handles: Vec<RingHandle>,
-    /// Threads of the kernel in these processes that submit for instances which only others have: obstacles.
+    /// SQPOLL threads of these processes that serve rings held only outside the tree. They are obstacles.
     pub ring_strangers: Vec<RingPoller>,
-    /// Which threads have their input and output ranked together.
+    /// Threads that share an I/O context (`CLONE_IO`).
     pub io_contexts: Vec<IoContext>,
-    /// System V objects.
+    /// System V IPC objects.
     pub sysv: Sysv,
     /// POSIX message queues.
     pub mqueues: Vec<PosixQueue>,
-    /// Maps of BPF.
+    /// BPF maps.
     pub bpf_maps: Vec<BpfImage>,
-    /// What is mounted for the processes and not for their host; none if they see what it sees.
+    /// Mounts that differ from the host's; empty if the tree sees the same mounts.
     pub mounts: Vec<MountPoint>,
-    /// What is in those of the mounts that have files of their own.
+    /// The inodes in those mounts whose files migrate with the tree.
     pub nodes: Vec<Node>,
-    /// What some of the processes see otherwise than the first one.
+    /// Mount and UTS namespaces that differ from those of the root process.
     pub spaces: Vec<SpaceImage>,
-    /// How their host is called, if it has another name for them than for itself.
+    /// The names of the tree's UTS namespace, if that is not the host's.
     pub host_names: Option<NamesImage>,
-    /// The number of the boot that they have begun in, if they are a container.
+    /// The boot ID that the tree sees, if it is a container.
     pub boot: Option<Boot>,
-    /// The IPC namespace that only they are in; none for that of the host.
+    /// The tree's private IPC namespace; `None` for the host's.
     pub ipc_namespace: Option<NamespaceImage>,
-    /// The namespace of cgroups, if that is not the host's. It has no settings.
+    /// The tree's cgroup namespace; `None` for the host's. It has no settings.
     pub cgroup_namespace: Option<NamespaceImage>,
-    /// The network that only they have; none if it is that of the host.
+    /// The tree's private network namespace; `None` for the host's.
     pub network: Option<NamespaceImage>,
-    /// The user namespace that they are in; none for that of the host.
+    /// The tree's user namespace; `None` for the host's.
     pub user_namespace: Option<UsersImage>,
-    /// Services of systemd whose main processes they are.
+    /// Systemd services whose main processes are in the tree.
     pub services: Vec<ServiceImage>,
-    /// The container of podman that they are.
+    /// The Podman container that the tree runs as.
     pub container: Option<ContainerImage>,
-    /// The control groups that they have for themselves, that of all first; none if a service or a container has only that one.
+    /// The tree's own cgroups, the top one first; empty if a service or container has only that one.
     pub groups: Vec<GroupImage>,
-    /// Where that of all is, if it is neither a service's nor a container's, and nobody else is in it.
+    /// Location of the top cgroup, if it contains only the tree and belongs to neither a service nor a container.
     pub group_place: Option<GroupPlace>,
-    /// Labels of AppArmor.
+    /// AppArmor labels.
     pub labels: Labels,
     /// Landlock domains.
     pub landlock: Landlock,
-    /// Audit sessions, cgroups of version 1, autogroups.
+    /// Audit sessions, cgroup v1 memberships and autogroups.
     pub memberships: Memberships,
-    /// The user of the destination with whose rights alone their files are reached. No record says that: the destination does.
+    /// The unprivileged user of the destination whose permissions alone are used to access files. Set by the
+    /// destination, never by a record.
     pub guest: Option<User>,
 }
 
-/// Which descriptors and mappings belong to which open file, and who has them.
+/// An index from open files to the file descriptors and mappings that refer to them.
 #[derive(Debug, Default)]
 pub struct Uses<'a> {
     descriptors: HashMap<u32, Vec<Holder<'a>>>,
@@ -221,17 +223,17 @@ pub struct Uses<'a> {
 }
 
 impl<'a> Uses<'a> {
-    /// The descriptors that name the open file `id`.
+    /// Returns the file descriptors that refer to open file `id`.
     pub fn descriptors(&self, id: u32) -> &[Holder<'a>] {
         self.descriptors.get(&id).map_or(&[], Vec::as_slice)
     }
 
-    /// The mappings of the open file `id`.
+    /// Returns the mappings of open file `id`, each with its process index.
     pub fn vmas(&self, id: u32) -> &[(usize, &'a Vma)] {
         self.vmas.get(&id).map_or(&[], Vec::as_slice)
     }
 
-    /// Whether the open file `id` is mapped so that the file can be written to.
+    /// Returns whether open file `id` has a shared mapping that is or may become writable.
     pub fn is_mapped_for_writing(&self, id: u32) -> bool {
         let can_write =
             |flags: u64| flags & vma::SHARED != 0 && flags & (vma::WRITE | vma::MAY_WRITE) != 0;
@@ -240,7 +242,7 @@ impl<'a> Uses<'a> {
             .any(|(_, one)| can_write(one.flags.get()))
     }
 
-    /// Whether anything names the open file `id`.
+    /// Returns whether any file descriptor or mapping refers to open file `id`.
     pub fn any(&self, id: u32) -> bool {
         !self.descriptors(id).is_empty() || !self.vmas(id).is_empty()
     }
@@ -264,29 +266,31 @@ impl<'a> Uses<'a> {
     }
 }
 
-/// The one of a list, in ascending order of files, that belongs to the open file `id`.
+/// Finds the entry for open file `id` in a list sorted by file ID.
 fn of_file<T>(list: &[T], id: u32, file: impl Fn(&T) -> u32) -> Option<&T> {
     let index = list.binary_search_by_key(&id, file).ok()?;
     list.get(index)
 }
 
 impl Tree {
-    /// Reads a tree from a whole record stream and checks it.
+    /// Decodes and validates a complete record stream.
     pub fn from_records(bytes: &[u8]) -> Result<Self, ImageError> {
         let tree = decode::decode(bytes)?;
         validate::validate(&tree)?;
         Ok(tree)
     }
 
-    /// The record stream of the tree.
+    /// Encodes the tree as a record stream.
     pub fn to_records(&self) -> Vec<u8> {
         encode::encode(self)
     }
 
-    /// The records that the module gives to the vessel of the process at `place`: memory, children that have ended, threads,
-    /// registers, restarts, seccomp filters, labels, pending signals, timers, what was used. `host_tid` says which thread of this
-    /// host a thread of the image has become; none if it does not know one. `descriptor` says where the agent has an open file.
-    /// `donors` are processes in the user namespace that the vessels are to enter, one for each real user.
+    /// Encodes the records that the module restores into the vessel of the process at index `place`: memory, zombie
+    /// children, threads, registers, restart blocks, seccomp filters, labels, pending signals, timers, resource usage.
+    ///
+    /// - `host_tid` maps a TID of the image to that of the restored thread. The result is `None` if it fails for one.
+    /// - `descriptor` maps a file ID to the agent's fd.
+    /// - `donors` are processes in the user namespace that the vessels enter, one per real UID.
     pub fn restore_records(
         &self,
         place: usize,
@@ -298,34 +302,34 @@ impl Tree {
         encode::restore_records(self, place, uses, host_tid, descriptor, donors)
     }
 
-    /// Checks that nothing is missing that the processes need to go on: a survey of running ones lacks registers.
+    /// Checks that the image has everything needed to resume the processes. A survey, for example, lacks registers.
     pub fn require_complete(&self) -> Result<(), ImageError> {
         validate::require_complete(self)
     }
 
-    /// The process that was asked for.
+    /// Returns the root process.
     pub fn first(&self) -> Option<&Image> {
         self.processes.first()
     }
 
-    /// Its PID, 0 without one.
+    /// Returns the PID of the root process, or 0 for an empty tree.
     pub fn pid(&self) -> u32 {
         self.first().map_or(0, Image::pid)
     }
 
-    /// The place of the process with this PID.
+    /// Returns the index of process `pid`.
     pub fn place_of(&self, pid: u32) -> Option<usize> {
         self.processes.iter().position(|image| image.pid() == pid)
     }
 
-    /// The place of the process that has this thread.
+    /// Returns the index of the process that has thread `tid`.
     pub fn place_of_thread(&self, tid: u32) -> Option<usize> {
         let has = |image: &Image| image.threads.iter().any(|one| one.tid() == tid);
         self.processes.iter().position(has)
     }
 
-    /// The place of the process that describes what `image`, at `place`, may share: `of` is its entry in
-    /// [`pmig_wire::process::Sharing`].
+    /// Returns the index of the process that records a structure which the process at `place` may share. `of` is the
+    /// corresponding field of [`pmig_wire::process::Sharing`].
     fn place_of_shared(&self, place: usize, of: u32) -> usize {
         match of {
             0 => place,
@@ -333,46 +337,46 @@ impl Tree {
         }
     }
 
-    /// The place of the process that describes the memory of the one at `place`.
+    /// Returns the index of the process that records the address space of the process at index `place`.
     pub fn memory_of(&self, place: usize) -> usize {
         let shared = |image: &Image| image.sharing.memory.get();
         self.place_of_shared(place, self.processes.get(place).map_or(0, shared))
     }
 
-    /// The place of the process that describes the descriptors of the one at `place`.
+    /// Returns the index of the process that records the file descriptor table of the process at index `place`.
     pub fn descriptors_of(&self, place: usize) -> usize {
         let shared = |image: &Image| image.sharing.descriptors.get();
         self.place_of_shared(place, self.processes.get(place).map_or(0, shared))
     }
 
-    /// The open file with this identity.
+    /// Returns open file `id`.
     pub fn file(&self, id: u32) -> Option<&OpenFile> {
         let index = self.files.binary_search_by_key(&id, OpenFile::id).ok()?;
         self.files.get(index)
     }
 
-    /// The open file with this identity, to bring it up to date.
+    /// Returns open file `id` for modification.
     pub fn file_mut(&mut self, id: u32) -> Option<&mut OpenFile> {
         let index = self.files.binary_search_by_key(&id, OpenFile::id).ok()?;
         self.files.get_mut(index)
     }
 
-    /// How the file with this identity is made, if its own open file stands for it.
+    /// Returns the `Contents` record of open file `id`, if that open file represents its inode.
     pub fn contents(&self, id: u32) -> Option<&Contents> {
         of_file(&self.contents, id, |one| one.file.get())
     }
 
-    /// What is known of the open file `id` if it consists of huge pages.
+    /// Returns the hugetlbfs record of open file `id`, if any.
     pub fn huge_file(&self, id: u32) -> Option<&HugeImage> {
         of_file(&self.huge_files, id, HugeImage::id)
     }
 
-    /// The size of the pages of the open file `id`, bytes.
+    /// Returns the page size of open file `id`, in bytes.
     pub fn page_size_of(&self, id: u32) -> u64 {
         self.huge_file(id).map_or(PAGE_SIZE, HugeImage::page_size)
     }
 
-    /// The open files that are made, each list one file; the first stands for it.
+    /// Returns the open files of ghost files, grouped by inode. The first of each group represents it.
     pub fn made(&self) -> Vec<Vec<&OpenFile>> {
         let mut groups: Vec<Vec<&OpenFile>> = Vec::new();
         let mut index = HashMap::new();
@@ -386,32 +390,32 @@ impl Tree {
         groups
     }
 
-    /// What the eventfd with this identity holds.
+    /// Returns the state of eventfd `id`.
     pub fn eventfd(&self, id: u32) -> Option<&Eventfd> {
         of_file(&self.eventfds, id, |one| one.file.get())
     }
 
-    /// What the signalfd with this identity waits for.
+    /// Returns the state of signalfd `id`.
     pub fn signalfd(&self, id: u32) -> Option<&Signalfd> {
         of_file(&self.signalfds, id, |one| one.file.get())
     }
 
-    /// What the fanotify group with this identity is.
+    /// Returns the state of fanotify group `id`.
     pub fn fanotify(&self, id: u32) -> Option<&Fanotify> {
         of_file(&self.fanotifies, id, |one| one.file.get())
     }
 
-    /// How the timerfd with this identity is set.
+    /// Returns the state of timerfd `id`.
     pub fn timerfd(&self, id: u32) -> Option<&Timerfd> {
         of_file(&self.timerfds, id, |one| one.file.get())
     }
 
-    /// The open files that are slaves of a pair.
+    /// Returns the open files that are slaves of a pty pair.
     pub fn slaves_of(&self, pair: u32) -> impl Iterator<Item = &OpenFile> {
         self.ends_of(pair, false)
     }
 
-    /// The open file that is the master of a pair.
+    /// Returns the open file that is the master of a pty pair.
     pub fn master_of(&self, pair: u32) -> Option<&OpenFile> {
         self.ends_of(pair, true).next()
     }
@@ -425,55 +429,55 @@ impl Tree {
             .filter_map(|end| self.file(end.file.get()))
     }
 
-    /// The pair that controls the session of this number.
+    /// Returns the pty pair that is the controlling terminal of `session`.
     pub fn terminal_of_session(&self, session: u32) -> Option<&Terminal> {
         self.terminals
             .iter()
             .find(|one| session != 0 && one.session.get() == session)
     }
 
-    /// The unix socket with this identity.
+    /// Returns unix socket `id`.
     pub fn unix_socket(&self, id: u32) -> Option<&UnixEnd> {
         of_file(&self.unix_sockets, id, UnixEnd::id)
     }
 
-    /// The socket of IPv4 or IPv6 with this identity.
+    /// Returns IPv4 or IPv6 socket `id`.
     pub fn inet_socket(&self, id: u32) -> Option<&InetEnd> {
         of_file(&self.inet_sockets, id, InetEnd::id)
     }
 
-    /// The socket of netlink that is the open file `id`.
+    /// Returns netlink socket `id`.
     pub fn netlink_socket(&self, id: u32) -> Option<&NetlinkEnd> {
         of_file(&self.netlink_sockets, id, NetlinkEnd::id)
     }
 
-    /// The packet socket that is the open file `id`.
+    /// Returns packet socket `id`.
     pub fn packet_socket(&self, id: u32) -> Option<&PacketEnd> {
         of_file(&self.packet_sockets, id, PacketEnd::id)
     }
 
-    /// Whether something is known of the socket that is the open file `id`.
+    /// Returns whether the tree has a socket record for open file `id`.
     pub fn knows_socket(&self, id: u32) -> bool {
         let is_of_network = self.inet_socket(id).is_some() || self.packet_socket(id).is_some();
         is_of_network || self.netlink_socket(id).is_some() || self.unix_socket(id).is_some()
     }
 
-    /// What the pidfd with this identity is of.
+    /// Returns the state of pidfd `id`.
     pub fn pidfd(&self, id: u32) -> Option<&Pidfd> {
         of_file(&self.pidfds, id, |one| one.file.get())
     }
 
-    /// What the file of the kernel with this identity is.
+    /// Returns the record of pseudo-file `id`.
     pub fn kernel_file(&self, id: u32) -> Option<&KernelFile> {
         of_file(&self.kernel_files, id, |one| one.file.get())
     }
 
-    /// Whom the open file with this identity signals.
+    /// Returns the `F_SETOWN` owner of open file `id`.
     pub fn owner(&self, id: u32) -> Option<&FileOwner> {
         of_file(&self.owners, id, |one| one.file.get())
     }
 
-    /// Which descriptors and mappings belong to which open file.
+    /// Builds the index from open files to their file descriptors and mappings.
     pub fn uses(&self) -> Uses<'_> {
         let mut uses = Uses::default();
         for (place, image) in self.processes.iter().enumerate() {
@@ -491,12 +495,12 @@ impl Tree {
         uses
     }
 
-    /// Number of threads of all processes.
+    /// Returns the total number of threads.
     pub fn thread_count(&self) -> usize {
         self.processes.iter().map(|image| image.threads.len()).sum()
     }
 
-    /// Every number of a task: PIDs, TIDs, and those of processes that have ended.
+    /// Returns the TIDs of all threads and the PIDs of all zombies.
     pub fn numbers(&self) -> impl Iterator<Item = u32> + '_ {
         let tids = self.processes.iter().flat_map(|image| &image.threads);
         let ended = self.zombies.iter().map(|zombie| zombie.pid.get());

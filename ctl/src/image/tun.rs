@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Network devices whose packets a program reads and writes.
+//! Image records of TUN/TAP devices.
 
 use super::encode::Buffer;
 use super::namespaces;
@@ -24,28 +24,28 @@ use std::collections::HashSet;
 pub struct TunImage {
     /// The fixed part.
     pub tun: Tun,
-    /// The device that it has; none if the program has not asked for one yet.
+    /// The attached device; `None` before `TUNSETIFF`.
     pub device: Option<NetworkDevice>,
-    /// Its settings: each the path below `/proc/sys`, and the value.
+    /// The device's sysctls: path relative to `/proc/sys`, and value.
     pub settings: Vec<(String, String)>,
     /// Its addresses, routes and neighbours.
     pub setup: Vec<SetupImage>,
 }
 
 impl TunImage {
-    /// Whether one of these is said of it (`TUN_*`).
+    /// Returns whether any of these `TUN_*` flags is set.
     pub fn has(&self, flags: u32) -> bool {
         self.tun.flags.get() & flags != 0
     }
 
-    /// Identity of its open file.
+    /// Returns the ID of its open file.
     pub fn id(&self) -> u32 {
         self.tun.file.get()
     }
 }
 
 impl Tree {
-    /// Whether a network device of this name comes with the processes.
+    /// Returns whether a TUN/TAP device called `name` migrates with the tree.
     pub fn brings_device(&self, name: &[u8]) -> bool {
         let devices = self.tuns.iter().filter_map(|one| one.device.as_ref());
         devices
@@ -54,7 +54,7 @@ impl Tree {
     }
 }
 
-/// Reads one, or what belongs to the last one.
+/// Decodes a `Tun` record, or the device or configuration of the preceding one.
 pub(super) fn take(tree: &mut Tree, record: &Record<'_>) -> Result<(), ImageError> {
     let kind = record.kind;
     if kind == Kind::Tun {
@@ -82,7 +82,7 @@ pub(super) fn take(tree: &mut Tree, record: &Record<'_>) -> Result<(), ImageErro
     }
 }
 
-/// Adds the records.
+/// Appends the records of all TUN/TAP devices.
 pub(super) fn encode(tree: &Tree, buffer: &mut Buffer) {
     for one in &tree.tuns {
         buffer.record(&one.tun, namespaces::lines(&one.settings).as_bytes());
@@ -93,7 +93,8 @@ pub(super) fn encode(tree: &Tree, buffer: &mut Buffer) {
     }
 }
 
-/// Each belongs to a file, and what is sent to the kernel with the rights of the agent is what it says.
+/// Checks that each record belongs to a TUN file and has only per-device sysctls and messages: the agent applies them
+/// with its own privileges.
 pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
     let mut seen = HashSet::new();
     for one in &tree.tuns {
@@ -103,10 +104,10 @@ pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
             return Err(ImageError::Duplicate(Kind::Tun, id.into()));
         }
         if resolve(tree, Kind::Tun, id.into(), id)?.kind() != FileKind::Tun {
-            return wrong("the file is another one");
+            return wrong("the file is not /dev/net/tun");
         }
         if u16::try_from(one.tun.mode.get()).is_err() {
-            return wrong("there is no such device");
+            return wrong("invalid network device");
         }
         let of_device = one.device.as_ref().map(|device| {
             let name = network::device_name(&device.name);
@@ -118,12 +119,12 @@ pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
             .iter()
             .all(|(name, _)| namespaces::is_in(name, of_device))
         {
-            return wrong("there is no such setting");
+            return wrong("unsupported setting");
         }
         if let Some(device) = &one.device {
             let is_good = device.flags.get() & !DEVICE_UP == 0 && device.index.get() > 1;
             if !is_good || !network::is_name(&device.name) {
-                return wrong("there is no such device");
+                return wrong("invalid network device");
             }
         }
         network::validate_setup(&one.setup, &network::SETUP_OF_DEVICE)?;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Unix sockets of a tree: how they are read, written and checked.
+//! Decodes, encodes and validates the image records of unix sockets.
 
 use super::contents::split;
 use super::validate::invalid;
@@ -32,9 +32,9 @@ use std::collections::HashMap;
 use std::collections::HashSet;
 use zerocopy::FromZeros;
 
-/// Bytes of a message that one record carries; with the open files, below the limit of a record's payload.
+/// Message bytes per record; stays below the payload limit together with the `SCM_RIGHTS` files.
 const PIECE: usize = 32 * 1024;
-/// No message is longer: `SO_SNDBUF` at its most.
+/// Maximum message size: the largest `SO_SNDBUF`.
 const MAX_MESSAGE: usize = 1 << 30;
 /// `-1` means "unchanged" to `chown`.
 const NOBODY: u32 = u32::MAX;
@@ -46,45 +46,45 @@ pub struct UnixEnd {
     pub socket: UnixSocket,
     /// Its name as in [`UnixSocket`].
     pub name: Vec<u8>,
-    /// The file that stands for it, if its name is a path.
+    /// Its socket file, if it is bound to a path.
     pub file: Option<UnixFile>,
 }
 
 impl UnixEnd {
-    /// Identity of its open file.
+    /// Returns the ID of its open file.
     pub fn id(&self) -> u32 {
         self.socket.file.get()
     }
 
-    /// The one that it is connected to, 0 for none.
+    /// Returns the ID of its peer, or 0.
     pub fn peer(&self) -> u32 {
         self.socket.peer.get()
     }
 
-    /// Whether the file that stands for it has been removed.
+    /// Returns whether its socket file has been unlinked.
     pub fn is_gone(&self) -> bool {
         self.file
             .is_some_and(|file| file.flags.get() & PATH_GONE != 0)
     }
 
-    /// Whether all of these bits of [`unix`] are set.
+    /// Returns whether all of these [`unix`] bits are set.
     pub fn has(&self, flags: u32) -> bool {
         self.socket.flags.get() & flags == flags
     }
 }
 
-/// What waits in a unix socket: a message, or some bytes of a stream.
+/// Data queued in a unix socket: a message, or a chunk of a stream.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UnixWaiting {
     /// The fixed part.
     pub message: UnixMessage,
-    /// The open files that are on their way with it.
+    /// IDs of the open files attached as `SCM_RIGHTS`.
     pub rights: Vec<u32>,
     /// The bytes.
     pub bytes: Vec<u8>,
 }
 
-/// Takes a `UnixSocket` record.
+/// Decodes a `UnixSocket` record.
 pub(super) fn take_socket(tree: &mut Tree, record: &Record<'_>) -> Result<(), ImageError> {
     let (socket, name) = record.parse::<UnixSocket>().map_err(ImageError::Decode)?;
     if tree.unix_sockets.len() >= MAX_FILES {
@@ -98,7 +98,7 @@ pub(super) fn take_socket(tree: &mut Tree, record: &Record<'_>) -> Result<(), Im
     Ok(())
 }
 
-/// Takes a `UnixFile` record: it comes after its socket.
+/// Decodes a `UnixFile` record, which must follow its socket.
 pub(super) fn take_file(tree: &mut Tree, record: &Record<'_>) -> Result<(), ImageError> {
     let (file, _) = record.parse::<UnixFile>().map_err(ImageError::Decode)?;
     match tree.unix_sockets.last_mut() {
@@ -114,7 +114,7 @@ pub(super) fn take_file(tree: &mut Tree, record: &Record<'_>) -> Result<(), Imag
     }
 }
 
-/// Takes a `UnixMessage` record. `size` is the sum of all bytes so far.
+/// Decodes a `UnixMessage` record. `size` accumulates the size of all message records.
 pub(super) fn take_message(
     tree: &mut Tree,
     size: &mut usize,
@@ -129,10 +129,10 @@ pub(super) fn take_message(
     }
     let count = message.rights.get() as usize;
     if count > MAX_RIGHTS {
-        return wrong("no message carries so many files");
+        return wrong("too many SCM_RIGHTS files");
     }
     let Some((rights, bytes)) = tail.split_at_checked(count * 4) else {
-        return wrong("the files that it carries are missing");
+        return wrong("the SCM_RIGHTS files are truncated");
     };
     if message.flags.get() & message::CONTINUES != 0 {
         return match tree.unix_messages.last_mut() {
@@ -160,7 +160,7 @@ pub(super) fn take_message(
     Ok(())
 }
 
-/// Calls `put` with each record of the sockets and of what waits in them.
+/// Passes each socket, socket file and queued message to the corresponding callback.
 pub(super) fn encode(
     tree: &Tree,
     mut socket: impl FnMut(&UnixSocket, &[u8]),
@@ -189,7 +189,7 @@ pub(super) fn encode(
     }
 }
 
-/// Each record belongs to a socket, and what it names is there.
+/// Checks that each record belongs to a socket and has valid values, and that references resolve.
 pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
     let mut seen = HashSet::new();
     for end in &tree.unix_sockets {
@@ -199,7 +199,7 @@ pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
         let is_pending = tree.socket_states.pending.contains_key(&end.id());
         if !is_pending && resolve(tree, Kind::UnixSocket, id, end.id())?.kind() != FileKind::Socket
         {
-            return wrong("the file is no socket");
+            return wrong("the file is not a socket");
         }
         if !seen.insert(end.id()) {
             return Err(ImageError::Duplicate(Kind::UnixSocket, id));
@@ -211,20 +211,20 @@ pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
             return wrong("unknown flags");
         }
         if ![STREAM, DATAGRAM, PACKETS].contains(&own.kind.get()) {
-            return wrong("the type is unknown");
+            return wrong("unknown socket type");
         }
         if end.has(property::PATH) != end.file.is_some() {
-            return wrong("there is no file of its name");
+            return wrong("the socket file does not match the kind of name");
         }
         if let Some(file) = &end.file {
             let is_path = split(&end.name).is_some() && !end.name.contains(&0);
             let is_movable = is_path && end.name.len() <= MAX_PATH;
             if !is_movable && !end.has(property::ODD_PATH) && !end.has(property::PLACED) {
-                return wrong("the name is no path");
+                return wrong("the name is not a usable path");
             }
             let is_owned = file.uid.get() != NOBODY && file.gid.get() != NOBODY;
             if !is_owned || file.flags.get() & !PATH_GONE != 0 || file.mode.get() > 0o7777 {
-                return wrong("its file is unlike any");
+                return wrong("invalid owner, flags or mode of the socket file");
             }
         }
         let has_lost_peer = end.has(property::PEER_CLOSED) && own.kind.get() != DATAGRAM;
@@ -244,14 +244,18 @@ pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
         let kind = |id| tree.unix_socket(id).map(|end| end.socket.kind);
         if end.peer() != 0 && kind(end.peer()) != Some(end.socket.kind) {
             let id = u64::from(end.id());
-            return invalid(Kind::UnixSocket, id, "it is connected to something else");
+            return invalid(
+                Kind::UnixSocket,
+                id,
+                "its peer is missing or of another type",
+            );
         }
     }
     for waiting in &tree.unix_messages {
         let id = waiting.message.file.get();
         let sender = waiting.message.sender.get();
         if id == 0 || !is_socket(id) || !is_socket(sender) {
-            return invalid(Kind::UnixMessage, id.into(), "the socket is not there");
+            return invalid(Kind::UnixMessage, id.into(), "unknown socket");
         }
         if waiting.message.flags.get() & !message::ALL != 0 {
             return invalid(Kind::UnixMessage, id.into(), "unknown flags");
@@ -263,11 +267,15 @@ pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
     Ok(())
 }
 
-/// Each socket that is moved has its record, and a name by which it can be made.
+/// Checks that each socket has a record, and a name that can be bound again.
 pub(super) fn complete(tree: &Tree) -> Result<(), ImageError> {
     let mut all = tree.unix_sockets.iter();
     if let Some(end) = all.find(|end| end.has(property::ODD_PATH)) {
-        return invalid(Kind::UnixSocket, end.id().into(), "the name is no path");
+        return invalid(
+            Kind::UnixSocket,
+            end.id().into(),
+            "the name is not a usable path",
+        );
     }
     let mut sockets = tree.files.iter().filter(|of| of.kind() == FileKind::Socket);
     match sockets.all(|of| tree.knows_socket(of.id())) {
@@ -276,8 +284,8 @@ pub(super) fn complete(tree: &Tree) -> Result<(), ImageError> {
     }
 }
 
-/// Who the makers of connections are, for the module: of the sockets that the process at `place` has the first descriptor
-/// of, and of those that are only reached through such a one.
+/// Returns the `SO_PEERCRED` records for the module. They cover the sockets whose first holder is the process at index
+/// `place`, and those that are reachable only through such a socket.
 pub(super) fn makers(tree: &Tree, uses: &Uses<'_>, place: usize) -> Vec<UnixPeer> {
     let known: LazyCell<HashSet<u32>, _> = LazyCell::new(|| tree.numbers().collect());
     let first = |id: u32| uses.descriptors(id).first().copied();
@@ -315,7 +323,7 @@ pub(super) fn makers(tree: &Tree, uses: &Uses<'_>, place: usize) -> Vec<UnixPeer
         peer.fd = holder.descriptor.fd;
         peer.tid.set(holder.tid);
         peer.other.set(other);
-        // A number of a process that stays behind may be another one's here.
+        // The PID of a process outside the tree may name another process on this host.
         if known.contains(&end.socket.peer_pid.get()) {
             peer.pid = end.socket.peer_pid;
         }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! What must hold in every tree.
+//! Validates a decoded tree, and checks that a captured one is complete.
 
 mod apart;
 mod events;
@@ -27,9 +27,9 @@ use pmig_wire::thread::NOTE_XSTATE;
 use pmig_wire::thread::PINNED;
 use std::collections::HashSet;
 
-/// The longest path, without its terminating zero (`PATH_MAX` counts it).
-const PATH_MOST: usize = 4095;
-/// The largest descriptor number is below this (`sysctl_nr_open_max`).
+/// Maximum path length without the terminating NUL, which `PATH_MAX` counts.
+const MAX_PATH_LENGTH: usize = 4095;
+/// Exclusive upper bound of fds (`sysctl_nr_open_max`).
 const FD_END: u32 = 1 << 30;
 
 pub(super) fn invalid<T>(kind: Kind, object: u64, reason: &'static str) -> Result<T, ImageError> {
@@ -54,7 +54,7 @@ pub(super) fn resolve(
     })
 }
 
-/// Checks a tree that was just read.
+/// Validates a freshly decoded tree.
 pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
     files(tree)?;
     contents::validate(tree)?;
@@ -128,16 +128,16 @@ fn files(tree: &Tree) -> Result<(), ImageError> {
     for open in &tree.files {
         let id = u64::from(open.id());
         if open.id() == 0 {
-            return invalid(Kind::File, id, "0 names no open file");
+            return invalid(Kind::File, id, "file ID 0 is reserved");
         }
         if open.id() == last {
             return Err(ImageError::Duplicate(Kind::File, id));
         }
         last = open.id();
         if FileKind::from_wire(open.file.kind.get()).is_none() {
-            return invalid(Kind::File, id, "the kind is unknown");
+            return invalid(Kind::File, id, "unknown kind");
         }
-        if open.path.len() > PATH_MOST || open.path.contains(&0) {
+        if open.path.len() > MAX_PATH_LENGTH || open.path.contains(&0) {
             return invalid(
                 Kind::File,
                 id,
@@ -145,7 +145,7 @@ fn files(tree: &Tree) -> Result<(), ImageError> {
             );
         }
         if open.file.mtime_nanoseconds.get() >= 1_000_000_000 {
-            return invalid(Kind::File, id, "a second has a billion nanoseconds");
+            return invalid(Kind::File, id, "nanoseconds out of range");
         }
     }
     let pipes: HashSet<u64> = tree
@@ -172,7 +172,7 @@ fn descriptors(tree: &Tree, table: &Table<'_>) -> Result<(), ImageError> {
     for descriptor in table.descriptors {
         let fd = descriptor.fd.get();
         if fd >= FD_END {
-            return invalid(Kind::Descriptor, fd.into(), "the number is too large");
+            return invalid(Kind::Descriptor, fd.into(), "fd out of range");
         }
         if last == Some(fd) {
             return Err(ImageError::Duplicate(Kind::Descriptor, fd.into()));
@@ -194,17 +194,17 @@ pub(super) fn lock(tree: &Tree, lock: &FileLock) -> Result<(), ImageError> {
     let id = lock.file.get();
     resolve(tree, Kind::FileLock, id.into(), id)?;
     if LockKind::from_wire(lock.kind.get()).is_none() || lock.exclusive.get() > 1 {
-        return invalid(Kind::FileLock, id.into(), "there is no such lock");
+        return invalid(Kind::FileLock, id.into(), "unknown lock type");
     }
     let (start, last) = (lock.start.get(), lock.last.get());
     let is_offset = |offset: u64| i64::try_from(offset).is_ok();
     if start > last || !is_offset(start) || !(last == u64::MAX || is_offset(last)) {
-        return invalid(Kind::FileLock, id.into(), "the range is none");
+        return invalid(Kind::FileLock, id.into(), "invalid lock range");
     }
     Ok(())
 }
 
-/// Checks that a captured tree has all that a thread needs to go on.
+/// Checks that a captured tree has everything needed to resume its threads.
 pub(super) fn require_complete(tree: &Tree) -> Result<(), ImageError> {
     contents::complete(tree)?;
     events::complete_events(tree)?;
@@ -231,7 +231,7 @@ fn complete_process(image: &Image) -> Result<(), ImageError> {
         return invalid(
             Kind::Process,
             image.pid().into(),
-            "the number of threads is another",
+            "the thread count does not match",
         );
     }
     memory::complete_policies(image)?;
@@ -262,7 +262,7 @@ fn complete_process(image: &Image) -> Result<(), ImageError> {
     Ok(())
 }
 
-/// A file on which the process holds locks has them described, through itself or another open file of the same inode.
+/// Checks that each open file flagged as locked has a lock record, its own or that of another open file of the inode.
 fn complete_locks(tree: &Tree) -> Result<(), ImageError> {
     let inode = |of: &OpenFile| (of.file.device.get(), of.file.inode.get());
     let tables = tree.processes.iter().flat_map(Image::tables);

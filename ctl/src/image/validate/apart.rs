@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Threads that have not all that their processes have.
+//! Validates threads that do not share the `files_struct`, `fs_struct` or `SEM_UNDO` list of their process.
 
 use super::invalid;
 use super::resolve;
@@ -11,12 +11,12 @@ use pmig_wire::record::Kind;
 use pmig_wire::thread::Apart;
 use std::collections::HashSet;
 
-/// Descriptors, directories, what is undone on semaphores: who has each of them first.
+/// Returns the TIDs of the first users of a thread's `files_struct`, `fs_struct` and `SEM_UNDO` list.
 fn owners(own: &Apart) -> [u32; 3] {
     [own.descriptors, own.directories, own.undo].map(|owner| owner.get())
 }
 
-/// Who is the first to have what: processes by their PIDs, and threads that have it apart from them.
+/// Returns the first user of each structure, as (index in [`owners`], PID or TID).
 fn first(tree: &Tree) -> HashSet<(usize, u32)> {
     let processes = tree.processes.iter().flat_map(|image| {
         let own = &image.sharing;
@@ -36,7 +36,7 @@ fn first(tree: &Tree) -> HashSet<(usize, u32)> {
     processes.chain(threads).collect()
 }
 
-/// Each is a thread of its process, and what it has is described with the first that has it.
+/// Checks that each record names a thread of its process, and that each structure is recorded only with its first user.
 pub(super) fn apart(tree: &Tree) -> Result<(), ImageError> {
     let first = first(tree);
     let processes = tree.processes.iter();
@@ -53,7 +53,7 @@ fn threads(tree: &Tree, image: &Image, first: &HashSet<(usize, u32)>) -> Result<
         let tid = own.tid.get();
         let wrong = |reason| invalid(Kind::Apart, tid.into(), reason);
         if tid == image.pid() {
-            return wrong("the first thread has what the process has");
+            return wrong("the leader must use the structures of its process");
         }
         if !threads.remove(&tid) {
             return unresolved(Kind::Apart, tid, Kind::Thread, tid);
@@ -67,17 +67,17 @@ fn threads(tree: &Tree, image: &Image, first: &HashSet<(usize, u32)>) -> Result<
         }
         let is_empty = one.descriptors.is_empty() && one.locks.is_empty();
         if own.descriptors.get() != tid && !is_empty {
-            return wrong("what is shared comes twice");
+            return wrong("shared state is recorded twice");
         }
         let places = [own.working_directory.get(), own.root_directory.get()];
         if !one.has_own_directories() && (places != [0; 2] || own.umask.get() != 0) {
-            return wrong("what is shared comes twice");
+            return wrong("shared state is recorded twice");
         }
         if own.memory.get() != 0 {
-            return wrong("memory is shared by processes");
+            return wrong("only processes can record a shared address space");
         }
         if own.umask.get() & !0o777 != 0 {
-            return wrong("the umask has other bits than permissions");
+            return wrong("invalid umask");
         }
         for id in places.into_iter().filter(|id| *id != 0) {
             resolve(tree, Kind::Apart, tid.into(), id)?;

@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Files that tell of events, of processes or of the host.
+//! Validates eventfds, signalfds, timerfds, pidfds, epoll, inotify, fanotify and pseudo-files.
 
 use super::invalid;
 use super::resolve;
 use super::unresolved;
 use super::FD_END;
-use super::PATH_MOST;
+use super::MAX_PATH_LENGTH;
 use crate::image::ImageError;
 use crate::image::OpenFile;
 use crate::image::Tree;
@@ -30,12 +30,12 @@ use pmig_wire::pidfd::PIDFD_THREAD;
 use pmig_wire::record::Kind;
 use std::collections::HashSet;
 
-/// Each record belongs to a file of its kind, and no file has two.
+/// Checks that each record belongs to a file of its kind, and that no file has two.
 pub(super) fn events(tree: &Tree) -> Result<(), ImageError> {
     let mut seen = HashSet::new();
     let mut belongs = |kind: Kind, id: u32, to: FileKind| {
         if resolve(tree, kind, id.into(), id)?.kind() != to {
-            return invalid(kind, id.into(), "the file is of another kind");
+            return invalid(kind, id.into(), "wrong file type");
         }
         if seen.insert(id) {
             Ok(())
@@ -59,7 +59,7 @@ pub(super) fn events(tree: &Tree) -> Result<(), ImageError> {
             return invalid(Kind::Timerfd, id, "unknown flags");
         }
         if one.expiry_clock().is_none() {
-            return invalid(Kind::Timerfd, id, "there is no timer on such a clock");
+            return invalid(Kind::Timerfd, id, "unsupported timer clock");
         }
         if one.expires.get() < 0 || one.interval.get() > i64::MAX as u64 {
             return invalid(Kind::Timerfd, id, "the time is out of range");
@@ -86,10 +86,10 @@ pub(super) fn events(tree: &Tree) -> Result<(), ImageError> {
     for entry in &tree.epoll_entries {
         let (id, target, fd) = (entry.file.get(), entry.target.get(), entry.fd.get());
         if resolve(tree, Kind::EpollEntry, id.into(), id)?.kind() != FileKind::Epoll {
-            return invalid(Kind::EpollEntry, id.into(), "the file is of another kind");
+            return invalid(Kind::EpollEntry, id.into(), "wrong file type");
         }
         if fd >= FD_END {
-            return invalid(Kind::EpollEntry, fd.into(), "the number is too large");
+            return invalid(Kind::EpollEntry, fd.into(), "fd out of range");
         }
         if target != 0 {
             resolve(tree, Kind::EpollEntry, id.into(), target)?;
@@ -101,25 +101,29 @@ pub(super) fn events(tree: &Tree) -> Result<(), ImageError> {
     Ok(())
 }
 
-/// Epoll sets that poll, each once.
+/// Checks the busy poll parameters: in range, and at most one record per epoll instance.
 fn polling(tree: &Tree) -> Result<(), ImageError> {
     let mut seen = HashSet::new();
     for one in &tree.epoll_polling {
         let id = one.file.get();
         if resolve(tree, Kind::EpollPolling, id.into(), id)?.kind() != FileKind::Epoll {
-            return invalid(Kind::EpollPolling, id.into(), "the file is of another kind");
+            return invalid(Kind::EpollPolling, id.into(), "wrong file type");
         }
         if !seen.insert(id) {
             return Err(ImageError::Duplicate(Kind::EpollPolling, id.into()));
         }
         if one.microseconds.get() > i32::MAX as u32 || one.prefer > 1 {
-            return invalid(Kind::EpollPolling, id.into(), "no set polls like this");
+            return invalid(
+                Kind::EpollPolling,
+                id.into(),
+                "invalid busy poll parameters",
+            );
         }
     }
     Ok(())
 }
 
-/// Watches have numbers of their own, and an instance watches a file once.
+/// Checks that watch descriptors and watched paths are valid, and unique within their inotify instance.
 fn watches(tree: &Tree) -> Result<(), ImageError> {
     let mut seen = HashSet::new();
     let mut paths = HashSet::new();
@@ -127,16 +131,16 @@ fn watches(tree: &Tree) -> Result<(), ImageError> {
         let (id, number) = (one.watch.file.get(), one.watch.number.get());
         let wrong = |reason| invalid(Kind::InotifyWatch, number.into(), reason);
         if resolve(tree, Kind::InotifyWatch, number.into(), id)?.kind() != FileKind::Inotify {
-            return wrong("the file is of another kind");
+            return wrong("wrong file type");
         }
         if number == 0 || number > i32::MAX as u32 {
-            return wrong("there is no such number");
+            return wrong("ID out of range");
         }
-        if one.path.len() > PATH_MOST || one.path.contains(&0) {
+        if one.path.len() > MAX_PATH_LENGTH || one.path.contains(&0) {
             return wrong("the path is too long or contains a zero byte");
         }
         if one.watch.mask.get() & !INOTIFY_MASK != 0 {
-            return wrong("there are no such events");
+            return wrong("invalid event mask");
         }
         let is_new = seen.insert((id, number))
             && (one.path.is_empty() || paths.insert((id, one.path.as_slice())));
@@ -147,21 +151,25 @@ fn watches(tree: &Tree) -> Result<(), ImageError> {
     let next =
         |of: &&OpenFile| of.kind() == FileKind::Inotify && of.file.special.get() > i32::MAX as u64;
     match tree.files.iter().find(next) {
-        Some(of) => invalid(Kind::File, of.id().into(), "there is no such next watch"),
+        Some(of) => invalid(
+            Kind::File,
+            of.id().into(),
+            "the next watch descriptor is out of range",
+        ),
         None => Ok(()),
     }
 }
 
-/// A group marks a file once.
+/// Checks that marks are valid, and that a fanotify group marks each path once.
 fn marks(tree: &Tree) -> Result<(), ImageError> {
     let mut seen = HashSet::new();
     for one in &tree.marks {
         let id = one.mark.file.get();
         let wrong = |reason| invalid(Kind::FanotifyMark, id.into(), reason);
         if resolve(tree, Kind::FanotifyMark, id.into(), id)?.kind() != FileKind::Fanotify {
-            return wrong("the file is of another kind");
+            return wrong("wrong file type");
         }
-        if one.path.len() > PATH_MOST || one.path.contains(&0) {
+        if one.path.len() > MAX_PATH_LENGTH || one.path.contains(&0) {
             return wrong("the path is too long or contains a zero byte");
         }
         if one.mark.flags.get() & !(MARK_SURVIVES | MARK_EVICTABLE | MARK_IGNORE) != 0 {
@@ -174,7 +182,7 @@ fn marks(tree: &Tree) -> Result<(), ImageError> {
     Ok(())
 }
 
-/// A pidfd is of a task of the tree, or of one that is gone and ended as processes do.
+/// Checks a pidfd: a live target must be in the tree, and a reaped one needs a valid exit status.
 fn pidfd(tree: &Tree, one: &Pidfd) -> Result<(), ImageError> {
     let id = one.file.get();
     let wrong = |reason| invalid(Kind::Pidfd, id.into(), reason);
@@ -183,7 +191,7 @@ fn pidfd(tree: &Tree, one: &Pidfd) -> Result<(), ImageError> {
     }
     let number = one.number.get();
     match Target::from_wire(one.target.get()) {
-        None => wrong("it is of nothing"),
+        None => wrong("unknown pidfd target"),
         Some(Target::Task) => {
             let is_process = tree.place_of(number).is_some()
                 || tree.zombies.iter().any(|zombie| zombie.pid.get() == number);
@@ -194,12 +202,12 @@ fn pidfd(tree: &Tree, one: &Pidfd) -> Result<(), ImageError> {
                 false => unresolved(Kind::Pidfd, id, Kind::Thread, number),
             }
         }
-        Some(Target::Gone) if one.end().is_none() => wrong("no process ends like this"),
+        Some(Target::Gone) if one.end().is_none() => wrong("invalid exit status"),
         Some(Target::Gone | Target::Outside) => Ok(()),
     }
 }
 
-/// A file of the kernel tells of the host or of a thread of the tree.
+/// Checks a pseudo-file: if it describes a task, that task must be in the tree.
 fn kernel_file(tree: &Tree, one: &KernelFile) -> Result<(), ImageError> {
     let id = one.file.get();
     let wrong = |reason| invalid(Kind::KernelFile, id.into(), reason);
@@ -208,7 +216,7 @@ fn kernel_file(tree: &Tree, one: &KernelFile) -> Result<(), ImageError> {
     }
     let number = one.number.get();
     match Subject::from_wire(one.subject.get()) {
-        None => wrong("it tells of nothing"),
+        None => wrong("unknown pseudo-file subject"),
         Some(Subject::Task) if !tree.numbers().any(|found| found == number) => {
             unresolved(Kind::KernelFile, id, Kind::Thread, number)
         }
@@ -216,7 +224,7 @@ fn kernel_file(tree: &Tree, one: &KernelFile) -> Result<(), ImageError> {
     }
 }
 
-/// Each descriptor that waits for events, or is of the kernel, has its record, and each epoll entry its target.
+/// Checks that each of these files has its record, and each epoll entry its target.
 pub(super) fn complete_events(tree: &Tree) -> Result<(), ImageError> {
     let mut described: HashSet<u32> = HashSet::new();
     described.extend(tree.eventfds.iter().map(|one| one.file.get()));
@@ -251,7 +259,7 @@ pub(super) fn complete_events(tree: &Tree) -> Result<(), ImageError> {
         Some(entry) => invalid(
             Kind::EpollEntry,
             entry.fd.get().into(),
-            "it watches no file of the processes",
+            "its target is not a file of the tree",
         ),
         None => Ok(()),
     }

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Memory.
+//! Validates the address space of a process: layout, mappings, guard regions, protection keys, NUMA policies, page
+//! ranges.
 
 use super::invalid;
 use super::resolve;
@@ -19,13 +20,13 @@ use pmig_wire::PAGE_SIZE;
 use std::collections::HashSet;
 use std::ops::Range;
 
-/// The longest auxiliary vector (`AT_VECTOR_SIZE`, with room).
-const AUXV_MOST: usize = 1024;
-/// The end of all user addresses, with five levels of page tables.
+/// Maximum size of the auxiliary vector (`AT_VECTOR_SIZE`, with headroom).
+const MAX_AUXV_BYTES: usize = 1024;
+/// End of the user address space with five-level page tables.
 const USER_END: u64 = 1 << 56;
 
 pub(super) fn memory(tree: &Tree, image: &Image) -> Result<(), ImageError> {
-    if image.auxv.len() > AUXV_MOST || image.auxv.len() % 8 != 0 {
+    if image.auxv.len() > MAX_AUXV_BYTES || image.auxv.len() % 8 != 0 {
         return invalid(
             Kind::Memory,
             0,
@@ -37,7 +38,7 @@ pub(super) fn memory(tree: &Tree, image: &Image) -> Result<(), ImageError> {
         return invalid(Kind::Memory, 0, "unknown settings");
     }
     if map_base(boundaries).is_err() {
-        return invalid(Kind::Memory, 0, "new mappings begin nowhere");
+        return invalid(Kind::Memory, 0, "invalid mmap base");
     }
     let vdso = [
         boundaries.vvar_start,
@@ -78,13 +79,13 @@ pub(super) fn memory(tree: &Tree, image: &Image) -> Result<(), ImageError> {
         }
         let has_key = flags & vma::PROTECTION_KEY != 0;
         if one.protection_key >= KEY_COUNT || has_key != (one.protection_key != 0) {
-            return invalid(Kind::Vma, start, "there is no such protection key");
+            return invalid(Kind::Vma, start, "invalid protection key");
         }
     }
     Ok(())
 }
 
-/// Each lies within one mapping that may hold guards.
+/// Checks that each guard region lies within one mapping that may have guard regions.
 pub(super) fn guards(image: &Image) -> Result<(), ImageError> {
     let mut end = 0;
     for one in &image.guards {
@@ -100,7 +101,11 @@ pub(super) fn guards(image: &Image) -> Result<(), ImageError> {
             stop <= within.end.get() && within.flags.get() & vma::MAYBE_GUARD != 0
         });
         if !inside {
-            return invalid(Kind::GuardRegion, start, "no mapping there may hold guards");
+            return invalid(
+                Kind::GuardRegion,
+                start,
+                "it is not within a mapping that may have guard regions",
+            );
         }
     }
     Ok(())
@@ -119,13 +124,13 @@ pub(super) fn keys(image: &Image) -> Result<(), ImageError> {
         return invalid(Kind::ProtectionKeys, 0, "the key 0 is not allocated");
     }
     if own >= KEY_COUNT.into() || allocated >> own & 1 == 0 {
-        let reason = "the key of what can only be executed is not allocated";
+        let reason = "the execute-only key is not allocated";
         return invalid(Kind::ProtectionKeys, own.into(), reason);
     }
     Ok(())
 }
 
-/// Each belongs to a thread or to a whole mapping, and says what the kernel takes.
+/// Checks that each NUMA policy is valid and belongs to a thread or a whole mapping.
 pub(super) fn policies(image: &Image) -> Result<(), ImageError> {
     let tids: HashSet<u32> = image.threads.iter().map(|one| one.tid()).collect();
     let mut last = None;
@@ -154,7 +159,7 @@ pub(super) fn policies(image: &Image) -> Result<(), ImageError> {
     Ok(())
 }
 
-/// The ranges lie in what the process has in common with its parent.
+/// Checks that the ranges excluded from inheritance lie within what the process maps like its parent.
 pub(super) fn inherited(tree: &Tree, image: &Image) -> Result<(), ImageError> {
     let Some(ranges) = &image.inherited else {
         return Ok(());
@@ -164,7 +169,7 @@ pub(super) fn inherited(tree: &Tree, image: &Image) -> Result<(), ImageError> {
         .place_of(image.process.parent_pid.get())
         .and_then(|place| tree.processes.get(tree.memory_of(place)));
     let Some(parent) = parent.filter(|_| image.sharing.memory.get() == 0) else {
-        return invalid(Kind::Inherited, pid, "there is nobody to inherit from");
+        return invalid(Kind::Inherited, pid, "no parent to inherit pages from");
     };
     let common = in_common(parent, image);
     let mut end = 0;
@@ -179,7 +184,7 @@ pub(super) fn inherited(tree: &Tree, image: &Image) -> Result<(), ImageError> {
             return invalid(
                 Kind::Inherited,
                 from,
-                "the range is not one of common pages",
+                "the range is not mapped alike in parent and child",
             );
         }
         end = to;
@@ -187,7 +192,7 @@ pub(super) fn inherited(tree: &Tree, image: &Image) -> Result<(), ImageError> {
     Ok(())
 }
 
-/// The process can do without them when it begins to run.
+/// Checks that the pages left to post-copy lie in mappings that are eligible for it.
 pub(super) fn left_behind(tree: &Tree, place: usize, image: &Image) -> Result<(), ImageError> {
     let all = &image.left_behind;
     let Some(first) = all.first() else {
@@ -200,13 +205,13 @@ pub(super) fn left_behind(tree: &Tree, place: usize, image: &Image) -> Result<()
     let is_sorted = all.is_sorted_by(|one, next| one.end.get() <= next.start.get());
     let mappings = ranges::join(tree.supplied(place));
     if !is_sorted || !all.iter().all(is_good) || !ranges::outside(all, &mappings).is_empty() {
-        let reason = "the process needs pages before";
+        let reason = "the pages are not eligible for post-copy";
         return invalid(Kind::LeftBehind, first.start.get(), reason);
     }
     Ok(())
 }
 
-/// They are pages of private mappings: all others come in other ways.
+/// Checks that pre-copied pages lie in private mappings without huge pages; all others are transferred differently.
 pub(super) fn sent_ahead(image: &Image) -> Result<(), ImageError> {
     let private = image.vmas.iter();
     let private = private.filter(|one| one.flags.get() & vma::SHARED == 0 && one.page_shift == 0);
@@ -215,7 +220,7 @@ pub(super) fn sent_ahead(image: &Image) -> Result<(), ImageError> {
     for range in &image.sent_ahead {
         let (from, to) = (range.start.get(), range.end.get());
         let is_pages = from % PAGE_SIZE == 0 && to % PAGE_SIZE == 0 && from < to;
-        // Mappings may lie side by side.
+        // A range may span adjacent mappings.
         let first = private.partition_point(|part| part.end <= from);
         let mut reached = from;
         for part in private.get(first..).unwrap_or_default() {
@@ -228,7 +233,7 @@ pub(super) fn sent_ahead(image: &Image) -> Result<(), ImageError> {
             return invalid(
                 Kind::SentAhead,
                 from,
-                "the range is not one of private pages",
+                "the range is not within private mappings",
             );
         }
         end = to;
@@ -236,7 +241,7 @@ pub(super) fn sent_ahead(image: &Image) -> Result<(), ImageError> {
     Ok(())
 }
 
-/// Each mapping that has a policy has it described.
+/// Checks that each mapping flagged with a NUMA policy has a policy record.
 pub(super) fn complete_policies(image: &Image) -> Result<(), ImageError> {
     let has = |one: &&Vma| one.flags.get() & vma::POLICY != 0;
     let described = |one: &Vma| image.policy(0, one.start.get()).is_some();

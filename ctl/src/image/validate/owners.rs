@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Whom open files signal.
+//! Validates the `F_SETOWN` owners of open files.
 
 use super::invalid;
 use super::resolve;
@@ -12,10 +12,10 @@ use pmig_wire::owner::Owner;
 use pmig_wire::owner::OWNER_SEVERAL;
 use pmig_wire::record::Kind;
 
-/// The largest number of a signal.
+/// The highest signal number.
 const SIGNALS: u32 = 64;
 
-/// Each open file signals one task or group of the tree.
+/// Checks that each open file has at most one owner record, and that it is valid.
 pub(super) fn owners(tree: &Tree) -> Result<(), ImageError> {
     let mut last = None;
     for one in &tree.owners {
@@ -37,18 +37,18 @@ fn owner(tree: &Tree, one: &FileOwner) -> Result<(), ImageError> {
         return wrong("unknown flags");
     }
     if one.signal.get() > SIGNALS {
-        return wrong("there is no such signal");
+        return wrong("invalid signal");
     }
-    // Means "as it is" to the kernel.
+    // The kernel treats -1 as "unchanged".
     if [one.uid, one.euid].contains(&u32::MAX.into()) {
-        return wrong("there is no such user");
+        return wrong("invalid UID");
     }
     let is_process = || {
         tree.place_of(number).is_some()
             || tree.zombies.iter().any(|zombie| zombie.pid.get() == number)
     };
     let is_there = match Owner::from_wire(one.owner.get()) {
-        None => return wrong("it signals nobody that there is"),
+        None => return wrong("unknown owner type"),
         Some(Owner::Nobody | Owner::Outside) => true,
         Some(Owner::Thread) => is_process() || tree.numbers().any(|found| found == number),
         Some(Owner::Process | Owner::Group) => is_process(),
@@ -59,7 +59,7 @@ fn owner(tree: &Tree, one: &FileOwner) -> Result<(), ImageError> {
     }
 }
 
-/// Each open file that signals somebody says whom.
+/// Checks that each open file flagged as having an owner has an owner record.
 pub(super) fn complete(tree: &Tree) -> Result<(), ImageError> {
     let has_owner = |of: &&crate::image::OpenFile| of.has(open::OWNER);
     let mut owned = tree.files.iter().filter(has_owner);

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Processes and how they belong together.
+//! Validates processes and the relations between them.
 
 use super::invalid;
 use super::resolve;
@@ -16,13 +16,14 @@ use pmig_wire::signal::SIGNAL_COUNT;
 use std::collections::HashMap;
 use std::collections::HashSet;
 
-/// Numbers are those of one task only, parents come before their children, and what is shared is described before.
+/// Checks that TIDs are unique, that parents precede their children, and that shared state is recorded by an earlier
+/// process.
 pub(super) fn kin(tree: &Tree) -> Result<(), ImageError> {
     let mut numbers = HashSet::new();
     if let Some(number) = tree.numbers().find(|number| !numbers.insert(*number)) {
         return Err(ImageError::Duplicate(Kind::Thread, number.into()));
     }
-    // By PID: what the process does not share with an earlier one.
+    // The processes checked so far, by PID.
     let mut seen: HashMap<u32, &Image> = HashMap::new();
     let members: HashSet<u32> = tree.processes.iter().map(Image::pid).collect();
     let has_thread = |parent: &Image, tid: u32| parent.threads.iter().any(|one| one.tid() == tid);
@@ -32,7 +33,7 @@ pub(super) fn kin(tree: &Tree) -> Result<(), ImageError> {
         match seen.get(&parent) {
             Some(parent) if image.is_alive() => {
                 let tid = image.process.parent_tid.get();
-                // A parent whose thread has just ended is in another one's care, but not in a frozen process.
+                // A child is reparented when its parent thread exits, which cannot happen in a frozen process.
                 if tid != 0 && !has_thread(parent, tid) {
                     return unresolved(Kind::Process, pid, Kind::Thread, tid);
                 }
@@ -62,7 +63,7 @@ pub(super) fn kin(tree: &Tree) -> Result<(), ImageError> {
                 return invalid(
                     Kind::Sharing,
                     pid.into(),
-                    "what is shared is described elsewhere",
+                    "the named process does not record the shared state",
                 );
             }
         }
@@ -71,20 +72,20 @@ pub(super) fn kin(tree: &Tree) -> Result<(), ImageError> {
             || (image.sharing.descriptors.get() != 0 && !image.descriptors.is_empty())
             || (image.sharing.actions.get() != 0 && !image.actions.is_empty());
         if is_twice {
-            return invalid(Kind::Sharing, pid.into(), "what is shared comes twice");
+            return invalid(Kind::Sharing, pid.into(), "shared state is recorded twice");
         }
         seen.insert(pid, image);
     }
     for zombie in &tree.zombies {
         let (pid, parent) = (zombie.pid.get(), zombie.parent_pid.get());
         if pid == 0 || pid > i32::MAX as u32 {
-            return invalid(Kind::Zombie, pid.into(), "the PID is not one");
+            return invalid(Kind::Zombie, pid.into(), "invalid PID");
         }
         if zombie.exit_signal.get() > SIGNAL_COUNT {
-            return invalid(Kind::Zombie, pid.into(), "there is no such signal");
+            return invalid(Kind::Zombie, pid.into(), "invalid signal");
         }
         if end_status(zombie).is_err() {
-            return invalid(Kind::Zombie, pid.into(), "no process ends like this");
+            return invalid(Kind::Zombie, pid.into(), "invalid exit status");
         }
         if !members.contains(&parent) {
             return unresolved(Kind::Zombie, pid, Kind::Process, parent);
@@ -103,26 +104,26 @@ pub(super) fn process(tree: &Tree, image: &Image) -> Result<(), ImageError> {
         return invalid(Kind::Process, pid, "the PID is too large");
     }
     if process.exit_signal.get() > SIGNAL_COUNT {
-        return invalid(Kind::Process, pid, "there is no such signal");
+        return invalid(Kind::Process, pid, "invalid signal");
     }
     if let Err(reason) = job_stop(process).and_then(|_| dumpable(process)) {
         return invalid(Kind::Process, pid, reason.message());
     }
     if process.umask.get() & !0o777 != 0 {
+        return invalid(Kind::Process, pid, "invalid umask");
+    }
+    if process.subreaper > 1 {
+        return invalid(Kind::Process, pid, "the subreaper flag must be 0 or 1");
+    }
+    if process.chooses_timer_ids > 1 {
+        return invalid(Kind::Process, pid, "the timer ID flag must be 0 or 1");
+    }
+    if !(-1000..=1000).contains(&process.oom_score_adj.get()) {
         return invalid(
             Kind::Process,
             pid,
-            "the umask has other bits than permissions",
+            "oom_score_adj is not between -1000 and 1000",
         );
-    }
-    if process.subreaper > 1 {
-        return invalid(Kind::Process, pid, "a subreaper is one or is none");
-    }
-    if process.chooses_timer_ids > 1 {
-        return invalid(Kind::Process, pid, "a switch is 0 or 1");
-    }
-    if !(-1000..=1000).contains(&process.oom_score_adj.get()) {
-        return invalid(Kind::Process, pid, "oom_score_adj is from -1000 to 1000");
     }
     if image.is_alive() {
         for id in [

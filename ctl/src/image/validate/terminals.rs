@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Terminals.
+//! Validates pty pairs, their open files and queued data, and controlling terminals.
 
 use super::invalid;
 use super::resolve;
@@ -16,13 +16,13 @@ use pmig_wire::terminal::TERMINAL_MASTER;
 use std::collections::HashMap;
 use std::collections::HashSet;
 
-/// Each pair has its number and one master, and processes have the terminal of their session.
+/// Checks that each pty pair has a unique index and one master, and that controlling terminals match sessions.
 pub(super) fn terminals(tree: &Tree) -> Result<(), ImageError> {
     let (mut pairs, mut indices, mut sessions) = (HashMap::new(), HashSet::new(), HashSet::new());
     for one in &tree.terminals {
         let (id, session) = (one.pair.get(), one.session.get());
         if id == 0 || one.index.get() as usize >= MAX_TERMINALS {
-            return invalid(Kind::Terminal, id.into(), "the number is not one");
+            return invalid(Kind::Terminal, id.into(), "invalid pty ID or index");
         }
         let is_new = pairs.insert(id, one).is_none() && indices.insert(one.index.get());
         if !is_new || (session != 0 && !sessions.insert(session)) {
@@ -37,11 +37,7 @@ pub(super) fn terminals(tree: &Tree) -> Result<(), ImageError> {
         let (file, id) = (end.file.get(), end.pair.get());
         let of = resolve(tree, Kind::TerminalFile, file.into(), file)?;
         if of.kind() != FileKind::Terminal {
-            return invalid(
-                Kind::TerminalFile,
-                file.into(),
-                "the file is of another kind",
-            );
+            return invalid(Kind::TerminalFile, file.into(), "wrong file type");
         }
         let Some(own) = pairs.get(&id) else {
             return unresolved(Kind::TerminalFile, file, Kind::Terminal, id);
@@ -62,7 +58,7 @@ pub(super) fn terminals(tree: &Tree) -> Result<(), ImageError> {
             return invalid(
                 Kind::TerminalFile,
                 file.into(),
-                "its name is that of another terminal",
+                "its path names another terminal",
             );
         }
     }
@@ -75,11 +71,11 @@ pub(super) fn terminals(tree: &Tree) -> Result<(), ImageError> {
             return unresolved(Kind::TerminalData, id, Kind::Terminal, id);
         }
         let is_empty = match Waiting::from_wire(one.data.kind.get()) {
-            None => return invalid(Kind::TerminalData, id.into(), "the kind is unknown"),
+            None => return invalid(Kind::TerminalData, id.into(), "unknown kind"),
             Some(kind) => kind != Waiting::End && one.bytes.is_empty(),
         };
         if is_empty {
-            return invalid(Kind::TerminalData, id.into(), "nothing waits");
+            return invalid(Kind::TerminalData, id.into(), "the queued data is empty");
         }
     }
     let mut owners = HashSet::new();
@@ -105,7 +101,7 @@ pub(super) fn terminals(tree: &Tree) -> Result<(), ImageError> {
     Ok(())
 }
 
-/// Each terminal is an end of a pair.
+/// Checks that each open terminal is the master or a slave of a pty pair.
 pub(super) fn complete_terminals(tree: &Tree) -> Result<(), ImageError> {
     let ends: HashSet<u32> = tree
         .terminal_files

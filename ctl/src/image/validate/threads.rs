@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Threads, their signals and timers, what they have used.
+//! Validates threads: scheduling, registers, seccomp, signals, timers, ptrace and resource usage.
 
 use super::invalid;
 use super::unresolved;
@@ -23,7 +23,7 @@ use pmig_wire::timer::ITIMER_VIRTUAL;
 use pmig_wire::usage::Usage;
 use std::collections::HashSet;
 
-/// Clocks that POSIX timers may be made on and can be set again.
+/// The clocks on which POSIX timers can be restored, besides CPU-time clocks.
 const TIMER_CLOCKS: [u32; 4] = [
     libc::CLOCK_REALTIME as u32,
     libc::CLOCK_MONOTONIC as u32,
@@ -31,7 +31,7 @@ const TIMER_CLOCKS: [u32; 4] = [
     libc::CLOCK_TAI as u32,
 ];
 
-/// Whoever ranks input and output like another thread is not itself the first to do so.
+/// Checks that each thread shares at most one I/O context, whose first user does not itself share another thread's.
 pub(super) fn io_contexts(tree: &Tree) -> Result<(), ImageError> {
     if tree.io_contexts.is_empty() {
         return Ok(());
@@ -72,23 +72,23 @@ pub(super) fn threads(image: &Image) -> Result<(), ImageError> {
     for one in &image.threads {
         let tid = u64::from(one.tid());
         if one.tid() == 0 || one.tid() > i32::MAX as u32 {
-            return invalid(Kind::Thread, tid, "the TID is not one");
+            return invalid(Kind::Thread, tid, "invalid TID");
         }
         if !(-20..=19).contains(&one.thread.nice.get()) || one.thread.priority.get() > 99 {
             return invalid(Kind::Thread, tid, "nice or priority is out of range");
         }
         if one.thread.parent_death_signal.get() > SIGNAL_COUNT {
-            return invalid(Kind::Thread, tid, "there is no such signal");
+            return invalid(Kind::Thread, tid, "invalid signal");
         }
         if let Some(restart) = &one.restart {
             if RestartKind::from_wire(restart.kind.get()).is_none() {
-                return invalid(Kind::Restart, tid, "the kind is unknown");
+                return invalid(Kind::Restart, tid, "unknown kind");
             }
         }
         if let Some(own) = &one.placement {
             let is_empty = own.cpus.iter().all(|byte| *byte == 0);
             if own.cpus.len() > MAX_CPU_SET || (is_empty && !own.cpus.is_empty()) {
-                return invalid(Kind::Placement, tid, "the set of CPUs is none");
+                return invalid(Kind::Placement, tid, "invalid CPU mask");
             }
         }
         if let Some(Err(reason)) = one.deadline.as_ref().map(validate::deadline) {
@@ -107,8 +107,7 @@ pub(super) fn threads(image: &Image) -> Result<(), ImageError> {
     Ok(())
 }
 
-/// Only the first thread stays with its process when it has ended, and only if another one runs, which has what the process
-/// has.
+/// Checks that only the leader is an exited thread, and that a live thread holds the process-wide state.
 fn ended(image: &Image) -> Result<(), ImageError> {
     let Some(one) = image.threads.iter().find_map(|one| one.ended.as_ref()) else {
         return Ok(());
@@ -121,9 +120,13 @@ fn ended(image: &Image) -> Result<(), ImageError> {
     let is_apart = |tid| image.apart.iter().any(|other| other.apart.tid == tid);
     let others = image.threads.iter().skip(1);
     match first {
-        None => wrong("no thread runs"),
-        Some(tid) if is_apart(tid) => wrong("nobody has what the process has"),
-        _ if others.clone().any(|other| other.ended.is_some()) => wrong("several have ended"),
+        None => wrong("all threads have exited"),
+        Some(tid) if is_apart(tid) => {
+            wrong("the first live thread does not use the structures of its process")
+        }
+        _ if others.clone().any(|other| other.ended.is_some()) => {
+            wrong("more than one thread has exited")
+        }
         _ => Ok(()),
     }
 }
@@ -163,7 +166,11 @@ pub(super) fn signals(image: &Image) -> Result<(), ImageError> {
         let signal = action.signal.get();
         let fixed = [libc::SIGKILL as u32, libc::SIGSTOP as u32].contains(&signal);
         if signal == 0 || signal > SIGNAL_COUNT || fixed {
-            return invalid(Kind::SignalAction, signal.into(), "there is no such action");
+            return invalid(
+                Kind::SignalAction,
+                signal.into(),
+                "invalid signal for an action",
+            );
         }
         if !seen.insert(signal) {
             return Err(ImageError::Duplicate(Kind::SignalAction, signal.into()));
@@ -185,7 +192,7 @@ pub(super) fn signals(image: &Image) -> Result<(), ImageError> {
             .first_chunk::<4>()
             .map_or(0, |bytes| u32::from_le_bytes(*bytes));
         if number == 0 || number > SIGNAL_COUNT {
-            return invalid(Kind::PendingSignal, tid.into(), "there is no such signal");
+            return invalid(Kind::PendingSignal, tid.into(), "invalid signal");
         }
     }
     Ok(())
@@ -197,7 +204,7 @@ pub(super) fn timers(image: &Image) -> Result<(), ImageError> {
     for timer in &image.interval_timers {
         let which = timer.which.get();
         if ![ITIMER_REAL, ITIMER_VIRTUAL, ITIMER_PROF].contains(&which) {
-            return invalid(Kind::IntervalTimer, which.into(), "there is no such timer");
+            return invalid(Kind::IntervalTimer, which.into(), "unknown interval timer");
         }
         if !seen.insert(which) {
             return Err(ImageError::Duplicate(Kind::IntervalTimer, which.into()));
@@ -217,7 +224,7 @@ pub(super) fn timers(image: &Image) -> Result<(), ImageError> {
         let id = timer.id.get();
         let wrong = |reason| invalid(Kind::PosixTimer, id.into(), reason);
         if id > i32::MAX as u32 {
-            return wrong("there is no such number");
+            return wrong("ID out of range");
         }
         if !seen.insert(id) {
             return Err(ImageError::Duplicate(Kind::PosixTimer, id.into()));
@@ -225,17 +232,17 @@ pub(super) fn timers(image: &Image) -> Result<(), ImageError> {
         if is_cpu_clock(timer.clock.get()) {
             let tid = timer.clock_tid.get();
             if validate::cpu_timer(timer).is_err() {
-                return wrong("it is no timer of CPU time");
+                return wrong("invalid CPU-time timer");
             }
             if tid != 0 && !tids.contains(&tid) {
-                return wrong("the thread whose time it counts is not there");
+                return wrong("the thread of its CPU-time clock is missing");
             }
         } else if ![timer.clock, timer.base]
             .iter()
             .all(|clock| TIMER_CLOCKS.contains(&clock.get()))
             || timer.flags.get() != 0
         {
-            return wrong("there is no timer on such a clock");
+            return wrong("unsupported timer clock");
         }
         let notify = timer.notify.get() as i32;
         let known = [
@@ -245,13 +252,13 @@ pub(super) fn timers(image: &Image) -> Result<(), ImageError> {
             libc::SIGEV_THREAD_ID,
         ];
         if !known.contains(&notify) {
-            return wrong("it tells of itself in an unknown way");
+            return wrong("unknown sigev_notify");
         }
         if notify != libc::SIGEV_NONE && !(1..=SIGNAL_COUNT).contains(&timer.signal.get()) {
-            return wrong("there is no such signal");
+            return wrong("invalid signal");
         }
         if notify == libc::SIGEV_THREAD_ID && !tids.contains(&timer.tid.get()) {
-            return wrong("its thread is not there");
+            return wrong("the thread to signal is missing");
         }
         if timer.expires.get() < 0 || !is_span(timer.interval.get()) {
             return wrong("the time is out of range");
@@ -260,7 +267,7 @@ pub(super) fn timers(image: &Image) -> Result<(), ImageError> {
     Ok(())
 }
 
-/// Who traces a thread is a process of the tree, and another one.
+/// Checks that each tracer is a thread of another process of the tree.
 pub(super) fn tracers(tree: &Tree, image: &Image) -> Result<(), ImageError> {
     for one in image.threads.iter().filter_map(|one| one.trace.as_ref()) {
         let (tid, tracer) = (one.tid.get(), one.tracer.get());
@@ -274,7 +281,7 @@ pub(super) fn tracers(tree: &Tree, image: &Image) -> Result<(), ImageError> {
     Ok(())
 }
 
-/// What was used. The sums of all threads are checked too: the kernel divides by them.
+/// Checks resource usage, including the sum over all threads, because the kernel divides by it.
 pub(super) fn usage(image: &Image) -> Result<(), ImageError> {
     let mut ticks = 0u64;
     let mut count = |more: &Usage| {
@@ -297,7 +304,7 @@ pub(super) fn usage(image: &Image) -> Result<(), ImageError> {
         let is_later = own.start.get() > image.clocks.monotonic.get()
             || own.start_boottime.get() > image.clocks.boottime.get();
         if is_later {
-            return wrong("the thread begins after the process was captured");
+            return wrong("the thread's start time is after the capture");
         }
         count(&own.usage);
     }
@@ -305,7 +312,7 @@ pub(super) fn usage(image: &Image) -> Result<(), ImageError> {
         true => invalid(
             Kind::ProcessUsage,
             image.pid().into(),
-            "the threads have used more time than can be",
+            "the total CPU time is out of range",
         ),
         false => Ok(()),
     }
