@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Whom files belong to that processes have open who are not root.
+//! Captures the owner and mode of the files that non-root processes have open.
 
 use super::files;
 use crate::image::OpenFile;
@@ -11,8 +11,10 @@ use pmig_wire::file::open;
 use pmig_wire::file::FileKind;
 use std::ffi::CString;
 
-/// Describes files that have names. The destination opens for a user what he could not open there himself only if it has the same owner
-/// and the same rights here: else he could get at a file of somebody else by having one of the same name.
+/// Records the owner and mode of each named file, unless all processes run as root.
+///
+/// The destination opens a file that the user could not open there only if its owner and mode match the source's.
+/// Otherwise a user could reach another user's file by having one with the same path.
 pub(super) fn describe(tree: &mut Tree) {
     let found = {
         let (uses, places) = (tree.uses(), files::places(tree));

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Extended attributes of files that are made on the destination, access control lists among them.
+//! Captures the extended attributes, including ACLs, of files that the destination creates.
 
 use super::contents::link_of;
 use super::files;
@@ -15,14 +15,14 @@ use pmig_wire::copy::MAX_ATTRIBUTE;
 use pmig_wire::file::FileKind;
 use std::ffi::CString;
 
-/// Reads the attributes of all files that are made or offered. Of processes that run, files may have gone meanwhile.
+/// Reads the extended attributes of all ghost files and offered files. In a survey, files may disappear meanwhile.
 pub(super) fn describe(tree: &mut Tree, moment: Moment) -> Result<(), CaptureError> {
     let mut all = Vec::new();
     {
         let (uses, places) = (tree.uses(), files::places(tree));
         let mut groups = tree.made();
         groups.extend(tree.offered().into_iter().map(|offer| {
-            // The record names this one.
+            // The `Contents` record names this open file.
             let mut group = vec![offer.first];
             group.extend(offer.group);
             group
@@ -51,7 +51,10 @@ fn read(of: &OpenFile, link: String) -> Result<Vec<FileAttribute>, CaptureError>
     let path = CString::new(procfs::unescape(&link)).unwrap_or_default();
     let names = attribute::names(&path).map_err(what())?;
     let mut attributes = Vec::new();
-    for name in names.split(|byte| *byte == 0).filter(|name| is_own(name)) {
+    for name in names
+        .split(|byte| *byte == 0)
+        .filter(|name| belongs_to_file(name))
+    {
         let c_name = CString::new(name).unwrap_or_default();
         let Some(value) = attribute::value(&path, &c_name).map_err(what())? else {
             continue;
@@ -66,16 +69,16 @@ fn read(of: &OpenFile, link: String) -> Result<Vec<FileAttribute>, CaptureError>
     Ok(attributes)
 }
 
-/// Whether an extended attribute is the file's own, and not one that each host gives to its files (security modules).
-fn is_own(name: &[u8]) -> bool {
-    const OF_HOST: [&[u8]; 5] = [
+/// Returns whether an extended attribute belongs to the file, rather than being assigned by each host's LSMs.
+fn belongs_to_file(name: &[u8]) -> bool {
+    const LSM_ATTRIBUTES: [&[u8]; 5] = [
         b"security.selinux",
         b"security.SMACK64",
         b"security.apparmor",
         b"security.ima",
         b"security.evm",
     ];
-    !name.is_empty() && !OF_HOST.contains(&name)
+    !name.is_empty() && !LSM_ATTRIBUTES.contains(&name)
 }
 
 #[cfg(test)]
@@ -83,11 +86,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn attributes_that_a_program_can_miss_are_not_lost_silently() {
-        assert!(!is_own(b""));
-        assert!(!is_own(b"security.selinux"));
-        assert!(is_own(b"security.capability"));
-        assert!(is_own(b"system.posix_acl_access"));
-        assert!(is_own(b"user.note"));
+    fn only_lsm_attributes_are_skipped() {
+        assert!(!belongs_to_file(b""));
+        assert!(!belongs_to_file(b"security.selinux"));
+        assert!(belongs_to_file(b"security.capability"));
+        assert!(belongs_to_file(b"system.posix_acl_access"));
+        assert!(belongs_to_file(b"user.note"));
     }
 }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Memory that stays until the processes run on the destination.
+//! Selects the pages that are left to post-copy.
 
 use super::pages;
 use crate::image::Image;
@@ -12,24 +12,25 @@ use std::fs::File;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
 
-/// `RSP` and `FS_BASE` in `struct user_regs_struct` of arch/x86/include/asm/user_64.h, by words.
-const STACK: usize = 19;
-const LOCAL: usize = 21;
-/// What is used of a stack next, bytes.
-const DEPTH: u64 = 4 * PAGE_SIZE;
-/// Mappings with no more than this are used soon as a whole, most of them: stacks, say, or what programs have of their own. Bytes.
-const SMALL: u64 = 128 << 10;
+/// Word indices of `RSP` and `FS_BASE` in `struct user_regs_struct` (arch/x86/include/asm/user_64.h).
+const RSP: usize = 19;
+const FS_BASE: usize = 21;
+/// Bytes above the stack pointer that are likely to be accessed first.
+const HOT_STACK_BYTES: u64 = 4 * PAGE_SIZE;
+/// Mappings with at most this many bytes to send are not left to post-copy. Most are stacks or program data, which are
+/// soon accessed in full.
+const SMALL_MAPPING_BYTES: u64 = 128 << 10;
 /// `ROBUST_LIST_LIMIT` of include/uapi/linux/futex.h.
-const MUTEXES: usize = 2048;
+const ROBUST_LIST_LIMIT: usize = 2048;
 
 fn page(address: u64) -> Range<u64> {
     let start = address & !(PAGE_SIZE - 1);
     start..start.saturating_add(PAGE_SIZE)
 }
 
-/// The pages of a thread that the kernel looks at when it ends, without waiting for any that is missing (`handle_userfault()`,
-/// mm/userfaultfd.c), and those that it uses first.
-fn of_thread(one: &ThreadImage, memory: Option<&File>) -> Vec<Range<u64>> {
+/// Returns the pages that a thread accesses first, and those that the kernel accesses when it exits, where it does not
+/// wait for a missing page (`handle_userfault()`, mm/userfaultfd.c).
+fn hot_pages(one: &ThreadImage, memory: Option<&File>) -> Vec<Range<u64>> {
     let thread = &one.thread;
     let words = [
         thread.clear_child_tid,
@@ -42,13 +43,13 @@ fn of_thread(one: &ThreadImage, memory: Option<&File>) -> Vec<Range<u64>> {
         let words = set.bytes.chunks_exact(size_of::<u64>());
         let words = words.filter_map(|word| Some(u64::from_ne_bytes(*word.first_chunk()?)));
         let words: Vec<u64> = words.collect();
-        // Most of them are no addresses, and lie in no mapping.
+        // Most registers hold no address; those ranges fall outside all mappings.
         found.extend(words.iter().map(|word| page(*word)));
-        if let Some(stack) = words.get(STACK) {
+        if let Some(stack) = words.get(RSP) {
             let first = page(*stack);
-            found.push(first.start..first.end.saturating_add(DEPTH));
+            found.push(first.start..first.end.saturating_add(HOT_STACK_BYTES));
         }
-        if let Some(local) = words.get(LOCAL) {
+        if let Some(local) = words.get(FS_BASE) {
             let own = page(*local);
             found.push(own.start.saturating_sub(PAGE_SIZE)..own.end.saturating_add(PAGE_SIZE));
         }
@@ -56,14 +57,14 @@ fn of_thread(one: &ThreadImage, memory: Option<&File>) -> Vec<Range<u64>> {
     found.extend(
         memory
             .into_iter()
-            .flat_map(|memory| mutexes(thread.robust_list.get(), memory)),
+            .flat_map(|memory| robust_mutex_pages(thread.robust_list.get(), memory)),
     );
     found
 }
 
-/// The pages of the robust mutexes that a thread has locked: a list that ends where it begins. Behind its head there is where the word
-/// lies in each, and one that is just being locked (`struct robust_list_head`).
-fn mutexes(head: u64, memory: &File) -> Vec<Range<u64>> {
+/// Returns the pages of the robust mutexes that a thread holds. `struct robust_list_head` consists of the head of a
+/// circular list, `futex_offset` and `list_op_pending`.
+fn robust_mutex_pages(head: u64, memory: &File) -> Vec<Range<u64>> {
     let word = |address: u64| {
         let mut word = [0; size_of::<u64>()];
         let read = memory.read_exact_at(&mut word, address);
@@ -72,9 +73,11 @@ fn mutexes(head: u64, memory: &File) -> Vec<Range<u64>> {
     let mut found = Vec::new();
     let offset = word(head.saturating_add(8)).unwrap_or(0);
     let pending = word(head.saturating_add(16)).into_iter();
-    // The lowest bit says which kind it is.
+    // Bit 0 of a pointer marks a PI futex.
     let list = std::iter::successors(word(head), |next| word(next & !1));
-    let list = list.take_while(|next| next & !1 != head).take(MUTEXES);
+    let list = list
+        .take_while(|next| next & !1 != head)
+        .take(ROBUST_LIST_LIMIT);
     for one in list
         .chain(pending)
         .map(|one| one & !1)
@@ -85,21 +88,21 @@ fn mutexes(head: u64, memory: &File) -> Vec<Range<u64>> {
     found
 }
 
-/// What has to be there when the process begins to run.
+/// Returns the pages that must be present when the process resumes.
 fn first_used(image: &Image) -> Vec<Range<u64>> {
     let memory = File::open(format!("/proc/{}/mem", image.host_tid())).ok();
     let threads = image.threads.iter();
     let mut all: Vec<Range<u64>> = threads
-        .flat_map(|one| of_thread(one, memory.as_ref()))
+        .flat_map(|one| hot_pages(one, memory.as_ref()))
         .collect();
-    // What `/proc/PID/cmdline` shows.
+    // Arguments and environment, which `/proc/PID/cmdline` reads.
     let own = &image.memory;
     all.push(page(own.arg_start.get()).start..page(own.env_end.get()).end);
     pages::join(all.into_iter().filter(|part| !part.is_empty()).collect())
 }
 
-/// Takes out of `ranges`, which are sent of each process, what it can do without when it begins to run; that is noted in its image.
-/// Does nothing if that is less than `least` bytes.
+/// Moves the pages that can be left to post-copy from `ranges`, the pages to send for each process, into its image.
+/// Does nothing if they total less than `least` bytes.
 pub fn leave_behind(tree: &mut Tree, ranges: &mut [Vec<PageRange>], least: u64) {
     let of = |(place, own): (usize, &Vec<PageRange>)| {
         let mappings = pages::join(tree.supplied(place));
@@ -107,7 +110,9 @@ pub fn leave_behind(tree: &mut Tree, ranges: &mut [Vec<PageRange>], least: u64) 
             let own = pages::within(own, part);
             own.map(|range| range.end - range.start).sum()
         };
-        let large = mappings.iter().filter(|part| size(part) > SMALL);
+        let large = mappings
+            .iter()
+            .filter(|part| size(part) > SMALL_MAPPING_BYTES);
         let late = large.flat_map(|part| pages::within(own, part));
         let late: Vec<PageRange> = pages::join(late.collect())
             .iter()

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! What is in maps of BPF.
+//! Captures the elements of BPF maps.
 
 use super::io;
 use super::CaptureError;
@@ -8,7 +8,7 @@ use crate::restore::Moment;
 use crate::sys::bpf;
 use std::os::fd::AsFd;
 
-/// Reads all maps of frozen processes.
+/// Reads the elements of all maps. Does nothing in a survey.
 pub(super) fn describe(tree: &mut Tree, moment: Moment) -> Result<(), CaptureError> {
     if moment == Moment::Running {
         return Ok(());
@@ -18,7 +18,7 @@ pub(super) fn describe(tree: &mut Tree, moment: Moment) -> Result<(), CaptureErr
         let Some(of) = tree.file(one.map.file.get()) else {
             continue;
         };
-        // Descriptors of the processes may be open for writing only, or closed while the map is mapped.
+        // Open the map by ID: the tree's fds may be write-only, or closed while the map is still mapped.
         let number = of.file.special.get() as u32;
         let map = bpf::open(number).map_err(io(format!("open the BPF map {number}")))?;
         let elements = bpf::read(map.as_fd());

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Which builds the programs and libraries are that processes execute.
+//! Captures the build IDs of the executables and libraries that the processes run.
 
 use super::contents::open_again;
 use super::files;
@@ -17,8 +17,8 @@ use std::collections::HashSet;
 use std::ffi::CString;
 use std::io;
 
-/// Reads the build-ids of all that is executed. What cannot be read, or has none, is compared by size and time as other files
-/// are.
+/// Reads the build ID of each executable or library. A file that is unreadable or has none is compared by size and
+/// mtime, like any other.
 pub(super) fn describe(tree: &mut Tree) {
     let mut builds = Vec::new();
     {
@@ -27,7 +27,7 @@ pub(super) fn describe(tree: &mut Tree) {
         let mut known = HashMap::new();
         for of in tree.files.iter().filter(|of| of.can_be_offered()) {
             let is_program = executables.contains(&of.id()) || is_executed(&uses, of);
-            // To open it would break the lease.
+            // Opening the file would break its write lease.
             if !is_program || of.has(open::WRITE_LEASE) {
                 continue;
             }
@@ -51,7 +51,7 @@ pub(super) fn describe(tree: &mut Tree) {
     tree.builds = builds;
 }
 
-/// The files that processes were started from.
+/// Returns the file IDs of the processes' executables.
 pub(super) fn executables(tree: &Tree) -> HashSet<u32> {
     let of_process = tree.processes.iter();
     of_process
@@ -59,7 +59,7 @@ pub(super) fn executables(tree: &Tree) -> HashSet<u32> {
         .collect()
 }
 
-/// Whether code of the file is mapped.
+/// Returns whether the file has an executable mapping.
 fn is_executed(uses: &Uses<'_>, of: &OpenFile) -> bool {
     let mut mappings = uses.vmas(of.id()).iter();
     mappings.any(|(_, one)| one.flags.get() & vma::EXEC != 0)

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Files that the destination cannot have, and their contents: shared memory without a name, memory files, deleted files.
+//! Captures ghost files and sends their data: anonymous shared memory, memfds and deleted files.
 
 use super::files;
 use super::io;
@@ -37,22 +37,23 @@ use std::path::Path;
 use zerocopy::FromZeros;
 use zerocopy::IntoBytes;
 
-/// Bytes that are read at a time.
+/// Bytes per read.
 const PIECE: usize = 1 << 20;
 
-/// A file of a frozen process whose contents are sent.
+/// A file of a frozen process whose data is sent.
 #[derive(Debug)]
 pub struct Content {
     id: u32,
     file: File,
     parts: Vec<Range<u64>>,
     is_memory: bool,
-    /// The size of its pages if they are huge, bytes.
+    /// Its huge page size in bytes, if it is on hugetlbfs.
     huge_page: Option<u64>,
 }
 
 impl Content {
-    /// Bytes that it takes of the destination's memory. Huge pages come from a pool of their own.
+    /// Returns how many bytes of the destination's memory it needs. Huge pages come from a separate pool and do not
+    /// count.
     pub fn memory(&self) -> u64 {
         match self.is_memory && self.huge_page.is_none() {
             true => self.size(),
@@ -60,13 +61,13 @@ impl Content {
         }
     }
 
-    /// Bytes that it holds.
+    /// Returns the size of its data in bytes, excluding holes.
     pub fn size(&self) -> u64 {
         let length = |part: &Range<u64>| part.end.saturating_sub(part.start);
         self.parts.iter().map(length).fold(0, u64::saturating_add)
     }
 
-    /// Sends what the file holds. Returns the number of bytes.
+    /// Sends the file's data. Returns the number of bytes sent.
     pub fn send(&self, to: &mut dyn Write) -> std::io::Result<u64> {
         let mut buffer = vec![0; PIECE];
         let mut total = 0;
@@ -89,8 +90,8 @@ impl Content {
         Ok(total)
     }
 
-    /// What must be sent of a piece at `offset`. Of zeros in huge pages that is the beginning of each page: the destination makes
-    /// it of zeros, and to have it is state.
+    /// Returns the part of the chunk at `offset` that must be sent. Of zeros in huge pages, only the start of each page
+    /// is sent: the destination zeroes new pages anyway, but must allocate the same ones.
     fn needed<'a>(&self, piece: &'a [u8], offset: u64) -> &'a [u8] {
         let Some(size) = self.huge_page.filter(|_| is_zero(piece)) else {
             return piece;
@@ -103,7 +104,7 @@ impl Content {
     }
 }
 
-/// Whether all bytes are zeros: the first is, and each is like the one before.
+/// Returns whether all bytes are zero: the first is, and each equals its predecessor.
 fn is_zero(bytes: &[u8]) -> bool {
     match bytes.split_first() {
         Some((first, rest)) => *first == 0 && bytes.get(..rest.len()) == Some(rest),
@@ -120,12 +121,12 @@ pub(super) fn header(id: u32, offset: u64, length: u64) -> ContentHeader {
     }
 }
 
-/// Ends the contents.
+/// Sends the terminator of the file data stream.
 pub fn send_end(to: &mut dyn Write) -> std::io::Result<()> {
     to.write_all(header(0, 0, 0).as_bytes())
 }
 
-/// Says how the files are made that the destination cannot have. Those of processes that run are not opened for it.
+/// Adds a `Contents` record for each ghost file. A survey does not open the files.
 pub(super) fn describe(tree: &mut Tree, moment: Moment) -> Result<(), CaptureError> {
     let mut all = Vec::new();
     {
@@ -134,10 +135,10 @@ pub(super) fn describe(tree: &mut Tree, moment: Moment) -> Result<(), CaptureErr
             let Some((of, link)) = link_of(tree, &uses, &places, &group) else {
                 continue;
             };
-            let what = || format!("look at {}", of.display());
+            let what = || format!("inspect {}", of.display());
             let path = CString::new(link.clone()).unwrap_or_default();
             let status = file::status_of_path(&path, true);
-            // The number of its descriptor may be that of another file by now.
+            // A running process may have reused the fd.
             if moment == Moment::Running
                 && !status
                     .as_ref()
@@ -155,7 +156,7 @@ pub(super) fn describe(tree: &mut Tree, moment: Moment) -> Result<(), CaptureErr
             if moment == Moment::Running {
                 record.bytes.set(status.allocated.min(status.size));
             } else if of.kind() == FileKind::Fifo {
-                // Who opens a named pipe wakes others.
+                // Opening a FIFO would wake blocked openers.
                 if has_hung_up(&uses, &group)? {
                     record.flags.set(CONTENTS_HUNG_UP);
                 }
@@ -178,13 +179,13 @@ pub(super) fn describe(tree: &mut Tree, moment: Moment) -> Result<(), CaptureErr
     Ok(())
 }
 
-/// Whether readers of a named pipe know that its writers have gone.
+/// Returns whether readers of a FIFO see `POLLHUP` because its writers have closed it.
 fn has_hung_up(uses: &Uses<'_>, group: &[&OpenFile]) -> Result<bool, CaptureError> {
     for of in group.iter().filter(|of| of.has(open::READ)) {
         let Some(holder) = uses.descriptors(of.id()).first() else {
             continue;
         };
-        let what = || format!("look at {}", of.display());
+        let what = || format!("inspect {}", of.display());
         let pipe = process::copy_descriptor(holder.name()).map_err(io(what()))?;
         if file::has_hung_up(pipe.as_fd()).map_err(io(what()))? {
             return Ok(true);
@@ -193,7 +194,7 @@ fn has_hung_up(uses: &Uses<'_>, group: &[&OpenFile]) -> Result<bool, CaptureErro
     Ok(false)
 }
 
-/// The first open file of one file that stands for it, with a link of procfs that leads to it.
+/// Returns the first open file of `group` that has a procfs link, and that link.
 pub(super) fn link_of<'a>(
     tree: &Tree,
     uses: &Uses<'_>,
@@ -204,15 +205,16 @@ pub(super) fn link_of<'a>(
     all.find_map(|of| Some((*of, files::link(tree, uses, places, of)?)))
 }
 
-/// Opens a file of a process by a link of procfs, without a trace.
+/// Opens a file of a process through a procfs link, without updating its atime.
 ///
-/// A running process may have reused the descriptor, and opening a FIFO or a device has effects: the type is checked first.
+/// A running process may have reused the fd, and opening a FIFO or a device has side effects, so the type is checked
+/// first.
 pub(super) fn open_again(of: &OpenFile, link: &str) -> Result<File, CaptureError> {
     let open = |path: &Path, flags| OpenOptions::new().read(true).custom_flags(flags).open(path);
     let reopen = |handle: File| {
         let kind = handle.metadata()?.mode() & libc::S_IFMT;
         if kind != libc::S_IFREG && kind != of.file.mode.get() & libc::S_IFMT {
-            return Err(std::io::Error::other("it is another file now"));
+            return Err(std::io::Error::other("the file descriptor has been reused"));
         }
         let path = format!("/proc/thread-self/fd/{}", handle.as_raw_fd());
         open(Path::new(&path), libc::O_NOATIME | libc::O_NONBLOCK)
@@ -237,7 +239,7 @@ pub(super) fn contents(tree: &Tree) -> Result<Vec<Content>, CaptureError> {
     let mut seen = HashSet::new();
     let mut contents = Vec::new();
     for of in &tree.files {
-        // Several open files may be one object.
+        // Several open files may refer to one inode.
         let is_shared = is_anonymous(of) || tree.segment_of(of).is_some();
         let travels = is_made(of) || (is_shared && !of.is_memory_file());
         if !travels || !seen.insert(of.object()) {
@@ -250,11 +252,11 @@ pub(super) fn contents(tree: &Tree) -> Result<Vec<Content>, CaptureError> {
     Ok(contents)
 }
 
-/// What a file holds.
+/// Locates the data of a file.
 fn content(tree: &Tree, of: &OpenFile, file: File) -> Result<Content, CaptureError> {
     let huge = tree.huge_file(of.id());
     let parts = match huge {
-        // hugetlbfs tells nobody where its files have holes.
+        // hugetlbfs does not report holes through `SEEK_HOLE`.
         Some(huge) => {
             let size = of.file.size.get();
             let ranges = huge.ranges.iter();
@@ -272,10 +274,10 @@ fn content(tree: &Tree, of: &OpenFile, file: File) -> Result<Content, CaptureErr
     })
 }
 
-/// Where a file holds data.
+/// Returns the data extents of a file.
 fn parts(of: &OpenFile, file: &File) -> Result<Vec<Range<u64>>, CaptureError> {
     let seek = |offset, hole| {
-        let what = format!("find the contents of {}", of.display());
+        let what = format!("find the data extents of {}", of.display());
         file::seek_content(file.as_fd(), offset, hole).map_err(io(what))
     };
     let mut parts = Vec::new();

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! What is sent of files that are copied: the blocks that the destination does not have, once while the processes run, and
-//! when they are frozen what has changed since.
+//! Sends copied files as block deltas: the blocks that the destination lacks while the processes run, then those that
+//! have changed once they are frozen.
 
 use super::contents::header;
 use super::contents::open_again;
@@ -33,16 +33,16 @@ type Object = (FileKind, u64, u64, bool);
 
 /// What was sent of a file before the freeze.
 #[derive(Debug)]
-struct Remembered {
+struct SentFile {
     object: Object,
-    /// `None` if more was there than what was sent.
+    /// `None` if the file's size differed from the size that was sent.
     stamp: Option<Stamp>,
-    /// It was mapped for writing then: on tmpfs only the first write to a page of a mapping leaves a trace.
+    /// It was mapped for writing at that time: on tmpfs only the first write to a mapped page updates the timestamps.
     is_untraced: bool,
     digests: Digests,
 }
 
-/// When a file was last changed.
+/// Size and timestamps, which reveal whether a file has changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Stamp {
     size: u64,
@@ -60,26 +60,26 @@ impl From<&Status> for Stamp {
     }
 }
 
-/// The copies of the files of one migration.
+/// The state of the file copies of one migration.
 #[derive(Debug, Default)]
 pub struct Deltas {
     /// By path.
-    remembered: HashMap<Vec<u8>, Remembered>,
+    remembered: HashMap<Vec<u8>, SentFile>,
 }
 
-/// A file of which something is sent.
+/// A file whose missing blocks are to be sent.
 #[derive(Debug)]
 pub struct Delta {
     id: u32,
     file: File,
     size: u64,
-    /// Where it has huge pages: their file system tells nobody. `None` for another file.
+    /// Its populated ranges, if it is on hugetlbfs, which does not report holes.
     pages: Option<Vec<Range<u64>>>,
-    /// What the destination has; `None` if nobody knows.
+    /// The blocks that the destination has; `None` if unknown.
     known: Option<Digests>,
 }
 
-/// The files that are wanted and were offered. A peer is not told of others.
+/// Returns the requested files that were offered. A peer cannot request any others.
 fn offered(tree: &Tree, wants: Vec<Want>) -> Vec<(&OpenFile, Want)> {
     let is_offered = |id: u32| {
         let contents = tree.contents(id);
@@ -91,14 +91,14 @@ fn offered(tree: &Tree, wants: Vec<Want>) -> Vec<(&OpenFile, Want)> {
         .collect()
 }
 
-/// The files whose content may have changed without a trace in their times.
+/// Returns the files whose data may change without a change of their timestamps.
 fn untraced(uses: &Uses<'_>, tree: &Tree) -> HashSet<Object> {
     let all = tree.files.iter();
     let untraced = all.filter(|of| of.has(open::HUGE_PAGES) || uses.is_mapped_for_writing(of.id()));
     untraced.map(OpenFile::object).collect()
 }
 
-/// The ranges of a file that have huge pages, if it has such.
+/// Returns the populated ranges of a hugetlbfs file; `None` for other files.
 fn huge_pages(tree: &Tree, of: &OpenFile) -> Option<Vec<Range<u64>>> {
     let size = of.file.size.get();
     let ranges = tree.huge_file(of.id())?.ranges.iter();
@@ -107,7 +107,8 @@ fn huge_pages(tree: &Tree, of: &OpenFile) -> Option<Vec<Range<u64>>> {
 }
 
 impl Deltas {
-    /// Sends what the destination lacks of the files of running processes. What cannot be read now is left for later.
+    /// Sends the blocks that the destination lacks while the processes run. Unreadable files are left for after the
+    /// freeze.
     pub fn send_first(
         &mut self,
         tree: &Tree,
@@ -121,7 +122,7 @@ impl Deltas {
             let file =
                 files::link(tree, &uses, &places, of).and_then(|link| open_again(of, &link).ok());
             let Some(file) = file else { continue };
-            // Pages that are clean can only become dirty with a trace in the file's times.
+            // After writeback, dirtying a page again updates the file's timestamps.
             if file::sync(file.as_fd()).is_err() {
                 continue;
             }
@@ -140,7 +141,7 @@ impl Deltas {
             };
             let (bytes, digests) = delta.send(to)?;
             total = total.saturating_add(bytes);
-            let remembered = Remembered {
+            let remembered = SentFile {
                 object: of.object(),
                 stamp: (status.size == of.file.size.get()).then(|| Stamp::from(&status)),
                 is_untraced: untraced.contains(&of.object()),
@@ -151,7 +152,7 @@ impl Deltas {
         Ok(total)
     }
 
-    /// What has to be sent of the files of frozen processes.
+    /// Returns the deltas that remain to be sent once the processes are frozen.
     pub fn rest(&mut self, tree: &Tree, wants: Vec<Want>) -> Result<Vec<Delta>, CaptureError> {
         let (uses, places) = (tree.uses(), files::places(tree));
         let untraced = untraced(&uses, tree);
@@ -164,8 +165,8 @@ impl Deltas {
             let file = open_again(of, &link)?;
             let status = file::status_of(file.as_fd()).map_err(what())?;
             if status.inode != of.file.inode.get() {
-                // Nobody has it open, and somebody has put another one, or a link, in its place.
-                let text = format!("{} is another file now", of.display());
+                // The file is not open, and its path has been replaced by another file or a link.
+                let text = format!("{} has been replaced by another file", of.display());
                 return Err(CaptureError::Lost(text));
             }
             let remembered = self
@@ -196,7 +197,7 @@ impl Deltas {
 }
 
 impl Delta {
-    /// Sends what the destination does not have. Returns the number of bytes, and the digests of all that it has then.
+    /// Sends the blocks that the destination lacks. Returns the number of bytes sent, and the digests of all blocks.
     pub fn send(&self, to: &mut dyn Write) -> io::Result<(u64, Digests)> {
         let mut buffer = vec![0; BLOCK as usize];
         let (mut own, mut total) = (Digests::new(), 0u64);
@@ -228,7 +229,7 @@ impl Delta {
         Ok((total, own))
     }
 
-    /// Sends the data of a block, and not the holes in it.
+    /// Sends the data of one block, preserving its holes.
     fn send_block(
         &self,
         number: u64,
@@ -263,7 +264,7 @@ impl Delta {
         Ok(total)
     }
 
-    /// Tells of blocks that hold nothing here and may hold something there.
+    /// Sends hole markers for the blocks in `numbers` that may hold data on the destination.
     fn send_holes(&self, numbers: Range<u64>, to: &mut dyn Write) -> io::Result<()> {
         if numbers.is_empty() {
             return Ok(());
@@ -302,7 +303,7 @@ mod tests {
         file
     }
 
-    /// What was sent: hole or not, offset, length.
+    /// Returns the sent chunks as (is hole, offset, length).
     fn sent(file: &File, size: u64, known: Option<Digests>) -> Vec<(bool, u64, u64)> {
         let mut bytes = Vec::new();
         let delta = Delta {

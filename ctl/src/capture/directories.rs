@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Directories in which the destination makes unix sockets, FIFOs and deleted files, and which it may lack.
+//! Captures the ancestor directories of unix sockets, FIFOs and deleted files, which the destination may lack.
 
 use super::offers::is_elsewhere;
 use crate::image::ways;
@@ -21,8 +21,8 @@ use std::io::ErrorKind;
 /// Mode bits of a directory such as /tmp: sticky, and writable by all.
 const FOR_TEMPORARY_FILES: u32 = libc::S_ISVTX | libc::S_IWOTH;
 
-/// Adds them to the ways of the tree: those that were removed, temporary ones, and all of local file systems if copies were
-/// asked for.
+/// Adds to `tree.ways` the ancestor directories that the destination may create: removed ones, temporary ones, and all
+/// on local file systems if copies were requested.
 pub(super) fn describe(tree: &mut Tree, copies: Option<CopyMode>) {
     let is_asked_for = copies.is_some_and(|mode| mode != CopyMode::Memory);
     let known = std::mem::take(&mut tree.ways).into_iter();
@@ -38,7 +38,7 @@ pub(super) fn describe(tree: &mut Tree, copies: Option<CopyMode>) {
                 _ => {}
             }
         }
-        if !may_be_made(&existing, is_asked_for) {
+        if !may_be_created(&existing, is_asked_for) {
             continue;
         }
         for (way, status) in existing {
@@ -50,7 +50,7 @@ pub(super) fn describe(tree: &mut Tree, copies: Option<CopyMode>) {
             all.insert(way.to_vec(), directory);
         }
     }
-    // Each behind its parent, whose path is the beginning of its own.
+    // Sorting by path puts parents first.
     let all = all.into_iter();
     tree.ways = all
         .map(|(path, directory)| Way { directory, path })
@@ -61,9 +61,9 @@ fn status_of(path: &[u8]) -> io::Result<Status> {
     file::status_of_path(&CString::new(path)?, false)
 }
 
-/// Whether the destination may make these directories, each of which is in the one before. On a network file system a missing
+/// Returns whether the destination may create this chain of nested directories. On a network file system, a missing
 /// directory means a missing mount.
-fn may_be_made(directories: &[(&[u8], Status)], is_asked_for: bool) -> bool {
+fn may_be_created(directories: &[(&[u8], Status)], is_asked_for: bool) -> bool {
     let Some(last) = directories
         .last()
         .and_then(|(path, _)| CString::new(*path).ok())
@@ -76,7 +76,7 @@ fn may_be_made(directories: &[(&[u8], Status)], is_asked_for: bool) -> bool {
     (is_local || is_tmpfs()) && !is_elsewhere(&last)
 }
 
-/// A directory that was removed. Its owner and mode are known only if a process has it open.
+/// Builds the record of a removed directory. Its owner and mode are known only if a process has it open.
 fn removed(tree: &Tree, path: &[u8]) -> Directory {
     let open = tree.contents.iter().find_map(|contents| {
         let of = tree.file(contents.file.get())?;

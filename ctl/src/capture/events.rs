@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Descriptors that wait for events, as `/proc/PID/fdinfo` shows them (Documentation/filesystems/proc.rst).
+//! Captures eventfds, signalfds, timerfds and epoll instances from `/proc/PID/fdinfo`
+//! (Documentation/filesystems/proc.rst).
 
 use super::io;
 use super::CaptureError;
@@ -29,12 +30,12 @@ use std::thread;
 use std::time::Duration;
 use zerocopy::FromZeros;
 
-/// A timer that is due is counted within this time.
+/// Time within which a due timer fires and increments its tick count.
 const DUE: Duration = Duration::from_millis(2);
-/// How often a timer is looked at that expires again and again meanwhile.
-const LOOKS: usize = 5;
+/// Maximum number of reads of a periodic timer that keeps expiring meanwhile.
+const MAX_READS: usize = 5;
 
-/// Describes the eventfds, signalfds, timerfds and epoll sets.
+/// Captures the eventfds, signalfds, timerfds and epoll instances.
 pub(super) fn describe(tree: &mut Tree, moment: Moment) -> Result<(), CaptureError> {
     let mut found = Found::new(tree, moment);
     let mut idle = Vec::new();
@@ -42,13 +43,13 @@ pub(super) fn describe(tree: &mut Tree, moment: Moment) -> Result<(), CaptureErr
         match found.describe(of, holder) {
             Ok(true) => {}
             Ok(false) => idle.push((of, holder)),
-            // A descriptor that a running process has closed since.
+            // A running process may have closed the fd.
             Err(_) if moment == Moment::Running => {}
             Err(error) => return Err(error),
         }
     }
     if moment == Moment::Frozen && !idle.is_empty() {
-        // What looks as if it were not set may be due right now.
+        // A timer that appears disarmed may be expiring right now.
         thread::sleep(DUE);
     }
     for (of, holder) in idle {
@@ -72,7 +73,7 @@ pub(super) fn describe(tree: &mut Tree, moment: Moment) -> Result<(), CaptureErr
     Ok(())
 }
 
-/// What the kernel tells of a descriptor.
+/// Reads the fdinfo of a file descriptor.
 fn fdinfo(holder: Holder<'_>) -> Result<String, CaptureError> {
     let (tid, fd) = holder.name();
     let path = format!("/proc/{tid}/fdinfo/{fd}");
@@ -81,11 +82,11 @@ fn fdinfo(holder: Holder<'_>) -> Result<String, CaptureError> {
 
 fn unknown(holder: Holder<'_>, text: &str) -> CaptureError {
     let fd = holder.fd();
-    let text = format!("descriptor {fd} is shown as {text:?}, which is not understood");
+    let text = format!("cannot parse the fdinfo of file descriptor {fd}: {text:?}");
     CaptureError::Lost(text)
 }
 
-/// What has been found so far.
+/// The records captured so far.
 struct Found<'a> {
     tree: &'a Tree,
     moment: Moment,
@@ -93,7 +94,7 @@ struct Found<'a> {
     signalfds: Vec<Signalfd>,
     timerfds: Vec<Timerfd>,
     epoll_entries: Vec<EpollEntry>,
-    /// Open files by their inode number, each with its first descriptor.
+    /// Open files by inode number, each with its first file descriptor.
     inodes: HashMap<u64, Vec<(u32, Holder<'a>)>>,
 }
 
@@ -118,7 +119,7 @@ impl<'a> Found<'a> {
         }
     }
 
-    /// The open files that wait for events, each with its first descriptor.
+    /// Returns the open files to capture, each with its first file descriptor.
     fn files(&self) -> Vec<(&'a OpenFile, Holder<'a>)> {
         let kinds = [
             FileKind::Eventfd,
@@ -137,7 +138,7 @@ impl<'a> Found<'a> {
             .collect()
     }
 
-    /// Describes one file. False for a timer that may be due just now.
+    /// Captures one file. Returns false for a timer that may be expiring right now.
     fn describe(&mut self, of: &'a OpenFile, holder: Holder<'a>) -> Result<bool, CaptureError> {
         let unknown = |text: &str| unknown(holder, text);
         match of.kind() {
@@ -171,27 +172,27 @@ impl<'a> Found<'a> {
 
     fn timerfd(&self, of: &OpenFile, holder: Holder<'_>) -> Result<Timerfd, CaptureError> {
         let fd = holder.fd();
-        let mut looks = 0;
+        let mut reads = 0;
         loop {
             let text = fdinfo(holder)?;
-            // Read after the timer was looked at: it may expire a little late, and never too early.
+            // Read the clocks after the timer, so that the restored timer may expire slightly late but never early.
             let now = HostClocks::now().map_err(|error| CaptureError::Lost(error.to_string()))?;
             let (mut timer, left) = timerfd(&text).ok_or_else(|| unknown(holder, &text))?;
-            looks += 1;
+            reads += 1;
             timer.file.set(of.id());
-            // One that is not set may have a period as well, but nothing to read.
+            // A disarmed timer may have an interval too, but has no ticks.
             let waits = left == 0 && timer.interval.get() != 0 && timer.ticks.get() != 0;
-            if waits && self.moment == Moment::Frozen && looks < LOOKS {
-                // It has expired, and counts on when it is looked at.
+            if waits && self.moment == Moment::Frozen && reads < MAX_READS {
+                // An expired periodic timer is rearmed only when it is read or queried.
                 let copy = process::copy_descriptor(holder.name());
-                let copy = copy.map_err(io(format!("copy descriptor {fd}")))?;
-                file::settle_timer(copy.as_fd()).map_err(io(format!("look at timer {fd}")))?;
+                let copy = copy.map_err(io(format!("duplicate file descriptor {fd}")))?;
+                file::settle_timer(copy.as_fd()).map_err(io(format!("query timerfd {fd}")))?;
                 continue;
             }
             if left != 0 || waits {
                 let image = self.tree.processes.get(holder.place);
                 let image = image.ok_or_else(|| unknown(holder, &text))?;
-                let now = in_view(&now, &image.clocks, timer.expiry_clock());
+                let now = in_time_namespace(&now, &image.clocks, timer.expiry_clock());
                 timer.expires.set(now.saturating_add(left).max(1));
             }
             return Ok(timer);
@@ -204,7 +205,7 @@ impl<'a> Found<'a> {
         set: Holder<'a>,
         entries: Vec<(EpollEntry, u64)>,
     ) -> Result<(), CaptureError> {
-        // Several files may have been added under one number, one after the other; the kernel counts them.
+        // Several files may have been added under the same fd; `KCMP_EPOLL_TFD` tells them apart by index.
         let mut counts: HashMap<u32, u32> = HashMap::new();
         for (mut entry, inode) in entries {
             let fd = entry.fd.get();
@@ -221,7 +222,8 @@ impl<'a> Found<'a> {
         Ok(())
     }
 
-    /// The file that an entry watches, 0 if no descriptor names it. Many files of the kernel have one inode.
+    /// Returns the ID of the file that an epoll entry watches, or 0 if no file descriptor refers to it. The inode alone
+    /// does not identify it, because anonymous files share one.
     fn target(
         &self,
         set: Holder<'a>,
@@ -235,15 +237,18 @@ impl<'a> Found<'a> {
                 fs::symlink_metadata(format!("/proc/{tid}/fd/{fd}")).is_err()
             };
             match process::epoll_watches(set.name(), fd, index, candidate.name()) {
-                // A running process has closed the candidate since.
+                // A running process has closed the candidate fd.
                 Err(error) if error.raw_os_error() == Some(libc::EBADF) && is_closed() => Ok(false),
                 result => {
-                    let what = format!("find what the epoll set {} watches as {fd}", set.fd());
+                    let what = format!(
+                        "find the file that epoll instance {} watches as fd {fd}",
+                        set.fd()
+                    );
                     result.map_err(io(what))
                 }
             }
         };
-        // Most often who has the set has the file under the number that it was added as.
+        // Usually the holder of the epoll instance still has the file under the fd that it was added as.
         let image = self.tree.processes.get(set.place);
         let same = image.and_then(|image| image.descriptor(set.tid, fd));
         if let Some(descriptor) = same {
@@ -260,7 +265,7 @@ impl<'a> Found<'a> {
     }
 }
 
-/// Whether a set watches a descriptor that was opened since the process was looked at, or does not watch it any more.
+/// Returns whether an entry watches a file that was opened after the process was inspected, or has been removed since.
 fn is_fresh(set: Holder<'_>, fd: u32, index: u32) -> bool {
     match process::epoll_watches(set.name(), fd, index, (set.host_tid, fd)) {
         Ok(watches) => watches,
@@ -268,8 +273,8 @@ fn is_fresh(set: Holder<'_>, fd: u32, index: u32) -> bool {
     }
 }
 
-/// A clock in the view of the process.
-fn in_view(now: &HostClocks, offsets: &Clocks, clock: Option<u32>) -> i64 {
+/// Returns the time of `clock` in the time namespace of the process.
+fn in_time_namespace(now: &HostClocks, offsets: &Clocks, clock: Option<u32>) -> i64 {
     match clock {
         Some(CLOCK_MONOTONIC) => now.monotonic.saturating_add(offsets.monotonic_offset.get()),
         Some(CLOCK_BOOTTIME) => now.boottime.saturating_add(offsets.boottime_offset.get()),
@@ -277,7 +282,7 @@ fn in_view(now: &HostClocks, offsets: &Clocks, clock: Option<u32>) -> i64 {
     }
 }
 
-/// What follows `name` in its line.
+/// Returns the value that follows `name` on its line.
 fn field<'a>(text: &'a str, name: &str) -> Option<&'a str> {
     let rest = text.lines().find_map(|line| line.strip_prefix(name))?;
     Some(rest.trim())
@@ -302,7 +307,7 @@ fn signalfd(text: &str) -> Option<Signalfd> {
     Some(one)
 }
 
-/// A timer, and the nanoseconds until it expires; 0 if it is not set or has expired.
+/// Parses a timerfd. Also returns the nanoseconds until it expires; 0 if it is disarmed or has expired.
 fn timerfd(text: &str) -> Option<(Timerfd, i64)> {
     let mut timer = Timerfd::new_zeroed();
     timer.clock.set(field(text, "clockid:")?.parse().ok()?);
@@ -321,7 +326,7 @@ fn timerfd(text: &str) -> Option<(Timerfd, i64)> {
     Some((timer, span(field(text, "it_value:")?)?))
 }
 
-/// Nanoseconds of `(seconds, nanoseconds)`.
+/// Parses `(seconds, nanoseconds)` into nanoseconds.
 fn span(text: &str) -> Option<i64> {
     let (seconds, nanoseconds) = text
         .strip_prefix('(')?
@@ -332,7 +337,7 @@ fn span(text: &str) -> Option<i64> {
     seconds.checked_mul(1_000_000_000)?.checked_add(nanoseconds)
 }
 
-/// The entries of a set, each with the inode number of what it watches.
+/// Parses the entries of an epoll instance, each with the inode number of its target.
 fn epoll(text: &str) -> Option<Vec<(EpollEntry, u64)>> {
     let of_line = |line: &str| {
         let mut words = line.split_ascii_whitespace();
@@ -391,7 +396,7 @@ mod tests {
     }
 
     #[test]
-    fn epoll_sets_are_read() {
+    fn epoll_entries_are_parsed() {
         let text = "tfd:        5 events:       19 data:                5  pos:0 ino:61af sdev:7\n\
                     tfd:       17 events: 80000001 data: ffffffffffffffff  pos:0 ino:61af sdev:7\n";
         let entries = epoll(&shown(text)).expect("readable");

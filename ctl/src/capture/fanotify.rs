@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Fanotify groups.
+//! Captures fanotify groups and their marks.
 
 use super::watched::watchers;
 use super::watched::Search;
@@ -14,7 +14,7 @@ use pmig_wire::event::FanotifyMark;
 use pmig_wire::event::FANOTIFY_FLAGS;
 use pmig_wire::file::FileKind;
 
-/// Describes the fanotify groups.
+/// Captures the fanotify groups.
 pub(super) fn describe(
     tree: &mut Tree,
     search: &mut Search,
@@ -29,7 +29,7 @@ pub(super) fn describe(
             flags: of.shown.flags.into(),
             event_flags: of.shown.event_flags.into(),
         });
-        // To look for the files of a group that gives permissions could need one, and it does not move.
+        // A group with permission events cannot migrate, and looking up its files could trigger such an event.
         let moves = of.shown.flags & !FANOTIFY_FLAGS == 0;
         for one in of.shown.marks.into_iter().filter(|_| moves) {
             let target = one.target.as_ref();
@@ -50,40 +50,41 @@ pub(super) fn describe(
     Ok(())
 }
 
-/// A group as it is shown.
+/// A fanotify group as fdinfo shows it.
 #[derive(Debug, PartialEq, Eq)]
-struct Shown {
+struct GroupInfo {
     flags: u32,
     event_flags: u32,
-    marks: Vec<ShownMark>,
+    marks: Vec<MarkInfo>,
 }
 
-/// A mark as it is shown.
+/// A mark as fdinfo shows it.
 #[derive(Debug, PartialEq, Eq)]
-struct ShownMark {
+struct MarkInfo {
     flags: u32,
     mask: u32,
     ignored: u32,
-    /// None for a mount, a file system or a namespace of mounts.
+    /// `None` for a mark on a mount, a file system or a mount namespace.
     target: Option<Target>,
 }
 
-/// The first line is such as `fanotify flags:10 event-flags:8000`.
-fn shown(text: &str) -> Option<Shown> {
+/// Parses the fdinfo of a group. Its first line looks like `fanotify flags:10 event-flags:8000`.
+fn shown(text: &str) -> Option<GroupInfo> {
     let lines = text.lines();
     let mut lines = lines.filter_map(|line| line.strip_prefix("fanotify "));
     let words = Words::of(lines.next()?);
-    Some(Shown {
+    Some(GroupInfo {
         flags: words.number("flags")?,
         event_flags: words.number("event-flags")?,
         marks: lines.map(mark).collect::<Option<_>>()?,
     })
 }
 
-/// Such as `ino:61af sdev:fe00001 mflags:40 mask:8 ignored_mask:1 fhandle-bytes:8 fhandle-type:1 f_handle:af610000d0a0ab05`.
-fn mark(line: &str) -> Option<ShownMark> {
+/// Parses a line such as `ino:61af sdev:fe00001 mflags:40 mask:8 ignored_mask:1 fhandle-bytes:8 fhandle-type:1
+/// f_handle:af610000d0a0ab05`.
+fn mark(line: &str) -> Option<MarkInfo> {
     let words = Words::of(line);
-    Some(ShownMark {
+    Some(MarkInfo {
         flags: words.number("mflags")?,
         mask: words.number("mask")?,
         ignored: words.number("ignored_mask")?,

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Regular files of a frozen process: their data on storage, their identity up to date.
+//! Flushes the regular files of frozen processes to storage and refreshes their metadata in the image.
 
 use super::io;
 use super::CaptureError;
@@ -21,7 +21,7 @@ use std::os::fd::AsFd;
 use std::os::fd::BorrowedFd;
 use std::os::fd::OwnedFd;
 
-/// Files whose state is on storage.
+/// Kinds of files whose state is on storage.
 const SETTLED: [FileKind; 3] = [FileKind::Regular, FileKind::Directory, FileKind::Path];
 
 /// See [`super::settle_files`].
@@ -31,7 +31,7 @@ pub(super) fn settle(tree: &mut Tree) -> Result<(), CaptureError> {
         let places = places(tree);
         let settles = |of: &&OpenFile| SETTLED.contains(&of.kind());
         let mut found: Vec<(u32, Status, Option<bool>)> = Vec::new();
-        // Each process has the directories that it is in for itself, and most are in the same ones.
+        // Each process has its own open files for its working and root directories, but most are the same directories.
         let mut directories = HashMap::new();
         for of in tree.files.iter().filter(settles) {
             let place = (of.object(), &of.path);
@@ -41,7 +41,7 @@ pub(super) fn settle(tree: &mut Tree) -> Result<(), CaptureError> {
                 let status = settled(&uses, of, file.as_fd())?;
                 let linked = match of.path.is_empty() {
                     true => None,
-                    false => leads_to(of, &status),
+                    false => path_resolves_to(of, &status),
                 };
                 if of.kind() == FileKind::Directory {
                     directories.insert(place, (status, linked));
@@ -59,14 +59,15 @@ pub(super) fn settle(tree: &mut Tree) -> Result<(), CaptureError> {
     Ok(())
 }
 
-/// Finds files of running processes whose names the kernel has forgotten (see [`update`]), but that still lead to them.
+/// Clears the unlinked flag of files whose dentry the kernel has dropped (see [`update`]) although their path still
+/// resolves to them. Used in surveys.
 pub(super) fn find_names(tree: &mut Tree) {
     let found: Vec<u32> = {
         let uses = tree.uses();
         let places = places(tree);
         let is_forgotten = |of: &&OpenFile| {
             let may_be = SETTLED.contains(&of.kind()) && of.has(open::UNLINKED);
-            // Who has closed it meanwhile needs no name for it.
+            // A file that has been closed meanwhile needs no name.
             let file = || reach(tree, &uses, &places, of).ok().flatten();
             let status = || file::status_of(file()?.as_fd()).ok();
             may_be && status().is_some_and(|status| is_named(of, &status))
@@ -76,24 +77,24 @@ pub(super) fn find_names(tree: &mut Tree) {
     };
     for id in found {
         if let Some(of) = tree.file_mut(id) {
-            forget_removal(of);
+            clear_unlinked(of);
         }
     }
 }
 
-/// Whether the file has a name, and that leads to it.
+/// Returns whether the file has a path that resolves to it.
 fn is_named(of: &OpenFile, status: &Status) -> bool {
-    !of.path.is_empty() && status.links != 0 && leads_to(of, status) == Some(true)
+    !of.path.is_empty() && status.links != 0 && path_resolves_to(of, status) == Some(true)
 }
 
-fn forget_removal(of: &mut OpenFile) {
+fn clear_unlinked(of: &mut OpenFile) {
     let of_unlinked =
         open::UNLINKED | open::NAMED_ELSEWHERE | open::LINKABLE | open::CONTENT_SHARED;
     let flags = of.file.flags.get() & !of_unlinked;
     of.file.flags.set(flags);
 }
 
-/// The links of procfs that lead to executables and directories, by the identity of the file.
+/// Maps the file IDs of executables and of working and root directories to their procfs links, as (TID, link name).
 pub(super) fn places(tree: &Tree) -> HashMap<u32, (u32, &'static str)> {
     let mut places = HashMap::new();
     for image in &tree.processes {
@@ -110,7 +111,7 @@ pub(super) fn places(tree: &Tree) -> HashMap<u32, (u32, &'static str)> {
     places
 }
 
-/// The file itself, not what its name leads to: a copy of a descriptor, or what a mapping or another link of procfs has.
+/// Opens the file itself rather than its path: duplicates a file descriptor, or follows a procfs link.
 pub(super) fn reach(
     tree: &Tree,
     uses: &Uses<'_>,
@@ -118,7 +119,7 @@ pub(super) fn reach(
     of: &OpenFile,
 ) -> Result<Option<OwnedFd>, CaptureError> {
     if let Some(holder) = uses.descriptors(of.id()).first() {
-        let what = format!("copy descriptor {}", holder.fd());
+        let what = format!("duplicate file descriptor {}", holder.fd());
         let copy = process::copy_descriptor(holder.name());
         return copy.map(Some).map_err(io(what));
     }
@@ -134,8 +135,8 @@ pub(super) fn reach(
     }
 }
 
-/// The link of procfs that leads to the file. Whoever opens it gets an open file, and a position, of his own.
-/// For a file that is not open it is the path, as [`procfs::escape`] gives it.
+/// Returns the procfs link to the file. Opening it creates a new open file description with its own offset. For a file
+/// that is not open, returns its path, escaped by [`procfs::escape`].
 pub(super) fn link(
     tree: &Tree,
     uses: &Uses<'_>,
@@ -158,30 +159,30 @@ pub(super) fn link(
     Some(format!("/proc/{pid}/{name}"))
 }
 
-/// Whether the process may have changed the file's content.
+/// Returns whether the process may have changed the file's data.
 fn is_written(uses: &Uses<'_>, of: &OpenFile) -> bool {
     of.is_writable() || uses.is_mapped_for_writing(of.id())
 }
 
-/// Makes sure that other hosts see the data, and asks what the file is now.
+/// Flushes the file's data so that other hosts see it, and returns its current status.
 fn settled(uses: &Uses<'_>, of: &OpenFile, file: BorrowedFd<'_>) -> Result<Status, CaptureError> {
-    let status = || file::status_of(file).map_err(io(format!("look at {}", of.display())));
+    let status = || file::status_of(file).map_err(io(format!("inspect {}", of.display())));
     let travels = of.has(open::UNLINKED) && status()?.links == 0;
     let is_written = of.kind() == FileKind::Regular && is_written(uses, of) && !of.has(open::PATH);
     if is_written && !travels && file::may_be_shared(file) {
-        file::sync(file).map_err(io(format!("write {} out to storage", of.display())))?;
+        file::sync(file).map_err(io(format!("flush {} to storage", of.display())))?;
     }
     status()
 }
 
-/// Whether the name still leads to the file, if that can be told.
-fn leads_to(of: &OpenFile, status: &Status) -> Option<bool> {
+/// Returns whether the path still resolves to the file; `None` if that cannot be determined.
+fn path_resolves_to(of: &OpenFile, status: &Status) -> Option<bool> {
     let Ok(path) = CString::new(of.path.clone()) else {
         return Some(false);
     };
     match file::status_of_path(&path, false) {
         Ok(found) => Some((found.device, found.inode) == (status.device, status.inode)),
-        // A file server may trust the user of the process and not root: then only the destination can tell.
+        // A file server may squash root while it trusts the process's user. Then only the destination can check.
         Err(error) if error.kind() == ErrorKind::PermissionDenied => None,
         Err(_) => Some(false),
     }
@@ -198,9 +199,10 @@ fn update(of: &mut OpenFile, status: &Status, linked: Option<bool>) {
     if linked == Some(false) {
         file.flags.set(file.flags.get() | open::UNLINKED);
     }
-    // Where others may change directories (FUSE, NFS), the kernel at times forgets a name that is still there.
+    // On FUSE and NFS, where other hosts may change directories, the kernel sometimes drops the dentry of a name that
+    // still exists.
     if linked == Some(true) && status.links != 0 && of.has(open::UNLINKED) {
-        forget_removal(of);
+        clear_unlinked(of);
     }
     let file = &mut of.file;
     if file.flags.get() & open::UNLINKED != 0 && status.links != 0 {

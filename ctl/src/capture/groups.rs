@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Control groups of processes: those below that of a service or a container, which who manages them in there finds again; and those
-//! that somebody else has made for the processes alone, with their limits.
+//! Captures the tree's cgroups: those below the cgroup of a service or container, which the manager inside expects to
+//! find again, and those created for the tree alone, with their limits.
 
 use super::namespace::is_below;
 use super::namespace::is_keeper;
@@ -25,16 +25,16 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::path::PathBuf;
 
-/// The longest value of an extended attribute that is taken along, bytes.
-const LONGEST: usize = 1024;
+/// Maximum size of an extended attribute value that migrates, in bytes.
+const MAX_XATTR_VALUE: usize = 1024;
 
-/// The directory of the group that all processes of a service or a container are in, which the thread `tid` is one of.
+/// Returns the directory of the top cgroup of the service or container that thread `tid` belongs to.
 pub(super) fn root(tree: &Tree, tid: u32) -> Option<PathBuf> {
     let own = directory_of_group(tid);
     if tree.container.is_some() {
         let inside = own_cgroup(tid).ok()?;
         if inside.contains(&tree.container.as_ref()?.id) {
-            // It sees all groups of this host.
+            // It shares the host's cgroup namespace.
             return None;
         }
         let depth = Path::new(inside.trim_start_matches('/')).iter().count();
@@ -46,7 +46,7 @@ pub(super) fn root(tree: &Tree, tid: u32) -> Option<PathBuf> {
     found.map(Path::to_owned)
 }
 
-/// Where the group is that all processes are in.
+/// Returns the location of the deepest cgroup that contains all processes.
 fn place(tree: &Tree) -> Option<GroupPlace> {
     let homes = tree.processes.iter();
     let homes = homes.map(|image| directory_of_group(image.host_tid()));
@@ -60,7 +60,7 @@ fn place(tree: &Tree) -> Option<GroupPlace> {
     GroupPlace::of(&procfs::escape(path.as_os_str().as_bytes()))
 }
 
-/// Whether somebody else than the processes is in one of the groups from `root` on.
+/// Returns whether a process outside the tree is in one of the cgroups at or below `root`.
 fn is_shared(tree: &Tree, root: &Path, groups: &[GroupImage]) -> bool {
     let own: Vec<u32> = tree.processes.iter().map(Image::host_pid).collect();
     groups.iter().any(|one| {
@@ -74,7 +74,8 @@ fn is_shared(tree: &Tree, root: &Path, groups: &[GroupImage]) -> bool {
     })
 }
 
-/// Describes them, if there are any. What cannot be described is none, and then a namespace that shows them is refused.
+/// Captures the tree's cgroups, if it has any. On failure none are recorded, and admission then refuses a cgroup
+/// namespace that shows them.
 pub(super) fn describe(tree: &mut Tree) {
     tree.groups.clear();
     let is_managed = !tree.services.is_empty() || tree.container.is_some();
@@ -93,12 +94,12 @@ pub(super) fn describe(tree: &mut Tree) {
         Ok(_) => {}
         Err(error) => {
             tree.group_place = None;
-            tracing::debug!(%error, "control groups are not described");
+            tracing::debug!(%error, "cannot capture the cgroups");
         }
     }
 }
 
-/// The directories of groups that pmig has made for processes which are on their way, each behind the one around it.
+/// Returns the directories of the cgroups that pmig created for the departing processes, parents first.
 pub(super) fn left_behind(tree: &Tree) -> Vec<PathBuf> {
     let Some(place) = &tree.group_place else {
         return Vec::new();
@@ -122,7 +123,7 @@ pub(super) fn left_behind(tree: &Tree) -> Vec<PathBuf> {
     all
 }
 
-/// All groups from `root` on, each behind the one around it.
+/// Captures all cgroups at or below `root`, parents first.
 fn all(tree: &Tree, root: &Path) -> io::Result<Vec<GroupImage>> {
     let homes = tree.processes.iter();
     let homes = homes.map(|image| (directory_of_group(image.host_tid()), image.pid()));
@@ -132,7 +133,7 @@ fn all(tree: &Tree, root: &Path) -> io::Result<Vec<GroupImage>> {
     while let Some(directory) = rest.pop() {
         let is_managed = directory == root && tree.group_place.is_none();
         let (mut one, below) = match group(&directory, is_managed) {
-            // Groups come and go.
+            // The cgroup has been removed meanwhile.
             Err(error) if is_gone(&error) && directory != root => continue,
             one => one?,
         };
@@ -151,7 +152,8 @@ fn is_gone(error: &io::Error) -> bool {
     error.raw_os_error().is_some_and(|own| gone.contains(&own))
 }
 
-/// What is set in a group, and the directories of those below it. The limits of one that is `managed` come from who has made it.
+/// Reads the settings of a cgroup and lists its children. If `is_managed`, its limits are skipped: the service manager
+/// or container runtime sets them.
 fn group(directory: &Path, is_managed: bool) -> io::Result<(GroupImage, Vec<PathBuf>)> {
     let (own, file) = (directory.metadata()?, directory.join("cgroup.type"));
     let kind = procfs::read_to_string(&file)?;
@@ -183,12 +185,12 @@ fn setting(path: &Path, is_meant: &dyn Fn(&str) -> bool) -> Option<(String, Stri
         return None;
     }
     let text = procfs::read_to_string(path).ok()?;
-    // Others have a line for each device of this host.
+    // Multi-line files list devices of this host.
     let is_one = text.trim().lines().count() <= 1;
     is_one.then(|| (name.to_owned(), text.trim().to_owned()))
 }
 
-/// The extended attributes that hold a line of text, as systemd sets them.
+/// Reads the extended attributes that hold one line of text, as systemd sets them.
 fn attributes(directory: &Path) -> io::Result<Vec<(String, String)>> {
     let path = CString::new(directory.as_os_str().as_bytes())?;
     let names = attribute::names(&path)?;
@@ -202,7 +204,8 @@ fn attributes(directory: &Path) -> io::Result<Vec<(String, String)>> {
         };
         let value = attribute::value(&path, name)?.unwrap_or_default();
         let value = String::from_utf8(value).ok();
-        let is_line = |value: &String| value.len() <= LONGEST && !value.contains(char::is_control);
+        let is_line =
+            |value: &String| value.len() <= MAX_XATTR_VALUE && !value.contains(char::is_control);
         if let Some(value) = value.filter(is_line) {
             found.push((text.to_owned(), value));
         }

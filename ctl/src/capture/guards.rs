@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Guard regions: pages that nothing may touch.
+//! Captures guard regions (`MADV_GUARD_INSTALL`).
 
 use super::pages;
 use super::CaptureError;
@@ -10,11 +10,11 @@ use crate::sys::pagemap::Wanted;
 use pmig_wire::mm::vma;
 use pmig_wire::mm::GuardRegion;
 
-/// Finds the guard regions of a process in the mappings that may hold some.
+/// Scans the mappings that may have guard regions, and records those found.
 pub(super) fn describe(image: &mut Image, moment: Moment) -> Result<(), CaptureError> {
     match find(image) {
         Ok(guards) => image.guards = guards,
-        // It has ended.
+        // The process has exited.
         Err(_) if moment == Moment::Running => {}
         Err(error) => return Err(error),
     }

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Files that were opened through a name that is gone, and that live on under another hard link, as each semaphore of
-//! `sem_open` does. They move as files of that other name.
+//! Finds another hard link for files whose opened name has been unlinked, as happens to every `sem_open` semaphore.
+//! Such files migrate under the remaining name.
 
 use super::files;
 use crate::image::path_of;
@@ -29,10 +29,11 @@ use std::os::unix::fs::DirEntryExt;
 use std::path::Path;
 use std::path::PathBuf;
 
-/// Directory entries that the search for one link reads at most: the processes may be frozen meanwhile.
+/// Maximum number of directory entries read per search, because the processes may be frozen meanwhile.
 const MAX_ENTRIES: usize = 100_000;
 
-/// Gives such files the path of a remaining link. Those for which none is found get [`open::NAMED_ELSEWHERE`], and are refused.
+/// Gives such files the path of a remaining link. If none is found, the file gets [`open::NAMED_ELSEWHERE`] and is
+/// refused.
 pub(super) fn describe(tree: &mut Tree) {
     let (found, hidden) = {
         let (uses, places) = (tree.uses(), files::places(tree));
@@ -76,7 +77,7 @@ pub(super) fn describe(tree: &mut Tree) {
     for (id, path) in found {
         shared.extend(rename(tree, id, path));
     }
-    // Any of the open files of one file may come to stand for it.
+    // Any open file of an inode may end up representing it.
     for of in tree
         .files
         .iter_mut()
@@ -94,7 +95,7 @@ fn add_flags(tree: &mut Tree, id: u32, flags: u32) {
     }
 }
 
-/// Makes an open file one of `path`. Returns its object if processes that stay share its content.
+/// Sets the path of open file `id`. Returns its inode key if processes outside the tree share its data.
 fn rename(tree: &mut Tree, id: u32, path: Vec<u8>) -> Option<(FileKind, u64, u64, bool)> {
     let of = tree.file_mut(id)?;
     let mut gone = open::UNLINKED | open::NAMED_ELSEWHERE | open::LINKABLE;
@@ -111,8 +112,8 @@ fn rename(tree: &mut Tree, id: u32, path: Vec<u8>) -> Option<(FileKind, u64, u64
     shared
 }
 
-/// Whether a process has the directory that sees other mounts than the first one. The keeper would make it among those of the
-/// first, to which `..` would then lead.
+/// Returns whether the directory is used by a process in another mount namespace than the root process. The restore
+/// helper would create it in the root process's namespace, where `..` would then lead.
 fn is_in_other_mounts(tree: &Tree, id: u32) -> bool {
     let images = tree.processes.iter();
     let mut images = images.filter(|image| tree.space_of(image).is_some());
@@ -129,7 +130,7 @@ fn status_of(path: &Path) -> Option<Status> {
     file::status_of_path(&path, false).ok()
 }
 
-/// A path of the file that the procfs `link` leads to.
+/// Finds a path to the file that the procfs `link` refers to.
 fn find(tree: &Tree, of: &OpenFile, link: &CStr, status: &Status) -> Option<Vec<u8>> {
     let is_it = |path: &Path| {
         let found = status_of(path).filter(|_| path.is_absolute());
@@ -140,15 +141,15 @@ fn find(tree: &Tree, of: &OpenFile, link: &CStr, status: &Status) -> Option<Vec<
     if let Some(other) = open.find(|other| is_it(path_of(&other.path))) {
         return Some(other.path.clone());
     }
-    let directories = directories_around(path_of(&of.path));
+    let directories = existing_ancestors(path_of(&of.path));
     let cached = directories.first().and_then(|near| cached(near, link));
     let cached = cached.filter(|path| is_it(path));
     let path = cached.or_else(|| search(&directories, status.inode, is_it))?;
     Some(path.into_os_string().into_vec())
 }
 
-/// The directories above a path that still exist, from the nearest up to the root of their mount.
-fn directories_around(path: &Path) -> Vec<&Path> {
+/// Returns the existing ancestors of a path, from the nearest up to the root of their mount.
+fn existing_ancestors(path: &Path) -> Vec<&Path> {
     let mut all = Vec::new();
     for directory in path.ancestors().skip(1) {
         let Some(status) = status_of(directory).filter(|one| one.kind() == libc::S_IFDIR) else {
@@ -162,8 +163,8 @@ fn directories_around(path: &Path) -> Vec<&Path> {
     all
 }
 
-/// The name of the inode that entered the dentry cache last (d_obtain_alias(), fs/dcache.c). That is the remaining link if it was
-/// made after the file was opened, however far away.
+/// Returns the most recently cached dentry of the inode (`d_obtain_alias()`, fs/dcache.c). That is the remaining link
+/// if it was created after the file was opened, wherever it is.
 fn cached(directory: &Path, link: &CStr) -> Option<PathBuf> {
     let (kind, handle) = file::handle_of(link).ok()?;
     let mount = File::open(directory).ok()?;
@@ -171,7 +172,7 @@ fn cached(directory: &Path, link: &CStr) -> Option<PathBuf> {
     fs::read_link(format!("/proc/self/fd/{}", found.as_raw_fd())).ok()
 }
 
-/// Searches below each of the directories in turn, breadth first. It enters no other mount, whose server might be frozen.
+/// Searches below each directory in turn, breadth first. It does not cross mounts, whose server might be frozen.
 fn search(directories: &[&Path], inode: u64, is_it: impl Fn(&Path) -> bool) -> Option<PathBuf> {
     let how = OpenHow::new()
         .flags(OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC)
@@ -217,7 +218,7 @@ mod tests {
         fs::write(&far, "").expect("written");
         let inode = status_of(&far).expect("a status").inode;
         let gone = near.join("removed/name");
-        let directories = directories_around(&gone);
+        let directories = existing_ancestors(&gone);
         assert_eq!(directories[0], near);
         assert_eq!(search(&directories[..2], inode, |_| true), None);
         assert_eq!(search(&directories, inode, |_| true), Some(far));

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Open files that the processes have only in queued `SCM_RIGHTS` messages.
+//! Gives the agent access to open files that the tree has only in queued `SCM_RIGHTS` messages.
 //!
-//! The agent describes open files through descriptors. For these the module gives it one of its own, and the message stays queued.
+//! The agent inspects open files through file descriptors. For these files the module installs one in the agent, and
+//! the message stays queued.
 
 use super::io;
 use super::CaptureError;
@@ -21,7 +22,8 @@ use std::os::fd::AsRawFd;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
-/// Borrows a descriptor of each such file that can move, until the tree is dropped. Running processes may have received some.
+/// Borrows a file descriptor for each such file that can migrate, until the tree is dropped. Running processes may have
+/// received some of them meanwhile.
 pub fn borrow_in_flight(
     tree: &mut Tree,
     kernel: &mut dyn Kernel,
@@ -37,7 +39,7 @@ pub fn borrow_in_flight(
     }
     let uses = tree.uses();
     let mut found: HashMap<u32, Arc<OwnedFd>> = HashMap::new();
-    // A socket in flight comes before the files in it: the module numbers them as it finds them.
+    // An in-flight socket must precede the files queued in it; the module assigns IDs in discovery order.
     wanted.sort_by_key(|one| one.carrier);
     for one in wanted {
         if found.contains_key(&one.file) {
@@ -55,7 +57,7 @@ pub fn borrow_in_flight(
         match carrier.and_then(|carrier| borrow(tree, kernel, &carrier, one)) {
             Ok(fd) => drop(found.insert(one.file, Arc::new(fd))),
             Err(_) if moment == Moment::Running => {}
-            Err(error) => return Err(io("reach a file in flight")(error)),
+            Err(error) => return Err(io("access a file in flight in SCM_RIGHTS")(error)),
         }
     }
     let borrowed = found.into_iter().map(|(file, fd)| Borrowed {

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Sockets of IPv4 and IPv6: their options, and the addresses that move with them.
+//! Captures the options and conntrack NAT of IPv4 and IPv6 sockets, and selects the addresses that migrate with them.
 
 use super::io;
 use super::options;
-use super::options::Usual;
+use super::options::DefaultOptions;
 use super::CaptureError;
 use crate::host::addresses;
 use crate::host::addresses::InterfaceAddress;
@@ -44,7 +44,7 @@ use std::os::fd::AsFd;
 use std::thread;
 use std::time::Duration;
 
-/// Finds the options of all sockets that a new socket does not have. One that a running process has closed has none.
+/// Captures the non-default options of all IP sockets. A socket that a running process has closed gets none.
 pub(super) fn describe(tree: &mut Tree, moment: Moment) -> Result<(), CaptureError> {
     if tree.inet_sockets.is_empty() {
         return Ok(());
@@ -52,7 +52,7 @@ pub(super) fn describe(tree: &mut Tree, moment: Moment) -> Result<(), CaptureErr
     let mut found: HashMap<u32, Vec<OptionValue>> = HashMap::new();
     {
         let uses = tree.uses();
-        let mut usual = Usual::default();
+        let mut defaults = DefaultOptions::default();
         for end in tree
             .inet_sockets
             .iter()
@@ -64,20 +64,20 @@ pub(super) fn describe(tree: &mut Tree, moment: Moment) -> Result<(), CaptureErr
             };
             let copy = match process::copy_descriptor(holder.name()) {
                 Err(_) if moment == Moment::Running => continue,
-                copy => copy.map_err(io(format!("copy descriptor {}", holder.fd())))?,
+                copy => copy.map_err(io(format!("duplicate file descriptor {}", holder.fd())))?,
             };
             let kind = [end.socket.family.get(), end.kind(), end.protocol()];
-            // It comes first: others may forbid to change it.
-            // The module has said whether it can be told.
+            // The filter comes first, because `SO_LOCK_FILTER` forbids attaching it later. The module has checked that
+            // it is readable.
             let filter = end.has(property::FILTER).then(|| options::filter(&copy));
             let filter = filter.and_then(|filter| filter.ok().flatten());
             let mut own: Vec<OptionValue> = filter.into_iter().collect();
-            own.extend(usual.changed(&copy, kind)?);
+            own.extend(defaults.changed(&copy, kind)?);
             found.insert(end.id(), own);
         }
     }
     for end in &mut tree.inet_sockets {
-        // A connection that waits has what it got from the socket in which it does.
+        // A connection in an accept queue has inherited the options of its listener.
         let whose = match end.socket.listener.get() {
             0 => end.id(),
             listener => listener,
@@ -90,7 +90,7 @@ pub(super) fn describe(tree: &mut Tree, moment: Moment) -> Result<(), CaptureErr
     Ok(())
 }
 
-/// Finds out how peers know connections that this host translates for the processes' own network.
+/// Looks up in conntrack how the host NATs the connections of the tree's own network namespace.
 pub(super) fn translate(tree: &mut Tree) -> Result<(), CaptureError> {
     if !is_routed(tree) {
         return Ok(());
@@ -112,17 +112,18 @@ pub(super) fn translate(tree: &mut Tree) -> Result<(), CaptureError> {
         }
         Ok(())
     });
-    found.map_err(io("ask how connections are translated"))
+    found.map_err(io("look up the NAT of connections in conntrack"))
 }
 
-/// Whether this host routes packets of the processes' own network, or translates them. It is not known which device a connection uses.
+/// Returns whether the host routes or NATs packets of the tree's own network namespace. Which device a given connection
+/// uses is unknown.
 fn is_routed(tree: &Tree) -> bool {
     let mut devices = tree.network.iter().flat_map(|own| &own.devices);
     devices.any(|one| one.flags.get() & DEVICE_CLOSED != 0)
 }
 
-/// The addresses that move: those that the user names, and those that are the processes' own. An interface has such an address
-/// besides another one in the same network, or as the only one of its network; and nobody else uses it.
+/// Returns the addresses that migrate: those in `wanted`, and those that belong to the tree. An address belongs to the
+/// tree if it is a secondary or a /32 or /128 address, and only the tree uses it.
 pub fn moving(tree: &Tree, wanted: &[IpAddr]) -> Result<Vec<MovedAddress>, CaptureError> {
     if tree.inet_sockets.is_empty() {
         return Ok(Vec::new());
@@ -134,9 +135,9 @@ pub fn moving(tree: &Tree, wanted: &[IpAddr]) -> Result<Vec<MovedAddress>, Captu
         here.retain(|one| !brought.contains(&one.address));
         let used = tree.inet_sockets.iter().map(own_address).collect();
         let others = others(tree, &used).map_err(io("list the sockets of this host"))?;
-        return given(&here, wanted, &used, &others, 0).map_err(failed());
+        return select_addresses(&here, wanted, &used, &others, 0).map_err(failed());
     }
-    // All that is in it, and by which it is known outside.
+    // All addresses of the network namespace, and the host addresses under which it is reached.
     let own = addresses::all().map_err(failed())?.into_iter();
     let own = own.filter(|one| !one.address.is_loopback());
     let mut all: Vec<MovedAddress> = own.map(|one| to_move(&one, 0)).collect();
@@ -148,19 +149,19 @@ pub fn moving(tree: &Tree, wanted: &[IpAddr]) -> Result<Vec<MovedAddress>, Captu
     let id = tree.container.as_ref().map(|own| own.id.as_str());
     let outside = view::outside(|| {
         let here = addresses::all()?;
-        // podman may keep others from using these ports.
+        // Podman may hold these ports bound to reserve them.
         let others = listed()?.into_iter().map(|one| one.end);
         let others = others.filter(|end| !ports.contains(end));
         let others = others.chain(id.map(podman::ports_of_others).unwrap_or_default());
         let others = others.map(|end| end.ip()).collect();
-        given(&here, wanted, &used, &others, OUTSIDE)
+        select_addresses(&here, wanted, &used, &others, OUTSIDE)
     });
     all.extend(outside.map_err(failed())?);
     Ok(all)
 }
 
-/// Those of the addresses `here` that move: `wanted` ones, and permanent ones that are `used` and nobody else's.
-fn given(
+/// Selects the addresses of `here` that migrate: `wanted` ones, and permanent ones that are `used` by the tree alone.
+fn select_addresses(
     here: &[InterfaceAddress],
     wanted: &[IpAddr],
     used: &HashSet<IpAddr>,
@@ -177,8 +178,8 @@ fn given(
         let is_own = is_own && !leased.contains(&one.address);
         !one.address.is_loopback() && (wanted.contains(&one.address) || is_own)
     };
-    let given = here.iter().filter(moves);
-    Ok(given.map(|one| to_move(one, flags)).collect())
+    let selected = here.iter().filter(moves);
+    Ok(selected.map(|one| to_move(one, flags)).collect())
 }
 
 fn to_move(one: &InterfaceAddress, flags: u32) -> MovedAddress {
@@ -191,18 +192,19 @@ fn to_move(one: &InterfaceAddress, flags: u32) -> MovedAddress {
     }
 }
 
-/// The address of a socket, as interfaces have it.
+/// Returns the local address of a socket, with an IPv4-mapped address converted to IPv4.
 fn own_address(end: &InetEnd) -> IpAddr {
     end.own().ip().to_canonical()
 }
 
-/// Those of the addresses that are `used` which sockets of other processes have too.
+/// Returns the `used` addresses that sockets of other processes are bound to as well.
 fn others(tree: &Tree, used: &HashSet<IpAddr>) -> std::io::Result<HashSet<IpAddr>> {
-    /// Before each look at who has them, milliseconds: a socket has no descriptor while it is being accepted, or its process is ending.
+    /// Delay before each check of the owners, in milliseconds. A socket has no fd while it is being accepted or its
+    /// process is exiting.
     const PAUSES: [u64; 3] = [0, 10, 50];
     let inode = |end: &InetEnd| tree.file(end.id()).map(|of| of.file.inode.get());
     let own: HashSet<u64> = tree.inet_sockets.iter().filter_map(inode).collect();
-    // Connections that nobody has any more, and those that wait, have no inode.
+    // Orphans and connections in an accept queue have no inode.
     let is_other = |one: &Listed| one.inode != 0 && !own.contains(&one.inode);
     let mut found: Vec<Listed> = listed()?.into_iter().filter(is_other).collect();
     let may_move = |address: IpAddr| {
@@ -215,8 +217,8 @@ fn others(tree: &Tree, used: &HashSet<IpAddr>) -> std::io::Result<HashSet<IpAddr
             break;
         }
         thread::sleep(Duration::from_millis(pause));
-        // The processes may have accepted some since they were looked at, and left them to new children: in this order none is missed.
-        // What they have closed by now was theirs, too.
+        // Since they were inspected, the processes may have accepted connections and passed them to new children; this
+        // order misses none. Sockets that have been closed by now count as the tree's too.
         let tables = tree.processes.iter().flat_map(Image::tables);
         let mut fresh: HashSet<u64> = tables.flat_map(|table| sockets(table.host_tid)).collect();
         let born = below(&pids).into_iter().filter(|pid| !pids.contains(pid));
@@ -227,7 +229,7 @@ fn others(tree: &Tree, used: &HashSet<IpAddr>) -> std::io::Result<HashSet<IpAddr
     Ok(found.into_iter().map(|one| one.end.ip()).collect())
 }
 
-/// The inodes of the sockets that a thread has now.
+/// Returns the inode numbers of the sockets that a thread has open.
 fn sockets(tid: u32) -> Vec<u64> {
     let all = fs::read_dir(format!("/proc/{tid}/fd"));
     let links = all.into_iter().flatten().flatten();
@@ -246,15 +248,15 @@ fn moved(tree: &Tree) -> HashSet<IpAddr> {
         .collect()
 }
 
-/// A socket of this host.
+/// A socket listed in `/proc/net`.
 struct Listed {
     end: SocketAddr,
     peer: SocketAddr,
-    /// 0 if no program has it.
+    /// 0 if it has no open file.
     inode: u64,
 }
 
-/// All sockets of TCP and UDP.
+/// Lists all TCP and UDP sockets of the calling thread's network namespace.
 fn listed() -> std::io::Result<Vec<Listed>> {
     let mut found = Vec::new();
     for name in ["tcp", "tcp6", "udp", "udp6"] {
@@ -281,7 +283,7 @@ fn line(text: &str) -> Option<Listed> {
     })
 }
 
-/// An address as `/proc/thread-self/net/tcp` writes it: words of 32 bits in the byte order of the machine.
+/// Parses an address of `/proc/thread-self/net/tcp`: 32-bit words in host byte order.
 fn parse(text: &str) -> Option<IpAddr> {
     let mut bytes = Vec::with_capacity(16);
     for place in (0..text.len()).step_by(8) {
@@ -293,9 +295,9 @@ fn parse(text: &str) -> Option<IpAddr> {
     any.ok().map(|address| address.to_canonical())
 }
 
-/// Those of these connections inside a host that lose nothing when they leave it: their peers have sent all, and closed their sockets.
-/// A peer that has only shut its half down still reads.
-fn forsaken(tree: &Tree, mut ends: Vec<&InetEnd>) -> HashSet<u32> {
+/// Selects the host-local connections that lose nothing by migrating: those in `CLOSE_WAIT` whose peer has closed its
+/// socket. A peer that has only shut down its sending side still reads.
+fn with_closed_peer(tree: &Tree, mut ends: Vec<&InetEnd>) -> HashSet<u32> {
     ends.retain(|end| end.socket.state.get() == state::CLOSE_WAIT);
     let Some(first) = tree.first().filter(|_| !ends.is_empty()) else {
         return HashSet::new();
@@ -308,11 +310,11 @@ fn forsaken(tree: &Tree, mut ends: Vec<&InetEnd>) -> HashSet<u32> {
     };
     let network = view::file(&first.host_tid().to_string(), CloneFlags::CLONE_NEWNET);
     let found = network.and_then(|network| view::within(network.as_fd(), look));
-    // A peer that cannot be looked for may be there.
+    // If the lookup fails, assume that the peers exist.
     found.unwrap_or_default()
 }
 
-/// The sockets that would lose their peers, or come to them from elsewhere, and why.
+/// Returns the sockets that would lose their peer or change their address, each with its obstacle.
 pub fn stranded(tree: &Tree) -> Vec<(u32, &'static Obstacle)> {
     let moved = moved(tree);
     let ends: HashSet<(SocketAddr, SocketAddr)> = tree
@@ -320,7 +322,7 @@ pub fn stranded(tree: &Tree) -> Vec<(u32, &'static Obstacle)> {
         .iter()
         .map(|end| (end.own(), end.peer()))
         .collect();
-    // Who sends datagrams to a socket need not be the one that it is connected to.
+    // A datagram socket's peer need not be connected back to it.
     let is_open = |end: &&InetEnd| end.socket.protocol.get() != TCP && end.peer().port() == 0;
     let open = tree.inet_sockets.iter().filter(is_open);
     let open: HashSet<SocketAddr> = open.map(InetEnd::own).collect();
@@ -342,18 +344,18 @@ pub fn stranded(tree: &Tree) -> Vec<(u32, &'static Obstacle)> {
     };
     let is_outside = |end: &InetEnd| end.peer().port() != 0 && is_here(end) && !is_inside(end);
     let outside = tree.inet_sockets.iter().filter(|end| is_outside(end));
-    let forsaken: HashSet<u32> = forsaken(tree, outside.collect());
+    let peer_closed: HashSet<u32> = with_closed_peer(tree, outside.collect());
     let mut found = Vec::new();
     for end in &tree.inet_sockets {
         let (address, peer) = (own_address(end), end.peer());
-        // Where one leads that is just being made is known when it is there. One that is over leads nowhere.
+        // A connection in `SYN_SENT` is checked once it is established. A terminated one has no peer.
         if end.socket.state.get() == state::SYN_SENT || tree.is_disconnected(end) {
             continue;
         }
-        if is_outside(end) && !forsaken.contains(&end.id()) {
+        if is_outside(end) && !peer_closed.contains(&end.id()) {
             found.push((end.id(), &source::CONNECTION_OUTSIDE));
         } else if !address.is_unspecified() && !address.is_loopback() && !moved.contains(&address) {
-            // To itself it comes only under this address.
+            // A socket connected to its own address needs that address.
             let leads_away = peer.port() == 0 || !is_here(end);
             let why = match end.can_change_address() && leads_away {
                 true => &source::ADDRESS_CHANGES,
@@ -399,7 +401,8 @@ mod tests {
         assert_eq!(found.peer, "0.0.0.0:0".parse().expect("an end"));
     }
 
-    /// What is said of a socket of UDP with this end and peer, beside another one.
+    /// Returns the obstacle codes of a UDP socket with this address and peer, in a tree that also has a socket at
+    /// `other`.
     fn datagrams(own: &str, peer: &str, other: &str) -> Vec<&'static str> {
         let end = |id: u32, own: &str, peer: &str| {
             let mut socket = pmig_wire::inet::InetSocket::new_zeroed();
@@ -413,7 +416,7 @@ mod tests {
             socket.protocol.set(libc::IPPROTO_UDP as u32);
             socket.port.set(own.port().into());
             socket.peer_port.set(peer.port().into());
-            // Who connects gets an address from the kernel.
+            // The kernel chooses the local address of a connecting socket.
             let is_own = peer.port() == 0;
             socket
                 .flags
@@ -428,7 +431,7 @@ mod tests {
     }
 
     #[test]
-    fn datagrams_need_an_address_that_moves_or_a_peer_inside() {
+    fn udp_needs_a_migrating_address_or_a_peer_in_the_tree() {
         let (stays, changes) = (["address-stays"], ["address-changes"]);
         let outside = ["connection-outside"];
         let none = "0.0.0.0:0";

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Pages that a child shares with its parent since it was made, because neither has written them.
+//! Finds the copy-on-write pages that a child still shares with its parent.
 
 use super::io;
 use super::pages;
@@ -15,19 +15,18 @@ use std::fs::File;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
 
-/// The bits of an entry of `/proc/PID/pagemap` that say where a page is: page frame or swap, and which.
-const WHERE: u64 = (1 << 63) | (1 << 62) | ((1 << 55) - 1);
-/// Entries that are read at a time.
+/// The bits of a `/proc/PID/pagemap` entry that locate a page: present, swapped, and the PFN or swap entry.
+const LOCATION_BITS: u64 = (1 << 63) | (1 << 62) | ((1 << 55) - 1);
+/// Pagemap entries per read.
 const ENTRIES: usize = 4096;
 
-/// What a process sends, and what it does not have in common with its parent, if it has anything in common.
+/// For a child that shares pages with its parent: the pages to send, and the inheritable ranges that differ.
 pub(super) struct Share {
     pub(super) ranges: Vec<PageRange>,
     pub(super) apart: Vec<PageRange>,
 }
 
-/// Finds the pages that `child` has in common with `parent`. `own` are the pages of the child, `theirs` those of the parent. None if there
-/// are none.
+/// Compares the pages of `child` (`own`) with those of `parent` (`theirs`). Returns `None` if they share none.
 pub(super) fn share(
     (parent, theirs): (&Image, &[PageRange]),
     (child, own): (&Image, &[PageRange]),
@@ -51,7 +50,7 @@ pub(super) fn share(
     if !is_shared {
         return Ok(None);
     }
-    // To be sent: what is not in common memory at all, and what is but differs.
+    // Send the pages that differ from the parent's, and those outside the inheritable ranges.
     let mut ranges: Vec<Range<u64>> = apart.iter().flat_map(|part| within(own, part)).collect();
     ranges.extend(outside(own, &common));
     Ok(Some(Share {
@@ -60,7 +59,7 @@ pub(super) fn share(
     }))
 }
 
-/// Compares where two processes have the pages of a range.
+/// Compares the page frames that two processes map in `range`.
 fn compare(
     old: &File,
     new: &File,
@@ -76,7 +75,7 @@ fn compare(
         for (file, buffer) in [old, new].into_iter().zip(&mut buffers) {
             let piece = buffer.get_mut(..count * 8).unwrap_or_default();
             file.read_exact_at(piece, at / PAGE_SIZE * 8)
-                .map_err(io(format!("read the page map at {at:x}")))?;
+                .map_err(io(format!("read pagemap at {at:x}")))?;
         }
         let [old, new] = &buffers;
         for (index, (old, new)) in old.chunks_exact(8).zip(new.chunks_exact(8)).enumerate() {
@@ -86,7 +85,7 @@ fn compare(
             let place = |bytes: &[u8]| {
                 bytes
                     .first_chunk::<8>()
-                    .map_or(0, |bytes| u64::from_le_bytes(*bytes) & WHERE)
+                    .map_or(0, |bytes| u64::from_le_bytes(*bytes) & LOCATION_BITS)
             };
             if place(old) == place(new) && place(new) != 0 {
                 *is_shared = true;

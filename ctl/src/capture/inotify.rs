@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Inotify instances.
+//! Captures inotify instances and their watches.
 
 use super::watched::watchers;
 use super::watched::Search;
@@ -13,7 +13,7 @@ use pmig_wire::event::Inotify;
 use pmig_wire::event::InotifyWatch;
 use pmig_wire::file::FileKind;
 
-/// Describes the inotify instances.
+/// Captures the inotify instances.
 pub(super) fn describe(
     tree: &mut Tree,
     search: &mut Search,
@@ -42,24 +42,25 @@ pub(super) fn describe(
     Ok(())
 }
 
-/// A watch as it is shown.
+/// A watch as fdinfo shows it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Shown {
+struct WatchInfo {
     number: u32,
     mask: u32,
     target: Target,
 }
 
-fn shown(text: &str) -> Option<Vec<Shown>> {
+fn shown(text: &str) -> Option<Vec<WatchInfo>> {
     let lines = text.lines();
     let lines = lines.filter_map(|line| line.strip_prefix("inotify "));
     lines.map(line).collect()
 }
 
-/// Such as `wd:1 ino:61af sdev:fe00001 mask:fc6 ignored_mask:0 fhandle-bytes:8 fhandle-type:1 f_handle:af610000d0a0ab05`.
-fn line(line: &str) -> Option<Shown> {
+/// Parses a line such as `wd:1 ino:61af sdev:fe00001 mask:fc6 ignored_mask:0 fhandle-bytes:8 fhandle-type:1
+/// f_handle:af610000d0a0ab05`.
+fn line(line: &str) -> Option<WatchInfo> {
     let words = Words::of(line);
-    Some(Shown {
+    Some(WatchInfo {
         number: words.number("wd")?,
         mask: words.number("mask")?,
         target: Target::of(&words)?,

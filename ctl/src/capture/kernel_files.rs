@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Files that the kernel makes up as they are read: of what they tell, and how far they have been read.
+//! Captures open pseudo-files (procfs, sysfs, cgroupfs): what each describes, and how far it has been read.
 
 use super::io;
 use super::CaptureError;
@@ -28,7 +28,7 @@ use std::os::fd::AsRawFd;
 use std::os::unix::fs::FileExt;
 use std::os::unix::fs::MetadataExt;
 
-/// Describes them.
+/// Captures the open pseudo-files.
 pub(super) fn describe(tree: &mut Tree, moment: Moment) -> Result<(), CaptureError> {
     let threads = tree.processes.iter().flat_map(|image| &image.threads);
     let alive: HashSet<u32> = threads.map(|one| one.tid()).collect();
@@ -41,8 +41,8 @@ pub(super) fn describe(tree: &mut Tree, moment: Moment) -> Result<(), CaptureErr
         };
         let pid = tree.processes.get(holder.place).map_or(0, Image::pid);
         let text = tree.unread_texts.get(&of.id());
-        match look(of, text, holder.name(), &alive, moment) {
-            // Whoever opens it here or there finds other processes.
+        match inspect(of, text, holder.name(), &alive, moment) {
+            // The holder is in a nested PID namespace, so reopening the path would name other processes.
             Ok(mut one)
                 if !tree.inner_numbers(pid).is_empty()
                     && (one.number.get() != 0 || of.path == b"/proc") =>
@@ -52,12 +52,13 @@ pub(super) fn describe(tree: &mut Tree, moment: Moment) -> Result<(), CaptureErr
                 all.push(one);
             }
             Ok(one) => all.push(one),
-            // A descriptor that a running process has closed since.
+            // A running process may have closed the fd.
             Err(_) if moment == Moment::Running => {}
             Err(error) => return Err(error),
         }
     }
-    // The text travels in place of the refusal. Files that need none get no record, which an earlier release would reject.
+    // A half-read file migrates with its unread text instead of being refused. Other files get no text record, which an
+    // earlier release would reject.
     let mut texts = std::mem::take(&mut tree.unread_texts);
     for one in &mut all {
         let id = one.file.get();
@@ -71,29 +72,29 @@ pub(super) fn describe(tree: &mut Tree, moment: Moment) -> Result<(), CaptureErr
     Ok(())
 }
 
-fn look(
+fn inspect(
     of: &OpenFile,
     text: Option<&UnreadText>,
     (pid, fd): (u32, u32),
     alive: &HashSet<u32>,
     moment: Moment,
 ) -> Result<KernelFile, CaptureError> {
-    // The thread that has it need not be the first one of its process.
+    // The holding thread need not be the leader of its process.
     let copy = process::copy_descriptor((pid, fd));
-    let copy = File::from(copy.map_err(io(format!("copy descriptor {fd}")))?);
-    // Opening or reading another file, such as a FIFO, would have effects.
+    let copy = File::from(copy.map_err(io(format!("duplicate file descriptor {fd}")))?);
+    // If the fd has been reused, opening or reading the new file, such as a FIFO, would have side effects.
     let is_other = |now: std::fs::Metadata| now.ino() != of.file.inode.get();
     if moment == Moment::Running && copy.metadata().is_ok_and(is_other) {
         return Err(CaptureError::Lost(format!(
-            "descriptor {fd} has been reused"
+            "file descriptor {fd} has been reused"
         )));
     }
     let system = fstatfs(&copy).map_err(|errno| {
-        io(format!("look at the file system of {}", of.display()))(errno.into())
+        io(format!("inspect the file system of {}", of.display()))(errno.into())
     })?;
     let (subject, number) = match subject(system.filesystem_type(), &of.path) {
         (Subject::Task, number) => {
-            let is_there = alive.contains(&number) && is_found(of, pid) && !has_lost(of, &copy);
+            let is_there = alive.contains(&number) && is_found(of, pid) && !has_stale_mm(of, &copy);
             match is_there {
                 true => (Subject::Task, number),
                 false => (Subject::Outside, 0),
@@ -117,7 +118,7 @@ fn look(
     })
 }
 
-/// Of what the file at this path tells, and the number of the task, if it is one.
+/// Classifies the file at `path` by what it describes. Also returns the TID if that is a task.
 fn subject(system: FsType, path: &[u8]) -> (Subject, u32) {
     if system == SYSFS_MAGIC || system == CGROUP2_SUPER_MAGIC {
         return (Subject::Host, 0);
@@ -131,7 +132,7 @@ fn subject(system: FsType, path: &[u8]) -> (Subject, u32) {
     let first = next().unwrap_or("");
     let Ok(process) = first.parse::<u32>() else {
         return match first {
-            // Reading it takes away what others would read.
+            // Reading it consumes messages that others would read.
             "kmsg" => (Subject::Other, 0),
             _ => (Subject::Host, 0),
         };
@@ -143,13 +144,14 @@ fn subject(system: FsType, path: &[u8]) -> (Subject, u32) {
         }
     }
     match name {
-        // Entries for what a process has open or mapped: their directories can be opened before that is there.
+        // These entries exist only once the file is open or mapped. Their directories can be opened earlier.
         Some("fd" | "fdinfo" | "map_files") if next().is_some() => (Subject::Other, 0),
         _ => (Subject::Task, number),
     }
 }
 
-/// Whether the path leads the process to this very file. The number of a process that has ended may be another's.
+/// Returns whether the path still resolves to this file for the process. The PID of an exited process may have been
+/// reused.
 fn is_found(of: &OpenFile, pid: u32) -> bool {
     let own = [format!("/proc/{pid}/root").as_bytes(), &of.path].concat();
     [own, of.path.clone()].into_iter().any(|path| {
@@ -161,19 +163,20 @@ fn is_found(of: &OpenFile, pid: u32) -> bool {
     })
 }
 
-/// Whether positions in it are addresses.
+/// Returns whether its file offsets correspond to virtual addresses.
 fn is_memory(of: &OpenFile) -> bool {
     of.path.ends_with(b"/mem") || of.path.ends_with(b"/pagemap")
 }
 
-/// Whether each read takes its bytes from state that moves with the process, so that the position alone says what comes next.
+/// Returns whether each read comes from state that migrates with the process, so that the offset alone determines the
+/// next bytes.
 fn is_from_memory(of: &OpenFile) -> bool {
     let names: [&[u8]; 3] = [b"/cmdline", b"/environ", b"/auxv"];
     names.iter().any(|name| of.path.ends_with(name))
 }
 
-/// Whether it shows memory that its process has given up by executing another program: then there is nothing to be read.
-fn has_lost(of: &OpenFile, copy: &File) -> bool {
+/// Returns whether it refers to an address space that `execve` has replaced; reads then return nothing.
+fn has_stale_mm(of: &OpenFile, copy: &File) -> bool {
     const SOMEWHERE: u64 = 4096;
     is_memory(of)
         && !of.has(open::PATH)
@@ -182,10 +185,10 @@ fn has_lost(of: &OpenFile, copy: &File) -> bool {
             .is_ok_and(|read| read == 0)
 }
 
-/// How far it has been read. Nothing is taken from who reads it.
+/// Returns the flags that say how far the file has been read, without consuming anything.
 fn progress(of: &OpenFile, text: Option<&UnreadText>, copy: &File, moment: Moment) -> u32 {
     let position = of.file.position.get();
-    // Whoever has made a trigger of it waits, and writing that has moved the position.
+    // A PSI trigger is only polled; writing the trigger has advanced the offset.
     let is_trigger = of.file.special.get() != 0;
     let is_text = of.file.mode.get() & libc::S_IFMT == libc::S_IFREG && !is_memory(of);
     if position == 0 || is_trigger || !is_text || !of.has(open::READ) || of.has(open::PATH) {
@@ -204,7 +207,7 @@ fn progress(of: &OpenFile, text: Option<&UnreadText>, copy: &File, moment: Momen
     match rest {
         Ok(0) => KERNEL_FILE_AT_END,
         Ok(_) => KERNEL_FILE_HALF_READ,
-        // It is written to only.
+        // The file is write-only.
         Err(_) => 0,
     }
 }
@@ -214,7 +217,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paths_say_of_what_a_file_tells() {
+    fn paths_determine_the_subject() {
         let of = |path: &str| subject(PROC_SUPER_MAGIC, path.as_bytes());
         assert_eq!(of("/proc"), (Subject::Host, 0));
         assert_eq!(of("/proc/stat"), (Subject::Host, 0));
@@ -238,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn readers_have_come_to_some_place() {
+    fn the_offset_determines_read_progress() {
         let file = File::open("/proc/self/status").expect("a file");
         let mut of = OpenFile {
             file: zerocopy::FromZeros::new_zeroed(),

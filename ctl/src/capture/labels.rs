@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Which profiles of AppArmor confine the processes.
+//! Captures the AppArmor profiles that confine the processes.
 
 use crate::host::apparmor;
 use crate::image::ProfileImage;
@@ -8,8 +8,8 @@ use crate::restore::Moment;
 use pmig_wire::label::Profile;
 use zerocopy::little_endian::U32;
 
-/// Describes the profiles of all labels, so that the destination can compare them with its own. It does that before the
-/// processes are frozen.
+/// Records the profiles of all labels, so that the destination can compare them with its own. It does so before the
+/// freeze, so only a survey needs them.
 pub(super) fn describe(tree: &mut Tree, moment: Moment) {
     if moment == Moment::Frozen {
         return;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Finds paths for the rules of Landlock domains. A rule holds an inode, and the kernel forgets by which path it was named.
+//! Finds paths for the rules of Landlock domains. A rule holds only an inode, not the path that named it.
 
 use super::watched::Search;
 use super::watched::Target;
@@ -18,7 +18,7 @@ use std::os::unix::fs::MetadataExt;
 /// The mounts that one thread sees.
 struct Mounts {
     all: Vec<MountInfo>,
-    /// How the agent reaches the thread's root directory.
+    /// The procfs link to the thread's root directory.
     link: Vec<u8>,
     /// The path of that directory in an image.
     root: Vec<u8>,
@@ -33,7 +33,7 @@ impl Mounts {
         }
     }
 
-    /// A path to the rule's inode through a mount of its file system.
+    /// Finds a path to the rule's inode through a mount of its file system.
     fn find(&self, one: &RuleImage) -> Option<Vec<u8>> {
         let (device, inode) = (one.rule.device.get(), one.rule.object.get());
         let name = format!("{}:{}", libc::major(device), libc::minor(device));
@@ -45,7 +45,7 @@ impl Mounts {
             let path = rest.map_or_else(|| point.to_owned(), |rest| point.join(rest));
             let path = path.as_os_str().as_bytes();
             let found = fs::symlink_metadata(path_of(&[&self.link, path].concat())).ok()?;
-            // These report other devices than that of their superblock.
+            // These file systems report an `st_dev` other than that of their superblock.
             let is_there =
                 found.dev() == device || matches!(mount.kind.as_str(), "btrfs" | "overlay");
             let is_same =
@@ -59,8 +59,8 @@ impl Mounts {
     }
 }
 
-/// Gives each rule the path that the processes see, or marks it as unreachable. A rule for a deleted file that none of them has open
-/// can no longer match, and is dropped.
+/// Gives each rule the path that the processes see, or marks it as unreachable. A rule for a deleted file that none of
+/// them has open can never match, and is dropped.
 pub(super) fn describe(tree: &mut Tree, search: &mut Search) {
     let is_done = |one: &RuleImage| one.has(rule::PORT | rule::LOCATED);
     let Some(first) = tree
@@ -71,7 +71,7 @@ pub(super) fn describe(tree: &mut Tree, search: &mut Search) {
     };
     let root = tree.file(first.process.root_directory.get());
     let root = root.map(|of| of.path.as_slice()).unwrap_or_default();
-    // The second has what is outside of a chroot.
+    // The agent's view covers paths outside a chroot.
     let views = [
         Mounts::of(&first.host_tid().to_string(), root),
         Mounts::of("thread-self", b""),
@@ -94,7 +94,7 @@ fn locate(tree: &Tree, views: &[Mounts], search: &mut Search, one: &mut RuleImag
         (of.file.device.get(), of.file.inode.get()) == (target.device, target.inode)
     };
     let open = tree.files.iter().find(is_same);
-    // An open file may be copied, and a copy has its name only at the thaw.
+    // An open file may be copied, and the copy gets its name only at the thaw.
     let regular = open.filter(|of| of.kind() == FileKind::Regular && !of.is_deleted());
     one.rule.file.set(regular.map_or(0, OpenFile::id));
     let found = regular

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Locks on files, as `/proc/PID/fdinfo` shows them (`lock_get_status()`, fs/locks.c).
+//! Captures file locks from `/proc/PID/fdinfo` (`lock_get_status()`, fs/locks.c).
 
 use super::io;
 use super::CaptureError;
@@ -14,9 +14,10 @@ use std::collections::HashMap;
 use std::collections::HashSet;
 use zerocopy::FromZeros;
 
-/// Describes the locks that the processes hold on files. Those that belong to an open file are told of its first holder.
+/// Captures the file locks of all processes. Locks owned by an open file description are recorded with its first
+/// holder.
 pub(super) fn describe(tree: &mut Tree, moment: Moment) -> Result<(), CaptureError> {
-    // By the place of the process and the thread whose table it is.
+    // Keyed by process index and `Table::tid`.
     let mut all: HashMap<(usize, u32), Vec<FileLock>> = HashMap::new();
     let mut seen = HashSet::new();
     let tables = tree.processes.iter().enumerate();
@@ -25,7 +26,7 @@ pub(super) fn describe(tree: &mut Tree, moment: Moment) -> Result<(), CaptureErr
     {
         let locked = |of: &&OpenFile| of.has(open::LOCKED);
         let mut locks = Vec::new();
-        // One descriptor of each file.
+        // Read only one fd of each open file.
         let mut own = HashSet::new();
         for descriptor in table.descriptors {
             let Some(of) = tree.file(descriptor.file.get()).filter(locked) else {
@@ -56,12 +57,12 @@ pub(super) fn describe(tree: &mut Tree, moment: Moment) -> Result<(), CaptureErr
     Ok(())
 }
 
-/// The locks that the owner of a table holds through a descriptor.
+/// Reads the locks that a file descriptor table holds through `fd`.
 fn of_descriptor((tid, fd): (u32, u32), moment: Moment) -> Result<Vec<FileLock>, CaptureError> {
     let path = format!("/proc/{tid}/fdinfo/{fd}");
     let text = match procfs::read_to_string(&path) {
         Ok(text) => text,
-        // A descriptor that a running process has closed since.
+        // A running process may have closed the fd.
         Err(_) if moment == Moment::Running => return Ok(Vec::new()),
         Err(error) => return Err(io(format!("read {path}"))(error)),
     };
@@ -69,16 +70,15 @@ fn of_descriptor((tid, fd): (u32, u32), moment: Moment) -> Result<Vec<FileLock>,
         .filter_map(|line| line.strip_prefix("lock:"))
         .map(|line| {
             lock(line).ok_or_else(|| {
-                let text = format!(
-                    "a lock of descriptor {fd} is shown as {line:?}, which is not understood"
-                );
+                let text =
+                    format!("cannot parse a lock in the fdinfo of file descriptor {fd}: {line:?}");
                 CaptureError::Lost(text)
             })
         })
         .collect()
 }
 
-/// Such as `1: POSIX  ADVISORY  WRITE 4711 08:01:12345 0 EOF`.
+/// Parses a line such as `1: POSIX  ADVISORY  WRITE 4711 08:01:12345 0 EOF`.
 fn lock(line: &str) -> Option<FileLock> {
     let mut lock = FileLock::new_zeroed();
     let words: Vec<&str> = line.split_ascii_whitespace().collect();

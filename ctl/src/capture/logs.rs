@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Unix sockets that are connected to the log of this host.
+//! Finds unix sockets that are connected to the host's syslog or journald.
 
 use crate::image::Tree;
 use crate::image::UnixEnd;
@@ -12,10 +12,10 @@ use pmig_wire::unix::property;
 use std::os::fd::AsRawFd;
 use std::path::Path;
 
-/// `/dev/log` is a link to this where the journal is (systemd-journald-dev-log.socket).
+/// The target of `/dev/log` on hosts with journald (systemd-journald-dev-log.socket).
 const JOURNAL_SYSLOG: &str = "/run/systemd/journal/dev-log";
 
-/// The log that has a socket of this name and type.
+/// Returns the log service that listens on a socket of this path and type.
 fn service(path: &Path, kind: u32) -> Option<LogService> {
     let is_it = |service: &LogService| {
         let is_named = path == Path::new(service.path())
@@ -25,7 +25,7 @@ fn service(path: &Path, kind: u32) -> Option<LogService> {
     LogService::ALL.into_iter().find(is_it)
 }
 
-/// Finds them. One that a running process has closed meanwhile is none.
+/// Records the log sockets. One that a running process has closed meanwhile is skipped.
 pub(super) fn describe(tree: &mut Tree) {
     let uses = tree.uses();
     let outside = tree.unix_sockets.iter();

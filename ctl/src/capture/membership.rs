@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Reads which cgroups of version 1 threads are in, and the nice values of autogroups.
+//! Captures the cgroup v1 memberships of threads, and the nice values of autogroups.
 
 use super::io;
 use super::CaptureError;
@@ -14,7 +14,7 @@ use nix::sched::CloneFlags;
 use pmig_wire::membership::Autogroup;
 use std::fs::File;
 
-/// Describes both. It needs to know whether the tree has a cgroup namespace.
+/// Captures both. `tree.cgroup_namespace` must already be set.
 pub(super) fn describe(tree: &mut Tree) -> Result<(), CaptureError> {
     let autogroups = tree.processes.iter().filter_map(|image| {
         let nice = autogroup::of(&image.host_tid().to_string())?.nice;
@@ -24,11 +24,11 @@ pub(super) fn describe(tree: &mut Tree) -> Result<(), CaptureError> {
         })
     });
     tree.memberships.autogroups = autogroups.collect();
-    tree.memberships.cgroups = cgroups(tree).map_err(io("read the cgroups of version 1"))?;
+    tree.memberships.cgroups = cgroups(tree).map_err(io("read the cgroup v1 memberships"))?;
     Ok(())
 }
 
-/// The cgroups of a thread, as the cgroup namespace of the caller shows them; none if it has exited.
+/// Returns the v1 cgroups of a thread as the caller's cgroup namespace shows them; empty if it has exited.
 fn of_thread(tid: &str) -> std::io::Result<Vec<CgroupPath>> {
     match procfs::read(format!("/proc/{tid}/cgroup")) {
         Err(error) if matches!(error.raw_os_error(), Some(libc::ENOENT | libc::ESRCH)) => {
@@ -40,7 +40,7 @@ fn of_thread(tid: &str) -> std::io::Result<Vec<CgroupPath>> {
 
 fn cgroups(tree: &Tree) -> std::io::Result<Vec<CgroupMember>> {
     let mut all = Vec::new();
-    // Each task is in every hierarchy, and most hosts have none.
+    // Every task is in every hierarchy, and most hosts have no v1 hierarchy.
     if of_thread("self")?.is_empty() {
         return Ok(all);
     }
@@ -63,7 +63,8 @@ fn cgroups(tree: &Tree) -> std::io::Result<Vec<CgroupMember>> {
     Ok(all)
 }
 
-/// Where the cgroup namespace of a thread begins in each hierarchy: its path as the host sees it, less the path that it sees itself.
+/// Returns the root of a thread's cgroup namespace in each hierarchy: its path on the host minus the path that it sees
+/// itself.
 fn namespace_roots(tid: &str) -> std::io::Result<Vec<CgroupPath>> {
     let namespace = File::open(format!("/proc/{tid}/ns/cgroup"))?;
     let inside = view::aside(|| {
@@ -79,7 +80,7 @@ fn namespace_roots(tid: &str) -> std::io::Result<Vec<CgroupPath>> {
     Ok(roots)
 }
 
-/// `None` for a thread outside of its namespace's root, which sees `/..`.
+/// Strips the suffix `seen` from `path`. Returns `None` for a thread outside its namespace's root, which sees `/..`.
 fn without<'a>(path: &'a [u8], seen: &[u8]) -> Option<&'a [u8]> {
     match path.strip_suffix(seen) {
         _ if seen == b"/" => Some(path),
@@ -93,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_namespace_begins_where_the_two_views_part() {
+    fn the_namespace_root_is_the_host_path_minus_the_inner_path() {
         assert_eq!(without(b"/a/b", b"/"), Some(&b"/a/b"[..]));
         assert_eq!(without(b"/a/b", b"/b"), Some(&b"/a"[..]));
         assert_eq!(without(b"/a/b", b"/a/b"), Some(&b"/"[..]));

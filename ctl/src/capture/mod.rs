@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
-//! What the source agent reads of frozen processes itself.
+//! The part of a capture that the source agent does in user space.
 //!
-//! For frozen processes, in this order: [`settle_files`], [`pipe_contents`], [`describe`], then the records are complete
-//! and can be sent; [`scan_pages`] says which pages the module shall send. Nothing here changes what the processes can see.
+//! For frozen processes, call [`settle_files`], [`pipe_contents`] and [`describe`] in this order; the records are then
+//! complete and can be sent. [`scan_pages`] lists the pages for the module to send. Nothing here has an effect that the
+//! processes can observe.
 #![forbid(unsafe_code)]
 
 mod access;
@@ -79,18 +80,18 @@ pub use rounds::watchable_pages;
 pub use rounds::Watched;
 pub use sysv::Leftovers;
 
-/// Why the agent's share of a capture failed.
+/// Why the agent's part of a capture failed.
 #[derive(Debug, thiserror::Error)]
 pub enum CaptureError {
     /// A system call failed.
     #[error("cannot {what}: {source}")]
     Io {
-        /// What was tried.
+        /// The operation that failed.
         what: String,
-        /// Why it failed.
+        /// The underlying error.
         source: std::io::Error,
     },
-    /// State that would be lost.
+    /// Some state could not be captured and would be lost.
     #[error("{0}")]
     Lost(String),
 }
@@ -100,13 +101,13 @@ fn io(what: impl Into<String>) -> impl FnOnce(std::io::Error) -> CaptureError {
     move |source| CaptureError::Io { what, source }
 }
 
-/// Lists the pages of the process that its private mappings hold, in ascending order. The cost grows with what is present,
-/// not with what is mapped.
+/// Lists the pages that the process owns in its private mappings, in ascending order. The cost depends on the populated
+/// pages, not on the mapped size.
 pub fn scan_pages(image: &Image) -> Result<Vec<PageRange>, CaptureError> {
     pages::scan(image)
 }
 
-/// The pages of each process that have to be sent, in the order of the tree. Says in the tree what children share with their
+/// Returns the pages to send for each process, in tree order, and records which pages children share with their
 /// parents.
 pub fn scan_tree(tree: &mut Tree) -> Result<Vec<Vec<PageRange>>, CaptureError> {
     let lost = |error: VesselError| CaptureError::Lost(error.to_string());
@@ -145,42 +146,46 @@ pub fn scan_tree(tree: &mut Tree) -> Result<Vec<Vec<PageRange>>, CaptureError> {
     Ok(all)
 }
 
-/// Bytes of ordinary memory that pages of a process take. Huge pages come from a pool of their own.
+/// Returns the size of `ranges` in bytes, excluding hugetlb pages, which come from a separate pool.
 pub fn ordinary_bytes(image: &Image, ranges: &[PageRange]) -> u64 {
     pages::ordinary_bytes(image, ranges)
 }
 
-/// The files whose contents have to be sent.
+/// Returns the ghost files and shared memory objects whose data must be sent.
 pub fn contents(tree: &Tree) -> Result<Vec<Content>, CaptureError> {
     contents::contents(tree)
 }
 
-/// Copies what waits in the pipes of frozen processes into the tree. Nothing is consumed.
+/// Copies the data queued in the pipes of frozen processes into the tree, without consuming it.
 pub fn pipe_contents(tree: &mut Tree) -> Result<(), CaptureError> {
     pipes::contents(tree)
 }
 
-/// Describes what is mounted for the processes and not for this host, or for some of them only. `container` is that of podman which they are.
+/// Captures the mounts that differ from the host's, or between processes of the tree. `container` is the Podman
+/// container that the tree runs as.
 pub fn describe_mounts(tree: &mut Tree, container: Option<&Container>) {
     mounts::describe(tree, container);
-    // Whether a socket's file is in a mount of its own depends on where it is.
+    // The location of a socket file decides whether it is in a private mount.
     socket_files::describe(tree);
     spaces::describe(tree);
 }
 
-/// Describes the network that a process is in. None if that is not possible.
+/// Captures the network namespace of a process. Returns `None` if that is not possible.
 pub fn network(pid: u32) -> Option<NamespaceImage> {
     network::describe(pid).ok().flatten()
 }
 
-/// Refuses to take files along that processes use as well which stay here: all but `pids`, which the tree describes.
+/// Marks private mounts as unsupported if a process outside the tree uses them too. `pids` are the processes of the
+/// tree.
 pub fn refuse_common_mounts(tree: &mut Tree, pids: &[u32]) {
     mounts::refuse_common(tree, pids);
 }
 
-/// Describes what the module leaves to the agent: files that are made anew, descriptors that wait for events, locks on files,
-/// guard regions, where threads run. Of processes that still run (`Moment::Running`) what changes meanwhile may be missing.
-/// With `copies`, files are offered that the destination may lack. The calling thread sees the mounts that the processes see.
+/// Captures the state that the module leaves to the agent, such as ghost files, event file descriptors, file locks,
+/// guard regions and CPU affinity. In a survey (`Moment::Running`), state that changes meanwhile may be missing. With
+/// `copies`, files that the destination may lack are offered.
+///
+/// The calling thread must see the mounts of the processes.
 pub fn describe(
     tree: &mut Tree,
     moment: Moment,
@@ -230,13 +235,14 @@ pub fn describe(
     Ok(())
 }
 
-/// Writes what frozen processes have written to files out to storage, and brings sizes, times and names in the tree up to
-/// date: a file whose name no longer leads to it gets [`pmig_wire::file::open::UNLINKED`], so admission must follow.
+/// Flushes the files that frozen processes have written, and refreshes their sizes, timestamps and names in the tree. A
+/// file whose path does not resolve to it gets [`pmig_wire::file::open::UNLINKED`], so admission must run afterwards.
 pub fn settle_files(tree: &mut Tree) -> Result<(), CaptureError> {
     files::settle(tree)
 }
 
-/// Bytes that a process has in memory or in swap and that the destination must have free; its share of what several have.
+/// Returns how much free memory the destination needs for a process: the PSS of its anonymous, shared and swapped
+/// pages, in bytes.
 pub fn resident_bytes(pid: u32) -> u64 {
     let thread = first_alive(pid);
     let text = std::fs::read_to_string(format!("/proc/{thread}/smaps_rollup")).unwrap_or_default();
@@ -245,7 +251,7 @@ pub fn resident_bytes(pid: u32) -> u64 {
         let word = line.and_then(|line| line.split_ascii_whitespace().next());
         word.and_then(|word| word.parse().ok()).unwrap_or(0)
     };
-    // Pages of files are there already, or are read when they are needed.
+    // File-backed pages are already cached on the destination, or are read on demand.
     let names = ["Pss_Anon:", "Pss_Shmem:", "SwapPss:"];
     names
         .into_iter()
@@ -254,8 +260,8 @@ pub fn resident_bytes(pid: u32) -> u64 {
         .saturating_mul(1024)
 }
 
-/// Whether a process and all below it have PIDs that they can have elsewhere: in a PID namespace that pmig has made, or in one that is
-/// all theirs.
+/// Returns whether a process and its descendants can keep their PIDs on another host: they are in a PID namespace that
+/// pmig created, or in one that contains only them.
 pub fn has_movable_numbers(pid: u32) -> bool {
     namespace::is_pmig(pid) || namespace::is_whole(pid)
 }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Mounts that the processes see and this host does not: those of services with `PrivateTmp=` and the like.
+//! Captures how the tree's mount namespace differs from the host's, as for services with `PrivateTmp=`.
 
 mod contents;
 
@@ -31,8 +31,8 @@ use std::path::PathBuf;
 pub(super) use contents::contents;
 pub(super) use contents::nodes;
 
-/// How systemd begins the names of directories that only one service has: its private ones, and the one by which mounts come in
-/// later (`systemctl bind`).
+/// Path prefixes of systemd's per-service directories: the private temporary ones, and the one that propagates later
+/// mounts (`systemctl bind`).
 const PRIVATE: [&str; 3] = [
     "/tmp/systemd-private-",
     "/var/tmp/systemd-private-",
@@ -50,7 +50,7 @@ const OPTIONS: [(&str, u32); 8] = [
     ("nosymfollow", property::NO_LINKS),
 ];
 
-/// Options of tmpfs and of procfs that make a difference to who is in them.
+/// The tmpfs, procfs and devpts mount options that processes can observe.
 const MEMORY_OPTIONS: [&str; 10] = [
     "size",
     "nr_blocks",
@@ -66,7 +66,7 @@ const MEMORY_OPTIONS: [&str; 10] = [
 const PROC_OPTIONS: [&str; 3] = ["hidepid", "subset", "gid"];
 const TERMINAL_OPTIONS: [&str; 4] = ["gid", "mode", "ptmxmode", "max"];
 
-/// Describes what differs from the mounts of this host. `container` is that of podman which the processes are.
+/// Records the mounts that differ from the host's. `container` is the Podman container that the tree runs as.
 pub(super) fn describe(tree: &mut Tree, container: Option<&Container>) {
     tree.mounts.clear();
     tree.boot = None;
@@ -75,18 +75,18 @@ pub(super) fn describe(tree: &mut Tree, container: Option<&Container>) {
     if !view::is_apart(tid) || !namespace::is_of_host(tid, "mnt") {
         return;
     }
-    // A process that runs may end meanwhile. What is not described is refused.
+    // A running process may exit meanwhile. Admission refuses a mount namespace without records.
     let both = (mountinfo::of("self"), mountinfo::of(&tid.to_string()));
     let (Ok(own), Ok(mut theirs)) = both else {
         return;
     };
-    // Where it is another one than this host's, a migration has mounted it.
+    // A mount over the boot ID comes from an earlier migration.
     theirs.retain(|one| one.point != BOOT);
     let inner = take_inner(tree, (tid, None), &mut theirs);
     let is_inside = namespace::has_own_numbers(tid);
     let root = |all: &[MountInfo]| all.iter().find(|one| one.point == b"/").map(origin);
     if is_inside && root(&own) == root(&theirs) {
-        // These come with a PID namespace, which pmig makes where it has to.
+        // These come with a PID namespace, which pmig creates when needed.
         for (kind, point) in [("proc", &b"/proc"[..]), ("devpts", b"/dev/pts")] {
             let is_it = |one: &&MountInfo| one.kind == kind && one.point == point;
             let Some(host) = own.iter().find(is_it) else {
@@ -96,7 +96,7 @@ pub(super) fn describe(tree: &mut Tree, container: Option<&Container>) {
             let Some(device) = theirs_is.map(|one| one.device.clone()) else {
                 continue;
             };
-            // One with other options is theirs wherever they are. So are the parts of it that are mounted.
+            // A procfs with its own options must be recorded, and so must bind mounts of its parts.
             if theirs_is.is_some_and(has_proc_options) {
                 continue;
             }
@@ -109,19 +109,21 @@ pub(super) fn describe(tree: &mut Tree, container: Option<&Container>) {
     }
     tree.mounts = difference(&theirs, &own);
     for one in tree.mounts.iter_mut() {
-        // Nobody else needs it, and it would be left behind there.
+        // Only this service uses the directory, and a copy would be left behind on the destination.
         if one.source == MountSource::Bind && is_private(&one.from) {
             one.source = MountSource::Memory;
             one.from.clear();
         }
     }
     if let Some(own) = container {
-        tree.mounts.iter_mut().for_each(|one| take_along(one, own));
+        tree.mounts
+            .iter_mut()
+            .for_each(|one| mark_container_mount(one, own));
     }
     for one in tree.mounts.iter_mut() {
         take_layers(one, tid, (&theirs, &own));
     }
-    // These hide something, and nobody sees later what is in them.
+    // These mounts mask something, and their contents cannot be inspected later.
     let root = PathBuf::from(format!("/proc/{tid}/root"));
     let is_mask =
         |one: &&mut MountPoint| one.source == MountSource::Memory && view::is_covered(&one.path);
@@ -133,14 +135,14 @@ pub(super) fn describe(tree: &mut Tree, container: Option<&Container>) {
             one.from = b"tmpfs with files".to_vec();
         }
     }
-    if let Some(odd) = odd_root(tree, &theirs, &root) {
+    if let Some(odd) = unsupported_root(tree, &theirs, &root) {
         let first = tree.mounts.first_mut().filter(|one| one.path == b"/");
         if let Some(root) = first {
             root.source = MountSource::Other;
             root.from = odd.into();
         }
     }
-    // Their cgroup has another name elsewhere.
+    // The tree's cgroup has another path on the destination.
     let group = groups::root(tree, tid).unwrap_or_else(|| directory_of_group(tid));
     let is_root = group == directory_of_group(1);
     let shows_group = |one: &&mut MountPoint| {
@@ -149,10 +151,10 @@ pub(super) fn describe(tree: &mut Tree, container: Option<&Container>) {
     };
     let is_its_own = tree.service().is_some() || tree.container.is_some();
     for one in tree.mounts.iter_mut().filter(shows_group) {
-        // Who can write to it would have power over all that came to that host.
+        // Write access would give control over all processes that migrate to that host.
         if !is_its_own && one.flags & property::READ_ONLY == 0 {
             one.source = MountSource::Other;
-            one.from = b"the cgroup, to write to".to_vec();
+            one.from = b"a writable mount of the cgroup".to_vec();
             continue;
         }
         one.source = MountSource::Groups;
@@ -164,15 +166,16 @@ pub(super) fn describe(tree: &mut Tree, container: Option<&Container>) {
         let number = text.unwrap_or_default().first_chunk().copied();
         tree.boot = number.map(|number| Boot { number });
     }
-    // Only what comes with a PID namespace was different.
+    // Only the mounts that come with a PID namespace differed.
     if is_inside && tree.mounts.len() == 1 && !tree.has_other_root() && inner.is_empty() {
         tree.mounts.clear();
     }
     add_inner(&mut tree.mounts, inner);
 }
 
-/// Takes out what shows PID namespaces below that of the first process to a thread, which has these mounts, others than the first process
-/// if they are known by `numbers`. It is mounted when these are there, unless all who see it are in there themselves.
+/// Removes from `theirs`, the mounts of thread `tid`, each procfs of a nested PID namespace, and returns those. They
+/// are mounted once that namespace exists. `numbers` identifies the thread's space, if it differs from the root
+/// process's; a procfs stays in `theirs` if all processes of that space are in its PID namespace.
 pub(super) fn take_inner(
     tree: &Tree,
     (tid, numbers): (u32, Option<(u32, u32)>),
@@ -187,7 +190,7 @@ pub(super) fn take_inner(
         let mut viewers = images.filter(|image| Some(space_numbers(image)) == numbers);
         numbers.is_some() && viewers.all(|image| image.namespaces.pid.get() == namespace)
     };
-    // Of several at one place the last one is seen.
+    // Of several mounts on one mount point, the last is visible.
     let mut seen = HashSet::new();
     let mut rest = Vec::new();
     for one in std::mem::take(theirs).into_iter().rev() {
@@ -218,9 +221,9 @@ pub(super) fn take_inner(
     found
 }
 
-/// Puts them where they belong, each behind what it is mounted in.
+/// Merges the mounts of [`take_inner`] back into `mounts`, parents first.
 pub(super) fn add_inner(mounts: &mut Vec<MountPoint>, inner: Vec<MountPoint>) {
-    // What is there before is covered in the end.
+    // Whatever is at the mount point will be covered anyway.
     let is_covered = |one: &MountPoint| {
         let mut all = inner.iter();
         one.source == MountSource::Nothing && all.any(|own| own.path == one.path)
@@ -231,14 +234,14 @@ pub(super) fn add_inner(mounts: &mut Vec<MountPoint>, inner: Vec<MountPoint>) {
         let is_in_it = all.any(|own| own.path != one.path && is_below(&one.path, &own.path));
         if is_in_it && !matches!(one.source, MountSource::Nothing | MountSource::Host) {
             one.source = MountSource::Other;
-            one.from = b"in the procfs of other processes".to_vec();
+            one.from = b"in the procfs of a nested PID namespace".to_vec();
         }
     }
     mounts.extend(inner);
     mounts.sort_by(|one, other| one.path.cmp(&other.path));
 }
 
-/// Some of the options of a file system, as mount(8) takes them.
+/// Formats the `known` superblock options of a mount for mount(8).
 fn options(one: &MountInfo, known: &[&str]) -> Vec<u8> {
     let is_known = |option: &&String| known.contains(&option.split('=').next().unwrap_or(""));
     let all = one.file_system_options.iter().filter(is_known);
@@ -246,8 +249,8 @@ fn options(one: &MountInfo, known: &[&str]) -> Vec<u8> {
     all.join(",").into_bytes()
 }
 
-/// Marks what podman makes anew for a container elsewhere: what is in it comes with the processes.
-fn take_along(one: &mut MountPoint, container: &Container) {
+/// Marks the mounts that Podman recreates on the destination, so that their files migrate with the tree.
+fn mark_container_mount(one: &mut MountPoint, container: &Container) {
     let is_its = || String::from_utf8_lossy(&one.from).contains(&container.image.id);
     if one.path == b"/"
         || container.volumes.contains(&one.path)
@@ -258,7 +261,8 @@ fn take_along(one: &mut MountPoint, container: &Container) {
     }
 }
 
-/// Describes an overlay by its layers, if it is the thread's own: its root directory, or one that the host has not mounted.
+/// Records an overlay by its layers if it belongs to the thread: it is its root directory, or the host has not mounted
+/// it.
 fn take_layers(one: &mut MountPoint, tid: u32, (theirs, own): (&[MountInfo], &[MountInfo])) {
     let is_it = |info: &&MountInfo| info.point == one.path && info.kind == "overlay";
     let Some(info) = theirs.iter().find(is_it) else {
@@ -269,7 +273,7 @@ fn take_layers(one: &mut MountPoint, tid: u32, (theirs, own): (&[MountInfo], &[M
     if one.source != MountSource::Other || !is_own || theirs.iter().filter(is_same).count() != 1 {
         return;
     }
-    // Under the same path the host has something else then.
+    // A layer in a private mount has a path that means something else on the host.
     let is_private = |layer: &String| {
         let layer = procfs::unescape(layer);
         let around = theirs
@@ -281,7 +285,7 @@ fn take_layers(one: &mut MountPoint, tid: u32, (theirs, own): (&[MountInfo], &[M
     };
     match Layers::of(tid, info) {
         Ok(layers) if layers.lower.iter().any(is_private) => {
-            one.from = b"overlay: a layer is no directory of the host".to_vec();
+            one.from = b"overlay: a layer is not a directory of the host".to_vec();
         }
         Ok(layers) => {
             one.source = MountSource::Overlay;
@@ -294,8 +298,8 @@ fn take_layers(one: &mut MountPoint, tid: u32, (theirs, own): (&[MountInfo], &[M
     }
 }
 
-/// What is odd about another root directory than that of the host, which is at `root` for this one.
-fn odd_root(tree: &Tree, theirs: &[MountInfo], root: &Path) -> Option<&'static str> {
+/// Returns why the tree's own root directory is unsupported, if it is. `root` is the agent's path to it.
+fn unsupported_root(tree: &Tree, theirs: &[MountInfo], root: &Path) -> Option<&'static str> {
     if !tree.has_other_root() {
         return None;
     }
@@ -306,13 +310,13 @@ fn odd_root(tree: &Tree, theirs: &[MountInfo], root: &Path) -> Option<&'static s
             .iter()
             .any(|one| one.kind == kind && one.point == point)
     };
-    // The agent covers what is there with the host's own.
+    // The agent mounts the host's sysfs over whatever is there.
     let has_files =
         |name: &str| fs::read_dir(root.join(name)).is_ok_and(|mut all| all.next().is_some());
     if own.path != b"/" {
-        Some("a directory in another root")
+        Some("a chroot within another root mount")
     } else if !is_mounted("proc", b"/proc") {
-        // With a PID namespace it would get one.
+        // With a PID namespace it would get a procfs.
         Some("a root directory without procfs")
     } else if !is_mounted("sysfs", b"/sys") && has_files("sys") {
         Some("a root directory with files in /sys")
@@ -321,7 +325,7 @@ fn odd_root(tree: &Tree, theirs: &[MountInfo], root: &Path) -> Option<&'static s
     }
 }
 
-/// Refuses to take files along that processes use as well which stay here: all but `pids`.
+/// Marks private mounts as unsupported if a process other than `pids` shares the mount namespace.
 pub(super) fn refuse_common(tree: &mut Tree, pids: &[u32]) {
     let is_memory = |one: &MountPoint| one.source.has_own_files();
     if !tree.mounts.iter().any(is_memory) {
@@ -349,12 +353,12 @@ fn flags(one: &MountInfo) -> u32 {
     set.fold(0, |sum, (_, bit)| sum | bit)
 }
 
-/// What is mounted, wherever it is.
+/// Returns the device and root of a mount, which identify what is mounted regardless of where.
 fn origin(one: &MountInfo) -> (String, Vec<u8>) {
     (one.device.clone(), one.root.clone())
 }
 
-/// How some mounts differ from others.
+/// Returns how the mounts `theirs` differ from `own`.
 pub(super) fn difference(theirs: &[MountInfo], own: &[MountInfo]) -> Vec<MountPoint> {
     let mut found: Vec<MountPoint> = Vec::new();
     if !theirs.iter().any(|one| one.point == b"/") {
@@ -380,7 +384,7 @@ pub(super) fn difference(theirs: &[MountInfo], own: &[MountInfo]) -> Vec<MountPo
         let (source, from) = match host {
             Some(host) => {
                 let is_alike = flags(host) == flags(one) && one.is_shared == root_is_shared;
-                // On a host with fewer mounts it would be as the root is.
+                // On a host without this mount, the path would get the read-only flag of the root.
                 let is_read_only = flags(one) & property::READ_ONLY;
                 if is_alike && is_read_only == root_is_read_only && !is_root {
                     continue;
@@ -409,7 +413,7 @@ pub(super) fn difference(theirs: &[MountInfo], own: &[MountInfo]) -> Vec<MountPo
             });
         }
     }
-    // Each behind the one around it, whose path is the beginning of its own.
+    // Sorting by path puts parents first.
     found.sort_by(|one, other| one.path.cmp(&other.path));
     found
 }
@@ -419,17 +423,17 @@ fn is_private(path: &[u8]) -> bool {
     names.any(|own| path.starts_with(own.as_bytes()))
 }
 
-/// What a host needs to mount the same.
+/// Returns the source from which another host can recreate a mount.
 fn source(one: &MountInfo, own: &[MountInfo], theirs: &[MountInfo]) -> (MountSource, Vec<u8>) {
-    // What is there when it is mounted.
+    // The mounts that exist by the time that it is mounted.
     let before = theirs.iter().filter(|other| other.point < one.point);
     let before: Vec<MountInfo> = before.cloned().collect();
     let options = |known: &[&str]| options(one, known);
     let is_of_host = own.first().is_some_and(|root| root.device == one.device);
     let odd = match one.kind.as_str() {
-        // Somebody else's there.
+        // On the destination it would be somebody else's terminal.
         "devpts" if one.root != b"/" => Some("a terminal"),
-        // Unless it can be told by its layers.
+        // Unless `take_layers` can record it by its layers.
         "overlay" if !is_of_host => Some("overlay"),
         _ => None,
     };
@@ -443,7 +447,7 @@ fn source(one: &MountInfo, own: &[MountInfo], theirs: &[MountInfo]) -> (MountSou
         (Some(path), _) => (MountSource::Bind, path),
         (None, Some(path)) => (MountSource::Own, path),
         (None, None) => match (one.kind.as_str(), one.root.as_slice()) {
-            // A part of one may have other users, but not as a root directory.
+            // A subdirectory of a tmpfs may have other users, unless it is the root directory.
             ("tmpfs", root) if root == b"/" || one.point == b"/" => {
                 (MountSource::Memory, options(&MEMORY_OPTIONS))
             }
@@ -456,7 +460,7 @@ fn source(one: &MountInfo, own: &[MountInfo], theirs: &[MountInfo]) -> (MountSou
     }
 }
 
-/// Where who sees these mounts has the same file or directory.
+/// Returns the path under which the root of mount `one` is visible among the mounts `own`.
 pub(super) fn host_path(one: &MountInfo, own: &[MountInfo]) -> Option<Vec<u8>> {
     let joined = |directory: &[u8], rest: &[u8]| match (directory, rest) {
         (_, b"" | b"/") => directory.to_vec(),
@@ -472,7 +476,7 @@ pub(super) fn host_path(one: &MountInfo, own: &[MountInfo]) -> Option<Vec<u8>> {
             root => one.root.strip_prefix(root)?,
         };
         let path = joined(&host.point, rest);
-        // Nothing else is mounted on the way.
+        // No other mount may cover that path.
         let around = own.iter().filter(|other| is_below(&path, &other.point));
         let nearest = around.max_by_key(|other| other.point.len())?;
         (nearest.id == host.id).then_some(path)
@@ -502,9 +506,9 @@ mod tests {
         }
     }
 
-    /// As systemd makes them for a service.
+    /// Uses mounts like those that systemd creates for a service.
     #[test]
-    fn what_a_service_sees_is_told_by_what_its_host_has() {
+    fn service_mounts_are_recorded_relative_to_the_host() {
         let own = [
             mount(1, "8:1", "/", "/", "rw"),
             mount(2, "0:5", "/", "/dev", "rw"),
@@ -570,7 +574,7 @@ mod tests {
     }
 
     #[test]
-    fn another_root_is_told_of() {
+    fn a_different_root_is_recorded() {
         let own = [
             mount(1, "8:1", "/", "/", "rw"),
             mount(2, "0:5", "/", "/dev", "rw"),
@@ -581,7 +585,7 @@ mod tests {
         ];
         let found = difference(&theirs, &own);
         let found = found.iter().map(|one| (one.source, one.from.as_slice()));
-        // The host's /dev is not there of its own accord.
+        // Under another root, the host's /dev needs a bind mount.
         let expected = [
             (MountSource::Bind, &b"/srv/system"[..]),
             (MountSource::Bind, b"/dev"),

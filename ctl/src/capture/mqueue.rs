@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! POSIX message queues that processes leave behind when they have gone.
+//! Removes the POSIX message queues that migrated processes leave on the source.
 
 use crate::image::OpenFile;
 use crate::image::Tree;
@@ -7,28 +7,28 @@ use crate::sys::mqueue;
 use std::collections::BTreeSet;
 use std::ffi::CString;
 
-/// Names of queues of this host.
+/// Names and inode numbers of message queues on this host.
 #[derive(Debug, Default)]
 pub(super) struct Names(Vec<(CString, u64)>);
 
 impl Names {
-    /// Those of the queues that a tree has open.
+    /// Collects the queues that a tree has open.
     pub(super) fn of(tree: &Tree) -> Self {
         let names: BTreeSet<&[u8]> = tree.files.iter().filter_map(OpenFile::queue_name).collect();
         let look = |name: &[u8]| {
             let name = CString::new(name).ok()?;
-            // On the host that they come to it is another one.
+            // The image's inode number may be that of another host, so look it up here.
             let inode = mqueue::inode(&name).ok()??;
             Some((name, inode))
         };
         Self(names.into_iter().filter_map(look).collect())
     }
 
-    /// Removes them.
+    /// Unlinks the queues.
     pub(super) fn remove(&mut self) {
         for (name, inode) in self.0.drain(..) {
             if let Err(error) = mqueue::unlink(&name, inode) {
-                tracing::debug!(?name, %error, "nothing is left of a message queue");
+                tracing::debug!(?name, %error, "cannot unlink a message queue");
             }
         }
     }

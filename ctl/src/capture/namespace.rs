@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Namespaces that processes are in and their host is not: those that pmig makes, for PIDs where a number is taken and for time where
-//! clocks differ, and those that it describes.
+//! Captures the namespaces in which the tree differs from the host, and recognizes those that pmig creates itself: a
+//! PID namespace when a PID is taken, and a time namespace when clocks differ.
 
 use super::network;
 use crate::host::tree::first_alive;
@@ -30,7 +30,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::OnceLock;
 
-/// Name of the init process of such a namespace, as the vessel's program sets it.
+/// The `comm` that the vessel program gives the init of a PID namespace created by pmig.
 const INIT_NAME: &str = "pmig-init";
 
 fn status(pid: u32, name: &str) -> Option<String> {
@@ -39,7 +39,7 @@ fn status(pid: u32, name: &str) -> Option<String> {
     Some(line.trim().to_owned())
 }
 
-/// The numbers of a process in the PID namespaces from this one inwards.
+/// Returns the `NSpid` list of a process: its PIDs from this namespace inwards.
 fn numbers(pid: u32) -> Vec<u32> {
     let line = status(pid, "NSpid:").unwrap_or_default();
     line.split_ascii_whitespace()
@@ -56,21 +56,21 @@ fn namespace(pid: u32, kind: &str) -> Option<u64> {
     )
 }
 
-/// Whether a thread has other numbers in a PID namespace than on this host.
+/// Returns whether a thread is in a nested PID namespace.
 pub(super) fn has_own_numbers(tid: u32) -> bool {
     numbers(tid).len() > 1
 }
 
-/// Whether a process is in a PID namespace, or has clocks, that pmig has made.
+/// Returns whether a process is in a PID or time namespace that pmig created.
 pub(super) fn is_pmig(pid: u32) -> bool {
     match numbers(pid).len() {
-        1 => return has_only_its_clocks(pid),
+        1 => return has_own_time_namespace(pid),
         2 => {}
         _ => return false,
     }
     let own = namespace(pid, "pid");
     let mut parent = pid;
-    // The process is a child of the init, or a descendant of a child.
+    // The process is a descendant of the init.
     for _ in 0..64 {
         let Some(next) = status(parent, "PPid:").and_then(|text| text.parse().ok()) else {
             return false;
@@ -86,7 +86,7 @@ pub(super) fn is_pmig(pid: u32) -> bool {
     false
 }
 
-/// Whether a process is the init of its PID namespace, and all that are in there are below it.
+/// Returns whether a process is the init of its PID namespace, and all other members are its descendants.
 pub(super) fn is_whole(pid: u32) -> bool {
     let numbers = numbers(pid);
     let is_init = numbers.len() > 1 && numbers.last() == Some(&1);
@@ -96,20 +96,21 @@ pub(super) fn is_whole(pid: u32) -> bool {
     let own = namespace(pid, "pid");
     let has_entered = |other: u32| {
         let parent = || status(other, "PPid:")?.parse().ok();
-        // One that has ended just now has left its children to somebody inside.
+        // A parent that has just exited has had its children reparented inside the namespace.
         let around = || namespace(parent()?, "pid");
         other != pid && namespace(other, "pid") == own && around().is_some_and(|it| Some(it) != own)
     };
     !processes().any(has_entered)
 }
 
-/// A moved process that got its own PID lives on the host but in a time namespace, so that its clocks go on. Who made it
-/// cannot be told beyond that it was root of the host, and need not: it holds two numbers, which every capture takes along.
-fn has_only_its_clocks(pid: u32) -> bool {
+/// Returns whether a process is in a time namespace created by the host's root, as a migrated process is that kept its
+/// PID. Whether pmig created it is unknown and irrelevant: it holds only two offsets, which every capture records.
+fn has_own_time_namespace(pid: u32) -> bool {
     namespace(pid, "time") != Some(HostNamespaces::own().time.into()) && is_of_host(pid, "time")
 }
 
-/// Whether a namespace belongs to the user namespace of this host: who is root in another one has no power over it.
+/// Returns whether a namespace is owned by the host's user namespace, so that root of another one has no capabilities
+/// over it.
 pub(super) fn is_of_host(pid: u32, kind: &str) -> bool {
     let users = || -> io::Result<u64> {
         let file = File::open(format!("/proc/{}/ns/{kind}", first_alive(pid)))?;
@@ -118,8 +119,8 @@ pub(super) fn is_of_host(pid: u32, kind: &str) -> bool {
     users().ok() == Some(HostNamespaces::own().user.into())
 }
 
-/// Describes how the host is called for the processes, their network, their IPC and user namespaces, if these are not those of the
-/// host. What cannot be described stays an obstacle.
+/// Captures the tree's UTS, IPC, network, cgroup and user namespaces where they differ from the host's. One that cannot
+/// be captured remains an obstacle.
 pub(super) fn describe(tree: &mut Tree) {
     let Some((tid, theirs)) = tree
         .first()
@@ -128,7 +129,7 @@ pub(super) fn describe(tree: &mut Tree) {
         return;
     };
     let own = HostNamespaces::own();
-    let unknown = |error: io::Error| tracing::debug!(%error, tid, "a namespace is not described");
+    let unknown = |error: io::Error| tracing::debug!(%error, tid, "cannot capture a namespace");
     tree.host_names = match theirs.uts != own.uts && is_of_host(tid, "uts") {
         true => host_names(tid).map_err(unknown).ok(),
         false => None,
@@ -155,14 +156,14 @@ pub(super) fn describe(tree: &mut Tree) {
     };
 }
 
-/// Forgets PID namespaces below that of the first process that others are in as well, or that another one than root has made.
+/// Drops the records of nested PID namespaces that contain outside processes or are owned by another user namespace.
 fn refuse_entered(tree: &mut Tree, pids: &[u32]) {
     let all = tree.inner_numbers.values().flatten();
     let all: BTreeSet<u32> = all.map(|one| one.namespace.get()).collect();
     let is_own = |namespace: &u32| {
         let mut images = tree.processes.iter().filter(|image| image.is_alive());
         let inside = images.find(|image| image.namespaces.pid.get() == *namespace);
-        // That of children that have ended is gone.
+        // A namespace with only zombies in it is gone.
         inside
             .map(Image::host_tid)
             .is_some_and(|tid| is_of_host(tid, "pid") && stranger(tid, "pid", pids).is_none())
@@ -181,23 +182,26 @@ fn processes() -> impl Iterator<Item = u32> {
     all.filter_map(|entry| entry.file_name().to_str()?.parse().ok())
 }
 
-/// A process that is in the same namespace of a kind as the thread `tid`, and is neither one of `own` nor below one.
+/// Finds a process that shares the `kind` namespace of thread `tid` and is neither in `own` nor a descendant of one of
+/// them.
 pub(super) fn stranger(tid: u32, kind: &str, own: &[u32]) -> Option<u32> {
     let number = namespace(tid, kind)?;
     let mut inside = processes().filter(|pid| namespace(*pid, kind) == Some(number));
     inside.find(|pid| !is_below(*pid, own) && !is_keeper(*pid))
 }
 
-/// Whether a process is one of `all` or below one, as those are that come while all are looked at; or has ended.
+/// Returns whether a process is in `all`, descends from one of them (such as a child forked during the scan), or has
+/// exited.
 pub(super) fn is_below(pid: u32, all: &[u32]) -> bool {
     let parent = |pid: &u32| status(*pid, "PPid:").and_then(|text| text.parse().ok());
     let mut line = std::iter::successors(Some(pid), parent);
-    // Nobody has the parent 0 but the first process, and what comes from elsewhere.
+    // Only init and processes that entered from another PID namespace have PPID 0.
     line.find(|one| *one == 0 || all.contains(one))
         .is_none_or(|found| found != 0)
 }
 
-/// What the calling thread finds at some paths below `/proc/sys`: files, or directories of files. What cannot be set is left out.
+/// Reads the sysctls at `paths`, files or directories relative to `/proc/sys`, as the calling thread sees them.
+/// Read-only ones are skipped.
 pub(super) fn settings(paths: &[String]) -> Vec<(String, String)> {
     let directory = Path::new("/proc/sys");
     let mut found = Vec::new();
@@ -220,24 +224,24 @@ pub(super) fn settings(paths: &[String]) -> Vec<(String, String)> {
     found
 }
 
-/// What is set otherwise than in a new one describes it.
+/// Captures an IPC namespace as the sysctls that differ from those of a new one.
 fn ipc(tid: u32) -> io::Result<NamespaceImage> {
-    static FRESH: OnceLock<Vec<(String, String)>> = OnceLock::new();
+    static DEFAULTS: OnceLock<Vec<(String, String)>> = OnceLock::new();
     let kind = CloneFlags::CLONE_NEWIPC;
     let paths = IPC_SETTINGS.map(str::to_owned);
-    if FRESH.get().is_none() {
+    if DEFAULTS.get().is_none() {
         let found = view::aside(|| {
             unshare(kind)?;
             Ok(settings(&paths))
         });
-        let _ = FRESH.set(found?);
+        let _ = DEFAULTS.set(found?);
     }
     let file = view::file(&tid.to_string(), kind)?;
     let mut settings = view::aside(|| {
         setns(&file, kind)?;
         Ok(settings(&paths))
     })?;
-    let usual = FRESH.get().map_or(&[][..], Vec::as_slice);
+    let usual = DEFAULTS.get().map_or(&[][..], Vec::as_slice);
     settings.retain(|one| !usual.contains(one));
     Ok(NamespaceImage {
         settings,
@@ -245,7 +249,7 @@ fn ipc(tid: u32) -> io::Result<NamespaceImage> {
     })
 }
 
-/// Whether the cgroup namespace of a thread, which the first process has, begins at the group of all.
+/// Returns whether the cgroup namespace of `tid`, a thread of the root process, is rooted at the tree's top cgroup.
 fn shows_groups(tree: &Tree, tid: u32) -> bool {
     let first = tree.first().map_or(0, Image::pid);
     let mut groups = tree.groups.iter();
@@ -254,7 +258,7 @@ fn shows_groups(tree: &Tree, tid: u32) -> bool {
         .is_some_and(|(own, shown)| shown.trim_start_matches('/') == own.path)
 }
 
-/// The cgroup of a thread as its own cgroup namespace shows it.
+/// Returns the cgroup of a thread as its own cgroup namespace shows it.
 pub(super) fn own_cgroup(tid: u32) -> io::Result<String> {
     let file = File::open(format!("/proc/{tid}/ns/cgroup"))?;
     let text = view::aside(|| {
@@ -265,7 +269,7 @@ pub(super) fn own_cgroup(tid: u32) -> io::Result<String> {
     Ok(path.unwrap_or_default().to_owned())
 }
 
-/// One that begins at the cgroup that the thread is in begins there on the next host too.
+/// Captures a cgroup namespace if it is rooted at the thread's cgroup, as it will be on the destination.
 fn cgroup(tid: u32) -> io::Result<Option<NamespaceImage>> {
     Ok((own_cgroup(tid)? == "/").then(NamespaceImage::default))
 }
@@ -282,8 +286,8 @@ pub(super) fn host_names(tid: u32) -> io::Result<NamesImage> {
     })
 }
 
-/// One that somebody else than root has made gives that user power over it, and cannot be made again so. Nor can one in which root is
-/// somebody else.
+/// Captures a user namespace. Returns `None` if its owner is not root, because that user has capabilities in it and it
+/// cannot be recreated so, or if it maps root to another user.
 fn users(tid: u32) -> io::Result<Option<UsersImage>> {
     let file = File::open(format!("/proc/{tid}/ns/user"))?;
     if nsfs::owner(file.as_fd())? != 0 {
@@ -315,12 +319,13 @@ fn ranges(text: &str) -> Vec<IdRange> {
     text.lines().filter_map(range).collect()
 }
 
-/// Whether a process only keeps a PID namespace that pmig has made.
+/// Returns whether a process is the placeholder init of a PID namespace that pmig created.
 pub(super) fn is_keeper(pid: u32) -> bool {
     numbers(pid).last() == Some(&1) && is_init(pid)
 }
 
-/// Anybody can make a PID namespace and choose names in it, but not as root of the initial user namespace.
+/// Returns whether a process is pmig's init. Any user can create a PID namespace and choose a `comm`, but not as root
+/// of the initial user namespace.
 fn is_init(pid: u32) -> bool {
     let name = procfs::read_to_string(format!("/proc/{pid}/comm")).unwrap_or_default();
     let user = status(pid, "Uid:").unwrap_or_default();

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Sockets of netlink.
+//! Captures netlink sockets.
 
 use super::io;
 use super::options;
-use super::options::Usual;
+use super::options::DefaultOptions;
 use super::CaptureError;
 use crate::host::filters;
 use crate::image::NetlinkEnd;
@@ -22,20 +22,20 @@ use std::os::fd::BorrowedFd;
 use std::thread;
 use std::time::Duration;
 
-/// How often it is looked whether a program that runs reads what has come.
+/// How many times a survey checks whether the program has drained its socket.
 const ATTEMPTS: u32 = 10;
-/// Between two looks.
+/// Delay between two checks.
 const PAUSE: Duration = Duration::from_millis(10);
 
-/// Describes them.
+/// Captures the netlink sockets.
 pub(super) fn describe(tree: &mut Tree, moment: Moment) -> Result<(), CaptureError> {
     tree.netlink_sockets.clear();
     let mut found = Vec::new();
-    let mut usual = Usual::default();
+    let mut defaults = DefaultOptions::default();
     for (of, copy) in options::unknown(tree, moment)? {
         let mut socket = match read(copy.as_fd(), of.id()) {
             Ok(None) => continue,
-            // By now it is another file.
+            // The fd has been reused.
             Err(_) if moment == Moment::Running => continue,
             Err(error) => return Err(io("read a socket")(error)),
             Ok(Some(socket)) => socket,
@@ -44,19 +44,19 @@ pub(super) fn describe(tree: &mut Tree, moment: Moment) -> Result<(), CaptureErr
             socket.flags.set(UNREAD);
         }
         let kind = [NETLINK, socket.kind.get(), socket.protocol.get()];
-        // One with a program that nobody can read is none that can be moved.
+        // A socket whose filter cannot be read back cannot migrate.
         let Ok(filter) = options::filter(&copy) else {
             continue;
         };
         let mut options: Vec<OptionValue> = filter.into_iter().collect();
-        options.extend(usual.changed(&copy, kind)?);
+        options.extend(defaults.changed(&copy, kind)?);
         found.push(NetlinkEnd { socket, options });
     }
     tree.netlink_sockets = found;
     Ok(())
 }
 
-/// What the kernel tells of a socket, if it is one that can be moved.
+/// Reads the state of a socket. Returns `None` unless it is a netlink socket that can migrate.
 fn read(socket: BorrowedFd<'_>, id: u32) -> std::io::Result<Option<NetlinkSocket>> {
     let number = |name| options::number(socket, name);
     let protocol = number(libc::SO_PROTOCOL)?;
@@ -69,7 +69,7 @@ fn read(socket: BorrowedFd<'_>, id: u32) -> std::io::Result<Option<NetlinkSocket
         bytes.map_or(0, |bytes| u32::from_ne_bytes(*bytes))
     };
     let (own, peer) = (net::name(socket, false)?, net::name(socket, true)?);
-    if protocol == FILTERS && has_filters(word(&own, 4))? {
+    if protocol == FILTERS && is_used_by_netfilter(word(&own, 4))? {
         return Ok(None);
     }
     Ok(Some(NetlinkSocket {
@@ -83,8 +83,9 @@ fn read(socket: BorrowedFd<'_>, id: u32) -> std::io::Result<Option<NetlinkSocket
     }))
 }
 
-/// Whether packets are given to a port of `NETLINK_NETFILTER` (net/netfilter/nfnetlink_queue.c, nfnetlink_log.c), or it owns tables.
-fn has_filters(port: u32) -> std::io::Result<bool> {
+/// Returns whether a `NETLINK_NETFILTER` port receives packets (net/netfilter/nfnetlink_queue.c, nfnetlink_log.c) or
+/// owns nftables tables.
+fn is_used_by_netfilter(port: u32) -> std::io::Result<bool> {
     let listed = |name: &str| {
         let text = procfs::read_to_string(format!("/proc/thread-self/net/netfilter/{name}"));
         is_listed(&text.unwrap_or_default(), port)
@@ -93,13 +94,13 @@ fn has_filters(port: u32) -> std::io::Result<bool> {
     Ok(port != 0 && (is_listed || filters::owners()?.contains(&port)))
 }
 
-/// The second word of each line is a port.
+/// Returns whether `port` is the second field of a line.
 fn is_listed(text: &str, port: u32) -> bool {
     let of = |line: &str| line.split_ascii_whitespace().nth(1)?.parse().ok();
     text.lines().any(|line| of(line) == Some(port))
 }
 
-/// Whether something waits in a socket that its program does not read at once, or an answer is under way.
+/// Returns whether a socket has queued data that its program does not read promptly, or a dump in progress.
 fn is_unread(inode: u64, moment: Moment) -> bool {
     let attempts = match moment {
         Moment::Running => ATTEMPTS,
@@ -114,7 +115,7 @@ fn is_unread(inode: u64, moment: Moment) -> bool {
     })
 }
 
-/// Whether a line of `/proc/thread-self/net/netlink` is that of this socket and tells of bytes that wait, or of an answer.
+/// Returns whether a line of `/proc/thread-self/net/netlink` shows this socket with queued data or a dump in progress.
 fn is_busy(line: &str, inode: u64) -> bool {
     let words: Vec<&str> = line.split_ascii_whitespace().collect();
     let number = |place: usize| words.get(place).and_then(|word| word.parse::<u64>().ok());
@@ -127,7 +128,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_waits_is_read_as_the_kernel_lists_it() {
+    fn queued_data_and_dumps_are_parsed() {
         let busy = |waiting: u32, answers: u32| {
             let line = format!(
                 "0000000012345678 0   4711       00000011 {waiting}        0        {answers}     2        0        815     "
@@ -146,9 +147,9 @@ mod tests {
     }
 
     #[test]
-    fn a_socket_is_described_as_the_kernel_tells() {
+    fn a_bound_socket_is_captured() {
         let socket = net::socket(NETLINK as i32, libc::SOCK_RAW, 0).expect("a socket");
-        // Of the family netlink, port 0, group 1.
+        // `struct sockaddr_nl` with port 0 and group 1.
         let mut address = (NETLINK as u16).to_ne_bytes().to_vec();
         address.extend([0; 6]);
         address.extend(1u32.to_ne_bytes());
@@ -158,7 +159,9 @@ mod tests {
             .expect("one that moves");
         assert!(found.port.get() != 0 && found.peer_port.get() == 0);
         let kind = [NETLINK, found.kind.get(), 0];
-        let options = Usual::default().changed(&socket, kind).expect("options");
+        let options = DefaultOptions::default()
+            .changed(&socket, kind)
+            .expect("options");
         let end = NetlinkEnd {
             socket: found,
             options,

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! A network that processes have for themselves.
+//! Captures the tree's own network namespace.
 
 use super::namespace::settings;
 use crate::host::devices;
@@ -23,18 +23,18 @@ use std::os::unix::fs::MetadataExt;
 use std::sync::Mutex;
 use std::sync::PoisonError;
 
-/// How many networks are remembered.
-const MOST: usize = 64;
+/// Maximum number of cached network namespaces.
+const MAX_CACHED: usize = 64;
 
-/// All that is looked at in a network.
+/// The state read from inside a network namespace.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Inside {
+struct NetnsState {
     devices: Vec<Device>,
     setup: Setup,
     settings: Vec<(String, String)>,
 }
 
-impl Inside {
+impl NetnsState {
     fn of(network: BorrowedFd<'_>) -> io::Result<Self> {
         view::within(network, || {
             let devices = devices::all()?;
@@ -50,7 +50,7 @@ impl Inside {
         })
     }
 
-    /// Whether programs find the same in both.
+    /// Returns whether both network namespaces look the same to programs.
     fn looks_like(&self, other: &Self) -> bool {
         let looks = |one: &Self| one.devices.iter().map(Device::looks).collect::<Vec<_>>();
         (looks(self), &self.settings) == (looks(other), &other.settings)
@@ -58,29 +58,30 @@ impl Inside {
     }
 }
 
-/// Describes the network that a thread is in. None if another one would not be the same.
+/// Captures the network namespace of a thread. Returns `None` if it cannot be recreated faithfully.
 pub(super) fn describe(tid: u32) -> io::Result<Option<NamespaceImage>> {
-    /// What was found last in networks, by their numbers, and how it was described: it is the same when the processes are frozen, and
-    /// they wait for this.
-    static LAST: Mutex<BTreeMap<u64, (Inside, NamespaceImage)>> = Mutex::new(BTreeMap::new());
-    let last = || LAST.lock().unwrap_or_else(PoisonError::into_inner);
+    /// The last state and image of each network namespace, by inode number. The state is usually unchanged at the
+    /// freeze, so the cache shortens the downtime.
+    static CACHE: Mutex<BTreeMap<u64, (NetnsState, NamespaceImage)>> = Mutex::new(BTreeMap::new());
+    let last = || CACHE.lock().unwrap_or_else(PoisonError::into_inner);
     let network = view::file(&tid.to_string(), CloneFlags::CLONE_NEWNET)?;
     let inode = network.metadata()?.ino();
-    let inside = Inside::of(network.as_fd())?;
+    let inside = NetnsState::of(network.as_fd())?;
     let devices = view::outside(|| devices::describe(&inside.devices, network.as_fd()))?;
     let Some(devices) = devices else {
         return Ok(None);
     };
     let known = last().get(&inode).cloned();
-    let is_same =
-        |(found, image): &(Inside, NamespaceImage)| *found == inside && image.devices == devices;
+    let is_same = |(found, image): &(NetnsState, NamespaceImage)| {
+        *found == inside && image.devices == devices
+    };
     if let Some((_, image)) = known.filter(is_same) {
         return Ok(Some(image));
     }
     let image = image(&inside, devices)?;
     if let Some(image) = &image {
         let mut last = last();
-        if last.len() >= MOST {
+        if last.len() >= MAX_CACHED {
             last.clear();
         }
         last.insert(inode, (inside, image.clone()));
@@ -88,10 +89,11 @@ pub(super) fn describe(tid: u32) -> io::Result<Option<NamespaceImage>> {
     Ok(image)
 }
 
-/// What makes such a network. One is made of it here, and compared: so nothing is lost that is not described.
-fn image(inside: &Inside, devices: Vec<NetworkDevice>) -> io::Result<Option<NamespaceImage>> {
+/// Builds the image of a network namespace, then restores a trial copy and compares it, so that no uncaptured state is
+/// lost silently.
+fn image(inside: &NetnsState, devices: Vec<NetworkDevice>) -> io::Result<Option<NamespaceImage>> {
     let is_up = inside.devices.iter().any(Device::is_loopback_up);
-    // All settings: a new network has some of them from its host.
+    // Record all sysctls: a new network namespace inherits some from its host.
     let image = NamespaceImage {
         flags: if is_up { LOOPBACK_UP } else { 0 },
         devices,
@@ -99,10 +101,14 @@ fn image(inside: &Inside, devices: Vec<NetworkDevice>) -> io::Result<Option<Name
         setup: inside.setup.images.clone(),
     };
     let (_, copy) = surroundings::network(&image, Plugs::Trial)?;
-    let copy = Inside::of(copy.as_fd())?;
+    let copy = NetnsState::of(copy.as_fd())?;
     let is_same = copy.looks_like(inside);
     if !is_same {
-        tracing::debug!(?copy, ?inside, "a network is not what can be made of it");
+        tracing::debug!(
+            ?copy,
+            ?inside,
+            "a trial restore of the network namespace differs from the original"
+        );
     }
     Ok(is_same.then_some(image))
 }

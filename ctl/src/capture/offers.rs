@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Files that are offered to a destination that may lack them, or have an older version.
+//! Builds the file manifest: the files offered to a destination that may lack them or have an older version.
 
 use super::builds;
 use super::files;
@@ -28,8 +28,9 @@ use std::collections::HashSet;
 use std::ffi::CString;
 use zerocopy::FromZeros;
 
-/// File systems that other hosts may have mounted too, by the numbers of statfs(2): what is missing there is a mistake that
-/// a copy would only hide. NFS, SMB and CIFS, 9P, FUSE (and so virtiofs), Ceph, AFS, Lustre, GFS2, OCFS2, GPFS, Coda.
+/// `statfs(2)` magic numbers of file systems that other hosts may have mounted too. A file missing there is a mistake
+/// that a copy would only hide. NFS, SMB and CIFS, 9P, FUSE (and so virtiofs), Ceph, AFS, Lustre, GFS2, OCFS2, GPFS,
+/// Coda.
 const SHARED: [u64; 14] = [
     0x6969,
     0x517b,
@@ -47,19 +48,20 @@ const SHARED: [u64; 14] = [
     0x6b41_4653,
 ];
 
-/// Only the first write to a page of a mapping changes a file's times there: tmpfs has no write-back that would protect the page
-/// again (`fault_dirty_shared_page` in mm/memory.c).
+/// `TMPFS_MAGIC`. Only the first write to a mapped page updates the timestamps: tmpfs has no writeback that would
+/// write-protect the page again (`fault_dirty_shared_page()`, mm/memory.c).
 const TMPFS: u64 = 0x0102_1994;
-/// What is written to huge pages never leaves one.
+/// `HUGETLBFS_MAGIC`. Writes to mapped huge pages never update the timestamps.
 const HUGETLBFS: u64 = 0x9584_58f6;
 
-/// Properties that a copy would lose, or that keep a file from being what it is: immutable, append only, encrypted, verity.
+/// `statx` attributes that a copy would lose: immutable, append-only, encrypted, verity.
 const SPECIAL: u64 = (libc::STATX_ATTR_IMMUTABLE
     | libc::STATX_ATTR_APPEND
     | libc::STATX_ATTR_ENCRYPTED
     | libc::STATX_ATTR_VERITY) as u64;
 
-/// Offers all regular files that have one name and are of no shared file system. To read one with a lease to write would break that.
+/// Offers all regular files that are used under one path and are not on a shared file system. Files with a write lease
+/// are skipped, because reading them would break it.
 pub(super) fn describe(
     tree: &mut Tree,
     mode: CopyMode,
@@ -71,10 +73,10 @@ pub(super) fn describe(
     for (of, link, is_mapped) in candidates(tree) {
         let mut path = CString::new(procfs::unescape(&link)).unwrap_or_default();
         if moment == Moment::Running && file::status_of_path(&path, true).is_err() {
-            // A process has closed it since. It may open it again.
+            // A process has closed the file meanwhile, and may reopen it.
             path = CString::new(of.path.clone()).unwrap_or_default();
         }
-        let what = || io(format!("look at {}", of.display()));
+        let what = || io(format!("inspect {}", of.display()));
         let found = file::status_of_path(&path, true).map_err(what());
         let status = match found {
             Err(_) if moment == Moment::Running => continue,
@@ -84,7 +86,8 @@ pub(super) fn describe(
         if status.attributes & SPECIAL != 0 || is_elsewhere(&path) {
             continue;
         }
-        // What others have open as well would not be theirs any more. What came along before does so again.
+        // A copy would stop being shared with outside processes that have the file open. A file that migrated before
+        // migrates again.
         let is_own =
             (kind == Some(TMPFS) && !of.has(open::CONTENT_SHARED)) || tree.is_private(&of.path);
         if mode == CopyMode::Memory && !is_own && !known.contains(&of.path) {
@@ -92,13 +95,13 @@ pub(super) fn describe(
         }
         let has_huge_pages = kind == Some(HUGETLBFS);
         if has_huge_pages && !of.has(open::HUGE_PAGES) {
-            // Nobody has it open, so nobody says where it has any.
+            // The file is not open, so its populated ranges are unknown.
             continue;
         }
         let is_untraced = has_huge_pages || (is_mapped && kind == Some(TMPFS));
         for way in ways(&of.path) {
             if !directories.contains_key(way) {
-                let Some(directory) = look_at(way) else {
+                let Some(directory) = directory_record(way) else {
                     continue;
                 };
                 directories.insert(way.to_vec(), directory);
@@ -114,7 +117,7 @@ pub(super) fn describe(
     }
     tree.contents.extend(offered);
     tree.contents.sort_by_key(|one| one.file.get());
-    // Each behind its parent, whose path is the beginning of its own.
+    // Sorting by path puts parents first.
     tree.ways = directories
         .into_iter()
         .map(|(path, directory)| Way { directory, path })
@@ -122,12 +125,13 @@ pub(super) fn describe(
     Ok(())
 }
 
-/// One open file for each file that might be offered, with a link of procfs that leads to it, and whether the file is mapped
-/// for writing.
+/// Returns one open file for each inode that might be offered, with its procfs link and whether it is mapped for
+/// writing.
 fn candidates(tree: &Tree) -> Vec<(&OpenFile, String, bool)> {
     let (uses, places) = (tree.uses(), files::places(tree));
     let executables = builds::executables(tree);
-    // A running process may unlink a file between the looks at two of its open files. It cannot be both made and offered.
+    // A running process may unlink a file between the inspections of two of its open files. It cannot be both a ghost
+    // file and offered.
     let deleted = tree.files.iter().filter(|of| of.is_deleted());
     let deleted: HashSet<_> = deleted.map(OpenFile::object).collect();
     let is_needed = |of: &&OpenFile| {
@@ -144,7 +148,7 @@ fn candidates(tree: &Tree) -> Vec<(&OpenFile, String, bool)> {
         }
         let one = first.entry(of.object()).or_insert(of);
         if one.path != of.path {
-            // Two copies would not be one file.
+            // Copying both paths would split one inode into two.
             several.insert(of.object());
         }
     }
@@ -160,18 +164,18 @@ fn candidates(tree: &Tree) -> Vec<(&OpenFile, String, bool)> {
         .collect()
 }
 
-/// The number of a file system.
+/// Returns the `statfs(2)` magic number of the file system that holds `path`.
 fn file_system(path: &CString) -> Option<u64> {
     let found = statfs::statfs(path.as_c_str()).ok()?;
     Some(found.filesystem_type().0 as u64)
 }
 
-/// Whether other hosts may have the file system of this file too, or nobody knows.
+/// Returns whether other hosts may share the file system that holds `path`, or its type is unknown.
 pub(super) fn is_elsewhere(path: &CString) -> bool {
     file_system(path).is_none_or(|kind| SHARED.contains(&kind))
 }
 
-fn look_at(path: &[u8]) -> Option<Directory> {
+fn directory_record(path: &[u8]) -> Option<Directory> {
     let path = CString::new(path).ok()?;
     let status = file::status_of_path(&path, false).ok()?;
     (status.kind() == libc::S_IFDIR).then(|| Directory {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Options of network sockets.
+//! Captures the socket options of IP, netlink and packet sockets.
 
 use super::io;
 use super::CaptureError;
@@ -23,11 +23,11 @@ use std::os::fd::OwnedFd;
 
 const SOCKET: i32 = libc::SOL_SOCKET;
 const IP: i32 = libc::IPPROTO_IP;
-const NEW_IP: i32 = libc::IPPROTO_IPV6;
+const IPV6: i32 = libc::IPPROTO_IPV6;
 const OF_TCP: i32 = libc::IPPROTO_TCP;
 const OF_UDP: i32 = libc::IPPROTO_UDP;
 
-/// The sockets that nobody has described so far, each with a copy of its descriptor.
+/// Returns the sockets that have no record yet, each with a duplicate of its file descriptor.
 pub(super) fn unknown(
     tree: &Tree,
     moment: Moment,
@@ -42,21 +42,26 @@ pub(super) fn unknown(
         match process::copy_descriptor(holder.name()) {
             Ok(copy) => found.push((of, copy)),
             Err(_) if moment == Moment::Running => {}
-            Err(error) => return Err(io(format!("copy descriptor {}", holder.fd()))(error)),
+            Err(error) => {
+                return Err(io(format!("duplicate file descriptor {}", holder.fd()))(
+                    error,
+                ))
+            }
         }
     }
     Ok(found)
 }
 
-/// An option of `SOL_SOCKET` that is a number.
+/// Reads an integer `SOL_SOCKET` option.
 pub(super) fn number(socket: BorrowedFd<'_>, name: i32) -> std::io::Result<u32> {
     let value = net::option(socket, (SOCKET, name), size_of::<u32>())?;
     let bytes = value.first_chunk();
     Ok(bytes.map_or(0, |bytes| u32::from_ne_bytes(*bytes)))
 }
 
-/// Options whose values are set as they are read, by their levels (include/uapi/asm-generic/socket.h, include/uapi/linux/in.h,
-/// in6.h, tcp.h, udp.h, netlink.h, if_packet.h). The sizes of buffers, and `SO_REUSEADDR` of connections, are in the records of sockets of IP.
+/// Options whose `getsockopt` value can be passed to `setsockopt`, by level (include/uapi/asm-generic/socket.h,
+/// include/uapi/linux/in.h, in6.h, tcp.h, udp.h, netlink.h, if_packet.h). For IP sockets, buffer sizes and the
+/// `SO_REUSEADDR` of connections are in the socket record.
 const OPTIONS: [(i32, &[i32]); 7] = [
     // SO_REUSEADDR, SO_DONTROUTE, SO_BROADCAST, SO_KEEPALIVE, SO_OOBINLINE, SO_NO_CHECK, SO_PRIORITY, SO_LINGER, SO_REUSEPORT,
     // SO_RCVLOWAT, SO_RCVTIMEO, SO_SNDTIMEO, SO_BINDTODEVICE, SO_TIMESTAMP, SO_TIMESTAMPNS, SO_MARK, SO_TIMESTAMPING, SO_RXQ_OVFL,
@@ -83,7 +88,7 @@ const OPTIONS: [(i32, &[i32]); 7] = [
     // IPV6_RECVDSTOPTS, IPV6_DONTFRAG, IPV6_RECVTCLASS, IPV6_TCLASS, IPV6_AUTOFLOWLABEL, IPV6_MINHOPCOUNT, IPV6_TRANSPARENT,
     // IPV6_RECVFRAGSIZE, IPV6_FREEBIND
     (
-        NEW_IP,
+        IPV6,
         &[
             16, 18, 19, 23, 25, 26, 29, 31, 49, 51, 56, 53, 58, 62, 66, 67, 70, 73, 75, 77, 78,
         ],
@@ -113,7 +118,8 @@ const OPTIONS: [(i32, &[i32]); 7] = [
     ),
 ];
 
-/// Those of packet sockets besides: also `SO_WIFI_STATUS`, `SO_NOFCS`, `SO_TIMESTAMP_NEW`, `SO_TIMESTAMPNS_NEW`.
+/// Additional options of packet sockets: buffer sizes, `SO_WIFI_STATUS`, `SO_NOFCS`, `SO_TIMESTAMP_NEW`,
+/// `SO_TIMESTAMPNS_NEW`.
 const OF_PACKETS: [(i32, i32); 6] = [
     (SOCKET, libc::SO_SNDBUF),
     (SOCKET, libc::SO_RCVBUF),
@@ -123,7 +129,7 @@ const OF_PACKETS: [(i32, i32); 6] = [
     (SOCKET, 64),
 ];
 
-/// Those of netlink besides.
+/// Additional options of netlink sockets.
 const OF_NETLINK: [(i32, i32); 4] = [
     (SOCKET, libc::SO_SNDBUF),
     (SOCKET, libc::SO_RCVBUF),
@@ -131,30 +137,30 @@ const OF_NETLINK: [(i32, i32); 4] = [
     (SOCKET, libc::SO_PASSSEC),
 ];
 
-/// Those that only raw sockets have: `IP_HDRINCL`, `IP_ROUTER_ALERT`, `IP_NODEFRAG`, `IPV6_CHECKSUM`, `IPV6_HDRINCL`, `ICMP_FILTER`,
-/// `ICMPV6_FILTER`.
+/// Options of raw sockets only: `IP_HDRINCL`, `IP_ROUTER_ALERT`, `IP_NODEFRAG`, `IPV6_CHECKSUM`, `IPV6_HDRINCL`,
+/// `ICMP_FILTER`, `ICMPV6_FILTER`.
 const OF_RAW: [(i32, i32); 7] = [
     (IP, 3),
     (IP, 5),
     (IP, 22),
-    (NEW_IP, 7),
-    (NEW_IP, 36),
+    (IPV6, 7),
+    (IPV6, 36),
     (libc::SOL_RAW, 1),
     (libc::SOL_ICMPV6, 1),
 ];
 
-/// Those that connections do not have: `IP_MULTICAST_*`, `IPV6_MULTICAST_*`.
+/// Options that stream sockets lack: `IP_MULTICAST_*`, `IPV6_MULTICAST_*`.
 const OF_DATAGRAMS: [(i32, i32); 6] = [
     (IP, 33),
     (IP, 34),
     (IP, 49),
-    (NEW_IP, 18),
-    (NEW_IP, 19),
-    (NEW_IP, 29),
+    (IPV6, 18),
+    (IPV6, 19),
+    (IPV6, 29),
 ];
 
-/// Those that may take a capability: `SO_MARK`, `SO_BUSY_POLL`, `SO_TXTIME`, `SO_PREFER_BUSY_POLL`, `SO_BUSY_POLL_BUDGET`, `IP_TRANSPARENT`,
-/// `IPV6_TRANSPARENT`, `NETLINK_LISTEN_ALL_NSID`.
+/// Options that may require a capability: `SO_MARK`, `SO_BUSY_POLL`, `SO_TXTIME`, `SO_PREFER_BUSY_POLL`,
+/// `SO_BUSY_POLL_BUDGET`, `IP_TRANSPARENT`, `IPV6_TRANSPARENT`, `NETLINK_LISTEN_ALL_NSID`.
 const PRIVILEGED: [(i32, i32); 8] = [
     (SOCKET, 36),
     (SOCKET, 46),
@@ -162,11 +168,12 @@ const PRIVILEGED: [(i32, i32); 8] = [
     (SOCKET, 69),
     (SOCKET, 70),
     (IP, 19),
-    (NEW_IP, 75),
+    (IPV6, 75),
     (netlink_socket::LEVEL as i32, 8),
 ];
 
-/// Whether it is an option that travels, and that anybody may set. Others change the firewall, for instance.
+/// Returns whether an option is one that migrates and needs no privilege. Others could, for example, change the
+/// firewall.
 pub(crate) fn is_for_anybody(one: &OptionValue) -> bool {
     let own = (one.level as i32, one.name as i32);
     let is_listed = |(level, names): &(i32, &[i32])| *level == own.0 && names.contains(&own.1);
@@ -182,41 +189,42 @@ pub(crate) fn is_for_anybody(one: &OptionValue) -> bool {
     }
 }
 
-/// Family, type and protocol of a socket, as `socket` takes them.
+/// Domain, type and protocol of a socket, as `socket(2)` takes them.
 type SocketKind = [u32; 3];
 
-/// The options that new sockets have.
+/// A cache of the default options of each kind of socket.
 #[derive(Default)]
-pub(super) struct Usual(HashMap<SocketKind, Vec<OptionValue>>);
+pub(super) struct DefaultOptions(HashMap<SocketKind, Vec<OptionValue>>);
 
-impl Usual {
-    /// The options of a socket that a new one of its kind does not have.
+impl DefaultOptions {
+    /// Returns the options of a socket that differ from those of a new socket of its kind.
     pub(super) fn changed(
         &mut self,
         socket: &OwnedFd,
         kind: SocketKind,
     ) -> Result<Vec<OptionValue>, CaptureError> {
-        let usual = match self.0.get(&kind) {
-            Some(usual) => usual,
+        let defaults = match self.0.get(&kind) {
+            Some(defaults) => defaults,
             None => {
                 let [family, how, protocol] = kind.map(|number| number as i32);
                 let fresh = match net::socket(family, how, protocol) {
-                    // Only some groups may make sockets of ping. Raw ones have the same options.
+                    // Only groups in `ping_group_range` may create ping sockets. Raw sockets have the same defaults.
                     Err(error) if error.kind() == ErrorKind::PermissionDenied => {
                         net::socket(family, libc::SOCK_RAW, protocol)
                     }
                     fresh => fresh,
                 };
-                let fresh = fresh.map_err(io("make a socket"))?;
+                let fresh = fresh.map_err(io("create a socket"))?;
                 self.0.entry(kind).or_insert(values(&fresh, kind))
             }
         };
         let own = values(socket, kind).into_iter();
-        Ok(own.filter(|one| !usual.contains(one)).collect())
+        Ok(own.filter(|one| !defaults.contains(one)).collect())
     }
 }
 
-/// The filter of a socket, if it has one. The kernel waits for who uses the socket to tell it, and tells no program of eBPF.
+/// Reads the classic BPF filter of a socket, if any. `SO_GET_FILTER` waits for the socket lock, and fails for an eBPF
+/// program.
 pub(super) fn filter(socket: &OwnedFd) -> std::io::Result<Option<OptionValue>> {
     let program = net::filter(socket.as_fd())?;
     Ok((!program.is_empty()).then_some(OptionValue {
@@ -226,13 +234,13 @@ pub(super) fn filter(socket: &OwnedFd) -> std::io::Result<Option<OptionValue>> {
     }))
 }
 
-/// All options that the kernel tells of a socket of this kind, apart from its filter.
+/// Reads all options that apply to a socket of this kind, except its filter.
 fn values(socket: &OwnedFd, [family, kind, protocol]: SocketKind) -> Vec<OptionValue> {
     let mut found = Vec::new();
     let is_level = |level: i32| match level {
         OF_TCP if protocol == MPTCP => true,
         OF_TCP | OF_UDP => level as u32 == protocol,
-        NEW_IP => family == libc::AF_INET6 as u32,
+        IPV6 => family == libc::AF_INET6 as u32,
         _ if level == packet::LEVEL as i32 => family == packet::PACKET,
         _ => true,
     };
@@ -246,7 +254,7 @@ fn values(socket: &OwnedFd, [family, kind, protocol]: SocketKind) -> Vec<OptionV
     let all = OPTIONS.into_iter().filter(|(level, _)| is_level(*level));
     let all = all.flat_map(|(level, names)| names.iter().map(move |name| (level, *name)));
     for (level, name) in all.filter(has).chain(more.iter().copied()) {
-        // Of another family it has none of them.
+        // Options of other address families fail, and are skipped.
         if let Ok(value) = net::option(socket.as_fd(), (level, name), MAX_OPTION) {
             found.push(OptionValue {
                 level: level as u32,

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Whom open files signal, as a copy of the descriptor tells (`F_GETOWN_EX`, `F_GETSIG`, `F_GETOWNER_UIDS`; fs/fcntl.c).
+//! Captures the signal owners of open files through a duplicate fd (`F_GETOWN_EX`, `F_GETSIG`, `F_GETOWNER_UIDS`;
+//! fs/fcntl.c).
 
 use super::io;
 use super::pidfds::numbers;
@@ -16,19 +17,19 @@ use pmig_wire::owner::OWNER_SEVERAL;
 use std::collections::HashMap;
 use std::os::fd::AsFd;
 
-/// Describes the owners.
+/// Captures the owner of each open file that has one.
 pub(super) fn describe(tree: &mut Tree, moment: Moment) -> Result<(), CaptureError> {
     let own = numbers(tree);
     let uses = tree.uses();
     let mut all = Vec::new();
     for of in tree.files.iter().filter(|of| of.has(open::OWNER)) {
         let descriptors = uses.descriptors(of.id());
-        // Refused, if it has none.
+        // Admission refuses such a file if it has no file descriptor.
         let Some(first) = descriptors.first() else {
             continue;
         };
         let is_several = descriptors.iter().any(|other| other.fd() != first.fd());
-        match look(first.name(), &own) {
+        match inspect(first.name(), &own) {
             Ok(mut one) => {
                 one.file.set(of.id());
                 if is_several && of.has(open::ASYNC) {
@@ -36,7 +37,7 @@ pub(super) fn describe(tree: &mut Tree, moment: Moment) -> Result<(), CaptureErr
                 }
                 all.push(one);
             }
-            // A descriptor that a running process has closed since.
+            // A running process may have closed the fd.
             Err(_) if moment == Moment::Running => {}
             Err(error) => return Err(error),
         }
@@ -45,12 +46,12 @@ pub(super) fn describe(tree: &mut Tree, moment: Moment) -> Result<(), CaptureErr
     Ok(())
 }
 
-fn look(name: (u32, u32), own: &HashMap<u32, u32>) -> Result<FileOwner, CaptureError> {
+fn inspect(name: (u32, u32), own: &HashMap<u32, u32>) -> Result<FileOwner, CaptureError> {
     let (_, fd) = name;
     let copy = process::copy_descriptor(name);
-    let copy = copy.map_err(io(format!("copy descriptor {fd}")))?;
+    let copy = copy.map_err(io(format!("duplicate file descriptor {fd}")))?;
     let found = file::owner(copy.as_fd());
-    let found = found.map_err(io(format!("ask whom descriptor {fd} signals")))?;
+    let found = found.map_err(io(format!("get the owner of file descriptor {fd}")))?;
     let (owner, number) = match found.whom {
         Signalled::Nobody => (Owner::Nobody, 0),
         Signalled::Thread(number) => named(Owner::Thread, number, own),

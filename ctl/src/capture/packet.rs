@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Packet sockets.
+//! Captures packet sockets.
 
 use super::io;
 use super::options;
-use super::options::Usual;
+use super::options::DefaultOptions;
 use super::CaptureError;
 use crate::host::addresses;
 use crate::host::packets;
@@ -25,17 +25,17 @@ use std::os::fd::BorrowedFd;
 
 /// `PACKET_FANOUT`
 const FANOUT: i32 = 18;
-/// `PACKET_FANOUT_CBPF`, `PACKET_FANOUT_EBPF`: nobody can read the program.
-const BY_PROGRAM: [u32; 2] = [6, 7];
+/// `PACKET_FANOUT_CBPF`, `PACKET_FANOUT_EBPF`: the program cannot be read back.
+const BPF_FANOUT_MODES: [u32; 2] = [6, 7];
 
-/// Describes them.
+/// Captures the packet sockets.
 pub(super) fn describe(tree: &mut Tree, moment: Moment) -> Result<(), CaptureError> {
     tree.packet_sockets.clear();
     let mut found = Vec::new();
-    let mut usual = Usual::default();
+    let mut defaults = DefaultOptions::default();
     let mut known = None;
     for (of, copy) in options::unknown(tree, moment)? {
-        // Another file by now, if the processes run.
+        // Another family, or a running process has reused the fd.
         if !options::number(copy.as_fd(), libc::SO_DOMAIN).is_ok_and(|family| family == PACKET) {
             continue;
         }
@@ -51,7 +51,7 @@ pub(super) fn describe(tree: &mut Tree, moment: Moment) -> Result<(), CaptureErr
             socket.flags |= ODD;
         }
         let mut options: Vec<OptionValue> = filter.ok().flatten().into_iter().collect();
-        options.extend(usual.changed(&copy, kind)?);
+        options.extend(defaults.changed(&copy, kind)?);
         found.push(PacketEnd {
             socket,
             options,
@@ -62,7 +62,7 @@ pub(super) fn describe(tree: &mut Tree, moment: Moment) -> Result<(), CaptureErr
     Ok(())
 }
 
-/// The name of an interface, padded with zeros; none if it is gone.
+/// Returns the NUL-padded name of an interface; `None` if it has been removed.
 fn name_of(interface: u32) -> Option<[u8; 16]> {
     let name = addresses::interface_name(interface)?;
     let mut padded = [0; 16];
@@ -75,7 +75,7 @@ fn read(
     id: u32,
     facts: Option<&PacketFacts>,
 ) -> std::io::Result<(PacketSocket, Vec<PacketMembership>)> {
-    // `struct sockaddr_ll`: family, protocol as on the wire, interface.
+    // `struct sockaddr_ll`: family, protocol in network byte order, interface index.
     let address = net::name(socket, false)?;
     let protocol = address.get(2..).and_then(<[u8]>::first_chunk);
     let interface = address.get(4..).and_then(<[u8]>::first_chunk);
@@ -104,7 +104,7 @@ fn read(
     let is_odd = facts.is_none_or(|facts| facts.has_ring)
         || name.is_none()
         || memberships.is_none()
-        || BY_PROGRAM.contains(&(fanout >> 16 & 0xff));
+        || BPF_FANOUT_MODES.contains(&(fanout >> 16 & 0xff));
     let shares = facts.is_some_and(|facts| facts.group.is_some());
     let flags = [(is_odd, ODD), (shares, SHARES)].into_iter();
     let flags = flags.filter_map(|(is_so, flag)| is_so.then_some(flag));

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Which pages must be sent.
+//! Finds the pages to send, with `PAGEMAP_SCAN`.
 
 use super::io;
 use super::CaptureError;
@@ -20,16 +20,16 @@ pub(super) use crate::image::ranges::range;
 pub(super) use crate::image::ranges::wire;
 pub(super) use crate::image::ranges::within;
 
-/// Ranges that the kernel reports at a time: few mappings have more.
+/// Regions per `PAGEMAP_SCAN` call; few mappings have more.
 const REGIONS: usize = 256;
-/// Mappings whose contents are not the process's own: what the kernel or a device provides.
+/// VMA flags of mappings whose contents the kernel or a device provides.
 const NOT_COPIED: u64 = vma::SPECIAL | vma::DEVICE;
 
 fn has(one: &Vma, flags: u64) -> bool {
     one.flags.get() & flags != 0
 }
 
-/// What says of each page of a process what it is.
+/// Opens `/proc/PID/pagemap` of a process.
 pub(super) fn open(image: &Image) -> Result<File, CaptureError> {
     let path = format!("/proc/{}/pagemap", image.host_tid());
     File::open(&path).map_err(io(format!("open {path}")))
@@ -66,7 +66,7 @@ pub(super) fn ordinary_bytes(image: &Image, ranges: &[PageRange]) -> u64 {
     all.saturating_sub(huge.fold(0, u64::saturating_add))
 }
 
-/// The private mappings, adjacent ones together: one walk for each.
+/// Returns the private mappings with adjacent ones merged, so that each range takes one page table walk.
 fn private_parts(vmas: &[Vma]) -> Vec<Range<u64>> {
     let private = vmas
         .iter()
@@ -74,7 +74,7 @@ fn private_parts(vmas: &[Vma]) -> Vec<Range<u64>> {
     join(private.map(Image::range).collect())
 }
 
-/// Pages that are the process's own: there, in memory or swap, and neither the page of zeros nor a file's.
+/// Appends the process's own pages: present or swapped, and neither the zero page nor file-backed.
 fn scan_private(
     pagemap: &File,
     part: Range<u64>,
@@ -83,7 +83,7 @@ fn scan_private(
     scan_for(pagemap, part, &pagemap::OWN, ranges)
 }
 
-/// Pages that are what is asked for.
+/// Appends the pages in `part` that match `wanted`.
 pub(super) fn scan_for(
     pagemap: &File,
     part: Range<u64>,

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Pidfds, as `/proc/PID/fdinfo` shows them (`pidfd_show_fdinfo()`, fs/pidfs.c) and as they tell of themselves.
+//! Captures pidfds from `/proc/PID/fdinfo` (`pidfd_show_fdinfo()`, fs/pidfs.c) and `PIDFD_GET_INFO`.
 
 use super::io;
 use super::CaptureError;
@@ -17,7 +17,7 @@ use pmig_wire::pidfd::PIDFD_THREAD;
 use std::collections::HashMap;
 use std::os::fd::AsFd;
 
-/// Describes the pidfds.
+/// Captures the pidfds.
 pub(super) fn describe(tree: &mut Tree, moment: Moment) -> Result<(), CaptureError> {
     let own = numbers(tree);
     let uses = tree.uses();
@@ -27,12 +27,12 @@ pub(super) fn describe(tree: &mut Tree, moment: Moment) -> Result<(), CaptureErr
         let Some(holder) = holder.filter(|_| of.kind() == FileKind::Pidfd) else {
             continue;
         };
-        match look(holder.name(), &own) {
+        match inspect(holder.name(), &own) {
             Ok(mut one) => {
                 one.file.set(of.id());
                 all.push(one);
             }
-            // A descriptor that a running process has closed since.
+            // A running process may have closed the fd.
             Err(_) if moment == Moment::Running => {}
             Err(error) => return Err(error),
         }
@@ -41,7 +41,7 @@ pub(super) fn describe(tree: &mut Tree, moment: Moment) -> Result<(), CaptureErr
     Ok(())
 }
 
-/// The numbers of all tasks of the tree, by those that they have on this host.
+/// Maps the host TID of each thread and zombie to its TID in the image.
 pub(super) fn numbers(tree: &Tree) -> HashMap<u32, u32> {
     let threads = tree.processes.iter().flat_map(|image| &image.threads);
     let threads = threads.map(|one| (one.thread.host_tid.get(), one.tid()));
@@ -50,23 +50,23 @@ pub(super) fn numbers(tree: &Tree) -> HashMap<u32, u32> {
     threads.chain(ended).collect()
 }
 
-fn look((tid, fd): (u32, u32), own: &HashMap<u32, u32>) -> Result<Pidfd, CaptureError> {
-    let what = format!("copy descriptor {fd}");
+fn inspect((tid, fd): (u32, u32), own: &HashMap<u32, u32>) -> Result<Pidfd, CaptureError> {
+    let what = format!("duplicate file descriptor {fd}");
     let copy = process::copy_descriptor((tid, fd)).map_err(io(what))?;
-    // Asked first: what is shown as alive afterwards was alive then.
+    // Query first: a task that fdinfo shows as alive afterwards was alive at this point.
     let info = process::pidfd_info(copy.as_fd());
     let path = format!("/proc/{tid}/fdinfo/{fd}");
     let text = procfs::read_to_string(&path).map_err(io(format!("read {path}")))?;
     let info = match info {
-        // It has ended between the two.
+        // It may have exited between the two reads.
         Ok(info) if info.exit_status.is_none() => process::pidfd_info(copy.as_fd()).unwrap_or(info),
         Ok(info) => info,
-        // In a PID namespace that is not below this one.
+        // The target is in a PID namespace that is not a descendant of this one.
         Err(error) if error.raw_os_error() == Some(libc::EREMOTE) => PidfdInfo::default(),
-        Err(error) => return Err(io(format!("look at pidfd {fd}"))(error)),
+        Err(error) => return Err(io(format!("inspect pidfd {fd}"))(error)),
     };
     pidfd(&text, info, own).ok_or_else(|| {
-        let text = format!("descriptor {fd} is shown as {text:?}, which is not understood");
+        let text = format!("cannot parse the fdinfo of file descriptor {fd}: {text:?}");
         CaptureError::Lost(text)
     })
 }

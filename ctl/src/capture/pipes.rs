@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! What waits in pipes.
+//! Captures the data queued in pipes and FIFOs, without consuming it.
 
 use super::io;
 use super::CaptureError;
@@ -17,12 +17,12 @@ use std::os::fd::BorrowedFd;
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::OpenOptionsExt;
 
-/// Most bytes of one record; below the limit of a record's payload.
+/// Bytes per record; stays below the payload limit.
 const PIECE: usize = 32 * 1024;
 
 /// See [`super::pipe_contents`].
 pub(super) fn contents(tree: &mut Tree) -> Result<(), CaptureError> {
-    // One descriptor to read from for each pipe. A pipe that nobody can read has contents that nobody misses.
+    // One read end for each pipe. The data of a pipe without one can never be read, so it is dropped.
     let mut readers: BTreeMap<u64, (u32, u32)> = BTreeMap::new();
     let uses = tree.uses();
     for of in &tree.files {
@@ -34,7 +34,7 @@ pub(super) fn contents(tree: &mut Tree) -> Result<(), CaptureError> {
     let mut all = Vec::new();
     for (inode, name) in readers {
         let (_, fd) = name;
-        let what = format!("copy descriptor {fd}");
+        let what = format!("duplicate file descriptor {fd}");
         let pipe = process::copy_descriptor(name).map_err(io(what))?;
         for bytes in copy(inode, pipe.as_fd())? {
             all.push(PipeBytes { inode, bytes });
@@ -44,7 +44,7 @@ pub(super) fn contents(tree: &mut Tree) -> Result<(), CaptureError> {
     named(tree)
 }
 
-/// Copies what waits in named pipes, which somebody may open for reading later.
+/// Copies the data queued in FIFOs, including those without a reader, since one may open them later.
 fn named(tree: &mut Tree) -> Result<(), CaptureError> {
     let mut all = Vec::new();
     {
@@ -53,12 +53,12 @@ fn named(tree: &mut Tree) -> Result<(), CaptureError> {
             let Some(first) = group.first().filter(|of| of.kind() == FileKind::Fifo) else {
                 continue;
             };
-            let what = || format!("open {} again", first.display());
+            let what = || format!("reopen {}", first.display());
             let holders = group.iter().flat_map(|of| {
                 let all = uses.descriptors(of.id()).iter();
                 all.map(|holder| (of.has(open::READ), holder.name()))
             });
-            // A reader that is there makes no other one necessary, which writers would notice.
+            // Prefer an existing reader: writers would notice a new one.
             let Some((is_reader, (tid, fd))) = holders.max_by_key(|(reader, _)| *reader) else {
                 continue;
             };
@@ -83,7 +83,7 @@ fn named(tree: &mut Tree) -> Result<(), CaptureError> {
     Ok(())
 }
 
-/// Copies what waits in one pipe; packet by packet, if it has packets.
+/// Copies the data queued in one pipe; packet by packet in packet mode.
 fn copy(inode: u64, pipe: BorrowedFd<'_>) -> Result<Vec<Vec<u8>>, CaptureError> {
     let mut all = Vec::new();
     let what = || format!("read the pipe {inode} without consuming it");

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Where and when threads run, and how their input and output is ranked.
+//! Captures the CPU affinity, I/O priority and `SCHED_DEADLINE` parameters of threads.
 
 use super::io;
 use super::CaptureError;
@@ -11,32 +11,29 @@ use pmig_wire::thread::Placement;
 use pmig_wire::thread::PINNED;
 use std::io::Error;
 
-/// Describes on which CPUs threads may run, how their input and output is ranked, and what time those of the deadline class
-/// have. Those that have ended are left out.
+/// Captures them for each thread of a process, skipping threads that have exited.
 pub(super) fn describe(image: &mut Image) -> Result<(), CaptureError> {
     for one in &mut image.threads {
         let tid = one.thread.host_tid.get();
         let has_ended = |error: &Error| error.raw_os_error() == Some(libc::ESRCH);
         let priority = match process::io_priority(tid) {
             Err(error) if has_ended(&error) => continue,
-            priority => {
-                priority.map_err(io(format!("ask for the I/O priority of thread {tid}")))?
-            }
+            priority => priority.map_err(io(format!("get the I/O priority of thread {tid}")))?,
         };
         let cpus = if one.thread.flags.get() & PINNED == 0 {
             Vec::new()
         } else {
             match process::cpus(tid) {
                 Err(error) if has_ended(&error) => continue,
-                cpus => cpus.map_err(io(format!("ask for the CPUs of thread {tid}")))?,
+                cpus => cpus.map_err(io(format!("get the CPU affinity of thread {tid}")))?,
             }
         };
         if one.thread.policy.get() == SCHED_DEADLINE {
             one.deadline = match process::deadline(tid) {
                 Err(error) if has_ended(&error) => continue,
-                deadline => {
-                    deadline.map_err(io(format!("ask for the deadline of thread {tid}")))?
-                }
+                deadline => deadline.map_err(io(format!(
+                    "get the SCHED_DEADLINE parameters of thread {tid}"
+                )))?,
             };
             if let Some(deadline) = &mut one.deadline {
                 deadline.tid = one.thread.tid;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Epoll sets that poll network devices.
+//! Captures the busy poll parameters of epoll instances (`EPIOCGPARAMS`).
 
 use super::io;
 use super::CaptureError;
@@ -11,7 +11,7 @@ use pmig_wire::event::EpollPolling;
 use pmig_wire::file::FileKind;
 use std::os::fd::AsFd;
 
-/// Describes how the epoll sets poll, those that do.
+/// Records the parameters of each epoll instance that has any set.
 pub(super) fn describe(tree: &mut Tree, moment: Moment) -> Result<(), CaptureError> {
     let uses = tree.uses();
     let mut all = Vec::new();
@@ -20,13 +20,13 @@ pub(super) fn describe(tree: &mut Tree, moment: Moment) -> Result<(), CaptureErr
         let Some(holder) = uses.descriptors(of.id()).first() else {
             continue;
         };
-        match look(holder.name()) {
+        match inspect(holder.name()) {
             Ok(None) => {}
             Ok(Some(mut one)) => {
                 one.file.set(of.id());
                 all.push(one);
             }
-            // A descriptor that a running process has closed since.
+            // A running process may have closed the fd.
             Err(_) if moment == Moment::Running => {}
             Err(error) => return Err(error),
         }
@@ -35,12 +35,14 @@ pub(super) fn describe(tree: &mut Tree, moment: Moment) -> Result<(), CaptureErr
     Ok(())
 }
 
-fn look(name: (u32, u32)) -> Result<Option<EpollPolling>, CaptureError> {
+fn inspect(name: (u32, u32)) -> Result<Option<EpollPolling>, CaptureError> {
     let (_, fd) = name;
-    let what = format!("copy descriptor {fd}");
+    let what = format!("duplicate file descriptor {fd}");
     let set = process::copy_descriptor(name).map_err(io(what))?;
     let parameters = file::epoll_polling(set.as_fd());
-    let parameters = parameters.map_err(io(format!("look at the epoll set {fd}")))?;
+    let parameters = parameters.map_err(io(format!(
+        "get the busy poll parameters of epoll instance {fd}"
+    )))?;
     Ok(parameters.and_then(polling))
 }
 

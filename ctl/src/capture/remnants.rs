@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Files that came along with the processes when they were moved before. They go along from then on, open or not: what was left
-//! behind elsewhere is older. What is gone by now goes there too, when the processes come back; a journal of a database that
-//! comes to life again would undo what was done since.
+//! Tracks files that were copied in an earlier migration, and their stale copies on other hosts.
+//!
+//! Such files migrate from then on, open or not, because the copies left behind are older. A file deleted since is also
+//! deleted on an earlier host when the processes return: a resurrected database journal would roll back later changes.
 
 mod temporaries;
 
@@ -21,7 +22,8 @@ use std::ffi::CString;
 use std::io::ErrorKind;
 use zerocopy::FromZeros;
 
-/// Adds what is known of earlier moves, and the files that follow the processes: those, and their temporary files.
+/// Adds the stale copies of earlier migrations to the tree, and as followers the files at those paths and the tree's
+/// temporary files.
 pub(super) fn follow(tree: &mut Tree) {
     let mut remnants = restore::remnants_of(tree.first().map_or(0, Image::host_pid));
     let mut paths: BTreeSet<Vec<u8>> = remnants.iter().map(|one| one.path.clone()).collect();
@@ -35,7 +37,7 @@ pub(super) fn follow(tree: &mut Tree) {
         match file::status_of_path(&name, false) {
             Ok(status) if status.kind() == libc::S_IFREG => followers.push((path, status)),
             Err(error) if error.kind() == ErrorKind::NotFound => {}
-            // Nobody knows what became of it.
+            // Its state is unknown, so its stale copy must be kept.
             _ => unknown.push(path),
         }
     }
@@ -47,7 +49,7 @@ pub(super) fn follow(tree: &mut Tree) {
     tree.files.extend(followers);
 }
 
-/// A file that follows the processes, open or not.
+/// Builds the record of a follower: a file that migrates with the processes whether or not it is open.
 pub(super) fn follower(id: u32, path: Vec<u8>, status: &Status) -> OpenFile {
     let mut file = File::new_zeroed();
     file.id.set(id);
@@ -62,12 +64,12 @@ pub(super) fn follower(id: u32, path: Vec<u8>, status: &Status) -> OpenFile {
     OpenFile { file, path }
 }
 
-/// Adds what the processes leave behind here: the offered files that they could change.
+/// Records the stale copies that this migration leaves here: the offered files that the processes can write.
 pub(super) fn leave(tree: &mut Tree) {
     let left: Vec<Remnant> = {
         let uses = tree.uses();
         let could_change = |of: &&OpenFile| of.is_writable() || uses.is_mapped_for_writing(of.id());
-        // What only they have is gone with them.
+        // Files in private mounts disappear with the processes.
         let offers = tree.offered().into_iter();
         let offers = offers.filter(|offer| !tree.is_private(&offer.first.path));
         let changed = offers.filter(|offer| offer.group.iter().any(could_change));

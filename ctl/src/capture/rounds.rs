@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Memory that is sent while the processes run: it is noticed which pages they write to afterwards, and those are sent again.
+//! Pre-copy rounds: tracks which pages have been sent while the processes run, and which are dirty and must be sent
+//! again.
 
 use super::files;
 use super::offers;
@@ -27,14 +28,15 @@ use std::os::fd::OwnedFd;
 use std::os::unix::fs::FileExt;
 use std::thread;
 
-/// Bytes of an entry of `/proc/PID/pagemap`, how much memory is looked up at a time, and what the last byte of an entry says of a page that
-/// is mapped once (`PM_MMAP_EXCLUSIVE` of fs/proc/task_mmu.c).
+/// The size of a `/proc/PID/pagemap` entry, the bytes of memory looked up per read, and the bit in an entry's last byte
+/// that marks an exclusively mapped page (`PM_MMAP_EXCLUSIVE`, fs/proc/task_mmu.c).
 const ENTRY: u64 = 8;
 const CHUNK: u64 = 64 << 20;
 const EXCLUSIVE: u8 = 1;
 
-/// Whether something may write to memory of the processes without being noticed. Network file systems do that for those who read past the
-/// page cache (fs/nfs/direct.c, say); devices pin the pages meanwhile, which the module sees when it sends them.
+/// Returns whether something may write to the tree's memory without dirty tracking noticing. Network file systems do so
+/// for `O_DIRECT` reads (fs/nfs/direct.c, for example). Block devices pin the pages instead, which the module detects
+/// when it sends them.
 pub fn has_unnoticed_writes(tree: &Tree) -> bool {
     let (uses, places) = (tree.uses(), files::places(tree));
     let is_local = |of: &OpenFile| {
@@ -45,22 +47,23 @@ pub fn has_unnoticed_writes(tree: &Tree) -> bool {
     direct.any(|of| of.kind() != FileKind::Pipe && is_local(of) != Some(true))
 }
 
-/// A process whose memory is sent ahead.
+/// The pre-copy state of one process.
 #[derive(Debug)]
 pub struct Watched {
     /// PID on this host.
     pub pid: u32,
-    /// None if its writes are not tracked: all its memory is sent at the end.
+    /// `None` if its writes are not tracked: all its memory is then sent during the freeze.
     log: Option<DirtyLog>,
-    /// Its parent, whose memory is sent ahead too, runs the same program.
-    is_heir: bool,
-    /// The pages that the destination has, unless they have changed since the log was cleared; in ascending order.
+    /// Whether its parent is pre-copied too and runs the same executable.
+    is_fork_child: bool,
+    /// The pages sent so far, in ascending order. They are current unless dirtied since the log was last cleared.
     sent: Vec<Range<u64>>,
 }
 
-/// The private mappings of a process that may be watched: those without files. When a page of a file is changed anew after
-/// `MADV_DONTNEED`, there is a moment in which it is another one and looks as if nobody had written to it (`set_pte_range()`,
-/// mm/memory.c).
+/// Returns the mappings of a process that can be tracked: the private anonymous ones.
+///
+/// When a file-backed page is written again after `MADV_DONTNEED`, there is a moment in which it has been replaced but
+/// looks clean (`set_pte_range()`, mm/memory.c).
 fn mappings(pid: u32) -> io::Result<Vec<Range<u64>>> {
     let text = procfs::read_to_string(format!("/proc/{pid}/maps"))?;
     Ok(anonymous(&text))
@@ -73,7 +76,7 @@ fn anonymous(text: &str) -> Vec<Range<u64>> {
         let is_private = words.next()?.ends_with('p');
         let has_file = words.nth(2) != Some("0");
         let name = words.next().unwrap_or_default();
-        // What the kernel provides.
+        // Special mappings that the kernel provides.
         let is_own = is_private
             && !has_file
             && !["[vvar", "[vdso", "[vsyscall"]
@@ -91,7 +94,7 @@ pub(super) fn scan(
     wanted: &Wanted,
 ) -> io::Result<Vec<Range<u64>>> {
     let mut found = Vec::new();
-    // Another program may run in it since the last time.
+    // Reopen pagemap: the process may have called `execve` since the last scan.
     let pagemap = File::open(format!("/proc/{pid}/pagemap"))?;
     for part in pages::join(parts.into_iter().collect()) {
         let scanned = pages::scan_for(&pagemap, part, wanted, &mut found);
@@ -100,7 +103,7 @@ pub(super) fn scan(
     Ok(pages::join(found))
 }
 
-/// The pages in `parts` that nobody else has mapped.
+/// Returns the pages in `parts` that are mapped exclusively.
 fn exclusive(pid: u32, parts: &[Range<u64>]) -> io::Result<Vec<Range<u64>>> {
     let mut found = Vec::new();
     let pagemap = File::open(format!("/proc/{pid}/pagemap"))?;
@@ -119,39 +122,39 @@ fn exclusive(pid: u32, parts: &[Range<u64>]) -> io::Result<Vec<Range<u64>>> {
     Ok(pages::join(found))
 }
 
-/// Whether the parent of a process is among `others` and runs the same program.
-fn is_heir(pid: u32, others: &[u32]) -> bool {
+/// Returns whether the parent of a process is among `others` and runs the same executable.
+fn is_fork_child(pid: u32, others: &[u32]) -> bool {
     let program = |pid: u32| fs::read_link(format!("/proc/{pid}/exe")).ok();
     let parent = tree::parent(pid).filter(|parent| others.contains(parent));
     parent.is_some_and(|parent| program(parent) == program(pid))
 }
 
-/// The pages of a frozen process that can be sent ahead, if it is moved with `others`.
+/// Returns the pages of a frozen process that can be pre-copied if it migrates together with `others`.
 pub fn watchable_pages(pid: u32, others: &[u32]) -> io::Result<Vec<Range<u64>>> {
     let found = scan(pid, mappings(pid)?, &pagemap::OWN)?;
-    match is_heir(pid, others) {
+    match is_fork_child(pid, others) {
         true => exclusive(pid, &found),
         false => Ok(found),
     }
 }
 
 impl Watched {
-    /// Begins with a frozen process and its write tracker ([`crate::kernel::Kernel::track`]); without one, nothing is sent ahead. `others`
-    /// are sent ahead too.
+    /// Starts tracking a frozen process with its write tracker ([`crate::kernel::Kernel::track`]); without one, nothing
+    /// is pre-copied. `others` are the other pre-copied processes.
     pub fn new(pid: u32, watch: Option<OwnedFd>, others: &[u32]) -> io::Result<Self> {
         let start = |file| DirtyLog::start(pid, Tracker::new(file), mappings(pid)?);
         Ok(Self {
             pid,
             log: watch.map(start).transpose()?,
-            is_heir: is_heir(pid, others),
+            is_fork_child: is_fork_child(pid, others),
             sent: Vec::new(),
         })
     }
 
-    /// Prepares another round: pages that have changed count as not sent, and all are clean again. The process must be frozen, because
-    /// soft-dirty bits cannot be read and cleared in one step.
+    /// Prepares the next round: dirty pages count as unsent, and the dirty bits are cleared. The process must be
+    /// frozen, because soft-dirty bits cannot be read and cleared atomically.
     pub fn checkpoint(&mut self) {
-        // Before the bits are read: no such writer can appear in a frozen process.
+        // Check before reading the bits: no such writer can appear in a frozen process.
         let may_clear = !soft_dirty::has_unfrozen_writers(self.pid);
         let renewed = self.unchanged().and_then(|unchanged| {
             self.sent = unchanged;
@@ -159,24 +162,24 @@ impl Watched {
             log.map_or(Ok(()), DirtyLog::clear)
         });
         if let Err(error) = renewed {
-            tracing::debug!(%error, pid = self.pid, "its memory is sent later");
+            tracing::debug!(%error, pid = self.pid, "cannot pre-copy; the memory is sent later");
             self.sent.clear();
             self.undo();
         }
     }
 
-    /// The pages that have to be sent now. One that has ended, or runs another program, has none.
+    /// Returns the pages to send in this round; none if the process has exited or called `execve`.
     pub fn advance(&mut self) -> Vec<PageRange> {
         let found = self.unsent().unwrap_or_else(|error| {
-            tracing::debug!(%error, pid = self.pid, "its memory is sent later");
+            tracing::debug!(%error, pid = self.pid, "cannot pre-copy; the memory is sent later");
             Vec::new()
         });
         self.sent = pages::join([self.sent.as_slice(), &found].concat());
         found.iter().map(pages::wire).collect()
     }
 
-    /// Those of some pages of this round, in ascending order, that are still worth being sent. The others have been written to again
-    /// already, and would be sent once more.
+    /// Returns those of `all`, sorted pages of this round, that are still clean. The others are dirty again and would
+    /// have to be resent anyway.
     pub fn unwritten(&mut self, all: &[PageRange]) -> Vec<PageRange> {
         let clean = self.log.as_ref().and_then(|log| log.unchanged(all).ok());
         let clean = clean.unwrap_or_default();
@@ -188,7 +191,7 @@ impl Watched {
         clean.iter().map(pages::wire).collect()
     }
 
-    /// Some of these pages could not be sent.
+    /// Marks `pages` as unsent, because some of them could not be sent.
     pub fn forget(&mut self, pages: &[PageRange]) {
         if pages.is_empty() {
             return;
@@ -205,27 +208,27 @@ impl Watched {
         let present = scan(self.pid, mappings(self.pid)?, &pagemap::OWN)?;
         let present: Vec<PageRange> = present.iter().map(pages::wire).collect();
         let unsent = pages::outside(&present, &self.sent);
-        match self.is_heir {
-            // What a fork has left shared is sent once.
+        match self.is_fork_child {
+            // Pages still shared with the parent since `fork` are sent only once.
             true => exclusive(self.pid, &unsent),
             false => Ok(unsent),
         }
     }
 
-    /// The pages of the frozen process that are still what was sent.
+    /// Returns the sent pages of the frozen process that are still clean.
     fn unchanged(&self) -> io::Result<Vec<Range<u64>>> {
         let Some(log) = &self.log else {
             return Ok(Vec::new());
         };
         soft_dirty::ensure_reliable(self.pid)?;
         let sent: Vec<PageRange> = self.sent.iter().map(pages::wire).collect();
-        // `maps` was read while it ran: a file may have been mapped there by the time that the pages were found.
+        // `maps` was read while the process ran, so a file may have been mapped there before the pages were scanned.
         let all = pages::join(mappings(self.pid)?);
         let sent = all.iter().flat_map(|part| pages::within(&sent, part));
         log.unchanged(&sent.map(|part| pages::wire(&part)).collect::<Vec<_>>())
     }
 
-    /// The pages of the frozen process that are still what was sent. Nobody watches it any more.
+    /// Stops tracking, and returns the sent pages of the frozen process that are still clean.
     pub fn finish(mut self) -> Vec<Range<u64>> {
         let unchanged = self.unchanged().unwrap_or_default();
         in_background(self.log.take(), drop);
@@ -243,15 +246,15 @@ impl Drop for Watched {
     }
 }
 
-/// Ends a log without making a frozen process wait for it.
+/// Ends a log in another thread, so that a frozen process does not wait for it.
 fn in_background(log: Option<DirtyLog>, end: fn(DirtyLog)) {
     if let Some(log) = log {
-        // Without a thread it is dropped here.
+        // If the thread cannot be spawned, the log is dropped here.
         let _ = thread::Builder::new().spawn(move || end(log));
     }
 }
 
-/// Takes out of `ranges`, which the frozen process has, what is `known` to the destination; that is noted in its image.
+/// Removes the pre-copied pages, `known`, from the frozen process's `ranges`, and records them in its image.
 pub fn leave_out(image: &mut Image, ranges: &mut Vec<PageRange>, known: &[Range<u64>]) {
     let own = image.vmas.iter().filter(|one| one.page_shift == 0);
     let own: Vec<PageRange> = own.map(|one| pages::wire(&Image::range(one))).collect();
@@ -273,7 +276,7 @@ mod tests {
     use zerocopy::FromZeros;
 
     #[test]
-    fn what_is_known_is_not_sent_again() {
+    fn precopied_pages_are_not_sent_again() {
         let range = |(start, end): &(u64, u64)| pages::wire(&(*start..*end));
         let ranges = |all: &[(u64, u64)]| all.iter().map(range).collect::<Vec<_>>();
         let mut image = Image::empty(7);
@@ -289,7 +292,7 @@ mod tests {
             image.sent_ahead,
             ranges(&[(5, 10), (20, 30), (35, 40), (70, 80)])
         );
-        // Huge pages are sent whole.
+        // Hugetlb pages are never pre-copied.
         assert_eq!(all, ranges(&[(0, 5), (30, 35), (40, 50)]));
     }
 

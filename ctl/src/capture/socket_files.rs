@@ -23,7 +23,7 @@ use std::os::unix::ffi::OsStringExt;
 use std::os::unix::fs::FileTypeExt;
 use std::os::unix::fs::MetadataExt;
 
-/// Adds the places to the tree. A socket whose file cannot be found keeps [`property::ODD_PATH`], and is refused.
+/// Records where those files are. A socket whose file cannot be found keeps [`property::ODD_PATH`], and is refused.
 pub(super) fn describe(tree: &mut Tree) {
     let may_be_elsewhere = |end: &&UnixEnd| {
         end.has(property::ODD_PATH) || (end.is_gone() && end.has(property::OWN_NAME))
@@ -74,7 +74,7 @@ fn locate(tree: &Tree, uses: &Uses<'_>, end: &UnixEnd) -> Option<SocketPlace> {
     })
 }
 
-/// The path of a link to the socket file `status` in `directory`, as the thread `tid` or the agent sees that.
+/// Finds a hard link to the socket file `status` in `directory`, as seen by thread `tid` or by the agent.
 fn other_link(tid: u32, directory: &[u8], status: &Metadata) -> Option<Vec<u8>> {
     let theirs = [format!("/proc/{tid}/root").as_bytes(), directory].concat();
     let is_same = |entry: &fs::DirEntry| {

@@ -46,12 +46,12 @@ const HUGE: Wanted = Wanted {
 pub(super) struct DirtyLog {
     pid: u32,
     tracker: Tracker,
-    /// Where transparent huge pages were split, and a pidfd of the process if there are any.
+    /// A pidfd of the process and the ranges whose transparent huge pages were split, if any were.
     split: Option<(OwnedFd, Vec<Range<u64>>)>,
 }
 
 impl DirtyLog {
-    /// Starts with a frozen process, whose anonymous `mappings` are tracked.
+    /// Starts tracking the anonymous `mappings` of a frozen process.
     pub(super) fn start(pid: u32, tracker: Tracker, mappings: Vec<Range<u64>>) -> io::Result<Self> {
         ensure_reliable(pid)?;
         // One write would make a whole huge page dirty.
@@ -73,12 +73,13 @@ impl DirtyLog {
         self.tracker.reset()
     }
 
-    /// Whether the log still is that of the process, and complete.
+    /// Returns whether the log is complete and still refers to the process's address space.
     pub(super) fn is_valid(&self) -> bool {
         self.tracker.invalidations().is_ok()
     }
 
-    /// Those of `candidates` that have not changed, both in ascending order. It is exact only while the process is frozen.
+    /// Returns the clean pages among `candidates`, both in ascending order. The result is exact only while the process
+    /// is frozen.
     pub(super) fn unchanged(&self, candidates: &[PageRange]) -> io::Result<Vec<Range<u64>>> {
         let ends = candidates.first().zip(candidates.last());
         let span = ends.map(|(first, last)| first.start.get()..last.end.get());
@@ -90,23 +91,24 @@ impl DirtyLog {
             Ok(parts.collect())
         };
         let clean = find(&CLEAN)?;
-        // A page that only looks dirty because of its VMA is still write-protected, and has never been anything else unless the log says so.
+        // A page that looks dirty only because of `VM_SOFTDIRTY` is still write-protected, and always has been unless
+        // the log says otherwise.
         let mut protected = Vec::new();
         for part in find(&DIRTY)? {
             protected.extend(pages::join(self.tracker.write_protected(&part)?));
         }
-        // Last: an invalidation is logged before it changes a page table.
+        // Read the log last: an invalidation is logged before it changes a page table.
         let log = self.tracker.invalidations()?;
         let protected = without(protected, log.other);
         Ok(without([clean, protected].concat(), log.unmapped))
     }
 
-    /// Ends the tracking of a process that stays on this host: it gets its huge pages back. That may take long.
+    /// Ends the tracking of a process that stays on this host, and collapses its huge pages again. This may take long.
     pub(super) fn undo(self) {
         let Some((pidfd, huge)) = &self.split else {
             return;
         };
-        // It may have executed another program.
+        // It may have called `execve`.
         for address in huge_pages(huge).take_while(|_| self.is_valid()) {
             // What fails here is left to khugepaged.
             let _ = tracker::collapse(pidfd.as_fd(), &(address..address + HUGE_PAGE));
@@ -119,13 +121,13 @@ fn huge_pages(ranges: &[Range<u64>]) -> impl Iterator<Item = u64> + '_ {
     ranges.iter().flat_map(addresses)
 }
 
-/// What is in `ranges` and not in `others`, in ascending order.
+/// Subtracts `others` from `ranges`. The result is sorted.
 fn without(ranges: Vec<Range<u64>>, others: Vec<Range<u64>>) -> Vec<Range<u64>> {
     let ranges: Vec<PageRange> = pages::join(ranges).iter().map(pages::wire).collect();
     pages::outside(&ranges, &pages::join(others))
 }
 
-/// Without `CONFIG_MEM_SOFT_DIRTY` all pages are clean, even those of this program.
+/// Returns whether the kernel has `CONFIG_MEM_SOFT_DIRTY`. Without it all pages look clean, even the agent's.
 fn is_supported() -> bool {
     static SUPPORTED: OnceLock<bool> = OnceLock::new();
     let own = || scan(std::process::id(), Some(0..ADDRESS_END), &DIRTY);
@@ -140,7 +142,9 @@ pub(super) fn ensure_reliable(pid: u32) -> io::Result<()> {
     let links = fs::read_dir(format!("/proc/{pid}/fd"))?.flatten();
     let mut paths = links.flat_map(|link| fs::read_link(link.path()));
     if paths.any(|path| path.ends_with("clear_refs")) {
-        return Err(io::Error::other("it uses its soft-dirty bits itself"));
+        return Err(io::Error::other(
+            "the process uses its soft-dirty bits itself",
+        ));
     }
     let text = |path: &str| procfs::read_to_string(path).unwrap_or_default();
     let is_merged = || {
@@ -153,8 +157,8 @@ pub(super) fn ensure_reliable(pid: u32) -> io::Result<()> {
     Ok(())
 }
 
-/// Whether a thread may write to memory although its process is frozen: a worker of io_uring, or a thread that is exiting and has yet to
-/// clear its TID. Such a write between reading and clearing the bits would be lost.
+/// Returns whether a thread may write to memory although its process is frozen: an io_uring worker, or an exiting
+/// thread that has yet to clear its `clear_child_tid`. A write between reading and clearing the bits would be lost.
 pub(super) fn has_unfrozen_writers(pid: u32) -> bool {
     /// include/linux/sched.h.
     const PF_EXITING: u64 = 0x4;

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! What some processes see otherwise than the first one, as services do that a systemd in a container has started: their mounts are
-//! described by those of the first process, and so are the paths of their files.
+//! Captures mount and UTS namespaces that differ from those of the root process, such as those of services started by a
+//! systemd in a container. Their mounts and file paths are recorded relative to the root process's mount namespace.
 
 use super::files;
 use super::mounts;
@@ -25,7 +25,7 @@ use std::ffi::CString;
 use std::io;
 use std::os::fd::AsFd;
 
-/// Describes what they see. What cannot be described is refused.
+/// Captures the spaces. Admission refuses one that cannot be captured.
 pub(super) fn describe(tree: &mut Tree) {
     tree.spaces.clear();
     let Some(first) = tree.first() else { return };
@@ -41,12 +41,14 @@ pub(super) fn describe(tree: &mut Tree) {
         let other = (numbers.0 != own.0, numbers.1 != own.1);
         match space(tree, (first, tid), numbers, other) {
             Ok(space) => tree.spaces.push(space),
-            Err(error) => tracing::debug!(%error, tid, "what a process sees is not described"),
+            Err(error) => {
+                tracing::debug!(%error, tid, "cannot capture the mount or UTS namespace of a process")
+            }
         }
     }
     if !tree.spaces.is_empty() {
         if let Err(error) = translate(tree, first) {
-            tracing::debug!(%error, "files of other mounts are not found");
+            tracing::debug!(%error, "cannot translate the paths of other mount namespaces");
             tree.spaces.clear();
         }
     }
@@ -107,7 +109,7 @@ fn refuse(all: &mut [MountPoint], place: usize, odd: &str) {
     }
 }
 
-/// What the processes that see a space have: open files, programs, directories.
+/// Returns the IDs of the files that the processes of a space use: open and mapped files, executables, directories.
 fn files_of(tree: &Tree, place: usize) -> BTreeSet<u32> {
     let images = tree.processes.iter();
     let images = images.filter(|image| tree.space_of(image) == Some(place));
@@ -125,7 +127,8 @@ fn files_of(tree: &Tree, place: usize) -> BTreeSet<u32> {
     images.flat_map(of).collect()
 }
 
-/// Gives files that have another path for the first process that path: the agents, and who makes the processes, see what it sees.
+/// Rewrites the paths of files to those in the root process's mount namespace, in which the agents and the restore
+/// helper work.
 fn translate(tree: &mut Tree, first: u32) -> io::Result<()> {
     let own = mountinfo::of(&first.to_string())?;
     for place in 0..tree.spaces.len() {
@@ -146,7 +149,7 @@ fn translate(tree: &mut Tree, first: u32) -> io::Result<()> {
                 continue;
             };
             if odd {
-                // Who looks for it looks where it was.
+                // Other processes would open the FIFO by its original path.
                 let around = space
                     .mounts
                     .iter()
@@ -163,12 +166,13 @@ fn translate(tree: &mut Tree, first: u32) -> io::Result<()> {
     Ok(())
 }
 
-/// Refuses mounts in which sockets are found by their names: these are made where the first process sees them.
+/// Marks mounts as unsupported that hold a bound unix socket at another path than the root process sees: sockets are
+/// created in that process's mount namespace.
 fn refuse_sockets(tree: &mut Tree, place: usize, (theirs, own): (&[MountInfo], &[MountInfo])) {
     let files = files_of(tree, place);
     let sockets = tree.unix_sockets.iter();
     let sockets = sockets.filter(|end| end.file.is_some() && files.contains(&end.id()));
-    let is_elsewhere = |name: &&[u8]| elsewhere(name, theirs, own).as_deref() != Some(*name);
+    let is_elsewhere = |name: &&[u8]| translate_path(name, theirs, own).as_deref() != Some(*name);
     let names = sockets.map(|end| tree.unix_path(end));
     let names: Vec<Vec<u8>> = names.filter(is_elsewhere).map(<[u8]>::to_vec).collect();
     let Some(space) = tree.spaces.get_mut(place) else {
@@ -183,7 +187,8 @@ fn refuse_sockets(tree: &mut Tree, place: usize, (theirs, own): (&[MountInfo], &
     }
 }
 
-/// The files of a space that the first process finds elsewhere: where, and whether they have to be at their own place.
+/// Returns the files of a space that have another path for the root process, as (file ID, that path, whether it is a
+/// FIFO and so needs its original path).
 fn other_names(
     tree: &Tree,
     place: usize,
@@ -206,7 +211,7 @@ fn other_names(
         if is_it(&of.path) {
             return None;
         }
-        let path = elsewhere(&of.path, theirs, own).filter(|path| is_it(path))?;
+        let path = translate_path(&of.path, theirs, own).filter(|path| is_it(path))?;
         Some((id, path, of.kind() == FileKind::Fifo))
     };
     files_of(tree, place)
@@ -215,8 +220,8 @@ fn other_names(
         .collect()
 }
 
-/// Where who sees the mounts `own` has what is at a path for who sees `theirs`.
-fn elsewhere(path: &[u8], theirs: &[MountInfo], own: &[MountInfo]) -> Option<Vec<u8>> {
+/// Translates `path` from the mounts `theirs` to the mounts `own`.
+fn translate_path(path: &[u8], theirs: &[MountInfo], own: &[MountInfo]) -> Option<Vec<u8>> {
     let around = theirs.iter().filter(|one| is_below(path, &one.point));
     let nearest = around.max_by_key(|one| one.point.len())?;
     let rest = path.strip_prefix(nearest.point.as_slice())?;
@@ -262,7 +267,7 @@ mod tests {
             mount(13, "0:9", "/", "/dev"),
         ];
         let find = |path: &str| {
-            let found = elsewhere(path.as_bytes(), &theirs, &own);
+            let found = translate_path(path.as_bytes(), &theirs, &own);
             found.map(|path| String::from_utf8(path).expect("a path"))
         };
         let is = |path: &str| Some(path.to_owned());

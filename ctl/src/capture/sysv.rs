@@ -1,8 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0
-//! System V objects that belong to the processes. Nothing here attaches a segment, or takes a message or a semaphore.
+//! Captures the System V IPC objects that belong to the tree, without attaching a segment, receiving a message or
+//! changing a semaphore.
 //!
-//! Segments belong to those who have them attached. Of sets and queues the kernel knows only who used them last, or waits for
-//! them, or undoes something at its end. In an IPC namespace that only the processes are in, all is theirs.
+//! A segment belongs to the processes that have it attached. For semaphore sets and message queues, the kernel knows
+//! only the last user, the waiters, and the holders of `SEM_UNDO` adjustments. In a private IPC namespace, all objects
+//! belong to the tree.
 
 use super::groups;
 use super::io;
@@ -42,18 +44,18 @@ use std::path::PathBuf;
 /// `SHM_DEST` and `SHM_LOCKED` of include/uapi/linux/shm.h.
 const SHM_DEST: u32 = 0o1000;
 const SHM_LOCKED: u32 = 0o2000;
-/// Room for a message of usual size (`MSGMAX`).
-const USUAL: usize = 8192;
-/// The most bytes of messages that are moved with one queue.
+/// Initial buffer size for a message (`MSGMAX`).
+const MSGMAX: usize = 8192;
+/// Maximum total size of the messages that migrate with one queue, in bytes.
 const MAX_QUEUE: u64 = 1 << 28;
 
-/// The IPC namespace of a process.
+/// Returns the inode number of a process's IPC namespace.
 fn namespace(process: &str) -> Option<u64> {
     let path = format!("/proc/{process}/ns/ipc");
     Some(fs::metadata(path).ok()?.ino())
 }
 
-/// The identifiers of all objects of a kind, as procfs lists them.
+/// Lists the IDs of all objects of a kind from `/proc/sysvipc`.
 fn all(kind: Kind) -> Vec<u32> {
     let name = match kind {
         Kind::SharedMemory => "shm",
@@ -65,7 +67,7 @@ fn all(kind: Kind) -> Vec<u32> {
     text.lines().skip(1).filter_map(second).collect()
 }
 
-/// How many threads of some processes are in calls for a set or a queue.
+/// The number of threads that are in a system call on each semaphore set and message queue.
 #[derive(Default)]
 struct Callers {
     sets: HashMap<u32, usize>,
@@ -73,7 +75,7 @@ struct Callers {
 }
 
 impl Callers {
-    /// Those of the tree. What frozen threads were in, their registers say.
+    /// Counts the threads of the tree. For frozen threads, the registers give the system call.
     fn of(tree: &Tree) -> Self {
         let mut callers = Self::default();
         for image in &tree.processes {
@@ -86,7 +88,7 @@ impl Callers {
         callers
     }
 
-    /// Those of all other processes in an IPC namespace.
+    /// Counts the threads of all other processes in IPC namespace `own`.
     fn others(own: u64, members: &Members) -> Self {
         let mut callers = Self::default();
         let Ok(processes) = fs::read_dir("/proc") else {
@@ -109,7 +111,7 @@ impl Callers {
             return;
         };
         for thread in threads.filter_map(Result::ok) {
-            if let Some((call, id)) = waits_in(&thread.path()) {
+            if let Some((call, id)) = blocked_syscall(&thread.path()) {
                 self.add(call, id);
             }
         }
@@ -125,9 +127,9 @@ impl Callers {
     }
 }
 
-/// The call that a frozen thread was in, and its first argument.
+/// Returns the interrupted system call of a frozen thread, and its first argument.
 fn interrupted(thread: &ThreadImage) -> Option<(i64, u32)> {
-    /// Places in `struct user_regs_struct` (arch/x86/include/asm/user_64.h).
+    /// Word indices in `struct user_regs_struct` (arch/x86/include/asm/user_64.h).
     const RDI: usize = 14;
     const ORIG_RAX: usize = 15;
     let mut sets = thread.registers.iter();
@@ -139,8 +141,8 @@ fn interrupted(thread: &ThreadImage) -> Option<(i64, u32)> {
     Some((word(ORIG_RAX)? as i64, word(RDI)? as u32))
 }
 
-/// The call that a thread is in, and its first argument.
-fn waits_in(thread: &Path) -> Option<(i64, u32)> {
+/// Returns the system call that a thread is blocked in, and its first argument.
+fn blocked_syscall(thread: &Path) -> Option<(i64, u32)> {
     let text = procfs::read_to_string(thread.join("syscall")).ok()?;
     let mut words = text.split_ascii_whitespace();
     let call = words.next()?.parse().ok()?;
@@ -148,11 +150,11 @@ fn waits_in(thread: &Path) -> Option<(i64, u32)> {
     Some((call, u64::from_str_radix(first, 16).ok()? as u32))
 }
 
-/// The processes: by their PIDs on this host what they believe to be their PIDs.
+/// Maps the host PID of each process of the tree to its PID in the image.
 struct Members(HashMap<u32, u32>);
 
 impl Members {
-    /// What a process believes to be its PID; 0 for one that is not moved along.
+    /// Returns the image PID for a host PID; 0 for a process outside the tree.
     fn own(&self, pid: u32) -> u32 {
         self.0.get(&pid).copied().unwrap_or(0)
     }
@@ -161,7 +163,7 @@ impl Members {
         self.0.contains_key(&pid)
     }
 
-    /// Whether the process lives, and is not moved along.
+    /// Returns whether the process exists and is outside the tree.
     fn is_outside(&self, pid: u32) -> bool {
         pid != 0 && !self.has(pid) && Path::new(&format!("/proc/{pid}")).exists()
     }
@@ -187,17 +189,18 @@ fn flag(ipc: &mut Ipc, flag: u32, is_set: bool) {
     }
 }
 
-/// Whether all processes are in this IPC namespace.
+/// Returns whether all processes are in this IPC namespace.
 fn are_in(tree: &Tree, namespace: u64) -> bool {
-    // Who has just ended is in none.
+    // A process that has just exited has no namespaces.
     let mut all = tree.processes.iter().filter(|image| image.is_alive());
     all.all(|image| u64::from(image.namespaces.ipc.get()) == namespace)
 }
 
-/// Describes what belongs to the processes. The module has told what they undo at their ends, and what others undo.
+/// Captures the objects that belong to the tree. The module has already exported the `SEM_UNDO` adjustments, of the
+/// tree and of other processes.
 pub(super) fn describe(tree: &mut Tree, moment: Moment) -> Result<(), CaptureError> {
     let undos = std::mem::take(&mut tree.sysv.undos);
-    // Those of other namespaces are refused.
+    // Admission refuses processes in other IPC namespaces.
     let Some(own) = namespace("thread-self").filter(|own| are_in(tree, *own)) else {
         return Ok(());
     };
@@ -218,7 +221,7 @@ pub(super) fn describe(tree: &mut Tree, moment: Moment) -> Result<(), CaptureErr
         moment == Moment::Running && users.contains(&permissions.creator_uid)
     };
     for id in sets {
-        // One that was removed since is none.
+        // Skip a set that has been removed meanwhile.
         let Ok(set) = sysv::set(id) else { continue };
         let Ok(values) = sysv::semaphores(id, set.count) else {
             continue;
@@ -236,7 +239,7 @@ pub(super) fn describe(tree: &mut Tree, moment: Moment) -> Result<(), CaptureErr
             continue;
         }
         let mut ipc = ipc(id, &set.permissions, set.changed);
-        // Who is frozen waits for nothing.
+        // Frozen threads are not counted as waiters.
         let waits = match moment {
             Moment::Running => calls,
             Moment::Frozen => 0,
@@ -303,12 +306,12 @@ pub(super) fn describe(tree: &mut Tree, moment: Moment) -> Result<(), CaptureErr
     Ok(())
 }
 
-/// Copies what waits in a queue.
+/// Copies the messages of a queue without receiving them.
 fn messages(tree: &mut Tree, id: u32, queue: &sysv::Queue) -> Result<(), CaptureError> {
     let all = usize::try_from(queue.bytes).unwrap_or(0);
     for index in 0..queue.count {
         let what = || format!("read message {index} of the queue {id}");
-        let found = match sysv::message(id, index, all.min(USUAL)) {
+        let found = match sysv::message(id, index, all.min(MSGMAX)) {
             Err(error) if error.raw_os_error() == Some(libc::E2BIG) => {
                 sysv::message(id, index, all)
             }
@@ -325,7 +328,7 @@ fn messages(tree: &mut Tree, id: u32, queue: &sysv::Queue) -> Result<(), Capture
     Ok(())
 }
 
-/// The segments that processes have attached, and those that they made and nobody has attached.
+/// Returns the segments that the processes have attached, and unattached ones that they created.
 fn segments(tree: &Tree, members: &Members) -> Vec<SharedMemory> {
     let mut held: HashMap<u64, (u64, u32)> = HashMap::new();
     for image in &tree.processes {
@@ -347,10 +350,10 @@ fn segments(tree: &Tree, members: &Members) -> Vec<SharedMemory> {
         flag(&mut ipc, SEGMENT_DOOMED, mode & SHM_DEST != 0);
         flag(&mut ipc, SEGMENT_LOCKED, mode & SHM_LOCKED != 0);
         match held.get(&id.into()) {
-            // There are others in another namespace with the same number.
+            // The attached segment is one with the same ID in another IPC namespace.
             Some((count, _)) if segment.attachments < *count => continue,
             Some((count, key)) => {
-                // One that is to be removed has lost its key, but its mappings are still called by it.
+                // A segment marked `SHM_DEST` has lost its key, but the name of its mappings still contains it.
                 ipc.key.set(*key);
                 flag(&mut ipc, OUTSIDE, segment.attachments > *count);
             }
@@ -373,7 +376,7 @@ fn segments(tree: &Tree, members: &Members) -> Vec<SharedMemory> {
     found
 }
 
-/// Objects and control groups of this host that processes leave behind when they have gone.
+/// The IPC objects and cgroups that migrated processes leave on the source.
 #[derive(Debug, Default)]
 pub struct Leftovers {
     sysv: Vec<(Kind, u32)>,
@@ -382,7 +385,7 @@ pub struct Leftovers {
 }
 
 impl Leftovers {
-    /// Those of a tree. An IPC namespace of its own goes with the processes.
+    /// Collects those of a tree. A private IPC namespace disappears with the processes.
     pub fn of(tree: &Tree) -> Self {
         let groups = groups::left_behind(tree);
         if tree.ipc_namespace.is_some() {
@@ -407,7 +410,7 @@ impl Leftovers {
         }
     }
 
-    /// Those of frozen processes that were captured earlier.
+    /// Collects those of frozen processes that were captured earlier.
     pub fn found(tree: &mut Tree) -> Self {
         if !namespace("thread-self").is_some_and(|own| are_in(tree, own)) {
             return Self::default();
@@ -416,23 +419,23 @@ impl Leftovers {
         match describe(tree, Moment::Frozen) {
             Ok(()) => Self::of(tree),
             Err(error) => {
-                tracing::warn!(%error, "System V objects may be left");
+                tracing::warn!(%error, "System V IPC objects may be left behind");
                 Self::default()
             }
         }
     }
 
-    /// Removes them, once the processes are dead.
+    /// Removes them. Call this once the processes are dead.
     pub fn remove(&mut self) {
         self.queues.remove();
         for directory in self.groups.drain(..).rev() {
-            // Somebody else may use it by now.
+            // Another process may be using it by now.
             let _ = fs::remove_dir(directory);
         }
         for (kind, id) in self.sysv.drain(..) {
             if let Err(error) = sysv::remove(kind, id) {
-                // A segment that was to be removed has gone with its last user.
-                tracing::debug!(?kind, id, %error, "nothing is left of a System V object");
+                // A segment marked `SHM_DEST` has disappeared with its last user.
+                tracing::debug!(?kind, id, %error, "cannot remove a System V IPC object");
             }
         }
     }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Captures of vessels, whose state is known because it was made here.
+//! Tests that capture vessels, whose state is known because the tests restore it.
 
 use super::*;
 use crate::image::PipeBytes;
@@ -87,7 +87,7 @@ fn only_pages_with_contents_are_found_and_quickly() {
     write(0x6100_0000 + PAGE);
     write(0x6200_0000 + 5 * PAGE);
     let mut byte = [0];
-    // Reading leaves the page of zeros, or the file's own page, which are not sent.
+    // Reading maps the zero page or the page cache page, and neither is sent.
     memory
         .read_exact_at(&mut byte, sparse + (9 << 30))
         .expect("read");
@@ -214,13 +214,13 @@ fn files_are_settled() {
     assert!(!of(cwd).has(open::UNLINKED));
 }
 
-/// A clock of this host, nanoseconds.
+/// Returns the host's `CLOCK_MONOTONIC` in nanoseconds.
 fn monotonic() -> i64 {
     crate::host::HostClocks::now().expect("clocks").monotonic
 }
 
-/// What the module would say of the files of the process.
-fn know_inodes(tree: &mut Tree, pid: u32) {
+/// Fills in the inode numbers of the open files, as the module would.
+fn fill_in_inodes(tree: &mut Tree, pid: u32) {
     for descriptor in tree.processes[0].descriptors.clone() {
         let path = format!("/proc/{pid}/fd/{}", descriptor.fd);
         let inode = std::fs::metadata(path).expect("open").ino();
@@ -231,7 +231,7 @@ fn know_inodes(tree: &mut Tree, pid: u32) {
 
 #[test]
 #[ignore = "needs root"]
-fn what_waits_for_events_is_described_as_it_was_made() {
+fn event_files_are_captured_as_they_were_restored() {
     require_root();
     let mut image = image(free_pid(1));
     let none = Path::new("");
@@ -258,7 +258,7 @@ fn what_waits_for_events_is_described_as_it_was_made() {
     });
     let now = monotonic();
     let second = 1_000_000_000;
-    // Not set, set once, set again and again, due already, not set but with a period.
+    // Disarmed, one-shot, periodic, already due, disarmed with an interval.
     for (file, ticks, expires, interval) in [
         (timers[0], 0, 0, 0),
         (timers[1], 0, now + 50 * second, 0),
@@ -277,7 +277,7 @@ fn what_waits_for_events_is_described_as_it_was_made() {
         });
     }
     let (errors, once) = (0x18, libc::EPOLLONESHOT as u32);
-    // By its number; by a number that means another file; by one that means none; one that has reported its event.
+    // Under its own fd; under the fd of another file; under a closed fd; a one-shot entry that has fired.
     for (target, fd, events) in [
         (count, 3, errors | 1),
         (signals, 3, errors | 1 | libc::EPOLLET as u32),
@@ -295,7 +295,7 @@ fn what_waits_for_events_is_described_as_it_was_made() {
     let mut vessel = vessel(&image, &SpawnOptions::default());
     vessel.build(&image).expect("build");
     let mut copy = image.clone();
-    know_inodes(&mut copy, vessel.pid());
+    fill_in_inodes(&mut copy, vessel.pid());
     describe(&mut copy, Moment::Frozen, None).expect("described");
     assert_eq!(copy.eventfds, image.eventfds);
     assert_eq!(copy.signalfds, image.signalfds);

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Network devices whose packets a program reads and writes.
+//! Captures open TUN/TAP devices.
 
 use super::io;
 use super::namespace::settings;
@@ -29,38 +29,38 @@ use std::os::unix::fs::MetadataExt;
 
 /// `IFF_PERSIST`
 const PERSISTENT: u32 = 0x800;
-/// `IFF_TUN`, `IFF_TAP`, `IFF_NAPI`, `IFF_NAPI_FRAGS`, `IFF_BACKPRESSURE`, `IFF_NO_PI`, `IFF_ONE_QUEUE`:
-/// what is told of a device when it is made. Of others nobody can read all: what a program has
-/// asked for with `IFF_VNET_HDR` (`TUNSETOFFLOAD`).
-const PLAIN: u32 = 0x1 | 0x2 | 0x10 | 0x20 | 0x80 | 0x1000 | 0x2000;
+/// The `TUNSETIFF` flags that can migrate: `IFF_TUN`, `IFF_TAP`, `IFF_NAPI`, `IFF_NAPI_FRAGS`, `IFF_BACKPRESSURE`,
+/// `IFF_NO_PI`, `IFF_ONE_QUEUE`. Others imply state that cannot be read back, such as `TUNSETOFFLOAD` with
+/// `IFF_VNET_HDR`.
+const SUPPORTED_FLAGS: u32 = 0x1 | 0x2 | 0x10 | 0x20 | 0x80 | 0x1000 | 0x2000;
 
-/// Describes them. That of the network of the processes is described by now.
+/// Captures the open TUN/TAP files. The tree's network namespace must already be captured.
 pub(super) fn describe(tree: &mut Tree, moment: Moment) -> Result<(), CaptureError> {
     let uses = tree.uses();
     let own = tree.first().map_or(0, |first| first.namespaces.net.get());
     let mut all = Vec::new();
     for of in tree.files.iter().filter(|of| of.kind() == FileKind::Tun) {
-        // Refused, if it has none.
+        // Admission refuses such a file if it has no file descriptor.
         let Some(holder) = uses.descriptors(of.id()).first() else {
             continue;
         };
         let copy = process::copy_descriptor(holder.name());
-        match copy.and_then(|copy| look(copy.as_fd(), own.into())) {
+        match copy.and_then(|copy| inspect(copy.as_fd(), own.into())) {
             Ok(mut one) => {
                 one.tun.file.set(of.id());
                 all.push(one);
             }
-            // A descriptor that a running process has closed since.
+            // A running process may have closed the fd.
             Err(_) if moment == Moment::Running => {}
-            Err(error) => return Err(io("look at a network device")(error)),
+            Err(error) => return Err(io("inspect a TUN/TAP device")(error)),
         }
     }
     tree.tuns = all;
     Ok(())
 }
 
-/// Looks at the device of an open file. The processes are in the network with the number `own`.
-fn look(file: BorrowedFd<'_>, own: u64) -> std::io::Result<TunImage> {
+/// Inspects the device of an open file. `own` is the inode number of the tree's network namespace.
+fn inspect(file: BorrowedFd<'_>, own: u64) -> std::io::Result<TunImage> {
     let mut found = TunImage {
         tun: Tun {
             file: 0.into(),
@@ -91,13 +91,15 @@ fn look(file: BorrowedFd<'_>, own: u64) -> std::io::Result<TunImage> {
         flags |= TUN_STAYS;
     }
     let all = view::within(network.as_fd(), devices::all)?;
-    // Only there it is known how packets wait otherwise.
+    // The default qdisc is visible only in the host's network namespace.
     view::outside(|| {
         let mut all = all.iter().filter(|_| number == own);
         found.device = all.find(|one| one.name == name).and_then(Device::as_own);
         match &found.device {
-            _ if mode & !(PLAIN | PERSISTENT) != 0 || tun::has_filter(file) => flags |= TUN_ODD,
-            // It is set up with its network, or by its host, as the one at the destination is.
+            _ if mode & !(SUPPORTED_FLAGS | PERSISTENT) != 0 || tun::has_filter(file) => {
+                flags |= TUN_ODD
+            }
+            // It is configured with its network namespace, or by the host, as its counterpart on the destination is.
             Some(_) if flags != 0 => {}
             Some(device) => {
                 found.settings = settings(&device_settings(name));

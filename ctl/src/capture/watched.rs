@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
-//! What inotify instances and fanotify groups watch, as `/proc/PID/fdinfo` shows it (fs/notify/fdinfo.c). It tells of files by
-//! their inodes only; their paths are found through file handles, or among those that the processes have open.
+//! Resolves the targets of inotify watches and fanotify marks.
+//!
+//! `/proc/PID/fdinfo` identifies them only by inode (fs/notify/fdinfo.c). Their paths are found through file handles,
+//! or among the tree's open files.
 
 use super::io;
 use super::CaptureError;
@@ -26,17 +28,17 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-/// An open file that watches others.
+/// An inotify instance or fanotify group.
 pub(super) struct Watcher<T> {
-    /// Identity of the open file.
+    /// ID of the open file.
     pub(super) id: u32,
-    /// Bytes of events that nobody has read.
+    /// Bytes of unread events.
     pub(super) waiting: u32,
-    /// What is shown of it.
+    /// Its parsed fdinfo.
     pub(super) shown: T,
 }
 
-/// Looks at all open files of a kind. `read` understands what is shown of them.
+/// Inspects all open files of `kind`. `read` parses their fdinfo.
 pub(super) fn watchers<T>(
     tree: &Tree,
     kind: FileKind,
@@ -49,13 +51,13 @@ pub(super) fn watchers<T>(
         let Some(holder) = uses.descriptors(of.id()).first() else {
             continue;
         };
-        match look(holder.name(), &read) {
+        match inspect(holder.name(), &read) {
             Ok((waiting, shown)) => found.push(Watcher {
                 id: of.id(),
                 waiting,
                 shown,
             }),
-            // A descriptor that a running process has closed since.
+            // A running process may have closed the fd.
             Err(_) if moment == Moment::Running => {}
             Err(error) => return Err(error),
         }
@@ -63,24 +65,26 @@ pub(super) fn watchers<T>(
     Ok(found)
 }
 
-fn look<T>(
+fn inspect<T>(
     (tid, fd): (u32, u32),
     read: impl Fn(&str) -> Option<T>,
 ) -> Result<(u32, T), CaptureError> {
-    let what = format!("copy descriptor {fd}");
+    let what = format!("duplicate file descriptor {fd}");
     let copy = process::copy_descriptor((tid, fd)).map_err(io(what))?;
     let path = format!("/proc/{tid}/fdinfo/{fd}");
     let text = procfs::read_to_string(&path).map_err(io(format!("read {path}")))?;
     let waiting = file::pipe_waiting(copy.as_fd());
-    let waiting = waiting.map_err(io(format!("count the events of descriptor {fd}")))?;
+    let waiting = waiting.map_err(io(format!(
+        "count the queued events of file descriptor {fd}"
+    )))?;
     let shown = read(&text).ok_or_else(|| {
-        let text = format!("descriptor {fd} is shown as {text:?}, which is not understood");
+        let text = format!("cannot parse the fdinfo of file descriptor {fd}: {text:?}");
         CaptureError::Lost(text)
     })?;
     Ok((u32::try_from(waiting).unwrap_or(u32::MAX), shown))
 }
 
-/// The words of a line such as `wd:1 ino:61af`, by their names.
+/// The `name:value` fields of a line such as `wd:1 ino:61af`.
 pub(super) struct Words<'a>(HashMap<&'a str, &'a str>);
 
 impl<'a> Words<'a> {
@@ -89,14 +93,14 @@ impl<'a> Words<'a> {
         Self(words.filter_map(|word| word.split_once(':')).collect())
     }
 
-    /// A hexadecimal number.
+    /// Parses a hexadecimal field.
     pub(super) fn number<T: TryFrom<u64>>(&self, name: &str) -> Option<T> {
         let number = u64::from_str_radix(self.0.get(name)?, 16).ok()?;
         number.try_into().ok()
     }
 }
 
-/// A watched file as it is shown.
+/// A watched inode as fdinfo shows it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Target {
     pub(super) inode: u64,
@@ -107,9 +111,9 @@ pub(super) struct Target {
 }
 
 impl Target {
-    /// Such as `ino:61af sdev:fe00001 fhandle-bytes:8 fhandle-type:1 f_handle:af610000d0a0ab05`.
+    /// Parses fields such as `ino:61af sdev:fe00001 fhandle-bytes:8 fhandle-type:1 f_handle:af610000d0a0ab05`.
     pub(super) fn of(words: &Words<'_>) -> Option<Self> {
-        // The kernel's own encoding (include/linux/kdev_t.h).
+        // The kernel's internal `dev_t` encoding (include/linux/kdev_t.h).
         let device: u32 = words.number("sdev")?;
         let handle = words.0.get("f_handle").and_then(|hex| {
             let pairs = hex.as_bytes().chunks(2);
@@ -128,17 +132,17 @@ impl Target {
     }
 }
 
-/// What is known of file systems and paths.
+/// Resolves inodes to paths, with caches.
 #[derive(Default)]
 pub(super) struct Search {
-    /// A directory of each file system; none if there is no mount of it.
+    /// An open directory of each file system, by device; `None` if it is not mounted.
     mounts: HashMap<u64, Option<File>>,
-    /// Paths of open files and of all directories above them.
+    /// Paths of the open files and their ancestors, by device and inode.
     candidates: Option<HashMap<(u64, u64), Vec<u8>>>,
 }
 
 impl Search {
-    /// The path of a watched file, and its type.
+    /// Returns the path and file type of a watched inode.
     pub(super) fn find(&mut self, tree: &Tree, watch: &Target) -> Option<(Vec<u8>, u32)> {
         let by_handle = self.by_handle(watch);
         let path = by_handle.or_else(|| {
@@ -157,7 +161,7 @@ impl Search {
         let found = file::open_by_handle(mount.as_ref()?.as_fd(), *kind, bytes).ok()?;
         let link = fs::read_link(format!("/proc/self/fd/{}", found.as_raw_fd())).ok()?;
         let path = link.as_os_str().as_bytes().to_vec();
-        // What has no name, or several of which this one is not known, is shown in other ways.
+        // For an unlinked inode or a disconnected dentry, the link is not a usable path.
         let leads_there = status(&path)
             .is_some_and(|status| (status.device, status.inode) == (device, watch.inode));
         leads_there.then_some(path)
@@ -169,7 +173,7 @@ fn status(path: &[u8]) -> Option<Status> {
     file::status_of_path(&path, false).ok()
 }
 
-/// The directory at which a file system is mounted, for this thread.
+/// Opens a mount point of the file system on `device`, as the calling thread sees it.
 fn mount(device: u64) -> Option<File> {
     let wanted = format!("{}:{}", libc::major(device), libc::minor(device));
     let places = mountinfo::of("thread-self").ok()?.into_iter();

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! What is in mounts that have files of their own.
+//! Captures the contents of private mounts, whose files migrate with the tree.
 
 use crate::capture::remnants::follower;
 use crate::host::overlay::Layers;
@@ -30,11 +30,11 @@ use std::path::Path;
 use std::path::PathBuf;
 use zerocopy::FromZeros;
 
-/// Describes what is in the mounts that have files of their own, for a thread that sees them. Regular files follow the
-/// processes, open or not.
+/// Walks the private mounts, which the calling thread must see. Their regular files migrate whether or not they are
+/// open.
 pub(in crate::capture) fn contents(tree: &mut Tree) {
     tree.nodes.clear();
-    // What cannot be mounted elsewhere is refused, and no thread sees such mounts.
+    // Admission refuses an unsupported mount, and no agent thread enters such a mount namespace.
     if tree
         .mounts
         .iter()
@@ -82,7 +82,8 @@ fn points(mounts: &[MountPoint]) -> HashSet<Vec<u8>> {
     mounts.iter().map(|one| one.path.clone()).collect()
 }
 
-/// What is in a mount that has no files in it, for a thread that sees it among these. Says what cannot be made elsewhere.
+/// Lists the nodes of mount `of`, which must hold no regular files. The calling thread must see `mounts`. The error
+/// says what cannot be recreated.
 pub(in crate::capture) fn nodes(
     mounts: &[MountPoint],
     of: &MountPoint,
@@ -103,7 +104,7 @@ pub(in crate::capture) fn nodes(
     }
 }
 
-/// What is gone by now is not missed.
+/// Returns whether an entry was removed during the walk, which is not an error.
 fn is_gone(error: &Error) -> bool {
     matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory)
 }
@@ -117,7 +118,7 @@ struct Walk<'a> {
 }
 
 impl Walk<'_> {
-    /// All that is in a mount, each behind its directory. Says what cannot be made elsewhere.
+    /// Walks a whole mount, parents first. The error says what cannot be recreated.
     fn all(&mut self, root: &[u8]) -> Result<(), String> {
         let mut paths = vec![root.to_vec()];
         while let Some(path) = paths.pop() {
@@ -144,7 +145,7 @@ impl Walk<'_> {
         Ok(())
     }
 
-    /// All that differs from the lower layers in the overlay that the thread `tid` has at `point`.
+    /// Walks the upper layer of the overlay that thread `tid` has at `point`.
     fn overlay(&mut self, tid: u32, point: &[u8]) -> Result<(), String> {
         let layers = Layers::at(tid, point).map_err(|odd| format!("overlay: {odd}"))?;
         let Some(upper) = layers.upper else {
@@ -154,7 +155,7 @@ impl Walk<'_> {
         self.changes(path_of(point), &layer)
     }
 
-    /// All that is in the upper layer of the overlay at `point`.
+    /// Walks `layer`, the upper layer of the overlay at `point`.
     fn changes(&mut self, point: &Path, layer: &Path) -> Result<(), String> {
         let mut paths = vec![point.to_owned()];
         while let Some(path) = paths.pop() {
@@ -176,7 +177,7 @@ impl Walk<'_> {
                 ));
             }
             let is_point = path != point && self.points.contains(name);
-            // It takes the place of what the image has, whole; a directory only if it was made where another one had been.
+            // An upper entry replaces the lower one entirely; a directory does so only if it is opaque.
             let is_new = match kind {
                 libc::S_IFDIR => value(c"trusted.overlay.opaque").as_deref() == Some(b"y"),
                 _ => true,
@@ -219,7 +220,7 @@ impl Walk<'_> {
         let mut mode = status.mode;
         match status.kind() {
             _ if is_point && status.kind() != libc::S_IFDIR => mode = libc::S_IFREG | 0o600,
-            libc::S_IFREG if status.links > 1 => return odd("a file with several names"),
+            libc::S_IFREG if status.links > 1 => return odd("a file with several hard links"),
             libc::S_IFREG => {
                 if !self.open.contains(&(status.device, status.inode)) {
                     self.files.push(follower(*self.next, path.to_vec(), status));
@@ -233,10 +234,10 @@ impl Walk<'_> {
                     .map(|link| link.as_os_str().as_bytes().to_vec())
                     .unwrap_or_default();
             }
-            // Who listens makes a new one, and one that nobody listens at is of no use.
+            // A listener recreates its socket file, and one without a listener is useless.
             libc::S_IFSOCK => return Ok(()),
             libc::S_IFCHR if is_harmless(status.special) => {}
-            // systemd hides others with it.
+            // systemd uses such a node to mask others.
             libc::S_IFBLK if status.special == 0 => {}
             libc::S_IFCHR | libc::S_IFBLK => return odd("a device"),
             _ => {}

@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Temporary files that the processes have created and closed, and will open again by name. gcc hands its output from one pass to the next in
-//! such files, and shell scripts get them from mktemp(1).
+//! Finds temporary files that the processes have created and closed, and will reopen by name. gcc passes output between
+//! its stages in such files, and shell scripts get them from mktemp(1).
 //!
-//! The kernel does not record who created a file. One counts as a process's if it is in the directory for temporary files, has the mode that
-//! mkstemp(3) gives, belongs to the process's user, is younger than the process, and has its path in the process's heap or arguments.
+//! The kernel does not record who created a file. A file is attributed to a process if it is in the temporary
+//! directory, has the mode that mkstemp(3) sets, belongs to the process's user, is younger than the process, and has
+//! its path in the process's heap or arguments.
 
 use crate::host::tree::start_time;
 use crate::image::Image;
@@ -25,29 +26,29 @@ use std::path::PathBuf;
 use std::time::Duration;
 use std::time::SystemTime;
 
-/// Bounds on the search, which also runs during the freeze: entries of a directory, bytes of one heap, and bytes of all processes.
-const MOST_ENTRIES: usize = 10_000;
-const MOST_OF_ONE: u64 = 1 << 20;
-const MOST_OF_ALL: u64 = 16 << 20;
+/// Limits of the search, which also runs during the freeze: entries per directory, bytes per heap, and total bytes.
+const MAX_ENTRIES: usize = 10_000;
+const MAX_HEAP_BYTES: u64 = 1 << 20;
+const MAX_TOTAL_BYTES: u64 = 16 << 20;
 /// The unit of start times in procfs (`USER_HZ`).
 const TICK_MS: u64 = 10;
 /// File times come from a coarse clock.
 const SLACK: Duration = Duration::from_secs(1);
 
-/// A file that mkstemp(3) may have made.
+/// A file that mkstemp(3) may have created.
 struct Candidate {
     path: Vec<u8>,
     uid: u32,
     created: SystemTime,
 }
 
-/// The paths of the processes' temporary files. The calling thread sees their mounts.
+/// Returns the paths of the processes' temporary files. The calling thread must see their mounts.
 pub(super) fn find(tree: &Tree) -> BTreeSet<Vec<u8>> {
     let mut candidates: Vec<Candidate> =
         directories(tree).iter().flat_map(|one| list(one)).collect();
-    // The processes' own file systems move as a whole.
+    // Private mounts migrate as a whole.
     candidates.retain(|one| !tree.is_private(&one.path));
-    let (mut found, mut budget) = (BTreeSet::new(), MOST_OF_ALL);
+    let (mut found, mut budget) = (BTreeSet::new(), MAX_TOTAL_BYTES);
     for image in tree.processes.iter().filter(|image| image.is_alive()) {
         let (uid, _) = image.file_user();
         let is_left = |one: &&Candidate| one.uid == uid && !found.contains(&one.path);
@@ -74,14 +75,14 @@ pub(super) fn find(tree: &Tree) -> BTreeSet<Vec<u8>> {
     found
 }
 
-/// `/tmp`, and the `TMPDIR` of the first process.
+/// Returns `/tmp` and the `TMPDIR` of the root process.
 fn directories(tree: &Tree) -> BTreeSet<PathBuf> {
     let tid = tree.first().map_or(0, Image::host_tid);
     let environment = procfs::read(format!("/proc/{tid}/environ")).unwrap_or_default();
     let mut variables = environment.split(|byte| *byte == 0);
     let own = variables.find_map(|one| one.strip_prefix(b"TMPDIR="));
     let own = own.map(|path| PathBuf::from(OsStr::from_bytes(path)));
-    // Paths of files that move have no symbolic link, `.` or `..` in them.
+    // Paths of migrating files contain no symbolic link, `.` or `..`.
     let is_canonical = |path: &PathBuf| fs::canonicalize(path).is_ok_and(|real| real == *path);
     let all = own.into_iter().chain([PathBuf::from("/tmp")]);
     all.filter(is_canonical)
@@ -102,17 +103,17 @@ fn list(directory: &Path) -> Vec<Candidate> {
             created: status.created().or_else(|_| status.modified()).ok()?,
         })
     };
-    entries.take(MOST_ENTRIES).filter_map(candidate).collect()
+    entries.take(MAX_ENTRIES).filter_map(candidate).collect()
 }
 
-/// A time shortly before the start of a process.
+/// Returns a time shortly before the process started.
 fn started(image: &Image) -> Option<SystemTime> {
     let since_boot = Duration::from_millis(start_time(image.host_pid())?.saturating_mul(TICK_MS));
     let uptime = Duration::from(clock_gettime(ClockId::CLOCK_BOOTTIME).ok()?);
     SystemTime::now().checked_sub(uptime.saturating_sub(since_boot).saturating_add(SLACK))
 }
 
-/// The arguments of a process and the beginning of its heap, as far as they can be read and `budget` lasts.
+/// Reads the arguments of a process and the start of its heap, as far as they are readable and `budget` allows.
 fn strings(image: &Image, budget: &mut u64) -> Vec<u8> {
     let Ok(memory) = File::open(format!("/proc/{}/mem", image.host_tid())) else {
         return Vec::new();
@@ -126,7 +127,7 @@ fn strings(image: &Image, budget: &mut u64) -> Vec<u8> {
         let length = end
             .get()
             .saturating_sub(start.get())
-            .min(MOST_OF_ONE)
+            .min(MAX_HEAP_BYTES)
             .min(*budget);
         *budget -= length;
         let mut part = vec![0; length as usize];
