@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Builds the vessel, a program of its own that pmigctl carries inside.
+//! Builds the vessel, a standalone program that is embedded in pmigctl.
 
 use std::env;
 use std::error::Error;
@@ -25,7 +25,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         .args(["-Coverflow-checks=off", "-Cdebug-assertions=off"])
         // The code is copied to another address and runs there.
         .args(["-Crelocation-model=pic", "-Ctarget-feature=+crt-static"])
-        // Without this, calls would go through a table of addresses.
+        // Without this, calls would go through the GOT.
         .args(["-Crelro-level=off"])
         .args([
             "-Clink-arg=-nostartfiles",
@@ -50,8 +50,8 @@ fn main() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// How many bytes from the beginning of the image must be copied, in whole pages, to have all code and constants.
-/// Refuses a program that cannot be copied.
+/// Returns the page-aligned size of the prefix of the image that holds all code and constants. Fails if the program
+/// would not run from a plain copy.
 fn code_size(elf: &[u8]) -> Result<u64, Box<dyn Error>> {
     const PT_LOAD: u64 = 1;
     const PT_DYNAMIC: u64 = 2;
@@ -63,7 +63,7 @@ fn code_size(elf: &[u8]) -> Result<u64, Box<dyn Error>> {
         let start = usize::try_from(offset)?;
         let bytes = elf
             .get(start..start + size)
-            .ok_or("the vessel is cut off")?;
+            .ok_or("the vessel is truncated")?;
         Ok(bytes
             .iter()
             .rev()
@@ -79,7 +79,7 @@ fn code_size(elf: &[u8]) -> Result<u64, Box<dyn Error>> {
         let (offset, address) = (number(header + 8, 8)?, number(header + 16, 8)?);
         let (file_size, memory_size) = (number(header + 32, 8)?, number(header + 40, 8)?);
         if kind == PT_LOAD && flags & PF_W == 0 {
-            // The kernel maps whole pages, so segments that begin in the page after are contiguous.
+            // The kernel maps whole pages, so a segment that starts in the next page is contiguous.
             if address & !0xfff > (end + 0xfff) & !0xfff {
                 return Err("the vessel has a gap between its segments".into());
             }

@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Files of procfs, sysfs and the like. The kernel makes up what is in them when they are read, and says no size, for which `std::fs`
-//! reads them in many small pieces; many are read while processes stand still.
+//! Reads files of procfs, sysfs and similar file systems with few system calls.
+//!
+//! These files are generated on read and report no size, so `std::fs` would read them in many small pieces. Many are
+//! read while processes are frozen.
 #![forbid(unsafe_code)]
 
 mod names;
@@ -14,18 +16,19 @@ use std::io;
 use std::io::Read;
 use std::path::Path;
 
-/// More than most of them hold.
+/// Initial buffer size, enough for most files.
 const USUAL: usize = 4096;
 
-/// What [`std::fs::read`] gives.
+/// Reads a whole file, like [`std::fs::read`].
 pub fn read(path: impl AsRef<Path>) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::with_capacity(USUAL);
-    // A `File` would be asked for its size.
+    // `take` avoids the size query that `File::read_to_end` makes.
     File::open(path)?.take(u64::MAX).read_to_end(&mut bytes)?;
     Ok(bytes)
 }
 
-/// The file as text. Names in it may be any bytes, so it is passed through [`escape`]: [`unescape`] a name before it is used.
+/// Reads a whole file as text. Names in it may be any bytes, so it is passed through [`escape`]: [`unescape`] a name
+/// before using it.
 pub fn read_to_string(path: impl AsRef<Path>) -> io::Result<String> {
     Ok(escape(&read(path)?))
 }

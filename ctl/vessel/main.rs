@@ -1,14 +1,14 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The vessel: the process that becomes the moved one.
+//! The vessel: a minimal process that the module turns into the migrated one.
 //!
-//! The agent starts this program with the shared memory ([`abi`]) as descriptor 0. It makes the namespaces that the
-//! process needs and then the process itself with the PID that it must have ([`spawn`]). That process copies this code to
-//! an address that the moved program leaves free, unmaps everything else, closes all descriptors and then executes the
-//! lists of system calls that the agent gives it ([`server`]).
+//! The agent starts this program with the shared memory ([`abi`]) as descriptor 0. It creates the namespaces that the
+//! process needs, and then the process itself with the required PID ([`spawn`]). That process copies this code to an
+//! address range that the migrated program does not use, unmaps everything else, closes all descriptors, and then
+//! executes the system call lists that the agent submits ([`server`]).
 //!
-//! There is no C library: nothing may register rseq areas or robust lists, have thread-local storage, or be in the way of
-//! the mappings to come. The code is copied and runs elsewhere, so it must not need relocations and has no writable data;
-//! the build refuses a program that does.
+//! There is no libc: nothing may register rseq areas or robust lists, use thread-local storage, or collide with the
+//! mappings to be restored. The code runs from a copy, so it must have no relocations and no writable data; the build
+//! rejects a program that needs relocations.
 #![no_std]
 #![no_main]
 
@@ -20,7 +20,7 @@ mod sys;
 
 use core::arch::global_asm;
 
-// Aligns the stack; the arguments are of no interest.
+// Aligns the stack and ignores the arguments.
 global_asm!(
     ".globl _start",
     "_start:",

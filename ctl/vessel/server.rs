@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! What each thread of a vessel does: it executes lists until the module makes it something else.
+//! The main loop of each vessel thread: it executes system call lists until the module restores a thread into it.
 
 use crate::abi::Entry;
 use crate::abi::Slot;
@@ -11,21 +11,22 @@ use crate::sys;
 use core::ptr;
 use core::sync::atomic::Ordering;
 
-/// Where a thread begins that [`sys::pmig_clone_thread`] made.
+/// Entry point of a thread created by [`sys::pmig_clone_thread`].
 ///
 /// # Safety
 ///
 /// `slot` is the thread's own slot.
 pub unsafe extern "C" fn pmig_thread(slot: *mut Slot) -> ! {
-    // SAFETY: as the caller says.
+    // SAFETY: guaranteed by the caller.
     unsafe { serve(slot) }
 }
 
-/// Where a process begins that [`sys::pmig_clone_process`] made. It dies with its parent until it is told otherwise.
+/// Entry point of a process created by [`sys::pmig_clone_process`]. It dies with its parent until `PR_SET_PDEATHSIG` is
+/// reset.
 ///
 /// # Safety
 ///
-/// `slot` is the slot of the process's first thread.
+/// `slot` is the slot of the thread group leader.
 pub unsafe extern "C" fn pmig_process(slot: *mut Slot) -> ! {
     const PR_SET_PDEATHSIG: u64 = 1;
     const SIGKILL: u64 = 9;
@@ -40,7 +41,7 @@ pub unsafe extern "C" fn pmig_process(slot: *mut Slot) -> ! {
     }
 }
 
-/// Serves `slot` for ever.
+/// Executes the lists submitted to `slot`, forever.
 ///
 /// # Safety
 ///
@@ -52,8 +53,8 @@ pub unsafe fn serve(slot: *mut Slot) -> ! {
     loop {
         let sequence = shared.sequence.load(Ordering::Acquire);
         if sequence == seen {
-            // Without a timeout, so that the kernel can restart the call if the module lets it go on.
-            // SAFETY: a null timeout.
+            // No timeout, so that the kernel can restart the system call when the module thaws the thread.
+            // SAFETY: the timeout is null.
             unsafe { sys::wait(&shared.sequence, seen, ptr::null()) };
             continue;
         }
@@ -69,14 +70,14 @@ pub unsafe fn serve(slot: *mut Slot) -> ! {
     }
 }
 
-/// Executes a list. Returns the number of entries that were executed as expected.
+/// Executes a list. Returns the number of entries that passed their check.
 ///
 /// # Safety
 ///
 /// `list` is the address of `length` entries.
 unsafe fn execute(list: *mut Entry, length: u32) -> u32 {
     for index in 0..length {
-        // SAFETY: inside the list.
+        // SAFETY: `index` is below `length`, so it is inside the list.
         let entry = unsafe { list.add(index as usize) };
         // SAFETY: the agent vouches for what the list does; references are to earlier entries.
         let good = unsafe {

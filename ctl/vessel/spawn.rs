@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0
-//! From the program that the agent started to the process that serves lists.
+//! Creates the namespaces and the vessel process, and relocates the vessel into its stub.
 //!
-//! | process | is | ends |
+//! | process | role | exits |
 //! |---|---|---|
-//! | spawner | the agent's child, or that of a container's runtime | when the agent tells it to, or kills its child when the agent is gone |
-//! | init | only with a PID namespace that had none: its PID 1, named `pmig-init` | when its last child has ended |
-//! | vessel | the moved process to be | - |
+//! | spawner | the agent's child, or that of an OCI runtime | when the agent tells it to, or kills its child when the agent is gone |
+//! | init | PID 1 of a new PID namespace, unless the vessel is; named `pmig-init` | when its last child has exited |
+//! | vessel | becomes the migrated process | - |
 
 use crate::abi::step;
 use crate::abi::Header;
@@ -38,7 +38,7 @@ const CLONE_INTO_CGROUP: u64 = 0x2_0000_0000;
 const SIGKILL: u64 = 9;
 /// `__WALL`
 const WALL: u64 = 0x4000_0000;
-/// The end of user addresses with four levels of page tables.
+/// The end of the user address space with 4-level page tables.
 const ADDRESS_END: u64 = 0x7fff_ffff_f000;
 
 /// `struct clone_args` of the kernel.
@@ -57,7 +57,7 @@ struct CloneArguments {
     cgroup: u64,
 }
 
-/// The first function of the program.
+/// The entry point of the program.
 ///
 /// # Safety
 ///
@@ -90,7 +90,7 @@ unsafe fn map_control(size: u64) -> *mut Header {
     address as *mut Header
 }
 
-/// Reports a failure to the agent and ends.
+/// Reports a failure to the agent and exits.
 fn fail(header: &Header, step: u32, result: i64) -> ! {
     header.failed_step.store(step, Ordering::Relaxed);
     header.errno.store((-result) as u32, Ordering::Relaxed);
@@ -106,15 +106,17 @@ fn check(header: &Header, step: u32, result: i64) -> i64 {
     result
 }
 
+/// Creates the namespaces and forks. The parent becomes the spawner.
+///
 /// # Safety
 ///
-/// `header` is mapped, with all of the shared memory behind it.
+/// `raw` points to a mapping of the whole shared memory.
 unsafe fn run(raw: *mut Header) -> ! {
-    // SAFETY: as the caller says; both sides write only the atomic fields from now on.
+    // SAFETY: guaranteed by the caller; both sides write only the atomic fields from now on.
     let header = unsafe { &*raw };
-    // SAFETY: the calls change only this process and what it will make; buffers are in the header.
+    // SAFETY: the system calls affect only this process and its future children; the buffers are in the header.
     unsafe {
-        // Who kills the agent with its whole process group must not hit the one that cleans up after it.
+        // Killing the agent's process group must not kill the process that cleans up after it.
         check(header, step::SESSION, syscall(sys::SETSID, [0; 6]));
         if header.flags & TIME_NAMESPACE != 0 {
             let result = syscall(sys::UNSHARE, [CLONE_NEWTIME, 0, 0, 0, 0, 0]);
@@ -154,14 +156,14 @@ unsafe fn run(raw: *mut Header) -> ! {
 /// Opens a descriptor.
 unsafe fn open_offsets() -> i64 {
     const O_WRONLY: u64 = 1;
-    // SAFETY: the path ends with a zero.
+    // SAFETY: the path is NUL-terminated.
     unsafe {
         let path = c"/proc/self/timens_offsets".as_ptr() as u64;
         syscall(sys::OPEN, [path, O_WRONLY, 0, 0, 0, 0])
     }
 }
 
-/// Makes a process.
+/// Forks with `clone3`.
 ///
 /// # Safety
 ///
@@ -183,7 +185,7 @@ unsafe fn clone(header: &Header, into_cgroup: bool) -> i64 {
         set_tid_size: 0,
         cgroup: into_cgroup.into(),
     };
-    // SAFETY: the child gets a copy of the stack and goes on from here.
+    // SAFETY: the child gets a copy of the stack and continues from here.
     unsafe {
         let size = size_of::<CloneArguments>() as u64;
         syscall(
@@ -193,7 +195,7 @@ unsafe fn clone(header: &Header, into_cgroup: bool) -> i64 {
     }
 }
 
-/// Waits until the agent has what it needs of the child. Until then the child dies with the agent.
+/// Waits until the agent releases or discards the child. Until then the child is killed if the agent dies.
 fn spawner(header: &Header, child: i64) -> ! {
     let tenth = [0, 100_000_000];
     // SAFETY: a new descriptor.
@@ -202,7 +204,7 @@ fn spawner(header: &Header, child: i64) -> ! {
         match header.release.load(Ordering::Acquire) {
             KEEP => {}
             RELEASE => sys::exit(0),
-            // SAFETY: one's own child that was not yet waited for; afterwards its number is free again.
+            // SAFETY: the child has not been reaped, so its PID is still ours. Reaping it frees the PID.
             _ => unsafe {
                 syscall(sys::KILL, [child as u64, SIGKILL, 0, 0, 0, 0]);
                 if header.flags & CONTAINER == 0 {
@@ -211,7 +213,7 @@ fn spawner(header: &Header, child: i64) -> ! {
                 sys::exit(0);
             },
         }
-        // SAFETY: the time lives on the stack; killing one's own child that was not yet waited for hits no other.
+        // SAFETY: the timeout is on the stack; the child has not been reaped, so its PID cannot name another process.
         unsafe {
             if has_ended(agent) {
                 syscall(sys::KILL, [child as u64, SIGKILL, 0, 0, 0, 0]);
@@ -222,7 +224,7 @@ fn spawner(header: &Header, child: i64) -> ! {
     }
 }
 
-/// Whether the process has ended that a descriptor stands for; so has one that could not be opened.
+/// Returns whether the process behind a pidfd has exited. A failed `pidfd_open` counts as exited.
 fn has_ended(process: i64) -> bool {
     const READABLE: u64 = 1 << 32;
     // `struct pollfd`
@@ -232,7 +234,7 @@ fn has_ended(process: i64) -> bool {
         || unsafe { syscall(sys::POLL, [ptr::addr_of!(question) as u64, 1, 0, 0, 0, 0]) } > 0
 }
 
-/// PID 1 of a namespace: becomes the vessel, or makes it, and then only waits for children.
+/// Runs as PID 1 of a namespace: becomes the vessel, or forks it and then only reaps children.
 ///
 /// # Safety
 ///
@@ -241,10 +243,10 @@ unsafe fn init(raw: *mut Header) -> ! {
     const MS_NOSUID_NODEV_NOEXEC: u64 = 2 | 4 | 8;
     const MS_NOSUID_NOEXEC: u64 = 2 | 8;
     const MS_REC_SLAVE: u64 = 0x4000 | (1 << 19);
-    // SAFETY: as the caller says; the calls change only this process and its namespaces.
+    // SAFETY: guaranteed by the caller; the calls change only this process and its namespaces.
     unsafe {
         let header = &*raw;
-        // What the host mounts and unmounts later shall be seen here too, but not the other way round.
+        // The host's mounts and unmounts must propagate into this namespace, but not back.
         let root = c"/".as_ptr() as u64;
         let none = c"none".as_ptr() as u64;
         check(
@@ -261,7 +263,7 @@ unsafe fn init(raw: *mut Header) -> ! {
             syscall(sys::MOUNT, [proc, place, proc, flags, 0, 0]),
         );
         if header.flags & TERMINALS != 0 {
-            // All numbers are free in an instance of its own (fs/devpts/inode.c).
+            // In a new devpts instance all pty numbers are free (fs/devpts/inode.c).
             let devpts = c"devpts".as_ptr() as u64;
             let place = c"/dev/pts".as_ptr() as u64;
             let options = c"ptmxmode=0666,mode=620,gid=5".as_ptr() as u64;
@@ -300,23 +302,23 @@ unsafe fn init(raw: *mut Header) -> ! {
 ///
 /// # Safety
 ///
-/// None beyond the call's.
+/// No requirements beyond those of the system call.
 unsafe fn name(name: &core::ffi::CStr) {
     const PR_SET_NAME: u64 = 15;
-    // SAFETY: the name ends with a zero.
+    // SAFETY: the name is NUL-terminated.
     unsafe { syscall(sys::PRCTL, [PR_SET_NAME, name.as_ptr() as u64, 0, 0, 0, 0]) };
 }
 
-/// Blocks all signals and gives all of them the default action: nothing that the agent or its parents ignored may stay.
+/// Blocks all signals and resets them to `SIG_DFL`, so that no `SIG_IGN` is inherited from the agent.
 ///
 /// # Safety
 ///
-/// None beyond the calls'.
+/// No requirements beyond those of the system calls.
 unsafe fn quiet() {
     const SIG_SETMASK: u64 = 2;
     let all = u64::MAX;
     let default = [0u64; 4];
-    // SAFETY: both structures live on the stack. SIGKILL and SIGSTOP refuse, as they should.
+    // SAFETY: both structures are on the stack. `rt_sigaction` fails harmlessly for SIGKILL and SIGSTOP.
     unsafe {
         syscall(
             sys::RT_SIGPROCMASK,
@@ -333,19 +335,19 @@ unsafe fn quiet() {
     }
 }
 
-/// Moves code and shared memory to the stub and goes on there.
+/// Moves the code and the shared memory into the stub, and continues there.
 ///
 /// # Safety
 ///
 /// As [`run`].
 unsafe fn vessel(raw: *mut Header) -> ! {
     const MREMAP_MAYMOVE_FIXED: u64 = 1 | 2;
-    // SAFETY: as the caller says. The stub is reserved without replacing anything, so what runs now stays intact.
+    // SAFETY: guaranteed by the caller. The stub is reserved without replacing anything, so what runs now stays intact.
     unsafe {
         let header = &*raw;
         quiet();
         name(c"pmig-vessel");
-        // An init is in a session from outside until it leads one itself.
+        // An init stays in a session from outside its namespace until it calls `setsid` itself.
         if header.flags & IS_INIT == 0 {
             check(header, step::SESSION, syscall(sys::SETSID, [0; 6]));
         }
@@ -394,7 +396,7 @@ unsafe fn vessel(raw: *mut Header) -> ! {
     }
 }
 
-/// The first function at the new place: unmaps all the rest and serves.
+/// The entry point in the stub: unmaps everything else and serves the first slot.
 ///
 /// # Safety
 ///

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! System calls without a C library.
+//! Raw system calls without libc.
 
 use core::arch::asm;
 use core::arch::global_asm;
@@ -40,11 +40,11 @@ pub const MAP_FIXED_NOREPLACE: u64 = 0x10_0000;
 
 pub const ECHILD: i64 = 10;
 
-/// One system call; the kernel's own answer.
+/// Makes a system call and returns its raw result.
 ///
 /// # Safety
 ///
-/// As the system call.
+/// The requirements are those of the system call.
 #[inline(always)]
 pub unsafe fn syscall(number: u64, arguments: [u64; 6]) -> i64 {
     let [a, b, c, d, e, f] = arguments;
@@ -62,7 +62,7 @@ pub unsafe fn syscall(number: u64, arguments: [u64; 6]) -> i64 {
     result
 }
 
-/// Waits while `word` is `value`; for ever with a null `timeout`.
+/// Waits on the futex `word` while it equals `value`; forever with a null `timeout`.
 ///
 /// # Safety
 ///
@@ -85,7 +85,7 @@ pub unsafe fn wait(word: &AtomicU32, value: u32, timeout: *const [i64; 2]) {
     }
 }
 
-/// Wakes all who wait for `word`.
+/// Wakes all waiters on the futex `word`.
 pub fn wake(word: &AtomicU32) {
     const FUTEX_WAKE: u64 = 1;
     // SAFETY: the word lives as long as the reference, and FUTEX_WAKE does not touch it.
@@ -97,7 +97,7 @@ pub fn wake(word: &AtomicU32) {
     }
 }
 
-/// Ends the process.
+/// Exits the process.
 pub fn exit(status: u64) -> ! {
     loop {
         // SAFETY: does not return.
@@ -106,14 +106,14 @@ pub fn exit(status: u64) -> ! {
 }
 
 extern "C" {
-    /// Makes a thread that begins in `pmig_thread` with `slot`.
+    /// Creates a thread that starts in `pmig_thread` with `slot`.
     ///
     /// # Safety
     ///
     /// `arguments` is the address of a `struct clone_args` of `size` bytes that gives the thread a stack of its own.
     pub fn pmig_clone_thread(arguments: u64, size: u64, slot: u64) -> i64;
 
-    /// Makes a process that begins in `pmig_process` with `slot`.
+    /// Creates a process that starts in `pmig_process` with `slot`.
     ///
     /// # Safety
     ///
@@ -121,7 +121,7 @@ extern "C" {
     pub fn pmig_clone_process(arguments: u64, size: u64, slot: u64) -> i64;
 }
 
-// The new task has the registers of its maker but a stack of its own, so nothing may be on the stack in between.
+// The new task inherits the registers but gets a new stack, so nothing may be kept on the stack across `clone3`.
 global_asm!(
     ".globl pmig_clone_thread",
     ".hidden pmig_clone_thread",

@@ -39,7 +39,7 @@ fn by_use(cluster: &Cluster) -> Result<()> {
         ),
         (
             "o15_use generates=1",
-            ["cpu-features", "code that it makes itself"],
+            ["cpu-features", "code generated at run time"],
         ),
         ("o15_use handler=1", ["cpu-state", "signal handler"]),
     ] {

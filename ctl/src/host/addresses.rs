@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The addresses of this host's interfaces, by rtnetlink.
+//! Lists, adds and removes the IP addresses of network interfaces, over rtnetlink.
 
 use super::rtnetlink::consistent;
 use neli::consts::nl::NlmF;
@@ -27,43 +27,44 @@ use std::fmt::Display;
 use std::io;
 use std::net::IpAddr;
 
-/// An address that an interface has.
+/// An IP address assigned to an interface.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InterfaceAddress {
     /// The address.
     pub address: IpAddr,
-    /// Bits of it that are those of its network.
+    /// Prefix length in bits.
     pub prefix: u8,
-    /// Number of the interface.
+    /// Interface index.
     pub interface: u32,
-    /// The interface has another one in the same network, which it had before. Only IPv4 knows that.
+    /// `IFA_F_SECONDARY`: the interface has an older address in the same subnet. IPv4 only.
     pub is_secondary: bool,
 }
 
-/// An error of netlink.
+/// Converts a netlink error.
 pub(super) fn failed(error: impl Display) -> io::Error {
     io::Error::other(error.to_string())
 }
 
-/// The answers come as long as it exists.
+/// Opens an rtnetlink socket. Replies arrive only while the router is alive.
 fn connect() -> io::Result<NlRouter> {
     let (router, _) = NlRouter::connect(NlFamily::Route, None, Groups::empty()).map_err(failed)?;
     Ok(router)
 }
 
-/// The address in the bytes of an attribute.
+/// Parses an IPv4 or IPv6 address from an attribute payload.
 pub(super) fn address_in(bytes: &[u8]) -> Option<IpAddr> {
     let old = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
     old.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from))
         .ok()
 }
 
-/// All addresses of all interfaces.
+/// Returns the addresses of all interfaces.
 pub fn all() -> io::Result<Vec<InterfaceAddress>> {
     Ok(with_flags()?.into_iter().map(|(one, _)| one).collect())
 }
 
-/// The addresses that have a finite lifetime, as those of DHCP and SLAAC do: they were leased to this host, which renews them.
+/// Returns the addresses with a finite lifetime, such as those from DHCP and SLAAC. They are leased to this host, which
+/// renews them.
 pub fn leased() -> io::Result<HashSet<IpAddr>> {
     let all = with_flags()?.into_iter();
     let leased = all.filter(|(_, flags)| !flags.contains(IfaF::PERMANENT));
@@ -96,13 +97,13 @@ fn with_flags() -> io::Result<Vec<(InterfaceAddress, IfaF)>> {
             let found = all.find(|attribute| *attribute.rta_type() == kind)?;
             address_in(found.rta_payload().as_ref())
         };
-        // On a point-to-point link `Address` is the other end.
+        // On a point-to-point link `Address` is the peer.
         if let Some(address) = of(Ifa::Local).or_else(|| of(Ifa::Address)) {
             let own = InterfaceAddress {
                 address,
                 prefix: *one.ifa_prefixlen(),
                 interface: *one.ifa_index(),
-                // To those of IPv6 the same flag says that they are temporary.
+                // For IPv6 the same bit means `IFA_F_TEMPORARY`.
                 is_secondary: address.is_ipv4() && one.ifa_flags().contains(IfaF::SECONDARY),
             };
             found.push((own, *one.ifa_flags()));
@@ -127,7 +128,7 @@ fn change(what: Rtm, flags: NlmF, one: &InterfaceAddress) -> io::Result<()> {
     let message = IfaddrmsgBuilder::default()
         .ifa_family(family)
         .ifa_prefixlen(one.prefix)
-        // It was in use a moment ago: nobody has to be asked.
+        // The address was in use a moment ago, so skip duplicate address detection.
         .ifa_flags(IfaF::NODAD)
         .ifa_scope(RtScope::Universe)
         .ifa_index(one.interface)
@@ -144,27 +145,27 @@ fn change(what: Rtm, flags: NlmF, one: &InterfaceAddress) -> io::Result<()> {
     Ok(())
 }
 
-/// Gives an interface an address. It may have it already.
+/// Adds an address to an interface. Succeeds if it is already assigned.
 pub fn add(one: &InterfaceAddress) -> io::Result<()> {
     change(Rtm::Newaddr, NlmF::CREATE | NlmF::REPLACE, one)
 }
 
-/// Takes an address from an interface.
+/// Removes an address from an interface.
 pub fn remove(one: &InterfaceAddress) -> io::Result<()> {
     change(Rtm::Deladdr, NlmF::empty(), one)
 }
 
-/// The name of the interface with this number, in the network of the calling thread.
+/// Returns the name of the interface with this index in the calling thread's network namespace.
 pub fn interface_name(number: u32) -> Option<Vec<u8>> {
     if_indextoname(number).ok().map(CString::into_bytes)
 }
 
-/// The number of the interface with this name, likewise.
+/// Returns the index of the interface with this name in the calling thread's network namespace.
 pub fn interface_named(name: &[u8]) -> Option<u32> {
     if_nametoindex(name).ok()
 }
 
-/// Whether an address is in the network of `own`.
+/// Returns whether `address` is in the subnet of `own`.
 fn is_neighbour(own: &InterfaceAddress, address: IpAddr) -> bool {
     let bits = |address: IpAddr| match address {
         IpAddr::V4(own) => (u128::from(own.to_bits()) << 96, 32),
@@ -175,7 +176,7 @@ fn is_neighbour(own: &InterfaceAddress, address: IpAddr) -> bool {
     width == other_width && is_network && (one ^ other) >> (128 - u32::from(own.prefix)) == 0
 }
 
-/// The interface of this host that is in the network of an address.
+/// Returns the index of the interface whose subnet contains `address`, by longest prefix.
 pub fn interface_for(here: &[InterfaceAddress], address: IpAddr) -> Option<u32> {
     let near = here.iter().filter(|own| is_neighbour(own, address));
     near.max_by_key(|own| own.prefix).map(|own| own.interface)

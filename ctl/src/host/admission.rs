@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! From what the module says about a process to obstacles with words for them.
+//! Turns the module's records of a process into obstacles with messages.
 
 use super::landlock;
 use super::proc_settings;
@@ -23,19 +23,19 @@ use std::collections::HashSet;
 use std::fs;
 use std::path::Path;
 
-/// The processes that records describe.
+/// The processes in a record stream.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Members {
-    /// Their PIDs on the host that described them, the one that was asked for first.
+    /// Their PIDs on the source host, the requested process first.
     pub host_pids: Vec<u32>,
-    /// What they believe to be their PIDs, in ascending order.
+    /// Their PIDs in their own PID namespace, in ascending order.
     own_pids: Vec<u32>,
-    /// The namespaces of the first one.
+    /// The namespaces of the first process.
     namespaces: Option<Namespaces>,
 }
 
 impl Members {
-    /// Those of `records`, as far as these can be read.
+    /// Collects the processes in `records`, up to the first unreadable record.
     pub fn of(records: &[u8]) -> Self {
         let mut members = Self::default();
         for record in Reader::new(records).map_while(Result::ok) {
@@ -51,7 +51,7 @@ impl Members {
         members
     }
 
-    /// How a process is called: by its PID, unless it is the one that was asked for.
+    /// Returns the name of a process for messages, or `None` for the requested process and for PID 0.
     pub fn name(&self, host_pid: u32) -> Option<String> {
         let is_first = self.host_pids.first() == Some(&host_pid);
         let is_known = host_pid != 0;
@@ -59,10 +59,10 @@ impl Members {
     }
 }
 
-/// Everything that the records of a survey or a capture say against a migration, refusals first.
+/// Returns all obstacles in the records of a survey or a capture, refusals first.
 pub fn of_records(records: &[u8], members: &Members, is_frozen: bool) -> Vec<Found> {
     let own = HostNamespaces::own();
-    // Most are in those of this host, and nothing more has to be read then.
+    // Most processes are in the host's namespaces, which saves further reads.
     let is_apart = |one: Namespaces| one.pid != own.pid || one.time != own.time;
     let pids_move = |pid: &u32| capture::has_movable_numbers(*pid);
     let context = Context {
@@ -104,14 +104,15 @@ fn judge(records: &[u8], members: &Members, context: &Context<'_>) -> Vec<Found>
             .unwrap_or_default()
     };
     found.extend(landlock::obstacles(records, name));
-    // Several things that have no names may hinder in the same way.
+    // Several unnamed objects may yield the same obstacle.
     let mut told = HashSet::new();
     found.retain(|found| told.insert((found.obstacle.code, found.object.clone())));
     found.sort_by_key(|found| !found.refuses());
     found
 }
 
-/// What every migration of this process changes although nothing refuses it: what only `/proc` tells.
+/// Returns notes on what any migration of this process changes, including what only `/proc` shows. None of them is a
+/// refusal.
 pub fn notes(process: &ProcessFacts) -> Vec<Found> {
     let mut found: Vec<Found> = admission::ALWAYS
         .iter()
@@ -129,7 +130,8 @@ pub fn notes(process: &ProcessFacts) -> Vec<Found> {
     found
 }
 
-/// The innermost control file that limits memory, CPU time or I/O in `cgroup`. `pids.max` does not count: systemd sets it for every unit.
+/// Returns the innermost control file that limits memory, CPU time or I/O in `cgroup`. `pids.max` does not count:
+/// systemd sets it for every unit.
 fn limit_of(cgroup: &str) -> Option<String> {
     const FILES: [&str; 4] = ["memory.max", "memory.high", "cpu.max", "io.max"];
     let ancestors = Path::new(cgroup.trim_start_matches('/')).ancestors();
@@ -141,10 +143,10 @@ fn limit_of(cgroup: &str) -> Option<String> {
     Some(found?.display().to_string())
 }
 
-/// How the things in a record stream are called.
+/// Display names of the objects in a record stream.
 struct Names {
     files: HashMap<u32, String>,
-    /// By process and address.
+    /// File IDs by PID and start address.
     mappings: HashMap<(u32, u64), u32>,
 }
 
@@ -187,7 +189,7 @@ impl Names {
             .filter(|path| !path.is_empty())
     }
 
-    /// `None` for the process as a whole.
+    /// Returns the name of `object`, or `None` for the process as a whole.
     fn of_object(&self, pid: u32, object: Object) -> Option<String> {
         let path = match object {
             Object::Process => return None,
@@ -211,7 +213,7 @@ impl Names {
     }
 }
 
-/// A path that cannot play tricks on a terminal.
+/// Replaces control characters, so that a path cannot inject terminal escape sequences.
 fn printable(path: &[u8]) -> String {
     String::from_utf8_lossy(path)
         .chars()

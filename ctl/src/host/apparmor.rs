@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! What AppArmor has loaded on this host (securityfs).
+//! Reads the loaded AppArmor profiles from securityfs.
 
 use crate::procfs;
 use pmig_wire::label::Mode;
@@ -9,14 +9,14 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
-/// Every profile, a line for each: its name, and its mode in parentheses.
+/// One line per profile: its name, and its mode in parentheses.
 const LIST: &str = "/sys/kernel/security/apparmor/profiles";
-/// A directory for each profile.
+/// One directory per profile.
 const POLICY: &str = "/sys/kernel/security/apparmor/policy/profiles";
-/// What confines the reader.
+/// The label of the calling thread.
 const OWN: &str = "/proc/thread-self/attr/apparmor/current";
 
-/// The names of the profiles that labels consist of.
+/// Returns the names of the profiles stacked in `labels`.
 pub(crate) fn profiles_of(labels: &[Vec<u8>]) -> BTreeSet<String> {
     let names = labels.iter().map(|name| String::from_utf8_lossy(name));
     let parts = |name: &str| name.split(STACKED).map(str::to_owned).collect::<Vec<_>>();
@@ -25,7 +25,7 @@ pub(crate) fn profiles_of(labels: &[Vec<u8>]) -> BTreeSet<String> {
     all
 }
 
-/// A line of [`LIST`].
+/// Parses a line of [`LIST`].
 fn line(text: &str) -> Option<(&str, Mode)> {
     let (name, mode) = text.strip_suffix(')')?.rsplit_once(" (")?;
     Some((name, Mode::from_name(mode)?))
@@ -40,7 +40,7 @@ fn hash(text: &str) -> Option<[u8; 32]> {
     Some(hash)
 }
 
-/// Finds the hashes of profiles below a directory of securityfs. `above` is what names begin with there.
+/// Collects the hashes of the profiles below a securityfs directory. `above` is the prefix of their names.
 fn find_hashes(
     directory: &Path,
     above: &str,
@@ -62,7 +62,7 @@ fn find_hashes(
     }
 }
 
-/// SHA-256 of the compiled texts of the wanted profiles, as far as the kernel tells.
+/// Returns the SHA-256 of each wanted profile's compiled policy, where the kernel reports one.
 pub(crate) fn hashes(wanted: &BTreeSet<String>) -> BTreeMap<String, [u8; 32]> {
     let mut all = BTreeMap::new();
     if !wanted.is_empty() {
@@ -71,7 +71,7 @@ pub(crate) fn hashes(wanted: &BTreeSet<String>) -> BTreeMap<String, [u8; 32]> {
     all
 }
 
-/// What the wanted profiles do, of those that are loaded.
+/// Returns the mode of each wanted profile that is loaded.
 pub(crate) fn modes(wanted: &BTreeSet<String>) -> BTreeMap<String, Mode> {
     if wanted.is_empty() {
         return BTreeMap::new();
@@ -82,7 +82,7 @@ pub(crate) fn modes(wanted: &BTreeSet<String>) -> BTreeMap<String, Mode> {
     found.map(|(name, mode)| (name.to_owned(), mode)).collect()
 }
 
-/// What confines this program, if anything does.
+/// Returns the label of the calling thread, or `None` if it is unconfined.
 pub(crate) fn own_label() -> Option<String> {
     let text = procfs::read_to_string(OWN).ok()?;
     let label = text.trim_end();

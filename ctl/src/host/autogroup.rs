@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The scheduler's group of a session, as `/proc/PID/autogroup` shows it (sched(7)).
+//! Reads the scheduler autogroup of a session from `/proc/PID/autogroup` (sched(7)).
 
 use crate::procfs;
 
@@ -11,7 +11,7 @@ pub(crate) struct Autogroup {
     pub(crate) nice: i32,
 }
 
-/// That of a process; `None` if it is in the default group, or has exited.
+/// Returns the autogroup of a process, or `None` if it is in the default group or has exited.
 pub(crate) fn of(pid: &str) -> Option<Autogroup> {
     let text = procfs::read_to_string(format!("/proc/{pid}/autogroup")).ok()?;
     let (name, nice) = text.trim_end().split_once(" nice ")?;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Whether what runs on one host can go on on another.
+//! Checks that two hosts are compatible for migration.
 
 use super::Found;
 use super::HostFacts;
@@ -8,12 +8,12 @@ use pmig_core::obstacle::selection;
 use pmig_core::obstacle::Obstacle;
 use pmig_wire::thread::RestartKind;
 
-/// How far apart two wall clocks may be before a process is told, in nanoseconds.
+/// Wall clock skew above which a note is reported, in nanoseconds.
 const CLOCK_SKEW: u64 = 1_000_000_000;
 
-/// Everything about the two hosts that stands in the way, whatever the process.
+/// Returns the obstacles between the two hosts that apply to any process.
 ///
-/// The clocks count only as far as both sides' facts were collected at about the same time.
+/// The clock comparison is meaningful only if both sides collected their facts at about the same time.
 pub fn compare(source: &HostFacts, destination: &HostFacts) -> Vec<Found> {
     let mut found = Vec::new();
     if same_host(source, destination) {
@@ -34,7 +34,7 @@ pub fn compare(source: &HostFacts, destination: &HostFacts) -> Vec<Found> {
         shown(&source.module_version),
         shown(&destination.module_version),
     );
-    // Updates within a series give programs no calls that they would miss on the way back.
+    // Updates within a series add no system calls that a program would miss after migrating back.
     if series(&source.release) != series(&destination.release) {
         equal(
             &between::KERNEL_RELEASE,
@@ -54,7 +54,7 @@ pub fn compare(source: &HostFacts, destination: &HostFacts) -> Vec<Found> {
             &destination.build_id,
         );
     }
-    // Programs know where its functions are, and threads may be in the middle of one.
+    // Programs hold the addresses of vDSO functions, and a thread may be executing one.
     if source.vdso_code.is_empty() || source.vdso_code != destination.vdso_code {
         equal(
             &between::VDSO,
@@ -84,12 +84,12 @@ pub fn compare(source: &HostFacts, destination: &HostFacts) -> Vec<Found> {
     found
 }
 
-/// The first two numbers of a release of the kernel.
+/// Returns the major and minor version of a kernel release.
 fn series(release: &str) -> Vec<&str> {
     release.split(['.', '+', '-']).take(2).collect()
 }
 
-/// Two agents on one kernel are still two hosts if they are apart in network and PIDs.
+/// Two agents on one kernel count as two hosts if their network or PID namespaces differ.
 fn same_host(source: &HostFacts, destination: &HostFacts) -> bool {
     let (here, there) = (source.namespaces, destination.namespaces);
     source.boot_id == destination.boot_id && here.net == there.net && here.pid == there.pid
@@ -128,7 +128,7 @@ fn shown(text: &str) -> &str {
     }
 }
 
-/// As much of a hash as people compare.
+/// Abbreviates a hash for display.
 fn short(hash: &str) -> &str {
     shown(hash.get(..16).unwrap_or(hash))
 }

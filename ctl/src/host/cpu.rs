@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The CPU as programs see it.
+//! The CPU features and XSAVE layout that user space sees.
 
 use crate::sys::process;
 use raw_cpuid::cpuid;
@@ -8,26 +8,26 @@ use serde::Serialize;
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 
-/// What a program can find out about the CPU and rely on from then on.
+/// CPU properties that a program can query once and then rely on.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct CpuFacts {
-    /// Vendor, as CPUID says it.
+    /// CPUID vendor string.
     pub vendor: String,
-    /// Model, as CPUID says it.
+    /// CPUID model name.
     pub model: String,
-    /// Features that programs can use, by their names in `/proc/cpuinfo`.
+    /// Features usable from user space, named as in `/proc/cpuinfo`.
     pub features: BTreeSet<String>,
-    /// Register state that is switched on: XCR0.
+    /// XCR0: the enabled XSAVE components.
     pub xcr0: u64,
-    /// Bytes of the register state that is in use on this host.
+    /// Size in bytes of the XSAVE area for the enabled components.
     pub xstate_size: u32,
-    /// Where XSAVE puts each component behind its header, by their numbers; version 0.1 does not tell.
+    /// Offset of each extended XSAVE component, by component number. Version 0.1 does not send it.
     pub offsets: BTreeMap<u32, u32>,
 }
 
 impl CpuFacts {
-    /// The CPU of this host. `cpuinfo` is the text of `/proc/cpuinfo`.
+    /// Reads the facts of this host's CPU. `cpuinfo` is the content of `/proc/cpuinfo`.
     pub fn read(cpuinfo: &str) -> Self {
         let xcr0 = process::state_components();
         let components = (2..u64::BITS).filter(|number| xcr0 >> number & 1 != 0);
@@ -51,7 +51,7 @@ fn field<'a>(cpuinfo: &'a str, name: &str) -> Option<&'a str> {
     })
 }
 
-/// The features that every CPU of the host has, without those that only the kernel can use or see.
+/// Returns the features common to all CPUs of the host, except [`KERNEL_ONLY`].
 fn features(cpuinfo: &str) -> BTreeSet<String> {
     let mut common: Option<BTreeSet<&str>> = None;
     for line in cpuinfo.lines() {
@@ -75,10 +75,10 @@ fn features(cpuinfo: &str) -> BTreeSet<String> {
         .collect()
 }
 
-/// Flags of `/proc/cpuinfo` that make no difference to a program: what only the kernel can use, what it made up, and
-/// properties of the host. A flag that is not known here counts as one that programs use.
+/// `/proc/cpuinfo` flags that do not affect user space: privileged features, synthetic flags and properties of the
+/// host. An unknown flag is assumed to be used by programs.
 const KERNEL_ONLY: &[&str] = &[
-    // Basic ones for the kernel.
+    // Basic privileged features.
     "vme",
     "de",
     "pse",
@@ -101,7 +101,7 @@ const KERNEL_ONLY: &[&str] = &[
     "mp",
     "nx",
     "pdpe1gb",
-    // Made up by the kernel, or about time and topology.
+    // Synthetic, timekeeping and topology flags.
     "constant_tsc",
     "art",
     "arch_perfmon",

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
-//! What processes use of the CPU, and whether another one has that.
+//! Checks that the destination has the CPU features that the processes use.
 //!
-//! A program asks once what the CPU can do, and what it has made of the answer cannot be seen. So it uses whatever it has instructions for,
-//! and everything if it makes code itself.
+//! A program queries CPUID once, and what it concluded cannot be observed. So it is assumed to use every feature for
+//! which its code has instructions, and all features if it generates code at run time.
 
 use super::view;
 use super::CpuFacts;
@@ -29,25 +29,26 @@ use std::ops::Range;
 use std::sync::Mutex;
 use std::sync::PoisonError;
 
-/// Flags of `/proc/cpuinfo` that only make something faster, or whose instructions other CPUs pass over.
+/// `/proc/cpuinfo` flags that only affect speed, or whose instructions are no-ops on other CPUs.
 const HARMLESS: [&str; 6] = ["erms", "fsrm", "hle", "mpx", "ibt", "user_shstk"];
-/// Those of protection keys. The C library has their instructions, but only for who has got a key from the kernel.
+/// Protection key flags. glibc contains their instructions, but only a process that has allocated a key executes them.
 const KEYS: [&str; 2] = ["pku", "ospke"];
 const C_LIBRARY: &str = "/libc.so.6";
-/// The components behind SSE that glibc saves when it binds a function (`STATE_SAVE_MASK`, sysdeps/x86/sysdep.h).
+/// The XSAVE components beyond SSE that glibc saves during lazy binding (`STATE_SAVE_MASK`, sysdeps/x86/sysdep.h).
 const SAVED_BY_LOADER: u64 = 0b1110_1100 | 1 << 19;
-/// `FP_XSTATE_MAGIC1`, and where it is in the registers of a signal frame, which are aligned so (arch/x86/include/uapi/asm/sigcontext.h).
+/// `FP_XSTATE_MAGIC1`, its offset in the FPU state of a signal frame, and the alignment of that state
+/// (arch/x86/include/uapi/asm/sigcontext.h).
 const FRAME_MAGIC: [u8; 4] = *b"SXPF";
 const FRAME_MAGIC_AT: u64 = 464;
 const FRAME_ALIGNMENT: u64 = 64;
-/// How much of a stack is looked at, bytes.
+/// Maximum number of stack bytes scanned.
 const STACK: u64 = 8 << 20;
-/// Of so many files it is remembered what their code needs.
+/// Maximum number of file mappings whose required features are cached.
 const REMEMBERED: usize = 4096;
 
 type Features = BTreeSet<CpuidFeature>;
 
-/// What keeps processes of this host, which has the CPU `here`, from going on with the CPU `there`.
+/// Returns the obstacles to moving the processes from this host's CPU `here` to the CPU `there`.
 pub fn check(tree: &Tree, here: &CpuFacts, there: &CpuFacts) -> io::Result<Vec<Found>> {
     let lost = here
         .features
@@ -90,7 +91,7 @@ pub fn check(tree: &Tree, here: &CpuFacts, there: &CpuFacts) -> io::Result<Vec<F
             if overflows && is_used(&"xsave") {
                 found.push(Found::new(
                     &CPU_STATE,
-                    format!("{name} may have room for fewer"),
+                    format!("{name} may have too small an XSAVE buffer"),
                 ));
                 overflows = false;
             }
@@ -107,16 +108,16 @@ pub fn check(tree: &Tree, here: &CpuFacts, there: &CpuFacts) -> io::Result<Vec<F
     Ok(found)
 }
 
-/// Whether XSAVE writes more there than a process has made room for. XSAVEC leaves out what is not in use; but one that `has_moved` may have
-/// begun on a CPU without it.
+/// Returns whether XSAVE on `there` may overflow a buffer that the process has sized. XSAVEC omits unused components,
+/// but a process that `has_moved` may have started on a CPU without XSAVEC.
 fn outgrows(here: &CpuFacts, there: &CpuFacts, has_moved: impl Fn() -> bool) -> bool {
     here.xcr0 != 0
         && there.xcr0 & !here.xcr0 & SAVED_BY_LOADER != 0
         && (!here.features.contains("xsavec") || has_moved())
 }
 
-/// Whether the kernel there takes all registers back from a signal frame of here (`check_xstate_in_sigframe()`,
-/// arch/x86/kernel/fpu/signal.c). If not, it clears them without a word.
+/// Returns whether the destination's kernel restores all registers from a signal frame written here
+/// (`check_xstate_in_sigframe()`, arch/x86/kernel/fpu/signal.c). Otherwise it silently clears them.
 fn reads_frames(here: &CpuFacts, there: &CpuFacts) -> bool {
     (here.xcr0, here.xstate_size) == (there.xcr0, there.xstate_size)
         || here
@@ -125,7 +126,7 @@ fn reads_frames(here: &CpuFacts, there: &CpuFacts) -> bool {
             .all(|(number, offset)| there.offsets.get(number) == Some(offset))
 }
 
-/// Whether a thread has a signal frame on its stack, or what is left of one. That is only known while it is frozen.
+/// Returns whether a thread has a signal frame, live or stale, on its stack. This is only known while it is frozen.
 fn is_in_handler(image: &Image, one: &ThreadImage) -> io::Result<bool> {
     let stack = || {
         let general = one
@@ -145,7 +146,7 @@ fn is_in_handler(image: &Image, one: &ThreadImage) -> io::Result<bool> {
         .any(|line| line.starts_with(&FRAME_MAGIC)))
 }
 
-/// Memory of a process, as far as it is there: it may be running.
+/// Reads process memory. The result may be short, because the process may be running.
 fn read(image: &Image, range: Range<u64>) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     let read = File::open(format!("/proc/{}/mem", image.host_tid())).and_then(|mut memory| {
@@ -167,14 +168,14 @@ fn read(image: &Image, range: Range<u64>) -> io::Result<Vec<u8>> {
     }
 }
 
-/// The name of a mapping of code, and what its instructions need.
+/// Returns the name of an executable mapping and the CPU features that its instructions need.
 fn needs(tree: &Tree, image: &Image, code: &Vma) -> io::Result<(String, Features)> {
-    // So that nothing is read again while the processes are frozen.
+    // Avoids reading the code again while the processes are frozen.
     static KNOWN: Mutex<BTreeMap<[u64; 6], Features>> = Mutex::new(BTreeMap::new());
     let is_fixed = code.flags.get() & (vma::WRITE | vma::SHARED) == 0;
     let Some(of) = tree.file(code.file.get()).filter(|_| is_fixed) else {
         return Ok((
-            "code that it makes itself".to_owned(),
+            "code generated at run time".to_owned(),
             CpuidFeature::values().collect(),
         ));
     };
@@ -211,7 +212,7 @@ fn features_of(code: &[u8]) -> Features {
     all
 }
 
-/// What the decoder calls a flag of `/proc/cpuinfo`. One that it does not know counts as used.
+/// Maps a `/proc/cpuinfo` flag to the decoder's feature. Callers treat an unknown flag as used.
 fn feature(flag: &str) -> Option<CpuidFeature> {
     let name = match flag {
         "pni" => "sse3",

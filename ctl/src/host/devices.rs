@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Devices of networks that processes have for themselves, and what they are plugged into on their host.
+//! Describes and creates the network devices of a private network namespace, and connects them to the host's bridges
+//! and interfaces.
 
 use super::rtnetlink::attribute;
 use super::rtnetlink::attributes;
@@ -29,7 +30,7 @@ use std::time::Instant;
 
 /// `struct ifinfomsg`
 const HEADER: usize = 16;
-/// `LOOPBACK_IFINDEX` of include/net/flow.h: `lo` has this number in each network.
+/// `LOOPBACK_IFINDEX` of include/net/flow.h: the index of `lo` in every network namespace.
 const LOOPBACK: u32 = 1;
 /// `RTM_GETNSID` of include/uapi/linux/rtnetlink.h.
 const GET_NUMBER: u16 = 90;
@@ -38,11 +39,10 @@ const NUMBER: u16 = 1;
 const DESCRIPTOR: u16 = 3;
 /// `VETH_INFO_PEER` of include/uapi/linux/veth.h.
 const PEER: u16 = 1;
-/// `IFLA_MACVLAN_MODE`, and how a `macvlan` passes packets: as alone, by way of a switch, or directly to others
-/// (`MACVLAN_MODE_PRIVATE`, `_VEPA`, `_BRIDGE`).
+/// `IFLA_MACVLAN_MODE`, and the supported modes (`MACVLAN_MODE_PRIVATE`, `_VEPA`, `_BRIDGE`).
 const MODE: u16 = 1;
 const MODES: [u32; 3] = [1, 2, 4];
-/// `MACVLAN_MODE_SOURCE`: it gets packets of those only that it is told of.
+/// `MACVLAN_MODE_SOURCE`: receives only from listed MAC addresses, so nothing while the list is empty.
 const SILENT: u32 = 16;
 /// `IFLA_TUN_TYPE`, `IFLA_TUN_PI`, `IFLA_TUN_VNET_HDR`, `IFLA_TUN_MULTI_QUEUE`.
 const TUN_TYPE: u16 = 3;
@@ -51,15 +51,17 @@ const TUN_HEADER: u16 = 5;
 const TUN_QUEUES: u16 = 7;
 /// `TC_H_ROOT` of include/uapi/linux/pkt_sched.h.
 const ROOT: u32 = u32::MAX;
-/// The first byte of an address that nobody else has: a bridge takes the lowest address in it for its own.
+/// First byte of the MAC address of a host veth end. It is high because a bridge adopts the lowest address among its
+/// ports.
 const HIGH: u8 = 0xfe;
-/// Kinds of devices that lead to nobody but programs of this host.
+/// Device kinds that reach only programs on this host.
 const LOCAL: [&[u8]; 3] = [b"veth", b"tun", b"dummy"];
-/// What bridges do otherwise than a new one, and would have to do there too: STP and VLANs (`IFLA_BR_*`).
+/// Defaults of the bridge options that would have to be reproduced on the destination: STP and VLAN filtering
+/// (`IFLA_BR_*`).
 const USUAL_BRIDGE: [(u16, u8); 2] = [(5, 0), (7, 0)];
-/// What else is set of a bridge: times, priority, and what it does with multicast.
+/// The other bridge options: timers, priority and multicast.
 const BRIDGE_SETTINGS: [u16; 9] = [1, 2, 3, 4, 6, 9, 22, 23, 25];
-/// The same as [`USUAL_BRIDGE`] of devices in a bridge (`IFLA_BRPORT_*`): whom they answer and reach, and what they learn.
+/// Like [`USUAL_BRIDGE`], for bridge ports (`IFLA_BRPORT_*`): proxy ARP, flooding, isolation and learning.
 const USUAL_PORT: [(u16, u8); 14] = [
     (4, 0),
     (5, 0),
@@ -76,38 +78,38 @@ const USUAL_PORT: [(u16, u8); 14] = [
     (33, 0),
     (39, 0),
 ];
-/// How long a device may take until packets pass.
+/// How long to wait for a device to report `IFF_RUNNING`.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// A network device as the kernel describes it.
+/// A network device as reported by `RTM_GETLINK`.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct Device {
     index: u32,
     /// `IFF_*`
     flags: u32,
-    /// Its name.
+    /// Interface name.
     pub name: Vec<u8>,
     address: Vec<u8>,
     mtu: u32,
     queue: u32,
     kind: Vec<u8>,
-    /// The device that it hangs on.
+    /// `IFLA_LINK`: index of the lower device or veth peer.
     link: Option<u32>,
-    /// The number that the network of that device has here, if it is another one.
+    /// `IFLA_LINK_NETNSID`: the nsid of that device's network namespace, if it is a different one.
     network: Option<u32>,
-    /// The bridge that it is in.
+    /// `IFLA_MASTER`: index of its bridge.
     master: Option<u32>,
-    /// How it passes packets, as a `macvlan`; `IFF_*`, as one of a program.
+    /// The mode of a `macvlan`, or the `IFF_*` flags of a tun or tap device.
     mode: u32,
-    /// How packets wait in it.
+    /// `IFLA_QDISC`: name of the root qdisc.
     order: Vec<u8>,
-    /// As a bridge, or in one, it has no settings but those of a new one.
+    /// Its bridge or bridge port options have their default values.
     is_plain: bool,
     /// The values of [`BRIDGE_SETTINGS`].
     settings: Vec<u8>,
 }
 
-/// What a device is to the programs of its network.
+/// The properties of a device that programs in its network namespace can observe.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Looks {
     index: u32,
@@ -127,7 +129,7 @@ fn number(bytes: &[u8]) -> u32 {
         .map_or(0, |own| u32::from_ne_bytes(*own))
 }
 
-/// What a device of a program is (`IFF_*`), by its attributes.
+/// Derives the `IFF_*` flags of a tun or tap device from its `IFLA_TUN_*` attributes.
 fn tun_mode(settings: &[u8]) -> u32 {
     let mode = attributes(settings).into_iter().map(|(kind, payload)| {
         let value = payload.first().copied().unwrap_or(0);
@@ -142,7 +144,7 @@ fn tun_mode(settings: &[u8]) -> u32 {
     mode.fold(0, |all, one| all | one)
 }
 
-/// Whether none of these settings is another one than `usual`.
+/// Returns whether no attribute in `settings` differs from its value in `usual`.
 fn is_usual(settings: &[u8], usual: &[(u16, u8)]) -> bool {
     let is_it = |(kind, payload): &(u16, &[u8])| {
         let mut own = usual.iter().filter(|(own, _)| own == kind);
@@ -208,17 +210,17 @@ impl Device {
         self.flags & libc::IFF_UP as u32 != 0
     }
 
-    /// Whether it is `lo`.
+    /// Returns whether this is `lo`.
     pub fn is_loopback(&self) -> bool {
         self.index == LOOPBACK
     }
 
-    /// The same, and it is switched on.
+    /// Returns whether this is `lo` and it is up.
     pub fn is_loopback_up(&self) -> bool {
         self.is_loopback() && self.is_up()
     }
 
-    /// Describes a device that hangs on nothing else; none if it is in a bridge, or if packets do not wait in it as usual.
+    /// Describes a standalone device. Returns `None` if it is a bridge port or has a non-default qdisc.
     pub fn as_own(&self) -> Option<NetworkDevice> {
         let usual = procfs::read("/proc/sys/net/core/default_qdisc").unwrap_or_default();
         let orders = [usual.trim_ascii(), b"pfifo_fast", b"noqueue", b"noop"];
@@ -226,7 +228,7 @@ impl Device {
         self.described(0).filter(|_| is_free)
     }
 
-    /// What is told of devices of all kinds, with these flags more.
+    /// Describes the properties common to all device kinds, adding `flags`.
     fn described(&self, flags: u32) -> Option<NetworkDevice> {
         let is_up = if self.is_up() { DEVICE_UP } else { 0 };
         Some(NetworkDevice {
@@ -243,7 +245,7 @@ impl Device {
         })
     }
 
-    /// What programs see of it.
+    /// Returns the properties that programs can observe.
     pub fn looks(&self) -> Looks {
         Looks {
             index: self.index,
@@ -263,13 +265,13 @@ fn connect() -> io::Result<Rtnetlink> {
     Rtnetlink::connect(NlFamily::Route)
 }
 
-/// All devices of the network of the calling thread.
+/// Returns all devices in the calling thread's network namespace.
 pub fn all() -> io::Result<Vec<Device>> {
     let answers = connect()?.send(libc::RTM_GETLINK, NlmF::DUMP, vec![0; HEADER])?;
     Ok(answers.iter().flat_map(|one| Device::parse(one)).collect())
 }
 
-/// The number that another network has in that of the calling thread.
+/// Returns the nsid of `network` in the calling thread's network namespace.
 fn number_of(network: BorrowedFd<'_>) -> io::Result<Option<u32>> {
     let mut question = vec![0; 4];
     question.extend(attribute(DESCRIPTOR, &network.as_raw_fd().to_ne_bytes()));
@@ -287,8 +289,8 @@ fn padded<const SIZE: usize>(bytes: &[u8]) -> Option<[u8; SIZE]> {
     Some(all)
 }
 
-/// Describes the devices `there` of another network, to which the calling thread's is the host. None if one of them is of a kind that
-/// is not made elsewhere.
+/// Describes the devices `there` of the namespace `network`, taking the calling thread's namespace as the host. Returns
+/// `None` if one of them cannot be restored.
 pub fn describe(
     there: &[Device],
     network: BorrowedFd<'_>,
@@ -321,7 +323,7 @@ pub fn describe(
         let is_bridge =
             |other: &&Device| Some(other.index) == peer.master && other.kind == b"bridge";
         let bridge = here.iter().find(is_bridge)?;
-        // Other ends of pairs, and virtual machines, are on this host too.
+        // veth peers and the tap devices of virtual machines are local to this host too.
         let leads_out = |other: &Device| {
             other.master == Some(bridge.index) && !LOCAL.contains(&other.kind.as_slice())
         };
@@ -339,7 +341,7 @@ pub fn describe(
     Ok(own.iter().map(of).collect())
 }
 
-/// Describes a `macvlan` that uses the interface `below` of this host.
+/// Describes a `macvlan` whose lower device is the host interface `below`.
 fn macvlan(one: &Device, below: &Device) -> Option<NetworkDevice> {
     if !MODES.contains(&one.mode) || one.master.is_some() {
         return None;
@@ -351,7 +353,7 @@ fn macvlan(one: &Device, below: &Device) -> Option<NetworkDevice> {
     })
 }
 
-/// The header of a message about a device: its number, and which flags it gets.
+/// Builds a `struct ifinfomsg` with an interface index, flags and change mask.
 fn header(index: u32, flags: i32, changed: i32) -> Vec<u8> {
     let mut bytes = vec![0; 4];
     bytes.extend(index.to_ne_bytes());
@@ -369,7 +371,7 @@ fn switch_on(index: u32) -> io::Result<()> {
     tell(header(index, libc::IFF_UP, libc::IFF_UP), NlmF::empty())
 }
 
-/// Switches `lo` on in the network of the calling thread.
+/// Brings `lo` up in the calling thread's network namespace.
 pub fn start_loopback() -> io::Result<()> {
     switch_on(LOOPBACK)
 }
@@ -378,7 +380,7 @@ fn name(bytes: &[u8; 16]) -> Vec<u8> {
     attribute(libc::IFLA_IFNAME, &[device_name(bytes), b"\0"].concat())
 }
 
-/// What makes a device, but for its kind.
+/// Builds the part of an `RTM_NEWLINK` request that is independent of the device kind.
 fn request(one: &NetworkDevice) -> Vec<u8> {
     let mut device = header(one.index.get(), 0, 0);
     device.extend(name(&one.name));
@@ -392,14 +394,14 @@ fn request(one: &NetworkDevice) -> Vec<u8> {
     device
 }
 
-/// Makes a bridge in the network of the calling thread.
+/// Creates a bridge in the calling thread's network namespace.
 pub fn make_bridge(one: &NetworkDevice) -> io::Result<()> {
     let info = attribute(libc::IFLA_INFO_KIND, b"bridge");
     let device = [request(one), attribute(libc::IFLA_LINKINFO, &info)].concat();
     tell(device, NlmF::CREATE | NlmF::EXCL)
 }
 
-/// What says how a `macvlan` passes packets.
+/// Builds the `IFLA_LINKINFO` attribute that sets the mode of a `macvlan`.
 fn mode(number: u32) -> Vec<u8> {
     let mut info = attribute(libc::IFLA_INFO_KIND, b"macvlan");
     let data = attribute(MODE, &number.to_ne_bytes());
@@ -407,7 +409,7 @@ fn mode(number: u32) -> Vec<u8> {
     attribute(libc::IFLA_LINKINFO, &info)
 }
 
-/// Tells the kernel how packets wait that leave the device with this number in the network of the calling thread.
+/// Adds or deletes a `blackhole` root qdisc on the device `index` in the calling thread's network namespace.
 fn order(message: u16, index: u32, flags: NlmF) -> io::Result<()> {
     // `struct tcmsg`
     let mut content = vec![0; 4];
@@ -420,8 +422,8 @@ fn order(message: u16, index: u32, flags: NlmF) -> io::Result<()> {
     Ok(())
 }
 
-/// Makes a `macvlan` in the network of the calling thread that uses an interface of `ends`. It neither hears nor says anything before it
-/// is switched over: its address is in use elsewhere.
+/// Creates a `macvlan` in the calling thread's network namespace, on a lower device in `ends`. It neither receives nor
+/// sends until [`switch_over`], because its MAC address is still in use on the source.
 fn make_macvlan(one: &NetworkDevice, ends: BorrowedFd<'_>) -> io::Result<()> {
     let network = view::file("thread-self", CloneFlags::CLONE_NEWNET)?;
     let mut device = request(one);
@@ -438,14 +440,14 @@ fn make_macvlan(one: &NetworkDevice, ends: BorrowedFd<'_>) -> io::Result<()> {
     order(libc::RTM_NEWQDISC, one.index.get(), new)
 }
 
-/// Lets a `macvlan` in the network of the calling thread pass packets.
+/// Lets a `macvlan` in the calling thread's network namespace pass packets, in the mode `how`.
 pub fn switch_over(index: u32, how: u16) -> io::Result<()> {
     let device = [header(index, 0, 0), mode(how.into())].concat();
     tell(device, NlmF::empty())?;
     order(libc::RTM_DELQDISC, index, NlmF::empty())
 }
 
-/// Makes an interface that leads nowhere in the network `ends`, if there is none of that name.
+/// Creates a dummy interface in the network namespace `ends`, unless the name exists.
 pub fn make_dummy(bytes: &[u8; 16], ends: BorrowedFd<'_>) -> io::Result<()> {
     view::within(ends, || {
         if index_of(device_name(bytes))?.is_some() {
@@ -459,11 +461,14 @@ pub fn make_dummy(bytes: &[u8; 16], ends: BorrowedFd<'_>) -> io::Result<()> {
 }
 
 fn missing(name: &[u8]) -> io::Error {
-    io::Error::other(format!("there is no {}", String::from_utf8_lossy(name)))
+    io::Error::other(format!(
+        "no such network device: {}",
+        String::from_utf8_lossy(name)
+    ))
 }
 
-/// Makes a device in the network of the calling thread: one of a pair, whose other end is in `ends`, in no bridge yet, or a `macvlan`
-/// that uses an interface of those.
+/// Creates a device in the calling thread's network namespace: a veth whose peer is in `ends` and not yet in a bridge,
+/// or a `macvlan` on a lower device in `ends`.
 pub fn make(one: &NetworkDevice, ends: BorrowedFd<'_>) -> io::Result<()> {
     if one.flags.get() & DEVICE_MACVLAN != 0 {
         return make_macvlan(one, ends);
@@ -475,7 +480,7 @@ pub fn make(one: &NetworkDevice, ends: BorrowedFd<'_>) -> io::Result<()> {
     let mut address = one.address;
     address[0] = HIGH;
     peer.extend(attribute(libc::IFLA_ADDRESS, &address));
-    // The kernel chooses one where the name is taken.
+    // If the name is taken, the kernel chooses one.
     if view::within(ends, || index_of(device_name(&one.peer)))?.is_none() {
         peer.extend(name(&one.peer));
     }
@@ -484,7 +489,7 @@ pub fn make(one: &NetworkDevice, ends: BorrowedFd<'_>) -> io::Result<()> {
     let mut device = request(one);
     device.extend(attribute(libc::IFLA_LINKINFO, &info));
     tell(device, NlmF::CREATE | NlmF::EXCL)?;
-    // Packets pass when both ends are on (veth_open() of drivers/net/veth.c).
+    // Packets pass only when both ends are up (`veth_open()`, drivers/net/veth.c).
     let (there, network) = (all()?, view::file("thread-self", CloneFlags::CLONE_NEWNET)?);
     view::within(ends, || {
         let end = end(&there, network.as_fd(), one.index.get())?;
@@ -492,7 +497,8 @@ pub fn make(one: &NetworkDevice, ends: BorrowedFd<'_>) -> io::Result<()> {
     })
 }
 
-/// Makes a device whose packets programs read, in the network of the calling thread. It looks as if one did, until the file is closed.
+/// Creates a tun or tap device in the calling thread's network namespace. It has a carrier until the returned file is
+/// closed.
 pub fn make_tun(one: &NetworkDevice) -> io::Result<File> {
     let mut open = File::options();
     let file = open
@@ -503,14 +509,14 @@ pub fn make_tun(one: &NetworkDevice) -> io::Result<File> {
     Ok(file)
 }
 
-/// Gives a device that is there, and off, what is described of it. Returns its number.
+/// Applies the MTU, queue length and MAC address of `one` to an existing device that is down. Returns its index.
 pub fn adjust(one: &NetworkDevice) -> io::Result<u32> {
     let name = device_name(&one.name);
     let index = index_of(name)?.ok_or_else(|| missing(name))?;
     let mut device = header(index, 0, 0);
     device.extend(attribute(libc::IFLA_MTU, &one.mtu.get().to_ne_bytes()));
     device.extend(attribute(libc::IFLA_TXQLEN, &one.queue.get().to_ne_bytes()));
-    // Only a tap device has one.
+    // A tap device has a MAC address, a tun device has none.
     if one.address != [0; 6] {
         device.extend(attribute(libc::IFLA_ADDRESS, &one.address));
     }
@@ -518,7 +524,7 @@ pub fn adjust(one: &NetworkDevice) -> io::Result<u32> {
     Ok(index)
 }
 
-/// Switches the device with this number on if `one` was, in the network of the calling thread, and waits until packets pass.
+/// Brings the device `index` up in the calling thread's network namespace if `one` was up, and waits for `IFF_RUNNING`.
 pub fn start(one: &NetworkDevice, index: u32) -> io::Result<()> {
     if one.flags.get() & DEVICE_UP == 0 {
         return Ok(());
@@ -529,14 +535,14 @@ pub fn start(one: &NetworkDevice, index: u32) -> io::Result<()> {
     while !all()?.iter().any(runs) {
         if Instant::now() > end {
             let name = String::from_utf8_lossy(device_name(&one.name)).into_owned();
-            return Err(io::Error::other(format!("{name} does not get ready")));
+            return Err(io::Error::other(format!("{name} did not come up in time")));
         }
         thread::sleep(Duration::from_millis(2));
     }
     Ok(())
 }
 
-/// The number of the device with this name.
+/// Returns the index of the device with this name.
 pub fn index_of(name: &[u8]) -> io::Result<Option<u32>> {
     Ok(all()?
         .iter()
@@ -544,7 +550,7 @@ pub fn index_of(name: &[u8]) -> io::Result<Option<u32>> {
         .map(|one| one.index))
 }
 
-/// The host's end of a pair of which `one` is in the network that has this number here.
+/// Finds the host's veth peer of `one`, whose network namespace has the nsid `number`.
 fn peer_of<'a>(one: &Device, here: &'a [Device], number: Option<u32>) -> Option<&'a Device> {
     let mut here = here.iter();
     here.find(|other| {
@@ -552,23 +558,24 @@ fn peer_of<'a>(one: &Device, here: &'a [Device], number: Option<u32>) -> Option<
     })
 }
 
-/// The end of a pair in the network of the calling thread whose other end has this number among the devices `there`, in another network.
+/// Returns the veth peer, in the calling thread's network namespace, of the device `index` among the devices `there` of
+/// `network`.
 pub fn end(there: &[Device], network: BorrowedFd<'_>, index: u32) -> io::Result<Device> {
     let (here, number) = (all()?, number_of(network)?);
     let own = there.iter().find(|one| one.index == index);
     let end = own.and_then(|one| peer_of(one, &here, number));
-    let missing = || io::Error::other(format!("the other end of device {index} is not here"));
+    let missing = || io::Error::other(format!("the veth peer of device {index} was not found"));
     end.cloned().ok_or_else(missing)
 }
 
-/// The number of the bridge with this name, if packets pass through it like through a new one.
+/// Returns the index of the bridge with this name, if it is up and has default options.
 pub fn bridge(name: &[u8]) -> io::Result<Option<u32>> {
     let fits =
         |one: &&Device| one.name == name && one.kind == b"bridge" && one.is_plain && one.is_up();
     Ok(all()?.iter().find(fits).map(|one| one.index))
 }
 
-/// Puts a device of this host into a bridge.
+/// Attaches a device of this host to a bridge.
 pub fn plug(name: &[u8], to: &[u8]) -> io::Result<()> {
     let index = index_of(name)?.ok_or_else(|| missing(name))?;
     let bridge = bridge(to)?.ok_or_else(|| missing(to))?;
@@ -577,12 +584,12 @@ pub fn plug(name: &[u8], to: &[u8]) -> io::Result<()> {
     tell(device, NlmF::empty())
 }
 
-/// Removes a device of this host, and with it the other end of a pair.
+/// Deletes a device of this host, and with it its veth peer.
 pub fn remove(name: &[u8]) -> io::Result<()> {
     index_of(name)?.map_or(Ok(()), remove_number)
 }
 
-/// Removes the device with this number from the network of the calling thread.
+/// Deletes the device `index` from the calling thread's network namespace.
 pub fn remove_number(index: u32) -> io::Result<()> {
     let told = connect()?.send(libc::RTM_DELLINK, NlmF::ACK, header(index, 0, 0));
     told.map(drop)

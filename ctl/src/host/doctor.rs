@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! What a host lacks to move processes, and what keeps two hosts from moving them between each other.
+//! The checks of `pmigctl doctor`: the prerequisites of one host, and the compatibility of two.
 
 use super::compare;
 use super::facts::read;
@@ -20,28 +20,28 @@ use std::collections::BTreeSet;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 
-/// How a check ended.
+/// The outcome of a check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum CheckStatus {
-    /// All is well.
+    /// No problem.
     Ok,
-    /// Migrations work, with a difference.
+    /// Migrations work, with a limitation.
     Warn,
     /// Migrations do not work.
     Fail,
 }
 
-/// One thing that was looked at.
+/// The result of one check.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Check {
     /// Stable name in kebab-case.
     pub name: String,
-    /// How it ended.
+    /// The outcome.
     pub status: CheckStatus,
     /// What was found.
     pub detail: String,
-    /// What to do about it; empty if nothing has to be done.
+    /// The remedy; empty if none is needed.
     pub hint: String,
 }
 
@@ -66,18 +66,18 @@ impl Check {
     }
 }
 
-/// Where things are on this host.
+/// The configured paths that are checked.
 #[derive(Clone, Debug)]
 pub struct Places<'a> {
     /// Socket of the agent.
     pub socket: &'a Path,
     /// Directory of the journal.
     pub state_directory: &'a Path,
-    /// What this host is trusted by.
+    /// Directory of this node's TLS certificates.
     pub trust_directory: &'a Path,
 }
 
-/// Looks at this host.
+/// Runs the checks of this host.
 pub fn check_host(module: &Result<ModuleInfo, KernelError>, places: &Places<'_>) -> Vec<Check> {
     let mut checks = vec![architecture(), capabilities(), proc_mount()];
     checks.extend(check_module(
@@ -93,7 +93,7 @@ pub fn check_host(module: &Result<ModuleInfo, KernelError>, places: &Places<'_>)
     checks
 }
 
-/// Without a cluster agents only talk to each other if they need not trust anybody.
+/// Checks cluster membership. Its absence is only a warning, because agents can also connect without certificates.
 fn trust(directory: &Path) -> Check {
     let trust = Trust::new(directory);
     let (status, detail) = match trust.name().and_then(|name| trust.identity().map(|_| name)) {
@@ -107,11 +107,11 @@ fn trust(directory: &Path) -> Check {
         ),
         Err(error) => (CheckStatus::Fail, error.to_string()),
     };
-    let hint = "pmigctl trust init makes a cluster, pmigctl trust join joins one";
+    let hint = "pmigctl trust init creates a cluster, pmigctl trust join joins one";
     Check::new("trust", status, detail, hint)
 }
 
-/// Looks at the two hosts together.
+/// Checks the compatibility of two hosts.
 pub fn check_peer(here: &HostFacts, there: &HostFacts) -> Vec<Check> {
     let found = compare(here, there);
     let status = |found: &Found| {
@@ -134,7 +134,7 @@ pub fn check_peer(here: &HostFacts, there: &HostFacts) -> Vec<Check> {
         .collect();
     let named: BTreeSet<&str> = found.iter().map(|found| found.obstacle.code).collect();
     for (code, detail) in [
-        ("abi-version", format!("both speak version {}", here.abi)),
+        ("abi-version", format!("both use version {}", here.abi)),
         (
             "module-version",
             format!("both have {}", here.module_version),
@@ -145,7 +145,7 @@ pub fn check_peer(here: &HostFacts, there: &HostFacts) -> Vec<Check> {
         ("page-size", format!("both have {} bytes", here.page_size)),
         (
             "cpu-older",
-            "the peer has all that programs can see here".to_owned(),
+            "the peer has all user-space CPU features of this host".to_owned(),
         ),
         ("clock-skew", "the clocks agree".to_owned()),
     ] {
@@ -159,7 +159,7 @@ pub fn check_peer(here: &HostFacts, there: &HostFacts) -> Vec<Check> {
     checks
 }
 
-/// What is said of a peer that cannot be asked.
+/// Returns the failed check for an unreachable peer.
 pub fn unreachable_peer(failure: &Failure) -> Check {
     Check::new(
         "peer",
@@ -175,11 +175,11 @@ fn architecture() -> Check {
         "architecture",
         name == "x86_64",
         name,
-        "pmig knows only x86-64",
+        "pmig supports only x86-64",
     )
 }
 
-/// Capabilities without which the agent cannot work, with their numbers (include/uapi/linux/capability.h).
+/// The capabilities that the agent needs, with their numbers (include/uapi/linux/capability.h).
 const CAPABILITIES: [(u32, &str); 10] = [
     (0, "chown"),
     (1, "dac_override"),
@@ -201,7 +201,7 @@ fn capabilities() -> Check {
         .map(|(_, name)| *name)
         .collect();
     let detail = if missing.is_empty() {
-        "all there".to_owned()
+        "all present".to_owned()
     } else {
         format!("missing: {}", missing.join(", "))
     };
@@ -280,11 +280,11 @@ fn check_module(module: &Result<ModuleInfo, KernelError>, release: &str) -> Vec<
                 CheckStatus::Warn
             },
             if learnt {
-                "the module knows how calls are resumed"
+                "the module can restart all interrupted system calls"
             } else {
-                "the module does not know all calls yet"
+                "the module has not probed all restart blocks yet"
             },
-            "start the agent: it teaches the module",
+            "start the agent: it probes the restart blocks",
         ),
     ]
 }
@@ -314,12 +314,13 @@ fn namespaces() -> Vec<Check> {
             "pid-namespaces",
             "pid",
             "/proc/sys/user/max_pid_namespaces",
-            "boot a kernel with CONFIG_PID_NS and raise user.max_pid_namespaces: taken PIDs could not be kept",
+            "boot a kernel with CONFIG_PID_NS and raise user.max_pid_namespaces: PIDs that are in use could not be preserved",
         ),
     ]
 }
 
-/// `CONFIG_CHECKPOINT_RESTORE` shows by a file that it alone makes; it is needed to choose PIDs and to place the vdso.
+/// Detects `CONFIG_CHECKPOINT_RESTORE` by a sysctl that only it provides. It is needed to choose PIDs and to map the
+/// vDSO.
 fn checkpoint_restore() -> Check {
     let there = Path::new("/proc/sys/kernel/ns_last_pid").exists();
     let detail = if there {
@@ -349,7 +350,7 @@ fn cgroups() -> Check {
         } else {
             "not mounted at /sys/fs/cgroup"
         },
-        "drain chooses processes by cgroup; without, it knows no system daemons",
+        "mount cgroup2: drain needs it to recognize system daemons",
     )
 }
 
@@ -358,7 +359,7 @@ fn agent(socket: &Path) -> Check {
         Ok(_) => Check::new(
             "agent",
             CheckStatus::Ok,
-            format!("listens at {}", socket.display()),
+            format!("listening on {}", socket.display()),
             "",
         ),
         Err(error) => Check::new(
@@ -371,7 +372,7 @@ fn agent(socket: &Path) -> Check {
 }
 
 fn journal(directory: &Path) -> Check {
-    // The agent makes the directory itself if it can.
+    // The agent creates the directory if it can.
     let there = directory
         .ancestors()
         .find(|path| path.exists())

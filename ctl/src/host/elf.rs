@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Which build of a program or library a file is, as its ELF notes say.
+//! Reads the build ID of an executable or library from its ELF notes.
 
 use crate::sys::file::Status;
 use pmig_wire::copy::DIGEST;
@@ -16,17 +16,17 @@ use std::sync::PoisonError;
 
 const HEADER: usize = 64;
 const SEGMENT: usize = 56;
-/// What a 64-bit little-endian ELF file begins with.
+/// The first bytes of a 64-bit little-endian ELF file.
 const MAGIC: [u8; 6] = [0x7f, b'E', b'L', b'F', 2, 1];
 const PT_NOTE: u32 = 4;
 const NT_GNU_BUILD_ID: u32 = 3;
-/// The most bytes of notes that are read.
+/// Maximum size of a note segment that is read.
 const NOTES_MOST: u64 = 1 << 20;
 
-/// What tells one build from another.
+/// Identifies a build of an ELF file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Identity {
-    /// The build-id.
+    /// The GNU build ID.
     pub id: Vec<u8>,
     /// Digest of the program headers.
     pub segments: [u8; DIGEST],
@@ -42,7 +42,7 @@ fn long(bytes: &[u8], at: usize) -> Option<u64> {
     Some(u64::from_le_bytes(bytes.try_into().ok()?))
 }
 
-/// Reads `length` bytes; `None` if the file ends before.
+/// Reads `length` bytes at the offset `at`. Returns `None` if the file is too short.
 fn read(file: &File, at: u64, length: usize) -> io::Result<Option<Vec<u8>>> {
     let mut bytes = vec![0; length];
     match file.read_exact_at(&mut bytes, at) {
@@ -52,16 +52,16 @@ fn read(file: &File, at: u64, length: usize) -> io::Result<Option<Vec<u8>>> {
     }
 }
 
-/// What a file was when it was read: whoever changes it changes one of these.
+/// Cache key: device, inode, size, mtime and ctime. Any change to the file changes one of them.
 type Stamp = (u64, u64, u64, (i64, u32), (i64, u32));
 
-/// Builds of so many files are remembered.
+/// Maximum number of cached identities.
 const KNOWN_MOST: usize = 4096;
 
 static KNOWN: Mutex<BTreeMap<Stamp, Option<Identity>>> = Mutex::new(BTreeMap::new());
 
-/// Which build the file with this `status` is, which `file` opens. Most are asked for several times in a migration, also while processes
-/// stand still.
+/// Returns the identity of the file with this `status`, calling `file` to open it on a cache miss. Most files are
+/// queried several times in a migration, also while the processes are frozen.
 pub fn identity_of(
     status: &Status,
     file: impl FnOnce() -> io::Result<File>,
@@ -86,7 +86,7 @@ pub fn identity_of(
     Ok(found)
 }
 
-/// Which build the file is. `None` if it is no program or library, or does not say.
+/// Returns the identity of a file, or `None` if it is not ELF or has no build ID.
 pub fn identity(file: &File) -> io::Result<Option<Identity>> {
     let Some((offset, length)) = read(file, 0, HEADER)?.and_then(|header| table(&header)) else {
         return Ok(None);
@@ -108,21 +108,21 @@ pub fn identity(file: &File) -> io::Result<Option<Identity>> {
     Ok(None)
 }
 
-/// Offset and length of the program headers, bytes, in the file that begins with `header`.
+/// Returns the offset and length in bytes of the program header table, given the ELF header.
 fn table(header: &[u8]) -> Option<(u64, usize)> {
     let both = word(header, 54).filter(|_| header.starts_with(&MAGIC))? as usize;
     let (size, count) = (both & 0xffff, both >> 16);
     (size == SEGMENT && count != 0).then_some((long(header, 32)?, SEGMENT * count))
 }
 
-/// Offset, length and alignment of a segment, bytes, if it has notes.
+/// Returns the offset, length and alignment in bytes of a `PT_NOTE` segment.
 fn notes(segment: &[u8]) -> Option<(u64, usize, usize)> {
     let size = long(segment, 32).filter(|size| *size <= NOTES_MOST)?;
     let align = if long(segment, 48)? == 8 { 8 } else { 4 };
     (word(segment, 0)? == PT_NOTE).then_some((long(segment, 8)?, size as usize, align))
 }
 
-/// A whole file with zeros in place of its notes. `None` if it is no program or library.
+/// Returns a copy of an ELF file with its notes zeroed, or `None` if it is not ELF.
 pub(super) fn without_notes(bytes: &[u8]) -> Option<Vec<u8>> {
     let (offset, length) = table(bytes)?;
     let table = bytes.get(offset as usize..)?.get(..length)?;
@@ -133,7 +133,7 @@ pub(super) fn without_notes(bytes: &[u8]) -> Option<Vec<u8>> {
     Some(bare)
 }
 
-/// The build-id among notes.
+/// Finds the build ID in a sequence of notes.
 pub(super) fn build_id(notes: &[u8], align: usize) -> Option<Vec<u8>> {
     let mut rest = notes;
     loop {

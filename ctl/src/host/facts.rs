@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! What a host says of itself.
+//! Collects the facts about a host that agents exchange to check compatibility.
 
 use super::elf;
 use super::CpuFacts;
@@ -21,7 +21,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::OnceLock;
 
-/// A fact about this host that cannot be found out.
+/// A failure to collect or decode host facts.
 #[derive(Debug, thiserror::Error)]
 pub enum HostError {
     /// A file cannot be read.
@@ -29,10 +29,10 @@ pub enum HostError {
     Read {
         /// The file.
         path: String,
-        /// Why.
+        /// The cause.
         source: io::Error,
     },
-    /// A file does not hold what it always holds.
+    /// A file lacks expected content.
     #[error("{path} has no {what}")]
     Format {
         /// The file.
@@ -40,20 +40,20 @@ pub enum HostError {
         /// What is missing.
         what: &'static str,
     },
-    /// The facts of a peer make no sense.
-    #[error("facts about a host are damaged: {0}")]
+    /// A peer's facts cannot be decoded.
+    #[error("malformed host facts: {0}")]
     Encoding(serde_json::Error),
     /// A system call failed.
     #[error("{call}: {source}")]
     Call {
-        /// The call.
+        /// The system call.
         call: &'static str,
-        /// Why.
+        /// The cause.
         source: nix::Error,
     },
 }
 
-/// The clocks of a host at one moment, nanoseconds.
+/// A snapshot of a host's clocks, in nanoseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostClocks {
     /// `CLOCK_REALTIME`
@@ -65,7 +65,7 @@ pub struct HostClocks {
 }
 
 impl HostClocks {
-    /// The clocks now.
+    /// Reads the clocks.
     pub fn now() -> Result<Self, HostError> {
         let read = |clock| {
             clock_gettime(clock)
@@ -87,7 +87,8 @@ impl HostClocks {
     }
 }
 
-/// Inode numbers of the namespaces that count as the host's: those of pmig itself. 0 where the kernel has no such kind.
+/// Inode numbers of the host's namespaces, which are taken to be those of pmigctl. 0 if the kernel lacks the namespace
+/// type.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[allow(missing_docs, reason = "named as in /proc/PID/ns")]
 pub struct HostNamespaces {
@@ -102,7 +103,7 @@ pub struct HostNamespaces {
 }
 
 impl HostNamespaces {
-    /// The namespaces of this process, which stays in them; its threads may leave them for a while.
+    /// Returns the namespaces of this process. They never change, although its threads may enter others temporarily.
     pub fn own() -> Self {
         static OWN: OnceLock<HostNamespaces> = OnceLock::new();
         *OWN.get_or_init(Self::read)
@@ -146,30 +147,31 @@ impl From<HostNamespaces> for Namespaces {
     }
 }
 
-/// Everything about a host that decides what it can exchange with another. Agents send it to each other first, as JSON,
-/// so that agents of different versions can still tell each other why they do not fit.
+/// The facts that decide whether two hosts are compatible. Agents exchange them first, as JSON, so that agents of
+/// different versions can still report why they are incompatible.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct HostFacts {
-    /// Its name.
+    /// Hostname.
     pub hostname: String,
     /// As `uname -r`.
     pub release: String,
-    /// Build id of the kernel, in hexadecimal.
+    /// Build ID of the kernel, in hexadecimal.
     pub build_id: String,
-    /// SHA-256 of the vdso's bytes, in hexadecimal; empty without a vdso.
+    /// SHA-256 of the vDSO, in hexadecimal; empty without a vDSO.
     pub vdso: String,
-    /// The same without its notes, which name the release and the build (arch/x86/entry/vdso/common/note.S). Empty if not known.
+    /// SHA-256 of the vDSO without its notes, which name the release and the build (arch/x86/entry/vdso/common/note.S).
+    /// Empty if unknown.
     pub vdso_code: String,
-    /// Size of a page, bytes.
+    /// Page size in bytes.
     pub page_size: u64,
-    /// [`pmig_wire::ABI_VERSION`] of the tool.
+    /// [`pmig_wire::ABI_VERSION`] of pmigctl.
     pub abi: u32,
     /// Version of the module; empty while it is not loaded.
     pub module_version: String,
     /// Kernel release that the module was built for; empty while it is not loaded.
     pub module_release: String,
-    /// A bit for each kind of system call that the module has learnt to resume.
+    /// One bit for each kind of restart block that the module has probed.
     pub harvested: u32,
     /// The CPU.
     pub cpu: CpuFacts,
@@ -179,12 +181,12 @@ pub struct HostFacts {
     pub clocks: HostClocks,
     /// The host's namespaces.
     pub namespaces: HostNamespaces,
-    /// How much fits.
+    /// Limits that apply to every process.
     pub limits: HostLimits,
 }
 
 impl HostFacts {
-    /// The facts about this host, and about its module if that is loaded.
+    /// Collects the facts about this host, and about its module if it is loaded.
     pub fn collect(module: Option<&ModuleInfo>) -> Result<Self, HostError> {
         Ok(Self {
             hostname: read("/proc/sys/kernel/hostname")?,
@@ -201,7 +203,7 @@ impl HostFacts {
         })
     }
 
-    /// Those that do not change while this program runs. They are found out once.
+    /// Returns the facts that cannot change while this program runs. They are collected once.
     pub fn lasting() -> Result<&'static Self, HostError> {
         static LASTING: OnceLock<HostFacts> = OnceLock::new();
         if let Some(known) = LASTING.get() {
@@ -226,18 +228,19 @@ impl HostFacts {
         Ok(LASTING.get_or_init(|| found))
     }
 
-    /// The facts as they travel.
+    /// Encodes the facts for a peer.
     pub fn to_bytes(&self) -> Result<Vec<u8>, HostError> {
         serde_json::to_vec(self).map_err(HostError::Encoding)
     }
 
-    /// The facts that a peer sent. Unknown ones are skipped, missing ones are empty and differ from any real host's.
+    /// Decodes a peer's facts. Unknown fields are skipped; missing fields are empty and so differ from those of any
+    /// real host.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, HostError> {
         serde_json::from_slice(bytes).map_err(HostError::Encoding)
     }
 }
 
-/// The text of a small file, without the line end.
+/// Reads a small text file and trims trailing whitespace.
 pub(super) fn read(path: &str) -> Result<String, HostError> {
     procfs::read_to_string(path)
         .map(|text| text.trim_end().to_owned())
@@ -295,7 +298,7 @@ fn vdso_range(maps: &str) -> Option<(u64, u64)> {
     let (start, end) = line.split_ascii_whitespace().next()?.split_once('-')?;
     let parse = |text| u64::from_str_radix(text, 16).ok();
     let (start, end) = (parse(start)?, parse(end)?);
-    // Larger than any vdso by far.
+    // The limit is far above the size of any vDSO.
     (start < end && end - start <= 1 << 20).then_some((start, end))
 }
 

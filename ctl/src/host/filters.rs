@@ -1,7 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Filters of a network (nftables, and iptables that is made of it): tables, chains, sets and rules, as the kernel tells them and takes
-//! them again. What rules have counted, and the time that elements have, begins anew. Of rules made by iptables the kernel does not tell
-//! for which protocol they were: where that matters it does not take them again, and such a network is refused.
+//! Dumps and restores the nftables ruleset of a network namespace: tables, chains, sets and rules, including those of
+//! iptables-nft.
+//!
+//! Counters and the timeouts of set elements are reset. The kernel does not report the protocol for which an iptables
+//! rule was written; where that matters it rejects the rule on restore, and the namespace is refused.
 
 use super::rtnetlink::attribute;
 use super::rtnetlink::attributes;
@@ -20,14 +22,14 @@ use std::io;
 const HEADER: usize = 4;
 /// `NFNL_SUBSYS_NFTABLES`
 const NFTABLES: u16 = 10;
-/// Bytes of elements that go with one message.
+/// Bytes of set elements per message.
 const PIECE: usize = 2048;
 
-/// One kind of what filters consist of.
+/// A type of nftables object.
 struct Kind {
-    /// `NFT_MSG_NEW*`; the question is the next number.
+    /// `NFT_MSG_NEW*`; the matching `NFT_MSG_GET*` is the next value.
     message: u16,
-    /// Attributes that the kernel chooses, or counts.
+    /// Attributes that the kernel assigns or counts, such as handles and use counts.
     own: &'static [u16],
 }
 
@@ -37,7 +39,7 @@ const TABLES: Kind = Kind {
 };
 const SETS: Kind = Kind {
     message: 9,
-    // Also how it keeps them, and how many elements there are.
+    // Also the set's backend type and element count.
     own: &[16, 19, 20],
 };
 const OBJECTS: Kind = Kind {
@@ -61,12 +63,12 @@ const OWNER: u16 = 7;
 /// `NFT_MSG_NEWSETELEM`
 const ELEMENTS: u16 = 12;
 
-/// The filters of a network.
+/// The nftables ruleset of a network namespace.
 #[derive(Debug, Default)]
 pub struct Filters {
-    /// What can be made elsewhere.
+    /// Objects that can be restored.
     pub images: Vec<SetupImage>,
-    /// What cannot: tables that end with a program, chains without a name, connections that are translated.
+    /// State that cannot be restored: tables owned by a process, anonymous chains and NAT conntrack entries.
     pub others: Vec<Vec<u8>>,
 }
 
@@ -87,13 +89,13 @@ fn ask(message: u16, content: Vec<u8>) -> io::Result<Vec<Vec<u8>>> {
     kernel.send(NFTABLES << 8 | message, NlmF::DUMP, content)
 }
 
-/// All that is told of one kind, without what the kernel chooses.
+/// Dumps all objects of one type, without kernel-assigned attributes.
 fn all_of(kind: &Kind) -> io::Result<Vec<Vec<u8>>> {
     let answers = ask(kind.message + 1, vec![0; HEADER])?;
     Ok(answers.iter().map(|one| without(one, kind)).collect())
 }
 
-/// An expression without what it has counted.
+/// Returns an expression without its counters.
 fn expression(payload: &[u8]) -> Vec<u8> {
     /// `NFTA_EXPR_NAME`, `NFTA_EXPR_DATA`, `NFTA_QUOTA_CONSUMED`
     const NAME: u16 = 1;
@@ -123,7 +125,7 @@ fn kept(payload: &[u8], own: &[u16]) -> Vec<u8> {
     kept.collect::<Vec<_>>().concat()
 }
 
-/// Expressions one behind the other.
+/// Applies [`expression`] to a list of expressions.
 fn expressions(payload: &[u8]) -> Vec<u8> {
     let each = attributes(payload).into_iter();
     let each = each.map(|(kind, one)| attribute(kind, &expression(one)));
@@ -131,7 +133,7 @@ fn expressions(payload: &[u8]) -> Vec<u8> {
 }
 
 fn without(answer: &[u8], kind: &Kind) -> Vec<u8> {
-    // The last two bytes of the header count changes.
+    // The last two bytes of the header hold the ruleset generation.
     let mut content = answer.get(..2).unwrap_or_default().to_vec();
     content.resize(HEADER, 0);
     // `NFTA_OBJ_TYPE`: `NFT_OBJECT_COUNTER`, `NFT_OBJECT_QUOTA`
@@ -152,11 +154,12 @@ fn without(answer: &[u8], kind: &Kind) -> Vec<u8> {
     content
 }
 
-/// The elements of a set, in messages that make them. Those that packets have put there come again with packets.
+/// Returns messages that create the elements of a set. Dynamic sets are skipped: traffic refills them.
 fn elements(set: &[u8]) -> io::Result<Vec<Vec<u8>>> {
     /// `NFT_SET_EVAL`
     const BY_PACKETS: u32 = 0x20;
-    /// `NFTA_SET_TABLE`, `NFTA_SET_NAME`, `NFTA_SET_FLAGS`; the first two are those of elements too, whose list is the third.
+    /// `NFTA_SET_TABLE`, `NFTA_SET_NAME`, `NFTA_SET_FLAGS`. Element messages use the same first two, and the third for
+    /// the list.
     const TABLE: u16 = 1;
     const NAME: u16 = 2;
     const FLAGS: u16 = 3;
@@ -171,7 +174,8 @@ fn elements(set: &[u8]) -> io::Result<Vec<Vec<u8>>> {
     let answers = ask(ELEMENTS + 1, begin.clone())?;
     let lists = answers.iter().filter_map(|one| find(one, LIST));
     let mut all: Vec<(Vec<u8>, bool, Vec<u8>)> = lists.flat_map(attributes).map(element).collect();
-    // A hash tells them in any order, and intervals are taken from their beginnings on, each end before the next begin.
+    // Hash sets are dumped in any order, and intervals must be added in ascending order, each end before the next
+    // start.
     all.sort();
     let mut messages = Vec::new();
     let mut list = Vec::new();
@@ -186,7 +190,7 @@ fn elements(set: &[u8]) -> io::Result<Vec<Vec<u8>>> {
     Ok(messages)
 }
 
-/// What elements are sorted by: the key, and whether an interval begins there. Then the element itself.
+/// Returns the sort key of an element (its key, and whether it starts an interval), followed by the encoded element.
 fn element((kind, payload): (u16, &[u8])) -> (Vec<u8>, bool, Vec<u8>) {
     /// `NFTA_SET_ELEM_*`
     const KEY: u16 = 1;
@@ -214,7 +218,7 @@ fn element((kind, payload): (u16, &[u8])) -> (Vec<u8>, bool, Vec<u8>) {
     (key, begins, attribute(kind, &content))
 }
 
-/// Whether connections are translated.
+/// Returns the conntrack entries that use NAT.
 fn translated() -> io::Result<Vec<Vec<u8>>> {
     /// `NFNL_SUBSYS_CTNETLINK` and `IPCTNL_MSG_CT_GET`
     const CONNECTIONS: u16 = 1 << 8 | 1;
@@ -227,7 +231,7 @@ fn translated() -> io::Result<Vec<Vec<u8>>> {
     Ok(all)
 }
 
-/// The ports of sockets with which tables end, in the network of the calling thread.
+/// Returns the netlink port IDs of the sockets that own tables in the calling thread's network namespace.
 pub fn owners() -> io::Result<Vec<u32>> {
     if !is_loaded("nf_tables") {
         return Ok(Vec::new());
@@ -237,7 +241,7 @@ pub fn owners() -> io::Result<Vec<u32>> {
     Ok(owners.map(word).collect())
 }
 
-/// The filters of the network of the calling thread.
+/// Dumps the ruleset of the calling thread's network namespace.
 pub fn all() -> io::Result<Filters> {
     /// `NFTA_CHAIN_TYPE`, `NFTA_CHAIN_FLAGS`, and in these `NFT_CHAIN_BINDING`
     const TYPE: u16 = 7;
@@ -280,13 +284,13 @@ pub fn all() -> io::Result<Filters> {
     Ok(found)
 }
 
-/// Makes filters in the network of the calling thread, in the place of those that are there, all or nothing.
+/// Atomically replaces the ruleset of the calling thread's network namespace.
 pub fn make(wanted: &[&SetupImage]) -> io::Result<()> {
     /// `NFNL_MSG_BATCH_BEGIN`, `NFNL_MSG_BATCH_END`, `NFTA_SET_ID`
     const BEGIN: u16 = 0x10;
     const END: u16 = 0x11;
     const NUMBER: u16 = 10;
-    /// `NFT_MSG_DELTABLE`, which means all tables if it names none.
+    /// `NFT_MSG_DELTABLE`; without a name it deletes all tables.
     const REMOVE_TABLES: u16 = 2;
     let mut whose = vec![0; 2];
     whose.extend(NFTABLES.to_be_bytes());

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! An obstacle that was found, with the words for it.
+//! A detected obstacle and its message.
 
 use crate::proto::ObstacleReport;
 use crate::proto::Severity;
@@ -8,19 +8,19 @@ use pmig_core::obstacle;
 use pmig_core::obstacle::Obstacle;
 use std::fmt::Display;
 
-/// One obstacle and what it is about.
+/// An obstacle and the object that it concerns.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Found {
-    /// What it is.
+    /// The kind of obstacle.
     pub obstacle: &'static Obstacle,
-    /// What it is about; empty for the process as a whole.
+    /// The object; empty for the process as a whole.
     pub object: String,
-    /// The whole sentence.
+    /// The complete message.
     pub message: String,
 }
 
 impl Found {
-    /// `obstacle`, found in or because of `object`.
+    /// Creates a finding of `obstacle` for `object`.
     pub fn new(obstacle: &'static Obstacle, object: impl Display) -> Self {
         Self {
             obstacle,
@@ -29,7 +29,7 @@ impl Found {
         }
     }
 
-    /// `obstacle`, found in the process as a whole.
+    /// Creates a finding of `obstacle` for the process as a whole.
     pub fn process(obstacle: &'static Obstacle) -> Self {
         Self {
             obstacle,
@@ -38,12 +38,12 @@ impl Found {
         }
     }
 
-    /// Whether this stops the migration.
+    /// Returns whether this prevents the migration.
     pub fn refuses(&self) -> bool {
         self.obstacle.refuses()
     }
 
-    /// The same for the other side and for the user.
+    /// Converts this to a report for the peer and the user.
     pub fn report(&self) -> ObstacleReport {
         let side = match self.obstacle.side {
             obstacle::Side::Source => Side::Source,
@@ -66,7 +66,7 @@ impl Found {
 }
 
 impl From<&ObstacleReport> for Found {
-    /// What a peer found. A code that this version does not know still refuses if it did for the peer, who had a reason.
+    /// Converts a peer's report. An unknown code keeps its severity, so a newer peer's refusal still refuses.
     fn from(report: &ObstacleReport) -> Self {
         match obstacle::find(&report.code) {
             Some(obstacle) => Self {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! A user of this host for whom processes come from another one. They get no more than he has here.
+//! Confines incoming processes of an unprivileged user to the privileges and limits that the user has on this host.
 
 use super::privileges;
 use super::quotas;
@@ -15,19 +15,19 @@ use pmig_core::obstacle::destination;
 use pmig_wire::process::LIMIT_COUNT;
 use std::io;
 
-/// Where a line of `/proc/PID/limits` has its values (`proc_pid_limits()`, fs/proc/base.c).
+/// The column at which the values start in `/proc/PID/limits` (`proc_pid_limits()`, fs/proc/base.c).
 const VALUES: usize = 26;
 
-/// Such a user.
+/// An unprivileged user on the destination.
 #[derive(Clone, Debug)]
 pub struct Guest {
     user: User,
-    /// The names and values of his hard limits, in the kernel's order.
+    /// Names and values of the user's hard resource limits, in `RLIMIT_*` order.
     limits: [(String, u64); LIMIT_COUNT],
 }
 
 impl Guest {
-    /// Asks PAM which limits the user gets.
+    /// Determines the user's resource limits by opening a PAM session.
     pub fn new(user: User) -> io::Result<Self> {
         let text = tool::run(&[
             "runuser",
@@ -50,7 +50,7 @@ impl Guest {
         Ok(Self { user, limits })
     }
 
-    /// What stands against these processes as his, and what [`Guest::confine`] would take from them.
+    /// Returns the obstacles to restoring `tree` for this user, and notes on what [`Guest::confine`] would reduce.
     pub fn judge(&self, tree: &Tree) -> io::Result<Vec<Found>> {
         let mut rights = privileges::beyond(&self.user, tree);
         let (_, lockable) = self.limits[libc::RLIMIT_MEMLOCK as usize];
@@ -76,13 +76,13 @@ impl Guest {
         if !tree.groups.is_empty() {
             found.push(Found::new(
                 &destination::USER_LIMITS,
-                "its control groups stay behind",
+                "its cgroups are not migrated",
             ));
         }
         Ok(found)
     }
 
-    /// Gives them his limits, his rights to files, and a place in his slice.
+    /// Applies the user's resource limits and file permissions to `tree`, and places it in the user's systemd slice.
     pub fn confine(&self, tree: &mut Tree, migration: MigrationId) {
         for image in &mut tree.processes {
             for (own, (_, most)) in image.limits.limits.iter_mut().zip(&self.limits) {
@@ -90,7 +90,7 @@ impl Guest {
                 own.maximum.set(own.maximum.get().min(*most));
             }
         }
-        // What paths lead to may have changed since they were judged.
+        // Paths may resolve differently than when they were checked.
         tree.guest = Some(self.user.clone());
         tree.access.clear();
         for way in tree.ways.iter_mut().map(|one| &mut one.directory) {
@@ -101,7 +101,7 @@ impl Guest {
         }
         tree.groups.clear();
         tree.group_place = service::is_managed().then(|| GroupPlace {
-            // Only a part of the name, which is a secret.
+            // Use only a prefix of the migration ID, which is a secret.
             path: format!(
                 "user.slice/user-{}.slice/run-pmig-{:.8}.scope",
                 self.user.uid,

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! What of Landlock's state cannot leave this host.
+//! Finds Landlock state that cannot be migrated.
 
 use super::Found;
 use crate::image::RuleImage;
@@ -9,7 +9,7 @@ use pmig_wire::landlock::rule;
 use pmig_wire::landlock::LandlockFile;
 use pmig_wire::record::Reader;
 
-/// The obstacles in a record stream. `name` names an open file.
+/// Returns the Landlock obstacles in a record stream. `name` maps a file ID to its display name.
 pub(super) fn obstacles(records: &[u8], name: impl Fn(u32) -> String) -> Vec<Found> {
     let mut found = Vec::new();
     for record in Reader::new(records).map_while(Result::ok) {

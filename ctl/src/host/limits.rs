@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! What a host does not let any process have.
+//! Checks processes against the destination's system-wide limits.
 
 use super::facts::read;
 use super::Found;
@@ -10,7 +10,7 @@ use serde::Deserialize;
 use serde::Serialize;
 use std::path::Path;
 
-/// What a host allows programs.
+/// Limits that apply to every process on a host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct HostLimits {
@@ -31,7 +31,7 @@ impl Default for HostLimits {
 }
 
 impl HostLimits {
-    /// The limits of this host. What it does not say is no limit: the attempt will tell.
+    /// Reads the limits of this host. An unreadable limit counts as none; the restore fails if there is one.
     pub fn read() -> Self {
         Self {
             mmap_min_addr: read("/proc/sys/vm/mmap_min_addr")
@@ -43,8 +43,8 @@ impl HostLimits {
     }
 }
 
-/// What the processes of `tree` do not find on a host with these limits. What making its vessel shows anyway is not here,
-/// see [`crate::restore::check`].
+/// Returns the obstacles for `tree` on a host with these limits. Those that creating a vessel reveals are left to
+/// [`crate::restore::check`].
 pub fn check(tree: &Tree, limits: &HostLimits) -> Vec<Found> {
     let mut found = Vec::new();
     if !limits.time_namespaces {

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Facts about this host and its processes, and everything that stands in the way of moving one of them.
+//! Facts about this host and its processes, and the checks for obstacles to migration.
 //!
-//! [`HostFacts`] is what two agents tell each other first; [`compare()`] says whether a process of the one can go on on
-//! the other. [`admission`] turns what the module says about a process into [`Found`] obstacles, and [`limits`] says
-//! what a host lets no process have. The obstacles themselves are those of [`pmig_core::obstacle`].
+//! Agents first exchange [`HostFacts`], and [`compare()`] checks that the two hosts are compatible. [`admission`] turns
+//! the module's records of a process into [`Found`] obstacles, and [`limits`] checks system-wide limits. The obstacles
+//! are defined in [`pmig_core::obstacle`].
 #![forbid(unsafe_code)]
 
 pub mod addresses;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! What is mounted where, as `/proc/PID/mountinfo` shows it (proc_pid_mountinfo(5)).
+//! Parses `/proc/PID/mountinfo` (proc_pid_mountinfo(5)).
 
 use crate::image::is_below;
 use crate::procfs;
@@ -8,29 +8,29 @@ use std::io;
 /// A mount.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MountInfo {
-    /// Its number.
+    /// Mount ID.
     pub id: u64,
-    /// The one that it is mounted in.
+    /// ID of the parent mount.
     pub parent: u64,
-    /// Device number of the file system, as the kernel shows it.
+    /// Device number of the file system, as `major:minor`.
     pub device: String,
-    /// What of the file system is mounted.
+    /// Root of the mount within the file system.
     pub root: Vec<u8>,
-    /// Where it is.
+    /// Mount point.
     pub point: Vec<u8>,
-    /// Options of the mount: `ro`, `nosuid` …
+    /// Per-mount options: `ro`, `nosuid` …
     pub options: Vec<String>,
-    /// Whether what is mounted in it is mounted in its peers too.
+    /// Whether propagation is shared (`shared:N`).
     pub is_shared: bool,
-    /// Whether what is mounted in another one is mounted there too.
+    /// Whether it is a slave mount (`master:N`).
     pub follows: bool,
-    /// The kind of the file system.
+    /// File system type.
     pub kind: String,
-    /// Options of the file system, as [`procfs::escape`] gives them.
+    /// Superblock options, escaped by [`procfs::escape`].
     pub file_system_options: Vec<String>,
 }
 
-/// Spaces, tabs, line feeds and backslashes are shown as three octal digits.
+/// Decodes the three-digit octal escapes of spaces, tabs, newlines and backslashes.
 fn unescape(word: &str) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(word.len());
     let word = procfs::unescape(word);
@@ -77,8 +77,8 @@ fn line(text: &str) -> Option<MountInfo> {
     })
 }
 
-/// Those of all that can be seen, each behind the one that it is mounted in. A mount is hidden by another one on its root, and
-/// by a later one around it.
+/// Returns the visible mounts, parents first. A mount is hidden by one mounted on top of it, and by a later one on an
+/// ancestor directory.
 fn visible(all: Vec<MountInfo>) -> Vec<MountInfo> {
     let is_child = |one: &MountInfo, parent: u64| one.parent == parent && one.id != parent;
     let is_first = |one: &&MountInfo| !all.iter().any(|other| is_child(one, other.id));
@@ -100,11 +100,11 @@ fn visible(all: Vec<MountInfo>) -> Vec<MountInfo> {
     seen
 }
 
-/// What a thread sees, each mount behind the one that it is mounted in.
+/// Returns the mounts that a thread sees, parents first.
 pub fn of(tid: &str) -> io::Result<Vec<MountInfo>> {
     let text = procfs::read_to_string(format!("/proc/{tid}/mountinfo"))?;
     let all: Option<Vec<MountInfo>> = text.lines().map(line).collect();
-    let all = all.ok_or_else(|| io::Error::other("mountinfo is not understood"))?;
+    let all = all.ok_or_else(|| io::Error::other("cannot parse mountinfo"))?;
     Ok(visible(all))
 }
 
@@ -152,10 +152,10 @@ mod tests {
         let all = vec![
             mount(10, 1, "/"),
             mount(11, 10, "/a/b"),
-            // Around the last one, later.
+            // Mounted later on an ancestor of 11.
             mount(12, 10, "/a"),
             mount(13, 12, "/a/c"),
-            // On that.
+            // On top of 13.
             mount(14, 13, "/a/c"),
             mount(15, 13, "/a/c/d"),
             mount(16, 14, "/a/c/e"),

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The layers of an overlayfs (Documentation/filesystems/overlayfs.rst).
+//! Finds the layers of an overlayfs, and creates one (Documentation/filesystems/overlayfs.rst).
 //!
-//! An overlay that has moved has its upper layer in a tmpfs, which is mounted beneath it: so that lives exactly as long as the overlay does,
-//! and is found again for the next move.
+//! A migrated overlay has its upper layer in a tmpfs mounted beneath it. That way the tmpfs lives exactly as long as
+//! the overlay, and the next migration can find it.
 
 use super::mountinfo;
 use super::mountinfo::MountInfo;
@@ -36,31 +36,32 @@ use std::path::PathBuf;
 const UPPER: &str = "pmig-upper";
 const WORK: &str = "pmig-work";
 
-/// What an overlay is made of.
+/// The layers of an overlay.
 #[derive(Debug)]
 pub struct Layers {
-    /// Directories of the host, the highest first, as [`procfs::escape`] gives them.
+    /// Lower directories on the host, topmost first, escaped by [`procfs::escape`].
     pub lower: Vec<String>,
-    /// The directory with what has changed; none if nothing can.
+    /// The upper directory; `None` for a read-only overlay.
     pub upper: Option<File>,
 }
 
 impl Layers {
-    /// Those of the overlay that the thread `tid` has at `point`.
+    /// Finds the layers of the overlay that the thread `tid` sees at `point`.
     pub fn at(tid: u32, point: &[u8]) -> io::Result<Self> {
         let mut all = mountinfo::of(&tid.to_string())?.into_iter();
         let found = all.find(|one| one.point == point);
         Self::of(tid, &found.ok_or(io::ErrorKind::NotFound)?)
     }
 
-    /// Those of a mount of that thread. Fails if they cannot be found: the kernel tells the paths as they were meant when it was mounted.
+    /// Finds the layers of a mount of the thread `tid`. This can fail, because the kernel reports the paths as they
+    /// were at mount time.
     pub fn of(tid: u32, mount: &MountInfo) -> io::Result<Self> {
         let values = |name| {
             let options = mount.file_system_options.iter();
             options.filter_map(move |option| option.strip_prefix(name))
         };
         if mount.root != b"/" {
-            return Err(io::Error::other("a part of one"));
+            return Err(io::Error::other("a bind mount of a subdirectory"));
         }
         if let Some(name) = ["userxattr", "datadir+"]
             .iter()
@@ -68,7 +69,7 @@ impl Layers {
         {
             return Err(io::Error::other(format!("the option {name}")));
         }
-        let lost = |path: &str| io::Error::other(format!("its layer {path} is not found"));
+        let lost = |path: &str| io::Error::other(format!("its layer {path} was not found"));
         let on_host = |path: &str| view::on_host(&procfs::unescape_path(path));
         let lower = values("lowerdir=").flat_map(|list| list.split(':'));
         let lower = lower.chain(values("lowerdir+=")).map(|path| {
@@ -83,7 +84,8 @@ impl Layers {
             if path.strip_prefix('/') == Some(UPPER) {
                 return beneath(tid, point);
             }
-            // An overlay tells of its root what the upper directory does (`ovl_getattr()`, fs/overlayfs/inode.c).
+            // The root of an overlay reports the attributes of the upper directory (`ovl_getattr()`,
+            // fs/overlayfs/inode.c).
             let identity = |status: fs::Metadata| (status.created().ok(), status.mode());
             let inside = point.strip_prefix("/").unwrap_or(point);
             let root = fs::metadata(Path::new(&format!("/proc/{tid}/root")).join(inside))?;
@@ -98,24 +100,25 @@ impl Layers {
     }
 }
 
-/// The upper layer of an overlay that [`make`] has made: it comes to light in a copy of the thread's mounts.
+/// Opens the upper layer of an overlay created by [`make`], by unmounting the overlay in a copy of the thread's mount
+/// namespace.
 fn beneath(tid: u32, point: &Path) -> io::Result<File> {
     let kind = CloneFlags::CLONE_NEWNS;
     view::aside(|| {
-        // There may be no procfs of this host among them.
+        // The host's procfs may not be mounted in that namespace.
         let own = File::open("/proc/thread-self/ns")?;
         setns(view::file(&tid.to_string(), kind)?, kind)?;
         unshare(kind)?;
         let (none, private) = (None::<&str>, MsFlags::MS_REC | MsFlags::MS_PRIVATE);
         nix::mount::mount(none, "/", none, private, none)?;
         umount2(point, MntFlags::MNT_DETACH)?;
-        // It may have been the root directory.
+        // The overlay may have been the root directory.
         setns(openat(&own, "mnt", OFlag::O_CLOEXEC, Mode::empty())?, kind)?;
         File::open(point.join(UPPER))
     })
 }
 
-/// A tmpfs that is mounted nowhere, with an overlay of these directories on it in which nothing has changed yet.
+/// Returns a detached tmpfs with an overlay of `lower` mounted on top. The upper layer is empty.
 pub fn make(lower: &[File]) -> io::Result<OwnedFd> {
     let memory = FileSystem::new(c"tmpfs")?.mount(0)?;
     let overlay = FileSystem::new(c"overlay")?;

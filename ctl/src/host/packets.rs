@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! What the kernel tells of packet sockets only by sock_diag(7).
+//! Reads the packet socket state that only sock_diag(7) reports.
 
 use super::rtnetlink::attributes;
 use super::rtnetlink::Rtnetlink;
@@ -13,7 +13,7 @@ use std::io;
 const QUESTION: u16 = 20;
 /// `PACKET_SHOW_MCLIST`, `PACKET_SHOW_RING_CFG`, `PACKET_SHOW_FANOUT`
 const SHOWN: u32 = 2 | 4 | 8;
-/// Bytes of `struct packet_diag_msg`, and the place of the inode in it.
+/// Size of `struct packet_diag_msg`, and the offset of its inode number.
 const HEADER: usize = 16;
 const INODE: usize = 4;
 /// `PACKET_DIAG_MCLIST`
@@ -23,18 +23,18 @@ const RINGS: [u16; 2] = [2, 3];
 /// `PACKET_DIAG_FANOUT`
 const GROUP: u16 = 4;
 
-/// What a packet socket has asked an interface to hear (`struct packet_diag_mclist`).
+/// A `PACKET_ADD_MEMBERSHIP` entry of a packet socket (`struct packet_diag_mclist`).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Membership {
-    /// Number of the interface.
+    /// Interface index.
     pub interface: u32,
-    /// How often it has asked.
+    /// How many times it was added.
     pub count: u32,
     /// `PACKET_MR_*`
     pub kind: u16,
-    /// Bytes of the address.
+    /// Length of the address in bytes.
     pub length: u16,
-    /// Padded with zeros.
+    /// The address, padded with zeros.
     pub address: [u8; 32],
 }
 
@@ -54,20 +54,20 @@ impl Membership {
     }
 }
 
-/// What is told of a packet socket.
+/// The sock_diag state of a packet socket.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PacketFacts {
-    /// It shares memory with the kernel, in which packets come and go.
+    /// Whether it has a memory-mapped RX or TX ring.
     pub has_ring: bool,
-    /// The number of the group of sockets that share their packets, if it is in one.
+    /// ID of its fanout group, if any.
     pub group: Option<u16>,
-    /// What it has asked interfaces for.
+    /// Its multicast and promiscuous memberships.
     pub memberships: Vec<Membership>,
 }
 
-/// All packet sockets of the network that the calling thread is in, by their inodes.
+/// Returns all packet sockets in the calling thread's network namespace, by inode number.
 pub fn all() -> io::Result<HashMap<u64, PacketFacts>> {
-    // `struct packet_diag_req`: family, protocol, padding, inode, what is shown, cookie.
+    // `struct packet_diag_req`: family, protocol, padding, inode, `pdiag_show`, cookie.
     let parts = [PACKET, 0, SHOWN, 0, 0].map(u32::to_ne_bytes);
     let kernel = Rtnetlink::connect(NlFamily::SockOrInetDiag)?;
     let answers = kernel.send(QUESTION, NlmF::DUMP, parts.concat())?;

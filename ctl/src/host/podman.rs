@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Containers of podman on this host, by podman itself.
+//! Inspects and manages podman containers through the podman CLI.
 //!
-//! podman can take a container to another host, as `podman container checkpoint` and `restore`. It has its OCI runtime do what
-//! concerns the processes: during these two commands that is [`crate::cmd::runtime`].
+//! podman moves a container with `podman container checkpoint` and `restore`, and leaves the processes to its OCI
+//! runtime. During these two commands the runtime is [`crate::cmd::runtime`].
 
 mod kit;
 
@@ -27,26 +27,26 @@ use std::path::Path;
 pub use kit::export;
 pub use kit::Kit;
 
-/// The verb of this program by which it takes the place of a runtime.
+/// The pmigctl subcommand that acts as the OCI runtime.
 pub const RUNTIME_VERB: &str = "container-runtime";
-/// The runtimes whose containers can be made without their processes, and where they note what they have started.
+/// The OCI runtimes that can create a container without its processes, and the paths of their state files.
 const RUNTIMES: [(&str, &str); 2] = [
     ("crun", "/run/crun/ID/status"),
     ("runc", "/run/runc/ID/state.json"),
 ];
-/// What shows that a container was only made, beside these notes.
+/// The FIFO next to the state file that marks a container as created but not started.
 const FRESH: &str = "exec.fifo";
 /// Length of the IDs that `podman ps` prints.
 const SHORT_ID: usize = 12;
 
-/// A container whose first process is one of this host.
+/// A container whose init process runs on this host.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Container {
-    /// What another host has to know.
+    /// The description that is sent to the destination.
     pub image: ContainerImage,
-    /// PID of `conmon`, which waits for the end of the first process.
+    /// PID of `conmon`, which waits for the init process to exit.
     pub monitor: u32,
-    /// Where volumes are mounted in it.
+    /// Mount points of its volumes.
     pub volumes: Vec<Vec<u8>>,
 }
 
@@ -59,20 +59,20 @@ fn list<'a>(of: &'a Value, path: &str) -> &'a [Value] {
     found.map_or(&[], Vec::as_slice)
 }
 
-/// What podman tells of a container, in this format (podman-container-inspect(1)).
+/// Inspects a container with this format template (podman-container-inspect(1)).
 fn ask(name: &str, format: &str) -> io::Result<String> {
     let words = ["podman", "container", "inspect", "--format", format];
     let found = tool::run(&[&words[..], &["--", name]].concat())?;
     Ok(found.trim().to_owned())
 }
 
-/// PID of the first process of a container that runs.
+/// Returns the PID of the init process of a running container.
 pub fn first_process(name: &str) -> Option<u32> {
     pid_if_named(&ask(name, "{{.State.Pid}} {{.Id}} {{.Name}}").ok()?, name)
 }
 
-/// The PID in `PID ID NAME`, if `wanted` is that name, or that ID as podman prints it. podman itself takes any prefix of an ID, so it
-/// answers for another container when asked for a missing one named `db` or `cafe`.
+/// Returns the PID in `PID ID NAME` if `wanted` is that name, or that ID as podman prints it. podman accepts any prefix
+/// of an ID, so it returns another container when asked for a missing one named `db` or `cafe`.
 fn pid_if_named(answer: &str, wanted: &str) -> Option<u32> {
     let mut words = answer.split(' ');
     let (pid, id, name) = (words.next()?, words.next()?, words.next()?);
@@ -80,7 +80,7 @@ fn pid_if_named(answer: &str, wanted: &str) -> Option<u32> {
     pid.parse().ok().filter(|pid| is_it && *pid != 0)
 }
 
-/// The container whose first process has this PID. None if podman knows none, or has not started it as root.
+/// Returns the container whose init process is `pid`, or `None` if podman knows none or did not start it as root.
 pub fn container(pid: u32) -> Option<Container> {
     let monitor = tree::parent(pid)?;
     let words = procfs::read(format!("/proc/{monitor}/cmdline")).ok()?;
@@ -92,7 +92,7 @@ pub fn container(pid: u32) -> Option<Container> {
     let id = words.skip_while(|word| *word != b"-c").nth(1)?;
     let id = std::str::from_utf8(id).ok()?;
     let known = tool::run(&["podman", "container", "inspect", "--", id]);
-    let known = known.map_err(|error| tracing::debug!(%error, "no container of podman"));
+    let known = known.map_err(|error| tracing::debug!(%error, "not a podman container"));
     let known: Value = serde_json::from_str(&known.ok()?).ok()?;
     let own = known.get(0)?;
     let is_it = own.pointer("/State/Pid").and_then(Value::as_u64) == Some(pid.into());
@@ -118,33 +118,33 @@ fn describe(own: &Value, monitor: u32) -> Container {
     note(is_set("/Config/Tty"), "it has a terminal: --tty");
     note(
         is_set("/Config/OpenStdin"),
-        "it has an input: --interactive",
+        "its stdin is open: --interactive",
     );
     note(
         text(own, "/GraphDriver/Name") != "overlay",
-        "it is not kept by overlayfs",
+        "its storage driver is not overlay",
     );
     note(
         !RUNTIMES.iter().any(|(name, _)| *name == runtime),
         "its runtime is neither crun nor runc",
     );
-    // podman would do that while the container stands still, too.
+    // podman would also do that while the container is frozen.
     let action = text(own, "/Config/HealthcheckOnFailureAction");
     note(
         !["", "none"].contains(&action),
-        "podman ends or restarts it when it is not healthy: --health-on-failure",
+        "podman stops or restarts it when it is unhealthy: --health-on-failure",
     );
-    // Then systemd waits for its monitor, and starts it again.
+    // systemd would see conmon exit and restart the container.
     note(
         !text(own, "/Config/Labels/PODMAN_SYSTEMD_UNIT").is_empty(),
-        "it is a service of systemd",
+        "it is a systemd service",
     );
     for one in volumes() {
         let name = text(one, "/Name");
         let filter = format!("volume={name}");
         let users = tool::run(&["podman", "ps", "--all", "--quiet", "--filter", &filter]);
         let is_shared = !users.is_ok_and(|users| users.lines().count() == 1);
-        note(is_shared, &format!("others have its volume {name} as well"));
+        note(is_shared, &format!("its volume {name} is shared"));
         let format = "{{.Driver}} {{len .Options}}";
         let kind = tool::run(&[
             "podman", "volume", "inspect", "--format", format, "--", name,
@@ -152,7 +152,7 @@ fn describe(own: &Value, monitor: u32) -> Container {
         let is_usual = kind.is_ok_and(|kind| kind.trim() == "local 0");
         note(
             !is_usual,
-            &format!("its volume {name} has options of its own"),
+            &format!("its volume {name} has a custom driver or options"),
         );
     }
     let policy = text(own, "/HostConfig/RestartPolicy/Name");
@@ -180,7 +180,7 @@ fn describe(own: &Value, monitor: u32) -> Container {
     }
 }
 
-/// The ports of the host that lead to a container.
+/// Returns the host ports that a container publishes.
 fn ports(own: &Value) -> Vec<SocketAddr> {
     let all = own.pointer("/HostConfig/PortBindings");
     let all = all.and_then(Value::as_object).into_iter().flatten();
@@ -198,7 +198,7 @@ fn ports(own: &Value) -> Vec<SocketAddr> {
     all.filter_map(port).collect()
 }
 
-/// The ports of this host that lead to other containers than `id`, whether podman has them open or not.
+/// Returns the host ports published by containers other than `id`, whether or not podman has bound them.
 pub fn ports_of_others(id: &str) -> Vec<SocketAddr> {
     let all = tool::run(&["podman", "container", "ls", "--quiet", "--no-trunc"]);
     let all = all.unwrap_or_default();
@@ -213,7 +213,8 @@ pub fn ports_of_others(id: &str) -> Vec<SocketAddr> {
     found.iter().flat_map(ports).collect()
 }
 
-/// The pipes from which `conmon` reads: it makes the one for the output first (`main()`, src/conmon.c).
+/// Returns the inodes of the stdout and stderr pipes that `conmon` reads. It creates the stdout pipe first (`main()`,
+/// src/conmon.c).
 fn outputs(monitor: u32) -> [u64; 2] {
     let all = fs::read_dir(format!("/proc/{monitor}/fd"));
     let mut ends: Vec<(u32, u64, bool)> = Vec::new();
@@ -228,7 +229,8 @@ fn outputs(monitor: u32) -> [u64; 2] {
             inode.parse().ok()
         });
         if let Some((number, inode)) = Option::zip(number, inode) {
-            // The permissions of the link are the mode of the open file (`tid_fd_update_inode()`, fs/proc/fd.c).
+            // The permissions of the link reflect the access mode of the open file (`tid_fd_update_inode()`,
+            // fs/proc/fd.c).
             let mode = entry.metadata().map_or(0, |found| found.mode());
             ends.push((number, inode, mode & 0o200 != 0));
         }
@@ -242,7 +244,7 @@ fn outputs(monitor: u32) -> [u64; 2] {
     [(); 2].map(|()| read.next().unwrap_or(0))
 }
 
-/// What stands against taking a container over on this host, if there is something: an obstacle, and what it is about.
+/// Returns the first obstacle to restoring a container on this host, and its object.
 pub fn lacks(one: &ContainerImage) -> Option<(&'static Obstacle, String)> {
     for program in ["podman", "criu"] {
         if let Err(error) = tool::run(&[program, "--version"]) {
@@ -259,8 +261,8 @@ pub fn lacks(one: &ContainerImage) -> Option<(&'static Obstacle, String)> {
     }
 }
 
-/// The name of the container, or of one of its volumes, if it is in use on this host. `podman container exists` and `podman volume exists`
-/// cannot tell: they also match prefixes of IDs and of volume names.
+/// Returns the name of the container, or of one of its volumes, if it is in use on this host. `podman container exists`
+/// and `podman volume exists` cannot be used: they also match prefixes of IDs and of volume names.
 fn taken(one: &ContainerImage) -> io::Result<Option<&String>> {
     let format = "--format={{.ID}} {{.Names}}";
     let containers = tool::run(&["podman", "ps", "--all", "--no-trunc", format])?;
@@ -270,7 +272,7 @@ fn taken(one: &ContainerImage) -> io::Result<Option<&String>> {
     if one.volumes.is_empty() {
         return Ok(None);
     }
-    // What is in one is somebody else's, or older.
+    // An existing volume holds foreign or stale data.
     let volumes = tool::run(&["podman", "volume", "ls", "--quiet"])?;
     Ok(one.volumes.iter().find(|name| is_listed(&volumes, name)))
 }
@@ -279,7 +281,7 @@ fn is_listed(list: &str, name: &str) -> bool {
     list.split_whitespace().any(|word| word == name)
 }
 
-/// Lets podman start a container again when it ends, as it is wanted.
+/// Sets the restart policy of a container.
 pub fn set_restart(id: &str, when: &str) -> io::Result<()> {
     if when.is_empty() || when == "no" {
         return Ok(());
@@ -288,8 +290,8 @@ pub fn set_restart(id: &str, when: &str) -> io::Result<()> {
     tool::run(&["podman", "container", "update", &policy, id]).map(drop)
 }
 
-/// Lets podman look again now and then whether a container is healthy. It begins that when it starts one, not when it restores one, and
-/// anew when the time in between changes.
+/// Restarts the periodic health check of a container. podman schedules it on start but not on restore, and reschedules
+/// it when the interval changes.
 pub fn check_health(id: &str) -> io::Result<()> {
     let interval = ask(id, "{{with .Config.Healthcheck}}{{.Interval}}{{end}}")?;
     if ["", "0s"].contains(&interval.as_str()) {
@@ -302,7 +304,7 @@ pub fn check_health(id: &str) -> io::Result<()> {
     Ok(())
 }
 
-/// Whether a process is the monitor of this container.
+/// Returns whether the process `monitor` is the `conmon` of this container.
 pub fn watches(monitor: u32, id: &str) -> bool {
     let words = procfs::read(format!("/proc/{monitor}/cmdline")).unwrap_or_default();
     let mut words = words.split(|byte| *byte == 0);
@@ -310,12 +312,13 @@ pub fn watches(monitor: u32, id: &str) -> bool {
         && words.any(|word| word == id.as_bytes())
 }
 
-/// Keeps the monitor of a container from noticing its end, which may come while nobody knows yet where it runs: it would start it again.
+/// Stops `conmon`. The container may exit here while the outcome of the migration is in doubt, and `conmon` would
+/// restart it.
 pub fn hold(id: &str, monitor: u32) {
     tell(id, monitor, Signal::SIGSTOP);
 }
 
-/// Lets the monitor go on after all.
+/// Continues `conmon` after [`hold`].
 pub fn let_go(id: &str, monitor: u32) {
     tell(id, monitor, Signal::SIGCONT);
 }
@@ -326,32 +329,32 @@ fn tell(id: &str, monitor: u32, what: Signal) {
     }
 }
 
-/// Ends the care for a container that goes elsewhere, before its processes end here: nobody shall start it again.
+/// Kills `conmon` before the processes of a migrated container are killed here, so that nothing restarts it.
 pub fn abandon(id: &str, monitor: u32) {
     tell(id, monitor, Signal::SIGKILL);
 }
 
-/// Removes a container and the volumes that only it has.
+/// Removes a container and the volumes that no other container uses.
 pub fn remove(id: &str) {
     let volumes = "{{range .Mounts}}{{if eq .Type \"volume\"}}{{println .Name}}{{end}}{{end}}";
     let volumes = ask(id, volumes);
     let words = ["podman", "rm", "--force", "--ignore", "--time=0", "--", id];
-    // podman refuses once when it notices that the monitor is gone.
+    // podman fails once when it notices that conmon is gone.
     if let Err(error) = tool::run(&words).or_else(|_| tool::run(&words)) {
-        tracing::error!(%error, id, "podman still has a container that is not here");
+        tracing::error!(%error, id, "cannot remove a stale podman container");
         return;
     }
     let volumes = volumes.unwrap_or_default();
     for name in volumes.lines().filter(|name| !name.trim().is_empty()) {
-        // podman keeps one that somebody else has by now.
+        // podman refuses to remove a volume that another container has started to use.
         let _ = tool::run(&["podman", "volume", "rm", "--", name]);
     }
 }
 
-/// Lets the runtime take `pid` for the first process of a container that it has made with another one. It knows its processes by
-/// their start times too, so this comes whenever that has changed.
+/// Rewrites the runtime's state file so that `pid` is the container's init process. The runtime also identifies
+/// processes by start time, so call this whenever that changes.
 pub fn adopt(id: &str, pid: u32) -> io::Result<()> {
-    let start = tree::start_time(pid).ok_or_else(|| io::Error::other("it has ended"))?;
+    let start = tree::start_time(pid).ok_or_else(|| io::Error::other("the process has exited"))?;
     for (name, notes) in RUNTIMES {
         let path = view::on_host(Path::new(&notes.replace("ID", id)));
         let Ok(text) = fs::read(&path) else {
@@ -380,7 +383,9 @@ pub fn adopt(id: &str, pid: u32) -> io::Result<()> {
         let _ = fs::remove_file(path.with_file_name(FRESH));
         return Ok(());
     }
-    Err(io::Error::other("no runtime has made this container"))
+    Err(io::Error::other(
+        "no OCI runtime has created this container",
+    ))
 }
 
 fn text_of(value: &Value) -> &str {

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
-//! What of processes only root could have given them. Root builds whatever is described, so nothing is taken for granted here: the
-//! description may be a lie.
+//! Finds process state that an unprivileged user could not have created.
+//!
+//! The agent restores as root whatever the image describes, and the image may be forged, so nothing in it is trusted.
 
 use super::user::User;
 use crate::capture::options::is_for_anybody;
@@ -23,9 +24,9 @@ use pmig_wire::trace::OPTION_SUSPEND_SECCOMP;
 use pmig_wire::unix;
 use std::collections::HashSet;
 
-/// The first port that needs no rights.
+/// The first unprivileged port.
 const FIRST_FREE_PORT: u32 = 1024;
-/// Clocks that wake the host up.
+/// Clocks that wake the host from suspend.
 const ALARMS: [i64; 2] = [
     libc::CLOCK_REALTIME_ALARM as i64,
     libc::CLOCK_BOOTTIME_ALARM as i64,
@@ -33,15 +34,16 @@ const ALARMS: [i64; 2] = [
 /// Priorities of the class `IOPRIO_CLASS_RT` (include/uapi/linux/ioprio.h).
 const REAL_TIME_IO: std::ops::Range<u32> = 1 << 13..2 << 13;
 
-/// The names of those that are there.
+/// Returns the names whose condition is true.
 fn named<const N: usize>(all: [(&'static str, bool); N]) -> impl Iterator<Item = &'static str> {
     all.into_iter()
         .filter_map(|(name, is_there)| is_there.then_some(name))
 }
 
-/// Names all that `user` could not have made himself, on whatever host. Which files he gets at here, [`super::reach`] says.
+/// Names everything in `tree` that `user` could not have created on any host. [`super::reach`] checks access to this
+/// host's files.
 pub(super) fn beyond(user: &User, tree: &Tree) -> Vec<String> {
-    // Without `..`: who adds a kind of state has to say here whether it is for everybody.
+    // No `..`: whoever adds a kind of state must decide here whether it needs privileges.
     let Tree {
         processes,
         zombies,
@@ -74,23 +76,23 @@ pub(super) fn beyond(user: &User, tree: &Tree) -> Vec<String> {
         services,
         container,
         landlock,
-        // These have paths.
+        // These are checked by path.
         files: _,
         socket_states: _,
         kernel_files: _,
         watches: _,
         remnants: _,
-        // The link is made with the user's rights, or not at all.
+        // The link is created with the user's permissions, or not at all.
         former_names: _,
-        // `Guest::confine` sees to these.
+        // `Guest::confine` handles these.
         guest: _,
         access: _,
         ways: _,
         groups: _,
         group_place: _,
-        // These are restored with the user's rights and login UID, whatever is described.
+        // These are restored with the user's permissions and login UID, whatever the image says.
         memberships: _,
-        // These take no rights, or only come with one of the above.
+        // These need no privileges, or only occur with one of the above.
         inner_numbers: _,
         pipe_data: _,
         builds: _,
@@ -121,7 +123,7 @@ pub(super) fn beyond(user: &User, tree: &Tree) -> Vec<String> {
     }
     let ended = zombies.iter().filter(|one| !user.is(one.uid, one.gid));
     found.extend(ended.map(|one| format!("process {}", one.pid)));
-    // A file of root's with a bit in its mode, or with an attribute, makes root of who starts it.
+    // A root-owned set-user-ID file, or one with file capabilities, gives privileges to whoever executes it.
     let foreign = contents
         .iter()
         .filter(|one| !user.is(one.uid, one.gid))
@@ -154,7 +156,7 @@ pub(super) fn beyond(user: &User, tree: &Tree) -> Vec<String> {
         .filter(|one| one.owner.get() != Owner::Nobody as u32);
     let mut options = netlink_sockets.iter().flat_map(|end| &end.options);
     let mut queues = mqueues.iter().map(|one| &one.queue);
-    // As a seccomp filter, a domain can keep a set-user-ID program from doing what it must.
+    // Like a seccomp filter, a Landlock domain can subvert a set-user-ID program.
     let confined: HashSet<u32> = landlock
         .threads
         .iter()
@@ -166,14 +168,14 @@ pub(super) fn beyond(user: &User, tree: &Tree) -> Vec<String> {
     let may_gain_privileges = |one: &ThreadImage| one.thread.flags.get() & NO_NEW_PRIVS == 0;
     let kinds = named([
         ("a container", container.is_some() || boot.is_some()),
-        ("what is mounted", !mounts.is_empty() || !spaces.is_empty()),
+        ("a mount", !mounts.is_empty() || !spaces.is_empty()),
         ("a user namespace", user_namespace.is_some()),
         (
             "a namespace",
             host_names.is_some() || ipc_namespace.is_some() || cgroup_namespace.is_some(),
         ),
         (
-            "a network",
+            "a network namespace or device",
             network.is_some() || !tuns.is_empty() || !epoll_polling.is_empty(),
         ),
         ("a packet socket", !packet_sockets.is_empty()),
@@ -239,7 +241,7 @@ fn of_process(user: &User, tree: &Tree, image: &Image) -> impl Iterator<Item = &
         .iter()
         .map(|one| i64::from(one.clock.get()));
     named([
-        // He has to be allowed to look into it, too (`__ptrace_may_access()`, kernel/ptrace.c).
+        // The user must also be allowed to ptrace it (`__ptrace_may_access()`, kernel/ptrace.c).
         ("process", !is_his || image.process.dumpable != 1),
         (
             "the priority of process",
@@ -264,7 +266,7 @@ fn of_process(user: &User, tree: &Tree, image: &Image) -> impl Iterator<Item = &
     ])
 }
 
-/// Whether somebody with these credentials can do no more than the user.
+/// Returns whether these credentials grant no more than the user has.
 fn covers(user: &User, own: &ThreadCredentials) -> bool {
     let one = &own.credentials;
     let capabilities = [one.inheritable, one.permitted, one.effective, one.ambient];
@@ -290,7 +292,8 @@ fn has_usual_rank(one: &ThreadImage) -> bool {
         && !REAL_TIME_IO.contains(&(io & 0xffff))
 }
 
-/// A set-user-ID program can be kept from giving up its rights by a filter, by securebits, or by capabilities that it does not get.
+/// Returns whether the thread cannot subvert a set-user-ID program. A seccomp filter, securebits or a reduced bounding
+/// set can keep such a program from dropping its privileges.
 fn misleads_nobody(image: &Image, one: &ThreadImage) -> bool {
     let is_whole = |own: &ThreadCredentials| {
         let own = &own.credentials;
@@ -310,7 +313,7 @@ fn is_plain_attribute(one: &FileAttribute) -> bool {
 }
 
 fn is_plain_inet(end: &InetEnd) -> bool {
-    // Any other connection would need its address.
+    // Any other connection would need its IP address to move.
     let is_inside = [end.own(), end.peer()]
         .iter()
         .all(|one| one.ip().to_canonical().is_loopback());
@@ -324,7 +327,7 @@ fn is_plain_inet(end: &InetEnd) -> bool {
 fn is_plain_unix(user: &User, tree: &Tree, end: &UnixEnd) -> bool {
     let own = &end.socket;
     let is_log = tree.logs.iter().any(|one| one.file == own.file);
-    // Root would connect by the path, at which the user could have put a link to a socket of root's by then.
+    // Root would connect by path, and by then the user could have replaced the path with a link to a socket of root's.
     let is_reached = || {
         let mut listeners = tree.socket_states.pending.values();
         !end.has(unix::property::OWN_NAME)
@@ -344,7 +347,7 @@ fn is_plain_unix(user: &User, tree: &Tree, end: &UnixEnd) -> bool {
             .is_none_or(|file| user.is(file.uid, file.gid) && !is_reached())
 }
 
-/// A thread of the kernel that submits for it has the rights of root until the description gives it others.
+/// An SQPOLL thread has root's credentials until the image gives it others.
 fn is_plain_ring(user: &User, one: &RingImage) -> bool {
     let own = &one.ring;
     let is_paid = own.state.get() & ring::state::CHARGED != 0 && own.payer == user.uid;
@@ -373,7 +376,7 @@ pub(super) mod tests {
         thread.credentials.as_mut().expect("credentials")
     }
 
-    /// What is found in a process of hers that was changed. It has the file 1.
+    /// Applies `change` to a process of alice that has file 1 open, and returns the findings.
     fn found(change: impl Fn(&mut Tree)) -> String {
         let mut tree = Tree::from(Image::empty(5));
         let one = &mut own(&mut tree).credentials;
@@ -409,7 +412,7 @@ pub(super) mod tests {
         );
     }
 
-    /// Zeros are root's.
+    /// A zeroed UID or GID means root.
     #[test]
     fn objects_of_root_are_named() {
         fn add<T: FromZeros>(all: &mut Vec<T>) -> &mut T {
@@ -440,7 +443,7 @@ pub(super) mod tests {
         is("a fanotify group", |tree| {
             tree.fanotifies.push(FromZeros::new_zeroed())
         });
-        is("a network", |tree| {
+        is("a network namespace or device", |tree| {
             tree.epoll_polling.push(FromZeros::new_zeroed())
         });
         is("the priority of process 5", |tree| {

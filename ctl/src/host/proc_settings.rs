@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Settings that `/proc/PID` shows and that do not move.
+//! Reports settings in `/proc/PID` that are not migrated: `projid_map` and resctrl groups.
 
 use super::Found;
 use crate::procfs;
@@ -7,7 +7,7 @@ use pmig_core::obstacle::source;
 use std::collections::BTreeSet;
 use std::fs;
 
-/// A note for each such setting of these processes.
+/// Returns a note for each such setting of these processes.
 pub(super) fn notes(pids: &[u32]) -> Vec<Found> {
     let read =
         |task: &str, name: &str| procfs::read(format!("/proc/{task}/{name}")).unwrap_or_default();

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! What `/proc` says about a process: enough to choose processes, and to name those that are never moved.
+//! Reads process facts from `/proc`, to select processes and to recognize those that must never be migrated.
 
 use super::tree;
 use super::Found;
@@ -13,9 +13,9 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::path::PathBuf;
 
-/// The kernel's flag for its own threads (`PF_KTHREAD`), in the ninth field of `/proc/PID/stat`.
+/// The flag of kernel threads, in the ninth field of `/proc/PID/stat`.
 const PF_KTHREAD: u64 = 0x0020_0000;
-/// How many processes are looked for above this one.
+/// Maximum number of ancestors that are followed.
 const MOST_ABOVE: usize = 4096;
 
 /// One process of this host.
@@ -23,41 +23,41 @@ const MOST_ABOVE: usize = 4096;
 pub struct ProcessFacts {
     /// Its PID.
     pub pid: u32,
-    /// PID of the process that `pid` belongs to; differs from it for a thread.
+    /// Thread group ID; differs from `pid` for a thread other than the leader.
     pub thread_group: u32,
     /// Its parent's PID.
     pub parent: u32,
-    /// Its session.
+    /// Session ID.
     pub session: u32,
-    /// Effective user.
+    /// Effective UID.
     pub uid: u32,
     /// State letter, as `ps` shows it.
     pub state: char,
-    /// Number of its threads, a first one included that has ended while others run.
+    /// Number of threads, including a zombie leader.
     pub threads: u32,
-    /// Whether it is a thread of the kernel.
+    /// Whether it is a kernel thread.
     pub kernel_thread: bool,
-    /// Name.
+    /// Command name.
     pub comm: String,
-    /// Arguments, for people.
+    /// Command line, for display.
     pub command: String,
     /// Executable.
     pub executable: PathBuf,
     /// Path of its cgroup (version 2), or of its systemd cgroup (version 1).
     pub cgroup: String,
-    /// Memory in use, bytes.
+    /// Resident set size in bytes.
     pub resident: u64,
-    /// PIDs from the innermost PID namespace, outermost first; more than one inside a container.
+    /// `NSpid`: its PID in each PID namespace, outermost first; more than one inside a container.
     pub namespace_pids: Vec<u32>,
 }
 
 impl ProcessFacts {
-    /// The process `pid`, `None` if there is none.
+    /// Reads the facts of the process `pid`. Returns `None` if it does not exist.
     pub fn read(pid: u32) -> io::Result<Option<Self>> {
         Self::read_in(Path::new("/proc"), pid)
     }
 
-    /// The same below another mount of `/proc`.
+    /// Like [`Self::read`], with procfs mounted at `proc`.
     fn read_in(proc: &Path, pid: u32) -> io::Result<Option<Self>> {
         let directory = proc.join(pid.to_string());
         let text = |name: &str| {
@@ -76,7 +76,7 @@ impl ProcessFacts {
         if facts.parse_stat(&stat).is_none() || facts.parse_status(&status).is_none() {
             return Err(io::Error::new(
                 io::ErrorKind::InvalidData,
-                format!("/proc/{pid} is not understood"),
+                format!("cannot parse /proc/{pid}"),
             ));
         }
         // The rest may vanish with the process, or be hidden from other users.
@@ -90,7 +90,7 @@ impl ProcessFacts {
         Ok(Some(facts))
     }
 
-    /// Every process of this host, in ascending order.
+    /// Returns all processes of this host, by ascending PID.
     pub fn all() -> io::Result<Vec<Self>> {
         let mut all = Vec::new();
         for entry in fs::read_dir("/proc")? {
@@ -103,7 +103,7 @@ impl ProcessFacts {
         Ok(all)
     }
 
-    /// The fields after the name, which is in parentheses and may hold anything.
+    /// Parses the fields after the command name, which is in parentheses and may contain any character.
     fn parse_stat(&mut self, stat: &str) -> Option<()> {
         let (before, after) = stat.rsplit_once(')')?;
         self.comm = before.split_once('(')?.1.to_owned();
@@ -144,14 +144,14 @@ impl ProcessFacts {
         Some(())
     }
 
-    /// Whether the process only keeps a PID namespace that pmig has made: the next host makes its own, if it needs one.
+    /// Returns whether this is the placeholder init of a PID namespace that pmig created. It is not migrated: the next
+    /// host creates its own if needed.
     pub fn is_keeper(&self) -> bool {
         let is_init = self.pid != 1 && self.namespace_pids.last() == Some(&1);
         is_init && self.uid == 0 && self.comm == "pmig-init"
     }
 
-    /// Why this process is never moved, if so. `own` is the PID of pmig, `ancestors` are the processes that pmig runs
-    /// below, and `executable` is pmig's own.
+    /// Returns why this process must never be migrated, if that is so. `own` describes pmigctl itself.
     pub fn protected(&self, own: &Own) -> Option<Found> {
         let obstacle = if self.thread_group != self.pid {
             return Some(Found::new(&selection::NOT_A_PROCESS, self.pid));
@@ -172,23 +172,23 @@ impl ProcessFacts {
     }
 }
 
-/// pmig itself.
+/// The identity of this pmigctl process.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Own {
-    /// This process and those above it.
+    /// PIDs of this process and its ancestors.
     pub line: Vec<u32>,
-    /// The tool's executable: the agent has it as well.
+    /// The pmigctl executable, which the agent runs as well.
     pub executable: PathBuf,
     /// Session of this process.
     pub session: u32,
 }
 
 impl Own {
-    /// This process.
+    /// Reads the identity of this process.
     pub fn read() -> io::Result<Self> {
         let own = std::process::id();
         let above = |pid: &u32| tree::parent(*pid).filter(|parent| *parent != 0);
-        // Parents may change meanwhile, and never be done.
+        // Reparenting races with the walk, so it is bounded.
         let line = std::iter::successors(Some(own), above).take(MOST_ABOVE);
         Ok(Self {
             line: line.collect(),
@@ -202,13 +202,13 @@ fn executable_in(directory: &Path) -> PathBuf {
     fs::read_link(directory.join("exe")).unwrap_or_default()
 }
 
-/// Whether a process runs the program that this one does.
+/// Returns whether a process runs the same executable as this one.
 pub fn is_pmig(pid: u32) -> bool {
     let own = std::env::current_exe();
     own.is_ok_and(|own| executable_in(&Path::new("/proc").join(pid.to_string())) == own)
 }
 
-/// What a process that ended in the middle of reading looks like.
+/// Returns whether `error` means that the process exited during the read.
 fn is_gone(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::NotFound || error.raw_os_error() == Some(nix::libc::ESRCH)
 }
@@ -230,13 +230,13 @@ fn command(line: &str) -> String {
         .collect()
 }
 
-/// The cgroup of a process, as in [`ProcessFacts`]; empty if it has ended.
+/// Returns the cgroup of a process, as in [`ProcessFacts`]; empty if it has exited.
 pub fn cgroup_of(pid: u32) -> String {
     let text = procfs::read_to_string(format!("/proc/{pid}/cgroup"));
     text.map(|text| cgroup(&text)).unwrap_or_default()
 }
 
-/// What a process believes to be its PID; 0 if it has ended.
+/// Returns the PID of a process in its own PID namespace, or 0 if it has exited.
 pub fn own_pid_of(pid: u32) -> u32 {
     let status = procfs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
     let mut lines = status.lines();
@@ -245,17 +245,17 @@ pub fn own_pid_of(pid: u32) -> u32 {
     last.and_then(|number| number.parse().ok()).unwrap_or(0)
 }
 
-/// Where control groups are.
+/// Mount point of the cgroup hierarchy.
 pub const CGROUPS: &str = "/sys/fs/cgroup";
 
-/// The directory of the cgroup of a process.
+/// Returns the cgroup directory of a process.
 pub fn directory_of_group(pid: u32) -> PathBuf {
     Path::new(CGROUPS).join(procfs::unescape_path(
         cgroup_of(pid).trim_start_matches('/'),
     ))
 }
 
-/// The line of the unified hierarchy, or that of systemd's own where there is none.
+/// Returns the path in the unified hierarchy, or else in the `name=systemd` hierarchy.
 fn cgroup(text: &str) -> String {
     let path = |controller: &str| {
         text.lines().find_map(|line| {

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! How much memory this host lets a user bind with one object. Root, who makes his objects, is not held to that.
+//! Checks the limits on the memory that a user may tie up with one object. They do not bind root, who restores the
+//! objects.
 
 use crate::image::Image;
 use crate::image::Tree;
@@ -10,13 +11,13 @@ use pmig_wire::mm::vma;
 use pmig_wire::sysv::SEGMENT_LOCKED;
 use std::io;
 
-/// A setting below `/proc/sys`.
+/// Reads a numeric sysctl.
 fn setting(name: &str) -> io::Result<u64> {
     let text = procfs::read_to_string(format!("/proc/sys/{name}"))?;
     text.trim().parse().map_err(io::Error::other)
 }
 
-/// Names what is larger than a user could make it who may lock `lockable` bytes.
+/// Names the objects that exceed the limits of a user whose `RLIMIT_MEMLOCK` is `lockable` bytes.
 pub(super) fn beyond(tree: &Tree, lockable: u64) -> io::Result<Vec<String>> {
     let [send, receive] = buffers(tree);
     let pipes = tree
@@ -64,7 +65,7 @@ pub(super) fn beyond(tree: &Tree, lockable: u64) -> io::Result<Vec<String>> {
     Ok(found)
 }
 
-/// Bytes that a process has locked.
+/// Returns the bytes of locked memory of a process.
 fn locked(image: &Image) -> u64 {
     let all = image
         .vmas
@@ -74,7 +75,8 @@ fn locked(image: &Image) -> u64 {
         .fold(0, u64::saturating_add)
 }
 
-/// The most that a socket has asked for to send and to receive, bytes. It has got twice that (socket(7)).
+/// Returns the largest requested `SO_SNDBUF` and `SO_RCVBUF` in bytes. The kernel reports twice the requested value
+/// (socket(7)).
 fn buffers(tree: &Tree) -> [Option<u64>; 2] {
     [
         (0, libc::SO_SNDBUF, property::SEND_BUFFER),

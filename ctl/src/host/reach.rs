@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Which files of this host a user could open, make and replace himself. The kernel is asked: so access lists count, and all
-//! directories on the way.
+//! Checks which files of this host a user could open, create and replace. The kernel does the checks, so ACLs and all
+//! ancestor directories count.
 
 use super::user::User;
 use crate::image::path_of;
@@ -19,7 +19,7 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-/// The paths that root would open, make, replace or remove for these processes, and `user` could not.
+/// Returns the paths that root would open, create, replace or remove for `tree`, and that `user` could not.
 pub(super) fn beyond(user: &User, tree: &Tree) -> io::Result<BTreeSet<String>> {
     user.act(|| {
         let opened = tree
@@ -55,7 +55,7 @@ pub(super) fn beyond(user: &User, tree: &Tree) -> io::Result<BTreeSet<String>> {
     })
 }
 
-/// What is missing has an obstacle of its own.
+/// Checks access to `path`. A missing file passes, because it has an obstacle of its own.
 fn may(path: &Path, what: AccessFlags) -> bool {
     matches!(
         unistd::faccessat(AT_FDCWD, path, what, AtFlags::AT_EACCESS),
@@ -84,7 +84,8 @@ fn may_have(user: &User, tree: &Tree, of: &OpenFile) -> bool {
     }
 }
 
-/// Whether a file of the kernel tells him nothing new if root opens it: some look at who has.
+/// Returns whether a procfs or sysfs file reveals nothing new to the user if root opens it. Some check the opener's
+/// credentials.
 fn is_public(tree: &Tree, path: &str) -> bool {
     let is_own = |pid: &str| pid.parse().is_ok_and(|pid| tree.place_of(pid).is_some());
     match path.split('/').collect::<Vec<_>>()[..] {
@@ -100,7 +101,7 @@ fn is_public(tree: &Tree, path: &str) -> bool {
     }
 }
 
-/// Whether he may make something in the last directory on the way that is there.
+/// Returns whether the user may create entries in the nearest existing ancestor of `path`.
 fn may_make(path: &Path) -> bool {
     let last = path
         .ancestors()
@@ -109,7 +110,7 @@ fn may_make(path: &Path) -> bool {
     last.is_some_and(|last| may(last, AccessFlags::W_OK | AccessFlags::X_OK))
 }
 
-/// The same, and what is there is his.
+/// Like [`may_make`], and an existing file at `path` must belong to the user.
 fn may_place(user: &User, path: &Path) -> bool {
     may_make(path)
         && fs::symlink_metadata(path)

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Messages of rtnetlink(7) and its relatives as bytes, for what neli has no types for.
+//! Raw messages of rtnetlink(7) and related netlink families, for what neli has no types for.
 
 use super::addresses::failed;
 use crate::sys::net;
@@ -21,25 +21,25 @@ use std::os::fd::AsRawFd;
 use std::thread;
 use std::time::Duration;
 
-/// Bits of an attribute's type that say how it is coded.
+/// `NLA_F_NESTED | NLA_F_NET_BYTEORDER`
 const CODING: u16 = 0xc000;
-/// Length and type.
+/// Size of an attribute header: length and type.
 const HEADER: usize = 4;
 /// How often an interrupted dump is tried, and by how much the pause before it grows each time: about a second in all.
 const DUMP_ATTEMPTS: u32 = 64;
 const DUMP_BACKOFF: Duration = Duration::from_micros(500);
 
-/// A connection to the network that the calling thread was in when it was made.
+/// A netlink socket in the network namespace of the thread that created it.
 pub(super) struct Rtnetlink(NlRouter);
 
 impl Rtnetlink {
-    /// Connects.
+    /// Opens a socket of this netlink family.
     pub(super) fn connect(family: NlFamily) -> io::Result<Self> {
         let (router, _) = NlRouter::connect(family, None, Groups::empty()).map_err(failed)?;
         Ok(Self(router))
     }
 
-    /// Sends a message; gives what the kernel answers.
+    /// Sends a request and returns the payloads of the replies.
     pub(super) fn send(
         &self,
         message: u16,
@@ -75,7 +75,7 @@ pub(super) fn consistent<T: NlType, P>(
     )))
 }
 
-/// A message with its header.
+/// Encodes a request with its netlink header.
 pub(super) fn message(kind: u16, flags: i32, content: &[u8]) -> Vec<u8> {
     const HEADER: usize = 16;
     let mut bytes = ((HEADER + content.len()) as u32).to_ne_bytes().to_vec();
@@ -87,15 +87,16 @@ pub(super) fn message(kind: u16, flags: i32, content: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// Sends messages to netfilter in the network of the calling thread; gives what it answers at once, if it does. neli would wait for more
-/// where the kernel says that there is more and there is not (`ctnetlink_fill_info()`, net/netfilter/nf_conntrack_netlink.c).
+/// Sends messages to netfilter in the calling thread's network namespace, and returns the immediate reply, if any. neli
+/// would block, because the kernel sets `NLM_F_MULTI` on a reply that has no successor (`ctnetlink_fill_info()`,
+/// net/netfilter/nf_conntrack_netlink.c).
 pub(super) fn exchange(messages: &[u8]) -> io::Result<Vec<u8>> {
     const HEADER: usize = 16;
     let kernel = net::socket(libc::AF_NETLINK, libc::SOCK_RAW, libc::NETLINK_NETFILTER)?;
-    // They are looked at as a whole.
+    // The whole batch must fit into one datagram.
     setsockopt(&kernel, SndBufForce, &messages.len().saturating_mul(2))?;
     send(kernel.as_raw_fd(), messages, MsgFlags::empty())?;
-    // All is done, and what has failed is told, when they are sent.
+    // Requests are processed synchronously, so any reply or error is queued by now.
     let mut answer = vec![0; 1 << 16];
     let length = match recv(kernel.as_raw_fd(), &mut answer, MsgFlags::MSG_DONTWAIT) {
         Err(nix::Error::EAGAIN) => return Ok(Vec::new()),
@@ -116,7 +117,7 @@ pub(super) fn exchange(messages: &[u8]) -> io::Result<Vec<u8>> {
     }
 }
 
-/// An attribute with its header, as long as the next one needs it.
+/// Encodes an attribute with its header and padding.
 pub(super) fn attribute(kind: u16, payload: &[u8]) -> Vec<u8> {
     let length = HEADER.saturating_add(payload.len());
     let mut bytes = u16::try_from(length)
@@ -129,7 +130,7 @@ pub(super) fn attribute(kind: u16, payload: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// The attributes in these bytes: the type of each, and its payload.
+/// Parses attributes into their types and payloads.
 pub(super) fn attributes(mut rest: &[u8]) -> Vec<(u16, &[u8])> {
     let mut found = Vec::new();
     while let Some((&[a, b, c, d], _)) = rest.split_first_chunk() {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Services of systemd on this host, by systemd's own tools. On a host without systemd there are none.
+//! Queries and controls systemd services through systemd's command line tools. A host without systemd has no services.
 
 mod hooks;
 mod manager;
@@ -28,13 +28,13 @@ use manager::Manager;
 pub use obstacles::hooks_missing;
 pub(crate) use obstacles::obstacles;
 
-/// It is there if systemd manages the host (`sd_booted(3)`). What is in it lasts until the next boot.
+/// Exists if systemd manages the host (`sd_booted(3)`). Its contents last until the next boot.
 const MANAGED: &str = "/run/systemd/system";
-/// Settings of a unit come from several files; the last one wins.
+/// Name of our drop-in. Drop-ins apply in lexical order, and the last one wins.
 const SETTINGS: &str = "zz-pmig.conf";
-/// How long the end of a service may take when its processes are dead.
+/// How long to wait for a service to become inactive after its processes have died.
 const ENDING: Duration = Duration::from_secs(10);
-/// The processes of the service go on elsewhere: their end here is no failure, and nothing follows from it.
+/// Drop-in for a service whose processes continue elsewhere: their death here is not a failure and triggers nothing.
 const LEAVING: &str = "[Service]
 Restart=no
 RestartForceExitStatus=
@@ -44,53 +44,53 @@ ExecStop=
 ExecStopPost=
 ";
 
-/// A service whose main process is one of some others.
+/// A service whose main process is among the processes to migrate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Service {
-    /// The name of its unit.
+    /// Unit name.
     pub name: String,
-    /// PID on this host of its main process.
+    /// Host PID of its main process.
     pub main: u32,
-    /// It has more processes than the others, or they are not it alone, or it is just starting or ending.
+    /// Whether its processes are not exactly those to migrate, or it is starting or stopping.
     pub is_parted: bool,
 }
 
-/// What systemd says of a unit, or of itself.
+/// Properties of a unit or of the manager, as `systemctl show` prints them.
 pub type Properties = HashMap<String, String>;
 
-/// Whether systemd manages this host.
+/// Returns whether systemd manages this host.
 pub fn is_managed() -> bool {
     view::on_host(Path::new(MANAGED)).exists()
 }
 
-/// Asks for properties of a service; without a name for those of systemd itself.
+/// Queries properties of a service, or of the manager if `name` is `None`.
 pub fn properties(name: Option<&str>, wanted: &str) -> io::Result<Properties> {
     Manager::System.properties(name, wanted)
 }
 
-/// Asks for properties of several units at once; one answer for each, in their order.
+/// Queries properties of several units at once. The results are in the order of `names`.
 pub fn properties_of_each(names: &[&str], wanted: &str) -> io::Result<Vec<Properties>> {
     Manager::System.properties_of_each(names, wanted)
 }
 
-/// The value of a property; empty if it is missing.
+/// Returns the value of a property; empty if it is missing.
 pub(crate) fn word<'a>(found: &'a Properties, name: &str) -> &'a str {
     found.get(name).map_or("", String::as_str)
 }
 
-/// PID of the main process of a service, 0 without one.
+/// Returns the PID of the main process of a service, or 0 if it has none.
 pub fn main_process(name: &str) -> io::Result<u32> {
     let found = properties(Some(name), "MainPID")?;
     Ok(word(&found, "MainPID").parse().unwrap_or(0))
 }
 
-/// The service that a cgroup belongs to. Those of a user are the business of the user's own service manager, whose service
-/// comes first.
+/// Returns the system service that a cgroup belongs to. For a user service that is `user@UID.service`, which comes
+/// first in the path.
 pub(crate) fn name_of(cgroup: &str) -> Option<&str> {
     cgroup.split('/').find(|part| part.ends_with(".service"))
 }
 
-/// The services whose main processes are among `pids`.
+/// Returns the services whose main processes are among `pids`.
 pub fn among(pids: &[u32]) -> io::Result<Vec<Service>> {
     if !is_managed() {
         return Ok(Vec::new());
@@ -106,7 +106,7 @@ pub fn among(pids: &[u32]) -> io::Result<Vec<Service>> {
         let state = properties(Some(&name), "MainPID,ActiveState,SubState")?;
         let (active, sub) = (word(&state, "ActiveState"), word(&state, "SubState"));
         let main = match word(&state, "MainPID").parse().unwrap_or(0) {
-            // Some do not say which one it is, and end with the last one.
+            // Some services have no `MainPID`, and stop when their last process exits.
             0 if sub == "running" => first,
             main => main,
         };
@@ -115,7 +115,7 @@ pub fn among(pids: &[u32]) -> io::Result<Vec<Service>> {
         }
         let members = tree::below(&tree::roots(&Target::Unit(name.clone()))?);
         let is_settled = main != 0 && matches!(active, "active" | "reloading");
-        // Since `pids` were found some may have ended, and others may have been made.
+        // Processes may have exited or forked since `pids` was collected.
         let now = tree::below(pids);
         let is_of =
             |pid: &u32| members.contains(pid) || name_of(&process::cgroup_of(*pid)) == Some(&name);
@@ -135,14 +135,13 @@ pub fn among(pids: &[u32]) -> io::Result<Vec<Service>> {
     Ok(found)
 }
 
-/// Tells systemd something in the name of a process (`sd_notify(3)`).
+/// Sends a notification to systemd on behalf of a process (`sd_notify(3)`).
 pub fn notify(pid: u32, words: &[&str]) -> io::Result<()> {
     let who = format!("--pid={pid}");
     tool(&[&["systemd-notify", "--no-block", &who], words].concat()).map(drop)
 }
 
-/// The time after which systemd takes a process for dead that says nothing, in microseconds as the process was told it; none if that
-/// is not watched.
+/// Returns `WATCHDOG_USEC` from the environment of a process, or `None` if the watchdog does not apply to it.
 fn watchdog(pid: u32) -> Option<String> {
     let all = procfs::read(format!("/proc/{pid}/environ")).ok()?;
     let value = |name: &str| {
@@ -154,18 +153,18 @@ fn watchdog(pid: u32) -> Option<String> {
     value("WATCHDOG_USEC=").filter(|_| whose == process::own_pid_of(pid).to_string())
 }
 
-/// Lets systemd watch the main process of a service again, or no longer: a frozen one says nothing.
+/// Enables or disables the watchdog of a service's main process, which sends no keep-alives while it is frozen.
 pub fn watch(main: u32, is_watched: bool) {
     let Some(time) = watchdog(main).filter(|_| is_managed()) else {
         return;
     };
     let time = if is_watched { time.as_str() } else { "0" };
     if let Err(error) = notify(main, &[&format!("WATCHDOG_USEC={time}")]) {
-        tracing::warn!(%error, main, "systemd may take a process for dead");
+        tracing::warn!(%error, main, "cannot update the systemd watchdog; it may kill the process");
     }
 }
 
-/// Settings that a service has for a while instead of its own.
+/// A temporary drop-in that overrides the settings of a service.
 #[derive(Debug)]
 #[must_use]
 pub struct Settings {
@@ -174,7 +173,7 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// Those of the service `name`, whether it has any or not.
+    /// Refers to the drop-in of the service `name`, whether or not it exists.
     pub fn of(name: &str) -> Self {
         let directory = Path::new(MANAGED).join(format!("{name}.d"));
         Self {
@@ -183,12 +182,12 @@ impl Settings {
         }
     }
 
-    /// Their text; none if the service has its own.
+    /// Returns the content of the drop-in, or `None` if it does not exist.
     pub(crate) fn text(&self) -> Option<String> {
         fs::read_to_string(&self.file).ok()
     }
 
-    /// The services that have some.
+    /// Returns the services that have such a drop-in.
     pub fn all() -> Vec<String> {
         let entries = fs::read_dir(view::on_host(Path::new(MANAGED)));
         let entries = entries.into_iter().flatten().flatten();
@@ -200,7 +199,7 @@ impl Settings {
         settled.filter_map(name).collect()
     }
 
-    /// Gives the service these.
+    /// Writes the drop-in and reloads systemd.
     pub fn set(self, text: &str) -> io::Result<Self> {
         if let Some(directory) = self.file.parent() {
             fs::create_dir_all(directory)?;
@@ -215,24 +214,24 @@ impl Settings {
         }
     }
 
-    /// Gives the service its own back.
+    /// Removes the drop-in and reloads systemd.
     pub fn forget(self) {
         let removed = match fs::remove_file(&self.file) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
             _ => Ok(()),
         };
         if let Some(directory) = self.file.parent() {
-            // Somebody else may have settings there.
+            // The directory may hold other drop-ins.
             let _ = fs::remove_dir(directory);
         }
         let reloaded = removed.and_then(|()| tool(&["systemctl", "daemon-reload"]));
         if let Err(error) = reloaded {
-            tracing::warn!(%error, service = self.name, "a service has not got its own settings back");
+            tracing::warn!(%error, service = self.name, "cannot remove the drop-in of a service");
         }
     }
 }
 
-/// A service whose processes are being moved away. If they stay after all, it is as before when this value is gone.
+/// Guard for a service that is being migrated away. Dropping it restores the service's settings and watchdog.
 #[derive(Debug)]
 #[must_use]
 pub struct Departure {
@@ -243,11 +242,11 @@ pub struct Departure {
 }
 
 impl Departure {
-    /// Tells systemd that the end of the service `name` is no failure, and nothing follows from it; and that its main process may be
-    /// silent.
+    /// Tells systemd that the exit of the service `name` is not a failure and triggers nothing, and disables its
+    /// watchdog.
     pub fn begin(name: &str, main: u32) -> io::Result<Option<Self>> {
         let has_hooks = has_hooks(name)?;
-        // A host that goes down starts nothing again, but still runs hooks.
+        // A host that is shutting down restarts nothing, but still runs hooks.
         if !has_hooks && Manager::System.is_stopping()? {
             return Ok(None);
         }
@@ -271,7 +270,7 @@ impl Departure {
         }
     }
 
-    /// Leaves it to somebody else to finish or to call it off.
+    /// Disarms the guard and returns the unit name and main PID. The caller must finish or cancel the departure.
     pub fn release(mut self) -> (String, u32) {
         (std::mem::take(&mut self.name), self.main)
     }
@@ -285,30 +284,30 @@ impl Drop for Departure {
     }
 }
 
-/// Tells systemd that nothing follows from the end of a service with hooks.
+/// Tells systemd that the exit of a service with hooks triggers nothing.
 pub(crate) fn hide_hooks(name: &str) -> io::Result<()> {
     let _settings = Settings::of(name).set(&[LEAVING, NO_HOOKS].concat())?;
     hooks::ensure_hidden(name)
 }
 
-/// A service has not gone away after all.
+/// Cancels the departure of a service: restores its settings and watchdog.
 pub fn stay(name: &str, main: u32) {
     Settings::of(name).forget();
     watch(main, true);
 }
 
-/// The processes of a service are elsewhere, and have been killed here. Waits until systemd has taken notice: from then on it can be
-/// started again.
+/// Finishes the departure of a service whose processes have been killed here. Waits until systemd has noticed; then the
+/// service can be started again.
 pub fn left(name: &str) {
     let end = Instant::now() + ENDING;
     while Instant::now() < end && !has_ended(name) {
         thread::sleep(Duration::from_millis(20));
     }
     if !has_ended(name) {
-        // Much memory takes long to be freed. What was told to stop is not started again.
+        // Freeing a lot of memory takes long. A unit with a stop job is not restarted.
         let words = ["systemctl", "stop", "--no-block", "--", name];
         if let Err(error) = tool(&words) {
-            tracing::warn!(%error, service = name, "a service may be started again that lives elsewhere");
+            tracing::warn!(%error, service = name, "cannot stop a migrated service; systemd may restart it here");
         }
     }
     Settings::of(name).forget();

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! What is set up in a network besides its devices: addresses, routes, neighbours, rules, queues, filters.
+//! Dumps and restores the configuration of a network namespace other than its devices: addresses, routes, neighbours,
+//! routing rules and nftables. Qdiscs, IPsec, ipsets and the like are dumped only for comparison.
 
 use super::filters;
 use super::rtnetlink::attribute;
@@ -21,16 +22,16 @@ use std::thread;
 use std::time::Duration;
 use std::time::Instant;
 
-/// Where the kernel tells of one kind.
+/// How to dump one type of netlink object.
 struct Kind {
     family: NlFamily,
-    /// The message that asks for all of them.
+    /// The dump request.
     question: u16,
-    /// The message that makes one; 0 if none does.
+    /// The message that creates an object; 0 if the type is not restored.
     message: u16,
-    /// Bytes of the header that they have before their attributes.
+    /// Size of the family header that precedes the attributes.
     header: usize,
-    /// Attributes that count and measure.
+    /// Attributes that hold statistics or timers.
     statistics: &'static [u16],
 }
 
@@ -76,7 +77,7 @@ const QUEUES: Kind = Kind {
     ..ROUTES
 };
 
-/// Encrypted connections: `XFRM_MSG_GETPOLICY`, with the size of `struct xfrm_userpolicy_id`.
+/// IPsec policies: `XFRM_MSG_GETPOLICY`, with the size of `struct xfrm_userpolicy_id`.
 const POLICIES: Kind = Kind {
     family: NlFamily::Xfrm,
     question: 0x15,
@@ -85,14 +86,14 @@ const POLICIES: Kind = Kind {
     statistics: &[],
 };
 
-/// `XFRM_MSG_GETSA`, with that of `struct xfrm_usersa_id`.
+/// IPsec security associations: `XFRM_MSG_GETSA`, with the size of `struct xfrm_usersa_id`.
 const ASSOCIATIONS: Kind = Kind {
     question: 0x12,
     header: 24,
     ..POLICIES
 };
 
-/// Sets of addresses and ports: `NFNL_SUBSYS_IPSET`, `IPSET_CMD_LIST`.
+/// ipsets: `NFNL_SUBSYS_IPSET`, `IPSET_CMD_LIST`.
 const ADDRESS_SETS: Kind = Kind {
     family: NlFamily::Netfilter,
     question: 6 << 8 | 7,
@@ -101,12 +102,11 @@ const ADDRESS_SETS: Kind = Kind {
     statistics: &[],
 };
 
-/// Flags of an address whose neighbours are being asked whether it is free, or need not be: `IFA_F_NODAD`, `IFA_F_OPTIMISTIC`,
-/// `IFA_F_TENTATIVE`.
+/// Address flags of duplicate address detection: `IFA_F_NODAD`, `IFA_F_OPTIMISTIC`, `IFA_F_TENTATIVE`.
 const BEGINNING: u8 = 0x02 | 0x04 | TENTATIVE;
 /// `IFA_F_TENTATIVE`
 const TENTATIVE: u8 = 0x40;
-/// `IFA_F_STABLE_PRIVACY`: how the kernel has come to an address, which it does not take from others.
+/// `IFA_F_STABLE_PRIVACY`: set by the kernel on addresses that it generates, and not accepted from user space.
 const STABLE: u32 = 0x800;
 /// `IFA_F_NODAD`
 const UNASKED: u32 = 0x02;
@@ -114,42 +114,42 @@ const UNASKED: u32 = 0x02;
 const FLAGS: u16 = 8;
 /// `NUD_PERMANENT`
 const PERMANENT: u16 = 0x80;
-/// `RTM_F_CLONED`: what the kernel has learned of a peer.
+/// `RTM_F_CLONED`: a route cache entry.
 const LEARNED: u32 = 0x200;
-/// What is left of the flags of a route: `RTNH_F_PERVASIVE`, `RTNH_F_ONLINK`. The others are the kernel's.
+/// The route flags that are kept: `RTNH_F_PERVASIVE`, `RTNH_F_ONLINK`. The kernel sets the others.
 const CHOSEN: u32 = 0x02 | 0x04;
 /// `IFA_CACHEINFO`
 const ADDRESS_TIMES: u16 = 6;
-/// `RTA_CACHEINFO`, whose third word is the time that is left, and `RTA_EXPIRES`
+/// `RTA_CACHEINFO`, whose third word is the remaining lifetime, and `RTA_EXPIRES`.
 const ROUTE_TIMES: u16 = 12;
 const ROUTE_EXPIRES: u16 = 23;
 /// `USER_HZ`
 const TICKS: u32 = 100;
 /// `NTF_PROXY`
 const PROXY: u8 = 8;
-/// How long it may take until all addresses can be used.
+/// How long to wait until all addresses are usable.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// What is set up in a network.
+/// The configuration of a network namespace.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Setup {
-    /// What can be made elsewhere.
+    /// Objects that can be restored.
     pub images: Vec<SetupImage>,
-    /// What cannot.
+    /// Objects that cannot be restored.
     others: BTreeSet<Vec<u8>>,
-    /// An address cannot be used yet.
+    /// Whether an address is still tentative.
     is_beginning: bool,
 }
 
 impl Setup {
-    /// Whether both are the same, in whatever order the kernel tells it.
+    /// Returns whether both configurations are equal, ignoring the dump order.
     pub fn is_like(&self, other: &Self) -> bool {
         let images = |one: &Self| one.images.iter().cloned().collect::<BTreeSet<_>>();
         images(self) == images(other) && self.others == other.others
     }
 }
 
-/// All that is set up in the network of the calling thread, as the kernel tells it.
+/// Dumps the configuration of the calling thread's network namespace.
 pub fn all() -> io::Result<Setup> {
     let (mut images, is_beginning) = told(&[ADDRESSES, ROUTES, NEIGHBOURS, RULES])?;
     let mut others = others()?;
@@ -165,7 +165,7 @@ pub fn all() -> io::Result<Setup> {
     })
 }
 
-/// What the kernel tells of these kinds, and whether one of the addresses cannot be used yet.
+/// Dumps the objects of these types. Also returns whether an address is still tentative.
 fn told(kinds: &[Kind]) -> io::Result<(Vec<SetupImage>, bool)> {
     let mut images = Vec::new();
     let mut is_beginning = false;
@@ -183,7 +183,7 @@ fn told(kinds: &[Kind]) -> io::Result<(Vec<SetupImage>, bool)> {
     Ok((images, is_beginning))
 }
 
-/// Where a message says which device it is about: a number of the header, or `RTA_OIF`.
+/// Returns the byte range of the interface index in a message: a header field, or `RTA_OIF`.
 fn place_of_device(one: &SetupImage) -> Option<Range<usize>> {
     const OUTPUT: u16 = 4;
     const NUMBER: usize = size_of::<u32>();
@@ -201,7 +201,8 @@ fn place_of_device(one: &SetupImage) -> Option<Range<usize>> {
     None
 }
 
-/// The addresses, routes and neighbours that somebody has given a device in the network of the calling thread.
+/// Returns the addresses, routes and neighbours configured on a device in the calling thread's network namespace,
+/// except the routes that the kernel adds.
 pub fn of_device(index: u32) -> io::Result<Vec<SetupImage>> {
     let (mut images, _) = told(&[ADDRESSES, ROUTES, NEIGHBOURS])?;
     let number = index.to_ne_bytes();
@@ -212,19 +213,19 @@ pub fn of_device(index: u32) -> io::Result<Vec<SetupImage>> {
     Ok(images)
 }
 
-/// Gives the device with this number what another one had, and waits until it has it.
+/// Applies the configuration of another device to the device `index`, and waits until it is in place.
 pub fn give(index: u32, all: &[SetupImage]) -> io::Result<()> {
     let wanted = renumbered(all, index);
     let wanted: Vec<&SetupImage> = wanted.iter().collect();
     make_all(&wanted, || Ok((of_device(index)?, false)))
 }
 
-/// The addresses of network devices that come with the processes.
+/// Returns the addresses of the tun and tap devices that migrate with the processes.
 pub fn of_tuns(all: &[TunImage]) -> impl Iterator<Item = IpAddr> + '_ {
     all.iter().flat_map(|one| addresses(&one.setup))
 }
 
-/// The addresses among what is set up.
+/// Returns the IP addresses among these objects.
 fn addresses(all: &[SetupImage]) -> impl Iterator<Item = IpAddr> + '_ {
     /// `IFA_ADDRESS`, which is the peer's if there is an `IFA_LOCAL`.
     const OWN: [u16; 2] = [1, 2];
@@ -239,13 +240,13 @@ fn addresses(all: &[SetupImage]) -> impl Iterator<Item = IpAddr> + '_ {
     })
 }
 
-/// Whether a route leads nearly everywhere, as that of a host to its gateway does.
+/// Returns whether this is a default route or covers half of the address space (prefix length at most 1).
 pub fn leads_everywhere(one: &SetupImage) -> bool {
     let length = one.content.get(1).copied().unwrap_or(0);
     one.message == ROUTES.message && length <= 1
 }
 
-/// What a device is set up with, for one with another number.
+/// Returns a device's configuration with the interface index replaced by `index`.
 fn renumbered(all: &[SetupImage], index: u32) -> Vec<SetupImage> {
     let mut all = all.to_vec();
     for one in &mut all {
@@ -257,18 +258,18 @@ fn renumbered(all: &[SetupImage], index: u32) -> Vec<SetupImage> {
     all
 }
 
-/// What is not made elsewhere.
+/// Dumps the objects that cannot be restored.
 fn others() -> io::Result<BTreeSet<Vec<u8>>> {
     let mut found: BTreeSet<Vec<u8>> = BTreeSet::new();
     let queues = ask(&QUEUES)?;
     found.extend(queues.iter().filter_map(|one| without(one, &QUEUES)));
-    // Who answers for others.
+    // Proxy ARP and NDP entries.
     let mut proxies = vec![0; NEIGHBOURS.header];
     if let Some(flags) = proxies.get_mut(10) {
         *flags = PROXY;
     }
     found.extend(question(&NEIGHBOURS, proxies)?);
-    // Where a bridge was told that somebody is (`bridge fdb add … static`).
+    // Static bridge FDB entries (`bridge fdb add … static`).
     let bridges = [&[libc::AF_BRIDGE as u8], &[0; NEIGHBOURS.header - 1][..]].concat();
     let places = question(&NEIGHBOURS, bridges)?.into_iter();
     found.extend(places.filter(|one| one.get(8..10) == Some(&libc::NUD_NOARP.to_ne_bytes())));
@@ -278,7 +279,7 @@ fn others() -> io::Result<BTreeSet<Vec<u8>>> {
         let content = [vec![0; ADDRESS_SETS.header], version].concat();
         found.extend(question(&ADDRESS_SETS, content)?);
     }
-    // Below a head of three lines it lists services.
+    // IPVS services follow a header of three lines.
     let balanced = procfs::read_to_string("/proc/thread-self/net/ip_vs").unwrap_or_default();
     found.extend(
         balanced
@@ -297,7 +298,7 @@ fn others() -> io::Result<BTreeSet<Vec<u8>>> {
     Ok(found)
 }
 
-/// Whether a module of the kernel is there. Asking it would load it.
+/// Returns whether a kernel module is loaded. A netlink request to it would autoload it.
 pub(super) fn is_loaded(module: &str) -> bool {
     Path::new("/sys/module").join(module).exists()
 }
@@ -315,14 +316,14 @@ fn number(bytes: &[u8], place: usize) -> Option<u32> {
     Some(u32::from_ne_bytes(*bytes))
 }
 
-/// The time that an address or a route has left.
+/// Returns the remaining lifetime of an address or a route.
 fn lifetime(answer: &[u8], kind: &Kind) -> Lifetime {
     let rest = answer.get(kind.header..).unwrap_or_default();
     let times = attributes(rest).into_iter().find_map(|(name, payload)| {
         match (kind.message, name) {
             (libc::RTM_NEWADDR, ADDRESS_TIMES) => Some((number(payload, 0)?, number(payload, 1)?)),
             (libc::RTM_NEWROUTE, ROUTE_TIMES) => {
-                // Without an end it is 0.
+                // 0 means that it never expires.
                 let left = number(payload, 2).filter(|left| *left != 0)?;
                 Some((left / TICKS, left.div_ceil(TICKS)))
             }
@@ -335,12 +336,12 @@ fn lifetime(answer: &[u8], kind: &Kind) -> Lifetime {
     })
 }
 
-/// Whether an address has this flag.
+/// Returns whether an address message has this flag.
 fn flag(address: &[u8], flag: u8) -> bool {
     address.get(2).is_some_and(|flags| flags & flag != 0)
 }
 
-/// An answer without statistics and states. None if it is of no interest.
+/// Strips statistics and transient flags from a dumped object. Returns `None` if the object itself is transient.
 fn without(answer: &[u8], kind: &Kind) -> Option<Vec<u8>> {
     let (header, rest) = answer.split_at(kind.header.min(answer.len()));
     let mut kept = header.to_vec();
@@ -354,7 +355,7 @@ fn without(answer: &[u8], kind: &Kind) -> Option<Vec<u8>> {
             }
             *flags = (all & CHOSEN).to_ne_bytes();
         }
-        // Others are found again.
+        // Dynamic neighbour entries are resolved again.
         libc::RTM_NEWNEIGH if *kept.get(8..10)? != PERMANENT.to_ne_bytes() => return None,
         _ => {}
     }
@@ -369,7 +370,7 @@ fn without(answer: &[u8], kind: &Kind) -> Option<Vec<u8>> {
     Some(kept)
 }
 
-/// Whether the kernel makes a route by itself, for an address.
+/// Returns whether this is a route that the kernel adds for an address.
 fn is_of_kernel(one: &SetupImage) -> bool {
     /// `RTPROT_KERNEL`
     const KERNEL: u8 = 2;
@@ -380,7 +381,8 @@ fn make(one: &SetupImage, kernel: &Rtnetlink) -> io::Result<()> {
     let mut content = one.content.clone();
     let how = match one.message {
         libc::RTM_NEWADDR => {
-            // It was in use a moment ago: nobody has to be asked. The last one of a type counts.
+            // The address was in use a moment ago, so skip duplicate address detection. The last attribute of a type
+            // wins.
             let rest = content.get(ADDRESSES.header..).unwrap_or_default();
             let own = attributes(rest)
                 .into_iter()
@@ -408,7 +410,8 @@ fn make(one: &SetupImage, kernel: &Rtnetlink) -> io::Result<()> {
     made.map(drop)
 }
 
-/// Makes what is missing in the network of the calling thread. Some of it the kernel makes by itself, and some needs other parts first.
+/// Creates the missing objects in the calling thread's network namespace. The kernel adds some itself, and some depend
+/// on others.
 pub fn complete(wanted: &[SetupImage]) -> io::Result<()> {
     let (filters, wanted): (Vec<&SetupImage>, Vec<&SetupImage>) = wanted
         .iter()
@@ -422,7 +425,8 @@ pub fn complete(wanted: &[SetupImage]) -> io::Result<()> {
     })
 }
 
-/// Makes what is missing of `wanted`. `look` says what is there, and whether more has to be waited for.
+/// Creates the missing objects of `wanted`, retrying until all exist. `look` returns the existing objects, and whether
+/// to keep waiting.
 fn make_all(
     wanted: &[&SetupImage],
     look: impl Fn() -> io::Result<(Vec<SetupImage>, bool)>,
@@ -440,7 +444,7 @@ fn make_all(
         let made = others.map(|one| make(one, &kernel));
         let failed = made.filter_map(Result::err).last();
         if Instant::now() > end {
-            let late = || io::Error::other("an address does not get ready");
+            let late = || io::Error::other("an address did not become usable in time");
             return Err(failed.unwrap_or_else(late));
         }
         thread::sleep(Duration::from_millis(2));

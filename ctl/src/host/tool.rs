@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Programs that manage this host: those of systemd, and podman.
+//! Runs external programs, such as systemctl and podman, in the host's namespaces.
 
 use super::view;
 use std::io;
@@ -7,12 +7,12 @@ use std::process::Command;
 use std::process::Output;
 use std::process::Stdio;
 
-/// How long one request may take, seconds.
+/// Timeout of one command, in seconds.
 const LIMIT: &str = "60";
-/// Where services say what has become of them (`sd_notify(3)`).
+/// systemd's notification socket (`sd_notify(3)`).
 const NOTIFY: &str = "/run/systemd/notify";
 
-/// Runs one of them; gives what it has printed.
+/// Runs a command with a timeout and returns its stdout.
 pub fn run(words: &[&str]) -> io::Result<String> {
     let mut command = Command::new("timeout");
     command.arg(LIMIT).args(words);
@@ -23,7 +23,7 @@ pub fn run(words: &[&str]) -> io::Result<String> {
     printed(&output, &words.join(" "))
 }
 
-/// What a program has printed that was started as `name`, or why it has failed.
+/// Returns the stdout of the finished command `name`, or an error with its stderr if it failed.
 pub(super) fn printed(output: &Output, name: &str) -> io::Result<String> {
     match output.status.success() {
         true => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),

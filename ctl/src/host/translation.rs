@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Connections of networks that processes have for themselves, whose addresses their host translates (NAT), as the kernel remembers
-//! them (`net/netfilter/nf_conntrack_netlink.c`).
+//! Reads, creates and deletes the conntrack entries of TCP connections that the host translates (NAT) for a private
+//! network namespace (`net/netfilter/nf_conntrack_netlink.c`).
 
 use super::addresses::address_in;
 use super::rtnetlink::attribute;
@@ -24,20 +24,20 @@ const DELETE: u16 = NEW + 2;
 const FIRST: u16 = 1;
 const ANSWER: u16 = 2;
 
-/// A connection of TCP that is translated.
+/// The NAT mapping of a TCP connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Translation {
-    /// The end that is in the network of the processes.
+    /// The local endpoint, in the network namespace of the processes.
     pub own: SocketAddr,
-    /// The other end.
+    /// The remote endpoint.
     pub peer: SocketAddr,
-    /// How the other end knows the first one.
+    /// The local endpoint as the peer sees it.
     pub outside: SocketAddr,
-    /// The processes have begun the connection.
+    /// Whether the processes opened the connection (SNAT), rather than accepted it (DNAT).
     pub begun_inside: bool,
 }
 
-/// Where packets come from, and where they go, as the kernel has it.
+/// A conntrack tuple: source and destination.
 type Way = (SocketAddr, SocketAddr);
 
 fn header(address: IpAddr) -> Vec<u8> {
@@ -57,7 +57,7 @@ fn bytes(address: IpAddr) -> Vec<u8> {
     }
 }
 
-/// The attributes of addresses: of IPv4 `CTA_IP_V4_SRC` and `CTA_IP_V4_DST`, of IPv6 the next two.
+/// Returns the address attributes: `CTA_IP_V4_SRC` and `CTA_IP_V4_DST`, or their IPv6 counterparts.
 fn names(address: IpAddr) -> [u16; 2] {
     match address {
         IpAddr::V4(_) => [1, 2],
@@ -109,22 +109,22 @@ fn way(content: &[u8]) -> Option<Way> {
     ))
 }
 
-/// An end as packets have it: a socket of IPv6 tells addresses of IPv4 in a form of its own.
+/// Returns an endpoint as it appears in packets: an IPv4-mapped IPv6 address becomes IPv4.
 pub fn plain(end: SocketAddr) -> SocketAddr {
     SocketAddr::new(end.ip().to_canonical(), end.port())
 }
 
-/// What the network of the calling thread remembers of the connection that has packets go this way.
+/// Looks up the conntrack entry with this tuple in the calling thread's network namespace.
 fn ask(way: Way) -> Option<Vec<u8>> {
     if !is_loaded("nf_nat") {
         return None;
     }
     let question = [header(way.0.ip()), tuple(FIRST, way)].concat();
-    // It is an error that there is none.
+    // A missing entry is reported as an error.
     exchange(&message(GET, 0, &question)).ok()
 }
 
-/// The way in an answer that is not `own`, and whether `own` is that of the first packet.
+/// Returns the entry's tuple other than `own`, and whether `own` is the original direction.
 fn other_way(own: Way, answer: &[u8]) -> Option<(Way, bool)> {
     let parts = attributes(answer.get(HEADER..)?);
     let [first, back] = [FIRST, ANSWER].map(|wanted| {
@@ -136,7 +136,8 @@ fn other_way(own: Way, answer: &[u8]) -> Option<(Way, bool)> {
     Some((if is_first { back } else { first }, is_first))
 }
 
-/// The own end and the peer that the socket has at the other side of a connection, in the network of the calling thread.
+/// Returns the local and remote address of the socket at the other end of a connection, applying NAT in the calling
+/// thread's network namespace.
 pub fn opposite(own: SocketAddr, peer: SocketAddr) -> (SocketAddr, SocketAddr) {
     let way = (plain(own), plain(peer));
     let known = ask(way).and_then(|answer| other_way(way, &answer));
@@ -144,7 +145,8 @@ pub fn opposite(own: SocketAddr, peer: SocketAddr) -> (SocketAddr, SocketAddr) {
 }
 
 impl Translation {
-    /// That of the connection between these ends in the network of the calling thread. None if it is not translated, or only its peer is.
+    /// Looks up the mapping of a connection in the calling thread's network namespace. Returns `None` unless the local
+    /// endpoint, and only that, is translated.
     pub fn of(own: SocketAddr, peer: SocketAddr) -> Option<Self> {
         let (own, peer) = (plain(own), plain(peer));
         Self::parse(own, peer, &ask((own, peer))?)
@@ -160,19 +162,19 @@ impl Translation {
         })
     }
 
-    /// Lets the network of the calling thread translate the connection.
+    /// Creates the conntrack entry in the calling thread's network namespace.
     pub fn make(&self) -> io::Result<()> {
-        // What it was when it was here before.
+        // A stale entry may remain from an earlier stay on this host.
         self.forget();
         let flags = libc::NLM_F_CREATE | libc::NLM_F_EXCL | libc::NLM_F_ACK;
         exchange(&message(NEW, flags, &self.content())).map(drop)
     }
 
-    /// Lets the network of the calling thread know neither end of it any more.
+    /// Deletes the conntrack entries for both directions from the calling thread's network namespace.
     pub fn forget(&self) {
         for way in [(self.own, self.peer), (self.peer, self.outside)] {
             let old = [header(self.own.ip()), tuple(FIRST, way)].concat();
-            // There may be none.
+            // The entry may not exist.
             let _ = exchange(&message(DELETE, libc::NLM_F_ACK, &old));
         }
     }
@@ -184,12 +186,12 @@ impl Translation {
         const STATE: (u16, u16) = (4, 1);
         /// `TCP_CONNTRACK_ESTABLISHED`
         const ESTABLISHED: u8 = 3;
-        /// `struct nf_ct_tcp_flags` with `IP_CT_TCP_FLAG_BE_LIBERAL`: it has not seen how far the ends are.
+        /// `struct nf_ct_tcp_flags` with `IP_CT_TCP_FLAG_BE_LIBERAL`: conntrack has not seen the sequence numbers.
         const LIBERAL: [u8; 2] = [8, 8];
-        /// `CTA_TIMEOUT`, seconds, as for each connection that is established (`tcp_timeouts`,
-        /// net/netfilter/nf_conntrack_proto_tcp.c)
+        /// `CTA_TIMEOUT` in seconds: the default for established connections (`tcp_timeouts`,
+        /// net/netfilter/nf_conntrack_proto_tcp.c).
         const PATIENCE: (u16, u32) = (7, 5 * 24 * 3600);
-        // What the first packet had, and what an answer would have without a translation.
+        // The original tuple, and the reply tuple as it would be without NAT.
         let (ways, (kind, to)) = match self.begun_inside {
             // `CTA_NAT_SRC`
             true => (
@@ -202,7 +204,8 @@ impl Translation {
                 (13, self.own),
             ),
         };
-        // `CTA_NAT_V4_MINIP` and `CTA_NAT_V4_MAXIP`, or those of IPv6; `CTA_NAT_PROTO` with both ends of the range of ports.
+        // `CTA_NAT_V4_MINIP` and `CTA_NAT_V4_MAXIP`, or their IPv6 counterparts; `CTA_NAT_PROTO` with the minimum and
+        // maximum port.
         let [least, most] = match to.ip() {
             IpAddr::V4(_) => [1, 2],
             IpAddr::V6(_) => [4, 5],
@@ -259,9 +262,9 @@ mod tests {
         };
         assert_eq!(answer((peer, outside), (own, peer)), expected(false));
         assert_eq!(answer((own, peer), (peer, outside)), expected(true));
-        // Nobody translates it.
+        // No NAT.
         assert_eq!(answer((own, peer), (peer, own)), None);
-        // The peer is somebody else, too.
+        // The peer is translated too.
         assert_eq!(answer((outside, outside), (own, peer)), None);
     }
 

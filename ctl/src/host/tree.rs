@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Which processes belong together.
+//! Resolves a migration target to its process tree, using `/proc`.
 
 use super::podman;
 use super::process::ProcessFacts;
@@ -10,7 +10,8 @@ use std::collections::HashSet;
 use std::fs;
 use std::io;
 
-/// The same processes, by what need not be asked of anybody else later.
+/// Resolves a container name to the PID of its init process, so that podman need not be queried again. Other targets
+/// are unchanged.
 pub fn settled(target: &Target) -> Target {
     let found = match target {
         Target::Container(name) => podman::first_process(name),
@@ -19,7 +20,7 @@ pub fn settled(target: &Target) -> Target {
     found.map_or_else(|| target.clone(), Target::Process)
 }
 
-/// The processes that are named. A single process need not exist.
+/// Returns the PIDs that `target` selects. A single PID is returned even if it does not exist.
 pub fn roots(target: &Target) -> io::Result<Vec<u32>> {
     let fits = |facts: &ProcessFacts| match target {
         Target::Process(pid) => facts.pid == *pid,
@@ -41,7 +42,7 @@ pub fn roots(target: &Target) -> io::Result<Vec<u32>> {
         .collect())
 }
 
-/// Whether the cgroup `path` is `ancestor` or below it.
+/// Returns whether the cgroup `path` is `ancestor` or below it.
 pub fn is_below(path: &str, ancestor: &str) -> bool {
     let ancestor = ancestor.trim_matches('/');
     let path = path.trim_start_matches('/');
@@ -51,7 +52,7 @@ pub fn is_below(path: &str, ancestor: &str) -> bool {
     }
 }
 
-/// The processes below `roots` and these themselves, each behind its parent. Those that have ended are left out.
+/// Returns `roots` and their descendants, parents first, without processes that have exited.
 pub fn below(roots: &[u32]) -> Vec<u32> {
     let mut all: Vec<u32> = Vec::new();
     let mut seen: HashSet<u32> = HashSet::new();
@@ -76,14 +77,14 @@ pub fn below(roots: &[u32]) -> Vec<u32> {
     }
 }
 
-/// Each behind its parent: a root may lie below another one that comes later.
+/// Sorts parents first: a root may be a descendant of a later root.
 fn in_order(all: Vec<u32>) -> Vec<u32> {
     let members: HashSet<u32> = all.iter().copied().collect();
     let parent = |pid| parent(pid).filter(|parent| members.contains(parent));
     ordered(all.iter().map(|pid| (*pid, parent(*pid))))
 }
 
-/// Processes, each with its parent if that is one of them, from the top down.
+/// Orders processes breadth-first. Each comes with its parent, if the parent is in the set.
 fn ordered(all: impl Iterator<Item = (u32, Option<u32>)>) -> Vec<u32> {
     let mut children: BTreeMap<Option<u32>, Vec<u32>> = BTreeMap::new();
     for (pid, parent) in all {
@@ -95,12 +96,12 @@ fn ordered(all: impl Iterator<Item = (u32, Option<u32>)>) -> Vec<u32> {
         next += 1;
         ordered.extend(children.remove(&Some(pid)).unwrap_or_default());
     }
-    // Parents change while they are looked at: nobody is left out for that.
+    // Reparenting during the scan can make the links inconsistent; drop no process because of that.
     ordered.extend(children.into_values().flatten());
     ordered
 }
 
-/// Children of all threads of a process, in the order in which they were made.
+/// Returns the children of all threads of a process, in creation order.
 fn children(pid: u32) -> Vec<u32> {
     let Ok(threads) = fs::read_dir(format!("/proc/{pid}/task")) else {
         return Vec::new();
@@ -117,29 +118,30 @@ fn children(pid: u32) -> Vec<u32> {
         .collect()
 }
 
-/// When a process was started, as it is told in `stat`; none if it has ended.
+/// Returns `starttime` from `/proc/PID/stat`, or `None` if the process is gone.
 pub fn start_time(pid: u32) -> Option<u64> {
     let stat = procfs::read(format!("/proc/{pid}/stat")).ok()?;
     let found = after_name(&stat).nth(19)?.parse().ok();
     found
 }
 
-/// The PID that was given last on this host, to a process or a thread: as long as it stays the same, nobody has made one.
+/// Returns the most recently allocated PID of this host. While it stays the same, no process or thread has been
+/// created.
 pub fn last_born() -> Option<u32> {
     let load = procfs::read_to_string("/proc/loadavg").ok()?;
     load.split_ascii_whitespace().last()?.parse().ok()
 }
 
-/// The parent of a process; none if it has ended.
+/// Returns the parent of a process, or `None` if the process is gone.
 pub fn parent(pid: u32) -> Option<u32> {
     let stat = procfs::read(format!("/proc/{pid}/stat")).ok()?;
     let found = after_name(&stat).nth(1)?.parse().ok();
     found
 }
 
-/// Whether a process has threads that have not ended.
+/// Returns whether a process has a thread that has not exited.
 fn is_alive(pid: u32) -> bool {
-    // No more than that is read: it is asked of each process of a tree while they are frozen.
+    // Keep this cheap: it runs for each process of a tree during the freeze.
     let Ok(stat) = procfs::read(format!("/proc/{pid}/stat")) else {
         return false;
     };
@@ -147,13 +149,12 @@ fn is_alive(pid: u32) -> bool {
     !has_ended(&stat) || threads() > 1
 }
 
-/// Whether a process is just ending, or has ended: it executes nothing more, but may still hold what it has open.
+/// Returns whether a process is exiting or has exited. It runs no more user code, but may still hold its open files.
 pub fn is_ending(pid: u32) -> bool {
     is_exiting(first_alive(pid))
 }
 
-/// The first thread of a process that has not ended, which has all that belongs to the process: that with its own number,
-/// unless it has ended while others run.
+/// Returns the TID through which to inspect a process: the leader, or the first live thread if the leader has exited.
 pub fn first_alive(pid: u32) -> u32 {
     if !is_exiting(pid) {
         return pid;
@@ -166,7 +167,7 @@ pub fn first_alive(pid: u32) -> u32 {
     numbers.find(|tid| !is_exiting(*tid)).unwrap_or(pid)
 }
 
-/// Whether a thread is just ending, or has ended.
+/// Returns whether a thread is exiting or has exited.
 fn is_exiting(tid: u32) -> bool {
     /// include/linux/sched.h.
     const PF_EXITING: u64 = 4;
@@ -179,13 +180,13 @@ fn is_exiting(tid: u32) -> bool {
     }
 }
 
-/// Whether a thread has ended, by its `stat`.
+/// Returns whether a `stat` line shows a zombie or dead thread.
 fn has_ended(stat: &[u8]) -> bool {
     matches!(after_name(stat).next(), Some("Z" | "X"))
 }
 
-/// What follows the name in a `stat`, which is in parentheses and may hold anything: state, parent, group, session, terminal,
-/// its group, flags (do_task_stat(), fs/proc/array.c).
+/// Returns the fields of a `stat` line after the command name, which is in parentheses and may contain any character:
+/// state, ppid, pgrp, session, tty_nr, tpgid, flags … (`do_task_stat()`, fs/proc/array.c).
 fn after_name(stat: &[u8]) -> impl Iterator<Item = &str> {
     let end = stat.iter().rposition(|byte| *byte == b')');
     let rest = end.and_then(|end| stat.get(end.saturating_add(1)..));

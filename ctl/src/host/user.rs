@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Users who are not root, and what they may have moved: processes that are entirely theirs on both hosts, and that need nothing which only
-//! root gives.
+//! Unprivileged users and what they may migrate: processes that are entirely theirs on both hosts, and that need no
+//! root privileges.
 
 use super::privileges;
 use super::tool;
@@ -28,23 +28,28 @@ pub struct User {
     pub name: String,
     /// UID.
     pub uid: u32,
-    /// All groups that he is in, his own first.
+    /// All GIDs of the user, the primary group first.
     pub groups: Vec<u32>,
 }
 
 impl User {
-    /// The user with this UID.
+    /// Looks up a user by UID.
     pub fn with_uid(uid: u32) -> io::Result<Self> {
-        // With the sign it is never taken for a name.
+        // The sign keeps id(1) from treating it as a name.
         let uid = format!("+{uid}");
         Self::named(tool::run(&["id", "-un", "--", &uid])?.trim())
     }
 
-    /// The user with this name.
+    /// Looks up a user by name.
     pub fn named(name: &str) -> io::Result<Self> {
         let ask = |what: &str| tool::run(&["id", what, "--", name]);
-        let odd = |_| io::Error::new(io::ErrorKind::InvalidData, "id(1) prints no numbers");
-        // A number would be a name as well.
+        let odd = |_| {
+            io::Error::new(
+                io::ErrorKind::InvalidData,
+                "cannot parse the output of id(1)",
+            )
+        };
+        // id(1) would also accept a UID as the name.
         if ask("-un")?.trim() != name {
             return Err(io::ErrorKind::NotFound.into());
         }
@@ -57,19 +62,19 @@ impl User {
         })
     }
 
-    /// Whether a process is his, as far as a look at it from outside says: the kernel gives what was told to dump no core to root.
+    /// Returns whether the user owns `/proc/PID`. The kernel shows a non-dumpable process as owned by root.
     pub fn has(&self, pid: u32) -> bool {
         fs::metadata(format!("/proc/{pid}")).is_ok_and(|status| status.uid() == self.uid)
     }
 
-    /// Does something in a thread that is this user for file systems.
+    /// Runs `work` in a thread with this user's fsuid, fsgid and supplementary groups.
     pub fn act<T: Send>(&self, work: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
         view::aside(|| {
             process::set_thread_groups(&self.groups)?;
             let group = self.groups.first().ok_or(io::ErrorKind::InvalidData)?;
             unistd::setfsgid((*group).into());
             unistd::setfsuid(self.uid.into());
-            // It only ever says who the thread was before.
+            // setfsuid(2) reports no errors, only the previous value, so call it again to verify.
             if unistd::setfsuid(self.uid.into()).as_raw() != self.uid {
                 return Err(io::ErrorKind::PermissionDenied.into());
             }
@@ -77,12 +82,12 @@ impl User {
         })
     }
 
-    /// Whether he could make something that has this owner and this group.
+    /// Returns whether the user could create an object with this owner and group.
     pub(super) fn is(&self, uid: impl Into<u32>, gid: impl Into<u32>) -> bool {
         uid.into() == self.uid && self.groups.contains(&gid.into())
     }
 
-    /// What stands against moving these processes of this host for him.
+    /// Returns the obstacles to migrating these local processes on behalf of this user.
     pub fn judge(&self, records: &[u8]) -> Result<Vec<ObstacleReport>, Failure> {
         let tree = tree_of(records)?;
         let files = tree.access.iter().filter(|one| !self.may_open(&tree, one));
@@ -92,7 +97,7 @@ impl User {
         Ok(found.collect())
     }
 
-    /// What the mode of a file lets him do: 4 to read, 2 to write, 1 to execute or search.
+    /// Returns the permission bits of `mode` that apply to the user: 4 read, 2 write, 1 execute or search.
     fn rights(&self, mode: u32, uid: u32, gid: u32) -> u32 {
         let shift = match uid == self.uid {
             true => 6,
@@ -102,18 +107,18 @@ impl User {
         mode >> shift & 7
     }
 
-    /// Whether he could have opened a file himself, and not only somebody who left it to him.
+    /// Returns whether the user could have opened a file, as opposed to only inheriting it.
     fn may_open(&self, tree: &Tree, one: &Access) -> bool {
         let Some(of) = tree.file(one.file.get()) else {
             return false;
         };
         let rights = self.rights(one.mode.get(), one.uid.get(), one.gid.get());
-        // A program that runs, or a directory that somebody is in, need not be readable.
+        // A running executable or a working directory need not be readable.
         (!of.has(open::WRITE) || rights & 2 != 0) && (!of.has(open::READ) || rights & 5 != 0)
     }
 }
 
-/// The processes that somebody has described.
+/// Decodes a record stream into a process tree.
 pub fn tree_of(records: &[u8]) -> Result<Tree, Failure> {
     let tree = Tree::from_records(records);
     tree.map_err(|error| Failure::new(FailureCode::ProtocolError, error.to_string()))

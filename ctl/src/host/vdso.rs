@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Whether the vdso of a process is in one piece: the kernel makes it as a whole only.
+//! Checks that the vDSO and vvar mappings of a process are intact: the kernel can only map them as a whole.
 
 use crate::procfs;
 use pmig_wire::mm::vma;
@@ -9,7 +9,7 @@ use pmig_wire::record::Kind;
 use pmig_wire::record::Reader;
 use std::sync::OnceLock;
 
-/// Start and length of each part, the start as the distance from the first.
+/// Offset from the first mapping, and length, of each mapping.
 type Layout = Vec<(u64, u64)>;
 
 fn layout(parts: &[(u64, u64)]) -> Layout {
@@ -18,7 +18,7 @@ fn layout(parts: &[(u64, u64)]) -> Layout {
     parts.iter().map(relative).collect()
 }
 
-/// How the kernel lays it out, as it is in this process.
+/// Returns the kernel's layout, as seen in this process.
 fn own() -> &'static Layout {
     static OWN: OnceLock<Layout> = OnceLock::new();
     OWN.get_or_init(read_own)
@@ -37,7 +37,7 @@ fn read_own() -> Layout {
     layout(&text.lines().filter_map(parse).collect::<Vec<_>>())
 }
 
-/// The processes of a record stream, by their PIDs on the host, whose vdso was moved or unmapped in part.
+/// Returns the host PIDs of the processes in a record stream whose vDSO was partly moved or unmapped.
 pub fn apart(records: &[u8]) -> Vec<u32> {
     let whole = own();
     let mut all: Vec<(u32, Vec<(u64, u64)>)> = Vec::new();

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! What processes with namespaces of their own see, for threads of the agent that look at what they have.
+//! Lets agent threads enter the mount, IPC and network namespaces of other processes, to inspect their resources.
 
 use super::mountinfo;
 use super::HostNamespaces;
@@ -25,20 +25,20 @@ use std::path::Path;
 use std::path::PathBuf;
 use std::thread;
 
-/// What the agent needs wherever it is: the host's own, not that of the processes.
+/// Mounts that always come from the host, because the agent needs them in every namespace.
 const HOST: [&CStr; 2] = [c"/proc", c"/sys"];
-/// The mounts that the calling thread sees.
+/// The mount namespace of the calling thread.
 const HERE: &str = "/proc/thread-self/ns/mnt";
 
-/// Whether what is there is hidden in a [`View`] by what is the host's own.
+/// Returns whether `path` is hidden in a [`View`] by the host's `/proc` or `/sys`.
 pub fn is_covered(path: &[u8]) -> bool {
     HOST.iter().any(|own| is_below(path, own.to_bytes()))
 }
 
-/// Other kinds of namespaces than that of mounts.
+/// The namespace types of a view, besides the mount namespace.
 const OTHERS: [CloneFlags; 2] = [CloneFlags::CLONE_NEWIPC, CloneFlags::CLONE_NEWNET];
 
-/// How procfs calls a kind of namespace.
+/// Returns the name of a namespace type in `/proc/PID/ns`.
 fn name_of(kind: CloneFlags) -> &'static str {
     match kind {
         CloneFlags::CLONE_NEWIPC => "ipc",
@@ -48,29 +48,31 @@ fn name_of(kind: CloneFlags) -> &'static str {
     }
 }
 
-/// A file of the namespace of a kind that a thread is in: its number, `self` or `thread-self`.
+/// Opens a namespace file of `thread`, which is a TID, `self` or `thread-self`.
 pub fn file(thread: &str, kind: CloneFlags) -> io::Result<File> {
     File::open(format!("/proc/{thread}/ns/{}", name_of(kind)))
 }
 
-/// The same place for threads that see other mounts: of all, the first thread of the agent always sees those of the host.
+/// Returns a path that resolves to the host's `path` from any mount namespace. The agent's main thread always stays in
+/// the host's.
 pub fn on_host(path: &Path) -> PathBuf {
     let path = path.strip_prefix("/").unwrap_or(path);
     Path::new("/proc/self/root").join(path)
 }
 
-/// Whether a process sees other mounts than this host.
+/// Returns whether a thread is in another mount namespace than the host.
 pub fn is_apart(tid: u32) -> bool {
     is_in_other(tid, CloneFlags::CLONE_NEWNS)
 }
 
-/// The time namespace of a thread, unless it is that of this host. What has come from another host has one, and so has all that it starts.
+/// Returns the inode of a thread's time namespace, unless it is the host's. Migrated processes and their descendants
+/// have their own.
 pub fn own_time(tid: u32) -> Option<u64> {
     let namespace = |who: &str| Some(fs::metadata(format!("/proc/{who}/ns/time")).ok()?.ino());
     namespace(&tid.to_string()).filter(|own| Some(*own) != namespace("self"))
 }
 
-/// Whether a process is in another namespace of this kind than this host.
+/// Returns whether a thread is in another namespace of this type than the host.
 fn is_in_other(tid: u32, kind: CloneFlags) -> bool {
     let own = HostNamespaces::own();
     let own = match kind {
@@ -83,9 +85,9 @@ fn is_in_other(tid: u32, kind: CloneFlags) -> bool {
     theirs.is_ok_and(|found| found.ino() != u64::from(own))
 }
 
-/// Does something in a thread of its own, which may see other mounts than the others.
+/// Runs `work` in a new thread with an unshared `fs_struct`, so that it can change its mount namespace.
 pub fn aside<T: Send>(work: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
-    let lost = |_| io::Error::other("a thread has come to no end");
+    let lost = |_| io::Error::other("a thread panicked");
     thread::scope(|scope| {
         let thread = thread::Builder::new().spawn_scoped(scope, || {
             unshare(CloneFlags::CLONE_FS)?;
@@ -95,7 +97,7 @@ pub fn aside<T: Send>(work: impl FnOnce() -> io::Result<T> + Send) -> io::Result
     })
 }
 
-/// Does something in a thread that is in this network.
+/// Runs `work` in a new thread in this network namespace.
 pub fn within<T: Send>(
     network: BorrowedFd<'_>,
     work: impl FnOnce() -> io::Result<T> + Send,
@@ -106,7 +108,7 @@ pub fn within<T: Send>(
     })
 }
 
-/// Does something in a thread that is in the namespaces of this host, wherever the calling one is.
+/// Runs `work` in a new thread in the host's namespaces, whichever the caller is in.
 pub fn outside<T: Send>(work: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
     aside(|| {
         for kind in OTHERS.into_iter().chain([CloneFlags::CLONE_NEWNS]) {
@@ -116,16 +118,17 @@ pub fn outside<T: Send>(work: impl FnOnce() -> io::Result<T> + Send) -> io::Resu
     })
 }
 
-/// A namespace, and of which kind it is.
+/// A namespace type and a file descriptor of the namespace.
 pub type Namespace = (CloneFlags, OwnedFd);
 
-/// Namespaces of some processes: their mounts, with the host's procfs and sysfs, IPC, and the network.
+/// The namespaces of some processes: IPC, network, and a copy of their mount namespace with the host's procfs and
+/// sysfs.
 #[derive(Debug)]
 pub struct View(Vec<Namespace>);
 
 impl View {
-    /// That of the process to which the thread `tid` belongs, none if it has nothing of its own. Its mounts are only looked at if
-    /// that is said.
+    /// Returns the view of the thread `tid`, or `None` if it is in the host's namespaces. Its mount namespace is
+    /// included only if `has_mounts`.
     pub fn of(tid: u32, has_mounts: bool) -> io::Result<Option<Self>> {
         let mounts = has_mounts.then(|| file(&tid.to_string(), CloneFlags::CLONE_NEWNS));
         let mounts = mounts.transpose()?;
@@ -136,7 +139,7 @@ impl View {
         Ok(Some(all).filter(|all| !all.0.is_empty()))
     }
 
-    /// The same, to write to all that is in memory.
+    /// Like [`View::of`], with all tmpfs and overlay mounts writable.
     pub fn to_write(tid: u32) -> io::Result<Option<Self>> {
         if !is_apart(tid) {
             return Self::of(tid, false);
@@ -149,14 +152,15 @@ impl View {
         Self::new(Some((&mounts, &memory)), Self::others(tid)?).map(Some)
     }
 
-    /// Namespaces of other kinds that are not those of this host.
+    /// Opens the thread's IPC and network namespaces, where they differ from the host's.
     fn others(tid: u32) -> io::Result<Vec<Namespace>> {
         let apart = OTHERS.into_iter().filter(|kind| is_in_other(tid, *kind));
         let others = apart.map(|kind| Ok((kind, file(&tid.to_string(), kind)?.into())));
         others.collect()
     }
 
-    /// That of such namespaces. Of the mounts, what is in these file systems can be written, even where the processes cannot.
+    /// Creates a view of these namespaces. The listed mount points are writable in it, even if they are read-only for
+    /// the processes.
     pub fn new(
         mounts: Option<(&impl AsFd, &[CString])>,
         mut others: Vec<Namespace>,
@@ -174,11 +178,11 @@ impl View {
             setns(namespace, CloneFlags::CLONE_NEWNS)?;
             unshare(CloneFlags::CLONE_NEWNS)?;
             let none = None::<&str>;
-            // What is mounted here is nobody else's business, and what the host unmounts shall not stay in use for it.
+            // Mounts made here must not propagate, and this copy must not pin what the host unmounts.
             mount(none, "/", none, MsFlags::MS_REC | MsFlags::MS_SLAVE, none)?;
             for (copy, path) in copies.into_iter().zip(HOST) {
                 match mount::attach(copy?.as_fd(), path) {
-                    // A root directory of their own may have none.
+                    // A private root directory may have no `/sys`.
                     Err(error) if error.kind() == ErrorKind::NotFound && path == c"/sys" => {}
                     attached => attached?,
                 }
@@ -190,13 +194,13 @@ impl View {
         })
     }
 
-    /// From here on the calling thread sees them, until the guard is dropped.
+    /// Moves the calling thread into these namespaces until the guard is dropped.
     pub fn enter(&self) -> io::Result<ViewGuard> {
         let mut guard = ViewGuard {
             before: Vec::new(),
             thread: PhantomData,
         };
-        // Threads have their root directory in common otherwise.
+        // Threads share their root directory otherwise.
         unshare(CloneFlags::CLONE_FS)?;
         for (kind, own) in &self.0 {
             let before = file("thread-self", *kind)?;
@@ -207,23 +211,23 @@ impl View {
     }
 }
 
-/// A thread that is in other namespaces than its host, as long as this value lives.
+/// Returns the thread to its previous namespaces when dropped.
 #[derive(Debug)]
 pub struct ViewGuard {
     before: Vec<(CloneFlags, File)>,
-    /// It is of no use to others.
+    /// Makes the guard `!Send`.
     thread: PhantomData<*const ()>,
 }
 
 impl Drop for ViewGuard {
     fn drop(&mut self) {
-        // A thread that was started meanwhile, and is just ending, has the root directory in common with this one.
+        // A thread that was spawned meanwhile and is still exiting shares this thread's `fs_struct`.
         if let Err(error) = unshare(CloneFlags::CLONE_FS) {
             tracing::error!(%error, "a thread shares its root directory");
         }
         for (kind, before) in self.before.drain(..) {
             if let Err(error) = setns(&before, kind) {
-                tracing::error!(%error, ?kind, "a thread does not come back into a namespace of its host");
+                tracing::error!(%error, ?kind, "a thread cannot return to its previous namespace");
             }
         }
     }
@@ -262,7 +266,7 @@ mod tests {
             let own = format!("/proc/{}", std::process::id());
             assert!(Path::new(&own).exists());
             fs::write(place.join("there"), "").expect("written");
-            // It is still there when this one goes back.
+            // This thread is still alive when the guard is dropped.
             thread::spawn(|| thread::sleep(Duration::from_millis(200)));
         }
         assert!(place.join("here").exists() && !place.join("there").exists());

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! An imitated module: processes with a counter for memory, sessions that follow the same state machine as the real
-//! module's ([`pmig_core::session`]). What it is told and what it does is what tests of the agent look at.
+//! A fake module for testing the agent. A process's memory is a single number, and sessions follow the real module's
+//! state machine ([`pmig_core::session`]).
 
 use super::Device;
 use super::Kernel;
@@ -30,7 +30,7 @@ use std::sync::MutexGuard;
 use std::sync::PoisonError;
 use std::time::Duration;
 
-/// What an imitated process does.
+/// The state of a fake process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Activity {
     /// It runs.
@@ -41,16 +41,16 @@ pub enum Activity {
     Vessel(u32),
 }
 
-/// An imitated process.
+/// A fake process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FakeProcess {
-    /// What it does.
+    /// Its state.
     pub activity: Activity,
-    /// What makes it this process and no other: it moves with it.
+    /// Stands in for its memory: it identifies the process and migrates with it.
     pub identity: u64,
 }
 
-/// An imitated host: processes and sessions. Clones are the same host.
+/// A fake host with processes and sessions. Clones share the same state.
 #[derive(Clone, Debug, Default)]
 pub struct FakeHost {
     inner: Arc<Mutex<World>>,
@@ -88,12 +88,12 @@ impl FakeHost {
         );
     }
 
-    /// The process with this PID.
+    /// Returns the process with this PID.
     pub fn process(&self, pid: u32) -> Option<FakeProcess> {
         self.world().processes.get(&pid).copied()
     }
 
-    /// The processes that run and are `identity`.
+    /// Counts the running processes with this `identity`.
     pub fn running(&self, identity: u64) -> usize {
         let is_it = |process: &&FakeProcess| {
             process.activity == Activity::Running && process.identity == identity
@@ -101,19 +101,19 @@ impl FakeHost {
         self.world().processes.values().filter(is_it).count()
     }
 
-    /// The sessions that are not over.
+    /// Counts the sessions that have not ended.
     pub fn sessions(&self) -> usize {
         self.world().sessions.len()
     }
 
-    /// The machine is switched off and on: every process and session is gone.
+    /// Simulates a reboot: drops all processes and sessions.
     pub fn reboot(&self) {
         let mut world = self.world();
         world.processes.clear();
         world.sessions.clear();
     }
 
-    /// Makes an empty vessel with this PID, which nothing runs in yet.
+    /// Creates an empty vessel with this PID. Returns false if the PID is taken.
     pub fn spawn_vessel(&self, pid: u32, session: u32) -> bool {
         let mut world = self.world();
         if world.processes.contains_key(&pid) {
@@ -129,7 +129,7 @@ impl FakeHost {
         true
     }
 
-    /// A connection to the imitated module.
+    /// Opens a connection to the fake module.
     pub fn connect(&self) -> FakeKernel {
         let owner = self
             .next_owner
@@ -148,7 +148,7 @@ impl Device for FakeHost {
     }
 }
 
-/// A connection to an imitated module.
+/// A connection to a fake module.
 #[derive(Debug)]
 pub struct FakeKernel {
     host: FakeHost,
@@ -165,7 +165,7 @@ impl Drop for FakeKernel {
             .map(|(number, _)| *number)
             .collect();
         for number in owned {
-            // The state machine has an answer for this in every state.
+            // The state machine accepts this event in every state.
             let _ = world.apply(number, Event::OwnerGone, Command::SessionEnd);
         }
     }
@@ -180,7 +180,7 @@ fn refused(command: Command, errno: i32, message: &str) -> KernelError {
 }
 
 impl World {
-    /// Does to the session what `event` demands.
+    /// Applies `event` to a session and performs the resulting action.
     fn apply(&mut self, number: u32, event: Event, command: Command) -> Result<(), KernelError> {
         let no_session = || refused(command, libc::ENOENT, "no such session");
         let session = self.sessions.get_mut(&number).ok_or_else(no_session)?;

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Reads netlink messages: headers, errors with their extended acknowledgement, attributes. Nothing here trusts a length.
+//! Parses netlink messages: headers, errors with their extended acknowledgement, and attributes. Every length is
+//! checked.
 
 use pmig_wire::netlink::Attribute;
 
@@ -13,31 +14,31 @@ const FLAG_ACK_TLVS: u16 = 0x200;
 const EXTACK_MESSAGE: u16 = 1;
 const TYPE_MASK: u16 = 0x3fff;
 
-/// A message is shorter than it says.
+/// A message is shorter than its length field says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Truncated;
 
 /// One message of a datagram.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Message<'a> {
-    /// An answer: its sequence number and attributes.
+    /// A reply, with its sequence number and attributes.
     Payload {
         sequence: u32,
         attributes: Attributes<'a>,
     },
-    /// The request is done (`errno` 0) or refused.
+    /// The request succeeded (`errno` 0) or failed.
     Ack {
         sequence: u32,
         errno: i32,
         text: String,
     },
-    /// A dump is complete (`errno` 0) or broke off.
+    /// A dump is complete (`errno` 0) or failed.
     Done {
         sequence: u32,
         errno: i32,
         text: String,
     },
-    /// Of no interest.
+    /// Any other control message.
     Other,
 }
 
@@ -62,7 +63,8 @@ impl<'a> Messages<'a> {
         Ok(match kind {
             TYPE_ERROR => {
                 let errno = errno_at(body)?;
-                // The request follows the error number: whole, unless the answer is an acknowledgement or capped.
+                // The request is echoed after the errno: in full, or only its header for a success or with
+                // `NLM_F_CAPPED`.
                 let request = u32_at(body, 4)? as usize;
                 let echoed = if errno == 0 || flags & FLAG_CAPPED != 0 {
                     HEADER
@@ -116,12 +118,12 @@ pub(crate) struct Attributes<'a> {
 }
 
 impl<'a> Attributes<'a> {
-    /// The value of the first attribute with this name.
+    /// Returns the value of the first attribute with this name.
     pub(crate) fn get(&self, name: Attribute) -> Option<&'a [u8]> {
         self.raw(name as u16)
     }
 
-    /// The value of the first attribute with this number.
+    /// Returns the value of the first attribute with this type number.
     pub(crate) fn raw(&self, number: u16) -> Option<&'a [u8]> {
         self.clone()
             .find(|(found, _)| *found == number)

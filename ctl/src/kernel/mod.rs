@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The kernel module as the agent sees it: one trait with a method for each command of [`pmig_wire::netlink`], spoken over
-//! generic netlink ([`netlink`]) or imitated for tests ([`fake`]).
+//! The agent's interface to the kernel module: a trait with one method for each command of [`pmig_wire::netlink`],
+//! implemented over generic netlink ([`netlink`]) and by a fake for tests ([`fake`]).
 //!
-//! A [`Kernel`] is one socket, and a session belongs to the socket that made it: dropping the value is what "the owner is
-//! gone" means to the module.
+//! A [`Kernel`] is one socket, and a session is owned by the socket that created it. Dropping the value tells the
+//! module that the owner is gone.
 #![forbid(unsafe_code)]
 
 pub mod fake;
@@ -28,34 +28,34 @@ use std::time::Duration;
 
 /// Opens connections to the module.
 pub trait Device: Send + Sync + fmt::Debug {
-    /// Opens one. It owns the sessions that are made through it.
+    /// Opens a connection. It owns the sessions created through it.
     fn open(&self) -> Result<Box<dyn Kernel>, KernelError>;
 }
 
-/// A connection to the module. The methods are the commands of [`Command`] and say nothing that is not said there.
+/// A connection to the module. Each method sends a [`Command`], whose documentation is authoritative.
 pub trait Kernel: Send + fmt::Debug {
-    /// Who the module is.
+    /// Returns the module's version information.
     fn hello(&mut self) -> Result<ModuleInfo, KernelError>;
-    /// Describes the running processes `pids`: a record stream. Those that are gone are left out, but not the first. If one
-    /// ends meanwhile, the answer is `ESRCH`.
+    /// Returns a record stream for the running processes `pids`. Missing processes are skipped, except the first. Fails
+    /// with `ESRCH` if one exits meanwhile.
     fn survey(&mut self, pids: &[u32]) -> Result<Vec<u8>, KernelError>;
-    /// Makes a session and returns its name.
+    /// Creates a session and returns its ID.
     fn session_new(&mut self, role: Role, migration: MigrationId) -> Result<u32, KernelError>;
     /// Ends a session that is not committed, or whose processes run.
     fn session_end(&mut self, session: u32) -> Result<(), KernelError>;
-    /// Freezes all threads of `pids`, as far as they are not frozen yet, and returns how many that were. Those that are gone
-    /// are left out, but not the first.
+    /// Freezes all threads of `pids` that are not frozen yet, and returns their number. Missing processes are skipped,
+    /// except the first.
     fn freeze(
         &mut self,
         session: u32,
         pids: &[u32],
         deadline: Duration,
     ) -> Result<u32, KernelError>;
-    /// Lets all tasks of the session run and ends it, unless it keeps files.
+    /// Thaws all tasks of the session and ends it, unless it keeps files.
     fn thaw(&mut self, session: u32) -> Result<(), KernelError>;
-    /// Describes the frozen processes `pids`, which are all of the session: a record stream.
+    /// Returns a record stream for the frozen processes `pids`, which must be all processes of the session.
     fn capture(&mut self, session: u32, pids: &[u32]) -> Result<Vec<u8>, KernelError>;
-    /// Sends the pages in `ranges` on `socket`, and with `last` the end of the stream. The process may run.
+    /// Sends the pages in `ranges` on `socket`, followed by the end marker if `last`. The process may be running.
     fn send_pages(
         &mut self,
         session: u32,
@@ -64,26 +64,27 @@ pub trait Kernel: Send + fmt::Debug {
         ranges: &[PageRange],
         last: bool,
     ) -> Result<PageTotals, KernelError>;
-    /// Makes a userfaultfd for the memory of the frozen process `pid`, through the open device for that.
+    /// Creates a userfaultfd for the address space of the frozen process `pid`. `device` is an open `/dev/userfaultfd`.
     fn watch(
         &mut self,
         session: u32,
         pid: u32,
         device: BorrowedFd<'_>,
     ) -> Result<OwnedFd, KernelError>;
-    /// Makes a write tracker ([`crate::sys::tracker`]) for the memory of the frozen process `pid`.
+    /// Creates a write tracker ([`crate::sys::tracker`]) for the memory of the frozen process `pid`.
     fn track(&mut self, _session: u32, _pid: u32) -> Result<OwnedFd, KernelError> {
         Err(KernelError::Io(io::ErrorKind::Unsupported.into()))
     }
-    /// Keeps an open file until the session ends, whoever else closes it. Returns its number there.
+    /// Holds a reference to an open file until the session ends. Returns its index in the session.
     fn keep(&mut self, session: u32, file: BorrowedFd<'_>) -> Result<u32, KernelError>;
-    /// A file that the session keeps.
+    /// Returns a new descriptor for the file that the session keeps at this index.
     fn kept(&mut self, session: u32, number: u32) -> Result<OwnedFd, KernelError>;
-    /// The open file at `index` among those in flight in a unix socket. The message stays queued.
+    /// Returns the open file at `index` among those in flight in a unix socket. The message stays queued.
     fn in_flight(&mut self, _socket: BorrowedFd<'_>, _index: u32) -> Result<OwnedFd, KernelError> {
         Err(io::Error::from(io::ErrorKind::Unsupported).into())
     }
-    /// Receives pages for the vessel `pid` from `socket` until the stream ends. Fails when the session has got more than `most` pages.
+    /// Receives pages for the vessel `pid` from `socket` until the stream ends. Fails once the session has received
+    /// more than `most` pages.
     fn receive_pages(
         &mut self,
         session: u32,
@@ -91,36 +92,38 @@ pub trait Kernel: Send + fmt::Debug {
         socket: BorrowedFd<'_>,
         most: u64,
     ) -> Result<PageTotals, KernelError>;
-    /// Gives the process `pid`, whose stub occupies the addresses `stub`, to a destination session.
+    /// Adds the vessel `pid`, whose stub occupies the address range `stub`, to a destination session.
     fn vessel(&mut self, session: u32, pid: u32, stub: Range<u64>) -> Result<(), KernelError>;
-    /// Gives threads of vessels, which are still being built, what others of them have, as `records` say.
+    /// Makes vessel threads share state with other threads, as the [`pmig_wire::thread::Apart`] `records` specify.
     fn share(&mut self, session: u32, records: &[u8]) -> Result<(), KernelError>;
-    /// Gives the frozen vessel `pid` what `records` say.
+    /// Restores the state in `records` into the frozen vessel `pid`.
     fn restore(&mut self, session: u32, pid: u32, records: &[u8]) -> Result<(), KernelError>;
     /// The point of no return: the session outlives its owner from here on.
     fn commit(&mut self, session: u32) -> Result<(), KernelError>;
     /// Kills all tasks of the session and ends it.
     fn kill(&mut self, session: u32) -> Result<(), KernelError>;
-    /// All sessions of the module.
+    /// Lists all sessions of the module.
     fn status(&mut self) -> Result<Vec<SessionInfo>, KernelError>;
-    /// Learns from a frozen process, which waits in a call of `kind`, how the kernel resumes such calls.
+    /// Probes the restart block of a frozen process that is blocked in a system call of `kind`, so that the module can
+    /// restart such calls.
     fn harvest(&mut self, session: u32, pid: u32, kind: RestartKind) -> Result<(), KernelError>;
     /// Takes over a committed session whose owner is gone.
     fn adopt(&mut self, session: u32) -> Result<(), KernelError>;
-    /// Lets packets to and from `addresses` be lost until the session ends. Those of IPv4 are mapped ones.
+    /// Drops packets to and from `addresses` until the session ends. IPv4 addresses are given as IPv4-mapped.
     fn hold(&mut self, session: u32, addresses: &[[u8; 16]]) -> Result<(), KernelError>;
-    /// Brings a socket to the state that `records` say: a connection of TCP that is under repair, or what waits in one of UDP.
+    /// Restores the socket state in `records`: a TCP connection in repair mode, or the queued datagrams of a UDP
+    /// socket.
     fn socket(
         &mut self,
         session: u32,
         socket: BorrowedFd<'_>,
         records: &[u8],
     ) -> Result<(), KernelError>;
-    /// Tells the neighbours of an interface which addresses it has.
+    /// Announces the addresses of an interface to its neighbours.
     fn announce(&mut self, interface: u32) -> Result<(), KernelError>;
 }
 
-/// What the module says of itself.
+/// The module's reply to [`Kernel::hello`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ModuleInfo {
     /// Its [`pmig_wire::ABI_VERSION`].
@@ -129,19 +132,19 @@ pub struct ModuleInfo {
     pub version: String,
     /// The kernel release that it was built for.
     pub release: String,
-    /// A bit for each [`RestartKind`] that it has learnt.
+    /// One bit for each [`RestartKind`] whose restart block it has probed.
     pub harvested: u32,
 }
 
 impl ModuleInfo {
-    /// Whether the module has learnt how calls of `kind` are resumed.
+    /// Returns whether the module has probed the restart block of `kind`.
     pub fn has_harvested(&self, kind: RestartKind) -> bool {
         1u32.checked_shl(kind as u32)
             .is_some_and(|bit| self.harvested & bit != 0)
     }
 }
 
-/// What went over a page connection.
+/// Totals transferred over a page connection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PageTotals {
     /// Pages.
@@ -153,7 +156,7 @@ pub struct PageTotals {
 }
 
 impl PageTotals {
-    /// Adds what another call moved.
+    /// Adds the totals of another call.
     pub fn add(&mut self, other: PageTotals) {
         self.pages = self.pages.saturating_add(other.pages);
         self.zero_pages = self.zero_pages.saturating_add(other.zero_pages);
@@ -164,15 +167,15 @@ impl PageTotals {
 /// One session of the module.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SessionInfo {
-    /// Its name on this host.
+    /// Session ID, local to this host.
     pub session: u32,
-    /// Which side it is.
+    /// Source or destination.
     pub role: Role,
-    /// How far it is.
+    /// Current state.
     pub state: SessionState,
     /// The migration that it belongs to.
     pub migration: MigrationId,
-    /// The process, 0 while there is none.
+    /// PID of the process, or 0 while there is none.
     pub pid: u32,
     /// How many of its threads are parked.
     pub threads: u32,
@@ -180,36 +183,36 @@ pub struct SessionInfo {
     pub owned: bool,
 }
 
-/// Why the module did not do what it was asked.
+/// A failed request to the module.
 #[derive(Debug, thiserror::Error)]
 pub enum KernelError {
     /// The module is not loaded.
     #[error("the kernel module pmig is not loaded")]
     NotLoaded,
-    /// The module is of another version.
-    #[error("the kernel module speaks version {module}, this tool version {tool}")]
+    /// The module has another ABI version.
+    #[error("the kernel module has ABI version {module}, but pmigctl has version {tool}")]
     Version {
         /// The module's ABI version.
         module: u32,
-        /// This tool's ABI version.
+        /// pmigctl's ABI version.
         tool: u32,
     },
-    /// The module refused, and says why.
+    /// The module refused the request.
     #[error("{}", describe_refusal(*.command, *.errno, .message))]
     Refused {
-        /// What was asked.
+        /// The request.
         command: Command,
-        /// The error number.
+        /// The errno.
         errno: i32,
-        /// The module's own words, empty if it gave none.
+        /// The extack message; empty if there was none.
         message: String,
     },
-    /// The module's answer makes no sense.
-    #[error("the kernel module answered {command:?} with nonsense: {problem}")]
+    /// The module's reply is malformed.
+    #[error("malformed reply from the kernel module to {command:?}: {problem}")]
     Malformed {
-        /// What was asked.
+        /// The request.
         command: Command,
-        /// What is wrong with the answer.
+        /// What is wrong with the reply.
         problem: &'static str,
     },
     /// Netlink itself failed.
@@ -227,7 +230,7 @@ fn describe_refusal(command: Command, errno: i32, message: &str) -> String {
 }
 
 impl KernelError {
-    /// The error number of a refusal.
+    /// Returns the errno, if there is one.
     pub fn errno(&self) -> Option<i32> {
         match self {
             KernelError::Refused { errno, .. } => Some(*errno),
@@ -236,12 +239,12 @@ impl KernelError {
         }
     }
 
-    /// Whether a process is gone.
+    /// Returns whether the error is `ESRCH`: the process is gone.
     pub fn is_gone(&self) -> bool {
         self.errno() == Some(libc::ESRCH)
     }
 
-    /// Whether somebody else has what is asked for.
+    /// Returns whether the error is `EBUSY`: the object is in use.
     pub fn is_busy(&self) -> bool {
         self.errno() == Some(libc::EBUSY)
     }

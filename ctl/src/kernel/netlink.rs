@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The module over generic netlink, one blocking socket a connection.
+//! The generic netlink client of the module. Each connection is one blocking socket.
 
 use super::message::Attributes;
 use super::message::Message;
@@ -39,13 +39,13 @@ use std::os::fd::OwnedFd;
 use std::time::Duration;
 use zerocopy::IntoBytes;
 
-/// One datagram of a dump has up to 64 KiB, and a refusal repeats the request before it gives its reasons.
+/// A dump datagram has up to 64 KiB, and an error echoes the request before its extack message.
 const RECEIVE_BUFFER: usize = 256 * 1024;
-/// What the kernel may queue for this socket.
+/// `SO_RCVBUF` of the socket.
 const SOCKET_BUFFER: usize = 1024 * 1024;
-/// Payload of one request attribute: its length field has 16 bits.
+/// Maximum payload of a request attribute, whose length field has 16 bits.
 const MAX_ATTRIBUTE: usize = 60 * 1024;
-/// State of one process may have this many bytes; a module that sends more has lost its way.
+/// Maximum size of a record stream. A larger one means that the module is malfunctioning.
 const MAX_RECORDS: usize = 256 * 1024 * 1024;
 
 const CONTROL_GET_FAMILY: u8 = 3;
@@ -62,13 +62,13 @@ impl Device for Netlink {
     }
 }
 
-/// A socket whose number no other one has had.
+/// Opens a socket with a random port ID, so that IDs are not reused.
 ///
-/// The module ends the sessions of a socket when the kernel tells it that this number was closed, which is only after the number
-/// is free (`netlink_release()`, net/netlink/af_netlink.c). The kernel itself would give the process's PID to one socket after the
-/// other (`netlink_autobind()`), and the end of one be taken for that of the next.
+/// The module ends the sessions of a socket when it is notified that the port ID was released, which happens only after
+/// the ID is free again (`netlink_release()`, net/netlink/af_netlink.c). Autobind would give the process's PID to
+/// consecutive sockets (`netlink_autobind()`), and closing one would end the sessions of the next.
 fn connect() -> io::Result<NlSocket> {
-    /// PIDs are below, what the kernel draws is negative.
+    /// Above all PIDs, and below the negative IDs that autobind picks.
     const NUMBERS: Range<u32> = 1 << 22..1 << 31;
     loop {
         let random = getrandom::u32().map_err(io::Error::other)?;
@@ -97,7 +97,7 @@ impl fmt::Debug for NetlinkKernel {
 }
 
 impl NetlinkKernel {
-    /// Connects, and checks that the module is there and speaks this version.
+    /// Connects, and checks that the module is loaded and has this ABI version.
     pub fn connect() -> Result<Self, KernelError> {
         let mut kernel = Self::connect_any_version()?;
         let module = kernel.hello()?.abi;
@@ -110,11 +110,11 @@ impl NetlinkKernel {
         Ok(kernel)
     }
 
-    /// Connects to a module of any version, to ask who it is.
+    /// Connects without checking the ABI version, so that any module can be queried for it.
     pub fn connect_any_version() -> Result<Self, KernelError> {
         let socket = connect()?;
         socket.enable_ext_ack(true)?;
-        // A hint: long dumps go on as their datagrams are read.
+        // Only a hint: a long dump continues as its datagrams are read.
         socket.set_recv_buffer_size(SOCKET_BUFFER)?;
         let mut kernel = Self {
             socket,
@@ -151,7 +151,7 @@ impl NetlinkKernel {
         }
     }
 
-    /// Sends a request and hands the attributes of each answer to `answer`, until the module says that it is done.
+    /// Sends a request and passes the attributes of each reply to `answer`, until the ACK or `NLMSG_DONE`.
     fn exchange(
         &mut self,
         family: u16,
@@ -168,9 +168,9 @@ impl NetlinkKernel {
             let datagram = self
                 .buffer
                 .get(..length)
-                .ok_or(Problem::Malformed("the answer is too long"))?;
+                .ok_or(Problem::Malformed("the reply is too long"))?;
             for message in Messages::new(datagram) {
-                match message.map_err(|_| Problem::Malformed("the answer is cut off"))? {
+                match message.map_err(|_| Problem::Malformed("the reply is truncated"))? {
                     Message::Payload {
                         sequence,
                         attributes,
@@ -193,14 +193,14 @@ impl NetlinkKernel {
                             Err(Problem::Refused { errno, text })
                         };
                     }
-                    // An answer to an earlier request that failed half-way.
+                    // A reply to an earlier request that failed halfway.
                     _ => {}
                 }
             }
         }
     }
 
-    /// A command with at most one answer, from which `read` takes what it needs.
+    /// Sends a command that has one reply, and decodes the reply with `read`.
     fn call<T>(
         &mut self,
         request: Request,
@@ -215,18 +215,18 @@ impl NetlinkKernel {
         .map_err(|problem| problem.of(command))?;
         result.ok_or(KernelError::Malformed {
             command,
-            problem: "no answer",
+            problem: "no reply",
         })
     }
 
-    /// A command without an answer.
+    /// Sends a command that has no reply.
     fn order(&mut self, request: Request) -> Result<(), KernelError> {
         let command = request.command;
         self.exchange(self.family, NlmF::ACK, request, |_| Ok(()))
             .map_err(|problem| problem.of(command))
     }
 
-    /// A dump of records.
+    /// Sends a dump request and returns the concatenated records.
     fn records(&mut self, request: Request) -> Result<Vec<u8>, KernelError> {
         let command = request.command;
         let mut records = Vec::new();
@@ -292,7 +292,7 @@ impl Kernel for NetlinkKernel {
 
     fn thaw(&mut self, session: u32) -> Result<(), KernelError> {
         match self.order(Request::session(Command::Thaw, session)) {
-            // The order was given, and only the answer may be lost: a session that is gone has let its tasks run.
+            // Only the reply may have been lost: if the session is gone, its tasks were thawed.
             Err(KernelError::Io(_))
                 if self
                     .status()
@@ -498,7 +498,7 @@ fn session_info(attributes: &Attributes<'_>) -> Option<SessionInfo> {
     })
 }
 
-/// Cuts a record stream into pieces of whole records that each fit into one attribute.
+/// Splits a record stream at record boundaries into chunks that each fit into one attribute.
 fn record_chunks(records: &[u8]) -> Result<Vec<&[u8]>, KernelError> {
     let malformed = KernelError::Malformed {
         command: Command::Restore,
@@ -518,7 +518,7 @@ fn record_chunks(records: &[u8]) -> Result<Vec<&[u8]>, KernelError> {
         }
         end = end.saturating_add(length);
     }
-    // The reader skips records that are neither known nor critical, and then the pieces would not be whole records.
+    // The reader skips unknown non-critical records, and then the chunks would not end at record boundaries.
     if end != records.len() {
         return Err(malformed);
     }

@@ -21,7 +21,7 @@ use std::fmt;
 use std::io;
 use std::io::Cursor;
 
-/// Netlink's own family, which knows the numbers of the others.
+/// `GENL_ID_CTRL`: the generic netlink controller, which resolves family names to IDs.
 pub(super) const CONTROL_FAMILY: u16 = 16;
 
 /// A request, before it has a sequence number.
@@ -40,7 +40,7 @@ impl Request {
         }
     }
 
-    /// A request to netlink's own control family.
+    /// Creates a request to the generic netlink controller.
     pub(super) fn raw(number: u8) -> Self {
         Self {
             command: Command::Hello,
@@ -125,7 +125,7 @@ fn encoding(error: impl fmt::Display) -> Problem {
     ))
 }
 
-/// A [`KernelError`] that does not know yet what was asked.
+/// A [`KernelError`] without its command.
 pub(super) enum Problem {
     Refused { errno: i32, text: String },
     Malformed(&'static str),

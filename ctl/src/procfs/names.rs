@@ -10,13 +10,14 @@ use std::path::PathBuf;
 /// An escaped byte is this code point plus its value, which is at least 0x80.
 const BASE: u32 = 0x10_ff00;
 
-/// The byte that a character stands for, if it is an escape. Never ASCII, so a peer cannot hide `/` or `..` in a name.
+/// Returns the byte that a character stands for, if it is an escape. Never ASCII, so a peer cannot hide `/` or `..` in
+/// a name.
 fn escaped_byte(character: char) -> Option<u8> {
     let byte = u8::try_from(u32::from(character).checked_sub(BASE)?).ok()?;
     (!byte.is_ascii()).then_some(byte)
 }
 
-/// Text from which [`unescape`] recovers exactly these bytes.
+/// Returns text from which [`unescape`] recovers exactly these bytes.
 pub fn escape(bytes: &[u8]) -> String {
     let escape_byte = |byte: u8| char::from_u32(BASE + u32::from(byte));
     let mut text = String::with_capacity(bytes.len());
@@ -37,7 +38,7 @@ pub fn escape(bytes: &[u8]) -> String {
     text
 }
 
-/// The bytes that [`escape`] made this text from.
+/// Reverses [`escape`].
 pub fn unescape(text: &str) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(text.len());
     for character in text.chars() {
@@ -49,7 +50,7 @@ pub fn unescape(text: &str) -> Vec<u8> {
     bytes
 }
 
-/// The path that [`escape`] made this text from.
+/// Reverses [`escape`] and returns the bytes as a path.
 pub fn unescape_path(text: &str) -> PathBuf {
     OsString::from_vec(unescape(text)).into()
 }

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! How the destination says which pages it has already, and how the source finds out which of them are still the same: by a stream of
-//! digests, as in [`pmig_wire::pages`].
+//! Skips pages that the destination already has. The destination sends a stream of page digests ([`pmig_wire::pages`]),
+//! and the source compares them with the current memory.
 
 use super::Memory;
 use crate::image::ranges;
@@ -19,7 +19,7 @@ use std::ops::Range;
 use zerocopy::FromZeros;
 use zerocopy::IntoBytes;
 
-/// Says that the destination has these pages, at most [`MAX_PAGES`], of the process that was named last.
+/// Sends the digests of at most [`MAX_PAGES`] pages of the process that was last named in the stream.
 pub(super) fn tell(to: &mut dyn Write, start: u64, pages: &[u8]) -> io::Result<()> {
     let pages = pages.chunks(PAGE_SIZE as usize);
     let header = PageHeader::new(start, pages.len() as u32);
@@ -28,17 +28,17 @@ pub(super) fn tell(to: &mut dyn Write, start: u64, pages: &[u8]) -> io::Result<(
     to.write_all(&frame)
 }
 
-/// What the destination has said.
+/// The result of comparing the destination's digests.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Known {
-    /// Bytes of memory that are there.
+    /// Bytes of memory that the destination already has.
     pub memory: u64,
-    /// Bytes that came to say so.
+    /// Bytes of the digest stream.
     pub heard: u64,
 }
 
-/// Hears what the destination has, to the end, and takes out of `wanted`, which is about to be sent, what has not changed since. The processes
-/// may run: whoever writes to such a page from now on is noticed.
+/// Reads the destination's digest stream to its end, and removes the unchanged pages from `wanted`, the ranges about to
+/// be sent. The processes may be running: dirty tracking catches later writes to these pages.
 pub fn leave_out_known(
     from: &mut dyn Read,
     wanted: &mut [(u32, Vec<PageRange>)],
@@ -53,14 +53,14 @@ pub fn leave_out_known(
         from.read_exact(header.as_mut_bytes())?;
         let (start, pages) = (header.address.get(), header.pages.get());
         if header.magic.get() != PAGE_MAGIC || pages > MAX_PAGES {
-            return Err(odd("the stream has lost its place"));
+            return Err(odd("invalid page header in the digest stream"));
         }
         heard += size_of::<PageHeader>() as u64;
         if pages == 0 {
             match u32::try_from(start) {
                 Ok(0) => break,
                 Ok(pid) if pid > whose => (whose, next) = (pid, 0),
-                _ => return Err(odd("processes come in no order")),
+                _ => return Err(odd("PIDs in the digest stream are out of order")),
             }
             let is_wanted = wanted.iter().any(|(pid, _)| *pid == whose);
             memory = is_wanted.then(|| Memory::open(&[whose]).ok()).flatten();
@@ -68,7 +68,9 @@ pub fn leave_out_known(
         }
         let end = start.saturating_add(u64::from(pages) * PAGE_SIZE);
         if whose == 0 || start < next || start % PAGE_SIZE != 0 || end > ADDRESS_END {
-            return Err(odd("pages come in no order, or are nobody's"));
+            return Err(odd(
+                "pages in the digest stream are invalid, out of order or have no process",
+            ));
         }
         next = end;
         let digests = digests.get_mut(..pages as usize * DIGEST);
@@ -95,7 +97,7 @@ pub fn leave_out_known(
     Ok(known)
 }
 
-/// The pages of a part of the memory of `pid` that have these digests.
+/// Returns the pages in `part` of the process `pid` that match `digests`.
 fn unchanged<'a>(
     memory: &Memory,
     pid: u32,
@@ -104,7 +106,7 @@ fn unchanged<'a>(
 ) -> Vec<Range<u64>> {
     let mut bytes = vec![0; (part.end - part.start) as usize];
     if memory.read(pid, &mut bytes, part.start).is_err() {
-        // It is not there any more.
+        // The range has been unmapped.
         return Vec::new();
     }
     let pages = bytes.chunks(PAGE_SIZE as usize).zip(digests);
@@ -123,7 +125,7 @@ mod tests {
         PageHeader::new(address, pages).as_bytes().to_vec()
     }
 
-    /// Hears `stream` in a process that wants to send all of `own`, and gives what it still wants to send then.
+    /// Applies `stream` to the range `own` of this process, and returns the ranges that remain to be sent.
     fn left(stream: &[u8], own: &Range<u64>) -> io::Result<(Known, Vec<Range<u64>>)> {
         let mut wanted = [(std::process::id(), vec![ranges::wire(own)])];
         let known = leave_out_known(&mut &*stream, &mut wanted)?;
@@ -141,13 +143,13 @@ mod tests {
         let mut old = pages.to_vec();
         old[3 * PAGE + 5] ^= 1;
         let mut stream = header(std::process::id().into(), 0);
-        // All but the last one, and one that is not there any more.
+        // All but the last page, followed by a process that does not exist.
         tell(&mut stream, at(0), &old[..2 * PAGE]).expect("told");
         tell(&mut stream, at(2), &old[2 * PAGE..6 * PAGE]).expect("told");
         stream.extend(header(u32::MAX.into(), 0));
         tell(&mut stream, at(0), &old).expect("told");
         stream.extend(header(0, 0));
-        // The first is not to be sent.
+        // The first page is not wanted.
         let (known, left) = left(&stream, &(at(1)..at(7))).expect("heard");
         assert_eq!(left, [at(3)..at(4), at(6)..at(7)]);
         assert_eq!(
@@ -162,13 +164,13 @@ mod tests {
         let digest = vec![0; DIGEST];
         for parts in [
             &[vec![7; 64]][..],
-            // Nobody's.
+            // Pages without a process.
             &[header(PAGE_SIZE, 1), digest.clone(), header(0, 0)],
-            // One process after it has been told of.
+            // A repeated, descending or invalid PID.
             &[header(own, 0), header(own, 0), header(0, 0)],
             &[header(own, 0), header(own - 1, 0), header(0, 0)],
             &[header(1 << 32, 0), header(0, 0)],
-            // No whole pages, too many, the same again, and behind all memory.
+            // Unaligned, too many, repeated, and beyond the address space.
             &[header(own, 0), header(1, 1), digest.clone(), header(0, 0)],
             &[header(own, 0), header(0, MAX_PAGES + 1), digest.repeat(300)],
             &[
@@ -182,7 +184,7 @@ mod tests {
                 digest.clone(),
                 header(0, 0),
             ],
-            // No end.
+            // No end marker.
             &[header(own, 0), header(0, 2), digest.clone()],
             &[header(own, 0)],
         ] {

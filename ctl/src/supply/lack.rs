@@ -1,34 +1,35 @@
 // SPDX-License-Identifier: GPL-2.0
-//! What a process that was moved lacks when it begins to run.
+//! Decides which pages a migrated process is still missing when it resumes.
 
 use crate::image::ranges;
 use crate::image::Tree;
 use pmig_wire::pages::PageRange;
 use std::ops::Range;
 
-/// It pays from so many bytes on to bring memory later that is here already.
+/// Minimum bytes of pre-copied memory for which installing it after the thaw pays off.
 const WORTHWHILE: u64 = 1 << 20;
 
-/// How the memory of a process comes, apart from what is sent while it stands still.
+/// How the pages of a process are installed, except those sent during the freeze.
 #[derive(Debug, Default)]
 pub struct Lack {
-    /// The mappings in which something comes later.
+    /// The mappings that can have missing pages.
     pub(super) mappings: Vec<Range<u64>>,
-    /// What comes later, and is on this host.
+    /// Missing pages that were pre-copied to this host.
     pub(super) here: Vec<Range<u64>>,
-    /// What comes later from the source.
+    /// Missing pages that are still on the source.
     pub(super) there: Vec<Range<u64>>,
-    /// What is on this host, and has to be there before the process runs.
+    /// Pre-copied pages that must be installed before the process runs.
     pub before: Vec<PageRange>,
 }
 
 impl Lack {
-    /// That of the process at `place`.
+    /// Computes the missing pages of the process at index `place` in `tree`.
     pub fn of(tree: &Tree, place: usize) -> Self {
         Self::with_deferral(tree, place, true)
     }
 
-    /// The same. Unless `may_defer`, pre-copied pages come later only for a process that needs a userfaultfd anyway.
+    /// Like [`Self::of`]. Unless `may_defer`, pre-copied pages are deferred only for a process that needs a userfaultfd
+    /// anyway.
     pub fn with_deferral(tree: &Tree, place: usize, may_defer: bool) -> Self {
         let Some(image) = tree.processes.get(place) else {
             return Self::default();
@@ -55,7 +56,7 @@ impl Lack {
         }
     }
 
-    /// Whether all is there before the process runs.
+    /// Returns whether no page is missing when the process resumes.
     pub fn is_empty(&self) -> bool {
         self.here.is_empty() && self.there.is_empty()
     }

@@ -1,11 +1,13 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Memory that comes to processes while they run already (post-copy).
+//! Post-copy: delivers memory to processes that are already running on the destination.
 //!
-//! The destination registers what a process lacks with a userfaultfd: who touches it waits. A [`Supplier`] answers these threads first,
-//! and brings the rest meanwhile, from what has come before the freeze or from the frozen copy on the source, which [`Memory`] reads.
+//! The destination registers the missing ranges with a userfaultfd, so a thread that touches one blocks. A [`Supplier`]
+//! serves these page faults first and fills in the rest in the background, from pre-copied pages or from the frozen
+//! copy on the source, which [`Memory`] reads.
 //!
-//! A process whose userfaultfd is closed too early would find zeros. So the module keeps it, whatever becomes of the agent, and with it
-//! notes of what the process has done with its mappings: the next agent goes on from there ([`Supplier::recover`]).
+//! If its userfaultfd were closed too early, a process would read zeros. So the module keeps it open even if the agent
+//! dies, together with a log of the process's mapping changes, from which the next agent resumes
+//! ([`Supplier::recover`]).
 #![forbid(unsafe_code)]
 
 mod digests;
@@ -61,27 +63,28 @@ use std::thread;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-/// How many connections a supplier needs: one for threads that wait, and one for the rest.
+/// Number of connections that a supplier needs: one for page faults, one for the background copy.
 pub const LINES: usize = 2;
-/// How much is put into its place at a time, bytes. Nobody hears meanwhile who waits.
+/// Bytes installed at a time. No page faults are read meanwhile.
 const SLICE: u64 = 32 << 10;
-/// How often it is looked whether something is still missing while nothing can be brought.
+/// How often to check for completion while nothing can be fetched.
 const IDLE: Duration = Duration::from_millis(200);
-/// How much is brought with a page that somebody waits for who has just needed one near it, bytes.
+/// Fault-around window in bytes, used if a recent fault was nearby.
 const AROUND: u64 = 64 << 10;
-/// How many requests are under way at a time, and for how much: what was written to while the rest was sent lies in many small pieces.
+/// Maximum number and total size of requests in flight. Pages dirtied during pre-copy are scattered in many small
+/// ranges.
 const DEPTH: usize = 64;
 const DEPTH_BYTES: u64 = 4 << 20;
-/// How long the source may take for an answer.
+/// Timeout for a reply from the source.
 const SILENCE: Duration = Duration::from_secs(10);
-/// How long a mapping that is just being changed is left alone.
+/// Delay before retrying while a mapping is being changed.
 const PAUSE: Duration = Duration::from_millis(1);
-/// How often it is tried again to put memory there before it is fetched anew. A program that changes its mappings all the time would
-/// otherwise wait for what is fetched again and again.
+/// Attempts to install pages before they are fetched again. A program that constantly changes its mappings would
+/// otherwise wait for the same pages to be fetched over and over.
 const PATIENCE: usize = 1000;
 
-/// Lets the calling thread go before all ordinary ones, even while these are in the kernel: it only works when a thread of a process waits
-/// for it, and would wait itself for those that copy the rest of the memory.
+/// Moves the calling thread to `SCHED_FIFO`, so that it preempts normal threads even in the kernel. It only runs while
+/// a thread is blocked on a page fault, and would otherwise queue behind the background copy.
 fn hurry() {
     let first = Scheduling {
         policy: libc::SCHED_FIFO as u32,
@@ -91,19 +94,19 @@ fn hurry() {
         deadline: None,
     };
     if let Err(error) = process::set_scheduling(0, first) {
-        tracing::debug!(%error, "threads wait longer for their pages");
+        tracing::debug!(%error, "cannot set SCHED_FIFO; page faults will take longer");
     }
 }
 
-/// What both threads of a supplier have.
+/// State shared by the fault thread and the background thread.
 #[derive(Debug)]
 struct Shared {
     state: Mutex<State>,
-    /// Signalled when there is something new to do, and at the end.
+    /// Signalled when there is new work, and at the end.
     changed: Condvar,
-    /// The same for whoever waits for threads of the processes.
+    /// Like `changed`, for the fault thread, which sleeps in `poll`.
     bell: EventFd,
-    /// What has come before the freeze.
+    /// The pre-copied pages.
     store: Arc<Ahead>,
 }
 
@@ -114,11 +117,12 @@ impl Shared {
 
     fn tell(&self) {
         self.changed.notify_all();
-        // It can only be full of what was not heard yet.
+        // A write fails only if the counter is full, and then a wakeup is pending.
         let _ = self.bell.write(1);
     }
 
-    /// Brings `chunks`, from the source by `line` if one of them is there. Tries so often to put each of them where it belongs.
+    /// Fetches `chunks`, using `line` for those on the source, and makes up to `tries` attempts to install each.
+    /// Returns whether all were installed.
     fn fetch(&self, chunks: &[Chunk], line: &mut Option<Line>, tries: usize) -> io::Result<bool> {
         let remote = chunks.iter().filter(|one| !one.piece.is_here);
         let remote: Vec<_> = remote.map(|one| (one.whose, one.source())).collect();
@@ -151,20 +155,20 @@ impl Shared {
         })
     }
 
-    /// The same as [`Shared::fetch`]; a line that has failed is given up.
+    /// Like [`Shared::fetch`], but drops a connection that has failed.
     fn bring(&self, chunks: &[Chunk], line: &mut Option<Line>, tries: usize) -> bool {
         let fetched = self.fetch(chunks, line, tries);
         fetched.unwrap_or_else(|error| {
             if line.take().is_some() {
-                tracing::warn!(%error, "processes wait for memory until the source is there again");
+                tracing::warn!(%error, "post-copy connection lost; page faults block until the source reconnects");
             } else {
-                tracing::error!(%error, "memory that has come cannot be read");
+                tracing::error!(%error, "cannot read pre-copied pages");
             }
             false
         })
     }
 
-    /// Answers threads that wait for pages, until the end.
+    /// Serves page faults until post-copy ends.
     fn answer(&self) {
         hurry();
         let mut waiting: BTreeSet<(usize, u64)> = BTreeSet::new();
@@ -180,7 +184,7 @@ impl Shared {
                 tracing::debug!(%error, "poll");
             }
             if all.last().and_then(PollFd::any) != Some(false) {
-                // What it was rung for is looked at now.
+                // Clear the eventfd; the state is checked below.
                 let _ = self.bell.read();
             }
             let mut state = self.state();
@@ -203,7 +207,7 @@ impl Shared {
             });
             drop(state);
             for some in wanted.chunks(DEPTH) {
-                // Once: what has changed is heard by this thread.
+                // Try only once: this thread must read the event that blocks the copy.
                 match self.bring(some, &mut line, 1) {
                     true => waiting.retain(|(of, at)| !some.iter().any(|one| one.has(*of, *at))),
                     false => is_hindered = true,
@@ -212,7 +216,7 @@ impl Shared {
         }
     }
 
-    /// Brings everything, until nothing is missing.
+    /// Fetches and installs pages in the background until none is missing.
     fn push(&self) {
         let mut line = None;
         let mut state = self.state();
@@ -224,7 +228,7 @@ impl Shared {
                     state.finish();
                     break;
                 }
-                // The processes may get the rest by waiting for it, give it up, or end.
+                // The remaining pages may be faulted in or unmapped, or the processes may exit.
                 let woken = self.changed.wait_timeout(state, IDLE);
                 (state, _) = woken.unwrap_or_else(PoisonError::into_inner);
                 continue;
@@ -242,7 +246,8 @@ impl Shared {
     }
 }
 
-/// Brings processes of this host the memory that they lack. If it is dropped before that is done, they wait for the next one.
+/// Delivers missing pages to processes on this host. If it is dropped early, their page faults block until the next
+/// supplier takes over.
 #[derive(Debug)]
 pub struct Supplier {
     shared: Arc<Shared>,
@@ -250,7 +255,7 @@ pub struct Supplier {
 }
 
 impl Supplier {
-    /// One for processes that are being built, of which `store` holds what has come before the freeze.
+    /// Creates a supplier for processes that are being restored. `store` holds their pre-copied pages.
     pub fn new(store: Arc<Ahead>) -> io::Result<Self> {
         Self::with(State::default(), store)
     }
@@ -274,8 +279,7 @@ impl Supplier {
         Ok(Self { shared, threads })
     }
 
-    /// Supplies one more process, by a userfaultfd that was made for its memory. On the source it was `pid`,
-    /// and it has all but `lack`.
+    /// Adds a process, given the userfaultfd of its address space, its `pid` on the source and its missing pages.
     pub fn add(&self, supply: OwnedFd, pid: u32, lack: &Lack) -> io::Result<()> {
         userfaultfd::begin_supplying(supply.as_fd())?;
         let mut pieces = Pieces::default();
@@ -290,20 +294,21 @@ impl Supplier {
         Ok(())
     }
 
-    /// Lets the module keep what the processes need, so that they can run. Nothing is kept if they lack nothing.
+    /// Has the module keep the userfaultfds, the pre-copied pages and the log, so that the processes can be thawed.
+    /// Keeps nothing if no page is missing.
     pub fn keep(&self, kernel: &mut dyn Kernel, session: u32) -> Result<(), KernelError> {
         self.shared
             .state()
             .keep(kernel, session, &self.shared.store)
     }
 
-    /// The processes run: from here on `session`, which keeps those files, and its owner are this value's.
+    /// Takes ownership of `session`, which keeps those files, and of its connection. Call this once the processes run.
     pub fn own(&self, kernel: Box<dyn Kernel>, session: u32) {
         self.shared.state().own(kernel, session);
         self.shared.tell();
     }
 
-    /// Goes on where another agent has stopped; none if the session keeps nothing.
+    /// Resumes the post-copy of a previous agent. Returns `None` if the session keeps no files.
     pub fn recover(kernel: &mut dyn Kernel, session: u32) -> Result<Option<Self>, KernelError> {
         match notes::read(kernel, session)? {
             Some((state, store)) => Ok(Some(Self::with(state, Arc::new(store))?)),
@@ -320,7 +325,7 @@ impl Supply for Supplier {
             .and_then(|()| connection.try_clone());
         match set {
             Ok(other) => self.shared.state().add_line(connection, other),
-            Err(error) => tracing::warn!(%error, "a connection for memory is of no use"),
+            Err(error) => tracing::warn!(%error, "cannot set up a post-copy connection"),
         }
         self.shared.tell();
     }
@@ -344,7 +349,7 @@ impl Drop for Supplier {
         self.shared.tell();
         for thread in self.threads.drain(..) {
             if thread.join().is_err() {
-                tracing::error!("a thread that brought memory has come to no end");
+                tracing::error!("a post-copy thread panicked");
             }
         }
     }

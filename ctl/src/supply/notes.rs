@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! What an agent has to know to supply processes that another one has begun with: a file in memory, which the module keeps.
+//! The post-copy log, from which a restarted agent resumes. It is a memfd that the module keeps open.
 
 use super::state::Memory;
 use super::state::State;
@@ -18,32 +18,31 @@ use std::io::Read;
 use std::io::Seek;
 use std::io::Write;
 
-/// The number of the file among those that a session keeps.
+/// Index of the log among the files that a session keeps.
 const OWN: u32 = 0;
 
-/// Something that is noted, in the order in which it has happened. `memory` is the place of a process, `file` the number of a file that
-/// the session keeps.
+/// A log entry. `memory` is the index of an address space, `file` the index of a file that the session keeps.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Note {
-    /// What has come before the freeze.
+    /// A file of pre-copied pages.
     Store { region: Region, file: u32 },
-    /// What a process lacks, by its userfaultfd.
+    /// The userfaultfd and the missing pages of a process.
     Memory {
         memory: u32,
         file: u32,
         pid: u32,
         pieces: Pieces,
     },
-    /// It has moved a mapping.
+    /// The process has moved a mapping.
     Move {
         memory: u32,
         from: u64,
         to: u64,
         length: u64,
     },
-    /// It wants nothing any more that was there.
+    /// The process has unmapped or discarded a range.
     Drop { memory: u32, start: u64, end: u64 },
-    /// All have all. What was brought is not noted otherwise, and the source may be gone by now.
+    /// Post-copy is complete. Delivered pages are not logged otherwise, and the source may be gone by now.
     Complete,
 }
 
@@ -51,13 +50,13 @@ pub(super) fn make() -> io::Result<File> {
     Ok(memfd(c"pmig-notes", false)?.into())
 }
 
-/// Adds a note. It is there as a whole, or not at all: a single call writes it.
+/// Appends an entry. A single `write` keeps it atomic.
 pub(super) fn write(mut notes: &File, note: &Note) -> io::Result<()> {
     let bytes = postcard::to_stdvec(note).map_err(io::Error::other)?;
     notes.write_all(&bytes)
 }
 
-/// Goes through the notes of a session; none if it has none.
+/// Replays the log of a session. Returns `None` if it has none.
 pub(super) fn read(
     kernel: &mut dyn Kernel,
     session: u32,

@@ -1,28 +1,28 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Which memory a process has not got yet, and where that is.
+//! Tracks the missing pages of a process, and where to fetch them from.
 
 use serde::Deserialize;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// Pages that a process lacks, which lie side by side and come from the same place.
+/// A contiguous run of missing pages with the same origin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Piece {
-    /// The address behind them.
+    /// End address, exclusive.
     pub end: u64,
-    /// The address that the first had on the source.
+    /// Start address on the source.
     pub from: u64,
-    /// They have come to this host before the processes stood still.
+    /// Whether the pages were pre-copied to this host.
     pub is_here: bool,
 }
 
-/// All that a process lacks, by the addresses that it has now.
+/// The missing pages of a process, by their current start address.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Pieces(BTreeMap<u64, Piece>);
 
 impl Piece {
-    /// The part of a piece that begins at `start` and lies in `range`.
+    /// Clips a piece that begins at `start` to `range`.
     fn within(self, start: u64, range: &Range<u64>) -> Option<(u64, Self)> {
         let first = start.max(range.start);
         let end = self.end.min(range.end);
@@ -32,7 +32,7 @@ impl Piece {
 }
 
 impl Pieces {
-    /// Adds pages that nothing is known of yet.
+    /// Adds a range that overlaps no existing piece.
     pub fn add(&mut self, range: &Range<u64>, is_here: bool) {
         let piece = Piece {
             end: range.end,
@@ -42,19 +42,19 @@ impl Pieces {
         self.0.insert(range.start, piece);
     }
 
-    /// Whether nothing is missing.
+    /// Returns whether no page is missing.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Bytes that are missing.
+    /// Returns the number of missing bytes.
     pub fn bytes(&self) -> u64 {
         let all = self.0.iter();
         all.map(|(start, piece)| piece.end.saturating_sub(*start))
             .fold(0, u64::saturating_add)
     }
 
-    /// What is missing in `range`.
+    /// Returns the pieces in `range`, clipped to it.
     pub fn within(&self, range: &Range<u64>) -> Vec<(u64, Piece)> {
         if range.is_empty() {
             return Vec::new();
@@ -65,13 +65,13 @@ impl Pieces {
         parts.collect()
     }
 
-    /// What is missing at `address` and behind it, up to `end`.
+    /// Returns the piece that contains `address`, clipped to `address..end`.
     pub fn at(&self, address: u64, end: u64) -> Option<(u64, Piece)> {
         let found = self.within(&(address..end)).into_iter().next();
         found.filter(|(start, _)| *start == address)
     }
 
-    /// The first piece behind `address` for which `is_wanted` holds; at most `limit` bytes of it.
+    /// Returns up to `limit` bytes of the first piece at or after `address` for which `is_wanted` holds.
     pub fn next(
         &self,
         address: u64,
@@ -87,7 +87,7 @@ impl Pieces {
         })
     }
 
-    /// Takes out what lies in `range`, and returns it.
+    /// Removes and returns the pieces in `range`.
     pub fn take(&mut self, range: &Range<u64>) -> Vec<(u64, Piece)> {
         let taken = self.within(range);
         for (start, piece) in &taken {
@@ -105,7 +105,7 @@ impl Pieces {
         taken
     }
 
-    /// Does what `mremap(2)` does.
+    /// Moves a range, as `mremap(2)` does.
     pub fn shift(&mut self, from: u64, to: u64, length: u64) {
         let taken = self.take(&(from..from.saturating_add(length)));
         self.take(&(to..to.saturating_add(length)));
@@ -123,7 +123,7 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    /// The same, page by page: for each address the one on the source.
+    /// The reference model: maps each page's address to its address on the source.
     type Pages = BTreeMap<u64, u64>;
 
     fn pages(pieces: &Pieces) -> Pages {

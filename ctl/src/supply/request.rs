@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! How pages are asked for, and how they come. Whoever asks sends a [`PageRequest`]; the answer is a stream of pages as in
-//! [`pmig_wire::pages`], without those of zeros. Requests may follow each other at once, and are answered in their order.
+//! The post-copy page protocol. The client sends a [`PageRequest`]; the reply is a page stream as in
+//! [`pmig_wire::pages`], without zero pages. Requests may be pipelined, and are answered in order.
 
 use super::hurry;
 use crate::host::tree::first_alive;
@@ -28,11 +28,11 @@ use std::sync::atomic::Ordering;
 use zerocopy::FromZeros;
 use zerocopy::IntoBytes;
 
-/// The most bytes of one request.
+/// Maximum size of one request in bytes.
 pub(super) const MOST: u64 = MAX_PAGES as u64 * PAGE_SIZE;
-/// An answer of up to so many bytes is written, and read, by one call.
+/// Buffer size: a reply up to this size takes one system call to write and one to read.
 const SMALL: usize = 8 << 10;
-/// Parts of a sample, and the length of each, bytes.
+/// Number of chunks in a sample, and the size of each in bytes.
 const SAMPLES: usize = 16;
 const SAMPLE: usize = 64 << 10;
 
@@ -40,13 +40,13 @@ fn odd(text: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, text)
 }
 
-/// A connection on which pages are asked for.
+/// The client side of a post-copy connection.
 #[derive(Debug)]
 pub(super) struct Line {
     connection: BufReader<Box<dyn Connection>>,
-    /// Threads wait for them.
+    /// Whether it carries requests for page faults.
     is_urgent: bool,
-    /// The last answer.
+    /// Buffer for the last reply.
     bytes: Vec<u8>,
 }
 
@@ -59,7 +59,7 @@ impl Line {
         }
     }
 
-    /// Asks for parts of the memory of processes, by their PIDs; each of at most [`MOST`] bytes.
+    /// Requests memory ranges by source PID, each of at most [`MOST`] bytes.
     pub(super) fn ask(&mut self, parts: &[(u32, Range<u64>)]) -> io::Result<()> {
         let magic = if self.is_urgent {
             URGENT_MAGIC
@@ -76,7 +76,7 @@ impl Line {
         self.connection.get_mut().write_all(all.as_bytes())
     }
 
-    /// Reads the next answer, which is for `range`.
+    /// Reads the next reply, which must be for `range`.
     pub(super) fn hear(&mut self, range: &Range<u64>) -> io::Result<&[u8]> {
         let all = room(&mut self.bytes, range);
         let (mut rest, mut next) = (&mut *all, range.start);
@@ -84,7 +84,7 @@ impl Line {
             let mut header = PageHeader::new_zeroed();
             self.connection.read_exact(header.as_mut_bytes())?;
             if header.magic.get() != PAGE_MAGIC {
-                return Err(odd("the stream has lost its place"));
+                return Err(odd("invalid page header in a post-copy reply"));
             }
             let (start, length) = (
                 header.address.get(),
@@ -95,7 +95,7 @@ impl Line {
                 return Ok(all);
             }
             if start < next || start.saturating_add(length) > range.end {
-                return Err(odd("nobody has asked for these pages"));
+                return Err(odd("received pages that were not requested"));
             }
             let (zeros, behind) = rest.split_at_mut((start - next) as usize);
             let (pages, behind) = behind.split_at_mut(length as usize);
@@ -112,35 +112,36 @@ impl Drop for Line {
     }
 }
 
-/// As much of a buffer as these pages need, with whatever was in it: to make a new one costs more than to fill it.
+/// Returns a slice of `buffer` the size of `pages`, without clearing it: allocating a new buffer costs more than
+/// filling it.
 fn room<'a>(buffer: &'a mut Vec<u8>, pages: &Range<u64>) -> &'a mut [u8] {
     let length = pages.end.saturating_sub(pages.start) as usize;
     buffer.resize(length.max(buffer.len()), 0);
     buffer.split_at_mut(length).0
 }
 
-/// Memory of processes, by their PIDs on this host: `/proc/PID/mem`, because `process_vm_readv(2)` pins pages, and what a process shares
-/// with others since a fork is copied for that (`gup_must_unshare()`, mm/internal.h).
+/// Reads the memory of processes by host PID. Uses `/proc/PID/mem`, because `process_vm_readv(2)` pins pages, which
+/// breaks copy-on-write sharing (`gup_must_unshare()`, mm/internal.h).
 #[derive(Debug, Default)]
 pub struct Memory(HashMap<u32, File>);
 
 impl Memory {
-    /// Opens it. It can be read as long as they are not killed.
+    /// Opens the memory of `pids`. It stays readable until they are killed.
     pub fn open(pids: &[u32]) -> io::Result<Self> {
         let path = |pid: u32| format!("/proc/{}/mem", first_alive(pid));
         let open = |pid: &u32| Ok((*pid, File::open(path(*pid))?));
         Ok(Self(pids.iter().map(open).collect::<io::Result<_>>()?))
     }
 
-    /// Reads memory of the process `pid` at `address`, all of it.
+    /// Fills `bytes` from the memory of the process `pid` at `address`.
     pub(super) fn read(&self, pid: u32, bytes: &mut [u8], address: u64) -> io::Result<()> {
         let whose = self.0.get(&pid);
         whose
-            .ok_or_else(|| odd("it is not here"))?
+            .ok_or_else(|| odd("unknown PID"))?
             .read_exact_at(bytes, address)
     }
 
-    /// Copies memory of the process `pid` to where it is kept when that is gone.
+    /// Copies the range `part` of the process `pid` into `to` at `offset`.
     pub(super) fn save(
         &self,
         pid: u32,
@@ -148,11 +149,11 @@ impl Memory {
         to: &SpareMemory,
         offset: usize,
     ) -> io::Result<()> {
-        let whose = self.0.get(&pid).ok_or_else(|| odd("it is not here"))?;
+        let whose = self.0.get(&pid).ok_or_else(|| odd("unknown PID"))?;
         to.fill(offset, (part.end - part.start) as usize, whose, part.start)
     }
 
-    /// Some of these pages, from all over them. What a process that runs has given up by now is not among them.
+    /// Returns a sample spread evenly over `pages`. Chunks that a running process has unmapped meanwhile are skipped.
     pub fn sample(&self, pid: u32, pages: &[PageRange]) -> Vec<u8> {
         let length = |one: &PageRange| (one.end.get() - one.start.get()) as usize;
         let all: usize = pages.iter().map(length).sum();
@@ -175,7 +176,7 @@ impl Memory {
         sample
     }
 
-    /// Answers requests until the connection ends, and counts the bytes.
+    /// Serves requests until the connection closes, and adds the bytes sent to `sent`.
     pub(super) fn serve(
         &self,
         connection: &mut dyn Connection,
@@ -196,7 +197,7 @@ impl Memory {
                 && range.start % PAGE_SIZE == 0
                 && length % PAGE_SIZE == 0;
             if !is_good {
-                return Err(odd("somebody asks for what nobody has"));
+                return Err(odd("invalid page request"));
             }
             if request.magic.get() == URGENT_MAGIC && !hurries {
                 hurries = true;
@@ -211,7 +212,7 @@ impl Memory {
     }
 }
 
-/// Sends pages that are not zeros. Returns how many bytes that were.
+/// Sends the non-zero pages and the end marker. Returns the number of bytes sent.
 fn answer(to: &mut dyn Write, start: u64, bytes: &[u8]) -> io::Result<u64> {
     let mut count = size_of::<PageHeader>() as u64;
     let page = PAGE_SIZE as usize;
@@ -243,7 +244,7 @@ mod tests {
     use crate::transport::Transport;
     use std::time::Duration;
 
-    /// Lets somebody ask for memory of this process; gives what the server says at the end.
+    /// Runs a client against a server for this process's memory. Returns the server's result and the bytes sent.
     fn asked(ask: impl FnOnce(&mut Line)) -> (io::Result<()>, u64) {
         let network = Network::default();
         let listener = network.listen("source");
@@ -272,7 +273,7 @@ mod tests {
         const PAGE: usize = PAGE_SIZE as usize;
         let mut bytes = vec![0; 6 * PAGE];
         let first = bytes.as_ptr().align_offset(PAGE);
-        // One of zeros between them.
+        // With a zero page in between.
         for (place, byte) in [(0, 1), (1, 2), (3, 3)] {
             bytes[first + place * PAGE..][..PAGE].fill(byte);
         }
@@ -280,11 +281,11 @@ mod tests {
         let pid = std::process::id();
         let parts = [
             start..start + 5 * PAGE_SIZE,
-            // Its zeros come to where the first answer had others.
+            // Its zero page lands where the first reply left non-zero bytes.
             start + 2 * PAGE_SIZE..start + 4 * PAGE_SIZE,
         ];
         let (served, sent) = asked(|client| {
-            // Both at once.
+            // Pipelined.
             client
                 .ask(&parts.clone().map(|part| (pid, part)))
                 .expect("asked");

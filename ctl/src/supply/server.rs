@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The frozen copy of a process as the source of its memory.
+//! The source side of post-copy: serves pages from the frozen copy of the processes.
 
 use super::Memory;
 use super::LINES;
@@ -14,18 +14,19 @@ use std::sync::Arc;
 use std::thread;
 use std::thread::JoinHandle;
 
-/// Answers a destination that asks for memory. Its connections end when it is dropped.
+/// Serves a destination's page requests. Dropping it closes the connections.
 #[derive(Debug)]
 pub struct Server {
     handles: Vec<Box<dyn Connection>>,
     threads: Vec<JoinHandle<()>>,
-    /// What the threads wait for before they answer.
+    /// Channels that hand the memory to the waiting threads.
     waiting: Vec<Sender<Arc<Memory>>>,
     sent: Arc<AtomicU64>,
 }
 
 impl Server {
-    /// Makes its connections and threads, for which nobody has to be frozen. It answers from [`Server::serve`] on.
+    /// Opens the connections and spawns the threads, which can be done before the freeze. Requests are answered after
+    /// [`Server::serve`].
     pub fn new(
         connect: impl Fn() -> Result<Box<dyn Connection>, Failure>,
     ) -> Result<Self, Failure> {
@@ -46,7 +47,7 @@ impl Server {
             let serve = move || {
                 let Ok(memory) = memory.recv() else { return };
                 if let Err(error) = memory.serve(line.as_mut(), &sent) {
-                    tracing::warn!(%error, "a destination gets no more memory by this connection");
+                    tracing::warn!(%error, "a post-copy connection failed");
                 }
                 line.shutdown();
             };
@@ -57,22 +58,22 @@ impl Server {
         Ok(server)
     }
 
-    /// Answers from this memory.
+    /// Starts serving from `memory`.
     pub fn serve(mut self, memory: Memory) -> Self {
         let memory = Arc::new(memory);
         for thread in self.waiting.drain(..) {
-            // It cannot have ended before it has heard this.
+            // The thread cannot exit before it has received this.
             let _ = thread.send(memory.clone());
         }
         self
     }
 
-    /// Whether a connection has ended.
+    /// Returns whether a connection has closed.
     pub fn is_over(&self) -> bool {
         self.threads.iter().any(JoinHandle::is_finished)
     }
 
-    /// How much was sent.
+    /// Returns the number of bytes sent.
     pub fn bytes(&self) -> u64 {
         self.sent.load(Ordering::Relaxed)
     }
@@ -84,7 +85,7 @@ impl Drop for Server {
         self.handles.iter().for_each(|one| one.shutdown());
         for thread in self.threads.drain(..) {
             if thread.join().is_err() {
-                tracing::error!("a thread that sent memory has come to no end");
+                tracing::error!("a page server thread panicked");
             }
         }
     }

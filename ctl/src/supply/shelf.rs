@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Memory that goes by way of a directory that both hosts have (flush). As soon as the processes run on the destination, nothing of them
-//! needs the source any more.
+//! The page store of the flush strategy: memory goes through a directory that both hosts share. Once the processes run
+//! on the destination, they do not depend on the source.
 
 use super::request::Memory;
 use super::request::MOST;
@@ -26,10 +26,10 @@ use std::os::fd::OwnedFd;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-/// Files in a directory that belong to one migration. Those that the source has made are removed with this.
+/// The files of one migration in the shared directory. Dropping it on the source removes them.
 #[derive(Debug)]
 pub struct Shelf {
-    /// The directory: whoever uses this may see other mounts by then.
+    /// The directory, held open because the caller may change its mount namespace.
     store: OwnedFd,
     migration: MigrationId,
     files: HashMap<Region, File>,
@@ -50,21 +50,21 @@ impl Shelf {
         })
     }
 
-    /// Makes one in the directory `store`, by which the destination finds it.
+    /// Creates a page store in the directory `store`, with a marker file by which the destination finds it.
     pub fn make(store: &Path, migration: MigrationId) -> io::Result<Self> {
         let shelf = Self::at(store, migration, true)?;
         shelf.open(None, OFlag::O_CREAT | OFlag::O_EXCL | OFlag::O_WRONLY)?;
         Ok(shelf)
     }
 
-    /// Finds the one that the source has made in the same directory.
+    /// Opens the page store that the source has created in the same directory.
     pub fn find(store: &Path, migration: MigrationId) -> io::Result<Self> {
         let shelf = Self::at(store, migration, false)?;
         shelf.open(None, OFlag::O_RDWR)?;
         Ok(shelf)
     }
 
-    /// That with the memory of a process; the first, empty one without.
+    /// Returns the file name of a memory region, or of the empty marker file for `None`.
     fn name(&self, region: Option<Region>) -> String {
         let migration = self.migration;
         match region {
@@ -91,8 +91,8 @@ impl Shelf {
         }
     }
 
-    /// Writes `pages` of a process there, each at its own address. Returns those that could not be read: the process may have changed its
-    /// mappings.
+    /// Writes `pages` of a process, using their addresses as file offsets. Returns the ranges that could not be read,
+    /// because the process may have changed its mappings.
     pub fn put(
         &mut self,
         memory: &Memory,
@@ -109,7 +109,7 @@ impl Shelf {
                 match memory.read(pid, bytes, start) {
                     Ok(()) => self.write(pid, bytes, &part)?,
                     Err(error) => {
-                        tracing::debug!(%error, pid, "memory is sent later");
+                        tracing::debug!(%error, pid, "cannot read pages; deferring them");
                         missed.push(ranges::wire(&part));
                     }
                 }
@@ -134,15 +134,15 @@ impl Shelf {
         Ok(())
     }
 
-    /// Lets the destination see all that was written.
+    /// Syncs the files, so that the destination sees all that was written.
     pub fn publish(&self) -> io::Result<()> {
         self.files.values().try_for_each(File::sync_data)
     }
 
-    /// The files with these pages of the process that was `pid` on the source. From here on nobody else finds them.
+    /// Opens and unlinks the files that hold `pages` of the process with this source `pid`.
     pub fn take(&self, pid: u32, pages: &[PageRange]) -> io::Result<Vec<(Region, File)>> {
         let all = pages.iter().map(ranges::range);
-        // Each with the end of what has to be there.
+        // The minimum size of each region's file.
         let ends: BTreeMap<Region, u64> = all
             .flat_map(|range| regions(pid, &range))
             .map(|(region, part)| (region, part.end))
@@ -164,7 +164,7 @@ impl Drop for Shelf {
         let made = self.files.keys().copied().map(Some).chain([None]);
         for region in made.filter(|_| self.is_maker) {
             if let Err(error) = self.remove(region) {
-                tracing::warn!(%error, file = self.name(region), "a file that nobody needs stays in the store");
+                tracing::warn!(%error, file = self.name(region), "cannot remove a file from the page store");
             }
         }
     }

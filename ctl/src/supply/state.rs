@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! What processes lack at a time, and who brings it.
+//! The state of post-copy on the destination: each address space's userfaultfd and missing pages, and the connections
+//! to the source.
 
 use super::notes;
 use super::notes::Note;
@@ -24,24 +25,24 @@ use std::ops::Range;
 use std::os::fd::AsFd;
 use std::sync::Arc;
 
-/// So many of the last faults are remembered.
+/// Number of recent page faults remembered for fault-around.
 const RECENT: usize = 16;
 
-/// Memory of one process.
+/// The address space of one process.
 #[derive(Debug)]
 pub(super) struct Memory {
     supply: Arc<File>,
-    /// PID on the source of the process that has had it there.
+    /// Source PID of the process that the pages come from.
     whose: u32,
     pieces: Pieces,
-    /// The module keeps its userfaultfd.
+    /// Whether the module keeps its userfaultfd.
     is_kept: bool,
 }
 
-/// Pages that are brought at once.
+/// Pages that are fetched in one request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Chunk {
-    /// Whose they are, by its place.
+    /// Index of their address space.
     memory: usize,
     /// See [`Memory::whose`].
     pub(super) whose: u32,
@@ -50,13 +51,13 @@ pub(super) struct Chunk {
 }
 
 impl Chunk {
-    /// Where they were on the source.
+    /// Returns their address range on the source.
     pub(super) fn source(&self) -> Range<u64> {
         let length = self.piece.end.saturating_sub(self.start);
         self.piece.from..self.piece.from.saturating_add(length)
     }
 
-    /// Its parts of at most `size` bytes.
+    /// Splits the chunk into parts of at most `size` bytes.
     pub(super) fn slices(self, size: u64) -> impl Iterator<Item = Self> {
         let starts = (self.start..self.piece.end).step_by(size as usize);
         starts.map(move |start| Self {
@@ -70,17 +71,17 @@ impl Chunk {
         })
     }
 
-    /// Whether it has the page at `address`.
+    /// Returns whether it contains the page at `address` of this address space.
     pub(super) fn has(&self, memory: usize, address: u64) -> bool {
         self.memory == memory && (self.start..self.piece.end).contains(&address)
     }
 }
 
-/// Why pages have not come to their place.
+/// Why pages could not be installed.
 enum Obstacle {
-    /// Mappings are just being changed, or there is no memory: it may succeed in a moment.
+    /// A mapping is being changed, or memory is short: a retry may succeed.
     Busy,
-    /// The process has no such memory any more.
+    /// The address space is gone.
     Gone,
 }
 
@@ -94,12 +95,12 @@ impl Memory {
         }
     }
 
-    /// Whether the process has ended, or runs another program.
+    /// Returns whether the process has exited or called `execve`.
     fn is_gone(&self) -> bool {
         userfaultfd::is_orphan(self.supply.as_fd())
     }
 
-    /// Puts whole pages where nothing is yet.
+    /// Installs whole pages where none are mapped yet.
     fn put(&mut self, start: u64, bytes: &[u8]) -> Result<(), Obstacle> {
         let page = PAGE_SIZE as usize;
         let (mut rest, mut address, mut most) = (bytes, start, bytes.len());
@@ -109,12 +110,13 @@ impl Memory {
             let done = match copied.map_err(|error| error.raw_os_error()) {
                 Ok(0) => return Err(Obstacle::Busy),
                 Ok(done) => done as usize,
-                // It lies in several mappings now, or in none.
+                // The range spans several mappings now, or none: continue page by page.
                 Err(Some(libc::ENOENT)) if part.len() > page => {
                     most = page;
                     continue;
                 }
-                // Or the process has made a page there itself. Whoever waits looks again, if there is still somebody.
+                // The page is unmapped, or the process has populated it itself. Wake any waiters, so that they retry
+                // the fault.
                 Err(Some(libc::ENOENT | libc::EEXIST)) => {
                     let _ = userfaultfd::wake(self.supply.as_fd(), &(address..address + PAGE_SIZE));
                     page
@@ -130,7 +132,7 @@ impl Memory {
     }
 }
 
-/// Who has the session that keeps the files.
+/// The session that keeps the files, and the connection that owns it.
 #[derive(Debug)]
 struct Owner {
     kernel: Box<dyn Kernel>,
@@ -141,26 +143,26 @@ struct Owner {
 #[derive(Debug, Default)]
 pub(super) struct State {
     memories: Vec<Memory>,
-    /// Where threads have waited last: the place of the memory, and the address.
+    /// The most recent page faults: address space index and address.
     recent: VecDeque<(usize, u64)>,
-    /// Connections to the source that nobody uses.
+    /// Connections to the source that no thread has taken yet.
     lines: Vec<Box<dyn Connection>>,
-    /// Other handles of all of them.
+    /// Clones of all connections, for shutting them down.
     handles: Vec<Box<dyn Connection>>,
     owner: Option<Owner>,
-    /// Where it is noted what an agent has to know that goes on from here.
+    /// The log from which the next agent can resume.
     notes: Option<File>,
-    /// Nobody is added any more.
+    /// Whether all restored processes have been added.
     is_whole: bool,
-    /// The processes run.
+    /// Whether the processes have been thawed.
     is_running: bool,
-    /// One of them has moved a mapping.
+    /// Whether a process has moved a mapping.
     has_moved: bool,
     is_over: bool,
 }
 
 impl State {
-    /// What another agent has left, and noted.
+    /// Creates the state replayed from a previous agent's log.
     pub(super) fn resumed(notes: File, memories: Vec<Memory>) -> Self {
         Self {
             memories,
@@ -170,17 +172,17 @@ impl State {
         }
     }
 
-    /// Whether nothing is to be done any more.
+    /// Returns whether post-copy has finished or was stopped.
     pub(super) fn is_over(&self) -> bool {
         self.is_over
     }
 
-    /// Whether all have what they need.
+    /// Returns whether all processes have all their pages.
     pub(super) fn is_complete(&self) -> bool {
         self.is_whole && self.memories.iter().all(|one| one.pieces.is_empty())
     }
 
-    /// Bytes that are missing.
+    /// Returns the number of missing bytes.
     pub(super) fn missing(&self) -> u64 {
         let all = self.memories.iter().map(|one| one.pieces.bytes());
         all.fold(0, u64::saturating_add)
@@ -204,18 +206,18 @@ impl State {
         self.lines.pop()
     }
 
-    /// By what threads of the processes say that they wait; none at the end.
+    /// Returns the userfaultfds to poll, or `None` once post-copy is over.
     pub(super) fn watches(&self) -> Option<Vec<Arc<File>>> {
         let all = self.memories.iter().map(|one| one.supply.clone());
         (!self.is_over).then(|| all.collect())
     }
 
-    /// Takes notice of what has happened. Threads in `waiting` wait for the page at an address.
+    /// Reads and applies all pending userfaultfd events. Page faults are added to `waiting`.
     ///
-    /// Nobody may put pages anywhere in between: what the processes want no more would come back.
+    /// No pages may be installed between reading and applying an event: discarded pages would reappear.
     pub(super) fn hear(&mut self, waiting: &mut BTreeSet<(usize, u64)>) {
         let mut place = 0;
-        // There may be more of them meanwhile.
+        // Fork events add address spaces during the loop.
         while let Some(supply) = self.memories.get(place).map(|one| one.supply.clone()) {
             match userfaultfd::events(&supply) {
                 Ok(events) if events.is_empty() => place += 1,
@@ -224,13 +226,13 @@ impl State {
                         if let Event::Fault(address) = event {
                             waiting.insert((place, address & !(PAGE_SIZE - 1)));
                         } else if let Err(error) = self.change(place, event) {
-                            tracing::error!(%error, "the next agent will not know what memory is missing");
+                            tracing::error!(%error, "cannot update the post-copy log; a restarted agent will not know which pages are missing");
                         }
                     }
                 }
                 Err(error) => {
-                    tracing::error!(%error, "what happens in memory cannot be heard");
-                    // It is tried again at once, by a thread that goes before all others.
+                    tracing::error!(%error, "cannot read userfaultfd events");
+                    // Otherwise this `SCHED_FIFO` thread would spin on the error.
                     std::thread::sleep(super::PAUSE);
                     place += 1;
                 }
@@ -275,7 +277,8 @@ impl State {
         }
     }
 
-    /// What lacks at an address, and around it unless the process seems to jump about: then it would wait for more than it needs.
+    /// Returns the missing pages for a fault at `address`. Faults around it only if a recent fault was nearby: with
+    /// random access, the thread would wait for more than it needs.
     pub(super) fn around(&mut self, memory: usize, address: u64) -> Option<Chunk> {
         let own = self.memories.get(memory)?;
         let is_near = |(of, at): &(usize, u64)| *of == memory && at.abs_diff(address) <= AROUND;
@@ -298,7 +301,7 @@ impl State {
         all.find(|one| one.has(memory, address))
     }
 
-    /// Lets who waits for a page that nobody has written to go on. Returns whether that was possible.
+    /// Resolves a fault on a never-written page with the zero page. Returns false if it must be retried.
     pub(super) fn fill_with_zeros(&self, memory: usize, address: u64) -> bool {
         let Some(memory) = self.memories.get(memory) else {
             return true;
@@ -308,22 +311,24 @@ impl State {
         match filled.map_err(|error| error.raw_os_error()) {
             Ok(done) if done > 0 => true,
             Ok(_) | Err(Some(libc::EAGAIN | libc::ENOMEM)) => false,
-            // It has come by now, or the process has something else there: whoever waits looks again.
+            // The page has been installed meanwhile, or the mapping has changed: wake the thread to retry the fault.
             Err(_) => {
-                // Without a process nobody does.
+                // This fails if the process is gone, and then nothing waits.
                 let _ = userfaultfd::wake(memory.supply.as_fd(), &page);
                 true
             }
         }
     }
 
-    /// What can be brought next: from the source, if it `is_there`, before what has come already.
+    /// Returns the next chunks for the background copy: pages on the source first, if it is connected (`is_there`),
+    /// then pre-copied pages.
     pub(super) fn next(&mut self, is_there: bool) -> Vec<Chunk> {
-        // Until they run, others have more urgent things to do: they stand still.
+        // While the processes are frozen, the restore needs the CPU more.
         if !self.is_running {
             return Vec::new();
         }
-        // A program may make children all the time that live for a moment only. To bring them memory would keep it from those who need it.
+        // A program may keep forking short-lived children. Fetching pages for dead ones would starve the live
+        // processes.
         let lacking = self.memories.iter_mut();
         let lacking = lacking.filter(|one| !one.pieces.is_empty());
         for one in lacking.filter(|one| one.is_gone()) {
@@ -358,14 +363,14 @@ impl State {
         }
     }
 
-    /// Puts `bytes` where `chunk` still belongs. Returns whether that was possible.
+    /// Installs the parts of `chunk` that are still missing, from `bytes`. Returns false if it must be retried.
     pub(super) fn deliver(&mut self, chunk: &Chunk, bytes: &[u8]) -> bool {
         let Some(memory) = self.memories.get_mut(chunk.memory) else {
             return true;
         };
         for (start, piece) in memory.pieces.within(&(chunk.start..chunk.piece.end)) {
             let place = start.saturating_sub(chunk.start);
-            // Something else may have been moved there since.
+            // Another range may have been moved here since the request.
             if piece.from != chunk.piece.from.saturating_add(place) {
                 continue;
             }
@@ -383,7 +388,8 @@ impl State {
         true
     }
 
-    /// Whether these pages are in their place for everybody who is to get them: the process may have made children, or moved some.
+    /// Returns whether the pre-copied pages of an installed `chunk` can be freed. After a fork or `mremap` they may
+    /// still be needed.
     pub(super) fn is_needless(&self, chunk: &Chunk) -> bool {
         let others = self.memories.iter().filter(|one| one.whose == chunk.whose);
         others.count() == 1 && !self.has_moved
@@ -415,7 +421,7 @@ impl State {
         self.keep_memories(kernel, session)
     }
 
-    /// Lets the module keep those that it does not keep yet.
+    /// Has the module keep the userfaultfds that it does not keep yet, and logs them.
     fn keep_memories(&mut self, kernel: &mut dyn Kernel, session: u32) -> Result<(), KernelError> {
         let Some(notes) = &self.notes else {
             return Ok(());
@@ -453,11 +459,11 @@ impl State {
         if self.is_over {
             self.finish();
         } else if let Err(error) = self.keep_rest() {
-            tracing::error!(%error, "a new process will not be supplied by the next agent");
+            tracing::error!(%error, "cannot log a forked process; a restarted agent will not serve its pages");
         }
     }
 
-    /// All have all: from here on the kernel fills memory as for any process.
+    /// Completes post-copy and ends the session. From here on the kernel handles page faults as for any process.
     pub(super) fn finish(&mut self) {
         self.stop();
         if let Some(Owner {
@@ -466,17 +472,17 @@ impl State {
         }) = self.owner.take()
         {
             if let Err(error) = kernel.session_end(session) {
-                // It has no owner in a moment, and is taken over as that of an earlier agent is.
+                // The session is about to lose its owner, and will be adopted like that of a previous agent.
                 let noted = self
                     .notes
                     .as_ref()
                     .map(|own| notes::write(own, &Note::Complete));
-                tracing::warn!(%error, session, ?noted, "a session that nobody needs is ended later");
+                tracing::warn!(%error, session, ?noted, "cannot end the post-copy session; it will be ended later");
             }
         }
     }
 
-    /// Nothing is brought any more.
+    /// Stops post-copy, and closes the userfaultfds and connections.
     pub(super) fn stop(&mut self) {
         self.is_over = true;
         self.memories.clear();

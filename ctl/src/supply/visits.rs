@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
-//! What is left here of processes that were moved away: the memory that they had. If they come back, only what has changed since is sent.
+//! The page cache of departed processes. If a process migrates back, only the pages that have changed are sent.
 //!
-//! It is kept while nobody else needs the room ([`SpareMemory`]). Only the host that the processes were moved to hears of it, which has had
-//! all of it.
+//! The kernel reclaims the cache under memory pressure ([`SpareMemory`]). Its digests are sent only to the host that
+//! the processes migrated to, which has seen all of that memory.
 
 use super::digests::tell;
 use super::request::MOST;
@@ -26,11 +26,11 @@ use std::sync::MutexGuard;
 use std::sync::PoisonError;
 use zerocopy::IntoBytes;
 
-/// So much is read before the kernel may take it back, bytes.
+/// Bytes read at a time before they are marked reclaimable.
 const AT_ONCE: u64 = 64 << 20;
 
-/// By what a process is known again: its PID, as it sees it, and where its stack begins, which is random. Neither changes on the way, nor
-/// do processes that are taken for each other lose more than time: what counts is what is in their memory.
+/// Identifies a process across migrations by its PID in its own namespace and its randomized stack start. A false match
+/// only costs time, because pages are compared by digest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Whose {
     pid: u32,
@@ -46,18 +46,18 @@ impl Whose {
     }
 }
 
-/// Memory of a process as it was when it left.
+/// The memory of a process at the time it left.
 #[derive(Debug)]
 struct Visit {
     whose: Whose,
-    /// Where it went.
+    /// The host that it migrated to.
     host: String,
-    /// In ascending order. In `memory` they follow each other.
+    /// The cached ranges in ascending order. They are stored back to back in `memory`.
     pages: Vec<Range<u64>>,
     memory: SpareMemory,
 }
 
-/// A process that is leaving: its PID on this host, and its pages.
+/// A departing process: its host PID, its identity and its pages.
 type Leaving = (u32, Whose, Vec<Range<u64>>);
 
 fn length(pages: &[Range<u64>]) -> u64 {
@@ -65,7 +65,7 @@ fn length(pages: &[Range<u64>]) -> u64 {
 }
 
 impl Visit {
-    /// Its pages in pieces of so many bytes at most, and where each of them is in `memory`.
+    /// Splits the pages into pieces of at most `most` bytes, each with its offset in `memory`.
     fn pieces(&self, most: u64) -> impl Iterator<Item = (Range<u64>, usize)> + '_ {
         let cut = move |part: &Range<u64>| {
             let end = part.end;
@@ -78,25 +78,26 @@ impl Visit {
         })
     }
 
-    /// Reads all of it from the frozen process `pid`.
+    /// Copies the pages from the frozen process `pid`.
     fn fill(&self, pid: u32) -> io::Result<()> {
         let memory = Memory::open(&[pid])?;
         let mut pieces = self.pieces(AT_ONCE);
         pieces.try_for_each(|(piece, place)| memory.save(pid, &piece, &self.memory, place))
     }
 
-    /// Puts it where memory is kept that comes ahead, and says what is there. On the source the process is `pid`.
+    /// Adds the cached pages to the pre-copied pages in `ahead`, and sends their digests. `pid` is the PID on the
+    /// source.
     fn recall(&self, pid: u32, ahead: &mut Ahead, to: &mut dyn Write) -> io::Result<()> {
         to.write_all(PageHeader::new(pid.into(), 0).as_bytes())?;
         for (piece, place) in self.pieces(MOST) {
             let bytes = self.memory.read(place, (piece.end - piece.start) as usize);
             let bytes = bytes.unwrap_or_default();
             if bytes.iter().all(|byte| *byte == 0) {
-                // Somebody has needed the room.
+                // The kernel has reclaimed these pages.
                 continue;
             }
             if let Err(error) = ahead.keep(pid, &bytes, piece.start) {
-                tracing::debug!(%error, pid, "the rest of its memory comes again");
+                tracing::debug!(%error, pid, "cannot reuse cached pages; the rest is transferred again");
                 break;
             }
             tell(to, piece.start, &bytes)?;
@@ -105,16 +106,16 @@ impl Visit {
     }
 }
 
-/// Memory of processes that have left, the oldest first.
+/// The page cache of departed processes, oldest entry first.
 #[derive(Debug, Default)]
 pub struct Visits {
-    /// How much of the available memory it may take, per cent.
+    /// Maximum size, in percent of the available memory.
     share: u64,
     all: Mutex<VecDeque<Arc<Visit>>>,
 }
 
 impl Visits {
-    /// None yet, which may take so many per cent of the available memory.
+    /// Creates an empty cache that may use `share` percent of the available memory.
     pub fn new(share: u32) -> Self {
         Self {
             share: share.into(),
@@ -126,7 +127,8 @@ impl Visits {
         self.all.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Makes room for pages of these processes, which go to `host`, unless they have too many, or too few to be sent ahead.
+    /// Allocates entries for processes that migrate to `host`, evicting the oldest. Allocates none if they exceed
+    /// `most` bytes or are too small for pre-copy.
     fn reserve(
         &self,
         host: &str,
@@ -134,7 +136,7 @@ impl Visits {
         most: u64,
     ) -> io::Result<Vec<(u32, Arc<Visit>)>> {
         let mut all = self.all();
-        // What was here of them is older.
+        // Drop stale entries of the same processes.
         all.retain(|one| leaving.iter().all(|(_, whose, _)| *whose != one.whose));
         let wanted = leaving.iter().map(|(.., pages)| length(pages)).sum();
         if !(WORTHWHILE..=most).contains(&wanted) {
@@ -160,7 +162,8 @@ impl Visits {
         Ok(new)
     }
 
-    /// Puts what is known of the processes of `tree`, which come from `host`, where memory is kept that comes ahead, and tells them.
+    /// Adds the cached pages of `tree`, which arrives from `host`, to the pre-copied pages in `ahead`, and sends their
+    /// digests to the source.
     pub fn recall(
         &self,
         host: &str,
@@ -181,17 +184,17 @@ impl Visits {
     }
 }
 
-/// Processes that are being moved away.
+/// The processes of an outgoing migration, whose memory is to be cached.
 #[derive(Debug, Default)]
 pub struct Parting {
     visits: Arc<Visits>,
     host: String,
-    /// With their PIDs on this host.
+    /// Host PID and identity of each.
     processes: Vec<(u32, Whose)>,
 }
 
 impl Parting {
-    /// Those that will be named later. What is kept of them goes to `visits`.
+    /// Creates an empty set whose memory will be cached in `visits`.
     pub fn new(visits: Arc<Visits>) -> Self {
         Self {
             visits,
@@ -199,25 +202,25 @@ impl Parting {
         }
     }
 
-    /// These.
+    /// Sets the processes to those of `tree`.
     pub fn of(&mut self, tree: &Tree) {
         let name = |image: &Image| (image.host_pid(), Whose::of(image));
         self.processes = tree.processes.iter().map(name).collect();
     }
 
-    /// They go to this host.
+    /// Sets the destination host.
     pub fn to(&mut self, host: String) {
         self.host = host;
     }
 
-    /// Remembers the memory of the frozen processes, which run there now and are about to end here.
+    /// Caches the memory of the frozen processes, which run on the destination by now and are about to be killed here.
     pub fn remember(&self) {
         if self.visits.share == 0 {
             return;
         }
         let pids: Vec<u32> = self.processes.iter().map(|(pid, _)| *pid).collect();
         let pages = |(pid, whose): &(u32, Whose)| {
-            // One that has ended has none.
+            // A process that has exited has no pages.
             let pages = capture::watchable_pages(*pid, &pids);
             (*pid, *whose, pages.unwrap_or_default())
         };
@@ -229,7 +232,7 @@ impl Parting {
             new.try_for_each(|(pid, visit)| visit.fill(*pid))
         });
         if let Err(error) = kept {
-            tracing::debug!(%error, "memory of processes that have left is forgotten");
+            tracing::debug!(%error, "cannot cache the memory of departed processes");
         }
     }
 }
@@ -244,7 +247,7 @@ mod tests {
         Whose { pid, stack: 7 }
     }
 
-    /// Lets processes leave that have so much memory, and says whose is kept then.
+    /// Caches processes with `bytes` of memory each, and returns the PIDs in the cache.
     fn leave(visits: &Visits, pids: &[u32], bytes: u64, most: u64) -> Vec<u32> {
         let pages = || std::iter::once(0..bytes).collect();
         let leaving = pids.iter().map(|pid| (*pid, whose(*pid), pages()));
@@ -257,12 +260,12 @@ mod tests {
     fn the_oldest_goes_first() {
         const SOME: u64 = WORTHWHILE;
         let visits = Visits::new(1);
-        // Too little to be sent ahead, and too much.
+        // Too small for pre-copy, and too large.
         assert!(leave(&visits, &[1], SOME - PAGE_SIZE, 4 * SOME).is_empty());
         assert!(leave(&visits, &[1], 5 * SOME, 4 * SOME).is_empty());
         assert_eq!(leave(&visits, &[1, 2], SOME, 4 * SOME), [1, 2]);
         assert_eq!(leave(&visits, &[3], 2 * SOME, 4 * SOME), [1, 2, 3]);
-        // What was known of it is older.
+        // Replaces the stale entry.
         assert_eq!(leave(&visits, &[1], SOME, 4 * SOME), [2, 3, 1]);
         assert_eq!(leave(&visits, &[4], SOME, 4 * SOME), [3, 1, 4]);
         assert_eq!(leave(&visits, &[5], SOME, 2 * SOME), [4, 5]);

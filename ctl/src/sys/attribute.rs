@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Extended attributes of files, access control lists among them.
+//! Extended attributes, including POSIX ACLs.
 
 use super::answer;
 use std::ffi::CStr;
@@ -7,13 +7,14 @@ use std::io;
 use std::os::fd::AsRawFd;
 use std::os::fd::BorrowedFd;
 
-/// The kernel's limit of a list of names, and of a value (include/uapi/linux/limits.h, XATTR_LIST_MAX, XATTR_SIZE_MAX).
+/// The kernel's limit on a name list and on a value (`XATTR_LIST_MAX`, `XATTR_SIZE_MAX`, include/uapi/linux/limits.h).
 const MOST: usize = 65536;
 
-/// The names of the extended attributes of what `path` leads to, each with a zero behind it. Nothing where there are none.
+/// Returns the NUL-terminated attribute names of `path`, following symlinks. Empty if the file system has no extended
+/// attributes.
 pub fn names(path: &CStr) -> io::Result<Vec<u8>> {
     let mut names = vec![0u8; MOST];
-    // SAFETY: the path ends with a zero, the buffer has this many bytes.
+    // SAFETY: the path is NUL-terminated, the length is that of the buffer.
     let result =
         answer(
             unsafe { libc::listxattr(path.as_ptr(), names.as_mut_ptr().cast(), names.len()) }
@@ -27,10 +28,10 @@ pub fn names(path: &CStr) -> io::Result<Vec<u8>> {
     Ok(names)
 }
 
-/// The value of an extended attribute of what `path` leads to; `None` if it has gone.
+/// Returns the value of an attribute of `path`, following symlinks, or `None` if it does not exist.
 pub fn value(path: &CStr, name: &CStr) -> io::Result<Option<Vec<u8>>> {
     let mut value = vec![0u8; MOST];
-    // SAFETY: path and name end with a zero, the buffer has this many bytes.
+    // SAFETY: path and name are NUL-terminated, the length is that of the buffer.
     let result = answer(unsafe {
         libc::getxattr(
             path.as_ptr(),
@@ -49,7 +50,7 @@ pub fn value(path: &CStr, name: &CStr) -> io::Result<Option<Vec<u8>>> {
 
 /// Sets an extended attribute of an open file.
 pub fn set(file: BorrowedFd<'_>, name: &CStr, value: &[u8]) -> io::Result<()> {
-    // SAFETY: the name ends with a zero, the value has this many bytes.
+    // SAFETY: the name is NUL-terminated, the length is that of the value.
     let result = unsafe {
         libc::fsetxattr(
             file.as_raw_fd(),

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Maps of BPF of this host.
+//! BPF maps, through bpf(2).
 
 use super::answer;
 use super::process;
@@ -11,9 +11,9 @@ use std::os::fd::FromRawFd;
 use std::os::fd::OwnedFd;
 use zerocopy::FromZeros;
 
-/// `BPF_MAP_CREATE` and its like of `enum bpf_cmd` (include/uapi/linux/bpf.h).
+/// `BPF_MAP_CREATE`. This and the following are values of `enum bpf_cmd` (include/uapi/linux/bpf.h).
 pub const MAP_CREATE: u32 = 0;
-/// Opens a map by its number.
+/// Opens a map by its ID.
 pub const MAP_GET_FD_BY_ID: u32 = 14;
 const OBJ_GET_INFO_BY_FD: u32 = 15;
 const MAP_FREEZE: u32 = 22;
@@ -21,7 +21,7 @@ const MAP_LOOKUP_BATCH: u32 = 24;
 const PROG_QUERY: u32 = 16;
 const MAP_UPDATE_BATCH: u32 = 26;
 
-/// The part of `union bpf_attr` that is for many elements at a time.
+/// The `batch` member of `union bpf_attr`.
 #[repr(C)]
 #[derive(Default)]
 struct Batch {
@@ -35,7 +35,7 @@ struct Batch {
     flags: u64,
 }
 
-/// What the other calls here take.
+/// The layout of `union bpf_attr` for the other commands used here.
 #[repr(C)]
 #[derive(Default)]
 struct Object {
@@ -44,52 +44,52 @@ struct Object {
     place: u64,
 }
 
-/// `T` is the part of `union bpf_attr` that the command is for.
+/// Calls bpf(2). `T` is the member of `union bpf_attr` for `command`.
 ///
 /// # Safety
 ///
-/// Where it points to, there must be as much as the command reads or writes.
+/// Every pointer in `attributes` must be valid for as many bytes as the command reads or writes.
 unsafe fn bpf<T>(command: u32, attributes: &mut T) -> io::Result<libc::c_long> {
     let attributes: *mut T = attributes;
-    // SAFETY: the size is that of the attributes; of the rest the caller says so.
+    // SAFETY: the size is that of `attributes`; the caller guarantees the pointers in it.
     answer(unsafe { libc::syscall(libc::SYS_bpf, command, attributes, size_of::<T>()) })
 }
 
-/// Opens the map with this number for reading and writing.
+/// Opens the map with this ID for reading and writing.
 pub fn open(id: u32) -> io::Result<OwnedFd> {
     let mut attributes = Object {
         object: id,
         ..Object::default()
     };
-    // SAFETY: it points to nothing.
+    // SAFETY: the attributes contain no pointers.
     let fd = unsafe { bpf(MAP_GET_FD_BY_ID, &mut attributes) }?;
-    // SAFETY: the kernel has just made this descriptor for us.
+    // SAFETY: the kernel has just returned this descriptor, so nothing else owns it.
     Ok(unsafe { OwnedFd::from_raw_fd(fd as i32) })
 }
 
-/// How many programs decide which devices may be used in a cgroup, given by its directory.
+/// Returns the number of effective `BPF_CGROUP_DEVICE` programs of a cgroup, given its directory.
 pub fn device_filters(cgroup: BorrowedFd<'_>) -> io::Result<u32> {
     /// `BPF_CGROUP_DEVICE` and `BPF_F_QUERY_EFFECTIVE` of include/uapi/linux/bpf.h
     const DEVICE: u32 = 6;
     const EFFECTIVE: u32 = 1;
-    // The kernel writes their number into the seventh word, and nothing else where there is no room for theirs.
+    // The kernel writes `prog_cnt` to the seventh word, and no IDs because `prog_ids` is null.
     let mut attributes = [cgroup.as_raw_fd() as u32, DEVICE, EFFECTIVE, 0, 0, 0, 0, 0];
-    // SAFETY: it points to nothing.
+    // SAFETY: the attributes contain no pointers.
     unsafe { bpf(PROG_QUERY, &mut attributes) }?;
     let [.., count, _] = attributes;
     Ok(count)
 }
 
-/// The number of a map, and how large it and its elements are.
+/// Returns the ID of a map, and its type and dimensions.
 pub fn look(map: BorrowedFd<'_>) -> io::Result<(u32, BpfMap)> {
-    // `struct bpf_map_info` begins like this.
+    // The first fields of `struct bpf_map_info`.
     let mut info = [0u32; 5];
     let mut attributes = Object {
         object: map.as_raw_fd() as u32,
         size: size_of_val(&info) as u32,
         place: info.as_mut_ptr() as u64,
     };
-    // SAFETY: there is as much room as is said.
+    // SAFETY: the pointer and size are those of `info`.
     unsafe { bpf(OBJ_GET_INFO_BY_FD, &mut attributes) }?;
     let [kind, id, key_size, value_size, most] = info;
     let mut found = BpfMap::new_zeroed();
@@ -101,27 +101,27 @@ pub fn look(map: BorrowedFd<'_>) -> io::Result<(u32, BpfMap)> {
     Ok((id, found))
 }
 
-/// Lets nobody write to a map by calls any more.
+/// Makes a map read-only for system calls (`BPF_MAP_FREEZE`).
 pub fn freeze(map: BorrowedFd<'_>) -> io::Result<()> {
     let mut attributes = Object {
         object: map.as_raw_fd() as u32,
         ..Object::default()
     };
-    // SAFETY: it points to nothing.
+    // SAFETY: the attributes contain no pointers.
     unsafe { bpf(MAP_FREEZE, &mut attributes) }?;
     Ok(())
 }
 
-/// The keys of all elements of a map, and behind them all values.
+/// Returns all keys of a map, followed by all values.
 pub fn read(map: BorrowedFd<'_>) -> io::Result<Vec<u8>> {
     let (_, found) = look(map)?;
     let (key, value) = (found.key_size.get() as usize, found.value_bytes() as usize);
-    // Only who asks for more than there can be is told that this was all.
+    // Ask for one more than the maximum, so that the kernel reports the end with `ENOENT`.
     let count = found.most.get().saturating_add(1);
     // Pages that are not written to take no memory.
     let mut keys = vec![0u8; key.saturating_mul(count as usize)];
     let mut values = vec![0u8; value.saturating_mul(count as usize)];
-    // A key or the number of a bucket.
+    // The batch cursor: a key or a bucket number.
     let mut next = vec![0u8; key.max(size_of::<u32>())];
     let mut attributes = Batch {
         next: next.as_mut_ptr() as u64,
@@ -131,7 +131,7 @@ pub fn read(map: BorrowedFd<'_>) -> io::Result<Vec<u8>> {
         map: map.as_raw_fd(),
         ..Batch::default()
     };
-    // SAFETY: there is room for so many keys and values of this map.
+    // SAFETY: the buffers have room for `count` keys and values of this map, and for one cursor.
     match unsafe { bpf(MAP_LOOKUP_BATCH, &mut attributes) } {
         Err(error) if error.raw_os_error() == Some(libc::ENOENT) => {}
         Err(error) => return Err(error),
@@ -143,7 +143,7 @@ pub fn read(map: BorrowedFd<'_>) -> io::Result<Vec<u8>> {
     Ok(keys)
 }
 
-/// Puts elements into a map, given as [`read`] answers.
+/// Inserts elements into a map, in the format that [`read`] returns.
 pub fn write(map: BorrowedFd<'_>, elements: &[u8]) -> io::Result<()> {
     let (_, found) = look(map)?;
     let count = elements.len() as u64 / found.bytes(1).max(1);
@@ -156,7 +156,7 @@ pub fn write(map: BorrowedFd<'_>, elements: &[u8]) -> io::Result<()> {
         map: map.as_raw_fd(),
         ..Batch::default()
     };
-    // SAFETY: there are so many keys and values of this map.
+    // SAFETY: the slices hold `count` keys and values of this map.
     unsafe { bpf(MAP_UPDATE_BATCH, &mut attributes) }?;
     Ok(())
 }

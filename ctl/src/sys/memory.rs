@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Memory that two processes share, waiting for words in it, and memory that is only used while nobody else needs it.
+//! Shared memory, futexes and reclaimable memory.
 
 use super::answer;
 use std::ffi::CStr;
@@ -16,7 +16,7 @@ use std::ptr::NonNull;
 use std::sync::atomic::AtomicU32;
 use std::time::Duration;
 
-/// Makes a file that exists only in memory. `executable` says whether it can be a program.
+/// Creates a memfd. `executable` selects `MFD_EXEC` or `MFD_NOEXEC_SEAL`.
 pub fn memfd(name: &CStr, executable: bool) -> io::Result<OwnedFd> {
     const MFD_NOEXEC_SEAL: libc::c_uint = 8;
     const MFD_EXEC: libc::c_uint = 16;
@@ -26,19 +26,20 @@ pub fn memfd(name: &CStr, executable: bool) -> io::Result<OwnedFd> {
         MFD_NOEXEC_SEAL
     };
     let create = |flags: libc::c_uint| {
-        // SAFETY: the name ends with a zero.
+        // SAFETY: the name is NUL-terminated.
         answer(unsafe { libc::memfd_create(name.as_ptr(), flags) }.into())
     };
     let fd = create(libc::MFD_CLOEXEC | wanted).or_else(|error| match error.raw_os_error() {
-        // Before Linux 6.3 there was no such distinction.
+        // These flags do not exist before Linux 6.3.
         Some(libc::EINVAL) => create(libc::MFD_CLOEXEC),
         _ => Err(error),
     })?;
-    // SAFETY: the kernel has just made this descriptor for us.
+    // SAFETY: the kernel has just returned this descriptor, so nothing else owns it.
     Ok(unsafe { OwnedFd::from_raw_fd(fd as i32) })
 }
 
-/// Memory that is mapped here. Others may change its bytes at any time, so they are only copied in and out, or used as atomic words.
+/// An owned memory mapping. Its bytes may change at any time, so they are only copied in and out, or accessed as atomic
+/// words.
 #[derive(Debug)]
 pub struct Mapping {
     start: NonNull<u8>,
@@ -51,7 +52,7 @@ unsafe impl Send for Mapping {}
 unsafe impl Sync for Mapping {}
 
 impl Mapping {
-    /// Takes over what mmap(2) has answered.
+    /// Takes ownership of the result of mmap(2).
     fn new(address: *mut libc::c_void, size: usize) -> io::Result<Self> {
         if address == libc::MAP_FAILED {
             return Err(io::Error::last_os_error());
@@ -60,7 +61,7 @@ impl Mapping {
         Ok(Self { start, size })
     }
 
-    /// Number of bytes.
+    /// Returns the size in bytes.
     pub fn size(&self) -> usize {
         self.size
     }
@@ -73,19 +74,19 @@ impl Mapping {
         inside.then(|| unsafe { self.start.as_ptr().add(offset) })
     }
 
-    /// Copies `bytes` to `offset`. False if they do not fit.
+    /// Copies `bytes` to `offset`. Returns false if they do not fit.
     #[must_use]
     pub fn write(&self, offset: usize, bytes: &[u8]) -> bool {
         match self.at(offset, bytes.len()) {
-            // SAFETY: `at` has checked the range; the slice is no part of the mapping, to which there are no references
-            // but to atomic words.
+            // SAFETY: `at` has checked the range. `bytes` does not overlap the mapping, which is only ever borrowed as
+            // atomic words.
             Some(to) => unsafe { ptr::copy_nonoverlapping(bytes.as_ptr(), to, bytes.len()) },
             None => return false,
         }
         true
     }
 
-    /// Copies `length` bytes at `offset`. None if they are not there.
+    /// Copies `length` bytes from `offset`. Returns `None` if they are out of bounds.
     pub fn read(&self, offset: usize, length: usize) -> Option<Vec<u8>> {
         let from = self.at(offset, length)?;
         let mut bytes = vec![0; length];
@@ -94,7 +95,7 @@ impl Mapping {
         Some(bytes)
     }
 
-    /// The word at `offset`, a multiple of four.
+    /// Returns the atomic word at `offset`, which must be a multiple of four.
     pub fn word(&self, offset: usize) -> Option<&AtomicU32> {
         let word = self.at(offset, size_of::<AtomicU32>())?.cast::<u32>();
         // SAFETY: aligned, inside the mapping, which lives as long as `self`; both sides use it as an atomic word.
@@ -105,12 +106,12 @@ impl Mapping {
 
 impl Drop for Mapping {
     fn drop(&mut self) {
-        // SAFETY: made by mmap(2) for this value; no reference outlives `self`.
+        // SAFETY: this value owns the mapping; no reference outlives `self`.
         unsafe { libc::munmap(self.start.as_ptr().cast(), self.size) };
     }
 }
 
-/// A file in memory, mapped shared with another process.
+/// A file mapped `MAP_SHARED`, for sharing with another process.
 #[derive(Debug)]
 pub struct SharedMemory {
     file: OwnedFd,
@@ -118,7 +119,7 @@ pub struct SharedMemory {
 }
 
 impl SharedMemory {
-    /// Makes `size` bytes of zeros.
+    /// Creates and maps a zero-filled memfd of `size` bytes.
     pub fn new(name: &CStr, size: usize) -> io::Result<Self> {
         let file = memfd(name, false)?;
         let length = libc::off_t::try_from(size).map_err(io::Error::other)?;
@@ -127,11 +128,11 @@ impl SharedMemory {
         Self::of_file(file, 0, size)
     }
 
-    /// Maps a part of a file that is there, and stays as long as the value. The file does not become longer.
+    /// Maps part of an existing file, which stays open as long as the value lives. Does not extend the file.
     pub fn of_file(file: OwnedFd, offset: u64, size: usize) -> io::Result<Self> {
         let offset = libc::off_t::try_from(offset).map_err(io::Error::other)?;
         let (descriptor, how) = (file.as_raw_fd(), libc::MAP_SHARED);
-        // SAFETY: a new mapping, which takes the place of none.
+        // SAFETY: without `MAP_FIXED`, no existing mapping is replaced.
         let address = unsafe {
             libc::mmap(
                 ptr::null_mut(),
@@ -143,14 +144,14 @@ impl SharedMemory {
             )
         };
         let mapping = Mapping::new(address, size)?;
-        // A file of huge pages grows when more of it is mapped for writing (hugetlbfs_file_mmap() of fs/hugetlbfs/inode.c).
+        // Mapping a hugetlbfs file writable would extend it (`hugetlbfs_file_mmap()`, fs/hugetlbfs/inode.c).
         let prot = libc::PROT_READ | libc::PROT_WRITE;
-        // SAFETY: the mapping has just been made, and nobody knows it yet.
+        // SAFETY: the mapping was just created, and nothing refers to it yet.
         answer(unsafe { libc::mprotect(address, size, prot) }.into())?;
         Ok(Self { file, mapping })
     }
 
-    /// The file, to be given to the other process.
+    /// Returns the file, to pass to the other process.
     pub fn file(&self) -> BorrowedFd<'_> {
         self.file.as_fd()
     }
@@ -164,19 +165,20 @@ impl Deref for SharedMemory {
     }
 }
 
-/// Memory that the kernel takes back, page by page, when others need it, and that it never writes to swap. Zeros are left then.
+/// `MADV_FREE` memory: under pressure the kernel reclaims it page by page instead of swapping it. Reclaimed pages read
+/// as zeros.
 #[derive(Debug)]
 pub struct SpareMemory(Mapping);
 
 impl SpareMemory {
-    /// Makes room for `size` bytes, which takes no memory yet.
+    /// Reserves `size` bytes of address space without populating it.
     pub fn new(size: usize) -> io::Result<Self> {
         let how = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS | libc::MAP_NORESERVE;
         let prot = libc::PROT_READ | libc::PROT_WRITE;
-        // SAFETY: a new mapping, which takes the place of none.
+        // SAFETY: without `MAP_FIXED`, no existing mapping is replaced.
         let address = unsafe { libc::mmap(ptr::null_mut(), size, prot, how, -1, 0) };
         let spare = Self(Mapping::new(address, size)?);
-        // No vessel has to copy its page tables, no core dump holds it, and it can be taken back in small pieces.
+        // Keep it out of forked vessels and core dumps, and let it be reclaimed in small pages.
         for advice in [
             libc::MADV_DONTFORK,
             libc::MADV_DONTDUMP,
@@ -187,12 +189,13 @@ impl SpareMemory {
         Ok(spare)
     }
 
-    /// Number of bytes.
+    /// Returns the size in bytes.
     pub fn size(&self) -> usize {
         self.0.size()
     }
 
-    /// Reads `length` bytes, whole pages, from `place` in a file to `offset`, where nothing was before.
+    /// Reads `length` bytes, whole pages, from the file offset `place` into the unused range at `offset`, and marks
+    /// them reclaimable.
     pub fn fill(&self, offset: usize, length: usize, from: &File, place: u64) -> io::Result<()> {
         let mut done = 0;
         while done < length {
@@ -210,7 +213,7 @@ impl SpareMemory {
         self.advise(offset, length, libc::MADV_FREE)
     }
 
-    /// Copies `length` bytes at `offset`, or zeros. None if they were never there.
+    /// Copies `length` bytes from `offset`, with zeros for reclaimed pages. Returns `None` if they are out of bounds.
     pub fn read(&self, offset: usize, length: usize) -> Option<Vec<u8>> {
         self.0.read(offset, length)
     }
@@ -218,18 +221,18 @@ impl SpareMemory {
     fn advise(&self, offset: usize, length: usize, advice: i32) -> io::Result<()> {
         let start = self.0.at(offset, length);
         let start = start.ok_or(io::ErrorKind::InvalidInput)?;
-        // SAFETY: `at` has checked the range, to which there are no references: whoever reads it takes zeros as well.
+        // SAFETY: `at` has checked the range, to which there are no references, and readers accept zeros.
         answer(unsafe { libc::madvise(start.cast(), length, advice) }.into()).map(drop)
     }
 }
 
-/// Waits while `word` is `value`, at most for `timeout`. May return earlier.
+/// Waits on the futex `word` while it equals `value`, at most for `timeout`. May return spuriously.
 pub fn wait(word: &AtomicU32, value: u32, timeout: Duration) {
     let time = libc::timespec {
         tv_sec: timeout.as_secs().try_into().unwrap_or(libc::time_t::MAX),
         tv_nsec: timeout.subsec_nanos().into(),
     };
-    // SAFETY: the word and the time live as long as the call.
+    // SAFETY: the word and the timeout outlive the call.
     unsafe {
         libc::syscall(
             libc::SYS_futex,
@@ -243,9 +246,9 @@ pub fn wait(word: &AtomicU32, value: u32, timeout: Duration) {
     }
 }
 
-/// Wakes all who wait for `word`.
+/// Wakes all waiters on the futex `word`.
 pub fn wake(word: &AtomicU32) {
-    // SAFETY: the word lives as long as the call, which does not touch it.
+    // SAFETY: the word outlives the call, which does not touch it.
     unsafe {
         libc::syscall(
             libc::SYS_futex,
@@ -274,7 +277,7 @@ mod tests {
         let fill = |place| spare.fill(place, 32 * PAGE, &file, place as u64 + 5);
         fill(0).and_then(|()| fill(32 * PAGE)).expect("filled");
         assert!(spare.read(0, pages.len()).as_deref() == Some(&pages));
-        // The same as if it were short of memory.
+        // Simulate memory pressure.
         let reclaimed = spare.advise(0, 32 * PAGE, libc::MADV_PAGEOUT);
         reclaimed.expect("reclaimed");
         assert!(spare.read(0, 32 * PAGE) == Some(vec![0; 32 * PAGE]));

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Raw system calls: the only part of the tool with `unsafe`.
+//! Raw system calls: the only part of pmigctl with `unsafe`.
 //!
-//! Each function is safe to call: it takes borrowed descriptors and slices, and answers with [`std::io::Result`].
+//! Each function is safe to call: it takes borrowed descriptors and slices, and returns [`std::io::Result`].
 #![allow(unsafe_code)]
 
 pub mod attribute;
@@ -21,7 +21,7 @@ pub mod userfaultfd;
 
 use std::io;
 
-/// The answer of a call of the C library that reports errors in `errno`.
+/// Converts a libc return value into a result, taking the error from `errno`.
 fn answer(result: libc::c_long) -> io::Result<libc::c_long> {
     if result < 0 {
         Err(io::Error::last_os_error())

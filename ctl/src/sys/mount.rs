@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Mounts as objects (fsopen(2) and its kin).
+//! The file descriptor based mount API: fsopen(2), open_tree(2) and related system calls.
 
 use super::answer;
 use std::ffi::CStr;
@@ -10,27 +10,26 @@ use std::os::fd::BorrowedFd;
 use std::os::fd::FromRawFd;
 use std::os::fd::OwnedFd;
 
-/// What an automounter would mount is left alone.
+/// Do not trigger automounts.
 const STAY: i32 = libc::AT_NO_AUTOMOUNT;
 
-/// A copy of what is seen at `path`, mounted nowhere; with all that is mounted in it if it is a `tree`. What will be mounted in it is
-/// not mounted in what it was copied from, but the other way round.
+/// Returns a detached bind mount of `path`, recursive if `tree`. It is a slave: mounts propagate into it, but not back.
 pub fn copy(path: &CStr, tree: bool) -> io::Result<OwnedFd> {
     /// `OPEN_TREE_CLONE` and `OPEN_TREE_CLOEXEC` of include/uapi/linux/mount.h.
     const CLONE: i32 = 1 | libc::O_CLOEXEC;
     let depth = if tree { libc::AT_RECURSIVE } else { 0 };
     let how = CLONE | STAY | depth;
-    // SAFETY: the path ends with a zero and lives as long as the call.
+    // SAFETY: the path is NUL-terminated and outlives the call.
     let fd =
         answer(unsafe { libc::syscall(libc::SYS_open_tree, libc::AT_FDCWD, path.as_ptr(), how) })?;
-    // SAFETY: the kernel has just made this descriptor for us.
+    // SAFETY: the kernel has just returned this descriptor, so nothing else owns it.
     let copy = unsafe { OwnedFd::from_raw_fd(fd as i32) };
     let how = libc::AT_EMPTY_PATH | depth;
     change((copy.as_raw_fd(), c"", how), [0, 0, libc::MS_SLAVE])?;
     Ok(copy)
 }
 
-/// A file system that is being set up.
+/// A file system context from fsopen(2).
 #[derive(Debug)]
 pub struct FileSystem(OwnedFd);
 
@@ -41,23 +40,23 @@ impl FileSystem {
     const DESCRIPTOR: u32 = 5;
     const CREATE: u32 = 6;
 
-    /// One of this kind.
+    /// Opens a context for the file system type `kind`.
     pub fn new(kind: &CStr) -> io::Result<Self> {
-        // SAFETY: the name ends with a zero and lives as long as the call. `FSOPEN_CLOEXEC` is 1.
+        // SAFETY: the name is NUL-terminated and outlives the call. `FSOPEN_CLOEXEC` is 1.
         let fd = answer(unsafe { libc::syscall(libc::SYS_fsopen, kind.as_ptr(), 1) })?;
-        // SAFETY: the kernel has just made this descriptor for us.
+        // SAFETY: the kernel has just returned this descriptor, so nothing else owns it.
         Ok(Self(unsafe { OwnedFd::from_raw_fd(fd as i32) }))
     }
 
     fn tell(&self, command: u32, texts: [Option<&CStr>; 2], number: i32) -> io::Result<()> {
         let [key, value] = texts.map(|text| text.map_or(std::ptr::null(), CStr::as_ptr));
         let system = self.0.as_raw_fd();
-        // SAFETY: the texts end with a zero and live as long as the call.
+        // SAFETY: the strings are null or NUL-terminated, and outlive the call.
         answer(unsafe { libc::syscall(libc::SYS_fsconfig, system, command, key, value, number) })?;
         Ok(())
     }
 
-    /// Sets an option as mount(8) takes it.
+    /// Sets an option in mount(8) syntax.
     fn set(&self, option: &str) -> io::Result<()> {
         let (key, value) = option.split_once('=').unwrap_or((option, ""));
         let (key, value) = (CString::new(key)?, CString::new(value)?);
@@ -72,18 +71,18 @@ impl FileSystem {
         self.tell(Self::DESCRIPTOR, [Some(key), None], file.as_raw_fd())
     }
 
-    /// Makes it, mounted nowhere, with these `MOUNT_ATTR_*`.
+    /// Creates the file system and returns a detached mount with these `MOUNT_ATTR_*`.
     pub fn mount(self, attributes: u64) -> io::Result<OwnedFd> {
         self.tell(Self::CREATE, [None, None], 0)?;
         let system = self.0.as_raw_fd();
         // SAFETY: the descriptor is open. `FSMOUNT_CLOEXEC` is 1.
         let fd = answer(unsafe { libc::syscall(libc::SYS_fsmount, system, 1, attributes) })?;
-        // SAFETY: the kernel has just made this descriptor for us.
+        // SAFETY: the kernel has just returned this descriptor, so nothing else owns it.
         Ok(unsafe { OwnedFd::from_raw_fd(fd as i32) })
     }
 }
 
-/// A procfs that shows the processes of this PID namespace, with these options of mount(8), mounted nowhere.
+/// Returns a detached procfs mount for this PID namespace, with these mount(8) options.
 pub fn processes(namespace: BorrowedFd<'_>, options: &str) -> io::Result<OwnedFd> {
     let system = FileSystem::new(c"proc")?;
     system.set_file(c"pidns", namespace)?;
@@ -93,11 +92,11 @@ pub fn processes(namespace: BorrowedFd<'_>, options: &str) -> io::Result<OwnedFd
     system.mount(libc::MOUNT_ATTR_NOSUID | libc::MOUNT_ATTR_NODEV | libc::MOUNT_ATTR_NOEXEC)
 }
 
-/// Mounts a copy at `path`.
+/// Attaches a detached mount at `path`.
 pub fn attach(copy: BorrowedFd<'_>, path: &CStr) -> io::Result<()> {
     /// `MOVE_MOUNT_F_EMPTY_PATH` of include/uapi/linux/mount.h.
     const EMPTY_PATH: i32 = 4;
-    // SAFETY: the paths end with a zero and live as long as the call.
+    // SAFETY: the paths are NUL-terminated and outlive the call.
     answer(unsafe {
         libc::syscall(
             libc::SYS_move_mount,
@@ -111,7 +110,7 @@ pub fn attach(copy: BorrowedFd<'_>, path: &CStr) -> io::Result<()> {
     Ok(())
 }
 
-/// Changes properties of the mount at `path`: `MOUNT_ATTR_*`, and how it shares what is mounted in it, `MS_*` or 0.
+/// Sets and clears `MOUNT_ATTR_*` on the mount at `path`. `propagation` is an `MS_*` type, or 0 to keep it.
 pub fn set_attributes(path: &CStr, set: u64, clear: u64, propagation: u64) -> io::Result<()> {
     change((libc::AT_FDCWD, path, STAY), [set, clear, propagation])
 }
@@ -121,9 +120,9 @@ fn change(
     (directory, path, how): (i32, &CStr, i32),
     [set, clear, propagation]: [u64; 3],
 ) -> io::Result<()> {
-    // `struct mount_attr`; the last word is a namespace of users.
+    // `struct mount_attr`; the last word is `userns_fd`.
     let attributes = [set, clear, propagation, 0];
-    // SAFETY: the path and the attributes live as long as the call, which is told their size.
+    // SAFETY: the path is NUL-terminated, the size is that of `attributes`, and both outlive the call.
     answer(unsafe {
         libc::syscall(
             libc::SYS_mount_setattr,

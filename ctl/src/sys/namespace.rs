@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! What a file of a namespace tells (ioctl_nsfs(2)).
+//! Queries on namespace file descriptors (ioctl_nsfs(2)).
 
 use super::answer;
 use std::io;
@@ -13,18 +13,18 @@ const GET_USERS: libc::Ioctl = 0xb701;
 /// `NS_GET_OWNER_UID`
 const GET_OWNER: libc::Ioctl = 0xb704;
 
-/// The user namespace that a namespace belongs to.
+/// Returns the user namespace that owns a namespace.
 pub fn users(of: BorrowedFd<'_>) -> io::Result<OwnedFd> {
     // SAFETY: the request has no argument.
     let fd = answer(unsafe { libc::ioctl(of.as_raw_fd(), GET_USERS) }.into())?;
-    // SAFETY: the kernel has just made this descriptor for us.
+    // SAFETY: the kernel has just returned this descriptor, so nothing else owns it.
     Ok(unsafe { OwnedFd::from_raw_fd(fd as i32) })
 }
 
-/// The user who has made a user namespace.
+/// Returns the UID of the creator of a user namespace.
 pub fn owner(of: BorrowedFd<'_>) -> io::Result<u32> {
     let mut uid = 0u32;
-    // SAFETY: the request writes a number of this size.
+    // SAFETY: the request writes a 32-bit integer.
     answer(unsafe { libc::ioctl(of.as_raw_fd(), GET_OWNER, &raw mut uid) }.into())?;
     Ok(uid)
 }

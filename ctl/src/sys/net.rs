@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Sockets.
+//! System calls on sockets.
 
 pub mod tls;
 
@@ -10,15 +10,15 @@ use std::os::fd::BorrowedFd;
 use std::os::fd::FromRawFd;
 use std::os::fd::OwnedFd;
 
-/// Makes a socket that is closed when a program is executed.
+/// Creates a close-on-exec socket.
 pub fn socket(family: i32, kind: i32, protocol: i32) -> io::Result<OwnedFd> {
-    // SAFETY: no memory is passed.
+    // SAFETY: no pointer is passed.
     let fd = answer(unsafe { libc::socket(family, kind | libc::SOCK_CLOEXEC, protocol) }.into())?;
-    // SAFETY: the kernel has just made this descriptor for us.
+    // SAFETY: the kernel has just returned this descriptor, so nothing else owns it.
     Ok(unsafe { OwnedFd::from_raw_fd(fd as i32) })
 }
 
-/// The value of an option, which has at most `most` bytes.
+/// Returns the value of a socket option of at most `most` bytes.
 pub fn option(
     socket: BorrowedFd<'_>,
     (level, name): (i32, i32),
@@ -26,7 +26,7 @@ pub fn option(
 ) -> io::Result<Vec<u8>> {
     let mut value = vec![0u8; most];
     let mut length = most as libc::socklen_t;
-    // SAFETY: the buffer has the length that is said, and both live as long as the call.
+    // SAFETY: the length is that of the buffer, and both outlive the call.
     let result = unsafe {
         let to = value.as_mut_ptr().cast();
         libc::getsockopt(socket.as_raw_fd(), level, name, to, &mut length)
@@ -36,14 +36,15 @@ pub fn option(
     Ok(value)
 }
 
-/// The program of the filter that a socket has, as it was attached; empty without one. Fails if nobody knows it any more.
+/// Returns the classic BPF filter of a socket as it was attached; empty if it has none. Fails if the kernel has no
+/// original program.
 pub fn filter(socket: BorrowedFd<'_>) -> io::Result<Vec<u8>> {
     const INSTRUCTION: usize = size_of::<libc::sock_filter>();
     const MOST: usize = 4096;
     let mut program = vec![0u8; MOST * INSTRUCTION];
     // The kernel counts instructions (sk_get_filter(), net/core/filter.c).
     let mut count = MOST as libc::socklen_t;
-    // SAFETY: the buffer has room for as many instructions as is said, and both live as long as the call.
+    // SAFETY: the buffer has room for `count` instructions, and both outlive the call.
     let result = unsafe {
         let to = program.as_mut_ptr().cast();
         let (fd, name) = (socket.as_raw_fd(), libc::SO_GET_FILTER);
@@ -54,11 +55,11 @@ pub fn filter(socket: BorrowedFd<'_>) -> io::Result<Vec<u8>> {
     Ok(program)
 }
 
-/// The address of a socket, or of its peer, as the kernel tells it.
+/// Returns the raw `sockaddr` of a socket, or of its peer.
 pub fn name(socket: BorrowedFd<'_>, of_peer: bool) -> io::Result<Vec<u8>> {
     let mut address = vec![0u8; size_of::<libc::sockaddr_storage>()];
     let mut length = address.len() as libc::socklen_t;
-    // SAFETY: the buffer has the length that is said, and both live as long as the call.
+    // SAFETY: the length is that of the buffer, and both outlive the call.
     let result = unsafe {
         let to = address.as_mut_ptr().cast();
         match of_peer {
@@ -71,13 +72,13 @@ pub fn name(socket: BorrowedFd<'_>, of_peer: bool) -> io::Result<Vec<u8>> {
     Ok(address)
 }
 
-/// Sets an option.
+/// Sets a socket option.
 pub fn set_option(
     socket: BorrowedFd<'_>,
     (level, name): (i32, i32),
     value: &[u8],
 ) -> io::Result<()> {
-    // SAFETY: the buffer has the length that is said, and lives as long as the call.
+    // SAFETY: the length is that of the buffer, which outlives the call.
     let result = unsafe {
         let (from, length) = (value.as_ptr().cast(), value.len() as libc::socklen_t);
         libc::setsockopt(socket.as_raw_fd(), level, name, from, length)
@@ -85,9 +86,9 @@ pub fn set_option(
     answer(result.into()).map(drop)
 }
 
-/// Binds a socket to an address as the kernel takes it.
+/// Binds a socket to a raw `sockaddr`.
 pub fn bind(socket: BorrowedFd<'_>, address: &[u8]) -> io::Result<()> {
-    // SAFETY: the address has the length that is said, and lives as long as the call.
+    // SAFETY: the length is that of the address, which outlives the call.
     let result = unsafe {
         let (from, length) = (address.as_ptr().cast(), address.len() as libc::socklen_t);
         libc::bind(socket.as_raw_fd(), from, length)
@@ -95,9 +96,9 @@ pub fn bind(socket: BorrowedFd<'_>, address: &[u8]) -> io::Result<()> {
     answer(result.into()).map(drop)
 }
 
-/// Connects a socket to an address as the kernel takes it.
+/// Connects a socket to a raw `sockaddr`.
 pub fn connect(socket: BorrowedFd<'_>, address: &[u8]) -> io::Result<()> {
-    // SAFETY: the address has the length that is said, and lives as long as the call.
+    // SAFETY: the length is that of the address, which outlives the call.
     let result = unsafe {
         let (from, length) = (address.as_ptr().cast(), address.len() as libc::socklen_t);
         libc::connect(socket.as_raw_fd(), from, length)
@@ -109,7 +110,7 @@ pub fn connect(socket: BorrowedFd<'_>, address: &[u8]) -> io::Result<()> {
 pub fn unix_file(socket: BorrowedFd<'_>) -> io::Result<OwnedFd> {
     /// Of include/uapi/linux/un.h.
     const SIOCUNIXFILE: libc::Ioctl = 0x89e0;
-    // Other families give this number another meaning.
+    // Other families give this ioctl number another meaning.
     let family = option(
         socket,
         (libc::SOL_SOCKET, libc::SO_DOMAIN),
@@ -120,6 +121,6 @@ pub fn unix_file(socket: BorrowedFd<'_>) -> io::Result<OwnedFd> {
     }
     // SAFETY: for a unix socket the request takes no argument.
     let fd = answer(unsafe { libc::ioctl(socket.as_raw_fd(), SIOCUNIXFILE) }.into())?;
-    // SAFETY: the kernel has just made this descriptor for us.
+    // SAFETY: the kernel has just returned this descriptor, so nothing else owns it.
     Ok(unsafe { OwnedFd::from_raw_fd(fd as i32) })
 }

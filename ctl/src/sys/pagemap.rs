@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Which pages of a process are there (`PAGEMAP_SCAN`, since Linux 6.7).
+//! Scans the page tables of a process with `PAGEMAP_SCAN` (Linux 6.7 and later).
 
 use super::answer;
 use std::io;
@@ -8,9 +8,9 @@ use std::os::fd::AsRawFd;
 use std::os::fd::BorrowedFd;
 use std::ptr;
 
-/// It can be noticed who writes to the page (`UFFD_FEATURE_WP_ASYNC`).
+/// `PAGE_IS_WPALLOWED`: writes to the page can be tracked (`UFFD_FEATURE_WP_ASYNC`).
 pub const WATCHED: u64 = 1 << 0;
-/// Somebody has written to it since it was protected.
+/// The page was written since it was write-protected.
 pub const WRITTEN: u64 = 1 << 1;
 /// The page belongs to a file.
 pub const FILE: u64 = 1 << 2;
@@ -18,30 +18,30 @@ pub const FILE: u64 = 1 << 2;
 pub const PRESENT: u64 = 1 << 3;
 /// The page is in swap.
 pub const SWAPPED: u64 = 1 << 4;
-/// The page is the kernel's page of zeros.
+/// The page is the shared zero page.
 pub const ZERO: u64 = 1 << 5;
 /// The page is part of a huge page that is mapped as a whole.
 pub const HUGE: u64 = 1 << 6;
-/// Somebody has written to it since `/proc/PID/clear_refs` was told 4.
+/// The page was written since 4 was written to `/proc/PID/clear_refs`.
 pub const SOFT_DIRTY: u64 = 1 << 7;
 
-/// Nothing may touch the page (`MADV_GUARD_INSTALL`). The kernel takes it for swapped as well (fs/proc/task_mmu.c).
+/// The page is a guard page (`MADV_GUARD_INSTALL`). The kernel also reports it as swapped (fs/proc/task_mmu.c).
 pub const GUARD: u64 = 1 << 8;
 
-/// Which pages are asked for, by their categories.
+/// A filter on page categories.
 #[derive(Debug, Clone, Copy)]
 pub struct Wanted {
-    /// They have one of these.
+    /// Pages must have at least one of these.
     pub any: u64,
-    /// They have all of these.
+    /// Pages must have all of these.
     pub all: u64,
-    /// They have none of these.
+    /// Pages must have none of these.
     pub none: u64,
-    /// Protect them: who writes to them is noticed from then on.
+    /// Write-protect the matching pages, so that later writes are tracked.
     pub protects: bool,
 }
 
-/// Pages that are a process's own: there, in memory or swap, and neither the page of zeros nor a file's.
+/// A process's anonymous pages: present or swapped, and not the zero page, a file page or a guard page.
 pub const OWN: Wanted = Wanted {
     any: PRESENT | SWAPPED,
     all: 0,
@@ -53,11 +53,11 @@ pub const OWN: Wanted = Wanted {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[repr(C)]
 pub struct Region {
-    /// First address.
+    /// Start address.
     pub start: u64,
-    /// First address behind.
+    /// End address, exclusive.
     pub end: u64,
-    /// The categories that were asked for.
+    /// The requested categories that the pages have.
     pub categories: u64,
 }
 
@@ -82,7 +82,8 @@ struct Arguments {
 const PAGEMAP_SCAN: libc::Ioctl =
     ((3 << 30) | (size_of::<Arguments>() << 16) | ((b'f' as usize) << 8) | 16) as libc::Ioctl;
 
-/// Fills `regions` with the ranges in `part` whose pages are wanted. Returns how many there are, and the address to go on from.
+/// Fills `regions` with the ranges in `part` that match `wanted`. Returns their number, and the address at which to
+/// continue.
 pub fn scan(
     pagemap: BorrowedFd<'_>,
     part: Range<u64>,
@@ -104,7 +105,7 @@ pub fn scan(
         category_anyof_mask: wanted.any,
         return_mask: wanted.any,
     };
-    // SAFETY: the structure says its size and that of the vector, and both live as long as the call.
+    // SAFETY: `arguments` holds its own size and the length of `regions`, and both outlive the call.
     let count = answer(
         unsafe {
             libc::ioctl(

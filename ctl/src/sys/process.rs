@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Other processes.
+//! System calls on processes and threads: pidfds, resource limits, scheduling and CPU state.
 
 pub mod landlock;
 
@@ -19,15 +19,16 @@ use std::ptr;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-/// A descriptor of the process `pid`.
+/// Opens a pidfd for the process `pid`.
 pub fn pidfd_open(pid: u32) -> io::Result<OwnedFd> {
-    // SAFETY: no memory is passed.
+    // SAFETY: no pointer is passed.
     let fd = answer(unsafe { libc::syscall(libc::SYS_pidfd_open, pid, 0) })?;
-    // SAFETY: the kernel has just made this descriptor for us.
+    // SAFETY: the kernel has just returned this descriptor, so nothing else owns it.
     Ok(unsafe { OwnedFd::from_raw_fd(fd as i32) })
 }
 
-/// How many CPUs the kernel is ready for, by which it sizes much: a list such as `0-3`, which has no gaps.
+/// Returns the number of possible CPUs, by which the kernel sizes per-CPU data. The sysfs list, such as `0-3`, has no
+/// gaps.
 pub fn possible_cpus() -> u32 {
     static ALL: OnceLock<u32> = OnceLock::new();
     *ALL.get_or_init(|| {
@@ -38,46 +39,46 @@ pub fn possible_cpus() -> u32 {
     })
 }
 
-/// The descriptor that the module has just made for this process, which knows it from nowhere else.
+/// Takes ownership of a descriptor that the kernel has just installed in this process, and that nothing else knows.
 pub fn own_descriptor(number: u32) -> OwnedFd {
-    // SAFETY: as the description says, nobody else closes it.
+    // SAFETY: as documented above, the descriptor has no other owner.
     unsafe { OwnedFd::from_raw_fd(number as i32) }
 }
 
-/// A copy of a descriptor: `tid` is a thread that has it, under the number `fd`.
+/// Duplicates the descriptor `fd` of the thread `tid`.
 pub fn copy_descriptor((tid, fd): (u32, u32)) -> io::Result<OwnedFd> {
     let thread = thread_open(tid)?;
     pidfd_getfd(thread.as_fd(), fd)
 }
 
-/// A descriptor of the thread `tid`.
+/// Opens a pidfd for the thread `tid`.
 pub fn thread_open(tid: u32) -> io::Result<OwnedFd> {
     // `PIDFD_THREAD` of include/uapi/linux/pidfd.h.
     let how = libc::O_EXCL;
-    // SAFETY: no memory is passed.
+    // SAFETY: no pointer is passed.
     let fd = answer(unsafe { libc::syscall(libc::SYS_pidfd_open, tid, how) })?;
-    // SAFETY: the kernel has just made this descriptor for us.
+    // SAFETY: the kernel has just returned this descriptor, so nothing else owns it.
     Ok(unsafe { OwnedFd::from_raw_fd(fd as i32) })
 }
 
-/// A copy of the descriptor `fd` of the process.
+/// Duplicates the descriptor `fd` of the process behind a pidfd.
 pub fn pidfd_getfd(process: BorrowedFd<'_>, fd: u32) -> io::Result<OwnedFd> {
-    // SAFETY: no memory is passed.
+    // SAFETY: no pointer is passed.
     let fd = answer(unsafe { libc::syscall(libc::SYS_pidfd_getfd, process.as_raw_fd(), fd, 0) })?;
-    // SAFETY: the kernel has just made this descriptor for us.
+    // SAFETY: the kernel has just returned this descriptor, so nothing else owns it.
     Ok(unsafe { OwnedFd::from_raw_fd(fd as i32) })
 }
 
-/// What a pidfd tells of its process.
+/// The exit information of a pidfd.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct PidfdInfo {
-    /// How it has ended, if somebody has waited for it.
+    /// The exit status, if the process has been reaped.
     pub exit_status: Option<u32>,
-    /// Whether it has left a core dump.
+    /// Whether it dumped core.
     pub core_dump: bool,
 }
 
-/// What a pidfd tells of its process.
+/// Returns the exit information of a pidfd.
 pub fn pidfd_info(pidfd: BorrowedFd<'_>) -> io::Result<PidfdInfo> {
     /// `PIDFD_GET_INFO`, `PIDFD_INFO_EXIT`, `PIDFD_INFO_COREDUMP` and `PIDFD_COREDUMPED` of include/uapi/linux/pidfd.h.
     const PIDFD_GET_INFO: libc::c_ulong = 0xc058_ff0b;
@@ -86,7 +87,7 @@ pub fn pidfd_info(pidfd: BorrowedFd<'_>) -> io::Result<PidfdInfo> {
     const PIDFD_COREDUMPED: u64 = 1;
     let mut info = [0u64; 11];
     info[0] = PIDFD_INFO_EXIT | PIDFD_INFO_COREDUMP;
-    // SAFETY: a `struct pidfd_info` has as many bytes and lives as long as the call.
+    // SAFETY: `info` has the size that the request encodes, and outlives the call.
     let result = unsafe { libc::ioctl(pidfd.as_raw_fd(), PIDFD_GET_INFO, info.as_mut_ptr()) };
     answer(result.into())?;
     let has = |bit: u64| info[0] & bit != 0;
@@ -96,8 +97,8 @@ pub fn pidfd_info(pidfd: BorrowedFd<'_>) -> io::Result<PidfdInfo> {
     })
 }
 
-/// Whether the entry of an epoll set, which is a process and its descriptor, that was added as the number `fd`, the `index`th
-/// of that number, watches the file that `candidate`, likewise, names.
+/// Returns whether an epoll entry watches the open file `candidate`. The entry is the `index`th one added as `fd` to
+/// the epoll instance `set`. Both `set` and `candidate` are pairs of PID and descriptor.
 pub fn epoll_watches(
     set: (u32, u32),
     fd: u32,
@@ -107,7 +108,7 @@ pub fn epoll_watches(
     /// `KCMP_EPOLL_TFD` and `struct kcmp_epoll_slot` of include/uapi/linux/kcmp.h.
     const KCMP_EPOLL_TFD: u32 = 7;
     let slot = [set.1, fd, index];
-    // SAFETY: the slot lives as long as the call.
+    // SAFETY: the slot outlives the call.
     let order = answer(unsafe {
         libc::syscall(
             libc::SYS_kcmp,
@@ -137,7 +138,7 @@ pub fn pidfd_send_signal(process: BorrowedFd<'_>, signal: i32) -> io::Result<()>
     Ok(())
 }
 
-/// Whether the process ends within `timeout`, or has ended.
+/// Waits up to `timeout` for the process to exit, and returns whether it has.
 pub fn pidfd_wait(process: BorrowedFd<'_>, timeout: Duration) -> bool {
     let mut poll = libc::pollfd {
         fd: process.as_raw_fd(),
@@ -145,7 +146,7 @@ pub fn pidfd_wait(process: BorrowedFd<'_>, timeout: Duration) -> bool {
         revents: 0,
     };
     let milliseconds = timeout.as_millis().try_into().unwrap_or(i32::MAX);
-    // SAFETY: one entry that lives as long as the call.
+    // SAFETY: one entry that outlives the call.
     unsafe { libc::poll(&mut poll, 1, milliseconds) > 0 && poll.revents != 0 }
 }
 
@@ -156,7 +157,7 @@ pub fn set_limit(pid: u32, resource: u32, soft: u64, hard: u64) -> io::Result<()
         rlim_max: hard,
     };
     let none = ptr::null_mut::<libc::rlimit64>();
-    // SAFETY: the limit lives as long as the call.
+    // SAFETY: the limit outlives the call.
     answer(unsafe {
         libc::syscall(
             libc::SYS_prlimit64,
@@ -169,14 +170,14 @@ pub fn set_limit(pid: u32, resource: u32, soft: u64, hard: u64) -> io::Result<()
     Ok(())
 }
 
-/// A resource limit of a process: the soft and the hard one.
+/// Returns the soft and hard value of a resource limit of a process.
 pub fn limit(pid: u32, resource: u32) -> io::Result<(u64, u64)> {
     let mut limit = libc::rlimit64 {
         rlim_cur: 0,
         rlim_max: 0,
     };
     let none = ptr::null::<libc::rlimit64>();
-    // SAFETY: the limit lives as long as the call.
+    // SAFETY: the limit outlives the call.
     answer(unsafe {
         libc::syscall(
             libc::SYS_prlimit64,
@@ -189,7 +190,7 @@ pub fn limit(pid: u32, resource: u32) -> io::Result<(u64, u64)> {
     Ok((limit.rlim_cur, limit.rlim_max))
 }
 
-/// How a thread is scheduled.
+/// The scheduling parameters of a thread.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Scheduling {
     /// `SCHED_*`
@@ -200,7 +201,7 @@ pub struct Scheduling {
     pub nice: i32,
     /// 1 to 99 for the real-time policies, else 0.
     pub priority: u32,
-    /// For the deadline class.
+    /// The parameters for `SCHED_DEADLINE`.
     pub deadline: Option<Deadline>,
 }
 
@@ -218,15 +219,15 @@ struct SchedulingAttributes {
     period: u64,
 }
 
-/// `SCHED_FLAG_RECLAIM` and `SCHED_FLAG_DL_OVERRUN` of include/uapi/linux/sched.h, as the wire has them.
+/// `SCHED_FLAG_RECLAIM` and `SCHED_FLAG_DL_OVERRUN` of include/uapi/linux/sched.h, each with its wire flag.
 const DEADLINE_FLAGS: [(u64, u32); 2] = [(2, DEADLINE_RECLAIM), (4, DEADLINE_OVERRUN)];
 
-/// The time that a thread of the deadline class has; none if it is of another one. Its TID is left out.
+/// Returns the `SCHED_DEADLINE` parameters of a thread, with `tid` 0, or `None` if it has another policy.
 pub fn deadline(tid: u32) -> io::Result<Option<Deadline>> {
     let mut found = SchedulingAttributes::default();
     let size = size_of::<SchedulingAttributes>();
     let place = ptr::from_mut(&mut found);
-    // SAFETY: the structure lives as long as the call, which gets its size.
+    // SAFETY: the pointer and size are those of `found`, which outlives the call.
     answer(unsafe { libc::syscall(libc::SYS_sched_getattr, tid, place, size, 0) })?;
     let set = DEADLINE_FLAGS.iter();
     let set = set.filter(|(kernel, _)| found.flags & kernel != 0);
@@ -240,7 +241,7 @@ pub fn deadline(tid: u32) -> io::Result<Option<Deadline>> {
     }))
 }
 
-/// Sets how a thread is scheduled.
+/// Sets the scheduling parameters of a thread.
 pub fn set_scheduling(tid: u32, scheduling: Scheduling) -> io::Result<()> {
     const RESET_ON_FORK: u64 = 1;
     let mut attributes = SchedulingAttributes {
@@ -263,17 +264,17 @@ pub fn set_scheduling(tid: u32, scheduling: Scheduling) -> io::Result<()> {
         attributes.deadline = own.deadline.get();
         attributes.period = own.period.get();
     }
-    // SAFETY: the structure lives as long as the call and says its size.
+    // SAFETY: `attributes` holds its own size, and outlives the call.
     answer(unsafe { libc::syscall(libc::SYS_sched_setattr, tid, ptr::from_ref(&attributes), 0) })?;
-    // Other classes than SCHED_OTHER and SCHED_BATCH have a nice value too, which the call above leaves as it is.
-    // SAFETY: plain numbers.
+    // Policies other than SCHED_OTHER and SCHED_BATCH have a nice value too, which `sched_setattr` leaves unchanged.
+    // SAFETY: no pointer is passed.
     answer(i64::from(unsafe {
         libc::setpriority(libc::PRIO_PROCESS, tid, scheduling.nice)
     }))?;
     Ok(())
 }
 
-/// The capabilities of this process, which keeps them: the effective and the bounding set.
+/// Returns the effective and the bounding capability set of this process, which never change.
 pub fn own_capabilities() -> (u64, u64) {
     static OWN: OnceLock<(u64, u64)> = OnceLock::new();
     *OWN.get_or_init(|| {
@@ -288,13 +289,13 @@ pub fn own_capabilities() -> (u64, u64) {
     })
 }
 
-/// Gives the calling thread these groups, and no other thread: the function of the C library would.
+/// Sets the supplementary groups of the calling thread only. The libc wrapper would set them for all threads.
 pub fn set_thread_groups(groups: &[u32]) -> io::Result<()> {
-    // SAFETY: the list has this many entries, and is only read.
+    // SAFETY: the length is that of the list, which is only read.
     answer(unsafe { libc::syscall(libc::SYS_setgroups, groups.len(), groups.as_ptr()) }).map(drop)
 }
 
-/// XCR0: the components of the register state that the kernel has switched on.
+/// Returns XCR0: the XSAVE components that the kernel has enabled.
 pub fn state_components() -> u64 {
     match is_x86_feature_detected!("xsave") {
         // SAFETY: the CPU has the instruction, and the kernel allows it.
@@ -303,10 +304,10 @@ pub fn state_components() -> u64 {
     }
 }
 
-/// The CPUs that a thread may run on: bit n of byte n / 8 for each.
+/// Returns the CPU affinity mask of a thread: CPU n is bit n % 8 of byte n / 8.
 pub fn cpus(tid: u32) -> io::Result<Vec<u8>> {
     let mut set = vec![0u8; pmig_wire::thread::MAX_CPU_SET];
-    // SAFETY: the buffer has this many bytes. The kernel answers how many it wrote.
+    // SAFETY: the pointer and length are those of `set`. The kernel returns how many bytes it wrote.
     let length = answer(unsafe {
         libc::syscall(
             libc::SYS_sched_getaffinity,
@@ -319,9 +320,9 @@ pub fn cpus(tid: u32) -> io::Result<Vec<u8>> {
     Ok(set)
 }
 
-/// Sets the CPUs that a thread may run on.
+/// Sets the CPU affinity mask of a thread.
 pub fn set_cpus(tid: u32, set: &[u8]) -> io::Result<()> {
-    // SAFETY: the buffer has this many bytes.
+    // SAFETY: the length is that of the buffer.
     answer(unsafe { libc::syscall(libc::SYS_sched_setaffinity, tid, set.len(), set.as_ptr()) })?;
     Ok(())
 }
@@ -329,10 +330,10 @@ pub fn set_cpus(tid: u32, set: &[u8]) -> io::Result<()> {
 /// `IOPRIO_WHO_PROCESS` of include/uapi/linux/ioprio.h, which means a thread.
 const IOPRIO_WHO_PROCESS: u32 = 1;
 
-/// The priority of a thread's input and output, as `ioprio_get(2)`; 0 if it has none of its own.
+/// Returns the I/O priority of a thread (`ioprio_get(2)`), or 0 if none is set.
 pub fn io_priority(tid: u32) -> io::Result<u32> {
     const CLASS_SHIFT: u32 = 13;
-    // SAFETY: no memory is passed.
+    // SAFETY: no pointer is passed.
     let priority = answer(unsafe { libc::syscall(libc::SYS_ioprio_get, IOPRIO_WHO_PROCESS, tid) })?;
     // Without a class it follows the nice value.
     let priority = priority as u32;
@@ -343,17 +344,17 @@ pub fn io_priority(tid: u32) -> io::Result<u32> {
     })
 }
 
-/// Sets the priority of a thread's input and output.
+/// Sets the I/O priority of a thread.
 pub fn set_io_priority(tid: u32, priority: u32) -> io::Result<()> {
-    // SAFETY: no memory is passed.
+    // SAFETY: no pointer is passed.
     answer(unsafe { libc::syscall(libc::SYS_ioprio_set, IOPRIO_WHO_PROCESS, tid, priority) })?;
     Ok(())
 }
 
-/// How this thread speculates, as `PR_GET_SPECULATION_CTRL`.
+/// Returns a speculation control of the calling thread (`PR_GET_SPECULATION_CTRL`).
 pub fn speculation(control: u32) -> io::Result<u32> {
     const PR_GET_SPECULATION_CTRL: i32 = 52;
-    // SAFETY: no memory is passed.
+    // SAFETY: no pointer is passed.
     let state = unsafe {
         libc::prctl(
             PR_GET_SPECULATION_CTRL,
@@ -366,9 +367,9 @@ pub fn speculation(control: u32) -> io::Result<u32> {
     Ok(answer(state.into())? as u32)
 }
 
-/// Whether threads can be forbidden to ask the CPU what it can do.
+/// Returns whether the CPU supports CPUID faulting (`ARCH_SET_CPUID`).
 pub fn can_forbid_cpuid() -> bool {
     const ARCH_SET_CPUID: u32 = 0x1012;
-    // SAFETY: no memory is passed, and what is allowed already changes nothing.
+    // SAFETY: no pointer is passed, and enabling CPUID, which is enabled already, changes nothing.
     answer(unsafe { libc::syscall(libc::SYS_arch_prctl, ARCH_SET_CPUID, 1) }).is_ok()
 }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! System V shared memory, semaphores and messages of this host. What only looks changes nothing, not even a time.
+//! System V shared memory, semaphores and message queues. The queries change nothing, not even a timestamp.
 
 use super::answer;
 use serde::Deserialize;
@@ -18,25 +18,25 @@ const GETZCNT: c_long = 15;
 /// `MSG_COPY` of include/uapi/linux/msg.h.
 const MSG_COPY: c_long = 0o40000;
 
-/// Words of `struct shmid64_ds`, `semid64_ds` and `msqid64_ds`, and some more.
+/// An upper bound on the 64-bit words of `struct shmid64_ds`, `semid64_ds` and `msqid64_ds`.
 const WORDS: usize = 16;
-/// The first word behind `struct ipc64_perm`.
+/// Index of the first word after `struct ipc64_perm`.
 const REST: usize = 6;
 
 /// The kinds of objects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Kind {
-    /// Segments of shared memory.
+    /// Shared memory segments.
     SharedMemory,
-    /// Sets of semaphores.
+    /// Semaphore sets.
     Semaphores,
-    /// Queues of messages.
+    /// Message queues.
     Messages,
 }
 
 impl Kind {
-    /// The calls that look for a key and that control an object, and the command that looks at a place (`SHM_STAT` and its
-    /// like).
+    /// Returns the `*get` and `*ctl` system calls, and the command that queries by index (`SHM_STAT`, `SEM_STAT`,
+    /// `MSG_STAT`).
     fn calls(self) -> (c_long, c_long, c_long) {
         match self {
             Self::SharedMemory => (libc::SYS_shmget, libc::SYS_shmctl, 13),
@@ -46,54 +46,54 @@ impl Kind {
     }
 }
 
-/// What every object has.
+/// `struct ipc64_perm`
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Permissions {
-    /// Its key, 0 for none.
+    /// The key; 0 for `IPC_PRIVATE`.
     pub key: u32,
-    /// Its owner.
+    /// UID of the owner.
     pub uid: u32,
-    /// The group of its owner.
+    /// GID of the owner.
     pub gid: u32,
-    /// Who made it.
+    /// UID of the creator.
     pub creator_uid: u32,
-    /// The group of who made it.
+    /// GID of the creator.
     pub creator_gid: u32,
-    /// Permissions, and flags of the kernel's own.
+    /// Permission bits, and flags such as `SHM_DEST`.
     pub mode: u32,
 }
 
-/// A segment of shared memory. Times are in seconds.
+/// A shared memory segment. Times are in seconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Segment {
-    /// See there.
+    /// Key, ownership and mode.
     pub permissions: Permissions,
-    /// Bytes.
+    /// Size in bytes.
     pub size: u64,
     /// When it was last attached.
     pub attached: i64,
     /// When it was last detached.
     pub detached: i64,
-    /// When it was made or changed.
+    /// When it was created or changed.
     pub changed: i64,
-    /// Who made it.
+    /// PID of the creator.
     pub creator_pid: u32,
-    /// Who attached or detached it last.
+    /// PID of the last process to attach or detach it.
     pub last_pid: u32,
-    /// How many mappings of it there are.
+    /// Number of attachments.
     pub attachments: u64,
 }
 
-/// A set of semaphores.
+/// A semaphore set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Set {
-    /// See there.
+    /// Key, ownership and mode.
     pub permissions: Permissions,
-    /// When an operation changed it last.
+    /// Time of the last `semop`.
     pub operated: i64,
-    /// When it was made or changed.
+    /// When it was created or changed.
     pub changed: i64,
-    /// How many semaphores it has.
+    /// Number of semaphores.
     pub count: usize,
 }
 
@@ -102,32 +102,32 @@ pub struct Set {
 pub struct Semaphore {
     /// Its value.
     pub value: u16,
-    /// Who changed it last.
+    /// PID of the last process to change it.
     pub pid: u32,
-    /// How many threads wait for it.
+    /// Number of waiting threads.
     pub waiters: usize,
 }
 
-/// A queue of messages.
+/// A message queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Queue {
-    /// See there.
+    /// Key, ownership and mode.
     pub permissions: Permissions,
     /// When a message was last sent.
     pub sent: i64,
     /// When one was last received.
     pub received: i64,
-    /// When it was made or changed.
+    /// When it was created or changed.
     pub changed: i64,
-    /// Bytes that wait in it.
+    /// Queued bytes.
     pub bytes: u64,
-    /// Messages that wait in it.
+    /// Queued messages.
     pub count: u64,
-    /// How many bytes may.
+    /// Capacity in bytes (`msg_qbytes`).
     pub most: u64,
-    /// Who sent last.
+    /// PID of the last sender.
     pub sender_pid: u32,
-    /// Who received last.
+    /// PID of the last receiver.
     pub receiver_pid: u32,
 }
 
@@ -135,12 +135,12 @@ fn halves(word: u64) -> (u32, u32) {
     (word as u32, (word >> 32) as u32)
 }
 
-/// The answer of a control call, and what it has written.
+/// Calls `shmctl`, `semctl` or `msgctl`. Returns the result and the structure that the kernel wrote.
 fn control(kind: Kind, id: u32, command: c_long) -> io::Result<(c_long, [u64; WORDS])> {
     let mut words = [0u64; WORDS];
     let (_, call, _) = kind.calls();
     let place = words.as_mut_ptr();
-    // SAFETY: the kernel writes one of its structures, which is shorter than `words`, which lives as long as the call.
+    // SAFETY: the structure that the kernel writes is smaller than `words`, which outlives the call.
     let result = unsafe {
         match kind {
             Kind::Semaphores => libc::syscall(call, id, 0, command, place),
@@ -164,7 +164,7 @@ fn permissions(words: &[u64; WORDS]) -> Permissions {
     }
 }
 
-/// Looks at a segment.
+/// Returns the status of a shared memory segment.
 pub fn segment(id: u32) -> io::Result<Segment> {
     let (_, words) = control(Kind::SharedMemory, id, IPC_STAT)?;
     let (creator_pid, last_pid) = halves(words[REST + 4]);
@@ -180,7 +180,7 @@ pub fn segment(id: u32) -> io::Result<Segment> {
     })
 }
 
-/// Looks at a set of semaphores.
+/// Returns the status of a semaphore set.
 pub fn set(id: u32) -> io::Result<Set> {
     let (_, words) = control(Kind::Semaphores, id, IPC_STAT)?;
     Ok(Set {
@@ -191,16 +191,15 @@ pub fn set(id: u32) -> io::Result<Set> {
     })
 }
 
-/// Looks at all semaphores of a set, which are `count`.
+/// Returns the `count` semaphores of a set.
 pub fn semaphores(id: u32, count: usize) -> io::Result<Vec<Semaphore>> {
-    // A set never changes its size, but another may have its number by now.
+    // A set never changes its size, but its ID may have been reused by a larger one.
     let mut values = vec![0u16; count.max(1 << 16)];
     let place = values.as_mut_ptr();
-    // SAFETY: no set has more semaphores than there is room for (`SEMMSL`, at most 65536 of 16 bits), and it lives as long
-    // as the call.
+    // SAFETY: `values` has room for the largest set (`SEMMSL`, at most 65536 values of 16 bits), and outlives the call.
     answer(unsafe { libc::syscall(libc::SYS_semctl, id, 0, GETALL, place) })?;
     let look = |index: usize, command: c_long| {
-        // SAFETY: no memory is passed.
+        // SAFETY: no pointer is passed.
         answer(unsafe { libc::syscall(libc::SYS_semctl, id, index, command, 0) })
     };
     let one = |(index, value): (usize, &u16)| {
@@ -214,7 +213,7 @@ pub fn semaphores(id: u32, count: usize) -> io::Result<Vec<Semaphore>> {
     values.iter().take(count).enumerate().map(one).collect()
 }
 
-/// Looks at a queue of messages.
+/// Returns the status of a message queue.
 pub fn queue(id: u32) -> io::Result<Queue> {
     let (_, words) = control(Kind::Messages, id, IPC_STAT)?;
     let (sender_pid, receiver_pid) = halves(words[REST + 6]);
@@ -231,13 +230,13 @@ pub fn queue(id: u32) -> io::Result<Queue> {
     })
 }
 
-/// The type and the bytes of the message at place `index` of a queue, which stays there. None if there are not so many.
-/// `size` is what it has at most.
+/// Returns the type and text of the message at `index` without dequeuing it, or `None` past the end of the queue.
+/// `size` is the maximum length of the text.
 pub fn message(id: u32, index: u64, size: usize) -> io::Result<Option<(i64, Vec<u8>)>> {
     let mut bytes = vec![0u8; size.saturating_add(size_of::<i64>())];
     let how = MSG_COPY | c_long::from(libc::IPC_NOWAIT);
     let place = bytes.as_mut_ptr();
-    // SAFETY: the kernel writes the type and at most `size` bytes, for which there is room as long as the call lasts.
+    // SAFETY: the kernel writes the type and at most `size` bytes; `bytes` has room for both, and outlives the call.
     let result = unsafe { libc::syscall(libc::SYS_msgrcv, id, place, size, index, how) };
     match answer(result) {
         Ok(length) => {
@@ -253,7 +252,7 @@ pub fn message(id: u32, index: u64, size: usize) -> io::Result<Option<(i64, Vec<
     }
 }
 
-/// Whether an object has the place of `id`, whatever the rest of its identifier is.
+/// Returns whether an object occupies the index of `id`, regardless of the sequence number.
 pub fn is_taken(kind: Kind, id: u32) -> bool {
     let (_, _, look) = kind.calls();
     match control(kind, id, look) {
@@ -262,10 +261,10 @@ pub fn is_taken(kind: Kind, id: u32) -> bool {
     }
 }
 
-/// Whether an object has the key.
+/// Returns whether an object has this key.
 pub fn has_key(kind: Kind, key: u32) -> bool {
     let (get, ..) = kind.calls();
-    // SAFETY: no memory is passed.
+    // SAFETY: no pointer is passed.
     let result = unsafe {
         match kind {
             Kind::Messages => libc::syscall(get, key, 0),

@@ -16,7 +16,7 @@ use std::os::fd::OwnedFd;
 use std::ptr;
 use zerocopy::FromZeros;
 
-/// What has happened to page tables since the last [`Tracker::reset`]. The ranges are unordered, and may cover too much.
+/// The page table invalidations since the last [`Tracker::reset`]. The ranges are unordered, and may cover too much.
 #[derive(Debug)]
 pub struct Invalidations {
     /// Unmapped, or moved away.
@@ -30,12 +30,12 @@ pub struct Invalidations {
 pub struct Tracker(OwnedFd);
 
 impl Tracker {
-    /// Takes what [`crate::kernel::Kernel::track`] has returned.
+    /// Wraps the file that [`crate::kernel::Kernel::track`] has returned.
     pub fn new(file: OwnedFd) -> Self {
         Self(file)
     }
 
-    /// `argument` is a value, or the address of what the request needs.
+    /// Issues an ioctl. `argument` is a value or an address, depending on the request.
     fn request(&self, request: u32, argument: usize) -> io::Result<()> {
         // SAFETY: the callers below pass the address of a live value of the size that the request writes, if it writes.
         let result = unsafe { libc::ioctl(self.0.as_raw_fd(), request as libc::Ioctl, argument) };
@@ -58,7 +58,7 @@ impl Tracker {
         Ok(Invalidations { unmapped, other })
     }
 
-    /// The pages of `range` that cannot be written to without a page fault, one by one.
+    /// Returns the pages of `range` that cannot be written without a page fault, one range per page.
     pub fn write_protected(&self, range: &Range<u64>) -> io::Result<Vec<Range<u64>>> {
         const STEP: u64 = PROBE_PAGES as u64 * PAGE_SIZE;
         let mut found = Vec::new();
@@ -87,7 +87,7 @@ pub fn collapse(process: BorrowedFd<'_>, range: &Range<u64>) -> io::Result<()> {
         iov_base: range.start as *mut libc::c_void,
         iov_len: range.end.saturating_sub(range.start) as usize,
     };
-    // SAFETY: the vector lives as long as the call, and this advice changes no contents.
+    // SAFETY: the vector outlives the call, and this advice changes no contents.
     let result = unsafe {
         libc::syscall(
             libc::SYS_process_madvise,

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! What an open file of `/dev/net/tun` tells (drivers/net/tun.c).
+//! The ioctls of `/dev/net/tun` (drivers/net/tun.c).
 
 use super::answer;
 use std::fs::File;
@@ -19,11 +19,11 @@ const SET_DEVICE: libc::Ioctl = 0x4004_54ca;
 const SET_PERSISTENT: libc::Ioctl = 0x4004_54cb;
 const SET_NUMBER: libc::Ioctl = 0x4004_54da;
 
-/// The name of its device, padded with zeros, and what it is (`IFF_*`); none if it has none yet.
+/// Returns the zero-padded name and the `IFF_*` flags of the attached device, or `None` if none is attached.
 pub fn device(of: BorrowedFd<'_>) -> io::Result<Option<([u8; 16], u16)>> {
     // `struct ifreq`
     let mut request = [0u8; 40];
-    // SAFETY: the request writes a structure of this size.
+    // SAFETY: the request writes a structure of the size of the buffer.
     let result = unsafe { libc::ioctl(of.as_raw_fd(), GET_DEVICE, request.as_mut_ptr()) };
     match answer(result.into()) {
         Err(error) if error.raw_os_error() == Some(libc::EBADFD) => Ok(None),
@@ -36,8 +36,8 @@ pub fn device(of: BorrowedFd<'_>) -> io::Result<Option<([u8; 16], u16)>> {
     }
 }
 
-/// Makes a device in the network of the calling thread, with this number there, by an open file of `/dev/net/tun`. It stays when that is
-/// closed.
+/// Creates a persistent device with this index in the calling thread's network namespace. `by` is an open
+/// `/dev/net/tun`.
 pub fn make(by: &File, name: &[u8; 16], mode: u16, index: u32) -> io::Result<()> {
     // `struct ifreq`
     let mut request = [0u8; 40];
@@ -48,35 +48,35 @@ pub fn make(by: &File, name: &[u8; 16], mode: u16, index: u32) -> io::Result<()>
         *place = *byte;
     }
     let by = by.as_raw_fd();
-    // SAFETY: the request reads a number of this size.
+    // SAFETY: the request reads a 32-bit integer.
     answer(unsafe { libc::ioctl(by, SET_NUMBER, &raw const index) }.into())?;
-    // SAFETY: the request reads and writes a structure of this size.
+    // SAFETY: the request reads and writes a structure of the size of the buffer.
     answer(unsafe { libc::ioctl(by, SET_DEVICE, request.as_mut_ptr()) }.into())?;
-    // SAFETY: the argument of the request is a number.
+    // SAFETY: the argument of the request is an integer, not a pointer.
     answer(unsafe { libc::ioctl(by, SET_PERSISTENT, 1) }.into()).map(drop)
 }
 
-/// The network of its device.
+/// Returns the network namespace of the attached device.
 pub fn network(of: BorrowedFd<'_>) -> io::Result<OwnedFd> {
     // SAFETY: the request has no argument.
     let fd = answer(unsafe { libc::ioctl(of.as_raw_fd(), GET_NETWORK) }.into())?;
-    // SAFETY: the kernel has just made this descriptor for us.
+    // SAFETY: the kernel has just returned this descriptor, so nothing else owns it.
     Ok(unsafe { OwnedFd::from_raw_fd(fd as i32) })
 }
 
-/// The most bytes that the program may have under way.
+/// Returns the send buffer size in bytes.
 pub fn buffer(of: BorrowedFd<'_>) -> io::Result<u32> {
     let mut size = 0u32;
-    // SAFETY: the request writes a number of this size.
+    // SAFETY: the request writes a 32-bit integer.
     answer(unsafe { libc::ioctl(of.as_raw_fd(), GET_BUFFER, &raw mut size) }.into())?;
     Ok(size)
 }
 
-/// Whether packets pass a filter before the program gets them. Only a tap device can have one.
+/// Returns whether a socket filter is attached. Only a tap device can have one.
 pub fn has_filter(of: BorrowedFd<'_>) -> bool {
-    // `struct sock_fprog`: the number of instructions, and where they were.
+    // `struct sock_fprog`: the number of instructions, and a user pointer to them.
     let mut program = [0u64; 2];
-    // SAFETY: the request writes a structure of this size.
+    // SAFETY: the request writes a structure of the size of the buffer.
     let result = unsafe { libc::ioctl(of.as_raw_fd(), GET_FILTER, program.as_mut_ptr()) };
     result == 0 && program[0] as u16 != 0
 }

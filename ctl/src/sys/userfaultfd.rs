@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Memory of another process: who writes to it, and what it lacks (`userfaultfd(2)`, include/uapi/linux/userfaultfd.h).
+//! userfaultfd(2), for dirty tracking and post-copy of another process (include/uapi/linux/userfaultfd.h).
 
 use super::answer;
 use super::process;
@@ -14,14 +14,15 @@ use std::os::fd::BorrowedFd;
 use std::os::fd::OwnedFd;
 use std::ptr;
 
-/// `UFFD_FEATURE_PAGEFAULT_FLAG_WP`, `_WP_HUGETLBFS_SHMEM`, `_WP_UNPOPULATED`, `_WP_ASYNC`: the program never waits for anybody.
+/// `UFFD_FEATURE_PAGEFAULT_FLAG_WP`, `_WP_HUGETLBFS_SHMEM`, `_WP_UNPOPULATED`, `_WP_ASYNC`: a write fault never blocks
+/// the program.
 const WRITES: u64 = 1 | 1 << 12 | 1 << 13 | 1 << 15;
-/// `UFFD_FEATURE_EVENT_FORK`, `_REMAP`, `_REMOVE`, `_UNMAP`: what the program does with its mappings is told.
+/// `UFFD_FEATURE_EVENT_FORK`, `_REMAP`, `_REMOVE`, `_UNMAP`: report changes to the mappings.
 const CHANGES: u64 = 1 << 1 | 1 << 2 | 1 << 3 | 1 << 6;
 /// `UFFDIO_REGISTER_MODE_MISSING`, `UFFDIO_REGISTER_MODE_WP`
 const MISSING: u64 = 1;
 const WRITTEN: u64 = 1 << 1;
-/// Bytes of `struct uffd_msg`.
+/// Size of `struct uffd_msg`.
 const MESSAGE: usize = 32;
 /// `_IOWR`, `_IOR`
 const BOTH_WAYS: usize = 3;
@@ -78,23 +79,23 @@ struct Part {
     length: u64,
 }
 
-/// What happens in memory of which something is missing.
+/// An event in an address space that is registered for missing pages.
 #[derive(Debug)]
 pub enum Event {
-    /// A thread waits for the page at this address.
+    /// A thread has faulted on the page at this address.
     Fault(u64),
-    /// The process has made another one, whose memory this is.
+    /// The process has forked; this is the child's userfaultfd.
     Fork(OwnedFd),
-    /// It has moved a mapping.
+    /// The process has moved a mapping.
     Move {
-        /// From this address
+        /// Old address.
         from: u64,
-        /// to this one,
+        /// New address.
         to: u64,
-        /// so many bytes.
+        /// Length in bytes.
         length: u64,
     },
-    /// It wants nothing any more that was there.
+    /// The process has unmapped or discarded this range.
     Drop(Range<u64>),
 }
 
@@ -106,12 +107,12 @@ fn control<T>(
 ) -> io::Result<()> {
     let request = (direction << 30) | (size_of::<T>() << 16) | (0xaa << 8) | number;
     let argument = ptr::from_mut(argument);
-    // SAFETY: the request says the size of the structure, which lives as long as the call.
+    // SAFETY: the request encodes the size of the structure, which outlives the call.
     answer(unsafe { libc::ioctl(of.as_raw_fd(), request as libc::Ioctl, argument) }.into())
         .map(drop)
 }
 
-/// The device by which the module makes one for a process.
+/// Opens `/dev/userfaultfd`, through which the module creates a userfaultfd for a process.
 pub fn device() -> io::Result<File> {
     let mut options = OpenOptions::new();
     options.read(true).write(true).open("/dev/userfaultfd")
@@ -137,27 +138,27 @@ fn register(one: BorrowedFd<'_>, part: &Range<u64>, mode: u64) -> io::Result<()>
     control(one, BOTH_WAYS, 0, &mut register)
 }
 
-/// Prepares a new one by which it is noticed who writes: what is watched is only marked.
+/// Performs the API handshake for asynchronous write tracking: a write only marks the page.
 pub fn begin_watching(watch: BorrowedFd<'_>) -> io::Result<()> {
     begin(watch, WRITES)
 }
 
-/// Watches a mapping from here on. Fails for those that cannot be.
+/// Registers a mapping for write tracking. Fails if the mapping does not support it.
 pub fn watch(watch: BorrowedFd<'_>, part: &Range<u64>) -> io::Result<()> {
     register(watch, part, WRITTEN)
 }
 
-/// Prepares a new one by which memory is supplied.
+/// Performs the API handshake for post-copy.
 pub fn begin_supplying(supply: BorrowedFd<'_>) -> io::Result<()> {
     begin(supply, CHANGES)
 }
 
-/// Whoever needs a page of a private mapping without a file that is not there waits for [`copy`] or [`zero`] from here on.
+/// Registers a private anonymous mapping for missing-page faults, which block until [`copy`] or [`zero`].
 pub fn supply(supply: BorrowedFd<'_>, part: &Range<u64>) -> io::Result<()> {
     register(supply, part, MISSING)
 }
 
-/// The outcome of a request that may do a part of what it was asked for.
+/// Returns the bytes done by a request that may succeed partially.
 fn partly(result: io::Result<()>, done: i64) -> io::Result<u64> {
     match u64::try_from(done) {
         Ok(done) if done > 0 => Ok(done),
@@ -165,7 +166,8 @@ fn partly(result: io::Result<()>, done: i64) -> io::Result<u64> {
     }
 }
 
-/// Puts whole pages to an address where none are, all in one mapping, and wakes who waits for them. Returns how many bytes that were.
+/// Installs whole pages at an unpopulated range within one mapping, and wakes the waiters. Returns the number of bytes
+/// installed.
 pub fn copy(supply: BorrowedFd<'_>, to: u64, pages: &[u8]) -> io::Result<u64> {
     let mut copy = Copy {
         to,
@@ -178,7 +180,7 @@ pub fn copy(supply: BorrowedFd<'_>, to: u64, pages: &[u8]) -> io::Result<u64> {
     partly(result, copy.done)
 }
 
-/// The same with pages of zeros.
+/// Like [`copy`], with zero pages.
 pub fn zero(supply: BorrowedFd<'_>, part: &Range<u64>) -> io::Result<u64> {
     let mut zero = Zero {
         start: part.start,
@@ -190,11 +192,12 @@ pub fn zero(supply: BorrowedFd<'_>, part: &Range<u64>) -> io::Result<u64> {
     partly(result, zero.done)
 }
 
-/// Whether nobody has the memory any more that it was made for.
+/// Returns whether the address space of the userfaultfd is gone.
 pub fn is_orphan(supply: BorrowedFd<'_>) -> bool {
     /// `UFFDIO_WRITEPROTECT_MODE_DONTWAKE`
     const QUIETLY: u64 = 2;
-    // To allow writes where they are allowed changes nothing, but is refused in another way (userfaultfd_writeprotect(), mm/userfaultfd.c).
+    // Clearing write protection where there is none changes nothing, but fails with `ESRCH` only for a dead address
+    // space (`userfaultfd_writeprotect()`, mm/userfaultfd.c).
     let mut allow = Protect {
         start: 1 << 20,
         length: PAGE_SIZE,
@@ -204,7 +207,7 @@ pub fn is_orphan(supply: BorrowedFd<'_>) -> bool {
     result.is_err_and(|error| error.raw_os_error() == Some(libc::ESRCH))
 }
 
-/// Wakes who waits for pages in `part`: they look again.
+/// Wakes the threads that wait for pages in `part`, so that they retry the fault.
 pub fn wake(supply: BorrowedFd<'_>, part: &Range<u64>) -> io::Result<()> {
     let mut part = Part {
         start: part.start,
@@ -213,7 +216,7 @@ pub fn wake(supply: BorrowedFd<'_>, part: &Range<u64>) -> io::Result<()> {
     control(supply, ONE_WAY, 2, &mut part)
 }
 
-/// What has happened since the last call, in this order. Nobody waits for it if there is nothing.
+/// Reads pending events in order, without blocking.
 pub fn events(mut supply: &File) -> io::Result<Vec<Event>> {
     let mut bytes = [0; 64 * MESSAGE];
     let count = match supply.read(&mut bytes) {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! What podman is started with to have pmig in the place of its runtimes.
+//! Runs podman with pmigctl in place of its OCI runtimes.
 
 use super::RUNTIMES;
 use super::RUNTIME_VERB;
@@ -18,25 +18,26 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::process::Stdio;
 
-/// What is left out of an archive: it may be large, and comes with the processes.
+/// The archive member with `/dev/shm`. It is dropped: it may be large, and is migrated with the processes.
 const SHARED_MEMORY: &str = "devshm-checkpoint.tar";
 
-/// Writes a program.
+/// Writes an executable script.
 fn program(path: &Path, text: &str) -> io::Result<()> {
     let mut file = OpenOptions::new();
     let mut file = file.write(true).create_new(true).mode(0o700).open(path)?;
     file.write_all(text.as_bytes())
 }
 
-/// Settings, and programs that they name.
+/// A temporary directory with a `containers.conf` override and the wrapper scripts that it names.
 #[derive(Debug)]
 pub struct Kit {
     directory: PathBuf,
 }
 
 impl Kit {
-    /// Puts it into a new directory. Whoever runs as a runtime finds the agent at `socket` there. podman has a container's ports to itself
-    /// unless they are those of an address that only comes here with it.
+    /// Creates the files in a new `directory`. The runtime wrappers reach the agent at [`Kit::socket`]. `has_ports`
+    /// lets podman reserve the container's ports, which it cannot do for an address that only arrives with the
+    /// container.
     pub fn new(directory: &Path, has_ports: bool) -> io::Result<Self> {
         let _ = fs::remove_dir_all(directory);
         DirBuilder::new()
@@ -48,7 +49,7 @@ impl Kit {
         };
         let mut settings = String::from("[engine.runtimes]\n");
         for (name, _) in RUNTIMES {
-            // podman gives its runtimes no options of ours, and hardly any environment.
+            // podman passes none of our options to a runtime, and almost no environment.
             let script = format!(
                 "#!/bin/sh\nexec /proc/{}/exe {RUNTIME_VERB} {name} '{}' -- \"$@\"\n",
                 std::process::id(),
@@ -58,7 +59,7 @@ impl Kit {
             program(&path, &script)?;
             settings += &format!("{name} = [{:?}]\n", path.display().to_string());
         }
-        // What the monitor starts at the end of a container is podman with its usual settings.
+        // The podman that conmon starts when the container exits must use the normal configuration.
         let monitor = kit.directory.join("conmon");
         let script = "#!/bin/sh\nunset CONTAINERS_CONF_OVERRIDE\nexec conmon \"$@\"\n";
         program(&monitor, script)?;
@@ -70,22 +71,22 @@ impl Kit {
         Ok(kit)
     }
 
-    /// Where the agent is reached.
+    /// Returns the path of the agent's socket.
     pub fn socket(&self) -> PathBuf {
         self.directory.join("socket")
     }
 
-    /// What podman has said.
+    /// Returns the path of podman's log.
     pub fn log(&self) -> PathBuf {
         self.directory.join("log")
     }
 
-    /// Where a container is on its way.
+    /// Returns the path of the checkpoint archive.
     pub fn archive(&self) -> PathBuf {
         self.directory.join("archive.tar")
     }
 
-    /// podman, with these runtimes.
+    /// Returns a podman command that uses these runtimes.
     pub fn podman(&self, words: &[&str]) -> Command {
         let mut command = Command::new("podman");
         let settings = self.directory.join("containers.conf");
@@ -103,7 +104,8 @@ impl Drop for Kit {
     }
 }
 
-/// All that podman needs to make a container again that goes on running; `directory` is used meanwhile.
+/// Returns the checkpoint archive from which podman can re-create a container, which keeps running. `directory` is
+/// scratch space.
 pub fn export(id: &str, directory: &Path) -> io::Result<Vec<u8>> {
     let kit = Kit::new(directory, true)?;
     let archive = kit.archive();
@@ -123,13 +125,13 @@ pub fn export(id: &str, directory: &Path) -> io::Result<Vec<u8>> {
     let output = view::outside(|| kit.podman(&words).output())?;
     tidy_up(id);
     tool::printed(&output, "podman container checkpoint")?;
-    // It is not there if the container has that of the host.
+    // The member is missing if the container uses the host's `/dev/shm`.
     let _ = tool::run(&["tar", "--delete", "--file", &path, SHARED_MEMORY]);
     forget_restart(&path, directory)?;
     fs::read(archive)
 }
 
-/// Removes what podman keeps of a container that it has described: a copy of its shared memory may be large.
+/// Removes podman's leftovers of a checkpoint: the copy of `/dev/shm` may be large.
 fn tidy_up(id: &str) {
     let Ok(place) = super::ask(id, "{{.StaticDir}}") else {
         return;
@@ -139,7 +141,8 @@ fn tidy_up(id: &str) {
     let _ = fs::remove_dir_all(place.join("checkpoint"));
 }
 
-/// Takes out of an archive when the container is started again: nobody shall do that where its processes are only on their way.
+/// Removes the restart policy from an archive, so that the destination cannot restart the container during the
+/// migration.
 fn forget_restart(archive: &str, directory: &Path) -> io::Result<()> {
     const SETTINGS: &str = "config.dump";
     let text = tool::run(&[

@@ -22,18 +22,18 @@ StartLimitAction=none
 ExecStopPost=
 ";
 
-/// The hooks that a unit has.
+/// Returns the hooks that a unit has.
 pub(super) fn among(unit: &Properties) -> Vec<&'static str> {
     let is_set = |name: &&str| !["", "none"].contains(&word(unit, name));
     HOOKS.split(',').filter(is_set).collect()
 }
 
-/// Whether the service `name` has any.
+/// Returns whether the service `name` has hooks.
 pub(crate) fn has_hooks(name: &str) -> io::Result<bool> {
     Ok(!among(&properties(Some(name), HOOKS)?).is_empty())
 }
 
-/// Whether it has some, and they are turned off. Does not ask systemd.
+/// Returns whether our drop-in turns off the hooks of the service. Does not query systemd.
 pub(crate) fn hides_hooks(name: &str) -> bool {
     let text = Settings::of(name).text();
     text.is_some_and(|text| text.contains(NO_HOOKS))

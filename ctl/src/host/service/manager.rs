@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Queries to a service manager: that of the system, or that of a user.
+//! Queries the systemd system manager or a user manager.
 
 use super::tool;
 use super::word;
@@ -15,12 +15,12 @@ pub(super) enum Manager {
 }
 
 impl Manager {
-    /// Properties of a unit; without a name those of the manager itself.
+    /// Queries properties of a unit, or of the manager if `name` is `None`.
     pub(super) fn properties(self, name: Option<&str>, wanted: &str) -> io::Result<Properties> {
         Ok(parse(&self.show(name.as_slice(), wanted)?))
     }
 
-    /// Properties of several units, in their order.
+    /// Queries properties of several units, in the order of `names`.
     pub(super) fn properties_of_each(
         self,
         names: &[&str],
@@ -34,7 +34,7 @@ impl Manager {
         Ok(text.split("\n\n").map(parse).collect())
     }
 
-    /// Whether it is shutting down, and so starts nothing any more.
+    /// Returns whether the manager is shutting down, and so starts no units.
     pub(super) fn is_stopping(self) -> io::Result<bool> {
         let state = self.properties(None, "SystemState")?;
         Ok(word(&state, "SystemState") == "stopping")
@@ -43,7 +43,7 @@ impl Manager {
     fn show(self, names: &[&str], wanted: &str) -> io::Result<String> {
         let systemctl = match self {
             Self::System => "systemctl".to_owned(),
-            // The socket is in a directory of the user, so it is opened without root's rights.
+            // The socket is in a directory that the user controls, so connect without root privileges.
             Self::User(uid) => format!(
                 "setpriv --reuid={uid} --regid=65534 --clear-groups \
                  env -i XDG_RUNTIME_DIR=/run/user/{uid} systemctl --user"

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! What systemd would do on this host when the processes of a service have left, and pmig cannot keep it from.
+//! Finds what systemd would do on the source after a service has left, and pmig cannot prevent.
 
 use super::hooks;
 use super::hooks::HOOKS;
@@ -15,10 +15,10 @@ use pmig_core::obstacle::source;
 use std::collections::BTreeSet;
 use std::io;
 
-/// The properties that name units which start a service when it does not run.
+/// The properties that name units which start a service when it is inactive.
 const STARTERS: &str = "TriggeredBy,UpheldBy";
 
-/// The obstacles of these services of the system, and of the services of users whose main processes are among `pids`.
+/// Returns the obstacles of these system services, and of the user services whose main processes are among `pids`.
 pub(crate) fn obstacles(services: &[&str], pids: &[u32]) -> io::Result<Vec<Found>> {
     let mut all = Vec::new();
     if !is_managed() {
@@ -50,16 +50,16 @@ pub(crate) fn obstacles(services: &[&str], pids: &[u32]) -> io::Result<Vec<Found
     Ok(all)
 }
 
-/// The refusal that follows from the notes of both hosts if a service with hooks would arrive without its unit.
+/// Derives a refusal from the notes of both hosts if a service with hooks would arrive without its unit.
 pub fn hooks_missing(all: &[ObstacleReport]) -> Option<ObstacleReport> {
     let find = |code: &str| all.iter().find(|one| one.code == code);
     let service = find(destination::SERVICE_MISSING.code).and(find(source::SERVICE_HOOKS.code))?;
     Some(Found::new(&destination::HOOKS_MISSING, &service.object).report())
 }
 
-/// The service of a user's own manager that a cgroup belongs to.
+/// Returns the user manager and the user service that a cgroup belongs to.
 fn user_service(cgroup: &str) -> Option<(Manager, String)> {
-    // Managers in containers are elsewhere.
+    // Managers in containers are not below `/user.slice`.
     let cgroup = cgroup.strip_prefix("/user.slice/")?;
     let mut units = cgroup.split('/').filter(|part| part.ends_with(".service"));
     let uid = units
@@ -69,7 +69,7 @@ fn user_service(cgroup: &str) -> Option<(Manager, String)> {
     Some((Manager::User(uid.parse().ok()?), units.next()?.to_owned()))
 }
 
-/// A setting by which systemd acts on the end of a service that is killed.
+/// Returns a setting that makes systemd react when the service is killed.
 fn reacts_to_kill(unit: &Properties) -> Option<&'static str> {
     match word(unit, "Restart") {
         "always" | "on-failure" | "on-abnormal" | "on-abort" => Some("Restart"),
@@ -77,7 +77,7 @@ fn reacts_to_kill(unit: &Properties) -> Option<&'static str> {
     }
 }
 
-/// The units that would start a second copy of a service.
+/// Returns an obstacle for each unit that would start a second copy of the service.
 fn triggers(manager: Manager, unit: &Properties) -> io::Result<Vec<Found>> {
     let lists = STARTERS.split(',').map(|name| word(unit, name));
     let names: Vec<&str> = lists.flat_map(str::split_whitespace).collect();

@@ -53,7 +53,7 @@ pub fn send_record(socket: BorrowedFd<'_>, kind: u8, content: &[u8]) -> io::Resu
     Ok(answer(sent as libc::c_long)? as usize)
 }
 
-/// Takes the record that waits, without blocking; returns its type and how much of it was written to `content`.
+/// Receives the next record without blocking. Returns its type and the number of bytes written to `content`.
 pub fn receive_record(socket: BorrowedFd<'_>, content: &mut [u8]) -> io::Result<(u8, usize)> {
     let mut vector = libc::iovec {
         iov_base: content.as_mut_ptr().cast(),

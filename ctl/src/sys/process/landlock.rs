@@ -15,12 +15,12 @@ pub const LOG_SAME_EXEC_OFF: u32 = 1;
 /// `LANDLOCK_RESTRICT_SELF_LOG_NEW_EXEC_ON`
 pub const LOG_NEW_EXEC_ON: u32 = 1 << 1;
 
-/// What a rule is for.
+/// The object of a rule.
 #[derive(Debug, Clone, Copy)]
 pub enum Object<'a> {
     /// A file, or a directory and all below it.
     Beneath(BorrowedFd<'a>),
-    /// A port of TCP or UDP.
+    /// A TCP or UDP port.
     Port(u64),
 }
 
@@ -78,7 +78,7 @@ impl Ruleset {
     }
 }
 
-/// Whether Landlock is active, and comes before the other security modules that keep state in credentials.
+/// Returns whether Landlock is active, and comes before the other LSMs that keep state in credentials.
 pub fn is_first() -> io::Result<bool> {
     const SYS_LSM_LIST_MODULES: libc::c_long = 461;
     const LANDLOCK: u64 = 110;
