@@ -17,11 +17,11 @@ use std::io::Read;
 use std::path::Path;
 
 /// Initial buffer size, enough for most files.
-const USUAL: usize = 4096;
+const INITIAL_CAPACITY: usize = 4096;
 
 /// Reads a whole file, like [`std::fs::read`].
 pub fn read(path: impl AsRef<Path>) -> io::Result<Vec<u8>> {
-    let mut bytes = Vec::with_capacity(USUAL);
+    let mut bytes = Vec::with_capacity(INITIAL_CAPACITY);
     // `take` avoids the size query that `File::read_to_end` makes.
     File::open(path)?.take(u64::MAX).read_to_end(&mut bytes)?;
     Ok(bytes)
@@ -42,7 +42,7 @@ mod tests {
         let status = read_to_string("/proc/self/status").expect("a status");
         assert!(status.starts_with("Name:") && status.ends_with('\n'));
         let file = tempfile::NamedTempFile::new().expect("a file");
-        let long = vec![7; 3 * USUAL + 1];
+        let long = vec![7; 3 * INITIAL_CAPACITY + 1];
         std::fs::write(&file, &long).expect("written");
         assert_eq!(read(&file).expect("read"), long);
         assert!(read("/proc/0").is_err());

@@ -215,7 +215,7 @@ fn spawner(header: &Header, child: i64) -> ! {
         }
         // SAFETY: the timeout is on the stack; the child has not been reaped, so its PID cannot name another process.
         unsafe {
-            if has_ended(agent) {
+            if has_exited(agent) {
                 syscall(sys::KILL, [child as u64, SIGKILL, 0, 0, 0, 0]);
                 sys::exit(1);
             }
@@ -225,13 +225,12 @@ fn spawner(header: &Header, child: i64) -> ! {
 }
 
 /// Returns whether the process behind a pidfd has exited. A failed `pidfd_open` counts as exited.
-fn has_ended(process: i64) -> bool {
+fn has_exited(process: i64) -> bool {
     const READABLE: u64 = 1 << 32;
     // `struct pollfd`
-    let question = process as u32 as u64 | READABLE;
+    let pollfd = process as u32 as u64 | READABLE;
     // SAFETY: the structure lives on the stack.
-    process < 0
-        || unsafe { syscall(sys::POLL, [ptr::addr_of!(question) as u64, 1, 0, 0, 0, 0]) } > 0
+    process < 0 || unsafe { syscall(sys::POLL, [ptr::addr_of!(pollfd) as u64, 1, 0, 0, 0, 0]) } > 0
 }
 
 /// Runs as PID 1 of a namespace: becomes the vessel, or forks it and then only reaps children.
@@ -279,7 +278,7 @@ unsafe fn init(raw: *mut Header) -> ! {
         if header.flags & IS_INIT != 0 {
             vessel(raw);
         }
-        quiet();
+        reset_signals();
         name(c"pmig-init");
         check(header, step::SESSION, syscall(sys::SETSID, [0; 6]));
         let child = clone(header, false);
@@ -314,7 +313,7 @@ unsafe fn name(name: &core::ffi::CStr) {
 /// # Safety
 ///
 /// No requirements beyond those of the system calls.
-unsafe fn quiet() {
+unsafe fn reset_signals() {
     const SIG_SETMASK: u64 = 2;
     let all = u64::MAX;
     let default = [0u64; 4];
@@ -345,7 +344,7 @@ unsafe fn vessel(raw: *mut Header) -> ! {
     // SAFETY: guaranteed by the caller. The stub is reserved without replacing anything, so what runs now stays intact.
     unsafe {
         let header = &*raw;
-        quiet();
+        reset_signals();
         name(c"pmig-vessel");
         // An init stays in a session from outside its namespace until it calls `setsid` itself.
         if header.flags & IS_INIT == 0 {
@@ -363,7 +362,7 @@ unsafe fn vessel(raw: *mut Header) -> ! {
         check(header, step::STUB, result);
         let (base, entry): (u64, u64);
         asm!("lea {}, [rip + __ehdr_start]", out(reg) base, options(nomem, nostack, preserves_flags));
-        asm!("lea {}, [rip + {}]", out(reg) entry, sym arrive, options(nomem, nostack, preserves_flags));
+        asm!("lea {}, [rip + {}]", out(reg) entry, sym stub_entry, options(nomem, nostack, preserves_flags));
         ptr::copy_nonoverlapping(base as *const u8, stub as *mut u8, code_size as usize);
         let result = syscall(sys::MPROTECT, [stub, code_size, sys::PROT_RX, 0, 0, 0]);
         check(header, step::STUB, result);
@@ -401,7 +400,7 @@ unsafe fn vessel(raw: *mut Header) -> ! {
 /// # Safety
 ///
 /// Runs in the stub on the stack of the first slot; `raw` is the header in the stub.
-unsafe extern "C" fn arrive(raw: *mut Header) -> ! {
+unsafe extern "C" fn stub_entry(raw: *mut Header) -> ! {
     // SAFETY: nothing outside the stub is used any more.
     unsafe {
         let header = &*raw;

@@ -41,20 +41,21 @@ pub struct InterfaceAddress {
 }
 
 /// Converts a netlink error.
-pub(super) fn failed(error: impl Display) -> io::Error {
+pub(super) fn netlink_error(error: impl Display) -> io::Error {
     io::Error::other(error.to_string())
 }
 
 /// Opens an rtnetlink socket. Replies arrive only while the router is alive.
 fn connect() -> io::Result<NlRouter> {
-    let (router, _) = NlRouter::connect(NlFamily::Route, None, Groups::empty()).map_err(failed)?;
+    let (router, _) =
+        NlRouter::connect(NlFamily::Route, None, Groups::empty()).map_err(netlink_error)?;
     Ok(router)
 }
 
 /// Parses an IPv4 or IPv6 address from an attribute payload.
-pub(super) fn address_in(bytes: &[u8]) -> Option<IpAddr> {
-    let old = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
-    old.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from))
+pub(super) fn parse_address(bytes: &[u8]) -> Option<IpAddr> {
+    let ipv4 = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
+    ipv4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from))
         .ok()
 }
 
@@ -72,30 +73,30 @@ pub fn leased() -> io::Result<HashSet<IpAddr>> {
 }
 
 fn with_flags() -> io::Result<Vec<(InterfaceAddress, IfaF)>> {
-    let question = IfaddrmsgBuilder::default()
+    let request = IfaddrmsgBuilder::default()
         .ifa_family(RtAddrFamily::Unspecified)
         .ifa_prefixlen(0)
         .ifa_scope(RtScope::Universe)
         .ifa_index(0)
         .build()
-        .map_err(failed)?;
+        .map_err(netlink_error)?;
     let router = connect()?;
-    let answers = consistent(|| {
-        let payload = NlPayload::Payload(question.clone());
-        let answers = router
+    let replies = consistent(|| {
+        let payload = NlPayload::Payload(request.clone());
+        let replies = router
             .send::<_, _, Rtm, Ifaddrmsg>(Rtm::Getaddr, NlmF::DUMP, payload)
-            .map_err(failed)?;
-        answers.map(|answer| answer.map_err(failed)).collect()
+            .map_err(netlink_error)?;
+        replies.map(|reply| reply.map_err(netlink_error)).collect()
     })?;
     let mut found = Vec::new();
-    for answer in answers {
-        let Some(one) = answer.get_payload() else {
+    for reply in replies {
+        let Some(one) = reply.get_payload() else {
             continue;
         };
         let of = |kind: Ifa| {
             let mut all = one.rtattrs().iter();
             let found = all.find(|attribute| *attribute.rta_type() == kind)?;
-            address_in(found.rta_payload().as_ref())
+            parse_address(found.rta_payload().as_ref())
         };
         // On a point-to-point link `Address` is the peer.
         if let Some(address) = of(Ifa::Local).or_else(|| of(Ifa::Address)) {
@@ -123,7 +124,7 @@ fn change(what: Rtm, flags: NlmF, one: &InterfaceAddress) -> io::Result<()> {
             .rta_type(kind)
             .rta_payload(Buffer::from(bytes.clone()))
             .build();
-        attributes.push(attribute.map_err(failed)?);
+        attributes.push(attribute.map_err(netlink_error)?);
     }
     let message = IfaddrmsgBuilder::default()
         .ifa_family(family)
@@ -134,13 +135,13 @@ fn change(what: Rtm, flags: NlmF, one: &InterfaceAddress) -> io::Result<()> {
         .ifa_index(one.interface)
         .rtattrs(attributes)
         .build()
-        .map_err(failed)?;
+        .map_err(netlink_error)?;
     let router = connect()?;
-    let answers = router
+    let replies = router
         .send::<_, _, Rtm, Ifaddrmsg>(what, flags | NlmF::ACK, NlPayload::Payload(message))
-        .map_err(failed)?;
-    for answer in answers {
-        answer.map_err(failed)?;
+        .map_err(netlink_error)?;
+    for reply in replies {
+        reply.map_err(netlink_error)?;
     }
     Ok(())
 }
@@ -166,7 +167,7 @@ pub fn interface_named(name: &[u8]) -> Option<u32> {
 }
 
 /// Returns whether `address` is in the subnet of `own`.
-fn is_neighbour(own: &InterfaceAddress, address: IpAddr) -> bool {
+fn is_in_subnet(own: &InterfaceAddress, address: IpAddr) -> bool {
     let bits = |address: IpAddr| match address {
         IpAddr::V4(own) => (u128::from(own.to_bits()) << 96, 32),
         IpAddr::V6(own) => (own.to_bits(), 128),
@@ -178,7 +179,7 @@ fn is_neighbour(own: &InterfaceAddress, address: IpAddr) -> bool {
 
 /// Returns the index of the interface whose subnet contains `address`, by longest prefix.
 pub fn interface_for(here: &[InterfaceAddress], address: IpAddr) -> Option<u32> {
-    let near = here.iter().filter(|own| is_neighbour(own, address));
+    let near = here.iter().filter(|own| is_in_subnet(own, address));
     near.max_by_key(|own| own.prefix).map(|own| own.interface)
 }
 
@@ -196,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_come_to_the_interface_in_their_network() {
+    fn addresses_map_to_the_interface_in_their_subnet() {
         let here = [
             own("127.0.0.1", 8, 1),
             own("10.0.0.1", 8, 2),

@@ -73,14 +73,14 @@ pub fn of_records(records: &[u8], members: &Members, is_frozen: bool) -> Vec<Fou
             && members.host_pids.first().is_some_and(pids_move),
         own_pid: std::process::id(),
     };
-    let mut found = judge(records, members, &context);
+    let mut found = find_obstacles(records, members, &context);
     if !is_frozen {
         found.extend(proc_settings::notes(&members.host_pids));
     }
     found
 }
 
-fn judge(records: &[u8], members: &Members, context: &Context<'_>) -> Vec<Found> {
+fn find_obstacles(records: &[u8], members: &Members, context: &Context<'_>) -> Vec<Found> {
     let names = Names::of(records);
     let mut found = Vec::new();
     admission::records(
@@ -105,8 +105,8 @@ fn judge(records: &[u8], members: &Members, context: &Context<'_>) -> Vec<Found>
     };
     found.extend(landlock::obstacles(records, name));
     // Several unnamed objects may yield the same obstacle.
-    let mut told = HashSet::new();
-    found.retain(|found| told.insert((found.obstacle.code, found.object.clone())));
+    let mut seen = HashSet::new();
+    found.retain(|found| seen.insert((found.obstacle.code, found.object.clone())));
     found.sort_by_key(|found| !found.refuses());
     found
 }
@@ -253,24 +253,24 @@ mod tests {
         tree.to_records()
     }
 
-    fn judged(records: &[u8]) -> Vec<Found> {
-        judge(records, &Members::of(records), &Context::default())
+    fn obstacles_in(records: &[u8]) -> Vec<Found> {
+        find_obstacles(records, &Members::of(records), &Context::default())
     }
 
     #[test]
     fn objects_have_names() {
-        let found = judged(&with_socket(b"/run/\x1b[31mx"));
+        let found = obstacles_in(&with_socket(b"/run/\x1b[31mx"));
         assert_eq!(
             found[0].message,
             "descriptor 5 (/run/\u{fffd}[31mx) is a socket of a kind that cannot be moved yet"
         );
-        let found = judged(&with_socket(b""));
+        let found = obstacles_in(&with_socket(b""));
         assert_eq!(found[0].object, "descriptor 5");
     }
 
     #[test]
     fn refusals_come_first() {
-        let found = judged(&with_socket(b""));
+        let found = obstacles_in(&with_socket(b""));
         assert!(found[0].refuses());
         assert!(found[1..].iter().all(|found| !found.refuses()), "{found:?}");
     }

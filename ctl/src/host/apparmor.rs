@@ -26,15 +26,15 @@ pub(crate) fn profiles_of(labels: &[Vec<u8>]) -> BTreeSet<String> {
 }
 
 /// Parses a line of [`LIST`].
-fn line(text: &str) -> Option<(&str, Mode)> {
+fn parse_line(text: &str) -> Option<(&str, Mode)> {
     let (name, mode) = text.strip_suffix(')')?.rsplit_once(" (")?;
     Some((name, Mode::from_name(mode)?))
 }
 
 fn hash(text: &str) -> Option<[u8; 32]> {
     let mut hash = [0; 32];
-    for (place, byte) in hash.iter_mut().enumerate() {
-        let digits = text.get(2 * place..2 * place + 2)?;
+    for (index, byte) in hash.iter_mut().enumerate() {
+        let digits = text.get(2 * index..2 * index + 2)?;
         *byte = u8::from_str_radix(digits, 16).ok()?;
     }
     Some(hash)
@@ -77,7 +77,7 @@ pub(crate) fn modes(wanted: &BTreeSet<String>) -> BTreeMap<String, Mode> {
         return BTreeMap::new();
     }
     let list = procfs::read_to_string(LIST).unwrap_or_default();
-    let all = list.lines().filter_map(line);
+    let all = list.lines().filter_map(parse_line);
     let found = all.filter(|(name, _)| wanted.contains(*name));
     found.map(|(name, mode)| (name.to_owned(), mode)).collect()
 }
@@ -105,16 +105,16 @@ mod tests {
     }
 
     #[test]
-    fn the_kernel_says_what_a_profile_does() {
+    fn profile_modes_and_hashes_are_parsed() {
         assert_eq!(
-            line("/usr/bin/man (enforce)"),
+            parse_line("/usr/bin/man (enforce)"),
             Some(("/usr/bin/man", Mode::Enforce))
         );
         assert_eq!(
-            line("a (b) (unconfined)"),
+            parse_line("a (b) (unconfined)"),
             Some(("a (b)", Mode::Unconfined))
         );
-        assert_eq!(line("a (unheard-of)"), None);
+        assert_eq!(parse_line("a (unheard-of)"), None);
         assert_eq!(hash("0g"), None);
         assert_eq!(hash(&"0a".repeat(32)), Some([10; 32]));
     }

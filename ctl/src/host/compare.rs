@@ -31,8 +31,8 @@ pub fn compare(source: &HostFacts, destination: &HostFacts) -> Vec<Found> {
     );
     equal(
         &between::MODULE_VERSION,
-        shown(&source.module_version),
-        shown(&destination.module_version),
+        or_none(&source.module_version),
+        or_none(&destination.module_version),
     );
     // Updates within a series add no system calls that a program would miss after migrating back.
     if series(&source.release) != series(&destination.release) {
@@ -68,7 +68,7 @@ pub fn compare(source: &HostFacts, destination: &HostFacts) -> Vec<Found> {
         &destination.page_size.to_string(),
     );
     cpu(source, destination, &mut found);
-    if !has_learnt_all(destination) && !destination.module_version.is_empty() {
+    if !has_probed_all(destination) && !destination.module_version.is_empty() {
         found.push(Found::new(
             &between::HARVEST_MISSING,
             "the destination's module",
@@ -108,19 +108,23 @@ fn cpu(source: &HostFacts, destination: &HostFacts, found: &mut Vec<Found>) {
     if (&here.vendor, &here.model) != (&there.vendor, &there.model) {
         found.push(Found::new(
             &between::CPU_VENDOR,
-            format!("{} here, {} there", shown(&here.model), shown(&there.model)),
+            format!(
+                "{} here, {} there",
+                or_none(&here.model),
+                or_none(&there.model)
+            ),
         ));
     }
 }
 
-fn has_learnt_all(host: &HostFacts) -> bool {
+fn has_probed_all(host: &HostFacts) -> bool {
     RestartKind::ALL
         .into_iter()
         .filter(|kind| *kind != RestartKind::None)
         .all(|kind| host.harvested & (1 << kind as u32) != 0)
 }
 
-fn shown(text: &str) -> &str {
+fn or_none(text: &str) -> &str {
     if text.is_empty() {
         "none"
     } else {
@@ -130,7 +134,7 @@ fn shown(text: &str) -> &str {
 
 /// Abbreviates a hash for display.
 fn short(hash: &str) -> &str {
-    shown(hash.get(..16).unwrap_or(hash))
+    or_none(hash.get(..16).unwrap_or(hash))
 }
 
 #[cfg(test)]
@@ -245,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn all_differences_are_told_at_once() {
+    fn all_differences_are_reported_at_once() {
         let found = codes(|host| {
             host.abi = 9;
             host.vdso.clear();

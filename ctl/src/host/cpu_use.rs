@@ -44,24 +44,24 @@ const FRAME_ALIGNMENT: u64 = 64;
 /// Maximum number of stack bytes scanned.
 const STACK: u64 = 8 << 20;
 /// Maximum number of file mappings whose required features are cached.
-const REMEMBERED: usize = 4096;
+const CACHE_CAPACITY: usize = 4096;
 
 type Features = BTreeSet<CpuidFeature>;
 
 /// Returns the obstacles to moving the processes from this host's CPU `here` to the CPU `there`.
 pub fn check(tree: &Tree, here: &CpuFacts, there: &CpuFacts) -> io::Result<Vec<Found>> {
-    let lost = here
+    let missing = here
         .features
         .difference(&there.features)
         .map(String::as_str);
-    let mut lost: Vec<_> = lost.filter(|flag| !HARMLESS.contains(flag)).collect();
-    let lacks_keys = KEYS.iter().any(|flag| lost.contains(flag));
+    let mut missing: Vec<_> = missing.filter(|flag| !HARMLESS.contains(flag)).collect();
+    let lacks_keys = KEYS.iter().any(|flag| missing.contains(flag));
     let has_moved = || {
         tree.processes
             .iter()
             .any(|one| view::own_time(one.host_tid()).is_some())
     };
-    let mut overflows = outgrows(here, there, has_moved);
+    let mut overflows = xsave_overflows(here, there, has_moved);
     let mut found = Vec::new();
     for image in &tree.processes {
         if lacks_keys && image.keys.is_some_and(|own| own.allocated.get() > 1) {
@@ -72,16 +72,16 @@ pub fn check(tree: &Tree, here: &CpuFacts, there: &CpuFacts) -> io::Result<Vec<F
             .iter()
             .filter(|one| one.flags.get() & (vma::EXEC | vma::SPECIAL) == vma::EXEC)
         {
-            if lost.is_empty() && !overflows {
+            if missing.is_empty() && !overflows {
                 break;
             }
-            let (name, needed) = needs(tree, image, code)?;
+            let (name, needed) = required_features(tree, image, code)?;
             let is_used = |flag: &&str| {
                 feature(flag).is_none_or(|one| needed.contains(&one))
                     && !(KEYS.contains(flag) && name.ends_with(C_LIBRARY))
             };
             let used: Vec<_>;
-            (used, lost) = lost.into_iter().partition(is_used);
+            (used, missing) = missing.into_iter().partition(is_used);
             if !used.is_empty() {
                 found.push(Found::new(
                     &CPU_FEATURES,
@@ -96,7 +96,11 @@ pub fn check(tree: &Tree, here: &CpuFacts, there: &CpuFacts) -> io::Result<Vec<F
                 overflows = false;
             }
         }
-        for one in image.threads.iter().filter(|_| !reads_frames(here, there)) {
+        for one in image
+            .threads
+            .iter()
+            .filter(|_| !sigframes_compatible(here, there))
+        {
             if is_in_handler(image, one)? {
                 found.push(Found::new(
                     &CPU_STATE,
@@ -110,7 +114,7 @@ pub fn check(tree: &Tree, here: &CpuFacts, there: &CpuFacts) -> io::Result<Vec<F
 
 /// Returns whether XSAVE on `there` may overflow a buffer that the process has sized. XSAVEC omits unused components,
 /// but a process that `has_moved` may have started on a CPU without XSAVEC.
-fn outgrows(here: &CpuFacts, there: &CpuFacts, has_moved: impl Fn() -> bool) -> bool {
+fn xsave_overflows(here: &CpuFacts, there: &CpuFacts, has_moved: impl Fn() -> bool) -> bool {
     here.xcr0 != 0
         && there.xcr0 & !here.xcr0 & SAVED_BY_LOADER != 0
         && (!here.features.contains("xsavec") || has_moved())
@@ -118,7 +122,7 @@ fn outgrows(here: &CpuFacts, there: &CpuFacts, has_moved: impl Fn() -> bool) -> 
 
 /// Returns whether the destination's kernel restores all registers from a signal frame written here
 /// (`check_xstate_in_sigframe()`, arch/x86/kernel/fpu/signal.c). Otherwise it silently clears them.
-fn reads_frames(here: &CpuFacts, there: &CpuFacts) -> bool {
+fn sigframes_compatible(here: &CpuFacts, there: &CpuFacts) -> bool {
     (here.xcr0, here.xstate_size) == (there.xcr0, there.xstate_size)
         || here
             .offsets
@@ -169,9 +173,9 @@ fn read(image: &Image, range: Range<u64>) -> io::Result<Vec<u8>> {
 }
 
 /// Returns the name of an executable mapping and the CPU features that its instructions need.
-fn needs(tree: &Tree, image: &Image, code: &Vma) -> io::Result<(String, Features)> {
+fn required_features(tree: &Tree, image: &Image, code: &Vma) -> io::Result<(String, Features)> {
     // Avoids reading the code again while the processes are frozen.
-    static KNOWN: Mutex<BTreeMap<[u64; 6], Features>> = Mutex::new(BTreeMap::new());
+    static CACHE: Mutex<BTreeMap<[u64; 6], Features>> = Mutex::new(BTreeMap::new());
     let is_fixed = code.flags.get() & (vma::WRITE | vma::SHARED) == 0;
     let Some(of) = tree.file(code.file.get()).filter(|_| is_fixed) else {
         return Ok((
@@ -188,18 +192,18 @@ fn needs(tree: &Tree, image: &Image, code: &Vma) -> io::Result<(String, Features
         code.offset.get(),
         length,
     ];
-    let known = || KNOWN.lock().unwrap_or_else(PoisonError::into_inner);
-    if let Some(needed) = known().get(&key) {
+    let cache = || CACHE.lock().unwrap_or_else(PoisonError::into_inner);
+    if let Some(needed) = cache().get(&key) {
         return Ok((of.display(), needed.clone()));
     }
     let bytes = read(image, Image::range(code))?;
     let needed = features_of(&bytes);
-    let mut known = known();
-    if known.len() >= REMEMBERED {
-        known.clear();
+    let mut cache = cache();
+    if cache.len() >= CACHE_CAPACITY {
+        cache.clear();
     }
     if bytes.len() as u64 == length {
-        known.insert(key, needed.clone());
+        cache.insert(key, needed.clone());
     }
     Ok((of.display(), needed))
 }
@@ -233,21 +237,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_host_in_between_makes_no_room_for_more_registers() {
+    fn an_intermediate_host_does_not_enlarge_xsave_buffers() {
         let cpu = |xcr0, flag: &str| CpuFacts {
             xcr0,
             features: [flag.to_owned()].into(),
             ..CpuFacts::default()
         };
         let (haswell, zen, skylake) = (cpu(7, "xsave"), cpu(7, "xsavec"), cpu(0xe7, "xsavec"));
-        assert!(outgrows(&haswell, &skylake, || false));
-        assert!(!outgrows(&haswell, &zen, || true));
-        assert!(outgrows(&zen, &skylake, || true));
-        assert!(!outgrows(&zen, &skylake, || false));
+        assert!(xsave_overflows(&haswell, &skylake, || false));
+        assert!(!xsave_overflows(&haswell, &zen, || true));
+        assert!(xsave_overflows(&zen, &skylake, || true));
+        assert!(!xsave_overflows(&zen, &skylake, || false));
     }
 
     #[test]
-    fn instructions_are_known_by_the_flags_of_the_kernel() {
+    fn instructions_map_to_cpuinfo_flags() {
         // sha256msg1, vpaddb with ymm, pmulld
         let needed = features_of(b"\x0f\x38\xcc\xc1\xc5\xfd\xfc\xc1\x66\x0f\x38\x40\xc1");
         assert_eq!(

@@ -33,36 +33,36 @@ const HEADER: usize = 16;
 /// `LOOPBACK_IFINDEX` of include/net/flow.h: the index of `lo` in every network namespace.
 const LOOPBACK: u32 = 1;
 /// `RTM_GETNSID` of include/uapi/linux/rtnetlink.h.
-const GET_NUMBER: u16 = 90;
+const RTM_GETNSID: u16 = 90;
 /// `NETNSA_NSID` and `NETNSA_FD` of include/uapi/linux/net_namespace.h.
-const NUMBER: u16 = 1;
-const DESCRIPTOR: u16 = 3;
+const NETNSA_NSID: u16 = 1;
+const NETNSA_FD: u16 = 3;
 /// `VETH_INFO_PEER` of include/uapi/linux/veth.h.
-const PEER: u16 = 1;
+const VETH_INFO_PEER: u16 = 1;
 /// `IFLA_MACVLAN_MODE`, and the supported modes (`MACVLAN_MODE_PRIVATE`, `_VEPA`, `_BRIDGE`).
-const MODE: u16 = 1;
-const MODES: [u32; 3] = [1, 2, 4];
+const IFLA_MACVLAN_MODE: u16 = 1;
+const MACVLAN_MODES: [u32; 3] = [1, 2, 4];
 /// `MACVLAN_MODE_SOURCE`: receives only from listed MAC addresses, so nothing while the list is empty.
-const SILENT: u32 = 16;
+const MACVLAN_MODE_SOURCE: u32 = 16;
 /// `IFLA_TUN_TYPE`, `IFLA_TUN_PI`, `IFLA_TUN_VNET_HDR`, `IFLA_TUN_MULTI_QUEUE`.
 const TUN_TYPE: u16 = 3;
-const TUN_INFORMATION: u16 = 4;
-const TUN_HEADER: u16 = 5;
-const TUN_QUEUES: u16 = 7;
+const TUN_PI: u16 = 4;
+const TUN_VNET_HDR: u16 = 5;
+const TUN_MULTI_QUEUE: u16 = 7;
 /// `TC_H_ROOT` of include/uapi/linux/pkt_sched.h.
-const ROOT: u32 = u32::MAX;
+const TC_H_ROOT: u32 = u32::MAX;
 /// First byte of the MAC address of a host veth end. It is high because a bridge adopts the lowest address among its
 /// ports.
-const HIGH: u8 = 0xfe;
+const HIGH_MAC_BYTE: u8 = 0xfe;
 /// Device kinds that reach only programs on this host.
 const LOCAL: [&[u8]; 3] = [b"veth", b"tun", b"dummy"];
 /// Defaults of the bridge options that would have to be reproduced on the destination: STP and VLAN filtering
 /// (`IFLA_BR_*`).
-const USUAL_BRIDGE: [(u16, u8); 2] = [(5, 0), (7, 0)];
+const BRIDGE_DEFAULTS: [(u16, u8); 2] = [(5, 0), (7, 0)];
 /// The other bridge options: timers, priority and multicast.
 const BRIDGE_SETTINGS: [u16; 9] = [1, 2, 3, 4, 6, 9, 22, 23, 25];
-/// Like [`USUAL_BRIDGE`], for bridge ports (`IFLA_BRPORT_*`): proxy ARP, flooding, isolation and learning.
-const USUAL_PORT: [(u16, u8); 14] = [
+/// Like [`BRIDGE_DEFAULTS`], for bridge ports (`IFLA_BRPORT_*`): proxy ARP, flooding, isolation and learning.
+const PORT_DEFAULTS: [(u16, u8); 14] = [
     (4, 0),
     (5, 0),
     (6, 0),
@@ -79,7 +79,7 @@ const USUAL_PORT: [(u16, u8); 14] = [
     (39, 0),
 ];
 /// How long to wait for a device to report `IFF_RUNNING`.
-const PATIENCE: Duration = Duration::from_secs(10);
+const UP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A network device as reported by `RTM_GETLINK`.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
@@ -102,7 +102,7 @@ pub struct Device {
     /// The mode of a `macvlan`, or the `IFF_*` flags of a tun or tap device.
     mode: u32,
     /// `IFLA_QDISC`: name of the root qdisc.
-    order: Vec<u8>,
+    qdisc: Vec<u8>,
     /// Its bridge or bridge port options have their default values.
     is_plain: bool,
     /// The values of [`BRIDGE_SETTINGS`].
@@ -135,19 +135,19 @@ fn tun_mode(settings: &[u8]) -> u32 {
         let value = payload.first().copied().unwrap_or(0);
         match kind {
             TUN_TYPE => value.into(),
-            TUN_INFORMATION if value == 0 => libc::IFF_NO_PI as u32,
-            TUN_HEADER if value != 0 => libc::IFF_VNET_HDR as u32,
-            TUN_QUEUES if value != 0 => libc::IFF_MULTI_QUEUE as u32,
+            TUN_PI if value == 0 => libc::IFF_NO_PI as u32,
+            TUN_VNET_HDR if value != 0 => libc::IFF_VNET_HDR as u32,
+            TUN_MULTI_QUEUE if value != 0 => libc::IFF_MULTI_QUEUE as u32,
             _ => 0,
         }
     });
     mode.fold(0, |all, one| all | one)
 }
 
-/// Returns whether no attribute in `settings` differs from its value in `usual`.
-fn is_usual(settings: &[u8], usual: &[(u16, u8)]) -> bool {
+/// Returns whether no attribute in `settings` differs from its value in `defaults`.
+fn has_defaults(settings: &[u8], defaults: &[(u16, u8)]) -> bool {
     let is_it = |(kind, payload): &(u16, &[u8])| {
-        let mut own = usual.iter().filter(|(own, _)| own == kind);
+        let mut own = defaults.iter().filter(|(own, _)| own == kind);
         own.all(|(_, value)| payload.first() == Some(value))
     };
     attributes(settings).iter().all(is_it)
@@ -172,7 +172,7 @@ impl Device {
                 libc::IFLA_LINK => found.link = Some(number(payload)),
                 libc::IFLA_LINK_NETNSID => found.network = Some(number(payload)),
                 libc::IFLA_MASTER => found.master = Some(number(payload)),
-                libc::IFLA_QDISC => found.order = text(),
+                libc::IFLA_QDISC => found.qdisc = text(),
                 libc::IFLA_LINKINFO => {
                     for (kind, payload) in attributes(payload) {
                         match kind {
@@ -180,21 +180,21 @@ impl Device {
                                 found.kind = payload.strip_suffix(b"\0").unwrap_or(payload).into();
                             }
                             libc::IFLA_INFO_DATA if found.kind == b"bridge" => {
-                                found.is_plain &= is_usual(payload, &USUAL_BRIDGE);
+                                found.is_plain &= has_defaults(payload, &BRIDGE_DEFAULTS);
                                 let own = attributes(payload).into_iter();
                                 let own = own.filter(|(kind, _)| BRIDGE_SETTINGS.contains(kind));
                                 found.settings.extend(own.flat_map(|(_, value)| value));
                             }
                             libc::IFLA_INFO_DATA if found.kind == b"macvlan" => {
                                 let own = attributes(payload).into_iter();
-                                let mode = own.filter(|(kind, _)| *kind == MODE);
+                                let mode = own.filter(|(kind, _)| *kind == IFLA_MACVLAN_MODE);
                                 found.mode = mode.map(|(_, mode)| number(mode)).next().unwrap_or(0);
                             }
                             libc::IFLA_INFO_DATA if found.kind == b"tun" => {
                                 found.mode = tun_mode(payload);
                             }
                             libc::IFLA_INFO_SLAVE_DATA => {
-                                found.is_plain &= is_usual(payload, &USUAL_PORT);
+                                found.is_plain &= has_defaults(payload, &PORT_DEFAULTS);
                             }
                             _ => {}
                         }
@@ -222,9 +222,9 @@ impl Device {
 
     /// Describes a standalone device. Returns `None` if it is a bridge port or has a non-default qdisc.
     pub fn as_own(&self) -> Option<NetworkDevice> {
-        let usual = procfs::read("/proc/sys/net/core/default_qdisc").unwrap_or_default();
-        let orders = [usual.trim_ascii(), b"pfifo_fast", b"noqueue", b"noop"];
-        let is_free = self.master.is_none() && orders.contains(&self.order.as_slice());
+        let defaults = procfs::read("/proc/sys/net/core/default_qdisc").unwrap_or_default();
+        let qdiscs = [defaults.trim_ascii(), b"pfifo_fast", b"noqueue", b"noop"];
+        let is_free = self.master.is_none() && qdiscs.contains(&self.qdisc.as_slice());
         self.described(0).filter(|_| is_free)
     }
 
@@ -267,19 +267,19 @@ fn connect() -> io::Result<Rtnetlink> {
 
 /// Returns all devices in the calling thread's network namespace.
 pub fn all() -> io::Result<Vec<Device>> {
-    let answers = connect()?.send(libc::RTM_GETLINK, NlmF::DUMP, vec![0; HEADER])?;
-    Ok(answers.iter().flat_map(|one| Device::parse(one)).collect())
+    let replies = connect()?.send(libc::RTM_GETLINK, NlmF::DUMP, vec![0; HEADER])?;
+    Ok(replies.iter().flat_map(|one| Device::parse(one)).collect())
 }
 
 /// Returns the nsid of `network` in the calling thread's network namespace.
-fn number_of(network: BorrowedFd<'_>) -> io::Result<Option<u32>> {
-    let mut question = vec![0; 4];
-    question.extend(attribute(DESCRIPTOR, &network.as_raw_fd().to_ne_bytes()));
-    let answers = connect()?.send(GET_NUMBER, NlmF::empty(), question)?;
-    let parts = answers
+fn nsid_of(network: BorrowedFd<'_>) -> io::Result<Option<u32>> {
+    let mut query = vec![0; 4];
+    query.extend(attribute(NETNSA_FD, &network.as_raw_fd().to_ne_bytes()));
+    let replies = connect()?.send(RTM_GETNSID, NlmF::empty(), query)?;
+    let parts = replies
         .iter()
         .flat_map(|one| attributes(one.get(4..).unwrap_or_default()));
-    let found = parts.filter(|(kind, _)| *kind == NUMBER);
+    let found = parts.filter(|(kind, _)| *kind == NETNSA_NSID);
     Ok(found.map(|(_, payload)| number(payload)).next())
 }
 
@@ -300,9 +300,9 @@ pub fn describe(
     if own.is_empty() {
         return Ok(Some(Vec::new()));
     }
-    let (here, number) = (all()?, number_of(network)?);
+    let (here, number) = (all()?, nsid_of(network)?);
     let host = view::file("thread-self", CloneFlags::CLONE_NEWNET)?;
-    let host = view::within(network, || number_of(host.as_fd()))?;
+    let host = view::within(network, || nsid_of(host.as_fd()))?;
     let of = |one: &&Device| {
         if one.kind == b"tun" {
             let own = one.as_own()?;
@@ -324,11 +324,11 @@ pub fn describe(
             |other: &&Device| Some(other.index) == peer.master && other.kind == b"bridge";
         let bridge = here.iter().find(is_bridge)?;
         // veth peers and the tap devices of virtual machines are local to this host too.
-        let leads_out = |other: &Device| {
+        let is_uplink = |other: &Device| {
             other.master == Some(bridge.index) && !LOCAL.contains(&other.kind.as_slice())
         };
-        let is_open = here.iter().any(leads_out);
-        let is_plain = peer.is_plain && peer.order == b"noqueue" && bridge.is_plain;
+        let is_open = here.iter().any(is_uplink);
+        let is_plain = peer.is_plain && peer.qdisc == b"noqueue" && bridge.is_plain;
         if !is_plain || one.kind != b"veth" || one.address.len() != 6 {
             return None;
         }
@@ -343,7 +343,7 @@ pub fn describe(
 
 /// Describes a `macvlan` whose lower device is the host interface `below`.
 fn macvlan(one: &Device, below: &Device) -> Option<NetworkDevice> {
-    if !MODES.contains(&one.mode) || one.master.is_some() {
+    if !MACVLAN_MODES.contains(&one.mode) || one.master.is_some() {
         return None;
     }
     Some(NetworkDevice {
@@ -362,18 +362,18 @@ fn header(index: u32, flags: i32, changed: i32) -> Vec<u8> {
     bytes
 }
 
-fn tell(content: Vec<u8>, flags: NlmF) -> io::Result<()> {
-    let told = connect()?.send(libc::RTM_NEWLINK, flags | NlmF::ACK, content);
-    told.map(drop)
+fn new_link(content: Vec<u8>, flags: NlmF) -> io::Result<()> {
+    let result = connect()?.send(libc::RTM_NEWLINK, flags | NlmF::ACK, content);
+    result.map(drop)
 }
 
-fn switch_on(index: u32) -> io::Result<()> {
-    tell(header(index, libc::IFF_UP, libc::IFF_UP), NlmF::empty())
+fn link_up(index: u32) -> io::Result<()> {
+    new_link(header(index, libc::IFF_UP, libc::IFF_UP), NlmF::empty())
 }
 
 /// Brings `lo` up in the calling thread's network namespace.
 pub fn start_loopback() -> io::Result<()> {
-    switch_on(LOOPBACK)
+    link_up(LOOPBACK)
 }
 
 fn name(bytes: &[u8; 16]) -> Vec<u8> {
@@ -398,24 +398,24 @@ fn request(one: &NetworkDevice) -> Vec<u8> {
 pub fn make_bridge(one: &NetworkDevice) -> io::Result<()> {
     let info = attribute(libc::IFLA_INFO_KIND, b"bridge");
     let device = [request(one), attribute(libc::IFLA_LINKINFO, &info)].concat();
-    tell(device, NlmF::CREATE | NlmF::EXCL)
+    new_link(device, NlmF::CREATE | NlmF::EXCL)
 }
 
 /// Builds the `IFLA_LINKINFO` attribute that sets the mode of a `macvlan`.
 fn mode(number: u32) -> Vec<u8> {
     let mut info = attribute(libc::IFLA_INFO_KIND, b"macvlan");
-    let data = attribute(MODE, &number.to_ne_bytes());
+    let data = attribute(IFLA_MACVLAN_MODE, &number.to_ne_bytes());
     info.extend(attribute(libc::IFLA_INFO_DATA, &data));
     attribute(libc::IFLA_LINKINFO, &info)
 }
 
 /// Adds or deletes a `blackhole` root qdisc on the device `index` in the calling thread's network namespace.
-fn order(message: u16, index: u32, flags: NlmF) -> io::Result<()> {
+fn qdisc(message: u16, index: u32, flags: NlmF) -> io::Result<()> {
     // `struct tcmsg`
     let mut content = vec![0; 4];
     content.extend(index.to_ne_bytes());
     content.extend([0; 4]);
-    content.extend(ROOT.to_ne_bytes());
+    content.extend(TC_H_ROOT.to_ne_bytes());
     content.extend([0; 4]);
     content.extend(attribute(libc::TCA_KIND, b"blackhole\0"));
     connect()?.send(message, flags | NlmF::ACK, content)?;
@@ -427,24 +427,24 @@ fn order(message: u16, index: u32, flags: NlmF) -> io::Result<()> {
 fn make_macvlan(one: &NetworkDevice, ends: BorrowedFd<'_>) -> io::Result<()> {
     let network = view::file("thread-self", CloneFlags::CLONE_NEWNET)?;
     let mut device = request(one);
-    device.extend(mode(SILENT));
+    device.extend(mode(MACVLAN_MODE_SOURCE));
     let there = network.as_raw_fd().to_ne_bytes();
     device.extend(attribute(libc::IFLA_NET_NS_FD, &there));
     view::within(ends, || {
         let below = index_of(device_name(&one.bridge))?;
         let below = below.ok_or_else(|| missing(device_name(&one.bridge)))?;
         device.extend(attribute(libc::IFLA_LINK, &below.to_ne_bytes()));
-        tell(device, NlmF::CREATE | NlmF::EXCL)
+        new_link(device, NlmF::CREATE | NlmF::EXCL)
     })?;
     let new = NlmF::CREATE | NlmF::EXCL;
-    order(libc::RTM_NEWQDISC, one.index.get(), new)
+    qdisc(libc::RTM_NEWQDISC, one.index.get(), new)
 }
 
 /// Lets a `macvlan` in the calling thread's network namespace pass packets, in the mode `how`.
 pub fn switch_over(index: u32, how: u16) -> io::Result<()> {
     let device = [header(index, 0, 0), mode(how.into())].concat();
-    tell(device, NlmF::empty())?;
-    order(libc::RTM_DELQDISC, index, NlmF::empty())
+    new_link(device, NlmF::empty())?;
+    qdisc(libc::RTM_DELQDISC, index, NlmF::empty())
 }
 
 /// Creates a dummy interface in the network namespace `ends`, unless the name exists.
@@ -456,7 +456,7 @@ pub fn make_dummy(bytes: &[u8; 16], ends: BorrowedFd<'_>) -> io::Result<()> {
         let info = attribute(libc::IFLA_INFO_KIND, b"dummy");
         let info = attribute(libc::IFLA_LINKINFO, &info);
         let device = [header(0, libc::IFF_UP, libc::IFF_UP), name(bytes), info].concat();
-        tell(device, NlmF::CREATE | NlmF::EXCL)
+        new_link(device, NlmF::CREATE | NlmF::EXCL)
     })
 }
 
@@ -478,22 +478,25 @@ pub fn make(one: &NetworkDevice, ends: BorrowedFd<'_>) -> io::Result<()> {
     peer.extend(attribute(libc::IFLA_NET_NS_FD, &there));
     peer.extend(attribute(libc::IFLA_MTU, &one.mtu.get().to_ne_bytes()));
     let mut address = one.address;
-    address[0] = HIGH;
+    address[0] = HIGH_MAC_BYTE;
     peer.extend(attribute(libc::IFLA_ADDRESS, &address));
     // If the name is taken, the kernel chooses one.
     if view::within(ends, || index_of(device_name(&one.peer)))?.is_none() {
         peer.extend(name(&one.peer));
     }
     let mut info = attribute(libc::IFLA_INFO_KIND, b"veth");
-    info.extend(attribute(libc::IFLA_INFO_DATA, &attribute(PEER, &peer)));
+    info.extend(attribute(
+        libc::IFLA_INFO_DATA,
+        &attribute(VETH_INFO_PEER, &peer),
+    ));
     let mut device = request(one);
     device.extend(attribute(libc::IFLA_LINKINFO, &info));
-    tell(device, NlmF::CREATE | NlmF::EXCL)?;
+    new_link(device, NlmF::CREATE | NlmF::EXCL)?;
     // Packets pass only when both ends are up (`veth_open()`, drivers/net/veth.c).
     let (there, network) = (all()?, view::file("thread-self", CloneFlags::CLONE_NEWNET)?);
     view::within(ends, || {
         let end = end(&there, network.as_fd(), one.index.get())?;
-        switch_on(end.index)
+        link_up(end.index)
     })
 }
 
@@ -520,7 +523,7 @@ pub fn adjust(one: &NetworkDevice) -> io::Result<u32> {
     if one.address != [0; 6] {
         device.extend(attribute(libc::IFLA_ADDRESS, &one.address));
     }
-    tell(device, NlmF::empty())?;
+    new_link(device, NlmF::empty())?;
     Ok(index)
 }
 
@@ -529,8 +532,8 @@ pub fn start(one: &NetworkDevice, index: u32) -> io::Result<()> {
     if one.flags.get() & DEVICE_UP == 0 {
         return Ok(());
     }
-    switch_on(index)?;
-    let end = Instant::now() + PATIENCE;
+    link_up(index)?;
+    let end = Instant::now() + UP_TIMEOUT;
     let runs = |other: &Device| other.index == index && other.flags & libc::IFF_RUNNING as u32 != 0;
     while !all()?.iter().any(runs) {
         if Instant::now() > end {
@@ -561,7 +564,7 @@ fn peer_of<'a>(one: &Device, here: &'a [Device], number: Option<u32>) -> Option<
 /// Returns the veth peer, in the calling thread's network namespace, of the device `index` among the devices `there` of
 /// `network`.
 pub fn end(there: &[Device], network: BorrowedFd<'_>, index: u32) -> io::Result<Device> {
-    let (here, number) = (all()?, number_of(network)?);
+    let (here, number) = (all()?, nsid_of(network)?);
     let own = there.iter().find(|one| one.index == index);
     let end = own.and_then(|one| peer_of(one, &here, number));
     let missing = || io::Error::other(format!("the veth peer of device {index} was not found"));
@@ -581,7 +584,7 @@ pub fn plug(name: &[u8], to: &[u8]) -> io::Result<()> {
     let bridge = bridge(to)?.ok_or_else(|| missing(to))?;
     let mut device = header(index, 0, 0);
     device.extend(attribute(libc::IFLA_MASTER, &bridge.to_ne_bytes()));
-    tell(device, NlmF::empty())
+    new_link(device, NlmF::empty())
 }
 
 /// Deletes a device of this host, and with it its veth peer.
@@ -591,6 +594,6 @@ pub fn remove(name: &[u8]) -> io::Result<()> {
 
 /// Deletes the device `index` from the calling thread's network namespace.
 pub fn remove_number(index: u32) -> io::Result<()> {
-    let told = connect()?.send(libc::RTM_DELLINK, NlmF::ACK, header(index, 0, 0));
-    told.map(drop)
+    let result = connect()?.send(libc::RTM_DELLINK, NlmF::ACK, header(index, 0, 0));
+    result.map(drop)
 }

@@ -253,7 +253,7 @@ fn check_module(module: &Result<ModuleInfo, KernelError>, release: &str) -> Vec<
         }
     };
     let tool = pmig_wire::ABI_VERSION;
-    let learnt = RestartKind::ALL
+    let probed = RestartKind::ALL
         .into_iter()
         .all(|kind| kind == RestartKind::None || info.has_harvested(kind));
     vec![
@@ -274,12 +274,12 @@ fn check_module(module: &Result<ModuleInfo, KernelError>, release: &str) -> Vec<
         ),
         Check::new(
             "restart-learnt",
-            if learnt {
+            if probed {
                 CheckStatus::Ok
             } else {
                 CheckStatus::Warn
             },
-            if learnt {
+            if probed {
                 "the module can restart all interrupted system calls"
             } else {
                 "the module has not probed all restart blocks yet"
@@ -425,7 +425,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_with_a_module_is_said() {
+    fn module_problems_are_reported() {
         use CheckStatus::Fail;
         use CheckStatus::Warn;
         let checks = check_module(

@@ -21,7 +21,7 @@ const MAGIC: [u8; 6] = [0x7f, b'E', b'L', b'F', 2, 1];
 const PT_NOTE: u32 = 4;
 const NT_GNU_BUILD_ID: u32 = 3;
 /// Maximum size of a note segment that is read.
-const NOTES_MOST: u64 = 1 << 20;
+const MAX_NOTES_SIZE: u64 = 1 << 20;
 
 /// Identifies a build of an ELF file.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -53,12 +53,12 @@ fn read(file: &File, at: u64, length: usize) -> io::Result<Option<Vec<u8>>> {
 }
 
 /// Cache key: device, inode, size, mtime and ctime. Any change to the file changes one of them.
-type Stamp = (u64, u64, u64, (i64, u32), (i64, u32));
+type CacheKey = (u64, u64, u64, (i64, u32), (i64, u32));
 
 /// Maximum number of cached identities.
-const KNOWN_MOST: usize = 4096;
+const CACHE_CAPACITY: usize = 4096;
 
-static KNOWN: Mutex<BTreeMap<Stamp, Option<Identity>>> = Mutex::new(BTreeMap::new());
+static CACHE: Mutex<BTreeMap<CacheKey, Option<Identity>>> = Mutex::new(BTreeMap::new());
 
 /// Returns the identity of the file with this `status`, calling `file` to open it on a cache miss. Most files are
 /// queried several times in a migration, also while the processes are frozen.
@@ -66,23 +66,23 @@ pub fn identity_of(
     status: &Status,
     file: impl FnOnce() -> io::Result<File>,
 ) -> io::Result<Option<Identity>> {
-    let known = || KNOWN.lock().unwrap_or_else(PoisonError::into_inner);
-    let stamp = (
+    let cache = || CACHE.lock().unwrap_or_else(PoisonError::into_inner);
+    let key = (
         status.device,
         status.inode,
         status.size,
         (status.mtime_seconds, status.mtime_nanoseconds),
         (status.ctime_seconds, status.ctime_nanoseconds),
     );
-    if let Some(found) = known().get(&stamp) {
+    if let Some(found) = cache().get(&key) {
         return Ok(found.clone());
     }
     let found = identity(&file()?)?;
-    let mut known = known();
-    if known.len() >= KNOWN_MOST {
-        known.clear();
+    let mut cache = cache();
+    if cache.len() >= CACHE_CAPACITY {
+        cache.clear();
     }
-    known.insert(stamp, found.clone());
+    cache.insert(key, found.clone());
     Ok(found)
 }
 
@@ -117,7 +117,7 @@ fn table(header: &[u8]) -> Option<(u64, usize)> {
 
 /// Returns the offset, length and alignment in bytes of a `PT_NOTE` segment.
 fn notes(segment: &[u8]) -> Option<(u64, usize, usize)> {
-    let size = long(segment, 32).filter(|size| *size <= NOTES_MOST)?;
+    let size = long(segment, 32).filter(|size| *size <= MAX_NOTES_SIZE)?;
     let align = if long(segment, 48)? == 8 { 8 } else { 4 };
     (word(segment, 0)? == PT_NOTE).then_some((long(segment, 8)?, size as usize, align))
 }
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn the_build_id_is_found_behind_other_notes() {
+    fn the_build_id_is_found_after_other_notes() {
         let notes = [
             note(b"stapsdt\0", 3, &[9; 5]),
             note(b"GNU\0", 1, &[0; 16]),
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_program_has_no_build_id() {
+    fn invalid_elf_has_no_build_id() {
         let whole = program(&note(b"GNU\0", 3, &[7; 20]));
         for length in 0..whole.len() {
             assert_eq!(identity(&file(&whole[..length])).expect("read"), None);

@@ -23,7 +23,7 @@ const HEADER: usize = 4;
 /// `NFNL_SUBSYS_NFTABLES`
 const NFTABLES: u16 = 10;
 /// Bytes of set elements per message.
-const PIECE: usize = 2048;
+const ELEMENT_BATCH_BYTES: usize = 2048;
 
 /// A type of nftables object.
 struct Kind {
@@ -50,7 +50,7 @@ const CHAINS: Kind = Kind {
     message: 3,
     own: &[2, 6, 8],
 };
-const FLOWS: Kind = Kind {
+const FLOWTABLES: Kind = Kind {
     message: 22,
     own: &[4, 5],
 };
@@ -84,15 +84,15 @@ fn find(content: &[u8], wanted: u16) -> Option<&[u8]> {
     all.find_map(|(kind, payload)| (kind == wanted).then_some(payload))
 }
 
-fn ask(message: u16, content: Vec<u8>) -> io::Result<Vec<Vec<u8>>> {
+fn dump(message: u16, content: Vec<u8>) -> io::Result<Vec<Vec<u8>>> {
     let kernel = Rtnetlink::connect(NlFamily::Netfilter)?;
     kernel.send(NFTABLES << 8 | message, NlmF::DUMP, content)
 }
 
 /// Dumps all objects of one type, without kernel-assigned attributes.
-fn all_of(kind: &Kind) -> io::Result<Vec<Vec<u8>>> {
-    let answers = ask(kind.message + 1, vec![0; HEADER])?;
-    Ok(answers.iter().map(|one| without(one, kind)).collect())
+fn dump_all(kind: &Kind) -> io::Result<Vec<Vec<u8>>> {
+    let replies = dump(kind.message + 1, vec![0; HEADER])?;
+    Ok(replies.iter().map(|one| normalize(one, kind)).collect())
 }
 
 /// Returns an expression without its counters.
@@ -132,14 +132,14 @@ fn expressions(payload: &[u8]) -> Vec<u8> {
     each.collect::<Vec<_>>().concat()
 }
 
-fn without(answer: &[u8], kind: &Kind) -> Vec<u8> {
+fn normalize(reply: &[u8], kind: &Kind) -> Vec<u8> {
     // The last two bytes of the header hold the ruleset generation.
-    let mut content = answer.get(..2).unwrap_or_default().to_vec();
+    let mut content = reply.get(..2).unwrap_or_default().to_vec();
     content.resize(HEADER, 0);
     // `NFTA_OBJ_TYPE`: `NFT_OBJECT_COUNTER`, `NFT_OBJECT_QUOTA`
-    let object = find(answer, 3).filter(|_| kind.message == OBJECTS.message);
+    let object = find(reply, 3).filter(|_| kind.message == OBJECTS.message);
     let (is_counter, is_quota) = (object.map(word) == Some(1), object.map(word) == Some(2));
-    for (name, payload) in attributes(answer.get(HEADER..).unwrap_or_default()) {
+    for (name, payload) in attributes(reply.get(HEADER..).unwrap_or_default()) {
         let payload = match (kind.message, name) {
             _ if kind.own.contains(&name) => continue,
             // `NFTA_RULE_EXPRESSIONS`
@@ -157,22 +157,22 @@ fn without(answer: &[u8], kind: &Kind) -> Vec<u8> {
 /// Returns messages that create the elements of a set. Dynamic sets are skipped: traffic refills them.
 fn elements(set: &[u8]) -> io::Result<Vec<Vec<u8>>> {
     /// `NFT_SET_EVAL`
-    const BY_PACKETS: u32 = 0x20;
+    const NFT_SET_EVAL: u32 = 0x20;
     /// `NFTA_SET_TABLE`, `NFTA_SET_NAME`, `NFTA_SET_FLAGS`. Element messages use the same first two, and the third for
     /// the list.
     const TABLE: u16 = 1;
     const NAME: u16 = 2;
     const FLAGS: u16 = 3;
     const LIST: u16 = 3;
-    if find(set, FLAGS).map_or(0, word) & BY_PACKETS != 0 {
+    if find(set, FLAGS).map_or(0, word) & NFT_SET_EVAL != 0 {
         return Ok(Vec::new());
     }
     let mut begin = set.get(..HEADER).unwrap_or_default().to_vec();
     for name in [TABLE, NAME] {
         begin.extend(attribute(name, find(set, name).unwrap_or_default()));
     }
-    let answers = ask(ELEMENTS + 1, begin.clone())?;
-    let lists = answers.iter().filter_map(|one| find(one, LIST));
+    let replies = dump(ELEMENTS + 1, begin.clone())?;
+    let lists = replies.iter().filter_map(|one| find(one, LIST));
     let mut all: Vec<(Vec<u8>, bool, Vec<u8>)> = lists.flat_map(attributes).map(element).collect();
     // Hash sets are dumped in any order, and intervals must be added in ascending order, each end before the next
     // start.
@@ -182,7 +182,7 @@ fn elements(set: &[u8]) -> io::Result<Vec<Vec<u8>>> {
     let mut all = all.into_iter().peekable();
     while let Some((.., one)) = all.next() {
         list.extend(one);
-        if list.len() > PIECE || all.peek().is_none() {
+        if list.len() > ELEMENT_BATCH_BYTES || all.peek().is_none() {
             messages.push([&begin[..], &attribute(LIST, &list)].concat());
             list.clear();
         }
@@ -219,7 +219,7 @@ fn element((kind, payload): (u16, &[u8])) -> (Vec<u8>, bool, Vec<u8>) {
 }
 
 /// Returns the conntrack entries that use NAT.
-fn translated() -> io::Result<Vec<Vec<u8>>> {
+fn nat_entries() -> io::Result<Vec<Vec<u8>>> {
     /// `NFNL_SUBSYS_CTNETLINK` and `IPCTNL_MSG_CT_GET`
     const CONNECTIONS: u16 = 1 << 8 | 1;
     /// `CTA_STATUS`, and in it `IPS_NAT_MASK`
@@ -236,7 +236,7 @@ pub fn owners() -> io::Result<Vec<u32>> {
     if !is_loaded("nf_tables") {
         return Ok(Vec::new());
     }
-    let tables = all_of(&TABLES)?;
+    let tables = dump_all(&TABLES)?;
     let owners = tables.iter().filter_map(|one| find(one, OWNER));
     Ok(owners.map(word).collect())
 }
@@ -248,11 +248,11 @@ pub fn all() -> io::Result<Filters> {
     const FLAGS: u16 = 10;
     const BOUND: u16 = 4;
     let mut found = Filters::default();
-    let tables = all_of(&TABLES)?;
+    let tables = dump_all(&TABLES)?;
     if tables.is_empty() {
         return Ok(found);
     }
-    let (sets, chains) = (all_of(&SETS)?, all_of(&CHAINS)?);
+    let (sets, chains) = (dump_all(&SETS)?, dump_all(&CHAINS)?);
     let is_bound = |one: &&Vec<u8>| find(one, FLAGS).map_or(0, word) & u32::from(BOUND) != 0;
     let has_owner = |one: &&Vec<u8>| find(one, OWNER).is_some();
     found
@@ -260,17 +260,17 @@ pub fn all() -> io::Result<Filters> {
         .extend(tables.iter().filter(has_owner).cloned());
     found.others.extend(chains.iter().filter(is_bound).cloned());
     if chains.iter().any(|one| find(one, TYPE) == Some(b"nat\0")) {
-        found.others.extend(translated()?);
+        found.others.extend(nat_entries()?);
     }
     let elements: io::Result<Vec<_>> = sets.iter().map(|set| elements(set)).collect();
     let all = [
         tables,
         sets,
-        all_of(&OBJECTS)?,
+        dump_all(&OBJECTS)?,
         chains,
         elements?.concat(),
-        all_of(&FLOWS)?,
-        all_of(&RULES)?,
+        dump_all(&FLOWTABLES)?,
+        dump_all(&RULES)?,
     ];
     for (message, all) in FILTERS.into_iter().zip(all) {
         found
@@ -289,21 +289,21 @@ pub fn make(wanted: &[&SetupImage]) -> io::Result<()> {
     /// `NFNL_MSG_BATCH_BEGIN`, `NFNL_MSG_BATCH_END`, `NFTA_SET_ID`
     const BEGIN: u16 = 0x10;
     const END: u16 = 0x11;
-    const NUMBER: u16 = 10;
+    const SET_ID: u16 = 10;
     /// `NFT_MSG_DELTABLE`; without a name it deletes all tables.
     const REMOVE_TABLES: u16 = 2;
-    let mut whose = vec![0; 2];
-    whose.extend(NFTABLES.to_be_bytes());
-    let mut batch = message(BEGIN, 0, &whose);
+    let mut batch_header = vec![0; 2];
+    batch_header.extend(NFTABLES.to_be_bytes());
+    let mut batch = message(BEGIN, 0, &batch_header);
     batch.extend(message(NFTABLES << 8 | REMOVE_TABLES, 0, &[0; HEADER]));
     for (number, one) in wanted.iter().enumerate() {
         let mut content = one.content.clone();
         if one.message == NFTABLES << 8 | SETS.message {
-            content.extend(attribute(NUMBER, &(number as u32 + 1).to_be_bytes()));
+            content.extend(attribute(SET_ID, &(number as u32 + 1).to_be_bytes()));
         }
         let flags = libc::NLM_F_CREATE | libc::NLM_F_APPEND;
         batch.extend(message(one.message, flags, &content));
     }
-    batch.extend(message(END, 0, &whose));
+    batch.extend(message(END, 0, &batch_header));
     exchange(&batch).map(drop)
 }

@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn a_report_keeps_code_and_words() {
+    fn a_report_keeps_code_and_message() {
         let found = Found::new(&obstacle::source::SOCKET, "descriptor 5");
         let report = found.report();
         assert_eq!(report.code, "socket");

@@ -52,20 +52,20 @@ impl Guest {
 
     /// Returns the obstacles to restoring `tree` for this user, and notes on what [`Guest::confine`] would reduce.
     pub fn judge(&self, tree: &Tree) -> io::Result<Vec<Found>> {
-        let mut rights = privileges::beyond(&self.user, tree);
+        let mut rights = privileges::violations(&self.user, tree);
         let (_, lockable) = self.limits[libc::RLIMIT_MEMLOCK as usize];
-        rights.extend(quotas::beyond(tree, lockable)?);
+        rights.extend(quotas::violations(tree, lockable)?);
         let mut found: Vec<_> = rights
             .into_iter()
             .map(|object| Found::new(&destination::USER_RIGHTS, object))
             .collect();
-        let paths = reach::beyond(&self.user, tree)?.into_iter();
+        let paths = reach::violations(&self.user, tree)?.into_iter();
         found.extend(paths.map(|path| Found::new(&destination::USER_PLACE, path)));
-        for (place, (name, most)) in self.limits.iter().enumerate() {
+        for (index, (name, most)) in self.limits.iter().enumerate() {
             if tree
                 .processes
                 .iter()
-                .any(|image| image.limits.limits[place].maximum.get() > *most)
+                .any(|image| image.limits.limits[index].maximum.get() > *most)
             {
                 found.push(Found::new(
                     &destination::USER_LIMITS,

@@ -10,9 +10,9 @@ use std::collections::HashMap;
 use std::io;
 
 /// `SOCK_DIAG_BY_FAMILY`
-const QUESTION: u16 = 20;
+const SOCK_DIAG_BY_FAMILY: u16 = 20;
 /// `PACKET_SHOW_MCLIST`, `PACKET_SHOW_RING_CFG`, `PACKET_SHOW_FANOUT`
-const SHOWN: u32 = 2 | 4 | 8;
+const SHOW_FLAGS: u32 = 2 | 4 | 8;
 /// Size of `struct packet_diag_msg`, and the offset of its inode number.
 const HEADER: usize = 16;
 const INODE: usize = 4;
@@ -21,7 +21,7 @@ const MEMBERSHIPS: u16 = 1;
 /// `PACKET_DIAG_RX_RING`, `PACKET_DIAG_TX_RING`
 const RINGS: [u16; 2] = [2, 3];
 /// `PACKET_DIAG_FANOUT`
-const GROUP: u16 = 4;
+const FANOUT: u16 = 4;
 
 /// A `PACKET_ADD_MEMBERSHIP` entry of a packet socket (`struct packet_diag_mclist`).
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -42,8 +42,8 @@ impl Membership {
     const SIZE: usize = 44;
 
     fn read(bytes: &[u8]) -> Option<Self> {
-        let word = |place: usize| Some(u32::from_ne_bytes(*bytes.get(place..)?.first_chunk()?));
-        let half = |place: usize| Some(u16::from_ne_bytes(*bytes.get(place..)?.first_chunk()?));
+        let word = |offset: usize| Some(u32::from_ne_bytes(*bytes.get(offset..)?.first_chunk()?));
+        let half = |offset: usize| Some(u16::from_ne_bytes(*bytes.get(offset..)?.first_chunk()?));
         Some(Self {
             interface: word(0)?,
             count: word(4)?,
@@ -68,19 +68,19 @@ pub struct PacketFacts {
 /// Returns all packet sockets in the calling thread's network namespace, by inode number.
 pub fn all() -> io::Result<HashMap<u64, PacketFacts>> {
     // `struct packet_diag_req`: family, protocol, padding, inode, `pdiag_show`, cookie.
-    let parts = [PACKET, 0, SHOWN, 0, 0].map(u32::to_ne_bytes);
+    let parts = [PACKET, 0, SHOW_FLAGS, 0, 0].map(u32::to_ne_bytes);
     let kernel = Rtnetlink::connect(NlFamily::SockOrInetDiag)?;
-    let answers = kernel.send(QUESTION, NlmF::DUMP, parts.concat())?;
-    Ok(answers.iter().filter_map(|answer| read(answer)).collect())
+    let replies = kernel.send(SOCK_DIAG_BY_FAMILY, NlmF::DUMP, parts.concat())?;
+    Ok(replies.iter().filter_map(|reply| read(reply)).collect())
 }
 
-fn read(answer: &[u8]) -> Option<(u64, PacketFacts)> {
-    let (header, rest) = answer.split_at_checked(HEADER)?;
+fn read(reply: &[u8]) -> Option<(u64, PacketFacts)> {
+    let (header, rest) = reply.split_at_checked(HEADER)?;
     let inode = u32::from_ne_bytes(*header.get(INODE..)?.first_chunk()?);
     let mut facts = PacketFacts::default();
     for (kind, payload) in attributes(rest) {
         facts.has_ring |= RINGS.contains(&kind);
-        if kind == GROUP {
+        if kind == FANOUT {
             facts.group = payload.first_chunk().copied().map(u16::from_ne_bytes);
         }
         if kind == MEMBERSHIPS {
@@ -97,21 +97,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn facts_are_read_as_the_kernel_tells_them() {
-        let mut answer = vec![0; HEADER];
-        answer[INODE..INODE + 4].copy_from_slice(&815u32.to_ne_bytes());
+    fn sock_diag_replies_are_parsed() {
+        let mut reply = vec![0; HEADER];
+        reply[INODE..INODE + 4].copy_from_slice(&815u32.to_ne_bytes());
         let words = [2u32, 1, 6 << 16].map(u32::to_ne_bytes).concat();
         let mut membership = words;
         membership.resize(Membership::SIZE, 7);
-        answer.extend(attribute(MEMBERSHIPS, &membership.repeat(2)));
-        let (inode, facts) = read(&answer).expect("an answer");
+        reply.extend(attribute(MEMBERSHIPS, &membership.repeat(2)));
+        let (inode, facts) = read(&reply).expect("an answer");
         assert_eq!((inode, facts.has_ring), (815, false));
         let one = &facts.memberships[1];
         let numbers = (one.interface, one.count, one.kind, one.length);
         assert_eq!((numbers, one.address), ((2, 1, 0, 6), [7; 32]));
-        answer.extend(attribute(RINGS[0], &[0; 28]));
-        answer.extend(attribute(GROUP, &[0; 4]));
-        let facts = read(&answer).expect("an answer").1;
+        reply.extend(attribute(RINGS[0], &[0; 28]));
+        reply.extend(attribute(FANOUT, &[0; 4]));
+        let facts = read(&reply).expect("an answer").1;
         assert_eq!((facts.has_ring, facts.group), (true, Some(0)));
     }
 }

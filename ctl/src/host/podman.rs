@@ -35,7 +35,7 @@ const RUNTIMES: [(&str, &str); 2] = [
     ("runc", "/run/runc/ID/state.json"),
 ];
 /// The FIFO next to the state file that marks a container as created but not started.
-const FRESH: &str = "exec.fifo";
+const EXEC_FIFO: &str = "exec.fifo";
 /// Length of the IDs that `podman ps` prints.
 const SHORT_ID: usize = 12;
 
@@ -60,7 +60,7 @@ fn list<'a>(of: &'a Value, path: &str) -> &'a [Value] {
 }
 
 /// Inspects a container with this format template (podman-container-inspect(1)).
-fn ask(name: &str, format: &str) -> io::Result<String> {
+fn inspect(name: &str, format: &str) -> io::Result<String> {
     let words = ["podman", "container", "inspect", "--format", format];
     let found = tool::run(&[&words[..], &["--", name]].concat())?;
     Ok(found.trim().to_owned())
@@ -68,7 +68,10 @@ fn ask(name: &str, format: &str) -> io::Result<String> {
 
 /// Returns the PID of the init process of a running container.
 pub fn first_process(name: &str) -> Option<u32> {
-    pid_if_named(&ask(name, "{{.State.Pid}} {{.Id}} {{.Name}}").ok()?, name)
+    pid_if_named(
+        &inspect(name, "{{.State.Pid}} {{.Id}} {{.Name}}").ok()?,
+        name,
+    )
 }
 
 /// Returns the PID in `PID ID NAME` if `wanted` is that name, or that ID as podman prints it. podman accepts any prefix
@@ -105,8 +108,8 @@ fn describe(own: &Value, monitor: u32) -> Container {
     let is_set = |path| own.pointer(path).and_then(Value::as_bool) == Some(true);
     let runtime = text(own, "/OCIRuntime");
     let mut odd = None;
-    let mut note = |is_odd: bool, what: &str| {
-        if is_odd && odd.is_none() {
+    let mut note = |is_unsupported: bool, what: &str| {
+        if is_unsupported && odd.is_none() {
             odd = Some(what.to_owned());
         }
     };
@@ -255,7 +258,7 @@ pub fn lacks(one: &ContainerImage) -> Option<(&'static Obstacle, String)> {
         let short = one.image.get(..12).unwrap_or_default();
         return Some((&destination::IMAGE_MISSING, short.to_owned()));
     }
-    match taken(one) {
+    match conflicting_name(one) {
         Ok(name) => name.map(|name| (&destination::CONTAINER_TAKEN, name.clone())),
         Err(error) => Some((&destination::CONTAINER_TOOL, error.to_string())),
     }
@@ -263,7 +266,7 @@ pub fn lacks(one: &ContainerImage) -> Option<(&'static Obstacle, String)> {
 
 /// Returns the name of the container, or of one of its volumes, if it is in use on this host. `podman container exists`
 /// and `podman volume exists` cannot be used: they also match prefixes of IDs and of volume names.
-fn taken(one: &ContainerImage) -> io::Result<Option<&String>> {
+fn conflicting_name(one: &ContainerImage) -> io::Result<Option<&String>> {
     let format = "--format={{.ID}} {{.Names}}";
     let containers = tool::run(&["podman", "ps", "--all", "--no-trunc", format])?;
     if is_listed(&containers, &one.name) || is_listed(&containers, &one.id) {
@@ -293,7 +296,7 @@ pub fn set_restart(id: &str, when: &str) -> io::Result<()> {
 /// Restarts the periodic health check of a container. podman schedules it on start but not on restore, and reschedules
 /// it when the interval changes.
 pub fn check_health(id: &str) -> io::Result<()> {
-    let interval = ask(id, "{{with .Config.Healthcheck}}{{.Interval}}{{end}}")?;
+    let interval = inspect(id, "{{with .Config.Healthcheck}}{{.Interval}}{{end}}")?;
     if ["", "0s"].contains(&interval.as_str()) {
         return Ok(());
     }
@@ -315,15 +318,15 @@ pub fn watches(monitor: u32, id: &str) -> bool {
 /// Stops `conmon`. The container may exit here while the outcome of the migration is in doubt, and `conmon` would
 /// restart it.
 pub fn hold(id: &str, monitor: u32) {
-    tell(id, monitor, Signal::SIGSTOP);
+    signal_monitor(id, monitor, Signal::SIGSTOP);
 }
 
 /// Continues `conmon` after [`hold`].
 pub fn let_go(id: &str, monitor: u32) {
-    tell(id, monitor, Signal::SIGCONT);
+    signal_monitor(id, monitor, Signal::SIGCONT);
 }
 
-fn tell(id: &str, monitor: u32, what: Signal) {
+fn signal_monitor(id: &str, monitor: u32, what: Signal) {
     if watches(monitor, id) {
         let _ = kill(Pid::from_raw(monitor as i32), what);
     }
@@ -331,13 +334,13 @@ fn tell(id: &str, monitor: u32, what: Signal) {
 
 /// Kills `conmon` before the processes of a migrated container are killed here, so that nothing restarts it.
 pub fn abandon(id: &str, monitor: u32) {
-    tell(id, monitor, Signal::SIGKILL);
+    signal_monitor(id, monitor, Signal::SIGKILL);
 }
 
 /// Removes a container and the volumes that no other container uses.
 pub fn remove(id: &str) {
     let volumes = "{{range .Mounts}}{{if eq .Type \"volume\"}}{{println .Name}}{{end}}{{end}}";
-    let volumes = ask(id, volumes);
+    let volumes = inspect(id, volumes);
     let words = ["podman", "rm", "--force", "--ignore", "--time=0", "--", id];
     // podman fails once when it notices that conmon is gone.
     if let Err(error) = tool::run(&words).or_else(|_| tool::run(&words)) {
@@ -355,8 +358,8 @@ pub fn remove(id: &str) {
 /// processes by start time, so call this whenever that changes.
 pub fn adopt(id: &str, pid: u32) -> io::Result<()> {
     let start = tree::start_time(pid).ok_or_else(|| io::Error::other("the process has exited"))?;
-    for (name, notes) in RUNTIMES {
-        let path = view::on_host(Path::new(&notes.replace("ID", id)));
+    for (name, state_file) in RUNTIMES {
+        let path = view::on_host(Path::new(&state_file.replace("ID", id)));
         let Ok(text) = fs::read(&path) else {
             continue;
         };
@@ -366,12 +369,12 @@ pub fn adopt(id: &str, pid: u32) -> io::Result<()> {
             _ => ["init_process_pid", "init_process_start"],
         };
         let before = state.get(number).and_then(Value::as_u64).unwrap_or(0);
-        if let Some(spaces) = state
+        if let Some(namespaces) = state
             .get_mut("namespace_paths")
             .and_then(Value::as_object_mut)
         {
             let (old, new) = (format!("/proc/{before}/"), format!("/proc/{pid}/"));
-            for path in spaces.values_mut() {
+            for path in namespaces.values_mut() {
                 *path = text_of(path).replace(&old, &new).into();
             }
         }
@@ -380,7 +383,7 @@ pub fn adopt(id: &str, pid: u32) -> io::Result<()> {
         let new = path.with_extension("new");
         fs::write(&new, serde_json::to_vec(&state)?)?;
         fs::rename(&new, &path)?;
-        let _ = fs::remove_file(path.with_file_name(FRESH));
+        let _ = fs::remove_file(path.with_file_name(EXEC_FIFO));
         return Ok(());
     }
     Err(io::Error::other(

@@ -25,7 +25,7 @@ use pmig_wire::unix;
 use std::collections::HashSet;
 
 /// The first unprivileged port.
-const FIRST_FREE_PORT: u32 = 1024;
+const FIRST_UNPRIVILEGED_PORT: u32 = 1024;
 /// Clocks that wake the host from suspend.
 const ALARMS: [i64; 2] = [
     libc::CLOCK_REALTIME_ALARM as i64,
@@ -42,7 +42,7 @@ fn named<const N: usize>(all: [(&'static str, bool); N]) -> impl Iterator<Item =
 
 /// Names everything in `tree` that `user` could not have created on any host. [`super::reach`] checks access to this
 /// host's files.
-pub(super) fn beyond(user: &User, tree: &Tree) -> Vec<String> {
+pub(super) fn violations(user: &User, tree: &Tree) -> Vec<String> {
     // No `..`: whoever adds a kind of state must decide here whether it needs privileges.
     let Tree {
         processes,
@@ -131,11 +131,11 @@ pub(super) fn beyond(user: &User, tree: &Tree) -> Vec<String> {
     let foreign = foreign.chain(
         attributes
             .iter()
-            .filter(|one| !is_plain_attribute(one))
+            .filter(|one| !is_unprivileged_attribute(one))
             .map(|one| one.file),
     );
     found.extend(foreign.filter_map(|id| Some(tree.file(id)?.display())));
-    let ports = inet_sockets.iter().filter(|end| !is_plain_inet(end));
+    let ports = inet_sockets.iter().filter(|end| !is_unprivileged_inet(end));
     found.extend(ports.map(|end| format!("port {}", end.socket.port)));
     let addresses = addresses
         .iter()
@@ -184,7 +184,7 @@ pub(super) fn beyond(user: &User, tree: &Tree) -> Vec<String> {
             "a unix socket",
             !unix_sockets
                 .iter()
-                .all(|end| is_plain_unix(user, tree, end)),
+                .all(|end| is_unprivileged_unix(user, tree, end)),
         ),
         (
             "a message of another user",
@@ -212,7 +212,7 @@ pub(super) fn beyond(user: &User, tree: &Tree) -> Vec<String> {
         ),
         (
             "an io_uring",
-            !rings.iter().all(|one| is_plain_ring(user, one)),
+            !rings.iter().all(|one| is_unprivileged_ring(user, one)),
         ),
         (
             "a System V object",
@@ -229,7 +229,7 @@ pub(super) fn beyond(user: &User, tree: &Tree) -> Vec<String> {
 
 fn of_process(user: &User, tree: &Tree, image: &Image) -> impl Iterator<Item = &'static str> {
     let all = |is_fine: &dyn Fn(&ThreadImage) -> bool| image.threads.iter().all(is_fine);
-    let is_his = all(&|one| {
+    let is_owned = all(&|one| {
         image
             .credentials_of(one)
             .is_some_and(|own| covers(user, own))
@@ -242,10 +242,10 @@ fn of_process(user: &User, tree: &Tree, image: &Image) -> impl Iterator<Item = &
         .map(|one| i64::from(one.clock.get()));
     named([
         // The user must also be allowed to ptrace it (`__ptrace_may_access()`, kernel/ptrace.c).
-        ("process", !is_his || image.process.dumpable != 1),
+        ("process", !is_owned || image.process.dumpable != 1),
         (
             "the priority of process",
-            !all(&has_usual_rank) || image.process.oom_score_adj.get() < 0,
+            !all(&has_normal_priority) || image.process.oom_score_adj.get() < 0,
         ),
         (
             "the root directory of process",
@@ -253,7 +253,7 @@ fn of_process(user: &User, tree: &Tree, image: &Image) -> impl Iterator<Item = &
         ),
         (
             "the sandbox of process",
-            !all(&|one| misleads_nobody(image, one)),
+            !all(&|one| cannot_subvert_setuid(image, one)),
         ),
         (
             "a lease of process",
@@ -281,7 +281,7 @@ fn covers(user: &User, own: &ThreadCredentials) -> bool {
         && own.groups.iter().all(|gid| user.groups.contains(gid))
 }
 
-fn has_usual_rank(one: &ThreadImage) -> bool {
+fn has_normal_priority(one: &ThreadImage) -> bool {
     let usual = [libc::SCHED_OTHER, libc::SCHED_BATCH, libc::SCHED_IDLE];
     let io = one
         .placement
@@ -294,7 +294,7 @@ fn has_usual_rank(one: &ThreadImage) -> bool {
 
 /// Returns whether the thread cannot subvert a set-user-ID program. A seccomp filter, securebits or a reduced bounding
 /// set can keep such a program from dropping its privileges.
-fn misleads_nobody(image: &Image, one: &ThreadImage) -> bool {
+fn cannot_subvert_setuid(image: &Image, one: &ThreadImage) -> bool {
     let is_whole = |own: &ThreadCredentials| {
         let own = &own.credentials;
         own.securebits.get() & !(libc::SECBIT_KEEP_CAPS as u32) == 0
@@ -308,23 +308,23 @@ fn misleads_nobody(image: &Image, one: &ThreadImage) -> bool {
             .is_none_or(|own| own.options.get() & OPTION_SUSPEND_SECCOMP == 0)
 }
 
-fn is_plain_attribute(one: &FileAttribute) -> bool {
+fn is_unprivileged_attribute(one: &FileAttribute) -> bool {
     one.name.starts_with(b"user.") || one.name == b"system.posix_acl_access"
 }
 
-fn is_plain_inet(end: &InetEnd) -> bool {
+fn is_unprivileged_inet(end: &InetEnd) -> bool {
     // Any other connection would need its IP address to move.
     let is_inside = [end.own(), end.peer()]
         .iter()
         .all(|one| one.ip().to_canonical().is_loopback());
-    !(1..FIRST_FREE_PORT).contains(&end.socket.port.get())
+    !(1..FIRST_UNPRIVILEGED_PORT).contains(&end.socket.port.get())
         && !end.has(inet::property::RAW)
         && (end.connection.is_none() || is_inside)
         && end.translation.is_none()
         && end.options.iter().all(is_for_anybody)
 }
 
-fn is_plain_unix(user: &User, tree: &Tree, end: &UnixEnd) -> bool {
+fn is_unprivileged_unix(user: &User, tree: &Tree, end: &UnixEnd) -> bool {
     let own = &end.socket;
     let is_log = tree.logs.iter().any(|one| one.file == own.file);
     // Root would connect by path, and by then the user could have replaced the path with a link to a socket of root's.
@@ -348,7 +348,7 @@ fn is_plain_unix(user: &User, tree: &Tree, end: &UnixEnd) -> bool {
 }
 
 /// An SQPOLL thread has root's credentials until the image gives it others.
-fn is_plain_ring(user: &User, one: &RingImage) -> bool {
+fn is_unprivileged_ring(user: &User, one: &RingImage) -> bool {
     let own = &one.ring;
     let is_paid = own.state.get() & ring::state::CHARGED != 0 && own.payer == user.uid;
     is_paid && own.setup.get() & ring::setup::SQPOLL == 0 && one.credentials.is_empty()
@@ -392,11 +392,11 @@ pub(super) mod tests {
             path: b"/tmp/x".to_vec(),
         });
         change(&mut tree);
-        beyond(&alice(), &tree).join(", ")
+        violations(&alice(), &tree).join(", ")
     }
 
     #[test]
-    fn only_what_is_entirely_hers_is_hers() {
+    fn all_credentials_must_be_the_users() {
         assert_eq!(found(|_| {}), "");
         let changes: [fn(&mut Tree); 5] = [
             |tree| own(tree).credentials.suid.set(0),
@@ -457,7 +457,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn no_program_of_root_is_made_or_misled() {
+    fn no_setuid_program_is_created_or_subverted() {
         let of_root = |tree: &mut Tree| {
             tree.contents.push(FromZeros::new_zeroed());
             tree.contents[0].file.set(1);

@@ -16,7 +16,7 @@ use std::path::PathBuf;
 /// The flag of kernel threads, in the ninth field of `/proc/PID/stat`.
 const PF_KTHREAD: u64 = 0x0020_0000;
 /// Maximum number of ancestors that are followed.
-const MOST_ABOVE: usize = 4096;
+const MAX_ANCESTORS: usize = 4096;
 
 /// One process of this host.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -189,7 +189,7 @@ impl Own {
         let own = std::process::id();
         let above = |pid: &u32| tree::parent(*pid).filter(|parent| *parent != 0);
         // Reparenting races with the walk, so it is bounded.
-        let line = std::iter::successors(Some(own), above).take(MOST_ABOVE);
+        let line = std::iter::successors(Some(own), above).take(MAX_ANCESTORS);
         Ok(Self {
             line: line.collect(),
             executable: std::env::current_exe().unwrap_or_default(),
@@ -290,7 +290,7 @@ mod tests {
     const STATUS: &str = "Name:\tx\nTgid:\t7\nUid:\t1\t1000\t1\t1\nVmRSS:\t  8 kB\nNSpid:\t7\n";
 
     #[test]
-    fn a_name_with_parentheses_is_no_trick() {
+    fn a_name_may_contain_parentheses() {
         let facts = process("7 (a) R 1 (b) S 3 4 5 0 -1 2097152 0", STATUS).expect("a process");
         assert_eq!(facts.comm, "a) R 1 (b");
         assert_eq!((facts.state, facts.parent, facts.session), ('S', 3, 5));
@@ -301,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn nonsense_is_no_process() {
+    fn malformed_proc_files_are_rejected() {
         assert_eq!(process("7 x", STATUS), None);
         assert_eq!(process("7 (x) S 1 2 3 4 5 6 7", "Name: x\n"), None);
     }
@@ -319,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_never_moved_is_named() {
+    fn protected_processes_are_recognized() {
         let own = Own {
             line: vec![50, 40],
             executable: "/usr/bin/pmigctl".into(),

@@ -12,13 +12,13 @@ use pmig_wire::sysv::SEGMENT_LOCKED;
 use std::io;
 
 /// Reads a numeric sysctl.
-fn setting(name: &str) -> io::Result<u64> {
+fn sysctl(name: &str) -> io::Result<u64> {
     let text = procfs::read_to_string(format!("/proc/sys/{name}"))?;
     text.trim().parse().map_err(io::Error::other)
 }
 
 /// Names the objects that exceed the limits of a user whose `RLIMIT_MEMLOCK` is `lockable` bytes.
-pub(super) fn beyond(tree: &Tree, lockable: u64) -> io::Result<Vec<String>> {
+pub(super) fn violations(tree: &Tree, lockable: u64) -> io::Result<Vec<String>> {
     let [send, receive] = buffers(tree);
     let pipes = tree
         .files
@@ -47,7 +47,7 @@ pub(super) fn beyond(tree: &Tree, lockable: u64) -> io::Result<Vec<String>> {
     ];
     let mut found = Vec::new();
     for (name, size) in sizes {
-        if size.is_some() && size > Some(setting(name)?) {
+        if size.is_some() && size > Some(sysctl(name)?) {
             found.push(format!("a buffer above {}", name.replace('/', ".")));
         }
     }
@@ -82,7 +82,7 @@ fn buffers(tree: &Tree) -> [Option<u64>; 2] {
         (0, libc::SO_SNDBUF, property::SEND_BUFFER),
         (1, libc::SO_RCVBUF, property::RECEIVE_BUFFER),
     ]
-    .map(|(way, name, is_set)| {
+    .map(|(direction, name, is_set)| {
         let unix = tree
             .unix_sockets
             .iter()
@@ -100,7 +100,10 @@ fn buffers(tree: &Tree) -> [Option<u64>; 2] {
         let options = options
             .filter(|one| one.is(libc::SOL_SOCKET, name))
             .filter_map(|one| one.value.first_chunk().copied().map(u32::from_le_bytes));
-        let all = unix.chain(inet).map(|both| both[way].get()).chain(options);
+        let all = unix
+            .chain(inet)
+            .map(|both| both[direction].get())
+            .chain(options);
         all.max().map(|size| u64::from(size / 2))
     })
 }

@@ -20,18 +20,18 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 /// Returns the paths that root would open, create, replace or remove for `tree`, and that `user` could not.
-pub(super) fn beyond(user: &User, tree: &Tree) -> io::Result<BTreeSet<String>> {
+pub(super) fn violations(user: &User, tree: &Tree) -> io::Result<BTreeSet<String>> {
     user.act(|| {
         let opened = tree
             .files
             .iter()
-            .filter(|of| !may_have(user, tree, of))
+            .filter(|of| !may_open(user, tree, of))
             .map(|of| &of.path);
         let watched = tree
             .watches
             .iter()
             .map(|one| &one.path)
-            .filter(|path| !may(path_of(path), AccessFlags::R_OK));
+            .filter(|path| !may_access(path_of(path), AccessFlags::R_OK));
         let offered = tree.offered().into_iter().map(|one| &one.first.path);
         let sockets = tree
             .unix_sockets
@@ -46,7 +46,7 @@ pub(super) fn beyond(user: &User, tree: &Tree) -> io::Result<BTreeSet<String>> {
         let placed = offered
             .chain(sockets)
             .chain(left)
-            .filter(|path| !may_place(user, path_of(path)));
+            .filter(|path| !may_replace(user, path_of(path)));
         Ok(opened
             .chain(watched)
             .chain(placed)
@@ -56,14 +56,14 @@ pub(super) fn beyond(user: &User, tree: &Tree) -> io::Result<BTreeSet<String>> {
 }
 
 /// Checks access to `path`. A missing file passes, because it has an obstacle of its own.
-fn may(path: &Path, what: AccessFlags) -> bool {
+fn may_access(path: &Path, what: AccessFlags) -> bool {
     matches!(
         unistd::faccessat(AT_FDCWD, path, what, AtFlags::AT_EACCESS),
         Ok(()) | Err(Errno::ENOENT)
     )
 }
 
-fn may_have(user: &User, tree: &Tree, of: &OpenFile) -> bool {
+fn may_open(user: &User, tree: &Tree, of: &OpenFile) -> bool {
     let path = path_of(&of.path);
     let mut how = AccessFlags::empty();
     how.set(AccessFlags::W_OK, of.is_writable());
@@ -75,10 +75,10 @@ fn may_have(user: &User, tree: &Tree, of: &OpenFile) -> bool {
         _ if tree.kernel_file(of.id()).is_some() => {
             !of.is_writable() && is_public(tree, &of.display())
         }
-        _ if of.is_deleted() || of.is_unlinked_node() => may_make(path),
-        FileKind::Fifo => may_place(user, path),
+        _ if of.is_deleted() || of.is_unlinked_node() => may_create(path),
+        FileKind::Fifo => may_replace(user, path),
         FileKind::Regular | FileKind::Directory | FileKind::MemoryDevice | FileKind::Path => {
-            may(path, how)
+            may_access(path, how)
         }
         _ => true,
     }
@@ -95,24 +95,24 @@ fn is_public(tree: &Tree, path: &str) -> bool {
         ["", "proc", pid, _] | ["", "proc", pid, "task", _, _] if is_own(pid) => true,
         ["", "proc" | "sys", first, ..] if first.parse::<u32>().is_err() => {
             fs::canonicalize(path).is_ok_and(|real| real.as_os_str() == path)
-                && may(Path::new(path), AccessFlags::R_OK)
+                && may_access(Path::new(path), AccessFlags::R_OK)
         }
         _ => false,
     }
 }
 
 /// Returns whether the user may create entries in the nearest existing ancestor of `path`.
-fn may_make(path: &Path) -> bool {
+fn may_create(path: &Path) -> bool {
     let last = path
         .ancestors()
         .skip(1)
         .find(|one| !matches!(one.try_exists(), Ok(false)));
-    last.is_some_and(|last| may(last, AccessFlags::W_OK | AccessFlags::X_OK))
+    last.is_some_and(|last| may_access(last, AccessFlags::W_OK | AccessFlags::X_OK))
 }
 
-/// Like [`may_make`], and an existing file at `path` must belong to the user.
-fn may_place(user: &User, path: &Path) -> bool {
-    may_make(path)
+/// Like [`may_create`], and an existing file at `path` must belong to the user.
+fn may_replace(user: &User, path: &Path) -> bool {
+    may_create(path)
         && fs::symlink_metadata(path)
             .ok()
             .is_none_or(|found| found.uid() == user.uid)
@@ -131,7 +131,7 @@ mod tests {
     use zerocopy::FromZeros;
 
     #[test]
-    fn she_gets_only_at_what_she_could_herself() {
+    fn only_paths_that_the_user_can_access_are_allowed() {
         let top = tempfile::tempdir_in("/tmp").expect("a directory");
         let at = |name: &str| top.path().join(name);
         fs::create_dir(at("closed")).expect("made");
@@ -173,13 +173,13 @@ mod tests {
                 tree.contents.push(FromZeros::new_zeroed());
                 tree.contents[0].flags.set(CONTENTS_OFFERED);
             }
-            let found = beyond(&alice(), &tree).expect("asked");
+            let found = violations(&alice(), &tree).expect("asked");
             assert_eq!(found.is_empty(), is_allowed, "{name} {flags} {comes}");
         }
     }
 
     #[test]
-    fn no_way_leads_to_other_processes() {
+    fn proc_files_of_other_processes_are_refused() {
         let tree = Tree::from(Image::empty(5));
         assert!(is_public(&tree, "/proc/5/stat") && is_public(&tree, "/proc/meminfo"));
         for path in [

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Raw messages of rtnetlink(7) and related netlink families, for what neli has no types for.
 
-use super::addresses::failed;
+use super::addresses::netlink_error;
 use crate::sys::net;
 use neli::consts::nl::NlType;
 use neli::consts::nl::NlmF;
@@ -22,7 +22,7 @@ use std::thread;
 use std::time::Duration;
 
 /// `NLA_F_NESTED | NLA_F_NET_BYTEORDER`
-const CODING: u16 = 0xc000;
+const TYPE_FLAGS: u16 = 0xc000;
 /// Size of an attribute header: length and type.
 const HEADER: usize = 4;
 /// How often an interrupted dump is tried, and by how much the pause before it grows each time: about a second in all.
@@ -35,7 +35,8 @@ pub(super) struct Rtnetlink(NlRouter);
 impl Rtnetlink {
     /// Opens a socket of this netlink family.
     pub(super) fn connect(family: NlFamily) -> io::Result<Self> {
-        let (router, _) = NlRouter::connect(family, None, Groups::empty()).map_err(failed)?;
+        let (router, _) =
+            NlRouter::connect(family, None, Groups::empty()).map_err(netlink_error)?;
         Ok(Self(router))
     }
 
@@ -46,13 +47,13 @@ impl Rtnetlink {
         flags: NlmF,
         content: Vec<u8>,
     ) -> io::Result<Vec<Vec<u8>>> {
-        let answers = consistent(|| {
+        let replies = consistent(|| {
             let payload = NlPayload::Payload(Buffer::from(content.clone()));
-            let answers = self.0.send::<_, _, u16, Buffer>(message, flags, payload);
-            let answers = answers.map_err(failed)?;
-            answers.map(|answer| answer.map_err(failed)).collect()
+            let replies = self.0.send::<_, _, u16, Buffer>(message, flags, payload);
+            let replies = replies.map_err(netlink_error)?;
+            replies.map(|reply| reply.map_err(netlink_error)).collect()
         })?;
-        let payloads = answers.iter().filter_map(Nlmsghdr::get_payload);
+        let payloads = replies.iter().filter_map(Nlmsghdr::get_payload);
         Ok(payloads.map(|bytes| bytes.as_ref().to_vec()).collect())
     }
 }
@@ -97,14 +98,14 @@ pub(super) fn exchange(messages: &[u8]) -> io::Result<Vec<u8>> {
     setsockopt(&kernel, SndBufForce, &messages.len().saturating_mul(2))?;
     send(kernel.as_raw_fd(), messages, MsgFlags::empty())?;
     // Requests are processed synchronously, so any reply or error is queued by now.
-    let mut answer = vec![0; 1 << 16];
-    let length = match recv(kernel.as_raw_fd(), &mut answer, MsgFlags::MSG_DONTWAIT) {
+    let mut reply = vec![0; 1 << 16];
+    let length = match recv(kernel.as_raw_fd(), &mut reply, MsgFlags::MSG_DONTWAIT) {
         Err(nix::Error::EAGAIN) => return Ok(Vec::new()),
         length => length?,
     };
-    answer.truncate(length);
-    let content = answer.get(HEADER..).unwrap_or_default();
-    let kind = answer.get(4..).and_then(<[u8]>::first_chunk);
+    reply.truncate(length);
+    let content = reply.get(HEADER..).unwrap_or_default();
+    let kind = reply.get(4..).and_then(<[u8]>::first_chunk);
     if kind.map(|bytes| u16::from_ne_bytes(*bytes)) != Some(libc::NLMSG_ERROR as u16) {
         return Ok(content.to_vec());
     }
@@ -135,7 +136,7 @@ pub(super) fn attributes(mut rest: &[u8]) -> Vec<(u16, &[u8])> {
     let mut found = Vec::new();
     while let Some((&[a, b, c, d], _)) = rest.split_first_chunk() {
         let length = usize::from(u16::from_ne_bytes([a, b])).clamp(HEADER, rest.len());
-        let kind = u16::from_ne_bytes([c, d]) & !CODING;
+        let kind = u16::from_ne_bytes([c, d]) & !TYPE_FLAGS;
         found.push((kind, rest.get(HEADER..length).unwrap_or_default()));
         rest = rest
             .get(length.next_multiple_of(HEADER)..)
@@ -173,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn attributes_are_found_again() {
+    fn attributes_round_trip() {
         let bytes = [
             attribute(3, b"lo"),
             attribute(0x8012, b""),

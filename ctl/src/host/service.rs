@@ -31,9 +31,9 @@ pub(crate) use obstacles::obstacles;
 /// Exists if systemd manages the host (`sd_booted(3)`). Its contents last until the next boot.
 const MANAGED: &str = "/run/systemd/system";
 /// Name of our drop-in. Drop-ins apply in lexical order, and the last one wins.
-const SETTINGS: &str = "zz-pmig.conf";
+const DROP_IN: &str = "zz-pmig.conf";
 /// How long to wait for a service to become inactive after its processes have died.
-const ENDING: Duration = Duration::from_secs(10);
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// Drop-in for a service whose processes continue elsewhere: their death here is not a failure and triggers nothing.
 const LEAVING: &str = "[Service]
 Restart=no
@@ -149,8 +149,8 @@ fn watchdog(pid: u32) -> Option<String> {
         let found = all.find_map(|one| one.strip_prefix(name.as_bytes()))?;
         String::from_utf8(found.to_vec()).ok()
     };
-    let whose = value("WATCHDOG_PID=")?;
-    value("WATCHDOG_USEC=").filter(|_| whose == process::own_pid_of(pid).to_string())
+    let watched_pid = value("WATCHDOG_PID=")?;
+    value("WATCHDOG_USEC=").filter(|_| watched_pid == process::own_pid_of(pid).to_string())
 }
 
 /// Enables or disables the watchdog of a service's main process, which sends no keep-alives while it is frozen.
@@ -178,7 +178,7 @@ impl Settings {
         let directory = Path::new(MANAGED).join(format!("{name}.d"));
         Self {
             name: name.to_owned(),
-            file: view::on_host(&directory.join(SETTINGS)),
+            file: view::on_host(&directory.join(DROP_IN)),
         }
     }
 
@@ -191,7 +191,7 @@ impl Settings {
     pub fn all() -> Vec<String> {
         let entries = fs::read_dir(view::on_host(Path::new(MANAGED)));
         let entries = entries.into_iter().flatten().flatten();
-        let settled = entries.filter(|entry| entry.path().join(SETTINGS).exists());
+        let settled = entries.filter(|entry| entry.path().join(DROP_IN).exists());
         let name = |entry: fs::DirEntry| {
             let name = entry.file_name().into_string().ok()?;
             name.strip_suffix(".d").map(str::to_owned)
@@ -299,11 +299,11 @@ pub fn stay(name: &str, main: u32) {
 /// Finishes the departure of a service whose processes have been killed here. Waits until systemd has noticed; then the
 /// service can be started again.
 pub fn left(name: &str) {
-    let end = Instant::now() + ENDING;
-    while Instant::now() < end && !has_ended(name) {
+    let end = Instant::now() + STOP_TIMEOUT;
+    while Instant::now() < end && !is_inactive(name) {
         thread::sleep(Duration::from_millis(20));
     }
-    if !has_ended(name) {
+    if !is_inactive(name) {
         // Freeing a lot of memory takes long. A unit with a stop job is not restarted.
         let words = ["systemctl", "stop", "--no-block", "--", name];
         if let Err(error) = tool(&words) {
@@ -313,7 +313,7 @@ pub fn left(name: &str) {
     Settings::of(name).forget();
 }
 
-fn has_ended(name: &str) -> bool {
+fn is_inactive(name: &str) -> bool {
     let found = properties(Some(name), "ActiveState").unwrap_or_default();
     matches!(word(&found, "ActiveState"), "inactive" | "failed")
 }

@@ -26,7 +26,7 @@ use std::time::Instant;
 struct Kind {
     family: NlFamily,
     /// The dump request.
-    question: u16,
+    request: u16,
     /// The message that creates an object; 0 if the type is not restored.
     message: u16,
     /// Size of the family header that precedes the attributes.
@@ -37,7 +37,7 @@ struct Kind {
 
 const ADDRESSES: Kind = Kind {
     family: NlFamily::Route,
-    question: libc::RTM_GETADDR,
+    request: libc::RTM_GETADDR,
     message: libc::RTM_NEWADDR,
     header: 8,
     // IFA_CACHEINFO
@@ -45,7 +45,7 @@ const ADDRESSES: Kind = Kind {
 };
 
 const ROUTES: Kind = Kind {
-    question: libc::RTM_GETROUTE,
+    request: libc::RTM_GETROUTE,
     message: libc::RTM_NEWROUTE,
     header: 12,
     // RTA_CACHEINFO
@@ -54,7 +54,7 @@ const ROUTES: Kind = Kind {
 };
 
 const NEIGHBOURS: Kind = Kind {
-    question: libc::RTM_GETNEIGH,
+    request: libc::RTM_GETNEIGH,
     message: libc::RTM_NEWNEIGH,
     // NDA_CACHEINFO, NDA_PROBES
     statistics: &[3, 4],
@@ -62,14 +62,14 @@ const NEIGHBOURS: Kind = Kind {
 };
 
 const RULES: Kind = Kind {
-    question: libc::RTM_GETRULE,
+    request: libc::RTM_GETRULE,
     message: libc::RTM_NEWRULE,
     statistics: &[],
     ..ROUTES
 };
 
-const QUEUES: Kind = Kind {
-    question: libc::RTM_GETQDISC,
+const QDISCS: Kind = Kind {
+    request: libc::RTM_GETQDISC,
     message: 0,
     header: 20,
     // TCA_STATS, TCA_XSTATS, TCA_STATS2
@@ -80,7 +80,7 @@ const QUEUES: Kind = Kind {
 /// IPsec policies: `XFRM_MSG_GETPOLICY`, with the size of `struct xfrm_userpolicy_id`.
 const POLICIES: Kind = Kind {
     family: NlFamily::Xfrm,
-    question: 0x15,
+    request: 0x15,
     message: 0,
     header: 64,
     statistics: &[],
@@ -88,47 +88,47 @@ const POLICIES: Kind = Kind {
 
 /// IPsec security associations: `XFRM_MSG_GETSA`, with the size of `struct xfrm_usersa_id`.
 const ASSOCIATIONS: Kind = Kind {
-    question: 0x12,
+    request: 0x12,
     header: 24,
     ..POLICIES
 };
 
 /// ipsets: `NFNL_SUBSYS_IPSET`, `IPSET_CMD_LIST`.
-const ADDRESS_SETS: Kind = Kind {
+const IPSETS: Kind = Kind {
     family: NlFamily::Netfilter,
-    question: 6 << 8 | 7,
+    request: 6 << 8 | 7,
     message: 0,
     header: 4,
     statistics: &[],
 };
 
 /// Address flags of duplicate address detection: `IFA_F_NODAD`, `IFA_F_OPTIMISTIC`, `IFA_F_TENTATIVE`.
-const BEGINNING: u8 = 0x02 | 0x04 | TENTATIVE;
+const DAD_FLAGS: u8 = 0x02 | 0x04 | TENTATIVE;
 /// `IFA_F_TENTATIVE`
 const TENTATIVE: u8 = 0x40;
 /// `IFA_F_STABLE_PRIVACY`: set by the kernel on addresses that it generates, and not accepted from user space.
 const STABLE: u32 = 0x800;
 /// `IFA_F_NODAD`
-const UNASKED: u32 = 0x02;
+const NODAD: u32 = 0x02;
 /// `IFA_FLAGS`
 const FLAGS: u16 = 8;
 /// `NUD_PERMANENT`
 const PERMANENT: u16 = 0x80;
 /// `RTM_F_CLONED`: a route cache entry.
-const LEARNED: u32 = 0x200;
+const CLONED: u32 = 0x200;
 /// The route flags that are kept: `RTNH_F_PERVASIVE`, `RTNH_F_ONLINK`. The kernel sets the others.
-const CHOSEN: u32 = 0x02 | 0x04;
+const USER_ROUTE_FLAGS: u32 = 0x02 | 0x04;
 /// `IFA_CACHEINFO`
 const ADDRESS_TIMES: u16 = 6;
 /// `RTA_CACHEINFO`, whose third word is the remaining lifetime, and `RTA_EXPIRES`.
 const ROUTE_TIMES: u16 = 12;
 const ROUTE_EXPIRES: u16 = 23;
 /// `USER_HZ`
-const TICKS: u32 = 100;
+const USER_HZ: u32 = 100;
 /// `NTF_PROXY`
 const PROXY: u8 = 8;
 /// How long to wait until all addresses are usable.
-const PATIENCE: Duration = Duration::from_secs(10);
+const READY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The configuration of a network namespace.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -138,7 +138,7 @@ pub struct Setup {
     /// Objects that cannot be restored.
     others: BTreeSet<Vec<u8>>,
     /// Whether an address is still tentative.
-    is_beginning: bool,
+    is_tentative: bool,
 }
 
 impl Setup {
@@ -151,7 +151,7 @@ impl Setup {
 
 /// Dumps the configuration of the calling thread's network namespace.
 pub fn all() -> io::Result<Setup> {
-    let (mut images, is_beginning) = told(&[ADDRESSES, ROUTES, NEIGHBOURS, RULES])?;
+    let (mut images, is_tentative) = dump_images(&[ADDRESSES, ROUTES, NEIGHBOURS, RULES])?;
     let mut others = others()?;
     if is_loaded("nf_tables") {
         let filters = filters::all()?;
@@ -161,42 +161,42 @@ pub fn all() -> io::Result<Setup> {
     Ok(Setup {
         images,
         others,
-        is_beginning,
+        is_tentative,
     })
 }
 
 /// Dumps the objects of these types. Also returns whether an address is still tentative.
-fn told(kinds: &[Kind]) -> io::Result<(Vec<SetupImage>, bool)> {
+fn dump_images(kinds: &[Kind]) -> io::Result<(Vec<SetupImage>, bool)> {
     let mut images = Vec::new();
-    let mut is_beginning = false;
+    let mut is_tentative = false;
     for kind in kinds {
-        for answer in ask(kind)? {
-            is_beginning |= kind.message == ADDRESSES.message && flag(&answer, TENTATIVE);
-            let content = without(&answer, kind);
+        for reply in dump(kind)? {
+            is_tentative |= kind.message == ADDRESSES.message && flag(&reply, TENTATIVE);
+            let content = normalize(&reply, kind);
             images.extend(content.map(|content| SetupImage {
                 message: kind.message,
                 content,
-                lifetime: lifetime(&answer, kind),
+                lifetime: lifetime(&reply, kind),
             }));
         }
     }
-    Ok((images, is_beginning))
+    Ok((images, is_tentative))
 }
 
 /// Returns the byte range of the interface index in a message: a header field, or `RTA_OIF`.
-fn place_of_device(one: &SetupImage) -> Option<Range<usize>> {
+fn ifindex_range(one: &SetupImage) -> Option<Range<usize>> {
     const OUTPUT: u16 = 4;
     const NUMBER: usize = size_of::<u32>();
     if one.message != libc::RTM_NEWROUTE {
         return Some(NUMBER..2 * NUMBER);
     }
-    let mut place = ROUTES.header;
-    for (name, payload) in attributes(one.content.get(place..)?) {
-        place = place.saturating_add(NUMBER);
+    let mut offset = ROUTES.header;
+    for (name, payload) in attributes(one.content.get(offset..)?) {
+        offset = offset.saturating_add(NUMBER);
         if name == OUTPUT {
-            return Some(place..place.saturating_add(NUMBER));
+            return Some(offset..offset.saturating_add(NUMBER));
         }
-        place = place.saturating_add(payload.len().next_multiple_of(NUMBER));
+        offset = offset.saturating_add(payload.len().next_multiple_of(NUMBER));
     }
     None
 }
@@ -204,11 +204,11 @@ fn place_of_device(one: &SetupImage) -> Option<Range<usize>> {
 /// Returns the addresses, routes and neighbours configured on a device in the calling thread's network namespace,
 /// except the routes that the kernel adds.
 pub fn of_device(index: u32) -> io::Result<Vec<SetupImage>> {
-    let (mut images, _) = told(&[ADDRESSES, ROUTES, NEIGHBOURS])?;
+    let (mut images, _) = dump_images(&[ADDRESSES, ROUTES, NEIGHBOURS])?;
     let number = index.to_ne_bytes();
     images.retain(|one| {
-        let place = place_of_device(one).filter(|_| !is_of_kernel(one));
-        place.and_then(|place| one.content.get(place)) == Some(&number[..])
+        let offset = ifindex_range(one).filter(|_| !is_kernel_route(one));
+        offset.and_then(|offset| one.content.get(offset)) == Some(&number[..])
     });
     Ok(images)
 }
@@ -234,8 +234,8 @@ fn addresses(all: &[SetupImage]) -> impl Iterator<Item = IpAddr> + '_ {
         let rest = attributes(one.content.get(ADDRESSES.header..)?).into_iter();
         let own = rest.filter(|(name, _)| OWN.contains(name));
         let (_, own) = own.max_by_key(|(name, _)| *name)?;
-        let old = <[u8; 4]>::try_from(own).map(IpAddr::from);
-        old.or_else(|_| <[u8; 16]>::try_from(own).map(IpAddr::from))
+        let ipv4 = <[u8; 4]>::try_from(own).map(IpAddr::from);
+        ipv4.or_else(|_| <[u8; 16]>::try_from(own).map(IpAddr::from))
             .ok()
     })
 }
@@ -250,8 +250,8 @@ pub fn leads_everywhere(one: &SetupImage) -> bool {
 fn renumbered(all: &[SetupImage], index: u32) -> Vec<SetupImage> {
     let mut all = all.to_vec();
     for one in &mut all {
-        let place = place_of_device(one);
-        if let Some(number) = place.and_then(|place| one.content.get_mut(place)) {
+        let offset = ifindex_range(one);
+        if let Some(number) = offset.and_then(|offset| one.content.get_mut(offset)) {
             number.copy_from_slice(&index.to_ne_bytes());
         }
     }
@@ -261,35 +261,30 @@ fn renumbered(all: &[SetupImage], index: u32) -> Vec<SetupImage> {
 /// Dumps the objects that cannot be restored.
 fn others() -> io::Result<BTreeSet<Vec<u8>>> {
     let mut found: BTreeSet<Vec<u8>> = BTreeSet::new();
-    let queues = ask(&QUEUES)?;
-    found.extend(queues.iter().filter_map(|one| without(one, &QUEUES)));
+    let qdiscs = dump(&QDISCS)?;
+    found.extend(qdiscs.iter().filter_map(|one| normalize(one, &QDISCS)));
     // Proxy ARP and NDP entries.
     let mut proxies = vec![0; NEIGHBOURS.header];
     if let Some(flags) = proxies.get_mut(10) {
         *flags = PROXY;
     }
-    found.extend(question(&NEIGHBOURS, proxies)?);
+    found.extend(request(&NEIGHBOURS, proxies)?);
     // Static bridge FDB entries (`bridge fdb add … static`).
     let bridges = [&[libc::AF_BRIDGE as u8], &[0; NEIGHBOURS.header - 1][..]].concat();
-    let places = question(&NEIGHBOURS, bridges)?.into_iter();
+    let places = request(&NEIGHBOURS, bridges)?.into_iter();
     found.extend(places.filter(|one| one.get(8..10) == Some(&libc::NUD_NOARP.to_ne_bytes())));
     if is_loaded("ip_set") {
         // `IPSET_ATTR_PROTOCOL`
         let version = attribute(1, &[7]);
-        let content = [vec![0; ADDRESS_SETS.header], version].concat();
-        found.extend(question(&ADDRESS_SETS, content)?);
+        let content = [vec![0; IPSETS.header], version].concat();
+        found.extend(request(&IPSETS, content)?);
     }
     // IPVS services follow a header of three lines.
-    let balanced = procfs::read_to_string("/proc/thread-self/net/ip_vs").unwrap_or_default();
-    found.extend(
-        balanced
-            .lines()
-            .skip(3)
-            .map(|line| line.as_bytes().to_vec()),
-    );
+    let ipvs = procfs::read_to_string("/proc/thread-self/net/ip_vs").unwrap_or_default();
+    found.extend(ipvs.lines().skip(3).map(|line| line.as_bytes().to_vec()));
     if is_loaded("xfrm_user") {
-        found.extend(ask(&POLICIES)?);
-        found.extend(ask(&ASSOCIATIONS)?);
+        found.extend(dump(&POLICIES)?);
+        found.extend(dump(&ASSOCIATIONS)?);
     }
     for file in ["ip_tables_names", "ip6_tables_names", "arp_tables_names"] {
         let names = procfs::read(Path::new("/proc/thread-self/net").join(file)).ok();
@@ -303,29 +298,29 @@ pub(super) fn is_loaded(module: &str) -> bool {
     Path::new("/sys/module").join(module).exists()
 }
 
-fn ask(kind: &Kind) -> io::Result<Vec<Vec<u8>>> {
-    question(kind, vec![0; kind.header])
+fn dump(kind: &Kind) -> io::Result<Vec<Vec<u8>>> {
+    request(kind, vec![0; kind.header])
 }
 
-fn question(kind: &Kind, content: Vec<u8>) -> io::Result<Vec<Vec<u8>>> {
-    Rtnetlink::connect(kind.family)?.send(kind.question, NlmF::DUMP, content)
+fn request(kind: &Kind, content: Vec<u8>) -> io::Result<Vec<Vec<u8>>> {
+    Rtnetlink::connect(kind.family)?.send(kind.request, NlmF::DUMP, content)
 }
 
-fn number(bytes: &[u8], place: usize) -> Option<u32> {
-    let bytes = bytes.get(place * 4..)?.first_chunk()?;
+fn number(bytes: &[u8], offset: usize) -> Option<u32> {
+    let bytes = bytes.get(offset * 4..)?.first_chunk()?;
     Some(u32::from_ne_bytes(*bytes))
 }
 
 /// Returns the remaining lifetime of an address or a route.
-fn lifetime(answer: &[u8], kind: &Kind) -> Lifetime {
-    let rest = answer.get(kind.header..).unwrap_or_default();
+fn lifetime(reply: &[u8], kind: &Kind) -> Lifetime {
+    let rest = reply.get(kind.header..).unwrap_or_default();
     let times = attributes(rest).into_iter().find_map(|(name, payload)| {
         match (kind.message, name) {
             (libc::RTM_NEWADDR, ADDRESS_TIMES) => Some((number(payload, 0)?, number(payload, 1)?)),
             (libc::RTM_NEWROUTE, ROUTE_TIMES) => {
                 // 0 means that it never expires.
                 let left = number(payload, 2).filter(|left| *left != 0)?;
-                Some((left / TICKS, left.div_ceil(TICKS)))
+                Some((left / USER_HZ, left.div_ceil(USER_HZ)))
             }
             _ => None,
         }
@@ -342,18 +337,18 @@ fn flag(address: &[u8], flag: u8) -> bool {
 }
 
 /// Strips statistics and transient flags from a dumped object. Returns `None` if the object itself is transient.
-fn without(answer: &[u8], kind: &Kind) -> Option<Vec<u8>> {
-    let (header, rest) = answer.split_at(kind.header.min(answer.len()));
+fn normalize(reply: &[u8], kind: &Kind) -> Option<Vec<u8>> {
+    let (header, rest) = reply.split_at(kind.header.min(reply.len()));
     let mut kept = header.to_vec();
     match kind.message {
-        libc::RTM_NEWADDR => *kept.get_mut(2)? &= !BEGINNING,
+        libc::RTM_NEWADDR => *kept.get_mut(2)? &= !DAD_FLAGS,
         libc::RTM_NEWROUTE => {
             let flags = kept.last_chunk_mut::<4>()?;
             let all = u32::from_ne_bytes(*flags);
-            if all & LEARNED != 0 {
+            if all & CLONED != 0 {
                 return None;
             }
-            *flags = (all & CHOSEN).to_ne_bytes();
+            *flags = (all & USER_ROUTE_FLAGS).to_ne_bytes();
         }
         // Dynamic neighbour entries are resolved again.
         libc::RTM_NEWNEIGH if *kept.get(8..10)? != PERMANENT.to_ne_bytes() => return None,
@@ -361,7 +356,7 @@ fn without(answer: &[u8], kind: &Kind) -> Option<Vec<u8>> {
     }
     for (name, payload) in attributes(rest) {
         if kind.message == libc::RTM_NEWADDR && name == FLAGS {
-            let flags = number(payload, 0).unwrap_or(0) & !(u32::from(BEGINNING) | STABLE);
+            let flags = number(payload, 0).unwrap_or(0) & !(u32::from(DAD_FLAGS) | STABLE);
             kept.extend(attribute(name, &flags.to_ne_bytes()));
         } else if !kind.statistics.contains(&name) {
             kept.extend(attribute(name, payload));
@@ -371,7 +366,7 @@ fn without(answer: &[u8], kind: &Kind) -> Option<Vec<u8>> {
 }
 
 /// Returns whether this is a route that the kernel adds for an address.
-fn is_of_kernel(one: &SetupImage) -> bool {
+fn is_kernel_route(one: &SetupImage) -> bool {
     /// `RTPROT_KERNEL`
     const KERNEL: u8 = 2;
     one.message == libc::RTM_NEWROUTE && one.content.get(5) == Some(&KERNEL)
@@ -387,7 +382,7 @@ fn make(one: &SetupImage, kernel: &Rtnetlink) -> io::Result<()> {
             let own = attributes(rest)
                 .into_iter()
                 .find(|(name, _)| *name == FLAGS);
-            let flags = own.and_then(|(_, own)| number(own, 0)).unwrap_or(0) | UNASKED;
+            let flags = own.and_then(|(_, own)| number(own, 0)).unwrap_or(0) | NODAD;
             content.extend(attribute(FLAGS, &flags.to_ne_bytes()));
             let times = [one.lifetime.preferred, one.lifetime.valid, 0, 0];
             content.extend(attribute(
@@ -421,7 +416,7 @@ pub fn complete(wanted: &[SetupImage]) -> io::Result<()> {
     }
     make_all(&wanted, || {
         let here = all()?;
-        Ok((here.images, here.is_beginning))
+        Ok((here.images, here.is_tentative))
     })
 }
 
@@ -432,15 +427,15 @@ fn make_all(
     look: impl Fn() -> io::Result<(Vec<SetupImage>, bool)>,
 ) -> io::Result<()> {
     let kernel = Rtnetlink::connect(NlFamily::Route)?;
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + READY_TIMEOUT;
     loop {
-        let (here, is_beginning) = look()?;
+        let (here, is_tentative) = look()?;
         let missing = wanted.iter().filter(|one| !here.contains(one));
         let missing: Vec<&SetupImage> = missing.copied().collect();
-        if missing.is_empty() && !is_beginning {
+        if missing.is_empty() && !is_tentative {
             return Ok(());
         }
-        let others = missing.iter().filter(|one| !is_of_kernel(one));
+        let others = missing.iter().filter(|one| !is_kernel_route(one));
         let made = others.map(|one| make(one, &kernel));
         let failed = made.filter_map(Result::err).last();
         if Instant::now() > end {
@@ -459,14 +454,14 @@ mod tests {
     fn statistics_are_left_out() {
         let value = |kind: u16, value: u8| attribute(kind, &[value]);
         let header = [0; 12];
-        let answer = [&header[..], &value(12, 7), &value(4, 8)].concat();
+        let reply = [&header[..], &value(12, 7), &value(4, 8)].concat();
         let expected = [&header[..], &value(4, 8)].concat();
-        assert_eq!(without(&answer, &ROUTES), Some(expected));
-        assert_eq!(without(&answer[..6], &QUEUES), Some(vec![0; 6]));
+        assert_eq!(normalize(&reply, &ROUTES), Some(expected));
+        assert_eq!(normalize(&reply[..6], &QDISCS), Some(vec![0; 6]));
     }
 
     #[test]
-    fn an_address_is_the_same_while_its_neighbours_are_asked() {
+    fn a_tentative_address_compares_equal() {
         let address = |flags: u8| {
             let wide = u32::from(flags).to_ne_bytes();
             [
@@ -475,13 +470,13 @@ mod tests {
             ]
             .concat()
         };
-        let without = |flags| without(&address(flags), &ADDRESSES);
-        assert_eq!(without(0x80 | TENTATIVE), without(0x80));
-        assert_ne!(without(0x80), without(0));
+        let normalize = |flags| normalize(&address(flags), &ADDRESSES);
+        assert_eq!(normalize(0x80 | TENTATIVE), normalize(0x80));
+        assert_ne!(normalize(0x80), normalize(0));
     }
 
     #[test]
-    fn what_belongs_to_a_device_follows_its_number() {
+    fn the_interface_index_is_rewritten() {
         let of = |message, content: &[&[u8]]| SetupImage {
             message,
             content: content.concat(),
@@ -503,9 +498,9 @@ mod tests {
     }
 
     #[test]
-    fn only_neighbours_that_somebody_has_set_are_kept() {
+    fn only_permanent_neighbours_are_kept() {
         let neighbour = |state: u16| [&[0; 8][..], &state.to_ne_bytes(), &[0; 2]].concat();
-        assert!(without(&neighbour(PERMANENT), &NEIGHBOURS).is_some());
-        assert_eq!(without(&neighbour(2), &NEIGHBOURS), None);
+        assert!(normalize(&neighbour(PERMANENT), &NEIGHBOURS).is_some());
+        assert_eq!(normalize(&neighbour(2), &NEIGHBOURS), None);
     }
 }

@@ -8,14 +8,14 @@ use std::process::Output;
 use std::process::Stdio;
 
 /// Timeout of one command, in seconds.
-const LIMIT: &str = "60";
+const TIMEOUT_SECONDS: &str = "60";
 /// systemd's notification socket (`sd_notify(3)`).
 const NOTIFY: &str = "/run/systemd/notify";
 
 /// Runs a command with a timeout and returns its stdout.
 pub fn run(words: &[&str]) -> io::Result<String> {
     let mut command = Command::new("timeout");
-    command.arg(LIMIT).args(words);
+    command.arg(TIMEOUT_SECONDS).args(words);
     if words.first() == Some(&"systemd-notify") {
         command.env("NOTIFY_SOCKET", NOTIFY);
     }

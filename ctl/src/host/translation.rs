@@ -2,7 +2,7 @@
 //! Reads, creates and deletes the conntrack entries of TCP connections that the host translates (NAT) for a private
 //! network namespace (`net/netfilter/nf_conntrack_netlink.c`).
 
-use super::addresses::address_in;
+use super::addresses::parse_address;
 use super::rtnetlink::attribute;
 use super::rtnetlink::attributes;
 use super::rtnetlink::exchange;
@@ -21,8 +21,8 @@ const NEW: u16 = 1 << 8;
 const GET: u16 = NEW + 1;
 const DELETE: u16 = NEW + 2;
 /// `CTA_TUPLE_ORIG`, `CTA_TUPLE_REPLY`
-const FIRST: u16 = 1;
-const ANSWER: u16 = 2;
+const TUPLE_ORIG: u16 = 1;
+const TUPLE_REPLY: u16 = 2;
 
 /// The NAT mapping of a TCP connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,7 +38,7 @@ pub struct Translation {
 }
 
 /// A conntrack tuple: source and destination.
-type Way = (SocketAddr, SocketAddr);
+type Tuple = (SocketAddr, SocketAddr);
 
 fn header(address: IpAddr) -> Vec<u8> {
     let family = match address {
@@ -65,7 +65,7 @@ fn names(address: IpAddr) -> [u16; 2] {
     }
 }
 
-fn tuple(kind: u16, (from, to): Way) -> Vec<u8> {
+fn encode_tuple(kind: u16, (from, to): Tuple) -> Vec<u8> {
     /// `CTA_TUPLE_IP`, `CTA_TUPLE_PROTO`
     const ADDRESSES: u16 = 1;
     const PROTOCOL: u16 = 2;
@@ -87,7 +87,7 @@ fn tuple(kind: u16, (from, to): Way) -> Vec<u8> {
     attribute(kind, &parts.concat())
 }
 
-fn way(content: &[u8]) -> Option<Way> {
+fn way(content: &[u8]) -> Option<Tuple> {
     let parts = attributes(content);
     let [addresses, protocol] = [1, 2].map(|wanted| {
         let found = parts.iter().find(|(kind, _)| *kind == wanted);
@@ -96,7 +96,7 @@ fn way(content: &[u8]) -> Option<Way> {
     let address = |names: [u16; 2]| {
         let all = addresses.iter().flatten();
         let mut own = all.filter(|(kind, _)| names.contains(kind));
-        address_in(own.next()?.1)
+        parse_address(own.next()?.1)
     };
     let port = |name: u16| {
         let mut all = protocol.iter().flatten();
@@ -115,19 +115,19 @@ pub fn plain(end: SocketAddr) -> SocketAddr {
 }
 
 /// Looks up the conntrack entry with this tuple in the calling thread's network namespace.
-fn ask(way: Way) -> Option<Vec<u8>> {
+fn lookup(way: Tuple) -> Option<Vec<u8>> {
     if !is_loaded("nf_nat") {
         return None;
     }
-    let question = [header(way.0.ip()), tuple(FIRST, way)].concat();
+    let request = [header(way.0.ip()), encode_tuple(TUPLE_ORIG, way)].concat();
     // A missing entry is reported as an error.
-    exchange(&message(GET, 0, &question)).ok()
+    exchange(&message(GET, 0, &request)).ok()
 }
 
 /// Returns the entry's tuple other than `own`, and whether `own` is the original direction.
-fn other_way(own: Way, answer: &[u8]) -> Option<(Way, bool)> {
-    let parts = attributes(answer.get(HEADER..)?);
-    let [first, back] = [FIRST, ANSWER].map(|wanted| {
+fn other_tuple(own: Tuple, reply: &[u8]) -> Option<(Tuple, bool)> {
+    let parts = attributes(reply.get(HEADER..)?);
+    let [first, back] = [TUPLE_ORIG, TUPLE_REPLY].map(|wanted| {
         let found = parts.iter().find(|(kind, _)| *kind == wanted);
         found.and_then(|(_, payload)| way(payload))
     });
@@ -140,7 +140,7 @@ fn other_way(own: Way, answer: &[u8]) -> Option<(Way, bool)> {
 /// thread's network namespace.
 pub fn opposite(own: SocketAddr, peer: SocketAddr) -> (SocketAddr, SocketAddr) {
     let way = (plain(own), plain(peer));
-    let known = ask(way).and_then(|answer| other_way(way, &answer));
+    let known = lookup(way).and_then(|reply| other_tuple(way, &reply));
     known.map_or((way.1, way.0), |(other, _)| other)
 }
 
@@ -149,11 +149,11 @@ impl Translation {
     /// endpoint, and only that, is translated.
     pub fn of(own: SocketAddr, peer: SocketAddr) -> Option<Self> {
         let (own, peer) = (plain(own), plain(peer));
-        Self::parse(own, peer, &ask((own, peer))?)
+        Self::parse(own, peer, &lookup((own, peer))?)
     }
 
-    fn parse(own: SocketAddr, peer: SocketAddr, answer: &[u8]) -> Option<Self> {
-        let ((other, outside), begun_inside) = other_way((own, peer), answer)?;
+    fn parse(own: SocketAddr, peer: SocketAddr, reply: &[u8]) -> Option<Self> {
+        let ((other, outside), begun_inside) = other_tuple((own, peer), reply)?;
         (outside != own && other == peer).then_some(Self {
             own,
             peer,
@@ -173,7 +173,7 @@ impl Translation {
     /// Deletes the conntrack entries for both directions from the calling thread's network namespace.
     pub fn forget(&self) {
         for way in [(self.own, self.peer), (self.peer, self.outside)] {
-            let old = [header(self.own.ip()), tuple(FIRST, way)].concat();
+            let old = [header(self.own.ip()), encode_tuple(TUPLE_ORIG, way)].concat();
             // The entry may not exist.
             let _ = exchange(&message(DELETE, libc::NLM_F_ACK, &old));
         }
@@ -190,7 +190,7 @@ impl Translation {
         const LIBERAL: [u8; 2] = [8, 8];
         /// `CTA_TIMEOUT` in seconds: the default for established connections (`tcp_timeouts`,
         /// net/netfilter/nf_conntrack_proto_tcp.c).
-        const PATIENCE: (u16, u32) = (7, 5 * 24 * 3600);
+        const TIMEOUT: (u16, u32) = (7, 5 * 24 * 3600);
         // The original tuple, and the reply tuple as it would be without NAT.
         let (ways, (kind, to)) = match self.begun_inside {
             // `CTA_NAT_SRC`
@@ -226,12 +226,12 @@ impl Translation {
         let [first, back] = ways;
         [
             header(self.own.ip()),
-            tuple(FIRST, first),
-            tuple(ANSWER, back),
+            encode_tuple(TUPLE_ORIG, first),
+            encode_tuple(TUPLE_REPLY, back),
             attribute(kind, &translated.concat()),
             attribute(STATUS.0, &STATUS.1.to_be_bytes()),
             attribute(STATE.0, &attribute(STATE.1, &state.concat())),
-            attribute(PATIENCE.0, &PATIENCE.1.to_be_bytes()),
+            attribute(TIMEOUT.0, &TIMEOUT.1.to_be_bytes()),
         ]
         .concat()
     }
@@ -248,8 +248,12 @@ mod tests {
     #[test]
     fn both_directions_are_understood() {
         let [own, peer, outside] = ends();
-        let answer = |first, back| {
-            let parts = [header(own.ip()), tuple(FIRST, first), tuple(ANSWER, back)];
+        let reply = |first, back| {
+            let parts = [
+                header(own.ip()),
+                encode_tuple(TUPLE_ORIG, first),
+                encode_tuple(TUPLE_REPLY, back),
+            ];
             Translation::parse(own, peer, &parts.concat())
         };
         let expected = |begun_inside| {
@@ -260,18 +264,18 @@ mod tests {
                 begun_inside,
             })
         };
-        assert_eq!(answer((peer, outside), (own, peer)), expected(false));
-        assert_eq!(answer((own, peer), (peer, outside)), expected(true));
+        assert_eq!(reply((peer, outside), (own, peer)), expected(false));
+        assert_eq!(reply((own, peer), (peer, outside)), expected(true));
         // No NAT.
-        assert_eq!(answer((own, peer), (peer, own)), None);
+        assert_eq!(reply((own, peer), (peer, own)), None);
         // The peer is translated too.
-        assert_eq!(answer((outside, outside), (own, peer)), None);
+        assert_eq!(reply((outside, outside), (own, peer)), None);
     }
 
     #[test]
-    fn ends_of_ipv6_are_read_again() {
+    fn ipv6_tuples_round_trip() {
         let ends = ["[fd00::5]:1", "[fd00::9]:2"].map(|end| end.parse().expect("an end"));
-        let bytes = tuple(FIRST, (ends[0], ends[1]));
+        let bytes = encode_tuple(TUPLE_ORIG, (ends[0], ends[1]));
         let parts = attributes(&bytes);
         assert_eq!(way(parts[0].1), Some((ends[0], ends[1])));
     }

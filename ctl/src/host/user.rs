@@ -43,7 +43,7 @@ impl User {
     /// Looks up a user by name.
     pub fn named(name: &str) -> io::Result<Self> {
         let ask = |what: &str| tool::run(&["id", what, "--", name]);
-        let odd = |_| {
+        let invalid = |_| {
             io::Error::new(
                 io::ErrorKind::InvalidData,
                 "cannot parse the output of id(1)",
@@ -57,8 +57,8 @@ impl User {
         let groups = groups.split_ascii_whitespace().map(str::parse);
         Ok(Self {
             name: name.to_owned(),
-            uid: ask("-u")?.trim().parse().map_err(odd)?,
-            groups: groups.collect::<Result<_, _>>().map_err(odd)?,
+            uid: ask("-u")?.trim().parse().map_err(invalid)?,
+            groups: groups.collect::<Result<_, _>>().map_err(invalid)?,
         })
     }
 
@@ -92,8 +92,8 @@ impl User {
         let tree = tree_of(records)?;
         let files = tree.access.iter().filter(|one| !self.may_open(&tree, one));
         let files = files.filter_map(|one| Some(tree.file(one.file.get())?.display()));
-        let lacks = privileges::beyond(self, &tree).into_iter().chain(files);
-        let found = lacks.map(|object| Found::new(&selection::NOT_OWN, object).report());
+        let violating = privileges::violations(self, &tree).into_iter().chain(files);
+        let found = violating.map(|object| Found::new(&selection::NOT_OWN, object).report());
         Ok(found.collect())
     }
 
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn rights_are_those_of_the_first_that_fits() {
+    fn the_first_matching_permission_class_applies() {
         let user = user();
         assert_eq!(user.rights(0o641, 1500, 2000), 6);
         assert_eq!(user.rights(0o641, 0, 2000), 4);
@@ -151,8 +151,8 @@ mod tests {
             (root.uid, User::with_uid(0).expect("root")),
             (0, root.clone())
         );
-        for odd in ["0", "+0", "--help", "", "no such user"] {
-            assert!(User::named(odd).is_err(), "{odd}");
+        for invalid in ["0", "+0", "--help", "", "no such user"] {
+            assert!(User::named(invalid).is_err(), "{invalid}");
         }
     }
 }

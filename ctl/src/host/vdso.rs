@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_whole_vdso_can_be_made() {
+    fn only_an_intact_vdso_is_accepted() {
         let whole = own();
         assert_eq!(apart(&with_parts(whole)), [0; 0]);
         assert_eq!(apart(&with_parts(&[])), [0; 0]);

@@ -242,7 +242,7 @@ mod tests {
 
     #[test]
     #[ignore = "needs root"]
-    fn a_thread_sees_the_mounts_of_others_for_a_while() {
+    fn a_thread_enters_a_mount_namespace_and_returns() {
         testing::require_root();
         let directory = testing::directory();
         let place = directory.path().to_owned();

@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn error_carries_the_modules_words() {
+    fn error_carries_the_extack_message() {
         let request = header(20, 0, &[1, 1, 0, 0]);
         let mut body = (-libc::EBUSY).to_ne_bytes().to_vec();
         body.extend(&request);

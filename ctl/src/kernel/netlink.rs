@@ -69,10 +69,10 @@ impl Device for Netlink {
 /// consecutive sockets (`netlink_autobind()`), and closing one would end the sessions of the next.
 fn connect() -> io::Result<NlSocket> {
     /// Above all PIDs, and below the negative IDs that autobind picks.
-    const NUMBERS: Range<u32> = 1 << 22..1 << 31;
+    const PORT_IDS: Range<u32> = 1 << 22..1 << 31;
     loop {
         let random = getrandom::u32().map_err(io::Error::other)?;
-        let number = NUMBERS.start + random % (NUMBERS.end - NUMBERS.start);
+        let number = PORT_IDS.start + random % (PORT_IDS.end - PORT_IDS.start);
         match NlSocket::connect(NlFamily::Generic, Some(number), Groups::empty()) {
             Err(error) if error.kind() == io::ErrorKind::AddrInUse => {}
             result => return result,
@@ -220,7 +220,7 @@ impl NetlinkKernel {
     }
 
     /// Sends a command that has no reply.
-    fn order(&mut self, request: Request) -> Result<(), KernelError> {
+    fn execute(&mut self, request: Request) -> Result<(), KernelError> {
         let command = request.command;
         self.exchange(self.family, NlmF::ACK, request, |_| Ok(()))
             .map_err(|problem| problem.of(command))
@@ -274,7 +274,7 @@ impl Kernel for NetlinkKernel {
     }
 
     fn session_end(&mut self, session: u32) -> Result<(), KernelError> {
-        self.order(Request::session(Command::SessionEnd, session))
+        self.execute(Request::session(Command::SessionEnd, session))
     }
 
     fn freeze(
@@ -291,7 +291,7 @@ impl Kernel for NetlinkKernel {
     }
 
     fn thaw(&mut self, session: u32) -> Result<(), KernelError> {
-        match self.order(Request::session(Command::Thaw, session)) {
+        match self.execute(Request::session(Command::Thaw, session)) {
             // Only the reply may have been lost: if the session is gone, its tasks were thawed.
             Err(KernelError::Io(_))
                 if self
@@ -401,13 +401,13 @@ impl Kernel for NetlinkKernel {
             .u32(Attribute::Pid, pid)
             .u64(Attribute::StubStart, stub.start)
             .u64(Attribute::StubEnd, stub.end);
-        self.order(request)
+        self.execute(request)
     }
 
     fn share(&mut self, session: u32, records: &[u8]) -> Result<(), KernelError> {
         for chunk in record_chunks(records)? {
             let request = Request::session(Command::Share, session);
-            self.order(request.attribute(Attribute::Records, chunk.to_vec()))?;
+            self.execute(request.attribute(Attribute::Records, chunk.to_vec()))?;
         }
         Ok(())
     }
@@ -417,17 +417,17 @@ impl Kernel for NetlinkKernel {
             let request = Request::session(Command::Restore, session)
                 .u32(Attribute::Pid, pid)
                 .attribute(Attribute::Records, chunk.to_vec());
-            self.order(request)?;
+            self.execute(request)?;
         }
         Ok(())
     }
 
     fn commit(&mut self, session: u32) -> Result<(), KernelError> {
-        self.order(Request::session(Command::Commit, session))
+        self.execute(Request::session(Command::Commit, session))
     }
 
     fn kill(&mut self, session: u32) -> Result<(), KernelError> {
-        self.order(Request::session(Command::Kill, session))
+        self.execute(Request::session(Command::Kill, session))
     }
 
     fn status(&mut self) -> Result<Vec<SessionInfo>, KernelError> {
@@ -449,16 +449,16 @@ impl Kernel for NetlinkKernel {
         let request = Request::session(Command::Harvest, session)
             .u32(Attribute::Pid, pid)
             .u32(Attribute::Kind, kind as u32);
-        self.order(request)
+        self.execute(request)
     }
 
     fn adopt(&mut self, session: u32) -> Result<(), KernelError> {
-        self.order(Request::session(Command::Adopt, session))
+        self.execute(Request::session(Command::Adopt, session))
     }
 
     fn hold(&mut self, session: u32, addresses: &[[u8; 16]]) -> Result<(), KernelError> {
         let request = Request::session(Command::Hold, session);
-        self.order(request.attribute(Attribute::Addresses, addresses.concat()))
+        self.execute(request.attribute(Attribute::Addresses, addresses.concat()))
     }
 
     fn socket(
@@ -470,11 +470,11 @@ impl Kernel for NetlinkKernel {
         let request = Request::session(Command::Socket, session)
             .u32(Attribute::Socket, descriptor_number(socket))
             .attribute(Attribute::Records, records.to_vec());
-        self.order(request)
+        self.execute(request)
     }
 
     fn announce(&mut self, interface: u32) -> Result<(), KernelError> {
-        self.order(Request::new(Command::Announce).u32(Attribute::Interface, interface))
+        self.execute(Request::new(Command::Announce).u32(Attribute::Interface, interface))
     }
 }
 
@@ -560,7 +560,7 @@ mod tests {
     }
 
     #[test]
-    fn no_number_of_a_socket_comes_twice() {
+    fn port_ids_are_not_reused() {
         let number = || connect().and_then(|socket| socket.pid()).expect("a socket");
         let (one, other) = (number(), number());
         assert!(one != other && one.min(other) >= 1 << 22, "{one} {other}");

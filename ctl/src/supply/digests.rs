@@ -20,7 +20,7 @@ use zerocopy::FromZeros;
 use zerocopy::IntoBytes;
 
 /// Sends the digests of at most [`MAX_PAGES`] pages of the process that was last named in the stream.
-pub(super) fn tell(to: &mut dyn Write, start: u64, pages: &[u8]) -> io::Result<()> {
+pub(super) fn send_digests(to: &mut dyn Write, start: u64, pages: &[u8]) -> io::Result<()> {
     let pages = pages.chunks(PAGE_SIZE as usize);
     let header = PageHeader::new(start, pages.len() as u32);
     let mut frame = header.as_bytes().to_vec();
@@ -43,32 +43,34 @@ pub fn leave_out_known(
     from: &mut dyn Read,
     wanted: &mut [(u32, Vec<PageRange>)],
 ) -> io::Result<Known> {
-    let odd = |text: &str| io::Error::new(io::ErrorKind::InvalidData, text);
+    let invalid = |text: &str| io::Error::new(io::ErrorKind::InvalidData, text);
     let mut same: HashMap<u32, Vec<Range<u64>>> = HashMap::new();
     let mut digests = [0; MAX_PAGES as usize * DIGEST];
-    let (mut whose, mut next, mut memory) = (0, 0, None);
+    let (mut current_pid, mut next, mut memory) = (0, 0, None);
     let mut heard = 0;
     loop {
         let mut header = PageHeader::new_zeroed();
         from.read_exact(header.as_mut_bytes())?;
         let (start, pages) = (header.address.get(), header.pages.get());
         if header.magic.get() != PAGE_MAGIC || pages > MAX_PAGES {
-            return Err(odd("invalid page header in the digest stream"));
+            return Err(invalid("invalid page header in the digest stream"));
         }
         heard += size_of::<PageHeader>() as u64;
         if pages == 0 {
             match u32::try_from(start) {
                 Ok(0) => break,
-                Ok(pid) if pid > whose => (whose, next) = (pid, 0),
-                _ => return Err(odd("PIDs in the digest stream are out of order")),
+                Ok(pid) if pid > current_pid => (current_pid, next) = (pid, 0),
+                _ => return Err(invalid("PIDs in the digest stream are out of order")),
             }
-            let is_wanted = wanted.iter().any(|(pid, _)| *pid == whose);
-            memory = is_wanted.then(|| Memory::open(&[whose]).ok()).flatten();
+            let is_wanted = wanted.iter().any(|(pid, _)| *pid == current_pid);
+            memory = is_wanted
+                .then(|| Memory::open(&[current_pid]).ok())
+                .flatten();
             continue;
         }
         let end = start.saturating_add(u64::from(pages) * PAGE_SIZE);
-        if whose == 0 || start < next || start % PAGE_SIZE != 0 || end > ADDRESS_END {
-            return Err(odd(
+        if current_pid == 0 || start < next || start % PAGE_SIZE != 0 || end > ADDRESS_END {
+            return Err(invalid(
                 "pages in the digest stream are invalid, out of order or have no process",
             ));
         }
@@ -77,13 +79,13 @@ pub fn leave_out_known(
         let digests = digests.unwrap_or_default();
         from.read_exact(digests)?;
         heard += digests.len() as u64;
-        let own = wanted.iter().find(|(pid, _)| *pid == whose);
+        let own = wanted.iter().find(|(pid, _)| *pid == current_pid);
         if let (Some(memory), Some((_, own))) = (&memory, own) {
-            let same = same.entry(whose).or_default();
+            let same = same.entry(current_pid).or_default();
             for part in ranges::within(own, &(start..end)) {
                 let first = ((part.start - start) / PAGE_SIZE) as usize;
                 let digests = digests.chunks(DIGEST).skip(first);
-                same.extend(unchanged(memory, whose, part, digests));
+                same.extend(unchanged(memory, current_pid, part, digests));
             }
         }
     }
@@ -134,8 +136,8 @@ mod tests {
     }
 
     #[test]
-    fn only_what_is_still_the_same_is_left_out() {
-        let bytes: Vec<u8> = (0..8 * PAGE).map(|place| (place / 99) as u8).collect();
+    fn only_unchanged_pages_are_skipped() {
+        let bytes: Vec<u8> = (0..8 * PAGE).map(|index| (index / 99) as u8).collect();
         let first = bytes.as_ptr().align_offset(PAGE);
         let pages = &bytes[first..][..7 * PAGE];
         let start = pages.as_ptr() as u64;
@@ -144,10 +146,10 @@ mod tests {
         old[3 * PAGE + 5] ^= 1;
         let mut stream = header(std::process::id().into(), 0);
         // All but the last page, followed by a process that does not exist.
-        tell(&mut stream, at(0), &old[..2 * PAGE]).expect("told");
-        tell(&mut stream, at(2), &old[2 * PAGE..6 * PAGE]).expect("told");
+        send_digests(&mut stream, at(0), &old[..2 * PAGE]).expect("told");
+        send_digests(&mut stream, at(2), &old[2 * PAGE..6 * PAGE]).expect("told");
         stream.extend(header(u32::MAX.into(), 0));
-        tell(&mut stream, at(0), &old).expect("told");
+        send_digests(&mut stream, at(0), &old).expect("told");
         stream.extend(header(0, 0));
         // The first page is not wanted.
         let (known, left) = left(&stream, &(at(1)..at(7))).expect("heard");
@@ -159,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn nonsense_is_refused() {
+    fn malformed_streams_are_refused() {
         let own: u64 = std::process::id().into();
         let digest = vec![0; DIGEST];
         for parts in [

@@ -44,7 +44,7 @@ use nix::poll::PollFlags;
 use nix::poll::PollTimeout;
 use nix::sys::eventfd::EfdFlags;
 use nix::sys::eventfd::EventFd;
-use request::Line;
+use request::PageClient;
 use state::Chunk;
 use state::State;
 use std::borrow::Cow;
@@ -70,22 +70,22 @@ const SLICE: u64 = 32 << 10;
 /// How often to check for completion while nothing can be fetched.
 const IDLE: Duration = Duration::from_millis(200);
 /// Fault-around window in bytes, used if a recent fault was nearby.
-const AROUND: u64 = 64 << 10;
+const FAULT_AROUND: u64 = 64 << 10;
 /// Maximum number and total size of requests in flight. Pages dirtied during pre-copy are scattered in many small
 /// ranges.
 const DEPTH: usize = 64;
 const DEPTH_BYTES: u64 = 4 << 20;
 /// Timeout for a reply from the source.
-const SILENCE: Duration = Duration::from_secs(10);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Delay before retrying while a mapping is being changed.
-const PAUSE: Duration = Duration::from_millis(1);
+const RETRY_DELAY: Duration = Duration::from_millis(1);
 /// Attempts to install pages before they are fetched again. A program that constantly changes its mappings would
 /// otherwise wait for the same pages to be fetched over and over.
-const PATIENCE: usize = 1000;
+const MAX_INSTALL_TRIES: usize = 1000;
 
 /// Moves the calling thread to `SCHED_FIFO`, so that it preempts normal threads even in the kernel. It only runs while
 /// a thread is blocked on a page fault, and would otherwise queue behind the background copy.
-fn hurry() {
+fn set_realtime() {
     let first = Scheduling {
         policy: libc::SCHED_FIFO as u32,
         reset_on_fork: true,
@@ -105,7 +105,7 @@ struct Shared {
     /// Signalled when there is new work, and at the end.
     changed: Condvar,
     /// Like `changed`, for the fault thread, which sleeps in `poll`.
-    bell: EventFd,
+    wakeup: EventFd,
     /// The pre-copied pages.
     store: Arc<Ahead>,
 }
@@ -115,51 +115,56 @@ impl Shared {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn tell(&self) {
+    fn notify(&self) {
         self.changed.notify_all();
         // A write fails only if the counter is full, and then a wakeup is pending.
-        let _ = self.bell.write(1);
+        let _ = self.wakeup.write(1);
     }
 
-    /// Fetches `chunks`, using `line` for those on the source, and makes up to `tries` attempts to install each.
+    /// Fetches `chunks`, using `client` for those on the source, and makes up to `tries` attempts to install each.
     /// Returns whether all were installed.
-    fn fetch(&self, chunks: &[Chunk], line: &mut Option<Line>, tries: usize) -> io::Result<bool> {
+    fn fetch(
+        &self,
+        chunks: &[Chunk],
+        client: &mut Option<PageClient>,
+        tries: usize,
+    ) -> io::Result<bool> {
         let remote = chunks.iter().filter(|one| !one.piece.is_here);
-        let remote: Vec<_> = remote.map(|one| (one.whose, one.source())).collect();
-        if let Some(line) = line {
-            line.ask(&remote)?;
+        let remote: Vec<_> = remote.map(|one| (one.source_pid, one.source())).collect();
+        if let Some(client) = client {
+            client.send_requests(&remote)?;
         }
         let mut is_done = true;
         for one in chunks {
-            let bytes = match (one.piece.is_here, line.as_mut()) {
-                (true, _) => Cow::from(self.store.read(one.whose, &one.source())?),
-                (false, Some(line)) => line.hear(&one.source())?.into(),
+            let bytes = match (one.piece.is_here, client.as_mut()) {
+                (true, _) => Cow::from(self.store.read(one.source_pid, &one.source())?),
+                (false, Some(client)) => client.read_reply(&one.source())?.into(),
                 (false, None) => return Err(io::ErrorKind::NotConnected.into()),
             };
             let mut slices = one.slices(SLICE).zip(bytes.chunks(SLICE as usize));
-            let is_placed = slices.all(|(slice, bytes)| self.place(&slice, bytes, tries));
-            if is_placed && one.piece.is_here && self.state().is_needless(one) {
-                self.store.free(one.whose, &one.source());
+            let is_installed = slices.all(|(slice, bytes)| self.install(&slice, bytes, tries));
+            if is_installed && one.piece.is_here && self.state().can_free(one) {
+                self.store.free(one.source_pid, &one.source());
             }
-            is_done &= is_placed;
+            is_done &= is_installed;
         }
         Ok(is_done)
     }
 
-    fn place(&self, chunk: &Chunk, bytes: &[u8], tries: usize) -> bool {
+    fn install(&self, chunk: &Chunk, bytes: &[u8], tries: usize) -> bool {
         (0..tries).any(|number| {
             if number > 0 {
-                thread::sleep(PAUSE);
+                thread::sleep(RETRY_DELAY);
             }
             self.state().deliver(chunk, bytes)
         })
     }
 
     /// Like [`Shared::fetch`], but drops a connection that has failed.
-    fn bring(&self, chunks: &[Chunk], line: &mut Option<Line>, tries: usize) -> bool {
-        let fetched = self.fetch(chunks, line, tries);
+    fn try_fetch(&self, chunks: &[Chunk], client: &mut Option<PageClient>, tries: usize) -> bool {
+        let fetched = self.fetch(chunks, client, tries);
         fetched.unwrap_or_else(|error| {
-            if line.take().is_some() {
+            if client.take().is_some() {
                 tracing::warn!(%error, "post-copy connection lost; page faults block until the source reconnects");
             } else {
                 tracing::error!(%error, "cannot read pre-copied pages");
@@ -169,48 +174,48 @@ impl Shared {
     }
 
     /// Serves page faults until post-copy ends.
-    fn answer(&self) {
-        hurry();
+    fn serve_faults(&self) {
+        set_realtime();
         let mut waiting: BTreeSet<(usize, u64)> = BTreeSet::new();
-        let (mut line, mut is_hindered) = (None, false);
-        let mut watches = self.state().watches();
-        while let Some(files) = &watches {
+        let (mut client, mut must_retry) = (None, false);
+        let mut userfaultfds = self.state().userfaultfds();
+        while let Some(files) = &userfaultfds {
             let all = files.iter().map(|one| one.as_fd());
-            let all = all.chain([self.bell.as_fd()]);
+            let all = all.chain([self.wakeup.as_fd()]);
             let mut all: Vec<PollFd<'_>> =
                 all.map(|one| PollFd::new(one, PollFlags::POLLIN)).collect();
-            let limit = is_hindered.then_some(PAUSE.as_millis() as u8);
+            let limit = must_retry.then_some(RETRY_DELAY.as_millis() as u8);
             if let Err(error) = poll(&mut all, PollTimeout::from(limit)) {
                 tracing::debug!(%error, "poll");
             }
             if all.last().and_then(PollFd::any) != Some(false) {
                 // Clear the eventfd; the state is checked below.
-                let _ = self.bell.read();
+                let _ = self.wakeup.read();
             }
             let mut state = self.state();
-            state.hear(&mut waiting);
-            watches = state.watches();
-            line = line.or_else(|| Some(Line::new(state.take_line()?, true)));
+            state.read_events(&mut waiting);
+            userfaultfds = state.userfaultfds();
+            client = client.or_else(|| Some(PageClient::new(state.take_connection()?, true)));
             let mut wanted: Vec<Chunk> = Vec::new();
-            is_hindered = false;
+            must_retry = false;
             waiting.retain(|(memory, address)| {
                 if wanted.iter().any(|one| one.has(*memory, *address)) {
                     return true;
                 }
-                let Some(chunk) = state.around(*memory, *address) else {
+                let Some(chunk) = state.fault_around(*memory, *address) else {
                     let waits = !state.fill_with_zeros(*memory, *address);
-                    is_hindered |= waits;
+                    must_retry |= waits;
                     return waits;
                 };
-                wanted.extend(Some(chunk).filter(|one| one.piece.is_here || line.is_some()));
+                wanted.extend(Some(chunk).filter(|one| one.piece.is_here || client.is_some()));
                 true
             });
             drop(state);
             for some in wanted.chunks(DEPTH) {
                 // Try only once: this thread must read the event that blocks the copy.
-                match self.bring(some, &mut line, 1) {
+                match self.try_fetch(some, &mut client, 1) {
                     true => waiting.retain(|(of, at)| !some.iter().any(|one| one.has(*of, *at))),
-                    false => is_hindered = true,
+                    false => must_retry = true,
                 }
             }
         }
@@ -218,11 +223,11 @@ impl Shared {
 
     /// Fetches and installs pages in the background until none is missing.
     fn push(&self) {
-        let mut line = None;
+        let mut client = None;
         let mut state = self.state();
         while !state.is_over() {
-            line = line.or_else(|| Some(Line::new(state.take_line()?, false)));
-            let chunks = state.next(line.is_some());
+            client = client.or_else(|| Some(PageClient::new(state.take_connection()?, false)));
+            let chunks = state.next(client.is_some());
             if chunks.is_empty() {
                 if state.is_complete() {
                     state.finish();
@@ -234,15 +239,15 @@ impl Shared {
                 continue;
             }
             drop(state);
-            let is_done = self.bring(&chunks, &mut line, PATIENCE);
+            let is_done = self.try_fetch(&chunks, &mut client, MAX_INSTALL_TRIES);
             state = self.state();
             if !is_done {
-                let woken = self.changed.wait_timeout(state, PAUSE);
+                let woken = self.changed.wait_timeout(state, RETRY_DELAY);
                 (state, _) = woken.unwrap_or_else(PoisonError::into_inner);
             }
         }
         drop(state);
-        self.tell();
+        self.notify();
     }
 }
 
@@ -264,7 +269,7 @@ impl Supplier {
         let shared = Arc::new(Shared {
             state: Mutex::new(state),
             changed: Condvar::new(),
-            bell: EventFd::from_flags(EfdFlags::EFD_NONBLOCK | EfdFlags::EFD_CLOEXEC)?,
+            wakeup: EventFd::from_flags(EfdFlags::EFD_NONBLOCK | EfdFlags::EFD_CLOEXEC)?,
             store,
         });
         let start = |name: &str, work: fn(&Shared)| {
@@ -273,7 +278,7 @@ impl Supplier {
             thread.spawn(move || work(&shared))
         };
         let threads = vec![
-            start("pmig-faults", Shared::answer)?,
+            start("pmig-faults", Shared::serve_faults)?,
             start("pmig-push", Shared::push)?,
         ];
         Ok(Self { shared, threads })
@@ -290,7 +295,7 @@ impl Supplier {
             userfaultfd::supply(supply.as_fd(), one)?;
         }
         self.shared.state().add(File::from(supply), pid, pieces);
-        self.shared.tell();
+        self.shared.notify();
         Ok(())
     }
 
@@ -305,7 +310,7 @@ impl Supplier {
     /// Takes ownership of `session`, which keeps those files, and of its connection. Call this once the processes run.
     pub fn own(&self, kernel: Box<dyn Kernel>, session: u32) {
         self.shared.state().own(kernel, session);
-        self.shared.tell();
+        self.shared.notify();
     }
 
     /// Resumes the post-copy of a previous agent. Returns `None` if the session keeps no files.
@@ -320,14 +325,14 @@ impl Supplier {
 impl Supply for Supplier {
     fn connect(&self, connection: Box<dyn Connection>) {
         let set = connection
-            .set_read_timeout(Some(SILENCE))
-            .and_then(|()| connection.set_write_timeout(Some(SILENCE)))
+            .set_read_timeout(Some(REPLY_TIMEOUT))
+            .and_then(|()| connection.set_write_timeout(Some(REPLY_TIMEOUT)))
             .and_then(|()| connection.try_clone());
         match set {
-            Ok(other) => self.shared.state().add_line(connection, other),
+            Ok(other) => self.shared.state().add_connection(connection, other),
             Err(error) => tracing::warn!(%error, "cannot set up a post-copy connection"),
         }
-        self.shared.tell();
+        self.shared.notify();
     }
 
     fn wait(&self, limit: Duration) -> bool {
@@ -346,7 +351,7 @@ impl Supply for Supplier {
 impl Drop for Supplier {
     fn drop(&mut self) {
         self.shared.state().stop();
-        self.shared.tell();
+        self.shared.notify();
         for thread in self.threads.drain(..) {
             if thread.join().is_err() {
                 tracing::error!("a post-copy thread panicked");

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The post-copy log, from which a restarted agent resumes. It is a memfd that the module keeps open.
 
-use super::state::Memory;
+use super::state::AddressSpace;
 use super::state::State;
 use super::Pieces;
 use crate::kernel::Kernel;
@@ -19,7 +19,7 @@ use std::io::Seek;
 use std::io::Write;
 
 /// Index of the log among the files that a session keeps.
-const OWN: u32 = 0;
+const LOG_INDEX: u32 = 0;
 
 /// A log entry. `memory` is the index of an address space, `file` the index of a file that the session keeps.
 #[derive(Debug, Serialize, Deserialize)]
@@ -61,7 +61,7 @@ pub(super) fn read(
     kernel: &mut dyn Kernel,
     session: u32,
 ) -> Result<Option<(State, Ahead)>, KernelError> {
-    let mut notes = match kernel.kept(session, OWN) {
+    let mut notes = match kernel.kept(session, LOG_INDEX) {
         Ok(notes) => File::from(notes),
         Err(error) if error.errno() == Some(libc::ENOENT) => return Ok(None),
         Err(error) => return Err(error),
@@ -105,7 +105,7 @@ pub(super) fn read(
     }
     let memory = |(file, pid, pieces)| {
         let supply = File::from(kernel.kept(session, file)?);
-        Ok(Memory::new(supply, pid, pieces, true))
+        Ok(AddressSpace::new(supply, pid, pieces, true))
     };
     let memories: Result<_, KernelError> = memories.into_values().map(memory).collect();
     let state = State::resumed(notes, memories?);

@@ -2,7 +2,7 @@
 //! The post-copy page protocol. The client sends a [`PageRequest`]; the reply is a page stream as in
 //! [`pmig_wire::pages`], without zero pages. Requests may be pipelined, and are answered in order.
 
-use super::hurry;
+use super::set_realtime;
 use crate::host::tree::first_alive;
 use crate::sys::memory::SpareMemory;
 use crate::transport::Connection;
@@ -29,20 +29,20 @@ use zerocopy::FromZeros;
 use zerocopy::IntoBytes;
 
 /// Maximum size of one request in bytes.
-pub(super) const MOST: u64 = MAX_PAGES as u64 * PAGE_SIZE;
+pub(super) const MAX_REQUEST: u64 = MAX_PAGES as u64 * PAGE_SIZE;
 /// Buffer size: a reply up to this size takes one system call to write and one to read.
-const SMALL: usize = 8 << 10;
+const BUFFER_SIZE: usize = 8 << 10;
 /// Number of chunks in a sample, and the size of each in bytes.
 const SAMPLES: usize = 16;
 const SAMPLE: usize = 64 << 10;
 
-fn odd(text: &str) -> io::Error {
+fn invalid(text: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, text)
 }
 
 /// The client side of a post-copy connection.
 #[derive(Debug)]
-pub(super) struct Line {
+pub(super) struct PageClient {
     connection: BufReader<Box<dyn Connection>>,
     /// Whether it carries requests for page faults.
     is_urgent: bool,
@@ -50,17 +50,17 @@ pub(super) struct Line {
     bytes: Vec<u8>,
 }
 
-impl Line {
+impl PageClient {
     pub(super) fn new(connection: Box<dyn Connection>, is_urgent: bool) -> Self {
         Self {
-            connection: BufReader::with_capacity(SMALL, connection),
+            connection: BufReader::with_capacity(BUFFER_SIZE, connection),
             is_urgent,
             bytes: Vec::new(),
         }
     }
 
-    /// Requests memory ranges by source PID, each of at most [`MOST`] bytes.
-    pub(super) fn ask(&mut self, parts: &[(u32, Range<u64>)]) -> io::Result<()> {
+    /// Requests memory ranges by source PID, each of at most [`MAX_REQUEST`] bytes.
+    pub(super) fn send_requests(&mut self, parts: &[(u32, Range<u64>)]) -> io::Result<()> {
         let magic = if self.is_urgent {
             URGENT_MAGIC
         } else {
@@ -77,14 +77,14 @@ impl Line {
     }
 
     /// Reads the next reply, which must be for `range`.
-    pub(super) fn hear(&mut self, range: &Range<u64>) -> io::Result<&[u8]> {
-        let all = room(&mut self.bytes, range);
+    pub(super) fn read_reply(&mut self, range: &Range<u64>) -> io::Result<&[u8]> {
+        let all = scratch(&mut self.bytes, range);
         let (mut rest, mut next) = (&mut *all, range.start);
         loop {
             let mut header = PageHeader::new_zeroed();
             self.connection.read_exact(header.as_mut_bytes())?;
             if header.magic.get() != PAGE_MAGIC {
-                return Err(odd("invalid page header in a post-copy reply"));
+                return Err(invalid("invalid page header in a post-copy reply"));
             }
             let (start, length) = (
                 header.address.get(),
@@ -95,18 +95,18 @@ impl Line {
                 return Ok(all);
             }
             if start < next || start.saturating_add(length) > range.end {
-                return Err(odd("received pages that were not requested"));
+                return Err(invalid("received pages that were not requested"));
             }
-            let (zeros, behind) = rest.split_at_mut((start - next) as usize);
-            let (pages, behind) = behind.split_at_mut(length as usize);
+            let (zeros, tail) = rest.split_at_mut((start - next) as usize);
+            let (pages, tail) = tail.split_at_mut(length as usize);
             zeros.fill(0);
             self.connection.read_exact(pages)?;
-            (rest, next) = (behind, start + length);
+            (rest, next) = (tail, start + length);
         }
     }
 }
 
-impl Drop for Line {
+impl Drop for PageClient {
     fn drop(&mut self) {
         self.connection.get_ref().shutdown();
     }
@@ -114,7 +114,7 @@ impl Drop for Line {
 
 /// Returns a slice of `buffer` the size of `pages`, without clearing it: allocating a new buffer costs more than
 /// filling it.
-fn room<'a>(buffer: &'a mut Vec<u8>, pages: &Range<u64>) -> &'a mut [u8] {
+fn scratch<'a>(buffer: &'a mut Vec<u8>, pages: &Range<u64>) -> &'a mut [u8] {
     let length = pages.end.saturating_sub(pages.start) as usize;
     buffer.resize(length.max(buffer.len()), 0);
     buffer.split_at_mut(length).0
@@ -135,9 +135,8 @@ impl Memory {
 
     /// Fills `bytes` from the memory of the process `pid` at `address`.
     pub(super) fn read(&self, pid: u32, bytes: &mut [u8], address: u64) -> io::Result<()> {
-        let whose = self.0.get(&pid);
-        whose
-            .ok_or_else(|| odd("unknown PID"))?
+        let file = self.0.get(&pid);
+        file.ok_or_else(|| invalid("unknown PID"))?
             .read_exact_at(bytes, address)
     }
 
@@ -149,8 +148,8 @@ impl Memory {
         to: &SpareMemory,
         offset: usize,
     ) -> io::Result<()> {
-        let whose = self.0.get(&pid).ok_or_else(|| odd("unknown PID"))?;
-        to.fill(offset, (part.end - part.start) as usize, whose, part.start)
+        let file = self.0.get(&pid).ok_or_else(|| invalid("unknown PID"))?;
+        to.fill(offset, (part.end - part.start) as usize, file, part.start)
     }
 
     /// Returns a sample spread evenly over `pages`. Chunks that a running process has unmapped meanwhile are skipped.
@@ -182,8 +181,8 @@ impl Memory {
         connection: &mut dyn Connection,
         sent: &AtomicU64,
     ) -> io::Result<()> {
-        let mut connection = BufWriter::with_capacity(SMALL, connection);
-        let (mut buffer, mut hurries) = (Vec::new(), false);
+        let mut connection = BufWriter::with_capacity(BUFFER_SIZE, connection);
+        let (mut buffer, mut is_realtime) = (Vec::new(), false);
         loop {
             let mut request = PageRequest::new_zeroed();
             match connection.get_mut().read_exact(request.as_mut_bytes()) {
@@ -193,19 +192,19 @@ impl Memory {
             let range = request.start.get()..request.end.get();
             let length = range.end.saturating_sub(range.start);
             let is_good = [REQUEST_MAGIC, URGENT_MAGIC].contains(&request.magic.get())
-                && (1..=MOST).contains(&length)
+                && (1..=MAX_REQUEST).contains(&length)
                 && range.start % PAGE_SIZE == 0
                 && length % PAGE_SIZE == 0;
             if !is_good {
-                return Err(odd("invalid page request"));
+                return Err(invalid("invalid page request"));
             }
-            if request.magic.get() == URGENT_MAGIC && !hurries {
-                hurries = true;
-                hurry();
+            if request.magic.get() == URGENT_MAGIC && !is_realtime {
+                is_realtime = true;
+                set_realtime();
             }
-            let bytes = room(&mut buffer, &range);
+            let bytes = scratch(&mut buffer, &range);
             self.read(request.pid.get(), bytes, range.start)?;
-            let count = answer(&mut connection, range.start, bytes)?;
+            let count = send_reply(&mut connection, range.start, bytes)?;
             connection.flush()?;
             sent.fetch_add(count, Ordering::Relaxed);
         }
@@ -213,7 +212,7 @@ impl Memory {
 }
 
 /// Sends the non-zero pages and the end marker. Returns the number of bytes sent.
-fn answer(to: &mut dyn Write, start: u64, bytes: &[u8]) -> io::Result<u64> {
+fn send_reply(to: &mut dyn Write, start: u64, bytes: &[u8]) -> io::Result<u64> {
     let mut count = size_of::<PageHeader>() as u64;
     let page = PAGE_SIZE as usize;
     let has_content = |page: &[u8]| page.iter().any(|byte| *byte != 0);
@@ -245,7 +244,7 @@ mod tests {
     use std::time::Duration;
 
     /// Runs a client against a server for this process's memory. Returns the server's result and the bytes sent.
-    fn asked(ask: impl FnOnce(&mut Line)) -> (io::Result<()>, u64) {
+    fn with_server(send_requests: impl FnOnce(&mut PageClient)) -> (io::Result<()>, u64) {
         let network = Network::default();
         let listener = network.listen("source");
         let source = PeerAddress::parse("source", 1).expect("a name");
@@ -263,13 +262,13 @@ mod tests {
                 server.shutdown();
                 served
             });
-            ask(&mut Line::new(client, false));
+            send_requests(&mut PageClient::new(client, false));
             (served.join().expect("an end"), sent.load(Ordering::Relaxed))
         })
     }
 
     #[test]
-    fn pages_come_as_they_are() {
+    fn pages_arrive_unchanged() {
         const PAGE: usize = PAGE_SIZE as usize;
         let mut bytes = vec![0; 6 * PAGE];
         let first = bytes.as_ptr().align_offset(PAGE);
@@ -284,16 +283,16 @@ mod tests {
             // Its zero page lands where the first reply left non-zero bytes.
             start + 2 * PAGE_SIZE..start + 4 * PAGE_SIZE,
         ];
-        let (served, sent) = asked(|client| {
+        let (served, sent) = with_server(|client| {
             // Pipelined.
             client
-                .ask(&parts.clone().map(|part| (pid, part)))
+                .send_requests(&parts.clone().map(|part| (pid, part)))
                 .expect("asked");
             for part in &parts {
                 let place = first + (part.start - start) as usize;
                 let length = (part.end - part.start) as usize;
-                let heard = client.hear(part).expect("an answer");
-                assert!(*heard == bytes[place..place + length]);
+                let reply = client.read_reply(part).expect("an answer");
+                assert!(*reply == bytes[place..place + length]);
             }
         });
         served.expect("served");
@@ -315,20 +314,22 @@ mod tests {
     }
 
     #[test]
-    fn nobody_gets_what_is_not_his() {
+    fn invalid_requests_are_refused() {
         let pid = std::process::id();
-        let odd = [
+        let invalid = [
             (pid + 1, 0..PAGE_SIZE),
             (pid, 1..1 + PAGE_SIZE),
             (pid, PAGE_SIZE..PAGE_SIZE),
-            (pid, 0..MOST + PAGE_SIZE),
+            (pid, 0..MAX_REQUEST + PAGE_SIZE),
             // Nothing is mapped there.
             (pid, 0..PAGE_SIZE),
         ];
-        for (pid, range) in odd {
-            let (served, sent) = asked(|client| {
-                client.ask(&[(pid, range.clone())]).expect("asked");
-                assert!(client.hear(&(0..PAGE_SIZE)).is_err());
+        for (pid, range) in invalid {
+            let (served, sent) = with_server(|client| {
+                client
+                    .send_requests(&[(pid, range.clone())])
+                    .expect("asked");
+                assert!(client.read_reply(&(0..PAGE_SIZE)).is_err());
             });
             assert!(served.is_err() && sent == 0, "{pid} {range:x?}");
         }

@@ -37,19 +37,19 @@ impl Server {
             sent: Arc::default(),
         };
         for _ in 0..LINES {
-            let mut line = connect()?;
-            let handle = line.try_clone();
+            let mut connection = connect()?;
+            let handle = connection.try_clone();
             server
                 .handles
                 .push(handle.map_err(system_error("the page connection"))?);
-            let ((giver, memory), sent) = (channel(), server.sent.clone());
-            server.waiting.push(giver);
+            let ((sender, memory), sent) = (channel(), server.sent.clone());
+            server.waiting.push(sender);
             let serve = move || {
                 let Ok(memory) = memory.recv() else { return };
-                if let Err(error) = memory.serve(line.as_mut(), &sent) {
+                if let Err(error) = memory.serve(connection.as_mut(), &sent) {
                     tracing::warn!(%error, "a post-copy connection failed");
                 }
-                line.shutdown();
+                connection.shutdown();
             };
             let thread = thread::Builder::new().name("pmig-memory".to_owned());
             let thread = thread.spawn(serve).map_err(system_error("a thread"))?;

@@ -3,7 +3,7 @@
 //! on the destination, they do not depend on the source.
 
 use super::request::Memory;
-use super::request::MOST;
+use super::request::MAX_REQUEST;
 use crate::image::ranges;
 use crate::proto::MigrationId;
 use crate::restore::regions;
@@ -34,19 +34,19 @@ pub struct Shelf {
     migration: MigrationId,
     files: HashMap<Region, File>,
     /// Whether this is the source.
-    is_maker: bool,
+    is_source: bool,
 }
 
 const MODE: Mode = Mode::S_IRUSR.union(Mode::S_IWUSR);
 
 impl Shelf {
-    fn at(store: &Path, migration: MigrationId, is_maker: bool) -> io::Result<Self> {
+    fn at(store: &Path, migration: MigrationId, is_source: bool) -> io::Result<Self> {
         let flags = OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC;
         Ok(Self {
             store: open(store, flags, Mode::empty())?,
             migration,
             files: HashMap::new(),
-            is_maker,
+            is_source,
         })
     }
 
@@ -99,11 +99,11 @@ impl Shelf {
         pid: u32,
         pages: &[PageRange],
     ) -> io::Result<Vec<PageRange>> {
-        let mut buffer = vec![0; MOST as usize];
+        let mut buffer = vec![0; MAX_REQUEST as usize];
         let mut missed = Vec::new();
         for range in pages.iter().map(ranges::range) {
-            for start in range.clone().step_by(MOST as usize) {
-                let part = start..range.end.min(start.saturating_add(MOST));
+            for start in range.clone().step_by(MAX_REQUEST as usize) {
+                let part = start..range.end.min(start.saturating_add(MAX_REQUEST));
                 let length = part.end.saturating_sub(part.start) as usize;
                 let bytes = buffer.get_mut(..length).unwrap_or_default();
                 match memory.read(pid, bytes, start) {
@@ -162,7 +162,7 @@ impl Shelf {
 impl Drop for Shelf {
     fn drop(&mut self) {
         let made = self.files.keys().copied().map(Some).chain([None]);
-        for region in made.filter(|_| self.is_maker) {
+        for region in made.filter(|_| self.is_source) {
             if let Err(error) = self.remove(region) {
                 tracing::warn!(%error, file = self.name(region), "cannot remove a file from the page store");
             }
@@ -177,7 +177,7 @@ mod tests {
     use pmig_wire::PAGE_SIZE;
 
     #[test]
-    fn memory_comes_as_it_is_and_nothing_stays() {
+    fn pages_round_trip_and_no_file_remains() {
         let store = tempfile::tempdir().expect("a directory");
         let migration = MigrationId::random().expect("a name");
         assert!(Shelf::find(store.path(), migration).is_err());

@@ -5,11 +5,11 @@
 use super::notes;
 use super::notes::Note;
 use super::pieces::Piece;
-use super::request::MOST;
+use super::request::MAX_REQUEST;
 use super::Pieces;
-use super::AROUND;
 use super::DEPTH;
 use super::DEPTH_BYTES;
+use super::FAULT_AROUND;
 use crate::kernel::Kernel;
 use crate::kernel::KernelError;
 use crate::restore::Ahead;
@@ -30,10 +30,10 @@ const RECENT: usize = 16;
 
 /// The address space of one process.
 #[derive(Debug)]
-pub(super) struct Memory {
+pub(super) struct AddressSpace {
     supply: Arc<File>,
     /// Source PID of the process that the pages come from.
-    whose: u32,
+    source_pid: u32,
     pieces: Pieces,
     /// Whether the module keeps its userfaultfd.
     is_kept: bool,
@@ -44,8 +44,8 @@ pub(super) struct Memory {
 pub(super) struct Chunk {
     /// Index of their address space.
     memory: usize,
-    /// See [`Memory::whose`].
-    pub(super) whose: u32,
+    /// See [`AddressSpace::source_pid`].
+    pub(super) source_pid: u32,
     start: u64,
     pub(super) piece: Piece,
 }
@@ -78,18 +78,18 @@ impl Chunk {
 }
 
 /// Why pages could not be installed.
-enum Obstacle {
+enum InstallError {
     /// A mapping is being changed, or memory is short: a retry may succeed.
     Busy,
     /// The address space is gone.
     Gone,
 }
 
-impl Memory {
-    pub(super) fn new(supply: File, whose: u32, pieces: Pieces, is_kept: bool) -> Self {
+impl AddressSpace {
+    pub(super) fn new(supply: File, source_pid: u32, pieces: Pieces, is_kept: bool) -> Self {
         Self {
             supply: Arc::new(supply),
-            whose,
+            source_pid,
             pieces,
             is_kept,
         }
@@ -101,14 +101,14 @@ impl Memory {
     }
 
     /// Installs whole pages where none are mapped yet.
-    fn put(&mut self, start: u64, bytes: &[u8]) -> Result<(), Obstacle> {
+    fn put(&mut self, start: u64, bytes: &[u8]) -> Result<(), InstallError> {
         let page = PAGE_SIZE as usize;
         let (mut rest, mut address, mut most) = (bytes, start, bytes.len());
         while !rest.is_empty() {
             let part = rest.get(..most.min(rest.len())).unwrap_or(rest);
             let copied = userfaultfd::copy(self.supply.as_fd(), address, part);
             let done = match copied.map_err(|error| error.raw_os_error()) {
-                Ok(0) => return Err(Obstacle::Busy),
+                Ok(0) => return Err(InstallError::Busy),
                 Ok(done) => done as usize,
                 // The range spans several mappings now, or none: continue page by page.
                 Err(Some(libc::ENOENT)) if part.len() > page => {
@@ -121,8 +121,8 @@ impl Memory {
                     let _ = userfaultfd::wake(self.supply.as_fd(), &(address..address + PAGE_SIZE));
                     page
                 }
-                Err(Some(libc::ESRCH)) => return Err(Obstacle::Gone),
-                Err(_) => return Err(Obstacle::Busy),
+                Err(Some(libc::ESRCH)) => return Err(InstallError::Gone),
+                Err(_) => return Err(InstallError::Busy),
             };
             let end = address.saturating_add(done as u64);
             self.pieces.take(&(address..end));
@@ -142,11 +142,11 @@ struct Owner {
 /// See [`super::Shared`].
 #[derive(Debug, Default)]
 pub(super) struct State {
-    memories: Vec<Memory>,
+    memories: Vec<AddressSpace>,
     /// The most recent page faults: address space index and address.
     recent: VecDeque<(usize, u64)>,
     /// Connections to the source that no thread has taken yet.
-    lines: Vec<Box<dyn Connection>>,
+    connections: Vec<Box<dyn Connection>>,
     /// Clones of all connections, for shutting them down.
     handles: Vec<Box<dyn Connection>>,
     owner: Option<Owner>,
@@ -163,7 +163,7 @@ pub(super) struct State {
 
 impl State {
     /// Creates the state replayed from a previous agent's log.
-    pub(super) fn resumed(notes: File, memories: Vec<Memory>) -> Self {
+    pub(super) fn resumed(notes: File, memories: Vec<AddressSpace>) -> Self {
         Self {
             memories,
             notes: Some(notes),
@@ -188,26 +188,30 @@ impl State {
         all.fold(0, u64::saturating_add)
     }
 
-    pub(super) fn add(&mut self, supply: File, whose: u32, pieces: Pieces) {
+    pub(super) fn add(&mut self, supply: File, source_pid: u32, pieces: Pieces) {
         self.memories
-            .push(Memory::new(supply, whose, pieces, false));
+            .push(AddressSpace::new(supply, source_pid, pieces, false));
     }
 
-    pub(super) fn add_line(&mut self, line: Box<dyn Connection>, handle: Box<dyn Connection>) {
+    pub(super) fn add_connection(
+        &mut self,
+        connection: Box<dyn Connection>,
+        handle: Box<dyn Connection>,
+    ) {
         if self.is_over {
-            line.shutdown();
+            connection.shutdown();
             return;
         }
-        self.lines.push(line);
+        self.connections.push(connection);
         self.handles.push(handle);
     }
 
-    pub(super) fn take_line(&mut self) -> Option<Box<dyn Connection>> {
-        self.lines.pop()
+    pub(super) fn take_connection(&mut self) -> Option<Box<dyn Connection>> {
+        self.connections.pop()
     }
 
     /// Returns the userfaultfds to poll, or `None` once post-copy is over.
-    pub(super) fn watches(&self) -> Option<Vec<Arc<File>>> {
+    pub(super) fn userfaultfds(&self) -> Option<Vec<Arc<File>>> {
         let all = self.memories.iter().map(|one| one.supply.clone());
         (!self.is_over).then(|| all.collect())
     }
@@ -215,41 +219,41 @@ impl State {
     /// Reads and applies all pending userfaultfd events. Page faults are added to `waiting`.
     ///
     /// No pages may be installed between reading and applying an event: discarded pages would reappear.
-    pub(super) fn hear(&mut self, waiting: &mut BTreeSet<(usize, u64)>) {
-        let mut place = 0;
+    pub(super) fn read_events(&mut self, waiting: &mut BTreeSet<(usize, u64)>) {
+        let mut index = 0;
         // Fork events add address spaces during the loop.
-        while let Some(supply) = self.memories.get(place).map(|one| one.supply.clone()) {
+        while let Some(supply) = self.memories.get(index).map(|one| one.supply.clone()) {
             match userfaultfd::events(&supply) {
-                Ok(events) if events.is_empty() => place += 1,
+                Ok(events) if events.is_empty() => index += 1,
                 Ok(events) => {
                     for event in events {
                         if let Event::Fault(address) = event {
-                            waiting.insert((place, address & !(PAGE_SIZE - 1)));
-                        } else if let Err(error) = self.change(place, event) {
-                            tracing::error!(%error, "cannot update the post-copy log; a restarted agent will not know which pages are missing");
+                            waiting.insert((index, address & !(PAGE_SIZE - 1)));
+                        } else if let Err(error) = self.change(index, event) {
+                            tracing::error!(%error, "cannot update the post-copy log that a restarted agent needs");
                         }
                     }
                 }
                 Err(error) => {
                     tracing::error!(%error, "cannot read userfaultfd events");
                     // Otherwise this `SCHED_FIFO` thread would spin on the error.
-                    std::thread::sleep(super::PAUSE);
-                    place += 1;
+                    std::thread::sleep(super::RETRY_DELAY);
+                    index += 1;
                 }
             }
         }
     }
 
-    fn change(&mut self, place: usize, event: Event) -> io::Result<()> {
-        let Some(memory) = self.memories.get_mut(place) else {
+    fn change(&mut self, index: usize, event: Event) -> io::Result<()> {
+        let Some(memory) = self.memories.get_mut(index) else {
             return Ok(());
         };
-        let number = place as u32;
+        let number = index as u32;
         let note = match event {
             Event::Fault(_) => return Ok(()),
             Event::Fork(supply) => {
-                let (whose, pieces) = (memory.whose, memory.pieces.clone());
-                self.add(File::from(supply), whose, pieces);
+                let (source_pid, pieces) = (memory.source_pid, memory.pieces.clone());
+                self.add(File::from(supply), source_pid, pieces);
                 return self.keep_rest().map_err(io::Error::other);
             }
             Event::Move { from, to, length } => {
@@ -279,11 +283,12 @@ impl State {
 
     /// Returns the missing pages for a fault at `address`. Faults around it only if a recent fault was nearby: with
     /// random access, the thread would wait for more than it needs.
-    pub(super) fn around(&mut self, memory: usize, address: u64) -> Option<Chunk> {
+    pub(super) fn fault_around(&mut self, memory: usize, address: u64) -> Option<Chunk> {
         let own = self.memories.get(memory)?;
-        let is_near = |(of, at): &(usize, u64)| *of == memory && at.abs_diff(address) <= AROUND;
+        let is_near =
+            |(of, at): &(usize, u64)| *of == memory && at.abs_diff(address) <= FAULT_AROUND;
         let size = if self.recent.iter().any(is_near) {
-            AROUND
+            FAULT_AROUND
         } else {
             PAGE_SIZE
         };
@@ -294,7 +299,7 @@ impl State {
         let all = own.pieces.within(&window).into_iter();
         let mut all = all.map(|(start, piece)| Chunk {
             memory,
-            whose: own.whose,
+            source_pid: own.source_pid,
             start,
             piece,
         });
@@ -340,7 +345,7 @@ impl State {
                 let mut address = 0;
                 let next = |address| {
                     let is_wanted = |piece: &Piece| piece.is_here == is_here;
-                    own.pieces.next(address, MOST, is_wanted)
+                    own.pieces.next(address, MAX_REQUEST, is_wanted)
                 };
                 let has_room = |found: &Vec<_>, bytes| found.len() < DEPTH && bytes < DEPTH_BYTES;
                 while let Some((start, piece)) = next(address).filter(|_| has_room(&found, bytes)) {
@@ -348,7 +353,7 @@ impl State {
                     bytes += piece.end.saturating_sub(start);
                     found.push(Chunk {
                         memory,
-                        whose: own.whose,
+                        source_pid: own.source_pid,
                         start,
                         piece,
                     });
@@ -369,17 +374,17 @@ impl State {
             return true;
         };
         for (start, piece) in memory.pieces.within(&(chunk.start..chunk.piece.end)) {
-            let place = start.saturating_sub(chunk.start);
+            let offset = start.saturating_sub(chunk.start);
             // Another range may have been moved here since the request.
-            if piece.from != chunk.piece.from.saturating_add(place) {
+            if piece.from != chunk.piece.from.saturating_add(offset) {
                 continue;
             }
             let end = piece.end.saturating_sub(chunk.start);
-            let part = bytes.get(place as usize..end as usize).unwrap_or_default();
+            let part = bytes.get(offset as usize..end as usize).unwrap_or_default();
             match memory.put(start, part) {
                 Ok(()) => {}
-                Err(Obstacle::Busy) => return false,
-                Err(Obstacle::Gone) => {
+                Err(InstallError::Busy) => return false,
+                Err(InstallError::Gone) => {
                     memory.pieces = Pieces::default();
                     return true;
                 }
@@ -390,8 +395,11 @@ impl State {
 
     /// Returns whether the pre-copied pages of an installed `chunk` can be freed. After a fork or `mremap` they may
     /// still be needed.
-    pub(super) fn is_needless(&self, chunk: &Chunk) -> bool {
-        let others = self.memories.iter().filter(|one| one.whose == chunk.whose);
+    pub(super) fn can_free(&self, chunk: &Chunk) -> bool {
+        let others = self
+            .memories
+            .iter()
+            .filter(|one| one.source_pid == chunk.source_pid);
         others.count() == 1 && !self.has_moved
     }
 
@@ -426,15 +434,15 @@ impl State {
         let Some(notes) = &self.notes else {
             return Ok(());
         };
-        for (place, memory) in self.memories.iter_mut().enumerate() {
+        for (index, memory) in self.memories.iter_mut().enumerate() {
             if memory.is_kept {
                 continue;
             }
             let file = kernel.keep(session, memory.supply.as_fd())?;
             let note = Note::Memory {
-                memory: place as u32,
+                memory: index as u32,
                 file,
-                pid: memory.whose,
+                pid: memory.source_pid,
                 pieces: memory.pieces.clone(),
             };
             notes::write(notes, &note)?;
@@ -486,7 +494,7 @@ impl State {
     pub(super) fn stop(&mut self) {
         self.is_over = true;
         self.memories.clear();
-        self.lines.clear();
+        self.connections.clear();
         self.handles.drain(..).for_each(|one| one.shutdown());
     }
 }

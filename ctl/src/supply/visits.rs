@@ -4,8 +4,8 @@
 //! The kernel reclaims the cache under memory pressure ([`SpareMemory`]). Its digests are sent only to the host that
 //! the processes migrated to, which has seen all of that memory.
 
-use super::digests::tell;
-use super::request::MOST;
+use super::digests::send_digests;
+use super::request::MAX_REQUEST;
 use super::Memory;
 use crate::capture;
 use crate::image::Image;
@@ -27,17 +27,17 @@ use std::sync::PoisonError;
 use zerocopy::IntoBytes;
 
 /// Bytes read at a time before they are marked reclaimable.
-const AT_ONCE: u64 = 64 << 20;
+const READ_BATCH: u64 = 64 << 20;
 
 /// Identifies a process across migrations by its PID in its own namespace and its randomized stack start. A false match
 /// only costs time, because pages are compared by digest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Whose {
+struct ProcessIdentity {
     pid: u32,
     stack: u64,
 }
 
-impl Whose {
+impl ProcessIdentity {
     fn of(image: &Image) -> Self {
         Self {
             pid: image.pid(),
@@ -48,8 +48,8 @@ impl Whose {
 
 /// The memory of a process at the time it left.
 #[derive(Debug)]
-struct Visit {
-    whose: Whose,
+struct CacheEntry {
+    identity: ProcessIdentity,
     /// The host that it migrated to.
     host: String,
     /// The cached ranges in ascending order. They are stored back to back in `memory`.
@@ -58,13 +58,13 @@ struct Visit {
 }
 
 /// A departing process: its host PID, its identity and its pages.
-type Leaving = (u32, Whose, Vec<Range<u64>>);
+type Leaving = (u32, ProcessIdentity, Vec<Range<u64>>);
 
 fn length(pages: &[Range<u64>]) -> u64 {
     pages.iter().map(|part| part.end - part.start).sum()
 }
 
-impl Visit {
+impl CacheEntry {
     /// Splits the pages into pieces of at most `most` bytes, each with its offset in `memory`.
     fn pieces(&self, most: u64) -> impl Iterator<Item = (Range<u64>, usize)> + '_ {
         let cut = move |part: &Range<u64>| {
@@ -81,16 +81,16 @@ impl Visit {
     /// Copies the pages from the frozen process `pid`.
     fn fill(&self, pid: u32) -> io::Result<()> {
         let memory = Memory::open(&[pid])?;
-        let mut pieces = self.pieces(AT_ONCE);
-        pieces.try_for_each(|(piece, place)| memory.save(pid, &piece, &self.memory, place))
+        let mut pieces = self.pieces(READ_BATCH);
+        pieces.try_for_each(|(piece, offset)| memory.save(pid, &piece, &self.memory, offset))
     }
 
     /// Adds the cached pages to the pre-copied pages in `ahead`, and sends their digests. `pid` is the PID on the
     /// source.
     fn recall(&self, pid: u32, ahead: &mut Ahead, to: &mut dyn Write) -> io::Result<()> {
         to.write_all(PageHeader::new(pid.into(), 0).as_bytes())?;
-        for (piece, place) in self.pieces(MOST) {
-            let bytes = self.memory.read(place, (piece.end - piece.start) as usize);
+        for (piece, offset) in self.pieces(MAX_REQUEST) {
+            let bytes = self.memory.read(offset, (piece.end - piece.start) as usize);
             let bytes = bytes.unwrap_or_default();
             if bytes.iter().all(|byte| *byte == 0) {
                 // The kernel has reclaimed these pages.
@@ -100,7 +100,7 @@ impl Visit {
                 tracing::debug!(%error, pid, "cannot reuse cached pages; the rest is transferred again");
                 break;
             }
-            tell(to, piece.start, &bytes)?;
+            send_digests(to, piece.start, &bytes)?;
         }
         Ok(())
     }
@@ -111,7 +111,7 @@ impl Visit {
 pub struct Visits {
     /// Maximum size, in percent of the available memory.
     share: u64,
-    all: Mutex<VecDeque<Arc<Visit>>>,
+    all: Mutex<VecDeque<Arc<CacheEntry>>>,
 }
 
 impl Visits {
@@ -123,7 +123,7 @@ impl Visits {
         }
     }
 
-    fn all(&self) -> MutexGuard<'_, VecDeque<Arc<Visit>>> {
+    fn all(&self) -> MutexGuard<'_, VecDeque<Arc<CacheEntry>>> {
         self.all.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -134,31 +134,35 @@ impl Visits {
         host: &str,
         leaving: Vec<Leaving>,
         most: u64,
-    ) -> io::Result<Vec<(u32, Arc<Visit>)>> {
+    ) -> io::Result<Vec<(u32, Arc<CacheEntry>)>> {
         let mut all = self.all();
         // Drop stale entries of the same processes.
-        all.retain(|one| leaving.iter().all(|(_, whose, _)| *whose != one.whose));
+        all.retain(|one| {
+            leaving
+                .iter()
+                .all(|(_, identity, _)| *identity != one.identity)
+        });
         let wanted = leaving.iter().map(|(.., pages)| length(pages)).sum();
         if !(WORTHWHILE..=most).contains(&wanted) {
             return Ok(Vec::new());
         }
-        let size = |one: &Arc<Visit>| one.memory.size() as u64;
+        let size = |one: &Arc<CacheEntry>| one.memory.size() as u64;
         while all.iter().map(size).sum::<u64>() > most - wanted {
             all.pop_front();
         }
         let leaving = leaving.into_iter();
         let leaving = leaving.filter(|(.., pages)| !pages.is_empty());
-        let visit = |(pid, whose, pages): Leaving| {
-            let visit = Visit {
-                whose,
+        let entry = |(pid, identity, pages): Leaving| {
+            let entry = CacheEntry {
+                identity,
                 host: host.to_owned(),
                 memory: SpareMemory::new(length(&pages) as usize)?,
                 pages,
             };
-            Ok((pid, Arc::new(visit)))
+            Ok((pid, Arc::new(entry)))
         };
-        let new: Vec<_> = leaving.map(visit).collect::<io::Result<_>>()?;
-        all.extend(new.iter().map(|(_, visit)| visit.clone()));
+        let new: Vec<_> = leaving.map(entry).collect::<io::Result<_>>()?;
+        all.extend(new.iter().map(|(_, entry)| entry.clone()));
         Ok(new)
     }
 
@@ -174,10 +178,12 @@ impl Visits {
         let mut images: Vec<&Image> = tree.processes.iter().collect();
         images.sort_by_key(|image| image.host_pid());
         for image in images {
-            let is_it = |one: &&Arc<Visit>| one.whose == Whose::of(image) && one.host == host;
+            let is_it = |one: &&Arc<CacheEntry>| {
+                one.identity == ProcessIdentity::of(image) && one.host == host
+            };
             let found = self.all().iter().find(is_it).cloned();
-            if let Some(visit) = found.filter(|one| Ahead::has_room(one.memory.size() as u64)) {
-                visit.recall(image.host_pid(), ahead, to)?;
+            if let Some(entry) = found.filter(|one| Ahead::has_room(one.memory.size() as u64)) {
+                entry.recall(image.host_pid(), ahead, to)?;
             }
         }
         to.write_all(PageHeader::new(0, 0).as_bytes())
@@ -190,7 +196,7 @@ pub struct Parting {
     visits: Arc<Visits>,
     host: String,
     /// Host PID and identity of each.
-    processes: Vec<(u32, Whose)>,
+    processes: Vec<(u32, ProcessIdentity)>,
 }
 
 impl Parting {
@@ -204,7 +210,7 @@ impl Parting {
 
     /// Sets the processes to those of `tree`.
     pub fn of(&mut self, tree: &Tree) {
-        let name = |image: &Image| (image.host_pid(), Whose::of(image));
+        let name = |image: &Image| (image.host_pid(), ProcessIdentity::of(image));
         self.processes = tree.processes.iter().map(name).collect();
     }
 
@@ -219,17 +225,17 @@ impl Parting {
             return;
         }
         let pids: Vec<u32> = self.processes.iter().map(|(pid, _)| *pid).collect();
-        let pages = |(pid, whose): &(u32, Whose)| {
+        let pages = |(pid, identity): &(u32, ProcessIdentity)| {
             // A process that has exited has no pages.
             let pages = capture::watchable_pages(*pid, &pids);
-            (*pid, *whose, pages.unwrap_or_default())
+            (*pid, *identity, pages.unwrap_or_default())
         };
         let leaving: Vec<_> = self.processes.iter().map(pages).collect();
         let most = available_memory().unwrap_or(0) / 100 * self.visits.share;
         let reserved = self.visits.reserve(&self.host, leaving, most);
         let kept = reserved.and_then(|new| {
             let mut new = new.iter();
-            new.try_for_each(|(pid, visit)| visit.fill(*pid))
+            new.try_for_each(|(pid, entry)| entry.fill(*pid))
         });
         if let Err(error) = kept {
             tracing::debug!(%error, "cannot cache the memory of departed processes");
@@ -243,17 +249,17 @@ mod tests {
     use crate::supply::leave_out_known;
     use pmig_wire::PAGE_SIZE;
 
-    fn whose(pid: u32) -> Whose {
-        Whose { pid, stack: 7 }
+    fn identity(pid: u32) -> ProcessIdentity {
+        ProcessIdentity { pid, stack: 7 }
     }
 
     /// Caches processes with `bytes` of memory each, and returns the PIDs in the cache.
     fn leave(visits: &Visits, pids: &[u32], bytes: u64, most: u64) -> Vec<u32> {
         let pages = || std::iter::once(0..bytes).collect();
-        let leaving = pids.iter().map(|pid| (*pid, whose(*pid), pages()));
+        let leaving = pids.iter().map(|pid| (*pid, identity(*pid), pages()));
         let reserved = visits.reserve("there", leaving.collect(), most);
         reserved.expect("reserved");
-        visits.all().iter().map(|one| one.whose.pid).collect()
+        visits.all().iter().map(|one| one.identity.pid).collect()
     }
 
     #[test]
@@ -273,24 +279,24 @@ mod tests {
     }
 
     #[test]
-    fn only_the_host_that_a_process_went_to_hears_what_is_here() {
+    fn only_the_former_destination_gets_digests() {
         const PAGE: usize = PAGE_SIZE as usize;
         let bytes: Vec<u8> = (0..600 * PAGE)
-            .map(|place| (place / 99) as u8 | 1)
+            .map(|offset| (offset / 99) as u8 | 1)
             .collect();
         let start = (bytes.as_ptr() as u64).next_multiple_of(PAGE_SIZE);
         let part = |from: u64, to: u64| start + from * PAGE_SIZE..start + to * PAGE_SIZE;
         let pages = vec![part(0, 500), part(510, 599)];
         let pid = std::process::id();
-        let visit = Visit {
-            whose: whose(pid),
+        let entry = CacheEntry {
+            identity: identity(pid),
             host: "there".to_owned(),
             memory: SpareMemory::new(length(&pages) as usize).expect("memory"),
             pages,
         };
-        visit.fill(pid).expect("read");
+        entry.fill(pid).expect("read");
         let visits = Visits::new(1);
-        visits.all().push_back(Arc::new(visit));
+        visits.all().push_back(Arc::new(entry));
         let mut image = Image::empty(pid);
         image.memory.start_stack.set(7);
         let tree = Tree::from(image);
@@ -306,8 +312,8 @@ mod tests {
         assert!(ahead.is_empty() && known == 0);
         let (ahead, known) = recall("there");
         assert_eq!(known, 589 * PAGE_SIZE);
-        let place = (start - bytes.as_ptr() as u64) as usize + 510 * PAGE;
+        let offset = (start - bytes.as_ptr() as u64) as usize + 510 * PAGE;
         let read = ahead.read(pid, &part(510, 599)).expect("read");
-        assert!(read == bytes[place..place + 89 * PAGE]);
+        assert!(read == bytes[offset..offset + 89 * PAGE]);
     }
 }

@@ -1,25 +1,23 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Extended attributes, including POSIX ACLs.
 
-use super::answer;
+use super::check_errno;
 use std::ffi::CStr;
 use std::io;
 use std::os::fd::AsRawFd;
 use std::os::fd::BorrowedFd;
 
 /// The kernel's limit on a name list and on a value (`XATTR_LIST_MAX`, `XATTR_SIZE_MAX`, include/uapi/linux/limits.h).
-const MOST: usize = 65536;
+const XATTR_MAX: usize = 65536;
 
 /// Returns the NUL-terminated attribute names of `path`, following symlinks. Empty if the file system has no extended
 /// attributes.
 pub fn names(path: &CStr) -> io::Result<Vec<u8>> {
-    let mut names = vec![0u8; MOST];
+    let mut names = vec![0u8; XATTR_MAX];
     // SAFETY: the path is NUL-terminated, the length is that of the buffer.
-    let result =
-        answer(
-            unsafe { libc::listxattr(path.as_ptr(), names.as_mut_ptr().cast(), names.len()) }
-                as libc::c_long,
-        );
+    let result = check_errno(unsafe {
+        libc::listxattr(path.as_ptr(), names.as_mut_ptr().cast(), names.len())
+    } as libc::c_long);
     match result {
         Ok(length) => names.truncate(length as usize),
         Err(error) if error.raw_os_error() == Some(libc::EOPNOTSUPP) => names.clear(),
@@ -30,9 +28,9 @@ pub fn names(path: &CStr) -> io::Result<Vec<u8>> {
 
 /// Returns the value of an attribute of `path`, following symlinks, or `None` if it does not exist.
 pub fn value(path: &CStr, name: &CStr) -> io::Result<Option<Vec<u8>>> {
-    let mut value = vec![0u8; MOST];
+    let mut value = vec![0u8; XATTR_MAX];
     // SAFETY: path and name are NUL-terminated, the length is that of the buffer.
-    let result = answer(unsafe {
+    let result = check_errno(unsafe {
         libc::getxattr(
             path.as_ptr(),
             name.as_ptr(),
@@ -60,6 +58,6 @@ pub fn set(file: BorrowedFd<'_>, name: &CStr, value: &[u8]) -> io::Result<()> {
             0,
         )
     };
-    answer(result.into())?;
+    check_errno(result.into())?;
     Ok(())
 }

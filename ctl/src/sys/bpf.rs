@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! BPF maps, through bpf(2).
 
-use super::answer;
+use super::check_errno;
 use super::process;
 use pmig_wire::bpf::BpfMap;
 use std::io;
@@ -52,7 +52,7 @@ struct Object {
 unsafe fn bpf<T>(command: u32, attributes: &mut T) -> io::Result<libc::c_long> {
     let attributes: *mut T = attributes;
     // SAFETY: the size is that of `attributes`; the caller guarantees the pointers in it.
-    answer(unsafe { libc::syscall(libc::SYS_bpf, command, attributes, size_of::<T>()) })
+    check_errno(unsafe { libc::syscall(libc::SYS_bpf, command, attributes, size_of::<T>()) })
 }
 
 /// Opens the map with this ID for reading and writing.

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! System calls on files and pipes.
 
-use super::answer;
+use super::check_errno;
 use nix::sys::statfs::fstatfs;
 use nix::sys::statfs::FsType;
 use nix::sys::statfs::BTRFS_SUPER_MAGIC;
@@ -106,7 +106,7 @@ fn statx(directory: i32, path: &CStr, flags: i32) -> io::Result<Status> {
     let mut status: libc::statx = unsafe { std::mem::zeroed() };
     // SAFETY: the path is NUL-terminated, the structure outlives the call.
     let result = unsafe { libc::statx(directory, path.as_ptr(), flags, STATX_MASK, &mut status) };
-    answer(result.into())?;
+    check_errno(result.into())?;
     Ok(Status::from(&status))
 }
 
@@ -129,21 +129,21 @@ pub fn status_at(directory: BorrowedFd<'_>, name: &CStr) -> io::Result<Status> {
 /// Unlinks the non-directory entry `name` of an open directory.
 pub fn unlink_at(directory: BorrowedFd<'_>, name: &CStr) -> io::Result<()> {
     // SAFETY: the name is NUL-terminated.
-    answer(unsafe { libc::unlinkat(directory.as_raw_fd(), name.as_ptr(), 0) }.into())?;
+    check_errno(unsafe { libc::unlinkat(directory.as_raw_fd(), name.as_ptr(), 0) }.into())?;
     Ok(())
 }
 
 /// Returns the seals of a memfd.
 pub fn seals(file: BorrowedFd<'_>) -> io::Result<u32> {
     // SAFETY: no pointer is passed.
-    let seals = answer(unsafe { libc::fcntl(file.as_raw_fd(), libc::F_GET_SEALS) }.into())?;
+    let seals = check_errno(unsafe { libc::fcntl(file.as_raw_fd(), libc::F_GET_SEALS) }.into())?;
     Ok(seals as u32)
 }
 
 /// Adds seals to a memfd.
 pub fn add_seals(file: BorrowedFd<'_>, seals: u32) -> io::Result<()> {
     // SAFETY: no pointer is passed.
-    answer(unsafe { libc::fcntl(file.as_raw_fd(), libc::F_ADD_SEALS, seals) }.into())?;
+    check_errno(unsafe { libc::fcntl(file.as_raw_fd(), libc::F_ADD_SEALS, seals) }.into())?;
     Ok(())
 }
 
@@ -151,7 +151,9 @@ pub fn add_seals(file: BorrowedFd<'_>, seals: u32) -> io::Result<()> {
 pub fn pipe() -> io::Result<(OwnedFd, OwnedFd)> {
     let mut ends = [-1; 2];
     // SAFETY: `ends` has room for two descriptors.
-    answer(unsafe { libc::pipe2(ends.as_mut_ptr(), libc::O_CLOEXEC | libc::O_NONBLOCK) }.into())?;
+    check_errno(
+        unsafe { libc::pipe2(ends.as_mut_ptr(), libc::O_CLOEXEC | libc::O_NONBLOCK) }.into(),
+    )?;
     // SAFETY: the kernel has just returned these descriptors, so nothing else owns them.
     Ok(unsafe { (OwnedFd::from_raw_fd(ends[0]), OwnedFd::from_raw_fd(ends[1])) })
 }
@@ -159,7 +161,7 @@ pub fn pipe() -> io::Result<(OwnedFd, OwnedFd)> {
 /// Returns the capacity of a pipe in bytes.
 pub fn pipe_size(pipe: BorrowedFd<'_>) -> io::Result<u64> {
     // SAFETY: no pointer is passed.
-    let size = answer(unsafe { libc::fcntl(pipe.as_raw_fd(), libc::F_GETPIPE_SZ) }.into())?;
+    let size = check_errno(unsafe { libc::fcntl(pipe.as_raw_fd(), libc::F_GETPIPE_SZ) }.into())?;
     Ok(size as u64)
 }
 
@@ -167,7 +169,7 @@ pub fn pipe_size(pipe: BorrowedFd<'_>) -> io::Result<u64> {
 pub fn set_pipe_size(pipe: BorrowedFd<'_>, size: u64) -> io::Result<()> {
     let size = libc::c_int::try_from(size).map_err(io::Error::other)?;
     // SAFETY: no pointer is passed.
-    answer(unsafe { libc::fcntl(pipe.as_raw_fd(), libc::F_SETPIPE_SZ, size) }.into())?;
+    check_errno(unsafe { libc::fcntl(pipe.as_raw_fd(), libc::F_SETPIPE_SZ, size) }.into())?;
     Ok(())
 }
 
@@ -175,7 +177,7 @@ pub fn set_pipe_size(pipe: BorrowedFd<'_>, size: u64) -> io::Result<()> {
 pub fn pipe_waiting(pipe: BorrowedFd<'_>) -> io::Result<u64> {
     let mut count: libc::c_int = 0;
     // SAFETY: FIONREAD stores one int.
-    answer(unsafe { libc::ioctl(pipe.as_raw_fd(), libc::FIONREAD, &mut count) }.into())?;
+    check_errno(unsafe { libc::ioctl(pipe.as_raw_fd(), libc::FIONREAD, &mut count) }.into())?;
     Ok(count as u64)
 }
 
@@ -187,14 +189,14 @@ pub fn has_hung_up(pipe: BorrowedFd<'_>) -> io::Result<bool> {
         revents: 0,
     };
     // SAFETY: one entry, which outlives the call.
-    answer(unsafe { libc::poll(&mut entry, 1, 0) }.into())?;
+    check_errno(unsafe { libc::poll(&mut entry, 1, 0) }.into())?;
     Ok(entry.revents & libc::POLLHUP != 0)
 }
 
 /// Copies the queued data of the pipe `from` to the pipe `to` without consuming it. Returns the number of bytes.
 pub fn tee(from: BorrowedFd<'_>, to: BorrowedFd<'_>, most: usize) -> io::Result<usize> {
     // SAFETY: no pointer is passed.
-    let count = answer(unsafe {
+    let count = check_errno(unsafe {
         libc::tee(
             from.as_raw_fd(),
             to.as_raw_fd(),
@@ -208,11 +210,9 @@ pub fn tee(from: BorrowedFd<'_>, to: BorrowedFd<'_>, most: usize) -> io::Result<
 /// Reads into `buffer`.
 pub fn read(from: BorrowedFd<'_>, buffer: &mut [u8]) -> io::Result<usize> {
     // SAFETY: the length is that of the buffer.
-    let count =
-        answer(
-            unsafe { libc::read(from.as_raw_fd(), buffer.as_mut_ptr().cast(), buffer.len()) }
-                as libc::c_long,
-        )?;
+    let count = check_errno(unsafe {
+        libc::read(from.as_raw_fd(), buffer.as_mut_ptr().cast(), buffer.len())
+    } as libc::c_long)?;
     Ok(count as usize)
 }
 
@@ -223,7 +223,7 @@ pub fn open_by_handle(mount: BorrowedFd<'_>, kind: i32, bytes: &[u8]) -> io::Res
     handle.extend(bytes);
     let how = libc::O_PATH | libc::O_CLOEXEC;
     // SAFETY: `handle` is a `struct file_handle` with a matching `handle_bytes`, and outlives the call.
-    let fd = answer(unsafe {
+    let fd = check_errno(unsafe {
         libc::syscall(
             libc::SYS_open_by_handle_at,
             mount.as_raw_fd(),
@@ -252,7 +252,7 @@ pub fn handle_of(path: &CStr) -> io::Result<(i32, Vec<u8>)> {
     };
     let mut mount = 0i32;
     // SAFETY: the path is NUL-terminated; `handle` has room for `length` bytes, and it and `mount` outlive the call.
-    answer(unsafe {
+    check_errno(unsafe {
         libc::syscall(
             libc::SYS_name_to_handle_at,
             libc::AT_FDCWD,
@@ -269,7 +269,7 @@ pub fn handle_of(path: &CStr) -> io::Result<(i32, Vec<u8>)> {
 /// Adds or changes an inotify watch. Returns its watch descriptor.
 pub fn inotify_watch(instance: BorrowedFd<'_>, path: &CStr, mask: u32) -> io::Result<u32> {
     // SAFETY: the path is NUL-terminated.
-    let number = answer(
+    let number = check_errno(
         unsafe { libc::inotify_add_watch(instance.as_raw_fd(), path.as_ptr(), mask) }.into(),
     )?;
     Ok(number as u32)
@@ -287,7 +287,7 @@ pub fn fanotify_mark(group: BorrowedFd<'_>, path: &CStr, how: u32, mask: u32) ->
             path.as_ptr(),
         )
     };
-    answer(result.into())?;
+    check_errno(result.into())?;
     Ok(())
 }
 
@@ -326,11 +326,13 @@ pub fn owner(file: BorrowedFd<'_>) -> io::Result<FileOwner> {
     const F_OWNER_PID: i32 = 1;
     let (mut owner, mut users) = ([0i32; 2], [0u32; 2]);
     // SAFETY: no pointer is passed.
-    let signal = answer(unsafe { libc::fcntl(file.as_raw_fd(), F_GETSIG) }.into())?;
+    let signal = check_errno(unsafe { libc::fcntl(file.as_raw_fd(), F_GETSIG) }.into())?;
     // SAFETY: `struct f_owner_ex` is two integers, and outlives the call.
-    answer(unsafe { libc::fcntl(file.as_raw_fd(), F_GETOWN_EX, owner.as_mut_ptr()) }.into())?;
+    check_errno(unsafe { libc::fcntl(file.as_raw_fd(), F_GETOWN_EX, owner.as_mut_ptr()) }.into())?;
     // SAFETY: the kernel stores two UIDs in `users`, which outlives the call.
-    answer(unsafe { libc::fcntl(file.as_raw_fd(), F_GETOWNER_UIDS, users.as_mut_ptr()) }.into())?;
+    check_errno(
+        unsafe { libc::fcntl(file.as_raw_fd(), F_GETOWNER_UIDS, users.as_mut_ptr()) }.into(),
+    )?;
     let [kind, number] = owner;
     let number = number.unsigned_abs();
     let whom = match (number, kind) {
@@ -354,7 +356,7 @@ pub fn inotify_set_next(instance: BorrowedFd<'_>, number: u32) -> io::Result<()>
     const INOTIFY_IOC_SETNEXTWD: libc::c_ulong = 0x4004_4900;
     // SAFETY: no pointer is passed.
     let result = unsafe { libc::ioctl(instance.as_raw_fd(), INOTIFY_IOC_SETNEXTWD, number) };
-    answer(result.into())?;
+    check_errno(result.into())?;
     Ok(())
 }
 
@@ -365,7 +367,7 @@ pub fn epoll_polling(set: BorrowedFd<'_>) -> io::Result<Option<[u8; 8]>> {
     let mut parameters = [0u8; 8];
     // SAFETY: the structure has 8 bytes and outlives the call.
     let result = unsafe { libc::ioctl(set.as_raw_fd(), EPIOCGPARAMS, parameters.as_mut_ptr()) };
-    match answer(result.into()) {
+    match check_errno(result.into()) {
         Ok(_) => Ok(Some(parameters)),
         Err(error)
             if [libc::ENOTTY, libc::EINVAL, libc::EOPNOTSUPP]
@@ -384,7 +386,7 @@ pub fn settle_timer(timer: BorrowedFd<'_>) -> io::Result<()> {
     // SAFETY: the structure has only integer fields, so all zeros is valid.
     let mut now: libc::itimerspec = unsafe { std::mem::zeroed() };
     // SAFETY: the structure outlives the call.
-    answer(unsafe { libc::timerfd_gettime(timer.as_raw_fd(), &mut now) }.into())?;
+    check_errno(unsafe { libc::timerfd_gettime(timer.as_raw_fd(), &mut now) }.into())?;
     Ok(())
 }
 
@@ -407,7 +409,7 @@ pub fn may_be_shared(file: BorrowedFd<'_>) -> bool {
 /// Flushes an open file's data and metadata to storage.
 pub fn sync(file: BorrowedFd<'_>) -> io::Result<()> {
     // SAFETY: no pointer is passed.
-    answer(unsafe { libc::fsync(file.as_raw_fd()) }.into())?;
+    check_errno(unsafe { libc::fsync(file.as_raw_fd()) }.into())?;
     Ok(())
 }
 
@@ -421,7 +423,7 @@ pub fn seek_content(file: BorrowedFd<'_>, offset: u64, hole: bool) -> io::Result
         libc::SEEK_DATA
     };
     // SAFETY: no pointer is passed.
-    match answer(unsafe { libc::lseek(file.as_raw_fd(), offset, whence) }) {
+    match check_errno(unsafe { libc::lseek(file.as_raw_fd(), offset, whence) }) {
         Ok(found) => Ok(Some(found as u64)),
         Err(error) if error.raw_os_error() == Some(libc::ENXIO) => Ok(None),
         Err(error) => Err(error),
@@ -444,7 +446,7 @@ pub fn mount_flags(path: &CStr) -> io::Result<MountFlags> {
     // SAFETY: the structure has only integer fields, so all zeros is valid.
     let mut status: libc::statvfs = unsafe { std::mem::zeroed() };
     // SAFETY: the path is NUL-terminated, the structure outlives the call.
-    answer(unsafe { libc::statvfs(path.as_ptr(), &mut status) }.into())?;
+    check_errno(unsafe { libc::statvfs(path.as_ptr(), &mut status) }.into())?;
     Ok(MountFlags {
         read_only: status.f_flag & libc::ST_RDONLY != 0,
         no_exec: status.f_flag & libc::ST_NOEXEC != 0,
@@ -457,7 +459,7 @@ pub fn is_busy(path: &CStr) -> bool {
     let flags =
         libc::O_WRONLY | libc::O_NONBLOCK | libc::O_NOCTTY | libc::O_CLOEXEC | libc::O_NOFOLLOW;
     // SAFETY: the path is NUL-terminated.
-    match answer(unsafe { libc::open(path.as_ptr(), flags) }.into()) {
+    match check_errno(unsafe { libc::open(path.as_ptr(), flags) }.into()) {
         Ok(fd) => {
             // SAFETY: the kernel has just returned this descriptor, so nothing else owns it.
             drop(unsafe { OwnedFd::from_raw_fd(fd as i32) });

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Shared memory, futexes and reclaimable memory.
 
-use super::answer;
+use super::check_errno;
 use std::ffi::CStr;
 use std::fs::File;
 use std::io;
@@ -27,7 +27,7 @@ pub fn memfd(name: &CStr, executable: bool) -> io::Result<OwnedFd> {
     };
     let create = |flags: libc::c_uint| {
         // SAFETY: the name is NUL-terminated.
-        answer(unsafe { libc::memfd_create(name.as_ptr(), flags) }.into())
+        check_errno(unsafe { libc::memfd_create(name.as_ptr(), flags) }.into())
     };
     let fd = create(libc::MFD_CLOEXEC | wanted).or_else(|error| match error.raw_os_error() {
         // These flags do not exist before Linux 6.3.
@@ -124,7 +124,7 @@ impl SharedMemory {
         let file = memfd(name, false)?;
         let length = libc::off_t::try_from(size).map_err(io::Error::other)?;
         // SAFETY: the descriptor is ours.
-        answer(unsafe { libc::ftruncate(file.as_raw_fd(), length) }.into())?;
+        check_errno(unsafe { libc::ftruncate(file.as_raw_fd(), length) }.into())?;
         Self::of_file(file, 0, size)
     }
 
@@ -147,7 +147,7 @@ impl SharedMemory {
         // Mapping a hugetlbfs file writable would extend it (`hugetlbfs_file_mmap()`, fs/hugetlbfs/inode.c).
         let prot = libc::PROT_READ | libc::PROT_WRITE;
         // SAFETY: the mapping was just created, and nothing refers to it yet.
-        answer(unsafe { libc::mprotect(address, size, prot) }.into())?;
+        check_errno(unsafe { libc::mprotect(address, size, prot) }.into())?;
         Ok(Self { file, mapping })
     }
 
@@ -205,7 +205,7 @@ impl SpareMemory {
             let place = libc::off_t::try_from(place).map_err(io::Error::other)?;
             // SAFETY: `at` has checked the range, to which there are no references.
             let count = unsafe { libc::pread(from.as_raw_fd(), to.cast(), length - done, place) };
-            match answer(count as libc::c_long)? {
+            match check_errno(count as libc::c_long)? {
                 0 => return Err(io::ErrorKind::UnexpectedEof.into()),
                 count => done += count as usize,
             }
@@ -222,7 +222,7 @@ impl SpareMemory {
         let start = self.0.at(offset, length);
         let start = start.ok_or(io::ErrorKind::InvalidInput)?;
         // SAFETY: `at` has checked the range, to which there are no references, and readers accept zeros.
-        answer(unsafe { libc::madvise(start.cast(), length, advice) }.into()).map(drop)
+        check_errno(unsafe { libc::madvise(start.cast(), length, advice) }.into()).map(drop)
     }
 }
 
@@ -268,7 +268,7 @@ mod tests {
     use std::os::unix::fs::FileExt;
 
     #[test]
-    fn what_others_need_is_zero_afterwards() {
+    fn reclaimed_pages_read_as_zeros() {
         const PAGE: usize = 4096;
         let spare = SpareMemory::new(64 * PAGE).expect("memory");
         let pages = vec![7; 64 * PAGE];

@@ -22,7 +22,7 @@ pub mod userfaultfd;
 use std::io;
 
 /// Converts a libc return value into a result, taking the error from `errno`.
-fn answer(result: libc::c_long) -> io::Result<libc::c_long> {
+fn check_errno(result: libc::c_long) -> io::Result<libc::c_long> {
     if result < 0 {
         Err(io::Error::last_os_error())
     } else {

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The file descriptor based mount API: fsopen(2), open_tree(2) and related system calls.
 
-use super::answer;
+use super::check_errno;
 use std::ffi::CStr;
 use std::ffi::CString;
 use std::io;
@@ -11,21 +11,22 @@ use std::os::fd::FromRawFd;
 use std::os::fd::OwnedFd;
 
 /// Do not trigger automounts.
-const STAY: i32 = libc::AT_NO_AUTOMOUNT;
+const NO_AUTOMOUNT: i32 = libc::AT_NO_AUTOMOUNT;
 
 /// Returns a detached bind mount of `path`, recursive if `tree`. It is a slave: mounts propagate into it, but not back.
 pub fn copy(path: &CStr, tree: bool) -> io::Result<OwnedFd> {
     /// `OPEN_TREE_CLONE` and `OPEN_TREE_CLOEXEC` of include/uapi/linux/mount.h.
     const CLONE: i32 = 1 | libc::O_CLOEXEC;
     let depth = if tree { libc::AT_RECURSIVE } else { 0 };
-    let how = CLONE | STAY | depth;
+    let how = CLONE | NO_AUTOMOUNT | depth;
     // SAFETY: the path is NUL-terminated and outlives the call.
-    let fd =
-        answer(unsafe { libc::syscall(libc::SYS_open_tree, libc::AT_FDCWD, path.as_ptr(), how) })?;
+    let fd = check_errno(unsafe {
+        libc::syscall(libc::SYS_open_tree, libc::AT_FDCWD, path.as_ptr(), how)
+    })?;
     // SAFETY: the kernel has just returned this descriptor, so nothing else owns it.
     let copy = unsafe { OwnedFd::from_raw_fd(fd as i32) };
     let how = libc::AT_EMPTY_PATH | depth;
-    change((copy.as_raw_fd(), c"", how), [0, 0, libc::MS_SLAVE])?;
+    mount_setattr((copy.as_raw_fd(), c"", how), [0, 0, libc::MS_SLAVE])?;
     Ok(copy)
 }
 
@@ -43,16 +44,18 @@ impl FileSystem {
     /// Opens a context for the file system type `kind`.
     pub fn new(kind: &CStr) -> io::Result<Self> {
         // SAFETY: the name is NUL-terminated and outlives the call. `FSOPEN_CLOEXEC` is 1.
-        let fd = answer(unsafe { libc::syscall(libc::SYS_fsopen, kind.as_ptr(), 1) })?;
+        let fd = check_errno(unsafe { libc::syscall(libc::SYS_fsopen, kind.as_ptr(), 1) })?;
         // SAFETY: the kernel has just returned this descriptor, so nothing else owns it.
         Ok(Self(unsafe { OwnedFd::from_raw_fd(fd as i32) }))
     }
 
-    fn tell(&self, command: u32, texts: [Option<&CStr>; 2], number: i32) -> io::Result<()> {
+    fn fsconfig(&self, command: u32, texts: [Option<&CStr>; 2], number: i32) -> io::Result<()> {
         let [key, value] = texts.map(|text| text.map_or(std::ptr::null(), CStr::as_ptr));
         let system = self.0.as_raw_fd();
         // SAFETY: the strings are null or NUL-terminated, and outlive the call.
-        answer(unsafe { libc::syscall(libc::SYS_fsconfig, system, command, key, value, number) })?;
+        check_errno(unsafe {
+            libc::syscall(libc::SYS_fsconfig, system, command, key, value, number)
+        })?;
         Ok(())
     }
 
@@ -61,22 +64,22 @@ impl FileSystem {
         let (key, value) = option.split_once('=').unwrap_or((option, ""));
         let (key, value) = (CString::new(key)?, CString::new(value)?);
         match value.is_empty() {
-            true => self.tell(Self::FLAG, [Some(&key), None], 0),
-            false => self.tell(Self::STRING, [Some(&key), Some(&value)], 0),
+            true => self.fsconfig(Self::FLAG, [Some(&key), None], 0),
+            false => self.fsconfig(Self::STRING, [Some(&key), Some(&value)], 0),
         }
     }
 
     /// Sets an option whose value is an open file.
     pub fn set_file(&self, key: &CStr, file: BorrowedFd<'_>) -> io::Result<()> {
-        self.tell(Self::DESCRIPTOR, [Some(key), None], file.as_raw_fd())
+        self.fsconfig(Self::DESCRIPTOR, [Some(key), None], file.as_raw_fd())
     }
 
     /// Creates the file system and returns a detached mount with these `MOUNT_ATTR_*`.
     pub fn mount(self, attributes: u64) -> io::Result<OwnedFd> {
-        self.tell(Self::CREATE, [None, None], 0)?;
+        self.fsconfig(Self::CREATE, [None, None], 0)?;
         let system = self.0.as_raw_fd();
         // SAFETY: the descriptor is open. `FSMOUNT_CLOEXEC` is 1.
-        let fd = answer(unsafe { libc::syscall(libc::SYS_fsmount, system, 1, attributes) })?;
+        let fd = check_errno(unsafe { libc::syscall(libc::SYS_fsmount, system, 1, attributes) })?;
         // SAFETY: the kernel has just returned this descriptor, so nothing else owns it.
         Ok(unsafe { OwnedFd::from_raw_fd(fd as i32) })
     }
@@ -97,7 +100,7 @@ pub fn attach(copy: BorrowedFd<'_>, path: &CStr) -> io::Result<()> {
     /// `MOVE_MOUNT_F_EMPTY_PATH` of include/uapi/linux/mount.h.
     const EMPTY_PATH: i32 = 4;
     // SAFETY: the paths are NUL-terminated and outlive the call.
-    answer(unsafe {
+    check_errno(unsafe {
         libc::syscall(
             libc::SYS_move_mount,
             copy.as_raw_fd(),
@@ -112,18 +115,21 @@ pub fn attach(copy: BorrowedFd<'_>, path: &CStr) -> io::Result<()> {
 
 /// Sets and clears `MOUNT_ATTR_*` on the mount at `path`. `propagation` is an `MS_*` type, or 0 to keep it.
 pub fn set_attributes(path: &CStr, set: u64, clear: u64, propagation: u64) -> io::Result<()> {
-    change((libc::AT_FDCWD, path, STAY), [set, clear, propagation])
+    mount_setattr(
+        (libc::AT_FDCWD, path, NO_AUTOMOUNT),
+        [set, clear, propagation],
+    )
 }
 
 /// See mount_setattr(2).
-fn change(
+fn mount_setattr(
     (directory, path, how): (i32, &CStr, i32),
     [set, clear, propagation]: [u64; 3],
 ) -> io::Result<()> {
     // `struct mount_attr`; the last word is `userns_fd`.
     let attributes = [set, clear, propagation, 0];
     // SAFETY: the path is NUL-terminated, the size is that of `attributes`, and both outlive the call.
-    answer(unsafe {
+    check_errno(unsafe {
         libc::syscall(
             libc::SYS_mount_setattr,
             directory,

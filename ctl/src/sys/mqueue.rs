@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! POSIX message queues. Names are as the raw system calls take them, without the leading slash.
 
-use super::answer;
+use super::check_errno;
 use super::file;
 use std::ffi::CStr;
 use std::io;
@@ -15,7 +15,7 @@ use std::os::fd::OwnedFd;
 pub fn inode(name: &CStr) -> io::Result<Option<u64>> {
     let how = libc::O_RDONLY | libc::O_NONBLOCK | libc::O_CLOEXEC;
     // SAFETY: the name is NUL-terminated, and without `O_CREAT` no attributes are read.
-    let opened = answer(unsafe { libc::syscall(libc::SYS_mq_open, name.as_ptr(), how, 0, 0) });
+    let opened = check_errno(unsafe { libc::syscall(libc::SYS_mq_open, name.as_ptr(), how, 0, 0) });
     let fd = match opened {
         Ok(fd) => fd,
         // `ENOSYS`: the kernel has no message queues.
@@ -35,7 +35,7 @@ pub fn unlink(name: &CStr, inode: u64) -> io::Result<()> {
         return Err(io::Error::from_raw_os_error(libc::ENOENT));
     }
     // SAFETY: the name is NUL-terminated.
-    answer(unsafe { libc::syscall(libc::SYS_mq_unlink, name.as_ptr()) })?;
+    check_errno(unsafe { libc::syscall(libc::SYS_mq_unlink, name.as_ptr()) })?;
     Ok(())
 }
 
@@ -43,7 +43,7 @@ pub fn unlink(name: &CStr, inode: u64) -> io::Result<()> {
 pub fn send(queue: BorrowedFd<'_>, bytes: &[u8], priority: u32) -> io::Result<()> {
     let no_limit = std::ptr::null::<libc::timespec>();
     // SAFETY: the pointer and length are those of `bytes`, and the timeout is null.
-    answer(unsafe {
+    check_errno(unsafe {
         libc::syscall(
             libc::SYS_mq_timedsend,
             queue.as_raw_fd(),

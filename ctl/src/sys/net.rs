@@ -3,7 +3,7 @@
 
 pub mod tls;
 
-use super::answer;
+use super::check_errno;
 use std::io;
 use std::os::fd::AsRawFd;
 use std::os::fd::BorrowedFd;
@@ -13,7 +13,8 @@ use std::os::fd::OwnedFd;
 /// Creates a close-on-exec socket.
 pub fn socket(family: i32, kind: i32, protocol: i32) -> io::Result<OwnedFd> {
     // SAFETY: no pointer is passed.
-    let fd = answer(unsafe { libc::socket(family, kind | libc::SOCK_CLOEXEC, protocol) }.into())?;
+    let fd =
+        check_errno(unsafe { libc::socket(family, kind | libc::SOCK_CLOEXEC, protocol) }.into())?;
     // SAFETY: the kernel has just returned this descriptor, so nothing else owns it.
     Ok(unsafe { OwnedFd::from_raw_fd(fd as i32) })
 }
@@ -31,7 +32,7 @@ pub fn option(
         let to = value.as_mut_ptr().cast();
         libc::getsockopt(socket.as_raw_fd(), level, name, to, &mut length)
     };
-    answer(result.into())?;
+    check_errno(result.into())?;
     value.truncate(length as usize);
     Ok(value)
 }
@@ -50,7 +51,7 @@ pub fn filter(socket: BorrowedFd<'_>) -> io::Result<Vec<u8>> {
         let (fd, name) = (socket.as_raw_fd(), libc::SO_GET_FILTER);
         libc::getsockopt(fd, libc::SOL_SOCKET, name, to, &mut count)
     };
-    answer(result.into())?;
+    check_errno(result.into())?;
     program.truncate(count as usize * INSTRUCTION);
     Ok(program)
 }
@@ -67,7 +68,7 @@ pub fn name(socket: BorrowedFd<'_>, of_peer: bool) -> io::Result<Vec<u8>> {
             false => libc::getsockname(socket.as_raw_fd(), to, &mut length),
         }
     };
-    answer(result.into())?;
+    check_errno(result.into())?;
     address.truncate(length as usize);
     Ok(address)
 }
@@ -83,7 +84,7 @@ pub fn set_option(
         let (from, length) = (value.as_ptr().cast(), value.len() as libc::socklen_t);
         libc::setsockopt(socket.as_raw_fd(), level, name, from, length)
     };
-    answer(result.into()).map(drop)
+    check_errno(result.into()).map(drop)
 }
 
 /// Binds a socket to a raw `sockaddr`.
@@ -93,7 +94,7 @@ pub fn bind(socket: BorrowedFd<'_>, address: &[u8]) -> io::Result<()> {
         let (from, length) = (address.as_ptr().cast(), address.len() as libc::socklen_t);
         libc::bind(socket.as_raw_fd(), from, length)
     };
-    answer(result.into()).map(drop)
+    check_errno(result.into()).map(drop)
 }
 
 /// Connects a socket to a raw `sockaddr`.
@@ -103,7 +104,7 @@ pub fn connect(socket: BorrowedFd<'_>, address: &[u8]) -> io::Result<()> {
         let (from, length) = (address.as_ptr().cast(), address.len() as libc::socklen_t);
         libc::connect(socket.as_raw_fd(), from, length)
     };
-    answer(result.into()).map(drop)
+    check_errno(result.into()).map(drop)
 }
 
 /// Opens the file that a unix socket is bound to with `O_PATH`, wherever that is now. Needs `CAP_NET_ADMIN`.
@@ -120,7 +121,7 @@ pub fn unix_file(socket: BorrowedFd<'_>) -> io::Result<OwnedFd> {
         return Err(io::Error::from_raw_os_error(libc::EAFNOSUPPORT));
     }
     // SAFETY: for a unix socket the request takes no argument.
-    let fd = answer(unsafe { libc::ioctl(socket.as_raw_fd(), SIOCUNIXFILE) }.into())?;
+    let fd = check_errno(unsafe { libc::ioctl(socket.as_raw_fd(), SIOCUNIXFILE) }.into())?;
     // SAFETY: the kernel has just returned this descriptor, so nothing else owns it.
     Ok(unsafe { OwnedFd::from_raw_fd(fd as i32) })
 }

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Scans the page tables of a process with `PAGEMAP_SCAN` (Linux 6.7 and later).
 
-use super::answer;
+use super::check_errno;
 use std::io;
 use std::ops::Range;
 use std::os::fd::AsRawFd;
@@ -106,7 +106,7 @@ pub fn scan(
         return_mask: wanted.any,
     };
     // SAFETY: `arguments` holds its own size and the length of `regions`, and both outlive the call.
-    let count = answer(
+    let count = check_errno(
         unsafe {
             libc::ioctl(
                 pagemap.as_raw_fd(),

@@ -3,7 +3,7 @@
 
 pub mod landlock;
 
-use super::answer;
+use super::check_errno;
 use crate::procfs;
 use pmig_core::validate::SCHED_DEADLINE;
 use pmig_wire::thread::Deadline;
@@ -22,7 +22,7 @@ use std::time::Duration;
 /// Opens a pidfd for the process `pid`.
 pub fn pidfd_open(pid: u32) -> io::Result<OwnedFd> {
     // SAFETY: no pointer is passed.
-    let fd = answer(unsafe { libc::syscall(libc::SYS_pidfd_open, pid, 0) })?;
+    let fd = check_errno(unsafe { libc::syscall(libc::SYS_pidfd_open, pid, 0) })?;
     // SAFETY: the kernel has just returned this descriptor, so nothing else owns it.
     Ok(unsafe { OwnedFd::from_raw_fd(fd as i32) })
 }
@@ -56,7 +56,7 @@ pub fn thread_open(tid: u32) -> io::Result<OwnedFd> {
     // `PIDFD_THREAD` of include/uapi/linux/pidfd.h.
     let how = libc::O_EXCL;
     // SAFETY: no pointer is passed.
-    let fd = answer(unsafe { libc::syscall(libc::SYS_pidfd_open, tid, how) })?;
+    let fd = check_errno(unsafe { libc::syscall(libc::SYS_pidfd_open, tid, how) })?;
     // SAFETY: the kernel has just returned this descriptor, so nothing else owns it.
     Ok(unsafe { OwnedFd::from_raw_fd(fd as i32) })
 }
@@ -64,7 +64,8 @@ pub fn thread_open(tid: u32) -> io::Result<OwnedFd> {
 /// Duplicates the descriptor `fd` of the process behind a pidfd.
 pub fn pidfd_getfd(process: BorrowedFd<'_>, fd: u32) -> io::Result<OwnedFd> {
     // SAFETY: no pointer is passed.
-    let fd = answer(unsafe { libc::syscall(libc::SYS_pidfd_getfd, process.as_raw_fd(), fd, 0) })?;
+    let fd =
+        check_errno(unsafe { libc::syscall(libc::SYS_pidfd_getfd, process.as_raw_fd(), fd, 0) })?;
     // SAFETY: the kernel has just returned this descriptor, so nothing else owns it.
     Ok(unsafe { OwnedFd::from_raw_fd(fd as i32) })
 }
@@ -89,7 +90,7 @@ pub fn pidfd_info(pidfd: BorrowedFd<'_>) -> io::Result<PidfdInfo> {
     info[0] = PIDFD_INFO_EXIT | PIDFD_INFO_COREDUMP;
     // SAFETY: `info` has the size that the request encodes, and outlives the call.
     let result = unsafe { libc::ioctl(pidfd.as_raw_fd(), PIDFD_GET_INFO, info.as_mut_ptr()) };
-    answer(result.into())?;
+    check_errno(result.into())?;
     let has = |bit: u64| info[0] & bit != 0;
     Ok(PidfdInfo {
         exit_status: has(PIDFD_INFO_EXIT).then_some((info[7] >> 32) as u32),
@@ -109,7 +110,7 @@ pub fn epoll_watches(
     const KCMP_EPOLL_TFD: u32 = 7;
     let slot = [set.1, fd, index];
     // SAFETY: the slot outlives the call.
-    let order = answer(unsafe {
+    let order = check_errno(unsafe {
         libc::syscall(
             libc::SYS_kcmp,
             candidate.0,
@@ -126,7 +127,7 @@ pub fn epoll_watches(
 pub fn pidfd_send_signal(process: BorrowedFd<'_>, signal: i32) -> io::Result<()> {
     let none = ptr::null::<libc::siginfo_t>();
     // SAFETY: the kernel takes a null pointer as no siginfo.
-    answer(unsafe {
+    check_errno(unsafe {
         libc::syscall(
             libc::SYS_pidfd_send_signal,
             process.as_raw_fd(),
@@ -158,7 +159,7 @@ pub fn set_limit(pid: u32, resource: u32, soft: u64, hard: u64) -> io::Result<()
     };
     let none = ptr::null_mut::<libc::rlimit64>();
     // SAFETY: the limit outlives the call.
-    answer(unsafe {
+    check_errno(unsafe {
         libc::syscall(
             libc::SYS_prlimit64,
             pid,
@@ -178,7 +179,7 @@ pub fn limit(pid: u32, resource: u32) -> io::Result<(u64, u64)> {
     };
     let none = ptr::null::<libc::rlimit64>();
     // SAFETY: the limit outlives the call.
-    answer(unsafe {
+    check_errno(unsafe {
         libc::syscall(
             libc::SYS_prlimit64,
             pid,
@@ -228,7 +229,7 @@ pub fn deadline(tid: u32) -> io::Result<Option<Deadline>> {
     let size = size_of::<SchedulingAttributes>();
     let place = ptr::from_mut(&mut found);
     // SAFETY: the pointer and size are those of `found`, which outlives the call.
-    answer(unsafe { libc::syscall(libc::SYS_sched_getattr, tid, place, size, 0) })?;
+    check_errno(unsafe { libc::syscall(libc::SYS_sched_getattr, tid, place, size, 0) })?;
     let set = DEADLINE_FLAGS.iter();
     let set = set.filter(|(kernel, _)| found.flags & kernel != 0);
     let is_it = found.policy == SCHED_DEADLINE;
@@ -265,10 +266,12 @@ pub fn set_scheduling(tid: u32, scheduling: Scheduling) -> io::Result<()> {
         attributes.period = own.period.get();
     }
     // SAFETY: `attributes` holds its own size, and outlives the call.
-    answer(unsafe { libc::syscall(libc::SYS_sched_setattr, tid, ptr::from_ref(&attributes), 0) })?;
+    check_errno(unsafe {
+        libc::syscall(libc::SYS_sched_setattr, tid, ptr::from_ref(&attributes), 0)
+    })?;
     // Policies other than SCHED_OTHER and SCHED_BATCH have a nice value too, which `sched_setattr` leaves unchanged.
     // SAFETY: no pointer is passed.
-    answer(i64::from(unsafe {
+    check_errno(i64::from(unsafe {
         libc::setpriority(libc::PRIO_PROCESS, tid, scheduling.nice)
     }))?;
     Ok(())
@@ -292,7 +295,8 @@ pub fn own_capabilities() -> (u64, u64) {
 /// Sets the supplementary groups of the calling thread only. The libc wrapper would set them for all threads.
 pub fn set_thread_groups(groups: &[u32]) -> io::Result<()> {
     // SAFETY: the length is that of the list, which is only read.
-    answer(unsafe { libc::syscall(libc::SYS_setgroups, groups.len(), groups.as_ptr()) }).map(drop)
+    check_errno(unsafe { libc::syscall(libc::SYS_setgroups, groups.len(), groups.as_ptr()) })
+        .map(drop)
 }
 
 /// Returns XCR0: the XSAVE components that the kernel has enabled.
@@ -308,7 +312,7 @@ pub fn state_components() -> u64 {
 pub fn cpus(tid: u32) -> io::Result<Vec<u8>> {
     let mut set = vec![0u8; pmig_wire::thread::MAX_CPU_SET];
     // SAFETY: the pointer and length are those of `set`. The kernel returns how many bytes it wrote.
-    let length = answer(unsafe {
+    let length = check_errno(unsafe {
         libc::syscall(
             libc::SYS_sched_getaffinity,
             tid,
@@ -323,7 +327,9 @@ pub fn cpus(tid: u32) -> io::Result<Vec<u8>> {
 /// Sets the CPU affinity mask of a thread.
 pub fn set_cpus(tid: u32, set: &[u8]) -> io::Result<()> {
     // SAFETY: the length is that of the buffer.
-    answer(unsafe { libc::syscall(libc::SYS_sched_setaffinity, tid, set.len(), set.as_ptr()) })?;
+    check_errno(unsafe {
+        libc::syscall(libc::SYS_sched_setaffinity, tid, set.len(), set.as_ptr())
+    })?;
     Ok(())
 }
 
@@ -334,7 +340,8 @@ const IOPRIO_WHO_PROCESS: u32 = 1;
 pub fn io_priority(tid: u32) -> io::Result<u32> {
     const CLASS_SHIFT: u32 = 13;
     // SAFETY: no pointer is passed.
-    let priority = answer(unsafe { libc::syscall(libc::SYS_ioprio_get, IOPRIO_WHO_PROCESS, tid) })?;
+    let priority =
+        check_errno(unsafe { libc::syscall(libc::SYS_ioprio_get, IOPRIO_WHO_PROCESS, tid) })?;
     // Without a class it follows the nice value.
     let priority = priority as u32;
     Ok(if priority >> CLASS_SHIFT == 0 {
@@ -347,7 +354,7 @@ pub fn io_priority(tid: u32) -> io::Result<u32> {
 /// Sets the I/O priority of a thread.
 pub fn set_io_priority(tid: u32, priority: u32) -> io::Result<()> {
     // SAFETY: no pointer is passed.
-    answer(unsafe { libc::syscall(libc::SYS_ioprio_set, IOPRIO_WHO_PROCESS, tid, priority) })?;
+    check_errno(unsafe { libc::syscall(libc::SYS_ioprio_set, IOPRIO_WHO_PROCESS, tid, priority) })?;
     Ok(())
 }
 
@@ -364,12 +371,12 @@ pub fn speculation(control: u32) -> io::Result<u32> {
             0u64,
         )
     };
-    Ok(answer(state.into())? as u32)
+    Ok(check_errno(state.into())? as u32)
 }
 
 /// Returns whether the CPU supports CPUID faulting (`ARCH_SET_CPUID`).
 pub fn can_forbid_cpuid() -> bool {
     const ARCH_SET_CPUID: u32 = 0x1012;
     // SAFETY: no pointer is passed, and enabling CPUID, which is enabled already, changes nothing.
-    answer(unsafe { libc::syscall(libc::SYS_arch_prctl, ARCH_SET_CPUID, 1) }).is_ok()
+    check_errno(unsafe { libc::syscall(libc::SYS_arch_prctl, ARCH_SET_CPUID, 1) }).is_ok()
 }

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! System V shared memory, semaphores and message queues. The queries change nothing, not even a timestamp.
 
-use super::answer;
+use super::check_errno;
 use serde::Deserialize;
 use serde::Serialize;
 use std::ffi::c_long;
@@ -139,15 +139,15 @@ fn halves(word: u64) -> (u32, u32) {
 fn control(kind: Kind, id: u32, command: c_long) -> io::Result<(c_long, [u64; WORDS])> {
     let mut words = [0u64; WORDS];
     let (_, call, _) = kind.calls();
-    let place = words.as_mut_ptr();
+    let buffer = words.as_mut_ptr();
     // SAFETY: the structure that the kernel writes is smaller than `words`, which outlives the call.
     let result = unsafe {
         match kind {
-            Kind::Semaphores => libc::syscall(call, id, 0, command, place),
-            _ => libc::syscall(call, id, command, place),
+            Kind::Semaphores => libc::syscall(call, id, 0, command, buffer),
+            _ => libc::syscall(call, id, command, buffer),
         }
     };
-    Ok((answer(result)?, words))
+    Ok((check_errno(result)?, words))
 }
 
 fn permissions(words: &[u64; WORDS]) -> Permissions {
@@ -195,18 +195,18 @@ pub fn set(id: u32) -> io::Result<Set> {
 pub fn semaphores(id: u32, count: usize) -> io::Result<Vec<Semaphore>> {
     // A set never changes its size, but its ID may have been reused by a larger one.
     let mut values = vec![0u16; count.max(1 << 16)];
-    let place = values.as_mut_ptr();
+    let buffer = values.as_mut_ptr();
     // SAFETY: `values` has room for the largest set (`SEMMSL`, at most 65536 values of 16 bits), and outlives the call.
-    answer(unsafe { libc::syscall(libc::SYS_semctl, id, 0, GETALL, place) })?;
-    let look = |index: usize, command: c_long| {
+    check_errno(unsafe { libc::syscall(libc::SYS_semctl, id, 0, GETALL, buffer) })?;
+    let query = |index: usize, command: c_long| {
         // SAFETY: no pointer is passed.
-        answer(unsafe { libc::syscall(libc::SYS_semctl, id, index, command, 0) })
+        check_errno(unsafe { libc::syscall(libc::SYS_semctl, id, index, command, 0) })
     };
     let one = |(index, value): (usize, &u16)| {
-        let waiters = look(index, GETNCNT)?.saturating_add(look(index, GETZCNT)?);
+        let waiters = query(index, GETNCNT)?.saturating_add(query(index, GETZCNT)?);
         Ok(Semaphore {
             value: *value,
-            pid: look(index, GETPID)? as u32,
+            pid: query(index, GETPID)? as u32,
             waiters: waiters as usize,
         })
     };
@@ -235,10 +235,10 @@ pub fn queue(id: u32) -> io::Result<Queue> {
 pub fn message(id: u32, index: u64, size: usize) -> io::Result<Option<(i64, Vec<u8>)>> {
     let mut bytes = vec![0u8; size.saturating_add(size_of::<i64>())];
     let how = MSG_COPY | c_long::from(libc::IPC_NOWAIT);
-    let place = bytes.as_mut_ptr();
+    let buffer = bytes.as_mut_ptr();
     // SAFETY: the kernel writes the type and at most `size` bytes; `bytes` has room for both, and outlives the call.
-    let result = unsafe { libc::syscall(libc::SYS_msgrcv, id, place, size, index, how) };
-    match answer(result) {
+    let result = unsafe { libc::syscall(libc::SYS_msgrcv, id, buffer, size, index, how) };
+    match check_errno(result) {
         Ok(length) => {
             let text = bytes.split_off(size_of::<i64>());
             let kind = bytes
@@ -254,8 +254,8 @@ pub fn message(id: u32, index: u64, size: usize) -> io::Result<Option<(i64, Vec<
 
 /// Returns whether an object occupies the index of `id`, regardless of the sequence number.
 pub fn is_taken(kind: Kind, id: u32) -> bool {
-    let (_, _, look) = kind.calls();
-    match control(kind, id, look) {
+    let (_, _, query) = kind.calls();
+    match control(kind, id, query) {
         Ok(_) => true,
         Err(error) => error.raw_os_error() == Some(libc::EACCES),
     }
@@ -271,7 +271,7 @@ pub fn has_key(kind: Kind, key: u32) -> bool {
             _ => libc::syscall(get, key, 0, 0),
         }
     };
-    match answer(result) {
+    match check_errno(result) {
         Ok(_) => true,
         Err(error) => error.raw_os_error() != Some(libc::ENOENT),
     }
@@ -287,7 +287,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_not_there_is_not_found() {
+    fn missing_objects_are_not_found() {
         const NOWHERE: u32 = 0x7fff_7ffe;
         assert!(segment(NOWHERE).is_err());
         assert!(set(NOWHERE).is_err());

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The module's write tracker ([`pmig_wire::pages::tracker`]), and the repair of what its [`Tracker::split`] does.
 
-use super::answer;
+use super::check_errno;
 use pmig_wire::pages::tracker;
 use pmig_wire::pages::tracker::Probe;
 use pmig_wire::pages::tracker::PROBE_PAGES;
@@ -39,7 +39,7 @@ impl Tracker {
     fn request(&self, request: u32, argument: usize) -> io::Result<()> {
         // SAFETY: the callers below pass the address of a live value of the size that the request writes, if it writes.
         let result = unsafe { libc::ioctl(self.0.as_raw_fd(), request as libc::Ioctl, argument) };
-        answer(result.into()).map(drop)
+        check_errno(result.into()).map(drop)
     }
 
     /// Empties the log.
@@ -98,5 +98,5 @@ pub fn collapse(process: BorrowedFd<'_>, range: &Range<u64>) -> io::Result<()> {
             0,
         )
     };
-    answer(result).map(drop)
+    check_errno(result).map(drop)
 }

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! userfaultfd(2), for dirty tracking and post-copy of another process (include/uapi/linux/userfaultfd.h).
 
-use super::answer;
+use super::check_errno;
 use super::process;
 use pmig_wire::PAGE_SIZE;
 use std::fs::File;
@@ -16,17 +16,17 @@ use std::ptr;
 
 /// `UFFD_FEATURE_PAGEFAULT_FLAG_WP`, `_WP_HUGETLBFS_SHMEM`, `_WP_UNPOPULATED`, `_WP_ASYNC`: a write fault never blocks
 /// the program.
-const WRITES: u64 = 1 | 1 << 12 | 1 << 13 | 1 << 15;
+const TRACKING_FEATURES: u64 = 1 | 1 << 12 | 1 << 13 | 1 << 15;
 /// `UFFD_FEATURE_EVENT_FORK`, `_REMAP`, `_REMOVE`, `_UNMAP`: report changes to the mappings.
-const CHANGES: u64 = 1 << 1 | 1 << 2 | 1 << 3 | 1 << 6;
+const POSTCOPY_FEATURES: u64 = 1 << 1 | 1 << 2 | 1 << 3 | 1 << 6;
 /// `UFFDIO_REGISTER_MODE_MISSING`, `UFFDIO_REGISTER_MODE_WP`
-const MISSING: u64 = 1;
-const WRITTEN: u64 = 1 << 1;
+const MODE_MISSING: u64 = 1;
+const MODE_WP: u64 = 1 << 1;
 /// Size of `struct uffd_msg`.
 const MESSAGE: usize = 32;
 /// `_IOWR`, `_IOR`
-const BOTH_WAYS: usize = 3;
-const ONE_WAY: usize = 2;
+const IOWR: usize = 3;
+const IOR: usize = 2;
 
 /// `struct uffdio_api`
 #[repr(C)]
@@ -74,7 +74,7 @@ struct Protect {
 
 /// `struct uffdio_range`
 #[repr(C)]
-struct Part {
+struct UffdRange {
     start: u64,
     length: u64,
 }
@@ -108,7 +108,7 @@ fn control<T>(
     let request = (direction << 30) | (size_of::<T>() << 16) | (0xaa << 8) | number;
     let argument = ptr::from_mut(argument);
     // SAFETY: the request encodes the size of the structure, which outlives the call.
-    answer(unsafe { libc::ioctl(of.as_raw_fd(), request as libc::Ioctl, argument) }.into())
+    check_errno(unsafe { libc::ioctl(of.as_raw_fd(), request as libc::Ioctl, argument) }.into())
         .map(drop)
 }
 
@@ -118,14 +118,14 @@ pub fn device() -> io::Result<File> {
     options.read(true).write(true).open("/dev/userfaultfd")
 }
 
-fn begin(one: BorrowedFd<'_>, features: u64) -> io::Result<()> {
+fn handshake(one: BorrowedFd<'_>, features: u64) -> io::Result<()> {
     const API: u64 = 0xaa;
     let mut api = Api {
         api: API,
         features,
         ioctls: 0,
     };
-    control(one, BOTH_WAYS, 0x3f, &mut api)
+    control(one, IOWR, 0x3f, &mut api)
 }
 
 fn register(one: BorrowedFd<'_>, part: &Range<u64>, mode: u64) -> io::Result<()> {
@@ -135,27 +135,27 @@ fn register(one: BorrowedFd<'_>, part: &Range<u64>, mode: u64) -> io::Result<()>
         mode,
         ioctls: 0,
     };
-    control(one, BOTH_WAYS, 0, &mut register)
+    control(one, IOWR, 0, &mut register)
 }
 
 /// Performs the API handshake for asynchronous write tracking: a write only marks the page.
 pub fn begin_watching(watch: BorrowedFd<'_>) -> io::Result<()> {
-    begin(watch, WRITES)
+    handshake(watch, TRACKING_FEATURES)
 }
 
 /// Registers a mapping for write tracking. Fails if the mapping does not support it.
 pub fn watch(watch: BorrowedFd<'_>, part: &Range<u64>) -> io::Result<()> {
-    register(watch, part, WRITTEN)
+    register(watch, part, MODE_WP)
 }
 
 /// Performs the API handshake for post-copy.
 pub fn begin_supplying(supply: BorrowedFd<'_>) -> io::Result<()> {
-    begin(supply, CHANGES)
+    handshake(supply, POSTCOPY_FEATURES)
 }
 
 /// Registers a private anonymous mapping for missing-page faults, which block until [`copy`] or [`zero`].
 pub fn supply(supply: BorrowedFd<'_>, part: &Range<u64>) -> io::Result<()> {
-    register(supply, part, MISSING)
+    register(supply, part, MODE_MISSING)
 }
 
 /// Returns the bytes done by a request that may succeed partially.
@@ -176,7 +176,7 @@ pub fn copy(supply: BorrowedFd<'_>, to: u64, pages: &[u8]) -> io::Result<u64> {
         mode: 0,
         done: 0,
     };
-    let result = control(supply, BOTH_WAYS, 3, &mut copy);
+    let result = control(supply, IOWR, 3, &mut copy);
     partly(result, copy.done)
 }
 
@@ -188,32 +188,32 @@ pub fn zero(supply: BorrowedFd<'_>, part: &Range<u64>) -> io::Result<u64> {
         mode: 0,
         done: 0,
     };
-    let result = control(supply, BOTH_WAYS, 4, &mut zero);
+    let result = control(supply, IOWR, 4, &mut zero);
     partly(result, zero.done)
 }
 
 /// Returns whether the address space of the userfaultfd is gone.
 pub fn is_orphan(supply: BorrowedFd<'_>) -> bool {
     /// `UFFDIO_WRITEPROTECT_MODE_DONTWAKE`
-    const QUIETLY: u64 = 2;
+    const DONTWAKE: u64 = 2;
     // Clearing write protection where there is none changes nothing, but fails with `ESRCH` only for a dead address
     // space (`userfaultfd_writeprotect()`, mm/userfaultfd.c).
     let mut allow = Protect {
         start: 1 << 20,
         length: PAGE_SIZE,
-        mode: QUIETLY,
+        mode: DONTWAKE,
     };
-    let result = control(supply, BOTH_WAYS, 6, &mut allow);
+    let result = control(supply, IOWR, 6, &mut allow);
     result.is_err_and(|error| error.raw_os_error() == Some(libc::ESRCH))
 }
 
 /// Wakes the threads that wait for pages in `part`, so that they retry the fault.
 pub fn wake(supply: BorrowedFd<'_>, part: &Range<u64>) -> io::Result<()> {
-    let mut part = Part {
+    let mut part = UffdRange {
         start: part.start,
         length: part.end.saturating_sub(part.start),
     };
-    control(supply, ONE_WAY, 2, &mut part)
+    control(supply, IOR, 2, &mut part)
 }
 
 /// Reads pending events in order, without blocking.
@@ -229,8 +229,8 @@ pub fn events(mut supply: &File) -> io::Result<Vec<Event>> {
 }
 
 fn event(message: &[u8]) -> Option<Event> {
-    let word = |place: usize| {
-        let bytes = message.get(place..)?.first_chunk()?;
+    let word = |offset: usize| {
+        let bytes = message.get(offset..)?.first_chunk()?;
         Some(u64::from_ne_bytes(*bytes))
     };
     let [first, second, third] = [word(8)?, word(16)?, word(24)?];

@@ -22,7 +22,7 @@ use std::process::Stdio;
 const SHARED_MEMORY: &str = "devshm-checkpoint.tar";
 
 /// Writes an executable script.
-fn program(path: &Path, text: &str) -> io::Result<()> {
+fn write_script(path: &Path, text: &str) -> io::Result<()> {
     let mut file = OpenOptions::new();
     let mut file = file.write(true).create_new(true).mode(0o700).open(path)?;
     file.write_all(text.as_bytes())
@@ -56,13 +56,13 @@ impl Kit {
                 kit.socket().display()
             );
             let path = kit.directory.join(name);
-            program(&path, &script)?;
+            write_script(&path, &script)?;
             settings += &format!("{name} = [{:?}]\n", path.display().to_string());
         }
         // The podman that conmon starts when the container exits must use the normal configuration.
         let monitor = kit.directory.join("conmon");
         let script = "#!/bin/sh\nunset CONTAINERS_CONF_OVERRIDE\nexec conmon \"$@\"\n";
-        program(&monitor, script)?;
+        write_script(&monitor, script)?;
         settings += &format!(
             "[engine]\nconmon_path = [{:?}]\nenable_port_reservation = {has_ports}\n",
             monitor.display().to_string()
@@ -123,17 +123,17 @@ pub fn export(id: &str, directory: &Path) -> io::Result<Vec<u8>> {
         id,
     ];
     let output = view::outside(|| kit.podman(&words).output())?;
-    tidy_up(id);
+    remove_leftovers(id);
     tool::printed(&output, "podman container checkpoint")?;
     // The member is missing if the container uses the host's `/dev/shm`.
     let _ = tool::run(&["tar", "--delete", "--file", &path, SHARED_MEMORY]);
-    forget_restart(&path, directory)?;
+    remove_restart_policy(&path, directory)?;
     fs::read(archive)
 }
 
 /// Removes podman's leftovers of a checkpoint: the copy of `/dev/shm` may be large.
-fn tidy_up(id: &str) {
-    let Ok(place) = super::ask(id, "{{.StaticDir}}") else {
+fn remove_leftovers(id: &str) {
+    let Ok(place) = super::inspect(id, "{{.StaticDir}}") else {
         return;
     };
     let place = view::on_host(Path::new(&place));
@@ -143,7 +143,7 @@ fn tidy_up(id: &str) {
 
 /// Removes the restart policy from an archive, so that the destination cannot restart the container during the
 /// migration.
-fn forget_restart(archive: &str, directory: &Path) -> io::Result<()> {
+fn remove_restart_policy(archive: &str, directory: &Path) -> io::Result<()> {
     const SETTINGS: &str = "config.dump";
     let text = tool::run(&[
         "tar",

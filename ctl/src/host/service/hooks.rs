@@ -46,7 +46,7 @@ pub(super) fn ensure_hidden(name: &str) -> io::Result<()> {
         None => Ok(()),
         Some(hook) => Err(io::Error::other(format!(
             "{hook}= of {name} cannot be turned off: see `systemctl cat {name}` for a drop-in that sorts after {}",
-            super::SETTINGS
+            super::DROP_IN
         ))),
     }
 }

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Control records of kernel TLS (Documentation/networking/tls.rst).
 
-use super::answer;
+use super::check_errno;
 use std::io;
 use std::os::fd::AsRawFd;
 use std::os::fd::BorrowedFd;
@@ -50,7 +50,7 @@ pub fn send_record(socket: BorrowedFd<'_>, kind: u8, content: &[u8]) -> io::Resu
     let message = message(&mut vector, &mut control);
     // SAFETY: the message points to `vector`, `control` and `content`, with their lengths. They outlive the call, which only reads them.
     let sent = unsafe { libc::sendmsg(socket.as_raw_fd(), &message, libc::MSG_NOSIGNAL) };
-    Ok(answer(sent as libc::c_long)? as usize)
+    Ok(check_errno(sent as libc::c_long)? as usize)
 }
 
 /// Receives the next record without blocking. Returns its type and the number of bytes written to `content`.
@@ -64,6 +64,6 @@ pub fn receive_record(socket: BorrowedFd<'_>, content: &mut [u8]) -> io::Result<
     // SAFETY: the message points to `vector`, `control` and `content`, with their lengths. They outlive the call, and any bytes are
     // valid in the two that it writes to.
     let received = unsafe { libc::recvmsg(socket.as_raw_fd(), &mut message, libc::MSG_DONTWAIT) };
-    let length = answer(received as libc::c_long)? as usize;
+    let length = check_errno(received as libc::c_long)? as usize;
     Ok((control.kind, length))
 }

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The system calls of Landlock (landlock(7)).
 
-use crate::sys::answer;
+use crate::sys::check_errno;
 use pmig_wire::landlock::Access;
 use std::io;
 use std::os::fd::AsRawFd;
@@ -35,7 +35,7 @@ impl Ruleset {
         let attributes = [handled, quiet];
         let bytes = attributes.as_bytes();
         // SAFETY: The kernel reads as many bytes as the slice has.
-        let fd = answer(unsafe {
+        let fd = check_errno(unsafe {
             libc::syscall(
                 libc::SYS_landlock_create_ruleset,
                 bytes.as_ptr(),
@@ -56,7 +56,7 @@ impl Ruleset {
         };
         let (ruleset, flags) = (self.0.as_raw_fd(), u32::from(is_quiet));
         // SAFETY: The kernel reads at most 16 bytes.
-        answer(unsafe {
+        check_errno(unsafe {
             libc::syscall(
                 libc::SYS_landlock_add_rule,
                 ruleset,
@@ -71,7 +71,7 @@ impl Ruleset {
     /// `landlock_restrict_self(2)`: confines the calling thread for good.
     pub fn restrict_thread(&self, flags: u32) -> io::Result<()> {
         // SAFETY: The call takes no pointer.
-        answer(unsafe {
+        check_errno(unsafe {
             libc::syscall(libc::SYS_landlock_restrict_self, self.0.as_raw_fd(), flags)
         })
         .map(drop)
@@ -87,7 +87,9 @@ pub fn is_first() -> io::Result<bool> {
     let mut ids = [0u64; 32];
     let mut size = size_of_val(&ids) as u32;
     // SAFETY: The kernel writes at most `size` bytes to `ids`, and one word to `size`.
-    answer(unsafe { libc::syscall(SYS_LSM_LIST_MODULES, ids.as_mut_ptr(), &raw mut size, 0) })?;
+    check_errno(unsafe {
+        libc::syscall(SYS_LSM_LIST_MODULES, ids.as_mut_ptr(), &raw mut size, 0)
+    })?;
     let first = ids
         .iter()
         .find(|id| **id == LANDLOCK || OTHERS.contains(id));
