@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Memory that comes while the processes still run on the source. It is kept in files without names, where each page has its own address,
-//! until it is known which of it is still right.
+//! Receives and stores pre-copied pages while the processes still run on the source. Pages are kept in sparse files, at
+//! offsets derived from their addresses, until it is known which of them are still valid.
 
 use super::check::available_memory;
 use super::VesselError;
@@ -34,26 +34,27 @@ use std::thread;
 use zerocopy::FromZeros;
 use zerocopy::IntoBytes;
 
-/// After so many bytes of a stream it is looked whether this host has still room for them.
+/// Available memory is checked each time a stream has delivered this many bytes.
 const STEP: u64 = 16 << 20;
-/// What has to be left for others, bytes.
+/// Memory to leave available for the rest of the host, in bytes.
 const RESERVE: u64 = 64 << 20;
-/// So many files are kept.
+/// Maximum number of backing files.
 const MOST: usize = 4096;
-/// What comes with one header, bytes.
+/// Maximum payload of one frame, in bytes.
 const MOST_AT_ONCE: u64 = MAX_PAGES as u64 * PAGE_SIZE;
-/// What files count their room in (`stat(2)`), bytes.
+/// Unit of `st_blocks` (`stat(2)`), in bytes.
 const BLOCK: u64 = 512;
-/// Behind the memory of each program, whatever its page tables have for levels.
+/// End of the user address space, with either 4-level or 5-level page tables.
 const END: u64 = 1 << 56;
 
-/// No file is as long as an address space (ext4 takes 16 TiB). So each has a part of the addresses, of this size.
+/// Size of the address range that one backing file covers. A file cannot be as large as an address space (ext4 allows
+/// 16 TiB).
 const REGION: u64 = 1 << 38;
 
-/// A PID on the source, and which part of its addresses it is.
+/// Identifies a backing file: the PID on the source and the index of the address region.
 pub type Region = (u32, u32);
 
-/// Cuts a range of addresses where another file begins. Gives for each part the file, and where it is there.
+/// Splits an address range at region boundaries. Yields the region and the file offsets of each part.
 pub fn regions(pid: u32, range: &Range<u64>) -> impl Iterator<Item = (Region, Range<u64>)> {
     let (mut start, last) = (range.start, range.end);
     std::iter::from_fn(move || {
@@ -65,11 +66,11 @@ pub fn regions(pid: u32, range: &Range<u64>) -> impl Iterator<Item = (Region, Ra
     })
 }
 
-/// Memory of processes.
+/// Pre-copied pages of a process tree.
 #[derive(Debug, Default)]
 pub struct Ahead(HashMap<Region, File>);
 
-/// Takes in memory by several streams at a time. It holds none any more once there was no room for some.
+/// Receives pre-copied pages from several streams concurrently. Discards all pages if memory runs out.
 #[derive(Debug)]
 pub struct Intake {
     store: Mutex<Option<Ahead>>,
@@ -81,17 +82,17 @@ fn odd(text: &str) -> io::Error {
 }
 
 impl Ahead {
-    /// What was kept before in `files`.
+    /// Creates a store from existing backing files.
     pub fn of(files: Vec<(Region, File)>) -> Self {
         Self(files.into_iter().collect())
     }
 
-    /// Whether nothing has come.
+    /// Returns whether there are no backing files.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Where it is kept.
+    /// Returns the backing files.
     pub fn files(&self) -> impl Iterator<Item = (Region, &File)> {
         self.0.iter().map(|(region, file)| (*region, file))
     }
@@ -101,7 +102,7 @@ impl Ahead {
         file.ok_or_else(|| odd("it has not come"))
     }
 
-    /// Pages of a process.
+    /// Reads pages of a process.
     pub fn read(&self, pid: u32, pages: &Range<u64>) -> io::Result<Vec<u8>> {
         let mut bytes = vec![0; pages.end.saturating_sub(pages.start) as usize];
         let mut rest = bytes.as_mut_slice();
@@ -113,7 +114,7 @@ impl Ahead {
         Ok(bytes)
     }
 
-    /// Frees the room of pages that nobody needs here any more.
+    /// Frees pages that are no longer needed by punching holes.
     pub fn free(&self, pid: u32, pages: &Range<u64>) {
         let how = FallocateFlags::FALLOC_FL_PUNCH_HOLE | FallocateFlags::FALLOC_FL_KEEP_SIZE;
         for (region, part) in regions(pid, pages) {
@@ -126,20 +127,20 @@ impl Ahead {
         }
     }
 
-    /// Whether this host has room for so many bytes: they are there twice until the processes run.
+    /// Returns whether this host has memory for `bytes` of pre-copied pages, which exist twice until the processes run.
     pub fn has_room(bytes: u64) -> bool {
         let needed = bytes.saturating_mul(2).saturating_add(RESERVE);
         available_memory().is_some_and(|free| free > needed)
     }
 
-    /// Whether there is still room for all that is there a second time, and that is no more than `most` bytes.
+    /// Returns whether the stored pages take at most `most` bytes and there is memory for a second copy of them.
     fn fits(&self, most: u64) -> bool {
         let held = self.0.values().flat_map(File::metadata);
         let held: u64 = held.map(|status| status.blocks() * BLOCK).sum();
         held <= most && available_memory().is_some_and(|free| free > held + RESERVE)
     }
 
-    /// Takes in pages of a process.
+    /// Stores pages of a process.
     pub fn keep(&mut self, pid: u32, bytes: &[u8], address: u64) -> io::Result<()> {
         let mut rest = bytes;
         for (region, part) in regions(pid, &(address..address.saturating_add(bytes.len() as u64))) {
@@ -156,7 +157,7 @@ impl Ahead {
         Ok(())
     }
 
-    /// Lets `receive` read a stream of pages of a process from the socket that it gets.
+    /// Streams pages of a process to `receive` through a socket pair.
     pub fn give<T>(
         &self,
         pid: u32,
@@ -168,7 +169,7 @@ impl Ahead {
         thread::scope(|scope| {
             let feeder = scope.spawn(move || self.feed(pid, pages, &here));
             let received = receive(&there);
-            // Nobody reads any more.
+            // Closing the socket unblocks the feeder.
             drop(there);
             let fed = feeder.join();
             let fed = fed.unwrap_or_else(|_| Err(io::Error::other("a thread has come to no end")));
@@ -193,7 +194,7 @@ impl Ahead {
 }
 
 impl Intake {
-    /// One that adds to what is `there`, and has room for `most` bytes if this host has.
+    /// Creates a receiver that adds to the pages in `there`, up to `most` bytes in total if memory allows.
     pub fn new(there: Ahead, most: u64) -> Self {
         Self {
             store: Mutex::new(Some(there)),
@@ -205,12 +206,12 @@ impl Intake {
         self.store.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// All that has come; none if there was no room for it.
+    /// Returns the received pages, or `None` if they were discarded for lack of memory.
     pub fn finish(&self) -> Option<Ahead> {
         self.store().take()
     }
 
-    /// Takes in all that comes by one stream. Returns the number of pages.
+    /// Receives one stream to its end. Returns the number of pages.
     pub fn receive(&self, from: &mut dyn Read) -> io::Result<u64> {
         let mut count = 0;
         if self.take_frames(from, &mut count)? == PACKED_MAGIC {
@@ -218,7 +219,7 @@ impl Intake {
             if self.take_frames(&mut rest, &mut count)? != PAGE_MAGIC {
                 return Err(odd("the stream is compressed twice"));
             }
-            // The last bytes only say that it is complete. They may hold anything else, and without end.
+            // Only the compression trailer may follow. A peer could send anything here, without end.
             if rest.read(&mut [0])? != 0 {
                 return Err(odd("something follows the last page"));
             }
@@ -226,7 +227,8 @@ impl Intake {
         Ok(count)
     }
 
-    /// Takes frames, and counts their pages, until a header says that no others like them follow. Returns its magic number.
+    /// Receives frames and adds their pages to `count`, up to a header that ends the stream or starts compression.
+    /// Returns the magic number of that header.
     fn take_frames(&self, from: &mut dyn Read, count: &mut u64) -> io::Result<u32> {
         let mut buffer = vec![0; MOST_AT_ONCE as usize];
         let mut whose = None;
@@ -256,7 +258,7 @@ impl Intake {
             from.read_exact(bytes)?;
             *count += u64::from(pages);
             let is_due = *count * PAGE_SIZE % STEP < length;
-            // Without room the rest comes all the same.
+            // The stream must be drained even after the store was discarded.
             self.store().take_if(|store| {
                 is_due && !store.fits(self.most) || store.keep(pid, bytes, address).is_err()
             });
@@ -264,7 +266,7 @@ impl Intake {
     }
 }
 
-/// Without a copy: the socket holds the pages of the file.
+/// Sends part of a file with `sendfile`, without copying its pages.
 fn send(file: &File, part: Range<u64>, to: &UnixStream) -> io::Result<()> {
     let mut at = part.start;
     while at < part.end {

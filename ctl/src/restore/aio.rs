@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Asynchronous I/O. The kernel makes a ring as large as it wants, where it wants; the module puts it where it was.
+//! Restores kernel AIO contexts. `io_setup` chooses the size and address of a ring, so the module moves each ring to
+//! its original address.
 
 use super::check::number;
 use super::check::Report;
@@ -19,7 +20,7 @@ use pmig_core::vma::MAP_PRIVATE;
 use pmig_wire::aio::AioContext;
 use pmig_wire::mm::vma;
 
-/// Whether contexts can be made here that are as good.
+/// Reports AIO contexts that exceed `fs.aio-max-nr`, or whose rings are too small for this host's number of CPUs.
 pub(super) fn check(tree: &Tree, report: &mut Report) {
     let contexts = || tree.processes.iter().flat_map(|image| &image.aio);
     if contexts().next().is_none() {
@@ -42,7 +43,7 @@ pub(super) fn check(tree: &Tree, report: &mut Report) {
     }
 }
 
-/// Keeps the addresses of rings free.
+/// Appends placeholder mappings that reserve the addresses of the rings.
 pub(super) fn reserve(list: &mut List, image: &Image) {
     let is_ring = |flags: u64| flags & vma::AIO != 0;
     for one in image.vmas.iter().filter(|one| is_ring(one.flags.get())) {
@@ -54,7 +55,7 @@ pub(super) fn reserve(list: &mut List, image: &Image) {
     }
 }
 
-/// Makes the contexts of a process in their order, by which the module knows them.
+/// Creates the AIO contexts of a process in image order, by which the module identifies them.
 pub(super) fn make(vessel: &Vessel, image: &Image) -> Result<(), VesselError> {
     let cpus = process::possible_cpus();
     for part in image.aio.chunks(1024) {

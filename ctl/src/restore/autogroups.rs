@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The nice values of autogroups.
+//! Restores the nice values of autogroups.
 
 use crate::host::autogroup;
 use crate::image::Tree;
@@ -7,7 +7,7 @@ use std::collections::HashSet;
 use std::fs;
 use std::io;
 
-/// Sets them, and returns notes on those that cannot be set. `pid` gives the PID on this host of the process at a place.
+/// Sets the nice values and returns a note for each failure. `pid` maps a process index to its host PID.
 pub(super) fn set(tree: &Tree, pid: impl Fn(usize) -> Option<u32>) -> Vec<String> {
     let mut done = HashSet::new();
     let mut notes = Vec::new();

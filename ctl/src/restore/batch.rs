@@ -1,26 +1,26 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Calls of the keeper that wait to be executed with one list. To make files one by one takes a turn of the keeper for each,
-//! and that takes longer than all its calls.
+//! Batches system calls of the restore helper into one list. A round trip to the helper for each file would cost more
+//! than the calls themselves.
 
 use super::list::Call;
 use super::list::List;
 use super::store::Maker;
 use super::VesselError;
 
-/// How many files, or pairs of them, are made with one list. While they are, each has as many more descriptors.
+/// Number of files, or pairs of files, created by one list. Each needs additional file descriptors while the list runs.
 pub(super) const BATCH: usize = 256;
 
-/// What waits.
+/// Queued system calls.
 #[derive(Debug, Default)]
 pub(super) struct Batch {
     list: List,
-    /// Open files, and the calls that answer where they are.
+    /// IDs of open files, each with the call that returns its fd.
     kept: Vec<(u32, Call)>,
     count: usize,
 }
 
 impl Maker<'_> {
-    /// Adds calls that make the open file `id`, the answer of one of which is where it is. They may be executed later.
+    /// Queues the system calls that create the open file `id`. `fill` returns the call whose result is the fd.
     pub(super) fn add(
         &self,
         id: u32,
@@ -29,7 +29,7 @@ impl Maker<'_> {
         self.add_some(|list, kept| kept.push((id, fill(list))))
     }
 
-    /// Adds calls, with the open files that they make.
+    /// Queues system calls. `fill` records the open files that they create.
     pub(super) fn add_some(
         &self,
         fill: impl FnOnce(&mut List, &mut Vec<(u32, Call)>),
@@ -47,7 +47,7 @@ impl Maker<'_> {
         }
     }
 
-    /// Executes what waits.
+    /// Executes the queued calls.
     pub(super) fn flush(&self) -> Result<(), VesselError> {
         let Batch { list, kept, .. } = self.batch.take();
         let answers = self.keeper.run(&list)?;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Maps of BPF: made and opened by the keeper, filled by the agent.
+//! Restores BPF maps. The restore helper creates and opens them, and the agent fills them.
 
 use super::check::Report;
 use super::events;
@@ -20,7 +20,7 @@ use std::os::fd::AsFd;
 const READ_ONLY: u32 = 1 << 3;
 const WRITE_ONLY: u32 = 1 << 4;
 
-/// Whether values for each CPU are for as many as there are here.
+/// Reports maps that depend on the number of possible CPUs, if it differs on this host.
 pub(super) fn check(tree: &Tree, report: &mut Report) {
     let here = process::possible_cpus();
     let differs = |one: &&BpfImage| one.map.depends_on_cpus() && one.map.cpus.get() != here;
@@ -30,7 +30,7 @@ pub(super) fn check(tree: &Tree, report: &mut Report) {
     }
 }
 
-/// Makes all maps, with what is in them, and opens them as the processes have them open.
+/// Creates and fills all maps, and opens them with their original access modes.
 pub(super) fn make(maker: &Maker<'_>) -> Result<(), VesselError> {
     let mut maps = maker.tree.bpf_maps.iter();
     maps.try_for_each(|one| map(maker, one))
@@ -39,7 +39,7 @@ pub(super) fn make(maker: &Maker<'_>) -> Result<(), VesselError> {
 fn map(maker: &Maker<'_>, one: &BpfImage) -> Result<(), VesselError> {
     let own = &one.map;
     let mut list = List::new();
-    // The part of `union bpf_attr` for this: kind, sizes, settings, two numbers that only other maps have, the name.
+    // `union bpf_attr` for `BPF_MAP_CREATE`: type, sizes, flags, `inner_map_fd` and `numa_node` (unused), name.
     let numbers = [
         own.kind,
         own.key_size,

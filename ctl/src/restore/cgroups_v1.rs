@@ -35,7 +35,7 @@ pub(super) fn check(tree: &Tree, report: &mut Report) {
     }
 }
 
-/// The directory of the root of the cgroup's hierarchy, or why the cgroup cannot be joined.
+/// Returns the mount point of the cgroup's hierarchy, or the reason why the cgroup cannot be joined.
 fn mount_of(cgroup: &CgroupPath) -> Result<PathBuf, &'static str> {
     if cgroup.path.is_empty() {
         return Err("the root of a cgroup namespace is unknown");
@@ -57,7 +57,7 @@ fn mount_of(cgroup: &CgroupPath) -> Result<PathBuf, &'static str> {
     let mount = mount.ok_or("the hierarchy is not mounted")?;
     // The calling thread may see the mounts of the processes.
     let root = path_of(&[b"/proc/self/root", mount.point.as_slice()].concat()).to_owned();
-    // A new cgroup would lack the limits that its name stands for.
+    // A newly created cgroup would lack the limits of the original.
     let has_controllers = options().any(|option| !option.starts_with("name="));
     let directory = cgroup
         .components()
@@ -72,16 +72,16 @@ fn cgroups_of(tid: &str) -> Vec<CgroupPath> {
     CgroupPath::all(&procfs::read(format!("/proc/{tid}/cgroup")).unwrap_or_default())
 }
 
-/// The cgroups that were created for a tree. Those that are empty are removed with this value.
+/// The cgroups that were created for a tree. Empty ones are removed on drop.
 #[derive(Debug, Default)]
 pub(super) struct CgroupsV1 {
-    /// Each behind its parent.
+    /// Parents come before their children.
     created: Vec<PathBuf>,
 }
 
 impl CgroupsV1 {
-    /// Moves tasks, and returns notes on failures that [`check`] has not foretold. `host_tid` gives the task of this host that stands for a
-    /// [`crate::image::CgroupMember::tid`], if it is to be moved now.
+    /// Moves tasks into their cgroups and returns notes on failures that [`check`] did not predict. `host_tid` maps a
+    /// [`crate::image::CgroupMember::tid`] to its host TID, or to `None` to skip the task.
     pub(super) fn join(
         &mut self,
         tree: &Tree,
@@ -89,7 +89,7 @@ impl CgroupsV1 {
     ) -> Vec<String> {
         let mut members: BTreeMap<&CgroupPath, Vec<u32>> = BTreeMap::new();
         for one in &tree.memberships.cgroups {
-            // A move waits for a grace period of RCU.
+            // Skip needless moves: each waits for an RCU grace period.
             let is_elsewhere = |tid: &u32| !cgroups_of(&tid.to_string()).contains(&one.cgroup);
             if let Some(tid) = host_tid(one.tid).filter(is_elsewhere) {
                 members.entry(&one.cgroup).or_default().push(tid);

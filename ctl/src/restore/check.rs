@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! What stands against an image on this host.
+//! Admission checks on the destination: finds the obstacles to restoring an image on this host.
 
 use super::aio;
 use super::bpf;
@@ -59,9 +59,9 @@ use std::collections::HashSet;
 use std::ffi::CString;
 use std::io;
 
-/// Mappings that a process has besides those of the image while it is being built: code, shared memory, one in flight.
+/// Extra mappings of a vessel during restore, such as the stub's code, the control memory and a temporary one.
 const OWN_MAPPINGS: usize = 4;
-/// Memory that must be left over, bytes.
+/// Memory that must remain available, in bytes.
 const RESERVE: u64 = 32 << 20;
 
 /// Collects findings.
@@ -78,7 +78,7 @@ impl Report {
     }
 }
 
-/// A number from a file of procfs.
+/// Reads the first number of a procfs file.
 pub(super) fn number(path: &str) -> Option<u64> {
     procfs::read_to_string(path)
         .ok()?
@@ -104,7 +104,7 @@ pub(super) fn check(
 ) -> Vec<Finding> {
     let mut report = Report(Vec::new());
     host(tree, moment, resident, &mut report);
-    // What was within the limits of this host still is if there is no more of it.
+    // A limit that the survey passed needs another check only if the count has grown.
     let is_more = |count: fn(&Tree) -> u64| survey.is_none_or(|known| count(tree) > count(known));
     limits(tree, is_more, &mut report);
     numbers(tree, moment, is_more, &mut report);
@@ -190,7 +190,7 @@ fn host(tree: &Tree, moment: Moment, resident: u64, report: &mut Report) {
     }
 }
 
-/// Mappings of the process that has the most.
+/// Returns the largest number of mappings that one vessel needs.
 fn mappings(tree: &Tree) -> u64 {
     let most = tree.processes.iter().map(|image| image.vmas.len()).max();
     (most.unwrap_or(0) + OWN_MAPPINGS) as u64
@@ -208,7 +208,7 @@ fn limits(tree: &Tree, is_more: impl Fn(fn(&Tree) -> u64) -> bool, report: &mut 
         }
     }
     if let Some(most) = number("/proc/sys/fs/nr_open", store::limit) {
-        // While descriptors are placed, all files are open above them.
+        // While file descriptors are installed, all files are also open at higher fds.
         if store::limit(tree) > most {
             let tables = tree.processes.iter().flat_map(Image::tables);
             let last = tables.filter_map(|table| table.descriptors.last());
@@ -228,7 +228,7 @@ fn limits(tree: &Tree, is_more: impl Fn(fn(&Tree) -> u64) -> bool, report: &mut 
     }
 }
 
-/// `MemAvailable`, bytes.
+/// Returns `MemAvailable` in bytes.
 pub fn available_memory() -> Option<u64> {
     let text = procfs::read_to_string("/proc/meminfo").ok()?;
     let line = text
@@ -253,15 +253,15 @@ fn numbers(
     if let Some(large) = numbers.iter().find(|number| u64::from(**number) >= most) {
         report.add(&destination::PID_LIMIT, large.to_string());
     } else if let Some(taken) = numbers.iter().find(|number| threads::in_use(**number)) {
-        // When the processes are frozen, it has been decided where they go. With their init comes a namespace of their own.
+        // After the freeze the PID namespace has already been chosen. A tree that includes PID 1 gets its own.
         if moment == Moment::Running && !numbers.contains(&1) {
             report.add(&destination::PID_TAKEN, taken.to_string());
         }
     }
 }
 
-/// Whether there can be enough time for all threads of the deadline class. What others have of it is known only when it is
-/// asked for.
+/// Checks that this host can admit the `SCHED_DEADLINE` threads. Bandwidth in use by other tasks shows only when the
+/// policy is set.
 fn deadlines(tree: &Tree, report: &mut Report) {
     let threads = || tree.processes.iter().flat_map(|image| &image.threads);
     let all: Vec<&Deadline> = threads().filter_map(|one| one.deadline.as_ref()).collect();
@@ -277,7 +277,8 @@ fn deadlines(tree: &Tree, report: &mut Report) {
         report.add(&destination::DEADLINE_TIME, text);
     }
     let here = process::cpus(0).unwrap_or_default();
-    // The kernel promises nothing to a thread that may not run everywhere (`__sched_setscheduler()`, kernel/sched/syscalls.c).
+    // The kernel refuses `SCHED_DEADLINE` to a thread whose affinity excludes a CPU (`__sched_setscheduler()`,
+    // kernel/sched/syscalls.c).
     let is_tied = |one: &&ThreadImage| {
         let own = one
             .placement
@@ -290,7 +291,7 @@ fn deadlines(tree: &Tree, report: &mut Report) {
         let text = format!("thread {} may not run on all CPUs", one.tid());
         report.add(&destination::DEADLINE_TIME, text);
     }
-    // Without a limit, which is shown as -1, the kernel promises everything.
+    // -1 means no limit: the kernel admits any bandwidth.
     let limit = span("sched_rt_runtime_us").zip(span("sched_rt_period_us"));
     let Some((runtime, period)) = limit.filter(|(_, period)| *period != 0) else {
         return;
@@ -305,7 +306,7 @@ fn deadlines(tree: &Tree, report: &mut Report) {
     }
 }
 
-/// Terminals whose numbers others have.
+/// Reports a pty index that is in use on this host.
 fn terminals(tree: &Tree, moment: Moment, report: &mut Report) {
     let taken = terminals::taken(tree).filter(|_| moment == Moment::Running);
     if let Some(number) = taken {
@@ -330,7 +331,7 @@ fn capabilities(image: &Image, report: &mut Report) {
     }
 }
 
-/// What processes inherit from the agent, and the kernel lets nobody take back.
+/// Reports irreversible restrictions that the processes would inherit from the agent.
 fn sandbox(tree: &Tree, report: &mut Report) {
     let threads = || tree.processes.iter().flat_map(|image| &image.threads);
     let wanted = threads()
@@ -350,7 +351,7 @@ fn sandbox(tree: &Tree, report: &mut Report) {
     }
 }
 
-/// Whether threads find the CPUs here that they may run on.
+/// Checks that the CPUs in each thread's affinity mask are available.
 fn cpus(image: &Image, report: &mut Report) {
     let Ok(here) = process::cpus(0) else { return };
     let placed = image
@@ -377,7 +378,7 @@ fn cpus(image: &Image, report: &mut Report) {
     }
 }
 
-/// Such as `0,2-5`.
+/// Formats a bitmap as a list such as `0,2-5`.
 pub(super) fn list_of(set: &[u8]) -> String {
     let has = |cpu: usize| {
         set.get(cpu / 8)
@@ -399,7 +400,7 @@ pub(super) fn list_of(set: &[u8]) -> String {
     parts.join(",")
 }
 
-/// Files that are the executable or a directory of a process, or in flight.
+/// Returns the IDs of files that are an executable, a working or root directory, or in flight in a unix socket.
 fn named(tree: &Tree) -> HashSet<u32> {
     let executables = tree.processes.iter().map(|image| &image.process.executable);
     let directories = tree.processes.iter().flat_map(Image::directories);
@@ -409,7 +410,7 @@ fn named(tree: &Tree) -> HashSet<u32> {
     executables.chain(directories).chain(in_flight).collect()
 }
 
-/// Whether a file must be opened here: by a descriptor, a mapping, or as executable or directory.
+/// Returns whether a file must be opened by path: for a file descriptor, a mapping, or as an executable or directory.
 fn is_needed(named: &HashSet<u32>, uses: &Uses<'_>, of: &OpenFile) -> bool {
     let opened = [
         FileKind::Regular,
@@ -418,17 +419,17 @@ fn is_needed(named: &HashSet<u32>, uses: &Uses<'_>, of: &OpenFile) -> bool {
         FileKind::Path,
     ]
     .contains(&of.kind());
-    // What has no path is an obstacle of the source.
+    // The source reports files without a path.
     opened
         && !of.path.is_empty()
         && !of.has(open::UNLINKED)
         && (named.contains(&of.id()) || uses.any(of.id()) || of.has(open::FOLLOWS))
 }
 
-/// What decides whether a file can be opened, whatever is in it: path, kind, flags.
+/// Path, kind and flags: what decides whether a file can be opened, regardless of its contents.
 type Way<'a> = (&'a [u8], u16, u32);
 
-/// The same, and all that is compared of a file that the processes do not write to.
+/// Returns the open key, size and mtime of a regular file or directory that is not open for writing.
 fn description(of: &OpenFile) -> Option<(Way<'_>, u64, (i64, u32))> {
     let file = &of.file;
     let time = (file.mtime_seconds.get(), file.mtime_nanoseconds.get());
@@ -440,7 +441,8 @@ fn way_of_opening(of: &OpenFile) -> Way<'_> {
     (&of.path, of.file.kind.get(), of.file.flags.get())
 }
 
-/// Looks at the file that a path leads to. If it `is_known` how that was opened, only whether it is still the right one.
+/// Checks the file at the path of `of`. If the survey has checked opening it (`is_known`), only its identity is
+/// checked.
 fn path(
     tree: &Tree,
     uses: &Uses<'_>,
@@ -470,7 +472,7 @@ fn path(
         }
     };
     let look = || offers::look(&of.path);
-    // Nobody is writing to what only follows.
+    // The processes do not write to a file that merely accompanies them.
     let moment = match of.has(open::FOLLOWS) {
         true => Moment::Frozen,
         false => moment,
@@ -499,7 +501,7 @@ fn path(
         None => {}
     }
     let is_followed = !of.has(open::NOFOLLOW);
-    // A user may follow what links there are.
+    // Only root is restricted in the symlinks that it follows.
     if tree.processes.iter().all(is_root) && links::is_foreign(&of.path, is_followed) {
         let text = format!("{object} ({})", links::FOREIGN);
         return report.add(&destination::FILE_PERMISSION, text);
@@ -516,13 +518,13 @@ fn path(
     }
 }
 
-/// Whether the file is on tmpfs, which no other host has.
+/// Returns whether the file is on tmpfs, and so cannot be shared with another host.
 fn is_tmpfs(path: &CString) -> bool {
     let found = statfs(path.as_c_str());
     found.is_ok_and(|found| found.filesystem_type() == TMPFS_MAGIC)
 }
 
-/// Whether the process is root for file systems.
+/// Returns whether the fsuid of the process is 0.
 fn is_root(image: &Image) -> bool {
     let leader = image
         .threads
@@ -531,7 +533,7 @@ fn is_root(image: &Image) -> bool {
     leader.is_none_or(|own| own.credentials.fsuid.get() == 0)
 }
 
-/// Whether the process could open a file with this status, as far as its mode says.
+/// Returns whether the mode bits in `status` allow the process to open the file.
 fn may_open(image: &Image, of: &OpenFile, status: &Status) -> bool {
     let (uid, gid) = image.file_user();
     let leader = image.threads.first();
@@ -548,7 +550,7 @@ fn may_open(image: &Image, of: &OpenFile, status: &Status) -> bool {
     wanted.map(|(_, bit)| bit).all(|bit| rights & bit != 0)
 }
 
-/// What the mount or the file itself does not allow.
+/// Reports access that the mount flags or `ETXTBSY` would prevent.
 fn access(tree: &Tree, uses: &Uses<'_>, of: &OpenFile, path: &CString, report: &mut Report) {
     let runs = |image: &Image| image.process.executable.get() == of.id();
     let executable = tree.processes.iter().any(runs);

@@ -1,17 +1,17 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Clocks as the process sees them, and times as system calls take them.
+//! Reads clocks inside a vessel, and encodes times for system calls.
 
 use super::list::args;
 use super::list::List;
 use super::vessel::Vessel;
 use super::VesselError;
 
-/// Nanoseconds of a second.
+/// Nanoseconds per second.
 const SECOND: i64 = 1_000_000_000;
-/// Nanoseconds of a microsecond.
+/// Nanoseconds per microsecond.
 const MICROSECOND: i64 = 1_000;
 
-/// What a clock says in the vessel, nanoseconds.
+/// Reads a clock in the vessel, in nanoseconds.
 pub(super) fn now(vessel: &Vessel, clock: u32) -> Result<i64, VesselError> {
     let mut list = List::new();
     let room = list.room(16);
@@ -21,7 +21,7 @@ pub(super) fn now(vessel: &Vessel, clock: u32) -> Result<i64, VesselError> {
     Ok(seconds.saturating_mul(SECOND).saturating_add(nanoseconds))
 }
 
-/// Two numbers of 64 bits.
+/// Decodes two 64-bit integers.
 pub(super) fn pair(bytes: &[u8]) -> [i64; 2] {
     let mut words = bytes.chunks_exact(8).map(|bytes| {
         bytes
@@ -31,14 +31,14 @@ pub(super) fn pair(bytes: &[u8]) -> [i64; 2] {
     [words.next().unwrap_or(0), words.next().unwrap_or(0)]
 }
 
-/// The words of a `struct itimerspec`.
+/// Encodes a `struct itimerspec`.
 pub(super) fn itimerspec(interval: i64, value: i64) -> [u64; 4] {
     let words = |time: i64| ((time / SECOND) as u64, (time % SECOND) as u64);
     let ((a, b), (c, d)) = (words(interval), words(value));
     [a, b, c, d]
 }
 
-/// The words of a `struct itimerval`; parts of a microsecond make it longer.
+/// Encodes a `struct itimerval`, rounding up to whole microseconds.
 pub(super) fn itimerval(interval: i64, value: i64) -> [u64; 4] {
     let words = |time: i64| {
         let time = time.saturating_add(MICROSECOND - 1) / MICROSECOND * MICROSECOND;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Contents of files that the source sends: written into what the keeper has made.
+//! Receives file contents from the source and writes them to the files that the restore helper created.
 
 use super::store::Store;
 use super::vessel::Vessel;
@@ -23,7 +23,7 @@ use std::os::unix::fs::FileExt;
 use zerocopy::FromZeros;
 use zerocopy::IntoBytes;
 
-/// Bytes that are written at a time.
+/// Maximum size of one write, in bytes.
 const PIECE: usize = 1 << 20;
 
 fn garbled(text: &'static str) -> VesselError {
@@ -33,7 +33,7 @@ fn garbled(text: &'static str) -> VesselError {
     }
 }
 
-/// Receives contents until they end. Returns the number of bytes.
+/// Receives the content stream to its end. Returns the number of bytes.
 pub(super) fn receive(
     keeper: &Vessel,
     tree: &Tree,
@@ -57,8 +57,8 @@ pub(super) fn receive(
     Ok(total)
 }
 
-/// Receives pieces of contents until they end, and writes them to the files that `file` gives, with the number of bytes that
-/// each may have. Returns the number of bytes.
+/// Receives chunks until the stream ends. `file` returns the file to write to and its maximum size. Returns the number
+/// of bytes.
 pub(super) fn pieces(
     from: &mut dyn Read,
     tree: &Tree,
@@ -67,7 +67,7 @@ pub(super) fn pieces(
     let lost = || VesselError::agent("receive the contents of files");
     let mut buffer = Vec::new();
     let mut total = 0u64;
-    // Pieces of one file follow each other.
+    // The chunks of one file are consecutive.
     let mut last: Option<(u32, File, u64)> = None;
     loop {
         let mut header = ContentHeader::new_zeroed();
@@ -80,7 +80,7 @@ pub(super) fn pieces(
         if id == 0 {
             return Ok(total);
         }
-        // Most processes have no such files, and the pages for it take time.
+        // Allocated lazily: most processes have no such files, and faulting the buffer in takes time.
         buffer.resize(PIECE, 0);
         let of = tree.file(id);
         let of = of.ok_or_else(|| garbled("no such file has contents"))?;
@@ -116,7 +116,7 @@ pub(super) fn pieces(
     }
 }
 
-/// Changes which parts of a file there are.
+/// Calls `fallocate`, retrying on `EINTR`.
 pub(super) fn allocate(
     file: &File,
     flags: FallocateFlags,
@@ -133,12 +133,13 @@ pub(super) fn allocate(
     }
 }
 
-/// Writes to a file of huge pages, which takes nothing by `write` (hugetlbfs_write_begin() of fs/hugetlbfs/inode.c).
+/// Writes to a hugetlbfs file through a mapping, since `write` is unsupported (hugetlbfs_write_begin(),
+/// fs/hugetlbfs/inode.c).
 fn write_huge(file: &File, page: u64, bytes: &[u8], offset: u64) -> io::Result<()> {
     let start = offset - offset % page;
     let end = offset.saturating_add(bytes.len() as u64);
     let length = end.next_multiple_of(page) - start;
-    // To write to a mapping without the pages could be fatal.
+    // Allocate first: a write fault without a free huge page raises `SIGBUS`.
     allocate(file, FallocateFlags::FALLOC_FL_KEEP_SIZE, start, length)?;
     let size = usize::try_from(length).map_err(io::Error::other)?;
     let view = SharedMemory::of_file(file.try_clone()?.into(), start, size)?;
@@ -148,7 +149,7 @@ fn write_huge(file: &File, page: u64, bytes: &[u8], offset: u64) -> io::Result<(
     }
 }
 
-/// Makes a hole; where the file system knows none, zeros.
+/// Punches a hole, or writes zeros if the file system does not support holes.
 fn punch(file: &File, offset: u64, length: u64, buffer: &mut [u8]) -> io::Result<()> {
     let end = offset.saturating_add(length).min(file.metadata()?.len());
     if offset >= end {
@@ -171,7 +172,7 @@ fn punch(file: &File, offset: u64, length: u64, buffer: &mut [u8]) -> io::Result
     Ok(())
 }
 
-/// What ends the contents.
+/// Returns the header that ends the content stream.
 #[cfg(test)]
 pub(super) fn end() -> Vec<u8> {
     let mut header = ContentHeader::new_zeroed();
@@ -179,8 +180,8 @@ pub(super) fn end() -> Vec<u8> {
     header.as_bytes().to_vec()
 }
 
-/// Gives the files that were made all the rest. Nothing is left open for writing that the processes do not have so: a file
-/// that is being executed must not be.
+/// Applies the metadata of the filled files, and closes all that need not be sealed later. An extra writer would cause
+/// `ETXTBSY` for an executable.
 fn dress(store: &mut Store) -> Result<(), VesselError> {
     let mut late = HashMap::new();
     for (id, master) in store.masters.drain() {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The agent's end of the shared memory: gives lists to threads and waits for their answers.
+//! The agent's side of the control memory: submits syscall lists to vessel threads and collects the results.
 
 use super::abi;
 use super::abi::Header;
@@ -24,9 +24,9 @@ use std::time::Instant;
 
 /// Bytes of code that are copied into the stub.
 const CODE_SIZE: u64 = parse(env!("PMIG_VESSEL_CODE_SIZE"));
-/// Room for lists. Longer work is cut into several lists.
+/// Size of the area that holds syscall lists. Longer work is split into several lists.
 pub(super) const ARENA_SIZE: u64 = 4 << 20;
-/// How often the agent looks whether the vessel is still there.
+/// Interval at which the agent checks that the vessel is alive.
 const TICK: Duration = Duration::from_millis(50);
 
 const fn parse(text: &str) -> u64 {
@@ -40,7 +40,7 @@ const fn parse(text: &str) -> u64 {
     sum
 }
 
-/// What the spawner is told.
+/// Parameters for the spawner.
 #[derive(Debug, Clone)]
 pub(super) struct Orders {
     pub(super) stub_start: u64,
@@ -54,17 +54,17 @@ pub(super) struct Control {
     memory: SharedMemory,
     stub_start: u64,
     slots: usize,
-    /// The first slot that nobody has. A slot is used once: it remembers its last list.
+    /// The first unused slot. Slots are never reused, because each keeps the state of its last list.
     next_slot: AtomicUsize,
 }
 
-/// Bytes that the stub takes with room for `slots` threads.
+/// Returns the size in bytes of a stub with `slots` thread slots.
 pub(super) fn stub_size(slots: usize) -> u64 {
     CODE_SIZE + PAGE + PAGE * slots as u64 + ARENA_SIZE
 }
 
 impl Control {
-    /// Makes the memory and writes the orders.
+    /// Creates the shared memory and writes its header.
     pub(super) fn new(slots: usize, orders: &Orders) -> Result<Self, VesselError> {
         let size = stub_size(slots) - CODE_SIZE;
         let memory = SharedMemory::new(c"pmig-control", size as usize)
@@ -73,7 +73,7 @@ impl Control {
             memory,
             stub_start: orders.stub_start,
             slots,
-            // The keeper has the first one.
+            // Slot 0 belongs to the restore helper.
             next_slot: AtomicUsize::new(1),
         };
         let number = |offset: usize, bytes: &[u8]| {
@@ -106,13 +106,13 @@ impl Control {
         self.memory.file()
     }
 
-    /// Number of slots that nobody has.
+    /// Returns the number of unused slots.
     pub(super) fn free_slots(&self) -> usize {
         let taken = self.next_slot.load(Ordering::Relaxed);
         self.slots.saturating_sub(taken)
     }
 
-    /// Takes so many slots. Returns the first of them.
+    /// Allocates `count` consecutive slots and returns the first.
     pub(super) fn take_slots(&self, count: usize) -> Result<usize, VesselError> {
         if count > self.free_slots() {
             let reason = "it has many more threads now".to_owned();
@@ -121,20 +121,20 @@ impl Control {
         Ok(self.next_slot.fetch_add(count, Ordering::Relaxed))
     }
 
-    /// Says whose child the process is that begins in a slot.
+    /// Records the parent PID of the process that starts in `slot`.
     pub(super) fn set_parent(&self, slot: usize, pid: u32) {
         let offset = Self::slot_offset(slot) + offset_of!(Slot, parent);
         self.word(offset).store(pid, Ordering::Release);
     }
 
-    /// The addresses of the stub in the vessel.
+    /// Returns the address range of the stub in the vessel.
     pub(super) fn stub(&self) -> Range<u64> {
         self.stub_start..self.stub_start + stub_size(self.slots)
     }
 
     fn word(&self, offset: usize) -> &AtomicU32 {
         static NOWHERE: AtomicU32 = AtomicU32::new(0);
-        // All words lie in the header or in slots, which the memory was made for.
+        // All words lie in the header or in a slot, and the memory is sized for those.
         self.memory.word(offset).unwrap_or(&NOWHERE)
     }
 
@@ -154,7 +154,7 @@ impl Control {
         self.word(offset_of!(Header, child)).load(Ordering::Acquire)
     }
 
-    /// Lets the spawner go: [`abi::RELEASE`] or [`abi::DISCARD`].
+    /// Tells the spawner to exit: [`abi::RELEASE`] or [`abi::DISCARD`].
     pub(super) fn release(&self, how: u32) {
         let word = self.word(offset_of!(Header, release));
         word.store(how, Ordering::Release);
@@ -169,7 +169,7 @@ impl Control {
         self.stub_start + CODE_SIZE + offset as u64
     }
 
-    /// The address of a slot in the vessel.
+    /// Returns the address of a slot in the vessel.
     pub(super) fn slot_address(&self, slot: usize) -> u64 {
         self.in_vessel(Self::slot_offset(slot))
     }
@@ -178,12 +178,12 @@ impl Control {
         Self::slot_offset(self.slots)..self.memory.size()
     }
 
-    /// The address in the vessel of a list that is run alone.
+    /// Returns the vessel address of a list that is submitted alone.
     pub(super) fn list_address(&self) -> u64 {
         self.in_vessel(self.arena().start)
     }
 
-    /// Gives `list` to the thread of `slot` without waiting for it.
+    /// Submits `list` to the thread of `slot` without waiting.
     fn submit(&self, slot: usize, list: &List, offset: usize) -> Result<(), VesselError> {
         let size = list.size();
         let bytes = list.encode(self.in_vessel(offset));
@@ -205,12 +205,12 @@ impl Control {
         Ok(())
     }
 
-    /// Gives a list that the thread does not survive, alone.
+    /// Submits a list that makes the thread exit. No other list may be running.
     pub(super) fn submit_last(&self, slot: usize, list: &List) -> Result<(), VesselError> {
         self.submit(slot, list, self.arena().start)
     }
 
-    /// Lets the thread of `slot` end, which is not the last one of its process.
+    /// Makes the thread of `slot` exit and waits for it. It must not be the last thread of its process.
     pub(super) fn end(
         &self,
         slot: usize,
@@ -243,7 +243,7 @@ impl Control {
         Ok(())
     }
 
-    /// Waits for the thread of `slot` and reads what it answered.
+    /// Waits for the thread of `slot` and reads its results.
     fn collect(
         &self,
         slot: usize,
@@ -293,7 +293,7 @@ impl Control {
         })
     }
 
-    /// Executes one list in one thread. An entry that ends the list is not an error here.
+    /// Executes a list in one thread. A failed entry stops the list but is not an error.
     pub(super) fn run_some(
         &self,
         slot: usize,
@@ -306,7 +306,7 @@ impl Control {
         self.collect(slot, list, offset, vessel, Instant::now() + timeout)
     }
 
-    /// Executes one list in one thread, to the end.
+    /// Executes a list in one thread. Fails unless all entries complete.
     pub(super) fn run(
         &self,
         slot: usize,
@@ -319,7 +319,7 @@ impl Control {
         Ok(answers)
     }
 
-    /// Executes lists of several threads, as many at once as fit, each to the end.
+    /// Executes lists in several threads, as many at once as fit into the arena. Fails unless all entries complete.
     pub(super) fn run_all(
         &self,
         lists: &[(usize, List)],

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Copies of files on their way here. They are begun before the freeze with what this host has of them, and have names of
-//! their own until it is decided that the processes run here.
+//! Staged copies of the source's files. Each is seeded before the freeze from this host's version of the file, and has
+//! a temporary name until the migration commits.
 
 use super::contents;
 use super::directories;
@@ -44,46 +44,46 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-/// A copy of a file.
+/// A staged copy of a file.
 #[derive(Debug)]
 pub(super) struct Copy {
-    /// The name that it has.
+    /// Its temporary path.
     pub(super) temporary: Vec<u8>,
     /// Device and inode.
     pub(super) inode: (u64, u64),
-    /// Open for writing, until all has been written that comes.
+    /// Open for writing until all contents have been received.
     file: Option<File>,
     has_first_copy: bool,
 }
 
-/// The copies of one migration. What is not handed over by [`Copies::into_ledger`] is removed again.
+/// The staged files of one migration. They are removed on drop, unless [`Copies::into_ledger`] took them over.
 #[derive(Debug, Default)]
 pub struct Copies {
     ledger: Ledger,
     name: String,
     next: u32,
-    /// By the name that they will have.
+    /// Keyed by final path.
     copies: HashMap<Vec<u8>, Copy>,
-    /// The names by open file of the tree that was told last.
+    /// Final paths by open file ID, for the most recently prepared tree.
     paths: HashMap<u32, Vec<u8>>,
 }
 
-/// Whether a process of the tree may change the file.
+/// Returns whether a process of the tree can modify the file.
 fn is_written(uses: &Uses<'_>, offer: &Offer<'_>) -> bool {
     let mut group = offer.group.iter();
     group.any(|of| of.is_writable() || uses.is_mapped_for_writing(of.id()))
 }
 
-/// A copy that is to be begun: its name now and then, what is there, and how long it will be.
+/// A copy that is about to be staged: its undo log entry and its final size.
 struct Beginning {
     entry: Entry,
     size: u64,
-    /// Such files know no `write`, so all of it has to come.
+    /// hugetlbfs does not support `write`, so such a file is not seeded and is sent whole.
     has_huge_pages: bool,
 }
 
 impl Copies {
-    /// None yet. What is made is noted in `state`.
+    /// Creates an empty set whose undo log is kept in the directory `state`.
     pub fn new(state: Option<&Path>, migration: MigrationId) -> Self {
         let mut copies = Self::default();
         copies.name = migration.to_string();
@@ -93,15 +93,15 @@ impl Copies {
         copies
     }
 
-    /// Begins the copies that this tree needs, and removes those that it no longer does. Of running processes, those of files
-    /// that may change are needed as well.
+    /// Stages the files that `tree` needs and removes copies that it no longer needs. While the processes run, files
+    /// that they can still modify are staged too.
     pub fn prepare(&mut self, tree: &Tree, moment: Moment) -> Result<(), VesselError> {
         let uses = tree.uses();
         self.paths.clear();
         let mut begun = Vec::new();
         let known = tree.ways.iter().map(|way| (way.path.as_slice(), way));
         let known: HashMap<&[u8], &Way> = known.collect();
-        // Each behind its parent, whose path is the beginning of its own.
+        // Sorting by path puts parents before their children.
         let mut ways: BTreeMap<&[u8], &Way> = BTreeMap::new();
         for offer in tree.offered() {
             let path = &offer.first.path;
@@ -170,7 +170,7 @@ impl Copies {
         Ok(())
     }
 
-    /// Removes the copies of files that are no longer offered: their directories may be gone with them.
+    /// Removes the copies of files that have left the manifest, since their directories may be gone too.
     pub fn retire(&mut self, tree: &Tree) {
         let offers = tree.offered();
         let offered: HashSet<&Vec<u8>> = offers.iter().map(|one| &one.first.path).collect();
@@ -190,7 +190,7 @@ impl Copies {
         self.keep(|path| paths.contains(path));
     }
 
-    /// Removes all other copies than those of these files.
+    /// Removes the copies whose final path fails `is_needed`.
     fn keep(&mut self, is_needed: impl Fn(&Vec<u8>) -> bool) {
         self.copies.retain(|path, copy| {
             let stays = is_needed(path);
@@ -205,7 +205,7 @@ impl Copies {
             .retain(|entry| copies.contains_key(&entry.path));
     }
 
-    /// Says what this host lacks of the files, as records.
+    /// Returns records that tell the source which blocks of the files this host needs.
     pub fn wanted(&self, tree: &Tree) -> Result<Vec<u8>, VesselError> {
         let mut wants = Vec::new();
         for offer in tree.offered() {
@@ -229,7 +229,7 @@ impl Copies {
         Ok(Want::to_records(&wants))
     }
 
-    /// Receives the first copy of what is wanted of this tree. Returns the number of bytes.
+    /// Receives the initial copy of the requested files. Returns the number of bytes.
     pub fn receive_first(&mut self, tree: &Tree, from: &mut dyn Read) -> Result<u64, VesselError> {
         let total = contents::pieces(from, tree, |of| {
             let file = self.copy_of(of.id())?.file.as_ref()?;
@@ -245,24 +245,24 @@ impl Copies {
         Ok(total)
     }
 
-    /// The copy that an open file is of.
+    /// Returns the staged copy behind the open file `id`.
     pub(super) fn copy_of(&self, id: u32) -> Option<&Copy> {
         self.copies.get(self.paths.get(&id)?)
     }
 
-    /// Whether this directory was made here, and is removed again before the thaw.
+    /// Returns whether this directory was created here and is removed again before the thaw.
     pub(super) fn is_transient(&self, path: &[u8]) -> bool {
         self.ledger.transient.iter().any(|own| own == path)
     }
 
-    /// Lets go of the files: they are open elsewhere, as long as anything is written to them.
+    /// Closes the files. Whatever still writes to them has its own file descriptor.
     pub fn close(&mut self) {
         for copy in self.copies.values_mut() {
             copy.file = None;
         }
     }
 
-    /// Hands over what gives the copies their names. Fails if somebody has changed what is there.
+    /// Returns the undo log that renames the copies into place. Fails if a file to be replaced has changed.
     pub fn into_ledger(mut self) -> Result<Ledger, VesselError> {
         self.ledger.verify()?;
         Ok(std::mem::take(&mut self.ledger))
@@ -270,7 +270,7 @@ impl Copies {
 }
 
 impl Copy {
-    /// The file, to write to.
+    /// Returns a writable duplicate of the file.
     pub(super) fn file(&self) -> io::Result<File> {
         match &self.file {
             Some(file) => file.try_clone(),
@@ -298,7 +298,7 @@ fn make_directory(way: &Way) -> io::Result<()> {
     made.set_permissions(Permissions::from_mode(own.mode.get() & 0o7777))
 }
 
-/// Makes the file, with what is there of it.
+/// Creates the temporary file and seeds it from the existing one.
 fn begin(one: &Beginning) -> io::Result<Copy> {
     let parent = Parent::of(&one.entry.path)?;
     let mut file = OpenOptions::new()
@@ -437,7 +437,7 @@ mod tests {
         let root = tempfile::tempdir().expect("a directory");
         let path = root.path().join("older");
         fs::write(&path, "theirs").expect("written");
-        // Far newer than what is here.
+        // Much newer than the local file.
         let mut tree = offered(&path, 6, i64::from(u32::MAX));
         let prepare = |tree: &Tree| {
             Copies::new(Some(root.path()), MigrationId::from_bytes([9; 16]))

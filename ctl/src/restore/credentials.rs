@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! How a thread of a vessel, which starts as root with all capabilities, becomes who the program's thread was.
+//! Restores the credentials of a vessel thread, which starts as root with all capabilities.
 
 use super::list::args;
 use super::list::List;
@@ -9,11 +9,11 @@ const PR_SET_SECUREBITS: u64 = 28;
 const PR_CAPBSET_DROP: u64 = 24;
 const PR_CAP_AMBIENT: u64 = 47;
 const PR_CAP_AMBIENT_RAISE: u64 = 2;
-/// `SECBIT_NO_SETUID_FIXUP | SECBIT_KEEP_CAPS`: changing users does not touch capabilities.
+/// `SECBIT_NO_SETUID_FIXUP | SECBIT_KEEP_CAPS`: changing UIDs does not affect capabilities.
 const KEEP_EVERYTHING: u64 = (1 << 2) | (1 << 4);
 const CAPABILITY_VERSION_3: u32 = 0x2008_0522;
 
-/// Adds the setting of the supplementary groups.
+/// Appends `setgroups`.
 pub(super) fn set_groups(list: &mut List, groups: &[u32]) {
     let bytes: Vec<u8> = groups
         .iter()
@@ -27,7 +27,7 @@ pub(super) fn set_groups(list: &mut List, groups: &[u32]) {
     );
 }
 
-/// Adds `capset`.
+/// Appends `capset`.
 pub(super) fn set_capabilities(list: &mut List, effective: u64, permitted: u64, inheritable: u64) {
     let header: Vec<u8> = [CAPABILITY_VERSION_3, 0]
         .iter()
@@ -48,8 +48,8 @@ pub(super) fn set_capabilities(list: &mut List, effective: u64, permitted: u64, 
     );
 }
 
-/// Adds all that makes the calling thread `own`. `all` are the capabilities that it has, `bounding` those it could get. The
-/// order is that of privilege: what a step needs is taken away only afterwards.
+/// Appends the system calls that give the calling thread the credentials `own`. `all` and `bounding` are its current
+/// capabilities and bounding set. Each privilege is dropped only after the last step that needs it.
 pub(super) fn become_user(list: &mut List, own: &ThreadCredentials, all: u64, bounding: u64) {
     let one = &own.credentials;
     list.call(
@@ -111,7 +111,7 @@ fn numbers(set: u64) -> impl Iterator<Item = u64> {
 }
 
 impl List {
-    /// Adds `setfsuid` or `setfsgid`, which answer the number from before: only a second call tells that the first worked.
+    /// Appends `setfsuid` or `setfsgid`. These return the previous ID, so a second call verifies the first.
     fn expect_after(&mut self, what: &'static str, number: libc::c_long, wanted: u32) {
         self.attempt(what, number, args![wanted]);
         self.expect(what, number, args![wanted], wanted.into());

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Directories that this host lacks, and makes for unix sockets, FIFOs and deleted files.
+//! Finds the missing parent directories that must be created for unix sockets, FIFOs and deleted files.
 
 use super::check::Report;
 use super::links;
@@ -13,8 +13,8 @@ use pmig_core::obstacle::destination;
 use std::collections::HashMap;
 use std::ffi::CString;
 
-/// Those that are missing and can be made, each behind its parent. A file for which that fails is refused by the check of its
-/// kind.
+/// Returns the missing directories that can be created, parents first. A file whose directories cannot be created is
+/// refused by the check for its kind.
 pub(super) fn missing(tree: &Tree) -> Vec<&Way> {
     let known = tree.ways.iter().map(|way| (way.path.as_slice(), way));
     let known: HashMap<&[u8], &Way> = known.collect();
@@ -35,7 +35,7 @@ fn is_writable(directory: &[u8]) -> bool {
         && mount.is_ok_and(|mount| !mount.unwrap_or_default().read_only)
 }
 
-/// Adds them to the plan, and notes those that stay.
+/// Adds the missing directories to the plan, and reports those that remain after the restore.
 pub(super) fn check(tree: &Tree, plan: &mut Plan, report: &mut Report) {
     for way in missing(tree) {
         let is_visible = !way.is_removed() && !tree.is_private(&way.path);

@@ -1,46 +1,46 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Why a vessel could not be made, or did not do what it was told.
+//! Errors of creating and driving vessels.
 
 use pmig_wire::record::Kind;
 use std::io;
 
-/// Why a vessel could not be made, or did not do what it was told. The vessel is useless then and must be killed.
+/// A failure to create a vessel or to run an operation in it. The vessel is then unusable and must be killed.
 #[derive(Debug, thiserror::Error)]
 pub enum VesselError {
     /// Something that admission should have refused.
     #[error("{object} cannot be made on this host")]
     Unsupported {
-        /// What it is.
+        /// The object that cannot be restored.
         object: String,
     },
-    /// The process uses so much of its address space that no place is left to work from.
+    /// The address space has no gap that is large enough for the stub.
     #[error("the process leaves no gap of {size} bytes in its address space")]
     NoGap {
-        /// What is needed.
+        /// The required size in bytes.
         size: u64,
     },
-    /// A number that the process or a thread of it needs is in use, and a namespace was not wanted.
+    /// A required PID or TID is in use, and a PID namespace was not requested.
     #[error("the PID or TID {tid} is in use on this host")]
     PidTaken {
-        /// The number.
+        /// The PID or TID.
         tid: u32,
     },
-    /// A number that a terminal needs is in use, and terminals of its own were not wanted.
+    /// A required pty index is in use, and a private devpts instance was not requested.
     #[error("the pseudo terminal {index} is in use on this host")]
     TerminalTaken {
-        /// The number.
+        /// The pty index.
         index: u32,
     },
-    /// The vessel was made for another state of the process; another one must be made.
+    /// The process has changed since the vessel was created; a new vessel is needed.
     #[error("the vessel does not fit the process any more: {reason}")]
     Outgrown {
         /// What changed.
         reason: String,
     },
-    /// The fresh process did not come up.
+    /// The vessel failed to start.
     #[error("cannot {step}: {source}")]
     Spawn {
-        /// What it tried.
+        /// The step that failed.
         step: &'static str,
         /// Why it failed.
         source: io::Error,
@@ -48,15 +48,15 @@ pub enum VesselError {
     /// A system call of the vessel failed.
     #[error("cannot {what}: {source}")]
     Call {
-        /// What it was for.
+        /// The operation that failed.
         what: String,
         /// Why it failed.
         source: io::Error,
     },
-    /// Something that the agent did for the vessel failed.
+    /// An operation of the agent on behalf of the vessel failed.
     #[error("cannot {what}: {source}")]
     Agent {
-        /// What it was for.
+        /// The operation that failed.
         what: String,
         /// Why it failed.
         source: io::Error,
@@ -69,24 +69,24 @@ pub enum VesselError {
         /// What differs.
         difference: String,
     },
-    /// A mapping did not come to lie where it must.
+    /// A mapping is not at its required address.
     #[error("the mapping {start:x}-{end:x} is not in its place")]
     Misplaced {
-        /// First address.
+        /// Start address.
         start: u64,
-        /// First address behind.
+        /// End address, exclusive.
         end: u64,
     },
-    /// The image lacks something that was needed.
+    /// The image lacks a required record.
     #[error("the image lacks {0:?}")]
     Incomplete(Kind),
     /// The vessel was killed from outside.
     #[error("the vessel was killed")]
     Died,
-    /// The vessel did not answer.
+    /// The vessel did not respond in time.
     #[error("the vessel did not finish in time: {what}")]
     Timeout {
-        /// What it was told.
+        /// The pending operation.
         what: String,
     },
     /// A list of system calls does not fit into the shared memory.
@@ -98,7 +98,7 @@ pub enum VesselError {
 }
 
 impl VesselError {
-    /// A system call of the vessel that answered `result`, a negative error number.
+    /// Creates the error for a system call of the vessel that returned `result`, a negative errno.
     pub(super) fn call(what: impl Into<String>, result: i64) -> Self {
         let number = i32::try_from(result.saturating_neg()).unwrap_or(libc::EIO);
         Self::Call {
@@ -107,13 +107,13 @@ impl VesselError {
         }
     }
 
-    /// Something the agent did.
+    /// Returns a function that wraps an I/O error of the agent's operation `what`.
     pub(super) fn agent(what: impl Into<String>) -> impl FnOnce(io::Error) -> Self {
         let what = what.into();
         move |source| Self::Agent { what, source }
     }
 
-    /// The error number of a failed call.
+    /// Returns the errno of the failed operation, if any.
     pub fn errno(&self) -> Option<i32> {
         match self {
             Self::Spawn { source, .. } | Self::Call { source, .. } | Self::Agent { source, .. } => {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Descriptors that wait for events: eventfd, signalfd, timerfd, epoll, inotify, fanotify.
+//! Restores eventfd, signalfd, timerfd, epoll, inotify and fanotify files.
 
 use super::clock;
 use super::list::args;
@@ -28,16 +28,16 @@ const TFD_IOC_SET_TICKS: u64 = 0x4008_5400;
 const EPIOCSPARAMS: u64 = 0x4008_8a01;
 /// The largest count that can be written to an eventfd.
 const MAX_COUNT: u64 = u64::MAX - 1;
-/// How often a timer is set that expires again and again meanwhile.
+/// Maximum number of attempts to set a timer that keeps expiring meanwhile.
 const ATTEMPTS: usize = 8;
 
-/// What an epoll entry keeps when it has reported its one event (`EP_PRIVATE_BITS`, fs/eventpoll.c).
+/// The bits that a one-shot epoll entry keeps after it has fired (`EP_PRIVATE_BITS`, fs/eventpoll.c).
 const PRIVATE: u32 =
     (libc::EPOLLWAKEUP | libc::EPOLLONESHOT | libc::EPOLLET | libc::EPOLLEXCLUSIVE) as u32;
-/// What nearly every file is ready for.
+/// Events of which nearly every file has at least one ready.
 const ANYTHING: u32 = (libc::EPOLLIN | libc::EPOLLOUT | libc::EPOLLPRI | libc::EPOLLRDHUP) as u32;
 
-/// Makes one of them, or adds that to what waits. What an epoll set watches comes later.
+/// Creates such a file, or queues its creation. The entries of an epoll set are added later.
 pub(super) fn make(maker: &Maker<'_>, of: &OpenFile) -> Result<(), VesselError> {
     match of.kind() {
         FileKind::Eventfd => eventfd(maker, of),
@@ -87,7 +87,8 @@ fn epoll(maker: &Maker<'_>, of: &OpenFile) -> Result<(), VesselError> {
     })
 }
 
-/// Adds the rest of the making. Returns the call that answers where it is.
+/// Appends the calls that move a new file into the fdstore, fill it and set its status flags. Returns the call whose
+/// result is the fd.
 pub(super) fn finish(
     maker: &Maker<'_>,
     of: &OpenFile,
@@ -149,11 +150,11 @@ fn timerfd(maker: &Maker<'_>, of: &OpenFile) -> Result<(), VesselError> {
     set(maker.keeper, fd, one)
 }
 
-/// How far a timer is.
+/// The expiration state of a timerfd.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Progress {
     ticks: u64,
-    /// 0 if it is not set.
+    /// 0 if the timer is disarmed.
     expires: i64,
     interval: i64,
 }
@@ -167,7 +168,7 @@ impl Progress {
         }
     }
 
-    /// Counts what has expired until `now`.
+    /// Advances the state by the expirations up to `now`.
     fn at(self, now: i64) -> Self {
         if self.expires == 0 || self.expires > now {
             return self;
@@ -190,13 +191,13 @@ impl Progress {
     }
 }
 
-/// Sets a timer. Setting it forgets what it has counted, and counting it by hand forgets what expires meanwhile: so this is
-/// done until nothing expires meanwhile.
+/// Arms a timerfd and restores its tick count. `timerfd_settime` clears the count, and `TFD_IOC_SET_TICKS` overwrites
+/// expirations since then, so both are repeated until none falls in between.
 fn set(keeper: &Vessel, fd: u32, timer: &Timerfd) -> Result<(), VesselError> {
     let base = timer
         .expiry_clock()
         .ok_or(VesselError::Incomplete(Kind::Timerfd))?;
-    // A span of CLOCK_REALTIME is one of CLOCK_MONOTONIC, and can only be set as a span.
+    // A relative `CLOCK_REALTIME` timer runs on `CLOCK_MONOTONIC`, and can only be set as relative.
     let is_span = base == CLOCK_MONOTONIC && timer.clock.get() != CLOCK_MONOTONIC;
     let mut how = if is_span { 0 } else { libc::TFD_TIMER_ABSTIME };
     if timer.flags.get() & TIMERFD_CANCEL_ON_SET != 0 {
@@ -222,7 +223,7 @@ fn set(keeper: &Vessel, fd: u32, timer: &Timerfd) -> Result<(), VesselError> {
         }
         keeper.run(&list)?;
         if progress.ticks == 0 || progress.expires == 0 {
-            // Nothing is counted by hand, or nothing expires.
+            // No count was overwritten, or the timer is disarmed.
             return Ok(());
         }
         now = clock::now(keeper, base)?;
@@ -230,18 +231,17 @@ fn set(keeper: &Vessel, fd: u32, timer: &Timerfd) -> Result<(), VesselError> {
             return Ok(());
         }
     }
-    // It expires faster than it can be set: whoever reads it knows only that it was often.
+    // The timer expires faster than it can be set, so a reader cannot rely on the exact count.
     Ok(())
 }
 
-/// An epoll set, and what it watches.
+/// An epoll set and its entries.
 pub(super) struct EpollSet<'a> {
     id: u32,
     pub(super) entries: Vec<&'a EpollEntry>,
 }
 
-/// The epoll sets of a tree, by the table that is the first to have them: the place of the process, and
-/// [`crate::image::Table::tid`].
+/// The epoll sets of a tree, keyed by the first fd table that has them: process index and [`crate::image::Table::tid`].
 #[derive(Default)]
 pub(super) struct EpollSets<'a>(HashMap<(usize, u32), Vec<EpollSet<'a>>>);
 
@@ -265,14 +265,14 @@ impl<'a> EpollSets<'a> {
         all
     }
 
-    /// Those of a table.
+    /// Returns the sets that this fd table is the first to have.
     pub(super) fn first_in(&self, place: usize, tid: u32) -> &[EpollSet<'a>] {
         self.0.get(&(place, tid)).map_or(&[], Vec::as_slice)
     }
 }
 
-/// Lets epoll sets watch what they watched. `vessel` has all of its files, but no descriptors yet. A signalfd is watched for
-/// the process that adds it, so only the first that has a set can do this.
+/// Adds the entries of epoll sets. `vessel` has all its files in the fdstore, but none installed yet. A signalfd is
+/// polled for the process that adds it, so the first process that has the set must do this.
 pub(super) fn watch(
     vessel: &Vessel,
     sets: &[EpollSet<'_>],
@@ -284,7 +284,7 @@ pub(super) fn watch(
             store,
             set: store.number_of(set.id)?,
         };
-        // Those that have reported their one event first: to see which can be brought there, the set is waited on.
+        // Fired one-shot entries come first: disarming them takes an `epoll_wait`, which must see no other entry.
         let (reported, others): (Vec<&EpollEntry>, Vec<&EpollEntry>) = set
             .entries
             .iter()
@@ -321,14 +321,13 @@ fn event(entry: &EpollEntry, events: u32) -> Vec<u8> {
 struct Watcher<'a> {
     vessel: &'a Vessel,
     store: &'a Store,
-    /// Its number.
+    /// The fd of the set.
     set: u32,
 }
 
 impl Watcher<'_> {
-    /// Adds an entry that waits for nothing until the program arms it again. The kernel adds errors to whatever an entry
-    /// waits for, so it reports an event here that nobody sees; a file that is ready for nothing may still report an error
-    /// later.
+    /// Adds a one-shot entry in its disarmed state. The kernel adds `EPOLLERR` and `EPOLLHUP` to every mask, so the
+    /// entry is made to fire and the event is discarded. A file with no event ready stays armed for errors.
     fn exhaust(&self, entry: &EpollEntry) -> Result<(), VesselError> {
         let mut list = List::new();
         let own = entry.events.get();
@@ -349,8 +348,8 @@ impl Watcher<'_> {
         self.control(list, entry, libc::EPOLL_CTL_ADD, events)
     }
 
-    /// Adds a change of the set. An entry is known by its file and the number under which that was added, which is borrowed
-    /// for a moment.
+    /// Appends an `epoll_ctl`. An entry is keyed by its file and the fd under which it was added, so the file is
+    /// temporarily duplicated to that fd.
     fn control(
         &self,
         list: &mut List,

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Named pipes whose both ends are inside: found by their names or made, with what waits in them.
+//! Restores FIFOs with both ends inside the tree: opens or creates them, and writes their queued data.
 
 use super::ledger::Entry;
 use super::ledger::Ledger;
@@ -27,7 +27,7 @@ use std::os::fd::OwnedFd;
 use std::os::unix::fs::fchown;
 use std::os::unix::fs::PermissionsExt;
 
-/// Names that were made. They are removed when this value is dropped, unless they were handed over.
+/// The FIFOs that were created. They are unlinked on drop, unless they were handed over.
 #[derive(Debug, Default)]
 pub(super) struct Names(Vec<Name>);
 
@@ -40,7 +40,7 @@ struct Name {
 }
 
 impl Names {
-    /// Leaves them to `ledger`, which removes them if the processes do not come to run here.
+    /// Hands the FIFOs over to the undo log, which unlinks them if the migration aborts.
     pub(super) fn hand_over(&mut self, ledger: &mut Ledger) -> Result<(), VesselError> {
         if self.0.is_empty() {
             return Ok(());
@@ -71,7 +71,7 @@ impl Drop for Names {
     }
 }
 
-/// Makes or finds all named pipes.
+/// Creates or opens all FIFOs.
 pub(super) fn make(maker: &Maker<'_>) -> Result<(), VesselError> {
     for group in maker.tree.made() {
         let described = group
@@ -87,7 +87,7 @@ pub(super) fn make(maker: &Maker<'_>) -> Result<(), VesselError> {
     Ok(())
 }
 
-/// Makes the inode, unless a FIFO that has its name is there already. Returns its name, and whether it is new.
+/// Creates the FIFO unless its name exists. Returns the name, and whether it was created.
 fn node(
     maker: &Maker<'_>,
     of: &OpenFile,
@@ -128,7 +128,7 @@ fn fifo(
     let directory = made::directory(maker, parent)?;
     let (name, is_new) = node(maker, first, (directory, name))?;
     let name = name.as_slice();
-    // Open for both, it waits for nobody, and keeps what is in it.
+    // With `O_RDWR` the open does not block, and the FIFO keeps its data.
     let packets = group.iter().any(|of| of.has(open::WRITE | open::DIRECT));
     let direct = if packets { libc::O_DIRECT } else { 0 };
     let mut list = List::new();
@@ -174,11 +174,11 @@ fn fifo(
         ));
     }
     fill(maker, first, group, &mut pipe).map_err(failed("fill"))?;
-    // Readers who have not seen a writer yet must not see this one.
+    // Readers that have never seen a writer must not see this one, or they would get `POLLHUP`.
     let has_writer = group.iter().any(|of| of.is_writable());
     let is_quiet = !has_writer && contents.flags.get() & CONTENTS_HUNG_UP == 0;
     let mut list = List::new();
-    // Not by its name, which may be that of another file by now.
+    // Not by path, which may refer to another file by now.
     let path = list.path(made::own_link(number).as_bytes());
     let how = libc::O_PATH | libc::O_CLOEXEC;
     let arguments = args![libc::AT_FDCWD, path, how, 0];
@@ -205,7 +205,7 @@ fn fifo(
     Ok(())
 }
 
-/// Sets the capacity and writes what waits.
+/// Sets the capacity and writes the queued data.
 fn fill(
     maker: &Maker<'_>,
     first: &OpenFile,

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Descriptors, which are placed where the process had them, and directories.
+//! Installs file descriptors at their original fds, and sets the working directory, root and umask.
 
 use super::list::args;
 use super::list::List;
@@ -15,10 +15,10 @@ use crate::image::Table;
 use crate::image::Tree;
 use pmig_wire::file::DESCRIPTOR_CLOEXEC;
 
-/// Descriptors that are placed with one list.
+/// Number of file descriptors installed by one list.
 const BATCH: usize = 8192;
 
-/// Places all descriptors of a table, which `vessel` has. There are none below `Store::scratch` before.
+/// Installs all file descriptors of a table in `vessel`, which must have none below `Store::scratch`.
 pub(super) fn place(vessel: &Vessel, table: &Table<'_>, store: &Store) -> Result<(), VesselError> {
     for batch in table.descriptors.chunks(BATCH) {
         let mut list = List::new();
@@ -35,7 +35,7 @@ pub(super) fn place(vessel: &Vessel, table: &Table<'_>, store: &Store) -> Result
     Ok(())
 }
 
-/// Closes what was inherited of the keeper.
+/// Closes the fdstore that the vessel inherited from the restore helper.
 pub(super) fn close_store(vessel: &Vessel, store: &Store) -> Result<(), VesselError> {
     let mut list = List::new();
     let arguments = args![store.scratch, u32::MAX, 0];
@@ -44,7 +44,7 @@ pub(super) fn close_store(vessel: &Vessel, store: &Store) -> Result<(), VesselEr
     Ok(())
 }
 
-/// Sets working directory, root and umask of `vessel`. After this, paths mean what they mean to the program.
+/// Sets the working directory, root and umask of `vessel`. Afterwards paths resolve as they do for the program.
 pub(super) fn directories(
     vessel: &Vessel,
     tree: &Tree,

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! All vessels of a tree, from the keeper's first breath to the hand-over.
+//! The tree restorer: drives all vessels of a tree, from spawning the restore helper to the hand-over to the module.
 
 mod steps;
 
@@ -71,71 +71,71 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::time::Instant;
 
-/// A socket that the module has to bring to its state.
+/// A socket whose state the module still has to restore.
 #[derive(Debug)]
 pub struct Unfinished {
-    /// The socket; a connection of TCP is under repair.
+    /// The socket. A TCP connection is in `TCP_REPAIR` mode.
     pub socket: OwnedFd,
-    /// What the module has to know, as much at a time as it takes.
+    /// The state records, in chunks that the module accepts in one command.
     pub records: Vec<Vec<u8>>,
-    /// The socket that it waits in: the records name the descriptor.
+    /// The listener whose accept queue the socket belongs in. Kept open because the records name its fd.
     _listener: Option<OwnedFd>,
 }
 
-/// A process that the module has not been told of.
+/// A process that is not yet registered with the module.
 #[derive(Debug, Clone, Copy)]
 struct Unlisted {
     /// PID on this host.
     pid: u32,
-    /// How many PID namespaces it is below that of the tree.
+    /// Depth of its PID namespace below that of the tree.
     depth: usize,
 }
 
-/// How many places for the stub are tried.
+/// Minimum number of attempts to place the stub.
 const ATTEMPTS: usize = 16;
-/// How long to wait for the end of vessels that were killed.
+/// How long to wait for killed vessels to exit.
 const PATIENCE: Duration = Duration::from_secs(2);
-/// Slots for processes that end when all are made.
+/// Slots reserved for temporary helper processes.
 const HELPERS: usize = 64;
 
-/// Processes that are being turned into the moved ones. They are killed when this value is dropped, unless it was released.
+/// Restores a process tree in vessels. They are killed on drop, unless they were released.
 #[derive(Debug)]
 pub struct Fleet {
     control: Arc<Control>,
     spawner: Option<Spawner>,
     keeper: Vessel,
-    /// What the processes have of their own.
+    /// The private namespaces of the processes.
     own: Own,
-    /// The process that is PID 1, until it is its turn. It has made the keeper.
+    /// The process with PID 1, until the plan reaches it. It has forked the restore helper.
     init: Option<Vessel>,
     steps: VecDeque<Step>,
-    /// The processes, then the children that are to end, in the order of the tree.
+    /// The processes, then the future zombies, by index in the tree.
     nodes: HashMap<usize, Vessel>,
     helpers: HashMap<usize, Vessel>,
     plan: Plan,
-    /// The places of those that do not have the memory of others yet that they share.
+    /// Indices of the processes that still have to be given the address space that they share.
     apart: BTreeSet<usize>,
     store: Store,
-    /// Open files that the module has to give a label, by their identities.
+    /// Open files that the module has to label, by ID.
     labelled: HashMap<u32, OwnedFd>,
-    /// Landlock domains and audit sessions that the module has to hand on.
+    /// Landlock domains and audit sessions that the module has to assign.
     subjects: Subjects,
     cgroups_v1: CgroupsV1,
-    /// Directory of the cgroup that the keeper was made in, if that is not the agent's.
+    /// Directory of the cgroup that the restore helper was created in, unless that is the agent's.
     group: Option<PathBuf>,
-    /// Those that the processes have below it.
+    /// The tree's cgroups below that one.
     groups: Option<Groups>,
-    /// Who sees something else than the first one.
+    /// Mount and UTS namespaces that differ from those of the first process.
     spaces: Spaces,
     /// The user namespace that the processes will be in, if that is not the host's.
     users: Option<Users>,
-    /// What the module has not been told of yet.
+    /// Processes that are not yet registered with the module.
     unlisted: Vec<Unlisted>,
     notes: Vec<String>,
     released: bool,
 }
 
-/// The place of the process that is the init of its PID namespace.
+/// Returns the index of the process with PID 1, if the tree has one.
 fn place_of_init(tree: &Tree) -> Option<usize> {
     tree.place_of(1)
 }
@@ -146,14 +146,14 @@ fn outgrown(reason: &str) -> VesselError {
     }
 }
 
-/// How many threads are made, with those of all processes that only help.
+/// Returns the number of tasks to create, including zombies and the helpers for pidfds and `CLONE_VM` sharing.
 fn count(tree: &Tree) -> usize {
     let helpers = pidfds::helpers(tree) + kinship::helpers(tree);
     tree.thread_count() + tree.zombies.len() + helpers
 }
 
 impl Fleet {
-    /// Makes the keeper. The tree may be a survey; see [`Fleet::suits`].
+    /// Spawns the restore helper. The tree may be a survey; see [`Fleet::suits`].
     pub fn spawn(tree: &Tree, options: &SpawnOptions) -> Result<Self, VesselError> {
         if place_of_init(tree).is_some() {
             return Self::spawn_at(tree, options, true);
@@ -173,8 +173,8 @@ impl Fleet {
         Self::spawn_at(tree, options, inside)
     }
 
-    /// A number of the tree that a task of this host has. Tasks that are about to end, such as earlier vessels, are waited
-    /// for.
+    /// Returns an ID of the tree that a task of this host uses. Waits for tasks that are about to exit, such as earlier
+    /// vessels.
     fn taken(tree: &Tree) -> Option<u32> {
         let deadline = Instant::now() + PATIENCE;
         let mut numbers = plan::numbers(tree).into_iter();
@@ -188,7 +188,7 @@ impl Fleet {
 
     fn spawn_at(tree: &Tree, options: &SpawnOptions, inside: bool) -> Result<Self, VesselError> {
         let count = count(tree);
-        // Room for threads that the processes make before they are frozen.
+        // Leave room for threads that the processes create before the freeze.
         let slots = count + count / 4 + 64 + HELPERS + count.min(1024);
         let size = super::control::stub_size(slots);
         let places = layout::places(tree, size);
@@ -208,7 +208,7 @@ impl Fleet {
                     }
                     return Ok(fleet);
                 }
-                // The fresh process happens to use this place itself.
+                // The new process has a mapping of its own at this address.
                 Err(error) if error.errno() == Some(libc::EEXIST) => last = error,
                 Err(error) => return Err(error),
             }
@@ -251,7 +251,8 @@ impl Fleet {
         }
     }
 
-    /// Whether the keeper, made from an earlier survey, can make this tree. If not, drop it and spawn another.
+    /// Checks that the restore helper, spawned for an earlier survey, can restore this tree. If not, drop it and spawn
+    /// another.
     pub fn suits(&self, tree: &Tree) -> Result<(), VesselError> {
         if !layout::is_free(tree, &self.stub()) {
             return Err(outgrown("it has mapped memory where the vessels work"));
@@ -275,53 +276,54 @@ impl Fleet {
         }
     }
 
-    /// The addresses that the module unmaps at the thaw.
+    /// Returns the address range that the module unmaps at the thaw.
     pub fn stub(&self) -> Range<u64> {
         self.control.stub()
     }
 
-    /// Whether the processes live in a PID namespace of their own.
+    /// Returns whether the processes have their own PID namespace.
     pub fn in_namespace(&self) -> bool {
         self.own.numbers
     }
 
-    /// What will be different from the source, for the user.
+    /// Returns notes for the user on what will differ from the source.
     pub fn notes(&self) -> &[String] {
         &self.notes
     }
 
-    /// PID on this host of the first vessel.
+    /// Returns the host PID of the restore helper.
     pub fn first(&self) -> u32 {
         self.keeper.pid()
     }
 
-    /// PID on this host of the process at `place`, once it is made.
+    /// Returns the host PID of the process at index `place`, once it exists.
     pub fn pid(&self, place: usize) -> Option<u32> {
         self.nodes.get(&place).map(Vessel::pid)
     }
 
-    /// TID on this host of a thread of the process at `place`.
+    /// Returns the host TID of a thread of the process at index `place`.
     pub fn host_tid(&self, place: usize, tid: u32) -> Option<u32> {
         self.nodes.get(&place)?.host_tid(tid)
     }
 
-    /// PIDs on this host of all processes, in the order of the tree.
+    /// Returns the host PIDs of all processes, in tree order.
     pub fn pids(&self, tree: &Tree) -> Vec<u32> {
         (0..tree.processes.len())
             .filter_map(|place| self.pid(place))
             .collect()
     }
 
-    /// The processes that were made since the last call: the module has to be told of them, first of those by whose PID namespace it
-    /// numbers all.
+    /// Returns the host PIDs of the processes created since the last call, to be registered with the module. Outer PID
+    /// namespaces come first, because the module numbers all tasks in the namespace of the first.
     pub fn take_unlisted(&mut self) -> Vec<u32> {
         let mut all = std::mem::take(&mut self.unlisted);
         all.sort_by_key(|one| one.depth);
         all.into_iter().map(|one| one.pid).collect()
     }
 
-    /// Opens the files, and makes the processes that inherit no memory. `tree` is that of the frozen processes. If a number
-    /// is taken, a fleet with a namespace may do better. What is in `copies` is opened under the names that it has now.
+    /// Opens the files and creates the processes that inherit no memory. `tree` describes the frozen processes. If a
+    /// PID is in use, a retry in a new PID namespace may succeed. Files in `copies` are opened by their temporary
+    /// names.
     pub fn build(&mut self, tree: &Tree, copies: &Copies) -> Result<(), VesselError> {
         self.suits(tree)?;
         let Outline { plan, apart, heirs } = Outline::of(tree)?;
@@ -341,12 +343,12 @@ impl Fleet {
         let of_namespace = |tid| (tid == 0).then(|| self.keeper.pid());
         self.notes.extend(self.cgroups_v1.join(tree, of_namespace));
         namespaces::part(&self.keeper, tree)?;
-        // The cgroup namespace begins where the keeper was.
+        // The root of the cgroup namespace is the cgroup that the restore helper was in.
         if let Some(group) = &self.group {
             self.groups = Groups::make(tree, group)?;
         }
         if self.own.is_init {
-            // Whoever is made without a number shall have one that nobody else needs.
+            // Tasks created without `set_tid` must not take a PID that the tree needs.
             let last = plan::numbers(tree).last().copied();
             namespaces::count_from(&self.keeper, last.unwrap_or(1))?;
             let keeper = self.keeper.spawn(Birth {
@@ -362,7 +364,7 @@ impl Fleet {
         self.advance(tree)
     }
 
-    /// The sockets that the module has to bring to their states.
+    /// Returns the sockets whose state the module has to restore.
     pub fn sockets<'a>(
         &'a self,
         tree: &'a Tree,
@@ -389,7 +391,7 @@ impl Fleet {
         })
     }
 
-    /// Does the steps up to the next process that gets its memory.
+    /// Runs the plan up to the next [`Step::Fill`].
     fn advance(&mut self, tree: &Tree) -> Result<(), VesselError> {
         while let Some(step) = self.steps.front().copied() {
             if matches!(step, Step::Fill(_)) {
@@ -401,7 +403,7 @@ impl Fleet {
         Ok(())
     }
 
-    /// Receives the contents of files until they end. Returns the number of bytes.
+    /// Receives the file content stream to its end. Returns the number of bytes.
     pub fn receive_contents(
         &mut self,
         tree: &Tree,
@@ -410,8 +412,8 @@ impl Fleet {
         contents::receive(&self.keeper, tree, &mut self.store, from)
     }
 
-    /// Makes the mappings of the next process. Returns its place: its pages can be received now; `None` when all processes
-    /// are there.
+    /// Creates the mappings of the next process and returns its index; its pages can then be received. Returns `None`
+    /// when all processes are done.
     pub fn fill(&mut self, tree: &Tree) -> Result<Option<usize>, VesselError> {
         let Some(Step::Fill(place)) = self.steps.pop_front() else {
             return Ok(None);
@@ -422,19 +424,20 @@ impl Fleet {
         Ok(Some(place))
     }
 
-    /// Lets the process at `place` get no huge pages until [`Fleet::supply`].
+    /// Disables transparent huge pages for the process at index `place` until [`Fleet::supply`].
     pub fn hold_huge_pages(&self, place: usize) -> Result<(), VesselError> {
         memory::hold_huge_pages(self.node(place)?)
     }
 
-    /// Makes a userfaultfd for the memory of the process at `place`, which has all by now that comes before it runs.
+    /// Creates the post-copy userfaultfd of the process at index `place`. All pages that are sent before the thaw must
+    /// have arrived.
     pub fn supply(&self, tree: &Tree, place: usize) -> Result<OwnedFd, VesselError> {
         let image = tree.processes.get(place);
         let image = image.ok_or(VesselError::Incomplete(Kind::Process))?;
         memory::supply(self.node(place)?, image)
     }
 
-    /// Goes on to the next process. The pages of one that [makes others](Fleet::is_maker) have to be there by now.
+    /// Continues with the next process. If this one [forks others](Fleet::is_maker), its pages must have arrived.
     pub fn filled(&mut self, tree: &Tree) -> Result<(), VesselError> {
         self.advance(tree)
     }
@@ -466,15 +469,15 @@ impl Fleet {
         found.ok_or(VesselError::Incomplete(Kind::Process))
     }
 
-    /// What threads have of others, when all processes are there: the records that the module has to be given before
-    /// [`Fleet::settle`].
+    /// Returns the records that make threads share `files_struct` and `fs_struct` with other tasks. The module must get
+    /// them after all processes exist and before [`Fleet::settle`].
     pub fn shares(&self, tree: &Tree) -> Result<Vec<u8>, VesselError> {
         let host_tid = |tid| self.nodes.values().find_map(|vessel| vessel.host_tid(tid));
         let records = tree.shares(host_tid);
         records.ok_or(VesselError::Incomplete(Kind::Thread))
     }
 
-    /// Lets those go that only helped, when all processes are there, and places descriptors.
+    /// Ends the helpers and installs the file descriptors. All processes must exist.
     pub fn settle(&mut self, tree: &Tree) -> Result<(), VesselError> {
         let alive = tree.processes.len();
         self.store.seal()?;
@@ -526,15 +529,15 @@ impl Fleet {
         Ok(())
     }
 
-    /// Does what is left when all pages have arrived and everything is settled.
+    /// Restores the remaining state, after all pages have arrived and [`Fleet::settle`] has run.
     pub fn finish(&mut self, tree: &Tree) -> Result<(), VesselError> {
-        // While all of them still have the privileges for it.
+        // These need privileges, so they precede the change of credentials.
         trace::attach(tree, |place| self.node(place))?;
         owners::set(tree, |place| self.node(place))?;
         numbers::of_children(tree, |place| self.node(place))?;
         for (place, image) in tree.processes.iter().enumerate() {
             self.node(place)?.finish(tree, place, &self.store)?;
-            // Before its children, which come later, ask for a signal at the end of this thread.
+            // The leader must exit before its children, which come later, set `PR_SET_PDEATHSIG`.
             if let Some(vessel) = self.nodes.get_mut(&place) {
                 vessel.end_leader(image)?;
             }
@@ -549,11 +552,12 @@ impl Fleet {
             .extend(autogroups::set(tree, |place| self.pid(place)));
         self.subjects.domains.create(tree)?;
         self.subjects.logins = Logins::open(tree, &mut self.notes);
-        // Nobody opens or closes a file any more that could be watched.
+        // Last, so that the restore itself causes no inotify or fanotify events.
         watched::watch(tree, |place| self.node(place))
     }
 
-    /// What was made is undone with the frozen processes from here on. Files get their places by `ledger`.
+    /// Transfers the cleanup of created objects: from here on they are undone together with the frozen processes.
+    /// `ledger` moves the files into place.
     pub fn hand_over(&mut self, tree: &Tree, ledger: &mut Ledger) -> Result<(), VesselError> {
         self.store.names.hand_over(ledger)?;
         self.store.socket_paths.hand_over(ledger)?;
@@ -572,7 +576,7 @@ impl Fleet {
         }
     }
 
-    /// Kills all vessels and waits until their numbers are free.
+    /// Kills all vessels and waits until their PIDs are free.
     pub fn clear(&mut self) {
         let all = || self.nodes.values().chain(self.helpers.values());
         all().for_each(Vessel::kill);
@@ -587,7 +591,7 @@ impl Fleet {
         all().for_each(wait);
         let pids: Vec<u32> = all().map(Vessel::pid).collect();
         self.let_go(abi::DISCARD);
-        // A second attempt wants the same PIDs, which are free only when their parents have waited for them.
+        // A retry needs the same PIDs, which are free only once the processes are reaped.
         for pid in pids {
             while threads::in_use(pid) && Instant::now() < deadline {
                 std::thread::sleep(Duration::from_millis(1));
@@ -604,7 +608,7 @@ impl Fleet {
         }
     }
 
-    /// Notes what will differ.
+    /// Records notes on what will differ from the source.
     fn note(&mut self, tree: &Tree) {
         let Some(image) = tree.first() else { return };
         let process = &image.process;
@@ -619,15 +623,15 @@ impl Fleet {
         }
     }
 
-    /// The records that the module restores of the process at `place`: threads with their TIDs on this host, registers,
-    /// restarts, seccomp filters, labels, pending signals, timers, what was used.
+    /// Returns the records that the module restores for the process at index `place`: threads with their host TIDs,
+    /// registers, restart blocks, seccomp filters, labels, pending signals, timers and resource usage.
     pub fn restore_records(
         &self,
         tree: &Tree,
         uses: &Uses<'_>,
         place: usize,
     ) -> Result<Vec<u8>, VesselError> {
-        // Some are told of threads of others.
+        // Some records refer to threads of other processes.
         let elsewhere = |tid| self.nodes.values().find_map(|vessel| vessel.host_tid(tid));
         let host_tid = |tid| self.host_tid(place, tid).or_else(|| elsewhere(tid));
         let descriptor = |id: u32| {
@@ -643,7 +647,7 @@ impl Fleet {
             .ok_or(VesselError::Incomplete(Kind::Thread))
     }
 
-    /// Stops caring for the processes: they live on when this value is gone.
+    /// Gives up ownership of the processes, so that they survive this value.
     pub fn release(mut self) {
         self.let_go(abi::RELEASE);
         self.released = true;
@@ -652,7 +656,7 @@ impl Fleet {
     }
 }
 
-/// Whether the process was started before this host was. Its own clocks began earlier.
+/// Returns whether the process started before this host booted.
 fn is_older_than_host(image: &Image) -> bool {
     let usage = image.threads.first().and_then(|leader| leader.usage);
     let Some(usage) = usage else { return false };

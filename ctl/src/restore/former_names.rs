@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Files that were opened through a hard link that is gone. The keeper has opened them by a remaining one; it links the former
-//! name, opens that and unlinks it, so that procfs shows what it showed on the source.
+//! Restores files that were opened through a hard link that is gone. The restore helper has opened them by a remaining
+//! link; it links the former name, opens that and unlinks it, so that procfs shows what it showed on the source.
 
 use super::list::args;
 use super::list::List;
@@ -13,7 +13,8 @@ use crate::sys::file;
 use crate::sys::process;
 use std::os::fd::AsFd;
 
-/// Opens all of them again. A file whose former name is taken, or has no directory here, stays open under the remaining one.
+/// Reopens all such files. A file whose former name is taken, or has no directory here, stays open under the remaining
+/// name.
 pub(super) fn reopen(maker: &Maker<'_>) -> Result<(), VesselError> {
     for (id, former) in &maker.tree.former_names {
         let found = (maker.tree.file(*id), maker.kept(*id), split(former));
@@ -35,7 +36,8 @@ pub(super) fn reopen(maker: &Maker<'_>) -> Result<(), VesselError> {
     Ok(())
 }
 
-/// Links the file that the keeper has as `number`, and returns an `O_PATH` file descriptor of the link, which is unlinked again.
+/// Links the restore helper's fd `number`, and returns an `O_PATH` file descriptor of the link, which is unlinked
+/// again.
 fn through_link(
     maker: &Maker<'_>,
     of: &OpenFile,
@@ -65,7 +67,7 @@ fn through_link(
     Ok(Some(maker.keeper.run(&list)?.of(lifted) as u32))
 }
 
-/// Device and inode of a file descriptor of the keeper.
+/// Returns the device and inode of a file descriptor of the restore helper.
 fn inode(maker: &Maker<'_>, number: u32) -> Result<(u64, u64), VesselError> {
     let copy = process::pidfd_getfd(maker.keeper.pidfd(), number);
     let status = copy.and_then(|copy| file::status_of(copy.as_fd()));

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The control group that moved processes had for themselves on their host is made here as well, with its limits: a scope of systemd, or
-//! a directory.
+//! Recreates the cgroup that the processes had to themselves on the source, with its limits, as a systemd scope or a
+//! plain cgroup.
 
 use super::namespaces;
 use crate::host::process::directory_of_group;
@@ -24,9 +24,9 @@ use std::thread;
 use std::time::Duration;
 use std::time::Instant;
 
-/// How long systemd may take to make a scope.
+/// How long systemd may take to start a scope.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// The limits that systemd sets itself, and how it calls them (systemd.resource-control(5)).
+/// Cgroup files that systemd manages, and their property names (systemd.resource-control(5)).
 const PROPERTIES: [(&str, &str); 11] = [
     ("cpu.weight", "CPUWeight"),
     ("cpuset.cpus", "AllowedCPUs"),
@@ -41,18 +41,18 @@ const PROPERTIES: [(&str, &str); 11] = [
     ("pids.max", "TasksMax"),
 ];
 
-/// A control group in which processes are being made. It is removed with this value.
+/// The cgroup that the processes are restored in. It is removed on drop.
 #[derive(Debug)]
 pub struct PreparedGroup {
     directory: PathBuf,
-    /// Directories that were made, each behind the one around it.
+    /// Directories that were created, parents first.
     made: Vec<PathBuf>,
-    /// What keeps a scope from ending: it ends itself when its input does.
+    /// Keeps the scope alive. It exits at the end of its standard input.
     placeholder: Option<Child>,
 }
 
 impl PreparedGroup {
-    /// Makes it, without limits: processes that are being made need more than others.
+    /// Creates the cgroup without limits, since processes need more resources during restore.
     pub fn make(place: &GroupPlace, groups: &[GroupImage]) -> io::Result<Self> {
         let directory = Path::new(CGROUPS).join(procfs::unescape_path(&place.path));
         let events = procfs::read_to_string(directory.join("cgroup.events"));
@@ -72,18 +72,18 @@ impl PreparedGroup {
         Ok(group)
     }
 
-    /// Directory of the group.
+    /// Returns the directory of the cgroup.
     pub fn directory(&self) -> &Path {
         &self.directory
     }
 
-    /// The name of the scope, if it is one.
+    /// Returns the unit name if the cgroup is a scope.
     pub fn scope(&self) -> Option<String> {
         let name = self.directory.file_name()?.to_str()?.to_owned();
         self.placeholder.is_some().then_some(name)
     }
 
-    /// It has its processes, and lasts as long as these.
+    /// Keeps the cgroup, which now holds the processes and lasts as long as they do.
     pub fn release(mut self) {
         self.made.clear();
     }
@@ -122,7 +122,7 @@ impl PreparedGroup {
             "TasksMax",
             "t",
             &u64::MAX.to_string(),
-            // It leaves the groups in it alone.
+            // Delegation keeps systemd from touching the child cgroups.
             "Delegate",
             "b",
             "true",
@@ -149,7 +149,7 @@ impl PreparedGroup {
         let around: Vec<PathBuf> = around.map(Path::to_owned).collect();
         for directory in around.into_iter().rev() {
             for one in &controllers {
-                // Those that this host lacks, and names that are none, are missed when the limits are set.
+                // Unavailable or invalid controllers are reported when the limits are set.
                 let file = directory.with_file_name("cgroup.subtree_control");
                 let _ = fs::write(file, format!("+{one}"));
             }
@@ -164,7 +164,7 @@ impl PreparedGroup {
     }
 }
 
-/// Tells systemd of the limits that a scope has got from pmig.
+/// Tells systemd the limits that pmig has set on a scope.
 pub(super) fn set_limits(scope: &str, limits: &[(String, String)]) -> io::Result<()> {
     let properties: Vec<String> = limits.iter().filter_map(property).collect();
     let mut words = vec!["systemctl", "set-property", "--runtime", "--", scope];
@@ -175,7 +175,7 @@ pub(super) fn set_limits(scope: &str, limits: &[(String, String)]) -> io::Result
     }
 }
 
-/// What systemd has to be told for it to set the same; none for what it does not know.
+/// Returns the systemd property assignment for a cgroup setting, if there is one.
 fn property((name, value): &(String, String)) -> Option<String> {
     if name == "cpu.max" {
         let (quota, period) = value.split_once(' ')?;
@@ -205,7 +205,7 @@ impl Drop for PreparedGroup {
     }
 }
 
-/// Removes the groups in a group that have no processes.
+/// Recursively removes the empty child cgroups of `directory`.
 fn remove_below(directory: &Path) {
     for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
         if entry.file_type().is_ok_and(|kind| kind.is_dir()) {

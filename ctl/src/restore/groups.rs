@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Control groups below that of a service or a container, as the processes had them.
+//! Restores the cgroup subtree below the cgroup of a service or container.
 
 use super::VesselError;
 use crate::host::process::CGROUPS;
@@ -20,7 +20,7 @@ use std::os::unix::fs::chown;
 use std::path::Path;
 use std::path::PathBuf;
 
-/// Whether a path leads to a file of the groups that the processes have for themselves: it is there when they are.
+/// Returns whether `path` is in the tree's own cgroups, and so will exist once they are restored.
 pub(super) fn will_be_there(tree: &Tree, path: &[u8]) -> bool {
     let path = path_of(path);
     let is_own = match (tree.service(), &tree.group_place) {
@@ -35,26 +35,26 @@ pub(super) fn will_be_there(tree: &Tree, path: &[u8]) -> bool {
         && (is_own || tree.cgroup_namespace.is_some())
 }
 
-/// Groups that were made for a tree.
+/// The cgroups that were created for a tree.
 #[derive(Debug)]
 pub(super) struct Groups {
-    /// That of all.
+    /// The root of the subtree.
     root: PathBuf,
-    /// Where each process belongs.
+    /// The cgroup of each process, by PID.
     homes: HashMap<u32, PathBuf>,
 }
 
-/// Moves a process into a group.
+/// Moves a process into a cgroup.
 fn enter(group: &Path, pid: &str) -> io::Result<()> {
     match fs::write(group.join("cgroup.procs"), pid) {
-        // It has ended.
+        // The process has exited.
         Err(error) if error.raw_os_error() == Some(libc::ESRCH) => Ok(()),
         done => done,
     }
 }
 
 impl Groups {
-    /// Makes those of a tree below `root`, in which there are only vessels; none if it has none.
+    /// Creates the tree's cgroups below `root`, which holds only vessels. Returns `None` if the tree has none.
     pub(super) fn make(tree: &Tree, root: &Path) -> Result<Option<Self>, VesselError> {
         if tree.groups.is_empty() {
             return Ok(None);
@@ -86,7 +86,7 @@ impl Groups {
             let first = tree.groups.first();
             first.map_or(Ok(()), |one| give(&self.root, one))?;
         }
-        // A group whose controllers others have below it has no processes of its own.
+        // A cgroup that enables controllers for its children must have no processes itself.
         let first = tree.first().and_then(|image| self.homes.get(&image.pid()));
         if let Some(first) = first.filter(|first| **first != self.root) {
             let vessels = procfs::read_to_string(self.root.join("cgroup.procs"))?;
@@ -98,7 +98,7 @@ impl Groups {
                 continue;
             };
             let directory = self.root.join(procfs::unescape_path(&one.path));
-            // Some are there on the source only because others need them.
+            // The source may have enabled some controllers only for the sake of other cgroups.
             let here = procfs::read_to_string(directory.join("cgroup.controllers"))?;
             let is_here = |word: &&str| here.split_whitespace().any(|own| own == *word);
             let words = wanted.split_whitespace().filter(is_here);
@@ -110,7 +110,7 @@ impl Groups {
         Ok(())
     }
 
-    /// Puts a process, which has the number `pid` here, where it was. Its children begin there.
+    /// Moves the process with host PID `pid` into its cgroup, which its children inherit.
     pub(super) fn admit(&self, own_pid: u32, pid: u32) -> Result<(), VesselError> {
         let Some(home) = self.homes.get(&own_pid) else {
             return Ok(());
@@ -122,7 +122,7 @@ impl Groups {
         )))
     }
 
-    /// Sets limits and the like, when all processes are there. Returns what this host does not take.
+    /// Applies limits and other settings once all processes exist. Returns a note for each that this host rejects.
     pub(super) fn set(&self, tree: &Tree) -> Vec<String> {
         let mut notes = Vec::new();
         for one in &tree.groups {
@@ -152,7 +152,7 @@ fn set(directory: &Path, name: &str, value: &str) -> io::Result<()> {
     }
 }
 
-/// Gives a group to its owner.
+/// Delegates a cgroup to its owner.
 fn give(directory: &Path, one: &GroupImage) -> io::Result<()> {
     let (user, group) = (Some(one.owner.0), Some(one.owner.1));
     if one.owner == (0, 0) {
@@ -168,7 +168,7 @@ fn give(directory: &Path, one: &GroupImage) -> io::Result<()> {
     chown(directory, user, group)
 }
 
-/// Removes the groups again, in which there are no processes any more but one that waits for a service to come.
+/// Removes the tree's cgroups. The only process left in them may be the placeholder of a service.
 pub fn remove(tree: &Tree, root: &Path) {
     for one in tree.groups.iter().rev() {
         let directory = root.join(procfs::unescape_path(&one.path));

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Huge pages that this host must have free.
+//! Checks that this host has enough free hugetlb pages.
 
 use super::Moment;
 use crate::image::Tree;
@@ -8,7 +8,7 @@ use pmig_wire::mm::vma;
 use std::collections::BTreeMap;
 use std::collections::HashSet;
 
-/// How many huge pages of each size, a power of two, a tree needs at most. What is mapped with `MAP_NORESERVE` may have fewer.
+/// Returns the maximum number of huge pages that a tree needs, by page shift. `MAP_NORESERVE` mappings may use fewer.
 fn needed(tree: &Tree, moment: Moment) -> BTreeMap<u8, u64> {
     let mut needed = BTreeMap::new();
     let mut add = |shift: u8, pages: u64| {
@@ -16,7 +16,7 @@ fn needed(tree: &Tree, moment: Moment) -> BTreeMap<u8, u64> {
         *sum = sum.saturating_add(pages);
     };
     for one in tree.processes.iter().flat_map(|image| &image.vmas) {
-        // A private mapping may come to have as many of its own, whatever its file has.
+        // A private mapping may copy every page, in addition to the pages of its file.
         if one.page_shift != 0 && one.flags.get() & vma::SHARED == 0 {
             let length = one.end.get().saturating_sub(one.start.get());
             add(one.page_shift, length >> one.page_shift);
@@ -25,7 +25,7 @@ fn needed(tree: &Tree, moment: Moment) -> BTreeMap<u8, u64> {
     // Several open files may be one object.
     let mut seen = HashSet::new();
     if moment == Moment::Frozen {
-        // Their first copies have taken what they need.
+        // The initial copies of staged files already hold their pages.
         let offers = tree.offered().into_iter();
         seen.extend(offers.map(|offer| offer.first.object()));
     }
@@ -40,7 +40,7 @@ fn needed(tree: &Tree, moment: Moment) -> BTreeMap<u8, u64> {
     needed
 }
 
-/// How many huge pages of a size this host has that nobody uses or may still come to use, and how many it may make.
+/// Returns the number of huge pages of one size that are free and unreserved, or can be overcommitted.
 fn available(shift: u8) -> u64 {
     let kilobytes = (1u64 << shift) >> 10;
     let number = |name: &str| -> u64 {
@@ -53,7 +53,7 @@ fn available(shift: u8) -> u64 {
     free.saturating_add(more)
 }
 
-/// What is missing, in words.
+/// Describes the first shortage.
 fn lack(needed: &BTreeMap<u8, u64>, available: impl Fn(u8) -> u64) -> Option<String> {
     let lacks = |(shift, pages): (&u8, &u64)| {
         let kilobytes = (1u64 << shift) >> 10;
@@ -63,7 +63,7 @@ fn lack(needed: &BTreeMap<u8, u64>, available: impl Fn(u8) -> u64) -> Option<Str
     needed.iter().find_map(lacks)
 }
 
-/// What this host lacks of the huge pages of a tree.
+/// Describes the huge pages that the tree needs and this host lacks, if any.
 pub(super) fn missing(tree: &Tree, moment: Moment) -> Option<String> {
     lack(&needed(tree, moment), available)
 }
@@ -98,7 +98,7 @@ mod tests {
             mapping(1 << 32, 4, 21, vma::HUGETLB | vma::FILE),
         ];
         let mut tree = Tree::from(image);
-        // A child has as many as its parent.
+        // A child needs as many as its parent.
         tree.processes.push(tree.processes[0].clone());
         assert_eq!(
             needed(&tree, Moment::Running),

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0
-//! A container of podman whose processes are yet to come.
+//! A podman container that is created but does not have its processes yet.
 //!
-//! podman restores the container, and has its runtime restore the processes, which is pmig ([`crate::cmd::runtime`]): that makes
-//! the container with the real runtime, so there is a first process that only waits to begin, and asks the agent here. Vessels
-//! are made in the container's cgroup, with its mounts and its network. The first of them is a child of podman's monitor, which
-//! takes it for the container.
+//! podman restores the container and asks its OCI runtime, which is pmig ([`crate::cmd::runtime`]), to restore the
+//! processes. pmig creates the container with the real runtime, which leaves an init process waiting to be started, and
+//! then connects to the agent. Vessels are created in the container's cgroup, with its mounts and its network
+//! namespace. The first is a child of conmon, which treats it as the container's init.
 
 use super::VesselError;
 use crate::host::podman;
@@ -40,42 +40,42 @@ use std::thread;
 use std::time::Duration;
 use std::time::Instant;
 
-/// How long podman may take to make a container.
+/// How long podman may take to create a container.
 const PATIENCE: Duration = Duration::from_secs(120);
 
-/// Where it is noted, beside what podman needs, which container is being made.
+/// Name of the file, next to podman's files, that holds the ID of the container being created.
 const NOTE: &str = "container";
 
-/// What the agent wants of the runtime.
+/// A request from the agent to the runtime.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Order {
     /// Start a program.
     Start {
-        /// Where it is.
+        /// Path of the executable.
         program: PathBuf,
-        /// Its first descriptors.
+        /// Its standard input, output and error.
         files: [PathBuf; 3],
         /// Namespaces to enter first.
         namespaces: Vec<PathBuf>,
     },
-    /// End: the container has this first process.
+    /// Exit, and report this process as the container's init.
     End {
         /// Its PID on this host.
         pid: u32,
     },
 }
 
-/// Sends a message to the other end.
+/// Sends a message as one line of JSON.
 pub(crate) fn send(mut stream: &UnixStream, message: &impl Serialize) -> io::Result<()> {
     let mut line = serde_json::to_vec(message)?;
     line.push(b'\n');
     stream.write_all(&line)
 }
 
-/// Waits for a message of the other end.
+/// Receives one message.
 pub(crate) fn receive<T: DeserializeOwned>(stream: &UnixStream) -> io::Result<T> {
     let mut line = String::new();
-    // Nothing follows before there is an answer.
+    // Buffering is safe: the peer sends nothing more until it has a reply.
     BufReader::new(stream).read_line(&mut line)?;
     if line.is_empty() {
         return Err(io::ErrorKind::UnexpectedEof.into());
@@ -83,7 +83,7 @@ pub(crate) fn receive<T: DeserializeOwned>(stream: &UnixStream) -> io::Result<T>
     Ok(serde_json::from_str(&line)?)
 }
 
-/// Removes what an agent that is dead has begun in directories below `place`. `claimed` are containers that somebody else cares for.
+/// Removes the containers and directories that a dead agent left below `place`. Containers in `claimed` are kept.
 pub fn clean_up(place: &Path, claimed: &[String]) {
     let all = fs::read_dir(place).into_iter().flatten().flatten();
     for directory in all.map(|entry| entry.path()) {
@@ -95,21 +95,21 @@ pub fn clean_up(place: &Path, claimed: &[String]) {
     }
 }
 
-/// Such a container. It is removed with this value.
+/// A created container that awaits its processes. It is removed on drop.
 #[derive(Debug)]
 pub struct Hull {
     id: String,
     kit: Kit,
     podman: Mutex<Child>,
     runtime: UnixStream,
-    /// PID of the process that waits.
+    /// PID of the waiting init process.
     waiting: u32,
-    /// Somebody else removes it.
+    /// Set when the caller has taken over its removal.
     is_released: AtomicBool,
 }
 
 impl Hull {
-    /// Lets podman make the container that `archive` describes. What is needed for that is kept in `directory`.
+    /// Has podman create the container that `archive` describes. Working files are kept in `directory`.
     pub fn make(one: &ContainerImage, archive: &[u8], directory: &Path) -> io::Result<Self> {
         let comes = |port: &SocketAddr| !port.ip().is_unspecified() && !port.ip().is_loopback();
         let kit = Kit::new(directory, !one.ports.iter().any(comes))?;
@@ -162,24 +162,24 @@ impl Hull {
         Ok(hull)
     }
 
-    /// PID of a process that is in the container, and does nothing.
+    /// Returns the PID of the idle process in the container.
     pub fn pid(&self) -> u32 {
         self.waiting
     }
 
-    /// Directory of its cgroup.
+    /// Returns the directory of the container's cgroup.
     pub fn cgroup(&self) -> PathBuf {
         directory_of_group(self.waiting)
     }
 
-    /// Starts a program in it, as a child of its monitor.
+    /// Starts a program in the container as a child of conmon. Returns its pidfd.
     pub(super) fn start(&self, order: &Order) -> io::Result<OwnedFd> {
         send(&self.runtime, order)?;
         let answer: Result<u32, i32> = receive(&self.runtime)?;
         process::pidfd_open(answer.map_err(io::Error::from_raw_os_error)?)
     }
 
-    /// Makes `pid` its first process, which that stays.
+    /// Makes `pid` the container's init process for good.
     pub fn man(&self, pid: u32) -> Result<(), VesselError> {
         let work = || {
             send(&self.runtime, &Order::End { pid })?;
@@ -205,12 +205,12 @@ impl Hull {
         work().map_err(VesselError::agent("let podman know a container"))
     }
 
-    /// The number of the container.
+    /// Returns the container ID.
     pub fn id(&self) -> &str {
         &self.id
     }
 
-    /// Leaves it to somebody else to remove it.
+    /// Leaves the removal of the container to the caller.
     pub fn release(&self) {
         self.is_released.store(true, Ordering::Relaxed);
     }
@@ -221,7 +221,7 @@ impl Drop for Hull {
         if *self.is_released.get_mut() {
             return;
         }
-        // The runtime fails, and so does podman.
+        // This makes the runtime fail, and podman with it.
         let _ = self.runtime.shutdown(std::net::Shutdown::Both);
         let podman = self.podman.get_mut();
         let _ = podman.unwrap_or_else(PoisonError::into_inner).wait();

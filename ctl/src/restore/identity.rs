@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Whether a file of this host is the one that the process has open.
+//! Checks whether a file on this host is the one that the process has open.
 
 use super::Moment;
 use crate::host::elf;
@@ -15,9 +15,9 @@ use std::io;
 /// How a file of this host differs from the one in the image.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Difference {
-    /// Not the same kind of file.
+    /// A different file type.
     Kind(String),
-    /// The same kind, but another file.
+    /// The same type, but different contents.
     Content(String),
     /// Another build of a program or library.
     Build(String),
@@ -31,12 +31,12 @@ impl Difference {
     }
 }
 
-/// Why a file that only root can open is not opened for a user.
+/// The reason for refusing to open a file as root on behalf of a user.
 pub(super) const OWNER_DIFFERS: &str =
     "the user may not open it here, and on the source it has another owner or other rights";
 
-/// Whether a file of this host has the owner and the rights that it had on the source. Users that have numbers of their own there have
-/// them here too, and no others.
+/// Returns whether the file has the same owner and mode as on the source. Always true for a tree with a user namespace,
+/// whose users have the same ID mapping here and no other IDs.
 pub(super) fn has_same_owner(tree: &Tree, of: &OpenFile, status: &Status) -> bool {
     let here = (status.mode & RIGHTS, status.uid, status.gid);
     let there = tree.access(of.id());
@@ -57,7 +57,7 @@ fn kind_name(mode: u32) -> &'static str {
     }
 }
 
-/// Compares what can be compared between two hosts: device and inode numbers cannot.
+/// Compares the attributes that are comparable between hosts, which device and inode numbers are not.
 pub(super) fn compare(open: &OpenFile, status: &Status, moment: Moment) -> Option<Difference> {
     let mode = open.file.mode.get();
     if mode & libc::S_IFMT != status.kind() {
@@ -77,8 +77,8 @@ pub(super) fn compare(open: &OpenFile, status: &Status, moment: Moment) -> Optio
     }
 }
 
-/// The same, for a file of which `build` may say which build it is: then that decides, whatever its size and times are.
-/// `file` opens what is here.
+/// Like [`compare`], but if `build` is known, the build ID decides regardless of size and mtime. `file` opens the local
+/// file.
 pub(super) fn differs(
     open: &OpenFile,
     build: Option<&FileBuild>,

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Sockets of IPv4 and IPv6. Connections of TCP are made under repair (`TCP_REPAIR`), so no peer hears of it.
+//! Restores IPv4 and IPv6 sockets. TCP connections are created in `TCP_REPAIR` mode, so the peer sees no packets.
 
 use super::check::Report;
 use super::list::args;
@@ -43,14 +43,14 @@ use std::net::IpAddr;
 use std::net::SocketAddr;
 use std::os::fd::AsFd;
 
-/// Bytes that are put into a queue with one call: the kernel takes no more into one piece (tcp_send_rcvq()).
+/// Bytes written to a queue per system call: the kernel puts no more into one skb (tcp_send_rcvq()).
 const PIECE: usize = 64 * 1024;
-/// Bytes that are sent to the keeper with one list.
+/// Bytes sent to the restore helper in one list.
 const BYTES: usize = 8 * PIECE;
-/// Room for all that waits, until the socket has the room that it had.
+/// Temporary buffer size that fits all queued data, until the original size is restored.
 const ROOM: i32 = 1 << 29;
 
-/// Of include/uapi/linux/tcp.h.
+/// From include/uapi/linux/tcp.h.
 const TCP_REPAIR: i32 = 19;
 const TCP_REPAIR_QUEUE: i32 = 20;
 const TCP_QUEUE_SEQ: i32 = 21;
@@ -71,7 +71,7 @@ const MCAST_JOIN_GROUP: i32 = 42;
 const IPV6_TRANSPARENT: i32 = 75;
 const IPV6_FREEBIND: i32 = 78;
 
-/// An address as `bind` takes it.
+/// Encodes a `sockaddr_in` or `sockaddr_in6`.
 fn socket_address(address: SocketAddr, interface: u32) -> Vec<u8> {
     let port = address.port().to_be_bytes();
     match address.ip() {
@@ -87,7 +87,7 @@ fn socket_address(address: SocketAddr, interface: u32) -> Vec<u8> {
     }
 }
 
-/// The interface that a socket is bound to. It has another number here.
+/// Returns this host's ifindex of the interface that a socket is bound to, or 0.
 fn interface_of(end: &InetEnd) -> u32 {
     if end.socket.interface.get() == 0 {
         return 0;
@@ -98,14 +98,14 @@ fn interface_of(end: &InetEnd) -> u32 {
     name.and_then(addresses::interface_named).unwrap_or(0)
 }
 
-/// The port that a socket gets here, and the address.
+/// How a socket is bound on this host.
 #[derive(Clone, Copy)]
 enum Port {
-    /// None yet.
+    /// Unbound.
     None,
-    /// Any will do, best the one that it had: its peer sees it come from elsewhere in any case.
+    /// Any port, preferably the original: the peer sees a new source address anyway.
     Any(SocketAddr),
-    /// This one.
+    /// Exactly this address and port.
     Fixed(SocketAddr),
 }
 
@@ -122,7 +122,7 @@ impl Port {
     }
 }
 
-/// Makes one socket.
+/// Builds the syscall list that creates one socket.
 struct Builder<'a> {
     list: List,
     end: &'a InetEnd,
@@ -145,7 +145,7 @@ impl Builder<'_> {
         self.set_number(what, (libc::IPPROTO_TCP, name), value);
     }
 
-    /// Whether it may have an address that no interface has, and send from it: the address comes later.
+    /// Sets or clears `IP_FREEBIND` and `IP_TRANSPARENT`, which allow an address that this host does not have yet.
     fn let_roam(&mut self, on: bool) {
         let is_new = self.end.socket.family.get() == libc::AF_INET6 as u32;
         let options = match is_new {
@@ -153,7 +153,7 @@ impl Builder<'_> {
             false => [libc::IP_FREEBIND, libc::IP_TRANSPARENT].map(|name| (libc::IPPROTO_IP, name)),
         };
         for (level, name) in options {
-            // The program has it itself.
+            // Leave an option alone that the program has set.
             if !self.end.options.iter().any(|one| one.is(level, name)) {
                 self.set_number("let a socket have an address", (level, name), on.into());
             }
@@ -184,7 +184,7 @@ impl Builder<'_> {
         }
     }
 
-    /// Joins the groups. Whether the interfaces are here was checked.
+    /// Joins the multicast groups. Admission has checked that the interfaces exist.
     fn groups(&mut self) {
         for (group, name) in &self.end.groups {
             let interface = addresses::interface_named(name).unwrap_or(0);
@@ -214,7 +214,7 @@ impl Builder<'_> {
         }
     }
 
-    /// The socket and `address`, as `bind()` and `connect()` take them.
+    /// Returns the arguments of `bind()` or `connect()` for `address`.
     fn with_address(&mut self, address: SocketAddr) -> [Argument; 3] {
         let address = socket_address(address, interface_of(self.end));
         let place = self.list.data(&address);
@@ -226,14 +226,14 @@ impl Builder<'_> {
         self.list.call("bind a socket", libc::SYS_bind, &arguments);
     }
 
-    /// Gives it this port, if that is free. If not, it gets another one when it connects.
+    /// Binds to this port if it is free. Otherwise `connect()` picks one.
     fn bind_loosely(&mut self, own: SocketAddr) {
         let arguments = self.with_address(own);
         self.list
             .attempt("bind a socket", libc::SYS_bind, &arguments);
     }
 
-    /// Gives it an address, but no port yet: it has released the one that it had.
+    /// Binds to an address without a port, for a socket that has released its port.
     fn bind_address(&mut self, own: SocketAddr) {
         let option = (libc::IPPROTO_IP, libc::IP_BIND_ADDRESS_NO_PORT);
         let mut options = self.end.options.iter();
@@ -249,7 +249,7 @@ impl Builder<'_> {
             .call("connect a socket", libc::SYS_connect, &arguments);
     }
 
-    /// Connects it under repair: as far as this host is concerned it has always been connected.
+    /// Connects in `TCP_REPAIR` mode, without a handshake.
     fn reconnect(&mut self, one: &TcpConnection) {
         let options = |bit| one.options.get() & bit != 0;
         let has_end = inet::has_peer_ended(self.end.socket.state.get());
@@ -279,7 +279,7 @@ impl Builder<'_> {
         let option = (libc::IPPROTO_TCP, TCP_REPAIR_OPTIONS);
         self.set("set what was agreed with the peer", option, &bytes);
         if options(option::TIMESTAMPS) {
-            // The lowest bit says whether microseconds are counted.
+            // The lowest bit selects microsecond resolution.
             let micro = u32::from(options(option::MICROSECONDS));
             let stamp = one.timestamp.get() & !1 | micro;
             self.tcp("set the time stamp", TCP_TIMESTAMP, stamp as i32);
@@ -287,7 +287,7 @@ impl Builder<'_> {
     }
 }
 
-/// The protocol that a socket has here: who waits for connections of MPTCP waits for those of TCP where there is no other.
+/// Returns the socket's protocol on this host. An MPTCP listener falls back to TCP if MPTCP is unavailable.
 fn protocol(end: &InetEnd) -> u32 {
     let [family, kind] = [end.socket.family.get(), end.kind()].map(|number| number as i32);
     let wanted = end.protocol();
@@ -299,11 +299,11 @@ fn protocol(end: &InetEnd) -> u32 {
     }
 }
 
-/// Makes a socket, as far as it needs no bytes. Returns where the keeper has it.
+/// Creates a socket without its queued data. Returns its fd in the restore helper.
 fn make_one(maker: &Maker<'_>, end: &InetEnd) -> Result<u32, VesselError> {
     let socket = &end.socket;
     let mut list = List::new();
-    // Who waits for connections has those that wait.
+    // A connection in an accept queue belongs to the owner of the listener.
     let opener = maker.opener_of(match socket.listener.get() {
         0 => end.id(),
         listener => listener,
@@ -335,7 +335,7 @@ fn make_one(maker: &Maker<'_>, end: &InetEnd) -> Result<u32, VesselError> {
                 Port::None => {}
                 Port::Any(own) => builder.bind_loosely(own),
                 Port::Fixed(own) if own.port() == 0 && is_closed => builder.bind_address(own),
-                // It shared its port with other connections, and needs it only to connect again.
+                // It shared its port with other connections, and needs it only to reconnect.
                 Port::Fixed(own) if maker.tree.is_disconnected(end) => builder.bind_loosely(own),
                 Port::Fixed(own) => builder.bind(own),
             }
@@ -353,7 +353,8 @@ fn make_one(maker: &Maker<'_>, end: &InetEnd) -> Result<u32, VesselError> {
     options::finish(maker, &mut builder.list, (made, end.id()), filter)
 }
 
-/// The address and port that a socket gets. Who has not chosen the address gets one of this host when it connects.
+/// Returns the local address and port to bind to. A socket that did not choose its address gets one of this host when
+/// it connects.
 fn own_address(tree: &Tree, end: &InetEnd) -> SocketAddr {
     let own = end.own();
     let address = own.ip().to_canonical();
@@ -370,7 +371,7 @@ fn own_address(tree: &Tree, end: &InetEnd) -> SocketAddr {
     SocketAddr::new(any, own.port())
 }
 
-/// Puts bytes into the connection `number` of the keeper, which is under repair.
+/// Writes `bytes` to the connection at the restore helper's fd `number`, after setting the TCP options `before`.
 fn fill(
     maker: &Maker<'_>,
     number: u32,
@@ -396,10 +397,10 @@ fn fill(
     Ok(())
 }
 
-/// Makes all of them. Connections stay under repair until the module has brought them to their states.
+/// Creates all IP sockets. Connections stay in `TCP_REPAIR` mode until the module has restored their state.
 pub(super) fn make(maker: &Maker<'_>) -> Result<(), VesselError> {
     let all = &maker.tree.inet_sockets;
-    // Who waits for connections shares its port with them, which it cannot take any more when they are there.
+    // Listeners come first: they share their port with their connections, and cannot bind once those exist.
     let (first, then): (Vec<_>, Vec<_>) = all
         .iter()
         .partition(|end| end.connection.is_none() && !maker.tree.is_disconnected(end));
@@ -419,7 +420,7 @@ pub(super) fn make(maker: &Maker<'_>) -> Result<(), VesselError> {
         let (sent, waiting) = end.sent.split_at(length.min(end.sent.len()));
         fill(maker, number, &[(TCP_REPAIR_QUEUE, SEND_QUEUE)], sent)?;
         if !waiting.is_empty() {
-            // The peer allows nothing yet, so it stays where it is.
+            // The send window is still closed, so the data stays queued.
             let filled = fill(maker, number, &[(TCP_REPAIR, REPAIR_OFF)], waiting);
             let mut list = List::new();
             let place = list.data(&REPAIR_ON.to_ne_bytes());
@@ -431,7 +432,7 @@ pub(super) fn make(maker: &Maker<'_>) -> Result<(), VesselError> {
                 size_of::<i32>()
             ];
             list.call("repair a connection", libc::SYS_setsockopt, arguments);
-            // Else its peer would hear that it is closed.
+            // Even after a failure: outside repair mode, closing the socket would notify the peer.
             maker.keeper.run(&list)?;
             filled?;
         }
@@ -439,11 +440,11 @@ pub(super) fn make(maker: &Maker<'_>) -> Result<(), VesselError> {
     Ok(())
 }
 
-/// Makes a socket like this one for a moment. Others may share its port if all of them allow that.
+/// Probes with a temporary socket that has the same options, since they decide whether the port can be shared.
 fn attempt(end: &InetEnd, port: Port) -> io::Result<()> {
     let (family, protocol) = (end.socket.family.get() as i32, end.socket.protocol.get());
     let socket = net::socket(family, end.kind() as i32, protocol as i32)?;
-    // A filter is in nobody's way.
+    // A filter does not affect binding.
     let options = end.options.iter();
     for one in options.filter(|one| !one.is(libc::SOL_SOCKET, FILTER as i32)) {
         let option = (one.level as i32, one.name as i32);
@@ -462,9 +463,9 @@ fn attempt(end: &InetEnd, port: Port) -> io::Result<()> {
     }
 }
 
-/// The addresses that come here, with the interfaces that get them.
+/// Returns the addresses that move to this host, each with the interface that gets it.
 pub(super) fn arriving(tree: &Tree) -> Result<Vec<InterfaceAddress>, VesselError> {
-    // Those of a network of its own are in there already.
+    // The addresses of a private network namespace are already set up there.
     if tree.host_addresses().next().is_none() {
         return Ok(Vec::new());
     }
@@ -484,7 +485,7 @@ pub(super) fn arriving(tree: &Tree) -> Result<Vec<InterfaceAddress>, VesselError
     come.collect()
 }
 
-/// What this host has to translate (NAT), so that peers reach the connections at the addresses that come here.
+/// Returns the conntrack NAT entries that let peers reach the connections at the addresses that move to this host.
 pub(super) fn translations(tree: &Tree) -> Vec<Translation> {
     let come = tree.host_addresses();
     let come = come.map(|one| address_of(one.family.get(), one.address));
@@ -502,7 +503,7 @@ pub(super) fn translations(tree: &Tree) -> Vec<Translation> {
     tree.inet_sockets.iter().filter_map(of).collect()
 }
 
-/// Whether the addresses can come here, and ports are free.
+/// Checks that the addresses can move to this host, and that the interfaces exist and the ports are free.
 pub(super) fn check(tree: &Tree, report: &mut Report) {
     let devices = tree.network.iter().flat_map(NamespaceImage::plugged);
     for one in devices {
@@ -559,13 +560,13 @@ pub(super) fn check(tree: &Tree, report: &mut Report) {
         match error.raw_os_error() {
             Some(libc::EADDRINUSE) => report.add(&destination::PORT_TAKEN, own()),
             Some(libc::EACCES) if name == "ping" => report.add(&destination::PING_FORBIDDEN, own()),
-            // It may be behind a device that comes.
+            // The route may use a TUN device that is yet to be restored.
             Some(libc::ENETUNREACH | libc::EHOSTUNREACH | libc::ENODEV)
                 if !tree.tuns.is_empty() => {}
             Some(libc::ENETUNREACH | libc::EHOSTUNREACH) => {
                 report.add(&destination::ADDRESS_HOMELESS, end.peer().ip().to_string());
             }
-            // The interface that it is bound to.
+            // The interface that it is bound to is missing.
             Some(libc::ENODEV) => report.add(&destination::ADDRESS_HOMELESS, own()),
             _ => {}
         }

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Objects of the host that were made for processes and would outlive them: whoever gives up removes them, or whoever comes
-//! after a dead agent.
+//! Cleanup lists for host-wide objects that would outlive the vessels. The objects are removed on abort, or by the next
+//! agent after a crash.
 
 use super::VesselError;
 use serde::de::DeserializeOwned;
@@ -12,23 +12,23 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::path::PathBuf;
 
-/// Where the lists are. It is gone with the objects when the host is booted.
+/// Directory of the lists. A reboot clears it along with the objects.
 const DIRECTORY: &str = "/proc/self/root/run/pmig";
 
-/// Something that belongs to the host.
+/// An object that belongs to the host rather than to a process.
 pub(super) trait HostObject: Serialize + DeserializeOwned {
-    /// How the names of the lists begin; the keeper's PID follows.
+    /// Prefix of the list's file name. The restore helper's PID follows.
     const LIST: &'static str;
 
-    /// Removes it, if it is still there.
+    /// Removes the object if it still exists.
     fn remove(&self);
 }
 
-/// What was made of a kind. It is removed when this value is dropped, unless it was released.
+/// The created objects of one kind. They are removed on drop, unless they were released.
 #[derive(Debug)]
 pub(super) struct Inventory<T: HostObject> {
     all: Vec<T>,
-    /// Says the same to the next agent, should this one die.
+    /// The on-disk list for the next agent, in case this one dies.
     list: Option<PathBuf>,
 }
 
@@ -42,12 +42,12 @@ impl<T: HostObject> Default for Inventory<T> {
 }
 
 impl<T: HostObject> Inventory<T> {
-    /// Remembers an object that `keeper` has made.
+    /// Records an object that the restore helper with PID `keeper` has created.
     pub(super) fn add(&mut self, keeper: u32, object: T) -> Result<(), VesselError> {
         let list = Path::new(DIRECTORY).join(format!("{}{keeper}", T::LIST));
         let what = || VesselError::agent(format!("write to {}", list.display()));
         let line = serde_json::to_string(&object).map_err(|error| what()(error.into()));
-        // From here on it is removed, whatever fails.
+        // Pushed first, so that it is removed even if the write fails.
         self.all.push(object);
         let mut options = OpenOptions::new();
         let file = options.append(true).create(true).mode(0o600).open(&list);
@@ -56,20 +56,20 @@ impl<T: HostObject> Inventory<T> {
         Ok(())
     }
 
-    /// From here on the next agent leaves them alone.
+    /// Deletes the on-disk list, so that the next agent leaves the objects alone.
     pub(super) fn hand_over(&mut self) {
         if let Some(list) = self.list.take() {
             forget(&list);
         }
     }
 
-    /// Leaves them.
+    /// Keeps the objects for good.
     pub(super) fn release(&mut self) {
         self.all.clear();
         self.hand_over();
     }
 
-    /// Removes them.
+    /// Removes the objects.
     pub(super) fn remove(&mut self) {
         self.all.drain(..).for_each(|object| object.remove());
         self.hand_over();
@@ -88,13 +88,13 @@ fn forget(list: &Path) {
     }
 }
 
-/// Removes what an agent has made that died in the middle of a migration. Its vessels are dead as well.
+/// Removes the objects of an agent that died during a migration. Its vessels died with it.
 pub(super) fn clean_up<T: HostObject>() {
     let entries = fs::read_dir(DIRECTORY).into_iter().flatten().flatten();
     let is_list = |entry: &fs::DirEntry| entry.file_name().to_string_lossy().starts_with(T::LIST);
     for entry in entries.filter(is_list) {
         let text = fs::read_to_string(entry.path()).unwrap_or_default();
-        // The last line may be cut short; what it was to name was made, and is not found again.
+        // The last line may be truncated; its object is then leaked.
         let objects = text
             .lines()
             .filter_map(|line| serde_json::from_str(line).ok());

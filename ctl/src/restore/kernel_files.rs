@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Files that the kernel makes up as they are read. The keeper opens them by their paths when the processes are there with their
-//! memory and directories: some are bound to these when they are opened. The module gives them the privileges of who has them.
+//! Reopens procfs, sysfs and cgroupfs files. Some bind to a process's memory or directories at open, so the restore
+//! helper opens them by path once those are restored. The module then gives them the credentials of their holder.
 
 use super::check::Report;
 use super::groups;
@@ -34,21 +34,21 @@ use std::io::Seek;
 use std::io::SeekFrom;
 use std::io::Write;
 
-/// No text of the kernel is longer, bytes.
+/// Upper bound on the size of such a file, in bytes.
 const LONGEST: u64 = 1 << 28;
 
-/// The files of the kernel, each with what it is.
+/// Returns the pseudo files with their records.
 fn all(tree: &Tree) -> impl Iterator<Item = (&OpenFile, &KernelFile)> {
     let all = tree.kernel_files.iter();
     all.filter_map(|one| Some((tree.file(one.file.get())?, one)))
 }
 
-/// Whether one of them shows memory: who opens it must be allowed to trace.
+/// Returns whether one of them is `/proc/PID/mem`, which needs ptrace access to open.
 pub(super) fn needs_tracing(tree: &Tree) -> bool {
     all(tree).any(|(of, _)| of.path.ends_with(b"/mem"))
 }
 
-/// Reports those that this host does not have.
+/// Reports pseudo files that this host lacks.
 pub(super) fn check(tree: &Tree, report: &mut Report) {
     for (of, one) in all(tree) {
         let path = CString::new(of.path.clone()).unwrap_or_default();
@@ -61,7 +61,7 @@ pub(super) fn check(tree: &Tree, report: &mut Report) {
     }
 }
 
-/// Opens them in the keeper.
+/// Opens the pseudo files in the restore helper.
 pub(super) fn open(keeper: &Vessel, tree: &Tree, store: &mut Store) -> Result<(), VesselError> {
     for (of, one) in all(tree) {
         let is_at_end = one.flags.get() & KERNEL_FILE_AT_END != 0;
@@ -86,7 +86,7 @@ pub(super) fn open(keeper: &Vessel, tree: &Tree, store: &mut Store) -> Result<()
             )))?;
         }
         if is_at_end {
-            // Where that is, is another place here.
+            // The end is at a different offset on this host.
             let read = io::copy(&mut (&copy).take(LONGEST), &mut io::sink());
             read.map_err(VesselError::agent(format!("read {}", of.display())))?;
         }
@@ -95,7 +95,7 @@ pub(super) fn open(keeper: &Vessel, tree: &Tree, store: &mut Store) -> Result<()
     Ok(())
 }
 
-/// Opens one. Returns its number.
+/// Opens one file and returns its fd.
 fn open_one(
     keeper: &Vessel,
     scratch: u32,
@@ -125,7 +125,7 @@ fn open_one(
     Ok(keeper.run(&list)?.of(lifted) as u32)
 }
 
-/// What was written to a file to wait for pressure (Documentation/accounting/psi.rst), if something was.
+/// Returns the PSI trigger that was written to the file, if any (Documentation/accounting/psi.rst).
 fn trigger(of: &OpenFile) -> Option<String> {
     let parts = of.file.special.get();
     let (window, threshold) = ((parts & !TRIGGER_FULL) >> 32, parts as u32);

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Memory protection keys. The same numbers are allocated, taken for what can only be executed, or free.
+//! Restores memory protection keys: each key is allocated, execute-only or free as on the source.
 
 use super::list::args;
 use super::list::List;
@@ -15,12 +15,12 @@ use pmig_wire::mm::Vma;
 use pmig_wire::mm::KEY_COUNT;
 use pmig_wire::PAGE_SIZE;
 
-/// Whether the kernel gives a new mapping its own key for what can only be executed.
+/// Returns whether the kernel assigns its execute-only key to this mapping.
 fn is_execute_only(one: &Vma) -> bool {
     one.flags.get() & (vma::READ | vma::WRITE | vma::EXEC) == vma::EXEC
 }
 
-/// The keys of a process that uses some, or has mappings that make the kernel use one.
+/// Returns the keys of a process that uses any, or that has execute-only mappings.
 fn used(image: &Image) -> Option<&ProtectionKeys> {
     let uses = |one: &Vma| one.protection_key != 0 || is_execute_only(one);
     image
@@ -29,13 +29,13 @@ fn used(image: &Image) -> Option<&ProtectionKeys> {
         .filter(|keys| keys.allocated.get() != 1 || image.vmas.iter().any(uses))
 }
 
-/// Whether the key `key` is allocated.
+/// Returns whether `key` is allocated.
 fn has(keys: &ProtectionKeys, key: u8) -> bool {
     keys.allocated.get() >> key & 1 != 0
 }
 
-/// Allocates all keys, so that the kernel takes none for mappings that can only be executed, and each can be given to mappings,
-/// also those that the program has freed since. A process may have been made by one that had them allocated.
+/// Allocates all keys, so that the kernel takes none for execute-only mappings and any key can be assigned, even one
+/// that the program has freed. Keys inherited from the creating vessel are freed first.
 pub(super) fn take(vessel: &Vessel, tree: &Tree, image: &Image) -> Result<(), VesselError> {
     if !tree.processes.iter().any(|image| used(image).is_some()) {
         return Ok(());
@@ -55,8 +55,8 @@ pub(super) fn take(vessel: &Vessel, tree: &Tree, image: &Image) -> Result<(), Ve
     Ok(())
 }
 
-/// Gives mappings their keys, lets the kernel have its own, and frees all keys that the program has not allocated. All
-/// processes are there: none inherits this.
+/// Assigns keys to mappings, lets the kernel allocate its execute-only key, and frees the keys that the program has not
+/// allocated. All processes must exist, so that none inherits this state.
 pub(super) fn finish(vessel: &Vessel, image: &Image) -> Result<(), VesselError> {
     let Some(keys) = used(image) else {
         return Ok(());
@@ -80,7 +80,7 @@ pub(super) fn finish(vessel: &Vessel, image: &Image) -> Result<(), VesselError> 
     let mut list = List::new();
     let own = keys.execute_only.get();
     if own != 0 {
-        // It takes the only free key for the first mapping that can only be executed.
+        // The kernel takes the only free key for the first execute-only mapping.
         let what = "let the kernel have a protection key";
         list.call(what, libc::SYS_pkey_free, args![u32::from(own)]);
         let flags = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS;

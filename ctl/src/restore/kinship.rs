@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Who has memory and signal actions from its maker, as `clone(2)` gives them.
+//! Chooses `CLONE_VM` and `CLONE_SIGHAND` for each restored process.
 //!
-//! Those who share them with somebody else have their own at first. When all are there, the module lets them exchange these with
-//! helpers, which whom they are to share with makes for that. All else that processes and threads have in common, whoever made
-//! them, the module gives them as well ([`Tree::shares`]). Who is to get something then is made with what its maker has instead:
-//! nobody but the kernel could free what it alone would lose.
+//! A process that shares them with a process other than its creator starts with its own. Once all processes exist, the
+//! owner clones helpers, and the module swaps their `mm_struct` and `sighand_struct` into the process. The module also
+//! sets up all other sharing between tasks, whoever created them ([`Tree::shares`]). A task that is to receive a
+//! structure this way first shares its creator's, because only the kernel could free a private one.
 
 use super::plan::Plan;
 use super::plan::Step;
@@ -14,10 +14,10 @@ use crate::image::Image;
 use crate::image::Tree;
 use std::collections::BTreeSet;
 
-/// What a process that helps has in common with its maker.
+/// The clone flags of a helper: `CLONE_FILES | CLONE_FS`.
 pub(super) const HELPS: u64 = share::DESCRIPTORS | share::DIRECTORIES;
 
-/// Whose memory and signal actions a process has: the PIDs of the first that have them.
+/// Returns the PIDs of the first processes that have this process's address space and signal handlers.
 fn owners(image: &Image) -> [u32; 2] {
     let sharing = &image.sharing;
     [sharing.memory.get(), sharing.actions.get()].map(|first| match first {
@@ -26,7 +26,7 @@ fn owners(image: &Image) -> [u32; 2] {
     })
 }
 
-/// The places of the processes that share memory with others than their makers.
+/// Returns the indices of the processes whose shared address space cannot come from their creator.
 pub(super) fn apart(tree: &Tree, plan: &Plan) -> BTreeSet<usize> {
     let mut apart = BTreeSet::new();
     for step in &plan.steps {
@@ -58,7 +58,7 @@ pub(super) fn apart(tree: &Tree, plan: &Plan) -> BTreeSet<usize> {
     apart
 }
 
-/// What a process has in common with its maker, of [`share`].
+/// Returns the [`share`] flags with which a process is cloned.
 pub(super) fn shares(image: &Image, is_apart: bool) -> u64 {
     let sharing = &image.sharing;
     let all = [
@@ -71,7 +71,7 @@ pub(super) fn shares(image: &Image, is_apart: bool) -> u64 {
     all.fold(0, |flags, (_, flag)| flags | flag)
 }
 
-/// How many helpers are made so that processes have the memory of others, at most: one for each thread.
+/// Returns the maximum number of helpers needed for `CLONE_VM` sharing: one per thread.
 pub(super) fn helpers(tree: &Tree) -> usize {
     let shares = |image: &&Image| image.sharing.memory.get() != 0;
     let all = tree.processes.iter().filter(shares);
@@ -83,7 +83,8 @@ mod tests {
     use super::super::plan;
     use super::*;
 
-    /// Processes with the PIDs from 1 on, the first the root: the parent of each, and whose memory and signal actions it has.
+    /// Builds processes with PIDs from 1, the first being the root. Each tuple is the parent, the owner of the address
+    /// space and the owner of the signal handlers.
     fn apart_of(all: &[(u32, u32, u32)]) -> Vec<usize> {
         let mut tree = Tree::default();
         for (pid, (parent, memory, actions)) in (1..).zip(all) {
@@ -110,10 +111,10 @@ mod tests {
 
     #[test]
     fn memory_of_others_comes_later() {
-        // The parent runs another program meanwhile; a child has what that has.
+        // The parent has since called `execve`; a child shares with such a process.
         let program = [(0, 1, 1), (1, 2, 2), (2, 1, 3), (3, 1, 4)];
         assert_eq!(apart_of(&program), [2, 3]);
-        // A sibling has the same memory; another one only the same signal actions beside that of the parent.
+        // One shares its memory with a sibling; another shares the parent's memory but a sibling's signal handlers.
         let siblings = [(0, 1, 1), (1, 2, 2), (1, 2, 3), (1, 1, 4), (1, 1, 4)];
         assert_eq!(apart_of(&siblings), [2, 4]);
     }

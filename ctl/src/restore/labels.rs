@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Labels of AppArmor. The module gives them to threads in the end, and to the open files, which the agent shows it: vessels
-//! and keeper work unconfined.
+//! Restores AppArmor labels. Vessels and the restore helper run unconfined; at the end the module labels the threads,
+//! and the open files that the agent passes to it.
 
 use super::check::Report;
 use super::store::Store;
@@ -14,10 +14,10 @@ use pmig_wire::label::Mode;
 use std::collections::HashMap;
 use std::os::fd::OwnedFd;
 
-/// Reports profiles that are not loaded here as they are on the source.
+/// Reports profiles that are missing on this host or differ from the source's.
 pub(super) fn check(tree: &Tree, report: &mut Report) {
     if let Some(label) = apparmor::own_label() {
-        // Threads without a label would get that of the agent.
+        // Unconfined threads would inherit the agent's label.
         let object = format!("unconfined, because the agent there runs as {label}");
         report.add(&destination::APPARMOR_MISSING, object);
         return;
@@ -49,7 +49,7 @@ pub(super) fn check(tree: &Tree, report: &mut Report) {
     }
 }
 
-/// Takes the open files that have a label from the keeper, by their identities.
+/// Duplicates the labelled open files from the restore helper, keyed by ID.
 pub(super) fn reach(
     keeper: &Vessel,
     tree: &Tree,

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Landlock domains. Vessels work unconfined. A short-lived thread of the agent enters each domain and creates a file there, whose
-//! credentials keep the domain; the module hands it on to the frozen threads and to their open files.
+//! Restores Landlock domains. Vessels run unconfined. A short-lived thread of the agent enters each domain and creates
+//! a file there, whose credentials pin the domain; the module assigns it to the frozen threads and to their open files.
 
 use super::check::Report;
 use super::groups;
@@ -91,18 +91,18 @@ fn open(tree: &Tree, root: &File, one: &RuleImage) -> io::Result<File> {
 /// The domains of a tree on this host.
 #[derive(Debug, Default)]
 pub(super) struct Domains {
-    /// The root directory of the keeper, below which the paths of rules are.
+    /// The restore helper's root directory, in which rule paths are resolved.
     root: Option<File>,
-    /// Open files that have a domain or stand for a rule, by their identities.
+    /// Open files that have a domain or are the object of a rule, by ID.
     files: HashMap<u32, OwnedFd>,
-    /// A file that was opened in each domain, by its ID.
+    /// A file that was opened in each domain, by domain ID.
     handles: HashMap<u32, OwnedFd>,
-    /// What the threads and zombies have, by their TIDs.
+    /// The Landlock state of threads and zombies, by TID.
     subjects: HashMap<u32, Subject>,
 }
 
 impl Domains {
-    /// Takes from the keeper what [`Domains::create`] needs when it is gone.
+    /// Takes from the restore helper what [`Domains::create`] needs after it has exited.
     pub(super) fn prepare(
         keeper: &Vessel,
         tree: &Tree,
@@ -139,7 +139,7 @@ impl Domains {
         Ok(domains)
     }
 
-    /// Creates the domains, when everything is mounted.
+    /// Creates the domains. All mounts must be in place.
     pub(super) fn create(&mut self, tree: &Tree) -> Result<(), VesselError> {
         let mut handles = HashMap::new();
         let created = self.nest(tree, 0, &mut handles);
@@ -207,13 +207,13 @@ impl Domains {
         Ok(ruleset)
     }
 
-    /// Names the file that keeps the domain. One that is missing makes the module fail.
+    /// Fills in the fd of the file that pins the domain. A missing one makes the module fail.
     fn here(&self, mut subject: Subject) -> Subject {
         subject.domain_fd = number(self.handles.get(&subject.domain.get())).into();
         subject
     }
 
-    /// The record for the module that confines a task, if it is confined.
+    /// Returns the record that makes the module confine a task, if it is confined.
     pub(super) fn of_task(&self, task: Task) -> Option<LandlockThread> {
         Some(LandlockThread {
             tid: task.tid.into(),
@@ -222,7 +222,7 @@ impl Domains {
         })
     }
 
-    /// The record for the module that confines an open file.
+    /// Returns the record that makes the module confine an open file.
     pub(super) fn of_file(&self, one: &LandlockFile) -> LandlockFile {
         LandlockFile {
             fd: number(self.files.get(&one.file.get())).into(),

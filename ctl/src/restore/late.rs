@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Open files that are made when the processes are there already, because they are of these.
+//! Passes open files to vessels with `pidfd_getfd`. This serves files that depend on the processes, and so are opened
+//! too late to be inherited.
 
 use super::events::EpollSet;
 use super::list::args;
@@ -12,7 +13,7 @@ use crate::image::Table;
 use pmig_wire::record::Kind;
 use std::collections::BTreeSet;
 
-/// Gives `vessel` those that its table needs, or `sets`, which it has to fill. They were made after it.
+/// Gives `vessel` the late files that its fd table or the epoll `sets` need.
 pub(super) fn fetch(
     vessel: &Vessel,
     keeper: &Vessel,
@@ -32,7 +33,7 @@ pub(super) fn fetch(
     take(vessel, keeper.own_pid(), numbers?, (keeper, store))
 }
 
-/// Gives `vessel` the files that the process `from` has under these numbers, under the same.
+/// Copies the fds `numbers` of the process `from` to the same fds in `vessel`.
 pub(super) fn take(
     vessel: &Vessel,
     from: u32,
@@ -51,7 +52,8 @@ pub(super) fn take(
     })
 }
 
-/// Lets `vessel` do some `work` with a descriptor of the process `pid`. One that it has no number of it gets from the keeper.
+/// Runs `work` in `vessel` with a pidfd of the process `pid`. A vessel in a nested PID namespace cannot name that
+/// process, and gets the pidfd from the restore helper.
 pub(super) fn with_process(
     vessel: &Vessel,
     pid: u32,

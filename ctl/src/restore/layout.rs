@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Where the stub can live: in a gap of the program's address space.
+//! Finds a gap in the program's address space for the stub.
 
 use crate::image::Image;
 use crate::image::Tree;
@@ -9,20 +9,20 @@ use std::ops::Range;
 
 /// Lower addresses are left alone: `vm.mmap_min_addr` and what old programs expect to be unmapped.
 const LOWEST: u64 = 1 << 20;
-/// Distance to every mapping: the kernel's guard gap below a mapping that grows down is 256 pages, and a process that
-/// still runs may map a little more before it is frozen.
+/// Preferred distance from any mapping. The stack guard gap is 256 pages, and a running process may map more before the
+/// freeze.
 const DISTANCE: u64 = 64 << 20;
-/// The distance to be content with if there is no larger gap: the guard gap.
+/// Fallback distance if there is no larger gap: the stack guard gap.
 const GUARD: u64 = 256 * PAGE_SIZE;
 
-/// The addresses that the programs use or will use, in ascending order, not disjoint.
+/// Returns the address ranges that the processes use or will use, sorted by start. They may overlap.
 fn used(tree: &Tree) -> impl Iterator<Item = Range<u64>> + '_ {
     let mut all = Vec::new();
     for image in &tree.processes {
         let memory = &image.memory;
         all.extend(image.vmas.iter().map(Image::range));
         all.push(memory.vvar_start.get()..memory.vdso_end.get());
-        // What the heap may grow into first.
+        // The `brk` heap.
         all.push(memory.start_brk.get()..memory.brk.get());
     }
     all.retain(|range| !range.is_empty());
@@ -30,7 +30,7 @@ fn used(tree: &Tree) -> impl Iterator<Item = Range<u64>> + '_ {
     all.into_iter()
 }
 
-/// The gaps of the programs' address spaces in which `size` bytes fit at `distance` from everything, the largest first.
+/// Returns the gaps that fit `size` bytes at `distance` from every mapping, largest first.
 fn gaps(tree: &Tree, size: u64, distance: u64) -> Vec<Range<u64>> {
     let mut gaps = Vec::new();
     let mut end = LOWEST;
@@ -47,8 +47,8 @@ fn gaps(tree: &Tree, size: u64, distance: u64) -> Vec<Range<u64>> {
     gaps
 }
 
-/// Places for `size` bytes, the best first: the middles of the largest gaps, and other points in them in case that the
-/// fresh vessel itself is in the way there.
+/// Returns candidate addresses for `size` bytes, best first: the middle of each large gap, then other points in it in
+/// case the new vessel has a mapping there.
 pub(super) fn places(tree: &Tree, size: u64) -> Vec<u64> {
     let mut places = Vec::new();
     for distance in [DISTANCE, GUARD] {
@@ -68,7 +68,7 @@ pub(super) fn places(tree: &Tree, size: u64) -> Vec<u64> {
     places
 }
 
-/// Whether `stub` is free in the program's address space, with the guard gap around it.
+/// Returns whether `stub` and a guard gap around it are unmapped in all processes.
 pub(super) fn is_free(tree: &Tree, stub: &Range<u64>) -> bool {
     let wide = stub.start.saturating_sub(GUARD)..stub.end.saturating_add(GUARD);
     used(tree).all(|range| range.end <= wide.start || range.start >= wide.end)

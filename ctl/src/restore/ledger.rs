@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
-//! What was made for copies of files, on disk before it is made: whoever comes after a dead agent puts it in its place, or
-//! away.
+//! Write-ahead undo log of a migration's changes to the host. After an agent crash, the next agent completes or undoes
+//! them.
 //!
-//! A copy has a name of its own beside the file that it will be. Only the decision for this host gives it that name. Files of
-//! unix sockets are treated alike; those that have their names already, as named pipes do, are only removed if it comes to that.
+//! A staged file has a temporary name next to its final one, and is renamed only on commit. Unix socket files are
+//! treated alike. Files that already have their final name, such as FIFOs, are only removed on abort.
 
 use super::group_place;
 use super::links::Parent;
@@ -45,7 +45,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 use std::path::PathBuf;
 
-/// Which file was under a name.
+/// The identity and version of a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Stamp {
     device: u64,
@@ -66,12 +66,12 @@ impl From<&Status> for Stamp {
 }
 
 impl Stamp {
-    /// Whether it is that of what was left behind here. Numbers of devices may change when a host is booted.
+    /// Returns whether this is the stale copy `one`. The device is ignored, since its number may change at reboot.
     pub(super) fn is_of(&self, one: &Remnant) -> bool {
         (self.inode, self.size, self.mtime) == (one.inode, one.size, one.mtime)
     }
 
-    /// What is under a name now.
+    /// Returns the stamp of the file at `path`, or `None` if there is none.
     pub(super) fn of_path(path: &[u8]) -> io::Result<Option<Self>> {
         let path = CString::new(path)?;
         match file::status_of_path(&path, false) {
@@ -82,22 +82,22 @@ impl Stamp {
     }
 }
 
-/// A copy of a file.
+/// A staged file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Entry {
-    /// The name that it has.
+    /// Its current path.
     pub(super) temporary: Vec<u8>,
-    /// The name that it will have.
+    /// Its final path.
     pub(super) path: Vec<u8>,
-    /// What had that name when the copy was begun.
+    /// The file at the final path when staging began.
     pub(super) before: Option<Stamp>,
-    /// What it is itself, if its name is not one that nobody else uses.
+    /// Its own stamp, if others could create a file under its current name.
     #[serde(default)]
     pub(super) made: Option<Stamp>,
 }
 
 impl Entry {
-    /// Removes it, and nothing that somebody else has put in its place.
+    /// Removes the file, unless another has replaced it.
     fn remove(&self) {
         let is_it = |made: &Stamp| {
             let now = Stamp::of_path(&self.temporary).ok().flatten();
@@ -109,25 +109,25 @@ impl Entry {
     }
 }
 
-/// The host's end of a device that processes have for themselves.
+/// The host side of a veth pair or macvlan of the tree's network namespace.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Plug {
-    /// Its name.
+    /// Name of the host end.
     pub end: Vec<u8>,
-    /// The bridge that it is in when they run.
+    /// The bridge that it joins when the processes run.
     pub bridge: Vec<u8>,
-    /// The number of their end in their network.
+    /// The ifindex of the device in the tree's network namespace.
     pub index: u32,
-    /// How it passes packets, as a `macvlan`, which has no other end.
+    /// The mode, if the device is a macvlan, which has no host end.
     #[serde(default)]
     pub macvlan: Option<u16>,
-    /// The number of the bridge of their network that their end is in, and that has the addresses then.
+    /// The ifindex of the device's bridge in the tree's network namespace, which then has the addresses.
     #[serde(default)]
     pub master: Option<u32>,
 }
 
 impl Plug {
-    /// Those that are described of a tree, by the names that they have where it was captured.
+    /// Returns the host ends of a tree, with the names that they had at capture.
     pub fn of(tree: &Tree) -> Vec<Self> {
         let all = tree.network.iter().flat_map(NamespaceImage::plugged);
         let plug = |one: &NetworkDevice| Self {
@@ -141,62 +141,62 @@ impl Plug {
     }
 }
 
-/// The copies of one migration, the directories that were made for them, and the addresses that move with the processes.
+/// The undo log of one migration: staged files, created directories, moving addresses, and service or container state.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Ledger {
     #[serde(skip)]
     file: Option<PathBuf>,
     pub(super) entries: Vec<Entry>,
-    /// Each behind its parent.
+    /// Created directories, parents first.
     pub(super) directories: Vec<Vec<u8>>,
-    /// Those of them that the source has removed: they exist only until the files in them are open and unlinked.
+    /// The directories that the source has removed. They exist only until the files in them are open and unlinked.
     #[serde(default)]
     pub(super) transient: Vec<Vec<u8>>,
-    /// What the processes have left here before, and is gone where they were since.
+    /// Stale copies from an earlier stay on this host whose files have since been deleted.
     pub(super) removed: Vec<(Vec<u8>, Stamp)>,
-    /// What they have left behind on other hosts.
+    /// Stale copies on other hosts.
     pub remnants: Vec<Remnant>,
-    /// Addresses that this host gets when the processes run here.
+    /// Addresses that this host gains on commit.
     pub arriving: Vec<InterfaceAddress>,
-    /// Those of them that it has got already.
+    /// The arriving addresses that are already assigned.
     #[serde(default)]
     received: Vec<InterfaceAddress>,
-    /// Addresses that it gives away when they run elsewhere.
+    /// Addresses that this host gives up on commit.
     pub leaving: Vec<InterfaceAddress>,
-    /// Connections over them that this host translates for a network of the processes' own.
+    /// Conntrack NAT entries for connections from those addresses into the tree's network namespace.
     #[serde(default)]
     pub translations: Vec<Translation>,
-    /// What connects their own network when they run here.
+    /// Host ends that connect the tree's network namespace when the processes run here.
     #[serde(default)]
     pub plugs: Vec<Plug>,
-    /// What has connected it, and goes when they run elsewhere: others may keep the network itself.
+    /// Host ends to remove when the processes have left, since others may keep the namespace alive.
     #[serde(default)]
     pub unplugged: Vec<Plug>,
-    /// The files are below another root directory than that of this host.
+    /// Whether the paths are relative to a root directory other than this host's.
     #[serde(default)]
     pub has_other_root: bool,
-    /// The service that waits for the processes here, and PID on this host of its main process.
+    /// The service that awaits the processes here, and the host PID of its main process.
     #[serde(default)]
     pub service: Option<(String, u32)>,
-    /// The same of a service that leaves this host.
+    /// The service that leaves this host, and the host PID of its main process.
     #[serde(default)]
     pub departs: Option<(String, u32)>,
-    /// The scope of systemd that was made for the processes here, and its limits.
+    /// The systemd scope that was created for the processes, and its limits.
     #[serde(default)]
     pub scope: Option<(String, Vec<(String, String)>)>,
-    /// The container of podman that the processes are here, and PID on this host of its first one.
+    /// The podman container of the arriving processes, and the host PID of its init.
     #[serde(default)]
     pub container: Option<(String, u32)>,
-    /// When podman starts it again.
+    /// The container's restart policy.
     #[serde(default)]
     pub restart: String,
-    /// The same of one that leaves this host, and PID of its monitor.
+    /// The container that leaves this host, and the PID of its conmon.
     #[serde(default)]
     pub left_container: Option<(String, u32)>,
 }
 
 impl Ledger {
-    /// An empty one of this migration, kept in `directory`.
+    /// Creates an empty log for a migration, to be stored in `directory`.
     pub fn new(directory: &Path, migration: MigrationId) -> Self {
         Self {
             file: Some(directory.join(migration.to_string())),
@@ -204,12 +204,12 @@ impl Ledger {
         }
     }
 
-    /// The one of this migration in `directory`; an empty one if there is none.
+    /// Loads the log of a migration from `directory`. A missing log is empty.
     pub fn load(directory: &Path, migration: MigrationId) -> io::Result<Self> {
         let fresh = Self::new(directory, migration);
         let path = directory.join(migration.to_string());
         match fs::read(&path) {
-            // It was not written out when the host went down, and nothing of it is left.
+            // The host crashed before the unsynced log reached the disk; nothing that it named survives a reboot.
             Ok(bytes) if bytes.is_empty() => Ok(fresh),
             Ok(bytes) => Ok(Self {
                 file: fresh.file,
@@ -220,7 +220,7 @@ impl Ledger {
         }
     }
 
-    /// The migrations that have one in `directory`.
+    /// Lists the migrations that have a log in `directory`.
     pub fn all(directory: &Path) -> io::Result<Vec<MigrationId>> {
         let entries = match fs::read_dir(directory) {
             Ok(entries) => entries,
@@ -232,7 +232,7 @@ impl Ledger {
         Ok(names.filter_map(|name| name.parse().ok()).collect())
     }
 
-    /// Writes it to the disk. Comes before anything is made that it names.
+    /// Writes the log to disk. Must precede the creation of anything that it names.
     pub fn write(&self) -> Result<(), VesselError> {
         let failed = || VesselError::agent("note which files are copied");
         let Some(file) = &self.file else {
@@ -259,8 +259,8 @@ impl Ledger {
         File::open(directory)?.sync_all()
     }
 
-    /// Whether anything of it is still there when the host has gone down: files are, and what others keep in files. Processes wait until
-    /// it is on the disk.
+    /// Returns whether the log names state that survives a reboot: files, or what other programs persist. Only then is
+    /// it synced, since the processes wait for that.
     fn outlives_host(&self) -> bool {
         let has_files = !self.entries.is_empty() || !self.directories.is_empty();
         let has_left = !self.leaving.is_empty() || !self.unplugged.is_empty();
@@ -269,13 +269,13 @@ impl Ledger {
         has_files || has_left || has_container || has_service
     }
 
-    /// The container of podman that the processes are, whether it comes or leaves.
+    /// Returns the ID of the arriving or leaving container.
     pub fn container_id(&self) -> Option<String> {
         let own = self.container.as_ref().or(self.left_container.as_ref());
         own.map(|(id, _)| id.clone())
     }
 
-    /// Notes that podman still has a container whose processes end here.
+    /// Records a container that must be removed because its processes end on this host.
     pub fn doom(&mut self, id: String) {
         self.container = Some((id, 0));
         if let Err(error) = self.write() {
@@ -283,10 +283,10 @@ impl Ledger {
         }
     }
 
-    /// Forgets everything, on the disk too.
+    /// Clears the log and deletes its file.
     fn forget(&mut self) {
         if let Some((id, monitor)) = self.left_container.take() {
-            // It is there if the container is. Whoever has held it may be dead.
+            // Resume conmon, which lives as long as the container: the agent that stopped it may be dead.
             podman::let_go(&id, monitor);
         }
         self.entries.clear();
@@ -309,7 +309,7 @@ impl Ledger {
         }
     }
 
-    /// Fails if somebody has changed what the copies take the place of.
+    /// Fails if a file that is to be replaced has changed since staging began.
     pub(super) fn verify(&self) -> Result<(), VesselError> {
         for one in &self.entries {
             let what = || String::from_utf8_lossy(&one.path).into_owned();
@@ -325,11 +325,11 @@ impl Ledger {
         Ok(())
     }
 
-    /// Gives the copies their names, and removes what is gone. The process lives from here on, so nothing fails: a copy that
-    /// cannot get its name keeps the one it has, and what somebody has put there meanwhile gets another one.
+    /// Renames the staged files into place and removes stale copies. The migration has committed, so this cannot fail:
+    /// a file that cannot be renamed keeps its temporary name, and a conflicting file is renamed aside.
     pub fn place(&self) {
         for (path, stamp) in &self.removed {
-            // Somebody may have changed it.
+            // Keep it if it was modified meanwhile.
             if Stamp::of_path(path).is_ok_and(|now| now.as_ref() == Some(stamp)) {
                 remove(path);
             }
@@ -348,14 +348,14 @@ impl Ledger {
             .for_each(|path| remove_directory(path));
     }
 
-    /// Gives this host the addresses that have come, and lets it translate connections over them. Nobody hears of them before they
-    /// are announced.
+    /// Assigns the arriving addresses and creates their conntrack NAT entries. Neighbours learn of them only from
+    /// [`Ledger::announce`].
     pub fn receive_addresses(&mut self) -> Result<(), VesselError> {
         for one in self.arriving.clone() {
             let failed = || VesselError::agent(format!("take over the address {}", one.address));
             let here = view::outside(addresses::all).map_err(failed())?;
             if self.received.contains(&one) {
-                // An earlier agent has begun with it.
+                // An earlier agent has already logged this address.
             } else if here.iter().any(|own| own.address == one.address) {
                 let text = "somebody has given it to this host meanwhile";
                 return Err(failed()(io::Error::other(text)));
@@ -373,8 +373,8 @@ impl Ledger {
         }
     }
 
-    /// Tells the neighbours of what has come. What has stayed after all the module tells them when packets pass again: they must
-    /// hear nothing of it before.
+    /// Announces the arriving addresses to the neighbours. Addresses that stay after an abort are announced by the
+    /// module, once packets flow again and no earlier.
     pub fn announce(&self, kernel: &mut dyn Kernel) {
         for one in &self.plugs {
             if let Err(error) = kernel.announce(one.master.unwrap_or(one.index)) {
@@ -390,7 +390,7 @@ impl Ledger {
         }
     }
 
-    /// Connects the processes' own network, which the calling thread sees.
+    /// Connects the tree's network namespace, which the calling thread must be in, to the host.
     pub fn plug_in(&self) -> Result<(), VesselError> {
         for one in &self.plugs {
             if let Some(mode) = one.macvlan {
@@ -405,7 +405,8 @@ impl Ledger {
         Ok(())
     }
 
-    /// Takes the addresses away that are elsewhere now, and what connected a network that is. The process `pid` is still in that.
+    /// Removes the addresses and host ends that have moved away. The process `pid` is still in the tree's network
+    /// namespace.
     pub fn release_addresses(&self, pid: u32) {
         take_away(&self.leaving);
         for one in &self.unplugged {
@@ -422,7 +423,7 @@ impl Ledger {
         }
     }
 
-    /// Tells systemd whose the processes are, makes sure that the names stay, and forgets how they came.
+    /// Hands the processes to systemd and podman, syncs the renames, and clears the log.
     pub fn settle(&mut self) {
         if let Some((name, main)) = &self.service {
             service::take_over(name, *main);
@@ -433,7 +434,7 @@ impl Ledger {
             }
         }
         if let Some((id, first)) = &self.container {
-            // It has the start time of the program now.
+            // The process has the program's start time by now.
             let adopted = podman::adopt(id, *first);
             if let Err(error) = adopted.and_then(|()| podman::set_restart(id, &self.restart)) {
                 tracing::warn!(%error, id, "podman may take a container for stopped");
@@ -455,7 +456,7 @@ impl Ledger {
         self.forget();
     }
 
-    /// The same for who does not see the files where they are, when the processes are gone.
+    /// Like [`Ledger::discard`], for a caller outside the tree's mount namespace after the processes are gone.
     pub fn discard_outside(&mut self) {
         if let Some((id, _)) = &self.container {
             podman::remove(id);
@@ -467,7 +468,7 @@ impl Ledger {
         self.discard();
     }
 
-    /// Removes the copies, the directories and the addresses that came, and ends the service that has waited: all is as it was.
+    /// Undoes the migration: removes staged files, directories and received addresses, and stops the waiting service.
     pub fn discard(&mut self) {
         take_away(&self.received);
         if !self.translations.is_empty() {
@@ -489,7 +490,7 @@ impl Ledger {
     }
 }
 
-/// Takes addresses from this host, and no others with them.
+/// Removes addresses from this host, without losing others.
 fn take_away(all: &[InterfaceAddress]) {
     if all.is_empty() {
         return;
@@ -514,7 +515,8 @@ fn take_away_here(all: &[InterfaceAddress]) {
             tracing::error!(%error, address = %one.address, "an address could not be given away");
         }
     }
-    // With the first address of a network an interface loses the others of it, unless it promotes them (net/ipv4/devinet.c).
+    // Removing a primary address also removes its secondaries, unless `promote_secondaries` is set
+    // (net/ipv4/devinet.c).
     let Ok(now) = addresses::all() else { return };
     for one in before
         .iter()
@@ -526,7 +528,7 @@ fn take_away_here(all: &[InterfaceAddress]) {
     }
 }
 
-/// Removes a copy, or what was left behind.
+/// Removes a staged file or a stale copy.
 pub(super) fn remove(path: &[u8]) {
     match Parent::of(path).and_then(|parent| fs::remove_file(parent.reach(path))) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
@@ -536,13 +538,13 @@ pub(super) fn remove(path: &[u8]) {
     }
 }
 
-/// Removes a directory that was made, unless another process has put files into it.
+/// Removes a created directory, unless another process has put files into it.
 fn remove_directory(path: &[u8]) {
     let _ = Parent::of(path).and_then(|parent| fs::remove_dir(parent.reach(path)));
 }
 
 fn place(one: &Entry) -> io::Result<()> {
-    // It has its name already, perhaps from the last agent.
+    // Already in place, perhaps renamed by the previous agent.
     if one.temporary == one.path || Stamp::of_path(&one.temporary)?.is_none() {
         return Ok(());
     }
@@ -554,7 +556,7 @@ fn place(one: &Entry) -> io::Result<()> {
     let how = RenameFlags::RENAME_NOREPLACE;
     match renameat2(AT_FDCWD, &from, AT_FDCWD, &to, how) {
         Ok(()) => Ok(()),
-        // The file system cannot do that.
+        // The file system does not support `RENAME_NOREPLACE`.
         Err(Errno::EINVAL) if !to.exists() => fs::rename(from, to),
         Err(Errno::EEXIST | Errno::EINVAL) => {
             let mut aside = one.temporary.clone();
@@ -586,7 +588,7 @@ mod tests {
         path.as_os_str().as_bytes().to_vec()
     }
 
-    /// An agent that dies before its decision leaves a monitor that notices nothing, and a container that runs.
+    /// If the agent dies before its decision, conmon must resume unaware and the container must keep running.
     #[test]
     fn the_monitor_of_a_container_that_stays_goes_on() {
         let mut monitor = Command::new("sh");
@@ -595,7 +597,7 @@ mod tests {
             .args(["-c", "echo; read line", "", "id"]);
         let monitor = monitor.stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut monitor = monitor.spawn().expect("started");
-        // Its command line can be read when it runs.
+        // Its command line is readable once it runs.
         let output = monitor.stdout.as_mut().expect("an output");
         output.read_exact(&mut [0]).expect("a line");
         let pid = Pid::from_raw(monitor.id() as i32);
@@ -619,7 +621,7 @@ mod tests {
         ledger: Ledger,
     }
 
-    /// A copy of a file that is new, and of one that is there, in a directory that was made.
+    /// Stages a new file in a created directory, and a replacement for an existing file.
     fn scene() -> Scene {
         let directory = tempfile::tempdir().expect("a directory");
         let root = directory.path();
@@ -664,7 +666,7 @@ mod tests {
         let state = scene.directory.path().join("state");
         let all = Ledger::all(&state).expect("listed");
         assert_eq!(all, [MigrationId::from_bytes([7; 16])]);
-        // Another agent does it.
+        // As the next agent would.
         Ledger::load(&state, all[0]).expect("read").discard();
         assert_eq!(text(&scene, "old").as_deref(), Some("old"));
         for gone in ["1", "2", "made"] {

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Links on the way to files that root opens, makes or removes here for a process.
+//! Symlink-safe resolution of the paths that root opens, creates or removes for a process.
 //!
-//! No part of a path was a link where the process comes from. Here, whoever owns a directory on the way can put one there that
-//! leads to any file: root would open that for the process, or write over it. So root follows only links of its own.
+//! On the source no path component was a symlink. Here the owner of any directory in the path could plant one that
+//! points anywhere, and root would open or overwrite its target. So root follows only symlinks that it owns.
 
 use super::list::args;
 use super::list::Argument;
@@ -26,15 +26,15 @@ use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 
-/// How many links are followed, as by the kernel (`MAXSYMLINKS`, include/linux/namei.h).
+/// Maximum number of symlinks to follow (`MAXSYMLINKS`, include/linux/namei.h).
 const MOST: usize = 40;
-/// What `openat2` takes beside `O_PATH` (`O_PATH_FLAGS`, include/linux/fcntl.h).
+/// The flags that `openat2` accepts with `O_PATH` (`O_PATH_FLAGS`, include/linux/fcntl.h).
 const WITH_PATH: i32 = libc::O_PATH | libc::O_DIRECTORY | libc::O_NOFOLLOW | libc::O_CLOEXEC;
 
-/// Why a path does not lead to what it names.
+/// The reason for refusing a path with an untrusted symlink.
 pub(super) const FOREIGN: &str = "another user has made a link on the way";
 
-/// Finds what a path leads to without a link.
+/// Opens `path` with `O_PATH` and `RESOLVE_NO_SYMLINKS`.
 fn find(path: &[u8], flags: OFlag) -> nix::Result<OwnedFd> {
     let how = OpenHow::new()
         .flags(OFlag::O_PATH | OFlag::O_CLOEXEC | flags)
@@ -42,14 +42,14 @@ fn find(path: &[u8], flags: OFlag) -> nix::Result<OwnedFd> {
     openat2(AT_FDCWD, path, how)
 }
 
-/// The parts of a path, the last one first.
+/// Returns the components of a path in reverse order.
 fn parts(path: &[u8]) -> impl Iterator<Item = Vec<u8>> + '_ {
     let parts = path.rsplit(|byte| *byte == b'/').map(<[u8]>::to_vec);
     parts.filter(|part| !part.is_empty() && part != b".")
 }
 
-/// The path without links to what `path` leads to; to the link itself if that is one and `is_followed` does not hold. Fails
-/// with `ELOOP` if somebody else has made a link on the way.
+/// Resolves `path` to a path without symlinks. A final symlink is followed only if `is_followed`. Fails with `ELOOP` at
+/// a symlink of another user.
 pub(super) fn resolve(path: &[u8], is_followed: bool) -> io::Result<Vec<u8>> {
     let last = match is_followed {
         true => OFlag::empty(),
@@ -90,13 +90,13 @@ pub(super) fn resolve(path: &[u8], is_followed: bool) -> io::Result<Vec<u8>> {
     }
 }
 
-/// Whether somebody else has made a link on the way. A file that is gone by now has none.
+/// Returns whether the path contains a symlink of another user. A missing file has none.
 pub(super) fn is_foreign(path: &[u8], is_followed: bool) -> bool {
     let found = resolve(path, is_followed);
     found.is_err_and(|error| error.raw_os_error() == Some(libc::ELOOP))
 }
 
-/// The name `object` of a file that cannot be made in `directory`, with the reason if that is such a link.
+/// Describes `object`, which cannot be created in `directory`, adding the reason if that is an untrusted symlink.
 pub(super) fn explain(object: String, directory: &[u8]) -> String {
     match is_foreign(directory, true) {
         true => format!("{object} ({FOREIGN})"),
@@ -104,14 +104,14 @@ pub(super) fn explain(object: String, directory: &[u8]) -> String {
     }
 }
 
-/// The call by which root opens a path here, and its arguments.
+/// Returns the system call and arguments with which root opens a path.
 pub(super) fn open(list: &mut List, path: &[u8], flags: i32) -> (libc::c_long, [Argument; 4]) {
     let is_followed = flags & libc::O_NOFOLLOW == 0;
     let known = match flags & libc::O_PATH {
         0 => flags,
         _ => flags & WITH_PATH,
     };
-    // Where that fails, so does the call.
+    // If resolving fails, the system call fails too.
     let place = resolve(path, is_followed);
     let place = list.path(place.as_deref().unwrap_or(path));
     let resolve = ResolveFlag::RESOLVE_NO_SYMLINKS.bits();
@@ -121,25 +121,25 @@ pub(super) fn open(list: &mut List, path: &[u8], flags: i32) -> (libc::c_long, [
     (libc::SYS_openat2, *arguments)
 }
 
-/// The directory that a file is in, held open: nobody can put a link on the way to it any more.
+/// An open parent directory, immune to symlinks that are planted later.
 #[derive(Debug)]
 pub(super) struct Parent(OwnedFd);
 
 impl Parent {
-    /// That of the file `path`. The root directory is in itself.
+    /// Opens the parent of `path`. The root directory is its own parent.
     pub(super) fn of(path: &[u8]) -> io::Result<Self> {
         let directory = split(path).map_or(&b"/"[..], |(directory, _)| directory);
         let directory = resolve(directory, true)?;
         Ok(Self(find(&directory, OFlag::O_DIRECTORY)?))
     }
 
-    /// It, and the name that the file `path` has in it.
+    /// Returns the directory's fd and the last component of `path`.
     pub(super) fn entry<'a>(&self, path: &'a [u8]) -> (BorrowedFd<'_>, &'a [u8]) {
         let name = split(path).map_or(&b"."[..], |(_, name)| name);
         (self.0.as_fd(), name)
     }
 
-    /// Where this process finds the file `path`, which is in it.
+    /// Returns a `/proc/self/fd` path for the entry of `path` in this directory.
     pub(super) fn reach(&self, path: &[u8]) -> PathBuf {
         let (directory, name) = self.entry(path);
         let directory = PathBuf::from(format!("/proc/self/fd/{}", directory.as_raw_fd()));

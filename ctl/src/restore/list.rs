@@ -7,7 +7,7 @@ use super::abi::SPAWN_PROCESS;
 use super::abi::SPAWN_THREAD;
 use std::borrow::Cow;
 
-/// Bytes of one entry, as [`super::abi::Entry`].
+/// Size of an [`super::abi::Entry`] in bytes.
 pub(super) const ENTRY_SIZE: usize = size_of::<super::abi::Entry>();
 
 /// The index of an entry in its list.
@@ -27,11 +27,11 @@ pub(super) struct Data(usize);
 /// An argument of a system call.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Argument {
-    /// A number or an address of the vessel.
+    /// An integer or a vessel address.
     Value(u64),
-    /// The address of data of the list.
+    /// The address of data in the list.
     Data(Data),
-    /// What an earlier call answered.
+    /// The result of an earlier call.
     Result(Call),
 }
 
@@ -54,7 +54,7 @@ argument! {
     Call => Argument::Result,
 }
 
-/// Writes the arguments of a call as `args![1, path, 3u64]`.
+/// Builds the arguments of a system call: `args![1, path, 3u64]`.
 macro_rules! args {
     ($($argument:expr),* $(,)?) => {
         &[$($crate::restore::list::Argument::from($argument)),*]
@@ -62,7 +62,7 @@ macro_rules! args {
 }
 pub(super) use args;
 
-/// What becomes of the list when a call answers.
+/// The condition on a call's result for the list to continue.
 #[derive(Debug, Clone, Copy)]
 enum Check {
     Nothing,
@@ -78,7 +78,7 @@ struct Entry {
     what: Cow<'static, str>,
 }
 
-/// System calls in their order, with the data that they refer to.
+/// A sequence of system calls, with the data that they refer to.
 #[derive(Debug, Default)]
 pub(super) struct List {
     entries: Vec<Entry>,
@@ -98,12 +98,12 @@ impl List {
         self.entries.is_empty()
     }
 
-    /// Bytes that the list takes in the shared memory.
+    /// Returns the size of the encoded list in bytes.
     pub(super) fn size(&self) -> usize {
         self.entries.len() * ENTRY_SIZE + self.data.len()
     }
 
-    /// What the entry at `index` was for.
+    /// Returns the description of the entry at `index`.
     pub(super) fn what(&self, index: usize) -> &str {
         self.entries.get(index).map_or("", |entry| &entry.what)
     }
@@ -116,19 +116,19 @@ impl List {
         place
     }
 
-    /// Adds room that a call can write to.
+    /// Adds a zeroed output buffer.
     pub(super) fn room(&mut self, size: usize) -> Data {
         self.data(&vec![0; size])
     }
 
-    /// Adds a path.
+    /// Adds a NUL-terminated path.
     pub(super) fn path(&mut self, path: &[u8]) -> Data {
         let mut bytes = path.to_vec();
         bytes.push(0);
         self.data(&bytes)
     }
 
-    /// Adds numbers of 64 bits.
+    /// Adds 64-bit words.
     pub(super) fn words(&mut self, words: &[u64]) -> Data {
         let bytes: Vec<u8> = words.iter().flat_map(|word| word.to_le_bytes()).collect();
         self.data(&bytes)
@@ -154,7 +154,7 @@ impl List {
         Call(self.entries.len() - 1)
     }
 
-    /// Adds a call that must succeed.
+    /// Appends a system call that must succeed.
     pub(super) fn call(
         &mut self,
         what: impl Into<Cow<'static, str>>,
@@ -164,7 +164,7 @@ impl List {
         self.push(what.into(), number as u32, arguments, Check::Success)
     }
 
-    /// Adds a call that may fail.
+    /// Appends a system call that may fail.
     pub(super) fn attempt(
         &mut self,
         what: impl Into<Cow<'static, str>>,
@@ -174,7 +174,7 @@ impl List {
         self.push(what.into(), number as u32, arguments, Check::Nothing)
     }
 
-    /// Adds a call that must answer `expected`.
+    /// Appends a system call that must return `expected`.
     pub(super) fn expect(
         &mut self,
         what: impl Into<Cow<'static, str>>,
@@ -190,7 +190,7 @@ impl List {
         )
     }
 
-    /// Adds the making of a process with this PID, any for 0, whose slot has the address `slot` in the vessel.
+    /// Appends a `clone3` of a process with this PID, or any PID if 0. `slot` is the vessel address of its slot.
     pub(super) fn spawn_process(
         &mut self,
         clone_arguments: Data,
@@ -207,7 +207,7 @@ impl List {
         self.push(what, SPAWN_PROCESS, arguments, check)
     }
 
-    /// Adds the making of a thread with the TID `tid`, any for 0, whose slot has the address `slot` in the vessel.
+    /// Appends a `clone3` of a thread with the TID `tid`. `slot` is the vessel address of its slot.
     pub(super) fn spawn(
         &mut self,
         clone_arguments: Data,
@@ -220,7 +220,7 @@ impl List {
         self.push(what, SPAWN_THREAD, arguments, Check::Equal(tid.into()))
     }
 
-    /// Cuts a list whose entries refer neither to data nor to each other into pieces that fit.
+    /// Splits the list into pieces that fit into the arena. Entries must refer neither to data nor to each other.
     pub(super) fn split(self) -> Vec<List> {
         const MOST: usize = 16384;
         debug_assert!(self.data.is_empty());
@@ -238,12 +238,12 @@ impl List {
         pieces
     }
 
-    /// The address of `data`, if the list comes to lie at `address` of the vessel.
+    /// Returns the vessel address of `data` if the list is placed at `address`.
     pub(super) fn address_of(&self, data: Data, address: u64) -> u64 {
         address + (self.entries.len() * ENTRY_SIZE + data.0) as u64
     }
 
-    /// Overwrites a number in the data, such as a pointer to other data.
+    /// Overwrites a word in the data, such as a pointer to other data.
     pub(super) fn set_word(&mut self, data: Data, offset: usize, word: u64) {
         let start = data.0 + offset;
         if let Some(place) = self.data.get_mut(start..start + 8) {
@@ -251,7 +251,7 @@ impl List {
         }
     }
 
-    /// The bytes of the list, for the address `address` of the vessel: entries as in [`super::abi::Entry`], then data.
+    /// Encodes the list for the vessel address `address`: entries as in [`super::abi::Entry`], then data.
     pub(super) fn encode(&self, address: u64) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(self.size());
         for entry in &self.entries {
@@ -288,7 +288,7 @@ impl List {
     }
 }
 
-/// What a vessel answered to a list.
+/// The results of a list.
 #[derive(Debug, Default)]
 pub(super) struct Answers {
     /// The results of the entries that were executed.
@@ -300,12 +300,12 @@ pub(super) struct Answers {
 }
 
 impl Answers {
-    /// What `call` answered; 0 if it was not reached.
+    /// Returns the result of `call`, or 0 if it was not reached.
     pub(super) fn of(&self, call: Call) -> i64 {
         self.results.get(call.0).copied().unwrap_or(0)
     }
 
-    /// Two numbers of 32 bits at `data`, such as those of a pipe's ends.
+    /// Returns the two 32-bit integers at `data`, such as the fds of a pipe.
     pub(super) fn two(&self, data: Data) -> [u32; 2] {
         let (one, other) = self.bytes(data, 8).split_at_checked(4).unwrap_or_default();
         let number = |bytes: &[u8]| {
@@ -315,7 +315,7 @@ impl Answers {
         [number(one), number(other)]
     }
 
-    /// `length` bytes at `data`.
+    /// Returns `length` bytes at `data`.
     pub(super) fn bytes(&self, data: Data, length: usize) -> &[u8] {
         self.data.get(data.0..data.0 + length).unwrap_or(&[])
     }

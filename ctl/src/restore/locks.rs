@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Locks on files, taken by the vessel for itself. Closing any descriptor of a file gives the process's locks on it back, so
-//! they are taken when nothing is closed any more.
+//! Restores file locks and leases, which each vessel takes itself. Closing any file descriptor of a file releases the
+//! process's POSIX locks on it, so they are taken after the last close.
 
 use super::list::args;
 use super::list::List;
@@ -14,12 +14,12 @@ use pmig_wire::file::LockKind;
 use pmig_wire::record::Kind;
 use std::collections::HashMap;
 
-/// Locks that are taken with one list.
+/// Number of locks taken by one list.
 const BATCH: usize = 4096;
 
 const F_SETLEASE: i32 = 1024;
 
-/// Takes all locks that belong to a table, which `vessel` has.
+/// Takes all locks that belong to an fd table of `vessel`.
 pub(super) fn take(vessel: &Vessel, tree: &Tree, table: &Table<'_>) -> Result<(), VesselError> {
     let mut numbers: HashMap<u32, u32> = HashMap::new();
     for one in table.descriptors {
@@ -31,8 +31,8 @@ pub(super) fn take(vessel: &Vessel, tree: &Tree, table: &Table<'_>) -> Result<()
     })
 }
 
-/// Takes the locks of open files without a file descriptor that the process at `place` is the first to map. `vessel` still has the
-/// keeper's file descriptors; the locks outlive them, as they belong to the open file.
+/// Takes the locks of open files without a file descriptor that the process at index `place` is the first to map.
+/// `vessel` still has the fdstore; the locks outlive it, as they belong to the open file.
 pub(super) fn take_detached(
     vessel: &Vessel,
     tree: &Tree,
@@ -94,7 +94,7 @@ fn take_through(
                 _ => return Err(VesselError::Unsupported { object: what }),
             };
             let (start, last) = (lock.start.get(), lock.last.get());
-            // 0 is up to the end.
+            // A length of 0 extends to the end of the file.
             let length = match last {
                 u64::MAX => 0,
                 last => last.saturating_sub(start).saturating_add(1),

@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Login UIDs and audit sessions.
+//! Restores login UIDs and audit sessions.
 //!
-//! A session ID of the source may belong to another login here, so each session gets a new one. A thread of the agent, the donor,
-//! opens it by writing its own `loginuid`, which the kernel checks and logs as any login. The module copies both values from there.
+//! A session ID of the source may belong to another login here, so each session gets a new one. A thread of the agent,
+//! the donor, opens it by writing its own `loginuid`, which the kernel checks and logs like any login. The module
+//! copies both values from the donor.
 
 use super::subjects::Task;
 use crate::image::Tree;
@@ -18,10 +19,10 @@ use std::thread;
 /// A login UID and a session ID of the source.
 type Session = (u32, u32);
 
-/// What a task has that descends from no login.
+/// The values of a task that descends from no login.
 const UNSET: Session = (u32::MAX, u32::MAX);
 
-/// A thread that is in a new audit session, and ends with this value.
+/// A thread in a new audit session. It exits on drop.
 #[derive(Debug)]
 struct Donor {
     tid: u32,
@@ -62,10 +63,10 @@ pub(super) struct Logins {
     donors: HashMap<Session, Donor>,
 }
 
-/// The session that each task is to have, by TID.
+/// Returns the session that each task is to have, by TID.
 ///
-/// The processes of a restricted peer or an unprivileged user get the login UID of that user, as after a login by ssh. Another one
-/// would put their actions down to another user, and an unset one lets a process choose any.
+/// The processes of a restricted peer or an unprivileged user get the login UID of that user, as after an ssh login.
+/// Another UID would attribute their actions to another user, and an unset one lets a process choose any.
 fn wanted(tree: &Tree) -> HashMap<u32, Session> {
     let logins = tree.memberships.logins.iter();
     let theirs: HashMap<u32, Session> = logins
@@ -79,7 +80,7 @@ fn wanted(tree: &Tree) -> HashMap<u32, Session> {
 }
 
 impl Logins {
-    /// Opens the sessions, and notes what the processes and the audit trail will see changed.
+    /// Opens the sessions, and notes the changes that the processes and the audit trail will see.
     pub(super) fn open(tree: &Tree, notes: &mut Vec<String>) -> Self {
         let sessions = wanted(tree);
         let mut donors = HashMap::new();
@@ -115,7 +116,8 @@ impl Logins {
         Self { sessions, donors }
     }
 
-    /// The record for the module that puts a task into its session, unless it keeps what it has inherited.
+    /// Returns the record that makes the module put a task into its session, or `None` if the task keeps the inherited
+    /// one.
     pub(super) fn of_task(&self, task: Task) -> Option<Login> {
         let session = self.sessions.get(&task.tid)?;
         let donor = self.donors.get(session)?;

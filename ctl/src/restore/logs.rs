@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Connections to the log of this host, instead of that of the source.
+//! Reconnects syslog and journal sockets to this host's log service.
 
 use super::check::Report;
 use super::list::args;
@@ -20,7 +20,7 @@ fn service(own: &LogSocket) -> Option<LogService> {
     LogService::from_wire(own.service.get())
 }
 
-/// Reports the logs that this host lacks.
+/// Reports log sockets that this host lacks.
 pub(super) fn check(tree: &Tree, report: &mut Report) {
     let paths = tree.logs.iter().filter_map(service).map(LogService::path);
     for path in paths.collect::<BTreeSet<_>>() {
@@ -30,8 +30,8 @@ pub(super) fn check(tree: &Tree, report: &mut Report) {
     }
 }
 
-/// What the journal wants to know before lines of text: a name for them, the unit, the priority, whether lines may begin with
-/// another one, and whether they go to syslog, the kernel's log and the console too (sd_journal_stream_fd(3)).
+/// Returns the header of a journal stream: identifier, unit, priority, whether lines may have a level prefix, and
+/// whether to forward to syslog, kmsg and the console (sd_journal_stream_fd(3)).
 fn greeting(tree: &Tree, own: &LogSocket) -> String {
     let uses = tree.uses();
     let holder = uses.descriptors(own.file.get()).first();
@@ -43,7 +43,7 @@ fn greeting(tree: &Tree, own: &LogSocket) -> String {
     format!("{}\n\n6\n1\n0\n0\n0\n", name.replace('\n', " "))
 }
 
-/// Connects the socket that the keeper has under `number`.
+/// Connects the socket at the restore helper's fd `number`.
 pub(super) fn connect(maker: &Maker<'_>, own: &LogSocket, number: u32) -> Result<(), VesselError> {
     let Some(service) = service(own) else {
         return Ok(());
@@ -51,7 +51,7 @@ pub(super) fn connect(maker: &Maker<'_>, own: &LogSocket, number: u32) -> Result
     let mut list = List::new();
     let (place, length) = address(&mut list, service.path().as_bytes());
     let what = format!("connect to {}", service.path());
-    // The journal takes lines for those of the effective user who has connected (`SO_PEERCRED`).
+    // The journal attributes lines to the effective user that connected (`SO_PEERCRED`).
     let user = match maker.opener_of(own.file.get())? {
         Opener::User { uid, gid } if service == LogService::Lines => Some((uid, gid)),
         _ => None,

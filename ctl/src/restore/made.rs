@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Files that this host cannot have: memory files, deleted files, files that never had a name. They are made empty; their
-//! contents follow, then what would stand in their way: owner, mode, times, seals.
+//! Restores ghost files: memfds, deleted files and `O_TMPFILE` files. They are created empty and then filled. Owner,
+//! mode, times and seals come last, since they would interfere with filling.
 
 use super::contents::allocate;
 use super::list::args;
@@ -50,20 +50,20 @@ const SEAL_FUTURE_WRITE: u32 = 0x10;
 const SEAL_EXEC: u32 = 0x20;
 const MFD_NOEXEC_SEAL: u32 = 0x8;
 const MFD_EXEC: u32 = 0x10;
-/// How many names are tried for a deleted file whose own is taken.
+/// Number of alternative names to try if a deleted file's name is taken.
 const NAMES: u32 = 16;
-/// The longest part of a name that is kept then.
+/// Maximum length of the original name within an alternative one.
 const NAME_PART: usize = 200;
-/// `O_TMPFILE` and `O_DIRECTORY`, which it contains.
+/// `O_TMPFILE`, which includes `O_DIRECTORY`.
 const TMPFILE: i32 = libc::O_TMPFILE;
 
-/// A file that was made, open for writing.
+/// A created file that the agent has open for writing, and the metadata to apply once it is filled.
 #[derive(Debug)]
 pub(super) struct Master {
     pub(super) file: File,
-    /// Bytes that it is long.
+    /// File size in bytes.
     pub(super) size: u64,
-    /// The size of its pages, bytes.
+    /// Page size in bytes.
     page: u64,
     what: String,
     mode: u32,
@@ -76,7 +76,7 @@ pub(super) struct Master {
     status_flags: Option<i32>,
 }
 
-/// The time of a number of seconds, which may be negative, and nanoseconds.
+/// Converts seconds, which may be negative, and nanoseconds to a `SystemTime`.
 fn time((seconds, nanoseconds): (i64, u32)) -> Option<SystemTime> {
     let whole = Duration::from_secs(seconds.unsigned_abs());
     let at = match seconds < 0 {
@@ -117,19 +117,19 @@ impl Master {
         VesselError::agent(format!("{what} of {}", self.what))
     }
 
-    /// Makes the file as long as it must be.
+    /// Extends the file to its final size.
     fn stretch(&self) -> Result<(), VesselError> {
         let is_odd = self.page != PAGE_SIZE && self.size % self.page != 0;
         let result = match is_odd {
-            // A file of huge pages has got such a size only by being allocated.
+            // Only `fallocate` can give a hugetlbfs file an unaligned size.
             true => allocate(&self.file, FallocateFlags::empty(), self.size - 1, 1),
             false => self.file.set_len(self.size),
         };
         result.map_err(self.failed("set the size"))
     }
 
-    /// Gives the file everything but its seals, now that it has its contents. Says whether it is to be sealed when it is
-    /// mapped: [`Master::seal`] does it now otherwise.
+    /// Applies the metadata to the filled file. Returns whether [`Master::seal`] must be called after the file is
+    /// mapped; otherwise it is already sealed.
     pub(super) fn dress(&self) -> Result<bool, VesselError> {
         if let Some(flags) = self.status_flags {
             let result = fcntl(
@@ -147,7 +147,7 @@ impl Master {
         let mode = Permissions::from_mode(self.mode);
         let result = self.file.set_permissions(mode);
         result.map_err(self.failed("set the mode"))?;
-        // An access list changes the mode; a change of the owner takes capabilities away.
+        // Last, because an ACL changes the mode and `chown` clears file capabilities.
         for (name, value) in &self.attributes {
             let c_name = CString::new(name.as_slice()).unwrap_or_default();
             let result = attribute::set(self.file.as_fd(), &c_name, value);
@@ -182,13 +182,13 @@ impl Master {
     }
 }
 
-/// Whether there may be mappings that could not be made when the seals are there (`F_SEAL_FUTURE_WRITE` leaves alone what is
-/// mapped writable; with `F_SEAL_WRITE` there is no such mapping).
+/// Returns whether the seals would prevent recreating existing mappings. `F_SEAL_FUTURE_WRITE` leaves writable mappings
+/// in place; with `F_SEAL_WRITE` there are none.
 fn seals_late(seals: u32) -> bool {
     seals & SEAL_WRITE == 0 && seals & SEAL_FUTURE_WRITE != 0
 }
 
-/// Makes all files whose contents travel.
+/// Creates all ghost files.
 pub(super) fn make(maker: &Maker<'_>) -> Result<(), VesselError> {
     for group in maker.tree.made() {
         let described = group
@@ -207,7 +207,7 @@ pub(super) fn make(maker: &Maker<'_>) -> Result<(), VesselError> {
     Ok(())
 }
 
-/// Keeps the copies of files, which are filled like those that are made.
+/// Registers the staged files, which are filled like ghost files.
 pub(super) fn copies(maker: &Maker<'_>) -> Result<(), VesselError> {
     for offer in maker.tree.offered() {
         let id = offer.first.id();
@@ -223,7 +223,7 @@ pub(super) fn copies(maker: &Maker<'_>) -> Result<(), VesselError> {
     Ok(())
 }
 
-/// Takes a copy of the keeper's descriptor `number`, and makes the file as long as it must be.
+/// Duplicates the restore helper's fd `number` into the agent, and extends the file to its final size.
 fn master(
     maker: &Maker<'_>,
     number: u32,
@@ -237,8 +237,8 @@ fn master(
     Ok(made)
 }
 
-/// What asks for the huge pages of a file in the call that makes it: `flag`, and their size, which has the same place in all
-/// such calls (include/uapi/asm-generic/hugetlb_encode.h).
+/// Returns `flag` with the encoded huge page size of `file`, or 0 without one. All system calls use the same encoding
+/// (include/uapi/asm-generic/hugetlb_encode.h).
 pub(super) fn huge_flags(file: Option<&HugeImage>, flag: u32) -> u32 {
     let size = |file: &HugeImage| u32::from(file.file.page_shift) << MAP_HUGE_SHIFT;
     file.map_or(0, |file| flag | size(file))
@@ -265,7 +265,7 @@ fn memory_file(
     let number = maker.keeper.run(&list)?.of(lifted) as u32;
     let made = master(maker, number, first, contents)?;
     if seals_late(seals) {
-        // What was mapped after the seal can never be made writable, as if its file were open for reading only.
+        // A mapping created after the seal can never become writable, like one of a read-only file.
         for of in group.iter().filter(|of| maps_sealed(maker, of)) {
             let mut list = List::new();
             let path = list.path(own_link(number).as_bytes());
@@ -281,13 +281,15 @@ fn memory_file(
     distribute(maker, first, group, own, (number, made))
 }
 
-/// Whether it is the open file that `memfd_create` returned. That one is writable without holding write access to the inode
-/// (memfd_alloc_file(), mm/memfd.c), so the memfd can be executed; one that is opened through procfs would cause `ETXTBSY`.
+/// Returns whether this is the open file that `memfd_create` returned. That one is writable without holding write
+/// access to the inode (memfd_alloc_file(), mm/memfd.c), so the memfd can be executed; one that is opened through
+/// procfs would cause `ETXTBSY`.
 fn is_from_memfd_create(of: &OpenFile) -> bool {
     of.has(open::READ | open::WRITE) && of.file.special.get() & MEMFD_WRITER == 0
 }
 
-/// Makes all open files of a file that the keeper has just made as `number`. `own` is that open file itself.
+/// Creates all open files of an inode that the restore helper has just created as fd `number`. That fd itself becomes
+/// `own`.
 fn distribute(
     maker: &Maker<'_>,
     first: &OpenFile,
@@ -317,14 +319,14 @@ fn distribute(
     Ok(())
 }
 
-/// Whether the open file, writable itself, has a shared mapping that cannot become writable.
+/// Returns whether a writable open file has a shared mapping that cannot become writable.
 fn maps_sealed(maker: &Maker<'_>, of: &OpenFile) -> bool {
     let is_sealed = |flags: u64| flags & vma::SHARED != 0 && flags & vma::MAY_WRITE == 0;
     let mut mappings = maker.uses.vmas(of.id()).iter();
     of.is_writable() && mappings.any(|(_, one)| is_sealed(one.flags.get()))
 }
 
-/// Where the keeper finds what it has open as `number`.
+/// Returns the procfs link of the restore helper's fd `number`.
 pub(super) fn own_link(number: u32) -> String {
     format!("/proc/self/fd/{number}")
 }
@@ -336,11 +338,11 @@ pub(super) fn close(maker: &Maker<'_>, number: u32) -> Result<(), VesselError> {
     Ok(())
 }
 
-/// Opens what the keeper has as `number` once more, as `of` says, and keeps that.
+/// Reopens the restore helper's fd `number` as the open file `of`, and adds it to the fdstore.
 pub(super) fn again(maker: &Maker<'_>, of: &OpenFile, number: u32) -> Result<(), VesselError> {
     let mut list = List::new();
     let path = list.path(own_link(number).as_bytes());
-    // The link itself is to be followed.
+    // The procfs link must be followed.
     let flags = opener::open_flags(of) & !libc::O_NOFOLLOW;
     let how = access(of) | flags | libc::O_NONBLOCK | libc::O_CLOEXEC;
     let arguments = args![libc::AT_FDCWD, path, how, 0];
@@ -353,7 +355,7 @@ pub(super) fn again(maker: &Maker<'_>, of: &OpenFile, number: u32) -> Result<(),
     Ok(())
 }
 
-/// Adds the flags and the position of an open file that has just been opened.
+/// Appends the calls that set the status flags and position of a newly opened file.
 fn settle(list: &mut List, of: &OpenFile, call: Call) {
     if of.has(open::PATH) {
         return;
@@ -379,7 +381,7 @@ pub(super) fn unsupported(of: &OpenFile) -> VesselError {
     }
 }
 
-/// Opens the directory that a deleted file was in.
+/// Opens the parent directory of a deleted file.
 pub(super) fn directory(maker: &Maker<'_>, path: &[u8]) -> Result<u32, VesselError> {
     let mut list = List::new();
     let what = format!("open {}", String::from_utf8_lossy(path));
@@ -390,7 +392,7 @@ pub(super) fn directory(maker: &Maker<'_>, path: &[u8]) -> Result<u32, VesselErr
     Ok(maker.keeper.run(&list)?.of(lifted) as u32)
 }
 
-/// Who makes a file: its user may be the only one that a file server trusts.
+/// Returns the identity that creates a file. A file server may trust only the file's owner.
 fn maker_of(
     maker: &Maker<'_>,
     first: &OpenFile,
@@ -418,7 +420,7 @@ fn deleted(
             let what = format!("make {} without a name", first.display());
             return Err(VesselError::call(what, result));
         }
-        // A file that cannot be given a name may as well have lost one, where there are no others.
+        // Without `O_TMPFILE` support, a deleted file can stand in for one that cannot be linked.
         result >= 0
     };
     if !is_made {
@@ -427,7 +429,7 @@ fn deleted(
     close(maker, parent)
 }
 
-/// Makes a file with `O_TMPFILE`. Returns what the kernel answered.
+/// Creates a file with `O_TMPFILE`. Returns 0 or a negative errno.
 fn unnamed(
     maker: &Maker<'_>,
     first: &OpenFile,
@@ -468,7 +470,7 @@ fn unnamed(
     Ok(0)
 }
 
-/// The name of a deleted file, or another if that is taken.
+/// Returns the name to try for a deleted file: its own first, then alternatives.
 fn candidate(name: &[u8], attempt: u32) -> Vec<u8> {
     match attempt {
         0 => name.to_vec(),
@@ -479,8 +481,7 @@ fn candidate(name: &[u8], attempt: u32) -> Vec<u8> {
     }
 }
 
-/// Makes an inode in a directory by `mkdirat` or `mknodat`, under the name of a deleted one or, if that is taken, under another.
-/// Returns the name.
+/// Creates a deleted inode with `mkdirat` or `mknodat`, under its own name or an alternative. Returns the name.
 pub(super) fn node(
     maker: &Maker<'_>,
     of: &OpenFile,
@@ -505,7 +506,7 @@ pub(super) fn node(
     }
 }
 
-/// Makes a file under its name, opens it as often as it must be open, and removes the name.
+/// Creates a file by name, opens all its open files, and unlinks it.
 fn named(
     maker: &Maker<'_>,
     first: &OpenFile,
@@ -545,7 +546,7 @@ fn named(
         fresh,
         opener,
     );
-    // Whatever happened: nobody else shall find the name.
+    // Unlink even after a failure, so that nobody else finds the name.
     let mut list = List::new();
     let path = list.path(&name);
     opener.begin(&mut list);

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The address space: mappings at their addresses, without their contents.
+//! Restores the address space layout: the mappings and their attributes, without page contents.
 
 use super::aio;
 use super::list::args;
@@ -28,7 +28,7 @@ use pmig_wire::mm::LOCK_ON_FAULT;
 use std::ops::Range;
 use std::os::fd::OwnedFd;
 
-/// Mappings that are made with one list.
+/// Number of system calls after which a list of mappings is executed.
 const BATCH: usize = 8192;
 const NO_FILE: u64 = u64::MAX;
 const MADV_MERGEABLE: i32 = 12;
@@ -50,12 +50,12 @@ fn name(one: &Vma) -> String {
     format!("mapping {:x}-{:x}", one.start.get(), one.end.get())
 }
 
-/// Whether huge pages belong to the process alone, those of a file that it has changed included.
+/// Returns whether this is a private hugetlb mapping, anonymous or file-backed.
 fn is_private_huge(one: &Vma) -> bool {
     has(one, vma::HUGETLB) && !has(one, vma::SHARED)
 }
 
-/// Adds the call that maps `one`, of the descriptor `file`.
+/// Appends the calls that map `one`, backed by the fd `file`.
 fn map(list: &mut List, one: &Vma, file: Option<u32>) -> Result<(), VesselError> {
     let unsupported = |_| VesselError::Unsupported {
         object: format!("{} with the flags {:#x}", name(one), one.flags.get()),
@@ -64,26 +64,26 @@ fn map(list: &mut List, one: &Vma, file: Option<u32>) -> Result<(), VesselError>
     let size = u32::from(one.page_shift) << MAP_HUGE_SHIFT;
     let mut flags = mapping.flags | MAP_FIXED_NOREPLACE | size;
     if file.is_some() {
-        // Shared memory without a name has a file all the same.
+        // Shared anonymous memory is backed by a file too.
         flags &= !MAP_ANONYMOUS;
     }
-    // The module can only write to huge pages if the program may; `finish` takes the rights away again.
+    // The module can write to huge pages only through a writable mapping; `finish` restores the protection.
     let prot = match is_private_huge(one) {
         true => mapping.prot | PROT_READ | PROT_WRITE,
         false => mapping.prot,
     };
     let is_huge = has(one, vma::HUGETLB);
     let at_first = if is_huge && file.is_some() {
-        // A file grows when more of it is mapped for writing (hugetlbfs_file_mmap() of fs/hugetlbfs/inode.c).
+        // Mapping beyond the end for writing would extend the file (hugetlbfs_file_mmap(), fs/hugetlbfs/inode.c).
         prot & !PROT_WRITE
     } else if has(one, vma::ACCOUNT) && !is_huge && !has(one, vma::EXEC | vma::SHARED) {
-        // What could be written once is accounted for ever, and is no part of neighbours that never could.
+        // A mapping that was once writable keeps `VM_ACCOUNT`, and does not merge with neighbours that lack it.
         prot | PROT_WRITE
     } else {
         prot
     };
     let descriptor = file.map_or(NO_FILE, u64::from);
-    // Of memory without a file the offset says nothing.
+    // The offset of anonymous memory is meaningless.
     let offset = file.map_or(0, |_| one.offset.get());
     let (start, size) = (one.start.get(), length(one));
     let arguments = args![start, size, at_first, flags, descriptor, offset];
@@ -97,7 +97,7 @@ fn map(list: &mut List, one: &Vma, file: Option<u32>) -> Result<(), VesselError>
     Ok(())
 }
 
-/// Adds the advice that a mapping was given and that matters before it has contents.
+/// Appends the `madvise` calls that must precede the contents.
 pub(super) fn advise(list: &mut List, one: &Vma) {
     for advice in advice(one.flags.get()).filter(|advice| *advice != MADV_MERGEABLE) {
         let what = format!("advise on {}", name(one));
@@ -109,8 +109,8 @@ pub(super) fn advise(list: &mut List, one: &Vma) {
     }
 }
 
-/// Maps the vdso, unless it was inherited. It must come first: the kernel takes the address as a wish only, which it grants
-/// while nothing is near.
+/// Maps the vDSO unless it was inherited. This must come first: the address is only a hint, which the kernel honours
+/// while nothing is mapped nearby.
 pub(super) fn map_vdso(
     vessel: &Vessel,
     image: &Image,
@@ -136,8 +136,8 @@ fn has_same_vdso(image: &Image, other: &Image) -> bool {
     place(image) == place(other)
 }
 
-/// Unmaps what a vessel has inherited, maybe from one that inherited it, and the process does not share with `parent`: all but
-/// the ranges `kept`, in ascending order, and the stub. Of what stays, the pages that have other contents are dropped.
+/// Unmaps what a vessel has inherited, directly or not, but does not share with `parent`: everything except the sorted
+/// ranges `kept`, the stub and an identical vDSO. Then drops the inherited pages whose contents differ.
 pub(super) fn part(
     vessel: &Vessel,
     image: &Image,
@@ -172,7 +172,7 @@ pub(super) fn part(
     vessel.run_long(list)
 }
 
-/// Maps everything but the ranges `kept`, which are there, in ascending order.
+/// Creates all mappings except the sorted ranges `kept`, which are inherited.
 pub(super) fn map_all(
     vessel: &Vessel,
     image: &Image,
@@ -204,7 +204,7 @@ pub(super) fn map_all(
     sysv::attach(vessel, image, &store.segments)
 }
 
-/// The parts of `range` that none of `kept`, in ascending order, covers.
+/// Returns the parts of `range` that the sorted ranges `kept` do not cover.
 fn missing(range: &Range<u64>, kept: &[Range<u64>]) -> Vec<Range<u64>> {
     let first = kept.partition_point(|one| one.end <= range.start);
     let mut parts = Vec::new();
@@ -224,7 +224,8 @@ fn missing(range: &Range<u64>, kept: &[Range<u64>]) -> Vec<Range<u64>> {
     parts
 }
 
-/// Sets the boundaries, the auxiliary vector and the executable, which is the descriptor `executable` of the vessel.
+/// Sets the `mm_struct` boundaries, the auxiliary vector and the executable with `PR_SET_MM_MAP`. `executable` is an fd
+/// of the vessel.
 pub(super) fn set_boundaries(
     vessel: &Vessel,
     image: &Image,
@@ -273,11 +274,11 @@ const PR_SET_THP_DISABLE: u64 = 41;
 const PR_SET_MDWE: u64 = 65;
 const PR_SET_MEMORY_MERGE: u64 = 67;
 
-/// Makes the choices that decide what mappings are filled with.
+/// Restores the transparent huge page setting, which must precede the contents.
 pub(super) fn choose(vessel: &Vessel, image: &Image) -> Result<(), VesselError> {
     const PR_THP_DISABLE_EXCEPT_ADVISED: u64 = 2;
     let settings = image.memory.settings.get();
-    // Children inherit it, so it is told in any case.
+    // Children inherit the setting, so it is always set.
     let (disable, how) = match settings & (setting::NO_HUGE_PAGES | setting::HUGE_PAGES_IF_ADVISED)
     {
         0 => (0, 0),
@@ -289,14 +290,14 @@ pub(super) fn choose(vessel: &Vessel, image: &Image) -> Result<(), VesselError> 
     Ok(())
 }
 
-/// Lets a vessel get no huge pages until [`supply`].
+/// Disables transparent huge pages until [`supply`].
 pub(super) fn hold_huge_pages(vessel: &Vessel) -> Result<(), VesselError> {
     let arguments = args![PR_SET_THP_DISABLE, 1, 0, 0, 0];
     vessel.call("hold huge pages back", libc::SYS_prctl, arguments)?;
     Ok(())
 }
 
-/// Makes a userfaultfd for the memory of a vessel, which has none of it.
+/// Creates a userfaultfd for a vessel's memory, moves it to the agent, and restores the transparent huge page setting.
 pub(super) fn supply(vessel: &Vessel, image: &Image) -> Result<OwnedFd, VesselError> {
     let arguments = args![libc::O_CLOEXEC | libc::O_NONBLOCK];
     let number = vessel.call("make a userfaultfd", libc::SYS_userfaultfd, arguments)?;
@@ -307,7 +308,7 @@ pub(super) fn supply(vessel: &Vessel, image: &Image) -> Result<OwnedFd, VesselEr
     Ok(copy)
 }
 
-/// Adds the registrations for memory barriers.
+/// Appends the `membarrier` registrations.
 fn register(list: &mut List, settings: u32) {
     // `MEMBARRIER_CMD_REGISTER_*` of include/uapi/linux/membarrier.h.
     for (ours, command) in [
@@ -323,8 +324,7 @@ fn register(list: &mut List, settings: u32) {
     }
 }
 
-/// Adds the merging of equal pages. That of the whole process marks all mappings that it can; the program may have taken
-/// single ones out again.
+/// Appends the KSM settings. `PR_SET_MEMORY_MERGE` marks all eligible mappings, and the program may have unmarked some.
 fn merge(list: &mut List, image: &Image) {
     let all = image.memory.settings.get() & setting::MERGE != 0;
     if all {
@@ -343,7 +343,8 @@ fn merge(list: &mut List, image: &Image) {
     }
 }
 
-/// Adds the guard regions. What is below them is discarded, so they come after the contents, and before locks forbid that.
+/// Appends the guard regions. Installing one discards its pages, so they follow the contents, and precede `mlock`,
+/// which forbids it.
 fn guard(list: &mut List, image: &Image) {
     for one in &image.guards {
         let (start, end) = (one.start.get(), one.end.get());
@@ -353,7 +354,7 @@ fn guard(list: &mut List, image: &Image) {
     }
 }
 
-/// Adds what is left when the contents are there: rights of huge pages, merging, guards, locks.
+/// Appends the calls that must follow the contents: hugetlb protections, KSM, guard regions and `mlock`.
 pub(super) fn finish(list: &mut List, image: &Image) {
     for one in &image.vmas {
         let (start, size) = (one.start.get(), length(one));
@@ -376,7 +377,7 @@ pub(super) fn finish(list: &mut List, image: &Image) {
         };
         let what = format!("lock {}", name(one));
         let arguments = args![one.start.get(), length(one), how];
-        // As for the program itself, a page that cannot be made present is no reason to fail.
+        // As for the program itself, a page that cannot be faulted in is not an error.
         let is_touchable = has(one, vma::READ | vma::WRITE | vma::EXEC)
             && !has(one, vma::MAYBE_GUARD | vma::PROTECTION_KEY);
         if is_touchable {
@@ -403,7 +404,7 @@ pub(super) fn finish(list: &mut List, image: &Image) {
     }
 }
 
-/// Makes the segments that all threads have. Each is described by `struct user_desc`.
+/// Restores the LDT entries, which all threads share. Each is a `struct user_desc`.
 pub(super) fn segment(vessel: &Vessel, image: &Image) -> Result<(), VesselError> {
     const WRITE: u64 = 0x11;
     let mut list = List::new();
@@ -412,7 +413,7 @@ pub(super) fn segment(vessel: &Vessel, image: &Image) -> Result<(), VesselError>
         let bytes = parts.map(|part| part.get().to_le_bytes()).concat();
         let place = list.data(&bytes);
         let what = format!("make segment {}", one.number.get());
-        // It answers with 32 bits, in which an error looks like a number.
+        // `modify_ldt` returns 32 bits, so an errno looks like a positive result.
         let arguments = args![WRITE, place, bytes.len()];
         list.expect(what, libc::SYS_modify_ldt, arguments, 0);
     }
@@ -420,7 +421,7 @@ pub(super) fn segment(vessel: &Vessel, image: &Image) -> Result<(), VesselError>
     Ok(())
 }
 
-/// Adds the sealing of mappings, after which nothing about them can be changed, and what forbids changes in general.
+/// Appends `mseal` and `PR_SET_MDWE`, which forbid later changes to mappings.
 pub(super) fn seal(list: &mut List, image: &Image) {
     for one in image
         .vmas
@@ -440,7 +441,7 @@ pub(super) fn seal(list: &mut List, image: &Image) {
     }
 }
 
-/// Adjacent ranges as one.
+/// Merges adjacent ranges.
 fn join(ranges: impl Iterator<Item = Range<u64>>) -> Vec<Range<u64>> {
     let mut joined: Vec<Range<u64>> = Vec::new();
     for range in ranges {
@@ -452,7 +453,7 @@ fn join(ranges: impl Iterator<Item = Range<u64>>) -> Vec<Range<u64>> {
     joined
 }
 
-/// The ranges of `/proc/PID/maps`, each with its name.
+/// Returns the ranges and names in `/proc/PID/maps`.
 fn maps(pid: u32) -> std::io::Result<Vec<(Range<u64>, String)>> {
     let text = procfs::read_to_string(format!("/proc/{pid}/maps"))?;
     let parse = |line: &str| {
@@ -469,13 +470,13 @@ fn maps(pid: u32) -> std::io::Result<Vec<(Range<u64>, String)>> {
         .collect())
 }
 
-/// What a vessel has mapped, in ascending order.
+/// Returns the mapped ranges of a vessel, in ascending order.
 pub(super) fn ranges(vessel: &Vessel) -> Result<Vec<Range<u64>>, VesselError> {
     let maps = maps(vessel.pid()).map_err(VesselError::agent("read the vessel's mappings"))?;
     Ok(maps.into_iter().map(|(range, _)| range).collect())
 }
 
-/// Checks that the kernel has put everything where it must be, and nothing else anywhere.
+/// Checks that the vessel's mappings cover exactly the ranges of the image, apart from the stub.
 pub(super) fn verify(vessel: &Vessel, image: &Image) -> Result<(), VesselError> {
     let maps = maps(vessel.pid()).map_err(VesselError::agent("read the vessel's mappings"))?;
     let vdso = image.memory.vdso_start.get();

@@ -1,21 +1,22 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Vessels: how the destination agent rebuilds processes.
+//! Restores processes on the destination.
 //!
-//! A vessel is a fresh process with the PID and TIDs of a moved one that does nothing but execute lists of system calls which
-//! the agent writes into memory that all of them share. One of them, the keeper, is made first; it opens all files, and the
+//! A vessel is a new process with the PID and TIDs of a migrated one. It only executes lists of system calls, which the
+//! agent writes into memory that all vessels share. The first vessel is the restore helper: it opens all files, and the
 //! others descend from it. In the order of a migration:
 //!
-//! 1. [`check`]: what stands against this tree on this host, before anything is made;
-//! 2. [`Fleet::spawn`]: the keeper and its namespaces;
-//! 3. [`Fleet::build`], once the images of the frozen processes are there: files, and processes in their sessions. The agent
-//!    gives those of [`Fleet::take_unlisted`] to the module (`Command::Vessel` with [`Fleet::stub`]), now and whenever there
-//!    are new ones;
-//! 4. [`Fleet::fill`] and [`Fleet::filled`], for one process after the other: mappings. The module receives the pages in
-//!    between;
-//! 5. [`Fleet::shares`]: what the module gives to threads that have something in common with others than their makers;
-//!    [`Fleet::settle`] and [`Fleet::finish`]: what needs all processes, the pages, or takes away privileges;
-//! 6. [`Fleet::restore_records`]: what the module gives to the frozen vessels; those of stopped processes stop at the thaw;
-//! 7. [`Fleet::release`]: the module owns them from here on. Vessels whose fleet is dropped before are killed.
+//! 1. [`check`] lists the obstacles on this host, before anything is created.
+//! 2. [`Fleet::spawn`] creates the restore helper and its namespaces.
+//! 3. [`Fleet::build`] takes the images of the frozen processes, opens the files and creates processes in their
+//!    sessions. The agent registers those of [`Fleet::take_unlisted`] with the module (`Command::Vessel` with
+//!    [`Fleet::stub`]), then and whenever there are new ones.
+//! 4. [`Fleet::fill`] and [`Fleet::filled`] create the mappings, one process at a time. The module receives the pages
+//!    in between.
+//! 5. [`Fleet::shares`] tells the module which threads share structures with tasks other than their creators.
+//!    [`Fleet::settle`] and [`Fleet::finish`] restore what needs all processes or the pages, or drops privileges.
+//! 6. [`Fleet::restore_records`] returns the state that the module restores in the frozen vessels. Vessels of stopped
+//!    processes stop at the thaw.
+//! 7. [`Fleet::release`] leaves the vessels to the module. Dropping the tree restorer before that kills them.
 #![forbid(unsafe_code)]
 
 #[allow(
@@ -140,43 +141,43 @@ pub use service::Standby;
 pub use surroundings::Plugs;
 pub use surroundings::Surroundings;
 
-/// Something that stands against a migration, or a note about one.
+/// An obstacle to a migration, or a note about it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Finding {
     /// Code of an obstacle in `pmig_core::obstacle`.
     pub code: &'static str,
-    /// What it is about.
+    /// The affected object.
     pub object: String,
-    /// For the user.
+    /// The message for the user.
     pub message: String,
 }
 
-/// Where the process gets its PID and TIDs.
+/// The PID namespace in which the processes get their PIDs and TIDs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum PidPlace {
-    /// On the host if all numbers are free there, else in a PID namespace of its own.
+    /// The host's if all IDs are free there, otherwise a new one.
     #[default]
     Auto,
-    /// On the host or not at all.
+    /// The host's; fail if an ID is in use.
     Host,
-    /// In a PID namespace of its own.
+    /// A new PID namespace.
     Namespace,
 }
 
-/// How a vessel is made.
+/// Options for spawning vessels.
 #[derive(Debug, Clone)]
 pub struct SpawnOptions {
-    /// What a time namespace must add to this host's monotonic clock, nanoseconds.
+    /// Time namespace offset of `CLOCK_MONOTONIC`, in nanoseconds.
     pub monotonic_offset: i64,
-    /// What a time namespace must add to this host's boottime clock, nanoseconds.
+    /// Time namespace offset of `CLOCK_BOOTTIME`, in nanoseconds.
     pub boottime_offset: i64,
-    /// Directory of the cgroup (version 2) that the process is put into; the agent's own without.
+    /// Directory of the cgroup (v2) to start in. Defaults to the agent's.
     pub cgroup: Option<PathBuf>,
-    /// Where it gets its numbers.
+    /// The PID namespace to use.
     pub place: PidPlace,
-    /// What it sees; what this host does without. Who makes the vessel has entered the view.
+    /// The namespaces to start in. Defaults to the host's. The spawning thread must have entered their view.
     pub surroundings: Option<Arc<Surroundings>>,
-    /// The container that it is the first process of.
+    /// The container whose init the process becomes.
     pub hull: Option<Arc<Hull>>,
     /// How long one list of system calls may take.
     pub timeout: Duration,
@@ -199,19 +200,19 @@ impl Default for SpawnOptions {
 /// Whether the files of an image may still change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Moment {
-    /// A survey of a process that runs: sizes and times of what it writes are not compared.
+    /// A survey of running processes: sizes and times of files that they write are not compared.
     Running,
-    /// The process is frozen and its files are settled: all is compared.
+    /// The processes are frozen and their files are stable: everything is compared.
     Frozen,
 }
 
-/// Lists what this host lacks to mount what the processes see. [`check`] looks at what is mounted.
+/// Lists what this host lacks to recreate the tree's mounts. [`check`] inspects the files in them.
 pub fn check_mounts(tree: &Tree) -> Vec<Finding> {
     check::mounts(tree)
 }
 
-/// Makes the namespaces that the processes have and this host has not, as far as they can be made before the processes. These will
-/// be in the cgroup with the directory `group`.
+/// Creates the tree's private namespaces, as far as they can exist before the processes. `group` is the directory of
+/// the cgroup that the processes will be in.
 pub fn surroundings(
     tree: &Tree,
     group: &Path,
@@ -220,37 +221,37 @@ pub fn surroundings(
     surroundings::make(tree, group, plugs)
 }
 
-/// The same of a container that podman has made; the process `pid` is in it.
+/// Like [`surroundings()`], for a container that podman has created. The process `pid` is in it.
 pub fn surroundings_of_container(tree: &Tree, pid: u32) -> Result<Surroundings, VesselError> {
     surroundings::of_container(tree, pid)
 }
 
-/// Brings the files of those mounts up to date that have files of their own: `before` is the survey that they were made by.
+/// Updates the mounts whose contents migrate. `before` is the survey that they were created from.
 pub fn refresh_mounts(before: &Tree, tree: &Tree) -> Result<(), VesselError> {
     mounts::refresh(before, tree)
 }
 
-/// Lists what stands against making this tree on this host. `resident` is the number of bytes that the processeses
-/// have in memory on the source, 0 if that is not known.
+/// Lists the obstacles to restoring this tree on this host. `resident` is the resident memory of the processes on the
+/// source in bytes, or 0 if unknown.
 pub fn check(tree: &Tree, moment: Moment, resident: u64) -> Vec<Finding> {
     check::check(tree, moment, resident, None)
 }
 
-/// The same for frozen processes whose `survey` nothing stood against. Files that are as they were then are not looked at again: that is
-/// done when they are opened.
+/// Like [`check`], for frozen processes whose `survey` had no obstacles. Unchanged files are skipped; they are verified
+/// when they are opened.
 pub fn check_again(tree: &Tree, survey: &Tree, resident: u64) -> Vec<Finding> {
     check::check(tree, Moment::Frozen, resident, Some(survey))
 }
 
-/// Removes what an earlier agent of this host left when it died in the middle of a migration.
+/// Removes what an earlier agent left behind when it died during a migration.
 pub fn clean_up() {
     inventory::clean_up::<sysv::Made>();
     inventory::clean_up::<mqueue::Name>();
     remnants::clean_up();
 }
 
-/// The unix sockets, by their open files, that cannot be connected again: their peers have no name, and are connected to
-/// others.
+/// Returns the open file IDs of unix sockets that cannot be reconnected, because their peers are unnamed and connected
+/// to other sockets.
 pub fn one_sided(tree: &Tree) -> Vec<u32> {
     unix::one_sided(tree)
 }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Mounts that processes see and this host does not: a namespace of mounts like the one that they had, of what this host has.
+//! Recreates the mount namespaces of a tree from this host's file systems.
 
 mod nodes;
 
@@ -52,7 +52,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::ffi::OsStringExt;
 use std::path::Path;
 
-/// What each property is to the kernel.
+/// Maps mount properties to `MOUNT_ATTR_*` flags.
 const ATTRIBUTES: [(u32, u64); 7] = [
     (property::READ_ONLY, libc::MOUNT_ATTR_RDONLY),
     (property::NO_SUID, libc::MOUNT_ATTR_NOSUID),
@@ -63,7 +63,7 @@ const ATTRIBUTES: [(u32, u64); 7] = [
     (property::NO_LINKS, libc::MOUNT_ATTR_NOSYMFOLLOW),
 ];
 
-/// How procfs is mounted.
+/// Mount flags of procfs, sysfs and mqueue.
 const HARMLESS: MsFlags = MsFlags::MS_NOSUID
     .union(MsFlags::MS_NODEV)
     .union(MsFlags::MS_NOEXEC);
@@ -72,9 +72,9 @@ fn c_path(bytes: &[u8]) -> CString {
     CString::new(bytes).unwrap_or_default()
 }
 
-/// What a mount is mounted on, if that is a file or directory of this host.
+/// Returns the host path of a mount point, if it is a file or directory of this host.
 fn place(tree: &Tree, one: &MountPoint) -> Option<Vec<u8>> {
-    // What hides a part of procfs or sysfs that is not here has nothing to hide.
+    // A mount that masks part of procfs or sysfs is not needed if that part is missing.
     if matches!(one.source, MountSource::Host | MountSource::Nothing) || is_covered(&one.path) {
         return None;
     }
@@ -93,7 +93,7 @@ fn place(tree: &Tree, one: &MountPoint) -> Option<Vec<u8>> {
     }
 }
 
-/// Reports what this host lacks to mount the same.
+/// Reports mount sources and mount points that this host lacks.
 pub(super) fn check(tree: &Tree, report: &mut Report) {
     let shown = tree.mounts.iter().flat_map(MountPoint::host_paths);
     let places = tree.mounts.iter().filter_map(|one| place(tree, one));
@@ -106,8 +106,9 @@ pub(super) fn check(tree: &Tree, report: &mut Report) {
     }
 }
 
-/// Mounts the same for a namespace of its own; none if the processes see what their host sees, or what no other can have. Who is in
-/// their `others` mounts what shows these, and sees their cgroup, whose directory is `group`.
+/// Creates the tree's mount namespace. Returns `None` if the processes use the host's, or have mounts that cannot be
+/// recreated. Mounting happens inside the namespaces `others`, which sysfs and mqueue reflect. `group` is the directory
+/// of the tree's cgroup.
 pub(super) fn make(
     tree: &Tree,
     group: &Path,
@@ -115,7 +116,7 @@ pub(super) fn make(
 ) -> Result<Option<OwnedFd>, VesselError> {
     let is_odd = tree.mounts.iter().any(|one| match one.source {
         MountSource::Other => true,
-        // That of a network which cannot be made, and is refused.
+        // The sysfs of a network namespace that cannot be recreated, which is refused.
         MountSource::Sys => tree.network.is_none(),
         _ => false,
     });
@@ -132,18 +133,18 @@ pub(super) fn make(
         .map_err(VesselError::agent("mount what the processes see"))
 }
 
-/// Where mounts are that have files of their own.
+/// Returns the mount points whose contents migrate.
 pub(super) fn in_memory(tree: &Tree) -> Vec<CString> {
     let memory = tree.mounts.iter().filter(|one| one.source.has_own_files());
     memory.map(|one| c_path(&one.path)).collect()
 }
 
-/// A copy of what this host has at a path. Only links of root are followed on the way.
+/// Returns a detached bind mount of a host path. Only symlinks of root are followed.
 fn copy_of_host(path: &[u8]) -> io::Result<OwnedFd> {
     mount::copy(&c_path(&links::resolve(path, true)?), false)
 }
 
-/// What keeps a container from seeing what this host mounts later; 0 if it did see that.
+/// Returns `MS_PRIVATE` for a container mount that did not receive the host's mount events, otherwise 0.
 fn own_propagation(tree: &Tree, one: &MountPoint) -> u64 {
     let sees = !tree.has_other_root() || one.flags & (property::SHARED | property::FOLLOWS) != 0;
     if sees {
@@ -153,12 +154,13 @@ fn own_propagation(tree: &Tree, one: &MountPoint) -> u64 {
     }
 }
 
-/// Whether a mount is made when the init of the processes has mounted its procfs: nothing shall lie below that.
+/// Returns whether a mount must wait until the tree's init has mounted its procfs, which would otherwise cover it.
 fn waits_for_proc(tree: &Tree, one: &MountPoint) -> bool {
     tree.has_other_root() && tree.place_of(1).is_some() && is_below(&one.path, b"/proc")
 }
 
-/// What is bound in mounts is that of their host, whatever is mounted there in the end. The directory of the processes' cgroup is `group`.
+/// Prepares the detached mounts. Bind sources are resolved on the host, before anything is mounted over them. `group`
+/// is the directory of the tree's cgroup.
 fn copies(tree: &Tree, group: &Path) -> io::Result<Vec<Option<OwnedFd>>> {
     let copy = |one: &MountPoint| match one.source {
         MountSource::Bind => copy_of_host(&one.from).map(Some),
@@ -184,8 +186,7 @@ fn namespace(tree: &Tree, group: &Path) -> io::Result<OwnedFd> {
     Ok(namespace.into())
 }
 
-/// Mounts what some processes see and the first one does not, in the namespace that the process `pid` has for that. It is a copy of
-/// the first one's.
+/// Sets up the mount namespace of the process `pid`, which starts as a copy of the first process's.
 pub(super) fn make_space(space: &SpaceImage, pid: u32) -> Result<(), VesselError> {
     let file = |kind| view::file(&pid.to_string(), kind);
     let made = || {
@@ -198,7 +199,7 @@ pub(super) fn make_space(space: &SpaceImage, pid: u32) -> Result<(), VesselError
             setns(&own, CloneFlags::CLONE_NEWNS)?;
             let mut copies = copies(&tree, Path::new("/"))?;
             for (one, copy) in tree.mounts.iter().zip(&mut copies) {
-                // This thread has other numbers.
+                // This thread is in a different PID namespace.
                 if one.source == MountSource::Proc {
                     let options = String::from_utf8_lossy(&one.from);
                     *copy = Some(mount::processes(numbers.as_fd(), &options)?);
@@ -211,10 +212,10 @@ pub(super) fn make_space(space: &SpaceImage, pid: u32) -> Result<(), VesselError
     made.map_err(VesselError::agent("mount what some processes see"))
 }
 
-/// Mounts what the calling thread, which has mounts of its own, shall see.
+/// Creates all mounts in the calling thread's own mount namespace.
 fn mount_all(tree: &Tree, mut copies: Vec<Option<OwnedFd>>) -> io::Result<()> {
     let none = None::<&str>;
-    // What this host mounts and unmounts later is seen there too, but not the other way round.
+    // Mount events propagate from the host, but not back to it.
     mount_new(none, "/", none, MsFlags::MS_REC | MsFlags::MS_SLAVE, none)?;
     let is_shared = |one: &MountPoint| one.flags & property::SHARED != 0;
     let all_are_shared = tree.mounts.first().is_some_and(is_shared);
@@ -258,7 +259,7 @@ fn mount_all(tree: &Tree, mut copies: Vec<Option<OwnedFd>>) -> io::Result<()> {
         };
         match set_properties(one, propagation) {
             Err(error) if one.source == MountSource::Host && one.path != b"/" => {
-                // A mount on the source may be a part of another one here, or not there at all.
+                // A mount point of the source may be a plain directory here, or missing.
                 if error.raw_os_error() == Some(libc::EINVAL) {
                     let path = c_path(&one.path);
                     mount::attach(mount::copy(&path, true)?.as_fd(), &path)?;
@@ -271,26 +272,26 @@ fn mount_all(tree: &Tree, mut copies: Vec<Option<OwnedFd>>) -> io::Result<()> {
     Ok(())
 }
 
-/// Whether a mount is missing because it would hide what this host has not.
+/// Returns whether a masking mount failed because this host lacks the path to mask.
 fn is_nothing_hidden(one: &MountPoint, error: &io::Error) -> bool {
     is_covered(&one.path) && error.kind() == io::ErrorKind::NotFound
 }
 
-/// Gives the calling thread, which has mounts of its own, another root directory. What else was mounted is gone.
+/// Switches the calling thread's own mount namespace to a new root, and detaches all other mounts.
 fn enter_root(root: &MountPoint, copy: Option<OwnedFd>) -> io::Result<()> {
     let none = None::<&str>;
     mount_new(none, "/", none, MsFlags::MS_REC | MsFlags::MS_PRIVATE, none)?;
-    // Any directory will do: it is not seen afterwards.
+    // Any directory will do as a mount point: it is invisible afterwards.
     let place = MountPoint {
         path: b"/proc".to_vec(),
         ..root.clone()
     };
     attach(&place, copy.as_ref().map(OwnedFd::try_clone).transpose()?)?;
     copy.map_or_else(|| chdir("/proc"), fchdir)?;
-    // The old root comes to lie on the new one (pivot_root(2)).
+    // The old root ends up stacked on the new one (pivot_root(2)).
     pivot_root(".", ".")?;
     umount2(".", MntFlags::MNT_DETACH)?;
-    // So does an overlay on its tmpfs. Two dots lead to what lies uppermost (`handle_dots()`, fs/namei.c).
+    // An overlay is likewise stacked on its tmpfs. `..` leads to the topmost mount (`handle_dots()`, fs/namei.c).
     chdir("/..")?;
     Ok(chroot(".")?)
 }
@@ -318,23 +319,23 @@ fn attach(one: &MountPoint, copy: Option<OwnedFd>) -> io::Result<()> {
         MountSource::Sys => fresh("sysfs", HARMLESS),
         MountSource::Terminals => fresh("devpts", MsFlags::MS_NOSUID | MsFlags::MS_NOEXEC),
         MountSource::Nothing => match umount2(path, MntFlags::MNT_DETACH) {
-            // It is not mounted here either.
+            // Not mounted here either, which is fine.
             Ok(()) | Err(nix::Error::EINVAL | nix::Error::ENOENT) => Ok(()),
             Err(error) => Err(error.into()),
         },
-        // Nothing is made then.
+        // No namespace is created for a tree with such a mount.
         MountSource::Other => Ok(()),
         // See [`show_processes`].
         MountSource::Processes => Ok(()),
     }
 }
 
-/// A file in memory that can be mounted, and cannot be written. The calling thread is not needed afterwards.
+/// Returns a detached read-only mount of a tmpfs file that contains `text`. The calling thread must be disposable.
 fn file_with(text: &[u8]) -> io::Result<OwnedFd> {
     unshare(CloneFlags::CLONE_NEWNS)?;
     let none = None::<&str>;
     mount_new(none, "/", none, MsFlags::MS_REC | MsFlags::MS_PRIVATE, none)?;
-    // Any directory will do: nobody else sees it.
+    // Any directory will do: the namespace is private.
     let options = Some("size=4k,nr_inodes=2");
     mount_new(none, "/proc", Some("tmpfs"), MsFlags::empty(), options)?;
     std::fs::write("/proc/file", [text, b"\n"].concat())?;
@@ -342,8 +343,8 @@ fn file_with(text: &[u8]) -> io::Result<OwnedFd> {
     mount::copy(c"/proc/file", false)
 }
 
-/// Mounts once more what was mounted in the host's procfs, for the process `pid` and all with it: their PID namespace came with a
-/// procfs that covers the other one.
+/// Repeats the mounts below `/proc` in the mount namespace of the process `pid`, where the procfs of the new PID
+/// namespace covers them.
 pub(super) fn renew_proc(tree: &Tree, pid: u32) -> Result<(), VesselError> {
     let failed = || VesselError::agent("protect the procfs of a PID namespace");
     let proc = b"/proc";
@@ -353,7 +354,7 @@ pub(super) fn renew_proc(tree: &Tree, pid: u32) -> Result<(), VesselError> {
     if all.is_empty() {
         return Ok(());
     }
-    // What is not in procfs is that of this host.
+    // Bind sources outside procfs come from the host.
     let copy = |one: &&MountPoint| match one.source {
         MountSource::Bind if !is_below(&one.from, proc) => copy_of_host(&one.from).map(Some),
         _ => Ok(None),
@@ -393,8 +394,8 @@ pub(super) fn renew_proc(tree: &Tree, pid: u32) -> Result<(), VesselError> {
     work().map_err(failed())
 }
 
-/// Mounts what shows PID namespaces below that of the first process, when all is done that vessels need a procfs for. `pid` says what
-/// the process at a place is on this host.
+/// Mounts the procfs instances of nested PID namespaces, once the vessels no longer need procfs. `pid` maps a process
+/// index to its host PID.
 pub(super) fn show_processes(
     tree: &Tree,
     pid: impl Fn(usize) -> Option<u32>,
@@ -446,7 +447,7 @@ fn set_properties(one: &MountPoint, propagation: u64) -> io::Result<()> {
     mount::set_attributes(&c_path(&one.path), set, clear, propagation)
 }
 
-/// Whether all that is in a mount of a container comes with the processes.
+/// Returns whether the entire contents of a container mount migrate with the processes.
 fn is_whole(tree: &Tree, one: &MountPoint) -> bool {
     let is_inside = |other: &MountPoint| other.path != one.path && is_below(&other.path, &one.path);
     one.source == MountSource::Memory
@@ -455,17 +456,18 @@ fn is_whole(tree: &Tree, one: &MountPoint) -> bool {
         && !tree.mounts.iter().any(is_inside)
 }
 
-/// Removes what podman has copied there from the image.
+/// Removes what podman has copied into a mount from the image.
 fn clear(one: &MountPoint) -> io::Result<()> {
     let how = OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
     let mut inside = Dir::open(one.path.as_slice(), how, Mode::empty())?;
     Ok(empty(&mut inside)?)
 }
 
-/// A copy of the mounts of the process `pid`, which podman has made for a container, with what the processes have in them.
+/// Copies the mount namespace of the process `pid`, which podman created for a container, and restores the tree's files
+/// in it.
 pub(super) fn of_container(tree: &Tree, pid: u32) -> Result<OwnedFd, VesselError> {
     let made = view::aside(|| {
-        // There is no procfs of this host in a container.
+        // The host's procfs is unreachable inside the container.
         let own = File::open("/proc/thread-self/ns")?;
         setns(
             view::file(&pid.to_string(), CloneFlags::CLONE_NEWNS)?,

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! POSIX message queues: made and opened by the keeper, filled by the agent, and once nothing is closed any more, processes
-//! ask to be told of messages.
+//! Restores POSIX message queues. The restore helper creates and opens them, the agent fills them, and the processes
+//! call `mq_notify` after their last close.
 
 use super::check::Report;
 use super::inventory::HostObject;
@@ -37,7 +37,7 @@ use std::time::SystemTime;
 const SIGEV_SIGNAL: u64 = 0;
 const SIGEV_NONE: u64 = 1;
 
-/// Whether names are free on this host.
+/// Reports queue names that are in use on this host.
 pub(super) fn check(tree: &Tree, report: &mut Report) {
     for one in &tree.mqueues {
         let Some(of) = tree.file(one.id()) else {
@@ -51,7 +51,7 @@ pub(super) fn check(tree: &Tree, report: &mut Report) {
     }
 }
 
-/// A name of this host that a queue has.
+/// The name of a queue that was created on this host.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Name {
     inode: u64,
@@ -68,7 +68,7 @@ impl HostObject for Name {
     }
 }
 
-/// Makes all queues, with what waits in them, and opens them as the processes have them open.
+/// Creates all queues with their messages, and opens them with their original flags.
 pub(super) fn make(maker: &Maker<'_>) -> Result<(), VesselError> {
     maker
         .tree
@@ -83,18 +83,18 @@ fn queue(maker: &Maker<'_>, one: &PosixQueue) -> Result<(), VesselError> {
     let what = |verb: &str| format!("{verb} the message queue {}", of.display());
     let failed = |verb: &str| VesselError::agent(what(verb));
     let keeper = maker.keeper.pid();
-    // What has lost its name gets one until it is open.
+    // An unlinked queue gets a temporary name until it is open.
     let made_up = || format!("pmig-{keeper}-{}", one.id()).into_bytes();
     let own = of.queue_name();
     let name = own.map_or_else(made_up, <[u8]>::to_vec);
 
     let mut list = List::new();
     let place = list.path(&name);
-    // struct mq_attr: flags, most messages, most bytes of one, messages that wait, four reserved.
+    // struct mq_attr: mq_flags, mq_maxmsg, mq_msgsize, mq_curmsgs, four reserved words.
     let (most, size) = (one.queue.most.get(), one.queue.size.get());
     let attributes = list.words(&[0, most, size, 0, 0, 0, 0, 0]);
     let how = libc::O_CREAT | libc::O_EXCL | libc::O_RDWR | libc::O_NONBLOCK | libc::O_CLOEXEC;
-    // The real user pays for the memory, the effective one has the privileges to be above all limits.
+    // The memory is charged to the real UID; the effective UID keeps the privilege to exceed the limits.
     let pays = |list: &mut List, user: u32| {
         let arguments = args![user, u32::MAX, u32::MAX];
         list.call("set who pays for a queue", libc::SYS_setresuid, arguments);
@@ -167,7 +167,8 @@ fn fill(one: &PosixQueue, queue: BorrowedFd<'_>) -> io::Result<()> {
     all.try_for_each(|message| mqueue::send(queue, &message.bytes, message.priority))
 }
 
-/// Lets the process at `place` be told of messages as it was. Closing any descriptor of a queue takes that back.
+/// Restores the `mq_notify` registrations of the process at index `place`. Closing any file descriptor of the queue
+/// cancels them.
 pub(super) fn notify(vessel: &Vessel, tree: &Tree, place: usize) -> Result<(), VesselError> {
     for queue in &tree.mqueues {
         let Some(one) = &queue.notification else {
@@ -188,7 +189,7 @@ pub(super) fn notify(vessel: &Vessel, tree: &Tree, place: usize) -> Result<(), V
             }
         };
         let mut list = List::new();
-        // struct sigevent: the value, the signal and how, padding.
+        // struct sigevent: sigev_value, sigev_signo and sigev_notify, padding.
         let signal = u64::from(one.signal.get()) | how << 32;
         let event = list.words(&[one.value.get(), signal, 0, 0, 0, 0, 0, 0]);
         list.call(what, libc::SYS_mq_notify, args![fd, event]);

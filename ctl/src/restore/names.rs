@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Names of unix sockets that are no paths: each is there once on a host.
+//! Checks that the tree's abstract unix socket names are free.
 
 use super::check::Report;
 use crate::image::Tree;
@@ -7,13 +7,13 @@ use crate::procfs;
 use pmig_core::obstacle::destination;
 use std::collections::HashSet;
 
-/// A name as `/proc/thread-self/net/unix` shows it: every zero is an `@` (`unix_seq_show()`, net/unix/af_unix.c).
+/// Formats a name as `/proc/thread-self/net/unix` does: each NUL is an `@` (`unix_seq_show()`, net/unix/af_unix.c).
 fn shown(name: &[u8]) -> Vec<u8> {
     let show = |byte: &u8| if *byte == 0 { b'@' } else { *byte };
     name.iter().map(show).collect()
 }
 
-/// The names in the text of `/proc/thread-self/net/unix` that are no paths.
+/// Parses the abstract names from the text of `/proc/thread-self/net/unix`.
 fn in_use(text: &[u8]) -> HashSet<Vec<u8>> {
     let name = |line: &[u8]| {
         let at = line.windows(2).position(|two| two == b" @")?;
@@ -22,7 +22,7 @@ fn in_use(text: &[u8]) -> HashSet<Vec<u8>> {
     text.split(|byte| *byte == b'\n').filter_map(name).collect()
 }
 
-/// Reports names that other sockets of this host have.
+/// Reports abstract names that are in use on this host.
 pub(super) fn check(tree: &Tree, report: &mut Report) {
     let own = tree.unix_sockets.iter().map(|end| end.name.as_slice());
     let own: HashSet<Vec<u8>> = own

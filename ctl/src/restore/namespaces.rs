@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Namespaces that the processes were in and this host is not.
+//! Restores UTS, cgroup and user namespaces, and `ns_last_pid`.
 
 use super::list::args;
 use super::list::List;
@@ -19,7 +19,7 @@ use std::process::Child;
 use std::process::Command;
 use std::process::Stdio;
 
-/// Gives the keeper, and so all that it makes, the names that the host had, and a cgroup to begin at.
+/// Gives the restore helper, and so its descendants, the tree's cgroup and UTS namespaces.
 pub(super) fn part(keeper: &Vessel, tree: &Tree) -> Result<(), VesselError> {
     let mut list = List::new();
     if tree.cgroup_namespace.is_some() {
@@ -32,7 +32,7 @@ pub(super) fn part(keeper: &Vessel, tree: &Tree) -> Result<(), VesselError> {
     keeper.run(&list).map(drop)
 }
 
-/// Adds giving the host another name for whoever executes the list, and for what that makes.
+/// Appends the calls that create a UTS namespace with these names.
 pub(super) fn name_host(list: &mut List, names: &NamesImage) {
     let what = "make a namespace for the host's name";
     list.call(what, libc::SYS_unshare, args![libc::CLONE_NEWUTS as u64]);
@@ -43,13 +43,13 @@ pub(super) fn name_host(list: &mut List, names: &NamesImage) {
     list.call("name the domain", libc::SYS_setdomainname, arguments);
 }
 
-/// Lets the kernel give PIDs behind `last`, in the PID namespace that `vessel` is in.
+/// Sets `ns_last_pid` in the PID namespace of `vessel`.
 pub(super) fn count_from(vessel: &Vessel, last: u32) -> Result<(), VesselError> {
     /// `FSCONFIG_CMD_CREATE`
     const CREATE: u32 = 6;
     let last = last.to_string();
     let mut list = List::new();
-    // What is mounted at `/proc` may be for reading only.
+    // `/proc` may be mounted read-only, so use a fresh procfs.
     let what = "look into its own procfs";
     let kind = list.data(b"proc\0");
     let context = list.call(what, libc::SYS_fsopen, args![kind, 0]);
@@ -72,26 +72,26 @@ fn lines(ranges: &[IdRange]) -> String {
     ranges.iter().map(line).collect()
 }
 
-/// A user namespace, and a process in it for each real user of the vessels. It is theirs when they have entered it.
+/// A user namespace with one donor process for each real UID of the vessels.
 ///
-/// The module lets them do so when they are complete: no system call does that for a process with several threads, and without the
-/// privileges of the host a vessel could not be made.
+/// The module moves the vessels into it once they are complete: `setns` refuses multi-threaded processes, and restoring
+/// needs the host's privileges.
 #[derive(Debug)]
 pub(super) struct Users {
     image: UsersImage,
     uids: BTreeSet<u32>,
-    /// The first has made the namespace.
+    /// The first one created the namespace.
     donors: Vec<Child>,
 }
 
-/// The real users of all threads.
+/// Returns the real UIDs of all threads.
 fn real_users(tree: &Tree) -> BTreeSet<u32> {
     let threads = tree.processes.iter().flat_map(|image| &image.threads);
     let credentials = threads.filter_map(|one| one.credentials.as_ref());
     credentials.map(|own| own.credentials.uid.get()).collect()
 }
 
-/// What a user of the host is called in the namespace.
+/// Maps a host UID into the namespace.
 fn inside(image: &UsersImage, uid: u32) -> Option<u32> {
     image.users.iter().find_map(|range| {
         let place = uid.checked_sub(range.outside.get())?;
@@ -100,7 +100,8 @@ fn inside(image: &UsersImage, uid: u32) -> Option<u32> {
     })
 }
 
-/// Starts a program that ends with what it reads, by another one if there are `words`, and waits until it is there.
+/// Starts `cat`, through the wrapper command `words` if given, and waits until it runs. It exits at the end of its
+/// input.
 pub(super) fn start(words: &[&str]) -> io::Result<Child> {
     let (first, rest) = words.split_first().unwrap_or((&"cat", &[]));
     let mut command = Command::new(first);
@@ -118,7 +119,7 @@ pub(super) fn start(words: &[&str]) -> io::Result<Child> {
 }
 
 impl Users {
-    /// That of a tree, if it has one. `before` is what was made for a survey of it.
+    /// Returns the tree's user namespace, if it has one. Reuses `before`, created for a survey, if it still matches.
     pub(super) fn of(before: Option<Self>, tree: &Tree) -> Result<Option<Self>, VesselError> {
         let uids = real_users(tree);
         let Some(image) = &tree.user_namespace else {
@@ -162,7 +163,7 @@ impl Users {
         Ok(users)
     }
 
-    /// PIDs on this host of the processes for the module.
+    /// Returns the host PIDs of the donors, for the module.
     pub(super) fn donors(&self) -> Vec<u32> {
         self.donors.iter().skip(1).map(Child::id).collect()
     }

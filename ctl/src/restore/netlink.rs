@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Sockets of netlink.
+//! Restores netlink sockets.
 
 use super::check::Report;
 use super::list::args;
@@ -30,7 +30,7 @@ fn address(port: u32, groups: u32) -> [u8; 12] {
     bytes
 }
 
-/// Makes all of them.
+/// Creates all netlink sockets.
 pub(super) fn make(maker: &Maker<'_>) -> Result<(), VesselError> {
     for end in &maker.tree.netlink_sockets {
         let own = &end.socket;
@@ -78,7 +78,7 @@ fn is_port_taken(end: &NetlinkEnd) -> bool {
     bound.is_err_and(|error| error.kind() == ErrorKind::AddrInUse)
 }
 
-/// Whether their ports are free here. Most programs have their PIDs as ports.
+/// Reports port IDs that are in use on this host. Most programs use their PID.
 pub(super) fn check(tree: &Tree, report: &mut Report) {
     for end in tree
         .netlink_sockets

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! PID namespaces below that of the tree: who is made in which one.
+//! Creates processes in nested PID namespaces.
 
 use super::list::args;
 use super::list::List;
@@ -12,7 +12,7 @@ use crate::image::Image;
 use crate::image::Tree;
 use pmig_wire::record::Kind;
 
-/// Lets `maker` make a process in the PID namespace that it belongs to: the same, a new one below, or one that is there already.
+/// Has `maker` create a process in its proper PID namespace: the same one, a new child, or an existing descendant.
 pub(super) fn spawn(maker: &Vessel, tree: &Tree, birth: Birth<'_>) -> Result<Vessel, VesselError> {
     let Some(inmost) = birth.inner.last() else {
         return maker.spawn(birth);
@@ -24,7 +24,7 @@ pub(super) fn spawn(maker: &Vessel, tree: &Tree, birth: Birth<'_>) -> Result<Ves
         let shares = birth.shares | share::OWN_NUMBERS;
         return maker.spawn(Birth { shares, ..birth });
     }
-    // Each thread has a namespace for its own children.
+    // `pid_ns_for_children` is per thread.
     let thread = maker.through(birth.tid)?;
     enter(&thread, tree, inmost.namespace.get())?;
     let made = maker.spawn(birth);
@@ -34,7 +34,7 @@ pub(super) fn spawn(maker: &Vessel, tree: &Tree, birth: Birth<'_>) -> Result<Ves
     made
 }
 
-/// Lets the kernel give numbers that nobody of the tree has to those who only help in a PID namespace that has just begun.
+/// Sets `ns_last_pid` in a new PID namespace, so that helpers take no PID that the tree needs.
 pub(super) fn begin(init: &Vessel, tree: &Tree) -> Result<(), VesselError> {
     let own = init.inner().last().map(|own| own.namespace);
     let all = tree.inner_numbers.values().flatten();
@@ -43,7 +43,7 @@ pub(super) fn begin(init: &Vessel, tree: &Tree) -> Result<(), VesselError> {
     namespaces::count_from(init, last.unwrap_or(1))
 }
 
-/// Lets children have the PID namespaces that they shall be made in, where that is not their parent's.
+/// Restores `pid_ns_for_children` where it differs from the process's own PID namespace.
 pub(super) fn of_children<'a>(
     tree: &Tree,
     node: impl Fn(usize) -> Result<&'a Vessel, VesselError>,
@@ -60,14 +60,14 @@ pub(super) fn of_children<'a>(
     Ok(())
 }
 
-/// Lets what a vessel makes from now on be in a PID namespace that is there.
+/// Makes an existing PID namespace the one for the vessel's future children.
 fn enter(vessel: &Vessel, tree: &Tree, namespace: u32) -> Result<(), VesselError> {
     let missing = || VesselError::Incomplete(Kind::InnerNumbers);
     let init = tree.init_of(namespace).ok_or_else(missing)?;
     look(vessel, vessel.name_of(tree, init)?)
 }
 
-/// The same by a process that is in it, by the number that the vessel has for it.
+/// Like [`enter`], for the namespace of the process that the vessel knows as PID `number`.
 fn look(vessel: &Vessel, number: u32) -> Result<(), VesselError> {
     let mut list = List::new();
     let what = "find a process";

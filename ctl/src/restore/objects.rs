@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Shared memory without a name: made once, whoever maps parts of it.
+//! Restores shared anonymous memory. Each object is created once, however many processes map parts of it.
 
 use super::list::args;
 use super::list::List;
@@ -14,7 +14,7 @@ use pmig_wire::mm::vma;
 use pmig_wire::PAGE_SIZE;
 use std::collections::BTreeMap;
 
-/// Makes all objects of shared anonymous memory. Open files of one inode are one object.
+/// Creates all objects. Open files with the same inode are one object.
 pub(super) fn make(maker: &Maker<'_>) -> Result<(), VesselError> {
     let uses = maker.tree.uses();
     let is_anonymous = |of: &&OpenFile| {
@@ -25,7 +25,7 @@ pub(super) fn make(maker: &Maker<'_>) -> Result<(), VesselError> {
     };
     let mut objects: BTreeMap<(u64, u64), Vec<&OpenFile>> = BTreeMap::new();
     for of in maker.tree.files.iter().filter(is_anonymous) {
-        // Each size of pages has a device of its own.
+        // Each page size has its own device.
         let inode = (of.file.device.get(), of.file.inode.get());
         objects.entry(inode).or_default().push(of);
     }
@@ -42,7 +42,7 @@ pub(super) fn make(maker: &Maker<'_>) -> Result<(), VesselError> {
     Ok(())
 }
 
-/// Makes an object of `size` bytes. A mapping of such memory has a file, which procfs gives.
+/// Creates an object of `size` bytes, and opens its backing file through `/proc/self/map_files`.
 fn anonymous(maker: &Maker<'_>, size: u64, huge: Option<&HugeImage>) -> Result<u32, VesselError> {
     let mut list = List::new();
     let prot = libc::PROT_READ | libc::PROT_WRITE;

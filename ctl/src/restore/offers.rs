@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! What becomes of the files that the source offers: the same file is here, or it is made, takes the place of another, or
-//! must not.
+//! Decides for each file in the source's manifest whether it is already here, is created, replaces another, or is
+//! refused.
 
 use super::check::Report;
 use super::identity;
@@ -39,27 +39,27 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-/// Properties of a file that keep another from taking its place: immutable, append only, a mount of its own.
+/// Attributes that prevent replacing a file: immutable, append-only, mount root.
 const FIXED: u64 =
     (libc::STATX_ATTR_IMMUTABLE | libc::STATX_ATTR_APPEND | libc::STATX_ATTR_MOUNT_ROOT) as u64;
 
-/// Why files of the same size and times are not taken for the same.
+/// The reason why equal size and mtime do not prove that two files are equal.
 pub(super) const UNTRACED: &str = "what is written to its mapping may leave no trace in its times";
 
-/// What becomes of an offered file.
+/// The decision for a file in the manifest.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// It is here.
+    /// The same file is already here.
     Same(Status),
-    /// It is made.
+    /// It is created.
     Made,
-    /// It takes the place of the file with this status; what differs.
+    /// It replaces the file with this status. The text describes the difference.
     Replaces(Status, String),
-    /// It must not, for this reason; more about it.
+    /// It is refused with this obstacle and detail.
     Refused(&'static Obstacle, String),
 }
 
-/// Says what becomes of an offered file.
+/// Decides what happens to a file in the manifest.
 pub(super) fn judge(tree: &Tree, offer: &Offer<'_>) -> Verdict {
     let is_lost = || links::is_foreign(missing_ways(&offer.first.path).1, true);
     match compare(tree, offer) {
@@ -70,7 +70,7 @@ pub(super) fn judge(tree: &Tree, offer: &Offer<'_>) -> Verdict {
     }
 }
 
-/// Judges what is here under the name of an offered file.
+/// Compares a file in the manifest with the local file at its path.
 fn compare(tree: &Tree, offer: &Offer<'_>) -> Verdict {
     let of = offer.first;
     let refused = |obstacle, text: &str| Verdict::Refused(obstacle, text.to_owned());
@@ -91,12 +91,12 @@ fn compare(tree: &Tree, offer: &Offer<'_>) -> Verdict {
             .custom_flags(libc::O_NONBLOCK | libc::O_NOFOLLOW)
             .open(Path::new(std::ffi::OsStr::from_bytes(&of.path)))
     };
-    // What the processes have left here is older, whatever the clocks of the hosts say.
+    // A stale copy of the tree's own file is older, whatever the clocks of the hosts say.
     let stamp = Stamp::from(&status);
     let is_left = |one: &Remnant| one.path == of.path && stamp.is_of(one);
     let is_left = tree.remnants.iter().any(is_left);
     let yields = offer.contents.flags.get() & CONTENTS_YIELDS != 0 && !is_left;
-    // What the process writes is compared like all else: if it is not the same now, it is copied.
+    // Writable files are compared too: one that differs at this point is copied.
     match identity::differs(of, tree.build(of.id()), &status, Moment::Frozen, open) {
         None if offer.contents.flags.get() & CONTENTS_UNTRACED != 0 => match yields {
             true => refused(&destination::FILE_DIFFERS, UNTRACED),
@@ -124,7 +124,7 @@ fn compare(tree: &Tree, offer: &Offer<'_>) -> Verdict {
     }
 }
 
-/// The directories on the way to a file that are not here, from the root down, and the last one that is.
+/// Returns the missing ancestors of `path`, from the root down, and the deepest existing one.
 pub(super) fn missing_ways(path: &[u8]) -> (Vec<&[u8]>, &[u8]) {
     let exists =
         |way: &[u8]| CString::new(way).is_ok_and(|way| file::status_of_path(&way, true).is_ok());
@@ -138,15 +138,15 @@ pub(super) fn missing_ways(path: &[u8]) -> (Vec<&[u8]>, &[u8]) {
 /// What [`check`] found.
 #[derive(Debug, Default)]
 pub(super) struct Plan {
-    /// Open files of which all is said.
+    /// Open files that need no further checks.
     pub(super) judged: HashSet<u32>,
-    /// Directories that are made.
+    /// Directories to create.
     pub(super) directories: BTreeSet<Vec<u8>>,
-    /// Bytes that are needed, by a directory of the file system.
+    /// Bytes of space needed, by an existing directory of the file system.
     pub(super) needs: BTreeMap<Vec<u8>, u64>,
 }
 
-/// Reports what becomes of the files that are offered.
+/// Reports the decisions for the files in the manifest.
 pub(super) fn check(tree: &Tree, moment: Moment, report: &mut Report) -> Plan {
     let mut plan = Plan::default();
     let uses = tree.uses();
@@ -168,7 +168,7 @@ pub(super) fn check(tree: &Tree, moment: Moment, report: &mut Report) -> Plan {
         };
         plan.judged.extend(offer.group.iter().map(|of| of.id()));
         let (obstacle, text) = obstacle;
-        // Nobody else has what only these processes see.
+        // Files in private mounts concern no other process, so they get no note.
         if obstacle.refuses() || !tree.is_private(&offer.first.path) {
             report.add(obstacle, text);
         }
@@ -209,7 +209,7 @@ pub(super) fn check(tree: &Tree, moment: Moment, report: &mut Report) -> Plan {
         } else if let Some(huge) = tree.huge_file(offer.first.id()) {
             places::pages(offer.first, huge, report);
         } else if moment == Moment::Running {
-            // Later the first copy has taken what it needs.
+            // After the freeze, the initial copy has already taken its space.
             let need = plan.needs.entry(last.to_vec()).or_default();
             *need = need.saturating_add(offer.contents.bytes.get());
         }
@@ -222,7 +222,7 @@ pub(super) fn check(tree: &Tree, moment: Moment, report: &mut Report) -> Plan {
     plan
 }
 
-/// Whether the extended attributes can be set that files will get: tried on a file without a name.
+/// Checks that the extended attributes of new files can be set, by trying them on an unnamed file.
 fn attributes(tree: &Tree, plan: &Plan, report: &mut Report) {
     let made = tree.made().into_iter();
     let offers = tree.offered().into_iter().map(|offer| offer.group);
@@ -236,7 +236,7 @@ fn attributes(tree: &Tree, plan: &Plan, report: &mut Report) {
             _ => unnamed(&first.path),
         };
         let Some(scratch) = scratch else {
-            // The directory is judged elsewhere, and some file systems know no files without a name.
+            // The directory is checked elsewhere, and some file systems do not support `O_TMPFILE`.
             continue;
         };
         for (name, value) in std::iter::once(some).chain(own) {
@@ -255,7 +255,7 @@ fn memory() -> Option<File> {
     memfd::memfd_create(c"pmig", flags).ok().map(File::from)
 }
 
-/// A file without a name on the file system where `path` will be.
+/// Opens an `O_TMPFILE` file on the file system where `path` will be.
 fn unnamed(path: &[u8]) -> Option<File> {
     let (directory, _) = split(path)?;
     let (missing, last) = missing_ways(path);
@@ -268,7 +268,7 @@ fn unnamed(path: &[u8]) -> Option<File> {
         .ok()
 }
 
-/// Opens a file of this host to look at it.
+/// Opens a local file for inspection, without blocking.
 pub(super) fn look(path: &[u8]) -> io::Result<File> {
     OpenOptions::new()
         .read(true)

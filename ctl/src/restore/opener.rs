@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! How files are opened again, and with whose rights.
+//! The flags and credentials with which files are reopened.
 
 use super::links;
 use super::list::args;
@@ -13,7 +13,7 @@ use crate::image::Tree;
 use pmig_wire::file::open;
 use std::io;
 
-/// Flags of a description that `fcntl(F_SETFL)` sets.
+/// Status flags that `fcntl(F_SETFL)` sets.
 const SETTABLE: [(u32, i32); 4] = [
     (open::APPEND, libc::O_APPEND),
     (open::NONBLOCK, libc::O_NONBLOCK),
@@ -36,7 +36,7 @@ fn flags(of: &OpenFile, table: &[(u32, i32)]) -> i32 {
         .fold(0, |sum, (_, flag)| sum | flag)
 }
 
-/// The access mode.
+/// Returns the access mode.
 pub(super) fn access(of: &OpenFile) -> i32 {
     match (of.has(open::READ), of.has(open::WRITE)) {
         (true, true) => libc::O_RDWR,
@@ -45,15 +45,15 @@ pub(super) fn access(of: &OpenFile) -> i32 {
     }
 }
 
-/// The flags that `F_SETFL` sets.
+/// Returns the flags that `F_SETFL` sets.
 pub(super) fn status_flags(of: &OpenFile) -> i32 {
     flags(of, &SETTABLE)
 }
 
-/// Whose rights are used to open a file. A network file system may trust the user of the process and not root.
+/// The identity that opens a file. A network file system may trust the user of the process and not root.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Opener {
-    /// The user that the process is for file systems.
+    /// The fsuid and fsgid of the process.
     User { uid: u32, gid: u32 },
     /// Root.
     Root,
@@ -67,7 +67,7 @@ impl Opener {
         }
     }
 
-    /// Adds taking the identity on. The two calls have no way to fail.
+    /// Appends the switch to this identity. Neither system call reports failure.
     pub(super) fn begin(self, list: &mut List) {
         if let Self::User { uid, gid } = self {
             list.attempt("become the user", libc::SYS_setfsgid, args![gid]);
@@ -75,7 +75,7 @@ impl Opener {
         }
     }
 
-    /// Adds putting the identity down.
+    /// Appends the switch back to root.
     pub(super) fn end(self, list: &mut List) {
         if let Self::User { .. } = self {
             list.attempt("become root", libc::SYS_setfsuid, args![0]);
@@ -83,7 +83,7 @@ impl Opener {
         }
     }
 
-    /// The call by which this one opens a path, and its arguments.
+    /// Returns the system call and arguments with which this identity opens a path.
     pub(super) fn open(
         self,
         list: &mut List,
@@ -99,7 +99,7 @@ impl Opener {
         }
     }
 
-    /// Who tries next if this one was refused with `result`. Nobody does for a guest.
+    /// Returns the identity to retry with after `result`. There is no retry as root for an unprivileged user.
     pub(super) fn next(self, tree: &Tree, result: i64) -> Option<Self> {
         let refused = [libc::EACCES, libc::EPERM].map(|number| -i64::from(number));
         (self != Self::Root && tree.guest.is_none() && refused.contains(&result))
@@ -107,7 +107,7 @@ impl Opener {
     }
 }
 
-/// Lets the agent do something to files: as the guest if the processes are of one, else as root.
+/// Runs file operations in the agent: as the unprivileged user if the tree has one, otherwise as root.
 pub(super) fn act<T: Send>(
     tree: &Tree,
     work: impl FnOnce() -> io::Result<T> + Send,
@@ -118,12 +118,12 @@ pub(super) fn act<T: Send>(
     }
 }
 
-/// The flags that only `open` sets.
+/// Returns the flags that only `open` sets.
 pub(super) fn open_flags(of: &OpenFile) -> i32 {
     flags(of, &AT_OPEN)
 }
 
-/// Gives a vessel the groups of the process, which decide what its user may open.
+/// Gives a vessel the supplementary groups of the process, for permission checks.
 pub(super) fn take_groups(vessel: &Vessel, image: &Image) -> Result<(), VesselError> {
     let leader = image
         .threads

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Options of network sockets.
+//! Restores the options of network sockets.
 
 use super::list::args;
 use super::list::Argument;
@@ -12,7 +12,7 @@ use super::VesselError;
 use crate::image::OptionValue;
 use pmig_wire::inet::FILTER;
 
-/// The filter of a socket. The kernel is told where its program is, which is known when the list is complete.
+/// A socket filter. Its header points to its program, whose address is known only when the list is complete.
 pub(super) struct Filter {
     /// `struct sock_fprog`
     header: Data,
@@ -20,17 +20,17 @@ pub(super) struct Filter {
 }
 
 impl Filter {
-    /// Where the pointer is in `struct sock_fprog`.
+    /// Offset of the pointer in `struct sock_fprog`.
     const POINTER: usize = 8;
 
-    /// Nothing may be added to the list after this, which will be at `address`.
+    /// Patches the pointer for a list at `address`. Nothing may be added to the list afterwards.
     fn complete(self, list: &mut List, address: u64) {
         let program = list.address_of(self.program, address);
         list.set_word(self.header, Self::POINTER, program);
     }
 }
 
-/// Completes a list that has made the socket which is the open file `id`, and executes it. Gives the socket's number.
+/// Completes and executes the list that creates the socket with open file ID `id`. Returns the socket's fd.
 pub(super) fn finish(
     maker: &Maker<'_>,
     list: &mut List,
@@ -48,7 +48,7 @@ pub(super) fn finish(
     Ok(maker.keeper.run(list)?.of(made) as u32)
 }
 
-/// Adds what gives a socket its options. Returns the filter if it has one.
+/// Appends the `setsockopt` calls. Returns the socket filter, if any.
 pub(super) fn set(
     list: &mut List,
     socket: impl Into<Argument> + Copy,
@@ -79,7 +79,7 @@ pub(super) fn set(
     filter
 }
 
-/// The option that sets the size of a buffer without a limit, if this is the one that tells it.
+/// Returns the `*FORCE` variant of `SO_SNDBUF` or `SO_RCVBUF`, which ignores the sysctl limit.
 fn buffer(one: &OptionValue) -> Option<i32> {
     let names = [
         (libc::SO_SNDBUF, libc::SO_SNDBUFFORCE),

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! What follows from a tree for the making of its processes. Both hosts come to the same.
+//! Derives the restore order from a tree. Source and destination compute the same result.
 
 use super::kinship;
 use super::plan;
@@ -9,18 +9,18 @@ use crate::image::RingImage;
 use crate::image::Tree;
 use std::collections::BTreeSet;
 
-/// How the processes of a tree are made.
+/// How the processes of a tree are created.
 #[derive(Debug)]
 pub struct Outline {
     pub(super) plan: Plan,
-    /// The places of the processes that share memory with others than their makers.
+    /// Indices of the processes that share an address space with a process other than their creator.
     pub(super) apart: BTreeSet<usize>,
-    /// The places of the processes that can inherit contents of memory: their parents make them, and have the memory by then.
+    /// Indices of the processes that can inherit pages: their parent forks them after it has its memory.
     pub(crate) heirs: BTreeSet<usize>,
 }
 
 impl Outline {
-    /// That of this tree. Who inherits contents of memory is made later than it would be otherwise.
+    /// Computes the outline of a tree. Processes that inherit pages are created later than others.
     pub fn of(tree: &Tree) -> Result<Self, VesselError> {
         let alive = tree.processes.len();
         let images = tree.processes.iter().enumerate();
@@ -36,12 +36,12 @@ impl Outline {
         Ok(Self { plan, apart, heirs })
     }
 
-    /// The order in which the pages of the processes are sent and received, by their places.
+    /// Returns the process indices in the order in which their pages are sent and received.
     pub fn order(&self) -> impl Iterator<Item = usize> + '_ {
         self.plan.fills()
     }
 
-    /// The rings with threads of the kernel, by their open files, whose processes get the memory for them too late.
+    /// Returns the open file IDs of `SQPOLL` rings whose process gets its address space too late to create them.
     pub fn early_rings(&self, tree: &Tree) -> Vec<u32> {
         let uses = tree.uses();
         let is_early = |one: &&RingImage| {

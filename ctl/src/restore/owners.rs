@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Whom open files signal. Set when everybody is there and nothing is written or closed any more: that would be signalled.
+//! Restores `F_SETOWN`, `F_SETSIG` and `O_ASYNC`. This runs once all processes exist and after the last write or close,
+//! which would raise the signal.
 
 use super::list::args;
 use super::list::List;
@@ -11,7 +12,7 @@ use pmig_wire::file::open;
 use pmig_wire::owner::Owner;
 use pmig_wire::record::Kind;
 
-/// Sets all owners, with the rights of root. `node` gives the process at a place, which has its descriptors.
+/// Sets all owners, as root. `node` returns the vessel at a process index, with its file descriptors installed.
 pub(super) fn set<'a>(
     tree: &Tree,
     node: impl Fn(usize) -> Result<&'a Vessel, VesselError>,
@@ -26,7 +27,8 @@ pub(super) fn set<'a>(
         let (fd, name) = (holder.fd(), of.display());
         let vessel = node(holder.place)?.through(holder.tid)?;
         let mut list = List::new();
-        // First: a terminal takes its first owner from who asks for signals (tty_fasync(), drivers/tty/tty_io.c).
+        // First, because `O_ASYNC` makes the caller the owner of a terminal that has none (tty_fasync(),
+        // drivers/tty/tty_io.c).
         if of.has(open::ASYNC) {
             let flags = status_flags(of) | libc::O_ASYNC;
             let what = format!("ask {name} for signals");
@@ -45,7 +47,7 @@ pub(super) fn set<'a>(
                     return Err(VesselError::Unsupported { object });
                 }
             };
-            // The kernel keeps who names an owner. The saved user leads back.
+            // The kernel records the UIDs of the `F_SETOWN` caller. The saved UID stays 0, to switch back.
             let become_user = "become who named an owner";
             let arguments = args![owner.uid.get(), owner.euid.get(), 0];
             list.call(become_user, libc::SYS_setresuid, arguments);

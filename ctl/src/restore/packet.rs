@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Packet sockets.
+//! Restores packet sockets.
 
 use super::check::Report;
 use super::list::args;
@@ -29,7 +29,7 @@ fn address(protocol: u32, interface: u32) -> [u8; 20] {
     bytes
 }
 
-/// Makes all of them.
+/// Creates all packet sockets.
 pub(super) fn make(maker: &Maker<'_>) -> Result<(), VesselError> {
     for end in &maker.tree.packet_sockets {
         let own = &end.socket;
@@ -37,7 +37,7 @@ pub(super) fn make(maker: &Maker<'_>) -> Result<(), VesselError> {
         let opener = maker.opener_of(end.id())?;
         opener.begin(&mut list);
         let kind = own.kind.get() | libc::SOCK_CLOEXEC as u32;
-        // It hears nothing before it has its filter.
+        // Protocol 0: the socket receives nothing before its filter is attached.
         let made = list.call(
             "make a packet socket",
             libc::SYS_socket,
@@ -63,7 +63,7 @@ pub(super) fn make(maker: &Maker<'_>) -> Result<(), VesselError> {
             let place = list.data(&address);
             let arguments = args![made, place, address.len()];
             list.call("bind a packet socket", libc::SYS_bind, arguments);
-            // That the interface is down is no news to the program (`packet_do_bind()`, net/packet/af_packet.c).
+            // Clear `ENETDOWN`, which the program has already seen (`packet_do_bind()`, net/packet/af_packet.c).
             let (error, length) = (list.words(&[0]), list.words(&[size_of::<i32>() as u64]));
             let arguments = args![made, libc::SOL_SOCKET, libc::SO_ERROR, error, length];
             list.call("forget an error", libc::SYS_getsockopt, arguments);
@@ -79,7 +79,7 @@ pub(super) fn make(maker: &Maker<'_>) -> Result<(), VesselError> {
     Ok(())
 }
 
-/// Whether the interfaces are here, with the numbers by which programs name them, and no other program shares packets in the same group.
+/// Checks that the interfaces exist with the same ifindex, and that no other socket uses the same fanout group.
 pub(super) fn check(tree: &Tree, report: &mut Report) {
     if tree.packet_sockets.is_empty() {
         return;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Files that this host has, opened by their paths.
+//! Opens files that exist on this host by their paths.
 
 use super::batch::BATCH;
 use super::identity;
@@ -26,7 +26,7 @@ use pmig_wire::file::open;
 use pmig_wire::file::FileKind;
 use std::borrow::Cow;
 
-/// Opens files, and checks that they are the right ones.
+/// Opens files and verifies their identity.
 pub(super) fn open(maker: &Maker<'_>, files: &[&OpenFile]) -> Result<(), VesselError> {
     let is_elsewhere =
         |of: &&&OpenFile| of.path.is_empty() || of.has(open::TMPFILE) || of.has(open::UNLINKED);
@@ -35,7 +35,7 @@ pub(super) fn open(maker: &Maker<'_>, files: &[&OpenFile]) -> Result<(), VesselE
             object: of.display(),
         });
     }
-    // The keeper has the groups of one process at a time.
+    // The restore helper has the supplementary groups of one process at a time.
     let same =
         |one: &&OpenFile, other: &&OpenFile| maker.place_of(one.id()) == maker.place_of(other.id());
     for some in files.chunk_by(same).flat_map(|all| all.chunks(BATCH)) {
@@ -50,7 +50,7 @@ pub(super) fn open(maker: &Maker<'_>, files: &[&OpenFile]) -> Result<(), VesselE
     Ok(())
 }
 
-/// Opens files with one list. Returns those that were refused to their openers, with those who try next.
+/// Opens files with one list. Returns those to retry, each with the next identity to use.
 fn attempt<'a>(
     maker: &Maker<'_>,
     wanted: Vec<(&'a OpenFile, Opener)>,
@@ -78,12 +78,13 @@ fn attempt<'a>(
     Ok(refused)
 }
 
-/// Calls that open a file, look at it and bring it where it was. None ends the list: others have their files in it.
+/// The calls that open a file, stat it and restore its flags and position. A failure does not stop the list, which also
+/// opens other files.
 struct Request {
     opened: Call,
     lifted: Call,
     room: Data,
-    /// All of them, with what they must answer if success is not enough.
+    /// All calls, each with its required result if success is not enough.
     calls: Vec<(Call, Option<i64>)>,
 }
 
@@ -103,7 +104,7 @@ impl Request {
         let path = copy.map_or(&of.path, |copy| &copy.temporary);
         let room = list.room(STATX_SIZE);
         let nothing = list.path(b"");
-        // Without O_NONBLOCK, a named pipe that took the file's place would block the keeper.
+        // Without `O_NONBLOCK`, a FIFO in the file's place would block the restore helper.
         let how = access(of)
             | opener::open_flags(of)
             | status_flags(of)
@@ -143,7 +144,8 @@ impl Request {
         }
     }
 
-    /// Whether root may open it for a user who may not: only what he could not have made himself where he comes from.
+    /// Checks that root may open the file for a user who cannot. Owner and mode must match the source's, so that the
+    /// user cannot have forged the file there.
     fn check_owner(
         &self,
         maker: &Maker<'_>,
@@ -162,7 +164,7 @@ impl Request {
         })
     }
 
-    /// Whether it is the file that was meant, and all went well.
+    /// Checks that this is the right file and that all calls succeeded.
     fn check(
         &self,
         maker: &Maker<'_>,
@@ -170,7 +172,7 @@ impl Request {
         of: &OpenFile,
         answers: &Answers,
     ) -> Result<(), VesselError> {
-        // First of all: another file explains every failure but that of opening it.
+        // Identity comes first: a different file explains every failure except that of the open.
         if answers.of(self.opened) >= 0 {
             if let Some(status) = Status::from_bytes(answers.bytes(self.room, STATX_SIZE)) {
                 if let Some(difference) = difference(maker, of, &status) {

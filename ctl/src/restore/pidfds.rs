@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Pidfds: of helpers that end like tasks that are gone, and of the processes themselves, when these are there.
+//! Restores pidfds. Those of reaped tasks refer to helpers that exit the same way; the others are opened once their
+//! processes exist.
 
 use super::list::args;
 use super::list::List;
@@ -21,14 +22,15 @@ use std::collections::BTreeMap;
 /// As the kernel defines `PIDFD_THREAD` (include/uapi/linux/pidfd.h).
 const THREAD: i32 = libc::O_EXCL;
 
-/// The pidfds of one kind of target, with their open files.
+/// Returns the pidfds with one kind of target, and their open files.
 fn of_target(tree: &Tree, target: Target) -> impl Iterator<Item = (&OpenFile, &Pidfd)> {
     let is_target = move |one: &&Pidfd| one.target.get() == target as u32;
     let all = tree.pidfds.iter().filter(is_target);
     all.filter_map(|one| Some((tree.file(one.file.get())?, one)))
 }
 
-/// The pidfds of tasks that are gone, by the inode, and how these have ended: on several hosts two may have got the same number.
+/// Groups the pidfds of reaped tasks by inode and exit status, since tasks of different hosts may have the same inode
+/// number.
 fn of_gone(tree: &Tree) -> BTreeMap<(u64, u32), Vec<(&OpenFile, &Pidfd)>> {
     let mut gone: BTreeMap<(u64, u32), Vec<_>> = BTreeMap::new();
     for (of, one) in of_target(tree, Target::Gone) {
@@ -38,12 +40,12 @@ fn of_gone(tree: &Tree) -> BTreeMap<(u64, u32), Vec<(&OpenFile, &Pidfd)>> {
     gone
 }
 
-/// How many helpers are made.
+/// Returns the number of helpers needed.
 pub(super) fn helpers(tree: &Tree) -> usize {
     of_gone(tree).len()
 }
 
-/// Makes those of tasks that are gone.
+/// Creates the pidfds of reaped tasks.
 pub(super) fn gone(maker: &Maker<'_>) -> Result<(), VesselError> {
     for pidfds in of_gone(maker.tree).into_values() {
         let end = pidfds.first().and_then(|(_, one)| one.end());
@@ -63,7 +65,7 @@ pub(super) fn gone(maker: &Maker<'_>) -> Result<(), VesselError> {
     Ok(())
 }
 
-/// Ends a helper.
+/// Terminates a helper with the given exit code or signal.
 fn end_like(helper: &Vessel, end: End) -> Result<(), VesselError> {
     const PR_SET_DUMPABLE: u64 = 4;
     let mut list = List::new();
@@ -72,7 +74,7 @@ fn end_like(helper: &Vessel, end: End) -> Result<(), VesselError> {
             list.call("end", libc::SYS_exit_group, args![code]);
         }
         End::Signal(signal) => {
-            // No core dump: none is told of.
+            // The recorded status has no core dump flag.
             list.call("dump no core", libc::SYS_prctl, args![PR_SET_DUMPABLE, 0]);
             let arguments = args![helper.own_pid(), signal];
             list.call("send itself a signal", libc::SYS_kill, arguments);
@@ -84,7 +86,7 @@ fn end_like(helper: &Vessel, end: End) -> Result<(), VesselError> {
     helper.run_last(&list)
 }
 
-/// Opens one in the keeper. Returns its number.
+/// Opens a pidfd in the restore helper and returns its fd.
 fn open_one(
     keeper: &Vessel,
     scratch: u32,
@@ -105,7 +107,7 @@ fn open_one(
     Ok(keeper.run(&list)?.of(lifted) as u32)
 }
 
-/// Opens those of processes and threads in the keeper. All of them are there, and none has ended yet.
+/// Opens the pidfds of the tree's tasks in the restore helper. All tasks must exist, and none may have exited.
 pub(super) fn open(keeper: &Vessel, tree: &Tree, store: &mut Store) -> Result<(), VesselError> {
     for (of, one) in of_target(tree, Target::Task) {
         let number = open_one(keeper, store.scratch, of, one, one.number.get())?;

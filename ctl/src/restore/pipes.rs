@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Pipes whose both ends are inside: made anew, with what waits in them.
+//! Restores pipes with both ends inside the tree, and their queued data.
 
 use super::abi::OUTPUTS;
 use super::batch::BATCH;
@@ -15,10 +15,10 @@ use pmig_wire::file::open;
 use pmig_wire::file::FileKind;
 use std::collections::BTreeMap;
 
-/// Bytes of contents that are written with one list.
+/// Bytes of data written by one list.
 const BYTES: usize = 1 << 20;
 
-/// A pipe: who has it open, what waits in it.
+/// The open files and queued data of a pipe.
 #[derive(Debug, Default)]
 struct Pipe<'a> {
     ends: Vec<&'a OpenFile>,
@@ -37,17 +37,17 @@ impl Pipe<'_> {
     }
 }
 
-/// Closes where the output of a container goes, under the numbers that the first vessel has been given.
+/// Returns a list that closes the container's output pipes at the fds where the first vessel received them.
 fn close_outputs() -> List {
     let mut list = List::new();
     for number in OUTPUTS {
-        // It may have been moved.
+        // It may already have been moved.
         list.attempt("close a pipe", libc::SYS_close, args![number]);
     }
     list
 }
 
-/// Makes all pipes.
+/// Creates all pipes.
 pub(super) fn make(maker: &Maker<'_>) -> Result<(), VesselError> {
     let mut pipes: BTreeMap<u64, Pipe<'_>> = BTreeMap::new();
     let all = maker.tree.files.iter();
@@ -60,7 +60,7 @@ pub(super) fn make(maker: &Maker<'_>) -> Result<(), VesselError> {
         }
     }
     if let Some(container) = &maker.tree.container {
-        // The keeper has them from the beginning.
+        // The restore helper was started with these pipes.
         for (inode, number) in container.outputs.iter().zip(OUTPUTS) {
             let Some(pipe) = pipes.remove(inode) else {
                 continue;
@@ -86,7 +86,7 @@ pub(super) fn make(maker: &Maker<'_>) -> Result<(), VesselError> {
     Ok(())
 }
 
-/// Makes pipes. Returns the numbers of both ends of each, which are in nobody's way.
+/// Creates pipes. Returns the fds of both ends of each, in the fdstore range.
 fn open_ends(maker: &Maker<'_>, pipes: &[Pipe<'_>]) -> Result<Vec<[u32; 2]>, VesselError> {
     let mut list = List::new();
     let mut rooms = Vec::with_capacity(pipes.len());
@@ -115,7 +115,7 @@ fn open_ends(maker: &Maker<'_>, pipes: &[Pipe<'_>]) -> Result<Vec<[u32; 2]>, Ves
     Ok(lifted.into_iter().map(|ends| ends.map(number)).collect())
 }
 
-/// Sets capacities and writes what waits.
+/// Sets the capacities and writes the queued data.
 fn fill<'a>(
     maker: &Maker<'_>,
     pipes: impl Iterator<Item = (&'a Pipe<'a>, [u32; 2])>,
@@ -141,7 +141,7 @@ fn fill<'a>(
     Ok(())
 }
 
-/// Gives a pipe's ends to those who have them open.
+/// Creates the open files of a pipe from its ends.
 fn settle(maker: &Maker<'_>, pipe: &Pipe<'_>, made: [Option<u32>; 2]) -> Result<(), VesselError> {
     let [reader, writer] = made;
     let mut taken = [false; 2];
@@ -171,7 +171,7 @@ fn settle(maker: &Maker<'_>, pipe: &Pipe<'_>, made: [Option<u32>; 2]) -> Result<
             maker.keep(of.id(), made);
             continue;
         }
-        // Another description of the same end.
+        // Another open file description of the same end.
         maker.add(of.id(), |list| {
             let path = list.path(format!("/proc/self/fd/{made}").as_bytes());
             let how = access(of) | libc::O_NONBLOCK | libc::O_CLOEXEC;
@@ -182,7 +182,7 @@ fn settle(maker: &Maker<'_>, pipe: &Pipe<'_>, made: [Option<u32>; 2]) -> Result<
             call
         })?;
     }
-    // An end that nobody has open is closed by this, as it is on the source.
+    // Close an end that no process has open, as on the source.
     let left = made.into_iter().zip(taken).filter(|(_, taken)| !taken);
     for end in left.filter_map(|(end, _)| end) {
         maker.add_some(|list, _| {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Whether there is a place on this host for files that are made.
+//! Checks that ghost files, FIFOs and staged files can be created on this host.
 
 use super::check::available_memory;
 use super::check::Report;
@@ -25,9 +25,9 @@ use std::fs::DirEntry;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 
-/// Looks at the directories of deleted files and named pipes, and at the space that they and copies need.
+/// Checks the directories of deleted files and FIFOs, and the disk space that they and the staged files need.
 pub(super) fn check(tree: &Tree, plan: &Plan, report: &mut Report) {
-    // By file system: what is free, and what is needed.
+    // Free and needed bytes, by device.
     let mut needs: BTreeMap<u64, (u64, u64)> = BTreeMap::new();
     for group in tree.made() {
         let Some(of) = group.first().filter(|of| of.kind() != FileKind::Memfd) else {
@@ -37,7 +37,7 @@ pub(super) fn check(tree: &Tree, plan: &Plan, report: &mut Report) {
             continue;
         };
         if let Some(huge) = tree.huge_file(of.id()) {
-            // Its space is that of the pool.
+            // Its space comes from the hugetlb pool.
             pages(of, huge, report);
             continue;
         }
@@ -53,7 +53,7 @@ pub(super) fn check(tree: &Tree, plan: &Plan, report: &mut Report) {
         };
         let mut free = file::mount_flags(&directory).unwrap_or_default().free;
         if statfs(directory.as_c_str()).is_ok_and(|found| found.filesystem_type() == TMPFS_MAGIC) {
-            // Its limit says nothing of what the host has.
+            // The size limit of a tmpfs may exceed the available memory.
             free = free.min(available_memory().unwrap_or(free));
         }
         let (_, needed) = needs.entry(status.device).or_insert((free, 0));
@@ -68,7 +68,7 @@ pub(super) fn check(tree: &Tree, plan: &Plan, report: &mut Report) {
     }
 }
 
-/// The file system that a file will be made on, and the bytes that are free there.
+/// Returns the device that a file will be created on, and its free bytes.
 fn place(of: &OpenFile, plan: &Plan, report: &mut Report) -> Option<(u64, u64)> {
     let c_path = |path: &[u8]| CString::new(path).ok();
     let (mut parent, _) = split(&of.path)?;
@@ -102,7 +102,7 @@ fn place(of: &OpenFile, plan: &Plan, report: &mut Report) -> Option<(u64, u64)> 
     }
 }
 
-/// Reports a file whose directory has no huge pages for it.
+/// Reports a file whose directory is not on a hugetlbfs with its page size.
 pub(super) fn pages(of: &OpenFile, huge: &HugeImage, report: &mut Report) {
     if !has_pages(of, huge.page_size()) {
         let kilobytes = huge.page_size() >> 10;
@@ -111,7 +111,7 @@ pub(super) fn pages(of: &OpenFile, huge: &HugeImage, report: &mut Report) {
     }
 }
 
-/// Whether the files in the directory of a file consist of huge pages of this size.
+/// Returns whether the file's directory is on a hugetlbfs with this page size.
 fn has_pages(of: &OpenFile, size: u64) -> bool {
     let directory = split(&of.path).and_then(|(directory, _)| CString::new(directory).ok());
     let found = directory.and_then(|directory| statfs(directory.as_c_str()).ok());
@@ -120,7 +120,8 @@ fn has_pages(of: &OpenFile, size: u64) -> bool {
     })
 }
 
-/// Whether a process of this host has the named pipe open. To open it oneself would wake those who wait for that.
+/// Returns whether a process of this host has the FIFO open. Probing with `open` would wake processes that are blocked
+/// in theirs.
 fn is_open(status: &Status) -> bool {
     let entries = |path: PathBuf| fs::read_dir(path).into_iter().flatten().flatten();
     let is_process = |entry: &DirEntry| {

@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0
-//! In which order the processes of a tree are made, so that each gets its parent, its session and its process group.
+//! The fork plan: the order in which processes are created so that each gets its parent, session and process group.
 //!
-//! A session is inherited when a process is made, and only its leader can begin it: so a leader makes some of its children
-//! before it becomes one, and others afterwards. Whose parent has ended was made by somebody else, who ends here as well: a
-//! helper. A helper also takes the place of the leader of a session or a group that has ended.
+//! A session is inherited at fork, and only its leader can create it, so a leader forks some children before `setsid`
+//! and others after. An orphan is forked by a temporary helper, which then exits. A helper also stands in for a session
+//! or group leader that has exited.
 //!
-//! Some children share memory with their parents that was never written since they were made. They are made late, when the
-//! parent's memory has its contents, and inherit these.
+//! Some children share copy-on-write pages with their parent. They are forked late, once the parent has its pages, and
+//! inherit them.
 
 use super::planner::Planner;
 use super::VesselError;
@@ -18,25 +18,25 @@ use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::collections::HashMap;
 
-/// A process that is made: one of the tree, by its place; a child that has ended, by its place behind those; or a helper.
+/// A process in the plan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(super) enum Who {
-    /// The process that all others descend from while they are made.
+    /// The restore helper, from which all others descend during restore.
     Keeper,
-    /// A process that stays.
+    /// A process of the tree, by index. Zombies are indexed after the live processes.
     Node(usize),
-    /// A process that ends when all are made.
+    /// A temporary helper that exits before the thaw.
     Helper(usize),
 }
 
-/// What has to be done.
+/// One step of the plan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Step {
-    /// `by` makes a process with this PID, any for 0.
+    /// `by` forks a process with this PID, or any PID if 0.
     Make { who: Who, by: Who, pid: u32 },
-    /// It becomes the leader of a session.
+    /// The process calls `setsid`.
     Lead(Who),
-    /// A helper ends, and `adopter` adopts its child; whoever cares for orphans outside does without one.
+    /// A helper exits and its child is reparented to `adopter`, or to a reaper outside the tree if `None`.
     Adopt {
         helper: usize,
         child: usize,
@@ -44,7 +44,7 @@ pub(super) enum Step {
     },
     /// The process gets its memory.
     Fill(usize),
-    /// It joins or begins the process group with this number.
+    /// The process joins or creates the process group `number`.
     Group { who: Who, number: u32 },
 }
 
@@ -52,12 +52,13 @@ pub(super) enum Step {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Plan {
     pub(super) steps: Vec<Step>,
-    /// Who has made each helper that is there to the end.
+    /// The creator of each helper that lives until all steps are done.
     pub(super) helpers: BTreeMap<usize, Who>,
 }
 
 impl Plan {
-    /// The places of the processes that are made by their parents, or by helpers of these: they can inherit memory.
+    /// Returns the indices of the processes that can inherit memory: those forked by their parent, directly or through
+    /// helpers.
     pub(super) fn heirs(&self, nodes: &[Node]) -> BTreeSet<usize> {
         let mut makers: HashMap<Who, Who> = HashMap::new();
         for step in &self.steps {
@@ -65,7 +66,7 @@ impl Plan {
                 makers.insert(who, by);
             }
         }
-        // These are made late, and others may have to wait for the leaders of their groups.
+        // Heirs are forked late, which could delay a group leader that other processes wait for.
         let is_free = !nodes.iter().any(|node| is_born_in_group(nodes, node));
         let is_heir = |place: &usize| {
             let mut maker = makers.get(&Who::Node(*place)).copied();
@@ -78,7 +79,7 @@ impl Plan {
         (0..nodes.len()).filter(is_heir).collect()
     }
 
-    /// The order in which processes get their memory.
+    /// Returns the process indices in the order in which they get their memory.
     pub(super) fn fills(&self) -> impl Iterator<Item = usize> + '_ {
         self.steps.iter().filter_map(|step| match step {
             Step::Fill(place) => Some(*place),
@@ -87,29 +88,29 @@ impl Plan {
     }
 }
 
-/// What decides where a process is made.
+/// The attributes of a process that the planner needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Node {
     pub(super) pid: u32,
-    /// The parent's place; none if it is outside.
+    /// Index of the parent, or `None` if it is outside the tree.
     pub(super) parent: Option<usize>,
     pub(super) session: u32,
     pub(super) group: u32,
     /// [`SESSION_OUTSIDE`], [`GROUP_OUTSIDE`].
     pub(super) outside: u8,
-    /// Whether it adopts orphans below it.
+    /// Whether it is a subreaper or the init of a PID namespace.
     pub(super) subreaper: bool,
-    /// Whether it inherits contents of its parent's memory.
+    /// Whether it inherits pages from its parent.
     pub(super) late: bool,
-    /// The PID namespace that it is in: the PID of the first process there, 0 for that of the first process of all.
+    /// Its PID namespace, identified by the PID of that namespace's init; 0 for the namespace of the tree's root.
     pub(super) space: u32,
-    /// Those in which its process group and its session were given their numbers.
+    /// The PID namespaces in which its PGID and SID were allocated.
     pub(super) group_space: u32,
     pub(super) session_space: u32,
 }
 
-/// Whether who is in the PID namespace `viewer` can name what was given its number in `space`: that is the same, or below. Both as
-/// [`Node::space`].
+/// Returns whether IDs allocated in the PID namespace `space` are visible in `viewer`, that is, `space` is `viewer` or
+/// a descendant. Both are as in [`Node::space`].
 pub(super) fn sees(nodes: &[Node], viewer: u32, space: u32) -> bool {
     let around = |space: &u32| {
         let init = nodes.iter().find(|node| node.pid == *space)?;
@@ -120,12 +121,12 @@ pub(super) fn sees(nodes: &[Node], viewer: u32, space: u32) -> bool {
     viewer == 0 || all.take(MAX_INNER_NUMBERS).any(|space| space == viewer)
 }
 
-/// Whether a node cannot name its process group, and must be made in it.
+/// Returns whether a node cannot name its process group, and so must inherit it at fork.
 pub(super) fn is_born_in_group(nodes: &[Node], node: &Node) -> bool {
     node.group != COMMON && !sees(nodes, node.space, node.group_space)
 }
 
-/// The processes of a tree, then its children that have ended. `late` says which places inherit memory.
+/// Returns the nodes of a tree: its processes, then its zombies. `late` has the indices that inherit memory.
 pub(super) fn nodes(tree: &Tree, late: &BTreeSet<usize>) -> Vec<Node> {
     let places: HashMap<u32, usize> = tree
         .processes
@@ -170,7 +171,7 @@ pub(super) fn nodes(tree: &Tree, late: &BTreeSet<usize>) -> Vec<Node> {
     alive.chain(ended).collect()
 }
 
-/// Every number that a process, a thread, a session or a group of the tree has and that must be free here.
+/// Returns all PIDs, TIDs, SIDs and PGIDs of the tree that must be free on this host.
 pub(super) fn numbers(tree: &Tree) -> BTreeSet<u32> {
     let mut numbers: BTreeSet<u32> = tree.numbers().collect();
     let nodes = nodes(tree, &BTreeSet::new());
@@ -181,11 +182,11 @@ pub(super) fn numbers(tree: &Tree) -> BTreeSet<u32> {
     numbers
 }
 
-/// Finds the order. Fails, with the number of a process, if there is none.
+/// Computes the plan. Fails, naming a process, if no order is found.
 pub(super) fn plan(nodes: &[Node], alive: usize) -> Result<Plan, VesselError> {
     let nodes = settled(nodes);
-    // Who adopts orphans now may not have done so when it mattered, and others may have: each of these guesses finds orders that
-    // the others do not.
+    // The subreaper flags may have changed since the orphans were adopted. Each of these guesses finds plans that the
+    // others do not.
     let with = |subreaper: Option<bool>| {
         let guess = |node: &Node| Node {
             subreaper: subreaper.unwrap_or(node.subreaper),
@@ -201,10 +202,10 @@ pub(super) fn plan(nodes: &[Node], alive: usize) -> Result<Plan, VesselError> {
         .or_else(|_: VesselError| with(Some(true)))
 }
 
-/// The session of the keeper, and its group: those of processes whose own have leaders outside.
+/// The session and process group of the restore helper, which stand in for those led from outside the tree.
 pub(super) const COMMON: u32 = 0;
 
-/// Sessions and groups as they are to be.
+/// Replaces the sessions and groups that are led from outside the tree.
 fn settled(nodes: &[Node]) -> Vec<Node> {
     let settle = |node: &Node| {
         let mut node = *node;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! How the steps of a plan are found.
+//! Computes the steps of the fork plan.
 
 mod groups;
 
@@ -14,20 +14,22 @@ use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::collections::HashMap;
 
-/// The session that each node must be made in, none if that does not matter.
+/// Returns the session that each node must be forked in, or `None` where any will do.
 fn births(nodes: &[Node], children: &[Vec<usize>]) -> Vec<Option<u32>> {
-    // A child may also be an orphan of another session. But of one that is not below, nobody but a subreaper gets one.
+    // A child may also be an orphan from another session, but only a subreaper adopts from a session without a leader
+    // below it.
     let is_older = |place: usize, node: &Node, session: &u32| match nodes
         .iter()
         .position(|other| other.pid == *session)
     {
-        // Its PID namespace is no older than itself.
+        // A PID namespace is no older than its init.
         _ if node.space == node.pid => is_of_outside(nodes, node, *session),
         _ if is_of_outside(nodes, node, *session) => true,
         None => *session == COMMON || !node.subreaper,
         Some(leader) => !is_below(nodes, leader, place),
     };
-    // A leader may have children from before: then it was made in the session of one of these. Children come last.
+    // A leader with children from before its `setsid` was forked in the session of one of them. Children follow their
+    // parents in `nodes`.
     let mut candidates: Vec<BTreeSet<u32>> = vec![BTreeSet::new(); nodes.len()];
     let mut needs = candidates.clone();
     for (place, node) in nodes.iter().enumerate().rev() {
@@ -52,7 +54,7 @@ fn births(nodes: &[Node], children: &[Vec<usize>]) -> Vec<Option<u32>> {
         let own = || candidates.get(place).into_iter().flatten().copied();
         let birth = node.parent.and_then(|parent| births.get(parent).copied());
         let parent = node.parent.and_then(|parent| nodes.get(parent));
-        // The sessions in which the parent is and was.
+        // The parent's current and original sessions.
         let is_near = |session: &u32| {
             birth.flatten() == Some(*session) || parent.is_some_and(|parent| parent.pid == *session)
         };
@@ -73,39 +75,39 @@ fn births(nodes: &[Node], children: &[Vec<usize>]) -> Vec<Option<u32>> {
     births
 }
 
-/// Whether a session came into the PID namespace of a node with the first process there.
+/// Returns whether a session entered the node's PID namespace from outside, with its init.
 fn is_of_outside(nodes: &[Node], node: &Node, session: u32) -> bool {
     let any = |session: u32| nodes.iter().find(|other| other.session == session);
     node.space != 0 && any(session).is_some_and(|one| !sees(nodes, node.space, one.session_space))
 }
 
-/// Whether `place` is `ancestor` or below it.
+/// Returns whether `place` is `ancestor` or a descendant of it.
 fn is_below(nodes: &[Node], place: usize, ancestor: usize) -> bool {
     let mut at = Some(place);
     while let Some(place) = at {
         if place == ancestor {
             return true;
         }
-        // Parents come first, so this ends.
+        // Parents precede their children, so this terminates.
         at = nodes.get(place).and_then(|node| node.parent);
     }
     false
 }
 
-/// What a planner has to do next. Such are kept in a list: a chain of processes may be longer than a stack is deep.
+/// A work item. An explicit stack replaces recursion, which a long chain of processes would overflow.
 #[derive(Debug, Clone, Copy)]
 enum Task {
-    /// Somebody makes a node.
+    /// Fork a node from the given process.
     Make(usize, Who),
-    /// A node, which has its memory or not, makes the children that belong to the session that it was made in.
+    /// Fork the children that belong to the node's original session. The flag says whether the node has its memory.
     Before(usize, bool),
-    /// It makes those that belong to the session that it leads.
+    /// Call `setsid` and fork the children that belong to the new session.
     After(usize, bool),
-    /// It leaves the rest to others.
+    /// Queue the remaining children for adoption.
     Leave(usize),
 }
 
-/// A process that has been made.
+/// The simulated state of a created process.
 #[derive(Debug, Clone, Copy, Default)]
 struct Standing {
     pid: u32,
@@ -117,26 +119,26 @@ struct Standing {
 
 pub(super) struct Planner<'a> {
     nodes: &'a [Node],
-    /// So many nodes are processes that live.
+    /// Number of nodes that are live processes.
     alive: usize,
     children: Vec<Vec<usize>>,
-    /// The session that a node must be made in; none if that does not matter.
+    /// The session that each node must be forked in, or `None` where any will do.
     birth: Vec<Option<u32>>,
-    /// Below whom a node is made: its parent, or somebody whom it leaves for that.
+    /// The node below which each is created: its parent, or a temporary ancestor.
     homes: Vec<Option<usize>>,
-    /// Nodes that leave others in the end, each behind the helper that has made it and ends then.
+    /// Pairs of a helper and its child, which leaves its temporary ancestor when the helper exits at the end.
     guests: Vec<(usize, usize)>,
     made: Vec<bool>,
     leads: Vec<bool>,
     filled: Vec<bool>,
-    /// Nodes that somebody else than their parent makes.
+    /// Nodes that wait to be forked by a process other than their parent.
     adopted: Vec<usize>,
-    /// Helpers that lead a session or a group, by its number.
+    /// Helpers that lead a session or a group, by SID or PGID.
     leaders: HashMap<u32, usize>,
     next_helper: usize,
-    /// For each node the process group that whoever makes it must be in, if that matters, and [`Node::group_space`].
+    /// For each node, the process group that its creator must be in, if any, and [`Node::group_space`].
     birth_groups: Vec<Option<(u32, u32)>>,
-    /// Where those stand by now who have been made.
+    /// The current state of each created process.
     standing: HashMap<Who, Standing>,
     pub(super) plan: Plan,
 }
@@ -173,14 +175,14 @@ impl<'a> Planner<'a> {
         planner
     }
 
-    /// Finds who must be made below another one than its parent: whoever has adopted from a session was above all of it, and its
-    /// leader, or others above that, may have left since.
+    /// Finds the nodes that need a temporary ancestor. A process that adopted from a session was an ancestor of all of
+    /// it, but the leader or its ancestors may have been reparented since.
     fn find_homes(&mut self) {
-        // By sessions: whoever must be below all who adopt from it.
+        // By session: the node that must descend from all adopters of the session.
         let mut lowest: BTreeMap<u32, usize> = BTreeMap::new();
         for place in 0..self.nodes.len() {
             let Some((session, adopter)) = self.adoption(place) else {
-                // One that nobody here adopts was made in its session as well.
+                // An orphan that was adopted outside the tree was forked in its session too.
                 let birth = self.birth(place).filter(|_| self.home(place).is_none());
                 let leader = birth.and_then(|session| self.leader_of(session));
                 let is_apart = |leader: &usize| !self.is_at_home_below(*leader, place);
@@ -201,7 +203,7 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Who adopts a node, from which session.
+    /// Returns the session that a node is adopted from, and its adopter.
     fn adoption(&self, place: usize) -> Option<(u32, usize)> {
         let session = self.birth(place).filter(|session| *session != COMMON)?;
         let adopter = self.node(place).parent?;
@@ -209,7 +211,7 @@ impl<'a> Planner<'a> {
         is_adopted.then_some((session, adopter))
     }
 
-    /// Lets a node, with those above it that are not above `home` as well, be made below that.
+    /// Moves a node below `home`, together with those of its ancestors that are not ancestors of `home`.
     fn move_below(&mut self, mut place: usize, home: usize) {
         while let Some(above) = self.home(place) {
             if self.is_at_home_below(home, above) {
@@ -233,7 +235,7 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Whether `place` is `ancestor` or made below it.
+    /// Returns whether `place` is `ancestor` or is created below it.
     fn is_at_home_below(&self, place: usize, ancestor: usize) -> bool {
         let mut at = Some(place);
         while let Some(place) = at {
@@ -250,7 +252,7 @@ impl<'a> Planner<'a> {
         self.homes.get(place).copied().flatten()
     }
 
-    /// Whether a node is made below somebody whom it leaves in the end.
+    /// Returns whether a node is created below a temporary ancestor.
     fn is_guest(&self, place: usize) -> bool {
         self.home(place) != self.node(place).parent
     }
@@ -309,7 +311,7 @@ impl<'a> Planner<'a> {
         self.plan.steps.push(step);
     }
 
-    /// Where somebody stands by now; the keeper in [`COMMON`].
+    /// Returns the current state of a process. The restore helper is in [`COMMON`].
     fn standing(&self, who: Who) -> Standing {
         self.standing.get(&who).copied().unwrap_or_default()
     }
@@ -337,7 +339,7 @@ impl<'a> Planner<'a> {
                 _ => self.adopted.push(root),
             }
         }
-        // All before this one have their memory.
+        // All nodes before this index have their memory.
         let mut first = 0;
         loop {
             self.adopt()?;
@@ -374,7 +376,7 @@ impl<'a> Planner<'a> {
         VesselError::Unsupported { object }
     }
 
-    /// Makes a node, and what it makes before it has memory.
+    /// Forks a node, and the descendants that do not need its memory.
     fn make(&mut self, place: usize, by: Who) {
         self.work(Task::Make(place, by));
     }
@@ -387,7 +389,7 @@ impl<'a> Planner<'a> {
         self.work(Task::Before(place, true));
     }
 
-    /// Does a task with all that follows from it.
+    /// Runs a work item and all that follow from it.
     fn work(&mut self, first: Task) {
         let mut tasks = vec![first];
         while let Some(task) = tasks.pop() {
@@ -429,7 +431,7 @@ impl<'a> Planner<'a> {
         self.children.get(place).into_iter().flatten().copied()
     }
 
-    /// Whether a node makes a child in the session that it was made in itself.
+    /// Returns whether a node forks `child` in its original session.
     fn is_before(&self, place: usize, child: usize) -> bool {
         let birth = self.birth(child);
         match self.is_leader(place) {
@@ -438,13 +440,13 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Whether it makes a child in the session that it leads.
+    /// Returns whether a node forks `child` in the session that it leads.
     fn is_after(&self, place: usize, child: usize) -> bool {
         let own = self.node(place).pid;
         self.is_leader(place) && self.birth(child).is_none_or(|birth| birth == own)
     }
 
-    /// The making of those children that fit and can be made now.
+    /// Returns work items for the children that satisfy `fits` and can be forked now.
     fn due(
         &self,
         place: usize,
@@ -460,7 +462,7 @@ impl<'a> Planner<'a> {
             .collect()
     }
 
-    /// Lets a node lead its session once nobody has to be made before, and make those that come after.
+    /// Calls `setsid` once all children of the original session exist, then forks those of the new one.
     fn lead(&mut self, place: usize, is_filled: bool) -> Vec<Task> {
         let is_waited_for =
             |child: usize| self.is_before(place, child) && !Self::flag(&self.made, child);
@@ -481,7 +483,7 @@ impl<'a> Planner<'a> {
         next
     }
 
-    /// Leaves those children to others that a node can make in no session of its own.
+    /// Queues for adoption the children that a node cannot fork itself.
     fn leave(&mut self, place: usize) -> Vec<Task> {
         let is_other = |child: &usize| {
             let is_own = self.is_before(place, *child) || self.is_after(place, *child);
@@ -498,7 +500,7 @@ impl<'a> Planner<'a> {
         !Self::flag(&self.made, child) && (is_filled || !self.node(child).late)
     }
 
-    /// Makes those whose parent has another session, as far as somebody with theirs is there.
+    /// Forks the queued orphans through helpers, as far as a member of their session exists.
     fn adopt(&mut self) -> Result<(), VesselError> {
         loop {
             let ready = self.adopted.iter().position(|place| {
@@ -540,7 +542,7 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Gives the child of a helper to its parent.
+    /// Reparents the child of a helper to its real parent.
     fn give(&mut self, helper: usize, child: usize) {
         let adopter = self.node(child).parent;
         self.step(Step::Adopt {
@@ -550,26 +552,27 @@ impl<'a> Planner<'a> {
         });
     }
 
-    /// Gives guests to their parents, when nobody is adopted any more: those first that were made last, which may be below others.
+    /// Reparents the nodes with temporary ancestors, after all other adoptions. The latest come first, since they may
+    /// be below earlier ones.
     fn let_guests_go(&mut self) {
         while let Some((helper, place)) = self.guests.pop() {
             self.give(helper, place);
         }
     }
 
-    /// The node that leads a session.
+    /// Returns the node that leads a session.
     fn leader_of(&self, session: u32) -> Option<usize> {
         self.nodes.iter().position(|node| node.pid == session)
     }
 
-    /// Whether there is, or can be, somebody with this session.
+    /// Returns whether a member of this session exists or can be created.
     fn is_anchored(&self, session: u32) -> bool {
         match self.leader_of(session) {
             _ if session == COMMON => true,
             Some(leader) => Self::flag(&self.leads, leader),
-            // A helper leads it, which all who adopt from this session must be there for.
+            // A helper leads it, so all adopters from this session must exist first.
             None => {
-                // It leaves what it inherits to those that it makes, whatever session they have in the end.
+                // The helper passes its inherited memory on to its children, whatever their final session.
                 let mut heirs = self.nodes.iter().enumerate();
                 let is_late =
                     heirs.any(|(place, node)| node.late && self.birth(place) == Some(session));
@@ -581,7 +584,7 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Those who adopt from a session, whoever of them has done so already.
+    /// Returns all nodes that adopt from a session, including those that already have.
     fn adopters(&self, session: u32) -> impl Iterator<Item = usize> + '_ {
         let is_adopted = move |place: &usize| {
             self.birth(*place) == Some(session)
@@ -598,7 +601,7 @@ impl<'a> Planner<'a> {
             .max_by_key(|adopter| self.depth(*adopter))
     }
 
-    /// Somebody with this session.
+    /// Returns a member of this session, creating a helper as its leader if necessary.
     fn anchor(&mut self, session: u32) -> Who {
         if session == COMMON {
             return Who::Keeper;
@@ -609,7 +612,7 @@ impl<'a> Planner<'a> {
         if let Some(helper) = self.leaders.get(&session) {
             return Who::Helper(*helper);
         }
-        // It must descend from all who adopt.
+        // The helper must descend from all adopters.
         let deepest = self.deepest_adopter(session);
         let by = deepest.map_or(Who::Keeper, Who::Node);
         let helper = self.helper(by, session);
@@ -637,10 +640,10 @@ impl<'a> Planner<'a> {
         depth
     }
 
-    /// Whether `who` is `ancestor` or below it.
+    /// Returns whether `who` is `ancestor` or a descendant of it.
     fn descends(&self, who: Who, ancestor: usize) -> bool {
         match who {
-            // It is a child of PID 1, if that moves.
+            // The restore helper is a child of PID 1 if that is in the tree.
             Who::Keeper => self.node(ancestor).pid == 1,
             Who::Node(place) => self.is_at_home_below(place, ancestor),
             Who::Helper(helper) => {

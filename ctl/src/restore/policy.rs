@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! NUMA policies of mappings, threads and files.
+//! Restores the NUMA policies of mappings, threads and files.
 
 use super::list::args;
 use super::list::Argument;
@@ -20,18 +20,18 @@ use pmig_wire::policy::STATIC_NODES;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// Policies that are set with one list.
+/// Number of policies set by one list.
 const BATCH: usize = 1024;
 /// Not in the C library's headers yet.
 const SYS_SET_MEMPOLICY_HOME_NODE: libc::c_long = 450;
-/// Bytes of a file that get policies: more than any has memory for, and less than half of all addresses. A mount option gives files
-/// one up to their longest possible size.
+/// Length of the file range that gets policies: larger than any memory, but less than half the address space. The
+/// `mpol` mount option covers a file up to its maximum size.
 const FILE_END: u64 = 1 << 45;
 /// `MPOL_DEFAULT` and `MPOL_LOCAL` of include/uapi/linux/mempolicy.h.
 const NONE: u32 = 0;
 const LOCAL: u32 = 4;
 
-/// Mode and flags as the calls take them, the nodes and their number.
+/// Returns the mode with flags, the node mask and `maxnode` for `mbind` and `set_mempolicy`.
 fn arguments(list: &mut List, own: &NodePolicy) -> (u32, Argument, u64) {
     // `MPOL_F_*` of include/uapi/linux/mempolicy.h.
     let mode = [
@@ -47,12 +47,12 @@ fn arguments(list: &mut List, own: &NodePolicy) -> (u32, Argument, u64) {
     }
     let mut nodes = own.nodes.clone();
     nodes.resize(nodes.len().next_multiple_of(8), 0);
-    // The kernel counts one more (mm/mempolicy.c, get_nodes()).
+    // The kernel subtracts one from `maxnode` (mm/mempolicy.c, get_nodes()).
     let count = nodes.len() as u64 * 8 + 1;
     (mode, list.data(&nodes).into(), count)
 }
 
-/// Adds what gives the addresses `range` a policy.
+/// Appends the calls that set the policy of `range`.
 fn bind(list: &mut List, range: &Range<u64>, own: &NodePolicy) {
     let (start, size) = (range.start, range.end.saturating_sub(range.start));
     let (mode, nodes, count) = arguments(list, own);
@@ -68,7 +68,7 @@ fn bind(list: &mut List, range: &Range<u64>, own: &NodePolicy) {
     }
 }
 
-/// Gives the mappings their policies, before they have pages.
+/// Sets the policies of the mappings, before they have pages.
 pub(super) fn of_mappings(vessel: &Vessel, image: &Image) -> Result<(), VesselError> {
     let mut list = List::new();
     let all = image.policies.iter();
@@ -83,10 +83,10 @@ pub(super) fn of_mappings(vessel: &Vessel, image: &Image) -> Result<(), VesselEr
     Ok(())
 }
 
-/// Gives files their policies: before they have contents, and again when all is mapped, because a mapping with a policy gives
-/// its file the same (mm/shmem.c), but may have been the last to be asked for one long ago.
+/// Sets the shared policies of files. This runs before they are filled, and again after all mappings exist: `mbind` on
+/// a mapping overwrites its file's policy (mm/shmem.c), which may have been set later on the source.
 pub(super) fn of_files(keeper: &Vessel, tree: &Tree, store: &Store) -> Result<(), VesselError> {
-    // One open file stands for all of its file.
+    // One open file stands for its inode.
     let mut files = BTreeMap::new();
     let with_policy = |one: &&Vma| {
         one.flags.get() & vma::POLICY != 0 && one.file.get() != 0 && one.page_shift == 0
@@ -94,7 +94,7 @@ pub(super) fn of_files(keeper: &Vessel, tree: &Tree, store: &Store) -> Result<()
     let mappings = tree.processes.iter().flat_map(|image| &image.vmas);
     let mapped = mappings.filter(with_policy).map(|one| one.file.get());
     for id in tree.file_policies.iter().map(|one| one.file).chain(mapped) {
-        // What nobody uses was not made.
+        // Unused files were not created.
         if let (Some(of), Ok(number)) = (tree.file(id), store.number_of(id)) {
             files.entry(of.object()).or_insert((id, number));
         }
@@ -107,10 +107,10 @@ pub(super) fn of_files(keeper: &Vessel, tree: &Tree, store: &Store) -> Result<()
     Ok(())
 }
 
-/// Gives a file, which the keeper has as `number`, these policies and no others.
+/// Replaces the policies of the file at the restore helper's fd `number`.
 fn of_file(keeper: &Vessel, number: u32, all: &[&NodePolicy]) -> Result<(), VesselError> {
     through_mapping(keeper, number, |list, start| {
-        // The kernel takes nothing from a mapping that has no policy itself (mbind_range(), mm/mempolicy.c).
+        // `MPOL_DEFAULT` has no effect on a mapping without a policy of its own (mbind_range(), mm/mempolicy.c).
         for mode in [LOCAL, NONE] {
             let what = "take the NUMA policies of a file away";
             let arguments = args![start, FILE_END, mode, 0, 0, 0];
@@ -129,7 +129,7 @@ fn of_file(keeper: &Vessel, number: u32, all: &[&NodePolicy]) -> Result<(), Vess
     Ok(())
 }
 
-/// Executes what `fill` adds while the keeper has a file mapped, at the address that it is given.
+/// Maps a file in the restore helper and executes the calls that `fill` appends for the mapping's address.
 fn through_mapping(
     keeper: &Vessel,
     number: u32,
@@ -152,7 +152,7 @@ fn through_mapping(
     Ok(())
 }
 
-/// Adds what gives the thread `tid` its policy, to a list of its own.
+/// Appends `set_mempolicy` to the list of the thread `tid`.
 pub(super) fn of_thread(list: &mut List, image: &Image, tid: u32) {
     let Some(own) = image.policy(tid, 0) else {
         return;
@@ -162,7 +162,7 @@ pub(super) fn of_thread(list: &mut List, image: &Image, tid: u32) {
     list.call(what, libc::SYS_set_mempolicy, args![mode, nodes, count]);
 }
 
-/// A list such as `0-2,5` as a set, bit n of byte n / 8 for each.
+/// Parses a list such as `0-2,5` into a bitmap.
 fn set(text: &str) -> Vec<u8> {
     let mut set = Vec::new();
     for part in text.trim().split(',') {
@@ -182,7 +182,7 @@ fn set(text: &str) -> Vec<u8> {
     set
 }
 
-/// The nodes of this host that have memory and that the agent may use.
+/// Returns the nodes of this host that have memory and that the agent may use.
 fn nodes_here() -> Option<Vec<u8>> {
     let with_memory = procfs::read_to_string("/sys/devices/system/node/has_memory").ok()?;
     let status = procfs::read_to_string("/proc/self/status").ok()?;
@@ -196,7 +196,7 @@ fn nodes_here() -> Option<Vec<u8>> {
     Some(here)
 }
 
-/// The nodes that a policy needs and that are not all among `here`, in words.
+/// Describes the nodes of a policy if `here` cannot satisfy it.
 fn lack(own: &NodePolicy, here: &[u8]) -> Option<String> {
     let of = |index: usize| here.get(index).copied().unwrap_or(0);
     let sets = || own.nodes.iter().enumerate();
@@ -206,9 +206,9 @@ fn lack(own: &NodePolicy, here: &[u8]) -> Option<String> {
     );
     let enough = match own.policy.flags & (STATIC_NODES | RELATIVE_NODES) {
         0 => every,
-        // Of nodes that were asked for by number, those that are there are used.
+        // A static mask uses whichever of its nodes exist.
         STATIC_NODES => any,
-        // These are counted among what is there.
+        // A relative mask is mapped onto the available nodes.
         _ => true,
     };
     let home = own.policy.home_node.get();
@@ -223,7 +223,7 @@ fn lack(own: &NodePolicy, here: &[u8]) -> Option<String> {
     })
 }
 
-/// The first policy of a process whose nodes this host lacks.
+/// Describes the first policy of a process whose nodes this host lacks.
 pub(super) fn missing(image: &Image) -> Option<String> {
     if image.policies.is_empty() {
         return None;
@@ -238,7 +238,7 @@ pub(super) fn missing(image: &Image) -> Option<String> {
     })
 }
 
-/// The first policy of a file whose nodes this host lacks.
+/// Describes the first policy of a file whose nodes this host lacks.
 pub(super) fn missing_of_files(tree: &Tree) -> Option<String> {
     if tree.file_policies.is_empty() {
         return None;

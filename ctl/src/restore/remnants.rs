@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! What moved processes left behind on this host when they were here before, and notes of what those that live here now have left
-//! elsewhere.
+//! Tracks stale copies: files that migrated processes left behind on this host during an earlier stay, or on other
+//! hosts.
 
 use super::ledger::Stamp;
 use crate::host::tree::first_alive;
@@ -14,16 +14,16 @@ use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 
-/// Where the notes are. They are gone with the processes when the host is booted.
+/// Directory of the records. A reboot clears it along with the processes.
 const NOTES: &str = "/proc/self/root/run/pmig/remnants";
 
-/// The note about a process that was moved here, and about all that it has made since: they have a time namespace that nobody
-/// else is in.
+/// Returns the path of the record for a migrated process and its descendants. It is named after their time namespace,
+/// which nothing else shares.
 fn note_of(pid: u32) -> Option<PathBuf> {
     view::own_time(first_alive(pid)).map(|own| PathBuf::from(format!("{NOTES}/{own}")))
 }
 
-/// What the process with this PID on this host, and those around it, have left behind on other hosts.
+/// Returns the stale copies that the tree of the process with this host PID has left on other hosts.
 pub fn of(pid: u32) -> Vec<Remnant> {
     let bytes = note_of(pid).and_then(|note| fs::read(note).ok());
     bytes
@@ -31,12 +31,12 @@ pub fn of(pid: u32) -> Vec<Remnant> {
         .unwrap_or_default()
 }
 
-/// Notes that for a process which is about to live here.
+/// Records the stale copies of a process that is about to run here.
 pub fn note(pid: u32, remnants: &[Remnant]) -> io::Result<()> {
     let Some(note) = note_of(pid) else {
         return Ok(());
     };
-    // Numbers of namespaces come back.
+    // Namespace inode numbers are reused.
     match fs::remove_file(&note) {
         Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
         _ => {}
@@ -48,7 +48,7 @@ pub fn note(pid: u32, remnants: &[Remnant]) -> io::Result<()> {
     fs::write(&note, serde_json::to_vec(remnants)?)
 }
 
-/// Removes the notes of processes that are gone.
+/// Removes the records of processes that have exited.
 pub(super) fn clean_up() {
     let notes: Vec<fs::DirEntry> = fs::read_dir(NOTES)
         .into_iter()
@@ -78,16 +78,16 @@ pub(super) fn clean_up() {
     }
 }
 
-/// What becomes of the remnants of a tree on this host.
+/// What happens to the stale copies of a tree on this host.
 #[derive(Debug, Default)]
 pub(super) struct Fate {
-    /// Is as it was left here, and gone where the processes were since.
+    /// Unchanged here, and since deleted where the processes ran.
     pub(super) removed: Vec<(Vec<u8>, Stamp)>,
-    /// Is on other hosts, as far as this one can tell.
+    /// On other hosts, as far as this one can tell.
     pub(super) elsewhere: Vec<Remnant>,
 }
 
-/// Says what becomes of them. What comes along takes the place of what was left.
+/// Classifies the stale copies. A file that migrates with the tree replaces its stale copy.
 pub(super) fn fate(tree: &Tree) -> Fate {
     let coming = tree.files.iter().filter(|of| of.can_be_offered());
     let coming: HashSet<&[u8]> = coming.map(|of| of.path.as_slice()).collect();

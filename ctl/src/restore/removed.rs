@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Removed directories that are open, or are a working or root directory: made, opened and removed again.
+//! Restores removed directories that are open, or are a working or root directory, by creating, opening and removing
+//! them.
 
 use super::list::args;
 use super::list::List;
@@ -16,7 +17,7 @@ use pmig_wire::contents::Contents;
 use std::fs::File;
 use std::os::fd::AsFd;
 
-/// Makes one directory, and all open files of it.
+/// Restores one directory and all its open files.
 pub(super) fn make(
     maker: &Maker<'_>,
     first: &OpenFile,
@@ -37,7 +38,7 @@ pub(super) fn make(
     removed?;
     let failed = || VesselError::agent(format!("look at {}", first.display()));
     let copy = process::pidfd_getfd(maker.keeper.pidfd(), number).map_err(failed())?;
-    // The owner of the parent could have put a directory of root's in its place, to become its owner.
+    // The owner of the parent could have swapped in a directory of root's, in order to become its owner.
     if file::status_of(copy.as_fd()).map_err(failed())?.links != 0 {
         return Err(VesselError::FileDiffers {
             path: first.display(),
@@ -49,14 +50,15 @@ pub(super) fn make(
     made::close(maker, parent)
 }
 
-/// Whether it has been made for the deleted files that were in it. Several removed directories may have had one name.
+/// Returns whether the directory was already created for the deleted files in it. Several removed directories may have
+/// had the same name.
 fn is_made_already(maker: &Maker<'_>, of: &OpenFile) -> bool {
     let is_namesake = |other: &&OpenFile| other.kind() == of.kind() && other.path == of.path;
     let first = || maker.tree.files.iter().find(is_namesake);
     maker.copies.is_transient(&of.path) && first().is_some_and(|one| one.object() == of.object())
 }
 
-/// Makes all open files of the directory. Returns one more file descriptor of the keeper for it.
+/// Opens all open files of the directory. Returns an additional fd of the restore helper for it.
 fn open(
     maker: &Maker<'_>,
     first: &OpenFile,
@@ -99,7 +101,7 @@ fn remove(
     Ok(())
 }
 
-/// Makes the directory that `vessel` has as `fd` its working directory.
+/// Makes the vessel's `fd` its working directory.
 pub(super) fn change_to(vessel: &Vessel, what: String, fd: u32) -> Result<(), VesselError> {
     let mut list = List::new();
     list.call(what, libc::SYS_fchdir, args![fd]);
@@ -107,7 +109,7 @@ pub(super) fn change_to(vessel: &Vessel, what: String, fd: u32) -> Result<(), Ve
     Ok(())
 }
 
-/// Makes the directory that `vessel` has as `fd` its root directory. The working directory stays.
+/// Makes the vessel's `fd` its root directory, keeping the working directory.
 pub(super) fn take_as_root(vessel: &Vessel, what: String, fd: u32) -> Result<(), VesselError> {
     let mut list = List::new();
     let here = list.path(b".");

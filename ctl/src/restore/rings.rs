@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! io_uring. The keeper makes rings, unless they are bound to a process, and registers files with them; the vessels map them, and
-//! register their memory. What was in them, and how far the kernel has come, is the module's share.
+//! Restores io_uring instances. The restore helper creates the rings that are not bound to a process, and registers
+//! files. The vessels map the rings and register buffers. The module restores the queue contents and positions.
 
 use super::check::Report;
 use super::credentials;
@@ -46,7 +46,7 @@ const IORING_SETUP_SQ_AFF: u32 = 1 << 2;
 const IORING_SETUP_CQSIZE: u32 = 1 << 3;
 const IORING_SETUP_ATTACH_WQ: u32 = 1 << 5;
 const IORING_SETUP_R_DISABLED: u32 = 1 << 6;
-/// What `io_uring_register` does (include/uapi/linux/io_uring.h).
+/// Opcodes of `io_uring_register` (include/uapi/linux/io_uring.h).
 mod operation {
     pub(super) const EVENTFD: u32 = 4;
     pub(super) const EVENTFD_ASYNC: u32 = 7;
@@ -64,18 +64,18 @@ mod operation {
 const TABLE_SIZE: u32 = 32;
 /// `IORING_RSRC_REGISTER_SPARSE`
 const SPARSE: u64 = 1;
-/// Places that are filled with one call.
+/// Number of table slots updated by one system call.
 const BATCH: usize = 1024;
 const CAP_IPC_LOCK: u64 = 1 << 14;
 /// 32-bit words of `struct io_uring_params`.
 const PARAMETERS: usize = 30;
-/// Nobody may make rings (Documentation/admin-guide/sysctl/kernel.rst).
+/// The value of `kernel.io_uring_disabled` that forbids all rings (Documentation/admin-guide/sysctl/kernel.rst).
 const DISABLED: &str = "2";
-/// Without privileges nothing is mapped below, so the kernel offers it to nobody.
+/// Unprivileged processes cannot map below this address, so the kernel never picks a lower one.
 const LOWEST: u64 = 1 << 16;
 const PAGE: u64 = pmig_wire::PAGE_SIZE;
 
-/// Whether rings can be made here.
+/// Checks that io_uring is enabled and that the `SQPOLL` CPUs are available.
 pub(super) fn check(tree: &Tree, report: &mut Report) {
     if tree.rings.is_empty() {
         return;
@@ -106,22 +106,22 @@ pub(super) fn check(tree: &Tree, report: &mut Report) {
     }
 }
 
-/// The soft limit of descriptors that the largest table of registered files needs.
+/// Returns the `RLIMIT_NOFILE` that the largest table of registered files needs.
 pub(super) fn limit(tree: &Tree) -> u64 {
     let tables = tree.rings.iter().map(|one| one.ring.files.get());
     tables.max().unwrap_or(0).into()
 }
 
-/// Whether only the process that has a ring can make it: a thread of the kernel works there, or the memory is its own.
+/// Returns whether a ring must be created by its own process: it has an `SQPOLL` thread, or lives in user memory.
 fn is_bound(one: &RingImage) -> bool {
     one.poller.is_some() || one.memory.is_some()
 }
 
-/// `struct io_uring_params` for a ring. `peer` is a descriptor of one whose thread of the kernel it shares.
+/// Encodes `struct io_uring_params`. `peer` is the fd of a ring whose `SQPOLL` thread it shares.
 fn parameters(one: &RingImage, peer: Option<u32>) -> Result<Vec<u8>, VesselError> {
     let setup = ring::ring(&one.ring).map_err(|_| VesselError::Incomplete(Kind::Ring))?;
     let mut words = [0u32; PARAMETERS];
-    // `sq_entries` is what the kernel answers.
+    // `sq_entries` is an output.
     words[1] = one.ring.cq_entries.get();
     words[2] = setup | IORING_SETUP_CQSIZE;
     if one.ring.setup.get() & setup::SINGLE_ISSUER != 0 {
@@ -148,11 +148,12 @@ fn parameters(one: &RingImage, peer: Option<u32>) -> Result<Vec<u8>, VesselError
     Ok(words.iter().flat_map(|word| word.to_le_bytes()).collect())
 }
 
-/// Adds the making of a ring. One for a single thread is not enabled: the thread that does that will be the one.
+/// Appends `io_uring_setup`. A single-issuer ring starts disabled, because the thread that enables it becomes the
+/// issuer.
 fn set_up(list: &mut List, one: &RingImage, parameters: &[u8]) -> Call {
     let (all, _) = process::own_capabilities();
     let is_charged = one.ring.state.get() & state::CHARGED != 0;
-    // What it pins is charged to the real user of who makes it, unless that has this capability (io_uring_create()).
+    // Pinned pages are charged to the creator's real UID, unless it has `CAP_IPC_LOCK` (io_uring_create()).
     if is_charged {
         let arguments = args![one.ring.payer.get(), u32::MAX, u32::MAX];
         list.call("set who pays for a ring", libc::SYS_setresuid, arguments);
@@ -169,7 +170,7 @@ fn set_up(list: &mut List, one: &RingImage, parameters: &[u8]) -> Call {
     made
 }
 
-/// Makes a ring. Of one that is bound to its process, only the number is kept.
+/// Creates a ring. For one that is bound to its process, only an fd is reserved.
 pub(super) fn make(maker: &Maker<'_>, of: &OpenFile) -> Result<(), VesselError> {
     let mut rings = maker.tree.rings.iter();
     let one = rings
@@ -185,7 +186,7 @@ pub(super) fn make(maker: &Maker<'_>, of: &OpenFile) -> Result<(), VesselError> 
     let parameters = parameters(one, None)?;
     maker.add(of.id(), |list| {
         let made = set_up(list, one, &parameters);
-        // They are mapped before anything can be registered by who has the ring.
+        // Kernel-allocated buffer rings must exist before the process maps them, which precedes its own registrations.
         events::finish(maker, of, list, made, |list, made| {
             add_groups(list, made, one, |group| {
                 group.flags.get() & GROUP_MAPPED != 0
@@ -194,8 +195,8 @@ pub(super) fn make(maker: &Maker<'_>, of: &OpenFile) -> Result<(), VesselError> 
     })
 }
 
-/// Lets the process at `place` make the rings that are bound to it, and gives them to the keeper: those in memory of the program,
-/// whose contents must be there, or the others, which are yet to be mapped.
+/// Has the process at index `place` create its bound rings, and passes them to the restore helper. `is_in_memory`
+/// selects the rings in user memory, whose pages must have arrived, or the others, which are yet to be mapped.
 pub(super) fn make_bound(
     (vessel, place): (&Vessel, usize),
     keeper: &Vessel,
@@ -244,7 +245,7 @@ pub(super) fn make_bound(
     Ok(())
 }
 
-/// Adds the groups of buffers that have a ring, and that `which` is true of. The module makes those that have a list.
+/// Appends the registration of the provided buffer rings that `which` selects. The module restores legacy buffer lists.
 fn add_groups(
     list: &mut List,
     ring: impl Into<Argument> + Copy,
@@ -273,7 +274,7 @@ fn add_groups(
     }
 }
 
-/// A table of places of which none is taken.
+/// Appends the registration of a sparse table.
 fn add_table(list: &mut List, fd: u32, operation: u32, places: u32) {
     if places != 0 {
         // `nr` and `flags`, reserved, `data`, `tags`.
@@ -284,7 +285,7 @@ fn add_table(list: &mut List, fd: u32, operation: u32, places: u32) {
     }
 }
 
-/// Fills places of a table. `describe` says what the kernel has to be told of each.
+/// Fills slots of a table. `describe` encodes each slot for the kernel.
 fn fill(
     vessel: &Vessel,
     fd: u32,
@@ -326,7 +327,8 @@ fn fill(
     Ok(())
 }
 
-/// Lets the keeper, which has all files open, register them with the rings, and set what else belongs to no process.
+/// Has the restore helper, which has all files open, register them with the rings and apply the other
+/// process-independent settings.
 pub(super) fn register_files(
     keeper: &Vessel,
     tree: &Tree,
@@ -377,7 +379,7 @@ fn slots(of: &RingImage, buffers: bool) -> impl Iterator<Item = &RingSlot> {
     all.filter(move |one| (one.kind.get() == SLOT_BUFFER) == buffers)
 }
 
-/// The rings of a process, with its descriptors of them.
+/// Returns the rings of a process, each with its fd.
 fn rings_of<'a>(tree: &'a Tree, image: &'a Image) -> impl Iterator<Item = (&'a RingImage, u32)> {
     tree.rings.iter().filter_map(|one| {
         let mut descriptors = image.descriptors.iter();
@@ -386,7 +388,7 @@ fn rings_of<'a>(tree: &'a Tree, image: &'a Image) -> impl Iterator<Item = (&'a R
     })
 }
 
-/// Registers the memory of a process with its rings. All of it is there, and nothing is limited yet.
+/// Registers the buffers of a process. Its pages must have arrived, and its resource limits must not be set yet.
 pub(super) fn register_buffers(
     vessel: &Vessel,
     tree: &Tree,
@@ -411,7 +413,7 @@ pub(super) fn register_buffers(
     Ok(())
 }
 
-/// Adds what a thread does itself: it becomes the only one that submits to its rings, and registers those for its calls.
+/// Appends the per-thread calls: becoming the issuer of single-issuer rings, and registering ring fds.
 pub(super) fn of_thread(list: &mut List, tree: &Tree, image: &Image, tid: u32) {
     for (one, fd) in rings_of(tree, image) {
         let setup = one.ring.setup.get() & (setup::SINGLE_ISSUER | setup::DISABLED);
@@ -432,7 +434,7 @@ pub(super) fn of_thread(list: &mut List, tree: &Tree, image: &Image, tid: u32) {
     }
 }
 
-/// The gaps between `used`, in ascending order, in which `size` bytes fit or that touch `wanted`, but for that.
+/// Returns the sorted gaps between `used` that fit `size` bytes or adjoin `wanted`, excluding `wanted` itself.
 fn plugs(used: &[Range<u64>], wanted: &Range<u64>, size: u64) -> Vec<Range<u64>> {
     let end = ADDRESS_END..ADDRESS_END;
     let mut all: Vec<&Range<u64>> = used.iter().chain([wanted, &end]).collect();
@@ -451,8 +453,8 @@ fn plugs(used: &[Range<u64>], wanted: &Range<u64>, size: u64) -> Vec<Range<u64>>
     plugs
 }
 
-/// Maps the regions of a process's rings. The kernel lets nobody choose their address (`io_uring_get_unmapped_area()` of
-/// io_uring/memmap.c), so everything else is taken before it chooses. This is best done while little is mapped.
+/// Maps the regions of a process's rings. The kernel accepts no address for them (`io_uring_get_unmapped_area()`,
+/// io_uring/memmap.c), so all other gaps are filled before it chooses. This is cheapest while little is mapped.
 pub(super) fn map(vessel: &Vessel, image: &Image, store: &Store) -> Result<(), VesselError> {
     let is_ring = |one: &&Vma| one.flags.get() & vma::RING != 0;
     for one in image.vmas.iter().filter(is_ring) {

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The service of systemd that moved processes were becomes the same service here.
+//! Restores migrated processes into the systemd service that they belonged to.
 //!
-//! A placeholder runs in it, with the limits of the service but nothing else of it, while the processes are made in its cgroup.
-//! When they run, systemd is told which of them is the main process.
+//! The service is started with a placeholder, which has its limits but none of its commands, while the processes are
+//! created in its cgroup. Once they run, systemd is told which is the main process.
 
 use crate::host::process::CGROUPS;
 use crate::host::service::has_hooks;
@@ -35,9 +35,9 @@ use std::thread;
 use std::time::Duration;
 use std::time::Instant;
 
-/// How the placeholder calls itself.
+/// `argv[0]` of the placeholder.
 const PLACEHOLDER: &str = "pmig-placeholder";
-/// What a service is until its processes run. All processes in it may say which of them is the main one.
+/// Unit overrides that apply until the processes run. `NotifyAccess=all` lets any process in the service set `MAINPID`.
 const SETTINGS: &str = "[Service]
 Type=exec
 NotifyAccess=all
@@ -55,9 +55,9 @@ KillSignal=SIGKILL
 SuccessExitStatus=SIGKILL
 WatchdogSec=0
 ";
-/// How long systemd may take to come to what was asked of it.
+/// How long systemd may take to reach a requested state.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// Kinds of directories that systemd makes for services, and where.
+/// The unit settings that make systemd create directories, and their base paths.
 const DIRECTORIES: [(&str, &str); 5] = [
     ("RuntimeDirectory", "/run"),
     ("StateDirectory", "/var/lib"),
@@ -66,8 +66,8 @@ const DIRECTORIES: [(&str, &str); 5] = [
     ("ConfigurationDirectory", "/etc"),
 ];
 
-/// The directories that systemd will make for the service `name`; none if it cannot take it over, because it does not know it or
-/// runs it already.
+/// Returns the directories that systemd will create for the service `name`, or `None` if the service is unknown or
+/// already running.
 pub fn directories(name: &str) -> io::Result<Option<Vec<PathBuf>>> {
     if !is_managed() {
         return Ok(None);
@@ -77,7 +77,7 @@ pub fn directories(name: &str) -> io::Result<Option<Vec<PathBuf>>> {
     let end = Instant::now() + PATIENCE;
     loop {
         let found = properties(Some(name), &wanted)?;
-        // An earlier attempt may just be ending.
+        // An earlier attempt may still be stopping.
         let passes = found
             .get("ActiveState")
             .is_some_and(|state| state == "deactivating");
@@ -98,7 +98,7 @@ fn made_for(found: &Properties) -> Vec<PathBuf> {
         let names = found.get(kind).cloned().unwrap_or_default();
         let names: Vec<String> = names.split_whitespace().map(str::to_owned).collect();
         names.into_iter().map(move |name| {
-            // A link to it may be asked for as well.
+            // An entry may also name a symlink, after a colon.
             let name = name.split(':').next().unwrap_or_default().to_owned();
             Path::new(root).join(name)
         })
@@ -106,7 +106,7 @@ fn made_for(found: &Properties) -> Vec<PathBuf> {
     DIRECTORIES.into_iter().flat_map(below).collect()
 }
 
-/// Directory of the cgroup of a service that runs.
+/// Returns the cgroup directory of a running service.
 fn cgroup(name: &str) -> io::Result<PathBuf> {
     let found = properties(Some(name), "ControlGroup")?;
     let path = found.get("ControlGroup").filter(|path| !path.is_empty());
@@ -114,7 +114,7 @@ fn cgroup(name: &str) -> io::Result<PathBuf> {
     Ok(Path::new(CGROUPS).join(path.trim_start_matches('/')))
 }
 
-/// The processes of a service, also those in groups of its own.
+/// Returns the processes of a service, including those in child cgroups.
 fn processes(name: &str) -> io::Result<Vec<u32>> {
     let mut found = Vec::new();
     let mut rest = vec![cgroup(name)?];
@@ -133,14 +133,14 @@ fn is_placeholder(pid: &u32) -> bool {
     line.starts_with(PLACEHOLDER.as_bytes())
 }
 
-/// Held while it is decided what runs in a service: two migrations may want the same one.
+/// Serializes changes to services, since two migrations may want the same one.
 static DECISION: Mutex<()> = Mutex::new(());
 
 fn decide() -> MutexGuard<'static, ()> {
     DECISION.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// A service that waits for its processes. It ends with this value.
+/// A service that waits for its processes. It is stopped on drop.
 #[derive(Debug)]
 pub struct Standby {
     name: String,
@@ -148,14 +148,14 @@ pub struct Standby {
 }
 
 impl Standby {
-    /// Starts the service `name` without its program, if it does not run.
+    /// Starts the service `name` with the placeholder. Fails if it is already running.
     pub fn start(name: &str) -> io::Result<Self> {
         let _decision = decide();
         if directories(name)?.is_none() {
             return Err(io::Error::other(format!("{name} runs there already")));
         }
         let start = || {
-            // The end of the placeholder is not the end of the job.
+            // The placeholder's exit must not trigger the unit's hooks.
             let hooks = if has_hooks(name)? { NO_HOOKS } else { "" };
             let _settings = Settings::of(name).set(&[SETTINGS, hooks].concat())?;
             tool(&["systemctl", "start", "--", name])?;
@@ -178,17 +178,17 @@ impl Standby {
         }
     }
 
-    /// Ends the wait of a service that was released: `main` becomes its main process, and it gets its own settings.
+    /// Makes `main` the main process of a released service, and restores the unit's own settings.
     pub(crate) fn hand_over(name: &str, main: u32) {
         take_over(name, main);
     }
 
-    /// Directory of the cgroup that its processes belong in.
+    /// Returns the directory of the service's cgroup.
     pub fn cgroup(&self) -> &Path {
         &self.cgroup
     }
 
-    /// Leaves it to somebody else to end it, or to give it its main process.
+    /// Leaves it to the caller to stop the service or set its main process. Returns its name.
     pub fn release(mut self) -> String {
         std::mem::take(&mut self.name)
     }
@@ -202,13 +202,13 @@ impl Drop for Standby {
     }
 }
 
-/// Ends a service that has waited in vain, and all that is in it.
+/// Stops a service whose processes will not arrive, killing everything in it.
 pub(super) fn dismiss(name: &str) {
     let _decision = decide();
     end(name);
 }
 
-/// The same, for who decides. One that has a main process is somebody else's by now.
+/// Like [`dismiss`], with the lock held. A service with a real main process is someone else's, and keeps running.
 fn end(name: &str) {
     let is_ours = main_process(name).map_or(true, |main| main == 0 || is_placeholder(&main));
     if is_ours {
@@ -219,11 +219,11 @@ fn end(name: &str) {
     Settings::of(name).forget();
 }
 
-/// Makes `main`, which runs in it, the main process of a service. One that has ended meanwhile has ended as the service's main
-/// process.
+/// Makes `main`, which runs in the service, its main process. If it has already exited, that counts as the exit of the
+/// main process.
 pub(super) fn take_over(name: &str, main: u32) {
     let _decision = decide();
-    // One with hooks was taken over before the thaw.
+    // A service with hooks was taken over before the thaw.
     if Settings::of(name).text().is_none() {
         return;
     }
@@ -249,7 +249,7 @@ pub(super) fn take_over(name: &str, main: u32) {
     watch(main, true);
 }
 
-/// Gives a service its own settings, and lets the placeholder go. Who has no other main process has lost it.
+/// Restores the unit's own settings and kills the placeholder. A service without another main process then stops.
 fn settle(name: &str) {
     Settings::of(name).forget();
     match processes(name).map(|all| all.into_iter().find(is_placeholder)) {
@@ -259,7 +259,7 @@ fn settle(name: &str) {
     }
 }
 
-/// The file in which the main process has noted its PID is not open, and so has not come along.
+/// Writes the service's PID file, which was not open and so did not migrate.
 fn write_pid_file(name: &str, main: u32) -> io::Result<()> {
     let found = properties(Some(name), "PIDFile")?;
     let Some(path) = found.get("PIDFile").filter(|path| !path.is_empty()) else {
@@ -278,7 +278,7 @@ fn write_pid_file(name: &str, main: u32) -> io::Result<()> {
     }
 }
 
-/// Ends what an agent has left that is dead. `claimed` are the services whose processes wait for a decision.
+/// Cleans up the services that a dead agent left. `claimed` are those whose processes await a commit decision.
 pub fn clean_up(claimed: &[String]) {
     let _decision = decide();
     let left = Settings::all().into_iter();

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! What threads have set of the CPU for themselves: whether this host can do that.
+//! Checks that this host supports the per-thread CPU settings: CPUID faulting and speculation controls.
 
 use super::check::Report;
 use crate::image::Tree;
@@ -8,7 +8,7 @@ use pmig_core::obstacle::destination;
 use pmig_wire::thread::speculation;
 use pmig_wire::thread::NO_CPUID;
 
-/// Flags of a thread, and the number and name of what `PR_SET_SPECULATION_CTRL` sets for them.
+/// Thread flags, with the number and name of the matching `PR_SET_SPECULATION_CTRL` feature.
 const CONTROLS: [(u32, u32, &str); 3] = [
     (
         speculation::STORES | speculation::STORES_FOR_GOOD | speculation::STORES_UNTIL_EXEC,
@@ -23,16 +23,16 @@ const CONTROLS: [(u32, u32, &str); 3] = [
     (speculation::CACHE, 2, "PR_SPEC_L1D_FLUSH"),
 ];
 
-/// Whether a thread is as safe as it wants to be on a host that answers this to `PR_GET_SPECULATION_CTRL`.
+/// Returns whether a thread can have the mitigation, given this result of `PR_GET_SPECULATION_CTRL`.
 fn is_safe(state: u32) -> bool {
     const NOT_AFFECTED: u32 = 0;
     const PRCTL: u32 = 1;
-    /// For all threads.
+    /// The mitigation is on for all threads.
     const DISABLE: u32 = 4;
     state == NOT_AFFECTED || state == DISABLE || state & PRCTL != 0
 }
 
-/// Adds what this host cannot do for a thread.
+/// Reports settings that this host does not support.
 pub(super) fn check(tree: &Tree, report: &mut Report) {
     let threads = || tree.processes.iter().flat_map(|image| &image.threads);
     let has = |flags: u32| threads().find(|one| one.thread.flags.get() & flags != 0);
@@ -62,7 +62,7 @@ mod tests {
             (1 | 8, true),
             (2, false),
             (4, true),
-            // What is said of the L1 cache if nobody may have it flushed.
+            // The result for `PR_SPEC_L1D_FLUSH` when flushing is disabled system-wide.
             (8, false),
         ] {
             assert_eq!(is_safe(state), expected, "{state}");

@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Unix sockets whose names are paths: the files that stand for them.
+//! Creates the files of unix sockets that are bound to paths.
 //!
-//! To bind a socket is to make its file. Where there is one already, which on a file system that both hosts have is the
-//! source's own, it is set aside for that moment, and the new one waits beside it under another name until the processes
-//! are this host's. The socket keeps the name that it was bound with.
+//! `bind` creates the file. An existing one, which on a shared file system is the source's own, is renamed aside for
+//! that moment. The new file then waits under a temporary name until the migration commits. The socket keeps the name
+//! that it was bound with.
 //!
-//! A socket whose file is not at its name is bound in an empty directory that is the keeper's root for that moment, so any
-//! name is free and has no effect outside. Its file then waits beside its place in the same way.
+//! A socket whose file was renamed or unlinked is bound while the restore helper is chrooted into an empty directory,
+//! so any name is free and has no effect outside. Its file then waits under a temporary name in the same way.
 
 use super::check::Report;
 use super::directories;
@@ -51,15 +51,15 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::path::PathBuf;
 
-/// Files of sockets that were made. They are removed when this value is dropped, unless they were handed over.
+/// The socket files that were created. They are removed on drop, unless they were handed over.
 #[derive(Debug, Default)]
 pub(super) struct SocketPaths {
     made: Vec<Made>,
-    /// What was set aside: where it is, and where it belongs.
+    /// Files that were renamed aside: temporary and original path.
     aside: Vec<(PathBuf, PathBuf)>,
-    /// Where sockets are found for the time being, by identity.
+    /// The temporary paths of sockets, by open file ID.
     detours: HashMap<u32, Vec<u8>>,
-    /// Sockets that are being bound away from their places, by identity.
+    /// Sockets that are being bound in a chroot, by open file ID.
     staged: HashMap<u32, Staged>,
 }
 
@@ -67,7 +67,7 @@ pub(super) struct SocketPaths {
 struct Staged {
     /// The empty directory in which the socket is bound.
     root: PathBuf,
-    /// Where its file is afterwards, beside that directory.
+    /// The path of its file afterwards, next to that directory.
     file: PathBuf,
 }
 
@@ -75,18 +75,18 @@ struct Staged {
 struct Made {
     at: PathBuf,
     inode: (u64, u64),
-    /// Where it belongs in the end, if anywhere.
+    /// Its final path, or `None` if it is to be unlinked.
     goal: Option<PathBuf>,
 }
 
-/// Does something to a file, to which no link of another user leads ([`links`]).
+/// Runs `work` on a path without following symlinks of other users ([`links`]).
 fn at<T>(path: &Path, work: impl FnOnce(&Path) -> io::Result<T>) -> io::Result<T> {
     let path = path.as_os_str().as_bytes();
     let parent = links::Parent::of(path)?;
     work(&parent.reach(path))
 }
 
-/// Gives a file another name in its directory.
+/// Renames a file within its directory.
 fn rename(from: &Path, to: &Path) -> io::Result<()> {
     at(from, |from| {
         fs::rename(
@@ -115,7 +115,7 @@ fn bytes_of(path: &Path) -> &[u8] {
     path.as_os_str().as_bytes()
 }
 
-/// Adds the opening of a directory to change to.
+/// Appends an `O_PATH` open of a directory.
 fn open_directory(list: &mut List, opener: Opener, path: &[u8]) -> Call {
     let how = libc::O_PATH | libc::O_DIRECTORY | libc::O_CLOEXEC;
     let (number, arguments) = opener.open(list, path, how);
@@ -123,13 +123,13 @@ fn open_directory(list: &mut List, opener: Opener, path: &[u8]) -> Call {
     list.call(what, number, &arguments)
 }
 
-/// Adds changing to an open directory, and closing it.
+/// Appends `fchdir` to an open directory, and closes it.
 pub(super) fn enter(list: &mut List, directory: Call) {
     list.call("change directory", libc::SYS_fchdir, args![directory]);
     list.call("close a directory", libc::SYS_close, args![directory]);
 }
 
-/// Adds making an open directory the root and working directory, and closing it.
+/// Appends `fchdir` and `chroot` to an open directory, and closes it.
 fn enter_root(list: &mut List, directory: Call) {
     enter(list, directory);
     let here = list.path(b".");
@@ -151,8 +151,8 @@ fn no_socket(path: &Path) -> VesselError {
     }
 }
 
-/// A name in the same directory that nobody else takes: others may be moved into it at the same time, to other hosts too. It is
-/// no longer than the names of sockets leave room for.
+/// Returns a random name in the same directory, since concurrent migrations, also to other hosts, may use it. The name
+/// is short enough for `sun_path`.
 fn beside(path: &Path) -> Result<PathBuf, VesselError> {
     let random = getrandom::u32().map_err(|error| io::Error::other(error.to_string()));
     let number = random.map_err(failed("find a name beside", path))?;
@@ -160,7 +160,7 @@ fn beside(path: &Path) -> Result<PathBuf, VesselError> {
 }
 
 impl SocketPaths {
-    /// Makes room for the file of a socket that is about to be bound.
+    /// Frees the path of a socket that is about to be bound.
     pub(super) fn clear(&mut self, tree: &Tree, end: &UnixEnd) -> Result<(), VesselError> {
         if end.file.is_none() {
             return Ok(());
@@ -182,11 +182,12 @@ impl SocketPaths {
         }
     }
 
-    /// Makes the empty directory for a socket whose file is not at its name. It must be in the file system of that place.
+    /// Creates the chroot directory for a socket whose file was renamed or unlinked. It must be on the file system of
+    /// the final path.
     fn stage(&mut self, tree: &Tree, end: &UnixEnd) -> Result<(), VesselError> {
         let mut path = path_of(tree.unix_path(end));
         if !tree.is_reachable(end) {
-            // Its file is removed again, and its directory may be gone.
+            // The file will be unlinked, and its directory may be gone.
             let has_parent = |path: &&Path| path.parent().is_some_and(Path::is_dir);
             path = path.ancestors().find(has_parent).unwrap_or(path);
         }
@@ -197,7 +198,7 @@ impl SocketPaths {
         Ok(())
     }
 
-    /// Adds the binding of `socket` to the name of `end`, between [`Self::clear`] and [`Self::settle`].
+    /// Appends the `bind` of `socket` to the name of `end`. Runs between [`Self::clear`] and [`Self::settle`].
     pub(super) fn bind(&self, list: &mut List, socket: Call, end: &UnixEnd, namer: Opener) {
         let bind = |list: &mut List| {
             let (name, length) = address(list, &end.name);
@@ -232,14 +233,14 @@ impl SocketPaths {
         enter(list, working);
     }
 
-    /// Gives the file of a socket that has been bound its owner and its place.
+    /// Sets the owner and mode of a bound socket's file, and moves it to its temporary name if needed.
     pub(super) fn settle(&mut self, tree: &Tree, end: &UnixEnd) -> Result<(), VesselError> {
         let Some(file) = &end.file else {
             return Ok(());
         };
         let staged = self.staged.get(&end.id()).map(|one| one.file.clone());
         let path = staged.as_deref().unwrap_or(path_of(&end.name));
-        // Somebody may put another file there at any time.
+        // Work through an fd: the path may be replaced at any time.
         let held = hold(path).map_err(failed("look at", path))?;
         let found = held.metadata().map_err(failed("look at", path))?;
         if !found.file_type().is_socket() {
@@ -254,7 +255,7 @@ impl SocketPaths {
         let mode = Permissions::from_mode(file.mode.get());
         act(tree, || fs::set_permissions(&own, mode)).map_err(failed("set the mode of", path))?;
         let was_there = self.aside.iter().position(|(_, of)| of == path);
-        // One that stands for another socket, which is not here, only helps to accept connections.
+        // A socket that stands in for a listener outside the tree only serves to accept connections.
         let is_found = tree.is_reachable(end);
         let mut made = Made {
             at: path.to_owned(),
@@ -278,13 +279,13 @@ impl SocketPaths {
         }
     }
 
-    /// Where a socket that has been bound is found now.
+    /// Returns the current address of a bound socket.
     pub(super) fn address<'a>(&'a self, end: &'a UnixEnd) -> &'a [u8] {
         self.detours.get(&end.id()).unwrap_or(&end.name)
     }
 
-    /// The same as a name that fits into `sun_path`. For a longer path this adds changing to its directory, and returns the
-    /// directory to [`enter`] again afterwards.
+    /// Like [`Self::address`], but fits into `sun_path`. For a longer path this appends a change to its directory, and
+    /// returns the directory to [`enter`] again afterwards.
     pub(super) fn approach<'a>(
         &'a self,
         list: &mut List,
@@ -300,7 +301,7 @@ impl SocketPaths {
         (name, Some(working))
     }
 
-    /// Leaves the files to `ledger`, which puts them where they belong once the processes are this host's, or away.
+    /// Hands the files over to the undo log, which renames them on commit or removes them on abort.
     pub(super) fn hand_over(&mut self, ledger: &mut Ledger) -> Result<(), VesselError> {
         let known = ledger.entries.len();
         for made in &self.made {
@@ -322,7 +323,7 @@ impl SocketPaths {
                 made,
             });
         }
-        // Once for all: the processes are frozen, and this waits for the disk.
+        // Write once for all files: this syncs the disk while the processes are frozen.
         if ledger.entries.len() > known {
             ledger.write()?;
         }
@@ -356,7 +357,7 @@ impl Drop for SocketPaths {
     }
 }
 
-/// Looks whether there is a place for the files of sockets on this host.
+/// Checks that the socket files can be created on this host.
 pub(super) fn check(tree: &Tree, report: &mut Report) {
     let all = tree.unix_sockets.iter().filter(|end| tree.needs_place(end));
     let mut names: Vec<&[u8]> = all.map(|end| tree.unix_path(end)).collect();
@@ -381,7 +382,7 @@ pub(super) fn check(tree: &Tree, report: &mut Report) {
             Ok(found) if !found.file_type().is_socket() => {
                 report.add(&destination::FILE_KIND_DIFFERS, object);
             }
-            // The file of one that has gone may stay.
+            // A stale socket file is no obstacle.
             Ok(_) if is_bound(&taken, name) || has_socket(path) => {
                 report.add(&destination::UNIX_PATH_BUSY, object);
             }
@@ -390,8 +391,8 @@ pub(super) fn check(tree: &Tree, report: &mut Report) {
     }
 }
 
-/// Whether a socket of this host is reached through a file, whatever name it was bound to. That socket notices nothing: the
-/// probe is connected already, which `unix_stream_connect()` checks only after it has found the other one.
+/// Returns whether a socket of this host is reachable through `path`, whatever name it was bound to. That socket
+/// notices nothing: the probe is already connected, which `unix_stream_connect()` checks only after the lookup.
 fn has_socket(path: &Path) -> bool {
     let probe = || -> io::Result<_> {
         let file = hold(path)?;
@@ -406,7 +407,7 @@ fn has_socket(path: &Path) -> bool {
     )
 }
 
-/// Whether a line of /proc/thread-self/net/unix ends with a name.
+/// Returns whether a line of /proc/thread-self/net/unix ends with `name`.
 fn is_bound(lines: &[u8], name: &[u8]) -> bool {
     lines
         .split(|byte| *byte == b'\n')

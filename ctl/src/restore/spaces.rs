@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Processes that see other mounts than the first one, or another name of their host.
+//! Restores the mount and UTS namespaces that differ from those of the tree's first process.
 
 use super::batch::BATCH;
 use super::late;
@@ -22,13 +22,13 @@ use std::collections::HashSet;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 
-/// Who sees what: for each place among the spaces of a tree the first process that sees that, by its PID.
+/// Maps each index of the tree's `spaces` to the PID of the first process in those namespaces.
 #[derive(Debug, Default)]
 pub(super) struct Spaces(HashMap<usize, u32>);
 
 impl Spaces {
-    /// Lets a process that was just made see what it shall. It sees what `maker` does, or else the same as `keeper`, which sees what the
-    /// first one does.
+    /// Moves a new process into its namespaces. It starts in those of `maker`, or else in the restore helper's, which
+    /// are the first process's.
     pub(super) fn enter(
         &mut self,
         tree: &Tree,
@@ -82,7 +82,7 @@ impl Spaces {
         Ok(())
     }
 
-    /// Lets a process see what the first one sees, whoever made it.
+    /// Moves a process into the first process's namespaces, whoever created it.
     pub(super) fn leave(
         &self,
         vessel: &Vessel,
@@ -95,7 +95,7 @@ impl Spaces {
     }
 }
 
-/// Directories that only processes have open which see what is at this place among the spaces.
+/// Returns the directories that are open only in processes of the namespaces at index `place`.
 fn apart(tree: &Tree, place: usize) -> Vec<&OpenFile> {
     let open = |inside: bool| {
         let images = tree.processes.iter();
@@ -111,8 +111,8 @@ fn apart(tree: &Tree, place: usize) -> Vec<&OpenFile> {
     tree.files.iter().filter(is_it).collect()
 }
 
-/// Opens directories again that a vessel has from the keeper: who has them could come from there to what is hidden from it, or write where
-/// it may not.
+/// Reopens directories inside the vessel's mount namespace. The restore helper's fds would give access to hidden paths,
+/// or bypass read-only mounts.
 fn reopen(
     (vessel, image): (&Vessel, &Image),
     tree: &Tree,
@@ -138,7 +138,7 @@ fn reopen(
             let found = fs::metadata(format!("/proc/{pid}/fd/{fd}")).ok()?;
             Some((found.dev(), found.ino()))
         };
-        // Something else may be mounted there by now.
+        // Another file system may be mounted there by now.
         if status(vessel.pid(), own) == status(keeper.pid(), number) {
             let arguments = args![own, number, libc::O_CLOEXEC];
             list.call("move a descriptor", libc::SYS_dup3, arguments);
@@ -157,7 +157,7 @@ fn reopen(
     vessel.run(&list).map(drop)
 }
 
-/// Lets a vessel see what the process `pid` sees.
+/// Moves a vessel into the mount and UTS namespaces of the process `pid`.
 fn join(vessel: &Vessel, pid: u32, by: (&Vessel, &Store)) -> Result<(), VesselError> {
     let kinds = libc::CLONE_NEWNS | libc::CLONE_NEWUTS;
     late::with_process(vessel, pid, by, |list, process| {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The making of the process that all vessels descend from.
+//! Spawns the restore helper, from which all vessels descend.
 
 use super::abi;
 use super::abi::step;
@@ -30,30 +30,30 @@ use std::sync::OnceLock;
 use std::time::Duration;
 use std::time::Instant;
 
-/// The program.
+/// The vessel executable.
 static VESSEL: &[u8] = include_bytes!(env!("PMIG_VESSEL_ELF"));
 
-/// The keeper: a process that serves lists in the first slot, and that all others descend from while they are made.
+/// The restore helper, which executes lists in the first slot and is the ancestor of all vessels during restore.
 #[derive(Debug)]
 pub(super) struct Spawned {
     /// PID on this host.
     pub(super) pid: u32,
     /// PID in its own namespace.
     pub(super) own_pid: u32,
-    /// The process.
+    /// A pidfd of the process.
     pub(super) pidfd: OwnedFd,
     /// The shared memory.
     pub(super) control: Control,
-    /// The spawner, which is the process's parent (or its namespace's) until it is let go.
+    /// The spawner, which is the parent of the process, or of its namespace's init, until it is released.
     pub(super) spawner: Spawner,
 }
 
-/// The process that makes the keeper.
+/// The process that forks the restore helper.
 #[derive(Debug)]
 pub(super) enum Spawner {
     /// A child of the agent.
     Own(Child),
-    /// A child of a container's monitor.
+    /// A child of a container's conmon.
     Foreign(OwnedFd),
 }
 
@@ -65,7 +65,7 @@ impl Spawner {
         }
     }
 
-    /// Waits for its end when it was let go.
+    /// Waits for the released spawner to exit, and kills it after a second.
     pub(super) fn finish(mut self) {
         let deadline = Instant::now() + Duration::from_secs(1);
         while Instant::now() < deadline {
@@ -86,33 +86,33 @@ impl Spawner {
     }
 }
 
-/// What of its own the keeper gets.
+/// The private namespaces of the restore helper.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Own {
     /// A PID namespace.
     pub(super) numbers: bool,
-    /// A `/dev/pts` in it.
+    /// A devpts instance.
     pub(super) terminals: bool,
-    /// It is the init of that namespace.
+    /// Whether it is the init of the PID namespace.
     pub(super) is_init: bool,
 }
 
-/// The namespace of mounts that the process gets.
+/// Returns the mount namespace for the process.
 fn mounts(options: &SpawnOptions) -> Option<&OwnedFd> {
     options.surroundings.as_ref()?.mounts.as_ref()
 }
 
-/// What `/proc/self/timens_offsets` takes.
+/// Formats the contents of `/proc/self/timens_offsets`.
 fn clock_offsets(options: &SpawnOptions) -> String {
     const BILLION: i64 = 1_000_000_000;
-    // The kernel wants nanoseconds that are not negative.
+    // The kernel requires non-negative nanoseconds.
     let parts = |offset: i64| (offset.div_euclid(BILLION), offset.rem_euclid(BILLION));
     let (monotonic, monotonic_rest) = parts(options.monotonic_offset);
     let (boottime, boottime_rest) = parts(options.boottime_offset);
     format!("monotonic {monotonic} {monotonic_rest}\nboottime {boottime} {boottime_rest}\n")
 }
 
-/// Makes the keeper with the stub at `stub_start`.
+/// Spawns the restore helper with the stub at `stub_start`.
 pub(super) fn spawn(
     slots: usize,
     stub_start: u64,
@@ -164,7 +164,7 @@ pub(super) fn spawn(
     }
 }
 
-/// The program as a file that can be executed.
+/// Returns the vessel executable as a read-only memfd.
 fn program() -> io::Result<BorrowedFd<'static>> {
     static PROGRAM: OnceLock<OwnedFd> = OnceLock::new();
     if let Some(program) = PROGRAM.get() {
@@ -178,8 +178,8 @@ fn program() -> io::Result<BorrowedFd<'static>> {
     Ok(PROGRAM.get_or_init(|| program.into()).as_fd())
 }
 
-/// Starts the spawner: the shared memory is its standard input, the cgroup's directory its standard output, the namespace of
-/// mounts its standard error.
+/// Starts the spawner with the shared memory as standard input, the cgroup directory as standard output and the mount
+/// namespace as standard error.
 fn start(control: &Control, options: &SpawnOptions) -> Result<Spawner, VesselError> {
     const ATTEMPTS: u32 = 100;
     let error = || VesselError::agent("start the vessel's program");
@@ -203,8 +203,8 @@ fn start(control: &Control, options: &SpawnOptions) -> Result<Spawner, VesselErr
         };
         attempt += 1;
         match result {
-            // Another thread of the agent forked while the program was being written, and its child has not yet
-            // executed anything.
+            // Another thread of the agent forked while the memfd was open for writing, and its child has not called
+            // `execve` yet.
             Err(busy) if busy.raw_os_error() == Some(libc::ETXTBSY) && attempt < ATTEMPTS => {
                 std::thread::sleep(Duration::from_millis(1));
             }
@@ -228,7 +228,7 @@ fn start_here(program: BorrowedFd<'_>, files: [Option<BorrowedFd<'_>>; 3]) -> io
         .spawn()
 }
 
-/// The same in a container, in the namespaces that the calling thread is in.
+/// Starts the spawner in a container, with the IPC and network namespaces of the calling thread.
 fn start_in(
     hull: &Hull,
     program: BorrowedFd<'_>,
@@ -245,7 +245,7 @@ fn start_in(
     })
 }
 
-/// Waits until the vessel serves, and finds it.
+/// Waits until the vessel is ready. Returns its host PID, its PID in its own namespace, and a pidfd.
 fn arrive(
     control: &Control,
     spawner: &mut Spawner,
@@ -260,7 +260,7 @@ fn arrive(
             abi::FAILED => return Err(failure(control)),
             state => memory::wait(control.state(), state, Duration::from_millis(50)),
         }
-        // The state may have changed just before the spawner ended.
+        // The state may have changed just before the spawner exited.
         let over = control.state().load(Ordering::Acquire) == abi::STARTING && spawner.has_ended();
         if over && control.state().load(Ordering::Acquire) == abi::STARTING {
             return Err(VesselError::Died);
@@ -271,7 +271,7 @@ fn arrive(
     }
     let mut child = control.child();
     while child == 0 && Instant::now() < deadline {
-        // The child was quicker than its parent.
+        // The child was ready before its parent stored the PID.
         std::thread::sleep(Duration::from_micros(50));
         child = control.child();
     }
@@ -280,7 +280,7 @@ fn arrive(
     } else {
         child
     };
-    // Nobody has waited for the process: its parent, the spawner or an init that has not lost it yet, is still there.
+    // The PID cannot have been reused: its parent, the spawner or the namespace's init, has not reaped it.
     let pidfd = process::pidfd_open(host_pid).map_err(VesselError::agent("find the vessel"))?;
     let own_pid = namespace_pids(host_pid).last().copied();
     let own_pid = own_pid.ok_or(VesselError::Died)?;
@@ -298,7 +298,7 @@ fn failure(control: &Control) -> VesselError {
     }
 }
 
-/// The PID of the only child of a process.
+/// Returns the PID of the only child of a process.
 fn only_child(pid: u32) -> Option<u32> {
     let text = procfs::read_to_string(format!("/proc/{pid}/task/{pid}/children")).ok()?;
     let mut children = text
@@ -308,8 +308,8 @@ fn only_child(pid: u32) -> Option<u32> {
     children.next().is_none().then_some(child)
 }
 
-/// The PID on this host of the child of a thread that has `number` in the PID namespace at `level` below this host's: it is the
-/// youngest, most often.
+/// Returns the host PID of the thread's child that has PID `number` in the namespace `level` levels below the host's.
+/// It is usually the youngest.
 pub(super) fn child(pid: u32, tid: u32, (level, number): (usize, u32)) -> Option<u32> {
     let text = procfs::read_to_string(format!("/proc/{pid}/task/{tid}/children")).ok()?;
     let mut children = text
@@ -319,7 +319,7 @@ pub(super) fn child(pid: u32, tid: u32, (level, number): (usize, u32)) -> Option
     children.find(|child| namespace_pids(*child).get(level) == Some(&number))
 }
 
-/// The numbers of a task in the PID namespaces from this one inwards (`NSpid`).
+/// Returns the IDs of a task in its PID namespaces, outermost first (`NSpid`).
 pub(super) fn namespace_pids(task: u32) -> Vec<u32> {
     let text = procfs::read_to_string(format!("/proc/{task}/status")).unwrap_or_default();
     let line = text.lines().find_map(|line| line.strip_prefix("NSpid:"));

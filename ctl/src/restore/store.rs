@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The open files of a tree, made once in the keeper. All vessels inherit them, and place those that are theirs.
+//! The fdstore: the open files of a tree, created once in the restore helper. All vessels inherit them and install
+//! their own.
 
 use super::batch::Batch;
 use super::batch::BATCH;
@@ -48,39 +49,39 @@ use std::collections::BTreeSet;
 use std::collections::HashMap;
 use std::collections::HashSet;
 
-/// How many descriptors beyond the files are open at a time, at most.
+/// Maximum number of temporary file descriptors that are open at once.
 const SPARE: usize = 9;
 
-/// Where the keeper has the open files of the tree.
+/// The fds at which the restore helper holds the open files of the tree.
 #[derive(Debug, Default)]
 pub(super) struct Store {
-    /// This number and all above are in nobody's way.
+    /// The first fd above all that the processes use.
     pub(super) scratch: u32,
-    /// The keeper itself, for vessels that have no number of it.
+    /// A pidfd of the restore helper, for vessels in nested PID namespaces.
     pub(super) keeper: Option<u32>,
     numbers: HashMap<u32, u32>,
-    /// Which of them the processes have not inherited, because they were there before.
+    /// IDs of the files that were opened after the processes were forked, and so are not inherited.
     pub(super) late: BTreeSet<u32>,
-    /// Memory files for mappings that can never be made writable.
+    /// Read-only fds of memfds, for mappings that can never become writable.
     read_only: HashMap<u32, u32>,
-    /// What was made and awaits its contents, by the open file that stands for it; then what awaits its seals.
+    /// Files that await their contents, and later their seals, by the ID of their first open file.
     pub(super) masters: HashMap<u32, Master>,
-    /// Names that were made.
+    /// FIFOs that were created.
     pub(super) names: Names,
-    /// System V objects that were made.
+    /// System V objects that were created.
     pub(super) sysv: Inventory<sysv::Made>,
-    /// Segments of shared memory to attach.
+    /// Shared memory segments to attach.
     pub(super) segments: sysv::Segments,
-    /// Message queues that were made.
+    /// POSIX message queues that were created.
     pub(super) mqueues: Inventory<mqueue::Name>,
-    /// Files of unix sockets that were made.
+    /// Unix socket files that were created.
     pub(super) socket_paths: SocketPaths,
-    /// The other ends of unix sockets whose peers are closed.
+    /// Temporary peers of unix sockets whose real peer is closed.
     pub(super) doomed: HashMap<u32, u32>,
 }
 
 impl Store {
-    /// The keeper's number of the open file that `one` maps.
+    /// Returns the fd to use for mapping `one`.
     pub(super) fn number_to_map(&self, one: &Vma) -> Result<u32, VesselError> {
         let flags = one.flags.get();
         let is_sealed = flags & vma::SHARED != 0 && flags & vma::MAY_WRITE == 0;
@@ -90,32 +91,32 @@ impl Store {
         }
     }
 
-    /// Seals what could not be sealed before it was mapped.
+    /// Applies the seals that had to wait for the mappings.
     pub(super) fn seal(&mut self) -> Result<(), VesselError> {
         let all = std::mem::take(&mut self.masters);
         all.into_values().try_for_each(|master| master.seal())
     }
 
-    /// Remembers where the open file `id` is, which was made when the processes were there.
+    /// Records the fd of the open file `id`, which was opened after the processes were forked.
     pub(super) fn keep_late(&mut self, id: u32, number: u32) {
         self.numbers.insert(id, number);
         self.late.insert(id);
     }
 
-    /// The keeper's number of the open file `id`.
+    /// Returns the restore helper's fd of the open file `id`.
     pub(super) fn number_of(&self, id: u32) -> Result<u32, VesselError> {
         let number = self.numbers.get(&id).copied();
         number.ok_or(VesselError::Incomplete(Kind::File))
     }
 }
 
-/// Makes the open files of a tree.
+/// Creates the open files of a tree.
 pub(super) struct Maker<'a> {
     pub(super) keeper: &'a Vessel,
     pub(super) tree: &'a Tree,
     pub(super) uses: Uses<'a>,
     pub(super) scratch: u32,
-    /// Files that are not yet what they will be called.
+    /// Staged files, which still have their temporary names.
     pub(super) copies: &'a Copies,
     numbers: RefCell<HashMap<u32, u32>>,
     read_only: RefCell<HashMap<u32, u32>>,
@@ -126,27 +127,27 @@ pub(super) struct Maker<'a> {
     pub(super) mqueues: RefCell<Inventory<mqueue::Name>>,
     pub(super) socket_paths: RefCell<SocketPaths>,
     pub(super) doomed: RefCell<HashMap<u32, u32>>,
-    /// Whose groups the keeper has, by place.
+    /// Index of the process whose supplementary groups the restore helper has.
     groups_of: Cell<Option<usize>>,
-    /// What the keeper has still to do.
+    /// Queued system calls of the restore helper.
     pub(super) batch: RefCell<Batch>,
 }
 
-/// The first number that no process of the tree uses.
+/// Returns the first fd above all that the tree uses.
 fn scratch(tree: &Tree) -> u32 {
     let tables = tree.processes.iter().flat_map(Image::tables);
     let used = tables.flat_map(|table| table.descriptors);
     let used = used.map(|descriptor| descriptor.fd.get());
-    // Under some of these numbers an epoll set knows a file that has another one by now.
+    // An epoll entry may be keyed by an fd that has since been closed or reused.
     let added = tree.epoll_entries.iter().map(|entry| entry.fd.get());
     let end = used.chain(added).max().unwrap_or(0).saturating_add(1);
-    // What is open for a moment only takes the lowest numbers.
+    // Temporary file descriptors take the lowest fds.
     end.max(SPARE as u32)
 }
 
-/// The soft limit of descriptors that the keeper needs.
+/// Returns the `RLIMIT_NOFILE` that the restore helper needs.
 pub(super) fn limit(tree: &Tree) -> u64 {
-    // The other end of a socket may be closed, but is open for a while.
+    // A socket with a closed peer needs a temporary one.
     let unusual = tree.netlink_sockets.len() + tree.packet_sockets.len();
     let sockets = tree.unix_sockets.len() + tree.inet_sockets.len() + unusual;
     let files = tree.files.len() + sockets + terminals::limit(tree);
@@ -155,7 +156,7 @@ pub(super) fn limit(tree: &Tree) -> u64 {
     limit.max(rings::limit(tree))
 }
 
-/// Makes all of them.
+/// Creates all open files of the tree.
 pub(super) fn make(keeper: &Vessel, tree: &Tree, copies: &Copies) -> Result<Store, VesselError> {
     let maker = Maker {
         keeper,
@@ -230,7 +231,7 @@ impl Maker<'_> {
                 | FileKind::Directory
                 | FileKind::MemoryDevice
                 | FileKind::Path => named.push(of),
-                // Those of processes, and what shows them, come when these are there.
+                // Created by kind below, or once the processes exist if they refer to them.
                 FileKind::Pipe
                 | FileKind::Terminal
                 | FileKind::Socket
@@ -268,7 +269,7 @@ impl Maker<'_> {
         pidfds::gone(self)?;
         pipes::make(self)?;
         terminals::make(self)?;
-        // Sockets may use such devices.
+        // Before the sockets, which may use these devices.
         tun::make(self)?;
         inet::make(self)?;
         netlink::make(self)?;
@@ -276,37 +277,37 @@ impl Maker<'_> {
         unix::make(self)
     }
 
-    /// Keeps what awaits its contents.
+    /// Records a file that awaits its contents.
     pub(super) fn keep_master(&self, id: u32, master: Master) {
         self.masters.borrow_mut().insert(id, master);
     }
 
-    /// Remembers where a memory file is open for reading only.
+    /// Records the read-only fd of a memfd.
     pub(super) fn keep_read_only(&self, id: u32, number: u32) {
         self.read_only.borrow_mut().insert(id, number);
     }
 
-    /// Remembers where the open file `id` is.
+    /// Records the fd of the open file `id`.
     pub(super) fn keep(&self, id: u32, number: u32) {
         self.numbers.borrow_mut().insert(id, number);
     }
 
-    /// Where the open file `id` is, if it has been made.
+    /// Returns the fd of the open file `id`, if it was created.
     pub(super) fn kept(&self, id: u32) -> Option<u32> {
         self.numbers.borrow().get(&id).copied()
     }
 
-    /// The place of the first process that has an open file.
+    /// Returns the index of the first process that has an open file.
     pub(super) fn place_of(&self, id: u32) -> usize {
         self.holder(id).0
     }
 
-    /// Whether the first process that has an open file is root for file systems.
+    /// Returns whether the first process that has an open file has fsuid and fsgid 0.
     pub(super) fn is_of_root(&self, id: u32) -> bool {
         Opener::of(self.holder(id).1) == Opener::Root
     }
 
-    /// The first process that has an open file.
+    /// Returns the index and image of the first process that has an open file.
     fn holder(&self, id: u32) -> (usize, &Image) {
         let descriptor = self.uses.descriptors(id).first().map(|one| one.place);
         let mapping = || self.uses.vmas(id).first().map(|(place, _)| *place);
@@ -324,11 +325,12 @@ impl Maker<'_> {
     }
 
     fn first(&self) -> &Image {
-        // A tree has a first process: it was checked.
+        // Validation guarantees that a tree has a process.
         &self.tree.processes[0]
     }
 
-    /// Who opens or makes an open file: the user of the first process that has it, whose groups the keeper takes on.
+    /// Returns the identity that opens or creates a file: that of the first process that has it. The restore helper
+    /// takes on its supplementary groups.
     pub(super) fn opener_of(&self, id: u32) -> Result<Opener, VesselError> {
         let (place, image) = self.holder(id);
         let opener = Opener::of(image);
@@ -339,7 +341,7 @@ impl Maker<'_> {
         Ok(opener)
     }
 
-    /// Who gives a socket or a named pipe its name.
+    /// Returns the identity that creates a file's directory entry.
     pub(super) fn namer_of(&self, id: u32) -> Result<Opener, VesselError> {
         match self.tree.guest {
             Some(_) => self.opener_of(id),
@@ -347,7 +349,7 @@ impl Maker<'_> {
         }
     }
 
-    /// Adds the moving of a fresh descriptor above all numbers that the processes use.
+    /// Appends the calls that move a new fd into the fdstore range. Returns the call whose result is the new fd.
     pub(super) fn lift(&self, list: &mut List, fresh: impl Into<Argument> + Copy) -> Call {
         let arguments = [
             fresh.into(),

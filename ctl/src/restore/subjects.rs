@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The records by which the module gives tasks their Landlock domains and audit sessions.
+//! Builds the records with which the module assigns Landlock domains and audit sessions to tasks.
 
 use super::landlock::Domains;
 use super::logins::Logins;
 use crate::image::Buffer;
 use crate::image::Tree;
 
-/// A thread or a zombie, as the module finds it.
+/// Identifies a thread or a zombie to the module.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Task {
     /// Its TID in the tree.
@@ -15,7 +15,7 @@ pub(super) struct Task {
     pub(super) exited: u32,
 }
 
-/// What the agent has created for the tasks of a tree.
+/// The Landlock domains and audit sessions that the agent has created for a tree.
 #[derive(Debug, Default)]
 pub(super) struct Subjects {
     pub(super) domains: Domains,
@@ -23,8 +23,8 @@ pub(super) struct Subjects {
 }
 
 impl Subjects {
-    /// Adds them to the other `records` of the process at `place`. `pid` gives the PID on this host of a process, or of a zombie, whose
-    /// places follow those of the processes.
+    /// Adds these records around the other `records` of the process at index `place`. `pid` maps the index of a process
+    /// or zombie to its host PID.
     pub(super) fn around(
         &self,
         tree: &Tree,
@@ -47,7 +47,7 @@ impl Subjects {
                 tasks.push(Task { tid, exited });
             }
         }
-        // Tasks come first: io_uring and files of procfs are given their credentials.
+        // Tasks come first, since io_uring instances and procfs files get their credentials.
         let mut buffer = Buffer::default();
         for task in tasks {
             if let Some(one) = self.domains.of_task(task) {

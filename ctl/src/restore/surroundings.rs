@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Namespaces that are there before the processes that will be in them.
+//! Creates the IPC, network and mount namespaces that must exist before the processes.
 
 use super::ledger::Plug;
 use super::mounts;
@@ -30,25 +30,25 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::OnceLock;
 
-/// Namespaces for processes that have some of their own.
+/// The private namespaces of a process tree.
 #[derive(Debug)]
 pub struct Surroundings {
-    /// That of mounts, if it is one of them.
+    /// The mount namespace, if it is private.
     pub(super) mounts: Option<OwnedFd>,
-    /// All of them, for the agent.
+    /// Lets the agent enter all of them.
     pub view: Arc<View>,
 }
 
-/// What becomes of devices whose other ends are on the host.
+/// Where the host ends of veth pairs are created.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Plugs {
-    /// They lead to a network that nobody uses, because their own is only looked at.
+    /// In a scratch network namespace, because the tree's namespace is only created for inspection.
     Trial,
-    /// Their other ends are made on this host, where they wait for their bridges.
+    /// On this host, not yet attached to their bridges.
     Made,
 }
 
-/// Makes those of a tree; none if its processes have nothing of their own.
+/// Creates the namespaces of a tree. Returns `None` if it has no private ones.
 pub(super) fn make(
     tree: &Tree,
     group: &Path,
@@ -75,14 +75,15 @@ pub(super) fn make(
     }))
 }
 
-/// Those of the process `pid`, which podman has made for a container.
+/// Sets up the namespaces of the process `pid`, which podman has created for a container.
 pub(super) fn of_container(tree: &Tree, pid: u32) -> Result<Surroundings, VesselError> {
     let of = |kind, image: &NamespaceImage| -> io::Result<Namespace> {
         let own = view::file(&pid.to_string(), kind)?;
         view::aside(|| {
             setns(&own, kind)?;
             let _tuns = make_tuns(image)?;
-            // podman has made most of it. If something cannot be had, the network is not like the other one, and is refused.
+            // podman has configured most of it. If something fails here, the namespace differs from the source's and is
+            // refused later.
             if let Err(error) = setup::complete(&image.setup) {
                 tracing::debug!(%error, "the network of a container is not complete");
             }
@@ -92,7 +93,7 @@ pub(super) fn of_container(tree: &Tree, pid: u32) -> Result<Surroundings, Vessel
     };
     let wanted = [
         (CloneFlags::CLONE_NEWIPC, &tree.ipc_namespace),
-        // It has some settings from this host.
+        // It has inherited some sysctls from this host.
         (CloneFlags::CLONE_NEWNET, &tree.network),
     ];
     let wanted = wanted.into_iter();
@@ -108,7 +109,7 @@ pub(super) fn of_container(tree: &Tree, pid: u32) -> Result<Surroundings, Vessel
     })
 }
 
-/// The network that nobody uses.
+/// Returns the scratch network namespace.
 fn nowhere() -> io::Result<File> {
     static NOWHERE: OnceLock<File> = OnceLock::new();
     let kind = CloneFlags::CLONE_NEWNET;
@@ -123,7 +124,7 @@ fn nowhere() -> io::Result<File> {
     NOWHERE.get().ok_or_else(missing)?.try_clone()
 }
 
-/// A new network with what is described of another one.
+/// Creates a network namespace from its image.
 pub(crate) fn network(image: &NamespaceImage, plugs: Plugs) -> io::Result<Namespace> {
     let kind = CloneFlags::CLONE_NEWNET;
     fresh(kind, image, || {
@@ -149,7 +150,7 @@ pub(crate) fn network(image: &NamespaceImage, plugs: Plugs) -> io::Result<Namesp
             }
             start(one, &image.settings)?;
         }
-        // Packets pass through them when they do through what is in them.
+        // Bridges come last: they forward only once their ports are up.
         for one in bridges {
             start(one, &image.settings)?;
         }
@@ -157,7 +158,7 @@ pub(crate) fn network(image: &NamespaceImage, plugs: Plugs) -> io::Result<Namesp
     })
 }
 
-/// Makes the devices whose packets programs will read, in the network of the calling thread. They look as if somebody did as long as the
+/// Creates the TUN/TAP devices in the calling thread's network namespace. They have carrier as long as the returned
 /// files are open.
 fn make_tuns(image: &NamespaceImage) -> io::Result<Vec<File>> {
     let all = image.devices.iter();
@@ -171,7 +172,7 @@ fn make_tuns(image: &NamespaceImage) -> io::Result<Vec<File>> {
     tuns.map(make).collect()
 }
 
-/// Switches a device on. Nobody is asked whether its addresses are free: they were in use a moment ago.
+/// Brings a device up without duplicate address detection, since its addresses were in use a moment ago.
 fn start(one: &NetworkDevice, settings: &[(String, String)]) -> io::Result<()> {
     let name = procfs::escape(device_name(&one.name));
     identify(&name, settings)?;
@@ -185,7 +186,7 @@ fn start(one: &NetworkDevice, settings: &[(String, String)]) -> io::Result<()> {
     set(usual.as_deref().unwrap_or_default().trim())
 }
 
-/// A new namespace with the settings of another one.
+/// Creates a namespace with the sysctls of `image`.
 fn fresh(
     kind: CloneFlags,
     image: &NamespaceImage,
@@ -199,22 +200,23 @@ fn fresh(
     })
 }
 
-/// Lets a device that is off come by its addresses as the other one did: the kernel gives it some when it is switched on.
+/// Restores how a device generates IPv6 addresses. It must still be down, since the kernel generates them when it comes
+/// up.
 pub(super) fn identify(name: &str, settings: &[(String, String)]) -> io::Result<()> {
-    // In this order: a secret changes the way.
+    // In this order, because writing `stable_secret` changes `addr_gen_mode`.
     ["stable_secret", "addr_gen_mode"]
         .map(|own| format!("net/ipv6/conf/{name}/{own}"))
         .iter()
         .try_for_each(|own| settle(settings.iter().filter(|(name, _)| name == own)))
 }
 
-/// Gives the namespace of the calling thread the settings of another one.
+/// Applies sysctls in the namespaces of the calling thread.
 pub(super) fn settle<'a>(
     settings: impl IntoIterator<Item = &'a (String, String)>,
 ) -> io::Result<()> {
     for (name, value) in settings {
         let file = Path::new("/proc/sys").join(procfs::unescape_path(name));
-        // One may have changed others, and some cannot be read before they are set.
+        // One sysctl may have changed others, and some cannot be read before they are set.
         let now = procfs::read_to_string(&file).unwrap_or_default();
         let set = match now.trim() == value {
             true => Ok(()),
@@ -225,7 +227,7 @@ pub(super) fn settle<'a>(
     Ok(())
 }
 
-/// What connects the network that the calling thread sees, when the tree runs in it.
+/// Returns the host ends of the calling thread's network namespace.
 pub(super) fn plugs(tree: &Tree) -> Result<Vec<Plug>, VesselError> {
     let mut plugs = Plug::of(tree);
     if plugs.is_empty() {
@@ -235,7 +237,7 @@ pub(super) fn plugs(tree: &Tree) -> Result<Vec<Plug>, VesselError> {
     let network = view::file("thread-self", CloneFlags::CLONE_NEWNET).map_err(failed())?;
     let there = devices::all().map_err(failed())?;
     for one in plugs.iter_mut().filter(|one| one.macvlan.is_none()) {
-        // The name that it had may be taken here.
+        // The original name may have been taken on this host.
         let end = view::outside(|| devices::end(&there, network.as_fd(), one.index));
         one.end = end.map_err(failed())?.name;
     }

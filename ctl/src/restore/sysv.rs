@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! System V objects: made by the keeper under their own identifiers, attached and undone by the processes. Owners, PIDs and times
-//! are the module's share.
+//! Restores System V IPC objects. The restore helper creates them with their original IDs, and the processes attach
+//! segments and rebuild `SEM_UNDO` state. The module restores owners, PIDs and times.
 
 use super::check::Report;
 use super::inventory::HostObject;
@@ -38,18 +38,18 @@ use std::collections::HashMap;
 
 /// `IPC_CREAT | IPC_EXCL` of include/uapi/linux/ipc.h.
 const MAKE: u32 = 0o1000 | 0o2000;
-/// `IPC_SET` there, `SHM_LOCK` of include/uapi/linux/shm.h.
+/// `IPC_SET` of include/uapi/linux/ipc.h, `SHM_LOCK` of include/uapi/linux/shm.h.
 const IPC_SET: u32 = 1;
 const SHM_LOCK: u32 = 11;
-/// `SHM_RDONLY`, and for `shmget` `SHM_HUGETLB` and `SHM_NORESERVE` there.
+/// Flags of `shmat` and `shmget`, from include/uapi/linux/shm.h.
 const SHM_RDONLY: u32 = 0o10000;
 const SHM_HUGETLB: u32 = 0o4000;
 const SHM_NORESERVE: u32 = 0o10000;
 /// `SEM_UNDO` of include/uapi/linux/sem.h.
 const SEM_UNDO: i16 = 0x1000;
-/// Semaphores that one call changes; each takes two operations at most, of which a call may have 500 (`SEMOPM`).
+/// Semaphores changed by one `semop`. Each takes at most two operations, and the limit is 500 (`SEMOPM`).
 const AT_ONCE: usize = 128;
-/// Bytes of messages that are sent with one list.
+/// Bytes of messages sent by one list.
 const BATCH: usize = 64 * 1024;
 
 fn number(name: &str) -> Option<u64> {
@@ -57,7 +57,7 @@ fn number(name: &str) -> Option<u64> {
     text.split_ascii_whitespace().next()?.parse().ok()
 }
 
-/// What the kernel calls the objects of a kind.
+/// Returns the kernel's short name for a kind of object.
 fn name(kind: Kind) -> &'static str {
     match kind {
         Kind::SharedMemory => "shm",
@@ -66,7 +66,7 @@ fn name(kind: Kind) -> &'static str {
     }
 }
 
-/// What an object is called.
+/// Describes an object for messages.
 fn object(kind: Kind, id: u32) -> String {
     let what = match kind {
         Kind::SharedMemory => "shared memory",
@@ -76,7 +76,7 @@ fn object(kind: Kind, id: u32) -> String {
     Object::Ipc { what, id }.to_string()
 }
 
-/// All objects of the tree.
+/// Returns all objects of the tree.
 fn objects(tree: &Tree) -> impl Iterator<Item = (Kind, Ipc)> + '_ {
     let segments = tree.sysv.segments.iter();
     let segments = segments.map(|one| (Kind::SharedMemory, one.ipc));
@@ -87,7 +87,7 @@ fn objects(tree: &Tree) -> impl Iterator<Item = (Kind, Ipc)> + '_ {
     segments.chain(sets).chain(queues)
 }
 
-/// Whether this host has the identifiers and the keys to give, and allows so much.
+/// Checks that the IDs and keys are free, and that the objects are within this host's limits.
 pub(super) fn check(tree: &Tree, report: &mut Report) {
     for (kind, ipc) in objects(tree) {
         let (id, key) = (ipc.id.get(), ipc.key.get());
@@ -117,7 +117,7 @@ pub(super) fn check(tree: &Tree, report: &mut Report) {
     }
 }
 
-/// An object that was made on this host.
+/// An object that was created on this host.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Made {
     kind: Kind,
@@ -134,10 +134,10 @@ impl HostObject for Made {
     }
 }
 
-/// The segments to attach, by open file: identifier and size, in whole pages.
+/// The ID and page-aligned size of each segment to attach, by open file ID.
 pub(super) type Segments = HashMap<u32, (u32, u64)>;
 
-/// Makes all objects. Semaphores have the value 0 until [`settle`].
+/// Creates all objects. Semaphores have the value 0 until [`settle`].
 pub(super) fn make(maker: &Maker<'_>) -> Result<(), VesselError> {
     let sysv = &maker.tree.sysv;
     for one in &sysv.segments {
@@ -160,7 +160,7 @@ pub(super) fn make(maker: &Maker<'_>) -> Result<(), VesselError> {
     Ok(())
 }
 
-/// Makes an object with the call that `get` adds.
+/// Creates an object with the system call that `get` appends.
 fn create(
     maker: &Maker<'_>,
     kind: Kind,
@@ -190,14 +190,14 @@ fn create(
             result,
         ));
     };
-    // An IPC namespace of their own goes with the vessels.
+    // A private IPC namespace disappears with the vessels.
     if maker.tree.ipc_namespace.is_none() {
         let made = Made { kind, id: found };
         maker.sysv.borrow_mut().add(maker.keeper.pid(), made)?;
     }
     match found == id {
         true => Ok(()),
-        // Somebody was faster.
+        // Another process took the ID first.
         false => Err(VesselError::call(
             format!("make {}", object(kind, id)),
             -i64::from(libc::EEXIST),
@@ -205,7 +205,7 @@ fn create(
     }
 }
 
-/// Makes a segment, and opens it, so that it can be filled. The keeper has it attached until it ends.
+/// Creates a segment and opens it for filling. It stays attached to the restore helper until that exits.
 fn segment(maker: &Maker<'_>, one: &SharedMemory) -> Result<(), VesselError> {
     let (id, size) = (one.ipc.id.get(), one.size.get());
     let is_it = |of: &&OpenFile| of.segment_id() == Some(id);
@@ -213,7 +213,7 @@ fn segment(maker: &Maker<'_>, one: &SharedMemory) -> Result<(), VesselError> {
     let huge = files.iter().find_map(|of| maker.tree.huge_file(of.id()));
     let page = huge.map_or(PAGE_SIZE, HugeImage::page_size);
     let whole = size.next_multiple_of(page);
-    // One that has no pages set aside for it was made so.
+    // A segment that lacks reserved pages was created with `SHM_NORESERVE`.
     let has_all = huge.is_none_or(|huge| huge.file.pages.get() >= whole / page);
     let reserve = if has_all { 0 } else { SHM_NORESERVE };
     create(maker, Kind::SharedMemory, &one.ipc, |list, mode| {
@@ -244,7 +244,7 @@ fn segment(maker: &Maker<'_>, one: &SharedMemory) -> Result<(), VesselError> {
     Ok(())
 }
 
-/// Sends what waits in a queue.
+/// Sends the queued messages.
 fn messages(maker: &Maker<'_>, queue: &MessageQueue) -> Result<(), VesselError> {
     let id = queue.ipc.id.get();
     let own = maker.tree.sysv.messages.iter();
@@ -261,7 +261,7 @@ fn messages(maker: &Maker<'_>, queue: &MessageQueue) -> Result<(), VesselError> 
         list.call(what, libc::SYS_msgctl, args![id, IPC_SET, place]);
         maker.keeper.run(&list).map(|_| ())
     };
-    // Empty messages have a place as well.
+    // Empty messages count against `msg_qbytes` too.
     resize(queue.most.get().max(bytes).max(own.len() as u64))?;
     let mut list = List::new();
     for one in own {
@@ -278,7 +278,7 @@ fn messages(maker: &Maker<'_>, queue: &MessageQueue) -> Result<(), VesselError> 
     resize(queue.most.get())
 }
 
-/// Attaches all segments of a process, where nothing else is.
+/// Attaches all segments of a process. Their addresses must be unmapped.
 pub(super) fn attach(
     vessel: &Vessel,
     image: &Image,
@@ -301,8 +301,8 @@ fn length(one: &Vma) -> u64 {
     one.end.get().saturating_sub(one.start.get())
 }
 
-/// Attaches a segment once. The program may have taken away, moved or doubled parts of it; still `shmdt` knows what belongs
-/// together by their open file.
+/// Restores one attachment of a segment. The program may have unmapped, moved or duplicated parts of it; `shmdt` still
+/// finds them by their common open file.
 fn attach_one(vessel: &Vessel, parts: &[&Vma], id: u32, size: u64) -> Result<(), VesselError> {
     let is_writable = |one: &&Vma| one.flags.get() & vma::MAY_WRITE != 0;
     let how = match parts.iter().any(is_writable) {
@@ -318,7 +318,7 @@ fn attach_one(vessel: &Vessel, parts: &[&Vma], id: u32, size: u64) -> Result<(),
             list.expect(what, libc::SYS_shmat, arguments, start);
         }
         _ => {
-            // Where parts belong, the kernel must not put the whole.
+            // Reserve the addresses of the parts, so that `shmat` picks others.
             let keep = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS | libc::MAP_NORESERVE;
             let keep = keep | libc::MAP_FIXED_NOREPLACE;
             for one in parts {
@@ -331,7 +331,8 @@ fn attach_one(vessel: &Vessel, parts: &[&Vma], id: u32, size: u64) -> Result<(),
             let double = libc::MREMAP_MAYMOVE | libc::MREMAP_FIXED;
             for one in parts {
                 let (start, from) = (one.start.get(), place.saturating_add(one.offset.get()));
-                // Without a size, the old mapping stays. Of huge pages no program has any part twice: they can only be moved.
+                // An old size of 0 duplicates the mapping. hugetlb mappings can only be moved, so no program has a part
+                // twice.
                 let size = if one.page_shift == 0 { 0 } else { length(one) };
                 let arguments = args![from, size, length(one), double, start];
                 list.expect(what.clone(), libc::SYS_mremap, arguments, start);
@@ -358,7 +359,7 @@ fn attach_one(vessel: &Vessel, parts: &[&Vma], id: u32, size: u64) -> Result<(),
     Ok(())
 }
 
-/// Operations on semaphores: each is a number, what is added, flags.
+/// Runs `semop`. Each operation is `sem_num`, `sem_op` and `sem_flg`.
 fn operate(vessel: &Vessel, set: u32, operations: &[(usize, i16, i16)]) -> Result<(), VesselError> {
     let mut list = List::new();
     for part in operations.chunks(2 * AT_ONCE) {
@@ -375,8 +376,8 @@ fn operate(vessel: &Vessel, set: u32, operations: &[(usize, i16, i16)]) -> Resul
     Ok(())
 }
 
-/// Lets the thread that executes what `vessel` is told undo at its end what it has to, with all who have the same to undo. All values
-/// are 0, and are so afterwards.
+/// Restores `SEM_UNDO` adjustments in the vessel's executing thread, and so in all tasks that share its undo list. All
+/// semaphores are 0 before and after.
 fn undo(vessel: &Vessel, one: &Undo) -> Result<(), VesselError> {
     let mut operations = Vec::new();
     for (index, adjustment) in one.adjustments.iter().enumerate() {
@@ -385,7 +386,7 @@ fn undo(vessel: &Vessel, one: &Undo) -> Result<(), VesselError> {
             let step = rest.clamp(-32767, 32767);
             rest -= step;
             let size = step.unsigned_abs() as i16;
-            // What an operation adds is taken away at the end.
+            // At exit, the kernel reverses the operation that had `SEM_UNDO`.
             let (up, down) = match step > 0 {
                 true => (0, SEM_UNDO),
                 false => (SEM_UNDO, 0),
@@ -404,7 +405,8 @@ fn values(keeper: &Vessel, one: &Semaphores) -> Result<(), VesselError> {
     operate(keeper, one.set.ipc.id.get(), &operations)
 }
 
-/// Gives semaphores their values when all processes are there, and removes segments that everybody who wants one has attached.
+/// Sets the semaphore values, and removes the segments that were marked for destruction. All processes must exist and
+/// have attached them.
 pub(super) fn settle<'a>(
     keeper: &Vessel,
     tree: &Tree,

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Pairs of pseudo terminals: made anew with the same numbers, with what waits in them, and given to their sessions.
+//! Restores pty pairs with their indices, queued data and controlling sessions.
 
 use super::list::args;
 use super::list::List;
@@ -43,34 +43,33 @@ const VLNEXT: usize = 15;
 /// `O_LARGEFILE` of include/uapi/asm-generic/fcntl.h; the C library says 0.
 const O_LARGEFILE: i32 = 0o100_000;
 
-/// What the input is fed with: the byte that ends a line and is no part of it, and the one that takes the meaning from the
-/// next one.
+/// The `VEOF` and `VLNEXT` characters used while input is injected.
 const END: u8 = 4;
 const QUOTE: u8 = 22;
 
-/// Bytes that an end takes at once (n_tty_receive_buf_common() of drivers/tty/n_tty.c).
+/// Bytes that the line discipline buffers (n_tty_receive_buf_common(), drivers/tty/n_tty.c).
 const ROOM: usize = 4095;
-/// Bytes that are fed with one list.
+/// Bytes injected by one list.
 const BATCH: usize = 2048;
 
-/// Descriptors that are open at a time for the sake of terminals.
+/// Returns the number of file descriptors needed at once to create the ptys.
 pub(super) fn limit(tree: &Tree) -> usize {
     let last = tree.terminals.iter().map(|one| one.index.get()).max();
     last.map_or(0, |last| last as usize + 2)
 }
 
-/// A number of the tree that a terminal of this host has.
+/// Returns a pty index of the tree that is in use on this host.
 pub(super) fn taken(tree: &Tree) -> Option<u32> {
     let mut numbers = tree.terminals.iter().map(|one| one.index.get());
     numbers.find(|number| Path::new(&format!("/dev/pts/{number}")).exists())
 }
 
-/// Makes all pairs.
+/// Creates all pty pairs.
 pub(super) fn make(maker: &Maker<'_>) -> Result<(), VesselError> {
     let mut terminals: Vec<&Terminal> = maker.tree.terminals.iter().collect();
     terminals.sort_by_key(|one| one.index.get());
     let mut masters = Vec::new();
-    // The kernel gives the lowest free number. Those below that nobody asks for are held until all are there.
+    // The kernel allocates the lowest free index, so unwanted lower ones are held until all ptys exist.
     let mut fillers = Vec::new();
     for one in &terminals {
         let of = master(maker.tree, one)?;
@@ -104,7 +103,7 @@ fn master<'a>(tree: &'a Tree, one: &Terminal) -> Result<&'a OpenFile, VesselErro
     found.ok_or(VesselError::Incomplete(Kind::TerminalFile))
 }
 
-/// Opens a master. Returns its number in the keeper and that of the terminal.
+/// Opens a master. Returns its fd in the restore helper and its pty index.
 fn open_master(maker: &Maker<'_>, of: &OpenFile) -> Result<(u32, u32), VesselError> {
     let mut list = List::new();
     let path = list.path(&of.path);
@@ -124,11 +123,11 @@ fn open_master(maker: &Maker<'_>, of: &OpenFile) -> Result<(u32, u32), VesselErr
     Ok((answers.of(call) as u32, index))
 }
 
-/// A pair that is being made.
+/// A pty pair under construction.
 struct Pair<'a> {
     maker: &'a Maker<'a>,
     one: &'a Terminal,
-    /// The keeper's number of the master.
+    /// The restore helper's fd of the master.
     number: u32,
 }
 
@@ -180,10 +179,10 @@ impl Pair<'_> {
         Ok(())
     }
 
-    /// Opens the slave, whatever its path is here.
+    /// Opens the slave with `TIOCGPTPEER`, regardless of its path.
     fn open_slave(&self, how: i32) -> Result<u32, VesselError> {
         let mut list = List::new();
-        // As `open` keeps them: it takes O_CLOEXEC away, and this call does not.
+        // Match the flags that `open` would store: unlike `open`, this ioctl does not strip `O_CLOEXEC`.
         let how = how | libc::O_NOCTTY | O_LARGEFILE;
         let arguments = args![self.number, TIOCGPTPEER, how];
         let opened = list.call("open a slave", libc::SYS_ioctl, arguments);
@@ -191,7 +190,7 @@ impl Pair<'_> {
         Ok(self.maker.keeper.run(&list)?.of(call) as u32)
     }
 
-    /// Makes an open file of the slave.
+    /// Creates an open file of the slave.
     fn slave(&self, of: &OpenFile) -> Result<(), VesselError> {
         let how = access(of) | status_flags(of);
         if of.path != b"/dev/tty" {
@@ -199,8 +198,8 @@ impl Pair<'_> {
             self.maker.keep(of.id(), number);
             return Ok(());
         }
-        // Only who is controlled by a terminal can open it by this name. The keeper leads a session, which is controlled by
-        // none before and after; the signal that it gets at the end waits for ever.
+        // `/dev/tty` can only be opened with a controlling terminal. The restore helper is a session leader without
+        // one, so it takes this one briefly. The resulting `SIGHUP` stays blocked.
         let mut list = List::new();
         let what = "take a controlling terminal";
         list.call(what, libc::SYS_ioctl, args![self.number, TIOCSCTTY, 0]);
@@ -216,7 +215,7 @@ impl Pair<'_> {
         Ok(())
     }
 
-    /// `termios2`, of include/uapi/asm-generic/termbits.h.
+    /// Encodes `struct termios2` (include/uapi/asm-generic/termbits.h).
     fn termios(&self, words: [u32; 4], characters: &[u8; 19]) -> Vec<u8> {
         let mut bytes: Vec<u8> = words.iter().flat_map(|word| word.to_le_bytes()).collect();
         bytes.push(self.one.discipline);
@@ -233,7 +232,7 @@ impl Pair<'_> {
         list.call("set up a terminal", libc::SYS_ioctl, arguments);
     }
 
-    /// Sets all that is set: modes, window, owner.
+    /// Restores termios, window size, owner and mode.
     fn settings(&self) -> Result<(), VesselError> {
         let one = self.one;
         let mut list = List::new();
@@ -256,13 +255,13 @@ impl Pair<'_> {
         Ok(())
     }
 
-    /// Puts in what waits, in such a way that nothing is looked at or echoed again.
+    /// Injects the queued data without processing or echoing it again.
     fn feed(&self, slave: Option<u32>, data: &[&TerminalBytes]) -> Result<(), VesselError> {
         if data.is_empty() {
             return Ok(());
         }
         let local = self.one.local.get();
-        // What is read as lines must stay so: a change of these flags makes one line of all.
+        // Keep the canonical mode: changing these flags later would merge all lines into one.
         let has_lines = local & (ICANON | EXTPROC) == ICANON;
         let kept = local & (ICANON | EXTPROC);
         let words = [
@@ -302,7 +301,7 @@ impl Pair<'_> {
                         .ok_or(VesselError::Incomplete(Kind::TerminalData))?;
                     self.push(&mut list, slave, &quoted(line))?;
                     if *last != b'\n' {
-                        // Another character ends lines as well, or did so.
+                        // The line ends with a current or former `VEOL` character.
                         let mut others = [0; 19];
                         others[VEOL] = *last;
                         self.set(&mut list, words, &others);
@@ -337,7 +336,7 @@ impl Pair<'_> {
         Ok(())
     }
 
-    /// Adds bytes to what can be read at an end. Each is there when its call is over.
+    /// Injects bytes into the input queue of `end` with `TIOCSTI`, which is synchronous.
     fn push(&self, list: &mut List, end: u32, bytes: &[u8]) -> Result<(), VesselError> {
         for part in bytes.chunks(BATCH) {
             if list.len() > BATCH {
@@ -352,7 +351,7 @@ impl Pair<'_> {
         Ok(())
     }
 
-    /// Writes what waits at the end `number` as it was written.
+    /// Writes the queued data of kind `of` to the fd `number`, unchanged.
     fn write(&self, number: u32, data: &[&TerminalBytes], of: Waiting) -> Result<(), VesselError> {
         let mut list = List::new();
         for one in data.iter().filter(|one| one.data.kind.get() == of as u32) {
@@ -365,7 +364,7 @@ impl Pair<'_> {
     }
 }
 
-/// Bytes of a line, with those quoted that mean something while it is put in.
+/// Escapes the bytes of a line that are special during injection.
 fn quoted(bytes: &[u8]) -> Vec<u8> {
     let mut line = Vec::with_capacity(bytes.len());
     for byte in bytes {
@@ -377,8 +376,7 @@ fn quoted(bytes: &[u8]) -> Vec<u8> {
     line
 }
 
-/// Adds to the leader of a session, which has just made it, that it is controlled by a terminal: those that it makes have
-/// the same.
+/// Gives a new session leader its controlling terminal, which its children then inherit.
 pub(super) fn control(
     leader: &Vessel,
     tree: &Tree,
@@ -394,8 +392,8 @@ pub(super) fn control(
     Ok(())
 }
 
-/// When all processes are there: sets the foreground group if the process leads its session, and gives up what it has no
-/// controlling terminal for any more.
+/// Sets the foreground process group if the process leads its session, or drops a controlling terminal that it had
+/// given up. All processes must exist.
 pub(super) fn settle(
     vessel: &Vessel,
     tree: &Tree,

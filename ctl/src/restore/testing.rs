@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Trees of one process and their vessels, for tests.
+//! Test fixtures: single-process trees and their vessels.
 
 use super::Copies;
 use super::Fleet;
@@ -27,17 +27,18 @@ use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering;
 use zerocopy::FromZeros;
 
-/// Fails unless real vessels can be made here. Tests that call it are `#[ignore = "needs root"]`; `scripts/test` runs them.
+/// Fails unless real vessels can be created. Tests that call it are `#[ignore = "needs root"]`; `scripts/test` runs
+/// them.
 pub(crate) fn require_root() {
     let (effective, _) = process::own_capabilities();
     let needed = 1 << 21; // CAP_SYS_ADMIN
     assert!(effective & needed != 0, "this test needs root");
 }
 
-/// Lower numbers are the kernel's own tasks.
+/// Lower PIDs belong to kernel threads.
 const FIRST: u32 = 512;
 
-/// A PID that is free, with room for threads behind it, far from what the kernel gives out next.
+/// Returns the first of `count` free PIDs, far from those that the kernel allocates next.
 pub(crate) fn free_pid(count: u32) -> u32 {
     const MOST: u32 = 2048;
     assert!(count < MOST);
@@ -47,11 +48,11 @@ pub(crate) fn free_pid(count: u32) -> u32 {
         .trim()
         .parse()
         .unwrap_or(32768);
-    // The kernel gives out numbers in their order, and this process has got its own not long ago.
+    // The kernel allocates PIDs in order, and this process got its own recently.
     let away = std::process::id() + most / 2;
     loop {
         let next = away + NEXT.fetch_add(count + 1, Ordering::Relaxed);
-        // The same for all counts, or tests would get the same numbers.
+        // The modulus must not depend on `count`, or tests would get the same PIDs.
         let pid = FIRST + next % (most - FIRST - MOST);
         if (pid..pid + count).all(|pid| !Path::new(&format!("/proc/{pid}")).exists()) {
             return pid;
@@ -65,7 +66,7 @@ pub(crate) fn status(pid: u32, name: &str) -> String {
     line.unwrap_or_default().trim().to_owned()
 }
 
-/// Tests of one process speak of it as of the tree.
+/// Lets single-process tests treat the tree as its only image.
 impl Deref for Tree {
     type Target = Image;
 
@@ -80,7 +81,7 @@ impl DerefMut for Tree {
     }
 }
 
-/// A process that has the limits and the capabilities of the test.
+/// Returns a tree of one process with the limits and capabilities of the test.
 pub(crate) fn image(pid: u32) -> Tree {
     let mut image = Image::empty(pid);
     for (resource, limit) in image.limits.limits.iter_mut().enumerate() {
@@ -180,7 +181,7 @@ pub(crate) fn add_threads(image: &mut Image, tids: impl Iterator<Item = u32>) {
     image.process.threads.set(image.threads.len() as u32);
 }
 
-/// A temporary directory that every user can look into.
+/// Creates a temporary directory that all users can read.
 pub(crate) fn directory() -> tempfile::TempDir {
     use std::os::unix::fs::PermissionsExt;
     let directory = tempfile::tempdir().expect("temporary directory");
@@ -188,11 +189,11 @@ pub(crate) fn directory() -> tempfile::TempDir {
     directory
 }
 
-/// What becomes of a tree of one process.
+/// The tree restorer of a test.
 pub(crate) struct Vessel(pub(crate) Fleet);
 
 impl Vessel {
-    /// All but what comes last.
+    /// Runs all stages except [`Fleet::finish`].
     pub(crate) fn build(&mut self, tree: &Tree) -> Result<(), VesselError> {
         self.0.build(tree, &Copies::default())?;
         while self.0.fill(tree)?.is_some() {
@@ -229,7 +230,7 @@ pub(crate) fn vessel(tree: &Tree, options: &SpawnOptions) -> Vessel {
     Vessel(Fleet::spawn(tree, options).expect("spawn"))
 }
 
-/// A vessel that is built.
+/// Spawns and builds a vessel.
 pub(crate) fn built(tree: &Tree, options: &SpawnOptions) -> Vessel {
     let mut vessel = vessel(tree, options);
     vessel.build(tree).expect("build");

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Threads: their making, and what each of them does for itself in the end.
+//! Creates vessel threads, and restores the state that each thread must set itself.
 
 use super::abi::PAGE;
 use super::control::Control;
@@ -25,12 +25,12 @@ use pmig_wire::thread::PROCESS_KEYRING;
 use pmig_wire::thread::THREAD_KEYRING;
 use std::fs;
 
-/// Threads that are made with one list.
+/// Number of threads created by one list.
 pub(super) const BATCH: usize = 8192;
 /// `CLONE_VM | CLONE_FS | CLONE_FILES | CLONE_SIGHAND | CLONE_THREAD`
 const FLAGS: u64 = 0x100 | 0x200 | 0x400 | 0x800 | 0x1_0000;
 
-/// Name of a vessel until it gets that of the program.
+/// The `comm` of a vessel until it gets the program's.
 const VESSEL_NAME: &str = "pmig-vessel";
 
 /// A thread of a vessel.
@@ -48,7 +48,7 @@ const WORDS: usize = 11;
 /// Offset of its `set_tid`.
 const SET_TID: usize = 8 * 8;
 
-/// What `clone3` takes for a number of the tree, from inside outwards, and how many numbers that are: none for any.
+/// Encodes the `set_tid` array of `clone3`, innermost namespace first, and its length. It is empty if any ID will do.
 fn set_tid(number: u32, inner: &[InnerNumber]) -> (Vec<u8>, u64) {
     let inner = inner.iter().rev().map(|one| one.number.get());
     let all = inner.chain([number]).filter(|number| *number != 0);
@@ -57,7 +57,8 @@ fn set_tid(number: u32, inner: &[InnerNumber]) -> (Vec<u8>, u64) {
     (bytes.collect(), all.len() as u64)
 }
 
-/// A list that makes threads with these TIDs in these slots, for a vessel that gets it alone. `flags` are more of `clone3`.
+/// Returns a list that creates threads with these TIDs in these slots. It must be submitted alone. `flags` are
+/// additional clone flags.
 pub(super) fn make(control: &Control, tree: &Tree, threads: &[(u32, usize)], flags: u64) -> List {
     let mut list = List::new();
     let mut pointers = Vec::with_capacity(threads.len());
@@ -71,7 +72,7 @@ pub(super) fn make(control: &Control, tree: &Tree, threads: &[(u32, usize)], fla
         list.spawn(arguments, 8 * WORDS, stack, seen);
         pointers.push((arguments, set_tid));
     }
-    // Addresses are known only now that the list has its length.
+    // Addresses are known only once the list is complete.
     for (arguments, set_tid) in pointers {
         let address = list.address_of(set_tid, control.list_address());
         list.set_word(arguments, SET_TID, address);
@@ -79,7 +80,8 @@ pub(super) fn make(control: &Control, tree: &Tree, threads: &[(u32, usize)], fla
     list
 }
 
-/// A list that makes a process whose first thread has the slot `slot`. Its maker is so many PID namespaces below that of the tree.
+/// Returns a list that creates a process whose first thread uses `slot`. The creator is `level` PID namespaces below
+/// the tree's.
 pub(super) fn make_process(control: &Control, birth: Birth<'_>, level: usize, slot: usize) -> List {
     let mut list = List::new();
     let stack = control.slot_address(slot);
@@ -100,17 +102,17 @@ pub(super) fn make_process(control: &Control, birth: Birth<'_>, level: usize, sl
     list
 }
 
-/// Whether a number is that of a task on this host.
+/// Returns whether a task of this host has this TID.
 pub(super) fn in_use(tid: u32) -> bool {
-    // As for `/proc`, but without a walk along a path for each of many threads.
+    // Equivalent to checking `/proc`, without a path walk for each of many threads.
     match i32::try_from(tid) {
         Ok(0) | Err(_) => false,
         Ok(tid) => kill(Pid::from_raw(tid), None) != Err(Errno::ESRCH),
     }
 }
 
-/// Whether a number is that of a task that ends by itself soon: one that nobody has waited for, or a vessel that was killed
-/// or belongs to a migration that fails.
+/// Returns whether the task will disappear soon: a zombie, or a vessel that was killed or belongs to a failing
+/// migration.
 pub(super) fn is_ending(tid: u32) -> bool {
     let text = procfs::read_to_string(format!("/proc/{tid}/stat")).unwrap_or_default();
     let Some((name, rest)) = text
@@ -122,7 +124,7 @@ pub(super) fn is_ending(tid: u32) -> bool {
     rest.starts_with(['Z', 'X']) || name == VESSEL_NAME
 }
 
-/// The TIDs of a process on this host, and what they are in the PID namespace at `level` below this host's.
+/// Returns the host TIDs of a process, each with its TID in the PID namespace `level` levels below the host's.
 pub(super) fn numbers(pid: u32, level: usize) -> std::io::Result<Vec<(u32, u32)>> {
     let mut numbers = Vec::new();
     for entry in fs::read_dir(format!("/proc/{pid}/task"))? {
@@ -137,7 +139,7 @@ pub(super) fn numbers(pid: u32, level: usize) -> std::io::Result<Vec<(u32, u32)>
     Ok(numbers)
 }
 
-/// Adds what a thread does for itself when all else is done. `all` are the capabilities it has, `bounding` those it could get.
+/// Appends the final per-thread calls. `all` and `bounding` are the thread's current capabilities and bounding set.
 pub(super) fn finish(
     list: &mut List,
     image: &Image,
@@ -164,13 +166,13 @@ pub(super) fn finish(
         let arguments = args![PR_SET_TIMERSLACK, thread.timer_slack.get()];
         list.call("set the timer slack", libc::SYS_prctl, arguments);
     }
-    // Each thread has its own, and inherits it when it is created. Only the leader's is described.
+    // The personality is per thread and inherited at clone. The image has only the leader's.
     if image.process.personality.get() != 0 {
         let arguments = args![image.process.personality.get()];
         list.call("set the personality", libc::SYS_personality, arguments);
     }
     policy::of_thread(list, image, one.tid());
-    // The addresses that the kernel writes to when a thread ends are the module's to set, with the thaw.
+    // The module sets the addresses that the kernel writes at thread exit, at the thaw.
     alternate_stack(list, one);
     if thread.flags.get() & NO_NEW_PRIVS != 0 {
         list.call(
@@ -191,7 +193,7 @@ pub(super) fn finish(
         .credentials_of(one)
         .ok_or(VesselError::Incomplete(Kind::Credentials))?;
     credentials::become_user(list, own, all, bounding);
-    // They belong to the credentials.
+    // Keyrings belong to the credentials.
     for (flag, keyring) in [
         (THREAD_KEYRING, KEY_SPEC_THREAD_KEYRING),
         (PROCESS_KEYRING, KEY_SPEC_PROCESS_KEYRING),
@@ -201,7 +203,7 @@ pub(super) fn finish(
             list.call("make a keyring", libc::SYS_keyctl, arguments);
         }
     }
-    // A change of credentials takes it away, so it comes after.
+    // A change of credentials clears it, so it comes last.
     if thread.parent_death_signal.get() != 0 {
         let arguments = args![PR_SET_PDEATHSIG, thread.parent_death_signal.get()];
         list.call("set the parent death signal", libc::SYS_prctl, arguments);

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Timers that send signals. A vessel blocks all signals, so those of timers that have expired meanwhile wait.
+//! Restores POSIX timers and interval timers. A vessel blocks all signals, so those of expired timers stay pending.
 //!
-//! Timers of CPU time are set for a time far away, because what the vessel uses is not the program's. The module gives them
-//! their own time, together with what the program has used.
+//! CPU-time timers are armed far in the future, because the vessel's CPU time is not the program's. The module sets
+//! their real expiry together with the program's CPU time.
 
 use super::clock;
 use super::list::args;
@@ -19,13 +19,13 @@ use pmig_wire::timer::PosixTimer;
 use pmig_wire::timer::EXPIRED;
 use pmig_wire::timer::ITIMER_REAL;
 
-/// How often an expiration is waited for, a millisecond each time.
+/// Maximum number of 1 ms waits for an expiration.
 const ATTEMPTS: usize = 1000;
 const MILLISECOND: u64 = 1_000_000;
-/// When a vessel has used no more CPU time than this for sure: 30 years, nanoseconds.
+/// A CPU time that no vessel reaches: about 30 years, in nanoseconds.
 const FAR: i64 = 1_000_000_000_000_000_000;
 
-/// Makes and sets all timers.
+/// Creates and arms all timers.
 pub(super) fn set(vessel: &Vessel, tree: &Tree, image: &Image) -> Result<(), VesselError> {
     for timers in image.posix_timers.chunks(4096) {
         make(vessel, tree, timers)?;
@@ -41,14 +41,14 @@ pub(super) fn set(vessel: &Vessel, tree: &Tree, image: &Image) -> Result<(), Ves
     Ok(())
 }
 
-/// Switches on or off that new timers get the numbers that they ask for.
+/// Turns `PR_TIMER_CREATE_RESTORE_IDS` on or off.
 fn choose_numbers(list: &mut List, on: u64) {
     const PR_TIMER_CREATE_RESTORE_IDS: u64 = 77;
     let arguments = args![PR_TIMER_CREATE_RESTORE_IDS, on, 0, 0, 0];
     list.call("choose the numbers of timers", libc::SYS_prctl, arguments);
 }
 
-/// The clock by which the vessel makes a timer. One of CPU time names its thread, `tid`, and no process but the vessel's own.
+/// Returns the clock ID for creating a timer. A CPU clock refers to the thread `tid` or to the vessel's own process.
 fn clock_of(timer: &PosixTimer, tid: u32) -> u32 {
     match timer.clock.get() {
         clock if is_cpu_clock(clock) => cpu_clock(tid, clock),
@@ -56,7 +56,7 @@ fn clock_of(timer: &PosixTimer, tid: u32) -> u32 {
     }
 }
 
-/// When a timer is set to expire, and whether that is a point in time.
+/// Returns the flags and expiry for `timer_settime`.
 fn setting(timer: &PosixTimer, now: i64) -> (libc::c_int, i64) {
     let expires = timer.expires.get();
     let is_span = timer.base.get() != timer.clock.get();
@@ -72,8 +72,8 @@ fn setting(timer: &PosixTimer, now: i64) -> (libc::c_int, i64) {
     }
 }
 
-/// Makes POSIX timers under their own numbers and sets them. One that has expired expires again at once, so that its signal
-/// waits as it did, and counts what it has missed.
+/// Creates POSIX timers with their original IDs and arms them. An expired one fires again at once, which requeues its
+/// signal and counts its overruns.
 fn make(vessel: &Vessel, tree: &Tree, timers: &[PosixTimer]) -> Result<(), VesselError> {
     let now = clock::now(vessel, CLOCK_MONOTONIC)?;
     let mut list = List::new();
@@ -127,7 +127,7 @@ fn interval_timer(vessel: &Vessel, timer: &IntervalTimer) -> Result<(), VesselEr
     if interval == 0 {
         return Ok(());
     }
-    // The kernel would set it to the next multiple of the period when its signal is taken; it comes to the same.
+    // The kernel would rearm it for the next multiple of the period when the signal is dequeued; this is equivalent.
     let now = clock::now(vessel, CLOCK_MONOTONIC)?;
     let passed = (now - expires) / interval + 1;
     let next = expires.saturating_add(passed.saturating_mul(interval));
@@ -148,7 +148,7 @@ fn start(
     Ok(())
 }
 
-/// Lets it expire now, and waits until it has.
+/// Makes the timer expire now, and waits for that.
 fn expire(vessel: &Vessel, timer: &IntervalTimer) -> Result<(), VesselError> {
     start(vessel, timer, 0, 1)?;
     for _ in 0..ATTEMPTS {

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Tracers: their vessels seize those of what they trace. Options, and where a tracee has stopped, are the module's share.
+//! Restores ptrace relationships: each tracer's vessel seizes its tracees. The module restores options and
+//! ptrace-stops.
 
 use super::list::args;
 use super::list::List;
@@ -11,26 +12,27 @@ use pmig_wire::record::Kind;
 use pmig_wire::trace::Trace;
 use std::collections::BTreeMap;
 
-/// As include/uapi/linux/ptrace.h. It stops nothing; the module undoes it for what was attached to in another way.
+/// From include/uapi/linux/ptrace.h. It does not stop the tracee. The module clears the seized state of tracees that
+/// were attached otherwise.
 const PTRACE_SEIZE: u32 = 0x4206;
 
-/// Who may trace (Documentation/admin-guide/LSM/Yama.rst).
+/// The Yama ptrace scope (Documentation/admin-guide/LSM/Yama.rst).
 pub(super) const SCOPE: &str = "/proc/sys/kernel/yama/ptrace_scope";
-/// Nobody may trace.
+/// The scope that forbids all attaching.
 pub(super) const NOBODY: u64 = 3;
 
-/// The threads that another process of the tree traces.
+/// Returns the trace records of threads that another process of the tree traces.
 fn traced(tree: &Tree) -> impl Iterator<Item = &Trace> {
     let threads = tree.processes.iter().flat_map(|image| &image.threads);
     threads.filter_map(|one| one.trace.as_ref())
 }
 
-/// Whether any process of the tree traces another.
+/// Returns whether any process of the tree traces another.
 pub(super) fn is_needed(tree: &Tree) -> bool {
     traced(tree).next().is_some()
 }
 
-/// Lets each tracer attach to what it traces. All threads are there, and all signals are blocked.
+/// Attaches each tracer to its tracees. All threads must exist, with all signals blocked.
 pub(super) fn attach<'a>(
     tree: &Tree,
     node: impl Fn(usize) -> Result<&'a Vessel, VesselError>,
@@ -43,7 +45,7 @@ pub(super) fn attach<'a>(
             .push(one.tid.get());
     }
     for (tracer, tids) in tracees {
-        // A thread traces alone, not its process.
+        // The tracer is a thread, not a process.
         let has_tracer = |image: &Image| image.threads.iter().any(|one| one.tid() == tracer);
         let place = tree.processes.iter().position(has_tracer);
         let place = place.ok_or(VesselError::Incomplete(Kind::Trace))?;

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Network devices whose packets a program reads and writes: the keeper makes them, and the agent sets up what belongs to them. They are gone
-//! when nobody has them open any more.
+//! Restores TUN/TAP devices. The restore helper creates them and the agent configures them. They disappear with their
+//! last open file.
 
 use super::check::Report;
 use super::links;
@@ -32,7 +32,7 @@ const SET_PERSISTENT: u32 = 0x4004_54cb;
 const SET_BUFFER: u32 = 0x4004_54d4;
 const SET_NUMBER: u32 = 0x4004_54da;
 
-/// Makes all of them.
+/// Opens all TUN/TAP files and attaches them to their devices.
 pub(super) fn make(maker: &Maker<'_>) -> Result<(), VesselError> {
     for one in &maker.tree.tuns {
         let of = maker.tree.file(one.id());
@@ -65,7 +65,7 @@ pub(super) fn make(maker: &Maker<'_>) -> Result<(), VesselError> {
             let what = format!("attach to the network device {name}");
             list.call(what, libc::SYS_ioctl, args![made, SET_DEVICE, request]);
             if !one.has(TUN_STAYS) {
-                // Whoever has made it with its network has told it to stay until now.
+                // A device that was created with its network namespace was persistent until now.
                 let what = "let a network device end with its program";
                 list.call(what, libc::SYS_ioctl, args![made, SET_PERSISTENT, 0]);
             }
@@ -75,7 +75,7 @@ pub(super) fn make(maker: &Maker<'_>) -> Result<(), VesselError> {
         }
         let number = maker.keeper.run(&list)?.of(made) as u32;
         maker.keep(one.id(), number);
-        // Others are set up with their network, or by their host.
+        // Other devices are configured with their network namespace, or by the host.
         let own = one.device.as_ref();
         let own = own.filter(|_| !one.has(TUN_STAYS | TUN_INSIDE));
         own.map_or(Ok(()), |device| set_up(device, one))
@@ -95,7 +95,7 @@ fn set_up(device: &NetworkDevice, one: &TunImage) -> io::Result<()> {
     })
 }
 
-/// Whether their names are free here, or those that stay are here.
+/// Checks that the device names are free, and that persistent devices exist.
 pub(super) fn check(tree: &Tree, report: &mut Report) {
     for one in tree.tuns.iter().filter(|one| !one.has(TUN_INSIDE)) {
         let of = tree.file(one.id());

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Unix sockets: made and connected with the other files, filled when all processes are there.
+//! Restores unix sockets. They are created and connected with the other files, and filled once all processes exist.
 
 use super::batch::BATCH;
 use super::list::args;
@@ -24,11 +24,11 @@ use pmig_wire::unix::DATAGRAM;
 use std::collections::HashMap;
 use std::collections::HashSet;
 
-/// Bytes of contents that are sent with one list.
+/// Bytes of data sent by one list.
 const BYTES: usize = 1 << 19;
-/// Room for all that waits, while it is sent: what fitted on the source may be counted otherwise here.
+/// Temporary send buffer size: data that fitted on the source may be accounted differently here.
 const ROOM: u32 = 1 << 29;
-/// Connections that wait while they are made.
+/// Temporary listen backlog during restore.
 const BACKLOG: u32 = 4096;
 /// `SO_PASSPIDFD`, `SO_PASSRIGHTS` of include/uapi/asm-generic/socket.h.
 const SO_PASSPIDFD: i32 = 76;
@@ -44,7 +44,7 @@ const INHERITED: [(u32, i32, bool); 4] = [
 
 const CLOSE_ON_EXEC: u32 = libc::SOCK_CLOEXEC as u32;
 
-/// An address with this name. Returns where it is, and its length.
+/// Adds a `sockaddr_un` with this name. Returns its location and length.
 pub(super) fn address(list: &mut List, name: &[u8]) -> (Data, usize) {
     let mut bytes = (libc::AF_UNIX as u16).to_le_bytes().to_vec();
     bytes.extend_from_slice(name);
@@ -54,16 +54,15 @@ pub(super) fn address(list: &mut List, name: &[u8]) -> (Data, usize) {
 /// The type of a socket, its name, and the path of its file.
 type Binding<'a> = (u32, &'a [u8], &'a [u8]);
 
-/// Makes unix sockets in the keeper.
+/// Creates unix sockets in the restore helper.
 struct Builder<'a> {
     maker: &'a Maker<'a>,
-    /// Sockets that wait for connections, each with the socket that it was bound as. Those that no process has are there
-    /// for a while only.
+    /// The fd of each listener and the socket that it was bound as. Listeners that no process has are temporary.
     listeners: HashMap<Binding<'a>, (u32, &'a UnixEnd)>,
     made: HashMap<u32, u32>,
-    /// Those that are made or wait in `pairs`.
+    /// Sockets that are created or queued in `pairs`.
     begun: HashSet<u32>,
-    /// Pairs without names that wait to be made.
+    /// Socket pairs that are queued for creation.
     pairs: Vec<(&'a UnixEnd, Option<&'a UnixEnd>)>,
 }
 
@@ -91,7 +90,7 @@ pub(super) fn one_sided(tree: &Tree) -> Vec<u32> {
     all
 }
 
-/// Makes all of them.
+/// Creates all unix sockets.
 pub(super) fn make(maker: &Maker<'_>) -> Result<(), VesselError> {
     let mut builder = Builder {
         maker,
@@ -115,7 +114,7 @@ pub(super) fn make(maker: &Maker<'_>) -> Result<(), VesselError> {
     for (id, listener) in pending {
         builder.pending(*id, *listener)?;
     }
-    // By name, when all that have names are there.
+    // Datagram sockets connect by name, once all named sockets exist.
     for end in all.iter().filter(|end| end.socket.kind.get() == DATAGRAM) {
         builder.connect(end)?;
     }
@@ -134,7 +133,7 @@ impl<'a> Builder<'a> {
         self.maker.keep(end.id(), number);
     }
 
-    /// Adds the making of a socket for `end`, without a name.
+    /// Appends the creation of an unbound socket for `end`.
     fn socket(&self, list: &mut List, end: &UnixEnd) -> Result<Call, VesselError> {
         let opener = self.maker.opener_of(end.id())?;
         let how = end.socket.kind.get() | CLOSE_ON_EXEC;
@@ -145,7 +144,7 @@ impl<'a> Builder<'a> {
         Ok(self.maker.lift(list, made))
     }
 
-    /// Adds the naming of a socket as `end`, if that has a name. What it is the file of is settled afterwards.
+    /// Appends `bind` if `end` has a name. Its file is set up afterwards.
     fn bind(&self, list: &mut List, socket: Call, end: &UnixEnd) -> Result<(), VesselError> {
         if !end.name.is_empty() {
             self.maker
@@ -166,14 +165,14 @@ impl<'a> Builder<'a> {
             .settle(self.maker.tree, end)
     }
 
-    /// Runs a list that makes and names one socket.
+    /// Runs a list that creates and binds one socket. Returns its fd.
     fn run(&self, list: &List, made: Call, end: &UnixEnd) -> Result<u32, VesselError> {
         let number = self.maker.keeper.run(list)?.of(made) as u32;
         self.settle(end)?;
         Ok(number)
     }
 
-    /// Adds the connecting of a socket to the one that was bound as `end`.
+    /// Appends `connect` to the socket that was bound as `end`.
     fn join(&self, list: &mut List, socket: impl Into<Argument>, end: &UnixEnd) {
         let paths = self.maker.socket_paths.borrow();
         let (name, working) = paths.approach(list, end);
@@ -185,13 +184,13 @@ impl<'a> Builder<'a> {
         }
     }
 
-    /// What a listener has in common with the sockets that it has accepted.
+    /// Returns the key that a listener shares with the sockets that it accepted.
     fn key(&self, end: &'a UnixEnd) -> Binding<'a> {
         let path = self.maker.tree.unix_path(end);
         (end.socket.kind.get(), &end.name, path)
     }
 
-    /// A socket that waits for connections.
+    /// Creates a listener.
     fn listener(&mut self, end: &'a UnixEnd) -> Result<u32, VesselError> {
         let mut list = List::new();
         let made = self.socket(&mut list, end)?;
@@ -206,7 +205,7 @@ impl<'a> Builder<'a> {
         Ok(number)
     }
 
-    /// A socket, and its peer with it.
+    /// Creates a socket together with its peer.
     fn end(&mut self, end: &'a UnixEnd) -> Result<(), VesselError> {
         if self.begun.contains(&end.id()) {
             return Ok(());
@@ -232,14 +231,14 @@ impl<'a> Builder<'a> {
                 (true, true) => self.pair(end, Some(peer)),
                 (false, true) => self.accepted(end, Some(peer)),
                 (true, false) => self.accepted(peer, Some(end)),
-                // The one that accepted has the name of the socket that waits for connections.
+                // The accepted end has the listener's name.
                 (false, false) if end.has(property::OWN_NAME) => self.accepted(peer, Some(end)),
                 (false, false) => self.accepted(end, Some(peer)),
             },
         }
     }
 
-    /// A socket that is not connected, or by name.
+    /// Creates a socket that is unconnected, or is connected by name later.
     fn single(&mut self, end: &UnixEnd) -> Result<(), VesselError> {
         let mut list = List::new();
         let made = self.socket(&mut list, end)?;
@@ -249,11 +248,11 @@ impl<'a> Builder<'a> {
         Ok(())
     }
 
-    /// Two sockets that are connected without names. Without a peer, that one is kept until it has sent what it had sent.
+    /// Queues a `socketpair`. If `peer` is `None`, the other end stays open until it has resent its data.
     fn pair(&mut self, end: &'a UnixEnd, peer: Option<&'a UnixEnd>) -> Result<(), VesselError> {
         let has_name = |end: &UnixEnd| !end.name.is_empty();
-        // What it has as its name is settled one by one. The keeper has the groups of one process at a time, and sockets
-        // remember them.
+        // Named sockets are set up one at a time. A batch must have one owner, because sockets record the restore
+        // helper's supplementary groups.
         let place = |end: &UnixEnd| self.maker.place_of(end.id());
         let is_other = |(first, _): &(&UnixEnd, _)| place(first) != place(end);
         let is_alone = has_name(end) || peer.is_some_and(has_name);
@@ -269,7 +268,7 @@ impl<'a> Builder<'a> {
         }
     }
 
-    /// Makes the pairs that wait.
+    /// Creates the queued pairs.
     fn make_pairs(&mut self) -> Result<(), VesselError> {
         let pairs = std::mem::take(&mut self.pairs);
         let mut list = List::new();
@@ -313,7 +312,7 @@ impl<'a> Builder<'a> {
         }
     }
 
-    /// A socket that came from `accept`, and the one that connected to it.
+    /// Creates an accepted socket and its client.
     fn accepted(&mut self, end: &'a UnixEnd, peer: Option<&UnixEnd>) -> Result<(), VesselError> {
         let (listener, bound) = match self.listeners.get(&self.key(end)) {
             Some(found) => *found,
@@ -338,7 +337,7 @@ impl<'a> Builder<'a> {
         Ok(())
     }
 
-    /// The client of the connection `id`, which stays in the accept queue of `listener`.
+    /// Creates the client of the connection `id`, which stays in the accept queue of `listener`.
     fn pending(&mut self, id: u32, listener: u32) -> Result<(), VesselError> {
         let tree = self.maker.tree;
         let (Some(end), Some(bound), Some(number)) = (
@@ -354,7 +353,7 @@ impl<'a> Builder<'a> {
         if let Some(peer) = peer {
             self.bind(&mut list, client, peer)?;
         }
-        // The keeper must not block if `somaxconn` is smaller here.
+        // The restore helper must not block if `somaxconn` is smaller here.
         let arguments = args![client, libc::F_SETFL, libc::O_NONBLOCK];
         list.call("set the flags of a unix socket", libc::SYS_fcntl, arguments);
         // The connection inherits these options from its listener in `connect`.
@@ -383,7 +382,7 @@ impl<'a> Builder<'a> {
         Ok(())
     }
 
-    /// Connects a socket for datagrams to one that does not, or not only, speak to it.
+    /// Connects a datagram socket to a peer that is not connected back to it.
     fn connect(&self, end: &UnixEnd) -> Result<(), VesselError> {
         let Some(peer) = self.maker.tree.unix_socket(end.peer()) else {
             return Ok(());
@@ -403,7 +402,7 @@ impl<'a> Builder<'a> {
         Ok(())
     }
 
-    /// Closes the sockets that only helped.
+    /// Closes the temporary listeners.
     fn finish(self) -> Result<(), VesselError> {
         let mut list = List::new();
         let made: HashSet<u32> = self.made.into_values().collect();
@@ -417,7 +416,8 @@ impl<'a> Builder<'a> {
     }
 }
 
-/// Sends what waits, and gives the sockets their settings. The processes must be there: messages say who sent them.
+/// Resends the queued messages and applies the socket options. The processes must exist, since messages carry their
+/// sender's PID.
 pub(super) fn fill(keeper: &Vessel, tree: &Tree, store: &Store) -> Result<(), VesselError> {
     let mut sender = Sender {
         keeper,
@@ -441,7 +441,7 @@ pub(super) fn fill(keeper: &Vessel, tree: &Tree, store: &Store) -> Result<(), Ve
     Ok(())
 }
 
-/// Messages of one list: where their headers are, and what they point to.
+/// A batch of messages, with the pointers to patch once the list is complete.
 #[derive(Default)]
 struct Messages {
     list: List,
@@ -454,7 +454,7 @@ struct Sender<'a> {
     tree: &'a Tree,
     store: &'a Store,
     batch: Messages,
-    /// Sockets that have got room to send, by number.
+    /// The fds whose send buffer has been enlarged.
     roomy: HashSet<u32>,
 }
 
@@ -472,7 +472,7 @@ impl Sender<'_> {
         Ok(())
     }
 
-    /// The keeper's number of the socket that sent a message, and whether it has to say where to.
+    /// Returns the restore helper's fd of a message's sender, and whether it needs a destination address.
     fn sender(&self, waiting: &UnixWaiting) -> Result<Option<(u32, bool)>, VesselError> {
         let id = waiting.message.file.get();
         let receiver = self.tree.unix_socket(id);
@@ -512,7 +512,7 @@ impl Sender<'_> {
                 to = names.then_some(());
             }
             None => {
-                // The socket that sent it had no name, and is gone.
+                // The sender was unnamed and is closed.
                 let how = DATAGRAM | CLOSE_ON_EXEC;
                 let arguments = args![libc::AF_UNIX, how, 0];
                 let made = list.call("make a unix socket", libc::SYS_socket, arguments);
@@ -567,7 +567,7 @@ impl Sender<'_> {
             let control = list.data(&control);
             self.batch.pointers.push((header, 32, control));
         }
-        // The keeper must never wait: nobody reads.
+        // The restore helper must never block, since nothing reads.
         let how = libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL;
         let expected = waiting.bytes.len() as u64;
         let what = "fill a unix socket";
@@ -589,7 +589,7 @@ impl Sender<'_> {
     }
 }
 
-/// The control messages: who sent it, and the open files.
+/// Encodes the `SCM_CREDENTIALS` and `SCM_RIGHTS` control messages.
 fn control(waiting: &UnixWaiting, store: &Store) -> Result<Vec<u8>, VesselError> {
     let mut bytes = Vec::new();
     let mut add = |kind: i32, data: &[u8]| {
@@ -621,7 +621,7 @@ fn set_option(list: &mut List, socket: u32, option: i32, value: &[u8]) {
     list.call(what, libc::SYS_setsockopt, arguments);
 }
 
-/// Adds what gives a socket its settings, when nothing is sent to it or through it any more.
+/// Appends the calls that restore a socket's options and state. They must follow all sends to or through it.
 fn settings(list: &mut List, tree: &Tree, store: &Store, end: &UnixEnd) -> Result<(), VesselError> {
     let number = store.number_of(end.id())?;
     let own = &end.socket;
@@ -676,7 +676,7 @@ fn settings(list: &mut List, tree: &Tree, store: &Store, end: &UnixEnd) -> Resul
         let arguments = args![number, own.backlog.get()];
         list.call("listen", libc::SYS_listen, arguments);
     }
-    // What a peer has shut down, or closed, is shut here as well.
+    // This includes directions that the peer has shut down or closed.
     let shutdown = own.shutdown.get();
     if shutdown != 0 {
         let arguments = args![number, shutdown - 1];

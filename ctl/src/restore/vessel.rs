@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! One vessel as the agent sees it.
+//! The agent's handle to one vessel.
 
 use super::aio;
 use super::control::Control;
@@ -40,36 +40,36 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Number of the limit of descriptors.
+/// The resource number of the open file limit.
 const RLIMIT_NOFILE: u32 = 7;
 
-/// `CLONE_VM`, `CLONE_FS`, `CLONE_FILES`, `CLONE_SIGHAND`, `CLONE_SYSVSEM`: what is shared with a maker.
+/// Clone flags: `CLONE_VM`, `CLONE_FS`, `CLONE_FILES`, `CLONE_SIGHAND`, `CLONE_SYSVSEM`.
 pub(super) mod share {
     pub(in crate::restore) const MEMORY: u64 = 0x100;
     pub(in crate::restore) const DIRECTORIES: u64 = 0x200;
     pub(in crate::restore) const DESCRIPTORS: u64 = 0x400;
     pub(in crate::restore) const ACTIONS: u64 = 0x800;
     pub(in crate::restore) const UNDO: u64 = 0x4_0000;
-    /// `CLONE_NEWPID`: nothing, but a PID namespace that it begins.
+    /// `CLONE_NEWPID`
     pub(in crate::restore) const OWN_NUMBERS: u64 = 0x2000_0000;
 }
 
-/// How a process is made.
+/// Parameters for creating a process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct Birth<'a> {
-    /// Its PID, any for 0.
+    /// Its PID, or 0 for any.
     pub(super) pid: u32,
-    /// What that is in PID namespaces below that of the tree, from outside inwards. With any PID it is in the same as its maker.
+    /// Its PIDs in nested namespaces, outermost first. If `pid` is 0, it is in its creator's namespace.
     pub(super) inner: &'a [InnerNumber],
-    /// Signal that its parent gets at its end.
+    /// The signal that its parent gets when it exits.
     pub(super) exit_signal: u32,
     /// See [`share`].
     pub(super) shares: u64,
-    /// The thread of its maker, by its TID, that it becomes a child of; the first for 0.
+    /// TID of the creator's thread that becomes its parent, or 0 for the first thread.
     pub(super) tid: u32,
 }
 
-/// A process that is being turned into a moved one, or helps with that.
+/// A process that is being restored, or a helper.
 #[derive(Debug)]
 pub(super) struct Vessel {
     control: Arc<Control>,
@@ -77,20 +77,20 @@ pub(super) struct Vessel {
     pid: u32,
     /// PID in the namespace of the tree.
     own_pid: u32,
-    /// What that is in namespaces below.
+    /// PIDs in nested namespaces.
     inner: Vec<InnerNumber>,
     pidfd: OwnedFd,
-    /// Executes what the process is told.
+    /// The thread that executes the lists.
     first: VesselThread,
     threads: HashMap<u32, VesselThread>,
-    /// How many PID namespaces that of the tree is below this host's.
+    /// Depth of the tree's PID namespace below the host's.
     depth: usize,
     timeout: Duration,
     capabilities: (u64, u64),
 }
 
 impl Vessel {
-    /// The process that has the first slot.
+    /// Creates the handle of the restore helper, which has the first slot.
     pub(super) fn keeper(
         control: Arc<Control>,
         (pid, own_pid): (u32, u32),
@@ -132,10 +132,10 @@ impl Vessel {
         }
     }
 
-    /// Makes another process, which is its child.
+    /// Forks a child.
     pub(super) fn spawn(&self, birth: Birth<'_>) -> Result<Self, VesselError> {
         let slot = self.control.take_slots(1)?;
-        // A process has no parent that is in another PID namespace.
+        // `getppid` returns 0 if the parent is in another PID namespace.
         let is_near = birth.pid == 0 || birth.inner.len() == self.inner.len();
         let own = self
             .inner
@@ -170,7 +170,7 @@ impl Vessel {
             0 => self.names_beside(pid)?,
             own_pid => (own_pid, birth.inner.to_vec()),
         };
-        // Nobody waits for it but its maker, which does what it is told.
+        // The PID cannot be reused: only its parent reaps it, and only when told to.
         let pidfd = process::pidfd_open(pid).map_err(VesselError::agent("find the vessel"))?;
         Ok(Self::new(
             self.control.clone(),
@@ -182,7 +182,7 @@ impl Vessel {
         ))
     }
 
-    /// The numbers of a process of this host that is in the same PID namespaces.
+    /// Returns the tree PID and nested PIDs of the host process `pid`, which is in the same PID namespace.
     fn names_beside(&self, pid: u32) -> Result<(u32, Vec<InnerNumber>), VesselError> {
         let numbers = spawn::namespace_pids(pid);
         let own_pid = numbers.get(self.depth).copied();
@@ -195,12 +195,12 @@ impl Vessel {
         Ok((own_pid.ok_or(VesselError::Died)?, inner.collect()))
     }
 
-    /// Its numbers in PID namespaces below that of the tree.
+    /// Returns its PIDs in nested namespaces.
     pub(super) fn inner(&self) -> &[InnerNumber] {
         &self.inner
     }
 
-    /// What the process calls a thread, a process group or a session of the tree.
+    /// Translates a TID, PGID or SID of the tree into this process's PID namespace.
     pub(super) fn name_of(&self, tree: &Tree, number: u32) -> Result<u32, VesselError> {
         let name = tree.number_for(&self.inner, number);
         name.ok_or_else(|| VesselError::Unsupported {
@@ -211,7 +211,7 @@ impl Vessel {
         })
     }
 
-    /// Makes the threads of the image.
+    /// Creates the threads of the image.
     pub(super) fn make_threads(&mut self, tree: &Tree, image: &Image) -> Result<(), VesselError> {
         let tids = image.threads.iter().map(|one| one.tid());
         let tids: Vec<u32> = tids.filter(|tid| *tid != image.pid()).collect();
@@ -243,7 +243,7 @@ impl Vessel {
         self.part(image)
     }
 
-    /// Lets the first thread make threads with these TIDs in these slots.
+    /// Has the first thread create threads with these TIDs in these slots.
     fn make_some(
         &self,
         tree: &Tree,
@@ -267,7 +267,7 @@ impl Vessel {
         Ok(())
     }
 
-    /// Gives threads descriptors and directories of their own that are the first to have such.
+    /// Unshares `files_struct` and `fs_struct` in the threads that are the first to have their own.
     fn part(&self, image: &Image) -> Result<(), VesselError> {
         let mut lists = Vec::new();
         for one in &image.apart {
@@ -291,7 +291,8 @@ impl Vessel {
         self.control.run_all(&lists, self.pidfd(), self.timeout)
     }
 
-    /// Ends the leader if it has ended on the source while others run. The first of these takes its place in what is to come.
+    /// Makes the leader exit if it had exited on the source while other threads ran. The first live thread executes
+    /// later lists.
     pub(super) fn end_leader(&mut self, image: &Image) -> Result<(), VesselError> {
         let Some(next) = image.first_alive().filter(|one| one.tid() != self.own_pid) else {
             return Ok(());
@@ -308,8 +309,8 @@ impl Vessel {
         self.threads.get(&tid).copied()
     }
 
-    /// The same process, whose thread `tid` executes what it is told; the first one for 0. Threads may have descriptors and
-    /// directories of their own.
+    /// Returns a handle that executes lists in the thread `tid`, or in the first thread if 0. Threads may have their
+    /// own `files_struct` and `fs_struct`.
     pub(super) fn through(&self, tid: u32) -> Result<Self, VesselError> {
         let thread = match tid {
             0 => Some(self.first),
@@ -332,37 +333,37 @@ impl Vessel {
         })
     }
 
-    /// PID on this host.
+    /// Returns the host PID.
     pub(super) fn pid(&self) -> u32 {
         self.pid
     }
 
-    /// PID in the namespace of the tree.
+    /// Returns the PID in the tree's namespace.
     pub(super) fn own_pid(&self) -> u32 {
         self.own_pid
     }
 
-    /// TID on this host of the thread `tid`.
+    /// Returns the host TID of the thread `tid`.
     pub(super) fn host_tid(&self, tid: u32) -> Option<u32> {
         self.thread(tid).map(|one| one.host_tid)
     }
 
-    /// The addresses that the module unmaps at the thaw.
+    /// Returns the address range that the module unmaps at the thaw.
     pub(super) fn stub(&self) -> Range<u64> {
         self.control.stub()
     }
 
-    /// The process, to be waited for.
+    /// Returns the pidfd of the process.
     pub(super) fn pidfd(&self) -> BorrowedFd<'_> {
         self.pidfd.as_fd()
     }
 
-    /// The address in the vessel at which a list lies.
+    /// Returns the vessel address at which a list is placed.
     pub(super) fn list_address(&self) -> u64 {
         self.control.list_address()
     }
 
-    /// Executes a list in the first thread, to the end.
+    /// Executes a list in the first thread. Fails unless all entries complete.
     pub(super) fn run(&self, list: &List) -> Result<Answers, VesselError> {
         if list.is_empty() {
             return Ok(Answers::default());
@@ -378,7 +379,7 @@ impl Vessel {
             .try_for_each(|part| self.run(part).map(|_| ()))
     }
 
-    /// Executes a single call.
+    /// Executes a single system call.
     pub(super) fn call(
         &self,
         what: &'static str,
@@ -390,21 +391,21 @@ impl Vessel {
         Ok(self.run(&list)?.of(call))
     }
 
-    /// Lets the process live on when its parent ends.
+    /// Clears `PR_SET_PDEATHSIG`, so that the process survives its parent.
     pub(super) fn let_live(&self) -> Result<(), VesselError> {
         const PR_SET_PDEATHSIG: u64 = 1;
         self.call("live on", libc::SYS_prctl, args![PR_SET_PDEATHSIG, 0])?;
         Ok(())
     }
 
-    /// Ends the process. It executes nothing after this.
+    /// Makes the process exit.
     pub(super) fn exit(&self) -> Result<(), VesselError> {
         let mut list = List::new();
         list.call("end", libc::SYS_exit_group, args![0]);
         self.run_last(&list)
     }
 
-    /// Executes a list at whose end the process has ended.
+    /// Executes a list that terminates the process, and waits for the exit.
     pub(super) fn run_last(&self, list: &List) -> Result<(), VesselError> {
         self.control.submit_last(self.first.slot, list)?;
         if process::pidfd_wait(self.pidfd(), self.timeout) {
@@ -414,10 +415,10 @@ impl Vessel {
         Err(VesselError::Timeout { what })
     }
 
-    /// Forgets a child that has ended.
+    /// Reaps a child that has exited.
     pub(super) fn reap(&self, child: &Vessel) -> Result<(), VesselError> {
         const WALL: u64 = 0x4000_0000;
-        // It is in the same PID namespaces, or below.
+        // The child is in the same PID namespace or a nested one.
         let name = match self.inner.len().checked_sub(1) {
             None => Some(child.own_pid),
             Some(place) => child.inner.get(place).map(|one| one.number.get()),
@@ -429,11 +430,11 @@ impl Vessel {
 
     /// Kills the process.
     pub(super) fn kill(&self) {
-        // A process that is already gone is what was wanted.
+        // A process that is already gone is not an error.
         let _: Result<(), io::Error> = process::pidfd_send_signal(self.pidfd(), libc::SIGKILL);
     }
 
-    /// Takes away what would limit the building. The limits of the process come at the end.
+    /// Lifts the resource limits during restore. The process's own limits are set at the end.
     pub(super) fn relax_limits(&self, descriptors: u64) -> Result<(), VesselError> {
         let pid = self.pid;
         for resource in 0..pmig_wire::process::LIMIT_COUNT as u32 {
@@ -445,14 +446,14 @@ impl Vessel {
                     process::set_limit(pid, resource, descriptors, hard).map_err(what())?;
                 }
             } else if process::set_limit(pid, resource, u64::MAX, u64::MAX).is_err() {
-                // Without CAP_SYS_RESOURCE as much as there is.
+                // Without `CAP_SYS_RESOURCE`, raise it to the hard limit.
                 process::set_limit(pid, resource, hard, hard).map_err(what())?;
             }
         }
         Ok(())
     }
 
-    /// Makes the mappings of the process at `place`; of a child that inherits contents, those that it has not.
+    /// Creates the mappings of the process at index `place`, except those that it inherits.
     pub(super) fn fill(&self, tree: &Tree, place: usize, store: &Store) -> Result<(), VesselError> {
         let Some(image) = tree.processes.get(place) else {
             return Err(VesselError::Incomplete(Kind::Process));
@@ -476,8 +477,8 @@ impl Vessel {
             id if parent.is_some_and(|parent| parent.process.executable.get() == id) => None,
             id => Some(store.number_of(id)?),
         };
-        // Before anything is mapped: the executable cannot be replaced while the earlier one, which may be the same file, is
-        // mapped (replace_mm_exe_file() of kernel/fork.c).
+        // Before anything is mapped: the executable cannot be replaced while the previous one, which may be the same
+        // file, is mapped (replace_mm_exe_file(), kernel/fork.c).
         memory::set_boundaries(self, image, executable)?;
         memory::map_vdso(self, image, parent)?;
         memory::map_all(self, image, store, &kept)?;
@@ -485,8 +486,8 @@ impl Vessel {
         memory::verify(self, image)
     }
 
-    /// Does what is left when all processes are there and their pages have arrived: descriptors, directories, locks, timers,
-    /// scheduling, limits, credentials.
+    /// Restores the state that needs all processes and their pages: memory attributes, locks, signal actions, timers,
+    /// limits, credentials and scheduling.
     pub(super) fn finish(
         &self,
         tree: &Tree,
@@ -531,7 +532,7 @@ impl Vessel {
         self.set_scheduling(image)
     }
 
-    /// Changes to the directories of the process, unless another one has the same.
+    /// Restores each `fs_struct` that this process is the first to have.
     pub(super) fn change_directories(
         &self,
         tree: &Tree,
@@ -547,7 +548,8 @@ impl Vessel {
         Ok(())
     }
 
-    /// Places the descriptors, unless another process has the same. The keeper is still there.
+    /// Installs the file descriptors of each table that this process is the first to have. The restore helper must
+    /// still be alive.
     pub(super) fn place_files(
         &self,
         keeper: &Vessel,
@@ -570,7 +572,7 @@ impl Vessel {
         Ok(())
     }
 
-    /// Signal actions and personality.
+    /// Restores signal actions, personality and the subreaper flag.
     fn set_actions(&self, image: &Image) -> Result<(), VesselError> {
         const PR_SET_CHILD_SUBREAPER: u64 = 36;
         let mut list = List::new();
@@ -589,7 +591,7 @@ impl Vessel {
         Ok(())
     }
 
-    /// Takes the signals that the making of children has left. All signals are blocked.
+    /// Discards the pending signals that creating children has caused. All signals are blocked.
     fn forget_signals(&self) -> Result<(), VesselError> {
         loop {
             let mut list = List::new();
@@ -603,7 +605,7 @@ impl Vessel {
         }
     }
 
-    /// What the agent sets from outside.
+    /// Applies the settings that the agent writes through procfs.
     fn set_by_agent(&self, image: &Image) -> Result<(), VesselError> {
         let pid = self.pid;
         let write = |name: &str, value: String| {
@@ -621,7 +623,7 @@ impl Vessel {
         Ok(())
     }
 
-    /// How threads are scheduled; last, since a thread of low priority is slow.
+    /// Restores the scheduling of all threads. This comes last, since a low-priority thread is slow.
     fn set_scheduling(&self, image: &Image) -> Result<(), VesselError> {
         for one in &image.threads {
             let tid = one.tid();
@@ -645,7 +647,7 @@ impl Vessel {
         Ok(())
     }
 
-    /// The resource limits, set by the vessel for itself while it still may.
+    /// Has the vessel set its own resource limits while it is still privileged.
     fn set_limits(&self, image: &Image) -> Result<(), VesselError> {
         let mut list = List::new();
         for (resource, limit) in image.limits.limits.iter().enumerate() {

@@ -1,6 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! What inotify instances and fanotify groups watch. The agent adds it, last of all: nothing that is done to files before is
-//! told.
+//! Restores inotify watches and fanotify marks. The agent adds them last, so that the restore itself causes no events.
 
 use super::check::Report;
 use super::groups;
@@ -26,7 +25,7 @@ use std::ffi::CString;
 use std::os::fd::AsFd;
 use std::os::fd::BorrowedFd;
 
-/// The paths of all that is watched, with its types.
+/// Returns the path and file type of every watch and mark.
 fn watched(tree: &Tree) -> impl Iterator<Item = (&[u8], u32)> {
     let watches = tree.watches.iter();
     let watches = watches.map(|one| (one.path.as_slice(), one.watch.mode.get()));
@@ -35,7 +34,7 @@ fn watched(tree: &Tree) -> impl Iterator<Item = (&[u8], u32)> {
     watches.chain(marks).filter(|(path, _)| !path.is_empty())
 }
 
-/// Whether what is watched is here, and of the same kind.
+/// Checks that the watched files exist with the same type.
 pub(super) fn check(tree: &Tree, report: &mut Report) {
     for (path, mode) in watched(tree).filter(|(path, _)| !groups::will_be_there(tree, path)) {
         let object = display(path);
@@ -51,7 +50,7 @@ pub(super) fn check(tree: &Tree, report: &mut Report) {
     }
 }
 
-/// Whether what is watched will be another file: a copy has its name only when the processes run.
+/// Reports watched files that would be copied: a staged file gets its name only when the processes run.
 pub(super) fn check_copies(tree: &Tree, plan: &Plan, report: &mut Report) {
     let copied = tree
         .files
@@ -65,7 +64,7 @@ pub(super) fn check_copies(tree: &Tree, plan: &Plan, report: &mut Report) {
     }
 }
 
-/// Adds all of it. `node` gives the process at a place, which has its descriptors.
+/// Adds all watches and marks. `node` returns the vessel at a process index, with its file descriptors installed.
 pub(super) fn watch<'a>(
     tree: &Tree,
     node: impl Fn(usize) -> Result<&'a Vessel, VesselError>,
@@ -90,7 +89,7 @@ pub(super) fn watch<'a>(
     Ok(())
 }
 
-/// Fills an inotify instance.
+/// Adds the watches of an inotify instance.
 fn instance(tree: &Tree, of: &OpenFile, instance: BorrowedFd<'_>) -> Result<(), VesselError> {
     let of_instance = |one: &&Watch| one.watch.file.get() == of.id();
     let mut watches: Vec<&Watch> = tree.watches.iter().filter(of_instance).collect();
@@ -112,7 +111,7 @@ fn display(path: &[u8]) -> String {
     String::from_utf8_lossy(path).into_owned()
 }
 
-/// The path without links to what is watched, if that is of the type `mode`.
+/// Resolves the symlinks in a watched path, and checks that the file has the type `mode`.
 fn place(kind: Kind, path: &[u8], mode: u32) -> Result<CString, VesselError> {
     if path.is_empty() {
         return Err(VesselError::Incomplete(kind));
@@ -146,8 +145,8 @@ fn add(instance: BorrowedFd<'_>, one: &Watch) -> Result<(), VesselError> {
     }
 }
 
-/// Marks a file: what is told of it, then what is not. What is ignored until the file changes is not ignored any more if somebody
-/// has it open for writing; the kernel takes that for a change.
+/// Adds a mark's event mask, then its ignore mask. An ignore mask that does not survive modification is cleared if the
+/// file is open for writing, which the kernel treats as a modification.
 fn mark(group: BorrowedFd<'_>, one: &Mark) -> Result<(), VesselError> {
     let path = place(Kind::FanotifyMark, &one.path, one.mark.mode.get())?;
     let flags = one.mark.flags.get();

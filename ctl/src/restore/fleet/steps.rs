@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The making of processes, step by step as planned.
+//! Executes the steps of the fork plan.
 
 use super::Fleet;
 use super::Unlisted;
@@ -49,7 +49,7 @@ impl Fleet {
         }
     }
 
-    /// Whether the process at `place` has still to make others, which get its pages by that.
+    /// Returns whether the process at index `place` has yet to fork others, which inherit its pages.
     pub fn is_maker(&self, place: usize) -> bool {
         let mut steps = self.steps.iter();
         steps.any(|step| matches!(step, Step::Make { by, .. } if *by == Who::Node(place)))
@@ -88,7 +88,8 @@ impl Fleet {
         }
         let mut vessel = match self.init.take_if(|init| pid == init.own_pid()) {
             Some(init) => {
-                // It has made the keeper, and got from it all that others get by being made.
+                // It forked the restore helper with `CLONE_FILES | CLONE_FS`, so it already has what the others
+                // inherit.
                 let what = "part with the keeper";
                 init.call(what, libc::SYS_unshare, args![kinship::HELPS])?;
                 init
@@ -106,11 +107,11 @@ impl Fleet {
             groups.admit(image.pid(), vessel.pid())?;
         }
         if let Some(image) = image {
-            // Before it has threads: they see the same.
+            // Before it has threads, so that they share its namespaces.
             let maker = match by {
                 Who::Node(maker) => tree.processes.get(maker),
                 Who::Helper(_) => {
-                    // That sees what whoever made it did.
+                    // A helper has the namespaces of whichever process forked it.
                     let from = (&self.keeper, &self.store);
                     self.spaces.leave(&vessel, from)?;
                     None
@@ -137,9 +138,10 @@ impl Fleet {
         Ok(())
     }
 
-    /// Prepares the next process that has the memory of another one than its maker, when all are there: the records that the
-    /// module has to be given before the next one; none if all have what they share. For each of its threads, whoever has the
-    /// memory, and the signal actions if they are shared, makes a helper, which has got both from it.
+    /// Prepares the next process that shares its address space with a process other than its creator. All processes
+    /// must exist. For each of its threads, the owner of the address space (and of the signal handlers, if shared)
+    /// clones a helper that shares them. Returns the records that the module must get before the next call, or `None`
+    /// when no such process is left.
     pub fn share_memory(&mut self, tree: &Tree) -> Result<Option<Vec<u8>>, VesselError> {
         let Some(place) = self.apart.pop_first() else {
             return Ok(None);
@@ -171,7 +173,7 @@ impl Fleet {
         Ok(Some(crate::image::exchanges(&helpers)))
     }
 
-    /// Lets a helper end whose child another process adopts.
+    /// Makes a helper exit so that its child is reparented to `adopter`.
     fn adopt(
         &mut self,
         helper: usize,
@@ -207,13 +209,13 @@ impl Fleet {
     }
 }
 
-/// The child that has ended at `place`, behind the processes.
+/// Returns the zombie at index `place`. Zombies are indexed after the processes.
 fn zombie(tree: &Tree, place: usize) -> Option<&Zombie> {
     let index = place.checked_sub(tree.processes.len())?;
     tree.zombies.get(index)
 }
 
-/// What is to be seen of a child when it has ended.
+/// Sets the `comm` of a future zombie.
 fn dress(vessel: &Vessel, zombie: Option<&Zombie>) -> Result<(), VesselError> {
     const PR_SET_NAME: u64 = 15;
     let Some(zombie) = zombie else { return Ok(()) };

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Directories, links and devices in mounts that have files of their own.
+//! Restores directories, symlinks and device nodes in mounts whose contents migrate.
 
 use super::path_of;
 use crate::image::is_whiteout;
@@ -33,7 +33,7 @@ use std::io;
 use std::os::fd::AsFd;
 use std::os::fd::BorrowedFd;
 
-/// Removes all that is in a directory.
+/// Removes the contents of a directory.
 pub(super) fn empty(inside: &mut Dir) -> nix::Result<()> {
     let names: Vec<CString> = inside
         .iter()
@@ -41,7 +41,7 @@ pub(super) fn empty(inside: &mut Dir) -> nix::Result<()> {
         .map(|entry| entry.file_name().to_owned())
         .filter(|name| !matches!(name.to_bytes(), b"." | b".."))
         .collect();
-    // Copies of files that are on their way would be lost.
+    // Staged files would be lost.
     if names
         .iter()
         .any(|name| name.to_bytes().starts_with(b".pmig-"))
@@ -54,7 +54,7 @@ pub(super) fn empty(inside: &mut Dir) -> nix::Result<()> {
     Ok(())
 }
 
-/// Removes something, with all that is in it.
+/// Removes a file, or a directory recursively.
 fn remove_all(directory: BorrowedFd<'_>, name: &[u8]) -> nix::Result<()> {
     match unlinkat(directory, name, UnlinkatFlags::NoRemoveDir) {
         Err(Errno::EISDIR) => {}
@@ -68,7 +68,8 @@ fn remove_all(directory: BorrowedFd<'_>, name: &[u8]) -> nix::Result<()> {
 }
 
 pub(super) fn make_node(one: &Node) -> io::Result<()> {
-    // Whoever may write there could put a link on the way. There may be no procfs yet to reach it by.
+    // Anyone with write access could plant a symlink in the path. procfs may not be mounted yet, so use the fd
+    // directly.
     let parent = Parent::of(&one.path)?;
     let (directory, name) = parent.entry(&one.path);
     let node = &one.node;
@@ -86,7 +87,7 @@ pub(super) fn make_node(one: &Node) -> io::Result<()> {
         }
     };
     match made {
-        // The root of the mount, or what was there before. Where a link was, root would follow it.
+        // The root of the mount, or an existing node. The type must match, or root could follow a symlink.
         Err(Errno::EEXIST) => {
             let found = fstatat(directory, name, AtFlags::AT_SYMLINK_NOFOLLOW)?;
             if found.st_mode & libc::S_IFMT != kind {
@@ -110,7 +111,7 @@ pub(super) fn make_node(one: &Node) -> io::Result<()> {
     Ok(utimensat(directory, name, &time, &time, stay)?)
 }
 
-/// Whether two nodes differ in no more than can be changed.
+/// Returns whether one node can be updated to the other in place.
 fn is_same(one: &Node, other: &Node) -> bool {
     let kind = |one: &Node| one.node.mode.get() & libc::S_IFMT;
     (kind(one), one.node.special, &one.target) == (kind(other), other.node.special, &other.target)
@@ -122,9 +123,10 @@ fn remove_node(one: &Node) -> io::Result<()> {
     Ok(remove_all(directory, name)?)
 }
 
-/// Brings what is in the mounts up to date, for a thread that sees them: `before` is the survey.
+/// Updates the contents of the mounts from the survey `before` to `tree`. The calling thread must be in their
+/// namespace.
 pub(in crate::restore) fn refresh<'a>(before: &'a Tree, tree: &'a Tree) -> Result<(), VesselError> {
-    // What takes the place of something that is gone has two nodes.
+    // A file that replaces a deleted one has two nodes: a whiteout and itself.
     let by_name = |tree: &'a Tree| -> HashMap<(&'a [u8], bool), &'a Node> {
         let nodes = tree.nodes.iter();
         nodes.map(|one| (name_of(one), one)).collect()
@@ -136,7 +138,7 @@ pub(in crate::restore) fn refresh<'a>(before: &'a Tree, tree: &'a Tree) -> Resul
         let what = VesselError::agent(format!("remove {}", path_of(&one.path).display()));
         remove_node(one).map_err(what)?;
     }
-    // What was gone then has been removed: there may be copies of files in its place by now.
+    // Whiteouts of the survey are already applied, and staged files may be in their place by now.
     let is_done = |one: &Node| is_whiteout(&one.node) && then.contains_key(&name_of(one));
     make_nodes(tree, is_done).map_err(VesselError::agent("make what is in mounts"))
 }
@@ -145,9 +147,9 @@ fn name_of(one: &Node) -> (&[u8], bool) {
     (&one.path, is_whiteout(&one.node))
 }
 
-/// Makes what is in the mounts that have files of their own and is not done, and changes what is there already.
+/// Creates or updates all nodes, except those for which `is_done` holds.
 pub(super) fn make_nodes(tree: &Tree, is_done: impl Fn(&Node) -> bool) -> io::Result<()> {
-    // What something else is mounted on is hidden.
+    // Skip nodes that another mount covers.
     let is_hidden = |node: &&Node| {
         let mut at = tree.mounts.iter().filter(|one| one.path == node.path);
         at.any(|one| !one.source.has_own_files())

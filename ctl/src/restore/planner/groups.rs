@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Which process groups the processes are born in, and go to.
+//! Plans which process groups the processes inherit and join.
 
 use super::Planner;
 use crate::restore::plan::is_born_in_group;
@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::collections::HashSet;
 
 impl Planner<'_> {
-    /// Whether somebody can go to the process group `group`, which was given its number in `space`, or begin it.
+    /// Returns whether `who` can join or create the process group `group`, whose PGID was allocated in `space`.
     pub(super) fn may_join(&self, who: Who, group: u32, space: u32) -> bool {
         let own = self.standing(who);
         let mut all = self.standing.values().filter(|other| other.group == group);
@@ -30,11 +30,11 @@ impl Planner<'_> {
         is_born_in_group(self.nodes, node)
     }
 
-    /// See [`Planner::birth_groups`]: who cannot name the group has it from his maker.
+    /// Computes [`Planner::birth_groups`]. A process that cannot name its group inherits it from its creator.
     pub(super) fn find_birth_groups(&self) -> Vec<Option<(u32, u32)>> {
         let mut all: Vec<Option<(u32, u32)>> = vec![None; self.nodes.len()];
         if self.nodes.iter().any(|node| self.is_born_in_group(node)) {
-            // Children come last.
+            // Children follow their parents in `nodes`.
             for place in (0..self.nodes.len()).rev() {
                 let node = self.node(place);
                 let own = (node.group, node.group_space);
@@ -48,8 +48,8 @@ impl Planner<'_> {
         all
     }
 
-    /// Lets those be made last among their siblings who are to be made in a process group, or make somebody who is: its leader has to be
-    /// there.
+    /// Orders a node after its siblings if it or a descendant must inherit a process group, since the leader has to
+    /// exist first.
     pub(super) fn put_off(&mut self) {
         let mut waits: Vec<bool> = self.birth_groups.iter().map(Option::is_some).collect();
         if !waits.contains(&true) {
@@ -71,8 +71,8 @@ impl Planner<'_> {
         self.birth_groups.get(place).copied().flatten()
     }
 
-    /// Whether a node cannot go to the process group that a child has to be made in: it leads a session by now, or nobody leads the group
-    /// yet.
+    /// Returns whether a node cannot join the process group that `child` must inherit: it already leads a session, or
+    /// the group has no leader yet.
     pub(super) fn needs_helper(&self, place: usize, child: usize) -> bool {
         let own = self.node(place).pid;
         let is_other = self
@@ -81,7 +81,7 @@ impl Planner<'_> {
         (is_other && Self::flag(&self.leads, place)) || !self.can_be_born(child)
     }
 
-    /// Whether the process group that a node has to be made in is there, or can be, and so is its PID namespace.
+    /// Returns whether the node's PID namespace and the process group that it must inherit exist or can be created.
     pub(super) fn can_be_born(&self, place: usize) -> bool {
         let node = self.node(place);
         let is_made = |pid: u32| {
@@ -96,7 +96,7 @@ impl Planner<'_> {
             })
     }
 
-    /// Brings whoever makes a node next into the process group that this has to be made in.
+    /// Moves `by` into the process group that the node must inherit.
     pub(super) fn prepare_birth(&mut self, place: usize, by: Who) {
         let is_elsewhere = |(group, _): &(u32, u32)| self.standing(by).group != *group;
         let Some((group, space)) = self.birth_group(place).filter(is_elsewhere) else {
@@ -105,7 +105,7 @@ impl Planner<'_> {
         let leader = match self.leader_of(group) {
             _ if self.has_group(group) => None,
             Some(leader) => Some(Who::Node(leader)),
-            // The first group of a session comes with that.
+            // `setsid` creates the first group of a session.
             None if self.nodes.iter().any(|node| node.session == group) => None,
             None if sees(self.nodes, self.standing(by).space, space) => {
                 Some(Who::Helper(self.helper(by, group)))
@@ -113,7 +113,7 @@ impl Planner<'_> {
             None => None,
         };
         for who in leader.into_iter().chain([by]) {
-            // If that is not possible, the node is found in another group in the end.
+            // If this is impossible, the final check finds the node in the wrong group.
             if self.standing(who).group != group && self.may_join(who, group, space) {
                 let number = group;
                 self.step(Step::Group { who, number });
@@ -125,14 +125,14 @@ impl Planner<'_> {
         self.standing.values().any(|own| own.group == group)
     }
 
-    /// Brings all into their groups. Everybody is there.
+    /// Moves all processes into their groups. All must exist.
     pub(super) fn groups(&mut self) {
         let mut sessions: BTreeMap<u32, u32> = BTreeMap::new();
         for node in self.nodes {
             sessions.entry(node.group).or_insert(node.session);
         }
         for (group, session) in sessions {
-            // Whoever leads a session leads its first group; the common one is there from the beginning.
+            // A session leader leads its first group, and the common group exists from the start.
             if group == session || group == COMMON {
                 continue;
             }
@@ -152,7 +152,7 @@ impl Planner<'_> {
             };
             self.step(Step::Group { who, number: group });
         }
-        // Who leads a group and is in another goes there last, and somebody stays behind in the meantime.
+        // A leader that belongs to another group moves last, while a helper keeps its target group alive.
         let nodes = self.nodes;
         let moves = |node: &Node| {
             let is_own = node.group == node.pid || node.session == node.pid;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Mappings, descriptors, boundaries of real vessels.
+//! Tests the mappings, file descriptors and address space boundaries of real vessels.
 
 use crate::image::PipeBytes;
 use crate::image::UnixEnd;
@@ -230,21 +230,21 @@ fn descriptors_get_their_numbers() {
     );
     assert_eq!(status(pid, "Umask:"), "0077");
 
-    // Descriptors of one description share their position.
+    // File descriptors of one open file share their position.
     let take = |fd| vessel.copy(fd);
     let mut first = take(3);
     let mut text = [0; 3];
     first.read_exact(&mut text).expect("read");
     assert_eq!(&text, b"456");
     assert_eq!(info(901, "pos:"), "7");
-    // The pipe holds what waited, and its size.
+    // The pipe has its queued data and its size.
     let mut pipe = take(4);
     let mut text = [0; 10];
     pipe.read_exact(&mut text).expect("read");
     assert_eq!(&text, b"hello pipe");
     let size = crate::sys::file::pipe_size(std::os::fd::AsFd::as_fd(&pipe)).expect("size");
     assert_eq!(size, 131072);
-    // A pipe whose writers are gone is at its end.
+    // A pipe without writers is at end of file.
     assert_eq!(take(7).read(&mut text).expect("read"), 0);
     let mut log = take(1);
     log.write_all(b"more").expect("write");

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Real vessels on this machine, looked at through /proc.
+//! Tests with real vessels, inspected through /proc.
 
 mod build;
 mod plan;
@@ -31,7 +31,7 @@ fn root_follows_no_link_of_a_user() {
     fs::write(&secret, "of root").expect("write");
     fs::set_permissions(&secret, fs::Permissions::from_mode(0o600)).expect("chmod");
     std::os::unix::fs::symlink(&secret, &link).expect("a link");
-    // Whose the link is here, and whose the file was there.
+    // The owner of the symlink here, and of the file on the source.
     for (owner, there, is_opened) in [(0, 0, true), (1234, 0, false), (0, 1234, false)] {
         std::os::unix::fs::lchown(&link, Some(owner), None).expect("chown");
         let mut image = image(free_pid(1));
@@ -114,7 +114,7 @@ fn a_thousand_threads_have_their_tids() {
     add_threads(&mut image, pid + 1..pid + 1000);
     let start = std::time::Instant::now();
     let mut vessel = vessel(&image, &SpawnOptions::default());
-    // Some ended, some came until the process was frozen.
+    // Some threads exited and others started before the freeze.
     image.threads.truncate(899);
     add_threads(&mut image, std::iter::once(pid + 1000));
     vessel.build(&image).expect("build");
@@ -128,7 +128,7 @@ fn a_thousand_threads_have_their_tids() {
     assert_eq!(vessel.host_tid(pid + 5), Some(pid + 5));
 }
 
-/// In a namespace, where all numbers are free.
+/// Uses a PID namespace, where all TIDs are free.
 #[test]
 #[ignore = "needs root and a kernel.threads-max of 20000"]
 fn ten_thousand_threads_have_their_tids() {
@@ -277,7 +277,7 @@ fn a_thread_becomes_its_user() {
     let mut vessel = vessel(&image, &SpawnOptions::default());
     vessel.build(&image).expect("build");
     vessel.finish(&image).expect("finish");
-    // The user must not reach the memory that it shares with others, which may be root still.
+    // The user must not reach the control memory, which vessels that are still root share.
     let owner = |name: &str| fs::metadata(format!("/proc/{pid}/{name}")).expect("proc");
     assert_eq!(owner("mem").uid(), 0);
     for tid in [pid, pid + 1] {
@@ -326,7 +326,7 @@ fn a_vessel_outlives_its_release() {
     let pid = vessel.pid();
     assert_ne!(status(pid, "PPid:"), std::process::id().to_string());
     vessel.0.release();
-    // Asleep, or on its way there.
+    // Sleeping, or about to.
     let state = status(pid, "State:");
     assert!(state.starts_with(['S', 'R']), "{state}");
     let pidfd = process::pidfd_open(pid).expect("lives");
@@ -348,7 +348,7 @@ fn a_killed_vessel_is_noticed() {
     );
 }
 
-/// The parents, sessions and groups of a tree with a daemon, a pipeline and children that have ended.
+/// Restores the parents, sessions and groups of a tree with a daemon, a pipeline and a zombie.
 #[test]
 #[ignore = "needs root"]
 fn a_tree_has_its_parents_sessions_and_groups() {
@@ -356,7 +356,7 @@ fn a_tree_has_its_parents_sessions_and_groups() {
     for place in [PidPlace::Auto, PidPlace::Namespace] {
         let first = free_pid(16);
         let mut tree = image(first);
-        // PID, parent, group, session; the first is none that is moved.
+        // PID, parent, group, session. These two leaders are not in the tree.
         let (gone_session, gone_group) = (first + 10, first + 11);
         for (pid, parent, group, session) in [
             (first + 1, first, first + 1, first),
@@ -409,7 +409,7 @@ fn a_tree_has_its_parents_sessions_and_groups() {
         assert!(status(zombie, "State:").starts_with('Z'));
         assert_eq!(status(zombie, "Name:"), "ended");
         assert_eq!(status(zombie, "PPid:"), host(1).to_string());
-        // Nobody else is left below them.
+        // No helper is left among their children.
         for place in 0..tree.processes.len() {
             let pid = host(place);
             let path = format!("/proc/{pid}/task/{pid}/children");
@@ -423,7 +423,7 @@ fn a_tree_has_its_parents_sessions_and_groups() {
     }
 }
 
-/// A child that inherits memory, and its own child that does not: it runs another program.
+/// A child inherits memory; its own child has called `execve` and does not.
 #[test]
 #[ignore = "needs root"]
 fn a_child_of_an_heir_has_its_own_memory() {

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Whatever processes have come to be is made again, in a world with the kernel's rules for parents, sessions and groups.
+//! Tests that the fork plan recreates any reachable process tree, in a model of the kernel's rules for parents,
+//! sessions and groups.
 
 use crate::restore::plan::nodes;
 use crate::restore::plan::plan;
@@ -21,17 +22,17 @@ struct Task {
     group: u32,
     is_zombie: bool,
     is_subreaper: bool,
-    /// Its PID namespace: the PID of the first process there, 0 for that of the host.
+    /// Its PID namespace, identified by the PID of its init; 0 for the host's.
     space: u32,
 }
 
-/// Processes by PID. 1 is init; 50 is a shell that is never moved.
+/// Processes by PID. 1 is init; 50 is a shell that never migrates.
 #[derive(Debug, Clone, Default)]
 struct World {
     tasks: BTreeMap<u32, Task>,
-    /// In which PID namespace each number was given, whether its process lives or not.
+    /// The PID namespace in which each PID was allocated, even if its process has exited.
     homes: BTreeMap<u32, u32>,
-    /// The PID namespace around each.
+    /// The parent of each PID namespace.
     around: BTreeMap<u32, u32>,
 }
 
@@ -71,7 +72,7 @@ impl World {
         self.fork_into(by, pid, self.tasks[&by].space);
     }
 
-    /// The same into another PID namespace, below its maker's: a new one if its PID is that of the space.
+    /// Forks into a descendant PID namespace, which is new if `space` equals `pid`.
     fn fork_into(&mut self, by: u32, pid: u32, space: u32) {
         assert!(self.is_free(pid), "{pid} is taken");
         let parent = self.tasks[&by];
@@ -91,14 +92,14 @@ impl World {
         assert!(self.sees(parent.space, pid));
     }
 
-    /// Whether who is in a PID namespace can name somebody.
+    /// Returns whether the ID `number` is visible in the PID namespace `space`.
     fn sees(&self, space: u32, number: u32) -> bool {
         let home = self.homes.get(&number).copied().unwrap_or(0);
         let mut all = std::iter::successors(Some(home), |space| self.around.get(space).copied());
         all.any(|around| around == space)
     }
 
-    /// The same with `CLONE_PARENT`.
+    /// Forks with `CLONE_PARENT`.
     fn fork_sibling(&mut self, by: u32, pid: u32) {
         self.fork(by, pid);
         self.task(pid).parent = self.tasks[&by].parent;
@@ -130,15 +131,15 @@ impl World {
         self.task(pid).group = group;
     }
 
-    /// Ends a process; its children get another parent.
+    /// Exits a process and reparents its children.
     fn exit(&mut self, pid: u32) {
         let space = self.tasks[&pid].space;
         if space == pid {
-            // All that are in there end with it.
+            // All processes of the namespace die with its init.
             let inside = |other: &u32| *other != pid && self.sees(pid, *other);
             let inside: Vec<u32> = self.tasks.keys().copied().filter(inside).collect();
             inside.into_iter().for_each(|pid| self.reap(pid));
-            // What is left has numbers outside only.
+            // The remaining IDs exist only in the parent namespace.
             let outside = self.around[&pid];
             let numbers = self.homes.keys().copied();
             let numbers: Vec<u32> = numbers.filter(|number| self.sees(pid, *number)).collect();
@@ -183,7 +184,7 @@ impl World {
         self.tasks.remove(&pid);
     }
 
-    /// All that can be moved: below `root`, or all.
+    /// Returns the processes to migrate: the subtree of `root`, or all.
     fn members(&self, root: Option<u32>) -> Vec<u32> {
         let below = |pid: u32| {
             let mut at = pid;
@@ -211,17 +212,17 @@ impl World {
             depth
         };
         members.sort_by_key(depth);
-        // Those that have ended come last.
+        // Zombies come last.
         members.sort_by_key(|pid| self.tasks[pid].is_zombie);
         members
     }
 
-    /// The PID namespace of the first one.
+    /// Returns the PID namespace of the first member.
     fn first_space(&self, members: &[u32]) -> u32 {
         members.first().map_or(0, |first| self.tasks[first].space)
     }
 
-    /// Where numbers were given, with 0 for the PID namespace `first`.
+    /// Returns the PID namespace of each ID, with 0 standing for `first`.
     fn homes_below(&self, first: u32) -> BTreeMap<u32, u32> {
         let own = |space: u32| if space == first { 0 } else { space };
         let all = self
@@ -290,7 +291,7 @@ fn any_deed() -> impl Strategy<Value = Deed> {
     ]
 }
 
-/// What has happened since a process was started by the shell.
+/// Returns the world after a process that the shell started has run `deeds`.
 fn lived(deeds: &[Deed]) -> World {
     let mut world = World::new();
     let mut next = 100;
@@ -365,7 +366,7 @@ fn lived(deeds: &[Deed]) -> World {
     world
 }
 
-/// Whose memory somebody leaves to those that it makes now.
+/// Returns the processes whose memory a child of `who` would inherit.
 fn has(
     inherited: &HashMap<Who, BTreeSet<usize>>,
     filled: &BTreeSet<usize>,
@@ -381,7 +382,7 @@ fn has(
     }
 }
 
-/// Carries a plan out in an empty world, as vessels do.
+/// Executes a plan in an empty world, as vessels do.
 fn carry_out(nodes: &[Node], alive: usize, plan: &Plan, homes: &BTreeMap<u32, u32>) -> World {
     const KEEPER: u32 = 10_000;
     let mut world = World::new();
@@ -391,7 +392,7 @@ fn carry_out(nodes: &[Node], alive: usize, plan: &Plan, homes: &BTreeMap<u32, u3
     let mut next = KEEPER;
     let mut filled = BTreeSet::new();
     let heirs = plan.heirs(nodes);
-    // Whose memory each has inherited, directly or from who made its maker.
+    // Whose memory each process has inherited, directly or indirectly.
     let mut inherited: HashMap<Who, BTreeSet<usize>> =
         HashMap::from([(Who::Keeper, BTreeSet::new())]);
     for step in &plan.steps {
@@ -463,11 +464,11 @@ fn check(world: &World, root: Option<u32>, late: &dyn Fn(u32) -> bool) {
         .count();
     let nodes = world.nodes(&members, &|_| false);
     let early = match plan(&nodes, alive) {
-        // Of thousands of trees with several PID namespaces, one has no plan. It is refused.
+        // About one in thousands of trees with nested PID namespaces has no plan, and is refused.
         Err(_) if nodes.iter().any(|node| node.space != 0) => return,
         early => early.expect("a plan"),
     };
-    // What a capture takes for an heir can be made as one, whoever else is.
+    // Any subset of the heirs that a capture computes must be restorable as heirs.
     let heirs = early.heirs(&world.nodes(&members, &|_| false));
     let place = |pid| members.iter().position(|member| *member == pid);
     let is_heir = |pid| place(pid).is_some_and(|place| heirs.contains(&place));
@@ -549,8 +550,8 @@ fn a_chain_may_be_longer_than_a_stack_is_deep() {
     assert!(plan.fills().eq(0..nodes.len()));
 }
 
-/// A helper that led a session was made before the parent whose memory its child inherits had any, because that child leads
-/// a session of its own.
+/// A helper that leads a session must be forked after the parent has its memory if its child inherits that memory, even
+/// if the child leads its own session.
 #[test]
 fn what_leads_a_session_inherits_as_well() {
     use Deed::*;
@@ -595,11 +596,11 @@ fn what_leads_a_session_inherits_as_well() {
     check(&world, root, &late);
 }
 
-/// As `unshare --pid --fork` in a job of a shell, or of a script that has ended.
+/// Models `unshare --pid --fork` in a shell job, or in a script that has exited.
 #[test]
 fn what_begins_a_pid_namespace_has_the_group_of_its_maker() {
     use Deed::*;
-    // 101 is the job, 102 the first process of the namespace, which makes 103 with a group and 104 with a session.
+    // 101 is the job and 102 the namespace's init, which forks 103 with its own group and 104 with its own session.
     let job = [
         Lead(0),
         Fork(0),
@@ -626,11 +627,11 @@ fn what_begins_a_pid_namespace_has_the_group_of_its_maker() {
     check(&world, Some(101), &|_| false);
 }
 
-/// Their parents have ended, and those who had adopted from their sessions adopt no more.
+/// The leaders' parents have exited, and the processes that adopted from their sessions are no longer subreapers.
 #[test]
 fn leaders_leave_those_who_adopted_from_their_sessions() {
     use Deed::*;
-    // 100 adopts 104 from the session of 102, which init adopts when 101 ends.
+    // 100 adopts 104 from the session of 102, which init adopts when 101 exits.
     let deeds = [
         Subreaper(0, true),
         Fork(0),

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Instances of io_uring in real vessels, as far as they are not the module's share.
+//! Tests io_uring instances in real vessels, except for the state that the module restores.
 
 use crate::image::RingImage;
 use crate::image::Tree;
@@ -23,7 +23,7 @@ use zerocopy::FromZeros;
 
 const READ_WRITE: u64 = vma::READ | vma::WRITE | vma::MAY_WRITE;
 
-/// Adds a ring of 8 entries, and the descriptor `fd` of it.
+/// Adds a ring of 8 entries at `fd`.
 fn add_ring(tree: &mut Tree, fd: u32, setup: u32) -> &mut RingImage {
     let flags = open::READ | open::WRITE;
     let id = add_file(tree, FileKind::IoUring, Path::new(""), flags);
@@ -45,7 +45,7 @@ fn poller(thread: u32) -> Option<RingPoller> {
     Some(poller)
 }
 
-/// A number that the kernel tells of a ring.
+/// Reads a number from the fdinfo of a ring.
 fn told(pid: u32, fd: u32, key: &str) -> Option<i64> {
     let text = fs::read_to_string(format!("/proc/{pid}/fdinfo/{fd}")).ok()?;
     let line = text.lines().find_map(|line| line.strip_prefix(key))?;
@@ -98,7 +98,7 @@ fn rings_belong_to_their_process() {
             "{maps}"
         );
     }
-    // Older kernels name the maker until the thread runs.
+    // Older kernels report the creator until the thread runs.
     let thread = |fd| loop {
         match told(pid, fd, "SqThread").expect("told") {
             maker if maker == i64::from(pid) => std::thread::yield_now(),
@@ -109,7 +109,7 @@ fn rings_belong_to_their_process() {
     assert_eq!(thread(3), thread(4));
     assert_ne!(thread(3), thread(5));
     assert_eq!(thread(6), -1);
-    // All that the program has given is there.
+    // The program's memory is in place, so its buffers can be registered.
     vessel.finish(&tree).expect("finish");
     // The thread names itself when it first runs (`io_sq_thread()`, io_uring/sqpoll.c).
     let name = || fs::read_to_string(format!("/proc/{pid}/task/{}/comm", thread(5)));

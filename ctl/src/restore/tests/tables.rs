@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Descriptors and directories that threads have of their own, and that threads and processes have in common: they are told to the
-//! module, which is not here.
+//! Tests unshared and shared `files_struct` and `fs_struct`. The module is not loaded, so only the records for it are
+//! checked.
 
 use crate::image::ApartThread;
 use crate::restore::testing::*;
@@ -15,7 +15,7 @@ use std::path::Path;
 use std::path::PathBuf;
 use zerocopy::FromZeros;
 
-/// Who is to get something of others: TIDs, and whose descriptors and directories.
+/// Returns each thread that is to share, with the owners of its `files_struct` and `fs_struct`.
 fn shares(vessel: &Vessel, tree: &Tree) -> Vec<[u32; 3]> {
     let records = vessel.0.shares(tree).expect("all are there");
     Reader::new(&records)
@@ -27,7 +27,7 @@ fn shares(vessel: &Vessel, tree: &Tree) -> Vec<[u32; 3]> {
         .collect()
 }
 
-/// Numbers and files of the descriptors of a thread.
+/// Returns the fds of a thread and their paths.
 fn descriptors(tid: u32) -> Vec<(u32, PathBuf)> {
     let entries = fs::read_dir(format!("/proc/{tid}/fd")).expect("fd");
     let mut all: Vec<(u32, PathBuf)> = entries
@@ -92,7 +92,7 @@ fn threads_have_tables_of_their_own() {
         panic!("three files");
     };
     add_descriptor(&mut tree, 3, common, 0);
-    // The first has only descriptors, the second the same and a place, the third that place, the fourth both.
+    // `a` has its own files, `b` shares them and has its own fs, `c` shares that fs, and `d` has both of its own.
     let [a, b, c, d, e] = [1, 2, 3, 4, 5].map(|index| pid + index);
     for (thread, file) in [
         ((a, a, 0), own),
@@ -105,7 +105,7 @@ fn threads_have_tables_of_their_own() {
     let mut vessel = built(&tree, &SpawnOptions::default());
     vessel.finish(&tree).expect("finish");
     assert_eq!(shares(&vessel, &tree), [[b, a, 0], [c, 0, b]]);
-    // What they are to get they have of the process for the time being.
+    // Until the module runs, they use the process's structures in place of the shared ones.
     for (tid, file, is_common) in [
         (pid, 0, true),
         (a, 1, true),
@@ -131,7 +131,7 @@ fn processes_share_with_others_than_their_parents() {
     let null = Path::new("/dev/null");
     let null = add_file(&mut tree, FileKind::MemoryDevice, null, open::READ);
     add_descriptor(&mut tree, 5, null, 0);
-    // The child of a child has what the first has; two other children have something in common.
+    // A grandchild shares with the root, and two other children share with each other.
     for (child, parent, shares) in [
         (pid + 1, pid, 0),
         (pid + 2, pid + 1, pid),
@@ -153,7 +153,7 @@ fn processes_share_with_others_than_their_parents() {
     vessel.finish(&tree).expect("finish");
     let wanted = [[pid + 2, pid, 0], [pid + 4, pid + 3, 0]];
     assert_eq!(shares(&vessel, &tree), wanted);
-    // Those of its maker for the time being.
+    // Until the module runs, each has its creator's table.
     let numbers = |pid| -> Vec<u32> { descriptors(pid).iter().map(|(fd, _)| *fd).collect() };
     let all: Vec<_> = (pid..pid + 5).map(numbers).collect();
     assert_eq!(all, [vec![5], vec![], vec![], vec![7], vec![5]]);

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Pseudo terminals of real vessels.
+//! Tests the ptys of real vessels.
 
 use crate::image::TerminalBytes;
 use crate::restore::testing::*;
@@ -23,7 +23,7 @@ use zerocopy::FromZeros;
 const ICANON: u32 = 0x2;
 const CS8_CREAD_38400: u32 = 0o60 | 0o200 | 0o17;
 
-/// A process that leads a session with a terminal: master 3, slave 4, /dev/tty 5.
+/// Returns a session leader with a pty: master at fd 3, slave at 4, /dev/tty at 5.
 fn tree(pid: u32, index: u32) -> Tree {
     let mut tree = image(pid);
     let both = open::READ | open::WRITE | open::NONBLOCK;
