@@ -99,7 +99,7 @@ impl Ahead {
 
     fn file(&self, region: Region) -> io::Result<&File> {
         let file = self.0.get(&region);
-        file.ok_or_else(|| odd("it has not come"))
+        file.ok_or_else(|| odd("the pages were not pre-copied"))
     }
 
     /// Reads pages of a process.
@@ -122,7 +122,7 @@ impl Ahead {
             let file = self.0.get(&region);
             let freed = file.map(|file| fallocate(file, how, part.start as i64, length));
             if let Some(Err(error)) = freed {
-                tracing::debug!(%error, "memory is there twice for longer than it has to");
+                tracing::debug!(%error, "cannot free pre-copied pages");
             }
         }
     }
@@ -164,7 +164,7 @@ impl Ahead {
         pages: &[PageRange],
         receive: impl FnOnce(&UnixStream) -> T,
     ) -> Result<T, VesselError> {
-        let failed = || VesselError::agent("give a process memory that has come before");
+        let failed = || VesselError::agent("load pre-copied pages into a process");
         let (there, here) = UnixStream::pair().map_err(failed())?;
         thread::scope(|scope| {
             let feeder = scope.spawn(move || self.feed(pid, pages, &here));
@@ -172,7 +172,7 @@ impl Ahead {
             // Closing the socket unblocks the feeder.
             drop(there);
             let fed = feeder.join();
-            let fed = fed.unwrap_or_else(|_| Err(io::Error::other("a thread has come to no end")));
+            let fed = fed.unwrap_or_else(|_| Err(io::Error::other("the feeder thread panicked")));
             fed.map_err(failed())?;
             Ok(received)
         })
@@ -221,7 +221,7 @@ impl Intake {
             }
             // Only the compression trailer may follow. A peer could send anything here, without end.
             if rest.read(&mut [0])? != 0 {
-                return Err(odd("something follows the last page"));
+                return Err(odd("trailing data after the last page"));
             }
         }
         Ok(count)
@@ -243,17 +243,17 @@ impl Intake {
             let length = u64::from(pages) * PAGE_SIZE;
             let is_known = magic == PAGE_MAGIC && pages <= MAX_PAGES;
             if !is_known || address.saturating_add(length) > END {
-                return Err(odd("the stream has lost its place"));
+                return Err(odd("invalid frame header in the stream"));
             }
             if pages == 0 {
                 match u32::try_from(address) {
                     Ok(0) => return Ok(magic),
-                    pid => whose = Some(pid.map_err(|_| odd("there is no such process"))?),
+                    pid => whose = Some(pid.map_err(|_| odd("invalid PID in the page stream"))?),
                 }
                 continue;
             }
             let pid = whose.filter(|_| address % PAGE_SIZE == 0);
-            let pid = pid.ok_or_else(|| odd("pages are nobody's"))?;
+            let pid = pid.ok_or_else(|| odd("pages without a PID or at an unaligned address"))?;
             let bytes = buffer.get_mut(..length as usize).unwrap_or_default();
             from.read_exact(bytes)?;
             *count += u64::from(pages);

@@ -32,7 +32,7 @@ pub(super) fn check(tree: &Tree, report: &mut Report) {
     let most = number("/proc/sys/fs/aio-max-nr").unwrap_or(u64::MAX);
     let free = most.saturating_sub(number("/proc/sys/fs/aio-nr").unwrap_or(0));
     if wanted > free {
-        let text = format!("{wanted} needed, {free} are left");
+        let text = format!("{wanted} needed, {free} available");
         report.add(&destination::AIO_LIMIT, text);
     }
     let is_tight = |one: &AioContext| !aio::has_room(one, cpus);
@@ -50,7 +50,7 @@ pub(super) fn reserve(list: &mut List, image: &Image) {
         let (start, end) = (one.start.get(), one.end.get());
         let how = MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE | MAP_FIXED_NOREPLACE;
         let arguments = args![start, end.saturating_sub(start), 0, how, u64::MAX, 0];
-        let what = format!("keep {start:x}-{end:x} for a ring of asynchronous I/O");
+        let what = format!("reserve {start:x}-{end:x} for an AIO ring");
         list.expect(what, libc::SYS_mmap, arguments, start);
     }
 }
@@ -63,7 +63,7 @@ pub(super) fn make(vessel: &Vessel, image: &Image) -> Result<(), VesselError> {
         for one in part {
             let address = list.words(&[0]);
             let arguments = args![aio::wanted(&one.context, cpus), address];
-            let what = "make a context of asynchronous I/O";
+            let what = "create an AIO context";
             list.call(what, libc::SYS_io_setup, arguments);
         }
         vessel.run(&list)?;

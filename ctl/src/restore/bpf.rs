@@ -55,11 +55,11 @@ fn map(maker: &Maker<'_>, one: &BpfImage) -> Result<(), VesselError> {
     attributes.extend(own.name);
     let place = list.data(&attributes);
     let arguments = args![bpf::MAP_CREATE, place, attributes.len()];
-    let made = list.call("make a BPF map", libc::SYS_bpf, arguments);
+    let made = list.call("create a BPF map", libc::SYS_bpf, arguments);
     let number = maker.keeper.run(&list)?.of(made) as u32;
 
     let master = process::pidfd_getfd(maker.keeper.pidfd(), number);
-    let master = master.map_err(VesselError::agent("reach a BPF map"))?;
+    let master = master.map_err(VesselError::agent("get the file descriptor of a BPF map"))?;
     if !one.elements.is_empty() {
         let filled = bpf::write(master.as_fd(), &one.elements);
         filled.map_err(VesselError::agent("fill a BPF map"))?;
@@ -67,7 +67,7 @@ fn map(maker: &Maker<'_>, one: &BpfImage) -> Result<(), VesselError> {
     if own.flags.get() & BPF_FROZEN != 0 {
         bpf::freeze(master.as_fd()).map_err(VesselError::agent("freeze a BPF map"))?;
     }
-    let (id, _) = bpf::look(master.as_fd()).map_err(VesselError::agent("look at a BPF map"))?;
+    let (id, _) = bpf::look(master.as_fd()).map_err(VesselError::agent("query a BPF map"))?;
 
     for of in maker.tree.files_of_map(one) {
         let how = match access(of) {

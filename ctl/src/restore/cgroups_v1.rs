@@ -43,7 +43,7 @@ fn mount_of(cgroup: &CgroupPath) -> Result<PathBuf, &'static str> {
     // The same unit name here is another login, or another run of the service.
     let is_unit = |name: &[u8]| name.ends_with(b".scope") || name.ends_with(b".service");
     if cgroup.components().any(is_unit) {
-        return Err("it belongs to a unit of systemd");
+        return Err("it belongs to a systemd unit");
     }
     let options = || cgroup.hierarchy.split(',');
     let is_active = cgroups_of("self")

@@ -203,7 +203,7 @@ fn limits(tree: &Tree, is_more: impl Fn(fn(&Tree) -> u64) -> bool, report: &mut 
         if count > most {
             report.add(
                 &destination::MAPPING_LIMIT,
-                format!("{count}, allowed are {most}"),
+                format!("{count}, the limit is {most}"),
             );
         }
     }
@@ -222,7 +222,7 @@ fn limits(tree: &Tree, is_more: impl Fn(fn(&Tree) -> u64) -> bool, report: &mut 
         if count > most {
             report.add(
                 &destination::TASK_LIMIT,
-                format!("{count}, allowed are {most}"),
+                format!("{count}, the limit is {most}"),
             );
         }
     }
@@ -301,7 +301,7 @@ fn deadlines(tree: &Tree, report: &mut Report) {
     let share = |one: &&Deadline| one.runtime.get() as f64 / period_of(one) as f64;
     let wanted: f64 = all.iter().map(share).sum();
     if wanted > most {
-        let text = format!("{wanted:.2} CPUs needed, at most {most:.2} can be promised");
+        let text = format!("{wanted:.2} CPUs needed, at most {most:.2} can be reserved");
         report.add(&destination::DEADLINE_TIME, text);
     }
 }
@@ -341,13 +341,13 @@ fn sandbox(tree: &Tree, report: &mut Report) {
     if lost != 0 {
         report.add(
             &destination::AGENT_CONFINED,
-            format!("it can never get the capabilities {lost:#x}"),
+            format!("its bounding set lacks the capabilities {lost:#x}"),
         );
     }
     if nix::sys::prctl::get_no_new_privs() == Ok(true)
         && threads().any(|one| one.thread.flags.get() & NO_NEW_PRIVS == 0)
     {
-        report.add(&destination::AGENT_CONFINED, "no new privileges".to_owned());
+        report.add(&destination::AGENT_CONFINED, "no_new_privs is set".to_owned());
     }
 }
 

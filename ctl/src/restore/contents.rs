@@ -74,7 +74,7 @@ pub(super) fn pieces(
         from.read_exact(header.as_mut_bytes()).map_err(lost())?;
         let magic = header.magic.get();
         if ![CONTENT_MAGIC, HOLE_MAGIC].contains(&magic) {
-            return Err(garbled("the stream has lost its place"));
+            return Err(garbled("invalid frame header in the stream"));
         }
         let id = header.file.get();
         if id == 0 {
@@ -83,17 +83,17 @@ pub(super) fn pieces(
         // Allocated lazily: most processes have no such files, and faulting the buffer in takes time.
         buffer.resize(PIECE, 0);
         let of = tree.file(id);
-        let of = of.ok_or_else(|| garbled("no such file has contents"))?;
+        let of = of.ok_or_else(|| garbled("contents for an unknown file"))?;
         if last.as_ref().is_none_or(|(known, ..)| *known != id) {
-            let found = file(of).ok_or_else(|| garbled("the file has no contents that travel"))?;
+            let found = file(of).ok_or_else(|| garbled("contents for a file that is not transferred"))?;
             last = Some((id, found.0, found.1));
         }
         let Some((_, file, most)) = &last else {
-            return Err(garbled("the file has no contents that travel"));
+            return Err(garbled("contents for a file that is not transferred"));
         };
         let (offset, length) = (header.offset.get(), header.length.get());
         if offset.checked_add(length).is_none_or(|end| end > *most) {
-            return Err(garbled("the file is not that long"));
+            return Err(garbled("contents beyond the end of the file"));
         }
         let filled = || VesselError::agent(format!("fill {}", of.display()));
         if magic == HOLE_MAGIC {

@@ -68,7 +68,7 @@ impl Control {
     pub(super) fn new(slots: usize, orders: &Orders) -> Result<Self, VesselError> {
         let size = stub_size(slots) - CODE_SIZE;
         let memory = SharedMemory::new(c"pmig-control", size as usize)
-            .map_err(VesselError::agent("make the vessel's memory"))?;
+            .map_err(VesselError::agent("create the vessel's control memory"))?;
         let control = Self {
             memory,
             stub_start: orders.stub_start,
@@ -115,7 +115,7 @@ impl Control {
     /// Allocates `count` consecutive slots and returns the first.
     pub(super) fn take_slots(&self, count: usize) -> Result<usize, VesselError> {
         if count > self.free_slots() {
-            let reason = "it has many more threads now".to_owned();
+            let reason = "its thread count has grown too much".to_owned();
             return Err(VesselError::Outgrown { reason });
         }
         Ok(self.next_slot.fetch_add(count, Ordering::Relaxed))
@@ -221,13 +221,13 @@ impl Control {
         let runs = self.word(place);
         runs.store(1, Ordering::Release);
         let mut list = List::new();
-        let what = "say where to tell of an end";
+        let what = "set clear_child_tid";
         list.call(
             what,
             libc::SYS_set_tid_address,
             args![self.in_vessel(place)],
         );
-        list.call("end a thread", libc::SYS_exit, args![0]);
+        list.call("exit a thread", libc::SYS_exit, args![0]);
         self.submit_last(slot, &list)?;
         let deadline = Instant::now() + timeout;
         while runs.load(Ordering::Acquire) != 0 {

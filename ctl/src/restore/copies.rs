@@ -123,7 +123,7 @@ impl Copies {
                 continue;
             }
             let before = Stamp::of_path(path);
-            let before = before.map_err(VesselError::agent("look at a file"))?;
+            let before = before.map_err(VesselError::agent("stat a file"))?;
             let missing = offers::missing_ways(path).0.into_iter();
             ways.extend(missing.filter_map(|path| known.get_key_value(path)));
             begun.push(Beginning {
@@ -159,11 +159,11 @@ impl Copies {
         self.ledger.has_other_root = tree.has_other_root();
         self.ledger.write()?;
         for way in ways.into_values() {
-            let what = format!("make {}", path_of(&way.path).display());
+            let what = format!("create {}", path_of(&way.path).display());
             act(tree, || make_directory(way)).map_err(VesselError::agent(what))?;
         }
         for one in begun {
-            let what = format!("begin a copy of {}", path_of(&one.entry.path).display());
+            let what = format!("stage a copy of {}", path_of(&one.entry.path).display());
             let copy = act(tree, || begin(&one)).map_err(VesselError::agent(what))?;
             self.copies.insert(one.entry.path, copy);
         }
@@ -239,7 +239,7 @@ impl Copies {
             copy.has_first_copy = true;
             if let Some(file) = &copy.file {
                 let synced = file.sync_data();
-                synced.map_err(VesselError::agent("write a copy out to storage"))?;
+                synced.map_err(VesselError::agent("sync a staged file"))?;
             }
         }
         Ok(total)

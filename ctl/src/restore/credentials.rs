@@ -21,7 +21,7 @@ pub(super) fn set_groups(list: &mut List, groups: &[u32]) {
         .collect();
     let place = list.data(&bytes);
     list.call(
-        "set the groups",
+        "set the supplementary groups",
         libc::SYS_setgroups,
         args![groups.len(), place],
     );
@@ -60,23 +60,23 @@ pub(super) fn become_user(list: &mut List, own: &ThreadCredentials, all: u64, bo
     set_groups(list, &own.groups);
     let (real, effective, saved) = (one.gid.get(), one.egid.get(), one.sgid.get());
     list.call(
-        "set the group",
+        "set the GIDs",
         libc::SYS_setresgid,
         args![real, effective, saved],
     );
     list.expect_after(
-        "set the file system group",
+        "set the fsgid",
         libc::SYS_setfsgid,
         one.fsgid.get(),
     );
     let (real, effective, saved) = (one.uid.get(), one.euid.get(), one.suid.get());
     list.call(
-        "set the user",
+        "set the UIDs",
         libc::SYS_setresuid,
         args![real, effective, saved],
     );
     list.expect_after(
-        "set the file system user",
+        "set the fsuid",
         libc::SYS_setfsuid,
         one.fsuid.get(),
     );

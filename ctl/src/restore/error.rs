@@ -8,7 +8,7 @@ use std::io;
 #[derive(Debug, thiserror::Error)]
 pub enum VesselError {
     /// Something that admission should have refused.
-    #[error("{object} cannot be made on this host")]
+    #[error("{object} cannot be restored on this host")]
     Unsupported {
         /// The object that cannot be restored.
         object: String,
@@ -70,7 +70,7 @@ pub enum VesselError {
         difference: String,
     },
     /// A mapping is not at its required address.
-    #[error("the mapping {start:x}-{end:x} is not in its place")]
+    #[error("the mapping {start:x}-{end:x} is not at its expected address")]
     Misplaced {
         /// Start address.
         start: u64,
@@ -90,7 +90,7 @@ pub enum VesselError {
         what: String,
     },
     /// A list of system calls does not fit into the shared memory.
-    #[error("a list of {size} bytes does not fit into the vessel's memory")]
+    #[error("a syscall list of {size} bytes does not fit into the vessel's memory")]
     TooLarge {
         /// Its size.
         size: usize,

@@ -46,7 +46,7 @@ pub(super) fn make(maker: &Maker<'_>, of: &OpenFile) -> Result<(), VesselError> 
         FileKind::Inotify => {
             let how = args![libc::IN_CLOEXEC];
             maker.add(of.id(), |list| {
-                let made = list.call("make an inotify instance", libc::SYS_inotify_init1, how);
+                let made = list.call("create an inotify instance", libc::SYS_inotify_init1, how);
                 finish(maker, of, list, made, |_, _| ())
             })
         }
@@ -62,7 +62,7 @@ fn fanotify(maker: &Maker<'_>, of: &OpenFile) -> Result<(), VesselError> {
         .ok_or(VesselError::Incomplete(Kind::Fanotify))?;
     maker.add(of.id(), |list| {
         let how = args![one.flags.get(), one.event_flags.get()];
-        let made = list.call("make a fanotify group", libc::SYS_fanotify_init, how);
+        let made = list.call("create a fanotify group", libc::SYS_fanotify_init, how);
         finish(maker, of, list, made, |_, _| ())
     })
 }
@@ -76,13 +76,13 @@ fn epoll(maker: &Maker<'_>, of: &OpenFile) -> Result<(), VesselError> {
             let parameters = list.words(&[u64::from(one.microseconds.get())
                 | u64::from(one.budget.get()) << 32
                 | u64::from(one.prefer) << 48]);
-            let what = "let an epoll set poll network devices";
+            let what = "set the busy-poll parameters of an epoll set";
             list.call(what, libc::SYS_ioctl, args![made, EPIOCSPARAMS, parameters]);
         }
     };
     maker.add(of.id(), |list| {
         let how = args![libc::EPOLL_CLOEXEC];
-        let made = list.call("make an epoll set", libc::SYS_epoll_create1, how);
+        let made = list.call("create an epoll set", libc::SYS_epoll_create1, how);
         finish(maker, of, list, made, fill)
     })
 }
@@ -113,12 +113,12 @@ fn eventfd(maker: &Maker<'_>, of: &OpenFile) -> Result<(), VesselError> {
     let fill = |list: &mut List, made: Call| {
         if one.count.get() != 0 {
             let count = list.words(&[one.count.get().min(MAX_COUNT)]);
-            let what = "fill an eventfd";
+            let what = "set the counter of an eventfd";
             list.expect(what, libc::SYS_write, args![made, count, 8], 8);
         }
     };
     maker.add(of.id(), |list| {
-        let made = list.call("make an eventfd", libc::SYS_eventfd2, args![0, how]);
+        let made = list.call("create an eventfd", libc::SYS_eventfd2, args![0, how]);
         finish(maker, of, list, made, fill)
     })
 }
@@ -131,7 +131,7 @@ fn signalfd(maker: &Maker<'_>, of: &OpenFile) -> Result<(), VesselError> {
     maker.add(of.id(), |list| {
         let mask = list.words(&[one.mask.get()]);
         let arguments = args![-1, mask, 8, libc::SFD_CLOEXEC];
-        let made = list.call("make a signalfd", libc::SYS_signalfd4, arguments);
+        let made = list.call("create a signalfd", libc::SYS_signalfd4, arguments);
         finish(maker, of, list, made, |_, _| ())
     })
 }
@@ -143,7 +143,7 @@ fn timerfd(maker: &Maker<'_>, of: &OpenFile) -> Result<(), VesselError> {
         .ok_or(VesselError::Incomplete(Kind::Timerfd))?;
     let mut list = List::new();
     let arguments = args![one.clock.get(), libc::TFD_CLOEXEC];
-    let made = list.call("make a timerfd", libc::SYS_timerfd_create, arguments);
+    let made = list.call("create a timerfd", libc::SYS_timerfd_create, arguments);
     let lifted = finish(maker, of, &mut list, made, |_, _| ());
     let fd = maker.keeper.run(&list)?.of(lifted) as u32;
     maker.keep(of.id(), fd);
@@ -219,7 +219,7 @@ fn set(keeper: &Vessel, fd: u32, timer: &Timerfd) -> Result<(), VesselError> {
         if progress.ticks != 0 {
             let ticks = list.words(&[progress.ticks]);
             let arguments = args![fd, TFD_IOC_SET_TICKS, ticks];
-            list.call("count expirations", libc::SYS_ioctl, arguments);
+            list.call("set the ticks of a timerfd", libc::SYS_ioctl, arguments);
         }
         keeper.run(&list)?;
         if progress.ticks == 0 || progress.expires == 0 {
@@ -333,7 +333,7 @@ impl Watcher<'_> {
         let own = entry.events.get();
         self.add(&mut list, entry, own | ANYTHING)?;
         let room = list.room(12);
-        let what = "let an epoll set report";
+        let what = "disarm a one-shot epoll entry";
         let waited = list.call(what, libc::SYS_epoll_wait, args![self.set, room, 1, 0]);
         if self.vessel.run(&list)?.of(waited) == 1 {
             return Ok(());
@@ -360,12 +360,12 @@ impl Watcher<'_> {
         let fd = entry.fd.get();
         let from = self.store.number_of(entry.target.get())?;
         let arguments = args![from, fd, libc::O_CLOEXEC];
-        list.expect("borrow a number", libc::SYS_dup3, arguments, fd.into());
+        list.expect("duplicate a file to a temporary fd", libc::SYS_dup3, arguments, fd.into());
         let event = list.data(&event(entry, events));
-        let what = format!("let an epoll set watch descriptor {fd}");
+        let what = format!("add fd {fd} to an epoll set");
         let arguments = args![self.set, operation, fd, event];
         list.call(what, libc::SYS_epoll_ctl, arguments);
-        list.call("give a number back", libc::SYS_close, args![fd]);
+        list.call("close a temporary fd", libc::SYS_close, args![fd]);
         Ok(())
     }
 }

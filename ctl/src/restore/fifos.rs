@@ -64,7 +64,7 @@ impl Drop for Names {
             let found = file::status_at(one.directory.as_fd(), &one.name);
             if found.is_ok_and(|status| (status.device, status.inode) == one.inode) {
                 if let Err(error) = file::unlink_at(one.directory.as_fd(), &one.name) {
-                    tracing::warn!(name = ?one.name, %error, "a file is left that was made");
+                    tracing::warn!(name = ?one.name, %error, "cannot remove a file that was created");
                 }
             }
         }
@@ -102,7 +102,7 @@ fn node(
     let mut list = List::new();
     let path = list.path(name);
     let arguments = args![directory, path, mode, 0];
-    let what = format!("make {}", of.display());
+    let what = format!("create {}", of.display());
     namer.begin(&mut list);
     let node = list.attempt(what.clone(), libc::SYS_mknodat, arguments);
     namer.end(&mut list);
@@ -141,17 +141,17 @@ fn fifo(
     let lifted = maker.lift(&mut list, opened);
     let number = maker.keeper.run(&list)?.of(lifted) as u32;
     let copy = |number| process::pidfd_getfd(maker.keeper.pidfd(), number);
-    let mut pipe = File::from(copy(number).map_err(failed("reach"))?);
-    let status = file::status_of(pipe.as_fd()).map_err(failed("look at"))?;
+    let mut pipe = File::from(copy(number).map_err(failed("get the file descriptor of"))?);
+    let status = file::status_of(pipe.as_fd()).map_err(failed("stat"))?;
     if status.kind() != libc::S_IFIFO {
         return Err(VesselError::FileDiffers {
             path: first.display(),
-            difference: "it is no named pipe".to_owned(),
+            difference: "it is not a FIFO".to_owned(),
         });
     }
     if is_new {
         let made = Name {
-            directory: copy(directory).map_err(failed("reach"))?,
+            directory: copy(directory).map_err(failed("get the file descriptor of"))?,
             name: CString::new(name).map_err(|_| unsupported())?,
             inode: (status.device, status.inode),
             path: first.path.clone(),
@@ -167,9 +167,9 @@ fn fifo(
         pipe.set_permissions(mode)
             .map_err(failed("set the mode of"))?;
     }
-    if file::pipe_waiting(pipe.as_fd()).map_err(failed("look into"))? != 0 {
+    if file::pipe_waiting(pipe.as_fd()).map_err(failed("read the queue length of"))? != 0 {
         let busy = io::Error::from_raw_os_error(libc::EBUSY);
-        return Err(failed("take the named pipe, into which others write,")(
+        return Err(failed("take over the non-empty FIFO")(
             busy,
         ));
     }
@@ -182,10 +182,10 @@ fn fifo(
     let path = list.path(made::own_link(number).as_bytes());
     let how = libc::O_PATH | libc::O_CLOEXEC;
     let arguments = args![libc::AT_FDCWD, path, how, 0];
-    let opened = list.call("find a named pipe", libc::SYS_openat, arguments);
+    let opened = list.call("open a FIFO with O_PATH", libc::SYS_openat, arguments);
     let lifted = maker.lift(&mut list, opened);
     if is_quiet {
-        list.call("close a named pipe", libc::SYS_close, args![number]);
+        list.call("close a FIFO", libc::SYS_close, args![number]);
     }
     let handle = maker.keeper.run(&list)?.of(lifted) as u32;
     if is_quiet {
@@ -196,10 +196,10 @@ fn fifo(
     }
     let mut list = List::new();
     for number in [handle, directory] {
-        list.call("close a named pipe", libc::SYS_close, args![number]);
+        list.call("close a FIFO", libc::SYS_close, args![number]);
     }
     if !is_quiet {
-        list.call("close a named pipe", libc::SYS_close, args![number]);
+        list.call("close a FIFO", libc::SYS_close, args![number]);
     }
     maker.keeper.run(&list)?;
     Ok(())

@@ -27,7 +27,7 @@ pub(super) fn place(vessel: &Vessel, table: &Table<'_>, store: &Store) -> Result
             let flags = if cloexec { libc::O_CLOEXEC } else { 0 };
             let from = store.number_of(descriptor.file.get())?;
             let fd = descriptor.fd.get();
-            let what = format!("place descriptor {fd}");
+            let what = format!("install fd {fd}");
             list.expect(what, libc::SYS_dup3, args![from, fd, flags], fd.into());
         }
         vessel.run(&list)?;
@@ -39,7 +39,7 @@ pub(super) fn place(vessel: &Vessel, table: &Table<'_>, store: &Store) -> Result
 pub(super) fn close_store(vessel: &Vessel, store: &Store) -> Result<(), VesselError> {
     let mut list = List::new();
     let arguments = args![store.scratch, u32::MAX, 0];
-    list.call("close descriptors", libc::SYS_close_range, arguments);
+    list.call("close the fdstore", libc::SYS_close_range, arguments);
     vessel.run(&list)?;
     Ok(())
 }
@@ -57,7 +57,7 @@ pub(super) fn directories(
     }
     let file = |id: u32| tree.file(id).filter(|of| !of.path.is_empty());
     if let Some(of) = file(own.working) {
-        let what = format!("change to {}", of.display());
+        let what = format!("chdir to {}", of.display());
         let path = tree.path_for(image, of);
         match of.is_made() {
             true => removed::change_to(vessel, what, store.number_of(of.id())?)?,
@@ -65,7 +65,7 @@ pub(super) fn directories(
         }
     }
     if let Some(of) = file(own.root).filter(|of| of.path != b"/") {
-        let what = format!("take {} as root", of.display());
+        let what = format!("chroot to {}", of.display());
         let path = tree.path_for(image, of);
         match of.is_made() {
             true => removed::take_as_root(vessel, what, store.number_of(of.id())?)?,

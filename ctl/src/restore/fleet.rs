@@ -255,16 +255,16 @@ impl Fleet {
     /// another.
     pub fn suits(&self, tree: &Tree) -> Result<(), VesselError> {
         if !layout::is_free(tree, &self.stub()) {
-            return Err(outgrown("it has mapped memory where the vessels work"));
+            return Err(outgrown("it has mapped memory at the address of the stub"));
         }
         if count(tree) + HELPERS > self.control.free_slots() {
-            return Err(outgrown("it has many more threads now"));
+            return Err(outgrown("its thread count has grown too much"));
         }
         if self.own.numbers && !self.own.terminals && !tree.terminals.is_empty() {
             return Err(outgrown("it has opened terminals"));
         }
         if !self.own.numbers && terminals::taken(tree).is_some() {
-            return Err(outgrown("a new terminal has a number that is in use here"));
+            return Err(outgrown("a new pty has an index that is in use here"));
         }
         let taken = plan::numbers(tree)
             .into_iter()
@@ -333,7 +333,7 @@ impl Fleet {
         if let Some((_, image)) = processes.find(is_odd) {
             let pid = image.pid();
             let object =
-                format!("process {pid}, which inherits memory of a parent that did not make it");
+                format!("process {pid}, which inherits memory from a parent that did not fork it");
             return Err(VesselError::Unsupported { object });
         }
         self.steps = plan.steps.clone().into();
@@ -371,7 +371,7 @@ impl Fleet {
     ) -> impl Iterator<Item = Result<Unfinished, VesselError>> + 'a {
         let copy = |id: u32| {
             let name = (self.keeper.pid(), self.store.number_of(id)?);
-            let what = VesselError::agent("copy a descriptor of the keeper");
+            let what = VesselError::agent("get a file descriptor of the restore helper");
             process::copy_descriptor(name).map_err(what)
         };
         let has_more = |end: &&InetEnd| {
@@ -616,10 +616,10 @@ impl Fleet {
         if process.exit_signal.get() != libc::SIGCHLD as u32
             && tree.place_of(process.parent_pid.get()).is_none()
         {
-            note("the end of the process is reported by SIGCHLD");
+            note("the exit signal of the process becomes SIGCHLD");
         }
         if tree.processes.iter().any(is_older_than_host) {
-            note("who looks from outside sees a wrong start time: the process is older than this host's last boot");
+            note("other processes see a wrong start time: the process is older than this host's last boot");
         }
     }
 

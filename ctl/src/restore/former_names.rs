@@ -71,6 +71,6 @@ fn through_link(
 fn inode(maker: &Maker<'_>, number: u32) -> Result<(u64, u64), VesselError> {
     let copy = process::pidfd_getfd(maker.keeper.pidfd(), number);
     let status = copy.and_then(|copy| file::status_of(copy.as_fd()));
-    let status = status.map_err(VesselError::agent("look at a file of the keeper"))?;
+    let status = status.map_err(VesselError::agent("stat a file of the restore helper"))?;
     Ok((status.device, status.inode))
 }

@@ -131,7 +131,7 @@ impl PreparedGroup {
         let end = Instant::now() + PATIENCE;
         while directory_of_group(pid) != self.directory {
             if Instant::now() > end {
-                return Err(io::Error::other(format!("systemd does not start {name}")));
+                return Err(io::Error::other(format!("systemd did not start {name} in time")));
             }
             thread::sleep(Duration::from_millis(5));
         }

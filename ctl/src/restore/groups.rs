@@ -69,7 +69,7 @@ impl Groups {
             homes: homes.collect(),
         };
         let made = groups.prepare(tree);
-        made.map_err(VesselError::agent("make control groups"))?;
+        made.map_err(VesselError::agent("create cgroups"))?;
         Ok(Some(groups))
     }
 
@@ -129,7 +129,7 @@ impl Groups {
             let directory = self.root.join(procfs::unescape_path(&one.path));
             for (name, value) in &one.settings {
                 if let Err(error) = set(&directory, name, value) {
-                    notes.push(format!("{name} of the control group {}: {error}", one.path));
+                    notes.push(format!("{name} of the cgroup {}: {error}", one.path));
                 }
             }
         }

@@ -202,7 +202,7 @@ impl Hull {
             let waiting = Pid::from_raw(self.waiting as i32);
             Ok(kill(waiting, Signal::SIGKILL)?)
         };
-        work().map_err(VesselError::agent("let podman know a container"))
+        work().map_err(VesselError::agent("register a container with podman"))
     }
 
     /// Returns the container ID.

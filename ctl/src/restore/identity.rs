@@ -33,7 +33,7 @@ impl Difference {
 
 /// The reason for refusing to open a file as root on behalf of a user.
 pub(super) const OWNER_DIFFERS: &str =
-    "the user may not open it here, and on the source it has another owner or other rights";
+    "the user may not open it here, and its owner or mode differs from the source's";
 
 /// Returns whether the file has the same owner and mode as on the source. Always true for a tree with a user namespace,
 /// whose users have the same ID mapping here and no other IDs.
@@ -51,9 +51,9 @@ fn kind_name(mode: u32) -> &'static str {
         libc::S_IFLNK => "a symbolic link",
         libc::S_IFCHR => "a character device",
         libc::S_IFBLK => "a block device",
-        libc::S_IFIFO => "a named pipe",
+        libc::S_IFIFO => "a FIFO",
         libc::S_IFSOCK => "a socket",
-        _ => "something else",
+        _ => "an unknown file type",
     }
 }
 
@@ -122,7 +122,7 @@ fn content(open: &OpenFile, status: &Status) -> Option<Difference> {
     );
     if (seconds, nanoseconds) != (status.mtime_seconds, status.mtime_nanoseconds) {
         let text = format!(
-            "changed at {}.{:09} here, at {seconds}.{nanoseconds:09} on the source",
+            "mtime {}.{:09} here, {seconds}.{nanoseconds:09} on the source",
             status.mtime_seconds, status.mtime_nanoseconds
         );
         return Some(Difference::Content(text));

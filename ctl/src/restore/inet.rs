@@ -155,7 +155,7 @@ impl Builder<'_> {
         for (level, name) in options {
             // Leave an option alone that the program has set.
             if !self.end.options.iter().any(|one| one.is(level, name)) {
-                self.set_number("let a socket have an address", (level, name), on.into());
+                self.set_number("set IP_FREEBIND or IP_TRANSPARENT", (level, name), on.into());
             }
         }
     }
@@ -179,7 +179,7 @@ impl Builder<'_> {
             if end.has(own) {
                 // The kernel doubles it.
                 let half = i32::try_from(size.get() / 2).unwrap_or(i32::MAX);
-                self.set_number("set the buffer of a socket", (libc::SOL_SOCKET, name), half);
+                self.set_number("set the buffer size of a socket", (libc::SOL_SOCKET, name), half);
             }
         }
     }
@@ -202,7 +202,7 @@ impl Builder<'_> {
                     }
                     IpAddr::V6(_) => (libc::IPV6_MULTICAST_IF, interface.to_ne_bytes().to_vec()),
                 };
-                self.set("choose the interface for groups", (level, name), &value);
+                self.set("set the multicast interface", (level, name), &value);
                 continue;
             }
             // `struct group_req`
@@ -210,7 +210,7 @@ impl Builder<'_> {
             request.resize(8, 0);
             request.extend(socket_address(SocketAddr::new(address, 0), 0));
             request.resize(8 + size_of::<libc::sockaddr_storage>(), 0);
-            self.set("join a group", (level, MCAST_JOIN_GROUP), &request);
+            self.set("join a multicast group", (level, MCAST_JOIN_GROUP), &request);
         }
     }
 
@@ -256,12 +256,12 @@ impl Builder<'_> {
         let received = inet::received(&self.end.socket, one) + u32::from(has_end);
         let first = one.receive_next.get().wrapping_sub(received);
         let buffer = |name| (libc::SOL_SOCKET, name);
-        self.set_number("make room in a socket", buffer(libc::SO_SNDBUFFORCE), ROOM);
-        self.set_number("make room in a socket", buffer(libc::SO_RCVBUFFORCE), ROOM);
-        self.tcp("repair a connection", TCP_REPAIR, REPAIR_ON);
-        self.tcp("choose a queue", TCP_REPAIR_QUEUE, RECEIVE_QUEUE);
+        self.set_number("enlarge the buffers of a socket", buffer(libc::SO_SNDBUFFORCE), ROOM);
+        self.set_number("enlarge the buffers of a socket", buffer(libc::SO_RCVBUFFORCE), ROOM);
+        self.tcp("enable TCP_REPAIR", TCP_REPAIR, REPAIR_ON);
+        self.tcp("set TCP_REPAIR_QUEUE", TCP_REPAIR_QUEUE, RECEIVE_QUEUE);
         self.tcp("set a sequence number", TCP_QUEUE_SEQ, first as i32);
-        self.tcp("choose a queue", TCP_REPAIR_QUEUE, SEND_QUEUE);
+        self.tcp("set TCP_REPAIR_QUEUE", TCP_REPAIR_QUEUE, SEND_QUEUE);
         let sent = one.send_first.get() as i32;
         self.tcp("set a sequence number", TCP_QUEUE_SEQ, sent);
         self.bind(self.end.own());
@@ -277,12 +277,12 @@ impl Builder<'_> {
         let words = agreed.flat_map(|(_, code, value)| [code, value]);
         let bytes: Vec<u8> = words.flat_map(u32::to_ne_bytes).collect();
         let option = (libc::IPPROTO_TCP, TCP_REPAIR_OPTIONS);
-        self.set("set what was agreed with the peer", option, &bytes);
+        self.set("set the negotiated TCP options", option, &bytes);
         if options(option::TIMESTAMPS) {
             // The lowest bit selects microsecond resolution.
             let micro = u32::from(options(option::MICROSECONDS));
             let stamp = one.timestamp.get() & !1 | micro;
-            self.tcp("set the time stamp", TCP_TIMESTAMP, stamp as i32);
+            self.tcp("set the TCP timestamp", TCP_TIMESTAMP, stamp as i32);
         }
     }
 }
@@ -314,7 +314,7 @@ fn make_one(maker: &Maker<'_>, end: &InetEnd) -> Result<u32, VesselError> {
         end.kind() | libc::SOCK_CLOEXEC as u32,
         protocol(end)
     ];
-    let made = list.call("make a socket", libc::SYS_socket, arguments);
+    let made = list.call("create a socket", libc::SYS_socket, arguments);
     opener.end(&mut list);
     let made = maker.lift(&mut list, made);
     let mut builder = Builder {
@@ -383,7 +383,7 @@ fn fill(
         for (name, value) in before.iter().filter(|_| index == 0) {
             let place = list.data(&value.to_ne_bytes());
             let arguments = args![number, libc::IPPROTO_TCP, *name, place, size_of::<i32>()];
-            list.call("choose a queue", libc::SYS_setsockopt, arguments);
+            list.call("set TCP_REPAIR_QUEUE", libc::SYS_setsockopt, arguments);
         }
         for piece in part.chunks(PIECE) {
             let place = list.data(piece);
@@ -431,7 +431,7 @@ pub(super) fn make(maker: &Maker<'_>) -> Result<(), VesselError> {
                 place,
                 size_of::<i32>()
             ];
-            list.call("repair a connection", libc::SYS_setsockopt, arguments);
+            list.call("enable TCP_REPAIR", libc::SYS_setsockopt, arguments);
             // Even after a failure: outside repair mode, closing the socket would notify the peer.
             maker.keeper.run(&list)?;
             filled?;

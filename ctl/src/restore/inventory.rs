@@ -84,7 +84,7 @@ impl<T: HostObject> Drop for Inventory<T> {
 
 fn forget(list: &Path) {
     if let Err(error) = fs::remove_file(list) {
-        tracing::warn!(list = %list.display(), %error, "a list of objects is left");
+        tracing::warn!(list = %list.display(), %error, "cannot remove a cleanup list");
     }
 }
 

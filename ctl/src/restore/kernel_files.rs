@@ -67,13 +67,13 @@ pub(super) fn open(keeper: &Vessel, tree: &Tree, store: &mut Store) -> Result<()
         let is_at_end = one.flags.get() & KERNEL_FILE_AT_END != 0;
         let number = open_one(keeper, store.scratch, of, is_at_end)?;
         let copy = process::pidfd_getfd(keeper.pidfd(), number);
-        let copy = File::from(copy.map_err(VesselError::agent("reach a file of the keeper"))?);
+        let copy = File::from(copy.map_err(VesselError::agent("get a file descriptor of the restore helper"))?);
         let system = fstatfs(&copy).map(|found| found.filesystem_type());
         let expected = [PROC_SUPER_MAGIC, SYSFS_MAGIC, CGROUP2_SUPER_MAGIC];
         if !system.is_ok_and(|system| expected.contains(&system)) {
             return Err(VesselError::FileDiffers {
                 path: of.display(),
-                difference: "it is no file of the kernel".to_owned(),
+                difference: "it is not on procfs, sysfs or cgroupfs".to_owned(),
             });
         }
         if let Some(trigger) = trigger(of) {
@@ -81,7 +81,7 @@ pub(super) fn open(keeper: &Vessel, tree: &Tree, store: &mut Store) -> Result<()
             let made = (&copy).write_all(trigger.as_bytes());
             let made = made.and_then(|()| (&copy).seek(position));
             made.map_err(VesselError::agent(format!(
-                "make a trigger of {}",
+                "set a PSI trigger on {}",
                 of.display()
             )))?;
         }
@@ -109,8 +109,8 @@ fn open_one(
     let what = format!("open {}", of.display());
     let fresh = list.call(what, libc::SYS_openat, arguments);
     let arguments = args![fresh, libc::F_DUPFD_CLOEXEC, scratch];
-    let lifted = list.call("move a descriptor", libc::SYS_fcntl, arguments);
-    list.call("close a descriptor", libc::SYS_close, args![fresh]);
+    let lifted = list.call("move a file descriptor", libc::SYS_fcntl, arguments);
+    list.call("close a file descriptor", libc::SYS_close, args![fresh]);
     if !of.has(open::PATH) {
         let what = format!("set flags of {}", of.display());
         let arguments = args![lifted, libc::F_SETFL, status_flags(of)];

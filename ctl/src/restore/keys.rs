@@ -81,7 +81,7 @@ pub(super) fn finish(vessel: &Vessel, image: &Image) -> Result<(), VesselError> 
     let own = keys.execute_only.get();
     if own != 0 {
         // The kernel takes the only free key for the first execute-only mapping.
-        let what = "let the kernel have a protection key";
+        let what = "allocate the execute-only protection key";
         list.call(what, libc::SYS_pkey_free, args![u32::from(own)]);
         let flags = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS;
         let arguments = args![0, PAGE_SIZE, PROT_EXEC, flags, -1, 0];

@@ -59,7 +59,7 @@ pub(super) fn reach(
     for one in &tree.labels.files {
         let number = store.number_of(one.file.get())?;
         let file = process::pidfd_getfd(keeper.pidfd(), number);
-        let file = file.map_err(VesselError::agent("reach a file of the keeper"))?;
+        let file = file.map_err(VesselError::agent("get a file descriptor of the restore helper"))?;
         all.insert(one.file.get(), file);
     }
     Ok(all)

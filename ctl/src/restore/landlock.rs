@@ -120,7 +120,7 @@ impl Domains {
         if !all.rules.is_empty() {
             let root = File::open(format!("/proc/{}/root", keeper.pid()));
             domains.root =
-                Some(root.map_err(VesselError::agent("open the root directory of the keeper"))?);
+                Some(root.map_err(VesselError::agent("open the root directory of the restore helper"))?);
         }
         let of_rules = all.rules.iter().map(|one| one.rule.file.get());
         for id in all
@@ -133,7 +133,7 @@ impl Domains {
             let file = process::pidfd_getfd(keeper.pidfd(), store.number_of(id)?);
             domains.files.insert(
                 id,
-                file.map_err(VesselError::agent("reach a file of the keeper"))?,
+                file.map_err(VesselError::agent("get a file descriptor of the restore helper"))?,
             );
         }
         Ok(domains)

@@ -42,12 +42,12 @@ pub(super) fn take(
 ) -> Result<(), VesselError> {
     with_process(vessel, from, by, |list, from| {
         for number in numbers {
-            let what = "take a file of another vessel";
+            let what = "get a file descriptor of another vessel";
             let copy = list.call(what, libc::SYS_pidfd_getfd, args![from, number, 0]);
             let arguments = args![copy, number, libc::O_CLOEXEC];
-            let what = "move a descriptor";
+            let what = "move a file descriptor";
             list.expect(what, libc::SYS_dup3, arguments, number.into());
-            list.call("close a descriptor", libc::SYS_close, args![copy]);
+            list.call("close a file descriptor", libc::SYS_close, args![copy]);
         }
     })
 }
@@ -60,7 +60,7 @@ pub(super) fn with_process(
     (keeper, store): (&Vessel, &Store),
     work: impl FnOnce(&mut List, Call),
 ) -> Result<(), VesselError> {
-    const WHAT: &str = "find a vessel";
+    const WHAT: &str = "open a pidfd of a vessel";
     let mut list = List::new();
     let held = match vessel.inner().is_empty() {
         true => None,
@@ -75,10 +75,10 @@ pub(super) fn with_process(
         }
     };
     work(&mut list, found);
-    list.call("close a descriptor", libc::SYS_close, args![found]);
+    list.call("close a file descriptor", libc::SYS_close, args![found]);
     vessel.run(&list)?;
     if let Some(number) = held {
-        keeper.call("close a descriptor", libc::SYS_close, args![number])?;
+        keeper.call("close a file descriptor", libc::SYS_close, args![number])?;
     }
     Ok(())
 }

@@ -234,9 +234,9 @@ impl Ledger {
 
     /// Writes the log to disk. Must precede the creation of anything that it names.
     pub fn write(&self) -> Result<(), VesselError> {
-        let failed = || VesselError::agent("note which files are copied");
+        let failed = || VesselError::agent("write the undo log");
         let Some(file) = &self.file else {
-            let text = "this agent has no directory for that";
+            let text = "this agent has no state directory";
             return Err(failed()(io::Error::other(text)));
         };
         self.write_to(file).map_err(failed())
@@ -279,7 +279,7 @@ impl Ledger {
     pub fn doom(&mut self, id: String) {
         self.container = Some((id, 0));
         if let Err(error) = self.write() {
-            tracing::warn!(%error, "a container may be left behind if the agent ends now");
+            tracing::warn!(%error, "a container may be left behind if the agent exits now");
         }
     }
 
@@ -314,11 +314,11 @@ impl Ledger {
         for one in &self.entries {
             let what = || String::from_utf8_lossy(&one.path).into_owned();
             let now = Stamp::of_path(&one.path)
-                .map_err(VesselError::agent(format!("look at {}", what())))?;
+                .map_err(VesselError::agent(format!("stat {}", what())))?;
             if now != one.before {
                 return Err(VesselError::FileDiffers {
                     path: what(),
-                    difference: "somebody has changed it while it was copied".to_owned(),
+                    difference: "it was modified while it was being copied".to_owned(),
                 });
             }
         }
@@ -339,7 +339,7 @@ impl Ledger {
             if let Err(error) = result {
                 let (copy, path) = (path_of(&one.temporary), path_of(&one.path));
                 tracing::error!(%error, copy = %copy.display(), path = %path.display(),
-                    "a copied file could not get its name and keeps another");
+                    "cannot rename a staged file; it keeps its temporary name");
             }
         }
         self.transient
@@ -357,7 +357,7 @@ impl Ledger {
             if self.received.contains(&one) {
                 // An earlier agent has already logged this address.
             } else if here.iter().any(|own| own.address == one.address) {
-                let text = "somebody has given it to this host meanwhile";
+                let text = "it was assigned to this host in the meantime";
                 return Err(failed()(io::Error::other(text)));
             } else {
                 self.received.push(one);
@@ -369,7 +369,7 @@ impl Ledger {
         let made = || view::outside(|| all.iter().try_for_each(Translation::make));
         match all.is_empty() {
             true => Ok(()),
-            false => made().map_err(VesselError::agent("translate connections")),
+            false => made().map_err(VesselError::agent("create conntrack NAT entries")),
         }
     }
 
@@ -378,14 +378,14 @@ impl Ledger {
     pub fn announce(&self, kernel: &mut dyn Kernel) {
         for one in &self.plugs {
             if let Err(error) = kernel.announce(one.master.unwrap_or(one.index)) {
-                tracing::warn!(%error, "the neighbours are not told of a network");
+                tracing::warn!(%error, "cannot announce a network namespace to its neighbours");
             }
         }
         let interfaces = self.arriving.iter().map(|one| one.interface);
         for interface in interfaces.collect::<BTreeSet<_>>() {
             let told = view::outside(|| Ok(kernel.announce(interface)));
             if let Err(error) = told.and_then(|told| told.map_err(io::Error::other)) {
-                tracing::warn!(%error, interface, "neighbours were not told of a new address");
+                tracing::warn!(%error, interface, "cannot announce a new address to the neighbours");
             }
         }
     }
@@ -394,12 +394,12 @@ impl Ledger {
     pub fn plug_in(&self) -> Result<(), VesselError> {
         for one in &self.plugs {
             if let Some(mode) = one.macvlan {
-                let failed = VesselError::agent("let a device pass packets");
+                let failed = VesselError::agent("set the mode of a macvlan");
                 devices::switch_over(one.index, mode).map_err(failed)?;
                 continue;
             }
             let [end, bridge] = [&one.end, &one.bridge].map(|own| String::from_utf8_lossy(own));
-            let failed = VesselError::agent(format!("put {end} into {bridge}"));
+            let failed = VesselError::agent(format!("attach {end} to {bridge}"));
             view::outside(|| devices::plug(&one.end, &one.bridge)).map_err(failed)?;
         }
         Ok(())
@@ -418,7 +418,7 @@ impl Ledger {
             };
             if let Err(error) = removed {
                 let end = String::from_utf8_lossy(&one.end);
-                tracing::error!(%error, %end, "a network that is elsewhere is still connected here");
+                tracing::error!(%error, %end, "cannot disconnect a network namespace that has migrated");
             }
         }
     }
@@ -430,17 +430,17 @@ impl Ledger {
         }
         if let Some((name, limits)) = &self.scope {
             if let Err(error) = group_place::set_limits(name, limits) {
-                tracing::warn!(%error, scope = name, "systemd does not know the limits of a scope");
+                tracing::warn!(%error, scope = name, "cannot set the limits of a scope in systemd");
             }
         }
         if let Some((id, first)) = &self.container {
             // The process has the program's start time by now.
             let adopted = podman::adopt(id, *first);
             if let Err(error) = adopted.and_then(|()| podman::set_restart(id, &self.restart)) {
-                tracing::warn!(%error, id, "podman may take a container for stopped");
+                tracing::warn!(%error, id, "podman may consider a container stopped");
             }
             if let Err(error) = podman::check_health(id) {
-                tracing::warn!(%error, id, "podman does not check whether a container is healthy");
+                tracing::warn!(%error, id, "cannot start the health check of a container");
             }
         }
         let parents = self
@@ -450,7 +450,7 @@ impl Ledger {
         for parent in parents.collect::<BTreeSet<_>>() {
             let synced = File::open(parent).and_then(|directory| directory.sync_all());
             if let Err(error) = synced {
-                tracing::warn!(%error, directory = %parent.display(), "a directory could not be written out");
+                tracing::warn!(%error, directory = %parent.display(), "cannot sync a directory");
             }
         }
         self.forget();
@@ -500,7 +500,7 @@ fn take_away(all: &[InterfaceAddress]) {
         Ok(())
     });
     if let Err(error) = done {
-        tracing::error!(%error, "addresses could not be given away");
+        tracing::error!(%error, "cannot remove migrated addresses");
     }
 }
 
@@ -512,7 +512,7 @@ fn take_away_here(all: &[InterfaceAddress]) {
     };
     for one in all.iter().filter(|one| is_in(&before, one)) {
         if let Err(error) = addresses::remove(one) {
-            tracing::error!(%error, address = %one.address, "an address could not be given away");
+            tracing::error!(%error, address = %one.address, "cannot remove a migrated address");
         }
     }
     // Removing a primary address also removes its secondaries, unless `promote_secondaries` is set
@@ -523,7 +523,7 @@ fn take_away_here(all: &[InterfaceAddress]) {
         .filter(|one| !is_in(&now, one) && !is_in(all, one))
     {
         if let Err(error) = addresses::add(one) {
-            tracing::error!(%error, address = %one.address, "an address was lost with another one");
+            tracing::error!(%error, address = %one.address, "cannot restore a secondary address");
         }
     }
 }
@@ -562,7 +562,7 @@ fn place(one: &Entry) -> io::Result<()> {
             let mut aside = one.temporary.clone();
             aside.extend(b".other");
             tracing::error!(path = %path_of(&one.path).display(), now = %path_of(&aside).display(),
-                "somebody has made or changed a file while it was copied here: it was set aside");
+                "a file was created or modified while it was being copied here; it was renamed");
             fs::rename(&to, home.reach(&aside))?;
             fs::rename(from, to)
         }

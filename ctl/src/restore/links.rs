@@ -32,7 +32,7 @@ const MOST: usize = 40;
 const WITH_PATH: i32 = libc::O_PATH | libc::O_DIRECTORY | libc::O_NOFOLLOW | libc::O_CLOEXEC;
 
 /// The reason for refusing a path with an untrusted symlink.
-pub(super) const FOREIGN: &str = "another user has made a link on the way";
+pub(super) const FOREIGN: &str = "the path contains a symlink of another user";
 
 /// Opens `path` with `O_PATH` and `RESOLVE_NO_SYMLINKS`.
 fn find(path: &[u8], flags: OFlag) -> nix::Result<OwnedFd> {

@@ -198,7 +198,7 @@ impl List {
         slot: u64,
         pid: u32,
     ) -> Call {
-        let what = format!("make process {pid}").into();
+        let what = format!("create process {pid}").into();
         let arguments = args![clone_arguments, size, slot];
         let check = match pid {
             0 => Check::Success,
@@ -215,7 +215,7 @@ impl List {
         slot: u64,
         tid: u32,
     ) -> Call {
-        let what = format!("make thread {tid}").into();
+        let what = format!("create thread {tid}").into();
         let arguments = args![clone_arguments, size, slot];
         self.push(what, SPAWN_THREAD, arguments, Check::Equal(tid.into()))
     }

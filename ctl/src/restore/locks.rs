@@ -68,7 +68,7 @@ fn take_through(
             let id = lock.file.get();
             let fd = descriptor(id)?;
             let name = tree.file(id).map_or_else(String::new, |of| of.display());
-            let what = format!("take a lock of {name}");
+            let what = format!("take a lock on {name}");
             let exclusive = lock.exclusive.get() != 0;
             let how = if exclusive {
                 libc::F_WRLCK

@@ -70,7 +70,7 @@ pub(super) fn connect(maker: &Maker<'_>, own: &LogSocket, number: u32) -> Result
         let bytes = list.data(text.as_bytes());
         let arguments = args![number, bytes, text.len()];
         list.expect(
-            "greet the journal",
+            "send the journal stream header",
             libc::SYS_write,
             arguments,
             text.len() as u64,

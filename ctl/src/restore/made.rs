@@ -163,7 +163,7 @@ impl Master {
         }
         if self.is_copy {
             let result = self.file.sync_all();
-            result.map_err(self.failed("write out the content"))?;
+            result.map_err(self.failed("sync the contents"))?;
         }
         let is_late = seals_late(self.seals);
         if !is_late {
@@ -214,7 +214,7 @@ pub(super) fn copies(maker: &Maker<'_>) -> Result<(), VesselError> {
         let Some(copy) = maker.copies.copy_of(id) else {
             continue;
         };
-        let what = format!("reach the copy of {}", offer.first.display());
+        let what = format!("open the staged copy of {}", offer.first.display());
         let file = copy.file().map_err(VesselError::agent(what))?;
         let made = Master::new(file, maker.tree, offer.first, &offer.contents);
         made.stretch()?;
@@ -231,7 +231,7 @@ fn master(
     contents: &Contents,
 ) -> Result<Master, VesselError> {
     let copy = process::pidfd_getfd(maker.keeper.pidfd(), number);
-    let copy = copy.map_err(VesselError::agent("reach a file of the keeper"))?;
+    let copy = copy.map_err(VesselError::agent("get a file descriptor of the restore helper"))?;
     let made = Master::new(File::from(copy), maker.tree, of, contents);
     made.stretch()?;
     Ok(made)
@@ -259,7 +259,7 @@ fn memory_file(
     let how = how | libc::MFD_CLOEXEC | libc::MFD_ALLOW_SEALING | huge;
     let mut list = List::new();
     let name = list.path(first.path.strip_prefix(MEMFD).unwrap_or_default());
-    let what = format!("make {}", first.display());
+    let what = format!("create {}", first.display());
     let fresh = list.call(what, libc::SYS_memfd_create, args![name, how]);
     let lifted = maker.lift(&mut list, fresh);
     let number = maker.keeper.run(&list)?.of(lifted) as u32;
@@ -271,7 +271,7 @@ fn memory_file(
             let path = list.path(own_link(number).as_bytes());
             let how = libc::O_RDONLY | libc::O_CLOEXEC;
             let arguments = args![libc::AT_FDCWD, path, how, 0];
-            let opened = list.call("open a memory file again", libc::SYS_openat, arguments);
+            let opened = list.call("reopen a memfd", libc::SYS_openat, arguments);
             let lifted = maker.lift(&mut list, opened);
             let number = maker.keeper.run(&list)?.of(lifted) as u32;
             maker.keep_read_only(of.id(), number);
@@ -346,7 +346,7 @@ pub(super) fn again(maker: &Maker<'_>, of: &OpenFile, number: u32) -> Result<(),
     let flags = opener::open_flags(of) & !libc::O_NOFOLLOW;
     let how = access(of) | flags | libc::O_NONBLOCK | libc::O_CLOEXEC;
     let arguments = args![libc::AT_FDCWD, path, how, 0];
-    let what = format!("open {} again", of.display());
+    let what = format!("reopen {}", of.display());
     let opened = list.call(what, libc::SYS_openat, arguments);
     let call = maker.lift(&mut list, opened);
     settle(&mut list, of, call);
@@ -417,7 +417,7 @@ fn deleted(
     let is_made = (never_named || linkable) && {
         let result = unnamed(maker, first, contents, group, parent)?;
         if result < 0 && linkable {
-            let what = format!("make {} without a name", first.display());
+            let what = format!("create {} with O_TMPFILE", first.display());
             return Err(VesselError::call(what, result));
         }
         // Without `O_TMPFILE` support, a deleted file can stand in for one that cannot be linked.
@@ -451,7 +451,7 @@ fn unnamed(
         let mut list = List::new();
         let here = list.path(own_link(parent).as_bytes());
         opener.begin(&mut list);
-        let what = format!("make {}", first.display());
+        let what = format!("create {}", first.display());
         let arguments = args![libc::AT_FDCWD, here, how, 0o600];
         let made = list.attempt(what, libc::SYS_openat, arguments);
         opener.end(&mut list);
@@ -489,7 +489,7 @@ pub(super) fn node(
     (call, mode): (libc::c_long, u32),
 ) -> Result<Vec<u8>, VesselError> {
     let namer = maker.namer_of(of.id())?;
-    let what = format!("make {}", of.display());
+    let what = format!("create {}", of.display());
     let mut attempt = 0;
     loop {
         let name = candidate(name, attempt);
@@ -516,7 +516,7 @@ fn named(
 ) -> Result<(), VesselError> {
     let mut opener = maker_of(maker, first, contents)?;
     let mut attempt = 0;
-    let what = format!("make {}", first.display());
+    let what = format!("create {}", first.display());
     let (fresh, name) = loop {
         let name = candidate(name, attempt);
         let mut list = List::new();
@@ -572,7 +572,7 @@ fn open_named(
     opener: Opener,
 ) -> Result<Master, VesselError> {
     let made = master(maker, fresh, first, contents)?;
-    let status = file::status_of(made.file.as_fd()).map_err(made.failed("look at the inode"))?;
+    let status = file::status_of(made.file.as_fd()).map_err(made.failed("stat the inode"))?;
     for of in group {
         let mut list = List::new();
         let path = list.path(name);
@@ -595,13 +595,13 @@ fn open_named(
         settle(&mut list, of, call);
         let number = maker.keeper.run(&list)?.of(call) as u32;
         let copy = process::pidfd_getfd(maker.keeper.pidfd(), number);
-        let copy = copy.map_err(VesselError::agent("reach a file of the keeper"))?;
-        let found = file::status_of(copy.as_fd()).map_err(made.failed("look at the inode"))?;
+        let copy = copy.map_err(VesselError::agent("get a file descriptor of the restore helper"))?;
+        let found = file::status_of(copy.as_fd()).map_err(made.failed("stat the inode"))?;
         let inode = |status: &Status| (status.device, status.inode);
         if inode(&found) != inode(&status) {
             return Err(VesselError::FileDiffers {
                 path: of.display(),
-                difference: "somebody has replaced it while it was made".to_owned(),
+                difference: "it was replaced while it was being created".to_owned(),
             });
         }
         maker.keep(of.id(), number);

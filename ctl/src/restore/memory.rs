@@ -100,7 +100,7 @@ fn map(list: &mut List, one: &Vma, file: Option<u32>) -> Result<(), VesselError>
 /// Appends the `madvise` calls that must precede the contents.
 pub(super) fn advise(list: &mut List, one: &Vma) {
     for advice in advice(one.flags.get()).filter(|advice| *advice != MADV_MERGEABLE) {
-        let what = format!("advise on {}", name(one));
+        let what = format!("madvise {}", name(one));
         list.call(
             what,
             libc::SYS_madvise,
@@ -159,7 +159,7 @@ pub(super) fn part(
     {
         if from < range.start {
             let arguments = args![from, range.start - from];
-            list.call("unmap what is not shared", libc::SYS_munmap, arguments);
+            list.call("unmap inherited mappings", libc::SYS_munmap, arguments);
         }
         from = from.max(range.end);
     }
@@ -286,21 +286,21 @@ pub(super) fn choose(vessel: &Vessel, image: &Image) -> Result<(), VesselError> 
         _ => (1, PR_THP_DISABLE_EXCEPT_ADVISED),
     };
     let arguments = args![PR_SET_THP_DISABLE, disable, how, 0, 0];
-    vessel.call("choose huge pages", libc::SYS_prctl, arguments)?;
+    vessel.call("set PR_SET_THP_DISABLE", libc::SYS_prctl, arguments)?;
     Ok(())
 }
 
 /// Disables transparent huge pages until [`supply`].
 pub(super) fn hold_huge_pages(vessel: &Vessel) -> Result<(), VesselError> {
     let arguments = args![PR_SET_THP_DISABLE, 1, 0, 0, 0];
-    vessel.call("hold huge pages back", libc::SYS_prctl, arguments)?;
+    vessel.call("disable transparent huge pages", libc::SYS_prctl, arguments)?;
     Ok(())
 }
 
 /// Creates a userfaultfd for a vessel's memory, moves it to the agent, and restores the transparent huge page setting.
 pub(super) fn supply(vessel: &Vessel, image: &Image) -> Result<OwnedFd, VesselError> {
     let arguments = args![libc::O_CLOEXEC | libc::O_NONBLOCK];
-    let number = vessel.call("make a userfaultfd", libc::SYS_userfaultfd, arguments)?;
+    let number = vessel.call("create a userfaultfd", libc::SYS_userfaultfd, arguments)?;
     let name = (vessel.pid(), number as u32);
     let copy = process::copy_descriptor(name).map_err(VesselError::agent("copy a userfaultfd"))?;
     vessel.call("close a userfaultfd", libc::SYS_close, args![number])?;
@@ -318,7 +318,7 @@ fn register(list: &mut List, settings: u32) {
         (setting::BARRIER_RSEQ, 1 << 8),
     ] {
         if settings & ours != 0 {
-            let what = "register for memory barriers";
+            let what = "register for membarrier";
             list.call(what, libc::SYS_membarrier, args![command, 0, 0]);
         }
     }
@@ -329,7 +329,7 @@ fn merge(list: &mut List, image: &Image) {
     let all = image.memory.settings.get() & setting::MERGE != 0;
     if all {
         let arguments = args![PR_SET_MEMORY_MERGE, 1, 0, 0, 0];
-        list.call("let pages be merged", libc::SYS_prctl, arguments);
+        list.call("enable KSM", libc::SYS_prctl, arguments);
     }
     for one in image.vmas.iter().filter(|one| !has(one, vma::SPECIAL)) {
         let advice = match has(one, vma::MERGEABLE) {
@@ -337,7 +337,7 @@ fn merge(list: &mut List, image: &Image) {
             false if all => MADV_UNMERGEABLE,
             false => continue,
         };
-        let what = format!("advise on {}", name(one));
+        let what = format!("madvise {}", name(one));
         let arguments = args![one.start.get(), length(one), advice];
         list.call(what, libc::SYS_madvise, arguments);
     }
@@ -348,7 +348,7 @@ fn merge(list: &mut List, image: &Image) {
 fn guard(list: &mut List, image: &Image) {
     for one in &image.guards {
         let (start, end) = (one.start.get(), one.end.get());
-        let what = format!("guard {start:x}-{end:x}");
+        let what = format!("install the guard region {start:x}-{end:x}");
         let arguments = args![start, end.saturating_sub(start), MADV_GUARD_INSTALL];
         list.call(what, libc::SYS_madvise, arguments);
     }
@@ -412,7 +412,7 @@ pub(super) fn segment(vessel: &Vessel, image: &Image) -> Result<(), VesselError>
         let parts = [one.number, one.base, one.limit, one.flags];
         let bytes = parts.map(|part| part.get().to_le_bytes()).concat();
         let place = list.data(&bytes);
-        let what = format!("make segment {}", one.number.get());
+        let what = format!("set LDT entry {}", one.number.get());
         // `modify_ldt` returns 32 bits, so an errno looks like a positive result.
         let arguments = args![WRITE, place, bytes.len()];
         list.expect(what, libc::SYS_modify_ldt, arguments, 0);
@@ -436,7 +436,7 @@ pub(super) fn seal(list: &mut List, image: &Image) {
         // PR_MDWE_REFUSE_EXEC_GAIN and PR_MDWE_NO_INHERIT.
         let alone = settings & setting::DENY_WRITE_EXECUTE_ALONE != 0;
         let how = if alone { 1 | 2 } else { 1 };
-        let what = "deny what is writable and executable";
+        let what = "set PR_SET_MDWE";
         list.call(what, libc::SYS_prctl, args![PR_SET_MDWE, how, 0, 0, 0]);
     }
 }

@@ -130,7 +130,7 @@ pub(super) fn make(
         namespace(tree, group)
     });
     made.map(Some)
-        .map_err(VesselError::agent("mount what the processes see"))
+        .map_err(VesselError::agent("restore the mount namespace"))
 }
 
 /// Returns the mount points whose contents migrate.
@@ -209,7 +209,7 @@ pub(super) fn make_space(space: &SpaceImage, pid: u32) -> Result<(), VesselError
         })
     };
     let made = made();
-    made.map_err(VesselError::agent("mount what some processes see"))
+    made.map_err(VesselError::agent("restore an additional mount namespace"))
 }
 
 /// Creates all mounts in the calling thread's own mount namespace.
@@ -346,7 +346,7 @@ fn file_with(text: &[u8]) -> io::Result<OwnedFd> {
 /// Repeats the mounts below `/proc` in the mount namespace of the process `pid`, where the procfs of the new PID
 /// namespace covers them.
 pub(super) fn renew_proc(tree: &Tree, pid: u32) -> Result<(), VesselError> {
-    let failed = || VesselError::agent("protect the procfs of a PID namespace");
+    let failed = || VesselError::agent("restore the mounts below /proc in a PID namespace");
     let proc = b"/proc";
     let is_here =
         |one: &&MountPoint| is_below(&one.path, proc) && one.source != MountSource::Processes;
@@ -429,7 +429,7 @@ pub(super) fn show_processes(
     });
     let mut all = own.chain(others);
     all.try_for_each(|(place, one)| show(place, one))
-        .map_err(VesselError::agent("show a PID namespace"))
+        .map_err(VesselError::agent("mount the procfs of a nested PID namespace"))
 }
 
 fn set_properties(one: &MountPoint, propagation: u64) -> io::Result<()> {

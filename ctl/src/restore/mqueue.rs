@@ -63,7 +63,7 @@ impl HostObject for Name {
 
     fn remove(&self) {
         if let Err(error) = mqueue::unlink(&self.name, self.inode) {
-            tracing::debug!(name = ?self.name, %error, "a message queue has gone already");
+            tracing::debug!(name = ?self.name, %error, "a message queue is already gone");
         }
     }
 }
@@ -97,23 +97,23 @@ fn queue(maker: &Maker<'_>, one: &PosixQueue) -> Result<(), VesselError> {
     // The memory is charged to the real UID; the effective UID keeps the privilege to exceed the limits.
     let pays = |list: &mut List, user: u32| {
         let arguments = args![user, u32::MAX, u32::MAX];
-        list.call("set who pays for a queue", libc::SYS_setresuid, arguments);
+        list.call("set the UID that a message queue is charged to", libc::SYS_setresuid, arguments);
     };
     let payer = one.queue.payer.get();
     if payer != 0 {
         pays(&mut list, payer);
     }
     let arguments = args![place, how, 0o600, attributes];
-    let made = list.attempt(what("make"), libc::SYS_mq_open, arguments);
+    let made = list.attempt(what("create"), libc::SYS_mq_open, arguments);
     if payer != 0 {
         pays(&mut list, 0);
     }
     let fresh = maker.keeper.run(&list)?.of(made);
     let Ok(number) = u32::try_from(fresh) else {
-        return Err(VesselError::call(what("make"), fresh));
+        return Err(VesselError::call(what("create"), fresh));
     };
-    let master = process::pidfd_getfd(maker.keeper.pidfd(), number).map_err(failed("reach"))?;
-    let status = file::status_of(master.as_fd()).map_err(failed("look at"))?;
+    let master = process::pidfd_getfd(maker.keeper.pidfd(), number).map_err(failed("get the file descriptor of"))?;
+    let status = file::status_of(master.as_fd()).map_err(failed("stat"))?;
     let made = Name {
         inode: status.inode,
         name: CString::new(name.clone()).map_err(|error| failed("name")(error.into()))?,
@@ -179,7 +179,7 @@ pub(super) fn notify(vessel: &Vessel, tree: &Tree, place: usize) -> Result<(), V
         }
         let fd = tree.descriptor_of_queue(queue, place);
         let fd = fd.ok_or(VesselError::Incomplete(Kind::Descriptor))?;
-        let what = "be told of messages in a queue";
+        let what = "register for message queue notification";
         let how = match NotificationKind::from_wire(one.kind.get()) {
             Some(NotificationKind::Signal) => SIGEV_SIGNAL,
             Some(NotificationKind::Nothing) => SIGEV_NONE,

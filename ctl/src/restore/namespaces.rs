@@ -23,7 +23,7 @@ use std::process::Stdio;
 pub(super) fn part(keeper: &Vessel, tree: &Tree) -> Result<(), VesselError> {
     let mut list = List::new();
     if tree.cgroup_namespace.is_some() {
-        let what = "make a cgroup namespace";
+        let what = "create a cgroup namespace";
         list.call(what, libc::SYS_unshare, args![libc::CLONE_NEWCGROUP as u64]);
     }
     if let Some(names) = &tree.host_names {
@@ -34,13 +34,13 @@ pub(super) fn part(keeper: &Vessel, tree: &Tree) -> Result<(), VesselError> {
 
 /// Appends the calls that create a UTS namespace with these names.
 pub(super) fn name_host(list: &mut List, names: &NamesImage) {
-    let what = "make a namespace for the host's name";
+    let what = "create a UTS namespace";
     list.call(what, libc::SYS_unshare, args![libc::CLONE_NEWUTS as u64]);
     let (host, domain) = (list.data(&names.host), list.data(&names.domain));
     let arguments = args![host, names.host.len()];
-    list.call("name the host", libc::SYS_sethostname, arguments);
+    list.call("set the hostname", libc::SYS_sethostname, arguments);
     let arguments = args![domain, names.domain.len()];
-    list.call("name the domain", libc::SYS_setdomainname, arguments);
+    list.call("set the domain name", libc::SYS_setdomainname, arguments);
 }
 
 /// Sets `ns_last_pid` in the PID namespace of `vessel`.
@@ -50,7 +50,7 @@ pub(super) fn count_from(vessel: &Vessel, last: u32) -> Result<(), VesselError> 
     let last = last.to_string();
     let mut list = List::new();
     // `/proc` may be mounted read-only, so use a fresh procfs.
-    let what = "look into its own procfs";
+    let what = "open ns_last_pid in a new procfs";
     let kind = list.data(b"proc\0");
     let context = list.call(what, libc::SYS_fsopen, args![kind, 0]);
     list.call(what, libc::SYS_fsconfig, args![context, CREATE, 0, 0, 0]);
@@ -129,7 +129,7 @@ impl Users {
             Some(same) => Ok(Some(same)),
             None => Self::make(image, uids)
                 .map(Some)
-                .map_err(VesselError::agent("make a user namespace")),
+                .map_err(VesselError::agent("create a user namespace")),
         }
     }
 
@@ -149,7 +149,7 @@ impl Users {
         let namespace = format!("--user={place}/ns/user");
         for uid in users.uids.clone() {
             let own = inside(image, uid);
-            let own = own.ok_or_else(|| io::Error::other(format!("it has no user {uid}")))?;
+            let own = own.ok_or_else(|| io::Error::other(format!("UID {uid} is not mapped")))?;
             let user = format!("--reuid={own}");
             let words = [
                 "nsenter",
@@ -174,7 +174,7 @@ impl Drop for Users {
         for mut donor in self.donors.drain(..) {
             drop(donor.stdin.take());
             if let Err(error) = donor.wait() {
-                tracing::warn!(%error, "a helper is left in a user namespace");
+                tracing::warn!(%error, "cannot reap a user namespace donor");
             }
         }
     }

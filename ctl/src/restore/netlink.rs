@@ -39,7 +39,7 @@ pub(super) fn make(maker: &Maker<'_>) -> Result<(), VesselError> {
         opener.begin(&mut list);
         let kind = own.kind.get() | libc::SOCK_CLOEXEC as u32;
         let arguments = args![NETLINK, kind, own.protocol.get()];
-        let made = list.call("make a socket of netlink", libc::SYS_socket, arguments);
+        let made = list.call("create a netlink socket", libc::SYS_socket, arguments);
         opener.end(&mut list);
         let made = maker.lift(&mut list, made);
         let is_set = |one: &&OptionValue| !one.is(LEVEL as i32, GROUPS as i32);
@@ -51,19 +51,19 @@ pub(super) fn make(maker: &Maker<'_>) -> Result<(), VesselError> {
         };
         if own.port.get() != 0 {
             name(
-                "bind a socket of netlink",
+                "bind a netlink socket",
                 libc::SYS_bind,
                 address(own.port.get(), 0),
             );
         }
         if own.peer_port.get() != 0 || own.peer_groups.get() != 0 {
             let peer = address(own.peer_port.get(), own.peer_groups.get());
-            name("connect a socket of netlink", libc::SYS_connect, peer);
+            name("connect a netlink socket", libc::SYS_connect, peer);
         }
         for group in end.groups() {
             let place = list.data(&group.to_ne_bytes());
             let arguments = args![made, LEVEL, JOIN, place, size_of::<u32>()];
-            list.call("join a group of netlink", libc::SYS_setsockopt, arguments);
+            list.call("join a netlink multicast group", libc::SYS_setsockopt, arguments);
         }
         let number = options::finish(maker, &mut list, (made, end.id()), filter)?;
         maker.keep(end.id(), number);

@@ -70,11 +70,11 @@ fn enter(vessel: &Vessel, tree: &Tree, namespace: u32) -> Result<(), VesselError
 /// Like [`enter`], for the namespace of the process that the vessel knows as PID `number`.
 fn look(vessel: &Vessel, number: u32) -> Result<(), VesselError> {
     let mut list = List::new();
-    let what = "find a process";
+    let what = "open a pidfd of a process";
     let process = list.call(what, libc::SYS_pidfd_open, args![number, 0]);
-    let what = "take a PID namespace for children";
+    let what = "set the PID namespace for children";
     let kind = libc::CLONE_NEWPID as u64;
     list.call(what, libc::SYS_setns, args![process, kind]);
-    list.call("close a descriptor", libc::SYS_close, args![process]);
+    list.call("close a file descriptor", libc::SYS_close, args![process]);
     vessel.run(&list).map(drop)
 }

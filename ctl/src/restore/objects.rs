@@ -49,7 +49,7 @@ fn anonymous(maker: &Maker<'_>, size: u64, huge: Option<&HugeImage>) -> Result<u
     let how = libc::MAP_SHARED | libc::MAP_ANONYMOUS | libc::MAP_NORESERVE;
     let how = how as u32 | huge_flags(huge, MAP_HUGETLB);
     let arguments = args![0, size, prot, how, -1, 0];
-    let what = "make shared memory";
+    let what = "create shared memory";
     let made = list.call(what, libc::SYS_mmap, arguments);
     let start = maker.keeper.run(&list)?.of(made) as u64;
     let mut list = List::new();

@@ -44,7 +44,7 @@ const FIXED: u64 =
     (libc::STATX_ATTR_IMMUTABLE | libc::STATX_ATTR_APPEND | libc::STATX_ATTR_MOUNT_ROOT) as u64;
 
 /// The reason why equal size and mtime do not prove that two files are equal.
-pub(super) const UNTRACED: &str = "what is written to its mapping may leave no trace in its times";
+pub(super) const UNTRACED: &str = "writes through its mapping may not update its mtime";
 
 /// The decision for a file in the manifest.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -81,7 +81,7 @@ fn compare(tree: &Tree, offer: &Offer<'_>) -> Verdict {
         Ok(status) => status,
         Err(error) if error.kind() == ErrorKind::NotFound => return Verdict::Made,
         Err(error) if error.kind() == ErrorKind::NotADirectory => {
-            return refused(&destination::FILE_KIND_DIFFERS, "a file is on the way");
+            return refused(&destination::FILE_KIND_DIFFERS, "a path component is not a directory");
         }
         Err(error) => return refused(&destination::FILE_PERMISSION, &error.to_string()),
     };

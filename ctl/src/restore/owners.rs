@@ -31,7 +31,7 @@ pub(super) fn set<'a>(
         // drivers/tty/tty_io.c).
         if of.has(open::ASYNC) {
             let flags = status_flags(of) | libc::O_ASYNC;
-            let what = format!("ask {name} for signals");
+            let what = format!("set O_ASYNC on {name}");
             list.call(what, libc::SYS_fcntl, args![fd, libc::F_SETFL, flags]);
         }
         if let Some(owner) = tree.owner(of.id()) {
@@ -48,7 +48,7 @@ pub(super) fn set<'a>(
                 }
             };
             // The kernel records the UIDs of the `F_SETOWN` caller. The saved UID stays 0, to switch back.
-            let become_user = "become who named an owner";
+            let become_user = "switch to the UIDs of the F_SETOWN caller";
             let arguments = args![owner.uid.get(), owner.euid.get(), 0];
             list.call(become_user, libc::SYS_setresuid, arguments);
             // struct f_owner_ex.

@@ -39,7 +39,7 @@ pub(super) fn make(maker: &Maker<'_>) -> Result<(), VesselError> {
         let kind = own.kind.get() | libc::SOCK_CLOEXEC as u32;
         // Protocol 0: the socket receives nothing before its filter is attached.
         let made = list.call(
-            "make a packet socket",
+            "create a packet socket",
             libc::SYS_socket,
             args![PACKET, kind, 0],
         );
@@ -55,7 +55,7 @@ pub(super) fn make(maker: &Maker<'_>) -> Result<(), VesselError> {
             let place = list.data(&request);
             for _ in 0..one.count.get() {
                 let arguments = args![made, LEVEL, JOIN, place, request.len()];
-                list.call("hear more packets", libc::SYS_setsockopt, arguments);
+                list.call("add a packet socket membership", libc::SYS_setsockopt, arguments);
             }
         }
         if own.protocol.get() != 0 || own.interface.get() != 0 {
@@ -66,12 +66,12 @@ pub(super) fn make(maker: &Maker<'_>) -> Result<(), VesselError> {
             // Clear `ENETDOWN`, which the program has already seen (`packet_do_bind()`, net/packet/af_packet.c).
             let (error, length) = (list.words(&[0]), list.words(&[size_of::<i32>() as u64]));
             let arguments = args![made, libc::SOL_SOCKET, libc::SO_ERROR, error, length];
-            list.call("forget an error", libc::SYS_getsockopt, arguments);
+            list.call("clear a socket error", libc::SYS_getsockopt, arguments);
         }
         if own.flags.get() & SHARES != 0 {
             let place = list.data(&own.fanout.get().to_ne_bytes());
             let arguments = args![made, LEVEL, FANOUT, place, size_of::<u32>()];
-            list.call("share packets", libc::SYS_setsockopt, arguments);
+            list.call("join a fanout group", libc::SYS_setsockopt, arguments);
         }
         let number = options::finish(maker, &mut list, (made, end.id()), filter)?;
         maker.keep(end.id(), number);
@@ -97,7 +97,7 @@ pub(super) fn check(tree: &Tree, report: &mut Report) {
     let others: BTreeSet<(u32, &[u8; 16])> = interfaces.filter(is_other).collect();
     for (number, name) in others {
         let name = String::from_utf8_lossy(device_name(name));
-        let text = format!("{name} with the number {number}");
+        let text = format!("{name} with ifindex {number}");
         report.add(&destination::INTERFACE_MISSING, text);
     }
     let here = packets::all().unwrap_or_default();
@@ -106,7 +106,7 @@ pub(super) fn check(tree: &Tree, report: &mut Report) {
     let groups = ends.filter(|end| end.socket.flags.get() & SHARES != 0);
     let groups: BTreeSet<u16> = groups.map(|end| end.socket.fanout.get() as u16).collect();
     for group in groups.intersection(&here) {
-        let text = format!("of the packet sockets of group {group}");
+        let text = format!("of packet fanout group {group}");
         report.add(&destination::PORT_TAKEN, text);
     }
 }

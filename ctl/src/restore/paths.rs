@@ -117,11 +117,11 @@ impl Request {
         let opened = add(list, what.into(), number, &arguments, None);
         opener.end(list);
         let arguments = args![opened, libc::F_DUPFD_CLOEXEC, maker.scratch];
-        let what = "move a descriptor";
+        let what = "move a file descriptor";
         let lifted = add(list, what.into(), libc::SYS_fcntl, arguments, None);
-        let what = "close a descriptor";
+        let what = "close a file descriptor";
         add(list, what.into(), libc::SYS_close, args![opened], None);
-        let what = format!("look at {}", of.display());
+        let what = format!("stat {}", of.display());
         let arguments = args![lifted, nothing, STATX_FLAGS, STATX_MASK, room];
         add(list, what.into(), libc::SYS_statx, arguments, None);
         if !of.has(open::PATH) {
@@ -196,7 +196,7 @@ impl Request {
 fn difference(maker: &Maker<'_>, of: &OpenFile, status: &Status) -> Option<String> {
     match maker.copies.copy_of(of.id()) {
         Some(copy) if copy.inode == (status.device, status.inode) => None,
-        Some(_) => Some("somebody has replaced it while it was copied".to_owned()),
+        Some(_) => Some("it was replaced while it was being copied".to_owned()),
         None => {
             let build = maker.tree.build(of.id());
             let look = || offers::look(&of.path);

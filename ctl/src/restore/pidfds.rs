@@ -71,16 +71,16 @@ fn end_like(helper: &Vessel, end: End) -> Result<(), VesselError> {
     let mut list = List::new();
     match end {
         End::Code(code) => {
-            list.call("end", libc::SYS_exit_group, args![code]);
+            list.call("exit", libc::SYS_exit_group, args![code]);
         }
         End::Signal(signal) => {
             // The recorded status has no core dump flag.
-            list.call("dump no core", libc::SYS_prctl, args![PR_SET_DUMPABLE, 0]);
+            list.call("disable core dumps", libc::SYS_prctl, args![PR_SET_DUMPABLE, 0]);
             let arguments = args![helper.own_pid(), signal];
             list.call("send itself a signal", libc::SYS_kill, arguments);
             let all = list.words(&[u64::MAX]);
             let arguments = args![libc::SIG_UNBLOCK, all, 0, 8];
-            list.call("take the signal", libc::SYS_rt_sigprocmask, arguments);
+            list.call("unblock the signal", libc::SYS_rt_sigprocmask, arguments);
         }
     }
     helper.run_last(&list)
@@ -100,8 +100,8 @@ fn open_one(
     let what = format!("open a pidfd of {pid}");
     let fresh = list.call(what, libc::SYS_pidfd_open, args![pid, how]);
     let arguments = args![fresh, libc::F_DUPFD_CLOEXEC, scratch];
-    let lifted = list.call("move a descriptor", libc::SYS_fcntl, arguments);
-    list.call("close a descriptor", libc::SYS_close, args![fresh]);
+    let lifted = list.call("move a file descriptor", libc::SYS_fcntl, arguments);
+    list.call("close a file descriptor", libc::SYS_close, args![fresh]);
     let arguments = args![lifted, libc::F_SETFL, status_flags(of)];
     list.call("set flags of a pidfd", libc::SYS_fcntl, arguments);
     Ok(keeper.run(&list)?.of(lifted) as u32)

@@ -101,7 +101,7 @@ fn open_ends(maker: &Maker<'_>, pipes: &[Pipe<'_>]) -> Result<Vec<[u32; 2]>, Ves
         let room = list.room(8);
         rooms.push(room);
         opener.begin(&mut list);
-        list.call("make a pipe", libc::SYS_pipe2, args![room, how]);
+        list.call("create a pipe", libc::SYS_pipe2, args![room, how]);
         opener.end(&mut list);
     }
     let answers = maker.keeper.run(&list)?;
@@ -176,7 +176,7 @@ fn settle(maker: &Maker<'_>, pipe: &Pipe<'_>, made: [Option<u32>; 2]) -> Result<
             let path = list.path(format!("/proc/self/fd/{made}").as_bytes());
             let how = access(of) | libc::O_NONBLOCK | libc::O_CLOEXEC;
             let arguments = args![libc::AT_FDCWD, path, how, 0];
-            let opened = list.call("open a pipe again", libc::SYS_openat, arguments);
+            let opened = list.call("reopen a pipe", libc::SYS_openat, arguments);
             let call = maker.lift(list, opened);
             set(list, call.into());
             call

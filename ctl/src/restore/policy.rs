@@ -62,7 +62,7 @@ fn bind(list: &mut List, range: &Range<u64>, own: &NodePolicy) {
     list.call(what, libc::SYS_mbind, arguments);
     let home = own.policy.home_node.get();
     if home != NO_NODE {
-        let what = format!("set the home node of {place}");
+        let what = format!("set the NUMA home node of {place}");
         let arguments = args![start, size, home, 0];
         list.call(what, SYS_SET_MEMPOLICY_HOME_NODE, arguments);
     }
@@ -112,7 +112,7 @@ fn of_file(keeper: &Vessel, number: u32, all: &[&NodePolicy]) -> Result<(), Vess
     through_mapping(keeper, number, |list, start| {
         // `MPOL_DEFAULT` has no effect on a mapping without a policy of its own (mbind_range(), mm/mempolicy.c).
         for mode in [LOCAL, NONE] {
-            let what = "take the NUMA policies of a file away";
+            let what = "clear the NUMA policies of a file";
             let arguments = args![start, FILE_END, mode, 0, 0, 0];
             list.call(what, libc::SYS_mbind, arguments);
         }
@@ -139,7 +139,7 @@ fn through_mapping(
     let path = list.path(format!("/proc/self/fd/{number}").as_bytes());
     let how = libc::O_RDONLY | libc::O_CLOEXEC;
     let arguments = args![libc::AT_FDCWD, path, how, 0];
-    let file = list.call("open a file again", libc::SYS_openat, arguments);
+    let file = list.call("reopen a file", libc::SYS_openat, arguments);
     let how = libc::MAP_SHARED | libc::MAP_NORESERVE;
     let arguments = args![0, FILE_END, libc::PROT_NONE, how, file, 0];
     let mapped = list.call("map a file", libc::SYS_mmap, arguments);

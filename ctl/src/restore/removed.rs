@@ -36,13 +36,13 @@ pub(super) fn make(
     let removed = remove(maker, first, (parent, &name));
     let number = opened?;
     removed?;
-    let failed = || VesselError::agent(format!("look at {}", first.display()));
+    let failed = || VesselError::agent(format!("stat {}", first.display()));
     let copy = process::pidfd_getfd(maker.keeper.pidfd(), number).map_err(failed())?;
     // The owner of the parent could have swapped in a directory of root's, in order to become its owner.
     if file::status_of(copy.as_fd()).map_err(failed())?.links != 0 {
         return Err(VesselError::FileDiffers {
             path: first.display(),
-            difference: "another process has replaced it while it was made".to_owned(),
+            difference: "it was replaced while it was being created".to_owned(),
         });
     }
     Master::new(File::from(copy), maker.tree, first, contents).dress()?;

@@ -156,16 +156,16 @@ fn set_up(list: &mut List, one: &RingImage, parameters: &[u8]) -> Call {
     // Pinned pages are charged to the creator's real UID, unless it has `CAP_IPC_LOCK` (io_uring_create()).
     if is_charged {
         let arguments = args![one.ring.payer.get(), u32::MAX, u32::MAX];
-        list.call("set who pays for a ring", libc::SYS_setresuid, arguments);
+        list.call("set the UID that an io_uring is charged to", libc::SYS_setresuid, arguments);
         credentials::set_capabilities(list, all & !CAP_IPC_LOCK, all, 0);
     }
     let parameters = list.data(parameters);
     let arguments = args![one.ring.sq_entries.get(), parameters];
-    let made = list.call("make an io_uring", libc::SYS_io_uring_setup, arguments);
+    let made = list.call("create an io_uring", libc::SYS_io_uring_setup, arguments);
     if is_charged {
         credentials::set_capabilities(list, all, all, 0);
         let arguments = args![0, u32::MAX, u32::MAX];
-        list.call("be root again", libc::SYS_setresuid, arguments);
+        list.call("become root", libc::SYS_setresuid, arguments);
     }
     made
 }
@@ -179,7 +179,7 @@ pub(super) fn make(maker: &Maker<'_>, of: &OpenFile) -> Result<(), VesselError> 
     if is_bound(one) {
         return maker.add(of.id(), |list| {
             let how = args![0, libc::EFD_CLOEXEC];
-            let made = list.call("keep a number for an io_uring", libc::SYS_eventfd2, how);
+            let made = list.call("reserve an fd for an io_uring", libc::SYS_eventfd2, how);
             maker.lift(list, made)
         });
     }
@@ -229,10 +229,10 @@ pub(super) fn make_bound(
         let peer = peer.map(|peer| store.number_of(peer.id())).transpose()?;
         let mut list = List::new();
         let made = set_up(&mut list, one, &parameters(one, peer)?);
-        let what = "move a descriptor";
+        let what = "move a file descriptor";
         let arguments = args![made, number, libc::O_CLOEXEC];
         list.expect(what, libc::SYS_dup3, arguments, number.into());
-        list.call("close a descriptor", libc::SYS_close, args![made]);
+        list.call("close a file descriptor", libc::SYS_close, args![made]);
         let arguments = args![number, libc::F_SETFL, status_flags(of)];
         list.call("set flags", libc::SYS_fcntl, arguments);
         add_groups(&mut list, number, one, |group| {
@@ -268,7 +268,7 @@ fn add_groups(
             0,
         ];
         let group = list.words(&group);
-        let what = format!("provide the buffers {number} for a ring");
+        let what = format!("register buffer ring {number} with an io_uring");
         let arguments = [ring.into(), operation::GROUP.into(), group.into(), 1.into()];
         list.call(what, libc::SYS_io_uring_register, &arguments);
     }
@@ -279,7 +279,7 @@ fn add_table(list: &mut List, fd: u32, operation: u32, places: u32) {
     if places != 0 {
         // `nr` and `flags`, reserved, `data`, `tags`.
         let table = list.words(&[u64::from(places) | SPARSE << 32, 0, 0, 0]);
-        let what = "make places for what is registered with a ring";
+        let what = "register a sparse table with an io_uring";
         let arguments = args![fd, operation, table, TABLE_SIZE];
         list.call(what, libc::SYS_io_uring_register, arguments);
     }
@@ -307,7 +307,7 @@ fn fill(
         let first = run.first().map_or(0, |one| one.index.get());
         // `offset` and reserved, `data`, `tags`, `nr` and reserved.
         let update = list.words(&[first.into(), 0, 0, run.len() as u64]);
-        let what = format!("register {} things with a ring from {first} on", run.len());
+        let what = format!("update {} io_uring slots from index {first}", run.len());
         let arguments = args![fd, operation, update, TABLE_SIZE];
         list.expect(
             what,
@@ -342,7 +342,7 @@ pub(super) fn register_files(
         let (start, end) = (ring.choice_start.get(), ring.choice_end.get());
         if ring.files.get() != 0 {
             let range = list.words(&[u64::from(start) | u64::from(end - start) << 32, 0]);
-            let what = "set which places the kernel chooses from";
+            let what = "set the file allocation range of an io_uring";
             let arguments = args![fd, operation::FILE_CHOICE, range, 0];
             list.call(what, libc::SYS_io_uring_register, arguments);
         }
@@ -354,14 +354,14 @@ pub(super) fn register_files(
                 _ => operation::EVENTFD_ASYNC,
             };
             let arguments = args![fd, operation, eventfd, 1];
-            let what = "register an eventfd with a ring";
+            let what = "register an eventfd with an io_uring";
             list.call(what, libc::SYS_io_uring_register, arguments);
         }
         let workers = ring.workers.map(|most| most.get());
         if workers != [0, 0] {
             let workers = list.words(&[u64::from(workers[0]) | u64::from(workers[1]) << 32]);
             let arguments = args![fd, operation::WORKERS, workers, 2];
-            let what = "limit the workers of a ring";
+            let what = "limit the workers of an io_uring";
             list.call(what, libc::SYS_io_uring_register, arguments);
         }
         keeper.run(&list)?;
@@ -419,7 +419,7 @@ pub(super) fn of_thread(list: &mut List, tree: &Tree, image: &Image, tid: u32) {
         let setup = one.ring.setup.get() & (setup::SINGLE_ISSUER | setup::DISABLED);
         if setup == setup::SINGLE_ISSUER && one.ring.submitter.get() == tid {
             let arguments = args![fd, operation::ENABLE_RINGS, 0, 0];
-            let what = "enable a ring";
+            let what = "enable an io_uring";
             list.call(what, libc::SYS_io_uring_register, arguments);
         }
         let handles = tree.ring_handles.iter();
@@ -428,7 +428,7 @@ pub(super) fn of_thread(list: &mut List, tree: &Tree, image: &Image, tid: u32) {
             // `offset` and reserved, `data`.
             let place = list.words(&[handle.index.get().into(), fd.into()]);
             let arguments = args![fd, operation::RING_FDS, place, 1];
-            let what = "register a ring for the calls of a thread";
+            let what = "register an io_uring fd for a thread";
             list.expect(what, libc::SYS_io_uring_register, arguments, 1);
         }
     }
@@ -470,7 +470,7 @@ pub(super) fn map(vessel: &Vessel, image: &Image, store: &Store) -> Result<(), V
         let how = MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE | MAP_FIXED_NOREPLACE;
         for plug in &plugs {
             let (start, length) = (plug.start, plug.end - plug.start);
-            let what = format!("keep {start:x}-{:x} free", plug.end);
+            let what = format!("reserve {start:x}-{:x}", plug.end);
             list.expect(
                 what,
                 libc::SYS_mmap,
@@ -491,7 +491,7 @@ pub(super) fn map(vessel: &Vessel, image: &Image, store: &Store) -> Result<(), V
         list.expect(what, libc::SYS_mmap, arguments, wanted.start);
         for plug in &plugs {
             let arguments = args![plug.start, plug.end - plug.start];
-            list.call("give it back", libc::SYS_munmap, arguments);
+            list.call("unmap a reservation", libc::SYS_munmap, arguments);
         }
         memory::advise(&mut list, one);
         vessel.run_long(list)?;

@@ -152,7 +152,7 @@ impl Standby {
     pub fn start(name: &str) -> io::Result<Self> {
         let _decision = decide();
         if directories(name)?.is_none() {
-            return Err(io::Error::other(format!("{name} runs there already")));
+            return Err(io::Error::other(format!("{name} is already running there")));
         }
         let start = || {
             // The placeholder's exit must not trigger the unit's hooks.
@@ -162,7 +162,7 @@ impl Standby {
             match is_placeholder(&main_process(name)?) {
                 true => cgroup(name),
                 false => Err(io::Error::other(format!(
-                    "{name} was started by somebody else"
+                    "{name} was started concurrently"
                 ))),
             }
         };
@@ -213,7 +213,7 @@ fn end(name: &str) {
     let is_ours = main_process(name).map_or(true, |main| main == 0 || is_placeholder(&main));
     if is_ours {
         if let Err(error) = tool(&["systemctl", "stop", "--", name]) {
-            tracing::warn!(%error, service = name, "a service is still waiting for processes that will not come");
+            tracing::warn!(%error, service = name, "cannot stop the placeholder of a service");
         }
     }
     Settings::of(name).forget();
@@ -237,12 +237,12 @@ pub(super) fn take_over(name: &str, main: u32) {
     }
     if !is_known() && is_alive() {
         tracing::error!(service = name, main, ?told,
-            "systemd does not take a process for the main one of its service; it runs in it all the same");
+            "systemd did not accept the main process of a service; the process runs in it regardless");
         return;
     }
     if is_alive() {
         if let Err(error) = write_pid_file(name, main) {
-            tracing::warn!(%error, service = name, "its PID file is missing");
+            tracing::warn!(%error, service = name, "cannot write the PID file of a service");
         }
     }
     settle(name);
@@ -255,7 +255,7 @@ fn settle(name: &str) {
     match processes(name).map(|all| all.into_iter().find(is_placeholder)) {
         Ok(Some(pid)) => drop(kill(Pid::from_raw(pid as i32), Signal::SIGKILL)),
         Ok(None) => {}
-        Err(error) => tracing::debug!(%error, service = name, "it has no processes any more"),
+        Err(error) => tracing::debug!(%error, service = name, "the service has no processes left"),
     }
 }
 

@@ -147,7 +147,7 @@ fn failed<'a>(what: &str, path: &'a Path) -> impl FnOnce(io::Error) -> VesselErr
 fn no_socket(path: &Path) -> VesselError {
     VesselError::FileDiffers {
         path: path.display().to_string(),
-        difference: "it is no unix socket".to_owned(),
+        difference: "it is not a unix socket".to_owned(),
     }
 }
 
@@ -155,7 +155,7 @@ fn no_socket(path: &Path) -> VesselError {
 /// is short enough for `sun_path`.
 fn beside(path: &Path) -> Result<PathBuf, VesselError> {
     let random = getrandom::u32().map_err(|error| io::Error::other(error.to_string()));
-    let number = random.map_err(failed("find a name beside", path))?;
+    let number = random.map_err(failed("choose a temporary name for", path))?;
     Ok(path.with_file_name(format!(".pmig-{number:08x}")))
 }
 
@@ -171,7 +171,7 @@ impl SocketPaths {
         let path = path_of(&end.name);
         match fs::symlink_metadata(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-            Err(error) => Err(failed("look at", path)(error)),
+            Err(error) => Err(failed("stat", path)(error)),
             Ok(found) if found.file_type().is_socket() => {
                 let other = beside(path)?;
                 act(tree, || rename(path, &other)).map_err(failed("set aside", path))?;
@@ -193,7 +193,7 @@ impl SocketPaths {
         }
         let (root, file) = (beside(path)?, beside(path)?);
         let make = || at(&root, |path| DirBuilder::new().mode(0o700).create(path));
-        act(tree, make).map_err(failed("make", &root))?;
+        act(tree, make).map_err(failed("create", &root))?;
         self.staged.insert(end.id(), Staged { root, file });
         Ok(())
     }
@@ -203,7 +203,7 @@ impl SocketPaths {
         let bind = |list: &mut List| {
             let (name, length) = address(list, &end.name);
             let arguments = args![socket, name, length];
-            list.call("name a unix socket", libc::SYS_bind, arguments);
+            list.call("bind a unix socket", libc::SYS_bind, arguments);
         };
         let Some(staged) = self.staged.get(&end.id()) else {
             namer.begin(list);
@@ -221,7 +221,7 @@ impl SocketPaths {
         for parent in slashes.filter_map(|(length, _)| end.name.get(..length)) {
             let arguments = args![list.path(parent), 0o700];
             // `.`, `..` and the root exist. Any other failure shows in `bind`.
-            list.attempt("make a directory", libc::SYS_mkdir, arguments);
+            list.attempt("create a directory", libc::SYS_mkdir, arguments);
         }
         bind(list);
         let (from, to) = (list.path(&end.name), list.path(file));
@@ -241,8 +241,8 @@ impl SocketPaths {
         let staged = self.staged.get(&end.id()).map(|one| one.file.clone());
         let path = staged.as_deref().unwrap_or(path_of(&end.name));
         // Work through an fd: the path may be replaced at any time.
-        let held = hold(path).map_err(failed("look at", path))?;
-        let found = held.metadata().map_err(failed("look at", path))?;
+        let held = hold(path).map_err(failed("stat", path))?;
+        let found = held.metadata().map_err(failed("stat", path))?;
         if !found.file_type().is_socket() {
             return Err(no_socket(path));
         }
@@ -313,9 +313,9 @@ impl SocketPaths {
             let path = goal.as_os_str().as_bytes().to_vec();
             let before = match *goal == made.at {
                 true => None,
-                false => Stamp::of_path(&path).map_err(failed("look at", goal))?,
+                false => Stamp::of_path(&path).map_err(failed("stat", goal))?,
             };
-            let made = Stamp::of_path(&at).map_err(failed("look at", &made.at))?;
+            let made = Stamp::of_path(&at).map_err(failed("stat", &made.at))?;
             ledger.entries.push(Entry {
                 temporary: at,
                 path,
@@ -338,7 +338,7 @@ impl Drop for SocketPaths {
             let found = fs::symlink_metadata(&made.at);
             if found.is_ok_and(|found| inode_of(&found) == made.inode) {
                 if let Err(error) = remove(&made.at) {
-                    tracing::warn!(path = ?made.at, %error, "a file is left that was made");
+                    tracing::warn!(path = ?made.at, %error, "cannot remove a file that was created");
                 }
             }
         }
@@ -346,12 +346,12 @@ impl Drop for SocketPaths {
             // It exists only if the socket was bound.
             remove(&file).ok();
             if let Err(error) = remove_all(&root) {
-                tracing::warn!(path = ?root, %error, "a temporary directory is left");
+                tracing::warn!(path = ?root, %error, "cannot remove a temporary directory");
             }
         }
         for (other, path) in self.aside.drain(..) {
             if let Err(error) = rename(&other, &path) {
-                tracing::warn!(?path, at = ?other, %error, "the file of a unix socket is not in its place");
+                tracing::warn!(?path, at = ?other, %error, "cannot move a unix socket file back");
             }
         }
     }

@@ -65,7 +65,7 @@ impl Spaces {
         };
         let mut list = List::new();
         if !space.mounts.is_empty() {
-            let what = "make a namespace of mounts";
+            let what = "create a mount namespace";
             list.call(what, libc::SYS_unshare, args![libc::CLONE_NEWNS as u64]);
         }
         if let Some(names) = &space.host_names {
@@ -141,7 +141,7 @@ fn reopen(
         // Another file system may be mounted there by now.
         if status(vessel.pid(), own) == status(keeper.pid(), number) {
             let arguments = args![own, number, libc::O_CLOEXEC];
-            list.call("move a descriptor", libc::SYS_dup3, arguments);
+            list.call("move a file descriptor", libc::SYS_dup3, arguments);
             let position = of.file.position.get();
             if !of.has(open::PATH) && position != 0 {
                 let what = format!("seek in {}", of.display());
@@ -152,7 +152,7 @@ fn reopen(
                 );
             }
         }
-        list.call("close a descriptor", libc::SYS_close, args![own]);
+        list.call("close a file descriptor", libc::SYS_close, args![own]);
     }
     vessel.run(&list).map(drop)
 }
@@ -161,7 +161,7 @@ fn reopen(
 fn join(vessel: &Vessel, pid: u32, by: (&Vessel, &Store)) -> Result<(), VesselError> {
     let kinds = libc::CLONE_NEWNS | libc::CLONE_NEWUTS;
     late::with_process(vessel, pid, by, |list, process| {
-        let what = "see what another process sees";
+        let what = "join the namespaces of another process";
         list.call(what, libc::SYS_setns, args![process, kinds as u64]);
     })
 }

@@ -281,7 +281,7 @@ fn arrive(
         child
     };
     // The PID cannot have been reused: its parent, the spawner or the namespace's init, has not reaped it.
-    let pidfd = process::pidfd_open(host_pid).map_err(VesselError::agent("find the vessel"))?;
+    let pidfd = process::pidfd_open(host_pid).map_err(VesselError::agent("open a pidfd of the vessel"))?;
     let own_pid = namespace_pids(host_pid).last().copied();
     let own_pid = own_pid.ok_or(VesselError::Died)?;
     if process::pidfd_wait(pidfd.as_fd(), Duration::ZERO) {

@@ -200,7 +200,7 @@ pub(super) fn make(keeper: &Vessel, tree: &Tree, copies: &Copies) -> Result<Stor
 impl Maker<'_> {
     /// See [`Store::keeper`].
     fn find_keeper(&self) -> Result<u32, VesselError> {
-        const WHAT: &str = "find itself";
+        const WHAT: &str = "open a pidfd of the restore helper";
         let mut list = List::new();
         let pid = list.call(WHAT, libc::SYS_getpid, args![]);
         let fresh = list.call(WHAT, libc::SYS_pidfd_open, args![pid, 0]);
@@ -356,8 +356,8 @@ impl Maker<'_> {
             libc::F_DUPFD_CLOEXEC.into(),
             self.scratch.into(),
         ];
-        let call = list.call("move a descriptor", libc::SYS_fcntl, &arguments);
-        list.call("close a descriptor", libc::SYS_close, &[fresh.into()]);
+        let call = list.call("move a file descriptor", libc::SYS_fcntl, &arguments);
+        list.call("close a file descriptor", libc::SYS_close, &[fresh.into()]);
         call
     }
 }

@@ -57,10 +57,10 @@ pub(super) fn make(
     let mut others = Vec::new();
     if let Some(image) = &tree.ipc_namespace {
         let made = fresh(CloneFlags::CLONE_NEWIPC, image, || Ok(()));
-        others.push(made.map_err(VesselError::agent("make an IPC namespace"))?);
+        others.push(made.map_err(VesselError::agent("create an IPC namespace"))?);
     }
     if let Some(image) = &tree.network {
-        others.push(network(image, plugs).map_err(VesselError::agent("make a network"))?);
+        others.push(network(image, plugs).map_err(VesselError::agent("create a network namespace"))?);
     }
     let mounts = mounts::make(tree, group, &others)?;
     if others.is_empty() && mounts.is_none() {
@@ -85,7 +85,7 @@ pub(super) fn of_container(tree: &Tree, pid: u32) -> Result<Surroundings, Vessel
             // podman has configured most of it. If something fails here, the namespace differs from the source's and is
             // refused later.
             if let Err(error) = setup::complete(&image.setup) {
-                tracing::debug!(%error, "the network of a container is not complete");
+                tracing::debug!(%error, "the network namespace of a container is incomplete");
             }
             settle(&image.settings)
         })?;
@@ -120,7 +120,7 @@ fn nowhere() -> io::Result<File> {
         });
         let _ = NOWHERE.set(made?);
     }
-    let missing = || io::Error::other("there is no such network");
+    let missing = || io::Error::other("no scratch network namespace");
     NOWHERE.get().ok_or_else(missing)?.try_clone()
 }
 
@@ -233,7 +233,7 @@ pub(super) fn plugs(tree: &Tree) -> Result<Vec<Plug>, VesselError> {
     if plugs.is_empty() {
         return Ok(plugs);
     }
-    let failed = || VesselError::agent("find the devices of a network");
+    let failed = || VesselError::agent("find the devices of a network namespace");
     let network = view::file("thread-self", CloneFlags::CLONE_NEWNET).map_err(failed())?;
     let there = devices::all().map_err(failed())?;
     for one in plugs.iter_mut().filter(|one| one.macvlan.is_none()) {

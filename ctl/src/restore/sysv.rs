@@ -129,7 +129,7 @@ impl HostObject for Made {
 
     fn remove(&self) {
         if let Err(error) = sysv::remove(self.kind, self.id) {
-            tracing::debug!(made = ?self, %error, "a System V object has gone already");
+            tracing::debug!(made = ?self, %error, "a System V object is already gone");
         }
     }
 }
@@ -147,13 +147,13 @@ pub(super) fn make(maker: &Maker<'_>) -> Result<(), VesselError> {
         let (ipc, count) = (&one.set.ipc, one.all.len());
         create(maker, Kind::Semaphores, ipc, |list, mode| {
             let arguments = args![ipc.key.get(), count, mode];
-            list.attempt("make semaphores", libc::SYS_semget, arguments)
+            list.attempt("create semaphores", libc::SYS_semget, arguments)
         })?;
     }
     for one in &sysv.queues {
         create(maker, Kind::Messages, &one.ipc, |list, mode| {
             let arguments = args![one.ipc.key.get(), mode];
-            list.attempt("make a message queue", libc::SYS_msgget, arguments)
+            list.attempt("create a message queue", libc::SYS_msgget, arguments)
         })?;
         messages(maker, one)?;
     }
@@ -173,7 +173,7 @@ fn create(
     let text = id.to_string();
     let wish = list.data(text.as_bytes());
     let how = libc::O_WRONLY | libc::O_CLOEXEC;
-    let what = "wish for an identifier";
+    let what = "request a System V IPC ID";
     let file = list.call(what, libc::SYS_openat, args![libc::AT_FDCWD, path, how, 0]);
     list.expect(
         what,
@@ -186,7 +186,7 @@ fn create(
     let result = maker.keeper.run(&list)?.of(made);
     let Ok(found) = u32::try_from(result) else {
         return Err(VesselError::call(
-            format!("make {}", object(kind, id)),
+            format!("create {}", object(kind, id)),
             result,
         ));
     };
@@ -199,7 +199,7 @@ fn create(
         true => Ok(()),
         // Another process took the ID first.
         false => Err(VesselError::call(
-            format!("make {}", object(kind, id)),
+            format!("create {}", object(kind, id)),
             -i64::from(libc::EEXIST),
         )),
     }
@@ -219,7 +219,7 @@ fn segment(maker: &Maker<'_>, one: &SharedMemory) -> Result<(), VesselError> {
     create(maker, Kind::SharedMemory, &one.ipc, |list, mode| {
         let how = mode | huge_flags(huge, SHM_HUGETLB) | reserve;
         let arguments = args![one.ipc.key.get(), size, how];
-        list.attempt("make shared memory", libc::SYS_shmget, arguments)
+        list.attempt("create shared memory", libc::SYS_shmget, arguments)
     })?;
     let mut list = List::new();
     let what = "attach shared memory";

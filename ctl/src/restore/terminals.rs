@@ -113,7 +113,7 @@ fn open_master(maker: &Maker<'_>, of: &OpenFile) -> Result<(u32, u32), VesselErr
     let room = list.room(8);
     let call = maker.lift(&mut list, opened);
     list.call(
-        "ask for its number",
+        "get the index of a pty",
         libc::SYS_ioctl,
         args![call, TIOCGPTN, room],
     );
@@ -154,7 +154,7 @@ impl Pair<'_> {
         let mut list = List::new();
         if let Some(slave) = slave {
             if flags & pair::EXCLUSIVE != 0 {
-                list.call("claim a terminal", libc::SYS_ioctl, args![slave, TIOCEXCL]);
+                list.call("set TIOCEXCL on a terminal", libc::SYS_ioctl, args![slave, TIOCEXCL]);
             }
             list.call("close a terminal", libc::SYS_close, args![slave]);
         }
@@ -185,7 +185,7 @@ impl Pair<'_> {
         // Match the flags that `open` would store: unlike `open`, this ioctl does not strip `O_CLOEXEC`.
         let how = how | libc::O_NOCTTY | O_LARGEFILE;
         let arguments = args![self.number, TIOCGPTPEER, how];
-        let opened = list.call("open a slave", libc::SYS_ioctl, arguments);
+        let opened = list.call("open a pty slave", libc::SYS_ioctl, arguments);
         let call = self.maker.lift(&mut list, opened);
         Ok(self.maker.keeper.run(&list)?.of(call) as u32)
     }
@@ -207,7 +207,7 @@ impl Pair<'_> {
         let how = how | libc::O_NOCTTY | libc::O_CLOEXEC;
         let arguments = args![libc::AT_FDCWD, path, how, 0];
         let opened = list.call("open /dev/tty", libc::SYS_openat, arguments);
-        let what = "give the controlling terminal up";
+        let what = "give up the controlling terminal";
         list.call(what, libc::SYS_ioctl, args![opened, TIOCNOTTY, 0]);
         let call = self.maker.lift(&mut list, opened);
         let answers = self.maker.keeper.run(&list)?;
@@ -248,7 +248,7 @@ impl Pair<'_> {
         list.call("set the window size", libc::SYS_ioctl, arguments);
         let path = list.path(format!("/dev/pts/{}", one.index.get()).as_bytes());
         let arguments = args![path, one.uid.get(), one.gid.get()];
-        list.call("give a terminal away", libc::SYS_chown, arguments);
+        list.call("set the owner of a terminal", libc::SYS_chown, arguments);
         let arguments = args![path, one.mode.get()];
         list.call("set permissions of a terminal", libc::SYS_chmod, arguments);
         self.maker.keeper.run(&list)?;
@@ -422,7 +422,7 @@ pub(super) fn settle(
     let how = libc::O_RDWR | libc::O_NOCTTY | libc::O_NONBLOCK | libc::O_CLOEXEC;
     let arguments = args![libc::AT_FDCWD, path, how, 0];
     let opened = list.call("open /dev/tty", libc::SYS_openat, arguments);
-    let what = "give the controlling terminal up";
+    let what = "give up the controlling terminal";
     list.call(what, libc::SYS_ioctl, args![opened, TIOCNOTTY, 0]);
     list.call("close /dev/tty", libc::SYS_close, args![opened]);
     vessel.run(&list)?;

@@ -183,11 +183,11 @@ pub(super) fn finish(
     }
     if thread.flags.get() & NO_TSC != 0 {
         let arguments = args![PR_SET_TSC, PR_TSC_SIGSEGV];
-        list.call("forbid to read the TSC", libc::SYS_prctl, arguments);
+        list.call("disable RDTSC", libc::SYS_prctl, arguments);
     }
     if thread.flags.get() & NO_CPUID != 0 {
         let arguments = args![ARCH_SET_CPUID, 0];
-        list.call("forbid CPUID", libc::SYS_arch_prctl, arguments);
+        list.call("enable CPUID faulting", libc::SYS_arch_prctl, arguments);
     }
     let own = image
         .credentials_of(one)
@@ -200,7 +200,7 @@ pub(super) fn finish(
     ] {
         if thread.flags.get() & flag != 0 {
             let arguments = args![KEYCTL_GET_KEYRING_ID, keyring, 1];
-            list.call("make a keyring", libc::SYS_keyctl, arguments);
+            list.call("create a keyring", libc::SYS_keyctl, arguments);
         }
     }
     // A change of credentials clears it, so it comes last.

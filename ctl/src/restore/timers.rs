@@ -45,7 +45,7 @@ pub(super) fn set(vessel: &Vessel, tree: &Tree, image: &Image) -> Result<(), Ves
 fn choose_numbers(list: &mut List, on: u64) {
     const PR_TIMER_CREATE_RESTORE_IDS: u64 = 77;
     let arguments = args![PR_TIMER_CREATE_RESTORE_IDS, on, 0, 0, 0];
-    list.call("choose the numbers of timers", libc::SYS_prctl, arguments);
+    list.call("set PR_TIMER_CREATE_RESTORE_IDS", libc::SYS_prctl, arguments);
 }
 
 /// Returns the clock ID for creating a timer. A CPU clock refers to the thread `tid` or to the vessel's own process.
@@ -97,7 +97,7 @@ fn make(vessel: &Vessel, tree: &Tree, timers: &[PosixTimer]) -> Result<(), Vesse
         let number = list.data(&id.to_le_bytes());
         let tid = vessel.name_of(tree, timer.clock_tid.get())?;
         let arguments = args![clock_of(timer, tid), event, number];
-        let what = format!("make timer {id}");
+        let what = format!("create timer {id}");
         list.call(what, libc::SYS_timer_create, arguments);
         if timer.expires.get() == 0 {
             continue;
@@ -157,14 +157,14 @@ fn expire(vessel: &Vessel, timer: &IntervalTimer) -> Result<(), VesselError> {
         list.call("wait", libc::SYS_nanosleep, args![pause, 0]);
         let room = list.room(32);
         let arguments = args![timer.which.get(), room];
-        list.call("look at an interval timer", libc::SYS_getitimer, arguments);
+        list.call("read an interval timer", libc::SYS_getitimer, arguments);
         let answers = vessel.run(&list)?;
         let left = answers.bytes(room, 32).get(16..).unwrap_or_default();
         if clock::pair(left) == [0, 0] {
             return Ok(());
         }
     }
-    let what = "let a timer expire".to_owned();
+    let what = "wait for a timer to expire".to_owned();
     Err(VesselError::Timeout { what })
 }
 

@@ -53,7 +53,7 @@ pub(super) fn make(maker: &Maker<'_>) -> Result<(), VesselError> {
             let is_there = one.has(TUN_STAYS | TUN_INSIDE);
             if !is_there && addresses::interface_name(number).is_none() {
                 let number = list.data(&number.to_ne_bytes());
-                let what = "choose the number of a network device";
+                let what = "set the ifindex of a TUN device";
                 list.call(what, libc::SYS_ioctl, args![made, SET_NUMBER, number]);
             }
             // `struct ifreq`
@@ -66,11 +66,11 @@ pub(super) fn make(maker: &Maker<'_>) -> Result<(), VesselError> {
             list.call(what, libc::SYS_ioctl, args![made, SET_DEVICE, request]);
             if !one.has(TUN_STAYS) {
                 // A device that was created with its network namespace was persistent until now.
-                let what = "let a network device end with its program";
+                let what = "create a TUN device non-persistent";
                 list.call(what, libc::SYS_ioctl, args![made, SET_PERSISTENT, 0]);
             }
             let buffer = list.data(&one.tun.buffer.get().to_ne_bytes());
-            let what = "set a buffer";
+            let what = "set the send buffer of a TUN device";
             list.call(what, libc::SYS_ioctl, args![made, SET_BUFFER, buffer]);
         }
         let number = maker.keeper.run(&list)?.of(made) as u32;
@@ -79,7 +79,7 @@ pub(super) fn make(maker: &Maker<'_>) -> Result<(), VesselError> {
         let own = one.device.as_ref();
         let own = own.filter(|_| !one.has(TUN_STAYS | TUN_INSIDE));
         own.map_or(Ok(()), |device| set_up(device, one))
-            .map_err(VesselError::agent("set a network device up"))?;
+            .map_err(VesselError::agent("configure a TUN device"))?;
     }
     Ok(())
 }

@@ -139,7 +139,7 @@ impl<'a> Builder<'a> {
         let how = end.socket.kind.get() | CLOSE_ON_EXEC;
         opener.begin(list);
         let arguments = args![libc::AF_UNIX, how, 0];
-        let made = list.call("make a unix socket", libc::SYS_socket, arguments);
+        let made = list.call("create a unix socket", libc::SYS_socket, arguments);
         opener.end(list);
         Ok(self.maker.lift(list, made))
     }
@@ -280,7 +280,7 @@ impl<'a> Builder<'a> {
             let how = end.socket.kind.get() | CLOSE_ON_EXEC;
             opener.begin(&mut list);
             let arguments = args![libc::AF_UNIX, how, 0, room];
-            list.call("make a pair of sockets", libc::SYS_socketpair, arguments);
+            list.call("create a socket pair", libc::SYS_socketpair, arguments);
             opener.end(&mut list);
         }
         let answers = self.maker.keeper.run(&list)?;
@@ -515,7 +515,7 @@ impl Sender<'_> {
                 // The sender was unnamed and is closed.
                 let how = DATAGRAM | CLOSE_ON_EXEC;
                 let arguments = args![libc::AF_UNIX, how, 0];
-                let made = list.call("make a unix socket", libc::SYS_socket, arguments);
+                let made = list.call("create a unix socket", libc::SYS_socket, arguments);
                 stranger = Some(made);
                 to = to.or(Some(()));
             }
@@ -529,7 +529,7 @@ impl Sender<'_> {
                 room.into(),
                 4u32.into(),
             ];
-            list.call("make room to send", libc::SYS_setsockopt, arguments);
+            list.call("enlarge the send buffer of a unix socket", libc::SYS_setsockopt, arguments);
         };
         if let Some(made) = stranger {
             force(list, made.into());
@@ -680,7 +680,7 @@ fn settings(list: &mut List, tree: &Tree, store: &Store, end: &UnixEnd) -> Resul
     let shutdown = own.shutdown.get();
     if shutdown != 0 {
         let arguments = args![number, shutdown - 1];
-        list.call("shut a unix socket", libc::SYS_shutdown, arguments);
+        list.call("shut down a unix socket", libc::SYS_shutdown, arguments);
     }
     Ok(())
 }

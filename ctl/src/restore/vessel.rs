@@ -171,7 +171,7 @@ impl Vessel {
             own_pid => (own_pid, birth.inner.to_vec()),
         };
         // The PID cannot be reused: only its parent reaps it, and only when told to.
-        let pidfd = process::pidfd_open(pid).map_err(VesselError::agent("find the vessel"))?;
+        let pidfd = process::pidfd_open(pid).map_err(VesselError::agent("open a pidfd of the vessel"))?;
         Ok(Self::new(
             self.control.clone(),
             (pid, own_pid, inner),
@@ -205,7 +205,7 @@ impl Vessel {
         let name = tree.number_for(&self.inner, number);
         name.ok_or_else(|| VesselError::Unsupported {
             object: format!(
-                "{number}, which process {} knows no number of",
+                "ID {number}, which is outside the PID namespace of process {}",
                 self.own_pid
             ),
         })
@@ -284,7 +284,7 @@ impl Vessel {
             let thread = self.thread(one.apart.tid.get());
             let slot = thread.ok_or(VesselError::Incomplete(Kind::Thread))?.slot;
             let mut list = List::new();
-            let what = "part with what the process has";
+            let what = "unshare CLONE_FILES or CLONE_FS";
             list.call(what, libc::SYS_unshare, args![parts]);
             lists.push((slot, list));
         }
@@ -318,7 +318,7 @@ impl Vessel {
         };
         let thread = thread.ok_or(VesselError::Incomplete(Kind::Thread))?;
         let pidfd = process::thread_open(thread.host_tid);
-        let pidfd = pidfd.map_err(VesselError::agent("find a thread of the vessel"))?;
+        let pidfd = pidfd.map_err(VesselError::agent("open a pidfd of a vessel thread"))?;
         Ok(Self {
             control: self.control.clone(),
             pid: self.pid,
@@ -394,14 +394,14 @@ impl Vessel {
     /// Clears `PR_SET_PDEATHSIG`, so that the process survives its parent.
     pub(super) fn let_live(&self) -> Result<(), VesselError> {
         const PR_SET_PDEATHSIG: u64 = 1;
-        self.call("live on", libc::SYS_prctl, args![PR_SET_PDEATHSIG, 0])?;
+        self.call("clear the parent death signal", libc::SYS_prctl, args![PR_SET_PDEATHSIG, 0])?;
         Ok(())
     }
 
     /// Makes the process exit.
     pub(super) fn exit(&self) -> Result<(), VesselError> {
         let mut list = List::new();
-        list.call("end", libc::SYS_exit_group, args![0]);
+        list.call("exit", libc::SYS_exit_group, args![0]);
         self.run_last(&list)
     }
 
@@ -411,7 +411,7 @@ impl Vessel {
         if process::pidfd_wait(self.pidfd(), self.timeout) {
             return Ok(());
         }
-        let what = "end a process".to_owned();
+        let what = "exit a process".to_owned();
         Err(VesselError::Timeout { what })
     }
 
@@ -424,7 +424,7 @@ impl Vessel {
             Some(place) => child.inner.get(place).map(|one| one.number.get()),
         };
         let arguments = args![name.ok_or(VesselError::Died)?, 0, WALL, 0];
-        self.call("wait for a process", libc::SYS_wait4, arguments)?;
+        self.call("reap a process", libc::SYS_wait4, arguments)?;
         Ok(())
     }
 
@@ -586,7 +586,7 @@ impl Vessel {
         let arguments = args![image.process.personality.get()];
         list.call("set the personality", libc::SYS_personality, arguments);
         let arguments = args![PR_SET_CHILD_SUBREAPER, u32::from(image.process.subreaper)];
-        list.call("adopt orphans", libc::SYS_prctl, arguments);
+        list.call("set PR_SET_CHILD_SUBREAPER", libc::SYS_prctl, arguments);
         self.run(&list)?;
         Ok(())
     }
@@ -598,7 +598,7 @@ impl Vessel {
             let all = list.words(&[u64::MAX]);
             let none = list.words(&[0, 0]);
             let arguments = args![all, 0, none, 8];
-            let taken = list.attempt("take a signal", libc::SYS_rt_sigtimedwait, arguments);
+            let taken = list.attempt("dequeue a signal", libc::SYS_rt_sigtimedwait, arguments);
             if self.run(&list)?.of(taken) < 0 {
                 return Ok(());
             }
@@ -641,7 +641,7 @@ impl Vessel {
             process::set_scheduling(host_tid, scheduling).map_err(VesselError::agent(what))?;
             if let Some(own) = &one.placement {
                 set_placement(host_tid, own)
-                    .map_err(VesselError::agent(format!("place thread {tid}")))?;
+                    .map_err(VesselError::agent(format!("set the CPU affinity or I/O priority of thread {tid}")))?;
             }
         }
         Ok(())

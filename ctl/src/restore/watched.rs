@@ -76,7 +76,7 @@ pub(super) fn watch<'a>(
         let holder = first.ok_or(VesselError::Incomplete(Kind::Descriptor))?;
         let vessel = node(holder.place)?.through(holder.tid)?;
         let copy = process::pidfd_getfd(vessel.pidfd(), holder.fd());
-        let copy = copy.map_err(VesselError::agent("take what watches files of a vessel"))?;
+        let copy = copy.map_err(VesselError::agent("get an inotify or fanotify fd of a vessel"))?;
         match of.kind() {
             FileKind::Inotify => instance(tree, of, copy.as_fd())?,
             _ => {
@@ -100,7 +100,7 @@ fn instance(tree: &Tree, of: &OpenFile, instance: BorrowedFd<'_>) -> Result<(), 
     added.map_err(VesselError::agent("become the user"))??;
     match u32::try_from(of.file.special.get()) {
         Ok(next) if next != 0 => {
-            let what = VesselError::agent("set the number of the next watch");
+            let what = VesselError::agent("set the next watch descriptor");
             file::inotify_set_next(instance, next).map_err(what)
         }
         _ => Ok(()),
@@ -140,7 +140,7 @@ fn add(instance: BorrowedFd<'_>, one: &Watch) -> Result<(), VesselError> {
         true => Ok(()),
         false => Err(VesselError::FileDiffers {
             path: display(&one.path),
-            difference: format!("its watch got the number {given}, not {number}"),
+            difference: format!("its watch descriptor is {given}, not {number}"),
         }),
     }
 }

@@ -24,7 +24,7 @@ impl Fleet {
             Step::Make { who, by, pid } => self.make(tree, who, by, pid),
             Step::Lead(who) => {
                 let vessel = self.vessel(who)?;
-                vessel.call("make a session", libc::SYS_setsid, args![])?;
+                vessel.call("create a session", libc::SYS_setsid, args![])?;
                 match who {
                     Who::Node(place) => match tree.processes.get(place) {
                         Some(image) => terminals::control(vessel, tree, image, &self.store),
@@ -90,7 +90,7 @@ impl Fleet {
             Some(init) => {
                 // It forked the restore helper with `CLONE_FILES | CLONE_FS`, so it already has what the others
                 // inherit.
-                let what = "part with the keeper";
+                let what = "unshare from the restore helper";
                 init.call(what, libc::SYS_unshare, args![kinship::HELPS])?;
                 init
             }
@@ -183,7 +183,7 @@ impl Fleet {
         const PR_SET_CHILD_SUBREAPER: u64 = 36;
         let set = |vessel: &Vessel, on: u32| {
             let arguments = args![PR_SET_CHILD_SUBREAPER, on];
-            vessel.call("adopt orphans", libc::SYS_prctl, arguments)
+            vessel.call("set PR_SET_CHILD_SUBREAPER", libc::SYS_prctl, arguments)
         };
         self.node(child)?.let_live()?;
         let adopter = adopter.map(|place| self.node(place)).transpose()?;

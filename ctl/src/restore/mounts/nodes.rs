@@ -140,7 +140,7 @@ pub(in crate::restore) fn refresh<'a>(before: &'a Tree, tree: &'a Tree) -> Resul
     }
     // Whiteouts of the survey are already applied, and staged files may be in their place by now.
     let is_done = |one: &Node| is_whiteout(&one.node) && then.contains_key(&name_of(one));
-    make_nodes(tree, is_done).map_err(VesselError::agent("make what is in mounts"))
+    make_nodes(tree, is_done).map_err(VesselError::agent("restore the contents of mounts"))
 }
 
 fn name_of(one: &Node) -> (&[u8], bool) {
