@@ -35,13 +35,13 @@ use zerocopy::FromZeros;
 use zerocopy::IntoBytes;
 
 /// Available memory is checked each time a stream has delivered this many bytes.
-const STEP: u64 = 16 << 20;
+const MEMORY_CHECK_INTERVAL: u64 = 16 << 20;
 /// Memory to leave available for the rest of the host, in bytes.
 const RESERVE: u64 = 64 << 20;
 /// Maximum number of backing files.
-const MOST: usize = 4096;
+const MAX_FILES: usize = 4096;
 /// Maximum payload of one frame, in bytes.
-const MOST_AT_ONCE: u64 = MAX_PAGES as u64 * PAGE_SIZE;
+const MAX_FRAME_BYTES: u64 = MAX_PAGES as u64 * PAGE_SIZE;
 /// Unit of `st_blocks` (`stat(2)`), in bytes.
 const BLOCK: u64 = 512;
 /// End of the user address space, with either 4-level or 5-level page tables.
@@ -77,7 +77,7 @@ pub struct Intake {
     most: u64,
 }
 
-fn odd(text: &str) -> io::Error {
+fn invalid_data(text: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, text)
 }
 
@@ -99,7 +99,7 @@ impl Ahead {
 
     fn file(&self, region: Region) -> io::Result<&File> {
         let file = self.0.get(&region);
-        file.ok_or_else(|| odd("the pages were not pre-copied"))
+        file.ok_or_else(|| invalid_data("the pages were not pre-copied"))
     }
 
     /// Reads pages of a process.
@@ -147,7 +147,9 @@ impl Ahead {
             let count = self.0.len();
             let file = match self.0.entry(region) {
                 Entry::Occupied(known) => known.into_mut(),
-                Entry::Vacant(_) if count >= MOST => return Err(io::ErrorKind::StorageFull.into()),
+                Entry::Vacant(_) if count >= MAX_FILES => {
+                    return Err(io::ErrorKind::StorageFull.into())
+                }
                 Entry::Vacant(place) => place.insert(memory::memfd(c"pmig-ahead", false)?.into()),
             };
             let (own, next) = rest.split_at((part.end - part.start) as usize);
@@ -180,8 +182,8 @@ impl Ahead {
 
     fn feed(&self, pid: u32, pages: &[PageRange], mut to: &UnixStream) -> io::Result<()> {
         for range in pages.iter().map(ranges::range) {
-            for start in range.clone().step_by(MOST_AT_ONCE as usize) {
-                let end = range.end.min(start.saturating_add(MOST_AT_ONCE));
+            for start in range.clone().step_by(MAX_FRAME_BYTES as usize) {
+                let end = range.end.min(start.saturating_add(MAX_FRAME_BYTES));
                 let count = (end - start) / PAGE_SIZE;
                 to.write_all(PageHeader::new(start, count as u32).as_bytes())?;
                 for (region, part) in regions(pid, &(start..end)) {
@@ -217,11 +219,11 @@ impl Intake {
         if self.take_frames(from, &mut count)? == PACKED_MAGIC {
             let mut rest = unpack(from)?;
             if self.take_frames(&mut rest, &mut count)? != PAGE_MAGIC {
-                return Err(odd("the stream is compressed twice"));
+                return Err(invalid_data("the stream is compressed twice"));
             }
             // Only the compression trailer may follow. A peer could send anything here, without end.
             if rest.read(&mut [0])? != 0 {
-                return Err(odd("trailing data after the last page"));
+                return Err(invalid_data("trailing data after the last page"));
             }
         }
         Ok(count)
@@ -230,8 +232,8 @@ impl Intake {
     /// Receives frames and adds their pages to `count`, up to a header that ends the stream or starts compression.
     /// Returns the magic number of that header.
     fn take_frames(&self, from: &mut dyn Read, count: &mut u64) -> io::Result<u32> {
-        let mut buffer = vec![0; MOST_AT_ONCE as usize];
-        let mut whose = None;
+        let mut buffer = vec![0; MAX_FRAME_BYTES as usize];
+        let mut current_pid = None;
         loop {
             let mut header = PageHeader::new_zeroed();
             from.read_exact(header.as_mut_bytes())?;
@@ -243,21 +245,25 @@ impl Intake {
             let length = u64::from(pages) * PAGE_SIZE;
             let is_known = magic == PAGE_MAGIC && pages <= MAX_PAGES;
             if !is_known || address.saturating_add(length) > END {
-                return Err(odd("invalid frame header in the stream"));
+                return Err(invalid_data("invalid frame header in the stream"));
             }
             if pages == 0 {
                 match u32::try_from(address) {
                     Ok(0) => return Ok(magic),
-                    pid => whose = Some(pid.map_err(|_| odd("invalid PID in the page stream"))?),
+                    pid => {
+                        current_pid =
+                            Some(pid.map_err(|_| invalid_data("invalid PID in the page stream"))?)
+                    }
                 }
                 continue;
             }
-            let pid = whose.filter(|_| address % PAGE_SIZE == 0);
-            let pid = pid.ok_or_else(|| odd("pages without a PID or at an unaligned address"))?;
+            let pid = current_pid.filter(|_| address % PAGE_SIZE == 0);
+            let pid =
+                pid.ok_or_else(|| invalid_data("pages without a PID or at an unaligned address"))?;
             let bytes = buffer.get_mut(..length as usize).unwrap_or_default();
             from.read_exact(bytes)?;
             *count += u64::from(pages);
-            let is_due = *count * PAGE_SIZE % STEP < length;
+            let is_due = *count * PAGE_SIZE % MEMORY_CHECK_INTERVAL < length;
             // The stream must be drained even after the store was discarded.
             self.store().take_if(|store| {
                 is_due && !store.fits(self.most) || store.keep(pid, bytes, address).is_err()
@@ -293,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn what_comes_later_counts() {
+    fn a_later_page_replaces_an_earlier_one() {
         let page = |byte: u8| vec![byte; PAGE_SIZE as usize];
         let two = [page(1), page(2)].concat();
         let all = [
@@ -326,16 +332,19 @@ mod tests {
     }
 
     #[test]
-    fn more_than_is_allowed_is_not_kept() {
-        let pages = vec![1; MOST_AT_ONCE as usize];
+    fn pages_over_the_limit_are_discarded() {
+        let pages = vec![1; MAX_FRAME_BYTES as usize];
         let mut all = vec![(7, &b""[..])];
         all.extend(
-            (0..STEP)
+            (0..MEMORY_CHECK_INTERVAL)
                 .step_by(pages.len())
                 .map(|address| (address, &pages[..])),
         );
         all.push((0, b""));
-        for (most, is_kept) in [(STEP, true), (STEP / 2, false)] {
+        for (most, is_kept) in [
+            (MEMORY_CHECK_INTERVAL, true),
+            (MEMORY_CHECK_INTERVAL / 2, false),
+        ] {
             let intake = Intake::new(Ahead::default(), most);
             intake
                 .receive(&mut stream(&all).as_slice())
@@ -359,7 +368,7 @@ mod tests {
     }
 
     #[test]
-    fn nonsense_is_refused() {
+    fn malformed_streams_are_refused() {
         let page = vec![0; PAGE_SIZE as usize];
         for all in [
             &[(0x5000, page.as_slice())][..],

@@ -4,7 +4,7 @@
 
 use super::list::Call;
 use super::list::List;
-use super::store::Maker;
+use super::store::FileRestorer;
 use super::VesselError;
 
 /// Number of files, or pairs of files, created by one list. Each needs additional file descriptors while the list runs.
@@ -19,7 +19,7 @@ pub(super) struct Batch {
     count: usize,
 }
 
-impl Maker<'_> {
+impl FileRestorer<'_> {
     /// Queues the system calls that create the open file `id`. `fill` returns the call whose result is the fd.
     pub(super) fn add(
         &self,

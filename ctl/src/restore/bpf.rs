@@ -6,7 +6,7 @@ use super::events;
 use super::list::args;
 use super::list::List;
 use super::opener::access;
-use super::store::Maker;
+use super::store::FileRestorer;
 use super::VesselError;
 use crate::image::BpfImage;
 use crate::image::Tree;
@@ -31,12 +31,12 @@ pub(super) fn check(tree: &Tree, report: &mut Report) {
 }
 
 /// Creates and fills all maps, and opens them with their original access modes.
-pub(super) fn make(maker: &Maker<'_>) -> Result<(), VesselError> {
+pub(super) fn make(maker: &FileRestorer<'_>) -> Result<(), VesselError> {
     let mut maps = maker.tree.bpf_maps.iter();
     maps.try_for_each(|one| map(maker, one))
 }
 
-fn map(maker: &Maker<'_>, one: &BpfImage) -> Result<(), VesselError> {
+fn map(maker: &FileRestorer<'_>, one: &BpfImage) -> Result<(), VesselError> {
     let own = &one.map;
     let mut list = List::new();
     // `union bpf_attr` for `BPF_MAP_CREATE`: type, sizes, flags, `inner_map_fd` and `numa_node` (unused), name.

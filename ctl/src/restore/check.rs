@@ -144,12 +144,12 @@ pub(super) fn check(
     names::check(tree, &mut report);
     let surveyed = || survey.into_iter().flat_map(|survey| &survey.files);
     let same: HashSet<_> = surveyed().filter_map(description).collect();
-    let opened: HashSet<_> = surveyed().map(way_of_opening).collect();
+    let opened: HashSet<_> = surveyed().map(open_key).collect();
     for of in &tree.files {
         if description(of).is_some_and(|own| same.contains(&own)) {
             continue;
         }
-        let is_known = opened.contains(&way_of_opening(of));
+        let is_known = opened.contains(&open_key(of));
         let is_made = of.kind() == FileKind::Directory && plan.directories.contains(&of.path);
         if is_needed(&named, &uses, of) && !plan.judged.contains(&of.id()) && !is_made {
             path(tree, &uses, of, (moment, is_known), &mut report);
@@ -279,7 +279,7 @@ fn deadlines(tree: &Tree, report: &mut Report) {
     let here = process::cpus(0).unwrap_or_default();
     // The kernel refuses `SCHED_DEADLINE` to a thread whose affinity excludes a CPU (`__sched_setscheduler()`,
     // kernel/sched/syscalls.c).
-    let is_tied = |one: &&ThreadImage| {
+    let is_pinned = |one: &&ThreadImage| {
         let own = one
             .placement
             .as_ref()
@@ -287,7 +287,7 @@ fn deadlines(tree: &Tree, report: &mut Report) {
         let has = |(index, byte): (usize, &u8)| byte & !own.get(index).unwrap_or(&0) == 0;
         one.deadline.is_some() && !own.is_empty() && !here.iter().enumerate().all(has)
     };
-    if let Some(one) = threads().find(is_tied) {
+    if let Some(one) = threads().find(is_pinned) {
         let text = format!("thread {} may not run on all CPUs", one.tid());
         report.add(&destination::DEADLINE_TIME, text);
     }
@@ -347,7 +347,10 @@ fn sandbox(tree: &Tree, report: &mut Report) {
     if nix::sys::prctl::get_no_new_privs() == Ok(true)
         && threads().any(|one| one.thread.flags.get() & NO_NEW_PRIVS == 0)
     {
-        report.add(&destination::AGENT_CONFINED, "no_new_privs is set".to_owned());
+        report.add(
+            &destination::AGENT_CONFINED,
+            "no_new_privs is set".to_owned(),
+        );
     }
 }
 
@@ -427,17 +430,17 @@ fn is_needed(named: &HashSet<u32>, uses: &Uses<'_>, of: &OpenFile) -> bool {
 }
 
 /// Path, kind and flags: what decides whether a file can be opened, regardless of its contents.
-type Way<'a> = (&'a [u8], u16, u32);
+type OpenKey<'a> = (&'a [u8], u16, u32);
 
 /// Returns the open key, size and mtime of a regular file or directory that is not open for writing.
-fn description(of: &OpenFile) -> Option<(Way<'_>, u64, (i64, u32))> {
+fn description(of: &OpenFile) -> Option<(OpenKey<'_>, u64, (i64, u32))> {
     let file = &of.file;
     let time = (file.mtime_seconds.get(), file.mtime_nanoseconds.get());
     let is_plain = [FileKind::Regular, FileKind::Directory].contains(&of.kind());
-    (is_plain && !of.is_writable()).then(|| (way_of_opening(of), file.size.get(), time))
+    (is_plain && !of.is_writable()).then(|| (open_key(of), file.size.get(), time))
 }
 
-fn way_of_opening(of: &OpenFile) -> Way<'_> {
+fn open_key(of: &OpenFile) -> OpenKey<'_> {
     (&of.path, of.file.kind.get(), of.file.flags.get())
 }
 
@@ -456,7 +459,7 @@ fn path(
     };
     let status = match file::status_of_path(&path, !of.has(open::NOFOLLOW)) {
         Ok(status) => status,
-        Err(_) if groups::will_be_there(tree, &of.path) => return,
+        Err(_) if groups::is_in_own_cgroups(tree, &of.path) => return,
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             return report.add(&destination::FILE_MISSING, object);
         }
@@ -472,7 +475,7 @@ fn path(
         }
     };
     let look = || offers::look(&of.path);
-    // The processes do not write to a file that merely accompanies them.
+    // No process has this file open: it is only carried along from an earlier migration.
     let moment = match of.has(open::FOLLOWS) {
         true => Moment::Frozen,
         false => moment,
@@ -605,7 +608,7 @@ mod tests {
     }
 
     #[test]
-    fn sets_of_cpus_are_read_by_people() {
+    fn cpu_sets_are_formatted_as_lists() {
         assert_eq!(list_of(&[0b0011_1101, 0b1000_0000]), "0,2-5,15");
         assert_eq!(list_of(&[]), "");
     }

@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_become_words() {
+    fn times_are_encoded() {
         assert_eq!(itimerspec(2_000_000_003, 5), [2, 3, 0, 5]);
         assert_eq!(itimerval(2_000_003_000, 1), [2, 3, 0, 1]);
         assert_eq!(itimerval(0, 999_999_999), [0, 0, 1, 0]);

@@ -24,9 +24,9 @@ use zerocopy::FromZeros;
 use zerocopy::IntoBytes;
 
 /// Maximum size of one write, in bytes.
-const PIECE: usize = 1 << 20;
+const CHUNK_SIZE: usize = 1 << 20;
 
-fn garbled(text: &'static str) -> VesselError {
+fn invalid_stream(text: &'static str) -> VesselError {
     VesselError::Agent {
         what: "read the contents of files".to_owned(),
         source: io::Error::new(io::ErrorKind::InvalidData, text),
@@ -47,7 +47,7 @@ pub(super) fn receive(
         if of.kind() != FileKind::Memfd || of.is_memory_file() {
             return None;
         }
-        let number = store.number_of(of.id()).ok()?;
+        let number = store.fd_of(of.id()).ok()?;
         let copy = process::pidfd_getfd(keeper.pidfd(), number).ok()?;
         let size = of.file.size.get();
         let whole = size.checked_next_multiple_of(pmig_wire::PAGE_SIZE);
@@ -74,26 +74,29 @@ pub(super) fn pieces(
         from.read_exact(header.as_mut_bytes()).map_err(lost())?;
         let magic = header.magic.get();
         if ![CONTENT_MAGIC, HOLE_MAGIC].contains(&magic) {
-            return Err(garbled("invalid frame header in the stream"));
+            return Err(invalid_stream("invalid frame header in the stream"));
         }
         let id = header.file.get();
         if id == 0 {
             return Ok(total);
         }
         // Allocated lazily: most processes have no such files, and faulting the buffer in takes time.
-        buffer.resize(PIECE, 0);
+        buffer.resize(CHUNK_SIZE, 0);
         let of = tree.file(id);
-        let of = of.ok_or_else(|| garbled("contents for an unknown file"))?;
+        let of = of.ok_or_else(|| invalid_stream("contents for an unknown file"))?;
         if last.as_ref().is_none_or(|(known, ..)| *known != id) {
-            let found = file(of).ok_or_else(|| garbled("contents for a file that is not transferred"))?;
+            let found = file(of)
+                .ok_or_else(|| invalid_stream("contents for a file that is not transferred"))?;
             last = Some((id, found.0, found.1));
         }
         let Some((_, file, most)) = &last else {
-            return Err(garbled("contents for a file that is not transferred"));
+            return Err(invalid_stream(
+                "contents for a file that is not transferred",
+            ));
         };
         let (offset, length) = (header.offset.get(), header.length.get());
         if offset.checked_add(length).is_none_or(|end| end > *most) {
-            return Err(garbled("contents beyond the end of the file"));
+            return Err(invalid_stream("contents beyond the end of the file"));
         }
         let filled = || VesselError::agent(format!("fill {}", of.display()));
         if magic == HOLE_MAGIC {
@@ -102,7 +105,9 @@ pub(super) fn pieces(
         }
         let mut done = 0;
         while done < length {
-            let size = usize::try_from(length - done).unwrap_or(PIECE).min(PIECE);
+            let size = usize::try_from(length - done)
+                .unwrap_or(CHUNK_SIZE)
+                .min(CHUNK_SIZE);
             let piece = buffer.get_mut(..size).unwrap_or_default();
             from.read_exact(piece).map_err(lost())?;
             let written = match tree.huge_file(id) {
@@ -164,7 +169,7 @@ fn punch(file: &File, offset: u64, length: u64, buffer: &mut [u8]) -> io::Result
     let mut start = offset;
     while start < end {
         let size = usize::try_from(end - start)
-            .unwrap_or(PIECE)
+            .unwrap_or(CHUNK_SIZE)
             .min(buffer.len());
         file.write_all_at(buffer.get(..size).unwrap_or_default(), start)?;
         start += size as u64;

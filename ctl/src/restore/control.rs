@@ -6,7 +6,7 @@ use super::abi::Header;
 use super::abi::Slot;
 use super::abi::PAGE;
 use super::list::args;
-use super::list::Answers;
+use super::list::CallResults;
 use super::list::List;
 use super::list::ENTRY_SIZE;
 use super::VesselError;
@@ -42,7 +42,7 @@ const fn parse(text: &str) -> u64 {
 
 /// Parameters for the spawner.
 #[derive(Debug, Clone)]
-pub(super) struct Orders {
+pub(super) struct SpawnParams {
     pub(super) stub_start: u64,
     pub(super) flags: u32,
     pub(super) clock_offsets: String,
@@ -65,7 +65,7 @@ pub(super) fn stub_size(slots: usize) -> u64 {
 
 impl Control {
     /// Creates the shared memory and writes its header.
-    pub(super) fn new(slots: usize, orders: &Orders) -> Result<Self, VesselError> {
+    pub(super) fn new(slots: usize, orders: &SpawnParams) -> Result<Self, VesselError> {
         let size = stub_size(slots) - CODE_SIZE;
         let memory = SharedMemory::new(c"pmig-control", size as usize)
             .map_err(VesselError::agent("create the vessel's control memory"))?;
@@ -251,7 +251,7 @@ impl Control {
         offset: usize,
         vessel: BorrowedFd<'_>,
         deadline: Instant,
-    ) -> Result<Answers, VesselError> {
+    ) -> Result<CallResults, VesselError> {
         let place = Self::slot_offset(slot);
         let wanted = self
             .word(place + offset_of!(Slot, sequence))
@@ -286,7 +286,7 @@ impl Control {
             .filter_map(|entry| entry.last_chunk::<8>())
             .map(|result| i64::from_le_bytes(*result))
             .collect();
-        Ok(Answers {
+        Ok(CallResults {
             results,
             data: data.to_vec(),
             completed: completed as usize,
@@ -300,7 +300,7 @@ impl Control {
         list: &List,
         vessel: BorrowedFd<'_>,
         timeout: Duration,
-    ) -> Result<Answers, VesselError> {
+    ) -> Result<CallResults, VesselError> {
         let offset = self.arena().start;
         self.submit(slot, list, offset)?;
         self.collect(slot, list, offset, vessel, Instant::now() + timeout)
@@ -313,7 +313,7 @@ impl Control {
         list: &List,
         vessel: BorrowedFd<'_>,
         timeout: Duration,
-    ) -> Result<Answers, VesselError> {
+    ) -> Result<CallResults, VesselError> {
         let answers = self.run_some(slot, list, vessel, timeout)?;
         finished(list, &answers)?;
         Ok(answers)
@@ -350,7 +350,7 @@ impl Control {
     }
 }
 
-fn finished(list: &List, answers: &Answers) -> Result<(), VesselError> {
+fn finished(list: &List, answers: &CallResults) -> Result<(), VesselError> {
     if answers.completed < list.len() {
         let result = answers.results.get(answers.completed).copied().unwrap_or(0);
         return Err(VesselError::call(list.what(answers.completed), result));

@@ -75,7 +75,7 @@ fn is_written(uses: &Uses<'_>, offer: &Offer<'_>) -> bool {
 }
 
 /// A copy that is about to be staged: its undo log entry and its final size.
-struct Beginning {
+struct PendingCopy {
     entry: Entry,
     size: u64,
     /// hugetlbfs does not support `write`, so such a file is not seeded and is sent whole.
@@ -124,9 +124,9 @@ impl Copies {
             }
             let before = Stamp::of_path(path);
             let before = before.map_err(VesselError::agent("stat a file"))?;
-            let missing = offers::missing_ways(path).0.into_iter();
+            let missing = offers::missing_ancestors(path).0.into_iter();
             ways.extend(missing.filter_map(|path| known.get_key_value(path)));
-            begun.push(Beginning {
+            begun.push(PendingCopy {
                 entry: Entry {
                     temporary: self.fresh_name(path),
                     path: path.clone(),
@@ -299,7 +299,7 @@ fn make_directory(way: &Way) -> io::Result<()> {
 }
 
 /// Creates the temporary file and seeds it from the existing one.
-fn begin(one: &Beginning) -> io::Result<Copy> {
+fn begin(one: &PendingCopy) -> io::Result<Copy> {
     let parent = Parent::of(&one.entry.path)?;
     let mut file = OpenOptions::new()
         .read(true)
@@ -381,7 +381,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_that_is_given_up_leaves_no_trace() {
+    fn an_aborted_copy_leaves_no_trace() {
         let root = tempfile::tempdir().expect("a directory");
         let state = tempfile::tempdir().expect("a directory");
         let old = root.path().join("old");
@@ -402,7 +402,7 @@ mod tests {
     }
 
     #[test]
-    fn no_copy_for_a_guest_begins_with_what_he_may_not_read() {
+    fn a_copy_is_not_seeded_from_a_file_the_user_cannot_read() {
         let root = tempfile::tempdir_in("/tmp").expect("a directory");
         fs::set_permissions(&root, Permissions::from_mode(0o777)).expect("set");
         let path = root.path().join("secret");
@@ -433,7 +433,7 @@ mod tests {
     }
 
     #[test]
-    fn what_travels_unasked_takes_nobodys_place() {
+    fn an_implicit_copy_replaces_no_file() {
         let root = tempfile::tempdir().expect("a directory");
         let path = root.path().join("older");
         fs::write(&path, "theirs").expect("written");
@@ -452,7 +452,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_processes_have_left_is_older_whatever_clocks_say() {
+    fn a_stale_copy_is_replaced_regardless_of_mtime() {
         use std::os::unix::fs::MetadataExt;
         let root = tempfile::tempdir().expect("a directory");
         let path = root.path().join("left");
@@ -471,7 +471,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_is_needed_is_kept() {
+    fn unneeded_copies_are_removed() {
         let root = tempfile::tempdir().expect("a directory");
         let state = tempfile::tempdir().expect("a directory");
         let (one, two) = (root.path().join("one"), root.path().join("two"));

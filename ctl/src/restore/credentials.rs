@@ -64,22 +64,14 @@ pub(super) fn become_user(list: &mut List, own: &ThreadCredentials, all: u64, bo
         libc::SYS_setresgid,
         args![real, effective, saved],
     );
-    list.expect_after(
-        "set the fsgid",
-        libc::SYS_setfsgid,
-        one.fsgid.get(),
-    );
+    list.expect_after("set the fsgid", libc::SYS_setfsgid, one.fsgid.get());
     let (real, effective, saved) = (one.uid.get(), one.euid.get(), one.suid.get());
     list.call(
         "set the UIDs",
         libc::SYS_setresuid,
         args![real, effective, saved],
     );
-    list.expect_after(
-        "set the fsuid",
-        libc::SYS_setfsuid,
-        one.fsuid.get(),
-    );
+    list.expect_after("set the fsuid", libc::SYS_setfsuid, one.fsuid.get());
 
     // Inheritable before bounding: outside the bounding set nothing can be added to it.
     let (inheritable, permitted) = (one.inheritable.get(), one.permitted.get());

@@ -3,7 +3,7 @@
 
 use super::check::Report;
 use super::links;
-use super::offers::missing_ways;
+use super::offers::missing_ancestors;
 use super::offers::Plan;
 use crate::image::path_of;
 use crate::image::Tree;
@@ -19,7 +19,7 @@ pub(super) fn missing(tree: &Tree) -> Vec<&Way> {
     let known = tree.ways.iter().map(|way| (way.path.as_slice(), way));
     let known: HashMap<&[u8], &Way> = known.collect();
     let of_file = |path: &[u8]| {
-        let (missing, last) = missing_ways(path);
+        let (missing, last) = missing_ancestors(path);
         let ways = missing.iter().map(|way| known.get(way).copied());
         let ways: Option<Vec<&Way>> = ways.collect();
         ways.filter(|ways| !ways.is_empty() && is_writable(last))

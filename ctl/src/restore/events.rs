@@ -6,7 +6,7 @@ use super::list::args;
 use super::list::Call;
 use super::list::List;
 use super::opener::status_flags;
-use super::store::Maker;
+use super::store::FileRestorer;
 use super::store::Store;
 use super::vessel::Vessel;
 use super::VesselError;
@@ -38,7 +38,7 @@ const PRIVATE: u32 =
 const ANYTHING: u32 = (libc::EPOLLIN | libc::EPOLLOUT | libc::EPOLLPRI | libc::EPOLLRDHUP) as u32;
 
 /// Creates such a file, or queues its creation. The entries of an epoll set are added later.
-pub(super) fn make(maker: &Maker<'_>, of: &OpenFile) -> Result<(), VesselError> {
+pub(super) fn make(maker: &FileRestorer<'_>, of: &OpenFile) -> Result<(), VesselError> {
     match of.kind() {
         FileKind::Eventfd => eventfd(maker, of),
         FileKind::Signalfd => signalfd(maker, of),
@@ -55,7 +55,7 @@ pub(super) fn make(maker: &Maker<'_>, of: &OpenFile) -> Result<(), VesselError> 
     }
 }
 
-fn fanotify(maker: &Maker<'_>, of: &OpenFile) -> Result<(), VesselError> {
+fn fanotify(maker: &FileRestorer<'_>, of: &OpenFile) -> Result<(), VesselError> {
     let one = maker
         .tree
         .fanotify(of.id())
@@ -67,7 +67,7 @@ fn fanotify(maker: &Maker<'_>, of: &OpenFile) -> Result<(), VesselError> {
     })
 }
 
-fn epoll(maker: &Maker<'_>, of: &OpenFile) -> Result<(), VesselError> {
+fn epoll(maker: &FileRestorer<'_>, of: &OpenFile) -> Result<(), VesselError> {
     let polling = maker.tree.epoll_polling.iter();
     let polling = polling.filter(|one| one.file.get() == of.id());
     let fill = |list: &mut List, made: Call| {
@@ -90,7 +90,7 @@ fn epoll(maker: &Maker<'_>, of: &OpenFile) -> Result<(), VesselError> {
 /// Appends the calls that move a new file into the fdstore, fill it and set its status flags. Returns the call whose
 /// result is the fd.
 pub(super) fn finish(
-    maker: &Maker<'_>,
+    maker: &FileRestorer<'_>,
     of: &OpenFile,
     list: &mut List,
     made: Call,
@@ -103,7 +103,7 @@ pub(super) fn finish(
     lifted
 }
 
-fn eventfd(maker: &Maker<'_>, of: &OpenFile) -> Result<(), VesselError> {
+fn eventfd(maker: &FileRestorer<'_>, of: &OpenFile) -> Result<(), VesselError> {
     let one = maker
         .tree
         .eventfd(of.id())
@@ -123,7 +123,7 @@ fn eventfd(maker: &Maker<'_>, of: &OpenFile) -> Result<(), VesselError> {
     })
 }
 
-fn signalfd(maker: &Maker<'_>, of: &OpenFile) -> Result<(), VesselError> {
+fn signalfd(maker: &FileRestorer<'_>, of: &OpenFile) -> Result<(), VesselError> {
     let one = maker
         .tree
         .signalfd(of.id())
@@ -136,7 +136,7 @@ fn signalfd(maker: &Maker<'_>, of: &OpenFile) -> Result<(), VesselError> {
     })
 }
 
-fn timerfd(maker: &Maker<'_>, of: &OpenFile) -> Result<(), VesselError> {
+fn timerfd(maker: &FileRestorer<'_>, of: &OpenFile) -> Result<(), VesselError> {
     let one = maker
         .tree
         .timerfd(of.id())
@@ -152,14 +152,14 @@ fn timerfd(maker: &Maker<'_>, of: &OpenFile) -> Result<(), VesselError> {
 
 /// The expiration state of a timerfd.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Progress {
+struct TimerState {
     ticks: u64,
     /// 0 if the timer is disarmed.
     expires: i64,
     interval: i64,
 }
 
-impl Progress {
+impl TimerState {
     fn of(timer: &Timerfd) -> Self {
         Self {
             ticks: timer.ticks.get(),
@@ -203,7 +203,7 @@ fn set(keeper: &Vessel, fd: u32, timer: &Timerfd) -> Result<(), VesselError> {
     if timer.flags.get() & TIMERFD_CANCEL_ON_SET != 0 {
         how |= libc::TFD_TIMER_CANCEL_ON_SET;
     }
-    let mut progress = Progress::of(timer);
+    let mut progress = TimerState::of(timer);
     let mut now = clock::now(keeper, base)?;
     for _ in 0..ATTEMPTS {
         progress = progress.at(now);
@@ -282,16 +282,16 @@ pub(super) fn watch(
         let watcher = Watcher {
             vessel,
             store,
-            set: store.number_of(set.id)?,
+            set: store.fd_of(set.id)?,
         };
         // Fired one-shot entries come first: disarming them takes an `epoll_wait`, which must see no other entry.
         let (reported, others): (Vec<&EpollEntry>, Vec<&EpollEntry>) = set
             .entries
             .iter()
             .copied()
-            .partition(|entry| has_reported(entry));
+            .partition(|entry| has_fired(entry));
         for entry in reported {
-            watcher.exhaust(entry)?;
+            watcher.add_disarmed(entry)?;
         }
         let mut list = List::new();
         for entry in others {
@@ -305,7 +305,7 @@ pub(super) fn watch(
     Ok(())
 }
 
-fn has_reported(entry: &EpollEntry) -> bool {
+fn has_fired(entry: &EpollEntry) -> bool {
     let events = entry.events.get();
     events & libc::EPOLLONESHOT as u32 != 0 && events & !PRIVATE == 0
 }
@@ -328,7 +328,7 @@ struct Watcher<'a> {
 impl Watcher<'_> {
     /// Adds a one-shot entry in its disarmed state. The kernel adds `EPOLLERR` and `EPOLLHUP` to every mask, so the
     /// entry is made to fire and the event is discarded. A file with no event ready stays armed for errors.
-    fn exhaust(&self, entry: &EpollEntry) -> Result<(), VesselError> {
+    fn add_disarmed(&self, entry: &EpollEntry) -> Result<(), VesselError> {
         let mut list = List::new();
         let own = entry.events.get();
         self.add(&mut list, entry, own | ANYTHING)?;
@@ -358,9 +358,14 @@ impl Watcher<'_> {
         events: u32,
     ) -> Result<(), VesselError> {
         let fd = entry.fd.get();
-        let from = self.store.number_of(entry.target.get())?;
+        let from = self.store.fd_of(entry.target.get())?;
         let arguments = args![from, fd, libc::O_CLOEXEC];
-        list.expect("duplicate a file to a temporary fd", libc::SYS_dup3, arguments, fd.into());
+        list.expect(
+            "duplicate a file to a temporary fd",
+            libc::SYS_dup3,
+            arguments,
+            fd.into(),
+        );
         let event = list.data(&event(entry, events));
         let what = format!("add fd {fd} to an epoll set");
         let arguments = args![self.set, operation, fd, event];
@@ -375,14 +380,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_has_expired_is_counted() {
-        let timer = Progress {
+    fn expirations_are_counted() {
+        let timer = TimerState {
             ticks: 2,
             expires: 1000,
             interval: 300,
         };
         assert_eq!(timer.at(999), timer);
-        let next = |ticks, expires| Progress {
+        let next = |ticks, expires| TimerState {
             ticks,
             expires,
             ..timer
@@ -390,11 +395,11 @@ mod tests {
         assert_eq!(timer.at(1000), next(3, 1300));
         assert_eq!(timer.at(1299), next(3, 1300));
         assert_eq!(timer.at(1900), next(6, 2200));
-        let once = Progress {
+        let once = TimerState {
             interval: 0,
             ..timer
         };
-        let over = Progress {
+        let over = TimerState {
             ticks: 3,
             expires: 0,
             interval: 0,

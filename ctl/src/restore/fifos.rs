@@ -7,7 +7,7 @@ use super::ledger::Stamp;
 use super::list::args;
 use super::list::List;
 use super::made;
-use super::store::Maker;
+use super::store::FileRestorer;
 use super::VesselError;
 use crate::image::split;
 use crate::image::OpenFile;
@@ -72,7 +72,7 @@ impl Drop for Names {
 }
 
 /// Creates or opens all FIFOs.
-pub(super) fn make(maker: &Maker<'_>) -> Result<(), VesselError> {
+pub(super) fn make(maker: &FileRestorer<'_>) -> Result<(), VesselError> {
     for group in maker.tree.made() {
         let described = group
             .iter()
@@ -89,7 +89,7 @@ pub(super) fn make(maker: &Maker<'_>) -> Result<(), VesselError> {
 
 /// Creates the FIFO unless its name exists. Returns the name, and whether it was created.
 fn node(
-    maker: &Maker<'_>,
+    maker: &FileRestorer<'_>,
     of: &OpenFile,
     (directory, name): (u32, &[u8]),
 ) -> Result<(Vec<u8>, bool), VesselError> {
@@ -98,7 +98,7 @@ fn node(
         let name = made::node(maker, of, (directory, name), (libc::SYS_mknodat, mode))?;
         return Ok((name, true));
     }
-    let namer = maker.namer_of(of.id())?;
+    let namer = maker.creator_of(of.id())?;
     let mut list = List::new();
     let path = list.path(name);
     let arguments = args![directory, path, mode, 0];
@@ -114,7 +114,7 @@ fn node(
 }
 
 fn fifo(
-    maker: &Maker<'_>,
+    maker: &FileRestorer<'_>,
     first: &OpenFile,
     contents: &Contents,
     group: &[&OpenFile],
@@ -124,7 +124,7 @@ fn fifo(
         object: first.display(),
     };
     let (parent, name) = split(&first.path).ok_or_else(unsupported)?;
-    let namer = maker.namer_of(first.id())?;
+    let namer = maker.creator_of(first.id())?;
     let directory = made::directory(maker, parent)?;
     let (name, is_new) = node(maker, first, (directory, name))?;
     let name = name.as_slice();
@@ -169,9 +169,7 @@ fn fifo(
     }
     if file::pipe_waiting(pipe.as_fd()).map_err(failed("read the queue length of"))? != 0 {
         let busy = io::Error::from_raw_os_error(libc::EBUSY);
-        return Err(failed("take over the non-empty FIFO")(
-            busy,
-        ));
+        return Err(failed("take over the non-empty FIFO")(busy));
     }
     fill(maker, first, group, &mut pipe).map_err(failed("fill"))?;
     // Readers that have never seen a writer must not see this one, or they would get `POLLHUP`.
@@ -179,7 +177,7 @@ fn fifo(
     let is_quiet = !has_writer && contents.flags.get() & CONTENTS_HUNG_UP == 0;
     let mut list = List::new();
     // Not by path, which may refer to another file by now.
-    let path = list.path(made::own_link(number).as_bytes());
+    let path = list.path(made::proc_fd_link(number).as_bytes());
     let how = libc::O_PATH | libc::O_CLOEXEC;
     let arguments = args![libc::AT_FDCWD, path, how, 0];
     let opened = list.call("open a FIFO with O_PATH", libc::SYS_openat, arguments);
@@ -207,7 +205,7 @@ fn fifo(
 
 /// Sets the capacity and writes the queued data.
 fn fill(
-    maker: &Maker<'_>,
+    maker: &FileRestorer<'_>,
     first: &OpenFile,
     group: &[&OpenFile],
     pipe: &mut File,

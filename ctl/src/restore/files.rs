@@ -25,7 +25,7 @@ pub(super) fn place(vessel: &Vessel, table: &Table<'_>, store: &Store) -> Result
         for descriptor in batch {
             let cloexec = descriptor.flags.get() & DESCRIPTOR_CLOEXEC != 0;
             let flags = if cloexec { libc::O_CLOEXEC } else { 0 };
-            let from = store.number_of(descriptor.file.get())?;
+            let from = store.fd_of(descriptor.file.get())?;
             let fd = descriptor.fd.get();
             let what = format!("install fd {fd}");
             list.expect(what, libc::SYS_dup3, args![from, fd, flags], fd.into());
@@ -53,14 +53,14 @@ pub(super) fn directories(
     store: &Store,
 ) -> Result<(), VesselError> {
     if Opener::of(image) != Opener::Root {
-        opener::take_groups(vessel, image)?;
+        opener::set_supplementary_groups(vessel, image)?;
     }
     let file = |id: u32| tree.file(id).filter(|of| !of.path.is_empty());
     if let Some(of) = file(own.working) {
         let what = format!("chdir to {}", of.display());
         let path = tree.path_for(image, of);
         match of.is_made() {
-            true => removed::change_to(vessel, what, store.number_of(of.id())?)?,
+            true => removed::chdir_to(vessel, what, store.fd_of(of.id())?)?,
             false => go(vessel, tree, what, libc::SYS_chdir, path, Opener::of(image))?,
         }
     }
@@ -68,7 +68,7 @@ pub(super) fn directories(
         let what = format!("chroot to {}", of.display());
         let path = tree.path_for(image, of);
         match of.is_made() {
-            true => removed::take_as_root(vessel, what, store.number_of(of.id())?)?,
+            true => removed::chroot_to(vessel, what, store.fd_of(of.id())?)?,
             false => go(vessel, tree, what, libc::SYS_chroot, path, Opener::Root)?,
         }
     }

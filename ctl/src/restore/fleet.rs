@@ -29,8 +29,8 @@ use super::owners;
 use super::pidfds;
 use super::plan;
 use super::plan::Plan;
+use super::plan::PlanProcess;
 use super::plan::Step;
-use super::plan::Who;
 use super::policy;
 use super::rings;
 use super::spaces::Spaces;
@@ -40,13 +40,13 @@ use super::spawn::Spawned;
 use super::spawn::Spawner;
 use super::store;
 use super::store::Store;
-use super::subjects::Subjects;
+use super::subjects::SecurityState;
 use super::surroundings;
 use super::sysv;
 use super::terminals;
 use super::threads;
 use super::trace;
-use super::vessel::Birth;
+use super::vessel::CloneParams;
 use super::vessel::Vessel;
 use super::watched;
 use super::PidPlace;
@@ -84,7 +84,7 @@ pub struct Unfinished {
 
 /// A process that is not yet registered with the module.
 #[derive(Debug, Clone, Copy)]
-struct Unlisted {
+struct Unregistered {
     /// PID on this host.
     pid: u32,
     /// Depth of its PID namespace below that of the tree.
@@ -94,7 +94,7 @@ struct Unlisted {
 /// Minimum number of attempts to place the stub.
 const ATTEMPTS: usize = 16;
 /// How long to wait for killed vessels to exit.
-const PATIENCE: Duration = Duration::from_secs(2);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Slots reserved for temporary helper processes.
 const HELPERS: usize = 64;
 
@@ -119,7 +119,7 @@ pub struct Fleet {
     /// Open files that the module has to label, by ID.
     labelled: HashMap<u32, OwnedFd>,
     /// Landlock domains and audit sessions that the module has to assign.
-    subjects: Subjects,
+    subjects: SecurityState,
     cgroups_v1: CgroupsV1,
     /// Directory of the cgroup that the restore helper was created in, unless that is the agent's.
     group: Option<PathBuf>,
@@ -130,7 +130,7 @@ pub struct Fleet {
     /// The user namespace that the processes will be in, if that is not the host's.
     users: Option<Users>,
     /// Processes that are not yet registered with the module.
-    unlisted: Vec<Unlisted>,
+    unlisted: Vec<Unregistered>,
     notes: Vec<String>,
     released: bool,
 }
@@ -176,7 +176,7 @@ impl Fleet {
     /// Returns an ID of the tree that a task of this host uses. Waits for tasks that are about to exit, such as earlier
     /// vessels.
     fn taken(tree: &Tree) -> Option<u32> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + EXIT_TIMEOUT;
         let mut numbers = plan::numbers(tree).into_iter();
         numbers.find(|number| {
             while threads::is_ending(*number) && Instant::now() < deadline {
@@ -201,7 +201,7 @@ impl Fleet {
             };
             match spawn::spawn(slots, *place, own, options) {
                 Ok(spawned) => {
-                    let mut fleet = Self::inhabit(spawned, own, options);
+                    let mut fleet = Self::from_spawned(spawned, own, options);
                     fleet.users = Users::of(None, tree)?;
                     if inside && !tree.mounts.is_empty() {
                         mounts::renew_proc(tree, fleet.keeper.pid())?;
@@ -216,7 +216,7 @@ impl Fleet {
         Err(last)
     }
 
-    fn inhabit(spawned: Spawned, own: Own, options: &SpawnOptions) -> Self {
+    fn from_spawned(spawned: Spawned, own: Own, options: &SpawnOptions) -> Self {
         let control = Arc::new(spawned.control);
         let numbers = (spawned.pid, spawned.own_pid);
         let keeper = Vessel::keeper(
@@ -239,7 +239,7 @@ impl Fleet {
             apart: BTreeSet::new(),
             store: Store::default(),
             labelled: HashMap::new(),
-            subjects: Subjects::default(),
+            subjects: SecurityState::default(),
             cgroups_v1: CgroupsV1::default(),
             group: options.cgroup.clone(),
             groups: None,
@@ -350,11 +350,11 @@ impl Fleet {
         if self.own.is_init {
             // Tasks created without `set_tid` must not take a PID that the tree needs.
             let last = plan::numbers(tree).last().copied();
-            namespaces::count_from(&self.keeper, last.unwrap_or(1))?;
-            let keeper = self.keeper.spawn(Birth {
-                shares: kinship::HELPS,
+            namespaces::set_last_pid(&self.keeper, last.unwrap_or(1))?;
+            let keeper = self.keeper.spawn(CloneParams {
+                shares: kinship::HELPER_CLONE_FLAGS,
                 exit_signal: libc::SIGCHLD as u32,
-                ..Birth::default()
+                ..CloneParams::default()
             })?;
             self.init = Some(std::mem::replace(&mut self.keeper, keeper));
         }
@@ -370,7 +370,7 @@ impl Fleet {
         tree: &'a Tree,
     ) -> impl Iterator<Item = Result<Unfinished, VesselError>> + 'a {
         let copy = |id: u32| {
-            let name = (self.keeper.pid(), self.store.number_of(id)?);
+            let name = (self.keeper.pid(), self.store.fd_of(id)?);
             let what = VesselError::agent("get a file descriptor of the restore helper");
             process::copy_descriptor(name).map_err(what)
         };
@@ -460,11 +460,11 @@ impl Fleet {
         node.ok_or(VesselError::Incomplete(Kind::Process))
     }
 
-    fn vessel(&self, who: Who) -> Result<&Vessel, VesselError> {
+    fn vessel(&self, who: PlanProcess) -> Result<&Vessel, VesselError> {
         let found = match who {
-            Who::Keeper => Some(&self.keeper),
-            Who::Node(place) => self.nodes.get(&place),
-            Who::Helper(helper) => self.helpers.get(&helper),
+            PlanProcess::Keeper => Some(&self.keeper),
+            PlanProcess::Node(place) => self.nodes.get(&place),
+            PlanProcess::Helper(helper) => self.helpers.get(&helper),
         };
         found.ok_or(VesselError::Incomplete(Kind::Process))
     }
@@ -483,10 +483,10 @@ impl Fleet {
         self.store.seal()?;
         policy::of_files(&self.keeper, tree, &self.store)?;
         for vessel in self.nodes.values().chain(self.helpers.values()) {
-            vessel.let_live()?;
+            vessel.clear_pdeathsig()?;
         }
         for (helper, by) in self.plan.helpers.clone() {
-            let vessel = self.vessel(Who::Helper(helper))?;
+            let vessel = self.vessel(PlanProcess::Helper(helper))?;
             vessel.exit()?;
             self.vessel(by)?.reap(vessel)?;
         }
@@ -522,10 +522,10 @@ impl Fleet {
         }
         for (place, image) in tree.processes.iter().enumerate() {
             if tree.is_init(image.pid()) {
-                namespaces::count_from(self.node(place)?, image.namespaces.last_pid.get())?;
+                namespaces::set_last_pid(self.node(place)?, image.namespaces.last_pid.get())?;
             }
         }
-        self.let_go(abi::RELEASE);
+        self.release_spawner(abi::RELEASE);
         Ok(())
     }
 
@@ -545,7 +545,7 @@ impl Fleet {
         if let Some(groups) = &self.groups {
             self.notes.extend(groups.set(tree));
         }
-        mounts::show_processes(tree, |place| self.pid(place))?;
+        mounts::mount_nested_procfs(tree, |place| self.pid(place))?;
         let host_tid = |tid| self.nodes.values().find_map(|vessel| vessel.host_tid(tid));
         self.notes.extend(self.cgroups_v1.join(tree, host_tid));
         self.notes
@@ -583,14 +583,14 @@ impl Fleet {
         self.keeper.kill();
         self.store.sysv.remove();
         self.store.mqueues.remove();
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + EXIT_TIMEOUT;
         let wait = |vessel: &Vessel| {
             let left = deadline.saturating_duration_since(Instant::now());
             process::pidfd_wait(vessel.pidfd(), left);
         };
         all().for_each(wait);
         let pids: Vec<u32> = all().map(Vessel::pid).collect();
-        self.let_go(abi::DISCARD);
+        self.release_spawner(abi::DISCARD);
         // A retry needs the same PIDs, which are free only once the processes are reaped.
         for pid in pids {
             while threads::in_use(pid) && Instant::now() < deadline {
@@ -601,7 +601,7 @@ impl Fleet {
         self.helpers.clear();
     }
 
-    fn let_go(&mut self, how: u32) {
+    fn release_spawner(&mut self, how: u32) {
         if let Some(spawner) = self.spawner.take() {
             self.control.release(how);
             spawner.finish();
@@ -649,7 +649,7 @@ impl Fleet {
 
     /// Gives up ownership of the processes, so that they survive this value.
     pub fn release(mut self) {
-        self.let_go(abi::RELEASE);
+        self.release_spawner(abi::RELEASE);
         self.released = true;
         self.store.sysv.release();
         self.store.mqueues.release();

@@ -5,7 +5,7 @@
 use super::list::args;
 use super::list::List;
 use super::made;
-use super::store::Maker;
+use super::store::FileRestorer;
 use super::VesselError;
 use crate::image::split;
 use crate::image::OpenFile;
@@ -15,7 +15,7 @@ use std::os::fd::AsFd;
 
 /// Reopens all such files. A file whose former name is taken, or has no directory here, stays open under the remaining
 /// name.
-pub(super) fn reopen(maker: &Maker<'_>) -> Result<(), VesselError> {
+pub(super) fn reopen(maker: &FileRestorer<'_>) -> Result<(), VesselError> {
     for (id, former) in &maker.tree.former_names {
         let found = (maker.tree.file(*id), maker.kept(*id), split(former));
         let (Some(of), Some(number), Some((parent, name))) = found else {
@@ -39,15 +39,15 @@ pub(super) fn reopen(maker: &Maker<'_>) -> Result<(), VesselError> {
 /// Links the restore helper's fd `number`, and returns an `O_PATH` file descriptor of the link, which is unlinked
 /// again.
 fn through_link(
-    maker: &Maker<'_>,
+    maker: &FileRestorer<'_>,
     of: &OpenFile,
     number: u32,
     (parent, name): (u32, &[u8]),
 ) -> Result<Option<u32>, VesselError> {
-    let namer = maker.namer_of(of.id())?;
+    let namer = maker.creator_of(of.id())?;
     let what = format!("open {} by its former name", of.display());
     let mut list = List::new();
-    let own = list.path(made::own_link(number).as_bytes());
+    let own = list.path(made::proc_fd_link(number).as_bytes());
     let path = list.path(name);
     let arguments = args![libc::AT_FDCWD, own, parent, path, libc::AT_SYMLINK_FOLLOW];
     namer.begin(&mut list);
@@ -68,7 +68,7 @@ fn through_link(
 }
 
 /// Returns the device and inode of a file descriptor of the restore helper.
-fn inode(maker: &Maker<'_>, number: u32) -> Result<(u64, u64), VesselError> {
+fn inode(maker: &FileRestorer<'_>, number: u32) -> Result<(u64, u64), VesselError> {
     let copy = process::pidfd_getfd(maker.keeper.pidfd(), number);
     let status = copy.and_then(|copy| file::status_of(copy.as_fd()));
     let status = status.map_err(VesselError::agent("stat a file of the restore helper"))?;

@@ -25,7 +25,7 @@ use std::time::Duration;
 use std::time::Instant;
 
 /// How long systemd may take to start a scope.
-const PATIENCE: Duration = Duration::from_secs(10);
+const START_TIMEOUT: Duration = Duration::from_secs(10);
 /// Cgroup files that systemd manages, and their property names (systemd.resource-control(5)).
 const PROPERTIES: [(&str, &str); 11] = [
     ("cpu.weight", "CPUWeight"),
@@ -128,10 +128,12 @@ impl PreparedGroup {
             "true",
             "0",
         ])?;
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + START_TIMEOUT;
         while directory_of_group(pid) != self.directory {
             if Instant::now() > end {
-                return Err(io::Error::other(format!("systemd did not start {name} in time")));
+                return Err(io::Error::other(format!(
+                    "systemd did not start {name} in time"
+                )));
             }
             thread::sleep(Duration::from_millis(5));
         }
@@ -220,7 +222,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn limits_are_told_as_systemd_knows_them() {
+    fn limits_map_to_systemd_properties() {
         let told = |name: &str, value: &str| property(&(name.to_owned(), value.to_owned()));
         let is = |text: &str| Some(text.to_owned());
         assert_eq!(told("memory.max", "max"), is("MemoryMax=infinity"));

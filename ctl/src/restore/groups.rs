@@ -21,7 +21,7 @@ use std::path::Path;
 use std::path::PathBuf;
 
 /// Returns whether `path` is in the tree's own cgroups, and so will exist once they are restored.
-pub(super) fn will_be_there(tree: &Tree, path: &[u8]) -> bool {
+pub(super) fn is_in_own_cgroups(tree: &Tree, path: &[u8]) -> bool {
     let path = path_of(path);
     let is_own = match (tree.service(), &tree.group_place) {
         (Some(service), _) => path.iter().any(|part| part == service.name.as_str()),
@@ -80,11 +80,11 @@ impl Groups {
                 Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
                 made => made?,
             }
-            give(&directory, one)?;
+            delegate(&directory, one)?;
         }
         if tree.group_place.is_some() {
             let first = tree.groups.first();
-            first.map_or(Ok(()), |one| give(&self.root, one))?;
+            first.map_or(Ok(()), |one| delegate(&self.root, one))?;
         }
         // A cgroup that enables controllers for its children must have no processes itself.
         let first = tree.first().and_then(|image| self.homes.get(&image.pid()));
@@ -153,7 +153,7 @@ fn set(directory: &Path, name: &str, value: &str) -> io::Result<()> {
 }
 
 /// Delegates a cgroup to its owner.
-fn give(directory: &Path, one: &GroupImage) -> io::Result<()> {
+fn delegate(directory: &Path, one: &GroupImage) -> io::Result<()> {
     let (user, group) = (Some(one.owner.0), Some(one.owner.1));
     if one.owner == (0, 0) {
         return Ok(());

@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn what_several_share_is_counted_once() {
+    fn shared_pages_are_counted_once() {
         let mut image = Image::empty(5);
         let flags = vma::HUGETLB | vma::SHARED | vma::SHARED_ANONYMOUS;
         image.vmas.push(mapping(0, 9, 21, flags));

@@ -41,10 +41,10 @@ use std::time::Duration;
 use std::time::Instant;
 
 /// How long podman may take to create a container.
-const PATIENCE: Duration = Duration::from_secs(120);
+const PODMAN_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Name of the file, next to podman's files, that holds the ID of the container being created.
-const NOTE: &str = "container";
+const ID_FILE: &str = "container";
 
 /// A request from the agent to the runtime.
 #[derive(Debug, Serialize, Deserialize)]
@@ -87,7 +87,7 @@ pub(crate) fn receive<T: DeserializeOwned>(stream: &UnixStream) -> io::Result<T>
 pub fn clean_up(place: &Path, claimed: &[String]) {
     let all = fs::read_dir(place).into_iter().flatten().flatten();
     for directory in all.map(|entry| entry.path()) {
-        let id = fs::read_to_string(directory.join(NOTE)).ok();
+        let id = fs::read_to_string(directory.join(ID_FILE)).ok();
         if let Some(id) = id.filter(|id| !claimed.contains(id)) {
             podman::remove(&id);
         }
@@ -114,7 +114,7 @@ impl Hull {
         let comes = |port: &SocketAddr| !port.ip().is_unspecified() && !port.ip().is_loopback();
         let kit = Kit::new(directory, !one.ports.iter().any(comes))?;
         fs::write(kit.archive(), archive)?;
-        fs::write(directory.join(NOTE), &one.id)?;
+        fs::write(directory.join(ID_FILE), &one.id)?;
         let archive = kit.archive();
         let words = [
             "container",
@@ -132,7 +132,7 @@ impl Hull {
             let mut command = kit.podman(&words);
             command.stdout(errors.try_clone()?).stderr(errors).spawn()
         })?;
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + PODMAN_TIMEOUT;
         let runtime = loop {
             match listener.accept() {
                 Ok((stream, _)) => break stream,
@@ -149,7 +149,7 @@ impl Hull {
             thread::sleep(Duration::from_millis(5));
         };
         runtime.set_nonblocking(false)?;
-        runtime.set_read_timeout(Some(PATIENCE))?;
+        runtime.set_read_timeout(Some(PODMAN_TIMEOUT))?;
         let mut hull = Self {
             id: one.id.clone(),
             kit,
@@ -184,7 +184,7 @@ impl Hull {
         let work = || {
             send(&self.runtime, &Order::End { pid })?;
             let podman = || self.podman.lock().unwrap_or_else(PoisonError::into_inner);
-            let end = Instant::now() + PATIENCE;
+            let end = Instant::now() + PODMAN_TIMEOUT;
             let status = loop {
                 match podman().try_wait()? {
                     Some(status) => break status,

@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_running_process_writes_may_differ() {
+    fn a_file_open_for_writing_may_differ_before_the_freeze() {
         let (open, mut status) = regular(open::READ | open::WRITE);
         status.size = 11;
         assert_eq!(compare(&open, &status, Moment::Running), None);

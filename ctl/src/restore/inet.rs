@@ -8,7 +8,7 @@ use super::list::Call;
 use super::list::List;
 use super::options;
 use super::options::Filter;
-use super::store::Maker;
+use super::store::FileRestorer;
 use super::VesselError;
 use crate::host::addresses;
 use crate::host::addresses::InterfaceAddress;
@@ -44,11 +44,11 @@ use std::net::SocketAddr;
 use std::os::fd::AsFd;
 
 /// Bytes written to a queue per system call: the kernel puts no more into one skb (tcp_send_rcvq()).
-const PIECE: usize = 64 * 1024;
+const CHUNK_SIZE: usize = 64 * 1024;
 /// Bytes sent to the restore helper in one list.
-const BYTES: usize = 8 * PIECE;
+const BYTES: usize = 8 * CHUNK_SIZE;
 /// Temporary buffer size that fits all queued data, until the original size is restored.
-const ROOM: i32 = 1 << 29;
+const TEMPORARY_BUFFER_SIZE: i32 = 1 << 29;
 
 /// From include/uapi/linux/tcp.h.
 const TCP_REPAIR: i32 = 19;
@@ -146,16 +146,20 @@ impl Builder<'_> {
     }
 
     /// Sets or clears `IP_FREEBIND` and `IP_TRANSPARENT`, which allow an address that this host does not have yet.
-    fn let_roam(&mut self, on: bool) {
-        let is_new = self.end.socket.family.get() == libc::AF_INET6 as u32;
-        let options = match is_new {
+    fn allow_nonlocal_address(&mut self, on: bool) {
+        let is_ipv6 = self.end.socket.family.get() == libc::AF_INET6 as u32;
+        let options = match is_ipv6 {
             true => [IPV6_FREEBIND, IPV6_TRANSPARENT].map(|name| (libc::IPPROTO_IPV6, name)),
             false => [libc::IP_FREEBIND, libc::IP_TRANSPARENT].map(|name| (libc::IPPROTO_IP, name)),
         };
         for (level, name) in options {
             // Leave an option alone that the program has set.
             if !self.end.options.iter().any(|one| one.is(level, name)) {
-                self.set_number("set IP_FREEBIND or IP_TRANSPARENT", (level, name), on.into());
+                self.set_number(
+                    "set IP_FREEBIND or IP_TRANSPARENT",
+                    (level, name),
+                    on.into(),
+                );
             }
         }
     }
@@ -179,7 +183,11 @@ impl Builder<'_> {
             if end.has(own) {
                 // The kernel doubles it.
                 let half = i32::try_from(size.get() / 2).unwrap_or(i32::MAX);
-                self.set_number("set the buffer size of a socket", (libc::SOL_SOCKET, name), half);
+                self.set_number(
+                    "set the buffer size of a socket",
+                    (libc::SOL_SOCKET, name),
+                    half,
+                );
             }
         }
     }
@@ -210,7 +218,11 @@ impl Builder<'_> {
             request.resize(8, 0);
             request.extend(socket_address(SocketAddr::new(address, 0), 0));
             request.resize(8 + size_of::<libc::sockaddr_storage>(), 0);
-            self.set("join a multicast group", (level, MCAST_JOIN_GROUP), &request);
+            self.set(
+                "join a multicast group",
+                (level, MCAST_JOIN_GROUP),
+                &request,
+            );
         }
     }
 
@@ -227,7 +239,7 @@ impl Builder<'_> {
     }
 
     /// Binds to this port if it is free. Otherwise `connect()` picks one.
-    fn bind_loosely(&mut self, own: SocketAddr) {
+    fn try_bind(&mut self, own: SocketAddr) {
         let arguments = self.with_address(own);
         self.list
             .attempt("bind a socket", libc::SYS_bind, &arguments);
@@ -239,7 +251,7 @@ impl Builder<'_> {
         let mut options = self.end.options.iter();
         let has_option = options.any(|one| one.is(option.0, option.1));
         self.set_number("bind without a port", option, 1);
-        self.bind_loosely(own);
+        self.try_bind(own);
         self.set_number("bind without a port", option, has_option.into());
     }
 
@@ -256,8 +268,16 @@ impl Builder<'_> {
         let received = inet::received(&self.end.socket, one) + u32::from(has_end);
         let first = one.receive_next.get().wrapping_sub(received);
         let buffer = |name| (libc::SOL_SOCKET, name);
-        self.set_number("enlarge the buffers of a socket", buffer(libc::SO_SNDBUFFORCE), ROOM);
-        self.set_number("enlarge the buffers of a socket", buffer(libc::SO_RCVBUFFORCE), ROOM);
+        self.set_number(
+            "enlarge the buffers of a socket",
+            buffer(libc::SO_SNDBUFFORCE),
+            TEMPORARY_BUFFER_SIZE,
+        );
+        self.set_number(
+            "enlarge the buffers of a socket",
+            buffer(libc::SO_RCVBUFFORCE),
+            TEMPORARY_BUFFER_SIZE,
+        );
         self.tcp("enable TCP_REPAIR", TCP_REPAIR, REPAIR_ON);
         self.tcp("set TCP_REPAIR_QUEUE", TCP_REPAIR_QUEUE, RECEIVE_QUEUE);
         self.tcp("set a sequence number", TCP_QUEUE_SEQ, first as i32);
@@ -267,14 +287,14 @@ impl Builder<'_> {
         self.bind(self.end.own());
         self.connect();
         let scales = one.send_scale.get() | one.receive_scale.get() << 16;
-        let agreed = [
+        let negotiated = [
             (true, OPTION_SEGMENT, one.segment.get()),
             (options(option::WINDOW_SCALE), OPTION_WINDOW, scales),
             (options(option::SACK), OPTION_SACK, 0),
             (options(option::TIMESTAMPS), OPTION_TIMESTAMP, 0),
         ];
-        let agreed = agreed.into_iter().filter(|(has, _, _)| *has);
-        let words = agreed.flat_map(|(_, code, value)| [code, value]);
+        let negotiated = negotiated.into_iter().filter(|(has, _, _)| *has);
+        let words = negotiated.flat_map(|(_, code, value)| [code, value]);
         let bytes: Vec<u8> = words.flat_map(u32::to_ne_bytes).collect();
         let option = (libc::IPPROTO_TCP, TCP_REPAIR_OPTIONS);
         self.set("set the negotiated TCP options", option, &bytes);
@@ -300,7 +320,7 @@ fn protocol(end: &InetEnd) -> u32 {
 }
 
 /// Creates a socket without its queued data. Returns its fd in the restore helper.
-fn make_one(maker: &Maker<'_>, end: &InetEnd) -> Result<u32, VesselError> {
+fn make_one(maker: &FileRestorer<'_>, end: &InetEnd) -> Result<u32, VesselError> {
     let socket = &end.socket;
     let mut list = List::new();
     // A connection in an accept queue belongs to the owner of the listener.
@@ -325,7 +345,7 @@ fn make_one(maker: &Maker<'_>, end: &InetEnd) -> Result<u32, VesselError> {
     };
     builder.options();
     builder.groups();
-    builder.let_roam(true);
+    builder.allow_nonlocal_address(true);
     let is_closed = end.kind() == libc::SOCK_STREAM as u32
         && maker.tree.socket_states.shutdowns.contains_key(&end.id());
     match &end.connection {
@@ -333,10 +353,10 @@ fn make_one(maker: &Maker<'_>, end: &InetEnd) -> Result<u32, VesselError> {
         None => {
             match Port::of(maker.tree, end) {
                 Port::None => {}
-                Port::Any(own) => builder.bind_loosely(own),
+                Port::Any(own) => builder.try_bind(own),
                 Port::Fixed(own) if own.port() == 0 && is_closed => builder.bind_address(own),
                 // It shared its port with other connections, and needs it only to reconnect.
-                Port::Fixed(own) if maker.tree.is_disconnected(end) => builder.bind_loosely(own),
+                Port::Fixed(own) if maker.tree.is_disconnected(end) => builder.try_bind(own),
                 Port::Fixed(own) => builder.bind(own),
             }
             if end.has_peer() {
@@ -344,7 +364,7 @@ fn make_one(maker: &Maker<'_>, end: &InetEnd) -> Result<u32, VesselError> {
             }
         }
     }
-    builder.let_roam(false);
+    builder.allow_nonlocal_address(false);
     if end.is_listening() {
         let arguments = args![made, socket.backlog.get()];
         builder.list.call("listen", libc::SYS_listen, arguments);
@@ -373,7 +393,7 @@ fn own_address(tree: &Tree, end: &InetEnd) -> SocketAddr {
 
 /// Writes `bytes` to the connection at the restore helper's fd `number`, after setting the TCP options `before`.
 fn fill(
-    maker: &Maker<'_>,
+    maker: &FileRestorer<'_>,
     number: u32,
     before: &[(i32, i32)],
     bytes: &[u8],
@@ -385,7 +405,7 @@ fn fill(
             let arguments = args![number, libc::IPPROTO_TCP, *name, place, size_of::<i32>()];
             list.call("set TCP_REPAIR_QUEUE", libc::SYS_setsockopt, arguments);
         }
-        for piece in part.chunks(PIECE) {
+        for piece in part.chunks(CHUNK_SIZE) {
             let place = list.data(piece);
             let how = libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL;
             let arguments = args![number, place, piece.len(), how, 0, 0];
@@ -398,7 +418,7 @@ fn fill(
 }
 
 /// Creates all IP sockets. Connections stay in `TCP_REPAIR` mode until the module has restored their state.
-pub(super) fn make(maker: &Maker<'_>) -> Result<(), VesselError> {
+pub(super) fn make(maker: &FileRestorer<'_>) -> Result<(), VesselError> {
     let all = &maker.tree.inet_sockets;
     // Listeners come first: they share their port with their connections, and cannot bind once those exist.
     let (first, then): (Vec<_>, Vec<_>) = all
@@ -450,11 +470,11 @@ fn attempt(end: &InetEnd, port: Port) -> io::Result<()> {
         let option = (one.level as i32, one.name as i32);
         net::set_option(socket.as_fd(), option, &one.value)?;
     }
-    let roams = match family {
+    let freebind = match family {
         libc::AF_INET6 => (libc::IPPROTO_IPV6, IPV6_FREEBIND),
         _ => (libc::IPPROTO_IP, libc::IP_FREEBIND),
     };
-    net::set_option(socket.as_fd(), roams, &1i32.to_ne_bytes())?;
+    net::set_option(socket.as_fd(), freebind, &1i32.to_ne_bytes())?;
     let interface = interface_of(end);
     match port {
         Port::None => Ok(()),

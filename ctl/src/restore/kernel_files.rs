@@ -35,7 +35,7 @@ use std::io::SeekFrom;
 use std::io::Write;
 
 /// Upper bound on the size of such a file, in bytes.
-const LONGEST: u64 = 1 << 28;
+const MAX_SIZE: u64 = 1 << 28;
 
 /// Returns the pseudo files with their records.
 fn all(tree: &Tree) -> impl Iterator<Item = (&OpenFile, &KernelFile)> {
@@ -54,7 +54,7 @@ pub(super) fn check(tree: &Tree, report: &mut Report) {
         let path = CString::new(of.path.clone()).unwrap_or_default();
         let is_missing = || file::status_of_path(&path, !of.has(open::NOFOLLOW)).is_err();
         let is_expected =
-            one.subject.get() == Subject::Host as u32 && !groups::will_be_there(tree, &of.path);
+            one.subject.get() == Subject::Host as u32 && !groups::is_in_own_cgroups(tree, &of.path);
         if is_expected && is_missing() {
             report.add(&destination::FILE_MISSING, of.display());
         }
@@ -67,7 +67,9 @@ pub(super) fn open(keeper: &Vessel, tree: &Tree, store: &mut Store) -> Result<()
         let is_at_end = one.flags.get() & KERNEL_FILE_AT_END != 0;
         let number = open_one(keeper, store.scratch, of, is_at_end)?;
         let copy = process::pidfd_getfd(keeper.pidfd(), number);
-        let copy = File::from(copy.map_err(VesselError::agent("get a file descriptor of the restore helper"))?);
+        let copy = File::from(copy.map_err(VesselError::agent(
+            "get a file descriptor of the restore helper",
+        ))?);
         let system = fstatfs(&copy).map(|found| found.filesystem_type());
         let expected = [PROC_SUPER_MAGIC, SYSFS_MAGIC, CGROUP2_SUPER_MAGIC];
         if !system.is_ok_and(|system| expected.contains(&system)) {
@@ -87,7 +89,7 @@ pub(super) fn open(keeper: &Vessel, tree: &Tree, store: &mut Store) -> Result<()
         }
         if is_at_end {
             // The end is at a different offset on this host.
-            let read = io::copy(&mut (&copy).take(LONGEST), &mut io::sink());
+            let read = io::copy(&mut (&copy).take(MAX_SIZE), &mut io::sink());
             read.map_err(VesselError::agent(format!("read {}", of.display())))?;
         }
         store.keep_late(of.id(), number);

@@ -7,15 +7,15 @@
 //! structure this way first shares its creator's, because only the kernel could free a private one.
 
 use super::plan::Plan;
+use super::plan::PlanProcess;
 use super::plan::Step;
-use super::plan::Who;
 use super::vessel::share;
 use crate::image::Image;
 use crate::image::Tree;
 use std::collections::BTreeSet;
 
 /// The clone flags of a helper: `CLONE_FILES | CLONE_FS`.
-pub(super) const HELPS: u64 = share::DESCRIPTORS | share::DIRECTORIES;
+pub(super) const HELPER_CLONE_FLAGS: u64 = share::DESCRIPTORS | share::DIRECTORIES;
 
 /// Returns the PIDs of the first processes that have this process's address space and signal handlers.
 fn owners(image: &Image) -> [u32; 2] {
@@ -31,7 +31,7 @@ pub(super) fn apart(tree: &Tree, plan: &Plan) -> BTreeSet<usize> {
     let mut apart = BTreeSet::new();
     for step in &plan.steps {
         let Step::Make {
-            who: Who::Node(place),
+            who: PlanProcess::Node(place),
             by,
             ..
         } = *step
@@ -43,7 +43,7 @@ pub(super) fn apart(tree: &Tree, plan: &Plan) -> BTreeSet<usize> {
             continue;
         };
         let maker = match by {
-            Who::Node(maker) if !apart.contains(&maker) => tree.processes.get(maker),
+            PlanProcess::Node(maker) if !apart.contains(&maker) => tree.processes.get(maker),
             _ => None,
         };
         let gives = |maker: &Image| {
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn memory_of_others_comes_later() {
+    fn memory_of_another_process_is_shared_later() {
         // The parent has since called `execve`; a child shares with such a process.
         let program = [(0, 1, 1), (1, 2, 2), (2, 1, 3), (3, 1, 4)];
         assert_eq!(apart_of(&program), [2, 3]);

@@ -57,9 +57,11 @@ pub(super) fn reach(
 ) -> Result<HashMap<u32, OwnedFd>, VesselError> {
     let mut all = HashMap::new();
     for one in &tree.labels.files {
-        let number = store.number_of(one.file.get())?;
+        let number = store.fd_of(one.file.get())?;
         let file = process::pidfd_getfd(keeper.pidfd(), number);
-        let file = file.map_err(VesselError::agent("get a file descriptor of the restore helper"))?;
+        let file = file.map_err(VesselError::agent(
+            "get a file descriptor of the restore helper",
+        ))?;
         all.insert(one.file.get(), file);
     }
     Ok(all)

@@ -53,7 +53,7 @@ pub(super) fn check(tree: &Tree, plan: &Plan, report: &mut Report) {
         report.add(&destination::LANDLOCK_MISSING, object);
     }
     let is_made = |one: &RuleImage| {
-        plan.directories.contains(&one.path) || groups::will_be_there(tree, &one.path)
+        plan.directories.contains(&one.path) || groups::is_in_own_cgroups(tree, &one.path)
     };
     let by_path =
         |one: &&RuleImage| one.has(rule::LOCATED) && one.rule.file.get() == 0 && !is_made(one);
@@ -119,8 +119,9 @@ impl Domains {
         };
         if !all.rules.is_empty() {
             let root = File::open(format!("/proc/{}/root", keeper.pid()));
-            domains.root =
-                Some(root.map_err(VesselError::agent("open the root directory of the restore helper"))?);
+            domains.root = Some(root.map_err(VesselError::agent(
+                "open the root directory of the restore helper",
+            ))?);
         }
         let of_rules = all.rules.iter().map(|one| one.rule.file.get());
         for id in all
@@ -130,10 +131,12 @@ impl Domains {
             .chain(of_rules)
             .filter(|id| *id != 0)
         {
-            let file = process::pidfd_getfd(keeper.pidfd(), store.number_of(id)?);
+            let file = process::pidfd_getfd(keeper.pidfd(), store.fd_of(id)?);
             domains.files.insert(
                 id,
-                file.map_err(VesselError::agent("get a file descriptor of the restore helper"))?,
+                file.map_err(VesselError::agent(
+                    "get a file descriptor of the restore helper",
+                ))?,
             );
         }
         Ok(domains)

@@ -29,7 +29,7 @@ pub(super) fn fetch(
     let watched = watched.map(|entry| entry.target.get());
     let needed: BTreeSet<u32> = own.chain(watched).collect();
     let numbers = needed.intersection(&store.late);
-    let numbers: Result<Vec<u32>, VesselError> = numbers.map(|id| store.number_of(*id)).collect();
+    let numbers: Result<Vec<u32>, VesselError> = numbers.map(|id| store.fd_of(*id)).collect();
     take(vessel, keeper.own_pid(), numbers?, (keeper, store))
 }
 

@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_address_space_has_no_place() {
+    fn a_full_address_space_has_no_gap() {
         assert!(places(&tree(&[(0, ADDRESS_END)]), 1 << 20).is_empty());
     }
 

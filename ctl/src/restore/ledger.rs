@@ -408,7 +408,7 @@ impl Ledger {
     /// Removes the addresses and host ends that have moved away. The process `pid` is still in the tree's network
     /// namespace.
     pub fn release_addresses(&self, pid: u32) {
-        take_away(&self.leaving);
+        remove_addresses(&self.leaving);
         for one in &self.unplugged {
             let removed = match one.macvlan {
                 None => devices::remove(&one.end),
@@ -470,7 +470,7 @@ impl Ledger {
 
     /// Undoes the migration: removes staged files, directories and received addresses, and stops the waiting service.
     pub fn discard(&mut self) {
-        take_away(&self.received);
+        remove_addresses(&self.received);
         if !self.translations.is_empty() {
             let all = &self.translations;
             let _ = view::outside(|| {
@@ -491,12 +491,12 @@ impl Ledger {
 }
 
 /// Removes addresses from this host, without losing others.
-fn take_away(all: &[InterfaceAddress]) {
+fn remove_addresses(all: &[InterfaceAddress]) {
     if all.is_empty() {
         return;
     }
     let done = view::outside(|| {
-        take_away_here(all);
+        remove_addresses_here(all);
         Ok(())
     });
     if let Err(error) = done {
@@ -504,7 +504,7 @@ fn take_away(all: &[InterfaceAddress]) {
     }
 }
 
-fn take_away_here(all: &[InterfaceAddress]) {
+fn remove_addresses_here(all: &[InterfaceAddress]) {
     let before = addresses::all().unwrap_or_default();
     let is_in = |list: &[InterfaceAddress], one: &InterfaceAddress| {
         let mut list = list.iter();
@@ -590,7 +590,7 @@ mod tests {
 
     /// If the agent dies before its decision, conmon must resume unaware and the container must keep running.
     #[test]
-    fn the_monitor_of_a_container_that_stays_goes_on() {
+    fn conmon_resumes_after_an_abort() {
         let mut monitor = Command::new("sh");
         let monitor = monitor
             .arg0("conmon")
@@ -616,13 +616,13 @@ mod tests {
         monitor.wait().expect("ended");
     }
 
-    struct Scene {
+    struct Fixture {
         directory: tempfile::TempDir,
         ledger: Ledger,
     }
 
     /// Stages a new file in a created directory, and a replacement for an existing file.
-    fn scene() -> Scene {
+    fn scene() -> Fixture {
         let directory = tempfile::tempdir().expect("a directory");
         let root = directory.path();
         let mut ledger = Ledger::new(&root.join("state"), MigrationId::from_bytes([7; 16]));
@@ -640,15 +640,15 @@ mod tests {
         }
         ledger.directories.push(bytes(&root.join("made")));
         ledger.write().expect("written");
-        Scene { directory, ledger }
+        Fixture { directory, ledger }
     }
 
-    fn text(scene: &Scene, name: &str) -> Option<String> {
+    fn text(scene: &Fixture, name: &str) -> Option<String> {
         fs::read_to_string(scene.directory.path().join(name)).ok()
     }
 
     #[test]
-    fn copies_get_their_names_once() {
+    fn placing_copies_is_idempotent() {
         let mut scene = scene();
         scene.ledger.verify().expect("nobody was here");
         scene.ledger.place();
@@ -661,7 +661,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_given_up_leaves_no_trace() {
+    fn discard_leaves_no_trace() {
         let scene = scene();
         let state = scene.directory.path().join("state");
         let all = Ledger::all(&state).expect("listed");
@@ -676,7 +676,7 @@ mod tests {
     }
 
     #[test]
-    fn what_others_have_put_in_its_place_stays() {
+    fn discard_keeps_a_replaced_file() {
         let mut scene = scene();
         let name = bytes(&scene.directory.path().join("1"));
         let made = Stamp::of_path(&name).expect("a status");
@@ -689,7 +689,7 @@ mod tests {
     }
 
     #[test]
-    fn what_somebody_has_written_meanwhile_is_not_lost() {
+    fn conflicting_files_are_renamed_aside() {
         let scene = scene();
         let root = scene.directory.path();
         fs::write(root.join("made/fresh"), "theirs").expect("written");

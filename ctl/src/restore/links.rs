@@ -27,9 +27,9 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 
 /// Maximum number of symlinks to follow (`MAXSYMLINKS`, include/linux/namei.h).
-const MOST: usize = 40;
+const MAX_SYMLINKS: usize = 40;
 /// The flags that `openat2` accepts with `O_PATH` (`O_PATH_FLAGS`, include/linux/fcntl.h).
-const WITH_PATH: i32 = libc::O_PATH | libc::O_DIRECTORY | libc::O_NOFOLLOW | libc::O_CLOEXEC;
+const O_PATH_FLAGS: i32 = libc::O_PATH | libc::O_DIRECTORY | libc::O_NOFOLLOW | libc::O_CLOEXEC;
 
 /// The reason for refusing a path with an untrusted symlink.
 pub(super) const FOREIGN: &str = "the path contains a symlink of another user";
@@ -75,7 +75,7 @@ pub(super) fn resolve(path: &[u8], is_followed: bool) -> io::Result<Vec<u8>> {
             continue;
         }
         links += 1;
-        if status.uid != geteuid().as_raw() || links > MOST {
+        if status.uid != geteuid().as_raw() || links > MAX_SYMLINKS {
             return Err(Errno::ELOOP.into());
         }
         let target = readlinkat(&found, "")?;
@@ -109,7 +109,7 @@ pub(super) fn open(list: &mut List, path: &[u8], flags: i32) -> (libc::c_long, [
     let is_followed = flags & libc::O_NOFOLLOW == 0;
     let known = match flags & libc::O_PATH {
         0 => flags,
-        _ => flags & WITH_PATH,
+        _ => flags & O_PATH_FLAGS,
     };
     // If resolving fails, the system call fails too.
     let place = resolve(path, is_followed);

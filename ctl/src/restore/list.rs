@@ -222,11 +222,11 @@ impl List {
 
     /// Splits the list into pieces that fit into the arena. Entries must refer neither to data nor to each other.
     pub(super) fn split(self) -> Vec<List> {
-        const MOST: usize = 16384;
+        const MAX_ENTRIES: usize = 16384;
         debug_assert!(self.data.is_empty());
         let mut pieces = vec![List::new()];
         for entry in self.entries {
-            match pieces.last_mut().filter(|piece| piece.len() < MOST) {
+            match pieces.last_mut().filter(|piece| piece.len() < MAX_ENTRIES) {
                 Some(piece) => piece.entries.push(entry),
                 None => {
                     let mut piece = List::new();
@@ -290,7 +290,7 @@ impl List {
 
 /// The results of a list.
 #[derive(Debug, Default)]
-pub(super) struct Answers {
+pub(super) struct CallResults {
     /// The results of the entries that were executed.
     pub(super) results: Vec<i64>,
     /// The list's data afterwards.
@@ -299,7 +299,7 @@ pub(super) struct Answers {
     pub(super) completed: usize,
 }
 
-impl Answers {
+impl CallResults {
     /// Returns the result of `call`, or 0 if it was not reached.
     pub(super) fn of(&self, call: Call) -> i64 {
         self.results.get(call.0).copied().unwrap_or(0)

@@ -50,8 +50,8 @@ pub(super) fn take_detached(
     };
     let locks: Vec<FileLock> = tree.detached_locks.iter().filter(is_own).copied().collect();
     take_through(vessel, tree, &locks, |id| match mapping(place, id) {
-        Some(one) => store.number_to_map(one),
-        None => store.number_of(id),
+        Some(one) => store.fd_to_map(one),
+        None => store.fd_of(id),
     })
 }
 

@@ -5,7 +5,7 @@ use super::check::Report;
 use super::list::args;
 use super::list::List;
 use super::opener::Opener;
-use super::store::Maker;
+use super::store::FileRestorer;
 use super::unix::address;
 use super::VesselError;
 use crate::image::Tree;
@@ -32,7 +32,7 @@ pub(super) fn check(tree: &Tree, report: &mut Report) {
 
 /// Returns the header of a journal stream: identifier, unit, priority, whether lines may have a level prefix, and
 /// whether to forward to syslog, kmsg and the console (sd_journal_stream_fd(3)).
-fn greeting(tree: &Tree, own: &LogSocket) -> String {
+fn stream_header(tree: &Tree, own: &LogSocket) -> String {
     let uses = tree.uses();
     let holder = uses.descriptors(own.file.get()).first();
     let image = holder.and_then(|holder| tree.processes.get(holder.place));
@@ -44,7 +44,11 @@ fn greeting(tree: &Tree, own: &LogSocket) -> String {
 }
 
 /// Connects the socket at the restore helper's fd `number`.
-pub(super) fn connect(maker: &Maker<'_>, own: &LogSocket, number: u32) -> Result<(), VesselError> {
+pub(super) fn connect(
+    maker: &FileRestorer<'_>,
+    own: &LogSocket,
+    number: u32,
+) -> Result<(), VesselError> {
     let Some(service) = service(own) else {
         return Ok(());
     };
@@ -66,7 +70,7 @@ pub(super) fn connect(maker: &Maker<'_>, own: &LogSocket, number: u32) -> Result
         list.attempt("become root", libc::SYS_setresgid, args![-1, 0, -1]);
     }
     if service == LogService::Lines {
-        let text = greeting(maker.tree, own);
+        let text = stream_header(maker.tree, own);
         let bytes = list.data(text.as_bytes());
         let arguments = args![number, bytes, text.len()];
         list.expect(
@@ -86,13 +90,13 @@ mod tests {
     use crate::restore::testing;
 
     #[test]
-    fn the_journal_is_told_the_name_of_the_program() {
+    fn the_journal_header_names_the_program() {
         let mut tree = testing::image(7);
         testing::add_descriptor(&mut tree.processes[0], 3, 9, 0);
         let own = LogSocket {
             file: 9.into(),
             service: (LogService::Lines as u32).into(),
         };
-        assert_eq!(greeting(&tree, &own), "moved1\n\n6\n1\n0\n0\n0\n");
+        assert_eq!(stream_header(&tree, &own), "moved1\n\n6\n1\n0\n0\n0\n");
     }
 }

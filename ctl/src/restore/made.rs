@@ -11,7 +11,7 @@ use super::opener::access;
 use super::opener::status_flags;
 use super::opener::Opener;
 use super::removed;
-use super::store::Maker;
+use super::store::FileRestorer;
 use super::VesselError;
 use crate::image::split;
 use crate::image::HugeImage;
@@ -59,7 +59,7 @@ const TMPFILE: i32 = libc::O_TMPFILE;
 
 /// A created file that the agent has open for writing, and the metadata to apply once it is filled.
 #[derive(Debug)]
-pub(super) struct Master {
+pub(super) struct PendingFile {
     pub(super) file: File,
     /// File size in bytes.
     pub(super) size: u64,
@@ -86,7 +86,7 @@ fn time((seconds, nanoseconds): (i64, u32)) -> Option<SystemTime> {
     at.checked_add(Duration::from_nanos(nanoseconds.into()))
 }
 
-impl Master {
+impl PendingFile {
     pub(super) fn new(file: File, tree: &Tree, of: &OpenFile, contents: &Contents) -> Self {
         let record = &of.file;
         Self {
@@ -118,7 +118,7 @@ impl Master {
     }
 
     /// Extends the file to its final size.
-    fn stretch(&self) -> Result<(), VesselError> {
+    fn extend_to_size(&self) -> Result<(), VesselError> {
         let is_odd = self.page != PAGE_SIZE && self.size % self.page != 0;
         let result = match is_odd {
             // Only `fallocate` can give a hugetlbfs file an unaligned size.
@@ -128,7 +128,7 @@ impl Master {
         result.map_err(self.failed("set the size"))
     }
 
-    /// Applies the metadata to the filled file. Returns whether [`Master::seal`] must be called after the file is
+    /// Applies the metadata to the filled file. Returns whether [`PendingFile::seal`] must be called after the file is
     /// mapped; otherwise it is already sealed.
     pub(super) fn dress(&self) -> Result<bool, VesselError> {
         if let Some(flags) = self.status_flags {
@@ -189,7 +189,7 @@ fn seals_late(seals: u32) -> bool {
 }
 
 /// Creates all ghost files.
-pub(super) fn make(maker: &Maker<'_>) -> Result<(), VesselError> {
+pub(super) fn make(maker: &FileRestorer<'_>) -> Result<(), VesselError> {
     for group in maker.tree.made() {
         let described = group
             .iter()
@@ -198,7 +198,7 @@ pub(super) fn make(maker: &Maker<'_>) -> Result<(), VesselError> {
             continue;
         };
         match first.kind() {
-            FileKind::Memfd => memory_file(maker, first, contents, &group)?,
+            FileKind::Memfd => memfd(maker, first, contents, &group)?,
             FileKind::Regular => deleted(maker, first, contents, &group)?,
             FileKind::Directory => removed::make(maker, first, contents, &group)?,
             _ => {}
@@ -208,7 +208,7 @@ pub(super) fn make(maker: &Maker<'_>) -> Result<(), VesselError> {
 }
 
 /// Registers the staged files, which are filled like ghost files.
-pub(super) fn copies(maker: &Maker<'_>) -> Result<(), VesselError> {
+pub(super) fn copies(maker: &FileRestorer<'_>) -> Result<(), VesselError> {
     for offer in maker.tree.offered() {
         let id = offer.first.id();
         let Some(copy) = maker.copies.copy_of(id) else {
@@ -216,24 +216,26 @@ pub(super) fn copies(maker: &Maker<'_>) -> Result<(), VesselError> {
         };
         let what = format!("open the staged copy of {}", offer.first.display());
         let file = copy.file().map_err(VesselError::agent(what))?;
-        let made = Master::new(file, maker.tree, offer.first, &offer.contents);
-        made.stretch()?;
-        maker.keep_master(id, made);
+        let made = PendingFile::new(file, maker.tree, offer.first, &offer.contents);
+        made.extend_to_size()?;
+        maker.keep_pending(id, made);
     }
     Ok(())
 }
 
 /// Duplicates the restore helper's fd `number` into the agent, and extends the file to its final size.
 fn master(
-    maker: &Maker<'_>,
+    maker: &FileRestorer<'_>,
     number: u32,
     of: &OpenFile,
     contents: &Contents,
-) -> Result<Master, VesselError> {
+) -> Result<PendingFile, VesselError> {
     let copy = process::pidfd_getfd(maker.keeper.pidfd(), number);
-    let copy = copy.map_err(VesselError::agent("get a file descriptor of the restore helper"))?;
-    let made = Master::new(File::from(copy), maker.tree, of, contents);
-    made.stretch()?;
+    let copy = copy.map_err(VesselError::agent(
+        "get a file descriptor of the restore helper",
+    ))?;
+    let made = PendingFile::new(File::from(copy), maker.tree, of, contents);
+    made.extend_to_size()?;
     Ok(made)
 }
 
@@ -244,8 +246,8 @@ pub(super) fn huge_flags(file: Option<&HugeImage>, flag: u32) -> u32 {
     file.map_or(0, |file| flag | size(file))
 }
 
-fn memory_file(
-    maker: &Maker<'_>,
+fn memfd(
+    maker: &FileRestorer<'_>,
     first: &OpenFile,
     contents: &Contents,
     group: &[&OpenFile],
@@ -268,7 +270,7 @@ fn memory_file(
         // A mapping created after the seal can never become writable, like one of a read-only file.
         for of in group.iter().filter(|of| maps_sealed(maker, of)) {
             let mut list = List::new();
-            let path = list.path(own_link(number).as_bytes());
+            let path = list.path(proc_fd_link(number).as_bytes());
             let how = libc::O_RDONLY | libc::O_CLOEXEC;
             let arguments = args![libc::AT_FDCWD, path, how, 0];
             let opened = list.call("reopen a memfd", libc::SYS_openat, arguments);
@@ -291,11 +293,11 @@ fn is_from_memfd_create(of: &OpenFile) -> bool {
 /// Creates all open files of an inode that the restore helper has just created as fd `number`. That fd itself becomes
 /// `own`.
 fn distribute(
-    maker: &Maker<'_>,
+    maker: &FileRestorer<'_>,
     first: &OpenFile,
     group: &[&OpenFile],
     own: Option<&OpenFile>,
-    (number, mut made): (u32, Master),
+    (number, mut made): (u32, PendingFile),
 ) -> Result<(), VesselError> {
     for of in group
         .iter()
@@ -315,23 +317,23 @@ fn distribute(
         }
         None => close(maker, number)?,
     }
-    maker.keep_master(first.id(), made);
+    maker.keep_pending(first.id(), made);
     Ok(())
 }
 
 /// Returns whether a writable open file has a shared mapping that cannot become writable.
-fn maps_sealed(maker: &Maker<'_>, of: &OpenFile) -> bool {
+fn maps_sealed(maker: &FileRestorer<'_>, of: &OpenFile) -> bool {
     let is_sealed = |flags: u64| flags & vma::SHARED != 0 && flags & vma::MAY_WRITE == 0;
     let mut mappings = maker.uses.vmas(of.id()).iter();
     of.is_writable() && mappings.any(|(_, one)| is_sealed(one.flags.get()))
 }
 
 /// Returns the procfs link of the restore helper's fd `number`.
-pub(super) fn own_link(number: u32) -> String {
+pub(super) fn proc_fd_link(number: u32) -> String {
     format!("/proc/self/fd/{number}")
 }
 
-pub(super) fn close(maker: &Maker<'_>, number: u32) -> Result<(), VesselError> {
+pub(super) fn close(maker: &FileRestorer<'_>, number: u32) -> Result<(), VesselError> {
     let mut list = List::new();
     list.call("close a file", libc::SYS_close, args![number]);
     maker.keeper.run(&list)?;
@@ -339,9 +341,13 @@ pub(super) fn close(maker: &Maker<'_>, number: u32) -> Result<(), VesselError> {
 }
 
 /// Reopens the restore helper's fd `number` as the open file `of`, and adds it to the fdstore.
-pub(super) fn again(maker: &Maker<'_>, of: &OpenFile, number: u32) -> Result<(), VesselError> {
+pub(super) fn again(
+    maker: &FileRestorer<'_>,
+    of: &OpenFile,
+    number: u32,
+) -> Result<(), VesselError> {
     let mut list = List::new();
-    let path = list.path(own_link(number).as_bytes());
+    let path = list.path(proc_fd_link(number).as_bytes());
     // The procfs link must be followed.
     let flags = opener::open_flags(of) & !libc::O_NOFOLLOW;
     let how = access(of) | flags | libc::O_NONBLOCK | libc::O_CLOEXEC;
@@ -382,7 +388,7 @@ pub(super) fn unsupported(of: &OpenFile) -> VesselError {
 }
 
 /// Opens the parent directory of a deleted file.
-pub(super) fn directory(maker: &Maker<'_>, path: &[u8]) -> Result<u32, VesselError> {
+pub(super) fn directory(maker: &FileRestorer<'_>, path: &[u8]) -> Result<u32, VesselError> {
     let mut list = List::new();
     let what = format!("open {}", String::from_utf8_lossy(path));
     let how = libc::O_PATH | libc::O_DIRECTORY | libc::O_CLOEXEC;
@@ -393,8 +399,8 @@ pub(super) fn directory(maker: &Maker<'_>, path: &[u8]) -> Result<u32, VesselErr
 }
 
 /// Returns the identity that creates a file. A file server may trust only the file's owner.
-fn maker_of(
-    maker: &Maker<'_>,
+fn creating_identity(
+    maker: &FileRestorer<'_>,
     first: &OpenFile,
     contents: &Contents,
 ) -> Result<Opener, VesselError> {
@@ -405,7 +411,7 @@ fn maker_of(
 }
 
 fn deleted(
-    maker: &Maker<'_>,
+    maker: &FileRestorer<'_>,
     first: &OpenFile,
     contents: &Contents,
     group: &[&OpenFile],
@@ -431,7 +437,7 @@ fn deleted(
 
 /// Creates a file with `O_TMPFILE`. Returns 0 or a negative errno.
 fn unnamed(
-    maker: &Maker<'_>,
+    maker: &FileRestorer<'_>,
     first: &OpenFile,
     contents: &Contents,
     group: &[&OpenFile],
@@ -446,10 +452,10 @@ fn unnamed(
         false => libc::O_EXCL,
     };
     let how = (flags & !libc::O_NOFOLLOW) | TMPFILE | exclusive | libc::O_CLOEXEC;
-    let mut opener = maker_of(maker, first, contents)?;
+    let mut opener = creating_identity(maker, first, contents)?;
     let fresh = loop {
         let mut list = List::new();
-        let here = list.path(own_link(parent).as_bytes());
+        let here = list.path(proc_fd_link(parent).as_bytes());
         opener.begin(&mut list);
         let what = format!("create {}", first.display());
         let arguments = args![libc::AT_FDCWD, here, how, 0o600];
@@ -483,12 +489,12 @@ fn candidate(name: &[u8], attempt: u32) -> Vec<u8> {
 
 /// Creates a deleted inode with `mkdirat` or `mknodat`, under its own name or an alternative. Returns the name.
 pub(super) fn node(
-    maker: &Maker<'_>,
+    maker: &FileRestorer<'_>,
     of: &OpenFile,
     (parent, name): (u32, &[u8]),
     (call, mode): (libc::c_long, u32),
 ) -> Result<Vec<u8>, VesselError> {
-    let namer = maker.namer_of(of.id())?;
+    let namer = maker.creator_of(of.id())?;
     let what = format!("create {}", of.display());
     let mut attempt = 0;
     loop {
@@ -508,13 +514,13 @@ pub(super) fn node(
 
 /// Creates a file by name, opens all its open files, and unlinks it.
 fn named(
-    maker: &Maker<'_>,
+    maker: &FileRestorer<'_>,
     first: &OpenFile,
     contents: &Contents,
     group: &[&OpenFile],
     (parent, name): (u32, &[u8]),
 ) -> Result<(), VesselError> {
-    let mut opener = maker_of(maker, first, contents)?;
+    let mut opener = creating_identity(maker, first, contents)?;
     let mut attempt = 0;
     let what = format!("create {}", first.display());
     let (fresh, name) = loop {
@@ -558,19 +564,19 @@ fn named(
     if result < 0 {
         return Err(VesselError::call(what, result));
     }
-    maker.keep_master(first.id(), made);
+    maker.keep_pending(first.id(), made);
     Ok(())
 }
 
 fn open_named(
-    maker: &Maker<'_>,
+    maker: &FileRestorer<'_>,
     first: &OpenFile,
     contents: &Contents,
     group: &[&OpenFile],
     (parent, name): (u32, &[u8]),
     fresh: u32,
     opener: Opener,
-) -> Result<Master, VesselError> {
+) -> Result<PendingFile, VesselError> {
     let made = master(maker, fresh, first, contents)?;
     let status = file::status_of(made.file.as_fd()).map_err(made.failed("stat the inode"))?;
     for of in group {
@@ -595,7 +601,9 @@ fn open_named(
         settle(&mut list, of, call);
         let number = maker.keeper.run(&list)?.of(call) as u32;
         let copy = process::pidfd_getfd(maker.keeper.pidfd(), number);
-        let copy = copy.map_err(VesselError::agent("get a file descriptor of the restore helper"))?;
+        let copy = copy.map_err(VesselError::agent(
+            "get a file descriptor of the restore helper",
+        ))?;
         let found = file::status_of(copy.as_fd()).map_err(made.failed("stat the inode"))?;
         let inode = |status: &Status| (status.device, status.inode);
         if inode(&found) != inode(&status) {

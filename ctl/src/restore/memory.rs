@@ -185,7 +185,7 @@ pub(super) fn map_all(
     let apart = vma::SPECIAL | vma::SYSV | vma::RING | vma::AIO;
     for one in image.vmas.iter().filter(|one| !has(one, apart)) {
         let file = match has(one, vma::FILE | vma::SHARED_ANONYMOUS) {
-            true => Some(store.number_to_map(one)?),
+            true => Some(store.fd_to_map(one)?),
             false => None,
         };
         for part in missing(&Image::range(one), kept) {

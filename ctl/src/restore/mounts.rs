@@ -64,7 +64,7 @@ const ATTRIBUTES: [(u32, u64); 7] = [
 ];
 
 /// Mount flags of procfs, sysfs and mqueue.
-const HARMLESS: MsFlags = MsFlags::MS_NOSUID
+const PSEUDO_FS_FLAGS: MsFlags = MsFlags::MS_NOSUID
     .union(MsFlags::MS_NODEV)
     .union(MsFlags::MS_NOEXEC);
 
@@ -234,7 +234,7 @@ fn mount_all(tree: &Tree, mut copies: Vec<Option<OwnedFd>>) -> io::Result<()> {
         }
         if one.path != b"/" {
             match attach(one, copy) {
-                Err(error) if is_nothing_hidden(one, &error) => continue,
+                Err(error) if is_missing_mask_target(one, &error) => continue,
                 Err(error) => {
                     let text = format!("{}: {error}", path_of(&one.path).display());
                     return Err(io::Error::new(error.kind(), text));
@@ -273,7 +273,7 @@ fn mount_all(tree: &Tree, mut copies: Vec<Option<OwnedFd>>) -> io::Result<()> {
 }
 
 /// Returns whether a masking mount failed because this host lacks the path to mask.
-fn is_nothing_hidden(one: &MountPoint, error: &io::Error) -> bool {
+fn is_missing_mask_target(one: &MountPoint, error: &io::Error) -> bool {
     is_covered(&one.path) && error.kind() == io::ErrorKind::NotFound
 }
 
@@ -314,9 +314,9 @@ fn attach(one: &MountPoint, copy: Option<OwnedFd>) -> io::Result<()> {
             mount::attach(copy.as_fd(), &c_path(&one.path))
         }
         MountSource::Memory => fresh("tmpfs", MsFlags::empty()),
-        MountSource::Proc => fresh("proc", HARMLESS),
-        MountSource::Queues => fresh("mqueue", HARMLESS),
-        MountSource::Sys => fresh("sysfs", HARMLESS),
+        MountSource::Proc => fresh("proc", PSEUDO_FS_FLAGS),
+        MountSource::Queues => fresh("mqueue", PSEUDO_FS_FLAGS),
+        MountSource::Sys => fresh("sysfs", PSEUDO_FS_FLAGS),
         MountSource::Terminals => fresh("devpts", MsFlags::MS_NOSUID | MsFlags::MS_NOEXEC),
         MountSource::Nothing => match umount2(path, MntFlags::MNT_DETACH) {
             // Not mounted here either, which is fine.
@@ -325,7 +325,7 @@ fn attach(one: &MountPoint, copy: Option<OwnedFd>) -> io::Result<()> {
         },
         // No namespace is created for a tree with such a mount.
         MountSource::Other => Ok(()),
-        // See [`show_processes`].
+        // See [`mount_nested_procfs`].
         MountSource::Processes => Ok(()),
     }
 }
@@ -366,7 +366,7 @@ pub(super) fn renew_proc(tree: &Tree, pid: u32) -> Result<(), VesselError> {
         let path = c_path(&one.path);
         match one.source {
             MountSource::Proc if one.path == proc => {
-                let flags = MsFlags::MS_REMOUNT | HARMLESS;
+                let flags = MsFlags::MS_REMOUNT | PSEUDO_FS_FLAGS;
                 let options = Some(OsStr::from_bytes(&one.from));
                 mount_new(None::<&str>, path_of(proc), None::<&str>, flags, options)?;
             }
@@ -376,7 +376,7 @@ pub(super) fn renew_proc(tree: &Tree, pid: u32) -> Result<(), VesselError> {
                 mount::attach(copy.as_fd(), &path)?;
             }
             _ => match attach(one, copy) {
-                Err(error) if is_nothing_hidden(one, &error) => return Ok(()),
+                Err(error) if is_missing_mask_target(one, &error) => return Ok(()),
                 attached => attached?,
             },
         }
@@ -396,7 +396,7 @@ pub(super) fn renew_proc(tree: &Tree, pid: u32) -> Result<(), VesselError> {
 
 /// Mounts the procfs instances of nested PID namespaces, once the vessels no longer need procfs. `pid` maps a process
 /// index to its host PID.
-pub(super) fn show_processes(
+pub(super) fn mount_nested_procfs(
     tree: &Tree,
     pid: impl Fn(usize) -> Option<u32>,
 ) -> Result<(), VesselError> {
@@ -429,7 +429,9 @@ pub(super) fn show_processes(
     });
     let mut all = own.chain(others);
     all.try_for_each(|(place, one)| show(place, one))
-        .map_err(VesselError::agent("mount the procfs of a nested PID namespace"))
+        .map_err(VesselError::agent(
+            "mount the procfs of a nested PID namespace",
+        ))
 }
 
 fn set_properties(one: &MountPoint, propagation: u64) -> io::Result<()> {

@@ -8,7 +8,7 @@ use super::list::args;
 use super::list::List;
 use super::opener::access;
 use super::opener::status_flags;
-use super::store::Maker;
+use super::store::FileRestorer;
 use super::vessel::Vessel;
 use super::VesselError;
 use crate::image::PosixQueue;
@@ -69,7 +69,7 @@ impl HostObject for Name {
 }
 
 /// Creates all queues with their messages, and opens them with their original flags.
-pub(super) fn make(maker: &Maker<'_>) -> Result<(), VesselError> {
+pub(super) fn make(maker: &FileRestorer<'_>) -> Result<(), VesselError> {
     maker
         .tree
         .mqueues
@@ -77,7 +77,7 @@ pub(super) fn make(maker: &Maker<'_>) -> Result<(), VesselError> {
         .try_for_each(|one| queue(maker, one))
 }
 
-fn queue(maker: &Maker<'_>, one: &PosixQueue) -> Result<(), VesselError> {
+fn queue(maker: &FileRestorer<'_>, one: &PosixQueue) -> Result<(), VesselError> {
     let of = maker.tree.file(one.id());
     let of = of.ok_or(VesselError::Incomplete(Kind::File))?;
     let what = |verb: &str| format!("{verb} the message queue {}", of.display());
@@ -97,7 +97,11 @@ fn queue(maker: &Maker<'_>, one: &PosixQueue) -> Result<(), VesselError> {
     // The memory is charged to the real UID; the effective UID keeps the privilege to exceed the limits.
     let pays = |list: &mut List, user: u32| {
         let arguments = args![user, u32::MAX, u32::MAX];
-        list.call("set the UID that a message queue is charged to", libc::SYS_setresuid, arguments);
+        list.call(
+            "set the UID that a message queue is charged to",
+            libc::SYS_setresuid,
+            arguments,
+        );
     };
     let payer = one.queue.payer.get();
     if payer != 0 {
@@ -112,7 +116,8 @@ fn queue(maker: &Maker<'_>, one: &PosixQueue) -> Result<(), VesselError> {
     let Ok(number) = u32::try_from(fresh) else {
         return Err(VesselError::call(what("create"), fresh));
     };
-    let master = process::pidfd_getfd(maker.keeper.pidfd(), number).map_err(failed("get the file descriptor of"))?;
+    let master = process::pidfd_getfd(maker.keeper.pidfd(), number)
+        .map_err(failed("get the file descriptor of"))?;
     let status = file::status_of(master.as_fd()).map_err(failed("stat"))?;
     let made = Name {
         inode: status.inode,

@@ -27,13 +27,13 @@ pub(super) fn part(keeper: &Vessel, tree: &Tree) -> Result<(), VesselError> {
         list.call(what, libc::SYS_unshare, args![libc::CLONE_NEWCGROUP as u64]);
     }
     if let Some(names) = &tree.host_names {
-        name_host(&mut list, names);
+        unshare_uts(&mut list, names);
     }
     keeper.run(&list).map(drop)
 }
 
 /// Appends the calls that create a UTS namespace with these names.
-pub(super) fn name_host(list: &mut List, names: &NamesImage) {
+pub(super) fn unshare_uts(list: &mut List, names: &NamesImage) {
     let what = "create a UTS namespace";
     list.call(what, libc::SYS_unshare, args![libc::CLONE_NEWUTS as u64]);
     let (host, domain) = (list.data(&names.host), list.data(&names.domain));
@@ -44,7 +44,7 @@ pub(super) fn name_host(list: &mut List, names: &NamesImage) {
 }
 
 /// Sets `ns_last_pid` in the PID namespace of `vessel`.
-pub(super) fn count_from(vessel: &Vessel, last: u32) -> Result<(), VesselError> {
+pub(super) fn set_last_pid(vessel: &Vessel, last: u32) -> Result<(), VesselError> {
     /// `FSCONFIG_CMD_CREATE`
     const CREATE: u32 = 6;
     let last = last.to_string();

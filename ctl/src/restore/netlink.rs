@@ -5,7 +5,7 @@ use super::check::Report;
 use super::list::args;
 use super::list::List;
 use super::options;
-use super::store::Maker;
+use super::store::FileRestorer;
 use super::VesselError;
 use crate::image::NetlinkEnd;
 use crate::image::OptionValue;
@@ -19,7 +19,7 @@ use std::io::ErrorKind;
 use std::os::fd::AsFd;
 
 /// `NETLINK_ADD_MEMBERSHIP` of include/uapi/linux/netlink.h.
-const JOIN: i32 = 1;
+const NETLINK_ADD_MEMBERSHIP: i32 = 1;
 
 /// `struct sockaddr_nl`
 fn address(port: u32, groups: u32) -> [u8; 12] {
@@ -31,7 +31,7 @@ fn address(port: u32, groups: u32) -> [u8; 12] {
 }
 
 /// Creates all netlink sockets.
-pub(super) fn make(maker: &Maker<'_>) -> Result<(), VesselError> {
+pub(super) fn make(maker: &FileRestorer<'_>) -> Result<(), VesselError> {
     for end in &maker.tree.netlink_sockets {
         let own = &end.socket;
         let mut list = List::new();
@@ -62,8 +62,12 @@ pub(super) fn make(maker: &Maker<'_>) -> Result<(), VesselError> {
         }
         for group in end.groups() {
             let place = list.data(&group.to_ne_bytes());
-            let arguments = args![made, LEVEL, JOIN, place, size_of::<u32>()];
-            list.call("join a netlink multicast group", libc::SYS_setsockopt, arguments);
+            let arguments = args![made, LEVEL, NETLINK_ADD_MEMBERSHIP, place, size_of::<u32>()];
+            list.call(
+                "join a netlink multicast group",
+                libc::SYS_setsockopt,
+                arguments,
+            );
         }
         let number = options::finish(maker, &mut list, (made, end.id()), filter)?;
         maker.keep(end.id(), number);

@@ -5,7 +5,7 @@ use super::list::args;
 use super::list::List;
 use super::namespaces;
 use super::vessel::share;
-use super::vessel::Birth;
+use super::vessel::CloneParams;
 use super::vessel::Vessel;
 use super::VesselError;
 use crate::image::Image;
@@ -13,7 +13,11 @@ use crate::image::Tree;
 use pmig_wire::record::Kind;
 
 /// Has `maker` create a process in its proper PID namespace: the same one, a new child, or an existing descendant.
-pub(super) fn spawn(maker: &Vessel, tree: &Tree, birth: Birth<'_>) -> Result<Vessel, VesselError> {
+pub(super) fn spawn(
+    maker: &Vessel,
+    tree: &Tree,
+    birth: CloneParams<'_>,
+) -> Result<Vessel, VesselError> {
     let Some(inmost) = birth.inner.last() else {
         return maker.spawn(birth);
     };
@@ -21,8 +25,8 @@ pub(super) fn spawn(maker: &Vessel, tree: &Tree, birth: Birth<'_>) -> Result<Ves
         return maker.spawn(birth);
     }
     if inmost.number.get() == 1 {
-        let shares = birth.shares | share::OWN_NUMBERS;
-        return maker.spawn(Birth { shares, ..birth });
+        let shares = birth.shares | share::NEW_PID_NAMESPACE;
+        return maker.spawn(CloneParams { shares, ..birth });
     }
     // `pid_ns_for_children` is per thread.
     let thread = maker.through(birth.tid)?;
@@ -30,7 +34,7 @@ pub(super) fn spawn(maker: &Vessel, tree: &Tree, birth: Birth<'_>) -> Result<Ves
     let made = maker.spawn(birth);
     let own = maker.inner().last();
     let own = own.map_or(maker.own_pid(), |own| own.number.get());
-    look(&thread, own)?;
+    enter_namespace_of(&thread, own)?;
     made
 }
 
@@ -40,7 +44,7 @@ pub(super) fn begin(init: &Vessel, tree: &Tree) -> Result<(), VesselError> {
     let all = tree.inner_numbers.values().flatten();
     let all = all.filter(|one| Some(one.namespace) == own);
     let last = all.map(|one| one.number.get()).max();
-    namespaces::count_from(init, last.unwrap_or(1))
+    namespaces::set_last_pid(init, last.unwrap_or(1))
 }
 
 /// Restores `pid_ns_for_children` where it differs from the process's own PID namespace.
@@ -64,11 +68,11 @@ pub(super) fn of_children<'a>(
 fn enter(vessel: &Vessel, tree: &Tree, namespace: u32) -> Result<(), VesselError> {
     let missing = || VesselError::Incomplete(Kind::InnerNumbers);
     let init = tree.init_of(namespace).ok_or_else(missing)?;
-    look(vessel, vessel.name_of(tree, init)?)
+    enter_namespace_of(vessel, vessel.name_of(tree, init)?)
 }
 
 /// Like [`enter`], for the namespace of the process that the vessel knows as PID `number`.
-fn look(vessel: &Vessel, number: u32) -> Result<(), VesselError> {
+fn enter_namespace_of(vessel: &Vessel, number: u32) -> Result<(), VesselError> {
     let mut list = List::new();
     let what = "open a pidfd of a process";
     let process = list.call(what, libc::SYS_pidfd_open, args![number, 0]);

@@ -4,7 +4,7 @@
 use super::list::args;
 use super::list::List;
 use super::made::huge_flags;
-use super::store::Maker;
+use super::store::FileRestorer;
 use super::VesselError;
 use crate::image::HugeImage;
 use crate::image::OpenFile;
@@ -15,7 +15,7 @@ use pmig_wire::PAGE_SIZE;
 use std::collections::BTreeMap;
 
 /// Creates all objects. Open files with the same inode are one object.
-pub(super) fn make(maker: &Maker<'_>) -> Result<(), VesselError> {
+pub(super) fn make(maker: &FileRestorer<'_>) -> Result<(), VesselError> {
     let uses = maker.tree.uses();
     let is_anonymous = |of: &&OpenFile| {
         let mut views = uses.vmas(of.id()).iter();
@@ -43,7 +43,11 @@ pub(super) fn make(maker: &Maker<'_>) -> Result<(), VesselError> {
 }
 
 /// Creates an object of `size` bytes, and opens its backing file through `/proc/self/map_files`.
-fn anonymous(maker: &Maker<'_>, size: u64, huge: Option<&HugeImage>) -> Result<u32, VesselError> {
+fn anonymous(
+    maker: &FileRestorer<'_>,
+    size: u64,
+    huge: Option<&HugeImage>,
+) -> Result<u32, VesselError> {
     let mut list = List::new();
     let prot = libc::PROT_READ | libc::PROT_WRITE;
     let how = libc::MAP_SHARED | libc::MAP_ANONYMOUS | libc::MAP_NORESERVE;

@@ -61,7 +61,7 @@ pub(super) enum Verdict {
 
 /// Decides what happens to a file in the manifest.
 pub(super) fn judge(tree: &Tree, offer: &Offer<'_>) -> Verdict {
-    let is_lost = || links::is_foreign(missing_ways(&offer.first.path).1, true);
+    let is_lost = || links::is_foreign(missing_ancestors(&offer.first.path).1, true);
     match compare(tree, offer) {
         Verdict::Made | Verdict::Replaces(..) if is_lost() => {
             Verdict::Refused(&destination::FILE_PERMISSION, links::FOREIGN.to_owned())
@@ -81,7 +81,10 @@ fn compare(tree: &Tree, offer: &Offer<'_>) -> Verdict {
         Ok(status) => status,
         Err(error) if error.kind() == ErrorKind::NotFound => return Verdict::Made,
         Err(error) if error.kind() == ErrorKind::NotADirectory => {
-            return refused(&destination::FILE_KIND_DIFFERS, "a path component is not a directory");
+            return refused(
+                &destination::FILE_KIND_DIFFERS,
+                "a path component is not a directory",
+            );
         }
         Err(error) => return refused(&destination::FILE_PERMISSION, &error.to_string()),
     };
@@ -125,7 +128,7 @@ fn compare(tree: &Tree, offer: &Offer<'_>) -> Verdict {
 }
 
 /// Returns the missing ancestors of `path`, from the root down, and the deepest existing one.
-pub(super) fn missing_ways(path: &[u8]) -> (Vec<&[u8]>, &[u8]) {
+pub(super) fn missing_ancestors(path: &[u8]) -> (Vec<&[u8]>, &[u8]) {
     let exists =
         |way: &[u8]| CString::new(way).is_ok_and(|way| file::status_of_path(&way, true).is_ok());
     let ways = ways(path);
@@ -179,7 +182,7 @@ pub(super) fn check(tree: &Tree, moment: Moment, report: &mut Report) -> Plan {
         if group.any(|of| !uses.descriptors(of.id()).is_empty()) {
             report.add(&destination::INODE_CHANGES, offer.first.display());
         }
-        let (missing, last) = missing_ways(&offer.first.path);
+        let (missing, last) = missing_ancestors(&offer.first.path);
         let described = |way: &[u8]| tree.ways.iter().any(|one| one.path == way);
         if let Some(odd) = missing.iter().find(|way| !described(way)) {
             report.add(
@@ -258,7 +261,7 @@ fn memory() -> Option<File> {
 /// Opens an `O_TMPFILE` file on the file system where `path` will be.
 fn unnamed(path: &[u8]) -> Option<File> {
     let (directory, _) = split(path)?;
-    let (missing, last) = missing_ways(path);
+    let (missing, last) = missing_ancestors(path);
     let directory = if missing.is_empty() { directory } else { last };
     OpenOptions::new()
         .write(true)

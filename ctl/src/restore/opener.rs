@@ -124,7 +124,7 @@ pub(super) fn open_flags(of: &OpenFile) -> i32 {
 }
 
 /// Gives a vessel the supplementary groups of the process, for permission checks.
-pub(super) fn take_groups(vessel: &Vessel, image: &Image) -> Result<(), VesselError> {
+pub(super) fn set_supplementary_groups(vessel: &Vessel, image: &Image) -> Result<(), VesselError> {
     let leader = image
         .threads
         .first()

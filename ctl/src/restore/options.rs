@@ -7,7 +7,7 @@ use super::list::Call;
 use super::list::Data;
 use super::list::List;
 use super::opener::status_flags;
-use super::store::Maker;
+use super::store::FileRestorer;
 use super::VesselError;
 use crate::image::OptionValue;
 use pmig_wire::inet::FILTER;
@@ -32,7 +32,7 @@ impl Filter {
 
 /// Completes and executes the list that creates the socket with open file ID `id`. Returns the socket's fd.
 pub(super) fn finish(
-    maker: &Maker<'_>,
+    maker: &FileRestorer<'_>,
     list: &mut List,
     (made, id): (Call, u32),
     filter: Option<Filter>,

@@ -5,7 +5,7 @@ use super::check::Report;
 use super::list::args;
 use super::list::List;
 use super::options;
-use super::store::Maker;
+use super::store::FileRestorer;
 use super::VesselError;
 use crate::host::addresses;
 use crate::host::packets;
@@ -18,8 +18,8 @@ use pmig_wire::packet::SHARES;
 use std::collections::BTreeSet;
 
 /// `PACKET_ADD_MEMBERSHIP`, `PACKET_FANOUT`
-const JOIN: i32 = 1;
-const FANOUT: i32 = 18;
+const PACKET_ADD_MEMBERSHIP: i32 = 1;
+const PACKET_FANOUT: i32 = 18;
 /// `struct sockaddr_ll`
 fn address(protocol: u32, interface: u32) -> [u8; 20] {
     let mut bytes = [0; 20];
@@ -30,7 +30,7 @@ fn address(protocol: u32, interface: u32) -> [u8; 20] {
 }
 
 /// Creates all packet sockets.
-pub(super) fn make(maker: &Maker<'_>) -> Result<(), VesselError> {
+pub(super) fn make(maker: &FileRestorer<'_>) -> Result<(), VesselError> {
     for end in &maker.tree.packet_sockets {
         let own = &end.socket;
         let mut list = List::new();
@@ -54,8 +54,12 @@ pub(super) fn make(maker: &Maker<'_>) -> Result<(), VesselError> {
             request.extend(one.address);
             let place = list.data(&request);
             for _ in 0..one.count.get() {
-                let arguments = args![made, LEVEL, JOIN, place, request.len()];
-                list.call("add a packet socket membership", libc::SYS_setsockopt, arguments);
+                let arguments = args![made, LEVEL, PACKET_ADD_MEMBERSHIP, place, request.len()];
+                list.call(
+                    "add a packet socket membership",
+                    libc::SYS_setsockopt,
+                    arguments,
+                );
             }
         }
         if own.protocol.get() != 0 || own.interface.get() != 0 {
@@ -70,7 +74,7 @@ pub(super) fn make(maker: &Maker<'_>) -> Result<(), VesselError> {
         }
         if own.flags.get() & SHARES != 0 {
             let place = list.data(&own.fanout.get().to_ne_bytes());
-            let arguments = args![made, LEVEL, FANOUT, place, size_of::<u32>()];
+            let arguments = args![made, LEVEL, PACKET_FANOUT, place, size_of::<u32>()];
             list.call("join a fanout group", libc::SYS_setsockopt, arguments);
         }
         let number = options::finish(maker, &mut list, (made, end.id()), filter)?;

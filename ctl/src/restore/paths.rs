@@ -4,9 +4,9 @@
 use super::batch::BATCH;
 use super::identity;
 use super::list::args;
-use super::list::Answers;
 use super::list::Argument;
 use super::list::Call;
+use super::list::CallResults;
 use super::list::Data;
 use super::list::List;
 use super::offers;
@@ -14,7 +14,7 @@ use super::opener;
 use super::opener::access;
 use super::opener::status_flags;
 use super::opener::Opener;
-use super::store::Maker;
+use super::store::FileRestorer;
 use super::Moment;
 use super::VesselError;
 use crate::image::OpenFile;
@@ -27,7 +27,7 @@ use pmig_wire::file::FileKind;
 use std::borrow::Cow;
 
 /// Opens files and verifies their identity.
-pub(super) fn open(maker: &Maker<'_>, files: &[&OpenFile]) -> Result<(), VesselError> {
+pub(super) fn open(maker: &FileRestorer<'_>, files: &[&OpenFile]) -> Result<(), VesselError> {
     let is_elsewhere =
         |of: &&&OpenFile| of.path.is_empty() || of.has(open::TMPFILE) || of.has(open::UNLINKED);
     if let Some(of) = files.iter().find(is_elsewhere) {
@@ -52,7 +52,7 @@ pub(super) fn open(maker: &Maker<'_>, files: &[&OpenFile]) -> Result<(), VesselE
 
 /// Opens files with one list. Returns those to retry, each with the next identity to use.
 fn attempt<'a>(
-    maker: &Maker<'_>,
+    maker: &FileRestorer<'_>,
     wanted: Vec<(&'a OpenFile, Opener)>,
 ) -> Result<Vec<(&'a OpenFile, Opener)>, VesselError> {
     let mut list = List::new();
@@ -89,7 +89,7 @@ struct Request {
 }
 
 impl Request {
-    fn add(maker: &Maker<'_>, list: &mut List, of: &OpenFile, opener: Opener) -> Self {
+    fn add(maker: &FileRestorer<'_>, list: &mut List, of: &OpenFile, opener: Opener) -> Self {
         let mut calls = Vec::new();
         let mut add = |list: &mut List,
                        what: Cow<'static, str>,
@@ -148,9 +148,9 @@ impl Request {
     /// user cannot have forged the file there.
     fn check_owner(
         &self,
-        maker: &Maker<'_>,
+        maker: &FileRestorer<'_>,
         of: &OpenFile,
-        answers: &Answers,
+        answers: &CallResults,
     ) -> Result<(), VesselError> {
         let status = Status::from_bytes(answers.bytes(self.room, STATX_SIZE));
         let is_copy = maker.copies.copy_of(of.id()).is_some();
@@ -167,10 +167,10 @@ impl Request {
     /// Checks that this is the right file and that all calls succeeded.
     fn check(
         &self,
-        maker: &Maker<'_>,
+        maker: &FileRestorer<'_>,
         list: &List,
         of: &OpenFile,
-        answers: &Answers,
+        answers: &CallResults,
     ) -> Result<(), VesselError> {
         // Identity comes first: a different file explains every failure except that of the open.
         if answers.of(self.opened) >= 0 {
@@ -193,7 +193,7 @@ impl Request {
     }
 }
 
-fn difference(maker: &Maker<'_>, of: &OpenFile, status: &Status) -> Option<String> {
+fn difference(maker: &FileRestorer<'_>, of: &OpenFile, status: &Status) -> Option<String> {
     match maker.copies.copy_of(of.id()) {
         Some(copy) if copy.inode == (status.device, status.inode) => None,
         Some(_) => Some("it was replaced while it was being copied".to_owned()),

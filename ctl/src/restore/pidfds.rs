@@ -5,9 +5,9 @@
 use super::list::args;
 use super::list::List;
 use super::opener::status_flags;
-use super::store::Maker;
+use super::store::FileRestorer;
 use super::store::Store;
-use super::vessel::Birth;
+use super::vessel::CloneParams;
 use super::vessel::Vessel;
 use super::VesselError;
 use crate::image::OpenFile;
@@ -46,13 +46,13 @@ pub(super) fn helpers(tree: &Tree) -> usize {
 }
 
 /// Creates the pidfds of reaped tasks.
-pub(super) fn gone(maker: &Maker<'_>) -> Result<(), VesselError> {
+pub(super) fn gone(maker: &FileRestorer<'_>) -> Result<(), VesselError> {
     for pidfds in of_gone(maker.tree).into_values() {
         let end = pidfds.first().and_then(|(_, one)| one.end());
         let end = end.ok_or(VesselError::Incomplete(Kind::Pidfd))?;
-        let birth = Birth {
+        let birth = CloneParams {
             exit_signal: libc::SIGCHLD as u32,
-            ..Birth::default()
+            ..CloneParams::default()
         };
         let helper = maker.keeper.spawn(birth)?;
         for (of, one) in pidfds {
@@ -75,7 +75,11 @@ fn end_like(helper: &Vessel, end: End) -> Result<(), VesselError> {
         }
         End::Signal(signal) => {
             // The recorded status has no core dump flag.
-            list.call("disable core dumps", libc::SYS_prctl, args![PR_SET_DUMPABLE, 0]);
+            list.call(
+                "disable core dumps",
+                libc::SYS_prctl,
+                args![PR_SET_DUMPABLE, 0],
+            );
             let arguments = args![helper.own_pid(), signal];
             list.call("send itself a signal", libc::SYS_kill, arguments);
             let all = list.words(&[u64::MAX]);

@@ -7,7 +7,7 @@ use super::list::args;
 use super::list::List;
 use super::opener::access;
 use super::opener::status_flags;
-use super::store::Maker;
+use super::store::FileRestorer;
 use super::VesselError;
 use crate::image::OpenFile;
 use crate::image::PipeBytes;
@@ -48,7 +48,7 @@ fn close_outputs() -> List {
 }
 
 /// Creates all pipes.
-pub(super) fn make(maker: &Maker<'_>) -> Result<(), VesselError> {
+pub(super) fn make(maker: &FileRestorer<'_>) -> Result<(), VesselError> {
     let mut pipes: BTreeMap<u64, Pipe<'_>> = BTreeMap::new();
     let all = maker.tree.files.iter();
     for of in all.filter(|of| of.kind() == FileKind::Pipe) {
@@ -87,7 +87,7 @@ pub(super) fn make(maker: &Maker<'_>) -> Result<(), VesselError> {
 }
 
 /// Creates pipes. Returns the fds of both ends of each, in the fdstore range.
-fn open_ends(maker: &Maker<'_>, pipes: &[Pipe<'_>]) -> Result<Vec<[u32; 2]>, VesselError> {
+fn open_ends(maker: &FileRestorer<'_>, pipes: &[Pipe<'_>]) -> Result<Vec<[u32; 2]>, VesselError> {
     let mut list = List::new();
     let mut rooms = Vec::with_capacity(pipes.len());
     for pipe in pipes {
@@ -117,7 +117,7 @@ fn open_ends(maker: &Maker<'_>, pipes: &[Pipe<'_>]) -> Result<Vec<[u32; 2]>, Ves
 
 /// Sets the capacities and writes the queued data.
 fn fill<'a>(
-    maker: &Maker<'_>,
+    maker: &FileRestorer<'_>,
     pipes: impl Iterator<Item = (&'a Pipe<'a>, [u32; 2])>,
 ) -> Result<(), VesselError> {
     let mut list = List::new();
@@ -142,7 +142,11 @@ fn fill<'a>(
 }
 
 /// Creates the open files of a pipe from its ends.
-fn settle(maker: &Maker<'_>, pipe: &Pipe<'_>, made: [Option<u32>; 2]) -> Result<(), VesselError> {
+fn settle(
+    maker: &FileRestorer<'_>,
+    pipe: &Pipe<'_>,
+    made: [Option<u32>; 2],
+) -> Result<(), VesselError> {
     let [reader, writer] = made;
     let mut taken = [false; 2];
     for of in &pipe.ends {

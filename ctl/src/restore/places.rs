@@ -4,7 +4,7 @@
 use super::check::available_memory;
 use super::check::Report;
 use super::links;
-use super::offers::missing_ways;
+use super::offers::missing_ancestors;
 use super::offers::Plan;
 use crate::image::split;
 use crate::image::HugeImage;
@@ -73,7 +73,7 @@ fn place(of: &OpenFile, plan: &Plan, report: &mut Report) -> Option<(u64, u64)> 
     let c_path = |path: &[u8]| CString::new(path).ok();
     let (mut parent, _) = split(&of.path)?;
     if plan.directories.contains(parent) {
-        (_, parent) = missing_ways(&of.path);
+        (_, parent) = missing_ancestors(&of.path);
     }
     let directory = c_path(parent)?;
     if of.kind() == FileKind::Fifo && !of.has(open::UNLINKED) {

@@ -20,7 +20,7 @@ use std::collections::HashMap;
 
 /// A process in the plan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub(super) enum Who {
+pub(super) enum PlanProcess {
     /// The restore helper, from which all others descend during restore.
     Keeper,
     /// A process of the tree, by index. Zombies are indexed after the live processes.
@@ -33,9 +33,13 @@ pub(super) enum Who {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Step {
     /// `by` forks a process with this PID, or any PID if 0.
-    Make { who: Who, by: Who, pid: u32 },
+    Make {
+        who: PlanProcess,
+        by: PlanProcess,
+        pid: u32,
+    },
     /// The process calls `setsid`.
-    Lead(Who),
+    Lead(PlanProcess),
     /// A helper exits and its child is reparented to `adopter`, or to a reaper outside the tree if `None`.
     Adopt {
         helper: usize,
@@ -45,7 +49,7 @@ pub(super) enum Step {
     /// The process gets its memory.
     Fill(usize),
     /// The process joins or creates the process group `number`.
-    Group { who: Who, number: u32 },
+    Group { who: PlanProcess, number: u32 },
 }
 
 /// The steps in their order.
@@ -53,28 +57,28 @@ pub(super) enum Step {
 pub(super) struct Plan {
     pub(super) steps: Vec<Step>,
     /// The creator of each helper that lives until all steps are done.
-    pub(super) helpers: BTreeMap<usize, Who>,
+    pub(super) helpers: BTreeMap<usize, PlanProcess>,
 }
 
 impl Plan {
     /// Returns the indices of the processes that can inherit memory: those forked by their parent, directly or through
     /// helpers.
     pub(super) fn heirs(&self, nodes: &[Node]) -> BTreeSet<usize> {
-        let mut makers: HashMap<Who, Who> = HashMap::new();
+        let mut makers: HashMap<PlanProcess, PlanProcess> = HashMap::new();
         for step in &self.steps {
             if let Step::Make { who, by, .. } = *step {
                 makers.insert(who, by);
             }
         }
         // Heirs are forked late, which could delay a group leader that other processes wait for.
-        let is_free = !nodes.iter().any(|node| is_born_in_group(nodes, node));
+        let is_free = !nodes.iter().any(|node| must_inherit_group(nodes, node));
         let is_heir = |place: &usize| {
-            let mut maker = makers.get(&Who::Node(*place)).copied();
-            while let Some(helper @ Who::Helper(_)) = maker {
+            let mut maker = makers.get(&PlanProcess::Node(*place)).copied();
+            while let Some(helper @ PlanProcess::Helper(_)) = maker {
                 maker = makers.get(&helper).copied();
             }
             let parent = nodes.get(*place).and_then(|node| node.parent);
-            is_free && parent.is_some() && maker == parent.map(Who::Node)
+            is_free && parent.is_some() && maker == parent.map(PlanProcess::Node)
         };
         (0..nodes.len()).filter(is_heir).collect()
     }
@@ -122,7 +126,7 @@ pub(super) fn sees(nodes: &[Node], viewer: u32, space: u32) -> bool {
 }
 
 /// Returns whether a node cannot name its process group, and so must inherit it at fork.
-pub(super) fn is_born_in_group(nodes: &[Node], node: &Node) -> bool {
+pub(super) fn must_inherit_group(nodes: &[Node], node: &Node) -> bool {
     node.group != COMMON && !sees(nodes, node.space, node.group_space)
 }
 

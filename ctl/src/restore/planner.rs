@@ -6,8 +6,8 @@ mod groups;
 use super::plan::sees;
 use super::plan::Node;
 use super::plan::Plan;
+use super::plan::PlanProcess;
 use super::plan::Step;
-use super::plan::Who;
 use super::plan::COMMON;
 use super::VesselError;
 use std::collections::BTreeMap;
@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 use std::collections::HashMap;
 
 /// Returns the session that each node must be forked in, or `None` where any will do.
-fn births(nodes: &[Node], children: &[Vec<usize>]) -> Vec<Option<u32>> {
+fn fork_sessions(nodes: &[Node], children: &[Vec<usize>]) -> Vec<Option<u32>> {
     // A child may also be an orphan from another session, but only a subreaper adopts from a session without a leader
     // below it.
     let is_older = |place: usize, node: &Node, session: &u32| match nodes
@@ -49,10 +49,12 @@ fn births(nodes: &[Node], children: &[Vec<usize>]) -> Vec<Option<u32>> {
             *slot = own;
         }
     }
-    let mut births: Vec<Option<u32>> = vec![None; nodes.len()];
+    let mut fork_sessions: Vec<Option<u32>> = vec![None; nodes.len()];
     for (place, node) in nodes.iter().enumerate() {
         let own = || candidates.get(place).into_iter().flatten().copied();
-        let birth = node.parent.and_then(|parent| births.get(parent).copied());
+        let birth = node
+            .parent
+            .and_then(|parent| fork_sessions.get(parent).copied());
         let parent = node.parent.and_then(|parent| nodes.get(parent));
         // The parent's current and original sessions.
         let is_near = |session: &u32| {
@@ -65,14 +67,14 @@ fn births(nodes: &[Node], children: &[Vec<usize>]) -> Vec<Option<u32>> {
                 .find(is_near)
                 .or_else(|| own().find(|session| is_older(place, node, session)))
         };
-        if let Some(slot) = births.get_mut(place) {
+        if let Some(slot) = fork_sessions.get_mut(place) {
             *slot = match node.parent {
                 None => found.or(Some(COMMON)),
                 Some(_) => found,
             };
         }
     }
-    births
+    fork_sessions
 }
 
 /// Returns whether a session entered the node's PID namespace from outside, with its init.
@@ -98,7 +100,7 @@ fn is_below(nodes: &[Node], place: usize, ancestor: usize) -> bool {
 #[derive(Debug, Clone, Copy)]
 enum Task {
     /// Fork a node from the given process.
-    Make(usize, Who),
+    Make(usize, PlanProcess),
     /// Fork the children that belong to the node's original session. The flag says whether the node has its memory.
     Before(usize, bool),
     /// Call `setsid` and fork the children that belong to the new session.
@@ -109,7 +111,7 @@ enum Task {
 
 /// The simulated state of a created process.
 #[derive(Debug, Clone, Copy, Default)]
-struct Standing {
+struct TaskState {
     pid: u32,
     /// As [`Node::space`].
     space: u32,
@@ -139,7 +141,7 @@ pub(super) struct Planner<'a> {
     /// For each node, the process group that its creator must be in, if any, and [`Node::group_space`].
     birth_groups: Vec<Option<(u32, u32)>>,
     /// The current state of each created process.
-    standing: HashMap<Who, Standing>,
+    standing: HashMap<PlanProcess, TaskState>,
     pub(super) plan: Plan,
 }
 
@@ -151,7 +153,7 @@ impl<'a> Planner<'a> {
                 list.push(place);
             }
         }
-        let birth = births(nodes, &children);
+        let birth = fork_sessions(nodes, &children);
         let mut planner = Self {
             nodes,
             alive,
@@ -171,7 +173,7 @@ impl<'a> Planner<'a> {
         };
         planner.find_homes();
         planner.birth_groups = planner.find_birth_groups();
-        planner.put_off();
+        planner.defer_group_heirs();
         planner
     }
 
@@ -253,7 +255,7 @@ impl<'a> Planner<'a> {
     }
 
     /// Returns whether a node is created below a temporary ancestor.
-    fn is_guest(&self, place: usize) -> bool {
+    fn has_temporary_ancestor(&self, place: usize) -> bool {
         self.home(place) != self.node(place).parent
     }
 
@@ -281,10 +283,10 @@ impl<'a> Planner<'a> {
             Step::Make { who, by, pid } => {
                 let maker = self.standing(by);
                 let space = match who {
-                    Who::Node(place) => self.node(place).space,
+                    PlanProcess::Node(place) => self.node(place).space,
                     _ => maker.space,
                 };
-                let own = Standing {
+                let own = TaskState {
                     pid,
                     space,
                     ..maker
@@ -294,7 +296,7 @@ impl<'a> Planner<'a> {
             Step::Lead(who) => {
                 let own = self.standing(who);
                 let (session, group) = (own.pid, own.pid);
-                let own = Standing {
+                let own = TaskState {
                     session,
                     group,
                     ..own
@@ -303,7 +305,7 @@ impl<'a> Planner<'a> {
             }
             Step::Group { who, number: group } => {
                 let own = self.standing(who);
-                Some((who, Standing { group, ..own }))
+                Some((who, TaskState { group, ..own }))
             }
             Step::Adopt { .. } | Step::Fill(_) => None,
         };
@@ -312,7 +314,7 @@ impl<'a> Planner<'a> {
     }
 
     /// Returns the current state of a process. The restore helper is in [`COMMON`].
-    fn standing(&self, who: Who) -> Standing {
+    fn standing(&self, who: PlanProcess) -> TaskState {
         self.standing.get(&who).copied().unwrap_or_default()
     }
 
@@ -332,9 +334,9 @@ impl<'a> Planner<'a> {
         for root in roots {
             match self.birth(root) {
                 None | Some(COMMON)
-                    if self.birth_group(root).is_none() && self.can_be_born(root) =>
+                    if self.birth_group(root).is_none() && self.can_be_forked(root) =>
                 {
-                    self.make(root, Who::Keeper)
+                    self.make(root, PlanProcess::Keeper)
                 }
                 _ => self.adopted.push(root),
             }
@@ -356,13 +358,13 @@ impl<'a> Planner<'a> {
         match self.made.iter().position(|made| !made) {
             Some(place) => Err(self.impossible(place)),
             None => {
-                self.let_guests_go();
+                self.leave_temporary_ancestors();
                 self.groups();
-                let is_astray = |place: &usize| {
-                    let (node, own) = (self.node(*place), self.standing(Who::Node(*place)));
-                    self.is_born_in_group(&node) && own.group != node.group
+                let is_in_wrong_group = |place: &usize| {
+                    let (node, own) = (self.node(*place), self.standing(PlanProcess::Node(*place)));
+                    self.must_inherit_group(&node) && own.group != node.group
                 };
-                match (0..self.nodes.len()).find(is_astray) {
+                match (0..self.nodes.len()).find(is_in_wrong_group) {
                     Some(place) => Err(self.impossible(place)),
                     None => Ok(()),
                 }
@@ -377,7 +379,7 @@ impl<'a> Planner<'a> {
     }
 
     /// Forks a node, and the descendants that do not need its memory.
-    fn make(&mut self, place: usize, by: Who) {
+    fn make(&mut self, place: usize, by: PlanProcess) {
         self.work(Task::Make(place, by));
     }
 
@@ -407,15 +409,15 @@ impl<'a> Planner<'a> {
         }
     }
 
-    fn make_one(&mut self, place: usize, by: Who) -> Vec<Task> {
+    fn make_one(&mut self, place: usize, by: PlanProcess) -> Vec<Task> {
         let pid = self.node(place).pid;
-        let who = Who::Node(place);
-        let by = match self.is_guest(place) {
+        let who = PlanProcess::Node(place);
+        let by = match self.has_temporary_ancestor(place) {
             true => {
                 let helper = self.helper(by, 0);
                 self.plan.helpers.remove(&helper);
                 self.guests.push((helper, place));
-                Who::Helper(helper)
+                PlanProcess::Helper(helper)
             }
             false => by,
         };
@@ -458,7 +460,7 @@ impl<'a> Planner<'a> {
             is_own && self.is_due(*child, is_filled)
         };
         let due = self.children(place).filter(is_due);
-        due.map(|child| Task::Make(child, Who::Node(place)))
+        due.map(|child| Task::Make(child, PlanProcess::Node(place)))
             .collect()
     }
 
@@ -470,7 +472,7 @@ impl<'a> Planner<'a> {
             && !Self::flag(&self.leads, place)
             && !self.children(place).any(is_waited_for)
         {
-            self.step(Step::Lead(Who::Node(place)));
+            self.step(Step::Lead(PlanProcess::Node(place)));
             if let Some(leads) = self.leads.get_mut(place) {
                 *leads = true;
             }
@@ -512,29 +514,29 @@ impl<'a> Planner<'a> {
                 });
                 let birth = self.birth(*place);
                 let is_free = birth.is_none_or(|session| self.is_anchored(session));
-                is_made && is_free && self.can_be_born(*place)
+                is_made && is_free && self.can_be_forked(*place)
             });
             let Some(index) = ready else { return Ok(()) };
             let place = self.adopted.swap_remove(index);
             let home = self.home(place);
             let anchor = match self.birth(place) {
                 Some(session) => self.anchor(session),
-                None => home.map_or(Who::Keeper, Who::Node),
+                None => home.map_or(PlanProcess::Keeper, PlanProcess::Node),
             };
             if home.is_some_and(|home| !self.descends(anchor, home)) {
                 return Err(self.impossible(place));
             }
             let helper = self.helper(anchor, 0);
             self.plan.helpers.remove(&helper);
-            let who = Who::Node(place);
+            let who = PlanProcess::Node(place);
             let pid = self.node(place).pid;
-            let by = Who::Helper(helper);
+            let by = PlanProcess::Helper(helper);
             self.prepare_birth(place, by);
             self.step(Step::Make { who, by, pid });
             if let Some(made) = self.made.get_mut(place) {
                 *made = true;
             }
-            match self.is_guest(place) {
+            match self.has_temporary_ancestor(place) {
                 true => self.guests.push((helper, place)),
                 false => self.give(helper, place),
             }
@@ -554,7 +556,7 @@ impl<'a> Planner<'a> {
 
     /// Reparents the nodes with temporary ancestors, after all other adoptions. The latest come first, since they may
     /// be below earlier ones.
-    fn let_guests_go(&mut self) {
+    fn leave_temporary_ancestors(&mut self) {
         while let Some((helper, place)) = self.guests.pop() {
             self.give(helper, place);
         }
@@ -602,30 +604,30 @@ impl<'a> Planner<'a> {
     }
 
     /// Returns a member of this session, creating a helper as its leader if necessary.
-    fn anchor(&mut self, session: u32) -> Who {
+    fn anchor(&mut self, session: u32) -> PlanProcess {
         if session == COMMON {
-            return Who::Keeper;
+            return PlanProcess::Keeper;
         }
         if let Some(leader) = self.leader_of(session) {
-            return Who::Node(leader);
+            return PlanProcess::Node(leader);
         }
         if let Some(helper) = self.leaders.get(&session) {
-            return Who::Helper(*helper);
+            return PlanProcess::Helper(*helper);
         }
         // The helper must descend from all adopters.
         let deepest = self.deepest_adopter(session);
-        let by = deepest.map_or(Who::Keeper, Who::Node);
+        let by = deepest.map_or(PlanProcess::Keeper, PlanProcess::Node);
         let helper = self.helper(by, session);
-        self.step(Step::Lead(Who::Helper(helper)));
+        self.step(Step::Lead(PlanProcess::Helper(helper)));
         self.leaders.insert(session, helper);
-        Who::Helper(helper)
+        PlanProcess::Helper(helper)
     }
 
-    fn helper(&mut self, by: Who, pid: u32) -> usize {
+    fn helper(&mut self, by: PlanProcess, pid: u32) -> usize {
         let helper = self.next_helper;
         self.next_helper += 1;
         self.plan.helpers.insert(helper, by);
-        let who = Who::Helper(helper);
+        let who = PlanProcess::Helper(helper);
         self.step(Step::Make { who, by, pid });
         helper
     }
@@ -641,12 +643,12 @@ impl<'a> Planner<'a> {
     }
 
     /// Returns whether `who` is `ancestor` or a descendant of it.
-    fn descends(&self, who: Who, ancestor: usize) -> bool {
+    fn descends(&self, who: PlanProcess, ancestor: usize) -> bool {
         match who {
             // The restore helper is a child of PID 1 if that is in the tree.
-            Who::Keeper => self.node(ancestor).pid == 1,
-            Who::Node(place) => self.is_at_home_below(place, ancestor),
-            Who::Helper(helper) => {
+            PlanProcess::Keeper => self.node(ancestor).pid == 1,
+            PlanProcess::Node(place) => self.is_at_home_below(place, ancestor),
+            PlanProcess::Helper(helper) => {
                 let by = self.plan.helpers.get(&helper);
                 by.is_some_and(|by| self.descends(*by, ancestor))
             }

@@ -95,7 +95,7 @@ pub(super) fn of_files(keeper: &Vessel, tree: &Tree, store: &Store) -> Result<()
     let mapped = mappings.filter(with_policy).map(|one| one.file.get());
     for id in tree.file_policies.iter().map(|one| one.file).chain(mapped) {
         // Unused files were not created.
-        if let (Some(of), Ok(number)) = (tree.file(id), store.number_of(id)) {
+        if let (Some(of), Ok(number)) = (tree.file(id), store.fd_of(id)) {
             files.entry(of.object()).or_insert((id, number));
         }
     }

@@ -15,17 +15,17 @@ use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 
 /// Directory of the records. A reboot clears it along with the processes.
-const NOTES: &str = "/proc/self/root/run/pmig/remnants";
+const RECORDS_DIRECTORY: &str = "/proc/self/root/run/pmig/remnants";
 
 /// Returns the path of the record for a migrated process and its descendants. It is named after their time namespace,
 /// which nothing else shares.
-fn note_of(pid: u32) -> Option<PathBuf> {
-    view::own_time(first_alive(pid)).map(|own| PathBuf::from(format!("{NOTES}/{own}")))
+fn record_path(pid: u32) -> Option<PathBuf> {
+    view::own_time(first_alive(pid)).map(|own| PathBuf::from(format!("{RECORDS_DIRECTORY}/{own}")))
 }
 
 /// Returns the stale copies that the tree of the process with this host PID has left on other hosts.
 pub fn of(pid: u32) -> Vec<Remnant> {
-    let bytes = note_of(pid).and_then(|note| fs::read(note).ok());
+    let bytes = record_path(pid).and_then(|note| fs::read(note).ok());
     bytes
         .and_then(|bytes| serde_json::from_slice(&bytes).ok())
         .unwrap_or_default()
@@ -33,7 +33,7 @@ pub fn of(pid: u32) -> Vec<Remnant> {
 
 /// Records the stale copies of a process that is about to run here.
 pub fn note(pid: u32, remnants: &[Remnant]) -> io::Result<()> {
-    let Some(note) = note_of(pid) else {
+    let Some(note) = record_path(pid) else {
         return Ok(());
     };
     // Namespace inode numbers are reused.
@@ -44,13 +44,13 @@ pub fn note(pid: u32, remnants: &[Remnant]) -> io::Result<()> {
     if remnants.is_empty() {
         return Ok(());
     }
-    fs::create_dir_all(NOTES)?;
+    fs::create_dir_all(RECORDS_DIRECTORY)?;
     fs::write(&note, serde_json::to_vec(remnants)?)
 }
 
 /// Removes the records of processes that have exited.
 pub(super) fn clean_up() {
-    let notes: Vec<fs::DirEntry> = fs::read_dir(NOTES)
+    let notes: Vec<fs::DirEntry> = fs::read_dir(RECORDS_DIRECTORY)
         .into_iter()
         .flatten()
         .flatten()
@@ -80,7 +80,7 @@ pub(super) fn clean_up() {
 
 /// What happens to the stale copies of a tree on this host.
 #[derive(Debug, Default)]
-pub(super) struct Fate {
+pub(super) struct StaleCopies {
     /// Unchanged here, and since deleted where the processes ran.
     pub(super) removed: Vec<(Vec<u8>, Stamp)>,
     /// On other hosts, as far as this one can tell.
@@ -88,10 +88,10 @@ pub(super) struct Fate {
 }
 
 /// Classifies the stale copies. A file that migrates with the tree replaces its stale copy.
-pub(super) fn fate(tree: &Tree) -> Fate {
+pub(super) fn fate(tree: &Tree) -> StaleCopies {
     let coming = tree.files.iter().filter(|of| of.can_be_offered());
     let coming: HashSet<&[u8]> = coming.map(|of| of.path.as_slice()).collect();
-    let mut fate = Fate::default();
+    let mut fate = StaleCopies::default();
     for one in &tree.remnants {
         let now = Stamp::of_path(&one.path).ok().flatten();
         match now.filter(|now| now.is_of(one)) {

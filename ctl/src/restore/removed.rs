@@ -5,8 +5,8 @@
 use super::list::args;
 use super::list::List;
 use super::made;
-use super::made::Master;
-use super::store::Maker;
+use super::made::PendingFile;
+use super::store::FileRestorer;
 use super::vessel::Vessel;
 use super::VesselError;
 use crate::image::split;
@@ -19,7 +19,7 @@ use std::os::fd::AsFd;
 
 /// Restores one directory and all its open files.
 pub(super) fn make(
-    maker: &Maker<'_>,
+    maker: &FileRestorer<'_>,
     first: &OpenFile,
     contents: &Contents,
     group: &[&OpenFile],
@@ -45,14 +45,14 @@ pub(super) fn make(
             difference: "it was replaced while it was being created".to_owned(),
         });
     }
-    Master::new(File::from(copy), maker.tree, first, contents).dress()?;
+    PendingFile::new(File::from(copy), maker.tree, first, contents).dress()?;
     made::close(maker, number)?;
     made::close(maker, parent)
 }
 
 /// Returns whether the directory was already created for the deleted files in it. Several removed directories may have
 /// had the same name.
-fn is_made_already(maker: &Maker<'_>, of: &OpenFile) -> bool {
+fn is_made_already(maker: &FileRestorer<'_>, of: &OpenFile) -> bool {
     let is_namesake = |other: &&OpenFile| other.kind() == of.kind() && other.path == of.path;
     let first = || maker.tree.files.iter().find(is_namesake);
     maker.copies.is_transient(&of.path) && first().is_some_and(|one| one.object() == of.object())
@@ -60,12 +60,12 @@ fn is_made_already(maker: &Maker<'_>, of: &OpenFile) -> bool {
 
 /// Opens all open files of the directory. Returns an additional fd of the restore helper for it.
 fn open(
-    maker: &Maker<'_>,
+    maker: &FileRestorer<'_>,
     first: &OpenFile,
     (parent, name): (u32, &[u8]),
     group: &[&OpenFile],
 ) -> Result<u32, VesselError> {
-    let namer = maker.namer_of(first.id())?;
+    let namer = maker.creator_of(first.id())?;
     let mut list = List::new();
     let path = list.path(name);
     let how = libc::O_RDONLY | libc::O_DIRECTORY | libc::O_NOFOLLOW | libc::O_CLOEXEC;
@@ -82,11 +82,11 @@ fn open(
 }
 
 fn remove(
-    maker: &Maker<'_>,
+    maker: &FileRestorer<'_>,
     of: &OpenFile,
     (parent, name): (u32, &[u8]),
 ) -> Result<(), VesselError> {
-    let namer = maker.namer_of(of.id())?;
+    let namer = maker.creator_of(of.id())?;
     let mut list = List::new();
     let path = list.path(name);
     let what = format!("remove {}", of.display());
@@ -102,7 +102,7 @@ fn remove(
 }
 
 /// Makes the vessel's `fd` its working directory.
-pub(super) fn change_to(vessel: &Vessel, what: String, fd: u32) -> Result<(), VesselError> {
+pub(super) fn chdir_to(vessel: &Vessel, what: String, fd: u32) -> Result<(), VesselError> {
     let mut list = List::new();
     list.call(what, libc::SYS_fchdir, args![fd]);
     vessel.run(&list)?;
@@ -110,7 +110,7 @@ pub(super) fn change_to(vessel: &Vessel, what: String, fd: u32) -> Result<(), Ve
 }
 
 /// Makes the vessel's `fd` its root directory, keeping the working directory.
-pub(super) fn take_as_root(vessel: &Vessel, what: String, fd: u32) -> Result<(), VesselError> {
+pub(super) fn chroot_to(vessel: &Vessel, what: String, fd: u32) -> Result<(), VesselError> {
     let mut list = List::new();
     let here = list.path(b".");
     let arguments = args![libc::AT_FDCWD, here, libc::O_PATH | libc::O_CLOEXEC, 0];

@@ -12,7 +12,7 @@ use super::list::Call;
 use super::list::List;
 use super::memory;
 use super::opener::status_flags;
-use super::store::Maker;
+use super::store::FileRestorer;
 use super::store::Store;
 use super::vessel::Vessel;
 use super::VesselError;
@@ -156,7 +156,11 @@ fn set_up(list: &mut List, one: &RingImage, parameters: &[u8]) -> Call {
     // Pinned pages are charged to the creator's real UID, unless it has `CAP_IPC_LOCK` (io_uring_create()).
     if is_charged {
         let arguments = args![one.ring.payer.get(), u32::MAX, u32::MAX];
-        list.call("set the UID that an io_uring is charged to", libc::SYS_setresuid, arguments);
+        list.call(
+            "set the UID that an io_uring is charged to",
+            libc::SYS_setresuid,
+            arguments,
+        );
         credentials::set_capabilities(list, all & !CAP_IPC_LOCK, all, 0);
     }
     let parameters = list.data(parameters);
@@ -171,7 +175,7 @@ fn set_up(list: &mut List, one: &RingImage, parameters: &[u8]) -> Call {
 }
 
 /// Creates a ring. For one that is bound to its process, only an fd is reserved.
-pub(super) fn make(maker: &Maker<'_>, of: &OpenFile) -> Result<(), VesselError> {
+pub(super) fn make(maker: &FileRestorer<'_>, of: &OpenFile) -> Result<(), VesselError> {
     let mut rings = maker.tree.rings.iter();
     let one = rings
         .find(|one| one.id() == of.id())
@@ -215,7 +219,7 @@ pub(super) fn make_bound(
         first.is_some_and(|first| first.place == place)
     };
     for one in wanted.filter(is_own) {
-        let number = store.number_of(one.id())?;
+        let number = store.fd_of(one.id())?;
         let of = tree
             .file(one.id())
             .ok_or(VesselError::Incomplete(Kind::File))?;
@@ -226,7 +230,7 @@ pub(super) fn make_bound(
                 && store.late.contains(&other.id())
         };
         let peer = tree.rings.iter().find(shares);
-        let peer = peer.map(|peer| store.number_of(peer.id())).transpose()?;
+        let peer = peer.map(|peer| store.fd_of(peer.id())).transpose()?;
         let mut list = List::new();
         let made = set_up(&mut list, one, &parameters(one, peer)?);
         let what = "move a file descriptor";
@@ -336,7 +340,7 @@ pub(super) fn register_files(
 ) -> Result<(), VesselError> {
     for one in &tree.rings {
         let ring = &one.ring;
-        let fd = store.number_of(one.id())?;
+        let fd = store.fd_of(one.id())?;
         let mut list = List::new();
         add_table(&mut list, fd, operation::FILES, ring.files.get());
         let (start, end) = (ring.choice_start.get(), ring.choice_end.get());
@@ -347,7 +351,7 @@ pub(super) fn register_files(
             list.call(what, libc::SYS_io_uring_register, arguments);
         }
         if ring.eventfd.get() != 0 {
-            let eventfd = store.number_of(ring.eventfd.get())?;
+            let eventfd = store.fd_of(ring.eventfd.get())?;
             let eventfd = list.data(&eventfd.to_le_bytes());
             let operation = match ring.state.get() & state::EVENTFD_ASYNC {
                 0 => operation::EVENTFD,
@@ -367,7 +371,7 @@ pub(super) fn register_files(
         keeper.run(&list)?;
         let files: Vec<&RingSlot> = slots(one, false).collect();
         fill(keeper, fd, operation::UPDATE_FILES, &files, |slot| {
-            let number = store.number_of(slot.target.get())?;
+            let number = store.fd_of(slot.target.get())?;
             Ok(number.to_le_bytes().to_vec())
         })?;
     }
@@ -435,22 +439,22 @@ pub(super) fn of_thread(list: &mut List, tree: &Tree, image: &Image, tid: u32) {
 }
 
 /// Returns the sorted gaps between `used` that fit `size` bytes or adjoin `wanted`, excluding `wanted` itself.
-fn plugs(used: &[Range<u64>], wanted: &Range<u64>, size: u64) -> Vec<Range<u64>> {
+fn gaps_to_fill(used: &[Range<u64>], wanted: &Range<u64>, size: u64) -> Vec<Range<u64>> {
     let end = ADDRESS_END..ADDRESS_END;
     let mut all: Vec<&Range<u64>> = used.iter().chain([wanted, &end]).collect();
     all.sort_by_key(|range| range.start);
     let mut from = PAGE;
-    let mut plugs = Vec::new();
+    let mut gaps_to_fill = Vec::new();
     for range in all {
         let parts = [from..range.start.min(LOWEST), from.max(LOWEST)..range.start];
         let touches = |part: &Range<u64>| part.end == wanted.start || part.start == wanted.end;
         let fits = |part: &Range<u64>| {
             part.start < part.end && (touches(part) || part.end - part.start >= size)
         };
-        plugs.extend(parts.into_iter().filter(fits));
+        gaps_to_fill.extend(parts.into_iter().filter(fits));
         from = from.max(range.end);
     }
-    plugs
+    gaps_to_fill
 }
 
 /// Maps the regions of a process's rings. The kernel accepts no address for them (`io_uring_get_unmapped_area()`,
@@ -465,12 +469,12 @@ pub(super) fn map(vessel: &Vessel, image: &Image, store: &Store) -> Result<(), V
         };
         let mapping = to_mmap(one.flags.get()).map_err(unsupported)?;
         let used = memory::ranges(vessel)?;
-        let plugs = plugs(&used, &wanted, size);
+        let gaps_to_fill = gaps_to_fill(&used, &wanted, size);
         let mut list = List::new();
         let how = MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE | MAP_FIXED_NOREPLACE;
-        for plug in &plugs {
-            let (start, length) = (plug.start, plug.end - plug.start);
-            let what = format!("reserve {start:x}-{:x}", plug.end);
+        for gap in &gaps_to_fill {
+            let (start, length) = (gap.start, gap.end - gap.start);
+            let what = format!("reserve {start:x}-{:x}", gap.end);
             list.expect(
                 what,
                 libc::SYS_mmap,
@@ -478,7 +482,7 @@ pub(super) fn map(vessel: &Vessel, image: &Image, store: &Store) -> Result<(), V
                 start,
             );
         }
-        let number = store.number_of(one.file.get())?;
+        let number = store.fd_of(one.file.get())?;
         let what = format!("map an io_uring at {:x}", wanted.start);
         let arguments = args![
             0,
@@ -489,8 +493,8 @@ pub(super) fn map(vessel: &Vessel, image: &Image, store: &Store) -> Result<(), V
             one.offset.get()
         ];
         list.expect(what, libc::SYS_mmap, arguments, wanted.start);
-        for plug in &plugs {
-            let arguments = args![plug.start, plug.end - plug.start];
+        for gap in &gaps_to_fill {
+            let arguments = args![gap.start, gap.end - gap.start];
             list.call("unmap a reservation", libc::SYS_munmap, arguments);
         }
         memory::advise(&mut list, one);
@@ -504,21 +508,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn small_gaps_beside_it_are_no_room_either() {
+    fn small_adjacent_gaps_are_filled_too() {
         let used = [0x1000..0x70_0000, 0x70_5000..ADDRESS_END];
         let wanted = 0x70_0000..0x70_4000;
-        let plugs = plugs(&used, &wanted, 0x4000);
-        assert_eq!(plugs.first(), Some(&(0x70_4000..0x70_5000)));
-        assert_eq!(plugs.len(), 1);
+        let gaps_to_fill = gaps_to_fill(&used, &wanted, 0x4000);
+        assert_eq!(gaps_to_fill.first(), Some(&(0x70_4000..0x70_5000)));
+        assert_eq!(gaps_to_fill.len(), 1);
     }
 
     #[test]
-    fn only_the_wanted_room_is_left() {
+    fn only_the_wanted_range_stays_free() {
         let used = [0x40_0000..0x50_0000, 0x50_2000..0x60_0000];
         let wanted = 0x70_0000..0x70_4000;
-        let plugs = plugs(&used, &wanted, 0x4000);
+        let gaps_to_fill = gaps_to_fill(&used, &wanted, 0x4000);
         assert_eq!(
-            plugs,
+            gaps_to_fill,
             [
                 0x1000..0x1_0000,
                 0x1_0000..0x40_0000,

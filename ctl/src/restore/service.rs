@@ -56,7 +56,7 @@ SuccessExitStatus=SIGKILL
 WatchdogSec=0
 ";
 /// How long systemd may take to reach a requested state.
-const PATIENCE: Duration = Duration::from_secs(5);
+const SYSTEMD_TIMEOUT: Duration = Duration::from_secs(5);
 /// The unit settings that make systemd create directories, and their base paths.
 const DIRECTORIES: [(&str, &str); 5] = [
     ("RuntimeDirectory", "/run"),
@@ -74,7 +74,7 @@ pub fn directories(name: &str) -> io::Result<Option<Vec<PathBuf>>> {
     }
     let kinds = DIRECTORIES.map(|(kind, _)| kind).join(",");
     let wanted = format!("LoadState,ActiveState,{kinds}");
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + SYSTEMD_TIMEOUT;
     loop {
         let found = properties(Some(name), &wanted)?;
         // An earlier attempt may still be stopping.
@@ -134,10 +134,10 @@ fn is_placeholder(pid: &u32) -> bool {
 }
 
 /// Serializes changes to services, since two migrations may want the same one.
-static DECISION: Mutex<()> = Mutex::new(());
+static SERVICE_LOCK: Mutex<()> = Mutex::new(());
 
-fn decide() -> MutexGuard<'static, ()> {
-    DECISION.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock_services() -> MutexGuard<'static, ()> {
+    SERVICE_LOCK.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// A service that waits for its processes. It is stopped on drop.
@@ -150,7 +150,7 @@ pub struct Standby {
 impl Standby {
     /// Starts the service `name` with the placeholder. Fails if it is already running.
     pub fn start(name: &str) -> io::Result<Self> {
-        let _decision = decide();
+        let _guard = lock_services();
         if directories(name)?.is_none() {
             return Err(io::Error::other(format!("{name} is already running there")));
         }
@@ -161,9 +161,7 @@ impl Standby {
             tool(&["systemctl", "start", "--", name])?;
             match is_placeholder(&main_process(name)?) {
                 true => cgroup(name),
-                false => Err(io::Error::other(format!(
-                    "{name} was started concurrently"
-                ))),
+                false => Err(io::Error::other(format!("{name} was started concurrently"))),
             }
         };
         match start() {
@@ -204,7 +202,7 @@ impl Drop for Standby {
 
 /// Stops a service whose processes will not arrive, killing everything in it.
 pub(super) fn dismiss(name: &str) {
-    let _decision = decide();
+    let _guard = lock_services();
     end(name);
 }
 
@@ -222,14 +220,14 @@ fn end(name: &str) {
 /// Makes `main`, which runs in the service, its main process. If it has already exited, that counts as the exit of the
 /// main process.
 pub(super) fn take_over(name: &str, main: u32) {
-    let _decision = decide();
+    let _guard = lock_services();
     // A service with hooks was taken over before the thaw.
     if Settings::of(name).text().is_none() {
         return;
     }
     let is_alive = || !is_ending(main);
     let is_known = || main_process(name).is_ok_and(|found| found == main);
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + SYSTEMD_TIMEOUT;
     let mut told = notify(main, &[]);
     while !is_known() && is_alive() && Instant::now() < end {
         thread::sleep(Duration::from_millis(100));
@@ -280,7 +278,7 @@ fn write_pid_file(name: &str, main: u32) -> io::Result<()> {
 
 /// Cleans up the services that a dead agent left. `claimed` are those whose processes await a commit decision.
 pub fn clean_up(claimed: &[String]) {
-    let _decision = decide();
+    let _guard = lock_services();
     let left = Settings::all().into_iter();
     for name in left.filter(|name| !claimed.contains(name)) {
         let all = processes(&name).unwrap_or_default();

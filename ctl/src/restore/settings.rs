@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_host_without_the_means_is_not_safe() {
+    fn a_host_without_the_mitigation_is_not_safe() {
         for (state, expected) in [
             (0, true),
             (1 | 2, true),

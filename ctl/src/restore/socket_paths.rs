@@ -58,7 +58,7 @@ pub(super) struct SocketPaths {
     /// Files that were renamed aside: temporary and original path.
     aside: Vec<(PathBuf, PathBuf)>,
     /// The temporary paths of sockets, by open file ID.
-    detours: HashMap<u32, Vec<u8>>,
+    temporary_paths: HashMap<u32, Vec<u8>>,
     /// Sockets that are being bound in a chroot, by open file ID.
     staged: HashMap<u32, Staged>,
 }
@@ -153,7 +153,7 @@ fn no_socket(path: &Path) -> VesselError {
 
 /// Returns a random name in the same directory, since concurrent migrations, also to other hosts, may use it. The name
 /// is short enough for `sun_path`.
-fn beside(path: &Path) -> Result<PathBuf, VesselError> {
+fn temporary_name(path: &Path) -> Result<PathBuf, VesselError> {
     let random = getrandom::u32().map_err(|error| io::Error::other(error.to_string()));
     let number = random.map_err(failed("choose a temporary name for", path))?;
     Ok(path.with_file_name(format!(".pmig-{number:08x}")))
@@ -173,7 +173,7 @@ impl SocketPaths {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             Err(error) => Err(failed("stat", path)(error)),
             Ok(found) if found.file_type().is_socket() => {
-                let other = beside(path)?;
+                let other = temporary_name(path)?;
                 act(tree, || rename(path, &other)).map_err(failed("set aside", path))?;
                 self.aside.push((other, path.to_owned()));
                 Ok(())
@@ -191,7 +191,7 @@ impl SocketPaths {
             let has_parent = |path: &&Path| path.parent().is_some_and(Path::is_dir);
             path = path.ancestors().find(has_parent).unwrap_or(path);
         }
-        let (root, file) = (beside(path)?, beside(path)?);
+        let (root, file) = (temporary_name(path)?, temporary_name(path)?);
         let make = || at(&root, |path| DirBuilder::new().mode(0o700).create(path));
         act(tree, make).map_err(failed("create", &root))?;
         self.staged.insert(end.id(), Staged { root, file });
@@ -263,14 +263,16 @@ impl SocketPaths {
             goal: is_found.then(|| path_of(tree.unix_path(end)).to_owned()),
         };
         if let Some(Staged { root, .. }) = self.staged.remove(&end.id()) {
-            self.detours.insert(end.id(), bytes_of(path).to_vec());
+            self.temporary_paths
+                .insert(end.id(), bytes_of(path).to_vec());
             self.made.push(made);
             return act(tree, || remove_all(&root)).map_err(failed("remove", &root));
         }
         if was_there.is_some() || !is_found {
-            made.at = beside(path)?;
+            made.at = temporary_name(path)?;
             act(tree, || rename(path, &made.at)).map_err(failed("rename", path))?;
-            self.detours.insert(end.id(), bytes_of(&made.at).to_vec());
+            self.temporary_paths
+                .insert(end.id(), bytes_of(&made.at).to_vec());
         }
         self.made.push(made);
         match was_there.map(|place| self.aside.remove(place)) {
@@ -281,7 +283,7 @@ impl SocketPaths {
 
     /// Returns the current address of a bound socket.
     pub(super) fn address<'a>(&'a self, end: &'a UnixEnd) -> &'a [u8] {
-        self.detours.get(&end.id()).unwrap_or(&end.name)
+        self.temporary_paths.get(&end.id()).unwrap_or(&end.name)
     }
 
     /// Like [`Self::address`], but fits into `sun_path`. For a longer path this appends a change to its directory, and
@@ -469,10 +471,10 @@ mod tests {
                 old_inode,
                 "the old one is reached until then"
             );
-            let beside = path_of(paths.address(&end)).to_owned();
+            let temporary_name = path_of(paths.address(&end)).to_owned();
             let mut ledger = Ledger::new(&state, MigrationId::from_bytes([7; 16]));
-            assert_ne!(beside, path);
-            UnixStream::connect(&beside).expect("the new one is reached beside it");
+            assert_ne!(temporary_name, path);
+            UnixStream::connect(&temporary_name).expect("the new one is reached beside it");
             paths.hand_over(&mut ledger).expect("noted");
             drop(paths);
             assert_eq!(

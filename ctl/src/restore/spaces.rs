@@ -48,7 +48,7 @@ impl Spaces {
         if let Some(pid) = known {
             join(vessel, pid, (keeper, store))?;
             let own = wanted.map_or(Vec::new(), |place| apart(tree, place));
-            let numbers = own.iter().map(|of| store.number_of(of.id()));
+            let numbers = own.iter().map(|of| store.fd_of(of.id()));
             let numbers: Result<Vec<u32>, VesselError> = numbers.collect();
             let numbers = numbers?;
             return match numbers.is_empty() {
@@ -69,7 +69,7 @@ impl Spaces {
             list.call(what, libc::SYS_unshare, args![libc::CLONE_NEWNS as u64]);
         }
         if let Some(names) = &space.host_names {
-            namespaces::name_host(&mut list, names);
+            namespaces::unshare_uts(&mut list, names);
         }
         vessel.run(&list)?;
         if !space.mounts.is_empty() {
@@ -130,7 +130,7 @@ fn reopen(
     let answers = vessel.run(&list)?;
     let mut list = List::new();
     for (of, opened) in files.iter().zip(opened) {
-        let (number, own) = (store.number_of(of.id())?, answers.of(opened));
+        let (number, own) = (store.fd_of(of.id())?, answers.of(opened));
         let Ok(own) = u32::try_from(own) else {
             continue;
         };

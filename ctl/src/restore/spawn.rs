@@ -4,7 +4,7 @@
 use super::abi;
 use super::abi::step;
 use super::control::Control;
-use super::control::Orders;
+use super::control::SpawnParams;
 use super::hull::Order;
 use super::Hull;
 use super::SpawnOptions;
@@ -141,14 +141,14 @@ pub(super) fn spawn(
     if options.hull.is_some() {
         flags |= abi::CONTAINER;
     }
-    let orders = Orders {
+    let orders = SpawnParams {
         stub_start,
         flags,
         clock_offsets: clock_offsets(options),
     };
     let control = Control::new(slots, &orders)?;
     let mut spawner = start(&control, options)?;
-    match arrive(&control, &mut spawner, own, options.timeout) {
+    match wait_until_ready(&control, &mut spawner, own, options.timeout) {
         Ok((pid, own_pid, pidfd)) => Ok(Spawned {
             pid,
             own_pid,
@@ -246,7 +246,7 @@ fn start_in(
 }
 
 /// Waits until the vessel is ready. Returns its host PID, its PID in its own namespace, and a pidfd.
-fn arrive(
+fn wait_until_ready(
     control: &Control,
     spawner: &mut Spawner,
     own: Own,
@@ -281,7 +281,8 @@ fn arrive(
         child
     };
     // The PID cannot have been reused: its parent, the spawner or the namespace's init, has not reaped it.
-    let pidfd = process::pidfd_open(host_pid).map_err(VesselError::agent("open a pidfd of the vessel"))?;
+    let pidfd =
+        process::pidfd_open(host_pid).map_err(VesselError::agent("open a pidfd of the vessel"))?;
     let own_pid = namespace_pids(host_pid).last().copied();
     let own_pid = own_pid.ok_or(VesselError::Died)?;
     if process::pidfd_wait(pidfd.as_fd(), Duration::ZERO) {

@@ -17,7 +17,7 @@ use super::list::Argument;
 use super::list::Call;
 use super::list::List;
 use super::made;
-use super::made::Master;
+use super::made::PendingFile;
 use super::mqueue;
 use super::netlink;
 use super::objects;
@@ -65,7 +65,7 @@ pub(super) struct Store {
     /// Read-only fds of memfds, for mappings that can never become writable.
     read_only: HashMap<u32, u32>,
     /// Files that await their contents, and later their seals, by the ID of their first open file.
-    pub(super) masters: HashMap<u32, Master>,
+    pub(super) masters: HashMap<u32, PendingFile>,
     /// FIFOs that were created.
     pub(super) names: Names,
     /// System V objects that were created.
@@ -82,12 +82,12 @@ pub(super) struct Store {
 
 impl Store {
     /// Returns the fd to use for mapping `one`.
-    pub(super) fn number_to_map(&self, one: &Vma) -> Result<u32, VesselError> {
+    pub(super) fn fd_to_map(&self, one: &Vma) -> Result<u32, VesselError> {
         let flags = one.flags.get();
         let is_sealed = flags & vma::SHARED != 0 && flags & vma::MAY_WRITE == 0;
         match self.read_only.get(&one.file.get()) {
             Some(number) if is_sealed => Ok(*number),
-            _ => self.number_of(one.file.get()),
+            _ => self.fd_of(one.file.get()),
         }
     }
 
@@ -104,14 +104,14 @@ impl Store {
     }
 
     /// Returns the restore helper's fd of the open file `id`.
-    pub(super) fn number_of(&self, id: u32) -> Result<u32, VesselError> {
+    pub(super) fn fd_of(&self, id: u32) -> Result<u32, VesselError> {
         let number = self.numbers.get(&id).copied();
         number.ok_or(VesselError::Incomplete(Kind::File))
     }
 }
 
 /// Creates the open files of a tree.
-pub(super) struct Maker<'a> {
+pub(super) struct FileRestorer<'a> {
     pub(super) keeper: &'a Vessel,
     pub(super) tree: &'a Tree,
     pub(super) uses: Uses<'a>,
@@ -120,7 +120,7 @@ pub(super) struct Maker<'a> {
     pub(super) copies: &'a Copies,
     numbers: RefCell<HashMap<u32, u32>>,
     read_only: RefCell<HashMap<u32, u32>>,
-    masters: RefCell<HashMap<u32, Master>>,
+    masters: RefCell<HashMap<u32, PendingFile>>,
     pub(super) names: RefCell<Names>,
     pub(super) sysv: RefCell<Inventory<sysv::Made>>,
     pub(super) segments: RefCell<sysv::Segments>,
@@ -158,7 +158,7 @@ pub(super) fn limit(tree: &Tree) -> u64 {
 
 /// Creates all open files of the tree.
 pub(super) fn make(keeper: &Vessel, tree: &Tree, copies: &Copies) -> Result<Store, VesselError> {
-    let maker = Maker {
+    let maker = FileRestorer {
         keeper,
         tree,
         uses: tree.uses(),
@@ -197,7 +197,7 @@ pub(super) fn make(keeper: &Vessel, tree: &Tree, copies: &Copies) -> Result<Stor
     })
 }
 
-impl Maker<'_> {
+impl FileRestorer<'_> {
     /// See [`Store::keeper`].
     fn find_keeper(&self) -> Result<u32, VesselError> {
         const WHAT: &str = "open a pidfd of the restore helper";
@@ -278,7 +278,7 @@ impl Maker<'_> {
     }
 
     /// Records a file that awaits its contents.
-    pub(super) fn keep_master(&self, id: u32, master: Master) {
+    pub(super) fn keep_pending(&self, id: u32, master: PendingFile) {
         self.masters.borrow_mut().insert(id, master);
     }
 
@@ -335,14 +335,14 @@ impl Maker<'_> {
         let (place, image) = self.holder(id);
         let opener = Opener::of(image);
         if opener != Opener::Root && self.groups_of.get() != Some(place) {
-            opener::take_groups(self.keeper, image)?;
+            opener::set_supplementary_groups(self.keeper, image)?;
             self.groups_of.set(Some(place));
         }
         Ok(opener)
     }
 
     /// Returns the identity that creates a file's directory entry.
-    pub(super) fn namer_of(&self, id: u32) -> Result<Opener, VesselError> {
+    pub(super) fn creator_of(&self, id: u32) -> Result<Opener, VesselError> {
         match self.tree.guest {
             Some(_) => self.opener_of(id),
             None => Ok(Opener::Root),

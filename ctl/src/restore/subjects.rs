@@ -17,12 +17,12 @@ pub(super) struct Task {
 
 /// The Landlock domains and audit sessions that the agent has created for a tree.
 #[derive(Debug, Default)]
-pub(super) struct Subjects {
+pub(super) struct SecurityState {
     pub(super) domains: Domains,
     pub(super) logins: Logins,
 }
 
-impl Subjects {
+impl SecurityState {
     /// Adds these records around the other `records` of the process at index `place`. `pid` maps the index of a process
     /// or zombie to its host PID.
     pub(super) fn around(

@@ -60,7 +60,8 @@ pub(super) fn make(
         others.push(made.map_err(VesselError::agent("create an IPC namespace"))?);
     }
     if let Some(image) = &tree.network {
-        others.push(network(image, plugs).map_err(VesselError::agent("create a network namespace"))?);
+        others
+            .push(network(image, plugs).map_err(VesselError::agent("create a network namespace"))?);
     }
     let mounts = mounts::make(tree, group, &others)?;
     if others.is_empty() && mounts.is_none() {
@@ -110,18 +111,18 @@ pub(super) fn of_container(tree: &Tree, pid: u32) -> Result<Surroundings, Vessel
 }
 
 /// Returns the scratch network namespace.
-fn nowhere() -> io::Result<File> {
-    static NOWHERE: OnceLock<File> = OnceLock::new();
+fn scratch_network() -> io::Result<File> {
+    static SCRATCH: OnceLock<File> = OnceLock::new();
     let kind = CloneFlags::CLONE_NEWNET;
-    if NOWHERE.get().is_none() {
+    if SCRATCH.get().is_none() {
         let made = view::aside(|| {
             unshare(kind)?;
             view::file("thread-self", kind)
         });
-        let _ = NOWHERE.set(made?);
+        let _ = SCRATCH.set(made?);
     }
     let missing = || io::Error::other("no scratch network namespace");
-    NOWHERE.get().ok_or_else(missing)?.try_clone()
+    SCRATCH.get().ok_or_else(missing)?.try_clone()
 }
 
 /// Creates a network namespace from its image.
@@ -137,7 +138,7 @@ pub(crate) fn network(image: &NamespaceImage, plugs: Plugs) -> io::Result<Namesp
         bridges.clone().try_for_each(devices::make_bridge)?;
         for one in image.plugged() {
             let ends = match plugs {
-                Plugs::Trial => nowhere()?,
+                Plugs::Trial => scratch_network()?,
                 Plugs::Made => view::file("self", kind)?,
             };
             let is_macvlan = one.flags.get() & DEVICE_MACVLAN != 0;

@@ -8,7 +8,7 @@ use super::list::args;
 use super::list::Call;
 use super::list::List;
 use super::made::huge_flags;
-use super::store::Maker;
+use super::store::FileRestorer;
 use super::vessel::Vessel;
 use super::VesselError;
 use crate::image::is_attached;
@@ -37,7 +37,7 @@ use std::collections::BTreeMap;
 use std::collections::HashMap;
 
 /// `IPC_CREAT | IPC_EXCL` of include/uapi/linux/ipc.h.
-const MAKE: u32 = 0o1000 | 0o2000;
+const CREATE_EXCLUSIVE: u32 = 0o1000 | 0o2000;
 /// `IPC_SET` of include/uapi/linux/ipc.h, `SHM_LOCK` of include/uapi/linux/shm.h.
 const IPC_SET: u32 = 1;
 const SHM_LOCK: u32 = 11;
@@ -48,7 +48,7 @@ const SHM_NORESERVE: u32 = 0o10000;
 /// `SEM_UNDO` of include/uapi/linux/sem.h.
 const SEM_UNDO: i16 = 0x1000;
 /// Semaphores changed by one `semop`. Each takes at most two operations, and the limit is 500 (`SEMOPM`).
-const AT_ONCE: usize = 128;
+const SEMAPHORES_PER_CALL: usize = 128;
 /// Bytes of messages sent by one list.
 const BATCH: usize = 64 * 1024;
 
@@ -138,7 +138,7 @@ impl HostObject for Made {
 pub(super) type Segments = HashMap<u32, (u32, u64)>;
 
 /// Creates all objects. Semaphores have the value 0 until [`settle`].
-pub(super) fn make(maker: &Maker<'_>) -> Result<(), VesselError> {
+pub(super) fn make(maker: &FileRestorer<'_>) -> Result<(), VesselError> {
     let sysv = &maker.tree.sysv;
     for one in &sysv.segments {
         segment(maker, one)?;
@@ -162,7 +162,7 @@ pub(super) fn make(maker: &Maker<'_>) -> Result<(), VesselError> {
 
 /// Creates an object with the system call that `get` appends.
 fn create(
-    maker: &Maker<'_>,
+    maker: &FileRestorer<'_>,
     kind: Kind,
     ipc: &Ipc,
     get: impl FnOnce(&mut List, u32) -> Call,
@@ -171,18 +171,18 @@ fn create(
     let mut list = List::new();
     let path = list.path(format!("/proc/sys/kernel/{}_next_id", name(kind)).as_bytes());
     let text = id.to_string();
-    let wish = list.data(text.as_bytes());
+    let next_id = list.data(text.as_bytes());
     let how = libc::O_WRONLY | libc::O_CLOEXEC;
     let what = "request a System V IPC ID";
     let file = list.call(what, libc::SYS_openat, args![libc::AT_FDCWD, path, how, 0]);
     list.expect(
         what,
         libc::SYS_write,
-        args![file, wish, text.len()],
+        args![file, next_id, text.len()],
         text.len() as u64,
     );
     list.call(what, libc::SYS_close, args![file]);
-    let made = get(&mut list, MAKE | ipc.mode.get());
+    let made = get(&mut list, CREATE_EXCLUSIVE | ipc.mode.get());
     let result = maker.keeper.run(&list)?.of(made);
     let Ok(found) = u32::try_from(result) else {
         return Err(VesselError::call(
@@ -206,7 +206,7 @@ fn create(
 }
 
 /// Creates a segment and opens it for filling. It stays attached to the restore helper until that exits.
-fn segment(maker: &Maker<'_>, one: &SharedMemory) -> Result<(), VesselError> {
+fn segment(maker: &FileRestorer<'_>, one: &SharedMemory) -> Result<(), VesselError> {
     let (id, size) = (one.ipc.id.get(), one.size.get());
     let is_it = |of: &&OpenFile| of.segment_id() == Some(id);
     let files: Vec<&OpenFile> = maker.tree.files.iter().filter(is_it).collect();
@@ -245,7 +245,7 @@ fn segment(maker: &Maker<'_>, one: &SharedMemory) -> Result<(), VesselError> {
 }
 
 /// Sends the queued messages.
-fn messages(maker: &Maker<'_>, queue: &MessageQueue) -> Result<(), VesselError> {
+fn messages(maker: &FileRestorer<'_>, queue: &MessageQueue) -> Result<(), VesselError> {
     let id = queue.ipc.id.get();
     let own = maker.tree.sysv.messages.iter();
     let own: Vec<_> = own.filter(|one| one.queue == id).collect();
@@ -362,7 +362,7 @@ fn attach_one(vessel: &Vessel, parts: &[&Vma], id: u32, size: u64) -> Result<(),
 /// Runs `semop`. Each operation is `sem_num`, `sem_op` and `sem_flg`.
 fn operate(vessel: &Vessel, set: u32, operations: &[(usize, i16, i16)]) -> Result<(), VesselError> {
     let mut list = List::new();
-    for part in operations.chunks(2 * AT_ONCE) {
+    for part in operations.chunks(2 * SEMAPHORES_PER_CALL) {
         let words = part.iter().flat_map(|(index, change, flags)| {
             let index = u16::try_from(*index).unwrap_or(u16::MAX) as i16;
             [index, *change, *flags]

@@ -5,7 +5,7 @@ use super::list::args;
 use super::list::List;
 use super::opener::access;
 use super::opener::status_flags;
-use super::store::Maker;
+use super::store::FileRestorer;
 use super::store::Store;
 use super::vessel::Vessel;
 use super::VesselError;
@@ -65,7 +65,7 @@ pub(super) fn taken(tree: &Tree) -> Option<u32> {
 }
 
 /// Creates all pty pairs.
-pub(super) fn make(maker: &Maker<'_>) -> Result<(), VesselError> {
+pub(super) fn make(maker: &FileRestorer<'_>) -> Result<(), VesselError> {
     let mut terminals: Vec<&Terminal> = maker.tree.terminals.iter().collect();
     terminals.sort_by_key(|one| one.index.get());
     let mut masters = Vec::new();
@@ -104,7 +104,7 @@ fn master<'a>(tree: &'a Tree, one: &Terminal) -> Result<&'a OpenFile, VesselErro
 }
 
 /// Opens a master. Returns its fd in the restore helper and its pty index.
-fn open_master(maker: &Maker<'_>, of: &OpenFile) -> Result<(u32, u32), VesselError> {
+fn open_master(maker: &FileRestorer<'_>, of: &OpenFile) -> Result<(u32, u32), VesselError> {
     let mut list = List::new();
     let path = list.path(&of.path);
     let how = access(of) | status_flags(of) | libc::O_NOCTTY | libc::O_CLOEXEC;
@@ -125,7 +125,7 @@ fn open_master(maker: &Maker<'_>, of: &OpenFile) -> Result<(u32, u32), VesselErr
 
 /// A pty pair under construction.
 struct Pair<'a> {
-    maker: &'a Maker<'a>,
+    maker: &'a FileRestorer<'a>,
     one: &'a Terminal,
     /// The restore helper's fd of the master.
     number: u32,
@@ -154,7 +154,11 @@ impl Pair<'_> {
         let mut list = List::new();
         if let Some(slave) = slave {
             if flags & pair::EXCLUSIVE != 0 {
-                list.call("set TIOCEXCL on a terminal", libc::SYS_ioctl, args![slave, TIOCEXCL]);
+                list.call(
+                    "set TIOCEXCL on a terminal",
+                    libc::SYS_ioctl,
+                    args![slave, TIOCEXCL],
+                );
             }
             list.call("close a terminal", libc::SYS_close, args![slave]);
         }
@@ -386,7 +390,7 @@ pub(super) fn control(
     let Some(one) = tree.terminal_of_session(image.pid()) else {
         return Ok(());
     };
-    let number = store.number_of(master(tree, one)?.id())?;
+    let number = store.fd_of(master(tree, one)?.id())?;
     let what = "take the controlling terminal";
     leader.call(what, libc::SYS_ioctl, args![number, TIOCSCTTY, 0])?;
     Ok(())
@@ -404,7 +408,7 @@ pub(super) fn settle(
         return Ok(());
     };
     if image.pid() == one.session.get() {
-        let number = store.number_of(master(tree, one)?.id())?;
+        let number = store.fd_of(master(tree, one)?.id())?;
         let mut list = List::new();
         let group = vessel.name_of(tree, one.foreground.get())?;
         let group = list.data(&group.to_le_bytes());

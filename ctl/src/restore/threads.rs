@@ -7,7 +7,7 @@ use super::credentials;
 use super::list::args;
 use super::list::List;
 use super::policy;
-use super::vessel::Birth;
+use super::vessel::CloneParams;
 use super::VesselError;
 use crate::image::Image;
 use crate::image::ThreadImage;
@@ -82,7 +82,12 @@ pub(super) fn make(control: &Control, tree: &Tree, threads: &[(u32, usize)], fla
 
 /// Returns a list that creates a process whose first thread uses `slot`. The creator is `level` PID namespaces below
 /// the tree's.
-pub(super) fn make_process(control: &Control, birth: Birth<'_>, level: usize, slot: usize) -> List {
+pub(super) fn make_process(
+    control: &Control,
+    birth: CloneParams<'_>,
+    level: usize,
+    slot: usize,
+) -> List {
     let mut list = List::new();
     let stack = control.slot_address(slot);
     let (numbers, count) = set_tid(birth.pid, birth.inner);

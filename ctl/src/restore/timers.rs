@@ -23,7 +23,7 @@ use pmig_wire::timer::ITIMER_REAL;
 const ATTEMPTS: usize = 1000;
 const MILLISECOND: u64 = 1_000_000;
 /// A CPU time that no vessel reaches: about 30 years, in nanoseconds.
-const FAR: i64 = 1_000_000_000_000_000_000;
+const FAR_FUTURE: i64 = 1_000_000_000_000_000_000;
 
 /// Creates and arms all timers.
 pub(super) fn set(vessel: &Vessel, tree: &Tree, image: &Image) -> Result<(), VesselError> {
@@ -35,17 +35,21 @@ pub(super) fn set(vessel: &Vessel, tree: &Tree, image: &Image) -> Result<(), Ves
     }
     if image.process.chooses_timer_ids != 0 {
         let mut list = List::new();
-        choose_numbers(&mut list, 1);
+        set_restore_ids(&mut list, 1);
         vessel.run(&list)?;
     }
     Ok(())
 }
 
 /// Turns `PR_TIMER_CREATE_RESTORE_IDS` on or off.
-fn choose_numbers(list: &mut List, on: u64) {
+fn set_restore_ids(list: &mut List, on: u64) {
     const PR_TIMER_CREATE_RESTORE_IDS: u64 = 77;
     let arguments = args![PR_TIMER_CREATE_RESTORE_IDS, on, 0, 0, 0];
-    list.call("set PR_TIMER_CREATE_RESTORE_IDS", libc::SYS_prctl, arguments);
+    list.call(
+        "set PR_TIMER_CREATE_RESTORE_IDS",
+        libc::SYS_prctl,
+        arguments,
+    );
 }
 
 /// Returns the clock ID for creating a timer. A CPU clock refers to the thread `tid` or to the vessel's own process.
@@ -59,13 +63,13 @@ fn clock_of(timer: &PosixTimer, tid: u32) -> u32 {
 /// Returns the flags and expiry for `timer_settime`.
 fn setting(timer: &PosixTimer, now: i64) -> (libc::c_int, i64) {
     let expires = timer.expires.get();
-    let is_span = timer.base.get() != timer.clock.get();
+    let is_relative = timer.base.get() != timer.clock.get();
     if is_cpu_clock(timer.clock.get()) {
         match timer.flags.get() & EXPIRED != 0 {
             true => (libc::TIMER_ABSTIME, 1),
-            false => (libc::TIMER_ABSTIME, FAR),
+            false => (libc::TIMER_ABSTIME, FAR_FUTURE),
         }
-    } else if is_span {
+    } else if is_relative {
         (0, expires.saturating_sub(now).max(1))
     } else {
         (libc::TIMER_ABSTIME, expires)
@@ -77,7 +81,7 @@ fn setting(timer: &PosixTimer, now: i64) -> (libc::c_int, i64) {
 fn make(vessel: &Vessel, tree: &Tree, timers: &[PosixTimer]) -> Result<(), VesselError> {
     let now = clock::now(vessel, CLOCK_MONOTONIC)?;
     let mut list = List::new();
-    choose_numbers(&mut list, 1);
+    set_restore_ids(&mut list, 1);
     for timer in timers {
         let id = timer.id.get();
         let signal = u64::from(timer.signal.get());
@@ -108,7 +112,7 @@ fn make(vessel: &Vessel, tree: &Tree, timers: &[PosixTimer]) -> Result<(), Vesse
         let what = format!("set timer {id}");
         list.call(what, libc::SYS_timer_settime, args![id, how, setting, 0]);
     }
-    choose_numbers(&mut list, 0);
+    set_restore_ids(&mut list, 0);
     vessel.run(&list)?;
     Ok(())
 }
@@ -117,7 +121,7 @@ fn interval_timer(vessel: &Vessel, timer: &IntervalTimer) -> Result<(), VesselEr
     let interval = i64::try_from(timer.interval.get()).unwrap_or(i64::MAX);
     let expires = timer.expires.get();
     if timer.which.get() != ITIMER_REAL {
-        return start(vessel, timer, interval, FAR);
+        return start(vessel, timer, interval, FAR_FUTURE);
     }
     let now = clock::now(vessel, CLOCK_MONOTONIC)?;
     if expires > now {
@@ -196,7 +200,7 @@ mod tests {
 
     #[test]
     fn timers_of_cpu_time_do_not_expire_in_the_vessel_unless_they_have() {
-        assert_eq!(setting(&timer(-6, 0, 5, 0), 100), (1, FAR));
+        assert_eq!(setting(&timer(-6, 0, 5, 0), 100), (1, FAR_FUTURE));
         assert_eq!(setting(&timer(-6, 0, 5, EXPIRED), 100), (1, 1));
         assert_eq!(setting(&timer(1, 0, 5, 0), 100), (1, 5));
         let mut span = timer(0, 0, 105, 0);

@@ -8,7 +8,7 @@ use super::list::args;
 use super::list::List;
 use super::opener::access;
 use super::opener::status_flags;
-use super::store::Maker;
+use super::store::FileRestorer;
 use super::surroundings;
 use super::VesselError;
 use crate::host::addresses;
@@ -27,13 +27,13 @@ use pmig_wire::tun::TUN_STAYS;
 use std::io;
 
 /// `TUNSETIFF`, `TUNSETPERSIST`, `TUNSETSNDBUF`, `TUNSETIFINDEX` of include/uapi/linux/if_tun.h.
-const SET_DEVICE: u32 = 0x4004_54ca;
-const SET_PERSISTENT: u32 = 0x4004_54cb;
-const SET_BUFFER: u32 = 0x4004_54d4;
-const SET_NUMBER: u32 = 0x4004_54da;
+const TUNSETIFF: u32 = 0x4004_54ca;
+const TUNSETPERSIST: u32 = 0x4004_54cb;
+const TUNSETSNDBUF: u32 = 0x4004_54d4;
+const TUNSETIFINDEX: u32 = 0x4004_54da;
 
 /// Opens all TUN/TAP files and attaches them to their devices.
-pub(super) fn make(maker: &Maker<'_>) -> Result<(), VesselError> {
+pub(super) fn make(maker: &FileRestorer<'_>) -> Result<(), VesselError> {
     for one in &maker.tree.tuns {
         let of = maker.tree.file(one.id());
         let of = of.ok_or(VesselError::Incomplete(Kind::File))?;
@@ -54,7 +54,7 @@ pub(super) fn make(maker: &Maker<'_>) -> Result<(), VesselError> {
             if !is_there && addresses::interface_name(number).is_none() {
                 let number = list.data(&number.to_ne_bytes());
                 let what = "set the ifindex of a TUN device";
-                list.call(what, libc::SYS_ioctl, args![made, SET_NUMBER, number]);
+                list.call(what, libc::SYS_ioctl, args![made, TUNSETIFINDEX, number]);
             }
             // `struct ifreq`
             let mut request = device.name.to_vec();
@@ -63,15 +63,15 @@ pub(super) fn make(maker: &Maker<'_>) -> Result<(), VesselError> {
             let request = list.data(&request);
             let name = String::from_utf8_lossy(device_name(&device.name));
             let what = format!("attach to the network device {name}");
-            list.call(what, libc::SYS_ioctl, args![made, SET_DEVICE, request]);
+            list.call(what, libc::SYS_ioctl, args![made, TUNSETIFF, request]);
             if !one.has(TUN_STAYS) {
                 // A device that was created with its network namespace was persistent until now.
                 let what = "create a TUN device non-persistent";
-                list.call(what, libc::SYS_ioctl, args![made, SET_PERSISTENT, 0]);
+                list.call(what, libc::SYS_ioctl, args![made, TUNSETPERSIST, 0]);
             }
             let buffer = list.data(&one.tun.buffer.get().to_ne_bytes());
             let what = "set the send buffer of a TUN device";
-            list.call(what, libc::SYS_ioctl, args![made, SET_BUFFER, buffer]);
+            list.call(what, libc::SYS_ioctl, args![made, TUNSETSNDBUF, buffer]);
         }
         let number = maker.keeper.run(&list)?.of(made) as u32;
         maker.keep(one.id(), number);

@@ -10,7 +10,7 @@ use super::list::List;
 use super::logs;
 use super::opener::status_flags;
 use super::socket_paths::enter;
-use super::store::Maker;
+use super::store::FileRestorer;
 use super::store::Store;
 use super::vessel::Vessel;
 use super::VesselError;
@@ -27,7 +27,7 @@ use std::collections::HashSet;
 /// Bytes of data sent by one list.
 const BYTES: usize = 1 << 19;
 /// Temporary send buffer size: data that fitted on the source may be accounted differently here.
-const ROOM: u32 = 1 << 29;
+const TEMPORARY_BUFFER_SIZE: u32 = 1 << 29;
 /// Temporary listen backlog during restore.
 const BACKLOG: u32 = 4096;
 /// `SO_PASSPIDFD`, `SO_PASSRIGHTS` of include/uapi/asm-generic/socket.h.
@@ -56,7 +56,7 @@ type Binding<'a> = (u32, &'a [u8], &'a [u8]);
 
 /// Creates unix sockets in the restore helper.
 struct Builder<'a> {
-    maker: &'a Maker<'a>,
+    maker: &'a FileRestorer<'a>,
     /// The fd of each listener and the socket that it was bound as. Listeners that no process has are temporary.
     listeners: HashMap<Binding<'a>, (u32, &'a UnixEnd)>,
     made: HashMap<u32, u32>,
@@ -91,7 +91,7 @@ pub(super) fn one_sided(tree: &Tree) -> Vec<u32> {
 }
 
 /// Creates all unix sockets.
-pub(super) fn make(maker: &Maker<'_>) -> Result<(), VesselError> {
+pub(super) fn make(maker: &FileRestorer<'_>) -> Result<(), VesselError> {
     let mut builder = Builder {
         maker,
         listeners: HashMap::new(),
@@ -151,7 +151,7 @@ impl<'a> Builder<'a> {
                 .socket_paths
                 .borrow_mut()
                 .clear(self.maker.tree, end)?;
-            let namer = self.maker.namer_of(end.id())?;
+            let namer = self.maker.creator_of(end.id())?;
             let paths = self.maker.socket_paths.borrow();
             paths.bind(list, socket, end, namer);
         }
@@ -424,7 +424,7 @@ pub(super) fn fill(keeper: &Vessel, tree: &Tree, store: &Store) -> Result<(), Ve
         tree,
         store,
         batch: Messages::default(),
-        roomy: HashSet::new(),
+        enlarged: HashSet::new(),
     };
     for waiting in &tree.unix_messages {
         sender.send(waiting)?;
@@ -455,7 +455,7 @@ struct Sender<'a> {
     store: &'a Store,
     batch: Messages,
     /// The fds whose send buffer has been enlarged.
-    roomy: HashSet<u32>,
+    enlarged: HashSet<u32>,
 }
 
 impl Sender<'_> {
@@ -481,7 +481,7 @@ impl Sender<'_> {
         };
         if receiver.socket.kind.get() == DATAGRAM {
             if let Some(sender) = self.tree.unix_socket(sender) {
-                let number = self.store.number_of(sender.id())?;
+                let number = self.store.fd_of(sender.id())?;
                 return Ok(Some((number, sender.peer() != id)));
             }
         }
@@ -490,7 +490,7 @@ impl Sender<'_> {
         }
         match receiver.peer() {
             0 => Ok(None),
-            peer => Ok(Some((self.store.number_of(peer)?, false))),
+            peer => Ok(Some((self.store.fd_of(peer)?, false))),
         }
     }
 
@@ -502,7 +502,7 @@ impl Sender<'_> {
         }
         let list = &mut self.batch.list;
         self.batch.count += 1;
-        let mut stranger = None;
+        let mut temporary_sender = None;
         let mut header = vec![0u8; 56];
         let mut to = None;
         let mut number = 0;
@@ -516,11 +516,11 @@ impl Sender<'_> {
                 let how = DATAGRAM | CLOSE_ON_EXEC;
                 let arguments = args![libc::AF_UNIX, how, 0];
                 let made = list.call("create a unix socket", libc::SYS_socket, arguments);
-                stranger = Some(made);
+                temporary_sender = Some(made);
                 to = to.or(Some(()));
             }
         }
-        let room = list.data(&ROOM.to_le_bytes());
+        let room = list.data(&TEMPORARY_BUFFER_SIZE.to_le_bytes());
         let force = |list: &mut List, socket: Argument| {
             let arguments = &[
                 socket,
@@ -529,11 +529,15 @@ impl Sender<'_> {
                 room.into(),
                 4u32.into(),
             ];
-            list.call("enlarge the send buffer of a unix socket", libc::SYS_setsockopt, arguments);
+            list.call(
+                "enlarge the send buffer of a unix socket",
+                libc::SYS_setsockopt,
+                arguments,
+            );
         };
-        if let Some(made) = stranger {
+        if let Some(made) = temporary_sender {
             force(list, made.into());
-        } else if self.roomy.insert(number) {
+        } else if self.enlarged.insert(number) {
             force(list, number.into());
         }
         let bytes = list.data(&waiting.bytes);
@@ -571,7 +575,7 @@ impl Sender<'_> {
         let how = libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL;
         let expected = waiting.bytes.len() as u64;
         let what = "fill a unix socket";
-        match stranger {
+        match temporary_sender {
             Some(made) => {
                 let arguments = args![made, header, how];
                 list.expect(what, libc::SYS_sendmsg, arguments, expected);
@@ -607,7 +611,7 @@ fn control(waiting: &UnixWaiting, store: &Store) -> Result<Vec<u8>, VesselError>
     if !waiting.rights.is_empty() {
         let mut numbers = Vec::new();
         for right in &waiting.rights {
-            numbers.extend_from_slice(&store.number_of(*right)?.to_le_bytes());
+            numbers.extend_from_slice(&store.fd_of(*right)?.to_le_bytes());
         }
         add(libc::SCM_RIGHTS, &numbers);
     }
@@ -623,7 +627,7 @@ fn set_option(list: &mut List, socket: u32, option: i32, value: &[u8]) {
 
 /// Appends the calls that restore a socket's options and state. They must follow all sends to or through it.
 fn settings(list: &mut List, tree: &Tree, store: &Store, end: &UnixEnd) -> Result<(), VesselError> {
-    let number = store.number_of(end.id())?;
+    let number = store.fd_of(end.id())?;
     let own = &end.socket;
     let set = |list: &mut List, option: i32, value: &[u8]| set_option(list, number, option, value);
     if end.has(property::RESET) {

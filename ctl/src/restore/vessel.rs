@@ -9,7 +9,7 @@ use super::files;
 use super::keys;
 use super::late;
 use super::list::args;
-use super::list::Answers;
+use super::list::CallResults;
 use super::list::List;
 use super::locks;
 use super::memory;
@@ -51,12 +51,12 @@ pub(super) mod share {
     pub(in crate::restore) const ACTIONS: u64 = 0x800;
     pub(in crate::restore) const UNDO: u64 = 0x4_0000;
     /// `CLONE_NEWPID`
-    pub(in crate::restore) const OWN_NUMBERS: u64 = 0x2000_0000;
+    pub(in crate::restore) const NEW_PID_NAMESPACE: u64 = 0x2000_0000;
 }
 
 /// Parameters for creating a process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(super) struct Birth<'a> {
+pub(super) struct CloneParams<'a> {
     /// Its PID, or 0 for any.
     pub(super) pid: u32,
     /// Its PIDs in nested namespaces, outermost first. If `pid` is 0, it is in its creator's namespace.
@@ -133,7 +133,7 @@ impl Vessel {
     }
 
     /// Forks a child.
-    pub(super) fn spawn(&self, birth: Birth<'_>) -> Result<Self, VesselError> {
+    pub(super) fn spawn(&self, birth: CloneParams<'_>) -> Result<Self, VesselError> {
         let slot = self.control.take_slots(1)?;
         // `getppid` returns 0 if the parent is in another PID namespace.
         let is_near = birth.pid == 0 || birth.inner.len() == self.inner.len();
@@ -167,11 +167,12 @@ impl Vessel {
         };
         let (own_pid, inner) = match birth.pid {
             0 if self.inner.is_empty() => (seen, Vec::new()),
-            0 => self.names_beside(pid)?,
+            0 => self.pids_in_same_namespace(pid)?,
             own_pid => (own_pid, birth.inner.to_vec()),
         };
         // The PID cannot be reused: only its parent reaps it, and only when told to.
-        let pidfd = process::pidfd_open(pid).map_err(VesselError::agent("open a pidfd of the vessel"))?;
+        let pidfd =
+            process::pidfd_open(pid).map_err(VesselError::agent("open a pidfd of the vessel"))?;
         Ok(Self::new(
             self.control.clone(),
             (pid, own_pid, inner),
@@ -183,7 +184,7 @@ impl Vessel {
     }
 
     /// Returns the tree PID and nested PIDs of the host process `pid`, which is in the same PID namespace.
-    fn names_beside(&self, pid: u32) -> Result<(u32, Vec<InnerNumber>), VesselError> {
+    fn pids_in_same_namespace(&self, pid: u32) -> Result<(u32, Vec<InnerNumber>), VesselError> {
         let numbers = spawn::namespace_pids(pid);
         let own_pid = numbers.get(self.depth).copied();
         let inner = numbers.into_iter().skip(self.depth + 1);
@@ -364,9 +365,9 @@ impl Vessel {
     }
 
     /// Executes a list in the first thread. Fails unless all entries complete.
-    pub(super) fn run(&self, list: &List) -> Result<Answers, VesselError> {
+    pub(super) fn run(&self, list: &List) -> Result<CallResults, VesselError> {
         if list.is_empty() {
-            return Ok(Answers::default());
+            return Ok(CallResults::default());
         }
         self.control
             .run(self.first.slot, list, self.pidfd(), self.timeout)
@@ -392,9 +393,13 @@ impl Vessel {
     }
 
     /// Clears `PR_SET_PDEATHSIG`, so that the process survives its parent.
-    pub(super) fn let_live(&self) -> Result<(), VesselError> {
+    pub(super) fn clear_pdeathsig(&self) -> Result<(), VesselError> {
         const PR_SET_PDEATHSIG: u64 = 1;
-        self.call("clear the parent death signal", libc::SYS_prctl, args![PR_SET_PDEATHSIG, 0])?;
+        self.call(
+            "clear the parent death signal",
+            libc::SYS_prctl,
+            args![PR_SET_PDEATHSIG, 0],
+        )?;
         Ok(())
     }
 
@@ -475,7 +480,7 @@ impl Vessel {
         let executable = match image.process.executable.get() {
             0 => None,
             id if parent.is_some_and(|parent| parent.process.executable.get() == id) => None,
-            id => Some(store.number_of(id)?),
+            id => Some(store.fd_of(id)?),
         };
         // Before anything is mapped: the executable cannot be replaced while the previous one, which may be the same
         // file, is mapped (replace_mm_exe_file(), kernel/fork.c).
@@ -511,7 +516,7 @@ impl Vessel {
         rings::register_buffers(self, tree, image)?;
         mqueue::notify(self, tree, place)?;
         self.set_actions(image)?;
-        self.forget_signals()?;
+        self.discard_signals()?;
         timers::set(self, tree, image)?;
         self.set_by_agent(image)?;
         self.set_limits(image)?;
@@ -592,7 +597,7 @@ impl Vessel {
     }
 
     /// Discards the pending signals that creating children has caused. All signals are blocked.
-    fn forget_signals(&self) -> Result<(), VesselError> {
+    fn discard_signals(&self) -> Result<(), VesselError> {
         loop {
             let mut list = List::new();
             let all = list.words(&[u64::MAX]);
@@ -640,8 +645,9 @@ impl Vessel {
             let what = format!("set the scheduling of thread {tid}");
             process::set_scheduling(host_tid, scheduling).map_err(VesselError::agent(what))?;
             if let Some(own) = &one.placement {
-                set_placement(host_tid, own)
-                    .map_err(VesselError::agent(format!("set the CPU affinity or I/O priority of thread {tid}")))?;
+                set_placement(host_tid, own).map_err(VesselError::agent(format!(
+                    "set the CPU affinity or I/O priority of thread {tid}"
+                )))?;
             }
         }
         Ok(())

@@ -36,7 +36,7 @@ fn watched(tree: &Tree) -> impl Iterator<Item = (&[u8], u32)> {
 
 /// Checks that the watched files exist with the same type.
 pub(super) fn check(tree: &Tree, report: &mut Report) {
-    for (path, mode) in watched(tree).filter(|(path, _)| !groups::will_be_there(tree, path)) {
+    for (path, mode) in watched(tree).filter(|(path, _)| !groups::is_in_own_cgroups(tree, path)) {
         let object = display(path);
         let path = CString::new(path).ok();
         let status = path.and_then(|path| file::status_of_path(&path, false).ok());
@@ -76,7 +76,9 @@ pub(super) fn watch<'a>(
         let holder = first.ok_or(VesselError::Incomplete(Kind::Descriptor))?;
         let vessel = node(holder.place)?.through(holder.tid)?;
         let copy = process::pidfd_getfd(vessel.pidfd(), holder.fd());
-        let copy = copy.map_err(VesselError::agent("get an inotify or fanotify fd of a vessel"))?;
+        let copy = copy.map_err(VesselError::agent(
+            "get an inotify or fanotify fd of a vessel",
+        ))?;
         match of.kind() {
             FileKind::Inotify => instance(tree, of, copy.as_fd())?,
             _ => {

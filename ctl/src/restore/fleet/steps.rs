@@ -2,17 +2,17 @@
 //! Executes the steps of the fork plan.
 
 use super::Fleet;
-use super::Unlisted;
+use super::Unregistered;
 use crate::image::Tree;
 use crate::restore::kinship;
 use crate::restore::list::args;
 use crate::restore::list::List;
 use crate::restore::numbers;
+use crate::restore::plan::PlanProcess;
 use crate::restore::plan::Step;
-use crate::restore::plan::Who;
 use crate::restore::terminals;
 use crate::restore::vessel::share;
-use crate::restore::vessel::Birth;
+use crate::restore::vessel::CloneParams;
 use crate::restore::vessel::Vessel;
 use crate::restore::VesselError;
 use pmig_wire::process::Zombie;
@@ -26,7 +26,7 @@ impl Fleet {
                 let vessel = self.vessel(who)?;
                 vessel.call("create a session", libc::SYS_setsid, args![])?;
                 match who {
-                    Who::Node(place) => match tree.processes.get(place) {
+                    PlanProcess::Node(place) => match tree.processes.get(place) {
                         Some(image) => terminals::control(vessel, tree, image, &self.store),
                         None => Ok(()),
                     },
@@ -52,18 +52,24 @@ impl Fleet {
     /// Returns whether the process at index `place` has yet to fork others, which inherit its pages.
     pub fn is_maker(&self, place: usize) -> bool {
         let mut steps = self.steps.iter();
-        steps.any(|step| matches!(step, Step::Make { by, .. } if *by == Who::Node(place)))
+        steps.any(|step| matches!(step, Step::Make { by, .. } if *by == PlanProcess::Node(place)))
     }
 
-    fn make(&mut self, tree: &Tree, who: Who, by: Who, pid: u32) -> Result<(), VesselError> {
-        let mut birth = Birth {
+    fn make(
+        &mut self,
+        tree: &Tree,
+        who: PlanProcess,
+        by: PlanProcess,
+        pid: u32,
+    ) -> Result<(), VesselError> {
+        let mut birth = CloneParams {
             pid,
             inner: tree.inner_numbers(pid),
             exit_signal: libc::SIGCHLD as u32,
-            ..Birth::default()
+            ..CloneParams::default()
         };
         let image = match who {
-            Who::Node(place) => {
+            PlanProcess::Node(place) => {
                 match (tree.processes.get(place), zombie(tree, place)) {
                     (Some(image), _) => {
                         birth.exit_signal = image.process.exit_signal.get();
@@ -80,10 +86,12 @@ impl Fleet {
             _ => None,
         };
         birth.shares = match (who, image) {
-            (Who::Node(place), Some(image)) => kinship::shares(image, self.apart.contains(&place)),
-            _ => kinship::HELPS,
+            (PlanProcess::Node(place), Some(image)) => {
+                kinship::shares(image, self.apart.contains(&place))
+            }
+            _ => kinship::HELPER_CLONE_FLAGS,
         };
-        if !matches!(by, Who::Node(_)) {
+        if !matches!(by, PlanProcess::Node(_)) {
             birth.tid = 0;
         }
         let mut vessel = match self.init.take_if(|init| pid == init.own_pid()) {
@@ -91,7 +99,7 @@ impl Fleet {
                 // It forked the restore helper with `CLONE_FILES | CLONE_FS`, so it already has what the others
                 // inherit.
                 let what = "unshare from the restore helper";
-                init.call(what, libc::SYS_unshare, args![kinship::HELPS])?;
+                init.call(what, libc::SYS_unshare, args![kinship::HELPER_CLONE_FLAGS])?;
                 init
             }
             None => numbers::spawn(self.vessel(by)?, tree, birth)?,
@@ -99,7 +107,7 @@ impl Fleet {
         if tree.is_init(pid) && !vessel.inner().is_empty() {
             numbers::begin(&vessel, tree)?;
         }
-        self.unlisted.extend(image.map(|_| Unlisted {
+        self.unlisted.extend(image.map(|_| Unregistered {
             pid: vessel.pid(),
             depth: vessel.inner().len(),
         }));
@@ -109,14 +117,14 @@ impl Fleet {
         if let Some(image) = image {
             // Before it has threads, so that they share its namespaces.
             let maker = match by {
-                Who::Node(maker) => tree.processes.get(maker),
-                Who::Helper(_) => {
+                PlanProcess::Node(maker) => tree.processes.get(maker),
+                PlanProcess::Helper(_) => {
                     // A helper has the namespaces of whichever process forked it.
                     let from = (&self.keeper, &self.store);
                     self.spaces.leave(&vessel, from)?;
                     None
                 }
-                Who::Keeper => None,
+                PlanProcess::Keeper => None,
             };
             let own = (&vessel, image);
             let from = (&self.keeper, &self.store);
@@ -125,15 +133,15 @@ impl Fleet {
         match image {
             Some(image) => vessel.make_threads(tree, image)?,
             None => {
-                if let Who::Node(place) = who {
-                    dress(&vessel, zombie(tree, place))?;
+                if let PlanProcess::Node(place) = who {
+                    set_zombie_name(&vessel, zombie(tree, place))?;
                 }
             }
         }
         match who {
-            Who::Node(place) => drop(self.nodes.insert(place, vessel)),
-            Who::Helper(helper) => drop(self.helpers.insert(helper, vessel)),
-            Who::Keeper => {}
+            PlanProcess::Node(place) => drop(self.nodes.insert(place, vessel)),
+            PlanProcess::Helper(helper) => drop(self.helpers.insert(helper, vessel)),
+            PlanProcess::Keeper => {}
         }
         Ok(())
     }
@@ -148,9 +156,9 @@ impl Fleet {
         };
         let missing = || VesselError::Incomplete(Kind::Process);
         let image = tree.processes.get(place).ok_or_else(missing)?;
-        let mut birth = Birth {
-            shares: kinship::HELPS | share::MEMORY,
-            ..Birth::default()
+        let mut birth = CloneParams {
+            shares: kinship::HELPER_CLONE_FLAGS | share::MEMORY,
+            ..CloneParams::default()
         };
         let owner = match image.sharing.actions.get() {
             0 => image.sharing.memory.get(),
@@ -167,7 +175,7 @@ impl Fleet {
             helpers.push((tid, vessel.pid()));
             let number = self.plan.helpers.last_key_value();
             let number = number.map_or(0, |(last, _)| last + 1);
-            self.plan.helpers.insert(number, Who::Node(owner));
+            self.plan.helpers.insert(number, PlanProcess::Node(owner));
             self.helpers.insert(number, vessel);
         }
         Ok(Some(crate::image::exchanges(&helpers)))
@@ -185,12 +193,12 @@ impl Fleet {
             let arguments = args![PR_SET_CHILD_SUBREAPER, on];
             vessel.call("set PR_SET_CHILD_SUBREAPER", libc::SYS_prctl, arguments)
         };
-        self.node(child)?.let_live()?;
+        self.node(child)?.clear_pdeathsig()?;
         let adopter = adopter.map(|place| self.node(place)).transpose()?;
         if let Some(adopter) = adopter {
             set(adopter, 1)?;
         }
-        let who = Who::Helper(helper);
+        let who = PlanProcess::Helper(helper);
         let vessel = self.vessel(who)?;
         vessel.exit()?;
         let mut steps = self.plan.steps.iter();
@@ -216,7 +224,7 @@ fn zombie(tree: &Tree, place: usize) -> Option<&Zombie> {
 }
 
 /// Sets the `comm` of a future zombie.
-fn dress(vessel: &Vessel, zombie: Option<&Zombie>) -> Result<(), VesselError> {
+fn set_zombie_name(vessel: &Vessel, zombie: Option<&Zombie>) -> Result<(), VesselError> {
     const PR_SET_NAME: u64 = 15;
     let Some(zombie) = zombie else { return Ok(()) };
     let mut list = List::new();

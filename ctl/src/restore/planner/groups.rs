@@ -2,18 +2,18 @@
 //! Plans which process groups the processes inherit and join.
 
 use super::Planner;
-use crate::restore::plan::is_born_in_group;
+use crate::restore::plan::must_inherit_group;
 use crate::restore::plan::sees;
 use crate::restore::plan::Node;
+use crate::restore::plan::PlanProcess;
 use crate::restore::plan::Step;
-use crate::restore::plan::Who;
 use crate::restore::plan::COMMON;
 use std::collections::BTreeMap;
 use std::collections::HashSet;
 
 impl Planner<'_> {
     /// Returns whether `who` can join or create the process group `group`, whose PGID was allocated in `space`.
-    pub(super) fn may_join(&self, who: Who, group: u32, space: u32) -> bool {
+    pub(super) fn may_join(&self, who: PlanProcess, group: u32, space: u32) -> bool {
         let own = self.standing(who);
         let mut all = self.standing.values().filter(|other| other.group == group);
         let is_near = all
@@ -21,19 +21,19 @@ impl Planner<'_> {
             .map_or(own.pid == group, |other| other.session == own.session);
         is_near
             && (own.session != own.pid || own.pid == 0)
-            && who != Who::Keeper
+            && who != PlanProcess::Keeper
             && sees(self.nodes, own.space, space)
     }
 
-    /// See [`is_born_in_group`].
-    pub(super) fn is_born_in_group(&self, node: &Node) -> bool {
-        is_born_in_group(self.nodes, node)
+    /// See [`must_inherit_group`].
+    pub(super) fn must_inherit_group(&self, node: &Node) -> bool {
+        must_inherit_group(self.nodes, node)
     }
 
     /// Computes [`Planner::birth_groups`]. A process that cannot name its group inherits it from its creator.
     pub(super) fn find_birth_groups(&self) -> Vec<Option<(u32, u32)>> {
         let mut all: Vec<Option<(u32, u32)>> = vec![None; self.nodes.len()];
-        if self.nodes.iter().any(|node| self.is_born_in_group(node)) {
+        if self.nodes.iter().any(|node| self.must_inherit_group(node)) {
             // Children follow their parents in `nodes`.
             for place in (0..self.nodes.len()).rev() {
                 let node = self.node(place);
@@ -41,7 +41,7 @@ impl Planner<'_> {
                 let mut below = self.children(place).filter_map(|child| *all.get(child)?);
                 let below = below.find(|(_, space)| !sees(self.nodes, node.space, *space));
                 if let Some(slot) = all.get_mut(place) {
-                    *slot = self.is_born_in_group(&node).then_some(own).or(below);
+                    *slot = self.must_inherit_group(&node).then_some(own).or(below);
                 }
             }
         }
@@ -50,7 +50,7 @@ impl Planner<'_> {
 
     /// Orders a node after its siblings if it or a descendant must inherit a process group, since the leader has to
     /// exist first.
-    pub(super) fn put_off(&mut self) {
+    pub(super) fn defer_group_heirs(&mut self) {
         let mut waits: Vec<bool> = self.birth_groups.iter().map(Option::is_some).collect();
         if !waits.contains(&true) {
             return;
@@ -78,11 +78,11 @@ impl Planner<'_> {
         let is_other = self
             .birth_group(child)
             .is_some_and(|(group, _)| group != own);
-        (is_other && Self::flag(&self.leads, place)) || !self.can_be_born(child)
+        (is_other && Self::flag(&self.leads, place)) || !self.can_be_forked(child)
     }
 
     /// Returns whether the node's PID namespace and the process group that it must inherit exist or can be created.
-    pub(super) fn can_be_born(&self, place: usize) -> bool {
+    pub(super) fn can_be_forked(&self, place: usize) -> bool {
         let node = self.node(place);
         let is_made = |pid: u32| {
             let found = self.leader_of(pid);
@@ -97,18 +97,18 @@ impl Planner<'_> {
     }
 
     /// Moves `by` into the process group that the node must inherit.
-    pub(super) fn prepare_birth(&mut self, place: usize, by: Who) {
+    pub(super) fn prepare_birth(&mut self, place: usize, by: PlanProcess) {
         let is_elsewhere = |(group, _): &(u32, u32)| self.standing(by).group != *group;
         let Some((group, space)) = self.birth_group(place).filter(is_elsewhere) else {
             return;
         };
         let leader = match self.leader_of(group) {
             _ if self.has_group(group) => None,
-            Some(leader) => Some(Who::Node(leader)),
+            Some(leader) => Some(PlanProcess::Node(leader)),
             // `setsid` creates the first group of a session.
             None if self.nodes.iter().any(|node| node.session == group) => None,
             None if sees(self.nodes, self.standing(by).space, space) => {
-                Some(Who::Helper(self.helper(by, group)))
+                Some(PlanProcess::Helper(self.helper(by, group)))
             }
             None => None,
         };
@@ -141,13 +141,13 @@ impl Planner<'_> {
                 .iter()
                 .position(|node| node.pid == group && node.session == session);
             let who = match leader {
-                Some(leader) => Who::Node(leader),
+                Some(leader) => PlanProcess::Node(leader),
                 None if self.has_group(group) => continue,
                 None => {
-                    let is_in = |node: &Node| node.group == group && !self.is_born_in_group(node);
+                    let is_in = |node: &Node| node.group == group && !self.must_inherit_group(node);
                     let by = self.nodes.iter().position(is_in);
-                    let by = by.map_or(Who::Keeper, Who::Node);
-                    Who::Helper(self.helper(by, group))
+                    let by = by.map_or(PlanProcess::Keeper, PlanProcess::Node);
+                    PlanProcess::Helper(self.helper(by, group))
                 }
             };
             self.step(Step::Group { who, number: group });
@@ -156,13 +156,13 @@ impl Planner<'_> {
         let nodes = self.nodes;
         let moves = |node: &Node| {
             let is_own = node.group == node.pid || node.session == node.pid;
-            !is_own && !is_born_in_group(nodes, node) && node.group != COMMON
+            !is_own && !must_inherit_group(nodes, node) && node.group != COMMON
         };
         let groups: HashSet<u32> = nodes.iter().map(|node| node.group).collect();
         let leads = |node: &Node| groups.contains(&node.pid);
         for (place, node) in nodes.iter().enumerate() {
             if moves(node) && !leads(node) {
-                let who = Who::Node(place);
+                let who = PlanProcess::Node(place);
                 let number = node.group;
                 self.step(Step::Group { who, number });
             }
@@ -180,12 +180,12 @@ impl Planner<'_> {
                     .iter()
                     .any(|other| other.group == number && !leads(other));
             if let (false, Some(leader)) = (is_held, self.leader_of(number)) {
-                let who = Who::Helper(self.helper(Who::Node(leader), 0));
+                let who = PlanProcess::Helper(self.helper(PlanProcess::Node(leader), 0));
                 self.step(Step::Group { who, number });
             }
         }
         for (place, node) in last() {
-            let who = Who::Node(place);
+            let who = PlanProcess::Node(place);
             let number = node.group;
             self.step(Step::Group { who, number });
         }

@@ -25,7 +25,7 @@ use zerocopy::FromZeros;
 
 #[test]
 #[ignore = "needs root"]
-fn mappings_come_to_lie_at_their_addresses() {
+fn mappings_are_restored_at_their_addresses() {
     require_root();
     let pid = free_pid(1);
     let mut image = image(pid);
@@ -125,7 +125,7 @@ fn mappings_come_to_lie_at_their_addresses() {
 
 #[test]
 #[ignore = "needs root"]
-fn descriptors_get_their_numbers() {
+fn file_descriptors_keep_their_fds() {
     require_root();
     let pid = free_pid(1);
     let mut image = image(pid);
@@ -315,7 +315,7 @@ fn signals_and_boundaries_are_set() {
 
 #[test]
 #[ignore = "needs root"]
-fn the_vdso_moves_to_its_place() {
+fn the_vdso_moves_to_its_address() {
     require_root();
     // The layout of this process's own vdso, somewhere else.
     let maps = fs::read_to_string("/proc/self/maps").expect("maps");

@@ -151,7 +151,7 @@ fn ten_thousand_threads_have_their_tids() {
 
 #[test]
 #[ignore = "needs root"]
-fn a_taken_pid_is_had_in_a_namespace() {
+fn a_taken_pid_is_restored_in_a_namespace() {
     require_root();
     let own = std::process::id();
     let mut image = image(own);
@@ -202,7 +202,7 @@ fn a_taken_pid_is_had_in_a_namespace() {
 
 #[test]
 #[ignore = "needs root"]
-fn clocks_go_on_in_a_time_namespace() {
+fn clocks_continue_in_a_time_namespace() {
     require_root();
     let image = image(free_pid(1));
     let options = SpawnOptions {

@@ -6,8 +6,8 @@ use crate::restore::plan::nodes;
 use crate::restore::plan::plan;
 use crate::restore::plan::Node;
 use crate::restore::plan::Plan;
+use crate::restore::plan::PlanProcess;
 use crate::restore::plan::Step;
-use crate::restore::plan::Who;
 use pmig_wire::process::GROUP_OUTSIDE;
 use pmig_wire::process::SESSION_OUTSIDE;
 use proptest::prelude::*;
@@ -266,9 +266,9 @@ impl World {
 }
 
 #[derive(Debug, Clone, Copy)]
-enum Deed {
+enum Operation {
     Fork(usize),
-    ForkApart(usize),
+    ForkNewPidNamespace(usize),
     Sibling(usize),
     Lead(usize),
     Join(usize, usize),
@@ -277,26 +277,26 @@ enum Deed {
     Subreaper(usize, bool),
 }
 
-fn any_deed() -> impl Strategy<Value = Deed> {
+fn any_operation() -> impl Strategy<Value = Operation> {
     let who = 0usize..64;
     prop_oneof![
-        6 => who.clone().prop_map(Deed::Fork),
-        1 => who.clone().prop_map(Deed::ForkApart),
-        1 => who.clone().prop_map(Deed::Sibling),
-        2 => who.clone().prop_map(Deed::Lead),
-        2 => (who.clone(), who.clone()).prop_map(|(who, group)| Deed::Join(who, group)),
-        3 => who.clone().prop_map(Deed::Exit),
-        1 => who.clone().prop_map(Deed::Reap),
-        2 => (who, any::<bool>()).prop_map(|(who, on)| Deed::Subreaper(who, on)),
+        6 => who.clone().prop_map(Operation::Fork),
+        1 => who.clone().prop_map(Operation::ForkNewPidNamespace),
+        1 => who.clone().prop_map(Operation::Sibling),
+        2 => who.clone().prop_map(Operation::Lead),
+        2 => (who.clone(), who.clone()).prop_map(|(who, group)| Operation::Join(who, group)),
+        3 => who.clone().prop_map(Operation::Exit),
+        1 => who.clone().prop_map(Operation::Reap),
+        2 => (who, any::<bool>()).prop_map(|(who, on)| Operation::Subreaper(who, on)),
     ]
 }
 
-/// Returns the world after a process that the shell started has run `deeds`.
-fn lived(deeds: &[Deed]) -> World {
+/// Returns the world after a process that the shell started has run `operations`.
+fn simulate(operations: &[Operation]) -> World {
     let mut world = World::new();
     let mut next = 100;
     world.fork(SHELL, next);
-    for deed in deeds {
+    for operation in operations {
         let living: Vec<u32> = world
             .tasks
             .iter()
@@ -304,32 +304,32 @@ fn lived(deeds: &[Deed]) -> World {
             .map(|(pid, _)| *pid)
             .collect();
         let pick = |index: usize| living.get(index % living.len().max(1)).copied();
-        match *deed {
-            Deed::Fork(who) => {
+        match *operation {
+            Operation::Fork(who) => {
                 if let Some(by) = pick(who) {
                     next += 1;
                     world.fork(by, next);
                 }
             }
-            Deed::ForkApart(who) => {
+            Operation::ForkNewPidNamespace(who) => {
                 if let Some(by) = pick(who) {
                     next += 1;
                     world.fork_into(by, next, next);
                 }
             }
-            Deed::Sibling(who) => {
+            Operation::Sibling(who) => {
                 let is_init = |pid: &u32| world.tasks[pid].space == *pid;
                 if let Some(by) = pick(who).filter(|pid| !is_init(pid)) {
                     next += 1;
                     world.fork_sibling(by, next);
                 }
             }
-            Deed::Lead(who) => {
+            Operation::Lead(who) => {
                 if let Some(pid) = pick(who).filter(|pid| world.may_lead(*pid)) {
                     world.lead(pid);
                 }
             }
-            Deed::Join(who, group) => {
+            Operation::Join(who, group) => {
                 let groups: BTreeSet<u32> = world.tasks.values().map(|task| task.group).collect();
                 let groups: Vec<u32> = groups.into_iter().collect();
                 if let Some(pid) = pick(who) {
@@ -340,12 +340,12 @@ fn lived(deeds: &[Deed]) -> World {
                     }
                 }
             }
-            Deed::Exit(who) => {
+            Operation::Exit(who) => {
                 if let Some(pid) = pick(who).filter(|_| living.len() > 1) {
                     world.exit(pid);
                 }
             }
-            Deed::Reap(who) => {
+            Operation::Reap(who) => {
                 let ended: Vec<u32> = world
                     .tasks
                     .iter()
@@ -356,7 +356,7 @@ fn lived(deeds: &[Deed]) -> World {
                     world.reap(*pid);
                 }
             }
-            Deed::Subreaper(who, on) => {
+            Operation::Subreaper(who, on) => {
                 if let Some(pid) = pick(who) {
                     world.task(pid).is_subreaper = on;
                 }
@@ -368,12 +368,12 @@ fn lived(deeds: &[Deed]) -> World {
 
 /// Returns the processes whose memory a child of `who` would inherit.
 fn has(
-    inherited: &HashMap<Who, BTreeSet<usize>>,
+    inherited: &HashMap<PlanProcess, BTreeSet<usize>>,
     filled: &BTreeSet<usize>,
-    who: Who,
+    who: PlanProcess,
 ) -> BTreeSet<usize> {
     match who {
-        Who::Node(place) => filled
+        PlanProcess::Node(place) => filled
             .contains(&place)
             .then_some(place)
             .into_iter()
@@ -383,22 +383,22 @@ fn has(
 }
 
 /// Executes a plan in an empty world, as vessels do.
-fn carry_out(nodes: &[Node], alive: usize, plan: &Plan, homes: &BTreeMap<u32, u32>) -> World {
+fn execute(nodes: &[Node], alive: usize, plan: &Plan, homes: &BTreeMap<u32, u32>) -> World {
     const KEEPER: u32 = 10_000;
     let mut world = World::new();
     world.fork(INIT, KEEPER);
     world.lead(KEEPER);
-    let mut pids: HashMap<Who, u32> = HashMap::from([(Who::Keeper, KEEPER)]);
+    let mut pids: HashMap<PlanProcess, u32> = HashMap::from([(PlanProcess::Keeper, KEEPER)]);
     let mut next = KEEPER;
     let mut filled = BTreeSet::new();
     let heirs = plan.heirs(nodes);
     // Whose memory each process has inherited, directly or indirectly.
-    let mut inherited: HashMap<Who, BTreeSet<usize>> =
-        HashMap::from([(Who::Keeper, BTreeSet::new())]);
+    let mut inherited: HashMap<PlanProcess, BTreeSet<usize>> =
+        HashMap::from([(PlanProcess::Keeper, BTreeSet::new())]);
     for step in &plan.steps {
         match *step {
             Step::Make { who, by, pid } => {
-                if let Who::Node(place) = who {
+                if let PlanProcess::Node(place) = who {
                     let is_late = nodes[place].late;
                     let parent = nodes[place].parent.unwrap_or(0);
                     assert!(!is_late || heirs.contains(&place));
@@ -429,7 +429,7 @@ fn carry_out(nodes: &[Node], alive: usize, plan: &Plan, homes: &BTreeMap<u32, u3
                 if let Some(adopter) = adopter {
                     world.task(adopter).is_subreaper = true;
                 }
-                let pid = pids[&Who::Helper(helper)];
+                let pid = pids[&PlanProcess::Helper(helper)];
                 world.exit(pid);
                 world.reap(pid);
                 if let Some(adopter) = adopter {
@@ -444,7 +444,7 @@ fn carry_out(nodes: &[Node], alive: usize, plan: &Plan, homes: &BTreeMap<u32, u3
     }
     assert_eq!(filled.len(), alive);
     for helper in plan.helpers.keys() {
-        let pid = pids[&Who::Helper(*helper)];
+        let pid = pids[&PlanProcess::Helper(*helper)];
         world.exit(pid);
         world.reap(pid);
     }
@@ -474,7 +474,7 @@ fn check(world: &World, root: Option<u32>, late: &dyn Fn(u32) -> bool) {
     let is_heir = |pid| place(pid).is_some_and(|place| heirs.contains(&place));
     let nodes = world.nodes(&members, &|pid| late(pid) && is_heir(pid));
     let plan = plan(&nodes, alive).expect("a plan, as there is one without heirs");
-    let made = carry_out(
+    let made = execute(
         &nodes,
         alive,
         &plan,
@@ -505,12 +505,12 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 1000, ..ProptestConfig::default() })]
 
     #[test]
-    fn whatever_has_come_to_be_is_made_again(
-        deeds in prop::collection::vec(any_deed(), 0..60),
+    fn every_reachable_tree_is_recreated(
+        operations in prop::collection::vec(any_operation(), 0..60),
         all: bool,
         late: u64,
     ) {
-        let world = lived(&deeds);
+        let world = simulate(&operations);
         let root = world.tasks.iter().find(|(pid, task)| **pid >= 100 && !task.is_zombie);
         let root = root.map(|(pid, _)| *pid).filter(|_| !all);
         check(&world, root, &|pid| late >> (pid % 64) & 1 != 0);
@@ -518,14 +518,14 @@ proptest! {
 }
 
 #[test]
-fn one_process_is_made_by_the_keeper() {
+fn one_process_is_forked_by_the_restore_helper() {
     let tree = crate::image::Tree::from(crate::image::Image::empty(77));
     let nodes = nodes(&tree, &BTreeSet::new());
     let plan = plan(&nodes, 1).expect("a plan");
-    let who = Who::Node(0);
+    let who = PlanProcess::Node(0);
     let make = Step::Make {
         who,
-        by: Who::Keeper,
+        by: PlanProcess::Keeper,
         pid: 77,
     };
     assert_eq!(plan.steps, [make, Step::Lead(who), Step::Fill(0)]);
@@ -553,10 +553,10 @@ fn a_chain_may_be_longer_than_a_stack_is_deep() {
 /// A helper that leads a session must be forked after the parent has its memory if its child inherits that memory, even
 /// if the child leads its own session.
 #[test]
-fn what_leads_a_session_inherits_as_well() {
-    use Deed::*;
-    let mut deeds = vec![Fork(0); 5];
-    deeds.extend([
+fn a_session_leader_inherits_memory_too() {
+    use Operation::*;
+    let mut operations = vec![Fork(0); 5];
+    operations.extend([
         Subreaper(6, true),
         Exit(1),
         Fork(0),
@@ -566,7 +566,7 @@ fn what_leads_a_session_inherits_as_well() {
         Fork(0),
         Fork(57),
     ]);
-    deeds.extend([
+    operations.extend([
         Fork(2),
         Fork(0),
         Fork(0),
@@ -576,7 +576,7 @@ fn what_leads_a_session_inherits_as_well() {
         Fork(12),
         Exit(15),
     ]);
-    deeds.extend([
+    operations.extend([
         Reap(44),
         Exit(14),
         Fork(17),
@@ -587,7 +587,7 @@ fn what_leads_a_session_inherits_as_well() {
         Lead(20),
     ]);
     let late = |pid| 9_117_713_367_472_013_312_u64 >> (pid % 64) & 1 != 0;
-    let world = lived(&deeds);
+    let world = simulate(&operations);
     let root = world
         .tasks
         .keys()
@@ -598,20 +598,20 @@ fn what_leads_a_session_inherits_as_well() {
 
 /// Models `unshare --pid --fork` in a shell job, or in a script that has exited.
 #[test]
-fn what_begins_a_pid_namespace_has_the_group_of_its_maker() {
-    use Deed::*;
+fn a_namespace_init_keeps_the_group_of_its_creator() {
+    use Operation::*;
     // 101 is the job and 102 the namespace's init, which forks 103 with its own group and 104 with its own session.
     let job = [
         Lead(0),
         Fork(0),
         Join(1, 99),
-        ForkApart(1),
+        ForkNewPidNamespace(1),
         Fork(2),
         Join(3, 99),
         Fork(2),
         Lead(4),
     ];
-    let world = lived(&job);
+    let world = simulate(&job);
     let groups = [101, 102, 103, 104].map(|pid| world.tasks[&pid].group);
     assert_eq!(groups, [101, 101, 103, 104]);
     let members = world.members(None);
@@ -630,9 +630,9 @@ fn what_begins_a_pid_namespace_has_the_group_of_its_maker() {
 /// The leaders' parents have exited, and the processes that adopted from their sessions are no longer subreapers.
 #[test]
 fn leaders_leave_those_who_adopted_from_their_sessions() {
-    use Deed::*;
+    use Operation::*;
     // 100 adopts 104 from the session of 102, which init adopts when 101 exits.
-    let deeds = [
+    let operations = [
         Subreaper(0, true),
         Fork(0),
         Fork(1),
@@ -643,7 +643,7 @@ fn leaders_leave_those_who_adopted_from_their_sessions() {
         Subreaper(0, false),
         Exit(1),
     ];
-    let world = lived(&deeds);
+    let world = simulate(&operations);
     let [leader, orphan] = [102, 104].map(|pid| world.tasks[&pid]);
     assert_eq!(
         (leader.parent, orphan.parent, orphan.session),

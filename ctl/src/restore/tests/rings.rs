@@ -46,7 +46,7 @@ fn poller(thread: u32) -> Option<RingPoller> {
 }
 
 /// Reads a number from the fdinfo of a ring.
-fn told(pid: u32, fd: u32, key: &str) -> Option<i64> {
+fn fdinfo_number(pid: u32, fd: u32, key: &str) -> Option<i64> {
     let text = fs::read_to_string(format!("/proc/{pid}/fdinfo/{fd}")).ok()?;
     let line = text.lines().find_map(|line| line.strip_prefix(key))?;
     line.trim_start_matches(':').trim().parse().ok()
@@ -100,7 +100,7 @@ fn rings_belong_to_their_process() {
     }
     // Older kernels report the creator until the thread runs.
     let thread = |fd| loop {
-        match told(pid, fd, "SqThread").expect("told") {
+        match fdinfo_number(pid, fd, "SqThread").expect("told") {
             maker if maker == i64::from(pid) => std::thread::yield_now(),
             thread => break thread,
         }

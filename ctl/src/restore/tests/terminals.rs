@@ -121,14 +121,14 @@ fn check(place: PidPlace) {
 
 #[test]
 #[ignore = "needs root"]
-fn terminals_are_made_with_what_waits_in_them() {
+fn ptys_are_restored_with_their_queued_data() {
     require_root();
     check(PidPlace::Host);
 }
 
 #[test]
 #[ignore = "needs root"]
-fn terminals_of_a_namespace_have_their_numbers() {
+fn ptys_in_a_namespace_keep_their_indices() {
     require_root();
     check(PidPlace::Namespace);
 }
