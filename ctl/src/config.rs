@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! What the administrator of a host has set; `packaging/pmig.toml` says what each key means. The file is read whenever it is needed, so no
-//! agent has to be started again for a change.
+//! The configuration file; `packaging/pmig.toml` documents each key. It is read on every use, so changes need no agent
+//! restart.
 #![forbid(unsafe_code)]
 
 mod mistakes;
@@ -19,28 +19,28 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::path::PathBuf;
 
-/// Where it is unless another file is named.
+/// The default path of the configuration file.
 pub const DEFAULT_PATH: &str = "/etc/pmig/pmig.toml";
-/// Stands for all hosts, or all users.
+/// The wildcard for any host or user.
 const ANY: &str = "*";
 
-/// All settings.
+/// The parsed configuration.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Config {
-    /// The other hosts.
+    /// The other hosts: the default for `pmigctl nodes` and `pmigctl drain --to`.
     pub nodes: Vec<String>,
-    addresses: HashMap<Bearer, Vec<IpAddr>>,
+    addresses: HashMap<AddressOwner, Vec<IpAddr>>,
     users: Option<HashMap<String, Vec<String>>>,
     peers: HashMap<String, PeerPolicy>,
 }
 
-/// Who takes addresses along, as the command line would name it.
+/// A key of `[addresses]`: the target that the addresses move with, in command-line syntax.
 #[derive(Debug, PartialEq, Eq, Hash, Deserialize)]
 #[serde(try_from = "String")]
-struct Bearer(Target);
+struct AddressOwner(Target);
 
-impl TryFrom<String> for Bearer {
+impl TryFrom<String> for AddressOwner {
     type Error = ParseTargetError;
 
     fn try_from(text: String) -> Result<Self, Self::Error> {
@@ -48,33 +48,33 @@ impl TryFrom<String> for Bearer {
     }
 }
 
-/// What this host takes in from another one. None is no limit.
+/// Limits on migrations from one peer. `None` means unlimited.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 pub struct PeerPolicy {
-    /// Only processes that one of these users could have started here.
+    /// Accept only processes that one of these users could have started here.
     pub users: Option<Vec<String>>,
-    /// Memory of one migration.
+    /// Memory per migration.
     pub max_memory: Option<ByteSize>,
-    /// Processes of one migration.
+    /// Processes per migration.
     pub max_processes: Option<usize>,
-    /// Threads of one migration.
+    /// Threads per migration.
     pub max_threads: Option<usize>,
-    /// Migrations at the same time.
+    /// Concurrent migrations.
     pub max_at_once: Option<usize>,
-    /// Migrations that begin within a minute.
+    /// Migrations started per minute.
     pub max_per_minute: Option<usize>,
 }
 
 impl Config {
-    /// Who takes which addresses along.
+    /// Returns each target with the IP addresses that move with it.
     pub fn addresses(&self) -> impl Iterator<Item = (&Target, &[IpAddr])> {
         self.addresses
             .iter()
-            .map(|(Bearer(who), all)| (who, all.as_slice()))
+            .map(|(AddressOwner(who), all)| (who, all.as_slice()))
     }
 
-    /// Whether a user who is not root, and is in these groups, may have processes moved to `host`.
+    /// Returns whether an unprivileged `user` in `groups` may migrate processes to `host`.
     pub fn lets(&self, user: &str, groups: &[&str], host: &str) -> bool {
         let Some(users) = &self.users else {
             return true;
@@ -88,26 +88,26 @@ impl Config {
         hosts.any(|one| one == host || one == ANY)
     }
 
-    /// The policy for the node with this name.
+    /// Returns the policy for the node `name`.
     pub fn peer(&self, name: &str) -> PeerPolicy {
         let found = self.peers.get(name).or(self.peers.get(ANY));
         found.cloned().unwrap_or_default()
     }
 }
 
-/// Where the settings are; by default nowhere.
+/// The location of the configuration file. The default is no file, which reads as an empty configuration.
 #[derive(Clone, Debug, Default)]
 pub struct ConfigFile(Option<PathBuf>);
 
 impl ConfigFile {
-    /// The file at `path`.
+    /// Refers to the file at `path`.
     pub fn new(path: &Path) -> Self {
         Self(Some(
             std::path::absolute(path).unwrap_or_else(|_| path.to_owned()),
         ))
     }
 
-    /// What it says now. Only the usual file may be missing: a policy that cannot be read allows nothing.
+    /// Reads and parses the file. Only [`DEFAULT_PATH`] may be missing: an unreadable policy must not allow anything.
     pub fn read(&self) -> Result<Config, Failure> {
         let Some(path) = &self.0 else {
             return Ok(Config::default());

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0
-//! pmig's control tool and agent.
+//! `pmigctl`: pmig's command line and agent.
 //!
-//! The tool (`pmigctl`) is thin: [`cli`] says what can be asked, [`cmd`] has one file a verb. What it asks is done by the
-//! [`agent`] of the host, which owns the sessions in the kernel module ([`kernel`]), talks to the agent of the other host
-//! ([`transport`], [`proto`]), writes decisions to the [`journal`], and moves the state of a process as an [`image`] that
-//! [`capture`] completes on the source and [`restore`] turns into a process again on the destination.
+//! The command line is thin: [`cli`] defines it, and [`cmd`] has one file per subcommand. The work is done by the
+//! host's [`agent`], which owns the sessions in the kernel module ([`kernel`]), talks to the peer's agent
+//! ([`transport`], [`proto`]) and writes decisions to the [`journal`]. The state of a process travels as an [`image`],
+//! which [`capture`] completes on the source and [`restore`] turns back into a process on the destination.
 #![deny(unsafe_code)]
 
 pub mod agent;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! `pmigctl`: see [`pmig_ctl::cli`] for what it can do.
+//! The `pmigctl` binary. [`pmig_ctl::cli`] defines its command line.
 #![forbid(unsafe_code)]
 
 use std::process::ExitCode;

@@ -90,7 +90,10 @@ fn each_point(
         let during = format!("point {number}: {told}");
         let left = faulty.run_ok(&format!("cat {PARAMETER}; echo 0 >{PARAMETER}"))?;
         faulty
-            .wait_until(30, &format!("[[ $({TOOL} status) = *'nothing goes on' ]]"))
+            .wait_until(
+                30,
+                &format!("[[ $({TOOL} status) = *'no active migrations' ]]"),
+            )
             .context(during.clone())?;
         let is_reached = left.trim() == "0";
         let now = workload

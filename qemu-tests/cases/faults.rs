@@ -265,7 +265,7 @@ fn each_phase(cluster: &Cluster, index: usize) -> Result<()> {
             }
             let told = moving.wait(2 * PATIENCE)?;
             let during = format!("{fault}: {told}");
-            let is_idle = format!("[[ $({TOOL} status) = *'nothing goes on' ]]");
+            let is_idle = format!("[[ $({TOOL} status) = *'no active migrations' ]]");
             cluster
                 .in_each_guest(|_, guest| guest.wait_until(60, &is_idle))
                 .context(during.clone())?;

@@ -129,7 +129,7 @@ fn arrival(cluster: &Cluster) -> Result<()> {
     let told = agents.pmigctl(0, &format!("explain --to node2 {pid}"))?;
     ensure!(told.errors().contains("[drained]"), "{told}");
     node2.run_ok(&format!(
-        "{TOOL} history | grep 'was to come from' && {TOOL} undrain"
+        "{TOOL} history | grep 'failed to arrive from' && {TOOL} undrain"
     ))?;
 
     let plan = ask(&format!("drain --dry-run --to node2 --pid {pid}"))?;

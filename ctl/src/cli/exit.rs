@@ -1,35 +1,35 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Exit codes: what a script can tell from how `pmigctl` ended.
+//! The exit codes of `pmigctl`.
 
 use std::process::ExitCode;
 
-/// How a command ended. The numbers never change their meaning.
+/// The exit status of a command. The values are stable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum ExitStatus {
-    /// Done as asked.
+    /// Success.
     Success = 0,
-    /// Something went wrong that has no number of its own.
+    /// An error without a more specific code.
     Failure = 1,
-    /// The command line makes no sense.
+    /// Invalid command line.
     Usage = 2,
     /// No such process.
     NoSuchProcess = 3,
-    /// Obstacles keep the process from being moved.
+    /// Obstacles prevent the migration.
     NotMovable = 4,
-    /// A kernel thread, an init process, or pmig itself: never moved.
+    /// A kernel thread, an init process or pmig itself, which are never migrated.
     Protected = 5,
     /// The host is unknown or its agent cannot be reached.
     Unreachable = 6,
-    /// The peer speaks another version, or nonsense.
+    /// The peer has another protocol version or violates the protocol.
     Protocol = 7,
-    /// The kernel module is not loaded, or is of another version.
+    /// The kernel module is not loaded or has another version.
     Module = 8,
-    /// Not allowed.
+    /// Permission denied.
     Permission = 9,
-    /// The migration failed and the process runs on here.
+    /// The migration failed and the process still runs on the source.
     StillHere = 10,
-    /// Not known yet where the process runs, or the copy here is not gone yet.
+    /// The outcome is not known yet, or the source's copy has not been killed yet.
     InDoubt = 11,
     /// Some processes stayed (`drain`), or a check failed (`doctor`).
     Stayed = 12,
@@ -38,7 +38,7 @@ pub enum ExitStatus {
 }
 
 impl ExitStatus {
-    /// Every status, in the order of the numbers.
+    /// Every status, in numerical order.
     pub const ALL: [ExitStatus; 14] = [
         ExitStatus::Success,
         ExitStatus::Failure,
@@ -56,29 +56,29 @@ impl ExitStatus {
         ExitStatus::NoAgent,
     ];
 
-    /// The number that the shell sees.
+    /// Returns the numeric exit code.
     pub fn number(self) -> u8 {
         self as u8
     }
 
-    /// What it means, as the help says it.
+    /// Returns the description that `--help` shows.
     pub fn description(self) -> &'static str {
         match self {
             ExitStatus::Success => {
-                "done as asked; after migrate, the process runs there and is gone here"
+                "success; after migrate, the process runs only on the destination"
             }
-            ExitStatus::Failure => "an error without a number of its own",
-            ExitStatus::Usage => "the command line makes no sense",
+            ExitStatus::Failure => "an error without a more specific code",
+            ExitStatus::Usage => "invalid command line",
             ExitStatus::NoSuchProcess => "no such process",
             ExitStatus::NotMovable => "not movable: the obstacles are listed",
-            ExitStatus::Protected => "a kernel thread, an init process or pmig itself",
+            ExitStatus::Protected => "protected: a kernel thread, an init process or pmig itself",
             ExitStatus::Unreachable => "unknown host, or its agent cannot be reached",
-            ExitStatus::Protocol => "the peer has another version or speaks nonsense",
-            ExitStatus::Module => "the kernel module is not loaded or of another version",
+            ExitStatus::Protocol => "protocol error, or the peer has another protocol version",
+            ExitStatus::Module => "the kernel module is not loaded or has another version",
             ExitStatus::Permission => "permission denied",
-            ExitStatus::StillHere => "the migration failed, the process runs on here",
+            ExitStatus::StillHere => "the migration failed; the process still runs on the source",
             ExitStatus::InDoubt => "the outcome is not known yet: see pmigctl status",
-            ExitStatus::Stayed => "drain: something stayed; doctor: something is wrong",
+            ExitStatus::Stayed => "drain: some processes stayed; doctor: a check failed",
             ExitStatus::NoAgent => "no agent runs on this host",
         }
     }
@@ -90,22 +90,22 @@ impl From<ExitStatus> for ExitCode {
     }
 }
 
-/// The end of every help text. A test compares it with [`ExitStatus`].
+/// The footer of `--help`. A test compares it with [`ExitStatus`].
 pub(super) const HELP: &str = "\
 Exit codes:
-   0  done as asked; after migrate, the process runs there and is gone here
-   1  an error without a number of its own
-   2  the command line makes no sense
+   0  success; after migrate, the process runs only on the destination
+   1  an error without a more specific code
+   2  invalid command line
    3  no such process
    4  not movable: the obstacles are listed
-   5  a kernel thread, an init process or pmig itself
+   5  protected: a kernel thread, an init process or pmig itself
    6  unknown host, or its agent cannot be reached
-   7  the peer has another version or speaks nonsense
-   8  the kernel module is not loaded or of another version
+   7  protocol error, or the peer has another protocol version
+   8  the kernel module is not loaded or has another version
    9  permission denied
-  10  the migration failed, the process runs on here
+  10  the migration failed; the process still runs on the source
   11  the outcome is not known yet: see pmigctl status
-  12  drain: something stayed; doctor: something is wrong
+  12  drain: some processes stayed; doctor: a check failed
   13  no agent runs on this host
 
 Environment: PMIG_CONFIG, PMIG_SOCKET, PMIG_STATE_DIR, PMIG_LOG (log filter), NO_COLOR.";

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! What can be asked of `pmigctl`: the one definition from which help, man page, completions and parsing come.
+//! The command line of `pmigctl`. Parsing, help, man page and completions all come from this one definition.
 #![forbid(unsafe_code)]
 
 mod duration;
@@ -42,14 +42,14 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// The TCP port on which agents listen.
+/// The default TCP port of agents.
 pub const DEFAULT_PORT: u16 = 7788;
-/// Where the agent of this host takes requests.
+/// The default path of the local agent's request socket.
 pub const DEFAULT_SOCKET: &str = "/run/pmig/agent.sock";
-/// Where an agent keeps its journal.
+/// The default directory of the agent's journal.
 pub const DEFAULT_STATE_DIR: &str = "/var/lib/pmig";
 
-/// Move running, unmodified processes between Linux hosts.
+/// Migrate running, unmodified processes between Linux hosts.
 #[derive(Parser, Debug)]
 #[command(
     name = "pmigctl",
@@ -59,16 +59,16 @@ pub const DEFAULT_STATE_DIR: &str = "/var/lib/pmig";
     max_term_width = 100
 )]
 pub struct Cli {
-    /// What holds for every command.
+    /// Options common to all subcommands.
     #[command(flatten)]
     pub global: GlobalArgs,
-    /// What to do.
+    /// The subcommand.
     #[command(subcommand)]
     pub command: Command,
 }
 
 impl Cli {
-    /// Refuses what only looks as if it made sense.
+    /// Rejects combinations of options that clap cannot check.
     pub fn checked(self) -> Result<Self, clap::Error> {
         let Command::Migrate(arguments) = &self.command else {
             return Ok(self);
@@ -82,195 +82,198 @@ impl Cli {
     }
 }
 
-/// Options of every command.
+/// Options common to all subcommands.
 #[derive(Args, Clone, Debug)]
 pub struct GlobalArgs {
     /// Print the result as one JSON document with a schema number
     #[arg(long, global = true)]
     pub json: bool,
-    /// Print more about what happens; twice for everything
+    /// Print more detail; repeat for debug logging
     #[arg(short, long, global = true, action = clap::ArgAction::Count)]
     pub verbose: u8,
-    /// Socket of this host's agent
+    /// Unix socket of the local agent
     #[arg(long, global = true, value_name = "PATH", env = "PMIG_SOCKET", default_value = DEFAULT_SOCKET)]
     pub socket: PathBuf,
-    /// What this host is trusted by
+    /// Directory of this node's TLS certificates
     #[arg(long, global = true, value_name = "DIR", env = "PMIG_TRUST_DIR", default_value = trust::DEFAULT_DIRECTORY)]
     pub trust_dir: PathBuf,
-    /// The settings of this host
+    /// Configuration file
     #[arg(long, global = true, value_name = "FILE", env = "PMIG_CONFIG", default_value = config::DEFAULT_PATH)]
     pub config: PathBuf,
 }
 
-/// The verbs of `trust`.
+/// The subcommands of `trust`.
 #[derive(Subcommand, Clone, Debug)]
 pub enum TrustCommand {
-    /// Make a cluster, with this host as its first node
+    /// Create a cluster and its certificate authority (CA), with this host as the first node
     Init {
-        /// Name of this node; that of the host without
+        /// Node name [default: hostname]
         #[arg(long)]
         name: Option<String>,
-        /// For how long the invitation is good that is printed (`30m`, `24h`)
+        /// Lifetime of the printed invitation token (`30m`, `24h`)
         #[arg(long, value_name = "TIME", default_value = "24h", value_parser = parse_duration)]
         valid: Duration,
     },
-    /// Invite more nodes; on the host where `init` was run
+    /// Print an invitation token for more nodes (run on the CA host)
     Invite {
-        /// For how long it is good
+        /// Lifetime of the invitation token (`30m`, `24h`)
         #[arg(long, value_name = "TIME", default_value = "24h", value_parser = parse_duration)]
         valid: Duration,
     },
-    /// Let this host belong to the cluster that it was invited to
+    /// Join a cluster with an invitation token
     Join {
-        /// The host that has made the invitation; its agent must run
+        /// The CA host, which issued the invitation; its agent must be running
         host: String,
-        /// As `init` and `invite` print it
+        /// The token that `trust init` or `trust invite` printed
         invitation: Invitation,
-        /// Name of this node; that of the host without
+        /// Node name [default: hostname]
         #[arg(long)]
         name: Option<String>,
-        /// Port of that host's agent
+        /// Port of the CA host's agent
         #[arg(long, value_name = "PORT", default_value_t = DEFAULT_PORT)]
         port: u16,
     },
-    /// Give this node a new key
+    /// Replace this node's key and certificate
     Renew {
-        /// The host where `init` was run; its agent must run
+        /// The CA host, where `trust init` was run; its agent must be running
         host: String,
-        /// Port of that host's agent
+        /// Port of the CA host's agent
         #[arg(long, value_name = "PORT", default_value_t = DEFAULT_PORT)]
         port: u16,
     },
-    /// Trust a node no more; on the host where `init` was run
+    /// Revoke a node's certificates (run on the CA host)
     Revoke {
-        /// Its name
+        /// Name of the node to revoke
         name: String,
-        /// Tell this host at once; others hear of it when one calls them that has heard
+        /// Send the revocation list to this host now; other nodes get it when they next talk to a node that has it
+        /// (repeatable)
         #[arg(long, value_name = "HOST")]
         tell: Vec<String>,
-        /// Port of those hosts' agents
+        /// Port of the agents on the --tell hosts
         #[arg(long, value_name = "PORT", default_value_t = DEFAULT_PORT)]
         port: u16,
     },
-    /// List the nodes; on the host where `init` was run
+    /// List the cluster's nodes (run on the CA host)
     List,
 }
 
-/// The verbs.
+/// The subcommands.
 #[derive(Subcommand, Debug)]
 pub enum Command {
-    /// Move a process, or a tree of them, to another host
+    /// Migrate a process and its descendants to another host
     Migrate(MigrateArgs),
-    /// Run the agent of this host
+    /// Run the agent, the daemon that sends and receives processes on this host
     Agent(AgentArgs),
-    /// List everything that keeps a process from being moved, and change nothing
+    /// List every obstacle to migrating a process, without migrating it
     Explain(ExplainArgs),
-    /// Show the migrations and the sessions of this host, and what is in doubt
+    /// Show this host's migrations, active or in doubt (outcome unknown), and kernel module sessions
     Status,
-    /// Show the same again and again, with the last migrations that have ended
+    /// Show the status continuously, with the most recently finished migrations
     Top,
-    /// Print a line of JSON for each phase that begins and each migration that ends on this host
+    /// Stream this host's events as JSON lines: one per phase started and per migration finished
     Events,
-    /// Show whether other hosts take processes in
+    /// Show whether other hosts are reachable and accept migrations
     Nodes {
-        /// The hosts; otherwise the `nodes` of the settings
+        /// Hosts to query [default: `nodes` in the configuration file]
         hosts: Vec<String>,
     },
-    /// Call a migration off: the process goes on where it was
+    /// Cancel a migration before it commits; the process resumes on the source
     Cancel {
-        /// The migration, as `status` shows it, or the beginning of that
+        /// Migration ID as shown by `status`, or a unique prefix
         migration: String,
     },
-    /// Show what was moved, from here and to here
+    /// List past migrations from and to this host
     History(HistoryArgs),
-    /// Decide by hand where the process of a migration in doubt runs
+    /// Decide an in-doubt migration by hand: resume or kill the frozen copy on this host
     Resolve(ResolveArgs),
-    /// Check what this host, or this host together with a peer, lacks
+    /// Check this host's setup and, with --peer, its compatibility with another host
     Doctor(DoctorArgs),
-    /// Move everything movable away from a host
+    /// Migrate all movable processes off a host
     Drain(DrainArgs),
-    /// Let this host take processes in again after a drain
+    /// Accept incoming migrations again after a drain
     Undrain,
-    /// Say which hosts may move processes here, and where this one may move them
+    /// Manage the cluster's TLS certificates, with which hosts authenticate each other
     #[command(subcommand)]
     Trust(TrustCommand),
     /// Print shell completions
     Completions(CompletionsArgs),
-    /// Print the manual page
+    /// Print the man page
     Man,
-    /// Pass a connection that has come by ssh on to the agent
+    /// Relay a connection from ssh to the local agent
     #[command(hide = true, name = crate::transport::RELAY_VERB)]
     Relay,
-    /// Wait in a system call
+    /// Block in a system call, for restart block probing
     #[command(hide = true, name = crate::agent::WAIT_VERB)]
     WaitInCall {
-        /// The call
+        /// The system call
         call: WaitCall,
     },
-    /// Do what podman wants of its runtime
+    /// Act as podman's OCI runtime
     #[command(hide = true, name = crate::host::podman::RUNTIME_VERB)]
     ContainerRuntime {
-        /// The real runtime
+        /// The real OCI runtime
         runtime: OsString,
-        /// Where the agent waits
+        /// Unix socket on which the agent listens
         socket: PathBuf,
-        /// What the runtime is told
+        /// Arguments for the runtime
         #[arg(last = true)]
         words: Vec<OsString>,
     },
 }
 
-/// A system call to wait in.
+/// A system call to block in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum WaitCall {
     /// `pause`
     Pause,
     /// `clock_nanosleep`
     Nanosleep,
-    /// `futex` with a time
+    /// `futex` with a timeout
     Futex,
-    /// `poll` with a time
+    /// `poll` with a timeout
     Poll,
-    /// `clock_nanosleep` on a clock of CPU time
+    /// `clock_nanosleep` on a CPU-time clock
     CpuSleep,
 }
 
 /// Arguments of `migrate`.
 #[derive(Args, Clone, Debug)]
 pub struct MigrateArgs {
-    /// A process with all below it, by its PID; the name of one running unit or program; or `session:SID`, `cgroup:PATH`,
-    /// `unit:NAME`, `NAME.service`, `container:NAME` of podman
+    /// What to migrate, with all descendants: a PID, the name of one running unit or program, `session:SID`,
+    /// `cgroup:PATH`, `unit:NAME`, `NAME.service` or `container:NAME` (podman)
     #[arg(value_parser = parse_target)]
     pub target: Target,
-    /// The destination: a name or address, with `:PORT` if it is not the default; or `USER@HOST` to go there by ssh
+    /// Destination: `HOST[:PORT]` (name or address), or `USER@HOST` to connect over ssh
     pub host: String,
     /// Port of the destination's agent
     #[arg(long, value_name = "PORT", default_value_t = DEFAULT_PORT)]
     pub to_port: u16,
-    /// Do everything up to the freeze, print the obstacles, and move nothing
+    /// Only run the checks: print the obstacles and the estimated downtime, and migrate nothing
     #[arg(long)]
     pub dry_run: bool,
-    /// Copy open files, programs and libraries that the destination lacks; `update` (the default) lets them take the place
-    /// of older files, `replace` of newer ones too. --dry-run and `explain` say which
+    /// Copy open files, executables and libraries that the destination lacks. `update` (the default) also overwrites
+    /// older files there, `replace` newer ones too. --dry-run and `explain` list the files
     #[arg(long, value_name = "WHAT", num_args = 0..=1, require_equals = true, default_missing_value = "update")]
     pub copy_files: Option<CopyMode>,
-    /// Take this address of the host along, besides those that are the process's own: its connections go on at the
-    /// destination; may be given several times
+    /// Also move this IP address from the source, so that its connections survive. Addresses that belong to the process
+    /// alone move automatically (repeatable)
     #[arg(long = "address", value_name = "ADDRESS")]
     pub addresses: Vec<IpAddr>,
-    /// How its memory is moved
+    /// Memory transfer strategy
     #[arg(long, value_name = "HOW", value_enum, default_value_t)]
     pub strategy: StrategyName,
-    /// Send its memory by way of this directory, which both hosts have (NFS, say): once it runs there, this host may be switched off
+    /// Transfer memory through this directory, which both hosts share (NFS, for example), so that the source can be
+    /// powered off once the process has resumed. Implies --strategy flush
     #[arg(long, value_name = "DIR", required_if_eq("strategy", "flush"))]
     pub store: Option<PathBuf>,
-    /// Send its memory on so many connections at a time; otherwise on up to four, if there are processors and memory for them
+    /// Number of parallel connections for memory pages [default: up to 4, by CPU count and memory size]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=i64::from(MAX_STREAMS)))]
     pub streams: Option<u8>,
-    /// Let the process go on here if it would stand still for longer than this time (`200ms`, `2s`)
+    /// Abort and resume the process on the source if it would be frozen for longer than this (`200ms`, `2s`)
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     pub max_downtime: Option<Duration>,
-    /// Give up, and let the process go on here, if it is not moved after this time (`30`, `1.5s`, `2min`, `1m30s`)
+    /// Abort and resume the process on the source if the migration has not committed within this time (`30`, `1.5s`,
+    /// `2min`, `1m30s`)
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     pub timeout: Option<Duration>,
 }
@@ -278,27 +281,27 @@ pub struct MigrateArgs {
 /// Arguments of `agent`.
 #[derive(Args, Clone, Debug)]
 pub struct AgentArgs {
-    /// Talk to other agents over plain TCP, and ask nobody who he is: anyone who can reach the port can start programs on this host as
-    /// any user
+    /// Use plain TCP between agents, without encryption or authentication: anyone who can reach the port can run
+    /// programs on this host as any user
     #[arg(long)]
     pub insecure: bool,
     /// Address and port to listen on
     #[arg(long, value_name = "ADDRESS:PORT", default_value_t = SocketAddr::from(([0, 0, 0, 0], DEFAULT_PORT)))]
     pub listen: SocketAddr,
-    /// Where the journal is kept
+    /// Directory of the agent's journal, history and other state
     #[arg(long, value_name = "DIR", env = "PMIG_STATE_DIR", default_value = DEFAULT_STATE_DIR)]
     pub state_dir: PathBuf,
-    /// Migrations that may go on at the same time
+    /// Maximum number of concurrent migrations, incoming and outgoing together
     #[arg(long, value_name = "N", default_value_t = 8, value_parser = clap::value_parser!(u32).range(1..=256))]
     pub max_migrations: u32,
-    /// A peer that says nothing for so long is lost, and a migration that may be undone is undone (`5`, `1m`)
+    /// Treat a peer as lost after this much silence, and roll back its uncommitted migrations (`5`, `1m`)
     #[arg(long, value_name = "TIME", default_value = "5", value_parser = parse_peer_timeout)]
     pub peer_timeout: Duration,
-    /// Keep the memory of processes that leave, so that less has to be sent if they come back. It may take so many per cent of what is
-    /// available, and goes when others need it
+    /// Cache the memory of departed processes, so that less is sent if they return. Uses at most this percentage of
+    /// available memory, and is reclaimed under memory pressure
     #[arg(long, value_name = "PERCENT", default_value_t = 0, value_parser = clap::value_parser!(u32).range(0..=100))]
     pub keep_memory: u32,
-    /// Do something wrong at a point of a migration, for tests: `source:commit:end:kill`, `destination:rebuild:error`
+    /// Inject a fault, for tests: `source:commit:end:kill`, `destination:rebuild:error`
     #[arg(long, value_name = "SIDE:PHASE[:EDGE]:ACTION", hide = true)]
     pub fault: Vec<Fault>,
 }
@@ -306,10 +309,10 @@ pub struct AgentArgs {
 /// Arguments of `history`.
 #[derive(Args, Clone, Debug)]
 pub struct HistoryArgs {
-    /// Print numbers for Prometheus, as its node exporter reads them from a file
+    /// Print counters in Prometheus text format, for the node exporter's textfile collector
     #[arg(long, conflicts_with = "json")]
     pub metrics: bool,
-    /// Where the agent keeps its journal
+    /// The agent's state directory
     #[arg(long, value_name = "DIR", env = "PMIG_STATE_DIR", default_value = DEFAULT_STATE_DIR)]
     pub state_dir: PathBuf,
 }
@@ -317,20 +320,20 @@ pub struct HistoryArgs {
 /// Arguments of `explain`.
 #[derive(Args, Clone, Debug)]
 pub struct ExplainArgs {
-    /// A process with all below it, by its PID; the name of one running unit or program; or `session:SID`, `cgroup:PATH`,
-    /// `unit:NAME`, `NAME.service`, `container:NAME` of podman
+    /// What to check, with all descendants: a PID, the name of one running unit or program, `session:SID`,
+    /// `cgroup:PATH`, `unit:NAME`, `NAME.service` or `container:NAME` (podman)
     #[arg(value_parser = parse_target)]
     pub target: Target,
-    /// Ask this host too what it lacks for the process
+    /// Also check for obstacles on this destination
     #[arg(long, value_name = "HOST")]
     pub to: Option<String>,
-    /// Say what `migrate --copy-files` would copy there
+    /// Show what `migrate --copy-files` would copy to the destination
     #[arg(long, value_name = "WHAT", num_args = 0..=1, require_equals = true, default_missing_value = "update", requires = "to")]
     pub copy_files: Option<CopyMode>,
-    /// Say what `migrate --address` would do
+    /// Check as if this IP address were moved with `migrate --address` (repeatable)
     #[arg(long = "address", value_name = "ADDRESS")]
     pub addresses: Vec<IpAddr>,
-    /// Port of that host's agent
+    /// Port of the destination's agent
     #[arg(long, value_name = "PORT", default_value_t = DEFAULT_PORT)]
     pub to_port: u16,
 }
@@ -338,21 +341,21 @@ pub struct ExplainArgs {
 /// Arguments of `resolve`.
 #[derive(Args, Clone, Debug)]
 pub struct ResolveArgs {
-    /// The migration, as `status` shows it
+    /// Migration ID as shown by `status`, or a unique prefix
     pub migration: String,
-    /// What becomes of the copy on this host.
+    /// What to do with the copy on this host.
     #[command(flatten)]
     pub decision: DecisionArgs,
 }
 
-/// What `resolve` decides.
+/// The two choices of `resolve`.
 #[derive(Args, Clone, Debug)]
 #[group(required = true, multiple = false)]
 pub struct DecisionArgs {
-    /// Let the copy on this host run. The other host's copy must be known to be dead
+    /// Resume the frozen copy on this host. Use only if the other host's copy is known to be dead
     #[arg(long)]
     pub run_here: bool,
-    /// Kill the copy on this host
+    /// Kill the frozen copy on this host
     #[arg(long)]
     pub kill_here: bool,
 }
@@ -360,10 +363,10 @@ pub struct DecisionArgs {
 /// Arguments of `doctor`.
 #[derive(Args, Clone, Debug)]
 pub struct DoctorArgs {
-    /// Compare with this host
+    /// Also check compatibility with this host
     #[arg(long, value_name = "HOST")]
     pub peer: Option<String>,
-    /// Port of that host's agent
+    /// Port of the peer's agent
     #[arg(long, value_name = "PORT", default_value_t = DEFAULT_PORT)]
     pub to_port: u16,
 }
@@ -371,43 +374,44 @@ pub struct DoctorArgs {
 /// Arguments of `drain`.
 #[derive(Args, Clone, Debug)]
 pub struct DrainArgs {
-    /// Drain this host, `HOST` or `USER@HOST`, by ssh; otherwise the one that this runs on
+    /// Host to drain over ssh, as `HOST` or `USER@HOST` [default: this host]
     pub node: Option<String>,
-    /// This is that host
+    /// Drain the local host; passed to the remote command by `drain HOST`
     #[arg(long, hide = true)]
     pub here: bool,
-    /// The destination; several share the work, and what one does not take goes to another. Otherwise the `nodes` of the settings
+    /// Destinations, comma-separated. They share the load, and a process that one refuses is offered to the others
+    /// [default: `nodes` in the configuration file]
     #[arg(long, value_name = "HOST", value_delimiter = ',')]
     pub to: Vec<String>,
     /// Port of the destinations' agents
     #[arg(long, value_name = "PORT", default_value_t = DEFAULT_PORT)]
     pub to_port: u16,
-    /// Show the plan and move nothing
+    /// Show the plan and migrate nothing
     #[arg(long)]
     pub dry_run: bool,
-    /// Only processes of this user, a name or number; may be given several times
+    /// Only processes of this user, by name or UID (repeatable)
     #[arg(long, value_name = "USER")]
     pub user: Vec<String>,
-    /// Only this process; may be given several times
+    /// Only this process (repeatable)
     #[arg(long, value_name = "PID", value_parser = clap::value_parser!(u32).range(1..))]
     pub pid: Vec<u32>,
-    /// Only processes in this control group or below, as in /proc/PID/cgroup; may be given several times
+    /// Only processes in or below this cgroup, written as in /proc/PID/cgroup (repeatable)
     #[arg(long, value_name = "PATH")]
     pub cgroup: Vec<String>,
-    /// Also this service of systemd, although it is a system daemon; may be given several times
+    /// Also migrate this systemd service, although it is a system daemon (repeatable)
     #[arg(long, value_name = "UNIT")]
     pub service: Vec<String>,
-    /// Not these processes, nor those above and below them: a PID, `session:SID`, `cgroup:PATH`, `NAME.service`, `container:NAME`; may be
-    /// given several times
+    /// Skip these processes, their ancestors and their descendants: a PID, `session:SID`, `cgroup:PATH`, `NAME.service`
+    /// or `container:NAME` (repeatable)
     #[arg(long, value_name = "TARGET")]
     pub except: Vec<Target>,
-    /// Not the processes of this user, nor those above and below them; may be given several times
+    /// Skip this user's processes, their ancestors and their descendants (repeatable)
     #[arg(long, value_name = "USER")]
     pub except_user: Vec<String>,
-    /// Also consider system daemons
+    /// Also migrate system daemons, except those that serve the host itself
     #[arg(long)]
     pub system: bool,
-    /// Give up on one process after this time
+    /// Time limit for each migration
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     pub timeout: Option<Duration>,
 }
@@ -415,7 +419,7 @@ pub struct DrainArgs {
 /// Arguments of `completions`.
 #[derive(Args, Clone, Debug)]
 pub struct CompletionsArgs {
-    /// The shell
+    /// Shell to generate completions for
     pub shell: clap_complete::Shell,
 }
 

@@ -13,11 +13,11 @@ use std::io;
 use std::path::Path;
 
 /// How many candidates an error lists.
-const MOST_LISTED: usize = 20;
+const MAX_LISTED: usize = 20;
 /// How many characters of a command line are shown.
 const COMMAND_WIDTH: usize = 72;
 
-/// Something that a name may mean.
+/// A target that a name may refer to.
 #[derive(Debug, PartialEq, Eq)]
 struct Candidate {
     target: Target,
@@ -59,7 +59,7 @@ fn with_suffix(name: String) -> String {
     }
 }
 
-/// The processes that the caller could ask to have moved.
+/// Returns the processes that the caller may ask to migrate.
 fn movable() -> io::Result<Vec<ProcessFacts>> {
     let (own, uid) = (Own::read()?, nix::unistd::geteuid());
     let mut all = ProcessFacts::all()?;
@@ -67,7 +67,7 @@ fn movable() -> io::Result<Vec<ProcessFacts>> {
     Ok(all)
 }
 
-/// The units with this name, and the processes with it that would not move along with another candidate.
+/// Returns the units with this name, and the processes with it that would not move along with another candidate.
 fn candidates(name: &str, processes: &[ProcessFacts]) -> Vec<Candidate> {
     let mut units: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     for (unit, path) in processes
@@ -102,7 +102,8 @@ fn candidates(name: &str, processes: &[ProcessFacts]) -> Vec<Candidate> {
     found
 }
 
-/// The outermost service or scope in `cgroup` that has this name or is an instance of this template, and its own cgroup.
+/// Returns the outermost service or scope in `cgroup` that has this name or is an instance of this template, and its
+/// cgroup.
 fn unit_named<'a>(name: &str, cgroup: &'a str) -> Option<(&'a str, &'a str)> {
     let mut end = 0;
     cgroup.split('/').find_map(|part| {
@@ -124,12 +125,12 @@ fn is_named(name: &str, process: &ProcessFacts) -> bool {
 
 fn listing(name: &str, found: &[Candidate]) -> String {
     let mut text = format!("`{name}` is ambiguous; name one of these:");
-    for one in found.iter().take(MOST_LISTED) {
+    for one in found.iter().take(MAX_LISTED) {
         let line = format!("{:<7}  {}", one.target.to_string(), one.description);
         text += &format!("\n  {}", printable(line.trim_end()));
     }
-    if found.len() > MOST_LISTED {
-        text += &format!("\n  and {} more", found.len() - MOST_LISTED);
+    if found.len() > MAX_LISTED {
+        text += &format!("\n  and {} more", found.len() - MAX_LISTED);
     }
     text
 }

@@ -23,7 +23,7 @@ pub(crate) fn is_routine(obstacle: &ObstacleReport) -> bool {
     !obstacle.refuses() && (is_any_cgroup || routine.any(|one| one.code == obstacle.code))
 }
 
-/// Writes `obstacles`, and among their notes the `remarks` that have no code.
+/// Writes `obstacles`. `remarks`, which have no code, are listed with the notes.
 pub(crate) fn write_obstacles(
     out: &mut dyn Write,
     obstacles: &[ObstacleReport],

@@ -1,6 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! How results are printed: text for people, JSON with a schema number for programs. The result goes to stdout, and
-//! everything else to stderr.
+//! Output formats: text, or JSON with a schema number. Results go to stdout, everything else to stderr.
 
 use super::write_obstacles;
 use crate::proto::Failure;
@@ -11,12 +10,12 @@ use std::io::Write;
 /// Version of the JSON documents. It changes when a field changes its meaning or goes away, not when one is added.
 pub const SCHEMA: u32 = 1;
 
-/// What `--json` prints.
+/// The envelope that `--json` prints.
 #[derive(Debug, Serialize)]
 pub struct Document<'a, T: Serialize> {
     /// [`SCHEMA`].
     pub schema: u32,
-    /// The verb that was asked for.
+    /// The subcommand that ran.
     pub command: &'a str,
     /// Its result.
     #[serde(flatten)]
@@ -35,7 +34,7 @@ pub fn print_json<T: Serialize>(command: &str, result: T) -> io::Result<()> {
     out.write_all(b"\n")
 }
 
-/// Prints why something was not done: to stderr for people, or to stdout as a document with the member `error`.
+/// Prints `failure` as text to stderr, or as a JSON document with an `error` member to stdout.
 pub fn print_failure(command: &str, failure: &Failure, json: bool) -> io::Result<()> {
     #[derive(Serialize)]
     struct Outcome<'a> {
@@ -52,7 +51,7 @@ pub fn print_failure(command: &str, failure: &Failure, json: bool) -> io::Result
     if !failure.phase.is_empty() {
         write!(out, " in phase {}", failure.phase)?;
     }
-    // Other verbs touch no process.
+    // Other subcommands touch no process, so there is no owner to report.
     if matches!(command, "migrate" | "drain" | "resolve") {
         write!(out, "; process: {}", failure.owner)?;
     }
@@ -60,7 +59,7 @@ pub fn print_failure(command: &str, failure: &Failure, json: bool) -> io::Result
     write_obstacles(&mut out, &failure.obstacles, &[])
 }
 
-/// The message of a failure, without the refusal that is listed below it.
+/// Returns the failure's message without the refusal, which is listed below it.
 fn headline(failure: &Failure) -> &str {
     let message = failure.message.as_str();
     let first = failure.obstacles.iter().find(|one| one.refuses());

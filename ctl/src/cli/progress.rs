@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Progress on stderr: a bar on a terminal, and elsewhere one line a phase if the log is verbose.
+//! Progress on stderr: a bar on a terminal, otherwise one line per phase if logging is verbose.
 
 use crate::proto;
 use indicatif::HumanBytes;
@@ -11,7 +11,7 @@ use std::io::IsTerminal;
 use std::io::Write;
 use std::time::Duration;
 
-/// Shows how far a migration is.
+/// Displays the progress of a migration.
 #[derive(Debug)]
 pub struct Progress {
     bar: Option<ProgressBar>,
@@ -19,7 +19,7 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// Progress of something called `name`. Nothing is shown if `silent`.
+    /// Creates a display labelled `name`. Nothing is shown if `silent`.
     pub fn new(name: &str, silent: bool) -> Self {
         let on_terminal = io::stderr().is_terminal() && !silent;
         let bar = on_terminal.then(|| {
@@ -32,17 +32,17 @@ impl Progress {
         Self { bar, silent }
     }
 
-    /// A phase began.
+    /// Shows that a phase has begun.
     pub fn phase(&self, name: &str) {
         match &self.bar {
             Some(bar) => bar.set_message(name.to_owned()),
             None if self.silent || !tracing::enabled!(tracing::Level::INFO) => {}
-            // Nobody reads the progress if this fails, and the work goes on.
+            // A failed write only loses progress output; the migration continues.
             None => drop(writeln!(io::stderr(), "pmigctl: {name}")),
         }
     }
 
-    /// So many bytes are sent while the processes run, over a link that carries `rate` of them a second.
+    /// Shows a pre-copy round of `bytes` dirty bytes, on a link that carries `rate` bytes per second.
     fn round(&self, number: u32, bytes: u64, rate: Option<u64>) {
         let mut text = format!("round {number}: {} dirty", HumanBytes(bytes));
         if let Some(rate) = rate.filter(|rate| *rate > 0) {
@@ -52,7 +52,7 @@ impl Progress {
         self.phase(&text);
     }
 
-    /// `done` of `total` bytes are moved.
+    /// Shows that `done` of `total` bytes have been transferred.
     pub fn bytes(&self, done: u64, total: u64) {
         if let Some(bar) = &self.bar {
             if bar.length().is_none() && total > 0 {
@@ -63,7 +63,7 @@ impl Progress {
         }
     }
 
-    /// Shows what an agent tells.
+    /// Shows a progress event from the agent.
     pub fn show(&self, event: proto::Progress) {
         match event {
             proto::Progress::Started(migration) => tracing::info!(%migration, "started"),
@@ -77,7 +77,7 @@ impl Progress {
         }
     }
 
-    /// Takes the bar away.
+    /// Clears the bar.
     pub fn finish(&self) {
         if let Some(bar) = &self.bar {
             bar.finish_and_clear();

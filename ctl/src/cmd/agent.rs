@@ -38,10 +38,10 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-/// How long a migration that is past its point of no return may still take when the agent is told to stop.
+/// How long shutdown waits for migrations that are past their commit point.
 const STOP_LIMIT: Duration = Duration::from_secs(60);
 
-/// Runs the agent until it is told to stop.
+/// Runs the agent until `SIGTERM` or `SIGINT`.
 pub(super) fn run(context: &Context, arguments: &AgentArgs) -> anyhow::Result<ExitStatus> {
     if !nix::unistd::geteuid().is_root() {
         return Err(
@@ -49,13 +49,13 @@ pub(super) fn run(context: &Context, arguments: &AgentArgs) -> anyhow::Result<Ex
         );
     }
     let transport = context.transport_with(!arguments.insecure);
-    // Held until the end. The first is for the host, the second for the journal.
+    // Both are held until exit: one agent per host, and one per journal.
     let _host = lock(&context.socket.with_extension("lock"))?;
     let _state = lock(&arguments.state_dir.join("lock"))?;
     let journal = Journal::open(&arguments.state_dir)?;
-    // It starts all the same: frozen processes may wait for it.
+    // Start anyway: frozen processes may be waiting for an agent.
     if let Err(failure) = context.config.read() {
-        tracing::error!(%failure, "nothing is moved until that is mended");
+        tracing::error!(%failure, "migrations are refused until the configuration is fixed");
     }
     let machine = context
         .machine()
@@ -67,7 +67,8 @@ pub(super) fn run(context: &Context, arguments: &AgentArgs) -> anyhow::Result<Ex
     machine.discard_orphans(|migration| {
         entry(migration).is_some_and(|of| of.state == State::Running)
     })?;
-    // Before the listener, so that nobody is called who does not know his own decisions.
+    // Recovery runs before the listener opens, so that peers never query an agent that does not know its own decisions
+    // yet.
     let options = Options {
         max_migrations: arguments.max_migrations as usize,
         link: LinkOptions {
@@ -91,7 +92,7 @@ pub(super) fn run(context: &Context, arguments: &AgentArgs) -> anyhow::Result<Ex
     raise_file_limit();
     stop_on_signal(agent.clone())?;
     if let Err(error) = sd_notify::notify(&[NotifyState::Ready]) {
-        tracing::debug!(%error, "nobody is told that the agent is ready");
+        tracing::debug!(%error, "sd_notify failed");
     }
     tracing::info!(listen = %arguments.listen, socket = %context.socket.display(), "the agent is ready");
     thread::scope(|scope| -> anyhow::Result<()> {
@@ -100,14 +101,14 @@ pub(super) fn run(context: &Context, arguments: &AgentArgs) -> anyhow::Result<Ex
         agent.end();
         match requests.join() {
             Ok(served) => served?,
-            Err(_) => anyhow::bail!("the thread that takes requests has panicked"),
+            Err(_) => anyhow::bail!("the request thread panicked"),
         }
         Ok(result?)
     })?;
     Ok(ExitStatus::Success)
 }
 
-/// Takes a lock that ends with this process.
+/// Takes an exclusive `flock` on `path`, which is released at the latest when this process exits.
 fn lock(path: &Path) -> anyhow::Result<Flock<File>> {
     let at = || format!("cannot lock {}", path.display());
     if let Some(dir) = path.parent() {
@@ -136,16 +137,16 @@ fn lock(path: &Path) -> anyhow::Result<Flock<File>> {
     })
 }
 
-/// Every migration and every connection takes descriptors.
+/// Raises `RLIMIT_NOFILE` to its hard limit: every migration and connection needs file descriptors.
 fn raise_file_limit() {
     let raised = getrlimit(Resource::RLIMIT_NOFILE)
         .and_then(|(_, hard)| setrlimit(Resource::RLIMIT_NOFILE, hard, hard));
     if let Err(error) = raised {
-        tracing::debug!(%error, "the limit of open files stays as it is");
+        tracing::debug!(%error, "cannot raise RLIMIT_NOFILE");
     }
 }
 
-/// Migrations that can be called off are, the others come to their end, and then the agent ends.
+/// On `SIGTERM` or `SIGINT`, cancels the uncommitted migrations, waits for the others and stops the agent.
 fn stop_on_signal(agent: Arc<Agent>) -> anyhow::Result<()> {
     let mut signals = Signals::new([SIGTERM, SIGINT])?;
     thread::Builder::new()
@@ -155,7 +156,7 @@ fn stop_on_signal(agent: Arc<Agent>) -> anyhow::Result<()> {
                 tracing::info!(signal, "stopping");
                 if !agent.stop(STOP_LIMIT) {
                     tracing::warn!(
-                        "a migration is still going on; the next agent will find out how it ended"
+                        "a migration is still active; the next agent will resolve its outcome"
                     );
                 }
             }

@@ -9,12 +9,12 @@ use serde_json::json;
 use std::io;
 use std::io::Write;
 
-/// Calls a migration off.
+/// Cancels a migration.
 pub(super) fn run(context: &Context, name: &str) -> anyhow::Result<ExitStatus> {
     let migration = Client::connect(&context.socket)?.cancel(name)?;
     match context.json {
         true => cli::print_json("cancel", json!({ "migration": migration }))?,
-        false => writeln!(io::stdout(), "migration {migration} is called off")?,
+        false => writeln!(io::stdout(), "migration {migration} is cancelled")?,
     }
     Ok(ExitStatus::Success)
 }

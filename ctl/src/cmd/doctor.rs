@@ -25,7 +25,7 @@ use std::io;
 use std::io::Write;
 use std::path::PathBuf;
 
-/// What was found.
+/// The results of all checks.
 #[derive(Debug, Serialize)]
 struct Diagnosis {
     healthy: bool,
@@ -34,14 +34,14 @@ struct Diagnosis {
     peer: Option<PeerDiagnosis>,
 }
 
-/// What was found between this host and another.
+/// The results of the checks against a peer.
 #[derive(Debug, Serialize)]
 struct PeerDiagnosis {
     address: String,
     checks: Vec<Check>,
 }
 
-/// Runs the verb.
+/// Runs the checks and prints the results.
 pub(super) fn run(context: &Context, arguments: &DoctorArgs) -> anyhow::Result<ExitStatus> {
     let module = module();
     let state_directory = env::var_os("PMIG_STATE_DIR")
@@ -88,7 +88,7 @@ fn module() -> Result<ModuleInfo, KernelError> {
     NetlinkKernel::connect_any_version()?.hello()
 }
 
-/// A peer that cannot be asked is a finding too, not the end of the diagnosis.
+/// Runs the checks against a peer. An unreachable peer is a failed check, not an error.
 fn peer_checks(
     context: &Context,
     address: &PeerAddress,

@@ -49,21 +49,21 @@ use std::thread;
 use std::time::Duration;
 use std::time::Instant;
 
-/// How long migrations to this host are waited for.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// How long to wait for incoming migrations to finish.
+const ARRIVAL_LIMIT: Duration = Duration::from_secs(60);
 
-/// Between two looks whether they are over.
+/// Polling interval of that wait.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// Runs the verb.
+/// Plans the drain and, unless this is a dry run, carries it out.
 pub(super) fn run(context: &Context, arguments: &DrainArgs) -> anyhow::Result<ExitStatus> {
     if let Some(node) = arguments.node.as_ref().filter(|_| !arguments.here) {
         if nix::unistd::gethostname()? != node.as_str() {
-            return elsewhere(context, node);
+            return run_over_ssh(context, node);
         }
     }
     if arguments.here {
-        thread::spawn(end_with_login);
+        thread::spawn(exit_on_disconnect);
     }
     let mut criteria = Criteria {
         users: arguments
@@ -85,9 +85,9 @@ pub(super) fn run(context: &Context, arguments: &DrainArgs) -> anyhow::Result<Ex
     let excepted_users = excepted_users?;
     let addresses = context.nodes(&arguments.to, arguments.to_port)?;
     let names: Vec<String> = addresses.iter().map(ToString::to_string).collect();
-    // Before the processes are listed: what came later would stay.
+    // Cordon before listing the processes: one that arrived later would be missed.
     if criteria.is_whole_host() && !arguments.dry_run {
-        // Who has no agent, or no right to it, hears that.
+        // Reports a missing agent or missing privileges before the cordon is set.
         Client::connect(&context.socket)?.status()?;
         Cordon::of(&context.socket)
             .set()
@@ -105,7 +105,7 @@ pub(super) fn run(context: &Context, arguments: &DrainArgs) -> anyhow::Result<Ex
     let host = LocalHost {
         machine: context.machine(),
         socket: context.socket.clone(),
-        // Several bars would be drawn over each other.
+        // Parallel progress bars would overwrite each other.
         silent: context.json || addresses.len() > 1,
         addresses,
         timeout_ms: arguments
@@ -117,7 +117,7 @@ pub(super) fn run(context: &Context, arguments: &DrainArgs) -> anyhow::Result<Ex
         drain.ask(&host);
         return finish(context, drain.report());
     }
-    // A plan that nobody sees would only take time.
+    // JSON output omits the plan, so querying the destinations would only cost time.
     if !context.json {
         drain.ask(&host);
         print_plan(drain.report())?;
@@ -125,8 +125,8 @@ pub(super) fn run(context: &Context, arguments: &DrainArgs) -> anyhow::Result<Ex
     finish(context, &drain.run(&host))
 }
 
-/// Ends this program as Ctrl-C would when nobody reads its output any more. Without a terminal, sshd sends no signal when its client is gone.
-fn end_with_login() {
+/// Raises `SIGHUP` when stdout is closed. Without a terminal, sshd sends no signal when its client disconnects.
+fn exit_on_disconnect() {
     let out = io::stdout();
     if poll(
         &mut [PollFd::new(out.as_fd(), PollFlags::empty())],
@@ -138,30 +138,31 @@ fn end_with_login() {
     }
 }
 
-/// Gives the same command on another host. Members of a cluster cannot order each other to give their work away, so it takes a login.
-fn elsewhere(context: &Context, node: &str) -> anyhow::Result<ExitStatus> {
+/// Runs the same command on `node` over ssh. A login is needed because cluster members cannot order each other to
+/// drain.
+fn run_over_ssh(context: &Context, node: &str) -> anyhow::Result<ExitStatus> {
     let words: Vec<String> = std::env::args().skip(1).collect();
     let words = shlex::try_join(words.iter().map(String::as_str).chain(["--here"]))?;
     let status = context.ssh().pmigctl(&[], node, &words).status();
-    // Higher ones are those of the shell and of ssh.
+    // Codes from 126 up come from the shell or from ssh.
     if let Some(code @ ..126) = status.context("cannot start ssh")?.code() {
         std::process::exit(code);
     }
-    let text = format!("ssh could not run pmigctl on {node} to its end: `pmigctl history` there says what has left");
+    let text = format!("pmigctl did not complete over ssh on {node}: `pmigctl history` there shows what was migrated");
     Err(Failure::new(FailureCode::CannotConnect, text).into())
 }
 
-/// Calls off what is on its way here, or waits for it if it is too late for that.
+/// Cancels incoming migrations, and waits for those that can no longer be cancelled.
 fn wait_for_arrivals(context: &Context) -> Result<(), Failure> {
     let agent = || Client::connect(&context.socket);
     let begin = Instant::now();
-    while begin.elapsed() < PATIENCE {
+    while begin.elapsed() < ARRIVAL_LIMIT {
         let active = agent()?.status()?.active;
         let Some(one) = active.iter().find(|one| one.role == Role::Destination) else {
             break;
         };
         if let Err(failure) = agent()?.cancel(&one.migration.to_string()) {
-            tracing::debug!(%failure, "a process arrives all the same");
+            tracing::debug!(%failure, "cannot cancel an incoming migration");
         }
         thread::sleep(PAUSE);
     }
@@ -185,7 +186,7 @@ fn user(name: &str) -> anyhow::Result<u32> {
     }
 }
 
-/// This host, as a drain sees it.
+/// The local host's implementation of [`Host`].
 struct LocalHost {
     machine: HostMachine,
     socket: PathBuf,
@@ -216,7 +217,7 @@ impl Host for LocalHost {
             streams: None,
             user: None,
         };
-        let what = if is_dry { "asking for" } else { "moving" };
+        let what = if is_dry { "checking" } else { "moving" };
         let progress = Progress::new(&format!("{what} {pid}"), self.silent);
         let result = Client::connect(&self.socket)?.migrate(&request, |event| progress.show(event));
         progress.finish();
@@ -248,7 +249,7 @@ fn finish(context: &Context, report: &DrainReport) -> anyhow::Result<ExitStatus>
         if Cordon::of(&context.socket).is_set() {
             writeln!(
                 io::stdout(),
-                "This host takes nothing in until `pmigctl undrain` or the next boot."
+                "This host refuses incoming migrations until `pmigctl undrain` or the next boot."
             )?;
         }
     }
@@ -280,7 +281,7 @@ fn print_result(report: &DrainReport) -> io::Result<()> {
     print_items(&mut out, report)
 }
 
-/// What was left alone by default is only counted: it is most of a host.
+/// Prints the selected processes. Those skipped by default are only counted: they are most of a host.
 fn print_items(out: &mut dyn Write, report: &DrainReport) -> io::Result<()> {
     let shown = report
         .processes
@@ -322,7 +323,7 @@ fn rows(item: &Item) -> Vec<Vec<String>> {
                 failure.message, failure.code, failure.owner
             ),
         ),
-        Outcome::Gone => ("ended", "by itself".to_owned()),
+        Outcome::Gone => ("exited", "before its turn".to_owned()),
         Outcome::NotTried => ("stays", "not tried after the failure above".to_owned()),
         Outcome::LeftAlone { reason } => ("left", reason.clone()),
     };

@@ -8,7 +8,7 @@ use crate::cli::ExitStatus;
 use std::io;
 use std::io::Write;
 
-/// Prints what happens, until the agent or the reader goes away.
+/// Prints events until the agent exits or stdout is closed.
 pub(super) fn run(context: &Context) -> anyhow::Result<ExitStatus> {
     let mut next = Client::connect(&context.socket)?.events()?;
     loop {

@@ -26,7 +26,7 @@ use serde::Serialize;
 use std::io;
 use std::io::Write;
 
-/// What is known about one process.
+/// The result of `explain` for one process.
 #[derive(Debug, Serialize)]
 struct Explanation {
     pid: u32,
@@ -37,7 +37,7 @@ struct Explanation {
     obstacles: Vec<ObstacleReport>,
 }
 
-/// Runs the verb.
+/// Lists the obstacles to migrating the target.
 pub(super) fn run(context: &Context, arguments: &ExplainArgs) -> anyhow::Result<ExitStatus> {
     let target = &tree::settled(&arguments.target);
     let first = tree::below(&tree::roots(target)?).first().copied();
@@ -53,7 +53,7 @@ pub(super) fn run(context: &Context, arguments: &ExplainArgs) -> anyhow::Result<
     let is_protected = protected.is_some();
     let obstacles = match protected {
         Some(found) => vec![found.report()],
-        None => look(context, target, arguments)?,
+        None => collect_obstacles(context, target, arguments)?,
     };
     let explanation = Explanation {
         pid: process.pid,
@@ -76,14 +76,14 @@ pub(super) fn run(context: &Context, arguments: &ExplainArgs) -> anyhow::Result<
     Ok(status)
 }
 
-/// What the agent would find. It looks from where the processes are, and the first thread of a program has to stay where its host is:
-/// see [`view::on_host`].
+/// Surveys the target as the agent would. The survey enters the target's namespaces, so it runs on another thread: the
+/// main thread must stay in the host's (see [`view::on_host`]).
 fn survey(machine: &HostMachine, target: &Target, luggage: &Luggage) -> Result<Survey, Failure> {
     let found = view::aside(|| Ok(machine.survey(target, luggage)));
     found.map_err(|error| Failure::new(FailureCode::SystemError, error.to_string()))?
 }
 
-fn look(
+fn collect_obstacles(
     context: &Context,
     target: &Target,
     arguments: &ExplainArgs,
@@ -95,9 +95,9 @@ fn look(
     };
     let survey = survey(&machine, target, &luggage)?;
     let mut obstacles = survey.obstacles.clone();
-    // What is refused so that it cannot even be described, the destination could say nothing about.
-    let is_told = !obstacles.iter().any(ObstacleReport::refuses) || !survey.is_odd;
-    if let Some(host) = arguments.to.as_ref().filter(|_| is_told) {
+    // The destination cannot check a refused target whose records do not form a valid tree.
+    let can_ask_peer = !obstacles.iter().any(ObstacleReport::refuses) || !survey.is_odd;
+    if let Some(host) = arguments.to.as_ref().filter(|_| can_ask_peer) {
         let address = PeerAddress::parse(host, arguments.to_port)
             .map_err(|error| Failure::new(FailureCode::UnknownHost, error.to_string()))?;
         let inspection = agent::inspect(
@@ -107,7 +107,7 @@ fn look(
             Some(&survey),
         )?;
         obstacles.extend(machine.fit(&inspection.facts, &survey.records)?);
-        // Both sides compare the hosts, and say the same in slightly different words.
+        // Both sides compare the hosts and report the same obstacles in slightly different words.
         for obstacle in inspection.obstacles {
             let known = obstacles
                 .iter()
@@ -148,7 +148,7 @@ fn print(explanation: &Explanation) -> io::Result<()> {
     cli::write_obstacles(&mut out, &explanation.obstacles, &[])
 }
 
-/// Everything that stands against moving a process, and what it could notice, as `explain` says it.
+/// Returns the refusals and notes that `explain` would list for `process`.
 pub(super) fn find(machine: &HostMachine, process: &ProcessFacts) -> Result<Vec<Found>, Failure> {
     let target = Target::Process(process.pid);
     let survey = survey(machine, &target, &Luggage::default())?;

@@ -18,7 +18,7 @@ struct Outcome {
     migrations: Vec<Past>,
 }
 
-/// Shows what this host's agent has moved.
+/// Prints this host's migration history.
 pub(super) fn run(context: &Context, arguments: &HistoryArgs) -> anyhow::Result<ExitStatus> {
     let history = History::new(&arguments.state_dir);
     let mut out = io::stdout().lock();
@@ -34,15 +34,15 @@ pub(super) fn run(context: &Context, arguments: &HistoryArgs) -> anyhow::Result<
     Ok(ExitStatus::Success)
 }
 
-/// The cells that tell of one.
+/// Returns the table row for one migration.
 pub(super) fn row(one: &Past) -> Vec<String> {
     let time = OffsetDateTime::from_unix_timestamp(one.time);
     let time = time.map_or_else(|_| String::new(), |time| time.to_string());
-    // Without the nanoseconds and the zone, which is always UTC.
+    // Drop the nanoseconds and the time zone, which is always UTC.
     let time = time.split('.').next().unwrap_or_default().to_owned();
     let (way, detail) = match one.failure {
-        Some(code) if one.arrived => ("was to come from", code.name().to_owned()),
-        Some(code) => ("stayed; was to go to", code.name().to_owned()),
+        Some(code) if one.arrived => ("failed to arrive from", code.name().to_owned()),
+        Some(code) => ("stayed; failed to move to", code.name().to_owned()),
         None if one.arrived => ("came from", String::new()),
         None => (
             "went to",

@@ -7,7 +7,7 @@ use clap::CommandFactory;
 use std::io;
 use std::io::Write;
 
-/// Prints the manual pages, that of the tool first and then one for each verb.
+/// Prints the man pages: that of `pmigctl`, then one per subcommand.
 pub(super) fn run() -> anyhow::Result<ExitStatus> {
     let mut command = Cli::command().disable_help_subcommand(true);
     command.build();

@@ -16,7 +16,7 @@ use std::io;
 use std::io::Write;
 use std::time::Duration;
 
-/// Moves the process.
+/// Asks the local agent to migrate the target, and prints the report.
 pub(super) fn run(
     context: &Context,
     arguments: &MigrateArgs,
@@ -43,7 +43,7 @@ pub(super) fn run(
         streams: arguments.streams,
         user: None,
     };
-    // The agent says what is wrong with a name.
+    // The agent reports an invalid host name.
     if let Ok(peer) = PeerAddress::parse(&request.host, request.port) {
         context.ssh().log_in(&peer)?;
     }
@@ -98,7 +98,7 @@ fn print(mut report: MigrationReport, verbose: bool) -> io::Result<()> {
 fn write_details(out: &mut dyn Write, report: &MigrationReport) -> io::Result<()> {
     writeln!(
         out,
-        "  sent      {:.1} MiB in {} pages ({} of them while it ran; {} pages of zeros not sent)",
+        "  sent      {:.1} MiB in {} pages ({} pre-copied; {} zero pages not sent)",
         report.bytes as f64 / f64::from(1 << 20),
         report.pages,
         report.pages_ahead,

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The verbs of `pmigctl`, one file each. They ask, and print what they hear; what is done is done elsewhere.
+//! The subcommands of `pmigctl`, one per file. They make requests and print the results; the work is done elsewhere.
 #![forbid(unsafe_code)]
 
 mod agent;
@@ -49,33 +49,33 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use tracing_subscriber::EnvFilter;
 
-/// What every verb needs to know.
+/// The global options, as the subcommands use them.
 #[derive(Clone, Debug)]
 pub struct Context {
     /// Print one JSON document.
     pub json: bool,
-    /// Socket of this host's agent.
+    /// Socket of the local agent.
     pub socket: PathBuf,
-    /// What this host is trusted by.
+    /// Directory of this node's TLS certificates.
     pub trust_dir: PathBuf,
-    /// Its settings.
+    /// The configuration file.
     pub config: ConfigFile,
 }
 
 impl Context {
-    /// This host.
+    /// Returns the local machine.
     fn machine(&self) -> HostMachine {
         HostMachine::new(Arc::new(Netlink), self.config.clone())
     }
 
-    /// The hosts that were `named`, or else those of the settings. Their agents are at `port` unless they say another one.
+    /// Returns the `named` hosts, or else the configured `nodes`. `port` is the default port.
     fn nodes(&self, named: &[String], port: u16) -> Result<Vec<PeerAddress>, Failure> {
         let all = match named {
             [] => self.config.read()?.nodes,
             named => named.to_vec(),
         };
         if all.is_empty() {
-            let text = "no host is named, and the settings have no `nodes`";
+            let text = "no host is given, and the configuration file has no `nodes`";
             return Err(Failure::new(FailureCode::NoNodes, text));
         }
         let all: Result<_, _> = all
@@ -85,7 +85,7 @@ impl Context {
         all.map_err(|error| Failure::new(FailureCode::UnknownHost, error.to_string()))
     }
 
-    /// How other hosts are called: as their agents call each other.
+    /// Returns the transport to other hosts: TLS if this host is in a cluster, otherwise plain TCP.
     fn transport(&self) -> Arc<dyn Transport> {
         self.transport_with(Trust::new(&self.trust_dir).exists())
     }
@@ -106,7 +106,7 @@ impl Context {
     }
 }
 
-/// Parses the command line, does what it asks, and says how it ended.
+/// Parses the command line, runs the subcommand and returns its exit code.
 pub fn main() -> ExitCode {
     let cli = match Cli::try_parse()
         .map_err(cli::with_example)
@@ -124,7 +124,7 @@ pub fn main() -> ExitCode {
             return status.into();
         }
     };
-    // A daemon says what it does; a tool only what it must.
+    // The agent logs one level more verbosely than the other subcommands.
     let is_agent = matches!(cli.command, Command::Agent(_));
     start_log(cli.global.verbose.saturating_add(is_agent.into()));
     let verbose = cli.global.verbose > 0;
@@ -167,13 +167,13 @@ pub fn main() -> ExitCode {
         .into()
 }
 
-/// Prints `error`, which made the verb `name` fail, and chooses the exit code.
+/// Prints the `error` of the subcommand `name` and returns the exit status.
 fn fail(name: &str, error: &anyhow::Error, json: bool, verbose: bool) -> ExitStatus {
     if error
         .downcast_ref::<io::Error>()
         .is_some_and(|error| error.kind() == io::ErrorKind::BrokenPipe)
     {
-        // Whoever read the result has read enough.
+        // The reader closed the pipe, as `head` does.
         return ExitStatus::Success;
     }
     let mut failure = match error.downcast_ref::<Failure>() {
@@ -187,7 +187,7 @@ fn fail(name: &str, error: &anyhow::Error, json: bool, verbose: bool) -> ExitSta
     failure.exit_status()
 }
 
-/// Sends the log to stderr. `PMIG_LOG` overrides the option.
+/// Sends the log to stderr. `PMIG_LOG` overrides `verbose`.
 fn start_log(verbose: u8) {
     let level = match verbose {
         0 => "warn",

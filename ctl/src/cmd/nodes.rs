@@ -15,7 +15,7 @@ use std::io;
 use std::panic::resume_unwind;
 use std::thread;
 
-/// Asks other hosts how they are, all at once. One that does not answer makes it fail, so that a script notices.
+/// Queries the status of other hosts in parallel. Fails if any does not answer, so that scripts notice.
 pub(super) fn run(context: &Context, hosts: &[String]) -> anyhow::Result<ExitStatus> {
     let (nodes, transport) = (
         context.nodes(hosts, cli::DEFAULT_PORT)?,
@@ -49,7 +49,7 @@ fn row((node, answer): (String, &Result<StatusReport, Failure>)) -> Vec<String> 
         Err(failure) => return vec![node, failure.code.to_string(), failure.message.clone()],
     };
     let detail = format!(
-        "agent {}, {} available, {} migrations going on, {} in doubt",
+        "agent {}, {} available, {} active migrations, {} in doubt",
         printable(&report.agent),
         table::size(report.available_bytes),
         report.active.len(),

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! `pmigctl relay`, which another host starts by ssh.
+//! `pmigctl relay`, which another host starts over ssh.
 
 use super::Context;
 use crate::agent::Client;
@@ -14,13 +14,13 @@ use std::net::Shutdown;
 use std::os::fd::AsFd;
 use std::thread;
 
-/// Passes all between its standard streams and the agent, until that ends the connection.
+/// Relays between stdin/stdout and the local agent until the agent closes the connection.
 pub(super) fn run(context: &Context) -> anyhow::Result<ExitStatus> {
-    // sudo does not pass it on.
+    // Unset under sudo.
     let client = std::env::var("SSH_CLIENT").unwrap_or_default();
     let from = client.split_whitespace().next().unwrap_or("ssh");
     let mut agent = Client::connect(&context.socket)?.relay(from)?;
-    // Without the buffer, which waits for ends of lines.
+    // Bypass the line buffering of stdout.
     let mut out = File::from(io::stdout().as_fd().try_clone_to_owned()?);
     out.write_all(&[RELAYS])?;
     let mut inwards = agent.try_clone()?;
@@ -31,7 +31,8 @@ pub(super) fn run(context: &Context) -> anyhow::Result<ExitStatus> {
     Ok(ExitStatus::Success)
 }
 
-/// With their types hidden `io::copy` does not splice, which would keep a pipe locked while it waits for a socket (fs/splice.c).
+/// Copies through trait objects, so that `io::copy` does not use `splice`, which would keep the pipe locked while it
+/// blocks on the socket (fs/splice.c).
 fn pass(from: &mut dyn Read, to: &mut dyn Write) -> io::Result<()> {
     io::copy(from, to).map(drop)
 }

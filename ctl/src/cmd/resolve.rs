@@ -18,7 +18,7 @@ struct Resolved {
     decision: Decision,
 }
 
-/// Decides a migration in doubt.
+/// Resolves an in-doubt migration.
 pub(super) fn run(context: &Context, arguments: &ResolveArgs) -> anyhow::Result<ExitStatus> {
     let decision = if arguments.decision.run_here {
         Decision::RunHere

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The hidden verb that podman runs instead of its OCI runtime when a container comes or goes: see [`crate::host::podman`].
+//! The hidden subcommand that podman runs in place of its OCI runtime during a container migration: see
+//! [`crate::host::podman`].
 
 use crate::cli::ExitStatus;
 use crate::restore::hull::receive;
@@ -24,7 +25,7 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::process::Stdio;
 
-/// Options of `restore` that `create` does not have, and whether a value follows.
+/// Options of `restore` that `create` lacks, and whether each takes a value.
 const RESTORE_ONLY: [(&str, bool); 5] = [
     ("--detach", false),
     ("--image-path", true),
@@ -33,11 +34,11 @@ const RESTORE_ONLY: [(&str, bool); 5] = [
     ("--file-locks", false),
 ];
 
-/// Does what podman asks the runtime `name` for; the agent is at `socket`.
+/// Handles a call from podman to the runtime `name`. The agent listens at `socket`.
 pub(super) fn run(name: &OsStr, socket: &Path, words: &[OsString]) -> anyhow::Result<ExitStatus> {
     let is = |word: &str| words.iter().any(|own| own == word);
     if is("--help") && (is("checkpoint") || is("restore")) {
-        // podman wants to know whether there is such a thing.
+        // podman is probing for checkpoint and restore support.
         return Ok(ExitStatus::Success);
     }
     if is("checkpoint") {
@@ -49,7 +50,7 @@ pub(super) fn run(name: &OsStr, socket: &Path, words: &[OsString]) -> anyhow::Re
     Err(Command::new(name).args(words).exec().into())
 }
 
-/// The value of an option.
+/// Returns the value of `option`.
 fn value(words: &[OsString], option: &str) -> anyhow::Result<PathBuf> {
     let mut words = words.iter().skip_while(|word| *word != option);
     let value = words
@@ -58,7 +59,7 @@ fn value(words: &[OsString], option: &str) -> anyhow::Result<PathBuf> {
     Ok(value.into())
 }
 
-/// The processes go on: all that podman wants to see of an image of them is that it is there.
+/// Fakes a checkpoint and leaves the processes running: podman only checks that the image exists.
 fn checkpoint(words: &[OsString]) -> anyhow::Result<ExitStatus> {
     let directory = value(words, "--image-path")?;
     fs::create_dir_all(&directory)?;
@@ -66,8 +67,8 @@ fn checkpoint(words: &[OsString]) -> anyhow::Result<ExitStatus> {
     Ok(ExitStatus::Success)
 }
 
-/// The same command, to make a container.
-fn creation(words: &[OsString]) -> Vec<OsString> {
+/// Turns the arguments of `restore` into those of `create`.
+fn create_arguments(words: &[OsString]) -> Vec<OsString> {
     let mut made = Vec::new();
     let mut words = words.iter();
     while let Some(word) = words.next() {
@@ -81,15 +82,15 @@ fn creation(words: &[OsString]) -> Vec<OsString> {
     made
 }
 
-/// Makes the container, whose process only waits, and starts what the agent wants in its place.
+/// Creates the container without starting it, then spawns the agent's vessels in place of its init process.
 fn restore(name: &OsStr, socket: &Path, words: &[OsString]) -> anyhow::Result<ExitStatus> {
-    let made = Command::new(name).args(creation(words)).status()?;
+    let made = Command::new(name).args(create_arguments(words)).status()?;
     if !made.success() {
         return Ok(ExitStatus::Failure);
     }
     let done = serve(socket, words);
     if done.is_err() {
-        // podman would ask the agent to do it, which may be dead.
+        // podman's own cleanup would go through the agent, which may be dead.
         let common = words.iter().take_while(|word| *word != "restore");
         let mut removal = Command::new(name);
         removal.args(common).args(["delete", "--force"]);
@@ -98,11 +99,11 @@ fn restore(name: &OsStr, socket: &Path, words: &[OsString]) -> anyhow::Result<Ex
     done
 }
 
-/// Does what the agent wants, until there is a first process.
+/// Executes the agent's orders until it names the container's init process.
 fn serve(socket: &Path, words: &[OsString]) -> anyhow::Result<ExitStatus> {
     let notes = value(words, "--pid-file")?;
     let waiting: u32 = fs::read_to_string(&notes)?.trim().parse()?;
-    // They are the container's, and go to whatever is started from here on.
+    // Stdout and stderr are the container's. Every process spawned from here on inherits them as fds 3 and 4.
     for (file, wanted) in [(io::stdout().as_fd(), 3), (io::stderr().as_fd(), 4)] {
         let number = fcntl(file, FcntlArg::F_DUPFD(wanted))?;
         anyhow::ensure!(number == wanted, "descriptor {wanted} is in use");
@@ -128,7 +129,7 @@ fn serve(socket: &Path, words: &[OsString]) -> anyhow::Result<ExitStatus> {
     }
 }
 
-/// Starts a program of the agent's; gives its PID.
+/// Spawns the agent's `program` in `namespaces` and returns its PID.
 fn start(program: &Path, files: &[PathBuf; 3], namespaces: &[PathBuf]) -> io::Result<u32> {
     for one in namespaces {
         setns(File::open(one)?, CloneFlags::empty())?;
@@ -155,7 +156,7 @@ mod tests {
         let text = "--systemd-cgroup restore --bundle /b --pid-file /p --detach --image-path /i \
                     --work-path /b --no-new-keyring abc";
         let words: Vec<OsString> = text.split_whitespace().map(Into::into).collect();
-        let made = creation(&words);
+        let made = create_arguments(&words);
         let expected = "--systemd-cgroup create --bundle /b --pid-file /p --no-new-keyring abc";
         assert_eq!(
             made,

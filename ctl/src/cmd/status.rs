@@ -10,7 +10,7 @@ use crate::proto::StatusReport;
 use std::io;
 use std::io::Write;
 
-/// Shows what goes on. Something in doubt makes it fail, so that a script notices.
+/// Prints the agent's status. Fails if a migration is in doubt, so that scripts notice.
 pub(super) fn run(context: &Context) -> anyhow::Result<ExitStatus> {
     let report = Client::connect(&context.socket)?.status()?;
     if context.json {
@@ -25,7 +25,7 @@ pub(super) fn run(context: &Context) -> anyhow::Result<ExitStatus> {
     })
 }
 
-/// Whether a host takes processes in, in a word.
+/// Returns one word for whether a host accepts migrations.
 pub(super) fn state(report: &StatusReport) -> &'static str {
     match (report.stopping, report.drained) {
         (true, _) => "stopping",
@@ -34,11 +34,11 @@ pub(super) fn state(report: &StatusReport) -> &'static str {
     }
 }
 
-/// Writes it for people.
+/// Writes the report as text.
 pub(super) fn write(out: &mut dyn Write, report: &StatusReport) -> io::Result<()> {
     writeln!(out, "agent {}, {}", report.agent, state(report))?;
     if report.active.is_empty() && report.in_doubt.is_empty() && report.sessions.is_empty() {
-        writeln!(out, "nothing goes on")?;
+        writeln!(out, "no active migrations")?;
     }
     for active in &report.active {
         let moved = match active.total_bytes {
@@ -58,7 +58,7 @@ pub(super) fn write(out: &mut dyn Write, report: &StatusReport) -> io::Result<()
     for doubt in &report.in_doubt {
         writeln!(
             out,
-            "in doubt {} {} process {} with {}, {}, asked {} times: {}",
+            "in doubt {} {} process {} with {}, {}, queried {} times: {}",
             doubt.migration,
             doubt.role,
             doubt.pid,

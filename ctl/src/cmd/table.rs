@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Lists for people.
+//! Plain-text tables.
 
 use std::io;
 use std::io::Write;
@@ -30,7 +30,7 @@ pub(super) fn write_rows(out: &mut dyn Write, rows: &[Vec<String>]) -> io::Resul
     Ok(())
 }
 
-/// A size for people.
+/// Formats a size in KiB, MiB or GiB.
 pub(super) fn size(bytes: u64) -> String {
     match bytes {
         0..1_048_576 => format!("{} KiB", bytes >> 10),
@@ -39,7 +39,7 @@ pub(super) fn size(bytes: u64) -> String {
     }
 }
 
-/// The beginning of a command line.
+/// Truncates `text` to at most `most` characters, with an ellipsis.
 pub(super) fn shortened(text: &str, most: usize) -> String {
     if text.chars().count() <= most {
         return text.to_owned();

@@ -16,14 +16,14 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
 
-/// How often it is shown anew.
+/// Refresh interval.
 const INTERVAL: Duration = Duration::from_millis(500);
-/// How many migrations that have ended are shown.
-const ENDED: usize = 10;
-/// Lets a terminal begin at the top of an empty screen (ECMA-48).
+/// How many finished migrations are shown.
+const MAX_FINISHED: usize = 10;
+/// Moves the cursor home and clears the screen (ECMA-48).
 const CLEAR: &str = "\x1b[H\x1b[J";
 
-/// Shows what goes on until it is interrupted; once if nobody looks at it.
+/// Redraws the status until interrupted. Prints it once with `--json`, or if stdout is not a terminal.
 pub(super) fn run(context: &Context) -> anyhow::Result<ExitStatus> {
     if context.json || !io::stdout().is_terminal() {
         return status::run(context);
@@ -36,7 +36,7 @@ pub(super) fn run(context: &Context) -> anyhow::Result<ExitStatus> {
         for event in events.try_iter() {
             if let Event::End(past) = event {
                 ended.push_front(history::row(&past));
-                ended.truncate(ENDED);
+                ended.truncate(MAX_FINISHED);
             }
         }
         let mut screen = CLEAR.as_bytes().to_vec();

@@ -25,7 +25,7 @@ use std::io::Write;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// What was done, and what somebody needs for the next step.
+/// The node that was acted on, and the invitation if one was created.
 #[derive(Debug, Serialize)]
 struct Outcome {
     node: String,
@@ -38,7 +38,7 @@ struct Listed {
     nodes: Vec<Node>,
 }
 
-/// A node of the list.
+/// A node, as `trust list` shows it.
 #[derive(Debug, Serialize)]
 struct Node {
     name: String,
@@ -50,13 +50,13 @@ fn failed(error: TrustError) -> Failure {
     error.into()
 }
 
-/// The name of this host, up to the first dot.
+/// Returns the hostname up to the first dot.
 fn own_name() -> anyhow::Result<String> {
     let name = nix::unistd::gethostname()?.to_string_lossy().into_owned();
     Ok(name.split('.').next().unwrap_or(&name).to_owned())
 }
 
-/// Does what is asked with the trust of this node.
+/// Runs a `trust` subcommand.
 pub(super) fn run(context: &Context, command: &TrustCommand) -> anyhow::Result<ExitStatus> {
     let trust = Arc::new(Trust::new(&context.trust_dir));
     let ask = |host: &str, port: u16, transport: &dyn Transport, wanted: &JoinRequest| {
@@ -88,7 +88,7 @@ pub(super) fn run(context: &Context, command: &TrustCommand) -> anyhow::Result<E
                 ask(host, *port, &TcpTransport, wanted)
             };
             trust::join(&trust, invitation, &name, bring)?;
-            tell(context, &mut out, &name, "belongs to the cluster now")?;
+            tell(context, &mut out, &name, "has joined the cluster")?;
         }
         TrustCommand::Renew { host, port } => {
             let transport = TlsTransport::new(trust.clone());
@@ -113,7 +113,7 @@ pub(super) fn run(context: &Context, command: &TrustCommand) -> anyhow::Result<E
                 let address = PeerAddress::parse(host, *port)?;
                 agent::tell(&transport, &address)?;
             }
-            tell(context, &mut out, name, "is trusted no more")?;
+            tell(context, &mut out, name, "is revoked")?;
         }
         TrustCommand::List => {
             let members = Authority::open(&trust).and_then(|authority| authority.members());
@@ -122,7 +122,7 @@ pub(super) fn run(context: &Context, command: &TrustCommand) -> anyhow::Result<E
                 since: one.since,
                 revoked: one.revoked,
             });
-            // Of each the last certificate.
+            // Keep only the latest certificate of each node.
             let nodes: BTreeMap<_, _> = nodes.map(|one| (one.name.clone(), one)).collect();
             let nodes: Vec<Node> = nodes.into_values().collect();
             if context.json {
@@ -151,7 +151,7 @@ fn tell(context: &Context, out: &mut dyn Write, node: &str, what: &str) -> anyho
     Ok(writeln!(out, "{node} {what}")?)
 }
 
-/// Makes an invitation, and says how it is used.
+/// Creates an invitation and prints the command that uses it.
 fn invite(
     context: &Context,
     trust: &Trust,
@@ -166,7 +166,7 @@ fn invite(
     }
     writeln!(
         out,
-        "On each node that is to belong to the cluster, while the agent runs on {node}:"
+        "Run this on each node that should join the cluster, while the agent runs on {node}:"
     )?;
     Ok(writeln!(out, "  pmigctl trust join {node} {invitation}")?)
 }

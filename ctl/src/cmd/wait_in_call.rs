@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The hidden verb that waits in a system call, so that the module can learn how the kernel resumes it.
+//! The hidden subcommand that blocks in a system call, so that the module can probe its restart block.
 
 use crate::cli::ExitStatus;
 use crate::cli::WaitCall;
@@ -12,16 +12,16 @@ use nix::time::ClockNanosleepFlags;
 use std::thread;
 use std::time::Duration;
 
-/// Long enough for whoever looks, and not for ever: the one who started this may die.
+/// Long enough for the probe, but finite in case the agent dies.
 const SECONDS: u16 = 60;
 
-/// Waits.
+/// Blocks in `call`.
 pub(super) fn run(call: WaitCall) -> anyhow::Result<ExitStatus> {
-    // How the wait ends is of no interest.
+    // The result of the system call does not matter.
     match call {
         WaitCall::Pause => nix::unistd::pause(),
         WaitCall::Nanosleep => sleep(ClockId::CLOCK_MONOTONIC),
-        // Without other threads this never ends by itself.
+        // The CPU clock of a single sleeping thread never advances, so an alarm bounds the sleep.
         WaitCall::CpuSleep => {
             nix::unistd::alarm::set(SECONDS.into());
             sleep(ClockId::CLOCK_PROCESS_CPUTIME_ID);

@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Messages about mistakes in the settings: the line, what is wrong, and a correct line.
+//! Error messages for the configuration file: the line, what is wrong with it, and a valid example.
 
 use crate::proto::printable;
 
 /// How many characters of a line are quoted.
-const MOST_SHOWN: usize = 100;
+const MAX_QUOTED: usize = 100;
 
-/// What a setting takes, and an example: by key, or by table where the keys are free.
+/// The expected type of each setting, with an example: by key, or by table where the keys are free-form.
 const FORMS: [(&str, &str, &str); 10] = [
     ("nodes", "a list of hosts", r#"nodes = ["node2", "node3"]"#),
     ("users", "a list of users", r#"users = ["alice"]"#),
@@ -28,14 +28,14 @@ const FORMS: [(&str, &str, &str); 10] = [
     ),
 ];
 
-/// Describes an error in the settings `text`.
+/// Describes an error in the configuration `text`.
 pub(super) fn describe(text: &str, error: &toml::de::Error) -> String {
     let start = error.span().map_or(0, |span| span.start);
     let number = line_of(text.as_bytes(), start);
     let lines: Vec<&str> = text.split('\n').take(number).map(str::trim).collect();
     let line = lines.last().copied().unwrap_or_default();
-    let line = printable(&line.chars().take(MOST_SHOWN).collect::<String>());
-    // Text that is pasted from a web page has them, and they look right.
+    let line = printable(&line.chars().take(MAX_QUOTED).collect::<String>());
+    // These come with text pasted from a web page, and look like their ASCII counterparts.
     let reason = match line.contains(['\u{a0}', '“', '”', '‘', '’']) {
         true => "no-break spaces and typographic quotes must be typed as plain ones",
         false => error.message(),
@@ -43,7 +43,7 @@ pub(super) fn describe(text: &str, error: &toml::de::Error) -> String {
     let Some((_, expected, example)) = form(&lines, reason) else {
         return format!("line {number}: `{line}`: {reason}");
     };
-    // serde says these in terms of Rust's types.
+    // serde phrases these in terms of Rust types.
     let reason = match reason.starts_with("invalid type") || reason.starts_with("invalid value") {
         true => format!("expected {expected}"),
         false => reason.to_owned(),
@@ -51,7 +51,7 @@ pub(super) fn describe(text: &str, error: &toml::de::Error) -> String {
     format!("line {number}: `{line}`: {reason}; for example `{example}`")
 }
 
-/// The number of the line that has the byte at `offset`.
+/// Returns the number of the line that contains the byte at `offset`.
 pub(super) fn line_of(text: &[u8], offset: usize) -> usize {
     text.iter()
         .take(offset)
@@ -60,7 +60,7 @@ pub(super) fn line_of(text: &[u8], offset: usize) -> usize {
         + 1
 }
 
-/// The form of the setting that the last of `lines` belongs to.
+/// Returns the entry of [`FORMS`] for the setting that the last of `lines` belongs to.
 fn form(lines: &[&str], reason: &str) -> Option<(&'static str, &'static str, &'static str)> {
     let find = |line: &str| FORMS.into_iter().find(|(name, ..)| line.starts_with(name));
     let mut above = lines.iter().rev().filter(|line| !line.starts_with('#'));
@@ -70,7 +70,7 @@ fn form(lines: &[&str], reason: &str) -> Option<(&'static str, &'static str, &'s
     match table {
         Some(("[addresses" | "[users", ..)) => table.filter(|_| !is_header),
         _ if is_header => table,
-        // The reason lists the keys that there are.
+        // The reason already lists the valid keys.
         _ if reason.starts_with("unknown field") || reason.starts_with("duplicate") => None,
         // A list may span several lines.
         _ => above
