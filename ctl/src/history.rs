@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! What an agent has moved, for people and for monitoring: one JSON document a line, the last at the end. Nothing depends on it.
+//! The log of finished migrations, for users and monitoring: one JSON document per line, oldest first. Correctness does
+//! not depend on it.
 #![forbid(unsafe_code)]
 
 use crate::proto::Failure;
@@ -23,36 +24,36 @@ use std::sync::Mutex;
 use std::sync::PoisonError;
 use time::OffsetDateTime;
 
-/// Name of the file in the state directory; the one before it has another ending.
+/// File name in the state directory. The rotated file has the extension `old`.
 const FILE_NAME: &str = "history";
-/// A file over this size is put aside.
-const MOST: u64 = 1024 * 1024;
+/// The file is rotated when it exceeds this size.
+const ROTATE_BYTES: u64 = 1024 * 1024;
 
-/// A migration that is over.
+/// The record of a finished migration.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Past {
-    /// When it ended, seconds since 1970.
+    /// When it ended, in seconds since the Unix epoch.
     pub time: i64,
-    /// Its name, if it had got one.
+    /// Its ID, if one had been assigned.
     pub migration: Option<MigrationId>,
-    /// The process on this host.
+    /// The PID on this host.
     pub pid: u32,
     /// The other host.
     pub peer: String,
-    /// Whether the process came here, or was to.
+    /// Whether this host was the destination.
     pub arrived: bool,
-    /// Why it was not moved.
+    /// Why it failed, if it did.
     pub failure: Option<FailureCode>,
-    /// For how long it stood still, microseconds. The source knows that.
+    /// Downtime in microseconds. Only the source knows it.
     pub downtime_us: u64,
-    /// How long all of it took, microseconds.
+    /// Total migration time in microseconds.
     pub total_us: u64,
     /// Bytes sent.
     pub bytes: u64,
 }
 
 impl Past {
-    /// One that ends now.
+    /// Creates the record of a migration that ends now.
     pub fn now(pid: u32, peer: &str, role: Role) -> Self {
         Self {
             time: OffsetDateTime::now_utc().unix_timestamp(),
@@ -63,7 +64,7 @@ impl Past {
         }
     }
 
-    /// What became of a process that was to be moved away.
+    /// Creates the record of an outgoing migration from its `result`.
     pub fn of(pid: u32, peer: &str, result: &Result<MigrationReport, Failure>) -> Self {
         let now = Self::now(pid, peer, Role::Source);
         match result {
@@ -82,7 +83,7 @@ impl Past {
     }
 }
 
-/// The counters that are exported.
+/// The exported counters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 struct Totals {
@@ -109,7 +110,7 @@ impl Totals {
         self
     }
 
-    /// The same after the lines of one file.
+    /// Returns the totals after the lines of one file.
     fn after(self, text: &str) -> Self {
         let lines = text.lines().flat_map(serde_json::from_str::<Line>);
         lines.fold(self, |sum, line| {
@@ -123,15 +124,16 @@ impl Totals {
 struct Line {
     #[serde(flatten)]
     past: Past,
-    /// In the first line of a file: the totals of all files before it, so that counters do not fall when these are dropped.
+    /// Set in the first line of a file: the totals of all earlier files, so that counters do not decrease when those
+    /// are dropped.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     earlier: Option<Totals>,
 }
 
-/// Held while a line is added: two rotations at once would drop a file.
+/// Held while a line is appended: two concurrent rotations would drop a file.
 static WRITING: Mutex<()> = Mutex::new(());
 
-/// The text of a file; empty if it is missing.
+/// Reads a file. A missing file is empty.
 fn text_of(path: &Path) -> io::Result<String> {
     match fs::read_to_string(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(String::new()),
@@ -139,20 +141,20 @@ fn text_of(path: &Path) -> io::Result<String> {
     }
 }
 
-/// Where it is kept; nowhere without a directory.
+/// The history file. The default has no file and records nothing.
 #[derive(Clone, Debug, Default)]
 pub struct History(Option<PathBuf>);
 
 impl History {
-    /// That of the agent with this state directory.
+    /// Returns the history in the agent's `state_dir`.
     pub fn new(state_dir: &Path) -> Self {
         Self(Some(state_dir.join(FILE_NAME)))
     }
 
-    /// Adds a migration.
+    /// Appends a record. Errors are only logged.
     pub fn add(&self, past: &Past) {
         if let Err(error) = self.write(past) {
-            tracing::warn!(%error, "a migration is missing in the history");
+            tracing::warn!(%error, "cannot append a migration to the history");
         }
     }
 
@@ -160,7 +162,7 @@ impl History {
         let Some(path) = &self.0 else { return Ok(()) };
         let _writing = WRITING.lock().unwrap_or_else(PoisonError::into_inner);
         let mut earlier = None;
-        if fs::metadata(path).is_ok_and(|file| file.len() > MOST) {
+        if fs::metadata(path).is_ok_and(|file| file.len() > ROTATE_BYTES) {
             let (totals, old) = (self.totals()?, path.with_extension("old"));
             fs::rename(path, old)?;
             earlier = Some(totals);
@@ -173,7 +175,8 @@ impl History {
         options.open(path)?.write_all(&line)
     }
 
-    /// How fast memory has gone to other hosts at best, bytes a second; none if there was never enough of it to tell.
+    /// Returns the best outgoing transfer rate so far in bytes per second, or `None` if no migration was large enough
+    /// to tell.
     pub fn rate(&self) -> Option<f64> {
         let all = self.read().ok()?.into_iter();
         let telling = all.filter(|one| one.bytes >= WORTHWHILE && one.total_us > 0);
@@ -182,17 +185,17 @@ impl History {
             .reduce(f64::max)
     }
 
-    /// All that is known, the last at the end.
+    /// Returns all retained records, oldest first.
     pub fn read(&self) -> io::Result<Vec<Past>> {
         let mut all = Vec::new();
         for text in self.texts()? {
-            // A later version may have written others.
+            // Skip lines that do not parse: a later version may have written them.
             all.extend(text.lines().flat_map(serde_json::from_str::<Past>));
         }
         Ok(all)
     }
 
-    /// Counters for Prometheus, in its text format, of all migrations ever added: also of those that are no longer listed.
+    /// Returns counters in Prometheus text format. They cover all migrations ever added, including those rotated out.
     pub fn metrics(&self) -> io::Result<String> {
         self.totals().map(exposition)
     }
@@ -202,7 +205,7 @@ impl History {
         Ok(Totals::default().after(&old).after(&current))
     }
 
-    /// The previous file and the current one, with no rotation in between.
+    /// Reads the previous file and the current one, with no rotation in between.
     fn texts(&self) -> io::Result<[String; 2]> {
         let Some(path) = &self.0 else {
             return Ok(Default::default());
@@ -217,7 +220,7 @@ impl History {
     }
 }
 
-/// The same as numbers for Prometheus, in its text format.
+/// Returns the counters for `all` in Prometheus text format.
 pub fn metrics(all: &[Past]) -> String {
     exposition(all.iter().fold(Totals::default(), Totals::plus))
 }
@@ -234,7 +237,7 @@ fn exposition(totals: Totals) -> String {
     };
     put(
         "pmig_migrations_total",
-        "Processes that were moved, or were to be.",
+        "Migrations, by outcome.",
         &[
             ("{outcome=\"left\"}", totals.left as f64),
             ("{outcome=\"arrived\"}", totals.arrived as f64),
@@ -243,12 +246,12 @@ fn exposition(totals: Totals) -> String {
     );
     put(
         "pmig_downtime_seconds_total",
-        "Time for which processes stood still that have left.",
+        "Total downtime of outgoing migrations.",
         &[("", seconds(totals.downtime_us))],
     );
     put(
         "pmig_sent_bytes_total",
-        "What was sent of them.",
+        "Bytes sent by outgoing migrations.",
         &[("", totals.bytes as f64)],
     );
     text
@@ -279,7 +282,7 @@ mod tests {
         assert_eq!(history.read().expect("read"), all);
         let path = directory.path().join(FILE_NAME);
         let text = fs::read_to_string(&path).expect("read");
-        fs::write(&path, text.repeat(MOST as usize / text.len() + 1)).expect("written");
+        fs::write(&path, text.repeat(ROTATE_BYTES as usize / text.len() + 1)).expect("written");
         history.add(&all[0]);
         assert_eq!(fs::read_to_string(&path).expect("read").lines().count(), 1);
         assert_eq!(history.read().expect("read").last(), Some(&all[0]));
@@ -299,10 +302,10 @@ mod tests {
     fn counters_do_not_fall_when_files_are_dropped() {
         let directory = tempfile::tempdir().expect("a directory");
         let history = History::new(directory.path());
-        // Four of them fill a file.
+        // Four such records fill a file.
         let one = Past {
             bytes: 1000,
-            ..Past::now(7, &"b".repeat(MOST as usize / 4), Role::Source)
+            ..Past::now(7, &"b".repeat(ROTATE_BYTES as usize / 4), Role::Source)
         };
         for count in 1..=14 {
             history.add(&one);

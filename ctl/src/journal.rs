@@ -1,19 +1,19 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The decisions of this host's agent, written before anybody acts on them.
+//! The agent's write-ahead journal of commit decisions.
 //!
-//! One line an event: the CRC-32C of the JSON in eight hexadecimal digits, a space, the JSON. An event counts once
-//! [`Journal::write`] has returned: it is on the disk. A line that is cut off at the end of the file was never acted on and
-//! is dropped; damage anywhere else means that decisions are lost, and then the agent does not start.
+//! Each line is one event: the CRC-32C of the JSON in eight hexadecimal digits, a space, and the JSON. An event is
+//! durable once [`Journal::write`] has returned. A torn last line was never acted on and is dropped. Corruption
+//! anywhere else means that decisions are lost, and the agent refuses to start.
 //!
 //! | side | event | meaning |
 //! |---|---|---|
-//! | source | `committed` | the process is the destination's, if that ever said that it is ready |
-//! | source | `aborted` | the process stayed; the same as no entry at all |
-//! | source | `done` | the frozen copy is gone |
-//! | destination | `ready` | the source may decide at any time |
+//! | source | `committed` | the destination owns the process, provided that it reported ready |
+//! | source | `aborted` | the process stayed; equivalent to no entry |
+//! | source | `done` | the frozen copy has been killed |
+//! | destination | `ready` | the source may commit at any time |
 //! | destination | `running` | decided: the process runs here |
 //! | destination | `aborted` | decided: it never ran here |
-//! | destination | `released` | the source needs no answer any more |
+//! | destination | `released` | the source will not query again |
 #![forbid(unsafe_code)]
 
 pub use pmig_core::commit::State;
@@ -41,29 +41,29 @@ use std::sync::Mutex;
 use std::sync::MutexGuard;
 use std::sync::PoisonError;
 
-/// Name of the file in the state directory.
+/// File name in the state directory.
 pub const FILE_NAME: &str = "journal";
-/// Version of the lines.
+/// Version of the line format.
 const SCHEMA: u32 = 1;
-/// A file over this size is written anew without the migrations that are over.
+/// Above this size the file is compacted: rewritten without the finished migrations.
 const COMPACT_BYTES: u64 = 1024 * 1024;
 
-/// What is known of one migration on one side of it.
+/// The state of one migration on one side.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
     /// Which side this host is.
     pub role: Role,
-    /// How far it is.
+    /// Its state in the commit protocol.
     pub state: State,
-    /// The process on this host.
+    /// The PID on this host.
     pub pid: u32,
-    /// Where the other agent is reached.
+    /// The address of the peer's agent.
     pub peer: PeerAddress,
-    /// The journal of the other agent.
+    /// The ID of the peer's journal.
     pub peer_journal: JournalId,
 }
 
-/// Whether nothing that can happen asks for such an entry any more.
+/// Returns whether `state` is final, so that the entry is not needed again.
 fn is_over(state: State) -> bool {
     matches!(state, State::Aborted | State::Done | State::Released)
 }
@@ -76,18 +76,18 @@ pub enum JournalError {
     Io {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         source: io::Error,
     },
-    /// A line is damaged.
+    /// A line is corrupt.
     #[error("the journal {} is damaged in line {line}: decisions about processes may be lost", path.display())]
     Damaged {
         /// The file.
         path: PathBuf,
-        /// Counted from 1.
+        /// The line number, from 1.
         line: usize,
     },
-    /// It was written by a later version.
+    /// The journal has an unsupported schema version.
     #[error("the journal {} has schema {found}, this agent understands {SCHEMA}", path.display())]
     Schema {
         /// The file.
@@ -95,8 +95,8 @@ pub enum JournalError {
         /// Its version.
         found: u32,
     },
-    /// There are no random numbers.
-    #[error("no random number: {0}")]
+    /// `getrandom` failed.
+    #[error("getrandom failed: {0}")]
     Random(#[from] getrandom::Error),
 }
 
@@ -133,12 +133,12 @@ struct Inner {
     file: File,
     length: u64,
     entries: BTreeMap<(MigrationId, Role), Entry>,
-    /// A write failed half-way: what is in the file now is not known.
+    /// A write failed partway, so the file's contents are unknown.
     broken: bool,
 }
 
 impl Journal {
-    /// Opens the journal in the directory `dir`, or begins one.
+    /// Opens the journal in the directory `dir`, or creates it.
     pub fn open(dir: &Path) -> Result<Self, JournalError> {
         let path = dir.join(FILE_NAME);
         let at = |source| JournalError::Io {
@@ -182,23 +182,23 @@ impl Journal {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Its name, which changes when the file is lost.
+    /// Returns the journal's ID, which changes when the file is lost.
     pub fn id(&self) -> JournalId {
         self.id
     }
 
-    /// Whether a write failed so that what is on the disk cannot be known.
+    /// Returns whether a failed write has left the on-disk state unknown.
     pub fn is_broken(&self) -> bool {
         self.inner().broken
     }
 
-    /// Writes nothing more, as if this process had died: for tests of what a dead agent leaves behind.
+    /// Stops all writes as if the agent had died, for crash recovery tests.
     #[doc(hidden)]
     pub fn halt(&self) {
         self.inner().broken = true;
     }
 
-    /// Writes what is known now of `migration`. On return it is on the disk.
+    /// Records the new state of `migration`. It is on disk when this returns.
     pub fn write(&self, migration: MigrationId, entry: Entry) -> Result<(), JournalError> {
         let at = |source| JournalError::Io {
             path: self.path.clone(),
@@ -207,7 +207,7 @@ impl Journal {
         let mut inner = self.inner();
         if inner.broken {
             return Err(at(io::Error::other(
-                "an earlier write failed; the agent has to be started anew",
+                "an earlier write failed; restart the agent",
             )));
         }
         let line = encode(&Line::Migration {
@@ -220,7 +220,7 @@ impl Journal {
             .write_all(&line)
             .and_then(|()| inner.file.sync_data())
         {
-            // Back to the last whole line. If even that fails nobody can tell what is on the disk.
+            // Truncate to the last complete line. If that fails too, the on-disk state is unknown.
             let length = inner.length;
             inner.broken = inner
                 .file
@@ -237,12 +237,12 @@ impl Journal {
         Ok(())
     }
 
-    /// What is known of `migration` on the side `role`.
+    /// Returns the entry of `migration` for the side `role`.
     pub fn entry(&self, migration: MigrationId, role: Role) -> Option<Entry> {
         self.inner().entries.get(&(migration, role)).cloned()
     }
 
-    /// Every migration that is not known to be over.
+    /// Returns every migration that is not known to be finished.
     pub fn entries(&self) -> Vec<(MigrationId, Entry)> {
         self.inner()
             .entries
@@ -251,18 +251,19 @@ impl Journal {
             .collect()
     }
 
-    /// Writes the file anew. What was written before is on the disk whether this works or not, so it never fails: whoever
-    /// was told otherwise would let a process run on that its decision has given away.
+    /// Compacts the file. Never fails: the entry just written is durable either way, and a caller that saw an error
+    /// would resume a process that it has already committed to the destination.
     fn compact(&self, inner: &mut Inner) {
         inner.entries.retain(|_, entry| !is_over(entry.state));
         match rewrite(&self.path, self.id, &inner.entries) {
             Ok((file, length)) => {
-                // Else nobody knows which of the two a crash would leave, and only one of them gets what follows.
+                // Without the directory sync a crash could leave either file, and only the new one gets further
+                // entries.
                 inner.broken = sync_directory(&self.path).is_err();
                 (inner.file, inner.length) = (file, length);
             }
-            // The old one is as good as before, only longer.
-            Err(error) => tracing::warn!(%error, "the journal could not be written anew"),
+            // The old file is still valid, only longer.
+            Err(error) => tracing::warn!(%error, "cannot compact the journal"),
         }
     }
 }
@@ -289,11 +290,11 @@ fn read(path: &Path, bytes: &[u8]) -> Result<(Option<JournalId>, Entries), Journ
             Some(Line::Migration { migration, entry }) if id.is_some() => {
                 entries.insert((migration, entry.role), entry);
             }
-            // The machine stopped in the middle of this line, so nobody has acted on it.
+            // The host crashed while writing this line, so it was never acted on.
             None if is_last && !line.ends_with(b"\n") => {
                 tracing::warn!(
                     line = index.saturating_add(1),
-                    "the end of the journal is cut off and dropped"
+                    "dropping the torn last line of the journal"
                 );
             }
             _ => {
@@ -323,7 +324,7 @@ fn encode(line: &Line) -> io::Result<Vec<u8>> {
     Ok(format!("{:08x} {json}\n", crc32c::crc32c(json.as_bytes())).into_bytes())
 }
 
-/// Writes a new file with what is not over, and puts it in the place of the old one, which is there as before if this fails.
+/// Atomically replaces the file with one that holds only the unfinished entries. On failure the old file is intact.
 fn rewrite(path: &Path, id: JournalId, entries: &Entries) -> io::Result<(File, u64)> {
     let mut bytes = encode(&Line::Opened {
         schema: SCHEMA,
@@ -340,7 +341,7 @@ fn rewrite(path: &Path, id: JournalId, entries: &Entries) -> io::Result<(File, u
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}
     }
-    // Appending, so that a write after a shortened file lands at its end.
+    // `O_APPEND`, so that a write after a truncation lands at the new end.
     let mut file = OpenOptions::new()
         .append(true)
         .create_new(true)
@@ -352,7 +353,7 @@ fn rewrite(path: &Path, id: JournalId, entries: &Entries) -> io::Result<(File, u
     Ok((file, bytes.len() as u64))
 }
 
-/// Makes sure that the name `path` stays what it is now.
+/// Makes the directory entry of `path` durable.
 fn sync_directory(path: &Path) -> io::Result<()> {
     match path.parent() {
         Some(directory) => File::open(directory)?.sync_all(),
@@ -418,7 +419,7 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let journal = Journal::open(dir.path()).expect("a new journal");
         let is_long = || journal.inner().length > COMPACT_BYTES;
-        // Nothing can be written under this name.
+        // A directory in place of the temporary file makes compaction fail.
         let obstacle = dir.path().join(FILE_NAME).with_extension("new");
         fs::create_dir(&obstacle).expect("made");
         journal.inner().length = COMPACT_BYTES;

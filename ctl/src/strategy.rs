@@ -1,42 +1,43 @@
 // SPDX-License-Identifier: GPL-2.0
-//! How memory is moved, as a value that is chosen for each migration.
+//! Memory transfer strategies, and the choice of one for each migration.
 #![forbid(unsafe_code)]
 
 use crate::proto::StrategyName;
 use std::time::Duration;
 
-/// From so many bytes on, memory takes longer to be sent than it takes to watch who writes to it.
+/// From this many bytes on, sending memory takes longer than setting up dirty tracking.
 pub const WORTHWHILE: u64 = 16 << 20;
-/// So much is sent while processes stand still rather than let them depend on two hosts, bytes, as long as nothing is known of the link.
-const BEARABLE: u64 = 64 << 20;
-/// Afterwards it is what the link carries in this time.
-const BEARABLE_TIME: Duration = Duration::from_millis(250);
-/// So much pre-copied memory is put in place in about that time, bytes.
-const PLACEABLE: u64 = 256 << 20;
-/// What a link is taken to carry that nothing is known of, bytes a second.
+/// While the link's rate is unknown, up to this many bytes are sent during the freeze in preference to post-copy, which
+/// makes the processes depend on two hosts.
+const POSTCOPY_THRESHOLD: u64 = 64 << 20;
+/// Once the rate is known, the threshold is what the link carries in this time.
+const POSTCOPY_THRESHOLD_TIME: Duration = Duration::from_millis(250);
+/// Bytes of pre-copied memory that the destination can install in about that time.
+const DEFER_THRESHOLD: u64 = 256 << 20;
+/// The rate assumed for an unmeasured link, in bytes per second.
 const GIGABIT: f64 = 125e6;
 
-/// The most connections that carry pages side by side, and how many do unless the user says so.
+/// The maximum number of parallel page streams.
 pub const MAX_STREAMS: u8 = 16;
+/// The maximum unless the user asks for more.
 const USUAL_STREAMS: u64 = 4;
 
-/// A way to move the memory of processes.
+/// A memory transfer strategy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Strategy {
-    /// Its name in the field.
+    /// Its standard name.
     pub name: &'static str,
-    /// Memory is sent before the processes are frozen.
+    /// Whether memory is pre-copied before the freeze.
     pub sends_ahead: bool,
-    /// From how many bytes on that are still missing then the processes get them when they run on the destination already; none if they
-    /// always get all before.
+    /// Post-copy is used if more than this many bytes remain to be sent at the freeze. `None` disables post-copy.
     pub leaves_behind: Option<u64>,
-    /// What would stay on the source then goes by way of a store that both hosts have, as does what is sent before.
+    /// Whether pre-copied and post-copy pages go through a page store that both hosts share.
     pub needs_store: bool,
-    /// Processes are slowed down that write to memory faster than it is sent.
+    /// Whether processes that dirty memory faster than it is sent are throttled.
     pub slows_down: bool,
 }
 
-/// Freeze, send everything, go on there. The downtime grows with the memory in use; nothing is sent twice.
+/// Freezes, sends everything and resumes. The downtime grows with the memory in use; nothing is sent twice.
 pub const STOP_AND_COPY: Strategy = Strategy {
     name: "stop-and-copy",
     sends_ahead: false,
@@ -45,8 +46,9 @@ pub const STOP_AND_COPY: Strategy = Strategy {
     slows_down: false,
 };
 
-/// Send everything while the processes run, then again and again what they have written to, until that does not get less. The downtime
-/// grows with what they write, not with what they have. Those that write faster than that is sent get less time for it.
+/// Sends all memory while the processes run, then the dirty pages in rounds until their number stops falling. The
+/// downtime grows with the dirty rate, not with the memory size. Processes that dirty memory faster than it is sent are
+/// throttled.
 pub const PRE_COPY: Strategy = Strategy {
     name: "pre-copy",
     sends_ahead: true,
@@ -54,23 +56,23 @@ pub const PRE_COPY: Strategy = Strategy {
     ..STOP_AND_COPY
 };
 
-/// Go on there with nearly nothing, and get memory as it is needed. The downtime does not grow with it, but until all has come the
-/// processes need both hosts.
+/// Resumes on the destination with almost no memory, and fetches pages on demand. The downtime does not grow with the
+/// memory size, but the processes depend on both hosts until all pages have arrived.
 pub const POST_COPY: Strategy = Strategy {
     name: "post-copy",
     leaves_behind: Some(0),
     ..STOP_AND_COPY
 };
 
-/// Pre-copy, then post-copy for what the processes have written to more often than that pays.
+/// Pre-copy, then post-copy for the pages that are dirtied too often for pre-copy to pay.
 pub const HYBRID: Strategy = Strategy {
     name: "hybrid",
     sends_ahead: true,
     ..POST_COPY
 };
 
-/// Write it to a store that both hosts have, while the processes run, and then again what they have written to; go on there with nearly
-/// nothing, and get memory from the store as it is needed. The source is not needed for that.
+/// Pre-copies to a shared page store, adds the dirty pages at the freeze, and resumes on the destination, which pages
+/// in from the store on demand. The source is not needed for that.
 pub const FLUSH: Strategy = Strategy {
     name: "flush",
     needs_store: true,
@@ -78,19 +80,19 @@ pub const FLUSH: Strategy = Strategy {
 };
 
 impl Strategy {
-    /// Whether the source may be asked for memory when the processes run on the destination.
+    /// Returns whether the source may have to serve post-copy page requests.
     pub fn may_serve(&self) -> bool {
         self.leaves_behind.is_some() && !self.needs_store
     }
 
-    /// Whether processes with so many `bytes` may run before their pre-copied pages are in place. That shortens the downtime, but takes a
-    /// userfaultfd, which a program can notice.
+    /// Returns whether processes with `bytes` of memory may resume before their pre-copied pages are installed. That
+    /// shortens the downtime, but takes a userfaultfd, which a program can notice.
     pub fn may_defer(&self, bytes: u64, downtime: Option<Duration>) -> bool {
         let is_chosen = self.leaves_behind == Some(0);
-        self.may_serve() && (is_chosen || downtime.is_some() || bytes > PLACEABLE)
+        self.may_serve() && (is_chosen || downtime.is_some() || bytes > DEFER_THRESHOLD)
     }
 
-    /// For how long processes that write little wait for their `bytes`, if the link carries `rate` of them a second.
+    /// Estimates the downtime spent on `bytes` of memory at `rate` bytes per second, for processes that write little.
     pub fn standstill(&self, bytes: u64, rate: Option<f64>) -> Duration {
         match self.sends_ahead || self.leaves_behind.is_some() {
             true => Duration::ZERO,
@@ -98,15 +100,17 @@ impl Strategy {
         }
     }
 
-    /// The same for a link that carries `rate` bytes a second, and processes that may stand still for `downtime`. One that always or never
-    /// leaves memory behind stays as it is.
+    /// Adapts the post-copy threshold to a link of `rate` bytes per second and the `downtime` limit. A strategy that
+    /// always or never uses post-copy is unchanged.
     pub fn for_link(self, rate: f64, downtime: Option<Duration>) -> Self {
-        // The rest of it is for all else than memory.
-        let time = downtime.map_or(BEARABLE_TIME, |all| BEARABLE_TIME.min(all / 3));
-        let bearable = (rate * time.as_secs_f64()) as u64;
+        // Memory gets a third of the limit; the rest is for all other state.
+        let time = downtime.map_or(POSTCOPY_THRESHOLD_TIME, |all| {
+            POSTCOPY_THRESHOLD_TIME.min(all / 3)
+        });
+        let threshold = (rate * time.as_secs_f64()) as u64;
         let leaves_behind = self
             .leaves_behind
-            .map(|least| if least == 0 { 0 } else { bearable });
+            .map(|least| if least == 0 { 0 } else { threshold });
         Self {
             leaves_behind,
             ..self
@@ -114,7 +118,7 @@ impl Strategy {
     }
 }
 
-/// On how many connections so many bytes of memory go: each needs a processor, and has to be worth its handshake.
+/// Returns the number of page streams for `bytes` of memory: each needs a CPU and must be worth its handshake.
 pub fn streams(bytes: u64) -> u8 {
     let wanted = (bytes / WORTHWHILE).min(USUAL_STREAMS) as usize;
     match wanted {
@@ -123,7 +127,7 @@ pub fn streams(bytes: u64) -> u8 {
     }
 }
 
-/// The one that is wanted for processes with so many bytes in memory, which may have to keep to a `downtime`.
+/// Resolves `wanted` to a strategy for `bytes` of resident memory and an optional `downtime` limit.
 pub fn choose(wanted: StrategyName, bytes: u64, downtime: Option<Duration>) -> Strategy {
     match wanted {
         StrategyName::PreCopy => PRE_COPY,
@@ -131,7 +135,7 @@ pub fn choose(wanted: StrategyName, bytes: u64, downtime: Option<Duration>) -> S
         StrategyName::Hybrid => HYBRID,
         StrategyName::Flush => FLUSH,
         StrategyName::Auto if bytes >= WORTHWHILE || downtime.is_some() => Strategy {
-            leaves_behind: Some(BEARABLE),
+            leaves_behind: Some(POSTCOPY_THRESHOLD),
             ..HYBRID
         },
         StrategyName::Auto | StrategyName::StopAndCopy => STOP_AND_COPY,
@@ -143,7 +147,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn little_memory_is_not_sent_ahead_unless_wanted() {
+    fn little_memory_is_not_precopied_unless_requested() {
         let chosen = |wanted, bytes| choose(wanted, bytes, None);
         assert_eq!(chosen(StrategyName::Auto, WORTHWHILE - 1), STOP_AND_COPY);
         assert_eq!(chosen(StrategyName::Auto, WORTHWHILE).name, "hybrid");
@@ -156,14 +160,14 @@ mod tests {
         let defers = |wanted, bytes, limit| choose(wanted, bytes, limit).may_defer(bytes, limit);
         let limit = Some(Duration::from_millis(100));
         assert!(!defers(StrategyName::PreCopy, u64::MAX, limit));
-        assert!(!defers(StrategyName::Auto, PLACEABLE, None));
-        assert!(defers(StrategyName::Auto, PLACEABLE + 1, None));
-        assert!(defers(StrategyName::Auto, PLACEABLE, limit));
+        assert!(!defers(StrategyName::Auto, DEFER_THRESHOLD, None));
+        assert!(defers(StrategyName::Auto, DEFER_THRESHOLD + 1, None));
+        assert!(defers(StrategyName::Auto, DEFER_THRESHOLD, limit));
         assert!(defers(StrategyName::Hybrid, 0, None));
     }
 
     #[test]
-    fn what_is_bearable_depends_on_the_link_and_the_limit() {
+    fn the_postcopy_threshold_depends_on_the_link_and_the_limit() {
         let limit = Some(Duration::from_millis(375));
         let auto = choose(StrategyName::Auto, 0, limit);
         assert_eq!(auto.for_link(4e6, None).leaves_behind, Some(1_000_000));
@@ -178,6 +182,6 @@ mod tests {
         let leaves = |wanted| choose(wanted, WORTHWHILE, None).leaves_behind;
         assert_eq!(leaves(StrategyName::PreCopy), None);
         assert_eq!(leaves(StrategyName::Hybrid), Some(0));
-        assert_eq!(leaves(StrategyName::Auto), Some(BEARABLE));
+        assert_eq!(leaves(StrategyName::Auto), Some(POSTCOPY_THRESHOLD));
     }
 }

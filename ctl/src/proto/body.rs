@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! What the messages between two agents hold.
+//! The bodies of the messages between two agents.
 
 pub use pmig_core::commit::Answer;
 
@@ -25,29 +25,29 @@ macro_rules! body {
 /// What a connection is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Purpose {
-    /// To move a process.
+    /// The control connection of a migration.
     Migrate(MigrationId),
-    /// To be asked for memory that a process lacks which runs on the called host.
+    /// Post-copy: the callee requests missing pages from the caller.
     Memory(MigrationId),
-    /// To carry the pages of a migration that goes on.
+    /// The first page stream of a migration in progress.
     Pages(MigrationId),
-    /// To ask how a migration ended.
+    /// A query for the outcome of a migration.
     Query(MigrationId),
-    /// To ask what this host is, and what stands against a process here. Nothing is changed.
+    /// A query for the callee's host facts and its obstacles to a process. Changes nothing.
     Inspect,
-    /// To get a certificate.
+    /// A request for a certificate.
     Join,
-    /// To carry contents of files before the processes of a migration are frozen.
+    /// File data that is copied before the freeze.
     Copies(MigrationId),
-    /// To carry pages beside the first such connection.
+    /// An additional page stream.
     Stripes(MigrationId),
-    /// To hear what goes on there.
+    /// A query for the callee's status.
     Status,
-    /// To be asked how migrations ended that came from the caller, which cannot be called back.
+    /// Lets the callee query the outcome of migrations from the caller, which it cannot connect to.
     Doubts,
 }
 
-/// Names a journal, and with it what the agent remembers.
+/// Identifies a journal, and so the decisions that its agent remembers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct JournalId(pub u64);
@@ -55,17 +55,17 @@ pub struct JournalId(pub u64);
 /// The first message of a connection.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hello {
-    /// Version of the calling agent, for messages to people.
+    /// Version of the calling agent, for display.
     pub agent: String,
-    /// What it wants.
+    /// The purpose of the connection.
     pub purpose: Purpose,
-    /// Its journal.
+    /// The ID of the caller's journal.
     pub journal: JournalId,
-    /// The port on which the calling agent can be asked later; 0 for none.
+    /// The port on which the calling agent can be queried later; 0 for none.
     pub port: u16,
-    /// Facts about the calling host, as its machine describes them.
+    /// The calling host's encoded facts.
     pub facts: Vec<u8>,
-    /// Who is trusted no more, as the authority of the cluster has signed it.
+    /// The cluster's certificate revocation list, signed by its CA.
     pub revoked: Vec<u8>,
 }
 body!(Hello, Hello);
@@ -75,9 +75,9 @@ body!(Hello, Hello);
 pub struct Welcome {
     /// Version of the called agent.
     pub agent: String,
-    /// Its journal.
+    /// The ID of its journal.
     pub journal: JournalId,
-    /// Facts about the called host.
+    /// The called host's encoded facts.
     pub facts: Vec<u8>,
     /// As in [`Hello::revoked`].
     pub revoked: Vec<u8>,
@@ -87,17 +87,17 @@ body!(Welcome, Welcome);
 body!(JoinRequest, JoinRequest);
 body!(JoinReply, JoinReply);
 
-/// Why the sender does not go on.
+/// Aborts the exchange, with the reason.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Abort(pub Failure);
 body!(Abort, Abort);
 
-/// Still here.
+/// A heartbeat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ping;
 body!(Ping, Ping);
 
-/// What time is it there?
+/// Requests the peer's real-time clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TimeRequest;
 body!(TimeRequest, TimeRequest);
@@ -110,54 +110,54 @@ pub struct TimeReply {
 }
 body!(TimeReply, TimeReply);
 
-/// A process that may come. Its survey follows.
+/// Offers a process for admission. The records of its survey follow.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Offer {
     /// Its PID on the source.
     pub pid: u32,
     /// Bytes of records that follow.
     pub length: u64,
-    /// Bytes that it has in memory, 0 if that is not known.
+    /// Its resident memory in bytes, or 0 if unknown.
     pub memory_bytes: u64,
-    /// The user of the source who wants it there; empty for root.
+    /// The requesting user on the source; empty for root.
     pub user: String,
 }
 body!(Offer, Offer);
 
-/// What stands against a process.
+/// The destination's obstacles to an offered process.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Obstacles(pub Vec<ObstacleReport>);
 body!(Obstacles, Obstacles);
 
-/// Make the vessel.
+/// Tells the destination to create the vessels.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Prepare {
     /// Real-time clock of the destination minus that of the source, nanoseconds.
     pub clock_offset_ns: i64,
-    /// Say which files are wanted.
+    /// Whether the destination must reply with the files that it needs copied.
     pub copies: bool,
-    /// Bytes that follow: what the container engine needs to make a container.
+    /// Length of the archive that follows, from which the container engine creates the container.
     pub container: u64,
-    /// Bytes of memory that the source would send before it freezes the processes; 0 for none.
+    /// Bytes of memory that the source would pre-copy; 0 for none.
     pub ahead: u64,
-    /// The processes may run before their pre-copied pages are in place, and some memory is likely to stay on the source until then.
+    /// The processes may resume before their pre-copied pages are installed, and post-copy is likely.
     pub later: bool,
-    /// The directory, on both hosts, that memory comes by.
+    /// The directory of the page store, the same on both hosts.
     pub store: Option<PathBuf>,
-    /// On how many connections pages come, at most [`MAX_STREAMS`](crate::strategy::MAX_STREAMS).
+    /// The number of page streams, at most [`MAX_STREAMS`](crate::strategy::MAX_STREAMS).
     pub streams: u8,
 }
 body!(Prepare, Prepare);
 
-/// The vessel can be made.
+/// The answer to [`Prepare`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Prepared {
-    /// There is room for memory that comes before the processes are frozen: it comes next, on a connection for pages.
+    /// Whether the destination has room for pre-copied memory, which then follows on the page streams.
     pub ahead: bool,
 }
 body!(Prepared, Prepared);
 
-/// The process is frozen. Its state follows, and its pages on their own connection.
+/// The process is frozen. Its state follows here, and its pages on the page streams.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Capture {
     /// Bytes of records that follow.
@@ -167,73 +167,73 @@ pub struct Capture {
 }
 body!(Capture, Capture);
 
-/// What the destination lacks of the files that were offered.
+/// The blocks of the offered files that the destination needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Wanted {
-    /// Bytes of records that follow: [`pmig_wire::copy::Blocks`]. None if no file is wanted.
+    /// Bytes of [`pmig_wire::copy::Blocks`] records that follow; 0 if no file is needed.
     pub length: u64,
 }
 body!(Wanted, Wanted);
 
-/// All pages are sent, or have come while the processes run; fewer if there was no room for them.
+/// From the source: all pages are sent. From the destination: pre-copy is complete.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PagesSent {
-    /// How many.
+    /// The number of pages. The destination reports fewer than were sent if it ran out of room.
     pub pages: u64,
 }
 body!(PagesSent, PagesSent);
 
-/// The process is rebuilt and parked, and stays so until a decision is known.
+/// The process is restored and parked, and stays parked until the decision is known.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ready {
     /// Its PID on the destination.
     pub pid: u32,
-    /// What is different there.
+    /// Differences on the destination that the process could notice.
     pub notes: Vec<String>,
 }
 body!(Ready, Ready);
 
-/// The decision.
+/// The source has committed: the destination owns the process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Commit;
 body!(Commit, Commit);
 
-/// The process runs.
+/// The process runs on the destination.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Running {
-    /// When it began to, by the destination's `CLOCK_REALTIME`, nanoseconds.
+    /// When it was thawed, in nanoseconds of the destination's `CLOCK_REALTIME`.
     pub thawed_at_ns: i64,
-    /// It still needs memory from here: [`Supplied`] follows.
+    /// Whether post-copy is still in progress, in which case [`Supplied`] follows.
     pub is_supplied: bool,
 }
 body!(Running, Running);
 
-/// It has all its memory.
+/// Post-copy is complete.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Supplied;
 body!(Supplied, Supplied);
 
-/// The frozen copy is gone: the destination may forget the migration.
+/// The source has killed its frozen copy: the destination may forget the migration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Released;
 body!(Released, Released);
 
-/// How did this migration end?
+/// Queries the outcome of a migration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Query {
-    /// Which.
+    /// The migration.
     pub migration: MigrationId,
-    /// Who asks, and what it knows.
+    /// The querying side, which implies its state.
     pub asker: Asker,
-    /// The journal that the asked agent had during the migration.
+    /// The journal that the queried agent had during the migration.
     pub journal: JournalId,
 }
 body!(Query, Query);
 
-/// Who asks about a migration.
+/// The side that sends a [`Query`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Asker {
-    /// The source, which has committed: a destination that is ready runs the process before it answers.
+    /// The source, which has committed: a destination that is ready resumes the process before it answers.
     Source,
     /// The destination, which is ready.
     Destination,

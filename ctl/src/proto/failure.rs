@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Why something was not done, in a form that travels between agents and to the command line.
+//! Failures and obstacle reports, as they travel between agents and to the command line.
 
 use crate::cli::ExitStatus;
 use serde::Deserialize;
@@ -14,7 +14,7 @@ pub enum Owner {
     SourceRunning,
     /// It runs on the destination.
     DestinationRunning,
-    /// Not known: frozen copies wait for a decision.
+    /// Not known: the frozen copies wait for the outcome.
     Unknown,
 }
 
@@ -67,29 +67,29 @@ macro_rules! codes {
 codes! {
     /// There is no such process.
     NoSuchProcess = "no-such-process" => NoSuchProcess,
-    /// Obstacles keep it from being moved.
+    /// Obstacles prevent the migration.
     NotMovable = "not-movable" => NotMovable,
     /// A kernel thread, an init process or pmig itself.
     Protected = "protected" => Protected,
-    /// The name of the host does not resolve.
+    /// The host name does not resolve.
     UnknownHost = "unknown-host" => Unreachable,
     /// The host's agent cannot be reached.
     CannotConnect = "cannot-connect" => Unreachable,
-    /// The peer has another version.
+    /// The peer has another protocol version.
     PeerVersion = "peer-version" => Protocol,
-    /// The peer sent something that makes no sense.
+    /// The peer violated the protocol.
     ProtocolError = "protocol-error" => Protocol,
     /// The kernel module is not loaded.
     ModuleNotLoaded = "module-not-loaded" => Module,
-    /// The kernel module is of another version than the tool.
+    /// The kernel module's version does not match `pmigctl`.
     ModuleVersion = "module-version" => Module,
-    /// Not allowed.
+    /// Permission denied.
     PermissionDenied = "permission-denied" => Permission,
-    /// This host, or the peer, belongs to no cluster, or is not let into one.
+    /// This host or the peer is in no cluster, or may not join one.
     NotTrusted = "not-trusted" => Permission,
-    /// A host has shown no certificate.
+    /// A host presented no certificate.
     CertificateMissing = "certificate-missing" => Permission,
-    /// A host is trusted no more.
+    /// A host's certificate is revoked.
     CertificateRevoked = "certificate-revoked" => Permission,
     /// The two hosts belong to different clusters.
     CertificateUnknown = "certificate-unknown" => Permission,
@@ -97,7 +97,7 @@ codes! {
     NotEncrypted = "not-encrypted" => Permission,
     /// No agent runs on this host.
     NoAgent = "no-agent" => NoAgent,
-    /// The agent does too much already, or already moves this process.
+    /// The agent is at a limit, or is already migrating this process.
     Busy = "busy" => StillHere,
     /// Another agent runs on this host.
     AgentRunning = "agent-running" => Failure,
@@ -111,41 +111,41 @@ codes! {
     LinkLost = "link-lost" => StillHere,
     /// The peer took too long.
     Timeout = "timeout" => StillHere,
-    /// There is no directory that both hosts have, or it has no room.
+    /// The shared page store is missing or full.
     StoreUnavailable = "store-unavailable" => StillHere,
-    /// The process would stand still for longer than the user wants.
+    /// The downtime would exceed the user's limit.
     DowntimeExceeded = "downtime-exceeded" => StillHere,
-    /// The one who asked for it went away or called it off.
+    /// The client disconnected, or the migration was cancelled.
     Cancelled = "cancelled" => StillHere,
-    /// The destination could not build the process.
+    /// The destination could not restore the process.
     RestoreFailed = "restore-failed" => StillHere,
-    /// The source could not read the state of the process.
+    /// The source could not capture the state of the process.
     CaptureFailed = "capture-failed" => StillHere,
-    /// The process ended while it was being moved.
+    /// The process exited during the migration.
     ProcessDied = "process-died" => StillHere,
     /// The journal could not be written.
     JournalError = "journal-error" => StillHere,
-    /// A fault that a test asked for.
+    /// A test injected a fault.
     FaultInjected = "fault-injected" => StillHere,
-    /// Neither side knows yet how it ended.
+    /// The outcome is not known yet.
     InDoubt = "in-doubt" => InDoubt,
     /// There is no such migration.
     NoSuchMigration = "no-such-migration" => Failure,
-    /// What was asked cannot be done with this migration.
+    /// The requested decision is not possible for this migration.
     NotResolvable = "not-resolvable" => Failure,
-    /// An error of the operating system.
+    /// An operating system error.
     SystemError = "system-error" => Failure,
-    /// The file with the settings cannot be read.
+    /// The configuration file is unreadable or invalid.
     BadConfig = "bad-config" => Failure,
     /// The policy of one of the two hosts forbids it.
     Forbidden = "forbidden" => Permission,
-    /// The destination was drained, and takes nothing in.
+    /// The destination is drained and refuses incoming migrations.
     Drained = "drained" => StillHere,
-    /// The migration is past its point of no return.
+    /// The migration is past its commit point.
     TooLate = "too-late" => Failure,
-    /// Neither the command nor the settings name a host.
+    /// Neither the command line nor the configuration names a host.
     NoNodes = "no-nodes" => Usage,
-    /// What has come is not what the peer has sent just now.
+    /// A TLS record was modified or replayed.
     Tampered = "tampered" => Protocol,
     /// The command names a user that this host does not know.
     UnknownUser = "unknown-user" => Usage,
@@ -157,25 +157,25 @@ impl fmt::Display for FailureCode {
     }
 }
 
-/// One reason why a process cannot be moved, as it is shown and as it travels.
+/// One obstacle, as it is displayed and sent.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ObstacleReport {
     /// Stable kebab-case code.
     pub code: String,
-    /// What it is about: a descriptor, a path, a thread. Empty for the process as a whole.
+    /// What it concerns: a file descriptor, a path, a thread. Empty for the process as a whole.
     pub object: String,
-    /// The whole sentence.
+    /// The full message.
     pub message: String,
-    /// What can be done about it, empty if nothing is known.
+    /// The remedy, or empty if none is known.
     pub hint: String,
     /// Whether it stops the migration.
     pub severity: Severity,
-    /// Which host says so.
+    /// The host that reports it.
     pub side: Side,
 }
 
 impl ObstacleReport {
-    /// The same in words that are safe to show, whoever sent it.
+    /// Replaces control characters, so that a report from a peer is safe to print.
     pub fn sanitized(self) -> Self {
         Self {
             code: printable(&self.code),
@@ -192,10 +192,10 @@ impl ObstacleReport {
     }
 }
 
-/// Bytes of obstacles that are listed, so that every list fits into a message.
+/// Size limit of a list of obstacles in bytes, so that every list fits into a message.
 const MAX_LISTED_BYTES: usize = 256 * 1024;
 
-/// As many of the obstacles as fit into a message, those that refuse first, and at the end how many there are beyond.
+/// Returns as many of the obstacles as fit into a message, refusals first. A last entry counts those omitted.
 pub fn listed(mut obstacles: Vec<ObstacleReport>) -> Vec<ObstacleReport> {
     obstacles.sort_by_key(|obstacle| !obstacle.refuses());
     let mut bytes = 0usize;
@@ -226,32 +226,32 @@ pub fn listed(mut obstacles: Vec<ObstacleReport>) -> Vec<ObstacleReport> {
     obstacles
 }
 
-/// `text` without what a terminal would take for commands.
+/// Returns `text` with its control characters replaced, so that it cannot inject terminal escape sequences.
 pub fn printable(text: &str) -> String {
     text.chars()
         .map(|c| if c.is_control() { '\u{fffd}' } else { c })
         .collect()
 }
 
-/// How much an obstacle weighs.
+/// The severity of an obstacle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Severity {
-    /// The process could notice the difference, but it is moved.
+    /// The process is migrated, but could notice a difference.
     Note,
-    /// The process is not moved.
+    /// The process is not migrated.
     Refusal,
 }
 
-/// A host of a migration.
+/// The side of a migration on which an obstacle or failure arose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Side {
-    /// Where the process is.
+    /// The host that the process leaves.
     Source,
-    /// Where it goes.
+    /// The host that it goes to.
     Destination,
-    /// Only the comparison of the two shows it.
+    /// A difference between the two hosts.
     Both,
 }
 
@@ -265,7 +265,7 @@ impl fmt::Display for Side {
     }
 }
 
-/// Why something was not done, and who owns the process now.
+/// A failed operation: its cause, and which host owns the process afterwards.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("{message}")]
 pub struct Failure {
@@ -273,18 +273,19 @@ pub struct Failure {
     pub code: FailureCode,
     /// Who owns the process now.
     pub owner: Owner,
-    /// The phase in which it went wrong, empty if it was in none.
+    /// The phase that failed, or empty outside of any phase.
     pub phase: String,
-    /// Which side it went wrong on.
+    /// The side that failed.
     pub side: Option<Side>,
-    /// The whole sentence.
+    /// The full message.
     pub message: String,
-    /// What keeps the process from being moved, if that is the reason.
+    /// The obstacles, if they are the cause.
     pub obstacles: Vec<ObstacleReport>,
 }
 
 impl FailureCode {
-    /// This one, unless reading from a peer has failed with the kernel's `errno` for a record that is not authentic (net/tls/tls_sw.c).
+    /// Returns [`Self::Tampered`] if `errno` is that of a kTLS record that failed authentication (net/tls/tls_sw.c),
+    /// otherwise `self`.
     pub fn or_tampered(self, errno: Option<i32>) -> Self {
         match errno {
             Some(libc::EBADMSG) => Self::Tampered,
@@ -294,7 +295,7 @@ impl FailureCode {
 }
 
 impl Failure {
-    /// A failure before anything was decided: the source owns the process.
+    /// Creates a failure before the commit point: the source owns the process.
     pub fn new(code: FailureCode, message: impl Into<String>) -> Self {
         Self {
             code,
@@ -306,7 +307,7 @@ impl Failure {
         }
     }
 
-    /// The process cannot be moved.
+    /// Creates the failure for a process that `obstacles` keep from being migrated.
     pub fn not_movable(obstacles: Vec<ObstacleReport>) -> Self {
         let refusals: Vec<&ObstacleReport> = obstacles
             .iter()
@@ -322,19 +323,19 @@ impl Failure {
         }
     }
 
-    /// The same failure with another owner.
+    /// Sets the owner.
     pub fn owned_by(mut self, owner: Owner) -> Self {
         self.owner = owner;
         self
     }
 
-    /// The same failure, having happened on `side` unless it already says where.
+    /// Sets the side, unless it is already set.
     pub fn on(mut self, side: Side) -> Self {
         self.side.get_or_insert(side);
         self
     }
 
-    /// The same failure, having happened in `phase` unless it already says when.
+    /// Sets the phase, unless it is already set.
     pub fn in_phase(mut self, phase: &str) -> Self {
         if self.phase.is_empty() {
             self.phase = phase.to_owned();
@@ -342,7 +343,7 @@ impl Failure {
         self
     }
 
-    /// The same failure in words that are safe to show, whoever sent it.
+    /// Replaces control characters, so that a failure from a peer is safe to print.
     pub fn sanitized(self) -> Self {
         Self {
             phase: printable(&self.phase),
@@ -356,7 +357,7 @@ impl Failure {
         }
     }
 
-    /// How a command ends that failed like this.
+    /// Returns the exit status for this failure.
     pub fn exit_status(&self) -> ExitStatus {
         match self.owner {
             Owner::SourceRunning => self.code.exit_status(),

@@ -16,54 +16,54 @@ use std::io::Write;
 use zerocopy::FromBytes;
 use zerocopy::IntoBytes;
 
-/// The version that this agent speaks, as the header carries it.
+/// The protocol version of this agent, as the header carries it.
 pub const VERSION: u16 = ABI_VERSION as u16;
 
 /// A structure that is the body of one kind of message.
 pub trait Body: Serialize + DeserializeOwned {
-    /// The kind.
+    /// The message kind.
     const KIND: MessageKind;
 }
 
-/// One message, its body not yet interpreted.
+/// One message, with its body not yet decoded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Frame {
-    /// What it is.
+    /// The message kind.
     pub kind: MessageKind,
     /// The body.
     pub body: Vec<u8>,
 }
 
-/// Why there is no message.
+/// Why a message could not be read or written.
 #[derive(Debug, thiserror::Error)]
 pub enum FrameError {
     /// The connection was closed between two messages.
     #[error("the peer closed the connection")]
     Closed,
-    /// Nothing came in time.
-    #[error("the peer has fallen silent")]
+    /// A read or write timed out.
+    #[error("the peer timed out")]
     Silent,
     /// The connection failed, or was closed inside a message.
     #[error("the connection failed: {0}")]
     Io(io::Error),
-    /// The bytes are no message.
+    /// The bytes are not a valid message.
     #[error("the peer sent something that is not pmig's protocol: {0}")]
     Garbage(&'static str),
     /// The peer speaks another version.
     #[error("the peer speaks version {0} of the protocol, this host version {VERSION}")]
     Version(u16),
-    /// A message of this kind does not belong here.
+    /// The message kind is not valid at this point.
     #[error("the peer sent {found:?} where {expected:?} was expected")]
     Unexpected {
-        /// What came.
+        /// The kind received.
         found: MessageKind,
-        /// What should have come.
+        /// The kind expected.
         expected: MessageKind,
     },
-    /// The body is not what its kind says.
+    /// The body does not decode as its kind.
     #[error("the peer sent a {0:?} that cannot be read")]
     Body(MessageKind),
-    /// The peer says why it will not go on.
+    /// The peer aborted, for this reason.
     #[error("{0}")]
     Aborted(Box<Failure>),
 }
@@ -71,7 +71,7 @@ pub enum FrameError {
 impl From<io::Error> for FrameError {
     fn from(error: io::Error) -> Self {
         match error.kind() {
-            // What a read or write that takes longer than the timeout of its socket fails with.
+            // These are the errors for an expired socket timeout.
             io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => FrameError::Silent,
             _ => FrameError::Io(error),
         }
@@ -100,7 +100,7 @@ impl From<&FrameError> for Failure {
 }
 
 impl Frame {
-    /// The message with this body.
+    /// Encodes `body` as a message.
     pub fn of<T: Body>(body: &T) -> Result<Self, FrameError> {
         let body = postcard::to_stdvec(body).map_err(|_| FrameError::Body(T::KIND))?;
         Ok(Self {
@@ -109,7 +109,7 @@ impl Frame {
         })
     }
 
-    /// The body as a `T`. A peer's reasons to give up are an error.
+    /// Decodes the body as a `T`. An `Abort` from the peer becomes an error.
     pub fn parse<T: Body>(&self) -> Result<T, FrameError> {
         if self.kind == MessageKind::Abort && T::KIND != MessageKind::Abort {
             let abort: super::Abort = decode(self.kind, &self.body)?;
@@ -130,7 +130,7 @@ impl Frame {
         let Some((first, rest)) = bytes.split_first_mut() else {
             return Err(FrameError::Closed);
         };
-        // An end here is an orderly one.
+        // End of file before the first byte is an orderly close.
         loop {
             match reader.read(std::slice::from_mut(first)) {
                 Ok(0) => return Err(FrameError::Closed),
@@ -189,7 +189,7 @@ fn decode<T: DeserializeOwned>(kind: MessageKind, body: &[u8]) -> Result<T, Fram
     }
 }
 
-/// Reads a message and takes it for a `T`.
+/// Reads a message and decodes it as a `T`.
 pub fn read_body<T: Body>(reader: &mut (impl Read + ?Sized)) -> Result<T, FrameError> {
     Frame::read(reader)?.parse()
 }

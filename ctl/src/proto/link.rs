@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The control connection of a migration once both sides know each other: messages in order, and a peer that is lost is
-//! noticed in seconds even while nobody reads.
+//! The control connection of a migration after the handshake. It delivers messages in order, and its heartbeats detect
+//! a lost peer within seconds even while nobody reads.
 
 use super::frame::write_body;
 use super::Body;
@@ -27,17 +27,17 @@ use std::thread;
 use std::time::Duration;
 use std::time::Instant;
 
-/// Messages that wait to be taken; the peer has to wait when there are more.
+/// Capacity of the receive queue. When it is full, the peer blocks.
 const INBOX: usize = 8;
-/// How often a waiting receiver looks whether the migration was called off.
+/// How often a blocked receiver checks for cancellation.
 const CANCEL_POLL: Duration = Duration::from_millis(25);
 
-/// How a link watches its peer.
+/// The heartbeat settings of a link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LinkOptions {
-    /// How often the peer is told that this side is still here.
+    /// The interval between heartbeats.
     pub ping: Duration,
-    /// A peer that says nothing for so long is lost.
+    /// A peer that is silent for this long is considered lost.
     pub silence: Duration,
 }
 
@@ -50,7 +50,7 @@ impl Default for LinkOptions {
     }
 }
 
-/// A connection with a thread that reads and a thread that pings. Ends with the value.
+/// A connection with a reader thread and a heartbeat thread. Dropping it closes the connection.
 #[derive(Debug)]
 pub struct Link {
     writer: Arc<Mutex<Box<dyn Connection>>>,
@@ -60,7 +60,7 @@ pub struct Link {
     cancel: Cancel,
 }
 
-/// Tells the pinging thread to stop.
+/// Tells the heartbeat thread to stop.
 #[derive(Debug, Default)]
 struct Closed {
     flag: Mutex<bool>,
@@ -68,7 +68,7 @@ struct Closed {
 }
 
 impl Link {
-    /// Watches `connection`. When the peer is lost, `cancel` is thrown.
+    /// Starts the threads on `connection`. Trips `cancel` when the peer is lost.
     pub fn start(
         connection: Box<dyn Connection>,
         options: LinkOptions,
@@ -81,7 +81,7 @@ impl Link {
         let writer = Arc::new(Mutex::new(connection));
         let closed = Arc::new(Closed::default());
         let (sender, inbox) = sync_channel(INBOX);
-        // Made before the threads, so that they end with it whatever fails next.
+        // Created before the threads, so that its drop stops them if a later step fails.
         let link = Self {
             writer: writer.clone(),
             handle,
@@ -98,7 +98,7 @@ impl Link {
         Ok(link)
     }
 
-    /// The other host.
+    /// Returns the peer's host.
     pub fn peer(&self) -> String {
         self.handle.peer()
     }
@@ -120,28 +120,28 @@ impl Link {
         Ok(())
     }
 
-    /// Waits for a message, which must be a `T`, until `limit` has passed, the peer is lost, or the migration is called
-    /// off.
+    /// Waits for a message, which must be a `T`. Fails when `limit` has passed, the peer is lost or the migration is
+    /// cancelled.
     pub fn receive<T: Body>(&self, limit: Duration) -> Result<T, Failure> {
         Ok(self.frame(limit, true)?.parse()?)
     }
 
-    /// The same, after the point of no return.
+    /// Like [`Self::receive`], but ignores cancellation: for use after the commit point.
     pub fn receive_sealed<T: Body>(&self, limit: Duration) -> Result<T, Failure> {
         Ok(self.frame(limit, false)?.parse()?)
     }
 
-    /// The same for a message of any kind.
+    /// Like [`Self::receive`], for a message of any kind.
     pub fn receive_frame(&self, limit: Duration) -> Result<Frame, Failure> {
         self.frame(limit, true)
     }
 
-    /// The same for a message of any kind, after the point of no return.
+    /// Like [`Self::receive_sealed`], for a message of any kind.
     pub fn receive_sealed_frame(&self, limit: Duration) -> Result<Frame, Failure> {
         self.frame(limit, false)
     }
 
-    /// Receives a record stream of `length` bytes, which was announced and must not be longer than `limit`.
+    /// Receives a record stream of the announced `length`, which must not exceed `limit`.
     pub fn receive_records(
         &self,
         length: u64,
@@ -158,7 +158,7 @@ impl Link {
         loop {
             let frame = self.frame(time, true)?;
             if frame.kind != MessageKind::Records {
-                // Fails with the peer's reasons, or because the message does not belong here.
+                // Fails with the peer's abort reason, or because the message is unexpected.
                 frame.parse::<Ping>()?;
             }
             if frame.body.is_empty() {
@@ -182,12 +182,12 @@ impl Link {
         }
     }
 
-    /// Ends the connection, for the peer too.
+    /// Shuts the connection down in both directions.
     pub fn close(&self) {
         self.handle.shutdown();
     }
 
-    /// Waits until the peer has ended the connection, for at most `limit`.
+    /// Waits at most `limit` for the peer to close the connection.
     pub fn wait_for_end(&self, limit: Duration) {
         let begin = Instant::now();
         while limit
@@ -245,7 +245,7 @@ fn read_all(
             Err(error) => Some(Failure::from(error)),
         };
         let is_over = result.is_err();
-        // First the message, so that whoever waits for it hears the peer's own reason.
+        // Queue the message before tripping `cancel`, so that a blocked receiver gets the peer's own reason.
         let nobody_listens = inbox.send(result).is_err();
         if let Some(failure) = failure {
             cancel.trip(failure);
@@ -266,7 +266,7 @@ fn ping_until(closed: &Closed, writer: &Mutex<Box<dyn Connection>>, interval: Du
         flag = next;
         if !*flag && wait.timed_out() {
             drop(flag);
-            // The reader notices a connection that is gone.
+            // The reader thread reports a broken connection.
             if write_body(lock(writer).as_mut(), &Ping).is_err() {
                 return;
             }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! What the tool says to the agent of its own host, and what it hears. The reports are also what `--json` prints.
+//! Requests from `pmigctl` to the local agent, and the replies. The reports are also the `--json` output.
 
 use super::Body;
 use super::Failure;
@@ -20,9 +20,9 @@ use std::path::PathBuf;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Role {
-    /// The process is here and goes away.
+    /// The process leaves this host.
     Source,
-    /// The process comes here.
+    /// The process arrives on this host.
     Destination,
 }
 
@@ -53,26 +53,26 @@ impl fmt::Display for Role {
     }
 }
 
-/// What the tool asks for. One request a connection.
+/// A request to the local agent. Each connection carries one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Request {
-    /// Move processes. Answered by any number of [`Progress`] and then a [`Reply`]. The tool's end of the connection is
-    /// its interest: when it is closed before the commit point, the migration is called off.
+    /// Migrate processes. Answered by any number of [`Progress`] messages and then a [`Reply`]. Closing the connection
+    /// before the commit point cancels the migration.
     Migrate(MigrateRequest),
-    /// What goes on.
+    /// Report the agent's status.
     Status,
-    /// Decide a migration in doubt.
+    /// Resolve an in-doubt migration.
     Resolve {
-        /// Its name, or the beginning of its name.
+        /// Its ID, or a prefix of it.
         migration: String,
-        /// What becomes of the copy here.
+        /// What to do with the local copy.
         decision: Decision,
     },
-    /// Call a migration off, by its name or the beginning of that.
+    /// Cancel the migration with this ID or ID prefix.
     Cancel(String),
-    /// Tell all that happens from now on, by one [`Reply::Event`] after the other.
+    /// Stream all further events, each as a [`Reply::Event`].
     Events,
-    /// What follows is said by the agent of this other host, which root has let in.
+    /// Treat the rest of this connection as coming from the agent of this host, which has logged in as root over ssh.
     Relay(String),
 }
 
@@ -80,51 +80,51 @@ impl Body for Request {
     const KIND: MessageKind = MessageKind::Request;
 }
 
-/// Which files are copied, and which files of the destination a copy may take the place of.
+/// Which files are copied, and which files on the destination they may overwrite.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub enum CopyMode {
-    /// Only those in the memory of the source (tmpfs), which no other host can have, where there are none
+    /// Copy only missing tmpfs files, which no other host can have
     #[value(skip)]
     Memory,
-    /// Those that are older than the source's, and where there are none
+    /// Copy files that are missing or older on the destination
     Update,
-    /// Whatever is there under the same name, newer files too
+    /// Also overwrite files that are newer on the destination
     Replace,
 }
 
-/// How the memory of processes is moved.
+/// The memory transfer strategy that the user asks for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub enum StrategyName {
-    /// Whichever stops the processes for the shorter time
+    /// Choose for the shortest downtime: stop-and-copy for small processes, otherwise hybrid
     #[default]
     Auto,
-    /// Freeze them, and send all of it
+    /// Freeze the processes, then send all memory
     StopAndCopy,
-    /// Send it while they run, and then again what they have written to
+    /// Send memory while the processes run, then resend dirty pages in rounds
     PreCopy,
-    /// Let them run there at once, and bring them memory as they need it
+    /// Resume on the destination at once and fetch pages from the source on demand
     PostCopy,
-    /// Send it while they run; what they write to meanwhile comes as they need it
+    /// Pre-copy, then post-copy for the pages that are still dirty
     Hybrid,
-    /// Write it to a directory that both hosts have (`--store`); it comes from there as they need it
+    /// Write memory to a shared directory (`--store`), from which the destination pages it in on demand
     Flush,
 }
 
-/// What goes along with processes because the user wants it.
+/// Host resources that the user wants moved with the processes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Luggage {
-    /// Files that the destination lacks; without it, only those that are in the memory of this host.
+    /// Which files to copy. With `None`, only tmpfs files are copied.
     pub copies: Option<CopyMode>,
-    /// Addresses of this host, besides those that are the processes' own.
+    /// IP addresses to move, in addition to those that belong to the processes alone.
     pub addresses: Vec<IpAddr>,
 }
 
-/// Move processes.
+/// A request to migrate processes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MigrateRequest {
-    /// What is moved.
+    /// The processes to migrate.
     pub target: Target,
     /// Name or address of the destination.
     pub host: String,
@@ -132,54 +132,54 @@ pub struct MigrateRequest {
     pub port: u16,
     /// Stop before anything is changed.
     pub dry_run: bool,
-    /// What goes along.
+    /// Files and addresses to move with them.
     pub luggage: Luggage,
-    /// How their memory is moved.
+    /// The memory transfer strategy.
     pub strategy: StrategyName,
-    /// A directory that both hosts have, for [`StrategyName::Flush`].
+    /// The shared directory for [`StrategyName::Flush`].
     pub store: Option<PathBuf>,
-    /// On how many connections pages go; the agent chooses without.
+    /// The number of page streams. With `None` the agent chooses.
     pub streams: Option<u8>,
-    /// Give up after this time.
+    /// Abort if the migration has not committed after this time.
     pub timeout_ms: Option<u64>,
-    /// Give up if it would stand still for longer than this time.
+    /// Abort if the downtime would exceed this.
     pub max_downtime_ms: Option<u64>,
-    /// Who asks, if it is not root. The agent finds that out, nobody tells it.
+    /// The requesting user, unless root. Never sent: the agent takes it from `SO_PEERCRED`.
     #[serde(skip)]
     pub user: Option<User>,
 }
 
-/// What an administrator decides about the copy on this host.
+/// An administrator's decision about the copy on this host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Decision {
-    /// It runs.
+    /// Resume it.
     RunHere,
-    /// It is killed.
+    /// Kill it.
     KillHere,
 }
 
-/// Something that happened on the way.
+/// A progress event of a migration.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Progress {
-    /// The migration has a name.
+    /// The migration has been given this ID.
     Started(MigrationId),
     /// A phase began.
     Phase(String),
-    /// Memory is sent while the processes run, once more what they have written to since.
+    /// A pre-copy round began.
     Round {
         /// Counted from 1.
         number: u32,
-        /// Bytes that are sent now.
+        /// Bytes to send in this round.
         bytes: u64,
-        /// What the link has carried so far, bytes a second, if that is known.
+        /// The link's rate so far in bytes per second, if known.
         rate: Option<u64>,
     },
-    /// Memory that is moved, of what has to be moved.
+    /// Progress of the memory transfer.
     Bytes {
-        /// Moved.
+        /// Bytes transferred.
         done: u64,
-        /// Of so many.
+        /// Bytes to transfer in total.
         total: u64,
     },
 }
@@ -191,17 +191,17 @@ impl Body for Progress {
 /// The result of a request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reply {
-    /// The process runs there.
+    /// The process runs on the destination.
     Migrated(MigrationReport),
-    /// What goes on.
+    /// The agent's status.
     Status(StatusReport),
-    /// The migration is decided.
+    /// The migration is resolved.
     Resolved(MigrationId),
-    /// It was not done.
+    /// The request failed.
     Failed(Failure),
-    /// The migration is being undone.
+    /// The migration is being rolled back.
     Cancelled(MigrationId),
-    /// Something has happened.
+    /// One event of the event stream.
     Event(Event),
 }
 
@@ -209,34 +209,34 @@ impl Body for Reply {
     const KIND: MessageKind = MessageKind::Reply;
 }
 
-/// Something that happens on a host.
+/// An event in an agent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Event {
-    /// The first of all: what goes on already.
+    /// The current status. Always the first event.
     Status(StatusReport),
     /// A phase of a migration begins.
     Phase(ActiveMigration),
-    /// A migration is over, as the history has it.
+    /// A migration ended, with this history record.
     End(Past),
 }
 
-/// A migration that succeeded, or would have.
+/// The report of a successful migration or dry run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MigrationReport {
-    /// Its name.
+    /// The migration's ID.
     pub migration: Option<MigrationId>,
-    /// The process on the source.
+    /// The PID on the source.
     pub pid: u32,
-    /// The destination as it was asked for.
+    /// The destination, as requested.
     pub destination: String,
-    /// The process on the destination.
+    /// The PID on the destination.
     pub destination_pid: u32,
-    /// How its memory was moved.
+    /// The memory transfer strategy that was used.
     pub strategy: String,
-    /// Why so, if the user has not chosen that.
+    /// Why it was used, if the user left the choice to the agent.
     pub strategy_reason: String,
-    /// Nothing was moved, this only says that it could be.
+    /// Whether this was a dry run, which migrates nothing.
     pub dry_run: bool,
     /// From the last instruction on the source to the first on the destination, microseconds. A dry run estimates it.
     pub downtime_us: u64,
@@ -246,17 +246,17 @@ pub struct MigrationReport {
     pub bytes: u64,
     /// Pages sent.
     pub pages: u64,
-    /// How many of them were sent while the process ran.
+    /// How many of those were pre-copied.
     pub pages_ahead: u64,
-    /// On how many connections they went.
+    /// The number of page streams.
     pub streams: u8,
-    /// Pages that hold only zeros and were not sent.
+    /// Zero pages, which were not sent.
     pub zero_pages: u64,
     /// How long each phase took on the source.
     pub phases: Vec<PhaseTime>,
-    /// What is different there, and what the process could notice.
+    /// Differences on the destination that the process could notice.
     pub notes: Vec<String>,
-    /// Obstacles that do not refuse.
+    /// Obstacles that are only notes.
     pub obstacles: Vec<ObstacleReport>,
 }
 
@@ -269,18 +269,18 @@ pub struct PhaseTime {
     pub time_us: u64,
 }
 
-/// What goes on at a host.
+/// The status of an agent.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StatusReport {
     /// Version of the agent.
     pub agent: String,
-    /// The agent takes nothing new.
+    /// Whether the agent is shutting down and accepts no new migrations.
     pub stopping: bool,
-    /// The host was drained, and takes nothing in.
+    /// Whether the host is drained and refuses incoming migrations.
     pub drained: bool,
-    /// Memory that is there for more processes, bytes.
+    /// Available memory, in bytes.
     pub available_bytes: u64,
-    /// Migrations that go on.
+    /// Migrations in progress.
     pub active: Vec<ActiveMigration>,
     /// Migrations whose outcome this host does not know.
     pub in_doubt: Vec<DoubtfulMigration>,
@@ -288,50 +288,50 @@ pub struct StatusReport {
     pub sessions: Vec<SessionReport>,
 }
 
-/// A migration that goes on.
+/// A migration in progress.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ActiveMigration {
-    /// Its name.
+    /// Its ID.
     pub migration: MigrationId,
     /// Which side this host is.
     pub role: Role,
-    /// The process on the source.
+    /// The PID on the source.
     pub pid: u32,
     /// The other host.
     pub peer: String,
-    /// Where it is.
+    /// The current phase.
     pub phase: String,
-    /// For how long it has been going on, milliseconds.
+    /// Time since it began, in milliseconds.
     pub age_ms: u64,
-    /// Memory that is moved in this phase, as far as this side knows, bytes.
+    /// Bytes of memory transferred in this phase, as far as this side knows.
     pub done_bytes: u64,
-    /// Of so many.
+    /// Bytes to transfer in this phase.
     pub total_bytes: u64,
 }
 
 /// A migration whose outcome is not known here.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DoubtfulMigration {
-    /// Its name.
+    /// Its ID.
     pub migration: MigrationId,
     /// Which side this host is.
     pub role: Role,
-    /// The process on this host.
+    /// The PID on this host.
     pub pid: u32,
     /// The other host.
     pub peer: String,
     /// Whether a frozen copy is here.
     pub copy_here: bool,
-    /// How often the other host was asked.
+    /// How many times the peer has been queried.
     pub attempts: u32,
-    /// What the last attempt said.
+    /// The error of the last query.
     pub last_error: String,
 }
 
 /// A session of the kernel module.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SessionReport {
-    /// Its number.
+    /// The session ID.
     pub session: u32,
     /// Its migration.
     pub migration: MigrationId,
@@ -339,7 +339,7 @@ pub struct SessionReport {
     pub role: Role,
     /// `open`, `frozen`, `committed` or `ended`.
     pub state: String,
-    /// The process, 0 while there is none.
+    /// The PID, or 0 while the session has no process.
     pub pid: u32,
     /// How many of its threads are parked.
     pub threads: u32,

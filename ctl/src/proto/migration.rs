@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The name that a migration has everywhere.
+//! The ID of a migration.
 
 use serde::Deserialize;
 use serde::Deserializer;
@@ -8,27 +8,27 @@ use serde::Serializer;
 use std::fmt;
 use std::str::FromStr;
 
-/// Names a migration on both hosts, in both modules and both journals. Random, so that no two are ever the same.
+/// Identifies a migration on both hosts, in both modules and both journals. Random, and therefore unique.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MigrationId([u8; 16]);
 
 impl MigrationId {
-    /// Stands for a name that is not told.
+    /// Stands in for an ID that is withheld.
     pub const HIDDEN: Self = Self([0; 16]);
 
-    /// A new one.
+    /// Generates a new ID.
     pub fn random() -> Result<Self, getrandom::Error> {
         let mut bytes = [0; 16];
         getrandom::fill(&mut bytes)?;
         Ok(Self(bytes))
     }
 
-    /// The one with these bytes.
+    /// Creates the ID with these bytes.
     pub const fn from_bytes(bytes: [u8; 16]) -> Self {
         Self(bytes)
     }
 
-    /// Its bytes.
+    /// Returns the ID's bytes.
     pub const fn as_bytes(&self) -> &[u8; 16] {
         &self.0
     }
@@ -48,7 +48,7 @@ impl fmt::Debug for MigrationId {
 
 /// The text is not 32 hexadecimal digits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("not the name of a migration: 32 hexadecimal digits are")]
+#[error("not a migration ID: expected 32 hexadecimal digits")]
 pub struct ParseMigrationIdError;
 
 impl FromStr for MigrationId {

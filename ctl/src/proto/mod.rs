@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! What two agents say to each other, and what the tool says to its agent. [`pmig_wire::message`] says how it is framed
-//! and in which order it is said.
+//! The messages between two agents, and between `pmigctl` and its agent. [`pmig_wire::message`] specifies their framing
+//! and order.
 #![forbid(unsafe_code)]
 
 mod body;

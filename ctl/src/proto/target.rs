@@ -1,32 +1,32 @@
 // SPDX-License-Identifier: GPL-2.0
-//! What is to be moved.
+//! The target of a migration: which processes it moves.
 
 use serde::Deserialize;
 use serde::Serialize;
 use std::fmt;
 use std::str::FromStr;
 
-/// Processes that are moved together. Whoever is named, all processes below come along.
+/// Processes that migrate together. Their descendants are always included.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Target {
     /// A process of this host, by its PID.
     Process(u32),
     /// All processes of a session.
     Session(u32),
-    /// All processes in a control group (version 2) and below it, as in `/proc/PID/cgroup`.
+    /// All processes in or below a cgroup (v2), written as in `/proc/PID/cgroup`.
     Cgroup(String),
     /// All processes of a systemd unit.
     Unit(String),
-    /// The processes of a container of podman.
+    /// The processes of a podman container.
     Container(String),
 }
 
-/// A text that names nothing that can be moved.
+/// The text is not a valid target.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("`{0}` is neither a PID nor session:SID, cgroup:PATH, unit:NAME, container:NAME or the name of a unit")]
 pub struct ParseTargetError(String);
 
-/// What names of units end with, of those that have processes.
+/// Suffixes of the unit types that have processes.
 const UNITS: [&str; 3] = [".service", ".scope", ".slice"];
 
 impl FromStr for Target {
@@ -67,7 +67,7 @@ impl fmt::Display for Target {
 }
 
 impl Target {
-    /// The PID, if it is a single process, else 0.
+    /// Returns the PID of a [`Target::Process`], otherwise 0.
     pub fn pid(&self) -> u32 {
         match self {
             Self::Process(pid) => *pid,
