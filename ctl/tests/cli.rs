@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The command line without an agent and without a module: exit codes, help, and where what is printed.
+//! The command line without an agent or a module: exit codes, help, and the use of stdout and stderr.
 
 use assert_cmd::Command;
 use pmig_ctl::cli::ExitStatus;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Whatever arrives at an agent's port: a clear answer, and the agent goes on.
+//! Malformed input on an agent's port gets a clear answer, and the agent keeps working.
 
 mod common;
 
@@ -52,7 +52,7 @@ fn hello(purpose: Purpose) -> Hello {
     }
 }
 
-/// The agent has ended the connection, and takes another.
+/// Checks that the agent has closed `connection` and accepts another.
 fn is_refused(host: &Host, mut connection: Box<dyn Connection>) {
     let mut rest = Vec::new();
     let _ = connection.read_to_end(&mut rest);
@@ -151,7 +151,7 @@ fn pages_for_nobody_are_refused() {
     }
 }
 
-/// Bytes that look more or less like a conversation.
+/// Generates byte streams that roughly follow the protocol.
 fn conversation() -> impl Strategy<Value = Vec<u8>> {
     let kind = prop_oneof![
         4 => proptest::sample::select(MessageKind::ALL.to_vec()).prop_map(|kind| kind as u16),
@@ -208,7 +208,7 @@ fn a_thousand_odd_conversations_change_nothing() {
     runner
         .run(&conversation(), |bytes| {
             let mut connection = call(&b);
-            // The agent may have ended the connection before all is written.
+            // The agent may close the connection before everything is written.
             let _ = connection.write_all(&bytes);
             connection.shutdown();
             Ok(())

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The whole protocol between two agents on imitated machines: whatever fails, exactly one copy runs.
+//! The whole protocol between two agents on fake machines: whatever fails, exactly one copy runs.
 
 mod common;
 
@@ -54,7 +54,7 @@ fn a_process_moves_there_and_back() {
     assert!(runs_on_source("back", &a, &b));
 }
 
-/// Lets `fault` happen, puts the agents back on their feet, and looks.
+/// Injects `fault`, restarts a killed agent, and checks that exactly one copy runs.
 fn survive(fault: &str) {
     let faults = [fault];
     let (source_faults, destination_faults): (&[&str], &[&str]) = if fault.starts_with("source") {
@@ -218,7 +218,7 @@ fn what_is_refused_for_a_moment_is_frozen_again() {
     let report = a.migrate(PID, "b").expect("moved");
     settle("moved", &a, &b);
     assert!(!runs_on_source("moved", &a, &b));
-    // Each phase is told once.
+    // Each phase is reported once.
     assert_eq!(report.phases.len(), Phase::ALL.len());
 }
 
@@ -253,7 +253,7 @@ fn a_dry_run_moves_nothing() {
 }
 
 #[test]
-fn who_cannot_be_reached_is_named() {
+fn an_unreachable_host_is_named() {
     let (network, a, _b) = two_hosts(&[], &[]);
     assert_eq!(
         a.migrate(PID, "c").expect_err("nobody").code,
@@ -275,7 +275,7 @@ fn who_cannot_be_reached_is_named() {
 }
 
 #[test]
-fn whoever_asked_can_call_it_off_in_every_phase_before_the_commit() {
+fn the_client_can_cancel_in_every_phase_before_the_commit() {
     for phase in Phase::ALL
         .into_iter()
         .filter(|phase| phase.is_before_commit())
@@ -308,7 +308,7 @@ fn whoever_asked_can_call_it_off_in_every_phase_before_the_commit() {
     }
 }
 
-/// Moves the process, and cuts the network at the moment in which the decision has been written but not told.
+/// Starts a migration, and cuts the network after the commit is journaled but before it is sent.
 fn cut_at_the_decision() -> (Network, Host, Host) {
     let (network, a, b) = two_hosts(&["source:thaw:delay=400"], &[]);
     let failure = thread::scope(|scope| {
@@ -376,7 +376,7 @@ fn the_source_may_lose_its_power_while_in_doubt() {
 }
 
 #[test]
-fn a_destination_without_memory_decides_nothing() {
+fn a_destination_without_its_journal_decides_nothing() {
     let (network, a, mut b) = cut_at_the_decision();
     b.kill();
     b.fake.reboot();
@@ -402,7 +402,8 @@ fn a_destination_without_memory_decides_nothing() {
 fn a_copy_is_not_said_to_run_before_it_does() {
     let (network, a, mut b) = cut_at_the_decision();
     b.kill();
-    // As if that agent had died between its note and the deed. The next one can do neither at first.
+    // Simulate an agent that died between the journal write and the thaw. The next one at first fails to adopt and to
+    // thaw.
     let journal = Journal::open(b.dir.path()).expect("a journal");
     for (migration, entry) in journal.entries() {
         let state = State::Running;

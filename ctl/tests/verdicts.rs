@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0
-//! What `explain`, `drain` and `doctor` say and how they end, as far as that needs no module and no agent.
+//! The output and exit codes of `explain`, `drain` and `doctor`, as far as they need no module and no agent.
 #![forbid(unsafe_code)]
 
 use assert_cmd::cargo::cargo_bin_cmd;
 use assert_cmd::Command;
 use serde_json::Value;
 
-/// Above what any kernel gives.
+/// A PID that no kernel assigns (`PID_MAX_LIMIT`).
 const NOBODY: &str = "4194304";
 
 fn pmigctl(arguments: &[&str]) -> Command {

@@ -420,7 +420,7 @@ fn moved_on(cluster: &Cluster) -> Result<()> {
     drop(first);
     let log = agents.log(1)?;
     ensure!(
-        log.contains("lacks memory"),
+        log.contains("waiting for post-copy to complete"),
         "all had come before: {report}\n{log}"
     );
     cluster.limit_link(0, 0)?;
@@ -595,7 +595,7 @@ fn slow(cluster: &Cluster) -> Result<()> {
     let (ahead, all) = (number("pages_ahead"), number("pages"));
     println!("          {ahead} of {all} pages came ahead");
     let log = agents.log(0)?;
-    ensure!(log.contains("write faster"), "{report}\n{log}");
+    ensure!(log.contains("dirty memory faster"), "{report}\n{log}");
     workload.finish(cluster.guest(1))?;
     Ok(())
 }

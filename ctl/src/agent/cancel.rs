@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! How a migration is called off from outside, until it is too late.
+//! Cancellation of a migration from other threads, up to the commit point.
 
 use crate::proto::Failure;
 use crate::transport::Connection;
@@ -8,8 +8,8 @@ use std::sync::Mutex;
 use std::sync::MutexGuard;
 use std::sync::PoisonError;
 
-/// A switch that many hold: the one who asked for the migration, its time limit, the link to the peer, the agent that is
-/// told to stop. Who throws it first gives the reason; after [`Cancel::seal`] nobody can.
+/// A cancellation token, shared by the client, the timeout, the control link and agent shutdown. The first to trip it
+/// supplies the reason. After [`Cancel::seal`] it cannot be tripped.
 #[derive(Clone, Debug, Default)]
 pub struct Cancel {
     inner: Arc<Mutex<State>>,
@@ -25,7 +25,7 @@ struct State {
 }
 
 impl Cancel {
-    /// A switch that nobody has thrown.
+    /// Creates a token that is not tripped.
     pub fn new() -> Self {
         Self::default()
     }
@@ -34,8 +34,8 @@ impl Cancel {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A switch for the next of several attempts. It is thrown with this one; what ends only the attempt leaves this one as it
-    /// is. Fails if the migration was called off.
+    /// Returns a child token for the next attempt. Tripping this token trips the child, but not the other way round.
+    /// Fails if the migration was cancelled.
     pub fn attempt(&self) -> Result<Cancel, Failure> {
         let mut state = self.state();
         if let Some(reason) = &state.reason {
@@ -46,8 +46,8 @@ impl Cancel {
         Ok(attempt)
     }
 
-    /// Calls the migration off. Every guarded connection is shut down, so that whoever waits on one comes back. Says
-    /// whether this was in time.
+    /// Cancels the migration, and shuts down every guarded connection to wake the threads blocked on it. Returns
+    /// `false` if the token is sealed.
     pub fn trip(&self, reason: Failure) -> bool {
         let mut state = self.state();
         let is_too_late = |attempt: &Cancel| !attempt.trip(reason.clone());
@@ -63,12 +63,12 @@ impl Cancel {
         true
     }
 
-    /// Fails with the reason once the switch is thrown.
+    /// Fails with the reason if the token is tripped.
     pub fn check(&self) -> Result<(), Failure> {
         self.state().reason.clone().map_or(Ok(()), Err)
     }
 
-    /// The point of no return: from here on nobody can call it off. Fails if somebody already has.
+    /// Marks the commit point, after which the migration cannot be cancelled. Fails if it already was.
     pub fn seal(&self) -> Result<(), Failure> {
         let mut state = self.state();
         if let Some(reason) = &state.reason {
@@ -78,7 +78,7 @@ impl Cancel {
         Ok(())
     }
 
-    /// Lets the switch shut `connection` down while the guard lives.
+    /// Has `connection` shut down on cancellation, until the guard is dropped.
     pub fn guard(&self, connection: &dyn Connection) -> std::io::Result<CancelGuard> {
         let handle = connection.try_clone()?;
         let mut state = self.state();
@@ -95,7 +95,7 @@ impl Cancel {
     }
 }
 
-/// While it lives, a [`Cancel`] shuts its connection down when it is thrown.
+/// Keeps a connection registered with a [`Cancel`], which shuts it down when tripped.
 #[derive(Debug)]
 pub struct CancelGuard {
     cancel: Cancel,
@@ -117,7 +117,7 @@ mod tests {
     use crate::proto::FailureCode;
 
     #[test]
-    fn the_first_reason_holds_and_a_sealed_switch_stays() {
+    fn the_first_reason_wins_and_a_sealed_token_cannot_be_tripped() {
         let cancel = Cancel::new();
         assert_eq!(cancel.check(), Ok(()));
         let reason = Failure::new(FailureCode::Cancelled, "first");

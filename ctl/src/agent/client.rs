@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Asking the agent of this host.
+//! The client of the local agent's request socket.
 
 use crate::proto::write_body;
 use crate::proto::Decision;
@@ -21,7 +21,7 @@ use std::io;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 
-/// A connection to the agent of this host. One request each.
+/// A connection to the local agent, for one request.
 #[derive(Debug)]
 pub struct Client {
     stream: UnixStream,
@@ -39,7 +39,7 @@ impl Client {
                 ),
                 io::ErrorKind::PermissionDenied => Failure::new(
                     FailureCode::PermissionDenied,
-                    format!("only root may ask the agent for something ({at}: {error})"),
+                    format!("only root may connect to the agent ({at}: {error})"),
                 ),
                 _ => Failure::new(FailureCode::SystemError, format!("{at}: {error}")),
             }
@@ -47,7 +47,7 @@ impl Client {
         Ok(Self { stream })
     }
 
-    /// Moves a process. Dropping everything half-way, as a killed tool does, calls it off.
+    /// Migrates a process. Closing the connection midway, as a killed `pmigctl` does, cancels the migration.
     pub fn migrate(
         mut self,
         request: &MigrateRequest,
@@ -70,7 +70,7 @@ impl Client {
         }
     }
 
-    /// What goes on.
+    /// Returns the agent's status.
     pub fn status(self) -> Result<StatusReport, Failure> {
         match self.ask(&Request::Status)? {
             Reply::Status(report) => Ok(report),
@@ -78,7 +78,7 @@ impl Client {
         }
     }
 
-    /// Decides a migration in doubt.
+    /// Resolves an in-doubt migration.
     pub fn resolve(self, migration: &str, decision: Decision) -> Result<MigrationId, Failure> {
         match self.ask(&Request::Resolve {
             migration: migration.to_owned(),
@@ -89,7 +89,7 @@ impl Client {
         }
     }
 
-    /// Calls a migration off.
+    /// Cancels a migration.
     pub fn cancel(self, migration: &str) -> Result<MigrationId, Failure> {
         match self.ask(&Request::Cancel(migration.to_owned()))? {
             Reply::Cancelled(migration) => Ok(migration),
@@ -97,7 +97,7 @@ impl Client {
         }
     }
 
-    /// All that happens from now on. Only a failure ends that.
+    /// Subscribes to events. The returned function blocks for the next one; the stream ends only with a failure.
     pub fn events(mut self) -> Result<impl FnMut() -> Result<Event, Failure>, Failure> {
         write_body(&mut self.stream, &Request::Events).map_err(gone)?;
         Ok(
@@ -108,7 +108,7 @@ impl Client {
         )
     }
 
-    /// Becomes a connection of the agent of the host `from`.
+    /// Turns this into a peer connection from the agent of the host `from`.
     pub fn relay(mut self, from: &str) -> Result<UnixStream, Failure> {
         write_body(&mut self.stream, &Request::Relay(from.to_owned())).map_err(gone)?;
         Ok(self.stream)
@@ -120,7 +120,7 @@ impl Client {
     }
 }
 
-/// An agent that ends the connection has done nothing.
+/// Maps a closed connection to `NoAgent`: an agent that closes it has done nothing.
 fn gone(error: FrameError) -> Failure {
     match error {
         FrameError::Closed | FrameError::Silent | FrameError::Io(_) => Failure::new(
@@ -136,7 +136,7 @@ pub(super) fn unexpected(reply: Reply) -> Failure {
         Reply::Failed(failure) => failure,
         _ => Failure::new(
             FailureCode::ProtocolError,
-            "the agent answered something that was not asked",
+            "the agent sent an unexpected reply",
         ),
     }
 }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The destination's side of a migration, from the hello to the end.
+//! The destination's side of a migration, from the handshake to the release.
 
 use super::doubt::Doubt;
 use super::page_link::PageLink;
@@ -59,15 +59,15 @@ use std::thread;
 use std::time::Duration;
 use std::time::Instant;
 
-/// How long the source may take between two steps that cost it nothing.
+/// How long the source may take between two steps that need no real work.
 const STEP_LIMIT: Duration = Duration::from_secs(60);
-/// How long to wait for the last word of the source, which changes nothing any more.
+/// How long to wait for the source's `Released`, which does not affect the outcome.
 const RELEASED_LIMIT: Duration = Duration::from_secs(10);
-/// How long the source's decision is waited for before it is asked for.
+/// How long to wait for the source's decision before querying it.
 const DECISION_LIMIT: Duration = Duration::from_secs(30);
 
-/// Takes a process in that the other end of `connection` sends. Both sides have said hello.
-pub(crate) fn take_in(
+/// Receives a migration on `connection`, after the handshake.
+pub(crate) fn receive_migration(
     agent: &Agent,
     connection: Box<dyn Connection>,
     hello: &Hello,
@@ -105,14 +105,14 @@ pub(crate) fn take_in(
     result
 }
 
-/// Tells the source why this side does not go on, if it still hears.
+/// Sends the source the reason for aborting, if the link is still up.
 fn abort(agent: &Agent, link: &Link, failure: &Failure) {
     if !agent.is_ended() {
         let _ = link.send(&Abort(failure.clone()));
     }
 }
 
-/// Answers what another host wants to know about this one and about a process that might come.
+/// Answers an inspection: reports this host's obstacles to an offered process.
 pub(crate) fn inspect(
     agent: &Agent,
     connection: Box<dyn Connection>,
@@ -125,7 +125,7 @@ pub(crate) fn inspect(
         let mut obstacles = agent.machine.compare(&hello.facts, Role::Destination)?;
         let policy = agent.options.config.read()?.peer(&peer);
         let (_, survey) = receive_offer(&link, &policy)?;
-        policy::ensure_welcome(&policy)?;
+        policy::ensure_permitted(&policy)?;
         agent.options.cordon.ensure_lifted()?;
         obstacles.extend(judge(agent, &policy, &survey)?.1);
         link.send(&Obstacles(listed(obstacles)))
@@ -134,26 +134,26 @@ pub(crate) fn inspect(
     if let Err(failure) = &result {
         let _ = link.send(&Abort(failure.clone()));
     }
-    // The other side ends the connection when it has read that.
+    // The peer closes the connection once it has read the answer.
     let _ = link.receive::<Abort>(STEP_LIMIT);
     result
 }
 
-/// What processes may have here, and what stands against them.
+/// Returns the limits that apply to the offered processes, and this host's obstacles to them.
 fn judge(
     agent: &Agent,
     policy: &PeerPolicy,
     survey: &Survey,
 ) -> Result<(Allowance, Vec<ObstacleReport>), Failure> {
     let (allowance, mut all) = Allowance::choose(policy, survey)?;
-    // To see whether they could be made, their mounts and networks are: not for who may not send them.
+    // The check creates their mounts and network namespaces on trial. Skip it for a peer that may not send them.
     if !all.iter().any(ObstacleReport::refuses) || policy.users.is_none() {
         all.extend(agent.machine.receive(survey)?);
     }
     Ok((allowance, all))
 }
 
-/// Answers questions for the time until an offer comes, and takes its records.
+/// Answers time requests until an offer arrives, then receives its records.
 fn receive_offer(link: &Link, policy: &PeerPolicy) -> Result<(Offer, Survey), Failure> {
     let begin = Instant::now();
     loop {
@@ -170,7 +170,7 @@ fn receive_offer(link: &Link, policy: &PeerPolicy) -> Result<(Offer, Survey), Fa
     }
 }
 
-/// Takes an offer with its records.
+/// Parses an offer and receives its records.
 fn take_offer(link: &Link, frame: &Frame, policy: &PeerPolicy) -> Result<(Offer, Survey), Failure> {
     let offer: Offer = frame.parse()?;
     let records = link.receive_records(offer.length, max_records(policy), STEP_LIMIT)?;
@@ -201,7 +201,7 @@ struct DestinationRun<'a> {
 
 impl DestinationRun<'_> {
     fn run(mut self) -> Result<(), Failure> {
-        // At once: the clocks are compared.
+        // First, because the comparison includes the clocks.
         let machine = &self.agent.machine;
         let differences = machine.compare(&self.hello.facts, Role::Destination)?;
         let survey = self.negotiate()?;
@@ -220,7 +220,7 @@ impl DestinationRun<'_> {
         self.decide(ready)
     }
 
-    /// All from the admission up to the decision.
+    /// Runs the phases between admission and commit.
     fn build(
         &mut self,
         survey: &Survey,
@@ -238,7 +238,8 @@ impl DestinationRun<'_> {
             self.rebuild(&mut held)
         };
         fill().map_err(|failure| {
-            // Before the vessel is taken apart, which may take seconds: the processes stand still until the source hears this.
+            // Abort before tearing down the vessel, which may take seconds: the processes stay frozen until the source
+            // is told.
             abort(self.agent, self.link, &failure);
             // The source answers with its own reason if it had one.
             reason_or(&self.cancel, failure)
@@ -256,8 +257,8 @@ impl DestinationRun<'_> {
         })
     }
 
-    /// Says what stands against the process, and waits whether it comes, or is described anew. A source that
-    /// stays away now has nothing to be told.
+    /// Reports the obstacles, then waits for `Prepare` or a new offer. Returns `None` if the source aborts, which needs
+    /// no reply.
     fn admit(
         &mut self,
         mut survey: Survey,
@@ -292,18 +293,18 @@ impl DestinationRun<'_> {
         let (agent, link, migration) = (self.agent, self.link, self.migration);
         let (active, cancel) = (self.active, &self.cancel);
         self.phases.run(Phase::Prepare, |_| {
-            if prepare.store.is_some() && allowance.guest.is_some() {
-                let text = "the destination reads a store only for root";
+            if prepare.store.is_some() && allowance.unprivileged.is_some() {
+                let text = "the destination reads a page store only for root";
                 return Err(Failure::new(FailureCode::Forbidden, text));
             }
             let container =
                 link.receive_records(prepare.container, max_records(self.policy), STEP_LIMIT)?;
-            // While this thread sees what this host does.
-            let shelf = prepare.store.as_deref().map(|store| {
+            // Open the store while this thread is still in the host's mount namespace.
+            let page_store = prepare.store.as_deref().map(|store| {
                 let found = Shelf::find(store, migration);
                 found.map_err(no_store(store))
             });
-            let shelf = shelf.transpose()?;
+            let page_store = page_store.transpose()?;
             let mut vessel = agent.machine.destination(
                 migration,
                 &survey.records,
@@ -311,8 +312,8 @@ impl DestinationRun<'_> {
                 &container,
                 allowance,
             )?;
-            if let Some(shelf) = shelf {
-                vessel.use_shelf(shelf);
+            if let Some(page_store) = page_store {
+                vessel.use_shelf(page_store);
             }
             let ahead = prepare.ahead != 0 && vessel.has_room(prepare.ahead);
             if prepare.later || prepare.store.is_some() {
@@ -339,7 +340,7 @@ impl DestinationRun<'_> {
         })
     }
 
-    /// Takes so many connections for pages, and memory of processes that run if some `comes`.
+    /// Accepts `streams` page connections, and receives pre-copied memory if any `comes`.
     fn precopy(
         &mut self,
         vessel: &mut dyn Destination,
@@ -362,7 +363,7 @@ impl DestinationRun<'_> {
         })
     }
 
-    /// Waits for the frozen process.
+    /// Waits for the records of the frozen processes.
     fn freeze(&mut self) -> Result<Captured, Failure> {
         let (link, limit) = (self.link, self.agent.options.step_limit);
         self.phases.run(Phase::Freeze, |_| {
@@ -386,7 +387,7 @@ impl DestinationRun<'_> {
     ) -> Result<(), Failure> {
         let (agent, link, migration) = (self.agent, self.link, self.migration);
         self.phases.run(Phase::Capture, |_| {
-            // They may have changed since they were offered.
+            // They may have changed since the offer.
             let odd = allowance.judge(&captured.records, captured.memory_bytes)?;
             if odd.iter().any(ObstacleReport::refuses) {
                 return Err(Failure::not_movable(odd));
@@ -431,15 +432,15 @@ impl DestinationRun<'_> {
         })
     }
 
-    /// Parks the finished process so that it outlives this agent, and remembers that the source may decide from now on.
-    /// Nobody has heard of `ready` when this fails, so the copy goes, or is left in `held`.
+    /// Finishes the restore, parks the processes so that they outlive this agent, and journals `ready`. On failure the
+    /// source has not been told `ready`, so the copy is killed or left in `held`.
     fn rebuild(
         &mut self,
         held: &mut Option<Box<dyn Destination>>,
     ) -> Result<(Doubt, Ready), Failure> {
         let (agent, migration, cancel) = (self.agent, self.migration, self.cancel.clone());
         let (peer, peer_journal) = (self.peer.clone(), self.hello.journal);
-        let unbuilt = || Failure::new(FailureCode::SystemError, "no process was built");
+        let unbuilt = || Failure::new(FailureCode::SystemError, "no process was restored");
         let mut made = None;
         let result = self.phases.run(Phase::Rebuild, |_| {
             let vessel = held.as_mut().ok_or_else(unbuilt)?;
@@ -454,7 +455,8 @@ impl DestinationRun<'_> {
                 let first_delay = agent.options.doubt_first_delay;
                 Doubt::new(migration, entry.clone(), parked, first_delay)
             };
-            // Until the source has heard that it may decide, this only says that it has not: the disk need not be waited for.
+            // Write the journal in parallel with the restore: the entry has no effect until the source receives
+            // `Ready`.
             let (built, written) = thread::scope(|scope| {
                 let writer = scope.spawn(|| agent.journal.write(migration, entry.clone()));
                 let built = held
@@ -475,12 +477,12 @@ impl DestinationRun<'_> {
                 Ok((parked, ready)) => made = Some((doubt(Some(parked)), ready)),
                 Err(failure) => {
                     if let Err(undo) = doubt(None).give_up_here(agent) {
-                        tracing::warn!(%undo, "the journal still waits for a decision");
+                        tracing::warn!(%undo, "cannot journal the abort");
                     }
                     return Err(failure);
                 }
             }
-            // After this only the source decides.
+            // From here on only the source decides.
             cancel.seal()?;
             let died = |_| Failure::new(FailureCode::SystemError, "a thread has panicked");
             Ok(written.map_err(died)??)
@@ -490,7 +492,7 @@ impl DestinationRun<'_> {
             (Ok(()), None) => Err(unbuilt()),
             (Err(failure), Some((mut doubt, _))) if !agent.is_ended() => {
                 if let Err(undo) = doubt.give_up_here(agent) {
-                    tracing::warn!(%undo, "the copy that nobody waits for could not be killed");
+                    tracing::warn!(%undo, "cannot kill the abandoned copy");
                 }
                 Err(failure)
             }
@@ -498,7 +500,7 @@ impl DestinationRun<'_> {
         }
     }
 
-    /// Says that everything is ready, hears the decision, and does what it demands.
+    /// Sends `Ready`, waits for the decision and carries it out.
     fn decide(mut self, (mut doubt, ready): (Doubt, Ready)) -> Result<(), Failure> {
         let agent = self.agent;
         let heard = self.wait_for_decision(&ready);
@@ -520,7 +522,7 @@ impl DestinationRun<'_> {
         Ok(())
     }
 
-    /// The source's decision, or its reasons to keep the process.
+    /// Returns the source's commit, or its reason for aborting.
     fn wait_for_decision(&mut self, ready: &Ready) -> Result<Result<Commit, Failure>, Failure> {
         let link = self.link;
         self.phases.run(Phase::Commit, |_| {
@@ -537,11 +539,11 @@ impl DestinationRun<'_> {
         let outcome = self.phases.run(Phase::Thaw, |_| doubt.run_here(agent))?;
         let thawed_at_ns = doubt.thawed_at_ns;
         if outcome != super::doubt::Outcome::OnDestination {
-            let message = "the rebuilt process could not be started and is dead";
+            let message = "the restored process could not be thawed and was killed";
             return Err(Failure::new(FailureCode::RestoreFailed, message));
         }
         let entry = doubt.entry.clone();
-        // Whatever happens to the connection now, the source can ask.
+        // If the connection fails from here on, the source can query the outcome.
         let is_supplied = agent.supplies.has(migration);
         let running = Running {
             thawed_at_ns,

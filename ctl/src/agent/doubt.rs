@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Migrations whose outcome this host does not know, and how it finds out.
+//! In-doubt migrations, whose outcome this host does not know, and their resolution.
 //!
-//! A source that has committed asks the destination until it says that the process runs there (then the frozen copy is
-//! killed) or that it never will (then it runs on here). A destination that is ready asks the source until it says what it
-//! decided. A peer that has lost its memory decides nothing: then an administrator has to.
+//! A source that has committed queries the destination until that reports either that the process runs there (the
+//! frozen copy is then killed) or that it never will (the copy is then thawed). A destination that is ready queries the
+//! source for its decision. A peer that has lost its journal cannot answer, and an administrator has to decide.
 
 use super::peer;
 use super::recovery;
@@ -44,13 +44,13 @@ use std::sync::PoisonError;
 use std::time::Duration;
 use std::time::Instant;
 
-/// How often a running agent looks for frozen processes that nobody cares for.
+/// How often a running agent looks for frozen processes without an owner.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
 
-/// How a doubt ended.
+/// The outcome of an in-doubt migration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Outcome {
-    /// The process runs on the other side of the migration than the source.
+    /// The process runs on the destination.
     OnDestination,
     /// The process runs on the source.
     OnSource,
@@ -62,18 +62,18 @@ pub(crate) struct Doubt {
     pub(crate) migration: MigrationId,
     pub(crate) entry: Entry,
     pub(crate) parked: Option<Box<dyn Parked>>,
-    /// The copy here, on the destination, is being killed.
+    /// On the destination: the local copy is being killed.
     is_given_up: bool,
-    /// Nobody but an administrator can decide.
+    /// Only an administrator can resolve it.
     pub(crate) manual: bool,
     pub(crate) attempts: u32,
     pub(crate) last_error: String,
     pub(crate) outcome: Option<Outcome>,
-    /// When the copy here began to run, in nanoseconds of `CLOCK_REALTIME`; 0 if it has not.
+    /// When the local copy was thawed, in nanoseconds of `CLOCK_REALTIME`; 0 if it was not.
     pub(crate) thawed_at_ns: i64,
     next_attempt: Instant,
     delay: Duration,
-    /// Answers the destination, where the process runs and still needs memory from here.
+    /// On the source: the page server, while the destination is in post-copy.
     server: Option<Server>,
 }
 
@@ -122,7 +122,7 @@ impl Doubt {
         )?)
     }
 
-    /// Lets the copy here run.
+    /// Thaws the local copy.
     fn thaw(&mut self) -> Result<(), Failure> {
         if let Some(parked) = &mut self.parked {
             self.thawed_at_ns = parked.thaw()?;
@@ -130,12 +130,12 @@ impl Doubt {
         Ok(())
     }
 
-    /// Kills the copy here.
+    /// Kills the local copy.
     fn kill(&mut self) -> Result<(), Failure> {
         self.parked.as_mut().map_or(Ok(()), |parked| parked.kill())
     }
 
-    /// On the source: the process runs on the destination, and still needs memory from here.
+    /// On the source: serves post-copy pages to the process, which runs on the destination.
     fn serve(&mut self, agent: &Agent) -> Result<(), Failure> {
         self.delay = agent.options.doubt_first_delay;
         if self.server.as_ref().is_some_and(|server| !server.is_over()) {
@@ -143,7 +143,7 @@ impl Doubt {
         }
         self.server = None;
         let Some(parked) = &self.parked else {
-            let text = "the process runs there and needs memory that is not here any more";
+            let text = "the process is in post-copy on the destination, but its pages on the source are gone";
             return Err(Failure::new(FailureCode::ProcessDied, text));
         };
         let (peer, migration, cancel) = (&self.entry.peer, self.migration, Cancel::new());
@@ -152,7 +152,7 @@ impl Doubt {
         Ok(())
     }
 
-    /// On the source: the process runs on the destination.
+    /// On the source: kills the local copy, because the process runs on the destination.
     fn is_running_there(&mut self, agent: &Agent) -> Result<Outcome, Failure> {
         self.server = None;
         self.kill()?;
@@ -161,26 +161,26 @@ impl Doubt {
         Ok(Outcome::OnDestination)
     }
 
-    /// On the source: the process never ran on the destination and never will.
+    /// On the source: thaws the local copy, because the process never ran on the destination and never will.
     fn never_ran_there(&mut self, agent: &Agent) -> Result<Outcome, Failure> {
         self.note(agent, State::Aborted)?;
         if self.parked.is_none() {
-            tracing::error!(migration = %self.migration, "the process ran on neither side any more");
+            tracing::error!(migration = %self.migration, "the process is lost: neither side has a copy");
         }
         self.thaw()?;
         self.parked = None;
         Ok(Outcome::OnSource)
     }
 
-    /// On the destination: the process is ours.
+    /// On the destination: takes ownership of the process and thaws it.
     pub(crate) fn run_here(&mut self, agent: &Agent) -> Result<Outcome, Failure> {
         if self.is_given_up {
-            // Its files and addresses are gone already.
+            // Its files and addresses have already been removed.
             return self.give_up_here(agent);
         }
         self.note(agent, State::Running)?;
         if let Err(failure) = self.thaw() {
-            // Nothing of it has run, and after this note nothing will: the source may have it back.
+            // It has not run, and once `aborted` is journaled it never will, so the source may resume its copy.
             tracing::warn!(migration = %self.migration, %failure, "the process could not be thawed");
             return self.give_up_here(agent);
         }
@@ -190,7 +190,7 @@ impl Doubt {
         Ok(Outcome::OnDestination)
     }
 
-    /// On the destination: the source kept the process.
+    /// On the destination: kills the local copy, because the source keeps the process.
     pub(crate) fn give_up_here(&mut self, agent: &Agent) -> Result<Outcome, Failure> {
         self.note(agent, State::Aborted)?;
         self.is_given_up = true;
@@ -200,14 +200,14 @@ impl Doubt {
     }
 }
 
-/// A doubt that may be asked about, be answered and be resolved at the same time.
+/// An in-doubt migration, shared by outgoing queries, incoming queries and `resolve`.
 type SharedDoubt = Arc<Mutex<Doubt>>;
 
 /// All migrations in doubt.
 #[derive(Debug, Default)]
 pub(crate) struct Doubts {
     list: Mutex<HashMap<(MigrationId, Role), SharedDoubt>>,
-    /// Signalled when one is added or settled.
+    /// Signalled when one is added or resolved.
     changed: Condvar,
 }
 
@@ -231,7 +231,7 @@ impl Doubts {
 
     pub(crate) fn list(&self) -> Vec<DoubtfulMigration> {
         let doubts: Vec<_> = lock(&self.list).values().cloned().collect();
-        // One that is being settled right now is not waited for longer than an attempt takes.
+        // Locking one that is being resolved blocks for at most one attempt.
         let mut list: Vec<_> = doubts.iter().map(|doubt| lock(doubt).report()).collect();
         list.sort_by_key(|doubt| (doubt.migration, doubt.role));
         list
@@ -241,7 +241,7 @@ impl Doubts {
         self.changed.notify_all();
     }
 
-    /// Marks a doubt as settled and forgets it.
+    /// Records the outcome and removes the migration from the list.
     pub(crate) fn settled(&self, doubt: &mut Doubt, outcome: Outcome) {
         tracing::info!(migration = %doubt.migration, ?outcome, "the outcome of a migration is known");
         doubt.outcome = Some(outcome);
@@ -249,7 +249,7 @@ impl Doubts {
         self.changed.notify_all();
     }
 
-    /// Waits until `doubt` is settled, at most `limit`.
+    /// Waits at most `limit` for `doubt` to be resolved. The limit restarts while post-copy pages are being served.
     pub(crate) fn wait(&self, doubt: &Mutex<Doubt>, limit: Duration) -> Option<Outcome> {
         let mut end = Instant::now() + limit;
         loop {
@@ -293,14 +293,14 @@ impl Doubts {
     }
 }
 
-/// Asks the peers of all migrations in doubt, again and again, until the agent ends.
+/// Queries the peers of all in-doubt migrations repeatedly, until the agent stops.
 pub(crate) fn settle_all(agent: &Agent) {
     let mut swept = Instant::now();
     while !agent.is_ended() {
         if swept.elapsed() >= SWEEP_INTERVAL {
             swept = Instant::now();
             if let Err(failure) = recovery::adopt_orphans(agent) {
-                tracing::debug!(%failure, "the module could not be asked for its sessions");
+                tracing::debug!(%failure, "cannot list the module's sessions");
             }
         }
         for doubt in agent.doubts.due() {
@@ -319,7 +319,7 @@ pub(crate) fn settle_all(agent: &Agent) {
     }
 }
 
-/// Asks about all that has come from the agent with this `journal`, which has called for that.
+/// Queries all in-doubt migrations from the agent with `journal`, on the connection that it opened for that.
 pub(crate) fn ask_caller(agent: &Agent, journal: JournalId, connection: &mut dyn Connection) {
     let all: Vec<_> = lock(&agent.doubts.list).values().cloned().collect();
     let is_its = |doubt: &&SharedDoubt| {
@@ -350,7 +350,7 @@ fn attempt(
         let doubt = lock(shared);
         (doubt.migration, doubt.entry.clone())
     };
-    // Without the lock: the peer may be asking us about the same migration right now.
+    // Unlocked: the peer may be querying this host about the same migration.
     let asked = ask(migration, &entry);
     let mut doubt = lock(shared);
     if doubt.outcome.is_some() || agent.is_ended() {
@@ -360,7 +360,7 @@ fn attempt(
     let result = asked.and_then(|(answer, connection)| {
         let outcome = apply(agent, &mut doubt, answer)?;
         if (outcome, doubt.entry.role) == (Outcome::OnDestination, Role::Source) {
-            // If the peer does not hear it, it remembers the migration for longer than it has to.
+            // If this is lost, the peer only keeps its journal entry for longer than necessary.
             drop(connection.map(|mut connection| write_body(connection.as_mut(), &Released)));
         }
         Ok(outcome)
@@ -381,7 +381,7 @@ type Asked = (Answer, Option<Box<dyn Connection>>);
 fn ask(agent: &Agent, migration: MigrationId, entry: &Entry) -> Result<Asked, Failure> {
     if entry.peer.port == 0 {
         return Err(in_doubt(
-            "the source cannot be called: it answers when it calls again by ssh",
+            "the source cannot be reached from here: it answers when it next connects over ssh",
         ));
     }
     let asker = match entry.role {
@@ -397,7 +397,7 @@ fn ask(agent: &Agent, migration: MigrationId, entry: &Entry) -> Result<Asked, Fa
     Ok((answer, Some(connection)))
 }
 
-/// Does what the peer's answer demands.
+/// Acts on the peer's answer.
 fn apply(agent: &Agent, doubt: &mut Doubt, answer: Answer) -> Result<Outcome, Failure> {
     match commit::hears(doubt.entry.role.into(), answer) {
         Deed::LetGo => doubt.is_running_there(agent),
@@ -406,12 +406,12 @@ fn apply(agent: &Agent, doubt: &mut Doubt, answer: Answer) -> Result<Outcome, Fa
         Deed::GiveUp => doubt.give_up_here(agent),
         Deed::Supply => {
             doubt.serve(agent)?;
-            Err(in_doubt("the process runs there, and still needs memory from here"))
+            Err(in_doubt("the process runs on the destination, and post-copy still needs memory from here"))
         }
         Deed::Ask => Err(in_doubt(match answer {
-            Answer::Undecided => "the other host does not know it yet either",
+            Answer::Undecided => "the other host does not know the outcome yet either",
             Answer::Unknown => "the other host has lost its journal: decide with `pmigctl resolve`, after making sure what runs there",
-            _ => "the other host's answer makes no sense",
+            _ => "the other host's answer is invalid",
         })),
     }
 }
@@ -420,7 +420,7 @@ fn in_doubt(message: &str) -> Failure {
     Failure::new(FailureCode::InDoubt, message).owned_by(Owner::Unknown)
 }
 
-/// What this host answers when it is asked about a migration.
+/// Answers a peer's query about a migration.
 pub(crate) fn answer(agent: &Agent, query: &Query) -> Result<Answer, Failure> {
     if query.journal != agent.journal.id() {
         return Ok(Answer::Unknown);
@@ -431,7 +431,7 @@ pub(crate) fn answer(agent: &Agent, query: &Query) -> Result<Answer, Failure> {
     };
     match query.asker {
         Asker::Destination => {
-            // In this order: a migration that ends in between has its decision in the journal already.
+            // The order matters: a migration that ends between the two reads has already journaled its decision.
             let is_active = agent.registry.is_active(query.migration, Role::Source);
             Ok(commit::source_answers(noted(Role::Source), is_active))
         }
@@ -444,7 +444,7 @@ pub(crate) fn answer(agent: &Agent, query: &Query) -> Result<Answer, Failure> {
                     agent.doubts.settled(&mut doubt, outcome);
                 }
             }
-            // In this order: a copy that is gone was noted to run, or not to, before.
+            // The order matters: a copy that is no longer parked was journaled as running or aborted before.
             let is_parked = is_parked_here(agent, query.migration)?;
             let noted = noted(Role::Destination);
             let vessel = match agent.supplies.has(query.migration) {
@@ -457,7 +457,7 @@ pub(crate) fn answer(agent: &Agent, query: &Query) -> Result<Answer, Failure> {
     }
 }
 
-/// Whether the copy on the destination still waits, or lacks memory, perhaps for an agent that can take it over.
+/// Returns whether the destination's copy is still parked or in post-copy, possibly waiting for an agent to adopt it.
 fn is_parked_here(agent: &Agent, migration: MigrationId) -> Result<bool, Failure> {
     let is_it = |one: &SessionInfo| {
         (one.migration, Role::from(one.role)) == (migration, Role::Destination)
@@ -466,7 +466,7 @@ fn is_parked_here(agent: &Agent, migration: MigrationId) -> Result<bool, Failure
     Ok(agent.machine.sessions()?.iter().any(is_it))
 }
 
-/// Fails if the other host knows better than an administrator.
+/// Fails if the peer's `answer` contradicts the administrator's `decision`.
 fn contradict(role: Role, decision: Decision, answer: &Answer) -> Result<(), Failure> {
     let (message, owner) = match (role, decision, answer) {
         (Role::Source, Decision::KillHere, Answer::Supplied) => (
@@ -485,11 +485,11 @@ fn contradict(role: Role, decision: Decision, answer: &Answer) -> Result<(), Fai
             ("the source has kept the process", Owner::SourceRunning)
         }
         (Role::Destination, Decision::KillHere, Answer::Committed) => (
-            "the source has given the process away: this is the only copy",
+            "the source has committed the migration: this is the only copy",
             Owner::Unknown,
         ),
         (_, _, Answer::Undecided) => (
-            "the other host is about to find out how it ended: see `pmigctl status`",
+            "the other host is still determining the outcome: see `pmigctl status`",
             Owner::Unknown,
         ),
         _ => return Ok(()),
@@ -497,7 +497,7 @@ fn contradict(role: Role, decision: Decision, answer: &Answer) -> Result<(), Fai
     Err(Failure::new(FailureCode::NotResolvable, message).owned_by(owner))
 }
 
-/// An administrator decides about the copy on this host.
+/// Applies an administrator's decision to the copy on this host.
 pub(crate) fn resolve(
     agent: &Agent,
     name: &str,
@@ -511,7 +511,7 @@ pub(crate) fn resolve(
     let [shared] = found.as_slice() else {
         let message = match found.len() {
             0 => format!("no migration `{name}` is in doubt on this host"),
-            many => format!("`{name}` names {many} migrations in doubt"),
+            many => format!("`{name}` matches {many} migrations in doubt"),
         };
         return Err(Failure::new(FailureCode::NoSuchMigration, message));
     };
@@ -519,7 +519,7 @@ pub(crate) fn resolve(
         let doubt = lock(shared);
         (doubt.migration, doubt.entry.clone())
     };
-    // Two copies must not run, nor none. Who cannot be asked cannot be waited for either: that is what this verb is for.
+    // Exactly one copy must run, so check with the peer. An unreachable peer is ignored: that is what `resolve` is for.
     if let Ok((answer, _)) = ask(agent, migration, &entry) {
         contradict(entry.role, decision, &answer)?;
     }
@@ -533,7 +533,7 @@ pub(crate) fn resolve(
         (Role::Destination, Decision::RunHere) => doubt.run_here(agent)?,
         (Role::Destination, Decision::KillHere) => doubt.give_up_here(agent)?,
         (Role::Source, Decision::KillHere) => {
-            // The decision stays `committed`: a destination that waits for it must still hear it.
+            // The journal stays at `committed`: a destination that waits for the decision must still get it.
             doubt.kill()?;
             doubt.parked = None;
             return Ok(migration);
@@ -543,7 +543,7 @@ pub(crate) fn resolve(
     if (entry.role, decision, outcome) == (Role::Destination, Decision::RunHere, Outcome::OnSource)
     {
         let message =
-            "the copy here could not be started and is dead: the one on the source may run";
+            "the copy here could not be thawed and was killed: the one on the source may run";
         return Err(Failure::new(FailureCode::RestoreFailed, message).owned_by(Owner::Unknown));
     }
     Ok(migration)
@@ -554,7 +554,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nobody_takes_the_source_from_a_process_that_needs_its_memory() {
+    fn resolve_is_refused_on_the_source_during_postcopy() {
         for decision in [Decision::RunHere, Decision::KillHere] {
             let refused = contradict(Role::Source, decision, &Answer::Supplied);
             let owner = refused.expect_err("two copies, or none").owner;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Who listens to what happens in this agent.
+//! Broadcasts the agent's events to subscribers.
 
 use crate::proto::Event;
 use std::sync::mpsc::sync_channel;
@@ -8,14 +8,14 @@ use std::sync::mpsc::SyncSender;
 use std::sync::Mutex;
 use std::sync::PoisonError;
 
-/// How many events a listener may be behind. No frozen process waits for one who is slower: that one hears no more.
+/// How many events a subscriber may lag behind. A slower one is dropped, so that no frozen process waits for it.
 const BACKLOG: usize = 1024;
 
 #[derive(Debug, Default)]
 pub(crate) struct Events(Mutex<Vec<SyncSender<Event>>>);
 
 impl Events {
-    /// All that happens from now on.
+    /// Subscribes to all further events.
     pub(crate) fn listen(&self) -> Receiver<Event> {
         let (sender, receiver) = sync_channel(BACKLOG);
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);

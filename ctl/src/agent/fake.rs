@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! An imitated machine over [`crate::kernel::fake`]: the whole protocol runs on it without a kernel module, and it can die
-//! at any point as an agent dies that is killed.
+//! A fake machine on top of [`crate::kernel::fake`]. It runs the whole protocol without a kernel module, and can
+//! simulate a killed agent at any point.
 
 use super::machine::Captured;
 use super::machine::Destination;
@@ -39,11 +39,11 @@ use std::sync::MutexGuard;
 use std::sync::PoisonError;
 use std::time::Duration;
 
-/// Bytes of memory of an imitated process.
+/// Bytes of memory of a fake process.
 const MEMORY: u64 = 3 * 4096;
 
-/// An imitated machine, as one agent sees it. It has the connections to the module that the agent has opened, and loses
-/// them all when the agent dies.
+/// A fake machine, as one agent sees it. It holds the agent's connections to the module, and closes them all when the
+/// agent dies.
 #[derive(Clone)]
 pub struct FakeMachine {
     host: FakeHost,
@@ -57,9 +57,9 @@ struct Life {
     next: u64,
     obstacles: Vec<ObstacleReport>,
     fails: HashSet<&'static str>,
-    /// How often processes are frozen in vain.
+    /// How many more frozen processes are refused.
     refuses_frozen: u32,
-    /// How often processes are built in vain.
+    /// How many more restores are refused.
     refuses_built: u32,
 }
 
@@ -72,7 +72,7 @@ impl fmt::Debug for FakeMachine {
 }
 
 impl FakeMachine {
-    /// The machine `host`, as a new agent sees it.
+    /// Creates a new agent's view of `host`.
     pub fn new(host: FakeHost) -> Self {
         Self {
             host,
@@ -84,7 +84,7 @@ impl FakeMachine {
         self.life.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The agent dies: its connections to the module are closed, and nothing that is left of it does anything any more.
+    /// Simulates the agent's death: closes its connections to the module, and makes all further calls fail.
     pub fn die(&self) {
         let kernels = {
             let mut life = self.life();
@@ -94,23 +94,23 @@ impl FakeMachine {
         drop(kernels);
     }
 
-    /// Something stands against every migration on this machine.
+    /// Adds an obstacle to every migration on this machine.
     pub fn add_obstacle(&self, code: &str, side: Side) {
         self.life().obstacles.push(obstacle(code, side));
     }
 
-    /// The next call of `step` fails: `freeze`, `capture`, `send`, `build`, `receive`, `finish`, `commit`, `thaw`, `kill`,
-    /// `adopt`.
+    /// Makes the next call of `step` fail: `freeze`, `capture`, `send`, `build`, `receive`, `finish`, `commit`, `thaw`,
+    /// `kill`, `adopt`.
     pub fn fail_once(&self, step: &'static str) {
         self.life().fails.insert(step);
     }
 
-    /// The next `times` that a process is frozen, it is at something that cannot be moved.
+    /// Makes the next `times` freezes find the process in an unmigratable state.
     pub fn refuse_frozen(&self, times: u32) {
         self.life().refuses_frozen = times;
     }
 
-    /// The next `times` that a process is built here, it has a file open that is not here.
+    /// Makes the next `times` restores fail because an open file is missing here.
     pub fn refuse_built(&self, times: u32) {
         self.life().refuses_built = times;
     }

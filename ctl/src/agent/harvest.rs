@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Teaches the module how the kernel resumes interrupted calls.
+//! Restart block probing: teaches the module how the kernel restarts interrupted system calls.
 //!
-//! Where the kernel goes on with a call that was interrupted is the address of one of its own functions, which differs with
-//! every boot and which the module may not look up. It learns it from processes that wait in such a call: this program
-//! again, as a [`crate::cmd`] that does nothing but wait.
+//! A task's `restart_block` points to a kernel function whose address differs with every boot and which the module
+//! cannot look up. The module reads it from probe processes that block in such a system call: `pmigctl` itself, run
+//! with a hidden subcommand (see [`crate::cmd`]).
 
 use crate::kernel::Device;
 use crate::kernel::KernelError;
@@ -19,30 +19,30 @@ use std::thread;
 use std::time::Duration;
 use std::time::Instant;
 
-/// The hidden verb of this program that waits.
+/// The hidden subcommand that blocks in a system call.
 pub const WAIT_VERB: &str = "wait-in-call";
-/// How long a fresh process may take until it waits.
+/// How long a probe process may take to enter its system call.
 const START_LIMIT: Duration = Duration::from_secs(10);
-/// How many processes are tried for one kind of call.
+/// How many probe processes are tried per restart kind.
 const ATTEMPTS: u32 = 3;
-/// How long freezing one that waits may take.
+/// How long freezing a probe process may take.
 const FREEZE_LIMIT: Duration = Duration::from_secs(5);
 
-/// Why the module could not learn something.
+/// Why probing a restart block failed.
 #[derive(Debug, thiserror::Error)]
 pub enum HarvestError {
     /// The module refused.
     #[error(transparent)]
     Kernel(#[from] KernelError),
-    /// No process could be made that waits.
-    #[error("a process that waits in a call: {0}")]
+    /// The probe process could not be started.
+    #[error("the restart block probe process: {0}")]
     Process(#[from] io::Error),
-    /// There are no random numbers.
-    #[error("no random number: {0}")]
+    /// `getrandom` failed.
+    #[error("getrandom failed: {0}")]
     Random(#[from] getrandom::Error),
 }
 
-/// The name of a kind, as the hidden verb takes it, and the number of its system call on x86-64.
+/// Returns the hidden subcommand's argument for `kind`, and the x86-64 system call number.
 fn call_of(kind: RestartKind) -> (&'static str, u32) {
     match kind {
         RestartKind::None => ("pause", 34),
@@ -53,26 +53,28 @@ fn call_of(kind: RestartKind) -> (&'static str, u32) {
     }
 }
 
-/// Teaches the module everything that it does not know yet. Returns what it could not learn.
-pub(super) fn teach(device: &dyn Device) -> Result<Vec<(RestartKind, HarvestError)>, KernelError> {
+/// Probes every restart kind that the module does not know yet. Returns those that failed.
+pub(super) fn probe_all(
+    device: &dyn Device,
+) -> Result<Vec<(RestartKind, HarvestError)>, KernelError> {
     let module = device.open()?.hello()?;
     let mut failed = Vec::new();
     for kind in RestartKind::ALL
         .into_iter()
         .filter(|kind| !module.has_harvested(*kind))
     {
-        // The module refuses a process that it has not found asleep in the call itself.
-        let again = |result: Result<(), _>, _| result.or_else(|_| teach_one(device, kind));
-        if let Err(error) = (1..ATTEMPTS).fold(teach_one(device, kind), again) {
+        // The module refuses a process that it does not find asleep in the system call itself.
+        let again = |result: Result<(), _>, _| result.or_else(|_| probe(device, kind));
+        if let Err(error) = (1..ATTEMPTS).fold(probe(device, kind), again) {
             failed.push((kind, error));
         }
     }
     Ok(failed)
 }
 
-fn teach_one(device: &dyn Device, kind: RestartKind) -> Result<(), HarvestError> {
+fn probe(device: &dyn Device, kind: RestartKind) -> Result<(), HarvestError> {
     let mut kernel = device.open()?;
-    let child = Waiting::start(kind)?;
+    let child = Probe::start(kind)?;
     let pid = child.0.id();
     let session = kernel.session_new(Role::Source, MigrationId::random()?)?;
     kernel.freeze(session, &[pid], FREEZE_LIMIT)?;
@@ -81,10 +83,10 @@ fn teach_one(device: &dyn Device, kind: RestartKind) -> Result<(), HarvestError>
     Ok(())
 }
 
-/// A process that waits in a system call, until the value is dropped.
-struct Waiting(Child);
+/// A probe process, blocked in a system call and killed on drop.
+struct Probe(Child);
 
-impl Waiting {
+impl Probe {
     fn start(kind: RestartKind) -> io::Result<Self> {
         let (name, number) = call_of(kind);
         let child = Command::new("/proc/self/exe")
@@ -97,7 +99,7 @@ impl Waiting {
         let path = format!("/proc/{}/syscall", waiting.0.id());
         let begin = Instant::now();
         loop {
-            // The call that it waits in comes first on the line.
+            // The system call number is the first field.
             let line = procfs::read_to_string(&path)?;
             if line.split_ascii_whitespace().next() == Some(&number.to_string()) {
                 return Ok(waiting);
@@ -110,9 +112,9 @@ impl Waiting {
     }
 }
 
-impl Drop for Waiting {
+impl Drop for Probe {
     fn drop(&mut self) {
-        // One that is dead already is as good.
+        // It may have exited already.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }

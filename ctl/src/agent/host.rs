@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! This host: the kernel module, `/proc`, and vessels.
+//! The real [`Machine`]: the kernel module, `/proc` and vessels.
 
 mod destination;
 mod frozen;
@@ -59,10 +59,10 @@ use crate::supply::Parting;
 use crate::supply::Supplier;
 use crate::supply::Visits;
 use destination::spawn_options;
-use destination::Berth;
 use destination::HostDestination;
+use destination::VesselSession;
 use frozen::Frozen;
-use judgement::odd_mounts;
+use judgement::unsupported_mounts;
 use parked::leftovers;
 use parked::HostParked;
 use pmig_core::obstacle;
@@ -80,40 +80,40 @@ use std::time::Duration;
 use std::time::Instant;
 use streams::Streams;
 
-/// How long the kernel may take to give a new network the addresses that it gives by itself.
-const SETTLING: Duration = Duration::from_secs(5);
+/// How long the kernel may take to autoconfigure the addresses of a new network namespace.
+const AUTOCONF_LIMIT: Duration = Duration::from_secs(5);
 
-/// The machine that this program runs on.
+/// The local machine.
 #[derive(Clone, Debug)]
 pub struct HostMachine {
     device: Arc<dyn Device>,
     config: ConfigFile,
-    /// Where it is noted which files are being copied here.
+    /// The directory of the undo logs.
     copies: Option<PathBuf>,
-    /// Memory of processes that have left, for the case that they come back.
-    visits: Arc<Visits>,
+    /// The page cache of departed processes, used if they return.
+    page_cache: Arc<Visits>,
 }
 
 impl HostMachine {
-    /// This machine, with its module behind `device`, and these settings.
+    /// Creates the machine with the module behind `device` and this configuration.
     pub fn new(device: Arc<dyn Device>, config: ConfigFile) -> Self {
         Self {
             device,
             config,
             copies: None,
-            visits: Arc::default(),
+            page_cache: Arc::default(),
         }
     }
 
-    /// The same, which remembers memory of processes that leave: that may take so many per cent of what is available.
+    /// Enables the page cache of departed processes, limited to `share` percent of available memory.
     pub fn with_memories(self, share: u32) -> Self {
         Self {
-            visits: Arc::new(Visits::new(share)),
+            page_cache: Arc::new(Visits::new(share)),
             ..self
         }
     }
 
-    /// The same, which can take in files: what it makes for them is noted in the directory `state`.
+    /// Keeps undo logs in the directory `state`, which receiving files requires.
     pub fn with_state(self, state: &Path) -> Self {
         Self {
             copies: Some(view::on_host(&state.join("copies"))),
@@ -121,51 +121,56 @@ impl HostMachine {
         }
     }
 
-    /// Removes what an agent that is dead has made for copies of files whose processes are gone too. `runs` says of which
-    /// migrations the processes run here: that agent died before it could forget how their files had got their names.
+    /// Replays the undo logs that a dead agent left for migrations without a committed session. If `runs` says that the
+    /// processes run here, the agent died before it could settle the log, and the staged files are kept instead.
     pub fn discard_orphans(&self, runs: impl Fn(MigrationId) -> bool) -> Result<(), Failure> {
         let Some(directory) = &self.copies else {
             return Ok(());
         };
-        let failed = super::system_error("the notes of copied files");
+        let failed = super::system_error("the undo log");
         let sessions = self.sessions()?;
         let (mut claimed, mut containers) = (Vec::new(), Vec::new());
         for migration in Ledger::all(directory).map_err(&failed)? {
             let is_alive = |one: &SessionInfo| {
                 one.migration == migration && one.state == SessionState::Committed
             };
-            let mut ledger = Ledger::load(directory, migration).map_err(&failed)?;
-            let own = ledger.container.iter().map(|(id, _)| id.clone());
+            let mut undo_log = Ledger::load(directory, migration).map_err(&failed)?;
+            let own = undo_log.container.iter().map(|(id, _)| id.clone());
             containers.extend(own);
             if sessions.iter().any(is_alive) {
-                let names = ledger.service.into_iter().chain(ledger.departs);
+                let names = undo_log.service.into_iter().chain(undo_log.departs);
                 claimed.extend(names.map(|(name, _)| name));
                 continue;
             }
             if runs(migration) {
-                ledger.place();
-                ledger.announce(self.open()?.as_mut());
-                ledger.settle();
+                undo_log.place();
+                undo_log.announce(self.open()?.as_mut());
+                undo_log.settle();
             } else {
-                tracing::warn!(%migration, "the last agent left copies of files behind, which are removed");
-                ledger.discard_outside();
+                tracing::warn!(%migration, "removing staged files that the previous agent left behind");
+                undo_log.discard_outside();
             }
         }
         restore::clean_up_services(&claimed);
-        if let Some(place) = self.workshops() {
+        if let Some(place) = self.work_root() {
             restore::clean_up_containers(&place, &containers);
         }
         Ok(())
     }
 
-    /// A directory of this migration for what podman needs.
-    fn workshop(&self, migration: MigrationId) -> Result<PathBuf, Failure> {
-        let missing = || Failure::new(FailureCode::SystemError, "this agent keeps no state");
-        let place = self.workshops().ok_or_else(missing)?;
+    /// Returns this migration's working directory for podman.
+    fn work_dir(&self, migration: MigrationId) -> Result<PathBuf, Failure> {
+        let missing = || {
+            Failure::new(
+                FailureCode::SystemError,
+                "this agent has no state directory",
+            )
+        };
+        let place = self.work_root().ok_or_else(missing)?;
         Ok(place.join(migration.to_string()))
     }
 
-    fn workshops(&self) -> Option<PathBuf> {
+    fn work_root(&self) -> Option<PathBuf> {
         let state = self.copies.as_ref()?.parent()?;
         Some(state.join("containers"))
     }
@@ -174,16 +179,18 @@ impl HostMachine {
         Ok(self.device.open()?)
     }
 
-    /// The same for a thread that may be in namespaces of processes: the module is in no other network than the host's.
+    /// Opens the module from a thread that may have entered the processes' namespaces: the netlink family exists only
+    /// in the host's network namespace.
     fn open_outside(&self) -> Result<Box<dyn Kernel>, Failure> {
         let opened = view::outside(|| Ok(self.device.open()));
         Ok(opened.map_err(super::system_error("the namespaces of this host"))??)
     }
 
-    /// Teaches the module what it does not know: nothing of it outlives being unloaded, which may happen at any time.
+    /// Probes the restart blocks that the module does not know yet. It forgets them when unloaded, which may happen at
+    /// any time.
     pub fn learn(&self) -> Result<(), Failure> {
-        for (kind, error) in harvest::teach(self.device.as_ref())? {
-            tracing::warn!(?kind, %error, "the module could not learn how a kind of call is resumed");
+        for (kind, error) in harvest::probe_all(self.device.as_ref())? {
+            tracing::warn!(?kind, %error, "restart block probing failed");
         }
         Ok(())
     }
@@ -195,7 +202,7 @@ impl HostMachine {
     }
 }
 
-/// Turns an error into a failure with this code.
+/// Maps an error to a failure with `code`.
 fn failure<E: Display>(code: FailureCode) -> impl Fn(E) -> Failure {
     move |error| Failure::new(code, error.to_string())
 }
@@ -204,7 +211,7 @@ fn own_tree(records: &[u8]) -> Result<Tree, Failure> {
     Tree::from_records(records).map_err(|error: ImageError| {
         Failure::new(
             FailureCode::CaptureFailed,
-            format!("what the kernel module says cannot be read: {error}"),
+            format!("cannot parse the kernel module's records: {error}"),
         )
     })
 }
@@ -213,20 +220,20 @@ fn peer_tree(records: &[u8]) -> Result<Tree, Failure> {
     Tree::from_records(records).map_err(|error: ImageError| {
         Failure::new(
             FailureCode::ProtocolError,
-            format!("the process that the peer sent cannot be read: {error}"),
+            format!("cannot parse the peer's records: {error}"),
         )
     })
 }
 
-/// The same, without what is more than it is allowed.
+/// Parses a peer's records and confines the processes to their `allowance`.
 fn allowed_tree(
     records: &[u8],
     allowance: &Allowance,
     migration: MigrationId,
 ) -> Result<Tree, Failure> {
     let mut tree = peer_tree(records)?;
-    if let Some(guest) = &allowance.guest {
-        guest.confine(&mut tree, migration);
+    if let Some(unprivileged) = &allowance.unprivileged {
+        unprivileged.confine(&mut tree, migration);
     }
     Ok(tree)
 }
@@ -243,7 +250,7 @@ fn found(finding: Finding) -> Found {
     };
     match pmig_core::obstacle::find(finding.code) {
         Some(obstacle) => report(obstacle),
-        // A finding without an entry in the table still stands in the way.
+        // A finding with an unknown code is still a refusal.
         None => report(&pmig_core::obstacle::destination::REFUSED_BY_PEER),
     }
 }
@@ -290,7 +297,7 @@ impl Machine for HostMachine {
                 luggage.addresses.extend(addresses);
             }
         }
-        self.look_at(target, &luggage)
+        self.survey_until_stable(target, &luggage)
     }
 
     fn admit(&self, records: &[u8]) -> Result<Vec<ObstacleReport>, Failure> {
@@ -301,14 +308,14 @@ impl Machine for HostMachine {
         let mut tree = peer_tree(&survey.records)?;
         let mut all = host::limits::check(&tree, &HostLimits::read());
         if let Some(one) = &tree.container {
-            // What else it needs is known when podman has made it.
+            // The other checks have to wait until podman has created the container.
             let missing = podman::lacks(one).map(|(what, object)| Found::new(what, object));
             all.extend(missing);
             return Ok(reports(&all));
         }
         all.extend(prepare_service(&mut tree)?);
         let mut findings = restore::check_mounts(&tree);
-        // Without its mounts nothing can be said of the files of the process.
+        // The files can only be checked if the mounts can be restored.
         if findings.is_empty() {
             let group = directory_of_group(std::process::id());
             let own = restore::surroundings(&tree, &group, Plugs::Trial);
@@ -327,19 +334,19 @@ impl Machine for HostMachine {
         survey: &Survey,
     ) -> Result<Box<dyn Source>, Failure> {
         let known = own_tree(&survey.records)?;
-        let ledger = |directory: &PathBuf| Ledger::new(directory, migration);
+        let undo_log = |directory: &PathBuf| Ledger::new(directory, migration);
         let departure = depart(&known)?;
         let container = known
             .container
             .as_ref()
             .and_then(|_| podman::container(survey.pid));
         let archive = container.as_ref().map(|own| {
-            let made = podman::export(&own.image.id, &self.workshop(migration)?);
+            let made = podman::export(&own.image.id, &self.work_dir(migration)?);
             made.map_err(failure(FailureCode::CaptureFailed))
         });
         let archive = archive.transpose()?.unwrap_or_default();
         let frozen = Frozen::new(self.open()?, migration, target)?;
-        let is_watchable = !capture::has_unnoticed_writes(&known);
+        let is_trackable = !capture::has_unnoticed_writes(&known);
         Ok(Box::new(HostSource {
             container,
             archive,
@@ -356,14 +363,14 @@ impl Machine for HostMachine {
             leftovers: Leftovers::default(),
             addresses: (!known.inet_sockets.is_empty()).then_some(known.addresses),
             has_network: known.network.is_some(),
-            is_watchable,
-            shelf: None,
+            is_trackable,
+            page_store: None,
             leaves: false,
             watched: Vec::new(),
             streams: Streams::default(),
             machine: self.clone(),
-            ledger: self.copies.as_ref().map(ledger).unwrap_or_default(),
-            parting: Parting::new(self.visits.clone()),
+            undo_log: self.copies.as_ref().map(undo_log).unwrap_or_default(),
+            parting: Parting::new(self.page_cache.clone()),
         }))
     }
 
@@ -386,7 +393,7 @@ impl Machine for HostMachine {
         }
         let own = match &tree.container {
             Some(one) => {
-                let hull = Hull::make(one, container, &self.workshop(migration)?);
+                let hull = Hull::make(one, container, &self.work_dir(migration)?);
                 let hull = hull.map_err(failure(FailureCode::RestoreFailed))?;
                 options.cgroup = Some(hull.cgroup());
                 let pid = options.hull.insert(Arc::new(hull)).pid();
@@ -401,19 +408,19 @@ impl Machine for HostMachine {
         let own = own.map_err(failure(FailureCode::RestoreFailed))?;
         options.surroundings = own.map(Arc::new);
         let view = options.surroundings.as_ref().map(|own| own.view.clone());
-        // The vessels come to be where this thread is, apart from the mounts.
+        // Vessels inherit this thread's namespaces, except for the mount namespace.
         let view = enter(view.as_deref())?;
         if let Some(hull) = &options.hull {
             let odd = restore::check(&tree, Moment::Running, 0).into_iter();
             let mut odd: Vec<Found> = odd.map(found).collect();
-            odd.extend(other_network(&tree, hull.pid()));
+            odd.extend(network_mismatch(&tree, hull.pid()));
             if odd.iter().any(Found::refuses) {
                 return Err(Failure::not_movable(reports(&odd)));
             }
         }
-        let berth = Berth::new(self, migration, &tree, &options)?;
+        let vessels = VesselSession::new(self, migration, &tree, &options)?;
         if let Some(hull) = &options.hull {
-            let manned = hull.man(berth.fleet.first());
+            let manned = hull.man(vessels.restorer.first());
             manned.map_err(failure(FailureCode::RestoreFailed))?;
         }
         let copies = Copies::new(self.copies.as_deref(), migration);
@@ -421,15 +428,15 @@ impl Machine for HostMachine {
             machine: self.clone(),
             migration,
             allowance: allowance.clone(),
-            berth,
+            vessels,
             copies,
             ahead: Arc::default(),
             spare: None,
             may_defer: false,
             streams: Streams::default(),
-            shelf: None,
+            page_store: None,
             supplier: None,
-            moment: Moment::Running,
+            mode: Moment::Running,
             tree,
             standby,
             group,
@@ -448,7 +455,12 @@ impl Machine for HostMachine {
         let mut kernel = self.open()?;
         kernel.adopt(session.session)?;
         let supplier = Supplier::recover(kernel.as_mut(), session.session)?;
-        let missing = || Failure::new(FailureCode::SystemError, "nobody knows what it lacks");
+        let missing = || {
+            Failure::new(
+                FailureCode::SystemError,
+                "the session has no post-copy state",
+            )
+        };
         let supplier = supplier.ok_or_else(missing)?;
         supplier.own(kernel, session.session);
         Ok(Box::new(supplier))
@@ -459,13 +471,13 @@ impl Machine for HostMachine {
         kernel.adopt(session.session)?;
         let load = |directory: &PathBuf| Ledger::load(directory, session.migration);
         let copies = self.copies.as_ref().map(load).transpose();
-        let copies = copies.map_err(super::system_error("the notes of copied files"))?;
+        let copies = copies.map_err(super::system_error("the undo log"))?;
         let copies = copies.unwrap_or_default();
         let leftovers = leftovers(kernel.as_mut(), session.pid);
         let supplier = Supplier::recover(kernel.as_mut(), session.session)?;
         let tid = host::tree::first_alive(session.pid);
         let view =
-            View::to_write(tid).map_err(super::system_error("what is mounted for a process"))?;
+            View::to_write(tid).map_err(super::system_error("the mount namespace of a process"))?;
         Ok(Box::new(HostParked {
             kernel,
             session: session.session,
@@ -484,8 +496,8 @@ impl Machine for HostMachine {
     }
 }
 
-/// Looks whether this host can take over the service that processes are. Directories that systemd will make for it need not be
-/// there yet to be mounted.
+/// Checks that this host can take over the tree's systemd service. Drops bind mounts of directories that systemd has
+/// yet to create for it, so that they are not reported missing.
 fn prepare_service(tree: &mut Tree) -> Result<Option<Found>, Failure> {
     let Some(name) = tree.service().map(|one| one.name.clone()) else {
         return Ok(None);
@@ -499,7 +511,7 @@ fn prepare_service(tree: &mut Tree) -> Result<Option<Found>, Failure> {
     };
     tree.mounts.retain(|one| {
         let path = path_of(&one.from);
-        // So are the files of its control group, which systemd mounts for it (`memory.pressure`).
+        // Likewise the files of its cgroup that systemd mounts for it (`memory.pressure`).
         let is_group = || path.iter().any(|part| part == name.as_str());
         let will_be_there = directories.iter().any(|made| path.starts_with(made))
             || path.starts_with("/sys/fs/cgroup") && is_group();
@@ -508,7 +520,7 @@ fn prepare_service(tree: &mut Tree) -> Result<Option<Found>, Failure> {
     Ok(None)
 }
 
-/// Tells systemd that the service which processes are leaves this host.
+/// Tells systemd that the tree's service, if any, is leaving this host.
 fn depart(tree: &Tree) -> Result<Option<Departure>, Failure> {
     let Some(service) = tree.service() else {
         return Ok(None);
@@ -519,7 +531,7 @@ fn depart(tree: &Tree) -> Result<Option<Departure>, Failure> {
     Departure::begin(&service.name, main).map_err(failure(FailureCode::SystemError))
 }
 
-/// Starts the service that processes are going to be, or says why it does not.
+/// Starts the systemd service that will adopt the tree, or returns a note on why that failed.
 fn stand_by(tree: &Tree) -> Result<(Option<Standby>, Option<String>), Failure> {
     let Some(service) = tree.service() else {
         return Ok((None, None));
@@ -533,7 +545,7 @@ fn stand_by(tree: &Tree) -> Result<(Option<Standby>, Option<String>), Failure> {
     })
 }
 
-/// Makes the control group that processes had for themselves, or says why it does not.
+/// Creates the tree's own cgroup, or returns a note on why that failed.
 fn prepare_group(tree: &Tree) -> (Option<PreparedGroup>, Option<String>) {
     let Some(place) = &tree.group_place else {
         return (None, None);
@@ -541,47 +553,52 @@ fn prepare_group(tree: &Tree) -> (Option<PreparedGroup>, Option<String>) {
     match PreparedGroup::make(place, &tree.groups) {
         Ok(group) => (Some(group), None),
         Err(error) => {
-            let note = format!("there is no control group {} here: {error}", place.path);
+            let note = format!("cannot create the cgroup {} here: {error}", place.path);
             (None, Some(note))
         }
     }
 }
 
-/// The network of a container that podman has made, in which `pid` is, if it is not like the one that it had.
-fn other_network(tree: &Tree, pid: u32) -> Option<Found> {
+/// Returns an obstacle if the network namespace that podman created for `pid` differs from the container's original
+/// one.
+fn network_mismatch(tree: &Tree, pid: u32) -> Option<Found> {
     let wanted = tree.network.as_ref()?;
-    let end = Instant::now() + SETTLING;
+    let end = Instant::now() + AUTOCONF_LIMIT;
     loop {
         let found = capture::network(pid);
         if found.as_ref().is_some_and(|found| found.is_like(wanted)) {
             return None;
         }
         if Instant::now() > end {
-            tracing::debug!(?found, ?wanted, "podman has made another network");
+            tracing::debug!(
+                ?found,
+                ?wanted,
+                "podman created a different network namespace"
+            );
             return Some(Found::process(&obstacle::destination::CONTAINER_NETWORK));
         }
         thread::sleep(Duration::from_millis(50));
     }
 }
 
-/// What the processes see, if it is something else than what this host sees.
+/// Returns the namespaces of the processes, if they differ from the host's.
 fn view_of(tree: &Tree) -> Result<Option<View>, Failure> {
-    let Some(first) = tree.first().filter(|_| odd_mounts(tree).is_empty()) else {
+    let Some(first) = tree.first().filter(|_| unsupported_mounts(tree).is_empty()) else {
         return Ok(None);
     };
     let view = View::of(first.host_tid(), !tree.mounts.is_empty());
     view.map_err(failure(FailureCode::CaptureFailed))
 }
 
-/// Lets the calling thread see the same for a while.
+/// Moves the calling thread into `view` until the guard is dropped.
 fn enter(view: Option<&View>) -> Result<Option<ViewGuard>, Failure> {
     let guard = view.map(View::enter).transpose();
     guard.map_err(failure(FailureCode::SystemError))
 }
 
-/// Keeps packets to and from addresses from getting through: those of the network that the calling thread sees, and those by which the
-/// host is known outside of it.
-fn hold_back(
+/// Blocks packets to and from `addresses`: in the calling thread's network namespace, or in the host's for those marked
+/// `OUTSIDE`.
+fn block_packets(
     kernel: &mut dyn Kernel,
     session: u32,
     addresses: &[MovedAddress],
@@ -596,16 +613,16 @@ fn hold_back(
         return Ok(());
     }
     let held = view::outside(|| Ok(kernel.hold(session, &outside)));
-    Ok(held.map_err(super::system_error("the network of this host"))??)
+    Ok(held.map_err(super::system_error("the host's network namespace"))??)
 }
 
-/// The processes of this host that are meant, and all below them.
+/// Returns the PIDs of the target's processes and all their descendants.
 fn members(target: &Target) -> Result<Vec<u32>, Failure> {
     let roots = host::tree::roots(target).map_err(failure(FailureCode::SystemError))?;
     let found = host::tree::below(&roots);
     match (found.is_empty(), target) {
         (false, _) => Ok(found),
-        // Whoever asks for it is told why it cannot be moved.
+        // Keep the PID, so that the survey reports why it cannot be migrated.
         (true, Target::Process(pid)) => Ok(vec![*pid]),
         (true, _) => Err(Failure::new(
             FailureCode::NoSuchProcess,

@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0
-//! What an agent can do on its host, as traits: the protocol is the same on a real machine and on an imitated one.
+//! The agent's operations on its host, as traits, so that the protocol runs unchanged on a real machine and on a fake
+//! one.
 //!
-//! Undo is by value. A [`Source`] that is dropped lets the process run on; a [`Destination`] that is dropped kills its
-//! vessel; after [`Source::commit`] or [`Destination::commit`] neither does, and what is left is a [`Parked`] process that
-//! waits for the decision.
+//! Rollback is by drop. Dropping a [`Source`] resumes the process, and dropping a [`Destination`] kills its vessel.
+//! [`Source::commit`] and [`Destination::commit`] turn them into a [`Parked`] process, which waits for the decision
+//! even if dropped.
 
 use super::Allowance;
 use super::Cancel;
@@ -24,27 +25,28 @@ use std::time::Duration;
 
 /// One host.
 pub trait Machine: Send + Sync + fmt::Debug {
-    /// Facts about this host, for the other one to compare with its own.
+    /// Returns this host's encoded facts, for the peer to compare with its own.
     fn facts(&self) -> Result<Vec<u8>, Failure>;
-    /// What the difference between this host, which plays the `role`, and the one with the `facts` forbids. The clocks are
-    /// compared as well: the facts have to be fresh.
+    /// Returns the obstacles that arise from differences between this host, in `role`, and the peer with `facts`. The
+    /// clocks are compared too, so the facts must be fresh.
     fn compare(&self, facts: &[u8], role: Role) -> Result<Vec<ObstacleReport>, Failure>;
-    /// What the processes of this host that `records` describe would miss in the CPU of the one with the `facts`.
+    /// Returns the obstacles for CPU features that the local processes in `records` use and the peer with `facts`
+    /// lacks.
     fn fit(&self, facts: &[u8], records: &[u8]) -> Result<Vec<ObstacleReport>, Failure>;
-    /// Describes running processes, and what goes along.
+    /// Surveys running processes, and the files and addresses that move with them.
     fn survey(&self, target: &Target, luggage: &Luggage) -> Result<Survey, Failure>;
-    /// What stands against moving the frozen process away that `records` describe.
+    /// Returns the source's obstacles to the frozen processes in `records`.
     fn admit(&self, records: &[u8]) -> Result<Vec<ObstacleReport>, Failure>;
-    /// What stands against the process here that `survey` describes.
+    /// Returns the destination's obstacles to the processes in `survey`.
     fn receive(&self, survey: &Survey) -> Result<Vec<ObstacleReport>, Failure>;
-    /// Begins to move processes away that `survey` describes. Nothing happens to them yet.
+    /// Begins an outgoing migration of the processes in `survey`, without touching them yet.
     fn source(
         &self,
         migration: MigrationId,
         target: &Target,
         survey: &Survey,
     ) -> Result<Box<dyn Source>, Failure>;
-    /// Makes a vessel for the process that `survey` describes. `container` is what the source says in [`Source::container`].
+    /// Creates the vessels for the processes in `survey`. `container` is the source's [`Source::container`].
     fn destination(
         &self,
         migration: MigrationId,
@@ -53,66 +55,66 @@ pub trait Machine: Send + Sync + fmt::Debug {
         container: &[u8],
         allowance: &Allowance,
     ) -> Result<Box<dyn Destination>, Failure>;
-    /// The sessions of the module.
+    /// Returns the module's sessions.
     fn sessions(&self) -> Result<Vec<SessionInfo>, Failure>;
-    /// Takes over a committed session that nobody owns.
+    /// Adopts a committed session that has no owner.
     fn adopt(&self, session: &SessionInfo) -> Result<Box<dyn Parked>, Failure>;
-    /// The same of one whose processes run and lack memory.
+    /// Adopts a session that is in post-copy and has no owner.
     fn resume(&self, session: &SessionInfo) -> Result<Box<dyn Supply>, Failure>;
 }
 
-/// A running process.
+/// The result of surveying running processes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Survey {
-    /// PID on its host of the first process; 0 if that is not known.
+    /// The PID of the first process on its host, or 0 if unknown.
     pub pid: u32,
-    /// Its state: a record stream.
+    /// Their state, as a record stream.
     pub records: Vec<u8>,
-    /// What stands against moving it away.
+    /// The source's obstacles.
     pub obstacles: Vec<ObstacleReport>,
-    /// Bytes that it has in memory, 0 if that is not known.
+    /// Their resident memory in bytes, or 0 if unknown.
     pub memory_bytes: u64,
-    /// Which of the files that it offers are copied; none if there are no such.
+    /// Which of the offered files are copied; `None` if there are none.
     pub copies: Option<CopyMode>,
-    /// The records do not make up processes; those of some that are refused do not.
+    /// Whether the records fail to form a valid tree, as happens for some refused processes.
     pub is_odd: bool,
-    /// The user of the source who wants it moved; empty for root.
+    /// The requesting user on the source; empty for root.
     pub user: String,
 }
 
-/// What has to be sent of a frozen process.
+/// The captured state of frozen processes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Captured {
-    /// Its state: a record stream.
+    /// Their state, as a record stream.
     pub records: Vec<u8>,
     /// Bytes of memory that may have to be sent.
     pub memory_bytes: u64,
-    /// Bytes of it that stay until it runs on the destination.
+    /// Bytes of memory left for post-copy.
     pub later_bytes: u64,
 }
 
-/// How memory is sent while the processes run.
+/// The parameters of the pre-copy rounds.
 pub struct Rounds<'a> {
-    /// Where it goes; to the shelf without.
+    /// The connection to send pages on; `None` for the page store.
     pub connection: Option<&'a dyn Connection>,
-    /// Hears of each round: its number, from 1 on, and how many bytes are sent in it.
+    /// Called at the start of each round with its number, from 1, and the bytes to send.
     pub begun: &'a dyn Fn(u32, u64),
-    /// Whether they are wanted no more.
+    /// Stops the rounds when tripped.
     pub cancel: &'a Cancel,
-    /// How long it may take to freeze them.
+    /// How long a freeze may take.
     pub deadline: Duration,
-    /// They are slowed down if they write to more than is sent.
+    /// Whether to throttle processes that dirty memory faster than it is sent.
     pub slows_down: bool,
 }
 
-/// A process that is being moved away.
+/// The processes of an outgoing migration.
 pub trait Source: Send + fmt::Debug {
-    /// What the container engine of the destination needs to make the container that it is; nothing if it is none.
+    /// Returns the archive from which the destination's container engine creates the container; empty if this is no
+    /// container.
     fn container(&self) -> &[u8] {
         &[]
     }
-    /// Sends what the destination wants of the files that `survey` offers, while the processes run. Returns the number of
-    /// bytes.
+    /// Sends the `wanted` blocks of the files in `survey` while the processes run. Returns the number of bytes.
     fn send_copies(
         &mut self,
         _survey: &Survey,
@@ -121,119 +123,121 @@ pub trait Source: Send + fmt::Debug {
     ) -> Result<u64, Failure> {
         Ok(0)
     }
-    /// Pages go by these connections, side by side. Where one is given later it is the first of them.
+    /// Sets the parallel page streams. The connection passed to later calls is the first of them.
     fn use_streams(&mut self, _connections: &[Box<dyn Connection>]) -> Result<(), Failure> {
         Ok(())
     }
-    /// Sends memory while the processes run. They are frozen for a moment first. Calls `progress` now and then with what is sent. What they
-    /// write to afterwards is sent by [`Source::send_pages`], and all of it if it cannot be noticed.
+    /// Pre-copies memory, after a brief freeze to start dirty tracking. Calls `progress` periodically with the totals.
+    /// [`Source::send_pages`] sends the pages dirtied afterwards, or all pages if they cannot be tracked.
     fn send_ahead(
         &mut self,
         rounds: &Rounds<'_>,
         progress: &mut dyn FnMut(PageTotals),
     ) -> Result<PageTotals, Failure>;
-    /// Memory that is sent before they run on the destination goes there if it can stay away longer.
+    /// Sends pre-copied and post-copy pages to this page store instead of the destination.
     fn use_shelf(&mut self, _shelf: Shelf) {}
-    /// The destination had no room for that after all: everything is sent later.
+    /// Forgets the pre-copied pages, for which the destination had no room after all: all memory is sent again.
     fn forget_ahead(&mut self);
-    /// Freezes it.
+    /// Freezes the processes.
     fn freeze(&mut self, deadline: Duration) -> Result<(), Failure>;
-    /// Describes it, frozen. If more than `least` bytes of memory can stay until it runs on the destination, they do; none do without
-    /// that.
+    /// Captures the frozen processes. Memory is left for post-copy if more than `least` bytes qualify, and never if
+    /// `least` is `None`.
     fn capture(&mut self, least: Option<u64>) -> Result<Captured, Failure>;
-    /// The memory that stays, to be read as long as the frozen process lives; none if all of it is sent.
+    /// Returns the memory left for post-copy, readable while the frozen processes live; `None` if there is none.
     fn memory(&self) -> Result<Option<Memory>, Failure> {
         Ok(None)
     }
-    /// Lets it run on, so that it can be frozen once more.
+    /// Thaws the processes. They can be frozen again.
     fn thaw(&mut self) -> Result<(), Failure>;
-    /// Takes notice of what the destination wants of the files that were offered with the captured process:
-    /// [`Source::send_pages`] sends that too.
+    /// Records which blocks of the files offered at the capture the destination needs. [`Source::send_pages`] sends
+    /// them too.
     fn want(&mut self, _wanted: &[u8]) -> Result<(), Failure> {
         Ok(())
     }
-    /// Sends all pages of the captured process, and the end of the stream. Calls `progress` now and then with what is
-    /// sent.
+    /// Sends all pages of the captured processes and the end-of-stream marker. Calls `progress` periodically with the
+    /// totals.
     fn send_pages(
         &mut self,
         connection: &dyn Connection,
         progress: &mut dyn FnMut(PageTotals),
     ) -> Result<PageTotals, Failure>;
-    /// Makes the frozen process outlive this agent. From here on it waits for the decision.
+    /// Makes the frozen processes outlive this agent. From here on they wait for the decision.
     fn commit(self: Box<Self>) -> Result<Box<dyn Parked>, Failure>;
-    /// Lets it run on as if nothing had happened, and says if that failed. Dropping does the same in silence.
+    /// Resumes the processes unchanged. Dropping does the same, but cannot report an error.
     fn abort(self: Box<Self>) -> Result<(), Failure>;
 }
 
-/// A process that is being built. It belongs to the thread that has made it, which may see the mounts of the process meanwhile.
+/// The processes of an incoming migration, while they are restored. Not `Send`: the creating thread may be in their
+/// mount namespace.
 pub trait Destination: fmt::Debug {
-    /// The PID that it will have on this host.
+    /// Returns the PID that the first process will have on this host.
     fn pid(&self) -> u32;
-    /// What will be different here.
+    /// Returns notes on what will be different here.
     fn notes(&self) -> Vec<String>;
-    /// Builds what `captured` describes, as far as it needs no page. Makes a new vessel if the process has changed since
-    /// the survey; then [`Destination::pid`] may change too.
+    /// Restores the part of `captured` that needs no pages. Creates new vessels if the processes have changed since the
+    /// survey, in which case [`Destination::pid`] may change too.
     fn build(&mut self, captured: &Captured) -> Result<(), Failure>;
-    /// Says what this host lacks of the files that were offered last: by the survey, then with the captured process. Nothing
-    /// if it lacks none.
+    /// Returns the blocks that this host needs of the files offered last: first by the survey, then by the capture.
+    /// Empty if it needs none.
     fn wanted(&mut self) -> Result<Vec<u8>, Failure> {
         Ok(Vec::new())
     }
-    /// Receives what was wanted before the freeze. Returns the number of bytes.
+    /// Receives the file blocks requested before the freeze. Returns the number of bytes.
     fn receive_copies(&mut self, _connection: &dyn Connection) -> Result<u64, Failure> {
         Ok(0)
     }
-    /// Whether there is room for so many bytes of memory that come before the processes are frozen.
+    /// Returns whether there is room for `bytes` of pre-copied memory.
     fn has_room(&self, bytes: u64) -> bool;
-    /// Memory comes by this way.
+    /// Reads memory from this page store.
     fn use_shelf(&mut self, _shelf: Shelf) {}
-    /// Pages come by these connections, side by side. Where one is given later it is the first of them.
+    /// Sets the parallel page streams. The connection passed to later calls is the first of them.
     fn use_streams(&mut self, _connections: &[Box<dyn Connection>]) -> Result<(), Failure> {
         Ok(())
     }
-    /// Receives memory that comes before the processes are frozen. Returns the number of pages.
+    /// Receives pre-copied memory. Returns the number of pages.
     fn receive_ahead(&mut self, connection: &dyn Connection) -> Result<u64, Failure>;
-    /// Makes, while the processes still run, what it takes to bring them memory afterwards.
+    /// Sets up post-copy in advance, while the processes still run on the source.
     fn expect_lack(&mut self) {}
-    /// Lets the processes run before their pre-copied pages are in place.
+    /// Lets the processes resume before their pre-copied pages are installed.
     fn allow_deferral(&mut self) {}
 
-    /// Whether it will run before it has all its memory.
+    /// Returns whether the processes will need post-copy from the source.
     fn is_supplied(&self) -> bool {
         false
     }
-    /// Another connection to the source that such memory may be asked for on.
+    /// Adds a connection to the source for post-copy page requests.
     fn connect(&mut self, _connection: Box<dyn Connection>) {}
-    /// Receives the pages, until their stream ends.
+    /// Receives pages until the end of the stream.
     fn receive_pages(&mut self, connection: &dyn Connection) -> Result<PageTotals, Failure>;
-    /// Does what needs the pages, and parks the process as it was on the source.
+    /// Restores the state that depends on the pages, and parks the processes as they were on the source.
     fn finish(&mut self) -> Result<(), Failure>;
-    /// Makes the parked process outlive this agent. From here on it waits for the decision.
+    /// Makes the parked processes outlive this agent. From here on they wait for the decision.
     fn commit(self: Box<Self>) -> Result<Box<dyn Parked>, Failure>;
 }
 
-/// Brings memory to processes of this host that run already. Dropping it before the end lets them wait for the next agent.
+/// Post-copy for processes that already run on this host. If it is dropped early, they block on missing pages until the
+/// next agent resumes it.
 pub trait Supply: Send + Sync + fmt::Debug {
-    /// Another connection to the source that pages may be asked for on.
+    /// Adds a connection to the source for page requests.
     fn connect(&self, connection: Box<dyn Connection>);
-    /// Waits until nothing is missing, and says whether that was in time.
+    /// Waits at most `limit` for post-copy to complete. Returns whether it has.
     fn wait(&self, limit: Duration) -> bool;
-    /// Bytes that are missing.
+    /// Returns the number of bytes still missing.
     fn missing(&self) -> u64;
 }
 
 /// A parked process that outlives its agent. Dropping it changes nothing.
 pub trait Parked: Send + fmt::Debug {
-    /// Its PID on this host.
+    /// Returns its PID on this host.
     fn pid(&self) -> u32;
-    /// Lets it run. Returns when it began to, in nanoseconds of `CLOCK_REALTIME`. If this fails, nothing of it runs.
+    /// Thaws it. Returns the time of the thaw, in nanoseconds of `CLOCK_REALTIME`. On failure none of its threads runs.
     fn thaw(&mut self) -> Result<i64, Failure>;
     /// Kills it.
     fn kill(&mut self) -> Result<(), Failure>;
-    /// What brings it the memory that it lacks, when it runs.
+    /// Returns its post-copy transfer, if it has missing pages after the thaw.
     fn supply(self: Box<Self>) -> Option<Box<dyn Supply>> {
         None
     }
-    /// The memory of a frozen process.
+    /// Opens the memory of the frozen process.
     fn memory(&self) -> Result<Memory, Failure>;
 }

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The agent of a host: it moves processes away, takes them in, and remembers what was decided.
+//! The agent: sends and receives processes, and journals the commit decisions.
 //!
-//! Everything is synchronous. Each role of a migration is one straight-line `run` ([`source`], [`destination`]) in a thread
-//! of its own, because the calls into the kernel module block; what has to reach a running migration from outside goes
-//! through its [`Cancel`].
+//! Everything is synchronous. Each role of a migration is one straight-line `run` ([`source`], [`destination`]) on its
+//! own thread, because calls into the kernel module block. Other threads reach a running migration only through its
+//! [`Cancel`].
 #![forbid(unsafe_code)]
 
 mod cancel;
@@ -85,32 +85,32 @@ use std::sync::Arc;
 use std::sync::Mutex;
 use std::sync::PoisonError;
 use std::time::Duration;
-use supplies::Supplies;
+use supplies::PostcopyTable;
 
-/// What can be chosen about an agent.
+/// The settings of an agent.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Migrations that may go on at the same time, both roles together.
+    /// The maximum number of concurrent migrations, both roles together.
     pub max_migrations: usize,
-    /// Connections that may be open at the same time.
+    /// The maximum number of open peer connections.
     pub max_connections: usize,
-    /// How links watch their peers.
+    /// The heartbeat settings of control links.
     pub link: LinkOptions,
-    /// How long freezing may take. Processes that make others go on doing so until the last one is frozen.
+    /// How long the freeze may take. Processes keep forking until the last one is frozen.
     pub freeze_deadline: Duration,
-    /// How long one side waits for a step of the other, while the other shows that it is alive.
+    /// How long one side waits for a step of the other, as long as heartbeats arrive.
     pub step_limit: Duration,
-    /// A migration that is in doubt is asked about again after this time,
+    /// The initial delay between queries about an in-doubt migration.
     pub doubt_first_delay: Duration,
-    /// and after ever longer times up to this one.
+    /// The maximum of that delay, which backs off exponentially.
     pub doubt_last_delay: Duration,
-    /// How long whoever asked for a migration waits for the end of a doubt.
+    /// How long the client waits for an in-doubt migration to be resolved.
     pub doubt_wait: Duration,
-    /// Where it is kept what was moved.
+    /// The log of finished migrations.
     pub history: History,
-    /// Where it is set who may move what.
+    /// The configuration file, with the policies for users and peers.
     pub config: ConfigFile,
-    /// Says whether the host was drained.
+    /// The marker of a drained host.
     pub cordon: Cordon,
 }
 
@@ -142,17 +142,17 @@ pub struct Agent {
     pub(crate) faults: Faults,
     pub(crate) registry: Registry,
     pub(crate) doubts: Doubts,
-    pub(crate) supplies: Supplies,
+    pub(crate) supplies: PostcopyTable,
     arrivals: Arrivals,
     events: Events,
-    /// Migrations that go on for users who are not root.
+    /// The number of active migrations of unprivileged users.
     users: AtomicUsize,
     port: AtomicU16,
     ended: AtomicBool,
 }
 
 impl Agent {
-    /// An agent that does nothing yet.
+    /// Creates an agent that is not serving yet.
     pub fn new(
         machine: Arc<dyn Machine>,
         transport: Arc<dyn Transport>,
@@ -169,7 +169,7 @@ impl Agent {
             faults,
             registry,
             doubts: Doubts::default(),
-            supplies: Supplies::default(),
+            supplies: PostcopyTable::default(),
             arrivals: Arrivals::default(),
             events: Events::default(),
             users: AtomicUsize::new(0),
@@ -178,12 +178,12 @@ impl Agent {
         })
     }
 
-    /// Goes on where the last agent of this host stopped. Has to be done before [`Agent::serve`].
+    /// Recovers the migrations that the previous agent left unfinished. Must precede [`Agent::serve`].
     pub fn recover(&self) -> Result<(), Failure> {
         recovery::recover(self)
     }
 
-    /// Takes connections from other agents, and settles what is in doubt, until [`Agent::end`].
+    /// Accepts connections from other agents and resolves in-doubt migrations, until [`Agent::end`].
     pub fn serve(self: &Arc<Self>, listener: &dyn Listener) -> io::Result<()> {
         self.port.store(listener.port(), Ordering::Relaxed);
         let agent = self.clone();
@@ -196,12 +196,12 @@ impl Agent {
         result
     }
 
-    /// Takes requests from the tool, until [`Agent::end`].
+    /// Accepts requests from `pmigctl`, until [`Agent::end`].
     pub fn serve_requests(self: &Arc<Self>, socket: &LocalSocket) -> io::Result<()> {
         requests::serve(self, socket)
     }
 
-    /// Moves a process away. Can be called off through `cancel` until the point of no return.
+    /// Migrates processes to another host. `cancel` takes effect until the commit point.
     pub fn migrate(
         &self,
         request: &MigrateRequest,
@@ -229,12 +229,12 @@ impl Agent {
         self.events.tell(&Event::End(past));
     }
 
-    /// Calls a migration off, on whichever side this host is. `name` may be the beginning of its name.
+    /// Cancels a migration on either side. `name` is its ID or a prefix of it.
     pub fn cancel(&self, name: &str) -> Result<MigrationId, Failure> {
         self.registry.cancel(name)
     }
 
-    /// What goes on.
+    /// Returns the agent's status.
     pub fn status(&self) -> Result<StatusReport, Failure> {
         let sessions = self.machine.sessions()?;
         Ok(StatusReport {
@@ -259,12 +259,13 @@ impl Agent {
         })
     }
 
-    /// Lets an administrator decide a migration that is in doubt. `name` may be the beginning of its name.
+    /// Applies an administrator's decision to an in-doubt migration. `name` is its ID or a prefix of it.
     pub fn resolve(&self, name: &str, decision: Decision) -> Result<MigrationId, Failure> {
         doubt::resolve(self, name, decision)
     }
 
-    /// Calls off what can be called off, waits for the rest, and ends. Says whether nothing was left.
+    /// Cancels the uncommitted migrations, waits at most `limit` for the others, and stops. Returns whether all had
+    /// finished.
     pub fn stop(&self, limit: Duration) -> bool {
         self.registry.stop();
         let is_idle = self.registry.wait_idle(limit);
@@ -272,13 +273,13 @@ impl Agent {
         is_idle
     }
 
-    /// Ends the serving threads.
+    /// Stops the serving threads.
     pub fn end(&self) {
         self.ended.store(true, Ordering::Release);
         self.doubts.wake();
     }
 
-    /// Does nothing more and says nothing more, as if this process had died: for tests of what a dead agent leaves behind.
+    /// Stops all writes and messages as if the agent had died, for crash recovery tests.
     #[doc(hidden)]
     pub fn crash(&self) {
         self.journal.halt();
@@ -289,7 +290,7 @@ impl Agent {
         self.ended.load(Ordering::Acquire)
     }
 
-    /// The port on which this agent can be called.
+    /// Returns the port on which this agent listens.
     pub(crate) fn port(&self) -> u16 {
         self.port.load(Ordering::Relaxed)
     }
@@ -305,7 +306,7 @@ fn state_name(state: SessionState) -> &'static str {
     }
 }
 
-/// Turns an error of the operating system into a failure.
+/// Maps an I/O error to a failure, prefixed with `what`.
 pub(crate) fn system_error(what: &'static str) -> impl Fn(io::Error) -> Failure {
     move |error| Failure::new(FailureCode::SystemError, format!("{what}: {error}"))
 }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The connections that carry the pages of a migration, from before the freeze until the processes are rebuilt.
+//! The page connections of a migration, open from before the freeze until the processes are restored.
 
 use super::system_error;
 use super::Cancel;
@@ -7,16 +7,16 @@ use super::CancelGuard;
 use crate::proto::Failure;
 use crate::transport::Connection;
 
-/// While it lives they stay open, unless the migration is called off.
+/// Keeps the page connections open until dropped, unless the migration is cancelled.
 #[derive(Debug)]
 pub(super) struct PageLink {
-    /// The one that carries contents of files as well.
+    /// The first connection, which also carries file data.
     pub(super) first: Box<dyn Connection>,
     _guards: Vec<CancelGuard>,
 }
 
 impl PageLink {
-    /// Shows all of them to `user`, the first one first.
+    /// Collects the connections and passes them to `user`, with `first` at index 0.
     pub(super) fn new(
         first: Box<dyn Connection>,
         others: impl Iterator<Item = Result<Box<dyn Connection>, Failure>>,

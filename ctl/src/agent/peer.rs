@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Calling another host's agent.
+//! Outgoing connections and requests to another host's agent.
 
 use super::client::unexpected;
 use super::doubt;
@@ -39,21 +39,21 @@ use std::time::Instant;
 use std::time::SystemTime;
 use std::time::UNIX_EPOCH;
 
-/// How long a connection may take to come about.
+/// The connect timeout.
 pub(crate) const CONNECT_LIMIT: Duration = Duration::from_secs(5);
-/// How long a peer that is alive may take to answer, also if it has to compare a process with what it has.
+/// How long a live peer may take to reply, including its admission checks.
 pub(crate) const REPLY_LIMIT: Duration = Duration::from_secs(60);
-/// A peer that is asked about a migration may have to thaw the process first.
+/// The timeout of a query. The peer may have to thaw the process first.
 const ANSWER_LIMIT: Duration = Duration::from_secs(15);
-/// How many times as long as it may be silent otherwise a peer may take to say what it is: it may have to teach a module
-/// that was just loaded.
-const FACTS_PATIENCE: u32 = 3;
-/// The most bytes that say what is lacking of files.
+/// Multiplies the silence timeout while a peer collects its host facts: it may have to probe restart blocks for a
+/// freshly loaded module.
+const FACTS_TIMEOUT_FACTOR: u32 = 3;
+/// Size limit, in bytes, of the list of file blocks that the destination needs.
 const MAX_WANTED: u64 = 256 * 1024 * 1024;
-/// How often the peer's clock is read; the quickest answer counts.
+/// How many times the peer's clock is sampled. The sample with the shortest round trip is used.
 const CLOCK_ROUNDS: usize = 8;
 
-/// Says hello on a new connection, and waits for the answer: for at most `silence`, unless the peer has to look at itself.
+/// Sends `hello` and waits for the answer: at most `silence`, or longer if the peer has to collect its host facts.
 pub(crate) fn greet(
     connection: &mut dyn Connection,
     hello: &Hello,
@@ -61,7 +61,7 @@ pub(crate) fn greet(
 ) -> Result<Welcome, Failure> {
     let limit = match hello.purpose {
         Purpose::Migrate(_) | Purpose::Inspect | Purpose::Join => {
-            silence.saturating_mul(FACTS_PATIENCE)
+            silence.saturating_mul(FACTS_TIMEOUT_FACTOR)
         }
         Purpose::Copies(_)
         | Purpose::Pages(_)
@@ -81,7 +81,7 @@ pub(crate) fn greet(
     Ok(read_body(connection)?)
 }
 
-/// The hello of `agent`.
+/// Builds the `Hello` of `agent`.
 pub(crate) fn hello(agent: &Agent, purpose: Purpose, facts: Vec<u8>) -> Hello {
     Hello {
         agent: env!("CARGO_PKG_VERSION").to_owned(),
@@ -93,7 +93,7 @@ pub(crate) fn hello(agent: &Agent, purpose: Purpose, facts: Vec<u8>) -> Hello {
     }
 }
 
-/// Asks the agent at `address` about a migration, and returns its answer and the connection.
+/// Queries the agent at `address` about a migration. Returns its answer and the connection.
 pub(crate) fn query(
     agent: &Agent,
     address: &PeerAddress,
@@ -113,8 +113,8 @@ pub(crate) fn query(
     Ok((answer, connection))
 }
 
-/// Lets the agent at `address`, which cannot call this one, ask all that it is in doubt about.
-pub(crate) fn be_asked(agent: &Agent, address: &PeerAddress) -> Result<(), Failure> {
+/// Lets the agent at `address`, which cannot connect to this one, query its in-doubt migrations.
+pub(crate) fn answer_queries(agent: &Agent, address: &PeerAddress) -> Result<(), Failure> {
     let mut connection = agent.transport.connect(address, CONNECT_LIMIT)?;
     greet(
         connection.as_mut(),
@@ -129,7 +129,7 @@ pub(crate) fn be_asked(agent: &Agent, address: &PeerAddress) -> Result<(), Failu
     }
 }
 
-/// The real-time clock of this host, nanoseconds.
+/// Returns this host's `CLOCK_REALTIME` in nanoseconds.
 pub(crate) fn realtime_ns() -> i64 {
     match SystemTime::now().duration_since(UNIX_EPOCH) {
         Ok(since) => i64::try_from(since.as_nanos()).unwrap_or(i64::MAX),
@@ -158,7 +158,7 @@ pub(crate) fn clock_offset_ns(link: &Link) -> Result<i64, Failure> {
         .ok_or_else(|| Failure::new(FailureCode::ProtocolError, "no time from the peer"))
 }
 
-/// Describes a process to the peer.
+/// Sends the survey of a process to the peer.
 pub(crate) fn send_offer(link: &Link, survey: &Survey) -> Result<(), Failure> {
     let length = survey.records.len() as u64;
     link.send(&Offer {
@@ -170,7 +170,7 @@ pub(crate) fn send_offer(link: &Link, survey: &Survey) -> Result<(), Failure> {
     link.send_records(&survey.records)
 }
 
-/// Tells the source what is lacking of the files that it offers.
+/// Tells the source which blocks of the offered files are needed.
 pub(crate) fn send_wanted(link: &Link, wanted: &[u8]) -> Result<(), Failure> {
     link.send(&Wanted {
         length: wanted.len() as u64,
@@ -178,14 +178,14 @@ pub(crate) fn send_wanted(link: &Link, wanted: &[u8]) -> Result<(), Failure> {
     link.send_records(wanted)
 }
 
-/// Hears what the destination lacks of the files that were offered.
+/// Receives the list of file blocks that the destination needs.
 pub(crate) fn receive_wanted(agent: &Agent, link: &Link) -> Result<Vec<u8>, Failure> {
     let limit = agent.options.step_limit;
     let wanted: Wanted = link.receive(limit)?;
     link.receive_records(wanted.length, MAX_WANTED, limit)
 }
 
-/// Calls an agent for something that needs none here.
+/// Connects to an agent for a purpose that needs no local agent.
 fn call(
     transport: &dyn Transport,
     address: &PeerAddress,
@@ -205,12 +205,12 @@ fn call(
     Ok(connection)
 }
 
-/// Lets the agent at `address` know who is trusted no more.
+/// Sends the certificate revocation list to the agent at `address`.
 pub fn tell(transport: &dyn Transport, address: &PeerAddress) -> Result<(), Failure> {
     call(transport, address, Purpose::Inspect).map(drop)
 }
 
-/// Asks the agent at `address` what goes on there.
+/// Returns the status of the agent at `address`.
 pub fn status_of(
     transport: &dyn Transport,
     address: &PeerAddress,
@@ -221,7 +221,7 @@ pub fn status_of(
     }
 }
 
-/// Asks the agent at `address` for a certificate.
+/// Requests a certificate from the agent at `address`.
 pub fn ask_to_join(
     transport: &dyn Transport,
     address: &PeerAddress,
@@ -232,19 +232,19 @@ pub fn ask_to_join(
     Ok(read_body(connection.as_mut())?)
 }
 
-/// What another host says of itself, and of a process that might come.
+/// A peer's host facts, and its obstacles to an offered process.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Inspection {
     /// Version of its agent.
     pub agent: String,
-    /// Facts about it.
+    /// Its encoded host facts.
     pub facts: Vec<u8>,
-    /// What stands against the process there.
+    /// Its obstacles to the process.
     pub obstacles: Vec<ObstacleReport>,
 }
 
-/// Asks the agent at `address` what it is, and, if there is a `survey`, what stands against that process there. `facts` are
-/// those of this host. Needs no agent here and changes nothing anywhere.
+/// Queries the agent at `address` for its host facts and, given a `survey`, its obstacles to that process. `facts` are
+/// this host's. Needs no local agent and changes nothing on either host.
 pub fn inspect(
     transport: &dyn Transport,
     address: &PeerAddress,
@@ -275,8 +275,11 @@ pub fn inspect(
         }
         None => Vec::new(),
     };
-    // The peer sees the end of the connection in any case.
-    let _ = link.send(&Abort(Failure::new(FailureCode::Cancelled, "that was all")));
+    // Best effort: the peer sees the connection close anyway.
+    let _ = link.send(&Abort(Failure::new(
+        FailureCode::Cancelled,
+        "inspection complete",
+    )));
     Ok(Inspection {
         agent: printable(&welcome.agent),
         facts: welcome.facts,

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Answering other agents: who is calling, and what for.
+//! Incoming connections from other agents: authenticates the caller and dispatches by purpose.
 
 use super::destination;
 use super::doubt;
 use super::policy;
-use super::registry::Carries;
+use super::registry::Channel;
 use super::Agent;
 use super::Cancel;
 use crate::journal::Entry;
@@ -37,12 +37,12 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-/// How often the listening thread looks whether the agent has ended.
+/// How often the listening thread checks whether the agent has stopped.
 const ACCEPT_LIMIT: Duration = Duration::from_millis(200);
-/// How long to wait after an error that may go away by itself, such as too many open files.
+/// The pause after a possibly transient accept error, such as `EMFILE`.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// Takes connections until the agent ends.
+/// Accepts connections until the agent stops.
 pub(crate) fn serve(agent: &Arc<Agent>, listener: &dyn Listener) -> io::Result<()> {
     let open = Arc::new(AtomicUsize::new(0));
     while !agent.is_ended() {
@@ -51,7 +51,7 @@ pub(crate) fn serve(agent: &Arc<Agent>, listener: &dyn Listener) -> io::Result<(
             Ok(None) => continue,
             Err(error) if error.kind() == io::ErrorKind::NotConnected => return Err(error),
             Err(error) => {
-                tracing::warn!(%error, "a connection could not be taken");
+                tracing::warn!(%error, "cannot accept a connection");
                 thread::sleep(ACCEPT_PAUSE);
                 continue;
             }
@@ -71,14 +71,14 @@ pub(crate) fn serve(agent: &Arc<Agent>, listener: &dyn Listener) -> io::Result<(
             }
         });
         if let Err(error) = spawned {
-            tracing::warn!(%error, "no thread for a connection");
+            tracing::warn!(%error, "cannot spawn a thread for a connection");
             thread::sleep(ACCEPT_PAUSE);
         }
     }
     Ok(())
 }
 
-/// Counts a connection while it lives.
+/// Counts a connection until dropped.
 struct Slot {
     open: Arc<AtomicUsize>,
     number: usize,
@@ -101,7 +101,7 @@ impl Drop for Slot {
 }
 
 fn refuse(mut connection: Box<dyn Connection>, limit: usize) {
-    // Never wait for a caller that was not let in.
+    // Never block on a rejected caller.
     let _ = connection.set_write_timeout(Some(Duration::from_millis(100)));
     let message = format!("the agent already serves {limit} connections");
     let _ = write_body(
@@ -111,7 +111,7 @@ fn refuse(mut connection: Box<dyn Connection>, limit: usize) {
     connection.shutdown();
 }
 
-/// Reads the hello and does what it asks for.
+/// Reads the `Hello` and serves its purpose.
 pub(super) fn answer(
     agent: &Agent,
     mut connection: Box<dyn Connection>,
@@ -128,7 +128,7 @@ pub(super) fn answer(
     let hello = match result {
         Ok(hello) => hello,
         Err(failure) => {
-            // Whatever the caller speaks, our header tells it our version.
+            // Whatever protocol the caller speaks, the reply's header tells it this agent's version.
             let _ = write_body(connection.as_mut(), &Abort(failure.clone()));
             connection.shutdown();
             return Err(failure);
@@ -147,11 +147,11 @@ pub(super) fn answer(
     }
     match hello.purpose {
         Purpose::Join => admit(agent, connection.as_mut(), &caller),
-        Purpose::Migrate(migration) => take_in(agent, connection, &hello, migration),
-        Purpose::Copies(migration) => deliver(agent, connection, migration, Carries::Copies),
-        Purpose::Pages(migration) => deliver(agent, connection, migration, Carries::Pages),
-        Purpose::Stripes(migration) => deliver(agent, connection, migration, Carries::Stripes),
-        Purpose::Memory(migration) => deliver(agent, connection, migration, Carries::Memory),
+        Purpose::Migrate(migration) => receive_migration(agent, connection, &hello, migration),
+        Purpose::Copies(migration) => deliver(agent, connection, migration, Channel::Copies),
+        Purpose::Pages(migration) => deliver(agent, connection, migration, Channel::Pages),
+        Purpose::Stripes(migration) => deliver(agent, connection, migration, Channel::Stripes),
+        Purpose::Memory(migration) => deliver(agent, connection, migration, Channel::Memory),
         Purpose::Query(migration) => settle(agent, connection, migration),
         Purpose::Status => {
             welcome(agent, connection.as_mut(), false)?;
@@ -159,10 +159,10 @@ pub(super) fn answer(
                 status_for(agent, &connection.identity()).map_or_else(Reply::Failed, Reply::Status);
             Ok(write_body(connection.as_mut(), &reply)?)
         }
-        // It would tell a member the names of migrations that are not his.
+        // The queries would reveal the IDs of other nodes' migrations to a cluster member.
         Purpose::Doubts if caller != Caller::Anybody => Err(Failure::new(
             FailureCode::ProtocolError,
-            "members of the cluster are called back",
+            "cluster members are queried on their own port",
         )),
         Purpose::Doubts => {
             welcome(agent, connection.as_mut(), false)?;
@@ -176,12 +176,12 @@ pub(super) fn answer(
     }
 }
 
-/// What goes on, as far as `peer` may know.
+/// Returns the status, without what `peer` may not know.
 fn status_for(agent: &Agent, peer: &str) -> Result<StatusReport, Failure> {
-    policy::ensure_welcome(&agent.options.config.read()?.peer(peer))?;
+    policy::ensure_permitted(&agent.options.config.read()?.peer(peer))?;
     let mut report = agent.status()?;
     report.sessions.clear();
-    // Who knows the name of a migration can send pages for it, and say that it is decided.
+    // A migration ID is a capability: it lets a peer send pages for the migration and claim that it is committed.
     let active = report.active.iter_mut().map(|one| &mut one.migration);
     let in_doubt = report.in_doubt.iter_mut().map(|one| &mut one.migration);
     active
@@ -212,13 +212,13 @@ fn welcome(
     )?)
 }
 
-/// Lets a host into the cluster, or says why not.
+/// Answers a request to join the cluster.
 fn admit(agent: &Agent, connection: &mut dyn Connection, caller: &Caller) -> Result<(), Failure> {
     welcome(agent, connection, false)?;
     let wanted: JoinRequest = read_body(connection)?;
     match agent.transport.admit(&wanted, caller) {
         Ok(reply) => {
-            tracing::info!(node = wanted.name, "a node has got a certificate");
+            tracing::info!(node = wanted.name, "issued a certificate to a node");
             Ok(write_body(connection, &reply)?)
         }
         Err(failure) => {
@@ -228,7 +228,7 @@ fn admit(agent: &Agent, connection: &mut dyn Connection, caller: &Caller) -> Res
     }
 }
 
-fn take_in(
+fn receive_migration(
     agent: &Agent,
     mut connection: Box<dyn Connection>,
     hello: &Hello,
@@ -242,14 +242,16 @@ fn take_in(
         let active = agent
             .registry
             .begin(migration, Role::Destination, 0, peer, cancel.clone())?;
-        // Only now: a drain sets the mark, and then waits for those that are listed.
+        // Checked after registering: a drain sets the cordon first, and then waits for the registered migrations.
         agent.options.cordon.ensure_lifted()?;
         welcome(agent, connection.as_mut(), true).map(|()| (active, permit))
     };
     match begin().map_err(|failure| failure.on(Side::Destination)) {
         Ok((active, permit)) => {
             let policy = &permit.policy;
-            destination::take_in(agent, connection, hello, migration, cancel, &active, policy)
+            destination::receive_migration(
+                agent, connection, hello, migration, cancel, &active, policy,
+            )
         }
         Err(failure) => {
             let _ = write_body(connection.as_mut(), &Abort(failure.clone()));
@@ -259,15 +261,15 @@ fn take_in(
     }
 }
 
-/// Hands the connection over to the migration that it belongs to, or to the process that has come by it.
+/// Hands a data connection to its migration, or to that migration's post-copy.
 fn deliver(
     agent: &Agent,
     mut connection: Box<dyn Connection>,
     migration: MigrationId,
-    carries: Carries,
+    carries: Channel,
 ) -> Result<(), Failure> {
     let is_known = agent.registry.is_active(migration, Role::Destination)
-        || carries == Carries::Memory && agent.supplies.has(migration);
+        || carries == Channel::Memory && agent.supplies.has(migration);
     if !is_known {
         let failure = Failure::new(
             FailureCode::ProtocolError,
@@ -281,15 +283,15 @@ fn deliver(
         .wait_for_ever()
         .map_err(super::system_error("the page connection"))?;
     let rest = match carries {
-        Carries::Copies | Carries::Pages | Carries::Stripes => Some(connection),
-        Carries::Memory => agent.supplies.connect(migration, connection),
+        Channel::Copies | Channel::Pages | Channel::Stripes => Some(connection),
+        Channel::Memory => agent.supplies.connect(migration, connection),
     };
     rest.map_or(Ok(()), |connection| {
         agent.registry.deliver(migration, connection, carries)
     })
 }
 
-/// Answers how a migration ended.
+/// Answers a query about the outcome of a migration.
 fn settle(
     agent: &Agent,
     mut connection: Box<dyn Connection>,
@@ -312,7 +314,7 @@ fn settle(
     };
     write_body(connection.as_mut(), &answer)?;
     if query.asker == Asker::Source && answer == Answer::Running {
-        // The source kills its copy now, and says so.
+        // The source kills its copy now and sends `Released`.
         if read_body::<Released>(connection.as_mut()).is_ok() {
             if let Some(entry) = agent.journal.entry(migration, Role::Destination) {
                 agent.journal.write(

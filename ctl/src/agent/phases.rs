@@ -1,6 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The one hook around each phase: timing, progress, tracing, fault injection, and the look whether the migration was
-//! called off.
+//! The hook around each phase: timing, progress, tracing, fault injection and the cancellation check.
 
 use super::Agent;
 use super::Cancel;
@@ -25,10 +24,10 @@ use std::thread;
 use std::time::Duration;
 use std::time::Instant;
 
-/// Hears what happens in a migration.
+/// Receives the progress events of a migration.
 pub type Observer<'a> = &'a (dyn Fn(Progress) + Send + Sync);
 
-/// What a test wants to go wrong. Each fault happens once.
+/// Faults to inject, for tests. Each fires once.
 pub struct Faults {
     pending: Mutex<Vec<Fault>>,
     kill: Box<dyn Fn() + Send + Sync>,
@@ -49,12 +48,12 @@ impl Default for Faults {
 }
 
 impl Faults {
-    /// `faults`, of which those that kill do kill this process.
+    /// Injects `faults`. Kill faults kill this process.
     pub fn new(faults: Vec<Fault>) -> Self {
         Self::with_kill(faults, Box::new(kill_self))
     }
 
-    /// `faults`, of which those that kill call `kill` instead.
+    /// Injects `faults`. Kill faults call `kill` instead.
     pub fn with_kill(faults: Vec<Fault>, kill: Box<dyn Fn() + Send + Sync>) -> Self {
         Self {
             pending: Mutex::new(faults),
@@ -107,7 +106,7 @@ impl<'a> Phases<'a> {
         }
     }
 
-    /// The connection that a fault cuts.
+    /// Sets the connection that a disconnect fault shuts down.
     pub(crate) fn set_connection(&mut self, connection: &dyn Connection) -> Result<(), Failure> {
         let clone = connection
             .try_clone()
@@ -127,7 +126,7 @@ impl<'a> Phases<'a> {
         let _entered = span.enter();
         self.report(Progress::Phase(phase.name().to_owned()));
         let result = self
-            .look(phase)
+            .check_cancelled(phase)
             .and_then(|()| self.fault(phase, Edge::Begin))
             .and_then(|()| body(self))
             .and_then(|value| self.fault(phase, Edge::End).map(|()| value));
@@ -143,7 +142,7 @@ impl<'a> Phases<'a> {
         };
         result.map_err(|failure| {
             let failure = failure.in_phase(phase.name()).on(side);
-            // Whatever the peer claims.
+            // Before the commit the source owns the process, whatever the peer claims.
             if phase.is_before_commit() {
                 failure.owned_by(Owner::SourceRunning)
             } else {
@@ -152,7 +151,7 @@ impl<'a> Phases<'a> {
         })
     }
 
-    /// Tells whoever watches.
+    /// Reports progress to the registry, the event subscribers and the observer.
     pub(crate) fn report(&self, progress: Progress) {
         let registry = &self.agent.registry;
         if let Some(now) = registry.advance((self.migration, self.role), &progress) {
@@ -161,17 +160,17 @@ impl<'a> Phases<'a> {
         (self.observer)(progress);
     }
 
-    /// How long all phases have taken so far, microseconds.
+    /// Returns the total time of the phases so far, in microseconds.
     pub(crate) fn total_us(&self) -> u64 {
         self.times.iter().map(|one| one.time_us).sum()
     }
 
-    /// How long the phases took.
+    /// Returns the time of each phase.
     pub(crate) fn into_times(self) -> Vec<PhaseTime> {
         self.times
     }
 
-    /// Of a phase that is run again, the times are added.
+    /// Records a phase's time. The times of a repeated phase add up.
     fn add_time(&mut self, phase: Phase, time: Duration) {
         let time_us = u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
         match self.times.iter_mut().find(|one| one.phase == phase.name()) {
@@ -183,7 +182,7 @@ impl<'a> Phases<'a> {
         }
     }
 
-    fn look(&self, phase: Phase) -> Result<(), Failure> {
+    fn check_cancelled(&self, phase: Phase) -> Result<(), Failure> {
         if phase.is_before_commit() {
             self.cancel.check()
         } else {
@@ -215,14 +214,14 @@ impl<'a> Phases<'a> {
                 Ok(())
             }
             FaultAction::Delay(milliseconds) => {
-                // In slices, so that a hanging migration can still be called off.
+                // Sleep in slices, so that a delayed migration can still be cancelled.
                 let end = Instant::now() + Duration::from_millis(milliseconds.into());
                 while Instant::now() < end
                     && (!phase.is_before_commit() || self.cancel.check().is_ok())
                 {
                     thread::sleep(Duration::from_millis(10));
                 }
-                self.look(phase)
+                self.check_cancelled(phase)
             }
         }
     }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! What this host takes in from others, by the [`PeerPolicy`] for each.
+//! Enforces each peer's [`PeerPolicy`] on incoming migrations.
 
 use super::system_error;
 use super::Survey;
@@ -28,22 +28,22 @@ use std::time::Duration;
 use std::time::Instant;
 
 const MINUTE: Duration = Duration::from_secs(60);
-/// The most bytes that the state of processes may have, their memory aside; and what it may have under any policy.
+/// The upper and lower bound of the size limit for records, which exclude memory contents.
 const MAX_RECORDS: u64 = 256 << 20;
 const MIN_RECORDS: u64 = 4 << 20;
 
-/// The migrations that have come lately, by the names of their sources.
+/// Recent incoming migrations, by the name of their source.
 #[derive(Debug, Default)]
 pub(super) struct Arrivals(Mutex<HashMap<String, Recent>>);
 
 #[derive(Debug, Default)]
 struct Recent {
-    /// Each [`Permit`] has a reference.
-    going_on: Arc<()>,
+    /// Each [`Permit`] holds a reference, so the count is the number of active migrations plus one.
+    active: Arc<()>,
     begun: Vec<Instant>,
 }
 
-/// Lets one migration come, and counts it while it lives.
+/// Admits one migration, and counts it as active until dropped.
 #[derive(Debug)]
 pub(super) struct Permit {
     pub(super) policy: PeerPolicy,
@@ -51,43 +51,44 @@ pub(super) struct Permit {
 }
 
 impl Arrivals {
-    /// Fails if `peer` may send nothing, or not now.
+    /// Returns a permit, or fails if `peer` may send nothing or has reached a limit.
     pub(super) fn permit(&self, peer: &str, policy: PeerPolicy) -> Result<Permit, Failure> {
-        ensure_welcome(&policy)?;
+        ensure_permitted(&policy)?;
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         all.retain(|_, one| {
             one.begun.retain(|begin| begin.elapsed() < MINUTE);
-            !one.begun.is_empty() || Arc::strong_count(&one.going_on) > 1
+            !one.begun.is_empty() || Arc::strong_count(&one.active) > 1
         });
         let own = all.entry(peer.to_owned()).or_default();
         for (count, most, when) in [
             (
-                Arc::strong_count(&own.going_on) - 1,
+                Arc::strong_count(&own.active) - 1,
                 policy.max_at_once,
                 "at a time",
             ),
             (own.begun.len(), policy.max_per_minute, "in a minute"),
         ] {
             if let Some(most) = most.filter(|most| count >= *most) {
-                let text = format!("the destination takes {most} migrations from {peer} {when}");
+                let text =
+                    format!("the destination accepts at most {most} migrations from {peer} {when}");
                 return Err(Failure::new(FailureCode::Busy, text));
             }
         }
         own.begun.push(Instant::now());
         Ok(Permit {
             policy,
-            _counted: own.going_on.clone(),
+            _counted: own.active.clone(),
         })
     }
 }
 
 fn forbidden(whose: &str) -> Failure {
-    let text = format!("the destination takes no processes of {whose} from this host");
+    let text = format!("the destination accepts no processes of {whose} from this host");
     Failure::new(FailureCode::Forbidden, text)
 }
 
-/// Fails for a peer that may send nothing: what it describes is not even looked at.
-pub(super) fn ensure_welcome(policy: &PeerPolicy) -> Result<(), Failure> {
+/// Fails for a peer that may send nothing, before any of its records are parsed.
+pub(super) fn ensure_permitted(policy: &PeerPolicy) -> Result<(), Failure> {
     match policy.users.as_ref().is_some_and(Vec::is_empty) {
         true => Err(forbidden("anybody")),
         false => Ok(()),
@@ -98,30 +99,30 @@ fn max_memory(policy: &PeerPolicy) -> u64 {
     policy.max_memory.map_or(u64::MAX, |most| most.0)
 }
 
-/// The most bytes that a peer may describe processes with.
+/// Returns the size limit, in bytes, for the records of a peer.
 pub(super) fn max_records(policy: &PeerPolicy) -> u64 {
-    ensure_welcome(policy)
+    ensure_permitted(policy)
         .map_or(0, |()| max_memory(policy))
         .clamp(MIN_RECORDS, MAX_RECORDS)
 }
 
-/// What the processes of one migration may be and take here, whatever their source says.
+/// The privileges and resources that one incoming migration may have, whatever its source claims.
 #[derive(Clone, Debug)]
 pub struct Allowance {
-    /// Whose they have to be; none for root.
-    pub(super) guest: Option<Guest>,
+    /// The unprivileged user to whom the processes must belong; `None` for root.
+    pub(super) unprivileged: Option<Guest>,
     policy: PeerPolicy,
 }
 
 impl Allowance {
-    /// That for processes which are offered, and what it has against them. Of the users that they could be sent for, the one counts whom
-    /// they fit best.
+    /// Chooses the allowance for an offer and returns it with its obstacles. Of the permitted users, the one with the
+    /// fewest refusals is chosen.
     pub(super) fn choose(
         policy: &PeerPolicy,
         survey: &Survey,
     ) -> Result<(Self, Vec<ObstacleReport>), Failure> {
-        let new = |guest| Self {
-            guest,
+        let new = |unprivileged| Self {
+            unprivileged,
             policy: policy.clone(),
         };
         let judged = |own: Self| {
@@ -151,12 +152,13 @@ impl Allowance {
         best.ok_or_else(|| forbidden("root"))
     }
 
-    /// The most bytes of memory that may come.
+    /// Returns the memory limit in bytes.
     pub(super) fn memory(&self) -> u64 {
         max_memory(&self.policy)
     }
 
-    /// What it has against processes that `records` describe. The source says that so many bytes of `memory` come while they are frozen.
+    /// Returns the policy's obstacles to the processes in `records`. `memory` is the number of bytes that the source
+    /// has announced for the freeze.
     pub(super) fn judge(
         &self,
         records: &[u8],
@@ -168,18 +170,21 @@ impl Allowance {
             max_threads,
             ..
         } = self.policy;
-        if self.guest.is_none() && max_memory.is_none() && max_processes.or(max_threads).is_none() {
+        if self.unprivileged.is_none()
+            && max_memory.is_none()
+            && max_processes.or(max_threads).is_none()
+        {
             return Ok(Vec::new());
         }
         let tree = tree_of(records)?;
         let mut found = Vec::new();
-        if let Some(guest) = &self.guest {
-            let all = guest
+        if let Some(unprivileged) = &self.unprivileged {
+            let all = unprivileged
                 .judge(&tree)
                 .map_err(system_error("the rights of a user"))?;
             found.extend(all.iter().map(Found::report));
         }
-        found.extend(over("max-memory", weigh(&tree, memory), max_memory));
+        found.extend(over("max-memory", memory_needed(&tree, memory), max_memory));
         found.extend(over(
             "max-processes",
             tree.processes.len() + tree.zombies.len(),
@@ -190,9 +195,9 @@ impl Allowance {
     }
 }
 
-/// How much memory processes bring: what is `told`, or what the description alone lets them take if that is more; and what comes before or
-/// later.
-fn weigh(tree: &Tree, told: u64) -> ByteSize {
+/// Returns the memory that the processes bring: the larger of `told` and what the records alone would allocate, plus
+/// the pre-copied and post-copy pages.
+fn memory_needed(tree: &Tree, told: u64) -> ByteSize {
     let is_filled =
         |of: &&OpenFile| of.kind() == FileKind::Memfd || tree.contents(of.id()).is_some();
     let files: HashSet<_> = tree

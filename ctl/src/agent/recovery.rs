@@ -1,16 +1,16 @@
 // SPDX-License-Identifier: GPL-2.0
-//! What an agent does first: it compares the sessions that the module still holds with the decisions in the journal.
+//! Crash recovery: reconciles the module's sessions with the journal when an agent starts.
 //!
-//! | session in the module | journal | what is done |
+//! | session in the module | journal | action |
 //! |---|---|---|
-//! | source, committed | committed | asks the destination |
-//! | source, committed | nothing | thaws: the last agent died before it decided |
-//! | none | source committed | asks the destination, so that it hears the decision |
-//! | destination, committed | ready | asks the source |
-//! | destination, committed | running | thaws, or kills and says so: the last agent died between its note and the deed |
-//! | destination, committed | nothing | kills: nobody was told that it is ready |
-//! | destination, supplied | running | brings the process the memory that it lacks |
-//! | none | destination ready | notes that the process never ran here |
+//! | source, committed | committed | queries the destination |
+//! | source, committed | nothing | thaws: the previous agent died before it decided |
+//! | none | source committed | queries the destination, so that it learns the decision |
+//! | destination, committed | ready | queries the source |
+//! | destination, committed | running | thaws, or else kills and journals that: the previous agent died between the journal write and the thaw |
+//! | destination, committed | nothing | kills: the source was never told that it is ready |
+//! | destination, supplied | running | resumes post-copy |
+//! | none | destination ready | journals that the process never ran here |
 
 use super::doubt::Doubt;
 use super::Agent;
@@ -26,7 +26,7 @@ use pmig_core::commit::Deed;
 use pmig_wire::netlink::SessionState;
 use std::collections::HashSet;
 
-/// Goes on where the last agent of this host stopped.
+/// Recovers the migrations that the previous agent left unfinished.
 pub(crate) fn recover(agent: &Agent) -> Result<(), Failure> {
     let seen = adopt_orphans(agent)?;
     for (migration, entry) in agent.journal.entries() {
@@ -37,8 +37,8 @@ pub(crate) fn recover(agent: &Agent) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Takes over every committed session that nobody owns. Returns all that are committed. A running agent does this now and
-/// then too, because a step that failed after the point of no return may have left one behind.
+/// Adopts every committed session that has no owner. Returns all committed sessions. A running agent also calls this
+/// periodically, because a step that fails after the commit point may orphan one.
 pub(crate) fn adopt_orphans(agent: &Agent) -> Result<HashSet<(MigrationId, Role)>, Failure> {
     let mut seen = HashSet::new();
     for session in agent.machine.sessions()? {
@@ -48,7 +48,7 @@ pub(crate) fn adopt_orphans(agent: &Agent) -> Result<HashSet<(MigrationId, Role)
                 match agent.machine.resume(&session) {
                     Ok(supply) => agent.supplies.add(session.migration, supply),
                     Err(failure) => {
-                        tracing::error!(pid = session.pid, %failure, "a process waits for memory that nobody brings");
+                        tracing::error!(pid = session.pid, %failure, "cannot resume post-copy; a process waits for its missing pages");
                     }
                 }
             }
@@ -59,12 +59,12 @@ pub(crate) fn adopt_orphans(agent: &Agent) -> Result<HashSet<(MigrationId, Role)
         }
         seen.insert((session.migration, session.role.into()));
         if session.owned {
-            // Its owner decides. Without this the journal would seem to have lost its process.
+            // Its owner decides. It still counts as seen, or its journal entry would appear to have no process.
             continue;
         }
         let adopted = agent.machine.adopt(&session);
         if let Err(failure) = adopted.and_then(|parked| recover_session(agent, &session, parked)) {
-            tracing::warn!(session = session.session, %failure, "a frozen process waits for another attempt");
+            tracing::warn!(session = session.session, %failure, "cannot recover a frozen process; will retry");
         }
     }
     Ok(seen)
@@ -79,7 +79,7 @@ fn recover_session(
     let migration = session.migration;
     let entry = agent.journal.entry(migration, role);
     tracing::warn!(%migration, %role, pid = session.pid, state = ?entry.as_ref().map(|entry| entry.state),
-        "the last agent left a frozen process behind");
+        "the previous agent left a frozen process behind");
     let deed = commit::recovers(session.role, entry.as_ref().map(|entry| entry.state));
     match (deed, entry) {
         (Deed::Ask, Some(entry)) => add(agent, migration, entry, Some(parked)),

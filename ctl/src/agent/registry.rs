@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The migrations that go on in this agent.
+//! The registry of this agent's active migrations.
 
 use super::Cancel;
 use crate::proto::ActiveMigration;
@@ -27,7 +27,7 @@ type Key = (MigrationId, Role);
 /// How long a new migration waits for the rollback of a cancelled one of the same process.
 const ROLLBACK_LIMIT: Duration = Duration::from_secs(20);
 
-/// All migrations that go on, and their limit.
+/// The active migrations, and the limit on their number.
 #[derive(Debug)]
 pub(crate) struct Registry {
     inner: Mutex<Inner>,
@@ -46,7 +46,7 @@ struct Active {
     pid: u32,
     peer: String,
     phase: String,
-    /// Moved in this phase, of so many.
+    /// Bytes done and bytes in total, in this phase.
     bytes: (u64, u64),
     since: Instant,
     cancel: Cancel,
@@ -71,31 +71,31 @@ impl Active {
     }
 }
 
-/// What a connection of a migration is for, besides the one on which the agents talk.
+/// The kind of a migration's data connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Carries {
-    /// Contents of files, as far as they are sent before the process is frozen.
+pub(crate) enum Channel {
+    /// File data that is sent before the freeze.
     Copies,
-    /// Contents and pages, as far as they are sent before the process runs here.
+    /// The first page stream: file data and pages that are sent before the thaw.
     Pages,
-    /// More of these pages.
+    /// An additional page stream.
     Stripes,
-    /// Memory that is asked for.
+    /// Post-copy page requests.
     Memory,
 }
 
-/// Keeps a migration in the registry while it lives.
+/// Keeps a migration registered until dropped.
 #[derive(Debug)]
 pub(crate) struct ActiveGuard<'a> {
     registry: &'a Registry,
     key: Key,
-    /// The connection for files. It may arrive after the first one for pages.
+    /// The file connection. It may arrive after the first page stream.
     pub(crate) copies: Receiver<Box<dyn Connection>>,
-    /// The first connection for pages.
+    /// The first page stream.
     pub(crate) pages: Receiver<Box<dyn Connection>>,
-    /// The others.
+    /// The additional page streams.
     pub(crate) stripes: Receiver<Box<dyn Connection>>,
-    /// Those on which memory can be asked for.
+    /// The post-copy connections.
     pub(crate) lines: Receiver<Box<dyn Connection>>,
 }
 
@@ -112,7 +112,8 @@ impl Registry {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Begins a migration, unless there are too many, the process is already being moved, or the agent stops.
+    /// Registers a migration, unless the limit is reached, the process is already being migrated or the agent is
+    /// stopping.
     pub(crate) fn begin(
         &self,
         migration: MigrationId,
@@ -129,7 +130,7 @@ impl Registry {
             ));
         }
         if inner.active.len() >= self.limit {
-            let message = format!("the agent already does {} migrations", inner.active.len());
+            let message = format!("the agent already runs {} migrations", inner.active.len());
             return Err(Failure::new(FailureCode::Busy, message));
         }
         let is_moved =
@@ -144,10 +145,11 @@ impl Registry {
         if inner.active.contains_key(&key) {
             return Err(Failure::new(
                 FailureCode::ProtocolError,
-                "a migration of this name goes on already",
+                "a migration with this ID is already active",
             ));
         }
-        // A source makes no more at a time: whoever does shall not fill this agent's table of descriptors.
+        // A well-behaved source opens no more than this at a time. The bounds keep others from exhausting this agent's
+        // file descriptors.
         let (copy_sender, copies) = sync_channel(1);
         let (page_sender, pages) = sync_channel(1);
         let (stripe_sender, stripes) = sync_channel(MAX_STREAMS.into());
@@ -189,7 +191,7 @@ impl Registry {
         drop(wait);
     }
 
-    /// Takes notice of how far a migration is. Returns that if a phase begins.
+    /// Records a migration's progress. Returns its state if a phase has begun.
     pub(crate) fn advance(&self, key: Key, progress: &Progress) -> Option<ActiveMigration> {
         let mut inner = self.inner();
         let active = inner.active.get_mut(&key)?;
@@ -204,7 +206,7 @@ impl Registry {
         None
     }
 
-    /// Calls the migration off whose name begins like this.
+    /// Cancels the migration whose ID starts with `name`.
     pub(crate) fn cancel(&self, name: &str) -> Result<MigrationId, Failure> {
         let inner = self.inner();
         let is_meant = |key: &Key| !name.is_empty() && key.0.to_string().starts_with(name);
@@ -214,15 +216,12 @@ impl Registry {
             .filter(|(key, _)| is_meant(key))
             .collect();
         let [((migration, _), active)] = found.as_slice() else {
-            let text = format!(
-                "`{name}` names {} of the migrations that go on here",
-                found.len()
-            );
+            let text = format!("`{name}` matches {} active migrations", found.len());
             return Err(Failure::new(FailureCode::NoSuchMigration, text));
         };
-        let reason = Failure::new(FailureCode::Cancelled, "an administrator has called it off");
+        let reason = Failure::new(FailureCode::Cancelled, "cancelled by an administrator");
         if !active.cancel.trip(reason) {
-            let text = format!("migration {migration} cannot be called off here any more");
+            let text = format!("migration {migration} can no longer be cancelled on this host");
             return Err(Failure::new(FailureCode::TooLate, text));
         }
         Ok(*migration)
@@ -238,12 +237,12 @@ impl Registry {
         self.inner().active.contains_key(&(migration, role))
     }
 
-    /// Gives a connection to the destination's side of `migration`.
+    /// Hands a connection to the destination's side of `migration`.
     pub(crate) fn deliver(
         &self,
         migration: MigrationId,
         connection: Box<dyn Connection>,
-        carries: Carries,
+        carries: Channel,
     ) -> Result<(), Failure> {
         let unknown = || {
             Failure::new(
@@ -261,15 +260,15 @@ impl Registry {
             Failure::new(FailureCode::ProtocolError, message)
         };
         let to = match carries {
-            Carries::Copies => &active.copies,
-            Carries::Pages => &active.pages,
-            Carries::Stripes => &active.stripes,
-            Carries::Memory => &active.lines,
+            Channel::Copies => &active.copies,
+            Channel::Pages => &active.pages,
+            Channel::Stripes => &active.stripes,
+            Channel::Memory => &active.lines,
         };
         to.try_send(connection).map_err(refused)
     }
 
-    /// Takes nothing new, and calls off what can be.
+    /// Refuses new migrations, and cancels those that can still be cancelled.
     pub(crate) fn stop(&self) {
         let mut inner = self.inner();
         inner.stopping = true;
@@ -285,7 +284,7 @@ impl Registry {
         self.inner().stopping
     }
 
-    /// Waits until nothing goes on any more, and says whether that was in time.
+    /// Waits at most `limit` until no migration is active. Returns whether none is.
     pub(crate) fn wait_idle(&self, limit: Duration) -> bool {
         let inner = self.inner();
         let wait = self

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Requests of the tool on this host, over a Unix socket. The kernel says who asks: root may everything, others may have their own processes
-//! moved.
+//! Serves requests from `pmigctl` on a Unix socket. `SO_PEERCRED` identifies the caller: root may do everything, other
+//! users may only migrate their own processes.
 
 use super::peers;
 use super::Agent;
@@ -49,12 +49,12 @@ use std::time::Instant;
 
 const ACCEPT_LIMIT: Duration = Duration::from_millis(200);
 const REQUEST_LIMIT: Duration = Duration::from_secs(5);
-/// How often a running migration looks whether whoever asked for it is still there.
+/// How often a running migration checks that its client is still connected.
 const WATCH_INTERVAL: Duration = Duration::from_millis(100);
-/// More requests at once than this are not answered.
+/// Concurrent requests beyond this are dropped.
 const MAX_REQUESTS: usize = 256;
 
-/// The socket on which an agent takes requests. It goes away with the value.
+/// The agent's request socket. Dropping it unlinks the path.
 #[derive(Debug)]
 pub struct LocalSocket {
     listener: UnixListener,
@@ -62,7 +62,7 @@ pub struct LocalSocket {
 }
 
 impl LocalSocket {
-    /// Listens at `path`, where nobody else may listen: whoever calls has made sure that no other agent runs.
+    /// Listens at `path`, replacing any stale socket. The caller must have ensured that no other agent runs.
     pub fn listen(path: &Path) -> io::Result<Self> {
         if let Some(dir) = path.parent() {
             fs::DirBuilder::new()
@@ -86,12 +86,12 @@ impl LocalSocket {
 
 impl Drop for LocalSocket {
     fn drop(&mut self) {
-        // Whoever comes next replaces it anyway.
+        // On failure the next agent replaces it anyway.
         let _ = fs::remove_file(&self.path);
     }
 }
 
-/// Takes requests until the agent ends.
+/// Accepts requests until the agent stops.
 pub(crate) fn serve(agent: &Arc<Agent>, socket: &LocalSocket) -> io::Result<()> {
     let open = Arc::new(AtomicUsize::new(0));
     while !agent.is_ended() {
@@ -105,7 +105,7 @@ pub(crate) fn serve(agent: &Arc<Agent>, socket: &LocalSocket) -> io::Result<()> 
             continue;
         };
         let uid = Some(caller.uid()).filter(|uid| ![0, geteuid().as_raw()].contains(uid));
-        // Whoever is not root cannot take all.
+        // Unprivileged users get only half of the slots.
         let most = MAX_REQUESTS / if uid.is_some() { 2 } else { 1 };
         if open.load(Ordering::Relaxed) >= most {
             continue;
@@ -122,13 +122,13 @@ pub(crate) fn serve(agent: &Arc<Agent>, socket: &LocalSocket) -> io::Result<()> 
             });
         if let Err(error) = spawned {
             open.fetch_sub(1, Ordering::Relaxed);
-            tracing::warn!(%error, "no thread for a request");
+            tracing::warn!(%error, "cannot spawn a thread for a request");
         }
     }
     Ok(())
 }
 
-/// Does what somebody wants: root, or the user with this UID.
+/// Handles one request from the user `uid`, or from root if `None`.
 fn answer(agent: &Agent, uid: Option<u32>, mut stream: UnixStream) -> Result<(), Failure> {
     let lost = super::system_error("the request");
     stream.set_nonblocking(false).map_err(&lost)?;
@@ -141,9 +141,7 @@ fn answer(agent: &Agent, uid: Option<u32>, mut stream: UnixStream) -> Result<(),
     let reply = match (read_body::<Request>(&mut stream)?, uid) {
         (Request::Migrate(request), Some(uid)) => as_user(agent, request, uid)
             .and_then(|(request, _turn)| migrate(agent, &request, &stream)),
-        (_, Some(_)) => Err(denied(
-            "only root may ask the agent for more than to move a process",
-        )),
+        (_, Some(_)) => Err(denied("only root may make requests other than migrate")),
         (Request::Migrate(request), None) => migrate(agent, &request, &stream),
         (Request::Cancel(name), None) => agent.cancel(&name).map(Reply::Cancelled),
         (Request::Relay(peer), None) => {
@@ -153,7 +151,7 @@ fn answer(agent: &Agent, uid: Option<u32>, mut stream: UnixStream) -> Result<(),
                 Caller::Anybody,
             )
         }
-        (Request::Events, None) => tell_events(agent, &mut stream),
+        (Request::Events, None) => stream_events(agent, &mut stream),
         (Request::Status, None) => agent.status().map(Reply::Status),
         (
             Request::Resolve {
@@ -169,8 +167,8 @@ fn answer(agent: &Agent, uid: Option<u32>, mut stream: UnixStream) -> Result<(),
     )?)
 }
 
-/// Tells all that happens, until the caller or the agent goes away; then says why it does no more.
-fn tell_events(agent: &Agent, stream: &mut UnixStream) -> Result<Reply, Failure> {
+/// Streams events until the client disconnects, falls behind or the agent stops. Returns the reason as an error.
+fn stream_events(agent: &Agent, stream: &mut UnixStream) -> Result<Reply, Failure> {
     let events = agent.events.listen();
     write_body(stream, &Reply::Event(Event::Status(agent.status()?)))?;
     while !agent.is_ended() && !wait_readable(stream.as_fd(), Duration::ZERO).unwrap_or(true) {
@@ -185,21 +183,21 @@ fn tell_events(agent: &Agent, stream: &mut UnixStream) -> Result<Reply, Failure>
             }
         }
     }
-    Err(Failure::new(FailureCode::NoAgent, "the agent has ended"))
+    Err(Failure::new(FailureCode::NoAgent, "the agent has stopped"))
 }
 
 fn denied(message: impl Into<String>) -> Failure {
     Failure::new(FailureCode::PermissionDenied, message)
 }
 
-/// What a user wants who is not root, if he may want it: nobody else's processes are even looked at for him, and nothing is done with the
-/// rights of root that the migration of his own does not need.
+/// Authorizes the request of an unprivileged user. Other users' processes are not even surveyed, and root's privileges
+/// are used only as far as migrating the user's own processes requires.
 fn as_user(
     agent: &Agent,
     mut request: MigrateRequest,
     uid: u32,
-) -> Result<(MigrateRequest, Turn<'_>), Failure> {
-    let failed = super::system_error("the user who asks");
+) -> Result<(MigrateRequest, UserSlot<'_>), Failure> {
+    let failed = super::system_error("the requesting user");
     let user = User::with_uid(uid).map_err(&failed)?;
     let groups = tool::run(&["id", "-Gnz", "--", &user.name]).unwrap_or_default();
     let groups: Vec<&str> = groups.split('\0').collect();
@@ -210,7 +208,7 @@ fn as_user(
         .lets(&user.name, &groups, &request.host)
     {
         let text = format!(
-            "{} may not have processes moved to {}",
+            "{} may not migrate processes to {}",
             user.name, request.host
         );
         return Err(Failure::new(FailureCode::Forbidden, text));
@@ -224,41 +222,41 @@ fn as_user(
         || PeerAddress::parse(&request.host, request.port).is_ok_and(|peer| peer.is_by_ssh())
     {
         let text =
-            "only root may copy files, take addresses along, use a store or ssh, and move containers";
+            "only root may copy files, move addresses, use a page store or ssh, or migrate containers";
         return Err(denied(text));
     }
     let all = tree::below(&tree::roots(&request.target).map_err(failed)?);
     if let Some(pid) = all.iter().find(|pid| !user.has(**pid)) {
         return Err(denied(format!("process {pid} is not yours")));
     }
-    let turn = Turn::take(&agent.users, agent.options.max_migrations.div_ceil(2))?;
+    let turn = UserSlot::take(&agent.users, agent.options.max_migrations.div_ceil(2))?;
     request.user = Some(user);
     Ok((request, turn))
 }
 
-/// One of the migrations that users who are not root may have at the same time: some are left for root.
-struct Turn<'a>(&'a AtomicUsize);
+/// A slot for a migration by an unprivileged user. Their number is limited so that some are left for root.
+struct UserSlot<'a>(&'a AtomicUsize);
 
-impl<'a> Turn<'a> {
+impl<'a> UserSlot<'a> {
     fn take(count: &'a AtomicUsize, most: usize) -> Result<Self, Failure> {
         let turn = Self(count);
         match count.fetch_add(1, Ordering::Relaxed) < most {
             true => Ok(turn),
             false => Err(Failure::new(
                 FailureCode::Busy,
-                "the agent does as many migrations for users as it may",
+                "the agent is at its limit of migrations for unprivileged users",
             )),
         }
     }
 }
 
-impl Drop for Turn<'_> {
+impl Drop for UserSlot<'_> {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
-/// Runs a migration while somebody watches the caller and the clock.
+/// Runs a migration while another thread watches the client and the timeout.
 fn migrate(agent: &Agent, request: &MigrateRequest, stream: &UnixStream) -> Result<Reply, Failure> {
     let lost = super::system_error("the request");
     let watched = stream.try_clone().map_err(&lost)?;
@@ -270,8 +268,8 @@ fn migrate(agent: &Agent, request: &MigrateRequest, stream: &UnixStream) -> Resu
         scope.spawn(|| watch(&watched, &cancel, limit, &is_over));
         let observer = |progress: Progress| {
             let mut writer = writer.lock().unwrap_or_else(PoisonError::into_inner);
-            // A caller who does not read has gone or was stopped; the watcher notices the first. Frozen processes must not
-            // wait for the second, so it hears no more but the result.
+            // A client that does not read has exited or is stopped; the watcher detects the former. Frozen processes
+            // must not wait for the latter, so it gets no more progress, only the result.
             let heard = writer.as_mut().map(|to| write_body(to, &progress));
             if heard.is_some_and(|result| result.is_err()) {
                 *writer = None;
@@ -283,14 +281,14 @@ fn migrate(agent: &Agent, request: &MigrateRequest, stream: &UnixStream) -> Resu
     })
 }
 
-/// Calls the migration off when the caller goes away or the time is over.
+/// Cancels the migration when the client disconnects or the timeout expires.
 fn watch(stream: &UnixStream, cancel: &Cancel, limit: Option<Duration>, is_over: &AtomicBool) {
     let begin = Instant::now();
     while !is_over.load(Ordering::Acquire) {
         if limit.is_some_and(|limit| begin.elapsed() >= limit) {
             cancel.trip(Failure::new(
                 FailureCode::Timeout,
-                "the time limit of the migration is over",
+                "the migration timed out",
             ));
             return;
         }
@@ -301,7 +299,7 @@ fn watch(stream: &UnixStream, cancel: &Cancel, limit: Option<Duration>, is_over:
         }
         cancel.trip(Failure::new(
             FailureCode::Cancelled,
-            "whoever asked for the migration has gone away",
+            "the client that requested the migration has disconnected",
         ));
         return;
     }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The source's side of a migration, from the request to the end.
+//! The source's side of a migration, from the request to the report.
 
 mod decision;
 mod hold;
@@ -57,27 +57,27 @@ use std::thread;
 use std::time::Duration;
 use std::time::Instant;
 
-/// How often the destination is asked again about files of a process that runs, and may have removed or replaced them.
-const DOUBTS: usize = 5;
-/// Obstacles that such files are.
-const FILES_IN_MOTION: [&str; 3] = [
+/// How often admission is retried for file obstacles, since a running process may have removed or replaced the files.
+const ADMISSION_RETRIES: usize = 5;
+/// The obstacles that such transient files cause.
+const TRANSIENT_FILE_OBSTACLES: [&str; 3] = [
     destination::FILE_MISSING.code,
     destination::FILE_DIFFERS.code,
     destination::FILE_KIND_DIFFERS.code,
 ];
-/// How long to wait for the reason behind an error.
+/// How long to wait for the root cause of an error.
 const REASON_LIMIT: Duration = Duration::from_millis(300);
-/// Codes of obstacles that no process gets rid of.
+/// The obstacles of processes that are never migrated.
 const PROTECTED: [&str; 3] = [
     selection::KERNEL_THREAD.code,
     selection::INIT.code,
     selection::PMIG_ITSELF.code,
 ];
 
-/// How often a process is sent whose files the destination had when the process was looked at, and not when it was frozen.
+/// Migration attempts for a process whose files the destination had at the survey, but not at the freeze.
 const ATTEMPTS: u32 = 5;
 
-/// Moves the process away that `request` names.
+/// Migrates the target of `request`.
 pub(crate) fn migrate(
     agent: &Agent,
     request: &MigrateRequest,
@@ -88,12 +88,12 @@ pub(crate) fn migrate(
     let address = PeerAddress::parse(&request.host, request.port)
         .map_err(|error| Failure::new(FailureCode::UnknownHost, error.to_string()))?;
     if address.is_by_ssh() {
-        peer::be_asked(agent, &address)?;
+        peer::answer_queries(agent, &address)?;
     }
     let mut attempt = 1;
     loop {
         match migrate_once(agent, request, &address, &cancel.attempt()?, observer) {
-            Err(failure) if attempt < ATTEMPTS && is_for_a_moment(&failure) => attempt += 1,
+            Err(failure) if attempt < ATTEMPTS && is_transient(&failure) => attempt += 1,
             Err(failure) => return Err(failure),
             Ok(report) => {
                 return Ok(MigrationReport {
@@ -105,23 +105,25 @@ pub(crate) fn migrate(
     }
 }
 
-/// Whether a migration failed for a file that the process had open only when it was frozen.
-fn is_for_a_moment(failure: &Failure) -> bool {
+/// Returns whether a migration failed because of a file that the process had open only at the freeze.
+fn is_transient(failure: &Failure) -> bool {
     let was_admitted =
         ![Phase::Negotiate.name(), Phase::Admit.name()].contains(&failure.phase.as_str());
     failure.code == FailureCode::NotMovable
         && failure.owner == Owner::SourceRunning
         && was_admitted
-        && are_in_motion(&failure.obstacles)
+        && are_transient(&failure.obstacles)
 }
 
-/// Whether the destination lacks nothing but files, which a process that runs may have removed, replaced or closed by now.
-fn are_in_motion(obstacles: &[ObstacleReport]) -> bool {
+/// Returns whether all refusals concern files on the destination, which a running process may since have removed,
+/// replaced or closed.
+fn are_transient(obstacles: &[ObstacleReport]) -> bool {
     obstacles
         .iter()
         .filter(|obstacle| obstacle.refuses())
         .all(|obstacle| {
-            obstacle.side == Side::Destination && FILES_IN_MOTION.contains(&obstacle.code.as_str())
+            obstacle.side == Side::Destination
+                && TRANSIENT_FILE_OBSTACLES.contains(&obstacle.code.as_str())
         })
 }
 
@@ -135,7 +137,7 @@ fn migrate_once(
     let migration = MigrationId::random().map_err(|error| {
         Failure::new(
             FailureCode::SystemError,
-            format!("no random number: {error}"),
+            format!("getrandom failed: {error}"),
         )
     })?;
     let pid = request.target.pid();
@@ -177,17 +179,17 @@ struct SourceRun<'a> {
     address: PeerAddress,
     phases: Phases<'a>,
     strategy: Strategy,
-    /// On how many connections pages go.
+    /// The number of page streams.
     streams: u8,
-    /// What they have carried, bytes a second, if enough was sent ahead to tell.
+    /// Their rate in bytes per second, if enough was pre-copied to measure it.
     rate: Option<f64>,
     /// PID of the first process.
     pid: u32,
-    /// For memory that may stay until the processes run on the destination. To make it takes time, and so does to end it.
+    /// The post-copy page server. Kept here because both starting and stopping it take time.
     server: Option<Server>,
 }
 
-/// A peer that both sides have said hello to.
+/// The destination, after the handshake.
 struct Peer {
     link: Link,
     welcome: Welcome,
@@ -203,13 +205,13 @@ impl SourceRun<'_> {
                 Ok(report)
             }
             Err(failure) => {
-                // Only a courtesy: the destination asks when it hears nothing, and nothing was decided for it.
+                // Best effort: nothing is committed, and the destination queries the outcome if it hears nothing.
                 if failure.owner == Owner::SourceRunning && !self.agent.is_ended() {
                     let _ = peer.link.send(&Abort(failure.clone()));
                     if failure.code == FailureCode::LinkLost {
                         return Err(self.cause_of(failure));
                     }
-                    // What it has built would be in the way of the next attempt.
+                    // Wait for its cleanup: what it has restored would conflict with the next attempt.
                     if failure.side == Some(Side::Destination) {
                         peer.link.wait_for_end(peer::REPLY_LIMIT);
                     }
@@ -219,7 +221,7 @@ impl SourceRun<'_> {
         }
     }
 
-    /// The reason behind a failure, if one comes. The processes must run again by now: it is waited for.
+    /// Returns the root cause of `failure`, if one arrives. This blocks, so the processes must already be thawed.
     fn cause_of(&self, failure: Failure) -> Failure {
         reason_or(self.cancel, failure.clone())
             .in_phase(&failure.phase)
@@ -251,7 +253,7 @@ impl SourceRun<'_> {
         let streams = self
             .request
             .streams
-            // Those of ssh would all share one connection.
+            // Over ssh, all streams would share one TCP connection.
             .or(self.address.is_by_ssh().then_some(1))
             .unwrap_or_else(|| strategy::streams(bytes));
         self.streams = streams.clamp(1, strategy::MAX_STREAMS);
@@ -275,11 +277,11 @@ impl SourceRun<'_> {
         let (captured, totals, (frozen_at, limit), (ready, server)) = match moved {
             Ok(moved) => moved,
             Err(failure) if failure.phase == Phase::Transfer.name() => {
-                return Err(self.cause_of(give_back(source, failure)))
+                return Err(self.cause_of(roll_back(source, failure)))
             }
-            Err(failure) => return Err(give_back(source, failure)),
+            Err(failure) => return Err(roll_back(source, failure)),
         };
-        // Only now: the kernel gives a connection up sooner that nobody has open, whatever is still on its way.
+        // Not earlier: the kernel gives up on an orphaned socket sooner, even with data still in flight.
         drop(pages);
         let served = server.as_ref().map(|own| (own, captured.later_bytes));
         let thawed_at = self.decide(source, peer, served)?;
@@ -322,8 +324,8 @@ impl SourceRun<'_> {
         }
     }
 
-    /// For how long processes with so many `bytes` would stand still, microseconds. To describe and to build them takes about as long as it
-    /// has just taken both hosts to look at them.
+    /// Estimates the downtime in microseconds for `bytes` of memory. Capture and restore take about as long as the
+    /// checks on both hosts just took.
     fn estimate(&self, bytes: u64) -> u64 {
         let memory = self
             .strategy
@@ -331,7 +333,7 @@ impl SourceRun<'_> {
         self.phases.total_us().saturating_add(microseconds(memory))
     }
 
-    /// Why memory was moved as it was.
+    /// Explains the automatic choice of strategy.
     fn reason(&self, before: u64, captured: &Captured) -> String {
         if self.request.strategy != StrategyName::Auto {
             return String::new();
@@ -340,13 +342,13 @@ impl SourceRun<'_> {
         let link = |rate| format!("; the link carries {}/s", HumanBytes(rate as u64));
         let link = self.rate.map(link).unwrap_or_default();
         format!(
-            "{} in memory, of which {} were missing when it stood still{link}",
+            "{} in memory, of which {} remained to be sent at the freeze{link}",
             HumanBytes(before),
             HumanBytes(missing)
         )
     }
 
-    /// Where the peer of a link is. Whoever could tell by its name may be among those that stand still.
+    /// Returns the numeric address of the link's peer. The name resolver may be among the frozen processes.
     fn address_of(&self, link: &Link) -> PeerAddress {
         PeerAddress {
             host: link.peer(),
@@ -354,15 +356,15 @@ impl SourceRun<'_> {
         }
     }
 
-    /// Looks at the process, calls the destination, and compares clocks.
+    /// Surveys the processes, connects to the destination and measures the clock offset.
     fn negotiate(&mut self) -> Result<(Survey, Vec<ObstacleReport>, Peer), Failure> {
         let (agent, cancel) = (self.agent, self.cancel);
         let (migration, address) = (self.migration, self.address.clone());
         let (request, first) = (self.request, &mut self.pid);
         self.phases.run(Phase::Negotiate, |phases| {
-            let mut survey = look(agent, request)?;
+            let mut survey = survey_target(agent, request)?;
             while agent.supplies.finish(agent, survey.pid, cancel)? {
-                survey = look(agent, request)?;
+                survey = survey_target(agent, request)?;
             }
             *first = survey.pid;
             agent.registry.set_pid(migration, Role::Source, survey.pid);
@@ -373,7 +375,7 @@ impl SourceRun<'_> {
             {
                 return Err(refusal(own));
             }
-            // Nor could the destination say anything about it.
+            // The destination could not parse these records either.
             if own.iter().any(ObstacleReport::refuses) && survey.is_odd {
                 return Err(refusal(own));
             }
@@ -392,7 +394,7 @@ impl SourceRun<'_> {
             drop(guard);
             agent.transport.learn(&welcome.revoked);
             own.extend(agent.machine.compare(&welcome.facts, Role::Source)?);
-            own.extend(of_agents(&own, connection.as_ref()));
+            own.extend(agent_address_obstacle(&own, connection.as_ref()));
             let link = Link::start(connection, agent.options.link, cancel.clone()).map_err(lost)?;
             let clock_offset_ns = peer::clock_offset_ns(&link)?;
             Ok((
@@ -407,8 +409,7 @@ impl SourceRun<'_> {
         })
     }
 
-    /// Lists what stands against the migration on either side, and returns what does not forbid it, and the survey that was
-    /// judged last.
+    /// Collects the obstacles of both sides and fails on any refusal. Returns the notes and the last survey.
     fn admit(
         &mut self,
         Peer { link, welcome, .. }: &Peer,
@@ -427,11 +428,11 @@ impl SourceRun<'_> {
                 if !all.iter().any(ObstacleReport::refuses) {
                     return Ok((listed(all), survey));
                 }
-                if asked > DOUBTS || !are_in_motion(&all) {
+                if asked > ADMISSION_RETRIES || !are_transient(&all) {
                     return Err(refusal(all));
                 }
-                let next = look(agent, request)?;
-                // What neither changes nor comes and goes is as it was.
+                let next = survey_target(agent, request)?;
+                // The processes have not changed, so the answer would not either.
                 if next.records == survey.records {
                     return Err(refusal(all));
                 }
@@ -442,8 +443,8 @@ impl SourceRun<'_> {
         })
     }
 
-    /// Also sends a first copy of the files that the destination wants, and says how many bytes that were; and whether it has room for
-    /// memory that is sent ahead.
+    /// Prepares both sides, and sends a first copy of the files that the destination needs. Also returns the bytes
+    /// copied, and whether the destination has room for pre-copy.
     fn prepare(
         &mut self,
         peer: &Peer,
@@ -538,10 +539,10 @@ impl SourceRun<'_> {
         server.map_err(|failure| reason_or(self.cancel, failure))
     }
 
-    /// Answers the destination from here on when it asks for memory that stays.
+    /// Starts serving post-copy page requests, if any memory stays on the source.
     fn serve(&mut self, source: &dyn Source) -> Result<Option<Server>, Failure> {
         let Some(memory) = source.memory()? else {
-            // It is what pre-copy would have been.
+            // With nothing left for post-copy, the strategy was in effect pre-copy.
             if self.strategy.sends_ahead {
                 self.strategy = strategy::PRE_COPY;
             }
@@ -556,12 +557,12 @@ impl SourceRun<'_> {
     }
 }
 
-/// Looks at running processes, and what of them whoever asks may not have moved.
-fn look(agent: &Agent, request: &MigrateRequest) -> Result<Survey, Failure> {
+/// Surveys the running processes, and adds the obstacles that apply to an unprivileged requester.
+fn survey_target(agent: &Agent, request: &MigrateRequest) -> Result<Survey, Failure> {
     let mut survey = agent.machine.survey(&request.target, &request.luggage)?;
     if let Some(user) = &request.user {
         survey.user.clone_from(&user.name);
-        // What is no tree is refused in any case.
+        // Records that form no valid tree are refused anyway.
         if !survey.is_odd {
             survey.obstacles.extend(user.judge(&survey.records)?);
         }
@@ -569,7 +570,7 @@ fn look(agent: &Agent, request: &MigrateRequest) -> Result<Survey, Failure> {
     Ok(survey)
 }
 
-/// The failure if a store cannot be used.
+/// Maps an I/O error on the page store to a failure.
 pub(super) fn no_store(store: &Path) -> impl Fn(io::Error) -> Failure + '_ {
     move |error| {
         let text = format!("the store {}: {error}", store.display());
@@ -577,7 +578,7 @@ pub(super) fn no_store(store: &Path) -> impl Fn(io::Error) -> Failure + '_ {
     }
 }
 
-/// Connects once more to the other host of a migration.
+/// Opens another connection to the peer of a migration.
 pub(super) fn connect_for(
     agent: &Agent,
     address: &PeerAddress,
@@ -592,18 +593,18 @@ pub(super) fn connect_for(
         &peer::hello(agent, purpose, Vec::new()),
         agent.options.link.silence,
     )?;
-    // From here on the module waits on this socket, and the link says whether the peer still lives.
+    // From here on the module blocks on this socket, and the control link detects a lost peer.
     pages.wait_for_ever().map_err(&lost)?;
     Ok(pages)
 }
 
-/// Ends a migration before the commit point: the process runs on.
-fn give_back(source: Box<dyn Source>, failure: Failure) -> Failure {
+/// Aborts a migration before the commit point and resumes the processes.
+fn roll_back(source: Box<dyn Source>, failure: Failure) -> Failure {
     match source.abort() {
         Ok(()) => failure,
         Err(undo) => {
             let message = format!(
-                "{}; and then letting the process run again failed: {undo}",
+                "{}; resuming the process also failed: {undo}",
                 failure.message
             );
             Failure { message, ..failure }
@@ -611,10 +612,10 @@ fn give_back(source: Box<dyn Source>, failure: Failure) -> Failure {
     }
 }
 
-/// What stands against a migration on this side, and what the other one adds.
+/// Merges the destination's obstacles into the source's.
 fn both_sides(mut all: Vec<ObstacleReport>, theirs: Vec<ObstacleReport>) -> Vec<ObstacleReport> {
     for obstacle in theirs.into_iter().map(ObstacleReport::sanitized) {
-        // Both sides compare the hosts, and say the same in slightly different words.
+        // Both sides compare the hosts and report the same obstacles in slightly different words.
         let is_skew = obstacle.code == destination::CLOCK_SKEW.code;
         let is_known = |other: &ObstacleReport| {
             other.code == obstacle.code && (other.object == obstacle.object || is_skew)
@@ -627,8 +628,11 @@ fn both_sides(mut all: Vec<ObstacleReport>, theirs: Vec<ObstacleReport>) -> Vec<
     all
 }
 
-/// The address that would move along although the connection to the destination needs it.
-fn of_agents(own: &[ObstacleReport], connection: &dyn Connection) -> Option<ObstacleReport> {
+/// Returns an obstacle if the local address of the connection to the destination would move with the processes.
+fn agent_address_obstacle(
+    own: &[ObstacleReport],
+    connection: &dyn Connection,
+) -> Option<ObstacleReport> {
     let socket = connection.socket().try_clone_to_owned().ok()?;
     let address = TcpStream::from(socket).local_addr().ok()?.ip();
     let address = address.to_canonical().to_string();
@@ -638,7 +642,7 @@ fn of_agents(own: &[ObstacleReport], connection: &dyn Connection) -> Option<Obst
     found.then(|| Found::new(&destination::ADDRESS_OF_AGENTS, address).report())
 }
 
-/// Why a migration is not admitted.
+/// Returns the failure for a migration that is not admitted.
 fn refusal(obstacles: Vec<ObstacleReport>) -> Failure {
     let protected = obstacles
         .iter()
@@ -654,8 +658,9 @@ fn refusal(obstacles: Vec<ObstacleReport>) -> Failure {
     }
 }
 
-/// What went wrong on a page connection is often only the echo of what went wrong before: the peer gave up, or somebody
-/// called the migration off. That reason comes over the link, at about the same time.
+/// Returns the cancellation reason if one arrives shortly, otherwise `failure`. An error on a page connection is often
+/// only a consequence of a peer's abort or a cancellation, whose reason comes over the control link at about the same
+/// time.
 pub(crate) fn reason_or(cancel: &Cancel, failure: Failure) -> Failure {
     let begin = Instant::now();
     loop {

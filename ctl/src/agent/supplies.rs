@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Processes of this host that run, and still get memory from the hosts that they have come from.
+//! Tracks the incoming migrations that are in post-copy.
 
 use super::Agent;
 use super::Cancel;
@@ -17,16 +17,16 @@ use std::sync::MutexGuard;
 use std::sync::PoisonError;
 use std::time::Duration;
 
-/// How long it is waited before it is looked whether the agent stops.
+/// How often a waiter checks for cancellation or agent shutdown.
 const STEP: Duration = Duration::from_millis(50);
 
 type Known = HashMap<MigrationId, Arc<dyn Supply>>;
 
-/// All of them, until they have everything.
+/// The post-copy transfers in progress, by migration.
 #[derive(Debug, Default)]
-pub(crate) struct Supplies(Mutex<Known>);
+pub(crate) struct PostcopyTable(Mutex<Known>);
 
-impl Supplies {
+impl PostcopyTable {
     fn list(&self) -> MutexGuard<'_, Known> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -39,7 +39,7 @@ impl Supplies {
         self.list().get(&migration).cloned()
     }
 
-    /// Whether a process still needs the host that it has come from.
+    /// Returns whether `migration` is still in post-copy.
     pub(crate) fn has(&self, migration: MigrationId) -> bool {
         let Some(supply) = self.get(migration) else {
             return false;
@@ -51,7 +51,8 @@ impl Supplies {
         !is_over
     }
 
-    /// Gives a connection from there to whoever needs it; back if nobody does.
+    /// Hands a connection from the source to the post-copy of `migration`. Returns the connection if there is no such
+    /// post-copy.
     pub(crate) fn connect(
         &self,
         migration: MigrationId,
@@ -66,7 +67,7 @@ impl Supplies {
         }
     }
 
-    /// Waits until the process `pid` has all its memory, if it has come here and lacks some. Returns whether that was so.
+    /// If the process `pid` is still in post-copy, waits until that is complete. Returns whether it had to wait.
     pub(crate) fn finish(&self, agent: &Agent, pid: u32, cancel: &Cancel) -> Result<bool, Failure> {
         if self.list().is_empty() {
             return Ok(false);
@@ -77,14 +78,14 @@ impl Supplies {
         let Some((migration, supply)) = found.and_then(|one| Some((one, self.get(one)?))) else {
             return Ok(false);
         };
-        tracing::info!(%migration, pid, "a process that is to be moved lacks memory");
+        tracing::info!(%migration, pid, "waiting for post-copy to complete before migrating the process again");
         while !supply.wait(STEP) {
             cancel.check()?;
         }
         Ok(true)
     }
 
-    /// Waits until the process has all its memory, however long that takes.
+    /// Waits, without a time limit, until the post-copy of `migration` is complete.
     pub(crate) fn wait(&self, agent: &Agent, migration: MigrationId) -> Result<(), Failure> {
         while let Some(supply) = self.get(migration) {
             if supply.wait(STEP) {
@@ -93,7 +94,7 @@ impl Supplies {
             }
             if agent.registry.is_stopping() || agent.is_ended() {
                 let text = format!(
-                    "the agent ends while a process lacks {} bytes, which the next one brings",
+                    "the agent is stopping with {} bytes of post-copy outstanding; the next agent resumes it",
                     supply.missing()
                 );
                 return Err(Failure::new(FailureCode::ShuttingDown, text));

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Children of vfork that have not executed a program yet: their parents cannot be frozen before.
+//! Tracks `vfork` children that have not called `execve` yet. Their parents cannot be frozen until they do.
 
 use crate::image::Tree;
 use pmig_wire::process::facts;
@@ -11,21 +11,21 @@ use std::thread;
 use std::time::Duration;
 use std::time::Instant;
 
-/// Who has not executed a program for so long may never do it.
-const PATIENCE: Duration = Duration::from_secs(1);
-/// Between two looks.
+/// A child that has not called `execve` after this long may never do so.
+const EXEC_LIMIT: Duration = Duration::from_secs(1);
+/// The pause between two surveys.
 const PAUSE: Duration = Duration::from_millis(10);
 
-/// The children of vfork that several looks at running processes have found.
+/// The `vfork` children that persist across surveys.
 #[derive(Debug)]
 pub(super) struct VforkChildren {
     since: Instant,
-    /// Those that every look has found, by their PIDs on this host; none before the first look.
+    /// Host PIDs of those that every survey has found; `None` before the first.
     lasting: Option<BTreeSet<u32>>,
 }
 
 impl VforkChildren {
-    /// Before the first look.
+    /// Starts tracking, before the first survey.
     pub(super) fn new() -> Self {
         Self {
             since: Instant::now(),
@@ -33,18 +33,19 @@ impl VforkChildren {
         }
     }
 
-    /// Whether there are some: while they last their parents cannot be frozen.
+    /// Returns whether any persist, in which case their parents cannot be frozen.
     pub(super) fn last(&self) -> bool {
         self.lasting.as_ref().is_some_and(|all| !all.is_empty())
     }
 
-    /// Takes note of what a look has found. Says, after a pause, whether another one has to tell if some last.
+    /// Records the children in a survey. Returns `true`, after a pause, if another survey is needed to tell whether
+    /// they persist.
     pub(super) fn look(&mut self, records: &[u8]) -> bool {
         let mut now = of_records(records);
         if let Some(before) = &self.lasting {
             now.retain(|pid| before.contains(pid));
         }
-        let is_open = !now.is_empty() && self.since.elapsed() < PATIENCE;
+        let is_open = !now.is_empty() && self.since.elapsed() < EXEC_LIMIT;
         self.lasting = Some(now);
         if is_open {
             thread::sleep(PAUSE);
@@ -52,7 +53,7 @@ impl VforkChildren {
         is_open
     }
 
-    /// Leaves the fact with those that last and with their parents only.
+    /// Keeps `VFORK_CHILD` only on the children that persist, and sets `VFORK_PARENT` on their parents.
     pub(super) fn mark(&self, tree: &mut Tree) {
         let lasts = |pid: u32| self.lasting.as_ref().is_some_and(|all| all.contains(&pid));
         let mut parents = BTreeSet::new();
@@ -112,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn who_executes_a_program_in_time_is_no_obstacle() {
+    fn a_child_that_execs_in_time_is_no_obstacle() {
         let mut children = VforkChildren::new();
         assert!(children.look(&family(true).to_records()));
         assert!(!children.look(&family(false).to_records()));
@@ -122,10 +123,10 @@ mod tests {
     }
 
     #[test]
-    fn who_does_not_is_told_with_its_parent() {
+    fn a_child_that_never_execs_is_marked_with_its_parent() {
         let mut children = VforkChildren::new();
         while children.look(&family(true).to_records()) {}
-        assert!(children.since.elapsed() >= PATIENCE);
+        assert!(children.since.elapsed() >= EXEC_LIMIT);
         let mut tree = family(true);
         children.mark(&mut tree);
         assert_eq!(facts_of(&tree), [facts::VFORK_PARENT, facts::VFORK_CHILD]);

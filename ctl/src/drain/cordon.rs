@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The mark of a host that was drained: its agent takes nothing in, or two hosts that go down together would send their work to and fro.
+//! The marker of a drained host. Its agent refuses incoming migrations, or two hosts that shut down together would send
+//! their processes back and forth.
 //!
-//! It is a file beside the agent's socket. So it outlives the agent, and not the boot.
+//! The marker is a file beside the agent's socket, so it survives an agent restart but not a reboot.
 
 use crate::proto::Failure;
 use crate::proto::FailureCode;
@@ -10,36 +11,36 @@ use std::io;
 use std::path::Path;
 use std::path::PathBuf;
 
-/// Where the mark is; by default nowhere, and never set.
+/// The path of the marker. The default has no path and is never set.
 #[derive(Clone, Debug, Default)]
 pub struct Cordon(PathBuf);
 
 impl Cordon {
-    /// That of the agent at `socket`.
+    /// Returns the cordon of the agent at `socket`.
     pub fn of(socket: &Path) -> Self {
         Self(socket.with_extension("drained"))
     }
 
-    /// Whether the host takes nothing in.
+    /// Returns whether the host refuses incoming migrations.
     pub fn is_set(&self) -> bool {
         self.0.exists()
     }
 
-    /// Fails if that is so.
+    /// Fails if the cordon is set.
     pub fn ensure_lifted(&self) -> Result<(), Failure> {
-        let text = "the destination was drained: it takes nothing in until `pmigctl undrain`";
+        let text = "the destination is drained: it refuses migrations until `pmigctl undrain`";
         match self.is_set() {
             true => Err(Failure::new(FailureCode::Drained, text)),
             false => Ok(()),
         }
     }
 
-    /// From now on it does not.
+    /// Sets the cordon.
     pub fn set(&self) -> io::Result<()> {
         fs::write(&self.0, "")
     }
 
-    /// From now on it does. Says whether that is new.
+    /// Lifts the cordon. Returns whether it was set.
     pub fn lift(&self) -> io::Result<bool> {
         match fs::remove_file(&self.0) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
-//! System daemons that serve the host itself. Every host has its own and needs them until it is off, so a drain takes one only if it is named.
+//! System daemons that serve the host itself. Every host has its own and needs them until shutdown, so a drain migrates
+//! one only if it is named.
 //!
-//! They are known by the role that their units declare, not by their names.
+//! They are recognised by the role that their units declare, not by name.
 
 use super::selection::is_system_daemon;
 use super::selection::Choice;
@@ -15,10 +16,10 @@ use std::collections::BTreeSet;
 use std::collections::HashMap;
 use std::io;
 
-/// What is asked of each service.
+/// The unit properties queried for each service.
 const PROPERTIES: &str = "DefaultDependencies,BusName,TriggeredBy,Before,KillMode,TTYPath,BindsTo";
 
-/// The units by which a service says that it provides a facility of the host (systemd.special(7)).
+/// The units through which a service declares that it provides a host facility (systemd.special(7)).
 const FACILITIES: [&str; 10] = [
     "dbus.socket",
     "syslog.socket",
@@ -32,7 +33,7 @@ const FACILITIES: [&str; 10] = [
     "time-sync.target",
 ];
 
-/// Why a service belongs to the host, if it does.
+/// Returns why a service belongs to the host, if it does.
 fn role(unit: &Properties) -> Option<&'static str> {
     let list = |name| word(unit, name).split_whitespace();
     let mut provided = list("Before").chain(list("TriggeredBy"));
@@ -43,7 +44,7 @@ fn role(unit: &Properties) -> Option<&'static str> {
         ),
         (
             provided.any(|name| FACILITIES.contains(&name)),
-            "it provides the bus, the log, the network, names or the time",
+            "it provides D-Bus, logging, networking, name lookup or time synchronization",
         ),
         (
             !word(unit, "BusName").is_empty(),
@@ -63,7 +64,7 @@ fn role(unit: &Properties) -> Option<&'static str> {
     roles.find_map(|(has_it, why)| has_it.then_some(why))
 }
 
-/// Whether a system daemon is selected only along with others, by `--system` or by the cgroup of a slice.
+/// Returns whether a system daemon is selected only implicitly, by `--system` or by the cgroup of a slice.
 fn is_unnamed_daemon(process: &ProcessFacts, criteria: &Criteria) -> bool {
     let unit = name_of(&process.cgroup);
     let names_unit = |cgroup: &String| unit.is_some() && name_of(cgroup) == unit;
@@ -73,7 +74,8 @@ fn is_unnamed_daemon(process: &ProcessFacts, criteria: &Criteria) -> bool {
         && !criteria.cgroups.iter().any(names_unit)
 }
 
-/// Leaves the host's own daemons among `choices` alone, and returns the reasons by PID. `ask` gets properties of units from systemd.
+/// Deselects the host's own daemons in `choices`, and returns the reasons by PID. `ask` queries systemd for unit
+/// properties.
 pub(super) fn spare(
     choices: &mut [Choice],
     criteria: &Criteria,
@@ -112,7 +114,7 @@ pub(super) fn spare(
 mod tests {
     use super::*;
 
-    /// Cgroups, and what tells their units from an ordinary one. The PID of each is its index.
+    /// Cgroups, each with the property that distinguishes its unit from an ordinary one. The PID of each is its index.
     const HOST: [(&str, (&str, &str)); 11] = [
         (
             "/system.slice/redis.service",

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Drain: moving everything movable away from a host.
+//! Drain: migrates all movable processes off a host.
 //!
-//! [`select`] decides, without I/O, which processes are asked for; [`Drain`] looks at each of them, shows the plan, moves
-//! one after another, and says what stayed and why.
+//! [`select`] chooses the processes, without I/O. [`Drain`] checks each of them, produces the plan, migrates them one
+//! after another, and reports what stayed and why.
 #![forbid(unsafe_code)]
 
 mod cordon;

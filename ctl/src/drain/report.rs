@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0
-//! What a drain did.
+//! The report of a drain.
 
 use crate::cli::ExitStatus;
 use crate::proto::Failure;
 use crate::proto::ObstacleReport;
 use serde::Serialize;
 
-/// What became, or would become, of one process.
+/// The actual or planned outcome for one process.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(tag = "outcome", rename_all = "kebab-case")]
 pub enum Outcome {
@@ -16,21 +16,21 @@ pub enum Outcome {
     Moved {
         /// Its PID there.
         destination_pid: u32,
-        /// For how long it did not run, microseconds.
+        /// Downtime in microseconds.
         downtime_us: u64,
     },
     /// It cannot be moved; see the obstacles.
     Refused,
-    /// Moving it failed.
+    /// The migration failed.
     Failed {
-        /// Why, and where it is now.
+        /// The cause, and which host owns the process.
         failure: Failure,
     },
-    /// It ended by itself before its turn.
+    /// It exited before its turn.
     Gone,
     /// An earlier failure made it pointless to try.
     NotTried,
-    /// It was not looked at, by default.
+    /// It was skipped without being checked.
     LeftAlone {
         /// Why.
         reason: String,
@@ -55,36 +55,36 @@ impl Outcome {
 pub struct Item {
     /// Its PID.
     pub pid: u32,
-    /// Its user.
+    /// Its UID.
     pub uid: u32,
-    /// Its name.
+    /// Its `comm`.
     pub name: String,
-    /// Its arguments.
+    /// Its command line.
     pub command: String,
-    /// Its memory, bytes.
+    /// Its resident memory in bytes.
     pub resident_bytes: u64,
-    /// How many selected processes it is, with those below it.
+    /// The number of selected processes in its tree, itself included.
     pub processes: usize,
-    /// The place among the destinations of the one that has said that it would take it.
+    /// The index of the destination that accepted it in the dry run.
     #[serde(skip)]
     pub(super) planned: Option<usize>,
     /// Where it went, or would go.
     pub destination: Option<String>,
-    /// For how long it would stand still, microseconds, by the plan.
+    /// The plan's downtime estimate, in microseconds.
     pub estimate_us: Option<u64>,
-    /// What became of it.
+    /// Its outcome.
     #[serde(flatten)]
     pub outcome: Outcome,
-    /// What stands against moving it, and what it could notice.
+    /// Its refusals and notes.
     pub obstacles: Vec<ObstacleReport>,
 }
 
-/// What a drain did, or would do.
+/// The result or plan of a drain.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct DrainReport {
-    /// Where to.
+    /// The destinations.
     pub destinations: Vec<String>,
-    /// Nothing was moved.
+    /// Whether this is only a plan.
     pub dry_run: bool,
     /// The processes, in the order in which they were moved.
     pub processes: Vec<Item>,
@@ -101,7 +101,7 @@ impl DrainReport {
         self.count(Outcome::stayed)
     }
 
-    /// How many processes were left alone.
+    /// How many processes were skipped.
     pub fn left_alone(&self) -> usize {
         self.count(|outcome| matches!(outcome, Outcome::LeftAlone { .. }))
     }
@@ -113,7 +113,7 @@ impl DrainReport {
             .count()
     }
 
-    /// How the command ends.
+    /// Returns the exit status of the drain.
     pub fn exit_status(&self) -> ExitStatus {
         if self.stayed() == 0 {
             ExitStatus::Success

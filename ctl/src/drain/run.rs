@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Moving the selected processes, one after another to each destination.
+//! Runs a drain: the destinations work in parallel, each on one migration at a time.
 
 use super::infrastructure;
 use super::report::DrainReport;
@@ -29,35 +29,36 @@ use std::sync::PoisonError;
 use std::thread;
 use std::time::Duration;
 
-/// How often, and after what pause, busy destinations are asked again: for a little longer than `max-per-minute` remembers.
+/// How often, and after what pause, busy destinations are retried: in total a little longer than the `max-per-minute`
+/// window.
 const RETRIES: u32 = 13;
 const PAUSE: Duration = Duration::from_secs(5);
 
-/// What a drain needs of its host.
+/// The operations that a drain needs from its host.
 pub trait Host: Sync {
-    /// Everything that stands against moving the process, and what it could notice.
+    /// Returns the refusals and notes for `process`.
     fn explain(&self, process: &ProcessFacts) -> Result<Vec<Found>, Failure>;
-    /// Moves the process to the destination at the place `to`, or only asks that whether it could come.
+    /// Migrates the process to the destination with index `to`, or makes a dry run of that.
     fn migrate(&self, pid: u32, to: usize, is_dry: bool) -> Result<MigrationReport, Failure>;
 
-    /// The `wanted` properties of each of these units of systemd, in their order.
+    /// Returns the `wanted` properties of each of these systemd units, in order.
     fn units(&self, names: &[&str], wanted: &str) -> io::Result<Vec<Properties>> {
         service::properties_of_each(names, wanted)
     }
 
-    /// Lets time pass while all destinations are busy.
+    /// Sleeps while all destinations are busy.
     fn pause(&self) {
         thread::sleep(PAUSE);
     }
 }
 
-/// What the threads of a drain have in common, one for each destination.
+/// The state shared by the threads of a drain, one per destination.
 struct Work<'a> {
     host: &'a dyn Host,
     is_dry: bool,
-    /// Which destinations nothing can be moved to any more.
+    /// For each destination, whether it has been given up.
     lost: Vec<AtomicBool>,
-    /// Those whose turn has not come yet.
+    /// The processes not tried yet.
     rest: Mutex<Vec<&'a mut Item>>,
 }
 
@@ -74,15 +75,15 @@ impl Work<'_> {
         }
     }
 
-    /// Moves one process after the other to a destination, and elsewhere if that does not take it.
-    fn do_for(&self, own: usize) {
+    /// Migrates one process after another to the destination `own`, falling back to the others.
+    fn run_worker(&self, own: usize) {
         while let Some(item) = self.next(own) {
             let others = (0..self.lost.len()).filter(|to| *to != own);
             self.offer(item, [own].into_iter().chain(others).collect());
         }
     }
 
-    /// The next process that the plan has for a destination, or for none yet.
+    /// Takes the next process that is planned for the destination `to`, or for none yet.
     fn next(&self, to: usize) -> Option<&mut Item> {
         let mut rest = self.rest.lock().unwrap_or_else(PoisonError::into_inner);
         let place = rest.iter().position(|item| {
@@ -92,7 +93,7 @@ impl Work<'_> {
         Some(rest.remove(place))
     }
 
-    /// Offers a process to one destination after the other, and then again to those that were busy.
+    /// Offers a process to each destination in turn, and retries those that were busy.
     fn offer(&self, item: &mut Item, mut left: Vec<usize>) {
         for retry in 0..=RETRIES {
             if retry > 0 && !left.is_empty() {
@@ -112,11 +113,11 @@ impl Work<'_> {
                 }
             }
         }
-        // Or each of the other processes would wait as long.
+        // Give up on those still busy, or every other process would wait as long.
         self.lose(|to| left.contains(&to));
     }
 
-    /// Returns whether another destination may take what this one has not.
+    /// Tries one destination. Returns whether another should be tried.
     fn try_at(&self, item: &mut Item, to: usize) -> bool {
         let failure = match self.host.migrate(item.pid, to, self.is_dry) {
             Err(failure) => failure,
@@ -124,7 +125,7 @@ impl Work<'_> {
                 item.planned = Some(to);
                 item.destination = Some(migration.destination);
                 item.outcome = Outcome::WouldMove;
-                // Not what stood against another destination.
+                // Replace the obstacles found for an earlier destination.
                 item.obstacles = migration.obstacles;
                 if self.is_dry {
                     item.estimate_us = Some(migration.downtime_us);
@@ -151,14 +152,14 @@ impl Work<'_> {
     }
 }
 
-/// A drain, planned and not yet done.
+/// A planned drain.
 #[derive(Debug)]
 pub struct Drain {
     report: DrainReport,
 }
 
 impl Drain {
-    /// Chooses processes and looks at each of them. Nothing is moved.
+    /// Selects the processes and checks each of them. Nothing is migrated.
     pub fn plan(
         destinations: &[String],
         processes: &[ProcessFacts],
@@ -179,9 +180,9 @@ impl Drain {
                 Choice::Selected(process) => match trees.get(&process.pid) {
                     Some(count) => Item {
                         processes: *count,
-                        ..look(&process, host)?
+                        ..check_process(&process, host)?
                     },
-                    // It goes along with the one above it.
+                    // It moves with its selected ancestor.
                     None => continue,
                 },
                 Choice::Impossible(process, found) => {
@@ -203,7 +204,7 @@ impl Drain {
                 }
             });
         }
-        // If there is not enough time, many small ones are worth more than one that is not finished.
+        // Smallest first: if time runs out, many small migrations are worth more than one unfinished large one.
         items.sort_by_key(|item| {
             (
                 item.outcome != Outcome::WouldMove,
@@ -220,24 +221,24 @@ impl Drain {
         })
     }
 
-    /// What would be done.
+    /// Returns the plan.
     pub fn report(&self) -> &DrainReport {
         &self.report
     }
 
-    /// Asks the destinations, and so decides what goes where. Nothing is moved.
+    /// Assigns the processes to destinations by dry runs. Nothing is migrated.
     pub fn ask(&mut self, host: &dyn Host) {
-        self.go_through(host, true);
+        self.run_workers(host, true);
     }
 
-    /// Moves what can be moved, if possible to where it was planned.
+    /// Migrates the movable processes, to their planned destinations if possible.
     pub fn run(mut self, host: &dyn Host) -> DrainReport {
-        self.go_through(host, false);
+        self.run_workers(host, false);
         self.report
     }
 
-    /// Each destination takes one process after the other, all at the same time.
-    fn go_through(&mut self, host: &dyn Host, is_dry: bool) {
+    /// Runs one worker thread per destination until all processes have been tried.
+    fn run_workers(&mut self, host: &dyn Host, is_dry: bool) {
         let report = &mut self.report;
         report.dry_run = is_dry;
         let mut rest = Vec::new();
@@ -263,13 +264,13 @@ impl Drain {
         };
         thread::scope(|scope| {
             for to in 0..work.lost.len() {
-                scope.spawn(move || work.do_for(to));
+                scope.spawn(move || work.run_worker(to));
             }
         });
     }
 }
 
-fn look(process: &ProcessFacts, host: &dyn Host) -> Result<Item, Failure> {
+fn check_process(process: &ProcessFacts, host: &dyn Host) -> Result<Item, Failure> {
     match host.explain(process) {
         Ok(found) => {
             let outcome = if found.iter().any(Found::refuses) {
@@ -284,7 +285,7 @@ fn look(process: &ProcessFacts, host: &dyn Host) -> Result<Item, Failure> {
             ))
         }
         Err(failure) if is_gone(failure.code) => Ok(item(process, Outcome::Gone, Vec::new())),
-        // Without the module nothing can be said about any process.
+        // Without the module no process can be checked.
         Err(failure) if concerns_all(failure.code) => Err(failure),
         Err(failure) => Ok(item(process, Outcome::Failed { failure }, Vec::new())),
     }
@@ -306,7 +307,7 @@ fn item(process: &ProcessFacts, outcome: Outcome, obstacles: Vec<ObstacleReport>
     }
 }
 
-/// What a process that was not moved is listed as, with what stands against it.
+/// Returns the outcome and obstacles to report for a failed migration.
 fn after(mut failure: Failure, known: Vec<ObstacleReport>) -> (Outcome, Vec<ObstacleReport>) {
     match failure.code {
         code if is_gone(code) => (Outcome::Gone, known),
@@ -319,7 +320,7 @@ fn is_gone(code: FailureCode) -> bool {
     matches!(code, FailureCode::NoSuchProcess | FailureCode::ProcessDied)
 }
 
-/// Whether the host that says so can move nothing at all for the same reason.
+/// Returns whether `code` means that the reporting host cannot migrate anything.
 fn concerns_all(code: FailureCode) -> bool {
     matches!(
         code,
@@ -333,7 +334,7 @@ fn concerns_all(code: FailureCode) -> bool {
     )
 }
 
-/// Whether nothing can be moved to the same destination for the same reason.
+/// Returns whether `code` means that nothing can be migrated to this destination.
 fn concerns_destination(code: FailureCode) -> bool {
     matches!(
         code,
@@ -356,17 +357,17 @@ mod tests {
     use pmig_core::obstacle::destination;
     use pmig_core::obstacle::source;
 
-    /// A host on which each PID has a fate.
+    /// A fake host on which the PID determines the outcome.
     #[derive(Default)]
-    struct Fates {
+    struct FakeHost {
         tried: Mutex<Vec<(u32, usize)>>,
-        /// The first destination cannot be reached from this PID on.
+        /// The first destination is unreachable from this PID on.
         peer_lost_at: u32,
-        /// It is busy during so many attempts.
+        /// The first destination is busy for this many attempts.
         busy_for: usize,
     }
 
-    impl Fates {
+    impl FakeHost {
         fn tried(&self) -> Vec<(u32, usize)> {
             self.tried.lock().expect("not poisoned").clone()
         }
@@ -380,7 +381,7 @@ mod tests {
     const REFUSED_THERE: u32 = 14;
     const NOTED: u32 = 15;
 
-    impl Host for Fates {
+    impl Host for FakeHost {
         fn pause(&self) {}
 
         fn explain(&self, process: &ProcessFacts) -> Result<Vec<Found>, Failure> {
@@ -428,7 +429,7 @@ mod tests {
         }
     }
 
-    fn plan_for(destinations: usize, processes: &[ProcessFacts], host: &Fates) -> Drain {
+    fn plan_for(destinations: usize, processes: &[ProcessFacts], host: &FakeHost) -> Drain {
         let names: Vec<String> = NAMES[..destinations]
             .iter()
             .map(|name| (*name).into())
@@ -437,7 +438,7 @@ mod tests {
         Drain::plan(&names, processes, &Criteria::default(), &own, host).expect("a plan")
     }
 
-    fn plan(pids: &[u32], host: &Fates) -> Drain {
+    fn plan(pids: &[u32], host: &FakeHost) -> Drain {
         let processes: Vec<_> = pids.iter().map(|pid| process(*pid)).collect();
         plan_for(1, &processes, host)
     }
@@ -453,7 +454,7 @@ mod tests {
 
     #[test]
     fn a_plan_moves_nothing() {
-        let host = Fates::default();
+        let host = FakeHost::default();
         let drain = plan(&[5, SOCKET, VANISHES, NOTED], &host);
         let report = drain.report();
         assert!(report.dry_run && host.tried().is_empty());
@@ -466,7 +467,7 @@ mod tests {
 
     #[test]
     fn movable_ones_are_moved_and_the_others_reported() {
-        let host = Fates::default();
+        let host = FakeHost::default();
         let report = plan(&[5, SOCKET, VANISHES_LATER, FAILS, REFUSED_THERE], &host).run(&host);
         let tried = [5, VANISHES_LATER, FAILS, REFUSED_THERE].map(|pid| (pid, 0));
         assert_eq!(host.tried(), tried);
@@ -495,7 +496,7 @@ mod tests {
 
     #[test]
     fn the_destination_is_asked_for_a_plan() {
-        let host = Fates::default();
+        let host = FakeHost::default();
         let mut drain = plan(&[5, REFUSED_THERE], &host);
         drain.ask(&host);
         let report = drain.report;
@@ -507,9 +508,9 @@ mod tests {
 
     #[test]
     fn the_plan_is_followed_while_its_destination_is_there() {
-        let lost_at = |peer_lost_at| Fates {
+        let lost_at = |peer_lost_at| FakeHost {
             peer_lost_at,
-            ..Fates::default()
+            ..FakeHost::default()
         };
         let mut drain = plan_for(2, &[5, 6, 7, 8].map(process), &lost_at(0));
         drain.ask(&lost_at(1));
@@ -525,7 +526,7 @@ mod tests {
 
     #[test]
     fn nothing_stayed_is_success() {
-        let host = Fates::default();
+        let host = FakeHost::default();
         let report = plan(&[5, 6, VANISHES_LATER], &host).run(&host);
         assert_eq!(report.exit_status(), ExitStatus::Success);
         let report = plan(&[], &host).run(&host);
@@ -534,9 +535,9 @@ mod tests {
 
     #[test]
     fn a_lost_peer_ends_the_attempts() {
-        let host = Fates {
+        let host = FakeHost {
             peer_lost_at: 6,
-            ..Fates::default()
+            ..FakeHost::default()
         };
         let report = plan(&[5, 6, 7, 8], &host).run(&host);
         assert_eq!(host.tried(), [(5, 0), (6, 0)]);
@@ -547,9 +548,9 @@ mod tests {
 
     #[test]
     fn what_one_destination_does_not_take_another_may() {
-        let host = Fates {
+        let host = FakeHost {
             peer_lost_at: 20,
-            ..Fates::default()
+            ..FakeHost::default()
         };
         let pids = [5, FAILS, REFUSED_THERE, 20, 21, 22];
         let processes: Vec<_> = pids.iter().map(|pid| process(*pid)).collect();
@@ -572,9 +573,9 @@ mod tests {
     #[test]
     fn a_busy_destination_is_waited_for_only_if_there_is_no_other_and_not_for_ever() {
         for (destinations, busy_for, moved, most) in [(1, 3, 2, 5), (2, 99, 2, 4), (1, 99, 0, 14)] {
-            let host = Fates {
+            let host = FakeHost {
                 busy_for,
-                ..Fates::default()
+                ..FakeHost::default()
             };
             let drain = plan_for(destinations, &[process(5), process(6)], &host);
             assert_eq!(drain.run(&host).moved(), moved);
@@ -584,7 +585,7 @@ mod tests {
 
     #[test]
     fn small_ones_go_first() {
-        let host = Fates::default();
+        let host = FakeHost::default();
         let sized = |pid, resident| ProcessFacts {
             resident,
             ..process(pid)
@@ -597,7 +598,7 @@ mod tests {
 
     #[test]
     fn the_report_is_json_of_a_known_form() {
-        let host = Fates::default();
+        let host = FakeHost::default();
         let report = plan(&[5, FAILS], &host).run(&host);
         let json = serde_json::to_value(&report).expect("serializable");
         assert_eq!(json["processes"][0]["outcome"], "moved");

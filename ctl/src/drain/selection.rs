@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Which processes a drain is about.
+//! Selects the processes that a drain migrates.
 
 use crate::host::process::Own;
 use crate::host::process::ProcessFacts;
@@ -9,50 +9,51 @@ use pmig_core::obstacle::selection::NO_SUCH_PROCESS;
 use std::collections::HashMap;
 use std::collections::HashSet;
 
-/// What was asked for. Different criteria narrow each other; several values of one widen it.
+/// The selection criteria. Different criteria are ANDed, and the values of one criterion are ORed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Criteria {
-    /// Users. Empty: all.
+    /// UIDs. Empty means all.
     pub users: Vec<u32>,
-    /// Processes. Empty: all.
+    /// PIDs. Empty means all.
     pub pids: Vec<u32>,
-    /// Cgroups with everything below, as in `/proc/PID/cgroup`. Empty: all.
+    /// Cgroups with their descendants, written as in `/proc/PID/cgroup`. Empty means all.
     pub cgroups: Vec<String>,
-    /// Services that are considered as well, although they are system daemons.
+    /// Services to include although they are system daemons.
     pub services: Vec<String>,
-    /// System daemons as well.
+    /// Whether to include system daemons.
     pub system: bool,
-    /// PIDs of processes that stay whatever else is said.
+    /// PIDs of processes that stay regardless of the other criteria.
     pub excepted: Vec<u32>,
 }
 
-/// Why a process is no candidate.
+/// Why a process is skipped.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LeftAlone {
-    /// It is never moved.
+    /// It is protected and never migrated.
     Protected(Found),
-    /// It belongs to the system, and nobody asked for it by PID or cgroup.
+    /// It is a system daemon and was not named by PID or cgroup.
     SystemDaemon,
-    /// It belongs to the session that the drain was started from, and nobody asked for it by PID.
+    /// It is in the session that the drain was started from, and was not named by PID.
     OwnSession,
-    /// It is excepted, or below or above one that is: a process takes all below it along.
+    /// It is excepted, or an ancestor or descendant of one that is: a process takes its descendants along.
     Excepted,
 }
 
-/// What becomes of one process.
+/// The selection's verdict on one process.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Choice {
     /// It is a candidate.
     Selected(ProcessFacts),
-    /// It was asked for by its PID but is no candidate.
+    /// It was named by PID but cannot be migrated.
     Impossible(ProcessFacts, Found),
-    /// It fits the criteria but is left alone.
+    /// It matches the criteria but is skipped.
     Left(ProcessFacts, LeftAlone),
 }
 
-/// Chooses among `processes`. What does not fit the criteria is not in the result; a PID that was asked for always is.
+/// Selects among `processes`. Those that do not match the criteria are omitted; a PID that was named is always in the
+/// result.
 pub fn select(processes: &[ProcessFacts], criteria: &Criteria, own: &Own) -> Vec<Choice> {
-    let excepted = with_kin(&criteria.excepted, processes);
+    let excepted = with_relatives(&criteria.excepted, processes);
     let mut choices: Vec<Choice> = processes
         .iter()
         .filter(|process| criteria.fit(process))
@@ -76,10 +77,10 @@ pub fn select(processes: &[ProcessFacts], criteria: &Criteria, own: &Own) -> Vec
     choices
 }
 
-/// These processes, and all that are above or below one of them.
-fn with_kin(pids: &[u32], processes: &[ProcessFacts]) -> HashSet<u32> {
+/// Returns `pids` with all their ancestors and descendants.
+fn with_relatives(pids: &[u32], processes: &[ProcessFacts]) -> HashSet<u32> {
     let parents: HashMap<u32, u32> = processes.iter().map(|one| (one.pid, one.parent)).collect();
-    // Init is above all, and so nobody's kin.
+    // Init is every process's ancestor, so it is left out.
     let line = |pid: &u32| {
         let all = std::iter::successors(Some(*pid), |pid| parents.get(pid).copied());
         all.take(parents.len()).take_while(|pid| *pid > 1)
@@ -90,7 +91,7 @@ fn with_kin(pids: &[u32], processes: &[ProcessFacts]) -> HashSet<u32> {
     pids.iter().flat_map(line).chain(below.copied()).collect()
 }
 
-/// How many of the selected processes go along with each that has no selected process above it.
+/// Returns the size of each tree of selected processes, by the PID of its root.
 pub(super) fn trees(choices: &[Choice]) -> HashMap<u32, usize> {
     let parents: HashMap<u32, u32> = choices
         .iter()
@@ -128,8 +129,8 @@ fn choose(process: &ProcessFacts, criteria: &Criteria, own: &Own) -> Choice {
         None if !by_cgroup && !criteria.system && is_system_daemon(&process.cgroup) => {
             Choice::Left(process, LeftAlone::SystemDaemon)
         }
-        // podman starts its own there.
-        None if OF_PODMAN.contains(&process.comm.as_str()) => {
+        // podman starts its own helpers on the destination.
+        None if PODMAN_HELPERS.contains(&process.comm.as_str()) => {
             Choice::Left(process, LeftAlone::SystemDaemon)
         }
         None => Choice::Selected(process),
@@ -137,7 +138,7 @@ fn choose(process: &ProcessFacts, criteria: &Criteria, own: &Own) -> Choice {
 }
 
 impl Criteria {
-    /// Whether all work of the host is meant, but for exceptions.
+    /// Returns whether the whole host is drained, apart from exceptions.
     pub fn is_whole_host(&self) -> bool {
         self.users.is_empty() && self.pids.is_empty() && self.cgroups.is_empty()
     }
@@ -163,9 +164,9 @@ impl Criteria {
     }
 }
 
-/// Whether a process in this cgroup is a part of the system: of its service manager, of a user's service manager, or of
-/// a service that is not a transient one. A unit that `systemd-run` made holds somebody's work, and that of the agent
-/// holds the processes that came from other hosts.
+/// Returns whether a process in `cgroup` is part of the system: of the system's or a user's service manager, or of a
+/// non-transient service. Units created by `systemd-run` hold user workloads, and the agent's unit holds the processes
+/// that came from other hosts.
 pub fn is_system_daemon(cgroup: &str) -> bool {
     let mut parts = cgroup.split('/').filter(|part| !part.is_empty());
     match parts.next() {
@@ -182,8 +183,8 @@ fn holds_work(unit: &str) -> bool {
     transient || unit == AGENT_UNIT
 }
 
-/// What podman runs for containers outside of them.
-const OF_PODMAN: [&str; 2] = ["conmon", "aardvark-dns"];
+/// The helpers that podman runs outside its containers.
+const PODMAN_HELPERS: [&str; 2] = ["conmon", "aardvark-dns"];
 
 /// The agent's unit, see `packaging/pmig-agent.service`.
 const AGENT_UNIT: &str = "pmig-agent.service";
@@ -272,8 +273,8 @@ mod tests {
                 parent,
                 ..ProcessFacts::default()
             });
-        assert_eq!(with_kin(&[3], &all), HashSet::from([2, 3, 4]));
-        assert_eq!(with_kin(&[1], &all), HashSet::new());
+        assert_eq!(with_relatives(&[3], &all), HashSet::from([2, 3, 4]));
+        assert_eq!(with_relatives(&[1], &all), HashSet::new());
     }
 
     #[test]

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Two imitated hosts with real agents, and a network between them.
+//! Two fake hosts with real agents, and a network between them.
 #![allow(dead_code, reason = "each test uses what it needs")]
 
 use pmig_ctl::agent::fake::FakeMachine;
@@ -24,12 +24,12 @@ use std::time::Duration;
 use std::time::Instant;
 use tempfile::TempDir;
 
-/// What makes the process that is moved around unmistakable.
+/// The marker that identifies the migrated process on either host.
 pub(crate) const IDENTITY: u64 = 0x1dea;
 /// Its PID on the first host.
 pub(crate) const PID: u32 = 42;
 
-/// One host: its processes and its disk outlive its agents.
+/// One host. Its processes and its disk outlive its agents.
 pub(crate) struct Host {
     pub(crate) name: &'static str,
     pub(crate) fake: FakeHost,
@@ -78,7 +78,7 @@ impl Host {
         }
     }
 
-    /// Ends the agent as a crash does, and starts another.
+    /// Crashes the agent and starts another.
     pub(crate) fn restart(&mut self, faults: &[&str]) {
         self.kill();
         self.start(faults);
@@ -94,7 +94,7 @@ impl Host {
         self.start_on(FakeMachine::new(self.fake.clone()), faults);
     }
 
-    /// The same, with a machine on which something may fail from the beginning.
+    /// Starts an agent on `machine`, which may have faults set up in advance.
     pub(crate) fn start_on(&mut self, machine: FakeMachine, faults: &[&str]) {
         let (network, dir) = (&self.network, &self.dir);
         self.agent = start(network, self.name, &machine, dir, faults, options());
@@ -120,7 +120,7 @@ pub(crate) fn request(pid: u32, to: &str) -> MigrateRequest {
         host: to.to_owned(),
         port: 1,
         dry_run: false,
-        // The one with all phases.
+        // Pre-copy runs every phase.
         strategy: StrategyName::PreCopy,
         timeout_ms: None,
         store: None,
@@ -180,7 +180,7 @@ pub(crate) fn two_hosts(
     (network, a, b)
 }
 
-/// Waits until something holds.
+/// Waits until `holds` returns true.
 pub(crate) fn wait_until(what: &str, holds: impl Fn() -> bool) {
     let begin = Instant::now();
     while !holds() {
@@ -206,7 +206,7 @@ pub(crate) fn settle(case: &str, a: &Host, b: &Host) {
             a.agent.status(),
             b.agent.status()
         );
-        // More than one copy must not run, not even for a moment.
+        // Two copies must never run, not even briefly.
         assert!(
             a.fake.running(IDENTITY) + b.fake.running(IDENTITY) <= 1,
             "{case}: two copies"
@@ -215,7 +215,7 @@ pub(crate) fn settle(case: &str, a: &Host, b: &Host) {
     }
 }
 
-/// Exactly one copy runs: says on which host.
+/// Asserts that exactly one copy runs. Returns whether it is on the source.
 pub(crate) fn runs_on_source(case: &str, a: &Host, b: &Host) -> bool {
     let copies = (a.fake.running(IDENTITY), b.fake.running(IDENTITY));
     match copies {
@@ -225,7 +225,7 @@ pub(crate) fn runs_on_source(case: &str, a: &Host, b: &Host) -> bool {
     }
 }
 
-/// The PID of the process on the host where it runs.
+/// Returns the PID of the process on `host`.
 pub(crate) fn pid_on(host: &Host) -> u32 {
     (1..2000)
         .find(|pid| {

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Processes that are being rebuilt on this host.
+//! The real [`Destination`]: restores the processes of an incoming migration.
 
 use super::allowed_tree;
+use super::block_packets;
 use super::failure;
 use super::found;
-use super::hold_back;
 use super::parked::HostParked;
 use super::reports;
 use super::streams::Streams;
@@ -51,17 +51,17 @@ use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long a vessel, which only waits, may take to be frozen.
+/// How long freezing an idle vessel may take.
 const VESSEL_DEADLINE: Duration = Duration::from_secs(10);
 
-/// What a time namespace must add here so that the process's clocks go on where they were.
+/// Computes the time namespace offsets that make the processes' clocks continue from their values on the source.
 pub(super) fn spawn_options(tree: &Tree, clock_offset_ns: i64) -> Result<SpawnOptions, Failure> {
     let here = HostClocks::now().map_err(failure(FailureCode::SystemError))?;
     let first = tree
         .first()
         .ok_or_else(|| Failure::new(FailureCode::ProtocolError, "the peer has sent no process"))?;
     let then = &first.clocks;
-    // What the source's wall clock says now.
+    // The source's current wall-clock time.
     let there = here.realtime.saturating_sub(clock_offset_ns);
     let passed = there.saturating_sub(then.realtime.get()).max(0);
     let offset = |view: i64, host: i64| view.saturating_add(passed).saturating_sub(host);
@@ -72,24 +72,24 @@ pub(super) fn spawn_options(tree: &Tree, clock_offset_ns: i64) -> Result<SpawnOp
     })
 }
 
-/// The failure if memory or files could not be taken in.
-fn unreceived(errno: Option<i32>, error: impl ToString) -> Failure {
+/// Returns the failure for memory or files that could not be received.
+fn receive_error(errno: Option<i32>, error: impl ToString) -> Failure {
     Failure::new(
         FailureCode::RestoreFailed.or_tampered(errno),
         error.to_string(),
     )
 }
 
-/// Vessels and the session that they belong to.
+/// The vessels and their module session.
 #[derive(Debug)]
-pub(super) struct Berth {
+pub(super) struct VesselSession {
     // Dropped first: the module kills what is in the session.
     pub(super) kernel: Box<dyn Kernel>,
     pub(super) session: u32,
-    pub(super) fleet: Fleet,
+    pub(super) restorer: Fleet,
 }
 
-impl Berth {
+impl VesselSession {
     pub(super) fn new(
         machine: &HostMachine,
         migration: MigrationId,
@@ -98,25 +98,25 @@ impl Berth {
     ) -> Result<Self, Failure> {
         let mut kernel = machine.open_outside()?;
         let session = kernel.session_new(Role::Destination.into(), migration)?;
-        let fleet = Fleet::spawn(tree, options).map_err(failure(FailureCode::RestoreFailed))?;
+        let restorer = Fleet::spawn(tree, options).map_err(failure(FailureCode::RestoreFailed))?;
         Ok(Self {
             kernel,
             session,
-            fleet,
+            restorer,
         })
     }
 
-    /// Keeps this host from answering for connections that are not here yet.
-    fn hold_back(&mut self, tree: &Tree) -> Result<(), Failure> {
+    /// Blocks packets, so that this host does not answer for connections that are not restored yet.
+    fn block_packets(&mut self, tree: &Tree) -> Result<(), Failure> {
         match tree.inet_sockets.is_empty() {
             true => Ok(()),
-            false => hold_back(self.kernel.as_mut(), self.session, &tree.addresses),
+            false => block_packets(self.kernel.as_mut(), self.session, &tree.addresses),
         }
     }
 
-    /// Brings sockets to the states that no system call can bring them to.
+    /// Has the module put sockets into the states that no system call can reach.
     fn reconnect(&mut self, tree: &Tree) -> Result<(), Failure> {
-        for one in self.fleet.sockets(tree) {
+        for one in self.restorer.sockets(tree) {
             let one = one.map_err(failure(FailureCode::RestoreFailed))?;
             for records in &one.records {
                 self.kernel
@@ -126,58 +126,59 @@ impl Berth {
         Ok(())
     }
 
-    /// Gives the processes that were made since the last time to the module.
-    fn enlist(&mut self) -> Result<(), Failure> {
-        for pid in self.fleet.take_unlisted() {
-            self.kernel.vessel(self.session, pid, self.fleet.stub())?;
+    /// Registers the vessels created since the last call with the module.
+    fn register_new(&mut self) -> Result<(), Failure> {
+        for pid in self.restorer.take_unlisted() {
+            self.kernel
+                .vessel(self.session, pid, self.restorer.stub())?;
         }
         Ok(())
     }
 }
 
-/// Processes that are being built on this host.
+/// The processes of an incoming migration, while they are restored.
 #[derive(Debug)]
 pub(super) struct HostDestination {
     pub(super) machine: HostMachine,
     pub(super) migration: MigrationId,
     pub(super) options: SpawnOptions,
     pub(super) allowance: Allowance,
-    /// What their pages come by. Dropped before the vessels, whose memory these may hold.
+    /// The page streams. Dropped before the vessels, whose memory they may hold.
     pub(super) streams: Streams,
-    pub(super) berth: Berth,
+    pub(super) vessels: VesselSession,
     pub(super) copies: Copies,
-    pub(super) moment: Moment,
-    /// That of the survey, then that of the frozen processes.
+    pub(super) mode: Moment,
+    /// The surveyed tree at first, then the captured one.
     pub(super) tree: Tree,
-    /// Memory that has come while they ran.
+    /// The pre-copied memory.
     pub(super) ahead: Arc<Ahead>,
-    /// A supplier of that, made while they still run, and not needed so far.
+    /// A post-copy handler for that memory, created before the freeze and not in use yet.
     pub(super) spare: Option<Supplier>,
-    /// They may run before it is in place.
+    /// Whether they may resume before the pre-copied pages are installed.
     pub(super) may_defer: bool,
-    /// Where more of it is.
-    pub(super) shelf: Option<Shelf>,
-    /// Brings them memory that they lack when they run.
+    /// The page store, if memory comes through one.
+    pub(super) page_store: Option<Shelf>,
+    /// Fetches their missing pages after the thaw.
     pub(super) supplier: Option<Supplier>,
-    /// The service that they will be.
+    /// The systemd service that will adopt them.
     pub(super) standby: Option<Standby>,
-    /// The container that they will be: it is gone after the processes.
+    /// Their created container. Dropped after the vessels.
     pub(super) hull: Option<Arc<Hull>>,
-    /// The control group that they will have for themselves.
+    /// Their own cgroup.
     pub(super) group: Option<PreparedGroup>,
-    /// Why there is none of these although there was one.
+    /// Why the service or cgroup that they had could not be created.
     pub(super) note: Option<String>,
-    /// What they see, also while the rest is dropped.
+    /// Keeps this thread in their namespaces until the other fields are dropped.
     pub(super) _view: Option<ViewGuard>,
 }
 
 impl Destination for HostDestination {
     fn pid(&self) -> u32 {
-        self.berth.fleet.pid(0).unwrap_or(0)
+        self.vessels.restorer.pid(0).unwrap_or(0)
     }
 
     fn notes(&self) -> Vec<String> {
-        let notes = self.berth.fleet.notes().iter();
+        let notes = self.vessels.restorer.notes().iter();
         notes.chain(&self.note).cloned().collect()
     }
 
@@ -187,13 +188,13 @@ impl Destination for HostDestination {
             .map_err(failure(FailureCode::ProtocolError))?;
         let failed = failure(FailureCode::RestoreFailed);
         if tree.mounts != self.tree.mounts {
-            let text = "what is mounted for the processes has changed meanwhile";
+            let text = "the mounts of the processes have changed since the survey";
             return Err(Failure::new(FailureCode::RestoreFailed, text));
         }
         let network = |tree: &Tree| tree.network.as_ref().map(NamespaceImage::without_filters);
         let own = |tree: &Tree| (tree.ipc_namespace.clone(), network(tree));
         if own(&tree) != own(&self.tree) {
-            let text = "the network or the IPC namespace of the processes has changed meanwhile";
+            let text = "the network or IPC namespace of the processes has changed since the survey";
             return Err(Failure::new(FailureCode::RestoreFailed, text));
         }
         let filters = |tree: &Tree| {
@@ -206,12 +207,12 @@ impl Destination for HostDestination {
             made.map_err(failure(FailureCode::RestoreFailed))?;
         }
         if self.standby.is_some() && tree.service().is_none() {
-            let text = "the main process of the service has ended meanwhile";
+            let text = "the main process of the service has exited since the survey";
             return Err(Failure::new(FailureCode::RestoreFailed, text));
         }
         self.copies.retire(&tree);
         restore::refresh_mounts(&self.tree, &tree).map_err(&failed)?;
-        // What has come before is there twice for a while.
+        // Pre-copied memory exists twice while it is being installed.
         let ahead = tree.processes.iter().flat_map(|one| &one.sent_ahead);
         let ahead: u64 = ahead.map(|one| one.end.get() - one.start.get()).sum();
         let needed = captured.memory_bytes.saturating_add(ahead);
@@ -222,13 +223,13 @@ impl Destination for HostDestination {
         if obstacles.iter().any(Found::refuses) {
             return Err(Failure::not_movable(reports(&obstacles)));
         }
-        self.moment = Moment::Frozen;
-        self.copies.prepare(&tree, self.moment).map_err(&failed)?;
-        self.berth.hold_back(&tree)?;
-        match self.berth.fleet.build(&tree, &self.copies) {
+        self.mode = Moment::Frozen;
+        self.copies.prepare(&tree, self.mode).map_err(&failed)?;
+        self.vessels.block_packets(&tree)?;
+        match self.vessels.restorer.build(&tree, &self.copies) {
             Ok(()) => {}
             Err(reason @ VesselError::Outgrown { .. }) if self.hull.is_some() => {
-                // Its first process cannot be another one any more.
+                // The container's init process cannot be replaced any more.
                 return Err(failed(reason));
             }
             Err(
@@ -236,31 +237,31 @@ impl Destination for HostDestination {
                 | VesselError::PidTaken { .. }
                 | VesselError::TerminalTaken { .. }),
             ) => {
-                tracing::info!(%reason, "the process has changed since the survey: other vessels are made");
+                tracing::info!(%reason, "the process has changed since the survey: replacing the vessels");
                 let is_taken = !matches!(reason, VesselError::Outgrown { .. });
                 self.replace(&tree, is_taken)?;
-                self.berth.hold_back(&tree)?;
-                let built = self.berth.fleet.build(&tree, &self.copies);
+                self.vessels.block_packets(&tree)?;
+                let built = self.vessels.restorer.build(&tree, &self.copies);
                 built.map_err(&failed)?;
             }
             Err(error) => return Err(failed(error)),
         }
-        self.berth.enlist()?;
-        self.berth.reconnect(&tree)?;
+        self.vessels.register_new()?;
+        self.vessels.reconnect(&tree)?;
         self.tree = tree;
         Ok(())
     }
 
     fn wanted(&mut self) -> Result<Vec<u8>, Failure> {
         let failed = failure(FailureCode::RestoreFailed);
-        if self.moment == Moment::Running {
+        if self.mode == Moment::Running {
             self.copies
-                .prepare(&self.tree, self.moment)
+                .prepare(&self.tree, self.mode)
                 .map_err(&failed)?;
         }
         let wanted = self.copies.wanted(&self.tree).map_err(&failed)?;
-        if self.moment == Moment::Frozen {
-            // Who writes to them now has them open.
+        if self.mode == Moment::Frozen {
+            // Any further writer already has them open.
             self.copies.close();
         }
         Ok(wanted)
@@ -272,15 +273,15 @@ impl Destination for HostDestination {
             .map_err(crate::agent::system_error("the page connection"))?;
         self.copies
             .receive_first(&self.tree, &mut stream)
-            .map_err(|error| unreceived(error.errno(), error))
+            .map_err(|error| receive_error(error.errno(), error))
     }
 
     fn has_room(&self, bytes: u64) -> bool {
         Ahead::has_room(bytes)
     }
 
-    fn use_shelf(&mut self, shelf: Shelf) {
-        self.shelf = Some(shelf);
+    fn use_shelf(&mut self, page_store: Shelf) {
+        self.page_store = Some(page_store);
     }
 
     fn use_streams(&mut self, connections: &[Box<dyn Connection>]) -> Result<(), Failure> {
@@ -291,17 +292,17 @@ impl Destination for HostDestination {
     fn receive_ahead(&mut self, connection: &dyn Connection) -> Result<u64, Failure> {
         let lost = crate::agent::system_error("the page connection");
         let mut stream = connection.try_clone().map_err(lost)?;
-        let (visits, host) = (&self.machine.visits, connection.identity());
+        let (page_cache, host) = (&self.machine.page_cache, connection.identity());
         let mut known = Ahead::default();
-        visits
+        page_cache
             .recall(&host, &self.tree, &mut known, &mut stream)
-            .map_err(|error| unreceived(error.raw_os_error(), error))?;
+            .map_err(|error| receive_error(error.raw_os_error(), error))?;
         let intake = Arc::new(Intake::new(known, self.allowance.memory()));
         let shared = intake.clone();
         self.streams.begin(move |stream| {
             let received = shared.receive(&mut stream.connection);
             Ok(PageTotals {
-                pages: received.map_err(|error| unreceived(error.raw_os_error(), error))?,
+                pages: received.map_err(|error| receive_error(error.raw_os_error(), error))?,
                 ..PageTotals::default()
             })
         });
@@ -343,25 +344,28 @@ impl Destination for HostDestination {
         let mut stream = connection
             .try_clone()
             .map_err(crate::agent::system_error("the page connection"))?;
-        let fleet = &mut self.berth.fleet;
-        totals.bytes = fleet
+        let restorer = &mut self.vessels.restorer;
+        totals.bytes = restorer
             .receive_contents(&self.tree, &mut stream)
-            .map_err(|error| unreceived(error.errno(), error))?;
-        if let Some(shelf) = self.shelf.take() {
-            let taken = self.take_from(&shelf);
+            .map_err(|error| receive_error(error.errno(), error))?;
+        if let Some(page_store) = self.page_store.take() {
+            let taken = self.take_from(&page_store);
             self.ahead = Arc::new(taken.map_err(failure(FailureCode::StoreUnavailable))?);
         }
         let ahead = std::mem::take(&mut self.ahead);
-        while let Some(place) = self.berth.fleet.fill(&self.tree).map_err(&failed)? {
-            let pid = self.berth.fleet.pid(place).unwrap_or(0);
-            let (kernel, session) = (&mut self.berth.kernel, self.berth.session);
+        while let Some(place) = self.vessels.restorer.fill(&self.tree).map_err(&failed)? {
+            let pid = self.vessels.restorer.pid(place).unwrap_or(0);
+            let (kernel, session) = (&mut self.vessels.kernel, self.vessels.session);
             let Some(image) = self.tree.processes.get(place) else {
                 continue;
             };
             let lack = Lack::with_deferral(&self.tree, place, self.may_defer);
             if !lack.is_empty() {
-                // What comes now would fill whole huge pages, and so what comes later too.
-                self.berth.fleet.hold_huge_pages(place).map_err(&failed)?;
+                // Pages installed now would fault in whole huge pages, covering the missing pages too.
+                self.vessels
+                    .restorer
+                    .hold_huge_pages(place)
+                    .map_err(&failed)?;
             }
             if !lack.before.is_empty() {
                 let mut receive =
@@ -371,12 +375,12 @@ impl Destination for HostDestination {
             }
             self.streams
                 .begin(move |stream| stream.receive((session, pid), most));
-            // Others get their pages while the next ones are built.
-            if !lack.is_empty() || self.berth.fleet.is_maker(place) {
+            // Otherwise the process receives its pages while the next ones are built.
+            if !lack.is_empty() || self.vessels.restorer.is_maker(place) {
                 totals.add(self.streams.wait()?);
             }
             if !lack.is_empty() {
-                let supply = self.berth.fleet.supply(&self.tree, place);
+                let supply = self.vessels.restorer.supply(&self.tree, place);
                 let supply = supply.map_err(&failed)?;
                 let supplier = match &self.supplier {
                     Some(supplier) => supplier,
@@ -391,13 +395,13 @@ impl Destination for HostDestination {
                 let added = supplier.add(supply, image.host_pid(), &lack);
                 added.map_err(&failed_to_supply)?;
             }
-            self.berth.fleet.filled(&self.tree).map_err(&failed)?;
-            self.berth.enlist()?;
+            self.vessels.restorer.filled(&self.tree).map_err(&failed)?;
+            self.vessels.register_new()?;
         }
         totals.add(self.streams.wait()?);
         if self.supplier.is_none() && !ahead.is_empty() {
             let unused = (ahead, self.spare.take());
-            // To free it takes time, for which nobody has to wait.
+            // Freeing it takes time, so keep that out of the downtime.
             std::thread::spawn(move || drop(unused));
         }
         Ok(totals)
@@ -405,22 +409,22 @@ impl Destination for HostDestination {
 
     fn finish(&mut self) -> Result<(), Failure> {
         let failed = failure(FailureCode::RestoreFailed);
-        let Berth {
+        let VesselSession {
             kernel,
             session,
-            fleet,
-        } = &mut self.berth;
-        while let Some(records) = fleet.share_memory(&self.tree).map_err(&failed)? {
+            restorer,
+        } = &mut self.vessels;
+        while let Some(records) = restorer.share_memory(&self.tree).map_err(&failed)? {
             kernel.share(*session, &records)?;
         }
-        kernel.share(*session, &fleet.shares(&self.tree).map_err(&failed)?)?;
-        fleet.settle(&self.tree).map_err(&failed)?;
-        fleet.finish(&self.tree).map_err(&failed)?;
-        let pids = fleet.pids(&self.tree);
+        kernel.share(*session, &restorer.shares(&self.tree).map_err(&failed)?)?;
+        restorer.settle(&self.tree).map_err(&failed)?;
+        restorer.finish(&self.tree).map_err(&failed)?;
+        let pids = restorer.pids(&self.tree);
         kernel.freeze(*session, &pids, VESSEL_DEADLINE)?;
         let uses = self.tree.uses();
         for (place, pid) in pids.iter().enumerate() {
-            let records = fleet.restore_records(&self.tree, &uses, place);
+            let records = restorer.restore_records(&self.tree, &uses, place);
             let records = records.map_err(&failed)?;
             kernel.restore(*session, *pid, &records)?;
         }
@@ -429,17 +433,17 @@ impl Destination for HostDestination {
 
     fn commit(self: Box<Self>) -> Result<Box<dyn Parked>, Failure> {
         let pid = self.pid();
-        let Berth {
+        let VesselSession {
             mut kernel,
             session,
-            mut fleet,
-        } = self.berth;
-        let pids = fleet.pids(&self.tree);
-        let ledger = self.copies.into_ledger();
-        let mut copies = ledger.map_err(failure(FailureCode::RestoreFailed))?;
-        let main = |service: &ServiceImage| fleet.pid(self.tree.place_of(service.main)?);
+            mut restorer,
+        } = self.vessels;
+        let pids = restorer.pids(&self.tree);
+        let undo_log = self.copies.into_ledger();
+        let mut copies = undo_log.map_err(failure(FailureCode::RestoreFailed))?;
+        let main = |service: &ServiceImage| restorer.pid(self.tree.place_of(service.main)?);
         if let Some(main) = self.tree.service().and_then(main) {
-            // It ends with the copies, or waits for the thaw.
+            // The service is stopped if the undo log is replayed, and otherwise waits for the thaw.
             copies.service = self.standby.map(|standby| (standby.release(), main));
         }
         copies.scope = self.group.as_ref().and_then(|group| {
@@ -449,7 +453,7 @@ impl Destination for HostDestination {
         copies.container = self.hull.as_ref().map(|hull| (hull.id().to_owned(), pid));
         let restart = self.tree.container.as_ref().map(|own| own.restart.clone());
         copies.restart = restart.unwrap_or_default();
-        let handed = fleet.hand_over(&self.tree, &mut copies);
+        let handed = restorer.hand_over(&self.tree, &mut copies);
         let supplier = self.supplier.as_ref();
         let committed = handed
             .map_err(failure(FailureCode::RestoreFailed))
@@ -459,7 +463,7 @@ impl Destination for HostDestination {
             copies.discard();
             return Err(failure);
         }
-        fleet.release();
+        restorer.release();
         if let Some(group) = self.group {
             group.release();
         }
@@ -485,35 +489,35 @@ impl Destination for HostDestination {
 }
 
 impl HostDestination {
-    /// The memory that the source has left there.
-    fn take_from(&self, shelf: &Shelf) -> io::Result<Ahead> {
+    /// Returns the memory that the source has written to the page store.
+    fn take_from(&self, page_store: &Shelf) -> io::Result<Ahead> {
         let images = self.tree.processes.iter();
         let mut all = Vec::new();
         for image in images {
-            all.extend(shelf.take(image.host_pid(), &image.sent_ahead)?);
+            all.extend(page_store.take(image.host_pid(), &image.sent_ahead)?);
         }
         Ok(Ahead::of(all))
     }
 
-    /// Makes a new fleet, in a namespace if numbers are taken. The old one has to be gone before, because it holds the same
-    /// PIDs.
+    /// Replaces the vessels, in a PID namespace if their PIDs are taken. The old ones must be gone first, because they
+    /// hold the same PIDs.
     fn replace(&mut self, tree: &Tree, is_taken: bool) -> Result<(), Failure> {
         if is_taken {
             self.options.place = PidPlace::Namespace;
         }
         let mut kernel = self.machine.open_outside()?;
         let session = kernel.session_new(Role::Destination.into(), self.migration)?;
-        self.berth.kernel.kill(self.berth.session)?;
-        self.berth.fleet.clear();
+        self.vessels.kernel.kill(self.vessels.session)?;
+        self.vessels.restorer.clear();
         if let Some(group) = &self.options.cgroup {
             restore::remove_groups(tree, group);
         }
-        let fleet =
+        let restorer =
             Fleet::spawn(tree, &self.options).map_err(failure(FailureCode::RestoreFailed))?;
-        self.berth = Berth {
+        self.vessels = VesselSession {
             kernel,
             session,
-            fleet,
+            restorer,
         };
         Ok(())
     }

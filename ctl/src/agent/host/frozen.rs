@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Processes that are frozen together.
+//! Freezes a process tree, while its processes fork and exit.
 
 use super::members;
 use crate::host;
@@ -18,27 +18,27 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 use std::time::Instant;
 
-/// How long those may take that are frozen together: a thread that cannot be frozen keeps all others from working for so long.
+/// The timeout of one freeze request: a thread that cannot be frozen stalls all the others for this long.
 const FREEZE_LIMIT: Duration = Duration::from_secs(5);
-/// How long the end of processes is waited for that are ending while their tree is frozen.
+/// How long to wait for processes that are exiting while their tree is frozen.
 const ENDING_LIMIT: Duration = Duration::from_millis(500);
 
-/// How long somebody else may hold one: who only looks at processes does so for less.
+/// How long to retry while another session holds a process. A survey holds it for less.
 const HELD_LIMIT: Duration = Duration::from_millis(500);
 
-/// Processes and all below them, and the session of the module in which they are frozen. They go on when this is dropped.
+/// A target's processes, and the module session in which they are frozen. Dropping it thaws them.
 #[derive(Debug)]
 pub(super) struct Frozen {
     pub(super) kernel: Box<dyn Kernel>,
     pub(super) session: u32,
     pub(super) migration: MigrationId,
     target: Target,
-    /// All of them, as long as they are frozen.
+    /// All of them, while they are frozen.
     pub(super) pids: Vec<u32>,
 }
 
 impl Frozen {
-    /// Freezes nobody yet.
+    /// Opens a session without freezing anything yet.
     pub(super) fn new(
         mut kernel: Box<dyn Kernel>,
         migration: MigrationId,
@@ -54,24 +54,25 @@ impl Frozen {
         })
     }
 
-    /// A frozen process makes no children: when all that are found are frozen, there are no more.
+    /// Freezes the tree. A frozen process cannot fork, so the tree is complete once every process found is frozen.
     pub(super) fn freeze(&mut self, deadline: Duration) -> Result<(), Failure> {
         let begin = Instant::now();
         let end = begin + deadline;
         let mut ending = None;
         let mut frozen = HashSet::new();
         loop {
-            // Before: a child that is made while they are listed is missing.
+            // Read before the listing, which misses a child that is forked meanwhile.
             let born = host::tree::last_born();
             let found = members(&self.target)?;
             let known: HashSet<u32> = self.pids.iter().copied().collect();
             let new = |pid: &&u32| !known.contains(*pid);
             let new: Vec<u32> = found.iter().filter(new).copied().collect();
-            // Some may have ended while others were being frozen.
+            // Some may have exited while others were being frozen.
             self.pids = found;
             let now = Instant::now();
             if new.is_empty() {
-                // One whose parent has ended while it was being frozen is in the care of somebody outside, and stays here.
+                // A process whose parent exited during the freeze has been reparented out of the tree, and stays on
+                // this host.
                 let here: HashSet<u32> = self.pids.iter().copied().collect();
                 let mut left = frozen.difference(&here);
                 if left.any(|pid| !host::tree::is_ending(*pid)) {
@@ -79,7 +80,7 @@ impl Frozen {
                     frozen.clear();
                     continue;
                 }
-                // Who is just ending is not frozen, and holds on to what others have open as well, but not for long.
+                // An exiting process is not frozen, and briefly keeps references to files that the others share.
                 if !self.pids.iter().copied().any(host::tree::is_ending) {
                     return Ok(());
                 }
@@ -94,15 +95,15 @@ impl Frozen {
             if left.is_zero() {
                 return Err(Failure::new(
                     FailureCode::FreezeFailed,
-                    "the process makes children faster than they can be frozen",
+                    "the process forks faster than its children can be frozen",
                 ));
             }
             match self.kernel.freeze(self.session, &new, left) {
-                // One that has just been made has ended.
+                // A newly forked process has exited.
                 Err(error) if error.is_gone() && members(&self.target)? != self.pids => {
                     self.pids.retain(|pid| !new.contains(pid));
                 }
-                // Or is about to: all others stand still, and it is waited for above.
+                // Or it is exiting: all others are frozen, and it is waited for above.
                 Err(error)
                     if error.is_gone()
                         && !frozen.is_empty()
@@ -114,8 +115,8 @@ impl Frozen {
                 outcome => {
                     outcome?;
                     frozen.extend(new);
-                    // Nobody on this host has made a child, and none of them is gone whose children somebody else would have now: another
-                    // look, which takes longer than freezing them, would find the same.
+                    // If nothing has forked on this host and no member is exiting, which would reparent its children,
+                    // another listing would find the same. It takes longer than the freeze, so skip it.
                     let is_same = born.is_some() && host::tree::last_born() == born;
                     if is_same && !self.pids.iter().copied().any(host::tree::is_ending) {
                         return Ok(());
@@ -125,23 +126,23 @@ impl Frozen {
         }
     }
 
-    /// Lets them stand still until the result is dropped, but no longer than `limit`: whoever looks at them meanwhile may wait for one of
-    /// them, such as a server of FUSE.
-    pub(super) fn hold(mut self, limit: Duration) -> Still {
+    /// Keeps the processes frozen until the result is dropped, but at most for `limit`: the survey may block on one of
+    /// them, such as a FUSE server.
+    pub(super) fn hold(mut self, limit: Duration) -> FreezeGuard {
         let (end, is_over) = mpsc::channel();
         let thread = thread::spawn(move || {
             // Nothing is ever sent.
             let _ = is_over.recv_timeout(limit);
-            // It ends in any case when its owner goes.
+            // On failure the session still ends when its owner closes it.
             let _ = self.kernel.session_end(self.session);
         });
-        Still {
+        FreezeGuard {
             end: Some(end),
             thread: Some(thread),
         }
     }
 
-    /// Lets them go on. They can be frozen again.
+    /// Thaws the processes. They can be frozen again.
     pub(super) fn thaw(&mut self) -> Result<(), KernelError> {
         self.kernel.session_end(self.session)?;
         self.session = self
@@ -152,17 +153,17 @@ impl Frozen {
     }
 }
 
-/// Processes that stand still for a while.
+/// Keeps processes frozen for a limited time.
 #[derive(Debug)]
-pub(super) struct Still {
+pub(super) struct FreezeGuard {
     end: Option<Sender<()>>,
     thread: Option<JoinHandle<()>>,
 }
 
-impl Drop for Still {
+impl Drop for FreezeGuard {
     fn drop(&mut self) {
         drop(self.end.take());
-        // When this returns they run.
+        // They are thawed when the join returns.
         let _ = self.thread.take().map(JoinHandle::join);
     }
 }

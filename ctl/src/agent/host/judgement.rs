@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! What stands against moving processes of this host away.
+//! The source's admission checks: finds the obstacles to migrating local processes.
 
 use super::failure;
 use super::reports;
@@ -37,7 +37,7 @@ use std::net::SocketAddr;
 use std::os::fd::AsFd;
 
 impl HostMachine {
-    /// What stands against moving processes away that `records` describe, running or `frozen`.
+    /// Returns the obstacles to the running or `frozen` processes in `records`.
     pub(super) fn judge(
         &self,
         records: &[u8],
@@ -45,7 +45,7 @@ impl HostMachine {
     ) -> Result<Vec<ObstacleReport>, Failure> {
         let members = admission::Members::of(records);
         let mut all = admission::of_records(records, &members, frozen);
-        // Frozen processes are in the asking migration's own session.
+        // Frozen processes are in this migration's own session.
         if !frozen {
             let sessions = self.sessions()?;
             let held = |pid: &&u32| sessions.iter().any(|session| session.pid == **pid);
@@ -68,7 +68,7 @@ impl HostMachine {
             all.push(of_process(&members, pid, &obstacle::source::VDSO_APART));
         }
         let tree = Tree::from_records(records);
-        // It takes too long to ask systemd while processes are frozen.
+        // Querying systemd takes too long while the processes are frozen.
         if let Some(tree) = tree.as_ref().ok().filter(|_| !frozen) {
             let names: Vec<&str> = tree.services.iter().map(|one| one.name.as_str()).collect();
             let found = host::service::obstacles(&names, &members.host_pids);
@@ -88,7 +88,7 @@ impl HostMachine {
         }
         match tree {
             Ok(tree) => match Outline::of(&tree) {
-                _ if !odd_mounts(&tree).is_empty() => all.extend(odd_mounts(&tree)),
+                _ if !unsupported_mounts(&tree).is_empty() => all.extend(unsupported_mounts(&tree)),
                 Err(error) => {
                     all.push(Found::new(&obstacle::source::ODD_PARENT, error.to_string()))
                 }
@@ -120,10 +120,10 @@ impl HostMachine {
                     });
                     all.extend(odd);
                     all.extend(overlays(&tree));
-                    // systemd and podman make that of a service or a container again.
+                    // systemd and podman recreate the device filter of a service or container.
                     let is_kept = tree.services.is_empty() && tree.container.is_none();
                     if tree.has_other_root() && is_kept {
-                        all.extend(makers_of_devices(&tree));
+                        all.extend(device_filter_obstacles(&tree));
                     }
                     all.extend(tree.host_addresses().map(|one| {
                         let address = inet::address_of(one.family.get(), one.address);
@@ -132,7 +132,7 @@ impl HostMachine {
                 }
             },
             Err(_) if all.iter().any(Found::refuses) => {}
-            // It would be sent, and could not be read there either.
+            // The destination could not parse these records either.
             Err(error) => all.push(Found::new(&obstacle::source::NO_CAPTURE, error.to_string())),
         }
         all.sort_by_key(|found| !found.refuses());
@@ -140,7 +140,7 @@ impl HostMachine {
     }
 }
 
-/// What is never moved of running processes, and what every migration changes.
+/// Returns the obstacles for running processes that are protected, and the notes that every migration has.
 fn protected(members: &admission::Members) -> Result<Vec<Found>, Failure> {
     let system = failure(FailureCode::SystemError);
     let own = Own::read().map_err(&system)?;
@@ -165,8 +165,8 @@ fn protected(members: &admission::Members) -> Result<Vec<Found>, Failure> {
     Ok(all)
 }
 
-/// The same of frozen ones, which wait for the answer. Who was none of what is never moved when it was looked at has not become it since,
-/// nor have its children, but by starting pmig.
+/// The cheap form of [`protected`] for frozen processes. A process that was not protected at the survey, or its child,
+/// can only have become so by executing pmig.
 fn programs_of_pmig(members: &admission::Members) -> Vec<Found> {
     let pids = members.host_pids.iter().copied();
     let odd = pids.filter(|pid| process::is_pmig(*pid));
@@ -174,7 +174,7 @@ fn programs_of_pmig(members: &admission::Members) -> Vec<Found> {
         .collect()
 }
 
-/// An obstacle in an open file, by the first descriptor that a process has of it.
+/// Returns `obstacle` for an open file, named by the first file descriptor that refers to it.
 fn of_file(tree: &Tree, id: u32, obstacle: &'static Obstacle) -> Found {
     let uses = tree.uses();
     let first = uses.descriptors(id).first();
@@ -186,7 +186,7 @@ fn of_file(tree: &Tree, id: u32, obstacle: &'static Obstacle) -> Found {
     Found::new(obstacle, name)
 }
 
-/// An obstacle in the process with this PID of the host.
+/// Returns `obstacle` for the process with the host PID `pid`.
 fn of_process(members: &admission::Members, pid: u32, obstacle: &'static Obstacle) -> Found {
     match members.name(pid) {
         Some(name) => Found::new(obstacle, name),
@@ -194,9 +194,9 @@ fn of_process(members: &admission::Members, pid: u32, obstacle: &'static Obstacl
     }
 }
 
-/// What becomes of a container of podman, or why it cannot be moved.
+/// Returns the note that a podman container moves, or the reason why it cannot.
 fn of_container(tree: &Tree, one: &ContainerImage) -> Found {
-    // podman connects it at once, and both hosts would answer for its address.
+    // podman connects it to the network at once, and both hosts would answer for its address.
     let mut devices = tree.network.iter().flat_map(NamespaceImage::plugged);
     let leads_out = devices.any(|own| own.flags.get() & DEVICE_CLOSED == 0);
     let odd = leads_out.then(|| "other hosts reach its network directly".to_owned());
@@ -221,11 +221,12 @@ fn of_container(tree: &Tree, one: &ContainerImage) -> Found {
     }
 }
 
-/// Processes of a container that may make devices: what keeps them from their use is a filter of their cgroup.
-fn makers_of_devices(tree: &Tree) -> Vec<Found> {
+/// Returns obstacles for processes that can have `CAP_MKNOD` and are kept from using devices only by their cgroup's BPF
+/// device filter.
+fn device_filter_obstacles(tree: &Tree) -> Vec<Found> {
     /// `CAP_MKNOD` of include/uapi/linux/capability.h
-    const MAKE: u64 = 1 << 27;
-    // Without `no_new_privs` root gets what is in the bounding set from each program that it starts.
+    const CAP_MKNOD: u64 = 1 << 27;
+    // Without `no_new_privs`, root regains the bounding set at every `execve`.
     let has = |one: &ThreadImage| {
         let Some(own) = &one.credentials else {
             return false;
@@ -237,11 +238,11 @@ fn makers_of_devices(tree: &Tree) -> Vec<Found> {
         } else {
             own.bounding
         };
-        all.get() & MAKE != 0
+        all.get() & CAP_MKNOD != 0
     };
     let is_filtered = |one: &Image| {
         let group = File::open(directory_of_group(one.host_pid()));
-        // Where no cgroups are mounted nobody has made one.
+        // Without a mounted cgroup hierarchy, nobody has attached a filter.
         group
             .and_then(|group| bpf::device_filters(group.as_fd()))
             .is_ok_and(|count| count != 0)
@@ -257,7 +258,7 @@ fn makers_of_devices(tree: &Tree) -> Vec<Found> {
     .collect()
 }
 
-/// Overlays whose upper layers go along.
+/// Returns a note for each overlayfs mount, whose upper layer moves too.
 fn overlays(tree: &Tree) -> impl Iterator<Item = Found> + '_ {
     let all = tree.mounts.iter();
     let all = all.filter(|one| one.source == MountSource::Overlay);
@@ -265,8 +266,8 @@ fn overlays(tree: &Tree) -> impl Iterator<Item = Found> + '_ {
     paths.map(|path| Found::new(&obstacle::source::OVERLAY_MOVES, path))
 }
 
-/// What is mounted for the processes and cannot be elsewhere.
-pub(super) fn odd_mounts(tree: &Tree) -> Vec<Found> {
+/// Returns obstacles for the mounts that cannot be recreated on another host.
+pub(super) fn unsupported_mounts(tree: &Tree) -> Vec<Found> {
     let some = tree.spaces.iter().flat_map(|space| &space.mounts);
     let odd = tree.mounts.iter().chain(some);
     let odd = odd.filter(|one| one.source == MountSource::Other);

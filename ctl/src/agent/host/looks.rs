@@ -1,63 +1,63 @@
 // SPDX-License-Identifier: GPL-2.0
-//! How often running processes are looked at until what is found is believed.
+//! Retry policy for admission checks, which race with the running processes.
 
 use std::thread;
 use std::time::Duration;
 use std::time::Instant;
 
-/// How often processes are looked at that come and go meanwhile.
-const LOOKS: usize = 100;
-/// After how many looks, or after which time, they are frozen for the next ones: a server that forks for each client is never found at
-/// rest.
-const RUNNING: usize = 10;
+/// The maximum number of surveys.
+const MAX_SURVEYS: usize = 100;
+/// After this many surveys, or this much time, the processes are frozen for the next ones: a server that forks for each
+/// client is never quiescent.
+const RUNNING_SURVEYS: usize = 10;
 const RUNNING_TIME: Duration = Duration::from_secs(2);
-/// How often processes are looked at quickly that seem to be immovable.
-const FEW: usize = 5;
-/// For how long they are looked at in all.
-const PATIENCE: Duration = Duration::from_secs(10);
-/// How often it is tried in vain to freeze them.
-const ATTEMPTS: usize = 2;
+/// How many quick surveys are made of processes that appear unmigratable.
+const QUICK_SURVEYS: usize = 5;
+/// The time limit for all surveys together.
+const TIME_LIMIT: Duration = Duration::from_secs(10);
+/// How many failed freezes are tolerated.
+const MAX_FAILED_FREEZES: usize = 2;
 
-/// Looks at running processes. What seems to be wrong with them may only have come from their being looked at one after the other.
-pub(super) struct Looks {
+/// The retry state of a survey. An obstacle may be only an artefact of reading the processes one after another.
+pub(super) struct SurveyRetries {
     begin: Instant,
     count: usize,
     last: Vec<String>,
-    /// Whether they stood still for the last look.
-    was_still: bool,
-    /// How often they could not be frozen.
+    /// Whether they were frozen for the last survey.
+    was_frozen: bool,
+    /// How often a freeze has failed.
     failures: usize,
 }
 
-impl Looks {
+impl SurveyRetries {
     pub(super) fn new() -> Self {
         Self {
             begin: Instant::now(),
             count: 0,
             last: Vec::new(),
-            was_still: false,
+            was_frozen: false,
             failures: 0,
         }
     }
 
-    /// Whether there may be another one.
+    /// Counts a survey. Returns whether another may follow.
     pub(super) fn next(&mut self) -> bool {
         if self.count != 0 {
             thread::sleep(Duration::from_millis(1));
         }
         self.count += 1;
-        self.count < LOOKS && self.begin.elapsed() < PATIENCE
+        self.count < MAX_SURVEYS && self.begin.elapsed() < TIME_LIMIT
     }
 
-    /// Whether there were so few that it is better to look again than to look closely at what seems to be wrong.
-    pub(super) fn are_few(&self) -> bool {
-        self.count < FEW
+    /// Returns whether so few surveys were made that a retry is better than a full check of an apparent obstacle.
+    pub(super) fn is_quick(&self) -> bool {
+        self.count < QUICK_SURVEYS
     }
 
-    /// Freezes the processes for the next look, if there were many already.
+    /// Freezes the processes for the next survey, if there have been many already.
     pub(super) fn stop<T>(&mut self, freeze: impl FnOnce() -> Option<T>) -> Option<T> {
-        let is_early = self.count <= RUNNING && self.begin.elapsed() < RUNNING_TIME;
-        if is_early || self.failures >= ATTEMPTS {
+        let is_early = self.count <= RUNNING_SURVEYS && self.begin.elapsed() < RUNNING_TIME;
+        if is_early || self.failures >= MAX_FAILED_FREEZES {
             return None;
         }
         let frozen = freeze();
@@ -65,22 +65,23 @@ impl Looks {
         frozen
     }
 
-    /// The processes stood still, and others were still ending that hold what they have.
-    pub(super) fn was_in_vain(&mut self) {
+    /// Counts a freeze as failed because exiting processes still held resources of the frozen ones.
+    pub(super) fn count_failed_freeze(&mut self) {
         self.failures += 1;
     }
 
-    /// Whether to believe what a close look has found: if it is the same again after some looks, and no processes come and go. What was
-    /// found while they ran says nothing of those that stand still.
+    /// Returns whether the refusals `found` by a full check are final: there are none, or one recurs after several
+    /// surveys while no process forks or exits. A result for running processes does not confirm one for frozen
+    /// processes.
     pub(super) fn prove(
         &mut self,
         found: Vec<String>,
         is_in_motion: bool,
-        are_still: bool,
+        are_frozen: bool,
     ) -> bool {
-        let is_same = std::mem::replace(&mut self.was_still, are_still) == are_still;
+        let is_same = std::mem::replace(&mut self.was_frozen, are_frozen) == are_frozen;
         let is_old = is_same && found.iter().any(|one| self.last.contains(one));
-        let is_at_rest = are_still || (!is_in_motion && !self.are_few());
+        let is_at_rest = are_frozen || (!is_in_motion && !self.is_quick());
         let is_proof = found.is_empty() || (is_old && is_at_rest);
         self.last = found;
         is_proof
@@ -92,13 +93,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_stays_is_believed_when_nothing_moves() {
+    fn a_refusal_is_final_when_it_recurs_in_a_quiescent_tree() {
         let found = |what: &str| vec![what.to_owned()];
-        let mut looks = Looks::new();
-        assert!(looks.next() && looks.are_few());
+        let mut looks = SurveyRetries::new();
+        assert!(looks.next() && looks.is_quick());
         assert!(!looks.prove(found("a"), false, false));
         assert!(!looks.prove(found("a"), false, false));
-        while looks.are_few() {
+        while looks.is_quick() {
             assert!(looks.next());
         }
         assert!(!looks.prove(found("b"), false, false));
@@ -107,12 +108,12 @@ mod tests {
         assert!(looks.prove(Vec::new(), true, false));
         assert_eq!(looks.stop(|| Some(1)), None);
         while looks.next() {}
-        assert!(!looks.are_few() && looks.count == LOOKS);
+        assert!(!looks.is_quick() && looks.count == MAX_SURVEYS);
         assert_eq!(looks.stop(|| Some(1)), Some(1));
         assert!(!looks.prove(found("b"), false, false));
         assert!(!looks.prove(found("b"), false, true));
         assert!(looks.prove(found("b"), false, true));
-        for _ in 0..ATTEMPTS {
+        for _ in 0..MAX_FAILED_FREEZES {
             assert_eq!(looks.stop(|| None::<u32>), None);
         }
         assert_eq!(looks.stop(|| Some(1)), None);

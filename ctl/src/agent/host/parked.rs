@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Processes of this host that wait for the decision.
+//! Parked processes on this host, which wait for the commit decision.
 
 use super::enter;
 use super::failure;
@@ -30,10 +30,10 @@ use std::thread;
 use std::time::Duration;
 use std::time::Instant;
 
-/// How long the end of a killed vessel is waited for.
+/// How long to wait for killed processes to be reaped.
 const REAP_LIMIT: Duration = Duration::from_secs(2);
 
-/// What frozen processes leave behind that belong to an earlier agent.
+/// Returns what must be removed after killing frozen processes that were adopted from an earlier agent.
 pub(super) fn leftovers(kernel: &mut dyn Kernel, pid: u32) -> Leftovers {
     let tree = kernel.survey(&host::tree::below(&[pid]));
     let tree = tree.ok().and_then(|records| own_tree(&records).ok());
@@ -41,15 +41,15 @@ pub(super) fn leftovers(kernel: &mut dyn Kernel, pid: u32) -> Leftovers {
         .unwrap_or_default()
 }
 
-/// Whether the module does not know the session any more.
+/// Returns whether the module no longer has `session`.
 pub(super) fn is_gone(kernel: &mut dyn Kernel, session: u32) -> bool {
     kernel
         .status()
         .is_ok_and(|sessions| sessions.iter().all(|info| info.session != session))
 }
 
-/// Waits until killed processes are dead and their PIDs are free. Whoever comes with such a PID before gets a PID namespace;
-/// a parent that does not ask for its dead children is not waited for any longer.
+/// Waits until the killed processes are reaped and their PIDs are free. A process that arrived with such a PID earlier
+/// would get a PID namespace. The wait is bounded, since a parent may never reap its children.
 fn wait_until_reaped(killed: &[(u32, OwnedFd)]) {
     let end = Instant::now() + REAP_LIMIT;
     for (pid, pidfd) in killed {
@@ -66,33 +66,33 @@ fn wait_until_reaped(killed: &[(u32, OwnedFd)]) {
 pub(super) struct HostParked {
     pub(super) kernel: Box<dyn Kernel>,
     pub(super) session: u32,
-    /// The one that was asked for.
+    /// The first process.
     pub(super) pid: u32,
-    /// All.
+    /// All processes.
     pub(super) pids: Vec<u32>,
-    /// They were rebuilt here.
+    /// Whether this host is the destination.
     pub(super) arrives: bool,
-    /// The service that leaves this host with them, and its main process.
+    /// The systemd service that leaves this host with them, and its main PID.
     pub(super) departs: Option<(String, u32)>,
-    /// The container of podman that they are, wherever it comes from or goes.
+    /// The ID of their podman container, on either side.
     pub(super) container: Option<String>,
-    /// What has no names yet that the process knows.
+    /// The undo log, with the staged files that have yet to get their final names.
     pub(super) copies: Ledger,
-    /// What goes with it.
+    /// What is removed when they are killed.
     pub(super) leftovers: Leftovers,
-    /// Where files get their names, if the processes see something else than this host.
+    /// Their namespaces, in which the staged files are renamed, if they differ from the host's.
     pub(super) view: Option<Arc<View>>,
-    /// Brings them memory that they lack.
+    /// Fetches their missing pages in post-copy.
     pub(super) supplier: Option<Supplier>,
-    /// Remembers their memory when they run elsewhere.
+    /// Moves their memory to the page cache once they run elsewhere.
     pub(super) parting: Option<Parting>,
-    /// Their threads end when nobody stands still for that.
+    /// Kept so that the stream threads exit outside the downtime.
     pub(super) _streams: Streams,
 }
 
 impl HostParked {
-    /// Gives a service whose hooks are off its own settings, while its processes are still frozen: the job may end as soon as it runs.
-    /// Returns that service, and its main process.
+    /// Re-enables a service's hooks while its processes are still frozen, since the job may exit as soon as it runs.
+    /// Returns that service and its main PID.
     fn restore_hooks(&mut self) -> Option<(String, u32)> {
         let arriving = self.copies.service.clone();
         if let Some((name, main)) = arriving.filter(|(name, _)| service::hides_hooks(name)) {
@@ -106,7 +106,7 @@ impl HostParked {
         Some((name, main))
     }
 
-    /// Undoes that when they cannot be thawed: this copy is going to be killed, like one that has left.
+    /// Disables the hooks again after a failed thaw: this copy will be killed, like one that has left.
     fn hide_hooks(&mut self, (name, main): (String, u32)) {
         if let Err(error) = service::hide_hooks(&name) {
             tracing::error!(%error, service = name, "its hooks will run although its job has not ended");
@@ -124,20 +124,20 @@ impl Parked for HostParked {
 
     fn thaw(&mut self) -> Result<i64, Failure> {
         let _view = enter(self.view.as_deref())?;
-        // While nothing has happened yet: without them it could not be reached.
+        // First, while nothing else has changed: without its addresses the process would be unreachable.
         let received = self.copies.receive_addresses();
         received.map_err(failure(FailureCode::SystemError))?;
         let plugged = self.copies.plug_in();
         plugged.map_err(failure(FailureCode::SystemError))?;
         self.copies.place();
-        // Who stays has left no more than before.
+        // Processes that resume on the source have left no new stale copies.
         if self.arrives {
             if let Err(error) = restore::note_remnants(self.pid, &self.copies.remnants) {
-                tracing::warn!(%error, "it is not noted what the processes have left on other hosts");
+                tracing::warn!(%error, "cannot record the stale copies that the processes left on other hosts");
             }
         }
         let hooked = self.restore_hooks();
-        // Before packets pass: what peers answer to the first ones shall come here.
+        // Announce before packets are unblocked, so that the replies to the first ones come to this host.
         self.copies.announce(self.kernel.as_mut());
         if let Err(error) = self.kernel.thaw(self.session) {
             if let Some(service) = hooked {
@@ -156,14 +156,14 @@ impl Parked for HostParked {
     fn kill(&mut self) -> Result<(), Failure> {
         if let Some((id, monitor)) = &self.copies.left_container {
             podman::abandon(id, *monitor);
-            // Whoever goes on after this agent removes it.
+            // If this agent dies, the next one removes the container.
             self.copies.doom(id.clone());
         }
-        // Before the module lets packets pass again: nobody here knows the connections any more.
+        // Before the module unblocks packets: this host no longer knows the connections.
         self.copies
             .release_addresses(host::tree::first_alive(self.pid));
         match enter(self.view.as_deref()) {
-            // What leaves is gone when the processes are.
+            // Only on the destination: the source's undo log is discarded after the kill.
             Ok(_view) if self.arrives => {
                 self.copies.discard();
                 if let Some(id) = &self.container {
@@ -176,18 +176,18 @@ impl Parked for HostParked {
         if let Some(parting) = self.parting.take() {
             parting.remember();
         }
-        // They are parked, or dead already: the numbers are still their own.
+        // They are parked or zombies, so their PIDs have not been reused.
         let open = |pid: &u32| Some((*pid, process::pidfd_open(*pid).ok()?));
         let killed: Vec<(u32, OwnedFd)> = self.pids.iter().filter_map(open).collect();
         match self.kernel.kill(self.session) {
             Err(error) if is_gone(self.kernel.as_mut(), self.session) => {
-                tracing::debug!(%error, "the session was over already");
+                tracing::debug!(%error, "the session had already ended");
             }
             result => result?,
         }
         wait_until_reaped(&killed);
         self.leftovers.remove();
-        // podman waits for the end of its processes, so not before.
+        // Only after the kill, because podman waits for the container's processes to exit.
         if let Some(id) = self.container.take() {
             podman::remove(&id);
         }

@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Processes of this host that are being moved away.
+//! The real [`Source`]: captures and sends the processes of an outgoing migration.
 
 mod precopy;
 
+use super::block_packets;
 use super::enter;
 use super::failure;
 use super::frozen::Frozen;
-use super::hold_back;
 use super::own_tree;
 use super::parked::is_gone;
 use super::parked::HostParked;
@@ -64,7 +64,7 @@ use std::time::Duration;
 /// Pages are sent in batches of about this size, so that progress can be shown.
 const BATCH_BYTES: u64 = 32 * 1024 * 1024;
 
-/// Processes of this host that are being moved away.
+/// The processes of an outgoing migration.
 #[derive(Debug)]
 pub(super) struct HostSource {
     pub(super) machine: HostMachine,
@@ -72,41 +72,41 @@ pub(super) struct HostSource {
     pub(super) contents: Vec<Content>,
     pub(super) copies: Option<CopyMode>,
     pub(super) deltas: Deltas,
-    /// What is left to be sent of files that are copied.
+    /// The blocks of copied files that remain to be sent.
     pub(super) rest: Vec<Delta>,
     /// The captured processes, if files are copied.
     pub(super) tree: Tree,
-    /// By PID, in the order in which they are sent.
+    /// The page ranges to send, by PID and in sending order.
     pub(super) ranges: Vec<(u32, Vec<PageRange>)>,
-    /// What is removed once they live elsewhere.
+    /// What is removed once they run elsewhere.
     pub(super) leftovers: Leftovers,
-    /// The addresses that they take along; none if they had no network sockets.
+    /// The IP addresses that move with them; `None` if they had no inet sockets.
     pub(super) addresses: Option<Vec<MovedAddress>>,
-    /// Most of these are not this host's, but those of a network that the processes have for themselves.
+    /// Whether they have their own network namespace, to which most of those addresses then belong.
     pub(super) has_network: bool,
-    /// It can be noticed who writes to their memory.
-    pub(super) is_watchable: bool,
-    /// Some memory stays until they run on the destination.
+    /// Whether dirty tracking sees all writes to their memory.
+    pub(super) is_trackable: bool,
+    /// Whether any memory is left for post-copy.
     pub(super) leaves: bool,
-    /// Where memory goes that would stay.
-    pub(super) shelf: Option<Shelf>,
-    /// Those whose memory is sent ahead.
+    /// The page store, which takes the pages that would be left for post-copy.
+    pub(super) page_store: Option<Shelf>,
+    /// The dirty trackers of the pre-copied processes.
     pub(super) watched: Vec<Watched>,
-    /// What their pages go by.
+    /// The page streams.
     pub(super) streams: Streams,
-    /// Where it is noted what leaves this host.
-    pub(super) ledger: Ledger,
-    /// What they see, if that is not what this host sees.
+    /// The undo log of what leaves this host.
+    pub(super) undo_log: Ledger,
+    /// Their namespaces, if they differ from the host's.
     pub(super) view: Option<View>,
-    /// The service that they are.
+    /// Their systemd services.
     pub(super) services: Vec<ServiceImage>,
-    /// What systemd was told of that.
+    /// The pending departure of their service from systemd.
     pub(super) departure: Option<Departure>,
-    /// The container of podman that they are.
+    /// Their podman container.
     pub(super) container: Option<Container>,
-    /// What podman has said of it.
+    /// podman's export of that container.
     pub(super) archive: Vec<u8>,
-    /// Remembers their memory for the case that they come back.
+    /// Moves their memory to the page cache, in case they return.
     pub(super) parting: Parting,
 }
 
@@ -115,8 +115,8 @@ impl Source for HostSource {
         &self.archive
     }
 
-    fn use_shelf(&mut self, shelf: Shelf) {
-        self.shelf = Some(shelf);
+    fn use_shelf(&mut self, page_store: Shelf) {
+        self.page_store = Some(page_store);
     }
 
     fn use_streams(&mut self, connections: &[Box<dyn Connection>]) -> Result<(), Failure> {
@@ -143,12 +143,12 @@ impl Source for HostSource {
     fn capture(&mut self, least: Option<u64>) -> Result<Captured, Failure> {
         let failed = failure(FailureCode::CaptureFailed);
         if let Some(addresses) = &self.addresses {
-            // What a connection is stays as it is from here on, in the network where it is.
+            // Block packets in their network namespace, so that connection state does not change from here on.
             let _view = enter(self.view.as_ref())?;
             let frozen = &mut self.frozen;
-            hold_back(frozen.kernel.as_mut(), frozen.session, addresses)?;
+            block_packets(frozen.kernel.as_mut(), frozen.session, addresses)?;
         }
-        // Before the mappings are described: these are others while somebody watches them.
+        // Stop dirty tracking before capturing the VMAs, which the userfaultfd registration alters.
         let known = self.watched.drain(..).map(|one| (one.pid, one.finish()));
         let mut known: HashMap<u32, Vec<Range<u64>>> = known.collect();
         let frozen = &mut self.frozen;
@@ -167,7 +167,7 @@ impl Source for HostSource {
         capture::pipe_contents(&mut tree).map_err(&failed)?;
         capture::describe(&mut tree, Moment::Frozen, self.copies).map_err(&failed)?;
         tree.require_complete().map_err(|error| {
-            // What has no record may be what cannot be moved, for a moment at least.
+            // A missing record may be caused by an obstacle, possibly a transient one.
             let odd = refusals(&tree.to_records());
             match odd.is_empty() {
                 true => Failure::new(FailureCode::CaptureFailed, error.to_string()),
@@ -186,7 +186,7 @@ impl Source for HostSource {
         if let Some(least) = least {
             capture::leave_behind(&mut tree, &mut ranges, least);
         }
-        self.shelve(&mut tree)?;
+        self.write_to_store(&mut tree)?;
         let images = tree.processes.iter();
         let later = images.flat_map(|image| &image.left_behind);
         let later_bytes = later.map(length).sum();
@@ -205,8 +205,8 @@ impl Source for HostSource {
         self.ranges = outline.order().map(of).collect();
         self.leftovers = Leftovers::of(&tree);
         self.parting.of(&tree);
-        self.ledger.unplugged = match self.container {
-            // podman removes what it has made.
+        self.undo_log.unplugged = match self.container {
+            // podman removes the veth devices that it created.
             Some(_) => Vec::new(),
             None => Plug::of(&tree),
         };
@@ -229,7 +229,7 @@ impl Source for HostSource {
 
     fn thaw(&mut self) -> Result<(), Failure> {
         self.frozen.thaw()?;
-        // What was opened to be sent would be taken for another process's the next time.
+        // Close the files opened for sending, or the next capture would count them as another process's references.
         self.contents.clear();
         self.tree.socket_states.borrowed.clear();
         Ok(())
@@ -307,7 +307,7 @@ impl Source for HostSource {
         let mut addresses = self.addresses.unwrap_or_default();
         addresses.retain(|one| !self.has_network || one.flags.get() & OUTSIDE != 0);
         let departs = self.departure.take().map(Departure::release);
-        self.ledger.departs.clone_from(&departs);
+        self.undo_log.departs.clone_from(&departs);
         if !addresses.is_empty() {
             let here = addresses::all().map_err(crate::agent::system_error("addresses"))?;
             let leaves = |one: &InterfaceAddress| {
@@ -316,16 +316,16 @@ impl Source for HostSource {
                     |moved: &MovedAddress| (moved.family.get(), moved.address) == (family, bytes);
                 addresses.iter().any(is_it)
             };
-            self.ledger.leaving = here.into_iter().filter(leaves).collect();
+            self.undo_log.leaving = here.into_iter().filter(leaves).collect();
         }
         let container = self.container.map(|own| (own.image.id, own.monitor));
-        self.ledger.left_container.clone_from(&container);
-        let stays = self.ledger.leaving.is_empty()
-            && self.ledger.unplugged.is_empty()
-            && self.ledger.left_container.is_none();
+        self.undo_log.left_container.clone_from(&container);
+        let stays = self.undo_log.leaving.is_empty()
+            && self.undo_log.unplugged.is_empty()
+            && self.undo_log.left_container.is_none();
         let noted = match stays && departs.is_none() {
             true => Ok(()),
-            false => self.ledger.write(),
+            false => self.undo_log.write(),
         };
         let noted = noted.map_err(failure(FailureCode::SystemError));
         if let Some((id, monitor)) = &container {
@@ -338,7 +338,7 @@ impl Source for HostSource {
             ..
         } = self.frozen;
         if let Err(failure) = noted.and_then(|()| Ok(kernel.commit(session)?)) {
-            self.ledger.discard();
+            self.undo_log.discard();
             if let Some((name, main)) = departs {
                 service::stay(&name, main);
             }
@@ -351,8 +351,8 @@ impl Source for HostSource {
             pids,
             arrives: false,
             departs,
-            container: self.ledger.container_id(),
-            copies: self.ledger,
+            container: self.undo_log.container_id(),
+            copies: self.undo_log,
             leftovers: self.leftovers,
             view: None,
             supplier: None,
@@ -366,9 +366,9 @@ impl Source for HostSource {
             kernel, session, ..
         } = &mut self.frozen;
         match kernel.session_end(*session) {
-            // A session that is over has nothing left to thaw.
+            // A session that has ended has nothing left to thaw.
             Err(error) if is_gone(kernel.as_mut(), *session) => {
-                tracing::debug!(%error, "the session was over already");
+                tracing::debug!(%error, "the session had already ended");
                 Ok(())
             }
             result => Ok(result?),
@@ -377,17 +377,17 @@ impl Source for HostSource {
 }
 
 impl HostSource {
-    /// Puts the memory on the shelf that would stay here.
-    fn shelve(&mut self, tree: &mut Tree) -> Result<(), Failure> {
-        let Some(shelf) = &mut self.shelf else {
+    /// Writes the pages that would be left for post-copy to the page store.
+    fn write_to_store(&mut self, tree: &mut Tree) -> Result<(), Failure> {
+        let Some(page_store) = &mut self.page_store else {
             return Ok(());
         };
         let memory = Memory::open(&self.frozen.pids);
         let memory = memory.map_err(failure(FailureCode::CaptureFailed))?;
         for image in &mut tree.processes {
             let rest = std::mem::take(&mut image.left_behind);
-            let missed = shelf.put(&memory, image.host_pid(), &rest);
-            if !missed.map_err(no_room)?.is_empty() {
+            let missed = page_store.put(&memory, image.host_pid(), &rest);
+            if !missed.map_err(store_error)?.is_empty() {
                 let text = "memory of the frozen process cannot be read";
                 return Err(Failure::new(FailureCode::CaptureFailed, text));
             }
@@ -395,15 +395,15 @@ impl HostSource {
             let all = ranges::join(all.collect());
             image.sent_ahead = all.iter().map(ranges::wire).collect();
         }
-        shelf.publish().map_err(no_room)
+        page_store.publish().map_err(store_error)
     }
 }
 
-fn no_room(error: io::Error) -> Failure {
+fn store_error(error: io::Error) -> Failure {
     Failure::new(FailureCode::StoreUnavailable, format!("the store: {error}"))
 }
 
-/// Cuts ranges into batches of `most` bytes; into a single one if there are none.
+/// Splits `ranges` into batches of `most` bytes. Returns one empty batch if there are none.
 fn batches(ranges: &[PageRange], most: u64) -> Vec<Vec<PageRange>> {
     let mut all = vec![Vec::new()];
     let mut room = most;
@@ -425,14 +425,14 @@ fn batches(ranges: &[PageRange], most: u64) -> Vec<Vec<PageRange>> {
     all
 }
 
-/// What keeps frozen processes from being moved.
+/// Returns the refusals for the frozen processes in `records`.
 fn refusals(records: &[u8]) -> Vec<ObstacleReport> {
     let members = admission::Members::of(records);
     let found = admission::of_records(records, &members, true);
     reports(found.iter().filter(|one| one.refuses()))
 }
 
-/// What a peer wants.
+/// Parses the list of file blocks that the destination needs.
 fn wants(records: &[u8]) -> Result<Vec<Want>, Failure> {
     Want::from_records(records).map_err(failure(FailureCode::ProtocolError))
 }

@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Connections on which pages go side by side, each with a thread of its own: one processor does not fill a fast link, least of all when
-//! it encrypts, and one connection uses only one of several links.
+//! Parallel page streams, each a connection with its own thread: one CPU cannot fill a fast link, least of all with
+//! encryption, and one connection uses only one of several links.
 //!
-//! Memory is dealt out in stripes. A page always takes the same stream, so of one that is sent several times the last still comes last.
+//! Memory is striped across the streams. A page always takes the same stream, so the last version sent is the last to
+//! arrive.
 
 use crate::agent::system_error;
 use crate::image::ranges;
@@ -26,19 +27,19 @@ use std::sync::Arc;
 use std::thread;
 use zerocopy::IntoBytes;
 
-/// Bytes of a stripe: those of a huge page, which two threads would both make otherwise.
+/// The stripe size: one huge page, so that two threads never fault in the same one.
 const STRIPE: u64 = 2 << 20;
 
 type Outcome = Result<PageTotals, Failure>;
 type Job = Arc<dyn Fn(&mut Stream) -> Outcome + Send + Sync>;
 
-/// One of them, as its thread has it.
+/// One stream, owned by its thread.
 pub(super) struct Stream {
     pub(super) kernel: Box<dyn Kernel>,
     pub(super) connection: Box<dyn Connection>,
     /// Compresses what is sent, if that pays.
     pub(super) packer: Option<Packer>,
-    /// Which one it is, of how many.
+    /// Its index, and the number of streams.
     place: (u64, u64),
 }
 
@@ -53,7 +54,7 @@ impl Stream {
         Ok(PageTotals::default())
     }
 
-    /// Sends its share of these pages of a process, and the end of them if they are the `last`.
+    /// Sends this stream's share of `pages`, and the end-of-stream marker if they are the `last`.
     pub(super) fn send(
         &mut self,
         (session, pid): (u32, u32),
@@ -68,8 +69,9 @@ impl Stream {
         self.kernel.send_pages(session, pid, socket, &own, last)
     }
 
-    /// The same for pages that the peer's module receives. That cannot take a TLS key update, so on a connection that renews its keys each
-    /// batch is a stream of its own, followed by a byte from agent to agent that says whether it was the last. Updates come before that byte.
+    /// Like [`Self::send`], for pages that the peer's module receives. The module cannot handle a TLS `KeyUpdate`, so
+    /// on a connection that renews its keys each batch is a page stream of its own, followed by a byte from agent to
+    /// agent that says whether it was the last. Key updates come before that byte.
     pub(super) fn send_frozen(
         &mut self,
         whose: (u32, u32),
@@ -85,7 +87,7 @@ impl Stream {
         Ok(totals)
     }
 
-    /// Receives all that [`Self::send_frozen`] sends of a process, unless the session gets more than `most` pages by that.
+    /// Receives all that [`Self::send_frozen`] sends for a process. Fails if the session would exceed `most` pages.
     pub(super) fn receive(&mut self, (session, pid): (u32, u32), most: u64) -> Outcome {
         let mut totals = PageTotals::default();
         loop {
@@ -103,7 +105,8 @@ impl Stream {
     }
 }
 
-/// The pages that one of so many streams carries. Children of one parent have theirs at the same addresses, so the PID counts too.
+/// Returns the pages that stream `place` of `count` carries. Siblings have their pages at the same addresses, so the
+/// PID is mixed in.
 fn share(pid: u32, pages: &[PageRange], (place, count): (u64, u64)) -> Vec<PageRange> {
     let parts = pages.iter().map(ranges::range).flat_map(|range| {
         let stripes = range.start / STRIPE..range.end.div_ceil(STRIPE);
@@ -115,12 +118,12 @@ fn share(pid: u32, pages: &[PageRange], (place, count): (u64, u64)) -> Vec<PageR
     parts.map(|part| ranges::wire(&part)).collect()
 }
 
-/// All of them. Their connections are closed with this value, and broken off if they still have work.
+/// All streams. Dropping closes their connections, and shuts them down if jobs are pending.
 #[derive(Debug)]
 pub(super) struct Streams {
     workers: Vec<(Sender<Job>, Box<dyn Connection>)>,
     outcomes: Receiver<Outcome>,
-    /// How many outcomes have not been heard of.
+    /// How many job results are outstanding.
     pending: usize,
 }
 
@@ -135,7 +138,7 @@ impl Default for Streams {
 }
 
 impl Streams {
-    /// Starts a thread for each connection, with a way to the module that `open` makes.
+    /// Starts a thread for each connection, each with a module handle from `open`.
     pub(super) fn new(
         connections: &[Box<dyn Connection>],
         open: impl Fn() -> Result<Box<dyn Kernel>, Failure>,
@@ -163,7 +166,7 @@ impl Streams {
         })
     }
 
-    /// Lets each stream do `job` when it has done those before.
+    /// Queues `job` on every stream.
     pub(super) fn begin(&mut self, job: impl Fn(&mut Stream) -> Outcome + Send + Sync + 'static) {
         let job: Job = Arc::new(job);
         for (queue, _) in &self.workers {
@@ -173,7 +176,7 @@ impl Streams {
         }
     }
 
-    /// Waits until all is done, or something has failed. `progress` hears of the sum whenever that has grown.
+    /// Waits until all jobs are done or one has failed. Calls `progress` with the totals after each job.
     pub(super) fn follow(&mut self, mut progress: impl FnMut(PageTotals)) -> Outcome {
         let died = |_| Failure::new(FailureCode::SystemError, "a thread has panicked");
         let mut totals = PageTotals::default();
@@ -185,7 +188,7 @@ impl Streams {
         Ok(totals)
     }
 
-    /// The same in silence.
+    /// Like [`Self::follow`], without progress reports.
     pub(super) fn wait(&mut self) -> Outcome {
         self.follow(|_| {})
     }

@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0
-//! What is known of processes that run, before they are moved.
+//! The survey: the admission scan of running processes.
 
 use super::enter;
 use super::failure;
+use super::frozen::FreezeGuard;
 use super::frozen::Frozen;
-use super::frozen::Still;
-use super::looks::Looks;
+use super::looks::SurveyRetries;
 use super::members;
 use super::view_of;
 use super::HostMachine;
@@ -31,16 +31,20 @@ use crate::restore::Moment;
 use pmig_core::obstacle;
 use std::time::Duration;
 
-/// How long processes may take to stand still for a look at them.
-const LOOK_LIMIT: Duration = Duration::from_millis(250);
-/// How long they stand still for it at most.
-const STILL_LIMIT: Duration = Duration::from_secs(1);
+/// How long a freeze for a survey may take.
+const FREEZE_LIMIT: Duration = Duration::from_millis(250);
+/// How long the processes stay frozen for a survey at most.
+const FROZEN_LIMIT: Duration = Duration::from_secs(1);
 
 impl HostMachine {
-    /// Looks at them until what is found is believed.
-    pub(super) fn look_at(&self, target: &Target, luggage: &Luggage) -> Result<Survey, Failure> {
+    /// Surveys the target, retrying until the result is stable.
+    pub(super) fn survey_until_stable(
+        &self,
+        target: &Target,
+        luggage: &Luggage,
+    ) -> Result<Survey, Failure> {
         let mut vforked = VforkChildren::new();
-        let mut looks = Looks::new();
+        let mut looks = SurveyRetries::new();
         let mut last = members(target)?;
         loop {
             let is_last = !looks.next();
@@ -48,27 +52,27 @@ impl HostMachine {
                 true => None,
                 false => looks.stop(|| self.stop(target)),
             };
-            // Before: a child that is made while they are listed is missing.
+            // Read before the listing, which misses a child that is forked meanwhile.
             let born = host::tree::last_born();
             let all = members(target)?;
             let pids = match &frozen {
                 Some(frozen) => frozen.pids.clone(),
-                None => lasting(all.clone()),
+                None => without_exiting(all.clone()),
             };
-            // Who is just ending holds what others seem to have alone in a moment.
+            // An exiting process still holds resources that will shortly belong to the others alone.
             let are_settled = all == pids;
-            let still = frozen.map(|frozen| frozen.hold(STILL_LIMIT));
-            let are_still = still.is_some();
-            if are_still && !are_settled {
-                looks.was_in_vain();
+            let still = frozen.map(|frozen| frozen.hold(FROZEN_LIMIT));
+            let are_frozen = still.is_some();
+            if are_frozen && !are_settled {
+                looks.count_failed_freeze();
             }
             let records = self.open()?.survey(&pids);
-            // A child may have been made before it was seen, and be gone by now.
+            // A child may have been forked unseen and have exited by now.
             let are_others = std::mem::replace(&mut last, pids.clone()) != pids
                 || host::tree::last_born() != born;
             let tree = records.as_deref().ok().map(Tree::from_records);
-            // Processes come and go while they are looked at, and change their parents. So do threads, whose numbers are gone
-            // when they are described. What does not fit together does so at another moment.
+            // Processes fork, exit and are reparented during a survey, and a thread may exit before it is described. An
+            // inconsistent snapshot is retried.
             let is_odd = match (&records, &tree) {
                 (Err(error), _) => error.is_gone(),
                 (_, tree) => matches!(tree, Some(Err(_))),
@@ -80,14 +84,14 @@ impl HostMachine {
             if vforked.look(&records) {
                 continue;
             }
-            // A call that a process was just in, and a child that it has made meanwhile, hold what nobody else seems to have.
+            // A system call in progress, or a child forked meanwhile, holds references that appear to have no owner.
             let found = admission::of_records(&records, &admission::Members::of(&records), false);
-            if !are_still && looks.are_few() && found.iter().any(Found::refuses) {
+            if !are_frozen && looks.is_quick() && found.iter().any(Found::refuses) {
                 continue;
             }
             let mut survey = match self.describe(&pids, records, tree, &vforked, luggage, still) {
                 // A running process closes, unmaps and executes while it is read. Only a failure with frozen processes is believed.
-                Err(failure) if !are_still && !is_last => {
+                Err(failure) if !are_frozen && !is_last => {
                     tracing::debug!(%failure, "the processes are surveyed again");
                     continue;
                 }
@@ -96,8 +100,8 @@ impl HostMachine {
             let refusals = survey.obstacles.iter().filter(|one| one.refuses());
             let refusals: Vec<String> = refusals.map(|one| one.message.clone()).collect();
             let moves = !refusals.is_empty()
-                && (!are_settled || are_others || is_in_motion(target, &pids)?);
-            if looks.prove(refusals, moves, are_still && are_settled) || is_last {
+                && (!are_settled || are_others || is_forking_or_exiting(target, &pids)?);
+            if looks.prove(refusals, moves, are_frozen && are_settled) || is_last {
                 let resident = pids.iter().map(|pid| capture::resident_bytes(*pid));
                 survey.memory_bytes = resident.fold(0, u64::saturating_add);
                 return Ok(survey);
@@ -105,7 +109,7 @@ impl HostMachine {
         }
     }
 
-    /// Freezes processes for a look at them; none if that takes too long, or the host cannot do without one of them.
+    /// Freezes the target for a survey. Returns `None` if that takes too long or one of its processes is protected.
     fn stop(&self, target: &Target) -> Option<Frozen> {
         let own = Own::read().ok()?;
         for pid in members(target).ok()? {
@@ -115,24 +119,24 @@ impl HostMachine {
                 return None;
             }
         }
-        // Calls that it has not learnt to resume begin anew.
+        // System calls whose restart block is not probed would restart from the beginning.
         self.learn().ok()?;
         let begin = || {
             let migration = MigrationId::random().ok()?;
             Frozen::new(self.open().ok()?, migration, target).ok()
         };
         let mut frozen = begin()?;
-        match frozen.freeze(LOOK_LIMIT) {
+        match frozen.freeze(FREEZE_LIMIT) {
             Ok(()) => Some(frozen),
             Err(error) => {
-                tracing::debug!(%error, "the processes are looked at while they run");
+                tracing::debug!(%error, "cannot freeze; surveying the processes while they run");
                 None
             }
         }
     }
 
-    /// Adds what the module does not tell of running processes, and what stands against moving them away. If they stand
-    /// `still`, they do until all is known.
+    /// Completes the module's records from user space, and adds the source's obstacles. Processes frozen by `still`
+    /// stay frozen until the records are complete.
     fn describe(
         &self,
         pids: &[u32],
@@ -140,11 +144,11 @@ impl HostMachine {
         tree: Option<Result<Tree, ImageError>>,
         vforked: &VforkChildren,
         luggage: &Luggage,
-        still: Option<Still>,
+        still: Option<FreezeGuard>,
     ) -> Result<Survey, Failure> {
         let is_odd = matches!(tree, Some(Err(_)));
         let mut copies = luggage.copies;
-        // What cannot be read as a tree is refused for that.
+        // Records that form no valid tree are refused for that reason.
         if let Some(Ok(mut tree)) = tree {
             vforked.mark(&mut tree);
             tree.services = services(&tree, pids)?;
@@ -160,7 +164,8 @@ impl HostMachine {
             let view = view_of(&tree)?;
             let _view = enter(view.as_ref())?;
             capture::describe(&mut tree, Moment::Running, Some(mode)).map_err(&failed)?;
-            // Children come and go with their temporary files, so a tree may have one at the freeze that it has not now.
+            // Children come and go with their temporary files, so a tree may have such a file at the freeze even if it
+            // has none now.
             let may_offer = pids.len() > 1 || !tree.offered().is_empty();
             copies = copies.or(may_offer.then_some(mode));
             tree.addresses = capture::moving(&tree, &luggage.addresses).map_err(&failed)?;
@@ -179,14 +184,14 @@ impl HostMachine {
     }
 }
 
-/// Those of them that are not just ending: these stay.
-fn lasting(mut pids: Vec<u32>) -> Vec<u32> {
+/// Drops the exiting processes, except for the first. They stay on this host.
+fn without_exiting(mut pids: Vec<u32>) -> Vec<u32> {
     let first = pids.first().copied();
     pids.retain(|pid| Some(*pid) == first || !host::tree::is_ending(*pid));
     pids
 }
 
-/// The services whose main processes are among `pids`, which the tree describes.
+/// Returns the systemd services whose main processes are among `pids`, which `tree` describes.
 fn services(tree: &Tree, pids: &[u32]) -> Result<Vec<ServiceImage>, Failure> {
     let found = host::service::among(pids).map_err(failure(FailureCode::SystemError))?;
     let of = |one: host::service::Service| {
@@ -201,7 +206,8 @@ fn services(tree: &Tree, pids: &[u32]) -> Result<Vec<ServiceImage>, Failure> {
     Ok(found.into_iter().filter_map(of).collect())
 }
 
-/// Whether processes come, or go: those that are just ending hold what nobody has any more in a moment.
-fn is_in_motion(target: &Target, pids: &[u32]) -> Result<bool, Failure> {
+/// Returns whether processes are being forked or are exiting. Exiting ones hold resources that are about to be
+/// released.
+fn is_forking_or_exiting(target: &Target, pids: &[u32]) -> Result<bool, Failure> {
     Ok(pids.iter().copied().any(host::tree::is_ending) || members(target)? != pids)
 }

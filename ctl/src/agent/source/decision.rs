@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The point of no return of a migration, seen from the source, and what follows from it.
+//! The commit on the source, and the phases after it.
 
-use super::give_back;
+use super::roll_back;
 use super::Peer;
 use super::SourceRun;
 use crate::agent::doubt::Doubt;
@@ -26,23 +26,19 @@ use pmig_core::phase::Phase;
 use std::time::Duration;
 use std::time::Instant;
 
-/// How long the destination may take from the decision to its answer before the migration is in doubt.
+/// How long the destination may take to answer the commit before the migration is in doubt.
 const RUNNING_LIMIT: Duration = Duration::from_secs(60);
 
-/// How long the destination may take to say that its process has all its memory when it asks for no more.
-const SUPPLIED_LIMIT: Duration = Duration::from_secs(2);
-/// How often it is told how much has come.
+/// How long the destination may take to report post-copy complete after it has stopped requesting pages.
+const POSTCOPY_DONE_LIMIT: Duration = Duration::from_secs(2);
+/// The interval between post-copy progress reports.
 const STEP: Duration = Duration::from_millis(200);
 
-/// Who answers the destination, and how many bytes that will be.
+/// The post-copy page server, and the total bytes that it has to serve.
 type Served<'a> = Option<(&'a Server, u64)>;
 
-/// Waits until the process on the destination needs nothing from here any more, however long that takes.
-fn wait_until_supplied(
-    link: &Link,
-    served: Served<'_>,
-    phases: &Phases<'_>,
-) -> Result<(), Failure> {
+/// Waits, without a time limit, until post-copy is complete.
+fn wait_for_postcopy(link: &Link, served: Served<'_>, phases: &Phases<'_>) -> Result<(), Failure> {
     let mut asked = Instant::now();
     loop {
         if let Some((server, total)) = served {
@@ -54,19 +50,20 @@ fn wait_until_supplied(
         }
         match link.receive_sealed::<Supplied>(STEP) {
             Err(failure)
-                if failure.code == FailureCode::Timeout && asked.elapsed() < SUPPLIED_LIMIT => {}
+                if failure.code == FailureCode::Timeout
+                    && asked.elapsed() < POSTCOPY_DONE_LIMIT => {}
             other => return other.map(drop),
         }
     }
 }
 
 impl SourceRun<'_> {
-    /// The point of no return, and what follows from it. Returns when the process began to run on the destination, if that
-    /// is known.
+    /// Commits and runs the remaining phases. Returns the time at which the process resumed on the destination, if
+    /// known.
     ///
-    /// The module is told before the journal: a decision in the journal without the module knowing would leave a process
-    /// that thaws when its agent dies, and a destination that may run it too. The other way round, a session that is
-    /// committed without a decision is thawed by the next agent.
+    /// The module is told before the journal is written. A commit in the journal alone would leave a process that thaws
+    /// when its agent dies, while the destination may run it too. In the other order, the next agent thaws a committed
+    /// session that has no journal entry.
     pub(super) fn decide(
         &mut self,
         source: Box<dyn Source>,
@@ -85,7 +82,7 @@ impl SourceRun<'_> {
             };
             let copy = parked.insert(source.commit()?);
             if let Err(error) = agent.journal.write(migration, entry.clone()) {
-                // Whether a broken journal holds the decision cannot be known: nobody may act on either guess.
+                // A broken journal may or may not hold the commit, so the copy must stay frozen.
                 if !agent.journal.is_broken() {
                     copy.thaw()?;
                     parked = None;
@@ -97,7 +94,7 @@ impl SourceRun<'_> {
         });
         let result = match (committed, source, decided) {
             (Ok(()), ..) => self.hand_over(&mut parked, &entry, peer, served),
-            (Err(failure), Some(source), _) => return Err(give_back(source, failure)),
+            (Err(failure), Some(source), _) => return Err(roll_back(source, failure)),
             (Err(failure), None, false) if parked.is_none() => return Err(failure),
             (Err(failure), ..) => Err(failure),
         };
@@ -105,14 +102,14 @@ impl SourceRun<'_> {
             Ok(running) => Ok(Some(running.thawed_at_ns)),
             Err(failure) if agent.is_ended() => Err(failure.owned_by(Owner::Unknown)),
             Err(failure) => {
-                // The old connection is of no use any more, and the destination shall know that.
+                // The old connection is useless, and closing it tells the destination so.
                 peer.link.close();
                 self.wait_for_outcome(parked, entry, !decided, failure)
             }
         }
     }
 
-    /// Tells the destination that the process is its own, and lets go of the frozen copy once it runs there.
+    /// Sends the commit to the destination, and kills the frozen copy once the process runs there.
     fn hand_over(
         &mut self,
         parked: &mut Option<Box<dyn Parked>>,
@@ -127,7 +124,7 @@ impl SourceRun<'_> {
         })?;
         self.phases
             .run(Phase::Postcopy, |phases| match running.is_supplied {
-                true => wait_until_supplied(&peer.link, served, phases),
+                true => wait_for_postcopy(&peer.link, served, phases),
                 false => Ok(()),
             })?;
         self.phases.run(Phase::Release, |_| {
@@ -142,14 +139,14 @@ impl SourceRun<'_> {
                     ..entry.clone()
                 },
             )?;
-            // If the destination does not hear it, it remembers the migration for longer than it has to.
+            // If this is lost, the destination only keeps its journal entry for longer than necessary.
             let _ = peer.link.send(&Released);
             Ok(running)
         })
     }
 
-    /// The decision is made, or may be, and how it ended is not known: hands the frozen copy over to whoever finds out,
-    /// and waits for a while.
+    /// Handles a migration that is or may be committed but whose outcome is unknown: registers it as in doubt, with its
+    /// frozen copy, and waits a limited time for the outcome.
     fn wait_for_outcome(
         &self,
         parked: Option<Box<dyn Parked>>,

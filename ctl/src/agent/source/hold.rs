@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Freezing processes in a state that can be moved.
+//! Freezes and captures the processes, retrying until they are in a migratable state.
 
 use super::refusal;
 use super::SourceRun;
@@ -18,22 +18,22 @@ use std::sync::mpsc::Sender;
 use std::thread;
 use std::time::Duration;
 
-/// How often processes are frozen that are caught at something that cannot be moved, and could when they were surveyed: they
-/// read a file of the kernel's, or a child of theirs is just ending.
+/// Freeze attempts for processes that passed the survey but are caught in a transient unmigratable state, such as
+/// reading a procfs file or having an exiting child.
 const ATTEMPTS: u32 = 5;
-/// How long they go on after the first attempt, and then twice as long each time.
+/// How long they run after the first attempt. The pause doubles each time.
 const PAUSE: Duration = Duration::from_millis(10);
 
-/// Processes that are frozen.
+/// Frozen and captured processes.
 pub(super) struct Held {
     pub(super) captured: Captured,
-    /// When they were (CLOCK_REALTIME, nanoseconds).
+    /// When they were frozen, in nanoseconds of `CLOCK_REALTIME`.
     pub(super) frozen_at: i64,
-    /// Until when the decision has to be made, if the user wants them to stand still for a certain time at most.
+    /// The deadline for the commit, if the user has limited the downtime.
     pub(super) limit: Option<Limit>,
 }
 
-/// Calls a migration off after some time, unless this is dropped before.
+/// Cancels the migration when the downtime limit is near, unless dropped before.
 #[derive(Debug)]
 pub(super) struct Limit {
     _end: Sender<()>,
@@ -48,7 +48,7 @@ impl Limit {
             if outcome == Err(RecvTimeoutError::Timeout) {
                 cancel.trip(Failure::new(
                     FailureCode::DowntimeExceeded,
-                    format!("the process would stand still for longer than {downtime:?}"),
+                    format!("the downtime would exceed {downtime:?}"),
                 ));
             }
         };
@@ -58,25 +58,25 @@ impl Limit {
     }
 }
 
-/// How much of a downtime may pass before the decision: a tenth is for what comes after it.
+/// Returns how much of `downtime` may pass before the commit. A tenth is reserved for what follows it.
 fn until_decision(downtime: Duration) -> Duration {
     downtime / 10 * 9
 }
 
 impl SourceRun<'_> {
-    /// How long the processes may stand still, if the user has said that.
+    /// Returns the user's downtime limit, if any.
     pub(super) fn downtime(&self) -> Option<Duration> {
         self.request.max_downtime_ms.map(Duration::from_millis)
     }
 
-    /// How long it may take to freeze them.
+    /// Returns how long the freeze may take.
     pub(super) fn freeze_deadline(&self) -> Duration {
         let usual = self.agent.options.freeze_deadline;
         let wanted = self.downtime().map(until_decision);
         wanted.map_or(usual, |wanted| usual.min(wanted))
     }
 
-    /// Freezes the processes and describes them, for the host with these `facts`.
+    /// Freezes and captures the processes, and checks them against the destination's `facts`.
     pub(super) fn hold(&mut self, source: &mut dyn Source, facts: &[u8]) -> Result<Held, Failure> {
         let mut attempt = 1;
         loop {
@@ -116,7 +116,7 @@ impl SourceRun<'_> {
         let user = self.request.user.as_ref();
         self.phases.run(Phase::Capture, |_| {
             let captured = source.capture(least)?;
-            // Things may have changed between the survey and the freeze.
+            // Their state may have changed between the survey and the freeze.
             let mut obstacles = machine.admit(&captured.records)?;
             obstacles.extend(machine.fit(facts, &captured.records)?);
             if let Some(user) = user {

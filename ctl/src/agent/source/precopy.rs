@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The phase in which memory is sent while the processes run, and what is learned of the link in it.
+//! The pre-copy phase on the source, which also measures the link's rate.
 
 use super::connect_for;
 use super::reason_or;
@@ -20,10 +20,10 @@ use pmig_core::phase::Phase;
 use std::cell::Cell;
 use std::time::Instant;
 
-/// Fewer bytes than that say nothing of a link.
-const TELLING: u64 = 4 << 20;
+/// The minimum number of bytes for a meaningful rate.
+const MIN_SAMPLE_BYTES: u64 = 4 << 20;
 
-/// Measures how fast memory is sent, from the beginning of the first round on.
+/// Measures the transfer rate from the start of the first round.
 #[derive(Default)]
 struct Meter {
     since: Cell<Option<Instant>>,
@@ -31,15 +31,18 @@ struct Meter {
 }
 
 impl Meter {
-    /// Bytes a second.
+    /// Returns bytes per second, once enough has been sent.
     fn rate(&self) -> Option<f64> {
-        let since = self.since.get().filter(|_| self.bytes.get() >= TELLING)?;
+        let since = self
+            .since
+            .get()
+            .filter(|_| self.bytes.get() >= MIN_SAMPLE_BYTES)?;
         Some(self.bytes.get() as f64 / since.elapsed().as_secs_f64())
     }
 }
 
 impl SourceRun<'_> {
-    /// Makes the connections for pages, and sends memory while the processes run if the strategy does that and the destination `has_room`.
+    /// Opens the page streams, and pre-copies memory if the strategy does that and the destination `has_room`.
     pub(super) fn precopy(
         &mut self,
         source: &mut dyn Source,
@@ -61,7 +64,7 @@ impl SourceRun<'_> {
             let first = connect(Purpose::Pages(migration))?;
             let others = (1..streams).map(|_| connect(Purpose::Stripes(migration)));
             let pages = PageLink::new(first, others, cancel, |all| source.use_streams(all))?;
-            // The processes need not stand still for what is on its way, nor for the threads that take it in.
+            // Wait before the freeze, so that data in flight and the start of the receiving threads add no downtime.
             let wait = || link.receive::<PagesSent>(agent.options.step_limit);
             if !strategy.sends_ahead {
                 wait()?;
@@ -89,10 +92,10 @@ impl SourceRun<'_> {
                 let done = sent.bytes.min(total);
                 phases.report(Progress::Bytes { done, total });
             })?;
-            // What is sent from here on is not compressed.
+            // Later pages are not compressed, so the rate is based on the bytes on the wire.
             meter.bytes.set(sent.bytes);
             if wait()?.pages != sent.pages && !strategy.needs_store {
-                tracing::info!("the destination had no room for memory that was sent ahead");
+                tracing::info!("the destination had no room for the pre-copied memory");
                 source.forget_ahead();
             }
             Ok((sent, pages))

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The rounds in which memory is sent while the processes run.
+//! The pre-copy rounds: sending memory while the processes run.
 
 use super::batches;
 use super::length;
-use super::no_room;
+use super::store_error;
 use super::HostSource;
 use super::BATCH_BYTES;
 use crate::agent::machine::Rounds;
@@ -24,29 +24,28 @@ use std::collections::HashSet;
 use std::time::Duration;
 use std::time::Instant;
 
-/// How often memory is sent ahead at most, and what is left to the last time, bytes.
-const ROUNDS: u32 = 10;
-const ENOUGH: u64 = 512 * 1024;
-/// After so many bytes it is decided whether it pays to compress the rest.
+/// The maximum number of rounds, and the dirty bytes below which the rounds stop.
+const MAX_ROUNDS: u32 = 10;
+const CONVERGED_BYTES: u64 = 512 * 1024;
+/// After this many bytes it is decided whether to compress the rest.
 const PROBE_BYTES: u64 = 8 * 1024 * 1024;
-/// Processes that write faster than that is sent stand still for so many quarters of the time at most, and for no longer at once than
-/// [`SLOWEST`] such batches take.
-const SLOWEST: usize = 3;
+/// The maximum throttle level. At level n the processes are frozen for n out of n + 1 batches of [`SLOW_BATCH_BYTES`].
+const MAX_THROTTLE: usize = 3;
 const SLOW_BATCH_BYTES: u64 = 1024 * 1024;
 
-/// What the rounds have come to.
+/// The state carried from round to round.
 #[derive(Default)]
-struct Course {
+struct RoundState {
     totals: PageTotals,
-    /// The processes stand still for so many batches out of one more.
+    /// The throttle level: the processes are frozen for this many batches, then run for one.
     slowness: usize,
-    /// Whether it has been decided if it pays to compress.
+    /// Whether the compression probe has run.
     is_probed: bool,
-    /// How many bytes were sent before the rest was compressed.
+    /// How many bytes were sent before compression began.
     packed_from: Option<u64>,
 }
 
-/// Pages by the PID of their process, in the order of [`HostSource::watched`].
+/// Page ranges by PID, in the order of [`HostSource::watched`].
 type Pages = Vec<(u32, Vec<PageRange>)>;
 
 fn bytes_of(all: &Pages) -> u64 {
@@ -60,25 +59,27 @@ impl HostSource {
         rounds: &Rounds<'_>,
         progress: &mut dyn FnMut(PageTotals),
     ) -> Result<PageTotals, Failure> {
-        if self.is_watchable {
+        if self.is_trackable {
             match self.freeze(rounds.deadline) {
                 Ok(()) => self.watch(),
-                Err(error) => tracing::info!(%error, "all memory is sent later"),
+                Err(error) => {
+                    tracing::info!(%error, "cannot freeze to start dirty tracking; skipping pre-copy")
+                }
             }
             self.thaw()?;
         }
-        let mut course = Course::default();
+        let mut course = RoundState::default();
         let mut last = u64::MAX;
-        for number in 1..=ROUNDS {
+        for number in 1..=MAX_ROUNDS {
             if number > 1 && !self.checkpoint(rounds.deadline)? {
                 break;
             }
             let all = self.watched.iter_mut().map(|one| (one.pid, one.advance()));
             let mut all: Pages = all.collect();
             let bytes = bytes_of(&all);
-            // After a round that is no shorter than the last, as much is missing as before.
-            if bytes > last / 4 * 3 && bytes >= ENOUGH {
-                if !rounds.slows_down || course.slowness == SLOWEST {
+            // The rounds do not converge: this one would leave about as much dirty as the last.
+            if bytes > last / 4 * 3 && bytes >= CONVERGED_BYTES {
+                if !rounds.slows_down || course.slowness == MAX_THROTTLE {
                     let unsent = self.watched.iter_mut().zip(&all);
                     unsent.for_each(|(one, (_, pages))| one.forget(pages));
                     break;
@@ -86,7 +87,7 @@ impl HostSource {
                 course.slowness += 1;
                 tracing::info!(
                     course.slowness,
-                    "the processes write faster than that is sent"
+                    "throttling: the processes dirty memory faster than it is sent"
                 );
             }
             if let Some(connection) = rounds.connection.filter(|_| number == 1) {
@@ -94,11 +95,14 @@ impl HostSource {
                 let mut stream = connection.try_clone().map_err(&lost)?;
                 let known = leave_out_known(&mut stream, &mut all).map_err(lost)?;
                 course.totals.bytes += known.heard;
-                tracing::debug!(bytes = known.memory, "are there from an earlier visit");
+                tracing::debug!(
+                    bytes = known.memory,
+                    "found in the destination's page cache"
+                );
             }
             (rounds.begun)(number, bytes_of(&all));
             self.send_round(rounds, all, &mut course, progress)?;
-            if bytes < ENOUGH {
+            if bytes < CONVERGED_BYTES {
                 break;
             }
             last = bytes;
@@ -109,7 +113,7 @@ impl HostSource {
         Ok(course.totals)
     }
 
-    /// Begins to notice who writes to the memory of the frozen processes.
+    /// Starts dirty tracking for the frozen processes.
     fn watch(&mut self) {
         let frozen = &mut self.frozen;
         // Of processes that share memory (`CLONE_VM`) only the last to start keeps a valid log, and pages are sent for the first.
@@ -118,13 +122,15 @@ impl HostSource {
             let tracker = frozen.kernel.track(frozen.session, *pid);
             match tracker.map_err(std::io::Error::other).and_then(start) {
                 Ok(one) => self.watched.push(one),
-                Err(error) => tracing::info!(%error, pid, "its memory is sent later"),
+                Err(error) => {
+                    tracing::info!(%error, pid, "cannot track dirty pages; skipping pre-copy for this process")
+                }
             }
         }
         self.watched.reverse();
     }
 
-    /// Freezes the processes for a moment, to find the pages for another round. Returns whether that was possible.
+    /// Freezes the processes briefly to collect the dirty pages for another round. Returns whether that succeeded.
     fn checkpoint(&mut self, deadline: Duration) -> Result<bool, Failure> {
         if self.watched.is_empty() {
             return Ok(false);
@@ -133,11 +139,13 @@ impl HostSource {
         match &frozen {
             Ok(()) => {
                 let pids: HashSet<u32> = self.frozen.pids.iter().copied().collect();
-                // One that has left the tree is not frozen.
+                // A process that has left the tree is not frozen.
                 self.watched.retain(|one| pids.contains(&one.pid));
                 self.watched.iter_mut().for_each(Watched::checkpoint);
             }
-            Err(error) => tracing::info!(%error, "the rest of the memory is sent later"),
+            Err(error) => {
+                tracing::info!(%error, "cannot freeze for another round; ending pre-copy")
+            }
         }
         self.thaw()?;
         Ok(frozen.is_ok())
@@ -147,7 +155,7 @@ impl HostSource {
         &mut self,
         rounds: &Rounds<'_>,
         all: Pages,
-        course: &mut Course,
+        course: &mut RoundState,
         progress: &mut dyn FnMut(PageTotals),
     ) -> Result<(), Failure> {
         let slowness = course.slowness;
@@ -166,13 +174,13 @@ impl HostSource {
                 match count % (slowness + 1) {
                     _ if slowness == 0 => {}
                     0 => self.thaw()?,
-                    1 => self.slow_down(rounds.deadline)?,
+                    1 => self.throttle(rounds.deadline)?,
                     _ => {}
                 }
                 count += 1;
                 let missed = match rounds.connection {
                     Some(_) => self.send_batch(pid, batch, course)?,
-                    None => self.shelve_batch(pid, batch, &mut course.totals)?,
+                    None => self.store_batch(pid, batch, &mut course.totals)?,
                 };
                 if let Some(one) = self.watched.get_mut(place) {
                     one.forget(&missed);
@@ -183,24 +191,27 @@ impl HostSource {
         if slowness > 0 {
             self.thaw()?;
         }
-        let published = self.shelf.as_ref().map(|shelf| shelf.publish());
-        published.unwrap_or(Ok(())).map_err(no_room)
+        let published = self
+            .page_store
+            .as_ref()
+            .map(|page_store| page_store.publish());
+        published.unwrap_or(Ok(())).map_err(store_error)
     }
 
-    /// Freezes the processes, if that is possible now.
-    fn slow_down(&mut self, deadline: Duration) -> Result<(), Failure> {
+    /// Freezes the processes to throttle them, if that is possible now.
+    fn throttle(&mut self, deadline: Duration) -> Result<(), Failure> {
         self.freeze(deadline).or_else(|failure| {
-            tracing::debug!(%failure, "the processes go on as fast as before");
+            tracing::debug!(%failure, "cannot freeze to throttle the processes");
             self.thaw()
         })
     }
 
-    /// Sends pages of a process that runs. Returns those that may not have been sent.
+    /// Sends pages of a running process. Returns those that may not have been sent.
     fn send_batch(
         &mut self,
         pid: u32,
         batch: Vec<PageRange>,
-        course: &mut Course,
+        course: &mut RoundState,
     ) -> Result<Vec<PageRange>, Failure> {
         let (whose, pages, begin) = ((self.frozen.session, pid), batch.clone(), Instant::now());
         self.streams.begin(move |stream| {
@@ -212,7 +223,7 @@ impl HostSource {
         });
         let sent = self.streams.wait()?;
         course.totals.add(sent);
-        // Less than that says nothing of a link: it may still wait here.
+        // A smaller batch does not measure the link: it may still be in the socket buffer.
         if !course.is_probed && sent.bytes >= PROBE_BYTES / 2 {
             course.is_probed = true;
             let rate = (sent.bytes, begin.elapsed());
@@ -226,25 +237,25 @@ impl HostSource {
         Ok(if is_whole { Vec::new() } else { batch })
     }
 
-    /// The same to the shelf.
-    fn shelve_batch(
+    /// Like [`Self::send_batch`], but writes to the page store.
+    fn store_batch(
         &mut self,
         pid: u32,
         batch: Vec<PageRange>,
         totals: &mut PageTotals,
     ) -> Result<Vec<PageRange>, Failure> {
-        let (Some(shelf), Ok(memory)) = (&mut self.shelf, Memory::open(&[pid])) else {
-            // It has ended.
+        let (Some(page_store), Ok(memory)) = (&mut self.page_store, Memory::open(&[pid])) else {
+            // The process has exited.
             return Ok(batch);
         };
-        let missed = shelf.put(&memory, pid, &batch).map_err(no_room)?;
+        let missed = page_store.put(&memory, pid, &batch).map_err(store_error)?;
         let [wanted, left] = [&batch, &missed].map(|all| all.iter().map(length).sum::<u64>());
         totals.bytes += wanted - left;
         totals.pages += (wanted - left) / PAGE_SIZE;
         Ok(missed)
     }
 
-    /// Compresses the rest of the rounds.
+    /// Switches the streams to compression for the remaining rounds.
     fn pack(&mut self) {
         self.streams.begin(|stream| {
             let mut header = PageHeader::new(0, 0);
@@ -256,7 +267,7 @@ impl HostSource {
         });
     }
 
-    fn end_rounds(&mut self, course: &mut Course) -> Result<(), Failure> {
+    fn end_rounds(&mut self, course: &mut RoundState) -> Result<(), Failure> {
         self.streams.begin(|stream| {
             let told = stream.tell(&PageHeader::new(0, 0))?;
             let packed = stream.packer.take().map_or(Ok(0), Packer::finish);
