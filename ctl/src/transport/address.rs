@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! How a peer is named.
+//! The address of a peer.
 
 use serde::Deserialize;
 use serde::Serialize;
@@ -9,23 +9,23 @@ use std::net::Ipv6Addr;
 /// A host, by name or address, and the port of its agent.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct PeerAddress {
-    /// Name or address, without brackets; with `user@` if it is reached by ssh.
+    /// Name or IP address, without brackets; prefixed with `user@` for ssh.
     pub host: String,
     /// Port.
     pub port: u16,
 }
 
-/// The text names no host.
+/// The text is not a valid peer address.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("`{0}` is not a host, host:port, [address]:port or user@host")]
 pub struct ParsePeerError(String);
 
 impl PeerAddress {
-    /// Reads `host`, `host:port`, `address`, `[address]`, `[address]:port` or `user@host`. `port` is used where none is given.
+    /// Parses `host`, `host:port`, `address`, `[address]`, `[address]:port` or `user@host`. `port` is the default port.
     pub fn parse(text: &str, port: u16) -> Result<Self, ParsePeerError> {
         let error = || ParsePeerError(text.to_owned());
         if let Some((user, host)) = text.split_once('@') {
-            // Neither has a port, which is a matter of ssh's own settings.
+            // No port is allowed here: it belongs in ssh's own configuration.
             let is_name = |name: &str| {
                 !name.starts_with('-')
                     && !name.contains('@')
@@ -65,7 +65,7 @@ impl PeerAddress {
         })
     }
 
-    /// Whether it is reached by ssh.
+    /// Returns whether the peer is reached over ssh.
     pub fn is_by_ssh(&self) -> bool {
         self.host.contains('@')
     }

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! The port of an agent. It is closed until the host belongs to a cluster: nobody could be let in before.
+//! The agent's port, which stays closed until the host is in a cluster: no peer could be authenticated before.
 
 use super::Connection;
 use super::Listener;
@@ -21,7 +21,7 @@ pub struct Gate {
 }
 
 impl Gate {
-    /// Listens on `address` as soon as `trust` exists; at once if none is needed.
+    /// Listens on `address` as soon as `trust` exists, or at once if it is `None`.
     pub fn new(address: SocketAddr, trust: Option<Trust>) -> io::Result<Self> {
         let gate = Self {
             address,
@@ -29,7 +29,7 @@ impl Gate {
             port: OnceCell::new(),
         };
         if gate.open()?.is_none() {
-            tracing::info!("this host belongs to no cluster: until it does, only ssh leads here");
+            tracing::info!("this host belongs to no cluster: until it joins one, it is reachable only over ssh");
         }
         Ok(gate)
     }
@@ -45,7 +45,7 @@ impl Gate {
 
 impl Listener for Gate {
     fn accept(&self, timeout: Duration) -> io::Result<Option<Box<dyn Connection>>> {
-        // That ends the agent, as it would have at its start.
+        // This error kind stops the agent, as a failure to listen at startup would.
         let closed = |error| {
             io::Error::new(
                 io::ErrorKind::NotConnected,

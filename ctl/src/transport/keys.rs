@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The keys of kernel TLS, and their renewal by `KeyUpdate` messages (RFC 8446, 4.6.3 and 7.2). The kernel only says that one has come:
-//! deriving and installing keys is left to user space (Documentation/networking/tls.rst).
+//! kTLS keys, and their renewal by `KeyUpdate` messages (RFC 8446, 4.6.3 and 7.2). The kernel only reports that one has
+//! arrived: deriving and installing keys is left to user space (Documentation/networking/tls.rst).
 
 use super::Connection;
 use crate::sys::net;
@@ -21,11 +21,12 @@ use std::sync::Mutex;
 use std::sync::MutexGuard;
 use std::sync::PoisonError;
 
-/// The application protocol that both sides name if they can renew keys. Version 0.2 names none, and would take an update for an error.
+/// The ALPN protocol that both sides offer if they support key updates. Version 0.2 offers none, and would treat an
+/// update as an error.
 pub(super) const ALPN: &[u8] = b"pmig/key-update";
 
-/// A key is renewed at the first write after so many records, 32 MiB if they are full. AES-GCM is safe for 2^24 (RFC 8446, 5.5), but the
-/// module sends a whole batch between two writes, and a renewal takes microseconds.
+/// A key is renewed at the first write after this many records, 32 MiB if they are full. AES-GCM is safe for 2^24 (RFC
+/// 8446, 5.5), but the module sends a whole batch between two writes, and a renewal takes microseconds.
 const RECORDS_PER_KEY: u64 = 1 << 11;
 /// The record type `handshake`, and in it the message `key_update` with `update_not_requested`.
 const HANDSHAKE: u8 = 22;
@@ -33,7 +34,7 @@ const KEY_UPDATE: [u8; 5] = [24, 0, 0, 1, 0];
 /// `TLS_1_3_VERSION` of include/uapi/linux/tls.h.
 const VERSION: u16 = 0x0304;
 
-/// The ciphers that both rustls and the kernel have.
+/// The ciphers that both rustls and the kernel support.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Cipher {
     Aes128Gcm,
@@ -42,10 +43,10 @@ pub(super) enum Cipher {
 }
 
 fn unknown_cipher() -> io::Error {
-    io::Error::other("the kernel does not know this cipher")
+    io::Error::other("kTLS does not support this cipher")
 }
 
-/// `N` bytes from an offset on.
+/// Returns the `N` bytes at `offset`, or zeros if there are fewer.
 fn part<const N: usize>(bytes: &[u8], offset: usize) -> [u8; N] {
     let part = bytes.get(offset..).and_then(<[u8]>::first_chunk);
     part.copied().unwrap_or([0; N])
@@ -61,7 +62,7 @@ impl Cipher {
         }
     }
 
-    /// What the kernel needs to go on where the handshake has ended.
+    /// Returns the kTLS parameters that continue a finished handshake.
     pub(super) fn of_handshake(
         (sequence, secrets): (u64, ConnectionTrafficSecrets),
     ) -> io::Result<TlsCryptoInfo> {
@@ -108,7 +109,7 @@ impl Cipher {
         }
     }
 
-    /// How many records the kernel has sent with the present key: the last field of the parameters.
+    /// Returns how many records the kernel has sent with the current key: `rec_seq`, the last field of the parameters.
     fn records_sent(self, socket: BorrowedFd<'_>) -> io::Result<u64> {
         let size = match self {
             Self::Aes128Gcm => size_of::<libc::tls12_crypto_info_aes_gcm_128>(),
@@ -149,7 +150,7 @@ impl KeyLog for SecretLog {
 }
 
 impl SecretLog {
-    /// The keys of a finished handshake; none if the peer cannot renew them.
+    /// Returns the keys of a finished handshake, or `None` if the peer does not support key updates.
     pub(super) fn keys(&self, tls: &rustls::Connection) -> io::Result<Option<TrafficKeys>> {
         if tls.alpn_protocol() != Some(ALPN) {
             return Ok(None);
@@ -173,7 +174,7 @@ impl SecretLog {
     }
 }
 
-/// The present traffic secrets of a connection, shared by all its handles.
+/// The current traffic secrets of a connection, shared by all its handles.
 pub(super) struct TrafficKeys {
     suite: &'static Tls13CipherSuite,
     cipher: Cipher,
@@ -203,7 +204,7 @@ impl TrafficKeys {
         to.write(buffer)
     }
 
-    /// Reads, and again after each key update, for which a plain read fails with `EIO`.
+    /// Reads, retrying after each key update, on which a plain read fails with `EIO`.
     pub(super) fn read(&self, from: &mut dyn Connection, buffer: &mut [u8]) -> io::Result<usize> {
         loop {
             let error = match from.read(buffer) {

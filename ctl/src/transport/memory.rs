@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! A network inside one process, for tests: hosts with names, links that can be cut.
+//! An in-process network for tests, with named hosts and links that can be cut.
 
 use super::ConnectError;
 use super::Connection;
@@ -39,7 +39,7 @@ impl Network {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Lets the host `name` be called. An earlier listener of that name hears nothing more.
+    /// Listens as the host `name`, replacing any earlier listener of that name.
     pub fn listen(&self, name: &str) -> MemoryListener {
         let (sender, receiver) = channel();
         self.wires().listeners.insert(name.to_owned(), sender);
@@ -48,7 +48,7 @@ impl Network {
         }
     }
 
-    /// The transport of the host `name`.
+    /// Returns the transport of the host `name`.
     pub fn transport(&self, name: &str) -> MemoryTransport {
         MemoryTransport {
             network: self.clone(),
@@ -56,24 +56,24 @@ impl Network {
         }
     }
 
-    /// Ends every connection, and lets no new one be made until [`Network::heal`].
+    /// Shuts down every connection, and refuses new ones until [`Network::heal`].
     pub fn cut(&self) {
         let mut wires = self.wires();
         wires.cut = true;
         drop_all(&mut wires);
     }
 
-    /// Ends every connection.
+    /// Shuts down every connection.
     pub fn reset(&self) {
         drop_all(&mut self.wires());
     }
 
-    /// Lets connections be made again.
+    /// Allows new connections again.
     pub fn heal(&self) {
         self.wires().cut = false;
     }
 
-    /// Nobody listens at the host `name` any more.
+    /// Removes the listener of the host `name`.
     pub fn silence(&self, name: &str) {
         self.wires().listeners.remove(name);
     }
@@ -124,7 +124,7 @@ impl Transport for MemoryTransport {
     }
 }
 
-/// Takes the connections of one host of a [`Network`].
+/// Accepts the connections of one host of a [`Network`].
 #[derive(Debug)]
 pub struct MemoryListener {
     receiver: Mutex<Receiver<UnixConnection>>,

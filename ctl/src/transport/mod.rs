@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Connections between agents: TCP, encrypted by the kernel unless the user has said that it need not be; or ssh.
+//! Connections between agents: TCP with kTLS, plain TCP with `--insecure`, or ssh.
 #![forbid(unsafe_code)]
 
 mod address;
@@ -43,36 +43,36 @@ use std::io::Write;
 use std::os::fd::BorrowedFd;
 use std::time::Duration;
 
-/// A connection to another agent. Blocking, both ways at the same time.
+/// A blocking, full-duplex connection to another agent.
 pub trait Connection: Read + Write + Send + fmt::Debug {
-    /// How long a read may wait before it fails.
+    /// Sets the read timeout.
     fn set_read_timeout(&self, timeout: Option<Duration>) -> io::Result<()>;
-    /// How long a write may wait before it fails.
+    /// Sets the write timeout.
     fn set_write_timeout(&self, timeout: Option<Duration>) -> io::Result<()>;
-    /// Lets every read and write wait as long as it takes, also while the other end reads nothing: somebody else watches
-    /// whether the peer still lives, and ends the connection if it does not.
+    /// Disables all timeouts, including that for a peer which does not read. Something else must detect a lost peer and
+    /// shut the connection down.
     fn wait_for_ever(&self) -> io::Result<()>;
-    /// Another handle of the same connection.
+    /// Returns another handle to the same connection.
     fn try_clone(&self) -> io::Result<Box<dyn Connection>>;
-    /// Ends the connection for all its handles, here and there. Whoever waits in a call on it comes back.
+    /// Shuts the connection down for all its handles and for the peer. Blocked calls return.
     fn shutdown(&self);
-    /// The other host, in a form that [`PeerAddress`] understands.
+    /// Returns the peer's host, in a form that [`PeerAddress`] parses.
     fn peer(&self) -> String;
-    /// Who that is, as far as it has proved it: the name in its certificate if it has shown one, or where it is.
+    /// Returns the node name in the peer's certificate, or else its address.
     fn identity(&self) -> String {
         self.peer()
     }
-    /// It has shown a certificate with this name.
+    /// Records the node name in the peer's certificate.
     fn identify(&mut self, name: String);
-    /// Whether a write may be preceded by a TLS key update, which only a read of the peer's agent can take.
+    /// Returns whether a write may be preceded by a TLS key update, which only a read by the peer's agent can handle.
     fn renews_keys(&self) -> bool {
         false
     }
-    /// The socket that the module sends pages on, or receives them from.
+    /// Returns the socket on which the module sends or receives pages.
     fn socket(&self) -> BorrowedFd<'_>;
 }
 
-/// Makes connections.
+/// Opens and authenticates connections.
 pub trait Transport: Send + Sync + fmt::Debug {
     /// Connects to the agent at `peer`.
     fn connect(
@@ -80,47 +80,47 @@ pub trait Transport: Send + Sync + fmt::Debug {
         peer: &PeerAddress,
         timeout: Duration,
     ) -> Result<Box<dyn Connection>, ConnectError>;
-    /// Finds out who is calling, before anything else is read from a connection that was taken.
+    /// Authenticates the caller of an accepted connection, before anything else is read from it.
     fn receive(&self, _connection: &mut dyn Connection) -> Result<Caller, Failure> {
         Ok(Caller::Anybody)
     }
-    /// The same, but may put another handle in the place of the connection: one that renews its keys.
+    /// Like [`Self::receive`], but may replace the connection with a handle that renews its keys.
     fn accept(&self, connection: &mut Box<dyn Connection>) -> Result<Caller, Failure> {
         self.receive(connection.as_mut())
     }
-    /// Answers who wants to belong to the cluster.
+    /// Answers a request to join the cluster.
     fn admit(&self, _wanted: &JoinRequest, _caller: &Caller) -> Result<JoinReply, Failure> {
         let text = "the agent was started with --insecure: it belongs to no cluster";
         Err(Failure::new(FailureCode::NotTrusted, text))
     }
-    /// Who is trusted no more, as the authority of the cluster has signed it.
+    /// Returns the cluster's certificate revocation list, signed by its CA.
     fn revoked(&self) -> Vec<u8> {
         Vec::new()
     }
-    /// Hears that from a peer.
+    /// Adopts a peer's revocation list if it is newer.
     fn learn(&self, _revoked: &[u8]) {}
 }
 
-/// Who is calling.
+/// The identity of a caller.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Caller {
-    /// Nobody has asked.
+    /// Not checked: the transport does no authentication.
     Anybody,
-    /// The node of the cluster that has shown this certificate, in DER.
+    /// A cluster member, with its certificate in DER.
     Member(Vec<u8>),
-    /// Somebody who does not encrypt. That is enough to ask for a certificate.
+    /// A caller without TLS, who may only request a certificate.
     Stranger,
 }
 
-/// Takes connections.
+/// Accepts connections.
 pub trait Listener: Send + fmt::Debug {
-    /// The next connection, or none if none came in time.
+    /// Returns the next connection, or `None` after `timeout`.
     fn accept(&self, timeout: Duration) -> io::Result<Option<Box<dyn Connection>>>;
-    /// The port on which it listens.
+    /// Returns the port on which it listens.
     fn port(&self) -> u16;
 }
 
-/// Why there is no connection.
+/// Why connecting failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ConnectError {
     /// The name does not resolve.
@@ -128,25 +128,25 @@ pub enum ConnectError {
     UnknownHost {
         /// The name.
         host: String,
-        /// Why it does not.
+        /// The resolver's error.
         source: io::Error,
     },
-    /// Nobody answers there.
+    /// The peer is unreachable.
     #[error("cannot connect to the agent at {peer}: {source}")]
     Unreachable {
         /// The host and port.
         peer: PeerAddress,
-        /// Why.
+        /// The underlying error.
         source: io::Error,
     },
-    /// One of the two does not trust the other.
-    #[error("no trust between this host and the agent at {peer}: {reason}")]
+    /// TLS authentication failed on either side.
+    #[error("TLS authentication failed with the agent at {peer}: {reason}")]
     Untrusted {
         /// The host and port.
         peer: PeerAddress,
-        /// What is missing.
+        /// The failure code.
         code: FailureCode,
-        /// In words.
+        /// The reason, as text.
         reason: String,
     },
 }

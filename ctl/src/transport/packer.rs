@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Compression of what goes over slow links. Whoever would write to a connection writes to a socket of this host instead, the module with
-//! its pages included. What has come before, such as the same page of another process, takes next to nothing when it comes again.
+//! zstd compression for slow links. Writers, including the module with its pages, write to a local socket in place of
+//! the connection. Repeated data, such as the same page in another process, compresses to almost nothing.
 
 use super::Connection;
 use std::io;
@@ -15,13 +15,13 @@ use std::time::Instant;
 use zstd::stream::read::Decoder;
 use zstd::stream::write::Encoder;
 
-/// The fastest that compresses well.
+/// The fastest level that compresses well.
 const LEVEL: i32 = 1;
-/// How far back repetitions are found, as a power of two of bytes. Both sides need as much memory.
+/// The log2 of the window size in bytes. Both sides need that much memory.
 const WINDOW: u32 = 26;
-/// What is compressed at a time, bytes.
+/// Bytes compressed at a time.
 const PIECE: usize = 1 << 18;
-/// It has to save so much time, or it is not worth the work of two processors.
+/// Compression must cut the transfer time to this fraction to be worth the work of two CPUs.
 const GAIN: f64 = 0.8;
 
 /// Compresses a stream on its way to a connection.
@@ -31,7 +31,7 @@ pub struct Packer {
     pump: JoinHandle<io::Result<u64>>,
 }
 
-/// Counts what goes through.
+/// Counts the bytes written.
 struct Meter(Box<dyn Connection>, u64);
 
 impl Write for Meter {
@@ -47,7 +47,7 @@ impl Write for Meter {
 }
 
 impl Packer {
-    /// From here on nobody else may write to the connection.
+    /// Starts compressing to the connection, which nobody else may write to from here on.
     pub fn new(to: Box<dyn Connection>) -> io::Result<Self> {
         let (socket, mut from) = UnixStream::pair()?;
         let mut encoder = Encoder::new(Meter(to, 0), LEVEL)?;
@@ -69,12 +69,12 @@ impl Packer {
         Ok(Self { socket, pump })
     }
 
-    /// Where the stream is written.
+    /// Returns the socket to write the uncompressed stream to.
     pub fn socket(&self) -> &UnixStream {
         &self.socket
     }
 
-    /// Sends the rest. Returns how many bytes went over the connection.
+    /// Flushes the stream. Returns the number of compressed bytes sent.
     pub fn finish(self) -> io::Result<u64> {
         drop(self.socket);
         let sent = self.pump.join();
@@ -82,20 +82,20 @@ impl Packer {
     }
 }
 
-/// Reads what a [`Packer`] has sent.
+/// Decompresses the output of a [`Packer`].
 pub fn unpack(from: &mut dyn Read) -> io::Result<impl Read + '_> {
     let mut decoder = Decoder::with_buffer(BufReader::with_capacity(PIECE, from))?;
     decoder.window_log_max(WINDOW)?;
     Ok(decoder.single_frame())
 }
 
-/// Whether it saves time to compress memory like this `sample` for a connection that took `time` for so many `bytes`.
+/// Returns whether compressing memory like `sample` saves time on a connection that took `time` for `bytes`.
 pub fn pays(sample: &[u8], (bytes, time): (u64, Duration)) -> io::Result<bool> {
     let begin = Instant::now();
     let packed = zstd::bulk::compress(sample, LEVEL)?.len() as f64;
     let (own, link) = (begin.elapsed().as_secs_f64(), time.as_secs_f64());
     let (length, bytes) = (sample.len() as f64, bytes as f64);
-    // Seconds for each byte; the link works while more is being compressed.
+    // In seconds per byte. Compression and transmission overlap.
     let plain = link / bytes;
     let best = (own / length).max(plain * packed / length);
     Ok(best < plain * GAIN)

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! A connection of kernel TLS whose reads and writes renew its keys.
+//! A kTLS connection whose reads and writes perform key updates.
 
 use super::keys::TrafficKeys;
 use super::Connection;

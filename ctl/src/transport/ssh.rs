@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Connections to `user@host`: ssh starts `pmigctl relay` there, which passes them on to that host's agent. Neither a cluster nor an open
-//! port is needed. Whoever may send processes may start any program, so the user is root, or becomes it by sudo.
+//! Connections to `user@host`: ssh runs `pmigctl relay` there, which relays them to that host's agent. Neither a
+//! cluster nor an open port is needed. Sending a process amounts to running any program, so the user must be root or
+//! use sudo.
 
 use super::Caller;
 use super::ConnectError;
@@ -28,27 +29,27 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-/// The verb of `pmigctl` at the other end.
+/// The subcommand that runs at the remote end.
 pub(crate) const RELAY_VERB: &str = "relay";
 
-/// What that says when it has reached its agent.
+/// The byte that the relay sends once it has reached its agent.
 pub(crate) const RELAYS: u8 = 1;
 
-/// How much longer a login may take than a connection.
+/// The time allowed for the login, on top of the connect timeout.
 const LOGIN: Duration = Duration::from_secs(30);
 
-/// How long ssh may take to say why it has failed, and how much of that is heard, bytes.
-const LAST_WORDS: (Duration, u64) = (Duration::from_secs(5), 4096);
+/// How long to wait for ssh's error output, and how many bytes of it to read.
+const STDERR_LIMIT: (Duration, u64) = (Duration::from_secs(5), 4096);
 
-/// The ssh of this host.
+/// Runs the local ssh client.
 #[derive(Clone, Debug)]
 pub struct Ssh {
-    /// Where logins are shared (`ControlPath` of ssh_config(5)).
+    /// The socket for connection sharing (`ControlPath` of ssh_config(5)).
     control: PathBuf,
 }
 
 impl Ssh {
-    /// That of the agent at `socket`.
+    /// Keeps the control sockets beside the agent's `socket`.
     pub fn of(socket: &Path) -> Self {
         Self {
             control: socket.with_file_name("ssh-%C"),
@@ -63,7 +64,7 @@ impl Ssh {
         command
     }
 
-    /// What runs `pmigctl` as root on `host`. `arguments` are quoted for a shell.
+    /// Returns a command that runs `pmigctl` as root on `host`. `arguments` must be shell-quoted.
     pub fn pmigctl(&self, options: &[&str], host: &str, arguments: &str) -> Command {
         let is_root = host.split_once('@').is_none_or(|(user, _)| user == "root");
         let sudo = if is_root { "" } else { "sudo -n " };
@@ -72,10 +73,10 @@ impl Ssh {
         command
     }
 
-    /// Logs in, if `peer` is reached by ssh, with the caller's keys and terminal: the agent has neither. It can use this login until that
-    /// has been idle for a minute, and needs a key of root's afterwards.
+    /// If `peer` is reached over ssh, opens a master connection with the caller's keys and terminal, which the agent
+    /// lacks. The agent can share it until it has been idle for a minute, and needs root's own key after that.
     pub fn log_in(&self, peer: &PeerAddress) -> Result<(), Failure> {
-        // The agent refuses others.
+        // The agent refuses ssh for unprivileged users.
         if !peer.is_by_ssh() || !nix::unistd::geteuid().is_root() {
             return Ok(());
         }
@@ -98,13 +99,13 @@ impl Ssh {
         command.stdin(OwnedFd::from(theirs.try_clone()?));
         command.stdout(OwnedFd::from(theirs)).stderr(Stdio::piped());
         let mut child = view::outside(move || command.spawn())?;
-        let (teller, told) = channel();
+        let (sender, receiver) = channel();
         thread::Builder::new().name("ssh".into()).spawn(move || {
             let mut text = String::new();
             if let Some(errors) = child.stderr.take() {
-                // Only for a message, which nobody waits for if the connection came about.
-                let _ = errors.take(LAST_WORDS.1).read_to_string(&mut text);
-                let _ = teller.send(text);
+                // Only for the error message, which nobody waits for once the connection is established.
+                let _ = errors.take(STDERR_LIMIT.1).read_to_string(&mut text);
+                let _ = sender.send(text);
             }
             child.wait()
         })?;
@@ -112,11 +113,9 @@ impl Ssh {
         own.set_read_timeout(Some(limit))?;
         match own.read_exact(&mut word) {
             Ok(()) if word == [RELAYS] => Ok(own),
-            Ok(()) => Err(io::Error::other(
-                "the shell there prints something at login",
-            )),
+            Ok(()) => Err(io::Error::other("the remote shell prints output at login")),
             Err(_) => {
-                let text = told.recv_timeout(LAST_WORDS.0);
+                let text = receiver.recv_timeout(STDERR_LIMIT.0);
                 Err(io::Error::other(printable(
                     text.as_deref().unwrap_or("no answer").trim(),
                 )))
@@ -125,12 +124,12 @@ impl Ssh {
     }
 }
 
-/// Reaches `user@host` by ssh.
+/// A transport that reaches `user@host` over ssh.
 #[derive(Debug)]
 pub struct SshTransport {
-    /// By this one.
+    /// The ssh client.
     pub ssh: Ssh,
-    /// How other hosts are reached, and callers are known.
+    /// The transport for other hosts and for incoming connections.
     pub others: Arc<dyn Transport>,
 }
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Plain TCP: nobody is asked who they are, and everybody on the way can read along. Only with `--insecure`.
+//! Plain TCP, without authentication or encryption. Migrations use it bare only with `--insecure`.
 
 use super::ConnectError;
 use super::Connection;
@@ -27,9 +27,9 @@ use std::os::fd::BorrowedFd;
 use std::os::unix::fs::MetadataExt;
 use std::time::Duration;
 
-/// Data that stays unacknowledged for so many milliseconds means that the link is cut.
+/// `TCP_USER_TIMEOUT`: data unacknowledged for this many milliseconds means that the link is down.
 const USER_TIMEOUT_MS: u32 = 8_000;
-/// An idle link is tried after so many seconds, and again as often.
+/// The keepalive idle time and probe interval, in seconds.
 const KEEPALIVE_SECONDS: u32 = 2;
 
 /// Connects over plain TCP.
@@ -68,22 +68,22 @@ impl Transport for TcpTransport {
     }
 }
 
-/// Looks up the addresses of a peer, always among the host's mounts: glibc would read resolv.conf, and load NSS modules into the agent, from
-/// the root directory of a container that the calling thread has entered.
+/// Resolves a peer's name, always in the host's mount namespace: glibc would otherwise read resolv.conf, and load NSS
+/// modules into the agent, from the root directory of a container that the calling thread has entered.
 fn resolve(peer: &PeerAddress) -> io::Result<Vec<SocketAddr>> {
     let look_up = || Ok((peer.host.as_str(), peer.port).to_socket_addrs()?.collect());
     let mounts = |task: &str| Some(fs::metadata(format!("/proc/{task}/ns/mnt")).ok()?.ino());
-    // setns() takes privileges that the tool may lack.
+    // `setns()` needs privileges that `pmigctl` may lack.
     match mounts("thread-self") == mounts("self") {
         true => look_up(),
         false => view::outside(look_up),
     }
 }
 
-/// So much may wait in a connection until it is read, bytes: memory of a small process comes while the process is still being built.
-const WAITING_MOST: usize = 4 << 20;
+/// The receive buffer size in bytes: the memory of a small process arrives while it is still being restored.
+const RECEIVE_BUFFER: usize = 4 << 20;
 
-/// A port on which agents are listened for.
+/// The agent's listening TCP socket.
 #[derive(Debug)]
 pub struct TcpPort {
     listener: TcpListener,
@@ -95,9 +95,9 @@ impl TcpPort {
     pub fn listen(address: SocketAddr) -> io::Result<Self> {
         let listener = TcpListener::bind(address)?;
         listener.set_nonblocking(true)?;
-        // Its connections have the same.
-        if let Err(error) = setsockopt(&listener, sockopt::RcvBufForce, &WAITING_MOST) {
-            tracing::debug!(%error, "connections have as little room as any");
+        // Accepted connections inherit the buffer size.
+        if let Err(error) = setsockopt(&listener, sockopt::RcvBufForce, &RECEIVE_BUFFER) {
+            tracing::debug!(%error, "cannot enlarge the receive buffer");
         }
         let port = listener.local_addr()?.port();
         Ok(Self { listener, port })
@@ -114,7 +114,7 @@ impl Listener for TcpPort {
                 stream.set_nonblocking(false)?;
                 Ok(Some(Box::new(prepare(stream)?)))
             }
-            // Whoever called has given up again.
+            // The caller has already disconnected.
             Err(error) if is_transient(&error) => Ok(None),
             Err(error) => Err(error),
         }
@@ -125,19 +125,19 @@ impl Listener for TcpPort {
     }
 }
 
-/// A connection over TCP.
+/// A TCP connection.
 #[derive(Debug)]
 struct TcpConnection {
     stream: TcpStream,
-    /// The name in the certificate that the peer has shown.
+    /// The node name in the peer's certificate.
     name: Option<String>,
 }
 
 impl Read for TcpConnection {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         self.stream.read(buffer).inspect_err(|error| {
-            // After a record that is not authentic the kernel sends nothing until that is taken note of, not even why this side gives up
-            // (`tls_err_abort()`, net/tls/tls_sw.c).
+            // After a record fails authentication, the kernel sends nothing, not even this side's abort, until the
+            // socket error is cleared (`tls_err_abort()`, net/tls/tls_sw.c).
             if error.raw_os_error() == Some(libc::EBADMSG) {
                 let _ = self.stream.take_error();
             }
@@ -167,7 +167,7 @@ impl Connection for TcpConnection {
     fn wait_for_ever(&self) -> io::Result<()> {
         self.stream.set_read_timeout(None)?;
         self.stream.set_write_timeout(None)?;
-        // It also counts the time in which a peer that lives has no room for more.
+        // `TCP_USER_TIMEOUT` also counts the time in which a live peer advertises a zero window.
         Ok(setsockopt(&self.stream, sockopt::TcpUserTimeout, &0)?)
     }
 
@@ -179,17 +179,17 @@ impl Connection for TcpConnection {
     }
 
     fn shutdown(&self) {
-        // Not connected any more is just as good.
+        // `ENOTCONN` is fine.
         let _ = self.stream.shutdown(Shutdown::Both);
     }
 
     fn peer(&self) -> String {
         match self.stream.peer_addr() {
             Ok(SocketAddr::V4(address)) => address.ip().to_string(),
-            // A V4 peer of a listener for both families.
+            // An IPv4 peer of a dual-stack listener.
             Ok(SocketAddr::V6(address)) => match address.ip().to_ipv4_mapped() {
                 Some(ip) => ip.to_string(),
-                // A link-local address says nothing without its interface.
+                // A link-local address needs its scope ID.
                 None if address.scope_id() != 0 => {
                     format!("{}%{}", address.ip(), address.scope_id())
                 }
@@ -212,7 +212,7 @@ impl Connection for TcpConnection {
     }
 }
 
-/// Waits until `descriptor` can be read, or `timeout` has passed.
+/// Waits at most `timeout` for `descriptor` to become readable. Returns whether it is.
 pub(crate) fn wait_readable(descriptor: BorrowedFd<'_>, timeout: Duration) -> io::Result<bool> {
     let timeout = PollTimeout::try_from(timeout).unwrap_or(PollTimeout::MAX);
     match poll(&mut [PollFd::new(descriptor, PollFlags::POLLIN)], timeout) {

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! TLS 1.3 between members of a cluster. The handshake is made here. Then the kernel encrypts (kTLS), so that the module sends and receives
-//! pages by the same socket as without.
+//! TLS 1.3 between cluster members. rustls does the handshake, and then the kernel encrypts (kTLS), so that the module
+//! sends and receives pages on the socket as it would without TLS.
 
 use super::keys;
 use super::keys::Cipher;
@@ -45,50 +45,55 @@ use std::sync::Arc;
 use std::time::Duration;
 use time::OffsetDateTime;
 
-/// How long a peer may take to answer in a handshake.
-const PATIENCE: Duration = Duration::from_secs(10);
-/// Bytes before the content of a TLS record; the last two are its length.
+/// The timeout for each step of the handshake.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The size of a TLS record header. Its last two bytes are the length.
 const HEADER: usize = 5;
-/// Type of a record of a handshake: what each connection of TLS begins with.
+/// The content type `handshake`: the first byte of every TLS connection.
 const HANDSHAKE: u8 = 22;
-/// The types that there are.
+/// The valid content types.
 const RECORDS: RangeInclusive<u8> = 20..=24;
-/// What the called side says when it trusts the caller: a caller hears only then whether it does.
+/// The byte that the server sends once it has accepted the client's certificate. The handshake alone does not tell the
+/// client.
 const TRUSTED: u8 = 1;
 
-/// Connects members of a cluster.
+/// The mutual TLS transport between cluster members.
 #[derive(Clone, Debug)]
 pub struct TlsTransport {
     trust: Arc<Trust>,
 }
 
 impl TlsTransport {
-    /// For the node with this `trust`.
+    /// Creates the transport with this node's certificates.
     pub fn new(trust: Arc<Trust>) -> Self {
         Self { trust }
     }
 
-    /// The handshake of the called side, which agrees to these application `protocols`.
+    /// Runs the server's handshake, accepting these ALPN `protocols`.
     fn answer(
         &self,
         connection: &mut dyn Connection,
         protocols: &[&[u8]],
     ) -> Result<(Caller, Option<TrafficKeys>), Failure> {
-        connection.set_read_timeout(Some(PATIENCE)).map_err(odd)?;
-        connection.set_write_timeout(Some(PATIENCE)).map_err(odd)?;
+        connection
+            .set_read_timeout(Some(HANDSHAKE_TIMEOUT))
+            .map_err(link_lost)?;
+        connection
+            .set_write_timeout(Some(HANDSHAKE_TIMEOUT))
+            .map_err(link_lost)?;
         let mut first = [0];
         let descriptor = connection.socket().as_raw_fd();
-        recv(descriptor, &mut first, MsgFlags::MSG_PEEK).map_err(odd)?;
+        recv(descriptor, &mut first, MsgFlags::MSG_PEEK).map_err(link_lost)?;
         if first != [HANDSHAKE] {
             return Ok((Caller::Stranger, None));
         }
         let identity = self.trust.identity()?;
         let (mut tls, log) = server(&identity, protocols)?;
-        shake_hands(&mut tls, connection)?;
+        handshake(&mut tls, connection)?;
         let shown = shown(&tls).unwrap_or_default().to_vec();
-        tls.writer().write_all(&[TRUSTED]).map_err(odd)?;
+        tls.writer().write_all(&[TRUSTED]).map_err(link_lost)?;
         send(&mut tls, connection)?;
-        let keys = hand_over(tls, &log, connection.socket())?;
+        let keys = enable_ktls(tls, &log, connection.socket())?;
         Ok((Caller::Member(shown), keys))
     }
 }
@@ -111,9 +116,9 @@ impl Transport for TlsTransport {
         let mut connection = TcpTransport.connect(peer, timeout)?;
         let mut begin = || {
             let (mut tls, log) = client(&identity)?;
-            shake_hands(&mut tls, connection.as_mut())?;
-            hear(&mut tls, connection.as_mut())?;
-            hand_over(tls, &log, connection.socket())
+            handshake(&mut tls, connection.as_mut())?;
+            wait_until_trusted(&mut tls, connection.as_mut())?;
+            enable_ktls(tls, &log, connection.socket())
         };
         Ok(match begin().map_err(refused)? {
             Some(keys) => Box::new(Rekeying::new(connection, keys)),
@@ -128,7 +133,10 @@ impl Transport for TlsTransport {
     fn accept(&self, connection: &mut Box<dyn Connection>) -> Result<Caller, Failure> {
         let (caller, keys) = self.answer(connection.as_mut(), &[keys::ALPN])?;
         if let Some(keys) = keys {
-            *connection = Box::new(Rekeying::new(connection.try_clone().map_err(odd)?, keys));
+            *connection = Box::new(Rekeying::new(
+                connection.try_clone().map_err(link_lost)?,
+                keys,
+            ));
         }
         Ok(caller)
     }
@@ -147,23 +155,23 @@ impl Transport for TlsTransport {
 
     fn learn(&self, revoked: &[u8]) {
         if let Err(error) = self.trust.learn(revoked) {
-            tracing::warn!(%error, "a peer has told nonsense about who is trusted");
+            tracing::warn!(%error, "cannot adopt a peer's certificate revocation list");
         }
     }
 }
 
-/// The calling side of a handshake that offers key updates, and where it leaves its secrets.
+/// Returns a TLS client that offers key updates, and the log that collects its secrets.
 fn client(identity: &Identity) -> Result<(rustls::Connection, Arc<SecretLog>), Failure> {
     let log = Arc::new(SecretLog::default());
     let mut config = ClientConfig::clone(&identity.client);
     config.alpn_protocols = vec![keys::ALPN.to_vec()];
     config.key_log = log.clone();
-    let name = ServerName::try_from(ANY_NODE).map_err(odd)?;
-    let tls = ClientConnection::new(Arc::new(config), name).map_err(odd)?;
+    let name = ServerName::try_from(ANY_NODE).map_err(link_lost)?;
+    let tls = ClientConnection::new(Arc::new(config), name).map_err(link_lost)?;
     Ok((tls.into(), log))
 }
 
-/// The same for the called side.
+/// Returns a TLS server that accepts the ALPN `protocols`, and the log that collects its secrets.
 fn server(
     identity: &Identity,
     protocols: &[&[u8]],
@@ -172,20 +180,20 @@ fn server(
     let mut config = ServerConfig::clone(&identity.server);
     config.alpn_protocols = protocols.iter().map(|one| one.to_vec()).collect();
     config.key_log = log.clone();
-    let tls = ServerConnection::new(Arc::new(config)).map_err(odd)?;
+    let tls = ServerConnection::new(Arc::new(config)).map_err(link_lost)?;
     Ok((tls.into(), log))
 }
 
-/// The certificate that the peer has shown.
+/// Returns the peer's certificate.
 fn shown(tls: &rustls::Connection) -> Option<&[u8]> {
     Some(tls.peer_certificates()?.first()?)
 }
 
-fn odd<E: ToString>(error: E) -> Failure {
+fn link_lost<E: ToString>(error: E) -> Failure {
     Failure::new(FailureCode::LinkLost, error.to_string())
 }
 
-/// A time of a certificate or a clock, for people.
+/// Formats a time for error messages.
 fn date(time: UnixTime) -> String {
     let seconds = i64::try_from(time.as_secs()).unwrap_or(i64::MAX);
     match OffsetDateTime::from_unix_timestamp(seconds) {
@@ -199,7 +207,7 @@ fn date(time: UnixTime) -> String {
     }
 }
 
-/// The peer's certificate is valid `until` or `from` a `limit` that this host's clock, at `now`, is beyond.
+/// Returns the failure for a peer's certificate that is valid only `until` or `from` a `limit`, which excludes `now`.
 fn out_of_date(word: &str, limit: UnixTime, now: UnixTime) -> Failure {
     let text = format!(
         "the peer's certificate is valid {word} {}, and this host's clock says {}: check the clocks of both hosts",
@@ -209,7 +217,7 @@ fn out_of_date(word: &str, limit: UnixTime, now: UnixTime) -> Failure {
     Failure::new(FailureCode::CertificateUnknown, text)
 }
 
-/// What an error of the handshake means for people.
+/// Maps a handshake error to a failure with a readable message.
 fn failure(error: rustls::Error) -> Failure {
     use AlertDescription as Alert;
     use CertificateError as Certificate;
@@ -224,11 +232,11 @@ fn failure(error: rustls::Error) -> Failure {
         ),
         rustls::Error::NoCertificatesPresented => (
             FailureCode::CertificateMissing,
-            "the peer has shown no certificate",
+            "the peer presented no certificate",
         ),
         rustls::Error::AlertReceived(Alert::CertificateRequired) => (
             FailureCode::CertificateMissing,
-            "the peer wants a certificate",
+            "the peer requires a certificate",
         ),
         rustls::Error::InvalidCertificate(Certificate::ExpiredContext { time, not_after }) => {
             return out_of_date("until", *not_after, *time)
@@ -252,14 +260,14 @@ fn failure(error: rustls::Error) -> Failure {
         ),
         rustls::Error::DecryptError | rustls::Error::AlertReceived(Alert::BadRecordMac) => (
             FailureCode::Tampered,
-            "the handshake was changed on its way, or is that of an earlier connection",
+            "the handshake was modified in transit or replayed",
         ),
         _ => return Failure::new(FailureCode::ProtocolError, format!("TLS: {error}")),
     };
     Failure::new(code, text)
 }
 
-/// Gives one record after the other, and nothing behind the one that is asked for: what follows the handshake is for the kernel.
+/// Reads one TLS record at a time and never beyond it: what follows the handshake is for kTLS.
 struct Records<'a> {
     connection: &'a mut dyn Connection,
     rest: Vec<u8>,
@@ -289,12 +297,12 @@ impl Read for Records<'_> {
 
 fn send(tls: &mut rustls::Connection, to: &mut dyn Connection) -> Result<(), Failure> {
     while tls.wants_write() {
-        tls.write_tls(&mut &mut *to).map_err(odd)?;
+        tls.write_tls(&mut &mut *to).map_err(link_lost)?;
     }
     Ok(())
 }
 
-/// Takes in one record.
+/// Reads and processes one record.
 fn take(tls: &mut rustls::Connection, records: &mut Records<'_>) -> Result<(), Failure> {
     loop {
         let count = tls.read_tls(records).map_err(|error| match error.kind() {
@@ -302,13 +310,13 @@ fn take(tls: &mut rustls::Connection, records: &mut Records<'_>) -> Result<(), F
                 let text = "the peer's agent does not encrypt: it was started with --insecure";
                 Failure::new(FailureCode::NotEncrypted, text)
             }
-            _ => odd(error),
+            _ => link_lost(error),
         })?;
         if count == 0 {
-            return Err(odd(io::Error::from(ErrorKind::UnexpectedEof)));
+            return Err(link_lost(io::Error::from(ErrorKind::UnexpectedEof)));
         }
         if let Err(error) = tls.process_new_packets() {
-            // The peer hears why.
+            // Send the alert to the peer.
             let _ = send(tls, records.connection);
             return Err(failure(error));
         }
@@ -318,9 +326,11 @@ fn take(tls: &mut rustls::Connection, records: &mut Records<'_>) -> Result<(), F
     }
 }
 
-fn shake_hands(tls: &mut rustls::Connection, with: &mut dyn Connection) -> Result<(), Failure> {
-    with.set_read_timeout(Some(PATIENCE)).map_err(odd)?;
-    with.set_write_timeout(Some(PATIENCE)).map_err(odd)?;
+fn handshake(tls: &mut rustls::Connection, with: &mut dyn Connection) -> Result<(), Failure> {
+    with.set_read_timeout(Some(HANDSHAKE_TIMEOUT))
+        .map_err(link_lost)?;
+    with.set_write_timeout(Some(HANDSHAKE_TIMEOUT))
+        .map_err(link_lost)?;
     let mut records = Records {
         connection: with,
         rest: Vec::new(),
@@ -337,8 +347,11 @@ fn shake_hands(tls: &mut rustls::Connection, with: &mut dyn Connection) -> Resul
     send(tls, records.connection)
 }
 
-/// Waits until the peer says that it trusts this host.
-fn hear(tls: &mut rustls::Connection, from: &mut dyn Connection) -> Result<(), Failure> {
+/// Waits for the server's [`TRUSTED`] byte.
+fn wait_until_trusted(
+    tls: &mut rustls::Connection,
+    from: &mut dyn Connection,
+) -> Result<(), Failure> {
     let mut records = Records {
         connection: from,
         rest: Vec::new(),
@@ -348,37 +361,37 @@ fn hear(tls: &mut rustls::Connection, from: &mut dyn Connection) -> Result<(), F
         match tls.reader().read(&mut word) {
             Ok(1) if word == [TRUSTED] => return Ok(()),
             Err(error) if error.kind() == ErrorKind::WouldBlock => take(tls, &mut records)?,
-            Err(error) => return Err(odd(error)),
+            Err(error) => return Err(link_lost(error)),
             Ok(_) => {
-                return Err(odd(
-                    "the peer has said something else than that it trusts this host",
+                return Err(link_lost(
+                    "the peer did not confirm this host's certificate",
                 ))
             }
         }
     }
 }
 
-/// Lets the kernel encrypt and decrypt from here on. Returns the keys if they are to be renewed.
-fn hand_over(
+/// Enables kTLS on `socket`. Returns the keys if they are to be renewed.
+fn enable_ktls(
     tls: rustls::Connection,
     log: &SecretLog,
     socket: BorrowedFd<'_>,
 ) -> Result<Option<TrafficKeys>, Failure> {
-    let keys = log.keys(&tls).map_err(odd)?;
+    let keys = log.keys(&tls).map_err(link_lost)?;
     let secrets = match tls {
         rustls::Connection::Client(tls) => tls.dangerous_extract_secrets(),
         rustls::Connection::Server(tls) => tls.dangerous_extract_secrets(),
     };
-    let secrets = secrets.map_err(odd)?;
+    let secrets = secrets.map_err(link_lost)?;
     let failed = |error: Errno| {
         let text = match error {
-            Errno::ENOENT => "the kernel's module tls cannot be loaded".to_owned(),
-            error => format!("the kernel cannot encrypt: {error}"),
+            Errno::ENOENT => "the kernel module tls cannot be loaded".to_owned(),
+            error => format!("cannot enable kTLS: {error}"),
         };
         Failure::new(FailureCode::SystemError, text)
     };
     setsockopt(&socket, sockopt::TcpUlp::default(), b"tls").map_err(failed)?;
-    let parameters = |secrets| Cipher::of_handshake(secrets).map_err(odd);
+    let parameters = |secrets| Cipher::of_handshake(secrets).map_err(link_lost);
     setsockopt(&socket, sockopt::TcpTlsTx, &parameters(secrets.tx)?).map_err(failed)?;
     setsockopt(&socket, sockopt::TcpTlsRx, &parameters(secrets.rx)?).map_err(failed)?;
     Ok(keys)
@@ -395,7 +408,7 @@ mod tests {
     use rustls::time_provider::TimeProvider;
     use std::thread;
 
-    /// Lets two shake hands; gives what the caller and the called say.
+    /// Runs a handshake between two nodes. Returns the client's and the server's result.
     fn meet(caller: &Trust, called: &Trust) -> [Result<(), FailureCode>; 2] {
         let network = Network::default();
         let listener = network.listen("called");
@@ -412,7 +425,7 @@ mod tests {
             let answer = scope.spawn(move || {
                 let tls = ServerConnection::new(called.server).expect("a configuration");
                 let mut tls = rustls::Connection::Server(tls);
-                shake_hands(&mut tls, there.as_mut())?;
+                handshake(&mut tls, there.as_mut())?;
                 assert_eq!(there.identity(), caller_name);
                 tls.writer().write_all(&[TRUSTED]).expect("written");
                 send(&mut tls, there.as_mut())
@@ -420,8 +433,8 @@ mod tests {
             let name = ServerName::try_from(ANY_NODE).expect("a name");
             let tls = ClientConnection::new(caller.client, name).expect("a configuration");
             let mut tls = rustls::Connection::Client(tls);
-            let begun = shake_hands(&mut tls, here.as_mut());
-            let heard = begun.and_then(|()| hear(&mut tls, here.as_mut()));
+            let begun = handshake(&mut tls, here.as_mut());
+            let heard = begun.and_then(|()| wait_until_trusted(&mut tls, here.as_mut()));
             assert!(heard.is_err() || here.identity() == called_name);
             let answered = answer.join().expect("an end");
             [heard, answered].map(|one| one.map_err(|failure| failure.code))
@@ -449,7 +462,7 @@ mod tests {
         assert_eq!(meet(&one, &two), [revoked, revoked]);
     }
 
-    /// A node that calls itself.
+    /// Returns an identity for a node that connects to itself.
     fn identity() -> Identity {
         let directory = tempfile::tempdir().expect("a directory");
         let trust = Trust::new(directory.path());
@@ -457,7 +470,7 @@ mod tests {
         trust.identity().expect("an identity")
     }
 
-    /// Passes on what `from` has to say.
+    /// Delivers the pending output of `from` to `to`.
     fn pass(from: &mut rustls::Connection, to: &mut rustls::Connection) -> Result<(), Failure> {
         let mut bytes = Vec::new();
         while from.wants_write() {
@@ -478,7 +491,7 @@ mod tests {
         }
     }
 
-    /// A clock that is wrong by so many days.
+    /// A clock that is off by this many days.
     #[derive(Debug)]
     struct Clock(i64);
 

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! A connection that begins as a unix socket: somebody else carries it to the other host.
+//! A connection over a Unix socket, which something else, such as ssh, carries to the peer.
 
 use super::Connection;
 use std::io;
@@ -12,7 +12,7 @@ use std::os::fd::BorrowedFd;
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
-/// One end of it.
+/// The local end of such a connection.
 #[derive(Debug)]
 pub(crate) struct UnixConnection {
     pub(crate) stream: UnixStream,

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
-//! How a host shows that it may join: by a secret that an administrator carries there. It never goes over the network.
+//! Invitations: shared secrets that an administrator carries to a joining host. The secret never goes over the network.
 
-use super::odd;
+use super::invalid;
 use super::Trust;
 use super::TrustError;
 use hmac::Hmac;
@@ -15,20 +15,20 @@ use std::time::Duration;
 use std::time::SystemTime;
 use std::time::UNIX_EPOCH;
 
-/// Those that were given out.
+/// The file of issued invitations.
 const INVITATIONS: &str = "invitations.json";
 
-/// Lets hosts join as long as it is good.
+/// A token that lets hosts join until it expires.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Invitation {
-    /// Tells it from others.
+    /// Its ID.
     pub(super) number: u32,
     secret: [u8; 16],
-    /// Until when it is good, seconds since 1970.
+    /// When it expires, in seconds since the Unix epoch.
     expires: u64,
 }
 
-/// What says that a message is from who has the secret: SHA-256 (HMAC).
+/// An HMAC-SHA256, which proves that a message's sender knows the secret.
 pub(super) type Proof = [u8; 32];
 
 fn now() -> u64 {
@@ -37,10 +37,10 @@ fn now() -> u64 {
 }
 
 impl Invitation {
-    /// Makes one that is good for so long.
+    /// Issues an invitation that is valid for `time`.
     pub fn new(trust: &Trust, time: Duration) -> Result<Self, TrustError> {
         let mut random = [0; 20];
-        getrandom::fill(&mut random).map_err(odd("a random number"))?;
+        getrandom::fill(&mut random).map_err(invalid("a random number"))?;
         let (number, secret) = random.split_at(4);
         let new = Self {
             number: number.try_into().map_or(0, u32::from_be_bytes),
@@ -49,19 +49,19 @@ impl Invitation {
         };
         let mut all = Self::all(trust)?;
         all.push(new.clone());
-        let list = serde_json::to_vec(&all).map_err(odd("the list of invitations"))?;
+        let list = serde_json::to_vec(&all).map_err(invalid("the list of invitations"))?;
         trust.write(INVITATIONS, &list)?;
         Ok(new)
     }
 
-    /// Those that are good.
+    /// Returns the unexpired invitations.
     fn all(trust: &Trust) -> Result<Vec<Self>, TrustError> {
         let list = match trust.read(INVITATIONS) {
             Err(TrustError::Missing) => return Ok(Vec::new()),
             list => list?,
         };
         let mut all: Vec<Self> =
-            serde_json::from_slice(&list).map_err(odd("the list of invitations"))?;
+            serde_json::from_slice(&list).map_err(invalid("the list of invitations"))?;
         all.retain(|one| one.expires > now());
         Ok(all)
     }
@@ -72,7 +72,7 @@ impl Invitation {
     }
 
     fn mac(&self, parts: &[&[u8]]) -> Hmac<Sha256> {
-        // A shorter key is filled with zeros (RFC 2104).
+        // A shorter key is padded with zeros (RFC 2104).
         let mut key = [0; 64];
         key.iter_mut()
             .zip(self.secret)
@@ -89,7 +89,7 @@ impl Invitation {
         self.mac(parts).finalize().into_bytes().into()
     }
 
-    /// Whether who has made `proof` knows the secret.
+    /// Verifies that `proof` is the HMAC of `parts`.
     pub(super) fn is_proven(&self, parts: &[&[u8]], proof: &Proof) -> bool {
         self.mac(parts).verify_slice(proof).is_ok()
     }
@@ -143,8 +143,8 @@ mod tests {
         assert!(!found.is_proven(&[b"ab", b"c"], &proof));
         let over = Invitation::new(&trust, Duration::ZERO).expect("made");
         assert_eq!(Invitation::find(&trust, over.number).expect("read"), None);
-        for odd in ["", "12", &"g".repeat(40), &"é".repeat(20)] {
-            assert!(odd.parse::<Invitation>().is_err());
+        for invalid in ["", "12", &"g".repeat(40), &"é".repeat(20)] {
+            assert!(invalid.parse::<Invitation>().is_err());
         }
     }
 }

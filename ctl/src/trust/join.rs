@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
-//! How a node gets its certificate: the first by an invitation, later ones because it is a member.
+//! Certificate enrolment: a node gets its first certificate with an invitation, and later ones as a member.
 
+use super::invalid;
 use super::invitation::Proof;
-use super::odd;
 use super::Authority;
 use super::Invitation;
 use super::Trust;
@@ -18,29 +18,29 @@ use rcgen::KeyPair;
 use serde::Deserialize;
 use serde::Serialize;
 
-/// The most characters of a node's name.
-const NAME_MOST: usize = 64;
+/// The maximum length of a node name.
+const MAX_NAME_LENGTH: usize = 64;
 
-/// Give me a certificate.
+/// A request for a certificate.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JoinRequest {
     /// Name of the node.
     pub name: String,
-    /// PKCS#10, in DER. Empty if a member only shows that it has got its new certificate.
+    /// PKCS#10, in DER. Empty if a member only confirms that it has its new certificate.
     request: Vec<u8>,
-    /// Number of the invitation, and what says that the caller has it; none of a member.
+    /// The invitation's ID, and the proof that the caller knows its secret; `None` for a member.
     invitation: Option<(u32, Proof)>,
 }
 
-/// Here it is.
+/// The CA's answer to a [`JoinRequest`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JoinReply {
-    /// That of the node and that of the authority, in PEM.
+    /// The node's certificate and the CA's, in PEM.
     certificate: String,
     authority: String,
-    /// Who is trusted no more.
+    /// The certificate revocation list.
     revoked: Vec<u8>,
-    /// What says that this comes from who has made the invitation.
+    /// The proof that this comes from the issuer of the invitation.
     proof: Proof,
 }
 
@@ -66,10 +66,10 @@ impl From<TrustError> for Failure {
 }
 
 impl Trust {
-    /// Answers who wants to join; `shown` is the certificate of a caller that belongs to the cluster already.
+    /// Answers a join request. `shown` is the caller's certificate if it is already a member.
     pub fn admit(&self, wanted: &JoinRequest, shown: Option<&[u8]>) -> Result<JoinReply, Failure> {
         let is_plain = |letter: char| letter.is_ascii_alphanumeric() || ".-_".contains(letter);
-        let is_name = (1..=NAME_MOST).contains(&wanted.name.len());
+        let is_name = (1..=MAX_NAME_LENGTH).contains(&wanted.name.len());
         if !is_name || !wanted.name.chars().all(is_plain) {
             return Err(refused(
                 "a node's name has up to 64 letters, digits, dots, hyphens and underscores",
@@ -112,7 +112,7 @@ impl Trust {
         Ok(reply)
     }
 
-    /// Keeps what the authority has answered.
+    /// Stores the new key and the CA's reply.
     fn accept(&self, key: &KeyPair, reply: &JoinReply) -> Result<(), TrustError> {
         if !reply.revoked.is_empty() {
             self.write(REVOKED, &reply.revoked)?;
@@ -124,13 +124,13 @@ impl Trust {
 }
 
 fn request(name: &str) -> Result<(KeyPair, Vec<u8>), TrustError> {
-    let key = KeyPair::generate().map_err(odd("a key"))?;
+    let key = KeyPair::generate().map_err(invalid("a key"))?;
     let made = CertificateParams::default().serialize_request(&key);
-    let made = made.map_err(odd(name))?;
+    let made = made.map_err(invalid(name))?;
     Ok((key, made.der().to_vec()))
 }
 
-/// Joins a cluster as `name`. `ask` brings the request to the node that has made the invitation, and its answer.
+/// Joins a cluster as `name`. `ask` sends the request to the node that issued the invitation, and returns its reply.
 pub fn join(
     trust: &Trust,
     invitation: &Invitation,
@@ -148,14 +148,16 @@ pub fn join(
         invitation: Some((invitation.number, proof)),
     })?;
     if !invitation.is_proven(&reply.parts(), &reply.proof) {
-        return Err(refused("who has answered did not make the invitation"));
+        return Err(refused(
+            "the host that answered did not issue the invitation",
+        ));
     }
     Ok(trust.accept(&key, &reply)?)
 }
 
-/// Gets a new key and certificate for this node, which `ask` brings from the authority over a connection that is trusted.
+/// Renews this node's key and certificate. `ask` sends a request to the CA over an authenticated connection.
 ///
-/// The old one is revoked only when the node calls with the new one, so that an answer which gets lost locks nobody out.
+/// The old certificate is revoked only when the node connects with the new one, so that a lost reply locks nobody out.
 pub fn renew(
     trust: &Trust,
     ask: impl Fn(&JoinRequest) -> Result<JoinReply, Failure>,

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Which hosts belong together. An authority, which one of them has, signs a certificate for each node; whoever shows such a one over TLS
-//! is a member of the cluster. Files are read again when they have changed, so no agent has to be started anew for that.
+//! Cluster membership. A certificate authority (CA) on one host signs a certificate for each node, and a peer that
+//! presents one over TLS is a member. The files are reloaded when they change, so no agent restart is needed.
 #![forbid(unsafe_code)]
 
 mod authority;
@@ -46,28 +46,28 @@ use x509_parser::certificate::X509Certificate;
 use x509_parser::prelude::FromDer;
 use x509_parser::revocation_list::CertificateRevocationList;
 
-/// Where a node keeps what it is trusted by.
+/// The default directory of a node's certificates and keys.
 pub const DEFAULT_DIRECTORY: &str = "/etc/pmig/trust";
-/// The name that each certificate of a node is for, besides that of the node itself: any member may be called.
+/// The DNS name in every node's certificate, beside the node's own name, so that a client accepts any member.
 pub(crate) const ANY_NODE: &str = "node.pmig.internal";
 
-/// Certificates of the authority and of this node, its key, and the list of those that are trusted no more.
+/// The files of the CA's certificate, this node's certificate and key, and the revocation list.
 const AUTHORITY: &str = "authority.pem";
 const NODE: &str = "node.pem";
 const NODE_KEY: &str = "node.key";
 const REVOKED: &str = "revoked.crl";
 
-/// Why there is no trust.
+/// An error in handling certificates.
 #[derive(Debug, thiserror::Error)]
 pub enum TrustError {
     /// The host belongs to no cluster.
-    #[error("this host belongs to no cluster: `pmigctl trust init` makes one, `pmigctl trust join` joins one")]
+    #[error("this host belongs to no cluster: `pmigctl trust init` creates one, `pmigctl trust join` joins one")]
     Missing,
     /// The host belongs to a cluster already.
     #[error("this host belongs to a cluster already: remove {} first", .0.display())]
     Present(PathBuf),
-    /// Only the host with the authority can do that.
-    #[error("this host does not have the cluster's authority: ask on the one where `pmigctl trust init` was run")]
+    /// The operation needs the CA's key, which this host lacks.
+    #[error("this host does not have the cluster's CA key: use the host where `pmigctl trust init` was run")]
     NoAuthority,
     /// There is no such node.
     #[error("the cluster has no node {0}")]
@@ -77,37 +77,37 @@ pub enum TrustError {
     File {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         source: io::Error,
     },
-    /// A certificate, key or list makes no sense.
+    /// A certificate, key or list is invalid.
     #[error("{what}: {reason}")]
     Odd {
-        /// What it is.
+        /// The invalid object.
         what: String,
-        /// Why not.
+        /// What is wrong with it.
         reason: String,
     },
 }
 
-fn odd<E: ToString>(what: &str) -> impl Fn(E) -> TrustError + '_ {
+fn invalid<E: ToString>(what: &str) -> impl Fn(E) -> TrustError + '_ {
     move |reason| TrustError::Odd {
         what: what.to_owned(),
         reason: reason.to_string(),
     }
 }
 
-/// What connections are made with.
+/// This node's TLS configurations.
 #[derive(Clone, Debug)]
 pub(crate) struct Identity {
     pub(crate) client: Arc<ClientConfig>,
     pub(crate) server: Arc<ServerConfig>,
 }
 
-/// When the files had changed that an identity was made from.
+/// The modification times of the files from which an identity was loaded.
 type Stamps = [Option<SystemTime>; 4];
 
-/// The trust of this node.
+/// This node's trust directory.
 #[derive(Debug)]
 pub struct Trust {
     directory: PathBuf,
@@ -115,7 +115,7 @@ pub struct Trust {
 }
 
 impl Trust {
-    /// That in `directory`, which need not be there yet.
+    /// Refers to `directory`, which need not exist yet.
     pub fn new(directory: &Path) -> Self {
         Self {
             directory: directory.to_owned(),
@@ -140,7 +140,7 @@ impl Trust {
         })
     }
 
-    /// Writes a file as a whole; nobody but root can read it.
+    /// Replaces a file atomically, readable only by its owner.
     fn write(&self, name: &str, content: &[u8]) -> Result<(), TrustError> {
         let path = self.path(name);
         let write = || -> io::Result<()> {
@@ -160,7 +160,7 @@ impl Trust {
         write().map_err(|source| TrustError::File { path, source })
     }
 
-    /// What connections are made with now.
+    /// Returns the current TLS configurations, reloading them if a file has changed.
     pub(crate) fn identity(&self) -> Result<Identity, TrustError> {
         let stamp = |name| fs::metadata(self.path(name)).and_then(|file| file.modified());
         let stamps = [AUTHORITY, NODE, NODE_KEY, REVOKED].map(|name| stamp(name).ok());
@@ -175,14 +175,14 @@ impl Trust {
 
     fn load(&self) -> Result<Identity, TrustError> {
         let authority = CertificateDer::from_pem_slice(&self.read(AUTHORITY)?);
-        let authority = authority.map_err(odd("the certificate of the authority"))?;
+        let authority = authority.map_err(invalid("the CA certificate"))?;
         let node = CertificateDer::from_pem_slice(&self.read(NODE)?);
-        let chain = vec![node.map_err(odd("the certificate of this node"))?];
+        let chain = vec![node.map_err(invalid("the certificate of this node"))?];
         let key = PrivateKeyDer::from_pem_slice(&self.read(NODE_KEY)?);
-        let key = key.map_err(odd("the key of this node"))?;
+        let key = key.map_err(invalid("the key of this node"))?;
         let mut roots = RootCertStore::empty();
         let added = roots.add(authority);
-        added.map_err(odd("the certificate of the authority"))?;
+        added.map_err(invalid("the CA certificate"))?;
         let (roots, provider) = (Arc::new(roots), Arc::new(default_provider()));
         let list = self.revoked()?;
         let lists = || (!list.is_empty()).then(|| CertificateRevocationListDer::from(list.clone()));
@@ -190,20 +190,20 @@ impl Trust {
             .with_crls(lists())
             .allow_unknown_revocation_status()
             .build()
-            .map_err(odd("the list of revoked certificates"))?;
+            .map_err(invalid("the list of revoked certificates"))?;
         let called = WebPkiServerVerifier::builder_with_provider(roots, provider.clone())
             .with_crls(lists())
             .allow_unknown_revocation_status()
             .build()
-            .map_err(odd("the list of revoked certificates"))?;
-        let wrong = odd("the certificate of this node");
+            .map_err(invalid("the list of revoked certificates"))?;
+        let wrong = invalid("the certificate of this node");
         let mut server = ServerConfig::builder_with_provider(provider.clone())
             .with_protocol_versions(&[&TLS13])
             .map_err(&wrong)?
             .with_client_cert_verifier(callers)
             .with_single_cert(chain.clone(), key.clone_key())
             .map_err(&wrong)?;
-        // The kernel goes on where the handshake ends, and knows nothing of what is said about later ones.
+        // kTLS takes over after the handshake and cannot handle session tickets.
         server.enable_secret_extraction = true;
         server.send_tls13_tickets = 0;
         let mut client = ClientConfig::builder_with_provider(provider)
@@ -220,14 +220,15 @@ impl Trust {
         })
     }
 
-    /// The name of this node.
+    /// Returns the name of this node.
     pub fn name(&self) -> Result<String, TrustError> {
         let what = "the certificate of this node";
-        let certificate = CertificateDer::from_pem_slice(&self.read(NODE)?).map_err(odd(what))?;
-        name_of(&certificate).ok_or_else(|| odd(what)("it has no name"))
+        let certificate =
+            CertificateDer::from_pem_slice(&self.read(NODE)?).map_err(invalid(what))?;
+        name_of(&certificate).ok_or_else(|| invalid(what)("it has no name"))
     }
 
-    /// The list of those that are trusted no more, as the authority has signed it; empty without one.
+    /// Returns the revocation list, signed by the CA; empty if there is none.
     pub fn revoked(&self) -> Result<Vec<u8>, TrustError> {
         match self.read(REVOKED) {
             Err(TrustError::Missing) => Ok(Vec::new()),
@@ -235,32 +236,32 @@ impl Trust {
         }
     }
 
-    /// Takes over a newer list that another node has. One that the authority has not signed is none.
+    /// Adopts a peer's revocation list if it is newer. Fails if the CA has not signed it.
     pub fn learn(&self, list: &[u8]) -> Result<(), TrustError> {
-        // One at a time, or an older list could be written last.
+        // Serialised, or an older list could be written last.
         let _known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         let own = self.revoked()?;
         if list.is_empty() || list == own {
             return Ok(());
         }
         let what = "a list of revoked certificates";
-        let (_, new) = CertificateRevocationList::from_der(list).map_err(odd(what))?;
+        let (_, new) = CertificateRevocationList::from_der(list).map_err(invalid(what))?;
         let number = |list: &CertificateRevocationList<'_>| list.crl_number().cloned();
         let known = CertificateRevocationList::from_der(&own).ok();
         if known.is_some_and(|(_, known)| number(&known) >= number(&new)) {
             return Ok(());
         }
         let authority = CertificateDer::from_pem_slice(&self.read(AUTHORITY)?);
-        let authority = authority.map_err(odd("the certificate of the authority"))?;
-        let (_, authority) = X509Certificate::from_der(&authority).map_err(odd(what))?;
+        let authority = authority.map_err(invalid("the CA certificate"))?;
+        let (_, authority) = X509Certificate::from_der(&authority).map_err(invalid(what))?;
         let signed = new.verify_signature(authority.public_key());
-        signed.map_err(odd(what))?;
-        tracing::info!("a certificate of the cluster is trusted no more");
+        signed.map_err(invalid(what))?;
+        tracing::info!("adopting a newer certificate revocation list");
         self.write(REVOKED, list)
     }
 }
 
-/// The name of the node that a certificate is for.
+/// Returns the node name in `certificate`.
 pub(crate) fn name_of(certificate: &[u8]) -> Option<String> {
     let (_, certificate) = X509Certificate::from_der(certificate).ok()?;
     let mut names = certificate.subject().iter_common_name();
@@ -294,7 +295,7 @@ mod tests {
         other.learn(&list).expect("learned");
         assert_eq!(other.revoked().expect("a list"), list);
         other.identity().expect("an identity");
-        // That of another cluster says nothing here.
+        // A node of another cluster rejects the list.
         let stranger = tempfile::tempdir().expect("a directory");
         let stranger = Trust::new(stranger.path());
         Authority::begin(&stranger, "three").expect("begun");
