@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! What the module does with requests of the generic netlink family ([`pmig_wire::netlink`]).
+//! Handles the requests of the generic netlink family ([`pmig_wire::netlink`]).
 
 use crate::capture;
 use crate::kx::fault;
@@ -40,17 +40,17 @@ use zerocopy::byteorder::NativeEndian;
 use zerocopy::byteorder::U32;
 use zerocopy::FromBytes;
 
-/// The longest time that a freeze may take, milliseconds.
+/// Upper limit of a freeze's timeout, in milliseconds.
 const MAX_DEADLINE: u32 = 60_000;
 
-/// The family's requests.
+/// The handler of the family's requests.
 pub(crate) struct Channel;
 
 fn any_session(request: &Request<'_>) -> Result<Arc<Session>, Failure> {
     Session::find(request.u32(Attribute::Session)?)
 }
 
-/// The session that the request names, which the asking socket must own.
+/// Returns the session that the request names, which the sender's socket must own.
 fn session(request: &Request<'_>) -> Result<Arc<Session>, Failure> {
     let session = any_session(request)?;
     session.require_owner(request.port())?;
@@ -73,11 +73,12 @@ fn task(request: &Request<'_>) -> Result<Task, Failure> {
     find(request.u32(Attribute::Pid)?)
 }
 
-/// The processes that the request names, numbered as the first one. With `skip` those that are gone are left out.
+/// Returns the processes that the request names, all reporting PIDs in the namespace of the first. With `skip`, later
+/// ones that have exited are left out.
 fn tasks(request: &Request<'_>, skip: bool) -> Result<KVVec<Task>, Failure> {
     let blob = request.blob(Attribute::Pids)?;
     let pids = <[U32<NativeEndian>]>::ref_from_bytes(blob)
-        .map_err(|_| Failure::new(EINVAL, format_args!("the list of processes is garbled")))?;
+        .map_err(|_| Failure::new(EINVAL, format_args!("malformed PID list")))?;
     let mut tasks = KVVec::with_capacity(pids.len(), GFP_KERNEL)?;
     for pid in pids {
         match find(pid.get()) {
@@ -93,7 +94,7 @@ fn tasks(request: &Request<'_>, skip: bool) -> Result<KVVec<Task>, Failure> {
         }
     }
     match tasks.is_empty() {
-        true => Err(Failure::new(EINVAL, format_args!("no process is named"))),
+        true => Err(Failure::new(EINVAL, format_args!("empty PID list"))),
         false => Ok(tasks),
     }
 }
@@ -147,7 +148,7 @@ fn vessel(request: &Request<'_>) -> Result<(), Failure> {
 }
 
 fn memory(task: &Task) -> Result<Mm, Failure> {
-    Mm::of(task).ok_or_else(|| Failure::new(ESRCH, format_args!("the process has ended")))
+    Mm::of(task).ok_or_else(|| Failure::new(ESRCH, format_args!("the process has exited")))
 }
 
 fn reply_counts(request: &Request<'_>, counts: Counts) -> Result<(), Failure> {
@@ -164,7 +165,7 @@ fn send_pages(request: &Request<'_>) -> Result<(), Failure> {
     let runs = session.is_running(&task)?;
     let blob = request.blob(Attribute::Ranges)?;
     let ranges = <[PageRange]>::ref_from_bytes(blob)
-        .map_err(|_| Failure::new(EINVAL, format_args!("the page ranges are garbled")))?;
+        .map_err(|_| Failure::new(EINVAL, format_args!("malformed page ranges")))?;
     let socket = Socket::from_fd(request.u32(Attribute::Socket)?)?;
     let last = request.flag(Attribute::Last);
     let counts = stream::send(&memory(&task)?, &socket, ranges, runs, last)?;
@@ -224,21 +225,21 @@ fn restore_records(request: &Request<'_>) -> Result<(), Failure> {
     )
 }
 
-fn harvest(request: &Request<'_>) -> Result<(), Failure> {
+fn probe_restart_block(request: &Request<'_>) -> Result<(), Failure> {
     let kind = RestartKind::from_wire(request.u32(Attribute::Kind)?)
-        .ok_or_else(|| Failure::new(EINVAL, format_args!("no such kind of call")))?;
+        .ok_or_else(|| Failure::new(EINVAL, format_args!("no such restart block kind")))?;
     let session = session(request)?;
     let task = task(request)?;
     let inner = session.inner.lock();
     let park = inner.frozen(&task)?.parks.first().ok_or(ESRCH)?;
     let held = park.hold()?;
     restart::learn(&held, kind)
-        .map_err(|errno| Failure::new(errno, format_args!("the process waits in no such call")))
+        .map_err(|errno| Failure::new(errno, format_args!("not blocked in such a system call")))
 }
 
 fn hold(request: &Request<'_>) -> Result<(), Failure> {
     let addresses = <[[u8; 16]]>::ref_from_bytes(request.blob(Attribute::Addresses)?)
-        .map_err(|_| Failure::new(EINVAL, format_args!("the list of addresses is garbled")))?;
+        .map_err(|_| Failure::new(EINVAL, format_args!("malformed address list")))?;
     session(request)?.hold_back(addresses)
 }
 
@@ -267,7 +268,7 @@ fn kept(request: &Request<'_>) -> Result<(), Failure> {
         .send()?)
 }
 
-/// The caller has the socket, so it could receive the file itself.
+/// Installs an in-flight `SCM_RIGHTS` file in the caller, which has the socket and could receive the file itself.
 fn in_flight(request: &Request<'_>) -> Result<(), Failure> {
     let socket = FileRef::of_caller(request.u32(Attribute::Socket)?)?;
     let socket = UnixRef::of(&socket).ok_or(ENOTSOCK)?;
@@ -285,11 +286,11 @@ fn survey(request: &Request<'_>) -> Result<Dump, Failure> {
         subjects.push((task, None), GFP_KERNEL)?;
     }
     let (records, _) = capture::capture(&subjects, &[])?;
-    // What has no number any more cannot be told from others.
+    // A process that has lost its PID cannot be identified in the records.
     match tasks.iter().any(|task| task.global_tgid() == 0) {
         true => Err(Failure::new(
             ESRCH,
-            format_args!("a process has ended while it was looked at"),
+            format_args!("a process exited during the survey"),
         )),
         false => Ok(Dump::records(records)),
     }
@@ -343,7 +344,7 @@ impl Handler for Channel {
             Command::Restore => restore_records(request),
             Command::Commit => session(request)?.commit(),
             Command::Kill => session(request)?.kill(),
-            Command::Harvest => harvest(request),
+            Command::Harvest => probe_restart_block(request),
             Command::Vessel => vessel(request),
             Command::Adopt => any_session(request)?.adopt(request.port()),
             Command::Hold => hold(request),

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Freezing and thawing all threads of processes.
+//! Freezes all threads of a set of processes.
 
 use crate::kx::fault;
 use crate::kx::netlink::Failure;
@@ -15,7 +15,7 @@ use kernel::rbtree::RBTree;
 use kernel::sync::Arc;
 use kernel::time::Msecs;
 
-/// The parks of one process, the leader's first unless that has ended while others run.
+/// The parks of one process. The leader's is first, unless the leader has exited while other threads run.
 pub(crate) type Parks = KVVec<Arc<Park>>;
 
 fn milliseconds_left(deadline: i64) -> Msecs {
@@ -32,7 +32,7 @@ pub(crate) struct Subject {
 }
 
 impl Subject {
-    /// The process that `leader` leads, of which nothing is frozen yet.
+    /// Starts with no thread frozen.
     pub(crate) fn new(leader: Task) -> Self {
         Self {
             leader,
@@ -41,7 +41,7 @@ impl Subject {
         }
     }
 
-    /// Queues a park on each thread that has none. Says whether any had none.
+    /// Queues a park on each thread that has none. Returns whether there was such a thread.
     fn queue(&mut self, known: &mut RBTree<usize, ()>) -> Result<bool, Failure> {
         let first = self.parks.len();
         for thread in self.leader.threads()? {
@@ -50,11 +50,11 @@ impl Subject {
             }
             let key = thread.key();
             fault::point(format_args!("parking a thread"))?;
-            // Room first: nobody would release a park that finds no place.
+            // Reserve first: nobody would release a park that could not be stored.
             self.parks.reserve(1, GFP_KERNEL)?;
             match Park::queue(thread) {
                 Ok(park) => self.parks.push(park, GFP_KERNEL)?,
-                // Exited in between. A new thread may be where it was, and is not known then.
+                // It exited meanwhile. Do not record its address, which a new thread may reuse.
                 Err(error) if error == ESRCH => continue,
                 Err(error) => return Err(error.into()),
             }
@@ -63,14 +63,14 @@ impl Subject {
         Ok(self.parks.len() > first)
     }
 
-    /// Waits for those that were queued.
+    /// Waits for the parks that were queued.
     fn wait(&mut self, deadline: i64) -> Result<(), Failure> {
         const PAUSE: Msecs = 1;
         for park in self.parks.get(self.arrived..).unwrap_or(&[]) {
             wait_for(park, deadline)?;
         }
         self.arrived = self.parks.len();
-        // A leader that is just ending alone still gives up what it has in common with the others.
+        // A leader that is exiting alone is still dropping its references to what it shares with the other threads.
         while self.leader.is_half_gone() && self.parks.iter().any(|park| park.is_frozen()) {
             if time::monotonic() >= deadline {
                 return Err(cannot_end(&self.leader));
@@ -81,7 +81,7 @@ impl Subject {
     }
 }
 
-/// Waits until a task is frozen. One that was on its way to a stop for its tracer is looked at again there.
+/// Waits until a task is frozen. A task that was heading for a ptrace stop is checked again there.
 fn wait_for(park: &Arc<Park>, deadline: i64) -> Result<(), Failure> {
     loop {
         if time::monotonic() >= deadline && park.state() == ParkState::Queued {
@@ -92,7 +92,7 @@ fn wait_for(park: &Arc<Park>, deadline: i64) -> Result<(), Failure> {
             Ok(()) if time::monotonic() >= deadline => return Err(cannot_park(park)),
             Ok(()) => match Park::requeue(park) {
                 Err(error) if error != ESRCH => return Err(error.into()),
-                // One that is exiting is dead, as far as this goes.
+                // An exiting task counts as dead.
                 _ => {}
             },
             Err(error) if error == ETIMEDOUT => return Err(cannot_park(park)),
@@ -101,14 +101,14 @@ fn wait_for(park: &Arc<Park>, deadline: i64) -> Result<(), Failure> {
     }
 }
 
-/// Parks threads until a look at the processes finds none that is not parked: a parked thread makes no new ones.
+/// Parks threads until a scan finds none that is not parked. This ends, because a parked thread creates no new ones.
 ///
-/// All are told before any is waited for, so that it takes no longer for many than for one. A child of `vfork` runs until it
-/// has executed a program or ended, because its parent cannot be parked before.
+/// All parks are queued before any is waited for, so the time does not grow with their number. A `vfork` child runs
+/// until it calls `execve` or exits, because its parent cannot be parked before that.
 fn park_all(subjects: &mut [Subject], deadline: i64) -> Result<(), Failure> {
     const PAUSE: Msecs = 1;
     let mut known: RBTree<usize, ()> = RBTree::new();
-    // Tracers first, and before them their own: then what they trace stays where it stops.
+    // Tracers first, outermost first, so that their tracees stay in their stops.
     let mut tracers = KVVec::new();
     for (place, subject) in subjects.iter().enumerate() {
         let threads = subject.leader.threads()?;
@@ -152,7 +152,7 @@ fn cannot_end(leader: &Task) -> Failure {
     Failure::new(
         EBUSY,
         format_args!(
-            "the first thread of process {} does not come to its end",
+            "the leader of process {} does not finish exiting",
             leader.global_tgid()
         ),
     )
@@ -162,7 +162,7 @@ fn cannot_wait(leader: &Task) -> Failure {
     Failure::new(
         EBUSY,
         format_args!(
-            "process {} was made by vfork and runs no program yet",
+            "process {} is a vfork child that has not called execve yet",
             leader.global_tgid()
         ),
     )
@@ -189,13 +189,11 @@ fn cannot_park(park: &Park) -> Failure {
 
 fn ended(leader: &Task) -> Failure {
     let pid = leader.global_tgid();
-    Failure::new(
-        ESRCH,
-        format_args!("process {pid} ended or ran another program"),
-    )
+    Failure::new(ESRCH, format_args!("process {pid} exited or called execve"))
 }
 
-/// Lets vessels go of which somebody has stopped a thread: that counts as frozen, but could be killed at any moment of its making.
+/// Releases the vessels and fails if one of their threads is stopped. Such a thread counts as frozen, but could be
+/// killed at any point of the restore.
 pub(crate) fn refuse_stopped(subjects: &[Subject]) -> Result<(), Failure> {
     let parks = || subjects.iter().flat_map(|subject| subject.parks.iter());
     match parks().find(|park| park.state() == ParkState::Queued) {
@@ -205,19 +203,20 @@ pub(crate) fn refuse_stopped(subjects: &[Subject]) -> Result<(), Failure> {
             trace::release(parks());
             Err(Failure::new(
                 EBUSY,
-                format_args!("somebody has stopped thread {tid}, which is being made"),
+                format_args!("thread {tid} was stopped while it was being restored"),
             ))
         }
     }
 }
 
-/// Freezes all threads of all `subjects` within `milliseconds`. Those that have ended meanwhile have no parks then.
+/// Freezes all threads of all `subjects` within `milliseconds`. A process that has exited meanwhile ends up with no
+/// parks.
 ///
-/// On failure, which it is when all have ended, none of them is left frozen.
+/// Fails if all have exited. On failure none is left frozen.
 pub(crate) fn freeze(subjects: &mut [Subject], milliseconds: u32) -> Result<(), Failure> {
     const PAUSE: Msecs = 2;
-    // Requests to io_uring are done when their threads run. Those that wait for something else are left to admission.
-    let mut chances = 100;
+    // io_uring requests complete when their threads run. Those that wait for something else are left to admission.
+    let mut retries = 100;
     let deadline =
         time::monotonic().saturating_add(i64::from(milliseconds).saturating_mul(1_000_000));
     loop {
@@ -226,9 +225,9 @@ pub(crate) fn freeze(subjects: &mut [Subject], milliseconds: u32) -> Result<(), 
         let unsettled = parks().find(|park| !trace::is_settled(park));
         match (result, unsettled) {
             (Ok(()), None)
-                if chances > 0 && time::monotonic() < deadline && parks().any(has_requests) =>
+                if retries > 0 && time::monotonic() < deadline && parks().any(has_requests) =>
             {
-                chances -= 1;
+                retries -= 1;
                 trace::release(parks());
             }
             (Ok(()), None) => return Ok(()),
@@ -243,7 +242,7 @@ pub(crate) fn freeze(subjects: &mut [Subject], milliseconds: u32) -> Result<(), 
                 return Err(failure);
             }
         }
-        // Its tracer looks at it meanwhile.
+        // Give tracers time to handle their tracees.
         time::sleep(PAUSE);
         for subject in subjects.iter_mut() {
             subject.parks.clear();
@@ -253,11 +252,11 @@ pub(crate) fn freeze(subjects: &mut [Subject], milliseconds: u32) -> Result<(), 
 }
 
 fn has_requests(park: &Arc<Park>) -> bool {
-    // One that is stopped would do nothing for them, and gives up its rings when it is killed, whoever holds it.
+    // A stopped task would not complete its requests, and drops its rings when it is killed, even while it is held.
     park.state() == ParkState::Parked && park.hold().is_ok_and(|held| ring::has_requests(&held))
 }
 
-/// Forgets threads that died on the way: they are none of the process's any more.
+/// Drops the parks of threads that died meanwhile.
 fn retain(subjects: &mut [Subject]) -> Result<(), Failure> {
     for subject in subjects.iter_mut() {
         subject.parks.retain(|park| park.is_frozen());

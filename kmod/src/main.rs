@@ -2,8 +2,9 @@
 
 //! pmig: live process migration.
 //!
-//! [`channel`] is the door: every request comes through it. [`session`] owns what [`freeze`] parks. [`capture`] describes
-//! a process, [`restore`] and [`stream`] turn a vessel into one. [`kx`] holds the wrappers that need `unsafe`.
+//! Every request arrives through [`channel`]. [`session`] owns the tasks that [`freeze`] parks. [`capture`] describes a
+//! process, and [`restore`] and [`stream`] turn a vessel into one; both drivers call into [`resources`], which has a
+//! folder for each kind of state. [`kx`] holds the wrappers that need `unsafe`.
 
 use kernel::prelude::*;
 

@@ -1,15 +1,16 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Which running processes a source session may read.
+//! Tracks which running processes a source session may read.
 //!
-//! Pre-copy freezes processes for a moment, ends that session, and reads their memory in a new one while they run. So the right to
-//! read belongs to the owner's socket and the migration, and begins with a `Freeze` that no other session stood against.
+//! Pre-copy freezes processes briefly, ends that session, and reads their memory in a new one while they run. So the
+//! right to read belongs to the owner's socket and the migration. It begins with a `Freeze` that no other session's
+//! claim blocked.
 
 use crate::kx::table;
 use crate::kx::task::Task;
 use kernel::prelude::*;
 
-/// The processes of the migration that one socket has last frozen any for.
+/// The processes of the latest migration for which one socket has frozen any.
 pub(crate) struct Scope {
     port: u32,
     migration: [u8; 16],

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Sessions: who owns the tasks that are parked, and what becomes of them when the owner goes away.
+//! Sessions own the parked tasks, and decide what happens to them when the agent goes away.
 //!
-//! A session belongs to the netlink socket that made it. While it is not committed it ends with that socket: a source
+//! A session belongs to the netlink socket that created it. Until it is committed it ends with that socket: a source
 //! session thaws its processes, a destination session kills its vessels. A committed session waits for a new owner.
 
 use crate::capture;
@@ -46,11 +46,11 @@ use pmig_wire::netlink::Attribute;
 use pmig_wire::netlink::Role;
 use pmig_wire::netlink::SessionState;
 
-/// The most sessions at a time.
+/// Maximum number of concurrent sessions.
 const MAX_SESSIONS: usize = 1024;
-/// The most networks in which a session holds packets back: that of the processes, and their host's.
+/// Maximum number of network namespaces in which a session blocks packets: the processes' and the host's.
 const MAX_HOLDS: usize = 2;
-/// The most files that one keeps: some for each process, and for those that they make meanwhile.
+/// Maximum number of files that a session keeps: a few for each process, including those forked during post-copy.
 const MAX_KEPT: usize = 65_536;
 
 static NEXT_ID: AtomicU32 = AtomicU32::new(1);
@@ -63,13 +63,13 @@ pub(crate) struct Member {
     pub(crate) parks: Parks,
     /// Addresses of a vessel's stub; none for a source.
     pub(crate) stub: Option<Span>,
-    /// What others had done to it when it was captured.
+    /// Its pending signals, stop state and tracers at the time of the capture.
     pub(crate) captured: Option<Census>,
-    /// Which of a vessel's parks is whose.
+    /// Maps a vessel's TIDs to its parks.
     pub(crate) index: Index,
-    /// Seccomp filters of a vessel, until its threads have them.
+    /// Seccomp filters of a vessel, until they are installed in its threads.
     pub(crate) filters: Filters,
-    /// Labels of AppArmor for a vessel, likewise.
+    /// AppArmor labels of a vessel, until they are set on its threads.
     pub(crate) labels: Labels,
 }
 
@@ -79,7 +79,7 @@ impl Member {
         !self.parks.is_empty()
     }
 
-    /// What others have done to it. Fails if it was killed while it was frozen.
+    /// Returns its pending signals, stop state and tracers. Fails if it was killed while it was frozen.
     pub(crate) fn census(&self) -> Result<Census, Failure> {
         let mut census = Census::default();
         for park in self.parks.iter() {
@@ -94,7 +94,7 @@ impl Member {
         Ok(census)
     }
 
-    /// Whether it may live on elsewhere as it was captured.
+    /// Fails if the process has changed since the capture, so that the change would be lost on the destination.
     fn is_as_captured(&self) -> Result<(), Failure> {
         let now = self.census()?;
         match self.captured {
@@ -108,7 +108,7 @@ impl Member {
         }
     }
 
-    /// The last steps before a vessel runs as the process that it has become.
+    /// Runs the last steps before a vessel resumes as the restored process.
     fn prepare_restored(&self) -> Result<(), Failure> {
         let (Some(first), Some(stub)) = (self.parks.first(), self.stub) else {
             return Err(Failure::new(EBUSY, format_args!("a vessel is not frozen")));
@@ -117,7 +117,7 @@ impl Member {
             park.mark_restored();
         }
         fault::point(format_args!("unmapping a stub"))?;
-        // Waking for that is not the program's.
+        // This wake-up must not be charged to the program.
         let unmap = || first.send_on(Errand::Unmap(stub.start, stub.end));
         usage::unaccounted(first, unmap).map_err(|errno| {
             Failure::new(errno, format_args!("the vessel's stub cannot be unmapped"))
@@ -125,16 +125,17 @@ impl Member {
     }
 }
 
-/// What changes in a session.
+/// The mutable state of a session.
 pub(crate) struct Inner {
-    /// Decides what the session may do.
+    /// The state machine.
     pub(crate) core: core_session::Session,
     pub(crate) members: KVec<Member>,
-    /// Connections of TCP that move, once they are captured or made.
+    /// The migrating TCP connections, once they are captured or restored.
     moving: KVVec<Moving>,
-    /// Keep the peers of the processes from hearing of their absence, each in a network.
+    /// Packet blocks that hide the downtime from the processes' peers, one for each network namespace.
     holds: KVec<Hold>,
-    /// Through these memory comes to a destination's processes while they run: they must not be closed before, whoever dies.
+    /// The files through which post-copy delivers pages to the restored processes. They must stay open even if the
+    /// agent dies.
     kept: KVVec<FileRef>,
 }
 
@@ -144,7 +145,7 @@ impl Inner {
         self.members.iter().flat_map(|member| member.parks.iter())
     }
 
-    /// A task, numbered as the first process of the session.
+    /// Returns `task` reporting PIDs in the namespace of the session's first process.
     fn numbered(&self, task: Task) -> Task {
         match self.members.first() {
             Some(first) => task.numbered_with(&first.leader),
@@ -152,7 +153,7 @@ impl Inner {
         }
     }
 
-    /// The process that the task leads.
+    /// Returns the member that `leader` leads.
     pub(crate) fn member(&self, leader: &Task) -> Result<&Member, Failure> {
         self.members
             .iter()
@@ -165,7 +166,7 @@ impl Inner {
             })
     }
 
-    /// The frozen process that the task leads.
+    /// Returns the member that `leader` leads, which must be frozen.
     pub(crate) fn frozen(&self, leader: &Task) -> Result<&Member, Failure> {
         let member = self.member(leader)?;
         if member.is_frozen() {
@@ -178,7 +179,7 @@ impl Inner {
         }
     }
 
-    /// The same, to be changed.
+    /// The mutable form of [`Self::frozen`].
     pub(crate) fn frozen_mut(&mut self, leader: &Task) -> Result<&mut Member, Failure> {
         self.frozen(leader)?;
         let mut members = self.members.iter_mut();
@@ -187,7 +188,7 @@ impl Inner {
             .ok_or(ESRCH)?)
     }
 
-    /// What `event` asks for, or why it is refused.
+    /// Returns the next state and the action for `event`, or why it is refused.
     fn ask(&self, event: Event) -> Result<(core_session::Session, Action), Failure> {
         self.core.on(event).map_err(|refused| {
             let errno = if refused == Refused::Ended {
@@ -208,12 +209,12 @@ pub(crate) struct Session {
     pub(crate) role: Role,
     /// Port ID of the owner's socket, 0 for none.
     owner: AtomicU32,
-    /// Pages that have come for its vessels, by all streams.
+    /// Pages received for its vessels, over all streams.
     pub(crate) received: AtomicU64,
     #[pin]
     pub(crate) inner: Mutex<Inner>,
-    /// The leaders of processes that it has or is about to freeze, by their addresses. Other sessions look here, so this is never
-    /// locked for long.
+    /// Addresses of the leaders of the processes that it has frozen or is about to freeze. Other sessions read this, so
+    /// the lock is only held briefly.
     #[pin]
     claims: Mutex<KVVec<usize>>,
     _module: ModuleRef,
@@ -293,15 +294,15 @@ impl Session {
         });
     }
 
-    /// Does what a transition asks for, and takes it.
+    /// Performs the action of a transition and enters its state.
     fn apply(&self, inner: &mut Inner, next: core_session::Session, action: Action) {
         match action {
             Action::Release => {
                 let silence = inner.holds.iter().map(Hold::age).max().unwrap_or(0);
                 inner.holds.iter().for_each(Hold::end);
-                // First: programs can do nothing with a connection that is under repair.
+                // Before the thaw: a connection in `TCP_REPAIR` mode is unusable.
                 inner.moving.iter().for_each(|one| one.wake(silence));
-                // What a program closes from here on is closed.
+                // Drop our references, so that a `close` by the program takes effect.
                 inner.moving.clear();
                 trace::release(inner.parks());
             }
@@ -333,7 +334,7 @@ impl Session {
         }
     }
 
-    /// Tells who listens how far the session is. A listener that hears nothing for lack of memory can still ask.
+    /// Multicasts the session's state. A listener that misses the event for lack of memory can still query it.
     fn announce(&self, inner: &Inner) {
         let pid = inner
             .members
@@ -354,7 +355,7 @@ impl Session {
         Ok(())
     }
 
-    /// Freezes processes into the session, those that it has not frozen yet. Returns the number of threads.
+    /// Freezes those of the processes that the session has not frozen yet. Returns the number of threads.
     pub(crate) fn freeze(&self, leaders: KVVec<Task>, milliseconds: u32) -> Result<usize, Failure> {
         let mut inner = self.inner.lock();
         let (next, action) = inner.ask(Event::Freeze)?;
@@ -378,7 +379,7 @@ impl Session {
         Ok(())
     }
 
-    /// Whether a process runs whose memory is to be sent. Fails for one that is none of the migration's.
+    /// Returns whether a process whose memory is to be sent is running. Fails if it is not part of the migration.
     pub(crate) fn is_running(&self, leader: &Task) -> Result<bool, Failure> {
         let member = self.inner.lock().member(leader).map(Member::is_frozen);
         let owner = self.owner.load(Ordering::Relaxed);
@@ -389,7 +390,7 @@ impl Session {
         }
     }
 
-    /// Freezes processes that are claimed, and makes them members.
+    /// Freezes claimed processes and makes them members.
     fn park(
         &self,
         inner: &mut Inner,
@@ -411,7 +412,7 @@ impl Session {
             }
             subjects.push(Subject::new(leader), GFP_KERNEL)?;
         }
-        // A tracer lets go on what it traces: it has to be frozen with it, not before.
+        // A tracer resumes its tracees when it is released, so they have to be frozen together.
         let is_traced = |subject: &Subject| -> Result<bool> {
             Ok(subject.leader.threads()?.iter().any(Task::is_traced))
         };
@@ -425,7 +426,7 @@ impl Session {
                 break;
             }
         }
-        // Room first, so that nothing fails once the processes are frozen.
+        // Reserve first, so that nothing fails once the processes are frozen.
         inner.members.reserve(subjects.len(), GFP_KERNEL)?;
         freeze::freeze(&mut subjects, milliseconds)?;
         if self.role == Role::Destination {
@@ -433,7 +434,7 @@ impl Session {
         }
         let mut threads = 0usize;
         for subject in subjects {
-            // One that has ended is none any more.
+            // It has exited.
             if subject.parks.is_empty() {
                 continue;
             }
@@ -462,20 +463,21 @@ impl Session {
             }
         }
         if self.role == Role::Source {
-            // One that has ended since it was frozen before.
+            // Drop members that have exited since an earlier freeze.
             inner.members.retain(|member| member.is_frozen());
         }
         Ok(threads)
     }
 
-    /// Describes all processes of the session, which are those that `leaders` lead.
+    /// Captures all processes of the session, which must be exactly those that `leaders` lead.
     pub(crate) fn capture(&self, leaders: &[Task]) -> Result<KVVec<u8>, Failure> {
         let mut inner = self.inner.lock();
-        // Those of an earlier capture would seem to be somebody else's as well, and nobody would wake them.
+        // References from an earlier capture would count as outside holders, and nobody would resume those sockets.
         inner.moving.iter().for_each(|one| one.wake(0));
         inner.moving.clear();
         for member in inner.members.iter_mut() {
-            // Before: a signal that comes in between is noticed at the commit, if it is not among the captured ones.
+            // Before the capture, so that a signal that arrives in between is either captured or detected at the
+            // commit.
             member.captured = Some(member.census()?);
         }
         let mut subjects: KVVec<capture::Subject<'_>> =
@@ -483,7 +485,7 @@ impl Session {
         for leader in leaders {
             let member = inner.frozen(leader)?;
             if subjects.iter().any(|(other, _)| *other == leader) {
-                return Err(Failure::new(EINVAL, format_args!("a process comes twice")));
+                return Err(Failure::new(EINVAL, format_args!("duplicate process")));
             }
             subjects.push((&member.leader, Some(&member.parks)), GFP_KERNEL)?;
         }
@@ -503,17 +505,18 @@ impl Session {
         Ok(records)
     }
 
-    /// Lets a frozen process make what notices who writes to its memory.
+    /// Makes a frozen process create a userfaultfd or write tracker for its mm.
     pub(crate) fn watch(&self, leader: &Task, watch: &Arc<Watch>) -> Result<(), Failure> {
         let inner = self.inner.lock();
         let member = inner.frozen(leader)?;
-        // Who is stopped by job control does nothing.
+        // A thread in a job-control stop cannot run an errand.
         let is_parked = |park: &&Arc<Park>| park.state() == ParkState::Parked;
         let park = member.parks.iter().find(is_parked).ok_or(EAGAIN)?;
         Ok(park.send_on(Errand::Watch(watch.clone()))?)
     }
 
-    /// Brings a socket behind a descriptor of the caller to the state that `records` say. A connection can be used after the thaw.
+    /// Restores the state in `records` into the caller's file descriptor `socket`. A connection becomes usable at the
+    /// thaw.
     pub(crate) fn reconnect(&self, socket: u32, records: &[u8]) -> Result<(), Failure> {
         let mut inner = self.inner.lock();
         if self.role != Role::Destination || inner.core.state != SessionState::Open {
@@ -526,15 +529,15 @@ impl Session {
         let Some(connection) = restore::socket(socket, records)? else {
             return Ok(());
         };
-        // Those that wait in one socket come one after the other.
+        // The connections of one accept queue arrive consecutively.
         match inner.moving.last().is_some_and(|last| last.is(&connection)) {
             true => Ok(()),
             false => Ok(inner.moving.push(connection, GFP_KERNEL)?),
         }
     }
 
-    /// Lets packets to and from these addresses be lost in the network of the caller until the session ends. On the source, what
-    /// belongs to connections that have begun still passes until they are captured.
+    /// Drops packets to and from these addresses in the caller's network namespace until the session ends. On the
+    /// source, packets of existing connections still pass until these are captured.
     pub(crate) fn hold_back(&self, addresses: &[[u8; 16]]) -> Result<(), Failure> {
         let mut inner = self.inner.lock();
         if !matches!(inner.core.state, SessionState::Open | SessionState::Frozen) {
@@ -546,7 +549,7 @@ impl Session {
         if inner.holds.len() >= MAX_HOLDS {
             return Err(Failure::new(
                 EBUSY,
-                format_args!("the session holds packets back in other networks already"),
+                format_args!("the session already blocks packets in other network namespaces"),
             ));
         }
         inner.holds.reserve(1, GFP_KERNEL)?;
@@ -557,8 +560,8 @@ impl Session {
         Ok(inner.holds.push(hold, GFP_KERNEL)?)
     }
 
-    /// Makes processes this session's. Fails if another one has any of them: one that job control has stopped would be frozen
-    /// for both, and live on twice.
+    /// Claims processes for this session. Fails if another session has any of them: a process in a job-control stop
+    /// would count as frozen for both, and be duplicated.
     fn claim(&self, leaders: &[Task]) -> Result<(), Failure> {
         table::with(|sessions| {
             for other in sessions.iter().filter(|other| other.id != self.id) {
@@ -580,17 +583,17 @@ impl Session {
         })
     }
 
-    /// Gives up claims to processes that are none of its members.
+    /// Drops the claims to processes that are not members.
     fn keep_claims(&self, inner: &Inner) {
         let mut claims = self.claims.lock();
         claims.clear();
         for member in inner.members.iter() {
-            // There is room: each was claimed.
+            // The capacity suffices: each member was claimed.
             let _ = claims.push_within_capacity(member.leader.key());
         }
     }
 
-    /// Gives a vessel to the session.
+    /// Adds a vessel to the session.
     pub(crate) fn add_vessel(&self, leader: Task, stub: Span) -> Result<(), Failure> {
         let mut inner = self.inner.lock();
         if self.role != Role::Destination || inner.core.state != SessionState::Open {
@@ -617,7 +620,7 @@ impl Session {
         Ok(())
     }
 
-    /// Gives threads of vessels, which are still being built, what others of them have.
+    /// Makes threads of vessels that are still being built share structures with each other.
     pub(crate) fn share(&self, records: &[u8]) -> Result<(), Failure> {
         let inner = self.inner.lock();
         if self.role != Role::Destination || inner.core.state != SessionState::Open {
@@ -629,7 +632,7 @@ impl Session {
         restore::share(records, |leader| inner.member(leader).map(|_| ()))
     }
 
-    /// Lets everything run: a source as if nothing had happened, a destination as the process that it has become.
+    /// Lets all processes run: a source as if nothing had happened, a destination as the restored process.
     pub(crate) fn thaw(&self) -> Result<(), Failure> {
         let mut inner = self.inner.lock();
         let event = match inner.kept.is_empty() {
@@ -646,7 +649,7 @@ impl Session {
         Ok(())
     }
 
-    /// Keeps an open file until the session ends. Returns its number.
+    /// Keeps a file open until the session ends. Returns its index.
     pub(crate) fn keep(&self, file: FileRef) -> Result<u32, Failure> {
         let mut inner = self.inner.lock();
         if self.role != Role::Destination || inner.kept.len() >= MAX_KEPT {
@@ -660,25 +663,25 @@ impl Session {
         Ok(number)
     }
 
-    /// A file that it keeps.
+    /// Returns the kept file with this index.
     pub(crate) fn kept(&self, number: u32) -> Result<FileRef, Failure> {
         let inner = self.inner.lock();
         let file = inner.kept.get(number as usize).cloned();
         file.ok_or_else(|| Failure::new(ENOENT, format_args!("the session keeps no such file")))
     }
 
-    /// Kills everything.
+    /// Kills all processes of the session.
     pub(crate) fn kill(&self) -> Result<(), Failure> {
         self.handle(Event::Kill)
     }
 
-    /// The point of no return. A process that was killed while it was frozen does not pass it, because it would live
-    /// again; nor does one that was sent a signal, because that would be lost.
+    /// The point of no return. Fails if a process was killed while it was frozen, because it would be revived, or was
+    /// sent a signal, because that would be lost.
     pub(crate) fn commit(&self) -> Result<(), Failure> {
         let mut inner = self.inner.lock();
         let (next, action) = inner.ask(Event::Commit)?;
         for member in inner.members.iter() {
-            // After a freeze that has failed, those that were frozen before may run again.
+            // After a failed freeze, processes that were frozen earlier may be running again.
             if !member.is_frozen() {
                 return Err(Failure::new(
                     EBUSY,
@@ -708,7 +711,7 @@ impl Session {
         Ok(())
     }
 
-    /// The socket `port` was closed.
+    /// Handles the release of the socket `port`.
     pub(crate) fn owner_gone(port: u32) {
         scope::forget(port);
         // One at a time, so that nothing has to be allocated: this cannot fail.

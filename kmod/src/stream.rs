@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Page frames between the memory of frozen processes and a socket ([`pmig_wire::pages`]).
+//! Streams page frames between the memory of a process and a socket ([`pmig_wire::pages`]).
 
 use crate::kx::fault;
 use crate::kx::mm::Mapping;
@@ -23,7 +23,7 @@ use pmig_wire::PAGE_SIZE;
 use zerocopy::FromZeros;
 use zerocopy::IntoBytes;
 
-/// What a stream carried.
+/// The totals of a stream.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Counts {
     pub(crate) pages: u64,
@@ -31,19 +31,19 @@ pub(crate) struct Counts {
     pub(crate) bytes: u64,
 }
 
-/// Which pages of a mapping are to be sent.
+/// Which pages of a VMA are sent.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Content {
-    /// What was written: the rest is zero.
+    /// Pages that are not all zeros.
     Anonymous,
-    /// What was written, zeros too: the rest is the file's.
+    /// Copy-on-write pages, even if all zeros. The rest comes from the file.
     PrivateFile,
-    /// What was written to huge pages of this size, a power of two, and the beginning of each: a page of zeros is one of
-    /// the program's share too.
+    /// Huge pages of this page shift: their nonzero subpages, and always the first subpage, because even a zeroed huge
+    /// page is allocated to the process.
     Huge(u8),
-    /// All that is there.
+    /// All present pages that are not all zeros.
     SharedAnonymous,
-    /// The same, zeros too: they may have been something else when they were sent before.
+    /// All present pages, even if all zeros: an earlier round may have sent other contents.
     Whole,
 }
 
@@ -104,12 +104,12 @@ fn send_batch(
     Ok(())
 }
 
-/// What a device may still write to, has to be sent again.
+/// Marks pinned pages dirty, because DMA may still write to them and they have to be sent again.
 fn touch_pinned(mm: &Mm, batch: &PageBatch, start: u64) -> Result {
     for index in 0..batch.len() {
         let address = start.saturating_add((index as u64).saturating_mul(PAGE_SIZE));
         match batch.is_pinned(index).then(|| pages::touch(mm, address)) {
-            // It is not there any more.
+            // It was unmapped meanwhile.
             Some(Err(error)) if error != EFAULT => return Err(error),
             _ => {}
         }
@@ -133,7 +133,7 @@ fn send_range(
             let count = end.saturating_sub(address) / PAGE_SIZE;
             let count = usize::try_from(count).unwrap_or(usize::MAX);
             let taken = match batch.take(mm, address, count) {
-                // It is not there any more.
+                // It was unmapped meanwhile.
                 Err(error) if error == EFAULT && content == Content::Whole => 0,
                 taken => taken?,
             };
@@ -143,7 +143,7 @@ fn send_range(
             address = address.saturating_add((taken as u64).saturating_mul(PAGE_SIZE));
         }
         if batch.len() == 0 {
-            // A hole, or the page of zeros.
+            // A hole, or the shared zero page.
             address = address.saturating_add(PAGE_SIZE);
             continue;
         }
@@ -157,7 +157,8 @@ fn send_range(
     Ok(())
 }
 
-/// Sends the pages in `ranges` that have content, and the end of the stream if it is the `last`. The process may run.
+/// Sends the pages in `ranges` that have content, and then the end marker if `last` is set. `runs` says that the
+/// process is running.
 pub(crate) fn send(
     mm: &Mm,
     socket: &Socket,
@@ -196,8 +197,8 @@ pub(crate) fn send(
     Ok(counts)
 }
 
-/// Fills memory with the frames that arrive, until the stream ends. Nothing is written into `stub`. Pages are counted in
-/// `received` before they take memory, and it fails if that gets above `most`.
+/// Writes the arriving frames into `mm` until the stream ends. Nothing is written into `stub`. Pages are added to
+/// `received` before they are allocated; fails if that exceeds `most`.
 pub(crate) fn receive(
     mm: &Mm,
     socket: &Socket,
@@ -209,9 +210,9 @@ pub(crate) fn receive(
     let mut batch = PageBatch::new(Access::Write)?;
     loop {
         let mut header = PageHeader::new_zeroed();
-        socket
-            .receive(header.as_mut_bytes())
-            .map_err(|errno| Failure::new(errno, format_args!("the page stream broke off")))?;
+        socket.receive(header.as_mut_bytes()).map_err(|errno| {
+            Failure::new(errno, format_args!("the page stream was interrupted"))
+        })?;
         counts.bytes = counts.bytes.saturating_add(size_of::<PageHeader>() as u64);
         let span = validate::page_header(&header, stub)
             .map_err(|reason| Failure::new(EBADMSG, format_args!("{}", reason.message())))?;
@@ -240,9 +241,9 @@ pub(crate) fn receive(
         }
         fault::point(format_args!("receiving pages"))?;
         batch.prepare()?;
-        socket
-            .receive_pages(&batch)
-            .map_err(|errno| Failure::new(errno, format_args!("the page stream broke off")))?;
+        socket.receive_pages(&batch).map_err(|errno| {
+            Failure::new(errno, format_args!("the page stream was interrupted"))
+        })?;
         counts.pages = counts.pages.saturating_add(pages as u64);
         counts.bytes = counts.bytes.saturating_add(bytes);
     }

@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Lets frozen processes run whose tracers are frozen with them, so that a tracer finds each of its tracees where it left it.
+//! Thaws processes that were frozen together with their tracers, so that a tracer finds each tracee where it left it.
 //!
-//! Some tracees have to come to a stop, or into a call, before their tracers run: see [`Goal`]. On their way they stop where
-//! the kernel stops them; the tracer does not hear of that, and it is this module that lets them go on. All of them
-//! are there before the first tracer runs, and before the first one goes on that was in a call. What happens from then on, the
-//! tracer hears of as always.
+//! Some tracees must reach a ptrace stop, or reenter a system call, before their tracers run: see [`Goal`]. On the way
+//! they pass through other ptrace stops, which are hidden from the tracer; this module resumes them. All reach their
+//! goals before the first tracer runs, and before the first interrupted system call continues. From then on the tracer
+//! is notified as usual.
 
 use crate::kx::park::Held;
 use crate::kx::park::Park;
@@ -26,20 +26,20 @@ use kernel::time::Msecs;
 use pmig_wire::signal::SIGINFO_SIZE;
 use pmig_wire::trace::Stop;
 
-/// How long tracees may take to come to their stops, nanoseconds: they have no more to do than to begin a call.
-const PATIENCE: i64 = 5_000_000_000;
+/// How long tracees may take to reach their stops, in nanoseconds. They only have to enter a system call.
+const STOP_TIMEOUT: i64 = 5_000_000_000;
 
-/// Positions in the general registers (arch/x86/include/asm/user_64.h).
+/// Indices into the general registers (arch/x86/include/asm/user_64.h).
 const RAX: usize = 10;
 const ORIG_RAX: usize = 15;
 const RIP: usize = 16;
 
-/// What no system call has as its number.
-const NO_CALL: u64 = u64::MAX;
+/// An invalid system call number.
+const NO_SYSCALL: u64 = u64::MAX;
 
 const ALL: u64 = u64::MAX;
 
-/// Whether a thread that is frozen can be left where it is, and so be moved.
+/// Returns whether a frozen thread is in a ptrace state that can be migrated.
 pub(crate) fn is_settled(park: &Park) -> bool {
     match trace::look(park.task()) {
         None => true,
@@ -49,16 +49,16 @@ pub(crate) fn is_settled(park: &Park) -> bool {
 
 /// Lets all of `parks` run.
 pub(crate) fn release<'a>(parks: impl Iterator<Item = &'a Arc<Park>> + Clone) {
-    travel(&parks);
-    // Tracees before their tracers: none of their works may interrupt a call that a tracer lets them make.
+    reach_goals(&parks);
+    // Tracees before their tracers, so that no task work interrupts a system call that a tracer lets them make.
     let depths = parks.clone().map(|park| park.task().trace_depth());
     for depth in (0..=depths.max().unwrap_or(0)).rev() {
         let is_next = |park: &&'a Arc<Park>| park.task().trace_depth() >= depth;
-        parks.clone().filter(is_next).for_each(|park| go_on(park));
+        parks.clone().filter(is_next).for_each(|park| resume(park));
     }
 }
 
-fn go_on(park: &Park) {
+fn resume(park: &Park) {
     park.dismiss();
     match park.trip.stage() {
         Stage::Ready => {
@@ -66,38 +66,38 @@ fn go_on(park: &Park) {
             park.release();
         }
         Stage::Waiting => enter_call(park),
-        // Whoever has travelled has been released for that.
+        // Already released to reach its goal.
         Stage::Moving | Stage::Done => {}
     }
 }
 
-/// Brings tracees to where they have to be.
-fn travel<'a>(parks: &(impl Iterator<Item = &'a Arc<Park>> + Clone)) {
+/// Brings tracees to their goals.
+fn reach_goals<'a>(parks: &(impl Iterator<Item = &'a Arc<Park>> + Clone)) {
     const ARRIVAL: Msecs = 1000;
     const PAUSE: Msecs = 1;
     let latest = time::monotonic().saturating_add(i64::from(ARRIVAL).saturating_mul(1_000_000));
     for park in parks.clone().filter(|park| park.task().is_traced()) {
-        // A freeze that was given up may have interrupted its call just now.
+        // An aborted freeze may have just interrupted its system call.
         if park.state() == ParkState::Queued && time::monotonic() < latest {
             let _ = park.wait_parked(ARRIVAL);
         }
     }
-    let travellers = || {
+    let with_goals = || {
         let all = parks.clone().filter(|park| park.task().is_traced());
         all.filter(|park| park.trip.goal() != Goal::None && park.trip.stage() != Stage::Done)
     };
-    if travellers().next().is_none() {
+    if with_goals().next().is_none() {
         return;
     }
-    for park in travellers() {
+    for park in with_goals() {
         let all = parks.clone().map(|park| &**park);
-        // If a tracer ended now, what it traces would go on from wherever it is.
+        // If the tracer exited here, its tracees would resume from an intermediate state.
         if trace::park_of_tracer(park.task(), all).is_some_and(|tracer| !tracer.detain()) {
             park.trip.set_goal(Goal::None, None);
         }
     }
-    hush(travellers(), parks, true);
-    for park in travellers() {
+    set_quiet(with_goals(), parks, true);
+    for park in with_goals() {
         let stage = match park.hold().and_then(|held| depart(park, &held)) {
             Ok(()) => Stage::Moving,
             Err(_) => Stage::Ready,
@@ -107,10 +107,10 @@ fn travel<'a>(parks: &(impl Iterator<Item = &'a Arc<Park>> + Clone)) {
             park.release();
         }
     }
-    let deadline = time::monotonic().saturating_add(PATIENCE);
+    let deadline = time::monotonic().saturating_add(STOP_TIMEOUT);
     loop {
         let mut is_over = true;
-        for park in travellers().filter(|park| park.trip.stage() == Stage::Moving) {
+        for park in with_goals().filter(|park| park.trip.stage() == Stage::Moving) {
             if park.state() == ParkState::Dead {
                 park.trip.set_stage(Stage::Done);
             } else {
@@ -122,20 +122,20 @@ fn travel<'a>(parks: &(impl Iterator<Item = &'a Arc<Park>> + Clone)) {
             break;
         }
         if time::monotonic() >= deadline {
-            pr_warn!("a traced thread has not come to where its tracer expects it\n");
+            pr_warn!("a traced thread did not reach the stop that its tracer expects\n");
             break;
         }
         time::sleep(PAUSE);
     }
-    hush(
+    set_quiet(
         parks.clone().filter(|park| park.task().is_traced()),
         parks,
         false,
     );
 }
 
-/// Lets the tracers of `tracees` hear of no stops, or of all again.
-fn hush<'a>(
+/// Suppresses or restores the stop notifications to the tracers of `tracees`.
+fn set_quiet<'a>(
     tracees: impl Iterator<Item = &'a Arc<Park>>,
     parks: &(impl Iterator<Item = &'a Arc<Park>> + Clone),
     quiet: bool,
@@ -145,7 +145,7 @@ fn hush<'a>(
         let Some(tracer) = trace::park_of_tracer(tracee.task(), all) else {
             continue;
         };
-        // One that is traced itself may have been released, and be in a stop of its own.
+        // A tracer that is itself traced may have been released, and be in a stop of its own.
         match quiet {
             true => tracer.trip.quiet(tracer.task()),
             false => tracer.trip.unquiet(tracer.task()),
@@ -153,12 +153,12 @@ fn hush<'a>(
     }
 }
 
-/// Prepares a parked tracee for its way, or leaves it as it is.
+/// Prepares a parked tracee to reach its goal. On failure its signal masks are put back.
 fn depart(park: &Park, held: &Held<'_>) -> Result {
     let masks = signal::masks(held);
     park.trip.keep_masks(masks);
     prepare(&park.trip, held, masks).inspect_err(|_| {
-        pr_warn!("a traced thread cannot be brought to where its tracer expects it\n");
+        pr_warn!("a traced thread cannot be brought to the stop that its tracer expects\n");
         trace::set_masks_of(held, masks);
     })
 }
@@ -174,8 +174,8 @@ fn prepare(trip: &Trip, held: &Held<'_>, masks: Masks) -> Result {
         let mut start = registers;
         for (place, value) in [
             (RIP, gate.ok_or(EINVAL)?),
-            (RAX, NO_CALL),
-            (ORIG_RAX, NO_CALL),
+            (RAX, NO_SYSCALL),
+            (ORIG_RAX, NO_SYSCALL),
         ] {
             *start.get_mut(place).ok_or(EINVAL)? = value;
         }
@@ -184,7 +184,8 @@ fn prepare(trip: &Trip, held: &Held<'_>, masks: Masks) -> Result {
         trace::suspend_dispatch(held, trip);
     }
     if goal == Goal::Signal {
-        // Any will do: what it is to be is set when it is there. This one comes before all others.
+        // Any signal will do, since the real siginfo is set in the stop. A synchronous one is delivered before all
+        // others.
         let signal = Waiting {
             shared: false,
             info: trap(),
@@ -196,7 +197,7 @@ fn prepare(trip: &Trip, held: &Held<'_>, masks: Masks) -> Result {
         trace::request_stop(held)?;
     }
     let on_the_way = match goal {
-        // It restarts the call, which brings back the mask from before the call.
+        // It restarts the system call, which restores the saved signal mask.
         Goal::Again => Masks {
             blocked: ALL,
             saved: ALL,
@@ -216,7 +217,7 @@ fn blocked(mask: u64) -> Masks {
     }
 }
 
-/// A `SIGTRAP` as of a breakpoint.
+/// Returns the siginfo of a breakpoint `SIGTRAP`.
 fn trap() -> [u8; SIGINFO_SIZE] {
     const TRAP_BRKPT: u8 = 1;
     let mut info = [0; SIGINFO_SIZE];
@@ -228,7 +229,7 @@ fn trap() -> [u8; SIGINFO_SIZE] {
     info
 }
 
-/// Lets a tracee that has stopped go on, unless it is where it has to be.
+/// Resumes a tracee from an intermediate stop, or finishes it at its goal.
 fn step(park: &Park) {
     let trip = &park.trip;
     let at = match trace::stop(park.task()) {
@@ -248,7 +249,7 @@ fn step(park: &Park) {
             stopped.resume();
         }
         (Goal::Seccomp, Stop::Entry) => {
-            // The filters are to see the call itself.
+            // The filters must see the real system call.
             set_registers(trip, &stopped);
             stopped.resume();
         }
@@ -262,13 +263,13 @@ fn step(park: &Park) {
             arrive(park, &stopped);
         }
         _ => {
-            pr_warn!("a traced thread has stopped where nobody expects it\n");
+            pr_warn!("a traced thread is in an unexpected stop\n");
             trip.set_stage(Stage::Done);
         }
     }
 }
 
-/// Gives a tracee that has stopped the registers that it has to have.
+/// Sets the saved registers of a tracee in a stop.
 fn set_registers(trip: &Trip, stopped: &Stopped<'_>) {
     let result = trip.with_scene(|scene| trace::set_registers_stopped(stopped, &scene.registers));
     if result.is_some_and(|result| result.is_err()) {
@@ -276,7 +277,7 @@ fn set_registers(trip: &Trip, stopped: &Stopped<'_>) {
     }
 }
 
-/// Makes the stop that a tracee has come to the one that it had.
+/// Makes the stop that a tracee has reached look like its original one.
 fn arrive(park: &Park, stopped: &Stopped<'_>) {
     let trip = &park.trip;
     if trip.goal().is_in_call() {
@@ -293,11 +294,11 @@ fn arrive(park: &Park, stopped: &Stopped<'_>) {
     trip.set_stage(Stage::Done);
 }
 
-/// Lets a tracee go on with the call that the freeze has interrupted.
+/// Lets a tracee restart the system call that the freeze interrupted.
 fn enter_call(park: &Park) {
     let masks = park.trip.masks();
     if let Some(stopped) = Stopped::hold(park.task()) {
-        // The call sets its own mask anew, if it has one.
+        // The system call installs its temporary mask again, if it has one.
         stopped.set_masks(Masks {
             blocked: if masks.restore {
                 masks.saved

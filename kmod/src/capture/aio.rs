@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Asynchronous I/O: the contexts of a process, and the results that nobody has taken.
+//! Captures the AIO contexts of a process and their unconsumed completion events.
 
 use super::Records;
-use super::LOOKS;
+use super::MAX_POLLS;
 use crate::kx::aio;
 use crate::kx::aio::Facts;
 use crate::kx::mm::Mm;
@@ -19,24 +19,24 @@ use pmig_wire::aio::AIO_PIECE;
 use zerocopy::little_endian::U32;
 use zerocopy::little_endian::U64;
 
-/// The first context at `*index` or behind it, when its requests are done, and whether they are. Those of files that a running
-/// process has may go on: they will end while it is frozen.
+/// Waits for the requests of the first context at or after `*index`. Returns the context, and whether it is still busy.
+/// Disk I/O of a running process is not waited for: it completes during the freeze.
 fn settled(
     mm: &Mm,
     index: &mut u32,
     is_frozen: bool,
     patience: &Patience,
 ) -> Option<(Facts, bool)> {
-    let mut looks = 0u32;
+    let mut polls = 0u32;
     loop {
         let facts = aio::next(mm, index)?;
         let is_busy = facts.waits || (is_frozen && facts.busy != 0);
-        // What waits for something else than a disk may wait forever.
-        let is_hopeless = facts.waits && looks >= LOOKS;
+        // A request that waits for something other than disk I/O may never complete.
+        let is_hopeless = facts.waits && polls >= MAX_POLLS;
         if !is_busy || is_hopeless || !patience.wait() {
             return Some((facts, is_busy));
         }
-        looks = looks.saturating_add(1);
+        polls = polls.saturating_add(1);
     }
 }
 
@@ -65,7 +65,7 @@ fn events(records: &mut Records, mm: &Mm, index: u32, one: &AioContext) -> Resul
     Ok(())
 }
 
-/// Describes all contexts, and the results in their rings if the process is frozen.
+/// Captures all contexts, and the events in their rings if the process is frozen.
 pub(super) fn capture(
     records: &mut Records,
     mm: &Mm,

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Threads that have not all that their processes have.
+//! Captures threads that have unshared their `files_struct`, `fs_struct` or semaphore undo list from their process.
 
 use super::files::Files;
 use super::Records;
@@ -11,12 +11,12 @@ use pmig_wire::thread::Apart;
 use zerocopy::little_endian::U32;
 use zerocopy::FromZeros;
 
-/// By addresses: who is the first to have what threads can have apart from each other. That is a TID, or a PID for what
-/// processes have, which is described with them.
+/// Maps the address of each such structure to its first user: a TID, or the PID for a process's own, which is captured
+/// with the process.
 pub(super) struct Owners(RBTree<usize, u32>);
 
 impl Owners {
-    /// What these processes have.
+    /// Collects the structures of these processes.
     pub(super) fn of(leaders: &[&Task]) -> Result<Self> {
         let mut owners = RBTree::new();
         for leader in leaders.iter().rev() {
@@ -28,12 +28,12 @@ impl Owners {
         Ok(Self(owners))
     }
 
-    /// Who has what is at this address, 0 for a stranger.
+    /// Returns the first user of the structure at `address`, or 0 if it is outside the captured processes.
     pub(super) fn find(&self, address: usize) -> u32 {
         self.0.get(&address).copied().unwrap_or(0)
     }
 
-    /// Who has what the thread `tid` has there, which may be itself.
+    /// Returns the first user of the structure at `address`, making that `tid` if there is none yet.
     fn find_or_add(&mut self, address: usize, tid: u32) -> Result<u32> {
         match self.find(address) {
             0 => {
@@ -45,8 +45,8 @@ impl Owners {
     }
 }
 
-/// Describes what they have instead, each of it with its first thread. `threads` are those of the process, `first` is the first
-/// one alive.
+/// Captures each unshared structure with the first thread that uses it. `threads` are those of the process, and `first`
+/// is its first live thread.
 pub(super) fn capture(
     records: &mut Records,
     first: &Task,
@@ -61,7 +61,7 @@ pub(super) fn capture(
         }
         let (tid, own) = (thread.own_tid(), thread.tables());
         let mut owner = |own: usize, common: usize| match own {
-            // It gets a list of its own when there is something to undo.
+            // It gets its own undo list once it has something to undo.
             0 => Ok(tid),
             own if own == common => Ok(0),
             own => owners.find_or_add(own, tid),

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Login UIDs and audit sessions.
+//! Captures login UIDs and audit session IDs.
 
 use super::Records;
 use crate::kx::audit;
@@ -10,7 +10,7 @@ use kernel::prelude::*;
 use pmig_wire::membership::Login;
 use zerocopy::FromZeros;
 
-/// Describes those of all threads and zombies.
+/// Captures them for all threads and zombies.
 pub(super) fn capture(records: &mut Records, leaders: &[&Task], kin: &Kin<'_>) -> Result {
     for leader in leaders {
         describe(records, &leader.threads()?)?;

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Maps of BPF that the processes have open or mapped. What is in them, the agent reads.
+//! Captures the attributes of open or mapped BPF maps. The agent reads their contents.
 
 use super::files::Files;
 use super::Records;
@@ -11,7 +11,7 @@ use pmig_wire::bpf::BPF_FROZEN;
 use pmig_wire::bpf::BPF_SPECIAL;
 use zerocopy::little_endian::U32;
 
-/// Describes each map once.
+/// Captures each map once.
 pub(super) fn capture(records: &mut Records, files: &Files) -> Result {
     let mut seen: KVVec<usize> = KVVec::new();
     for (id, file) in files.all() {

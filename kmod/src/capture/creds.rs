@@ -1,15 +1,15 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Credentials: the leader's, and those of threads that differ.
+//! Captures the credentials of the leader, and of threads whose credentials differ.
 
 use super::Records;
 use crate::kx::task::Task;
 use kernel::prelude::*;
 use zerocopy::IntoBytes;
 
-/// Describes the credentials of all threads.
+/// Captures the credentials of all threads.
 ///
-/// Threads share one structure until one of them changes its own; after that it may still say the same.
+/// Threads share one `struct cred` until one of them changes its own, which may then still have equal contents.
 pub(super) fn capture(records: &mut Records, leader: &Task) -> Result {
     let (first, groups) = leader.credentials()?;
     records.add_with_tail(&first, groups.as_slice().as_bytes())?;

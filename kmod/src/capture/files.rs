@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Open files: which there are, what they are, who else holds them.
+//! Captures open files: their file descriptors, their attributes, and whether other processes hold them.
 
 use super::Records;
 use crate::kx::aio;
@@ -33,8 +33,8 @@ use zerocopy::little_endian::U32;
 use zerocopy::little_endian::U64;
 use zerocopy::FromZeros;
 
-/// Identity of the first directory that is no open file; open files count from 1.
-const FIRST_PLACE: u32 = 0x8000_0000;
+/// The ID of the first working or root directory. Open files count from 1.
+const FIRST_DIRECTORY: u32 = 0x8000_0000;
 
 /// `TMPFS_MAGIC` (include/uapi/linux/magic.h).
 const TMPFS: u64 = 0x0102_1994;
@@ -42,25 +42,26 @@ const TMPFS: u64 = 0x0102_1994;
 /// `FMODE_WRITER` (include/linux/fs.h).
 const FMODE_WRITER: u32 = 1 << 16;
 
-/// The longest path that a record carries, bytes.
+/// Maximum path length in a record, in bytes.
 const MAX_PATH: usize = 4096;
 
-/// An open file that was come across.
+/// An open file that was found.
 struct Known {
     file: FileRef,
-    /// How many descriptors and mappings of the processes hold it.
+    /// How many file descriptors and mappings of the processes hold it.
     held: usize,
     is_descriptor: bool,
-    /// How many references the calls of those processes may hold that have a descriptor of it.
+    /// How many references the system calls of processes with a file descriptor of it may hold.
     calls: usize,
-    /// The last process whose calls were counted.
+    /// The last process whose system calls were counted.
     counted: usize,
-    /// The place of the first process that has a descriptor of it.
+    /// The index of the first process that has a file descriptor of it.
     holder: usize,
 }
 
 impl Known {
-    /// References that no descriptor or mapping of the processes explains. While the processes run, their calls hold some.
+    /// Returns the references that no file descriptor or mapping of the processes explains. System calls of running
+    /// processes hold some.
     fn excess(&self) -> usize {
         // One reference is the collection's own.
         let others = self.file.references().saturating_sub(self.held);
@@ -68,19 +69,19 @@ impl Known {
     }
 }
 
-/// A directory that is no open file.
-struct Place {
+/// A working or root directory.
+struct Directory {
     directory: DirectoryRef,
     id: u32,
 }
 
 /// Collects the open files of some processes.
 pub(super) struct Files {
-    /// The first thread alive of each process. The last one is being described.
+    /// The first live thread of each process. The last one is being captured.
     tasks: KVVec<Task>,
-    /// Threads that have descriptors of their own, each table once.
+    /// One thread for each unshared file descriptor table.
     apart: KVVec<Task>,
-    /// How many references the calls that the last one is in may hold.
+    /// How many references the system calls of the last process may hold.
     calls: usize,
     known: KVVec<Known>,
     ids: RBTree<usize, u32>,
@@ -88,10 +89,10 @@ pub(super) struct Files {
     objects: RBTree<usize, u32>,
     /// How many open files of each inode are known that count for [`FileRef::openers`].
     openers: RBTree<usize, u32>,
-    places: KVVec<Place>,
+    directories: KVVec<Directory>,
 }
 
-/// File systems whose files the kernel makes up as they are read (include/uapi/linux/magic.h).
+/// Pseudo file systems, whose contents the kernel generates on read (include/uapi/linux/magic.h).
 const KERNEL_FILE_SYSTEMS: [u64; 10] = [
     0x9fa0,      // proc
     0x6265_6572, // sysfs
@@ -107,12 +108,12 @@ const KERNEL_FILE_SYSTEMS: [u64; 10] = [
 const MQUEUE: u64 = 0x1980_0202;
 const PIDFS: u64 = 0x5049_4446;
 const PIPEFS: u64 = 0x5049_5045;
-/// `memfd_secret`: what nobody but the program can read.
+/// `memfd_secret`, which only the process itself can read.
 const SECRETMEM: u64 = 0x5345_434d;
 /// tmpfs and hugetlbfs.
 const MEMORY_FILE_SYSTEMS: [u64; 2] = [0x0102_1994, 0x9584_58f6];
 
-/// What an anonymous inode is, by the name that the kernel gave it.
+/// Anonymous inode kinds, by name.
 const ANONYMOUS: [(&[u8], FileKind); 12] = [
     (b"anon_inode:[eventpoll]", FileKind::Epoll),
     (b"anon_inode:[eventfd]", FileKind::Eventfd),
@@ -132,7 +133,7 @@ const ANONYMOUS: [(&[u8], FileKind); 12] = [
 const MEMORY_MAJOR: u64 = 1;
 const STATELESS_MINORS: [u64; 5] = [3, 5, 7, 8, 9];
 
-/// As include/uapi/linux/major.h and include/linux/miscdevice.h have them.
+/// From include/uapi/linux/major.h and include/linux/miscdevice.h.
 const MISC_MAJOR: u64 = 10;
 const TUN_MINOR: u64 = 200;
 
@@ -148,24 +149,25 @@ fn character_device(special: u64) -> FileKind {
     }
 }
 
-/// How the kernel calls shared anonymous memory, of ordinary pages and of huge ones (mm/shmem.c, include/linux/hugetlb.h).
+/// The file names of shared anonymous memory with ordinary and huge pages (mm/shmem.c, include/linux/hugetlb.h).
 const ANONYMOUS_MEMORY: [&[u8]; 2] = [b"/dev/zero", b"/anon_hugepage"];
 
-/// Whether the kernel made up the name of an unlinked file of tmpfs or hugetlbfs: it never had one (mm/memfd.c, ipc/shm.c).
+/// Returns whether an unlinked tmpfs or hugetlbfs file has a kernel-generated name, and so was never linked
+/// (mm/memfd.c, ipc/shm.c).
 fn is_nameless(name: &[u8]) -> bool {
     ANONYMOUS_MEMORY.contains(&name) || name.starts_with(b"/memfd:") || name.starts_with(b"/SYSV")
 }
 
 fn kind_of(attributes: &Attributes, name: &[u8], unlinked: bool, flags: u32) -> FileKind {
     if flags & bindings::O_PATH != 0 {
-        // What no path leads to is as little opened again as what the kernel makes up.
+        // Neither a file without a path nor one on a pseudo file system can be reopened.
         let is_nowhere = !name.is_empty() && !name.starts_with(b"/");
-        let is_made_up =
+        let is_pseudo =
             attributes.magic == MQUEUE || KERNEL_FILE_SYSTEMS.contains(&attributes.magic);
-        // A deleted file or directory is made again, together with its other open files.
+        // A deleted file or directory is recreated, together with its other open files.
         let is_deleted = unlinked && attributes.links == 0 && !is_nameless(name);
         return match attributes.mode & bindings::S_IFMT {
-            _ if is_nowhere || is_made_up => FileKind::Kernel,
+            _ if is_nowhere || is_pseudo => FileKind::Kernel,
             bindings::S_IFREG if is_deleted => FileKind::Regular,
             bindings::S_IFDIR if is_deleted => FileKind::Directory,
             _ => FileKind::Path,
@@ -244,8 +246,9 @@ fn flags_of(file: &FileRef) -> u32 {
     wire
 }
 
-/// Properties of a file whose name is gone. `outside` and `inside` count who holds this open file, and open files of this file.
-fn gone(known: &Known, attributes: &Attributes, outside: usize, inside: u32) -> u32 {
+/// Returns the flags of an unlinked file. `outside` counts other holders of this open file, and `inside` the processes'
+/// open files of the same dentry.
+fn unlinked_flags(known: &Known, attributes: &Attributes, outside: usize, inside: u32) -> u32 {
     let mut flags = 0;
     if known.file.is_linkable() {
         flags |= open::LINKABLE;
@@ -253,7 +256,7 @@ fn gone(known: &Known, attributes: &Attributes, outside: usize, inside: u32) -> 
     if attributes.links != 0 {
         flags |= open::NAMED_ELSEWHERE;
     }
-    // What nobody writes, such as a library that was replaced, may be read by anybody.
+    // A file that nobody writes, such as a replaced library, may be shared with other readers.
     let is_shared = outside != 0 || known.file.opened() > inside;
     if is_shared && known.file.has_writers() {
         flags |= open::CONTENT_SHARED;
@@ -277,7 +280,7 @@ fn empty_record(id: u32) -> File {
     record
 }
 
-/// What is said of a file that nothing can be found out about: the server of its file system may answer nobody but its own user
+/// Returns the record of a file whose attributes cannot be read: a FUSE server may answer only its own user
 /// (`fuse_allow_current_process()`, fs/fuse/dir.c).
 fn hidden_record(id: u32) -> File {
     let mut record = empty_record(id);
@@ -296,11 +299,11 @@ impl Files {
             ids: RBTree::new(),
             objects: RBTree::new(),
             openers: RBTree::new(),
-            places: KVVec::new(),
+            directories: KVVec::new(),
         }
     }
 
-    /// Goes on to the process whose first thread alive is `first`.
+    /// Moves on to the process whose first live thread is `first`.
     pub(super) fn enter(&mut self, first: &Task, is_frozen: bool) -> Result {
         self.calls = match is_frozen {
             true => 0,
@@ -309,8 +312,8 @@ impl Files {
         Ok(self.tasks.push(first.clone(), GFP_KERNEL)?)
     }
 
-    /// Makes an open file known. Identities of open files are their place in `known`, plus one.
-    fn know(&mut self, file: FileRef, held: usize, is_descriptor: bool) -> Result<u32> {
+    /// Adds an open file and returns its ID, which is its index in `known` plus one.
+    fn add(&mut self, file: FileRef, held: usize, is_descriptor: bool) -> Result<u32> {
         let key = file.key();
         let place = self.tasks.len().saturating_sub(1);
         let (calls, process) = match is_descriptor {
@@ -358,12 +361,12 @@ impl Files {
         Ok(id)
     }
 
-    /// Makes the file known that is on its way in a socket, or that an io_uring holds. Returns its identity.
+    /// Adds a file that is in flight in a socket or registered with an io_uring. Returns its ID.
     pub(super) fn held_by_kernel(&mut self, file: FileRef) -> Result<u32> {
-        self.know(file, 1, false)
+        self.add(file, 1, false)
     }
 
-    /// Whether a process has a descriptor of the open file with this identity.
+    /// Returns whether a process has a file descriptor of the open file with this ID.
     pub(super) fn has_descriptor(&self, id: u32) -> bool {
         let known = (id as usize)
             .checked_sub(1)
@@ -371,23 +374,23 @@ impl Files {
         known.is_some_and(|known| known.is_descriptor)
     }
 
-    /// The open file with this identity.
+    /// Returns the open file with this ID.
     pub(super) fn file(&self, id: u32) -> Option<&FileRef> {
         let known = self.known.get((id as usize).checked_sub(1)?)?;
         Some(&known.file)
     }
 
-    /// The identity of the open file at this address, 0 if it is not known.
+    /// Returns the ID of the open file at this address, or 0 if it is not known.
     pub(super) fn id_at(&self, key: usize) -> u32 {
         self.ids.get(&key).copied().unwrap_or(0)
     }
 
-    /// All open files that are known, with their identities.
+    /// Returns all known open files with their IDs.
     pub(super) fn all(&self) -> impl Iterator<Item = (u32, &FileRef)> {
         (1..).zip(self.known.iter().map(|known| &known.file))
     }
 
-    /// A process of those that were described.
+    /// Returns one of the captured processes.
     pub(super) fn any_task(&self) -> Option<&Task> {
         self.tasks.first()
     }
@@ -396,7 +399,7 @@ impl Files {
         self.known.get_mut((id as usize).checked_sub(1)?)
     }
 
-    /// Makes the file of a mapping known. Returns its identity and what it means for the mapping's flags.
+    /// Adds the file of a mapping. Returns its ID and the VMA flags that it implies.
     pub(super) fn mapped(&mut self, file: FileRef) -> Result<(u32, u64)> {
         let mut buffer = [0; 64];
         let flags = match file.name(&mut buffer) {
@@ -408,16 +411,16 @@ impl Files {
             }
             _ => 0,
         };
-        Ok((self.know(file, 1, false)?, flags))
+        Ok((self.add(file, 1, false)?, flags))
     }
 
-    /// Describes all descriptors that a thread has apart from its process.
+    /// Captures the unshared file descriptor table of a thread.
     pub(super) fn own_descriptors(&mut self, records: &mut Records, thread: &Task) -> Result {
         self.apart.push(thread.clone(), GFP_KERNEL)?;
         self.descriptors(records, thread)
     }
 
-    /// Describes all descriptors of `task`, and makes their files known.
+    /// Captures all file descriptors of `task`, and adds their files.
     pub(super) fn descriptors(&mut self, records: &mut Records, task: &Task) -> Result {
         let mut fd = 0;
         while let Some(file) = FileRef::next_of(task, &mut fd) {
@@ -426,7 +429,7 @@ impl Files {
             } else {
                 0
             };
-            let id = self.know(file, 1, true)?;
+            let id = self.add(file, 1, true)?;
             records.add(&Descriptor {
                 fd: U32::new(fd),
                 file: U32::new(id),
@@ -437,57 +440,59 @@ impl Files {
         Ok(())
     }
 
-    /// Counts the calls of the process for the descriptors of `task`, a thread of it, which are described with another one.
+    /// Counts the current process's system calls against the file descriptors of `task`, whose table is captured with
+    /// another task.
     pub(super) fn calls_of_sharer(&mut self, task: &Task) -> Result {
         let mut fd = 0;
         while let Some(file) = FileRef::next_of(task, &mut fd) {
-            self.know(file, 0, true)?;
+            self.add(file, 0, true)?;
             fd = fd.saturating_add(1);
         }
         Ok(())
     }
 
-    /// Makes the executable known.
+    /// Adds the executable and returns its ID.
     pub(super) fn executable(&mut self, mm: &Mm) -> Result<u32> {
         match mm.executable() {
-            Some(file) => self.know(file, 1, false),
+            Some(file) => self.add(file, 1, false),
             None => Ok(0),
         }
     }
 
-    fn place(&mut self, directory: Option<DirectoryRef>) -> Result<u32> {
+    fn add_directory(&mut self, directory: Option<DirectoryRef>) -> Result<u32> {
         let Some(directory) = directory else {
             return Ok(0);
         };
-        let id = FIRST_PLACE.saturating_add(u32::try_from(self.places.len()).unwrap_or(0));
-        self.places.push(Place { directory, id }, GFP_KERNEL)?;
+        let id = FIRST_DIRECTORY.saturating_add(u32::try_from(self.directories.len()).unwrap_or(0));
+        self.directories
+            .push(Directory { directory, id }, GFP_KERNEL)?;
         Ok(id)
     }
 
-    /// Makes the working directory of a thread known.
+    /// Adds the working directory of a thread and returns its ID.
     pub(super) fn working_directory(&mut self, thread: &Task) -> Result<u32> {
-        self.place(DirectoryRef::working(thread))
+        self.add_directory(DirectoryRef::working(thread))
     }
 
-    /// Makes the root directory of a thread known.
+    /// Adds the root directory of a thread and returns its ID.
     pub(super) fn root_directory(&mut self, thread: &Task) -> Result<u32> {
-        self.place(DirectoryRef::root(thread))
+        self.add_directory(DirectoryRef::root(thread))
     }
 
-    /// References to an open file that the processes do not hold themselves.
+    /// Returns the references to an open file that the processes do not hold themselves.
     fn outside(&self, known: &Known) -> usize {
-        // How often is looked for a moment in which no request of asynchronous I/O has just begun or ended.
-        const LOOKS: u32 = 50;
-        let mut looks = 0u32;
+        // How often to retry for a moment in which no AIO request has just started or completed.
+        const MAX_RETRIES: u32 = 50;
+        let mut retries = 0u32;
         let mut excess = known.excess();
-        while excess > known.calls && looks < LOOKS {
-            // Each holds the file that it reads or writes.
+        while excess > known.calls && retries < MAX_RETRIES {
+            // Each request holds a reference to its file.
             let requests = self.tasks.iter().filter_map(aio::requests);
             let Some(requests) = requests.reduce(usize::saturating_add) else {
                 return excess;
             };
             excess = known.excess().saturating_sub(requests);
-            looks = looks.saturating_add(1);
+            retries = retries.saturating_add(1);
         }
         if excess <= known.calls {
             0
@@ -496,13 +501,13 @@ impl Files {
         }
     }
 
-    /// The first thread alive of each process.
+    /// Returns the first live thread of each process.
     pub(super) fn firsts(&self) -> impl Iterator<Item = &Task> {
         self.tasks.iter()
     }
 
-    /// The open files that have a descriptor, with their identities, and whether others hold them too. A call that waits for
-    /// a terminal in `poll` holds two references (n_tty_poll() of drivers/tty/n_tty.c) and perhaps its own.
+    /// Returns the open files that have a file descriptor, with their IDs and whether other processes hold them too. A
+    /// `poll` on a terminal holds two references (n_tty_poll() of drivers/tty/n_tty.c), and possibly one of its own.
     pub(super) fn with_descriptors(&self) -> impl Iterator<Item = (u32, &FileRef, bool)> {
         let all = self.known.iter().zip(1..);
         all.filter(|(known, _)| known.is_descriptor)
@@ -515,13 +520,13 @@ impl Files {
             })
     }
 
-    /// Whether a file of tmpfs is open in other processes, through whichever name, while it is open for writing.
+    /// Returns whether a tmpfs file is open in other processes, through any name, while it is open for writing.
     fn is_written_with_others(&self, file: &FileRef) -> bool {
         let own = self.openers.get(&file.inode()).copied().unwrap_or(0);
         file.openers() > own && file.has_writers()
     }
 
-    /// Describes the locks of an open file that has no file descriptor. Returns false if they cannot move: it has a lease, or
+    /// Captures the locks of an open file that has no file descriptor. Returns false if they cannot move: it has a lease, or
     /// other processes hold the open file and so its locks.
     fn detached_locks(&self, records: &mut Records, id: u32, known: &Known) -> Result<bool> {
         let Some(locks) = lock::of_open_file(&known.file)? else {
@@ -559,12 +564,12 @@ impl Files {
         };
         let mut kind = kind_of(&attributes, name, unlinked, known.file.open_flags());
         if kind == FileKind::Regular && known.is_descriptor && known.file.is_internal() {
-            // Secret memory, and what else has no name that could lead to it.
+            // Secret memory, and other files that no path can reach.
             kind = FileKind::Other;
         }
         let queue = |task| QueueRef::of(&known.file, task);
         if kind == FileKind::MessageQueue && self.tasks.first().and_then(queue).is_none() {
-            // Opened by a path of the file system that shows the queues, or a directory of it, or of another namespace.
+            // Opened by path through a mqueue mount, a directory of that mount, or a queue of another IPC namespace.
             kind = FileKind::Kernel;
         }
         let is_named =
@@ -602,7 +607,7 @@ impl Files {
             record.special = U64::new(pipe.capacity);
             outside = outside.saturating_add(pipe.files.saturating_sub(inside) as usize);
         } else if let Some(map) = MapRef::of(&known.file) {
-            // Programs and pins hold it as well, without an open file.
+            // BPF programs and pins also hold references, without an open file.
             let map = map.facts();
             record.special = U64::new(map.id.into());
             let references = usize::try_from(map.references).unwrap_or(usize::MAX);
@@ -615,21 +620,21 @@ impl Files {
             if name.starts_with(MEMFD) && known.file.mode() & FMODE_WRITER != 0 {
                 record.special = U64::new(MEMFD_WRITER);
             }
-            // Others may have opened it again through procfs.
+            // Other processes may have reopened it through procfs.
             outside = outside.saturating_add(known.file.opened().saturating_sub(inside) as usize);
         } else if kind == FileKind::MessageQueue {
-            // Its name holds it as well, and while the processes run, so do calls that open it.
+            // Its name holds a reference too, and so do `mq_open` calls of running processes.
             let calls = u32::try_from(known.calls).unwrap_or(u32::MAX);
             let own = inside.saturating_add(u32::from(!unlinked));
             let own = own.saturating_add(calls);
             outside = outside.saturating_add(known.file.opened().saturating_sub(own) as usize);
         } else if kind == FileKind::Regular && unlinked {
-            flags |= gone(known, &attributes, outside, inside);
+            flags |= unlinked_flags(known, &attributes, outside, inside);
             if attributes.magic == TMPFS && self.is_written_with_others(&known.file) {
                 flags |= open::CONTENT_SHARED;
             }
         } else if kind == FileKind::Regular && attributes.magic == TMPFS {
-            // Such a file system holds each name itself, as it is nowhere else. A copy would not have the other names.
+            // tmpfs holds a reference to each dentry itself. A copy would lack the other hard links.
             let is_shared = known.file.opened() > inside.saturating_add(1) || attributes.links > 1;
             if (is_shared && known.file.has_writers()) || self.is_written_with_others(&known.file) {
                 flags |= open::CONTENT_SHARED;
@@ -643,22 +648,22 @@ impl Files {
         records.add_with_tail(&record, tail)
     }
 
-    /// Describes all files that became known.
+    /// Captures all files that were added.
     pub(super) fn finish(&mut self, records: &mut Records) -> Result {
         let mut buffer = KVec::from_elem(0u8, MAX_PATH, GFP_KERNEL)?;
         for (index, known) in self.known.iter().enumerate() {
             let id = u32::try_from(index).unwrap_or(u32::MAX).saturating_add(1);
             self.describe_file(records, id, known, &mut buffer)?;
         }
-        for place in self.places.iter() {
-            let Ok(attributes) = place.directory.attributes() else {
-                records.add(&hidden_record(place.id))?;
+        for entry in self.directories.iter() {
+            let Ok(attributes) = entry.directory.attributes() else {
+                records.add(&hidden_record(entry.id))?;
                 continue;
             };
-            let mut record = empty_record(place.id);
+            let mut record = empty_record(entry.id);
             fill(&mut record, &attributes);
             let mut flags = open::NOT_A_DESCRIPTOR | open::READ;
-            let name = match place.directory.name(&mut buffer) {
+            let name = match entry.directory.name(&mut buffer) {
                 Ok((name, unlinked)) => {
                     if unlinked {
                         flags |= open::UNLINKED;

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Files of huge pages: how large these are, and where there are any.
+//! Captures the page size and the populated ranges of hugetlbfs files.
 
 use super::files::Files;
 use super::Records;
@@ -12,10 +12,10 @@ use zerocopy::little_endian::U32;
 use zerocopy::little_endian::U64;
 use zerocopy::IntoBytes;
 
-/// Ranges of one record; below the limit of a record's payload.
+/// Ranges per record, within the payload limit.
 const RANGES: usize = 1024;
 
-/// Describes all that are known.
+/// Captures all known hugetlbfs files.
 pub(super) fn capture(records: &mut Records, files: &Files) -> Result {
     for (id, file) in files.all() {
         let Some(file) = HugeFileRef::of(file) else {

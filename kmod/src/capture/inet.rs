@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Sockets of IPv4 and IPv6, and connections that wait to be accepted.
+//! Captures IPv4 and IPv6 sockets, their queued data and their accept queues.
 
 use super::files::Files;
 use super::Records;
@@ -31,9 +31,9 @@ use zerocopy::little_endian::I64;
 use zerocopy::little_endian::U32;
 use zerocopy::FromZeros;
 
-/// How often connections are looked at until nothing of them changes meanwhile.
+/// How often the capture is repeated until no connection changes during it.
 const ATTEMPTS: usize = 20;
-/// How long handshakes are waited for that are under way: until who has not answered does not count any more. Milliseconds.
+/// How long to wait for handshakes in progress, in milliseconds. A peer that has not answered by then no longer counts.
 const HANDSHAKE: u32 = 1100;
 
 fn bits(all: &[(bool, u32)]) -> u32 {
@@ -75,8 +75,8 @@ fn socket_of(facts: &Facts, (id, listener): (u32, u32), is_frozen: bool) -> Inet
     }
 }
 
-/// What is left of a socket that is closed or shut down, if it differs from a new one. What only its past connection needed is
-/// taken out of `socket`.
+/// Returns the state of a closed or shut down socket, if it differs from a new one. Clears the fields of `socket` that
+/// only its former connection needed.
 fn shutdown_of(facts: &Facts, socket: &mut InetSocket) -> Option<InetShutdown> {
     let is_tcp = facts.protocol == TCP && !facts.raw;
     if facts.special || (is_tcp && facts.state != state::CLOSE) {
@@ -93,7 +93,7 @@ fn shutdown_of(facts: &Facts, socket: &mut InetSocket) -> Option<InetShutdown> {
         left.port = U32::new(facts.last_port);
     }
     if !is_shut {
-        // A blocking `connect` that has failed leaves its port to be seen.
+        // A failed blocking `connect` leaves its port visible.
         return (left.port.get() > facts.port).then_some(left);
     }
     if is_tcp && facts.peer_port != 0 {
@@ -150,8 +150,8 @@ fn connection_of(tcp: &Connection, id: u32) -> TcpConnection {
     }
 }
 
-/// Waits until no connection of the processes, which are frozen, is in the middle of its handshake, for a while.
-fn let_begin(files: &Files) {
+/// Waits for a limited time until no connection of the frozen processes is in its handshake.
+fn await_handshakes(files: &Files) {
     let begins = |file| {
         InetRef::of(file)
             .and_then(|one| one.facts(0))
@@ -165,8 +165,8 @@ fn let_begin(files: &Files) {
     }
 }
 
-/// Describes all sockets that are known. Bytes are told only of processes that are frozen, and their connections returned. From
-/// then on, nothing passes that is held back.
+/// Captures all known sockets. For frozen processes it also captures queued data, makes `holds` drop all packets, and
+/// returns the TCP sockets.
 pub(super) fn capture(
     records: &mut Records,
     files: &Files,
@@ -175,7 +175,7 @@ pub(super) fn capture(
 ) -> Result<KVVec<Moving>> {
     let mut moving = KVVec::new();
     if is_frozen {
-        let_begin(files);
+        await_handshakes(files);
         holds.iter().try_for_each(Hold::close)?;
     }
     for (_, file) in files.all().filter(|_| is_frozen) {
@@ -183,7 +183,7 @@ pub(super) fn capture(
             moving.push(connection, GFP_KERNEL)?;
         }
     }
-    // What the two ends of a connection have sent before they were frozen may still be on its way between them.
+    // Data that the two ends of a connection sent before the freeze may still be in flight between them.
     for _ in 0..ATTEMPTS {
         let before = is_frozen.then(|| progress(files)).transpose()?;
         let mut found = Records::new();
@@ -200,10 +200,10 @@ pub(super) fn capture(
     Err(EAGAIN)
 }
 
-/// The state of a connection; what of it is acknowledged, sent and written; what is read and received.
+/// A connection's TCP state, its acknowledged, sent and written sequence numbers, and its read and received ones.
 type Progress = (u32, [u32; 3], [u32; 2]);
 
-/// How far all connections are.
+/// Returns the progress of all connections.
 fn progress(files: &Files) -> Result<KVVec<Progress>> {
     let mut all = KVVec::new();
     for (_, file) in files.all() {
@@ -219,9 +219,9 @@ fn progress(files: &Files) -> Result<KVVec<Progress>> {
 /// A socket, or a connection that has no file.
 #[derive(Clone, Copy)]
 enum End<'a> {
-    /// That of a file for 0, else one that waits in it to be accepted.
+    /// The file's socket for index 0, otherwise a connection in its accept queue.
     Of(InetRef<'a>, u32),
-    /// One that the program has closed.
+    /// An orphaned connection, which the program has closed.
     Closed(&'a Hold, u32),
 }
 
@@ -241,19 +241,19 @@ impl End<'_> {
     }
 }
 
-/// What is described, and what is told of it.
-struct Teller<'a> {
+/// Writes the records of sockets.
+struct SocketWriter<'a> {
     records: &'a mut Records,
     is_frozen: bool,
-    /// Empty if no bytes are told.
+    /// Empty if queued data is not captured.
     buffer: KVVec<u8>,
-    /// The number of the next connection that has no file.
+    /// The ID for the next connection that has no file.
     next: u32,
 }
 
-impl Teller<'_> {
-    /// Describes a socket by its identity, 0 for one without a file, and that of the socket that it waits in.
-    fn tell(&mut self, end: End<'_>, facts: &Facts, (id, listener): (u32, u32)) -> Result {
+impl SocketWriter<'_> {
+    /// Captures a socket, given its ID (0 if it has no file) and that of the listener in whose accept queue it is.
+    fn socket(&mut self, end: End<'_>, facts: &Facts, (id, listener): (u32, u32)) -> Result {
         let id = match id {
             0 => {
                 self.next = self.next.saturating_add(1);
@@ -283,7 +283,7 @@ impl Teller<'_> {
         self.waiting(end, id, (SENT, facts.tcp.send_first))
     }
 
-    /// Describes the groups that a socket has joined.
+    /// Captures the multicast group memberships of a socket.
     fn groups(&mut self, socket: InetRef<'_>, id: u32) -> Result {
         let mut place = 0u32;
         while let Some(one) = socket.group(place) {
@@ -298,7 +298,7 @@ impl Teller<'_> {
         Ok(())
     }
 
-    /// Describes the datagrams that wait in a socket.
+    /// Captures the queued datagrams of a socket.
     fn datagrams(&mut self, socket: InetRef<'_>, id: u32) -> Result {
         let (mut place, mut next) = (0u32, 0);
         while !self.buffer.is_empty() {
@@ -323,7 +323,7 @@ impl Teller<'_> {
         Ok(())
     }
 
-    /// Describes what waits in one queue of a connection, from a sequence number on.
+    /// Captures one queue of a connection, starting at sequence number `first`.
     fn waiting(&mut self, end: End<'_>, id: u32, (queue, first): (u32, u32)) -> Result {
         let mut sequence = first;
         while !self.buffer.is_empty() {
@@ -343,9 +343,9 @@ impl Teller<'_> {
     }
 }
 
-/// Describes all sockets, and what waits in them.
+/// Captures all sockets and their queued data.
 fn describe(records: &mut Records, files: &Files, is_frozen: bool, holds: &[Hold]) -> Result {
-    let mut teller = Teller {
+    let mut writer = SocketWriter {
         records,
         is_frozen,
         buffer: KVVec::new(),
@@ -353,7 +353,7 @@ fn describe(records: &mut Records, files: &Files, is_frozen: bool, holds: &[Hold
     };
     let has_any = !holds.is_empty() || files.all().any(|(_, file)| InetRef::of(file).is_some());
     if is_frozen && has_any {
-        teller.buffer.resize(MAX_DATAGRAM, 0u8, GFP_KERNEL)?;
+        writer.buffer.resize(MAX_DATAGRAM, 0u8, GFP_KERNEL)?;
     }
     for (id, file) in files.all() {
         let Some(socket) = InetRef::of(file) else {
@@ -363,8 +363,9 @@ fn describe(records: &mut Records, files: &Files, is_frozen: bool, holds: &[Hold
         let mut names = (id, 0);
         let mut place = 0u32;
         while let Some(facts) = end.facts() {
-            teller.tell(end, &facts, names)?;
-            // A running process may begin to listen now, but what waits there belongs to no listener that was described.
+            writer.socket(end, &facts, names)?;
+            // A running process may have called `listen` since, but its accept queue would belong to no captured
+            // listener.
             if place == 0 && facts.state != state::LISTEN {
                 break;
             }
@@ -376,9 +377,9 @@ fn describe(records: &mut Records, files: &Files, is_frozen: bool, holds: &[Hold
     for hold in holds {
         let mut place = 0u32;
         while let Some(facts) = hold.facts(place) {
-            // It may have ended since it was found.
+            // It may have closed since it was found.
             if state::CONNECTED.contains(&facts.state) {
-                teller.tell(End::Closed(hold, place), &facts, (0, 0))?;
+                writer.socket(End::Closed(hold, place), &facts, (0, 0))?;
             }
             place = place.saturating_add(1);
         }

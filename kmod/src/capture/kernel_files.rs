@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! The unread text of files of procfs, sysfs and cgroup2.
+//! Captures the unread text of procfs, sysfs and cgroup2 files.
 
 use super::files::Files;
 use super::Records;
@@ -12,7 +12,7 @@ use pmig_wire::kernel_file::KERNEL_TEXT_INCOMPLETE;
 use pmig_wire::kernel_file::MAX_KERNEL_TEXT;
 use zerocopy::FromZeros;
 
-/// Describes each `seq_file` that has been read from; with the rest of its text if the processes are frozen.
+/// Captures each `seq_file` that has been read from, with the rest of its text if the processes are frozen.
 pub(super) fn capture(records: &mut Records, files: &Files, is_frozen: bool) -> Result {
     let mut room = MAX_KERNEL_TEXT;
     for (id, file, _) in files.with_descriptors() {

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Labels of AppArmor: of threads, of open files, of sockets.
+//! Captures the AppArmor labels of threads, open files and sockets.
 
 use super::files::Files;
 use super::Records;
@@ -20,13 +20,13 @@ use zerocopy::little_endian::U32;
 use zerocopy::little_endian::U64;
 use zerocopy::FromZeros;
 
-/// The labels that have been come across: their names, in the order of their numbers.
+/// The names of the labels that were found, in ID order.
 pub(super) struct Labels {
     names: KVVec<KVVec<u8>>,
     buffer: KVVec<u8>,
 }
 
-/// The number of the label called `name`, which becomes known; 0 for none.
+/// Returns the ID of the label `name`, adding it if it is new; 0 for no label.
 fn number(names: &mut KVVec<KVVec<u8>>, name: &[u8]) -> Result<U32> {
     if name.is_empty() {
         return Ok(U32::new(0));
@@ -47,7 +47,7 @@ fn number(names: &mut KVVec<KVVec<u8>>, name: &[u8]) -> Result<U32> {
 }
 
 impl Labels {
-    /// No label.
+    /// Creates an empty collection.
     pub(super) fn new() -> Result<Self> {
         let mut buffer = KVVec::with_capacity(MAX_NAME, GFP_KERNEL)?;
         buffer.resize(MAX_NAME, 0, GFP_KERNEL)?;
@@ -62,7 +62,7 @@ impl Labels {
         number(&mut self.names, name)
     }
 
-    /// Describes how the threads of a process are confined.
+    /// Captures the labels of the threads of a process.
     pub(super) fn threads(&mut self, records: &mut Records, threads: &[Task]) -> Result {
         for task in threads {
             let mut own = ThreadLabel::new_zeroed();
@@ -85,7 +85,7 @@ impl Labels {
         number(&mut self.names, name)
     }
 
-    /// Describes whom open files belong to.
+    /// Captures the labels of open files.
     pub(super) fn files(&mut self, records: &mut Records, files: &Files) -> Result {
         for (id, file) in files.all().filter(|(_, file)| label::has_any(file)) {
             let mut own = FileLabel::new_zeroed();
@@ -105,7 +105,7 @@ impl Labels {
         Ok(())
     }
 
-    /// Describes the labels themselves.
+    /// Captures the names of the labels.
     pub(super) fn finish(&self, records: &mut Records) -> Result {
         for (name, id) in self.names.iter().zip(1..) {
             records.add_with_tail(&Label { id: U32::new(id) }, name)?;

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Landlock domains of threads, zombies and open files.
+//! Captures the Landlock domains of threads, zombies and open files.
 
 use super::files::Files;
 use super::Records;
@@ -28,7 +28,7 @@ use zerocopy::IntoBytes;
 /// `MAX_HANDLE_SZ`, in words.
 const HANDLE_WORDS: usize = 32;
 
-/// Describes each domain once, with its rules, when the first task or file has it.
+/// Captures each domain once, with its rules, when the first task or file refers to it.
 struct Domains<'a> {
     records: &'a mut Records,
     /// The kernel's IDs, in the order of [`LandlockDomain::id`].
@@ -36,7 +36,7 @@ struct Domains<'a> {
     rules: usize,
 }
 
-/// Describes all of them.
+/// Captures all domains and the tasks and files that are in them.
 #[inline(never)]
 pub(super) fn capture(
     records: &mut Records,
@@ -104,7 +104,7 @@ impl Domains<'_> {
         Ok(subject)
     }
 
-    /// Describes the layer at `index` of a domain. Returns its [`LandlockDomain::id`].
+    /// Captures the layer at `index` of a domain. Returns its [`LandlockDomain::id`].
     fn domain(&mut self, cred: &Cred, index: usize, layer: &Layer, parent: u32) -> Result<u32> {
         if self.known.len() >= MAX_DOMAINS {
             return Err(E2BIG);

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! The address space: boundaries, auxiliary vector, mappings.
+//! Captures the address space: its layout, auxiliary vector and VMAs.
 
 use super::files::Files;
 use super::Records;
@@ -19,7 +19,7 @@ use zerocopy::little_endian::U16;
 use zerocopy::little_endian::U32;
 use zerocopy::little_endian::U64;
 
-/// What the process has chosen for its memory as a whole.
+/// Returns the per-mm settings in wire format.
 fn settings(mm: &Mm) -> u32 {
     let found = mm.peculiarities();
     let mut all = 0;
@@ -40,7 +40,7 @@ fn settings(mm: &Mm) -> u32 {
             all |= ours;
         }
     }
-    // The bit that says that a registration is complete (kernel/sched/membarrier.c).
+    // The `*_READY` bit of each membarrier registration (kernel/sched/membarrier.c).
     for (bit, ours) in [
         (0, setting::BARRIER_PRIVATE),
         (2, setting::BARRIER_GLOBAL),
@@ -54,7 +54,7 @@ fn settings(mm: &Mm) -> u32 {
     all
 }
 
-/// Describes the address space. The files that it maps are added to `files`.
+/// Captures the address space, and adds the mapped files to `files`.
 pub(super) fn capture(records: &mut Records, mm: &Mm, files: &mut Files) -> Result {
     let mappings = mm.mappings()?;
     let bounds = mm.boundaries();
@@ -105,13 +105,14 @@ pub(super) fn capture(records: &mut Records, mm: &Mm, files: &mut Files) -> Resu
             None => (0, 0),
         };
         let own = match extra {
-            // Its pages are ordinary ones, and what is in the map moves with it (array_map_mmap(), kernel/bpf/arraymap.c).
+            // Its pages are ordinary ones, and migrate with the map's contents (array_map_mmap(),
+            // kernel/bpf/arraymap.c).
             _ if is_map => mapping.flags & !vma::DEVICE,
-            // The file is the kernel's own and to the program there is none.
+            // The file is kernel-internal; the program sees anonymous memory.
             vma::SHARED_ANONYMOUS => mapping.flags & !vma::FILE,
             // Its pages are ordinary ones that the ring keeps (io_region_mmap() of io_uring/memmap.c).
             vma::RING => mapping.flags & !vma::DEVICE,
-            // It comes and goes with its context.
+            // It is created and destroyed with its AIO context.
             vma::AIO => mapping.flags & !vma::FILE,
             _ => mapping.flags,
         };

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Captures processes as a record stream.
+//! Captures processes as a record stream, by calling each of the [`resources`](crate::resources) in order.
 //!
-//! The same code describes processes that run (a survey, for admission) and those that are frozen (a capture); what only
-//! makes sense of a frozen one comes with its parks.
+//! The same code describes running processes (a survey, for admission) and frozen ones (a capture). State that can only
+//! be read from a frozen process is reached through its parks.
 
 mod aio;
 mod apart;
@@ -51,12 +51,12 @@ use pmig_wire::record;
 use pmig_wire::record::Payload;
 use pmig_wire::record::Sink;
 
-/// How long requests for input and output are waited for, milliseconds: those of processes that run, which make new ones, and
-/// those of frozen processes, whose disks may be slow.
+/// How long to wait for I/O requests, in milliseconds: for running processes, which keep submitting new ones, and for
+/// frozen ones, whose disks may be slow.
 const RUNNING: Msecs = 500;
 const FROZEN: Msecs = 3000;
-/// How often is looked whether one of them that may take forever ends soon.
-const LOOKS: u32 = 50;
+/// How often to poll a request that may never complete.
+const MAX_POLLS: u32 = 50;
 
 /// A record stream that is being written.
 pub(crate) struct Records(KVVec<u8>);
@@ -91,11 +91,11 @@ impl Records {
     }
 }
 
-/// A process that is described: its leader, and its parks if it is frozen.
+/// A process to capture: its leader, and its parks if it is frozen.
 pub(crate) type Subject<'a> = (&'a Task, Option<&'a Parks>);
 
-/// Describes processes, and what they share, as one stream. Those with parks are frozen, and everything of them is described;
-/// their connections to other hosts are returned too. From then on, nothing passes that `holds` hold back.
+/// Captures processes, and what they share, as one stream. Processes with parks are frozen and are captured completely:
+/// their TCP sockets are returned too, and `holds` drop all packets from then on.
 pub(crate) fn capture(
     subjects: &[Subject<'_>],
     holds: &[Hold],
@@ -110,10 +110,10 @@ pub(crate) fn capture(
     let is_frozen = subjects.iter().all(|(_, parks)| parks.is_some());
     let patience = Patience::of(if is_frozen { FROZEN } else { RUNNING });
     let mut owners = Owners::of(&leaders)?;
-    // Files come first, but who else holds them is known only when all processes have been looked at.
+    // Files come first in the stream, but their outside holders are known only after all processes were scanned.
     let mut sections = Records(KVVec::new());
     for (place, subject) in subjects.iter().enumerate() {
-        fault::point(format_args!("describing a process"))?;
+        fault::point(format_args!("capturing a process"))?;
         section(
             &mut sections,
             *subject,
@@ -127,8 +127,8 @@ pub(crate) fn capture(
     }
     numbers::capture(&mut sections, &leaders, &kin)?;
     let mut records = Records(KVVec::new());
-    rings::know_registered(&mut files)?;
-    unix::know_in_flight(&mut files)?;
+    rings::add_registered(&mut files)?;
+    unix::add_in_flight(&mut files)?;
     files.finish(&mut records)?;
     kernel_files::capture(&mut records, &files, is_frozen)?;
     hugetlb::capture(&mut records, &files)?;
@@ -147,12 +147,12 @@ pub(crate) fn capture(
     for leader in leaders.iter() {
         threads::io_contexts(&mut records, leader, &kin)?;
     }
-    fault::point(format_args!("the end of a description"))?;
+    fault::point(format_args!("the end of a capture"))?;
     records.0.extend_from_slice(&sections.0, GFP_KERNEL)?;
     Ok((records.0, moving))
 }
 
-/// Describes one process, at `place` of `kin`.
+/// Captures the process at index `place` of `kin`.
 fn section(
     records: &mut Records,
     (leader, parks): Subject<'_>,
@@ -161,13 +161,13 @@ fn section(
     (files, labels, patience, owners): (&mut Files, &mut Labels, &Patience, &mut Owners),
 ) -> Result<(), Failure> {
     let Some(mm) = Mm::of(leader) else {
-        // A kernel thread or a process that has ended: its facts say so, and there is no more.
+        // A kernel thread or an exited process: its facts say so, and there is nothing else.
         process::describe_without_memory(records, leader, kin)?;
         return Ok(());
     };
     let first = leader.first_alive();
     let mut later = Records(KVVec::new());
-    // Descriptors come first: which files have one must be known when the holders of mapped files are counted.
+    // File descriptors first: counting the holders of mapped files needs to know which files have one.
     files.enter(&first, parks.is_some())?;
     match kin.shares_descriptors(place) {
         true => files.calls_of_sharer(&first)?,
@@ -198,7 +198,7 @@ fn section(
         timers::capture(&mut later, &first)?;
         usage::capture(&mut later, parks)?;
     }
-    // The process comes first, but its facts and the identities of its files are known only now.
+    // The process record comes first, but its facts and file IDs are known only here.
     process::describe(records, (leader, &first, place), kin, &mm, files, facts)?;
     Ok(records.0.extend_from_slice(&later.0, GFP_KERNEL)?)
 }

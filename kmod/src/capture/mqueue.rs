@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! POSIX message queues that the processes have open.
+//! Captures the POSIX message queues that the processes have open.
 
 use super::files::Files;
 use super::Records;
@@ -19,10 +19,10 @@ use pmig_wire::mqueue::MQUEUE_TOO_LARGE;
 use zerocopy::little_endian::U32;
 use zerocopy::little_endian::U64;
 
-/// Bytes of a message that one record carries; below the limit of a record's payload.
+/// Message bytes per record, within the payload limit.
 const PIECE: usize = 32 * 1024;
 
-/// Describes the queues, who is told of messages, and, if the processes are frozen, what waits in them.
+/// Captures the queues, their `mq_notify` registrations and, if the processes are frozen, their messages.
 pub(super) fn capture(records: &mut Records, files: &Files, is_frozen: bool) -> Result {
     let mut seen: KVVec<usize> = KVVec::new();
     let Some(first) = files.firsts().next() else {
@@ -80,7 +80,7 @@ fn message(records: &mut Records, id: u32, priority: u32, bytes: &[u8]) -> Resul
     }
 }
 
-/// Describes who is told. Only who has a descriptor of the queue could ask for it again.
+/// Captures the `mq_notify` registration. Only an owner with a file descriptor of the queue can register again.
 fn notification(
     records: &mut Records,
     files: &Files,
@@ -104,7 +104,7 @@ fn notification(
     })
 }
 
-/// Whether a process has a descriptor of the queue that `file` leads to.
+/// Returns whether a process has a file descriptor of the same queue as `file`.
 fn has_open(first: &Task, file: &FileRef) -> bool {
     let mut fd = 0;
     while let Some(other) = FileRef::next_of(first, &mut fd) {

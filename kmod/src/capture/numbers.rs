@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! What processes in PID namespaces below that of the first one are called there.
+//! Captures the PIDs that processes have in PID namespaces nested below that of the first process.
 
 use super::Records;
 use crate::kx::kin::Kin;
@@ -12,7 +12,7 @@ use pmig_wire::process::InnerNumbers;
 use zerocopy::little_endian::U32;
 use zerocopy::IntoBytes;
 
-/// Describes the numbers of all threads, and of the groups and sessions that they are in, each once.
+/// Captures the nested PIDs of all threads, process groups and sessions, each once.
 pub(super) fn capture(records: &mut Records, leaders: &[&Task], kin: &Kin<'_>) -> Result {
     let mut seen = RBTree::new();
     let all = Iterator::chain(leaders.iter().copied(), kin.ended());

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! NUMA policies of threads and files. Those of mappings are described with the mappings.
+//! Captures the NUMA memory policies of threads and files. Those of VMAs are captured with the VMAs.
 
 use super::files::Files;
 use super::Records;
@@ -11,7 +11,7 @@ use pmig_wire::policy::FilePolicy;
 use zerocopy::little_endian::U32;
 use zerocopy::little_endian::U64;
 
-/// Describes the policy of a thread, if it has one. `tid` is what its record says.
+/// Captures the policy of a thread, if it has one. `tid` is the TID in its thread record.
 pub(super) fn of_thread(records: &mut Records, task: &Task, tid: U32) -> Result {
     if let Some(own) = Policy::of_task(task) {
         let mut policy = own.record();
@@ -21,7 +21,7 @@ pub(super) fn of_thread(records: &mut Records, task: &Task, tid: U32) -> Result 
     Ok(())
 }
 
-/// Describes those of all files that are known.
+/// Captures the policies of all known files.
 pub(super) fn of_files(records: &mut Records, files: &Files) -> Result {
     for (id, file) in files.all() {
         for (range, shared) in Policy::of_file(file) {

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! The process itself, its limits, its clocks and its namespaces.
+//! Captures a process's identity, resource limits, clocks and namespaces.
 
 use super::files::Files;
 use super::Records;
@@ -31,7 +31,7 @@ fn identity(leader: &Task, kin: &Kin<'_>) -> Process {
     process
 }
 
-/// Describes what has no memory: a kernel thread, or a process that has ended.
+/// Captures a process without an mm: a kernel thread, or one that has exited.
 pub(super) fn describe_without_memory(
     records: &mut Records,
     leader: &Task,
@@ -54,8 +54,8 @@ fn memory_facts(memory: &Peculiarities) -> u64 {
     }
 }
 
-/// Describes the process at `place` of `kin`, whose first thread alive is `first`. `found` are facts that other servers came
-/// across.
+/// Captures the process at index `place` of `kin`, whose first live thread is `first`. `found` holds the facts that
+/// other resources detected.
 pub(super) fn describe(
     records: &mut Records,
     (leader, first, place): (&Task, &Task, usize),
@@ -92,7 +92,7 @@ pub(super) fn describe(
     let mut namespaces = first.namespaces();
     let others = threads.iter().filter(|thread| *thread != first);
     if others.clone().any(Task::makes_children_elsewhere) {
-        // Each thread has one for its own children; only that of the first can be told.
+        // `pid_for_children` is per thread, and the record has room only for that of the first.
         namespaces.pid_for_children.set(0);
     }
     records.add(&namespaces)?;

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! io_uring: how rings were set up, how far the kernel has come in them, what is registered with them, and their memory.
+//! Captures io_uring instances: their setup, queue positions, registered resources and memory.
 
 use super::files::Files;
 use super::Records;
-use super::LOOKS;
+use super::MAX_POLLS;
 use crate::kx::ring;
 use crate::kx::ring::Facts;
 use crate::kx::ring::RingRef;
@@ -36,8 +36,8 @@ use pmig_wire::ring::SLOT_LONE_FILE;
 use zerocopy::little_endian::U32;
 use zerocopy::little_endian::U64;
 
-/// Makes the open files known that rings hold, and the rings that threads have registered for their calls or wait in.
-pub(super) fn know_registered(files: &mut Files) -> Result {
+/// Adds the files that are registered with rings, and the rings that threads have registered or are waiting on.
+pub(super) fn add_registered(files: &mut Files) -> Result {
     let mut found = KVVec::new();
     for first in files.firsts() {
         for thread in first.threads()? {
@@ -48,7 +48,7 @@ pub(super) fn know_registered(files: &mut Files) -> Result {
         }
     }
     let mut id = 1u32;
-    // No ring can be registered with another: those that are found need no second look.
+    // A ring cannot be registered with another, so the files that are found need no second scan.
     while let Some(file) = files.file(id) {
         let mut index = 0;
         if let Some(ring) = RingRef::of(file) {
@@ -65,32 +65,32 @@ pub(super) fn know_registered(files: &mut Files) -> Result {
     Ok(())
 }
 
-/// What a ring is. A program that reads and writes files by it has requests under way time and again, and none in between: it is
-/// looked for such a moment, if there may be one.
+/// Returns the state of a ring. A program that does file I/O through it has requests in flight only intermittently, so
+/// this polls for an idle moment.
 fn settled(ring: RingRef<'_>, first: &Task, patience: &Patience) -> Facts {
-    let mut looks = 0u32;
+    let mut polls = 0u32;
     loop {
         let facts = ring.facts(first);
-        if !facts.busy || looks >= LOOKS || !patience.wait() {
+        if !facts.busy || polls >= MAX_POLLS || !patience.wait() {
             return facts;
         }
-        looks = looks.saturating_add(1);
+        polls = polls.saturating_add(1);
     }
 }
 
-/// The process that has made a ring.
-fn maker<'a>(files: &'a Files, ring: RingRef<'_>) -> Option<&'a Task> {
+/// Returns the process that created a ring.
+fn creator<'a>(files: &'a Files, ring: RingRef<'_>) -> Option<&'a Task> {
     files.firsts().find(|first| ring.is_of(first))
 }
 
-/// The identity of the eventfd that a ring tells of results, 0 for none.
+/// Returns the file ID of a ring's registered eventfd, or 0 for none.
 fn eventfd(files: &Files, ring: RingRef<'_>, facts: &Facts) -> u32 {
     let mut all = (1u32..).map_while(|id| files.file(id).map(|file| (id, file)));
     let own = all.find(|(_, file)| facts.eventfd && ring.tells(file));
     own.map_or(0, |(id, _)| id)
 }
 
-/// Describes a ring. `owner` is the process that it is bound to.
+/// Builds the record of a ring. `owner` is the process that it is bound to.
 fn describe(
     files: &Files,
     id: u32,
@@ -106,7 +106,7 @@ fn describe(
         }
     }
     let eventfd = eventfd(files, ring, facts);
-    // An eventfd that nobody has open any more cannot be registered again.
+    // An eventfd that nobody has open cannot be registered again.
     let is_odd = facts.registered || (facts.eventfd && eventfd == 0);
     let mut flags = 0;
     for (is_true, flag) in [
@@ -150,7 +150,8 @@ fn describe(
     }
 }
 
-/// Describes what is registered with a ring. A buffer that cannot be described is left out: its ring says that there is one.
+/// Captures the registered files and buffers of a ring. A buffer that cannot be described is left out, and flagged in
+/// the ring's record.
 fn registered(
     records: &mut Records,
     files: &Files,
@@ -179,8 +180,8 @@ fn registered(
         records.add(&one)?;
         index = index.saturating_add(1);
     }
-    // Without an owner all of them are odd.
-    let Some(owner) = maker(files, ring).or(files.any_task()) else {
+    // Without an owner, no buffer can be described.
+    let Some(owner) = creator(files, ring).or(files.any_task()) else {
         return Ok(());
     };
     let mut index = 0;
@@ -199,8 +200,8 @@ fn registered(
     Ok(())
 }
 
-/// Describes the groups of buffers that are provided, and the lists among them if the processes are frozen. Returns whether one
-/// has a ring in memory of the program.
+/// Captures the provided buffer groups, with their lists if the processes are frozen. Returns whether a group has its
+/// ring in user memory.
 fn groups(
     records: &mut Records,
     files: &Files,
@@ -209,13 +210,13 @@ fn groups(
     (facts, is_frozen): (&mut Facts, bool),
 ) -> Result<bool> {
     let mut has_memory = false;
-    let Some(owner) = maker(files, ring).or(files.any_task()) else {
+    let Some(owner) = creator(files, ring).or(files.any_task()) else {
         return Ok(has_memory);
     };
     let mut number = 0;
     while let Some(group) = ring.next_group(owner, &mut number) {
         let is_ring = group.entries != 0;
-        // It was unmapped, or is none of this process.
+        // Its ring was unmapped, or is not in this process.
         facts.registered |= is_ring && !group.mapped && group.address == 0;
         has_memory |= group.address != 0;
         let mut flags = 0;
@@ -258,9 +259,14 @@ fn groups(
     Ok(has_memory)
 }
 
-/// Describes what binds a ring to the process that has made it: a thread of the kernel, and memory of the program. Returns whether
-/// there is any.
-fn bonds(records: &mut Records, files: &Files, id: u32, ring: RingRef<'_>) -> Result<bool> {
+/// Captures what binds a ring to the process that created it: an SQPOLL thread, and queues in user memory. Returns
+/// whether there is any.
+fn bindings_to_process(
+    records: &mut Records,
+    files: &Files,
+    id: u32,
+    ring: RingRef<'_>,
+) -> Result<bool> {
     let poller = ring.poller();
     if let Some(poller) = &poller {
         records.add(&RingPoller {
@@ -270,7 +276,7 @@ fn bonds(records: &mut Records, files: &Files, id: u32, ring: RingRef<'_>) -> Re
             cpu: U32::new(poller.cpu),
         })?;
     }
-    let address = |region| maker(files, ring).map_or(0, |owner| ring.address(owner, region));
+    let address = |region| creator(files, ring).map_or(0, |owner| ring.address(owner, region));
     let (queues, submissions) = (address(REGION_QUEUES), address(REGION_SUBMISSIONS));
     let has_memory = queues != 0 && submissions != 0;
     if has_memory {
@@ -283,7 +289,7 @@ fn bonds(records: &mut Records, files: &Files, id: u32, ring: RingRef<'_>) -> Re
     Ok(poller.is_some() || has_memory)
 }
 
-/// Describes the credentials that a ring has for submissions.
+/// Captures the personalities of a ring.
 fn credentials(
     records: &mut Records,
     files: &Files,
@@ -294,12 +300,12 @@ fn credentials(
     let mut number = 0;
     while let Some(key) = ring.next_credentials(&mut number) {
         let mut tid = 0;
-        if let Some(owner) = maker(files, ring) {
+        if let Some(owner) = creator(files, ring) {
             let threads = owner.threads()?;
             let same = threads.iter().find(|thread| thread.cred_key() == key);
             tid = same.map_or(0, Task::own_tid);
         }
-        // Nobody has them any more.
+        // No thread has these credentials any more.
         facts.registered |= tid == 0;
         records.add(&RingCredentials {
             file: U32::new(id),
@@ -312,8 +318,8 @@ fn credentials(
     Ok(())
 }
 
-/// Describes the threads of the kernel that submit for rings which none of the processes has.
-fn strangers(records: &mut Records, files: &Files) -> Result {
+/// Captures the SQPOLL threads of rings that none of the processes has open.
+fn foreign_pollers(records: &mut Records, files: &Files) -> Result {
     for first in files.firsts() {
         for thread in ring::pollers(first) {
             let mut rings = files.all().filter_map(|(_, file)| RingRef::of(file));
@@ -332,7 +338,7 @@ fn strangers(records: &mut Records, files: &Files) -> Result {
     Ok(())
 }
 
-/// Describes the rings that threads have registered for their calls.
+/// Captures the rings that threads have registered (`IORING_REGISTER_RING_FDS`).
 fn handles(records: &mut Records, files: &Files) -> Result {
     for first in files.firsts() {
         for thread in first.threads()? {
@@ -350,7 +356,7 @@ fn handles(records: &mut Records, files: &Files) -> Result {
     Ok(())
 }
 
-/// Describes what is in a part of a ring's memory: a region, and the number of a group of buffers.
+/// Captures a part of a ring's memory; `part` is a region and a buffer group ID.
 fn contents(records: &mut Records, id: u32, ring: RingRef<'_>, part: (u32, u32)) -> Result {
     let mut buffer = KVec::from_elem(0u8, PIECE, GFP_KERNEL)?;
     let mut offset = 0u64;
@@ -373,7 +379,7 @@ fn contents(records: &mut Records, id: u32, ring: RingRef<'_>, part: (u32, u32))
     }
 }
 
-/// Describes all rings that are known, and what is in them if the processes are frozen.
+/// Captures all known rings, with their contents if the processes are frozen.
 pub(super) fn capture(
     records: &mut Records,
     files: &Files,
@@ -390,10 +396,10 @@ pub(super) fn capture(
             let mut facts = settled(ring, first, patience);
             registered(&mut slots, files, id, ring, &mut facts)?;
             let has_group = groups(&mut slots, files, id, ring, (&mut facts, is_frozen))?;
-            let has_bond = bonds(&mut slots, files, id, ring)?;
+            let has_bond = bindings_to_process(&mut slots, files, id, ring)?;
             credentials(&mut slots, files, id, ring, &mut facts)?;
             let is_bound = has_group || has_bond || facts.buffers != 0;
-            let owner = maker(files, ring).filter(|_| is_bound);
+            let owner = creator(files, ring).filter(|_| is_bound);
             records.add(&describe(files, id, ring, &facts, owner))?;
             records.append(&slots)?;
             if is_frozen {
@@ -403,6 +409,6 @@ pub(super) fn capture(
         }
         id = id.saturating_add(1);
     }
-    strangers(records, files)?;
+    foreign_pollers(records, files)?;
     handles(records, files)
 }

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Strict mode and seccomp filters.
+//! Captures seccomp modes and filters.
 
 use super::Records;
 use crate::freeze::Parks;
@@ -19,13 +19,13 @@ use pmig_wire::seccomp::STRICT;
 use zerocopy::little_endian::U32;
 use zerocopy::IntoBytes;
 
-/// The filters that have been described: their addresses and their numbers.
+/// The IDs of the captured filters, by address.
 struct Known {
     ids: RBTree<usize, u32>,
     next: u32,
 }
 
-/// Describes how the frozen threads are restricted. A filter that several of them have is described once.
+/// Captures the seccomp state of the frozen threads. A shared filter is captured once.
 pub(super) fn capture(records: &mut Records, parks: &Parks) -> Result<(), Failure> {
     let mut known = Known {
         ids: RBTree::new(),
@@ -40,7 +40,7 @@ pub(super) fn capture(records: &mut Records, parks: &Parks) -> Result<(), Failur
             Mode::Dead => {
                 return Err(Failure::new(
                     ESRCH,
-                    format_args!("a seccomp filter is about to end the process"),
+                    format_args!("a seccomp filter is about to kill the process"),
                 ));
             }
         };
@@ -54,7 +54,7 @@ pub(super) fn capture(records: &mut Records, parks: &Parks) -> Result<(), Failur
     Ok(())
 }
 
-/// Describes the filters of a thread that are not known yet, the oldest first. Returns the number of its last one.
+/// Captures the filters of a thread that are not known yet, oldest first. Returns the ID of its newest filter.
 fn path(
     records: &mut Records,
     known: &mut Known,
@@ -65,9 +65,9 @@ fn path(
         return Ok(*id);
     }
     let own = Filter::of(held).ok_or(ESRCH)?;
-    let filters = own
-        .path()
-        .map_err(|errno| Failure::new(errno, format_args!("a seccomp filter cannot be kept")))?;
+    let filters = own.path().map_err(|errno| {
+        Failure::new(errno, format_args!("a seccomp filter cannot be captured"))
+    })?;
     let mut parent = None;
     let mut number = 0;
     for filter in filters.iter().rev() {
@@ -85,7 +85,7 @@ fn path(
         if !filter.is_understood(parent) {
             return Err(Failure::new(
                 EOPNOTSUPP,
-                format_args!("the kernel understands a seccomp filter in another way than pmig"),
+                format_args!("a seccomp filter's action cache differs from what pmig computes"),
             ));
         }
         let record = SeccompFilter {

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Signal actions, and signals that wait.
+//! Captures signal actions and pending signals.
 
 use super::Records;
 use crate::freeze::Parks;
@@ -12,7 +12,7 @@ use pmig_wire::signal::SIGNAL_COUNT;
 use zerocopy::little_endian::U32;
 use zerocopy::little_endian::U64;
 
-/// Describes the actions that are not the default, unless they are described already, and all signals that wait.
+/// Captures all pending signals, and the non-default actions unless they are shared with an earlier process.
 pub(super) fn capture(records: &mut Records, parks: &Parks, shares_actions: bool) -> Result {
     let Some(leader) = parks.first() else {
         return Ok(());

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! What is undone on System V semaphores when processes end. All else of System V objects the agent sees.
+//! Captures `SEM_UNDO` adjustments. The agent can read all other System V IPC state itself.
 
 use super::apart::Owners;
 use super::files::Files;
@@ -10,7 +10,8 @@ use kernel::prelude::*;
 use pmig_wire::sysv::SemaphoreUndo;
 use zerocopy::little_endian::U32;
 
-/// Describes what these processes undo, and what others undo on the same host: then a set is not theirs alone.
+/// Captures the adjustments of these processes, and those of others in the IPC namespace, which show that a set is
+/// shared.
 pub(super) fn capture(records: &mut Records, files: &Files, owners: &Owners) -> Result {
     let Some(any) = files.any_task() else {
         return Ok(());

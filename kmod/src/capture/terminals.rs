@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Pairs of pseudo terminals whose master the processes hold.
+//! Captures the pseudoterminal pairs whose master the processes hold.
 
 use super::files::Files;
 use super::Records;
@@ -21,13 +21,12 @@ use pmig_wire::terminal::TERMINAL_MASTER;
 use zerocopy::little_endian::U16;
 use zerocopy::little_endian::U32;
 
-/// Most bytes of one record; below the limit of a record's payload.
+/// Bytes per record, within the payload limit.
 const PIECE: usize = 16 * 1024;
-/// What can be put into the buffer of an end at once (n_tty_receive_buf_common() of drivers/tty/n_tty.c).
+/// How much can be written into the buffer of an end at once (n_tty_receive_buf_common() of drivers/tty/n_tty.c).
 const ROOM: u32 = 4095;
 
-/// Describes the pairs, then who has which for a controlling terminal. What waits in them is described if the processes
-/// are frozen.
+/// Captures the pairs, and then the controlling terminals. Queued data is captured if the processes are frozen.
 pub(super) fn capture(records: &mut Records, files: &Files, is_frozen: bool) -> Result {
     let Some(first) = files.firsts().next() else {
         return Ok(());
@@ -73,7 +72,7 @@ pub(super) fn capture(records: &mut Records, files: &Files, is_frozen: bool) -> 
     Ok(())
 }
 
-/// Describes a pair by its master.
+/// Captures a pair through its master.
 fn describe(
     records: &mut Records,
     files: &Files,
@@ -106,7 +105,7 @@ fn describe(
         }
     }
     let mut data = Records::new();
-    // The slave of a pair that nobody has opened yet cannot be opened to put anything in.
+    // A slave that was never opened cannot be opened to restore queued data.
     let can_open = facts.closed || facts.opened != 0;
     if is_frozen && is_usual && !waiting(&mut data, &facts, master, id, can_open)? {
         flags |= pair::PENDING;
@@ -155,7 +154,7 @@ fn add(records: &mut Records, pair: U32, kind: Waiting, bytes: &[u8]) -> Result 
     }
 }
 
-/// Describes what waits in a pair. False if some of it could not be put in again.
+/// Captures the queued data of a pair. Returns false if some of it could not be restored.
 fn waiting(
     records: &mut Records,
     facts: &Facts,
@@ -186,7 +185,7 @@ fn waiting(
         if !is_end && next != lines {
             continue;
         }
-        // The end-of-file character is kept as a byte of zero that is no part of the line.
+        // The EOF character is stored as a zero byte that is not part of the line.
         match bytes.get(place) {
             Some(0) if is_end => {
                 let line = bytes.get(start..place).ok_or(EINVAL)?;

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Threads: identity, registers, the call they were interrupted in.
+//! Captures threads: their attributes, registers and interrupted system calls.
 
 use super::policy;
 use super::Records;
@@ -25,10 +25,10 @@ use pmig_wire::thread::RESTORE_MASK;
 use zerocopy::little_endian::U32;
 use zerocopy::FromZeros;
 
-/// Where the general registers have the answer of a call: `ax` of `struct user_regs_struct`.
-const ANSWER: usize = 80;
+/// Offset of the system call result, `ax`, in `struct user_regs_struct`.
+const RESULT_OFFSET: usize = 80;
 
-/// Describes the threads of a process that runs, as far as others can see them.
+/// Describes the threads of a running process, as far as they can be read from outside.
 pub(super) fn survey(records: &mut Records, threads: &[Task]) -> Result {
     for task in threads {
         let mut thread = Thread::new_zeroed();
@@ -48,8 +48,8 @@ pub(super) fn survey(records: &mut Records, threads: &[Task]) -> Result {
     Ok(())
 }
 
-/// Describes frozen threads with all that they have, behind a leader that has ended. `first` is the first of them. Returns
-/// facts that stand against moving them.
+/// Captures frozen threads completely, after the leader if that has exited. `first` is the first of them. Returns the
+/// facts that prevent their migration.
 pub(super) fn capture(records: &mut Records, first: &Task, parks: &Parks) -> Result<u64> {
     let mut found = 0;
     if let Some(leader) = first.ended_leader() {
@@ -87,7 +87,7 @@ pub(super) fn capture(records: &mut Records, first: &Task, parks: &Parks) -> Res
         for note in [NOTE_PRSTATUS, NOTE_XSTATE] {
             let bytes = regset::get(&held, note, &mut buffer)?;
             if let (NOTE_PRSTATUS, Some(answer)) = (note, ring::answer_elsewhere(&held)) {
-                let place = bytes.get_mut(ANSWER..).ok_or(EINVAL)?;
+                let place = bytes.get_mut(RESULT_OFFSET..).ok_or(EINVAL)?;
                 let place = place.first_chunk_mut().ok_or(EINVAL)?;
                 *place = answer.to_le_bytes();
             }
@@ -105,10 +105,10 @@ pub(super) fn capture(records: &mut Records, first: &Task, parks: &Parks) -> Res
     Ok(found)
 }
 
-/// Says which threads of a process have their input and output ranked together with that of earlier ones.
+/// Captures which threads of a process share an I/O context with earlier threads.
 pub(super) fn io_contexts(records: &mut Records, leader: &Task, kin: &Kin<'_>) -> Result {
     let threads = leader.threads()?;
-    // Workers of io_uring have what their makers have.
+    // io_uring workers inherit the I/O context of their creators.
     for thread in threads.iter().filter(|thread| !thread.is_kernel_thread()) {
         if let Some(first) = kin.io_contexts().first(thread) {
             records.add(&IoContext {

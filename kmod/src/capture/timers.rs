@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Timers that send signals.
+//! Captures interval timers and POSIX timers.
 
 use super::Records;
 use crate::kx::task::Task;
@@ -14,7 +14,7 @@ use zerocopy::little_endian::I64;
 use zerocopy::little_endian::U32;
 use zerocopy::little_endian::U64;
 
-/// Describes the timers of a frozen process.
+/// Captures the timers of a frozen process.
 pub(super) fn capture(records: &mut Records, leader: &Task) -> Result {
     let (monotonic, boottime) = leader.clock_offsets();
     for found in timer::interval_timers(leader).into_iter().flatten() {

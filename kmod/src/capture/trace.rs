@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Threads that are traced by others that are described in the same stream.
+//! Captures threads whose tracers are in the same stream.
 
 use super::Records;
 use crate::freeze::Parks;
@@ -16,7 +16,7 @@ use pmig_wire::trace::Trace;
 use pmig_wire::trace::AGAIN;
 use zerocopy::FromZeros;
 
-/// Describes the traced threads of a process.
+/// Captures the traced threads of a process.
 pub(super) fn capture(
     records: &mut Records,
     leader: &Task,
@@ -57,7 +57,7 @@ fn describe(task: &Task, kin: &Kin<'_>, mm: &Mm) -> Result<Option<Trace>> {
         return Ok(None);
     };
     if !kin.has_process_of(&tracer) {
-        // A fact of the process.
+        // Reported as a fact of the process.
         return Ok(None);
     }
     let mut one = Trace::new_zeroed();
@@ -65,7 +65,7 @@ fn describe(task: &Task, kin: &Kin<'_>, mm: &Mm) -> Result<Option<Trace>> {
     one.tracer.set(tracer.own_tid());
     one.options.set(view.options);
     one.flags.set(view.flags);
-    // The way to the stops of system calls leads through the vdso.
+    // Syscall stops are restored through a `syscall` instruction in the vDSO.
     let needs_vdso = matches!(view.stop, Stop::Entry | Stop::Exit | Stop::Seccomp);
     let is_other = view.is_unsettled || (needs_vdso && mm.boundaries().vdso == 0);
     let stop = if is_other { Stop::Other } else { view.stop };

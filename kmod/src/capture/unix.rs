@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Unix sockets: what they are connected to and what waits in them, open files included.
+//! Captures unix sockets: their peers, queued messages and in-flight files.
 
 use super::files::Files;
 use super::Records;
@@ -30,16 +30,16 @@ use zerocopy::little_endian::U32;
 use zerocopy::little_endian::U64;
 use zerocopy::FromZeros;
 
-/// Bytes of a message that one record carries; with the open files, below the limit of a record's payload.
+/// Message bytes per record. Together with the file IDs this stays within the payload limit.
 const PIECE: usize = 32 * 1024;
 
-/// Makes the open files known that are on their way in the sockets that are known.
-pub(super) fn know_in_flight(files: &mut Files) -> Result {
+/// Adds the files that are in flight (`SCM_RIGHTS`) in the known sockets.
+pub(super) fn add_in_flight(files: &mut Files) -> Result {
     let Some(task) = files.any_task().cloned() else {
         return Ok(());
     };
     let mut id = 1u32;
-    // Those that are found may be sockets as well, with others in them; each is looked at once.
+    // An in-flight file may itself be a socket with files in flight. Each is scanned once.
     while let Some(file) = files.file(id) {
         let mut found = KVVec::new();
         if let Some(socket) = UnixRef::of(file) {
@@ -69,9 +69,9 @@ fn find_in_flight(task: &Task, socket: UnixRef<'_>, found: &mut KVVec<FileRef>) 
 /// The accept queues of all listeners, read once, so that both ends of a connection are described alike even if it is accepted
 /// meanwhile.
 struct Queues {
-    /// The connections whose clients are known or closed, each with the identities of its listener and its client.
+    /// The connections whose clients are known or closed, each with the IDs of its listener and its client.
     connections: KVVec<(Pending, u32, u32)>,
-    /// The identities of these connections, by those of their clients.
+    /// The IDs of these connections, by client ID.
     of_client: RBTree<u32, u32>,
     /// Listeners that have other connections.
     incomplete: KVVec<u32>,
@@ -147,7 +147,7 @@ fn flags_of(facts: &Facts, peer: u32, is_crowded: bool) -> u32 {
     set.fold(0, |sum, (_, bit)| sum | bit)
 }
 
-/// Describes all sockets that are known. Bytes are told only of processes that are frozen.
+/// Captures all known sockets. Queued data is captured only for frozen processes.
 pub(super) fn capture(records: &mut Records, files: &Files, is_frozen: bool) -> Result {
     let Some(task) = files.any_task() else {
         return Ok(());
@@ -225,7 +225,7 @@ fn describe(
     let name = facts.name.get(..facts.name_length as usize);
     let mut name = name.unwrap_or_default();
     if name.first().is_some_and(|byte| *byte != 0) {
-        // The length of a path's address includes a zero byte at its end.
+        // The length of a pathname address includes the terminating NUL.
         let end = name.iter().position(|byte| *byte == 0);
         name = name.get(..end.unwrap_or(name.len())).unwrap_or_default();
     }
@@ -266,7 +266,7 @@ fn record_of(files: &Files, id: u32, found: &Message) -> UnixMessage {
     record
 }
 
-/// Describes the message at a place of the queue. Whether there is one.
+/// Captures the queued message at `index`. Returns whether there is one.
 fn describe_message(
     records: &mut Records,
     files: &Files,
@@ -279,7 +279,8 @@ fn describe_message(
     let is_frozen = !buffer.is_empty();
     let each = |file: FileRef| {
         let right = files.id_at(file.key());
-        // It was sent after the others were looked at. A frozen process got it from outside, and must not move without it.
+        // It was sent after the scan for in-flight files. A frozen process got it from outside, and must not migrate
+        // without it.
         if right == 0 {
             return if is_frozen { Err(EAGAIN) } else { Ok(()) };
         }
@@ -294,9 +295,9 @@ fn describe_message(
     let mut record = record_of(files, id, &found);
     record.rights = U32::new(rights);
     records.add_with_tail(&record, &tail)?;
-    let mut told = found.copied;
-    while told < found.length && !buffer.is_empty() {
-        let Some(more) = socket.message(task, index, told, buffer, |_| Ok(()))? else {
+    let mut sent = found.copied;
+    while sent < found.length && !buffer.is_empty() {
+        let Some(more) = socket.message(task, index, sent, buffer, |_| Ok(()))? else {
             return Err(EIO);
         };
         let bytes = buffer.get(..more.copied as usize).unwrap_or_default();
@@ -306,7 +307,7 @@ fn describe_message(
         record.rights = U32::new(0);
         record.flags = U32::new(message::CONTINUES);
         records.add_with_tail(&record, bytes)?;
-        told = told.saturating_add(more.copied);
+        sent = sent.saturating_add(more.copied);
     }
     Ok(true)
 }

@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! What the process and its threads have used.
+//! Captures the resource usage counters of a process and its threads.
 
 use super::Records;
 use crate::freeze::Parks;
 use crate::kx::usage;
 use kernel::prelude::*;
 
-/// Describes what a frozen process has used.
+/// Captures the usage of a frozen process.
 pub(super) fn capture(records: &mut Records, parks: &Parks) -> Result {
     if let Some(first) = parks.first() {
         let held = first.hold()?;

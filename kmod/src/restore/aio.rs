@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Asynchronous I/O: fresh contexts go on where those of the source were.
+//! Restores the state of the source's AIO contexts into new ones.
 
 use super::bad;
-use super::garbled;
+use super::malformed;
 use super::Finder;
 use crate::kx::aio;
 use crate::kx::aio::Facts;
@@ -16,12 +16,12 @@ use pmig_wire::aio::AioContext;
 use pmig_wire::aio::AioEvents;
 use pmig_wire::record::Record;
 
-/// Gives a context its address, and its ring the size and the positions that it had.
+/// Sets the address of a context, and the size, head and tail of its ring.
 #[inline(never)]
 pub(super) fn restore_context(finder: &mut Finder<'_>, record: &Record<'_>) -> Result<(), Failure> {
     let (one, _) = record
         .parse::<AioContext>()
-        .map_err(|_| garbled(record.kind))?;
+        .map_err(|_| malformed(record.kind))?;
     judge::context(one).map_err(bad)?;
     let from = Facts {
         address: one.address.get(),
@@ -36,25 +36,21 @@ pub(super) fn restore_context(finder: &mut Finder<'_>, record: &Record<'_>) -> R
         let address = one.address.get();
         Failure::new(
             errno,
-            format_args!("the ring of asynchronous I/O at {address:#x} cannot be placed"),
+            format_args!("the AIO ring at {address:#x} cannot be restored"),
         )
     })
 }
 
-/// Fills a part of a ring.
+/// Writes completion events into a ring.
 #[inline(never)]
 pub(super) fn restore_events(finder: &mut Finder<'_>, record: &Record<'_>) -> Result<(), Failure> {
     let (piece, bytes) = record
         .parse::<AioEvents>()
-        .map_err(|_| garbled(record.kind))?;
+        .map_err(|_| malformed(record.kind))?;
     judge::events(piece, bytes).map_err(bad)?;
     let leader = finder.parks.first().ok_or(ESRCH)?;
     let mm = Mm::of(leader.hold()?.task()).ok_or(ESRCH)?;
     let context = piece.context.get();
-    aio::write(&mm, context, piece.first.get(), bytes).map_err(|errno| {
-        Failure::new(
-            errno,
-            format_args!("the ring {context} of asynchronous I/O is not so large"),
-        )
-    })
+    aio::write(&mm, context, piece.first.get(), bytes)
+        .map_err(|errno| Failure::new(errno, format_args!("AIO ring {context} is too small")))
 }

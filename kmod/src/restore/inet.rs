@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Connections of TCP, which go on where they were, and datagrams that wait.
+//! Restores TCP connections, shutdown states and queued datagrams.
 
 use super::bad;
-use super::garbled;
+use super::malformed;
 use crate::kx::file::FileRef;
 use crate::kx::inet::Connection;
 use crate::kx::inet::Facts;
@@ -28,7 +28,7 @@ use pmig_wire::record::Reader;
 fn next<'a, T: Payload + 'a>(records: &mut Reader<'a>) -> Result<&'a T, Failure> {
     let record = records.next().and_then(Result::ok);
     let parsed = record.and_then(|record| record.parse::<T>().ok());
-    parsed.map(|(one, _)| one).ok_or_else(|| garbled(T::KIND))
+    parsed.map(|(one, _)| one).ok_or_else(|| malformed(T::KIND))
 }
 
 fn facts_of(socket: &InetSocket, one: &TcpConnection) -> Facts {
@@ -91,25 +91,25 @@ fn message_of(one: &Datagram, length: usize) -> Message {
     }
 }
 
-/// Lets datagrams wait in the socket behind a descriptor of the caller.
+/// Queues datagrams in the socket behind the caller's file descriptor `fd`.
 fn datagrams(fd: u32, records: Reader<'_>) -> Result<(), Failure> {
     let file = FileRef::of_caller(fd)?;
     let socket = InetRef::of(&file).ok_or(ENOTSOCK)?;
     for record in records {
-        let record = record.map_err(|_| garbled(Datagram::KIND))?;
+        let record = record.map_err(|_| malformed(Datagram::KIND))?;
         let (one, bytes) = record
             .parse::<Datagram>()
-            .map_err(|_| garbled(record.kind))?;
+            .map_err(|_| malformed(record.kind))?;
         judge::datagram(one).map_err(bad)?;
         socket
             .deliver(&message_of(one, bytes.len()), bytes)
-            .map_err(|errno| Failure::new(errno, format_args!("a datagram does not arrive")))?;
+            .map_err(|errno| Failure::new(errno, format_args!("a datagram cannot be queued")))?;
     }
     Ok(())
 }
 
-/// Closes or shuts down the socket behind a descriptor of the caller. If `records` go on with bytes, it is closed already, and
-/// gets these.
+/// Restores the closed or shutdown state of the caller's socket `fd`. If `records` continue with data, the socket is
+/// already closed and the data is queued instead.
 fn shutdown(fd: u32, socket: &InetSocket, mut records: Reader<'_>) -> Result<(), Failure> {
     let left: &InetShutdown = next(&mut records)?;
     let file = FileRef::of_caller(fd)?;
@@ -118,15 +118,15 @@ fn shutdown(fd: u32, socket: &InetSocket, mut records: Reader<'_>) -> Result<(),
         None => guard.shut_down(socket, left),
         Some(record) => {
             let data = record.and_then(|record| record.parse::<TcpData>());
-            guard.append(data.map_err(|_| garbled(TcpData::KIND))?.1)
+            guard.append(data.map_err(|_| malformed(TcpData::KIND))?.1)
         }
     };
     result.map_err(|errno| Failure::new(errno, format_args!("socket {fd} cannot be shut down")))
 }
 
-/// Brings a socket behind a descriptor of the caller to the state that `bytes`, a record stream, say: gives it datagrams, or
-/// how far a connection is, which then waits to be accepted if it did so. What is returned has to be woken before anybody can
-/// use it.
+/// Restores the record stream `bytes` into the caller's socket `fd`: its datagrams, its shutdown state, or its
+/// connection, which goes back into its accept queue if it was in one. The returned socket must be woken before it can
+/// be used.
 pub(crate) fn socket(fd: u32, bytes: &[u8]) -> Result<Option<Moving>, Failure> {
     let mut records = Reader::new(bytes);
     let socket: &InetSocket = next(&mut records)?;
@@ -142,7 +142,7 @@ pub(crate) fn socket(fd: u32, bytes: &[u8]) -> Result<Option<Moving>, Failure> {
     let odd = |errno| {
         Failure::new(
             errno,
-            format_args!("descriptor {fd} is no connection of TCP under repair"),
+            format_args!("fd {fd} is not a TCP connection in repair mode"),
         )
     };
     let connection = InetRef::of(&file).ok_or_else(|| odd(ENOTSOCK))?;
@@ -154,7 +154,7 @@ pub(crate) fn socket(fd: u32, bytes: &[u8]) -> Result<Option<Moving>, Failure> {
     let queue = |errno| {
         Failure::new(
             errno,
-            format_args!("a connection cannot wait to be accepted"),
+            format_args!("a connection cannot be added to the accept queue"),
         )
     };
     let to = InetRef::of(&listener).ok_or_else(|| queue(ENOTSOCK))?;

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Labels of AppArmor. From here on the threads of the vessel are confined, and make no system calls of their own.
+//! Restores AppArmor labels. From then on the vessel's threads are confined, and make no system calls of their own.
 
 use super::bad;
-use super::garbled;
+use super::malformed;
 use super::Finder;
 use crate::kx::file::FileRef;
 use crate::kx::label;
@@ -20,12 +20,12 @@ use pmig_wire::label::PEER_SEEN;
 use pmig_wire::record::Record;
 use zerocopy::little_endian::U32;
 
-/// The labels of this host that have been found for a vessel, in the order of their numbers.
+/// The labels that were looked up on this host for a vessel, in ID order.
 #[derive(Default)]
 pub(crate) struct Labels(KVVec<label::Label>);
 
 impl Labels {
-    /// The label with this number, none for 0.
+    /// Returns the label with this ID, or `None` for 0.
     fn get(&self, number: U32) -> Result<Option<&label::Label>, Failure> {
         match (number.get() as usize).checked_sub(1) {
             None => Ok(None),
@@ -37,12 +37,12 @@ impl Labels {
     }
 }
 
-/// Finds a label on this host.
+/// Looks up a label on this host.
 #[inline(never)]
 pub(super) fn restore_label(labels: &mut Labels, record: &Record<'_>) -> Result<(), Failure> {
     let (one, name) = record
         .parse::<pmig_wire::label::Label>()
-        .map_err(|_| garbled(record.kind))?;
+        .map_err(|_| malformed(record.kind))?;
     let is_next = one.id.get() as usize == labels.0.len().saturating_add(1);
     if !is_next || labels.0.len() >= MAX_LABELS || name.is_empty() || name.len() > MAX_NAME {
         return Err(bad(Reason::Label));
@@ -52,7 +52,7 @@ pub(super) fn restore_label(labels: &mut Labels, record: &Record<'_>) -> Result<
     let found = label::Label::find(name, &mut buffer).map_err(|errno| {
         Failure::new(
             errno,
-            format_args!("AppArmor does not give the label {}", name.escape_ascii()),
+            format_args!("cannot get AppArmor label {}", name.escape_ascii()),
         )
     })?;
     labels.0.push(found, GFP_KERNEL)?;
@@ -68,7 +68,7 @@ pub(super) fn restore_thread(
 ) -> Result<(), Failure> {
     let (own, _) = record
         .parse::<ThreadLabel>()
-        .map_err(|_| garbled(record.kind))?;
+        .map_err(|_| malformed(record.kind))?;
     let held = finder.find(own.tid.get())?.hold()?;
     let all = [
         (OfTask::Own, own.label),
@@ -85,12 +85,12 @@ pub(super) fn restore_thread(
     Ok(())
 }
 
-/// Makes an open file, which the caller has too, one of who had opened it.
+/// Restores the labels of an open file that the caller also has open.
 #[inline(never)]
 pub(super) fn restore_file(labels: &Labels, record: &Record<'_>) -> Result<(), Failure> {
     let (own, _) = record
         .parse::<FileLabel>()
-        .map_err(|_| garbled(record.kind))?;
+        .map_err(|_| malformed(record.kind))?;
     let file = FileRef::of_caller(own.fd.get())?;
     if !label::has_any(&file) {
         return Err(bad(Reason::Label));

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! The address space: what no system call sets.
+//! Restores the mm state that no system call sets.
 
 use super::bad;
-use super::garbled;
+use super::malformed;
 use super::Finder;
 use crate::kx::mm::Mm;
 use crate::kx::netlink::Failure;
@@ -12,10 +12,12 @@ use pmig_core::validate;
 use pmig_wire::mm::Memory;
 use pmig_wire::record::Record;
 
-/// Lets the kernel find room for new mappings where it found it on the source.
+/// Restores `mmap_base`, so that new mappings are placed as on the source.
 #[inline(never)]
 pub(super) fn restore_memory(finder: &mut Finder<'_>, record: &Record<'_>) -> Result<(), Failure> {
-    let (memory, _) = record.parse::<Memory>().map_err(|_| garbled(record.kind))?;
+    let (memory, _) = record
+        .parse::<Memory>()
+        .map_err(|_| malformed(record.kind))?;
     let base = validate::map_base(memory).map_err(bad)?;
     let leader = finder.parks.first().ok_or(ESRCH)?;
     let mm = Mm::of(leader.hold()?.task()).ok_or(ESRCH)?;

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Restores what a frozen vessel cannot do for itself: registers, masks, interrupted calls, signals that wait,
-//! what it has used.
+//! Restores what a frozen vessel cannot set for itself, such as registers, signal masks, interrupted system calls,
+//! pending signals and usage counters. Dispatches each record to one of the [`resources`](crate::resources).
 //!
-//! The records come from a peer. Each is checked before it is used, and the kernel's own functions check again.
+//! The records come from a peer. Each is validated before it is used, and the kernel's own functions check again.
 
 mod aio;
 mod inet;
@@ -41,16 +41,16 @@ pub(crate) use labels::Labels;
 pub(crate) use seccomp::Filters;
 pub(crate) use share::share;
 
-/// What is known of the threads of a frozen vessel from one stream of records to the next.
+/// What is remembered about the threads of a frozen vessel between record streams.
 pub(crate) struct Index {
-    /// Which of the parks has which TID; empty as long as nobody has looked.
+    /// The index of each TID's park; empty until first used.
     places: RBTree<u32, usize>,
-    /// What the process has used by now, once that was looked at: nanoseconds.
+    /// The process's tick-based CPU time so far, in nanoseconds, once it has been read.
     ticks: Option<u64>,
 }
 
 impl Index {
-    /// The index of parks that nobody has looked at.
+    /// Creates an empty index.
     pub(crate) fn new() -> Self {
         Self {
             places: RBTree::new(),
@@ -81,13 +81,14 @@ impl<'a> Finder<'a> {
         self.index.places.get(&tid).is_some()
     }
 
-    /// The first thread of the process, if it has ended and `tid` is its own.
+    /// Returns the thread group leader, if it has exited and has this TID.
     fn ended(&self, tid: u32) -> Option<Task> {
         let leader = self.parks.first()?.task().ended_leader()?;
         (leader.own_tid() == tid).then_some(leader)
     }
 
-    /// The thread that has a descriptor in a table of its own; for 0 the first one, which has those of the process.
+    /// Returns the thread that has a file descriptor in an unshared table; for 0 the first thread, which has the
+    /// process's table.
     fn holder(&self, tid: u32) -> Result<&'a Arc<Park>, Failure> {
         match tid {
             0 => Ok(self.parks.first().ok_or(ESRCH)?),
@@ -103,19 +104,16 @@ impl<'a> Finder<'a> {
     }
 }
 
-fn garbled(kind: Kind) -> Failure {
-    Failure::new(
-        EBADMSG,
-        format_args!("a record of kind {kind:?} is garbled"),
-    )
+fn malformed(kind: Kind) -> Failure {
+    Failure::new(EBADMSG, format_args!("malformed {kind:?} record"))
 }
 
 fn bad(reason: Reason) -> Failure {
     Failure::new(EBADMSG, format_args!("{}", reason.message()))
 }
 
-/// Gives the threads of a frozen vessel what `bytes`, a record stream, say. `index`, `filters` and `labels` are what earlier
-/// streams have left.
+/// Restores the record stream `bytes` into the threads of a frozen vessel. `index`, `filters` and `labels` carry state
+/// from earlier streams.
 pub(crate) fn restore(
     parks: &Parks,
     index: &mut Index,
@@ -125,11 +123,10 @@ pub(crate) fn restore(
 ) -> Result<(), Failure> {
     let mut finder = Finder::new(parks, index)?;
     for record in Reader::new(bytes) {
-        let record = record.map_err(|error| {
-            Failure::new(EBADMSG, format_args!("the records are garbled: {error:?}"))
-        })?;
+        let record = record
+            .map_err(|error| Failure::new(EBADMSG, format_args!("malformed records: {error:?}")))?;
         fault::point(format_args!("restoring {:?}", record.kind))?;
-        // None of these is inlined: with KASAN they would not share their room, and take 24 KiB of the stack together.
+        // None of these is inlined: with KASAN they would not share stack slots, and need 24 KiB of stack together.
         let result = match record.kind {
             Kind::Memory => memory::restore_memory(&mut finder, &record),
             Kind::Process => process::restore_process(&mut finder, &record),
@@ -171,7 +168,7 @@ pub(crate) fn restore(
             Kind::MessageQueue => sysv::restore_queue(&mut finder, &record),
             kind => Err(Failure::new(
                 EBADMSG,
-                format_args!("a record of kind {kind:?} has no place here"),
+                format_args!("unexpected {kind:?} record"),
             )),
         };
         result?;

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! io_uring: fresh rings go on where those of the source were.
+//! Restores the state of the source's io_uring instances into new ones.
 
 use super::bad;
-use super::garbled;
+use super::malformed;
 use super::Finder;
 use crate::kx::netlink::Failure;
 use crate::kx::ring;
@@ -19,20 +19,15 @@ use pmig_wire::ring::RingCredentials;
 use pmig_wire::ring::RingData;
 use pmig_wire::ring::RingGroup;
 
-/// Sets how far the kernel has come in a ring, what it allows, how it waits, and whose memory is charged.
+/// Sets a ring's queue positions, restrictions, clock, busy polling and memory accounting.
 #[inline(never)]
 pub(super) fn restore_ring(finder: &mut Finder<'_>, record: &Record<'_>) -> Result<(), Failure> {
-    let (one, _) = record.parse::<Ring>().map_err(|_| garbled(record.kind))?;
+    let (one, _) = record.parse::<Ring>().map_err(|_| malformed(record.kind))?;
     let setup = judge::ring(one).map_err(bad)?;
     let fd = one.fd.get();
     let leader = finder.parks.first().ok_or(ESRCH)?.hold()?;
     let file = ring::file_of(leader.task(), fd)?;
-    let odd = |errno| {
-        Failure::new(
-            errno,
-            format_args!("descriptor {fd} is not such an io_uring"),
-        )
-    };
+    let odd = |errno| Failure::new(errno, format_args!("fd {fd} is not a matching io_uring"));
     let is = |flag: u32| one.state.get() & flag != 0;
     let facts = Facts {
         setup,
@@ -56,12 +51,12 @@ pub(super) fn restore_ring(finder: &mut Finder<'_>, record: &Record<'_>) -> Resu
     of.restore(leader.task(), &facts).map_err(odd)
 }
 
-/// Fills a part of a ring's memory.
+/// Writes a part of a ring's memory.
 #[inline(never)]
 pub(super) fn restore_data(finder: &mut Finder<'_>, record: &Record<'_>) -> Result<(), Failure> {
     let (piece, bytes) = record
         .parse::<RingData>()
-        .map_err(|_| garbled(record.kind))?;
+        .map_err(|_| malformed(record.kind))?;
     judge::data(piece, bytes).map_err(bad)?;
     let fd = piece.fd.get();
     let leader = finder.parks.first().ok_or(ESRCH)?.hold()?;
@@ -69,7 +64,7 @@ pub(super) fn restore_data(finder: &mut Finder<'_>, record: &Record<'_>) -> Resu
     let odd = |errno| {
         Failure::new(
             errno,
-            format_args!("descriptor {fd} is no io_uring so large"),
+            format_args!("fd {fd} is not an io_uring of that size"),
         )
     };
     let of = RingRef::of(&file).ok_or_else(|| odd(EBADF))?;
@@ -77,12 +72,12 @@ pub(super) fn restore_data(finder: &mut Finder<'_>, record: &Record<'_>) -> Resu
     of.write(part, piece.offset.get(), bytes).map_err(odd)
 }
 
-/// Sets how far the kernel has come in the ring of a group of buffers, or makes its list.
+/// Sets the head of a provided buffer ring, or builds the list of a buffer group.
 #[inline(never)]
 pub(super) fn restore_group(finder: &mut Finder<'_>, record: &Record<'_>) -> Result<(), Failure> {
     let (one, list) = record
         .parse::<RingGroup>()
-        .map_err(|_| garbled(record.kind))?;
+        .map_err(|_| malformed(record.kind))?;
     judge::group(one, list).map_err(bad)?;
     let (fd, number) = (one.fd.get(), one.group.get());
     let leader = finder.parks.first().ok_or(ESRCH)?.hold()?;
@@ -90,7 +85,7 @@ pub(super) fn restore_group(finder: &mut Finder<'_>, record: &Record<'_>) -> Res
     let odd = |errno| {
         Failure::new(
             errno,
-            format_args!("descriptor {fd} is no io_uring with such buffers {number}"),
+            format_args!("fd {fd} is not an io_uring with buffer group {number}"),
         )
     };
     let from = Group {
@@ -102,7 +97,7 @@ pub(super) fn restore_group(finder: &mut Finder<'_>, record: &Record<'_>) -> Res
     of.restore_group(number, &from, list).map_err(odd)
 }
 
-/// Lets a ring submit with the credentials of a thread, which are complete.
+/// Sets a personality of a ring to the credentials of a thread, which must be fully restored.
 #[inline(never)]
 pub(super) fn restore_credentials(
     finder: &mut Finder<'_>,
@@ -110,7 +105,7 @@ pub(super) fn restore_credentials(
 ) -> Result<(), Failure> {
     let (one, _) = record
         .parse::<RingCredentials>()
-        .map_err(|_| garbled(record.kind))?;
+        .map_err(|_| malformed(record.kind))?;
     judge::credentials(one).map_err(bad)?;
     let (fd, number) = (one.fd.get(), one.number.get());
     let leader = finder.parks.first().ok_or(ESRCH)?;
@@ -119,7 +114,7 @@ pub(super) fn restore_credentials(
     let odd = |errno| {
         Failure::new(
             errno,
-            format_args!("descriptor {fd} is no io_uring that takes credentials {number}"),
+            format_args!("fd {fd} is not an io_uring that accepts personality {number}"),
         )
     };
     let of = RingRef::of(&file).ok_or_else(|| odd(EBADF))?;

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Strict mode and seccomp filters. From here on the threads of the vessel make no system calls of their own.
+//! Restores seccomp modes and filters. From then on the vessel's threads make no system calls of their own.
 
 use super::bad;
-use super::garbled;
+use super::malformed;
 use super::Finder;
 use crate::kx::netlink::Failure;
 use crate::kx::seccomp;
@@ -17,40 +17,40 @@ use pmig_wire::seccomp::Seccomp;
 use pmig_wire::seccomp::SeccompFilter;
 use zerocopy::FromBytes;
 
-/// The filters of a vessel that have been made, in the order of their numbers.
+/// The filters that were created for a vessel, in ID order.
 #[derive(Default)]
 pub(crate) struct Filters {
-    made: KVVec<Filter>,
+    created: KVVec<Filter>,
     totals: Totals,
 }
 
 impl Filters {
     fn get(&self, id: u32) -> Option<&Filter> {
-        self.made.get((id as usize).checked_sub(1)?)
+        self.created.get((id as usize).checked_sub(1)?)
     }
 }
 
-/// Makes a filter.
+/// Creates a filter.
 #[inline(never)]
 pub(super) fn restore_filter(filters: &mut Filters, record: &Record<'_>) -> Result<(), Failure> {
     let (filter, bytes) = record
         .parse::<SeccompFilter>()
-        .map_err(|_| garbled(record.kind))?;
-    let program = <[Instruction]>::ref_from_bytes(bytes).map_err(|_| garbled(record.kind))?;
+        .map_err(|_| malformed(record.kind))?;
+    let program = <[Instruction]>::ref_from_bytes(bytes).map_err(|_| malformed(record.kind))?;
     judge::filter(filter, program, &mut filters.totals).map_err(bad)?;
     let parent = filters.get(filter.parent.get());
-    let made = Filter::new(parent, program, filter.flags.get()).map_err(|errno| {
+    let created = Filter::new(parent, program, filter.flags.get()).map_err(|errno| {
         let id = filter.id.get();
         Failure::new(
             errno,
             format_args!("seccomp filter {id} is not accepted by the kernel"),
         )
     })?;
-    filters.made.push(made, GFP_KERNEL)?;
+    filters.created.push(created, GFP_KERNEL)?;
     Ok(())
 }
 
-/// Restricts a thread.
+/// Sets the seccomp mode and filter of a thread.
 #[inline(never)]
 pub(super) fn restore_thread(
     finder: &mut Finder<'_>,
@@ -59,13 +59,13 @@ pub(super) fn restore_thread(
 ) -> Result<(), Failure> {
     let (own, _) = record
         .parse::<Seccomp>()
-        .map_err(|_| garbled(record.kind))?;
-    judge::thread(own, filters.made.len(), |tid| finder.has(tid)).map_err(bad)?;
+        .map_err(|_| malformed(record.kind))?;
+    judge::thread(own, filters.created.len(), |tid| finder.has(tid)).map_err(bad)?;
     let park = finder.find(own.tid.get())?;
     seccomp::assign(&park.hold()?, filters.get(own.filter.get())).map_err(|errno| {
         Failure::new(
             errno,
-            format_args!("the vessel is restricted by seccomp itself, as its agent is"),
+            format_args!("the vessel has inherited a seccomp mode from its agent"),
         )
     })
 }

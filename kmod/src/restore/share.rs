@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! What threads of vessels have in common with others than their makers. They get it while they are being built.
+//! Makes threads of vessels share an mm, `sighand`, `files_struct`, `fs_struct` or semaphore undo list with tasks other
+//! than the one that cloned them. This happens while the vessels are being built.
 
-use super::garbled;
+use super::malformed;
 use crate::freeze;
 use crate::freeze::Subject;
 use crate::kx::netlink::Failure;
@@ -19,16 +20,15 @@ use pmig_wire::record::Kind;
 use pmig_wire::record::Reader;
 use pmig_wire::thread::Apart;
 
-/// How long vessels may take to be frozen, which only wait: milliseconds.
+/// How long the vessels, which are idle, may take to freeze, in milliseconds.
 const DEADLINE: u32 = 10_000;
 
-/// The records of a stream, which are all of one kind.
+/// Parses a stream that holds only [`Apart`] records.
 fn records(bytes: &[u8]) -> impl Iterator<Item = Result<&Apart, Failure>> {
     Reader::new(bytes).map(|record| {
-        let record = record.map_err(|error| {
-            Failure::new(EBADMSG, format_args!("the records are garbled: {error:?}"))
-        })?;
-        let (one, _) = record.parse().map_err(|_| garbled(record.kind))?;
+        let record = record
+            .map_err(|error| Failure::new(EBADMSG, format_args!("malformed records: {error:?}")))?;
+        let (one, _) = record.parse().map_err(|_| malformed(record.kind))?;
         Ok(one)
     })
 }
@@ -37,7 +37,8 @@ fn task(tid: u32) -> Result<Task, Failure> {
     Task::find(tid).ok_or_else(|| Failure::new(ESRCH, format_args!("there is no thread {tid}")))
 }
 
-/// Gives threads what others have, as `bytes` say. `check` fails for a process that is no vessel of the session.
+/// Makes threads share the structures that `bytes` describe. `check` must fail for a process that is not a vessel of
+/// the session.
 pub(crate) fn share(
     bytes: &[u8],
     check: impl Fn(&Task) -> Result<(), Failure>,
@@ -70,17 +71,17 @@ pub(crate) fn share(
     result
 }
 
-/// The park of a thread.
+/// Returns the park of a thread.
 fn find<'a>(
     mut parks: impl Iterator<Item = &'a Arc<Park>>,
     tid: u32,
 ) -> Result<&'a Arc<Park>, Failure> {
     let task = task(tid)?;
     let park = parks.find(|park| *park.task() == task);
-    park.ok_or_else(|| Failure::new(ESRCH, format_args!("thread {tid} has ended")))
+    park.ok_or_else(|| Failure::new(ESRCH, format_args!("thread {tid} has exited")))
 }
 
-/// Gives a process memory and signal actions that others have.
+/// Makes a process share the mm and `sighand` of others.
 fn give_memory<'a>(
     bytes: &[u8],
     parks: impl Iterator<Item = &'a Arc<Park>> + Clone,
@@ -96,12 +97,12 @@ fn give_memory<'a>(
     share::exchange(&pairs).map_err(|errno| {
         Failure::new(
             errno,
-            format_args!("a process cannot have the memory of another"),
+            format_args!("a process cannot share the memory of another"),
         )
     })
 }
 
-/// Gives one thread what it is to have.
+/// Makes one thread share the structures that its record names.
 fn give<'a>(
     one: &Apart,
     parks: impl Iterator<Item = &'a Arc<Park>> + Clone,
@@ -117,15 +118,15 @@ fn give<'a>(
             continue;
         }
         if first == tid {
-            return Err(garbled(Kind::Apart));
+            return Err(malformed(Kind::Apart));
         }
-        // It has this until the other one has it too.
+        // Hold the owner until the other thread has taken its reference.
         let from = find(first)?.hold()?;
         let errand = Errand::Take(what, from.task().clone());
         find(tid)?.send_on(errand).map_err(|errno| {
             Failure::new(
                 errno,
-                format_args!("thread {tid} cannot have what {first} has"),
+                format_args!("thread {tid} cannot share state with thread {first}"),
             )
         })?;
     }

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Signals that wait, and timers that send them.
+//! Restores pending signals, and the timer state that no system call sets.
 
 use super::bad;
-use super::garbled;
+use super::malformed;
 use super::Finder;
 use crate::kx::netlink::Failure;
 use crate::kx::signal;
@@ -18,12 +18,12 @@ use pmig_wire::timer::IntervalTimer;
 use pmig_wire::timer::PosixTimer;
 use pmig_wire::timer::EXPIRED;
 
-/// Gives a timer, which the vessel has made, what no system call sets.
+/// Sets the overrun count of a timer that the vessel has created, and the clock and expiry of a CPU timer.
 #[inline(never)]
 pub(super) fn restore_timer(finder: &mut Finder<'_>, record: &Record<'_>) -> Result<(), Failure> {
     let (timer, _) = record
         .parse::<PosixTimer>()
-        .map_err(|_| garbled(record.kind))?;
+        .map_err(|_| malformed(record.kind))?;
     let (id, overrun) = (timer.id.get(), timer.last_overrun.get());
     let leader = finder.parks.first().ok_or(ESRCH)?.hold()?;
     let missing = |errno| Failure::new(errno, format_args!("the vessel has no timer {id}"));
@@ -32,7 +32,7 @@ pub(super) fn restore_timer(finder: &mut Finder<'_>, record: &Record<'_>) -> Res
         return Ok(());
     }
     validate::cpu_timer(timer).map_err(bad)?;
-    // The kernel has given up the time of one that expires once, and has expired.
+    // The kernel has cleared the expiry of a one-shot timer that has expired.
     let is_over = timer.flags.get() & EXPIRED != 0 && timer.interval.get() == 0;
     let expires = match is_over {
         true => 0,
@@ -41,7 +41,7 @@ pub(super) fn restore_timer(finder: &mut Finder<'_>, record: &Record<'_>) -> Res
     timer::set_cpu_timer(&leader, id, timer.clock.get(), expires).map_err(missing)
 }
 
-/// Gives an interval timer of CPU time, which the vessel has set, its time.
+/// Sets the expiry of a CPU itimer that the vessel has armed.
 #[inline(never)]
 pub(super) fn restore_interval_timer(
     finder: &mut Finder<'_>,
@@ -49,7 +49,7 @@ pub(super) fn restore_interval_timer(
 ) -> Result<(), Failure> {
     let (timer, _) = record
         .parse::<IntervalTimer>()
-        .map_err(|_| garbled(record.kind))?;
+        .map_err(|_| malformed(record.kind))?;
     let expires = validate::cpu_interval_timer(timer).map_err(bad)?;
     let which = timer.which.get();
     let leader = finder.parks.first().ok_or(ESRCH)?.hold()?;
@@ -61,12 +61,12 @@ pub(super) fn restore_interval_timer(
     })
 }
 
-/// Lets a signal wait again.
+/// Queues a pending signal.
 #[inline(never)]
 pub(super) fn restore_pending(finder: &mut Finder<'_>, record: &Record<'_>) -> Result<(), Failure> {
     let (pending, _) = record
         .parse::<Pending>()
-        .map_err(|_| garbled(record.kind))?;
+        .map_err(|_| malformed(record.kind))?;
     validate::pending(pending, |tid| finder.has(tid)).map_err(bad)?;
     let shared = pending.tid.get() == 0;
     let park = match shared {
@@ -80,10 +80,5 @@ pub(super) fn restore_pending(finder: &mut Finder<'_>, record: &Record<'_>) -> R
             info: pending.siginfo,
         },
     )
-    .map_err(|errno| {
-        Failure::new(
-            errno,
-            format_args!("a signal that waits could not be queued"),
-        )
-    })
+    .map_err(|errno| Failure::new(errno, format_args!("a pending signal could not be queued")))
 }

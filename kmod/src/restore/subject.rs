@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! What security modules and audit know tasks and open files by: Landlock domains, login UIDs, audit sessions. The agent creates each
-//! with the kernel's own calls, and the module only hands it on.
+//! Restores the Landlock domains, login UIDs and audit sessions of tasks and open files. The agent creates each with
+//! the kernel's own system calls, and the module only transfers it.
 
-use super::garbled;
+use super::malformed;
 use super::Finder;
 use crate::kx::audit;
 use crate::kx::file::FileRef;
@@ -19,8 +19,8 @@ use pmig_wire::landlock::Subject;
 use pmig_wire::membership::Login;
 use pmig_wire::record::Record;
 
-/// Changes the vessel's thread `tid`. If `exited` is not 0, it changes the zombie with that TID on this host instead, which must be
-/// the vessel's leader or its child.
+/// Runs `body` on the vessel's thread `tid`. If `exited` is not 0, runs it on the zombie with that host TID instead,
+/// which must be the vessel's leader or its child.
 fn change(
     finder: &Finder<'_>,
     (tid, exited): (u32, u32),
@@ -38,7 +38,7 @@ fn change(
     Ok(body(&zombie)?)
 }
 
-/// Credentials with the domain that the agent has created for `subject`; `None` if it has no domain.
+/// Returns credentials with the domain that the agent has created for `subject`, or `None` if it has no domain.
 fn donor(subject: &Subject) -> Result<Option<Cred>, Failure> {
     if subject.domain.get() == 0 {
         return Ok(None);
@@ -48,7 +48,7 @@ fn donor(subject: &Subject) -> Result<Option<Cred>, Failure> {
     cred.map(Some).ok_or_else(|| {
         Failure::new(
             EBADF,
-            format_args!("descriptor {fd} was not opened in a Landlock domain"),
+            format_args!("fd {fd} was not opened in a Landlock domain"),
         )
     })
 }
@@ -58,20 +58,20 @@ fn donor(subject: &Subject) -> Result<Option<Cred>, Failure> {
 pub(super) fn restore_domain(finder: &mut Finder<'_>, record: &Record<'_>) -> Result<(), Failure> {
     let (one, _) = record
         .parse::<LandlockThread>()
-        .map_err(|_| garbled(record.kind))?;
+        .map_err(|_| malformed(record.kind))?;
     let donor = donor(&one.subject)?;
     change(finder, (one.tid.get(), one.exited.get()), |task| {
         landlock::confine(task, donor.as_ref(), &one.subject)
     })
 }
 
-/// Gives an open file, which the caller has too, its domain and its restrictions.
+/// Restores the domain and the restrictions of an open file that the caller also has open.
 #[inline(never)]
 pub(super) fn restore_file(record: &Record<'_>) -> Result<(), Failure> {
     let (one, _) = record
         .parse::<LandlockFile>()
-        .map_err(|_| garbled(record.kind))?;
-    let donor = donor(&one.subject)?.ok_or_else(|| garbled(record.kind))?;
+        .map_err(|_| malformed(record.kind))?;
+    let donor = donor(&one.subject)?.ok_or_else(|| malformed(record.kind))?;
     Ok(landlock::confine_file(
         &FileRef::of_caller(one.fd.get())?,
         &donor,
@@ -79,10 +79,12 @@ pub(super) fn restore_file(record: &Record<'_>) -> Result<(), Failure> {
     )?)
 }
 
-/// Gives a thread or a zombie its login UID and its audit session.
+/// Restores the login UID and audit session of a thread or a zombie.
 #[inline(never)]
 pub(super) fn restore_login(finder: &mut Finder<'_>, record: &Record<'_>) -> Result<(), Failure> {
-    let (one, _) = record.parse::<Login>().map_err(|_| garbled(record.kind))?;
+    let (one, _) = record
+        .parse::<Login>()
+        .map_err(|_| malformed(record.kind))?;
     let donor = Task::find(one.donor.get()).ok_or(ESRCH)?;
     change(finder, (one.tid.get(), one.exited.get()), |task| {
         audit::inherit(task, &donor)

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! What no call sets of System V objects: owners, PIDs and times.
+//! Restores the fields of System V IPC objects that no system call sets: owners, PIDs and timestamps.
 
 use super::bad;
-use super::garbled;
+use super::malformed;
 use super::Finder;
 use crate::kx::netlink::Failure;
 use crate::kx::sysv;
@@ -41,30 +41,34 @@ fn stamp(
         changed: ipc.changed.get(),
         times,
     };
-    sysv::stamp(leader.hold()?.task(), kind, from, semaphores)
-        .map_err(|errno| Failure::new(errno, format_args!("the System V object {id} is not there")))
+    sysv::stamp(leader.hold()?.task(), kind, from, semaphores).map_err(|errno| {
+        Failure::new(
+            errno,
+            format_args!("the System V object {id} does not exist"),
+        )
+    })
 }
 
-/// Sets who made a segment, who used it last, and when.
+/// Sets the creator and last PIDs of a shared memory segment, and its attach and detach times.
 #[inline(never)]
 pub(super) fn restore_segment(finder: &mut Finder<'_>, record: &Record<'_>) -> Result<(), Failure> {
     let (one, _) = record
         .parse::<SharedMemory>()
-        .map_err(|_| garbled(record.kind))?;
+        .map_err(|_| malformed(record.kind))?;
     let times = [one.attached.get(), one.detached.get()];
     let pids = [one.creator_pid.get(), one.last_pid.get()];
     stamp(finder, Kind::SharedMemory, &one.ipc, times, pids, &[])
 }
 
-/// Sets who changed each semaphore of a set last, and when that was.
+/// Sets the `sempid` of each semaphore of a set, and its `sem_otime`.
 #[inline(never)]
 pub(super) fn restore_set(finder: &mut Finder<'_>, record: &Record<'_>) -> Result<(), Failure> {
     let (one, tail) = record
         .parse::<SemaphoreSet>()
-        .map_err(|_| garbled(record.kind))?;
-    let all = <[Semaphore]>::ref_from_bytes(tail).map_err(|_| garbled(record.kind))?;
+        .map_err(|_| malformed(record.kind))?;
+    let all = <[Semaphore]>::ref_from_bytes(tail).map_err(|_| malformed(record.kind))?;
     if all.len() > MAX_SEMAPHORES {
-        return Err(garbled(record.kind));
+        return Err(malformed(record.kind));
     }
     let mut pids = KVVec::with_capacity(all.len(), GFP_KERNEL)?;
     for semaphore in all {
@@ -74,12 +78,12 @@ pub(super) fn restore_set(finder: &mut Finder<'_>, record: &Record<'_>) -> Resul
     stamp(finder, Kind::Semaphores, &one.ipc, times, [0, 0], &pids)
 }
 
-/// Sets who used a queue last, and when.
+/// Sets the last sender and receiver of a message queue, and their times.
 #[inline(never)]
 pub(super) fn restore_queue(finder: &mut Finder<'_>, record: &Record<'_>) -> Result<(), Failure> {
     let (one, _) = record
         .parse::<MessageQueue>()
-        .map_err(|_| garbled(record.kind))?;
+        .map_err(|_| malformed(record.kind))?;
     let times = [one.sent.get(), one.received.get()];
     let pids = [one.sender_pid.get(), one.receiver_pid.get()];
     stamp(finder, Kind::Messages, &one.ipc, times, pids, &[])

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Threads: masks, rseq, registers, the call they were interrupted in.
+//! Restores threads: their signal masks, rseq registration, registers and interrupted system calls.
 
 use super::bad;
-use super::garbled;
+use super::malformed;
 use super::Finder;
 use crate::kx::dispatch;
 use crate::kx::io_context;
@@ -28,13 +28,15 @@ use pmig_wire::thread::SyscallDispatch;
 use pmig_wire::thread::Thread;
 use pmig_wire::thread::RESTORE_MASK;
 
-/// The most entries of a `poll(2)`: the kernel looks at `RLIMIT_NOFILE` again when the call goes on.
+/// Maximum `nfds` of a `poll(2)`. The kernel checks `RLIMIT_NOFILE` again when the system call restarts.
 const MAX_POLL: u32 = i32::MAX as u32;
 
-/// Gives a thread its masks and its rseq registration.
+/// Restores a thread's speculation controls, signal masks, deadline, exit addresses and rseq registration.
 #[inline(never)]
 pub(super) fn restore_thread(finder: &mut Finder<'_>, record: &Record<'_>) -> Result<(), Failure> {
-    let (thread, _) = record.parse::<Thread>().map_err(|_| garbled(record.kind))?;
+    let (thread, _) = record
+        .parse::<Thread>()
+        .map_err(|_| malformed(record.kind))?;
     validate::thread(thread, |tid| finder.has(tid)).map_err(bad)?;
     let park = finder.find(thread.tid.get())?;
     let held = park.hold()?;
@@ -54,10 +56,10 @@ pub(super) fn restore_thread(finder: &mut Finder<'_>, record: &Record<'_>) -> Re
     park.set_exit_addresses(thread.robust_list.get(), thread.clear_child_tid.get());
     park.task()
         .set_rseq(thread)
-        .map_err(|_| garbled(record.kind))
+        .map_err(|_| malformed(record.kind))
 }
 
-/// Says which system calls of a thread send a signal. The vessel makes none any more.
+/// Enables syscall user dispatch for a thread. The vessel makes no system calls after this.
 #[inline(never)]
 pub(super) fn restore_dispatch(
     finder: &mut Finder<'_>,
@@ -65,29 +67,31 @@ pub(super) fn restore_dispatch(
 ) -> Result<(), Failure> {
     let (one, _) = record
         .parse::<SyscallDispatch>()
-        .map_err(|_| garbled(record.kind))?;
+        .map_err(|_| malformed(record.kind))?;
     validate::dispatch(one, |tid| finder.has(tid)).map_err(bad)?;
     let park = finder.find(one.tid.get())?;
     dispatch::set(&park.hold()?, one);
     Ok(())
 }
 
-/// Gives a thread a segment of its own.
+/// Restores a TLS entry of a thread.
 #[inline(never)]
 pub(super) fn restore_segment(finder: &mut Finder<'_>, record: &Record<'_>) -> Result<(), Failure> {
     let (one, _) = record
         .parse::<Segment>()
-        .map_err(|_| garbled(record.kind))?;
+        .map_err(|_| malformed(record.kind))?;
     judge::check(one, |tid| finder.has(tid)).map_err(bad)?;
     let park = finder.find(one.tid.get())?;
     segment::set(&park.hold()?, one);
     Ok(())
 }
 
-/// Lets the first thread of the process, which has ended, have ended as it did.
+/// Restores the exit status of an exited thread group leader.
 #[inline(never)]
 pub(super) fn restore_ended(finder: &mut Finder<'_>, record: &Record<'_>) -> Result<(), Failure> {
-    let (ended, _) = record.parse::<Ended>().map_err(|_| garbled(record.kind))?;
+    let (ended, _) = record
+        .parse::<Ended>()
+        .map_err(|_| malformed(record.kind))?;
     let leader = finder.ended(ended.tid.get());
     let status = validate::ended(ended, |_| leader.is_some()).map_err(bad)?;
     if let Some(leader) = leader {
@@ -96,7 +100,7 @@ pub(super) fn restore_ended(finder: &mut Finder<'_>, record: &Record<'_>) -> Res
     Ok(())
 }
 
-/// Gives a thread one of its register sets.
+/// Restores one register set of a thread.
 #[inline(never)]
 pub(super) fn restore_registers(
     finder: &mut Finder<'_>,
@@ -104,7 +108,7 @@ pub(super) fn restore_registers(
 ) -> Result<(), Failure> {
     let (registers, bytes) = record
         .parse::<Registers>()
-        .map_err(|_| garbled(record.kind))?;
+        .map_err(|_| malformed(record.kind))?;
     validate::registers(registers, bytes, |tid| finder.has(tid)).map_err(bad)?;
     let (tid, note) = (registers.tid.get(), registers.note.get());
     let park = finder.find(tid)?;
@@ -116,24 +120,24 @@ pub(super) fn restore_registers(
     })
 }
 
-/// Gives a thread its restart block.
+/// Restores the restart block of a thread.
 #[inline(never)]
 pub(super) fn restore_restart(finder: &mut Finder<'_>, record: &Record<'_>) -> Result<(), Failure> {
     let (restart, _) = record
         .parse::<Restart>()
-        .map_err(|_| garbled(record.kind))?;
+        .map_err(|_| malformed(record.kind))?;
     validate::restart(restart, MAX_POLL, |tid| finder.has(tid)).map_err(bad)?;
     let tid = restart.tid.get();
     let park = finder.find(tid)?;
     restart::set(&park.hold()?, restart).map_err(|errno| {
         Failure::new(
             errno,
-            format_args!("the interrupted call of thread {tid} is not known here"),
+            format_args!("the restart block of thread {tid} is unknown on this host"),
         )
     })
 }
 
-/// Lets the input and output of a thread be ranked together with that of another one, which may belong to another vessel.
+/// Makes a thread share the I/O context of another, which may belong to another vessel.
 #[inline(never)]
 pub(super) fn restore_io_context(
     finder: &mut Finder<'_>,
@@ -141,12 +145,12 @@ pub(super) fn restore_io_context(
 ) -> Result<(), Failure> {
     let (one, _) = record
         .parse::<IoContext>()
-        .map_err(|_| garbled(record.kind))?;
+        .map_err(|_| malformed(record.kind))?;
     let (tid, first) = (one.tid.get(), one.first.get());
     let failed = |errno| {
         Failure::new(
             errno,
-            format_args!("thread {tid} cannot have the I/O context of {first}"),
+            format_args!("thread {tid} cannot share the I/O context of {first}"),
         )
     };
     let held = finder.find(tid)?.hold()?;

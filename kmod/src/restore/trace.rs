@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Tracees: what their tracers, whose vessels have seized them, had set, and where they had stopped.
+//! Restores the ptrace options and stops of tracees, which their tracers' vessels have already seized.
 
 use super::bad;
-use super::garbled;
+use super::malformed;
 use super::Finder;
 use crate::kx::mm::Mm;
 use crate::kx::netlink::Failure;
@@ -21,10 +21,12 @@ use pmig_wire::trace::SEIZED;
 use pmig_wire::trace::SYSCALLS;
 use pmig_wire::trace::TOLD;
 
-/// Gives a thread back to its tracer as it was. It comes to its stop when it is released.
+/// Restores the ptrace state of a thread. It reaches its stop when it is released.
 #[inline(never)]
 pub(super) fn restore_trace(finder: &mut Finder<'_>, record: &Record<'_>) -> Result<(), Failure> {
-    let (one, _) = record.parse::<Trace>().map_err(|_| garbled(record.kind))?;
+    let (one, _) = record
+        .parse::<Trace>()
+        .map_err(|_| malformed(record.kind))?;
     let stop = check(one, |tid| finder.has(tid)).map_err(bad)?;
     let tid = one.tid.get();
     let park = finder.find(tid)?;
@@ -62,7 +64,7 @@ pub(super) fn restore_trace(finder: &mut Finder<'_>, record: &Record<'_>) -> Res
         true => {
             let vdso = Mm::of(held.task()).ok_or(ESRCH)?.boundaries().vdso;
             trace::gate(&held, vdso).map_err(|errno| {
-                let what = format_args!("the vessel has no system call in its vdso");
+                let what = format_args!("the vessel has no syscall instruction in its vDSO");
                 Failure::new(errno, what)
             })?
         }

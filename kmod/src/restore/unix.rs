@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Who made the connections between unix sockets.
+//! Restores the peer credentials of unix sockets.
 
 use super::bad;
-use super::garbled;
+use super::malformed;
 use super::Finder;
 use crate::kx::netlink::Failure;
 use crate::kx::unix;
@@ -12,12 +12,12 @@ use pmig_core::validate;
 use pmig_wire::record::Record;
 use pmig_wire::unix::UnixPeer;
 
-/// Sets what `SO_PEERCRED` shows.
+/// Sets `SO_PEERCRED` of a socket.
 #[inline(never)]
 pub(super) fn restore_peer(finder: &mut Finder<'_>, record: &Record<'_>) -> Result<(), Failure> {
     let (peer, _) = record
         .parse::<UnixPeer>()
-        .map_err(|_| garbled(record.kind))?;
+        .map_err(|_| malformed(record.kind))?;
     validate::unix_peer(peer).map_err(bad)?;
     let holder = match peer.tid.get() {
         0 => finder.parks.first().ok_or(ESRCH)?,
@@ -28,7 +28,7 @@ pub(super) fn restore_peer(finder: &mut Finder<'_>, record: &Record<'_>) -> Resu
     unix::set_peer(holder.hold()?.task(), fd, peer.other.get(), shown).map_err(|errno| {
         Failure::new(
             errno,
-            format_args!("the maker of the unix socket {fd} could not be set"),
+            format_args!("SO_PEERCRED of unix socket {fd} could not be set"),
         )
     })
 }

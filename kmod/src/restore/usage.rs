@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! What the process and its threads have used.
+//! Restores the resource usage counters of a process and its threads.
 
 use super::bad;
-use super::garbled;
+use super::malformed;
 use super::Finder;
 use crate::kx::netlink::Failure;
 use crate::kx::usage;
@@ -15,8 +15,8 @@ use pmig_wire::usage::ProcessUsage;
 use pmig_wire::usage::ThreadUsage;
 use pmig_wire::usage::Usage;
 
-/// Fails if the ticks of the whole process become more than can be: the kernel divides by their sum, which must not be
-/// one that has overflowed.
+/// Fails if the CPU time of the whole process becomes too large: the kernel divides by the sum, which must not
+/// overflow.
 fn count(finder: &mut Finder<'_>, more: &Usage) -> Result<(), Failure> {
     let before = match finder.index.ticks {
         Some(ticks) => ticks,
@@ -32,12 +32,12 @@ fn count(finder: &mut Finder<'_>, more: &Usage) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Gives a thread what it has used, and since when.
+/// Restores the usage and the start time of a thread.
 #[inline(never)]
 pub(super) fn restore_thread(finder: &mut Finder<'_>, record: &Record<'_>) -> Result<(), Failure> {
     let (all, _) = record
         .parse::<ThreadUsage>()
-        .map_err(|_| garbled(record.kind))?;
+        .map_err(|_| malformed(record.kind))?;
     let ended = finder.ended(all.tid.get());
     validate::thread_usage(all, |tid| ended.is_some() || finder.has(tid)).map_err(bad)?;
     count(finder, &all.usage)?;
@@ -51,12 +51,12 @@ pub(super) fn restore_thread(finder: &mut Finder<'_>, record: &Record<'_>) -> Re
     Ok(())
 }
 
-/// Gives the process what its ended threads and its children have used.
+/// Restores the usage of the process's exited threads and reaped children.
 #[inline(never)]
 pub(super) fn restore_process(finder: &mut Finder<'_>, record: &Record<'_>) -> Result<(), Failure> {
     let (all, _) = record
         .parse::<ProcessUsage>()
-        .map_err(|_| garbled(record.kind))?;
+        .map_err(|_| malformed(record.kind))?;
     validate::process_usage(all).map_err(bad)?;
     count(finder, &all.ended)?;
     let leader = finder.parks.first().ok_or(ESRCH)?;

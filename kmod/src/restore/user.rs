@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! The user namespace. From here on the privileges of the vessel are worth nothing outside of it.
+//! Restores the user namespace. From then on the vessel has no capabilities outside it.
 
-use super::garbled;
+use super::malformed;
 use super::Finder;
 use crate::kx::netlink::Failure;
 use crate::kx::task::Task;
@@ -11,7 +11,7 @@ use kernel::prelude::*;
 use pmig_wire::namespace::UserNamespace;
 use pmig_wire::record::Record;
 
-/// Lets the threads of one user live in the user namespace that the agent has made.
+/// Moves the threads that have the donor's real UID into the user namespace that the agent has created.
 #[inline(never)]
 pub(super) fn restore_namespace(
     finder: &mut Finder<'_>,
@@ -19,14 +19,14 @@ pub(super) fn restore_namespace(
 ) -> Result<(), Failure> {
     let (one, _) = record
         .parse::<UserNamespace>()
-        .map_err(|_| garbled(record.kind))?;
+        .map_err(|_| malformed(record.kind))?;
     let pid = one.donor.get();
     let donor = Task::find(pid).ok_or(ESRCH)?;
     for park in finder.parks.iter() {
         user::enter(&park.hold()?, &donor).map_err(|errno| {
             Failure::new(
                 errno,
-                format_args!("process {pid} is in no user namespace to enter"),
+                format_args!("cannot enter the user namespace of process {pid}"),
             )
         })?;
     }
