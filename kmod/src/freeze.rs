@@ -9,7 +9,7 @@ use crate::kx::park::ParkState;
 use crate::kx::ring;
 use crate::kx::task::Task;
 use crate::kx::time;
-use crate::trace;
+use crate::thaw;
 use kernel::prelude::*;
 use kernel::rbtree::RBTree;
 use kernel::sync::Arc;
@@ -200,7 +200,7 @@ pub(crate) fn refuse_stopped(subjects: &[Subject]) -> Result<(), Failure> {
         None => Ok(()),
         Some(park) => {
             let tid = park.task().global_tid();
-            trace::release(parks());
+            thaw::release(parks());
             Err(Failure::new(
                 EBUSY,
                 format_args!("thread {tid} was stopped while it was being restored"),
@@ -222,23 +222,23 @@ pub(crate) fn freeze(subjects: &mut [Subject], milliseconds: u32) -> Result<(), 
     loop {
         let result = park_all(subjects, deadline).and_then(|()| retain(subjects));
         let parks = || subjects.iter().flat_map(|subject| subject.parks.iter());
-        let unsettled = parks().find(|park| !trace::is_settled(park));
+        let unsettled = parks().find(|park| !thaw::is_settled(park));
         match (result, unsettled) {
             (Ok(()), None)
                 if retries > 0 && time::monotonic() < deadline && parks().any(has_requests) =>
             {
                 retries -= 1;
-                trace::release(parks());
+                thaw::release(parks());
             }
             (Ok(()), None) => return Ok(()),
             (Ok(()), Some(park)) if time::monotonic() >= deadline => {
                 let failure = cannot_park(park);
-                trace::release(parks());
+                thaw::release(parks());
                 return Err(failure);
             }
-            (Ok(()), Some(_)) => trace::release(parks()),
+            (Ok(()), Some(_)) => thaw::release(parks()),
             (Err(failure), _) => {
-                trace::release(parks());
+                thaw::release(parks());
                 return Err(failure);
             }
         }

@@ -13,12 +13,13 @@ mod channel;
 mod freeze;
 mod kx;
 mod release;
+mod resources;
 mod restore;
 mod scope;
 mod session;
 mod stream;
 mod sys;
-mod trace;
+mod thaw;
 
 module! {
     type: Pmig,

@@ -24,12 +24,13 @@ use crate::kx::table;
 use crate::kx::task::Task;
 use crate::kx::usage;
 use crate::kx::watch::Watch;
-use crate::restore;
-use crate::restore::Filters;
-use crate::restore::Index;
-use crate::restore::Labels;
+use crate::resources::apparmor::Labels;
+use crate::resources::inet;
+use crate::resources::seccomp::Filters;
+use crate::resources::sharing;
+use crate::resources::vessel::Index;
 use crate::scope;
-use crate::trace;
+use crate::thaw;
 use core::sync::atomic::AtomicU32;
 use core::sync::atomic::AtomicU64;
 use core::sync::atomic::Ordering;
@@ -304,7 +305,7 @@ impl Session {
                 inner.moving.iter().for_each(|one| one.wake(silence));
                 // Drop our references, so that a `close` by the program takes effect.
                 inner.moving.clear();
-                trace::release(inner.parks());
+                thaw::release(inner.parks());
             }
             Action::Kill => {
                 if !inner.holds.is_empty() {
@@ -418,7 +419,7 @@ impl Session {
         };
         for place in 0..subjects.len() {
             if is_traced(subjects.get(place).ok_or(EINVAL)?)? {
-                trace::release(inner.parks());
+                thaw::release(inner.parks());
                 for member in inner.members.iter_mut().filter(|member| member.is_frozen()) {
                     member.parks = Parks::new();
                     subjects.push(Subject::new(member.leader.clone()), GFP_KERNEL)?;
@@ -526,7 +527,7 @@ impl Session {
             ));
         }
         inner.moving.reserve(1, GFP_KERNEL)?;
-        let Some(connection) = restore::socket(socket, records)? else {
+        let Some(connection) = inet::socket(socket, records)? else {
             return Ok(());
         };
         // The connections of one accept queue arrive consecutively.
@@ -629,7 +630,7 @@ impl Session {
                 format_args!("no vessel of the session is being built"),
             ));
         }
-        restore::share(records, |leader| inner.member(leader).map(|_| ()))
+        sharing::share(records, |leader| inner.member(leader).map(|_| ()))
     }
 
     /// Lets all processes run: a source as if nothing had happened, a destination as the restored process.

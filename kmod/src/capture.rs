@@ -1,0 +1,163 @@
+// SPDX-License-Identifier: GPL-2.0
+
+//! Captures processes as a record stream, by calling each of the [`resources`](crate::resources) in order.
+//!
+//! The same code describes running processes (a survey, for admission) and frozen ones (a capture). State that can only
+//! be read from a frozen process is reached through its parks.
+
+use crate::freeze::Parks;
+use crate::kx::fault;
+use crate::kx::inet::Hold;
+use crate::kx::inet::Moving;
+use crate::kx::kin::Kin;
+use crate::kx::mm::Mm;
+use crate::kx::netlink::Failure;
+use crate::kx::segment;
+use crate::kx::task::Task;
+use crate::kx::time::Patience;
+use crate::resources::aio;
+use crate::resources::apparmor::LabelNames;
+use crate::resources::audit;
+use crate::resources::bpf;
+use crate::resources::creds;
+use crate::resources::files::Files;
+use crate::resources::hugetlb;
+use crate::resources::inet;
+use crate::resources::io_uring;
+use crate::resources::kernel_files;
+use crate::resources::landlock;
+use crate::resources::mempolicy;
+use crate::resources::mm;
+use crate::resources::mqueue;
+use crate::resources::pid_namespace;
+use crate::resources::process;
+use crate::resources::ptrace;
+use crate::resources::records::Records;
+use crate::resources::seccomp;
+use crate::resources::sharing;
+use crate::resources::sharing::Owners;
+use crate::resources::signals;
+use crate::resources::sysv;
+use crate::resources::threads;
+use crate::resources::timers;
+use crate::resources::tty;
+use crate::resources::unix;
+use crate::resources::usage;
+use kernel::prelude::*;
+use kernel::time::Msecs;
+
+/// How long to wait for I/O requests, in milliseconds: for running processes, which keep submitting new ones, and for
+/// frozen ones, whose disks may be slow.
+const RUNNING: Msecs = 500;
+const FROZEN: Msecs = 3000;
+/// A process to capture: its leader, and its parks if it is frozen.
+pub(crate) type Subject<'a> = (&'a Task, Option<&'a Parks>);
+
+/// Captures processes, and what they share, as one stream. Processes with parks are frozen and are captured completely:
+/// their TCP sockets are returned too, and `holds` drop all packets from then on.
+pub(crate) fn capture(
+    subjects: &[Subject<'_>],
+    holds: &[Hold],
+) -> Result<(KVVec<u8>, KVVec<Moving>), Failure> {
+    let mut leaders = KVVec::with_capacity(subjects.len(), GFP_KERNEL)?;
+    for (leader, _) in subjects {
+        leaders.push(*leader, GFP_KERNEL)?;
+    }
+    let kin = Kin::of(&leaders)?;
+    let mut files = Files::new();
+    let mut labels = LabelNames::new()?;
+    let is_frozen = subjects.iter().all(|(_, parks)| parks.is_some());
+    let patience = Patience::of(if is_frozen { FROZEN } else { RUNNING });
+    let mut owners = Owners::of(&leaders)?;
+    // Files come first in the stream, but their outside holders are known only after all processes were scanned.
+    let mut sections = Records::new();
+    for (place, subject) in subjects.iter().enumerate() {
+        fault::point(format_args!("capturing a process"))?;
+        section(
+            &mut sections,
+            *subject,
+            place,
+            &kin,
+            (&mut files, &mut labels, &patience, &mut owners),
+        )?;
+    }
+    for zombie in kin.zombies() {
+        sections.add(&zombie)?;
+    }
+    pid_namespace::capture(&mut sections, &leaders, &kin)?;
+    let mut records = Records::new();
+    io_uring::add_registered(&mut files)?;
+    unix::add_in_flight(&mut files)?;
+    files.finish(&mut records)?;
+    kernel_files::capture(&mut records, &files, is_frozen)?;
+    hugetlb::capture(&mut records, &files)?;
+    mempolicy::of_files(&mut records, &files)?;
+    tty::capture(&mut records, &files, is_frozen)?;
+    unix::capture(&mut records, &files, is_frozen)?;
+    let moving = inet::capture(&mut records, &files, is_frozen, holds)?;
+    io_uring::capture(&mut records, &files, is_frozen, &patience)?;
+    sysv::capture(&mut records, &files, &owners)?;
+    mqueue::capture(&mut records, &files, is_frozen)?;
+    bpf::capture(&mut records, &files)?;
+    labels.files(&mut records, &files)?;
+    labels.finish(&mut records)?;
+    landlock::capture(&mut records, &leaders, &kin, &files)?;
+    audit::capture(&mut records, &leaders, &kin)?;
+    for leader in leaders.iter() {
+        threads::io_contexts(&mut records, leader, &kin)?;
+    }
+    fault::point(format_args!("the end of a capture"))?;
+    records.append(&sections)?;
+    Ok((records.into_bytes(), moving))
+}
+
+/// Captures the process at index `place` of `kin`.
+fn section(
+    records: &mut Records,
+    (leader, parks): Subject<'_>,
+    place: usize,
+    kin: &Kin<'_>,
+    (files, labels, patience, owners): (&mut Files, &mut LabelNames, &Patience, &mut Owners),
+) -> Result<(), Failure> {
+    let Some(mm) = Mm::of(leader) else {
+        // A kernel thread or an exited process: its facts say so, and there is nothing else.
+        process::describe_without_memory(records, leader, kin)?;
+        return Ok(());
+    };
+    let first = leader.first_alive();
+    let mut later = Records::new();
+    // File descriptors first: counting the holders of mapped files needs to know which files have one.
+    files.enter(&first, parks.is_some())?;
+    match kin.shares_descriptors(place) {
+        true => files.calls_of_sharer(&first)?,
+        false => files.descriptors(&mut later, &first)?,
+    }
+    let threads = leader.threads()?;
+    sharing::capture(&mut later, &first, &threads, files, owners)?;
+    let mut facts = 0;
+    if !kin.shares_memory(place) {
+        mm::capture(&mut later, &mm, files)?;
+        aio::capture(&mut later, &mm, parks.is_some(), patience)?;
+        if parks.is_some() {
+            for one in segment::of_memory(&mm)?.iter() {
+                later.add(one)?;
+            }
+        }
+    }
+    match parks {
+        Some(parks) => facts |= threads::capture(&mut later, &first, parks)?,
+        None => threads::survey(&mut later, &threads)?,
+    }
+    ptrace::capture(&mut later, leader, parks, kin, &mm)?;
+    creds::capture(&mut later, leader)?;
+    labels.threads(&mut later, &threads)?;
+    if let Some(parks) = parks {
+        seccomp::capture(&mut later, parks)?;
+        signals::capture(&mut later, parks, kin.shares_actions(place))?;
+        timers::capture(&mut later, &first)?;
+        usage::capture(&mut later, parks)?;
+    }
+    // The process record comes first, but its facts and file IDs are known only here.
+    process::describe(records, (leader, &first, place), kin, &mm, files, facts)?;
+    Ok(records.append(&later)?)
+}

@@ -1,0 +1,33 @@
+// SPDX-License-Identifier: GPL-2.0
+
+//! Captures login UIDs and audit session IDs.
+
+use crate::kx::audit;
+use crate::kx::kin::Kin;
+use crate::kx::task::Task;
+use crate::resources::records::Records;
+use kernel::prelude::*;
+use pmig_wire::membership::Login;
+use zerocopy::FromZeros;
+
+/// Captures them for all threads and zombies.
+pub(crate) fn capture(records: &mut Records, leaders: &[&Task], kin: &Kin<'_>) -> Result {
+    for leader in leaders {
+        describe(records, &leader.threads()?)?;
+    }
+    describe(records, kin.ended())
+}
+
+fn describe(records: &mut Records, tasks: &[Task]) -> Result {
+    for task in tasks.iter().filter(|task| !task.is_kernel_thread()) {
+        if let Some((uid, session)) = audit::login(task) {
+            records.add(&Login {
+                tid: task.own_tid().into(),
+                uid: uid.into(),
+                session: session.into(),
+                ..Login::new_zeroed()
+            })?;
+        }
+    }
+    Ok(())
+}

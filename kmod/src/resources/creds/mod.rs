@@ -1,0 +1,7 @@
+// SPDX-License-Identifier: GPL-2.0
+
+//! Credentials: UIDs, GIDs, capabilities and securebits.
+
+mod capture;
+
+pub(crate) use capture::capture;

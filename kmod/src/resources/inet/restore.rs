@@ -1,0 +1,163 @@
+// SPDX-License-Identifier: GPL-2.0
+
+//! Restores TCP connections, shutdown states and queued datagrams.
+
+use crate::kx::file::FileRef;
+use crate::kx::inet::Connection;
+use crate::kx::inet::Facts;
+use crate::kx::inet::InetRef;
+use crate::kx::inet::Message;
+use crate::kx::inet::Moving;
+use crate::kx::netlink::Failure;
+use crate::kx::shutdown::InetGuard;
+use crate::resources::vessel::bad;
+use crate::resources::vessel::malformed;
+use kernel::prelude::*;
+use pmig_core::inet as judge;
+use pmig_wire::inet::option;
+use pmig_wire::inet::property;
+use pmig_wire::inet::Datagram;
+use pmig_wire::inet::InetShutdown;
+use pmig_wire::inet::InetSocket;
+use pmig_wire::inet::TcpConnection;
+use pmig_wire::inet::TcpData;
+use pmig_wire::inet::TCP;
+use pmig_wire::record::Payload;
+use pmig_wire::record::Reader;
+
+fn next<'a, T: Payload + 'a>(records: &mut Reader<'a>) -> Result<&'a T, Failure> {
+    let record = records.next().and_then(Result::ok);
+    let parsed = record.and_then(|record| record.parse::<T>().ok());
+    parsed.map(|(one, _)| one).ok_or_else(|| malformed(T::KIND))
+}
+
+fn facts_of(socket: &InetSocket, one: &TcpConnection) -> Facts {
+    let is = |bit| socket.flags.get() & bit != 0;
+    Facts {
+        family: socket.family.get(),
+        state: socket.state.get(),
+        send_buffer: socket.send_buffer.get(),
+        receive_buffer: socket.receive_buffer.get(),
+        shutdown: socket.shutdown.get(),
+        reuse: is(property::REUSE),
+        own_send_buffer: is(property::SEND_BUFFER),
+        own_receive_buffer: is(property::RECEIVE_BUFFER),
+        connecting: is(property::CONNECTING),
+        tcp: connection_of(one),
+        ..Facts::default()
+    }
+}
+
+fn connection_of(one: &TcpConnection) -> Connection {
+    let has = |bit| one.options.get() & bit != 0;
+    Connection {
+        send_first: one.send_first.get(),
+        send_next: one.send_next.get(),
+        send_end: one.send_end.get(),
+        receive_first: one.receive_first.get(),
+        receive_next: one.receive_next.get(),
+        window_update: one.window_update.get(),
+        send_window: one.send_window.get(),
+        send_window_most: one.send_window_most.get(),
+        receive_window: one.receive_window.get(),
+        receive_window_start: one.receive_window_start.get(),
+        segment: one.segment.get(),
+        send_scale: one.send_scale.get(),
+        receive_scale: one.receive_scale.get(),
+        timestamp: one.timestamp.get(),
+        peer_timestamp: one.peer_timestamp.get(),
+        round_trip: one.round_trip.get(),
+        deviation: one.deviation.get(),
+        variation: one.variation.get(),
+        window_scaling: has(option::WINDOW_SCALE),
+        sack: has(option::SACK),
+        timestamps: has(option::TIMESTAMPS),
+        microseconds: has(option::MICROSECONDS),
+        ecn: has(option::ECN),
+    }
+}
+
+fn message_of(one: &Datagram, length: usize) -> Message {
+    Message {
+        family: one.family.get(),
+        port: one.port.get(),
+        peer_port: one.peer_port.get(),
+        traffic_class: one.traffic_class.get(),
+        hops: one.hops.get(),
+        length: u32::try_from(length).unwrap_or(u32::MAX),
+        time: one.time.get(),
+        address: one.address,
+        peer: one.peer,
+    }
+}
+
+/// Queues datagrams in the socket behind the caller's file descriptor `fd`.
+fn datagrams(fd: u32, records: Reader<'_>) -> Result<(), Failure> {
+    let file = FileRef::of_caller(fd)?;
+    let socket = InetRef::of(&file).ok_or(ENOTSOCK)?;
+    for record in records {
+        let record = record.map_err(|_| malformed(Datagram::KIND))?;
+        let (one, bytes) = record
+            .parse::<Datagram>()
+            .map_err(|_| malformed(record.kind))?;
+        judge::datagram(one).map_err(bad)?;
+        socket
+            .deliver(&message_of(one, bytes.len()), bytes)
+            .map_err(|errno| Failure::new(errno, format_args!("a datagram cannot be queued")))?;
+    }
+    Ok(())
+}
+
+/// Restores the closed or shutdown state of the caller's socket `fd`. If `records` continue with data, the socket is
+/// already closed and the data is queued instead.
+fn shutdown(fd: u32, socket: &InetSocket, mut records: Reader<'_>) -> Result<(), Failure> {
+    let left: &InetShutdown = next(&mut records)?;
+    let file = FileRef::of_caller(fd)?;
+    let guard = InetGuard::lock(&file)?;
+    let result = match records.next() {
+        None => guard.shut_down(socket, left),
+        Some(record) => {
+            let data = record.and_then(|record| record.parse::<TcpData>());
+            guard.append(data.map_err(|_| malformed(TcpData::KIND))?.1)
+        }
+    };
+    result.map_err(|errno| Failure::new(errno, format_args!("socket {fd} cannot be shut down")))
+}
+
+/// Restores the record stream `bytes` into the caller's socket `fd`: its datagrams, its shutdown state, or its
+/// connection, which goes back into its accept queue if it was in one. The returned socket must be woken before it can
+/// be used.
+pub(crate) fn socket(fd: u32, bytes: &[u8]) -> Result<Option<Moving>, Failure> {
+    let mut records = Reader::new(bytes);
+    let socket: &InetSocket = next(&mut records)?;
+    if next::<InetShutdown>(&mut records.clone()).is_ok() {
+        return shutdown(fd, socket, records).map(|()| None);
+    }
+    if socket.protocol.get() != TCP {
+        return datagrams(fd, records).map(|()| None);
+    }
+    let one: &TcpConnection = next(&mut records)?;
+    judge::connection(socket, one).map_err(bad)?;
+    let file = FileRef::of_caller(fd)?;
+    let odd = |errno| {
+        Failure::new(
+            errno,
+            format_args!("fd {fd} is not a TCP connection in repair mode"),
+        )
+    };
+    let connection = InetRef::of(&file).ok_or_else(|| odd(ENOTSOCK))?;
+    connection.restore(&facts_of(socket, one)).map_err(odd)?;
+    if socket.listener.get() == 0 {
+        return Ok(Moving::of(&file));
+    }
+    let listener = FileRef::of_caller(socket.listener.get())?;
+    let queue = |errno| {
+        Failure::new(
+            errno,
+            format_args!("a connection cannot be added to the accept queue"),
+        )
+    };
+    let to = InetRef::of(&listener).ok_or_else(|| queue(ENOTSOCK))?;
+    connection.queue(to).map_err(queue)?;
+    Ok(Moving::of(&listener))
+}

@@ -1,0 +1,77 @@
+// SPDX-License-Identifier: GPL-2.0
+
+//! Captures threads whose tracers are in the same stream.
+
+use crate::freeze::Parks;
+use crate::kx::kin::Kin;
+use crate::kx::mm::Mm;
+use crate::kx::task::Task;
+use crate::kx::trace;
+use crate::kx::trace::Goal;
+use crate::resources::records::Records;
+use kernel::prelude::*;
+use pmig_wire::signal::SIGINFO_SIZE;
+use pmig_wire::trace::Stop;
+use pmig_wire::trace::Trace;
+use pmig_wire::trace::AGAIN;
+use zerocopy::FromZeros;
+
+/// Captures the traced threads of a process.
+pub(crate) fn capture(
+    records: &mut Records,
+    leader: &Task,
+    parks: Option<&Parks>,
+    kin: &Kin<'_>,
+    mm: &Mm,
+) -> Result {
+    match parks {
+        Some(parks) => {
+            for park in parks.iter() {
+                let Some(mut one) = describe(park.task(), kin, mm)? else {
+                    continue;
+                };
+                if park.trip.goal() == Goal::Again {
+                    one.flags.set(one.flags.get() | AGAIN);
+                }
+                let is_signal = one.stop.get() == Stop::Signal as u32;
+                if is_signal && trace::has_synchronous_signal(&park.hold()?) {
+                    one.stop.set(Stop::Other as u32);
+                    one.siginfo = [0; SIGINFO_SIZE];
+                }
+                records.add(&one)?;
+            }
+        }
+        None => {
+            for task in leader.threads()? {
+                if let Some(one) = describe(&task, kin, mm)? {
+                    records.add(&one)?;
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
+fn describe(task: &Task, kin: &Kin<'_>, mm: &Mm) -> Result<Option<Trace>> {
+    let (Some(view), Some(tracer)) = (trace::look(task), trace::tracer(task)) else {
+        return Ok(None);
+    };
+    if !kin.has_process_of(&tracer) {
+        // Reported as a fact of the process.
+        return Ok(None);
+    }
+    let mut one = Trace::new_zeroed();
+    one.tid.set(task.own_tid());
+    one.tracer.set(tracer.own_tid());
+    one.options.set(view.options);
+    one.flags.set(view.flags);
+    // Syscall stops are restored through a `syscall` instruction in the vDSO.
+    let needs_vdso = matches!(view.stop, Stop::Entry | Stop::Exit | Stop::Seccomp);
+    let is_other = view.is_unsettled || (needs_vdso && mm.boundaries().vdso == 0);
+    let stop = if is_other { Stop::Other } else { view.stop };
+    one.stop.set(stop as u32);
+    if stop == Stop::Signal {
+        one.siginfo = view.siginfo;
+    }
+    Ok(Some(one))
+}

@@ -1,0 +1,46 @@
+// SPDX-License-Identifier: GPL-2.0
+
+//! The record stream that a capture writes.
+
+use kernel::prelude::*;
+use pmig_wire::record;
+use pmig_wire::record::Payload;
+use pmig_wire::record::Sink;
+
+/// A record stream that is being written.
+pub(crate) struct Records(KVVec<u8>);
+
+impl Sink for Records {
+    type Error = Error;
+
+    fn put(&mut self, bytes: &[u8]) -> Result {
+        Ok(self.0.extend_from_slice(bytes, GFP_KERNEL)?)
+    }
+}
+
+impl Records {
+    /// An empty stream.
+    pub(crate) fn new() -> Self {
+        Self(KVVec::new())
+    }
+
+    /// Appends all records of another stream.
+    pub(crate) fn append(&mut self, other: &Self) -> Result {
+        Ok(self.0.extend_from_slice(&other.0, GFP_KERNEL)?)
+    }
+
+    /// Appends a record without a tail.
+    pub(crate) fn add<T: Payload>(&mut self, payload: &T) -> Result {
+        record::write(self, payload, &[])
+    }
+
+    /// Appends a record with a tail.
+    pub(crate) fn add_with_tail<T: Payload>(&mut self, payload: &T, tail: &[u8]) -> Result {
+        record::write(self, payload, tail)
+    }
+
+    /// Returns the encoded stream.
+    pub(crate) fn into_bytes(self) -> KVVec<u8> {
+        self.0
+    }
+}

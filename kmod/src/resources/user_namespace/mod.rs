@@ -1,0 +1,7 @@
+// SPDX-License-Identifier: GPL-2.0
+
+//! User namespaces.
+
+mod restore;
+
+pub(crate) use restore::restore_namespace;
