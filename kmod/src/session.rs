@@ -5,11 +5,13 @@
 //! A session belongs to the netlink socket that created it. Until it is committed it ends with that socket: a source
 //! session thaws its processes, a destination session kills its vessels. A committed session waits for a new owner.
 
+mod member;
+mod registry;
+
 use crate::capture;
 use crate::freeze;
 use crate::freeze::Parks;
 use crate::freeze::Subject;
-use crate::kx::fault;
 use crate::kx::file::FileRef;
 use crate::kx::inet::Hold;
 use crate::kx::inet::Moving;
@@ -19,14 +21,9 @@ use crate::kx::netlink::Failure;
 use crate::kx::park::Errand;
 use crate::kx::park::Park;
 use crate::kx::park::ParkState;
-use crate::kx::signal::Census;
-use crate::kx::table;
 use crate::kx::task::Task;
-use crate::kx::usage;
 use crate::kx::watch::Watch;
-use crate::resources::apparmor::Labels;
 use crate::resources::inet;
-use crate::resources::seccomp::Filters;
 use crate::resources::sharing;
 use crate::resources::vessel::Index;
 use crate::scope;
@@ -34,10 +31,10 @@ use crate::thaw;
 use core::sync::atomic::AtomicU32;
 use core::sync::atomic::AtomicU64;
 use core::sync::atomic::Ordering;
-use kernel::new_mutex;
 use kernel::prelude::*;
 use kernel::sync::Arc;
 use kernel::sync::Mutex;
+use member::Member;
 use pmig_core::session as core_session;
 use pmig_core::session::Action;
 use pmig_core::session::Event;
@@ -47,84 +44,10 @@ use pmig_wire::netlink::Attribute;
 use pmig_wire::netlink::Role;
 use pmig_wire::netlink::SessionState;
 
-/// Maximum number of concurrent sessions.
-const MAX_SESSIONS: usize = 1024;
 /// Maximum number of network namespaces in which a session blocks packets: the processes' and the host's.
 const MAX_HOLDS: usize = 2;
 /// Maximum number of files that a session keeps: a few for each process, including those forked during post-copy.
 const MAX_KEPT: usize = 65_536;
-
-static NEXT_ID: AtomicU32 = AtomicU32::new(1);
-
-/// One process of a session.
-pub(crate) struct Member {
-    /// The thread-group leader.
-    pub(crate) leader: Task,
-    /// Empty while the process runs.
-    pub(crate) parks: Parks,
-    /// Addresses of a vessel's stub; none for a source.
-    pub(crate) stub: Option<Span>,
-    /// Its pending signals, stop state and tracers at the time of the capture.
-    pub(crate) captured: Option<Census>,
-    /// Maps a vessel's TIDs to its parks.
-    pub(crate) index: Index,
-    /// Seccomp filters of a vessel, until they are installed in its threads.
-    pub(crate) filters: Filters,
-    /// AppArmor labels of a vessel, until they are set on its threads.
-    pub(crate) labels: Labels,
-}
-
-impl Member {
-    /// Whether all of it is frozen.
-    fn is_frozen(&self) -> bool {
-        !self.parks.is_empty()
-    }
-
-    /// Returns its pending signals, stop state and tracers. Fails if it was killed while it was frozen.
-    pub(crate) fn census(&self) -> Result<Census, Failure> {
-        let mut census = Census::default();
-        for park in self.parks.iter() {
-            let held = park.hold().map_err(|errno| {
-                Failure::new(
-                    errno,
-                    format_args!("the process was killed while it was frozen"),
-                )
-            })?;
-            census.add(&held);
-        }
-        Ok(census)
-    }
-
-    /// Fails if the process has changed since the capture, so that the change would be lost on the destination.
-    fn is_as_captured(&self) -> Result<(), Failure> {
-        let now = self.census()?;
-        match self.captured {
-            Some(then) if then != now => Err(Failure::new(
-                EAGAIN,
-                format_args!(
-                    "the process was sent a signal, continued or traced while it was frozen"
-                ),
-            )),
-            _ => Ok(()),
-        }
-    }
-
-    /// Runs the last steps before a vessel resumes as the restored process.
-    fn prepare_restored(&self) -> Result<(), Failure> {
-        let (Some(first), Some(stub)) = (self.parks.first(), self.stub) else {
-            return Err(Failure::new(EBUSY, format_args!("a vessel is not frozen")));
-        };
-        for park in self.parks.iter() {
-            park.mark_restored();
-        }
-        fault::point(format_args!("unmapping a stub"))?;
-        // This wake-up must not be charged to the program.
-        let unmap = || first.send_on(Errand::Unmap(stub.start, stub.end));
-        usage::unaccounted(first, unmap).map_err(|errno| {
-            Failure::new(errno, format_args!("the vessel's stub cannot be unmapped"))
-        })
-    }
-}
 
 /// The mutable state of a session.
 pub(crate) struct Inner {
@@ -222,79 +145,6 @@ pub(crate) struct Session {
 }
 
 impl Session {
-    /// Opens a session for the socket `owner`.
-    pub(crate) fn open(owner: u32, role: Role, migration: [u8; 16]) -> Result<u32, Failure> {
-        let id = NEXT_ID.fetch_add(1, Ordering::Relaxed).max(1);
-        let core = core_session::Session::new(role);
-        let module = ModuleRef::new()?;
-        let session = Arc::pin_init(
-            pin_init!(Self {
-                id,
-                migration,
-                role,
-                owner: AtomicU32::new(owner),
-                received: AtomicU64::new(0),
-                inner <- new_mutex!(Inner {
-                    core,
-                    members: KVec::new(),
-                    moving: KVVec::new(),
-                    holds: KVec::new(),
-                    kept: KVVec::new(),
-                }),
-                claims <- new_mutex!(KVVec::new()),
-                _module: module,
-            }),
-            GFP_KERNEL,
-        )?;
-        table::with(|sessions| {
-            if sessions.len() >= MAX_SESSIONS {
-                return Err(Failure::new(EMFILE, format_args!("too many sessions")));
-            }
-            sessions.push(session, GFP_KERNEL)?;
-            Ok(id)
-        })
-    }
-
-    /// The session with this ID.
-    pub(crate) fn find(id: u32) -> Result<Arc<Self>, Failure> {
-        table::with(|sessions| sessions.iter().find(|session| session.id == id).cloned())
-            .ok_or_else(|| Failure::new(ENOENT, format_args!("there is no session {id}")))
-    }
-
-    /// Fails unless the socket `port` owns it.
-    pub(crate) fn require_owner(&self, port: u32) -> Result<(), Failure> {
-        match self.owner.load(Ordering::Relaxed) {
-            owner if owner == port => Ok(()),
-            0 => Err(Failure::new(
-                EPERM,
-                format_args!("nobody owns the session: it has to be adopted first"),
-            )),
-            _ => Err(Failure::new(
-                EPERM,
-                format_args!("another socket owns the session"),
-            )),
-        }
-    }
-
-    /// All sessions.
-    pub(crate) fn all() -> Result<KVVec<Arc<Self>>> {
-        table::with(|sessions| {
-            let mut all = KVVec::with_capacity(sessions.len(), GFP_KERNEL)?;
-            for session in sessions.iter() {
-                all.push(session.clone(), GFP_KERNEL)?;
-            }
-            Ok(all)
-        })
-    }
-
-    fn forget(&self) {
-        // Dropped after the table is unlocked: the last reference may sleep.
-        let _removed = table::with(|sessions| {
-            let index = sessions.iter().position(|session| session.id == self.id)?;
-            sessions.remove(index).ok()
-        });
-    }
-
     /// Performs the action of a transition and enters its state.
     fn apply(&self, inner: &mut Inner, next: core_session::Session, action: Action) {
         match action {
@@ -450,15 +300,7 @@ impl Session {
                     member.index = Index::new();
                 }
                 None => {
-                    let member = Member {
-                        leader: subject.leader,
-                        parks: subject.parks,
-                        stub: None,
-                        captured: None,
-                        index: Index::new(),
-                        filters: Filters::default(),
-                        labels: Labels::default(),
-                    };
+                    let member = Member::new(subject.leader, subject.parks, None);
                     inner.members.push(member, GFP_KERNEL)?;
                 }
             }
@@ -561,39 +403,6 @@ impl Session {
         Ok(inner.holds.push(hold, GFP_KERNEL)?)
     }
 
-    /// Claims processes for this session. Fails if another session has any of them: a process in a job-control stop
-    /// would count as frozen for both, and be duplicated.
-    fn claim(&self, leaders: &[Task]) -> Result<(), Failure> {
-        table::with(|sessions| {
-            for other in sessions.iter().filter(|other| other.id != self.id) {
-                let claims = other.claims.lock();
-                let is_claimed = |leader: &&Task| claims.contains(&leader.key());
-                if let Some(leader) = leaders.iter().find(is_claimed) {
-                    return Err(Failure::new(
-                        EBUSY,
-                        format_args!("another session holds process {}", leader.global_tgid()),
-                    ));
-                }
-            }
-            let mut claims = self.claims.lock();
-            claims.reserve(leaders.len(), GFP_KERNEL)?;
-            for leader in leaders {
-                claims.push(leader.key(), GFP_KERNEL)?;
-            }
-            Ok(())
-        })
-    }
-
-    /// Drops the claims to processes that are not members.
-    fn keep_claims(&self, inner: &Inner) {
-        let mut claims = self.claims.lock();
-        claims.clear();
-        for member in inner.members.iter() {
-            // The capacity suffices: each member was claimed.
-            let _ = claims.push_within_capacity(member.leader.key());
-        }
-    }
-
     /// Adds a vessel to the session.
     pub(crate) fn add_vessel(&self, leader: Task, stub: Span) -> Result<(), Failure> {
         let mut inner = self.inner.lock();
@@ -606,18 +415,9 @@ impl Session {
         inner.members.reserve(1, GFP_KERNEL)?;
         self.claim(core::slice::from_ref(&leader))?;
         let leader = inner.numbered(leader);
-        inner.members.push(
-            Member {
-                leader,
-                parks: Parks::new(),
-                stub: Some(stub),
-                captured: None,
-                index: Index::new(),
-                filters: Filters::default(),
-                labels: Labels::default(),
-            },
-            GFP_KERNEL,
-        )?;
+        inner
+            .members
+            .push(Member::new(leader, Parks::new(), Some(stub)), GFP_KERNEL)?;
         Ok(())
     }
 
@@ -701,35 +501,5 @@ impl Session {
     /// Undoes everything, unless the session is committed.
     pub(crate) fn abort(&self) -> Result<(), Failure> {
         self.handle(Event::End)
-    }
-
-    /// Makes `port` the owner of a committed session that has none.
-    pub(crate) fn adopt(&self, port: u32) -> Result<(), Failure> {
-        let mut inner = self.inner.lock();
-        let (next, action) = inner.ask(Event::Adopt)?;
-        self.owner.store(port, Ordering::Relaxed);
-        self.apply(&mut inner, next, action);
-        Ok(())
-    }
-
-    /// Handles the release of the socket `port`.
-    pub(crate) fn owner_gone(port: u32) {
-        scope::forget(port);
-        // One at a time, so that nothing has to be allocated: this cannot fail.
-        while let Some(session) = table::with(|sessions| {
-            let owned = |session: &&Arc<Self>| session.owner.load(Ordering::Relaxed) == port;
-            sessions.iter().find(owned).cloned()
-        }) {
-            let mut inner = session.inner.lock();
-            session.owner.store(0, Ordering::Relaxed);
-            let Ok((next, action)) = inner.ask(Event::OwnerGone) else {
-                continue;
-            };
-            let held = inner.members.iter().any(|member| member.is_frozen());
-            session.apply(&mut inner, next, action);
-            if held && next.state == SessionState::Ended {
-                pr_info!("the owner of session {} is gone: undone\n", session.id);
-            }
-        }
     }
 }
