@@ -2,8 +2,8 @@
 //! The command line without an agent or a module: exit codes, help, and the use of stdout and stderr.
 
 use assert_cmd::Command;
-use pmig_ctl::cli::ExitStatus;
-use pmig_ctl::proto::Frame;
+use pmig_proto::ExitStatus;
+use pmig_proto::Frame;
 use predicates::prelude::*;
 use predicates::str::contains;
 use std::os::unix::net::UnixListener;

@@ -4,19 +4,21 @@
 mod common;
 
 use common::*;
-use pmig_ctl::proto::read_body;
-use pmig_ctl::proto::write_body;
-use pmig_ctl::proto::Frame;
-use pmig_ctl::proto::FrameError;
-use pmig_ctl::proto::Hello;
-use pmig_ctl::proto::JournalId;
-use pmig_ctl::proto::MigrationId;
-use pmig_ctl::proto::Offer;
-use pmig_ctl::proto::Purpose;
-use pmig_ctl::proto::Welcome;
-use pmig_ctl::transport::Connection;
-use pmig_ctl::transport::PeerAddress;
-use pmig_ctl::transport::Transport;
+use pmig_agent::agent;
+use pmig_net::transport::address::PeerAddress;
+use pmig_net::transport::memory;
+use pmig_net::transport::Connection;
+use pmig_net::transport::Transport;
+use pmig_proto::read_body;
+use pmig_proto::write_body;
+use pmig_proto::Frame;
+use pmig_proto::FrameError;
+use pmig_proto::Hello;
+use pmig_proto::JournalId;
+use pmig_proto::MigrationId;
+use pmig_proto::Offer;
+use pmig_proto::Purpose;
+use pmig_proto::Welcome;
 use pmig_wire::message::MessageKind;
 use pmig_wire::message::MESSAGE_MAGIC;
 use proptest::prelude::*;
@@ -226,8 +228,8 @@ fn a_thousand_odd_conversations_change_nothing() {
 
 #[test]
 fn one_caller_too_many_is_told_so() {
-    let network = pmig_ctl::transport::Network::default();
-    let options = pmig_ctl::agent::Options {
+    let network = memory::Network::default();
+    let options = agent::Options {
         max_connections: 4,
         ..options()
     };

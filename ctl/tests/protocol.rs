@@ -4,20 +4,22 @@
 mod common;
 
 use common::*;
+use pmig_agent::agent;
+use pmig_agent::api::MigrateRequest;
+use pmig_agent::fake::FakeMachine;
+use pmig_agent::journal;
+use pmig_agent::journal::Entry;
+use pmig_agent::journal::Journal;
+use pmig_core::commit::State;
 use pmig_core::phase::Phase;
-use pmig_ctl::agent::fake::FakeMachine;
-use pmig_ctl::agent::Cancel;
-use pmig_ctl::journal::Entry;
-use pmig_ctl::journal::Journal;
-use pmig_ctl::journal::State;
-use pmig_ctl::proto::Decision;
-use pmig_ctl::proto::Failure;
-use pmig_ctl::proto::FailureCode;
-use pmig_ctl::proto::MigrateRequest;
-use pmig_ctl::proto::Owner;
-use pmig_ctl::proto::Progress;
-use pmig_ctl::proto::Side;
-use pmig_ctl::transport::Network;
+use pmig_net::cancel::Cancel;
+use pmig_net::transport::memory::Network;
+use pmig_proto::Decision;
+use pmig_proto::Failure;
+use pmig_proto::FailureCode;
+use pmig_proto::Owner;
+use pmig_proto::Progress;
+use pmig_proto::Side;
 use std::sync::Mutex;
 use std::thread;
 use std::time::Duration;
@@ -380,7 +382,7 @@ fn a_destination_without_its_journal_decides_nothing() {
     let (network, a, mut b) = cut_at_the_decision();
     b.kill();
     b.fake.reboot();
-    std::fs::remove_file(b.dir.path().join(pmig_ctl::journal::FILE_NAME)).expect("removed");
+    std::fs::remove_file(b.dir.path().join(journal::FILE_NAME)).expect("removed");
     b.start(&[]);
     network.heal();
     let doubt = || a.agent.status().expect("a status").in_doubt;
@@ -511,7 +513,7 @@ fn an_agent_that_is_told_to_stop_gives_back_what_it_can() {
 #[test]
 fn one_process_is_moved_once_at_a_time_and_not_too_many_at_all() {
     let network = Network::default();
-    let limited = pmig_ctl::agent::Options {
+    let limited = agent::Options {
         max_migrations: 2,
         ..options()
     };
@@ -527,8 +529,7 @@ fn one_process_is_moved_once_at_a_time_and_not_too_many_at_all() {
             let (a, cancel) = (&a, &cancel);
             scope.spawn(move || a.agent.migrate(&request(pid, "b"), cancel, &|_| {}));
         }
-        let phases =
-            |agent: &pmig_ctl::agent::Agent| agent.status().expect("a status").active.len();
+        let phases = |agent: &agent::Agent| agent.status().expect("a status").active.len();
         wait_until("two migrations", || phases(&a.agent) == 2);
         assert_eq!(
             a.migrate(1, "b").expect_err("twice").code,

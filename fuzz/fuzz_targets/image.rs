@@ -2,13 +2,13 @@
 //! Descriptions of processes, as the agent reads them. What is accepted stays the same when it is written and read again.
 #![no_main]
 
-use pmig_ctl::image::blocks::Want;
-use pmig_ctl::image::Tree;
+use pmig_state::filesync::blocks::BlockRequest;
+use pmig_state::image::tree::Tree;
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| check(bytes));
 
 fn check(bytes: &[u8]) {
-    let _ = Want::from_records(bytes);
+    let _ = BlockRequest::from_records(bytes);
     let Ok(tree) = Tree::from_records(bytes) else {
         return;
     };

@@ -2,40 +2,40 @@
 //! Messages of peers and of users. The input is taken for a whole one, and for the body of each kind, which no checksum guards then.
 #![no_main]
 
-use pmig_ctl::host;
-use pmig_ctl::host::HostFacts;
-use pmig_ctl::proto;
-use pmig_ctl::proto::Body;
-use pmig_ctl::proto::Frame;
-use pmig_ctl::trust;
+use pmig_agent::api;
+use pmig_net::trust::join;
+use pmig_proto::Body;
+use pmig_proto::Frame;
+use pmig_state::compat::compare;
+use pmig_state::compat::facts::HostFacts;
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| check(bytes));
 
 fn check(bytes: &[u8]) {
     let _ = Frame::read(&mut &*bytes);
     if let Some(Ok(facts)) =
-        body::<proto::Hello>(bytes).map(|hello| HostFacts::from_bytes(&hello.facts))
+        body::<pmig_proto::Hello>(bytes).map(|hello| HostFacts::from_bytes(&hello.facts))
     {
-        host::compare(&facts, &HostFacts::default());
+        compare::compare(&facts, &HostFacts::default());
     }
-    body::<proto::Abort>(bytes);
-    body::<proto::Answer>(bytes);
-    body::<proto::Capture>(bytes);
-    body::<proto::Obstacles>(bytes);
-    body::<proto::Offer>(bytes);
-    body::<proto::PagesSent>(bytes);
-    body::<proto::Prepare>(bytes);
-    body::<proto::Prepared>(bytes);
-    body::<proto::Query>(bytes);
-    body::<proto::Ready>(bytes);
-    body::<proto::Reply>(bytes);
-    body::<proto::Request>(bytes);
-    body::<proto::Running>(bytes);
-    body::<proto::TimeReply>(bytes);
-    body::<proto::Wanted>(bytes);
-    body::<proto::Welcome>(bytes);
-    body::<trust::JoinReply>(bytes);
-    body::<trust::JoinRequest>(bytes);
+    body::<pmig_proto::Abort>(bytes);
+    body::<pmig_core::commit::Answer>(bytes);
+    body::<pmig_proto::Capture>(bytes);
+    body::<pmig_proto::Obstacles>(bytes);
+    body::<pmig_proto::Offer>(bytes);
+    body::<pmig_proto::PagesSent>(bytes);
+    body::<pmig_proto::Prepare>(bytes);
+    body::<pmig_proto::Prepared>(bytes);
+    body::<pmig_proto::Query>(bytes);
+    body::<pmig_proto::Ready>(bytes);
+    body::<api::Reply>(bytes);
+    body::<api::Request>(bytes);
+    body::<pmig_proto::Running>(bytes);
+    body::<pmig_proto::TimeReply>(bytes);
+    body::<pmig_proto::Wanted>(bytes);
+    body::<pmig_proto::Welcome>(bytes);
+    body::<join::JoinReply>(bytes);
+    body::<join::JoinRequest>(bytes);
 }
 
 fn body<T: Body + PartialEq>(bytes: &[u8]) -> Option<T> {

@@ -4,8 +4,8 @@
 
 use pmig_core::validate;
 use pmig_core::validate::Span;
-use pmig_ctl::restore::Ahead;
-use pmig_ctl::restore::Intake;
+use pmig_state::memory::precopy::receive::PrecopiedPages;
+use pmig_state::memory::precopy::receive::PrecopyReceiver;
 use pmig_wire::pages::PageHeader;
 use zerocopy::FromBytes;
 
@@ -17,7 +17,7 @@ const STUB: Span = Span {
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| check(bytes));
 
 fn check(bytes: &[u8]) {
-    let _ = Intake::new(Ahead::default(), 1 << 20).receive(&mut &*bytes);
+    let _ = PrecopyReceiver::new(PrecopiedPages::default(), 1 << 20).receive(&mut &*bytes);
     let Ok((header, _)) = PageHeader::ref_from_prefix(bytes) else {
         return;
     };

@@ -82,7 +82,7 @@ unit_tests() {
 	cd "$PMIG_REPO"
 	# Tests that need root are marked as ignored, for those who run cargo by hand. Some need more than that.
 	unit_test_needs rings_belong_to_their_process "io_uring is disabled" grep -qsx 0 /proc/sys/kernel/io_uring_disabled
-	unit_test_needs clocks_go_on_in_a_time_namespace "the kernel has no time namespaces" test -e /proc/self/ns/time
+	unit_test_needs clocks_continue_in_a_time_namespace "the kernel has no time namespaces" test -e /proc/self/ns/time
 	unit_test_needs ten_thousand_threads_have_their_tids "kernel.threads-max is below 20000" \
 		test "$(cat /proc/sys/kernel/threads-max)" -ge 20000
 	if cargo nextest --version >/dev/null 2>&1; then

@@ -1,49 +1,48 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The command line of `pmigctl`. Parsing, help, man page and completions all come from this one definition.
-#![forbid(unsafe_code)]
 
 mod duration;
-mod examples;
+pub(crate) mod examples;
 mod exit;
 mod names;
-mod obstacles;
-mod output;
-mod progress;
+pub(crate) mod obstacles;
+pub(crate) mod output;
+pub(crate) mod progress;
 
 pub use duration::parse_duration;
-pub(crate) use examples::with_example;
-pub use exit::ExitStatus;
-pub(crate) use obstacles::is_routine;
-pub(crate) use obstacles::write_obstacles;
 pub use output::print_failure;
 pub use output::print_json;
 pub use output::Document;
 pub use output::SCHEMA;
+pub use pmig_net::transport::address::DEFAULT_PORT;
+pub use pmig_proto::ExitStatus;
 pub use progress::Progress;
 
-use crate::config;
-use crate::proto::CopyMode;
-use crate::proto::StrategyName;
-use crate::proto::Target;
-use crate::strategy::MAX_STREAMS;
-use crate::trust;
-use crate::trust::Invitation;
+use pmig_agent::config;
+use pmig_agent::host::restart_probe;
+use pmig_net::transport::ssh;
+use pmig_net::trust;
+use pmig_state::runtime::podman::container;
+
+use crate::cli::duration::parse_peer_timeout;
+use crate::cli::names::parse_target;
 use clap::error::ErrorKind;
 use clap::Args;
 use clap::CommandFactory;
 use clap::Parser;
 use clap::Subcommand;
-use duration::parse_peer_timeout;
-use names::parse_target;
 use pmig_core::phase::Fault;
+use pmig_net::trust::invitation::Invitation;
+use pmig_proto::CopyMode;
+use pmig_proto::StrategyName;
+use pmig_proto::Target;
+use pmig_state::memory::strategy::MAX_STREAMS;
 use std::ffi::OsString;
 use std::net::IpAddr;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// The default TCP port of agents.
-pub const DEFAULT_PORT: u16 = 7788;
 /// The default path of the local agent's request socket.
 pub const DEFAULT_SOCKET: &str = "/run/pmig/agent.sock";
 /// The default directory of the agent's journal.
@@ -200,16 +199,16 @@ pub enum Command {
     /// Print the man page
     Man,
     /// Relay a connection from ssh to the local agent
-    #[command(hide = true, name = crate::transport::RELAY_VERB)]
+    #[command(hide = true, name = ssh::RELAY_VERB)]
     Relay,
     /// Block in a system call, for restart block probing
-    #[command(hide = true, name = crate::agent::WAIT_VERB)]
+    #[command(hide = true, name = restart_probe::WAIT_VERB)]
     WaitInCall {
         /// The system call
         call: WaitCall,
     },
     /// Act as podman's OCI runtime
-    #[command(hide = true, name = crate::host::podman::RUNTIME_VERB)]
+    #[command(hide = true, name = container::RUNTIME_VERB)]
     ContainerRuntime {
         /// The real OCI runtime
         runtime: OsString,

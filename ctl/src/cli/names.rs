@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Resolves the bare name of a unit or a program to the one [`Target`] that has it.
 
-use crate::host::process::Own;
-use crate::host::process::ProcessFacts;
-use crate::proto::printable;
-use crate::proto::Target;
+use pmig_proto::printable;
+use pmig_proto::Target;
+use pmig_state::host::process::OwnProcess;
+use pmig_state::host::process::ProcessFacts;
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::collections::HashMap;
@@ -61,7 +61,7 @@ fn with_suffix(name: String) -> String {
 
 /// Returns the processes that the caller may ask to migrate.
 fn movable() -> io::Result<Vec<ProcessFacts>> {
-    let (own, uid) = (Own::read()?, nix::unistd::geteuid());
+    let (own, uid) = (OwnProcess::read()?, nix::unistd::geteuid());
     let mut all = ProcessFacts::all()?;
     all.retain(|one| one.protected(&own).is_none() && (uid.is_root() || one.uid == uid.as_raw()));
     Ok(all)

@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Obstacles as text: first the refusals, each with its remedy, then the notes.
 
-use crate::proto::ObstacleReport;
-use crate::proto::Side;
 use pmig_core::admission;
 use pmig_core::obstacle::destination;
 use pmig_core::obstacle::source;
+use pmig_proto::ObstacleReport;
+use pmig_proto::Side;
 use std::io;
 use std::io::Write;
 

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Output formats: text, or JSON with a schema number. Results go to stdout, everything else to stderr.
 
-use super::write_obstacles;
-use crate::proto::Failure;
+use crate::cli::obstacles::write_obstacles;
+use pmig_proto::Failure;
 use serde::Serialize;
 use std::io;
 use std::io::Write;

@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Progress on stderr: a bar on a terminal, otherwise one line per phase if logging is verbose.
 
-use crate::proto;
 use indicatif::HumanBytes;
 use indicatif::ProgressBar;
 use indicatif::ProgressDrawTarget;
@@ -64,16 +63,16 @@ impl Progress {
     }
 
     /// Shows a progress event from the agent.
-    pub fn show(&self, event: proto::Progress) {
+    pub fn show(&self, event: pmig_proto::Progress) {
         match event {
-            proto::Progress::Started(migration) => tracing::info!(%migration, "started"),
-            proto::Progress::Phase(name) => self.phase(&name),
-            proto::Progress::Round {
+            pmig_proto::Progress::Started(migration) => tracing::info!(%migration, "started"),
+            pmig_proto::Progress::Phase(name) => self.phase(&name),
+            pmig_proto::Progress::Round {
                 number,
                 bytes,
                 rate,
             } => self.round(number, bytes, rate),
-            proto::Progress::Bytes { done, total } => self.bytes(done, total),
+            pmig_proto::Progress::Bytes { done, total } => self.bytes(done, total),
         }
     }
 

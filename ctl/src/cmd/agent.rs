@@ -1,29 +1,30 @@
 // SPDX-License-Identifier: GPL-2.0
 //! `pmigctl agent`
 
-use super::Context;
-use crate::agent::Agent;
-use crate::agent::Faults;
-use crate::agent::LocalSocket;
-use crate::agent::Options;
 use crate::cli::AgentArgs;
-use crate::cli::ExitStatus;
-use crate::drain::Cordon;
-use crate::history::History;
-use crate::journal::Journal;
-use crate::journal::State;
-use crate::proto::Failure;
-use crate::proto::FailureCode;
-use crate::proto::LinkOptions;
-use crate::proto::Role;
-use crate::transport::Gate;
-use crate::trust::Trust;
+use crate::cmd::Context;
 use anyhow::Context as _;
 use nix::fcntl::Flock;
 use nix::fcntl::FlockArg;
 use nix::sys::resource::getrlimit;
 use nix::sys::resource::setrlimit;
 use nix::sys::resource::Resource;
+use pmig_agent::agent::Agent;
+use pmig_agent::agent::Options;
+use pmig_agent::drain::cordon::Cordon;
+use pmig_agent::history::History;
+use pmig_agent::journal::Journal;
+use pmig_agent::migrate::phases::Faults;
+use pmig_agent::requests::LocalSocket;
+use pmig_core::commit::State;
+use pmig_net::link::LinkOptions;
+use pmig_net::transport::listen_gate::ClusterListener;
+use pmig_net::trust::Trust;
+use pmig_proto::ExitStatus;
+use pmig_proto::Failure;
+use pmig_proto::FailureCode;
+use pmig_proto::Role;
+use pmig_state::restorer;
 use sd_notify::NotifyState;
 use signal_hook::consts::SIGINT;
 use signal_hook::consts::SIGTERM;
@@ -82,10 +83,10 @@ pub(super) fn run(context: &Context, arguments: &AgentArgs) -> anyhow::Result<Ex
     };
     let faults = Faults::new(arguments.fault.clone());
     let agent = Agent::new(machine, transport, journal, options, faults);
-    crate::restore::clean_up();
+    restorer::clean_up();
     agent.recover()?;
     let trust = (!arguments.insecure).then(|| Trust::new(&context.trust_dir));
-    let port = Gate::new(arguments.listen, trust)
+    let port = ClusterListener::new(arguments.listen, trust)
         .with_context(|| format!("cannot listen on {}", arguments.listen))?;
     let socket = LocalSocket::listen(&context.socket)
         .with_context(|| format!("cannot listen at {}", context.socket.display()))?;

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0
 //! `pmigctl cancel`
 
-use super::Context;
-use crate::agent::Client;
-use crate::cli;
-use crate::cli::ExitStatus;
+use crate::cli::output;
+use crate::cmd::Context;
+use pmig_agent::client::Client;
+use pmig_proto::ExitStatus;
 use serde_json::json;
 use std::io;
 use std::io::Write;
@@ -13,7 +13,7 @@ use std::io::Write;
 pub(super) fn run(context: &Context, name: &str) -> anyhow::Result<ExitStatus> {
     let migration = Client::connect(&context.socket)?.cancel(name)?;
     match context.json {
-        true => cli::print_json("cancel", json!({ "migration": migration }))?,
+        true => output::print_json("cancel", json!({ "migration": migration }))?,
         false => writeln!(io::stdout(), "migration {migration} is cancelled")?,
     }
     Ok(ExitStatus::Success)

@@ -3,8 +3,8 @@
 
 use crate::cli::Cli;
 use crate::cli::CompletionsArgs;
-use crate::cli::ExitStatus;
 use clap::CommandFactory;
+use pmig_proto::ExitStatus;
 use std::io;
 use std::io::Write;
 

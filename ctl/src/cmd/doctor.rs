@@ -1,24 +1,25 @@
 // SPDX-License-Identifier: GPL-2.0
 //! `pmigctl doctor`
 
-use super::table;
-use super::Context;
-use crate::agent;
 use crate::cli;
+use crate::cli::output;
 use crate::cli::DoctorArgs;
-use crate::cli::ExitStatus;
-use crate::host::doctor;
-use crate::host::doctor::Check;
-use crate::host::doctor::CheckStatus;
-use crate::host::doctor::Places;
-use crate::host::HostFacts;
-use crate::kernel::netlink::NetlinkKernel;
-use crate::kernel::Kernel;
-use crate::kernel::KernelError;
-use crate::kernel::ModuleInfo;
-use crate::proto::Failure;
-use crate::proto::FailureCode;
-use crate::transport::PeerAddress;
+use crate::cmd::table;
+use crate::cmd::Context;
+use pmig_agent::peer;
+use pmig_net::transport::address::PeerAddress;
+use pmig_proto::ExitStatus;
+use pmig_proto::Failure;
+use pmig_proto::FailureCode;
+use pmig_state::compat::facts::HostFacts;
+use pmig_state::host::doctor;
+use pmig_state::host::doctor::Check;
+use pmig_state::host::doctor::CheckStatus;
+use pmig_state::host::doctor::DoctorPaths;
+use pmig_sys::kernel::netlink::NetlinkKernel;
+use pmig_sys::kernel::Kernel;
+use pmig_sys::kernel::KernelError;
+use pmig_sys::kernel::ModuleInfo;
 use serde::Serialize;
 use std::env;
 use std::io;
@@ -46,7 +47,7 @@ pub(super) fn run(context: &Context, arguments: &DoctorArgs) -> anyhow::Result<E
     let module = module();
     let state_directory = env::var_os("PMIG_STATE_DIR")
         .map_or_else(|| PathBuf::from(cli::DEFAULT_STATE_DIR), PathBuf::from);
-    let places = Places {
+    let places = DoctorPaths {
         socket: &context.socket,
         state_directory: &state_directory,
         trust_directory: &context.trust_dir,
@@ -73,7 +74,7 @@ pub(super) fn run(context: &Context, arguments: &DoctorArgs) -> anyhow::Result<E
         peer,
     };
     if context.json {
-        cli::print_json("doctor", &diagnosis)?;
+        output::print_json("doctor", &diagnosis)?;
     } else {
         print(&diagnosis)?;
     }
@@ -95,7 +96,7 @@ fn peer_checks(
     module: Option<&ModuleInfo>,
 ) -> anyhow::Result<Vec<Check>> {
     let here = HostFacts::collect(module)?;
-    let there = agent::inspect(
+    let there = peer::inspect(
         context.transport().as_ref(),
         address,
         here.to_bytes()?,

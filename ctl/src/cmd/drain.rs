@@ -1,36 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0
 //! `pmigctl drain`
 
-use super::explain;
-use super::table;
-use super::Context;
-use crate::agent::Client;
-use crate::agent::HostMachine;
-use crate::cli;
+use crate::cli::output;
+use crate::cli::progress::Progress;
 use crate::cli::DrainArgs;
-use crate::cli::ExitStatus;
-use crate::cli::Progress;
-use crate::drain::Cordon;
-use crate::drain::Criteria;
-use crate::drain::Drain;
-use crate::drain::DrainReport;
-use crate::drain::Host;
-use crate::drain::Item;
-use crate::drain::Outcome;
-use crate::host::process::Own;
-use crate::host::process::ProcessFacts;
-use crate::host::tree;
-use crate::host::Found;
-use crate::proto::Failure;
-use crate::proto::FailureCode;
-use crate::proto::Luggage;
-use crate::proto::MigrateRequest;
-use crate::proto::MigrationReport;
-use crate::proto::Role;
-use crate::proto::StrategyName;
-use crate::proto::Target;
-use crate::transport::PeerAddress;
-use crate::transport::Ssh;
+use crate::cmd::explain;
+use crate::cmd::table;
+use crate::cmd::Context;
 use anyhow::Context as _;
 use nix::errno::Errno;
 use nix::poll::poll;
@@ -40,6 +16,30 @@ use nix::poll::PollTimeout;
 use nix::sys::signal::raise;
 use nix::sys::signal::Signal;
 use nix::unistd::User;
+use pmig_agent::api::MigrateRequest;
+use pmig_agent::client::Client;
+use pmig_agent::drain::cordon::Cordon;
+use pmig_agent::drain::report::DrainReport;
+use pmig_agent::drain::report::Item;
+use pmig_agent::drain::report::Outcome;
+use pmig_agent::drain::run::Drain;
+use pmig_agent::drain::run::Host;
+use pmig_agent::drain::selection::Criteria;
+use pmig_agent::host::HostMachine;
+use pmig_net::transport::address::PeerAddress;
+use pmig_net::transport::ssh::Ssh;
+use pmig_proto::ExitStatus;
+use pmig_proto::Failure;
+use pmig_proto::FailureCode;
+use pmig_proto::MigrateExtras;
+use pmig_proto::MigrationReport;
+use pmig_proto::Role;
+use pmig_proto::StrategyName;
+use pmig_proto::Target;
+use pmig_state::host::found::Found;
+use pmig_state::host::process::OwnProcess;
+use pmig_state::host::process::ProcessFacts;
+use pmig_state::host::process_tree;
 use serde::Serialize;
 use std::io;
 use std::io::Write;
@@ -100,7 +100,7 @@ pub(super) fn run(context: &Context, arguments: &DrainArgs) -> anyhow::Result<Ex
         .filter(|one| excepted_users.contains(&one.uid));
     criteria.excepted.extend(theirs.map(|one| one.pid));
     for target in &arguments.except {
-        criteria.excepted.extend(tree::roots(target)?);
+        criteria.excepted.extend(process_tree::roots(target)?);
     }
     let host = LocalHost {
         machine: context.machine(),
@@ -112,7 +112,7 @@ pub(super) fn run(context: &Context, arguments: &DrainArgs) -> anyhow::Result<Ex
             .timeout
             .map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX)),
     };
-    let mut drain = Drain::plan(&names, &processes, &criteria, &Own::read()?, &host)?;
+    let mut drain = Drain::plan(&names, &processes, &criteria, &OwnProcess::read()?, &host)?;
     if arguments.dry_run {
         drain.ask(&host);
         return finish(context, drain.report());
@@ -205,7 +205,7 @@ impl Host for LocalHost {
         let address = self.addresses.get(to).ok_or_else(unknown)?;
         Ssh::of(&self.socket).log_in(address)?;
         let request = MigrateRequest {
-            luggage: Luggage::default(),
+            luggage: MigrateExtras::default(),
             target: Target::Process(pid),
             host: address.host.clone(),
             port: address.port,
@@ -241,7 +241,7 @@ fn finish(context: &Context, report: &DrainReport) -> anyhow::Result<ExitStatus>
             left_alone: report.left_alone(),
             report,
         };
-        cli::print_json("drain", totals)?;
+        output::print_json("drain", totals)?;
     } else if report.dry_run {
         print_plan(report)?;
     } else {

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0
 //! `pmigctl events`
 
-use super::Context;
-use crate::agent::Client;
-use crate::cli;
-use crate::cli::ExitStatus;
+use crate::cli::output;
+use crate::cmd::Context;
+use pmig_agent::client::Client;
+use pmig_proto::ExitStatus;
 use std::io;
 use std::io::Write;
 
@@ -12,8 +12,8 @@ use std::io::Write;
 pub(super) fn run(context: &Context) -> anyhow::Result<ExitStatus> {
     let mut next = Client::connect(&context.socket)?.events()?;
     loop {
-        let document = cli::Document {
-            schema: cli::SCHEMA,
+        let document = output::Document {
+            schema: output::SCHEMA,
             command: "events",
             result: next()?,
         };

@@ -1,27 +1,28 @@
 // SPDX-License-Identifier: GPL-2.0
 //! `pmigctl explain`
 
-use super::table;
-use super::Context;
-use crate::agent;
-use crate::agent::HostMachine;
-use crate::agent::Machine;
-use crate::agent::Survey;
 use crate::cli;
-use crate::cli::ExitStatus;
+use crate::cli::output;
 use crate::cli::ExplainArgs;
-use crate::host::process::Own;
-use crate::host::process::ProcessFacts;
-use crate::host::service;
-use crate::host::tree;
-use crate::host::view;
-use crate::host::Found;
-use crate::proto::Failure;
-use crate::proto::FailureCode;
-use crate::proto::Luggage;
-use crate::proto::ObstacleReport;
-use crate::proto::Target;
-use crate::transport::PeerAddress;
+use crate::cmd::table;
+use crate::cmd::Context;
+use pmig_agent::host::HostMachine;
+use pmig_agent::machine::Machine;
+use pmig_agent::machine::Survey;
+use pmig_agent::peer;
+use pmig_net::transport::address::PeerAddress;
+use pmig_proto::ExitStatus;
+use pmig_proto::Failure;
+use pmig_proto::FailureCode;
+use pmig_proto::MigrateExtras;
+use pmig_proto::ObstacleReport;
+use pmig_proto::Target;
+use pmig_state::host::found::Found;
+use pmig_state::host::process::OwnProcess;
+use pmig_state::host::process::ProcessFacts;
+use pmig_state::host::process_tree;
+use pmig_state::runtime::systemd::obstacles;
+use pmig_sys::setns;
 use serde::Serialize;
 use std::io;
 use std::io::Write;
@@ -39,8 +40,10 @@ struct Explanation {
 
 /// Lists the obstacles to migrating the target.
 pub(super) fn run(context: &Context, arguments: &ExplainArgs) -> anyhow::Result<ExitStatus> {
-    let target = &tree::settled(&arguments.target);
-    let first = tree::below(&tree::roots(target)?).first().copied();
+    let target = &process_tree::settled(&arguments.target);
+    let first = process_tree::below(&process_tree::roots(target)?)
+        .first()
+        .copied();
     let first = first.unwrap_or(target.pid());
     let process = ProcessFacts::read(first)?.ok_or_else(|| {
         let text = match target {
@@ -49,7 +52,7 @@ pub(super) fn run(context: &Context, arguments: &ExplainArgs) -> anyhow::Result<
         };
         Failure::new(FailureCode::NoSuchProcess, text)
     })?;
-    let protected = process.protected(&Own::read()?);
+    let protected = process.protected(&OwnProcess::read()?);
     let is_protected = protected.is_some();
     let obstacles = match protected {
         Some(found) => vec![found.report()],
@@ -69,7 +72,7 @@ pub(super) fn run(context: &Context, arguments: &ExplainArgs) -> anyhow::Result<
         (false, false) => ExitStatus::NotMovable,
     };
     if context.json {
-        cli::print_json("explain", &explanation)?;
+        output::print_json("explain", &explanation)?;
     } else {
         print(&explanation)?;
     }
@@ -77,9 +80,13 @@ pub(super) fn run(context: &Context, arguments: &ExplainArgs) -> anyhow::Result<
 }
 
 /// Surveys the target as the agent would. The survey enters the target's namespaces, so it runs on another thread: the
-/// main thread must stay in the host's (see [`view::on_host`]).
-fn survey(machine: &HostMachine, target: &Target, luggage: &Luggage) -> Result<Survey, Failure> {
-    let found = view::aside(|| Ok(machine.survey(target, luggage)));
+/// main thread must stay in the host's (see [`pmig_state::host::view::on_host`]).
+fn survey(
+    machine: &HostMachine,
+    target: &Target,
+    luggage: &MigrateExtras,
+) -> Result<Survey, Failure> {
+    let found = setns::aside(|| Ok(machine.survey(target, luggage)));
     found.map_err(|error| Failure::new(FailureCode::SystemError, error.to_string()))?
 }
 
@@ -89,7 +96,7 @@ fn collect_obstacles(
     arguments: &ExplainArgs,
 ) -> anyhow::Result<Vec<ObstacleReport>> {
     let machine = context.machine();
-    let luggage = Luggage {
+    let luggage = MigrateExtras {
         copies: arguments.copy_files,
         addresses: arguments.addresses.clone(),
     };
@@ -100,7 +107,7 @@ fn collect_obstacles(
     if let Some(host) = arguments.to.as_ref().filter(|_| can_ask_peer) {
         let address = PeerAddress::parse(host, arguments.to_port)
             .map_err(|error| Failure::new(FailureCode::UnknownHost, error.to_string()))?;
-        let inspection = agent::inspect(
+        let inspection = peer::inspect(
             context.transport().as_ref(),
             &address,
             machine.facts()?,
@@ -116,7 +123,7 @@ fn collect_obstacles(
                 obstacles.push(obstacle);
             }
         }
-        obstacles.extend(service::hooks_missing(&obstacles));
+        obstacles.extend(obstacles::hooks_missing(&obstacles));
     }
     obstacles.sort_by_key(|obstacle| !obstacle.refuses());
     Ok(obstacles)
@@ -145,12 +152,12 @@ fn print(explanation: &Explanation) -> io::Result<()> {
         explanation.pid,
         table::shortened(name, 60)
     )?;
-    cli::write_obstacles(&mut out, &explanation.obstacles, &[])
+    cli::obstacles::write_obstacles(&mut out, &explanation.obstacles, &[])
 }
 
 /// Returns the refusals and notes that `explain` would list for `process`.
 pub(super) fn find(machine: &HostMachine, process: &ProcessFacts) -> Result<Vec<Found>, Failure> {
     let target = Target::Process(process.pid);
-    let survey = survey(machine, &target, &Luggage::default())?;
+    let survey = survey(machine, &target, &MigrateExtras::default())?;
     Ok(survey.obstacles.iter().map(Found::from).collect())
 }

@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: GPL-2.0
 //! `pmigctl history`
 
-use super::table;
-use super::Context;
-use crate::cli;
-use crate::cli::ExitStatus;
+use crate::cli::output;
 use crate::cli::HistoryArgs;
-use crate::history::History;
-use crate::history::Past;
+use crate::cmd::table;
+use crate::cmd::Context;
+use pmig_agent::history::History;
+use pmig_agent::history::HistoryRecord;
+use pmig_proto::ExitStatus;
 use serde::Serialize;
 use std::io;
 use std::io::Write;
@@ -15,7 +15,7 @@ use time::OffsetDateTime;
 
 #[derive(Debug, Serialize)]
 struct Outcome {
-    migrations: Vec<Past>,
+    migrations: Vec<HistoryRecord>,
 }
 
 /// Prints this host's migration history.
@@ -26,7 +26,7 @@ pub(super) fn run(context: &Context, arguments: &HistoryArgs) -> anyhow::Result<
         write!(out, "{}", history.metrics()?)?;
     } else if context.json {
         let migrations = history.read()?;
-        cli::print_json("history", Outcome { migrations })?;
+        output::print_json("history", Outcome { migrations })?;
     } else {
         let rows: Vec<Vec<String>> = history.read()?.iter().map(row).collect();
         table::write_rows(&mut out, &rows)?;
@@ -35,7 +35,7 @@ pub(super) fn run(context: &Context, arguments: &HistoryArgs) -> anyhow::Result<
 }
 
 /// Returns the table row for one migration.
-pub(super) fn row(one: &Past) -> Vec<String> {
+pub(super) fn row(one: &HistoryRecord) -> Vec<String> {
     let time = OffsetDateTime::from_unix_timestamp(one.time);
     let time = time.map_or_else(|_| String::new(), |time| time.to_string());
     // Drop the nanoseconds and the time zone, which is always UTC.

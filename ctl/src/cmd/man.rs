@@ -2,8 +2,8 @@
 //! `pmigctl man`
 
 use crate::cli::Cli;
-use crate::cli::ExitStatus;
 use clap::CommandFactory;
+use pmig_proto::ExitStatus;
 use std::io;
 use std::io::Write;
 

@@ -1,17 +1,19 @@
 // SPDX-License-Identifier: GPL-2.0
 //! `pmigctl migrate`
 
-use super::Context;
-use crate::agent::Client;
-use crate::cli;
-use crate::cli::ExitStatus;
+use crate::cli::obstacles;
+use crate::cli::output;
+use crate::cli::progress;
 use crate::cli::MigrateArgs;
-use crate::host::tree;
-use crate::proto::Luggage;
-use crate::proto::MigrateRequest;
-use crate::proto::MigrationReport;
-use crate::proto::StrategyName;
-use crate::transport::PeerAddress;
+use crate::cmd::Context;
+use pmig_agent::api::MigrateRequest;
+use pmig_agent::client::Client;
+use pmig_net::transport::address::PeerAddress;
+use pmig_proto::ExitStatus;
+use pmig_proto::MigrateExtras;
+use pmig_proto::MigrationReport;
+use pmig_proto::StrategyName;
+use pmig_state::host::process_tree;
 use std::io;
 use std::io::Write;
 use std::time::Duration;
@@ -28,11 +30,11 @@ pub(super) fn run(
         other => other,
     };
     let request = MigrateRequest {
-        target: tree::settled(&arguments.target),
+        target: process_tree::settled(&arguments.target),
         host: arguments.host.clone(),
         port: arguments.to_port,
         dry_run: arguments.dry_run,
-        luggage: Luggage {
+        luggage: MigrateExtras {
             copies: arguments.copy_files,
             addresses: arguments.addresses.clone(),
         },
@@ -47,7 +49,7 @@ pub(super) fn run(
     if let Ok(peer) = PeerAddress::parse(&request.host, request.port) {
         context.ssh().log_in(&peer)?;
     }
-    let progress = cli::Progress::new(
+    let progress = progress::Progress::new(
         &format!("{} → {}", arguments.target, arguments.host),
         context.json,
     );
@@ -55,7 +57,7 @@ pub(super) fn run(
     progress.finish();
     let report = result?;
     if context.json {
-        cli::print_json("migrate", &report)?;
+        output::print_json("migrate", &report)?;
     } else {
         print(report, verbose)?;
     }
@@ -90,8 +92,8 @@ fn print(mut report: MigrationReport, verbose: bool) -> io::Result<()> {
     }
     report
         .obstacles
-        .retain(|one| verbose || !cli::is_routine(one));
-    cli::write_obstacles(&mut out, &report.obstacles, &report.notes)
+        .retain(|one| verbose || !obstacles::is_routine(one));
+    obstacles::write_obstacles(&mut out, &report.obstacles, &report.notes)
 }
 
 /// Writes what was sent and how, and the time of each phase.

@@ -1,6 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The subcommands of `pmigctl`, one per file. They make requests and print the results; the work is done elsewhere.
-#![forbid(unsafe_code)]
 
 mod agent;
 mod cancel;
@@ -15,7 +14,7 @@ mod migrate;
 mod nodes;
 mod relay;
 mod resolve;
-pub(crate) mod runtime;
+mod runtime;
 mod status;
 mod table;
 mod top;
@@ -23,25 +22,27 @@ mod trust;
 mod undrain;
 mod wait_in_call;
 
-use crate::agent::HostMachine;
-use crate::cli;
+use crate::cli::examples;
+use crate::cli::obstacles;
+use crate::cli::output;
 use crate::cli::Cli;
 use crate::cli::Command;
-use crate::cli::ExitStatus;
-use crate::config::ConfigFile;
-use crate::host::podman;
-use crate::kernel::netlink::Netlink;
-use crate::proto::Failure;
-use crate::proto::FailureCode;
-use crate::transport::PeerAddress;
-use crate::transport::Ssh;
-use crate::transport::SshTransport;
-use crate::transport::TcpTransport;
-use crate::transport::TlsTransport;
-use crate::transport::Transport;
-use crate::transport::RELAY_VERB;
-use crate::trust::Trust;
 use clap::Parser;
+use pmig_agent::config::ConfigFile;
+use pmig_agent::host::HostMachine;
+use pmig_net::transport::address::PeerAddress;
+use pmig_net::transport::ssh::Ssh;
+use pmig_net::transport::ssh::SshTransport;
+use pmig_net::transport::ssh::RELAY_VERB;
+use pmig_net::transport::tcp::TcpTransport;
+use pmig_net::transport::tls::TlsTransport;
+use pmig_net::transport::Transport;
+use pmig_net::trust::Trust;
+use pmig_proto::ExitStatus;
+use pmig_proto::Failure;
+use pmig_proto::FailureCode;
+use pmig_state::runtime::podman::container;
+use pmig_sys::kernel::netlink::Netlink;
 use std::io;
 use std::io::IsTerminal;
 use std::path::PathBuf;
@@ -109,7 +110,7 @@ impl Context {
 /// Parses the command line, runs the subcommand and returns its exit code.
 pub fn main() -> ExitCode {
     let cli = match Cli::try_parse()
-        .map_err(cli::with_example)
+        .map_err(examples::with_example)
         .and_then(Cli::checked)
     {
         Ok(cli) => cli,
@@ -157,7 +158,7 @@ pub fn main() -> ExitCode {
             socket,
             words,
         } => (
-            podman::RUNTIME_VERB,
+            container::RUNTIME_VERB,
             runtime::run(&runtime, &socket, &words),
         ),
         Command::WaitInCall { call } => ("wait-in-call", wait_in_call::run(call)),
@@ -182,8 +183,8 @@ fn fail(name: &str, error: &anyhow::Error, json: bool, verbose: bool) -> ExitSta
     };
     failure
         .obstacles
-        .retain(|one| json || verbose || !cli::is_routine(one));
-    drop(cli::print_failure(name, &failure, json));
+        .retain(|one| json || verbose || !obstacles::is_routine(one));
+    drop(output::print_failure(name, &failure, json));
     failure.exit_status()
 }
 
@@ -195,8 +196,11 @@ fn start_log(verbose: u8) {
         2 => "debug",
         _ => "trace",
     };
-    let filter = EnvFilter::try_from_env("PMIG_LOG")
-        .unwrap_or_else(|_| EnvFilter::new(format!("pmig_ctl={level}")));
+    // Targets match by prefix, so `pmig` covers all crates. `pmig_ctl` has always meant that too.
+    let filter = std::env::var("PMIG_LOG")
+        .ok()
+        .and_then(|wanted| EnvFilter::try_new(wanted.replace("pmig_ctl=", "pmig=")).ok())
+        .unwrap_or_else(|| EnvFilter::new(format!("pmig={level}")));
     let colors = io::stderr().is_terminal()
         && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
     tracing_subscriber::fmt()

@@ -1,15 +1,16 @@
 // SPDX-License-Identifier: GPL-2.0
 //! `pmigctl nodes`
 
-use super::status;
-use super::table;
-use super::Context;
-use crate::agent;
-use crate::cli;
-use crate::cli::ExitStatus;
-use crate::proto::printable;
-use crate::proto::Failure;
-use crate::proto::StatusReport;
+use crate::cli::output;
+use crate::cmd::status;
+use crate::cmd::table;
+use crate::cmd::Context;
+use pmig_agent::peer;
+use pmig_net::transport::address;
+use pmig_proto::printable;
+use pmig_proto::ExitStatus;
+use pmig_proto::Failure;
+use pmig_proto::StatusReport;
 use serde_json::json;
 use std::io;
 use std::panic::resume_unwind;
@@ -18,12 +19,12 @@ use std::thread;
 /// Queries the status of other hosts in parallel. Fails if any does not answer, so that scripts notice.
 pub(super) fn run(context: &Context, hosts: &[String]) -> anyhow::Result<ExitStatus> {
     let (nodes, transport) = (
-        context.nodes(hosts, cli::DEFAULT_PORT)?,
+        context.nodes(hosts, address::DEFAULT_PORT)?,
         context.transport(),
     );
     let answers: Vec<_> = thread::scope(|scope| {
         let transport = transport.as_ref();
-        let ask = |node| scope.spawn(move || agent::status_of(transport, node));
+        let ask = |node| scope.spawn(move || peer::status_of(transport, node));
         let threads: Vec<_> = nodes.iter().map(ask).collect();
         let ends = threads.into_iter().map(|thread| thread.join());
         ends.map(|end| end.unwrap_or_else(|panic| resume_unwind(panic)))
@@ -35,7 +36,7 @@ pub(super) fn run(context: &Context, hosts: &[String]) -> anyhow::Result<ExitSta
             Ok(status) => json!({ "node": node, "status": status }),
             Err(error) => json!({ "node": node, "error": error }),
         });
-        cli::print_json("nodes", json!({ "nodes": all.collect::<Vec<_>>() }))?;
+        output::print_json("nodes", json!({ "nodes": all.collect::<Vec<_>>() }))?;
     } else {
         table::write_rows(&mut io::stdout(), &all.map(row).collect::<Vec<_>>())?;
     }

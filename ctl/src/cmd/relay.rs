@@ -2,10 +2,10 @@
 
 //! `pmigctl relay`, which another host starts over ssh.
 
-use super::Context;
-use crate::agent::Client;
-use crate::cli::ExitStatus;
-use crate::transport::RELAYS;
+use crate::cmd::Context;
+use pmig_agent::client::Client;
+use pmig_net::transport::ssh::RELAYS;
+use pmig_proto::ExitStatus;
 use std::fs::File;
 use std::io;
 use std::io::Read;

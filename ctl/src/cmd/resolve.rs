@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: GPL-2.0
 //! `pmigctl resolve`
 
-use super::Context;
-use crate::agent::Client;
-use crate::cli;
-use crate::cli::ExitStatus;
+use crate::cli::output;
 use crate::cli::ResolveArgs;
-use crate::proto::Decision;
-use crate::proto::MigrationId;
+use crate::cmd::Context;
+use pmig_agent::client::Client;
+use pmig_proto::Decision;
+use pmig_proto::ExitStatus;
+use pmig_proto::MigrationId;
 use serde::Serialize;
 use std::io;
 use std::io::Write;
@@ -27,7 +27,7 @@ pub(super) fn run(context: &Context, arguments: &ResolveArgs) -> anyhow::Result<
     };
     let migration = Client::connect(&context.socket)?.resolve(&arguments.migration, decision)?;
     if context.json {
-        cli::print_json(
+        output::print_json(
             "resolve",
             Resolved {
                 migration,

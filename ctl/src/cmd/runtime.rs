@@ -1,16 +1,16 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The hidden subcommand that podman runs in place of its OCI runtime during a container migration: see
-//! [`crate::host::podman`].
+//! [`pmig_state::runtime::podman::container`].
 
-use crate::cli::ExitStatus;
-use crate::restore::hull::receive;
-use crate::restore::hull::send;
-use crate::restore::hull::Order;
 use anyhow::Context as _;
 use nix::fcntl::fcntl;
 use nix::fcntl::FcntlArg;
 use nix::sched::setns;
 use nix::sched::CloneFlags;
+use pmig_proto::ExitStatus;
+use pmig_state::runtime::podman::created_container::receive;
+use pmig_state::runtime::podman::created_container::send;
+use pmig_state::runtime::podman::created_container::Order;
 use std::ffi::OsStr;
 use std::ffi::OsString;
 use std::fs;

@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0
 //! `pmigctl status`
 
-use super::table;
-use super::Context;
-use crate::agent::Client;
-use crate::cli;
-use crate::cli::ExitStatus;
-use crate::proto::StatusReport;
+use crate::cli::output;
+use crate::cmd::table;
+use crate::cmd::Context;
+use pmig_agent::client::Client;
+use pmig_proto::ExitStatus;
+use pmig_proto::StatusReport;
 use std::io;
 use std::io::Write;
 
@@ -14,7 +14,7 @@ use std::io::Write;
 pub(super) fn run(context: &Context) -> anyhow::Result<ExitStatus> {
     let report = Client::connect(&context.socket)?.status()?;
     if context.json {
-        cli::print_json("status", &report)?;
+        output::print_json("status", &report)?;
     } else {
         write(&mut io::stdout(), &report)?;
     }

@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: GPL-2.0
 //! `pmigctl top`
 
-use super::history;
-use super::status;
-use super::table;
-use super::Context;
-use crate::agent::Client;
-use crate::cli::ExitStatus;
-use crate::proto::Event;
+use crate::cmd::history;
+use crate::cmd::status;
+use crate::cmd::table;
+use crate::cmd::Context;
+use pmig_agent::api::Event;
+use pmig_agent::client::Client;
+use pmig_proto::ExitStatus;
 use std::collections::VecDeque;
 use std::io;
 use std::io::IsTerminal;

@@ -1,23 +1,23 @@
 // SPDX-License-Identifier: GPL-2.0
 //! `pmigctl trust`
 
-use super::Context;
-use crate::agent;
-use crate::cli;
-use crate::cli::ExitStatus;
+use crate::cli::output;
 use crate::cli::TrustCommand;
-use crate::proto::Failure;
-use crate::transport::PeerAddress;
-use crate::transport::TcpTransport;
-use crate::transport::TlsTransport;
-use crate::transport::Transport;
-use crate::trust;
-use crate::trust::Authority;
-use crate::trust::Invitation;
-use crate::trust::JoinReply;
-use crate::trust::JoinRequest;
-use crate::trust::Trust;
-use crate::trust::TrustError;
+use crate::cmd::Context;
+use pmig_agent::peer;
+use pmig_net::transport::address::PeerAddress;
+use pmig_net::transport::tcp::TcpTransport;
+use pmig_net::transport::tls::TlsTransport;
+use pmig_net::transport::Transport;
+use pmig_net::trust::authority::Authority;
+use pmig_net::trust::invitation::Invitation;
+use pmig_net::trust::join;
+use pmig_net::trust::join::JoinReply;
+use pmig_net::trust::join::JoinRequest;
+use pmig_net::trust::Trust;
+use pmig_net::trust::TrustError;
+use pmig_proto::ExitStatus;
+use pmig_proto::Failure;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::io;
@@ -62,9 +62,9 @@ pub(super) fn run(context: &Context, command: &TrustCommand) -> anyhow::Result<E
     let ask = |host: &str, port: u16, transport: &dyn Transport, wanted: &JoinRequest| {
         let address = PeerAddress::parse(host, port);
         let address = address.map_err(|error| {
-            Failure::new(crate::proto::FailureCode::UnknownHost, error.to_string())
+            Failure::new(pmig_proto::FailureCode::UnknownHost, error.to_string())
         })?;
-        agent::ask_to_join(transport, &address, wanted)
+        peer::request_certificate(transport, &address, wanted)
     };
     let mut out = io::stdout().lock();
     match command {
@@ -87,12 +87,12 @@ pub(super) fn run(context: &Context, command: &TrustCommand) -> anyhow::Result<E
             let bring = |wanted: &JoinRequest| -> Result<JoinReply, Failure> {
                 ask(host, *port, &TcpTransport, wanted)
             };
-            trust::join(&trust, invitation, &name, bring)?;
+            join::join(&trust, invitation, &name, bring)?;
             tell(context, &mut out, &name, "has joined the cluster")?;
         }
         TrustCommand::Renew { host, port } => {
             let transport = TlsTransport::new(trust.clone());
-            trust::renew(&trust, |wanted| ask(host, *port, &transport, wanted))?;
+            join::renew(&trust, |wanted| ask(host, *port, &transport, wanted))?;
             tell(
                 context,
                 &mut out,
@@ -111,7 +111,7 @@ pub(super) fn run(context: &Context, command: &TrustCommand) -> anyhow::Result<E
             let transport = TlsTransport::new(trust.clone());
             for host in hosts {
                 let address = PeerAddress::parse(host, *port)?;
-                agent::tell(&transport, &address)?;
+                peer::tell(&transport, &address)?;
             }
             tell(context, &mut out, name, "is revoked")?;
         }
@@ -126,7 +126,7 @@ pub(super) fn run(context: &Context, command: &TrustCommand) -> anyhow::Result<E
             let nodes: BTreeMap<_, _> = nodes.map(|one| (one.name.clone(), one)).collect();
             let nodes: Vec<Node> = nodes.into_values().collect();
             if context.json {
-                cli::print_json("trust", Listed { nodes })?;
+                output::print_json("trust", Listed { nodes })?;
                 return Ok(ExitStatus::Success);
             }
             for node in nodes {
@@ -146,7 +146,7 @@ fn tell(context: &Context, out: &mut dyn Write, node: &str, what: &str) -> anyho
     if context.json {
         let node = node.to_owned();
         let invitation = None;
-        return Ok(cli::print_json("trust", &Outcome { node, invitation })?);
+        return Ok(output::print_json("trust", &Outcome { node, invitation })?);
     }
     Ok(writeln!(out, "{node} {what}")?)
 }
@@ -162,7 +162,7 @@ fn invite(
     let node = trust.name().map_err(failed)?;
     if context.json {
         let invitation = Some(invitation);
-        return Ok(cli::print_json("trust", &Outcome { node, invitation })?);
+        return Ok(output::print_json("trust", &Outcome { node, invitation })?);
     }
     writeln!(
         out,

@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0
 //! `pmigctl undrain`
 
-use super::Context;
-use crate::cli;
-use crate::cli::ExitStatus;
-use crate::drain::Cordon;
+use crate::cli::output;
+use crate::cmd::Context;
 use anyhow::Context as _;
+use pmig_agent::drain::cordon::Cordon;
+use pmig_proto::ExitStatus;
 use serde_json::json;
 use std::io;
 use std::io::Write;
@@ -15,7 +15,7 @@ pub(super) fn run(context: &Context) -> anyhow::Result<ExitStatus> {
     let lifted = Cordon::of(&context.socket).lift();
     let was_drained = lifted.context("cannot undrain this host")?;
     match (context.json, was_drained) {
-        (true, _) => cli::print_json("undrain", json!({ "was_drained": was_drained }))?,
+        (true, _) => output::print_json("undrain", json!({ "was_drained": was_drained }))?,
         (false, true) => writeln!(io::stdout(), "this host accepts migrations again")?,
         (false, false) => writeln!(io::stdout(), "this host was not drained")?,
     }

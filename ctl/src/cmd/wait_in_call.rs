@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The hidden subcommand that blocks in a system call, so that the module can probe its restart block.
 
-use crate::cli::ExitStatus;
 use crate::cli::WaitCall;
 use nix::poll::poll;
 use nix::poll::PollTimeout;
@@ -9,6 +8,7 @@ use nix::sys::time::TimeSpec;
 use nix::time::clock_nanosleep;
 use nix::time::ClockId;
 use nix::time::ClockNanosleepFlags;
+use pmig_proto::ExitStatus;
 use std::thread;
 use std::time::Duration;
 

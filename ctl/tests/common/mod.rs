@@ -2,21 +2,21 @@
 //! Two fake hosts with real agents, and a network between them.
 #![allow(dead_code, reason = "each test uses what it needs")]
 
-use pmig_ctl::agent::fake::FakeMachine;
-use pmig_ctl::agent::Agent;
-use pmig_ctl::agent::Cancel;
-use pmig_ctl::agent::Faults;
-use pmig_ctl::agent::Options;
-use pmig_ctl::journal::Journal;
-use pmig_ctl::kernel::fake::FakeHost;
-use pmig_ctl::proto::Failure;
-use pmig_ctl::proto::LinkOptions;
-use pmig_ctl::proto::Luggage;
-use pmig_ctl::proto::MigrateRequest;
-use pmig_ctl::proto::MigrationReport;
-use pmig_ctl::proto::StrategyName;
-use pmig_ctl::proto::Target;
-use pmig_ctl::transport::Network;
+use pmig_agent::agent::Agent;
+use pmig_agent::agent::Options;
+use pmig_agent::api::MigrateRequest;
+use pmig_agent::fake::FakeMachine;
+use pmig_agent::journal::Journal;
+use pmig_agent::migrate::phases::Faults;
+use pmig_net::cancel::Cancel;
+use pmig_net::link::LinkOptions;
+use pmig_net::transport::memory::Network;
+use pmig_proto::Failure;
+use pmig_proto::MigrateExtras;
+use pmig_proto::MigrationReport;
+use pmig_proto::StrategyName;
+use pmig_proto::Target;
+use pmig_sys::kernel::fake::FakeHost;
 use std::sync::Arc;
 use std::sync::OnceLock;
 use std::thread;
@@ -115,7 +115,7 @@ impl Drop for Host {
 
 pub(crate) fn request(pid: u32, to: &str) -> MigrateRequest {
     MigrateRequest {
-        luggage: Luggage::default(),
+        luggage: MigrateExtras::default(),
         target: Target::Process(pid),
         host: to.to_owned(),
         port: 1,

@@ -131,8 +131,7 @@ fn every_refusal_is_expected_by_a_test() {
     let mut text = String::new();
     for tests in [
         "kmod/core/tests",
-        "ctl/src",
-        "ctl/tests",
+        "ctl",
         "qemu-tests/cases",
         "qemu-tests/workloads",
     ] {

@@ -1,0 +1,107 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Requests and replies between `pmigctl` and the agent of its host.
+
+use crate::history::HistoryRecord;
+use pmig_proto::ActiveMigration;
+use pmig_proto::Body;
+use pmig_proto::Decision;
+use pmig_proto::Failure;
+use pmig_proto::MigrateExtras;
+use pmig_proto::MigrationId;
+use pmig_proto::MigrationReport;
+use pmig_proto::StatusReport;
+use pmig_proto::StrategyName;
+use pmig_proto::Target;
+use pmig_state::authz::user::User;
+use pmig_wire::message::MessageKind;
+use serde::Deserialize;
+use serde::Serialize;
+use std::path::PathBuf;
+
+/// A request to the local agent. Each connection carries one.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Request {
+    /// Migrate processes. Answered by any number of [`Progress`] messages and then a [`Reply`]. Closing the connection
+    /// before the commit point cancels the migration.
+    Migrate(MigrateRequest),
+    /// Report the agent's status.
+    Status,
+    /// Resolve an in-doubt migration.
+    Resolve {
+        /// Its ID, or a prefix of it.
+        migration: String,
+        /// What to do with the local copy.
+        decision: Decision,
+    },
+    /// Cancel the migration with this ID or ID prefix.
+    Cancel(String),
+    /// Stream all further events, each as a [`Reply::Event`].
+    Events,
+    /// Treat the rest of this connection as coming from the agent of this host, which has logged in as root over ssh.
+    Relay(String),
+}
+
+impl Body for Request {
+    const KIND: MessageKind = MessageKind::Request;
+}
+
+/// A request to migrate processes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MigrateRequest {
+    /// The processes to migrate.
+    pub target: Target,
+    /// Name or address of the destination.
+    pub host: String,
+    /// Port of its agent.
+    pub port: u16,
+    /// Stop before anything is changed.
+    pub dry_run: bool,
+    /// Files and addresses to move with them.
+    pub luggage: MigrateExtras,
+    /// The memory transfer strategy.
+    pub strategy: StrategyName,
+    /// The shared directory for [`StrategyName::Flush`].
+    pub store: Option<PathBuf>,
+    /// The number of page streams. With `None` the agent chooses.
+    pub streams: Option<u8>,
+    /// Abort if the migration has not committed after this time.
+    pub timeout_ms: Option<u64>,
+    /// Abort if the downtime would exceed this.
+    pub max_downtime_ms: Option<u64>,
+    /// The requesting user, unless root. Never sent: the agent takes it from `SO_PEERCRED`.
+    #[serde(skip)]
+    pub user: Option<User>,
+}
+
+/// The result of a request.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Reply {
+    /// The process runs on the destination.
+    Migrated(MigrationReport),
+    /// The agent's status.
+    Status(StatusReport),
+    /// The migration is resolved.
+    Resolved(MigrationId),
+    /// The request failed.
+    Failed(Failure),
+    /// The migration is being rolled back.
+    Cancelled(MigrationId),
+    /// One event of the event stream.
+    Event(Event),
+}
+
+impl Body for Reply {
+    const KIND: MessageKind = MessageKind::Reply;
+}
+
+/// An event in an agent.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Event {
+    /// The current status. Always the first event.
+    Status(StatusReport),
+    /// A phase of a migration begins.
+    Phase(ActiveMigration),
+    /// A migration ended, with this history record.
+    End(HistoryRecord),
+}

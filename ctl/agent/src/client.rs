@@ -1,0 +1,142 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The client of the local agent's request socket.
+
+use crate::api::Event;
+use crate::api::MigrateRequest;
+use crate::api::Reply;
+use crate::api::Request;
+use pmig_proto::write_body;
+use pmig_proto::Decision;
+use pmig_proto::Failure;
+use pmig_proto::FailureCode;
+use pmig_proto::Frame;
+use pmig_proto::FrameError;
+use pmig_proto::MigrationId;
+use pmig_proto::MigrationReport;
+use pmig_proto::Owner;
+use pmig_proto::Progress;
+use pmig_proto::StatusReport;
+use pmig_wire::message::MessageKind;
+use std::io;
+use std::os::unix::net::UnixStream;
+use std::path::Path;
+
+/// A connection to the local agent, for one request.
+#[derive(Debug)]
+pub struct Client {
+    stream: UnixStream,
+}
+
+impl Client {
+    /// Connects to the agent that listens at `path`.
+    pub fn connect(path: &Path) -> Result<Self, Failure> {
+        let stream = UnixStream::connect(path).map_err(|error| {
+            let at = path.display();
+            match error.kind() {
+                io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused => Failure::new(
+                    FailureCode::NoAgent,
+                    format!("no agent runs on this host (nobody listens at {at}): start `pmigctl agent`"),
+                ),
+                io::ErrorKind::PermissionDenied => Failure::new(
+                    FailureCode::PermissionDenied,
+                    format!("only root may connect to the agent ({at}: {error})"),
+                ),
+                _ => Failure::new(FailureCode::SystemError, format!("{at}: {error}")),
+            }
+        })?;
+        Ok(Self { stream })
+    }
+
+    /// Migrates a process. Closing the connection midway, as a killed `pmigctl` does, cancels the migration.
+    pub fn migrate(
+        mut self,
+        request: &MigrateRequest,
+        mut progress: impl FnMut(Progress),
+    ) -> Result<MigrationReport, Failure> {
+        write_body(&mut self.stream, &Request::Migrate(request.clone())).map_err(gone)?;
+        loop {
+            let frame = Frame::read(&mut self.stream).map_err(|error| {
+                let message = format!("the agent of this host went away ({error}); see `pmigctl status` when it is back");
+                Failure::new(FailureCode::InDoubt, message).owned_by(Owner::Unknown)
+            })?;
+            if frame.kind == MessageKind::Progress {
+                progress(frame.parse()?);
+                continue;
+            }
+            return match frame.parse()? {
+                Reply::Migrated(report) => Ok(report),
+                other => Err(unexpected(other)),
+            };
+        }
+    }
+
+    /// Returns the agent's status.
+    pub fn status(self) -> Result<StatusReport, Failure> {
+        match self.ask(&Request::Status)? {
+            Reply::Status(report) => Ok(report),
+            other => Err(unexpected(other)),
+        }
+    }
+
+    /// Resolves an in-doubt migration.
+    pub fn resolve(self, migration: &str, decision: Decision) -> Result<MigrationId, Failure> {
+        match self.ask(&Request::Resolve {
+            migration: migration.to_owned(),
+            decision,
+        })? {
+            Reply::Resolved(migration) => Ok(migration),
+            other => Err(unexpected(other)),
+        }
+    }
+
+    /// Cancels a migration.
+    pub fn cancel(self, migration: &str) -> Result<MigrationId, Failure> {
+        match self.ask(&Request::Cancel(migration.to_owned()))? {
+            Reply::Cancelled(migration) => Ok(migration),
+            other => Err(unexpected(other)),
+        }
+    }
+
+    /// Subscribes to events. The returned function blocks for the next one; the stream ends only with a failure.
+    pub fn events(mut self) -> Result<impl FnMut() -> Result<Event, Failure>, Failure> {
+        write_body(&mut self.stream, &Request::Events).map_err(gone)?;
+        Ok(
+            move || match Frame::read(&mut self.stream).map_err(gone)?.parse()? {
+                Reply::Event(event) => Ok(event),
+                other => Err(unexpected(other)),
+            },
+        )
+    }
+
+    /// Turns this into a peer connection from the agent of the host `from`.
+    pub fn relay(mut self, from: &str) -> Result<UnixStream, Failure> {
+        write_body(&mut self.stream, &Request::Relay(from.to_owned())).map_err(gone)?;
+        Ok(self.stream)
+    }
+
+    fn ask(mut self, request: &Request) -> Result<Reply, Failure> {
+        write_body(&mut self.stream, request).map_err(gone)?;
+        Ok(Frame::read(&mut self.stream).map_err(gone)?.parse()?)
+    }
+}
+
+/// Maps a closed connection to `NoAgent`: an agent that closes it has done nothing.
+fn gone(error: FrameError) -> Failure {
+    match error {
+        FrameError::Closed | FrameError::Silent | FrameError::Io(_) => Failure::new(
+            FailureCode::NoAgent,
+            format!("the agent of this host went away: {error}"),
+        ),
+        error => error.into(),
+    }
+}
+
+pub(crate) fn unexpected(reply: Reply) -> Failure {
+    match reply {
+        Reply::Failed(failure) => failure,
+        _ => Failure::new(
+            FailureCode::ProtocolError,
+            "the agent sent an unexpected reply",
+        ),
+    }
+}

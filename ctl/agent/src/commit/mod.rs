@@ -1,0 +1,5 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Resolves migrations whose outcome is unknown, after a lost link or an agent restart.
+
+pub mod doubt;
+pub mod recovery;

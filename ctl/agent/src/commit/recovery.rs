@@ -1,0 +1,126 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Crash recovery: reconciles the module's sessions with the journal when an agent starts.
+//!
+//! | session in the module | journal | action |
+//! |---|---|---|
+//! | source, committed | committed | queries the destination |
+//! | source, committed | nothing | thaws: the previous agent died before it decided |
+//! | none | source committed | queries the destination, so that it learns the decision |
+//! | destination, committed | ready | queries the source |
+//! | destination, committed | running | thaws, or else kills and journals that: the previous agent died between the journal write and the thaw |
+//! | destination, committed | nothing | kills: the source was never told that it is ready |
+//! | destination, supplied | running | resumes post-copy |
+//! | none | destination ready | journals that the process never ran here |
+
+use crate::agent::Agent;
+use crate::commit::doubt::Doubt;
+use crate::journal::Entry;
+use crate::machine::Parked;
+use pmig_core::commit;
+use pmig_core::commit::Deed;
+use pmig_core::commit::State;
+use pmig_proto::Failure;
+use pmig_proto::MigrationId;
+use pmig_proto::Role;
+use pmig_sys::kernel::SessionInfo;
+use pmig_wire::netlink::SessionState;
+use std::collections::HashSet;
+
+/// Recovers the migrations that the previous agent left unfinished.
+pub(crate) fn recover(agent: &Agent) -> Result<(), Failure> {
+    let seen = adopt_orphans(agent)?;
+    for (migration, entry) in agent.journal.entries() {
+        if !seen.contains(&(migration, entry.role)) {
+            recover_entry(agent, migration, entry)?;
+        }
+    }
+    Ok(())
+}
+
+/// Adopts every committed session that has no owner. Returns all committed sessions. A running agent also calls this
+/// periodically, because a step that fails after the commit point may orphan one.
+pub(crate) fn adopt_orphans(agent: &Agent) -> Result<HashSet<(MigrationId, Role)>, Failure> {
+    let mut seen = HashSet::new();
+    for session in agent.machine.sessions()? {
+        if session.state == SessionState::Supplied {
+            seen.insert((session.migration, session.role.into()));
+            if !session.owned {
+                match agent.machine.resume(&session) {
+                    Ok(supply) => agent.supplies.add(session.migration, supply),
+                    Err(failure) => {
+                        tracing::error!(pid = session.pid, %failure, "cannot resume post-copy; a process waits for its missing pages");
+                    }
+                }
+            }
+            continue;
+        }
+        if session.state != SessionState::Committed {
+            continue;
+        }
+        seen.insert((session.migration, session.role.into()));
+        if session.owned {
+            // Its owner decides. It still counts as seen, or its journal entry would appear to have no process.
+            continue;
+        }
+        let adopted = agent.machine.adopt(&session);
+        if let Err(failure) = adopted.and_then(|parked| recover_session(agent, &session, parked)) {
+            tracing::warn!(session = session.session, %failure, "cannot recover a frozen process; will retry");
+        }
+    }
+    Ok(seen)
+}
+
+fn recover_session(
+    agent: &Agent,
+    session: &SessionInfo,
+    mut parked: Box<dyn Parked>,
+) -> Result<(), Failure> {
+    let role = Role::from(session.role);
+    let migration = session.migration;
+    let entry = agent.journal.entry(migration, role);
+    tracing::warn!(%migration, %role, pid = session.pid, state = ?entry.as_ref().map(|entry| entry.state),
+        "the previous agent left a frozen process behind");
+    let deed = commit::recovers(session.role, entry.as_ref().map(|entry| entry.state));
+    match (deed, entry) {
+        (Deed::Ask, Some(entry)) => add(agent, migration, entry, Some(parked)),
+        (Deed::Run, Some(entry)) => {
+            let first = agent.options.doubt_first_delay;
+            let mut doubt = Doubt::new(migration, entry, Some(parked), first);
+            if let Err(failure) = doubt.run_here(agent) {
+                // The source must not be told that it runs.
+                doubt.last_error = failure.message;
+                agent.doubts.add(doubt);
+            }
+        }
+        _ if role == Role::Source => drop(parked.thaw()?),
+        _ => parked.kill()?,
+    }
+    Ok(())
+}
+
+fn recover_entry(agent: &Agent, migration: MigrationId, entry: Entry) -> Result<(), Failure> {
+    match commit::recovers_note(entry.state) {
+        Some(Deed::GiveUp) => {
+            tracing::warn!(%migration, "a process that was ready here is gone and never ran");
+            agent.journal.write(
+                migration,
+                Entry {
+                    state: State::Aborted,
+                    ..entry
+                },
+            )?;
+        }
+        Some(_) => add(agent, migration, entry, None),
+        None => {}
+    }
+    Ok(())
+}
+
+fn add(agent: &Agent, migration: MigrationId, entry: Entry, parked: Option<Box<dyn Parked>>) {
+    agent.doubts.add(Doubt::new(
+        migration,
+        entry,
+        parked,
+        agent.options.doubt_first_delay,
+    ));
+}

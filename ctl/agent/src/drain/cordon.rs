@@ -1,0 +1,50 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The marker of a drained host. Its agent refuses incoming migrations, or two hosts that shut down together would send
+//! their processes back and forth.
+//!
+//! The marker is a file beside the agent's socket, so it survives an agent restart but not a reboot.
+
+use pmig_proto::Failure;
+use pmig_proto::FailureCode;
+use std::fs;
+use std::io;
+use std::path::Path;
+use std::path::PathBuf;
+
+/// The path of the marker. The default has no path and is never set.
+#[derive(Clone, Debug, Default)]
+pub struct Cordon(PathBuf);
+
+impl Cordon {
+    /// Returns the cordon of the agent at `socket`.
+    pub fn of(socket: &Path) -> Self {
+        Self(socket.with_extension("drained"))
+    }
+
+    /// Returns whether the host refuses incoming migrations.
+    pub fn is_set(&self) -> bool {
+        self.0.exists()
+    }
+
+    /// Fails if the cordon is set.
+    pub fn ensure_lifted(&self) -> Result<(), Failure> {
+        let text = "the destination is drained: it refuses migrations until `pmigctl undrain`";
+        match self.is_set() {
+            true => Err(Failure::new(FailureCode::Drained, text)),
+            false => Ok(()),
+        }
+    }
+
+    /// Sets the cordon.
+    pub fn set(&self) -> io::Result<()> {
+        fs::write(&self.0, "")
+    }
+
+    /// Lifts the cordon. Returns whether it was set.
+    pub fn lift(&self) -> io::Result<bool> {
+        match fs::remove_file(&self.0) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+            removed => removed.map(|()| true),
+        }
+    }
+}

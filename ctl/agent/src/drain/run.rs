@@ -1,0 +1,609 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Runs a drain: the destinations work in parallel, each on one migration at a time.
+
+use crate::drain::infrastructure;
+use crate::drain::report::DrainReport;
+use crate::drain::report::Item;
+use crate::drain::report::Outcome;
+use crate::drain::selection::select;
+use crate::drain::selection::trees;
+use crate::drain::selection::Choice;
+use crate::drain::selection::Criteria;
+use crate::drain::selection::LeftAlone;
+use pmig_proto::Failure;
+use pmig_proto::FailureCode;
+use pmig_proto::MigrationReport;
+use pmig_proto::ObstacleReport;
+use pmig_proto::Owner;
+use pmig_proto::Side;
+use pmig_state::host::found::Found;
+use pmig_state::host::process::OwnProcess;
+use pmig_state::host::process::ProcessFacts;
+use pmig_state::runtime::systemd::service;
+use pmig_state::runtime::systemd::service::Properties;
+use std::io;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering;
+use std::sync::Mutex;
+use std::sync::PoisonError;
+use std::thread;
+use std::time::Duration;
+
+/// How often, and after what pause, busy destinations are retried: in total a little longer than the `max-per-minute`
+/// window.
+const RETRIES: u32 = 13;
+const PAUSE: Duration = Duration::from_secs(5);
+
+/// The operations that a drain needs from its host.
+pub trait Host: Sync {
+    /// Returns the refusals and notes for `process`.
+    fn explain(&self, process: &ProcessFacts) -> Result<Vec<Found>, Failure>;
+    /// Migrates the process to the destination with index `to`, or makes a dry run of that.
+    fn migrate(&self, pid: u32, to: usize, is_dry: bool) -> Result<MigrationReport, Failure>;
+
+    /// Returns the `wanted` properties of each of these systemd units, in order.
+    fn units(&self, names: &[&str], wanted: &str) -> io::Result<Vec<Properties>> {
+        service::properties_of_each(names, wanted)
+    }
+
+    /// Sleeps while all destinations are busy.
+    fn pause(&self) {
+        thread::sleep(PAUSE);
+    }
+}
+
+/// The state shared by the threads of a drain, one per destination.
+struct Work<'a> {
+    host: &'a dyn Host,
+    is_dry: bool,
+    /// For each destination, whether it has been given up.
+    lost: Vec<AtomicBool>,
+    /// The processes not tried yet.
+    rest: Mutex<Vec<&'a mut Item>>,
+}
+
+impl Work<'_> {
+    fn is_lost(&self, to: usize) -> bool {
+        let lost = self.lost.get(to);
+        lost.is_none_or(|lost| lost.load(Ordering::Relaxed))
+    }
+
+    fn lose(&self, which: impl Fn(usize) -> bool) {
+        let all = self.lost.iter().enumerate();
+        for (_, lost) in all.filter(|(to, _)| which(*to)) {
+            lost.store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// Migrates one process after another to the destination `own`, falling back to the others.
+    fn run_worker(&self, own: usize) {
+        while let Some(item) = self.next(own) {
+            let others = (0..self.lost.len()).filter(|to| *to != own);
+            self.offer(item, [own].into_iter().chain(others).collect());
+        }
+    }
+
+    /// Takes the next process that is planned for the destination `to`, or for none yet.
+    fn next(&self, to: usize) -> Option<&mut Item> {
+        let mut rest = self.rest.lock().unwrap_or_else(PoisonError::into_inner);
+        let place = rest.iter().position(|item| {
+            item.planned
+                .map_or(!self.is_lost(to), |planned| planned == to)
+        })?;
+        Some(rest.remove(place))
+    }
+
+    /// Offers a process to each destination in turn, and retries those that were busy.
+    fn offer(&self, item: &mut Item, mut left: Vec<usize>) {
+        for retry in 0..=RETRIES {
+            if retry > 0 && !left.is_empty() {
+                self.host.pause();
+            }
+            for to in std::mem::take(&mut left)
+                .into_iter()
+                .filter(|to| !self.is_lost(*to))
+            {
+                if !self.try_at(item, to) {
+                    return;
+                }
+                if matches!(&item.outcome, Outcome::Failed { failure }
+                    if (failure.code, failure.side) == (FailureCode::Busy, Some(Side::Destination)))
+                {
+                    left.push(to);
+                }
+            }
+        }
+        // Give up on those still busy, or every other process would wait as long.
+        self.lose(|to| left.contains(&to));
+    }
+
+    /// Tries one destination. Returns whether another should be tried.
+    fn try_at(&self, item: &mut Item, to: usize) -> bool {
+        let failure = match self.host.migrate(item.pid, to, self.is_dry) {
+            Err(failure) => failure,
+            Ok(migration) => {
+                item.planned = Some(to);
+                item.destination = Some(migration.destination);
+                item.outcome = Outcome::WouldMove;
+                // Replace the obstacles found for an earlier destination.
+                item.obstacles = migration.obstacles;
+                if self.is_dry {
+                    item.estimate_us = Some(migration.downtime_us);
+                } else {
+                    item.outcome = Outcome::Moved {
+                        destination_pid: migration.destination_pid,
+                        downtime_us: migration.downtime_us,
+                    };
+                }
+                return false;
+            }
+        };
+        let is_of_source = |one: &ObstacleReport| one.refuses() && one.side == Side::Source;
+        let goes_on = failure.owner == Owner::SourceRunning
+            && !failure.obstacles.iter().any(is_of_source)
+            && !is_gone(failure.code);
+        if concerns_all(failure.code) && failure.side != Some(Side::Destination) {
+            self.lose(|_| true);
+        } else if concerns_all(failure.code) || concerns_destination(failure.code) {
+            self.lose(|one| one == to);
+        }
+        (item.outcome, item.obstacles) = after(failure, std::mem::take(&mut item.obstacles));
+        goes_on
+    }
+}
+
+/// A planned drain.
+#[derive(Debug)]
+pub struct Drain {
+    report: DrainReport,
+}
+
+impl Drain {
+    /// Selects the processes and checks each of them. Nothing is migrated.
+    pub fn plan(
+        destinations: &[String],
+        processes: &[ProcessFacts],
+        criteria: &Criteria,
+        own: &OwnProcess,
+        host: &dyn Host,
+    ) -> Result<Self, Failure> {
+        let mut items = Vec::new();
+        let mut choices = select(processes, criteria, own);
+        let spared = infrastructure::spare(&mut choices, criteria, |names, wanted| {
+            host.units(names, wanted)
+        });
+        let spared =
+            spared.map_err(|error| Failure::new(FailureCode::SystemError, error.to_string()))?;
+        let trees = trees(&choices);
+        for choice in choices {
+            items.push(match choice {
+                Choice::Selected(process) => match trees.get(&process.pid) {
+                    Some(count) => Item {
+                        processes: *count,
+                        ..check_process(&process, host)?
+                    },
+                    // It moves with its selected ancestor.
+                    None => continue,
+                },
+                Choice::Impossible(process, found) => {
+                    item(&process, Outcome::Refused, vec![found.report()])
+                }
+                Choice::Left(process, reason) => {
+                    let reason = match reason {
+                        LeftAlone::Protected(found) => found.message,
+                        LeftAlone::SystemDaemon => match spared.get(&process.pid) {
+                            Some(why) => format!("belongs to this host: {why}"),
+                            None => "a system daemon".to_owned(),
+                        },
+                        LeftAlone::Excepted => "excepted".to_owned(),
+                        LeftAlone::OwnSession => {
+                            "part of the session that drain was started from".to_owned()
+                        }
+                    };
+                    item(&process, Outcome::LeftAlone { reason }, Vec::new())
+                }
+            });
+        }
+        // Smallest first: if time runs out, many small migrations are worth more than one unfinished large one.
+        items.sort_by_key(|item| {
+            (
+                item.outcome != Outcome::WouldMove,
+                item.resident_bytes,
+                item.pid,
+            )
+        });
+        Ok(Self {
+            report: DrainReport {
+                destinations: destinations.to_vec(),
+                dry_run: true,
+                processes: items,
+            },
+        })
+    }
+
+    /// Returns the plan.
+    pub fn report(&self) -> &DrainReport {
+        &self.report
+    }
+
+    /// Assigns the processes to destinations by dry runs. Nothing is migrated.
+    pub fn ask(&mut self, host: &dyn Host) {
+        self.run_workers(host, true);
+    }
+
+    /// Migrates the movable processes, to their planned destinations if possible.
+    pub fn run(mut self, host: &dyn Host) -> DrainReport {
+        self.run_workers(host, false);
+        self.report
+    }
+
+    /// Runs one worker thread per destination until all processes have been tried.
+    fn run_workers(&mut self, host: &dyn Host, is_dry: bool) {
+        let report = &mut self.report;
+        report.dry_run = is_dry;
+        let mut rest = Vec::new();
+        for item in &mut report.processes {
+            if matches!(
+                item.outcome,
+                Outcome::WouldMove | Outcome::Failed { .. } | Outcome::NotTried
+            ) {
+                (item.outcome, item.destination) = (Outcome::NotTried, None);
+                rest.push(item);
+            }
+        }
+        let lost = report
+            .destinations
+            .iter()
+            .map(|_| AtomicBool::default())
+            .collect();
+        let work = &Work {
+            host,
+            is_dry,
+            lost,
+            rest: Mutex::new(rest),
+        };
+        thread::scope(|scope| {
+            for to in 0..work.lost.len() {
+                scope.spawn(move || work.run_worker(to));
+            }
+        });
+    }
+}
+
+fn check_process(process: &ProcessFacts, host: &dyn Host) -> Result<Item, Failure> {
+    match host.explain(process) {
+        Ok(found) => {
+            let outcome = if found.iter().any(Found::refuses) {
+                Outcome::Refused
+            } else {
+                Outcome::WouldMove
+            };
+            Ok(item(
+                process,
+                outcome,
+                found.iter().map(Found::report).collect(),
+            ))
+        }
+        Err(failure) if is_gone(failure.code) => Ok(item(process, Outcome::Gone, Vec::new())),
+        // Without the module no process can be checked.
+        Err(failure) if concerns_all(failure.code) => Err(failure),
+        Err(failure) => Ok(item(process, Outcome::Failed { failure }, Vec::new())),
+    }
+}
+
+fn item(process: &ProcessFacts, outcome: Outcome, obstacles: Vec<ObstacleReport>) -> Item {
+    Item {
+        pid: process.pid,
+        uid: process.uid,
+        name: process.comm.clone(),
+        command: process.command.clone(),
+        resident_bytes: process.resident,
+        processes: 1,
+        planned: None,
+        destination: None,
+        estimate_us: None,
+        outcome,
+        obstacles,
+    }
+}
+
+/// Returns the outcome and obstacles to report for a failed migration.
+fn after(mut failure: Failure, known: Vec<ObstacleReport>) -> (Outcome, Vec<ObstacleReport>) {
+    match failure.code {
+        code if is_gone(code) => (Outcome::Gone, known),
+        FailureCode::NotMovable => (Outcome::Refused, std::mem::take(&mut failure.obstacles)),
+        _ => (Outcome::Failed { failure }, known),
+    }
+}
+
+fn is_gone(code: FailureCode) -> bool {
+    matches!(code, FailureCode::NoSuchProcess | FailureCode::ProcessDied)
+}
+
+/// Returns whether `code` means that the reporting host cannot migrate anything.
+fn concerns_all(code: FailureCode) -> bool {
+    matches!(
+        code,
+        FailureCode::NoAgent
+            | FailureCode::ModuleNotLoaded
+            | FailureCode::ModuleVersion
+            | FailureCode::PermissionDenied
+            | FailureCode::ShuttingDown
+            | FailureCode::NotTrusted
+            | FailureCode::BadConfig
+    )
+}
+
+/// Returns whether `code` means that nothing can be migrated to this destination.
+fn concerns_destination(code: FailureCode) -> bool {
+    matches!(
+        code,
+        FailureCode::UnknownHost
+            | FailureCode::CannotConnect
+            | FailureCode::PeerVersion
+            | FailureCode::CertificateMissing
+            | FailureCode::CertificateRevoked
+            | FailureCode::CertificateUnknown
+            | FailureCode::NotEncrypted
+            | FailureCode::Drained
+            | FailureCode::Forbidden
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use pmig_core::obstacle::destination;
+    use pmig_core::obstacle::source;
+    use pmig_proto::ExitStatus;
+
+    /// A fake host on which the PID determines the outcome.
+    #[derive(Default)]
+    struct FakeHost {
+        tried: Mutex<Vec<(u32, usize)>>,
+        /// The first destination is unreachable from this PID on.
+        peer_lost_at: u32,
+        /// The first destination is busy for this many attempts.
+        busy_for: usize,
+    }
+
+    impl FakeHost {
+        fn tried(&self) -> Vec<(u32, usize)> {
+            self.tried.lock().expect("not poisoned").clone()
+        }
+    }
+
+    const NAMES: [&str; 2] = ["b", "c"];
+    const SOCKET: u32 = 10;
+    const VANISHES: u32 = 11;
+    const VANISHES_LATER: u32 = 12;
+    const FAILS: u32 = 13;
+    const REFUSED_THERE: u32 = 14;
+    const NOTED: u32 = 15;
+
+    impl Host for FakeHost {
+        fn pause(&self) {}
+
+        fn explain(&self, process: &ProcessFacts) -> Result<Vec<Found>, Failure> {
+            match process.pid {
+                SOCKET => Ok(vec![Found::new(&source::SOCKET, "descriptor 3")]),
+                VANISHES => Err(Failure::new(FailureCode::NoSuchProcess, "gone")),
+                NOTED => Ok(vec![Found::process(&source::PARENT_CHANGES)]),
+                _ => Ok(Vec::new()),
+            }
+        }
+
+        fn migrate(&self, pid: u32, to: usize, _: bool) -> Result<MigrationReport, Failure> {
+            self.tried.lock().expect("not poisoned").push((pid, to));
+            if to == 0 && self.tried().len() <= self.busy_for {
+                return Err(Failure::new(FailureCode::Busy, "later").on(Side::Destination));
+            }
+            if to == 0 && self.peer_lost_at != 0 && pid >= self.peer_lost_at {
+                return Err(Failure::new(FailureCode::CannotConnect, "no route"));
+            }
+            match pid {
+                VANISHES_LATER => Err(Failure::new(FailureCode::ProcessDied, "gone")),
+                FAILS => Err(Failure::new(FailureCode::LinkLost, "cut")),
+                REFUSED_THERE if to == 0 => Err(Failure::not_movable(vec![Found::new(
+                    &destination::FILE_MISSING,
+                    "/x",
+                )
+                .report()])),
+                _ => Ok(MigrationReport {
+                    destination: NAMES[to].to_owned(),
+                    destination_pid: pid,
+                    downtime_us: 7,
+                    ..MigrationReport::default()
+                }),
+            }
+        }
+    }
+
+    fn process(pid: u32) -> ProcessFacts {
+        ProcessFacts {
+            pid,
+            thread_group: pid,
+            session: pid,
+            state: 'S',
+            ..ProcessFacts::default()
+        }
+    }
+
+    fn plan_for(destinations: usize, processes: &[ProcessFacts], host: &FakeHost) -> Drain {
+        let names: Vec<String> = NAMES[..destinations]
+            .iter()
+            .map(|name| (*name).into())
+            .collect();
+        let own = OwnProcess::default();
+        Drain::plan(&names, processes, &Criteria::default(), &own, host).expect("a plan")
+    }
+
+    fn plan(pids: &[u32], host: &FakeHost) -> Drain {
+        let processes: Vec<_> = pids.iter().map(|pid| process(*pid)).collect();
+        plan_for(1, &processes, host)
+    }
+
+    fn outcome(report: &DrainReport, pid: u32) -> &Outcome {
+        &report
+            .processes
+            .iter()
+            .find(|item| item.pid == pid)
+            .expect("in the report")
+            .outcome
+    }
+
+    #[test]
+    fn a_plan_moves_nothing() {
+        let host = FakeHost::default();
+        let drain = plan(&[5, SOCKET, VANISHES, NOTED], &host);
+        let report = drain.report();
+        assert!(report.dry_run && host.tried().is_empty());
+        assert_eq!((report.moved(), report.stayed()), (2, 1));
+        assert_eq!(outcome(report, SOCKET), &Outcome::Refused);
+        assert_eq!(outcome(report, VANISHES), &Outcome::Gone);
+        assert_eq!(outcome(report, NOTED), &Outcome::WouldMove);
+        assert_eq!(report.exit_status(), ExitStatus::Stayed);
+    }
+
+    #[test]
+    fn movable_ones_are_moved_and_the_others_reported() {
+        let host = FakeHost::default();
+        let report = plan(&[5, SOCKET, VANISHES_LATER, FAILS, REFUSED_THERE], &host).run(&host);
+        let tried = [5, VANISHES_LATER, FAILS, REFUSED_THERE].map(|pid| (pid, 0));
+        assert_eq!(host.tried(), tried);
+        assert_eq!(
+            outcome(&report, 5),
+            &Outcome::Moved {
+                destination_pid: 5,
+                downtime_us: 7
+            }
+        );
+        assert_eq!(outcome(&report, VANISHES_LATER), &Outcome::Gone);
+        assert_eq!(outcome(&report, REFUSED_THERE), &Outcome::Refused);
+        assert!(matches!(
+            outcome(&report, FAILS),
+            Outcome::Failed { failure } if failure.owner == Owner::SourceRunning
+        ));
+        let refused = report
+            .processes
+            .iter()
+            .find(|item| item.pid == REFUSED_THERE)
+            .expect("there");
+        assert_eq!(refused.obstacles[0].code, "file-missing");
+        assert_eq!((report.moved(), report.stayed()), (1, 3));
+        assert_eq!(report.exit_status(), ExitStatus::Stayed);
+    }
+
+    #[test]
+    fn the_destination_is_asked_for_a_plan() {
+        let host = FakeHost::default();
+        let mut drain = plan(&[5, REFUSED_THERE], &host);
+        drain.ask(&host);
+        let report = drain.report;
+        assert!(report.dry_run);
+        assert_eq!(outcome(&report, 5), &Outcome::WouldMove);
+        assert_eq!(outcome(&report, REFUSED_THERE), &Outcome::Refused);
+        assert_eq!(report.exit_status(), ExitStatus::Stayed);
+    }
+
+    #[test]
+    fn the_plan_is_followed_while_its_destination_is_there() {
+        let lost_at = |peer_lost_at| FakeHost {
+            peer_lost_at,
+            ..FakeHost::default()
+        };
+        let mut drain = plan_for(2, &[5, 6, 7, 8].map(process), &lost_at(0));
+        drain.ask(&lost_at(1));
+        for item in &mut drain.report.processes[1..] {
+            item.planned = Some(0);
+        }
+        let moved = drain.run(&lost_at(7)).processes.into_iter();
+        assert_eq!(
+            moved.flat_map(|item| item.destination).collect::<String>(),
+            "cbcc"
+        );
+    }
+
+    #[test]
+    fn nothing_stayed_is_success() {
+        let host = FakeHost::default();
+        let report = plan(&[5, 6, VANISHES_LATER], &host).run(&host);
+        assert_eq!(report.exit_status(), ExitStatus::Success);
+        let report = plan(&[], &host).run(&host);
+        assert_eq!(report.exit_status(), ExitStatus::Success);
+    }
+
+    #[test]
+    fn a_lost_peer_ends_the_attempts() {
+        let host = FakeHost {
+            peer_lost_at: 6,
+            ..FakeHost::default()
+        };
+        let report = plan(&[5, 6, 7, 8], &host).run(&host);
+        assert_eq!(host.tried(), [(5, 0), (6, 0)]);
+        assert!(matches!(outcome(&report, 6), Outcome::Failed { .. }));
+        assert_eq!(outcome(&report, 7), &Outcome::NotTried);
+        assert_eq!((report.moved(), report.stayed()), (1, 3));
+    }
+
+    #[test]
+    fn what_one_destination_does_not_take_another_may() {
+        let host = FakeHost {
+            peer_lost_at: 20,
+            ..FakeHost::default()
+        };
+        let pids = [5, FAILS, REFUSED_THERE, 20, 21, 22];
+        let processes: Vec<_> = pids.iter().map(|pid| process(*pid)).collect();
+        let report = plan_for(2, &processes, &host).run(&host);
+        for pid in [5, REFUSED_THERE, 20, 21, 22] {
+            let item = report.processes.iter().find(|item| item.pid == pid);
+            let item = item.expect("in the report");
+            assert!(matches!(item.outcome, Outcome::Moved { .. }), "{item:?}");
+            assert!(pid == 5 || item.destination.as_deref() == Some("c"));
+            assert!(item.obstacles.is_empty(), "{item:?}");
+        }
+        assert!(matches!(outcome(&report, FAILS), Outcome::Failed { .. }));
+        let lost = host
+            .tried()
+            .into_iter()
+            .filter(|(pid, to)| *pid >= 20 && *to == 0);
+        assert!(lost.count() <= 1);
+    }
+
+    #[test]
+    fn a_busy_destination_is_waited_for_only_if_there_is_no_other_and_not_for_ever() {
+        for (destinations, busy_for, moved, most) in [(1, 3, 2, 5), (2, 99, 2, 4), (1, 99, 0, 14)] {
+            let host = FakeHost {
+                busy_for,
+                ..FakeHost::default()
+            };
+            let drain = plan_for(destinations, &[process(5), process(6)], &host);
+            assert_eq!(drain.run(&host).moved(), moved);
+            assert!(host.tried().len() <= most, "{:?}", host.tried());
+        }
+    }
+
+    #[test]
+    fn small_ones_go_first() {
+        let host = FakeHost::default();
+        let sized = |pid, resident| ProcessFacts {
+            resident,
+            ..process(pid)
+        };
+        let processes = [sized(5, 300), sized(6, 100), sized(7, 200)];
+        let drain = plan_for(1, &processes, &host);
+        drain.run(&host);
+        assert_eq!(host.tried(), [(6, 0), (7, 0), (5, 0)]);
+    }
+
+    #[test]
+    fn the_report_is_json_of_a_known_form() {
+        let host = FakeHost::default();
+        let report = plan(&[5, FAILS], &host).run(&host);
+        let json = serde_json::to_value(&report).expect("serializable");
+        assert_eq!(json["processes"][0]["outcome"], "moved");
+        assert_eq!(json["processes"][0]["downtime_us"], 7);
+        assert_eq!(json["processes"][1]["outcome"], "failed");
+        assert_eq!(json["processes"][1]["failure"]["code"], "link-lost");
+    }
+}

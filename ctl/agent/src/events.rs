@@ -1,0 +1,30 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Broadcasts the agent's events to subscribers.
+
+use crate::api::Event;
+use std::sync::mpsc::sync_channel;
+use std::sync::mpsc::Receiver;
+use std::sync::mpsc::SyncSender;
+use std::sync::Mutex;
+use std::sync::PoisonError;
+
+/// How many events a subscriber may lag behind. A slower one is dropped, so that no frozen process waits for it.
+const BACKLOG: usize = 1024;
+
+#[derive(Debug, Default)]
+pub(crate) struct Events(Mutex<Vec<SyncSender<Event>>>);
+
+impl Events {
+    /// Subscribes to all further events.
+    pub(crate) fn listen(&self) -> Receiver<Event> {
+        let (sender, receiver) = sync_channel(BACKLOG);
+        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        all.push(sender);
+        receiver
+    }
+
+    pub(crate) fn tell(&self, event: &Event) {
+        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        all.retain(|one| one.try_send(event.clone()).is_ok());
+    }
+}

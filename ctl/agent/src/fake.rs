@@ -1,0 +1,506 @@
+// SPDX-License-Identifier: GPL-2.0
+//! A fake machine on top of [`pmig_sys::kernel::fake`]. It runs the whole protocol without a kernel module, and can
+//! simulate a killed agent at any point.
+
+use crate::machine::Captured;
+use crate::machine::Destination;
+use crate::machine::Machine;
+use crate::machine::Parked;
+use crate::machine::Rounds;
+use crate::machine::Source;
+use crate::machine::Survey;
+use crate::peer::realtime_ns;
+use crate::policy::Allowance;
+use pmig_net::transport::Connection;
+use pmig_proto::Failure;
+use pmig_proto::FailureCode;
+use pmig_proto::MigrateExtras;
+use pmig_proto::MigrationId;
+use pmig_proto::ObstacleReport;
+use pmig_proto::Role;
+use pmig_proto::Severity;
+use pmig_proto::Side;
+use pmig_proto::Target;
+use pmig_state::memory::postcopy::request::ProcessMemory;
+use pmig_state::memory::postcopy::supplier::PostcopyTransfer;
+use pmig_sys::kernel::fake::FakeHost;
+use pmig_sys::kernel::Kernel;
+use pmig_sys::kernel::KernelError;
+use pmig_sys::kernel::PageTotals;
+use pmig_sys::kernel::SessionInfo;
+use std::collections::HashMap;
+use std::collections::HashSet;
+use std::fmt;
+use std::io::Read;
+use std::io::Write;
+use std::sync::Arc;
+use std::sync::Mutex;
+use std::sync::MutexGuard;
+use std::sync::PoisonError;
+use std::time::Duration;
+
+/// Bytes of memory of a fake process.
+const MEMORY: u64 = 3 * 4096;
+
+/// A fake machine, as one agent sees it. It holds the agent's connections to the module, and closes them all when the
+/// agent dies.
+#[derive(Clone)]
+pub struct FakeMachine {
+    host: FakeHost,
+    life: Arc<Mutex<Life>>,
+}
+
+#[derive(Default)]
+struct Life {
+    is_dead: bool,
+    kernels: HashMap<u64, Box<dyn Kernel>>,
+    next: u64,
+    obstacles: Vec<ObstacleReport>,
+    fails: HashSet<&'static str>,
+    /// How many more frozen processes are refused.
+    refuses_frozen: u32,
+    /// How many more restores are refused.
+    refuses_built: u32,
+}
+
+impl fmt::Debug for FakeMachine {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("FakeMachine")
+            .field("is_dead", &self.life().is_dead)
+            .finish_non_exhaustive()
+    }
+}
+
+impl FakeMachine {
+    /// Creates a new agent's view of `host`.
+    pub fn new(host: FakeHost) -> Self {
+        Self {
+            host,
+            life: Arc::default(),
+        }
+    }
+
+    fn life(&self) -> MutexGuard<'_, Life> {
+        self.life.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Simulates the agent's death: closes its connections to the module, and makes all further calls fail.
+    pub fn die(&self) {
+        let kernels = {
+            let mut life = self.life();
+            life.is_dead = true;
+            std::mem::take(&mut life.kernels)
+        };
+        drop(kernels);
+    }
+
+    /// Adds an obstacle to every migration on this machine.
+    pub fn add_obstacle(&self, code: &str, side: Side) {
+        self.life().obstacles.push(obstacle(code, side));
+    }
+
+    /// Makes the next call of `step` fail: `freeze`, `capture`, `send`, `build`, `receive`, `finish`, `commit`, `thaw`,
+    /// `kill`, `adopt`.
+    pub fn fail_once(&self, step: &'static str) {
+        self.life().fails.insert(step);
+    }
+
+    /// Makes the next `times` freezes find the process in an unmigratable state.
+    pub fn refuse_frozen(&self, times: u32) {
+        self.life().refuses_frozen = times;
+    }
+
+    /// Makes the next `times` restores fail because an open file is missing here.
+    pub fn refuse_built(&self, times: u32) {
+        self.life().refuses_built = times;
+    }
+
+    fn step(&self, step: &'static str) -> Result<(), Failure> {
+        let mut life = self.life();
+        if life.is_dead {
+            return Err(dead());
+        }
+        if life.fails.remove(step) {
+            return Err(Failure::new(
+                FailureCode::KernelError,
+                format!("{step} fails as a test demands"),
+            ));
+        }
+        Ok(())
+    }
+
+    fn obstacles(&self, side: Side) -> Vec<ObstacleReport> {
+        self.life()
+            .obstacles
+            .iter()
+            .filter(|obstacle| obstacle.side == side)
+            .cloned()
+            .collect()
+    }
+
+    fn open(&self) -> Result<Handle, Failure> {
+        let mut life = self.life();
+        if life.is_dead {
+            return Err(dead());
+        }
+        let name = life.next;
+        life.next = name.wrapping_add(1);
+        life.kernels.insert(name, Box::new(self.host.connect()));
+        Ok(Handle {
+            machine: self.clone(),
+            name,
+        })
+    }
+}
+
+fn dead() -> Failure {
+    Failure::new(FailureCode::SystemError, "this agent is dead")
+}
+
+/// One connection to the module, kept where [`FakeMachine::die`] can close it.
+#[derive(Debug)]
+struct Handle {
+    machine: FakeMachine,
+    name: u64,
+}
+
+impl Handle {
+    fn call<T>(
+        &self,
+        call: impl FnOnce(&mut dyn Kernel) -> Result<T, KernelError>,
+    ) -> Result<T, Failure> {
+        let mut life = self.machine.life();
+        let kernel = life.kernels.get_mut(&self.name).ok_or_else(dead)?;
+        Ok(call(kernel.as_mut())?)
+    }
+}
+
+impl Drop for Handle {
+    fn drop(&mut self) {
+        let kernel = self.machine.life().kernels.remove(&self.name);
+        drop(kernel);
+    }
+}
+
+impl Machine for FakeMachine {
+    fn facts(&self) -> Result<Vec<u8>, Failure> {
+        Ok(b"fake".to_vec())
+    }
+
+    fn compare(&self, facts: &[u8], _role: Role) -> Result<Vec<ObstacleReport>, Failure> {
+        if facts == b"fake" {
+            Ok(self.obstacles(Side::Both))
+        } else {
+            Err(Failure::new(
+                FailureCode::ProtocolError,
+                "these are no facts",
+            ))
+        }
+    }
+
+    fn fit(&self, _facts: &[u8], _records: &[u8]) -> Result<Vec<ObstacleReport>, Failure> {
+        Ok(Vec::new())
+    }
+
+    fn survey(&self, target: &Target, _luggage: &MigrateExtras) -> Result<Survey, Failure> {
+        let pid = target.pid();
+        let records = self.open()?.call(|kernel| kernel.survey(&[pid]))?;
+        Ok(Survey {
+            pid,
+            obstacles: self.obstacles(Side::Source),
+            records,
+            memory_bytes: MEMORY,
+            copies: None,
+            is_odd: false,
+            user: String::new(),
+        })
+    }
+
+    fn admit(&self, _records: &[u8]) -> Result<Vec<ObstacleReport>, Failure> {
+        let mut obstacles = self.obstacles(Side::Source);
+        let left = self.life().refuses_frozen;
+        if left > 0 {
+            self.life().refuses_frozen = left - 1;
+            obstacles.push(obstacle("kernel-file", Side::Source));
+        }
+        Ok(obstacles)
+    }
+
+    fn receive(&self, _survey: &Survey) -> Result<Vec<ObstacleReport>, Failure> {
+        Ok(self.obstacles(Side::Destination))
+    }
+
+    fn source(
+        &self,
+        migration: MigrationId,
+        target: &Target,
+        _survey: &Survey,
+    ) -> Result<Box<dyn Source>, Failure> {
+        let pid = target.pid();
+        let kernel = self.open()?;
+        let session = kernel.call(|kernel| kernel.session_new(Role::Source.into(), migration))?;
+        Ok(Box::new(FakeSource {
+            kernel,
+            migration,
+            session,
+            pid,
+        }))
+    }
+
+    fn destination(
+        &self,
+        migration: MigrationId,
+        _survey: &[u8],
+        _clock_offset_ns: i64,
+        _container: &[u8],
+        _allowance: &Allowance,
+    ) -> Result<Box<dyn Destination>, Failure> {
+        self.step("vessel")?;
+        let kernel = self.open()?;
+        let session =
+            kernel.call(|kernel| kernel.session_new(Role::Destination.into(), migration))?;
+        let pid = (1000u32..)
+            .find(|pid| self.host.spawn_vessel(*pid, session))
+            .unwrap_or(0);
+        kernel.call(|kernel| kernel.vessel(session, pid, 0..4096))?;
+        Ok(Box::new(FakeDestination {
+            kernel,
+            session,
+            pid,
+            captured: Vec::new(),
+        }))
+    }
+
+    fn sessions(&self) -> Result<Vec<SessionInfo>, Failure> {
+        self.open()?.call(|kernel| kernel.status())
+    }
+
+    fn resume(&self, session: &SessionInfo) -> Result<Box<dyn PostcopyTransfer>, Failure> {
+        let message = format!("session {} keeps nothing", session.session);
+        Err(Failure::new(FailureCode::KernelError, message))
+    }
+
+    fn adopt(&self, session: &SessionInfo) -> Result<Box<dyn Parked>, Failure> {
+        self.step("adopt")?;
+        let kernel = self.open()?;
+        kernel.call(|kernel| kernel.adopt(session.session))?;
+        Ok(Box::new(FakeParked {
+            kernel,
+            session: session.session,
+            pid: session.pid,
+        }))
+    }
+}
+
+fn obstacle(code: &str, side: Side) -> ObstacleReport {
+    ObstacleReport {
+        code: code.to_owned(),
+        object: String::new(),
+        message: format!("there is a {code}"),
+        hint: String::new(),
+        severity: Severity::Refusal,
+        side,
+    }
+}
+
+#[derive(Debug)]
+struct FakeSource {
+    kernel: Handle,
+    migration: MigrationId,
+    session: u32,
+    pid: u32,
+}
+
+impl Source for FakeSource {
+    fn send_ahead(
+        &mut self,
+        rounds: &Rounds<'_>,
+        _progress: &mut dyn FnMut(PageTotals),
+    ) -> Result<PageTotals, Failure> {
+        self.kernel.machine.step("send-ahead")?;
+        let lost = |error: std::io::Error| {
+            Failure::new(FailureCode::KernelError, format!("send_ahead: {error}"))
+        };
+        if let Some(connection) = rounds.connection {
+            let mut stream = connection.try_clone().map_err(lost)?;
+            stream.write_all(&[7]).map_err(lost)?;
+        }
+        Ok(PageTotals {
+            pages: 1,
+            ..PageTotals::default()
+        })
+    }
+
+    fn forget_ahead(&mut self) {}
+
+    fn freeze(&mut self, deadline: Duration) -> Result<(), Failure> {
+        self.kernel.machine.step("freeze")?;
+        self.kernel
+            .call(|kernel| kernel.freeze(self.session, &[self.pid], deadline))
+            .map(drop)
+    }
+
+    fn capture(&mut self, _least: Option<u64>) -> Result<Captured, Failure> {
+        self.kernel.machine.step("capture")?;
+        let records = self
+            .kernel
+            .call(|kernel| kernel.capture(self.session, &[self.pid]))?;
+        Ok(Captured {
+            records,
+            memory_bytes: MEMORY,
+            ..Captured::default()
+        })
+    }
+
+    fn thaw(&mut self) -> Result<(), Failure> {
+        let (session, migration) = (self.session, self.migration);
+        self.kernel.call(|kernel| kernel.session_end(session))?;
+        let role = Role::Source.into();
+        self.session = self
+            .kernel
+            .call(|kernel| kernel.session_new(role, migration))?;
+        Ok(())
+    }
+
+    fn send_pages(
+        &mut self,
+        connection: &dyn Connection,
+        progress: &mut dyn FnMut(PageTotals),
+    ) -> Result<PageTotals, Failure> {
+        self.kernel.machine.step("send")?;
+        let lost = |error: std::io::Error| {
+            Failure::new(FailureCode::KernelError, format!("send_pages: {error}"))
+        };
+        let mut stream = connection.try_clone().map_err(lost)?;
+        stream.write_all(&[7; MEMORY as usize]).map_err(lost)?;
+        let totals = PageTotals {
+            pages: MEMORY / 4096,
+            zero_pages: 1,
+            bytes: MEMORY,
+        };
+        progress(totals);
+        Ok(totals)
+    }
+
+    fn commit(self: Box<Self>) -> Result<Box<dyn Parked>, Failure> {
+        self.kernel.machine.step("commit")?;
+        self.kernel.call(|kernel| kernel.commit(self.session))?;
+        Ok(Box::new(FakeParked {
+            kernel: self.kernel,
+            session: self.session,
+            pid: self.pid,
+        }))
+    }
+
+    fn abort(self: Box<Self>) -> Result<(), Failure> {
+        if self.kernel.machine.life().is_dead {
+            return Ok(());
+        }
+        self.kernel.call(|kernel| kernel.session_end(self.session))
+    }
+}
+
+#[derive(Debug)]
+struct FakeDestination {
+    kernel: Handle,
+    session: u32,
+    pid: u32,
+    captured: Vec<u8>,
+}
+
+impl Destination for FakeDestination {
+    fn pid(&self) -> u32 {
+        self.pid
+    }
+
+    fn notes(&self) -> Vec<String> {
+        vec!["it has another PID here".to_owned()]
+    }
+
+    fn build(&mut self, captured: &Captured) -> Result<(), Failure> {
+        self.kernel.machine.step("build")?;
+        let left = self.kernel.machine.life().refuses_built;
+        if left > 0 {
+            self.kernel.machine.refuse_built(left - 1);
+            let missing = obstacle("file-missing", Side::Destination);
+            return Err(Failure::not_movable(vec![missing]));
+        }
+        self.captured.clone_from(&captured.records);
+        Ok(())
+    }
+
+    fn has_room(&self, bytes: u64) -> bool {
+        bytes != 0
+    }
+
+    fn receive_ahead(&mut self, connection: &dyn Connection) -> Result<u64, Failure> {
+        self.kernel.machine.step("receive-ahead")?;
+        let lost = |error: std::io::Error| {
+            Failure::new(FailureCode::KernelError, format!("receive_ahead: {error}"))
+        };
+        let mut stream = connection.try_clone().map_err(lost)?;
+        stream.read_exact(&mut [0]).map_err(lost)?;
+        Ok(1)
+    }
+
+    fn receive_pages(&mut self, connection: &dyn Connection) -> Result<PageTotals, Failure> {
+        self.kernel.machine.step("receive")?;
+        let lost = |error: std::io::Error| {
+            Failure::new(FailureCode::KernelError, format!("receive_pages: {error}"))
+        };
+        let mut stream = connection.try_clone().map_err(lost)?;
+        stream.read_exact(&mut [0; MEMORY as usize]).map_err(lost)?;
+        Ok(PageTotals {
+            pages: MEMORY / 4096,
+            zero_pages: 0,
+            bytes: MEMORY,
+        })
+    }
+
+    fn finish(&mut self) -> Result<(), Failure> {
+        self.kernel.machine.step("finish")?;
+        let (session, pid) = (self.session, self.pid);
+        self.kernel
+            .call(|kernel| kernel.freeze(session, &[pid], Duration::from_secs(1)))?;
+        self.kernel
+            .call(|kernel| kernel.restore(session, pid, &self.captured))
+    }
+
+    fn commit(self: Box<Self>) -> Result<Box<dyn Parked>, Failure> {
+        self.kernel.machine.step("commit")?;
+        self.kernel.call(|kernel| kernel.commit(self.session))?;
+        Ok(Box::new(FakeParked {
+            kernel: self.kernel,
+            session: self.session,
+            pid: self.pid,
+        }))
+    }
+}
+
+#[derive(Debug)]
+struct FakeParked {
+    kernel: Handle,
+    session: u32,
+    pid: u32,
+}
+
+impl Parked for FakeParked {
+    fn memory(&self) -> Result<ProcessMemory, Failure> {
+        Ok(ProcessMemory::default())
+    }
+
+    fn pid(&self) -> u32 {
+        self.pid
+    }
+
+    fn thaw(&mut self) -> Result<i64, Failure> {
+        self.kernel.machine.step("thaw")?;
+        self.kernel.call(|kernel| kernel.thaw(self.session))?;
+        Ok(realtime_ns())
+    }
+
+    fn kill(&mut self) -> Result<(), Failure> {
+        self.kernel.machine.step("kill")?;
+        self.kernel.call(|kernel| kernel.kill(self.session))
+    }
+}

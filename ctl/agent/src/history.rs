@@ -1,0 +1,316 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The log of finished migrations, for users and monitoring: one JSON document per line, oldest first. Correctness does
+//! not depend on it.
+
+use pmig_proto::Failure;
+use pmig_proto::FailureCode;
+use pmig_proto::MigrationId;
+use pmig_proto::MigrationReport;
+use pmig_proto::Role;
+use pmig_state::memory::strategy::PRECOPY_THRESHOLD;
+use serde::Deserialize;
+use serde::Serialize;
+use std::fmt::Write as _;
+use std::fs;
+use std::fs::OpenOptions;
+use std::io;
+use std::io::ErrorKind;
+use std::io::Write;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+use std::path::PathBuf;
+use std::sync::Mutex;
+use std::sync::PoisonError;
+use time::OffsetDateTime;
+
+/// File name in the state directory. The rotated file has the extension `old`.
+const FILE_NAME: &str = "history";
+/// The file is rotated when it exceeds this size.
+const ROTATE_BYTES: u64 = 1024 * 1024;
+
+/// The record of a finished migration.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HistoryRecord {
+    /// When it ended, in seconds since the Unix epoch.
+    pub time: i64,
+    /// Its ID, if one had been assigned.
+    pub migration: Option<MigrationId>,
+    /// The PID on this host.
+    pub pid: u32,
+    /// The other host.
+    pub peer: String,
+    /// Whether this host was the destination.
+    pub arrived: bool,
+    /// Why it failed, if it did.
+    pub failure: Option<FailureCode>,
+    /// Downtime in microseconds. Only the source knows it.
+    pub downtime_us: u64,
+    /// Total migration time in microseconds.
+    pub total_us: u64,
+    /// Bytes sent.
+    pub bytes: u64,
+}
+
+impl HistoryRecord {
+    /// Creates the record of a migration that ends now.
+    pub fn now(pid: u32, peer: &str, role: Role) -> Self {
+        Self {
+            time: OffsetDateTime::now_utc().unix_timestamp(),
+            pid,
+            peer: peer.to_owned(),
+            arrived: role == Role::Destination,
+            ..Self::default()
+        }
+    }
+
+    /// Creates the record of an outgoing migration from its `result`.
+    pub fn of(pid: u32, peer: &str, result: &Result<MigrationReport, Failure>) -> Self {
+        let now = Self::now(pid, peer, Role::Source);
+        match result {
+            Ok(report) => Self {
+                pid: report.pid,
+                downtime_us: report.downtime_us,
+                total_us: report.total_us,
+                bytes: report.bytes,
+                ..now
+            },
+            Err(failure) => Self {
+                failure: Some(failure.code),
+                ..now
+            },
+        }
+    }
+}
+
+/// The exported counters.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+struct Totals {
+    left: u64,
+    arrived: u64,
+    failed: u64,
+    downtime_us: u64,
+    bytes: u64,
+}
+
+impl Totals {
+    fn plus(mut self, one: &HistoryRecord) -> Self {
+        let add = |counter: &mut u64, more| *counter = counter.saturating_add(more);
+        match (one.arrived, one.failure) {
+            (false, None) => {
+                add(&mut self.left, 1);
+                add(&mut self.downtime_us, one.downtime_us);
+                add(&mut self.bytes, one.bytes);
+            }
+            (false, Some(_)) => add(&mut self.failed, 1),
+            (true, None) => add(&mut self.arrived, 1),
+            (true, Some(_)) => {}
+        }
+        self
+    }
+
+    /// Returns the totals after the lines of one file.
+    fn after(self, text: &str) -> Self {
+        let lines = text.lines().flat_map(serde_json::from_str::<Line>);
+        lines.fold(self, |sum, line| {
+            line.earlier.unwrap_or(sum).plus(&line.past)
+        })
+    }
+}
+
+/// One line of a file.
+#[derive(Debug, Serialize, Deserialize)]
+struct Line {
+    #[serde(flatten)]
+    past: HistoryRecord,
+    /// Set in the first line of a file: the totals of all earlier files, so that counters do not decrease when those
+    /// are dropped.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    earlier: Option<Totals>,
+}
+
+/// Held while a line is appended: two concurrent rotations would drop a file.
+static WRITING: Mutex<()> = Mutex::new(());
+
+/// Reads a file. A missing file is empty.
+fn text_of(path: &Path) -> io::Result<String> {
+    match fs::read_to_string(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(String::new()),
+        text => text,
+    }
+}
+
+/// The history file. The default has no file and records nothing.
+#[derive(Clone, Debug, Default)]
+pub struct History(Option<PathBuf>);
+
+impl History {
+    /// Returns the history in the agent's `state_dir`.
+    pub fn new(state_dir: &Path) -> Self {
+        Self(Some(state_dir.join(FILE_NAME)))
+    }
+
+    /// Appends a record. Errors are only logged.
+    pub fn add(&self, past: &HistoryRecord) {
+        if let Err(error) = self.write(past) {
+            tracing::warn!(%error, "cannot append a migration to the history");
+        }
+    }
+
+    fn write(&self, past: &HistoryRecord) -> io::Result<()> {
+        let Some(path) = &self.0 else { return Ok(()) };
+        let _writing = WRITING.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut earlier = None;
+        if fs::metadata(path).is_ok_and(|file| file.len() > ROTATE_BYTES) {
+            let (totals, old) = (self.totals()?, path.with_extension("old"));
+            fs::rename(path, old)?;
+            earlier = Some(totals);
+        }
+        let past = past.clone();
+        let mut line = serde_json::to_vec(&Line { past, earlier })?;
+        line.push(b'\n');
+        let mut options = OpenOptions::new();
+        let options = options.append(true).create(true).mode(0o600);
+        options.open(path)?.write_all(&line)
+    }
+
+    /// Returns the best outgoing transfer rate so far in bytes per second, or `None` if no migration was large enough
+    /// to tell.
+    pub fn rate(&self) -> Option<f64> {
+        let all = self.read().ok()?.into_iter();
+        let telling = all.filter(|one| one.bytes >= PRECOPY_THRESHOLD && one.total_us > 0);
+        telling
+            .map(|one| one.bytes as f64 * 1e6 / one.total_us as f64)
+            .reduce(f64::max)
+    }
+
+    /// Returns all retained records, oldest first.
+    pub fn read(&self) -> io::Result<Vec<HistoryRecord>> {
+        let mut all = Vec::new();
+        for text in self.texts()? {
+            // Skip lines that do not parse: a later version may have written them.
+            all.extend(text.lines().flat_map(serde_json::from_str::<HistoryRecord>));
+        }
+        Ok(all)
+    }
+
+    /// Returns counters in Prometheus text format. They cover all migrations ever added, including those rotated out.
+    pub fn metrics(&self) -> io::Result<String> {
+        self.totals().map(exposition)
+    }
+
+    fn totals(&self) -> io::Result<Totals> {
+        let [old, current] = self.texts()?;
+        Ok(Totals::default().after(&old).after(&current))
+    }
+
+    /// Reads the previous file and the current one, with no rotation in between.
+    fn texts(&self) -> io::Result<[String; 2]> {
+        let Some(path) = &self.0 else {
+            return Ok(Default::default());
+        };
+        let old = path.with_extension("old");
+        loop {
+            let texts = [text_of(&old)?, text_of(path)?];
+            if text_of(&old)? == texts[0] {
+                return Ok(texts);
+            }
+        }
+    }
+}
+
+/// Returns the counters for `all` in Prometheus text format.
+pub fn metrics(all: &[HistoryRecord]) -> String {
+    exposition(all.iter().fold(Totals::default(), Totals::plus))
+}
+
+fn exposition(totals: Totals) -> String {
+    let seconds = |microseconds: u64| microseconds as f64 / 1e6;
+    let mut text = String::new();
+    let mut put = |name: &str, help: &str, lines: &[(&str, f64)]| {
+        // Writing to a string cannot fail.
+        let _ = write!(text, "# HELP {name} {help}\n# TYPE {name} counter\n");
+        for (labels, value) in lines {
+            let _ = writeln!(text, "{name}{labels} {value}");
+        }
+    };
+    put(
+        "pmig_migrations_total",
+        "Migrations, by outcome.",
+        &[
+            ("{outcome=\"left\"}", totals.left as f64),
+            ("{outcome=\"arrived\"}", totals.arrived as f64),
+            ("{outcome=\"failed\"}", totals.failed as f64),
+        ],
+    );
+    put(
+        "pmig_downtime_seconds_total",
+        "Total downtime of outgoing migrations.",
+        &[("", seconds(totals.downtime_us))],
+    );
+    put(
+        "pmig_sent_bytes_total",
+        "Bytes sent by outgoing migrations.",
+        &[("", totals.bytes as f64)],
+    );
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_was_moved_is_known_later() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let history = History::new(directory.path());
+        assert_eq!(history.read().expect("read"), []);
+        let moved = Ok(MigrationReport {
+            pid: 7,
+            downtime_us: 1_500_000,
+            bytes: 4096,
+            ..MigrationReport::default()
+        });
+        let failed = Err(Failure::new(FailureCode::LinkLost, "cut"));
+        let all = [
+            HistoryRecord::of(0, "b", &moved),
+            HistoryRecord::of(8, "b", &failed),
+            HistoryRecord::now(9, "c", Role::Destination),
+        ];
+        all.iter().for_each(|one| history.add(one));
+        assert_eq!(history.read().expect("read"), all);
+        let path = directory.path().join(FILE_NAME);
+        let text = fs::read_to_string(&path).expect("read");
+        fs::write(&path, text.repeat(ROTATE_BYTES as usize / text.len() + 1)).expect("written");
+        history.add(&all[0]);
+        assert_eq!(fs::read_to_string(&path).expect("read").lines().count(), 1);
+        assert_eq!(history.read().expect("read").last(), Some(&all[0]));
+        let metrics = metrics(&all);
+        for line in [
+            "pmig_migrations_total{outcome=\"left\"} 1",
+            "pmig_migrations_total{outcome=\"arrived\"} 1",
+            "pmig_migrations_total{outcome=\"failed\"} 1",
+            "pmig_downtime_seconds_total 1.5",
+            "pmig_sent_bytes_total 4096",
+        ] {
+            assert!(metrics.lines().any(|one| one == line), "{metrics}");
+        }
+    }
+
+    #[test]
+    fn counters_do_not_fall_when_files_are_dropped() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let history = History::new(directory.path());
+        // Four such records fill a file.
+        let one = HistoryRecord {
+            bytes: 1000,
+            ..HistoryRecord::now(7, &"b".repeat(ROTATE_BYTES as usize / 4), Role::Source)
+        };
+        for count in 1..=14 {
+            history.add(&one);
+            let expected = metrics(&vec![one.clone(); count]);
+            assert_eq!(history.metrics().expect("read"), expected);
+        }
+        assert_eq!(history.read().expect("read"), vec![one; 6]);
+    }
+}

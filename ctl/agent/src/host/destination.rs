@@ -1,0 +1,546 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The real [`Destination`]: restores the processes of an incoming migration.
+
+use crate::host::allowed_tree;
+use crate::host::block_packets;
+use crate::host::failure;
+use crate::host::found;
+use crate::host::parked::HostParked;
+use crate::host::reports;
+use crate::host::streams::Streams;
+use crate::host::HostMachine;
+use crate::machine::Captured;
+use crate::machine::Destination;
+use crate::machine::Parked;
+use crate::policy::Allowance;
+use pmig_net::transport::Connection;
+use pmig_proto::Failure;
+use pmig_proto::FailureCode;
+use pmig_proto::MigrationId;
+use pmig_proto::Role;
+use pmig_state::compat::facts::HostClocks;
+use pmig_state::filesync::staging::StagedFiles;
+use pmig_state::host::found::Found;
+use pmig_state::host::view::NamespaceViewGuard;
+use pmig_state::image::capture_mode::CaptureMode;
+use pmig_state::image::tree::Tree;
+use pmig_state::memory::page_store::PageStore;
+use pmig_state::memory::postcopy::missing_pages::MissingPages;
+use pmig_state::memory::postcopy::supplier::PostcopyReceiver;
+use pmig_state::memory::postcopy::supplier::PostcopyTransfer;
+use pmig_state::memory::precopy::receive::PrecopiedPages;
+use pmig_state::memory::precopy::receive::PrecopyReceiver;
+use pmig_state::resources::cgroup;
+use pmig_state::resources::cgroup::prepare::PreparedCgroup;
+use pmig_state::resources::namespaces::image::NamespaceImage;
+use pmig_state::resources::netns::nftables;
+use pmig_state::resources::sysv::capture::Leftovers;
+use pmig_state::restorer;
+use pmig_state::restorer::error::VesselError;
+use pmig_state::restorer::spawn_options::PidNamespaceMode;
+use pmig_state::restorer::spawn_options::SpawnOptions;
+use pmig_state::restorer::tree_restorer::TreeRestorer;
+use pmig_state::runtime::podman::created_container::CreatedContainer;
+use pmig_state::runtime::systemd::image::ServiceImage;
+use pmig_state::runtime::systemd::restore::StandbyService;
+use pmig_sys::kernel::Kernel;
+use pmig_sys::kernel::PageTotals;
+use pmig_wire::PAGE_SIZE;
+use std::io;
+use std::os::fd::AsFd;
+use std::os::unix::net::UnixStream;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How long freezing an idle vessel may take.
+const VESSEL_DEADLINE: Duration = Duration::from_secs(10);
+
+/// Computes the time namespace offsets that make the processes' clocks continue from their values on the source.
+pub(crate) fn spawn_options(tree: &Tree, clock_offset_ns: i64) -> Result<SpawnOptions, Failure> {
+    let here = HostClocks::now().map_err(failure(FailureCode::SystemError))?;
+    let first = tree
+        .first()
+        .ok_or_else(|| Failure::new(FailureCode::ProtocolError, "the peer has sent no process"))?;
+    let then = &first.clocks;
+    // The source's current wall-clock time.
+    let there = here.realtime.saturating_sub(clock_offset_ns);
+    let passed = there.saturating_sub(then.realtime.get()).max(0);
+    let offset = |view: i64, host: i64| view.saturating_add(passed).saturating_sub(host);
+    Ok(SpawnOptions {
+        monotonic_offset: offset(then.monotonic.get(), here.monotonic),
+        boottime_offset: offset(then.boottime.get(), here.boottime),
+        ..SpawnOptions::default()
+    })
+}
+
+/// Returns the failure for memory or files that could not be received.
+fn receive_error(errno: Option<i32>, error: impl ToString) -> Failure {
+    Failure::new(
+        FailureCode::RestoreFailed.or_tampered(errno),
+        error.to_string(),
+    )
+}
+
+/// The vessels and their module session.
+#[derive(Debug)]
+pub(crate) struct VesselSession {
+    // Dropped first: the module kills what is in the session.
+    pub(crate) kernel: Box<dyn Kernel>,
+    pub(crate) session: u32,
+    pub(crate) restorer: TreeRestorer,
+}
+
+impl VesselSession {
+    pub(crate) fn new(
+        machine: &HostMachine,
+        migration: MigrationId,
+        tree: &Tree,
+        options: &SpawnOptions,
+    ) -> Result<Self, Failure> {
+        let mut kernel = machine.open_outside()?;
+        let session = kernel.session_new(Role::Destination.into(), migration)?;
+        let restorer =
+            TreeRestorer::spawn(tree, options).map_err(failure(FailureCode::RestoreFailed))?;
+        Ok(Self {
+            kernel,
+            session,
+            restorer,
+        })
+    }
+
+    /// Blocks packets, so that this host does not answer for connections that are not restored yet.
+    fn block_packets(&mut self, tree: &Tree) -> Result<(), Failure> {
+        match tree.inet_sockets.is_empty() {
+            true => Ok(()),
+            false => block_packets(self.kernel.as_mut(), self.session, &tree.addresses),
+        }
+    }
+
+    /// Has the module put sockets into the states that no system call can reach.
+    fn reconnect(&mut self, tree: &Tree) -> Result<(), Failure> {
+        for one in self.restorer.sockets(tree) {
+            let one = one.map_err(failure(FailureCode::RestoreFailed))?;
+            for records in &one.records {
+                self.kernel
+                    .socket(self.session, one.socket.as_fd(), records)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Registers the vessels created since the last call with the module.
+    fn register_new(&mut self) -> Result<(), Failure> {
+        for pid in self.restorer.take_unlisted() {
+            self.kernel
+                .vessel(self.session, pid, self.restorer.stub())?;
+        }
+        Ok(())
+    }
+}
+
+/// The processes of an incoming migration, while they are restored.
+#[derive(Debug)]
+pub(crate) struct HostDestination {
+    pub(crate) machine: HostMachine,
+    pub(crate) migration: MigrationId,
+    pub(crate) options: SpawnOptions,
+    pub(crate) allowance: Allowance,
+    /// The page streams. Dropped before the vessels, whose memory they may hold.
+    pub(crate) streams: Streams,
+    pub(crate) vessels: VesselSession,
+    pub(crate) copies: StagedFiles,
+    pub(crate) mode: CaptureMode,
+    /// The surveyed tree at first, then the captured one.
+    pub(crate) tree: Tree,
+    /// The pre-copied memory.
+    pub(crate) ahead: Arc<PrecopiedPages>,
+    /// A post-copy handler for that memory, created before the freeze and not in use yet.
+    pub(crate) spare: Option<PostcopyReceiver>,
+    /// Whether they may resume before the pre-copied pages are installed.
+    pub(crate) may_defer: bool,
+    /// The page store, if memory comes through one.
+    pub(crate) page_store: Option<PageStore>,
+    /// Fetches their missing pages after the thaw.
+    pub(crate) supplier: Option<PostcopyReceiver>,
+    /// The systemd service that will adopt them.
+    pub(crate) standby: Option<StandbyService>,
+    /// Their created container. Dropped after the vessels.
+    pub(crate) hull: Option<Arc<CreatedContainer>>,
+    /// Their own cgroup.
+    pub(crate) group: Option<PreparedCgroup>,
+    /// Why the service or cgroup that they had could not be created.
+    pub(crate) note: Option<String>,
+    /// Keeps this thread in their namespaces until the other fields are dropped.
+    pub(crate) _view: Option<NamespaceViewGuard>,
+}
+
+impl Destination for HostDestination {
+    fn pid(&self) -> u32 {
+        self.vessels.restorer.pid(0).unwrap_or(0)
+    }
+
+    fn notes(&self) -> Vec<String> {
+        let notes = self.vessels.restorer.notes().iter();
+        notes.chain(&self.note).cloned().collect()
+    }
+
+    fn build(&mut self, captured: &Captured) -> Result<(), Failure> {
+        let tree = allowed_tree(&captured.records, &self.allowance, self.migration)?;
+        tree.require_complete()
+            .map_err(failure(FailureCode::ProtocolError))?;
+        let failed = failure(FailureCode::RestoreFailed);
+        if tree.mounts != self.tree.mounts {
+            let text = "the mounts of the processes have changed since the survey";
+            return Err(Failure::new(FailureCode::RestoreFailed, text));
+        }
+        let network = |tree: &Tree| tree.network.as_ref().map(NamespaceImage::without_filters);
+        let own = |tree: &Tree| (tree.ipc_namespace.clone(), network(tree));
+        if own(&tree) != own(&self.tree) {
+            let text = "the network or IPC namespace of the processes has changed since the survey";
+            return Err(Failure::new(FailureCode::RestoreFailed, text));
+        }
+        let filters = |tree: &Tree| {
+            let all = tree.network.iter().flat_map(NamespaceImage::filters);
+            all.cloned().collect::<Vec<_>>()
+        };
+        let now = filters(&tree);
+        if now != filters(&self.tree) {
+            let made = nftables::make(&now.iter().collect::<Vec<_>>());
+            made.map_err(failure(FailureCode::RestoreFailed))?;
+        }
+        if self.standby.is_some() && tree.service().is_none() {
+            let text = "the main process of the service has exited since the survey";
+            return Err(Failure::new(FailureCode::RestoreFailed, text));
+        }
+        self.copies.retire(&tree);
+        restorer::refresh_mounts(&self.tree, &tree).map_err(&failed)?;
+        // Pre-copied memory exists twice while it is being installed.
+        let ahead = tree.processes.iter().flat_map(|one| &one.sent_ahead);
+        let ahead: u64 = ahead.map(|one| one.end.get() - one.start.get()).sum();
+        let needed = captured.memory_bytes.saturating_add(ahead);
+        let obstacles: Vec<Found> = restorer::check_again(&tree, &self.tree, needed)
+            .into_iter()
+            .map(found)
+            .collect();
+        if obstacles.iter().any(Found::refuses) {
+            return Err(Failure::not_movable(reports(&obstacles)));
+        }
+        self.mode = CaptureMode::Frozen;
+        self.copies.prepare(&tree, self.mode).map_err(&failed)?;
+        self.vessels.block_packets(&tree)?;
+        match self.vessels.restorer.build(&tree, &self.copies) {
+            Ok(()) => {}
+            Err(reason @ VesselError::Outgrown { .. }) if self.hull.is_some() => {
+                // The container's init process cannot be replaced any more.
+                return Err(failed(reason));
+            }
+            Err(
+                reason @ (VesselError::Outgrown { .. }
+                | VesselError::PidTaken { .. }
+                | VesselError::TerminalTaken { .. }),
+            ) => {
+                tracing::info!(%reason, "the process has changed since the survey: replacing the vessels");
+                let is_taken = !matches!(reason, VesselError::Outgrown { .. });
+                self.replace(&tree, is_taken)?;
+                self.vessels.block_packets(&tree)?;
+                let built = self.vessels.restorer.build(&tree, &self.copies);
+                built.map_err(&failed)?;
+            }
+            Err(error) => return Err(failed(error)),
+        }
+        self.vessels.register_new()?;
+        self.vessels.reconnect(&tree)?;
+        self.tree = tree;
+        Ok(())
+    }
+
+    fn wanted(&mut self) -> Result<Vec<u8>, Failure> {
+        let failed = failure(FailureCode::RestoreFailed);
+        if self.mode == CaptureMode::Running {
+            self.copies
+                .prepare(&self.tree, self.mode)
+                .map_err(&failed)?;
+        }
+        let wanted = self.copies.wanted(&self.tree).map_err(&failed)?;
+        if self.mode == CaptureMode::Frozen {
+            // Any further writer already has them open.
+            self.copies.close();
+        }
+        Ok(wanted)
+    }
+
+    fn receive_copies(&mut self, connection: &dyn Connection) -> Result<u64, Failure> {
+        let mut stream = connection
+            .try_clone()
+            .map_err(pmig_proto::system_error("the page connection"))?;
+        self.copies
+            .receive_first(&self.tree, &mut stream)
+            .map_err(|error| receive_error(error.errno(), error))
+    }
+
+    fn has_room(&self, bytes: u64) -> bool {
+        PrecopiedPages::has_room(bytes)
+    }
+
+    fn use_shelf(&mut self, page_store: PageStore) {
+        self.page_store = Some(page_store);
+    }
+
+    fn use_streams(&mut self, connections: &[Box<dyn Connection>]) -> Result<(), Failure> {
+        self.streams = Streams::new(connections, || self.machine.open_outside())?;
+        Ok(())
+    }
+
+    fn receive_ahead(&mut self, connection: &dyn Connection) -> Result<u64, Failure> {
+        let lost = pmig_proto::system_error("the page connection");
+        let mut stream = connection.try_clone().map_err(lost)?;
+        let (page_cache, host) = (&self.machine.page_cache, connection.identity());
+        let mut known = PrecopiedPages::default();
+        page_cache
+            .recall(&host, &self.tree, &mut known, &mut stream)
+            .map_err(|error| receive_error(error.raw_os_error(), error))?;
+        let intake = Arc::new(PrecopyReceiver::new(known, self.allowance.memory()));
+        let shared = intake.clone();
+        self.streams.begin(move |stream| {
+            let received = shared.receive(&mut stream.connection);
+            Ok(PageTotals {
+                pages: received.map_err(|error| receive_error(error.raw_os_error(), error))?,
+                ..PageTotals::default()
+            })
+        });
+        let pages = self.streams.wait()?.pages;
+        let Some(all) = intake.finish() else {
+            return Ok(0);
+        };
+        self.ahead = Arc::new(all);
+        if self.may_defer {
+            self.expect_lack();
+        }
+        Ok(pages)
+    }
+
+    fn expect_lack(&mut self) {
+        self.spare = PostcopyReceiver::new(self.ahead.clone()).ok();
+    }
+
+    fn allow_deferral(&mut self) {
+        self.may_defer = true;
+    }
+
+    fn is_supplied(&self) -> bool {
+        let mut images = self.tree.processes.iter();
+        images.any(|image| !image.left_behind.is_empty())
+    }
+
+    fn connect(&mut self, connection: Box<dyn Connection>) {
+        if let Some(supplier) = &self.supplier {
+            supplier.connect(connection);
+        }
+    }
+
+    fn receive_pages(&mut self, connection: &dyn Connection) -> Result<PageTotals, Failure> {
+        let failed = failure(FailureCode::RestoreFailed);
+        let failed_to_supply = pmig_proto::system_error("userfaultfd");
+        let mut totals = PageTotals::default();
+        let most = self.allowance.memory() / PAGE_SIZE;
+        let mut stream = connection
+            .try_clone()
+            .map_err(pmig_proto::system_error("the page connection"))?;
+        let restorer = &mut self.vessels.restorer;
+        totals.bytes = restorer
+            .receive_contents(&self.tree, &mut stream)
+            .map_err(|error| receive_error(error.errno(), error))?;
+        if let Some(page_store) = self.page_store.take() {
+            let taken = self.take_from(&page_store);
+            self.ahead = Arc::new(taken.map_err(failure(FailureCode::StoreUnavailable))?);
+        }
+        let ahead = std::mem::take(&mut self.ahead);
+        while let Some(place) = self.vessels.restorer.fill(&self.tree).map_err(&failed)? {
+            let pid = self.vessels.restorer.pid(place).unwrap_or(0);
+            let (kernel, session) = (&mut self.vessels.kernel, self.vessels.session);
+            let Some(image) = self.tree.processes.get(place) else {
+                continue;
+            };
+            let lack = MissingPages::with_deferral(&self.tree, place, self.may_defer);
+            if !lack.is_empty() {
+                // Pages installed now would fault in whole huge pages, covering the missing pages too.
+                self.vessels
+                    .restorer
+                    .hold_huge_pages(place)
+                    .map_err(&failed)?;
+            }
+            if !lack.before.is_empty() {
+                let mut receive =
+                    |from: &UnixStream| kernel.receive_pages(session, pid, from.as_fd(), most);
+                let given = ahead.give(image.host_pid(), &lack.before, &mut receive);
+                given.map_err(&failed)??;
+            }
+            self.streams
+                .begin(move |stream| stream.receive((session, pid), most));
+            // Otherwise the process receives its pages while the next ones are built.
+            if !lack.is_empty() || self.vessels.restorer.is_maker(place) {
+                totals.add(self.streams.wait()?);
+            }
+            if !lack.is_empty() {
+                let supply = self.vessels.restorer.supply(&self.tree, place);
+                let supply = supply.map_err(&failed)?;
+                let supplier = match &self.supplier {
+                    Some(supplier) => supplier,
+                    None => {
+                        let new = self
+                            .spare
+                            .take()
+                            .map_or_else(|| PostcopyReceiver::new(ahead.clone()), Ok);
+                        self.supplier.insert(new.map_err(&failed_to_supply)?)
+                    }
+                };
+                let added = supplier.add(supply, image.host_pid(), &lack);
+                added.map_err(&failed_to_supply)?;
+            }
+            self.vessels.restorer.filled(&self.tree).map_err(&failed)?;
+            self.vessels.register_new()?;
+        }
+        totals.add(self.streams.wait()?);
+        if self.supplier.is_none() && !ahead.is_empty() {
+            let unused = (ahead, self.spare.take());
+            // Freeing it takes time, so keep that out of the downtime.
+            std::thread::spawn(move || drop(unused));
+        }
+        Ok(totals)
+    }
+
+    fn finish(&mut self) -> Result<(), Failure> {
+        let failed = failure(FailureCode::RestoreFailed);
+        let VesselSession {
+            kernel,
+            session,
+            restorer,
+        } = &mut self.vessels;
+        while let Some(records) = restorer.share_memory(&self.tree).map_err(&failed)? {
+            kernel.share(*session, &records)?;
+        }
+        kernel.share(*session, &restorer.shares(&self.tree).map_err(&failed)?)?;
+        restorer.settle(&self.tree).map_err(&failed)?;
+        restorer.finish(&self.tree).map_err(&failed)?;
+        let pids = restorer.pids(&self.tree);
+        kernel.freeze(*session, &pids, VESSEL_DEADLINE)?;
+        let uses = self.tree.uses();
+        for (place, pid) in pids.iter().enumerate() {
+            let records = restorer.restore_records(&self.tree, &uses, place);
+            let records = records.map_err(&failed)?;
+            kernel.restore(*session, *pid, &records)?;
+        }
+        Ok(())
+    }
+
+    fn commit(self: Box<Self>) -> Result<Box<dyn Parked>, Failure> {
+        let pid = self.pid();
+        let VesselSession {
+            mut kernel,
+            session,
+            mut restorer,
+        } = self.vessels;
+        let pids = restorer.pids(&self.tree);
+        let undo_log = self.copies.into_ledger();
+        let mut copies = undo_log.map_err(failure(FailureCode::RestoreFailed))?;
+        let main = |service: &ServiceImage| restorer.pid(self.tree.place_of(service.main)?);
+        if let Some(main) = self.tree.service().and_then(main) {
+            // The service is stopped if the undo log is replayed, and otherwise waits for the thaw.
+            copies.service = self.standby.map(|standby| (standby.release(), main));
+        }
+        copies.scope = self.group.as_ref().and_then(|group| {
+            let limits = self.tree.groups.first()?.settings.clone();
+            Some((group.scope()?, limits))
+        });
+        copies.container = self.hull.as_ref().map(|hull| (hull.id().to_owned(), pid));
+        let restart = self.tree.container.as_ref().map(|own| own.restart.clone());
+        copies.restart = restart.unwrap_or_default();
+        let handed = restorer.hand_over(&self.tree, &mut copies);
+        let supplier = self.supplier.as_ref();
+        let committed = handed
+            .map_err(failure(FailureCode::RestoreFailed))
+            .and_then(|()| Ok(supplier.map_or(Ok(()), |own| own.keep(kernel.as_mut(), session))?))
+            .and_then(|()| Ok(kernel.commit(session)?));
+        if let Err(failure) = committed {
+            copies.discard();
+            return Err(failure);
+        }
+        restorer.release();
+        if let Some(group) = self.group {
+            group.release();
+        }
+        if let Some(hull) = &self.hull {
+            hull.release();
+        }
+        Ok(Box::new(HostParked {
+            kernel,
+            session,
+            pid,
+            pids,
+            arrives: true,
+            departs: None,
+            container: copies.container_id(),
+            copies,
+            leftovers: Leftovers::of(&self.tree),
+            view: self.options.surroundings.map(|own| own.view.clone()),
+            supplier: self.supplier,
+            parting: None,
+            _streams: self.streams,
+        }))
+    }
+}
+
+impl HostDestination {
+    /// Returns the memory that the source has written to the page store.
+    fn take_from(&self, page_store: &PageStore) -> io::Result<PrecopiedPages> {
+        let images = self.tree.processes.iter();
+        let mut all = Vec::new();
+        for image in images {
+            all.extend(page_store.take(image.host_pid(), &image.sent_ahead)?);
+        }
+        Ok(PrecopiedPages::of(all))
+    }
+
+    /// Replaces the vessels, in a PID namespace if their PIDs are taken. The old ones must be gone first, because they
+    /// hold the same PIDs.
+    fn replace(&mut self, tree: &Tree, is_taken: bool) -> Result<(), Failure> {
+        if is_taken {
+            self.options.place = PidNamespaceMode::Namespace;
+        }
+        let mut kernel = self.machine.open_outside()?;
+        let session = kernel.session_new(Role::Destination.into(), self.migration)?;
+        self.vessels.kernel.kill(self.vessels.session)?;
+        self.vessels.restorer.clear();
+        if let Some(group) = &self.options.cgroup {
+            cgroup::restore::remove(tree, group);
+        }
+        let restorer = TreeRestorer::spawn(tree, &self.options)
+            .map_err(failure(FailureCode::RestoreFailed))?;
+        self.vessels = VesselSession {
+            kernel,
+            session,
+            restorer,
+        };
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::peer::realtime_ns;
+    use pmig_state::image::process::Image;
+
+    #[test]
+    fn clocks_go_on_where_they_were() {
+        let mut image = Image::empty(7);
+        let hour = 3_600_000_000_000i64;
+        image.clocks.realtime = (realtime_ns() - 1_000_000_000 + hour).into();
+        image.clocks.monotonic = 5_000_000_000i64.into();
+        // The source's clock is an hour ahead, and the survey is a second old.
+        let options = spawn_options(&Tree::from(image), -hour).expect("clocks");
+        let here = HostClocks::now().expect("clocks").monotonic;
+        let view = here + options.monotonic_offset;
+        assert!((5_900_000_000..7_000_000_000).contains(&view), "{view}");
+    }
+}

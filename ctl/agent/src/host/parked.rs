@@ -1,0 +1,212 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Parked processes on this host, which wait for the commit decision.
+
+use crate::host::enter;
+use crate::host::failure;
+use crate::host::own_tree;
+use crate::host::streams::Streams;
+use crate::machine::Parked;
+use crate::peer::realtime_ns;
+use pmig_proto::Failure;
+use pmig_proto::FailureCode;
+use pmig_state::filesync::stale_copies;
+use pmig_state::host::process_tree;
+use pmig_state::host::view::NamespaceView;
+use pmig_state::memory::page_cache::DepartingProcesses;
+use pmig_state::memory::postcopy::request::ProcessMemory;
+use pmig_state::memory::postcopy::supplier::PostcopyReceiver;
+use pmig_state::memory::postcopy::supplier::PostcopyTransfer;
+use pmig_state::resources::sysv::capture::Leftovers;
+use pmig_state::restorer::undo_log::UndoLog;
+use pmig_state::runtime::podman::container;
+use pmig_state::runtime::systemd;
+use pmig_state::runtime::systemd::hooks;
+use pmig_state::runtime::systemd::service;
+use pmig_sys::kernel::Kernel;
+use pmig_sys::process;
+use std::os::fd::AsFd;
+use std::os::fd::OwnedFd;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::thread;
+use std::time::Duration;
+use std::time::Instant;
+
+/// How long to wait for killed processes to be reaped.
+const REAP_LIMIT: Duration = Duration::from_secs(2);
+
+/// Returns what must be removed after killing frozen processes that were adopted from an earlier agent.
+pub(crate) fn leftovers(kernel: &mut dyn Kernel, pid: u32) -> Leftovers {
+    let tree = kernel.survey(&process_tree::below(&[pid]));
+    let tree = tree.ok().and_then(|records| own_tree(&records).ok());
+    tree.map(|mut tree| Leftovers::found(&mut tree))
+        .unwrap_or_default()
+}
+
+/// Returns whether the module no longer has `session`.
+pub(crate) fn is_gone(kernel: &mut dyn Kernel, session: u32) -> bool {
+    kernel
+        .status()
+        .is_ok_and(|sessions| sessions.iter().all(|info| info.session != session))
+}
+
+/// Waits until the killed processes are reaped and their PIDs are free. A process that arrived with such a PID earlier
+/// would get a PID namespace. The wait is bounded, since a parent may never reap its children.
+fn wait_until_reaped(killed: &[(u32, OwnedFd)]) {
+    let end = Instant::now() + REAP_LIMIT;
+    for (pid, pidfd) in killed {
+        process::pidfd_wait(pidfd.as_fd(), end.saturating_duration_since(Instant::now()));
+        let path = PathBuf::from(format!("/proc/{pid}"));
+        while path.exists() && Instant::now() < end {
+            thread::sleep(Duration::from_millis(1));
+        }
+    }
+}
+
+/// Parked processes of this host that wait for the decision.
+#[derive(Debug)]
+pub(crate) struct HostParked {
+    pub(crate) kernel: Box<dyn Kernel>,
+    pub(crate) session: u32,
+    /// The first process.
+    pub(crate) pid: u32,
+    /// All processes.
+    pub(crate) pids: Vec<u32>,
+    /// Whether this host is the destination.
+    pub(crate) arrives: bool,
+    /// The systemd service that leaves this host with them, and its main PID.
+    pub(crate) departs: Option<(String, u32)>,
+    /// The ID of their podman container, on either side.
+    pub(crate) container: Option<String>,
+    /// The undo log, with the staged files that have yet to get their final names.
+    pub(crate) copies: UndoLog,
+    /// What is removed when they are killed.
+    pub(crate) leftovers: Leftovers,
+    /// Their namespaces, in which the staged files are renamed, if they differ from the host's.
+    pub(crate) view: Option<Arc<NamespaceView>>,
+    /// Fetches their missing pages in post-copy.
+    pub(crate) supplier: Option<PostcopyReceiver>,
+    /// Moves their memory to the page cache once they run elsewhere.
+    pub(crate) parting: Option<DepartingProcesses>,
+    /// Kept so that the stream threads exit outside the downtime.
+    pub(crate) _streams: Streams,
+}
+
+impl HostParked {
+    /// Re-enables a service's hooks while its processes are still frozen, since the job may exit as soon as it runs.
+    /// Returns that service and its main PID.
+    fn restore_hooks(&mut self) -> Option<(String, u32)> {
+        let arriving = self.copies.service.clone();
+        if let Some((name, main)) = arriving.filter(|(name, _)| hooks::hides_hooks(name)) {
+            systemd::restore::StandbyService::hand_over(&name, main);
+            return Some((name, main));
+        }
+        let (name, main) = self.departs.take_if(|(name, _)| hooks::hides_hooks(name))?;
+        service::stay(&name, main);
+        Some((name, main))
+    }
+
+    /// Disables the hooks again after a failed thaw: this copy will be killed, like one that has left.
+    fn hide_hooks(&mut self, (name, main): (String, u32)) {
+        if let Err(error) = service::hide_hooks(&name) {
+            tracing::error!(%error, service = name, "its hooks will run although its job has not ended");
+        }
+        self.copies.service = None;
+        self.copies.departs = Some((name.clone(), main));
+        self.departs = Some((name, main));
+    }
+}
+
+impl Parked for HostParked {
+    fn pid(&self) -> u32 {
+        self.pid
+    }
+
+    fn thaw(&mut self) -> Result<i64, Failure> {
+        let _view = enter(self.view.as_deref())?;
+        // First, while nothing else has changed: without its addresses the process would be unreachable.
+        let received = self.copies.receive_addresses();
+        received.map_err(failure(FailureCode::SystemError))?;
+        let plugged = self.copies.plug_in();
+        plugged.map_err(failure(FailureCode::SystemError))?;
+        self.copies.place();
+        // Processes that resume on the source have left no new stale copies.
+        if self.arrives {
+            if let Err(error) =
+                stale_copies::restore::record_stale_copies(self.pid, &self.copies.remnants)
+            {
+                tracing::warn!(%error, "cannot record the stale copies that the processes left on other hosts");
+            }
+        }
+        let hooked = self.restore_hooks();
+        // Announce before packets are unblocked, so that the replies to the first ones come to this host.
+        self.copies.announce(self.kernel.as_mut());
+        if let Err(error) = self.kernel.thaw(self.session) {
+            if let Some(service) = hooked {
+                self.hide_hooks(service);
+            }
+            return Err(error.into());
+        }
+        let thawed_at = realtime_ns();
+        self.copies.settle();
+        if let Some((name, main)) = self.departs.take() {
+            service::stay(&name, main);
+        }
+        Ok(thawed_at)
+    }
+
+    fn kill(&mut self) -> Result<(), Failure> {
+        if let Some((id, monitor)) = &self.copies.left_container {
+            container::abandon(id, *monitor);
+            // If this agent dies, the next one removes the container.
+            self.copies.doom(id.clone());
+        }
+        // Before the module unblocks packets: this host no longer knows the connections.
+        self.copies
+            .release_addresses(process_tree::first_alive(self.pid));
+        match enter(self.view.as_deref()) {
+            // Only on the destination: the source's undo log is discarded after the kill.
+            Ok(_view) if self.arrives => {
+                self.copies.discard();
+                if let Some(id) = &self.container {
+                    self.copies.doom(id.clone());
+                }
+            }
+            Ok(_) => {}
+            Err(error) => tracing::warn!(%error, "copies of files are left behind"),
+        }
+        if let Some(parting) = self.parting.take() {
+            parting.remember();
+        }
+        // They are parked or zombies, so their PIDs have not been reused.
+        let open = |pid: &u32| Some((*pid, process::pidfd_open(*pid).ok()?));
+        let killed: Vec<(u32, OwnedFd)> = self.pids.iter().filter_map(open).collect();
+        match self.kernel.kill(self.session) {
+            Err(error) if is_gone(self.kernel.as_mut(), self.session) => {
+                tracing::debug!(%error, "the session had already ended");
+            }
+            result => result?,
+        }
+        wait_until_reaped(&killed);
+        self.leftovers.remove();
+        // Only after the kill, because podman waits for the container's processes to exit.
+        if let Some(id) = self.container.take() {
+            container::remove(&id);
+        }
+        self.copies.discard();
+        if let Some((name, _)) = self.departs.take() {
+            service::left(&name);
+        }
+        Ok(())
+    }
+
+    fn supply(self: Box<Self>) -> Option<Box<dyn PostcopyTransfer>> {
+        let supplier = self.supplier?;
+        supplier.own(self.kernel, self.session);
+        Some(Box::new(supplier))
+    }
+
+    fn memory(&self) -> Result<ProcessMemory, Failure> {
+        ProcessMemory::open(&self.pids).map_err(failure(FailureCode::CaptureFailed))
+    }
+}

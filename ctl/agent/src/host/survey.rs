@@ -1,0 +1,217 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The survey: the admission scan of running processes.
+
+use crate::host::admission_retries::SurveyRetries;
+use crate::host::enter;
+use crate::host::failure;
+use crate::host::frozen::FreezeGuard;
+use crate::host::frozen::Frozen;
+use crate::host::members;
+use crate::host::view_of;
+use crate::host::HostMachine;
+use crate::machine::Survey;
+use crate::migrate::vfork::VforkChildren;
+use pmig_core::obstacle;
+use pmig_proto::CopyMode;
+use pmig_proto::Failure;
+use pmig_proto::FailureCode;
+use pmig_proto::MigrateExtras;
+use pmig_proto::MigrationId;
+use pmig_proto::Target;
+use pmig_state::capture;
+use pmig_state::host::admission;
+use pmig_state::host::found::Found;
+use pmig_state::host::process::OwnProcess;
+use pmig_state::host::process::ProcessFacts;
+use pmig_state::host::process_tree;
+use pmig_state::image::capture_mode::CaptureMode;
+use pmig_state::image::error::ImageError;
+use pmig_state::image::tree::Tree;
+use pmig_state::resources::inet;
+use pmig_state::resources::unix::in_flight;
+use pmig_state::runtime::podman::container;
+use pmig_state::runtime::systemd::image::ServiceImage;
+use pmig_state::runtime::systemd::service;
+use std::time::Duration;
+
+/// How long a freeze for a survey may take.
+const FREEZE_LIMIT: Duration = Duration::from_millis(250);
+/// How long the processes stay frozen for a survey at most.
+const FROZEN_LIMIT: Duration = Duration::from_secs(1);
+
+impl HostMachine {
+    /// Surveys the target, retrying until the result is stable.
+    pub(crate) fn survey_until_stable(
+        &self,
+        target: &Target,
+        luggage: &MigrateExtras,
+    ) -> Result<Survey, Failure> {
+        let mut vforked = VforkChildren::new();
+        let mut looks = SurveyRetries::new();
+        let mut last = members(target)?;
+        loop {
+            let is_last = !looks.next();
+            let frozen = match vforked.last() {
+                true => None,
+                false => looks.stop(|| self.stop(target)),
+            };
+            // Read before the listing, which misses a child that is forked meanwhile.
+            let born = process_tree::last_allocated_pid();
+            let all = members(target)?;
+            let pids = match &frozen {
+                Some(frozen) => frozen.pids.clone(),
+                None => without_exiting(all.clone()),
+            };
+            // An exiting process still holds resources that will shortly belong to the others alone.
+            let are_settled = all == pids;
+            let still = frozen.map(|frozen| frozen.hold(FROZEN_LIMIT));
+            let are_frozen = still.is_some();
+            if are_frozen && !are_settled {
+                looks.count_failed_freeze();
+            }
+            let records = self.open()?.survey(&pids);
+            // A child may have been forked unseen and have exited by now.
+            let are_others = std::mem::replace(&mut last, pids.clone()) != pids
+                || process_tree::last_allocated_pid() != born;
+            let tree = records.as_deref().ok().map(Tree::from_records);
+            // Processes fork, exit and are reparented during a survey, and a thread may exit before it is described. An
+            // inconsistent snapshot is retried.
+            let is_odd = match (&records, &tree) {
+                (Err(error), _) => error.is_gone(),
+                (_, tree) => matches!(tree, Some(Err(_))),
+            };
+            if is_odd && !is_last {
+                continue;
+            }
+            let records = records?;
+            if vforked.look(&records) {
+                continue;
+            }
+            // A system call in progress, or a child forked meanwhile, holds references that appear to have no owner.
+            let found = admission::of_records(&records, &admission::Members::of(&records), false);
+            if !are_frozen && looks.is_quick() && found.iter().any(Found::refuses) {
+                continue;
+            }
+            let mut survey = match self.describe(&pids, records, tree, &vforked, luggage, still) {
+                // A running process closes, unmaps and executes while it is read. Only a failure with frozen processes is believed.
+                Err(failure) if !are_frozen && !is_last => {
+                    tracing::debug!(%failure, "the processes are surveyed again");
+                    continue;
+                }
+                survey => survey?,
+            };
+            let refusals = survey.obstacles.iter().filter(|one| one.refuses());
+            let refusals: Vec<String> = refusals.map(|one| one.message.clone()).collect();
+            let moves = !refusals.is_empty()
+                && (!are_settled || are_others || is_forking_or_exiting(target, &pids)?);
+            if looks.prove(refusals, moves, are_frozen && are_settled) || is_last {
+                let resident = pids.iter().map(|pid| capture::resident_bytes(*pid));
+                survey.memory_bytes = resident.fold(0, u64::saturating_add);
+                return Ok(survey);
+            }
+        }
+    }
+
+    /// Freezes the target for a survey. Returns `None` if that takes too long or one of its processes is protected.
+    fn stop(&self, target: &Target) -> Option<Frozen> {
+        let own = OwnProcess::read().ok()?;
+        for pid in members(target).ok()? {
+            let process = ProcessFacts::read(pid).ok()?;
+            let found = process.as_ref().and_then(|one| one.protected(&own));
+            if found.is_some_and(|found| found.obstacle != &obstacle::selection::EXITING) {
+                return None;
+            }
+        }
+        // System calls whose restart block is not probed would restart from the beginning.
+        self.learn().ok()?;
+        let begin = || {
+            let migration = MigrationId::random().ok()?;
+            Frozen::new(self.open().ok()?, migration, target).ok()
+        };
+        let mut frozen = begin()?;
+        match frozen.freeze(FREEZE_LIMIT) {
+            Ok(()) => Some(frozen),
+            Err(error) => {
+                tracing::debug!(%error, "cannot freeze; surveying the processes while they run");
+                None
+            }
+        }
+    }
+
+    /// Completes the module's records from user space, and adds the source's obstacles. Processes frozen by `still`
+    /// stay frozen until the records are complete.
+    fn describe(
+        &self,
+        pids: &[u32],
+        mut records: Vec<u8>,
+        tree: Option<Result<Tree, ImageError>>,
+        vforked: &VforkChildren,
+        luggage: &MigrateExtras,
+        still: Option<FreezeGuard>,
+    ) -> Result<Survey, Failure> {
+        let is_odd = matches!(tree, Some(Err(_)));
+        let mut copies = luggage.copies;
+        // Records that form no valid tree are refused for that reason.
+        if let Some(Ok(mut tree)) = tree {
+            vforked.mark(&mut tree);
+            tree.services = services(&tree, pids)?;
+            let failed = failure(FailureCode::CaptureFailed);
+            let mode = copies.unwrap_or(CopyMode::Memory);
+            let container = pids.first().and_then(|pid| container::container(*pid));
+            if !tree.unix_messages.is_empty() {
+                in_flight::borrow_in_flight(&mut tree, self.open()?.as_mut(), CaptureMode::Running)
+                    .map_err(&failed)?;
+            }
+            capture::describe_mounts(&mut tree, container.as_ref());
+            capture::refuse_shared_mounts(&mut tree, pids);
+            let view = view_of(&tree)?;
+            let _view = enter(view.as_ref())?;
+            capture::describe(&mut tree, CaptureMode::Running, Some(mode)).map_err(&failed)?;
+            // Children come and go with their temporary files, so a tree may have such a file at the freeze even if it
+            // has none now.
+            let may_offer = pids.len() > 1 || !tree.offered().is_empty();
+            copies = copies.or(may_offer.then_some(mode));
+            tree.addresses =
+                inet::capture::migrating_addresses(&tree, &luggage.addresses).map_err(&failed)?;
+            records = tree.to_records();
+        }
+        drop(still);
+        Ok(Survey {
+            pid: pids.first().copied().unwrap_or(0),
+            obstacles: self.judge(&records, false)?,
+            records,
+            memory_bytes: 0,
+            copies,
+            is_odd,
+            user: String::new(),
+        })
+    }
+}
+
+/// Drops the exiting processes, except for the first. They stay on this host.
+fn without_exiting(mut pids: Vec<u32>) -> Vec<u32> {
+    let first = pids.first().copied();
+    pids.retain(|pid| Some(*pid) == first || !process_tree::is_ending(*pid));
+    pids
+}
+
+/// Returns the systemd services whose main processes are among `pids`, which `tree` describes.
+fn services(tree: &Tree, pids: &[u32]) -> Result<Vec<ServiceImage>, Failure> {
+    let found = service::among(pids).map_err(failure(FailureCode::SystemError))?;
+    let of = |one: service::Service| {
+        let mut images = tree.processes.iter();
+        let main = images.find(|image| image.host_pid() == one.main)?;
+        Some(ServiceImage {
+            name: one.name,
+            main: main.pid(),
+            is_parted: one.is_parted,
+        })
+    };
+    Ok(found.into_iter().filter_map(of).collect())
+}
+
+/// Returns whether processes are being forked or are exiting. Exiting ones hold resources that are about to be
+/// released.
+fn is_forking_or_exiting(target: &Target, pids: &[u32]) -> Result<bool, Failure> {
+    Ok(pids.iter().copied().any(process_tree::is_ending) || members(target)? != pids)
+}

@@ -1,0 +1,478 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The agent's write-ahead journal of commit decisions.
+//!
+//! Each line is one event: the CRC-32C of the JSON in eight hexadecimal digits, a space, and the JSON. An event is
+//! durable once [`Journal::write`] has returned. A torn last line was never acted on and is dropped. Corruption
+//! anywhere else means that decisions are lost, and the agent refuses to start.
+//!
+//! | side | event | meaning |
+//! |---|---|---|
+//! | source | `committed` | the destination owns the process, provided that it reported ready |
+//! | source | `aborted` | the process stayed; equivalent to no entry |
+//! | source | `done` | the frozen copy has been killed |
+//! | destination | `ready` | the source may commit at any time |
+//! | destination | `running` | decided: the process runs here |
+//! | destination | `aborted` | decided: it never ran here |
+//! | destination | `released` | the source will not query again |
+
+use pmig_core::commit::State;
+
+use pmig_net::transport::address::PeerAddress;
+use pmig_proto::Failure;
+use pmig_proto::FailureCode;
+use pmig_proto::JournalId;
+use pmig_proto::MigrationId;
+use pmig_proto::Role;
+use serde::Deserialize;
+use serde::Serialize;
+use std::collections::BTreeMap;
+use std::fs;
+use std::fs::DirBuilder;
+use std::fs::File;
+use std::fs::OpenOptions;
+use std::io;
+use std::io::Write;
+use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+use std::path::PathBuf;
+use std::sync::Mutex;
+use std::sync::MutexGuard;
+use std::sync::PoisonError;
+
+/// File name in the state directory.
+pub const FILE_NAME: &str = "journal";
+/// Version of the line format.
+const SCHEMA: u32 = 1;
+/// Above this size the file is compacted: rewritten without the finished migrations.
+const COMPACT_BYTES: u64 = 1024 * 1024;
+
+/// The state of one migration on one side.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Entry {
+    /// Which side this host is.
+    pub role: Role,
+    /// Its state in the commit protocol.
+    pub state: State,
+    /// The PID on this host.
+    pub pid: u32,
+    /// The address of the peer's agent.
+    pub peer: PeerAddress,
+    /// The ID of the peer's journal.
+    pub peer_journal: JournalId,
+}
+
+/// Returns whether `state` is final, so that the entry is not needed again.
+fn is_over(state: State) -> bool {
+    matches!(state, State::Aborted | State::Done | State::Released)
+}
+
+/// Why the journal cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum JournalError {
+    /// A file operation failed.
+    #[error("the journal {}: {source}", path.display())]
+    Io {
+        /// The file.
+        path: PathBuf,
+        /// The underlying error.
+        source: io::Error,
+    },
+    /// A line is corrupt.
+    #[error("the journal {} is damaged in line {line}: decisions about processes may be lost", path.display())]
+    Damaged {
+        /// The file.
+        path: PathBuf,
+        /// The line number, from 1.
+        line: usize,
+    },
+    /// The journal has an unsupported schema version.
+    #[error("the journal {} has schema {found}, this agent understands {SCHEMA}", path.display())]
+    Schema {
+        /// The file.
+        path: PathBuf,
+        /// Its version.
+        found: u32,
+    },
+    /// `getrandom` failed.
+    #[error("getrandom failed: {0}")]
+    Random(#[from] getrandom::Error),
+}
+
+impl From<JournalError> for Failure {
+    fn from(error: JournalError) -> Self {
+        Failure::new(FailureCode::JournalError, error.to_string())
+    }
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(tag = "event", rename_all = "kebab-case")]
+enum Line {
+    Opened {
+        schema: u32,
+        journal: JournalId,
+    },
+    Migration {
+        migration: MigrationId,
+        #[serde(flatten)]
+        entry: Entry,
+    },
+}
+
+/// The journal of an agent.
+#[derive(Debug)]
+pub struct Journal {
+    path: PathBuf,
+    id: JournalId,
+    inner: Mutex<Inner>,
+}
+
+#[derive(Debug)]
+struct Inner {
+    file: File,
+    length: u64,
+    entries: BTreeMap<(MigrationId, Role), Entry>,
+    /// A write failed partway, so the file's contents are unknown.
+    broken: bool,
+}
+
+impl Journal {
+    /// Opens the journal in the directory `dir`, or creates it.
+    pub fn open(dir: &Path) -> Result<Self, JournalError> {
+        let path = dir.join(FILE_NAME);
+        let at = |source| JournalError::Io {
+            path: path.clone(),
+            source,
+        };
+        DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(dir)
+            .map_err(at)?;
+        let bytes = match fs::read(&path) {
+            Ok(bytes) => bytes,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+            Err(error) => return Err(at(error)),
+        };
+        let (id, entries) = read(&path, &bytes)?;
+        let id = match id {
+            Some(id) => id,
+            None => JournalId(getrandom::u64()?),
+        };
+        let (file, length) = rewrite(&path, id, &entries).map_err(at)?;
+        sync_directory(&path).map_err(at)?;
+        let entries = entries
+            .into_iter()
+            .filter(|(_, entry)| !is_over(entry.state))
+            .collect();
+        Ok(Self {
+            path,
+            id,
+            inner: Mutex::new(Inner {
+                file,
+                length,
+                entries,
+                broken: false,
+            }),
+        })
+    }
+
+    fn inner(&self) -> MutexGuard<'_, Inner> {
+        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the journal's ID, which changes when the file is lost.
+    pub fn id(&self) -> JournalId {
+        self.id
+    }
+
+    /// Returns whether a failed write has left the on-disk state unknown.
+    pub fn is_broken(&self) -> bool {
+        self.inner().broken
+    }
+
+    /// Stops all writes as if the agent had died, for crash recovery tests.
+    #[doc(hidden)]
+    pub fn halt(&self) {
+        self.inner().broken = true;
+    }
+
+    /// Records the new state of `migration`. It is on disk when this returns.
+    pub fn write(&self, migration: MigrationId, entry: Entry) -> Result<(), JournalError> {
+        let at = |source| JournalError::Io {
+            path: self.path.clone(),
+            source,
+        };
+        let mut inner = self.inner();
+        if inner.broken {
+            return Err(at(io::Error::other(
+                "an earlier write failed; restart the agent",
+            )));
+        }
+        let line = encode(&Line::Migration {
+            migration,
+            entry: entry.clone(),
+        })
+        .map_err(at)?;
+        if let Err(error) = inner
+            .file
+            .write_all(&line)
+            .and_then(|()| inner.file.sync_data())
+        {
+            // Truncate to the last complete line. If that fails too, the on-disk state is unknown.
+            let length = inner.length;
+            inner.broken = inner
+                .file
+                .set_len(length)
+                .and_then(|()| inner.file.sync_data())
+                .is_err();
+            return Err(at(error));
+        }
+        inner.length = inner.length.saturating_add(line.len() as u64);
+        inner.entries.insert((migration, entry.role), entry);
+        if inner.length > COMPACT_BYTES {
+            self.compact(&mut inner);
+        }
+        Ok(())
+    }
+
+    /// Returns the entry of `migration` for the side `role`.
+    pub fn entry(&self, migration: MigrationId, role: Role) -> Option<Entry> {
+        self.inner().entries.get(&(migration, role)).cloned()
+    }
+
+    /// Returns every migration that is not known to be finished.
+    pub fn entries(&self) -> Vec<(MigrationId, Entry)> {
+        self.inner()
+            .entries
+            .iter()
+            .map(|((migration, _), entry)| (*migration, entry.clone()))
+            .collect()
+    }
+
+    /// Compacts the file. Never fails: the entry just written is durable either way, and a caller that saw an error
+    /// would resume a process that it has already committed to the destination.
+    fn compact(&self, inner: &mut Inner) {
+        inner.entries.retain(|_, entry| !is_over(entry.state));
+        match rewrite(&self.path, self.id, &inner.entries) {
+            Ok((file, length)) => {
+                // Without the directory sync a crash could leave either file, and only the new one gets further
+                // entries.
+                inner.broken = sync_directory(&self.path).is_err();
+                (inner.file, inner.length) = (file, length);
+            }
+            // The old file is still valid, only longer.
+            Err(error) => tracing::warn!(%error, "cannot compact the journal"),
+        }
+    }
+}
+
+type Entries = BTreeMap<(MigrationId, Role), Entry>;
+
+fn read(path: &Path, bytes: &[u8]) -> Result<(Option<JournalId>, Entries), JournalError> {
+    let mut id = None;
+    let mut entries = Entries::new();
+    let mut lines = bytes
+        .split_inclusive(|byte| *byte == b'\n')
+        .enumerate()
+        .peekable();
+    while let Some((index, line)) = lines.next() {
+        let is_last = lines.peek().is_none();
+        match decode(line) {
+            Some(Line::Opened { schema, .. }) if schema != SCHEMA => {
+                return Err(JournalError::Schema {
+                    path: path.to_owned(),
+                    found: schema,
+                });
+            }
+            Some(Line::Opened { journal, .. }) if index == 0 => id = Some(journal),
+            Some(Line::Migration { migration, entry }) if id.is_some() => {
+                entries.insert((migration, entry.role), entry);
+            }
+            // The host crashed while writing this line, so it was never acted on.
+            None if is_last && !line.ends_with(b"\n") => {
+                tracing::warn!(
+                    line = index.saturating_add(1),
+                    "dropping the torn last line of the journal"
+                );
+            }
+            _ => {
+                return Err(JournalError::Damaged {
+                    path: path.to_owned(),
+                    line: index.saturating_add(1),
+                })
+            }
+        }
+    }
+    Ok((id, entries))
+}
+
+fn decode(line: &[u8]) -> Option<Line> {
+    let line = line.strip_suffix(b"\n")?;
+    let (checksum, json) = line.split_at_checked(8)?;
+    let json = json.strip_prefix(b" ")?;
+    let checksum = u32::from_str_radix(std::str::from_utf8(checksum).ok()?, 16).ok()?;
+    if crc32c::crc32c(json) != checksum {
+        return None;
+    }
+    serde_json::from_slice(json).ok()
+}
+
+fn encode(line: &Line) -> io::Result<Vec<u8>> {
+    let json = serde_json::to_string(line)?;
+    Ok(format!("{:08x} {json}\n", crc32c::crc32c(json.as_bytes())).into_bytes())
+}
+
+/// Atomically replaces the file with one that holds only the unfinished entries. On failure the old file is intact.
+fn rewrite(path: &Path, id: JournalId, entries: &Entries) -> io::Result<(File, u64)> {
+    let mut bytes = encode(&Line::Opened {
+        schema: SCHEMA,
+        journal: id,
+    })?;
+    for ((migration, _), entry) in entries.iter().filter(|(_, entry)| !is_over(entry.state)) {
+        bytes.extend(encode(&Line::Migration {
+            migration: *migration,
+            entry: entry.clone(),
+        })?);
+    }
+    let new = path.with_extension("new");
+    match fs::remove_file(&new) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+        _ => {}
+    }
+    // `O_APPEND`, so that a write after a truncation lands at the new end.
+    let mut file = OpenOptions::new()
+        .append(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(&new)?;
+    file.write_all(&bytes)?;
+    file.sync_all()?;
+    fs::rename(&new, path)?;
+    Ok((file, bytes.len() as u64))
+}
+
+/// Makes the directory entry of `path` durable.
+fn sync_directory(path: &Path) -> io::Result<()> {
+    match path.parent() {
+        Some(directory) => File::open(directory)?.sync_all(),
+        None => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn entry(role: Role, state: State) -> Entry {
+        let peer = PeerAddress {
+            host: "b".into(),
+            port: 1,
+        };
+        Entry {
+            role,
+            state,
+            pid: 7,
+            peer,
+            peer_journal: JournalId(9),
+        }
+    }
+
+    fn id(byte: u8) -> MigrationId {
+        MigrationId::from_bytes([byte; 16])
+    }
+
+    #[test]
+    fn decisions_survive_and_finished_migrations_are_forgotten() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let journal = Journal::open(dir.path()).expect("a new journal");
+        journal
+            .write(id(1), entry(Role::Source, State::Committed))
+            .expect("written");
+        journal
+            .write(id(1), entry(Role::Destination, State::Ready))
+            .expect("written");
+        journal
+            .write(id(2), entry(Role::Source, State::Committed))
+            .expect("written");
+        journal
+            .write(id(2), entry(Role::Source, State::Done))
+            .expect("written");
+        let name = journal.id();
+        drop(journal);
+        let journal = Journal::open(dir.path()).expect("the same journal");
+        assert_eq!(journal.id(), name);
+        assert_eq!(
+            journal.entry(id(1), Role::Source),
+            Some(entry(Role::Source, State::Committed))
+        );
+        assert_eq!(
+            journal.entry(id(1), Role::Destination),
+            Some(entry(Role::Destination, State::Ready))
+        );
+        assert_eq!(journal.entry(id(2), Role::Source), None);
+    }
+
+    #[test]
+    fn a_decision_counts_though_the_file_cannot_be_written_anew() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let journal = Journal::open(dir.path()).expect("a new journal");
+        let is_long = || journal.inner().length > COMPACT_BYTES;
+        // A directory in place of the temporary file makes compaction fail.
+        let obstacle = dir.path().join(FILE_NAME).with_extension("new");
+        fs::create_dir(&obstacle).expect("made");
+        journal.inner().length = COMPACT_BYTES;
+        let write = |byte| journal.write(id(byte), entry(Role::Source, State::Committed));
+        write(1).expect("written");
+        assert!(is_long() && !journal.is_broken());
+        fs::remove_dir(&obstacle).expect("removed");
+        write(2).expect("written");
+        assert!(!is_long());
+        write(3).expect("written");
+        drop(journal);
+        let journal = Journal::open(dir.path()).expect("the same journal");
+        assert_eq!(journal.entries().len(), 3);
+    }
+
+    #[test]
+    fn a_torn_end_is_dropped_at_every_length() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let path = dir.path().join(FILE_NAME);
+        let journal = Journal::open(dir.path()).expect("a new journal");
+        journal
+            .write(id(1), entry(Role::Source, State::Committed))
+            .expect("written");
+        let whole = fs::read(&path).expect("a file").len();
+        journal
+            .write(id(2), entry(Role::Destination, State::Ready))
+            .expect("written");
+        let bytes = fs::read(&path).expect("a file");
+        for length in whole..bytes.len() {
+            fs::write(&path, &bytes[..length]).expect("written");
+            let journal = Journal::open(dir.path()).expect("a journal with a torn end");
+            assert_eq!(journal.entries().len(), 1, "{length}");
+        }
+    }
+
+    #[test]
+    fn damage_inside_is_an_error() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let path = dir.path().join(FILE_NAME);
+        let journal = Journal::open(dir.path()).expect("a new journal");
+        journal
+            .write(id(1), entry(Role::Source, State::Committed))
+            .expect("written");
+        journal
+            .write(id(2), entry(Role::Source, State::Committed))
+            .expect("written");
+        let good = fs::read(&path).expect("a file");
+        for position in 0..good.len() {
+            let mut bytes = good.clone();
+            bytes[position] ^= 0x40;
+            fs::write(&path, &bytes).expect("written");
+            let result = Journal::open(dir.path());
+            let is_torn = position == good.len() - 1;
+            assert_eq!(result.is_ok(), is_torn, "byte {position}: {result:?}");
+        }
+    }
+}

@@ -1,0 +1,233 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The agent's operations on its host, as traits, so that the protocol runs unchanged on a real machine and on a fake
+//! one.
+//!
+//! Rollback is by drop. Dropping a [`Source`] resumes the process, and dropping a [`Destination`] kills its vessel.
+//! [`Source::commit`] and [`Destination::commit`] turn them into a [`Parked`] process, which waits for the decision
+//! even if dropped.
+
+use crate::policy::Allowance;
+use pmig_net::cancel::Cancel;
+use pmig_net::transport::Connection;
+use pmig_proto::CopyMode;
+use pmig_proto::Failure;
+use pmig_proto::MigrateExtras;
+use pmig_proto::MigrationId;
+use pmig_proto::ObstacleReport;
+use pmig_proto::Role;
+use pmig_proto::Target;
+use pmig_state::memory::page_store::PageStore;
+use pmig_state::memory::postcopy::request::ProcessMemory;
+use pmig_state::memory::postcopy::supplier::PostcopyTransfer;
+use pmig_sys::kernel::PageTotals;
+use pmig_sys::kernel::SessionInfo;
+use std::fmt;
+use std::time::Duration;
+
+/// One host.
+pub trait Machine: Send + Sync + fmt::Debug {
+    /// Returns this host's encoded facts, for the peer to compare with its own.
+    fn facts(&self) -> Result<Vec<u8>, Failure>;
+    /// Returns the obstacles that arise from differences between this host, in `role`, and the peer with `facts`. The
+    /// clocks are compared too, so the facts must be fresh.
+    fn compare(&self, facts: &[u8], role: Role) -> Result<Vec<ObstacleReport>, Failure>;
+    /// Returns the obstacles for CPU features that the local processes in `records` use and the peer with `facts`
+    /// lacks.
+    fn fit(&self, facts: &[u8], records: &[u8]) -> Result<Vec<ObstacleReport>, Failure>;
+    /// Surveys running processes, and the files and addresses that move with them.
+    fn survey(&self, target: &Target, luggage: &MigrateExtras) -> Result<Survey, Failure>;
+    /// Returns the source's obstacles to the frozen processes in `records`.
+    fn admit(&self, records: &[u8]) -> Result<Vec<ObstacleReport>, Failure>;
+    /// Returns the destination's obstacles to the processes in `survey`.
+    fn receive(&self, survey: &Survey) -> Result<Vec<ObstacleReport>, Failure>;
+    /// Begins an outgoing migration of the processes in `survey`, without touching them yet.
+    fn source(
+        &self,
+        migration: MigrationId,
+        target: &Target,
+        survey: &Survey,
+    ) -> Result<Box<dyn Source>, Failure>;
+    /// Creates the vessels for the processes in `survey`. `container` is the source's [`Source::container`].
+    fn destination(
+        &self,
+        migration: MigrationId,
+        survey: &[u8],
+        clock_offset_ns: i64,
+        container: &[u8],
+        allowance: &Allowance,
+    ) -> Result<Box<dyn Destination>, Failure>;
+    /// Returns the module's sessions.
+    fn sessions(&self) -> Result<Vec<SessionInfo>, Failure>;
+    /// Adopts a committed session that has no owner.
+    fn adopt(&self, session: &SessionInfo) -> Result<Box<dyn Parked>, Failure>;
+    /// Adopts a session that is in post-copy and has no owner.
+    fn resume(&self, session: &SessionInfo) -> Result<Box<dyn PostcopyTransfer>, Failure>;
+}
+
+/// The result of surveying running processes.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Survey {
+    /// The PID of the first process on its host, or 0 if unknown.
+    pub pid: u32,
+    /// Their state, as a record stream.
+    pub records: Vec<u8>,
+    /// The source's obstacles.
+    pub obstacles: Vec<ObstacleReport>,
+    /// Their resident memory in bytes, or 0 if unknown.
+    pub memory_bytes: u64,
+    /// Which of the offered files are copied; `None` if there are none.
+    pub copies: Option<CopyMode>,
+    /// Whether the records fail to form a valid tree, as happens for some refused processes.
+    pub is_odd: bool,
+    /// The requesting user on the source; empty for root.
+    pub user: String,
+}
+
+/// The captured state of frozen processes.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Captured {
+    /// Their state, as a record stream.
+    pub records: Vec<u8>,
+    /// Bytes of memory that may have to be sent.
+    pub memory_bytes: u64,
+    /// Bytes of memory left for post-copy.
+    pub later_bytes: u64,
+}
+
+/// The parameters of the pre-copy rounds.
+pub struct Rounds<'a> {
+    /// The connection to send pages on; `None` for the page store.
+    pub connection: Option<&'a dyn Connection>,
+    /// Called at the start of each round with its number, from 1, and the bytes to send.
+    pub begun: &'a dyn Fn(u32, u64),
+    /// Stops the rounds when tripped.
+    pub cancel: &'a Cancel,
+    /// How long a freeze may take.
+    pub deadline: Duration,
+    /// Whether to throttle processes that dirty memory faster than it is sent.
+    pub slows_down: bool,
+}
+
+/// The processes of an outgoing migration.
+pub trait Source: Send + fmt::Debug {
+    /// Returns the archive from which the destination's container engine creates the container; empty if this is no
+    /// container.
+    fn container(&self) -> &[u8] {
+        &[]
+    }
+    /// Sends the `wanted` blocks of the files in `survey` while the processes run. Returns the number of bytes.
+    fn send_copies(
+        &mut self,
+        _survey: &Survey,
+        _wanted: &[u8],
+        _connection: &dyn Connection,
+    ) -> Result<u64, Failure> {
+        Ok(0)
+    }
+    /// Sets the parallel page streams. The connection passed to later calls is the first of them.
+    fn use_streams(&mut self, _connections: &[Box<dyn Connection>]) -> Result<(), Failure> {
+        Ok(())
+    }
+    /// Pre-copies memory, after a brief freeze to start dirty tracking. Calls `progress` periodically with the totals.
+    /// [`Source::send_pages`] sends the pages dirtied afterwards, or all pages if they cannot be tracked.
+    fn send_ahead(
+        &mut self,
+        rounds: &Rounds<'_>,
+        progress: &mut dyn FnMut(PageTotals),
+    ) -> Result<PageTotals, Failure>;
+    /// Sends pre-copied and post-copy pages to this page store instead of the destination.
+    fn use_shelf(&mut self, _shelf: PageStore) {}
+    /// Forgets the pre-copied pages, for which the destination had no room after all: all memory is sent again.
+    fn forget_ahead(&mut self);
+    /// Freezes the processes.
+    fn freeze(&mut self, deadline: Duration) -> Result<(), Failure>;
+    /// Captures the frozen processes. Memory is left for post-copy if more than `least` bytes qualify, and never if
+    /// `least` is `None`.
+    fn capture(&mut self, least: Option<u64>) -> Result<Captured, Failure>;
+    /// Returns the memory left for post-copy, readable while the frozen processes live; `None` if there is none.
+    fn memory(&self) -> Result<Option<ProcessMemory>, Failure> {
+        Ok(None)
+    }
+    /// Thaws the processes. They can be frozen again.
+    fn thaw(&mut self) -> Result<(), Failure>;
+    /// Records which blocks of the files offered at the capture the destination needs. [`Source::send_pages`] sends
+    /// them too.
+    fn want(&mut self, _wanted: &[u8]) -> Result<(), Failure> {
+        Ok(())
+    }
+    /// Sends all pages of the captured processes and the end-of-stream marker. Calls `progress` periodically with the
+    /// totals.
+    fn send_pages(
+        &mut self,
+        connection: &dyn Connection,
+        progress: &mut dyn FnMut(PageTotals),
+    ) -> Result<PageTotals, Failure>;
+    /// Makes the frozen processes outlive this agent. From here on they wait for the decision.
+    fn commit(self: Box<Self>) -> Result<Box<dyn Parked>, Failure>;
+    /// Resumes the processes unchanged. Dropping does the same, but cannot report an error.
+    fn abort(self: Box<Self>) -> Result<(), Failure>;
+}
+
+/// The processes of an incoming migration, while they are restored. Not `Send`: the creating thread may be in their
+/// mount namespace.
+pub trait Destination: fmt::Debug {
+    /// Returns the PID that the first process will have on this host.
+    fn pid(&self) -> u32;
+    /// Returns notes on what will be different here.
+    fn notes(&self) -> Vec<String>;
+    /// Restores the part of `captured` that needs no pages. Creates new vessels if the processes have changed since the
+    /// survey, in which case [`Destination::pid`] may change too.
+    fn build(&mut self, captured: &Captured) -> Result<(), Failure>;
+    /// Returns the blocks that this host needs of the files offered last: first by the survey, then by the capture.
+    /// Empty if it needs none.
+    fn wanted(&mut self) -> Result<Vec<u8>, Failure> {
+        Ok(Vec::new())
+    }
+    /// Receives the file blocks requested before the freeze. Returns the number of bytes.
+    fn receive_copies(&mut self, _connection: &dyn Connection) -> Result<u64, Failure> {
+        Ok(0)
+    }
+    /// Returns whether there is room for `bytes` of pre-copied memory.
+    fn has_room(&self, bytes: u64) -> bool;
+    /// Reads memory from this page store.
+    fn use_shelf(&mut self, _shelf: PageStore) {}
+    /// Sets the parallel page streams. The connection passed to later calls is the first of them.
+    fn use_streams(&mut self, _connections: &[Box<dyn Connection>]) -> Result<(), Failure> {
+        Ok(())
+    }
+    /// Receives pre-copied memory. Returns the number of pages.
+    fn receive_ahead(&mut self, connection: &dyn Connection) -> Result<u64, Failure>;
+    /// Sets up post-copy in advance, while the processes still run on the source.
+    fn expect_lack(&mut self) {}
+    /// Lets the processes resume before their pre-copied pages are installed.
+    fn allow_deferral(&mut self) {}
+
+    /// Returns whether the processes will need post-copy from the source.
+    fn is_supplied(&self) -> bool {
+        false
+    }
+    /// Adds a connection to the source for post-copy page requests.
+    fn connect(&mut self, _connection: Box<dyn Connection>) {}
+    /// Receives pages until the end of the stream.
+    fn receive_pages(&mut self, connection: &dyn Connection) -> Result<PageTotals, Failure>;
+    /// Restores the state that depends on the pages, and parks the processes as they were on the source.
+    fn finish(&mut self) -> Result<(), Failure>;
+    /// Makes the parked processes outlive this agent. From here on they wait for the decision.
+    fn commit(self: Box<Self>) -> Result<Box<dyn Parked>, Failure>;
+}
+
+/// A parked process that outlives its agent. Dropping it changes nothing.
+pub trait Parked: Send + fmt::Debug {
+    /// Returns its PID on this host.
+    fn pid(&self) -> u32;
+    /// Thaws it. Returns the time of the thaw, in nanoseconds of `CLOCK_REALTIME`. On failure none of its threads runs.
+    fn thaw(&mut self) -> Result<i64, Failure>;
+    /// Kills it.
+    fn kill(&mut self) -> Result<(), Failure>;
+    /// Returns its post-copy transfer, if it has missing pages after the thaw.
+    fn supply(self: Box<Self>) -> Option<Box<dyn PostcopyTransfer>> {
+        None
+    }
+    /// Opens the memory of the frozen process.
+    fn memory(&self) -> Result<ProcessMemory, Failure>;
+}

@@ -1,0 +1,9 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The phases of one migration, as its source and its destination run them.
+
+pub mod destination;
+pub mod page_link;
+pub mod phases;
+pub mod postcopy;
+pub mod source;
+pub mod vfork;

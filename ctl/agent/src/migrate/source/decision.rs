@@ -1,0 +1,189 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The commit on the source, and the phases after it.
+
+use crate::commit::doubt::Doubt;
+use crate::commit::doubt::Outcome;
+use crate::journal::Entry;
+use crate::machine::Parked;
+use crate::machine::Source;
+use crate::migrate::phases::Phases;
+use crate::migrate::source::roll_back;
+use crate::migrate::source::Peer;
+use crate::migrate::source::SourceRun;
+use pmig_core::commit::State;
+use pmig_core::phase::Phase;
+use pmig_net::link::Link;
+use pmig_proto::Commit;
+use pmig_proto::Failure;
+use pmig_proto::FailureCode;
+use pmig_proto::Owner;
+use pmig_proto::Progress;
+use pmig_proto::Released;
+use pmig_proto::Role;
+use pmig_proto::Running;
+use pmig_proto::Supplied;
+use pmig_state::memory::postcopy::server::PageServer;
+use std::time::Duration;
+use std::time::Instant;
+
+/// How long the destination may take to answer the commit before the migration is in doubt.
+const RUNNING_LIMIT: Duration = Duration::from_secs(60);
+
+/// How long the destination may take to report post-copy complete after it has stopped requesting pages.
+const POSTCOPY_DONE_LIMIT: Duration = Duration::from_secs(2);
+/// The interval between post-copy progress reports.
+const STEP: Duration = Duration::from_millis(200);
+
+/// The post-copy page server, and the total bytes that it has to serve.
+type Served<'a> = Option<(&'a PageServer, u64)>;
+
+/// Waits, without a time limit, until post-copy is complete.
+fn wait_for_postcopy(link: &Link, served: Served<'_>, phases: &Phases<'_>) -> Result<(), Failure> {
+    let mut asked = Instant::now();
+    loop {
+        if let Some((server, total)) = served {
+            let done = server.bytes().min(total);
+            phases.report(Progress::Bytes { done, total });
+        }
+        if served.is_none_or(|(server, _)| !server.is_over()) {
+            asked = Instant::now();
+        }
+        match link.receive_sealed::<Supplied>(STEP) {
+            Err(failure)
+                if failure.code == FailureCode::Timeout
+                    && asked.elapsed() < POSTCOPY_DONE_LIMIT => {}
+            other => return other.map(drop),
+        }
+    }
+}
+
+impl SourceRun<'_> {
+    /// Commits and runs the remaining phases. Returns the time at which the process resumed on the destination, if
+    /// known.
+    ///
+    /// The module is told before the journal is written. A commit in the journal alone would leave a process that thaws
+    /// when its agent dies, while the destination may run it too. In the other order, the next agent thaws a committed
+    /// session that has no journal entry.
+    pub(crate) fn decide(
+        &mut self,
+        source: Box<dyn Source>,
+        peer: &Peer,
+        served: Served<'_>,
+    ) -> Result<Option<i64>, Failure> {
+        let (agent, cancel, migration) = (self.agent, self.cancel, self.migration);
+        let entry = self.entry(peer);
+        let mut source = Some(source);
+        let mut parked: Option<Box<dyn Parked>> = None;
+        let mut decided = false;
+        let committed = self.phases.run(Phase::Commit, |_| {
+            cancel.seal()?;
+            let Some(source) = source.take() else {
+                return Err(Failure::new(FailureCode::SystemError, "no process"));
+            };
+            let copy = parked.insert(source.commit()?);
+            if let Err(error) = agent.journal.write(migration, entry.clone()) {
+                // A broken journal may or may not hold the commit, so the copy must stay frozen.
+                if !agent.journal.is_broken() {
+                    copy.thaw()?;
+                    parked = None;
+                }
+                return Err(error.into());
+            }
+            decided = true;
+            Ok(())
+        });
+        let result = match (committed, source, decided) {
+            (Ok(()), ..) => self.hand_over(&mut parked, &entry, peer, served),
+            (Err(failure), Some(source), _) => return Err(roll_back(source, failure)),
+            (Err(failure), None, false) if parked.is_none() => return Err(failure),
+            (Err(failure), ..) => Err(failure),
+        };
+        match result {
+            Ok(running) => Ok(Some(running.thawed_at_ns)),
+            Err(failure) if agent.is_ended() => Err(failure.owned_by(Owner::Unknown)),
+            Err(failure) => {
+                // The old connection is useless, and closing it tells the destination so.
+                peer.link.close();
+                self.wait_for_outcome(parked, entry, !decided, failure)
+            }
+        }
+    }
+
+    /// Sends the commit to the destination, and kills the frozen copy once the process runs there.
+    fn hand_over(
+        &mut self,
+        parked: &mut Option<Box<dyn Parked>>,
+        entry: &Entry,
+        peer: &Peer,
+        served: Served<'_>,
+    ) -> Result<Running, Failure> {
+        let (agent, migration) = (self.agent, self.migration);
+        let running = self.phases.run(Phase::Thaw, |_| {
+            peer.link.send(&Commit)?;
+            peer.link.receive_sealed::<Running>(RUNNING_LIMIT)
+        })?;
+        self.phases
+            .run(Phase::Postcopy, |phases| match running.is_supplied {
+                true => wait_for_postcopy(&peer.link, served, phases),
+                false => Ok(()),
+            })?;
+        self.phases.run(Phase::Release, |_| {
+            if let Some(copy) = parked.as_mut() {
+                copy.kill()?;
+            }
+            *parked = None;
+            agent.journal.write(
+                migration,
+                Entry {
+                    state: State::Done,
+                    ..entry.clone()
+                },
+            )?;
+            // If this is lost, the destination only keeps its journal entry for longer than necessary.
+            let _ = peer.link.send(&Released);
+            Ok(running)
+        })
+    }
+
+    /// Handles a migration that is or may be committed but whose outcome is unknown: registers it as in doubt, with its
+    /// frozen copy, and waits a limited time for the outcome.
+    fn wait_for_outcome(
+        &self,
+        parked: Option<Box<dyn Parked>>,
+        entry: Entry,
+        manual: bool,
+        failure: Failure,
+    ) -> Result<Option<i64>, Failure> {
+        let agent = self.agent;
+        let mut doubt = Doubt::new(
+            self.migration,
+            entry,
+            parked,
+            agent.options.doubt_first_delay,
+        );
+        doubt.manual = manual;
+        doubt.last_error.clone_from(&failure.message);
+        let doubt = agent.doubts.add(doubt);
+        match agent.doubts.wait(&doubt, agent.options.doubt_wait) {
+            Some(Outcome::OnDestination) => Ok(None),
+            Some(Outcome::OnSource) => Err(failure.owned_by(Owner::SourceRunning)),
+            None => {
+                let message = format!(
+                    "{}; the outcome of migration {} is not known yet",
+                    failure.message, self.migration
+                );
+                Err(Failure { message, ..failure }.owned_by(Owner::Unknown))
+            }
+        }
+    }
+
+    fn entry(&self, peer: &Peer) -> Entry {
+        Entry {
+            role: Role::Source,
+            state: State::Committed,
+            pid: self.pid,
+            peer: self.address.clone(),
+            peer_journal: peer.welcome.journal,
+        }
+    }
+}

@@ -1,0 +1,679 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The source's side of a migration, from the request to the report.
+
+pub mod decision;
+pub mod hold;
+pub mod precopy;
+
+use crate::agent::Agent;
+use crate::api::MigrateRequest;
+use crate::machine::Captured;
+use crate::machine::Source;
+use crate::machine::Survey;
+use crate::migrate::phases::Observer;
+use crate::migrate::phases::Phases;
+use crate::peer;
+use indicatif::HumanBytes;
+use pmig_core::obstacle::destination;
+use pmig_core::obstacle::selection;
+use pmig_core::obstacle::source;
+use pmig_core::phase::Phase;
+use pmig_net::cancel::Cancel;
+use pmig_net::link::Link;
+use pmig_net::transport::address::PeerAddress;
+use pmig_net::transport::Connection;
+use pmig_proto::listed;
+use pmig_proto::printable;
+use pmig_proto::Abort;
+use pmig_proto::Capture;
+use pmig_proto::Failure;
+use pmig_proto::FailureCode;
+use pmig_proto::MigrationId;
+use pmig_proto::MigrationReport;
+use pmig_proto::ObstacleReport;
+use pmig_proto::Obstacles;
+use pmig_proto::Owner;
+use pmig_proto::PagesSent;
+use pmig_proto::Prepare;
+use pmig_proto::Prepared;
+use pmig_proto::Progress;
+use pmig_proto::Purpose;
+use pmig_proto::Ready;
+use pmig_proto::Role;
+use pmig_proto::Side;
+use pmig_proto::StrategyName;
+use pmig_proto::Welcome;
+use pmig_state::host::found::Found;
+use pmig_state::memory::page_store::PageStore;
+use pmig_state::memory::postcopy::server::PageServer;
+use pmig_state::memory::strategy;
+use pmig_state::memory::strategy::Strategy;
+use pmig_state::runtime::systemd::obstacles;
+use pmig_sys::kernel::PageTotals;
+use std::io;
+use std::net::TcpStream;
+use std::path::Path;
+use std::thread;
+use std::time::Duration;
+use std::time::Instant;
+
+/// How often admission is retried for file obstacles, since a running process may have removed or replaced the files.
+const ADMISSION_RETRIES: usize = 5;
+/// The obstacles that such transient files cause.
+const TRANSIENT_FILE_OBSTACLES: [&str; 3] = [
+    destination::FILE_MISSING.code,
+    destination::FILE_DIFFERS.code,
+    destination::FILE_KIND_DIFFERS.code,
+];
+/// How long to wait for the root cause of an error.
+const REASON_LIMIT: Duration = Duration::from_millis(300);
+/// The obstacles of processes that are never migrated.
+const PROTECTED: [&str; 3] = [
+    selection::KERNEL_THREAD.code,
+    selection::INIT.code,
+    selection::PMIG_ITSELF.code,
+];
+
+/// Migration attempts for a process whose files the destination had at the survey, but not at the freeze.
+const ATTEMPTS: u32 = 5;
+
+/// Migrates the target of `request`.
+pub(crate) fn migrate(
+    agent: &Agent,
+    request: &MigrateRequest,
+    cancel: &Cancel,
+    observer: Observer<'_>,
+) -> Result<MigrationReport, Failure> {
+    let begin = Instant::now();
+    let address = PeerAddress::parse(&request.host, request.port)
+        .map_err(|error| Failure::new(FailureCode::UnknownHost, error.to_string()))?;
+    if address.is_by_ssh() {
+        peer::answer_queries(agent, &address)?;
+    }
+    let mut attempt = 1;
+    loop {
+        match migrate_once(agent, request, &address, &cancel.attempt()?, observer) {
+            Err(failure) if attempt < ATTEMPTS && is_transient(&failure) => attempt += 1,
+            Err(failure) => return Err(failure),
+            Ok(report) => {
+                return Ok(MigrationReport {
+                    total_us: microseconds(begin.elapsed()),
+                    ..report
+                })
+            }
+        }
+    }
+}
+
+/// Returns whether a migration failed because of a file that the process had open only at the freeze.
+fn is_transient(failure: &Failure) -> bool {
+    let was_admitted =
+        ![Phase::Negotiate.name(), Phase::Admit.name()].contains(&failure.phase.as_str());
+    failure.code == FailureCode::NotMovable
+        && failure.owner == Owner::SourceRunning
+        && was_admitted
+        && are_transient(&failure.obstacles)
+}
+
+/// Returns whether all refusals concern files on the destination, which a running process may since have removed,
+/// replaced or closed.
+fn are_transient(obstacles: &[ObstacleReport]) -> bool {
+    obstacles
+        .iter()
+        .filter(|obstacle| obstacle.refuses())
+        .all(|obstacle| {
+            obstacle.side == Side::Destination
+                && TRANSIENT_FILE_OBSTACLES.contains(&obstacle.code.as_str())
+        })
+}
+
+fn migrate_once(
+    agent: &Agent,
+    request: &MigrateRequest,
+    address: &PeerAddress,
+    cancel: &Cancel,
+    observer: Observer<'_>,
+) -> Result<MigrationReport, Failure> {
+    let migration = MigrationId::random().map_err(|error| {
+        Failure::new(
+            FailureCode::SystemError,
+            format!("getrandom failed: {error}"),
+        )
+    })?;
+    let pid = request.target.pid();
+    agent.registry.wait_for_rollback(Role::Source, pid);
+    let _active = agent.registry.begin(
+        migration,
+        Role::Source,
+        pid,
+        address.to_string(),
+        cancel.clone(),
+    )?;
+    let span =
+        tracing::info_span!("migration", %migration, target = %request.target, role = "source");
+    let _entered = span.enter();
+    observer(Progress::Started(migration));
+    let phases = Phases::new(agent, Role::Source, migration, cancel.clone(), observer);
+    SourceRun {
+        agent,
+        request,
+        cancel,
+        migration,
+        address: address.clone(),
+        phases,
+        strategy: strategy::STOP_AND_COPY,
+        pid,
+        streams: 1,
+        rate: None,
+        server: None,
+    }
+    .run()
+}
+
+/// The source's side of one migration.
+struct SourceRun<'a> {
+    agent: &'a Agent,
+    request: &'a MigrateRequest,
+    cancel: &'a Cancel,
+    migration: MigrationId,
+    address: PeerAddress,
+    phases: Phases<'a>,
+    strategy: Strategy,
+    /// The number of page streams.
+    streams: u8,
+    /// Their rate in bytes per second, if enough was pre-copied to measure it.
+    rate: Option<f64>,
+    /// PID of the first process.
+    pid: u32,
+    /// The post-copy page server. Kept here because both starting and stopping it take time.
+    server: Option<PageServer>,
+}
+
+/// The destination, after the handshake.
+struct Peer {
+    link: Link,
+    welcome: Welcome,
+    clock_offset_ns: i64,
+}
+
+impl SourceRun<'_> {
+    fn run(mut self) -> Result<MigrationReport, Failure> {
+        let (survey, own, peer) = self.negotiate()?;
+        match self.move_to(&peer, survey, own) {
+            Ok(mut report) => {
+                report.phases = self.phases.into_times();
+                Ok(report)
+            }
+            Err(failure) => {
+                // Best effort: nothing is committed, and the destination queries the outcome if it hears nothing.
+                if failure.owner == Owner::SourceRunning && !self.agent.is_ended() {
+                    let _ = peer.link.send(&Abort(failure.clone()));
+                    if failure.code == FailureCode::LinkLost {
+                        return Err(self.cause_of(failure));
+                    }
+                    // Wait for its cleanup: what it has restored would conflict with the next attempt.
+                    if failure.side == Some(Side::Destination) {
+                        peer.link.wait_for_end(peer::REPLY_LIMIT);
+                    }
+                }
+                Err(failure)
+            }
+        }
+    }
+
+    /// Returns the root cause of `failure`, if one arrives. This blocks, so the processes must already be thawed.
+    fn cause_of(&self, failure: Failure) -> Failure {
+        reason_or(self.cancel, failure.clone())
+            .in_phase(&failure.phase)
+            .on(Side::Source)
+            .owned_by(failure.owner)
+    }
+
+    fn move_to(
+        &mut self,
+        peer: &Peer,
+        survey: Survey,
+        own: Vec<ObstacleReport>,
+    ) -> Result<MigrationReport, Failure> {
+        let (obstacles, survey) = self.admit(peer, survey, own)?;
+        let bytes = survey.memory_bytes;
+        self.strategy = strategy::choose(self.request.strategy, bytes, self.downtime());
+        if self.request.dry_run {
+            let _ = peer.link.send(&Abort(Failure::new(
+                FailureCode::Cancelled,
+                "only a dry run",
+            )));
+            return Ok(MigrationReport {
+                dry_run: true,
+                downtime_us: self.estimate(bytes),
+                obstacles,
+                ..self.report()
+            });
+        }
+        let streams = self
+            .request
+            .streams
+            // Over ssh, all streams would share one TCP connection.
+            .or(self.address.is_by_ssh().then_some(1))
+            .unwrap_or_else(|| strategy::streams(bytes));
+        self.streams = streams.clamp(1, strategy::MAX_STREAMS);
+        let (mut source, copied, has_room) = self.prepare(peer, &survey)?;
+        let (ahead, pages) = self.precopy(source.as_mut(), &peer.link, &survey, has_room)?;
+        if self.strategy.may_serve() {
+            self.server = Some(self.make_server(&peer.link)?);
+        }
+        let moved = self
+            .hold(source.as_mut(), &peer.welcome.facts)
+            .and_then(|held| {
+                let captured = held.captured;
+                let lines = (&peer.link, pages.first.as_ref());
+                let totals =
+                    self.transfer(source.as_mut(), lines, &captured, survey.copies.is_some())?;
+                let server = self.serve(source.as_ref())?;
+                let ready = self.rebuild(&peer.link)?;
+                let times = (held.frozen_at, held.limit);
+                Ok((captured, totals, times, (ready, server)))
+            });
+        let (captured, totals, (frozen_at, limit), (ready, server)) = match moved {
+            Ok(moved) => moved,
+            Err(failure) if failure.phase == Phase::Transfer.name() => {
+                return Err(self.cause_of(roll_back(source, failure)))
+            }
+            Err(failure) => return Err(roll_back(source, failure)),
+        };
+        // Not earlier: the kernel gives up on an orphaned socket sooner, even with data still in flight.
+        drop(pages);
+        let served = server.as_ref().map(|own| (own, captured.later_bytes));
+        let thawed_at = self.decide(source, peer, served)?;
+        let later = server.map_or(0, |server| server.bytes());
+        drop(limit);
+        let downtime_ns = thawed_at
+            .map(|thawed_at| {
+                thawed_at
+                    .saturating_sub(peer.clock_offset_ns)
+                    .saturating_sub(frozen_at)
+            })
+            .unwrap_or_else(|| peer::realtime_ns().saturating_sub(frozen_at));
+        Ok(MigrationReport {
+            destination_pid: ready.pid,
+            downtime_us: u64::try_from(downtime_ns / 1_000).unwrap_or(0),
+            bytes: totals
+                .bytes
+                .saturating_add(captured.records.len() as u64)
+                .saturating_add(ahead.bytes)
+                .saturating_add(copied)
+                .saturating_add(later),
+            pages: totals.pages.saturating_add(ahead.pages),
+            pages_ahead: ahead.pages,
+            streams: self.streams,
+            zero_pages: totals.zero_pages,
+            strategy_reason: self.reason(survey.memory_bytes, &captured),
+            notes: ready.notes.iter().map(|note| printable(note)).collect(),
+            obstacles,
+            ..self.report()
+        })
+    }
+
+    fn report(&self) -> MigrationReport {
+        MigrationReport {
+            migration: Some(self.migration),
+            pid: self.pid,
+            destination: self.address.to_string(),
+            strategy: self.strategy.name.to_owned(),
+            ..MigrationReport::default()
+        }
+    }
+
+    /// Estimates the downtime in microseconds for `bytes` of memory. Capture and restore take about as long as the
+    /// checks on both hosts just took.
+    fn estimate(&self, bytes: u64) -> u64 {
+        let memory = self
+            .strategy
+            .standstill(bytes, self.agent.options.history.rate());
+        self.phases.total_us().saturating_add(microseconds(memory))
+    }
+
+    /// Explains the automatic choice of strategy.
+    fn reason(&self, before: u64, captured: &Captured) -> String {
+        if self.request.strategy != StrategyName::Auto {
+            return String::new();
+        }
+        let missing = captured.memory_bytes.saturating_add(captured.later_bytes);
+        let link = |rate| format!("; the link carries {}/s", HumanBytes(rate as u64));
+        let link = self.rate.map(link).unwrap_or_default();
+        format!(
+            "{} in memory, of which {} remained to be sent at the freeze{link}",
+            HumanBytes(before),
+            HumanBytes(missing)
+        )
+    }
+
+    /// Returns the numeric address of the link's peer. The name resolver may be among the frozen processes.
+    fn address_of(&self, link: &Link) -> PeerAddress {
+        PeerAddress {
+            host: link.peer(),
+            port: self.address.port,
+        }
+    }
+
+    /// Surveys the processes, connects to the destination and measures the clock offset.
+    fn negotiate(&mut self) -> Result<(Survey, Vec<ObstacleReport>, Peer), Failure> {
+        let (agent, cancel) = (self.agent, self.cancel);
+        let (migration, address) = (self.migration, self.address.clone());
+        let (request, first) = (self.request, &mut self.pid);
+        self.phases.run(Phase::Negotiate, |phases| {
+            let mut survey = survey_target(agent, request)?;
+            while agent.supplies.finish(agent, survey.pid, cancel)? {
+                survey = survey_target(agent, request)?;
+            }
+            *first = survey.pid;
+            agent.registry.set_pid(migration, Role::Source, survey.pid);
+            let mut own = survey.obstacles.clone();
+            if own
+                .iter()
+                .any(|obstacle| obstacle.refuses() && PROTECTED.contains(&obstacle.code.as_str()))
+            {
+                return Err(refusal(own));
+            }
+            // The destination could not parse these records either.
+            if own.iter().any(ObstacleReport::refuses) && survey.is_odd {
+                return Err(refusal(own));
+            }
+            let facts = agent.machine.facts()?;
+            let mut connection = agent.transport.connect(&address, peer::CONNECT_LIMIT)?;
+            phases.set_connection(connection.as_ref())?;
+            let mut hello = peer::hello(agent, Purpose::Migrate(migration), facts);
+            if address.is_by_ssh() {
+                hello.port = 0;
+            }
+            let silence = agent.options.link.silence;
+            let lost = pmig_proto::system_error("the connection");
+            let guard = cancel.guard(connection.as_ref()).map_err(&lost)?;
+            let welcome = peer::greet(connection.as_mut(), &hello, silence)
+                .map_err(|failure| cancel.check().err().unwrap_or(failure))?;
+            drop(guard);
+            agent.transport.learn(&welcome.revoked);
+            own.extend(agent.machine.compare(&welcome.facts, Role::Source)?);
+            own.extend(agent_address_obstacle(&own, connection.as_ref()));
+            let link = Link::start(connection, agent.options.link, cancel.clone()).map_err(lost)?;
+            let clock_offset_ns = peer::clock_offset_ns(&link)?;
+            Ok((
+                survey,
+                own,
+                Peer {
+                    link,
+                    welcome,
+                    clock_offset_ns,
+                },
+            ))
+        })
+    }
+
+    /// Collects the obstacles of both sides and fails on any refusal. Returns the notes and the last survey.
+    fn admit(
+        &mut self,
+        Peer { link, welcome, .. }: &Peer,
+        mut survey: Survey,
+        mut own: Vec<ObstacleReport>,
+    ) -> Result<(Vec<ObstacleReport>, Survey), Failure> {
+        let (agent, request) = (self.agent, self.request);
+        self.phases.run(Phase::Admit, |_| {
+            let mut asked = 0;
+            loop {
+                own.extend(agent.machine.fit(&welcome.facts, &survey.records)?);
+                peer::send_offer(link, &survey)?;
+                let theirs = link.receive::<Obstacles>(peer::REPLY_LIMIT)?.0;
+                let all = both_sides(own, theirs);
+                asked += 1;
+                if !all.iter().any(ObstacleReport::refuses) {
+                    return Ok((listed(all), survey));
+                }
+                if asked > ADMISSION_RETRIES || !are_transient(&all) {
+                    return Err(refusal(all));
+                }
+                let next = survey_target(agent, request)?;
+                // The processes have not changed, so the answer would not either.
+                if next.records == survey.records {
+                    return Err(refusal(all));
+                }
+                own = next.obstacles.clone();
+                own.extend(all.into_iter().filter(|of| of.side == Side::Both));
+                survey = next;
+            }
+        })
+    }
+
+    /// Prepares both sides, and sends a first copy of the files that the destination needs. Also returns the bytes
+    /// copied, and whether the destination has room for pre-copy.
+    fn prepare(
+        &mut self,
+        peer: &Peer,
+        survey: &Survey,
+    ) -> Result<(Box<dyn Source>, u64, bool), Failure> {
+        let (agent, cancel, migration) = (self.agent, self.cancel, self.migration);
+        let address = self.address_of(&peer.link);
+        let request = self.request;
+        let ahead = match self.strategy.sends_ahead && !self.strategy.needs_store {
+            true => survey.memory_bytes,
+            false => 0,
+        };
+        let needs_store = self.strategy.needs_store;
+        let later = self
+            .strategy
+            .may_defer(survey.memory_bytes, self.downtime());
+        self.phases.run(Phase::Prepare, |_| {
+            let copies = survey.copies;
+            let machine = &agent.machine;
+            let mut source = machine.source(migration, &request.target, survey)?;
+            let store = request.store.clone().filter(|_| needs_store);
+            if let Some(store) = &store {
+                source.use_shelf(PageStore::make(store, migration).map_err(no_store(store))?);
+            }
+            peer.link.send(&Prepare {
+                clock_offset_ns: peer.clock_offset_ns,
+                copies: copies.is_some(),
+                container: source.container().len() as u64,
+                ahead,
+                later,
+                store,
+                streams: self.streams,
+            })?;
+            peer.link.send_records(source.container())?;
+            let prepared: Prepared = peer.link.receive(agent.options.step_limit)?;
+            if copies.is_none() {
+                return Ok((source, 0, prepared.ahead));
+            }
+            let wanted = peer::receive_wanted(agent, &peer.link)?;
+            let mut copied = 0;
+            if !wanted.is_empty() {
+                let mut send = || {
+                    let purpose = Purpose::Copies(migration);
+                    let pages = connect_for(agent, &address, purpose, cancel)?;
+                    let lost = pmig_proto::system_error("the page connection");
+                    let _guard = cancel.guard(pages.as_ref()).map_err(lost)?;
+                    source.send_copies(survey, &wanted, pages.as_ref())
+                };
+                copied = send().map_err(|failure| reason_or(cancel, failure))?;
+            }
+            Ok((source, copied, prepared.ahead))
+        })
+    }
+
+    fn transfer(
+        &mut self,
+        source: &mut dyn Source,
+        (link, pages): (&Link, &dyn Connection),
+        captured: &Captured,
+        copies: bool,
+    ) -> Result<PageTotals, Failure> {
+        let agent = self.agent;
+        self.phases.run(Phase::Transfer, |phases| {
+            let length = captured.records.len() as u64;
+            link.send(&Capture {
+                length,
+                memory_bytes: captured.memory_bytes,
+            })?;
+            link.send_records(&captured.records)?;
+            if copies {
+                source.want(&peer::receive_wanted(agent, link)?)?;
+            }
+            let total = captured.memory_bytes;
+            let mut progress = |sent: PageTotals| {
+                phases.report(Progress::Bytes {
+                    done: sent.bytes,
+                    total,
+                })
+            };
+            let totals = source.send_pages(pages, &mut progress)?;
+            link.send(&PagesSent {
+                pages: totals.pages,
+            })?;
+            Ok(totals)
+        })
+    }
+
+    fn make_server(&self, link: &Link) -> Result<PageServer, Failure> {
+        let address = self.address_of(link);
+        let purpose = Purpose::Memory(self.migration);
+        let server = PageServer::new(|| connect_for(self.agent, &address, purpose, self.cancel));
+        server.map_err(|failure| reason_or(self.cancel, failure))
+    }
+
+    /// Starts serving post-copy page requests, if any memory stays on the source.
+    fn serve(&mut self, source: &dyn Source) -> Result<Option<PageServer>, Failure> {
+        let Some(memory) = source.memory()? else {
+            // With nothing left for post-copy, the strategy was in effect pre-copy.
+            if self.strategy.sends_ahead {
+                self.strategy = strategy::PRE_COPY;
+            }
+            return Ok(None);
+        };
+        Ok(self.server.take().map(|server| server.serve(memory)))
+    }
+
+    fn rebuild(&mut self, link: &Link) -> Result<Ready, Failure> {
+        let limit = self.agent.options.step_limit;
+        self.phases.run(Phase::Rebuild, |_| link.receive(limit))
+    }
+}
+
+/// Surveys the running processes, and adds the obstacles that apply to an unprivileged requester.
+fn survey_target(agent: &Agent, request: &MigrateRequest) -> Result<Survey, Failure> {
+    let mut survey = agent.machine.survey(&request.target, &request.luggage)?;
+    if let Some(user) = &request.user {
+        survey.user.clone_from(&user.name);
+        // Records that form no valid tree are refused anyway.
+        if !survey.is_odd {
+            survey.obstacles.extend(user.judge(&survey.records)?);
+        }
+    }
+    Ok(survey)
+}
+
+/// Maps an I/O error on the page store to a failure.
+pub(crate) fn no_store(store: &Path) -> impl Fn(io::Error) -> Failure + '_ {
+    move |error| {
+        let text = format!("the store {}: {error}", store.display());
+        Failure::new(FailureCode::StoreUnavailable, text)
+    }
+}
+
+/// Opens another connection to the peer of a migration.
+pub(crate) fn connect_for(
+    agent: &Agent,
+    address: &PeerAddress,
+    purpose: Purpose,
+    cancel: &Cancel,
+) -> Result<Box<dyn Connection>, Failure> {
+    let mut pages = agent.transport.connect(address, peer::CONNECT_LIMIT)?;
+    let lost = pmig_proto::system_error("the page connection");
+    let _guard = cancel.guard(pages.as_ref()).map_err(&lost)?;
+    peer::greet(
+        pages.as_mut(),
+        &peer::hello(agent, purpose, Vec::new()),
+        agent.options.link.silence,
+    )?;
+    // From here on the module blocks on this socket, and the control link detects a lost peer.
+    pages.wait_for_ever().map_err(&lost)?;
+    Ok(pages)
+}
+
+/// Aborts a migration before the commit point and resumes the processes.
+fn roll_back(source: Box<dyn Source>, failure: Failure) -> Failure {
+    match source.abort() {
+        Ok(()) => failure,
+        Err(undo) => {
+            let message = format!(
+                "{}; resuming the process also failed: {undo}",
+                failure.message
+            );
+            Failure { message, ..failure }
+        }
+    }
+}
+
+/// Merges the destination's obstacles into the source's.
+fn both_sides(mut all: Vec<ObstacleReport>, theirs: Vec<ObstacleReport>) -> Vec<ObstacleReport> {
+    for obstacle in theirs.into_iter().map(ObstacleReport::sanitized) {
+        // Both sides compare the hosts and report the same obstacles in slightly different words.
+        let is_skew = obstacle.code == destination::CLOCK_SKEW.code;
+        let is_known = |other: &ObstacleReport| {
+            other.code == obstacle.code && (other.object == obstacle.object || is_skew)
+        };
+        if !all.iter().any(is_known) {
+            all.push(obstacle);
+        }
+    }
+    all.extend(obstacles::hooks_missing(&all));
+    all
+}
+
+/// Returns an obstacle if the local address of the connection to the destination would move with the processes.
+fn agent_address_obstacle(
+    own: &[ObstacleReport],
+    connection: &dyn Connection,
+) -> Option<ObstacleReport> {
+    let socket = connection.socket().try_clone_to_owned().ok()?;
+    let address = TcpStream::from(socket).local_addr().ok()?.ip();
+    let address = address.to_canonical().to_string();
+    let moves =
+        |one: &ObstacleReport| one.code == source::ADDRESS_MOVES.code && one.object == address;
+    let found = own.iter().any(moves);
+    found.then(|| Found::new(&destination::ADDRESS_OF_AGENTS, address).report())
+}
+
+/// Returns the failure for a migration that is not admitted.
+fn refusal(obstacles: Vec<ObstacleReport>) -> Failure {
+    let protected = obstacles
+        .iter()
+        .any(|obstacle| obstacle.refuses() && PROTECTED.contains(&obstacle.code.as_str()));
+    let failure = Failure::not_movable(obstacles);
+    if protected {
+        Failure {
+            code: FailureCode::Protected,
+            ..failure
+        }
+    } else {
+        failure
+    }
+}
+
+/// Returns the cancellation reason if one arrives shortly, otherwise `failure`. An error on a page connection is often
+/// only a consequence of a peer's abort or a cancellation, whose reason comes over the control link at about the same
+/// time.
+pub(crate) fn reason_or(cancel: &Cancel, failure: Failure) -> Failure {
+    let begin = Instant::now();
+    loop {
+        if let Err(reason) = cancel.check() {
+            return reason;
+        }
+        if begin.elapsed() >= REASON_LIMIT {
+            return failure;
+        }
+        thread::sleep(Duration::from_millis(5));
+    }
+}
+
+fn microseconds(time: Duration) -> u64 {
+    u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
+}

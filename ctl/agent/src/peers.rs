@@ -1,0 +1,331 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Incoming connections from other agents: authenticates the caller and dispatches by purpose.
+
+use crate::agent::Agent;
+use crate::api::Reply;
+use crate::commit::doubt;
+use crate::journal::Entry;
+use crate::migrate::destination;
+use crate::policy;
+use crate::registry::Channel;
+use pmig_core::commit::Answer;
+use pmig_core::commit::State;
+use pmig_net::cancel::Cancel;
+use pmig_net::transport::Caller;
+use pmig_net::transport::Connection;
+use pmig_net::transport::Listener;
+use pmig_net::trust::join::JoinRequest;
+use pmig_proto::read_body;
+use pmig_proto::write_body;
+use pmig_proto::Abort;
+use pmig_proto::Asker;
+use pmig_proto::Failure;
+use pmig_proto::FailureCode;
+use pmig_proto::Hello;
+use pmig_proto::MigrationId;
+use pmig_proto::Purpose;
+use pmig_proto::Query;
+use pmig_proto::Released;
+use pmig_proto::Role;
+use pmig_proto::Side;
+use pmig_proto::StatusReport;
+use pmig_proto::Welcome;
+use std::io;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering;
+use std::sync::Arc;
+use std::thread;
+use std::time::Duration;
+
+/// How often the listening thread checks whether the agent has stopped.
+const ACCEPT_LIMIT: Duration = Duration::from_millis(200);
+/// The pause after a possibly transient accept error, such as `EMFILE`.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// Accepts connections until the agent stops.
+pub(crate) fn serve(agent: &Arc<Agent>, listener: &dyn Listener) -> io::Result<()> {
+    let open = Arc::new(AtomicUsize::new(0));
+    while !agent.is_ended() {
+        let mut connection = match listener.accept(ACCEPT_LIMIT) {
+            Ok(Some(connection)) => connection,
+            Ok(None) => continue,
+            Err(error) if error.kind() == io::ErrorKind::NotConnected => return Err(error),
+            Err(error) => {
+                tracing::warn!(%error, "cannot accept a connection");
+                thread::sleep(ACCEPT_PAUSE);
+                continue;
+            }
+        };
+        let slot = Slot::take(&open);
+        if slot.number > agent.options.max_connections {
+            refuse(connection, agent.options.max_connections);
+            continue;
+        }
+        let agent = agent.clone();
+        let spawned = thread::Builder::new().name("peer".into()).spawn(move || {
+            let _slot = slot;
+            let peer = connection.peer();
+            let caller = agent.transport.accept(&mut connection);
+            if let Err(failure) = caller.and_then(|caller| answer(&agent, connection, caller)) {
+                tracing::info!(peer, code = failure.code.name(), %failure, "a connection ended");
+            }
+        });
+        if let Err(error) = spawned {
+            tracing::warn!(%error, "cannot spawn a thread for a connection");
+            thread::sleep(ACCEPT_PAUSE);
+        }
+    }
+    Ok(())
+}
+
+/// Counts a connection until dropped.
+struct Slot {
+    open: Arc<AtomicUsize>,
+    number: usize,
+}
+
+impl Slot {
+    fn take(open: &Arc<AtomicUsize>) -> Self {
+        let number = open.fetch_add(1, Ordering::Relaxed).saturating_add(1);
+        Self {
+            open: open.clone(),
+            number,
+        }
+    }
+}
+
+impl Drop for Slot {
+    fn drop(&mut self) {
+        self.open.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+fn refuse(mut connection: Box<dyn Connection>, limit: usize) {
+    // Never block on a rejected caller.
+    let _ = connection.set_write_timeout(Some(Duration::from_millis(100)));
+    let message = format!("the agent already serves {limit} connections");
+    let _ = write_body(
+        connection.as_mut(),
+        &Abort(Failure::new(FailureCode::Busy, message)),
+    );
+    connection.shutdown();
+}
+
+/// Reads the `Hello` and serves its purpose.
+pub(crate) fn answer(
+    agent: &Agent,
+    mut connection: Box<dyn Connection>,
+    caller: Caller,
+) -> Result<(), Failure> {
+    let silence = agent.options.link.silence;
+    connection
+        .set_read_timeout(Some(silence))
+        .map_err(pmig_proto::system_error("the connection"))?;
+    connection
+        .set_write_timeout(Some(silence))
+        .map_err(pmig_proto::system_error("the connection"))?;
+    let result = read_body::<Hello>(connection.as_mut()).map_err(Failure::from);
+    let hello = match result {
+        Ok(hello) => hello,
+        Err(failure) => {
+            // Whatever protocol the caller speaks, the reply's header tells it this agent's version.
+            let _ = write_body(connection.as_mut(), &Abort(failure.clone()));
+            connection.shutdown();
+            return Err(failure);
+        }
+    };
+    tracing::debug!(peer = connection.peer(), agent = hello.agent, purpose = ?hello.purpose, "hello");
+    if caller == Caller::Stranger && hello.purpose != Purpose::Join {
+        let text = "this host only talks to members of its cluster: see `pmigctl trust join`";
+        let failure = Failure::new(FailureCode::NotEncrypted, text);
+        let _ = write_body(connection.as_mut(), &Abort(failure.clone()));
+        connection.shutdown();
+        return Err(failure);
+    }
+    if caller != Caller::Stranger {
+        agent.transport.learn(&hello.revoked);
+    }
+    match hello.purpose {
+        Purpose::Join => admit(agent, connection.as_mut(), &caller),
+        Purpose::Migrate(migration) => receive_migration(agent, connection, &hello, migration),
+        Purpose::Copies(migration) => deliver(agent, connection, migration, Channel::Copies),
+        Purpose::Pages(migration) => deliver(agent, connection, migration, Channel::Pages),
+        Purpose::Stripes(migration) => deliver(agent, connection, migration, Channel::Stripes),
+        Purpose::Memory(migration) => deliver(agent, connection, migration, Channel::Memory),
+        Purpose::Query(migration) => settle(agent, connection, migration),
+        Purpose::Status => {
+            welcome(agent, connection.as_mut(), false)?;
+            let reply =
+                status_for(agent, &connection.identity()).map_or_else(Reply::Failed, Reply::Status);
+            Ok(write_body(connection.as_mut(), &reply)?)
+        }
+        // The queries would reveal the IDs of other nodes' migrations to a cluster member.
+        Purpose::Doubts if caller != Caller::Anybody => Err(Failure::new(
+            FailureCode::ProtocolError,
+            "cluster members are queried on their own port",
+        )),
+        Purpose::Doubts => {
+            welcome(agent, connection.as_mut(), false)?;
+            doubt::ask_caller(agent, hello.journal, connection.as_mut());
+            Ok(())
+        }
+        Purpose::Inspect => {
+            welcome(agent, connection.as_mut(), true)?;
+            destination::inspect(agent, connection, &hello)
+        }
+    }
+}
+
+/// Returns the status, without what `peer` may not know.
+fn status_for(agent: &Agent, peer: &str) -> Result<StatusReport, Failure> {
+    policy::ensure_permitted(&agent.options.config.read()?.peer(peer))?;
+    let mut report = agent.status()?;
+    report.sessions.clear();
+    // A migration ID is a capability: it lets a peer send pages for the migration and claim that it is committed.
+    let active = report.active.iter_mut().map(|one| &mut one.migration);
+    let in_doubt = report.in_doubt.iter_mut().map(|one| &mut one.migration);
+    active
+        .chain(in_doubt)
+        .for_each(|name| *name = MigrationId::HIDDEN);
+    Ok(report)
+}
+
+fn welcome(
+    agent: &Agent,
+    connection: &mut dyn Connection,
+    with_facts: bool,
+) -> Result<(), Failure> {
+    let facts = if with_facts {
+        agent.machine.facts()?
+    } else {
+        Vec::new()
+    };
+    let agent_version = env!("CARGO_PKG_VERSION").to_owned();
+    Ok(write_body(
+        connection,
+        &Welcome {
+            agent: agent_version,
+            journal: agent.journal.id(),
+            facts,
+            revoked: agent.transport.revoked(),
+        },
+    )?)
+}
+
+/// Answers a request to join the cluster.
+fn admit(agent: &Agent, connection: &mut dyn Connection, caller: &Caller) -> Result<(), Failure> {
+    welcome(agent, connection, false)?;
+    let wanted: JoinRequest = read_body(connection)?;
+    match agent.transport.admit(&wanted, caller) {
+        Ok(reply) => {
+            tracing::info!(node = wanted.name, "issued a certificate to a node");
+            Ok(write_body(connection, &reply)?)
+        }
+        Err(failure) => {
+            let _ = write_body(connection, &Abort(failure.clone()));
+            Err(failure)
+        }
+    }
+}
+
+fn receive_migration(
+    agent: &Agent,
+    mut connection: Box<dyn Connection>,
+    hello: &Hello,
+    migration: MigrationId,
+) -> Result<(), Failure> {
+    let cancel = Cancel::new();
+    let mut begin = || {
+        let (name, peer) = (connection.identity(), connection.peer());
+        let policy = agent.options.config.read()?.peer(&name);
+        let permit = agent.arrivals.permit(&name, policy)?;
+        let active = agent
+            .registry
+            .begin(migration, Role::Destination, 0, peer, cancel.clone())?;
+        // Checked after registering: a drain sets the cordon first, and then waits for the registered migrations.
+        agent.options.cordon.ensure_lifted()?;
+        welcome(agent, connection.as_mut(), true).map(|()| (active, permit))
+    };
+    match begin().map_err(|failure| failure.on(Side::Destination)) {
+        Ok((active, permit)) => {
+            let policy = &permit.policy;
+            destination::receive_migration(
+                agent, connection, hello, migration, cancel, &active, policy,
+            )
+        }
+        Err(failure) => {
+            let _ = write_body(connection.as_mut(), &Abort(failure.clone()));
+            connection.shutdown();
+            Err(failure)
+        }
+    }
+}
+
+/// Hands a data connection to its migration, or to that migration's post-copy.
+fn deliver(
+    agent: &Agent,
+    mut connection: Box<dyn Connection>,
+    migration: MigrationId,
+    carries: Channel,
+) -> Result<(), Failure> {
+    let is_known = agent.registry.is_active(migration, Role::Destination)
+        || carries == Channel::Memory && agent.supplies.has(migration);
+    if !is_known {
+        let failure = Failure::new(
+            FailureCode::ProtocolError,
+            "there is no such migration here",
+        );
+        let _ = write_body(connection.as_mut(), &Abort(failure.clone()));
+        return Err(failure);
+    }
+    welcome(agent, connection.as_mut(), false)?;
+    connection
+        .wait_for_ever()
+        .map_err(pmig_proto::system_error("the page connection"))?;
+    let rest = match carries {
+        Channel::Copies | Channel::Pages | Channel::Stripes => Some(connection),
+        Channel::Memory => agent.supplies.connect(migration, connection),
+    };
+    rest.map_or(Ok(()), |connection| {
+        agent.registry.deliver(migration, connection, carries)
+    })
+}
+
+/// Answers a query about the outcome of a migration.
+fn settle(
+    agent: &Agent,
+    mut connection: Box<dyn Connection>,
+    migration: MigrationId,
+) -> Result<(), Failure> {
+    welcome(agent, connection.as_mut(), false)?;
+    let query: Query = read_body(connection.as_mut())?;
+    if query.migration != migration {
+        return Err(Failure::new(
+            FailureCode::ProtocolError,
+            "the query is about another migration than the hello",
+        ));
+    }
+    let answer = match doubt::answer(agent, &query) {
+        Ok(answer) => answer,
+        Err(failure) => {
+            let _ = write_body(connection.as_mut(), &Abort(failure.clone()));
+            return Err(failure);
+        }
+    };
+    write_body(connection.as_mut(), &answer)?;
+    if query.asker == Asker::Source && answer == Answer::Running {
+        // The source kills its copy now and sends `Released`.
+        if read_body::<Released>(connection.as_mut()).is_ok() {
+            if let Some(entry) = agent.journal.entry(migration, Role::Destination) {
+                agent.journal.write(
+                    migration,
+                    Entry {
+                        state: State::Released,
+                        ..entry
+                    },
+                )?;
+            }
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,261 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Enforces each peer's [`PeerPolicy`] on incoming migrations.
+
+use crate::config::PeerPolicy;
+use crate::machine::Survey;
+use bytesize::ByteSize;
+use pmig_core::obstacle::destination::OVER_LIMIT;
+use pmig_core::obstacle::destination::USER_MISSING;
+use pmig_proto::system_error;
+use pmig_proto::Failure;
+use pmig_proto::FailureCode;
+use pmig_proto::ObstacleReport;
+use pmig_state::authz::unprivileged_user::UnprivilegedUser;
+use pmig_state::authz::user::tree_of;
+use pmig_state::authz::user::User;
+use pmig_state::host::found::Found;
+use pmig_state::image::file::OpenFile;
+use pmig_state::image::tree::Tree;
+use pmig_wire::file::FileKind;
+use pmig_wire::mm::vma;
+use std::collections::HashMap;
+use std::collections::HashSet;
+use std::fmt::Display;
+use std::sync::Arc;
+use std::sync::Mutex;
+use std::sync::PoisonError;
+use std::time::Duration;
+use std::time::Instant;
+
+const MINUTE: Duration = Duration::from_secs(60);
+/// The upper and lower bound of the size limit for records, which exclude memory contents.
+const MAX_RECORDS: u64 = 256 << 20;
+const MIN_RECORDS: u64 = 4 << 20;
+
+/// Recent incoming migrations, by the name of their source.
+#[derive(Debug, Default)]
+pub(crate) struct Arrivals(Mutex<HashMap<String, Recent>>);
+
+#[derive(Debug, Default)]
+struct Recent {
+    /// Each [`Permit`] holds a reference, so the count is the number of active migrations plus one.
+    active: Arc<()>,
+    begun: Vec<Instant>,
+}
+
+/// Admits one migration, and counts it as active until dropped.
+#[derive(Debug)]
+pub(crate) struct Permit {
+    pub(crate) policy: PeerPolicy,
+    _counted: Arc<()>,
+}
+
+impl Arrivals {
+    /// Returns a permit, or fails if `peer` may send nothing or has reached a limit.
+    pub(crate) fn permit(&self, peer: &str, policy: PeerPolicy) -> Result<Permit, Failure> {
+        ensure_permitted(&policy)?;
+        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        all.retain(|_, one| {
+            one.begun.retain(|begin| begin.elapsed() < MINUTE);
+            !one.begun.is_empty() || Arc::strong_count(&one.active) > 1
+        });
+        let own = all.entry(peer.to_owned()).or_default();
+        for (count, most, when) in [
+            (
+                Arc::strong_count(&own.active) - 1,
+                policy.max_at_once,
+                "at a time",
+            ),
+            (own.begun.len(), policy.max_per_minute, "in a minute"),
+        ] {
+            if let Some(most) = most.filter(|most| count >= *most) {
+                let text =
+                    format!("the destination accepts at most {most} migrations from {peer} {when}");
+                return Err(Failure::new(FailureCode::Busy, text));
+            }
+        }
+        own.begun.push(Instant::now());
+        Ok(Permit {
+            policy,
+            _counted: own.active.clone(),
+        })
+    }
+}
+
+fn forbidden(whose: &str) -> Failure {
+    let text = format!("the destination accepts no processes of {whose} from this host");
+    Failure::new(FailureCode::Forbidden, text)
+}
+
+/// Fails for a peer that may send nothing, before any of its records are parsed.
+pub(crate) fn ensure_permitted(policy: &PeerPolicy) -> Result<(), Failure> {
+    match policy.users.as_ref().is_some_and(Vec::is_empty) {
+        true => Err(forbidden("anybody")),
+        false => Ok(()),
+    }
+}
+
+fn max_memory(policy: &PeerPolicy) -> u64 {
+    policy.max_memory.map_or(u64::MAX, |most| most.0)
+}
+
+/// Returns the size limit, in bytes, for the records of a peer.
+pub(crate) fn max_records(policy: &PeerPolicy) -> u64 {
+    ensure_permitted(policy)
+        .map_or(0, |()| max_memory(policy))
+        .clamp(MIN_RECORDS, MAX_RECORDS)
+}
+
+/// The privileges and resources that one incoming migration may have, whatever its source claims.
+#[derive(Clone, Debug)]
+pub struct Allowance {
+    /// The unprivileged user to whom the processes must belong; `None` for root.
+    pub(crate) unprivileged: Option<UnprivilegedUser>,
+    policy: PeerPolicy,
+}
+
+impl Allowance {
+    /// Chooses the allowance for an offer and returns it with its obstacles. Of the permitted users, the one with the
+    /// fewest refusals is chosen.
+    pub(crate) fn choose(
+        policy: &PeerPolicy,
+        survey: &Survey,
+    ) -> Result<(Self, Vec<ObstacleReport>), Failure> {
+        let new = |unprivileged| Self {
+            unprivileged,
+            policy: policy.clone(),
+        };
+        let judged = |own: Self| {
+            own.judge(&survey.records, survey.memory_bytes)
+                .map(|found| (own, found))
+        };
+        let names = match (&policy.users, survey.user.is_empty()) {
+            (None, true) => return judged(new(None)),
+            (Some(users), true) => users.as_slice(),
+            (Some(users), false) if !users.contains(&survey.user) => {
+                return Err(forbidden(&survey.user))
+            }
+            (_, false) => std::slice::from_ref(&survey.user),
+        };
+        let mut all = Vec::new();
+        for name in names {
+            all.push(match User::named(name) {
+                Ok(user) => judged(new(Some(
+                    UnprivilegedUser::new(user).map_err(system_error("the limits of a user"))?,
+                )))?,
+                Err(_) => (new(None), vec![Found::new(&USER_MISSING, name).report()]),
+            });
+        }
+        let best = all
+            .into_iter()
+            .min_by_key(|(_, found)| found.iter().filter(|one| one.refuses()).count());
+        best.ok_or_else(|| forbidden("root"))
+    }
+
+    /// Returns the memory limit in bytes.
+    pub(crate) fn memory(&self) -> u64 {
+        max_memory(&self.policy)
+    }
+
+    /// Returns the policy's obstacles to the processes in `records`. `memory` is the number of bytes that the source
+    /// has announced for the freeze.
+    pub(crate) fn judge(
+        &self,
+        records: &[u8],
+        memory: u64,
+    ) -> Result<Vec<ObstacleReport>, Failure> {
+        let PeerPolicy {
+            max_memory,
+            max_processes,
+            max_threads,
+            ..
+        } = self.policy;
+        if self.unprivileged.is_none()
+            && max_memory.is_none()
+            && max_processes.or(max_threads).is_none()
+        {
+            return Ok(Vec::new());
+        }
+        let tree = tree_of(records)?;
+        let mut found = Vec::new();
+        if let Some(unprivileged) = &self.unprivileged {
+            let all = unprivileged
+                .judge(&tree)
+                .map_err(system_error("the rights of a user"))?;
+            found.extend(all.iter().map(Found::report));
+        }
+        found.extend(over("max-memory", memory_needed(&tree, memory), max_memory));
+        found.extend(over(
+            "max-processes",
+            tree.processes.len() + tree.zombies.len(),
+            max_processes,
+        ));
+        found.extend(over("max-threads", tree.thread_count(), max_threads));
+        Ok(found)
+    }
+}
+
+/// Returns the memory that the processes bring: the larger of `told` and what the records alone would allocate, plus
+/// the pre-copied and post-copy pages.
+fn memory_needed(tree: &Tree, told: u64) -> ByteSize {
+    let is_filled =
+        |of: &&OpenFile| of.kind() == FileKind::Memfd || tree.contents(of.id()).is_some();
+    let files: HashSet<_> = tree
+        .files
+        .iter()
+        .filter(is_filled)
+        .map(|of| (of.object(), of.file.size.get()))
+        .collect();
+    let locked = tree
+        .processes
+        .iter()
+        .flat_map(|one| &one.vmas)
+        .filter(|one| one.flags.get() & (vma::LOCKED | vma::HUGETLB) != 0);
+    let locked = locked.map(|one| one.end.get().saturating_sub(one.start.get()));
+    let described = files
+        .iter()
+        .map(|(_, size)| *size)
+        .chain(locked)
+        .fold(0, u64::saturating_add);
+    let apart = tree
+        .processes
+        .iter()
+        .flat_map(|one| one.sent_ahead.iter().chain(&one.left_behind));
+    let apart = apart.map(|one| one.end.get().saturating_sub(one.start.get()));
+    ByteSize(apart.fold(told.max(described), u64::saturating_add))
+}
+
+fn over<T: Ord + Display>(key: &str, value: T, most: Option<T>) -> Option<ObstacleReport> {
+    let most = most.filter(|most| value > *most)?;
+    Some(Found::new(&OVER_LIMIT, format!("{value}, and {key} is {most}")).report())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_peer_has_its_own_counts() {
+        let arrivals = Arrivals::default();
+        let permit = |peer| {
+            let policy = PeerPolicy {
+                max_at_once: Some(1),
+                max_per_minute: Some(2),
+                ..PeerPolicy::default()
+            };
+            arrivals.permit(peer, policy)
+        };
+        let first = permit("a").expect("the first");
+        assert!(permit("a")
+            .expect_err("beside it")
+            .message
+            .ends_with("at a time"));
+        permit("b").expect("another peer");
+        drop(first);
+        permit("a").expect("the second");
+        assert!(permit("a")
+            .expect_err("the third")
+            .message
+            .ends_with("in a minute"));
+    }
+}

@@ -1,0 +1,273 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Plain TCP, without authentication or encryption. Migrations use it bare only with `--insecure`.
+
+use crate::transport::address::PeerAddress;
+use crate::transport::ConnectError;
+use crate::transport::Connection;
+use crate::transport::Listener;
+use crate::transport::Transport;
+use nix::poll::poll;
+use nix::poll::PollFd;
+use nix::poll::PollFlags;
+use nix::poll::PollTimeout;
+use nix::sys::socket::setsockopt;
+use nix::sys::socket::sockopt;
+use pmig_sys::setns;
+use std::fs;
+use std::io;
+use std::io::Read;
+use std::io::Write;
+use std::net::Shutdown;
+use std::net::SocketAddr;
+use std::net::TcpListener;
+use std::net::TcpStream;
+use std::net::ToSocketAddrs;
+use std::os::fd::AsFd;
+use std::os::fd::BorrowedFd;
+use std::os::unix::fs::MetadataExt;
+use std::time::Duration;
+
+/// `TCP_USER_TIMEOUT`: data unacknowledged for this many milliseconds means that the link is down.
+const USER_TIMEOUT_MS: u32 = 8_000;
+/// The keepalive idle time and probe interval, in seconds.
+const KEEPALIVE_SECONDS: u32 = 2;
+
+/// Connects over plain TCP.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct TcpTransport;
+
+impl Transport for TcpTransport {
+    fn connect(
+        &self,
+        peer: &PeerAddress,
+        timeout: Duration,
+    ) -> Result<Box<dyn Connection>, ConnectError> {
+        let unknown = |source| ConnectError::UnknownHost {
+            host: peer.host.clone(),
+            source,
+        };
+        let unreachable = |source| ConnectError::Unreachable {
+            peer: peer.clone(),
+            source,
+        };
+        let addresses = resolve(peer).map_err(unknown)?;
+        let mut error = None;
+        for address in addresses {
+            match TcpStream::connect_timeout(&address, timeout).and_then(prepare) {
+                Ok(connection) => return Ok(Box::new(connection)),
+                Err(found) => error = Some(found),
+            }
+        }
+        Err(match error {
+            Some(error) => unreachable(error),
+            None => unknown(io::Error::new(
+                io::ErrorKind::NotFound,
+                "the name has no address",
+            )),
+        })
+    }
+}
+
+/// Resolves a peer's name, always in the host's mount namespace: glibc would otherwise read resolv.conf, and load NSS
+/// modules into the agent, from the root directory of a container that the calling thread has entered.
+fn resolve(peer: &PeerAddress) -> io::Result<Vec<SocketAddr>> {
+    let look_up = || Ok((peer.host.as_str(), peer.port).to_socket_addrs()?.collect());
+    let mounts = |task: &str| Some(fs::metadata(format!("/proc/{task}/ns/mnt")).ok()?.ino());
+    // `setns()` needs privileges that `pmigctl` may lack.
+    match mounts("thread-self") == mounts("self") {
+        true => look_up(),
+        false => setns::outside(look_up),
+    }
+}
+
+/// The receive buffer size in bytes: the memory of a small process arrives while it is still being restored.
+const RECEIVE_BUFFER: usize = 4 << 20;
+
+/// The agent's listening TCP socket.
+#[derive(Debug)]
+pub struct TcpPort {
+    listener: TcpListener,
+    port: u16,
+}
+
+impl TcpPort {
+    /// Listens on `address`.
+    pub fn listen(address: SocketAddr) -> io::Result<Self> {
+        let listener = TcpListener::bind(address)?;
+        listener.set_nonblocking(true)?;
+        // Accepted connections inherit the buffer size.
+        if let Err(error) = setsockopt(&listener, sockopt::RcvBufForce, &RECEIVE_BUFFER) {
+            tracing::debug!(%error, "cannot enlarge the receive buffer");
+        }
+        let port = listener.local_addr()?.port();
+        Ok(Self { listener, port })
+    }
+}
+
+impl Listener for TcpPort {
+    fn accept(&self, timeout: Duration) -> io::Result<Option<Box<dyn Connection>>> {
+        if !wait_readable(self.listener.as_fd(), timeout)? {
+            return Ok(None);
+        }
+        match self.listener.accept() {
+            Ok((stream, _)) => {
+                stream.set_nonblocking(false)?;
+                Ok(Some(Box::new(prepare(stream)?)))
+            }
+            // The caller has already disconnected.
+            Err(error) if is_transient(&error) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    fn port(&self) -> u16 {
+        self.port
+    }
+}
+
+/// A TCP connection.
+#[derive(Debug)]
+struct TcpConnection {
+    stream: TcpStream,
+    /// The node name in the peer's certificate.
+    name: Option<String>,
+}
+
+impl Read for TcpConnection {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.stream.read(buffer).inspect_err(|error| {
+            // After a record fails authentication, the kernel sends nothing, not even this side's abort, until the
+            // socket error is cleared (`tls_err_abort()`, net/tls/tls_sw.c).
+            if error.raw_os_error() == Some(libc::EBADMSG) {
+                let _ = self.stream.take_error();
+            }
+        })
+    }
+}
+
+impl Write for TcpConnection {
+    fn write(&mut self, buffer: &[u8]) -> io::Result<usize> {
+        self.stream.write(buffer)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+impl Connection for TcpConnection {
+    fn set_read_timeout(&self, timeout: Option<Duration>) -> io::Result<()> {
+        self.stream.set_read_timeout(timeout)
+    }
+
+    fn set_write_timeout(&self, timeout: Option<Duration>) -> io::Result<()> {
+        self.stream.set_write_timeout(timeout)
+    }
+
+    fn wait_for_ever(&self) -> io::Result<()> {
+        self.stream.set_read_timeout(None)?;
+        self.stream.set_write_timeout(None)?;
+        // `TCP_USER_TIMEOUT` also counts the time in which a live peer advertises a zero window.
+        Ok(setsockopt(&self.stream, sockopt::TcpUserTimeout, &0)?)
+    }
+
+    fn try_clone(&self) -> io::Result<Box<dyn Connection>> {
+        Ok(Box::new(Self {
+            stream: self.stream.try_clone()?,
+            name: self.name.clone(),
+        }))
+    }
+
+    fn shutdown(&self) {
+        // `ENOTCONN` is fine.
+        let _ = self.stream.shutdown(Shutdown::Both);
+    }
+
+    fn peer(&self) -> String {
+        match self.stream.peer_addr() {
+            Ok(SocketAddr::V4(address)) => address.ip().to_string(),
+            // An IPv4 peer of a dual-stack listener.
+            Ok(SocketAddr::V6(address)) => match address.ip().to_ipv4_mapped() {
+                Some(ip) => ip.to_string(),
+                // A link-local address needs its scope ID.
+                None if address.scope_id() != 0 => {
+                    format!("{}%{}", address.ip(), address.scope_id())
+                }
+                None => address.ip().to_string(),
+            },
+            Err(_) => String::new(),
+        }
+    }
+
+    fn identity(&self) -> String {
+        self.name.clone().unwrap_or_else(|| self.peer())
+    }
+
+    fn identify(&mut self, name: String) {
+        self.name = Some(name);
+    }
+
+    fn socket(&self) -> BorrowedFd<'_> {
+        self.stream.as_fd()
+    }
+}
+
+/// Waits at most `timeout` for `descriptor` to become readable. Returns whether it is.
+pub fn wait_readable(descriptor: BorrowedFd<'_>, timeout: Duration) -> io::Result<bool> {
+    let timeout = PollTimeout::try_from(timeout).unwrap_or(PollTimeout::MAX);
+    match poll(&mut [PollFd::new(descriptor, PollFlags::POLLIN)], timeout) {
+        Ok(ready) => Ok(ready > 0),
+        Err(nix::errno::Errno::EINTR) => Ok(false),
+        Err(error) => Err(error.into()),
+    }
+}
+
+pub(crate) fn is_transient(error: &io::Error) -> bool {
+    matches!(
+        error.kind(),
+        io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted | io::ErrorKind::ConnectionAborted
+    )
+}
+
+fn prepare(stream: TcpStream) -> io::Result<TcpConnection> {
+    stream.set_nodelay(true)?;
+    setsockopt(&stream, sockopt::KeepAlive, &true)?;
+    setsockopt(&stream, sockopt::TcpKeepIdle, &KEEPALIVE_SECONDS)?;
+    setsockopt(&stream, sockopt::TcpKeepInterval, &KEEPALIVE_SECONDS)?;
+    setsockopt(&stream, sockopt::TcpKeepCount, &3)?;
+    setsockopt(&stream, sockopt::TcpUserTimeout, &USER_TIMEOUT_MS)?;
+    Ok(TcpConnection { stream, name: None })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use nix::mount::mount;
+    use nix::mount::MsFlags;
+    use nix::sched::unshare;
+    use nix::sched::CloneFlags;
+
+    #[test]
+    #[ignore = "needs root"]
+    fn a_thread_among_other_mounts_resolves_names_as_the_host_does() {
+        assert!(nix::unistd::geteuid().is_root(), "this test needs root");
+        let hosts = tempfile::NamedTempFile::new().expect("a file");
+        fs::write(&hosts, "192.0.2.1 localhost\n").expect("written");
+        let peer = PeerAddress::parse("localhost", 1).expect("a peer");
+        let found = setns::aside(|| {
+            unshare(CloneFlags::CLONE_NEWNS)?;
+            let none = None::<&str>;
+            mount(none, "/", none, MsFlags::MS_REC | MsFlags::MS_PRIVATE, none)?;
+            mount(
+                Some(hosts.path()),
+                "/etc/hosts",
+                none,
+                MsFlags::MS_BIND,
+                none,
+            )?;
+            resolve(&peer)
+        });
+        let found = found.expect("addresses");
+        assert!(found.iter().all(|one| one.ip().is_loopback()), "{found:?}");
+    }
+}

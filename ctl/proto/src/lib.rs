@@ -1,0 +1,67 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The messages between two agents, and between `pmigctl` and its agent. [`pmig_wire::message`] specifies their framing
+//! and order.
+#![forbid(unsafe_code)]
+
+mod exit_status;
+mod failure;
+mod frame;
+mod messages;
+mod migration_id;
+mod reports;
+mod target;
+
+pub use exit_status::ExitStatus;
+pub use failure::listed;
+pub use failure::printable;
+pub use failure::system_error;
+pub use failure::Failure;
+pub use failure::FailureCode;
+pub use failure::ObstacleReport;
+pub use failure::Owner;
+pub use failure::Severity;
+pub use failure::Side;
+pub use frame::read_body;
+pub use frame::write_body;
+pub use frame::Body;
+pub use frame::Frame;
+pub use frame::FrameError;
+pub use frame::VERSION;
+pub use messages::Abort;
+pub use messages::Asker;
+pub use messages::Capture;
+pub use messages::Commit;
+pub use messages::Hello;
+pub use messages::JournalId;
+pub use messages::Obstacles;
+pub use messages::Offer;
+pub use messages::PagesSent;
+pub use messages::Ping;
+pub use messages::Prepare;
+pub use messages::Prepared;
+pub use messages::Purpose;
+pub use messages::Query;
+pub use messages::Ready;
+pub use messages::Released;
+pub use messages::Running;
+pub use messages::Supplied;
+pub use messages::TimeReply;
+pub use messages::TimeRequest;
+pub use messages::Wanted;
+pub use messages::Welcome;
+pub use migration_id::MigrationId;
+pub use migration_id::ParseMigrationIdError;
+pub use reports::ActiveMigration;
+pub use reports::CopyMode;
+pub use reports::Decision;
+pub use reports::InDoubtMigration;
+pub use reports::MigrateExtras;
+pub use reports::MigrationReport;
+pub use reports::PhaseTime;
+pub use reports::Progress;
+pub use reports::Role;
+pub use reports::SessionReport;
+pub use reports::StatusReport;
+pub use reports::StrategyName;
+pub use target::ParseTargetError;
+pub use target::Target;

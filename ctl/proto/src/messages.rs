@@ -1,0 +1,237 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The bodies of the messages between two agents.
+
+use pmig_core::commit::Answer;
+
+use crate::failure::Failure;
+use crate::failure::ObstacleReport;
+use crate::frame::Body;
+use crate::migration_id::MigrationId;
+use pmig_wire::message::MessageKind;
+use serde::Deserialize;
+use serde::Serialize;
+use std::path::PathBuf;
+
+macro_rules! body {
+    ($type:ty, $kind:ident) => {
+        impl Body for $type {
+            const KIND: MessageKind = MessageKind::$kind;
+        }
+    };
+}
+
+/// What a connection is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Purpose {
+    /// The control connection of a migration.
+    Migrate(MigrationId),
+    /// Post-copy: the callee requests missing pages from the caller.
+    Memory(MigrationId),
+    /// The first page stream of a migration in progress.
+    Pages(MigrationId),
+    /// A query for the outcome of a migration.
+    Query(MigrationId),
+    /// A query for the callee's host facts and its obstacles to a process. Changes nothing.
+    Inspect,
+    /// A request for a certificate.
+    Join,
+    /// File data that is copied before the freeze.
+    Copies(MigrationId),
+    /// An additional page stream.
+    Stripes(MigrationId),
+    /// A query for the callee's status.
+    Status,
+    /// Lets the callee query the outcome of migrations from the caller, which it cannot connect to.
+    Doubts,
+}
+
+/// Identifies a journal, and so the decisions that its agent remembers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct JournalId(pub u64);
+
+/// The first message of a connection.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Hello {
+    /// Version of the calling agent, for display.
+    pub agent: String,
+    /// The purpose of the connection.
+    pub purpose: Purpose,
+    /// The ID of the caller's journal.
+    pub journal: JournalId,
+    /// The port on which the calling agent can be queried later; 0 for none.
+    pub port: u16,
+    /// The calling host's encoded facts.
+    pub facts: Vec<u8>,
+    /// The cluster's certificate revocation list, signed by its CA.
+    pub revoked: Vec<u8>,
+}
+body!(Hello, Hello);
+
+/// The answer to [`Hello`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Welcome {
+    /// Version of the called agent.
+    pub agent: String,
+    /// The ID of its journal.
+    pub journal: JournalId,
+    /// The called host's encoded facts.
+    pub facts: Vec<u8>,
+    /// As in [`Hello::revoked`].
+    pub revoked: Vec<u8>,
+}
+body!(Welcome, Welcome);
+
+/// Aborts the exchange, with the reason.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Abort(pub Failure);
+body!(Abort, Abort);
+
+/// A heartbeat.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Ping;
+body!(Ping, Ping);
+
+/// Requests the peer's real-time clock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TimeRequest;
+body!(TimeRequest, TimeRequest);
+
+/// The answer to [`TimeRequest`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TimeReply {
+    /// `CLOCK_REALTIME` of the answering host, nanoseconds.
+    pub realtime_ns: i64,
+}
+body!(TimeReply, TimeReply);
+
+/// Offers a process for admission. The records of its survey follow.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Offer {
+    /// Its PID on the source.
+    pub pid: u32,
+    /// Bytes of records that follow.
+    pub length: u64,
+    /// Its resident memory in bytes, or 0 if unknown.
+    pub memory_bytes: u64,
+    /// The requesting user on the source; empty for root.
+    pub user: String,
+}
+body!(Offer, Offer);
+
+/// The destination's obstacles to an offered process.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Obstacles(pub Vec<ObstacleReport>);
+body!(Obstacles, Obstacles);
+
+/// Tells the destination to create the vessels.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Prepare {
+    /// Real-time clock of the destination minus that of the source, nanoseconds.
+    pub clock_offset_ns: i64,
+    /// Whether the destination must reply with the files that it needs copied.
+    pub copies: bool,
+    /// Length of the archive that follows, from which the container engine creates the container.
+    pub container: u64,
+    /// Bytes of memory that the source would pre-copy; 0 for none.
+    pub ahead: u64,
+    /// The processes may resume before their pre-copied pages are installed, and post-copy is likely.
+    pub later: bool,
+    /// The directory of the page store, the same on both hosts.
+    pub store: Option<PathBuf>,
+    /// The number of page streams, at most `MAX_STREAMS`.
+    pub streams: u8,
+}
+body!(Prepare, Prepare);
+
+/// The answer to [`Prepare`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Prepared {
+    /// Whether the destination has room for pre-copied memory, which then follows on the page streams.
+    pub ahead: bool,
+}
+body!(Prepared, Prepared);
+
+/// The process is frozen. Its state follows here, and its pages on the page streams.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Capture {
+    /// Bytes of records that follow.
+    pub length: u64,
+    /// Bytes of memory that may have to be sent.
+    pub memory_bytes: u64,
+}
+body!(Capture, Capture);
+
+/// The blocks of the offered files that the destination needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Wanted {
+    /// Bytes of [`pmig_wire::copy::Blocks`] records that follow; 0 if no file is needed.
+    pub length: u64,
+}
+body!(Wanted, Wanted);
+
+/// From the source: all pages are sent. From the destination: pre-copy is complete.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PagesSent {
+    /// The number of pages. The destination reports fewer than were sent if it ran out of room.
+    pub pages: u64,
+}
+body!(PagesSent, PagesSent);
+
+/// The process is restored and parked, and stays parked until the decision is known.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Ready {
+    /// Its PID on the destination.
+    pub pid: u32,
+    /// Differences on the destination that the process could notice.
+    pub notes: Vec<String>,
+}
+body!(Ready, Ready);
+
+/// The source has committed: the destination owns the process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Commit;
+body!(Commit, Commit);
+
+/// The process runs on the destination.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Running {
+    /// When it was thawed, in nanoseconds of the destination's `CLOCK_REALTIME`.
+    pub thawed_at_ns: i64,
+    /// Whether post-copy is still in progress, in which case [`Supplied`] follows.
+    pub is_supplied: bool,
+}
+body!(Running, Running);
+
+/// Post-copy is complete.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Supplied;
+body!(Supplied, Supplied);
+
+/// The source has killed its frozen copy: the destination may forget the migration.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Released;
+body!(Released, Released);
+
+/// Queries the outcome of a migration.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Query {
+    /// The migration.
+    pub migration: MigrationId,
+    /// The querying side, which implies its state.
+    pub asker: Asker,
+    /// The journal that the queried agent had during the migration.
+    pub journal: JournalId,
+}
+body!(Query, Query);
+
+/// The side that sends a [`Query`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Asker {
+    /// The source, which has committed: a destination that is ready resumes the process before it answers.
+    Source,
+    /// The destination, which is ready.
+    Destination,
+}
+
+body!(Answer, Answer);

@@ -1,0 +1,785 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The public paths of release 0.2.0, re-exported from the internal crates that hold their items.
+#![expect(
+    missing_docs,
+    reason = "the items are documented where they are defined"
+)]
+
+#[deprecated(since = "0.3.0", note = "run `pmigctl --json` instead")]
+pub mod agent {
+    pub use pmig_agent::agent::Agent;
+    pub use pmig_agent::agent::Options;
+    pub use pmig_agent::client::Client;
+    pub use pmig_agent::host::restart_probe::RestartProbeError as HarvestError;
+    pub use pmig_agent::host::restart_probe::WAIT_VERB;
+    pub use pmig_agent::host::HostMachine;
+    pub use pmig_agent::machine::Captured;
+    pub use pmig_agent::machine::Destination;
+    pub use pmig_agent::machine::Machine;
+    pub use pmig_agent::machine::Parked;
+    pub use pmig_agent::machine::Rounds;
+    pub use pmig_agent::machine::Source;
+    pub use pmig_agent::machine::Survey;
+    pub use pmig_agent::migrate::phases::Faults;
+    pub use pmig_agent::migrate::phases::Observer;
+    pub use pmig_agent::peer::inspect;
+    pub use pmig_agent::peer::request_certificate as ask_to_join;
+    pub use pmig_agent::peer::status_of;
+    pub use pmig_agent::peer::tell;
+    pub use pmig_agent::peer::Inspection;
+    pub use pmig_agent::policy::Allowance;
+    pub use pmig_agent::requests::LocalSocket;
+    pub use pmig_net::cancel::Cancel;
+    pub use pmig_net::cancel::CancelGuard;
+    pub use pmig_state::memory::postcopy::supplier::PostcopyTransfer as Supply;
+
+    pub mod fake {
+        pub use pmig_agent::fake::FakeMachine;
+    }
+}
+
+#[deprecated(since = "0.3.0", note = "run `pmigctl --json` instead")]
+pub mod capture {
+    pub use pmig_state::capture::contents;
+    pub use pmig_state::capture::describe;
+    pub use pmig_state::capture::describe_mounts;
+    pub use pmig_state::capture::error::CaptureError;
+    pub use pmig_state::capture::has_movable_pids as has_movable_numbers;
+    pub use pmig_state::capture::network;
+    pub use pmig_state::capture::ordinary_bytes;
+    pub use pmig_state::capture::pipe_contents;
+    pub use pmig_state::capture::refuse_shared_mounts as refuse_common_mounts;
+    pub use pmig_state::capture::resident_bytes;
+    pub use pmig_state::capture::scan_pages;
+    pub use pmig_state::capture::scan_tree;
+    pub use pmig_state::capture::settle_files;
+    pub use pmig_state::filesync::deltas::Delta;
+    pub use pmig_state::filesync::deltas::Deltas;
+    pub use pmig_state::memory::postcopy::selection::defer_to_postcopy as leave_behind;
+    pub use pmig_state::memory::precopy::rounds::exclude_precopied as leave_out;
+    pub use pmig_state::memory::precopy::rounds::has_untracked_writes as has_unnoticed_writes;
+    pub use pmig_state::memory::precopy::rounds::trackable_pages as watchable_pages;
+    pub use pmig_state::memory::precopy::rounds::PrecopyProcess as Watched;
+    pub use pmig_state::resources::ghost_files::capture::send_end;
+    pub use pmig_state::resources::ghost_files::capture::Content;
+    pub use pmig_state::resources::inet::capture::migrating_addresses as moving;
+    pub use pmig_state::resources::inet::capture::stranded_sockets as stranded;
+    pub use pmig_state::resources::sysv::capture::Leftovers;
+}
+
+#[deprecated(since = "0.3.0", note = "run `pmigctl --json` instead")]
+pub mod config {
+    pub use pmig_agent::config::Config;
+    pub use pmig_agent::config::ConfigFile;
+    pub use pmig_agent::config::PeerPolicy;
+    pub use pmig_agent::config::DEFAULT_PATH;
+}
+
+#[deprecated(since = "0.3.0", note = "run `pmigctl --json` instead")]
+pub mod drain {
+    pub use pmig_agent::drain::cordon::Cordon;
+    pub use pmig_agent::drain::report::DrainReport;
+    pub use pmig_agent::drain::report::Item;
+    pub use pmig_agent::drain::report::Outcome;
+    pub use pmig_agent::drain::run::Drain;
+    pub use pmig_agent::drain::run::Host;
+    pub use pmig_agent::drain::selection::is_system_daemon;
+    pub use pmig_agent::drain::selection::select;
+    pub use pmig_agent::drain::selection::Choice;
+    pub use pmig_agent::drain::selection::Criteria;
+    pub use pmig_agent::drain::selection::LeftAlone;
+}
+
+#[deprecated(since = "0.3.0", note = "run `pmigctl --json` instead")]
+pub mod history {
+    pub use pmig_agent::history::metrics;
+    pub use pmig_agent::history::History;
+    pub use pmig_agent::history::HistoryRecord as Past;
+}
+
+#[deprecated(since = "0.3.0", note = "run `pmigctl --json` instead")]
+pub mod host {
+    pub use pmig_state::authz::unprivileged_user::UnprivilegedUser as Guest;
+    pub use pmig_state::compat::compare::compare;
+    pub use pmig_state::compat::cpu::CpuFacts;
+    pub use pmig_state::compat::facts::HostClocks;
+    pub use pmig_state::compat::facts::HostError;
+    pub use pmig_state::compat::facts::HostFacts;
+    pub use pmig_state::compat::facts::HostNamespaces;
+    pub use pmig_state::compat::limits::HostLimits;
+    pub use pmig_state::host::found::Found;
+
+    pub mod addresses {
+        pub use pmig_state::host::addresses::add;
+        pub use pmig_state::host::addresses::all;
+        pub use pmig_state::host::addresses::interface_for;
+        pub use pmig_state::host::addresses::interface_index as interface_named;
+        pub use pmig_state::host::addresses::interface_name;
+        pub use pmig_state::host::addresses::remove;
+        pub use pmig_state::host::addresses::InterfaceAddress;
+    }
+
+    pub mod admission {
+        pub use pmig_state::host::admission::notes;
+        pub use pmig_state::host::admission::of_records;
+        pub use pmig_state::host::admission::Members;
+    }
+
+    pub mod cpu_use {
+        pub use pmig_state::compat::cpu_use::check;
+    }
+
+    pub mod devices {
+        pub use pmig_state::resources::netns::devices::activate_macvlan as switch_over;
+        pub use pmig_state::resources::netns::devices::adjust;
+        pub use pmig_state::resources::netns::devices::all;
+        pub use pmig_state::resources::netns::devices::bridge;
+        pub use pmig_state::resources::netns::devices::create_bridge as make_bridge;
+        pub use pmig_state::resources::netns::devices::create_dummy as make_dummy;
+        pub use pmig_state::resources::netns::devices::create_tun as make_tun;
+        pub use pmig_state::resources::netns::devices::describe;
+        pub use pmig_state::resources::netns::devices::end;
+        pub use pmig_state::resources::netns::devices::index_of;
+        pub use pmig_state::resources::netns::devices::loopback_up as start_loopback;
+        pub use pmig_state::resources::netns::devices::make;
+        pub use pmig_state::resources::netns::devices::plug;
+        pub use pmig_state::resources::netns::devices::remove;
+        pub use pmig_state::resources::netns::devices::remove_by_index as remove_number;
+        pub use pmig_state::resources::netns::devices::start;
+        pub use pmig_state::resources::netns::devices::Device;
+        pub use pmig_state::resources::netns::devices::DeviceProperties as Looks;
+    }
+
+    pub mod doctor {
+        pub use pmig_state::host::doctor::check_host;
+        pub use pmig_state::host::doctor::check_peer;
+        pub use pmig_state::host::doctor::unreachable_peer;
+        pub use pmig_state::host::doctor::Check;
+        pub use pmig_state::host::doctor::CheckStatus;
+        pub use pmig_state::host::doctor::DoctorPaths as Places;
+    }
+
+    pub mod elf {
+        pub use pmig_state::compat::elf::identity;
+        pub use pmig_state::compat::elf::identity_of;
+        pub use pmig_state::compat::elf::Identity;
+    }
+
+    pub mod filters {
+        pub use pmig_state::resources::netns::nftables::all;
+        pub use pmig_state::resources::netns::nftables::make;
+        pub use pmig_state::resources::netns::nftables::owners;
+        pub use pmig_state::resources::netns::nftables::NftRuleset as Filters;
+    }
+
+    pub mod limits {
+        pub use pmig_state::compat::limits::check;
+        pub use pmig_state::compat::limits::HostLimits;
+    }
+
+    pub mod mountinfo {
+        pub use pmig_state::host::mountinfo::of;
+        pub use pmig_state::host::mountinfo::MountInfo;
+    }
+
+    pub mod overlay {
+        pub use pmig_state::resources::mounts::overlay::make;
+        pub use pmig_state::resources::mounts::overlay::Layers;
+    }
+
+    pub mod packets {
+        pub use pmig_state::resources::packet::sock_diag::all;
+        pub use pmig_state::resources::packet::sock_diag::Membership;
+        pub use pmig_state::resources::packet::sock_diag::PacketFacts;
+    }
+
+    pub mod podman {
+        pub use pmig_state::runtime::podman::container::abandon;
+        pub use pmig_state::runtime::podman::container::adopt;
+        pub use pmig_state::runtime::podman::container::check_health;
+        pub use pmig_state::runtime::podman::container::container;
+        pub use pmig_state::runtime::podman::container::hold;
+        pub use pmig_state::runtime::podman::container::init_pid as first_process;
+        pub use pmig_state::runtime::podman::container::lacks;
+        pub use pmig_state::runtime::podman::container::ports_of_others;
+        pub use pmig_state::runtime::podman::container::remove;
+        pub use pmig_state::runtime::podman::container::resume_monitor as let_go;
+        pub use pmig_state::runtime::podman::container::set_restart;
+        pub use pmig_state::runtime::podman::container::watches;
+        pub use pmig_state::runtime::podman::container::Container;
+        pub use pmig_state::runtime::podman::container::RUNTIME_VERB;
+        pub use pmig_state::runtime::podman::runtime_override::export;
+        pub use pmig_state::runtime::podman::runtime_override::RuntimeShim as Kit;
+    }
+
+    pub mod process {
+        pub use pmig_state::host::process::cgroup_directory as directory_of_group;
+        pub use pmig_state::host::process::cgroup_of;
+        pub use pmig_state::host::process::is_pmig;
+        pub use pmig_state::host::process::own_pid_of;
+        pub use pmig_state::host::process::OwnProcess as Own;
+        pub use pmig_state::host::process::ProcessFacts;
+        pub use pmig_state::host::process::CGROUPS;
+    }
+
+    pub mod service {
+        pub use pmig_state::runtime::systemd::service::among;
+        pub use pmig_state::runtime::systemd::service::is_managed;
+        pub use pmig_state::runtime::systemd::service::left;
+        pub use pmig_state::runtime::systemd::service::main_process;
+        pub use pmig_state::runtime::systemd::service::notify;
+        pub use pmig_state::runtime::systemd::service::properties;
+        pub use pmig_state::runtime::systemd::service::stay;
+        pub use pmig_state::runtime::systemd::service::watch;
+        pub use pmig_state::runtime::systemd::service::DropIn as Settings;
+        pub use pmig_state::runtime::systemd::service::Properties;
+        pub use pmig_state::runtime::systemd::service::Service;
+        pub use pmig_state::runtime::systemd::service::ServiceDeparture as Departure;
+        pub use pmig_sys::command::run as tool;
+    }
+
+    pub mod setup {
+        pub use pmig_state::resources::netns::configuration::all;
+        pub use pmig_state::resources::netns::configuration::complete;
+        pub use pmig_state::resources::netns::configuration::give;
+        pub use pmig_state::resources::netns::configuration::is_default_route as leads_everywhere;
+        pub use pmig_state::resources::netns::configuration::of_device;
+        pub use pmig_state::resources::netns::configuration::of_tuns;
+        pub use pmig_state::resources::netns::configuration::NetnsConfig as Setup;
+    }
+
+    pub mod translation {
+        pub use pmig_state::resources::inet::conntrack::opposite;
+        pub use pmig_state::resources::inet::conntrack::plain;
+        pub use pmig_state::resources::inet::conntrack::NatMapping as Translation;
+    }
+
+    pub mod tree {
+        pub use pmig_state::host::process_tree::below;
+        pub use pmig_state::host::process_tree::first_alive;
+        pub use pmig_state::host::process_tree::is_below;
+        pub use pmig_state::host::process_tree::is_ending;
+        pub use pmig_state::host::process_tree::last_allocated_pid as last_born;
+        pub use pmig_state::host::process_tree::parent;
+        pub use pmig_state::host::process_tree::roots;
+        pub use pmig_state::host::process_tree::settled;
+        pub use pmig_state::host::process_tree::start_time;
+    }
+
+    pub mod user {
+        pub use pmig_state::authz::user::tree_of;
+        pub use pmig_state::authz::user::User;
+    }
+
+    pub mod vdso {
+        pub use pmig_state::compat::vdso::apart;
+    }
+
+    pub mod view {
+        pub use pmig_state::host::view::has_own_mount_namespace as is_apart;
+        pub use pmig_state::host::view::is_covered;
+        pub use pmig_state::host::view::on_host;
+        pub use pmig_state::host::view::own_time_namespace as own_time;
+        pub use pmig_state::host::view::Namespace;
+        pub use pmig_state::host::view::NamespaceView as View;
+        pub use pmig_state::host::view::NamespaceViewGuard as ViewGuard;
+        pub use pmig_sys::setns::aside;
+        pub use pmig_sys::setns::file;
+        pub use pmig_sys::setns::outside;
+        pub use pmig_sys::setns::within;
+    }
+}
+
+#[deprecated(since = "0.3.0", note = "run `pmigctl --json` instead")]
+pub mod image {
+    pub use pmig_state::filesync::image::AncestorDirectory as Way;
+    pub use pmig_state::filesync::image::FileAttribute;
+    pub use pmig_state::filesync::image::FileBuild;
+    pub use pmig_state::filesync::image::ManifestEntry as Offer;
+    pub use pmig_state::filesync::image::StaleCopy as Remnant;
+    pub use pmig_state::image::error::ImageError;
+    pub use pmig_state::image::file::OpenFile;
+    pub use pmig_state::image::limits::ADDRESS_END;
+    pub use pmig_state::image::limits::MAX_EPOLL_ENTRIES;
+    pub use pmig_state::image::limits::MAX_FILES;
+    pub use pmig_state::image::limits::MAX_GUARDS;
+    pub use pmig_state::image::limits::MAX_LOCKS;
+    pub use pmig_state::image::limits::MAX_PENDING;
+    pub use pmig_state::image::limits::MAX_PIPE_BYTES;
+    pub use pmig_state::image::limits::MAX_PROCESSES;
+    pub use pmig_state::image::limits::MAX_RANGES;
+    pub use pmig_state::image::limits::MAX_SEGMENTS;
+    pub use pmig_state::image::limits::MAX_TERMINALS;
+    pub use pmig_state::image::limits::MAX_TERMINAL_BYTES;
+    pub use pmig_state::image::limits::MAX_THREADS;
+    pub use pmig_state::image::limits::MAX_TIMERS;
+    pub use pmig_state::image::limits::MAX_VMAS;
+    pub use pmig_state::image::limits::MAX_WATCHES;
+    pub use pmig_state::image::process::Image;
+    pub use pmig_state::image::thread::Filter;
+    pub use pmig_state::image::thread::RegisterSet;
+    pub use pmig_state::image::thread::ThreadCredentials;
+    pub use pmig_state::image::thread::ThreadImage;
+    pub use pmig_state::image::thread::ThreadPlacement;
+    pub use pmig_state::image::tree::Tree;
+    pub use pmig_state::image::tree::Uses;
+    pub use pmig_state::image::FifoBytes;
+    pub use pmig_state::image::Mark;
+    pub use pmig_state::image::PipeBytes;
+    pub use pmig_state::image::TerminalBytes;
+    pub use pmig_state::image::Watch;
+    pub use pmig_state::memory::cow::image::in_common;
+    pub use pmig_state::resources::aio::image::AioImage;
+    pub use pmig_state::resources::apparmor::image::Labels;
+    pub use pmig_state::resources::apparmor::image::ProfileImage;
+    pub use pmig_state::resources::bpf::image::BpfImage;
+    pub use pmig_state::resources::cgroup::image::is_setting;
+    pub use pmig_state::resources::cgroup::image::is_top_cgroup_setting as is_of_root;
+    pub use pmig_state::resources::cgroup::image::CgroupImage as GroupImage;
+    pub use pmig_state::resources::cgroup::image::CgroupLocation as GroupPlace;
+    pub use pmig_state::resources::cgroup::image::CONTROLLERS;
+    pub use pmig_state::resources::cgroup::image::CREATED_XATTR as MADE;
+    pub use pmig_state::resources::fdtable::image::mm_swap_records as exchanges;
+    pub use pmig_state::resources::fdtable::image::FdTableView as Table;
+    pub use pmig_state::resources::fdtable::image::FsContext as Directories;
+    pub use pmig_state::resources::fdtable::image::Holder;
+    pub use pmig_state::resources::fdtable::image::UnsharedThread as ApartThread;
+    pub use pmig_state::resources::hugetlb::image::HugetlbImage as HugeImage;
+    pub use pmig_state::resources::inet::image::InetSocketImage as InetEnd;
+    pub use pmig_state::resources::io_uring::image::RingImage;
+    pub use pmig_state::resources::mempolicy::image::NodePolicy;
+    pub use pmig_state::resources::mempolicy::image::RangePolicy;
+    pub use pmig_state::resources::mounts::image::is_below;
+    pub use pmig_state::resources::mounts::image::is_harmless_device as is_harmless;
+    pub use pmig_state::resources::mounts::image::is_whiteout;
+    pub use pmig_state::resources::mounts::image::MountPoint;
+    pub use pmig_state::resources::mounts::image::Node;
+    pub use pmig_state::resources::mqueue::image::PosixMessage;
+    pub use pmig_state::resources::mqueue::image::PosixQueue;
+    pub use pmig_state::resources::namespaces::image::device_sysctls as device_settings;
+    pub use pmig_state::resources::namespaces::image::NamespaceImage;
+    pub use pmig_state::resources::namespaces::image::UserNamespaceImage as UsersImage;
+    pub use pmig_state::resources::namespaces::image::UtsImage as NamesImage;
+    pub use pmig_state::resources::namespaces::image::BOOT_ID_PATH as BOOT;
+    pub use pmig_state::resources::namespaces::image::IPC_SYSCTLS as IPC_SETTINGS;
+    pub use pmig_state::resources::namespaces::image::NETWORK_SYSCTLS as NETWORK_SETTINGS;
+    pub use pmig_state::resources::nested_namespaces::image::numbers as space_numbers;
+    pub use pmig_state::resources::nested_namespaces::image::SubNamespaceImage as SpaceImage;
+    pub use pmig_state::resources::netlink::image::NetlinkSocketImage as NetlinkEnd;
+    pub use pmig_state::resources::netns::image::device_name;
+    pub use pmig_state::resources::netns::image::Lifetime;
+    pub use pmig_state::resources::netns::image::NetlinkConfigImage as SetupImage;
+    pub use pmig_state::resources::netns::image::NFTABLES_MESSAGES as FILTERS;
+    pub use pmig_state::resources::netns::image::RTNETLINK_MESSAGES as SETUP;
+    pub use pmig_state::resources::packet::image::PacketSocketImage as PacketEnd;
+    pub use pmig_state::resources::sockopt::image::OptionValue;
+    pub use pmig_state::resources::sysv::image::is_attached;
+    pub use pmig_state::resources::sysv::image::Semaphores;
+    pub use pmig_state::resources::sysv::image::Sysv;
+    pub use pmig_state::resources::sysv::image::SysvMessage;
+    pub use pmig_state::resources::sysv::image::Undo;
+    pub use pmig_state::resources::tun::image::TunImage;
+    pub use pmig_state::resources::unix::image::UnixQueuedMessage as UnixWaiting;
+    pub use pmig_state::resources::unix::image::UnixSocketImage as UnixEnd;
+    pub use pmig_state::runtime::podman::image::ContainerImage;
+    pub use pmig_state::runtime::systemd::image::ServiceImage;
+
+    pub mod blocks {
+        pub use pmig_state::filesync::blocks::digest;
+        pub use pmig_state::filesync::blocks::digests;
+        pub use pmig_state::filesync::blocks::numbers;
+        pub use pmig_state::filesync::blocks::parts;
+        pub use pmig_state::filesync::blocks::read;
+        pub use pmig_state::filesync::blocks::span;
+        pub use pmig_state::filesync::blocks::BlockRequest as Want;
+        pub use pmig_state::filesync::blocks::Digests;
+    }
+
+    pub mod inet {
+        pub use pmig_state::resources::inet::image::address_of;
+        pub use pmig_state::resources::inet::image::mapped;
+        pub use pmig_state::resources::inet::image::to_wire;
+        pub use pmig_state::resources::inet::image::InetSocketImage as InetEnd;
+    }
+}
+
+#[deprecated(since = "0.3.0", note = "run `pmigctl --json` instead")]
+pub mod journal {
+    pub use pmig_agent::journal::Entry;
+    pub use pmig_agent::journal::Journal;
+    pub use pmig_agent::journal::JournalError;
+    pub use pmig_agent::journal::FILE_NAME;
+    pub use pmig_core::commit::State;
+}
+
+#[deprecated(since = "0.3.0", note = "run `pmigctl --json` instead")]
+pub mod kernel {
+    pub use pmig_sys::kernel::Device;
+    pub use pmig_sys::kernel::Kernel;
+    pub use pmig_sys::kernel::KernelError;
+    pub use pmig_sys::kernel::ModuleInfo;
+    pub use pmig_sys::kernel::PageTotals;
+    pub use pmig_sys::kernel::SessionInfo;
+
+    pub mod fake {
+        pub use pmig_sys::kernel::fake::Activity;
+        pub use pmig_sys::kernel::fake::FakeHost;
+        pub use pmig_sys::kernel::fake::FakeKernel;
+        pub use pmig_sys::kernel::fake::FakeProcess;
+    }
+
+    pub mod netlink {
+        pub use pmig_sys::kernel::netlink::Netlink;
+        pub use pmig_sys::kernel::netlink::NetlinkKernel;
+    }
+}
+
+#[deprecated(since = "0.3.0", note = "run `pmigctl --json` instead")]
+pub mod procfs {
+    pub use pmig_sys::procfs::read;
+    pub use pmig_sys::procfs::read_to_string;
+}
+
+#[deprecated(since = "0.3.0", note = "run `pmigctl --json` instead")]
+pub mod proto {
+    pub use pmig_agent::api::Event;
+    pub use pmig_agent::api::MigrateRequest;
+    pub use pmig_agent::api::Reply;
+    pub use pmig_agent::api::Request;
+    pub use pmig_core::commit::Answer;
+    pub use pmig_net::link::Link;
+    pub use pmig_net::link::LinkOptions;
+    pub use pmig_proto::listed;
+    pub use pmig_proto::printable;
+    pub use pmig_proto::read_body;
+    pub use pmig_proto::write_body;
+    pub use pmig_proto::Abort;
+    pub use pmig_proto::ActiveMigration;
+    pub use pmig_proto::Asker;
+    pub use pmig_proto::Body;
+    pub use pmig_proto::Capture;
+    pub use pmig_proto::Commit;
+    pub use pmig_proto::CopyMode;
+    pub use pmig_proto::Decision;
+    pub use pmig_proto::Failure;
+    pub use pmig_proto::FailureCode;
+    pub use pmig_proto::Frame;
+    pub use pmig_proto::FrameError;
+    pub use pmig_proto::Hello;
+    pub use pmig_proto::InDoubtMigration as DoubtfulMigration;
+    pub use pmig_proto::JournalId;
+    pub use pmig_proto::MigrateExtras as Luggage;
+    pub use pmig_proto::MigrationId;
+    pub use pmig_proto::MigrationReport;
+    pub use pmig_proto::ObstacleReport;
+    pub use pmig_proto::Obstacles;
+    pub use pmig_proto::Offer;
+    pub use pmig_proto::Owner;
+    pub use pmig_proto::PagesSent;
+    pub use pmig_proto::ParseMigrationIdError;
+    pub use pmig_proto::ParseTargetError;
+    pub use pmig_proto::PhaseTime;
+    pub use pmig_proto::Ping;
+    pub use pmig_proto::Prepare;
+    pub use pmig_proto::Prepared;
+    pub use pmig_proto::Progress;
+    pub use pmig_proto::Purpose;
+    pub use pmig_proto::Query;
+    pub use pmig_proto::Ready;
+    pub use pmig_proto::Released;
+    pub use pmig_proto::Role;
+    pub use pmig_proto::Running;
+    pub use pmig_proto::SessionReport;
+    pub use pmig_proto::Severity;
+    pub use pmig_proto::Side;
+    pub use pmig_proto::StatusReport;
+    pub use pmig_proto::StrategyName;
+    pub use pmig_proto::Supplied;
+    pub use pmig_proto::Target;
+    pub use pmig_proto::TimeReply;
+    pub use pmig_proto::TimeRequest;
+    pub use pmig_proto::Wanted;
+    pub use pmig_proto::Welcome;
+    pub use pmig_proto::VERSION;
+}
+
+#[deprecated(since = "0.3.0", note = "run `pmigctl --json` instead")]
+pub mod restore {
+    pub use pmig_state::filesync::staging::StagedFiles as Copies;
+    pub use pmig_state::filesync::stale_copies::restore::record_stale_copies as note_remnants;
+    pub use pmig_state::filesync::stale_copies::restore::stale_copies_of as remnants_of;
+    pub use pmig_state::image::capture_mode::CaptureMode as Moment;
+    pub use pmig_state::memory::precopy::receive::regions;
+    pub use pmig_state::memory::precopy::receive::PrecopiedPages as Ahead;
+    pub use pmig_state::memory::precopy::receive::PrecopyReceiver as Intake;
+    pub use pmig_state::memory::precopy::receive::Region;
+    pub use pmig_state::resources::cgroup::prepare::PreparedCgroup as PreparedGroup;
+    pub use pmig_state::resources::cgroup::restore::remove as remove_groups;
+    pub use pmig_state::resources::namespaces::prepare::HostVethMode as Plugs;
+    pub use pmig_state::resources::namespaces::prepare::PreparedNamespaces as Surroundings;
+    pub use pmig_state::restorer::check;
+    pub use pmig_state::restorer::check::available_memory;
+    pub use pmig_state::restorer::check_again;
+    pub use pmig_state::restorer::check_mounts;
+    pub use pmig_state::restorer::clean_up;
+    pub use pmig_state::restorer::container_namespaces as surroundings_of_container;
+    pub use pmig_state::restorer::error::VesselError;
+    pub use pmig_state::restorer::outline::RestorePlan as Outline;
+    pub use pmig_state::restorer::refresh_mounts;
+    pub use pmig_state::restorer::spawn_options::PidNamespaceMode as PidPlace;
+    pub use pmig_state::restorer::spawn_options::SpawnOptions;
+    pub use pmig_state::restorer::surroundings;
+    pub use pmig_state::restorer::tree_restorer::TreeRestorer as Fleet;
+    pub use pmig_state::restorer::unconnectable_unix_sockets as one_sided;
+    pub use pmig_state::restorer::undo_log::HostVeth as Plug;
+    pub use pmig_state::restorer::undo_log::UndoLog as Ledger;
+    pub use pmig_state::restorer::Finding;
+    pub use pmig_state::runtime::podman::created_container::clean_up as clean_up_containers;
+    pub use pmig_state::runtime::podman::created_container::CreatedContainer as Hull;
+    pub use pmig_state::runtime::systemd::restore::clean_up as clean_up_services;
+    pub use pmig_state::runtime::systemd::restore::directories as directories_of_service;
+    pub use pmig_state::runtime::systemd::restore::StandbyService as Standby;
+}
+
+#[deprecated(since = "0.3.0", note = "run `pmigctl --json` instead")]
+pub mod strategy {
+    pub use pmig_state::memory::strategy::choose;
+    pub use pmig_state::memory::strategy::streams;
+    pub use pmig_state::memory::strategy::Strategy;
+    pub use pmig_state::memory::strategy::FLUSH;
+    pub use pmig_state::memory::strategy::HYBRID;
+    pub use pmig_state::memory::strategy::MAX_STREAMS;
+    pub use pmig_state::memory::strategy::POST_COPY;
+    pub use pmig_state::memory::strategy::PRECOPY_THRESHOLD as WORTHWHILE;
+    pub use pmig_state::memory::strategy::PRE_COPY;
+    pub use pmig_state::memory::strategy::STOP_AND_COPY;
+}
+
+#[deprecated(since = "0.3.0", note = "run `pmigctl --json` instead")]
+pub mod supply {
+    pub use pmig_state::memory::digests::skip_unchanged_pages as leave_out_known;
+    pub use pmig_state::memory::digests::DigestTotals as Known;
+    pub use pmig_state::memory::page_cache::DepartingProcesses as Parting;
+    pub use pmig_state::memory::page_cache::PageCache as Visits;
+    pub use pmig_state::memory::page_store::PageStore as Shelf;
+    pub use pmig_state::memory::postcopy::missing_pages::MissingPages as Lack;
+    pub use pmig_state::memory::postcopy::page_map::MissingRanges as Pieces;
+    pub use pmig_state::memory::postcopy::request::ProcessMemory as Memory;
+    pub use pmig_state::memory::postcopy::server::PageServer as Server;
+    pub use pmig_state::memory::postcopy::supplier::PostcopyReceiver as Supplier;
+    pub use pmig_state::memory::postcopy::supplier::POSTCOPY_CONNECTIONS as LINES;
+}
+
+#[deprecated(since = "0.3.0", note = "run `pmigctl --json` instead")]
+pub mod sys {
+
+    pub mod attribute {
+        pub use pmig_sys::xattr::names;
+        pub use pmig_sys::xattr::set;
+        pub use pmig_sys::xattr::value;
+    }
+
+    pub mod bpf {
+        pub use pmig_sys::bpf::device_filters;
+        pub use pmig_sys::bpf::freeze;
+        pub use pmig_sys::bpf::look;
+        pub use pmig_sys::bpf::open;
+        pub use pmig_sys::bpf::read;
+        pub use pmig_sys::bpf::write;
+        pub use pmig_sys::bpf::MAP_CREATE;
+        pub use pmig_sys::bpf::MAP_GET_FD_BY_ID;
+    }
+
+    pub mod file {
+        pub use pmig_sys::file::add_seals;
+        pub use pmig_sys::file::epoll_polling;
+        pub use pmig_sys::file::fanotify_mark;
+        pub use pmig_sys::file::has_hung_up;
+        pub use pmig_sys::file::inotify_set_next;
+        pub use pmig_sys::file::inotify_watch;
+        pub use pmig_sys::file::is_busy;
+        pub use pmig_sys::file::may_be_shared;
+        pub use pmig_sys::file::mount_flags;
+        pub use pmig_sys::file::open_by_handle;
+        pub use pmig_sys::file::owner;
+        pub use pmig_sys::file::pipe;
+        pub use pmig_sys::file::pipe_queued_bytes as pipe_waiting;
+        pub use pmig_sys::file::pipe_size;
+        pub use pmig_sys::file::read;
+        pub use pmig_sys::file::seals;
+        pub use pmig_sys::file::seek_content;
+        pub use pmig_sys::file::set_pipe_size;
+        pub use pmig_sys::file::settle_timer;
+        pub use pmig_sys::file::status_at;
+        pub use pmig_sys::file::status_of;
+        pub use pmig_sys::file::status_of_path;
+        pub use pmig_sys::file::sync;
+        pub use pmig_sys::file::tee;
+        pub use pmig_sys::file::unlink_at;
+        pub use pmig_sys::file::FileOwner;
+        pub use pmig_sys::file::MountFlags;
+        pub use pmig_sys::file::SigioTarget as Signalled;
+        pub use pmig_sys::file::Status;
+        pub use pmig_sys::file::RIGHTS;
+        pub use pmig_sys::file::STATX_FLAGS;
+        pub use pmig_sys::file::STATX_MASK;
+        pub use pmig_sys::file::STATX_SIZE;
+    }
+
+    pub mod memory {
+        pub use pmig_sys::memory::memfd;
+        pub use pmig_sys::memory::wait;
+        pub use pmig_sys::memory::wake;
+        pub use pmig_sys::memory::Mapping;
+        pub use pmig_sys::memory::ReclaimableMemory as SpareMemory;
+        pub use pmig_sys::memory::SharedMemory;
+    }
+
+    pub mod mount {
+        pub use pmig_sys::mount::attach;
+        pub use pmig_sys::mount::copy;
+        pub use pmig_sys::mount::processes;
+        pub use pmig_sys::mount::set_attributes;
+        pub use pmig_sys::mount::FileSystem;
+    }
+
+    pub mod mqueue {
+        pub use pmig_sys::mqueue::inode;
+        pub use pmig_sys::mqueue::send;
+        pub use pmig_sys::mqueue::unlink;
+    }
+
+    pub mod namespace {
+        pub use pmig_sys::namespace::owner;
+        pub use pmig_sys::namespace::users;
+    }
+
+    pub mod net {
+        pub use pmig_sys::net::bind;
+        pub use pmig_sys::net::connect;
+        pub use pmig_sys::net::filter;
+        pub use pmig_sys::net::name;
+        pub use pmig_sys::net::option;
+        pub use pmig_sys::net::set_option;
+        pub use pmig_sys::net::socket;
+    }
+
+    pub mod pagemap {
+        pub use pmig_sys::pagemap::scan;
+        pub use pmig_sys::pagemap::Region;
+        pub use pmig_sys::pagemap::ScanFilter as Wanted;
+        pub use pmig_sys::pagemap::FILE;
+        pub use pmig_sys::pagemap::GUARD;
+        pub use pmig_sys::pagemap::OWN;
+        pub use pmig_sys::pagemap::PRESENT;
+        pub use pmig_sys::pagemap::SOFT_DIRTY;
+        pub use pmig_sys::pagemap::SWAPPED;
+        pub use pmig_sys::pagemap::WATCHED;
+        pub use pmig_sys::pagemap::WRITTEN;
+        pub use pmig_sys::pagemap::ZERO;
+    }
+
+    pub mod process {
+        pub use pmig_sys::process::copy_descriptor;
+        pub use pmig_sys::process::cpus;
+        pub use pmig_sys::process::deadline;
+        pub use pmig_sys::process::enabled_xsave_components as state_components;
+        pub use pmig_sys::process::epoll_watches;
+        pub use pmig_sys::process::has_cpuid_faulting as can_forbid_cpuid;
+        pub use pmig_sys::process::io_priority;
+        pub use pmig_sys::process::limit;
+        pub use pmig_sys::process::own_capabilities;
+        pub use pmig_sys::process::own_descriptor;
+        pub use pmig_sys::process::pidfd_getfd;
+        pub use pmig_sys::process::pidfd_info;
+        pub use pmig_sys::process::pidfd_open;
+        pub use pmig_sys::process::pidfd_send_signal;
+        pub use pmig_sys::process::pidfd_wait;
+        pub use pmig_sys::process::possible_cpus;
+        pub use pmig_sys::process::set_cpus;
+        pub use pmig_sys::process::set_io_priority;
+        pub use pmig_sys::process::set_limit;
+        pub use pmig_sys::process::set_scheduling;
+        pub use pmig_sys::process::set_thread_groups;
+        pub use pmig_sys::process::speculation;
+        pub use pmig_sys::process::thread_open;
+        pub use pmig_sys::process::PidfdInfo;
+        pub use pmig_sys::process::Scheduling;
+    }
+
+    pub mod sysv {
+        pub use pmig_sys::sysv::has_key;
+        pub use pmig_sys::sysv::is_taken;
+        pub use pmig_sys::sysv::message;
+        pub use pmig_sys::sysv::queue;
+        pub use pmig_sys::sysv::remove;
+        pub use pmig_sys::sysv::segment;
+        pub use pmig_sys::sysv::semaphores;
+        pub use pmig_sys::sysv::set;
+        pub use pmig_sys::sysv::Kind;
+        pub use pmig_sys::sysv::Permissions;
+        pub use pmig_sys::sysv::Queue;
+        pub use pmig_sys::sysv::Segment;
+        pub use pmig_sys::sysv::Semaphore;
+        pub use pmig_sys::sysv::Set;
+    }
+
+    pub mod tun {
+        pub use pmig_sys::tun::buffer;
+        pub use pmig_sys::tun::device;
+        pub use pmig_sys::tun::has_filter;
+        pub use pmig_sys::tun::make;
+        pub use pmig_sys::tun::network;
+    }
+
+    pub mod userfaultfd {
+        pub use pmig_sys::userfaultfd::copy;
+        pub use pmig_sys::userfaultfd::device;
+        pub use pmig_sys::userfaultfd::events;
+        pub use pmig_sys::userfaultfd::init_postcopy as begin_supplying;
+        pub use pmig_sys::userfaultfd::init_write_tracking as begin_watching;
+        pub use pmig_sys::userfaultfd::is_orphan;
+        pub use pmig_sys::userfaultfd::supply;
+        pub use pmig_sys::userfaultfd::wake;
+        pub use pmig_sys::userfaultfd::watch;
+        pub use pmig_sys::userfaultfd::zero;
+        pub use pmig_sys::userfaultfd::Event;
+    }
+}
+
+#[deprecated(since = "0.3.0", note = "run `pmigctl --json` instead")]
+pub mod transport {
+    pub use pmig_net::transport::address::ParsePeerError;
+    pub use pmig_net::transport::address::PeerAddress;
+    pub use pmig_net::transport::compression::compression_pays as packing_pays;
+    pub use pmig_net::transport::compression::unpack;
+    pub use pmig_net::transport::compression::Compressor as Packer;
+    pub use pmig_net::transport::listen_gate::ClusterListener as Gate;
+    pub use pmig_net::transport::memory::MemoryListener;
+    pub use pmig_net::transport::memory::MemoryTransport;
+    pub use pmig_net::transport::memory::Network;
+    pub use pmig_net::transport::ssh::Ssh;
+    pub use pmig_net::transport::ssh::SshTransport;
+    pub use pmig_net::transport::tcp::TcpPort;
+    pub use pmig_net::transport::tcp::TcpTransport;
+    pub use pmig_net::transport::tls::TlsTransport;
+    pub use pmig_net::transport::Caller;
+    pub use pmig_net::transport::ConnectError;
+    pub use pmig_net::transport::Connection;
+    pub use pmig_net::transport::Listener;
+    pub use pmig_net::transport::Transport;
+}
+
+#[deprecated(since = "0.3.0", note = "run `pmigctl --json` instead")]
+pub mod trust {
+    pub use pmig_net::trust::authority::Authority;
+    pub use pmig_net::trust::authority::Member;
+    pub use pmig_net::trust::invitation::Invitation;
+    pub use pmig_net::trust::join::join;
+    pub use pmig_net::trust::join::renew;
+    pub use pmig_net::trust::join::JoinReply;
+    pub use pmig_net::trust::join::JoinRequest;
+    pub use pmig_net::trust::Trust;
+    pub use pmig_net::trust::TrustError;
+    pub use pmig_net::trust::DEFAULT_DIRECTORY;
+}

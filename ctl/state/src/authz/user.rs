@@ -1,0 +1,158 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Unprivileged users and what they may migrate: processes that are entirely theirs on both hosts, and that need no
+//! root privileges.
+
+use crate::authz::privileges;
+use crate::host::found::Found;
+use crate::image::tree::Tree;
+use nix::unistd;
+use pmig_core::obstacle::selection;
+use pmig_proto::Failure;
+use pmig_proto::FailureCode;
+use pmig_proto::ObstacleReport;
+use pmig_sys::command;
+use pmig_sys::process;
+use pmig_sys::setns;
+use pmig_wire::copy::Access;
+use pmig_wire::file::open;
+use serde::Deserialize;
+use serde::Serialize;
+use std::fs;
+use std::io;
+use std::os::unix::fs::MetadataExt;
+
+/// A user of a host.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct User {
+    /// The login name.
+    pub name: String,
+    /// UID.
+    pub uid: u32,
+    /// All GIDs of the user, the primary group first.
+    pub groups: Vec<u32>,
+}
+
+impl User {
+    /// Looks up a user by UID.
+    pub fn with_uid(uid: u32) -> io::Result<Self> {
+        // The sign keeps id(1) from treating it as a name.
+        let uid = format!("+{uid}");
+        Self::named(command::run(&["id", "-un", "--", &uid])?.trim())
+    }
+
+    /// Looks up a user by name.
+    pub fn named(name: &str) -> io::Result<Self> {
+        let ask = |what: &str| command::run(&["id", what, "--", name]);
+        let invalid = |_| {
+            io::Error::new(
+                io::ErrorKind::InvalidData,
+                "cannot parse the output of id(1)",
+            )
+        };
+        // id(1) would also accept a UID as the name.
+        if ask("-un")?.trim() != name {
+            return Err(io::ErrorKind::NotFound.into());
+        }
+        let groups = ask("-G")?;
+        let groups = groups.split_ascii_whitespace().map(str::parse);
+        Ok(Self {
+            name: name.to_owned(),
+            uid: ask("-u")?.trim().parse().map_err(invalid)?,
+            groups: groups.collect::<Result<_, _>>().map_err(invalid)?,
+        })
+    }
+
+    /// Returns whether the user owns `/proc/PID`. The kernel shows a non-dumpable process as owned by root.
+    pub fn has(&self, pid: u32) -> bool {
+        fs::metadata(format!("/proc/{pid}")).is_ok_and(|status| status.uid() == self.uid)
+    }
+
+    /// Runs `work` in a thread with this user's fsuid, fsgid and supplementary groups.
+    pub fn act<T: Send>(&self, work: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
+        setns::aside(|| {
+            process::set_thread_groups(&self.groups)?;
+            let group = self.groups.first().ok_or(io::ErrorKind::InvalidData)?;
+            unistd::setfsgid((*group).into());
+            unistd::setfsuid(self.uid.into());
+            // setfsuid(2) reports no errors, only the previous value, so call it again to verify.
+            if unistd::setfsuid(self.uid.into()).as_raw() != self.uid {
+                return Err(io::ErrorKind::PermissionDenied.into());
+            }
+            work()
+        })
+    }
+
+    /// Returns whether the user could create an object with this owner and group.
+    pub(crate) fn is(&self, uid: impl Into<u32>, gid: impl Into<u32>) -> bool {
+        uid.into() == self.uid && self.groups.contains(&gid.into())
+    }
+
+    /// Returns the obstacles to migrating these local processes on behalf of this user.
+    pub fn judge(&self, records: &[u8]) -> Result<Vec<ObstacleReport>, Failure> {
+        let tree = tree_of(records)?;
+        let files = tree.access.iter().filter(|one| !self.may_open(&tree, one));
+        let files = files.filter_map(|one| Some(tree.file(one.file.get())?.display()));
+        let violating = privileges::violations(self, &tree).into_iter().chain(files);
+        let found = violating.map(|object| Found::new(&selection::NOT_OWN, object).report());
+        Ok(found.collect())
+    }
+
+    /// Returns the permission bits of `mode` that apply to the user: 4 read, 2 write, 1 execute or search.
+    fn rights(&self, mode: u32, uid: u32, gid: u32) -> u32 {
+        let shift = match uid == self.uid {
+            true => 6,
+            false if self.groups.contains(&gid) => 3,
+            false => 0,
+        };
+        mode >> shift & 7
+    }
+
+    /// Returns whether the user could have opened a file, as opposed to only inheriting it.
+    fn may_open(&self, tree: &Tree, one: &Access) -> bool {
+        let Some(of) = tree.file(one.file.get()) else {
+            return false;
+        };
+        let rights = self.rights(one.mode.get(), one.uid.get(), one.gid.get());
+        // A running executable or a working directory need not be readable.
+        (!of.has(open::WRITE) || rights & 2 != 0) && (!of.has(open::READ) || rights & 5 != 0)
+    }
+}
+
+/// Decodes a record stream into a process tree.
+pub fn tree_of(records: &[u8]) -> Result<Tree, Failure> {
+    let tree = Tree::from_records(records);
+    tree.map_err(|error| Failure::new(FailureCode::ProtocolError, error.to_string()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn user() -> User {
+        User {
+            name: "alice".to_owned(),
+            uid: 1500,
+            groups: vec![1500, 2000],
+        }
+    }
+
+    #[test]
+    fn the_first_matching_permission_class_applies() {
+        let user = user();
+        assert_eq!(user.rights(0o641, 1500, 2000), 6);
+        assert_eq!(user.rights(0o641, 0, 2000), 4);
+        assert_eq!(user.rights(0o641, 0, 0), 1);
+    }
+
+    #[test]
+    fn users_are_known_by_name_only() {
+        let root = User::named("root").expect("root");
+        assert_eq!(
+            (root.uid, User::with_uid(0).expect("root")),
+            (0, root.clone())
+        );
+        for invalid in ["0", "+0", "--help", "", "no such user"] {
+            assert!(User::named(invalid).is_err(), "{invalid}");
+        }
+    }
+}

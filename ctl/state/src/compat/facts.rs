@@ -1,0 +1,339 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Collects the facts about a host that agents exchange to check compatibility.
+
+use crate::compat::cpu::CpuFacts;
+use crate::compat::elf;
+use crate::compat::limits::HostLimits;
+use nix::time::clock_gettime;
+use nix::time::ClockId;
+use pmig_sys::kernel::ModuleInfo;
+use pmig_sys::procfs;
+use pmig_wire::process::Namespaces;
+use serde::Deserialize;
+use serde::Serialize;
+use sha2::Digest;
+use sha2::Sha256;
+use std::fs;
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::sync::OnceLock;
+
+/// A failure to collect or decode host facts.
+#[derive(Debug, thiserror::Error)]
+pub enum HostError {
+    /// A file cannot be read.
+    #[error("cannot read {path}: {source}")]
+    Read {
+        /// The file.
+        path: String,
+        /// The cause.
+        source: io::Error,
+    },
+    /// A file lacks expected content.
+    #[error("{path} has no {what}")]
+    Format {
+        /// The file.
+        path: String,
+        /// What is missing.
+        what: &'static str,
+    },
+    /// A peer's facts cannot be decoded.
+    #[error("malformed host facts: {0}")]
+    Encoding(serde_json::Error),
+    /// A system call failed.
+    #[error("{call}: {source}")]
+    Call {
+        /// The system call.
+        call: &'static str,
+        /// The cause.
+        source: nix::Error,
+    },
+}
+
+/// A snapshot of a host's clocks, in nanoseconds.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HostClocks {
+    /// `CLOCK_REALTIME`
+    pub realtime: i64,
+    /// `CLOCK_MONOTONIC`
+    pub monotonic: i64,
+    /// `CLOCK_BOOTTIME`
+    pub boottime: i64,
+}
+
+impl HostClocks {
+    /// Reads the clocks.
+    pub fn now() -> Result<Self, HostError> {
+        let read = |clock| {
+            clock_gettime(clock)
+                .map(|time| {
+                    time.tv_sec()
+                        .saturating_mul(1_000_000_000)
+                        .saturating_add(time.tv_nsec())
+                })
+                .map_err(|source| HostError::Call {
+                    call: "clock_gettime",
+                    source,
+                })
+        };
+        Ok(Self {
+            realtime: read(ClockId::CLOCK_REALTIME)?,
+            monotonic: read(ClockId::CLOCK_MONOTONIC)?,
+            boottime: read(ClockId::CLOCK_BOOTTIME)?,
+        })
+    }
+}
+
+/// Inode numbers of the host's namespaces, which are taken to be those of pmigctl. 0 if the kernel lacks the namespace
+/// type.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(missing_docs, reason = "named as in /proc/PID/ns")]
+pub struct HostNamespaces {
+    pub mnt: u32,
+    pub uts: u32,
+    pub ipc: u32,
+    pub net: u32,
+    pub pid: u32,
+    pub user: u32,
+    pub cgroup: u32,
+    pub time: u32,
+}
+
+impl HostNamespaces {
+    /// Returns the namespaces of this process. They never change, although its threads may enter others temporarily.
+    pub fn own() -> Self {
+        static OWN: OnceLock<HostNamespaces> = OnceLock::new();
+        *OWN.get_or_init(Self::read)
+    }
+
+    fn read() -> Self {
+        let read = |name: &str| {
+            fs::metadata(Path::new("/proc/self/ns").join(name))
+                .ok()
+                .and_then(|metadata| u32::try_from(metadata.ino()).ok())
+                .unwrap_or(0)
+        };
+        Self {
+            mnt: read("mnt"),
+            uts: read("uts"),
+            ipc: read("ipc"),
+            net: read("net"),
+            pid: read("pid"),
+            user: read("user"),
+            cgroup: read("cgroup"),
+            time: read("time"),
+        }
+    }
+}
+
+impl From<HostNamespaces> for Namespaces {
+    fn from(own: HostNamespaces) -> Self {
+        Namespaces {
+            mnt: own.mnt.into(),
+            uts: own.uts.into(),
+            ipc: own.ipc.into(),
+            net: own.net.into(),
+            pid: own.pid.into(),
+            pid_for_children: own.pid.into(),
+            user: own.user.into(),
+            cgroup: own.cgroup.into(),
+            time: own.time.into(),
+            time_for_children: own.time.into(),
+            last_pid: 0.into(),
+        }
+    }
+}
+
+/// The facts that decide whether two hosts are compatible. Agents exchange them first, as JSON, so that agents of
+/// different versions can still report why they are incompatible.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct HostFacts {
+    /// Hostname.
+    pub hostname: String,
+    /// As `uname -r`.
+    pub release: String,
+    /// Build ID of the kernel, in hexadecimal.
+    pub build_id: String,
+    /// SHA-256 of the vDSO, in hexadecimal; empty without a vDSO.
+    pub vdso: String,
+    /// SHA-256 of the vDSO without its notes, which name the release and the build (arch/x86/entry/vdso/common/note.S).
+    /// Empty if unknown.
+    pub vdso_code: String,
+    /// Page size in bytes.
+    pub page_size: u64,
+    /// [`pmig_wire::ABI_VERSION`] of pmigctl.
+    pub abi: u32,
+    /// Version of the module; empty while it is not loaded.
+    pub module_version: String,
+    /// Kernel release that the module was built for; empty while it is not loaded.
+    pub module_release: String,
+    /// One bit for each kind of restart block that the module has probed.
+    pub harvested: u32,
+    /// The CPU.
+    pub cpu: CpuFacts,
+    /// Changes with every boot.
+    pub boot_id: String,
+    /// The clocks when the facts were collected.
+    pub clocks: HostClocks,
+    /// The host's namespaces.
+    pub namespaces: HostNamespaces,
+    /// Limits that apply to every process.
+    pub limits: HostLimits,
+}
+
+impl HostFacts {
+    /// Collects the facts about this host, and about its module if it is loaded.
+    pub fn collect(module: Option<&ModuleInfo>) -> Result<Self, HostError> {
+        Ok(Self {
+            hostname: read("/proc/sys/kernel/hostname")?,
+            module_version: module
+                .map(|module| module.version.clone())
+                .unwrap_or_default(),
+            module_release: module
+                .map(|module| module.release.clone())
+                .unwrap_or_default(),
+            harvested: module.map_or(0, |module| module.harvested),
+            clocks: HostClocks::now()?,
+            limits: HostLimits::read(),
+            ..Self::lasting()?.clone()
+        })
+    }
+
+    /// Returns the facts that cannot change while this program runs. They are collected once.
+    pub fn lasting() -> Result<&'static Self, HostError> {
+        static LASTING: OnceLock<HostFacts> = OnceLock::new();
+        if let Some(known) = LASTING.get() {
+            return Ok(known);
+        }
+        let vdso = vdso()?;
+        let digest = |bytes: &[u8]| hex(&Sha256::digest(bytes));
+        let found = Self {
+            release: read("/proc/sys/kernel/osrelease")?,
+            build_id: build_id()?,
+            vdso: vdso.as_deref().map(digest).unwrap_or_default(),
+            vdso_code: vdso
+                .and_then(|bytes| elf::without_notes(&bytes))
+                .map_or_else(String::new, |bytes| digest(&bytes)),
+            page_size: page_size()?,
+            abi: pmig_wire::ABI_VERSION,
+            cpu: CpuFacts::read(&read("/proc/cpuinfo")?),
+            boot_id: read("/proc/sys/kernel/random/boot_id")?,
+            namespaces: HostNamespaces::own(),
+            ..Self::default()
+        };
+        Ok(LASTING.get_or_init(|| found))
+    }
+
+    /// Encodes the facts for a peer.
+    pub fn to_bytes(&self) -> Result<Vec<u8>, HostError> {
+        serde_json::to_vec(self).map_err(HostError::Encoding)
+    }
+
+    /// Decodes a peer's facts. Unknown fields are skipped; missing fields are empty and so differ from those of any
+    /// real host.
+    pub fn from_bytes(bytes: &[u8]) -> Result<Self, HostError> {
+        serde_json::from_slice(bytes).map_err(HostError::Encoding)
+    }
+}
+
+/// Reads a small text file and trims trailing whitespace.
+pub(crate) fn read(path: &str) -> Result<String, HostError> {
+    procfs::read_to_string(path)
+        .map(|text| text.trim_end().to_owned())
+        .map_err(|source| HostError::Read {
+            path: path.to_owned(),
+            source,
+        })
+}
+
+fn page_size() -> Result<u64, HostError> {
+    match nix::unistd::sysconf(nix::unistd::SysconfVar::PAGE_SIZE) {
+        Ok(Some(size)) => Ok(u64::try_from(size).unwrap_or(0)),
+        Ok(None) => Ok(0),
+        Err(source) => Err(HostError::Call {
+            call: "sysconf",
+            source,
+        }),
+    }
+}
+
+const NOTES: &str = "/sys/kernel/notes";
+
+fn build_id() -> Result<String, HostError> {
+    let notes = procfs::read(NOTES).map_err(|source| HostError::Read {
+        path: NOTES.to_owned(),
+        source,
+    })?;
+    elf::build_id(&notes, 4)
+        .map(|id| hex(&id))
+        .ok_or(HostError::Format {
+            path: NOTES.to_owned(),
+            what: "build id",
+        })
+}
+
+fn vdso() -> Result<Option<Vec<u8>>, HostError> {
+    let maps = read("/proc/self/maps")?;
+    let Some((start, end)) = vdso_range(&maps) else {
+        return Ok(None);
+    };
+    let path = "/proc/self/mem";
+    let error = |source| HostError::Read {
+        path: path.to_owned(),
+        source,
+    };
+    let mut bytes = vec![0; usize::try_from(end - start).unwrap_or(0)];
+    File::open(path)
+        .and_then(|file| file.read_exact_at(&mut bytes, start))
+        .map_err(error)?;
+    Ok(Some(bytes))
+}
+
+fn vdso_range(maps: &str) -> Option<(u64, u64)> {
+    let line = maps.lines().find(|line| line.ends_with("[vdso]"))?;
+    let (start, end) = line.split_ascii_whitespace().next()?.split_once('-')?;
+    let parse = |text| u64::from_str_radix(text, 16).ok();
+    let (start, end) = (parse(start)?, parse(end)?);
+    // The limit is far above the size of any vDSO.
+    (start < end && end - start <= 1 << 20).then_some((start, end))
+}
+
+fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn this_host_has_facts() {
+        let facts = HostFacts::collect(None).expect("a Linux host");
+        assert_eq!(facts.page_size, 4096);
+        assert!(!facts.release.is_empty());
+        assert!(facts.cpu.features.contains("sse2"));
+        assert!(facts.clocks.boottime >= facts.clocks.monotonic);
+        let bytes = facts.to_bytes().expect("serializable");
+        assert_eq!(HostFacts::from_bytes(&bytes).expect("the same"), facts);
+    }
+
+    #[test]
+    fn facts_of_other_versions_are_read() {
+        let facts = HostFacts::from_bytes(br#"{"release": "7.3.4", "from_the_future": [1]}"#)
+            .expect("readable");
+        assert_eq!(facts.release, "7.3.4");
+        assert_eq!(facts.abi, 0);
+        assert!(HostFacts::from_bytes(b"{").is_err());
+    }
+
+    #[test]
+    fn vdso_range_is_parsed() {
+        let maps = "400000-401000 r-xp 0 00:00 0\n7ffff7fc1000-7ffff7fc3000 r-xp 00000000 00:00 0                          [vdso]\n";
+        assert_eq!(vdso_range(maps), Some((0x7fff_f7fc_1000, 0x7fff_f7fc_3000)));
+        assert_eq!(vdso_range("400000-401000 r-xp 0 00:00 0\n"), None);
+    }
+}

@@ -1,0 +1,10 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Whether processes of one host can run on another: kernel, CPU, vdso, limits and program builds.
+
+pub mod compare;
+pub mod cpu;
+pub mod cpu_use;
+pub mod elf;
+pub mod facts;
+pub mod limits;
+pub mod vdso;

@@ -1,0 +1,101 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Checks that the vDSO and vvar mappings of a process are intact: the kernel can only map them as a whole.
+
+use pmig_sys::procfs;
+use pmig_wire::mm::vma;
+use pmig_wire::mm::Vma;
+use pmig_wire::process::Process;
+use pmig_wire::record::Kind;
+use pmig_wire::record::Reader;
+use std::sync::OnceLock;
+
+/// Offset from the first mapping, and length, of each mapping.
+type Layout = Vec<(u64, u64)>;
+
+fn layout(parts: &[(u64, u64)]) -> Layout {
+    let first = parts.first().map_or(0, |part| part.0);
+    let relative = |(start, end): &(u64, u64)| (start - first, end - start);
+    parts.iter().map(relative).collect()
+}
+
+/// Returns the kernel's layout, as seen in this process.
+fn own() -> &'static Layout {
+    static OWN: OnceLock<Layout> = OnceLock::new();
+    OWN.get_or_init(read_own)
+}
+
+fn read_own() -> Layout {
+    let text = procfs::read_to_string("/proc/self/maps").unwrap_or_default();
+    let parse = |line: &str| {
+        let is_part = ["[vvar]", "[vvar_vclock]", "[vdso]"]
+            .iter()
+            .any(|name| line.ends_with(name));
+        let (start, end) = line.split_ascii_whitespace().next()?.split_once('-')?;
+        let number = |text| u64::from_str_radix(text, 16).ok();
+        Some((number(start)?, number(end)?)).filter(|_| is_part)
+    };
+    layout(&text.lines().filter_map(parse).collect::<Vec<_>>())
+}
+
+/// Returns the host PIDs of the processes in a record stream whose vDSO was partly moved or unmapped.
+pub fn apart(records: &[u8]) -> Vec<u32> {
+    let whole = own();
+    let mut all: Vec<(u32, Vec<(u64, u64)>)> = Vec::new();
+    for record in Reader::new(records).map_while(Result::ok) {
+        match record.kind {
+            Kind::Process => {
+                let pid = record.parse::<Process>();
+                all.push((pid.map_or(0, |(one, _)| one.host_pid.get()), Vec::new()));
+            }
+            Kind::Vma => {
+                let Ok((one, _)) = record.parse::<Vma>() else {
+                    continue;
+                };
+                if let Some((_, parts)) = all.last_mut() {
+                    let (start, end) = (one.start.get(), one.end.get());
+                    if one.flags.get() & vma::SPECIAL != 0 && start < end {
+                        parts.push((start, end));
+                    }
+                }
+            }
+            _ => {}
+        }
+    }
+    all.retain_mut(|(_, parts)| {
+        parts.sort_unstable();
+        !parts.is_empty() && layout(parts) != *whole
+    });
+    all.into_iter().map(|(pid, _)| pid).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::image::process::Image;
+    use crate::image::tree::Tree;
+    use zerocopy::FromZeros;
+
+    fn with_parts(parts: &[(u64, u64)]) -> Vec<u8> {
+        let mut image = Image::empty(5);
+        image.process.host_pid.set(5);
+        for (start, length) in parts {
+            let mut one = Vma::new_zeroed();
+            one.start.set(0x7000_0000 + start);
+            one.end.set(0x7000_0000 + start + length);
+            one.flags.set(vma::READ | vma::SPECIAL);
+            image.vmas.push(one);
+        }
+        Tree::from(image).to_records()
+    }
+
+    #[test]
+    fn only_an_intact_vdso_is_accepted() {
+        let whole = own();
+        assert_eq!(apart(&with_parts(whole)), [0; 0]);
+        assert_eq!(apart(&with_parts(&[])), [0; 0]);
+        assert_eq!(apart(&with_parts(&whole[1..])), [5]);
+        let mut moved = whole.clone();
+        moved[1].0 += 0x10_0000;
+        assert_eq!(apart(&with_parts(&moved)), [5]);
+    }
+}

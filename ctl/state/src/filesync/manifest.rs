@@ -1,0 +1,203 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Builds the file manifest: the files offered to a destination that may lack them or have an older version.
+
+use crate::capture::error::io;
+use crate::capture::error::CaptureError;
+use crate::filesync::image::ancestor_directories;
+use crate::filesync::image::AncestorDirectory;
+use crate::image::capture_mode::CaptureMode;
+use crate::image::file::OpenFile;
+use crate::image::tree::Tree;
+use crate::resources::files;
+use crate::resources::files::build_ids;
+use nix::sys::statfs;
+use pmig_proto::CopyMode;
+use pmig_sys::file;
+use pmig_sys::file::Status;
+use pmig_sys::procfs::names;
+use pmig_wire::contents::Contents;
+use pmig_wire::contents::CONTENTS_OFFERED;
+use pmig_wire::contents::CONTENTS_REPLACES;
+use pmig_wire::contents::CONTENTS_UNTRACED;
+use pmig_wire::contents::CONTENTS_YIELDS;
+use pmig_wire::copy::Directory;
+use pmig_wire::file::open;
+use std::collections::BTreeMap;
+use std::collections::HashMap;
+use std::collections::HashSet;
+use std::ffi::CString;
+use zerocopy::FromZeros;
+
+/// `statfs(2)` magic numbers of file systems that other hosts may have mounted too. A file missing there is a mistake
+/// that a copy would only hide. NFS, SMB and CIFS, 9P, FUSE (and so virtiofs), Ceph, AFS, Lustre, GFS2, OCFS2, GPFS,
+/// Coda.
+const SHARED: [u64; 14] = [
+    0x6969,
+    0x517b,
+    0xfe53_4d42,
+    0xff53_4d42,
+    0x0102_1997,
+    0x6573_5546,
+    0x00c3_6400,
+    0x5346_414f,
+    0x0bd0_0bd0,
+    0x0116_1970,
+    0x7461_636f,
+    0x4750_4653,
+    0x7375_7245,
+    0x6b41_4653,
+];
+
+/// `TMPFS_MAGIC`. Only the first write to a mapped page updates the timestamps: tmpfs has no writeback that would
+/// write-protect the page again (`fault_dirty_shared_page()`, mm/memory.c).
+const TMPFS: u64 = 0x0102_1994;
+/// `HUGETLBFS_MAGIC`. Writes to mapped huge pages never update the timestamps.
+const HUGETLBFS: u64 = 0x9584_58f6;
+
+/// `statx` attributes that a copy would lose: immutable, append-only, encrypted, verity.
+const SPECIAL: u64 = (libc::STATX_ATTR_IMMUTABLE
+    | libc::STATX_ATTR_APPEND
+    | libc::STATX_ATTR_ENCRYPTED
+    | libc::STATX_ATTR_VERITY) as u64;
+
+/// Offers all regular files that are used under one path and are not on a shared file system. Files with a write lease
+/// are skipped, because reading them would break it.
+pub(crate) fn describe(
+    tree: &mut Tree,
+    mode: CopyMode,
+    moment: CaptureMode,
+) -> Result<(), CaptureError> {
+    let (mut offered, mut directories) = (Vec::new(), BTreeMap::new());
+    let known = tree.remnants.iter().map(|one| one.path.clone());
+    let known: HashSet<Vec<u8>> = known.collect();
+    for (of, link, is_mapped) in candidates(tree) {
+        let mut path = CString::new(names::unescape(&link)).unwrap_or_default();
+        if moment == CaptureMode::Running && file::status_of_path(&path, true).is_err() {
+            // A process has closed the file meanwhile, and may reopen it.
+            path = CString::new(of.path.clone()).unwrap_or_default();
+        }
+        let what = || io(format!("inspect {}", of.display()));
+        let found = file::status_of_path(&path, true).map_err(what());
+        let status = match found {
+            Err(_) if moment == CaptureMode::Running => continue,
+            found => found?,
+        };
+        let kind = file_system(&path);
+        if status.attributes & SPECIAL != 0 || is_elsewhere(&path) {
+            continue;
+        }
+        // A copy would stop being shared with outside processes that have the file open. A file that migrated before
+        // migrates again.
+        let is_own =
+            (kind == Some(TMPFS) && !of.has(open::CONTENT_SHARED)) || tree.is_private(&of.path);
+        if mode == CopyMode::Memory && !is_own && !known.contains(&of.path) {
+            continue;
+        }
+        let has_huge_pages = kind == Some(HUGETLBFS);
+        if has_huge_pages && !of.has(open::HUGE_PAGES) {
+            // The file is not open, so its populated ranges are unknown.
+            continue;
+        }
+        let is_untraced = has_huge_pages || (is_mapped && kind == Some(TMPFS));
+        for way in ancestor_directories(&of.path) {
+            if !directories.contains_key(way) {
+                let Some(directory) = directory_record(way) else {
+                    continue;
+                };
+                directories.insert(way.to_vec(), directory);
+            }
+        }
+        let is_newer = tree.is_layered(&of.path);
+        let mode = if is_newer { CopyMode::Replace } else { mode };
+        let mut record = contents(of, &status, mode);
+        if is_untraced {
+            record.flags.set(record.flags.get() | CONTENTS_UNTRACED);
+        }
+        offered.push(record);
+    }
+    tree.contents.extend(offered);
+    tree.contents.sort_by_key(|one| one.file.get());
+    // Sorting by path puts parents first.
+    tree.ways = directories
+        .into_iter()
+        .map(|(path, directory)| AncestorDirectory { directory, path })
+        .collect();
+    Ok(())
+}
+
+/// Returns one open file for each inode that might be offered, with its procfs link and whether it is mapped for
+/// writing.
+fn candidates(tree: &Tree) -> Vec<(&OpenFile, String, bool)> {
+    let (uses, places) = (tree.uses(), files::capture::places(tree));
+    let executables = build_ids::executables(tree);
+    // A running process may unlink a file between the inspections of two of its open files. It cannot be both a ghost
+    // file and offered.
+    let deleted = tree.files.iter().filter(|of| of.is_deleted());
+    let deleted: HashSet<_> = deleted.map(OpenFile::object).collect();
+    let is_needed = |of: &&OpenFile| {
+        of.can_be_offered()
+            && !deleted.contains(&of.object())
+            && !of.has(open::WRITE_LEASE)
+            && (executables.contains(&of.id()) || uses.any(of.id()) || of.has(open::FOLLOWS))
+    };
+    let mut first: HashMap<_, &OpenFile> = HashMap::new();
+    let (mut several, mut mapped) = (HashSet::new(), HashSet::new());
+    for of in tree.files.iter().filter(is_needed) {
+        if uses.is_mapped_for_writing(of.id()) {
+            mapped.insert(of.object());
+        }
+        let one = first.entry(of.object()).or_insert(of);
+        if one.path != of.path {
+            // Copying both paths would split one inode into two.
+            several.insert(of.object());
+        }
+    }
+    let mut found: Vec<&OpenFile> = first.into_values().collect();
+    found.retain(|of| !several.contains(&of.object()));
+    found.sort_by_key(|of| of.id());
+    found
+        .into_iter()
+        .filter_map(|of| {
+            let link = files::capture::link(tree, &uses, &places, of)?;
+            Some((of, link, mapped.contains(&of.object())))
+        })
+        .collect()
+}
+
+/// Returns the `statfs(2)` magic number of the file system that holds `path`.
+fn file_system(path: &CString) -> Option<u64> {
+    let found = statfs::statfs(path.as_c_str()).ok()?;
+    Some(found.filesystem_type().0 as u64)
+}
+
+/// Returns whether other hosts may share the file system that holds `path`, or its type is unknown.
+pub(crate) fn is_elsewhere(path: &CString) -> bool {
+    file_system(path).is_none_or(|kind| SHARED.contains(&kind))
+}
+
+fn directory_record(path: &[u8]) -> Option<Directory> {
+    let path = CString::new(path).ok()?;
+    let status = file::status_of_path(&path, false).ok()?;
+    (status.kind() == libc::S_IFDIR).then(|| Directory {
+        mode: status.mode.into(),
+        uid: status.uid.into(),
+        gid: status.gid.into(),
+    })
+}
+
+fn contents(of: &OpenFile, status: &Status, mode: CopyMode) -> Contents {
+    let replaces = match mode {
+        CopyMode::Replace => CONTENTS_REPLACES,
+        CopyMode::Memory => CONTENTS_YIELDS,
+        CopyMode::Update => 0,
+    };
+    let mut record = Contents::new_zeroed();
+    record.file.set(of.id());
+    record.flags.set(CONTENTS_OFFERED | replaces);
+    record.uid.set(status.uid);
+    record.gid.set(status.gid);
+    record.atime_seconds.set(status.atime_seconds);
+    record.atime_nanoseconds.set(status.atime_nanoseconds);
+    record.bytes.set(status.allocated);
+    record
+}

@@ -1,0 +1,12 @@
+// SPDX-License-Identifier: GPL-2.0
+//! `--copy-files`: copies the files that the destination lacks, as block deltas.
+
+pub mod blocks;
+pub mod deltas;
+pub mod directories;
+pub mod image;
+pub mod manifest;
+pub mod plan;
+pub mod staging;
+pub mod stale_copies;
+pub mod temporary_files;

@@ -1,0 +1,89 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Tracks files that were copied in an earlier migration, and their stale copies on other hosts.
+//!
+//! Such files migrate from then on, open or not, because the copies left behind are older. A file deleted since is also
+//! deleted on an earlier host when the processes return: a resurrected database journal would roll back later changes.
+
+use crate::filesync::image::StaleCopy;
+use crate::filesync::stale_copies;
+use crate::filesync::temporary_files;
+use crate::image::file::OpenFile;
+use crate::image::process::Image;
+use crate::image::tree::Tree;
+use pmig_sys::file;
+use pmig_sys::file::Status;
+use pmig_wire::file::open;
+use pmig_wire::file::File;
+use pmig_wire::file::FileKind;
+use std::collections::BTreeSet;
+use std::collections::HashSet;
+use std::ffi::CString;
+use std::io::ErrorKind;
+use zerocopy::FromZeros;
+
+/// Adds the stale copies of earlier migrations to the tree, and as followers the files at those paths and the tree's
+/// temporary files.
+pub(crate) fn follow(tree: &mut Tree) {
+    let mut remnants =
+        stale_copies::restore::stale_copies_of(tree.first().map_or(0, Image::host_pid));
+    let mut paths: BTreeSet<Vec<u8>> = remnants.iter().map(|one| one.path.clone()).collect();
+    paths.extend(temporary_files::find(tree));
+    let open = tree.files.iter().filter(|of| of.can_be_offered());
+    let open: HashSet<&[u8]> = open.map(|of| of.path.as_slice()).collect();
+    let is_open = |path: &Vec<u8>| open.contains(path.as_slice());
+    let (mut followers, mut unknown) = (Vec::new(), Vec::new());
+    for path in paths.into_iter().filter(|path| !is_open(path)) {
+        let name = CString::new(path.clone()).unwrap_or_default();
+        match file::status_of_path(&name, false) {
+            Ok(status) if status.kind() == libc::S_IFREG => followers.push((path, status)),
+            Err(error) if error.kind() == ErrorKind::NotFound => {}
+            // Its state is unknown, so its stale copy must be kept.
+            _ => unknown.push(path),
+        }
+    }
+    remnants.retain(|one| !unknown.contains(&one.path));
+    tree.remnants = remnants;
+    let first = tree.files.last().map_or(1, |of| of.id().saturating_add(1));
+    let followers = followers.into_iter().zip(first..);
+    let followers = followers.map(|((path, status), id)| follower(id, path, &status));
+    tree.files.extend(followers);
+}
+
+/// Builds the record of a follower: a file that migrates with the processes whether or not it is open.
+pub(crate) fn follower(id: u32, path: Vec<u8>, status: &Status) -> OpenFile {
+    let mut file = File::new_zeroed();
+    file.id.set(id);
+    file.kind.set(FileKind::Regular as u16);
+    file.flags.set(open::WRITE | open::FOLLOWS);
+    file.mode.set(status.mode);
+    file.size.set(status.size);
+    file.device.set(status.device);
+    file.inode.set(status.inode);
+    file.mtime_seconds.set(status.mtime_seconds);
+    file.mtime_nanoseconds.set(status.mtime_nanoseconds);
+    OpenFile { file, path }
+}
+
+/// Records the stale copies that this migration leaves here: the offered files that the processes can write.
+pub(crate) fn leave(tree: &mut Tree) {
+    let left: Vec<StaleCopy> = {
+        let uses = tree.uses();
+        let could_change = |of: &&OpenFile| of.is_writable() || uses.is_mapped_for_writing(of.id());
+        // Files in private mounts disappear with the processes.
+        let offers = tree.offered().into_iter();
+        let offers = offers.filter(|offer| !tree.is_private(&offer.first.path));
+        let changed = offers.filter(|offer| offer.group.iter().any(could_change));
+        changed.map(|offer| remnant(offer.first)).collect()
+    };
+    tree.remnants.extend(left);
+}
+
+fn remnant(of: &OpenFile) -> StaleCopy {
+    let file = &of.file;
+    StaleCopy {
+        path: of.path.clone(),
+        inode: file.inode.get(),
+        size: file.size.get(),
+        mtime: (file.mtime_seconds.get(), file.mtime_nanoseconds.get()),
+    }
+}

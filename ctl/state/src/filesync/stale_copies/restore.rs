@@ -1,0 +1,107 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Tracks stale copies: files that migrated processes left behind on this host during an earlier stay, or on other
+//! hosts.
+
+use crate::filesync::image::StaleCopy;
+use crate::host::process_tree::first_alive;
+use crate::host::view;
+use crate::image::tree::Tree;
+use crate::restorer::undo_log::Stamp;
+use std::collections::HashSet;
+use std::fs;
+use std::io;
+use std::io::ErrorKind;
+use std::os::unix::fs::MetadataExt;
+use std::path::PathBuf;
+
+/// Directory of the records. A reboot clears it along with the processes.
+const RECORDS_DIRECTORY: &str = "/proc/self/root/run/pmig/remnants";
+
+/// Returns the path of the record for a migrated process and its descendants. It is named after their time namespace,
+/// which nothing else shares.
+fn record_path(pid: u32) -> Option<PathBuf> {
+    view::own_time_namespace(first_alive(pid))
+        .map(|own| PathBuf::from(format!("{RECORDS_DIRECTORY}/{own}")))
+}
+
+/// Returns the stale copies that the tree of the process with this host PID has left on other hosts.
+pub fn stale_copies_of(pid: u32) -> Vec<StaleCopy> {
+    let bytes = record_path(pid).and_then(|note| fs::read(note).ok());
+    bytes
+        .and_then(|bytes| serde_json::from_slice(&bytes).ok())
+        .unwrap_or_default()
+}
+
+/// Records the stale copies of a process that is about to run here.
+pub fn record_stale_copies(pid: u32, remnants: &[StaleCopy]) -> io::Result<()> {
+    let Some(note) = record_path(pid) else {
+        return Ok(());
+    };
+    // Namespace inode numbers are reused.
+    match fs::remove_file(&note) {
+        Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
+        _ => {}
+    }
+    if remnants.is_empty() {
+        return Ok(());
+    }
+    fs::create_dir_all(RECORDS_DIRECTORY)?;
+    fs::write(&note, serde_json::to_vec(remnants)?)
+}
+
+/// Removes the records of processes that have exited.
+pub(crate) fn clean_up() {
+    let notes: Vec<fs::DirEntry> = fs::read_dir(RECORDS_DIRECTORY)
+        .into_iter()
+        .flatten()
+        .flatten()
+        .collect();
+    if notes.is_empty() {
+        return;
+    }
+    let processes = fs::read_dir("/proc").into_iter().flatten().flatten();
+    let namespace = |process: fs::DirEntry| {
+        let thread = first_alive(process.file_name().to_str()?.parse().ok()?);
+        fs::metadata(format!("/proc/{thread}/ns/time")).ok()
+    };
+    let alive: HashSet<String> = processes
+        .filter_map(namespace)
+        .map(|found| found.ino().to_string())
+        .collect();
+    for note in notes {
+        let is_alive = note
+            .file_name()
+            .to_str()
+            .is_some_and(|name| alive.contains(name));
+        if !is_alive {
+            let _ = fs::remove_file(note.path());
+        }
+    }
+}
+
+/// What happens to the stale copies of a tree on this host.
+#[derive(Debug, Default)]
+pub(crate) struct StaleCopies {
+    /// Unchanged here, and since deleted where the processes ran.
+    pub(crate) removed: Vec<(Vec<u8>, Stamp)>,
+    /// On other hosts, as far as this one can tell.
+    pub(crate) elsewhere: Vec<StaleCopy>,
+}
+
+/// Classifies the stale copies. A file that migrates with the tree replaces its stale copy.
+pub(crate) fn fate(tree: &Tree) -> StaleCopies {
+    let coming = tree.files.iter().filter(|of| of.can_be_offered());
+    let coming: HashSet<&[u8]> = coming.map(|of| of.path.as_slice()).collect();
+    let mut fate = StaleCopies::default();
+    for one in &tree.remnants {
+        let now = Stamp::of_path(&one.path).ok().flatten();
+        match now.filter(|now| now.is_of(one)) {
+            None => fate.elsewhere.push(one.clone()),
+            Some(now) if !coming.contains(one.path.as_slice()) => {
+                fate.removed.push((one.path.clone(), now));
+            }
+            Some(_) => {}
+        }
+    }
+    fate
+}

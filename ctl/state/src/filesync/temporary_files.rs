@@ -1,0 +1,139 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Finds temporary files that the processes have created and closed, and will reopen by name. gcc passes output between
+//! its stages in such files, and shell scripts get them from mktemp(1).
+//!
+//! The kernel does not record who created a file. A file is attributed to a process if it is in the temporary
+//! directory, has the mode that mkstemp(3) sets, belongs to the process's user, is younger than the process, and has
+//! its path in the process's heap or arguments.
+
+use crate::host::process_tree::start_time;
+use crate::image::process::Image;
+use crate::image::tree::Tree;
+use nix::time::clock_gettime;
+use nix::time::ClockId;
+use pmig_sys::procfs;
+use std::collections::BTreeSet;
+use std::collections::HashSet;
+use std::ffi::OsStr;
+use std::fs;
+use std::fs::File;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::ffi::OsStringExt;
+use std::os::unix::fs::FileExt;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::path::PathBuf;
+use std::time::Duration;
+use std::time::SystemTime;
+
+/// Limits of the search, which also runs during the freeze: entries per directory, bytes per heap, and total bytes.
+const MAX_ENTRIES: usize = 10_000;
+const MAX_HEAP_BYTES: u64 = 1 << 20;
+const MAX_TOTAL_BYTES: u64 = 16 << 20;
+/// The unit of start times in procfs (`USER_HZ`).
+const TICK_MS: u64 = 10;
+/// File times come from a coarse clock.
+const SLACK: Duration = Duration::from_secs(1);
+
+/// A file that mkstemp(3) may have created.
+struct Candidate {
+    path: Vec<u8>,
+    uid: u32,
+    created: SystemTime,
+}
+
+/// Returns the paths of the processes' temporary files. The calling thread must see their mounts.
+pub(crate) fn find(tree: &Tree) -> BTreeSet<Vec<u8>> {
+    let mut candidates: Vec<Candidate> =
+        directories(tree).iter().flat_map(|one| list(one)).collect();
+    // Private mounts migrate as a whole.
+    candidates.retain(|one| !tree.is_private(&one.path));
+    let (mut found, mut budget) = (BTreeSet::new(), MAX_TOTAL_BYTES);
+    for image in tree.processes.iter().filter(|image| image.is_alive()) {
+        let (uid, _) = image.file_user();
+        let is_left = |one: &&Candidate| one.uid == uid && !found.contains(&one.path);
+        let left: Vec<&Candidate> = candidates.iter().filter(is_left).collect();
+        if left.is_empty() || budget == 0 {
+            continue;
+        }
+        let Some(started) = started(image) else {
+            continue;
+        };
+        let younger = left.iter().filter(|one| one.created >= started);
+        let younger: HashSet<&[u8]> = younger.map(|one| one.path.as_slice()).collect();
+        if younger.is_empty() {
+            continue;
+        }
+        let memory = strings(image, &mut budget);
+        // dash keeps a variable as one string, `NAME=VALUE`, and options such as `--output=PATH` look the same.
+        let paths = memory.split(|byte| *byte == 0);
+        let paths =
+            paths.flat_map(|text| text.splitn(2, |byte| *byte == b'=').skip(1).chain([text]));
+        let paths = paths.filter(|path| path.starts_with(b"/") && younger.contains(path));
+        found.extend(paths.map(<[u8]>::to_vec));
+    }
+    found
+}
+
+/// Returns `/tmp` and the `TMPDIR` of the root process.
+fn directories(tree: &Tree) -> BTreeSet<PathBuf> {
+    let tid = tree.first().map_or(0, Image::host_tid);
+    let environment = procfs::read(format!("/proc/{tid}/environ")).unwrap_or_default();
+    let mut variables = environment.split(|byte| *byte == 0);
+    let own = variables.find_map(|one| one.strip_prefix(b"TMPDIR="));
+    let own = own.map(|path| PathBuf::from(OsStr::from_bytes(path)));
+    // Paths of migrating files contain no symbolic link, `.` or `..`.
+    let is_canonical = |path: &PathBuf| fs::canonicalize(path).is_ok_and(|real| real == *path);
+    let all = own.into_iter().chain([PathBuf::from("/tmp")]);
+    all.filter(is_canonical)
+        .map(|path| path.components().collect())
+        .collect()
+}
+
+fn list(directory: &Path) -> Vec<Candidate> {
+    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
+    let candidate = |entry: fs::DirEntry| {
+        let status = entry.metadata().ok()?;
+        if status.mode() != libc::S_IFREG | 0o600 || status.nlink() != 1 {
+            return None;
+        }
+        Some(Candidate {
+            path: entry.path().into_os_string().into_vec(),
+            uid: status.uid(),
+            created: status.created().or_else(|_| status.modified()).ok()?,
+        })
+    };
+    entries.take(MAX_ENTRIES).filter_map(candidate).collect()
+}
+
+/// Returns a time shortly before the process started.
+fn started(image: &Image) -> Option<SystemTime> {
+    let since_boot = Duration::from_millis(start_time(image.host_pid())?.saturating_mul(TICK_MS));
+    let uptime = Duration::from(clock_gettime(ClockId::CLOCK_BOOTTIME).ok()?);
+    SystemTime::now().checked_sub(uptime.saturating_sub(since_boot).saturating_add(SLACK))
+}
+
+/// Reads the arguments of a process and the start of its heap, as far as they are readable and `budget` allows.
+fn strings(image: &Image, budget: &mut u64) -> Vec<u8> {
+    let Ok(memory) = File::open(format!("/proc/{}/mem", image.host_tid())) else {
+        return Vec::new();
+    };
+    let layout = &image.memory;
+    let mut all = Vec::new();
+    for (start, end) in [
+        (layout.arg_start, layout.arg_end),
+        (layout.start_brk, layout.brk),
+    ] {
+        let length = end
+            .get()
+            .saturating_sub(start.get())
+            .min(MAX_HEAP_BYTES)
+            .min(*budget);
+        *budget -= length;
+        let mut part = vec![0; length as usize];
+        // A running process may have shrunk its heap. What is not read stays zero.
+        let _ = memory.read_at(&mut part, start.get());
+        all.append(&mut part);
+    }
+    all
+}

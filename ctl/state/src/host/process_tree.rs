@@ -1,0 +1,228 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Resolves a migration target to its process tree, using `/proc`.
+
+use crate::host::process::ProcessFacts;
+use crate::runtime::podman::container;
+use pmig_proto::Target;
+use pmig_sys::procfs;
+use std::collections::BTreeMap;
+use std::collections::HashSet;
+use std::fs;
+use std::io;
+
+/// Resolves a container name to the PID of its init process, so that podman need not be queried again. Other targets
+/// are unchanged.
+pub fn settled(target: &Target) -> Target {
+    let found = match target {
+        Target::Container(name) => container::init_pid(name),
+        _ => None,
+    };
+    found.map_or_else(|| target.clone(), Target::Process)
+}
+
+/// Returns the PIDs that `target` selects. A single PID is returned even if it does not exist.
+pub fn roots(target: &Target) -> io::Result<Vec<u32>> {
+    let fits = |facts: &ProcessFacts| match target {
+        Target::Process(pid) => facts.pid == *pid,
+        Target::Session(session) => facts.session == *session,
+        Target::Cgroup(path) => is_below(&facts.cgroup, path),
+        Target::Unit(name) => facts.cgroup.split('/').any(|part| part == name),
+        Target::Container(_) => false,
+    };
+    match target {
+        Target::Process(pid) => return Ok(vec![*pid]),
+        Target::Container(name) => return Ok(container::init_pid(name).into_iter().collect()),
+        _ => {}
+    }
+    let all = ProcessFacts::all()?;
+    Ok(all
+        .iter()
+        .filter(|facts| fits(facts) && !facts.is_keeper())
+        .map(|facts| facts.pid)
+        .collect())
+}
+
+/// Returns whether the cgroup `path` is `ancestor` or below it.
+pub fn is_below(path: &str, ancestor: &str) -> bool {
+    let ancestor = ancestor.trim_matches('/');
+    let path = path.trim_start_matches('/');
+    match path.strip_prefix(ancestor) {
+        Some(rest) => ancestor.is_empty() || rest.is_empty() || rest.starts_with('/'),
+        None => false,
+    }
+}
+
+/// Returns `roots` and their descendants, parents first, without processes that have exited.
+pub fn below(roots: &[u32]) -> Vec<u32> {
+    let mut all: Vec<u32> = Vec::new();
+    let mut seen: HashSet<u32> = HashSet::new();
+    for root in roots {
+        if is_alive(*root) && seen.insert(*root) {
+            all.push(*root);
+        }
+    }
+    let mut next = 0;
+    while let Some(pid) = all.get(next).copied() {
+        next += 1;
+        for child in children(pid) {
+            if !seen.contains(&child) && is_alive(child) {
+                seen.insert(child);
+                all.push(child);
+            }
+        }
+    }
+    match roots {
+        [_] => all,
+        _ => in_order(all),
+    }
+}
+
+/// Sorts parents first: a root may be a descendant of a later root.
+fn in_order(all: Vec<u32>) -> Vec<u32> {
+    let members: HashSet<u32> = all.iter().copied().collect();
+    let parent = |pid| parent(pid).filter(|parent| members.contains(parent));
+    ordered(all.iter().map(|pid| (*pid, parent(*pid))))
+}
+
+/// Orders processes breadth-first. Each comes with its parent, if the parent is in the set.
+fn ordered(all: impl Iterator<Item = (u32, Option<u32>)>) -> Vec<u32> {
+    let mut children: BTreeMap<Option<u32>, Vec<u32>> = BTreeMap::new();
+    for (pid, parent) in all {
+        children.entry(parent).or_default().push(pid);
+    }
+    let mut ordered = children.remove(&None).unwrap_or_default();
+    let mut next = 0;
+    while let Some(pid) = ordered.get(next).copied() {
+        next += 1;
+        ordered.extend(children.remove(&Some(pid)).unwrap_or_default());
+    }
+    // Reparenting during the scan can make the links inconsistent; drop no process because of that.
+    ordered.extend(children.into_values().flatten());
+    ordered
+}
+
+/// Returns the children of all threads of a process, in creation order.
+fn children(pid: u32) -> Vec<u32> {
+    let Ok(threads) = fs::read_dir(format!("/proc/{pid}/task")) else {
+        return Vec::new();
+    };
+    let of_thread = |path: std::path::PathBuf| procfs::read_to_string(path.join("children"));
+    threads
+        .filter_map(|entry| of_thread(entry.ok()?.path()).ok())
+        .flat_map(|text| {
+            let numbers = text.split_ascii_whitespace();
+            numbers
+                .filter_map(|word| word.parse().ok())
+                .collect::<Vec<u32>>()
+        })
+        .collect()
+}
+
+/// Returns `starttime` from `/proc/PID/stat`, or `None` if the process is gone.
+pub fn start_time(pid: u32) -> Option<u64> {
+    let stat = procfs::read(format!("/proc/{pid}/stat")).ok()?;
+    let found = after_name(&stat).nth(19)?.parse().ok();
+    found
+}
+
+/// Returns the most recently allocated PID of this host. While it stays the same, no process or thread has been
+/// created.
+pub fn last_allocated_pid() -> Option<u32> {
+    let load = procfs::read_to_string("/proc/loadavg").ok()?;
+    load.split_ascii_whitespace().last()?.parse().ok()
+}
+
+/// Returns the parent of a process, or `None` if the process is gone.
+pub fn parent(pid: u32) -> Option<u32> {
+    let stat = procfs::read(format!("/proc/{pid}/stat")).ok()?;
+    let found = after_name(&stat).nth(1)?.parse().ok();
+    found
+}
+
+/// Returns whether a process has a thread that has not exited.
+fn is_alive(pid: u32) -> bool {
+    // Keep this cheap: it runs for each process of a tree during the freeze.
+    let Ok(stat) = procfs::read(format!("/proc/{pid}/stat")) else {
+        return false;
+    };
+    let threads = || fs::read_dir(format!("/proc/{pid}/task")).map_or(0, Iterator::count);
+    !has_ended(&stat) || threads() > 1
+}
+
+/// Returns whether a process is exiting or has exited. It runs no more user code, but may still hold its open files.
+pub fn is_ending(pid: u32) -> bool {
+    is_exiting(first_alive(pid))
+}
+
+/// Returns the TID through which to inspect a process: the leader, or the first live thread if the leader has exited.
+pub fn first_alive(pid: u32) -> u32 {
+    if !is_exiting(pid) {
+        return pid;
+    }
+    let threads = fs::read_dir(format!("/proc/{pid}/task"))
+        .into_iter()
+        .flatten();
+    let number = |thread: fs::DirEntry| thread.file_name().to_str()?.parse().ok();
+    let mut numbers = threads.flatten().filter_map(number);
+    numbers.find(|tid| !is_exiting(*tid)).unwrap_or(pid)
+}
+
+/// Returns whether a thread is exiting or has exited.
+fn is_exiting(tid: u32) -> bool {
+    /// include/linux/sched.h.
+    const PF_EXITING: u64 = 4;
+    match procfs::read(format!("/proc/{tid}/stat")) {
+        Ok(stat) => {
+            let flags = after_name(&stat).nth(6).and_then(|word| word.parse().ok());
+            flags.unwrap_or(0) & PF_EXITING != 0
+        }
+        Err(_) => true,
+    }
+}
+
+/// Returns whether a `stat` line shows a zombie or dead thread.
+fn has_ended(stat: &[u8]) -> bool {
+    matches!(after_name(stat).next(), Some("Z" | "X"))
+}
+
+/// Returns the fields of a `stat` line after the command name, which is in parentheses and may contain any character:
+/// state, ppid, pgrp, session, tty_nr, tpgid, flags … (`do_task_stat()`, fs/proc/array.c).
+fn after_name(stat: &[u8]) -> impl Iterator<Item = &str> {
+    let end = stat.iter().rposition(|byte| *byte == b')');
+    let rest = end.and_then(|end| stat.get(end.saturating_add(1)..));
+    let rest = std::str::from_utf8(rest.unwrap_or_default()).unwrap_or_default();
+    rest.split_ascii_whitespace()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_state_follows_the_name() {
+        assert!(has_ended(b"7 (a) R 1 (b) Z 3 4"));
+        assert!(has_ended(b"7 (x) X 3 4"));
+        assert!(!has_ended(b"7 (a) Z 1 (b) S 3 4"));
+        assert!(!has_ended(b""));
+        let flags = after_name(b"7 (a) b) S 1 2 3 4 5 4194564 7").nth(6);
+        assert_eq!(flags, Some("4194564"));
+    }
+
+    #[test]
+    fn parents_come_before_their_children() {
+        let found = ordered([(4, Some(3)), (9, None), (3, Some(9)), (5, None)].into_iter());
+        assert_eq!(found, [9, 5, 3, 4]);
+        let round = ordered([(4, Some(3)), (3, Some(4))].into_iter());
+        assert_eq!(round.len(), 2);
+    }
+
+    #[test]
+    fn this_process_is_alive() {
+        let own = std::process::id();
+        assert!(is_alive(own));
+        assert!(!is_alive(0));
+        assert!(!is_ending(own));
+        assert!(is_ending(0));
+        assert_eq!(below(&[own]).first(), Some(&own));
+    }
+}

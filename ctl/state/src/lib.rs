@@ -1,0 +1,15 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The state of processes: its image, its capture on the source and its restore on the destination.
+#![forbid(unsafe_code)]
+
+pub mod authz;
+pub mod capture;
+pub mod codec;
+pub mod compat;
+pub mod filesync;
+pub mod host;
+pub mod image;
+pub mod memory;
+pub mod resources;
+pub mod restorer;
+pub mod runtime;

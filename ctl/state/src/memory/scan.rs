@@ -1,0 +1,103 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Finds the pages to send, with `PAGEMAP_SCAN`.
+
+use crate::capture::error::io;
+use crate::capture::error::CaptureError;
+use crate::image::process::Image;
+use pmig_sys::pagemap;
+use pmig_sys::pagemap::Region;
+use pmig_sys::pagemap::ScanFilter;
+use pmig_wire::mm::vma;
+use pmig_wire::mm::Vma;
+use pmig_wire::pages::PageRange;
+use std::fs::File;
+use std::ops::Range;
+use std::os::fd::AsFd;
+
+use crate::image::ranges::join;
+use crate::image::ranges::wire;
+
+/// Regions per `PAGEMAP_SCAN` call; few mappings have more.
+const REGIONS: usize = 256;
+/// VMA flags of mappings whose contents the kernel or a device provides.
+const NOT_COPIED: u64 = vma::SPECIAL | vma::DEVICE;
+
+fn has(one: &Vma, flags: u64) -> bool {
+    one.flags.get() & flags != 0
+}
+
+/// Opens `/proc/PID/pagemap` of a process.
+pub(crate) fn open(image: &Image) -> Result<File, CaptureError> {
+    let path = format!("/proc/{}/pagemap", image.host_tid());
+    File::open(&path).map_err(io(format!("open {path}")))
+}
+
+/// See [`crate::capture::scan_pages`].
+pub(crate) fn scan(image: &Image) -> Result<Vec<PageRange>, CaptureError> {
+    let pagemap = open(image)?;
+    let mut ranges = Vec::new();
+    for part in private_parts(&image.vmas) {
+        scan_private(&pagemap, part, &mut ranges)?;
+    }
+    Ok(join(ranges).iter().map(wire).collect())
+}
+
+/// See [`crate::capture::ordinary_bytes`].
+pub(crate) fn ordinary_bytes(image: &Image, ranges: &[PageRange]) -> u64 {
+    let length = |start: u64, end: u64| end.saturating_sub(start);
+    let all = ranges.iter();
+    let all = all.map(|range| length(range.start.get(), range.end.get()));
+    let huge = image.vmas.iter().filter(|one| one.page_shift != 0);
+    let huge = huge.map(|one| {
+        let (start, end) = (one.start.get(), one.end.get());
+        let first = ranges.partition_point(|range| range.end.get() <= start);
+        let inside = ranges.get(first..).unwrap_or_default().iter();
+        let inside = inside.take_while(|range| range.start.get() < end);
+        let inside = inside.map(|range| {
+            let (from, to) = (range.start.get(), range.end.get());
+            length(from.max(start), to.min(end))
+        });
+        inside.fold(0, u64::saturating_add)
+    });
+    let all = all.fold(0, u64::saturating_add);
+    all.saturating_sub(huge.fold(0, u64::saturating_add))
+}
+
+/// Returns the private mappings with adjacent ones merged, so that each range takes one page table walk.
+fn private_parts(vmas: &[Vma]) -> Vec<Range<u64>> {
+    let private = vmas
+        .iter()
+        .filter(|one| !has(one, vma::SHARED | NOT_COPIED));
+    join(private.map(Image::range).collect())
+}
+
+/// Appends the process's own pages: present or swapped, and neither the zero page nor file-backed.
+fn scan_private(
+    pagemap: &File,
+    part: Range<u64>,
+    ranges: &mut Vec<Range<u64>>,
+) -> Result<(), CaptureError> {
+    scan_for(pagemap, part, &pagemap::OWN, ranges)
+}
+
+/// Appends the pages in `part` that match `wanted`.
+pub(crate) fn scan_for(
+    pagemap: &File,
+    part: Range<u64>,
+    wanted: &ScanFilter,
+    ranges: &mut Vec<Range<u64>>,
+) -> Result<(), CaptureError> {
+    let mut regions = vec![Region::default(); REGIONS];
+    let mut from = part.start;
+    while from < part.end {
+        let (count, next) = pagemap::scan(pagemap.as_fd(), from..part.end, wanted, &mut regions)
+            .map_err(io(format!("scan the pages {from:x}-{:x}", part.end)))?;
+        let found = regions.iter().take(count);
+        ranges.extend(found.map(|region| region.start..region.end));
+        if next <= from {
+            break;
+        }
+        from = next;
+    }
+    Ok(())
+}

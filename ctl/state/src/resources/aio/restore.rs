@@ -1,0 +1,95 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Restores kernel AIO contexts. `io_setup` chooses the size and address of a ring, so the module moves each ring to
+//! its original address.
+
+use crate::image::process::Image;
+use crate::image::tree::Tree;
+use crate::restorer::check::number;
+use crate::restorer::check::Report;
+use crate::restorer::error::VesselError;
+use crate::restorer::syscall_list::args;
+use crate::restorer::syscall_list::List;
+use crate::restorer::vessel::Vessel;
+use pmig_core::aio;
+use pmig_core::obstacle::destination;
+use pmig_core::vma::MAP_ANONYMOUS;
+use pmig_core::vma::MAP_FIXED_NOREPLACE;
+use pmig_core::vma::MAP_NORESERVE;
+use pmig_core::vma::MAP_PRIVATE;
+use pmig_sys::process;
+use pmig_wire::aio::AioContext;
+use pmig_wire::mm::vma;
+
+/// Reports AIO contexts that exceed `fs.aio-max-nr`, or whose rings are too small for this host's number of CPUs.
+pub(crate) fn check(tree: &Tree, report: &mut Report) {
+    let contexts = || tree.processes.iter().flat_map(|image| &image.aio);
+    if contexts().next().is_none() {
+        return;
+    }
+    let cpus = process::possible_cpus();
+    let wanted = contexts().map(|one| u64::from(aio::wanted(&one.context, cpus)));
+    let wanted = wanted.fold(0, u64::saturating_add);
+    let most = number("/proc/sys/fs/aio-max-nr").unwrap_or(u64::MAX);
+    let free = most.saturating_sub(number("/proc/sys/fs/aio-nr").unwrap_or(0));
+    if wanted > free {
+        let text = format!("{wanted} needed, {free} available");
+        report.add(&destination::AIO_LIMIT, text);
+    }
+    let is_tight = |one: &AioContext| !aio::has_room(one, cpus);
+    if let Some(one) = contexts().find(|one| is_tight(&one.context)) {
+        let requests = one.context.requests.get();
+        let text = format!("{requests} requests, {cpus} CPUs");
+        report.add(&destination::AIO_CPUS, text);
+    }
+}
+
+/// Appends placeholder mappings that reserve the addresses of the rings.
+pub(crate) fn reserve(list: &mut List, image: &Image) {
+    let is_ring = |flags: u64| flags & vma::AIO != 0;
+    for one in image.vmas.iter().filter(|one| is_ring(one.flags.get())) {
+        let (start, end) = (one.start.get(), one.end.get());
+        let how = MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE | MAP_FIXED_NOREPLACE;
+        let arguments = args![start, end.saturating_sub(start), 0, how, u64::MAX, 0];
+        let what = format!("reserve {start:x}-{end:x} for an AIO ring");
+        list.expect(what, libc::SYS_mmap, arguments, start);
+    }
+}
+
+/// Creates the AIO contexts of a process in image order, by which the module identifies them.
+pub(crate) fn make(vessel: &Vessel, image: &Image) -> Result<(), VesselError> {
+    let cpus = process::possible_cpus();
+    for part in image.aio.chunks(1024) {
+        let mut list = List::new();
+        for one in part {
+            let address = list.words(&[0]);
+            let arguments = args![aio::wanted(&one.context, cpus), address];
+            let what = "create an AIO context";
+            list.call(what, libc::SYS_io_setup, arguments);
+        }
+        vessel.run(&list)?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::image::capture_mode::CaptureMode;
+    use crate::resources::aio::image::AioImage;
+    use crate::restorer;
+    use zerocopy::FromZeros;
+
+    #[test]
+    fn a_ring_that_so_many_cpus_would_fill_is_refused() {
+        let mut image = Image::empty(5);
+        let mut context = AioContext::new_zeroed();
+        context.pages.set(1);
+        context.requests.set(127);
+        image.aio.push(AioImage {
+            context,
+            events: Vec::new(),
+        });
+        let found = restorer::check(&Tree::from(image), CaptureMode::Running, 0);
+        assert!(found.iter().any(|one| one.code == "aio-cpus"));
+    }
+}

@@ -1,0 +1,235 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Captures the tree's cgroups: those below the cgroup of a service or container, which the manager inside expects to
+//! find again, and those created for the tree alone, with their limits.
+
+use crate::host::process::cgroup_directory;
+use crate::host::process::CGROUPS;
+use crate::image::process::Image;
+use crate::image::tree::Tree;
+use crate::resources::cgroup::image::is_setting;
+use crate::resources::cgroup::image::is_top_cgroup_setting;
+use crate::resources::cgroup::image::CgroupImage;
+use crate::resources::cgroup::image::CgroupLocation;
+use crate::resources::cgroup::image::CREATED_XATTR;
+use crate::resources::namespaces::capture::is_below;
+use crate::resources::namespaces::capture::is_keeper;
+use crate::resources::namespaces::capture::own_cgroup;
+use pmig_sys::procfs;
+use pmig_sys::procfs::names;
+use pmig_sys::xattr;
+use std::ffi::CStr;
+use std::ffi::CString;
+use std::fs;
+use std::io;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::path::PathBuf;
+
+/// Maximum size of an extended attribute value that migrates, in bytes.
+const MAX_XATTR_VALUE: usize = 1024;
+
+/// Returns the directory of the top cgroup of the service or container that thread `tid` belongs to.
+pub(crate) fn root(tree: &Tree, tid: u32) -> Option<PathBuf> {
+    let own = cgroup_directory(tid);
+    if tree.container.is_some() {
+        let inside = own_cgroup(tid).ok()?;
+        if inside.contains(&tree.container.as_ref()?.id) {
+            // It shares the host's cgroup namespace.
+            return None;
+        }
+        let depth = Path::new(inside.trim_start_matches('/')).iter().count();
+        return own.ancestors().nth(depth).map(Path::to_owned);
+    }
+    let name = &tree.service()?.name;
+    let mut around = own.ancestors();
+    let found = around.find(|path| path.ends_with(name));
+    found.map(Path::to_owned)
+}
+
+/// Returns the location of the deepest cgroup that contains all processes.
+fn place(tree: &Tree) -> Option<CgroupLocation> {
+    let homes = tree.processes.iter();
+    let homes = homes.map(|image| cgroup_directory(image.host_tid()));
+    let common = |one: PathBuf, other: PathBuf| {
+        let mut around = one.ancestors();
+        let found = around.find(|path| other.starts_with(path));
+        found.map(Path::to_owned).unwrap_or_default()
+    };
+    let root = homes.reduce(common)?;
+    let path = root.strip_prefix(CGROUPS).ok()?;
+    CgroupLocation::of(&names::escape(path.as_os_str().as_bytes()))
+}
+
+/// Returns whether a process outside the tree is in one of the cgroups at or below `root`.
+fn is_shared(tree: &Tree, root: &Path, groups: &[CgroupImage]) -> bool {
+    let own: Vec<u32> = tree.processes.iter().map(Image::host_pid).collect();
+    groups.iter().any(|one| {
+        let all = procfs::read_to_string(
+            root.join(names::unescape_path(&one.path))
+                .join("cgroup.procs"),
+        );
+        let all = all.unwrap_or_default();
+        let mut all = all.lines().filter_map(|line| line.parse().ok());
+        all.any(|pid| !is_below(pid, &own) && !is_keeper(pid))
+    })
+}
+
+/// Captures the tree's cgroups, if it has any. On failure none are recorded, and admission then refuses a cgroup
+/// namespace that shows them.
+pub(crate) fn describe(tree: &mut Tree) {
+    tree.groups.clear();
+    let is_managed = !tree.services.is_empty() || tree.container.is_some();
+    tree.group_place = (!is_managed).then(|| place(tree)).flatten();
+    let root = match &tree.group_place {
+        Some(place) => Some(Path::new(CGROUPS).join(names::unescape_path(&place.path))),
+        None => root(tree, tree.first().map_or(0, Image::host_tid)),
+    };
+    let Some(root) = root else { return };
+    let is_made = tree.group_place.is_some();
+    match all(tree, &root) {
+        Ok(found) if is_made && is_shared(tree, &root, &found) => tree.group_place = None,
+        Ok(found) if is_made || found.len() > 1 || found.iter().any(|one| one.is_odd) => {
+            tree.groups = found;
+        }
+        Ok(_) => {}
+        Err(error) => {
+            tree.group_place = None;
+            tracing::debug!(%error, "cannot capture the cgroups");
+        }
+    }
+}
+
+/// Returns the directories of the cgroups that pmig created for the departing processes, parents first.
+pub(crate) fn left_behind(tree: &Tree) -> Vec<PathBuf> {
+    let Some(place) = &tree.group_place else {
+        return Vec::new();
+    };
+    let root = Path::new(CGROUPS).join(names::unescape_path(&place.path));
+    let is_made = |directory: &&Path| {
+        let path = CString::new(directory.as_os_str().as_bytes()).unwrap_or_default();
+        matches!(xattr::value(&path, CREATED_XATTR), Ok(Some(_)))
+    };
+    if !is_made(&root.as_path()) {
+        return Vec::new();
+    }
+    let around = root.ancestors().skip(1).take_while(is_made);
+    let mut all: Vec<PathBuf> = around.map(Path::to_owned).collect();
+    all.reverse();
+    all.extend(
+        tree.groups
+            .iter()
+            .map(|one| root.join(names::unescape_path(&one.path))),
+    );
+    all
+}
+
+/// Captures all cgroups at or below `root`, parents first.
+fn all(tree: &Tree, root: &Path) -> io::Result<Vec<CgroupImage>> {
+    let homes = tree.processes.iter();
+    let homes = homes.map(|image| (cgroup_directory(image.host_tid()), image.pid()));
+    let homes: Vec<(PathBuf, u32)> = homes.collect();
+    let mut found = Vec::new();
+    let mut rest = vec![root.to_owned()];
+    while let Some(directory) = rest.pop() {
+        let is_managed = directory == root && tree.group_place.is_none();
+        let (mut one, below) = match group(&directory, is_managed) {
+            // The cgroup has been removed meanwhile.
+            Err(error) if is_gone(&error) && directory != root => continue,
+            one => one?,
+        };
+        let path = directory.strip_prefix(root).unwrap_or(root);
+        one.path = names::escape(path.as_os_str().as_bytes());
+        let members = homes.iter().filter(|(home, _)| *home == directory);
+        one.processes = members.map(|(_, pid)| *pid).collect();
+        found.push(one);
+        rest.extend(below);
+    }
+    Ok(found)
+}
+
+fn is_gone(error: &io::Error) -> bool {
+    let gone = [libc::ENOENT, libc::ENODEV];
+    error.raw_os_error().is_some_and(|own| gone.contains(&own))
+}
+
+/// Reads the settings of a cgroup and lists its children. If `is_managed`, its limits are skipped: the service manager
+/// or container runtime sets them.
+fn group(directory: &Path, is_managed: bool) -> io::Result<(CgroupImage, Vec<PathBuf>)> {
+    let (own, file) = (directory.metadata()?, directory.join("cgroup.type"));
+    let kind = procfs::read_to_string(&file)?;
+    let (files, below): (Vec<_>, Vec<_>) = fs::read_dir(directory)?
+        .flatten()
+        .partition(|entry| entry.file_type().is_ok_and(|kind| kind.is_file()));
+    let is_meant = |name: &str| is_setting(name) && (!is_managed || is_top_cgroup_setting(name));
+    let files = files.into_iter().map(|entry| entry.path());
+    let mut settings: Vec<(String, String)> = files
+        .filter_map(|path| setting(&path, &is_meant))
+        .chain(attributes(directory)?)
+        .collect();
+    settings.sort();
+    let image = CgroupImage {
+        path: String::new(),
+        processes: Vec::new(),
+        owner: (own.uid(), own.gid()),
+        is_whole: file.metadata()?.uid() == own.uid(),
+        is_odd: kind.trim() != "domain",
+        settings,
+    };
+    Ok((image, below.into_iter().map(|entry| entry.path()).collect()))
+}
+
+fn setting(path: &Path, is_meant: &dyn Fn(&str) -> bool) -> Option<(String, String)> {
+    let name = path.file_name()?.to_str().filter(|name| is_meant(name))?;
+    let mode = path.metadata().ok()?.mode();
+    if mode & 0o200 == 0 {
+        return None;
+    }
+    let text = procfs::read_to_string(path).ok()?;
+    // Multi-line files list devices of this host.
+    let is_one = text.trim().lines().count() <= 1;
+    is_one.then(|| (name.to_owned(), text.trim().to_owned()))
+}
+
+/// Reads the extended attributes that hold one line of text, as systemd sets them.
+fn attributes(directory: &Path) -> io::Result<Vec<(String, String)>> {
+    let path = CString::new(directory.as_os_str().as_bytes())?;
+    let names = xattr::names(&path)?;
+    let mut found = Vec::new();
+    for name in names.split_inclusive(|byte| *byte == 0) {
+        let Some(name) = CStr::from_bytes_with_nul(name).ok() else {
+            continue;
+        };
+        let Some(text) = name.to_str().ok().filter(|text| is_setting(text)) else {
+            continue;
+        };
+        let value = xattr::value(&path, name)?.unwrap_or_default();
+        let value = String::from_utf8(value).ok();
+        let is_line =
+            |value: &String| value.len() <= MAX_XATTR_VALUE && !value.contains(char::is_control);
+        if let Some(value) = value.filter(is_line) {
+            found.push((text.to_owned(), value));
+        }
+    }
+    Ok(found)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::restorer::testing;
+
+    #[test]
+    fn settings_have_one_line_and_can_be_written() {
+        let directory = testing::directory();
+        let file = |name: &str, text: &str| {
+            let path = directory.path().join(name);
+            fs::write(&path, text).expect("written");
+            setting(&path, &is_setting)
+        };
+        let expected = Some(("pids.max".to_owned(), "5".to_owned()));
+        assert_eq!(file("pids.max", "5\n"), expected);
+        assert_eq!(file("rdma.max", "a 1\nb 2\n"), None);
+        assert_eq!(file("memory.reclaim", ""), None);
+    }
+}

@@ -1,0 +1,237 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Recreates the cgroup that the processes had to themselves on the source, with its limits, as a systemd scope or a
+//! plain cgroup.
+
+use crate::host::process::cgroup_directory;
+use crate::host::process::CGROUPS;
+use crate::resources::cgroup::image::CgroupImage;
+use crate::resources::cgroup::image::CgroupLocation;
+use crate::resources::cgroup::image::CREATED_XATTR;
+use crate::resources::namespaces;
+use crate::runtime::systemd::service::is_managed;
+use pmig_sys::command::run;
+use pmig_sys::procfs;
+use pmig_sys::procfs::names;
+use pmig_sys::xattr;
+use std::collections::BTreeSet;
+use std::fs;
+use std::fs::File;
+use std::io;
+use std::os::fd::AsFd;
+use std::path::Path;
+use std::path::PathBuf;
+use std::process::Child;
+use std::thread;
+use std::time::Duration;
+use std::time::Instant;
+
+/// How long systemd may take to start a scope.
+const START_TIMEOUT: Duration = Duration::from_secs(10);
+/// Cgroup files that systemd manages, and their property names (systemd.resource-control(5)).
+const PROPERTIES: [(&str, &str); 11] = [
+    ("cpu.weight", "CPUWeight"),
+    ("cpuset.cpus", "AllowedCPUs"),
+    ("cpuset.mems", "AllowedMemoryNodes"),
+    ("io.weight", "IOWeight"),
+    ("memory.high", "MemoryHigh"),
+    ("memory.low", "MemoryLow"),
+    ("memory.max", "MemoryMax"),
+    ("memory.min", "MemoryMin"),
+    ("memory.swap.max", "MemorySwapMax"),
+    ("memory.zswap.max", "MemoryZSwapMax"),
+    ("pids.max", "TasksMax"),
+];
+
+/// The cgroup that the processes are restored in. It is removed on drop.
+#[derive(Debug)]
+pub struct PreparedCgroup {
+    directory: PathBuf,
+    /// Directories that were created, parents first.
+    made: Vec<PathBuf>,
+    /// Keeps the scope alive. It exits at the end of its standard input.
+    placeholder: Option<Child>,
+}
+
+impl PreparedCgroup {
+    /// Creates the cgroup without limits, since processes need more resources during restore.
+    pub fn make(place: &CgroupLocation, groups: &[CgroupImage]) -> io::Result<Self> {
+        let directory = Path::new(CGROUPS).join(names::unescape_path(&place.path));
+        let events = procfs::read_to_string(directory.join("cgroup.events"));
+        if events.is_ok_and(|text| text.contains("populated 1")) {
+            let text = format!("there are processes in {} already", place.path);
+            return Err(io::Error::other(text));
+        }
+        let mut group = Self {
+            directory,
+            made: Vec::new(),
+            placeholder: None,
+        };
+        match place.is_scope && is_managed() {
+            true => group.start_scope()?,
+            false => group.make_directories(groups)?,
+        }
+        Ok(group)
+    }
+
+    /// Returns the directory of the cgroup.
+    pub fn directory(&self) -> &Path {
+        &self.directory
+    }
+
+    /// Returns the unit name if the cgroup is a scope.
+    pub fn scope(&self) -> Option<String> {
+        let name = self.directory.file_name()?.to_str()?.to_owned();
+        self.placeholder.is_some().then_some(name)
+    }
+
+    /// Keeps the cgroup, which now holds the processes and lasts as long as they do.
+    pub fn release(mut self) {
+        self.made.clear();
+    }
+
+    fn start_scope(&mut self) -> io::Result<()> {
+        let names = self
+            .directory
+            .iter()
+            .rev()
+            .map(|name| name.to_string_lossy());
+        let names: Vec<_> = names.take(2).collect();
+        let [name, slice] = names.as_slice() else {
+            return Err(io::ErrorKind::InvalidInput.into());
+        };
+        let placeholder = namespaces::restore::start(&[])?;
+        let pid = placeholder.id();
+        self.placeholder = Some(placeholder);
+        run(&[
+            "busctl",
+            "call",
+            "org.freedesktop.systemd1",
+            "/org/freedesktop/systemd1",
+            "org.freedesktop.systemd1.Manager",
+            "StartTransientUnit",
+            "ssa(sv)a(sa(sv))",
+            name,
+            "fail",
+            "4",
+            "PIDs",
+            "au",
+            "1",
+            &pid.to_string(),
+            "Slice",
+            "s",
+            slice,
+            "TasksMax",
+            "t",
+            &u64::MAX.to_string(),
+            // Delegation keeps systemd from touching the child cgroups.
+            "Delegate",
+            "b",
+            "true",
+            "0",
+        ])?;
+        let end = Instant::now() + START_TIMEOUT;
+        while cgroup_directory(pid) != self.directory {
+            if Instant::now() > end {
+                return Err(io::Error::other(format!(
+                    "systemd did not start {name} in time"
+                )));
+            }
+            thread::sleep(Duration::from_millis(5));
+        }
+        Ok(())
+    }
+
+    fn make_directories(&mut self, groups: &[CgroupImage]) -> io::Result<()> {
+        let settings = groups.iter().flat_map(|one| &one.settings);
+        let controllers = settings.filter_map(|(name, _)| name.split_once('.'));
+        let controllers: BTreeSet<&str> = controllers.map(|(controller, _)| controller).collect();
+        let around = self
+            .directory
+            .ancestors()
+            .take_while(|path| *path != Path::new(CGROUPS));
+        let around: Vec<PathBuf> = around.map(Path::to_owned).collect();
+        for directory in around.into_iter().rev() {
+            for one in &controllers {
+                // Unavailable or invalid controllers are reported when the limits are set.
+                let file = directory.with_file_name("cgroup.subtree_control");
+                let _ = fs::write(file, format!("+{one}"));
+            }
+            match fs::create_dir(&directory) {
+                Err(error) if error.kind() == io::ErrorKind::AlreadyExists => continue,
+                made => made?,
+            }
+            self.made.push(directory.clone());
+            xattr::set(File::open(&directory)?.as_fd(), CREATED_XATTR, b"1")?;
+        }
+        Ok(())
+    }
+}
+
+/// Tells systemd the limits that pmig has set on a scope.
+pub(crate) fn set_limits(scope: &str, limits: &[(String, String)]) -> io::Result<()> {
+    let properties: Vec<String> = limits.iter().filter_map(property).collect();
+    let mut words = vec!["systemctl", "set-property", "--runtime", "--", scope];
+    words.extend(properties.iter().map(String::as_str));
+    match properties.is_empty() {
+        true => Ok(()),
+        false => run(&words).map(drop),
+    }
+}
+
+/// Returns the systemd property assignment for a cgroup setting, if there is one.
+fn property((name, value): &(String, String)) -> Option<String> {
+    if name == "cpu.max" {
+        let (quota, period) = value.split_once(' ')?;
+        let (quota, period): (u64, u64) = (quota.parse().ok()?, period.parse().ok()?);
+        let percent = quota.saturating_mul(100).checked_div(period)?;
+        return (percent > 0).then(|| format!("CPUQuota={percent}%"));
+    }
+    let known = PROPERTIES.iter().find(|(file, _)| file == name);
+    let (_, property) = known.filter(|_| !value.is_empty())?;
+    let value = value.strip_prefix("default ").unwrap_or(value);
+    let value = if value == "max" { "infinity" } else { value };
+    Some(format!("{property}={value}"))
+}
+
+impl Drop for PreparedCgroup {
+    fn drop(&mut self) {
+        if let Some(mut placeholder) = self.placeholder.take() {
+            drop(placeholder.stdin.take());
+            let _ = placeholder.wait();
+        }
+        if !self.made.is_empty() {
+            remove_below(&self.directory);
+        }
+        for directory in self.made.iter().rev() {
+            let _ = fs::remove_dir(directory);
+        }
+    }
+}
+
+/// Recursively removes the empty child cgroups of `directory`.
+fn remove_below(directory: &Path) {
+    for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
+        if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
+            remove_below(&entry.path());
+            let _ = fs::remove_dir(entry.path());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn limits_map_to_systemd_properties() {
+        let told = |name: &str, value: &str| property(&(name.to_owned(), value.to_owned()));
+        let is = |text: &str| Some(text.to_owned());
+        assert_eq!(told("memory.max", "max"), is("MemoryMax=infinity"));
+        assert_eq!(told("pids.max", "50"), is("TasksMax=50"));
+        assert_eq!(told("cpu.max", "50000 100000"), is("CPUQuota=50%"));
+        assert_eq!(told("cpu.max", "max 100000"), None);
+        assert_eq!(told("io.weight", "default 100"), is("IOWeight=100"));
+        assert_eq!(told("cpuset.cpus", ""), None);
+        assert_eq!(told("memory.oom.group", "1"), None);
+    }
+}

@@ -1,0 +1,7 @@
+// SPDX-License-Identifier: GPL-2.0
+//! eventfd, signalfd, timerfd and epoll.
+
+pub mod busy_poll;
+pub mod capture;
+pub mod restore;
+pub mod validate;

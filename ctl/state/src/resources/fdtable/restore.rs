@@ -1,0 +1,106 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Installs file descriptors at their original fds, and sets the working directory, root and umask.
+
+use crate::image::process::Image;
+use crate::image::tree::Tree;
+use crate::resources::fdtable::image::FdTableView;
+use crate::resources::fdtable::image::FsContext;
+use crate::resources::files::opener;
+use crate::resources::files::opener::Opener;
+use crate::resources::ghost_files::removed_directories;
+use crate::restorer::error::VesselError;
+use crate::restorer::fdstore::FdStore;
+use crate::restorer::syscall_list::args;
+use crate::restorer::syscall_list::List;
+use crate::restorer::vessel::Vessel;
+use pmig_wire::file::DESCRIPTOR_CLOEXEC;
+
+/// Number of file descriptors installed by one list.
+const BATCH: usize = 8192;
+
+/// Installs all file descriptors of a table in `vessel`, which must have none below `FdStore::scratch`.
+pub(crate) fn place(
+    vessel: &Vessel,
+    table: &FdTableView<'_>,
+    store: &FdStore,
+) -> Result<(), VesselError> {
+    for batch in table.descriptors.chunks(BATCH) {
+        let mut list = List::new();
+        for descriptor in batch {
+            let cloexec = descriptor.flags.get() & DESCRIPTOR_CLOEXEC != 0;
+            let flags = if cloexec { libc::O_CLOEXEC } else { 0 };
+            let from = store.fd_of(descriptor.file.get())?;
+            let fd = descriptor.fd.get();
+            let what = format!("install fd {fd}");
+            list.expect(what, libc::SYS_dup3, args![from, fd, flags], fd.into());
+        }
+        vessel.run(&list)?;
+    }
+    Ok(())
+}
+
+/// Closes the fdstore that the vessel inherited from the restore helper.
+pub(crate) fn close_store(vessel: &Vessel, store: &FdStore) -> Result<(), VesselError> {
+    let mut list = List::new();
+    let arguments = args![store.scratch, u32::MAX, 0];
+    list.call("close the fdstore", libc::SYS_close_range, arguments);
+    vessel.run(&list)?;
+    Ok(())
+}
+
+/// Sets the working directory, root and umask of `vessel`. Afterwards paths resolve as they do for the program.
+pub(crate) fn directories(
+    vessel: &Vessel,
+    tree: &Tree,
+    image: &Image,
+    own: &FsContext,
+    store: &FdStore,
+) -> Result<(), VesselError> {
+    if Opener::of(image) != Opener::Root {
+        opener::set_supplementary_groups(vessel, image)?;
+    }
+    let file = |id: u32| tree.file(id).filter(|of| !of.path.is_empty());
+    if let Some(of) = file(own.working) {
+        let what = format!("chdir to {}", of.display());
+        let path = tree.path_for(image, of);
+        match of.is_made() {
+            true => removed_directories::chdir_to(vessel, what, store.fd_of(of.id())?)?,
+            false => go(vessel, tree, what, libc::SYS_chdir, path, Opener::of(image))?,
+        }
+    }
+    if let Some(of) = file(own.root).filter(|of| of.path != b"/") {
+        let what = format!("chroot to {}", of.display());
+        let path = tree.path_for(image, of);
+        match of.is_made() {
+            true => removed_directories::chroot_to(vessel, what, store.fd_of(of.id())?)?,
+            false => go(vessel, tree, what, libc::SYS_chroot, path, Opener::Root)?,
+        }
+    }
+    let mut list = List::new();
+    list.call("set the umask", libc::SYS_umask, args![own.umask]);
+    vessel.run(&list)?;
+    Ok(())
+}
+
+fn go(
+    vessel: &Vessel,
+    tree: &Tree,
+    what: String,
+    number: libc::c_long,
+    path: &[u8],
+    mut opener: Opener,
+) -> Result<(), VesselError> {
+    loop {
+        let mut list = List::new();
+        let path = list.path(path);
+        opener.begin(&mut list);
+        let call = list.attempt(what.clone(), number, args![path]);
+        opener.end(&mut list);
+        let result = vessel.run(&list)?.of(call);
+        match opener.next(tree, result) {
+            Some(next) => opener = next,
+            None if result < 0 => return Err(VesselError::call(what, result)),
+            None => return Ok(()),
+        }
+    }
+}

@@ -1,0 +1,66 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Captures the build IDs of the executables and libraries that the processes run.
+
+use crate::compat::elf;
+use crate::filesync::image::FileBuild;
+use crate::image::file::OpenFile;
+use crate::image::tree::Tree;
+use crate::image::tree::Uses;
+use crate::resources::files;
+use crate::resources::ghost_files::capture::open_again;
+use pmig_sys::file;
+use pmig_wire::copy::Build;
+use pmig_wire::file::open;
+use pmig_wire::mm::vma;
+use std::collections::HashMap;
+use std::collections::HashSet;
+use std::ffi::CString;
+use std::io;
+
+/// Reads the build ID of each executable or library. A file that is unreadable or has none is compared by size and
+/// mtime, like any other.
+pub(crate) fn describe(tree: &mut Tree) {
+    let mut builds = Vec::new();
+    {
+        let (uses, places) = (tree.uses(), files::capture::places(tree));
+        let executables = executables(tree);
+        let mut known = HashMap::new();
+        for of in tree.files.iter().filter(|of| of.can_be_offered()) {
+            let is_program = executables.contains(&of.id()) || is_executed(&uses, of);
+            // Opening the file would break its write lease.
+            if !is_program || of.has(open::WRITE_LEASE) {
+                continue;
+            }
+            let identity = known.entry(of.object()).or_insert_with(|| {
+                let link = files::capture::link(tree, &uses, &places, of)?;
+                let status = file::status_of_path(&CString::new(link.clone()).ok()?, true).ok()?;
+                let open = || open_again(of, &link).map_err(io::Error::other);
+                elf::identity_of(&status, open).ok()?
+            });
+            if let Some(identity) = identity {
+                builds.push(FileBuild {
+                    build: Build {
+                        file: of.id().into(),
+                        segments: identity.segments,
+                    },
+                    id: identity.id.clone(),
+                });
+            }
+        }
+    }
+    tree.builds = builds;
+}
+
+/// Returns the file IDs of the processes' executables.
+pub(crate) fn executables(tree: &Tree) -> HashSet<u32> {
+    let of_process = tree.processes.iter();
+    of_process
+        .map(|image| image.process.executable.get())
+        .collect()
+}
+
+/// Returns whether the file has an executable mapping.
+fn is_executed(uses: &Uses<'_>, of: &OpenFile) -> bool {
+    let mut mappings = uses.vmas(of.id()).iter();
+    mappings.any(|(_, one)| one.flags.get() & vma::EXEC != 0)
+}

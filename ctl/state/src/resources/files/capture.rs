@@ -1,0 +1,211 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Flushes the regular files of frozen processes to storage and refreshes their metadata in the image.
+
+use crate::capture::error::io;
+use crate::capture::error::CaptureError;
+use crate::image::file::OpenFile;
+use crate::image::process::Image;
+use crate::image::tree::Tree;
+use crate::image::tree::Uses;
+use pmig_sys::file;
+use pmig_sys::file::Status;
+use pmig_sys::process;
+use pmig_sys::procfs::names;
+use pmig_wire::file::open;
+use pmig_wire::file::FileKind;
+use std::collections::HashMap;
+use std::ffi::CString;
+use std::fs::File;
+use std::io::ErrorKind;
+use std::os::fd::AsFd;
+use std::os::fd::BorrowedFd;
+use std::os::fd::OwnedFd;
+
+/// Kinds of files whose state is on storage.
+const SETTLED: [FileKind; 3] = [FileKind::Regular, FileKind::Directory, FileKind::Path];
+
+/// See [`crate::capture::settle_files`].
+pub(crate) fn settle(tree: &mut Tree) -> Result<(), CaptureError> {
+    let found = {
+        let uses = tree.uses();
+        let places = places(tree);
+        let settles = |of: &&OpenFile| SETTLED.contains(&of.kind());
+        let mut found: Vec<(u32, Status, Option<bool>)> = Vec::new();
+        // Each process has its own open files for its working and root directories, but most are the same directories.
+        let mut directories = HashMap::new();
+        for of in tree.files.iter().filter(settles) {
+            let place = (of.object(), &of.path);
+            if let Some((status, linked)) = directories.get(&place) {
+                found.push((of.id(), *status, *linked));
+            } else if let Some(file) = reach(tree, &uses, &places, of)? {
+                let status = settled(&uses, of, file.as_fd())?;
+                let linked = match of.path.is_empty() {
+                    true => None,
+                    false => path_resolves_to(of, &status),
+                };
+                if of.kind() == FileKind::Directory {
+                    directories.insert(place, (status, linked));
+                }
+                found.push((of.id(), status, linked));
+            }
+        }
+        found
+    };
+    for (id, status, linked) in found {
+        if let Some(of) = tree.file_mut(id) {
+            update(of, &status, linked);
+        }
+    }
+    Ok(())
+}
+
+/// Clears the unlinked flag of files whose dentry the kernel has dropped (see [`update`]) although their path still
+/// resolves to them. Used in surveys.
+pub(crate) fn find_names(tree: &mut Tree) {
+    let found: Vec<u32> = {
+        let uses = tree.uses();
+        let places = places(tree);
+        let is_forgotten = |of: &&OpenFile| {
+            let may_be = SETTLED.contains(&of.kind()) && of.has(open::UNLINKED);
+            // A file that has been closed meanwhile needs no name.
+            let file = || reach(tree, &uses, &places, of).ok().flatten();
+            let status = || file::status_of(file()?.as_fd()).ok();
+            may_be && status().is_some_and(|status| is_named(of, &status))
+        };
+        let forgotten = tree.files.iter().filter(is_forgotten);
+        forgotten.map(OpenFile::id).collect()
+    };
+    for id in found {
+        if let Some(of) = tree.file_mut(id) {
+            clear_unlinked(of);
+        }
+    }
+}
+
+/// Returns whether the file has a path that resolves to it.
+fn is_named(of: &OpenFile, status: &Status) -> bool {
+    !of.path.is_empty() && status.links != 0 && path_resolves_to(of, status) == Some(true)
+}
+
+fn clear_unlinked(of: &mut OpenFile) {
+    let of_unlinked =
+        open::UNLINKED | open::NAMED_ELSEWHERE | open::LINKABLE | open::CONTENT_SHARED;
+    let flags = of.file.flags.get() & !of_unlinked;
+    of.file.flags.set(flags);
+}
+
+/// Maps the file IDs of executables and of working and root directories to their procfs links, as (TID, link name).
+pub(crate) fn places(tree: &Tree) -> HashMap<u32, (u32, &'static str)> {
+    let mut places = HashMap::new();
+    for image in &tree.processes {
+        let executable = image.process.executable.get();
+        places
+            .entry(executable)
+            .or_insert((image.host_tid(), "exe"));
+        for own in image.directories() {
+            for (id, name) in [(own.working, "cwd"), (own.root, "root")] {
+                places.entry(id).or_insert((own.host_tid, name));
+            }
+        }
+    }
+    places
+}
+
+/// Opens the file itself rather than its path: duplicates a file descriptor, or follows a procfs link.
+pub(crate) fn reach(
+    tree: &Tree,
+    uses: &Uses<'_>,
+    places: &HashMap<u32, (u32, &'static str)>,
+    of: &OpenFile,
+) -> Result<Option<OwnedFd>, CaptureError> {
+    if let Some(holder) = uses.descriptors(of.id()).first() {
+        let what = format!("duplicate file descriptor {}", holder.fd());
+        let copy = process::copy_descriptor(holder.name());
+        return copy.map(Some).map_err(io(what));
+    }
+    let Some(path) = link(tree, uses, places, of) else {
+        return Ok(None);
+    };
+    match File::open(names::unescape_path(&path)) {
+        Ok(file) => Ok(Some(file.into())),
+        Err(source) => {
+            let what = format!("open {} through {path}", of.display());
+            Err(CaptureError::Io { what, source })
+        }
+    }
+}
+
+/// Returns the procfs link to the file. Opening it creates a new open file description with its own offset. For a file
+/// that is not open, returns its path, escaped by [`pmig_sys::procfs::names::escape`].
+pub(crate) fn link(
+    tree: &Tree,
+    uses: &Uses<'_>,
+    places: &HashMap<u32, (u32, &'static str)>,
+    of: &OpenFile,
+) -> Option<String> {
+    let host_tid = |place: usize| tree.processes.get(place).map_or(0, Image::host_tid);
+    if let Some(holder) = uses.descriptors(of.id()).first() {
+        let (tid, fd) = holder.name();
+        return Some(format!("/proc/{tid}/fd/{fd}"));
+    }
+    if let Some((place, one)) = uses.vmas(of.id()).first() {
+        let (tid, start, end) = (host_tid(*place), one.start.get(), one.end.get());
+        return Some(format!("/proc/{tid}/map_files/{start:x}-{end:x}"));
+    }
+    if of.has(open::FOLLOWS) {
+        return Some(names::escape(&of.path));
+    }
+    let (pid, name) = places.get(&of.id())?;
+    Some(format!("/proc/{pid}/{name}"))
+}
+
+/// Returns whether the process may have changed the file's data.
+fn is_written(uses: &Uses<'_>, of: &OpenFile) -> bool {
+    of.is_writable() || uses.is_mapped_for_writing(of.id())
+}
+
+/// Flushes the file's data so that other hosts see it, and returns its current status.
+fn settled(uses: &Uses<'_>, of: &OpenFile, file: BorrowedFd<'_>) -> Result<Status, CaptureError> {
+    let status = || file::status_of(file).map_err(io(format!("inspect {}", of.display())));
+    let travels = of.has(open::UNLINKED) && status()?.links == 0;
+    let is_written = of.kind() == FileKind::Regular && is_written(uses, of) && !of.has(open::PATH);
+    if is_written && !travels && file::may_be_shared(file) {
+        file::sync(file).map_err(io(format!("flush {} to storage", of.display())))?;
+    }
+    status()
+}
+
+/// Returns whether the path still resolves to the file; `None` if that cannot be determined.
+fn path_resolves_to(of: &OpenFile, status: &Status) -> Option<bool> {
+    let Ok(path) = CString::new(of.path.clone()) else {
+        return Some(false);
+    };
+    match file::status_of_path(&path, false) {
+        Ok(found) => Some((found.device, found.inode) == (status.device, status.inode)),
+        // A file server may squash root while it trusts the process's user. Then only the destination can check.
+        Err(error) if error.kind() == ErrorKind::PermissionDenied => None,
+        Err(_) => Some(false),
+    }
+}
+
+fn update(of: &mut OpenFile, status: &Status, linked: Option<bool>) {
+    let file = &mut of.file;
+    file.mode.set(status.mode);
+    file.size.set(status.size);
+    file.device.set(status.device);
+    file.inode.set(status.inode);
+    file.mtime_seconds.set(status.mtime_seconds);
+    file.mtime_nanoseconds.set(status.mtime_nanoseconds);
+    if linked == Some(false) {
+        file.flags.set(file.flags.get() | open::UNLINKED);
+    }
+    // On FUSE and NFS, where other hosts may change directories, the kernel sometimes drops the dentry of a name that
+    // still exists.
+    if linked == Some(true) && status.links != 0 && of.has(open::UNLINKED) {
+        clear_unlinked(of);
+    }
+    let file = &mut of.file;
+    if file.flags.get() & open::UNLINKED != 0 && status.links != 0 {
+        file.flags.set(file.flags.get() | open::NAMED_ELSEWHERE);
+    }
+}

@@ -1,0 +1,209 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Opens files that exist on this host by their paths.
+
+use crate::filesync::plan;
+use crate::image::capture_mode::CaptureMode;
+use crate::image::file::OpenFile;
+use crate::resources::files::identity;
+use crate::resources::files::opener;
+use crate::resources::files::opener::access;
+use crate::resources::files::opener::status_flags;
+use crate::resources::files::opener::Opener;
+use crate::restorer::batch::BATCH;
+use crate::restorer::error::VesselError;
+use crate::restorer::fdstore::FileRestorer;
+use crate::restorer::syscall_list::args;
+use crate::restorer::syscall_list::Argument;
+use crate::restorer::syscall_list::Call;
+use crate::restorer::syscall_list::CallResults;
+use crate::restorer::syscall_list::Data;
+use crate::restorer::syscall_list::List;
+use pmig_sys::file::Status;
+use pmig_sys::file::STATX_FLAGS;
+use pmig_sys::file::STATX_MASK;
+use pmig_sys::file::STATX_SIZE;
+use pmig_wire::file::open;
+use pmig_wire::file::FileKind;
+use std::borrow::Cow;
+
+/// Opens files and verifies their identity.
+pub(crate) fn open(restorer: &FileRestorer<'_>, files: &[&OpenFile]) -> Result<(), VesselError> {
+    let is_elsewhere =
+        |of: &&&OpenFile| of.path.is_empty() || of.has(open::TMPFILE) || of.has(open::UNLINKED);
+    if let Some(of) = files.iter().find(is_elsewhere) {
+        return Err(VesselError::Unsupported {
+            object: of.display(),
+        });
+    }
+    // The restore helper has the supplementary groups of one process at a time.
+    let same = |one: &&OpenFile, other: &&OpenFile| {
+        restorer.place_of(one.id()) == restorer.place_of(other.id())
+    };
+    for some in files.chunk_by(same).flat_map(|all| all.chunks(BATCH)) {
+        let mut wanted = Vec::with_capacity(some.len());
+        for of in some {
+            wanted.push((*of, restorer.opener_of(of.id())?));
+        }
+        while !wanted.is_empty() {
+            wanted = attempt(restorer, wanted)?;
+        }
+    }
+    Ok(())
+}
+
+/// Opens files with one list. Returns those to retry, each with the next identity to use.
+fn attempt<'a>(
+    restorer: &FileRestorer<'_>,
+    wanted: Vec<(&'a OpenFile, Opener)>,
+) -> Result<Vec<(&'a OpenFile, Opener)>, VesselError> {
+    let mut list = List::new();
+    let requests: Vec<Request> = wanted
+        .iter()
+        .map(|(of, opener)| Request::add(restorer, &mut list, of, *opener))
+        .collect();
+    let answers = restorer.restore_helper.run(&list)?;
+    let mut refused = Vec::new();
+    for ((of, opener), request) in wanted.into_iter().zip(requests) {
+        let result = answers.of(request.opened);
+        match opener.next(restorer.tree, result) {
+            Some(next) => refused.push((of, next)),
+            None => {
+                request.check(restorer, &list, of, &answers)?;
+                if opener == Opener::Root && !restorer.is_of_root(of.id()) {
+                    request.check_owner(restorer, of, &answers)?;
+                }
+                restorer.keep(of.id(), answers.of(request.lifted) as u32);
+            }
+        }
+    }
+    Ok(refused)
+}
+
+/// The calls that open a file, stat it and restore its flags and position. A failure does not stop the list, which also
+/// opens other files.
+struct Request {
+    opened: Call,
+    lifted: Call,
+    room: Data,
+    /// All calls, each with its required result if success is not enough.
+    calls: Vec<(Call, Option<i64>)>,
+}
+
+impl Request {
+    fn add(restorer: &FileRestorer<'_>, list: &mut List, of: &OpenFile, opener: Opener) -> Self {
+        let mut calls = Vec::new();
+        let mut add = |list: &mut List,
+                       what: Cow<'static, str>,
+                       number: libc::c_long,
+                       arguments: &[Argument],
+                       expected: Option<i64>| {
+            let call = list.attempt(what, number, arguments);
+            calls.push((call, expected));
+            call
+        };
+        let copy = restorer.copies.copy_of(of.id());
+        let path = copy.map_or(&of.path, |copy| &copy.temporary);
+        let room = list.room(STATX_SIZE);
+        let nothing = list.path(b"");
+        // Without `O_NONBLOCK`, a FIFO in the file's place would block the restore helper.
+        let how = access(of)
+            | opener::open_flags(of)
+            | status_flags(of)
+            | libc::O_NOCTTY
+            | libc::O_NONBLOCK
+            | libc::O_CLOEXEC;
+        let (number, arguments) = opener.open(list, path, how);
+        opener.begin(list);
+        let what = format!("open {}", of.display());
+        let opened = add(list, what.into(), number, &arguments, None);
+        opener.end(list);
+        let arguments = args![opened, libc::F_DUPFD_CLOEXEC, restorer.scratch];
+        let what = "move a file descriptor";
+        let lifted = add(list, what.into(), libc::SYS_fcntl, arguments, None);
+        let what = "close a file descriptor";
+        add(list, what.into(), libc::SYS_close, args![opened], None);
+        let what = format!("stat {}", of.display());
+        let arguments = args![lifted, nothing, STATX_FLAGS, STATX_MASK, room];
+        add(list, what.into(), libc::SYS_statx, arguments, None);
+        if !of.has(open::PATH) {
+            let what = format!("set flags of {}", of.display());
+            let arguments = args![lifted, libc::F_SETFL, status_flags(of)];
+            add(list, what.into(), libc::SYS_fcntl, arguments, None);
+            let position = of.file.position.get();
+            if of.kind() != FileKind::MemoryDevice && position != 0 {
+                let what = format!("seek in {}", of.display());
+                let arguments = args![lifted, position, libc::SEEK_SET];
+                let expected = Some(position as i64);
+                add(list, what.into(), libc::SYS_lseek, arguments, expected);
+            }
+        }
+        Self {
+            opened,
+            lifted,
+            room,
+            calls,
+        }
+    }
+
+    /// Checks that root may open the file for a user who cannot. Owner and mode must match the source's, so that the
+    /// user cannot have forged the file there.
+    fn check_owner(
+        &self,
+        restorer: &FileRestorer<'_>,
+        of: &OpenFile,
+        answers: &CallResults,
+    ) -> Result<(), VesselError> {
+        let status = Status::from_bytes(answers.bytes(self.room, STATX_SIZE));
+        let is_copy = restorer.copies.copy_of(of.id()).is_some();
+        if is_copy
+            || status.is_some_and(|status| identity::has_same_owner(restorer.tree, of, &status))
+        {
+            return Ok(());
+        }
+        Err(VesselError::FileDiffers {
+            path: of.display(),
+            difference: identity::OWNER_DIFFERS.to_owned(),
+        })
+    }
+
+    /// Checks that this is the right file and that all calls succeeded.
+    fn check(
+        &self,
+        restorer: &FileRestorer<'_>,
+        list: &List,
+        of: &OpenFile,
+        answers: &CallResults,
+    ) -> Result<(), VesselError> {
+        // Identity comes first: a different file explains every failure except that of the open.
+        if answers.of(self.opened) >= 0 {
+            if let Some(status) = Status::from_bytes(answers.bytes(self.room, STATX_SIZE)) {
+                if let Some(difference) = difference(restorer, of, &status) {
+                    return Err(VesselError::FileDiffers {
+                        path: of.display(),
+                        difference,
+                    });
+                }
+            }
+        }
+        for (call, expected) in &self.calls {
+            let result = answers.of(*call);
+            if result < 0 || expected.is_some_and(|expected| result != expected) {
+                return Err(VesselError::call(list.what(call.index()), result));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn difference(restorer: &FileRestorer<'_>, of: &OpenFile, status: &Status) -> Option<String> {
+    match restorer.copies.copy_of(of.id()) {
+        Some(copy) if copy.inode == (status.device, status.inode) => None,
+        Some(_) => Some("it was replaced while it was being copied".to_owned()),
+        None => {
+            let build = restorer.tree.build(of.id());
+            let look = || plan::look(&of.path);
+            let differs = identity::differs(of, build, status, CaptureMode::Frozen, look);
+            differs.map(|difference| difference.text().to_owned())
+        }
+    }
+}

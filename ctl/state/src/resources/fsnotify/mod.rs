@@ -1,0 +1,7 @@
+// SPDX-License-Identifier: GPL-2.0
+//! inotify and fanotify.
+
+pub mod capture;
+pub mod fanotify;
+pub mod inotify;
+pub mod restore;

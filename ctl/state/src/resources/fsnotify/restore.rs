@@ -1,0 +1,170 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Restores inotify watches and fanotify marks. The agent adds them last, so that the restore itself causes no events.
+
+use crate::filesync::plan::Plan;
+use crate::image::file::OpenFile;
+use crate::image::tree::Tree;
+use crate::image::Mark;
+use crate::image::Watch;
+use crate::resources::cgroup;
+use crate::resources::files::opener;
+use crate::resources::files::symlinks;
+use crate::restorer::check::Report;
+use crate::restorer::error::VesselError;
+use crate::restorer::vessel::Vessel;
+use pmig_core::obstacle::destination;
+use pmig_sys::file;
+use pmig_sys::process;
+use pmig_wire::event::MARK_EVICTABLE;
+use pmig_wire::event::MARK_IGNORE;
+use pmig_wire::event::MARK_SURVIVES;
+use pmig_wire::file::FileKind;
+use pmig_wire::record::Kind;
+use std::collections::HashSet;
+use std::ffi::CString;
+use std::os::fd::AsFd;
+use std::os::fd::BorrowedFd;
+
+/// Returns the path and file type of every watch and mark.
+fn watched(tree: &Tree) -> impl Iterator<Item = (&[u8], u32)> {
+    let watches = tree.watches.iter();
+    let watches = watches.map(|one| (one.path.as_slice(), one.watch.mode.get()));
+    let marks = tree.marks.iter();
+    let marks = marks.map(|one| (one.path.as_slice(), one.mark.mode.get()));
+    watches.chain(marks).filter(|(path, _)| !path.is_empty())
+}
+
+/// Checks that the watched files exist with the same type.
+pub(crate) fn check(tree: &Tree, report: &mut Report) {
+    for (path, mode) in
+        watched(tree).filter(|(path, _)| !cgroup::restore::is_in_own_cgroups(tree, path))
+    {
+        let object = display(path);
+        let path = CString::new(path).ok();
+        let status = path.and_then(|path| file::status_of_path(&path, false).ok());
+        match status {
+            None => report.add(&destination::FILE_MISSING, object),
+            Some(status) if status.kind() != mode => {
+                report.add(&destination::FILE_KIND_DIFFERS, object);
+            }
+            Some(_) => {}
+        }
+    }
+}
+
+/// Reports watched files that would be copied: a staged file gets its name only when the processes run.
+pub(crate) fn check_copies(tree: &Tree, plan: &Plan, report: &mut Report) {
+    let copied = tree
+        .files
+        .iter()
+        .filter(|of| plan.judged.contains(&of.id()));
+    let copied: HashSet<&[u8]> = copied.map(|of| of.path.as_slice()).collect();
+    for (path, _) in watched(tree).filter(|(path, _)| copied.contains(path)) {
+        let object = String::from_utf8_lossy(path);
+        let text = format!("{object} (a file that is watched cannot be copied)");
+        report.add(&destination::FILE_MISSING, text);
+    }
+}
+
+/// Adds all watches and marks. `node` returns the vessel at a process index, with its file descriptors installed.
+pub(crate) fn watch<'a>(
+    tree: &Tree,
+    node: impl Fn(usize) -> Result<&'a Vessel, VesselError>,
+) -> Result<(), VesselError> {
+    let uses = tree.uses();
+    let watches = |of: &&OpenFile| matches!(of.kind(), FileKind::Inotify | FileKind::Fanotify);
+    for of in tree.files.iter().filter(watches) {
+        let first = uses.descriptors(of.id()).first();
+        let holder = first.ok_or(VesselError::Incomplete(Kind::Descriptor))?;
+        let vessel = node(holder.place)?.through(holder.tid)?;
+        let copy = process::pidfd_getfd(vessel.pidfd(), holder.fd());
+        let copy = copy.map_err(VesselError::agent(
+            "get an inotify or fanotify fd of a vessel",
+        ))?;
+        match of.kind() {
+            FileKind::Inotify => instance(tree, of, copy.as_fd())?,
+            _ => {
+                let of_group = |one: &&Mark| one.mark.file.get() == of.id();
+                let mut marks = tree.marks.iter().filter(of_group);
+                marks.try_for_each(|one| mark(copy.as_fd(), one))?;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Adds the watches of an inotify instance.
+fn instance(tree: &Tree, of: &OpenFile, instance: BorrowedFd<'_>) -> Result<(), VesselError> {
+    let of_instance = |one: &&Watch| one.watch.file.get() == of.id();
+    let mut watches: Vec<&Watch> = tree.watches.iter().filter(of_instance).collect();
+    watches.sort_by_key(|one| one.watch.number.get());
+    let added = opener::act(tree, || {
+        Ok(watches.iter().try_for_each(|one| add(instance, one)))
+    });
+    added.map_err(VesselError::agent("become the user"))??;
+    match u32::try_from(of.file.special.get()) {
+        Ok(next) if next != 0 => {
+            let what = VesselError::agent("set the next watch descriptor");
+            file::inotify_set_next(instance, next).map_err(what)
+        }
+        _ => Ok(()),
+    }
+}
+
+fn display(path: &[u8]) -> String {
+    String::from_utf8_lossy(path).into_owned()
+}
+
+/// Resolves the symlinks in a watched path, and checks that the file has the type `mode`.
+fn place(kind: Kind, path: &[u8], mode: u32) -> Result<CString, VesselError> {
+    if path.is_empty() {
+        return Err(VesselError::Incomplete(kind));
+    }
+    let what = || VesselError::agent(format!("watch {}", display(path)));
+    let found = symlinks::resolve(path, false).map_err(what())?;
+    let found = CString::new(found).map_err(|error| what()(error.into()))?;
+    let status = file::status_of_path(&found, false).map_err(what())?;
+    match status.kind() == mode {
+        true => Ok(found),
+        false => Err(VesselError::FileDiffers {
+            path: display(path),
+            difference: "another kind of file".to_owned(),
+        }),
+    }
+}
+
+fn add(instance: BorrowedFd<'_>, one: &Watch) -> Result<(), VesselError> {
+    let number = one.watch.number.get();
+    let path = place(Kind::InotifyWatch, &one.path, one.watch.mode.get())?;
+    let what = || VesselError::agent(format!("watch {}", display(&one.path)));
+    file::inotify_set_next(instance, number).map_err(what())?;
+    let mask = one.watch.mask.get() | libc::IN_DONT_FOLLOW | libc::IN_MASK_CREATE;
+    let given = file::inotify_watch(instance, &path, mask).map_err(what())?;
+    match given == number {
+        true => Ok(()),
+        false => Err(VesselError::FileDiffers {
+            path: display(&one.path),
+            difference: format!("its watch descriptor is {given}, not {number}"),
+        }),
+    }
+}
+
+/// Adds a mark's event mask, then its ignore mask. An ignore mask that does not survive modification is cleared if the
+/// file is open for writing, which the kernel treats as a modification.
+fn mark(group: BorrowedFd<'_>, one: &Mark) -> Result<(), VesselError> {
+    let path = place(Kind::FanotifyMark, &one.path, one.mark.mode.get())?;
+    let flags = one.mark.flags.get();
+    let how = libc::FAN_MARK_ADD | libc::FAN_MARK_DONT_FOLLOW | flags & MARK_EVICTABLE;
+    let ignoring = match flags & MARK_IGNORE {
+        0 => libc::FAN_MARK_IGNORED_MASK,
+        new => new,
+    };
+    let ignoring = how | ignoring | flags & MARK_SURVIVES;
+    for (how, mask) in [(how, one.mark.mask), (ignoring, one.mark.ignored)] {
+        if mask.get() != 0 {
+            let what = VesselError::agent(format!("watch {}", display(&one.path)));
+            file::fanotify_mark(group, &path, how, mask.get()).map_err(what)?;
+        }
+    }
+    Ok(())
+}

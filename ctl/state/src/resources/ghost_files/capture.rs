@@ -1,0 +1,294 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Captures ghost files and sends their data: anonymous shared memory, memfds and deleted files.
+
+use crate::capture::error::io;
+use crate::capture::error::CaptureError;
+use crate::image::capture_mode::CaptureMode;
+use crate::image::file::OpenFile;
+use crate::image::tree::Tree;
+use crate::image::tree::Uses;
+use crate::resources::files;
+use crate::resources::hugetlb::image::HugetlbImage;
+use pmig_sys::file;
+use pmig_sys::process;
+use pmig_sys::procfs::names;
+use pmig_wire::contents::Contents;
+use pmig_wire::contents::CONTENTS_HUNG_UP;
+use pmig_wire::contents::CONTENTS_UNLINKED;
+use pmig_wire::file::open;
+use pmig_wire::file::FileKind;
+use pmig_wire::mm::vma;
+use pmig_wire::pages::ContentHeader;
+use pmig_wire::pages::CONTENT_MAGIC;
+use pmig_wire::PAGE_SIZE;
+use std::collections::HashMap;
+use std::collections::HashSet;
+use std::ffi::CString;
+use std::fs::File;
+use std::fs::OpenOptions;
+use std::io::Write;
+use std::ops::Range;
+use std::os::fd::AsFd;
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::FileExt;
+use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+use zerocopy::FromZeros;
+use zerocopy::IntoBytes;
+
+/// Bytes per read.
+const PIECE: usize = 1 << 20;
+
+/// A file of a frozen process whose data is sent.
+#[derive(Debug)]
+pub struct Content {
+    id: u32,
+    file: File,
+    parts: Vec<Range<u64>>,
+    is_memory: bool,
+    /// Its huge page size in bytes, if it is on hugetlbfs.
+    huge_page: Option<u64>,
+}
+
+impl Content {
+    /// Returns how many bytes of the destination's memory it needs. Huge pages come from a separate pool and do not
+    /// count.
+    pub fn memory(&self) -> u64 {
+        match self.is_memory && self.huge_page.is_none() {
+            true => self.size(),
+            false => 0,
+        }
+    }
+
+    /// Returns the size of its data in bytes, excluding holes.
+    pub fn size(&self) -> u64 {
+        let length = |part: &Range<u64>| part.end.saturating_sub(part.start);
+        self.parts.iter().map(length).fold(0, u64::saturating_add)
+    }
+
+    /// Sends the file's data. Returns the number of bytes sent.
+    pub fn send(&self, to: &mut dyn Write) -> std::io::Result<u64> {
+        let mut buffer = vec![0; PIECE];
+        let mut total = 0;
+        for part in &self.parts {
+            let mut at = part.start;
+            while at < part.end {
+                let most = usize::try_from(part.end - at).unwrap_or(PIECE).min(PIECE);
+                let piece = buffer.get_mut(..most).unwrap_or_default();
+                self.file.read_exact_at(piece, at)?;
+                let piece = self.needed(piece, at);
+                if !piece.is_empty() {
+                    let length = piece.len() as u64;
+                    to.write_all(header(self.id, at, length).as_bytes())?;
+                    to.write_all(piece)?;
+                    total += length;
+                }
+                at += most as u64;
+            }
+        }
+        Ok(total)
+    }
+
+    /// Returns the part of the chunk at `offset` that must be sent. Of zeros in huge pages, only the start of each page
+    /// is sent: the destination zeroes new pages anyway, but must allocate the same ones.
+    fn needed<'a>(&self, piece: &'a [u8], offset: u64) -> &'a [u8] {
+        let Some(size) = self.huge_page.filter(|_| is_zero(piece)) else {
+            return piece;
+        };
+        let length = match offset % size {
+            0 => piece.len().min(PAGE_SIZE as usize),
+            _ => 0,
+        };
+        piece.get(..length).unwrap_or_default()
+    }
+}
+
+/// Returns whether all bytes are zero: the first is, and each equals its predecessor.
+fn is_zero(bytes: &[u8]) -> bool {
+    match bytes.split_first() {
+        Some((first, rest)) => *first == 0 && bytes.get(..rest.len()) == Some(rest),
+        None => true,
+    }
+}
+
+pub(crate) fn header(id: u32, offset: u64, length: u64) -> ContentHeader {
+    ContentHeader {
+        magic: CONTENT_MAGIC.into(),
+        file: id.into(),
+        offset: offset.into(),
+        length: length.into(),
+    }
+}
+
+/// Sends the terminator of the file data stream.
+pub fn send_end(to: &mut dyn Write) -> std::io::Result<()> {
+    to.write_all(header(0, 0, 0).as_bytes())
+}
+
+/// Adds a `Contents` record for each ghost file. A survey does not open the files.
+pub(crate) fn describe(tree: &mut Tree, moment: CaptureMode) -> Result<(), CaptureError> {
+    let mut all = Vec::new();
+    {
+        let (uses, places) = (tree.uses(), files::capture::places(tree));
+        for group in tree.made() {
+            let Some((of, link)) = link_of(tree, &uses, &places, &group) else {
+                continue;
+            };
+            let what = || format!("inspect {}", of.display());
+            let path = CString::new(link.clone()).unwrap_or_default();
+            let status = file::status_of_path(&path, true);
+            // A running process may have reused the fd.
+            if moment == CaptureMode::Running
+                && !status
+                    .as_ref()
+                    .is_ok_and(|now| now.inode == of.file.inode.get())
+            {
+                continue;
+            }
+            let status = status.map_err(io(what()))?;
+            let mut record = Contents::new_zeroed();
+            record.file.set(of.id());
+            record.uid.set(status.uid);
+            record.gid.set(status.gid);
+            record.atime_seconds.set(status.atime_seconds);
+            record.atime_nanoseconds.set(status.atime_nanoseconds);
+            if moment == CaptureMode::Running {
+                record.bytes.set(status.allocated.min(status.size));
+            } else if of.kind() == FileKind::Fifo {
+                // Opening a FIFO would wake blocked openers.
+                if has_hung_up(&uses, &group)? {
+                    record.flags.set(CONTENTS_HUNG_UP);
+                }
+            } else if of.kind() != FileKind::Directory {
+                let file = open_again(of, &link)?;
+                if of.is_memory_file() {
+                    let seals = file::seals(file.as_fd()).map_err(io(what()))?;
+                    record.seals.set(seals);
+                }
+                record.bytes.set(content(tree, of, file)?.size());
+            }
+            if of.is_unlinked_node() {
+                record.flags.set(record.flags.get() | CONTENTS_UNLINKED);
+            }
+            all.push(record);
+        }
+    }
+    tree.contents.extend(all);
+    tree.contents.sort_by_key(|one| one.file.get());
+    Ok(())
+}
+
+/// Returns whether readers of a FIFO see `POLLHUP` because its writers have closed it.
+fn has_hung_up(uses: &Uses<'_>, group: &[&OpenFile]) -> Result<bool, CaptureError> {
+    for of in group.iter().filter(|of| of.has(open::READ)) {
+        let Some(holder) = uses.descriptors(of.id()).first() else {
+            continue;
+        };
+        let what = || format!("inspect {}", of.display());
+        let pipe = process::copy_descriptor(holder.name()).map_err(io(what()))?;
+        if file::has_hung_up(pipe.as_fd()).map_err(io(what()))? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Returns the first open file of `group` that has a procfs link, and that link.
+pub(crate) fn link_of<'a>(
+    tree: &Tree,
+    uses: &Uses<'_>,
+    places: &HashMap<u32, (u32, &'static str)>,
+    group: &[&'a OpenFile],
+) -> Option<(&'a OpenFile, String)> {
+    let mut all = group.iter();
+    all.find_map(|of| Some((*of, files::capture::link(tree, uses, places, of)?)))
+}
+
+/// Opens a file of a process through a procfs link, without updating its atime.
+///
+/// A running process may have reused the fd, and opening a FIFO or a device has side effects, so the type is checked
+/// first.
+pub(crate) fn open_again(of: &OpenFile, link: &str) -> Result<File, CaptureError> {
+    let open = |path: &Path, flags| OpenOptions::new().read(true).custom_flags(flags).open(path);
+    let reopen = |handle: File| {
+        let kind = handle.metadata()?.mode() & libc::S_IFMT;
+        if kind != libc::S_IFREG && kind != of.file.mode.get() & libc::S_IFMT {
+            return Err(std::io::Error::other("the file descriptor has been reused"));
+        }
+        let path = format!("/proc/thread-self/fd/{}", handle.as_raw_fd());
+        open(Path::new(&path), libc::O_NOATIME | libc::O_NONBLOCK)
+    };
+    open(&names::unescape_path(link), libc::O_PATH)
+        .and_then(reopen)
+        .map_err(io(format!("open {} through {link}", of.display())))
+}
+
+/// See [`crate::capture::contents`].
+pub(crate) fn contents(tree: &Tree) -> Result<Vec<Content>, CaptureError> {
+    let (uses, places) = (tree.uses(), files::capture::places(tree));
+    let is_anonymous = |of: &OpenFile| {
+        let mut views = uses.vmas(of.id()).iter();
+        of.kind() == FileKind::Memfd
+            && views.any(|(_, one)| one.flags.get() & vma::SHARED_ANONYMOUS != 0)
+    };
+    let is_made = |of: &OpenFile| {
+        let has_data = !matches!(of.kind(), FileKind::Fifo | FileKind::Directory);
+        has_data && of.is_made() && tree.contents(of.id()).is_some()
+    };
+    let mut seen = HashSet::new();
+    let mut contents = Vec::new();
+    for of in &tree.files {
+        // Several open files may refer to one inode.
+        let is_shared = is_anonymous(of) || tree.segment_of(of).is_some();
+        let travels = is_made(of) || (is_shared && !of.is_memory_file());
+        if !travels || !seen.insert(of.object()) {
+            continue;
+        }
+        if let Some(link) = files::capture::link(tree, &uses, &places, of) {
+            contents.push(content(tree, of, open_again(of, &link)?)?);
+        }
+    }
+    Ok(contents)
+}
+
+/// Locates the data of a file.
+fn content(tree: &Tree, of: &OpenFile, file: File) -> Result<Content, CaptureError> {
+    let huge = tree.huge_file(of.id());
+    let parts = match huge {
+        // hugetlbfs does not report holes through `SEEK_HOLE`.
+        Some(huge) => {
+            let size = of.file.size.get();
+            let ranges = huge.ranges.iter();
+            let ranges = ranges.map(|one| one.start.get().min(size)..one.end.get().min(size));
+            ranges.filter(|part| !part.is_empty()).collect()
+        }
+        None => parts(of, &file)?,
+    };
+    Ok(Content {
+        id: of.id(),
+        file,
+        parts,
+        is_memory: of.kind() == FileKind::Memfd,
+        huge_page: huge.map(HugetlbImage::page_size),
+    })
+}
+
+/// Returns the data extents of a file.
+fn parts(of: &OpenFile, file: &File) -> Result<Vec<Range<u64>>, CaptureError> {
+    let seek = |offset, hole| {
+        let what = format!("find the data extents of {}", of.display());
+        file::seek_content(file.as_fd(), offset, hole).map_err(io(what))
+    };
+    let mut parts = Vec::new();
+    let mut offset = 0;
+    while let Some(start) = seek(offset, false)? {
+        let end = seek(start, true)?.unwrap_or(start);
+        if end <= start {
+            break;
+        }
+        parts.push(start..end);
+        offset = end;
+    }
+    Ok(parts)
+}

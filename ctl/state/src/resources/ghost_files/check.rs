@@ -1,0 +1,153 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Checks that ghost files, FIFOs and staged files can be created on this host.
+
+use crate::filesync::plan::missing_ancestors;
+use crate::filesync::plan::Plan;
+use crate::image::file::OpenFile;
+use crate::image::tree::Tree;
+use crate::resources::files::symlinks;
+use crate::resources::ghost_files::image::split;
+use crate::resources::hugetlb::image::HugetlbImage;
+use crate::restorer::check::available_memory;
+use crate::restorer::check::Report;
+use nix::sys::statfs::statfs;
+use nix::sys::statfs::HUGETLBFS_MAGIC;
+use nix::sys::statfs::TMPFS_MAGIC;
+use pmig_core::obstacle::destination;
+use pmig_sys::file;
+use pmig_sys::file::Status;
+use pmig_wire::file::open;
+use pmig_wire::file::FileKind;
+use std::collections::BTreeMap;
+use std::ffi::CString;
+use std::fs;
+use std::fs::DirEntry;
+use std::os::unix::fs::MetadataExt;
+use std::path::PathBuf;
+
+/// Checks the directories of deleted files and FIFOs, and the disk space that they and the staged files need.
+pub(crate) fn check(tree: &Tree, plan: &Plan, report: &mut Report) {
+    // Free and needed bytes, by device.
+    let mut needs: BTreeMap<u64, (u64, u64)> = BTreeMap::new();
+    for group in tree.made() {
+        let Some(of) = group.first().filter(|of| of.kind() != FileKind::Memfd) else {
+            continue;
+        };
+        let Some((device, free)) = place(of, plan, report) else {
+            continue;
+        };
+        if let Some(huge) = tree.huge_file(of.id()) {
+            // Its space comes from the hugetlb pool.
+            pages(of, huge, report);
+            continue;
+        }
+        let bytes = group.iter().find_map(|of| tree.contents(of.id()));
+        let bytes = bytes.map_or(0, |one| one.bytes.get());
+        let (_, needed) = needs.entry(device).or_insert((free, 0));
+        *needed = needed.saturating_add(bytes);
+    }
+    for (directory, bytes) in &plan.needs {
+        let directory = CString::new(directory.as_slice()).unwrap_or_default();
+        let Ok(status) = file::status_of_path(&directory, true) else {
+            continue;
+        };
+        let mut free = file::mount_flags(&directory).unwrap_or_default().free;
+        if statfs(directory.as_c_str()).is_ok_and(|found| found.filesystem_type() == TMPFS_MAGIC) {
+            // The size limit of a tmpfs may exceed the available memory.
+            free = free.min(available_memory().unwrap_or(free));
+        }
+        let (_, needed) = needs.entry(status.device).or_insert((free, 0));
+        *needed = needed.saturating_add(*bytes);
+    }
+    for (free, needed) in needs.into_values() {
+        if needed > free {
+            let (need, have) = (needed >> 20, free >> 20);
+            let text = format!("{need} MiB needed, {have} MiB free");
+            report.add(&destination::NOT_ENOUGH_DISK, text);
+        }
+    }
+}
+
+/// Returns the device that a file will be created on, and its free bytes.
+fn place(of: &OpenFile, plan: &Plan, report: &mut Report) -> Option<(u64, u64)> {
+    let c_path = |path: &[u8]| CString::new(path).ok();
+    let (mut parent, _) = split(&of.path)?;
+    if plan.directories.contains(parent) {
+        (_, parent) = missing_ancestors(&of.path);
+    }
+    let directory = c_path(parent)?;
+    if of.kind() == FileKind::Fifo && !of.has(open::UNLINKED) {
+        let path = c_path(&of.path)?;
+        if let Ok(status) = file::status_of_path(&path, false) {
+            if status.kind() != libc::S_IFIFO {
+                report.add(&destination::FILE_KIND_DIFFERS, of.display());
+            } else if is_open(&status) {
+                report.add(&destination::FIFO_BUSY, of.display());
+            }
+            return None;
+        }
+    }
+    let status = file::status_of_path(&directory, true).ok();
+    let is_place = |status: &Status| status.kind() == libc::S_IFDIR;
+    let is_directory =
+        status.filter(|status| is_place(status) && symlinks::resolve(parent, true).is_ok());
+    let mount = file::mount_flags(&directory).unwrap_or_default();
+    match is_directory {
+        Some(status) if !mount.read_only => Some((status.device, mount.free)),
+        _ => {
+            let object = symlinks::explain(of.display(), parent);
+            report.add(&destination::DIRECTORY_MISSING, object);
+            None
+        }
+    }
+}
+
+/// Reports a file whose directory is not on a hugetlbfs with its page size.
+pub(crate) fn pages(of: &OpenFile, huge: &HugetlbImage, report: &mut Report) {
+    if !has_pages(of, huge.page_size()) {
+        let kilobytes = huge.page_size() >> 10;
+        let text = format!("{} (no hugetlbfs of {kilobytes} KiB)", of.display());
+        report.add(&destination::DIRECTORY_MISSING, text);
+    }
+}
+
+/// Returns whether the file's directory is on a hugetlbfs with this page size.
+fn has_pages(of: &OpenFile, size: u64) -> bool {
+    let directory = split(&of.path).and_then(|(directory, _)| CString::new(directory).ok());
+    let found = directory.and_then(|directory| statfs(directory.as_c_str()).ok());
+    found.is_some_and(|found| {
+        found.filesystem_type() == HUGETLBFS_MAGIC && found.block_size() as u64 == size
+    })
+}
+
+/// Returns whether a process of this host has the FIFO open. Probing with `open` would wake processes that are blocked
+/// in theirs.
+fn is_open(status: &Status) -> bool {
+    let entries = |path: PathBuf| fs::read_dir(path).into_iter().flatten().flatten();
+    let is_process = |entry: &DirEntry| {
+        let name = entry.file_name();
+        name.as_encoded_bytes().iter().all(u8::is_ascii_digit)
+    };
+    let is_it = |entry: DirEntry| {
+        let found = fs::metadata(entry.path());
+        found.is_ok_and(|found| (found.dev(), found.ino()) == (status.device, status.inode))
+    };
+    entries("/proc".into())
+        .filter(is_process)
+        .any(|process| entries(process.path().join("fd")).any(is_it))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::os::fd::AsFd;
+
+    #[test]
+    fn a_file_that_a_process_has_open_is_noticed() {
+        let (reader, writer) = file::pipe().expect("pipe");
+        let status = file::status_of(reader.as_fd()).expect("status");
+        assert!(is_open(&status));
+        drop((reader, writer));
+        assert!(!is_open(&status));
+    }
+}

@@ -1,0 +1,71 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Restores shared anonymous memory. Each object is created once, however many processes map parts of it.
+
+use crate::image::file::OpenFile;
+use crate::resources::ghost_files::restore::huge_flags;
+use crate::resources::hugetlb::image::HugetlbImage;
+use crate::restorer::error::VesselError;
+use crate::restorer::fdstore::FileRestorer;
+use crate::restorer::syscall_list::args;
+use crate::restorer::syscall_list::List;
+use pmig_core::vma::MAP_HUGETLB;
+use pmig_wire::file::FileKind;
+use pmig_wire::mm::vma;
+use pmig_wire::PAGE_SIZE;
+use std::collections::BTreeMap;
+
+/// Creates all objects. Open files with the same inode are one object.
+pub(crate) fn make(restorer: &FileRestorer<'_>) -> Result<(), VesselError> {
+    let uses = restorer.tree.uses();
+    let is_anonymous = |of: &&OpenFile| {
+        let mut views = uses.vmas(of.id()).iter();
+        of.kind() == FileKind::Memfd
+            && !of.is_memory_file()
+            && views.any(|(_, one)| one.flags.get() & vma::SHARED_ANONYMOUS != 0)
+    };
+    let mut objects: BTreeMap<(u64, u64), Vec<&OpenFile>> = BTreeMap::new();
+    for of in restorer.tree.files.iter().filter(is_anonymous) {
+        // Each page size has its own device.
+        let inode = (of.file.device.get(), of.file.inode.get());
+        objects.entry(inode).or_default().push(of);
+    }
+    for files in objects.into_values() {
+        let size = files.iter().map(|of| of.file.size.get()).max();
+        let huge = files.iter().find_map(|of| restorer.tree.huge_file(of.id()));
+        let page = huge.map_or(PAGE_SIZE, HugetlbImage::page_size);
+        let size = size.unwrap_or(0).next_multiple_of(page).max(page);
+        let number = anonymous(restorer, size, huge)?;
+        for of in files {
+            restorer.keep(of.id(), number);
+        }
+    }
+    Ok(())
+}
+
+/// Creates an object of `size` bytes, and opens its backing file through `/proc/self/map_files`.
+fn anonymous(
+    restorer: &FileRestorer<'_>,
+    size: u64,
+    huge: Option<&HugetlbImage>,
+) -> Result<u32, VesselError> {
+    let mut list = List::new();
+    let prot = libc::PROT_READ | libc::PROT_WRITE;
+    let how = libc::MAP_SHARED | libc::MAP_ANONYMOUS | libc::MAP_NORESERVE;
+    let how = how as u32 | huge_flags(huge, MAP_HUGETLB);
+    let arguments = args![0, size, prot, how, -1, 0];
+    let what = "create shared memory";
+    let made = list.call(what, libc::SYS_mmap, arguments);
+    let start = restorer.restore_helper.run(&list)?.of(made) as u64;
+    let mut list = List::new();
+    let path = format!(
+        "/proc/self/map_files/{start:x}-{:x}",
+        start.saturating_add(size)
+    );
+    let path = list.path(path.as_bytes());
+    let how = libc::O_RDWR | libc::O_CLOEXEC;
+    let arguments = args![libc::AT_FDCWD, path, how, 0];
+    let opened = list.call("open shared memory", libc::SYS_openat, arguments);
+    let number = restorer.lift(&mut list, opened);
+    list.call("unmap shared memory", libc::SYS_munmap, args![start, size]);
+    Ok(restorer.restore_helper.run(&list)?.of(number) as u32)
+}

@@ -1,0 +1,96 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Captures the extended attributes, including ACLs, of files that the destination creates.
+
+use crate::capture::error::io;
+use crate::capture::error::CaptureError;
+use crate::filesync::image::FileAttribute;
+use crate::image::capture_mode::CaptureMode;
+use crate::image::file::OpenFile;
+use crate::image::tree::Tree;
+use crate::resources::files;
+use crate::resources::ghost_files::capture::link_of;
+use pmig_sys::procfs::names;
+use pmig_sys::xattr;
+use pmig_wire::copy::MAX_ATTRIBUTE;
+use pmig_wire::file::FileKind;
+use std::ffi::CString;
+
+/// Reads the extended attributes of all ghost files and offered files. In a survey, files may disappear meanwhile.
+pub(crate) fn describe(tree: &mut Tree, moment: CaptureMode) -> Result<(), CaptureError> {
+    let mut all = Vec::new();
+    {
+        let (uses, places) = (tree.uses(), files::capture::places(tree));
+        let mut groups = tree.made();
+        groups.extend(tree.offered().into_iter().map(|offer| {
+            // The `Contents` record names this open file.
+            let mut group = vec![offer.first];
+            group.extend(offer.group);
+            group
+        }));
+        for group in groups {
+            let Some((of, link)) = link_of(tree, &uses, &places, &group) else {
+                continue;
+            };
+            if matches!(of.kind(), FileKind::Fifo | FileKind::Directory) {
+                continue;
+            }
+            match read(of, link) {
+                Ok(attributes) => all.extend(attributes),
+                Err(_) if moment == CaptureMode::Running => {}
+                Err(error) => return Err(error),
+            }
+        }
+    }
+    all.sort_by_key(|one| one.file);
+    tree.attributes = all;
+    Ok(())
+}
+
+fn read(of: &OpenFile, link: String) -> Result<Vec<FileAttribute>, CaptureError> {
+    let what = || io(format!("read the extended attributes of {}", of.display()));
+    let path = CString::new(names::unescape(&link)).unwrap_or_default();
+    let names = xattr::names(&path).map_err(what())?;
+    let mut attributes = Vec::new();
+    for name in names
+        .split(|byte| *byte == 0)
+        .filter(|name| belongs_to_file(name))
+    {
+        let c_name = CString::new(name).unwrap_or_default();
+        let Some(value) = xattr::value(&path, &c_name).map_err(what())? else {
+            continue;
+        };
+        let fits = name.len().saturating_add(value.len()) <= MAX_ATTRIBUTE;
+        attributes.push(FileAttribute {
+            file: of.id(),
+            name: name.to_vec(),
+            value: fits.then_some(value),
+        });
+    }
+    Ok(attributes)
+}
+
+/// Returns whether an extended attribute belongs to the file, rather than being assigned by each host's LSMs.
+fn belongs_to_file(name: &[u8]) -> bool {
+    const LSM_ATTRIBUTES: [&[u8]; 5] = [
+        b"security.selinux",
+        b"security.SMACK64",
+        b"security.apparmor",
+        b"security.ima",
+        b"security.evm",
+    ];
+    !name.is_empty() && !LSM_ATTRIBUTES.contains(&name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_lsm_attributes_are_skipped() {
+        assert!(!belongs_to_file(b""));
+        assert!(!belongs_to_file(b"security.selinux"));
+        assert!(belongs_to_file(b"security.capability"));
+        assert!(belongs_to_file(b"system.posix_acl_access"));
+        assert!(belongs_to_file(b"user.note"));
+    }
+}

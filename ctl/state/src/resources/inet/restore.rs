@@ -1,0 +1,598 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Restores IPv4 and IPv6 sockets. TCP connections are created in `TCP_REPAIR` mode, so the peer sees no packets.
+
+use crate::host::addresses;
+use crate::host::addresses::InterfaceAddress;
+use crate::image::tree::Tree;
+use crate::resources::inet::conntrack::plain;
+use crate::resources::inet::conntrack::NatMapping;
+use crate::resources::inet::image::address_of;
+use crate::resources::inet::image::InetSocketImage;
+use crate::resources::namespaces::image::NamespaceImage;
+use crate::resources::netns::configuration;
+use crate::resources::netns::devices;
+use crate::resources::netns::image::device_name;
+use crate::resources::sockopt;
+use crate::resources::sockopt::restore::Filter;
+use crate::restorer::check::Report;
+use crate::restorer::error::VesselError;
+use crate::restorer::fdstore::FileRestorer;
+use crate::restorer::syscall_list::args;
+use crate::restorer::syscall_list::Argument;
+use crate::restorer::syscall_list::Call;
+use crate::restorer::syscall_list::List;
+use pmig_core::inet;
+use pmig_core::obstacle::destination;
+use pmig_sys::net;
+use pmig_sys::setns;
+use pmig_wire::inet::option;
+use pmig_wire::inet::property;
+use pmig_wire::inet::state;
+use pmig_wire::inet::TcpConnection;
+use pmig_wire::inet::BEGUN_INSIDE;
+use pmig_wire::inet::FILTER;
+use pmig_wire::inet::MPTCP;
+use pmig_wire::inet::TCP;
+use pmig_wire::inet::UDP;
+use pmig_wire::namespace::DEVICE_MACVLAN;
+use pmig_wire::record::Kind;
+use std::borrow::Cow;
+use std::collections::HashSet;
+use std::io;
+use std::net::IpAddr;
+use std::net::SocketAddr;
+use std::os::fd::AsFd;
+
+/// Bytes written to a queue per system call: the kernel puts no more into one skb (tcp_send_rcvq()).
+const CHUNK_SIZE: usize = 64 * 1024;
+/// Bytes sent to the restore helper in one list.
+const BYTES: usize = 8 * CHUNK_SIZE;
+/// Temporary buffer size that fits all queued data, until the original size is restored.
+const TEMPORARY_BUFFER_SIZE: i32 = 1 << 29;
+
+/// From include/uapi/linux/tcp.h.
+const TCP_REPAIR: i32 = 19;
+const TCP_REPAIR_QUEUE: i32 = 20;
+const TCP_QUEUE_SEQ: i32 = 21;
+const TCP_REPAIR_OPTIONS: i32 = 22;
+const TCP_TIMESTAMP: i32 = 24;
+const REPAIR_ON: i32 = 1;
+const REPAIR_OFF: i32 = -1;
+const RECEIVE_QUEUE: i32 = 1;
+const SEND_QUEUE: i32 = 2;
+/// `TCPOPT_*` of include/net/tcp.h.
+const OPTION_SEGMENT: u32 = 2;
+const OPTION_WINDOW: u32 = 3;
+const OPTION_SACK: u32 = 4;
+const OPTION_TIMESTAMP: u32 = 8;
+/// `MCAST_JOIN_GROUP` of include/uapi/linux/in.h.
+const MCAST_JOIN_GROUP: i32 = 42;
+/// `IPV6_TRANSPARENT` and `IPV6_FREEBIND` of include/uapi/linux/in6.h.
+const IPV6_TRANSPARENT: i32 = 75;
+const IPV6_FREEBIND: i32 = 78;
+
+/// Encodes a `sockaddr_in` or `sockaddr_in6`.
+fn socket_address(address: SocketAddr, interface: u32) -> Vec<u8> {
+    let port = address.port().to_be_bytes();
+    match address.ip() {
+        IpAddr::V4(own) => {
+            let family = (libc::AF_INET as u16).to_ne_bytes();
+            [&family[..], &port, &own.octets(), &[0; 8]].concat()
+        }
+        IpAddr::V6(own) => {
+            let family = (libc::AF_INET6 as u16).to_ne_bytes();
+            let scope = interface.to_ne_bytes();
+            [&family[..], &port, &[0; 4], &own.octets(), &scope].concat()
+        }
+    }
+}
+
+/// Returns this host's ifindex of the interface that a socket is bound to, or 0.
+fn interface_of(end: &InetSocketImage) -> u32 {
+    if end.socket.interface.get() == 0 {
+        return 0;
+    }
+    let mut options = end.options.iter();
+    let device = options.find(|one| one.is(libc::SOL_SOCKET, libc::SO_BINDTODEVICE));
+    let name = device.and_then(|one| one.value.split(|byte| *byte == 0).next());
+    name.and_then(addresses::interface_index).unwrap_or(0)
+}
+
+/// How a socket is bound on this host.
+#[derive(Clone, Copy)]
+enum Port {
+    /// Unbound.
+    None,
+    /// Any port, preferably the original: the peer sees a new source address anyway.
+    Any(SocketAddr),
+    /// Exactly this address and port.
+    Fixed(SocketAddr),
+}
+
+impl Port {
+    fn of(tree: &Tree, end: &InetSocketImage) -> Self {
+        let own = own_address(tree, end);
+        let is_bound =
+            end.has(property::OWN_PORT) || end.has(property::OWN_ADDRESS) || end.is_listening();
+        match end.has_peer() {
+            true if own != end.own() && !end.has(property::OWN_PORT) => Self::Any(own),
+            has_peer if has_peer || is_bound || own.port() != 0 => Self::Fixed(own),
+            _ => Self::None,
+        }
+    }
+}
+
+/// Builds the syscall list that creates one socket.
+struct Builder<'a> {
+    list: List,
+    end: &'a InetSocketImage,
+    socket: Call,
+    filter: Option<Filter>,
+}
+
+impl Builder<'_> {
+    fn set(&mut self, what: impl Into<Cow<'static, str>>, (level, name): (i32, i32), value: &[u8]) {
+        let place = self.list.data(value);
+        let arguments = args![self.socket, level, name, place, value.len()];
+        self.list.call(what, libc::SYS_setsockopt, arguments);
+    }
+
+    fn set_number(&mut self, what: &'static str, option: (i32, i32), value: i32) {
+        self.set(what, option, &value.to_ne_bytes());
+    }
+
+    fn tcp(&mut self, what: &'static str, name: i32, value: i32) {
+        self.set_number(what, (libc::IPPROTO_TCP, name), value);
+    }
+
+    /// Sets or clears `IP_FREEBIND` and `IP_TRANSPARENT`, which allow an address that this host does not have yet.
+    fn allow_nonlocal_address(&mut self, on: bool) {
+        let is_ipv6 = self.end.socket.family.get() == libc::AF_INET6 as u32;
+        let options = match is_ipv6 {
+            true => [IPV6_FREEBIND, IPV6_TRANSPARENT].map(|name| (libc::IPPROTO_IPV6, name)),
+            false => [libc::IP_FREEBIND, libc::IP_TRANSPARENT].map(|name| (libc::IPPROTO_IP, name)),
+        };
+        for (level, name) in options {
+            // Leave an option alone that the program has set.
+            if !self.end.options.iter().any(|one| one.is(level, name)) {
+                self.set_number(
+                    "set IP_FREEBIND or IP_TRANSPARENT",
+                    (level, name),
+                    on.into(),
+                );
+            }
+        }
+    }
+
+    fn options(&mut self) {
+        let end = self.end;
+        self.filter = sockopt::restore::set(&mut self.list, self.socket, &end.options);
+        let buffers = [
+            (
+                property::SEND_BUFFER,
+                libc::SO_SNDBUFFORCE,
+                end.socket.send_buffer,
+            ),
+            (
+                property::RECEIVE_BUFFER,
+                libc::SO_RCVBUFFORCE,
+                end.socket.receive_buffer,
+            ),
+        ];
+        for (own, name, size) in buffers {
+            if end.has(own) {
+                // The kernel doubles it.
+                let half = i32::try_from(size.get() / 2).unwrap_or(i32::MAX);
+                self.set_number(
+                    "set the buffer size of a socket",
+                    (libc::SOL_SOCKET, name),
+                    half,
+                );
+            }
+        }
+    }
+
+    /// Joins the multicast groups. Admission has checked that the interfaces exist.
+    fn groups(&mut self) {
+        for (group, name) in &self.end.groups {
+            let interface = addresses::interface_index(name).unwrap_or(0);
+            let address = address_of(group.family.get(), group.address);
+            let level = match address {
+                IpAddr::V4(_) => libc::IPPROTO_IP,
+                IpAddr::V6(_) => libc::IPPROTO_IPV6,
+            };
+            if address.is_unspecified() {
+                let (name, value) = match address {
+                    // `struct ip_mreqn`: no group, any address, the interface.
+                    IpAddr::V4(_) => {
+                        let parts = [0, 0, interface].map(u32::to_ne_bytes);
+                        (libc::IP_MULTICAST_IF, parts.concat())
+                    }
+                    IpAddr::V6(_) => (libc::IPV6_MULTICAST_IF, interface.to_ne_bytes().to_vec()),
+                };
+                self.set("set the multicast interface", (level, name), &value);
+                continue;
+            }
+            // `struct group_req`
+            let mut request = interface.to_ne_bytes().to_vec();
+            request.resize(8, 0);
+            request.extend(socket_address(SocketAddr::new(address, 0), 0));
+            request.resize(8 + size_of::<libc::sockaddr_storage>(), 0);
+            self.set(
+                "join a multicast group",
+                (level, MCAST_JOIN_GROUP),
+                &request,
+            );
+        }
+    }
+
+    /// Returns the arguments of `bind()` or `connect()` for `address`.
+    fn with_address(&mut self, address: SocketAddr) -> [Argument; 3] {
+        let address = socket_address(address, interface_of(self.end));
+        let place = self.list.data(&address);
+        *args![self.socket, place, address.len()]
+    }
+
+    fn bind(&mut self, own: SocketAddr) {
+        let arguments = self.with_address(own);
+        self.list.call("bind a socket", libc::SYS_bind, &arguments);
+    }
+
+    /// Binds to this port if it is free. Otherwise `connect()` picks one.
+    fn try_bind(&mut self, own: SocketAddr) {
+        let arguments = self.with_address(own);
+        self.list
+            .attempt("bind a socket", libc::SYS_bind, &arguments);
+    }
+
+    /// Binds to an address without a port, for a socket that has released its port.
+    fn bind_address(&mut self, own: SocketAddr) {
+        let option = (libc::IPPROTO_IP, libc::IP_BIND_ADDRESS_NO_PORT);
+        let mut options = self.end.options.iter();
+        let has_option = options.any(|one| one.is(option.0, option.1));
+        self.set_number("bind without a port", option, 1);
+        self.try_bind(own);
+        self.set_number("bind without a port", option, has_option.into());
+    }
+
+    fn connect(&mut self) {
+        let arguments = self.with_address(self.end.peer());
+        self.list
+            .call("connect a socket", libc::SYS_connect, &arguments);
+    }
+
+    /// Connects in `TCP_REPAIR` mode, without a handshake.
+    fn reconnect(&mut self, one: &TcpConnection) {
+        let options = |bit| one.options.get() & bit != 0;
+        let has_end = inet::has_peer_ended(self.end.socket.state.get());
+        let received = inet::received(&self.end.socket, one) + u32::from(has_end);
+        let first = one.receive_next.get().wrapping_sub(received);
+        let buffer = |name| (libc::SOL_SOCKET, name);
+        self.set_number(
+            "enlarge the buffers of a socket",
+            buffer(libc::SO_SNDBUFFORCE),
+            TEMPORARY_BUFFER_SIZE,
+        );
+        self.set_number(
+            "enlarge the buffers of a socket",
+            buffer(libc::SO_RCVBUFFORCE),
+            TEMPORARY_BUFFER_SIZE,
+        );
+        self.tcp("enable TCP_REPAIR", TCP_REPAIR, REPAIR_ON);
+        self.tcp("set TCP_REPAIR_QUEUE", TCP_REPAIR_QUEUE, RECEIVE_QUEUE);
+        self.tcp("set a sequence number", TCP_QUEUE_SEQ, first as i32);
+        self.tcp("set TCP_REPAIR_QUEUE", TCP_REPAIR_QUEUE, SEND_QUEUE);
+        let sent = one.send_first.get() as i32;
+        self.tcp("set a sequence number", TCP_QUEUE_SEQ, sent);
+        self.bind(self.end.own());
+        self.connect();
+        let scales = one.send_scale.get() | one.receive_scale.get() << 16;
+        let negotiated = [
+            (true, OPTION_SEGMENT, one.segment.get()),
+            (options(option::WINDOW_SCALE), OPTION_WINDOW, scales),
+            (options(option::SACK), OPTION_SACK, 0),
+            (options(option::TIMESTAMPS), OPTION_TIMESTAMP, 0),
+        ];
+        let negotiated = negotiated.into_iter().filter(|(has, _, _)| *has);
+        let words = negotiated.flat_map(|(_, code, value)| [code, value]);
+        let bytes: Vec<u8> = words.flat_map(u32::to_ne_bytes).collect();
+        let option = (libc::IPPROTO_TCP, TCP_REPAIR_OPTIONS);
+        self.set("set the negotiated TCP options", option, &bytes);
+        if options(option::TIMESTAMPS) {
+            // The lowest bit selects microsecond resolution.
+            let micro = u32::from(options(option::MICROSECONDS));
+            let stamp = one.timestamp.get() & !1 | micro;
+            self.tcp("set the TCP timestamp", TCP_TIMESTAMP, stamp as i32);
+        }
+    }
+}
+
+/// Returns the socket's protocol on this host. An MPTCP listener falls back to TCP if MPTCP is unavailable.
+fn protocol(end: &InetSocketImage) -> u32 {
+    let [family, kind] = [end.socket.family.get(), end.kind()].map(|number| number as i32);
+    let wanted = end.protocol();
+    let is_here = wanted != MPTCP || net::socket(family, kind, wanted as i32).is_ok();
+    if is_here {
+        wanted
+    } else {
+        TCP
+    }
+}
+
+/// Creates a socket without its queued data. Returns its fd in the restore helper.
+fn make_one(restorer: &FileRestorer<'_>, end: &InetSocketImage) -> Result<u32, VesselError> {
+    let socket = &end.socket;
+    let mut list = List::new();
+    // A connection in an accept queue belongs to the owner of the listener.
+    let opener = restorer.opener_of(match socket.listener.get() {
+        0 => end.id(),
+        listener => listener,
+    })?;
+    opener.begin(&mut list);
+    let arguments = args![
+        socket.family.get(),
+        end.kind() | libc::SOCK_CLOEXEC as u32,
+        protocol(end)
+    ];
+    let made = list.call("create a socket", libc::SYS_socket, arguments);
+    opener.end(&mut list);
+    let made = restorer.lift(&mut list, made);
+    let mut builder = Builder {
+        list,
+        end,
+        socket: made,
+        filter: None,
+    };
+    builder.options();
+    builder.groups();
+    builder.allow_nonlocal_address(true);
+    let is_closed = end.kind() == libc::SOCK_STREAM as u32
+        && restorer
+            .tree
+            .socket_states
+            .shutdowns
+            .contains_key(&end.id());
+    match &end.connection {
+        Some(connection) => builder.reconnect(connection),
+        None => {
+            match Port::of(restorer.tree, end) {
+                Port::None => {}
+                Port::Any(own) => builder.try_bind(own),
+                Port::Fixed(own) if own.port() == 0 && is_closed => builder.bind_address(own),
+                // It shared its port with other connections, and needs it only to reconnect.
+                Port::Fixed(own) if restorer.tree.is_disconnected(end) => builder.try_bind(own),
+                Port::Fixed(own) => builder.bind(own),
+            }
+            if end.has_peer() {
+                builder.connect();
+            }
+        }
+    }
+    builder.allow_nonlocal_address(false);
+    if end.is_listening() {
+        let arguments = args![made, socket.backlog.get()];
+        builder.list.call("listen", libc::SYS_listen, arguments);
+    }
+    let filter = builder.filter.take();
+    sockopt::restore::finish(restorer, &mut builder.list, (made, end.id()), filter)
+}
+
+/// Returns the local address and port to bind to. A socket that did not choose its address gets one of this host when
+/// it connects.
+fn own_address(tree: &Tree, end: &InetSocketImage) -> SocketAddr {
+    let own = end.own();
+    let address = own.ip().to_canonical();
+    let mut moved = tree.addresses.iter();
+    let comes = moved.any(|one| address_of(one.family.get(), one.address) == address);
+    let comes = comes || configuration::of_tuns(&tree.tuns).any(|own| own == address);
+    if !end.can_change_address() || comes || address.is_loopback() {
+        return own;
+    }
+    let any = match own.ip() {
+        IpAddr::V4(_) => IpAddr::from([0; 4]),
+        IpAddr::V6(_) => IpAddr::from([0; 16]),
+    };
+    SocketAddr::new(any, own.port())
+}
+
+/// Writes `bytes` to the connection at the restore helper's fd `number`, after setting the TCP options `before`.
+fn fill(
+    restorer: &FileRestorer<'_>,
+    number: u32,
+    before: &[(i32, i32)],
+    bytes: &[u8],
+) -> Result<(), VesselError> {
+    for (index, part) in bytes.chunks(BYTES).enumerate() {
+        let mut list = List::new();
+        for (name, value) in before.iter().filter(|_| index == 0) {
+            let place = list.data(&value.to_ne_bytes());
+            let arguments = args![number, libc::IPPROTO_TCP, *name, place, size_of::<i32>()];
+            list.call("set TCP_REPAIR_QUEUE", libc::SYS_setsockopt, arguments);
+        }
+        for piece in part.chunks(CHUNK_SIZE) {
+            let place = list.data(piece);
+            let how = libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL;
+            let arguments = args![number, place, piece.len(), how, 0, 0];
+            let what = "fill the queue of a connection";
+            list.expect(what, libc::SYS_sendto, arguments, piece.len() as u64);
+        }
+        restorer.restore_helper.run(&list)?;
+    }
+    Ok(())
+}
+
+/// Creates all IP sockets. Connections stay in `TCP_REPAIR` mode until the module has restored their state.
+pub(crate) fn make(restorer: &FileRestorer<'_>) -> Result<(), VesselError> {
+    let all = &restorer.tree.inet_sockets;
+    // Listeners come first: they share their port with their connections, and cannot bind once those exist.
+    let (first, then): (Vec<_>, Vec<_>) = all
+        .iter()
+        .partition(|end| end.connection.is_none() && !restorer.tree.is_disconnected(end));
+    for end in first.into_iter().chain(then) {
+        let number = make_one(restorer, end)?;
+        restorer.keep(end.id(), number);
+        let Some(one) = &end.connection else {
+            continue;
+        };
+        fill(
+            restorer,
+            number,
+            &[(TCP_REPAIR_QUEUE, RECEIVE_QUEUE)],
+            &end.received,
+        )?;
+        let length = one.send_next.get().wrapping_sub(one.send_first.get()) as usize;
+        let (sent, waiting) = end.sent.split_at(length.min(end.sent.len()));
+        fill(restorer, number, &[(TCP_REPAIR_QUEUE, SEND_QUEUE)], sent)?;
+        if !waiting.is_empty() {
+            // The send window is still closed, so the data stays queued.
+            let filled = fill(restorer, number, &[(TCP_REPAIR, REPAIR_OFF)], waiting);
+            let mut list = List::new();
+            let place = list.data(&REPAIR_ON.to_ne_bytes());
+            let arguments = args![
+                number,
+                libc::IPPROTO_TCP,
+                TCP_REPAIR,
+                place,
+                size_of::<i32>()
+            ];
+            list.call("enable TCP_REPAIR", libc::SYS_setsockopt, arguments);
+            // Even after a failure: outside repair mode, closing the socket would notify the peer.
+            restorer.restore_helper.run(&list)?;
+            filled?;
+        }
+    }
+    Ok(())
+}
+
+/// Probes with a temporary socket that has the same options, since they decide whether the port can be shared.
+fn attempt(end: &InetSocketImage, port: Port) -> io::Result<()> {
+    let (family, protocol) = (end.socket.family.get() as i32, end.socket.protocol.get());
+    let socket = net::socket(family, end.kind() as i32, protocol as i32)?;
+    // A filter does not affect binding.
+    let options = end.options.iter();
+    for one in options.filter(|one| !one.is(libc::SOL_SOCKET, FILTER as i32)) {
+        let option = (one.level as i32, one.name as i32);
+        net::set_option(socket.as_fd(), option, &one.value)?;
+    }
+    let freebind = match family {
+        libc::AF_INET6 => (libc::IPPROTO_IPV6, IPV6_FREEBIND),
+        _ => (libc::IPPROTO_IP, libc::IP_FREEBIND),
+    };
+    net::set_option(socket.as_fd(), freebind, &1i32.to_ne_bytes())?;
+    let interface = interface_of(end);
+    match port {
+        Port::None => Ok(()),
+        Port::Fixed(own) => net::bind(socket.as_fd(), &socket_address(own, interface)),
+        Port::Any(_) => net::connect(socket.as_fd(), &socket_address(end.peer(), interface)),
+    }
+}
+
+/// Returns the addresses that move to this host, each with the interface that gets it.
+pub(crate) fn arriving(tree: &Tree) -> Result<Vec<InterfaceAddress>, VesselError> {
+    // The addresses of a private network namespace are already set up there.
+    if tree.host_addresses().next().is_none() {
+        return Ok(Vec::new());
+    }
+    let here = setns::outside(addresses::all);
+    let here = here.map_err(VesselError::agent("list the addresses of this host"))?;
+    let come = tree.host_addresses().map(|one| {
+        let address = address_of(one.family.get(), one.address);
+        let interface = addresses::interface_for(&here, address);
+        let interface = interface.ok_or(VesselError::Incomplete(Kind::MovedAddress))?;
+        Ok(InterfaceAddress {
+            address,
+            prefix: one.prefix.get() as u8,
+            interface,
+            is_secondary: true,
+        })
+    });
+    come.collect()
+}
+
+/// Returns the conntrack NAT entries that let peers reach the connections at the addresses that move to this host.
+pub(crate) fn translations(tree: &Tree) -> Vec<NatMapping> {
+    let come = tree.host_addresses();
+    let come = come.map(|one| address_of(one.family.get(), one.address));
+    let come: HashSet<IpAddr> = come.collect();
+    let of = |end: &InetSocketImage| {
+        let outside = end.outside().filter(|own| come.contains(&own.ip()))?;
+        let flags = end.translation.as_ref()?.flags.get();
+        Some(NatMapping {
+            own: plain(end.own()),
+            peer: plain(end.peer()),
+            outside,
+            begun_inside: flags & BEGUN_INSIDE != 0,
+        })
+    };
+    tree.inet_sockets.iter().filter_map(of).collect()
+}
+
+/// Checks that the addresses can move to this host, and that the interfaces exist and the ports are free.
+pub(crate) fn check(tree: &Tree, report: &mut Report) {
+    let devices = tree.network.iter().flat_map(NamespaceImage::plugged);
+    for one in devices {
+        let bridge = device_name(&one.bridge);
+        if one.flags.get() & DEVICE_MACVLAN != 0 {
+            if let Ok(None) = setns::outside(|| devices::index_of(bridge)) {
+                let name = String::from_utf8_lossy(bridge).into_owned();
+                report.add(&destination::INTERFACE_MISSING, name);
+            }
+            continue;
+        }
+        if let Ok(None) = setns::outside(|| devices::bridge(bridge)) {
+            let name = String::from_utf8_lossy(bridge).into_owned();
+            report.add(&destination::BRIDGE_MISSING, name);
+        }
+    }
+    if tree.inet_sockets.is_empty() {
+        return;
+    }
+    let here = setns::outside(addresses::all).unwrap_or_default();
+    for one in tree.host_addresses() {
+        let address = address_of(one.family.get(), one.address);
+        if here.iter().any(|own| own.address == address) {
+            report.add(&destination::ADDRESS_TAKEN, address.to_string());
+        } else if addresses::interface_for(&here, address).is_none() {
+            report.add(&destination::ADDRESS_HOMELESS, address.to_string());
+        }
+    }
+    for (group, name) in tree.inet_sockets.iter().flat_map(|end| &end.groups) {
+        if addresses::interface_index(name).is_none() && !tree.brings_device(name) {
+            let address = address_of(group.family.get(), group.address);
+            let text = format!("{address} on {}", String::from_utf8_lossy(name));
+            report.add(&destination::ADDRESS_HOMELESS, text);
+        }
+    }
+    for end in &tree.inet_sockets {
+        let is_stream = end.kind() == libc::SOCK_STREAM as u32;
+        if is_stream && !end.is_listening() && end.socket.state.get() != state::CLOSE {
+            continue;
+        }
+        if tree.is_disconnected(end) {
+            continue;
+        }
+        let name = match end.socket.protocol.get() {
+            _ if end.has(property::RAW) => "raw",
+            TCP => "TCP",
+            UDP => "UDP",
+            _ => "ping",
+        };
+        let Err(error) = attempt(end, Port::of(tree, end)) else {
+            continue;
+        };
+        let own = || format!("{name} {}", end.own());
+        match error.raw_os_error() {
+            Some(libc::EADDRINUSE) => report.add(&destination::PORT_TAKEN, own()),
+            Some(libc::EACCES) if name == "ping" => report.add(&destination::PING_FORBIDDEN, own()),
+            // The route may use a TUN device that is yet to be restored.
+            Some(libc::ENETUNREACH | libc::EHOSTUNREACH | libc::ENODEV)
+                if !tree.tuns.is_empty() => {}
+            Some(libc::ENETUNREACH | libc::EHOSTUNREACH) => {
+                report.add(&destination::ADDRESS_HOMELESS, end.peer().ip().to_string());
+            }
+            // The interface that it is bound to is missing.
+            Some(libc::ENODEV) => report.add(&destination::ADDRESS_HOMELESS, own()),
+            _ => {}
+        }
+    }
+}

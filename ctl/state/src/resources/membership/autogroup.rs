@@ -1,0 +1,22 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Reads the scheduler autogroup of a session from `/proc/PID/autogroup` (sched(7)).
+
+use pmig_sys::procfs;
+
+/// An autogroup of this host.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Autogroup {
+    /// Such as `/autogroup-25`.
+    pub(crate) name: String,
+    pub(crate) nice: i32,
+}
+
+/// Returns the autogroup of a process, or `None` if it is in the default group or has exited.
+pub(crate) fn of(pid: &str) -> Option<Autogroup> {
+    let text = procfs::read_to_string(format!("/proc/{pid}/autogroup")).ok()?;
+    let (name, nice) = text.trim_end().split_once(" nice ")?;
+    Some(Autogroup {
+        name: name.to_owned(),
+        nice: nice.parse().ok()?,
+    })
+}

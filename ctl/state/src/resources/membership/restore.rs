@@ -1,0 +1,39 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Restores the nice values of autogroups.
+
+use crate::image::tree::Tree;
+use crate::resources::membership::autogroup;
+use std::collections::HashSet;
+use std::fs;
+use std::io;
+
+/// Sets the nice values and returns a note for each failure. `pid` maps a process index to its host PID.
+pub(crate) fn set(tree: &Tree, pid: impl Fn(usize) -> Option<u32>) -> Vec<String> {
+    let mut done = HashSet::new();
+    let mut notes = Vec::new();
+    for one in &tree.memberships.autogroups {
+        let Some(here) = tree.place_of(one.pid.get()).and_then(&pid) else {
+            continue;
+        };
+        let group = autogroup::of(&here.to_string()).map(|group| group.name);
+        if !done.insert(group.clone()) {
+            continue;
+        }
+        let set = match group {
+            _ if one.nice.get() < 0 && tree.guest.is_some() => {
+                Err(io::ErrorKind::PermissionDenied.into())
+            }
+            Some(name) if autogroup::of("self").is_none_or(|own| own.name != name) => {
+                fs::write(format!("/proc/{here}/autogroup"), one.nice.to_string())
+            }
+            _ => Err(io::Error::other("it has no autogroup of its own")),
+        };
+        if let Err(error) = set {
+            notes.push(format!(
+                "process {} loses the nice value {} of its autogroup: {error}",
+                one.pid, one.nice
+            ));
+        }
+    }
+    notes
+}

@@ -1,0 +1,5 @@
+// SPDX-License-Identifier: GPL-2.0
+//! NUMA memory policies.
+
+pub mod image;
+pub mod restore;

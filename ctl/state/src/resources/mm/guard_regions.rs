@@ -1,0 +1,47 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Captures guard regions (`MADV_GUARD_INSTALL`).
+
+use crate::capture::error::CaptureError;
+use crate::image::capture_mode::CaptureMode;
+use crate::image::process::Image;
+use crate::memory::scan;
+use pmig_sys::pagemap;
+use pmig_sys::pagemap::ScanFilter;
+use pmig_wire::mm::vma;
+use pmig_wire::mm::GuardRegion;
+
+/// Scans the mappings that may have guard regions, and records those found.
+pub(crate) fn describe(image: &mut Image, moment: CaptureMode) -> Result<(), CaptureError> {
+    match find(image) {
+        Ok(guards) => image.guards = guards,
+        // The process has exited.
+        Err(_) if moment == CaptureMode::Running => {}
+        Err(error) => return Err(error),
+    }
+    Ok(())
+}
+
+const GUARDED: ScanFilter = ScanFilter {
+    any: pagemap::GUARD,
+    all: 0,
+    none: 0,
+    protects: false,
+};
+
+fn find(image: &Image) -> Result<Vec<GuardRegion>, CaptureError> {
+    let may_hold = |flags: u64| flags & vma::MAYBE_GUARD != 0;
+    if !image.vmas.iter().any(|one| may_hold(one.flags.get())) {
+        return Ok(Vec::new());
+    }
+    let pagemap = scan::open(image)?;
+    let mut ranges = Vec::new();
+    for one in image.vmas.iter().filter(|one| may_hold(one.flags.get())) {
+        let part = Image::range(one);
+        scan::scan_for(&pagemap, part, &GUARDED, &mut ranges)?;
+    }
+    let guard = |range: std::ops::Range<u64>| GuardRegion {
+        start: range.start.into(),
+        end: range.end.into(),
+    };
+    Ok(ranges.into_iter().map(guard).collect())
+}

@@ -1,0 +1,252 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Captures the contents of private mounts, whose files migrate with the tree.
+
+use crate::filesync::stale_copies::capture::follower;
+use crate::host::view;
+use crate::image::file::OpenFile;
+use crate::image::process::Image;
+use crate::image::tree::Tree;
+use crate::resources::ghost_files::image::path_of;
+use crate::resources::mounts::image::is_harmless_device;
+use crate::resources::mounts::image::MountPoint;
+use crate::resources::mounts::image::Node;
+use crate::resources::mounts::overlay::Layers;
+use pmig_sys::file;
+use pmig_sys::file::Status;
+use pmig_sys::xattr;
+use pmig_wire::mount::MountNode;
+use pmig_wire::mount::MountSource;
+use pmig_wire::mount::NODE_GONE;
+use std::collections::HashSet;
+use std::ffi::CString;
+use std::fs;
+use std::io::Error;
+use std::io::ErrorKind;
+use std::os::fd::AsRawFd;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::ffi::OsStringExt;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::path::PathBuf;
+use zerocopy::FromZeros;
+
+/// Walks the private mounts, which the calling thread must see. Their regular files migrate whether or not they are
+/// open.
+pub(crate) fn contents(tree: &mut Tree) {
+    tree.nodes.clear();
+    // Admission refuses an unsupported mount, and no agent thread enters such a mount namespace.
+    if tree
+        .mounts
+        .iter()
+        .any(|one| one.source == MountSource::Other)
+    {
+        return;
+    }
+    let points = points(&tree.mounts);
+    let open = tree.files.iter().filter(|of| of.can_be_offered());
+    let open: HashSet<(u64, u64)> = open
+        .map(|of| (of.file.device.get(), of.file.inode.get()))
+        .collect();
+    let mut next = tree.files.last().map_or(1, |of| of.id().saturating_add(1));
+    let tid = tree.first().map_or(0, Image::host_tid);
+    let mut mounts = std::mem::take(&mut tree.mounts);
+    for mount in &mut mounts {
+        if !mount.source.has_own_files() || view::is_covered(&mount.path) {
+            continue;
+        }
+        let mut walk = Walk {
+            points: &points,
+            open: &open,
+            next: &mut next,
+            nodes: Vec::new(),
+            files: &mut tree.files,
+        };
+        let changes = tree.container.as_ref().filter(|_| mount.path == b"/");
+        let walked = match changes {
+            Some(own) => walk.changes(Path::new("/"), &view::on_host(&own.changes)),
+            None if mount.source == MountSource::Overlay => walk.overlay(tid, &mount.path),
+            None => walk.all(&mount.path),
+        };
+        match walked {
+            Ok(()) => tree.nodes.append(&mut walk.nodes),
+            Err(odd) => {
+                mount.source = MountSource::Other;
+                mount.from = odd.into_bytes();
+            }
+        }
+    }
+    tree.mounts = mounts;
+}
+
+fn points(mounts: &[MountPoint]) -> HashSet<Vec<u8>> {
+    mounts.iter().map(|one| one.path.clone()).collect()
+}
+
+/// Lists the nodes of mount `of`, which must hold no regular files. The calling thread must see `mounts`. The error
+/// says what cannot be recreated.
+pub(crate) fn nodes(mounts: &[MountPoint], of: &MountPoint) -> Result<Vec<Node>, String> {
+    let mut files = Vec::new();
+    let mut walk = Walk {
+        points: &points(mounts),
+        open: &HashSet::new(),
+        next: &mut 1,
+        nodes: Vec::new(),
+        files: &mut files,
+    };
+    walk.all(&of.path)?;
+    let nodes = walk.nodes;
+    match files.first() {
+        Some(file) => Err(format!("a file: {}", file.display())),
+        None => Ok(nodes),
+    }
+}
+
+/// Returns whether an entry was removed during the walk, which is not an error.
+fn is_gone(error: &Error) -> bool {
+    matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory)
+}
+
+struct Walk<'a> {
+    points: &'a HashSet<Vec<u8>>,
+    open: &'a HashSet<(u64, u64)>,
+    next: &'a mut u32,
+    nodes: Vec<Node>,
+    files: &'a mut Vec<OpenFile>,
+}
+
+impl Walk<'_> {
+    /// Walks a whole mount, parents first. The error says what cannot be recreated.
+    fn all(&mut self, root: &[u8]) -> Result<(), String> {
+        let mut paths = vec![root.to_vec()];
+        while let Some(path) = paths.pop() {
+            let name = CString::new(path.clone()).unwrap_or_default();
+            let odd = |error: &Error| format!("{error}: {}", String::from_utf8_lossy(&path));
+            let status = match file::status_of_path(&name, false) {
+                Err(error) if is_gone(&error) => continue,
+                status => status.map_err(|error| odd(&error))?,
+            };
+            let is_point = path != root && self.points.contains(&path);
+            self.one(&path, &status, is_point)?;
+            let is_covered = path != root && view::is_covered(&path);
+            if status.kind() == libc::S_IFDIR && !is_point && !is_covered {
+                let entries = match fs::read_dir(path_of(&path)) {
+                    Err(error) if is_gone(&error) => continue,
+                    entries => entries.map_err(|error| odd(&error))?,
+                };
+                for entry in entries {
+                    let entry = entry.map_err(|error| odd(&error))?;
+                    paths.push(entry.path().into_os_string().into_vec());
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Walks the upper layer of the overlay that thread `tid` has at `point`.
+    fn overlay(&mut self, tid: u32, point: &[u8]) -> Result<(), String> {
+        let layers = Layers::at(tid, point).map_err(|odd| format!("overlay: {odd}"))?;
+        let Some(upper) = layers.upper else {
+            return Ok(());
+        };
+        let layer = PathBuf::from(format!("/proc/self/fd/{}/", upper.as_raw_fd()));
+        self.changes(path_of(point), &layer)
+    }
+
+    /// Walks `layer`, the upper layer of the overlay at `point`.
+    fn changes(&mut self, point: &Path, layer: &Path) -> Result<(), String> {
+        let mut paths = vec![point.to_owned()];
+        while let Some(path) = paths.pop() {
+            let above = layer.join(path.strip_prefix(point).unwrap_or(&path));
+            let odd = |error: &Error| format!("{error}: {}", path.display());
+            let found = match above.symlink_metadata() {
+                Err(error) if is_gone(&error) => continue,
+                found => found.map_err(|error| odd(&error))?,
+            };
+            let name = path.as_os_str().as_bytes();
+            let kind = found.mode() & libc::S_IFMT;
+            let is_gone_below = kind == libc::S_IFCHR && found.rdev() == 0;
+            let c_above = CString::new(above.as_os_str().as_bytes()).unwrap_or_default();
+            let value = |name| xattr::value(&c_above, name).ok().flatten();
+            if value(c"trusted.overlay.redirect").is_some() {
+                return Err(format!(
+                    "a renamed directory of a lower layer: {}",
+                    path.display()
+                ));
+            }
+            let is_point = path != point && self.points.contains(name);
+            // An upper entry replaces the lower one entirely; a directory does so only if it is opaque.
+            let is_new = match kind {
+                libc::S_IFDIR => value(c"trusted.overlay.opaque").as_deref() == Some(b"y"),
+                _ => true,
+            };
+            if is_new && !is_point {
+                let mut node = MountNode::new_zeroed();
+                node.flags.set(NODE_GONE);
+                self.add(node, name, Vec::new());
+            }
+            if is_gone_below || view::is_covered(name) {
+                continue;
+            }
+            let c_name = CString::new(name).unwrap_or_default();
+            let status = match file::status_of_path(&c_name, false) {
+                Err(error) if is_gone(&error) => continue,
+                status => status.map_err(|error| odd(&error))?,
+            };
+            self.one(name, &status, is_point)?;
+            if kind == libc::S_IFDIR {
+                let entries = fs::read_dir(&above).map_err(|error| odd(&error))?;
+                let names = entries.flatten().map(|entry| entry.file_name());
+                paths.extend(names.map(|name| path.join(name)));
+            }
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, mut node: MountNode, path: &[u8], target: Vec<u8>) {
+        node.path.set(path.len() as u32);
+        self.nodes.push(Node {
+            node,
+            path: path.to_vec(),
+            target,
+        });
+    }
+
+    fn one(&mut self, path: &[u8], status: &Status, is_point: bool) -> Result<(), String> {
+        let odd = |what: &str| Err(format!("{what}: {}", String::from_utf8_lossy(path)));
+        let mut target = Vec::new();
+        let mut mode = status.mode;
+        match status.kind() {
+            _ if is_point && status.kind() != libc::S_IFDIR => mode = libc::S_IFREG | 0o600,
+            libc::S_IFREG if status.links > 1 => return odd("a file with several hard links"),
+            libc::S_IFREG => {
+                if !self.open.contains(&(status.device, status.inode)) {
+                    self.files.push(follower(*self.next, path.to_vec(), status));
+                    *self.next = self.next.saturating_add(1);
+                }
+                return Ok(());
+            }
+            libc::S_IFLNK => {
+                let link = fs::read_link(path_of(path));
+                target = link
+                    .map(|link| link.as_os_str().as_bytes().to_vec())
+                    .unwrap_or_default();
+            }
+            // A listener recreates its socket file, and one without a listener is useless.
+            libc::S_IFSOCK => return Ok(()),
+            libc::S_IFCHR if is_harmless_device(status.special) => {}
+            // systemd uses such a node to mask others.
+            libc::S_IFBLK if status.special == 0 => {}
+            libc::S_IFCHR | libc::S_IFBLK => return odd("a device"),
+            _ => {}
+        }
+        let mut node = MountNode::new_zeroed();
+        node.mode.set(mode);
+        node.uid.set(status.uid);
+        node.gid.set(status.gid);
+        node.special.set(status.special);
+        node.mtime_seconds.set(status.mtime_seconds);
+        node.mtime_nanoseconds.set(status.mtime_nanoseconds);
+        self.add(node, path, target);
+        Ok(())
+    }
+}

@@ -1,0 +1,354 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Captures the namespaces in which the tree differs from the host, and recognizes those that pmig creates itself: a
+//! PID namespace when a PID is taken, and a time namespace when clocks differ.
+
+use crate::compat::facts::HostNamespaces;
+use crate::host::process_tree::first_alive;
+use crate::image::process::Image;
+use crate::image::tree::Tree;
+use crate::resources::namespaces::image::NamespaceImage;
+use crate::resources::namespaces::image::UserNamespaceImage;
+use crate::resources::namespaces::image::UtsImage;
+use crate::resources::namespaces::image::IPC_SYSCTLS;
+use crate::resources::netns;
+use nix::sched::setns;
+use nix::sched::unshare;
+use nix::sched::CloneFlags;
+use nix::sys::utsname::uname;
+use pmig_sys::namespace;
+use pmig_sys::procfs;
+use pmig_sys::procfs::names;
+use pmig_wire::namespace::IdRange;
+use pmig_wire::process::InnerNumber;
+use std::collections::BTreeSet;
+use std::fs;
+use std::fs::File;
+use std::io;
+use std::os::fd::AsFd;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::sync::OnceLock;
+
+/// The `comm` that the vessel program gives the init of a PID namespace created by pmig.
+const INIT_NAME: &str = "pmig-init";
+
+fn status(pid: u32, name: &str) -> Option<String> {
+    let text = procfs::read_to_string(format!("/proc/{pid}/status")).ok()?;
+    let line = text.lines().find_map(|line| line.strip_prefix(name))?;
+    Some(line.trim().to_owned())
+}
+
+/// Returns the `NSpid` list of a process: its PIDs from this namespace inwards.
+fn numbers(pid: u32) -> Vec<u32> {
+    let line = status(pid, "NSpid:").unwrap_or_default();
+    line.split_ascii_whitespace()
+        .filter_map(|word| word.parse().ok())
+        .collect()
+}
+
+fn namespace(pid: u32, kind: &str) -> Option<u64> {
+    let thread = first_alive(pid);
+    Some(
+        fs::metadata(format!("/proc/{thread}/ns/{kind}"))
+            .ok()?
+            .ino(),
+    )
+}
+
+/// Returns whether a thread is in a nested PID namespace.
+pub(crate) fn has_own_numbers(tid: u32) -> bool {
+    numbers(tid).len() > 1
+}
+
+/// Returns whether a process is in a PID or time namespace that pmig created.
+pub(crate) fn is_pmig(pid: u32) -> bool {
+    match numbers(pid).len() {
+        1 => return has_own_time_namespace(pid),
+        2 => {}
+        _ => return false,
+    }
+    let own = namespace(pid, "pid");
+    let mut parent = pid;
+    // The process is a descendant of the init.
+    for _ in 0..64 {
+        let Some(next) = status(parent, "PPid:").and_then(|text| text.parse().ok()) else {
+            return false;
+        };
+        parent = next;
+        if parent == 0 || namespace(parent, "pid") != own {
+            return false;
+        }
+        if numbers(parent).last() == Some(&1) {
+            return is_init(parent);
+        }
+    }
+    false
+}
+
+/// Returns whether a process is the init of its PID namespace, and all other members are its descendants.
+pub(crate) fn is_whole(pid: u32) -> bool {
+    let numbers = numbers(pid);
+    let is_init = numbers.len() > 1 && numbers.last() == Some(&1);
+    if !is_init || !is_of_host(pid, "pid") {
+        return false;
+    }
+    let own = namespace(pid, "pid");
+    let has_entered = |other: u32| {
+        let parent = || status(other, "PPid:")?.parse().ok();
+        // A parent that has just exited has had its children reparented inside the namespace.
+        let around = || namespace(parent()?, "pid");
+        other != pid && namespace(other, "pid") == own && around().is_some_and(|it| Some(it) != own)
+    };
+    !processes().any(has_entered)
+}
+
+/// Returns whether a process is in a time namespace created by the host's root, as a migrated process is that kept its
+/// PID. Whether pmig created it is unknown and irrelevant: it holds only two offsets, which every capture records.
+fn has_own_time_namespace(pid: u32) -> bool {
+    namespace(pid, "time") != Some(HostNamespaces::own().time.into()) && is_of_host(pid, "time")
+}
+
+/// Returns whether a namespace is owned by the host's user namespace, so that root of another one has no capabilities
+/// over it.
+pub(crate) fn is_of_host(pid: u32, kind: &str) -> bool {
+    let users = || -> io::Result<u64> {
+        let file = File::open(format!("/proc/{}/ns/{kind}", first_alive(pid)))?;
+        Ok(File::from(namespace::users(file.as_fd())?)
+            .metadata()?
+            .ino())
+    };
+    users().ok() == Some(HostNamespaces::own().user.into())
+}
+
+/// Captures the tree's UTS, IPC, network, cgroup and user namespaces where they differ from the host's. One that cannot
+/// be captured remains an obstacle.
+pub(crate) fn describe(tree: &mut Tree) {
+    let Some((tid, theirs)) = tree
+        .first()
+        .map(|first| (first.host_tid(), first.namespaces))
+    else {
+        return;
+    };
+    let own = HostNamespaces::own();
+    let unknown = |error: io::Error| tracing::debug!(%error, tid, "cannot capture a namespace");
+    tree.host_names = match theirs.uts != own.uts && is_of_host(tid, "uts") {
+        true => host_names(tid).map_err(unknown).ok(),
+        false => None,
+    };
+    let pids: Vec<u32> = tree.processes.iter().map(Image::host_pid).collect();
+    refuse_entered(tree, &pids);
+    let is_own = |kind: &str| is_of_host(tid, kind) && stranger(tid, kind, &pids).is_none();
+    tree.ipc_namespace = match theirs.ipc != own.ipc && is_own("ipc") {
+        true => ipc(tid).map_err(unknown).ok(),
+        false => None,
+    };
+    tree.network = match theirs.net != own.net && is_own("net") {
+        true => netns::capture::describe(tid)
+            .map_err(unknown)
+            .ok()
+            .flatten(),
+        false => None,
+    };
+    tree.cgroup_namespace = match theirs.cgroup != own.cgroup && is_of_host(tid, "cgroup") {
+        true if !tree.groups.is_empty() => shows_groups(tree, tid).then(NamespaceImage::default),
+        true => cgroup(tid).map_err(unknown).ok().flatten(),
+        false => None,
+    };
+    tree.user_namespace = match theirs.user != own.user {
+        true => users(tid).map_err(unknown).ok().flatten(),
+        false => None,
+    };
+}
+
+/// Drops the records of nested PID namespaces that contain outside processes or are owned by another user namespace.
+fn refuse_entered(tree: &mut Tree, pids: &[u32]) {
+    let all = tree.inner_numbers.values().flatten();
+    let all: BTreeSet<u32> = all.map(|one| one.namespace.get()).collect();
+    let is_own = |namespace: &u32| {
+        let mut images = tree.processes.iter().filter(|image| image.is_alive());
+        let inside = images.find(|image| image.namespaces.pid.get() == *namespace);
+        // A namespace with only zombies in it is gone.
+        inside
+            .map(Image::host_tid)
+            .is_some_and(|tid| is_of_host(tid, "pid") && stranger(tid, "pid", pids).is_none())
+    };
+    let odd: BTreeSet<u32> = all.into_iter().filter(|one| !is_own(one)).collect();
+    let is_odd = |one: &InnerNumber| odd.contains(&one.namespace.get());
+    for inner in tree.inner_numbers.values_mut() {
+        let rest = inner.iter().position(is_odd);
+        inner.truncate(rest.unwrap_or(inner.len()));
+    }
+    tree.inner_numbers.retain(|_, inner| !inner.is_empty());
+}
+
+fn processes() -> impl Iterator<Item = u32> {
+    let all = fs::read_dir("/proc").into_iter().flatten().flatten();
+    all.filter_map(|entry| entry.file_name().to_str()?.parse().ok())
+}
+
+/// Finds a process that shares the `kind` namespace of thread `tid` and is neither in `own` nor a descendant of one of
+/// them.
+pub(crate) fn stranger(tid: u32, kind: &str, own: &[u32]) -> Option<u32> {
+    let number = namespace(tid, kind)?;
+    let mut inside = processes().filter(|pid| namespace(*pid, kind) == Some(number));
+    inside.find(|pid| !is_below(*pid, own) && !is_keeper(*pid))
+}
+
+/// Returns whether a process is in `all`, descends from one of them (such as a child forked during the scan), or has
+/// exited.
+pub(crate) fn is_below(pid: u32, all: &[u32]) -> bool {
+    let parent = |pid: &u32| status(*pid, "PPid:").and_then(|text| text.parse().ok());
+    let mut line = std::iter::successors(Some(pid), parent);
+    // Only init and processes that entered from another PID namespace have PPID 0.
+    line.find(|one| *one == 0 || all.contains(one))
+        .is_none_or(|found| found != 0)
+}
+
+/// Reads the sysctls at `paths`, files or directories relative to `/proc/sys`, as the calling thread sees them.
+/// Read-only ones are skipped.
+pub(crate) fn settings(paths: &[String]) -> Vec<(String, String)> {
+    let directory = Path::new("/proc/sys");
+    let mut found = Vec::new();
+    for path in paths.iter().map(|path| names::unescape_path(path)) {
+        let files = fs::read_dir(directory.join(&path)).into_iter().flatten();
+        let files = files.flatten().map(|file| file.path());
+        for file in files.chain([directory.join(path)]) {
+            let mode = fs::metadata(&file).map_or(0, |found| found.mode());
+            let is_set = mode & libc::S_IFMT == libc::S_IFREG && mode & 0o600 == 0o600;
+            let text = is_set.then(|| procfs::read_to_string(&file).ok()).flatten();
+            let name = file.strip_prefix(directory).unwrap_or(&file);
+            if let Some(text) = text.filter(|text| text.trim().lines().count() <= 1) {
+                found.push((
+                    names::escape(name.as_os_str().as_bytes()),
+                    text.trim().to_owned(),
+                ));
+            }
+        }
+    }
+    found
+}
+
+/// Captures an IPC namespace as the sysctls that differ from those of a new one.
+fn ipc(tid: u32) -> io::Result<NamespaceImage> {
+    static DEFAULTS: OnceLock<Vec<(String, String)>> = OnceLock::new();
+    let kind = CloneFlags::CLONE_NEWIPC;
+    let paths = IPC_SYSCTLS.map(str::to_owned);
+    if DEFAULTS.get().is_none() {
+        let found = pmig_sys::setns::aside(|| {
+            unshare(kind)?;
+            Ok(settings(&paths))
+        });
+        let _ = DEFAULTS.set(found?);
+    }
+    let file = pmig_sys::setns::file(&tid.to_string(), kind)?;
+    let mut settings = pmig_sys::setns::aside(|| {
+        setns(&file, kind)?;
+        Ok(settings(&paths))
+    })?;
+    let usual = DEFAULTS.get().map_or(&[][..], Vec::as_slice);
+    settings.retain(|one| !usual.contains(one));
+    Ok(NamespaceImage {
+        settings,
+        ..NamespaceImage::default()
+    })
+}
+
+/// Returns whether the cgroup namespace of `tid`, a thread of the root process, is rooted at the tree's top cgroup.
+fn shows_groups(tree: &Tree, tid: u32) -> bool {
+    let first = tree.first().map_or(0, Image::pid);
+    let mut groups = tree.groups.iter();
+    let own = groups.find(|one| one.processes.contains(&first));
+    own.zip(own_cgroup(tid).ok())
+        .is_some_and(|(own, shown)| shown.trim_start_matches('/') == own.path)
+}
+
+/// Returns the cgroup of a thread as its own cgroup namespace shows it.
+pub(crate) fn own_cgroup(tid: u32) -> io::Result<String> {
+    let file = File::open(format!("/proc/{tid}/ns/cgroup"))?;
+    let text = pmig_sys::setns::aside(|| {
+        setns(&file, CloneFlags::CLONE_NEWCGROUP)?;
+        procfs::read_to_string(format!("/proc/{tid}/cgroup"))
+    })?;
+    let path = text.lines().find_map(|line| line.strip_prefix("0::"));
+    Ok(path.unwrap_or_default().to_owned())
+}
+
+/// Captures a cgroup namespace if it is rooted at the thread's cgroup, as it will be on the destination.
+fn cgroup(tid: u32) -> io::Result<Option<NamespaceImage>> {
+    Ok((own_cgroup(tid)? == "/").then(NamespaceImage::default))
+}
+
+pub(crate) fn host_names(tid: u32) -> io::Result<UtsImage> {
+    let file = File::open(format!("/proc/{tid}/ns/uts"))?;
+    let names = pmig_sys::setns::aside(|| {
+        setns(&file, CloneFlags::CLONE_NEWUTS)?;
+        Ok(uname()?)
+    })?;
+    Ok(UtsImage {
+        host: names.nodename().as_bytes().to_vec(),
+        domain: names.domainname().as_bytes().to_vec(),
+    })
+}
+
+/// Captures a user namespace. Returns `None` if its owner is not root, because that user has capabilities in it and it
+/// cannot be recreated so, or if it maps root to another user.
+fn users(tid: u32) -> io::Result<Option<UserNamespaceImage>> {
+    let file = File::open(format!("/proc/{tid}/ns/user"))?;
+    if namespace::owner(file.as_fd())? != 0 {
+        return Ok(None);
+    }
+    let text = |name: &str| procfs::read_to_string(format!("/proc/{tid}/{name}"));
+    let users = ranges(&text("uid_map")?);
+    let mut roots = users.iter().filter(|one| one.inside.get() == 0);
+    if !roots.any(|one| one.outside.get() == 0) {
+        return Ok(None);
+    }
+    Ok(Some(UserNamespaceImage {
+        users,
+        groups: ranges(&text("gid_map")?),
+        no_groups: text("setgroups")?.trim() == "deny",
+    }))
+}
+
+fn ranges(text: &str) -> Vec<IdRange> {
+    let range = |line: &str| {
+        let mut numbers = line.split_ascii_whitespace();
+        let mut next = || numbers.next()?.parse::<u32>().ok();
+        Some(IdRange {
+            inside: next()?.into(),
+            outside: next()?.into(),
+            count: next()?.into(),
+        })
+    };
+    text.lines().filter_map(range).collect()
+}
+
+/// Returns whether a process is the placeholder init of a PID namespace that pmig created.
+pub(crate) fn is_keeper(pid: u32) -> bool {
+    numbers(pid).last() == Some(&1) && is_init(pid)
+}
+
+/// Returns whether a process is pmig's init. Any user can create a PID namespace and choose a `comm`, but not as root
+/// of the initial user namespace.
+fn is_init(pid: u32) -> bool {
+    let name = procfs::read_to_string(format!("/proc/{pid}/comm")).unwrap_or_default();
+    let user = status(pid, "Uid:").unwrap_or_default();
+    let root = user.split_ascii_whitespace().all(|id| id == "0");
+    name.trim() == INIT_NAME
+        && root
+        && namespace(pid, "user") == Some(HostNamespaces::own().user.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn maps_of_ids_are_read() {
+        let found = ranges("         0          0          1\n       102        103          4\n");
+        let numbers = found.iter().map(|one| [one.inside, one.outside, one.count]);
+        let numbers: Vec<[u32; 3]> = numbers.map(|one| one.map(|number| number.get())).collect();
+        assert_eq!(numbers, [[0, 0, 1], [102, 103, 4]]);
+    }
+}

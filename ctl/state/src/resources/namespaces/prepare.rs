@@ -1,0 +1,247 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Creates the IPC, network and mount namespaces that must exist before the processes.
+
+use crate::host::view::Namespace;
+use crate::host::view::NamespaceView;
+use crate::image::tree::Tree;
+use crate::resources::mounts;
+use crate::resources::namespaces::image::NamespaceImage;
+use crate::resources::netns::configuration;
+use crate::resources::netns::devices;
+use crate::resources::netns::image::device_name;
+use crate::restorer::error::VesselError;
+use crate::restorer::undo_log::HostVeth;
+use nix::sched::setns;
+use nix::sched::unshare;
+use nix::sched::CloneFlags;
+use pmig_sys::procfs;
+use pmig_sys::procfs::names;
+use pmig_wire::namespace::NetworkDevice;
+use pmig_wire::namespace::DEVICE_BRIDGE;
+use pmig_wire::namespace::DEVICE_MACVLAN;
+use pmig_wire::namespace::DEVICE_TUN;
+use pmig_wire::namespace::LOOPBACK_UP;
+use std::fs;
+use std::fs::File;
+use std::io;
+use std::os::fd::AsFd;
+use std::os::fd::OwnedFd;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::OnceLock;
+
+/// The private namespaces of a process tree.
+#[derive(Debug)]
+pub struct PreparedNamespaces {
+    /// The mount namespace, if it is private.
+    pub(crate) mounts: Option<OwnedFd>,
+    /// Lets the agent enter all of them.
+    pub view: Arc<NamespaceView>,
+}
+
+/// Where the host ends of veth pairs are created.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum HostVethMode {
+    /// In a scratch network namespace, because the tree's namespace is only created for inspection.
+    Trial,
+    /// On this host, not yet attached to their bridges.
+    Made,
+}
+
+/// Creates the namespaces of a tree. Returns `None` if it has no private ones.
+pub(crate) fn make(
+    tree: &Tree,
+    group: &Path,
+    plugs: HostVethMode,
+) -> Result<Option<PreparedNamespaces>, VesselError> {
+    let mut others = Vec::new();
+    if let Some(image) = &tree.ipc_namespace {
+        let made = fresh(CloneFlags::CLONE_NEWIPC, image, || Ok(()));
+        others.push(made.map_err(VesselError::agent("create an IPC namespace"))?);
+    }
+    if let Some(image) = &tree.network {
+        others
+            .push(network(image, plugs).map_err(VesselError::agent("create a network namespace"))?);
+    }
+    let mounts = mounts::restore::make(tree, group, &others)?;
+    if others.is_empty() && mounts.is_none() {
+        return Ok(None);
+    }
+    let memory = mounts::restore::in_memory(tree);
+    let own = mounts.as_ref().map(|own| (own, &memory[..]));
+    let view = NamespaceView::new(own, others).map_err(VesselError::agent("enter namespaces"))?;
+    Ok(Some(PreparedNamespaces {
+        mounts,
+        view: Arc::new(view),
+    }))
+}
+
+/// Sets up the namespaces of the process `pid`, which podman has created for a container.
+pub(crate) fn of_container(tree: &Tree, pid: u32) -> Result<PreparedNamespaces, VesselError> {
+    let of = |kind, image: &NamespaceImage| -> io::Result<Namespace> {
+        let own = pmig_sys::setns::file(&pid.to_string(), kind)?;
+        pmig_sys::setns::aside(|| {
+            setns(&own, kind)?;
+            let _tuns = make_tuns(image)?;
+            // podman has configured most of it. If something fails here, the namespace differs from the source's and is
+            // refused later.
+            if let Err(error) = configuration::complete(&image.setup) {
+                tracing::debug!(%error, "the network namespace of a container is incomplete");
+            }
+            settle(&image.settings)
+        })?;
+        Ok((kind, own.into()))
+    };
+    let wanted = [
+        (CloneFlags::CLONE_NEWIPC, &tree.ipc_namespace),
+        // It has inherited some sysctls from this host.
+        (CloneFlags::CLONE_NEWNET, &tree.network),
+    ];
+    let wanted = wanted.into_iter();
+    let found = wanted.filter_map(|(kind, image)| Some(of(kind, image.as_ref()?)));
+    let others: io::Result<Vec<Namespace>> = found.collect();
+    let others = others.map_err(VesselError::agent("enter the namespaces of a container"))?;
+    let mounts = mounts::restore::of_container(tree, pid)?;
+    let memory = mounts::restore::in_memory(tree);
+    let view = NamespaceView::new(Some((&mounts, &memory[..])), others);
+    Ok(PreparedNamespaces {
+        mounts: Some(mounts),
+        view: Arc::new(view.map_err(VesselError::agent("enter a container"))?),
+    })
+}
+
+/// Returns the scratch network namespace.
+fn scratch_network() -> io::Result<File> {
+    static SCRATCH: OnceLock<File> = OnceLock::new();
+    let kind = CloneFlags::CLONE_NEWNET;
+    if SCRATCH.get().is_none() {
+        let made = pmig_sys::setns::aside(|| {
+            unshare(kind)?;
+            pmig_sys::setns::file("thread-self", kind)
+        });
+        let _ = SCRATCH.set(made?);
+    }
+    let missing = || io::Error::other("no scratch network namespace");
+    SCRATCH.get().ok_or_else(missing)?.try_clone()
+}
+
+/// Creates a network namespace from its image.
+pub(crate) fn network(image: &NamespaceImage, plugs: HostVethMode) -> io::Result<Namespace> {
+    let kind = CloneFlags::CLONE_NEWNET;
+    fresh(kind, image, || {
+        if image.flags & LOOPBACK_UP != 0 {
+            devices::loopback_up()?;
+        }
+        let _tuns = make_tuns(image)?;
+        let is_bridge = |one: &&NetworkDevice| one.flags.get() & DEVICE_BRIDGE != 0;
+        let bridges = image.devices.iter().filter(is_bridge);
+        bridges.clone().try_for_each(devices::create_bridge)?;
+        for one in image.plugged() {
+            let ends = match plugs {
+                HostVethMode::Trial => scratch_network()?,
+                HostVethMode::Made => pmig_sys::setns::file("self", kind)?,
+            };
+            let is_macvlan = one.flags.get() & DEVICE_MACVLAN != 0;
+            if is_macvlan && plugs == HostVethMode::Trial {
+                devices::create_dummy(&one.bridge, ends.as_fd())?;
+            }
+            devices::make(one, ends.as_fd())?;
+            if is_macvlan && plugs == HostVethMode::Trial {
+                devices::activate_macvlan(one.index.get(), one.mode.get())?;
+            }
+            start(one, &image.settings)?;
+        }
+        // Bridges come last: they forward only once their ports are up.
+        for one in bridges {
+            start(one, &image.settings)?;
+        }
+        configuration::complete(&image.setup)
+    })
+}
+
+/// Creates the TUN/TAP devices in the calling thread's network namespace. They have carrier as long as the returned
+/// files are open.
+fn make_tuns(image: &NamespaceImage) -> io::Result<Vec<File>> {
+    let all = image.devices.iter();
+    let tuns = all.filter(|one| one.flags.get() & DEVICE_TUN != 0);
+    let make = |one: &NetworkDevice| {
+        let file = devices::create_tun(one)?;
+        devices::adjust(one)?;
+        start(one, &image.settings)?;
+        Ok(file)
+    };
+    tuns.map(make).collect()
+}
+
+/// Brings a device up without duplicate address detection, since its addresses were in use a moment ago.
+fn start(one: &NetworkDevice, settings: &[(String, String)]) -> io::Result<()> {
+    let name = names::escape(device_name(&one.name));
+    identify(&name, settings)?;
+    let asks = names::unescape_path(&format!("/proc/sys/net/ipv6/conf/{name}/accept_dad"));
+    // This host may have no IPv6.
+    let usual = procfs::read_to_string(&asks).ok();
+    let set = |value: &str| usual.as_ref().map_or(Ok(()), |_| fs::write(&asks, value));
+    set("0")?;
+    devices::start(one, one.index.get())?;
+    configuration::complete(&[])?;
+    set(usual.as_deref().unwrap_or_default().trim())
+}
+
+/// Creates a namespace with the sysctls of `image`.
+fn fresh(
+    kind: CloneFlags,
+    image: &NamespaceImage,
+    prepare: impl FnOnce() -> io::Result<()> + Send,
+) -> io::Result<Namespace> {
+    pmig_sys::setns::aside(|| {
+        unshare(kind)?;
+        prepare()?;
+        settle(&image.settings)?;
+        Ok((kind, pmig_sys::setns::file("thread-self", kind)?.into()))
+    })
+}
+
+/// Restores how a device generates IPv6 addresses. It must still be down, since the kernel generates them when it comes
+/// up.
+pub(crate) fn identify(name: &str, settings: &[(String, String)]) -> io::Result<()> {
+    // In this order, because writing `stable_secret` changes `addr_gen_mode`.
+    ["stable_secret", "addr_gen_mode"]
+        .map(|own| format!("net/ipv6/conf/{name}/{own}"))
+        .iter()
+        .try_for_each(|own| settle(settings.iter().filter(|(name, _)| name == own)))
+}
+
+/// Applies sysctls in the namespaces of the calling thread.
+pub(crate) fn settle<'a>(
+    settings: impl IntoIterator<Item = &'a (String, String)>,
+) -> io::Result<()> {
+    for (name, value) in settings {
+        let file = Path::new("/proc/sys").join(names::unescape_path(name));
+        // One sysctl may have changed others, and some cannot be read before they are set.
+        let now = procfs::read_to_string(&file).unwrap_or_default();
+        let set = match now.trim() == value {
+            true => Ok(()),
+            false => fs::write(&file, names::unescape(value)),
+        };
+        set.map_err(|error| io::Error::new(error.kind(), format!("{name}: {error}")))?;
+    }
+    Ok(())
+}
+
+/// Returns the host ends of the calling thread's network namespace.
+pub(crate) fn plugs(tree: &Tree) -> Result<Vec<HostVeth>, VesselError> {
+    let mut plugs = HostVeth::of(tree);
+    if plugs.is_empty() {
+        return Ok(plugs);
+    }
+    let failed = || VesselError::agent("find the devices of a network namespace");
+    let network =
+        pmig_sys::setns::file("thread-self", CloneFlags::CLONE_NEWNET).map_err(failed())?;
+    let there = devices::all().map_err(failed())?;
+    for one in plugs.iter_mut().filter(|one| one.macvlan.is_none()) {
+        // The original name may have been taken on this host.
+        let end = pmig_sys::setns::outside(|| devices::end(&there, network.as_fd(), one.index));
+        one.end = end.map_err(failed())?.name;
+    }
+    Ok(plugs)
+}

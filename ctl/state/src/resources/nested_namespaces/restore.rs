@@ -1,0 +1,167 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Restores the mount and UTS namespaces that differ from those of the tree's first process.
+
+use crate::image::file::OpenFile;
+use crate::image::process::Image;
+use crate::image::tree::Tree;
+use crate::resources::files::opener;
+use crate::resources::mounts;
+use crate::resources::namespaces;
+use crate::restorer::batch::BATCH;
+use crate::restorer::error::VesselError;
+use crate::restorer::fdstore::FdStore;
+use crate::restorer::late_files;
+use crate::restorer::syscall_list::args;
+use crate::restorer::syscall_list::Call;
+use crate::restorer::syscall_list::List;
+use crate::restorer::vessel::Vessel;
+use pmig_wire::file::open;
+use pmig_wire::file::FileKind;
+use std::collections::HashMap;
+use std::collections::HashSet;
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+
+/// Maps each index of the tree's `spaces` to the PID of the first process in those namespaces.
+#[derive(Debug, Default)]
+pub(crate) struct Spaces(HashMap<usize, u32>);
+
+impl Spaces {
+    /// Moves a new process into its namespaces. It starts in those of `restorer`, or else in the restore helper's, which
+    /// are the first process's.
+    pub(crate) fn enter(
+        &mut self,
+        tree: &Tree,
+        (vessel, image): (&Vessel, &Image),
+        restorer: Option<&Image>,
+        (restore_helper, store): (&Vessel, &FdStore),
+    ) -> Result<(), VesselError> {
+        let wanted = tree.space_of(image);
+        let now = restorer.and_then(|restorer| tree.space_of(restorer));
+        if wanted == now {
+            return Ok(());
+        }
+        let known = match wanted {
+            Some(place) => self.0.get(&place).copied(),
+            None => Some(restore_helper.own_pid()),
+        };
+        if let Some(pid) = known {
+            join(vessel, pid, (restore_helper, store))?;
+            let own = wanted.map_or(Vec::new(), |place| apart(tree, place));
+            let numbers = own.iter().map(|of| store.fd_of(of.id()));
+            let numbers: Result<Vec<u32>, VesselError> = numbers.collect();
+            let numbers = numbers?;
+            return match numbers.is_empty() {
+                true => Ok(()),
+                false => late_files::take(vessel, pid, numbers, (restore_helper, store)),
+            };
+        }
+        if now.is_some() {
+            join(vessel, restore_helper.own_pid(), (restore_helper, store))?;
+        }
+        let Some((place, space)) = wanted.and_then(|place| Some((place, tree.spaces.get(place)?)))
+        else {
+            return Ok(());
+        };
+        let mut list = List::new();
+        if !space.mounts.is_empty() {
+            let what = "create a mount namespace";
+            list.call(what, libc::SYS_unshare, args![libc::CLONE_NEWNS as u64]);
+        }
+        if let Some(names) = &space.host_names {
+            namespaces::restore::unshare_uts(&mut list, names);
+        }
+        vessel.run(&list)?;
+        if !space.mounts.is_empty() {
+            mounts::restore::make_space(space, vessel.pid())?;
+            for some in apart(tree, place).chunks(BATCH) {
+                reopen((vessel, image), tree, some, (restore_helper, store))?;
+            }
+        }
+        self.0.insert(place, vessel.own_pid());
+        Ok(())
+    }
+
+    /// Moves a process into the first process's namespaces, whoever created it.
+    pub(crate) fn leave(
+        &self,
+        vessel: &Vessel,
+        (restore_helper, store): (&Vessel, &FdStore),
+    ) -> Result<(), VesselError> {
+        match self.0.is_empty() {
+            true => Ok(()),
+            false => join(vessel, restore_helper.own_pid(), (restore_helper, store)),
+        }
+    }
+}
+
+/// Returns the directories that are open only in processes of the namespaces at index `place`.
+fn apart(tree: &Tree, place: usize) -> Vec<&OpenFile> {
+    let open = |inside: bool| {
+        let images = tree.processes.iter();
+        let images = images.filter(move |image| (tree.space_of(image) == Some(place)) == inside);
+        let tables = images.flat_map(Image::tables);
+        tables.flat_map(|table| table.descriptors.iter().map(|one| one.file.get()))
+    };
+    let (own, others): (HashSet<u32>, HashSet<u32>) = (open(true).collect(), open(false).collect());
+    let is_it = |of: &&OpenFile| {
+        let is_directory = matches!(of.kind(), FileKind::Directory | FileKind::Path);
+        is_directory && !of.is_made() && own.contains(&of.id()) && !others.contains(&of.id())
+    };
+    tree.files.iter().filter(is_it).collect()
+}
+
+/// Reopens directories inside the vessel's mount namespace. The restore helper's fds would give access to hidden paths,
+/// or bypass read-only mounts.
+fn reopen(
+    (vessel, image): (&Vessel, &Image),
+    tree: &Tree,
+    files: &[&OpenFile],
+    (restore_helper, store): (&Vessel, &FdStore),
+) -> Result<(), VesselError> {
+    let mut list = List::new();
+    let mut open = |of: &&OpenFile| {
+        let path = list.path(tree.path_for(image, of));
+        let how = opener::open_flags(of) | opener::status_flags(of) | libc::O_CLOEXEC;
+        let what = format!("open {}", of.display());
+        list.attempt(what, libc::SYS_openat, args![libc::AT_FDCWD, path, how, 0])
+    };
+    let opened: Vec<Call> = files.iter().map(&mut open).collect();
+    let answers = vessel.run(&list)?;
+    let mut list = List::new();
+    for (of, opened) in files.iter().zip(opened) {
+        let (number, own) = (store.fd_of(of.id())?, answers.of(opened));
+        let Ok(own) = u32::try_from(own) else {
+            continue;
+        };
+        let status = |pid: u32, fd: u32| {
+            let found = fs::metadata(format!("/proc/{pid}/fd/{fd}")).ok()?;
+            Some((found.dev(), found.ino()))
+        };
+        // Another file system may be mounted there by now.
+        if status(vessel.pid(), own) == status(restore_helper.pid(), number) {
+            let arguments = args![own, number, libc::O_CLOEXEC];
+            list.call("move a file descriptor", libc::SYS_dup3, arguments);
+            let position = of.file.position.get();
+            if !of.has(open::PATH) && position != 0 {
+                let what = format!("seek in {}", of.display());
+                list.call(
+                    what,
+                    libc::SYS_lseek,
+                    args![number, position, libc::SEEK_SET],
+                );
+            }
+        }
+        list.call("close a file descriptor", libc::SYS_close, args![own]);
+    }
+    vessel.run(&list).map(drop)
+}
+
+/// Moves a vessel into the mount and UTS namespaces of the process `pid`.
+fn join(vessel: &Vessel, pid: u32, by: (&Vessel, &FdStore)) -> Result<(), VesselError> {
+    let kinds = libc::CLONE_NEWNS | libc::CLONE_NEWUTS;
+    late_files::with_process(vessel, pid, by, |list, process| {
+        let what = "join the namespaces of another process";
+        list.call(what, libc::SYS_setns, args![process, kinds as u64]);
+    })
+}

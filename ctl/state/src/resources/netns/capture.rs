@@ -1,0 +1,114 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Captures the tree's own network namespace.
+
+use crate::resources::namespaces;
+use crate::resources::namespaces::capture::settings;
+use crate::resources::namespaces::image::device_sysctls;
+use crate::resources::namespaces::image::NamespaceImage;
+use crate::resources::namespaces::image::NETWORK_SYSCTLS;
+use crate::resources::namespaces::prepare::HostVethMode;
+use crate::resources::netns::configuration;
+use crate::resources::netns::configuration::NetnsConfig;
+use crate::resources::netns::devices;
+use crate::resources::netns::devices::Device;
+use nix::sched::CloneFlags;
+use pmig_sys::setns;
+use pmig_wire::namespace::NetworkDevice;
+use pmig_wire::namespace::LOOPBACK_UP;
+use std::collections::BTreeMap;
+use std::io;
+use std::os::fd::AsFd;
+use std::os::fd::BorrowedFd;
+use std::os::unix::fs::MetadataExt;
+use std::sync::Mutex;
+use std::sync::PoisonError;
+
+/// Maximum number of cached network namespaces.
+const MAX_CACHED: usize = 64;
+
+/// The state read from inside a network namespace.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct NetnsState {
+    devices: Vec<Device>,
+    setup: NetnsConfig,
+    settings: Vec<(String, String)>,
+}
+
+impl NetnsState {
+    fn of(network: BorrowedFd<'_>) -> io::Result<Self> {
+        setns::within(network, || {
+            let devices = devices::all()?;
+            let paths = NETWORK_SYSCTLS.into_iter().map(str::to_owned);
+            let of_devices = devices.iter().filter(|one| !one.is_loopback());
+            let of_devices = of_devices.flat_map(|one| device_sysctls(&one.name));
+            let paths: Vec<String> = paths.chain(of_devices).collect();
+            Ok(Self {
+                setup: configuration::all()?,
+                settings: settings(&paths),
+                devices,
+            })
+        })
+    }
+
+    /// Returns whether both network namespaces look the same to programs.
+    fn looks_like(&self, other: &Self) -> bool {
+        let looks = |one: &Self| one.devices.iter().map(Device::looks).collect::<Vec<_>>();
+        (looks(self), &self.settings) == (looks(other), &other.settings)
+            && self.setup.is_like(&other.setup)
+    }
+}
+
+/// Captures the network namespace of a thread. Returns `None` if it cannot be recreated faithfully.
+pub(crate) fn describe(tid: u32) -> io::Result<Option<NamespaceImage>> {
+    /// The last state and image of each network namespace, by inode number. The state is usually unchanged at the
+    /// freeze, so the cache shortens the downtime.
+    static CACHE: Mutex<BTreeMap<u64, (NetnsState, NamespaceImage)>> = Mutex::new(BTreeMap::new());
+    let last = || CACHE.lock().unwrap_or_else(PoisonError::into_inner);
+    let network = setns::file(&tid.to_string(), CloneFlags::CLONE_NEWNET)?;
+    let inode = network.metadata()?.ino();
+    let inside = NetnsState::of(network.as_fd())?;
+    let devices = setns::outside(|| devices::describe(&inside.devices, network.as_fd()))?;
+    let Some(devices) = devices else {
+        return Ok(None);
+    };
+    let known = last().get(&inode).cloned();
+    let is_same = |(found, image): &(NetnsState, NamespaceImage)| {
+        *found == inside && image.devices == devices
+    };
+    if let Some((_, image)) = known.filter(is_same) {
+        return Ok(Some(image));
+    }
+    let image = image(&inside, devices)?;
+    if let Some(image) = &image {
+        let mut last = last();
+        if last.len() >= MAX_CACHED {
+            last.clear();
+        }
+        last.insert(inode, (inside, image.clone()));
+    }
+    Ok(image)
+}
+
+/// Builds the image of a network namespace, then restores a trial copy and compares it, so that no uncaptured state is
+/// lost silently.
+fn image(inside: &NetnsState, devices: Vec<NetworkDevice>) -> io::Result<Option<NamespaceImage>> {
+    let is_up = inside.devices.iter().any(Device::is_loopback_up);
+    // Record all sysctls: a new network namespace inherits some from its host.
+    let image = NamespaceImage {
+        flags: if is_up { LOOPBACK_UP } else { 0 },
+        devices,
+        settings: inside.settings.clone(),
+        setup: inside.setup.images.clone(),
+    };
+    let (_, copy) = namespaces::prepare::network(&image, HostVethMode::Trial)?;
+    let copy = NetnsState::of(copy.as_fd())?;
+    let is_same = copy.looks_like(inside);
+    if !is_same {
+        tracing::debug!(
+            ?copy,
+            ?inside,
+            "a trial restore of the network namespace differs from the original"
+        );
+    }
+    Ok(is_same.then_some(image))
+}

@@ -1,0 +1,506 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Dumps and restores the configuration of a network namespace other than its devices: addresses, routes, neighbours,
+//! routing rules and nftables. Qdiscs, IPsec, ipsets and the like are dumped only for comparison.
+
+use crate::resources::netns::image::Lifetime;
+use crate::resources::netns::image::NetlinkConfigImage;
+use crate::resources::netns::image::NFTABLES_MESSAGES;
+use crate::resources::netns::nftables;
+use crate::resources::tun::image::TunImage;
+use neli::consts::nl::NlmF;
+use neli::consts::socket::NlFamily;
+use pmig_sys::procfs;
+use pmig_sys::rtnetlink::attribute;
+use pmig_sys::rtnetlink::attributes;
+use pmig_sys::rtnetlink::Rtnetlink;
+use std::collections::BTreeSet;
+use std::io;
+use std::net::IpAddr;
+use std::ops::Range;
+use std::path::Path;
+use std::thread;
+use std::time::Duration;
+use std::time::Instant;
+
+/// How to dump one type of netlink object.
+struct Kind {
+    family: NlFamily,
+    /// The dump request.
+    request: u16,
+    /// The message that creates an object; 0 if the type is not restored.
+    message: u16,
+    /// Size of the family header that precedes the attributes.
+    header: usize,
+    /// Attributes that hold statistics or timers.
+    statistics: &'static [u16],
+}
+
+const ADDRESSES: Kind = Kind {
+    family: NlFamily::Route,
+    request: libc::RTM_GETADDR,
+    message: libc::RTM_NEWADDR,
+    header: 8,
+    // IFA_CACHEINFO
+    statistics: &[6],
+};
+
+const ROUTES: Kind = Kind {
+    request: libc::RTM_GETROUTE,
+    message: libc::RTM_NEWROUTE,
+    header: 12,
+    // RTA_CACHEINFO
+    statistics: &[12],
+    ..ADDRESSES
+};
+
+const NEIGHBOURS: Kind = Kind {
+    request: libc::RTM_GETNEIGH,
+    message: libc::RTM_NEWNEIGH,
+    // NDA_CACHEINFO, NDA_PROBES
+    statistics: &[3, 4],
+    ..ROUTES
+};
+
+const RULES: Kind = Kind {
+    request: libc::RTM_GETRULE,
+    message: libc::RTM_NEWRULE,
+    statistics: &[],
+    ..ROUTES
+};
+
+const QDISCS: Kind = Kind {
+    request: libc::RTM_GETQDISC,
+    message: 0,
+    header: 20,
+    // TCA_STATS, TCA_XSTATS, TCA_STATS2
+    statistics: &[3, 4, 7],
+    ..ROUTES
+};
+
+/// IPsec policies: `XFRM_MSG_GETPOLICY`, with the size of `struct xfrm_userpolicy_id`.
+const POLICIES: Kind = Kind {
+    family: NlFamily::Xfrm,
+    request: 0x15,
+    message: 0,
+    header: 64,
+    statistics: &[],
+};
+
+/// IPsec security associations: `XFRM_MSG_GETSA`, with the size of `struct xfrm_usersa_id`.
+const ASSOCIATIONS: Kind = Kind {
+    request: 0x12,
+    header: 24,
+    ..POLICIES
+};
+
+/// ipsets: `NFNL_SUBSYS_IPSET`, `IPSET_CMD_LIST`.
+const IPSETS: Kind = Kind {
+    family: NlFamily::Netfilter,
+    request: 6 << 8 | 7,
+    message: 0,
+    header: 4,
+    statistics: &[],
+};
+
+/// Address flags of duplicate address detection: `IFA_F_NODAD`, `IFA_F_OPTIMISTIC`, `IFA_F_TENTATIVE`.
+const DAD_FLAGS: u8 = 0x02 | 0x04 | TENTATIVE;
+/// `IFA_F_TENTATIVE`
+const TENTATIVE: u8 = 0x40;
+/// `IFA_F_STABLE_PRIVACY`: set by the kernel on addresses that it generates, and not accepted from user space.
+const STABLE: u32 = 0x800;
+/// `IFA_F_NODAD`
+const NODAD: u32 = 0x02;
+/// `IFA_FLAGS`
+const FLAGS: u16 = 8;
+/// `NUD_PERMANENT`
+const PERMANENT: u16 = 0x80;
+/// `RTM_F_CLONED`: a route cache entry.
+const CLONED: u32 = 0x200;
+/// The route flags that are kept: `RTNH_F_PERVASIVE`, `RTNH_F_ONLINK`. The kernel sets the others.
+const USER_ROUTE_FLAGS: u32 = 0x02 | 0x04;
+/// `IFA_CACHEINFO`
+const ADDRESS_TIMES: u16 = 6;
+/// `RTA_CACHEINFO`, whose third word is the remaining lifetime, and `RTA_EXPIRES`.
+const ROUTE_TIMES: u16 = 12;
+const ROUTE_EXPIRES: u16 = 23;
+/// `USER_HZ`
+const USER_HZ: u32 = 100;
+/// `NTF_PROXY`
+const PROXY: u8 = 8;
+/// How long to wait until all addresses are usable.
+const READY_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The configuration of a network namespace.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NetnsConfig {
+    /// Objects that can be restored.
+    pub images: Vec<NetlinkConfigImage>,
+    /// Objects that cannot be restored.
+    others: BTreeSet<Vec<u8>>,
+    /// Whether an address is still tentative.
+    is_tentative: bool,
+}
+
+impl NetnsConfig {
+    /// Returns whether both configurations are equal, ignoring the dump order.
+    pub fn is_like(&self, other: &Self) -> bool {
+        let images = |one: &Self| one.images.iter().cloned().collect::<BTreeSet<_>>();
+        images(self) == images(other) && self.others == other.others
+    }
+}
+
+/// Dumps the configuration of the calling thread's network namespace.
+pub fn all() -> io::Result<NetnsConfig> {
+    let (mut images, is_tentative) = dump_images(&[ADDRESSES, ROUTES, NEIGHBOURS, RULES])?;
+    let mut others = others()?;
+    if is_loaded("nf_tables") {
+        let filters = nftables::all()?;
+        images.extend(filters.images);
+        others.extend(filters.others);
+    }
+    Ok(NetnsConfig {
+        images,
+        others,
+        is_tentative,
+    })
+}
+
+/// Dumps the objects of these types. Also returns whether an address is still tentative.
+fn dump_images(kinds: &[Kind]) -> io::Result<(Vec<NetlinkConfigImage>, bool)> {
+    let mut images = Vec::new();
+    let mut is_tentative = false;
+    for kind in kinds {
+        for reply in dump(kind)? {
+            is_tentative |= kind.message == ADDRESSES.message && flag(&reply, TENTATIVE);
+            let content = normalize(&reply, kind);
+            images.extend(content.map(|content| NetlinkConfigImage {
+                message: kind.message,
+                content,
+                lifetime: lifetime(&reply, kind),
+            }));
+        }
+    }
+    Ok((images, is_tentative))
+}
+
+/// Returns the byte range of the interface index in a message: a header field, or `RTA_OIF`.
+fn ifindex_range(one: &NetlinkConfigImage) -> Option<Range<usize>> {
+    const OUTPUT: u16 = 4;
+    const NUMBER: usize = size_of::<u32>();
+    if one.message != libc::RTM_NEWROUTE {
+        return Some(NUMBER..2 * NUMBER);
+    }
+    let mut offset = ROUTES.header;
+    for (name, payload) in attributes(one.content.get(offset..)?) {
+        offset = offset.saturating_add(NUMBER);
+        if name == OUTPUT {
+            return Some(offset..offset.saturating_add(NUMBER));
+        }
+        offset = offset.saturating_add(payload.len().next_multiple_of(NUMBER));
+    }
+    None
+}
+
+/// Returns the addresses, routes and neighbours configured on a device in the calling thread's network namespace,
+/// except the routes that the kernel adds.
+pub fn of_device(index: u32) -> io::Result<Vec<NetlinkConfigImage>> {
+    let (mut images, _) = dump_images(&[ADDRESSES, ROUTES, NEIGHBOURS])?;
+    let number = index.to_ne_bytes();
+    images.retain(|one| {
+        let offset = ifindex_range(one).filter(|_| !is_kernel_route(one));
+        offset.and_then(|offset| one.content.get(offset)) == Some(&number[..])
+    });
+    Ok(images)
+}
+
+/// Applies the configuration of another device to the device `index`, and waits until it is in place.
+pub fn give(index: u32, all: &[NetlinkConfigImage]) -> io::Result<()> {
+    let wanted = renumbered(all, index);
+    let wanted: Vec<&NetlinkConfigImage> = wanted.iter().collect();
+    make_all(&wanted, || Ok((of_device(index)?, false)))
+}
+
+/// Returns the addresses of the tun and tap devices that migrate with the processes.
+pub fn of_tuns(all: &[TunImage]) -> impl Iterator<Item = IpAddr> + '_ {
+    all.iter().flat_map(|one| addresses(&one.setup))
+}
+
+/// Returns the IP addresses among these objects.
+fn addresses(all: &[NetlinkConfigImage]) -> impl Iterator<Item = IpAddr> + '_ {
+    /// `IFA_ADDRESS`, which is the peer's if there is an `IFA_LOCAL`.
+    const OWN: [u16; 2] = [1, 2];
+    let all = all.iter().filter(|one| one.message == ADDRESSES.message);
+    all.filter_map(|one| {
+        let rest = attributes(one.content.get(ADDRESSES.header..)?).into_iter();
+        let own = rest.filter(|(name, _)| OWN.contains(name));
+        let (_, own) = own.max_by_key(|(name, _)| *name)?;
+        let ipv4 = <[u8; 4]>::try_from(own).map(IpAddr::from);
+        ipv4.or_else(|_| <[u8; 16]>::try_from(own).map(IpAddr::from))
+            .ok()
+    })
+}
+
+/// Returns whether this is a default route or covers half of the address space (prefix length at most 1).
+pub fn is_default_route(one: &NetlinkConfigImage) -> bool {
+    let length = one.content.get(1).copied().unwrap_or(0);
+    one.message == ROUTES.message && length <= 1
+}
+
+/// Returns a device's configuration with the interface index replaced by `index`.
+fn renumbered(all: &[NetlinkConfigImage], index: u32) -> Vec<NetlinkConfigImage> {
+    let mut all = all.to_vec();
+    for one in &mut all {
+        let offset = ifindex_range(one);
+        if let Some(number) = offset.and_then(|offset| one.content.get_mut(offset)) {
+            number.copy_from_slice(&index.to_ne_bytes());
+        }
+    }
+    all
+}
+
+/// Dumps the objects that cannot be restored.
+fn others() -> io::Result<BTreeSet<Vec<u8>>> {
+    let mut found: BTreeSet<Vec<u8>> = BTreeSet::new();
+    let qdiscs = dump(&QDISCS)?;
+    found.extend(qdiscs.iter().filter_map(|one| normalize(one, &QDISCS)));
+    // Proxy ARP and NDP entries.
+    let mut proxies = vec![0; NEIGHBOURS.header];
+    if let Some(flags) = proxies.get_mut(10) {
+        *flags = PROXY;
+    }
+    found.extend(request(&NEIGHBOURS, proxies)?);
+    // Static bridge FDB entries (`bridge fdb add … static`).
+    let bridges = [&[libc::AF_BRIDGE as u8], &[0; NEIGHBOURS.header - 1][..]].concat();
+    let places = request(&NEIGHBOURS, bridges)?.into_iter();
+    found.extend(places.filter(|one| one.get(8..10) == Some(&libc::NUD_NOARP.to_ne_bytes())));
+    if is_loaded("ip_set") {
+        // `IPSET_ATTR_PROTOCOL`
+        let version = attribute(1, &[7]);
+        let content = [vec![0; IPSETS.header], version].concat();
+        found.extend(request(&IPSETS, content)?);
+    }
+    // IPVS services follow a header of three lines.
+    let ipvs = procfs::read_to_string("/proc/thread-self/net/ip_vs").unwrap_or_default();
+    found.extend(ipvs.lines().skip(3).map(|line| line.as_bytes().to_vec()));
+    if is_loaded("xfrm_user") {
+        found.extend(dump(&POLICIES)?);
+        found.extend(dump(&ASSOCIATIONS)?);
+    }
+    for file in ["ip_tables_names", "ip6_tables_names", "arp_tables_names"] {
+        let names = procfs::read(Path::new("/proc/thread-self/net").join(file)).ok();
+        found.extend(names.filter(|names| !names.is_empty()));
+    }
+    Ok(found)
+}
+
+/// Returns whether a kernel module is loaded. A netlink request to it would autoload it.
+pub(crate) fn is_loaded(module: &str) -> bool {
+    Path::new("/sys/module").join(module).exists()
+}
+
+fn dump(kind: &Kind) -> io::Result<Vec<Vec<u8>>> {
+    request(kind, vec![0; kind.header])
+}
+
+fn request(kind: &Kind, content: Vec<u8>) -> io::Result<Vec<Vec<u8>>> {
+    Rtnetlink::connect(kind.family)?.send(kind.request, NlmF::DUMP, content)
+}
+
+fn number(bytes: &[u8], offset: usize) -> Option<u32> {
+    let bytes = bytes.get(offset * 4..)?.first_chunk()?;
+    Some(u32::from_ne_bytes(*bytes))
+}
+
+/// Returns the remaining lifetime of an address or a route.
+fn lifetime(reply: &[u8], kind: &Kind) -> Lifetime {
+    let rest = reply.get(kind.header..).unwrap_or_default();
+    let times = attributes(rest).into_iter().find_map(|(name, payload)| {
+        match (kind.message, name) {
+            (libc::RTM_NEWADDR, ADDRESS_TIMES) => Some((number(payload, 0)?, number(payload, 1)?)),
+            (libc::RTM_NEWROUTE, ROUTE_TIMES) => {
+                // 0 means that it never expires.
+                let left = number(payload, 2).filter(|left| *left != 0)?;
+                Some((left / USER_HZ, left.div_ceil(USER_HZ)))
+            }
+            _ => None,
+        }
+    });
+    times.map_or(Lifetime::EVER, |(preferred, valid)| Lifetime {
+        preferred,
+        valid,
+    })
+}
+
+/// Returns whether an address message has this flag.
+fn flag(address: &[u8], flag: u8) -> bool {
+    address.get(2).is_some_and(|flags| flags & flag != 0)
+}
+
+/// Strips statistics and transient flags from a dumped object. Returns `None` if the object itself is transient.
+fn normalize(reply: &[u8], kind: &Kind) -> Option<Vec<u8>> {
+    let (header, rest) = reply.split_at(kind.header.min(reply.len()));
+    let mut kept = header.to_vec();
+    match kind.message {
+        libc::RTM_NEWADDR => *kept.get_mut(2)? &= !DAD_FLAGS,
+        libc::RTM_NEWROUTE => {
+            let flags = kept.last_chunk_mut::<4>()?;
+            let all = u32::from_ne_bytes(*flags);
+            if all & CLONED != 0 {
+                return None;
+            }
+            *flags = (all & USER_ROUTE_FLAGS).to_ne_bytes();
+        }
+        // Dynamic neighbour entries are resolved again.
+        libc::RTM_NEWNEIGH if *kept.get(8..10)? != PERMANENT.to_ne_bytes() => return None,
+        _ => {}
+    }
+    for (name, payload) in attributes(rest) {
+        if kind.message == libc::RTM_NEWADDR && name == FLAGS {
+            let flags = number(payload, 0).unwrap_or(0) & !(u32::from(DAD_FLAGS) | STABLE);
+            kept.extend(attribute(name, &flags.to_ne_bytes()));
+        } else if !kind.statistics.contains(&name) {
+            kept.extend(attribute(name, payload));
+        }
+    }
+    Some(kept)
+}
+
+/// Returns whether this is a route that the kernel adds for an address.
+fn is_kernel_route(one: &NetlinkConfigImage) -> bool {
+    /// `RTPROT_KERNEL`
+    const KERNEL: u8 = 2;
+    one.message == libc::RTM_NEWROUTE && one.content.get(5) == Some(&KERNEL)
+}
+
+fn make(one: &NetlinkConfigImage, kernel: &Rtnetlink) -> io::Result<()> {
+    let mut content = one.content.clone();
+    let how = match one.message {
+        libc::RTM_NEWADDR => {
+            // The address was in use a moment ago, so skip duplicate address detection. The last attribute of a type
+            // wins.
+            let rest = content.get(ADDRESSES.header..).unwrap_or_default();
+            let own = attributes(rest)
+                .into_iter()
+                .find(|(name, _)| *name == FLAGS);
+            let flags = own.and_then(|(_, own)| number(own, 0)).unwrap_or(0) | NODAD;
+            content.extend(attribute(FLAGS, &flags.to_ne_bytes()));
+            let times = [one.lifetime.preferred, one.lifetime.valid, 0, 0];
+            content.extend(attribute(
+                ADDRESS_TIMES,
+                &times.map(u32::to_ne_bytes).concat(),
+            ));
+            NlmF::REPLACE
+        }
+        libc::RTM_NEWROUTE => {
+            if one.lifetime.valid != u32::MAX {
+                let valid = one.lifetime.valid.to_ne_bytes();
+                content.extend(attribute(ROUTE_EXPIRES, &valid));
+            }
+            NlmF::APPEND
+        }
+        libc::RTM_NEWNEIGH => NlmF::REPLACE,
+        _ => NlmF::EXCL,
+    };
+    let made = kernel.send(one.message, NlmF::CREATE | NlmF::ACK | how, content);
+    made.map(drop)
+}
+
+/// Creates the missing objects in the calling thread's network namespace. The kernel adds some itself, and some depend
+/// on others.
+pub fn complete(wanted: &[NetlinkConfigImage]) -> io::Result<()> {
+    let (filters, wanted): (Vec<&NetlinkConfigImage>, Vec<&NetlinkConfigImage>) = wanted
+        .iter()
+        .partition(|one| NFTABLES_MESSAGES.contains(&one.message));
+    if !filters.is_empty() {
+        nftables::make(&filters)?;
+    }
+    make_all(&wanted, || {
+        let here = all()?;
+        Ok((here.images, here.is_tentative))
+    })
+}
+
+/// Creates the missing objects of `wanted`, retrying until all exist. `look` returns the existing objects, and whether
+/// to keep waiting.
+fn make_all(
+    wanted: &[&NetlinkConfigImage],
+    look: impl Fn() -> io::Result<(Vec<NetlinkConfigImage>, bool)>,
+) -> io::Result<()> {
+    let kernel = Rtnetlink::connect(NlFamily::Route)?;
+    let end = Instant::now() + READY_TIMEOUT;
+    loop {
+        let (here, is_tentative) = look()?;
+        let missing = wanted.iter().filter(|one| !here.contains(one));
+        let missing: Vec<&NetlinkConfigImage> = missing.copied().collect();
+        if missing.is_empty() && !is_tentative {
+            return Ok(());
+        }
+        let others = missing.iter().filter(|one| !is_kernel_route(one));
+        let made = others.map(|one| make(one, &kernel));
+        let failed = made.filter_map(Result::err).last();
+        if Instant::now() > end {
+            let late = || io::Error::other("an address did not become usable in time");
+            return Err(failed.unwrap_or_else(late));
+        }
+        thread::sleep(Duration::from_millis(2));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn statistics_are_left_out() {
+        let value = |kind: u16, value: u8| attribute(kind, &[value]);
+        let header = [0; 12];
+        let reply = [&header[..], &value(12, 7), &value(4, 8)].concat();
+        let expected = [&header[..], &value(4, 8)].concat();
+        assert_eq!(normalize(&reply, &ROUTES), Some(expected));
+        assert_eq!(normalize(&reply[..6], &QDISCS), Some(vec![0; 6]));
+    }
+
+    #[test]
+    fn a_tentative_address_compares_equal() {
+        let address = |flags: u8| {
+            let wide = u32::from(flags).to_ne_bytes();
+            [
+                &[10, 64, flags, 0, 2, 0, 0, 0][..],
+                &attribute(FLAGS, &wide),
+            ]
+            .concat()
+        };
+        let normalize = |flags| normalize(&address(flags), &ADDRESSES);
+        assert_eq!(normalize(0x80 | TENTATIVE), normalize(0x80));
+        assert_ne!(normalize(0x80), normalize(0));
+    }
+
+    #[test]
+    fn the_interface_index_is_rewritten() {
+        let of = |message, content: &[&[u8]]| NetlinkConfigImage {
+            message,
+            content: content.concat(),
+            lifetime: Lifetime::EVER,
+        };
+        let output = |number: u32| attribute(4, &number.to_ne_bytes());
+        let route = |number| {
+            let parts = [&[0; 12][..], &attribute(1, b"abcde"), &output(number)];
+            of(libc::RTM_NEWROUTE, &parts)
+        };
+        let address = |number: u32| {
+            of(
+                libc::RTM_NEWADDR,
+                &[&[2; 4], &number.to_ne_bytes(), b"rest"],
+            )
+        };
+        let all = [route(7), address(7)];
+        assert_eq!(renumbered(&all, 9), [route(9), address(9)]);
+    }
+
+    #[test]
+    fn only_permanent_neighbours_are_kept() {
+        let neighbour = |state: u16| [&[0; 8][..], &state.to_ne_bytes(), &[0; 2]].concat();
+        assert!(normalize(&neighbour(PERMANENT), &NEIGHBOURS).is_some());
+        assert_eq!(normalize(&neighbour(2), &NEIGHBOURS), None);
+    }
+}

@@ -1,0 +1,603 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Describes and creates the network devices of a private network namespace, and connects them to the host's bridges
+//! and interfaces.
+
+use crate::host::view;
+use crate::resources::netns::image::device_name;
+use neli::consts::nl::NlmF;
+use neli::consts::socket::NlFamily;
+use nix::sched::CloneFlags;
+use pmig_sys::procfs;
+use pmig_sys::rtnetlink::attribute;
+use pmig_sys::rtnetlink::attributes;
+use pmig_sys::rtnetlink::Rtnetlink;
+use pmig_sys::setns;
+use pmig_sys::tun;
+use pmig_wire::namespace::NetworkDevice;
+use pmig_wire::namespace::DEVICE_BRIDGE;
+use pmig_wire::namespace::DEVICE_CLOSED;
+use pmig_wire::namespace::DEVICE_MACVLAN;
+use pmig_wire::namespace::DEVICE_TUN;
+use pmig_wire::namespace::DEVICE_UP;
+use std::fs::File;
+use std::io;
+use std::os::fd::AsFd;
+use std::os::fd::AsRawFd;
+use std::os::fd::BorrowedFd;
+use std::path::Path;
+use std::thread;
+use std::time::Duration;
+use std::time::Instant;
+
+/// `struct ifinfomsg`
+const HEADER: usize = 16;
+/// `LOOPBACK_IFINDEX` of include/net/flow.h: the index of `lo` in every network namespace.
+const LOOPBACK: u32 = 1;
+/// `RTM_GETNSID` of include/uapi/linux/rtnetlink.h.
+const RTM_GETNSID: u16 = 90;
+/// `NETNSA_NSID` and `NETNSA_FD` of include/uapi/linux/net_namespace.h.
+const NETNSA_NSID: u16 = 1;
+const NETNSA_FD: u16 = 3;
+/// `VETH_INFO_PEER` of include/uapi/linux/veth.h.
+const VETH_INFO_PEER: u16 = 1;
+/// `IFLA_MACVLAN_MODE`, and the supported modes (`MACVLAN_MODE_PRIVATE`, `_VEPA`, `_BRIDGE`).
+const IFLA_MACVLAN_MODE: u16 = 1;
+const MACVLAN_MODES: [u32; 3] = [1, 2, 4];
+/// `MACVLAN_MODE_SOURCE`: receives only from listed MAC addresses, so nothing while the list is empty.
+const MACVLAN_MODE_SOURCE: u32 = 16;
+/// `IFLA_TUN_TYPE`, `IFLA_TUN_PI`, `IFLA_TUN_VNET_HDR`, `IFLA_TUN_MULTI_QUEUE`.
+const TUN_TYPE: u16 = 3;
+const TUN_PI: u16 = 4;
+const TUN_VNET_HDR: u16 = 5;
+const TUN_MULTI_QUEUE: u16 = 7;
+/// `TC_H_ROOT` of include/uapi/linux/pkt_sched.h.
+const TC_H_ROOT: u32 = u32::MAX;
+/// First byte of the MAC address of a host veth end. It is high because a bridge adopts the lowest address among its
+/// ports.
+const HIGH_MAC_BYTE: u8 = 0xfe;
+/// Device kinds that reach only programs on this host.
+const LOCAL: [&[u8]; 3] = [b"veth", b"tun", b"dummy"];
+/// Defaults of the bridge options that would have to be reproduced on the destination: STP and VLAN filtering
+/// (`IFLA_BR_*`).
+const BRIDGE_DEFAULTS: [(u16, u8); 2] = [(5, 0), (7, 0)];
+/// The other bridge options: timers, priority and multicast.
+const BRIDGE_SETTINGS: [u16; 9] = [1, 2, 3, 4, 6, 9, 22, 23, 25];
+/// Like [`BRIDGE_DEFAULTS`], for bridge ports (`IFLA_BRPORT_*`): proxy ARP, flooding, isolation and learning.
+const PORT_DEFAULTS: [(u16, u8); 14] = [
+    (4, 0),
+    (5, 0),
+    (6, 0),
+    (7, 0),
+    (8, 1),
+    (9, 1),
+    (10, 0),
+    (27, 1),
+    (28, 0),
+    (29, 0),
+    (30, 1),
+    (32, 0),
+    (33, 0),
+    (39, 0),
+];
+/// How long to wait for a device to report `IFF_RUNNING`.
+const UP_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A network device as reported by `RTM_GETLINK`.
+#[derive(Debug, Default, Clone, PartialEq, Eq)]
+pub struct Device {
+    index: u32,
+    /// `IFF_*`
+    flags: u32,
+    /// Interface name.
+    pub name: Vec<u8>,
+    address: Vec<u8>,
+    mtu: u32,
+    queue: u32,
+    kind: Vec<u8>,
+    /// `IFLA_LINK`: index of the lower device or veth peer.
+    link: Option<u32>,
+    /// `IFLA_LINK_NETNSID`: the nsid of that device's network namespace, if it is a different one.
+    network: Option<u32>,
+    /// `IFLA_MASTER`: index of its bridge.
+    master: Option<u32>,
+    /// The mode of a `macvlan`, or the `IFF_*` flags of a tun or tap device.
+    mode: u32,
+    /// `IFLA_QDISC`: name of the root qdisc.
+    qdisc: Vec<u8>,
+    /// Its bridge or bridge port options have their default values.
+    is_plain: bool,
+    /// The values of [`BRIDGE_SETTINGS`].
+    settings: Vec<u8>,
+}
+
+/// The properties of a device that programs in its network namespace can observe.
+#[derive(Debug, PartialEq, Eq)]
+pub struct DeviceProperties {
+    index: u32,
+    is_up: bool,
+    name: Vec<u8>,
+    address: Vec<u8>,
+    mtu: u32,
+    queue: u32,
+    master: Option<u32>,
+    is_plain: bool,
+    settings: Vec<u8>,
+}
+
+fn number(bytes: &[u8]) -> u32 {
+    bytes
+        .first_chunk()
+        .map_or(0, |own| u32::from_ne_bytes(*own))
+}
+
+/// Derives the `IFF_*` flags of a tun or tap device from its `IFLA_TUN_*` attributes.
+fn tun_mode(settings: &[u8]) -> u32 {
+    let mode = attributes(settings).into_iter().map(|(kind, payload)| {
+        let value = payload.first().copied().unwrap_or(0);
+        match kind {
+            TUN_TYPE => value.into(),
+            TUN_PI if value == 0 => libc::IFF_NO_PI as u32,
+            TUN_VNET_HDR if value != 0 => libc::IFF_VNET_HDR as u32,
+            TUN_MULTI_QUEUE if value != 0 => libc::IFF_MULTI_QUEUE as u32,
+            _ => 0,
+        }
+    });
+    mode.fold(0, |all, one| all | one)
+}
+
+/// Returns whether no attribute in `settings` differs from its value in `defaults`.
+fn has_defaults(settings: &[u8], defaults: &[(u16, u8)]) -> bool {
+    let is_it = |(kind, payload): &(u16, &[u8])| {
+        let mut own = defaults.iter().filter(|(own, _)| own == kind);
+        own.all(|(_, value)| payload.first() == Some(value))
+    };
+    attributes(settings).iter().all(is_it)
+}
+
+impl Device {
+    fn parse(message: &[u8]) -> Option<Self> {
+        let (header, rest) = message.split_at_checked(HEADER)?;
+        let mut found = Self {
+            index: number(header.get(4..)?),
+            flags: number(header.get(8..)?),
+            is_plain: true,
+            ..Self::default()
+        };
+        for (kind, payload) in attributes(rest) {
+            let text = || payload.strip_suffix(b"\0").unwrap_or(payload).to_vec();
+            match kind {
+                libc::IFLA_IFNAME => found.name = text(),
+                libc::IFLA_ADDRESS => found.address = payload.to_vec(),
+                libc::IFLA_MTU => found.mtu = number(payload),
+                libc::IFLA_TXQLEN => found.queue = number(payload),
+                libc::IFLA_LINK => found.link = Some(number(payload)),
+                libc::IFLA_LINK_NETNSID => found.network = Some(number(payload)),
+                libc::IFLA_MASTER => found.master = Some(number(payload)),
+                libc::IFLA_QDISC => found.qdisc = text(),
+                libc::IFLA_LINKINFO => {
+                    for (kind, payload) in attributes(payload) {
+                        match kind {
+                            libc::IFLA_INFO_KIND => {
+                                found.kind = payload.strip_suffix(b"\0").unwrap_or(payload).into();
+                            }
+                            libc::IFLA_INFO_DATA if found.kind == b"bridge" => {
+                                found.is_plain &= has_defaults(payload, &BRIDGE_DEFAULTS);
+                                let own = attributes(payload).into_iter();
+                                let own = own.filter(|(kind, _)| BRIDGE_SETTINGS.contains(kind));
+                                found.settings.extend(own.flat_map(|(_, value)| value));
+                            }
+                            libc::IFLA_INFO_DATA if found.kind == b"macvlan" => {
+                                let own = attributes(payload).into_iter();
+                                let mode = own.filter(|(kind, _)| *kind == IFLA_MACVLAN_MODE);
+                                found.mode = mode.map(|(_, mode)| number(mode)).next().unwrap_or(0);
+                            }
+                            libc::IFLA_INFO_DATA if found.kind == b"tun" => {
+                                found.mode = tun_mode(payload);
+                            }
+                            libc::IFLA_INFO_SLAVE_DATA => {
+                                found.is_plain &= has_defaults(payload, &PORT_DEFAULTS);
+                            }
+                            _ => {}
+                        }
+                    }
+                }
+                _ => {}
+            }
+        }
+        Some(found)
+    }
+
+    fn is_up(&self) -> bool {
+        self.flags & libc::IFF_UP as u32 != 0
+    }
+
+    /// Returns whether this is `lo`.
+    pub fn is_loopback(&self) -> bool {
+        self.index == LOOPBACK
+    }
+
+    /// Returns whether this is `lo` and it is up.
+    pub fn is_loopback_up(&self) -> bool {
+        self.is_loopback() && self.is_up()
+    }
+
+    /// Describes a standalone device. Returns `None` if it is a bridge port or has a non-default qdisc.
+    pub fn as_own(&self) -> Option<NetworkDevice> {
+        let defaults = procfs::read("/proc/sys/net/core/default_qdisc").unwrap_or_default();
+        let qdiscs = [defaults.trim_ascii(), b"pfifo_fast", b"noqueue", b"noop"];
+        let is_free = self.master.is_none() && qdiscs.contains(&self.qdisc.as_slice());
+        self.described(0).filter(|_| is_free)
+    }
+
+    /// Describes the properties common to all device kinds, adding `flags`.
+    fn described(&self, flags: u32) -> Option<NetworkDevice> {
+        let is_up = if self.is_up() { DEVICE_UP } else { 0 };
+        Some(NetworkDevice {
+            index: self.index.into(),
+            flags: (is_up | flags).into(),
+            mtu: self.mtu.into(),
+            queue: self.queue.into(),
+            name: padded(&self.name)?,
+            peer: [0; 16],
+            bridge: [0; 16],
+            address: padded(&self.address)?,
+            mode: 0.into(),
+            master: self.master.unwrap_or(0).into(),
+        })
+    }
+
+    /// Returns the properties that programs can observe.
+    pub fn looks(&self) -> DeviceProperties {
+        DeviceProperties {
+            index: self.index,
+            is_up: self.is_up(),
+            name: self.name.clone(),
+            address: self.address.clone(),
+            mtu: self.mtu,
+            queue: self.queue,
+            master: self.master,
+            is_plain: self.is_plain,
+            settings: self.settings.clone(),
+        }
+    }
+}
+
+fn connect() -> io::Result<Rtnetlink> {
+    Rtnetlink::connect(NlFamily::Route)
+}
+
+/// Returns all devices in the calling thread's network namespace.
+pub fn all() -> io::Result<Vec<Device>> {
+    let replies = connect()?.send(libc::RTM_GETLINK, NlmF::DUMP, vec![0; HEADER])?;
+    Ok(replies.iter().flat_map(|one| Device::parse(one)).collect())
+}
+
+/// Returns the nsid of `network` in the calling thread's network namespace.
+fn nsid_of(network: BorrowedFd<'_>) -> io::Result<Option<u32>> {
+    let mut query = vec![0; 4];
+    query.extend(attribute(NETNSA_FD, &network.as_raw_fd().to_ne_bytes()));
+    let replies = connect()?.send(RTM_GETNSID, NlmF::empty(), query)?;
+    let parts = replies
+        .iter()
+        .flat_map(|one| attributes(one.get(4..).unwrap_or_default()));
+    let found = parts.filter(|(kind, _)| *kind == NETNSA_NSID);
+    Ok(found.map(|(_, payload)| number(payload)).next())
+}
+
+fn padded<const SIZE: usize>(bytes: &[u8]) -> Option<[u8; SIZE]> {
+    let mut all = [0; SIZE];
+    all.get_mut(..bytes.len())?.copy_from_slice(bytes);
+    Some(all)
+}
+
+/// Describes the devices `there` of the namespace `network`, taking the calling thread's namespace as the host. Returns
+/// `None` if one of them cannot be restored.
+pub fn describe(
+    there: &[Device],
+    network: BorrowedFd<'_>,
+) -> io::Result<Option<Vec<NetworkDevice>>> {
+    let own = there.iter().filter(|one| !one.is_loopback());
+    let own: Vec<&Device> = own.collect();
+    if own.is_empty() {
+        return Ok(Some(Vec::new()));
+    }
+    let (here, number) = (all()?, nsid_of(network)?);
+    let host = setns::file("thread-self", CloneFlags::CLONE_NEWNET)?;
+    let host = setns::within(network, || nsid_of(host.as_fd()))?;
+    let of = |one: &&Device| {
+        if one.kind == b"tun" {
+            let own = one.as_own()?;
+            return Some(NetworkDevice {
+                flags: (own.flags.get() | DEVICE_TUN).into(),
+                mode: (one.mode as u16).into(),
+                ..own
+            });
+        }
+        if one.kind == b"bridge" {
+            return one.described(DEVICE_BRIDGE);
+        }
+        if one.kind == b"macvlan" {
+            let is_below = |other: &&Device| Some(other.index) == one.link && one.network == host;
+            return macvlan(one, here.iter().find(is_below)?);
+        }
+        let peer = peer_of(one, &here, number)?;
+        let is_bridge =
+            |other: &&Device| Some(other.index) == peer.master && other.kind == b"bridge";
+        let bridge = here.iter().find(is_bridge)?;
+        // veth peers and the tap devices of virtual machines are local to this host too.
+        let is_uplink = |other: &Device| {
+            other.master == Some(bridge.index) && !LOCAL.contains(&other.kind.as_slice())
+        };
+        let is_open = here.iter().any(is_uplink);
+        let is_plain = peer.is_plain && peer.qdisc == b"noqueue" && bridge.is_plain;
+        if !is_plain || one.kind != b"veth" || one.address.len() != 6 {
+            return None;
+        }
+        Some(NetworkDevice {
+            peer: padded(&peer.name)?,
+            bridge: padded(&bridge.name)?,
+            ..one.described(if is_open { 0 } else { DEVICE_CLOSED })?
+        })
+    };
+    Ok(own.iter().map(of).collect())
+}
+
+/// Describes a `macvlan` whose lower device is the host interface `below`.
+fn macvlan(one: &Device, below: &Device) -> Option<NetworkDevice> {
+    if !MACVLAN_MODES.contains(&one.mode) || one.master.is_some() {
+        return None;
+    }
+    Some(NetworkDevice {
+        bridge: padded(&below.name)?,
+        mode: (one.mode as u16).into(),
+        ..one.described(DEVICE_MACVLAN)?
+    })
+}
+
+/// Builds a `struct ifinfomsg` with an interface index, flags and change mask.
+fn header(index: u32, flags: i32, changed: i32) -> Vec<u8> {
+    let mut bytes = vec![0; 4];
+    bytes.extend(index.to_ne_bytes());
+    bytes.extend(flags.to_ne_bytes());
+    bytes.extend(changed.to_ne_bytes());
+    bytes
+}
+
+fn new_link(content: Vec<u8>, flags: NlmF) -> io::Result<()> {
+    let result = connect()?.send(libc::RTM_NEWLINK, flags | NlmF::ACK, content);
+    result.map(drop)
+}
+
+fn link_up(index: u32) -> io::Result<()> {
+    new_link(header(index, libc::IFF_UP, libc::IFF_UP), NlmF::empty())
+}
+
+/// Brings `lo` up in the calling thread's network namespace.
+pub fn loopback_up() -> io::Result<()> {
+    link_up(LOOPBACK)
+}
+
+fn name(bytes: &[u8; 16]) -> Vec<u8> {
+    attribute(libc::IFLA_IFNAME, &[device_name(bytes), b"\0"].concat())
+}
+
+/// Builds the part of an `RTM_NEWLINK` request that is independent of the device kind.
+fn request(one: &NetworkDevice) -> Vec<u8> {
+    let mut device = header(one.index.get(), 0, 0);
+    device.extend(name(&one.name));
+    device.extend(attribute(libc::IFLA_ADDRESS, &one.address));
+    device.extend(attribute(libc::IFLA_MTU, &one.mtu.get().to_ne_bytes()));
+    device.extend(attribute(libc::IFLA_TXQLEN, &one.queue.get().to_ne_bytes()));
+    device.extend(attribute(
+        libc::IFLA_MASTER,
+        &one.master.get().to_ne_bytes(),
+    ));
+    device
+}
+
+/// Creates a bridge in the calling thread's network namespace.
+pub fn create_bridge(one: &NetworkDevice) -> io::Result<()> {
+    let info = attribute(libc::IFLA_INFO_KIND, b"bridge");
+    let device = [request(one), attribute(libc::IFLA_LINKINFO, &info)].concat();
+    new_link(device, NlmF::CREATE | NlmF::EXCL)
+}
+
+/// Builds the `IFLA_LINKINFO` attribute that sets the mode of a `macvlan`.
+fn mode(number: u32) -> Vec<u8> {
+    let mut info = attribute(libc::IFLA_INFO_KIND, b"macvlan");
+    let data = attribute(IFLA_MACVLAN_MODE, &number.to_ne_bytes());
+    info.extend(attribute(libc::IFLA_INFO_DATA, &data));
+    attribute(libc::IFLA_LINKINFO, &info)
+}
+
+/// Adds or deletes a `blackhole` root qdisc on the device `index` in the calling thread's network namespace.
+fn qdisc(message: u16, index: u32, flags: NlmF) -> io::Result<()> {
+    // `struct tcmsg`
+    let mut content = vec![0; 4];
+    content.extend(index.to_ne_bytes());
+    content.extend([0; 4]);
+    content.extend(TC_H_ROOT.to_ne_bytes());
+    content.extend([0; 4]);
+    content.extend(attribute(libc::TCA_KIND, b"blackhole\0"));
+    connect()?.send(message, flags | NlmF::ACK, content)?;
+    Ok(())
+}
+
+/// Creates a `macvlan` in the calling thread's network namespace, on a lower device in `ends`. It neither receives nor
+/// sends until [`activate_macvlan`], because its MAC address is still in use on the source.
+fn make_macvlan(one: &NetworkDevice, ends: BorrowedFd<'_>) -> io::Result<()> {
+    let network = setns::file("thread-self", CloneFlags::CLONE_NEWNET)?;
+    let mut device = request(one);
+    device.extend(mode(MACVLAN_MODE_SOURCE));
+    let there = network.as_raw_fd().to_ne_bytes();
+    device.extend(attribute(libc::IFLA_NET_NS_FD, &there));
+    setns::within(ends, || {
+        let below = index_of(device_name(&one.bridge))?;
+        let below = below.ok_or_else(|| missing(device_name(&one.bridge)))?;
+        device.extend(attribute(libc::IFLA_LINK, &below.to_ne_bytes()));
+        new_link(device, NlmF::CREATE | NlmF::EXCL)
+    })?;
+    let new = NlmF::CREATE | NlmF::EXCL;
+    qdisc(libc::RTM_NEWQDISC, one.index.get(), new)
+}
+
+/// Lets a `macvlan` in the calling thread's network namespace pass packets, in the mode `how`.
+pub fn activate_macvlan(index: u32, how: u16) -> io::Result<()> {
+    let device = [header(index, 0, 0), mode(how.into())].concat();
+    new_link(device, NlmF::empty())?;
+    qdisc(libc::RTM_DELQDISC, index, NlmF::empty())
+}
+
+/// Creates a dummy interface in the network namespace `ends`, unless the name exists.
+pub fn create_dummy(bytes: &[u8; 16], ends: BorrowedFd<'_>) -> io::Result<()> {
+    setns::within(ends, || {
+        if index_of(device_name(bytes))?.is_some() {
+            return Ok(());
+        }
+        let info = attribute(libc::IFLA_INFO_KIND, b"dummy");
+        let info = attribute(libc::IFLA_LINKINFO, &info);
+        let device = [header(0, libc::IFF_UP, libc::IFF_UP), name(bytes), info].concat();
+        new_link(device, NlmF::CREATE | NlmF::EXCL)
+    })
+}
+
+fn missing(name: &[u8]) -> io::Error {
+    io::Error::other(format!(
+        "no such network device: {}",
+        String::from_utf8_lossy(name)
+    ))
+}
+
+/// Creates a device in the calling thread's network namespace: a veth whose peer is in `ends` and not yet in a bridge,
+/// or a `macvlan` on a lower device in `ends`.
+pub fn make(one: &NetworkDevice, ends: BorrowedFd<'_>) -> io::Result<()> {
+    if one.flags.get() & DEVICE_MACVLAN != 0 {
+        return make_macvlan(one, ends);
+    }
+    let mut peer = header(0, 0, 0);
+    let there = ends.as_raw_fd().to_ne_bytes();
+    peer.extend(attribute(libc::IFLA_NET_NS_FD, &there));
+    peer.extend(attribute(libc::IFLA_MTU, &one.mtu.get().to_ne_bytes()));
+    let mut address = one.address;
+    address[0] = HIGH_MAC_BYTE;
+    peer.extend(attribute(libc::IFLA_ADDRESS, &address));
+    // If the name is taken, the kernel chooses one.
+    if setns::within(ends, || index_of(device_name(&one.peer)))?.is_none() {
+        peer.extend(name(&one.peer));
+    }
+    let mut info = attribute(libc::IFLA_INFO_KIND, b"veth");
+    info.extend(attribute(
+        libc::IFLA_INFO_DATA,
+        &attribute(VETH_INFO_PEER, &peer),
+    ));
+    let mut device = request(one);
+    device.extend(attribute(libc::IFLA_LINKINFO, &info));
+    new_link(device, NlmF::CREATE | NlmF::EXCL)?;
+    // Packets pass only when both ends are up (`veth_open()`, drivers/net/veth.c).
+    let (there, network) = (
+        all()?,
+        setns::file("thread-self", CloneFlags::CLONE_NEWNET)?,
+    );
+    setns::within(ends, || {
+        let end = end(&there, network.as_fd(), one.index.get())?;
+        link_up(end.index)
+    })
+}
+
+/// Creates a tun or tap device in the calling thread's network namespace. It has a carrier until the returned file is
+/// closed.
+pub fn create_tun(one: &NetworkDevice) -> io::Result<File> {
+    let mut open = File::options();
+    let file = open
+        .read(true)
+        .write(true)
+        .open(view::on_host(Path::new("/dev/net/tun")))?;
+    tun::make(&file, &one.name, one.mode.get(), one.index.get())?;
+    Ok(file)
+}
+
+/// Applies the MTU, queue length and MAC address of `one` to an existing device that is down. Returns its index.
+pub fn adjust(one: &NetworkDevice) -> io::Result<u32> {
+    let name = device_name(&one.name);
+    let index = index_of(name)?.ok_or_else(|| missing(name))?;
+    let mut device = header(index, 0, 0);
+    device.extend(attribute(libc::IFLA_MTU, &one.mtu.get().to_ne_bytes()));
+    device.extend(attribute(libc::IFLA_TXQLEN, &one.queue.get().to_ne_bytes()));
+    // A tap device has a MAC address, a tun device has none.
+    if one.address != [0; 6] {
+        device.extend(attribute(libc::IFLA_ADDRESS, &one.address));
+    }
+    new_link(device, NlmF::empty())?;
+    Ok(index)
+}
+
+/// Brings the device `index` up in the calling thread's network namespace if `one` was up, and waits for `IFF_RUNNING`.
+pub fn start(one: &NetworkDevice, index: u32) -> io::Result<()> {
+    if one.flags.get() & DEVICE_UP == 0 {
+        return Ok(());
+    }
+    link_up(index)?;
+    let end = Instant::now() + UP_TIMEOUT;
+    let runs = |other: &Device| other.index == index && other.flags & libc::IFF_RUNNING as u32 != 0;
+    while !all()?.iter().any(runs) {
+        if Instant::now() > end {
+            let name = String::from_utf8_lossy(device_name(&one.name)).into_owned();
+            return Err(io::Error::other(format!("{name} did not come up in time")));
+        }
+        thread::sleep(Duration::from_millis(2));
+    }
+    Ok(())
+}
+
+/// Returns the index of the device with this name.
+pub fn index_of(name: &[u8]) -> io::Result<Option<u32>> {
+    Ok(all()?
+        .iter()
+        .find(|one| one.name == name)
+        .map(|one| one.index))
+}
+
+/// Finds the host's veth peer of `one`, whose network namespace has the nsid `number`.
+fn peer_of<'a>(one: &Device, here: &'a [Device], number: Option<u32>) -> Option<&'a Device> {
+    let mut here = here.iter();
+    here.find(|other| {
+        Some(other.index) == one.link && (other.link, other.network) == (Some(one.index), number)
+    })
+}
+
+/// Returns the veth peer, in the calling thread's network namespace, of the device `index` among the devices `there` of
+/// `network`.
+pub fn end(there: &[Device], network: BorrowedFd<'_>, index: u32) -> io::Result<Device> {
+    let (here, number) = (all()?, nsid_of(network)?);
+    let own = there.iter().find(|one| one.index == index);
+    let end = own.and_then(|one| peer_of(one, &here, number));
+    let missing = || io::Error::other(format!("the veth peer of device {index} was not found"));
+    end.cloned().ok_or_else(missing)
+}
+
+/// Returns the index of the bridge with this name, if it is up and has default options.
+pub fn bridge(name: &[u8]) -> io::Result<Option<u32>> {
+    let fits =
+        |one: &&Device| one.name == name && one.kind == b"bridge" && one.is_plain && one.is_up();
+    Ok(all()?.iter().find(fits).map(|one| one.index))
+}
+
+/// Attaches a device of this host to a bridge.
+pub fn plug(name: &[u8], to: &[u8]) -> io::Result<()> {
+    let index = index_of(name)?.ok_or_else(|| missing(name))?;
+    let bridge = bridge(to)?.ok_or_else(|| missing(to))?;
+    let mut device = header(index, 0, 0);
+    device.extend(attribute(libc::IFLA_MASTER, &bridge.to_ne_bytes()));
+    new_link(device, NlmF::empty())
+}
+
+/// Deletes a device of this host, and with it its veth peer.
+pub fn remove(name: &[u8]) -> io::Result<()> {
+    index_of(name)?.map_or(Ok(()), remove_by_index)
+}
+
+/// Deletes the device `index` from the calling thread's network namespace.
+pub fn remove_by_index(index: u32) -> io::Result<()> {
+    let result = connect()?.send(libc::RTM_DELLINK, NlmF::ACK, header(index, 0, 0));
+    result.map(drop)
+}

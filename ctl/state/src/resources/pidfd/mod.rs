@@ -1,0 +1,5 @@
+// SPDX-License-Identifier: GPL-2.0
+//! pidfds.
+
+pub mod capture;
+pub mod restore;

@@ -1,0 +1,201 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Restores pipes with both ends inside the tree, and their queued data.
+
+use crate::image::file::OpenFile;
+use crate::image::PipeBytes;
+use crate::resources::files::opener::access;
+use crate::resources::files::opener::status_flags;
+use crate::restorer::abi::OUTPUTS;
+use crate::restorer::batch::BATCH;
+use crate::restorer::error::VesselError;
+use crate::restorer::fdstore::FileRestorer;
+use crate::restorer::syscall_list;
+use crate::restorer::syscall_list::args;
+use crate::restorer::syscall_list::List;
+use pmig_wire::file::open;
+use pmig_wire::file::FileKind;
+use std::collections::BTreeMap;
+
+/// Bytes of data written by one list.
+const BYTES: usize = 1 << 20;
+
+/// The open files and queued data of a pipe.
+#[derive(Debug, Default)]
+struct Pipe<'a> {
+    ends: Vec<&'a OpenFile>,
+    data: Vec<&'a PipeBytes>,
+}
+
+impl Pipe<'_> {
+    fn has_packets(&self) -> bool {
+        let is_packets = |of: &&OpenFile| of.has(open::WRITE | open::DIRECT);
+        self.ends.iter().any(is_packets)
+    }
+
+    fn capacity(&self) -> u64 {
+        let all = self.ends.iter().map(|of| of.file.special.get());
+        all.max().unwrap_or(0)
+    }
+}
+
+/// Returns a list that closes the container's output pipes at the fds where the first vessel received them.
+fn close_outputs() -> List {
+    let mut list = List::new();
+    for number in OUTPUTS {
+        // It may already have been moved.
+        list.attempt("close a pipe", libc::SYS_close, args![number]);
+    }
+    list
+}
+
+/// Creates all pipes.
+pub(crate) fn make(restorer: &FileRestorer<'_>) -> Result<(), VesselError> {
+    let mut pipes: BTreeMap<u64, Pipe<'_>> = BTreeMap::new();
+    let all = restorer.tree.files.iter();
+    for of in all.filter(|of| of.kind() == FileKind::Pipe) {
+        pipes.entry(of.file.inode.get()).or_default().ends.push(of);
+    }
+    for data in &restorer.tree.pipe_data {
+        if let Some(pipe) = pipes.get_mut(&data.inode) {
+            pipe.data.push(data);
+        }
+    }
+    if let Some(container) = &restorer.tree.container {
+        // The restore helper was started with these pipes.
+        for (inode, number) in container.outputs.iter().zip(OUTPUTS) {
+            let Some(pipe) = pipes.remove(inode) else {
+                continue;
+            };
+            let mut list = List::new();
+            let call = restorer.lift(&mut list, number);
+            let number = restorer.restore_helper.run(&list)?.of(call) as u32;
+            settle(restorer, &pipe, [None, Some(number)])?;
+        }
+        restorer.flush()?;
+        restorer.restore_helper.run(&close_outputs())?;
+    }
+    let pipes: Vec<Pipe<'_>> = pipes.into_values().collect();
+    for some in pipes.chunks(BATCH) {
+        let made = open_ends(restorer, some)?;
+        let with_ends = || some.iter().zip(made.iter().copied());
+        fill(restorer, with_ends())?;
+        for (pipe, ends) in with_ends() {
+            settle(restorer, pipe, ends.map(Some))?;
+        }
+        restorer.flush()?;
+    }
+    Ok(())
+}
+
+/// Creates pipes. Returns the fds of both ends of each, in the fdstore range.
+fn open_ends(
+    restorer: &FileRestorer<'_>,
+    pipes: &[Pipe<'_>],
+) -> Result<Vec<[u32; 2]>, VesselError> {
+    let mut list = List::new();
+    let mut rooms = Vec::with_capacity(pipes.len());
+    for pipe in pipes {
+        let opener = restorer.opener_of(pipe.ends.first().map_or(0, |of| of.id()))?;
+        let packets = if pipe.has_packets() {
+            libc::O_DIRECT
+        } else {
+            0
+        };
+        let how = libc::O_NONBLOCK | libc::O_CLOEXEC | packets;
+        let room = list.room(8);
+        rooms.push(room);
+        opener.begin(&mut list);
+        list.call("create a pipe", libc::SYS_pipe2, args![room, how]);
+        opener.end(&mut list);
+    }
+    let answers = restorer.restore_helper.run(&list)?;
+    let mut list = List::new();
+    let lifted: Vec<_> = rooms
+        .into_iter()
+        .map(|room| answers.two(room).map(|end| restorer.lift(&mut list, end)))
+        .collect();
+    let answers = restorer.restore_helper.run(&list)?;
+    let number = |call| answers.of(call) as u32;
+    Ok(lifted.into_iter().map(|ends| ends.map(number)).collect())
+}
+
+/// Sets the capacities and writes the queued data.
+fn fill<'a>(
+    restorer: &FileRestorer<'_>,
+    pipes: impl Iterator<Item = (&'a Pipe<'a>, [u32; 2])>,
+) -> Result<(), VesselError> {
+    let mut list = List::new();
+    for (pipe, [_, writer]) in pipes {
+        let capacity = pipe.capacity();
+        if capacity != 0 {
+            let arguments = args![writer, libc::F_SETPIPE_SZ, capacity];
+            list.call("set the size of a pipe", libc::SYS_fcntl, arguments);
+        }
+        for data in &pipe.data {
+            let bytes = list.data(&data.bytes);
+            let count = data.bytes.len();
+            let arguments = args![writer, bytes, count];
+            list.expect("fill a pipe", libc::SYS_write, arguments, count as u64);
+            if list.size() >= BYTES {
+                restorer.restore_helper.run(&std::mem::take(&mut list))?;
+            }
+        }
+    }
+    restorer.restore_helper.run(&list)?;
+    Ok(())
+}
+
+/// Creates the open files of a pipe from its ends.
+fn settle(
+    restorer: &FileRestorer<'_>,
+    pipe: &Pipe<'_>,
+    made: [Option<u32>; 2],
+) -> Result<(), VesselError> {
+    let [reader, writer] = made;
+    let mut taken = [false; 2];
+    for of in &pipe.ends {
+        let end = match (of.has(open::READ), of.has(open::WRITE)) {
+            (true, false) => Some(0),
+            (false, true) => Some(1),
+            _ => None,
+        };
+        let first = end.and_then(|end| taken.get_mut(end)).is_some_and(|taken| {
+            let first = !*taken;
+            *taken = true;
+            first
+        });
+        let (some, other) = match end {
+            Some(1) => (writer, reader),
+            _ => (reader, writer),
+        };
+        let first = first && some.is_some();
+        let Some(made) = some.or(other) else { continue };
+        let set = |list: &mut List, number: syscall_list::Argument| {
+            let arguments = &[number, libc::F_SETFL.into(), status_flags(of).into()];
+            list.call("set the flags of a pipe", libc::SYS_fcntl, arguments);
+        };
+        if first {
+            restorer.add_some(|list, _| set(list, made.into()))?;
+            restorer.keep(of.id(), made);
+            continue;
+        }
+        // Another open file description of the same end.
+        restorer.add(of.id(), |list| {
+            let path = list.path(format!("/proc/self/fd/{made}").as_bytes());
+            let how = access(of) | libc::O_NONBLOCK | libc::O_CLOEXEC;
+            let arguments = args![libc::AT_FDCWD, path, how, 0];
+            let opened = list.call("reopen a pipe", libc::SYS_openat, arguments);
+            let call = restorer.lift(list, opened);
+            set(list, call.into());
+            call
+        })?;
+    }
+    // Close an end that no process has open, as on the source.
+    let left = made.into_iter().zip(taken).filter(|(_, taken)| !taken);
+    for end in left.filter_map(|(end, _)| end) {
+        restorer.add_some(|list, _| {
+            list.call("close a pipe", libc::SYS_close, args![end]);
+        })?;
+    }
+    Ok(())
+}

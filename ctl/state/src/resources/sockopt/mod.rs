@@ -1,0 +1,6 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Socket options of inet, netlink and packet sockets.
+
+pub mod capture;
+pub mod image;
+pub mod restore;

@@ -1,0 +1,64 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Finds unix sockets that are connected to the host's syslog or journald.
+
+use crate::image::tree::Tree;
+use crate::resources::unix::image::UnixSocketImage;
+use nix::sys::socket::getpeername;
+use nix::sys::socket::UnixAddr;
+use pmig_sys::process;
+use pmig_wire::log::LogService;
+use pmig_wire::log::LogSocket;
+use pmig_wire::unix::property;
+use std::os::fd::AsRawFd;
+use std::path::Path;
+
+/// The target of `/dev/log` on hosts with journald (systemd-journald-dev-log.socket).
+const JOURNAL_SYSLOG: &str = "/run/systemd/journal/dev-log";
+
+/// Returns the log service that listens on a socket of this path and type.
+fn service(path: &Path, kind: u32) -> Option<LogService> {
+    let is_it = |service: &LogService| {
+        let is_named = path == Path::new(service.path())
+            || (*service == LogService::Syslog && path == Path::new(JOURNAL_SYSLOG));
+        is_named && service.kind() == kind
+    };
+    LogService::ALL.into_iter().find(is_it)
+}
+
+/// Records the log sockets. One that a running process has closed meanwhile is skipped.
+pub(crate) fn describe(tree: &mut Tree) {
+    let uses = tree.uses();
+    let outside = tree.unix_sockets.iter();
+    let outside = outside.filter(|end| end.has(property::PEER_OUTSIDE));
+    let find = |end: &UnixSocketImage| {
+        let holder = uses.descriptors(end.id()).first()?;
+        let copy = process::copy_descriptor(holder.name()).ok()?;
+        let peer = getpeername::<UnixAddr>(copy.as_raw_fd()).ok()?;
+        let service = service(peer.path()?, end.socket.kind.get())?;
+        Some(LogSocket {
+            file: end.socket.file,
+            service: (service as u32).into(),
+        })
+    };
+    tree.logs = outside.filter_map(find).collect();
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use pmig_wire::unix::DATAGRAM;
+    use pmig_wire::unix::STREAM;
+
+    #[test]
+    fn logs_are_known_by_their_names() {
+        let of = |path: &str, kind| service(Path::new(path), kind);
+        assert_eq!(of("/dev/log", DATAGRAM), Some(LogService::Syslog));
+        assert_eq!(of(JOURNAL_SYSLOG, DATAGRAM), Some(LogService::Syslog));
+        assert_eq!(
+            of("/run/systemd/journal/stdout", STREAM),
+            Some(LogService::Lines)
+        );
+        assert_eq!(of("/run/systemd/journal/stdout", DATAGRAM), None);
+        assert_eq!(of("/run/dbus/system_bus_socket", STREAM), None);
+    }
+}

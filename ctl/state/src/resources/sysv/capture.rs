@@ -1,0 +1,485 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Captures the System V IPC objects that belong to the tree, without attaching a segment, receiving a message or
+//! changing a semaphore.
+//!
+//! A segment belongs to the processes that have it attached. For semaphore sets and message queues, the kernel knows
+//! only the last user, the waiters, and the holders of `SEM_UNDO` adjustments. In a private IPC namespace, all objects
+//! belong to the tree.
+
+use crate::capture::error::io;
+use crate::capture::error::CaptureError;
+use crate::image::capture_mode::CaptureMode;
+use crate::image::thread::ThreadImage;
+use crate::image::tree::Tree;
+use crate::resources::cgroup;
+use crate::resources::mqueue;
+use crate::resources::sysv::image::is_attached;
+use crate::resources::sysv::image::Semaphores;
+use crate::resources::sysv::image::SysvMessage;
+use pmig_sys::procfs;
+use pmig_sys::sysv;
+use pmig_sys::sysv::Kind;
+use pmig_sys::sysv::Permissions;
+use pmig_wire::sysv::Ipc;
+use pmig_wire::sysv::MessageQueue;
+use pmig_wire::sysv::Semaphore;
+use pmig_wire::sysv::SemaphoreSet;
+use pmig_wire::sysv::SharedMemory;
+use pmig_wire::sysv::MAX_SEMAPHORES;
+use pmig_wire::sysv::OUTSIDE;
+use pmig_wire::sysv::SEGMENT_DETACHED;
+use pmig_wire::sysv::SEGMENT_DOOMED;
+use pmig_wire::sysv::SEGMENT_LOCKED;
+use pmig_wire::sysv::TOO_LARGE;
+use pmig_wire::sysv::UNUSED;
+use pmig_wire::thread::NOTE_PRSTATUS;
+use std::cell::LazyCell;
+use std::collections::HashMap;
+use std::collections::HashSet;
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::path::PathBuf;
+
+/// `SHM_DEST` and `SHM_LOCKED` of include/uapi/linux/shm.h.
+const SHM_DEST: u32 = 0o1000;
+const SHM_LOCKED: u32 = 0o2000;
+/// Initial buffer size for a message (`MSGMAX`).
+const MSGMAX: usize = 8192;
+/// Maximum total size of the messages that migrate with one queue, in bytes.
+const MAX_QUEUE: u64 = 1 << 28;
+
+/// Returns the inode number of a process's IPC namespace.
+fn namespace(process: &str) -> Option<u64> {
+    let path = format!("/proc/{process}/ns/ipc");
+    Some(fs::metadata(path).ok()?.ino())
+}
+
+/// Lists the IDs of all objects of a kind from `/proc/sysvipc`.
+fn all(kind: Kind) -> Vec<u32> {
+    let name = match kind {
+        Kind::SharedMemory => "shm",
+        Kind::Semaphores => "sem",
+        Kind::Messages => "msg",
+    };
+    let text = procfs::read_to_string(format!("/proc/sysvipc/{name}")).unwrap_or_default();
+    let second = |line: &str| line.split_ascii_whitespace().nth(1)?.parse().ok();
+    text.lines().skip(1).filter_map(second).collect()
+}
+
+/// The number of threads that are in a system call on each semaphore set and message queue.
+#[derive(Default)]
+struct Callers {
+    sets: HashMap<u32, usize>,
+    queues: HashMap<u32, usize>,
+}
+
+impl Callers {
+    /// Counts the threads of the tree. For frozen threads, the registers give the system call.
+    fn of(tree: &Tree) -> Self {
+        let mut callers = Self::default();
+        for image in &tree.processes {
+            let mut frozen = image.threads.iter().filter_map(interrupted).peekable();
+            match frozen.peek() {
+                Some(_) => frozen.for_each(|(call, id)| callers.add(call, id)),
+                None => callers.add_process(image.host_pid()),
+            }
+        }
+        callers
+    }
+
+    /// Counts the threads of all other processes in IPC namespace `own`.
+    fn others(own: u64, members: &Members) -> Self {
+        let mut callers = Self::default();
+        let Ok(processes) = fs::read_dir("/proc") else {
+            return callers;
+        };
+        for process in processes.filter_map(Result::ok) {
+            let name = process.file_name().to_string_lossy().into_owned();
+            match name.parse() {
+                Ok(pid) if !members.has(pid) && namespace(&name) == Some(own) => {
+                    callers.add_process(pid);
+                }
+                _ => {}
+            }
+        }
+        callers
+    }
+
+    fn add_process(&mut self, pid: u32) {
+        let Ok(threads) = fs::read_dir(format!("/proc/{pid}/task")) else {
+            return;
+        };
+        for thread in threads.filter_map(Result::ok) {
+            if let Some((call, id)) = blocked_syscall(&thread.path()) {
+                self.add(call, id);
+            }
+        }
+    }
+
+    fn add(&mut self, call: i64, id: u32) {
+        let of = match call {
+            libc::SYS_semop | libc::SYS_semtimedop => &mut self.sets,
+            libc::SYS_msgsnd | libc::SYS_msgrcv => &mut self.queues,
+            _ => return,
+        };
+        *of.entry(id).or_default() += 1;
+    }
+}
+
+/// Returns the interrupted system call of a frozen thread, and its first argument.
+fn interrupted(thread: &ThreadImage) -> Option<(i64, u32)> {
+    /// Word indices in `struct user_regs_struct` (arch/x86/include/asm/user_64.h).
+    const RDI: usize = 14;
+    const ORIG_RAX: usize = 15;
+    let mut sets = thread.registers.iter();
+    let general = sets.find(|set| set.registers.note.get() == NOTE_PRSTATUS)?;
+    let word = |place: usize| {
+        let bytes = general.bytes.get(place * 8..)?.first_chunk()?;
+        Some(u64::from_le_bytes(*bytes))
+    };
+    Some((word(ORIG_RAX)? as i64, word(RDI)? as u32))
+}
+
+/// Returns the system call that a thread is blocked in, and its first argument.
+fn blocked_syscall(thread: &Path) -> Option<(i64, u32)> {
+    let text = procfs::read_to_string(thread.join("syscall")).ok()?;
+    let mut words = text.split_ascii_whitespace();
+    let call = words.next()?.parse().ok()?;
+    let first = words.next()?.strip_prefix("0x")?;
+    Some((call, u64::from_str_radix(first, 16).ok()? as u32))
+}
+
+/// Maps the host PID of each process of the tree to its PID in the image.
+struct Members(HashMap<u32, u32>);
+
+impl Members {
+    /// Returns the image PID for a host PID; 0 for a process outside the tree.
+    fn own(&self, pid: u32) -> u32 {
+        self.0.get(&pid).copied().unwrap_or(0)
+    }
+
+    fn has(&self, pid: u32) -> bool {
+        self.0.contains_key(&pid)
+    }
+
+    /// Returns whether the process exists and is outside the tree.
+    fn is_outside(&self, pid: u32) -> bool {
+        pid != 0 && !self.has(pid) && Path::new(&format!("/proc/{pid}")).exists()
+    }
+}
+
+fn ipc(id: u32, from: &Permissions, changed: i64) -> Ipc {
+    Ipc {
+        id: id.into(),
+        key: from.key.into(),
+        mode: (from.mode & 0o777).into(),
+        uid: from.uid.into(),
+        gid: from.gid.into(),
+        creator_uid: from.creator_uid.into(),
+        creator_gid: from.creator_gid.into(),
+        flags: 0.into(),
+        changed: changed.into(),
+    }
+}
+
+fn flag(ipc: &mut Ipc, flag: u32, is_set: bool) {
+    if is_set {
+        ipc.flags.set(ipc.flags.get() | flag);
+    }
+}
+
+/// Returns whether all processes are in this IPC namespace.
+fn are_in(tree: &Tree, namespace: u64) -> bool {
+    // A process that has just exited has no namespaces.
+    let mut all = tree.processes.iter().filter(|image| image.is_alive());
+    all.all(|image| u64::from(image.namespaces.ipc.get()) == namespace)
+}
+
+/// Captures the objects that belong to the tree. The module has already exported the `SEM_UNDO` adjustments, of the
+/// tree and of other processes.
+pub(crate) fn describe(tree: &mut Tree, moment: CaptureMode) -> Result<(), CaptureError> {
+    let undos = std::mem::take(&mut tree.sysv.undos);
+    // Admission refuses processes in other IPC namespaces.
+    let Some(own) = namespace("thread-self").filter(|own| are_in(tree, *own)) else {
+        return Ok(());
+    };
+    let is_alone = tree.ipc_namespace.is_some();
+    let numbers = tree.processes.iter();
+    let members = Members(numbers.map(|one| (one.host_pid(), one.pid())).collect());
+    tree.sysv.segments = segments(tree, &members);
+    let (sets, queues) = (all(Kind::Semaphores), all(Kind::Messages));
+    if sets.is_empty() && queues.is_empty() {
+        return Ok(());
+    }
+    let callers = Callers::of(tree);
+    let others = LazyCell::new(|| Callers::others(own, &members));
+    let users = tree.processes.iter().flat_map(|image| &image.threads);
+    let users = users.filter_map(|one| one.credentials.as_ref());
+    let users: HashSet<u32> = users.map(|own| own.credentials.euid.get()).collect();
+    let is_unused = |permissions: &Permissions| {
+        moment == CaptureMode::Running && users.contains(&permissions.creator_uid)
+    };
+    for id in sets {
+        // Skip a set that has been removed meanwhile.
+        let Ok(set) = sysv::set(id) else { continue };
+        let Ok(values) = sysv::semaphores(id, set.count) else {
+            continue;
+        };
+        let calls = callers.sets.get(&id).copied().unwrap_or(0);
+        let waiting: usize = values.iter().map(|one| one.waiters).sum();
+        let undone = || undos.iter().filter(|one| one.undo.set.get() == id);
+        let is_used = is_alone
+            || values.iter().any(|one| members.has(one.pid))
+            || calls != 0
+            || undone().any(|one| one.undo.tid.get() != 0);
+        let is_new = values.iter().all(|one| one.pid == 0);
+        let is_told = is_used || (is_new && is_unused(&set.permissions));
+        if !is_told {
+            continue;
+        }
+        let mut ipc = ipc(id, &set.permissions, set.changed);
+        // Frozen threads are not counted as waiters.
+        let waits = match moment {
+            CaptureMode::Running => calls,
+            CaptureMode::Frozen => 0,
+        };
+        let is_outside = values.iter().any(|one| members.is_outside(one.pid))
+            || waiting > waits
+            || undone().any(|one| one.undo.tid.get() == 0);
+        flag(&mut ipc, OUTSIDE, is_used && is_outside && !is_alone);
+        flag(&mut ipc, UNUSED, !is_used);
+        flag(&mut ipc, TOO_LARGE, values.len() > MAX_SEMAPHORES);
+        let one = |one: &sysv::Semaphore| Semaphore {
+            value: u32::from(one.value).into(),
+            pid: members.own(one.pid).into(),
+        };
+        tree.sysv.sets.push(Semaphores {
+            set: SemaphoreSet {
+                ipc,
+                operated: set.operated.into(),
+            },
+            all: values.iter().take(MAX_SEMAPHORES).map(one).collect(),
+        });
+    }
+    let moved: HashSet<u32> = tree
+        .sysv
+        .sets
+        .iter()
+        .map(|one| one.set.ipc.id.get())
+        .collect();
+    tree.sysv.undos = undos;
+    tree.sysv
+        .undos
+        .retain(|one| one.undo.tid.get() != 0 && moved.contains(&one.undo.set.get()));
+    for id in queues {
+        let Ok(queue) = sysv::queue(id) else { continue };
+        let users = [queue.sender_pid, queue.receiver_pid];
+        let is_used = is_alone
+            || users.iter().any(|pid| members.has(*pid))
+            || callers.queues.contains_key(&id);
+        let is_new = users == [0, 0];
+        let is_told = is_used || (is_new && is_unused(&queue.permissions));
+        if !is_told {
+            continue;
+        }
+        let mut ipc = ipc(id, &queue.permissions, queue.changed);
+        let is_outside = !is_alone
+            && is_used
+            && (users.iter().any(|pid| members.is_outside(*pid))
+                || others.queues.contains_key(&id));
+        flag(&mut ipc, OUTSIDE, is_outside);
+        flag(&mut ipc, UNUSED, !is_used);
+        flag(&mut ipc, TOO_LARGE, queue.bytes > MAX_QUEUE);
+        tree.sysv.queues.push(MessageQueue {
+            ipc,
+            most: queue.most.into(),
+            sent: queue.sent.into(),
+            received: queue.received.into(),
+            sender_pid: members.own(queue.sender_pid).into(),
+            receiver_pid: members.own(queue.receiver_pid).into(),
+        });
+        if is_used && queue.bytes <= MAX_QUEUE && moment == CaptureMode::Frozen {
+            messages(tree, id, &queue)?;
+        }
+    }
+    Ok(())
+}
+
+/// Copies the messages of a queue without receiving them.
+fn messages(tree: &mut Tree, id: u32, queue: &sysv::Queue) -> Result<(), CaptureError> {
+    let all = usize::try_from(queue.bytes).unwrap_or(0);
+    for index in 0..queue.count {
+        let what = || format!("read message {index} of the queue {id}");
+        let found = match sysv::message(id, index, all.min(MSGMAX)) {
+            Err(error) if error.raw_os_error() == Some(libc::E2BIG) => {
+                sysv::message(id, index, all)
+            }
+            found => found,
+        };
+        let found = found.map_err(io(what()))?;
+        let (kind, bytes) = found.ok_or_else(|| CaptureError::Lost(what()))?;
+        tree.sysv.messages.push(SysvMessage {
+            queue: id,
+            kind,
+            bytes,
+        });
+    }
+    Ok(())
+}
+
+/// Returns the segments that the processes have attached, and unattached ones that they created.
+fn segments(tree: &Tree, members: &Members) -> Vec<SharedMemory> {
+    let mut held: HashMap<u64, (u64, u32)> = HashMap::new();
+    for image in &tree.processes {
+        for one in image.vmas.iter().filter(|one| is_attached(one)) {
+            let Some(of) = tree.file(one.file.get()).filter(|of| of.is_segment()) else {
+                continue;
+            };
+            let key = of.segment_key().unwrap_or(0);
+            held.entry(of.file.inode.get()).or_insert((0, key)).0 += 1;
+        }
+    }
+    let mut found = Vec::new();
+    for id in all(Kind::SharedMemory) {
+        let Ok(segment) = sysv::segment(id) else {
+            continue;
+        };
+        let mut ipc = ipc(id, &segment.permissions, segment.changed);
+        let mode = segment.permissions.mode;
+        flag(&mut ipc, SEGMENT_DOOMED, mode & SHM_DEST != 0);
+        flag(&mut ipc, SEGMENT_LOCKED, mode & SHM_LOCKED != 0);
+        match held.get(&id.into()) {
+            // The attached segment is one with the same ID in another IPC namespace.
+            Some((count, _)) if segment.attachments < *count => continue,
+            Some((count, key)) => {
+                // A segment marked `SHM_DEST` has lost its key, but the name of its mappings still contains it.
+                ipc.key.set(*key);
+                flag(&mut ipc, OUTSIDE, segment.attachments > *count);
+            }
+            None if segment.attachments == 0
+                && (tree.ipc_namespace.is_some() || members.has(segment.creator_pid)) =>
+            {
+                flag(&mut ipc, SEGMENT_DETACHED, true);
+            }
+            None => continue,
+        }
+        found.push(SharedMemory {
+            ipc,
+            size: segment.size.into(),
+            attached: segment.attached.into(),
+            detached: segment.detached.into(),
+            creator_pid: members.own(segment.creator_pid).into(),
+            last_pid: members.own(segment.last_pid).into(),
+        });
+    }
+    found
+}
+
+/// The IPC objects and cgroups that migrated processes leave on the source.
+#[derive(Debug, Default)]
+pub struct Leftovers {
+    sysv: Vec<(Kind, u32)>,
+    queues: mqueue::capture::Names,
+    groups: Vec<PathBuf>,
+}
+
+impl Leftovers {
+    /// Collects those of a tree. A private IPC namespace disappears with the processes.
+    pub fn of(tree: &Tree) -> Self {
+        let groups = cgroup::capture::left_behind(tree);
+        if tree.ipc_namespace.is_some() {
+            return Self {
+                groups,
+                ..Self::default()
+            };
+        }
+        let sysv = &tree.sysv;
+        let segments = sysv
+            .segments
+            .iter()
+            .map(|one| (Kind::SharedMemory, one.ipc));
+        let sets = sysv.sets.iter().map(|one| (Kind::Semaphores, one.set.ipc));
+        let queues = sysv.queues.iter().map(|one| (Kind::Messages, one.ipc));
+        let all = segments.chain(sets).chain(queues);
+        let moved = all.filter(|(_, ipc)| ipc.flags.get() & (SEGMENT_DETACHED | UNUSED) == 0);
+        Self {
+            sysv: moved.map(|(kind, ipc)| (kind, ipc.id.get())).collect(),
+            queues: mqueue::capture::Names::of(tree),
+            groups,
+        }
+    }
+
+    /// Collects those of frozen processes that were captured earlier.
+    pub fn found(tree: &mut Tree) -> Self {
+        if !namespace("thread-self").is_some_and(|own| are_in(tree, own)) {
+            return Self::default();
+        }
+        cgroup::capture::describe(tree);
+        match describe(tree, CaptureMode::Frozen) {
+            Ok(()) => Self::of(tree),
+            Err(error) => {
+                tracing::warn!(%error, "System V IPC objects may be left behind");
+                Self::default()
+            }
+        }
+    }
+
+    /// Removes them. Call this once the processes are dead.
+    pub fn remove(&mut self) {
+        self.queues.remove();
+        for directory in self.groups.drain(..).rev() {
+            // Another process may be using it by now.
+            let _ = fs::remove_dir(directory);
+        }
+        for (kind, id) in self.sysv.drain(..) {
+            if let Err(error) = sysv::remove(kind, id) {
+                // A segment marked `SHM_DEST` has disappeared with its last user.
+                tracing::debug!(?kind, id, %error, "cannot remove a System V IPC object");
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::image::process::Image;
+    use crate::image::thread;
+    use pmig_wire::thread::Registers;
+    use zerocopy::FromZeros;
+
+    #[test]
+    fn calls_of_frozen_threads_are_known() {
+        let mut words = [0u64; 27];
+        words[14] = 5;
+        words[15] = libc::SYS_semtimedop as u64;
+        let mut registers = Registers::new_zeroed();
+        registers.note.set(NOTE_PRSTATUS);
+        let mut thread = ThreadImage {
+            thread: FromZeros::new_zeroed(),
+            registers: Vec::new(),
+            restart: None,
+            credentials: None,
+            placement: None,
+            deadline: None,
+            dispatch: None,
+            seccomp: None,
+            label: None,
+            trace: None,
+            ended: None,
+            usage: None,
+        };
+        assert_eq!(interrupted(&thread), None);
+        thread.registers.push(thread::RegisterSet {
+            registers,
+            bytes: words.iter().flat_map(|word| word.to_le_bytes()).collect(),
+        });
+        assert_eq!(interrupted(&thread), Some((libc::SYS_semtimedop, 5)));
+        let mut image = Image::empty(std::process::id());
+        image.threads.push(thread);
+        let callers = Callers::of(&Tree::from(image));
+        assert_eq!(callers.sets.get(&5), Some(&1));
+        assert!(callers.queues.is_empty());
+    }
+}

@@ -1,0 +1,6 @@
+// SPDX-License-Identifier: GPL-2.0
+//! TUN and TAP devices.
+
+pub mod capture;
+pub mod image;
+pub mod restore;

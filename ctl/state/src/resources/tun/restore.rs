@@ -1,0 +1,115 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Restores TUN/TAP devices. The restore helper creates them and the agent configures them. They disappear with their
+//! last open file.
+
+use crate::host::addresses;
+use crate::image::tree::Tree;
+use crate::resources::files::opener::access;
+use crate::resources::files::opener::status_flags;
+use crate::resources::files::symlinks;
+use crate::resources::namespaces;
+use crate::resources::netns::configuration;
+use crate::resources::netns::devices;
+use crate::resources::netns::image::device_name;
+use crate::resources::tun::image::TunImage;
+use crate::restorer::check::Report;
+use crate::restorer::error::VesselError;
+use crate::restorer::fdstore::FileRestorer;
+use crate::restorer::syscall_list::args;
+use crate::restorer::syscall_list::List;
+use pmig_core::obstacle::destination;
+use pmig_sys::procfs::names;
+use pmig_sys::setns;
+use pmig_wire::namespace::NetworkDevice;
+use pmig_wire::record::Kind;
+use pmig_wire::tun::TUN_INSIDE;
+use pmig_wire::tun::TUN_STAYS;
+use std::io;
+
+/// `TUNSETIFF`, `TUNSETPERSIST`, `TUNSETSNDBUF`, `TUNSETIFINDEX` of include/uapi/linux/if_tun.h.
+const TUNSETIFF: u32 = 0x4004_54ca;
+const TUNSETPERSIST: u32 = 0x4004_54cb;
+const TUNSETSNDBUF: u32 = 0x4004_54d4;
+const TUNSETIFINDEX: u32 = 0x4004_54da;
+
+/// Opens all TUN/TAP files and attaches them to their devices.
+pub(crate) fn make(restorer: &FileRestorer<'_>) -> Result<(), VesselError> {
+    for one in &restorer.tree.tuns {
+        let of = restorer.tree.file(one.id());
+        let of = of.ok_or(VesselError::Incomplete(Kind::File))?;
+        let mut list = List::new();
+        let opener = restorer.opener_of(one.id())?;
+        let path = list.path(&of.path);
+        opener.begin(&mut list);
+        let arguments = args![libc::AT_FDCWD, path, access(of) | libc::O_CLOEXEC, 0];
+        let what = format!("open {}", of.display());
+        let made = list.call(what, libc::SYS_openat, arguments);
+        opener.end(&mut list);
+        let made = restorer.lift(&mut list, made);
+        let arguments = args![made, libc::F_SETFL, status_flags(of)];
+        list.call("set flags", libc::SYS_fcntl, arguments);
+        if let Some(device) = &one.device {
+            let number = device.index.get();
+            let is_there = one.has(TUN_STAYS | TUN_INSIDE);
+            if !is_there && addresses::interface_name(number).is_none() {
+                let number = list.data(&number.to_ne_bytes());
+                let what = "set the ifindex of a TUN device";
+                list.call(what, libc::SYS_ioctl, args![made, TUNSETIFINDEX, number]);
+            }
+            // `struct ifreq`
+            let mut request = device.name.to_vec();
+            request.extend((one.tun.mode.get() as u16).to_ne_bytes());
+            request.resize(40, 0);
+            let request = list.data(&request);
+            let name = String::from_utf8_lossy(device_name(&device.name));
+            let what = format!("attach to the network device {name}");
+            list.call(what, libc::SYS_ioctl, args![made, TUNSETIFF, request]);
+            if !one.has(TUN_STAYS) {
+                // A device that was created with its network namespace was persistent until now.
+                let what = "create a TUN device non-persistent";
+                list.call(what, libc::SYS_ioctl, args![made, TUNSETPERSIST, 0]);
+            }
+            let buffer = list.data(&one.tun.buffer.get().to_ne_bytes());
+            let what = "set the send buffer of a TUN device";
+            list.call(what, libc::SYS_ioctl, args![made, TUNSETSNDBUF, buffer]);
+        }
+        let number = restorer.restore_helper.run(&list)?.of(made) as u32;
+        restorer.keep(one.id(), number);
+        // Other devices are configured with their network namespace, or by the host.
+        let own = one.device.as_ref();
+        let own = own.filter(|_| !one.has(TUN_STAYS | TUN_INSIDE));
+        own.map_or(Ok(()), |device| set_up(device, one))
+            .map_err(VesselError::agent("configure a TUN device"))?;
+    }
+    Ok(())
+}
+
+fn set_up(device: &NetworkDevice, one: &TunImage) -> io::Result<()> {
+    setns::outside(|| {
+        let name = names::escape(device_name(&device.name));
+        namespaces::prepare::identify(&name, &one.settings)?;
+        let index = devices::adjust(device)?;
+        devices::start(device, index)?;
+        configuration::give(index, &one.setup)?;
+        namespaces::prepare::settle(&one.settings)
+    })
+}
+
+/// Checks that the device names are free, and that persistent devices exist.
+pub(crate) fn check(tree: &Tree, report: &mut Report) {
+    for one in tree.tuns.iter().filter(|one| !one.has(TUN_INSIDE)) {
+        let of = tree.file(one.id());
+        if let Some(of) = of.filter(|of| symlinks::resolve(&of.path, true).is_err()) {
+            report.add(&destination::FILE_MISSING, of.display());
+        }
+        let Some(device) = &one.device else { continue };
+        let name = device_name(&device.name);
+        let is_here = addresses::interface_index(name).is_some();
+        let obstacle = match (one.has(TUN_STAYS), is_here) {
+            (true, false) => &destination::INTERFACE_MISSING,
+            (false, true) => &destination::TUN_TAKEN,
+            _ => continue,
+        };
+        report.add(obstacle, String::from_utf8_lossy(name).into_owned());
+    }
+}

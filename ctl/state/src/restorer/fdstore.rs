@@ -1,0 +1,367 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The fdstore: the open files of a tree, created once in the restore helper. All vessels inherit them and install
+//! their own.
+
+use crate::filesync::staging::StagedFiles;
+use crate::image::process::Image;
+use crate::image::tree::Tree;
+use crate::image::tree::Uses;
+use crate::resources::bpf;
+use crate::resources::events;
+use crate::resources::files;
+use crate::resources::files::former_names;
+use crate::resources::files::opener;
+use crate::resources::files::opener::Opener;
+use crate::resources::ghost_files;
+use crate::resources::ghost_files::restore::PendingFile;
+use crate::resources::ghost_files::shmem;
+use crate::resources::inet;
+use crate::resources::io_uring;
+use crate::resources::io_uring::image::RingImage;
+use crate::resources::mqueue;
+use crate::resources::netlink;
+use crate::resources::packet;
+use crate::resources::pidfd;
+use crate::resources::pipe;
+use crate::resources::pipe::fifo;
+use crate::resources::pipe::fifo::Names;
+use crate::resources::sysv;
+use crate::resources::tty;
+use crate::resources::tun;
+use crate::resources::unix;
+use crate::resources::unix::socket_paths::SocketPaths;
+use crate::restorer::batch::Batch;
+use crate::restorer::batch::BATCH;
+use crate::restorer::cleanup_list::CleanupList;
+use crate::restorer::error::VesselError;
+use crate::restorer::syscall_list::args;
+use crate::restorer::syscall_list::Argument;
+use crate::restorer::syscall_list::Call;
+use crate::restorer::syscall_list::List;
+use crate::restorer::vessel::Vessel;
+use pmig_wire::file::FileKind;
+use pmig_wire::mm::vma;
+use pmig_wire::mm::Vma;
+use pmig_wire::record::Kind;
+use std::cell::Cell;
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::collections::HashMap;
+use std::collections::HashSet;
+
+/// Maximum number of temporary file descriptors that are open at once.
+const SPARE: usize = 9;
+
+/// The fds at which the restore helper holds the open files of the tree.
+#[derive(Debug, Default)]
+pub(crate) struct FdStore {
+    /// The first fd above all that the processes use.
+    pub(crate) scratch: u32,
+    /// A pidfd of the restore helper, for vessels in nested PID namespaces.
+    pub(crate) restore_helper: Option<u32>,
+    numbers: HashMap<u32, u32>,
+    /// IDs of the files that were opened after the processes were forked, and so are not inherited.
+    pub(crate) late: BTreeSet<u32>,
+    /// Read-only fds of memfds, for mappings that can never become writable.
+    read_only: HashMap<u32, u32>,
+    /// Files that await their contents, and later their seals, by the ID of their first open file.
+    pub(crate) masters: HashMap<u32, PendingFile>,
+    /// FIFOs that were created.
+    pub(crate) names: Names,
+    /// System V objects that were created.
+    pub(crate) sysv: CleanupList<sysv::restore::Made>,
+    /// Shared memory segments to attach.
+    pub(crate) segments: sysv::restore::Segments,
+    /// POSIX message queues that were created.
+    pub(crate) mqueues: CleanupList<mqueue::restore::Name>,
+    /// Unix socket files that were created.
+    pub(crate) socket_paths: SocketPaths,
+    /// Temporary peers of unix sockets whose real peer is closed.
+    pub(crate) doomed: HashMap<u32, u32>,
+}
+
+impl FdStore {
+    /// Returns the fd to use for mapping `one`.
+    pub(crate) fn fd_to_map(&self, one: &Vma) -> Result<u32, VesselError> {
+        let flags = one.flags.get();
+        let is_sealed = flags & vma::SHARED != 0 && flags & vma::MAY_WRITE == 0;
+        match self.read_only.get(&one.file.get()) {
+            Some(number) if is_sealed => Ok(*number),
+            _ => self.fd_of(one.file.get()),
+        }
+    }
+
+    /// Applies the seals that had to wait for the mappings.
+    pub(crate) fn seal(&mut self) -> Result<(), VesselError> {
+        let all = std::mem::take(&mut self.masters);
+        all.into_values().try_for_each(|master| master.seal())
+    }
+
+    /// Records the fd of the open file `id`, which was opened after the processes were forked.
+    pub(crate) fn keep_late(&mut self, id: u32, number: u32) {
+        self.numbers.insert(id, number);
+        self.late.insert(id);
+    }
+
+    /// Returns the restore helper's fd of the open file `id`.
+    pub(crate) fn fd_of(&self, id: u32) -> Result<u32, VesselError> {
+        let number = self.numbers.get(&id).copied();
+        number.ok_or(VesselError::Incomplete(Kind::File))
+    }
+}
+
+/// Creates the open files of a tree.
+pub(crate) struct FileRestorer<'a> {
+    pub(crate) restore_helper: &'a Vessel,
+    pub(crate) tree: &'a Tree,
+    pub(crate) uses: Uses<'a>,
+    pub(crate) scratch: u32,
+    /// Staged files, which still have their temporary names.
+    pub(crate) copies: &'a StagedFiles,
+    numbers: RefCell<HashMap<u32, u32>>,
+    read_only: RefCell<HashMap<u32, u32>>,
+    masters: RefCell<HashMap<u32, PendingFile>>,
+    pub(crate) names: RefCell<Names>,
+    pub(crate) sysv: RefCell<CleanupList<sysv::restore::Made>>,
+    pub(crate) segments: RefCell<sysv::restore::Segments>,
+    pub(crate) mqueues: RefCell<CleanupList<mqueue::restore::Name>>,
+    pub(crate) socket_paths: RefCell<SocketPaths>,
+    pub(crate) doomed: RefCell<HashMap<u32, u32>>,
+    /// Index of the process whose supplementary groups the restore helper has.
+    groups_of: Cell<Option<usize>>,
+    /// Queued system calls of the restore helper.
+    pub(crate) batch: RefCell<Batch>,
+}
+
+/// Returns the first fd above all that the tree uses.
+fn scratch(tree: &Tree) -> u32 {
+    let tables = tree.processes.iter().flat_map(Image::tables);
+    let used = tables.flat_map(|table| table.descriptors);
+    let used = used.map(|descriptor| descriptor.fd.get());
+    // An epoll entry may be keyed by an fd that has since been closed or reused.
+    let added = tree.epoll_entries.iter().map(|entry| entry.fd.get());
+    let end = used.chain(added).max().unwrap_or(0).saturating_add(1);
+    // Temporary file descriptors take the lowest fds.
+    end.max(SPARE as u32)
+}
+
+/// Returns the `RLIMIT_NOFILE` that the restore helper needs.
+pub(crate) fn limit(tree: &Tree) -> u64 {
+    // A socket with a closed peer needs a temporary one.
+    let unusual = tree.netlink_sockets.len() + tree.packet_sockets.len();
+    let sockets = tree.unix_sockets.len() + tree.inet_sockets.len() + unusual;
+    let files = tree.files.len() + sockets + tty::restore::limit(tree);
+    let files = files.saturating_add(SPARE + 2 * BATCH);
+    let limit = u64::from(scratch(tree)).saturating_add(files as u64);
+    limit.max(io_uring::restore::limit(tree))
+}
+
+/// Creates all open files of the tree.
+pub(crate) fn make(
+    restore_helper: &Vessel,
+    tree: &Tree,
+    copies: &StagedFiles,
+) -> Result<FdStore, VesselError> {
+    let restorer = FileRestorer {
+        restore_helper,
+        tree,
+        uses: tree.uses(),
+        scratch: scratch(tree),
+        copies,
+        numbers: RefCell::default(),
+        read_only: RefCell::default(),
+        masters: RefCell::default(),
+        names: RefCell::default(),
+        sysv: RefCell::default(),
+        segments: RefCell::default(),
+        mqueues: RefCell::default(),
+        socket_paths: RefCell::default(),
+        doomed: RefCell::default(),
+        groups_of: Cell::new(None),
+        batch: RefCell::default(),
+    };
+    let itself = match tree.inner_numbers.is_empty() {
+        true => None,
+        false => Some(restorer.find_restore_helper()?),
+    };
+    restorer.make()?;
+    Ok(FdStore {
+        scratch: restorer.scratch,
+        restore_helper: itself,
+        numbers: restorer.numbers.into_inner(),
+        late: BTreeSet::new(),
+        read_only: restorer.read_only.into_inner(),
+        masters: restorer.masters.into_inner(),
+        names: restorer.names.into_inner(),
+        sysv: restorer.sysv.into_inner(),
+        segments: restorer.segments.into_inner(),
+        mqueues: restorer.mqueues.into_inner(),
+        socket_paths: restorer.socket_paths.into_inner(),
+        doomed: restorer.doomed.into_inner(),
+    })
+}
+
+impl FileRestorer<'_> {
+    /// See [`FdStore::restore_helper`].
+    fn find_restore_helper(&self) -> Result<u32, VesselError> {
+        const WHAT: &str = "open a pidfd of the restore helper";
+        let mut list = List::new();
+        let pid = list.call(WHAT, libc::SYS_getpid, args![]);
+        let fresh = list.call(WHAT, libc::SYS_pidfd_open, args![pid, 0]);
+        let lifted = self.lift(&mut list, fresh);
+        Ok(self.restore_helper.run(&list)?.of(lifted) as u32)
+    }
+
+    fn make(&self) -> Result<(), VesselError> {
+        let executables: HashSet<u32> = self
+            .tree
+            .processes
+            .iter()
+            .map(|image| image.process.executable.get())
+            .collect();
+        let messages = self.tree.unix_messages.iter();
+        let in_flight = messages.flat_map(|one| &one.rights).copied();
+        let registered = self.tree.rings.iter().flat_map(RingImage::targets);
+        let held: HashSet<u32> = in_flight.chain(registered).collect();
+        let is_used = |id| self.uses.any(id) || held.contains(&id);
+        let mut named = Vec::new();
+        for of in &self.tree.files {
+            if !is_used(of.id()) && !executables.contains(&of.id()) {
+                continue;
+            }
+            match of.kind() {
+                _ if of.is_made() => {}
+                FileKind::Regular
+                | FileKind::Directory
+                | FileKind::MemoryDevice
+                | FileKind::Path => named.push(of),
+                // Created by kind below, or once the processes exist if they refer to them.
+                FileKind::Pipe
+                | FileKind::Terminal
+                | FileKind::Socket
+                | FileKind::Pidfd
+                | FileKind::Kernel
+                | FileKind::MessageQueue
+                | FileKind::BpfMap
+                | FileKind::Tun => {}
+                FileKind::Eventfd
+                | FileKind::Signalfd
+                | FileKind::Timerfd
+                | FileKind::Epoll
+                | FileKind::Inotify
+                | FileKind::Fanotify => {
+                    events::restore::make(self, of)?;
+                }
+                FileKind::IoUring => io_uring::restore::make(self, of)?,
+                FileKind::Memfd if self.uses.descriptors(of.id()).is_empty() => {}
+                kind => {
+                    let object = format!("{} ({kind:?})", of.display());
+                    return Err(VesselError::Unsupported { object });
+                }
+            }
+        }
+        self.flush()?;
+        files::restore::open(self, &named)?;
+        former_names::reopen(self)?;
+        shmem::make(self)?;
+        sysv::restore::make(self)?;
+        mqueue::restore::make(self)?;
+        bpf::restore::make(self)?;
+        ghost_files::restore::make(self)?;
+        ghost_files::restore::copies(self)?;
+        fifo::make(self)?;
+        pidfd::restore::gone(self)?;
+        pipe::restore::make(self)?;
+        tty::restore::make(self)?;
+        // Before the sockets, which may use these devices.
+        tun::restore::make(self)?;
+        inet::restore::make(self)?;
+        netlink::restore::make(self)?;
+        packet::restore::make(self)?;
+        unix::restore::make(self)
+    }
+
+    /// Records a file that awaits its contents.
+    pub(crate) fn keep_pending(&self, id: u32, master: PendingFile) {
+        self.masters.borrow_mut().insert(id, master);
+    }
+
+    /// Records the read-only fd of a memfd.
+    pub(crate) fn keep_read_only(&self, id: u32, number: u32) {
+        self.read_only.borrow_mut().insert(id, number);
+    }
+
+    /// Records the fd of the open file `id`.
+    pub(crate) fn keep(&self, id: u32, number: u32) {
+        self.numbers.borrow_mut().insert(id, number);
+    }
+
+    /// Returns the fd of the open file `id`, if it was created.
+    pub(crate) fn kept(&self, id: u32) -> Option<u32> {
+        self.numbers.borrow().get(&id).copied()
+    }
+
+    /// Returns the index of the first process that has an open file.
+    pub(crate) fn place_of(&self, id: u32) -> usize {
+        self.holder(id).0
+    }
+
+    /// Returns whether the first process that has an open file has fsuid and fsgid 0.
+    pub(crate) fn is_of_root(&self, id: u32) -> bool {
+        Opener::of(self.holder(id).1) == Opener::Root
+    }
+
+    /// Returns the index and image of the first process that has an open file.
+    fn holder(&self, id: u32) -> (usize, &Image) {
+        let descriptor = self.uses.descriptors(id).first().map(|one| one.place);
+        let mapping = || self.uses.vmas(id).first().map(|(place, _)| *place);
+        let runs = || {
+            let processes = &self.tree.processes;
+            processes
+                .iter()
+                .position(|image| image.process.executable.get() == id)
+        };
+        let place = descriptor.or_else(mapping).or_else(runs).unwrap_or(0);
+        (
+            place,
+            self.tree.processes.get(place).unwrap_or(self.first()),
+        )
+    }
+
+    fn first(&self) -> &Image {
+        // Validation guarantees that a tree has a process.
+        &self.tree.processes[0]
+    }
+
+    /// Returns the identity that opens or creates a file: that of the first process that has it. The restore helper
+    /// takes on its supplementary groups.
+    pub(crate) fn opener_of(&self, id: u32) -> Result<Opener, VesselError> {
+        let (place, image) = self.holder(id);
+        let opener = Opener::of(image);
+        if opener != Opener::Root && self.groups_of.get() != Some(place) {
+            opener::set_supplementary_groups(self.restore_helper, image)?;
+            self.groups_of.set(Some(place));
+        }
+        Ok(opener)
+    }
+
+    /// Returns the identity that creates a file's directory entry.
+    pub(crate) fn creator_of(&self, id: u32) -> Result<Opener, VesselError> {
+        match self.tree.guest {
+            Some(_) => self.opener_of(id),
+            None => Ok(Opener::Root),
+        }
+    }
+
+    /// Appends the calls that move a new fd into the fdstore range. Returns the call whose result is the new fd.
+    pub(crate) fn lift(&self, list: &mut List, fresh: impl Into<Argument> + Copy) -> Call {
+        let arguments = [
+            fresh.into(),
+            libc::F_DUPFD_CLOEXEC.into(),
+            self.scratch.into(),
+        ];
+        let call = list.call("move a file descriptor", libc::SYS_fcntl, &arguments);
+        list.call("close a file descriptor", libc::SYS_close, &[fresh.into()]);
+        call
+    }
+}

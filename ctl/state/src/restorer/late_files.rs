@@ -1,0 +1,89 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Passes open files to vessels with `pidfd_getfd`. This serves files that depend on the processes, and so are opened
+//! too late to be inherited.
+
+use crate::resources::events::restore::EpollSet;
+use crate::resources::fdtable::image::FdTableView;
+use crate::restorer::error::VesselError;
+use crate::restorer::fdstore::FdStore;
+use crate::restorer::syscall_list::args;
+use crate::restorer::syscall_list::Call;
+use crate::restorer::syscall_list::List;
+use crate::restorer::vessel::Vessel;
+use pmig_wire::record::Kind;
+use std::collections::BTreeSet;
+
+/// Gives `vessel` the late files that its fd table or the epoll `sets` need.
+pub(crate) fn fetch(
+    vessel: &Vessel,
+    restore_helper: &Vessel,
+    table: &FdTableView<'_>,
+    sets: &[EpollSet<'_>],
+    store: &FdStore,
+) -> Result<(), VesselError> {
+    if store.late.is_empty() {
+        return Ok(());
+    }
+    let own = table.descriptors.iter().map(|one| one.file.get());
+    let watched = sets.iter().flat_map(|set| &set.entries);
+    let watched = watched.map(|entry| entry.target.get());
+    let needed: BTreeSet<u32> = own.chain(watched).collect();
+    let numbers = needed.intersection(&store.late);
+    let numbers: Result<Vec<u32>, VesselError> = numbers.map(|id| store.fd_of(*id)).collect();
+    take(
+        vessel,
+        restore_helper.own_pid(),
+        numbers?,
+        (restore_helper, store),
+    )
+}
+
+/// Copies the fds `numbers` of the process `from` to the same fds in `vessel`.
+pub(crate) fn take(
+    vessel: &Vessel,
+    from: u32,
+    numbers: impl IntoIterator<Item = u32>,
+    by: (&Vessel, &FdStore),
+) -> Result<(), VesselError> {
+    with_process(vessel, from, by, |list, from| {
+        for number in numbers {
+            let what = "get a file descriptor of another vessel";
+            let copy = list.call(what, libc::SYS_pidfd_getfd, args![from, number, 0]);
+            let arguments = args![copy, number, libc::O_CLOEXEC];
+            let what = "move a file descriptor";
+            list.expect(what, libc::SYS_dup3, arguments, number.into());
+            list.call("close a file descriptor", libc::SYS_close, args![copy]);
+        }
+    })
+}
+
+/// Runs `work` in `vessel` with a pidfd of the process `pid`. A vessel in a nested PID namespace cannot name that
+/// process, and gets the pidfd from the restore helper.
+pub(crate) fn with_process(
+    vessel: &Vessel,
+    pid: u32,
+    (restore_helper, store): (&Vessel, &FdStore),
+    work: impl FnOnce(&mut List, Call),
+) -> Result<(), VesselError> {
+    const WHAT: &str = "open a pidfd of a vessel";
+    let mut list = List::new();
+    let held = match vessel.inner().is_empty() {
+        true => None,
+        false => Some(restore_helper.call(WHAT, libc::SYS_pidfd_open, args![pid, 0])?),
+    };
+    let found = match held {
+        None => list.call(WHAT, libc::SYS_pidfd_open, args![pid, 0]),
+        Some(number) => {
+            let missing = VesselError::Incomplete(Kind::InnerNumbers);
+            let arguments = args![store.restore_helper.ok_or(missing)?, number, 0];
+            list.call(WHAT, libc::SYS_pidfd_getfd, arguments)
+        }
+    };
+    work(&mut list, found);
+    list.call("close a file descriptor", libc::SYS_close, args![found]);
+    vessel.run(&list)?;
+    if let Some(number) = held {
+        restore_helper.call("close a file descriptor", libc::SYS_close, args![number])?;
+    }
+    Ok(())
+}

@@ -1,0 +1,126 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Restores processes on the destination.
+//!
+//! A vessel is a new process with the PID and TIDs of a migrated one. It only executes lists of system calls, which the
+//! agent writes into memory that all vessels share. The first vessel is the restore helper: it opens all files, and the
+//! others descend from it. In the order of a migration:
+//!
+//! 1. [`check`] lists the obstacles on this host, before anything is created.
+//! 2. [`Fleet::spawn`] creates the restore helper and its namespaces.
+//! 3. [`Fleet::build`] takes the images of the frozen processes, opens the files and creates processes in their
+//!    sessions. The agent registers those of [`Fleet::take_unlisted`] with the module (`Command::Vessel` with
+//!    [`Fleet::stub`]), then and whenever there are new ones.
+//! 4. [`Fleet::fill`] and [`Fleet::filled`] create the mappings, one process at a time. The module receives the pages
+//!    in between.
+//! 5. [`Fleet::shares`] tells the module which threads share structures with tasks other than their creators.
+//!    [`Fleet::settle`] and [`Fleet::finish`] restore what needs all processes or the pages, or drops privileges.
+//! 6. [`Fleet::restore_records`] returns the state that the module restores in the frozen vessels. Vessels of stopped
+//!    processes stop at the thaw.
+//! 7. [`Fleet::release`] leaves the vessels to the module. Dropping the tree restorer before that kills them.
+
+#[allow(
+    dead_code,
+    unreachable_pub,
+    reason = "shared with the vessel, which uses the rest"
+)]
+#[path = "../../vessel/abi.rs"]
+pub(crate) mod abi;
+pub mod batch;
+pub mod check;
+pub mod cleanup_list;
+pub mod clone_flags;
+pub mod control;
+pub mod error;
+pub mod fdstore;
+pub mod fork_planner;
+pub mod late_files;
+pub mod layout;
+pub mod outline;
+pub mod plan;
+pub mod spawn;
+pub mod spawn_options;
+pub mod subjects;
+pub mod syscall_list;
+#[cfg(test)]
+pub(crate) mod testing;
+#[cfg(test)]
+mod tests;
+pub mod tree_restorer;
+pub mod undo_log;
+pub mod vessel;
+
+use crate::filesync::stale_copies;
+use crate::image::capture_mode::CaptureMode;
+use crate::image::tree::Tree;
+use crate::resources::mounts::nodes;
+use crate::resources::mqueue;
+use crate::resources::namespaces;
+use crate::resources::sysv;
+use crate::resources::unix;
+use crate::restorer;
+use std::path::Path;
+
+use crate::resources::namespaces::prepare::HostVethMode;
+use crate::resources::namespaces::prepare::PreparedNamespaces;
+use crate::restorer::error::VesselError;
+
+/// An obstacle to a migration, or a note about it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Finding {
+    /// Code of an obstacle in `pmig_core::obstacle`.
+    pub code: &'static str,
+    /// The affected object.
+    pub object: String,
+    /// The message for the user.
+    pub message: String,
+}
+
+/// Lists what this host lacks to recreate the tree's mounts. [`check`] inspects the files in them.
+pub fn check_mounts(tree: &Tree) -> Vec<Finding> {
+    restorer::check::mounts(tree)
+}
+
+/// Creates the tree's private namespaces, as far as they can exist before the processes. `group` is the directory of
+/// the cgroup that the processes will be in.
+pub fn surroundings(
+    tree: &Tree,
+    group: &Path,
+    plugs: HostVethMode,
+) -> Result<Option<PreparedNamespaces>, VesselError> {
+    namespaces::prepare::make(tree, group, plugs)
+}
+
+/// Like [`surroundings()`], for a container that podman has created. The process `pid` is in it.
+pub fn container_namespaces(tree: &Tree, pid: u32) -> Result<PreparedNamespaces, VesselError> {
+    namespaces::prepare::of_container(tree, pid)
+}
+
+/// Updates the mounts whose contents migrate. `before` is the survey that they were created from.
+pub fn refresh_mounts(before: &Tree, tree: &Tree) -> Result<(), VesselError> {
+    nodes::refresh(before, tree)
+}
+
+/// Lists the obstacles to restoring this tree on this host. `resident` is the resident memory of the processes on the
+/// source in bytes, or 0 if unknown.
+pub fn check(tree: &Tree, moment: CaptureMode, resident: u64) -> Vec<Finding> {
+    restorer::check::check(tree, moment, resident, None)
+}
+
+/// Like [`check`], for frozen processes whose `survey` had no obstacles. Unchanged files are skipped; they are verified
+/// when they are opened.
+pub fn check_again(tree: &Tree, survey: &Tree, resident: u64) -> Vec<Finding> {
+    restorer::check::check(tree, CaptureMode::Frozen, resident, Some(survey))
+}
+
+/// Removes what an earlier agent left behind when it died during a migration.
+pub fn clean_up() {
+    cleanup_list::clean_up::<sysv::restore::Made>();
+    cleanup_list::clean_up::<mqueue::restore::Name>();
+    stale_copies::restore::clean_up();
+}
+
+/// Returns the open file IDs of unix sockets that cannot be reconnected, because their peers are unnamed and connected
+/// to other sockets.
+pub fn unconnectable_unix_sockets(tree: &Tree) -> Vec<u32> {
+    unix::restore::one_sided(tree)
+}

@@ -1,0 +1,227 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The fork plan: the order in which processes are created so that each gets its parent, session and process group.
+//!
+//! A session is inherited at fork, and only its leader can create it, so a leader forks some children before `setsid`
+//! and others after. An orphan is forked by a temporary helper, which then exits. A helper also stands in for a session
+//! or group leader that has exited.
+//!
+//! Some children share copy-on-write pages with their parent. They are forked late, once the parent has its pages, and
+//! inherit them.
+
+use crate::image::tree::Tree;
+use crate::restorer::error::VesselError;
+use crate::restorer::fork_planner::Planner;
+use pmig_wire::process::GROUP_OUTSIDE;
+use pmig_wire::process::MAX_INNER_NUMBERS;
+use pmig_wire::process::SESSION_OUTSIDE;
+use std::collections::BTreeMap;
+use std::collections::BTreeSet;
+use std::collections::HashMap;
+
+/// A process in the plan.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub(crate) enum PlanProcess {
+    /// The restore helper, from which all others descend during restore.
+    RestoreHelper,
+    /// A process of the tree, by index. Zombies are indexed after the live processes.
+    Node(usize),
+    /// A temporary helper that exits before the thaw.
+    Helper(usize),
+}
+
+/// One step of the plan.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Step {
+    /// `by` forks a process with this PID, or any PID if 0.
+    Make {
+        who: PlanProcess,
+        by: PlanProcess,
+        pid: u32,
+    },
+    /// The process calls `setsid`.
+    Lead(PlanProcess),
+    /// A helper exits and its child is reparented to `adopter`, or to a reaper outside the tree if `None`.
+    Adopt {
+        helper: usize,
+        child: usize,
+        adopter: Option<usize>,
+    },
+    /// The process gets its memory.
+    Fill(usize),
+    /// The process joins or creates the process group `number`.
+    Group { who: PlanProcess, number: u32 },
+}
+
+/// The steps in their order.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Plan {
+    pub(crate) steps: Vec<Step>,
+    /// The creator of each helper that lives until all steps are done.
+    pub(crate) helpers: BTreeMap<usize, PlanProcess>,
+}
+
+impl Plan {
+    /// Returns the indices of the processes that can inherit memory: those forked by their parent, directly or through
+    /// helpers.
+    pub(crate) fn heirs(&self, nodes: &[Node]) -> BTreeSet<usize> {
+        let mut makers: HashMap<PlanProcess, PlanProcess> = HashMap::new();
+        for step in &self.steps {
+            if let Step::Make { who, by, .. } = *step {
+                makers.insert(who, by);
+            }
+        }
+        // Heirs are forked late, which could delay a group leader that other processes wait for.
+        let is_free = !nodes.iter().any(|node| must_inherit_group(nodes, node));
+        let is_heir = |place: &usize| {
+            let mut restorer = makers.get(&PlanProcess::Node(*place)).copied();
+            while let Some(helper @ PlanProcess::Helper(_)) = restorer {
+                restorer = makers.get(&helper).copied();
+            }
+            let parent = nodes.get(*place).and_then(|node| node.parent);
+            is_free && parent.is_some() && restorer == parent.map(PlanProcess::Node)
+        };
+        (0..nodes.len()).filter(is_heir).collect()
+    }
+
+    /// Returns the process indices in the order in which they get their memory.
+    pub(crate) fn fills(&self) -> impl Iterator<Item = usize> + '_ {
+        self.steps.iter().filter_map(|step| match step {
+            Step::Fill(place) => Some(*place),
+            _ => None,
+        })
+    }
+}
+
+/// The attributes of a process that the planner needs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Node {
+    pub(crate) pid: u32,
+    /// Index of the parent, or `None` if it is outside the tree.
+    pub(crate) parent: Option<usize>,
+    pub(crate) session: u32,
+    pub(crate) group: u32,
+    /// [`SESSION_OUTSIDE`], [`GROUP_OUTSIDE`].
+    pub(crate) outside: u8,
+    /// Whether it is a subreaper or the init of a PID namespace.
+    pub(crate) subreaper: bool,
+    /// Whether it inherits pages from its parent.
+    pub(crate) late: bool,
+    /// Its PID namespace, identified by the PID of that namespace's init; 0 for the namespace of the tree's root.
+    pub(crate) space: u32,
+    /// The PID namespaces in which its PGID and SID were allocated.
+    pub(crate) group_space: u32,
+    pub(crate) session_space: u32,
+}
+
+/// Returns whether IDs allocated in the PID namespace `space` are visible in `viewer`, that is, `space` is `viewer` or
+/// a descendant. Both are as in [`Node::space`].
+pub(crate) fn sees(nodes: &[Node], viewer: u32, space: u32) -> bool {
+    let around = |space: &u32| {
+        let init = nodes.iter().find(|node| node.pid == *space)?;
+        let restorer = init.parent.and_then(|restorer| nodes.get(restorer));
+        Some(restorer.map_or(0, |restorer| restorer.space))
+    };
+    let all = std::iter::successors(Some(space), around);
+    viewer == 0 || all.take(MAX_INNER_NUMBERS).any(|space| space == viewer)
+}
+
+/// Returns whether a node cannot name its process group, and so must inherit it at fork.
+pub(crate) fn must_inherit_group(nodes: &[Node], node: &Node) -> bool {
+    node.group != COMMON && !sees(nodes, node.space, node.group_space)
+}
+
+/// Returns the nodes of a tree: its processes, then its zombies. `late` has the indices that inherit memory.
+pub(crate) fn nodes(tree: &Tree, late: &BTreeSet<usize>) -> Vec<Node> {
+    let places: HashMap<u32, usize> = tree
+        .processes
+        .iter()
+        .enumerate()
+        .map(|(place, image)| (image.pid(), place))
+        .collect();
+    let spaces = tree.inits();
+    let space = |pid: u32| {
+        let inner = tree.inner_numbers(pid).last();
+        let init = inner.and_then(|one| spaces.get(&one.namespace.get()));
+        init.copied().unwrap_or(0)
+    };
+    let alive = tree.processes.iter().enumerate().map(|(place, image)| {
+        let process = &image.process;
+        let (pid, group) = (image.pid(), process.group.get());
+        Node {
+            pid,
+            parent: places.get(&process.parent_pid.get()).copied(),
+            session: process.session.get(),
+            group,
+            outside: process.outside,
+            subreaper: process.subreaper != 0 || tree.is_init(pid),
+            late: late.contains(&place),
+            space: space(pid),
+            group_space: space(group),
+            session_space: space(process.session.get()),
+        }
+    });
+    let ended = tree.zombies.iter().map(|zombie| Node {
+        pid: zombie.pid.get(),
+        parent: places.get(&zombie.parent_pid.get()).copied(),
+        session: zombie.session.get(),
+        group: zombie.group.get(),
+        outside: zombie.outside,
+        subreaper: false,
+        late: false,
+        space: space(zombie.pid.get()),
+        group_space: space(zombie.group.get()),
+        session_space: space(zombie.session.get()),
+    });
+    alive.chain(ended).collect()
+}
+
+/// Returns all PIDs, TIDs, SIDs and PGIDs of the tree that must be free on this host.
+pub(crate) fn numbers(tree: &Tree) -> BTreeSet<u32> {
+    let mut numbers: BTreeSet<u32> = tree.numbers().collect();
+    let nodes = nodes(tree, &BTreeSet::new());
+    for node in settled(&nodes) {
+        numbers.extend([node.session, node.group]);
+    }
+    numbers.remove(&COMMON);
+    numbers
+}
+
+/// Computes the plan. Fails, naming a process, if no order is found.
+pub(crate) fn plan(nodes: &[Node], alive: usize) -> Result<Plan, VesselError> {
+    let nodes = settled(nodes);
+    // The subreaper flags may have changed since the orphans were adopted. Each of these guesses finds plans that the
+    // others do not.
+    let with = |subreaper: Option<bool>| {
+        let guess = |node: &Node| Node {
+            subreaper: subreaper.unwrap_or(node.subreaper),
+            ..*node
+        };
+        let nodes: Vec<Node> = nodes.iter().map(guess).collect();
+        let mut planner = Planner::new(&nodes, alive);
+        planner.run()?;
+        Ok(planner.plan)
+    };
+    with(None)
+        .or_else(|_: VesselError| with(Some(false)))
+        .or_else(|_: VesselError| with(Some(true)))
+}
+
+/// The session and process group of the restore helper, which stand in for those led from outside the tree.
+pub(crate) const COMMON: u32 = 0;
+
+/// Replaces the sessions and groups that are led from outside the tree.
+fn settled(nodes: &[Node]) -> Vec<Node> {
+    let settle = |node: &Node| {
+        let mut node = *node;
+        if node.outside & SESSION_OUTSIDE != 0 {
+            node.session = COMMON;
+        }
+        if node.outside & GROUP_OUTSIDE != 0 {
+            let is_common = node.session == COMMON;
+            node.group = if is_common { COMMON } else { node.pid };
+            node.group_space = node.space;
+        }
+        node
+    };
+    nodes.iter().map(settle).collect()
+}

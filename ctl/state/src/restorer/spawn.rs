@@ -1,0 +1,347 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Spawns the restore helper, from which all vessels descend.
+
+use crate::restorer::abi;
+use crate::restorer::abi::step;
+use crate::restorer::control::Control;
+use crate::restorer::control::SpawnParams;
+use crate::restorer::error::VesselError;
+use crate::restorer::spawn_options::SpawnOptions;
+use crate::runtime::podman::created_container::CreatedContainer;
+use crate::runtime::podman::created_container::Order;
+use pmig_sys::memory;
+use pmig_sys::process;
+use pmig_sys::procfs;
+use std::fs;
+use std::fs::File;
+use std::io;
+use std::io::Write;
+use std::os::fd::AsFd;
+use std::os::fd::AsRawFd;
+use std::os::fd::BorrowedFd;
+use std::os::fd::OwnedFd;
+use std::os::unix::process::CommandExt;
+use std::path::Path;
+use std::process::Child;
+use std::process::Command;
+use std::process::Stdio;
+use std::sync::atomic::Ordering;
+use std::sync::OnceLock;
+use std::time::Duration;
+use std::time::Instant;
+
+/// The vessel executable.
+static VESSEL: &[u8] = include_bytes!(env!("PMIG_VESSEL_ELF"));
+
+/// The restore helper, which executes lists in the first slot and is the ancestor of all vessels during restore.
+#[derive(Debug)]
+pub(crate) struct Spawned {
+    /// PID on this host.
+    pub(crate) pid: u32,
+    /// PID in its own namespace.
+    pub(crate) own_pid: u32,
+    /// A pidfd of the process.
+    pub(crate) pidfd: OwnedFd,
+    /// The shared memory.
+    pub(crate) control: Control,
+    /// The spawner, which is the parent of the process, or of its namespace's init, until it is released.
+    pub(crate) spawner: Spawner,
+}
+
+/// The process that forks the restore helper.
+#[derive(Debug)]
+pub(crate) enum Spawner {
+    /// A child of the agent.
+    Own(Child),
+    /// A child of a container's conmon.
+    Foreign(OwnedFd),
+}
+
+impl Spawner {
+    fn has_ended(&mut self) -> bool {
+        match self {
+            Self::Own(child) => !matches!(child.try_wait(), Ok(None)),
+            Self::Foreign(pidfd) => process::pidfd_wait(pidfd.as_fd(), Duration::ZERO),
+        }
+    }
+
+    /// Waits for the released spawner to exit, and kills it after a second.
+    pub(crate) fn finish(mut self) {
+        let deadline = Instant::now() + Duration::from_secs(1);
+        while Instant::now() < deadline {
+            if self.has_ended() {
+                return;
+            }
+            std::thread::sleep(Duration::from_micros(200));
+        }
+        match self {
+            Self::Own(mut child) => {
+                let _ = child.kill();
+                let _ = child.wait();
+            }
+            Self::Foreign(pidfd) => {
+                drop(process::pidfd_send_signal(pidfd.as_fd(), libc::SIGKILL));
+            }
+        }
+    }
+}
+
+/// The private namespaces of the restore helper.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Own {
+    /// A PID namespace.
+    pub(crate) numbers: bool,
+    /// A devpts instance.
+    pub(crate) terminals: bool,
+    /// Whether it is the init of the PID namespace.
+    pub(crate) is_init: bool,
+}
+
+/// Returns the mount namespace for the process.
+fn mounts(options: &SpawnOptions) -> Option<&OwnedFd> {
+    options.surroundings.as_ref()?.mounts.as_ref()
+}
+
+/// Formats the contents of `/proc/self/timens_offsets`.
+fn clock_offsets(options: &SpawnOptions) -> String {
+    const BILLION: i64 = 1_000_000_000;
+    // The kernel requires non-negative nanoseconds.
+    let parts = |offset: i64| (offset.div_euclid(BILLION), offset.rem_euclid(BILLION));
+    let (monotonic, monotonic_rest) = parts(options.monotonic_offset);
+    let (boottime, boottime_rest) = parts(options.boottime_offset);
+    format!("monotonic {monotonic} {monotonic_rest}\nboottime {boottime} {boottime_rest}\n")
+}
+
+/// Spawns the restore helper with the stub at `stub_start`.
+pub(crate) fn spawn(
+    slots: usize,
+    stub_start: u64,
+    own: Own,
+    options: &SpawnOptions,
+) -> Result<Spawned, VesselError> {
+    let mut flags = 0;
+    if options.monotonic_offset != 0 || options.boottime_offset != 0 {
+        flags |= abi::TIME_NAMESPACE;
+    }
+    if own.numbers {
+        flags |= abi::PID_NAMESPACE;
+    }
+    if own.terminals {
+        flags |= abi::TERMINALS;
+    }
+    if own.is_init {
+        flags |= abi::IS_INIT;
+    }
+    if options.cgroup.is_some() {
+        flags |= abi::INTO_CGROUP;
+    }
+    if mounts(options).is_some() {
+        flags |= abi::MOUNTS;
+    }
+    if options.hull.is_some() {
+        flags |= abi::CONTAINER;
+    }
+    let orders = SpawnParams {
+        stub_start,
+        flags,
+        clock_offsets: clock_offsets(options),
+    };
+    let control = Control::new(slots, &orders)?;
+    let mut spawner = start(&control, options)?;
+    match wait_until_ready(&control, &mut spawner, own, options.timeout) {
+        Ok((pid, own_pid, pidfd)) => Ok(Spawned {
+            pid,
+            own_pid,
+            pidfd,
+            control,
+            spawner,
+        }),
+        Err(error) => {
+            control.release(abi::DISCARD);
+            spawner.finish();
+            Err(error)
+        }
+    }
+}
+
+/// Returns the vessel executable as a read-only memfd.
+fn program() -> io::Result<BorrowedFd<'static>> {
+    static PROGRAM: OnceLock<OwnedFd> = OnceLock::new();
+    if let Some(program) = PROGRAM.get() {
+        return Ok(program.as_fd());
+    }
+    let mut writable = File::from(memory::memfd(c"pmig-vessel", true)?);
+    writable.write_all(VESSEL)?;
+    // A file that is open for writing cannot be executed.
+    let program = File::open(format!("/proc/self/fd/{}", writable.as_raw_fd()))?;
+    drop(writable);
+    Ok(PROGRAM.get_or_init(|| program.into()).as_fd())
+}
+
+/// Starts the spawner with the shared memory as standard input, the cgroup directory as standard output and the mount
+/// namespace as standard error.
+fn start(control: &Control, options: &SpawnOptions) -> Result<Spawner, VesselError> {
+    const ATTEMPTS: u32 = 100;
+    let error = || VesselError::agent("start the vessel's program");
+    let program = program().map_err(error())?;
+    let cgroup = options.cgroup.as_ref().map(|directory| {
+        let what = format!("open the cgroup {}", directory.display());
+        File::open(directory).map_err(VesselError::agent(what))
+    });
+    let cgroup = cgroup.transpose()?;
+    let cgroup = cgroup.as_ref().map(AsFd::as_fd);
+    let files = [
+        Some(control.file()),
+        cgroup,
+        mounts(options).map(AsFd::as_fd),
+    ];
+    let mut attempt = 0;
+    loop {
+        let result = match &options.hull {
+            Some(hull) => start_in(hull, program, files).map(Spawner::Foreign),
+            None => start_here(program, files).map(Spawner::Own),
+        };
+        attempt += 1;
+        match result {
+            // Another thread of the agent forked while the memfd was open for writing, and its child has not called
+            // `execve` yet.
+            Err(busy) if busy.raw_os_error() == Some(libc::ETXTBSY) && attempt < ATTEMPTS => {
+                std::thread::sleep(Duration::from_millis(1));
+            }
+            result => return result.map_err(error()),
+        }
+    }
+}
+
+fn start_here(program: BorrowedFd<'_>, files: [Option<BorrowedFd<'_>>; 3]) -> io::Result<Child> {
+    let [input, output, errors] = files.map(|file| match file {
+        Some(file) => file.try_clone_to_owned().map(Stdio::from),
+        None => Ok(Stdio::null()),
+    });
+    Command::new(format!("/proc/self/fd/{}", program.as_raw_fd()))
+        .arg0("pmig-vessel")
+        .env_clear()
+        .current_dir("/")
+        .stdin(input?)
+        .stdout(output?)
+        .stderr(errors?)
+        .spawn()
+}
+
+/// Starts the spawner in a container, with the IPC and network namespaces of the calling thread.
+fn start_in(
+    hull: &CreatedContainer,
+    program: BorrowedFd<'_>,
+    files: [Option<BorrowedFd<'_>>; 3],
+) -> io::Result<OwnedFd> {
+    let own = std::process::id();
+    let path = |file: BorrowedFd<'_>| format!("/proc/{own}/fd/{}", file.as_raw_fd()).into();
+    let thread = fs::read_link("/proc/thread-self")?;
+    let namespaces = Path::new("/proc").join(thread).join("ns");
+    hull.start(&Order::Start {
+        program: path(program),
+        files: files.map(|file| file.map_or_else(|| "/dev/null".into(), path)),
+        namespaces: ["ipc", "net"].map(|kind| namespaces.join(kind)).into(),
+    })
+}
+
+/// Waits until the vessel is ready. Returns its host PID, its PID in its own namespace, and a pidfd.
+fn wait_until_ready(
+    control: &Control,
+    spawner: &mut Spawner,
+    own: Own,
+    timeout: Duration,
+) -> Result<(u32, u32, OwnedFd), VesselError> {
+    let deadline = Instant::now() + timeout;
+    let what = "start".to_owned();
+    loop {
+        match control.state().load(Ordering::Acquire) {
+            abi::READY => break,
+            abi::FAILED => return Err(failure(control)),
+            state => memory::wait(control.state(), state, Duration::from_millis(50)),
+        }
+        // The state may have changed just before the spawner exited.
+        let over = control.state().load(Ordering::Acquire) == abi::STARTING && spawner.has_ended();
+        if over && control.state().load(Ordering::Acquire) == abi::STARTING {
+            return Err(VesselError::Died);
+        }
+        if Instant::now() >= deadline {
+            return Err(VesselError::Timeout { what });
+        }
+    }
+    let mut child = control.child();
+    while child == 0 && Instant::now() < deadline {
+        // The child was ready before its parent stored the PID.
+        std::thread::sleep(Duration::from_micros(50));
+        child = control.child();
+    }
+    let host_pid = if own.numbers && !own.is_init {
+        only_child(child).ok_or(VesselError::Died)?
+    } else {
+        child
+    };
+    // The PID cannot have been reused: its parent, the spawner or the namespace's init, has not reaped it.
+    let pidfd =
+        process::pidfd_open(host_pid).map_err(VesselError::agent("open a pidfd of the vessel"))?;
+    let own_pid = namespace_pids(host_pid).last().copied();
+    let own_pid = own_pid.ok_or(VesselError::Died)?;
+    if process::pidfd_wait(pidfd.as_fd(), Duration::ZERO) {
+        return Err(VesselError::Died);
+    }
+    Ok((host_pid, own_pid, pidfd))
+}
+
+fn failure(control: &Control) -> VesselError {
+    let (failed, errno) = control.failure();
+    VesselError::Spawn {
+        step: step::name(failed),
+        source: io::Error::from_raw_os_error(errno),
+    }
+}
+
+/// Returns the PID of the only child of a process.
+fn only_child(pid: u32) -> Option<u32> {
+    let text = procfs::read_to_string(format!("/proc/{pid}/task/{pid}/children")).ok()?;
+    let mut children = text
+        .split_ascii_whitespace()
+        .filter_map(|word| word.parse().ok());
+    let child = children.next()?;
+    children.next().is_none().then_some(child)
+}
+
+/// Returns the host PID of the thread's child that has PID `number` in the namespace `level` levels below the host's.
+/// It is usually the youngest.
+pub(crate) fn child(pid: u32, tid: u32, (level, number): (usize, u32)) -> Option<u32> {
+    let text = procfs::read_to_string(format!("/proc/{pid}/task/{tid}/children")).ok()?;
+    let mut children = text
+        .split_ascii_whitespace()
+        .rev()
+        .filter_map(|word| word.parse().ok());
+    children.find(|child| namespace_pids(*child).get(level) == Some(&number))
+}
+
+/// Returns the IDs of a task in its PID namespaces, outermost first (`NSpid`).
+pub(crate) fn namespace_pids(task: u32) -> Vec<u32> {
+    let text = procfs::read_to_string(format!("/proc/{task}/status")).unwrap_or_default();
+    let line = text.lines().find_map(|line| line.strip_prefix("NSpid:"));
+    let numbers = line.unwrap_or_default().split_ascii_whitespace();
+    numbers.filter_map(|word| word.parse().ok()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn clock_offsets_have_no_negative_nanoseconds() {
+        let options = SpawnOptions {
+            monotonic_offset: -1,
+            boottime_offset: 2_500_000_000,
+            ..SpawnOptions::default()
+        };
+        assert_eq!(
+            clock_offsets(&options),
+            "monotonic -1 999999999\nboottime 2 500000000\n"
+        );
+    }
+}

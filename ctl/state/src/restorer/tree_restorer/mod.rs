@@ -1,0 +1,687 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The tree restorer: drives all vessels of a tree, from spawning the restore helper to the hand-over to the module.
+
+pub mod steps;
+
+use crate::compat::facts::HostClocks;
+use crate::filesync::staging::StagedFiles;
+use crate::image::process::Image;
+use crate::image::tree::Tree;
+use crate::image::tree::Uses;
+use crate::resources::apparmor;
+use crate::resources::cgroup::restore::Groups;
+use crate::resources::events::restore::EpollSets;
+use crate::resources::fown;
+use crate::resources::fsnotify;
+use crate::resources::ghost_files::data;
+use crate::resources::inet;
+use crate::resources::inet::image::InetSocketImage;
+use crate::resources::io_uring;
+use crate::resources::kernel_files;
+use crate::resources::landlock::restore::Domains;
+use crate::resources::membership;
+use crate::resources::membership::cgroup_v1::CgroupsV1;
+use crate::resources::membership::loginuid::Logins;
+use crate::resources::mempolicy;
+use crate::resources::mm;
+use crate::resources::mounts;
+use crate::resources::namespaces;
+use crate::resources::namespaces::restore::Users;
+use crate::resources::nested_namespaces::restore::Spaces;
+use crate::resources::pidfd;
+use crate::resources::pidns;
+use crate::resources::ptrace;
+use crate::resources::sysv;
+use crate::resources::threads;
+use crate::resources::tty;
+use crate::resources::unix;
+use crate::restorer::abi;
+use crate::restorer::clone_flags;
+use crate::restorer::control;
+use crate::restorer::control::Control;
+use crate::restorer::error::VesselError;
+use crate::restorer::fdstore;
+use crate::restorer::fdstore::FdStore;
+use crate::restorer::layout;
+use crate::restorer::outline::RestorePlan;
+use crate::restorer::plan;
+use crate::restorer::plan::Plan;
+use crate::restorer::plan::PlanProcess;
+use crate::restorer::plan::Step;
+use crate::restorer::spawn;
+use crate::restorer::spawn::Own;
+use crate::restorer::spawn::Spawned;
+use crate::restorer::spawn::Spawner;
+use crate::restorer::spawn_options::PidNamespaceMode;
+use crate::restorer::spawn_options::SpawnOptions;
+use crate::restorer::subjects::SecurityState;
+use crate::restorer::undo_log::UndoLog;
+use crate::restorer::vessel::CloneParams;
+use crate::restorer::vessel::Vessel;
+use pmig_sys::process;
+use pmig_wire::record::Kind;
+use std::collections::BTreeSet;
+use std::collections::HashMap;
+use std::collections::VecDeque;
+use std::io::Read;
+use std::ops::Range;
+use std::os::fd::AsRawFd;
+use std::os::fd::OwnedFd;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+use std::time::Instant;
+
+/// A socket whose state the module still has to restore.
+#[derive(Debug)]
+pub struct PendingSocket {
+    /// The socket. A TCP connection is in `TCP_REPAIR` mode.
+    pub socket: OwnedFd,
+    /// The state records, in chunks that the module accepts in one command.
+    pub records: Vec<Vec<u8>>,
+    /// The listener whose accept queue the socket belongs in. Kept open because the records name its fd.
+    _listener: Option<OwnedFd>,
+}
+
+/// A process that is not yet registered with the module.
+#[derive(Debug, Clone, Copy)]
+struct Unregistered {
+    /// PID on this host.
+    pid: u32,
+    /// Depth of its PID namespace below that of the tree.
+    depth: usize,
+}
+
+/// Minimum number of attempts to place the stub.
+const ATTEMPTS: usize = 16;
+/// How long to wait for killed vessels to exit.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Slots reserved for temporary helper processes.
+const HELPERS: usize = 64;
+
+/// Restores a process tree in vessels. They are killed on drop, unless they were released.
+#[derive(Debug)]
+pub struct TreeRestorer {
+    control: Arc<Control>,
+    spawner: Option<Spawner>,
+    restore_helper: Vessel,
+    /// The private namespaces of the processes.
+    own: Own,
+    /// The process with PID 1, until the plan reaches it. It has forked the restore helper.
+    init: Option<Vessel>,
+    steps: VecDeque<Step>,
+    /// The processes, then the future zombies, by index in the tree.
+    nodes: HashMap<usize, Vessel>,
+    helpers: HashMap<usize, Vessel>,
+    plan: Plan,
+    /// Indices of the processes that still have to be given the address space that they share.
+    apart: BTreeSet<usize>,
+    store: FdStore,
+    /// Open files that the module has to label, by ID.
+    labelled: HashMap<u32, OwnedFd>,
+    /// Landlock domains and audit sessions that the module has to assign.
+    subjects: SecurityState,
+    cgroups_v1: CgroupsV1,
+    /// Directory of the cgroup that the restore helper was created in, unless that is the agent's.
+    group: Option<PathBuf>,
+    /// The tree's cgroups below that one.
+    groups: Option<Groups>,
+    /// Mount and UTS namespaces that differ from those of the first process.
+    spaces: Spaces,
+    /// The user namespace that the processes will be in, if that is not the host's.
+    users: Option<Users>,
+    /// Processes that are not yet registered with the module.
+    unlisted: Vec<Unregistered>,
+    notes: Vec<String>,
+    released: bool,
+}
+
+/// Returns the index of the process with PID 1, if the tree has one.
+fn place_of_init(tree: &Tree) -> Option<usize> {
+    tree.place_of(1)
+}
+
+fn outgrown(reason: &str) -> VesselError {
+    VesselError::Outgrown {
+        reason: reason.to_owned(),
+    }
+}
+
+/// Returns the number of tasks to create, including zombies and the helpers for pidfds and `CLONE_VM` sharing.
+fn count(tree: &Tree) -> usize {
+    let helpers = pidfd::restore::helpers(tree) + clone_flags::helpers(tree);
+    tree.thread_count() + tree.zombies.len() + helpers
+}
+
+impl TreeRestorer {
+    /// Spawns the restore helper. The tree may be a survey; see [`TreeRestorer::suits`].
+    pub fn spawn(tree: &Tree, options: &SpawnOptions) -> Result<Self, VesselError> {
+        if place_of_init(tree).is_some() {
+            return Self::spawn_at(tree, options, true);
+        }
+        let inside = match (options.place, Self::taken(tree)) {
+            (PidNamespaceMode::Namespace, _) => true,
+            (PidNamespaceMode::Auto, taken) => taken.is_some(),
+            (PidNamespaceMode::Host, Some(tid)) => return Err(VesselError::PidTaken { tid }),
+            (PidNamespaceMode::Host, None) => false,
+        };
+        let inside = match tty::restore::taken(tree) {
+            Some(index) if !inside && options.place == PidNamespaceMode::Host => {
+                return Err(VesselError::TerminalTaken { index });
+            }
+            taken => inside || taken.is_some(),
+        };
+        Self::spawn_at(tree, options, inside)
+    }
+
+    /// Returns an ID of the tree that a task of this host uses. Waits for tasks that are about to exit, such as earlier
+    /// vessels.
+    fn taken(tree: &Tree) -> Option<u32> {
+        let deadline = Instant::now() + EXIT_TIMEOUT;
+        let mut numbers = plan::numbers(tree).into_iter();
+        numbers.find(|number| {
+            while threads::restore::is_ending(*number) && Instant::now() < deadline {
+                std::thread::sleep(Duration::from_millis(1));
+            }
+            threads::restore::in_use(*number)
+        })
+    }
+
+    fn spawn_at(tree: &Tree, options: &SpawnOptions, inside: bool) -> Result<Self, VesselError> {
+        let count = count(tree);
+        // Leave room for threads that the processes create before the freeze.
+        let slots = count + count / 4 + 64 + HELPERS + count.min(1024);
+        let size = control::stub_size(slots);
+        let places = layout::places(tree, size);
+        let mut last = VesselError::NoGap { size };
+        for place in places.iter().cycle().take(places.len().max(ATTEMPTS)) {
+            let own = Own {
+                numbers: inside,
+                terminals: inside && !tree.terminals.is_empty(),
+                is_init: place_of_init(tree).is_some(),
+            };
+            match spawn::spawn(slots, *place, own, options) {
+                Ok(spawned) => {
+                    let mut restorer = Self::from_spawned(spawned, own, options);
+                    restorer.users = Users::of(None, tree)?;
+                    if inside && !tree.mounts.is_empty() {
+                        mounts::restore::renew_proc(tree, restorer.restore_helper.pid())?;
+                    }
+                    return Ok(restorer);
+                }
+                // The new process has a mapping of its own at this address.
+                Err(error) if error.errno() == Some(libc::EEXIST) => last = error,
+                Err(error) => return Err(error),
+            }
+        }
+        Err(last)
+    }
+
+    fn from_spawned(spawned: Spawned, own: Own, options: &SpawnOptions) -> Self {
+        let control = Arc::new(spawned.control);
+        let numbers = (spawned.pid, spawned.own_pid);
+        let restore_helper = Vessel::restore_helper(
+            control.clone(),
+            numbers,
+            spawned.pidfd,
+            own.numbers,
+            options.timeout,
+        );
+        Self {
+            control,
+            spawner: Some(spawned.spawner),
+            restore_helper,
+            own,
+            init: None,
+            steps: VecDeque::new(),
+            nodes: HashMap::new(),
+            helpers: HashMap::new(),
+            plan: Plan::default(),
+            apart: BTreeSet::new(),
+            store: FdStore::default(),
+            labelled: HashMap::new(),
+            subjects: SecurityState::default(),
+            cgroups_v1: CgroupsV1::default(),
+            group: options.cgroup.clone(),
+            groups: None,
+            spaces: Spaces::default(),
+            users: None,
+            unlisted: Vec::new(),
+            notes: Vec::new(),
+            released: false,
+        }
+    }
+
+    /// Checks that the restore helper, spawned for an earlier survey, can restore this tree. If not, drop it and spawn
+    /// another.
+    pub fn suits(&self, tree: &Tree) -> Result<(), VesselError> {
+        if !layout::is_free(tree, &self.stub()) {
+            return Err(outgrown("it has mapped memory at the address of the stub"));
+        }
+        if count(tree) + HELPERS > self.control.free_slots() {
+            return Err(outgrown("its thread count has grown too much"));
+        }
+        if self.own.numbers && !self.own.terminals && !tree.terminals.is_empty() {
+            return Err(outgrown("it has opened terminals"));
+        }
+        if !self.own.numbers && tty::restore::taken(tree).is_some() {
+            return Err(outgrown("a new pty has an index that is in use here"));
+        }
+        let taken = plan::numbers(tree)
+            .into_iter()
+            .filter(|_| !self.own.numbers)
+            .find(|number| threads::restore::in_use(*number));
+        match taken {
+            Some(_) => Err(outgrown("a new thread has a TID that is in use here")),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns the address range that the module unmaps at the thaw.
+    pub fn stub(&self) -> Range<u64> {
+        self.control.stub()
+    }
+
+    /// Returns whether the processes have their own PID namespace.
+    pub fn in_namespace(&self) -> bool {
+        self.own.numbers
+    }
+
+    /// Returns notes for the user on what will differ from the source.
+    pub fn notes(&self) -> &[String] {
+        &self.notes
+    }
+
+    /// Returns the host PID of the restore helper.
+    pub fn first(&self) -> u32 {
+        self.restore_helper.pid()
+    }
+
+    /// Returns the host PID of the process at index `place`, once it exists.
+    pub fn pid(&self, place: usize) -> Option<u32> {
+        self.nodes.get(&place).map(Vessel::pid)
+    }
+
+    /// Returns the host TID of a thread of the process at index `place`.
+    pub fn host_tid(&self, place: usize, tid: u32) -> Option<u32> {
+        self.nodes.get(&place)?.host_tid(tid)
+    }
+
+    /// Returns the host PIDs of all processes, in tree order.
+    pub fn pids(&self, tree: &Tree) -> Vec<u32> {
+        (0..tree.processes.len())
+            .filter_map(|place| self.pid(place))
+            .collect()
+    }
+
+    /// Returns the host PIDs of the processes created since the last call, to be registered with the module. Outer PID
+    /// namespaces come first, because the module numbers all tasks in the namespace of the first.
+    pub fn take_unlisted(&mut self) -> Vec<u32> {
+        let mut all = std::mem::take(&mut self.unlisted);
+        all.sort_by_key(|one| one.depth);
+        all.into_iter().map(|one| one.pid).collect()
+    }
+
+    /// Opens the files and creates the processes that inherit no memory. `tree` describes the frozen processes. If a
+    /// PID is in use, a retry in a new PID namespace may succeed. Files in `copies` are opened by their temporary
+    /// names.
+    pub fn build(&mut self, tree: &Tree, copies: &StagedFiles) -> Result<(), VesselError> {
+        self.suits(tree)?;
+        let RestorePlan { plan, apart, heirs } = RestorePlan::of(tree)?;
+        let mut processes = tree.processes.iter().enumerate();
+        let is_odd =
+            |(place, image): &(usize, &Image)| image.inherited.is_some() && !heirs.contains(place);
+        if let Some((_, image)) = processes.find(is_odd) {
+            let pid = image.pid();
+            let object =
+                format!("process {pid}, which inherits memory from a parent that did not fork it");
+            return Err(VesselError::Unsupported { object });
+        }
+        self.steps = plan.steps.clone().into();
+        (self.plan, self.apart) = (plan, apart);
+        self.note(tree);
+        self.restore_helper.relax_limits(fdstore::limit(tree))?;
+        let of_namespace = |tid| (tid == 0).then(|| self.restore_helper.pid());
+        self.notes.extend(self.cgroups_v1.join(tree, of_namespace));
+        namespaces::restore::part(&self.restore_helper, tree)?;
+        // The root of the cgroup namespace is the cgroup that the restore helper was in.
+        if let Some(group) = &self.group {
+            self.groups = Groups::make(tree, group)?;
+        }
+        if self.own.is_init {
+            // Tasks created without `set_tid` must not take a PID that the tree needs.
+            let last = plan::numbers(tree).last().copied();
+            namespaces::restore::set_last_pid(&self.restore_helper, last.unwrap_or(1))?;
+            let restore_helper = self.restore_helper.spawn(CloneParams {
+                shares: clone_flags::HELPER_CLONE_FLAGS,
+                exit_signal: libc::SIGCHLD as u32,
+                ..CloneParams::default()
+            })?;
+            self.init = Some(std::mem::replace(&mut self.restore_helper, restore_helper));
+        }
+        self.users = Users::of(self.users.take(), tree)?;
+        self.store = fdstore::make(&self.restore_helper, tree, copies)?;
+        mempolicy::restore::of_files(&self.restore_helper, tree, &self.store)?;
+        self.advance(tree)
+    }
+
+    /// Returns the sockets whose state the module has to restore.
+    pub fn sockets<'a>(
+        &'a self,
+        tree: &'a Tree,
+    ) -> impl Iterator<Item = Result<PendingSocket, VesselError>> + 'a {
+        let copy = |id: u32| {
+            let name = (self.restore_helper.pid(), self.store.fd_of(id)?);
+            let what = VesselError::agent("get a file descriptor of the restore helper");
+            process::copy_descriptor(name).map_err(what)
+        };
+        let has_more = |end: &&InetSocketImage| {
+            let is_shut = tree.socket_states.shutdowns.contains_key(&end.id());
+            end.connection.is_some() || !end.datagrams.is_empty() || is_shut
+        };
+        let ends = tree.inet_sockets.iter().filter(has_more);
+        ends.map(move |end| {
+            let listener = Some(end.socket.listener.get()).filter(|id| *id != 0);
+            let listener = listener.map(copy).transpose()?;
+            let number = listener.as_ref().map_or(0, |fd| fd.as_raw_fd() as u32);
+            Ok(PendingSocket {
+                socket: copy(end.id())?,
+                records: [end.state_records(number), tree.shutdown_records(end)].concat(),
+                _listener: listener,
+            })
+        })
+    }
+
+    /// Runs the plan up to the next [`Step::Fill`].
+    fn advance(&mut self, tree: &Tree) -> Result<(), VesselError> {
+        while let Some(step) = self.steps.front().copied() {
+            if matches!(step, Step::Fill(_)) {
+                return Ok(());
+            }
+            self.do_step(tree, step)?;
+            self.steps.pop_front();
+        }
+        Ok(())
+    }
+
+    /// Receives the file content stream to its end. Returns the number of bytes.
+    pub fn receive_contents(
+        &mut self,
+        tree: &Tree,
+        from: &mut dyn Read,
+    ) -> Result<u64, VesselError> {
+        data::receive(&self.restore_helper, tree, &mut self.store, from)
+    }
+
+    /// Creates the mappings of the next process and returns its index; its pages can then be received. Returns `None`
+    /// when all processes are done.
+    pub fn fill(&mut self, tree: &Tree) -> Result<Option<usize>, VesselError> {
+        let Some(Step::Fill(place)) = self.steps.pop_front() else {
+            return Ok(None);
+        };
+        self.make_rings(tree, place, false)?;
+        let vessel = self.node(place)?;
+        vessel.fill(tree, place, &self.store)?;
+        Ok(Some(place))
+    }
+
+    /// Disables transparent huge pages for the process at index `place` until [`TreeRestorer::supply`].
+    pub fn hold_huge_pages(&self, place: usize) -> Result<(), VesselError> {
+        mm::restore::hold_huge_pages(self.node(place)?)
+    }
+
+    /// Creates the post-copy userfaultfd of the process at index `place`. All pages that are sent before the thaw must
+    /// have arrived.
+    pub fn supply(&self, tree: &Tree, place: usize) -> Result<OwnedFd, VesselError> {
+        let image = tree.processes.get(place);
+        let image = image.ok_or(VesselError::Incomplete(Kind::Process))?;
+        mm::restore::supply(self.node(place)?, image)
+    }
+
+    /// Continues with the next process. If this one [forks others](Fleet::is_maker), its pages must have arrived.
+    pub fn filled(&mut self, tree: &Tree) -> Result<(), VesselError> {
+        self.advance(tree)
+    }
+
+    /// See [`crate::resources::io_uring::restore::make_bound`].
+    fn make_rings(
+        &mut self,
+        tree: &Tree,
+        place: usize,
+        is_in_memory: bool,
+    ) -> Result<(), VesselError> {
+        let vessel = self.nodes.get(&place);
+        let vessel = vessel.ok_or(VesselError::Incomplete(Kind::Process))?;
+        let own = (vessel, place);
+        io_uring::restore::make_bound(
+            own,
+            &self.restore_helper,
+            tree,
+            &mut self.store,
+            is_in_memory,
+        )
+    }
+
+    fn node(&self, place: usize) -> Result<&Vessel, VesselError> {
+        let node = self.nodes.get(&place);
+        node.ok_or(VesselError::Incomplete(Kind::Process))
+    }
+
+    fn vessel(&self, who: PlanProcess) -> Result<&Vessel, VesselError> {
+        let found = match who {
+            PlanProcess::RestoreHelper => Some(&self.restore_helper),
+            PlanProcess::Node(place) => self.nodes.get(&place),
+            PlanProcess::Helper(helper) => self.helpers.get(&helper),
+        };
+        found.ok_or(VesselError::Incomplete(Kind::Process))
+    }
+
+    /// Returns the records that make threads share `files_struct` and `fs_struct` with other tasks. The module must get
+    /// them after all processes exist and before [`TreeRestorer::settle`].
+    pub fn shares(&self, tree: &Tree) -> Result<Vec<u8>, VesselError> {
+        let host_tid = |tid| self.nodes.values().find_map(|vessel| vessel.host_tid(tid));
+        let records = tree.shares(host_tid);
+        records.ok_or(VesselError::Incomplete(Kind::Thread))
+    }
+
+    /// Ends the helpers and installs the file descriptors. All processes must exist.
+    pub fn settle(&mut self, tree: &Tree) -> Result<(), VesselError> {
+        let alive = tree.processes.len();
+        self.store.seal()?;
+        mempolicy::restore::of_files(&self.restore_helper, tree, &self.store)?;
+        for vessel in self.nodes.values().chain(self.helpers.values()) {
+            vessel.clear_pdeathsig()?;
+        }
+        for (helper, by) in self.plan.helpers.clone() {
+            let vessel = self.vessel(PlanProcess::Helper(helper))?;
+            vessel.exit()?;
+            self.vessel(by)?.reap(vessel)?;
+        }
+        self.helpers.clear();
+        for (place, image) in tree.processes.iter().enumerate() {
+            tty::restore::settle(self.node(place)?, tree, image, &self.store)?;
+        }
+        for place in 0..alive {
+            self.node(place)?
+                .change_directories(tree, place, &self.store)?;
+        }
+        pidfd::restore::open(&self.restore_helper, tree, &mut self.store)?;
+        kernel_files::restore::open(&self.restore_helper, tree, &mut self.store)?;
+        for place in 0..alive {
+            self.make_rings(tree, place, true)?;
+        }
+        io_uring::restore::register_files(&self.restore_helper, tree, &self.store)?;
+        for place in alive..alive + tree.zombies.len() {
+            self.node(place)?.exit()?;
+        }
+        unix::restore::fill(&self.restore_helper, tree, &self.store)?;
+        sysv::restore::settle(&self.restore_helper, tree, |place| self.node(place))?;
+        let sets = EpollSets::of(tree);
+        for place in 0..alive {
+            let vessel = self.node(place)?;
+            vessel.place_files(&self.restore_helper, tree, place, &sets, &self.store)?;
+        }
+        self.labelled = apparmor::restore::reach(&self.restore_helper, tree, &self.store)?;
+        self.subjects.domains = Domains::prepare(&self.restore_helper, tree, &self.store)?;
+        self.restore_helper.exit()?;
+        if let Some(init) = place_of_init(tree) {
+            self.node(init)?.reap(&self.restore_helper)?;
+        }
+        for (place, image) in tree.processes.iter().enumerate() {
+            if tree.is_init(image.pid()) {
+                namespaces::restore::set_last_pid(
+                    self.node(place)?,
+                    image.namespaces.last_pid.get(),
+                )?;
+            }
+        }
+        self.release_spawner(abi::RELEASE);
+        Ok(())
+    }
+
+    /// Restores the remaining state, after all pages have arrived and [`TreeRestorer::settle`] has run.
+    pub fn finish(&mut self, tree: &Tree) -> Result<(), VesselError> {
+        // These need privileges, so they precede the change of credentials.
+        ptrace::restore::attach(tree, |place| self.node(place))?;
+        fown::restore::set(tree, |place| self.node(place))?;
+        pidns::restore::of_children(tree, |place| self.node(place))?;
+        for (place, image) in tree.processes.iter().enumerate() {
+            self.node(place)?.finish(tree, place, &self.store)?;
+            // The leader must exit before its children, which come later, set `PR_SET_PDEATHSIG`.
+            if let Some(vessel) = self.nodes.get_mut(&place) {
+                vessel.end_leader(image)?;
+            }
+        }
+        if let Some(groups) = &self.groups {
+            self.notes.extend(groups.set(tree));
+        }
+        mounts::restore::mount_nested_procfs(tree, |place| self.pid(place))?;
+        let host_tid = |tid| self.nodes.values().find_map(|vessel| vessel.host_tid(tid));
+        self.notes.extend(self.cgroups_v1.join(tree, host_tid));
+        self.notes
+            .extend(membership::restore::set(tree, |place| self.pid(place)));
+        self.subjects.domains.create(tree)?;
+        self.subjects.logins = Logins::open(tree, &mut self.notes);
+        // Last, so that the restore itself causes no inotify or fanotify events.
+        fsnotify::restore::watch(tree, |place| self.node(place))
+    }
+
+    /// Transfers the cleanup of created objects: from here on they are undone together with the frozen processes.
+    /// `undo_log` moves the files into place.
+    pub fn hand_over(&mut self, tree: &Tree, undo_log: &mut UndoLog) -> Result<(), VesselError> {
+        self.store.names.hand_over(undo_log)?;
+        self.store.socket_paths.hand_over(undo_log)?;
+        self.store.sysv.hand_over();
+        self.store.mqueues.hand_over();
+        undo_log.arriving = inet::restore::arriving(tree)?;
+        undo_log.translations = inet::restore::translations(tree);
+        if tree.container.is_none() {
+            undo_log.plugs = namespaces::prepare::plugs(tree)?;
+        }
+        let is_noted =
+            undo_log.arriving.is_empty() && undo_log.plugs.is_empty() && undo_log.scope.is_none();
+        match is_noted && undo_log.service.is_none() && undo_log.container.is_none() {
+            true => Ok(()),
+            false => undo_log.write(),
+        }
+    }
+
+    /// Kills all vessels and waits until their PIDs are free.
+    pub fn clear(&mut self) {
+        let all = || self.nodes.values().chain(self.helpers.values());
+        all().for_each(Vessel::kill);
+        self.restore_helper.kill();
+        self.store.sysv.remove();
+        self.store.mqueues.remove();
+        let deadline = Instant::now() + EXIT_TIMEOUT;
+        let wait = |vessel: &Vessel| {
+            let left = deadline.saturating_duration_since(Instant::now());
+            process::pidfd_wait(vessel.pidfd(), left);
+        };
+        all().for_each(wait);
+        let pids: Vec<u32> = all().map(Vessel::pid).collect();
+        self.release_spawner(abi::DISCARD);
+        // A retry needs the same PIDs, which are free only once the processes are reaped.
+        for pid in pids {
+            while threads::restore::in_use(pid) && Instant::now() < deadline {
+                std::thread::sleep(Duration::from_millis(1));
+            }
+        }
+        self.nodes.clear();
+        self.helpers.clear();
+    }
+
+    fn release_spawner(&mut self, how: u32) {
+        if let Some(spawner) = self.spawner.take() {
+            self.control.release(how);
+            spawner.finish();
+        }
+    }
+
+    /// Records notes on what will differ from the source.
+    fn note(&mut self, tree: &Tree) {
+        let Some(image) = tree.first() else { return };
+        let process = &image.process;
+        let mut note = |text: &str| self.notes.push(text.to_owned());
+        if process.exit_signal.get() != libc::SIGCHLD as u32
+            && tree.place_of(process.parent_pid.get()).is_none()
+        {
+            note("the exit signal of the process becomes SIGCHLD");
+        }
+        if tree.processes.iter().any(is_older_than_host) {
+            note("other processes see a wrong start time: the process is older than this host's last boot");
+        }
+    }
+
+    /// Returns the records that the module restores for the process at index `place`: threads with their host TIDs,
+    /// registers, restart blocks, seccomp filters, labels, pending signals, timers and resource usage.
+    pub fn restore_records(
+        &self,
+        tree: &Tree,
+        uses: &Uses<'_>,
+        place: usize,
+    ) -> Result<Vec<u8>, VesselError> {
+        // Some records refer to threads of other processes.
+        let elsewhere = |tid| self.nodes.values().find_map(|vessel| vessel.host_tid(tid));
+        let host_tid = |tid| self.host_tid(place, tid).or_else(|| elsewhere(tid));
+        let descriptor = |id: u32| {
+            let file = self.labelled.get(&id)?;
+            u32::try_from(file.as_raw_fd()).ok()
+        };
+        let donors = self.users.as_ref().map(Users::donors).unwrap_or_default();
+        tree.restore_records(place, uses, host_tid, descriptor, &donors)
+            .and_then(|records| {
+                self.subjects
+                    .around(tree, place, |place| self.pid(place), &records)
+            })
+            .ok_or(VesselError::Incomplete(Kind::Thread))
+    }
+
+    /// Gives up ownership of the processes, so that they survive this value.
+    pub fn release(mut self) {
+        self.release_spawner(abi::RELEASE);
+        self.released = true;
+        self.store.sysv.release();
+        self.store.mqueues.release();
+    }
+}
+
+/// Returns whether the process started before this host booted.
+fn is_older_than_host(image: &Image) -> bool {
+    let usage = image.threads.first().and_then(|leader| leader.usage);
+    let Some(usage) = usage else { return false };
+    let age = image
+        .clocks
+        .boottime
+        .get()
+        .saturating_sub(usage.start_boottime.get());
+    HostClocks::now().is_ok_and(|now| age > now.boottime)
+}
+
+impl Drop for TreeRestorer {
+    fn drop(&mut self) {
+        if !self.released {
+            self.clear();
+        }
+    }
+}

@@ -1,0 +1,242 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Executes the steps of the fork plan.
+
+use crate::image::tree::Tree;
+use crate::resources::fdtable;
+use crate::resources::pidns;
+use crate::resources::tty;
+use crate::restorer::clone_flags;
+use crate::restorer::error::VesselError;
+use crate::restorer::plan::PlanProcess;
+use crate::restorer::plan::Step;
+use crate::restorer::syscall_list::args;
+use crate::restorer::syscall_list::List;
+use crate::restorer::tree_restorer::TreeRestorer;
+use crate::restorer::tree_restorer::Unregistered;
+use crate::restorer::vessel::share;
+use crate::restorer::vessel::CloneParams;
+use crate::restorer::vessel::Vessel;
+use pmig_wire::process::Zombie;
+use pmig_wire::record::Kind;
+
+impl TreeRestorer {
+    pub(crate) fn do_step(&mut self, tree: &Tree, step: Step) -> Result<(), VesselError> {
+        match step {
+            Step::Make { who, by, pid } => self.make(tree, who, by, pid),
+            Step::Lead(who) => {
+                let vessel = self.vessel(who)?;
+                vessel.call("create a session", libc::SYS_setsid, args![])?;
+                match who {
+                    PlanProcess::Node(place) => match tree.processes.get(place) {
+                        Some(image) => tty::restore::control(vessel, tree, image, &self.store),
+                        None => Ok(()),
+                    },
+                    _ => Ok(()),
+                }
+            }
+            Step::Adopt {
+                helper,
+                child,
+                adopter,
+            } => self.adopt(helper, child, adopter),
+            Step::Group { who, number } => {
+                let vessel = self.vessel(who)?;
+                let what = "join a process group";
+                let number = vessel.name_of(tree, number)?;
+                vessel.call(what, libc::SYS_setpgid, args![0, number])?;
+                Ok(())
+            }
+            Step::Fill(_) => Ok(()),
+        }
+    }
+
+    /// Returns whether the process at index `place` has yet to fork others, which inherit its pages.
+    pub fn is_maker(&self, place: usize) -> bool {
+        let mut steps = self.steps.iter();
+        steps.any(|step| matches!(step, Step::Make { by, .. } if *by == PlanProcess::Node(place)))
+    }
+
+    fn make(
+        &mut self,
+        tree: &Tree,
+        who: PlanProcess,
+        by: PlanProcess,
+        pid: u32,
+    ) -> Result<(), VesselError> {
+        let mut birth = CloneParams {
+            pid,
+            inner: tree.inner_numbers(pid),
+            exit_signal: libc::SIGCHLD as u32,
+            ..CloneParams::default()
+        };
+        let image = match who {
+            PlanProcess::Node(place) => {
+                match (tree.processes.get(place), zombie(tree, place)) {
+                    (Some(image), _) => {
+                        birth.exit_signal = image.process.exit_signal.get();
+                        birth.tid = image.process.parent_tid.get();
+                    }
+                    (None, Some(zombie)) => {
+                        birth.exit_signal = zombie.exit_signal.get();
+                        birth.tid = zombie.parent_tid.get();
+                    }
+                    (None, None) => return Err(VesselError::Incomplete(Kind::Process)),
+                }
+                tree.processes.get(place)
+            }
+            _ => None,
+        };
+        birth.shares = match (who, image) {
+            (PlanProcess::Node(place), Some(image)) => {
+                clone_flags::shares(image, self.apart.contains(&place))
+            }
+            _ => clone_flags::HELPER_CLONE_FLAGS,
+        };
+        if !matches!(by, PlanProcess::Node(_)) {
+            birth.tid = 0;
+        }
+        let mut vessel = match self.init.take_if(|init| pid == init.own_pid()) {
+            Some(init) => {
+                // It forked the restore helper with `CLONE_FILES | CLONE_FS`, so it already has what the others
+                // inherit.
+                let what = "unshare from the restore helper";
+                init.call(
+                    what,
+                    libc::SYS_unshare,
+                    args![clone_flags::HELPER_CLONE_FLAGS],
+                )?;
+                init
+            }
+            None => pidns::restore::spawn(self.vessel(by)?, tree, birth)?,
+        };
+        if tree.is_init(pid) && !vessel.inner().is_empty() {
+            pidns::restore::begin(&vessel, tree)?;
+        }
+        self.unlisted.extend(image.map(|_| Unregistered {
+            pid: vessel.pid(),
+            depth: vessel.inner().len(),
+        }));
+        if let Some((groups, image)) = self.groups.as_ref().zip(image) {
+            groups.admit(image.pid(), vessel.pid())?;
+        }
+        if let Some(image) = image {
+            // Before it has threads, so that they share its namespaces.
+            let restorer = match by {
+                PlanProcess::Node(restorer) => tree.processes.get(restorer),
+                PlanProcess::Helper(_) => {
+                    // A helper has the namespaces of whichever process forked it.
+                    let from = (&self.restore_helper, &self.store);
+                    self.spaces.leave(&vessel, from)?;
+                    None
+                }
+                PlanProcess::RestoreHelper => None,
+            };
+            let own = (&vessel, image);
+            let from = (&self.restore_helper, &self.store);
+            self.spaces.enter(tree, own, restorer, from)?;
+        }
+        match image {
+            Some(image) => vessel.make_threads(tree, image)?,
+            None => {
+                if let PlanProcess::Node(place) = who {
+                    set_zombie_name(&vessel, zombie(tree, place))?;
+                }
+            }
+        }
+        match who {
+            PlanProcess::Node(place) => drop(self.nodes.insert(place, vessel)),
+            PlanProcess::Helper(helper) => drop(self.helpers.insert(helper, vessel)),
+            PlanProcess::RestoreHelper => {}
+        }
+        Ok(())
+    }
+
+    /// Prepares the next process that shares its address space with a process other than its creator. All processes
+    /// must exist. For each of its threads, the owner of the address space (and of the signal handlers, if shared)
+    /// clones a helper that shares them. Returns the records that the module must get before the next call, or `None`
+    /// when no such process is left.
+    pub fn share_memory(&mut self, tree: &Tree) -> Result<Option<Vec<u8>>, VesselError> {
+        let Some(place) = self.apart.pop_first() else {
+            return Ok(None);
+        };
+        let missing = || VesselError::Incomplete(Kind::Process);
+        let image = tree.processes.get(place).ok_or_else(missing)?;
+        let mut birth = CloneParams {
+            shares: clone_flags::HELPER_CLONE_FLAGS | share::MEMORY,
+            ..CloneParams::default()
+        };
+        let owner = match image.sharing.actions.get() {
+            0 => image.sharing.memory.get(),
+            owner => {
+                birth.shares |= share::ACTIONS;
+                owner
+            }
+        };
+        let owner = tree.place_of(owner).ok_or_else(missing)?;
+        let mut helpers = Vec::new();
+        for one in &image.threads {
+            let vessel = self.node(owner)?.spawn(birth)?;
+            let tid = self.host_tid(place, one.tid()).ok_or_else(missing)?;
+            helpers.push((tid, vessel.pid()));
+            let number = self.plan.helpers.last_key_value();
+            let number = number.map_or(0, |(last, _)| last + 1);
+            self.plan.helpers.insert(number, PlanProcess::Node(owner));
+            self.helpers.insert(number, vessel);
+        }
+        Ok(Some(fdtable::image::mm_swap_records(&helpers)))
+    }
+
+    /// Makes a helper exit so that its child is reparented to `adopter`.
+    fn adopt(
+        &mut self,
+        helper: usize,
+        child: usize,
+        adopter: Option<usize>,
+    ) -> Result<(), VesselError> {
+        const PR_SET_CHILD_SUBREAPER: u64 = 36;
+        let set = |vessel: &Vessel, on: u32| {
+            let arguments = args![PR_SET_CHILD_SUBREAPER, on];
+            vessel.call("set PR_SET_CHILD_SUBREAPER", libc::SYS_prctl, arguments)
+        };
+        self.node(child)?.clear_pdeathsig()?;
+        let adopter = adopter.map(|place| self.node(place)).transpose()?;
+        if let Some(adopter) = adopter {
+            set(adopter, 1)?;
+        }
+        let who = PlanProcess::Helper(helper);
+        let vessel = self.vessel(who)?;
+        vessel.exit()?;
+        let mut steps = self.plan.steps.iter();
+        let restorer = steps.find_map(|step| match *step {
+            Step::Make { who: made, by, .. } if made == who => Some(by),
+            _ => None,
+        });
+        if let Some(restorer) = restorer {
+            self.vessel(restorer)?.reap(vessel)?;
+        }
+        if let Some(adopter) = adopter {
+            set(adopter, 0)?;
+        }
+        self.helpers.remove(&helper);
+        Ok(())
+    }
+}
+
+/// Returns the zombie at index `place`. Zombies are indexed after the processes.
+fn zombie(tree: &Tree, place: usize) -> Option<&Zombie> {
+    let index = place.checked_sub(tree.processes.len())?;
+    tree.zombies.get(index)
+}
+
+/// Sets the `comm` of a future zombie.
+fn set_zombie_name(vessel: &Vessel, zombie: Option<&Zombie>) -> Result<(), VesselError> {
+    const PR_SET_NAME: u64 = 15;
+    let Some(zombie) = zombie else { return Ok(()) };
+    let mut list = List::new();
+    let mut comm = zombie.comm.to_vec();
+    comm.push(0);
+    let comm = list.data(&comm);
+    list.call("set the name", libc::SYS_prctl, args![PR_SET_NAME, comm]);
+    vessel.run(&list)?;
+    Ok(())
+}

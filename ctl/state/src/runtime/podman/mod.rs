@@ -1,0 +1,7 @@
+// SPDX-License-Identifier: GPL-2.0
+//! podman containers.
+
+pub mod container;
+pub mod created_container;
+pub mod image;
+pub mod runtime_override;

@@ -1,0 +1,77 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Hooks: what systemd does when a service ends. They must run when its job ends, and not when a copy of it is killed.
+
+use crate::runtime::systemd::service;
+use crate::runtime::systemd::service::properties;
+use crate::runtime::systemd::service::word;
+use crate::runtime::systemd::service::DropIn;
+use crate::runtime::systemd::service::Properties;
+use std::io;
+
+/// The properties that hold hooks. `ExecStop=` is not among them: it is there to end a job that still runs.
+pub(crate) const HOOKS: &str = "OnSuccess,OnFailure,SuccessAction,FailureAction,ExecStopPost";
+
+/// A drop-in that turns them off. Dependencies such as `OnSuccess=` cannot be reset by a drop-in, but systemd refuses to queue a start job
+/// in the mode `triggering` (`manager_add_job()`, src/core/manager.c), and only logs that.
+pub(crate) const NO_HOOKS: &str = "[Unit]
+OnSuccessJobMode=triggering
+OnFailureJobMode=triggering
+SuccessAction=none
+FailureAction=none
+StartLimitAction=none
+[Service]
+ExecStopPost=
+";
+
+/// Returns the hooks that a unit has.
+pub(crate) fn among(unit: &Properties) -> Vec<&'static str> {
+    let is_set = |name: &&str| !["", "none"].contains(&word(unit, name));
+    HOOKS.split(',').filter(is_set).collect()
+}
+
+/// Returns whether the service `name` has hooks.
+pub(crate) fn has_hooks(name: &str) -> io::Result<bool> {
+    Ok(!among(&properties(Some(name), HOOKS)?).is_empty())
+}
+
+/// Returns whether our drop-in turns off the hooks of the service. Does not query systemd.
+pub fn hides_hooks(name: &str) -> bool {
+    let text = DropIn::of(name).text();
+    text.is_some_and(|text| text.contains(NO_HOOKS))
+}
+
+/// Fails if a hook is still in force, because a later drop-in sets it again.
+pub(crate) fn ensure_hidden(name: &str) -> io::Result<()> {
+    let wanted = format!("{HOOKS},OnSuccessJobMode,OnFailureJobMode");
+    match in_force(&properties(Some(name), &wanted)?) {
+        None => Ok(()),
+        Some(hook) => Err(io::Error::other(format!(
+            "{hook}= of {name} cannot be turned off: see `systemctl cat {name}` for a drop-in that sorts after {}",
+            service::DROP_IN
+        ))),
+    }
+}
+
+fn in_force(unit: &Properties) -> Option<&'static str> {
+    let is_queued = |hook: &&str| word(unit, &format!("{hook}JobMode")) != "triggering";
+    among(unit).into_iter().find(is_queued)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::runtime::systemd::manager::parse;
+
+    #[test]
+    fn hooks_are_found_until_they_are_turned_off() {
+        let plain = parse("OnSuccess=\nOnFailure=\nSuccessAction=none\nFailureAction=none");
+        assert!(among(&plain).is_empty());
+        let hooked = parse("OnSuccess=a.service\nOnSuccessJobMode=fail\nFailureAction=reboot");
+        assert_eq!(among(&hooked), ["OnSuccess", "FailureAction"]);
+        assert_eq!(in_force(&hooked), Some("OnSuccess"));
+        let hidden = format!("OnSuccess=a.service\nOnFailure=b.service\n{NO_HOOKS}");
+        assert_eq!(in_force(&parse(&hidden)), None);
+        let overridden = parse(&format!("{hidden}SuccessAction=poweroff"));
+        assert_eq!(in_force(&overridden), Some("SuccessAction"));
+    }
+}

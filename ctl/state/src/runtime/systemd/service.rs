@@ -1,0 +1,340 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Queries and controls systemd services through systemd's command line tools. A host without systemd has no services.
+
+use crate::host::process;
+use crate::host::process_tree;
+use crate::host::view;
+use crate::runtime::systemd::hooks;
+use pmig_proto::Target;
+use pmig_sys::command::run as tool;
+use pmig_sys::procfs;
+use std::collections::BTreeMap;
+use std::collections::HashMap;
+use std::fs;
+use std::io;
+use std::path::Path;
+use std::path::PathBuf;
+use std::thread;
+use std::time::Duration;
+use std::time::Instant;
+
+use crate::runtime::systemd::hooks::has_hooks;
+use crate::runtime::systemd::hooks::NO_HOOKS;
+use crate::runtime::systemd::manager::Manager;
+
+/// Exists if systemd manages the host (`sd_booted(3)`). Its contents last until the next boot.
+const MANAGED: &str = "/run/systemd/system";
+/// Name of our drop-in. Drop-ins apply in lexical order, and the last one wins.
+pub(crate) const DROP_IN: &str = "zz-pmig.conf";
+/// How long to wait for a service to become inactive after its processes have died.
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+/// Drop-in for a service whose processes continue elsewhere: their death here is not a failure and triggers nothing.
+const LEAVING: &str = "[Service]
+Restart=no
+RestartForceExitStatus=
+RemainAfterExit=no
+SuccessExitStatus=SIGKILL
+ExecStop=
+ExecStopPost=
+";
+
+/// A service whose main process is among the processes to migrate.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Service {
+    /// Unit name.
+    pub name: String,
+    /// Host PID of its main process.
+    pub main: u32,
+    /// Whether its processes are not exactly those to migrate, or it is starting or stopping.
+    pub is_parted: bool,
+}
+
+/// Properties of a unit or of the manager, as `systemctl show` prints them.
+pub type Properties = HashMap<String, String>;
+
+/// Returns whether systemd manages this host.
+pub fn is_managed() -> bool {
+    view::on_host(Path::new(MANAGED)).exists()
+}
+
+/// Queries properties of a service, or of the manager if `name` is `None`.
+pub fn properties(name: Option<&str>, wanted: &str) -> io::Result<Properties> {
+    Manager::System.properties(name, wanted)
+}
+
+/// Queries properties of several units at once. The results are in the order of `names`.
+pub fn properties_of_each(names: &[&str], wanted: &str) -> io::Result<Vec<Properties>> {
+    Manager::System.properties_of_each(names, wanted)
+}
+
+/// Returns the value of a property; empty if it is missing.
+pub fn word<'a>(found: &'a Properties, name: &str) -> &'a str {
+    found.get(name).map_or("", String::as_str)
+}
+
+/// Returns the PID of the main process of a service, or 0 if it has none.
+pub fn main_process(name: &str) -> io::Result<u32> {
+    let found = properties(Some(name), "MainPID")?;
+    Ok(word(&found, "MainPID").parse().unwrap_or(0))
+}
+
+/// Returns the system service that a cgroup belongs to. For a user service that is `user@UID.service`, which comes
+/// first in the path.
+pub fn name_of(cgroup: &str) -> Option<&str> {
+    cgroup.split('/').find(|part| part.ends_with(".service"))
+}
+
+/// Returns the services whose main processes are among `pids`.
+pub fn among(pids: &[u32]) -> io::Result<Vec<Service>> {
+    if !is_managed() {
+        return Ok(Vec::new());
+    }
+    let mut names: BTreeMap<String, u32> = BTreeMap::new();
+    for pid in pids {
+        if let Some(name) = name_of(&process::cgroup_of(*pid)) {
+            names.entry(name.to_owned()).or_insert(*pid);
+        }
+    }
+    let mut found = Vec::new();
+    for (name, first) in names {
+        let state = properties(Some(&name), "MainPID,ActiveState,SubState")?;
+        let (active, sub) = (word(&state, "ActiveState"), word(&state, "SubState"));
+        let main = match word(&state, "MainPID").parse().unwrap_or(0) {
+            // Some services have no `MainPID`, and stop when their last process exits.
+            0 if sub == "running" => first,
+            main => main,
+        };
+        if !pids.contains(&main) {
+            continue;
+        }
+        let members = process_tree::below(&process_tree::roots(&Target::Unit(name.clone()))?);
+        let is_settled = main != 0 && matches!(active, "active" | "reloading");
+        // Processes may have exited or forked since `pids` was collected.
+        let now = process_tree::below(pids);
+        let is_of =
+            |pid: &u32| members.contains(pid) || name_of(&process::cgroup_of(*pid)) == Some(&name);
+        let is_whole = members
+            .iter()
+            .all(|pid| now.contains(pid) || process_tree::is_ending(*pid))
+            && now
+                .iter()
+                .all(|pid| is_of(pid) || process_tree::is_ending(*pid));
+        found.push(Service {
+            name,
+            main,
+            is_parted: !is_settled || !is_whole,
+        });
+    }
+    if found.len() > 1 {
+        found.iter_mut().for_each(|one| one.is_parted = true);
+    }
+    Ok(found)
+}
+
+/// Sends a notification to systemd on behalf of a process (`sd_notify(3)`).
+pub fn notify(pid: u32, words: &[&str]) -> io::Result<()> {
+    let who = format!("--pid={pid}");
+    tool(&[&["systemd-notify", "--no-block", &who], words].concat()).map(drop)
+}
+
+/// Returns `WATCHDOG_USEC` from the environment of a process, or `None` if the watchdog does not apply to it.
+fn watchdog(pid: u32) -> Option<String> {
+    let all = procfs::read(format!("/proc/{pid}/environ")).ok()?;
+    let value = |name: &str| {
+        let mut all = all.split(|byte| *byte == 0);
+        let found = all.find_map(|one| one.strip_prefix(name.as_bytes()))?;
+        String::from_utf8(found.to_vec()).ok()
+    };
+    let watched_pid = value("WATCHDOG_PID=")?;
+    value("WATCHDOG_USEC=").filter(|_| watched_pid == process::own_pid_of(pid).to_string())
+}
+
+/// Enables or disables the watchdog of a service's main process, which sends no keep-alives while it is frozen.
+pub fn watch(main: u32, is_watched: bool) {
+    let Some(time) = watchdog(main).filter(|_| is_managed()) else {
+        return;
+    };
+    let time = if is_watched { time.as_str() } else { "0" };
+    if let Err(error) = notify(main, &[&format!("WATCHDOG_USEC={time}")]) {
+        tracing::warn!(%error, main, "cannot update the systemd watchdog; it may kill the process");
+    }
+}
+
+/// A temporary drop-in that overrides the settings of a service.
+#[derive(Debug)]
+#[must_use]
+pub struct DropIn {
+    name: String,
+    file: PathBuf,
+}
+
+impl DropIn {
+    /// Refers to the drop-in of the service `name`, whether or not it exists.
+    pub fn of(name: &str) -> Self {
+        let directory = Path::new(MANAGED).join(format!("{name}.d"));
+        Self {
+            name: name.to_owned(),
+            file: view::on_host(&directory.join(DROP_IN)),
+        }
+    }
+
+    /// Returns the content of the drop-in, or `None` if it does not exist.
+    pub(crate) fn text(&self) -> Option<String> {
+        fs::read_to_string(&self.file).ok()
+    }
+
+    /// Returns the services that have such a drop-in.
+    pub fn all() -> Vec<String> {
+        let entries = fs::read_dir(view::on_host(Path::new(MANAGED)));
+        let entries = entries.into_iter().flatten().flatten();
+        let settled = entries.filter(|entry| entry.path().join(DROP_IN).exists());
+        let name = |entry: fs::DirEntry| {
+            let name = entry.file_name().into_string().ok()?;
+            name.strip_suffix(".d").map(str::to_owned)
+        };
+        settled.filter_map(name).collect()
+    }
+
+    /// Writes the drop-in and reloads systemd.
+    pub fn set(self, text: &str) -> io::Result<Self> {
+        if let Some(directory) = self.file.parent() {
+            fs::create_dir_all(directory)?;
+        }
+        fs::write(&self.file, text)?;
+        match tool(&["systemctl", "daemon-reload"]) {
+            Ok(_) => Ok(self),
+            Err(error) => {
+                self.forget();
+                Err(error)
+            }
+        }
+    }
+
+    /// Removes the drop-in and reloads systemd.
+    pub fn forget(self) {
+        let removed = match fs::remove_file(&self.file) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+            _ => Ok(()),
+        };
+        if let Some(directory) = self.file.parent() {
+            // The directory may hold other drop-ins.
+            let _ = fs::remove_dir(directory);
+        }
+        let reloaded = removed.and_then(|()| tool(&["systemctl", "daemon-reload"]));
+        if let Err(error) = reloaded {
+            tracing::warn!(%error, service = self.name, "cannot remove the drop-in of a service");
+        }
+    }
+}
+
+/// Guard for a service that is being migrated away. Dropping it restores the service's settings and watchdog.
+#[derive(Debug)]
+#[must_use]
+pub struct ServiceDeparture {
+    name: String,
+    main: u32,
+    /// The service keeps its own settings until [`Self::commit`], because its job may end before that.
+    has_hooks: bool,
+}
+
+impl ServiceDeparture {
+    /// Tells systemd that the exit of the service `name` is not a failure and triggers nothing, and disables its
+    /// watchdog.
+    pub fn begin(name: &str, main: u32) -> io::Result<Option<Self>> {
+        let has_hooks = has_hooks(name)?;
+        // A host that is shutting down restarts nothing, but still runs hooks.
+        if !has_hooks && Manager::System.is_stopping()? {
+            return Ok(None);
+        }
+        let departure = Self {
+            name: name.to_owned(),
+            main,
+            has_hooks,
+        };
+        if !has_hooks {
+            let _settings = DropIn::of(name).set(LEAVING)?;
+        }
+        watch(main, false);
+        Ok(Some(departure))
+    }
+
+    /// Turns the hooks of the service off. Its processes must be frozen, so that its job cannot end meanwhile.
+    pub fn commit(&self) -> io::Result<()> {
+        match self.has_hooks {
+            true => hide_hooks(&self.name),
+            false => Ok(()),
+        }
+    }
+
+    /// Disarms the guard and returns the unit name and main PID. The caller must finish or cancel the departure.
+    pub fn release(mut self) -> (String, u32) {
+        (std::mem::take(&mut self.name), self.main)
+    }
+}
+
+impl Drop for ServiceDeparture {
+    fn drop(&mut self) {
+        if !self.name.is_empty() {
+            stay(&self.name, self.main);
+        }
+    }
+}
+
+/// Tells systemd that the exit of a service with hooks triggers nothing.
+pub fn hide_hooks(name: &str) -> io::Result<()> {
+    let _settings = DropIn::of(name).set(&[LEAVING, NO_HOOKS].concat())?;
+    hooks::ensure_hidden(name)
+}
+
+/// Cancels the departure of a service: restores its settings and watchdog.
+pub fn stay(name: &str, main: u32) {
+    DropIn::of(name).forget();
+    watch(main, true);
+}
+
+/// Finishes the departure of a service whose processes have been killed here. Waits until systemd has noticed; then the
+/// service can be started again.
+pub fn left(name: &str) {
+    let end = Instant::now() + STOP_TIMEOUT;
+    while Instant::now() < end && !is_inactive(name) {
+        thread::sleep(Duration::from_millis(20));
+    }
+    if !is_inactive(name) {
+        // Freeing a lot of memory takes long. A unit with a stop job is not restarted.
+        let words = ["systemctl", "stop", "--no-block", "--", name];
+        if let Err(error) = tool(&words) {
+            tracing::warn!(%error, service = name, "cannot stop a migrated service; systemd may restart it here");
+        }
+    }
+    DropIn::of(name).forget();
+}
+
+fn is_inactive(name: &str) -> bool {
+    let found = properties(Some(name), "ActiveState").unwrap_or_default();
+    matches!(word(&found, "ActiveState"), "inactive" | "failed")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn services_are_known_by_their_cgroups() {
+        for (cgroup, name) in [
+            ("/system.slice/a.service", Some("a.service")),
+            (
+                "/system.slice/system-b.slice/b@1.service/worker",
+                Some("b@1.service"),
+            ),
+            (
+                "/user.slice/user-1.slice/user@1.service/app.slice/c.service",
+                Some("user@1.service"),
+            ),
+            ("/user.slice/user-1.slice/session-2.scope", None),
+            ("/", None),
+            ("", None),
+        ] {
+            assert_eq!(name_of(cgroup), name, "{cgroup}");
+        }
+    }
+}

@@ -1,0 +1,468 @@
+// SPDX-License-Identifier: GPL-2.0
+//! System calls on files and pipes.
+
+use crate::check_errno;
+use nix::sys::statfs::fstatfs;
+use nix::sys::statfs::FsType;
+use nix::sys::statfs::BTRFS_SUPER_MAGIC;
+use nix::sys::statfs::EXT4_SUPER_MAGIC;
+use nix::sys::statfs::OVERLAYFS_SUPER_MAGIC;
+use nix::sys::statfs::TMPFS_MAGIC;
+use nix::sys::statfs::XFS_SUPER_MAGIC;
+use std::ffi::CStr;
+use std::io;
+use std::os::fd::AsRawFd;
+use std::os::fd::BorrowedFd;
+use std::os::fd::FromRawFd;
+use std::os::fd::OwnedFd;
+use std::ptr;
+
+/// The result of `statx(2)`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Status {
+    /// Type and permissions.
+    pub mode: u32,
+    /// Device of the inode, in the encoding of `makedev(3)`.
+    pub device: u64,
+    /// Inode number.
+    pub inode: u64,
+    /// Size in bytes.
+    pub size: u64,
+    /// Device number of a device file.
+    pub special: u64,
+    /// Modification time, seconds.
+    pub mtime_seconds: i64,
+    /// Modification time, nanoseconds.
+    pub mtime_nanoseconds: u32,
+    /// Link count.
+    pub links: u32,
+    /// Owner.
+    pub uid: u32,
+    /// Group.
+    pub gid: u32,
+    /// Access time, seconds.
+    pub atime_seconds: i64,
+    /// Access time, nanoseconds.
+    pub atime_nanoseconds: u32,
+    /// Status change time, seconds.
+    pub ctime_seconds: i64,
+    /// Status change time, nanoseconds.
+    pub ctime_nanoseconds: u32,
+    /// Bytes allocated on the file system.
+    pub allocated: u64,
+    /// `STATX_ATTR_*`, such as immutable, append-only and verity.
+    pub attributes: u64,
+}
+
+/// Size of the kernel's `struct statx`.
+pub const STATX_SIZE: usize = size_of::<libc::statx>();
+/// The fields requested from `statx`.
+pub const STATX_MASK: u32 = libc::STATX_BASIC_STATS;
+/// `statx` flags for a file descriptor, bypassing the attribute cache of a network file system.
+pub const STATX_FLAGS: i32 = libc::AT_EMPTY_PATH | libc::AT_STATX_FORCE_SYNC;
+
+impl From<&libc::statx> for Status {
+    fn from(status: &libc::statx) -> Self {
+        Self {
+            mode: status.stx_mode.into(),
+            device: libc::makedev(status.stx_dev_major, status.stx_dev_minor),
+            inode: status.stx_ino,
+            size: status.stx_size,
+            special: libc::makedev(status.stx_rdev_major, status.stx_rdev_minor),
+            mtime_seconds: status.stx_mtime.tv_sec,
+            mtime_nanoseconds: status.stx_mtime.tv_nsec,
+            links: status.stx_nlink,
+            uid: status.stx_uid,
+            gid: status.stx_gid,
+            atime_seconds: status.stx_atime.tv_sec,
+            atime_nanoseconds: status.stx_atime.tv_nsec,
+            ctime_seconds: status.stx_ctime.tv_sec,
+            ctime_nanoseconds: status.stx_ctime.tv_nsec,
+            allocated: status.stx_blocks.saturating_mul(512),
+            attributes: status.stx_attributes & status.stx_attributes_mask,
+        }
+    }
+}
+
+impl Status {
+    /// Decodes a `struct statx`.
+    pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
+        if bytes.len() < STATX_SIZE {
+            return None;
+        }
+        // SAFETY: the length was checked above, and every bit pattern is a valid `statx`.
+        let status = unsafe { ptr::read_unaligned(bytes.as_ptr().cast::<libc::statx>()) };
+        Some(Self::from(&status))
+    }
+
+    /// Returns the file type bits of the mode.
+    pub fn kind(&self) -> u32 {
+        self.mode & libc::S_IFMT
+    }
+}
+
+fn statx(directory: i32, path: &CStr, flags: i32) -> io::Result<Status> {
+    // SAFETY: the structure has only integer fields, so all zeros is valid.
+    let mut status: libc::statx = unsafe { std::mem::zeroed() };
+    // SAFETY: the path is NUL-terminated, the structure outlives the call.
+    let result = unsafe { libc::statx(directory, path.as_ptr(), flags, STATX_MASK, &mut status) };
+    check_errno(result.into())?;
+    Ok(Status::from(&status))
+}
+
+/// Returns the status of `path`, or of the symlink itself unless `follow`.
+pub fn status_of_path(path: &CStr, follow: bool) -> io::Result<Status> {
+    let link = if follow { 0 } else { libc::AT_SYMLINK_NOFOLLOW };
+    statx(libc::AT_FDCWD, path, libc::AT_STATX_FORCE_SYNC | link)
+}
+
+/// Returns the status of an open file.
+pub fn status_of(file: BorrowedFd<'_>) -> io::Result<Status> {
+    statx(file.as_raw_fd(), c"", STATX_FLAGS)
+}
+
+/// Returns the status of the entry `name` of an open directory, without following symlinks.
+pub fn status_at(directory: BorrowedFd<'_>, name: &CStr) -> io::Result<Status> {
+    statx(directory.as_raw_fd(), name, libc::AT_SYMLINK_NOFOLLOW)
+}
+
+/// Unlinks the non-directory entry `name` of an open directory.
+pub fn unlink_at(directory: BorrowedFd<'_>, name: &CStr) -> io::Result<()> {
+    // SAFETY: the name is NUL-terminated.
+    check_errno(unsafe { libc::unlinkat(directory.as_raw_fd(), name.as_ptr(), 0) }.into())?;
+    Ok(())
+}
+
+/// Returns the seals of a memfd.
+pub fn seals(file: BorrowedFd<'_>) -> io::Result<u32> {
+    // SAFETY: no pointer is passed.
+    let seals = check_errno(unsafe { libc::fcntl(file.as_raw_fd(), libc::F_GET_SEALS) }.into())?;
+    Ok(seals as u32)
+}
+
+/// Adds seals to a memfd.
+pub fn add_seals(file: BorrowedFd<'_>, seals: u32) -> io::Result<()> {
+    // SAFETY: no pointer is passed.
+    check_errno(unsafe { libc::fcntl(file.as_raw_fd(), libc::F_ADD_SEALS, seals) }.into())?;
+    Ok(())
+}
+
+/// Creates a non-blocking pipe. Returns the read end and the write end.
+pub fn pipe() -> io::Result<(OwnedFd, OwnedFd)> {
+    let mut ends = [-1; 2];
+    // SAFETY: `ends` has room for two descriptors.
+    let result = unsafe { libc::pipe2(ends.as_mut_ptr(), libc::O_CLOEXEC | libc::O_NONBLOCK) };
+    check_errno(result.into())?;
+    // SAFETY: the kernel has just returned these descriptors, so nothing else owns them.
+    Ok(unsafe { (OwnedFd::from_raw_fd(ends[0]), OwnedFd::from_raw_fd(ends[1])) })
+}
+
+/// Returns the capacity of a pipe in bytes.
+pub fn pipe_size(pipe: BorrowedFd<'_>) -> io::Result<u64> {
+    // SAFETY: no pointer is passed.
+    let size = check_errno(unsafe { libc::fcntl(pipe.as_raw_fd(), libc::F_GETPIPE_SZ) }.into())?;
+    Ok(size as u64)
+}
+
+/// Sets the capacity of a pipe in bytes.
+pub fn set_pipe_size(pipe: BorrowedFd<'_>, size: u64) -> io::Result<()> {
+    let size = libc::c_int::try_from(size).map_err(io::Error::other)?;
+    // SAFETY: no pointer is passed.
+    check_errno(unsafe { libc::fcntl(pipe.as_raw_fd(), libc::F_SETPIPE_SZ, size) }.into())?;
+    Ok(())
+}
+
+/// Returns the number of bytes queued in a pipe.
+pub fn pipe_queued_bytes(pipe: BorrowedFd<'_>) -> io::Result<u64> {
+    let mut count: libc::c_int = 0;
+    // SAFETY: FIONREAD stores one int.
+    check_errno(unsafe { libc::ioctl(pipe.as_raw_fd(), libc::FIONREAD, &mut count) }.into())?;
+    Ok(count as u64)
+}
+
+/// Returns whether this end of a pipe reports `POLLHUP`.
+pub fn has_hung_up(pipe: BorrowedFd<'_>) -> io::Result<bool> {
+    let mut entry = libc::pollfd {
+        fd: pipe.as_raw_fd(),
+        events: 0,
+        revents: 0,
+    };
+    // SAFETY: one entry, which outlives the call.
+    check_errno(unsafe { libc::poll(&mut entry, 1, 0) }.into())?;
+    Ok(entry.revents & libc::POLLHUP != 0)
+}
+
+/// Copies the queued data of the pipe `from` to the pipe `to` without consuming it. Returns the number of bytes.
+pub fn tee(from: BorrowedFd<'_>, to: BorrowedFd<'_>, most: usize) -> io::Result<usize> {
+    // SAFETY: no pointer is passed.
+    let count = check_errno(unsafe {
+        libc::tee(
+            from.as_raw_fd(),
+            to.as_raw_fd(),
+            most,
+            libc::SPLICE_F_NONBLOCK,
+        )
+    } as libc::c_long)?;
+    Ok(count as usize)
+}
+
+/// Reads into `buffer`.
+pub fn read(from: BorrowedFd<'_>, buffer: &mut [u8]) -> io::Result<usize> {
+    // SAFETY: the length is that of the buffer.
+    let count = check_errno(unsafe {
+        libc::read(from.as_raw_fd(), buffer.as_mut_ptr().cast(), buffer.len())
+    } as libc::c_long)?;
+    Ok(count as usize)
+}
+
+/// Opens a file handle with `O_PATH` on the file system of `mount`.
+pub fn open_by_handle(mount: BorrowedFd<'_>, kind: i32, bytes: &[u8]) -> io::Result<OwnedFd> {
+    let mut handle = (bytes.len() as u32).to_ne_bytes().to_vec();
+    handle.extend(kind.to_ne_bytes());
+    handle.extend(bytes);
+    let how = libc::O_PATH | libc::O_CLOEXEC;
+    // SAFETY: `handle` is a `struct file_handle` with a matching `handle_bytes`, and outlives the call.
+    let fd = check_errno(unsafe {
+        libc::syscall(
+            libc::SYS_open_by_handle_at,
+            mount.as_raw_fd(),
+            handle.as_mut_ptr(),
+            how,
+        )
+    })?;
+    // SAFETY: the kernel has just returned this descriptor, so nothing else owns it.
+    Ok(unsafe { OwnedFd::from_raw_fd(fd as i32) })
+}
+
+/// Returns the type and bytes of the file handle of `path`, following symlinks.
+pub fn handle_of(path: &CStr) -> io::Result<(i32, Vec<u8>)> {
+    const MOST: usize = libc::MAX_HANDLE_SZ as usize;
+    /// `struct file_handle`
+    #[repr(C)]
+    struct Handle {
+        length: u32,
+        kind: i32,
+        bytes: [u8; MOST],
+    }
+    let mut handle = Handle {
+        length: MOST as u32,
+        kind: 0,
+        bytes: [0; MOST],
+    };
+    let mut mount = 0i32;
+    // SAFETY: the path is NUL-terminated; `handle` has room for `length` bytes, and it and `mount` outlive the call.
+    check_errno(unsafe {
+        libc::syscall(
+            libc::SYS_name_to_handle_at,
+            libc::AT_FDCWD,
+            path.as_ptr(),
+            &raw mut handle,
+            &raw mut mount,
+            libc::AT_SYMLINK_FOLLOW,
+        )
+    })?;
+    let bytes = handle.bytes.get(..handle.length as usize);
+    Ok((handle.kind, bytes.unwrap_or_default().to_vec()))
+}
+
+/// Adds or changes an inotify watch. Returns its watch descriptor.
+pub fn inotify_watch(instance: BorrowedFd<'_>, path: &CStr, mask: u32) -> io::Result<u32> {
+    // SAFETY: the path is NUL-terminated.
+    let number = check_errno(
+        unsafe { libc::inotify_add_watch(instance.as_raw_fd(), path.as_ptr(), mask) }.into(),
+    )?;
+    Ok(number as u32)
+}
+
+/// Calls `fanotify_mark(2)` on `path`. `how` holds `FAN_MARK_*` flags.
+pub fn fanotify_mark(group: BorrowedFd<'_>, path: &CStr, how: u32, mask: u32) -> io::Result<()> {
+    // SAFETY: the path is NUL-terminated.
+    let result = unsafe {
+        libc::fanotify_mark(
+            group.as_raw_fd(),
+            how,
+            mask.into(),
+            libc::AT_FDCWD,
+            path.as_ptr(),
+        )
+    };
+    check_errno(result.into())?;
+    Ok(())
+}
+
+/// The owner of an open file, which receives `SIGIO` (`F_SETOWN_EX`). IDs are in the caller's PID namespace.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SigioTarget {
+    /// No owner is set, or it has exited.
+    Nobody,
+    /// The thread with this TID.
+    Thread(u32),
+    /// The process with this PID.
+    Process(u32),
+    /// The process group with this ID.
+    Group(u32),
+}
+
+/// The signal-driven I/O settings of an open file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct FileOwner {
+    /// The recipient.
+    pub whom: SigioTarget,
+    /// The signal (`F_SETSIG`); 0 for `SIGIO` without siginfo.
+    pub signal: u32,
+    /// Real UID of the process that set the owner.
+    pub uid: u32,
+    /// Effective UID of the process that set the owner.
+    pub euid: u32,
+}
+
+/// Returns the owner and signal of an open file (include/uapi/asm-generic/fcntl.h).
+pub fn owner(file: BorrowedFd<'_>) -> io::Result<FileOwner> {
+    const F_GETSIG: i32 = 11;
+    const F_GETOWN_EX: i32 = 16;
+    const F_GETOWNER_UIDS: i32 = 17;
+    const F_OWNER_TID: i32 = 0;
+    const F_OWNER_PID: i32 = 1;
+    let (mut owner, mut users) = ([0i32; 2], [0u32; 2]);
+    // SAFETY: no pointer is passed.
+    let signal = check_errno(unsafe { libc::fcntl(file.as_raw_fd(), F_GETSIG) }.into())?;
+    // SAFETY: `struct f_owner_ex` is two integers, and outlives the call.
+    check_errno(unsafe { libc::fcntl(file.as_raw_fd(), F_GETOWN_EX, owner.as_mut_ptr()) }.into())?;
+    // SAFETY: the kernel stores two UIDs in `users`, which outlives the call.
+    let result = unsafe { libc::fcntl(file.as_raw_fd(), F_GETOWNER_UIDS, users.as_mut_ptr()) };
+    check_errno(result.into())?;
+    let [kind, number] = owner;
+    let number = number.unsigned_abs();
+    let whom = match (number, kind) {
+        (0, _) => SigioTarget::Nobody,
+        (_, F_OWNER_TID) => SigioTarget::Thread(number),
+        (_, F_OWNER_PID) => SigioTarget::Process(number),
+        _ => SigioTarget::Group(number),
+    };
+    let [uid, euid] = users;
+    Ok(FileOwner {
+        whom,
+        signal: signal as u32,
+        uid,
+        euid,
+    })
+}
+
+/// Sets the next watch descriptor of an inotify instance.
+pub fn inotify_set_next(instance: BorrowedFd<'_>, number: u32) -> io::Result<()> {
+    /// `INOTIFY_IOC_SETNEXTWD` of include/uapi/linux/inotify.h.
+    const INOTIFY_IOC_SETNEXTWD: libc::c_ulong = 0x4004_4900;
+    // SAFETY: no pointer is passed.
+    let result = unsafe { libc::ioctl(instance.as_raw_fd(), INOTIFY_IOC_SETNEXTWD, number) };
+    check_errno(result.into())?;
+    Ok(())
+}
+
+/// Returns the busy-poll parameters of an epoll instance (`struct epoll_params`, include/uapi/linux/eventpoll.h), or
+/// `None` if the kernel does not support them.
+pub fn epoll_polling(set: BorrowedFd<'_>) -> io::Result<Option<[u8; 8]>> {
+    const EPIOCGPARAMS: libc::c_ulong = 0x8008_8a02;
+    let mut parameters = [0u8; 8];
+    // SAFETY: the structure has 8 bytes and outlives the call.
+    let result = unsafe { libc::ioctl(set.as_raw_fd(), EPIOCGPARAMS, parameters.as_mut_ptr()) };
+    match check_errno(result.into()) {
+        Ok(_) => Ok(Some(parameters)),
+        Err(error)
+            if [libc::ENOTTY, libc::EINVAL, libc::EOPNOTSUPP]
+                .map(Some)
+                .contains(&error.raw_os_error()) =>
+        {
+            Ok(None)
+        }
+        Err(error) => Err(error),
+    }
+}
+
+/// Makes a timerfd account for pending expirations and rearm itself, as a side effect of `timerfd_gettime(2)`. A reader
+/// sees no difference.
+pub fn settle_timer(timer: BorrowedFd<'_>) -> io::Result<()> {
+    // SAFETY: the structure has only integer fields, so all zeros is valid.
+    let mut now: libc::itimerspec = unsafe { std::mem::zeroed() };
+    // SAFETY: the structure outlives the call.
+    check_errno(unsafe { libc::timerfd_gettime(timer.as_raw_fd(), &mut now) }.into())?;
+    Ok(())
+}
+
+/// The permission bits of a mode.
+pub const RIGHTS: u32 = 0o7777;
+
+/// Returns whether other hosts may share the file, which is assumed unless its file system is a known local one.
+pub fn may_be_shared(file: BorrowedFd<'_>) -> bool {
+    const OWN: [FsType; 5] = [
+        BTRFS_SUPER_MAGIC,
+        EXT4_SUPER_MAGIC,
+        OVERLAYFS_SUPER_MAGIC,
+        TMPFS_MAGIC,
+        XFS_SUPER_MAGIC,
+    ];
+    let found = fstatfs(file);
+    found.map_or(true, |found| !OWN.contains(&found.filesystem_type()))
+}
+
+/// Flushes an open file's data and metadata to storage.
+pub fn sync(file: BorrowedFd<'_>) -> io::Result<()> {
+    // SAFETY: no pointer is passed.
+    check_errno(unsafe { libc::fsync(file.as_raw_fd()) }.into())?;
+    Ok(())
+}
+
+/// Returns the next offset at or after `offset` that holds data, or a hole if `hole`. Returns `None` at the end of the
+/// file.
+pub fn seek_content(file: BorrowedFd<'_>, offset: u64, hole: bool) -> io::Result<Option<u64>> {
+    let offset = libc::off_t::try_from(offset).map_err(io::Error::other)?;
+    let whence = if hole {
+        libc::SEEK_HOLE
+    } else {
+        libc::SEEK_DATA
+    };
+    // SAFETY: no pointer is passed.
+    match check_errno(unsafe { libc::lseek(file.as_raw_fd(), offset, whence) }) {
+        Ok(found) => Ok(Some(found as u64)),
+        Err(error) if error.raw_os_error() == Some(libc::ENXIO) => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+/// The restrictions and free space of a mount.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct MountFlags {
+    /// Mounted `ro`.
+    pub read_only: bool,
+    /// Mounted `noexec`.
+    pub no_exec: bool,
+    /// Available bytes.
+    pub free: u64,
+}
+
+/// Returns the restrictions and free space of the mount that contains `path`.
+pub fn mount_flags(path: &CStr) -> io::Result<MountFlags> {
+    // SAFETY: the structure has only integer fields, so all zeros is valid.
+    let mut status: libc::statvfs = unsafe { std::mem::zeroed() };
+    // SAFETY: the path is NUL-terminated, the structure outlives the call.
+    check_errno(unsafe { libc::statvfs(path.as_ptr(), &mut status) }.into())?;
+    Ok(MountFlags {
+        read_only: status.f_flag & libc::ST_RDONLY != 0,
+        no_exec: status.f_flag & libc::ST_NOEXEC != 0,
+        free: status.f_bavail.saturating_mul(status.f_frsize),
+    })
+}
+
+/// Returns whether opening the file for writing fails with `ETXTBSY`. Opens it briefly, and changes nothing.
+pub fn is_busy(path: &CStr) -> bool {
+    let flags =
+        libc::O_WRONLY | libc::O_NONBLOCK | libc::O_NOCTTY | libc::O_CLOEXEC | libc::O_NOFOLLOW;
+    // SAFETY: the path is NUL-terminated.
+    match check_errno(unsafe { libc::open(path.as_ptr(), flags) }.into()) {
+        Ok(fd) => {
+            // SAFETY: the kernel has just returned this descriptor, so nothing else owns it.
+            drop(unsafe { OwnedFd::from_raw_fd(fd as i32) });
+            false
+        }
+        Err(error) => error.raw_os_error() == Some(libc::ETXTBSY),
+    }
+}

@@ -1,0 +1,583 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The generic netlink client of the module. Each connection is one blocking socket.
+
+use crate::kernel::message::Attributes;
+use crate::kernel::message::Message;
+use crate::kernel::message::Messages;
+use crate::kernel::request::Problem;
+use crate::kernel::request::Request;
+use crate::kernel::request::CONTROL_FAMILY;
+use crate::kernel::Device;
+use crate::kernel::Kernel;
+use crate::kernel::KernelError;
+use crate::kernel::ModuleInfo;
+use crate::kernel::PageTotals;
+use crate::kernel::SessionInfo;
+use crate::process;
+use neli::consts::nl::NlmF;
+use neli::consts::socket::Msg;
+use neli::consts::socket::NlFamily;
+use neli::socket::NlSocket;
+use neli::utils::Groups;
+use pmig_proto::MigrationId;
+use pmig_wire::netlink::Attribute;
+use pmig_wire::netlink::Command;
+use pmig_wire::netlink::Role;
+use pmig_wire::netlink::SessionState;
+use pmig_wire::netlink::FAMILY;
+use pmig_wire::pages::tracker::NO_DEVICE;
+use pmig_wire::pages::PageRange;
+use pmig_wire::record::Reader;
+use pmig_wire::thread::RestartKind;
+use pmig_wire::ABI_VERSION;
+use std::fmt;
+use std::io;
+use std::ops::Range;
+use std::os::fd::AsRawFd;
+use std::os::fd::BorrowedFd;
+use std::os::fd::OwnedFd;
+use std::time::Duration;
+use zerocopy::IntoBytes;
+
+/// A dump datagram has up to 64 KiB, and an error echoes the request before its extack message.
+const RECEIVE_BUFFER: usize = 256 * 1024;
+/// `SO_RCVBUF` of the socket.
+const SOCKET_BUFFER: usize = 1024 * 1024;
+/// Maximum payload of a request attribute, whose length field has 16 bits.
+const MAX_ATTRIBUTE: usize = 60 * 1024;
+/// Maximum size of a record stream. A larger one means that the module is malfunctioning.
+const MAX_RECORDS: usize = 256 * 1024 * 1024;
+
+const CONTROL_GET_FAMILY: u8 = 3;
+const CONTROL_FAMILY_ID: u16 = 1;
+const CONTROL_FAMILY_NAME: u16 = 2;
+
+/// Opens netlink connections to the module of this host.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Netlink;
+
+impl Device for Netlink {
+    fn open(&self) -> Result<Box<dyn Kernel>, KernelError> {
+        Ok(Box::new(NetlinkKernel::connect()?))
+    }
+}
+
+/// Opens a socket with a random port ID, so that IDs are not reused.
+///
+/// The module ends the sessions of a socket when it is notified that the port ID was released, which happens only after
+/// the ID is free again (`netlink_release()`, net/netlink/af_netlink.c). Autobind would give the process's PID to
+/// consecutive sockets (`netlink_autobind()`), and closing one would end the sessions of the next.
+fn connect() -> io::Result<NlSocket> {
+    /// Above all PIDs, and below the negative IDs that autobind picks.
+    const PORT_IDS: Range<u32> = 1 << 22..1 << 31;
+    loop {
+        let random = getrandom::u32().map_err(io::Error::other)?;
+        let number = PORT_IDS.start + random % (PORT_IDS.end - PORT_IDS.start);
+        match NlSocket::connect(NlFamily::Generic, Some(number), Groups::empty()) {
+            Err(error) if error.kind() == io::ErrorKind::AddrInUse => {}
+            result => return result,
+        }
+    }
+}
+
+/// A connection to the module of this host.
+pub struct NetlinkKernel {
+    socket: NlSocket,
+    family: u16,
+    sequence: u32,
+    buffer: Vec<u8>,
+}
+
+impl fmt::Debug for NetlinkKernel {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("NetlinkKernel")
+            .field("family", &self.family)
+            .finish_non_exhaustive()
+    }
+}
+
+impl NetlinkKernel {
+    /// Connects, and checks that the module is loaded and has this ABI version.
+    pub fn connect() -> Result<Self, KernelError> {
+        let mut kernel = Self::connect_any_version()?;
+        let module = kernel.hello()?.abi;
+        if module != ABI_VERSION {
+            return Err(KernelError::Version {
+                module,
+                tool: ABI_VERSION,
+            });
+        }
+        Ok(kernel)
+    }
+
+    /// Connects without checking the ABI version, so that any module can be queried for it.
+    pub fn connect_any_version() -> Result<Self, KernelError> {
+        let socket = connect()?;
+        socket.enable_ext_ack(true)?;
+        // Only a hint: a long dump continues as its datagrams are read.
+        socket.set_recv_buffer_size(SOCKET_BUFFER)?;
+        let mut kernel = Self {
+            socket,
+            family: 0,
+            sequence: 0,
+            buffer: vec![0; RECEIVE_BUFFER],
+        };
+        kernel.family = kernel.resolve()?;
+        Ok(kernel)
+    }
+
+    fn resolve(&mut self) -> Result<u16, KernelError> {
+        let mut name = FAMILY.as_bytes().to_vec();
+        name.push(0);
+        let request = Request::raw(CONTROL_GET_FAMILY).raw_attribute(CONTROL_FAMILY_NAME, name);
+        let mut family = None;
+        let answer = self.exchange(CONTROL_FAMILY, NlmF::ACK, request, |attributes| {
+            family = attributes
+                .raw(CONTROL_FAMILY_ID)
+                .and_then(|id| id.try_into().ok())
+                .map(u16::from_ne_bytes);
+            Ok(())
+        });
+        match answer {
+            Err(Problem::Refused {
+                errno: libc::ENOENT,
+                ..
+            }) => Err(KernelError::NotLoaded),
+            Err(problem) => Err(problem.of(Command::Hello)),
+            Ok(()) => family.ok_or(KernelError::Malformed {
+                command: Command::Hello,
+                problem: "no family",
+            }),
+        }
+    }
+
+    /// Sends a request and passes the attributes of each reply to `answer`, until the ACK or `NLMSG_DONE`.
+    fn exchange(
+        &mut self,
+        family: u16,
+        flags: NlmF,
+        request: Request,
+        mut answer: impl FnMut(Attributes<'_>) -> Result<(), &'static str>,
+    ) -> Result<(), Problem> {
+        self.sequence = self.sequence.wrapping_add(1).max(1);
+        let expected = self.sequence;
+        let bytes = request.encode(family, NlmF::REQUEST | flags, expected)?;
+        retry(|| self.socket.send(&bytes, Msg::empty()))?;
+        loop {
+            let (length, _) = retry(|| self.socket.recv(&mut self.buffer, Msg::TRUNC))?;
+            let datagram = self
+                .buffer
+                .get(..length)
+                .ok_or(Problem::Malformed("the reply is too long"))?;
+            for message in Messages::new(datagram) {
+                match message.map_err(|_| Problem::Malformed("the reply is truncated"))? {
+                    Message::Payload {
+                        sequence,
+                        attributes,
+                    } if sequence == expected => {
+                        answer(attributes).map_err(Problem::Malformed)?;
+                    }
+                    Message::Ack {
+                        sequence,
+                        errno,
+                        text,
+                    }
+                    | Message::Done {
+                        sequence,
+                        errno,
+                        text,
+                    } if sequence == expected => {
+                        return if errno == 0 {
+                            Ok(())
+                        } else {
+                            Err(Problem::Refused { errno, text })
+                        };
+                    }
+                    // A reply to an earlier request that failed halfway.
+                    _ => {}
+                }
+            }
+        }
+    }
+
+    /// Sends a command that has one reply, and decodes the reply with `read`.
+    fn call<T>(
+        &mut self,
+        request: Request,
+        read: impl Fn(&Attributes<'_>) -> Option<T>,
+    ) -> Result<T, KernelError> {
+        let command = request.command;
+        let mut result = None;
+        self.exchange(self.family, NlmF::ACK, request, |attributes| {
+            result = Some(read(&attributes).ok_or("an attribute is missing")?);
+            Ok(())
+        })
+        .map_err(|problem| problem.of(command))?;
+        result.ok_or(KernelError::Malformed {
+            command,
+            problem: "no reply",
+        })
+    }
+
+    /// Sends a command that has no reply.
+    fn execute(&mut self, request: Request) -> Result<(), KernelError> {
+        let command = request.command;
+        self.exchange(self.family, NlmF::ACK, request, |_| Ok(()))
+            .map_err(|problem| problem.of(command))
+    }
+
+    /// Sends a dump request and returns the concatenated records.
+    fn records(&mut self, request: Request) -> Result<Vec<u8>, KernelError> {
+        let command = request.command;
+        let mut records = Vec::new();
+        self.exchange(self.family, NlmF::DUMP, request, |attributes| {
+            for (number, value) in attributes {
+                if number == Attribute::Records as u16 {
+                    if records.len().saturating_add(value.len()) > MAX_RECORDS {
+                        return Err("too many records");
+                    }
+                    records.extend_from_slice(value);
+                }
+            }
+            Ok(())
+        })
+        .map_err(|problem| problem.of(command))?;
+        Ok(records)
+    }
+}
+
+impl Kernel for NetlinkKernel {
+    fn hello(&mut self) -> Result<ModuleInfo, KernelError> {
+        self.call(Request::new(Command::Hello), |attributes| {
+            Some(ModuleInfo {
+                abi: attributes.u32(Attribute::Abi)?,
+                version: attributes.string(Attribute::ModuleVersion)?,
+                release: attributes.string(Attribute::Release)?,
+                harvested: attributes.u32(Attribute::Harvested).unwrap_or(0),
+            })
+        })
+    }
+
+    fn survey(&mut self, pids: &[u32]) -> Result<Vec<u8>, KernelError> {
+        self.records(Request::new(Command::Survey).u32s(Attribute::Pids, pids))
+    }
+
+    fn session_new(&mut self, role: Role, migration: MigrationId) -> Result<u32, KernelError> {
+        let request = Request::new(Command::SessionNew)
+            .attribute(Attribute::Role, vec![role as u8])
+            .attribute(Attribute::Migration, migration.as_bytes().to_vec());
+        self.call(request, |attributes| {
+            attributes
+                .u32(Attribute::Session)
+                .filter(|session| *session != 0)
+        })
+    }
+
+    fn session_end(&mut self, session: u32) -> Result<(), KernelError> {
+        self.execute(Request::session(Command::SessionEnd, session))
+    }
+
+    fn freeze(
+        &mut self,
+        session: u32,
+        pids: &[u32],
+        deadline: Duration,
+    ) -> Result<u32, KernelError> {
+        let milliseconds = u32::try_from(deadline.as_millis()).unwrap_or(u32::MAX);
+        let request = Request::session(Command::Freeze, session)
+            .u32s(Attribute::Pids, pids)
+            .u32(Attribute::DeadlineMs, milliseconds);
+        self.call(request, |attributes| attributes.u32(Attribute::Threads))
+    }
+
+    fn thaw(&mut self, session: u32) -> Result<(), KernelError> {
+        match self.execute(Request::session(Command::Thaw, session)) {
+            // Only the reply may have been lost: if the session is gone, its tasks were thawed.
+            Err(KernelError::Io(_))
+                if self
+                    .status()
+                    .is_ok_and(|all| all.iter().all(|one| one.session != session)) =>
+            {
+                Ok(())
+            }
+            answer => answer,
+        }
+    }
+
+    fn capture(&mut self, session: u32, pids: &[u32]) -> Result<Vec<u8>, KernelError> {
+        self.records(Request::session(Command::Capture, session).u32s(Attribute::Pids, pids))
+    }
+
+    fn send_pages(
+        &mut self,
+        session: u32,
+        pid: u32,
+        socket: BorrowedFd<'_>,
+        ranges: &[PageRange],
+        last: bool,
+    ) -> Result<PageTotals, KernelError> {
+        let descriptor = descriptor_number(socket);
+        let mut totals = PageTotals::default();
+        let mut chunks = ranges
+            .chunks(MAX_ATTRIBUTE / size_of::<PageRange>())
+            .peekable();
+        loop {
+            let chunk = chunks.next().unwrap_or(&[]);
+            let is_last = chunks.peek().is_none();
+            if chunk.is_empty() && !last {
+                return Ok(totals);
+            }
+            let mut request = Request::session(Command::SendPages, session)
+                .u32(Attribute::Pid, pid)
+                .u32(Attribute::Socket, descriptor)
+                .attribute(Attribute::Ranges, chunk.as_bytes().to_vec());
+            if is_last && last {
+                request = request.attribute(Attribute::Last, Vec::new());
+            }
+            totals.add(self.call(request, page_totals)?);
+            if is_last {
+                return Ok(totals);
+            }
+        }
+    }
+
+    fn watch(
+        &mut self,
+        session: u32,
+        pid: u32,
+        device: BorrowedFd<'_>,
+    ) -> Result<OwnedFd, KernelError> {
+        let request = Request::session(Command::Watch, session)
+            .u32(Attribute::Pid, pid)
+            .u32(Attribute::Socket, descriptor_number(device));
+        let number = self.call(request, |attributes| attributes.u32(Attribute::Socket))?;
+        Ok(process::own_descriptor(number))
+    }
+
+    fn track(&mut self, session: u32, pid: u32) -> Result<OwnedFd, KernelError> {
+        let request = Request::session(Command::Watch, session)
+            .u32(Attribute::Pid, pid)
+            .u32(Attribute::Socket, NO_DEVICE);
+        let number = self.call(request, |attributes| attributes.u32(Attribute::Socket))?;
+        Ok(process::own_descriptor(number))
+    }
+
+    fn keep(&mut self, session: u32, file: BorrowedFd<'_>) -> Result<u32, KernelError> {
+        let request = Request::session(Command::Keep, session)
+            .u32(Attribute::Socket, descriptor_number(file));
+        self.call(request, |attributes| attributes.u32(Attribute::Kind))
+    }
+
+    fn in_flight(&mut self, socket: BorrowedFd<'_>, index: u32) -> Result<OwnedFd, KernelError> {
+        let request = Request::new(Command::InFlight)
+            .u32(Attribute::Socket, descriptor_number(socket))
+            .u32(Attribute::Kind, index);
+        let number = self.call(request, |attributes| attributes.u32(Attribute::Socket))?;
+        Ok(process::own_descriptor(number))
+    }
+
+    fn kept(&mut self, session: u32, number: u32) -> Result<OwnedFd, KernelError> {
+        let request = Request::session(Command::Kept, session).u32(Attribute::Kind, number);
+        let number = self.call(request, |attributes| attributes.u32(Attribute::Socket))?;
+        Ok(process::own_descriptor(number))
+    }
+
+    fn receive_pages(
+        &mut self,
+        session: u32,
+        pid: u32,
+        socket: BorrowedFd<'_>,
+        most: u64,
+    ) -> Result<PageTotals, KernelError> {
+        let request = Request::session(Command::ReceivePages, session)
+            .u64(Attribute::Pages, most)
+            .u32(Attribute::Pid, pid)
+            .u32(Attribute::Socket, descriptor_number(socket));
+        self.call(request, page_totals)
+    }
+
+    fn vessel(&mut self, session: u32, pid: u32, stub: Range<u64>) -> Result<(), KernelError> {
+        let request = Request::session(Command::Vessel, session)
+            .u32(Attribute::Pid, pid)
+            .u64(Attribute::StubStart, stub.start)
+            .u64(Attribute::StubEnd, stub.end);
+        self.execute(request)
+    }
+
+    fn share(&mut self, session: u32, records: &[u8]) -> Result<(), KernelError> {
+        for chunk in record_chunks(records)? {
+            let request = Request::session(Command::Share, session);
+            self.execute(request.attribute(Attribute::Records, chunk.to_vec()))?;
+        }
+        Ok(())
+    }
+
+    fn restore(&mut self, session: u32, pid: u32, records: &[u8]) -> Result<(), KernelError> {
+        for chunk in record_chunks(records)? {
+            let request = Request::session(Command::Restore, session)
+                .u32(Attribute::Pid, pid)
+                .attribute(Attribute::Records, chunk.to_vec());
+            self.execute(request)?;
+        }
+        Ok(())
+    }
+
+    fn commit(&mut self, session: u32) -> Result<(), KernelError> {
+        self.execute(Request::session(Command::Commit, session))
+    }
+
+    fn kill(&mut self, session: u32) -> Result<(), KernelError> {
+        self.execute(Request::session(Command::Kill, session))
+    }
+
+    fn status(&mut self) -> Result<Vec<SessionInfo>, KernelError> {
+        let mut sessions = Vec::new();
+        self.exchange(
+            self.family,
+            NlmF::DUMP,
+            Request::new(Command::Status),
+            |attributes| {
+                sessions.push(session_info(&attributes).ok_or("a session without its attributes")?);
+                Ok(())
+            },
+        )
+        .map_err(|problem| problem.of(Command::Status))?;
+        Ok(sessions)
+    }
+
+    fn harvest(&mut self, session: u32, pid: u32, kind: RestartKind) -> Result<(), KernelError> {
+        let request = Request::session(Command::Harvest, session)
+            .u32(Attribute::Pid, pid)
+            .u32(Attribute::Kind, kind as u32);
+        self.execute(request)
+    }
+
+    fn adopt(&mut self, session: u32) -> Result<(), KernelError> {
+        self.execute(Request::session(Command::Adopt, session))
+    }
+
+    fn hold(&mut self, session: u32, addresses: &[[u8; 16]]) -> Result<(), KernelError> {
+        let request = Request::session(Command::Hold, session);
+        self.execute(request.attribute(Attribute::Addresses, addresses.concat()))
+    }
+
+    fn socket(
+        &mut self,
+        session: u32,
+        socket: BorrowedFd<'_>,
+        records: &[u8],
+    ) -> Result<(), KernelError> {
+        let request = Request::session(Command::Socket, session)
+            .u32(Attribute::Socket, descriptor_number(socket))
+            .attribute(Attribute::Records, records.to_vec());
+        self.execute(request)
+    }
+
+    fn announce(&mut self, interface: u32) -> Result<(), KernelError> {
+        self.execute(Request::new(Command::Announce).u32(Attribute::Interface, interface))
+    }
+}
+
+fn page_totals(attributes: &Attributes<'_>) -> Option<PageTotals> {
+    Some(PageTotals {
+        pages: attributes.u64(Attribute::Pages)?,
+        zero_pages: attributes.u64(Attribute::ZeroPages).unwrap_or(0),
+        bytes: attributes.u64(Attribute::Bytes)?,
+    })
+}
+
+fn session_info(attributes: &Attributes<'_>) -> Option<SessionInfo> {
+    Some(SessionInfo {
+        session: attributes.u32(Attribute::Session)?,
+        role: Role::from_wire(attributes.u8(Attribute::Role)?)?,
+        state: SessionState::from_wire(attributes.u8(Attribute::State)?)?,
+        migration: MigrationId::from_bytes(attributes.get(Attribute::Migration)?.try_into().ok()?),
+        pid: attributes.u32(Attribute::Pid).unwrap_or(0),
+        threads: attributes.u32(Attribute::Threads).unwrap_or(0),
+        owned: attributes.u8(Attribute::Owned).unwrap_or(0) != 0,
+    })
+}
+
+/// Splits a record stream at record boundaries into chunks that each fit into one attribute.
+fn record_chunks(records: &[u8]) -> Result<Vec<&[u8]>, KernelError> {
+    let malformed = KernelError::Malformed {
+        command: Command::Restore,
+        problem: "not a record stream",
+    };
+    let mut chunks = Vec::new();
+    let mut start = 0usize;
+    let mut end = 0usize;
+    for record in Reader::new(records) {
+        let Ok(record) = record else {
+            return Err(malformed);
+        };
+        let length = record.bytes.len();
+        if end.saturating_sub(start).saturating_add(length) > MAX_ATTRIBUTE {
+            chunks.extend(records.get(start..end));
+            start = end;
+        }
+        end = end.saturating_add(length);
+    }
+    // The reader skips unknown non-critical records, and then the chunks would not end at record boundaries.
+    if end != records.len() {
+        return Err(malformed);
+    }
+    if start < end {
+        chunks.extend(records.get(start..end));
+    }
+    Ok(chunks)
+}
+
+fn descriptor_number(socket: BorrowedFd<'_>) -> u32 {
+    // A borrowed descriptor is never negative.
+    u32::try_from(socket.as_raw_fd()).unwrap_or(u32::MAX)
+}
+
+fn retry<T>(mut call: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+    loop {
+        match call() {
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            result => return result,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use pmig_wire::file::PipeData;
+    use pmig_wire::record;
+
+    struct Bytes(Vec<u8>);
+
+    impl record::Sink for Bytes {
+        type Error = std::convert::Infallible;
+
+        fn put(&mut self, bytes: &[u8]) -> Result<(), Self::Error> {
+            self.0.extend_from_slice(bytes);
+            Ok(())
+        }
+    }
+
+    #[test]
+    fn port_ids_are_not_reused() {
+        let number = || connect().and_then(|socket| socket.pid()).expect("a socket");
+        let (one, other) = (number(), number());
+        assert!(one != other && one.min(other) >= 1 << 22, "{one} {other}");
+    }
+
+    #[test]
+    fn restore_is_cut_into_whole_records() {
+        let mut stream = Bytes(Vec::new());
+        for length in [40_000, 30_000, 10, 48_000, 0] {
+            let Ok(()) =
+                record::write(&mut stream, &PipeData { inode: 1.into() }, &vec![0; length]);
+        }
+        let chunks = record_chunks(&stream.0).expect("a record stream");
+        assert!(chunks
+            .iter()
+            .all(|chunk| chunk.len() <= MAX_ATTRIBUTE && Reader::new(chunk).all(|r| r.is_ok())));
+        assert_eq!(chunks.concat(), stream.0);
+        assert!(record_chunks(&stream.0[1..]).is_err());
+    }
+}

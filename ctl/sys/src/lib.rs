@@ -1,0 +1,37 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Raw system calls: the only part of pmigctl with `unsafe`.
+//!
+//! Each function is safe to call: it takes borrowed descriptors and slices, and returns [`std::io::Result`].
+#![allow(unsafe_code)]
+
+pub mod bpf;
+pub mod command;
+pub mod file;
+pub mod kernel;
+pub mod landlock;
+pub mod memory;
+pub mod mount;
+pub mod mqueue;
+pub mod namespace;
+pub mod net;
+pub mod pagemap;
+pub mod process;
+pub mod procfs;
+pub mod rtnetlink;
+pub mod setns;
+pub mod sysv;
+pub mod tracker;
+pub mod tun;
+pub mod userfaultfd;
+pub mod xattr;
+
+use std::io;
+
+/// Converts a libc return value into a result, taking the error from `errno`.
+fn check_errno(result: libc::c_long) -> io::Result<libc::c_long> {
+    if result < 0 {
+        Err(io::Error::last_os_error())
+    } else {
+        Ok(result)
+    }
+}

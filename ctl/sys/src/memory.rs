@@ -1,0 +1,288 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Shared memory, futexes and reclaimable memory.
+
+use crate::check_errno;
+use std::ffi::CStr;
+use std::fs::File;
+use std::io;
+use std::ops::Deref;
+use std::os::fd::AsFd;
+use std::os::fd::AsRawFd;
+use std::os::fd::BorrowedFd;
+use std::os::fd::FromRawFd;
+use std::os::fd::OwnedFd;
+use std::ptr;
+use std::ptr::NonNull;
+use std::sync::atomic::AtomicU32;
+use std::time::Duration;
+
+/// Creates a memfd. `executable` selects `MFD_EXEC` or `MFD_NOEXEC_SEAL`.
+pub fn memfd(name: &CStr, executable: bool) -> io::Result<OwnedFd> {
+    const MFD_NOEXEC_SEAL: libc::c_uint = 8;
+    const MFD_EXEC: libc::c_uint = 16;
+    let wanted = if executable {
+        MFD_EXEC
+    } else {
+        MFD_NOEXEC_SEAL
+    };
+    let create = |flags: libc::c_uint| {
+        // SAFETY: the name is NUL-terminated.
+        check_errno(unsafe { libc::memfd_create(name.as_ptr(), flags) }.into())
+    };
+    let fd = create(libc::MFD_CLOEXEC | wanted).or_else(|error| match error.raw_os_error() {
+        // These flags do not exist before Linux 6.3.
+        Some(libc::EINVAL) => create(libc::MFD_CLOEXEC),
+        _ => Err(error),
+    })?;
+    // SAFETY: the kernel has just returned this descriptor, so nothing else owns it.
+    Ok(unsafe { OwnedFd::from_raw_fd(fd as i32) })
+}
+
+/// An owned memory mapping. Its bytes may change at any time, so they are only copied in and out, or accessed as atomic
+/// words.
+#[derive(Debug)]
+pub struct Mapping {
+    start: NonNull<u8>,
+    size: usize,
+}
+
+// SAFETY: the mapping belongs to the value, not to a thread, and all access goes through copies and atomic words.
+unsafe impl Send for Mapping {}
+// SAFETY: as above.
+unsafe impl Sync for Mapping {}
+
+impl Mapping {
+    /// Takes ownership of the result of mmap(2).
+    fn new(address: *mut libc::c_void, size: usize) -> io::Result<Self> {
+        if address == libc::MAP_FAILED {
+            return Err(io::Error::last_os_error());
+        }
+        let start = NonNull::new(address.cast()).ok_or(io::ErrorKind::OutOfMemory)?;
+        Ok(Self { start, size })
+    }
+
+    /// Returns the size in bytes.
+    pub fn size(&self) -> usize {
+        self.size
+    }
+
+    fn at(&self, offset: usize, length: usize) -> Option<*mut u8> {
+        let inside = offset
+            .checked_add(length)
+            .is_some_and(|end| end <= self.size);
+        // SAFETY: the offset lies inside the mapping.
+        inside.then(|| unsafe { self.start.as_ptr().add(offset) })
+    }
+
+    /// Copies `bytes` to `offset`. Returns false if they do not fit.
+    #[must_use]
+    pub fn write(&self, offset: usize, bytes: &[u8]) -> bool {
+        match self.at(offset, bytes.len()) {
+            // SAFETY: `at` has checked the range. `bytes` does not overlap the mapping, which is only ever borrowed as
+            // atomic words.
+            Some(to) => unsafe { ptr::copy_nonoverlapping(bytes.as_ptr(), to, bytes.len()) },
+            None => return false,
+        }
+        true
+    }
+
+    /// Copies `length` bytes from `offset`. Returns `None` if they are out of bounds.
+    pub fn read(&self, offset: usize, length: usize) -> Option<Vec<u8>> {
+        let from = self.at(offset, length)?;
+        let mut bytes = vec![0; length];
+        // SAFETY: `at` has checked the range; the vector has room.
+        unsafe { ptr::copy_nonoverlapping(from, bytes.as_mut_ptr(), length) };
+        Some(bytes)
+    }
+
+    /// Returns the atomic word at `offset`, which must be a multiple of four.
+    pub fn word(&self, offset: usize) -> Option<&AtomicU32> {
+        let word = self.at(offset, size_of::<AtomicU32>())?.cast::<u32>();
+        // SAFETY: aligned, inside the mapping, which lives as long as `self`; both sides use it as an atomic word.
+        word.is_aligned()
+            .then(|| unsafe { AtomicU32::from_ptr(word) })
+    }
+}
+
+impl Drop for Mapping {
+    fn drop(&mut self) {
+        // SAFETY: this value owns the mapping; no reference outlives `self`.
+        unsafe { libc::munmap(self.start.as_ptr().cast(), self.size) };
+    }
+}
+
+/// A file mapped `MAP_SHARED`, for sharing with another process.
+#[derive(Debug)]
+pub struct SharedMemory {
+    file: OwnedFd,
+    mapping: Mapping,
+}
+
+impl SharedMemory {
+    /// Creates and maps a zero-filled memfd of `size` bytes.
+    pub fn new(name: &CStr, size: usize) -> io::Result<Self> {
+        let file = memfd(name, false)?;
+        let length = libc::off_t::try_from(size).map_err(io::Error::other)?;
+        // SAFETY: the descriptor is ours.
+        check_errno(unsafe { libc::ftruncate(file.as_raw_fd(), length) }.into())?;
+        Self::of_file(file, 0, size)
+    }
+
+    /// Maps part of an existing file, which stays open as long as the value lives. Does not extend the file.
+    pub fn of_file(file: OwnedFd, offset: u64, size: usize) -> io::Result<Self> {
+        let offset = libc::off_t::try_from(offset).map_err(io::Error::other)?;
+        let (descriptor, how) = (file.as_raw_fd(), libc::MAP_SHARED);
+        // SAFETY: without `MAP_FIXED`, no existing mapping is replaced.
+        let address = unsafe {
+            libc::mmap(
+                ptr::null_mut(),
+                size,
+                libc::PROT_READ,
+                how,
+                descriptor,
+                offset,
+            )
+        };
+        let mapping = Mapping::new(address, size)?;
+        // Mapping a hugetlbfs file writable would extend it (`hugetlbfs_file_mmap()`, fs/hugetlbfs/inode.c).
+        let prot = libc::PROT_READ | libc::PROT_WRITE;
+        // SAFETY: the mapping was just created, and nothing refers to it yet.
+        check_errno(unsafe { libc::mprotect(address, size, prot) }.into())?;
+        Ok(Self { file, mapping })
+    }
+
+    /// Returns the file, to pass to the other process.
+    pub fn file(&self) -> BorrowedFd<'_> {
+        self.file.as_fd()
+    }
+}
+
+impl Deref for SharedMemory {
+    type Target = Mapping;
+
+    fn deref(&self) -> &Mapping {
+        &self.mapping
+    }
+}
+
+/// `MADV_FREE` memory: under pressure the kernel reclaims it page by page instead of swapping it. Reclaimed pages read
+/// as zeros.
+#[derive(Debug)]
+pub struct ReclaimableMemory(Mapping);
+
+impl ReclaimableMemory {
+    /// Reserves `size` bytes of address space without populating it.
+    pub fn new(size: usize) -> io::Result<Self> {
+        let how = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS | libc::MAP_NORESERVE;
+        let prot = libc::PROT_READ | libc::PROT_WRITE;
+        // SAFETY: without `MAP_FIXED`, no existing mapping is replaced.
+        let address = unsafe { libc::mmap(ptr::null_mut(), size, prot, how, -1, 0) };
+        let spare = Self(Mapping::new(address, size)?);
+        // Keep it out of forked vessels and core dumps, and let it be reclaimed in small pages.
+        for advice in [
+            libc::MADV_DONTFORK,
+            libc::MADV_DONTDUMP,
+            libc::MADV_NOHUGEPAGE,
+        ] {
+            spare.advise(0, size, advice)?;
+        }
+        Ok(spare)
+    }
+
+    /// Returns the size in bytes.
+    pub fn size(&self) -> usize {
+        self.0.size()
+    }
+
+    /// Reads `length` bytes, whole pages, from the file offset `place` into the unused range at `offset`, and marks
+    /// them reclaimable.
+    pub fn fill(&self, offset: usize, length: usize, from: &File, place: u64) -> io::Result<()> {
+        let mut done = 0;
+        while done < length {
+            let to = self.0.at(offset + done, length - done);
+            let to = to.ok_or(io::ErrorKind::InvalidInput)?;
+            let place = place.saturating_add(done as u64);
+            let place = libc::off_t::try_from(place).map_err(io::Error::other)?;
+            // SAFETY: `at` has checked the range, to which there are no references.
+            let count = unsafe { libc::pread(from.as_raw_fd(), to.cast(), length - done, place) };
+            match check_errno(count as libc::c_long)? {
+                0 => return Err(io::ErrorKind::UnexpectedEof.into()),
+                count => done += count as usize,
+            }
+        }
+        self.advise(offset, length, libc::MADV_FREE)
+    }
+
+    /// Copies `length` bytes from `offset`, with zeros for reclaimed pages. Returns `None` if they are out of bounds.
+    pub fn read(&self, offset: usize, length: usize) -> Option<Vec<u8>> {
+        self.0.read(offset, length)
+    }
+
+    fn advise(&self, offset: usize, length: usize, advice: i32) -> io::Result<()> {
+        let start = self.0.at(offset, length);
+        let start = start.ok_or(io::ErrorKind::InvalidInput)?;
+        // SAFETY: `at` has checked the range, to which there are no references, and readers accept zeros.
+        check_errno(unsafe { libc::madvise(start.cast(), length, advice) }.into()).map(drop)
+    }
+}
+
+/// Waits on the futex `word` while it equals `value`, at most for `timeout`. May return spuriously.
+pub fn wait(word: &AtomicU32, value: u32, timeout: Duration) {
+    let time = libc::timespec {
+        tv_sec: timeout.as_secs().try_into().unwrap_or(libc::time_t::MAX),
+        tv_nsec: timeout.subsec_nanos().into(),
+    };
+    // SAFETY: the word and the timeout outlive the call.
+    unsafe {
+        libc::syscall(
+            libc::SYS_futex,
+            word.as_ptr(),
+            libc::FUTEX_WAIT,
+            value,
+            ptr::from_ref(&time),
+            0,
+            0,
+        );
+    }
+}
+
+/// Wakes all waiters on the futex `word`.
+pub fn wake(word: &AtomicU32) {
+    // SAFETY: the word outlives the call, which does not touch it.
+    unsafe {
+        libc::syscall(
+            libc::SYS_futex,
+            word.as_ptr(),
+            libc::FUTEX_WAKE,
+            i32::MAX,
+            0,
+            0,
+            0,
+        )
+    };
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::os::unix::fs::FileExt;
+
+    #[test]
+    fn reclaimed_pages_read_as_zeros() {
+        const PAGE: usize = 4096;
+        let spare = ReclaimableMemory::new(64 * PAGE).expect("memory");
+        let pages = vec![7; 64 * PAGE];
+        let file = File::from(memfd(c"pages", false).expect("a file"));
+        file.write_all_at(&pages, 5).expect("written");
+        let fill = |place| spare.fill(place, 32 * PAGE, &file, place as u64 + 5);
+        fill(0).and_then(|()| fill(32 * PAGE)).expect("filled");
+        assert!(spare.read(0, pages.len()).as_deref() == Some(&pages));
+        // Simulate memory pressure.
+        let reclaimed = spare.advise(0, 32 * PAGE, libc::MADV_PAGEOUT);
+        reclaimed.expect("reclaimed");
+        assert!(spare.read(0, 32 * PAGE) == Some(vec![0; 32 * PAGE]));
+        assert!(spare.read(32 * PAGE, 32 * PAGE) == Some(vec![7; 32 * PAGE]));
+        assert!(fill(33 * PAGE).is_err());
+        assert_eq!(spare.read(64 * PAGE, 1), None);
+    }
+}

@@ -1,0 +1,143 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The file descriptor based mount API: fsopen(2), open_tree(2) and related system calls.
+
+use crate::check_errno;
+use std::ffi::CStr;
+use std::ffi::CString;
+use std::io;
+use std::os::fd::AsRawFd;
+use std::os::fd::BorrowedFd;
+use std::os::fd::FromRawFd;
+use std::os::fd::OwnedFd;
+
+/// Do not trigger automounts.
+const NO_AUTOMOUNT: i32 = libc::AT_NO_AUTOMOUNT;
+
+/// Returns a detached bind mount of `path`, recursive if `tree`. It is a slave: mounts propagate into it, but not back.
+pub fn copy(path: &CStr, tree: bool) -> io::Result<OwnedFd> {
+    /// `OPEN_TREE_CLONE` and `OPEN_TREE_CLOEXEC` of include/uapi/linux/mount.h.
+    const CLONE: i32 = 1 | libc::O_CLOEXEC;
+    let depth = if tree { libc::AT_RECURSIVE } else { 0 };
+    let how = CLONE | NO_AUTOMOUNT | depth;
+    // SAFETY: the path is NUL-terminated and outlives the call.
+    let fd = check_errno(unsafe {
+        libc::syscall(libc::SYS_open_tree, libc::AT_FDCWD, path.as_ptr(), how)
+    })?;
+    // SAFETY: the kernel has just returned this descriptor, so nothing else owns it.
+    let copy = unsafe { OwnedFd::from_raw_fd(fd as i32) };
+    let how = libc::AT_EMPTY_PATH | depth;
+    mount_setattr((copy.as_raw_fd(), c"", how), [0, 0, libc::MS_SLAVE])?;
+    Ok(copy)
+}
+
+/// A file system context from fsopen(2).
+#[derive(Debug)]
+pub struct FileSystem(OwnedFd);
+
+impl FileSystem {
+    /// `FSCONFIG_SET_FLAG`, `_SET_STRING`, `_SET_FD`, `_CMD_CREATE` of include/uapi/linux/mount.h.
+    const FLAG: u32 = 0;
+    const STRING: u32 = 1;
+    const DESCRIPTOR: u32 = 5;
+    const CREATE: u32 = 6;
+
+    /// Opens a context for the file system type `kind`.
+    pub fn new(kind: &CStr) -> io::Result<Self> {
+        // SAFETY: the name is NUL-terminated and outlives the call. `FSOPEN_CLOEXEC` is 1.
+        let fd = check_errno(unsafe { libc::syscall(libc::SYS_fsopen, kind.as_ptr(), 1) })?;
+        // SAFETY: the kernel has just returned this descriptor, so nothing else owns it.
+        Ok(Self(unsafe { OwnedFd::from_raw_fd(fd as i32) }))
+    }
+
+    fn fsconfig(&self, command: u32, texts: [Option<&CStr>; 2], number: i32) -> io::Result<()> {
+        let [key, value] = texts.map(|text| text.map_or(std::ptr::null(), CStr::as_ptr));
+        let system = self.0.as_raw_fd();
+        // SAFETY: the strings are null or NUL-terminated, and outlive the call.
+        check_errno(unsafe {
+            libc::syscall(libc::SYS_fsconfig, system, command, key, value, number)
+        })?;
+        Ok(())
+    }
+
+    /// Sets an option in mount(8) syntax.
+    fn set(&self, option: &str) -> io::Result<()> {
+        let (key, value) = option.split_once('=').unwrap_or((option, ""));
+        let (key, value) = (CString::new(key)?, CString::new(value)?);
+        match value.is_empty() {
+            true => self.fsconfig(Self::FLAG, [Some(&key), None], 0),
+            false => self.fsconfig(Self::STRING, [Some(&key), Some(&value)], 0),
+        }
+    }
+
+    /// Sets an option whose value is an open file.
+    pub fn set_file(&self, key: &CStr, file: BorrowedFd<'_>) -> io::Result<()> {
+        self.fsconfig(Self::DESCRIPTOR, [Some(key), None], file.as_raw_fd())
+    }
+
+    /// Creates the file system and returns a detached mount with these `MOUNT_ATTR_*`.
+    pub fn mount(self, attributes: u64) -> io::Result<OwnedFd> {
+        self.fsconfig(Self::CREATE, [None, None], 0)?;
+        let system = self.0.as_raw_fd();
+        // SAFETY: the descriptor is open. `FSMOUNT_CLOEXEC` is 1.
+        let fd = check_errno(unsafe { libc::syscall(libc::SYS_fsmount, system, 1, attributes) })?;
+        // SAFETY: the kernel has just returned this descriptor, so nothing else owns it.
+        Ok(unsafe { OwnedFd::from_raw_fd(fd as i32) })
+    }
+}
+
+/// Returns a detached procfs mount for this PID namespace, with these mount(8) options.
+pub fn processes(namespace: BorrowedFd<'_>, options: &str) -> io::Result<OwnedFd> {
+    let system = FileSystem::new(c"proc")?;
+    system.set_file(c"pidns", namespace)?;
+    for option in options.split(',').filter(|option| !option.is_empty()) {
+        system.set(option)?;
+    }
+    system.mount(libc::MOUNT_ATTR_NOSUID | libc::MOUNT_ATTR_NODEV | libc::MOUNT_ATTR_NOEXEC)
+}
+
+/// Attaches a detached mount at `path`.
+pub fn attach(copy: BorrowedFd<'_>, path: &CStr) -> io::Result<()> {
+    /// `MOVE_MOUNT_F_EMPTY_PATH` of include/uapi/linux/mount.h.
+    const EMPTY_PATH: i32 = 4;
+    // SAFETY: the paths are NUL-terminated and outlive the call.
+    check_errno(unsafe {
+        libc::syscall(
+            libc::SYS_move_mount,
+            copy.as_raw_fd(),
+            c"".as_ptr(),
+            libc::AT_FDCWD,
+            path.as_ptr(),
+            EMPTY_PATH,
+        )
+    })?;
+    Ok(())
+}
+
+/// Sets and clears `MOUNT_ATTR_*` on the mount at `path`. `propagation` is an `MS_*` type, or 0 to keep it.
+pub fn set_attributes(path: &CStr, set: u64, clear: u64, propagation: u64) -> io::Result<()> {
+    mount_setattr(
+        (libc::AT_FDCWD, path, NO_AUTOMOUNT),
+        [set, clear, propagation],
+    )
+}
+
+/// See mount_setattr(2).
+fn mount_setattr(
+    (directory, path, how): (i32, &CStr, i32),
+    [set, clear, propagation]: [u64; 3],
+) -> io::Result<()> {
+    // `struct mount_attr`; the last word is `userns_fd`.
+    let attributes = [set, clear, propagation, 0];
+    // SAFETY: the path is NUL-terminated, the size is that of `attributes`, and both outlive the call.
+    check_errno(unsafe {
+        libc::syscall(
+            libc::SYS_mount_setattr,
+            directory,
+            path.as_ptr(),
+            how,
+            attributes.as_ptr(),
+            size_of_val(&attributes),
+        )
+    })?;
+    Ok(())
+}

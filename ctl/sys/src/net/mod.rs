@@ -1,0 +1,127 @@
+// SPDX-License-Identifier: GPL-2.0
+//! System calls on sockets.
+
+pub mod tls;
+
+use crate::check_errno;
+use std::io;
+use std::os::fd::AsRawFd;
+use std::os::fd::BorrowedFd;
+use std::os::fd::FromRawFd;
+use std::os::fd::OwnedFd;
+
+/// Creates a close-on-exec socket.
+pub fn socket(family: i32, kind: i32, protocol: i32) -> io::Result<OwnedFd> {
+    // SAFETY: no pointer is passed.
+    let fd =
+        check_errno(unsafe { libc::socket(family, kind | libc::SOCK_CLOEXEC, protocol) }.into())?;
+    // SAFETY: the kernel has just returned this descriptor, so nothing else owns it.
+    Ok(unsafe { OwnedFd::from_raw_fd(fd as i32) })
+}
+
+/// Returns the value of a socket option of at most `most` bytes.
+pub fn option(
+    socket: BorrowedFd<'_>,
+    (level, name): (i32, i32),
+    most: usize,
+) -> io::Result<Vec<u8>> {
+    let mut value = vec![0u8; most];
+    let mut length = most as libc::socklen_t;
+    // SAFETY: the length is that of the buffer, and both outlive the call.
+    let result = unsafe {
+        let to = value.as_mut_ptr().cast();
+        libc::getsockopt(socket.as_raw_fd(), level, name, to, &mut length)
+    };
+    check_errno(result.into())?;
+    value.truncate(length as usize);
+    Ok(value)
+}
+
+/// Returns the classic BPF filter of a socket as it was attached; empty if it has none. Fails if the kernel has no
+/// original program.
+pub fn filter(socket: BorrowedFd<'_>) -> io::Result<Vec<u8>> {
+    const INSTRUCTION: usize = size_of::<libc::sock_filter>();
+    const MOST: usize = 4096;
+    let mut program = vec![0u8; MOST * INSTRUCTION];
+    // The kernel counts instructions (sk_get_filter(), net/core/filter.c).
+    let mut count = MOST as libc::socklen_t;
+    // SAFETY: the buffer has room for `count` instructions, and both outlive the call.
+    let result = unsafe {
+        let to = program.as_mut_ptr().cast();
+        let (fd, name) = (socket.as_raw_fd(), libc::SO_GET_FILTER);
+        libc::getsockopt(fd, libc::SOL_SOCKET, name, to, &mut count)
+    };
+    check_errno(result.into())?;
+    program.truncate(count as usize * INSTRUCTION);
+    Ok(program)
+}
+
+/// Returns the raw `sockaddr` of a socket, or of its peer.
+pub fn name(socket: BorrowedFd<'_>, of_peer: bool) -> io::Result<Vec<u8>> {
+    let mut address = vec![0u8; size_of::<libc::sockaddr_storage>()];
+    let mut length = address.len() as libc::socklen_t;
+    // SAFETY: the length is that of the buffer, and both outlive the call.
+    let result = unsafe {
+        let to = address.as_mut_ptr().cast();
+        match of_peer {
+            true => libc::getpeername(socket.as_raw_fd(), to, &mut length),
+            false => libc::getsockname(socket.as_raw_fd(), to, &mut length),
+        }
+    };
+    check_errno(result.into())?;
+    address.truncate(length as usize);
+    Ok(address)
+}
+
+/// Sets a socket option.
+pub fn set_option(
+    socket: BorrowedFd<'_>,
+    (level, name): (i32, i32),
+    value: &[u8],
+) -> io::Result<()> {
+    // SAFETY: the length is that of the buffer, which outlives the call.
+    let result = unsafe {
+        let (from, length) = (value.as_ptr().cast(), value.len() as libc::socklen_t);
+        libc::setsockopt(socket.as_raw_fd(), level, name, from, length)
+    };
+    check_errno(result.into()).map(drop)
+}
+
+/// Binds a socket to a raw `sockaddr`.
+pub fn bind(socket: BorrowedFd<'_>, address: &[u8]) -> io::Result<()> {
+    // SAFETY: the length is that of the address, which outlives the call.
+    let result = unsafe {
+        let (from, length) = (address.as_ptr().cast(), address.len() as libc::socklen_t);
+        libc::bind(socket.as_raw_fd(), from, length)
+    };
+    check_errno(result.into()).map(drop)
+}
+
+/// Connects a socket to a raw `sockaddr`.
+pub fn connect(socket: BorrowedFd<'_>, address: &[u8]) -> io::Result<()> {
+    // SAFETY: the length is that of the address, which outlives the call.
+    let result = unsafe {
+        let (from, length) = (address.as_ptr().cast(), address.len() as libc::socklen_t);
+        libc::connect(socket.as_raw_fd(), from, length)
+    };
+    check_errno(result.into()).map(drop)
+}
+
+/// Opens the file that a unix socket is bound to with `O_PATH`, wherever that is now. Needs `CAP_NET_ADMIN`.
+pub fn unix_file(socket: BorrowedFd<'_>) -> io::Result<OwnedFd> {
+    /// Of include/uapi/linux/un.h.
+    const SIOCUNIXFILE: libc::Ioctl = 0x89e0;
+    // Other families give this ioctl number another meaning.
+    let family = option(
+        socket,
+        (libc::SOL_SOCKET, libc::SO_DOMAIN),
+        size_of::<i32>(),
+    )?;
+    if family != libc::AF_UNIX.to_ne_bytes() {
+        return Err(io::Error::from_raw_os_error(libc::EAFNOSUPPORT));
+    }
+    // SAFETY: for a unix socket the request takes no argument.
+    let fd = check_errno(unsafe { libc::ioctl(socket.as_raw_fd(), SIOCUNIXFILE) }.into())?;
+    // SAFETY: the kernel has just returned this descriptor, so nothing else owns it.
+    Ok(unsafe { OwnedFd::from_raw_fd(fd as i32) })
+}

@@ -1,0 +1,120 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Scans the page tables of a process with `PAGEMAP_SCAN` (Linux 6.7 and later).
+
+use crate::check_errno;
+use std::io;
+use std::ops::Range;
+use std::os::fd::AsRawFd;
+use std::os::fd::BorrowedFd;
+use std::ptr;
+
+/// `PAGE_IS_WPALLOWED`: writes to the page can be tracked (`UFFD_FEATURE_WP_ASYNC`).
+pub const WATCHED: u64 = 1 << 0;
+/// The page was written since it was write-protected.
+pub const WRITTEN: u64 = 1 << 1;
+/// The page belongs to a file.
+pub const FILE: u64 = 1 << 2;
+/// The page is in memory.
+pub const PRESENT: u64 = 1 << 3;
+/// The page is in swap.
+pub const SWAPPED: u64 = 1 << 4;
+/// The page is the shared zero page.
+pub const ZERO: u64 = 1 << 5;
+/// The page is part of a huge page that is mapped as a whole.
+pub const HUGE: u64 = 1 << 6;
+/// The page was written since 4 was written to `/proc/PID/clear_refs`.
+pub const SOFT_DIRTY: u64 = 1 << 7;
+
+/// The page is a guard page (`MADV_GUARD_INSTALL`). The kernel also reports it as swapped (fs/proc/task_mmu.c).
+pub const GUARD: u64 = 1 << 8;
+
+/// A filter on page categories.
+#[derive(Debug, Clone, Copy)]
+pub struct ScanFilter {
+    /// Pages must have at least one of these.
+    pub any: u64,
+    /// Pages must have all of these.
+    pub all: u64,
+    /// Pages must have none of these.
+    pub none: u64,
+    /// Write-protect the matching pages, so that later writes are tracked.
+    pub protects: bool,
+}
+
+/// A process's anonymous pages: present or swapped, and not the zero page, a file page or a guard page.
+pub const OWN: ScanFilter = ScanFilter {
+    any: PRESENT | SWAPPED,
+    all: 0,
+    none: ZERO | FILE | GUARD,
+    protects: false,
+};
+
+/// `struct page_region` of the kernel.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[repr(C)]
+pub struct Region {
+    /// Start address.
+    pub start: u64,
+    /// End address, exclusive.
+    pub end: u64,
+    /// The requested categories that the pages have.
+    pub categories: u64,
+}
+
+/// `struct pm_scan_arg` of the kernel.
+#[repr(C)]
+struct Arguments {
+    size: u64,
+    flags: u64,
+    start: u64,
+    end: u64,
+    walk_end: u64,
+    vec: u64,
+    vec_len: u64,
+    max_pages: u64,
+    category_inverted: u64,
+    category_mask: u64,
+    category_anyof_mask: u64,
+    return_mask: u64,
+}
+
+/// `_IOWR('f', 16, struct pm_scan_arg)`
+const PAGEMAP_SCAN: libc::Ioctl =
+    ((3 << 30) | (size_of::<Arguments>() << 16) | ((b'f' as usize) << 8) | 16) as libc::Ioctl;
+
+/// Fills `regions` with the ranges in `part` that match `wanted`. Returns their number, and the address at which to
+/// continue.
+pub fn scan(
+    pagemap: BorrowedFd<'_>,
+    part: Range<u64>,
+    wanted: &ScanFilter,
+    regions: &mut [Region],
+) -> io::Result<(usize, u64)> {
+    let mut arguments = Arguments {
+        size: size_of::<Arguments>() as u64,
+        // `PM_SCAN_WP_MATCHING`
+        flags: wanted.protects.into(),
+        start: part.start,
+        end: part.end,
+        walk_end: 0,
+        vec: regions.as_mut_ptr() as u64,
+        vec_len: regions.len() as u64,
+        max_pages: 0,
+        category_inverted: wanted.none,
+        category_mask: wanted.none | wanted.all,
+        category_anyof_mask: wanted.any,
+        return_mask: wanted.any,
+    };
+    // SAFETY: `arguments` holds its own size and the length of `regions`, and both outlive the call.
+    let count = check_errno(
+        unsafe {
+            libc::ioctl(
+                pagemap.as_raw_fd(),
+                PAGEMAP_SCAN,
+                ptr::from_mut(&mut arguments),
+            )
+        }
+        .into(),
+    )?;
+    Ok((count as usize, arguments.walk_end))
+}
