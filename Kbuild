@@ -7,8 +7,8 @@
 #   pmig        kmod/src/main.rs       the module (uses both, and sys/)
 
 obj-m := pmig.o
-pmig_helpers := aio bpf cpu cred file genetlink helpers hold hugetlb inet label mm mqueue namespace peer policy ring \
-	ring_group ring_poller seccomp share sock sysv terminal timer trace udp unix
+pmig_helpers := bpf cpu cred file genetlink helpers hold hugetlb inet label mm namespace peer policy \
+	seccomp share sock terminal trace udp unix
 pmig_helpers := $(patsubst %,kmod/src/sys/%.o,$(pmig_helpers))
 pmig-y := kmod/src/main.o kmod/core/src/lib.o kmod/wire/src/lib.o $(pmig_helpers)
 

@@ -33,10 +33,6 @@ pub(crate) fn check() -> Result {
         return Err(ENOEXEC);
     }
     let built_for = host::btf_checksum_of_build();
-    if built_for == 0 {
-        pr_notice!("built without BTF: structure layouts are not checked\n");
-        return Ok(());
-    }
     let running = host::btf_checksum().inspect_err(|_| {
         pr_err!("cannot read /sys/kernel/btf/vmlinux\n");
     })?;

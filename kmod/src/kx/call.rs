@@ -4,13 +4,34 @@
 
 use crate::kx::restart;
 use crate::kx::seccomp;
+use crate::kx::task::Task;
 use crate::sys;
+use core::mem::MaybeUninit;
 use kernel::bindings;
 
 /// The current task's saved user registers.
 pub(super) fn registers() -> &'static mut bindings::pt_regs {
     // SAFETY: They are the task's own; no other reference to them lives while this one does.
     unsafe { &mut *sys::pmig_task_pt_regs(bindings::get_current()) }
+}
+
+/// Returns the saved user registers of `task` if it is in the middle of the system call `number`.
+///
+/// Only a hint, unless the task is frozen: it may free its stack at any time.
+pub(super) fn peek_registers(task: &Task, number: u32) -> Option<bindings::pt_regs> {
+    let mut copy = MaybeUninit::<bindings::pt_regs>::uninit();
+    // SAFETY: `copy_from_kernel_nofault()` accepts any source address, and has filled `copy` if it returns 0.
+    let regs = unsafe {
+        let from = sys::pmig_task_pt_regs(task.as_ptr());
+        let error = bindings::copy_from_kernel_nofault(
+            copy.as_mut_ptr().cast(),
+            from.cast(),
+            size_of_val(&copy),
+        );
+        (error == 0).then(|| copy.assume_init())?
+    };
+    let is_unanswered = regs.ax as i64 == -i64::from(bindings::ENOSYS);
+    (is_unanswered && regs.orig_ax == number as usize).then_some(regs)
 }
 
 /// Restart the system call unless a signal handler runs (include/linux/errno.h).

@@ -211,12 +211,12 @@ impl FileRef {
         readers.saturating_add(writers)
     }
 
-    fn raw(&self) -> Live<'_, bindings::file> {
+    pub(super) fn raw(&self) -> Live<'_, bindings::file> {
         // SAFETY: The reference keeps the file alive.
         unsafe { Live::new(self.0) }
     }
 
-    fn path(&self) -> &bindings::path {
+    pub(super) fn path(&self) -> &bindings::path {
         // SAFETY: The file is alive; its path is constant while it is open.
         unsafe { &*sys::pmig_file_path(self.0.as_ptr()) }
     }

@@ -15,10 +15,11 @@ pub(crate) fn release() -> &'static [u8] {
     unsafe { CStr::from_char_ptr(sys::pmig_release()) }.to_bytes()
 }
 
-/// Returns the CRC-32 of the BTF of the kernel that the module was built for, or 0 if it had none.
+/// Returns the CRC-32 of the BTF of the kernel that the module was built for.
 pub(crate) fn btf_checksum_of_build() -> u32 {
-    // SAFETY: A constant.
-    unsafe { sys::pmig_btf_checksum_of_build() }
+    // Not folded into the comparison: a test patches these four bytes in pmig.ko.
+    // SAFETY: The pointer is that of an immutable static.
+    unsafe { (&raw const sys::btf::CHECKSUM).read_volatile() }
 }
 
 /// A file that the module reads.

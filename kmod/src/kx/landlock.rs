@@ -2,7 +2,7 @@
 
 //! Landlock (security/landlock): domains in credentials, and the access rights of open files.
 //!
-//! Landlock exports nothing. Its structures are restated here, and checked against the kernel's BTF at build time. A
+//! Landlock exports nothing. The mirrors of its structures are generated from the kernel's BTF. A
 //! domain is immutable, so a reference to the credentials keeps all of it alive. The module never builds a domain or
 //! takes a reference to one: the agent creates it with the system calls, and the module swaps it between two fresh
 //! copies of credentials.
@@ -11,6 +11,7 @@ use super::file::FileRef;
 use super::subject::Still;
 use super::task::Task;
 use crate::sys;
+use crate::sys::btf;
 use core::mem::offset_of;
 use core::mem::ManuallyDrop;
 use core::ptr;
@@ -35,126 +36,8 @@ unsafe extern "C" {
     ) -> c_int;
 }
 
-/// `struct landlock_cred_security`
-#[repr(C, packed)]
-struct CredSecurity {
-    domain: *const Domain,
-    domain_exec: u16,
-    log_subdomains_off: u8,
-}
-
-/// `struct landlock_file_security`
-#[repr(C)]
-struct FileSecurity {
-    allowed_access: u32,
-    deny_masks: u8,
-    quiet_optional_accesses: u8,
-    fown_layer: u8,
-    fown_subject: CredSecurity,
-}
-
-/// `struct landlock_rules`
-#[repr(C)]
-struct Rules {
-    root_inode: bindings::rb_root,
-    root_net_port: bindings::rb_root,
-    num_rules: u32,
-}
-
-/// `struct landlock_domain` while it is in use. BTF does not describe the members of its anonymous union;
-/// [`Cred::layers`] checks them against the hierarchy.
-#[repr(C)]
-struct Domain {
-    rules: Rules,
-    hierarchy: *const Hierarchy,
-    usage: u32,
-    num_layers: u32,
-    handled_masks: [u32; 0],
-}
-
-/// `struct landlock_hierarchy`
-#[repr(C)]
-struct Hierarchy {
-    parent: *const Hierarchy,
-    usage: u32,
-    log_status: u32,
-    num_denials: u64,
-    id: u64,
-    details: *const c_void,
-    log_same_exec: u8,
-    quiet_masks: u32,
-}
-
-/// `struct landlock_rule`
-#[repr(C)]
-struct RawRule {
-    node: bindings::rb_node,
-    key: *mut Object,
-    num_layers: u32,
-    layers: [RuleLayer; 0],
-}
-
-/// `struct landlock_layer`
-#[derive(Clone, Copy)]
-#[repr(C)]
-struct RuleLayer {
-    level: u8,
-    flags: u8,
-    access: u32,
-}
-
-/// `struct landlock_object`
-#[repr(C)]
-struct Object {
-    usage: u32,
-    lock: bindings::spinlock_t,
-    underobj: *mut bindings::inode,
-}
-
-/// Fails the build unless members are where the kernel has them; the constants count bits.
-macro_rules! same_layout {
-    ($($type:ident . $member:ident = $bits:ident;)*) => {
-        $(const _: () = assert!(offset_of!($type, $member) * 8 == sys::$bits as usize);)*
-    };
-}
-
-same_layout! {
-    CredSecurity.domain = PMIG_LL_CRED_DOMAIN;
-    CredSecurity.domain_exec = PMIG_LL_CRED_DOMAIN_EXEC;
-    CredSecurity.log_subdomains_off = PMIG_LL_CRED_LOG_SUBDOMAINS_OFF;
-    FileSecurity.allowed_access = PMIG_LL_FILE_ALLOWED_ACCESS;
-    FileSecurity.deny_masks = PMIG_LL_FILE_DENY_MASKS;
-    FileSecurity.quiet_optional_accesses = PMIG_LL_FILE_QUIET_OPTIONAL_ACCESSES;
-    FileSecurity.fown_subject = PMIG_LL_FILE_FOWN_SUBJECT;
-    Rules.root_inode = PMIG_LL_RULES_ROOT_INODE;
-    Rules.root_net_port = PMIG_LL_RULES_ROOT_NET_PORT;
-    Rules.num_rules = PMIG_LL_RULES_NUM_RULES;
-    Domain.rules = PMIG_LL_DOMAIN_RULES;
-    Domain.hierarchy = PMIG_LL_DOMAIN_HIERARCHY;
-    Hierarchy.parent = PMIG_LL_HIERARCHY_PARENT;
-    Hierarchy.log_status = PMIG_LL_HIERARCHY_LOG_STATUS;
-    Hierarchy.id = PMIG_LL_HIERARCHY_ID;
-    Hierarchy.log_same_exec = PMIG_LL_HIERARCHY_LOG_SAME_EXEC;
-    Hierarchy.quiet_masks = PMIG_LL_HIERARCHY_QUIET_MASKS;
-    RawRule.node = PMIG_LL_RULE_NODE;
-    RawRule.key = PMIG_LL_RULE_KEY;
-    RawRule.num_layers = PMIG_LL_RULE_NUM_LAYERS;
-    RawRule.layers = PMIG_LL_RULE_LAYERS;
-    RuleLayer.level = PMIG_LL_LAYER_LEVEL;
-    RuleLayer.flags = PMIG_LL_LAYER_FLAGS;
-    RuleLayer.access = PMIG_LL_LAYER_ACCESS;
-    Object.lock = PMIG_LL_OBJECT_LOCK;
-    Object.underobj = PMIG_LL_OBJECT_UNDEROBJ;
-}
-const _: () =
-    assert!(sys::PMIG_LL_HIERARCHY_LOG_NEW_EXEC == sys::PMIG_LL_HIERARCHY_LOG_SAME_EXEC + 1);
-const _: () = assert!(sys::PMIG_LL_MASKS_FS == 0);
-
-/// Where the bit fields of `struct access_masks` begin.
-const NET_SHIFT: u32 = sys::PMIG_LL_MASKS_NET;
-const SCOPE_SHIFT: u32 = sys::PMIG_LL_MASKS_SCOPE;
 /// `LANDLOCK_MASK_ACCESS_FS`
-const ALL_FS: u32 = (1 << NET_SHIFT) - 1;
+const ALL_FS: u32 = (1 << btf::access_masks::FS_BITS.end) - 1;
 /// `LANDLOCK_ACCESS_FS_TRUNCATE`
 const TRUNCATE: u32 = 1 << 14;
 /// `LANDLOCK_ACCESS_FS_IOCTL_DEV`
@@ -197,18 +80,20 @@ fn is_known() -> bool {
 /// Returns how many bytes at the start of the credentials' security blob belong to Landlock.
 pub(super) fn cred_bytes() -> usize {
     match is_known() {
-        true => size_of::<CredSecurity>(),
+        true => size_of::<btf::landlock_cred_security>(),
         false => 0,
     }
 }
 
 /// Unpacks a `struct access_masks`.
-fn access(masks: u32) -> Access {
-    let below_scope = (1 << SCOPE_SHIFT) - 1;
-    Access {
-        fs: u64::from(masks & ALL_FS).into(),
-        net: u64::from((masks & below_scope) >> NET_SHIFT).into(),
-        scope: u64::from(masks >> SCOPE_SHIFT).into(),
+fn access(masks: &btf::access_masks) -> Access {
+    // SAFETY: The reference is valid for reads.
+    unsafe {
+        Access {
+            fs: u64::from(btf::access_masks::fs(masks)).into(),
+            net: u64::from(btf::access_masks::net(masks)).into(),
+            scope: u64::from(btf::access_masks::scope(masks)).into(),
+        }
     }
 }
 
@@ -240,7 +125,7 @@ pub(crate) struct Rule<'a> {
 ///
 /// # Invariants
 ///
-/// Their security blob begins with a [`CredSecurity`].
+/// Their security blob begins with a `struct landlock_cred_security`.
 pub(crate) struct Cred(NonNull<bindings::cred>);
 
 impl Drop for Cred {
@@ -267,12 +152,12 @@ impl Cred {
         NonNull::new(cred.cast_mut()).map(Self)
     }
 
-    fn security(&self) -> *mut CredSecurity {
+    fn security(&self) -> *mut btf::landlock_cred_security {
         // SAFETY: The credentials are alive.
         unsafe { (*self.0.as_ptr()).security.cast() }
     }
 
-    fn domain(&self) -> *const Domain {
+    fn domain(&self) -> *mut btf::landlock_domain {
         // SAFETY: By the invariant; published credentials do not change.
         unsafe { (*self.security()).domain }
     }
@@ -286,7 +171,12 @@ impl Cred {
     pub(crate) fn subject(&self) -> wire::Subject {
         let own = self.security();
         // SAFETY: By the invariant; published credentials do not change.
-        let (same_exec, off) = unsafe { ((*own).domain_exec, (*own).log_subdomains_off & 1) };
+        let (same_exec, off) = unsafe {
+            (
+                (*own).domain_exec,
+                btf::landlock_cred_security::log_subdomains_off(own),
+            )
+        };
         wire::Subject {
             domain: 0.into(),
             domain_fd: 0.into(),
@@ -308,7 +198,12 @@ impl Cred {
             return Ok(layers);
         }
         // SAFETY: The credentials keep the domain.
-        let (count, mut node) = unsafe { ((*domain).num_layers as usize, (*domain).hierarchy) };
+        let (count, mut node) = unsafe {
+            (
+                *btf::landlock_domain::num_layers(domain) as usize,
+                (*domain).hierarchy,
+            )
+        };
         if count > MAX_LAYERS {
             return Err(EINVAL);
         }
@@ -319,16 +214,20 @@ impl Cred {
             // SAFETY: The domain keeps its hierarchy, each node its parent, and it has `num_layers` masks. Only `log_status` changes,
             // and never from or to `LOG_DISABLED`.
             let layer = unsafe {
-                let masks = (&raw const (*domain).handled_masks).cast::<u32>();
+                let masks = btf::landlock_domain::handled_masks(domain).cast::<btf::access_masks>();
                 let is_logged = ptr::read_volatile(&raw const (*node).log_status) != LOG_DISABLED;
-                let bits = if is_logged { (*node).log_same_exec } else { 0 };
-                let flag = |bit: u8, flag: u32| if bits & bit == 0 { 0 } else { flag };
+                let flag = |bit: u32, flag: u32| if is_logged && bit != 0 { flag } else { 0 };
                 let layer = Layer {
                     id: (*node).id,
-                    handled: access(*masks.add(index)),
-                    quiet: access((*node).quiet_masks),
-                    flags: flag(1, wire::domain::LOG_SAME_EXEC)
-                        | flag(2, wire::domain::LOG_NEW_EXEC),
+                    handled: access(&*masks.add(index)),
+                    quiet: access(&(*node).quiet_masks),
+                    flags: flag(
+                        btf::landlock_hierarchy::log_same_exec(node),
+                        wire::domain::LOG_SAME_EXEC,
+                    ) | flag(
+                        btf::landlock_hierarchy::log_new_exec(node),
+                        wire::domain::LOG_NEW_EXEC,
+                    ),
                 };
                 node = (*node).parent;
                 layer
@@ -361,18 +260,21 @@ impl Cred {
             // SAFETY: The trees of a domain do not change.
             let mut node = unsafe { bindings::rb_first_postorder(root) };
             while !node.is_null() {
-                let rule = node.cast::<RawRule>();
-                // SAFETY: Each node is the first member of a rule, which has `num_layers` layers and does not change.
+                let rule = node
+                    .wrapping_byte_sub(offset_of!(btf::landlock_rule, node))
+                    .cast::<btf::landlock_rule>();
+                // SAFETY: Each node is a member of a rule, which has `num_layers` layers and does not change.
                 let (key, layers) = unsafe {
                     node = bindings::rb_next_postorder(node);
-                    let layers = (&raw const (*rule).layers).cast::<RuleLayer>();
+                    let layers = (&raw const (*rule).layers).cast::<btf::landlock_layer>();
                     (
-                        (*rule).key,
+                        *btf::landlock_key::object(&raw const (*rule).key),
                         core::slice::from_raw_parts(layers, (*rule).num_layers as usize),
                     )
                 };
-                let is_meant =
-                    |one: &&RuleLayer| usize::from(one.level).checked_sub(1) == Some(index);
+                let is_meant = |one: &&btf::landlock_layer| {
+                    usize::from(one.level).checked_sub(1) == Some(index)
+                };
                 let Some(layer) = layers.iter().find(is_meant) else {
                     continue;
                 };
@@ -381,11 +283,13 @@ impl Cred {
                     // SAFETY: A rule for an inode keeps its object, and `self` keeps the rule.
                     false => unsafe { Inode::of(key) }.map(Key::Inode),
                 };
+                // SAFETY: The reference is valid for reads.
+                let is_quiet = unsafe { btf::landlock_layer_flags::quiet(&layer.flags) } != 0;
                 if let Some(key) = key {
                     visit(Rule {
                         key,
                         access: layer.access.into(),
-                        is_quiet: layer.flags & 1 != 0,
+                        is_quiet,
                     })?;
                 }
             }
@@ -414,7 +318,7 @@ impl Cred {
         // SAFETY: Only this thread has the copy.
         unsafe {
             (*own).domain_exec = subject.same_exec.get();
-            (*own).log_subdomains_off = is_off.into();
+            btf::landlock_cred_security::set_log_subdomains_off(own, is_off.into());
         }
         Ok(new)
     }
@@ -448,13 +352,14 @@ impl Inode<'_> {
     /// # Safety
     ///
     /// `object` must stay alive as long as the result.
-    unsafe fn of(object: *mut Object) -> Option<Self> {
+    unsafe fn of(object: *mut btf::landlock_object) -> Option<Self> {
         // SAFETY: The object is alive. Under its lock, `underobj` is an inode whose superblock has not been freed.
         unsafe {
             bindings::spin_lock(&raw mut (*object).lock);
-            let inode = NonNull::new((*object).underobj).filter(|inode| {
-                bindings::atomic_inc_not_zero(&raw mut (*(*inode.as_ptr()).i_sb).s_active)
-            });
+            let inode =
+                NonNull::new((*object).underobj.cast::<bindings::inode>()).filter(|inode| {
+                    bindings::atomic_inc_not_zero(&raw mut (*(*inode.as_ptr()).i_sb).s_active)
+                });
             bindings::spin_unlock(&raw mut (*object).lock);
             // INVARIANT: The reference was just counted.
             inode.map(|inode| Self(inode, core::marker::PhantomData))
@@ -538,7 +443,9 @@ pub(crate) fn describe_file(file: &FileRef, record: &mut wire::LandlockFile) {
     // SAFETY: The file keeps its blob, which begins with Landlock's part. Only the owner's domain changes after `open`; it is
     // compared with null, and not followed.
     let (allowed, layers, quiet, owner) = unsafe {
-        let own = (*file.as_ptr()).f_security.cast::<FileSecurity>();
+        let own = (*file.as_ptr())
+            .f_security
+            .cast::<btf::landlock_file_security>();
         let owner = (&raw const (*own).fown_subject.domain).cast::<[u8; 8]>();
         (
             (*own).allowed_access,
@@ -583,7 +490,7 @@ pub(crate) fn confine_file(file: &FileRef, donor: &Cred, record: &wire::Landlock
     unsafe {
         ptr::write_volatile(&raw mut (*file).f_cred, new.into_raw());
         bindings::put_cred(old.0.as_ptr());
-        let own = (*file).f_security.cast::<FileSecurity>();
+        let own = (*file).f_security.cast::<btf::landlock_file_security>();
         (*own).deny_masks = record.truncate_layer | (record.ioctl_layer << 4);
         (*own).quiet_optional_accesses = quiet as u8;
         (*own).allowed_access &= !denied;

@@ -178,6 +178,12 @@ impl Mm {
         NonNull::new(unsafe { bindings::get_task_mm(task.as_ptr()) }).map(Self)
     }
 
+    /// Returns the mm of the current task.
+    pub(super) fn current() -> Option<Self> {
+        // SAFETY: The current task is valid; the call returns a counted reference or null.
+        NonNull::new(unsafe { bindings::get_task_mm(bindings::get_current()) }).map(Self)
+    }
+
     /// For other wrappers of this directory.
     pub(super) fn as_ptr(&self) -> *mut bindings::mm_struct {
         self.0.as_ptr()
@@ -207,7 +213,7 @@ impl Mm {
         result
     }
 
-    fn fields(&self) -> Live<'_, bindings::mm_struct__bindgen_ty_1> {
+    pub(super) fn fields(&self) -> Live<'_, bindings::mm_struct__bindgen_ty_1> {
         // SAFETY: The mm is alive, and begins with this structure (include/linux/mm_types.h).
         unsafe { Live::new(self.0.cast()) }
     }

@@ -47,6 +47,7 @@ use kernel::sync::Mutex;
 use kernel::time::msecs_to_jiffies;
 use kernel::time::Msecs;
 use kernel::types::Opaque;
+use pmig_wire::aio::AioContext;
 use pmig_wire::thread::RestartKind;
 
 /// The state of a park.
@@ -77,8 +78,8 @@ enum Command {
 pub(crate) enum Errand {
     /// Unmaps the range from the first address up to the second.
     Unmap(u64, u64),
-    /// Restores the ring state of the new AIO context with this index.
-    PlaceAio(u32, aio::Facts),
+    /// Restores the ring state of the new AIO context at the record's index.
+    PlaceAio(AioContext),
     /// Starts sharing a structure with another task.
     Take(Share, Task),
     /// Creates a dirty tracker for its mm.
@@ -89,7 +90,7 @@ impl Errand {
     fn run(&self) -> Result {
         match self {
             Self::Unmap(start, end) => mm::unmap_own(*start, *end),
-            Self::PlaceAio(index, from) => aio::place_own(*index, from),
+            Self::PlaceAio(from) => aio::place_own(from),
             Self::Take(what, first) => what.take(first),
             Self::Watch(watch) => watch.make(),
         }

@@ -6,6 +6,7 @@ use super::park::Park;
 use super::task::Task;
 use super::time;
 use super::time::Patience;
+use crate::kx::sysv;
 use crate::sys;
 use kernel::bindings;
 use kernel::error::to_result;
@@ -29,16 +30,15 @@ pub(crate) enum Share {
 impl Share {
     /// Makes the current task share the structure of `first`, which is parked and held.
     pub(super) fn take(self, first: &Task) -> Result {
-        let first = first.as_ptr();
         // SAFETY: The other task is alive, and can neither run nor exit meanwhile. The current task is returning to
         // user mode, so no system call uses the structure that it drops.
-        to_result(unsafe {
+        unsafe {
             match self {
-                Self::Descriptors => sys::pmig_take_files(first),
-                Self::Directories => sys::pmig_take_fs(first),
-                Self::Undo => sys::pmig_take_undo(first),
+                Self::Descriptors => to_result(sys::pmig_take_files(first.as_ptr())),
+                Self::Directories => to_result(sys::pmig_take_fs(first.as_ptr())),
+                Self::Undo => sysv::share_undo_list(first),
             }
-        })
+        }
     }
 }
 

@@ -49,20 +49,6 @@ pub(super) fn forget_works(held: &Held<'_>) {
     }
 }
 
-/// Makes the CPU timers of a frozen vessel account for the restored CPU times of its threads.
-pub(super) fn restart_cpu_timers(held: &Held<'_>) {
-    let _guard = SiglockGuard::lock(held);
-    // SAFETY: The task is referenced and its siglock is held.
-    unsafe { sys::pmig_restart_cpu_timers(held.task().as_ptr()) };
-}
-
-/// Sets the expiry of a CPU itimer that the vessel has armed, by its index in `signal_struct::it`.
-pub(super) fn set_cpu_interval_timer(held: &Held<'_>, index: u32, expires: u64) -> bool {
-    let _guard = SiglockGuard::lock(held);
-    // SAFETY: The task is referenced and its siglock is held.
-    unsafe { sys::pmig_set_cpu_interval_timer(held.task().as_ptr(), index, expires) }
-}
-
 /// A signal action.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Action {

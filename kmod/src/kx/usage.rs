@@ -7,12 +7,12 @@
 //! kernel/sched/cputime.c).
 
 use crate::kx::live::read_once;
-use crate::kx::live::Live;
 use crate::kx::mm::Mm;
 use crate::kx::park::Held;
 use crate::kx::park::Park;
-use crate::kx::signal;
+use crate::kx::ring;
 use crate::kx::task::Task;
+use crate::kx::timer;
 use crate::sys;
 use core::ptr::addr_of_mut;
 use kernel::bindings;
@@ -194,11 +194,8 @@ fn add(sum: &mut U64, number: impl TryInto<u64>) {
 /// start on demand. The caller holds `stats_lock`.
 fn add_workers(leader: &Task, all: &mut ProcessUsage) {
     const SECTOR: u64 = 512;
-    let _guard = rcu::read_lock();
-    // SAFETY: RCU keeps the threads of a task that is held, and the list of them.
-    let mut next = unsafe { sys::pmig_next_ring_worker(leader.as_ptr()) };
-    // SAFETY: As above; what may change while it is read are single words.
-    while let Some(worker) = unsafe { Live::from_ptr(next) } {
+    let guard = rcu::read_lock();
+    for worker in ring::workers(leader, &guard) {
         let ended = &mut all.ended;
         add(&mut ended.user_time, read_once!(worker, utime));
         add(&mut ended.system_time, read_once!(worker, stime));
@@ -224,8 +221,6 @@ fn add_workers(leader: &Task, all: &mut ProcessUsage) {
         add(&mut sum.storage_read, own.storage_read.get());
         add(&mut sum.storage_written, own.storage_written.get());
         add(&mut sum.cancelled, own.cancelled.get());
-        // SAFETY: As above.
-        next = unsafe { sys::pmig_next_ring_worker(next) };
     }
 }
 
@@ -299,6 +294,6 @@ pub(crate) fn unaccounted(first: &Park, work: impl FnOnce() -> Result) -> Result
     let held = first.hold()?;
     set_thread(&held, &thread);
     set_process(&held, &process);
-    signal::restart_cpu_timers(&held);
+    timer::restart_cpu_timers(&held);
     Ok(())
 }

@@ -7,8 +7,11 @@
 #include <linux/hrtimer.h>
 #include <linux/iocontext.h>
 #include <linux/ioprio.h>
+#include <linux/ipc_namespace.h>
 #include <linux/key.h>
 #include <linux/module.h>
+#include <linux/pagemap.h>
+#include <linux/posix-timers.h>
 #include <linux/sched/clock.h>
 #include <linux/sched/exec_state.h>
 #include <linux/sched/signal.h>
@@ -18,7 +21,6 @@
 #include <linux/utsname.h>
 
 #include "helpers.h"
-#include "btf_generated.h"
 
 /* A work that a stopped task keeps is freed by kfree(), which has another type than a work's function (kx/park.rs). */
 static_assert(!IS_ENABLED(CONFIG_CFI) && !IS_ENABLED(CONFIG_CFI_CLANG));
@@ -276,6 +278,116 @@ bool pmig_task_has_perf_events(struct task_struct *task)
 	return READ_ONCE(task->perf_event_ctxp) || !list_empty_careful(&task->perf_event_list);
 }
 
+struct ipc_namespace *pmig_get_ipc_ns(struct ipc_namespace *ns)
+{
+	return get_ipc_ns(ns);
+}
+
+struct pid *pmig_get_pid(struct pid *pid)
+{
+	return get_pid(pid);
+}
+
+bool pmig_posixtimer_valid(const struct k_itimer *timer)
+{
+	return posixtimer_valid(timer);
+}
+
+bool pmig_cpu_timer_enqueue(struct timerqueue_head *head, struct cpu_timer *timer)
+{
+	return cpu_timer_enqueue(head, timer);
+}
+
+bool pmig_cpu_timer_dequeue(struct cpu_timer *timer)
+{
+	return cpu_timer_dequeue(timer);
+}
+
+bool pmig_process_chooses_timer_ids(struct task_struct *leader)
+{
+	return leader->signal->timer_create_restore_ids;
+}
+
+struct task_struct *pmig___next_thread(struct task_struct *task)
+{
+	return __next_thread(task);
+}
+
+bool pmig_task_sigpending(struct task_struct *task)
+{
+	return task_sigpending(task);
+}
+
+bool pmig_fatal_signal_pending(struct task_struct *task)
+{
+	return fatal_signal_pending(task);
+}
+
+unsigned int pmig_jiffies_to_msecs(unsigned long ticks)
+{
+	return jiffies_to_msecs(ticks);
+}
+
+unsigned long pmig_read_once_nocheck(const unsigned long *word)
+{
+	return READ_ONCE_NOCHECK(*word);
+}
+
+bool pmig_cpu_possible(unsigned int cpu)
+{
+	return cpu_possible(cpu);
+}
+
+unsigned int pmig_num_possible_cpus(void)
+{
+	return num_possible_cpus();
+}
+
+unsigned int pmig_cpumask_first(const struct cpumask *mask)
+{
+	return cpumask_first(mask);
+}
+
+void *pmig_per_cpu_ptr(void __percpu *pointer, unsigned int cpu)
+{
+	return per_cpu_ptr(pointer, cpu);
+}
+
+bool pmig_ref_is_percpu(struct percpu_ref *ref, unsigned long __percpu **counters)
+{
+	return __ref_is_percpu(ref, counters);
+}
+
+bool pmig_percpu_ref_tryget_live(struct percpu_ref *ref)
+{
+	return percpu_ref_tryget_live(ref);
+}
+
+void pmig_percpu_ref_put(struct percpu_ref *ref)
+{
+	percpu_ref_put(ref);
+}
+
+void *pmig_folio_address(const struct folio *folio)
+{
+	return folio_address(folio);
+}
+
+bool pmig_page_is_compound(const struct page *page)
+{
+	return PageCompound(page);
+}
+
+unsigned long pmig_page_size(const struct page *page)
+{
+	return page_size(page);
+}
+
+pgoff_t pmig_page_pgoff(const struct page *page)
+{
+	return page_pgoff(page_folio(page), page);
+}
+
 s64 pmig_ktime_get_boottime(void)
 {
 	return ktime_get_boottime();
@@ -289,11 +401,6 @@ s64 pmig_ktime_get_real(void)
 const char *pmig_release(void)
 {
 	return init_utsname()->release;
-}
-
-u32 pmig_btf_checksum_of_build(void)
-{
-	return PMIG_BTF_CHECKSUM;
 }
 
 u32 pmig_crc32(u32 seed, const void *data, size_t length)

@@ -14,12 +14,10 @@
 #include <linux/sched/signal.h>
 #include <linux/seccomp.h>
 #include <net/genetlink.h>
+#include <uapi/linux/eventpoll.h>
 #include <generated/utsrelease.h>
 
 #include "sock.h"
-
-/* Rust compares the structures that it restates with these offsets. */
-#include "btf_generated.h"
 
 #define PMIG_UTS_RELEASE UTS_RELEASE
 
@@ -132,12 +130,11 @@ int pmig_share_io_context(struct task_struct *task, struct task_struct *first);
 /* How many tasks have the descriptors of this one. */
 unsigned int pmig_task_files_users(struct task_struct *task);
 /*
- * Give the current task what first has, which does not run and does not end meanwhile: descriptors, directories, what is undone
- * on semaphores. Whoever made the current task must still have what it loses.
+ * Give the current task what first has, which does not run and does not end meanwhile: descriptors, directories.
+ * Whoever made the current task must still have what it loses.
  */
 int pmig_take_files(struct task_struct *first);
 int pmig_take_fs(struct task_struct *first);
-int pmig_take_undo(struct task_struct *first);
 /*
  * Lets the threads of a process and as many other tasks, which are all parked and do not end meanwhile, exchange their signal
  * actions, unless each of the others has its own. Fails if these have not the same.
@@ -147,38 +144,8 @@ int pmig_exchange_actions(struct task_struct **some, struct task_struct **others
 bool pmig_exchange_memory(struct task_struct *one, struct task_struct *other);
 bool pmig_task_has_perf_events(struct task_struct *task);
 
-/* What is undone on a set of semaphores by those who have the list at owner. */
-struct pmig_undo {
-	unsigned long owner;
-	s32 set;
-	u32 count;
-};
-
-/* The entry skip of the set at a place, or the first one behind; goes on. Of the task's IPC namespace. */
-bool pmig_next_undo(struct task_struct *task, int *place, u32 *skip, struct pmig_undo *read, s16 *adjustments, u32 most);
-
-/* Kinds of System V objects, by their places in struct ipc_namespace (ipc/util.h). */
-enum pmig_ipc_kind {
-	PMIG_IPC_SEM,
-	PMIG_IPC_MSG,
-	PMIG_IPC_SHM,
-};
-
-/* What no call sets of a System V object. */
-struct pmig_ipc {
-	u32 kind;
-	s32 id;
-	u32 uid;
-	u32 gid;
-	u32 creator_uid;
-	u32 creator_gid;
-	u32 pids[2];
-	s64 changed;
-	s64 times[2];
-};
-
-/* Sets it of the object in the task's IPC namespace; pids are those of semaphores. False if there is none. */
-bool pmig_stamp_ipc(struct task_struct *task, u32 level, const struct pmig_ipc *from, const u32 *pids, u32 count);
+struct ipc_namespace *pmig_get_ipc_ns(struct ipc_namespace *ns);
+struct pid *pmig_get_pid(struct pid *pid);
 
 bool pmig_task_has_ioports(struct task_struct *task);
 bool pmig_task_has_breakpoints(struct task_struct *task);
@@ -210,43 +177,16 @@ s64 pmig_ktime_get_boottime(void);
 s64 pmig_ktime_get_real(void);
 u64 pmig_local_clock(void);
 const char *pmig_release(void);
-u32 pmig_btf_checksum_of_build(void);
 u32 pmig_crc32(u32 seed, const void *data, size_t length);
 void pmig_module_get(void);
 bool pmig_module_try_get(void);
 void pmig_module_put(void);
 bool pmig_fault_is_due(void);
 
-/* What a POSIX timer is, read under its lock. */
-struct pmig_posix_timer {
-	s32 id;
-	s32 clock;
-	s32 base;
-	s32 notify;
-	s32 signal;
-	s32 tid;
-	u64 value;
-	/* The host's clock; 0 if it is not set. */
-	s64 expires;
-	s64 interval;
-	s64 last_overrun;
-	/* The thread whose CPU time it counts, 0 for that of the process. */
-	s32 clock_tid;
-	/* One of CPU time has expired, and its signal waits. */
-	bool expired;
-	/* Of a clock that has a meaning on another host. */
-	bool movable;
-};
-
-struct k_itimer *pmig_next_posix_timer(struct task_struct *task, struct k_itimer *previous);
-bool pmig_read_posix_timer(struct task_struct *task, u32 level, struct k_itimer *timer, struct pmig_posix_timer *read);
-bool pmig_set_last_overrun(struct task_struct *task, s32 id, s64 overrun);
-bool pmig_set_cpu_timer(struct task_struct *task, s32 id, s32 clock, u64 expires);
-bool pmig_set_cpu_interval_timer(struct task_struct *task, unsigned int index, u64 expires);
-void pmig_restart_cpu_timers(struct task_struct *task);
+bool pmig_posixtimer_valid(const struct k_itimer *timer);
+bool pmig_cpu_timer_enqueue(struct timerqueue_head *head, struct cpu_timer *timer);
+bool pmig_cpu_timer_dequeue(struct cpu_timer *timer);
 bool pmig_process_chooses_timer_ids(struct task_struct *leader);
-bool pmig_timer_active(const struct hrtimer *timer);
-s64 pmig_timer_expires(const struct hrtimer *timer);
 
 /* Words of the calls that a filter always allows. */
 enum pmig_seccomp {
@@ -526,40 +466,6 @@ bool pmig_trace_privileges_match(struct task_struct *task);
 int pmig_trace_restore(struct task_struct *task, unsigned long tracer, u32 options, bool seized, bool syscalls);
 void pmig_forget_notify_signal(struct task_struct *task);
 
-/* A POSIX message queue. */
-struct pmig_mqueue {
-	u64 most;
-	u64 size;
-	u64 count;
-	u64 bytes;
-	u32 uid;
-	u32 gid;
-	/* The user whose RLIMIT_MSGQUEUE it counts for. */
-	u32 payer;
-	/* SIGEV_*, the signal and its value. */
-	s32 how;
-	s32 signal;
-	u64 value;
-	/* Who is notified, 0 for nobody, as pmig_task_process_number() tells it. */
-	unsigned long owner;
-};
-
-/* Comes before each message that pmig_mqueue_messages() copies. */
-struct pmig_mqueue_message {
-	u64 length;
-	u32 priority;
-	u32 reserved;
-};
-
-/* Whether mq_open() has opened it, in the IPC namespace that the task is in. */
-bool pmig_file_is_mqueue(struct file *file, struct task_struct *task);
-/* These two are for such files only. */
-void pmig_mqueue_read(struct file *file, struct pmig_mqueue *read);
-/* Copies all messages in the order in which they are received, takes none. Bytes that were written, or an error number. */
-s64 pmig_mqueue_messages(struct file *file, u8 *to, size_t size);
-/* The address of what numbers the process of a task, to compare by. */
-unsigned long pmig_task_process_number(struct task_struct *task);
-
 /* A map of BPF. */
 struct pmig_bpf_map {
 	/* By open files that lead to it, programs, pins and maps of maps. */
@@ -584,160 +490,29 @@ struct pmig_bpf_map {
 struct bpf_map *pmig_file_bpf_map(struct file *file);
 void pmig_bpf_map_read(struct bpf_map *map, struct pmig_bpf_map *read);
 
-/* An io_uring. The setup is IORING_SETUP_*. */
-struct pmig_ring {
-	u32 setup;
-	u32 sq_entries;
-	u32 cq_entries;
-	/* How far the kernel has read the one and written the other. */
-	u32 sq_head;
-	u32 cq_tail;
-	/* TID of the only thread that may submit, in its own namespace; 0 for any. */
-	u32 submitter;
-	/* The user that is charged for what it pins. */
-	u32 payer;
-	/* Places for what is registered; the kernel chooses from some of those for files. */
-	u32 files;
-	u32 buffers;
-	u32 choice_start;
-	u32 choice_end;
-	u32 workers[2];
-	/* Bits of IORING_OP_* and IORING_REGISTER_* that are allowed, and IOSQE_* that may and that must be set. */
-	u64 operations[2];
-	u64 registrations;
-	u32 entry_flags[2];
-	/* The clock of time limits. */
-	u32 clock;
-	/* IO_URING_NAPI_TRACKING_*, and for how long a wait looks at network devices, microseconds. */
-	u32 tracking;
-	u32 polling;
-	bool prefers_polling;
-	/* Whether what is allowed is limited at all. */
-	bool few_operations;
-	bool few_registrations;
-	bool busy;
-	/* Something is registered that this does not say. */
-	bool registered;
-	/* It was not set up by this process as it is, or not by a program of 64 bits. */
-	bool special;
-	bool charged;
-	bool eventfd;
-	bool eventfd_async;
+/* What io_uring wakes pollers with (io_poll_wq_wake()). */
+enum pmig_poll {
+	PMIG_POLL_RING_READY = (__force unsigned int)(EPOLL_URING_WAKE | EPOLLIN),
 };
 
-/* A file, with a reference, or a buffer that is registered. */
-struct pmig_ring_slot {
-	struct file *file;
-	u64 address;
-	u64 length;
-	u64 tag;
-	/* A buffer that is no memory of the process, or no longer. */
-	bool odd;
-};
+struct task_struct *pmig___next_thread(struct task_struct *task);
+bool pmig_task_sigpending(struct task_struct *task);
+bool pmig_fatal_signal_pending(struct task_struct *task);
+unsigned int pmig_jiffies_to_msecs(unsigned long ticks);
+unsigned long pmig_read_once_nocheck(const unsigned long *word);
 
-void pmig_ring_read(struct file *file, u32 level, struct pmig_ring *read);
-bool pmig_ring_is_of(struct file *file, struct task_struct *task);
-bool pmig_ring_tells(struct file *file, struct file *eventfd);
-bool pmig_ring_next_file(struct file *file, u32 *index, struct pmig_ring_slot *slot);
-bool pmig_ring_next_buffer(struct file *file, struct task_struct *task, u32 *index, struct pmig_ring_slot *slot);
-int pmig_ring_read_bytes(struct file *file, u32 region, u32 group, u64 offset, u8 *bytes, u32 size);
-bool pmig_ring_write_bytes(struct file *file, u32 region, u32 group, u64 offset, const u8 *bytes, u32 size);
-bool pmig_ring_restore(struct file *file, struct task_struct *task, const struct pmig_ring *from);
+bool pmig_cpu_possible(unsigned int cpu);
+unsigned int pmig_num_possible_cpus(void);
+unsigned int pmig_cpumask_first(const struct cpumask *mask);
+void *pmig_per_cpu_ptr(void __percpu *pointer, unsigned int cpu);
+bool pmig_ref_is_percpu(struct percpu_ref *ref, unsigned long __percpu **counters);
+bool pmig_percpu_ref_tryget_live(struct percpu_ref *ref);
+void pmig_percpu_ref_put(struct percpu_ref *ref);
 
-/* Buffers that the program provides: so many in a list of the kernel, or a ring of entries. */
-struct pmig_ring_group {
-	/* Where the program has the ring, 0 if it has none there. */
-	u64 address;
-	u32 buffers;
-	u32 entries;
-	/* How many entries the kernel has used up. */
-	u32 head;
-	/* How many bytes must be left of a buffer that is used piece by piece; 0 for any. */
-	u32 least;
-	bool incremental;
-	/* The kernel has made the ring. */
-	bool mapped;
-};
-
-/* The first group with this number or a higher one. The task has the memory. */
-bool pmig_ring_next_group(struct file *file, struct task_struct *task, u32 *number, struct pmig_ring_group *read);
-/* Copies a list as an array of struct io_uring_buf. Returns its bytes. */
-u32 pmig_ring_read_list(struct file *file, u32 number, u8 *list, u32 size);
-/* Lets a ring of buffers go on where another was, or adds such an array to a list. */
-bool pmig_ring_restore_group(struct file *file, u32 number, const struct pmig_ring_group *from, const u8 *list, u32 size);
-/* Where the program has the queues (0) or the submissions (1) of a ring that is in its memory; 0 for nowhere. */
-u64 pmig_ring_address(struct file *file, struct task_struct *task, u32 region);
-
-/* The thread of the kernel that submits for a ring. */
-struct pmig_ring_poller {
-	/* Its TID on this host. */
-	u32 thread;
-	/* After how many milliseconds it sleeps. */
-	u32 idle;
-	/* The CPU that it is bound to, plus one; 0 for none. */
-	u32 cpu;
-	/* It has ended, or has descriptors, directories or credentials of its own. */
-	bool odd;
-};
-
-bool pmig_ring_read_poller(struct file *file, struct pmig_ring_poller *read);
-/* The lowest TID above another one that such a thread of a task's process has, 0 for none. */
-u32 pmig_next_poller(struct task_struct *task, u32 after);
-/*
- * The address, to compare by, of the credentials that are registered with this number or a higher one; those with the number 0
- * are the ones that such a thread submits with.
- */
-bool pmig_ring_next_cred(struct file *file, u32 *number, unsigned long *cred);
-/* Sets these to what a task has. */
-bool pmig_ring_set_cred(struct file *file, u32 number, struct task_struct *task);
-
-/* The ring that a thread has registered for its calls, with a reference. */
-struct file *pmig_task_ring(struct task_struct *task, u32 index);
-/* Whether a thread is in a call of io_uring that cannot be begun again, or is restricted in its use. */
-bool pmig_task_is_bound_to_ring(struct task_struct *task);
-/* Whether a thread waits for results. Its call can be begun again, or has an answer already. */
-bool pmig_task_waits_for_ring(struct task_struct *task, long *answer);
-/* The number of the result that a call waits for which begins now, and asks for so many. */
-u32 pmig_ring_awaited(struct file *file, u32 count);
-/* Ends such a wait of the current task, in the middle of which this is called: its time is over. */
-void pmig_ring_end_wait(struct file *file, u32 awaited);
-/* The descriptor of the ring that a call has been holding since it began, -1 for none. */
-int pmig_task_ring_fd(struct task_struct *task);
-/* The next thread that the kernel has made for io_uring. The caller is in RCU. */
-struct task_struct *pmig_next_ring_worker(struct task_struct *task);
-/* Whether such a thread has something to do, or always has. */
-bool pmig_process_has_ring_work(struct task_struct *leader);
-/* Whether a ring that a frozen task has used has requests under way. */
-bool pmig_task_has_ring_requests(struct task_struct *task);
-
-/* A context of asynchronous I/O. */
-struct pmig_aio {
-	/* Of its ring, by which the program names it. */
-	u64 address;
-	u32 pages;
-	/* For how many requests it was made, and how many are under way. */
-	u32 requests;
-	u32 busy;
-	/* The first result that nobody has taken, and the place behind the last one. */
-	u32 head;
-	u32 tail;
-	/* A request is under way that may wait for ever. */
-	bool waits;
-};
-
-/* The first context at *index or behind it, which becomes its place. */
-bool pmig_aio_read(struct mm_struct *mm, u32 *index, struct pmig_aio *read);
-/* Copies results of a ring from the place first on, or to it; not beyond the end of a page. Says how many. */
-u32 pmig_aio_copy(struct mm_struct *mm, u32 index, u32 first, u8 *events, u32 count, bool write);
-/* Lets a fresh context of the current task, which is the only one in its memory, go on where another was. */
-int pmig_aio_place(u32 index, const struct pmig_aio *from);
-/*
- * Lets a call of the current task begin anew that has taken some results, waits for more, and was interrupted: they are put back.
- * Not if a signal has come, or if somebody else has taken results since.
- */
-bool pmig_aio_put_back(void);
-/* Whether a task sleeps in io_submit() for something else than a disk. */
-bool pmig_task_submits_slowly(struct task_struct *task);
+void *pmig_folio_address(const struct folio *folio);
+bool pmig_page_is_compound(const struct page *page);
+unsigned long pmig_page_size(const struct page *page);
+pgoff_t pmig_page_pgoff(const struct page *page);
 
 /* The labels of AppArmor that belong to a task, and those of an open file. */
 enum pmig_label {

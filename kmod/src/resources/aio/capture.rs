@@ -17,7 +17,6 @@ use pmig_wire::aio::AIO_BUSY;
 use pmig_wire::aio::AIO_EVENT;
 use pmig_wire::aio::AIO_PIECE;
 use zerocopy::little_endian::U32;
-use zerocopy::little_endian::U64;
 
 /// Waits for the requests of the first context at or after `*index`. Returns the context, and whether it is still busy.
 /// Disk I/O of a running process is not waited for: it completes during the freeze.
@@ -30,7 +29,7 @@ fn settled(
     let mut polls = 0u32;
     loop {
         let facts = aio::next(mm, index)?;
-        let is_busy = facts.waits || (is_frozen && facts.busy != 0);
+        let is_busy = facts.waits || (is_frozen && facts.in_flight != 0);
         // A request that waits for something other than disk I/O may never complete.
         let is_hopeless = facts.waits && polls >= MAX_POLLS;
         if !is_busy || is_hopeless || !patience.wait() {
@@ -75,13 +74,9 @@ pub(crate) fn capture(
     let (mut index, mut number) = (0u32, 0u32);
     while let Some((facts, is_busy)) = settled(mm, &mut index, is_frozen, patience) {
         let one = AioContext {
-            address: U64::new(facts.address),
             index: U32::new(number),
-            pages: U32::new(facts.pages),
-            requests: U32::new(facts.requests),
             state: U32::new(if is_busy { AIO_BUSY } else { 0 }),
-            head: U32::new(facts.head),
-            tail: U32::new(facts.tail),
+            ..facts.record
         };
         records.add(&one)?;
         if is_frozen {

@@ -3,7 +3,6 @@
 //! Restores the state of the source's AIO contexts into new ones.
 
 use crate::kx::aio;
-use crate::kx::aio::Facts;
 use crate::kx::mm::Mm;
 use crate::kx::netlink::Failure;
 use crate::kx::park::Errand;
@@ -23,15 +22,8 @@ pub(crate) fn restore_context(finder: &mut Finder<'_>, record: &Record<'_>) -> R
         .parse::<AioContext>()
         .map_err(|_| malformed(record.kind))?;
     judge::context(one).map_err(bad)?;
-    let from = Facts {
-        address: one.address.get(),
-        pages: one.pages.get(),
-        head: one.head.get(),
-        tail: one.tail.get(),
-        ..Facts::default()
-    };
     let leader = finder.parks.first().ok_or(ESRCH)?;
-    let errand = Errand::PlaceAio(one.index.get(), from);
+    let errand = Errand::PlaceAio(*one);
     leader.send_on(errand).map_err(|errno| {
         let address = one.address.get();
         Failure::new(

@@ -12,17 +12,14 @@ use crate::resources::records::Records;
 use crate::resources::MAX_POLLS;
 use kernel::bindings;
 use kernel::prelude::*;
-use pmig_core::ring::SETUP;
 use pmig_wire::ring::state;
 use pmig_wire::ring::Ring;
 use pmig_wire::ring::RingCredentials;
 use pmig_wire::ring::RingData;
-use pmig_wire::ring::RingGroup;
 use pmig_wire::ring::RingHandle;
 use pmig_wire::ring::RingMemory;
 use pmig_wire::ring::RingPoller;
 use pmig_wire::ring::RingSlot;
-use pmig_wire::ring::GROUP_INCREMENTAL;
 use pmig_wire::ring::GROUP_MAPPED;
 use pmig_wire::ring::MAX_HANDLES;
 use pmig_wire::ring::PIECE;
@@ -71,7 +68,7 @@ fn settled(ring: RingRef<'_>, first: &Task, patience: &Patience) -> Facts {
     let mut polls = 0u32;
     loop {
         let facts = ring.facts(first);
-        if !facts.busy || polls >= MAX_POLLS || !patience.wait() {
+        if !facts.is_busy() || polls >= MAX_POLLS || !patience.wait() {
             return facts;
         }
         polls = polls.saturating_add(1);
@@ -86,7 +83,7 @@ fn creator<'a>(files: &'a Files, ring: RingRef<'_>) -> Option<&'a Task> {
 /// Returns the file ID of a ring's registered eventfd, or 0 for none.
 fn eventfd(files: &Files, ring: RingRef<'_>, facts: &Facts) -> u32 {
     let mut all = (1u32..).map_while(|id| files.file(id).map(|file| (id, file)));
-    let own = all.find(|(_, file)| facts.eventfd && ring.tells(file));
+    let own = all.find(|(_, file)| facts.has_eventfd && ring.tells(file));
     own.map_or(0, |(id, _)| id)
 }
 
@@ -95,58 +92,17 @@ fn describe(
     files: &Files,
     id: u32,
     ring: RingRef<'_>,
-    facts: &Facts,
+    mut facts: Facts,
     owner: Option<&Task>,
 ) -> Ring {
-    let (mut setup, mut rest) = (0, facts.setup);
-    for (kernel, ours) in SETUP {
-        if rest & kernel != 0 {
-            setup |= ours;
-            rest &= !kernel;
-        }
-    }
-    let eventfd = eventfd(files, ring, facts);
+    let eventfd = eventfd(files, ring, &facts);
     // An eventfd that nobody has open cannot be registered again.
-    let is_odd = facts.registered || (facts.eventfd && eventfd == 0);
-    let mut flags = 0;
-    for (is_true, flag) in [
-        (facts.busy, state::BUSY),
-        (is_odd, state::REGISTERED),
-        (rest != 0 || facts.special, state::SPECIAL),
-        (facts.charged, state::CHARGED),
-        (facts.eventfd_async, state::EVENTFD_ASYNC),
-        (facts.few_operations, state::FEW_OPERATIONS),
-        (facts.few_registrations, state::FEW_REGISTRATIONS),
-        (facts.prefers_polling, state::PREFERS_POLLING),
-    ] {
-        if is_true {
-            flags |= flag;
-        }
-    }
+    facts.mark(state::REGISTERED, facts.has_eventfd && eventfd == 0);
     Ring {
         file: U32::new(id),
-        fd: U32::new(0),
-        setup: U32::new(setup),
-        state: U32::new(flags),
-        sq_entries: U32::new(facts.sq_entries),
-        cq_entries: U32::new(facts.cq_entries),
-        sq_head: U32::new(facts.sq_head),
-        cq_tail: U32::new(facts.cq_tail),
-        submitter: U32::new(facts.submitter),
-        payer: U32::new(facts.payer),
         memory: U32::new(owner.map_or(0, Task::global_tgid)),
-        files: U32::new(facts.files),
-        buffers: U32::new(facts.buffers),
-        choice_start: U32::new(facts.choice_start),
-        choice_end: U32::new(facts.choice_end),
         eventfd: U32::new(eventfd),
-        workers: facts.workers.map(U32::new),
-        operations: facts.operations.map(U64::new),
-        registrations: U64::new(facts.registrations),
-        entry_flags: facts.entry_flags.map(U32::new),
-        clock: U32::new(facts.clock),
-        tracking: U32::new(facts.tracking),
-        polling: U32::new(facts.polling),
+        ..facts.record
     }
 }
 
@@ -186,9 +142,9 @@ fn registered(
     };
     let mut index = 0;
     while let Some(buffer) = ring.next_buffer(owner, &mut index) {
-        match buffer.odd {
-            true => facts.registered = true,
-            false => {
+        match buffer.is_mapped {
+            false => facts.mark(state::REGISTERED, true),
+            true => {
                 let mut one = slot(SLOT_BUFFER, index, buffer.tag);
                 one.address.set(buffer.address);
                 one.length.set(buffer.length);
@@ -214,44 +170,30 @@ fn groups(
         return Ok(has_memory);
     };
     let mut number = 0;
-    while let Some(group) = ring.next_group(owner, &mut number) {
-        let is_ring = group.entries != 0;
+    while let Some((mut one, buffers)) = ring.next_group(owner, number) {
+        one.file.set(id);
+        number = one.group.get();
+        let is_ring = one.entries.get() != 0;
+        let is_mapped = one.flags.get() & GROUP_MAPPED != 0;
         // Its ring was unmapped, or is not in this process.
-        facts.registered |= is_ring && !group.mapped && group.address == 0;
-        has_memory |= group.address != 0;
-        let mut flags = 0;
-        for (is_true, flag) in [
-            (group.mapped, GROUP_MAPPED),
-            (group.incremental, GROUP_INCREMENTAL),
-        ] {
-            if is_true {
-                flags |= flag;
-            }
-        }
-        let one = RingGroup {
-            file: U32::new(id),
-            fd: U32::new(0),
-            group: U32::new(number),
-            flags: U32::new(flags),
-            entries: U32::new(group.entries),
-            head: U32::new(group.head),
-            least: U32::new(group.least),
-            reserved: U32::new(0),
-            address: U64::new(group.address),
-        };
+        facts.mark(
+            state::REGISTERED,
+            is_ring && !is_mapped && one.address.get() == 0,
+        );
+        has_memory |= one.address.get() != 0;
         let size = match is_frozen {
-            true => (group.buffers as usize).saturating_mul(PROVIDED),
+            true => buffers.saturating_mul(PROVIDED),
             false => 0,
         };
         let mut list = KVVec::with_capacity(size, GFP_KERNEL)?;
         list.resize(size, 0, GFP_KERNEL)?;
-        let count = ring.read_list(number, &mut list)?;
+        let count = ring.read_list(number, &mut list);
         let mut pieces = list.get(..count).unwrap_or(&[]).chunks(PIECE);
         records.add_with_tail(&one, pieces.next().unwrap_or(&[]))?;
         for piece in pieces {
             records.add_with_tail(&one, piece)?;
         }
-        if is_frozen && group.mapped {
+        if is_frozen && is_mapped {
             contents(records, id, ring, (REGION_BUFFERS, number))?;
         }
         number = number.saturating_add(1);
@@ -271,9 +213,7 @@ fn bindings_to_process(
     if let Some(poller) = &poller {
         records.add(&RingPoller {
             file: U32::new(id),
-            thread: U32::new(poller.thread),
-            idle: U32::new(poller.idle),
-            cpu: U32::new(poller.cpu),
+            ..*poller
         })?;
     }
     let address = |region| creator(files, ring).map_or(0, |owner| ring.address(owner, region));
@@ -306,7 +246,7 @@ fn credentials(
             tid = same.map_or(0, Task::own_tid);
         }
         // No thread has these credentials any more.
-        facts.registered |= tid == 0;
+        facts.mark(state::REGISTERED, tid == 0);
         records.add(&RingCredentials {
             file: U32::new(id),
             fd: U32::new(0),
@@ -324,7 +264,7 @@ fn foreign_pollers(records: &mut Records, files: &Files) -> Result {
         for thread in ring::pollers(first) {
             let mut rings = files.all().filter_map(|(_, file)| RingRef::of(file));
             let is_known =
-                |ring: RingRef<'_>| ring.poller().is_some_and(|own| own.thread == thread);
+                |ring: RingRef<'_>| ring.poller().is_some_and(|own| own.thread.get() == thread);
             if !rings.any(is_known) {
                 records.add(&RingPoller {
                     file: U32::new(0),
@@ -398,9 +338,9 @@ pub(crate) fn capture(
             let has_group = groups(&mut slots, files, id, ring, (&mut facts, is_frozen))?;
             let has_bond = bindings_to_process(&mut slots, files, id, ring)?;
             credentials(&mut slots, files, id, ring, &mut facts)?;
-            let is_bound = has_group || has_bond || facts.buffers != 0;
+            let is_bound = has_group || has_bond || facts.record.buffers.get() != 0;
             let owner = creator(files, ring).filter(|_| is_bound);
-            records.add(&describe(files, id, ring, &facts, owner))?;
+            records.add(&describe(files, id, ring, facts, owner))?;
             records.append(&slots)?;
             if is_frozen {
                 contents(records, id, ring, (REGION_QUEUES, 0))?;

@@ -4,8 +4,6 @@
 
 use crate::kx::netlink::Failure;
 use crate::kx::ring;
-use crate::kx::ring::Facts;
-use crate::kx::ring::Group;
 use crate::kx::ring::RingRef;
 use crate::resources::vessel::bad;
 use crate::resources::vessel::malformed;
@@ -13,7 +11,6 @@ use crate::resources::vessel::Finder;
 use kernel::prelude::*;
 use pmig_core::ring as judge;
 use pmig_wire::record::Record;
-use pmig_wire::ring::state;
 use pmig_wire::ring::Ring;
 use pmig_wire::ring::RingCredentials;
 use pmig_wire::ring::RingData;
@@ -28,27 +25,8 @@ pub(crate) fn restore_ring(finder: &mut Finder<'_>, record: &Record<'_>) -> Resu
     let leader = finder.parks.first().ok_or(ESRCH)?.hold()?;
     let file = ring::file_of(leader.task(), fd)?;
     let odd = |errno| Failure::new(errno, format_args!("fd {fd} is not a matching io_uring"));
-    let is = |flag: u32| one.state.get() & flag != 0;
-    let facts = Facts {
-        setup,
-        sq_entries: one.sq_entries.get(),
-        cq_entries: one.cq_entries.get(),
-        sq_head: one.sq_head.get(),
-        cq_tail: one.cq_tail.get(),
-        charged: is(state::CHARGED),
-        operations: one.operations.map(|bits| bits.get()),
-        registrations: one.registrations.get(),
-        entry_flags: one.entry_flags.map(|flags| flags.get()),
-        clock: one.clock.get(),
-        tracking: one.tracking.get(),
-        polling: one.polling.get(),
-        prefers_polling: is(state::PREFERS_POLLING),
-        few_operations: is(state::FEW_OPERATIONS),
-        few_registrations: is(state::FEW_REGISTRATIONS),
-        ..Facts::default()
-    };
     let of = RingRef::of(&file).ok_or_else(|| odd(EBADF))?;
-    of.restore(leader.task(), &facts).map_err(odd)
+    of.restore(leader.task(), one, setup).map_err(odd)
 }
 
 /// Writes a part of a ring's memory.
@@ -88,13 +66,8 @@ pub(crate) fn restore_group(finder: &mut Finder<'_>, record: &Record<'_>) -> Res
             format_args!("fd {fd} is not an io_uring with buffer group {number}"),
         )
     };
-    let from = Group {
-        entries: one.entries.get(),
-        head: one.head.get(),
-        ..Group::default()
-    };
     let of = RingRef::of(&file).ok_or_else(|| odd(EBADF))?;
-    of.restore_group(number, &from, list).map_err(odd)
+    of.restore_group(one, list).map_err(odd)
 }
 
 /// Sets a personality of a ring to the credentials of a thread, which must be fully restored.

@@ -3,8 +3,7 @@
 //! Captures the POSIX message queues that the processes have open.
 
 use crate::kx::file::FileRef;
-use crate::kx::mqueue;
-use crate::kx::mqueue::Facts;
+use crate::kx::mqueue::Notification;
 use crate::kx::mqueue::QueueRef;
 use crate::kx::task::Task;
 use crate::resources::files::Files;
@@ -13,11 +12,9 @@ use kernel::prelude::*;
 use pmig_wire::mqueue::Mqueue;
 use pmig_wire::mqueue::MqueueMessage;
 use pmig_wire::mqueue::MqueueNotification;
-use pmig_wire::mqueue::NotificationKind;
 use pmig_wire::mqueue::MAX_MQUEUE_BYTES;
 use pmig_wire::mqueue::MQUEUE_TOO_LARGE;
 use zerocopy::little_endian::U32;
-use zerocopy::little_endian::U64;
 
 /// Message bytes per record, within the payload limit.
 const PIECE: usize = 32 * 1024;
@@ -41,15 +38,10 @@ pub(crate) fn capture(records: &mut Records, files: &Files, is_frozen: bool) -> 
         records.add(&Mqueue {
             file: U32::new(id),
             flags: U32::new(if is_large { MQUEUE_TOO_LARGE } else { 0 }),
-            most: U64::new(facts.most),
-            size: U64::new(facts.size),
-            uid: U32::new(facts.uid),
-            gid: U32::new(facts.gid),
-            payer: U32::new(facts.payer),
-            reserved: U32::new(0),
+            ..facts.record
         })?;
-        if facts.owner != 0 {
-            notification(records, files, (id, file), &facts)?;
+        if let Some(registered) = &facts.notification {
+            notification(records, files, (id, file), registered)?;
         }
         if is_frozen && !is_large {
             queue.messages(&facts, |priority, bytes| {
@@ -85,22 +77,14 @@ fn notification(
     records: &mut Records,
     files: &Files,
     (id, file): (u32, &FileRef),
-    facts: &Facts,
+    registered: &Notification,
 ) -> Result {
-    let is_owner = |first: &&Task| mqueue::process_number(first) == facts.owner;
-    let owner = files.firsts().find(is_owner);
+    let owner = files.firsts().find(|first| registered.is_for(first));
     let owner = owner.filter(|first| has_open(first, file));
-    let kind = match facts.how {
-        mqueue::SIGEV_SIGNAL => NotificationKind::Signal,
-        mqueue::SIGEV_NONE => NotificationKind::Nothing,
-        _ => NotificationKind::Other,
-    };
     records.add(&MqueueNotification {
         file: U32::new(id),
         pid: U32::new(owner.map_or(0, Task::own_tgid)),
-        kind: U32::new(kind as u32),
-        signal: U32::new(u32::try_from(facts.signal).unwrap_or(0)),
-        value: U64::new(facts.value),
+        ..registered.record
     })
 }
 

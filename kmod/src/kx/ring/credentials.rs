@@ -1,0 +1,146 @@
+// SPDX-License-Identifier: GPL-2.0
+
+//! The credentials that a ring submits with: its personalities by ID, and under the ID 0 those of its SQPOLL thread.
+
+use super::context::xa_entries;
+use super::RingRef;
+use crate::kx::live::read_once;
+use crate::kx::sync::MutexGuard;
+use crate::kx::task::Task;
+use crate::sys::btf;
+use kernel::bindings;
+use kernel::prelude::*;
+use kernel::sync::atomic::atomic_store;
+use kernel::sync::atomic::Release;
+use kernel::types::ScopeGuard;
+
+impl RingRef<'_> {
+    /// Returns the [`Task::cred_key`] of the first credentials whose ID is at least `*id`, and advances `*id` to them.
+    pub(crate) fn next_credentials(self, id: &mut u32) -> Option<usize> {
+        let guard = self.0.lock()?;
+        let of_poller = read_once!(guard.raw(), sq_creds);
+        if *id == 0 && !of_poller.is_null() {
+            return Some(of_poller as usize);
+        }
+        // SAFETY: The ring is valid.
+        let mut all = unsafe { xa_entries(&raw mut (*guard.as_ptr()).personalities, *id as usize) };
+        let (found, cred) = all.next()?;
+        *id = found as u32;
+        Some(cred.as_ptr() as usize)
+    }
+
+    /// Registers the credentials of `task`, which does not run, under `id`.
+    pub(crate) fn set_credentials(self, id: u32, task: &Task) -> Result {
+        // SAFETY: The reference keeps the task. `get_task_cred()` takes a reference, which lasts until the guard drops it.
+        let is_set = unsafe {
+            let cred = ScopeGuard::new_with_data(bindings::get_task_cred(task.as_ptr()), |cred| {
+                bindings::put_cred(cred)
+            });
+            match id {
+                0 => self.set_poller_cred(*cred),
+                _ => self.register_personality(id, *cred),
+            }
+        };
+        is_set.then_some(()).ok_or(EINVAL)
+    }
+
+    /// # Safety
+    ///
+    /// `cred` is valid.
+    unsafe fn register_personality(self, id: u32, cred: *const bindings::cred) -> bool {
+        let Some(guard) = self.0.lock() else {
+            return false;
+        };
+        // SAFETY: `uring_lock` protects the entries, each of which holds a reference. `__xa_insert()` drops the spinlock to allocate.
+        unsafe {
+            let personalities = &raw mut (*guard.as_ptr()).personalities;
+            bindings::xa_lock(personalities);
+            let error = bindings::__xa_insert(
+                personalities,
+                id as usize,
+                cred.cast_mut().cast(),
+                bindings::GFP_KERNEL,
+            );
+            bindings::xa_unlock(personalities);
+            if error == 0 {
+                bindings::get_cred(cred);
+            }
+            error == 0
+        }
+    }
+
+    /// Parks the SQPOLL thread meanwhile, as `io_sq_thread_park()` and `io_sq_thread_unpark()` do: nothing else keeps it from
+    /// using its credentials.
+    ///
+    /// # Safety
+    ///
+    /// `cred` is valid.
+    unsafe fn set_poller_cred(self, cred: *const bindings::cred) -> bool {
+        const SHOULD_PARK: usize = btf::IO_SQ_THREAD_SHOULD_PARK as usize;
+        let Some(data) = self.sq_data() else {
+            return false;
+        };
+        let (ring, data) = (self.0.as_ptr(), data.as_ptr());
+        // SAFETY: The ring keeps `data`. The thread holds its lock while it works, and clears `thread` under it before it exits.
+        // The ring holds a reference to `sq_creds`, which only that thread uses.
+        unsafe {
+            let (pending, state) = (&raw mut (*data).park_pending, &raw mut (*data).state);
+            bindings::atomic_inc(pending);
+            bindings::set_bit(SHOULD_PARK, state);
+            let lock = MutexGuard::lock(&raw mut (*data).lock);
+            let thread = (*data).thread;
+            if !thread.is_null() {
+                commit_creds(thread, cred);
+                bindings::put_cred((*ring).sq_creds);
+                (*ring).sq_creds = bindings::get_cred(cred);
+            }
+            bindings::clear_bit(SHOULD_PARK, state);
+            if bindings::atomic_dec_return(pending) != 0 {
+                bindings::set_bit(SHOULD_PARK, state);
+            }
+            drop(lock);
+            bindings::__wake_up(
+                &raw mut (*data).wait,
+                bindings::TASK_NORMAL,
+                1,
+                core::ptr::null_mut(),
+            );
+            !thread.is_null()
+        }
+    }
+}
+
+/// As the kernel's `commit_creds()`, for another thread.
+///
+/// # Safety
+///
+/// Both are valid, and `thread` is parked and has not overridden its credentials.
+unsafe fn commit_creds(thread: *mut bindings::task_struct, new: *const bindings::cred) {
+    // SAFETY: Credentials keep their `ucounts`, and those the ones of the enclosing user namespaces. `real_cred` and `cred` are RCU
+    // pointers that hold a reference each, and only a task itself changes them.
+    unsafe {
+        let count_process = |cred: *const bindings::cred, change: i64| {
+            let mut ucounts = (*cred).ucounts;
+            while !ucounts.is_null() {
+                let count =
+                    &raw mut (*ucounts).rlimit[bindings::rlimit_type_UCOUNT_RLIMIT_NPROC as usize];
+                bindings::atomic64_add(change, count);
+                ucounts = (*(*ucounts).ns).ucounts;
+            }
+        };
+        let old = (*thread).real_cred;
+        if old == new {
+            return;
+        }
+        count_process(new, 1);
+        atomic_store(
+            &raw mut (*thread).real_cred,
+            bindings::get_cred(new),
+            Release,
+        );
+        atomic_store(&raw mut (*thread).cred, bindings::get_cred(new), Release);
+        count_process(old, -1);
+        bindings::put_cred(old);
+        bindings::put_cred(old);
+    }
+}

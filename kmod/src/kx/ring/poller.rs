@@ -1,0 +1,80 @@
+// SPDX-License-Identifier: GPL-2.0
+
+//! SQPOLL threads (io_uring/sqpoll.c), which submit on behalf of the program.
+
+use super::task::workers;
+use super::RingRef;
+use crate::kx::live::read_once;
+use crate::kx::live::Live;
+use crate::kx::task::Task;
+use crate::sys;
+use crate::sys::btf;
+use core::iter::successors;
+use kernel::bindings;
+use kernel::sync::rcu;
+use pmig_wire::ring::RingPoller;
+use zerocopy::FromZeros;
+
+impl<'a> RingRef<'a> {
+    /// `None` without `IORING_SETUP_SQPOLL`.
+    pub(super) fn sq_data(self) -> Option<Live<'a, btf::io_sq_data>> {
+        // SAFETY: The ring holds a reference to it until it is freed (`io_sq_thread_finish()`).
+        unsafe { Live::from_ptr(read_once!(self.0 .0, sq_data)) }
+    }
+
+    fn poller_thread<'b>(self, _guard: &'b rcu::Guard) -> Option<Live<'b, bindings::task_struct>> {
+        // SAFETY: `thread` is an RCU pointer, which the thread clears before it exits (`io_sq_thread()`).
+        unsafe { Live::from_ptr(read_once!(self.sq_data()?, thread)) }
+    }
+
+    /// Describes its SQPOLL thread, with `file` left 0. The TID is that of the initial PID namespace, or 0 if it has exited.
+    pub(crate) fn poller(self) -> Option<RingPoller> {
+        self.sq_data()?;
+        let mut record = RingPoller::new_zeroed();
+        // SAFETY: Only arithmetic.
+        record.idle.set(unsafe {
+            sys::pmig_jiffies_to_msecs(read_once!(self.0 .0, sq_thread_idle) as usize)
+        });
+        let guard = rcu::read_lock();
+        if let Some(thread) = self.poller_thread(&guard) {
+            record.thread.set(read_once!(thread, pid) as u32);
+            if self.0.has(sys::IORING_SETUP_SQ_AFF) {
+                // SAFETY: `cpus_ptr` points into the task, which RCU keeps, or to a static mask (kernel/sched/core.c).
+                let cpu = unsafe { sys::pmig_cpumask_first(read_once!(thread, cpus_ptr)) };
+                record.cpu.set(cpu.saturating_add(1));
+            }
+        }
+        Some(record)
+    }
+
+    /// Whether its SQPOLL thread has exited, or has other descriptors, directories or credentials than a new one would inherit.
+    pub(super) fn has_odd_poller(self) -> bool {
+        let guard = rcu::read_lock();
+        let is_ordinary = |thread: Live<'_, bindings::task_struct>| {
+            // SAFETY: RCU keeps the thread and the others of its process.
+            let first = unsafe { Live::from_ptr(sys::pmig_first_alive(thread.as_ptr())) };
+            first.is_some_and(|first| {
+                read_once!(thread, files) == read_once!(first, files)
+                    && read_once!(thread, fs) == read_once!(first, fs)
+                    && read_once!(thread, real_cred) == read_once!(self.0 .0, sq_creds)
+            })
+        };
+        self.sq_data().is_some() && !self.poller_thread(&guard).is_some_and(is_ordinary)
+    }
+}
+
+/// The TIDs, in the initial PID namespace and in ascending order, of the SQPOLL threads in the process of `task`.
+pub(crate) fn pollers(task: &Task) -> impl Iterator<Item = u32> + '_ {
+    let next = |after: &u32| {
+        let guard = rcu::read_lock();
+        let pollers = workers(task, &guard).filter(|thread| {
+            read_once!(*thread, worker_private).is_null()
+                && read_once!(*thread, flags) & bindings::PF_EXITING == 0
+        });
+        pollers
+            .map(|thread| read_once!(thread, pid) as u32)
+            .filter(|tid| tid > after)
+            .min()
+    };
+    successors(next(&0), next)
+}
