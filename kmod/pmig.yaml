@@ -1,15 +1,14 @@
 # SPDX-License-Identifier: GPL-2.0
 #
-# kmod/wire/src/netlink.rs is the same for the module and the tool; kmod/wire/tests/specification.rs keeps the two equal.
+# kmod/wire/src/netlink.rs defines the same family in Rust; kmod/wire/tests/specification.rs keeps the two in sync.
 ---
 name: pmig
 protocol: genetlink
 doc: >-
-  Moves running processes between hosts. Every request needs CAP_SYS_ADMIN in the initial user namespace, and all but
-  hello and status need CAP_SYS_PTRACE too. A session
-  belongs to the socket that made it, and only that socket may ask for anything with it. When the socket closes, a source
-  session thaws what it froze and a destination session kills its vessels, unless the session was committed, in which case
-  it waits for another socket that adopts it.
+  Migrates running processes between hosts. Every request needs CAP_SYS_ADMIN in the initial user namespace, and all but
+  hello and status need CAP_SYS_PTRACE too. A session is owned by the socket that created it and takes requests only
+  from that socket, except for send-pages and receive-pages. When the socket closes, a source session thaws its tasks
+  and a destination session kills its vessels. A committed session instead waits for another socket to adopt it.
 
 definitions:
   -
@@ -20,15 +19,15 @@ definitions:
       -
         name: source
         value: 1
-        doc: The process is here and goes away.
+        doc: The process leaves this host.
       -
         name: destination
         value: 2
-        doc: Vessels are here and become the process.
+        doc: Vessels on this host become the process.
   -
     name: session-state
     type: enum
-    doc: How far a session is.
+    doc: The state of a session.
     entries:
       -
         name: open
@@ -37,23 +36,25 @@ definitions:
       -
         name: frozen
         value: 2
-        doc: Tasks are parked, and thaw (source) or die (destination) with the owner.
+        doc: Tasks are parked. If the owner closes its socket, they are thawed (source) or killed (destination).
       -
         name: committed
         value: 3
-        doc: Tasks are parked until they are told what to do, owner or not.
+        doc: Tasks stay parked until they are thawed or killed by request, even without an owner.
       -
         name: ended
         value: 4
-        doc: Over.
+        doc: The session has ended.
       -
         name: supplied
         value: 5
-        doc: The tasks run, and their memory still comes through files that the session keeps, owner or not.
+        doc: >-
+          Post-copy. The tasks run, and missing pages arrive through files that the session keeps, even without an
+          owner.
   -
     name: restart-kind
     type: enum
-    doc: Which system call restart_syscall goes on with.
+    doc: The system call that restart_syscall resumes.
     entries:
       -
         name: none
@@ -66,7 +67,7 @@ definitions:
       -
         name: futex
         value: 3
-        doc: futex with a time.
+        doc: futex with a timeout.
       -
         name: poll
         value: 4
@@ -74,23 +75,23 @@ definitions:
       -
         name: cpu-sleep
         value: 5
-        doc: clock_nanosleep with a relative time, on a clock of CPU time.
+        doc: clock_nanosleep with a relative time, on a CPU-time clock.
 
 attribute-sets:
   -
     name: pmig
-    doc: The attributes, one space for all commands.
+    doc: The attributes, one set for all commands.
     attributes:
       -
         name: session
         type: u32
         value: 1
-        doc: Names a session on this host; never 0.
+        doc: Session ID on this host; never 0.
       -
         name: migration
         type: binary
         value: 2
-        doc: Names a migration everywhere.
+        doc: Migration ID, the same on all hosts.
         checks:
           exact-len: 16
         display-hint: hex
@@ -125,7 +126,7 @@ attribute-sets:
         type: u8
         value: 8
         enum: session-state
-        doc: How far the session is.
+        doc: The state of the session.
       -
         name: records
         type: binary
@@ -135,19 +136,17 @@ attribute-sets:
         name: socket
         type: u32
         value: 10
-        doc: A descriptor of the caller, a connected stream socket.
+        doc: A file descriptor of the caller; for page transfers, a connected stream socket.
       -
         name: ranges
         type: binary
         value: 11
-        doc: >-
-          An array of page ranges, each of them the address of the first page and that behind the last one, as
-          little-endian numbers of 64 bits.
+        doc: An array of page ranges, each a start address and an exclusive end address as little-endian u64.
       -
         name: pages
         type: u64
         value: 12
-        doc: Pages that went over the socket.
+        doc: Pages transferred.
       -
         name: zero-pages
         type: u64
@@ -157,28 +156,28 @@ attribute-sets:
         name: bytes
         type: u64
         value: 14
-        doc: Bytes that went over the socket, headers included.
+        doc: Bytes transferred, headers included.
       -
         name: last
         type: flag
         value: 15
-        doc: The end of the stream is sent too.
+        doc: Also ends the page stream.
       -
         name: stub-start
         type: u64
         value: 16
-        doc: The address of the first byte of a vessel's stub.
+        doc: The start address of a vessel's stub.
       -
         name: stub-end
         type: u64
         value: 17
-        doc: The address behind a vessel's stub.
+        doc: The end address of a vessel's stub, exclusive.
       -
         name: kind
         type: u32
         value: 18
         enum: restart-kind
-        doc: The kind of call that a process waits in.
+        doc: The kind of system call that a process is blocked in; for keep, kept and in-flight, an index.
       -
         name: release
         type: string
@@ -200,7 +199,7 @@ attribute-sets:
         value: 22
         enum: restart-kind
         enum-as-flags: true
-        doc: The kinds of calls that the module knows how the kernel resumes.
+        doc: The kinds of restart blocks that have been probed.
       -
         name: owned
         type: u8
@@ -211,26 +210,24 @@ attribute-sets:
         type: binary
         sub-type: u32
         value: 24
-        doc: >-
-          An array of processes, in the PID namespace of the caller, as numbers of 32 bits in the byte order of the
-          machine.
+        doc: An array of native-endian u32 PIDs, in the PID namespace of the caller.
       -
         name: addresses
         type: binary
         value: 25
-        doc: An array of addresses of IPv6 with 16 bytes each. Those of IPv4 are mapped ones.
+        doc: An array of 16-byte IPv6 addresses. IPv4 addresses are IPv4-mapped.
       -
         name: interface
         type: u32
         value: 26
-        doc: The number of a network interface.
+        doc: An interface index.
 
 operations:
   list:
     -
       name: hello
       value: 1
-      doc: Asks who the module is.
+      doc: Returns the module's versions.
       attribute-set: pmig
       flags: [ admin-perm ]
       do:
@@ -244,8 +241,8 @@ operations:
       name: survey
       value: 2
       doc: >-
-        Describes the processes while they run, without touching them. Those that are gone are left out; the first must be
-        there.
+        Describes running processes without disturbing them. Processes that have exited are skipped; the first must
+        exist.
       attribute-set: pmig
       flags: [ admin-perm ]
       dump:
@@ -258,7 +255,7 @@ operations:
     -
       name: session-new
       value: 3
-      doc: Makes a session.
+      doc: Creates a session.
       attribute-set: pmig
       flags: [ admin-perm ]
       do:
@@ -273,7 +270,7 @@ operations:
       name: session-end
       value: 4
       doc: >-
-        Ends the session, as if the owner were gone. A committed one is not ended but thawed or killed.
+        Ends the session, as if the owner had closed its socket. A committed session must be thawed or killed instead.
       attribute-set: pmig
       flags: [ admin-perm ]
       do:
@@ -284,9 +281,9 @@ operations:
       name: freeze
       value: 5
       doc: >-
-        Freezes all threads of the processes into the session. A vessel must have been given to the session before.
-        Processes that are gone are left out, and so are those that the session has frozen already. On failure none of them
-        stays frozen, and the extack names the thread.
+        Freezes all threads of the processes into the session. A vessel must first be registered with the session.
+        Processes that have exited or that the session has already frozen are skipped. On failure none of them stays
+        frozen, and the extack names the thread.
       attribute-set: pmig
       flags: [ admin-perm ]
       do:
@@ -302,8 +299,8 @@ operations:
       name: thaw
       value: 6
       doc: >-
-        Lets all tasks of the session run, for a source as if nothing had happened, for a destination as the restored
-        process, whose stub is unmapped first. Either way the session ends.
+        Resumes all tasks of the session, on the source unchanged, on the destination as the restored process after
+        unmapping the stub. The session ends, unless it keeps files.
       attribute-set: pmig
       flags: [ admin-perm ]
       do:
@@ -313,9 +310,7 @@ operations:
     -
       name: capture
       value: 7
-      doc: >-
-        Describes everything of the frozen processes of the session, in the order that is asked for, which must be all of
-        them.
+      doc: Captures the frozen processes of the session in the order of pids, which must list all of them.
       attribute-set: pmig
       flags: [ admin-perm ]
       dump:
@@ -349,8 +344,8 @@ operations:
       name: receive-pages
       value: 9
       doc: >-
-        Receives pages for the vessel from the connected socket until the stream ends. If pages is given, it fails when the session has got
-        more than that by all of its streams.
+        Receives pages for the vessel from the connected socket until the stream ends. If pages is given, it fails when
+        the session has received more than that over all its streams.
       attribute-set: pmig
       flags: [ admin-perm ]
       do:
@@ -368,7 +363,8 @@ operations:
     -
       name: restore
       value: 10
-      doc: Gives the frozen vessel what the records say, which are those of threads, registers, restarts, pending signals, timers, usage.
+      doc: >-
+        Applies the records to the frozen vessel (threads, registers, restart blocks, pending signals, timers, usage).
       attribute-set: pmig
       flags: [ admin-perm ]
       do:
@@ -416,7 +412,9 @@ operations:
     -
       name: harvest
       value: 14
-      doc: Learns from the frozen process, which waits in a call of that kind, how the kernel resumes such calls.
+      doc: >-
+        Probes a restart block. Learns the kernel's restart function from the frozen process, which is blocked in a
+        system call of that kind.
       attribute-set: pmig
       flags: [ admin-perm ]
       do:
@@ -441,8 +439,8 @@ operations:
       name: vessel
       value: 16
       doc: >-
-        Gives the process to the destination session, so that it dies with the session until it is thawed. The stub is
-        unmapped at the thaw and receives no pages.
+        Registers the process as a vessel of the destination session. Until it is thawed, it dies with the session. The
+        stub receives no pages and is unmapped at the thaw.
       attribute-set: pmig
       flags: [ admin-perm ]
       do:
@@ -455,7 +453,7 @@ operations:
     -
       name: adopt
       value: 17
-      doc: Takes over a committed session whose owner is gone. This socket owns it now.
+      doc: Makes this socket the owner of a committed session that has none.
       attribute-set: pmig
       flags: [ admin-perm ]
       do:
@@ -466,8 +464,8 @@ operations:
       name: hold
       value: 18
       doc: >-
-        Lets packets to and from the addresses be lost until the session ends, so that nobody answers for connections that
-        are on their way.
+        Drops packets to and from the addresses until the session ends, so that nothing answers for connections that are
+        being migrated.
       attribute-set: pmig
       flags: [ admin-perm ]
       do:
@@ -479,8 +477,8 @@ operations:
       name: socket
       value: 19
       doc: >-
-        Brings a socket to the state that the records say: a TCP connection that is under repair, and may wait in another
-        socket to be accepted, or what waits in a socket of UDP. It can be used after the thaw.
+        Restores a socket from the records, either a TCP connection in repair mode, which may be in a listener's accept
+        queue, or the queued datagrams of a UDP socket. The socket is usable after the thaw.
       attribute-set: pmig
       flags: [ admin-perm ]
       do:
@@ -492,7 +490,7 @@ operations:
     -
       name: announce
       value: 20
-      doc: Tells the neighbours of an interface of the caller's network which addresses it has.
+      doc: Announces the addresses of an interface in the caller's network namespace to its neighbours.
       attribute-set: pmig
       flags: [ admin-perm ]
       do:
@@ -503,8 +501,8 @@ operations:
       name: share
       value: 21
       doc: >-
-        Gives threads of vessels of the session what others of them have, as the records say. They run before and after, and
-        nothing is frozen in the session yet.
+        Makes threads of the session's vessels share the resources of other threads, as the records specify. The threads
+        run before and after, and nothing in the session is frozen yet.
       attribute-set: pmig
       flags: [ admin-perm ]
       do:
@@ -516,8 +514,8 @@ operations:
       name: watch
       value: 22
       doc: >-
-        Makes a userfaultfd for the memory of a frozen process through a descriptor of the device /dev/userfaultfd, which the
-        attribute socket names; if that is 0xffffffff, a write tracker for pre-copy. The answer names the new descriptor.
+        Creates a userfaultfd for the memory of a frozen process through an open /dev/userfaultfd, passed in socket. If
+        socket is 0xffffffff, creates a write tracker for pre-copy instead. The reply has the new file descriptor.
       attribute-set: pmig
       flags: [ admin-perm ]
       do:
@@ -533,8 +531,8 @@ operations:
       name: keep
       value: 23
       doc: >-
-        Keeps the open file behind the descriptor until the session ends, whoever else closes it. The answer says its number
-        among those that the session keeps.
+        Holds a reference to the open file until the session ends. The reply has its index among the files that the
+        session keeps.
       attribute-set: pmig
       flags: [ admin-perm ]
       do:
@@ -548,7 +546,7 @@ operations:
     -
       name: kept
       value: 24
-      doc: Gives the caller a descriptor of a file that the session keeps, by its number.
+      doc: Returns a file descriptor for the file that the session keeps at this index.
       attribute-set: pmig
       flags: [ admin-perm ]
       do:
@@ -562,7 +560,7 @@ operations:
     -
       name: in-flight
       value: 25
-      doc: Gives the caller a descriptor of a file in flight in a unix socket, by its index. The message stays queued.
+      doc: Returns a file descriptor for the file in flight at this index in a unix socket. The message stays queued.
       attribute-set: pmig
       flags: [ admin-perm ]
       do:

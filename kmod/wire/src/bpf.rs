@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Maps of BPF that programs keep data in. The module says what they are; the agents read and write what is in them.
+//! BPF maps. The module describes them; the agents read and write their elements.
 
 use crate::record::payload;
 use zerocopy::little_endian::U32;
@@ -9,22 +9,23 @@ use zerocopy_derive::IntoBytes;
 use zerocopy_derive::KnownLayout;
 use zerocopy_derive::Unaligned;
 
-/// Nothing can be written to it by calls any more (`BPF_MAP_FREEZE`). A bit of [`BpfMap::flags`].
+/// System calls cannot write to the map (`BPF_MAP_FREEZE`). A bit of [`BpfMap::flags`].
 pub const BPF_FROZEN: u32 = 1;
-/// It has types (BTF), a program that alone may use it, or contents that no call reads at once. A bit of [`BpfMap::flags`].
+/// The map has BTF, an exclusive program, or contents that cannot be read in a batch. A bit of [`BpfMap::flags`].
 pub const BPF_SPECIAL: u32 = 2;
 
-/// The most bytes that a map which is moved may come to hold.
+/// Maximum capacity of a migratable map, in bytes.
 pub const MAX_BPF_BYTES: u64 = 1 << 26;
 
-/// `BPF_MAP_TYPE_*` of include/uapi/linux/bpf.h whose elements are plain bytes: hash, array, LRU hash, LPM trie, and those that
-/// have a value for each CPU.
+/// `BPF_MAP_TYPE_*` (include/uapi/linux/bpf.h) whose elements are plain bytes: hash, array, LRU hash, LPM trie, and the
+/// per-CPU types.
 const PLAIN: [u32; 4] = [1, 2, 9, 11];
 const PER_CPU: [u32; 3] = [5, 6, 10];
-/// `BPF_F_NO_COMMON_LRU`: as many elements as each CPU has in a list of its own.
-const PARTED: u32 = 1 << 1;
-/// This, `BPF_F_NO_PREALLOC`, `ZERO_SEED`, `RDONLY_PROG`, `WRONLY_PROG`, `MMAPABLE` and `INNER_MAP`.
-const SETTINGS: u32 = PARTED | 1 | 1 << 6 | 1 << 7 | 1 << 8 | 1 << 10 | 1 << 12;
+/// `BPF_F_NO_COMMON_LRU`: each CPU has its own LRU list.
+const NO_COMMON_LRU: u32 = 1 << 1;
+/// Supported `map_flags`: the above, `BPF_F_NO_PREALLOC`, `ZERO_SEED`, `RDONLY_PROG`, `WRONLY_PROG`, `MMAPABLE` and
+/// `INNER_MAP`.
+const SUPPORTED_FLAGS: u32 = NO_COMMON_LRU | 1 | 1 << 6 | 1 << 7 | 1 << 8 | 1 << 10 | 1 << 12;
 
 /// A map that processes of the stream have open or mapped.
 #[derive(
@@ -32,43 +33,44 @@ const SETTINGS: u32 = PARTED | 1 | 1 << 6 | 1 << 7 | 1 << 8 | 1 << 10 | 1 << 12;
 )]
 #[repr(C)]
 pub struct BpfMap {
-    /// Identity of the first [`crate::file::File`] that leads to it; the others have the same [`crate::file::File::special`].
+    /// ID of the first [`crate::file::File`] that refers to it; the others have the same
+    /// [`crate::file::File::special`].
     pub file: U32,
     /// `BPF_MAP_TYPE_*`
     pub kind: U32,
-    /// Bytes of a key.
+    /// Length of a key.
     pub key_size: U32,
-    /// Bytes of a value.
+    /// Length of a value.
     pub value_size: U32,
-    /// The most elements.
+    /// `max_entries`
     pub most: U32,
-    /// `BPF_F_*` that it was made with.
+    /// `map_flags` (`BPF_F_*`).
     pub settings: U32,
     /// [`BPF_FROZEN`], [`BPF_SPECIAL`].
     pub flags: U32,
-    /// How many CPUs its host is ready for.
+    /// Number of possible CPUs on the source.
     pub cpus: U32,
-    /// What it is called, up to the first zero.
+    /// Name, NUL-terminated.
     pub name: [u8; 16],
 }
 const _: () = assert!(size_of::<BpfMap>() == 48);
 payload!(BpfMap, BpfMap);
 
 impl BpfMap {
-    /// Whether it can be made again and filled.
+    /// Returns whether the map can be recreated and filled.
     pub fn is_plain(&self) -> bool {
         let kind = self.kind.get();
         (PLAIN.contains(&kind) || PER_CPU.contains(&kind))
-            && self.settings.get() & !SETTINGS == 0
+            && self.settings.get() & !SUPPORTED_FLAGS == 0
             && self.flags.get() & !BPF_FROZEN == 0
     }
 
-    /// Whether the number of CPUs decides what is in it.
+    /// Returns whether its contents depend on the number of possible CPUs.
     pub fn depends_on_cpus(&self) -> bool {
-        PER_CPU.contains(&self.kind.get()) || self.settings.get() & PARTED != 0
+        PER_CPU.contains(&self.kind.get()) || self.settings.get() & NO_COMMON_LRU != 0
     }
 
-    /// Bytes of all values of an element, as calls read and write them.
+    /// Returns the size of one element's values, as `bpf(2)` reads and writes them.
     pub fn value_bytes(&self) -> u64 {
         let size = u64::from(self.value_size.get());
         match PER_CPU.contains(&self.kind.get()) {
@@ -79,7 +81,7 @@ impl BpfMap {
         }
     }
 
-    /// Bytes of `count` elements.
+    /// Returns the size of `count` elements.
     pub fn bytes(&self, count: u32) -> u64 {
         let one = self
             .value_bytes()
@@ -88,7 +90,7 @@ impl BpfMap {
     }
 }
 
-/// A part of what is in a map: the keys of all elements, and behind them all values. The tail is the next of these bytes.
+/// A chunk of a map's contents, which are all keys followed by all values. The tail is the chunk.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The container of podman that processes are. The agents find it, and let podman make it again.
+//! The podman container of the process tree. The source agent detects it; the destination agent has podman recreate it.
 
 use crate::record::payload;
 use zerocopy::little_endian::U32;
@@ -10,22 +10,22 @@ use zerocopy_derive::IntoBytes;
 use zerocopy_derive::KnownLayout;
 use zerocopy_derive::Unaligned;
 
-/// A container. The tail is its name, then what keeps podman from making it again, if there is something, then lines: when it is started
-/// again (`podman run --restart`), and for each of its volumes and published ports the word `volume` or `port`, and which it is.
+/// A container. The tail is its name, then the reason why podman cannot recreate it, if any, then lines: the restart
+/// policy (`podman run --restart`), and `volume` or `port` followed by each volume and published port.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
 pub struct Container {
-    /// Its number, in hexadecimal digits.
+    /// Container ID, in hexadecimal.
     pub id: [u8; 64],
-    /// That of the image that it was made of, likewise.
+    /// Image ID, in hexadecimal.
     pub image: [u8; 64],
-    /// Inode numbers of the pipes that take its standard output and its standard error; 0 without.
+    /// Inode numbers of its stdout and stderr pipes; 0 for none.
     pub outputs: [U64; 2],
-    /// Bytes of the name.
+    /// Length of the name.
     pub name: U32,
-    /// Bytes of what keeps podman from it.
+    /// Length of the reason why podman cannot recreate it.
     pub odd: U32,
 }
 const _: () = assert!(size_of::<Container>() == 152);

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Control groups below the one that the processes are in as a whole. The agents look at them and make them again.
+//! The cgroup subtree of the process tree. The agents capture and recreate it.
 
 use crate::record::payload;
 use zerocopy::little_endian::U32;
@@ -9,22 +9,23 @@ use zerocopy_derive::IntoBytes;
 use zerocopy_derive::KnownLayout;
 use zerocopy_derive::Unaligned;
 
-/// The owner has all files of the group, not only those that are given to who may make groups below it
-/// (`/sys/kernel/cgroup/delegate`). A bit of [`ControlGroup::flags`].
+/// The owner owns all files of the cgroup, not only the delegated ones (`/sys/kernel/cgroup/delegate`). A bit of
+/// [`ControlGroup::flags`].
 pub const GROUP_WHOLE: u32 = 1;
-/// The group is of a kind that is not made again: its threads are in groups of their own. Another bit.
+/// The cgroup is threaded and cannot be recreated. A bit of [`ControlGroup::flags`].
 pub const GROUP_ODD: u32 = 2;
 
-/// A control group; each comes behind the one around it. The tail is its path from that of all on, which has none; the PIDs of the
-/// processes in it, 32 bits each; then lines: the name of a file or of an extended attribute, a space, and what is in it.
+/// A cgroup; parents come before their children. The tail is its path relative to the root of the subtree (empty for
+/// the root), the 32-bit PIDs of its processes, then lines: the name of a file or xattr, a space, and its value.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
+#[doc(alias = "cgroup")]
 pub struct ControlGroup {
-    /// Bytes of the path.
+    /// Length of the path.
     pub path: U32,
-    /// How many of the processes in it are told here: a record with the same path may follow.
+    /// Number of PIDs in this record; another record with the same path may follow.
     pub processes: U32,
     /// Owner.
     pub uid: U32,
@@ -36,11 +37,11 @@ pub struct ControlGroup {
 const _: () = assert!(size_of::<ControlGroup>() == 20);
 payload!(ControlGroup, ControlGroup, tail = true);
 
-/// A group is a scope of systemd.
+/// The cgroup is a systemd scope.
 pub const GROUP_SCOPE: u32 = 1;
 
-/// That of all is no service's and no container's, but the processes have it for themselves. The tail is its path on the host. It comes
-/// before the groups.
+/// The root of the subtree, if the processes have it to themselves and it belongs to no service or container. The tail
+/// is its path on the host. It precedes the [`ControlGroup`] records.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Credentials. IDs are numbers of the initial user namespace.
+//! Credentials. UIDs and GIDs are those of the initial user namespace.
 
 use crate::record::payload;
 use zerocopy::little_endian::U32;
@@ -10,7 +10,7 @@ use zerocopy_derive::IntoBytes;
 use zerocopy_derive::KnownLayout;
 use zerocopy_derive::Unaligned;
 
-/// The most supplementary groups a task can have (`NGROUPS_MAX` is 65536; a stream carries no more than these).
+/// Maximum number of supplementary groups in a stream (`NGROUPS_MAX` is 65536).
 pub const MAX_GROUPS: usize = 8192;
 
 /// The credentials of one thread. A thread without a record has those of the thread-group leader. The tail is the
@@ -24,21 +24,21 @@ pub struct Credentials {
     pub tid: U32,
     /// As `PR_GET_SECUREBITS`.
     pub securebits: U32,
-    /// Real user.
+    /// Real UID.
     pub uid: U32,
-    /// Effective user.
+    /// Effective UID.
     pub euid: U32,
-    /// Saved user.
+    /// Saved UID.
     pub suid: U32,
-    /// File system user.
+    /// File system UID.
     pub fsuid: U32,
-    /// Real group.
+    /// Real GID.
     pub gid: U32,
-    /// Effective group.
+    /// Effective GID.
     pub egid: U32,
-    /// Saved group.
+    /// Saved GID.
     pub sgid: U32,
-    /// File system group.
+    /// File system GID.
     pub fsgid: U32,
     /// Inheritable capabilities, bit n for capability n.
     pub inheritable: U64,

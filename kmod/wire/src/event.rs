@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Descriptors by which a program waits for events: eventfd, signalfd, timerfd, epoll, inotify, fanotify. The agent reads and makes them; the
-//! module says only which there are.
+//! eventfd, signalfd, timerfd, epoll, inotify and fanotify. The agent captures and recreates them; the module only
+//! lists them.
 
 use crate::record::payload;
 use zerocopy::little_endian::I64;
@@ -13,16 +13,16 @@ use zerocopy_derive::IntoBytes;
 use zerocopy_derive::KnownLayout;
 use zerocopy_derive::Unaligned;
 
-/// Reads take one from the count, not all of it. A bit of [`Eventfd::flags`].
+/// `EFD_SEMAPHORE`. A bit of [`Eventfd::flags`].
 pub const EVENTFD_SEMAPHORE: u32 = 1;
 
-/// What an eventfd holds.
+/// The state of an eventfd.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
 pub struct Eventfd {
-    /// Identity of its [`crate::file::File`].
+    /// ID of its [`crate::file::File`].
     pub file: U32,
     /// [`EVENTFD_SEMAPHORE`].
     pub flags: U32,
@@ -31,13 +31,13 @@ pub struct Eventfd {
 }
 payload!(Eventfd, Eventfd);
 
-/// What a signalfd waits for.
+/// The state of a signalfd.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
 pub struct Signalfd {
-    /// Identity of its [`crate::file::File`].
+    /// ID of its [`crate::file::File`].
     pub file: U32,
     /// Zero.
     pub reserved: U32,
@@ -46,18 +46,18 @@ pub struct Signalfd {
 }
 payload!(Signalfd, Signalfd, reserved = reserved);
 
-/// Was set to an absolute time. A bit of [`Timerfd::flags`].
+/// `TFD_TIMER_ABSTIME`. A bit of [`Timerfd::flags`].
 pub const TIMERFD_ABSOLUTE: u32 = 1;
-/// Reads fail when the clock is set. A bit of [`Timerfd::flags`].
+/// `TFD_TIMER_CANCEL_ON_SET`. A bit of [`Timerfd::flags`].
 pub const TIMERFD_CANCEL_ON_SET: u32 = 2;
 
-/// How a timerfd is set.
+/// The state of a timerfd.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
 pub struct Timerfd {
-    /// Identity of its [`crate::file::File`].
+    /// ID of its [`crate::file::File`].
     pub file: U32,
     /// As `clockid_t`.
     pub clock: U32,
@@ -65,9 +65,9 @@ pub struct Timerfd {
     pub flags: U32,
     /// Zero.
     pub reserved: U32,
-    /// Expirations that were not read yet.
+    /// Unread expirations.
     pub ticks: U64,
-    /// When it expires next, by [`Timerfd::expiry_clock`] in the view of the process, nanoseconds; 0 if it is not set.
+    /// Next expiry in nanoseconds of [`Timerfd::expiry_clock`], in the view of the process; 0 if disarmed.
     pub expires: I64,
     /// The period, nanoseconds; 0 if it expires once.
     pub interval: U64,
@@ -87,8 +87,8 @@ pub const CLOCK_REALTIME_ALARM: u32 = 8;
 pub const CLOCK_BOOTTIME_ALARM: u32 = 9;
 
 impl Timerfd {
-    /// The clock by which [`Timerfd::expires`] counts; none if there is no timer on such a clock. A span of
-    /// `CLOCK_REALTIME` goes on when that is set, as the kernel has it (`hrtimer_setup()`, kernel/time/hrtimer.c).
+    /// Returns the clock of [`Timerfd::expires`], or `None` if timerfds do not support the clock. A relative
+    /// `CLOCK_REALTIME` timer uses `CLOCK_MONOTONIC`, as in the kernel (`hrtimer_setup()`, kernel/time/hrtimer.c).
     pub fn expiry_clock(&self) -> Option<u32> {
         match self.clock.get() {
             CLOCK_REALTIME if self.flags.get() & TIMERFD_ABSOLUTE == 0 => Some(CLOCK_MONOTONIC),
@@ -106,11 +106,11 @@ impl Timerfd {
 )]
 #[repr(C)]
 pub struct EpollEntry {
-    /// Identity of the epoll set's [`crate::file::File`].
+    /// ID of the epoll set's [`crate::file::File`].
     pub file: U32,
-    /// Identity of the watched [`crate::file::File`]; 0 if the process has no descriptor of it any more.
+    /// ID of the watched [`crate::file::File`]; 0 if the process has closed all its file descriptors for it.
     pub target: U32,
-    /// The number under which it was added, which may mean another file by now.
+    /// The fd with which it was added, which may since refer to another file.
     pub fd: U32,
     /// As `epoll_event.events`.
     pub events: U32,
@@ -119,19 +119,20 @@ pub struct EpollEntry {
 }
 payload!(EpollEntry, EpollEntry);
 
-/// How an epoll set polls network devices (`EPIOCSPARAMS`). A set that does not has no such record.
+/// Busy poll parameters of an epoll set (`EPIOCSPARAMS`). Absent if the set does not busy poll.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
+#[doc(alias = "busy_poll")]
 pub struct EpollPolling {
-    /// Identity of the epoll set's [`crate::file::File`].
+    /// ID of the epoll set's [`crate::file::File`].
     pub file: U32,
-    /// For how long, microseconds.
+    /// `busy_poll_usecs`
     pub microseconds: U32,
-    /// How many packets at a time.
+    /// `busy_poll_budget`
     pub budget: U16,
-    /// 1 if it is preferred to interrupts.
+    /// `prefer_busy_poll`: 0 or 1.
     pub prefer: u8,
     /// Zero.
     pub reserved: u8,
@@ -139,38 +140,37 @@ pub struct EpollPolling {
 const _: () = assert!(size_of::<EpollPolling>() == 12);
 payload!(EpollPolling, EpollPolling, reserved = reserved);
 
-/// What an inotify instance holds beside its watches. The number of its next watch is [`crate::file::File::special`].
+/// An inotify instance, without its watches. Its next watch descriptor is [`crate::file::File::special`].
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
 pub struct Inotify {
-    /// Identity of its [`crate::file::File`].
+    /// ID of its [`crate::file::File`].
     pub file: U32,
-    /// Bytes of events that nobody has read.
+    /// Bytes of unread events.
     pub waiting: U32,
 }
 payload!(Inotify, Inotify);
 
-/// One watch of an inotify instance. The tail is the path of what is watched as seen from the initial root; empty if none
-/// was found.
+/// One inotify watch. The tail is the watched path from the initial root; empty if none was found.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
 pub struct InotifyWatch {
-    /// Identity of the instance's [`crate::file::File`].
+    /// ID of the instance's [`crate::file::File`].
     pub file: U32,
-    /// Its number.
+    /// The watch descriptor.
     pub number: U32,
-    /// What it tells of, as `inotify_add_watch(2)` takes it.
+    /// The mask, as for `inotify_add_watch(2)`.
     pub mask: U32,
-    /// Type of what is watched, as in `st_mode`; 0 if no path was found.
+    /// Type of the watched file, as in `st_mode`; 0 if no path was found.
     pub mode: U32,
 }
 payload!(InotifyWatch, InotifyWatch, tail = true);
 
-/// What a watch may be made with: all events, `IN_EXCL_UNLINK`, `IN_ONESHOT` (include/uapi/linux/inotify.h).
+/// Valid bits of a watch mask: all events, `IN_EXCL_UNLINK`, `IN_ONESHOT` (include/uapi/linux/inotify.h).
 pub const INOTIFY_MASK: u32 = 0xfff | 1 << 26 | 1 << 31;
 
 /// A fanotify group.
@@ -179,44 +179,44 @@ pub const INOTIFY_MASK: u32 = 0xfff | 1 << 26 | 1 << 31;
 )]
 #[repr(C)]
 pub struct Fanotify {
-    /// Identity of its [`crate::file::File`].
+    /// ID of its [`crate::file::File`].
     pub file: U32,
-    /// Bytes of events that nobody has read.
+    /// Bytes of unread events.
     pub waiting: U32,
-    /// What it was made with, as `fanotify_init(2)` takes it.
+    /// `flags` of `fanotify_init(2)`.
     pub flags: U32,
-    /// How the files are opened that it tells of, likewise.
+    /// `event_f_flags` of `fanotify_init(2)`.
     pub event_flags: U32,
 }
 payload!(Fanotify, Fanotify);
 
-/// What a group that can be moved may be made with: `FAN_CLOEXEC`, `FAN_NONBLOCK`, `FAN_UNLIMITED_QUEUE`, `FAN_UNLIMITED_MARKS`,
+/// The flags that a migratable group may have: `FAN_CLOEXEC`, `FAN_NONBLOCK`, `FAN_UNLIMITED_QUEUE`, `FAN_UNLIMITED_MARKS`,
 /// `FAN_REPORT_PIDFD`, `FAN_REPORT_TID`, `FAN_REPORT_FD_ERROR` (include/uapi/linux/fanotify.h).
 pub const FANOTIFY_FLAGS: u32 = 1 | 1 << 1 | 1 << 4 | 1 << 5 | 1 << 7 | 1 << 8 | 1 << 13;
 
-/// A file that a fanotify group watches. The tail is its path as seen from the initial root; empty if none was found, and for a
-/// mount or a file system.
+/// A fanotify mark. The tail is the marked path from the initial root; empty if none was found, and for mount and file
+/// system marks.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
 pub struct FanotifyMark {
-    /// Identity of the group's [`crate::file::File`].
+    /// ID of the group's [`crate::file::File`].
     pub file: U32,
     /// [`MARK_SURVIVES`], [`MARK_EVICTABLE`], [`MARK_IGNORE`].
     pub flags: U32,
-    /// What it tells of, as `fanotify_mark(2)` takes it.
+    /// The event mask, as for `fanotify_mark(2)`.
     pub mask: U32,
-    /// What it does not tell of, though another mark does.
+    /// The ignore mask.
     pub ignored: U32,
-    /// Type of what is watched, as in `st_mode`; 0 if no path was found.
+    /// Type of the marked file, as in `st_mode`; 0 if no path was found.
     pub mode: U32,
 }
 payload!(FanotifyMark, FanotifyMark, tail = true);
 
-/// What is ignored is so still when the file has changed (`FAN_MARK_IGNORED_SURV_MODIFY`).
+/// `FAN_MARK_IGNORED_SURV_MODIFY`: the ignore mask survives modification of the file.
 pub const MARK_SURVIVES: u32 = 1 << 6;
-/// The mark may be forgotten with the file (`FAN_MARK_EVICTABLE`).
+/// `FAN_MARK_EVICTABLE`: the mark may be evicted with the inode.
 pub const MARK_EVICTABLE: u32 = 1 << 9;
-/// What is ignored is so for directories and files in them only if its mask says so (`FAN_MARK_IGNORE`).
+/// `FAN_MARK_IGNORE`: the ignore mask applies to directories and their children only if it says so.
 pub const MARK_IGNORE: u32 = 1 << 10;

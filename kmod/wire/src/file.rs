@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Open files, the descriptors that name them, and what pipes hold.
+//! Open files, file descriptors, pipe data and file locks.
 
 use crate::record::payload;
 use zerocopy::little_endian::I64;
@@ -12,7 +12,7 @@ use zerocopy_derive::IntoBytes;
 use zerocopy_derive::KnownLayout;
 use zerocopy_derive::Unaligned;
 
-/// What an open file is. The number on the wire never changes its meaning; 0 is invalid.
+/// The kind of an open file. Wire values are stable; 0 is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u16)]
 pub enum FileKind {
@@ -24,7 +24,7 @@ pub enum FileKind {
     Pipe = 3,
     /// A named pipe.
     Fifo = 4,
-    /// `/dev/null`, `zero`, `full`, `random`, `urandom`: state-less character devices, opened again by path.
+    /// `/dev/null`, `zero`, `full`, `random`, `urandom`: stateless character devices, reopened by path.
     MemoryDevice = 5,
     /// A terminal.
     Terminal = 6,
@@ -52,13 +52,13 @@ pub enum FileKind {
     IoUring = 17,
     /// pidfd.
     Pidfd = 18,
-    /// Performance event.
+    /// perf event.
     PerfEvent = 19,
     /// BPF object other than a map.
     Bpf = 20,
-    /// memfd or another file without a name on tmpfs, and the kernel's own shared anonymous memory.
+    /// memfd, another unnamed tmpfs file, or the shmem file of shared anonymous memory.
     Memfd = 21,
-    /// A file of procfs, sysfs or another file system whose content is made by the kernel.
+    /// A file of procfs, sysfs or another pseudo file system.
     Kernel = 22,
     /// POSIX message queue.
     MessageQueue = 23,
@@ -73,7 +73,7 @@ pub enum FileKind {
 }
 
 impl FileKind {
-    /// Every kind, in the order of the numbers.
+    /// Every kind, in numerical order.
     pub const ALL: [FileKind; 27] = [
         FileKind::Regular,
         FileKind::Directory,
@@ -104,7 +104,7 @@ impl FileKind {
         FileKind::Tun,
     ];
 
-    /// The kind with this number on the wire.
+    /// Returns the kind with this wire value.
     pub fn from_wire(number: u16) -> Option<Self> {
         Self::ALL.into_iter().find(|kind| *kind as u16 == number)
     }
@@ -138,40 +138,40 @@ pub mod open {
     pub const ASYNC: u32 = 1 << 11;
     /// `O_TMPFILE`
     pub const TMPFILE: u32 = 1 << 12;
-    /// The name that [`super::File`] carries no longer leads to the file: it was deleted or covered.
+    /// The path in [`super::File`] does not resolve to the file: it was deleted or overmounted.
     pub const UNLINKED: u32 = 1 << 16;
-    /// Signals somebody (`F_SETOWN`) when input is ready.
+    /// Has an owner (`F_SETOWN`) that gets `SIGIO`.
     pub const OWNER: u32 = 1 << 17;
     /// A process of the stream holds a lock or a lease on the file, through this open file or another.
     pub const LOCKED: u32 = 1 << 18;
-    /// Not readable by the path that the file system shows: the path is longer than the kernel's limit.
+    /// Has no usable path: it is longer than the kernel's limit.
     pub const NO_PATH: u32 = 1 << 19;
-    /// No descriptor: known only as an executable, a directory or a mapping.
+    /// Has no file descriptor: it is known only as an executable, a directory or a mapping.
     pub const NOT_A_DESCRIPTOR: u32 = 1 << 20;
-    /// A file without a name that `linkat` may give one (`O_TMPFILE` without `O_EXCL`).
+    /// An unnamed file that `linkat` may link (`O_TMPFILE` without `O_EXCL`).
     pub const LINKABLE: u32 = 1 << 21;
-    /// [`UNLINKED`], but the file has other names.
+    /// [`UNLINKED`], but the file has other hard links.
     pub const NAMED_ELSEWHERE: u32 = 1 << 22;
-    /// [`UNLINKED`], or in memory, and others than the processes of the stream see what is written to the file, or write to it.
+    /// [`UNLINKED`] or in memory, and processes outside the stream write to it or see writes to it.
     pub const CONTENT_SHARED: u32 = 1 << 23;
-    /// There is a lease to write on it: who opens the file once more breaks that, even to read.
+    /// Has a write lease, which any further `open` breaks, even for reading.
     pub const WRITE_LEASE: u32 = 1 << 27;
-    /// Nobody has it open now: it came along when the processes were moved before ([`crate::copy::Remnant`]).
+    /// Not open: it is carried along from an earlier migration ([`crate::copy::Remnant`]).
     pub const FOLLOWS: u32 = 1 << 28;
-    /// Consists of huge pages: its [`crate::hugetlb::HugeFile`] says more.
+    /// A hugetlbfs file, described by a [`crate::hugetlb::HugeFile`].
     pub const HUGE_PAGES: u32 = 1 << 24;
-    /// A file of the kernel that was opened with other privileges than its process has now.
+    /// A pseudo file that was opened with credentials other than the process's current ones.
     pub const OTHER_PRIVILEGES: u32 = 1 << 29;
 }
 
-/// One open file (an open file description), however many descriptors and mappings name it. The tail is its path as seen
-/// from the initial root, without a terminating zero; empty for what has none.
+/// One open file description, however many file descriptors and mappings refer to it. The tail is its path from the
+/// initial root, without a terminating NUL; empty if it has none.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
 pub struct File {
-    /// Names the open file within its stream; never 0.
+    /// ID within the stream; never 0.
     pub id: U32,
     /// A [`FileKind`].
     pub kind: U16,
@@ -185,27 +185,32 @@ pub struct File {
     pub position: U64,
     /// Device of the inode as `st_dev`, in the encoding of `makedev(3)`.
     pub device: U64,
-    /// Inode number as `st_ino`. With [`File::device`] it says which pipes are the same.
+    /// Inode number as `st_ino`. With [`File::device`] it identifies a pipe.
     pub inode: U64,
     /// Size in bytes.
     pub size: U64,
-    /// Time of the last change of the content, seconds.
+    /// mtime, seconds.
     pub mtime_seconds: I64,
-    /// Its nanoseconds.
+    /// mtime, nanoseconds.
     pub mtime_nanoseconds: U32,
-    /// References to the open file (or, for a pipe, to an end of it; for a memory file, to its content; for a message queue
-    /// or a BPF map, to this) held by others than the processes of the stream.
+    /// References held outside the stream: to the open file, or to a pipe's end, a memfd's contents, a message queue or
+    /// a BPF map.
     pub outside: U32,
-    /// Device number of a device file as `st_rdev`; capacity of a pipe in bytes; the number that an inotify instance would give
-    /// its next watch, 0 for the first; the number of a BPF map; of a file of pressure the trigger that was made of it: its
-    /// threshold, its window above the lower 32 bits, both in microseconds, and [`TRIGGER_FULL`]; of a memfd,
-    /// [`MEMFD_WRITER`].
+    /// Depends on the kind:
+    ///
+    /// - device: `st_rdev`
+    /// - pipe: capacity in bytes
+    /// - inotify: the next watch descriptor, 0 for the first
+    /// - BPF map: its ID
+    /// - PSI file: the trigger's threshold in the lower 32 bits and its window above, both in microseconds, and
+    ///   [`TRIGGER_FULL`]
+    /// - memfd: [`MEMFD_WRITER`]
     pub special: U64,
 }
 const _: () = assert!(size_of::<File>() == 72);
 payload!(File, File, tail = true, reserved = reserved);
 
-/// All tasks have to wait, not only some. A bit of [`File::special`].
+/// The PSI trigger is `full`, not `some`. A bit of [`File::special`].
 pub const TRIGGER_FULL: u64 = 1 << 63;
 
 /// The open file of a memfd holds write access to its inode (`FMODE_WRITER`), so executing the memfd fails with `ETXTBSY`. That is
@@ -219,7 +224,7 @@ pub const MEMFD_WRITER: u64 = 1;
 )]
 #[repr(C)]
 pub struct FormerName {
-    /// Identity of the [`File`].
+    /// ID of the [`File`].
     pub file: U32,
 }
 payload!(FormerName, FormerName, tail = true);
@@ -235,14 +240,14 @@ pub const DESCRIPTOR_CLOEXEC: u32 = 1;
 pub struct Descriptor {
     /// Its number.
     pub fd: U32,
-    /// Identity of the [`File`].
+    /// ID of the [`File`].
     pub file: U32,
     /// [`DESCRIPTOR_CLOEXEC`].
     pub flags: U32,
 }
 payload!(Descriptor, Descriptor);
 
-/// Some of the bytes that wait in a pipe. The tail is the bytes; several records of one pipe follow each other in order.
+/// A chunk of the data queued in a pipe. The tail is the data; the records of one pipe are in order.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
@@ -253,25 +258,24 @@ pub struct PipeData {
 }
 payload!(PipeData, PipeData, tail = true);
 
-/// What a lock is and to whom it belongs. The number on the wire never changes its meaning; 0 is invalid.
+/// The kind of a file lock. Wire values are stable; 0 is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u32)]
 pub enum LockKind {
-    /// Of a part of the file, the process's (`F_SETLK`).
+    /// A POSIX record lock, owned by the process (`F_SETLK`).
     Process = 1,
-    /// Of the whole file, the open file's (`flock`).
+    /// A `flock` lock, owned by the open file.
     Whole = 2,
-    /// Of a part of the file, the open file's (`F_OFD_SETLK`).
+    /// An OFD lock, owned by the open file (`F_OFD_SETLK`).
     OpenFile = 3,
-    /// What pmig does not know, or a lease that is about to end.
+    /// An unknown kind, or a lease that is being broken.
     Other = 4,
-    /// Of the whole file, the open file's: it is told before another opens the file for writing, or, if it is exclusive, at all
-    /// (`F_SETLEASE`).
+    /// A lease, owned by the open file (`F_SETLEASE`).
     Lease = 5,
 }
 
 impl LockKind {
-    /// The kind with this number on the wire.
+    /// Returns the kind with this wire value.
     pub fn from_wire(number: u32) -> Option<Self> {
         [
             Self::Process,
@@ -285,23 +289,23 @@ impl LockKind {
     }
 }
 
-/// One lock. The agent reads them; the module says only which files have any.
+/// One lock. The agent reads locks; the module only flags the files that have any.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
 pub struct FileLock {
-    /// Identity of the [`File`] through which it was taken.
+    /// ID of the [`File`] through which it was taken.
     pub file: U32,
     /// A [`LockKind`].
     pub kind: U32,
-    /// 1 if nobody else may hold one, 0 if others may hold such as well.
+    /// 1 for a write lock, 0 for a read lock.
     pub exclusive: U32,
     /// Zero.
     pub reserved: U32,
     /// First byte.
     pub start: U64,
-    /// Last byte; [`u64::MAX`] for the end of the file, wherever that is.
+    /// Last byte; [`u64::MAX`] for a lock to the end of the file.
     pub last: U64,
 }
 const _: () = assert!(size_of::<FileLock>() == 32);

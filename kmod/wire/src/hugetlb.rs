@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Files of huge pages (hugetlbfs): shared memory without a name, memory files, System V segments, deleted files.
+//! hugetlbfs files: shared anonymous memory, memfds, System V segments and deleted files backed by huge pages.
 
 use crate::record::payload;
 use zerocopy::little_endian::U32;
@@ -10,20 +10,20 @@ use zerocopy_derive::IntoBytes;
 use zerocopy_derive::KnownLayout;
 use zerocopy_derive::Unaligned;
 
-/// An open file that consists of huge pages. The tail is an array of [`crate::pages::PageRange`]: where it has any, in bytes of
-/// the file. Several records of one open file follow each other in ascending order of their ranges.
+/// An open hugetlbfs file. The tail is an array of [`crate::pages::PageRange`]: the populated ranges, as file offsets.
+/// The records of one open file are in ascending order of their ranges.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
 pub struct HugeFile {
-    /// Identity of the [`crate::file::File`].
+    /// ID of the [`crate::file::File`].
     pub file: U32,
-    /// The size of its pages, as a power of two.
+    /// log2 of the page size.
     pub page_shift: u8,
     /// Zero.
     pub reserved: [u8; 3],
-    /// How many pages it has, or may still take because they were set aside for it.
+    /// Number of pages that are allocated or reserved.
     pub pages: U64,
 }
 const _: () = assert!(size_of::<HugeFile>() == 16);

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Sockets of IPv4 and IPv6: whom they are connected to, how far, and what waits in them; and addresses that move with them.
+//! IPv4 and IPv6 sockets: endpoints, TCP state, queued data, options, and the addresses that migrate with them.
 
 use crate::record::payload;
 use crate::record::MAX_PAYLOAD;
@@ -23,8 +23,7 @@ pub const UDP: u32 = 17;
 /// `IPPROTO_MPTCP`
 pub const MPTCP: u32 = 262;
 
-/// Connections that nobody has accepted yet, or that the program has closed, have no open file. They are known by numbers from
-/// this one on.
+/// First ID of sockets without an open file: connections in an accept queue, and orphans that the program has closed.
 pub const FIRST_WAITING: u32 = 1 << 30;
 
 /// States of a TCP socket (include/net/tcp_states.h).
@@ -47,7 +46,7 @@ pub mod state {
     pub const LISTEN: u32 = 10;
     /// `TCP_CLOSING`
     pub const CLOSING: u32 = 11;
-    /// Those of a connection.
+    /// The states of a connected socket.
     pub const CONNECTED: [u32; 6] = [
         ESTABLISHED,
         FIN_WAIT1,
@@ -60,43 +59,45 @@ pub mod state {
 
 /// Bits of [`InetSocket::flags`].
 pub mod property {
-    /// A property that is not rebuilt: a filter, an upper protocol such as kTLS, signatures, urgent data.
+    /// Has state that cannot be restored: a filter, a ULP such as kTLS, TCP signatures, urgent data.
     pub const SPECIAL: u32 = 1;
-    /// It has a port that the program has chosen.
+    /// Bound to an explicit port (`SOCK_BINDPORT_LOCK`).
     pub const OWN_PORT: u32 = 1 << 1;
-    /// It has an address that the program has chosen.
+    /// Bound to an explicit address (`SOCK_BINDADDR_LOCK`).
     pub const OWN_ADDRESS: u32 = 1 << 2;
-    /// It is, or has, a connection whose handshake does not end. Of processes that run, only that is told which has lasted long.
+    /// It is, or has, a connection with an unfinished handshake. A survey reports only handshakes that have been
+    /// pending for long.
     pub const BEGINS: u32 = 1 << 3;
     /// `SO_REUSEADDR`
     pub const REUSE: u32 = 1 << 4;
-    /// The program has chosen the size of the buffer for what it sends.
+    /// The program has set `SO_SNDBUF`.
     pub const SEND_BUFFER: u32 = 1 << 5;
-    /// The program has chosen the size of the buffer for what it receives.
+    /// The program has set `SO_RCVBUF`.
     pub const RECEIVE_BUFFER: u32 = 1 << 6;
-    /// A call that connects it has not ended, or was not told of success.
+    /// `connect` is in progress, or has not reported success yet.
     pub const CONNECTING: u32 = 1 << 7;
-    /// A raw socket: it gets all packets of its protocol.
+    /// A raw socket.
     pub const RAW: u32 = 1 << 8;
     /// It has a filter ([`super::FILTER`]).
     pub const FILTER: u32 = 1 << 9;
-    /// It waits for connections of MPTCP as well.
+    /// An MPTCP listener.
     pub const MULTIPATH: u32 = 1 << 10;
-    /// It cannot be made without its [`super::InetShutdown`].
+    /// Cannot be restored without its [`super::InetShutdown`].
     pub const SHUT: u32 = 1 << 11;
     /// All of them.
     pub const ALL: u32 = (1 << 12) - 1;
 }
 
-/// A socket of IPv4 or IPv6.
+/// An IPv4 or IPv6 socket.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
 pub struct InetSocket {
-    /// Identity of its [`crate::file::File`], or a number from [`FIRST_WAITING`] on.
+    /// ID of its [`crate::file::File`], or an ID from [`FIRST_WAITING`] on.
     pub socket: U32,
-    /// The socket that it waits in to be accepted; 0 for none, then also for what was closed. For the module: a descriptor of the caller.
+    /// The listener whose accept queue holds it; 0 for none, and for an orphan. For the module: a file descriptor of
+    /// the caller.
     pub listener: U32,
     /// [`IPV4`] or [`IPV6`]
     pub family: U32,
@@ -106,31 +107,31 @@ pub struct InetSocket {
     pub state: U32,
     /// Bits of [`property`].
     pub flags: U32,
-    /// 1: nothing comes in any more; 2: nothing goes out any more.
+    /// `sk_shutdown`: 1 is `RCV_SHUTDOWN`, 2 is `SEND_SHUTDOWN`.
     pub shutdown: U32,
-    /// How many connections may wait.
+    /// The `listen` backlog.
     pub backlog: U32,
-    /// What the next call fails with; 0 for nothing.
+    /// The pending error (`sk_err`); 0 for none.
     pub error: U32,
-    /// Its port, 0 for none.
+    /// Local port, 0 for none.
     pub port: U32,
-    /// The port that it is connected to, 0 for none.
+    /// Remote port, 0 for none.
     pub peer_port: U32,
-    /// The interface that it is bound to, 0 for any.
+    /// Index of the bound interface, 0 for any.
     pub interface: U32,
-    /// `SO_SNDBUF` as it is read.
+    /// `SO_SNDBUF` as `getsockopt` returns it.
     pub send_buffer: U32,
-    /// `SO_RCVBUF` as it is read.
+    /// `SO_RCVBUF` as `getsockopt` returns it.
     pub receive_buffer: U32,
-    /// Its address; zeroes for any. Of IPv4 the first four bytes.
+    /// Local address; zeroes for any. IPv4 uses the first four bytes.
     pub address: [u8; 16],
-    /// The address that it is connected to, likewise.
+    /// Remote address, likewise.
     pub peer: [u8; 16],
 }
 const _: () = assert!(size_of::<InetSocket>() == 88);
 payload!(InetSocket, InetSocket);
 
-/// What `connect` has made of a socket so far (`socket_state`, include/uapi/linux/net.h).
+/// Values of `socket_state` (include/uapi/linux/net.h).
 pub mod connect {
     /// `SS_UNCONNECTED`
     pub const UNCONNECTED: u32 = 1;
@@ -145,7 +146,7 @@ pub mod connect {
 /// The peer's FIN has arrived (`SOCK_DONE`). A bit of [`InetShutdown::flags`].
 pub const GOT_FIN: u32 = 1;
 
-/// What is left of a TCP socket in `TCP_CLOSE` that was in use. For other protocols only `socket` is set, and the record asks
+/// The state of a used TCP socket that is in `TCP_CLOSE`. For other protocols only `socket` is set, and the record asks
 /// for [`InetSocket::shutdown`] and [`InetSocket::error`] to be restored. It is not critical: see [`property::SHUT`].
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
@@ -164,7 +165,7 @@ pub struct InetShutdown {
     pub port: U32,
     /// The port of the former peer, 0 for none.
     pub peer_port: U32,
-    /// With a former peer: the address that `getsockname` reports. Of IPv4 the first four bytes.
+    /// With a former peer: the address that `getsockname` reports. IPv4 uses the first four bytes.
     pub address: [u8; 16],
     /// The address of the former peer, likewise.
     pub peer: [u8; 16],
@@ -203,22 +204,22 @@ impl InetShutdown {
 
 /// Bits of [`TcpConnection::options`].
 pub mod option {
-    /// Window scaling was agreed.
+    /// Window scaling was negotiated.
     pub const WINDOW_SCALE: u32 = 1;
-    /// Selective acknowledgements were agreed.
+    /// SACK was negotiated.
     pub const SACK: u32 = 1 << 1;
-    /// Time stamps were agreed.
+    /// Timestamps were negotiated.
     pub const TIMESTAMPS: u32 = 1 << 2;
-    /// Time stamps count microseconds.
+    /// Timestamps count microseconds.
     pub const MICROSECONDS: u32 = 1 << 3;
-    /// The two tell each other of congestion (RFC 3168).
+    /// ECN was negotiated (RFC 3168).
     pub const ECN: u32 = 1 << 4;
     /// All of them.
     pub const ALL: u32 = (1 << 5) - 1;
 }
 
-/// How far a TCP connection is (`struct tcp_sock`, include/linux/tcp.h). Sequence numbers are those on the wire. It comes
-/// after its socket.
+/// The state of a TCP connection (`struct tcp_sock`, include/linux/tcp.h), after its socket. Sequence numbers are those
+/// on the wire.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
@@ -228,15 +229,15 @@ pub struct TcpConnection {
     pub socket: U32,
     /// Bits of [`option`].
     pub options: U32,
-    /// First byte that the peer has not acknowledged.
+    /// First unacknowledged byte (`snd_una`).
     pub send_first: U32,
-    /// First byte that was not sent.
+    /// First unsent byte (`snd_nxt`).
     pub send_next: U32,
-    /// Behind the last byte that waits to be sent or acknowledged, and behind the end of the stream if that is among them.
+    /// End of the send queue, including a queued FIN (`write_seq`).
     pub send_end: U32,
-    /// First byte that the program has not read.
+    /// First unread byte (`copied_seq`).
     pub receive_first: U32,
-    /// First byte that has not arrived.
+    /// Next expected byte (`rcv_nxt`).
     pub receive_next: U32,
     /// `snd_wl1`
     pub window_update: U32,
@@ -254,9 +255,9 @@ pub struct TcpConnection {
     pub send_scale: U32,
     /// `rcv_wscale`
     pub receive_scale: U32,
-    /// The time stamp that it would send now.
+    /// The current timestamp value.
     pub timestamp: U32,
-    /// The time stamp that the peer has sent last.
+    /// The peer's most recent timestamp.
     pub peer_timestamp: U32,
     /// `srtt_us`
     pub round_trip: U32,
@@ -268,8 +269,7 @@ pub struct TcpConnection {
 const _: () = assert!(size_of::<TcpConnection>() == 80);
 payload!(TcpConnection, TcpConnection);
 
-/// Bytes that wait in a connection. Those of one queue follow each other in order. A survey tells of none. The tail is the
-/// bytes.
+/// A chunk of a TCP queue. The tail is the data; the records of one queue are in order. A survey has none.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
@@ -283,31 +283,32 @@ pub struct TcpData {
 const _: () = assert!(size_of::<TcpData>() == 8);
 payload!(TcpData, TcpData, tail = true);
 
-/// A value of [`TcpData::queue`]: what the program has not read.
+/// A value of [`TcpData::queue`]: unread data.
 pub const RECEIVED: u32 = 1;
-/// A value of [`TcpData::queue`]: what the peer has not acknowledged.
+/// A value of [`TcpData::queue`]: unacknowledged data.
 pub const SENT: u32 = 2;
 
-/// A group of hosts that a socket of UDP has joined, or over which interface it sends to groups, after that socket. The tail is the
-/// name of the interface, which the agent finds out.
+/// A multicast membership of a UDP socket, or its outgoing multicast interface, after that socket. The tail is the
+/// interface name, which the agent looks up.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
+#[doc(alias = "multicast")]
 pub struct Group {
     /// [`InetSocket::socket`]
     pub socket: U32,
     /// [`IPV4`] or [`IPV6`]
     pub family: U32,
-    /// The number of the interface on the host that it was described on.
+    /// Interface index on the source.
     pub interface: U32,
-    /// The address of the group, of IPv4 the first four bytes; zeroes for what is sent.
+    /// The group address (IPv4 uses the first four bytes); zeroes for the outgoing interface.
     pub address: [u8; 16],
 }
 const _: () = assert!(size_of::<Group>() == 28);
 payload!(Group, Group, tail = true);
 
-/// A datagram that waits in a socket of UDP, after that socket and in order. A survey tells of none. The tail is its bytes.
+/// A datagram queued in a UDP socket, in order after that socket. The tail is its payload. A survey has none.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
@@ -315,36 +316,36 @@ payload!(Group, Group, tail = true);
 pub struct Datagram {
     /// [`InetSocket::socket`]
     pub socket: U32,
-    /// [`IPV4`] or [`IPV6`]; a socket of IPv6 gets both.
+    /// [`IPV4`] or [`IPV6`]; an IPv6 socket receives both.
     pub family: U32,
-    /// The port that it was sent to.
+    /// Destination port.
     pub port: U32,
-    /// The port that it came from.
+    /// Source port.
     pub peer_port: U32,
     /// `IP_TOS` or `IPV6_TCLASS`
     pub traffic_class: U32,
     /// `IP_TTL` or `IPV6_HOPLIMIT`
     pub hops: U32,
-    /// When it came, by the wall clock; nanoseconds, 0 if that was not noted.
+    /// Receive timestamp, nanoseconds of `CLOCK_REALTIME`; 0 for none.
     pub time: I64,
-    /// The address that it was sent to. Of IPv4 the first four bytes.
+    /// Destination address. IPv4 uses the first four bytes.
     pub address: [u8; 16],
-    /// The address that it came from, likewise.
+    /// Source address, likewise.
     pub peer: [u8; 16],
 }
 const _: () = assert!(size_of::<Datagram>() == 64);
 payload!(Datagram, Datagram, tail = true);
 
-/// The longest datagram that moves, bytes.
+/// Maximum size of a migratable datagram, in bytes.
 pub const MAX_DATAGRAM: usize = MAX_PAYLOAD - size_of::<Datagram>();
 
-/// An option of a socket that is not what a new socket has. The tail is its value, as `getsockopt` tells it.
+/// A socket option that differs from its default. The tail is its value, as `getsockopt` returns it.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
 pub struct SocketOption {
-    /// Identity of the socket's [`crate::file::File`].
+    /// ID of the socket's [`crate::file::File`].
     pub socket: U32,
     /// `SOL_SOCKET`, `IPPROTO_TCP` …
     pub level: U32,
@@ -354,15 +355,16 @@ pub struct SocketOption {
 const _: () = assert!(size_of::<SocketOption>() == 12);
 payload!(SocketOption, SocketOption, tail = true);
 
-/// The longest value of an option, bytes; but for [`FILTER`].
+/// Maximum size of an option value in bytes, except for [`FILTER`].
 pub const MAX_OPTION: usize = 64;
 
 /// `SO_ATTACH_FILTER`: the value is the program, instructions of 8 bytes (`struct sock_filter`, include/uapi/linux/filter.h).
 pub const FILTER: u32 = 26;
-/// The longest program of a filter, bytes (`BPF_MAXINSNS`).
+/// Maximum size of a filter program in bytes (`BPF_MAXINSNS`).
 pub const MAX_FILTER: usize = 4096 * 8;
 
-/// A bit of [`MovedAddress::flags`]: it is the host's, which translates connections to it for the processes' own network.
+/// A bit of [`MovedAddress::flags`]: the address is the host's, which NATs its connections into the tree's network
+/// namespace.
 pub const OUTSIDE: u32 = 1;
 
 /// An address of the source that moves with the processes.
@@ -373,24 +375,26 @@ pub const OUTSIDE: u32 = 1;
 pub struct MovedAddress {
     /// [`IPV4`] or [`IPV6`]
     pub family: U32,
-    /// Bits of the address that are those of its network.
+    /// Prefix length.
     pub prefix: U32,
     /// [`OUTSIDE`] or 0.
     pub flags: U32,
-    /// The address; of IPv4 the first four bytes.
+    /// The address. IPv4 uses the first four bytes.
     pub address: [u8; 16],
 }
 const _: () = assert!(size_of::<MovedAddress>() == 28);
 payload!(MovedAddress, MovedAddress);
 
-/// A bit of [`Translation::flags`]: the processes have begun the connection.
+/// A bit of [`Translation::flags`]: the connection is outgoing.
 pub const BEGUN_INSIDE: u32 = 1;
 
-/// How the peer of a connection knows the end that the processes have: the host translates it (NAT). It comes after its socket.
+/// The conntrack NAT mapping of a connection: the local endpoint as the peer sees it. It follows its socket.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
+#[doc(alias = "conntrack")]
+#[doc(alias = "nat")]
 pub struct Translation {
     /// [`InetSocket::socket`]
     pub socket: U32,
@@ -400,7 +404,7 @@ pub struct Translation {
     pub family: U32,
     /// The port.
     pub port: U32,
-    /// The address; of IPv4 the first four bytes.
+    /// The address. IPv4 uses the first four bytes.
     pub address: [u8; 16],
 }
 const _: () = assert!(size_of::<Translation>() == 32);

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Files that the kernel makes up as they are read (procfs, sysfs, cgroupfs). The agent finds out what they show and opens them
-//! again; the module gives them the privileges with which they were opened.
+//! Open pseudo files (procfs, sysfs, cgroupfs). The agent classifies and reopens them; the module restores the
+//! credentials with which they were opened.
 
 use crate::record::payload;
 use zerocopy::little_endian::U32;
@@ -13,26 +13,26 @@ use zerocopy_derive::Unaligned;
 
 /// It has been read to its end, or all that is left is in [`KernelText`] records. A bit of [`KernelFile::flags`].
 pub const KERNEL_FILE_AT_END: u32 = 1;
-/// It has been read in part: the rest would be of another text elsewhere. A bit of [`KernelFile::flags`]; stands against moving
-/// it.
+/// It is partly read, and the rest would belong to a different text on the destination: an obstacle. A bit of
+/// [`KernelFile::flags`].
 pub const KERNEL_FILE_HALF_READ: u32 = 2;
 
-/// Of what a file of the kernel tells. The number on the wire never changes its meaning; 0 is invalid.
+/// What a pseudo file describes. Wire values are stable; 0 is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u32)]
 pub enum Subject {
-    /// The host; it is opened by its path.
+    /// The host; it is reopened by path.
     Host = 1,
-    /// A thread of the stream that is alive; [`KernelFile::number`] is its TID.
+    /// A live thread of the stream; [`KernelFile::number`] is its TID.
     Task = 2,
-    /// A task that is not moved along or has ended.
+    /// A task that is outside the stream or has exited.
     Outside = 3,
-    /// Something that no path leads to elsewhere, or that its kernel keeps for who has it open.
+    /// Something that has no path on another host, or has per-open state in the kernel.
     Other = 4,
 }
 
 impl Subject {
-    /// The subject with this number on the wire.
+    /// Returns the subject with this wire value.
     pub fn from_wire(number: u32) -> Option<Self> {
         [Self::Host, Self::Task, Self::Outside, Self::Other]
             .into_iter()
@@ -40,17 +40,19 @@ impl Subject {
     }
 }
 
-/// What an open file of the kind [`crate::file::FileKind::Kernel`] is.
+/// Describes an open file of the kind [`crate::file::FileKind::Kernel`].
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
+#[doc(alias = "procfs")]
+#[doc(alias = "sysfs")]
 pub struct KernelFile {
-    /// Identity of its [`crate::file::File`].
+    /// ID of its [`crate::file::File`].
     pub file: U32,
-    /// For the module: a descriptor of it in the process that the records are given to. 0 otherwise.
+    /// For the module: its file descriptor in the process that is being restored. 0 otherwise.
     pub fd: U32,
-    /// For the module: the thread that has this descriptor, if its process has not. 0 otherwise.
+    /// For the module: the thread whose unshared fd table has the descriptor. 0 otherwise.
     pub tid: U32,
     /// A [`Subject`].
     pub subject: U32,
@@ -62,9 +64,9 @@ pub struct KernelFile {
 const _: () = assert!(size_of::<KernelFile>() == 24);
 payload!(KernelFile, KernelFile);
 
-/// The most bytes of all [`KernelText`] records of a stream.
+/// Maximum total size of the [`KernelText`] records of a stream.
 pub const MAX_KERNEL_TEXT: usize = 32 << 20;
-/// The most bytes of one.
+/// Maximum size of one.
 pub const KERNEL_TEXT_PIECE: usize = 32 << 10;
 
 /// The first record of a file. A bit of [`KernelText::flags`].
@@ -78,8 +80,9 @@ pub const KERNEL_TEXT_INCOMPLETE: u32 = 2;
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
+#[doc(alias = "seq_file")]
 pub struct KernelText {
-    /// Identity of its [`crate::file::File`].
+    /// ID of its [`crate::file::File`].
     pub file: U32,
     /// As [`KernelFile::fd`].
     pub fd: U32,
@@ -94,7 +97,7 @@ const _: () = assert!(size_of::<KernelText>() == 24);
 payload!(KernelText, KernelText, tail = true);
 
 impl KernelText {
-    /// The records that carry `text`, each with its tail: at least one. `self` is the first.
+    /// Splits `text` into at least one record, each with its tail. `self` is the first.
     pub fn pieces(self, text: &[u8]) -> impl Iterator<Item = (Self, &[u8])> {
         let mut pieces = text.chunks(KERNEL_TEXT_PIECE);
         let first = (self, pieces.next().unwrap_or_default());

@@ -1,6 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Labels of AppArmor: which profiles confine threads, and whom open files and sockets belong to. What has no record here is
-//! unconfined.
+//! AppArmor labels of threads, open files and sockets. Anything without a record is unconfined.
 
 use crate::record::payload;
 use zerocopy::little_endian::U32;
@@ -11,33 +10,33 @@ use zerocopy_derive::IntoBytes;
 use zerocopy_derive::KnownLayout;
 use zerocopy_derive::Unaligned;
 
-/// The name of the label that confines nothing.
+/// Name of the unconfined label.
 pub const UNCONFINED: &[u8] = b"unconfined";
-/// Stands between the profiles of a label that has several.
+/// Separator between the profiles of a stacked label.
 pub const STACKED: &str = "//&";
 
-/// The most labels of all processes that are moved together.
+/// Maximum number of labels in one tree.
 pub const MAX_LABELS: usize = 1024;
-/// The longest name of a label, bytes: AppArmor reads it from one page, behind a word.
+/// Maximum length of a label name: AppArmor reads it from one page, after a command word.
 pub const MAX_NAME: usize = 4000;
 
-/// The socket's peer has not changed since AppArmor last looked at both. A bit of [`FileLabel::flags`].
+/// The socket's peer label is unchanged since AppArmor last checked the pair. A bit of [`FileLabel::flags`].
 pub const PEER_SEEN: u32 = 1;
 
-/// A label; the tail is its name: that of a profile, or those of several with [`STACKED`] between them. A hat's is that of its
-/// profile, `//` and its own.
+/// A label. The tail is its name: one profile name, or several joined by [`STACKED`]. A hat is named `profile//hat`.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
+#[doc(alias = "apparmor")]
 pub struct Label {
-    /// Names it in the stream: 1 for the first, 2 for the second …
+    /// ID within the stream, counting from 1.
     pub id: U32,
 }
 const _: () = assert!(size_of::<Label>() == 4);
 payload!(Label, Label, tail = true);
 
-/// How a thread is confined. 0 stands for no label.
+/// The confinement of a thread. Label ID 0 means none.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
@@ -47,37 +46,38 @@ pub struct ThreadLabel {
     pub tid: U32,
     /// Its label; 0 if it is unconfined.
     pub label: U32,
-    /// What it goes back to when it leaves its hat.
+    /// The label to return to when it leaves its hat.
     pub previous: U32,
-    /// What it gets when it executes a program.
+    /// The label for the next `execve` (`onexec`).
     pub next: U32,
-    /// What it had when it was found to have `no_new_privs`: it gets no label that confines less.
+    /// The label recorded under `no_new_privs` (`nnp`): later labels must be at least as restrictive.
     pub bound: U32,
     /// Zero.
     pub reserved: U32,
-    /// What it has to show to leave its hat; or 1 if [`ThreadLabel::next`] is added to its label, and 0 if it replaces that.
+    /// The `change_hat` token; or 1 if [`ThreadLabel::next`] is stacked on its label, and 0 if it replaces it.
     pub token: U64,
 }
 const _: () = assert!(size_of::<ThreadLabel>() == 32);
 payload!(ThreadLabel, ThreadLabel, reserved = reserved);
 
-/// Whom an open file belongs to: AppArmor checks anew when another label uses it, or for another right.
+/// The label cached in an open file. AppArmor revalidates when another label uses the file, or needs another
+/// permission.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
 pub struct FileLabel {
-    /// Identity of its [`crate::file::File`].
+    /// ID of its [`crate::file::File`].
     pub file: U32,
-    /// For the module: a descriptor of it in the agent. 0 otherwise.
+    /// For the module: its file descriptor in the agent. 0 otherwise.
     pub fd: U32,
-    /// The label that has opened it; 0 if that is unconfined.
+    /// The label that opened it; 0 for unconfined.
     pub label: U32,
-    /// The rights that were granted, as bits of AppArmor's policy.
+    /// The granted permissions, as AppArmor permission bits.
     pub allowed: U32,
-    /// Of a socket: the label of who has made it; 0 if that is unconfined.
+    /// For a socket: the label of its creator; 0 for unconfined.
     pub socket: U32,
-    /// Of a socket: what `SO_PEERSEC` shows; 0 for nothing, or unconfined.
+    /// For a socket: the label that `SO_PEERSEC` returns; 0 for none or unconfined.
     pub peer: U32,
     /// [`PEER_SEEN`]
     pub flags: U32,
@@ -91,27 +91,27 @@ payload!(FileLabel, FileLabel);
 )]
 #[repr(C)]
 pub struct Profile {
-    /// What it does: a [`Mode`].
+    /// A [`Mode`].
     pub mode: U32,
-    /// SHA-256 of its compiled text; zeros if that is not known.
+    /// SHA-256 of the compiled policy; zeros if unknown.
     pub hash: [u8; 32],
 }
 const _: () = assert!(size_of::<Profile>() == 36);
 payload!(Profile, Profile, tail = true);
 
-/// What a profile does. The number on the wire never changes its meaning; 0 is invalid.
+/// The mode of a profile. Wire values are stable; 0 is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u32)]
 pub enum Mode {
-    /// It forbids.
+    /// Denies violations.
     Enforce = 1,
-    /// It only logs.
+    /// Only logs violations.
     Complain = 2,
-    /// It kills who does what is forbidden.
+    /// Kills the task on a violation.
     Kill = 3,
-    /// It is only a name.
+    /// Allows everything.
     Unconfined = 4,
-    /// It asks a program.
+    /// Prompts a user-space agent.
     User = 5,
 }
 
@@ -124,19 +124,19 @@ impl Mode {
         (Self::User, "user"),
     ];
 
-    /// The mode with this number on the wire.
+    /// Returns the mode with this wire value.
     pub fn from_wire(number: u32) -> Option<Self> {
         let mut all = Self::ALL.into_iter().map(|(mode, _)| mode);
         all.find(|mode| *mode as u32 == number)
     }
 
-    /// The mode that AppArmor calls `name`.
+    /// Returns the mode that AppArmor calls `name`.
     pub fn from_name(name: &str) -> Option<Self> {
         let found = Self::ALL.into_iter().find(|(_, own)| *own == name);
         found.map(|(mode, _)| mode)
     }
 
-    /// What AppArmor calls it.
+    /// Returns AppArmor's name for the mode.
     pub fn name(self) -> &'static str {
         let found = Self::ALL.into_iter().find(|(mode, _)| *mode == self);
         found.map_or("", |(_, name)| name)

@@ -15,11 +15,11 @@ use zerocopy_derive::IntoBytes;
 use zerocopy_derive::KnownLayout;
 use zerocopy_derive::Unaligned;
 
-/// The most domains of one tree.
+/// Maximum number of domains in one tree.
 pub const MAX_DOMAINS: usize = 4096;
-/// The most rules of all domains of one tree.
+/// Maximum number of rules in all domains of one tree.
 pub const MAX_RULES: usize = 1 << 18;
-/// How deep domains nest (`LANDLOCK_MAX_NUM_LAYERS`).
+/// Maximum nesting depth of domains (`LANDLOCK_MAX_NUM_LAYERS`).
 pub const MAX_LAYERS: usize = 16;
 
 /// Bits of [`LandlockDomain::flags`].
@@ -78,7 +78,7 @@ pub struct Access {
 }
 const _: () = assert!(size_of::<Access>() == 24);
 
-/// What Landlock keeps in credentials.
+/// Landlock's part of a task's credentials.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
@@ -105,7 +105,7 @@ pub struct LandlockDomain {
     pub id: U32,
     /// The earlier domain that it is nested in; 0 for none.
     pub parent: U32,
-    /// What is denied unless a rule allows it.
+    /// The handled accesses: denied unless a rule allows them.
     pub handled: Access,
     /// The denials that quiet rules keep out of the audit log.
     pub quiet: Access,
@@ -125,7 +125,7 @@ pub struct LandlockRule {
     pub domain: U32,
     /// Bits of [`rule`].
     pub flags: U32,
-    /// What it allows.
+    /// The allowed accesses.
     pub access: U64,
     /// The port, or the inode number on the source.
     pub object: U64,
@@ -137,7 +137,7 @@ pub struct LandlockRule {
     pub file: U32,
     /// Type of the file handle.
     pub handle_type: U32,
-    /// Bytes of the file handle; 0 for none.
+    /// Length of the file handle; 0 for none.
     pub handle_length: U32,
 }
 const _: () = assert!(size_of::<LandlockRule>() == 48);
@@ -159,17 +159,17 @@ pub struct LandlockThread {
 const _: () = assert!(size_of::<LandlockThread>() == 20);
 payload!(LandlockThread, LandlockThread);
 
-/// What Landlock decided when a file was opened, and the domain that has opened it.
+/// The access rights that Landlock cached when a file was opened, and the opener's domain.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
 pub struct LandlockFile {
-    /// Identity of its [`crate::file::File`].
+    /// ID of its [`crate::file::File`].
     pub file: U32,
     /// For the module: a file descriptor of it in the agent. 0 otherwise.
     pub fd: U32,
-    /// The domain in its credentials, by which scopes judge a unix socket.
+    /// The domain in its credentials, which scope checks use for a unix socket.
     pub subject: Subject,
     /// Bits of [`file`](mod@file).
     pub flags: U16,

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The bytes that pmig's module, its tool and its peers exchange.
+//! The wire formats between `pmig.ko`, `pmigctl` and peer agents.
 //!
 //! This crate is compiled twice from the same source: into `pmig.ko` and into `pmigctl`. It allocates nothing, calls
 //! nothing and forbids `unsafe`, so that both sides of every boundary read the same bytes the same way.
@@ -19,9 +19,9 @@
 //!
 //! | from | to | carrier |
 //! |---|---|---|
-//! | module | agent of the source | generic netlink, attribute `records` of `survey` and `capture` ([`netlink`]) |
+//! | module | source agent | generic netlink, attribute `records` of `survey` and `capture` ([`netlink`]) |
 //! | agent | agent | messages of the control connection ([`message`]) |
-//! | agent of the destination | module | generic netlink, attribute `records` of `restore` |
+//! | destination agent | module | generic netlink, attribute `records` of `restore` |
 //! | module | module | page frames on a connection of their own ([`pages`]) |
 //!
 //! # Time
@@ -76,7 +76,7 @@ pub mod tun;
 pub mod unix;
 pub mod usage;
 
-/// Version of the interface between the module and the tool, and of the protocol between two agents.
+/// Version of the interface between the module and pmigctl, and of the protocol between two agents.
 ///
 /// It changes with every incompatible change of anything in this crate.
 pub const ABI_VERSION: u32 = 1;

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Unix sockets that lead to the log of a host. The agent finds them; the module says only that their peers are outside.
+//! Unix sockets connected to syslog or the journal. The agent detects them; the module only reports that their peers
+//! are outside the tree.
 
 use crate::record::payload;
 use crate::unix::DATAGRAM;
@@ -11,15 +12,15 @@ use zerocopy_derive::IntoBytes;
 use zerocopy_derive::KnownLayout;
 use zerocopy_derive::Unaligned;
 
-/// What keeps the log of a host. The number on the wire never changes its meaning; 0 is invalid.
+/// A logging endpoint of the host. Wire values are stable; 0 is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u32)]
 pub enum LogService {
-    /// What `syslog(3)` writes to.
+    /// The socket of `syslog(3)`.
     Syslog = 1,
-    /// What the journal's own library writes to.
+    /// The journal's native protocol.
     Journal = 2,
-    /// Lines of text for the journal: standard output and error of services.
+    /// The journal's stream socket for stdout and stderr of services.
     Lines = 3,
 }
 
@@ -27,14 +28,14 @@ impl LogService {
     /// All of them.
     pub const ALL: [Self; 3] = [Self::Syslog, Self::Journal, Self::Lines];
 
-    /// The service with this number on the wire.
+    /// Returns the service with this wire value.
     pub fn from_wire(number: u32) -> Option<Self> {
         Self::ALL
             .into_iter()
             .find(|service| *service as u32 == number)
     }
 
-    /// Where programs find it on every host.
+    /// Returns its socket path, which is the same on every host.
     pub const fn path(self) -> &'static str {
         match self {
             Self::Syslog => "/dev/log",
@@ -43,7 +44,7 @@ impl LogService {
         }
     }
 
-    /// The type of its socket.
+    /// Returns its socket type.
     pub const fn kind(self) -> u32 {
         match self {
             Self::Syslog | Self::Journal => DATAGRAM,
@@ -52,14 +53,14 @@ impl LogService {
     }
 }
 
-/// A unix socket that is connected to the log of its host, and will be to that of the destination. It comes after its
+/// A unix socket that is connected to a [`LogService`], and is reconnected on the destination. It follows its
 /// [`crate::unix::UnixSocket`].
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
 pub struct LogSocket {
-    /// Identity of its [`crate::file::File`].
+    /// ID of its [`crate::file::File`].
     pub file: U32,
     /// A [`LogService`].
     pub service: U32,

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! What tasks are members of on their host: audit sessions, cgroups of version 1, autogroups.
+//! Per-host memberships of tasks: audit sessions, cgroup v1 hierarchies, autogroups.
 //!
 //! None of these records is critical: a peer that does not know them still takes the process.
 
@@ -32,7 +32,7 @@ pub struct Login {
 const _: () = assert!(size_of::<Login>() == 20);
 payload!(Login, Login, critical = false);
 
-/// The cgroup of a thread in one hierarchy of version 1. The tail is the hierarchy as `/proc/PID/cgroup` names it, a colon, and the
+/// The cgroup of a thread in one cgroup v1 hierarchy. The tail is the hierarchy as `/proc/PID/cgroup` names it, a colon, and the
 /// path from its root; no path if that is unknown.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,

@@ -1,6 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The control connection between two agents, and the one between the tool and its agent: how messages are framed and
-//! what they are called.
+//! Framing and message kinds of the control connections: between two agents, and between pmigctl and its agent.
 //!
 //! A message is a [`MessageHeader`] and a body. The body of [`MessageKind::Records`] is a piece of a record stream, cut
 //! anywhere; an empty one ends the stream. Every other body is a structure in postcard encoding, defined with the agent.
@@ -16,29 +15,29 @@
 //! TimeRequest ────────────────────►             several times
 //!                 ◄──────────────── TimeReply
 //! Offer, Records … ───────────────►             the survey
-//!                 ◄──────────────── Obstacles   what stands against it there
+//!                 ◄──────────────── Obstacles   obstacles on the destination
 //! Prepare ────────────────────────►
 //!                 ◄──────────────── Prepared    the vessel exists
-//!                 ◄──────────────── Wanted, Records …   if files are to be copied: which, and what is there
+//!                 ◄──────────────── Wanted, Records …   if files are to be copied: which, and their existing blocks
 //!   Hello (pages) ────────────────►             if any are wanted: on a connection of its own, then their contents
 //!                 ◄────────────────   Welcome
 //!   Hello (pages) ────────────────►             on a connection of its own; `Hello (stripes)` on each one more
 //!                 ◄────────────────   Welcome, digests of pages that are there already
-//!                 ◄──────────────── PagesSent   all that is sent ahead is there
+//!                 ◄──────────────── PagesSent   all pre-copied pages have arrived
 //! Capture, Records … ─────────────►             the frozen process
 //!                 ◄──────────────── Wanted, Records …   the same again, for what has changed
 //!   page frames ──────────────────►
 //! PagesSent ──────────────────────►
 //!                 ◄──────────────── Ready       parked, journaled
-//! Commit ─────────────────────────►             journaled before
-//!                 ◄──────────────── Running     journaled before
+//! Commit ─────────────────────────►             journaled first
+//!                 ◄──────────────── Running     journaled first
 //! Released ───────────────────────►             the source's copy is gone
 //! ```
 //!
-//! Both sides send [`MessageKind::Ping`] once a second and take a peer that is silent for some seconds for lost. Either side
+//! Both sides send [`MessageKind::Ping`] once a second and treat a few seconds of silence as a lost peer. Either side
 //! may send [`MessageKind::Abort`] until the source has sent `Commit`.
 //!
-//! When a connection ended before its outcome was known, whoever waits asks on a new one: `Hello (query)`, `Welcome`,
+//! If a connection breaks before the outcome is known, the side in doubt asks on a new one: `Hello (query)`, `Welcome`,
 //! [`MessageKind::Query`], [`MessageKind::Answer`].
 
 use zerocopy::little_endian::U16;
@@ -52,10 +51,10 @@ use zerocopy_derive::Unaligned;
 /// The first field of each message.
 pub const MESSAGE_MAGIC: u32 = 0x6769_6d70;
 
-/// The longest body of one message, in bytes.
+/// Maximum size of a message body, in bytes.
 pub const MAX_BODY: u32 = 1024 * 1024;
 
-/// What stands before each message.
+/// The header of each message.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
@@ -74,66 +73,66 @@ pub struct MessageHeader {
 }
 const _: () = assert!(size_of::<MessageHeader>() == 16);
 
-/// What a message is. The number on the wire never changes its meaning; 0 is invalid.
+/// The kind of a message. Wire values are stable; 0 is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u16)]
 pub enum MessageKind {
-    /// The first message of a connection: who is calling, and what for.
+    /// Opens a connection: identifies the caller and the purpose.
     Hello = 1,
-    /// The answer to it.
+    /// Accepts a `Hello`.
     Welcome = 2,
-    /// No, or not any more, and why.
+    /// Refuses or aborts, with the reason.
     Abort = 3,
-    /// Still here.
+    /// Keepalive.
     Ping = 4,
-    /// What time is it?
+    /// Requests the peer's clocks.
     TimeRequest = 5,
-    /// The time.
+    /// Answers a `TimeRequest`.
     TimeReply = 6,
-    /// A process that runs. Its survey follows as [`MessageKind::Records`].
+    /// Offers a running process. Its survey follows as [`MessageKind::Records`].
     Offer = 7,
     /// A piece of a record stream.
     Records = 8,
-    /// What stands against a migration.
+    /// The destination's obstacles.
     Obstacles = 9,
-    /// Make the vessel.
+    /// Asks the destination to create the vessels.
     Prepare = 10,
-    /// It is made.
+    /// The vessels exist.
     Prepared = 11,
     /// The process is frozen. Its state follows as [`MessageKind::Records`].
     Capture = 12,
-    /// All pages are sent, or have come.
+    /// All pages have been sent, or received.
     PagesSent = 13,
     /// The process is rebuilt and parked.
     Ready = 14,
-    /// The decision: the process is the destination's.
+    /// The commit decision: the destination owns the process.
     Commit = 15,
-    /// It runs.
+    /// The process runs on the destination.
     Running = 16,
     /// The frozen copy of the source is gone.
     Released = 17,
-    /// How did this migration end?
+    /// Asks for the outcome of a migration.
     Query = 18,
-    /// What is known about it.
+    /// Answers a `Query`.
     Answer = 19,
-    /// What the destination lacks of files that were offered. Follows as [`MessageKind::Records`].
+    /// Requests offered files. The blocks that the destination has follow as [`MessageKind::Records`].
     Wanted = 24,
-    /// From the destination: the process has all its memory.
+    /// From the destination: post-copy is complete.
     Supplied = 25,
-    /// Let me into the cluster.
+    /// Asks to join the cluster.
     JoinRequest = 26,
-    /// Come in.
+    /// Accepts a `JoinRequest`.
     JoinReply = 27,
-    /// The tool asks its agent for something.
+    /// A request from pmigctl to its agent.
     Request = 32,
-    /// Something happened on the way.
+    /// Progress of a request.
     Progress = 33,
-    /// The result.
+    /// The result of a request.
     Reply = 34,
 }
 
 impl MessageKind {
-    /// Every kind, in the order of the numbers.
+    /// Every kind, in numerical order.
     pub const ALL: [MessageKind; 26] = [
         MessageKind::Hello,
         MessageKind::Welcome,
@@ -163,7 +162,7 @@ impl MessageKind {
         MessageKind::Reply,
     ];
 
-    /// The kind with this number on the wire.
+    /// Returns the kind with this wire value.
     pub fn from_wire(number: u16) -> Option<Self> {
         Self::ALL.into_iter().find(|kind| *kind as u16 == number)
     }

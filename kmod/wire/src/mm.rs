@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The address space: its boundaries and its mappings. Contents travel as [`crate::pages`].
+//! The address space: its layout and its mappings. Page contents are sent as [`crate::pages`].
 
 use crate::record::payload;
 use zerocopy::little_endian::U16;
@@ -11,7 +11,7 @@ use zerocopy_derive::IntoBytes;
 use zerocopy_derive::KnownLayout;
 use zerocopy_derive::Unaligned;
 
-/// The boundaries that `prctl(PR_SET_MM_MAP)` knows, and the vdso. The tail is the auxiliary vector as the program got it.
+/// The layout fields of `prctl(PR_SET_MM_MAP)`, and the vdso. The tail is the saved auxiliary vector.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
@@ -43,9 +43,9 @@ pub struct Memory {
     pub vvar_start: U64,
     /// First byte of the vdso's code, 0 without a vdso.
     pub vdso_start: U64,
-    /// First byte behind the special mappings.
+    /// End of the special mappings, exclusive.
     pub vdso_end: U64,
-    /// Where the kernel begins to look for room for new mappings, downwards (`mmap_base` of include/linux/mm_types.h).
+    /// Start of the top-down search for free address space (`mmap_base`, include/linux/mm_types.h).
     pub map_base: U64,
     /// `VM_LOCKED` and `VM_LOCKONFAULT` for future mappings (`mlockall(MCL_FUTURE)`): [`LOCK_FUTURE`], [`LOCK_ON_FAULT`].
     pub lock_flags: U32,
@@ -55,17 +55,17 @@ pub struct Memory {
 const _: () = assert!(size_of::<Memory>() == 128);
 payload!(Memory, Memory, tail = true);
 
-/// What the process has chosen for its memory as a whole. Bits of [`Memory::settings`].
+/// Settings of the whole address space. Bits of [`Memory::settings`].
 pub mod setting {
-    /// `PR_SET_MDWE`: refuses what is both writable and executable.
+    /// `PR_SET_MDWE`: denies mappings that are both writable and executable.
     pub const DENY_WRITE_EXECUTE: u32 = 1 << 0;
-    /// Its children need not.
+    /// `PR_MDWE_NO_INHERIT`: children do not inherit that.
     pub const DENY_WRITE_EXECUTE_ALONE: u32 = 1 << 1;
     /// `PR_SET_THP_DISABLE`: no transparent huge pages.
     pub const NO_HUGE_PAGES: u32 = 1 << 2;
-    /// `PR_SET_THP_DISABLE`: none but where they were asked for.
+    /// `PR_SET_THP_DISABLE`: transparent huge pages only where advised.
     pub const HUGE_PAGES_IF_ADVISED: u32 = 1 << 3;
-    /// `PR_SET_MEMORY_MERGE`: equal pages may be merged.
+    /// `PR_SET_MEMORY_MERGE`: KSM for the whole process.
     pub const MERGE: u32 = 1 << 4;
     /// `MEMBARRIER_CMD_REGISTER_GLOBAL_EXPEDITED`
     pub const BARRIER_GLOBAL: u32 = 1 << 5;
@@ -79,9 +79,9 @@ pub mod setting {
     pub const ALL: u32 = (1 << 9) - 1;
 }
 
-/// Future mappings are locked.
+/// `MCL_FUTURE`
 pub const LOCK_FUTURE: u32 = 1;
-/// Locked mappings are locked as they are touched.
+/// `MCL_ONFAULT`
 pub const LOCK_ON_FAULT: u32 = 2;
 
 /// Properties of a mapping. Bits of [`Vma::flags`].
@@ -100,7 +100,7 @@ pub mod vma {
     pub const NORESERVE: u64 = 1 << 5;
     /// Backed by [`super::Vma::file`]; anonymous otherwise.
     pub const FILE: u64 = 1 << 6;
-    /// Shared anonymous memory: [`super::Vma::file`] is the identity of the kernel's own shmem file.
+    /// Shared anonymous memory: [`super::Vma::file`] is the ID of the kernel's own shmem file.
     pub const SHARED_ANONYMOUS: u64 = 1 << 7;
     /// A mapping of the vdso.
     pub const SPECIAL: u64 = 1 << 8;
@@ -134,7 +134,7 @@ pub mod vma {
     pub const HUGETLB: u64 = 1 << 22;
     /// Device memory (`VM_IO`, `VM_PFNMAP`, `VM_MIXEDMAP`), secret memory, or another kind without pages to copy.
     pub const DEVICE: u64 = 1 << 23;
-    /// Watched by userfaultfd.
+    /// Registered with a userfaultfd.
     pub const USERFAULTFD: u64 = 1 << 24;
     /// Has a NUMA policy: its [`crate::policy::MemoryPolicy`].
     pub const POLICY: u64 = 1 << 25;
@@ -152,9 +152,9 @@ pub mod vma {
     pub const ACCOUNT: u64 = 1 << 32;
     /// A System V shared memory segment.
     pub const SYSV: u64 = 1 << 33;
-    /// A region of the io_uring that is its file.
+    /// A region of an io_uring, which is its file.
     pub const RING: u64 = 1 << 40;
-    /// The ring of a context of asynchronous I/O: its [`crate::aio::AioContext`].
+    /// The ring of an [`crate::aio::AioContext`].
     pub const AIO: u64 = 1 << 44;
 }
 
@@ -166,17 +166,17 @@ pub mod vma {
 pub struct Vma {
     /// First byte.
     pub start: U64,
-    /// First byte behind.
+    /// End, exclusive.
     pub end: U64,
     /// Offset in the file, bytes.
     pub offset: U64,
     /// See [`vma`].
     pub flags: U64,
-    /// Identity of the [`crate::file::File`], 0 for none.
+    /// ID of the [`crate::file::File`], 0 for none.
     pub file: U32,
-    /// The size of the pages of hugetlb memory, as a power of two; 0 for all other memory.
+    /// log2 of the page size of hugetlb memory; 0 for all other memory.
     pub page_shift: u8,
-    /// The protection key (`pkey_mprotect`), 0 for everybody's.
+    /// The protection key (`pkey_mprotect`), 0 for the default key.
     pub protection_key: u8,
     /// Zero.
     pub reserved: [u8; 2],
@@ -184,44 +184,46 @@ pub struct Vma {
 const _: () = assert!(size_of::<Vma>() == 40);
 payload!(Vma, Vma, reserved = reserved);
 
-/// The process shares contents of private mappings with its parent, as children do that never wrote what they inherited
-/// (`fork(2)`). The tail is an array of [`crate::pages::PageRange`]: pages of such mappings that are not the parent's. Several
-/// records follow each other in ascending order of their ranges. The agent reads it; the module does not know.
+/// The process shares copy-on-write pages of private mappings with its parent (`fork(2)`). The tail is an array of
+/// [`crate::pages::PageRange`]: the pages of such mappings that are not shared. Several records are in ascending order
+/// of their ranges. The agent writes this record, not the module.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
+#[doc(alias = "cow")]
 pub struct Inherited {
     /// Zero.
     pub reserved: U32,
 }
 payload!(Inherited, Inherited, tail = true, reserved = reserved);
 
-/// Pages that the destination has already got while the process ran, and that nobody has written to since. The tail is an array of
-/// [`crate::pages::PageRange`]; there may be several such records.
+/// Pre-copied pages that have not been dirtied since. The tail is an array of [`crate::pages::PageRange`]; there may be
+/// several records.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
+#[doc(alias = "precopy")]
 pub struct SentAhead {
     /// Zero.
     pub reserved: U32,
 }
 payload!(SentAhead, SentAhead, tail = true, reserved = reserved);
 
-/// Pages that the process gets when it runs on the destination already, as it needs them. The tail is as above.
+/// Pages left for post-copy. The tail is an array of [`crate::pages::PageRange`]; there may be several records.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
+#[doc(alias = "postcopy")]
 pub struct LeftBehind {
     /// Zero.
     pub reserved: U32,
 }
 payload!(LeftBehind, LeftBehind, tail = true, reserved = reserved);
 
-/// Pages that nothing may touch, set by `MADV_GUARD_INSTALL`, inside one mapping. In ascending order of addresses. The
-/// agent finds them.
+/// A guard region (`MADV_GUARD_INSTALL`) inside one mapping. In ascending order of addresses. The agent finds them.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
@@ -229,12 +231,12 @@ payload!(LeftBehind, LeftBehind, tail = true, reserved = reserved);
 pub struct GuardRegion {
     /// First byte.
     pub start: U64,
-    /// First byte behind.
+    /// End, exclusive.
     pub end: U64,
 }
 payload!(GuardRegion, GuardRegion);
 
-/// The memory protection keys of a process whose CPU has them. What each thread may do with them is in its registers.
+/// The memory protection keys of a process, if the CPU supports them. Each thread's access rights are in its PKRU.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
@@ -242,7 +244,7 @@ payload!(GuardRegion, GuardRegion);
 pub struct ProtectionKeys {
     /// The keys that are allocated, bit n for key n. Key 0 always is.
     pub allocated: U16,
-    /// The key that the kernel has taken for mappings that can only be executed, 0 for none.
+    /// The key that the kernel allocated for execute-only mappings, 0 for none.
     pub execute_only: U16,
 }
 payload!(ProtectionKeys, ProtectionKeys);

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Mounts that processes see and their host does not. The agents describe and make them.
+//! Mount namespaces. The agents capture and recreate them.
 //!
-//! The description is what differs from the mounts of the host: those are there on every host, each its own. It begins with
-//! the root, whatever that is like, and each mount comes behind the one that it is mounted in.
+//! A namespace is described by its differences from the host's mounts, because each host has its own version of those.
+//! The root always comes first, and each mount follows its parent.
 
 use crate::record::payload;
 use zerocopy::little_endian::I64;
@@ -14,47 +14,47 @@ use zerocopy_derive::IntoBytes;
 use zerocopy_derive::KnownLayout;
 use zerocopy_derive::Unaligned;
 
-/// What is mounted. The number on the wire never changes its meaning; 0 is invalid.
+/// The source of a mount. Wire values are stable; 0 is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u32)]
 pub enum MountSource {
-    /// What the host has mounted there as well, with other properties.
+    /// The host's mount at the same path, with other flags.
     Host = 1,
-    /// A file or directory of the host; the tail ends with its path.
+    /// A bind mount of a host file or directory; the tail ends with its path.
     Bind = 2,
     /// A tmpfs with [`MountNode`]s and files; the tail ends with its options.
     Memory = 3,
     /// A procfs; the tail ends with its options.
     Proc = 4,
-    /// Nothing: the host has something mounted there.
+    /// No mount, although the host has one there.
     Nothing = 5,
-    /// What cannot be made again; the tail ends with what it is.
+    /// A mount that cannot be recreated; the tail ends with a description.
     Other = 6,
-    /// A part of what is mounted for the processes before; the tail ends with its path.
+    /// A bind mount from an earlier mount of this namespace; the tail ends with its path.
     Own = 7,
-    /// The message queues of the processes' own IPC namespace.
+    /// The mqueue file system of the tree's IPC namespace.
     Queues = 8,
-    /// A sysfs, which shows the network that the processes are in.
+    /// A sysfs for the tree's network namespace.
     Sys = 9,
-    /// The directory of the cgroup that the processes are in.
+    /// The directory of the tree's cgroup.
     Groups = 10,
-    /// A devpts of their own; the tail ends with its options.
+    /// A private devpts instance; the tail ends with its options.
     Terminals = 11,
-    /// A procfs that shows a PID namespace below that of the first process; the tail ends with the PID of the first process there, then a
-    /// comma and its options.
+    /// A procfs of a nested PID namespace; the tail ends with the PID of that namespace's init, a comma, and the
+    /// options.
     Processes = 12,
-    /// An overlayfs. What differs from its lower layers is in [`MountNode`]s and files; the tail ends with the paths of these layers on the
-    /// host, the highest first, with colons between them.
+    /// An overlayfs. Its upper layer is in [`MountNode`]s and files; the tail ends with the host paths of the lower
+    /// layers, topmost first, separated by colons.
     Overlay = 13,
 }
 
 impl MountSource {
-    /// Whether only the processes have what is written there: it travels with them.
+    /// Returns whether files written there are private to the processes, and so migrate with them.
     pub fn has_own_files(self) -> bool {
         matches!(self, Self::Memory | Self::Overlay)
     }
 
-    /// The source with this number on the wire.
+    /// Returns the source with this wire value.
     pub fn from_wire(number: u32) -> Option<Self> {
         [
             Self::Host,
@@ -94,15 +94,15 @@ pub mod property {
     pub const NO_DIRECTORY_TIMES: u32 = 1 << 6;
     /// `nosymfollow`
     pub const NO_LINKS: u32 = 1 << 7;
-    /// What is mounted in it is mounted in its peers as well.
+    /// Shared propagation: mount events propagate to its peers.
     pub const SHARED: u32 = 1 << 8;
-    /// What is mounted in it on the host is mounted there as well.
+    /// Slave propagation: it receives mount events from the host.
     pub const FOLLOWS: u32 = 1 << 9;
     /// All of them.
     pub const ALL: u32 = (1 << 10) - 1;
 }
 
-/// A mount. The tail is the path where it is, then what [`MountSource`] says.
+/// A mount. The tail is its mount point, then what [`MountSource`] specifies.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
@@ -112,17 +112,17 @@ pub struct Mount {
     pub source: U32,
     /// Bits of [`property`].
     pub flags: U32,
-    /// Bytes of the path.
+    /// Length of the path.
     pub path: U32,
 }
 const _: () = assert!(size_of::<Mount>() == 12);
 payload!(Mount, Mount, tail = true);
 
-/// What a lower layer, or the image of a container, has there is gone, and nothing is made. [`MountNode::flags`]
+/// A whiteout: the entry of a lower layer or container image is deleted, and nothing is created. [`MountNode::flags`]
 pub const NODE_GONE: u32 = 1;
 
-/// Something in a [`MountSource::Memory`] that is no regular file with a content: a directory, a link, a device, or an empty
-/// file to mount something on. Each comes behind its directory. The tail is its path, then where a link leads.
+/// An entry of a [`MountSource::Memory`] that has no data: a directory, a symlink, a device, or an empty file that
+/// serves as a mount point. Each follows its directory. The tail is its path, then a symlink's target.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
@@ -134,13 +134,13 @@ pub struct MountNode {
     pub uid: U32,
     /// Group.
     pub gid: U32,
-    /// Bytes of the path.
+    /// Length of the path.
     pub path: U32,
     /// `st_rdev`
     pub special: U64,
-    /// When it was changed last.
+    /// mtime, seconds.
     pub mtime_seconds: I64,
-    /// Nanoseconds of that.
+    /// mtime, nanoseconds.
     pub mtime_nanoseconds: U32,
     /// [`NODE_GONE`] or 0.
     pub flags: U32,
@@ -148,28 +148,31 @@ pub struct MountNode {
 const _: () = assert!(size_of::<MountNode>() == 40);
 payload!(MountNode, MountNode, tail = true);
 
-/// What some processes see otherwise than the first one. Mounts, nodes and names of a host that follow belong to it; they say what differs
-/// from what the first process sees, as that does from what its host sees. It comes behind those of the first process.
+/// A mount and UTS namespace pair that differs from the root process's. The mounts, nodes and host names that follow
+/// belong to it, and are relative to the root process's view, as that is relative to the host's. It follows the root
+/// process's records.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
+#[doc(alias = "mnt_namespace")]
 pub struct Space {
     /// [`crate::process::Namespaces::mnt`] of the processes.
     pub mnt: U32,
-    /// [`crate::process::Namespaces::uts`] of theirs.
+    /// [`crate::process::Namespaces::uts`] of the processes.
     pub uts: U32,
 }
 const _: () = assert!(size_of::<Space>() == 8);
 payload!(Space, Space);
 
-/// An open file or a directory has another path for the processes of the last [`Space`] than for the first one. The tail is that path.
+/// The path of an open file or directory in the last [`Space`], if it differs from the root process's view. The tail is
+/// that path.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
 pub struct SpacePath {
-    /// Identity of the [`crate::file::File`].
+    /// ID of the [`crate::file::File`].
     pub file: U32,
 }
 const _: () = assert!(size_of::<SpacePath>() == 4);

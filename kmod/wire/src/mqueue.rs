@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! POSIX message queues: what they are, what waits in them, who is told of messages. The module reads all of it; the agent
-//! makes it again.
+//! POSIX message queues: attributes, queued messages and notification. The module captures them; the agent recreates
+//! them.
 
 use crate::record::payload;
 use zerocopy::little_endian::U32;
@@ -11,12 +11,12 @@ use zerocopy_derive::IntoBytes;
 use zerocopy_derive::KnownLayout;
 use zerocopy_derive::Unaligned;
 
-/// More waits in it than can be moved. A bit of [`Mqueue::flags`].
+/// The queued messages exceed [`MAX_MQUEUE_BYTES`]. A bit of [`Mqueue::flags`].
 pub const MQUEUE_TOO_LARGE: u32 = 1;
 
-/// The most bytes of messages that are moved with one queue.
+/// Maximum bytes of messages in a migratable queue.
 pub const MAX_MQUEUE_BYTES: u64 = 1 << 24;
-/// The end of the priorities (`MQ_PRIO_MAX` of include/uapi/linux/mqueue.h).
+/// Upper bound of priorities, exclusive (`MQ_PRIO_MAX`, include/uapi/linux/mqueue.h).
 pub const PRIORITY_END: u32 = 32768;
 
 /// A queue that processes of the stream have open. Its name is the path of its [`crate::file::File`]s, unless they are
@@ -26,19 +26,19 @@ pub const PRIORITY_END: u32 = 32768;
 )]
 #[repr(C)]
 pub struct Mqueue {
-    /// Identity of the first [`crate::file::File`] that leads to it; the others have the same inode.
+    /// ID of the first [`crate::file::File`] that refers to it; the others have the same inode.
     pub file: U32,
     /// [`MQUEUE_TOO_LARGE`].
     pub flags: U32,
-    /// How many messages may wait in it.
+    /// `mq_maxmsg`
     pub most: U64,
-    /// How many bytes a message may have.
+    /// `mq_msgsize`
     pub size: U64,
     /// Its owner.
     pub uid: U32,
     /// The group of its owner.
     pub gid: U32,
-    /// The user whose limit of memory for queues (`RLIMIT_MSGQUEUE`) it counts for.
+    /// The user whose `RLIMIT_MSGQUEUE` it is charged to.
     pub payer: U32,
     /// Zero.
     pub reserved: U32,
@@ -46,7 +46,7 @@ pub struct Mqueue {
 const _: () = assert!(size_of::<Mqueue>() == 40);
 payload!(Mqueue, Mqueue, reserved = reserved);
 
-/// A message that waits in a queue, in the order in which they are received. The tail is a part of its bytes.
+/// A queued message, in receive order. The tail is a chunk of its data.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
@@ -56,7 +56,7 @@ pub struct MqueueMessage {
     pub file: U32,
     /// Its priority.
     pub priority: U32,
-    /// 1 if the record has more of the message of the record before.
+    /// 1 if this record continues the message of the previous one.
     pub goes_on: U32,
     /// Zero.
     pub reserved: U32,
@@ -69,20 +69,20 @@ payload!(
     reserved = reserved
 );
 
-/// How a process is told of a message in an empty queue. The number on the wire never changes its meaning; 0 is invalid.
+/// The `sigev_notify` of `mq_notify(3)`. Wire values are stable; 0 is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u32)]
 pub enum NotificationKind {
-    /// By a signal.
+    /// `SIGEV_SIGNAL`
     Signal = 1,
-    /// Not at all; nobody else can be told meanwhile.
+    /// `SIGEV_NONE`: no notification, but no other process can register.
     Nothing = 2,
-    /// By a thread, or in a way that pmig does not know.
+    /// `SIGEV_THREAD`, or an unknown kind.
     Other = 3,
 }
 
 impl NotificationKind {
-    /// The kind with this number on the wire.
+    /// Returns the kind with this wire value.
     pub fn from_wire(number: u32) -> Option<Self> {
         [Self::Signal, Self::Nothing, Self::Other]
             .into_iter()
@@ -90,7 +90,7 @@ impl NotificationKind {
     }
 }
 
-/// Who is told of the next message in an empty queue (`mq_notify(3)`).
+/// The `mq_notify(3)` registration of a queue.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
@@ -104,7 +104,7 @@ pub struct MqueueNotification {
     pub kind: U32,
     /// The signal.
     pub signal: U32,
-    /// What comes with it, as `sigev_value`.
+    /// `sigev_value`
     pub value: U64,
 }
 const _: () = assert!(size_of::<MqueueNotification>() == 24);

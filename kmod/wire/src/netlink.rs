@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The generic netlink family between the module and the tool. `kmod/pmig.yaml` describes the same for other tools; a
-//! test keeps the two equal.
+//! The generic netlink family between the module and pmigctl. `kmod/pmig.yaml` is its YNL specification; a test keeps
+//! the two in sync.
 //!
 //! Every request needs `CAP_SYS_ADMIN` in the initial user namespace, and all but `Hello` and `Status` need
-//! `CAP_SYS_PTRACE` too. A session belongs to the socket that made it: when
-//! the socket closes, a source session thaws what it froze and a destination session kills its vessels, unless the
-//! session was committed, in which case it waits for another socket to go on with it.
+//! `CAP_SYS_PTRACE` too. A session is owned by the socket that created it. When that socket closes, a source session
+//! thaws its tasks and a destination session kills its vessels. A committed session instead waits for another socket to
+//! adopt it.
 
 /// Name of the family.
 pub const FAMILY: &str = "pmig";
@@ -18,35 +18,35 @@ pub const EVENTS: &str = "events";
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum Command {
-    /// Asks who the module is. Reply: `Abi`, `ModuleVersion`, `Release`, `Harvested`.
+    /// Returns the module's versions. Reply: `Abi`, `ModuleVersion`, `Release`, `Harvested`.
     Hello = 1,
-    /// Dump. Describes the processes `Pids` while they run, without touching them. Reply: `Records`, several. Processes that
-    /// are gone are left out; the first must be there.
+    /// Dump. Describes the running processes `Pids` without disturbing them. Reply: `Records`, several. Processes that
+    /// have exited are skipped; the first must exist.
     Survey = 2,
-    /// Makes a session. Request: `Role`, `Migration`. Reply: `Session`.
+    /// Creates a session. Request: `Role`, `Migration`. Reply: `Session`.
     SessionNew = 3,
-    /// Ends `Session`. Not committed: as if the owner were gone. Committed: refused while tasks are parked. Supplied: the files that it
-    /// keeps are needed no more.
+    /// Ends `Session`. Before the commit: as if the owner had closed its socket. Committed: refused while tasks are
+    /// parked. In post-copy: releases the files that it keeps.
     SessionEnd = 4,
-    /// Freezes all threads of `Pids` into `Session`. Request: also `DeadlineMs`. Reply: `Threads`. A vessel must have been
-    /// given to the session by `Vessel` before. Processes that are gone are left out, and so are those that the session has
-    /// frozen already. On failure none of them stays frozen, and the extack names the thread.
+    /// Freezes all threads of `Pids` into `Session`. Request: also `DeadlineMs`. Reply: `Threads`. A vessel must first
+    /// be registered by `Vessel`. Processes that have exited or that the session has already frozen are skipped. On
+    /// failure none of them stays frozen, and the extack names the thread.
     Freeze = 5,
-    /// Lets all tasks of `Session` run. For a source, as if nothing had happened. For a destination, as the restored
-    /// process: the stub is unmapped first. Either way the session ends, unless it keeps files.
+    /// Resumes all tasks of `Session`: on the source unchanged, on the destination as the restored process, after
+    /// unmapping the stub. The session ends, unless it keeps files.
     Thaw = 6,
-    /// Dump. Describes everything of the frozen processes of `Session`, in the order of `Pids`, which are all of them. Reply:
+    /// Dump. Captures the frozen processes of `Session` in the order of `Pids`, which must list all of them. Reply:
     /// `Records`, several.
     Capture = 7,
     /// Sends the pages in `Ranges` of `Pid` of `Session` on the connected socket `Socket`. Reply: `Pages`, `ZeroPages`,
-    /// `Bytes`. With the flag `Last` the end of the stream is sent too. For a source the process may run, and then pages of zeros
-    /// are sent as well, because they may have been something else when they were sent before. Like the next one it may come from
-    /// another socket than the owner, so that several streams work at the same time.
+    /// `Bytes`. The flag `Last` also ends the stream. On the source the process may be running; zero pages are then
+    /// sent too, because an earlier round may have sent other contents. This and `ReceivePages` may come from a socket
+    /// other than the owner, so that streams can run in parallel.
     SendPages = 8,
     /// Receives pages for the vessel `Pid` of `Session` from the connected socket `Socket` until the stream ends.
-    /// With `Pages` it fails when the session has got more than that by all of its streams. Reply: `Pages`, `Bytes`.
+    /// With `Pages` it fails when the session has received more than that over all its streams. Reply: `Pages`, `Bytes`.
     ReceivePages = 9,
-    /// Gives the frozen vessel `Pid` of `Session` what `Records` say: threads, registers, restarts, pending signals.
+    /// Applies `Records` to the frozen vessel `Pid` of `Session`: threads, registers, restart blocks, pending signals.
     Restore = 10,
     /// The point of no return: `Session` outlives its owner from here on.
     Commit = 11,
@@ -54,44 +54,44 @@ pub enum Command {
     Kill = 12,
     /// Dump. Lists the sessions: `Session`, `Role`, `State`, `Migration`, `Pid`, `Threads`, `Owned`.
     Status = 13,
-    /// Learns from the frozen process `Pid` of `Session`, which waits in a call of the kind `Kind`
-    /// ([`crate::thread::RestartKind`]), how the kernel resumes such calls.
+    /// Probes a restart block: learns the kernel's restart function from the frozen process `Pid` of `Session`, which
+    /// is blocked in a system call of the kind `Kind` ([`crate::thread::RestartKind`]).
     Harvest = 14,
     /// Multicast. The state of a session has changed: `Session`, `Migration`, `Pid` (0 for none), `State`.
     Event = 15,
-    /// Gives the process `Pid` to the destination `Session`: it dies with the session until it is thawed. Request: also
-    /// `StubStart` and `StubEnd`, the addresses that are unmapped at the thaw and receive no pages.
+    /// Registers the process `Pid` as a vessel of the destination `Session`: until it is thawed, it dies with the
+    /// session. Request: also `StubStart` and `StubEnd`, the range that receives no pages and is unmapped at the thaw.
     Vessel = 16,
-    /// Takes over a committed `Session` whose owner is gone: this socket owns it now.
+    /// Makes this socket the owner of a committed `Session` that has none.
     Adopt = 17,
-    /// Lets packets to and from `Addresses` be lost until `Session` ends, so that nobody answers for connections that are on
-    /// their way.
+    /// Drops packets to and from `Addresses` until `Session` ends, so that nothing answers for connections that are
+    /// being migrated.
     Hold = 18,
-    /// Brings `Socket` to the state that `Records` say: an [`crate::inet::InetSocket`], then a [`crate::inet::TcpConnection`] for
-    /// one that is under repair, or [`crate::inet::Datagram`]s that wait, or an [`crate::inet::InetShutdown`], which
-    /// later requests repeat with one [`crate::inet::TcpData`] each. It can be used after the thaw of `Session`.
+    /// Restores `Socket` from `Records`: an [`crate::inet::InetSocket`], then a [`crate::inet::TcpConnection`] for a
+    /// socket in repair mode, or queued [`crate::inet::Datagram`]s, or an [`crate::inet::InetShutdown`], which later
+    /// requests repeat with one [`crate::inet::TcpData`] each. The socket is usable after the thaw of `Session`.
     Socket = 19,
-    /// Tells the neighbours of `Interface` which addresses it has.
+    /// Announces the addresses of `Interface` to its neighbours.
     Announce = 20,
-    /// Gives threads of vessels of `Session` what others of them have, as [`crate::thread::Apart`] in `Records` says. They run
-    /// before and after, and nothing is frozen in the session yet.
+    /// Makes threads of the vessels of `Session` share the resources of other threads, as the [`crate::thread::Apart`]
+    /// in `Records` specify. The threads run before and after, and nothing in the session is frozen yet.
     Share = 21,
-    /// Makes a userfaultfd for the memory of the frozen process `Pid` of `Session` through `Socket`, which is the open device
-    /// `/dev/userfaultfd`. Reply: `Socket`, a descriptor of the caller. The process has none of it. With
-    /// [`crate::pages::tracker::NO_DEVICE`] it makes a write tracker instead.
+    /// Creates a userfaultfd for the memory of the frozen process `Pid` of `Session` through `Socket`, an open
+    /// `/dev/userfaultfd`. Reply: `Socket`, a file descriptor of the caller; the process gets none. With
+    /// [`crate::pages::tracker::NO_DEVICE`] it creates a write tracker instead.
     Watch = 22,
-    /// Keeps the open file behind `Socket` until `Session` ends, whoever else closes it: the destination's processes will run while
-    /// their memory comes through it. Reply: `Kind`, its number among those that the session keeps.
+    /// Holds a reference to the open file `Socket` until `Session` ends, because post-copy serves the running processes
+    /// through it. Reply: `Kind`, its index among the files that the session keeps.
     Keep = 23,
-    /// Gives the caller the file number `Kind` that `Session` keeps. Reply: `Socket`, a descriptor.
+    /// Returns the file that `Session` keeps at index `Kind`. Reply: `Socket`, a file descriptor.
     Kept = 24,
-    /// Gives the caller the open file number `Kind` among those in flight in the unix socket `Socket`, or in its pending
-    /// connections. The message stays queued. Reply: `Socket`, a descriptor.
+    /// Returns the open file at index `Kind` among those in flight in the unix socket `Socket` or in its pending
+    /// connections. The message stays queued. Reply: `Socket`, a file descriptor.
     InFlight = 25,
 }
 
 impl Command {
-    /// Every command, in the order of the numbers.
+    /// Every command, in numerical order.
     pub const ALL: [Command; 25] = [
         Command::Hello,
         Command::Survey,
@@ -120,7 +120,7 @@ impl Command {
         Command::InFlight,
     ];
 
-    /// The command with this number.
+    /// Returns the command with this wire value.
     pub fn from_wire(number: u8) -> Option<Self> {
         Self::ALL
             .into_iter()
@@ -128,13 +128,13 @@ impl Command {
     }
 }
 
-/// The attributes, one space for all commands.
+/// The attributes: one set for all commands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u16)]
 pub enum Attribute {
-    /// u32. Names a session on this host; never 0.
+    /// u32. Session ID on this host; never 0.
     Session = 1,
-    /// 16 bytes. Names a migration everywhere.
+    /// 16 bytes. Migration ID, the same on all hosts.
     Migration = 2,
     /// u8, a [`Role`].
     Role = 3,
@@ -150,15 +150,15 @@ pub enum Attribute {
     State = 8,
     /// Bytes: a record stream of whole records.
     Records = 9,
-    /// u32. A descriptor of the caller: a connected stream socket, but for `Watch` and `Keep`.
+    /// u32. A file descriptor of the caller: a connected stream socket, except for `Watch` and `Keep`.
     Socket = 10,
     /// Bytes: an array of [`crate::pages::PageRange`].
     Ranges = 11,
-    /// u64. Pages that went over the socket.
+    /// u64. Pages transferred.
     Pages = 12,
     /// u64. Pages that hold only zeros and were not sent.
     ZeroPages = 13,
-    /// u64. Bytes that went over the socket, headers included.
+    /// u64. Bytes transferred, headers included.
     Bytes = 14,
     /// Flag.
     Last = 15,
@@ -174,15 +174,15 @@ pub enum Attribute {
     ModuleVersion = 20,
     /// u32, [`crate::ABI_VERSION`].
     Abi = 21,
-    /// u32, a bit for each [`crate::thread::RestartKind`] that was harvested.
+    /// u32, a bit for each [`crate::thread::RestartKind`] that has been probed.
     Harvested = 22,
     /// u8. 1 if a socket owns the session.
     Owned = 23,
-    /// Bytes: an array of u32 in the byte order of the machine. Processes, in the PID namespace of the caller.
+    /// Bytes: an array of native-endian u32. PIDs in the PID namespace of the caller.
     Pids = 24,
-    /// Bytes: an array of addresses of IPv6 with 16 bytes each. Those of IPv4 are mapped ones (`::ffff:0:0/96`).
+    /// Bytes: an array of 16-byte IPv6 addresses. IPv4 addresses are mapped (`::ffff:0:0/96`).
     Addresses = 25,
-    /// u32. The number of a network interface.
+    /// u32. An interface index.
     Interface = 26,
 }
 
@@ -195,14 +195,14 @@ impl Attribute {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum Role {
-    /// The process is here and goes away.
+    /// The process leaves this host.
     Source = 1,
-    /// Vessels are here and become the process.
+    /// Vessels on this host become the process.
     Destination = 2,
 }
 
 impl SessionState {
-    /// The state with this number.
+    /// Returns the state with this wire value.
     pub fn from_wire(number: u8) -> Option<Self> {
         const ALL: [SessionState; 5] = [
             SessionState::Open,
@@ -216,7 +216,7 @@ impl SessionState {
 }
 
 impl Role {
-    /// The role with this number.
+    /// Returns the role with this wire value.
     pub fn from_wire(number: u8) -> Option<Self> {
         match number {
             1 => Some(Role::Source),
@@ -226,18 +226,18 @@ impl Role {
     }
 }
 
-/// How far a session is. 0 is invalid.
+/// The state of a session. 0 is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum SessionState {
     /// Nothing is frozen.
     Open = 1,
-    /// Tasks are parked, and thaw (source) or die (destination) with the owner.
+    /// Tasks are parked. If the owner closes its socket, they are thawed (source) or killed (destination).
     Frozen = 2,
-    /// Tasks are parked until they are told what to do, owner or not.
+    /// Tasks stay parked until they are thawed or killed by request, even without an owner.
     Committed = 3,
-    /// Over.
+    /// The session has ended.
     Ended = 4,
-    /// The tasks run, and their memory still comes through files that the session keeps, owner or not.
+    /// Post-copy: the tasks run, and missing pages arrive through files that the session keeps, even without an owner.
     Supplied = 5,
 }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Sockets by which programs ask the kernel about its network and its devices, and hear of changes. The agent finds them.
+//! Netlink sockets of the migrated processes. The agent captures them.
 
 use crate::record::payload;
 use zerocopy::little_endian::U32;
@@ -13,37 +13,37 @@ use zerocopy_derive::Unaligned;
 pub const NETLINK: u32 = 16;
 /// `SOL_NETLINK`
 pub const LEVEL: u32 = 270;
-/// `NETLINK_LIST_MEMBERSHIPS`: the groups that a socket has joined, a bit for each. The value has whole words of 32 bits.
+/// `NETLINK_LIST_MEMBERSHIPS`: bitmap of the multicast groups that a socket has joined, in whole 32-bit words.
 pub const GROUPS: u32 = 9;
 
 /// `NETLINK_NETFILTER`
 pub const FILTERS: u32 = 12;
-/// Protocols whose kernel side keeps nothing of a socket but what is asked at the moment: `NETLINK_ROUTE`, `NETLINK_SOCK_DIAG`,
-/// `NETLINK_KOBJECT_UEVENT`, and [`FILTERS`] as long as no packets and no tables are given to the socket.
+/// Protocols without lasting per-socket kernel state: `NETLINK_ROUTE`, `NETLINK_SOCK_DIAG`, `NETLINK_KOBJECT_UEVENT`,
+/// and [`FILTERS`] unless the socket receives packets or owns tables.
 pub const MOVABLE: [u32; 4] = [0, 4, FILTERS, 15];
 
-/// [`NetlinkSocket::flags`]: an answer or news wait in it, or an answer is under way.
+/// [`NetlinkSocket::flags`]: replies or notifications are queued, or a dump is in progress.
 pub const UNREAD: u32 = 1;
 
-/// A socket of netlink. Its options follow ([`crate::inet::SocketOption`]).
+/// A netlink socket. Its options follow ([`crate::inet::SocketOption`]).
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
 pub struct NetlinkSocket {
-    /// Identity of its [`crate::file::File`].
+    /// ID of its [`crate::file::File`].
     pub socket: U32,
     /// `NETLINK_*`; one of [`MOVABLE`], or it cannot be moved.
     pub protocol: U32,
     /// [`UNREAD`] or 0.
     pub flags: U32,
-    /// `SOCK_RAW` or `SOCK_DGRAM`, between which the kernel makes no difference.
+    /// `SOCK_RAW` or `SOCK_DGRAM`, which the kernel treats alike.
     pub kind: U32,
-    /// Its own port, 0 for none.
+    /// Its port ID, 0 if unbound.
     pub port: U32,
-    /// The port that it is connected to; 0 for the kernel.
+    /// Destination port ID; 0 for the kernel.
     pub peer_port: U32,
-    /// The groups that it sends to.
+    /// Destination multicast groups.
     pub peer_groups: U32,
 }
 const _: () = assert!(size_of::<NetlinkSocket>() == 28);

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Who gets signals of open files (`F_SETOWN`, `F_SETSIG`). The agent reads and sets them; the module says only which open
-//! files have an owner.
+//! Signal-driven I/O (`F_SETOWN`, `F_SETSIG`). The agent reads and sets owners; the module only flags the open files
+//! that have one.
 
 use crate::record::payload;
 use zerocopy::little_endian::U32;
@@ -10,15 +10,15 @@ use zerocopy_derive::IntoBytes;
 use zerocopy_derive::KnownLayout;
 use zerocopy_derive::Unaligned;
 
-/// Descriptors with several numbers name the open file, and it is not known with which of them `O_ASYNC` was set: its signals
-/// tell that number. A bit of [`FileOwner::flags`].
+/// The open file has several fd numbers, and it is unknown which one set `O_ASYNC`; signals report that one in `si_fd`.
+/// A bit of [`FileOwner::flags`].
 pub const OWNER_SEVERAL: u32 = 1;
 
-/// Whom an open file signals. The number on the wire never changes its meaning; 0 is invalid.
+/// The kind of a file's owner. Wire values are stable; 0 is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u32)]
 pub enum Owner {
-    /// Nobody, or somebody who has ended.
+    /// No owner, or one that has exited.
     Nobody = 1,
     /// A thread of the stream.
     Thread = 2,
@@ -26,12 +26,12 @@ pub enum Owner {
     Process = 3,
     /// A process group, whose leader is in the stream.
     Group = 4,
-    /// Somebody who is not moved along.
+    /// An owner outside the stream.
     Outside = 5,
 }
 
 impl Owner {
-    /// The owner with this number on the wire.
+    /// Returns the owner with this wire value.
     pub fn from_wire(number: u32) -> Option<Self> {
         [
             Self::Nobody,
@@ -45,25 +45,26 @@ impl Owner {
     }
 }
 
-/// Whom an open file signals, and with what.
+/// The owner of an open file, and its signal.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
+#[doc(alias = "F_SETOWN")]
 pub struct FileOwner {
-    /// Identity of its [`crate::file::File`].
+    /// ID of its [`crate::file::File`].
     pub file: U32,
     /// [`OWNER_SEVERAL`].
     pub flags: U32,
     /// An [`Owner`].
     pub owner: U32,
-    /// TID, PID or PGID; 0 for nobody and for one outside.
+    /// TID, PID or PGID; 0 for no owner or one outside the stream.
     pub number: U32,
-    /// The signal; 0 stands for SIGIO without further information.
+    /// The signal; 0 is plain `SIGIO` without `siginfo`.
     pub signal: U32,
-    /// The real user of who has named the owner: whom may this user signal?
+    /// Real UID of the task that set the owner, for the signal permission check.
     pub uid: U32,
-    /// The effective user, likewise.
+    /// Its effective UID.
     pub euid: U32,
 }
 const _: () = assert!(size_of::<FileOwner>() == 28);

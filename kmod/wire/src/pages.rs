@@ -1,22 +1,21 @@
 // SPDX-License-Identifier: GPL-2.0
-//! How contents travel, on a connection of their own: those of files from agent to agent, then those of memory from module
-//! to module.
+//! The data connection: file data from agent to agent, then memory pages from module to module.
 //!
-//! Contents of files are a sequence of a [`ContentHeader`] and its bytes each; a hole has no bytes. A header with `file` 0 ends
-//! them. A connection of the same kind that carries nothing else comes before the freeze if files are copied.
+//! File data is a sequence of [`ContentHeader`]s, each followed by its bytes; a hole has none. A header with `file` 0
+//! ends it. If files are copied, a connection that carries only file data precedes the freeze.
 //!
-//! Then comes a stream for each process, in the order in which both sides make them. A stream is a sequence of frames: a
-//! [`PageHeader`], then `pages` whole pages. A header with `pages` 0 ends the stream.
+//! One page stream for each process follows, in the order in which both sides create the processes. A stream is a
+//! sequence of frames: a [`PageHeader`], then `pages` whole pages. A header with `pages` 0 ends the stream.
 //!
-//! Pages that are sent while the processes run have a connection before that, with a single stream. In it, a header with `pages` 0 and
-//! an address says of which process the following pages are, by its PID on the source. What comes later counts. From a header with
-//! [`PACKED_MAGIC`] on the stream is compressed.
+//! Pre-copy uses an earlier connection with a single stream. There, a header with `pages` 0 and an address selects the
+//! process of the following pages by its PID on the source. Later pages supersede earlier ones. After a header with
+//! [`PACKED_MAGIC`] the stream is compressed.
 //!
-//! Before the first of them the destination says, on the same connection, what it has from an earlier visit of the processes: a stream
-//! of the same form, with a digest (BLAKE3, [`DIGEST`] bytes) in place of each page, processes and addresses in ascending order. Pages that
-//! are still the same are not sent.
+//! Before the first page, the destination reports on the same connection which pages it has cached from an earlier stay
+//! of the processes. That is a stream of the same form with a digest (BLAKE3, [`DIGEST`] bytes) in place of each page,
+//! and with processes and addresses in ascending order. Unchanged pages are not sent.
 //!
-//! For pages that a process gets when it runs on the destination there are two more connections, on which that asks ([`PageRequest`]).
+//! Post-copy uses two more connections, on which the destination sends [`PageRequest`]s.
 
 pub mod tracker;
 
@@ -28,13 +27,13 @@ use zerocopy_derive::IntoBytes;
 use zerocopy_derive::KnownLayout;
 use zerocopy_derive::Unaligned;
 
-/// The first field of each header of contents.
+/// The first field of a [`ContentHeader`].
 pub const CONTENT_MAGIC: u32 = 0x676d_4347;
 
-/// The same of a piece that is a hole: nothing follows, and what the destination has there goes.
+/// The same for a hole: no data follows, and the destination discards its data in that range.
 pub const HOLE_MAGIC: u32 = 0x676d_4348;
 
-/// What stands before a piece of the contents of a file.
+/// The header of a chunk of file data.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
@@ -42,28 +41,28 @@ pub const HOLE_MAGIC: u32 = 0x676d_4348;
 pub struct ContentHeader {
     /// [`CONTENT_MAGIC`] or [`HOLE_MAGIC`].
     pub magic: U32,
-    /// Identity of the [`crate::file::File`]; 0 ends the contents.
+    /// ID of the [`crate::file::File`]; 0 ends the file data.
     pub file: U32,
-    /// Where the piece belongs, bytes.
+    /// File offset, bytes.
     pub offset: U64,
     /// Bytes that follow.
     pub length: U64,
 }
 const _: () = assert!(size_of::<ContentHeader>() == 24);
 
-/// The first field of each page header: a stream that lost its place is noticed at once.
+/// The first field of a [`PageHeader`], so that a stream that is out of sync is noticed at once.
 pub const PAGE_MAGIC: u32 = 0x676d_5047;
 
-/// The same of a header without pages that says: what follows, on a connection for pages of processes that run, is compressed (zstd).
+/// The same for an empty header after which a pre-copy stream is compressed (zstd).
 pub const PACKED_MAGIC: u32 = 0x676d_505a;
 
-/// The most pages in one frame.
+/// Maximum pages in one frame.
 pub const MAX_PAGES: u32 = 256;
 
-/// Bytes of the digest of a page.
+/// Length of the digest of a page.
 pub const DIGEST: usize = 32;
 
-/// What stands before the pages of a frame.
+/// The header of a frame of pages.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
@@ -79,7 +78,7 @@ pub struct PageHeader {
 const _: () = assert!(size_of::<PageHeader>() == 16);
 
 impl PageHeader {
-    /// That of so many pages from an address on. Without pages it ends a stream, or says whose pages follow.
+    /// Returns the header for `pages` pages at `address`. Without pages it ends a stream or selects a process.
     pub fn new(address: u64, pages: u32) -> Self {
         Self {
             magic: U32::new(PAGE_MAGIC),
@@ -91,10 +90,10 @@ impl PageHeader {
 
 /// The first field of a request for pages.
 pub const REQUEST_MAGIC: u32 = 0x676d_5251;
-/// The same of one that a thread waits for. Such have a connection of their own.
+/// The same for a page fault that blocks a thread. Such requests have their own connection.
 pub const URGENT_MAGIC: u32 = 0x676d_5551;
 
-/// Asks the source for pages of a process that runs on the destination already, at most [`MAX_PAGES`]. The answer is a stream.
+/// A post-copy request for at most [`MAX_PAGES`] pages. The source answers with a page stream.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
@@ -104,9 +103,9 @@ pub struct PageRequest {
     pub magic: U32,
     /// PID of the frozen process on the source.
     pub pid: U32,
-    /// Address of the first page there.
+    /// Address of the first page on the source.
     pub start: U64,
-    /// Address behind the last page.
+    /// End address, exclusive.
     pub end: U64,
 }
 const _: () = assert!(size_of::<PageRequest>() == 24);
@@ -119,7 +118,7 @@ const _: () = assert!(size_of::<PageRequest>() == 24);
 pub struct PageRange {
     /// Address of the first page.
     pub start: U64,
-    /// Address behind the last page.
+    /// End address, exclusive.
     pub end: U64,
 }
 const _: () = assert!(size_of::<PageRange>() == 16);

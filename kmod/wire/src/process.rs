@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! What belongs to a process as a whole and to no resource of its own.
+//! Process-wide state: IDs, admission facts, sharing, zombies, rlimits, clocks and namespaces.
 
 use crate::record::payload;
 use zerocopy::little_endian::I32;
@@ -13,9 +13,9 @@ use zerocopy_derive::IntoBytes;
 use zerocopy_derive::KnownLayout;
 use zerocopy_derive::Unaligned;
 
-/// Things that are true of a process and decide whether it can be moved. Bits of [`Process::facts`].
+/// Properties of a process that decide whether it can be migrated. Bits of [`Process::facts`].
 pub mod facts {
-    /// A kernel thread, or a thread that the kernel made for a process.
+    /// A kernel thread, or a worker thread that the kernel created for a process.
     pub const KERNEL_THREAD: u64 = 1 << 0;
     /// The init process of the host.
     pub const INIT: u64 = 1 << 1;
@@ -25,28 +25,28 @@ pub mod facts {
     pub const TRACED: u64 = 1 << 3;
     /// A thread traces another task.
     pub const TRACER: u64 = 1 << 4;
-    /// A thread has a seccomp filter that asks a listener, which is there.
+    /// A thread has a seccomp filter with a live user notification listener.
     pub const SECCOMP_LISTENER: u64 = 1 << 5;
     /// A thread runs 32-bit or x32 code.
     pub const COMPAT: u64 = 1 << 6;
     /// The memory is shared with a process that is not described in the same stream.
     pub const MEMORY_SHARED: u64 = 1 << 7;
-    /// The descriptor table is shared with a process outside the stream, or that of a thread with another process.
+    /// The fd table is shared with a process outside the stream, or a thread's own table with another process.
     pub const FILES_SHARED: u64 = 1 << 8;
-    /// The working directory is shared with a process outside the stream, or that of a thread with another process.
+    /// The `fs_struct` is shared with a process outside the stream, or a thread's own with another process.
     pub const FS_SHARED: u64 = 1 << 9;
     /// The signal actions are shared with a process that is not described in the same stream.
     pub const SIGHAND_SHARED: u64 = 1 << 10;
-    /// Waits as the parent of a vfork, and has for long: the agent says so, which has looked several times.
+    /// Has been blocked in `vfork` for long. The agent sets this after several surveys.
     pub const VFORK_PARENT: u64 = 1 << 11;
-    /// Was itself made by vfork and has not yet executed a program.
+    /// Is a `vfork` child that has not called `execve` yet.
     pub const VFORK_CHILD: u64 = 1 << 12;
-    /// Works with io_uring in a way that cannot be interrupted: a worker, a call, a registered ring.
+    /// Uses io_uring in a way that cannot be interrupted: a worker, a system call, a registered ring.
     pub const IO_URING: u64 = 1 << 13;
-    /// Submits asynchronous I/O (`io_submit`) that it has to wait for.
+    /// Is blocked submitting AIO (`io_submit`).
     pub const AIO: u64 = 1 << 14;
-    /// Has a POSIX timer (`timer_create`) that wakes the host, or of the CPU time of another process or of a thread that has
-    /// ended.
+    /// Has a POSIX timer (`timer_create`) on an alarm clock, or on the CPU clock of another process or of an exited
+    /// thread.
     pub const POSIX_TIMER: u64 = 1 << 16;
     /// Is exiting or dumping core.
     pub const EXITING: u64 = 1 << 17;
@@ -58,36 +58,36 @@ pub mod facts {
     pub const SHADOW_STACK: u64 = 1 << 21;
     /// May use AMX tiles.
     pub const AMX: u64 = 1 << 22;
-    /// Has performance events open.
+    /// Has perf events attached.
     pub const PERF_EVENTS: u64 = 1 << 25;
-    /// Shares what is undone on System V semaphores (`SEM_UNDO`) with a process that is not in the stream.
+    /// Shares its System V semaphore undo list (`SEM_UNDO`) with a process outside the stream.
     pub const SEM_UNDO: u64 = 1 << 32;
     /// Has a keyring of its own (thread, process or session).
     pub const KEYRINGS: u64 = 1 << 33;
     /// A thread has an LSM confinement beyond the default.
     pub const LSM_LABEL: u64 = 1 << 34;
-    /// A thread uses an extensible scheduling class.
+    /// A thread uses `sched_ext`.
     pub const SCHED_SPECIAL: u64 = 1 << 35;
-    /// Watches user addresses by uprobes.
+    /// Is probed by uprobes.
     pub const UPROBES: u64 = 1 << 36;
     /// Has a controlling terminal.
     pub const TERMINAL: u64 = 1 << 37;
-    /// The program is being watched by userfaultfd, or watches itself.
+    /// Its memory is registered with a userfaultfd, its own or another process's.
     pub const USERFAULTFD: u64 = 1 << 39;
-    /// A thread other than the first made the process's exit signal or parent differ (`CLONE_PARENT` oddities).
+    /// Has an exit signal or a parent that cannot be recreated (`CLONE_PARENT` from a non-leader thread).
     pub const ODD_PARENT: u64 = 1 << 40;
     /// A mapping exists that this version does not understand.
     pub const UNKNOWN_MAPPING: u64 = 1 << 43;
-    /// A frozen system call is of a kind that cannot be resumed elsewhere.
+    /// An interrupted system call cannot be restarted on another host.
     pub const UNKNOWN_RESTART: u64 = 1 << 44;
     /// A thread shares its I/O context (`CLONE_IO`) with a task that is not in the stream.
     pub const IO_CONTEXT_SHARED: u64 = 1 << 47;
 }
 
-/// The process itself. What follows it, up to the next one, belongs to this process.
+/// A process. The records up to the next `Process` belong to it.
 ///
-/// PIDs and TIDs of a stream are those of one PID namespace, that of its first process. Who is in another one below it believes to have
-/// other numbers: [`InnerNumbers`].
+/// PIDs and TIDs in a stream are those of its first process's PID namespace. Tasks in nested namespaces also have
+/// [`InnerNumbers`].
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
@@ -109,13 +109,13 @@ pub struct Process {
     pub threads: U32,
     /// See [`facts`].
     pub facts: U64,
-    /// Identity of the executable's [`crate::file::File`].
+    /// ID of the executable's [`crate::file::File`].
     pub executable: U32,
-    /// Identity of the working directory's [`crate::file::File`].
+    /// ID of the working directory's [`crate::file::File`].
     pub working_directory: U32,
-    /// Identity of the root directory's [`crate::file::File`].
+    /// ID of the root directory's [`crate::file::File`].
     pub root_directory: U32,
-    /// Signal that the parent gets when the process ends.
+    /// Signal that the parent gets when the process exits.
     pub exit_signal: U32,
     /// As `umask(2)`.
     pub umask: U32,
@@ -133,33 +133,33 @@ pub struct Process {
     pub subreaper: u8,
     /// [`SESSION_OUTSIDE`], [`GROUP_OUTSIDE`].
     pub outside: u8,
-    /// As `PR_TIMER_CREATE_RESTORE_IDS`: 1 if the program chooses the numbers of its timers.
+    /// As `PR_TIMER_CREATE_RESTORE_IDS`: 1 if the program chooses its timer IDs.
     pub chooses_timer_ids: u8,
 }
 const _: () = assert!(size_of::<Process>() == 76);
 payload!(Process, Process);
 
-/// Whether job control has stopped a process, and what its parent has heard of it ([`Process::stop`]). 0 for one that runs.
+/// The group stop state of a process, and what its parent has been notified of ([`Process::stop`]). 0 if it is running.
 pub mod stop {
     /// The signal that stopped it, or is about to.
     pub const SIGNAL: u32 = 0x7f;
-    /// The parent has waited for the stop, and is not told of it again.
+    /// The parent has consumed the stop with `wait`, and is not notified again.
     pub const SEEN: u32 = 1 << 8;
-    /// Not all threads have stopped yet; the parent hears of it when they have.
+    /// The group stop is in progress; the parent is notified when it completes.
     pub const COMING: u32 = 1 << 9;
-    /// It runs again, and the parent has not waited for that.
+    /// It was continued, and the parent has not consumed that with `wait`.
     pub const CONTINUED: u32 = 1 << 10;
     /// All of these.
     pub const ALL: u32 = SIGNAL | SEEN | COMING | CONTINUED;
 }
 
-/// The leader of the session lives and is not described in the same stream.
+/// The session leader is alive and outside the stream.
 pub const SESSION_OUTSIDE: u8 = 1;
-/// The leader of the process group lives and is not described in the same stream.
+/// The process group leader is alive and outside the stream.
 pub const GROUP_OUTSIDE: u8 = 2;
 
-/// What a process shares with others of its stream: each is the PID of the first process there that has it, or 0 if that is this
-/// process.
+/// The resources that a process shares with others of its stream. Each field is the PID of the first process that has
+/// the resource, or 0 if that is this process.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
@@ -167,19 +167,19 @@ pub const GROUP_OUTSIDE: u8 = 2;
 pub struct Sharing {
     /// The address space (`CLONE_VM`). Memory and mappings are described with the first process.
     pub memory: U32,
-    /// The table of descriptors (`CLONE_FILES`). Descriptors and locks are described with the first process.
+    /// The fd table (`CLONE_FILES`). File descriptors and locks are described with the first process.
     pub descriptors: U32,
     /// Working directory, root directory and umask (`CLONE_FS`).
     pub directories: U32,
     /// The signal actions (`CLONE_SIGHAND`).
     pub actions: U32,
-    /// What is undone on semaphores at the end of the last that has it (`CLONE_SYSVSEM`).
+    /// The semaphore undo list (`CLONE_SYSVSEM`).
     pub undo: U32,
 }
 const _: () = assert!(size_of::<Sharing>() == 20);
 payload!(Sharing, Sharing);
 
-/// A process that has ended and that its parent has not waited for yet.
+/// A process that has exited and has not been reaped.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
@@ -199,11 +199,11 @@ pub struct Zombie {
     pub session: U32,
     /// As [`Process::exit_signal`].
     pub exit_signal: U32,
-    /// What `waitpid(2)` tells of its end.
+    /// Its wait status.
     pub status: U32,
-    /// Its real user.
+    /// Its real UID.
     pub uid: U32,
-    /// Its real group.
+    /// Its real GID.
     pub gid: U32,
     /// Name, padded with zeros.
     pub comm: [u8; 16],
@@ -215,38 +215,40 @@ pub struct Zombie {
 const _: () = assert!(size_of::<Zombie>() == 60);
 payload!(Zombie, Zombie, reserved = reserved);
 
-/// The most PID namespaces that one can be in (`MAX_PID_NS_LEVEL`, include/linux/pid_namespace.h).
+/// Maximum nesting depth of PID namespaces (`MAX_PID_NS_LEVEL`, include/linux/pid_namespace.h).
 pub const MAX_INNER_NUMBERS: usize = 32;
 
-/// What a thread, a process group or a session is called in PID namespaces below that of the first process. The tail is an
-/// [`InnerNumber`] for each, from outside inwards.
+/// The IDs of a thread, process group or session in PID namespaces nested below the first process's. The tail is an
+/// [`InnerNumber`] for each, outermost first.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
+#[doc(alias = "NSpid")]
 pub struct InnerNumbers {
-    /// Its number in the PID namespace of the first process.
+    /// Its ID in the PID namespace of the first process.
     pub number: U32,
 }
 const _: () = assert!(size_of::<InnerNumbers>() == 4);
 payload!(InnerNumbers, InnerNumbers, tail = true);
 
 impl InnerNumbers {
-    /// What the tail says; none if it is garbled.
+    /// Parses the tail; `None` if it is malformed.
     pub fn list(tail: &[u8]) -> Option<&[InnerNumber]> {
         <[InnerNumber]>::ref_from_bytes(tail).ok()
     }
 }
 
-/// A number in a PID namespace.
+/// A PID in one namespace, like `struct upid`.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
+#[doc(alias = "upid")]
 pub struct InnerNumber {
     /// The namespace, as [`Namespaces::pid`].
     pub namespace: U32,
-    /// The number.
+    /// The PID.
     pub number: U32,
 }
 const _: () = assert!(size_of::<InnerNumber>() == 8);
@@ -271,6 +273,7 @@ pub struct Limit {
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
+#[doc(alias = "rlimit")]
 pub struct Limits {
     /// By `RLIMIT_*`.
     pub limits: [Limit; LIMIT_COUNT],
@@ -322,7 +325,7 @@ pub struct Namespaces {
     pub time: U32,
     /// Time namespace for its children.
     pub time_for_children: U32,
-    /// The last PID that the kernel has given in the process's PID namespace: the next one is behind it.
+    /// The last PID allocated in the process's PID namespace (`ns_last_pid`).
     pub last_pid: U32,
 }
 payload!(Namespaces, Namespaces);

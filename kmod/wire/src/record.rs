@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Records: how a piece of state is framed, written and read.
+//! Record framing, with its writer and reader.
 
 use zerocopy::little_endian::U16;
 use zerocopy::little_endian::U32;
@@ -17,10 +17,10 @@ use zerocopy_derive::Unaligned;
 /// A reader that does not know the kind must refuse the stream.
 pub const FLAG_CRITICAL: u8 = 1;
 
-/// The longest payload of one record, in bytes: a register block with every state component, or a path, fits.
+/// Maximum payload of one record, in bytes: enough for a full XSAVE area or a path.
 pub const MAX_PAYLOAD: usize = 48 * 1024;
 
-/// What stands before each payload.
+/// The header of each record.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
@@ -313,7 +313,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// Every kind, in the order of the numbers.
+    /// Every kind, in numerical order.
     pub const ALL: [Kind; 134] = [
         Kind::Process,
         Kind::Limits,
@@ -451,12 +451,12 @@ impl Kind {
         Kind::Autogroup,
     ];
 
-    /// The kind with this number on the wire.
+    /// Returns the kind with this wire value.
     pub fn from_wire(number: u16) -> Option<Self> {
-        // Streams have many records, and are read many times.
+        // Binary search, because streams have many records and are read many times.
         let all = &Self::ALL;
-        let place = all.binary_search_by_key(&number, |kind| *kind as u16);
-        all.get(place.ok()?).copied()
+        let index = all.binary_search_by_key(&number, |kind| *kind as u16);
+        all.get(index.ok()?).copied()
     }
 }
 
@@ -475,7 +475,7 @@ pub trait Payload: FromBytes + IntoBytes + KnownLayout + Immutable + Unaligned {
     fn reserved_is_zero(&self) -> bool;
 }
 
-/// Why bytes are not a record, or not the record that was asked for.
+/// Why a record cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DecodeError {
     /// The stream ends inside a header or a payload.
@@ -494,9 +494,9 @@ pub enum DecodeError {
     WrongKind(u16),
 }
 
-/// Takes the bytes of records: a vector of the kernel, or one of the standard library.
+/// A destination for encoded records, such as a `KVec` or a `Vec`.
 pub trait Sink {
-    /// What goes wrong when no more bytes fit.
+    /// The error when no more bytes fit.
     type Error;
     /// Appends `bytes`.
     fn put(&mut self, bytes: &[u8]) -> Result<(), Self::Error>;
@@ -531,7 +531,7 @@ pub struct Record<'a> {
 }
 
 impl<'a> Record<'a> {
-    /// The payload as a `T`, and the tail behind it.
+    /// Returns the payload as a `T`, and the tail after it.
     pub fn parse<T: Payload>(&self) -> Result<(&'a T, &'a [u8]), DecodeError> {
         let kind = self.kind as u16;
         if self.kind != T::KIND {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! What system calls a thread may make: strict mode, and filters.
+//! seccomp: strict mode and filters.
 
 use crate::record::payload;
 use zerocopy::little_endian::U16;
@@ -20,11 +20,11 @@ pub const LOG: u32 = 1;
 /// [`SeccompFilter::flags`]: as `SECCOMP_FILTER_FLAG_WAIT_KILLABLE_RECV`.
 pub const WAIT_KILLABLE: u32 = 2;
 
-/// The most instructions of one filter (`BPF_MAXINSNS`).
+/// Maximum instructions of one filter (`BPF_MAXINSNS`).
 pub const MAX_INSTRUCTIONS: usize = 4096;
-/// The most filters of one process.
+/// Maximum filters of one process.
 pub const MAX_FILTERS: usize = 1 << 14;
-/// The most instructions of all filters of one process.
+/// Maximum instructions of all filters of one process.
 pub const MAX_ALL_INSTRUCTIONS: usize = 1 << 22;
 
 /// One instruction of a filter, as `struct sock_filter`.
@@ -33,27 +33,27 @@ pub const MAX_ALL_INSTRUCTIONS: usize = 1 << 22;
 )]
 #[repr(C)]
 pub struct Instruction {
-    /// What to do.
+    /// The opcode.
     pub code: U16,
-    /// How many instructions to skip if a comparison holds.
+    /// Instructions to skip if the comparison is true.
     pub jump_true: u8,
-    /// How many if it does not.
+    /// Instructions to skip if it is false.
     pub jump_false: u8,
     /// The operand.
     pub k: U32,
 }
 const _: () = assert!(size_of::<Instruction>() == 8);
 
-/// A filter; the tail is its program, a list of [`Instruction`]. Threads share filters: they form a tree, and a thread has
-/// all from one of them to the root. A filter comes after the one that it was added to.
+/// A filter; the tail is its program, a list of [`Instruction`]. Filters form a tree that threads share: a thread has
+/// one filter and all its ancestors. A filter follows its parent.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
 pub struct SeccompFilter {
-    /// Names it within its process: 1 for the first, 2 for the second …
+    /// ID within its process, counting from 1.
     pub id: U32,
-    /// The filter that it was added to; 0 for none.
+    /// The parent filter; 0 for none.
     pub parent: U32,
     /// [`LOG`], [`WAIT_KILLABLE`].
     pub flags: U32,
@@ -68,7 +68,7 @@ payload!(
     reserved = reserved
 );
 
-/// What a thread is restricted to. A thread without it may make all system calls.
+/// The seccomp mode of a thread. A thread without this record has seccomp disabled.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]

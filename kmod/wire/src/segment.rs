@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Segments that a program has made for itself, as wine does for 32-bit code.
+//! x86 LDT and TLS segments, such as Wine creates for 32-bit code.
 
 use crate::record::payload;
 use zerocopy::little_endian::U32;
@@ -14,13 +14,15 @@ use zerocopy_derive::Unaligned;
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
+#[doc(alias = "ldt")]
+#[doc(alias = "user_desc")]
 pub struct Segment {
-    /// TID of the thread that has it (`set_thread_area(2)`); 0 if all have it that have the
-    /// memory (`modify_ldt(2)`).
+    /// TID for a TLS segment (`set_thread_area(2)`); 0 for an LDT entry, which belongs to the address space
+    /// (`modify_ldt(2)`).
     pub tid: U32,
-    /// Its place in the table.
+    /// `entry_number`
     pub number: U32,
-    /// Its first address.
+    /// `base_addr`
     pub base: U32,
     /// Its last offset, in bytes or pages.
     pub limit: U32,
@@ -30,19 +32,19 @@ pub struct Segment {
 const _: () = assert!(size_of::<Segment>() == 20);
 payload!(Segment, Segment);
 
-/// Bit of [`Segment::flags`]: for 32-bit code.
+/// Bit of [`Segment::flags`]: `seg_32bit`.
 pub const BITS_32: u32 = 1;
-/// Bit of [`Segment::flags`]: grows down, or may be entered from elsewhere if it is [`CODE`].
+/// Bit of [`Segment::flags`]: expand-down, or conforming if it is [`CODE`].
 pub const STACK: u32 = 2;
 /// Bit of [`Segment::flags`]: code.
 pub const CODE: u32 = 4;
-/// Bit of [`Segment::flags`]: cannot be written to, or read if it is [`CODE`].
+/// Bit of [`Segment::flags`]: `read_exec_only`.
 pub const READ_OR_EXECUTE: u32 = 8;
-/// Bit of [`Segment::flags`]: the limit counts pages.
+/// Bit of [`Segment::flags`]: `limit_in_pages`.
 pub const PAGES: u32 = 16;
-/// Bit of [`Segment::flags`]: cannot be used.
+/// Bit of [`Segment::flags`]: `seg_not_present`.
 pub const ABSENT: u32 = 32;
-/// Bit of [`Segment::flags`]: the program's own mark.
+/// Bit of [`Segment::flags`]: `useable`, the AVL bit.
 pub const USEABLE: u32 = 64;
 /// All bits of [`Segment::flags`].
 pub const FLAGS: u32 = 0x7f;

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The service of systemd that processes are. The agents find it and give it its processes back.
+//! The systemd service of the process tree. The source agent detects it; the destination agent hands the processes back
+//! to systemd.
 
 use crate::record::payload;
 use zerocopy::little_endian::U32;
@@ -9,7 +10,8 @@ use zerocopy_derive::IntoBytes;
 use zerocopy_derive::KnownLayout;
 use zerocopy_derive::Unaligned;
 
-/// The service may lack processes that stay, or come with other services. It cannot be made again so.
+/// The tree is not exactly this service: some of its processes may stay, or other services are included. It cannot be
+/// recreated.
 pub const PARTED: u32 = 1;
 
 /// A service whose main process is moved. The tail is its name.
@@ -18,7 +20,7 @@ pub const PARTED: u32 = 1;
 )]
 #[repr(C)]
 pub struct Service {
-    /// PID of the main process: systemd takes its end for that of the service.
+    /// PID of the main process, whose exit ends the service.
     pub main: U32,
     /// [`PARTED`], or 0.
     pub flags: U32,

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Signal actions and signals that wait.
+//! Signal actions and pending signals.
 
 use crate::record::payload;
 use zerocopy::little_endian::U32;
@@ -16,7 +16,7 @@ pub const SIGNAL_COUNT: u32 = 64;
 /// Bytes of a `siginfo_t` that the kernel keeps (`sizeof(kernel_siginfo_t)`).
 pub const SIGINFO_SIZE: usize = 48;
 
-/// What a signal does. Only actions other than the default are sent.
+/// The disposition of a signal. Only non-default actions are sent.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
@@ -37,7 +37,7 @@ pub struct Action {
 }
 payload!(Action, SignalAction, reserved = reserved);
 
-/// A signal that waits to be delivered, in the order of its queue.
+/// A pending signal, in queue order.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! System V shared memory, semaphores and messages. The agent reads what system calls show; the module tells of the
-//! adjustments that are undone at the end of processes, and gives the objects that were made again their PIDs and times.
+//! System V shared memory, semaphores and message queues. The agent reads what system calls expose. The module reports
+//! `SEM_UNDO` adjustments, and restores the PIDs and timestamps of the recreated objects.
 
 use crate::record::payload;
 use zerocopy::little_endian::I64;
@@ -12,7 +12,7 @@ use zerocopy_derive::IntoBytes;
 use zerocopy_derive::KnownLayout;
 use zerocopy_derive::Unaligned;
 
-/// What all System V objects have.
+/// The fields common to all System V objects.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
@@ -28,45 +28,45 @@ pub struct Ipc {
     pub uid: U32,
     /// The group of its owner.
     pub gid: U32,
-    /// Who made it.
+    /// UID of its creator.
     pub creator_uid: U32,
-    /// The group of who made it.
+    /// GID of its creator.
     pub creator_gid: U32,
-    /// [`OUTSIDE`] and what belongs to one kind of object.
+    /// [`OUTSIDE`] and the flags of the object's kind.
     pub flags: U32,
-    /// When it was made, or changed by other means than using it, seconds.
+    /// ctime, seconds.
     pub changed: I64,
 }
 const _: () = assert!(size_of::<Ipc>() == 40);
 
-/// Others than the processes of the stream use it: have it attached, used it last, wait for it, or undo at their end what they
-/// did. A bit of [`Ipc::flags`].
+/// A process outside the stream has it attached, used it last, waits on it, or has undo entries for it. A bit of
+/// [`Ipc::flags`].
 pub const OUTSIDE: u32 = 1;
-/// A segment that is removed when nobody has it attached any more. A bit of [`Ipc::flags`].
+/// A segment that is destroyed on the last detach (`SHM_DEST`). A bit of [`Ipc::flags`].
 pub const SEGMENT_DOOMED: u32 = 2;
-/// A segment that is kept in memory (`SHM_LOCK`). A bit of [`Ipc::flags`].
+/// A segment that is locked in memory (`SHM_LOCK`). A bit of [`Ipc::flags`].
 pub const SEGMENT_LOCKED: u32 = 4;
-/// The object is of a size that no record describes. A bit of [`Ipc::flags`].
+/// The object is too large for its records. A bit of [`Ipc::flags`].
 pub const TOO_LARGE: u32 = 8;
 /// A segment that nobody has attached. A bit of [`Ipc::flags`].
 pub const SEGMENT_DETACHED: u32 = 16;
-/// A set or a queue that nobody has used yet, so that it is not known who needs it. A bit of [`Ipc::flags`].
+/// A semaphore set or queue that was never used, so that its users are unknown. A bit of [`Ipc::flags`].
 pub const UNUSED: u32 = 32;
 /// All flags.
 pub const FLAGS: u32 =
     OUTSIDE | SEGMENT_DOOMED | SEGMENT_LOCKED | TOO_LARGE | SEGMENT_DETACHED | UNUSED;
 
-/// The most semaphores of a set that a record describes.
+/// Maximum semaphores of a migratable set.
 pub const MAX_SEMAPHORES: usize = 4096;
 
-/// A segment of shared memory that processes of the stream have attached. Its [`crate::file::File`]s have its identifier
-/// as the number of their inode.
+/// A shared memory segment that processes of the stream have attached. The inode number of its [`crate::file::File`]s
+/// is its identifier.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
 pub struct SharedMemory {
-    /// Identity and owner. The key is the one that it was made with, even if it has lost that since.
+    /// Identity and owner. The key is the original one, even if `IPC_RMID` has since cleared it.
     pub ipc: Ipc,
     /// Bytes.
     pub size: U64,
@@ -74,7 +74,7 @@ pub struct SharedMemory {
     pub attached: I64,
     /// When it was last detached, seconds; 0 for never.
     pub detached: I64,
-    /// PID of the process that made it, 0 for one that is not known.
+    /// PID of its creator, 0 if unknown.
     pub creator_pid: U32,
     /// PID of the process that attached or detached it last, 0 likewise.
     pub last_pid: U32,
@@ -94,7 +94,7 @@ pub struct Semaphore {
     pub pid: U32,
 }
 
-/// A set of semaphores that processes of the stream use. The tail is an array of [`Semaphore`].
+/// A semaphore set that processes of the stream use. The tail is an array of [`Semaphore`].
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
@@ -108,8 +108,8 @@ pub struct SemaphoreSet {
 const _: () = assert!(size_of::<SemaphoreSet>() == 48);
 payload!(SemaphoreSet, SemaphoreSet, tail = true);
 
-/// What is added to the semaphores of a set when all have ended that have this in common (`SEM_UNDO`). The tail is one signed
-/// number of 16 bits, the lower byte first, for each semaphore.
+/// The `SEM_UNDO` adjustments for one set, applied when the last task that shares the undo list exits. The tail is one
+/// little-endian `i16` for each semaphore.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
@@ -117,13 +117,13 @@ payload!(SemaphoreSet, SemaphoreSet, tail = true);
 pub struct SemaphoreUndo {
     /// Identifier of the [`SemaphoreSet`].
     pub set: U32,
-    /// TID of the first thread that has it: the PID if the process has it. 0 for one that is not in
-    /// the stream.
+    /// TID of the first thread with this undo list, which is the PID for the process's list. 0 for a task outside the
+    /// stream.
     pub tid: U32,
 }
 payload!(SemaphoreUndo, SemaphoreUndo, tail = true);
 
-/// A queue of messages that processes of the stream use.
+/// A message queue that processes of the stream use.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
@@ -131,7 +131,7 @@ payload!(SemaphoreUndo, SemaphoreUndo, tail = true);
 pub struct MessageQueue {
     /// Identity and owner.
     pub ipc: Ipc,
-    /// How many bytes may wait in it.
+    /// `msg_qbytes`
     pub most: U64,
     /// When a message was last sent, seconds; 0 for never.
     pub sent: I64,
@@ -145,7 +145,7 @@ pub struct MessageQueue {
 const _: () = assert!(size_of::<MessageQueue>() == 72);
 payload!(MessageQueue, MessageQueue);
 
-/// A message that waits in a queue, in order. The tail is a part of its bytes.
+/// A queued message, in order. The tail is a chunk of its data.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
@@ -153,7 +153,7 @@ payload!(MessageQueue, MessageQueue);
 pub struct QueuedMessage {
     /// Identifier of the [`MessageQueue`].
     pub queue: U32,
-    /// 1 if the next record is more of the same message.
+    /// 1 if the next record continues this message.
     pub goes_on: U32,
     /// Its type.
     pub kind: I64,

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Pairs of pseudo terminals whose master the processes hold, and who has which for a controlling terminal.
+//! Pty pairs whose master is inside the tree, and controlling terminals.
 
 use crate::record::payload;
 use zerocopy::little_endian::U16;
@@ -13,15 +13,15 @@ use zerocopy_derive::Unaligned;
 /// The master of its pair; otherwise its slave. A bit of [`TerminalFile::flags`].
 pub const TERMINAL_MASTER: u32 = 1;
 
-/// Of which pair an open file is an end.
+/// Links an open file to its pty pair.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
 pub struct TerminalFile {
-    /// Identity of its [`crate::file::File`].
+    /// ID of its [`crate::file::File`].
     pub file: U32,
-    /// Identity of the [`Terminal`].
+    /// ID of the [`Terminal`].
     pub pair: U32,
     /// [`TERMINAL_MASTER`].
     pub flags: U32,
@@ -30,39 +30,40 @@ payload!(TerminalFile, TerminalFile);
 
 /// Properties of a pair. Bits of [`Terminal::flags`].
 pub mod pair {
-    /// The slave cannot be opened (`TIOCSPTLCK`).
+    /// The slave is locked (`TIOCSPTLCK`).
     pub const LOCKED: u32 = 1 << 0;
-    /// The master reads packets (`TIOCPKT`).
+    /// The master is in packet mode (`TIOCPKT`).
     pub const PACKET: u32 = 1 << 1;
-    /// Only root can open the slave again (`TIOCEXCL`).
+    /// Exclusive mode: only root can open the slave again (`TIOCEXCL`).
     pub const EXCLUSIVE: u32 = 1 << 2;
-    /// The slave was open and is closed: reads of the master fail when nothing waits.
+    /// The slave was opened and closed: reads of the master fail once the queue is empty.
     pub const CLOSED: u32 = 1 << 3;
-    /// Somebody else has an end open.
+    /// A process outside the stream has an end open.
     pub const OUTSIDE: u32 = 1 << 4;
     /// Output is stopped (`Ctrl-S`, `TCOOFF`), or the master's is.
     pub const STOPPED: u32 = 1 << 5;
-    /// Something is under way that cannot be rebuilt: an echo that waits, news of packet mode, half of a quoted character.
+    /// It has transient state that cannot be restored: a pending echo, a packet mode status, an unfinished `VLNEXT`.
     pub const PENDING: u32 = 1 << 6;
-    /// The line discipline is not the usual one.
+    /// The line discipline is not `N_TTY`.
     pub const DISCIPLINE: u32 = 1 << 7;
     /// All of them.
     pub const ALL: u32 = (1 << 8) - 1;
 }
 
-/// One pair. All that is set belongs to the slave: the master has nothing of the kind.
+/// One pty pair. All settings are the slave's; the master has none.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
+#[doc(alias = "pty")]
 pub struct Terminal {
-    /// Names the pair within its stream; never 0.
+    /// ID within the stream; never 0.
     pub pair: U32,
     /// Its number in `/dev/pts`.
     pub index: U32,
     /// See [`pair`].
     pub flags: U32,
-    /// The session that has it for a controlling terminal, 0 for none.
+    /// The session whose controlling terminal it is, 0 for none.
     pub session: U32,
     /// The foreground process group, 0 for none.
     pub foreground: U32,
@@ -100,24 +101,24 @@ pub struct Terminal {
 const _: () = assert!(size_of::<Terminal>() == 84);
 payload!(Terminal, Terminal);
 
-/// What the bytes of a [`TerminalData`] are. The number on the wire never changes its meaning; 0 is invalid.
+/// The kind of data in a [`TerminalData`]. Wire values are stable; 0 is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u32)]
 pub enum Waiting {
     /// Written to the slave, or echoed, and not yet read from the master.
     Output = 1,
-    /// A line that the slave can read; its last byte ends it.
+    /// A complete input line; its last byte is the delimiter.
     Line = 2,
     /// A line, which may be empty, that was ended by the end-of-file character.
     End = 3,
-    /// A line that is not ended yet, or, without lines, all that the slave can read.
+    /// An incomplete input line or, in non-canonical mode, all input.
     Rest = 4,
-    /// Written to the master, and not yet looked at for lack of room.
+    /// Written to the master, and not yet processed because the line discipline's buffer is full.
     Unseen = 5,
 }
 
 impl Waiting {
-    /// The one with this number on the wire.
+    /// Returns the kind with this wire value.
     pub fn from_wire(number: u32) -> Option<Self> {
         [
             Self::Output,
@@ -131,13 +132,13 @@ impl Waiting {
     }
 }
 
-/// Some of the bytes that wait in a pair. The tail is the bytes; records of one pair follow each other in order.
+/// A chunk of the data queued in a pty pair. The tail is the data; the records of one pair are in order.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
 pub struct TerminalData {
-    /// Identity of the [`Terminal`].
+    /// ID of the [`Terminal`].
     pub pair: U32,
     /// A [`Waiting`].
     pub kind: U32,
@@ -152,7 +153,7 @@ payload!(TerminalData, TerminalData, tail = true);
 pub struct ControllingTerminal {
     /// PID of the process.
     pub pid: U32,
-    /// Identity of the [`Terminal`].
+    /// ID of the [`Terminal`].
     pub pair: U32,
 }
 payload!(ControllingTerminal, ControllingTerminal);

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! What belongs to one thread: its identity, registers and the system call it was in.
+//! Per-thread state: identity, scheduling, registers and the interrupted system call.
 
 use crate::record::payload;
 use zerocopy::little_endian::I32;
@@ -18,30 +18,30 @@ pub const RESTORE_MASK: u32 = 1;
 pub const RESET_ON_FORK: u32 = 2;
 /// [`Thread::flags`]: `no_new_privs` is set.
 pub const NO_NEW_PRIVS: u32 = 4;
-/// [`Thread::flags`]: was told on which CPUs it may run; its [`Placement`] says on which.
+/// [`Thread::flags`]: it has an explicit CPU affinity, which is in its [`Placement`].
 pub const PINNED: u32 = 8;
-/// Bit of [`Thread::flags`]: it has a keyring of its own, which is empty.
+/// Bit of [`Thread::flags`]: it has an empty thread keyring.
 pub const THREAD_KEYRING: u32 = 16;
-/// Bit of [`Thread::flags`]: it is the only thread of a process that has a keyring of its own, which is empty.
+/// Bit of [`Thread::flags`]: it is the only thread of a process with an empty process keyring.
 pub const PROCESS_KEYRING: u32 = 32;
 /// Bit of [`Thread::flags`]: it may not read the time-stamp counter (`PR_SET_TSC`).
 pub const NO_TSC: u32 = 64;
-/// Bit of [`Thread::flags`]: it may not ask the CPU what it can do (`ARCH_SET_CPUID`).
+/// Bit of [`Thread::flags`]: `CPUID` faults (`ARCH_SET_CPUID`).
 pub const NO_CPUID: u32 = 128;
 
-/// How a thread speculates less than others (`PR_SET_SPECULATION_CTRL`). Bits of [`Thread::flags`].
+/// Speculation mitigations of a thread (`PR_SET_SPECULATION_CTRL`). Bits of [`Thread::flags`].
 pub mod speculation {
-    /// It bypasses no stores (`PR_SPEC_STORE_BYPASS`).
+    /// Speculative store bypass is disabled (`PR_SPEC_STORE_BYPASS`).
     pub const STORES: u32 = 1 << 8;
-    /// That cannot be taken back.
+    /// The same with `PR_SPEC_FORCE_DISABLE`.
     pub const STORES_FOR_GOOD: u32 = 1 << 9;
-    /// That ends when it executes another program.
+    /// The same with `PR_SPEC_DISABLE_NOEXEC`.
     pub const STORES_UNTIL_EXEC: u32 = 1 << 10;
-    /// Others do not train its indirect branches (`PR_SPEC_INDIRECT_BRANCH`).
+    /// Indirect branch speculation is disabled (`PR_SPEC_INDIRECT_BRANCH`).
     pub const BRANCHES: u32 = 1 << 11;
-    /// That cannot be taken back.
+    /// The same with `PR_SPEC_FORCE_DISABLE`.
     pub const BRANCHES_FOR_GOOD: u32 = 1 << 12;
-    /// It leaves nothing in the L1 cache (`PR_SPEC_L1D_FLUSH`).
+    /// The L1D cache is flushed when it is switched out (`PR_SPEC_L1D_FLUSH`).
     pub const CACHE: u32 = 1 << 13;
     /// All of these.
     pub const ALL: u32 = 0x3f << 8;
@@ -80,7 +80,7 @@ pub struct Thread {
     pub parent_death_signal: U32,
     /// Head of the robust futex list.
     pub robust_list: U64,
-    /// Word that the kernel clears and wakes when the thread ends.
+    /// Futex word that the kernel clears and wakes when the thread exits.
     pub clear_child_tid: U64,
     /// Registered rseq area, 0 for none.
     pub rseq_start: U64,
@@ -98,8 +98,8 @@ pub struct Thread {
     pub rseq_concurrency: U32,
     /// As `PR_GET_TIMERSLACK`, nanoseconds.
     pub timer_slack: U64,
-    /// When the interrupted call ends, if it is one that starts anew with the program's own timeout
-    /// (`rt_sigtimedwait`, `epoll_wait`): `CLOCK_MONOTONIC` in the view of the process, nanoseconds; 0 for none.
+    /// Deadline of an interrupted system call that would restart with its full timeout (`rt_sigtimedwait`,
+    /// `epoll_wait`): nanoseconds of `CLOCK_MONOTONIC` in the view of the process; 0 for none.
     pub deadline: I64,
     /// Name, padded with zeros.
     pub comm: [u8; 16],
@@ -125,12 +125,14 @@ pub const NOTE_PRSTATUS: u32 = 1;
 /// `NT_X86_XSTATE`: the extended state that is in use, as `pmig_core::xstate` packs it.
 pub const NOTE_XSTATE: u32 = 0x202;
 
-/// Where a thread runs and how its input and output are ranked. The agent reads and sets it. The tail is the set of CPUs, bit
-/// n of byte n / 8 for each; empty if it may run on all.
+/// CPU affinity and I/O priority of a thread. The agent reads and sets them. The tail is the CPU mask, bit n % 8 of
+/// byte n / 8 for CPU n; empty if it may run on all.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
+#[doc(alias = "affinity")]
+#[doc(alias = "ioprio")]
 pub struct Placement {
     /// TID of the thread.
     pub tid: U32,
@@ -139,10 +141,10 @@ pub struct Placement {
 }
 payload!(Placement, Placement, tail = true);
 
-/// The longest set of CPUs, bytes: as many as a kernel can be configured for.
+/// Maximum size of a CPU mask in bytes, for the largest kernel configuration.
 pub const MAX_CPU_SET: usize = 1024;
 
-/// How much time a thread of the class `SCHED_DEADLINE` gets, and when. The agent reads and sets it. All times in nanoseconds.
+/// The `SCHED_DEADLINE` parameters of a thread, in nanoseconds. The agent reads and sets them.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
@@ -152,68 +154,72 @@ pub struct Deadline {
     pub tid: U32,
     /// [`DEADLINE_RECLAIM`], [`DEADLINE_OVERRUN`].
     pub flags: U32,
-    /// What it may use in each period.
+    /// `sched_runtime`
     pub runtime: U64,
-    /// When it has got that, counted from the beginning of the period.
+    /// `sched_deadline`
     pub deadline: U64,
-    /// How long a period is; 0 for as long as the deadline.
+    /// `sched_period`; 0 means equal to the deadline.
     pub period: U64,
 }
 const _: () = assert!(size_of::<Deadline>() == 32);
 payload!(Deadline, Deadline);
 
-/// `SCHED_FLAG_RECLAIM`: uses what others leave.
+/// `SCHED_FLAG_RECLAIM`: it may reclaim unused bandwidth.
 pub const DEADLINE_RECLAIM: u32 = 1;
-/// `SCHED_FLAG_DL_OVERRUN`: is told by `SIGXCPU` when it has used more than its time.
+/// `SCHED_FLAG_DL_OVERRUN`: it gets `SIGXCPU` on a runtime overrun.
 pub const DEADLINE_OVERRUN: u32 = 2;
 
-/// A thread that has not all that its process has (`unshare(2)`, `clone(2)`). The [`crate::file::Descriptor`]s and
-/// [`crate::file::FileLock`]s behind it, up to the next such record, are those of its own table.
+/// A thread with an unshared `files_struct`, `fs_struct` or semaphore undo list (`unshare(2)`, `clone(2)`). The
+/// [`crate::file::Descriptor`]s and [`crate::file::FileLock`]s up to the next such record belong to its own fd table.
 ///
-/// To the module, which gives it to a vessel, all TIDs are those on its host, and 0 stands for what the thread has already.
+/// For the module, which applies it to a vessel, all TIDs are host TIDs, and 0 means no change.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
+#[doc(alias = "unshare")]
+#[doc(alias = "files_struct")]
+#[doc(alias = "fs_struct")]
 pub struct Apart {
     /// TID of the thread.
     pub tid: U32,
-    /// TID of the first thread that has the same table of descriptors, which may be this one, or the PID of the first process
-    /// that has it; 0 for that of the thread's own process.
+    /// TID of the first thread with the same fd table, which may be this one, or the PID of the first process with it;
+    /// 0 for the table of the thread's own process.
     pub descriptors: U32,
-    /// The same for directories and umask, which are 0 here unless it is this thread.
+    /// The same for the `fs_struct`. The directories and umask below are 0 unless this names the thread itself.
     pub directories: U32,
-    /// Identity of the working directory's [`crate::file::File`].
+    /// ID of the working directory's [`crate::file::File`].
     pub working_directory: U32,
-    /// Identity of the root directory's [`crate::file::File`].
+    /// ID of the root directory's [`crate::file::File`].
     pub root_directory: U32,
     /// As `umask(2)`.
     pub umask: U32,
-    /// As `descriptors`, for what is undone on semaphores at the end of the last that has it. That may be nothing.
+    /// The same for the semaphore undo list, which may be none.
     pub undo: U32,
-    /// Only to the module: TID of a helper, the child of a vessel, that the thread exchanges memory with; and signal actions, if
-    /// the helper shares its own. All threads of one process do so at once.
+    /// For the module only: TID of a helper, a vessel's child, with which the thread swaps its address space, and its
+    /// signal actions if the helper shares them. All threads of one process swap at once.
     pub memory: U32,
 }
 const _: () = assert!(size_of::<Apart>() == 32);
 payload!(Apart, Apart);
 
-/// The first thread of the process has ended while others run. It has no registers any more, but a name, credentials, and a
-/// usage.
+/// A thread-group leader that has exited while other threads run. It has no registers, but still a name, credentials
+/// and resource usage.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
+#[doc(alias = "zombie_leader")]
 pub struct Ended {
     /// TID of the thread, which is the PID.
     pub tid: U32,
-    /// How it has ended, as `waitpid(2)` tells of a process.
+    /// Its wait status.
     pub status: U32,
 }
 const _: () = assert!(size_of::<Ended>() == 8);
 payload!(Ended, Ended);
 
-/// A thread whose input and output is ranked together with that of another one, maybe of another process (`CLONE_IO`).
+/// A thread that shares its I/O context with another thread, possibly of another process (`CLONE_IO`).
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
@@ -221,13 +227,14 @@ payload!(Ended, Ended);
 pub struct IoContext {
     /// TID of the thread.
     pub tid: U32,
-    /// TID of the first thread that has the same; to a vessel, the TID on its host.
+    /// TID of the first thread with the same context; a host TID when given to a vessel.
     pub first: U32,
 }
 const _: () = assert!(size_of::<IoContext>() == 8);
 payload!(IoContext, IoContext);
 
-/// A thread whose system calls send a signal instead (`PR_SET_SYSCALL_USER_DISPATCH`), except those made at some addresses.
+/// Syscall user dispatch of a thread (`PR_SET_SYSCALL_USER_DISPATCH`): system calls outside an address range raise
+/// `SIGSYS`.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
@@ -237,17 +244,17 @@ pub struct SyscallDispatch {
     pub tid: U32,
     /// Zero.
     pub reserved: U32,
-    /// The first of these addresses.
+    /// Start of the exempt range.
     pub start: U64,
-    /// How many there are. Behind the last address comes the first.
+    /// Its length. The range may wrap around.
     pub length: U64,
-    /// The byte that says whether others are made as well; 0 without one.
+    /// Address of the selector byte; 0 for none.
     pub selector: U64,
 }
 const _: () = assert!(size_of::<SyscallDispatch>() == 32);
 payload!(SyscallDispatch, SyscallDispatch, reserved = reserved);
 
-/// Which system call `restart_syscall` goes on with. 0 is invalid.
+/// The system call that `restart_syscall` resumes. 0 is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u32)]
 pub enum RestartKind {
@@ -255,16 +262,16 @@ pub enum RestartKind {
     None = 1,
     /// `nanosleep`, and `clock_nanosleep` with a relative time.
     Nanosleep = 2,
-    /// `futex` with a time.
+    /// `futex` with a timeout.
     Futex = 3,
     /// `poll`.
     Poll = 4,
-    /// `clock_nanosleep` with a relative time, on a clock of CPU time.
+    /// `clock_nanosleep` with a relative time, on a CPU-time clock.
     CpuSleep = 5,
 }
 
 impl RestartKind {
-    /// Every kind that an agent teaches its module, in the order of the numbers.
+    /// Every kind that the agent probes for its module, in numerical order.
     pub const ALL: [RestartKind; 5] = [
         RestartKind::None,
         RestartKind::Nanosleep,
@@ -273,31 +280,32 @@ impl RestartKind {
         RestartKind::CpuSleep,
     ];
 
-    /// The kind with this number on the wire.
+    /// Returns the kind with this wire value.
     pub fn from_wire(number: u32) -> Option<Self> {
         Self::ALL.into_iter().find(|kind| *kind as u32 == number)
     }
 }
 
-/// What the thread's `restart_block` holds (include/linux/restart_block.h). Addresses are the program's own.
+/// The thread's `restart_block` (include/linux/restart_block.h). Addresses are user addresses.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
+#[doc(alias = "restart_block")]
 pub struct Restart {
     /// TID of the thread.
     pub tid: U32,
     /// A [`RestartKind`].
     pub kind: U32,
-    /// Nanosleep: the clock (`CLOCK_*`). CpuSleep: the clock as the kernel keeps it. Futex: the flags. Poll: 1 if a time is set.
+    /// Nanosleep: the clock (`CLOCK_*`). CpuSleep: the clock as the kernel keeps it. Futex: the flags. Poll: 1 if it has a timeout.
     pub selector: U32,
     /// Nanosleep, CpuSleep: how the remaining time is returned (`enum timespec_type`). Futex: the value. Poll: number of entries.
     pub argument: U32,
-    /// When the call ends: nanoseconds of its clock, in the view of the process.
+    /// Expiry: nanoseconds of its clock, in the view of the process.
     pub expires: I64,
     /// Nanosleep, CpuSleep: where the remaining time goes. Futex: the word. Poll: the entries.
     pub address: U64,
-    /// Zero: no kind of call that goes on has a second address.
+    /// Zero: no restartable system call has a second address.
     pub address2: U64,
     /// Futex: the bit set.
     pub bitset: U32,

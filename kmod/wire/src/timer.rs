@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Timers that send signals: those of `setitimer(2)` and of `timer_create(2)`.
+//! Interval timers (`setitimer(2)`) and POSIX timers (`timer_create(2)`).
 
 use crate::record::payload;
 use zerocopy::little_endian::I64;
@@ -18,7 +18,7 @@ pub const ITIMER_VIRTUAL: u32 = 1;
 /// `ITIMER_PROF`
 pub const ITIMER_PROF: u32 = 2;
 
-/// An interval timer that is set.
+/// An armed interval timer.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
@@ -28,8 +28,8 @@ pub struct IntervalTimer {
     pub which: U32,
     /// Zero.
     pub reserved: U32,
-    /// When it expires or has expired, nanoseconds. [`ITIMER_REAL`]: by `CLOCK_MONOTONIC` in the view of the process. The
-    /// others: by the ticks that the process has used in all its life, in user mode or ([`ITIMER_PROF`]) anywhere.
+    /// Expiry in nanoseconds, possibly in the past. [`ITIMER_REAL`]: `CLOCK_MONOTONIC` in the view of the process. The
+    /// others: the process's total tick-based CPU time, in user mode or ([`ITIMER_PROF`]) in both modes.
     pub expires: I64,
     /// The period, nanoseconds; 0 if it expires once.
     pub interval: U64,
@@ -37,25 +37,26 @@ pub struct IntervalTimer {
 const _: () = assert!(size_of::<IntervalTimer>() == 24);
 payload!(IntervalTimer, IntervalTimer, reserved = reserved);
 
-/// [`PosixTimer::flags`]: a timer of CPU time has expired, and its signal waits. Others are known by their time.
+/// [`PosixTimer::flags`]: a CPU-time timer has expired, and its signal is pending. For other timers the expiry shows
+/// that.
 pub const EXPIRED: u32 = 1;
 
-/// Whether `clockid_t` `clock` is one of CPU time, as the kernel keeps it (`CPUCLOCK_*`, include/linux/posix-timers.h).
+/// Returns whether `clock` is a CPU-time clock in the kernel's encoding (`CPUCLOCK_*`, include/linux/posix-timers.h).
 pub const fn is_cpu_clock(clock: u32) -> bool {
     clock >> 31 == 1 && clock & CPU_CLOCK_KIND != CPU_CLOCK_KIND
 }
 
-/// Which CPU time a clock counts: all ticks, those in user mode, or the scheduler's time. All bits set is no CPU time.
+/// Mask for `CPUCLOCK_PROF`, `CPUCLOCK_VIRT` and `CPUCLOCK_SCHED`. With both bits set it is no CPU-time clock.
 pub const CPU_CLOCK_KIND: u32 = 3;
-/// The bit of a clock that counts the CPU time of one thread.
+/// The bit of a per-thread CPU-time clock.
 pub const CPU_CLOCK_OF_THREAD: u32 = 4;
 
-/// The clock of CPU time of the thread or process that has `id`; 0 is the caller's.
+/// Returns the CPU-time clock of the thread or process `id`; 0 is the caller.
 pub const fn cpu_clock(id: u32, kind: u32) -> u32 {
     !id << 3 | kind & (CPU_CLOCK_KIND | CPU_CLOCK_OF_THREAD)
 }
 
-/// The ID of the thread or process whose CPU time the clock counts; 0 is the caller.
+/// Returns the ID of the thread or process that a CPU-time clock measures; 0 is the caller.
 pub const fn cpu_clock_id(clock: u32) -> u32 {
     !((clock as i32 >> 3) as u32)
 }
@@ -68,9 +69,9 @@ pub const fn cpu_clock_id(clock: u32) -> u32 {
 pub struct PosixTimer {
     /// As `timer_t`.
     pub id: U32,
-    /// As `clockid_t`; a clock of CPU time in the form that the kernel keeps, which is negative.
+    /// As `clockid_t`; a CPU-time clock is in the kernel's encoding, which is negative.
     pub clock: U32,
-    /// The clock by which [`PosixTimer::expires`] counts: a span of `CLOCK_REALTIME` is one of `CLOCK_MONOTONIC`.
+    /// The clock of [`PosixTimer::expires`]: a relative `CLOCK_REALTIME` timer uses `CLOCK_MONOTONIC`.
     pub base: U32,
     /// As `sigev_notify`.
     pub notify: U32,
@@ -80,15 +81,13 @@ pub struct PosixTimer {
     pub tid: U32,
     /// As `sigev_value`.
     pub value: U64,
-    /// When it expires, or has expired if its signal still waits, in the view of the process, nanoseconds; 0 if it is not
-    /// set.
+    /// Expiry in nanoseconds, in the view of the process; in the past if its signal is still pending, 0 if disarmed.
     pub expires: I64,
     /// The period, nanoseconds; 0 if it expires once.
     pub interval: U64,
-    /// As `timer_getoverrun(2)` says of the last signal.
+    /// `timer_getoverrun(2)` of the last signal.
     pub last_overrun: I64,
-    /// The thread whose CPU time it counts; 0 for that of the process, and for clocks
-    /// of another kind.
+    /// The thread whose CPU time it measures; 0 for the process, and for other clocks.
     pub clock_tid: U32,
     /// [`EXPIRED`].
     pub flags: U32,

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Which threads are traced by `ptrace`, by whom, and where they have stopped for their tracers.
+//! ptrace: tracees, their tracers and their ptrace-stops.
 
 use crate::record::payload;
 use crate::signal::SIGINFO_SIZE;
@@ -12,16 +12,16 @@ use zerocopy_derive::Unaligned;
 
 /// Attached by `PTRACE_SEIZE`. A bit of [`Trace::flags`].
 pub const SEIZED: u32 = 1;
-/// Stops when its next system call begins, or ends (`PTRACE_SYSCALL`). A bit of [`Trace::flags`].
+/// Stops at the next system call entry or exit (`PTRACE_SYSCALL`). A bit of [`Trace::flags`].
 pub const SYSCALLS: u32 = 2;
-/// The tracer has been told of the stop. A bit of [`Trace::flags`].
+/// The stop has been reported to the tracer. A bit of [`Trace::flags`].
 pub const TOLD: u32 = 4;
-/// It is in the middle of a system call, of whose beginning the tracer knows; the call is made again, and the tracer does not
-/// hear of that. A bit of [`Trace::flags`].
+/// It is in a system call whose entry the tracer has seen; the call is restarted without another entry stop. A bit of
+/// [`Trace::flags`].
 pub const AGAIN: u32 = 8;
-/// The tracer had other privileges when it attached than it has now. A bit of [`Trace::flags`]; stands against moving it.
+/// The tracer's credentials have changed since it attached: an obstacle. A bit of [`Trace::flags`].
 pub const OTHER_PRIVILEGES: u32 = 64;
-/// In its stop it waits for `SIGCONT` as if nobody traced it (`PTRACE_LISTEN`). A bit of [`Trace::flags`].
+/// It waits for `SIGCONT` like an untraced stopped thread (`PTRACE_LISTEN`). A bit of [`Trace::flags`].
 pub const LISTENS: u32 = 128;
 /// All bits of [`Trace::flags`].
 pub const FLAGS: u32 = SEIZED | SYSCALLS | TOLD | AGAIN | OTHER_PRIVILEGES | LISTENS;
@@ -34,28 +34,28 @@ pub const OPTION_SUSPEND_SECCOMP: u32 = 1 << 21;
 /// `PTRACE_O_SUSPEND_SECCOMP`.
 pub const OPTIONS: u32 = 0xff | 1 << 20 | OPTION_SUSPEND_SECCOMP;
 
-/// Where a thread has stopped for its tracer. The number on the wire never changes its meaning; 0 is invalid.
+/// The ptrace-stop of a thread. Wire values are stable; 0 is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u32)]
 pub enum Stop {
-    /// Nowhere.
+    /// Not stopped.
     Running = 1,
-    /// At the beginning of a system call.
+    /// Syscall-enter-stop.
     Entry = 2,
-    /// At the end of a system call.
+    /// Syscall-exit-stop.
     Exit = 3,
-    /// Before a signal is delivered: [`Trace::siginfo`].
+    /// Signal-delivery-stop: see [`Trace::siginfo`].
     Signal = 4,
-    /// Where it cannot be put again: for an event (`fork`, `exec` …); or it is about to stop there.
+    /// In or about to enter a stop that cannot be restored: a `PTRACE_EVENT` stop (`fork`, `exec` …).
     Other = 5,
-    /// With its process, which job control has stopped, or because the tracer wanted it (`PTRACE_INTERRUPT`).
+    /// Group-stop, or the stop of `PTRACE_INTERRUPT`.
     Trap = 6,
-    /// In a system call that a seccomp filter has asked its tracer about (`PTRACE_EVENT_SECCOMP`).
+    /// `PTRACE_EVENT_SECCOMP` stop.
     Seccomp = 7,
 }
 
 impl Stop {
-    /// The stop with this number on the wire.
+    /// Returns the stop with this wire value.
     pub fn from_wire(number: u32) -> Option<Self> {
         [
             Self::Running,
@@ -76,6 +76,7 @@ impl Stop {
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
+#[doc(alias = "ptrace")]
 pub struct Trace {
     /// The thread.
     pub tid: U32,

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Unix sockets: what they are connected to, how they are set, and what waits in them.
+//! Unix sockets: peers, options and queued messages.
 
 use crate::record::payload;
 use zerocopy::little_endian::I32;
@@ -13,7 +13,7 @@ use zerocopy_derive::Unaligned;
 
 /// Bits of [`UnixSocket::flags`].
 pub mod property {
-    /// It waits for connections.
+    /// It is listening.
     pub const LISTENING: u32 = 1;
     /// It is, or was, connected to a socket that none of the processes has.
     pub const PEER_OUTSIDE: u32 = 1 << 1;
@@ -21,15 +21,15 @@ pub mod property {
     pub const PEER_CLOSED: u32 = 1 << 2;
     /// It is connected to a listener that none of the processes has, and is not accepted yet.
     pub const PEER_PENDING: u32 = 1 << 3;
-    /// Connections wait to be accepted that no [`super::UnixPending`] describes.
+    /// Its accept queue has connections that no [`super::UnixPending`] describes.
     pub const PENDING: u32 = 1 << 4;
-    /// Urgent data waits (`MSG_OOB`).
+    /// Out-of-band data is queued (`MSG_OOB`).
     pub const URGENT: u32 = 1 << 5;
-    /// A filter, or another property that is not rebuilt.
+    /// It has a filter, or another property that cannot be restored.
     pub const SPECIAL: u32 = 1 << 6;
     /// Its name is a path; a [`UnixFile`] belongs to it.
     pub const PATH: u32 = 1 << 7;
-    /// Others find it by its name, as far as it has one: it is not that of the socket that accepted it.
+    /// Its name, if any, was bound by itself, not inherited from a listener.
     pub const OWN_NAME: u32 = 1 << 8;
     /// `SO_PASSCRED`
     pub const PASS_CREDENTIALS: u32 = 1 << 9;
@@ -39,10 +39,11 @@ pub mod property {
     pub const PASS_PIDFD: u32 = 1 << 11;
     /// `SO_PASSRIGHTS`
     pub const PASS_RIGHTS: u32 = 1 << 12;
-    /// There is something for `SO_PEERCRED` to show.
+    /// It has peer credentials (`SO_PEERCRED`).
     pub const PEER_CREDENTIALS: u32 = 1 << 13;
-    /// Its name is a path on which others do not find it: it is relative, leads over a symbolic link, is that of another
-    /// root directory, is too long, or its file was renamed. The agent replaces this with [`PLACED`] when it has found the file.
+    /// Its bound path does not reliably resolve to its file: the path is relative, contains a symlink, is under another
+    /// root directory or is too long, or the file was renamed. The agent replaces this with [`PLACED`] once it has
+    /// found the file.
     pub const ODD_PATH: u32 = 1 << 14;
     /// `SO_TIMESTAMP`, or `SO_TIMESTAMPNS` with [`FINE_TIME_STAMPS`].
     pub const TIME_STAMPS: u32 = 1 << 15;
@@ -50,7 +51,7 @@ pub mod property {
     pub const FINE_TIME_STAMPS: u32 = 1 << 16;
     /// A [`super::UnixPlace`] says where its file is.
     pub const PLACED: u32 = 1 << 17;
-    /// Its peer was closed with unread data, and the next call fails with `ECONNRESET`.
+    /// Its peer was closed with unread data, and the next system call fails with `ECONNRESET`.
     pub const RESET: u32 = 1 << 18;
     /// All of them.
     pub const ALL: u32 = (1 << 19) - 1;
@@ -63,9 +64,9 @@ pub const DATAGRAM: u32 = 2;
 /// `SOCK_SEQPACKET`
 pub const PACKETS: u32 = 5;
 
-/// The longest name, bytes: `sun_path`.
+/// Maximum length of a name: `sun_path`.
 pub const MAX_NAME: usize = 108;
-/// The most open files that one message carries (`SCM_MAX_FD`).
+/// Maximum open files in one message (`SCM_MAX_FD`).
 pub const MAX_RIGHTS: usize = 253;
 
 /// A unix socket. The tail is its name: a path, or a zero byte and an abstract name; empty without one.
@@ -74,23 +75,23 @@ pub const MAX_RIGHTS: usize = 253;
 )]
 #[repr(C)]
 pub struct UnixSocket {
-    /// Identity of its [`crate::file::File`], or a number from [`FIRST_PENDING`] on.
+    /// ID of its [`crate::file::File`], or an ID from [`FIRST_PENDING`] on.
     pub file: U32,
-    /// Identity of the one that it is connected to; 0 for none.
+    /// ID of its peer; 0 for none.
     pub peer: U32,
     /// [`STREAM`], [`DATAGRAM`] or [`PACKETS`].
     pub kind: U32,
-    /// Bits of [`unix`].
+    /// Bits of [`property`].
     pub flags: U32,
-    /// 1: nothing comes in any more; 2: nothing goes out any more.
+    /// `sk_shutdown`: 1 is `RCV_SHUTDOWN`, 2 is `SEND_SHUTDOWN`.
     pub shutdown: U32,
-    /// How many connections may wait.
+    /// The `listen` backlog.
     pub backlog: U32,
-    /// What the next call fails with; 0 for nothing.
+    /// The pending error (`sk_err`); 0 for none.
     pub error: U32,
-    /// `SO_SNDBUF` as it is read.
+    /// `SO_SNDBUF` as `getsockopt` returns it.
     pub send_buffer: U32,
-    /// `SO_RCVBUF` as it is read.
+    /// `SO_RCVBUF` as `getsockopt` returns it.
     pub receive_buffer: U32,
     /// `SO_RCVLOWAT`
     pub low_water: U32,
@@ -110,19 +111,19 @@ pub struct UnixSocket {
 const _: () = assert!(size_of::<UnixSocket>() == 72);
 payload!(UnixSocket, UnixSocket, tail = true);
 
-/// The longest path that a socket is moved with without a [`UnixPlace`], bytes: beside it there must be room for a name that is not in use.
+/// Maximum path length of a socket without a [`UnixPlace`]. It leaves room in `sun_path` for an unused temporary name.
 pub const MAX_PATH: usize = 90;
 
-/// The file of a socket whose name is a path has been removed. A bit of [`UnixFile::flags`].
+/// The socket file has been unlinked. A bit of [`UnixFile::flags`].
 pub const PATH_GONE: u32 = 1;
 
-/// The file that stands for a unix socket whose name is a path. It comes after the socket.
+/// The socket file of a unix socket that is bound to a path. It follows the socket.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
 pub struct UnixFile {
-    /// Identity of the socket's [`crate::file::File`].
+    /// ID of the socket's [`crate::file::File`].
     pub file: U32,
     /// [`PATH_GONE`].
     pub flags: U32,
@@ -141,14 +142,14 @@ payload!(UnixFile, UnixFile, reserved = reserved);
 /// The bound name was unlinked, and this is another link to the file. A bit of [`UnixPlace::flags`].
 pub const PLACE_LINKED: u32 = 1;
 
-/// Where the file of a unix socket is, if that is not its name. The tail is the absolute path. It is not critical: a socket
-/// that cannot be made without it has [`property::PLACED`].
+/// The location of a socket file, if it differs from the bound name. The tail is the absolute path. It is not critical:
+/// a socket that cannot be restored without it has [`property::PLACED`].
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
 pub struct UnixPlace {
-    /// Identity of the socket's [`crate::file::File`].
+    /// ID of the socket's [`crate::file::File`].
     pub file: U32,
     /// [`PLACE_LINKED`] or 0.
     pub flags: U32,
@@ -167,7 +168,7 @@ pub const FIRST_PENDING: u32 = 1 << 30;
 pub struct UnixPending {
     /// [`UnixSocket::file`] of its server end.
     pub socket: U32,
-    /// Identity of the listener.
+    /// ID of the listener.
     pub listener: U32,
 }
 const _: () = assert!(size_of::<UnixPending>() == 8);
@@ -177,25 +178,24 @@ payload!(UnixPending, UnixPending);
 pub mod message {
     /// `SCM_CREDENTIALS` are known.
     pub const CREDENTIALS: u32 = 1;
-    /// This is not a message, but more bytes of the one before.
+    /// This record continues the previous message.
     pub const CONTINUES: u32 = 1 << 1;
-    /// None of the processes has the socket that sent it, and that socket has a name that the receiver can see.
+    /// The sending socket is outside the tree, and has a name that the receiver can see.
     pub const SENDER_OUTSIDE: u32 = 1 << 2;
     /// All of them.
     pub const ALL: u32 = (1 << 3) - 1;
 }
 
-/// Something that waits in a unix socket: one message, or some bytes of a stream. Those of one socket follow each other in
-/// order. The tail is the identities of the open files that are on their way with it, then its bytes. A survey tells of
-/// no bytes.
+/// A queued message, or a chunk of stream data. The records of one socket are in order. The tail is the IDs of the open
+/// files in flight (`SCM_RIGHTS`), then the data. A survey omits the data.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
 pub struct UnixMessage {
-    /// Identity of the socket in which it waits.
+    /// ID of the receiving socket.
     pub file: U32,
-    /// Identity of the socket that sent it; 0 if it is closed, or none of the processes has it.
+    /// ID of the sending socket; 0 if it is closed or outside the tree.
     pub sender: U32,
     /// Bits of [`message`].
     pub flags: U32,
@@ -203,9 +203,9 @@ pub struct UnixMessage {
     pub rights: U32,
     /// PID of the sender in the namespace of the processes; 0 if it is in another one, or gone.
     pub pid: U32,
-    /// User of the sender.
+    /// UID of the sender.
     pub uid: U32,
-    /// Group of the sender.
+    /// GID of the sender.
     pub gid: U32,
     /// Zero.
     pub reserved: U32,
@@ -218,24 +218,24 @@ pub const OF_PENDING: u32 = 1 << 30;
 /// In [`UnixPeer::other`]: the lower bits are an index among the open files in flight in the socket.
 pub const OF_IN_FLIGHT: u32 = 1 << 31;
 
-/// Who shall be shown as the maker of a connection. Only the agent of the destination writes it, for the module.
+/// The `SO_PEERCRED` to set on a socket. Only the destination agent writes this record, for the module.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
+#[doc(alias = "SO_PEERCRED")]
 pub struct UnixPeer {
-    /// A descriptor of the process.
+    /// A file descriptor of the process.
     pub fd: U32,
-    /// 1 if the socket that it is connected to is meant, 0 if it is meant itself; or an index with [`OF_PENDING`] or
-    /// [`OF_IN_FLIGHT`].
+    /// 0 for that socket itself, 1 for its peer, or an index with [`OF_PENDING`] or [`OF_IN_FLIGHT`].
     pub other: U32,
     /// PID in the namespace of the process; 0 for none.
     pub pid: U32,
-    /// User.
+    /// UID.
     pub uid: U32,
-    /// Group.
+    /// GID.
     pub gid: U32,
-    /// The thread in whose own table the descriptor is ([`crate::thread::Apart`]); 0 for that of the process.
+    /// The thread whose unshared fd table has the descriptor ([`crate::thread::Apart`]); 0 for the process's table.
     pub tid: U32,
 }
 const _: () = assert!(size_of::<UnixPeer>() == 24);

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! What a process has used of its host so far, and since when.
+//! Resource usage and start times of processes and threads.
 
 use crate::record::payload;
 use zerocopy::little_endian::I64;
@@ -11,39 +11,42 @@ use zerocopy_derive::IntoBytes;
 use zerocopy_derive::KnownLayout;
 use zerocopy_derive::Unaligned;
 
-/// Counters that threads, ended threads and children have alike. Times are nanoseconds.
+/// Counters common to live threads, exited threads and children. Times are in nanoseconds.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
+#[doc(alias = "rusage")]
 pub struct Usage {
-    /// Ticks in user mode.
+    /// `utime`, tick-based.
     pub user_time: U64,
-    /// Ticks in the kernel.
+    /// `stime`, tick-based.
     pub system_time: U64,
-    /// Ticks in a virtual machine; also part of the user time.
+    /// `gtime`, tick-based; also part of the user time.
     pub guest_time: U64,
     /// Time on a CPU as the scheduler measures it; 0 for children.
     pub run_time: U64,
-    /// How often a CPU was given up for a wait.
+    /// Voluntary context switches.
     pub voluntary_switches: U64,
-    /// How often a CPU was taken away.
+    /// Involuntary context switches.
     pub involuntary_switches: U64,
-    /// Page faults without input.
+    /// Minor page faults.
     pub minor_faults: U64,
-    /// Page faults with input.
+    /// Major page faults.
     pub major_faults: U64,
-    /// Blocks of 512 bytes read; 0 for a thread, where [`Io`] says it.
+    /// Blocks of 512 bytes read; 0 for a thread, which has this in [`Io`].
     pub blocks_in: U64,
     /// Blocks of 512 bytes written, likewise.
     pub blocks_out: U64,
 }
 
-/// User and system time as the kernel last told them: it scales ticks to the measured time and never goes back.
+/// The last reported user and system time (`prev_cputime`). The kernel scales ticks to the measured run time and keeps
+/// the result monotonic.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
+#[doc(alias = "prev_cputime")]
 pub struct Told {
     /// Nanoseconds.
     pub user_time: U64,
@@ -57,49 +60,49 @@ pub struct Told {
 )]
 #[repr(C)]
 pub struct Io {
-    /// Bytes that calls have read.
+    /// `rchar`
     pub read: U64,
-    /// Bytes that calls have written.
+    /// `wchar`
     pub written: U64,
-    /// Calls that read.
+    /// `syscr`
     pub read_calls: U64,
-    /// Calls that write.
+    /// `syscw`
     pub write_calls: U64,
-    /// Bytes read from storage.
+    /// `read_bytes`
     pub storage_read: U64,
-    /// Bytes written to storage, now or later.
+    /// `write_bytes`
     pub storage_written: U64,
-    /// Bytes of those that never were, because the file was truncated.
+    /// `cancelled_write_bytes`
     pub cancelled: U64,
 }
 
-/// Of the process: what its ended threads and its children have used. Living threads have a [`ThreadUsage`] each.
+/// The usage of a process's exited threads and children. Each live thread has a [`ThreadUsage`].
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
 pub struct ProcessUsage {
-    /// Threads that have ended.
+    /// Exited threads.
     pub ended: Usage,
-    /// Children that were waited for, and theirs.
+    /// Reaped children and their descendants.
     pub children: Usage,
     /// Of the whole process.
     pub told: Told,
-    /// Of ended threads and of children.
+    /// Of exited threads and of children.
     pub io: Io,
-    /// The most pages that programs before the last `execve(2)` had in memory.
+    /// Peak RSS before the last `execve(2)`, pages.
     pub peak_before: U64,
-    /// The most pages that a child had in memory.
+    /// Peak RSS of any child, pages.
     pub peak_of_children: U64,
-    /// The most pages that the process had in memory (`VmHWM`).
+    /// Peak RSS (`VmHWM`), pages.
     pub peak_resident: U64,
-    /// The most pages that the process had mapped (`VmPeak`).
+    /// Peak virtual size (`VmPeak`), pages.
     pub peak_mapped: U64,
 }
 const _: () = assert!(size_of::<ProcessUsage>() == 264);
 payload!(ProcessUsage, ProcessUsage);
 
-/// Of one thread.
+/// The usage of one thread.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
@@ -109,19 +112,19 @@ pub struct ThreadUsage {
     pub tid: U32,
     /// Zero.
     pub reserved: U32,
-    /// When it was made: `CLOCK_MONOTONIC` in the view of the process, nanoseconds.
+    /// Start time: `CLOCK_MONOTONIC` in the view of the process, nanoseconds.
     pub start: I64,
     /// The same by `CLOCK_BOOTTIME`.
     pub start_boottime: I64,
-    /// What it has used.
+    /// Its counters.
     pub usage: Usage,
     /// Of this thread alone.
     pub told: Told,
     /// Of this thread alone.
     pub io: Io,
-    /// How often it was put on a CPU.
+    /// Number of times it was scheduled on a CPU.
     pub runs: U64,
-    /// How long it has waited for a CPU, nanoseconds.
+    /// Time spent on a run queue, nanoseconds.
     pub run_delay: U64,
 }
 const _: () = assert!(size_of::<ThreadUsage>() == 192);

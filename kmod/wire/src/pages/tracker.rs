@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The `ioctl`s of a write tracker, the file that [`crate::netlink::Command::Watch`] returns for pre-copy.
 //!
-//! A tracker supplies what the soft-dirty bits of `/proc/PID/pagemap` do not tell. Every request fails with `ESTALE` once the process
+//! A tracker reports what the soft-dirty bits of `/proc/PID/pagemap` miss. Every request fails with `ESTALE` once the process
 //! has exited or executed another program.
 
 use super::PageRange;
@@ -20,12 +20,12 @@ pub const RESET: u32 = 0xe701;
 pub const READ_LOG: u32 = 0xe702;
 /// Fills in a [`Probe`].
 pub const PROBE: u32 = 0xe703;
-/// Maps the transparent huge page at the address that is the argument by ordinary page table entries.
+/// Splits the PMD mapping of the transparent huge page at the address in the argument.
 pub const SPLIT: u32 = 0xe704;
 
 /// Ranges in each half of the log.
 pub const SLOTS: usize = 128;
-/// The most pages of one [`Probe`].
+/// Maximum pages of one [`Probe`].
 pub const PROBE_PAGES: usize = 512;
 
 /// Asks which pages can be written to without a page fault.
@@ -42,7 +42,7 @@ const _: () = assert!(size_of::<Probe>() == 528);
 /// Adds a range to one half of the log. When that is full the nearest range grows, so the log may cover too much but never too little.
 pub fn record(slots: &mut [PageRange], start: u64, end: u64) {
     let is_unused = |slot: &PageRange| slot.end.get() == 0;
-    // An unused slot ranks behind a range that touches the new one, and before any that is a page away.
+    // An unused slot ranks after a range that touches the new one, and before any that is a page away.
     let distance = |slot: &PageRange| match is_unused(slot) {
         true => 1,
         false => start
