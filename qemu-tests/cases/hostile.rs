@@ -62,7 +62,7 @@ fn rights(cluster: &Cluster) -> Result<()> {
         (
             "install -m 4755 /bin/true /tmp/tool; exec 5</tmp/tool; rm /tmp/tool",
             "--dry-run",
-            &["/tmp/tool takes more"],
+            &["/tmp/tool needs more privileges"],
         ),
     ];
     for (prepared, options, texts) in attempts {

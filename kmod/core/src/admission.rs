@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Admission: from what the module says about a process to everything that stands in the way of moving it.
+//! Admission: derives the obstacles to a migration from the module's records.
 //!
-//! All obstacles are reported, never only the first. The same function looks at the survey of a running process and at
-//! the capture of a frozen one.
+//! All obstacles are reported, not only the first. The same functions check the survey of a running process and the
+//! capture of a frozen one.
 
 mod aio;
 mod inet;
@@ -48,22 +48,22 @@ use pmig_wire::thread::Thread;
 pub use stream::records;
 pub use unix::moves_in_socket;
 
-/// What has to be known beside the records.
+/// What admission needs to know besides the records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Context<'a> {
-    /// The processes that are moved together, by what each believes to be its PID, in ascending order.
+    /// The PIDs of the migrated processes in their own PID namespace, in ascending order.
     pub members: &'a [u32],
-    /// Whether the processes are frozen. A survey of some that run may miss a child that has just been made.
+    /// Whether the processes are frozen. A survey of running processes may miss a newly forked child.
     pub is_frozen: bool,
     /// The namespaces that count as the host's own: those of its init process.
     pub host: Option<Namespaces>,
-    /// The namespaces that keep their PIDs and clocks are such as pmig makes, or go along with them.
+    /// Whether their PID and time namespaces were created by pmig, or can migrate with them.
     pub pids_move: bool,
     /// PID of pmig on this host, 0 if that does not matter.
     pub own_pid: u32,
 }
 
-/// What each bit of [`Process::facts`] means for a migration.
+/// The obstacle for each bit of [`Process::facts`].
 pub static FACTS: &[(u64, &Obstacle)] = &[
     (facts::KERNEL_THREAD, &selection::KERNEL_THREAD),
     (facts::INIT, &selection::INIT),
@@ -100,7 +100,7 @@ pub static FACTS: &[(u64, &Obstacle)] = &[
     (facts::IO_CONTEXT_SHARED, &found::IO_CONTEXT_SHARED),
 ];
 
-/// What each property of a mapping that is not movable means.
+/// The obstacle for each mapping flag that cannot be migrated.
 pub static MAPPING_FLAGS: &[(u64, &Obstacle)] = &[
     (vma::DEVICE, &found::DEVICE_MEMORY),
     (vma::USERFAULTFD, &found::MAPPING_USERFAULTFD),
@@ -110,7 +110,7 @@ pub static MAPPING_FLAGS: &[(u64, &Obstacle)] = &[
     (vma::SYSV, &found::MAPPING_SYSV),
 ];
 
-/// The properties of a mapping that are rebuilt, or that follow from others.
+/// The mapping flags that are restored, or that follow from others.
 pub const MOVABLE_MAPPING_FLAGS: u64 = vma::READ
     | vma::WRITE
     | vma::EXEC
@@ -141,10 +141,10 @@ pub const MOVABLE_MAPPING_FLAGS: u64 = vma::READ
     | vma::RING
     | vma::AIO;
 
-/// How the paths of memory files begin that `memfd_create` has made (mm/memfd.c).
+/// Path prefix of files from `memfd_create` (mm/memfd.c).
 pub const MEMFD: &[u8] = b"/memfd:";
 
-/// The properties of an open file that this version knows.
+/// The open file flags that this version knows.
 pub const KNOWN_FILE_FLAGS: u32 = open::READ
     | open::WRITE
     | open::APPEND
@@ -171,10 +171,10 @@ pub const KNOWN_FILE_FLAGS: u32 = open::READ
     | open::FOLLOWS
     | open::OTHER_PRIVILEGES;
 
-/// What every migration changes, so that it is told without being looked for.
+/// The notes that apply to every migration.
 pub static ALWAYS: &[&Obstacle] = &[&found::SESSION_KEYRING];
 
-/// The obstacle that a kind of file is, `None` for a kind that is moved.
+/// Returns the obstacle for a kind of file, or `None` if the kind can be migrated.
 pub const fn file_kind(kind: FileKind) -> Option<&'static Obstacle> {
     match kind {
         FileKind::Regular
@@ -215,7 +215,7 @@ pub fn process(
 ) {
     let mut rest = process.facts.get();
     if !context.is_frozen {
-        // In a moment it is among those that are moved.
+        // The child was just forked, and will be part of the tree by the freeze.
         rest &= !facts::CHILDREN;
     }
     for (bit, obstacle) in FACTS {
@@ -232,7 +232,7 @@ pub fn process(
     if context.own_pid != 0 && process.host_pid.get() == context.own_pid {
         report(&selection::PMIG_ITSELF, Object::Process);
     }
-    // An orphan has its namespace's init for a parent here as there.
+    // An orphan's parent is its namespace's init on both hosts.
     let parent = process.parent_pid.get();
     if parent != 1 && context.members.binary_search(&parent).is_err() {
         report(&found::PARENT_CHANGES, Object::Process);
@@ -258,7 +258,7 @@ pub fn namespaces(
     let Some(host) = &context.host else {
         return;
     };
-    // The columns: the process's, the host's, whether this kind keeps PIDs or clocks.
+    // The columns: the process's namespace, the host's, and whether pmig creates this kind to preserve PIDs or clocks.
     let kinds = [
         (own.mnt, host.mnt, true, &found::MOUNT_NAMESPACE),
         (own.uts, host.uts, false, &found::UTS_NAMESPACE),
@@ -269,8 +269,8 @@ pub fn namespaces(
         (own.cgroup, host.cgroup, false, &found::CGROUP_NAMESPACE),
         (own.time, host.time, true, &found::TIME_NAMESPACE),
     ];
-    for (number, expected, makes, obstacle) in kinds {
-        if number != expected && !(makes && context.pids_move) {
+    for (number, expected, pmig_creates, obstacle) in kinds {
+        if number != expected && !(pmig_creates && context.pids_move) {
             report(obstacle, Object::Process);
         }
     }
@@ -310,9 +310,9 @@ pub fn mapping(mapping: &Vma, report: &mut impl FnMut(&'static Obstacle, Object)
     }
 }
 
-/// Reports the obstacles in one `File` record. `object` says how the process names the file.
+/// Reports the obstacles in one `File` record. `object` is how the process refers to the file.
 ///
-/// A memory file that no descriptor names is left to the mappings that use it: [`records`] looks at those.
+/// A memfd without a file descriptor is judged by its mappings, in [`records`].
 pub fn file(
     file: &File,
     path: &[u8],
@@ -326,7 +326,7 @@ pub fn file(
         None => report(&found::UNKNOWN_FILE_KIND, object),
         Some(FileKind::Memfd) if has(open::NOT_A_DESCRIPTOR) => {}
         Some(FileKind::Memfd) if !path.starts_with(MEMFD) => report(&found::MEMFD, object),
-        // What it is, only a descriptor tells.
+        // It can only be classified through a file descriptor.
         Some(FileKind::Kernel) if has(open::NOT_A_DESCRIPTOR) => {
             report(&found::KERNEL_FILE, object)
         }
@@ -340,23 +340,23 @@ pub fn file(
         report(&found::UNKNOWN_FILE_FLAG, object);
     }
     if has(open::OWNER) || has(open::ASYNC) {
-        // What is only on its way, or elsewhere too, has no descriptor of which all is known.
+        // The owner can only be captured completely if the file has a descriptor and is not shared outside the tree.
         if has(open::NOT_A_DESCRIPTOR) || file.outside.get() != 0 {
             report(&found::FILE_OWNER, object);
         }
-        // Only `fcntl(F_NOTIFY)` gives a directory an owner, most often (fs/notify/dnotify/dnotify.c).
+        // A directory usually gets an owner only from `fcntl(F_NOTIFY)` (fs/notify/dnotify/dnotify.c).
         if kind == Some(FileKind::Directory) {
             report(&found::DIRECTORY_NOTIFY, object);
         }
     }
-    // A lock that belongs to the open file is nobody's to give away who is not its only owner.
+    // A lock that belongs to the open file can only migrate with all holders of that file.
     let is_shared = file.outside.get() != 0 || has(open::NOT_A_DESCRIPTOR);
-    // To read the content, which travels, is to open the file.
+    // Reading a ghost file's data means opening it, which breaks the lease.
     let breaks = has(open::WRITE_LEASE) && has(open::UNLINKED);
     if (has(open::LOCKED) && is_shared) || breaks {
         report(&found::FILE_LOCK, object);
     }
-    // The rest concerns kinds that are found again by their name or by both of their ends; others are refused already.
+    // The rest applies to migratable kinds only; the others are already refused.
     let Some(kind) = kind else { return };
     if file_kind(kind).is_some() {
         return;
@@ -372,26 +372,26 @@ pub fn file(
     if has(open::OTHER_PRIVILEGES) {
         report(&found::KERNEL_FILE_PRIVILEGES, object);
     }
-    let can_be_made = matches!(
+    let can_be_ghost = matches!(
         kind,
         FileKind::Regular | FileKind::Directory | FileKind::Fifo
     );
-    if can_be_made && has(open::UNLINKED) && !has(open::NAMED_ELSEWHERE) {
-        // It is made again, with its content.
+    if can_be_ghost && has(open::UNLINKED) && !has(open::NAMED_ELSEWHERE) {
+        // It is recreated as a ghost file.
         if has(open::CONTENT_SHARED) {
             report(&found::UNLINKED_SHARED, object);
         }
     } else if named && has(open::UNLINKED) {
         report(&found::UNLINKED, object);
     }
-    // Without a name it is nobody else's.
+    // An unlinked hugetlbfs file cannot be opened by others.
     if kind == FileKind::Regular && has(open::HUGE_PAGES) && !has(open::UNLINKED) {
         report(&found::HUGETLB, object);
     }
     if named && has(open::NO_PATH) {
         report(&found::NO_PATH, object);
     }
-    // What has no descriptor is mapped, which others may do as well, or it is a socket on its way.
+    // A file without a descriptor is either mapped, which others may do as well, or a socket in flight.
     let is_own = matches!(kind, FileKind::Socket | FileKind::BpfMap);
     if file.outside.get() == 0 || (has(open::NOT_A_DESCRIPTOR) && !is_own) {
         return;
@@ -400,11 +400,11 @@ pub fn file(
         FileKind::Pipe => report(&found::PIPE_OUTSIDE, object),
         FileKind::Fifo => report(&found::FIFO_OUTSIDE, object),
         FileKind::Memfd => report(&found::MEMFD_SHARED, object),
-        // Whose family it is says another record.
+        // Checked with the record of its address family.
         FileKind::Socket => {}
         FileKind::MessageQueue => report(&found::MQUEUE_OUTSIDE, object),
         FileKind::BpfMap => report(&found::BPF_OUTSIDE, object),
-        // Who only appends does not use the position; that of a directory is a detail of its file system.
+        // An append-only writer ignores the file position; a directory's position is specific to its file system.
         FileKind::Regular if !has(open::APPEND) || has(open::READ) => {
             report(&found::DESCRIPTION_SHARED, object);
         }
@@ -430,7 +430,7 @@ pub fn file(
     }
 }
 
-/// Reports the obstacles in one `Pidfd` record. `object` says how the process names it.
+/// Reports the obstacles in one `Pidfd` record. `object` is how the process refers to it.
 pub fn pidfd(pidfd: &Pidfd, object: Object, report: &mut impl FnMut(&'static Obstacle, Object)) {
     let flags = pidfd.flags.get();
     if !matches!(
@@ -459,7 +459,7 @@ pub fn kernel_file(one: &KernelFile, report: &mut impl FnMut(&'static Obstacle))
     }
 }
 
-/// Calls `each` for the records of a kind, with the PID on the host of the process that they belong to.
+/// Iterates over the records of one kind, each with the host PID of its process.
 fn each_of<'a, T: Payload + 'a>(
     records: &Reader<'a>,
     kind: Kind,
@@ -477,21 +477,21 @@ fn each_of<'a, T: Payload + 'a>(
         .filter_map(|(pid, item)| item.parse::<T>().ok().map(|(payload, _)| (pid, payload)))
 }
 
-/// Whether a process has a descriptor of the open file `id`, and not only a thread in a table of its own.
-fn is_of_process(records: &Reader<'_>, id: u32) -> bool {
-    let mut is_apart = false;
+/// Returns whether the open file `id` is in a process's fd table, and not only in a thread's unshared one.
+fn is_in_process_table(records: &Reader<'_>, id: u32) -> bool {
+    let mut is_unshared = false;
     records.clone().filter_map(Result::ok).any(|item| {
         match item.kind {
-            Kind::Process => is_apart = false,
-            Kind::Apart => is_apart = true,
+            Kind::Process => is_unshared = false,
+            Kind::Apart => is_unshared = true,
             _ => {}
         }
         let names = |(one, _): (&Descriptor, _)| one.file.get() == id;
-        !is_apart && item.parse().is_ok_and(names)
+        !is_unshared && item.parse().is_ok_and(names)
     })
 }
 
-/// How a process names the open file `id`, and which: by its first descriptor, if it has one.
+/// Returns a process that has the open file `id`, and the file as an object: its first file descriptor, if it has one.
 fn named(records: &Reader<'_>, id: u32) -> (u32, Object) {
     each_of::<Descriptor>(records, Kind::Descriptor)
         .find(|(_, descriptor)| descriptor.file.get() == id)

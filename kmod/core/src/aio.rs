@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Asynchronous I/O: how large rings are on which host, and what of a context on the wire is one.
+//! AIO ring sizes, and validation of AIO records.
 
 use crate::validate::Reason;
 use crate::validate::Span;
@@ -11,38 +11,38 @@ use pmig_wire::aio::AIO_PIECE;
 use pmig_wire::aio::MAX_AIO_PAGES;
 use pmig_wire::PAGE_SIZE;
 
-/// Results that a page has room for. The head of a ring takes as much as one (`struct aio_ring` of fs/aio.c).
-const EACH: u32 = (PAGE_SIZE / AIO_EVENT) as u32;
+/// Events in one page. The ring header takes the space of one (`struct aio_ring`, fs/aio.c).
+const EVENTS_PER_PAGE: u32 = (PAGE_SIZE / AIO_EVENT) as u32;
 
-/// Places of a ring with so many pages, of which one always stays free.
+/// Returns the number of slots in a ring of `pages` pages. One slot always stays free.
 pub const fn places(pages: u32) -> u32 {
-    pages.saturating_mul(EACH).saturating_sub(1)
+    pages.saturating_mul(EVENTS_PER_PAGE).saturating_sub(1)
 }
 
-/// Pages of the ring that `io_setup` makes for so many requests on a host that may have so many CPUs (`ioctx_alloc()` and
-/// `aio_setup_ring()` of fs/aio.c).
+/// Returns the pages that `io_setup` allocates for `requests` on a host with `cpus` possible CPUs (`ioctx_alloc()` and
+/// `aio_setup_ring()`, fs/aio.c).
 fn pages(requests: u32, cpus: u32) -> u32 {
     let places = requests.max(cpus.saturating_mul(4)).saturating_mul(2);
-    places.saturating_add(3).div_ceil(EACH)
+    places.saturating_add(3).div_ceil(EVENTS_PER_PAGE)
 }
 
-/// How many requests `io_setup` must be asked for, so that the ring has at least the pages of `one`.
+/// Returns the `nr_events` for which `io_setup` allocates a ring at least as large as that of `one`.
 pub fn wanted(one: &AioContext, cpus: u32) -> u32 {
     let (own, requests) = (one.pages.get(), one.requests.get());
     match pages(requests, cpus) >= own {
         true => requests,
-        // It was made where there may be more CPUs.
-        false => own.saturating_sub(1).saturating_mul(EACH / 2),
+        // The source had more possible CPUs.
+        false => own.saturating_sub(1).saturating_mul(EVENTS_PER_PAGE / 2),
     }
 }
 
-/// Whether as many requests as the context was made for can be under way at once. Each CPU but one may keep a free place for
-/// itself (`put_reqs_available()` of fs/aio.c).
+/// Returns whether the context can still have its `nr_events` requests in flight. Each CPU but one may cache a free
+/// slot (`put_reqs_available()`, fs/aio.c).
 pub fn has_room(one: &AioContext, cpus: u32) -> bool {
     places(one.pages.get()) >= one.requests.get().saturating_add(cpus)
 }
 
-/// How many results nobody has taken.
+/// Returns the number of unread events.
 pub fn waiting(one: &AioContext) -> u32 {
     let (head, tail) = (one.head.get(), one.tail.get());
     match tail.checked_sub(head) {
@@ -71,7 +71,7 @@ pub fn context(one: &AioContext) -> Result<(), Reason> {
     }
 }
 
-/// Checks results. Returns how many there are. Whether their ring is so large is seen when they are written.
+/// Checks completion events and returns their number. The ring's bounds are checked when they are written.
 pub fn events(one: &AioEvents, bytes: &[u8]) -> Result<u32, Reason> {
     const SIZE: usize = AIO_EVENT as usize;
     let count = bytes.len() / SIZE;
@@ -98,7 +98,7 @@ mod tests {
 
     #[test]
     fn rings_are_as_large_as_the_kernels() {
-        // What /proc/PID/maps shows.
+        // The sizes that /proc/PID/maps shows.
         for (requests, cpus, expected) in
             [(1, 2, 1), (128, 2, 3), (1, 64, 5), (62, 2, 1), (63, 2, 2)]
         {
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn a_ring_is_never_made_too_small() {
+    fn a_restored_ring_is_never_too_small() {
         for own in 1..300 {
             for cpus in [1, 2, 16, 64, 200, 8192] {
                 let one = of(own, 1);
@@ -120,14 +120,14 @@ mod tests {
     }
 
     #[test]
-    fn many_cpus_take_the_room_of_a_small_ring() {
+    fn per_cpu_caches_exhaust_a_small_ring() {
         assert!(has_room(&of(1, 62), 65));
         assert!(!has_room(&of(1, 62), 66));
         assert!(has_room(&of(5, 1), 512));
     }
 
     #[test]
-    fn results_are_counted_around_the_end() {
+    fn events_are_counted_across_the_wraparound() {
         let mut one = of(1, 1);
         assert_eq!(waiting(&one), 0);
         one.head.set(120);
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_kernel_never_makes_is_no_context() {
+    fn impossible_contexts_are_rejected() {
         assert_eq!(context(&of(1, 1)), Ok(()));
         for (pages, requests) in [(0, 1), (1, 0), (1, 127), (MAX_AIO_PAGES + 1, 1)] {
             assert!(context(&of(pages, requests)).is_err(), "{pages} {requests}");
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn results_come_whole() {
+    fn partial_events_are_rejected() {
         let mut one = AioEvents::new_zeroed();
         assert_eq!(events(&one, &[1; 64]), Ok(2));
         for size in [0, 31, 4096 + 32] {

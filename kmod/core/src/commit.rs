@@ -1,14 +1,15 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Who has the process when a migration was interrupted after both hosts had a copy.
+//! Recovery rules of the commit protocol: who owns the process when a migration is interrupted after both hosts have a
+//! copy.
 //!
-//! The source owns it until it has noted that it is [`State::Committed`]; from then on the destination does, if that ever said that it is
-//! ready. Whoever does not know how it ended keeps its copy frozen and asks the other one. What is answered then, what follows from an
-//! answer, and what a new agent does with what the last one left, is decided here; `tests/commit_model.rs` looks at every order in which
-//! that and all crashes can happen.
+//! The source owns the process until it has journaled [`State::Committed`]. From then on the destination does, provided
+//! that it reported ready. A side that does not know the outcome keeps its copy frozen and queries the other. This
+//! module decides the answer to a query, the action that follows from an answer, and how a restarted agent recovers.
+//! `tests/commit_model.rs` explores every interleaving of these with crashes.
 
 use pmig_wire::netlink::Role;
 
-/// What an agent has written down about a migration, before it does it.
+/// The journaled state of a migration. An agent writes it before it acts on it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(
     feature = "serde",
@@ -16,7 +17,7 @@ use pmig_wire::netlink::Role;
     serde(rename_all = "kebab-case")
 )]
 pub enum State {
-    /// Source: the process is the destination's.
+    /// Source: the destination owns the process.
     Committed,
     /// Source: the process stayed. Destination: it never ran here.
     Aborted,
@@ -30,27 +31,28 @@ pub enum State {
     Released,
 }
 
-/// What the other host says of a migration when it is asked.
+/// The answer to a query about the outcome of a migration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum Answer {
-    /// From the source: the process is the destination's.
+    /// From the source: the destination owns the process.
     Committed,
     /// From the source: it kept the process.
     Aborted,
     /// From the destination: the process runs, or ran, there.
     Running,
-    /// From the destination: it runs there, and still needs memory from the source.
+    /// From the destination: it runs there, and post-copy is not complete.
     Supplied,
     /// From the destination: it never ran there, and never will.
     NeverRan,
     /// Not known yet: ask again.
     Undecided,
-    /// The asked agent has lost its memory of it.
+    /// The queried agent has lost its record of the migration.
     Unknown,
 }
 
-/// What the source answers. The migration `is_active` as long as it goes on there; that has to be found out before what is noted.
+/// Returns the source's answer. `is_active` says whether the migration is still in progress there, and must be read
+/// before the journal state `noted`.
 pub const fn source_answers(noted: Option<State>, is_active: bool) -> Answer {
     match noted {
         Some(State::Committed | State::Done) => Answer::Committed,
@@ -59,46 +61,46 @@ pub const fn source_answers(noted: Option<State>, is_active: bool) -> Answer {
     }
 }
 
-/// The copy on the destination.
+/// The state of the copy on the destination.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Vessel {
-    /// The migration goes on there, or the copy is still frozen.
+    /// The migration is in progress, or the copy is still frozen.
     Waits,
-    /// It runs, and still needs memory from the source.
+    /// It runs, and post-copy is not complete.
     Supplied,
     /// It runs, or is gone.
     Settled,
 }
 
-/// What the destination answers. The `vessel` has to be looked at before what is noted.
+/// Returns the destination's answer. `vessel` must be read before the journal state `noted`.
 pub const fn destination_answers(noted: Option<State>, vessel: Vessel) -> Answer {
     match (vessel, noted) {
         (Vessel::Supplied, _) => Answer::Supplied,
-        // What is noted is about to be done, and may fail: the source must not let go of its copy before.
+        // The journaled step is still to be done and may fail, so the source must keep its copy.
         (Vessel::Waits, _) | (_, Some(State::Ready)) => Answer::Undecided,
         (_, Some(State::Running | State::Released)) => Answer::Running,
         _ => Answer::NeverRan,
     }
 }
 
-/// What is done with a copy.
+/// The recovery action for a copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Deed {
-    /// Source: the process runs there, and the copy here is killed.
+    /// Source: the process runs on the destination; kill this copy.
     LetGo,
-    /// Source: it never ran there, and the copy here runs on.
+    /// Source: the process never ran on the destination; thaw this copy.
     TakeBack,
-    /// Source: the process runs there and gets its memory from the copy here.
+    /// Source: the process runs on the destination; serve post-copy pages from this copy.
     Supply,
-    /// Destination: the copy here runs.
+    /// Destination: thaw this copy.
     Run,
-    /// Destination: the source has kept the process, and the copy here is killed.
+    /// Destination: the source kept the process; kill this copy.
     GiveUp,
-    /// Either: it stays frozen, and the other host is asked.
+    /// Either side: keep the copy frozen and query the peer.
     Ask,
 }
 
-/// What follows from the other host's answer.
+/// Returns the action that follows from the peer's answer.
 pub const fn hears(role: Role, answer: Answer) -> Deed {
     match (role, answer) {
         (Role::Source, Answer::Running) => Deed::LetGo,
@@ -110,25 +112,25 @@ pub const fn hears(role: Role, answer: Answer) -> Deed {
     }
 }
 
-/// What a new agent does with a frozen copy that the last one has left, for which the module was told that it outlives its agent.
+/// Returns a restarted agent's action for a frozen copy in a committed module session.
 pub const fn recovers(role: Role, noted: Option<State>) -> Deed {
     match (role, noted) {
         (Role::Source, Some(State::Committed)) | (Role::Destination, Some(State::Ready)) => {
             Deed::Ask
         }
-        // The last agent died before it decided.
+        // The previous agent died before it decided.
         (Role::Source, _) => Deed::TakeBack,
-        // It died between its note and the deed.
+        // It died between the journal write and the thaw.
         (Role::Destination, Some(State::Running)) => Deed::Run,
-        // Nobody was told that it is ready.
+        // The source was never told that it is ready.
         (Role::Destination, _) => Deed::GiveUp,
     }
 }
 
-/// The same of a note without a frozen copy; none if nothing is left to do.
+/// Returns the action for a journal entry without a frozen copy; `None` if nothing is left to do.
 pub const fn recovers_note(noted: State) -> Option<Deed> {
     match noted {
-        // The destination has to hear it, or has heard it.
+        // The destination may or may not have received the commit.
         State::Committed => Some(Deed::Ask),
         // It never ran here.
         State::Ready => Some(Deed::GiveUp),

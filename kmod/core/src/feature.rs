@@ -1,21 +1,21 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The kinds of state that pmig knows of, and how much of each it moves today.
+//! The kinds of process state that pmig knows, and how much of each it migrates.
 
 /// How much of a feature is moved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Coverage {
     /// All of it.
     Moved,
-    /// Part of it; the rest is refused by name.
+    /// Part of it; the rest is refused with a specific obstacle.
     Part,
-    /// None; a process that uses it is refused by name.
+    /// None; a process that uses it is refused with a specific obstacle.
     Refused,
-    /// None, and the process can notice that; it is told as a note.
+    /// None, and the process can notice; a note reports that.
     Noted,
 }
 
 impl Coverage {
-    /// One word for a table.
+    /// Returns the label for the coverage table.
     pub const fn name(self) -> &'static str {
         match self {
             Coverage::Moved => "moved",
@@ -31,7 +31,7 @@ impl Coverage {
 pub struct Feature {
     /// Stable identifier, such as `M1`.
     pub id: &'static str,
-    /// What it is.
+    /// Description.
     pub name: &'static str,
     /// How much of it is moved.
     pub coverage: Coverage,
@@ -41,19 +41,19 @@ pub struct Feature {
 pub const FEATURES: &[Feature] = &[
     feature(
         "M1",
-        "anonymous private memory, heap, stack that grows",
+        "anonymous private memory, heap, growing stack",
         Coverage::Moved,
     ),
     feature(
         "M2",
-        "private file mappings with copied-on-write pages",
+        "private file mappings with copy-on-write pages",
         Coverage::Moved,
     ),
     feature("M3", "shared file mappings", Coverage::Moved),
     feature("M4", "shared anonymous memory", Coverage::Part),
     feature(
         "M5",
-        "System V shared memory, semaphores, messages",
+        "System V shared memory, semaphores, message queues",
         Coverage::Part,
     ),
     feature(
@@ -80,7 +80,7 @@ pub const FEATURES: &[Feature] = &[
     ),
     feature(
         "T3",
-        "the same PID, in a PID namespace where it is taken",
+        "the same PID; in a new PID namespace if it is in use",
         Coverage::Moved,
     ),
     feature(
@@ -105,12 +105,12 @@ pub const FEATURES: &[Feature] = &[
     ),
     feature(
         "T8",
-        "continuous start time and CPU time (delays of input and other statistics of the host's scheduler begin anew)",
+        "continuous start time and CPU time (I/O delay accounting and other scheduler statistics restart)",
         Coverage::Moved,
     ),
     feature(
         "T9",
-        "x87, SSE, AVX, AVX-512, PKRU, segments; TSC, CPUID and speculation as threads have set them",
+        "x87, SSE, AVX, AVX-512, PKRU, segments; per-thread TSC, CPUID and speculation controls",
         Coverage::Moved,
     ),
     feature("T10", "AMX", Coverage::Refused),
@@ -119,7 +119,7 @@ pub const FEATURES: &[Feature] = &[
     feature("T13", "robust lists, clear_child_tid", Coverage::Moved),
     feature(
         "T14",
-        "tracer and tracee, moved together: gdb, strace (a sleep that was interrupted for it ends as restart_syscall)",
+        "tracer and tracee, moved together: gdb, strace (a sleep that the migration interrupts completes as restart_syscall)",
         Coverage::Part,
     ),
     feature("T15", "nice values and scheduling classes", Coverage::Part),
@@ -136,17 +136,17 @@ pub const FEATURES: &[Feature] = &[
     feature("T18", "seccomp", Coverage::Part),
     feature(
         "T19",
-        "namespaces: mounts of services (`PrivateTmp=`, `ProtectSystem=` and their kin), root directories, overlays, host names, clocks (`unshare --time`), users (`PrivateUsers=`), IPC (`PrivateIPC=`), networks (`PrivateNetwork=`, `veth` devices in a bridge, `macvlan`, bridges, filters of nftables), PIDs with their init (`PrivatePIDs=`), cgroups (`ProtectControlGroups=private`); mounts, host names and PID namespaces may differ within a tree",
+        "namespaces: mount (`PrivateTmp=`, `ProtectSystem=` and similar, root directories, overlayfs), UTS, time (`unshare --time`), user (`PrivateUsers=`), IPC (`PrivateIPC=`), network (`PrivateNetwork=`, `veth` devices in a bridge, `macvlan`, bridges, nftables rules), PID with its init (`PrivatePIDs=`), cgroup (`ProtectControlGroups=private`); mount, UTS and PID namespaces may differ within a tree",
         Coverage::Part,
     ),
     feature(
         "T20",
-        "cgroup placement and limits: a service of systemd stays one, a container one of podman's, others get a scope with their limits, and all keep the groups below their own",
+        "cgroup placement and limits: systemd services and podman containers stay what they are, other trees get a scope with their limits, and all keep their child cgroups",
         Coverage::Part,
     ),
     feature(
         "F1",
-        "regular files and directories by path, identity verified; files of procfs, sysfs and cgroupfs",
+        "regular files and directories by path, identity verified; procfs, sysfs and cgroupfs files",
         Coverage::Moved,
     ),
     feature(
@@ -162,45 +162,45 @@ pub const FEATURES: &[Feature] = &[
     ),
     feature(
         "F5",
-        "pipes, terminals and sockets whose other end stays behind: connections to the log of the host",
+        "pipes, terminals and sockets whose other end stays behind: connections to syslog and the journal",
         Coverage::Part,
     ),
     feature("F6", "unix sockets", Coverage::Part),
-    feature("F7", "listening TCP sockets, with connections that wait to be accepted", Coverage::Moved),
+    feature("F7", "listening TCP sockets, with their accept queues", Coverage::Moved),
     feature(
         "F8",
-        "TCP connections whose address moves along",
+        "TCP connections whose address is migrated",
         Coverage::Part,
     ),
     feature(
         "F9",
-        "TCP connections whose address stays",
+        "TCP connections whose address stays on the source",
         Coverage::Refused,
     ),
     feature("F10", "UDP sockets", Coverage::Part),
     feature(
         "F11",
-        "sockets that wait for connections of MPTCP; such connections, SCTP, vsock, AF_ALG",
+        "MPTCP listeners; not MPTCP connections, SCTP, vsock, AF_ALG",
         Coverage::Part,
     ),
     feature(
         "F12",
-        "raw sockets, ping, netlink of `NETLINK_ROUTE`, `NETLINK_SOCK_DIAG`, `NETLINK_KOBJECT_UEVENT` and, without packets and tables of its own, `NETLINK_NETFILTER`; packet sockets, but not such as `tcpdump` has; tun and tap devices with their addresses, routes and settings, without `IFF_VNET_HDR`",
+        "raw and ping sockets; netlink sockets (`NETLINK_ROUTE`, `NETLINK_SOCK_DIAG`, `NETLINK_KOBJECT_UEVENT`, and `NETLINK_NETFILTER` unless it receives packets or owns tables); packet sockets without a memory-mapped ring, which `tcpdump` uses; TUN and TAP devices with their addresses, routes and sysctls, without `IFF_VNET_HDR`",
         Coverage::Part,
     ),
     feature(
         "F13",
-        "epoll, eventfd, signalfd, inotify (its unread events excepted), userfaultfd",
+        "epoll, eventfd, signalfd, inotify without unread events; not userfaultfd",
         Coverage::Part,
     ),
     feature(
         "F14",
-        "pidfds of processes and threads that move along or are gone",
+        "pidfds of processes and threads that are migrated too or have been reaped",
         Coverage::Part,
     ),
     feature(
         "F15",
-        "fanotify of files and directories, BPF maps that only the processes use; other BPF, performance events",
+        "fanotify marks on files and directories, BPF maps that only the tree uses; not other BPF objects or perf events",
         Coverage::Part,
     ),
     feature("F16", "terminals", Coverage::Part),
@@ -210,14 +210,14 @@ pub const FEATURES: &[Feature] = &[
         "POSIX message queues with their messages",
         Coverage::Part,
     ),
-    feature("F19", "io_uring, asynchronous I/O", Coverage::Part),
+    feature("F19", "io_uring, AIO", Coverage::Part),
 ];
 
 const fn feature(id: &'static str, name: &'static str, coverage: Coverage) -> Feature {
     Feature { id, name, coverage }
 }
 
-/// The feature with this identifier, if it is a kind of state.
+/// Returns the feature with this identifier, if it is a kind of state.
 pub fn find(id: &str) -> Option<&'static Feature> {
     FEATURES.iter().find(|feature| feature.id == id)
 }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Sockets of IPv4 and IPv6: what of a connection on the wire is one.
+//! Validation of TCP connection and UDP datagram records.
 
 use crate::validate::Reason;
 use pmig_wire::inet::option;
@@ -15,31 +15,31 @@ use pmig_wire::inet::UDP;
 
 /// `TCP_MAX_WSCALE`
 const MAX_SCALE: u32 = 14;
-/// The most that a window can be: 16 bits, scaled.
+/// The largest window: 16 bits, scaled.
 const MAX_WINDOW: u32 = 0xffff << MAX_SCALE;
 
-/// Whether the peer has said that nothing comes any more.
+/// Returns whether the peer's FIN has been received in this state.
 pub const fn has_peer_ended(own: u32) -> bool {
     matches!(own, state::CLOSE_WAIT | state::LAST_ACK | state::CLOSING)
 }
 
-/// Whether it has said so itself, and the peer has not acknowledged that yet.
+/// Returns whether our FIN is unacknowledged in this state.
 pub const fn is_ending(own: u32) -> bool {
     matches!(own, state::FIN_WAIT1 | state::LAST_ACK | state::CLOSING)
 }
 
-/// How many bytes a queue of the connection has: those between two sequence numbers, but for the end of the stream.
+/// Returns the bytes between two sequence numbers, excluding the FIN.
 const fn bytes(first: u32, end: u32, has_end: bool) -> u32 {
     end.wrapping_sub(first).saturating_sub(has_end as u32)
 }
 
-/// Bytes that the program has not read.
+/// Returns the number of unread bytes.
 pub fn received(socket: &InetSocket, one: &TcpConnection) -> u32 {
     let has_end = has_peer_ended(socket.state.get());
     bytes(one.receive_first.get(), one.receive_next.get(), has_end)
 }
 
-/// Bytes that the peer has not acknowledged.
+/// Returns the number of unacknowledged bytes.
 pub fn sent(socket: &InetSocket, one: &TcpConnection) -> u32 {
     let has_end = is_ending(socket.state.get());
     bytes(one.send_first.get(), one.send_end.get(), has_end)
@@ -63,7 +63,7 @@ fn is_of(socket: &InetSocket, protocol: u32) -> bool {
     socket.protocol.get() == protocol && socket.flags.get() & property::RAW == 0
 }
 
-/// Whether a socket can have received a datagram: only one of IPv6 receives both families.
+/// Returns whether a socket can have received a datagram: only an IPv6 socket receives both families.
 pub fn can_receive(socket: &InetSocket, one: &Datagram) -> bool {
     is_of(socket, UDP) && (one.family.get() == IPV4 || socket.family.get() == IPV6)
 }

@@ -1,10 +1,14 @@
 // SPDX-License-Identifier: GPL-2.0
-//! What pmig decides, without kernel or I/O.
+//! pmig's decision logic, without kernel or I/O.
 //!
-//! Every decision that both the module and the tool have to make the same way is made here, once: which process can be
-//! moved and what to say if it cannot ([`obstacle`], [`admission`]), in which order a migration goes and who undoes what
-//! ([`phase`]), which request a session obeys in which state ([`session`]), who has the process after a crash ([`commit`]), which records of a peer the module believes
-//! ([`validate`], [`seccomp`]), and how a mapping is made again ([`vma`]).
+//! Every decision that the module and pmigctl must make identically is made here:
+//!
+//! - [`obstacle`], [`admission`]: whether a process can be migrated, and the message if it cannot
+//! - [`phase`]: the phases of a migration and their undo
+//! - [`session`]: which request a session accepts in which state
+//! - [`commit`]: who owns the process after a crash
+//! - [`validate`], [`seccomp`]: which records from a peer the module accepts
+//! - [`vma`]: how a mapping is recreated
 //!
 //! The crate is compiled into `pmig.ko` and into `pmigctl`. It allocates nothing and cannot panic.
 

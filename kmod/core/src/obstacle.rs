@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
-//! What can stand in the way of a migration: the single source of every refusal and every note.
+//! Obstacles: the single table of reasons to refuse a migration, and of notes about one.
 //!
-//! Messages, exit reasons, the page on state coverage and the tests all come from [`all`]. A code never changes its
-//! meaning; one that is no longer needed is not used again.
+//! Messages, exit reasons, `docs/state-coverage.md` and the tests all derive from [`all`]. A code never changes its
+//! meaning, and a retired code is not reused.
 
 use core::fmt;
 
@@ -10,12 +10,12 @@ pub mod destination;
 pub mod selection;
 pub mod source;
 
-/// How much an obstacle weighs.
+/// The severity of an obstacle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Severity {
-    /// The process could notice the difference, but it is moved.
+    /// The process is migrated, but could notice a difference.
     Note,
-    /// The process is not moved.
+    /// The process is not migrated.
     Refusal,
 }
 
@@ -32,11 +32,11 @@ impl Severity {
 /// Which host an obstacle is found on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Side {
-    /// Where the process is.
+    /// The source host.
     Source,
-    /// Where it shall go.
+    /// The destination host.
     Destination,
-    /// Only the comparison of the two shows it.
+    /// Found by comparing the two hosts.
     Both,
 }
 
@@ -51,7 +51,7 @@ impl Side {
     }
 }
 
-/// One thing that can stand in the way.
+/// A reason to refuse a migration, or a note about one.
 #[derive(Debug)]
 pub struct Obstacle {
     /// Stable name in kebab-case.
@@ -60,9 +60,9 @@ pub struct Obstacle {
     pub severity: Severity,
     /// Where it is found.
     pub side: Side,
-    /// One line for the user; `{object}` stands for what it is about. See [`Obstacle::message`].
+    /// One line for the user; `{object}` is replaced by the affected object. See [`Obstacle::message`].
     pub template: &'static str,
-    /// What the user can do about it.
+    /// The remedy.
     pub hint: &'static str,
     /// The identifier of the feature that is missing, see [`crate::feature`].
     pub feature: &'static str,
@@ -83,7 +83,7 @@ impl Obstacle {
         matches!(self.severity, Severity::Refusal)
     }
 
-    /// The message about `object`, ready to be shown.
+    /// Returns the message about `object`.
     pub fn message<'a>(&self, object: &'a dyn fmt::Display) -> Message<'a> {
         Message {
             template: self.template,
@@ -92,7 +92,7 @@ impl Obstacle {
     }
 }
 
-/// A template and what it is about. Shows the finished message.
+/// A template and its object. Displays as the complete message.
 pub struct Message<'a> {
     template: &'static str,
     object: &'a dyn fmt::Display,
@@ -107,12 +107,12 @@ impl fmt::Display for Message<'_> {
     }
 }
 
-/// What exactly an obstacle is about.
+/// The object that an obstacle affects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Object {
     /// The process as a whole.
     Process,
-    /// One thread, by the TID that it believes in.
+    /// One thread, by its TID in its own PID namespace.
     Thread {
         /// The TID.
         tid: u32,
@@ -121,19 +121,19 @@ pub enum Object {
     Descriptor {
         /// Its number.
         fd: u32,
-        /// Identity of its [`pmig_wire::file::File`].
+        /// ID of its [`pmig_wire::file::File`].
         file: u32,
     },
-    /// An open file that no descriptor names: an executable, a directory or a mapping.
+    /// An open file without a file descriptor: an executable, a directory or a mapping.
     File {
-        /// Identity of the [`pmig_wire::file::File`].
+        /// ID of the [`pmig_wire::file::File`].
         file: u32,
     },
     /// One mapping.
     Mapping {
         /// First address.
         start: u64,
-        /// First address behind.
+        /// End address, exclusive.
         end: u64,
     },
     /// A System V object.
@@ -167,7 +167,7 @@ impl fmt::Display for Object {
     }
 }
 
-/// Every obstacle: those of the choice of a process, of the source, of the destination.
+/// Returns all obstacles: those of process selection, of the source, and of the destination.
 pub fn all() -> impl Iterator<Item = &'static Obstacle> {
     selection::TABLE
         .iter()
@@ -176,7 +176,7 @@ pub fn all() -> impl Iterator<Item = &'static Obstacle> {
         .copied()
 }
 
-/// The obstacle with this code.
+/// Returns the obstacle with this code.
 pub fn find(code: &str) -> Option<&'static Obstacle> {
     all().find(|obstacle| obstacle.code == code)
 }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The phases of a migration, who undoes what, and the points at which a test can make it fail.
+//! The phases of a migration, their undo actions, and fault injection points.
 
 use core::fmt;
 use core::str::FromStr;
@@ -12,40 +12,40 @@ pub enum Phase {
     Negotiate,
     /// Both sides list every obstacle.
     Admit,
-    /// The destination makes namespaces and vessels.
+    /// The destination creates namespaces and vessels.
     Prepare,
-    /// Memory goes over while the processes run.
+    /// Memory is copied while the processes run.
     Precopy,
     /// The source parks every thread.
     Freeze,
     /// The source describes the frozen process.
     Capture,
-    /// Records and pages go over.
+    /// Records and pages are sent.
     Transfer,
     /// The destination turns the vessels into the process.
     Rebuild,
     /// The point of no return: the destination owns the process.
     Commit,
-    /// The destination lets the process run.
+    /// The destination resumes the process.
     Thaw,
-    /// Memory goes over that the process has not needed to begin with.
+    /// The remaining memory is copied while the process runs on the destination.
     Postcopy,
     /// The source kills its frozen copy.
     Release,
 }
 
-/// What the failure of a phase, or of a later one, leaves one side to do about it.
+/// What one side must do to undo a phase when it, or a later one, fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Undo {
     /// Nothing was changed.
     Nothing,
     /// Kill the vessels and remove the namespaces.
     KillVessels,
-    /// Let the process run here as if nothing had happened.
+    /// Resume the process on the source, unchanged.
     Thaw,
-    /// Throw away what was received or read.
+    /// Discard what was received or read.
     Discard,
-    /// There is no way back: ask the other side until its answer is known, then go on.
+    /// No undo is possible: query the peer until the outcome is known, then continue.
     AskPeer,
 }
 
@@ -115,7 +115,7 @@ impl Phase {
         )
     }
 
-    /// Whether the process does not run during this phase: its part of the downtime.
+    /// Returns whether this phase counts as downtime.
     pub const fn is_downtime(self) -> bool {
         matches!(
             self,
@@ -128,7 +128,7 @@ impl Phase {
         )
     }
 
-    /// What `role` undoes of this phase. A failed migration undoes its phases in reverse order.
+    /// Returns how `role` undoes this phase. A failed migration undoes its phases in reverse order.
     pub const fn undo(self, role: Role) -> Undo {
         match (self, role) {
             (Phase::Negotiate | Phase::Admit, _) => Undo::Nothing,
@@ -140,7 +140,7 @@ impl Phase {
             (Phase::Capture, Role::Source) => Undo::Discard,
             (Phase::Capture, Role::Destination) => Undo::Nothing,
             (Phase::Transfer, _) => Undo::Discard,
-            // The vessels that are rebuilt here die by the undo of `prepare`.
+            // The undo of `prepare` kills the rebuilt vessels.
             (Phase::Rebuild, _) => Undo::Nothing,
             (Phase::Commit | Phase::Thaw | Phase::Postcopy | Phase::Release, _) => Undo::AskPeer,
         }
@@ -167,15 +167,15 @@ pub enum Edge {
 pub enum FaultAction {
     /// The phase fails.
     Error,
-    /// The agent dies on the spot.
+    /// The agent dies immediately.
     Kill,
     /// The connection to the peer is cut.
     Disconnect,
-    /// Nothing happens for so many milliseconds.
+    /// The agent sleeps for this many milliseconds.
     Delay(u32),
 }
 
-/// A fault that a test asks for: `side:phase[:edge]:action`, such as `destination:rebuild:kill`,
+/// A fault that a test injects: `side:phase[:edge]:action`, such as `destination:rebuild:kill`,
 /// `source:commit:end:disconnect` or `source:transfer:delay=500`. Without an edge it is the beginning.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Fault {

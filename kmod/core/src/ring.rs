@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! io_uring: which rings can be made again, and what of a ring on the wire is one.
+//! io_uring region sizes, and validation of io_uring records.
 
 use crate::validate::Reason;
 use crate::validate::Span;
@@ -28,7 +28,7 @@ use pmig_wire::ring::SLOT_BUFFER;
 use pmig_wire::ring::SLOT_FILE;
 use pmig_wire::ring::SLOT_LONE_FILE;
 
-/// `IORING_SETUP_*` of include/uapi/linux/io_uring.h, and how it is said on the wire.
+/// `IORING_SETUP_*` (include/uapi/linux/io_uring.h), each with its wire flag.
 pub const SETUP: [(u32, u32); 16] = [
     (1 << 0, setup::IOPOLL),
     (1 << 1, setup::SQPOLL),
@@ -48,10 +48,10 @@ pub const SETUP: [(u32, u32); 16] = [
     (1 << 20, setup::SQ_REWIND),
 ];
 
-/// Where the mappings of a ring begin in its file: `IORING_OFF_SQ_RING`, `IORING_OFF_CQ_RING`, `IORING_OFF_SQES`. The first
-/// two are the same memory.
+/// The mmap offsets `IORING_OFF_SQ_RING`, `IORING_OFF_CQ_RING` and `IORING_OFF_SQES`. The first two map the same
+/// memory.
 pub const OFFSETS: [u64; 3] = [0, 0x800_0000, 0x1000_0000];
-/// Where those of groups of buffers begin (`IORING_OFF_PBUF_RING`), and what is left for the number of one.
+/// The mmap offset of provided buffer rings (`IORING_OFF_PBUF_RING`), and the range that encodes the group ID.
 const GROUP_OFFSET: u64 = 0x8000_0000;
 const GROUP_SPAN: u64 = 0x800_0000;
 /// `IORING_OFF_PBUF_SHIFT`
@@ -59,44 +59,44 @@ const GROUP_SHIFT: u32 = 16;
 
 /// The longest buffer that the kernel reads or writes (`MAX_RW_COUNT` of include/linux/fs.h).
 const MAX_LENGTH: u32 = 0x7fff_f000;
-/// Bytes of an entry of the submission queue.
-const SUBMISSION: u64 = 64;
-/// Bytes of an entry of the completion queue.
-const COMPLETION: u64 = 16;
-/// Bytes before the first completion (`struct io_rings` of include/linux/io_uring_types.h).
-const HEAD: u64 = 64;
-/// Bytes of the index of a submission.
-const INDEX: u64 = 4;
-/// Bytes that a processor caches together: the indices begin at such a place.
-const LINE: u64 = 64;
+/// Size of an SQE.
+const SQE_SIZE: u64 = 64;
+/// Size of a CQE.
+const CQE_SIZE: u64 = 16;
+/// Offset of the first CQE (`struct io_rings`, include/linux/io_uring_types.h).
+const CQES_OFFSET: u64 = 64;
+/// Size of an entry of the SQ array.
+const SQ_INDEX_SIZE: u64 = 4;
+/// Cache line size, the alignment of the SQ array.
+const CACHE_LINE: u64 = 64;
 
 /// `CLOCK_MONOTONIC`, `CLOCK_BOOTTIME`
 const CLOCKS: [u32; 2] = [1, 7];
 /// `IO_URING_NAPI_TRACKING_DYNAMIC`, `_STATIC` and `_INACTIVE`
 const TRACKING: [u32; 3] = [0, 1, INACTIVE];
 const INACTIVE: u32 = 255;
-/// For how long a wait may poll network devices, microseconds (io_uring/napi.c).
+/// Maximum NAPI busy poll timeout, microseconds (io_uring/napi.c).
 const MAX_POLLING: u32 = 10_000;
 
 fn has(one: &Ring, bit: u32) -> bool {
     one.setup.get() & bit != 0
 }
 
-/// Bytes of a region, whole pages (`rings_size()` of io_uring/io_uring.c). 0 for a region that there is not.
+/// Returns the page-aligned size of a region (`rings_size()`, io_uring/io_uring.c); 0 for an unknown region.
 pub fn size(one: &Ring, region: u32) -> u64 {
     let (sq, cq) = (one.sq_entries.get().into(), one.cq_entries.get().into());
     let times = |bit: u32| if has(one, bit) { 2u64 } else { 1 };
     let bytes = match region {
         REGION_QUEUES => {
-            let queue = COMPLETION.saturating_mul(cq).saturating_add(HEAD);
+            let queue = CQE_SIZE.saturating_mul(cq).saturating_add(CQES_OFFSET);
             let queue = queue.saturating_mul(times(setup::CQE32));
             let indices = match has(one, setup::NO_SQARRAY) {
                 true => 0,
-                false => INDEX.saturating_mul(sq),
+                false => SQ_INDEX_SIZE.saturating_mul(sq),
             };
-            queue.next_multiple_of(LINE).saturating_add(indices)
+            queue.next_multiple_of(CACHE_LINE).saturating_add(indices)
         }
-        REGION_SUBMISSIONS => SUBMISSION
+        REGION_SUBMISSIONS => SQE_SIZE
             .saturating_mul(sq)
             .saturating_mul(times(setup::SQE128)),
         _ => 0,
@@ -104,17 +104,17 @@ pub fn size(one: &Ring, region: u32) -> u64 {
     bytes.next_multiple_of(pmig_wire::PAGE_SIZE)
 }
 
-/// Bytes of the ring of a group, whole pages.
+/// Returns the page-aligned size of a provided buffer ring.
 pub fn group_size(one: &RingGroup) -> u64 {
     let bytes = u64::from(one.entries.get()).saturating_mul(PROVIDED as u64);
     bytes.next_multiple_of(pmig_wire::PAGE_SIZE)
 }
 
-/// The number of the group whose ring is mapped from this offset on.
+/// Returns the ID of the buffer group that this mmap offset selects.
 pub fn group_at(offset: u64) -> Option<u32> {
-    let place = offset.checked_sub(GROUP_OFFSET)?;
-    let is_one = place < GROUP_SPAN && place.trailing_zeros() >= GROUP_SHIFT;
-    is_one.then_some((place >> GROUP_SHIFT) as u32)
+    let relative = offset.checked_sub(GROUP_OFFSET)?;
+    let is_one = relative < GROUP_SPAN && relative.trailing_zeros() >= GROUP_SHIFT;
+    is_one.then_some((relative >> GROUP_SHIFT) as u32)
 }
 
 /// Checks a ring. Returns its `IORING_SETUP_*`.
@@ -123,37 +123,37 @@ pub fn ring(one: &Ring) -> Result<u32, Reason> {
     let is_size = |entries: u32, most: u32| entries.is_power_of_two() && entries <= most;
     let fits = is_size(sq, MAX_ENTRIES) && is_size(cq, 2 * MAX_ENTRIES) && cq >= sq;
     let flags = one.setup.get() & !setup::ALL | one.state.get() & !state::ALL;
-    let has_places = one.files.get() <= MAX_FILES
+    let tables_fit = one.files.get() <= MAX_FILES
         && one.buffers.get() <= MAX_BUFFERS
         && one.choice_start.get() <= one.choice_end.get()
         && one.choice_end.get() <= one.files.get();
-    let [may, must] = one.entry_flags.map(|flags| flags.get());
+    let [allowed, required] = one.entry_flags.map(|flags| flags.get());
     let has_rules = CLOCKS.contains(&one.clock.get())
         && TRACKING.contains(&one.tracking.get())
         && (one.tracking.get() == INACTIVE || one.polling.get() <= MAX_POLLING)
-        && (may | must) <= u8::MAX.into();
-    if !fits || !has_places || !has_rules || flags != 0 {
+        && (allowed | required) <= u8::MAX.into();
+    if !fits || !tables_fit || !has_rules || flags != 0 {
         return Err(Reason::Ring);
     }
     let bits = SETUP.iter().filter(|(_, ours)| has(one, *ours));
     Ok(bits.fold(0, |sum, (kernel, _)| sum | kernel))
 }
 
-/// Checks that a ring has the place of what is registered.
+/// Checks that a registered file or buffer fits into the ring's table.
 pub fn slot(of: &Ring, one: &RingSlot) -> Result<(), Reason> {
-    let places = match one.kind.get() {
+    let slots = match one.kind.get() {
         SLOT_FILE | SLOT_LONE_FILE => of.files.get(),
         SLOT_BUFFER => of.buffers.get(),
         _ => 0,
     };
     let end = one.address.get().checked_add(one.length.get());
-    match one.index.get() < places && end.is_some() {
+    match one.index.get() < slots && end.is_some() {
         true => Ok(()),
         false => Err(Reason::Ring),
     }
 }
 
-/// Checks the number that a thread uses instead of a descriptor.
+/// Checks the index of a registered ring fd.
 pub fn handle(one: &RingHandle) -> Result<(), Reason> {
     match one.index.get() < MAX_HANDLES {
         true => Ok(()),
@@ -161,7 +161,7 @@ pub fn handle(one: &RingHandle) -> Result<(), Reason> {
     }
 }
 
-/// Checks a buffer that the kernel will choose without looking at it again (`struct io_uring_buf`).
+/// Checks a provided buffer (`struct io_uring_buf`), which the kernel uses without validating it again.
 fn provided(bytes: &[u8]) -> Option<()> {
     let (address, rest) = bytes.split_first_chunk::<8>()?;
     let (length, rest) = rest.split_first_chunk::<4>()?;
@@ -172,7 +172,7 @@ fn provided(bytes: &[u8]) -> Option<()> {
     is_good.then_some(())
 }
 
-/// Checks a group of buffers, or a part of its list.
+/// Checks a provided buffer group, or a chunk of its list.
 pub fn group(one: &RingGroup, list: &[u8]) -> Result<(), Reason> {
     let (entries, flags) = (one.entries.get(), one.flags.get());
     let (address, least) = (one.address.get(), one.least.get());
@@ -199,7 +199,7 @@ pub fn group(one: &RingGroup, list: &[u8]) -> Result<(), Reason> {
     }
 }
 
-/// Checks credentials for submissions.
+/// Checks a personality ID.
 pub fn credentials(one: &RingCredentials) -> Result<(), Reason> {
     match one.number.get() <= u16::MAX.into() {
         true => Ok(()),
@@ -207,7 +207,7 @@ pub fn credentials(one: &RingCredentials) -> Result<(), Reason> {
     }
 }
 
-/// Checks bytes of a ring's memory. Whether the ring is so large is seen when they are written.
+/// Checks a chunk of a ring's memory. The region's bounds are checked when it is written.
 pub fn data(piece: &RingData, bytes: &[u8]) -> Result<(), Reason> {
     let is_region = match piece.region.get() {
         REGION_QUEUES | REGION_SUBMISSIONS => piece.group.get() == 0,
@@ -237,7 +237,7 @@ mod tests {
 
     #[test]
     fn sizes_are_the_kernels() {
-        // What mmap(2) of rings with these entries takes.
+        // The sizes that mmap(2) takes for rings with these entries.
         let one = of(256, 512, 0);
         assert_eq!(size(&one, REGION_QUEUES), 12288);
         assert_eq!(size(&one, REGION_SUBMISSIONS), 16384);
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_kernel_never_makes_is_no_ring() {
+    fn impossible_sizes_and_setup_flags_are_rejected() {
         assert_eq!(ring(&of(4, 8, setup::NO_SQARRAY)), Ok(1 << 16));
         for (sq, cq) in [(0, 8), (3, 8), (8, 4), (4, 0), (1 << 16, 1 << 16)] {
             assert_eq!(ring(&of(sq, cq, 0)), Err(Reason::Ring));
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_kernel_never_sets_is_refused() {
+    fn impossible_settings_are_rejected() {
         let sets: [fn(&mut Ring); 5] = [
             |one| one.clock.set(0),
             |one| one.tracking.set(2),
@@ -274,17 +274,17 @@ mod tests {
     }
 
     #[test]
-    fn what_is_registered_has_a_place() {
+    fn registered_resources_must_fit_their_table() {
         let mut own = of(4, 8, 0);
         own.files.set(3);
         own.buffers.set(1);
         let mut one = RingSlot::new_zeroed();
         assert_eq!(slot(&own, &one), Err(Reason::Ring));
-        for (kind, places) in [(SLOT_FILE, 3), (SLOT_LONE_FILE, 3), (SLOT_BUFFER, 1)] {
+        for (kind, slots) in [(SLOT_FILE, 3), (SLOT_LONE_FILE, 3), (SLOT_BUFFER, 1)] {
             one.kind.set(kind);
-            one.index.set(places - 1);
+            one.index.set(slots - 1);
             assert_eq!(slot(&own, &one), Ok(()));
-            one.index.set(places);
+            one.index.set(slots);
             assert_eq!(slot(&own, &one), Err(Reason::Ring));
         }
         own.choice_end.set(4);
@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_come_in_pages() {
+    fn region_data_is_sent_in_aligned_pages() {
         let mut piece = RingData::new_zeroed();
         assert_eq!(data(&piece, &[1; PIECE]), Ok(()));
         assert_eq!(data(&piece, &[]), Err(Reason::Ring));
@@ -345,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn the_ring_of_a_group_is_somewhere() {
+    fn buffer_rings_need_a_valid_size_and_address() {
         let mut own = RingGroup::new_zeroed();
         own.entries.set(512);
         own.address.set(0x7000);

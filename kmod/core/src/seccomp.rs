@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Seccomp filters: which records of them are taken, and what the kernel does with a program when a filter is made.
+//! Validation of seccomp records, and the kernel's processing of a new filter program.
 //!
-//! The second half says again what kernel/seccomp.c of Linux 7.3 says, whose functions no module can call. The capture
-//! compares the result with what the kernel itself made of the same program.
+//! The second half reimplements functions of kernel/seccomp.c in Linux 7.3 that are not exported. Capture compares the
+//! result with the kernel's own for the same program.
 
 use crate::validate;
 use crate::validate::Reason;
@@ -26,12 +26,12 @@ pub const ALLOW: u32 = 0x7fff_0000;
 
 /// Size of `struct seccomp_data`, which a program reads.
 const DATA_SIZE: u32 = 64;
-/// Where `struct seccomp_data` has the number of the call.
-const DATA_CALL: u32 = 0;
-/// Where it has the architecture.
+/// Offset of `nr` in `struct seccomp_data`.
+const DATA_NR: u32 = 0;
+/// Offset of `arch`.
 const DATA_ARCHITECTURE: u32 = 4;
 
-/// `uretprobe` and `uprobe`, which only the kernel makes programs call, and which no filter is asked about.
+/// The `uretprobe` and `uprobe` system calls, which only kernel trampolines make and which bypass all filters.
 const UPROBES: [u32; 2] = [335, 336];
 
 /// The classes, sizes, modes and operations of classic BPF (include/uapi/linux/bpf_common.h, linux/filter.h).
@@ -39,7 +39,7 @@ mod code {
     pub(super) const LD_W_ABS: u16 = 0x20;
     pub(super) const LD_W_LEN: u16 = 0x80;
     pub(super) const LDX_W_LEN: u16 = 0x81;
-    /// What a program becomes that loads a word of `struct seccomp_data`.
+    /// The translation of a load from `struct seccomp_data`.
     pub(super) const LDX_W_ABS: u16 = 0x21;
     pub(super) const LD_IMM: u16 = 0x00;
     pub(super) const LDX_IMM: u16 = 0x01;
@@ -51,7 +51,7 @@ mod code {
     pub(super) const JSET_K: u16 = 0x45;
     pub(super) const AND_K: u16 = 0x54;
 
-    /// What else a filter may do.
+    /// The other opcodes that a filter may use.
     pub(super) const OTHERS: [u16; 34] = [
         RET_K, 0x16, // RET A
         0x04, 0x0c, // ADD K, X
@@ -77,7 +77,7 @@ fn ensure(condition: bool, reason: Reason) -> Result<(), Reason> {
     condition.then_some(()).ok_or(reason)
 }
 
-/// How many filters and instructions have been taken.
+/// Running totals of accepted filters and instructions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Totals {
     /// Filters.
@@ -114,7 +114,7 @@ pub fn filter(
     Ok(())
 }
 
-/// Checks what a thread is restricted to. `filters` have been taken.
+/// Checks the seccomp mode of a thread, given that `filters` filters have been accepted.
 pub fn thread(record: &Seccomp, filters: usize, known: impl Fn(u32) -> bool) -> Result<(), Reason> {
     validate::tid(record.tid.get(), known)?;
     let filter = record.filter.get() as usize;
@@ -126,14 +126,14 @@ pub fn thread(record: &Seccomp, filters: usize, known: impl Fn(u32) -> bool) -> 
     ensure(good, Reason::Filter)
 }
 
-/// Makes loads of a program those of `struct seccomp_data`, as `seccomp_check_filter()` does, or refuses the program. The
-/// kernel has checked already that it is one, that it ends, and that it stays inside.
+/// Rewrites a program's loads to read `struct seccomp_data`, as `seccomp_check_filter()` does, or rejects the program.
+/// The kernel has already checked that it is valid, terminates and stays in bounds.
 pub fn translate(program: &mut [Instruction]) -> Result<(), Reason> {
     for one in program {
         match one.code.get() {
             code::LD_W_ABS => {
-                let place = one.k.get();
-                ensure(place < DATA_SIZE && place & 3 == 0, Reason::Filter)?;
+                let offset = one.k.get();
+                ensure(offset < DATA_SIZE && offset & 3 == 0, Reason::Filter)?;
                 one.code.set(code::LDX_W_ABS);
             }
             code::LD_W_LEN => {
@@ -153,15 +153,15 @@ pub fn translate(program: &mut [Instruction]) -> Result<(), Reason> {
     Ok(())
 }
 
-/// Whether a program allows a call whatever its arguments are, as far as `seccomp_is_const_allow()` can see.
+/// Returns whether a program allows a system call for all arguments, as `seccomp_is_const_allow()` determines it.
 pub fn always_allows(program: &[Instruction], call: u32, architecture: u32) -> bool {
     if architecture == NATIVE && UPROBES.contains(&call) {
         return true;
     }
     let mut value = 0u32;
-    let mut place = 0usize;
-    // Jumps go forward only, so this ends.
-    while let Some(one) = program.get(place) {
+    let mut pc = 0usize;
+    // Jumps only go forward, so this terminates.
+    while let Some(one) = program.get(pc) {
         let operand = one.k.get();
         let jump = |condition: bool| {
             usize::from(match condition {
@@ -172,7 +172,7 @@ pub fn always_allows(program: &[Instruction], call: u32, architecture: u32) -> b
         let skip = match one.code.get() {
             code::LD_W_ABS => {
                 value = match operand {
-                    DATA_CALL => call,
+                    DATA_NR => call,
                     DATA_ARCHITECTURE => architecture,
                     _ => return false,
                 };
@@ -190,7 +190,7 @@ pub fn always_allows(program: &[Instruction], call: u32, architecture: u32) -> b
             }
             _ => return false,
         };
-        place = place.saturating_add(skip).saturating_add(1);
+        pc = pc.saturating_add(skip).saturating_add(1);
     }
     false
 }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Descriptors of segments, as the CPU reads them, and which of them a peer may send.
+//! Conversion between x86 segment descriptors and their records, and validation of the records.
 
 use crate::validate;
 use crate::validate::Reason;
@@ -13,15 +13,15 @@ use pmig_wire::segment::READ_OR_EXECUTE;
 use pmig_wire::segment::STACK;
 use pmig_wire::segment::USEABLE;
 
-/// The places that all threads have in common (`LDT_ENTRIES`).
+/// Number of LDT entries (`LDT_ENTRIES`).
 pub const COMMON: u32 = 8192;
-/// The first place that each thread has for itself (`GDT_ENTRY_TLS_MIN`).
+/// The first per-thread TLS entry of the GDT (`GDT_ENTRY_TLS_MIN`).
 pub const FIRST_OWN: u32 = 12;
-/// How many such places there are (`GDT_ENTRY_TLS_ENTRIES`).
+/// Number of TLS entries (`GDT_ENTRY_TLS_ENTRIES`).
 pub const OWN: usize = 3;
-const END_OWN: u32 = FIRST_OWN + OWN as u32;
+const TLS_END: u32 = FIRST_OWN + OWN as u32;
 
-/// Each flag, the bit of a descriptor that says the same, and whether it does so by being set.
+/// Each flag, its descriptor bit, and whether the flag means that the bit is set.
 const BITS: [(u32, u64, bool); 7] = [
     (BITS_32, 1 << 54, true),
     (STACK, 1 << 42, true),
@@ -32,10 +32,10 @@ const BITS: [(u32, u64, bool); 7] = [
     (USEABLE, 1 << 52, true),
 ];
 
-/// What every segment of a program has: it was used, is none of the system's, and belongs to user mode.
+/// The bits of every user segment: accessed, non-system, DPL 3.
 const ALWAYS: u64 = 1 << 40 | 1 << 44 | 3 << 45;
 
-/// The segment with this descriptor, none for an empty place.
+/// Decodes a descriptor; `None` for an empty entry.
 pub fn read(tid: u32, number: u32, descriptor: u64) -> Option<Segment> {
     if descriptor == 0 {
         return None;
@@ -53,27 +53,27 @@ pub fn read(tid: u32, number: u32, descriptor: u64) -> Option<Segment> {
     })
 }
 
-/// The descriptor of a segment, as `fill_ldt()` (arch/x86/include/asm/desc.h) makes it.
+/// Encodes a descriptor, as `fill_ldt()` (arch/x86/include/asm/desc.h) does.
 pub fn descriptor(segment: &Segment) -> u64 {
     let base = u64::from(segment.base.get());
     let limit = u64::from(segment.limit.get());
-    let place =
+    let base_and_limit =
         limit & 0xffff | (base & 0xff_ffff) << 16 | (limit & 0xf_0000) << 32 | base >> 24 << 56;
     let flags = segment.flags.get();
     let is_set = |(flag, _, set): &&(u32, u64, bool)| (flags & flag != 0) == *set;
     let all = BITS.iter().filter(is_set);
-    all.fold(place | ALWAYS, |word, (_, bit, _)| word | bit)
+    all.fold(base_and_limit | ALWAYS, |word, (_, bit, _)| word | bit)
 }
 
-/// Whether a process may have such a segment. What all threads have in common the kernel judges when the vessel makes it; what
-/// each has for itself has to be what `tls_desc_okay()` (arch/x86/kernel/tls.c) lets pass.
+/// Checks a segment. The kernel validates LDT entries when the vessel installs them; TLS entries must pass the rules of
+/// `tls_desc_okay()` (arch/x86/kernel/tls.c).
 pub fn check(segment: &Segment, known: impl Fn(u32) -> bool) -> Result<(), Reason> {
     let (tid, number, flags) = (segment.tid.get(), segment.number.get(), segment.flags.get());
     let is_right = match tid {
         0 => number < COMMON,
         tid => {
             validate::tid(tid, known)?;
-            (FIRST_OWN..END_OWN).contains(&number) && flags & (BITS_32 | CODE | ABSENT) == BITS_32
+            (FIRST_OWN..TLS_END).contains(&number) && flags & (BITS_32 | CODE | ABSENT) == BITS_32
         }
     };
     match is_right && flags & !FLAGS == 0 && segment.limit.get() < 1 << 20 {

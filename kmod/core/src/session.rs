@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The states of a session in the module, and what each request does to it.
+//! The state machine of a session in the module.
 //!
-//! Before the commit point a session does what keeps the process at its origin when its owner goes away: a source thaws,
-//! a destination kills its vessels. After it, nothing happens without a word from an owner, so that at no time two copies
+//! Before the commit point a session that loses its owner keeps the process on the source: a source thaws,
+//! a destination kills its vessels. After it, nothing happens without a request from an owner, so that two copies never
 //! run.
 //!
 //! | | freeze | thaw | supply | commit | owner gone | kill | adopt | end |
@@ -15,14 +15,14 @@
 use pmig_wire::netlink::Role;
 use pmig_wire::netlink::SessionState;
 
-/// Something that a session is asked for, or that happens to it.
+/// A request to a session, or the loss of its owner.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Event {
     /// Freeze a process into the session.
     Freeze,
-    /// Let the tasks run.
+    /// Resume the tasks.
     Thaw,
-    /// Let the tasks run while the session keeps what their memory comes through.
+    /// Resume the tasks for post-copy, keeping the files through which their pages arrive.
     Supply,
     /// Pass the point of no return.
     Commit,
@@ -32,7 +32,7 @@ pub enum Event {
     Kill,
     /// Another socket wants to own the session.
     Adopt,
-    /// The owner wants no more of it.
+    /// The owner ends the session.
     End,
 }
 
@@ -57,30 +57,30 @@ pub enum Action {
     Nothing,
     /// Park the threads of the process.
     Park,
-    /// Let all tasks run.
+    /// Resume all tasks.
     Release,
     /// Kill all tasks.
     Kill,
     /// Forget the owner, and keep the tasks parked.
     Disown,
-    /// Make the asking socket the owner.
+    /// Make the requesting socket the owner.
     Own,
 }
 
-/// Why a session does not do what it is asked for.
+/// Why a session refuses an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Refused {
     /// Nothing is frozen.
     NotFrozen,
-    /// Only a committed session does that.
+    /// The event needs a committed session.
     NotCommitted,
-    /// A committed session does not do that any more.
+    /// The event is not allowed after the commit.
     Committed,
     /// The session has an owner.
     Owned,
-    /// The session is over.
+    /// The session has ended.
     Ended,
-    /// The processes of the session run.
+    /// The session is in post-copy, and its processes are running.
     Supplied,
 }
 
@@ -92,8 +92,8 @@ impl Refused {
             Refused::NotCommitted => "the session is not committed",
             Refused::Committed => "the session is committed",
             Refused::Owned => "the session has an owner",
-            Refused::Ended => "the session is over",
-            Refused::Supplied => "the processes of the session run",
+            Refused::Ended => "the session has ended",
+            Refused::Supplied => "the processes of the session are already running",
         }
     }
 }
@@ -103,14 +103,14 @@ impl Refused {
 pub struct Session {
     /// Which side of the migration it is. Never changes.
     pub role: Role,
-    /// How far it is.
+    /// Its state.
     pub state: SessionState,
     /// Whether a socket owns it.
     pub owned: bool,
 }
 
 impl Session {
-    /// A session as its owner makes it.
+    /// Returns a new, owned session.
     pub const fn new(role: Role) -> Self {
         Self {
             role,
@@ -123,9 +123,9 @@ impl Session {
         Self { state, ..self }
     }
 
-    /// What `event` makes of the session, and what has to be done for it.
+    /// Returns the session after `event`, and the action that the transition needs.
     ///
-    /// The caller does the action first and keeps the old session if that fails.
+    /// The caller performs the action first, and keeps the old session if that fails.
     pub const fn on(self, event: Event) -> Result<(Session, Action), Refused> {
         match self.state {
             SessionState::Open => self.open(event),
@@ -149,7 +149,7 @@ impl Session {
         }
     }
 
-    /// The end of a session that is not committed: the process stays, or stays alone, on the source.
+    /// Ends an uncommitted session, so that only the source's copy remains.
     const fn abort(self, event: Event) -> (Session, Action) {
         let action = match (self.role, self.state) {
             (Role::Destination, _) => Action::Kill,
@@ -196,7 +196,7 @@ impl Session {
             Event::Freeze | Event::Commit | Event::End => Err(Refused::Committed),
             Event::Thaw => Ok((self.with(SessionState::Ended), Action::Release)),
             Event::Supply => match self.role {
-                // Its memory is here.
+                // The source has all the memory.
                 Role::Source => Err(Refused::Committed),
                 Role::Destination => Ok((self.with(SessionState::Supplied), Action::Release)),
             },

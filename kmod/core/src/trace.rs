@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Tracers and what they trace: what stands against moving them, and what a peer may send.
+//! Admission and validation of ptrace records.
 
 use crate::obstacle::source as found;
 use crate::obstacle::Object;
@@ -9,9 +9,9 @@ use pmig_wire::trace;
 use pmig_wire::trace::Stop;
 use pmig_wire::trace::Trace;
 
-/// Reports what stands against moving a thread that another process of the stream traces.
+/// Reports the obstacles of a thread that another process of the stream traces.
 ///
-/// Where a running thread has stopped may be over in a moment, unless its tracer has been told and leaves it there.
+/// The stop of an unfrozen thread may be transient, unless it has been reported and the tracer leaves the thread in it.
 pub fn obstacles(
     one: &Trace,
     is_frozen: bool,
@@ -34,13 +34,13 @@ pub fn obstacles(
     }
 }
 
-/// Whether a thread of a frozen process may be traced like this; `known` says which threads there are.
+/// Checks the ptrace state of a thread. `known` says which TIDs belong to its process.
 pub fn check(one: &Trace, known: impl Fn(u32) -> bool) -> Result<Stop, Reason> {
     let (flags, options) = (one.flags.get(), one.options.get());
     let has = |flag: u32| flags & flag != 0;
-    // What tells system calls from signals (PTRACE_O_TRACESYSGOOD).
-    let tells_calls = options & 1 != 0;
-    let is_asked =
+    // `PTRACE_O_TRACESYSGOOD`, which distinguishes syscall-stops from signals.
+    let has_sysgood = options & 1 != 0;
+    let traces_seccomp =
         options & (trace::OPTION_SECCOMP | trace::OPTION_SUSPEND_SECCOMP) == trace::OPTION_SECCOMP;
     let stop = Stop::from_wire(one.stop.get()).ok_or(Reason::Trace)?;
     let signal = one
@@ -53,10 +53,10 @@ pub fn check(one: &Trace, known: impl Fn(u32) -> bool) -> Result<Stop, Reason> {
     };
     let is_stop_right = match stop {
         Stop::Running => {
-            !has(trace::TOLD) && (!has(trace::AGAIN) || has(trace::SYSCALLS) || is_asked)
+            !has(trace::TOLD) && (!has(trace::AGAIN) || has(trace::SYSCALLS) || traces_seccomp)
         }
-        Stop::Entry | Stop::Exit => !has(trace::AGAIN) && tells_calls,
-        Stop::Seccomp => !has(trace::AGAIN) && tells_calls && is_asked,
+        Stop::Entry | Stop::Exit => !has(trace::AGAIN) && has_sysgood,
+        Stop::Seccomp => !has(trace::AGAIN) && has_sysgood && traces_seccomp,
         Stop::Signal | Stop::Trap => !has(trace::AGAIN),
         Stop::Other => false,
     };

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Checks on the records that the module takes from a peer.
+//! Validation of the records that the module receives from a peer.
 //!
-//! Whatever passes may be written into a task without harm to the kernel or to other processes: at worst the process
-//! itself is wrong, which its owner could do as well. Nothing here asks whether the values are *sensible*.
+//! Whatever passes can be written into a task without harm to the kernel or to other processes. At worst the process
+//! itself is corrupted, which its owner could do as well. Nothing here checks whether values are *sensible*.
 
 mod usage;
 
@@ -39,7 +39,7 @@ use pmig_wire::unix::OF_IN_FLIGHT;
 use pmig_wire::unix::OF_PENDING;
 use pmig_wire::PAGE_SIZE;
 
-/// First address that no program on x86-64 has, with four levels of page tables (`TASK_SIZE_MAX`).
+/// End of the user address space on x86-64 with 4-level page tables (`TASK_SIZE_MAX`).
 pub const TASK_SIZE: u64 = 0x7fff_ffff_f000;
 
 /// Highest PID plus one that a kernel can be configured for (`PID_MAX_LIMIT`).
@@ -67,7 +67,7 @@ const SS_AUTODISARM: u32 = 1 << 31;
 const USER_CS: u64 = 0x33;
 const USER_DS: u64 = 0x2b;
 
-/// Why a record is not taken.
+/// Why a record is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Reason {
     /// No thread of the vessel has the TID.
@@ -76,63 +76,63 @@ pub enum Reason {
     Tid,
     /// An unknown flag is set.
     Flags,
-    /// An address, or the end of a range, is not a program's.
+    /// An address, or the end of a range, is outside user space.
     Address,
-    /// An address lacks its alignment.
+    /// An address is misaligned.
     Alignment,
     /// A range is empty or ends before it begins.
     Range,
-    /// A range touches the stub.
+    /// A range overlaps the stub.
     Stub,
-    /// The scheduling policy, priority or nice value is not one.
+    /// The scheduling policy, priority or nice value is invalid.
     Scheduling,
     /// The mask blocks `SIGKILL` or `SIGSTOP`.
     Mask,
-    /// The alternate stack is not one.
+    /// The alternate signal stack is invalid.
     AlternateStack,
-    /// The rseq registration is not one.
+    /// The rseq registration is invalid.
     Rseq,
     /// The name is not terminated.
     Name,
-    /// The number of a signal is not one, or the signal cannot be pending.
+    /// The signal number is invalid, or the signal cannot be pending.
     Signal,
     /// The register set is unknown or has the wrong size.
     Registers,
     /// Segment selectors or bases are not those of a 64-bit program.
     Segments,
-    /// A thread has no such segment of its own.
+    /// An LDT or TLS segment is invalid.
     Segment,
-    /// The kind of restart is unknown.
+    /// The kind of restart block is unknown.
     RestartKind,
-    /// The arguments of a restart are not its call's.
+    /// The arguments of a restart block do not fit its system call.
     RestartArguments,
-    /// A time or a count is more than can be.
+    /// A usage time or counter is out of range.
     Usage,
-    /// A timer is not one of CPU time, or its time is not one.
+    /// A CPU-time timer has an invalid clock or expiry.
     CpuTimer,
-    /// A System V object has an identifier or an owner that cannot be.
+    /// A System V object has an invalid identifier or owner.
     SystemV,
-    /// The header of a frame of pages is not one.
+    /// The header of a page frame is invalid.
     PageHeader,
-    /// No process ends like this.
+    /// The wait status is invalid.
     Status,
     /// There is no such value of `PR_GET_DUMPABLE`.
     Dumpable,
-    /// A way of being stopped that no process can be in.
+    /// The group stop state is invalid.
     Stop,
-    /// The seccomp filter is not one, or not the next one, or there are too many.
+    /// A seccomp filter is invalid or out of sequence, or there are too many.
     Filter,
-    /// The label has no name, or is not the next one, or is missing, or there are too many.
+    /// An AppArmor label is unnamed, out of sequence or missing, or there are too many.
     Label,
-    /// No thread is traced like this, or by another than the stream says.
+    /// The ptrace state is invalid, or the tracer differs from the stream's.
     Trace,
-    /// No io_uring is like this.
+    /// An io_uring record is invalid.
     Ring,
-    /// No connection of TCP is like this.
+    /// A TCP connection is invalid.
     Connection,
-    /// No datagram is like this.
+    /// A datagram is invalid.
     Datagram,
-    /// No context of asynchronous I/O is like this.
+    /// An AIO record is invalid.
     Aio,
 }
 
@@ -146,7 +146,7 @@ impl Reason {
             Reason::Address => "address outside the program's address space",
             Reason::Alignment => "address not aligned",
             Reason::Range => "empty or reversed range",
-            Reason::Stub => "range touches the stub",
+            Reason::Stub => "range overlaps the stub",
             Reason::Scheduling => "bad scheduling policy, priority or nice value",
             Reason::Mask => "mask blocks SIGKILL or SIGSTOP",
             Reason::AlternateStack => "bad alternate signal stack",
@@ -156,22 +156,22 @@ impl Reason {
             Reason::Registers => "unknown register set or wrong size",
             Reason::Segments => "segment registers are not those of a 64-bit program",
             Reason::Segment => "bad segment",
-            Reason::RestartKind => "unknown kind of restart",
-            Reason::RestartArguments => "bad arguments of a restart",
-            Reason::Usage => "time or count of usage out of range",
-            Reason::CpuTimer => "bad timer of CPU time",
-            Reason::SystemV => "the identifier or the owner of a System V object cannot be",
+            Reason::RestartKind => "unknown kind of restart block",
+            Reason::RestartArguments => "bad restart block arguments",
+            Reason::Usage => "resource usage out of range",
+            Reason::CpuTimer => "bad CPU-time timer",
+            Reason::SystemV => "bad System V identifier or owner",
             Reason::PageHeader => "bad page header",
             Reason::Status => "bad exit status",
-            Reason::Dumpable => "dumpable is 0, 1 or 2",
-            Reason::Stop => "no process is stopped like that",
+            Reason::Dumpable => "dumpable must be 0, 1 or 2",
+            Reason::Stop => "bad group stop state",
             Reason::Filter => "bad seccomp filter",
-            Reason::Label => "bad label of AppArmor",
-            Reason::Trace => "bad relation to a tracer",
+            Reason::Label => "bad AppArmor label",
+            Reason::Trace => "bad ptrace state",
             Reason::Ring => "bad io_uring",
             Reason::Connection => "bad TCP connection",
             Reason::Datagram => "bad datagram",
-            Reason::Aio => "bad context of asynchronous I/O",
+            Reason::Aio => "bad AIO context",
         }
     }
 }
@@ -192,12 +192,12 @@ fn ensure(condition: bool, reason: Reason) -> Result<(), Reason> {
     }
 }
 
-/// Addresses from the first up to, but not including, the second.
+/// A half-open address range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Span {
     /// First address.
     pub start: u64,
-    /// First address behind.
+    /// End address, exclusive.
     pub end: u64,
 }
 
@@ -213,14 +213,14 @@ impl Span {
         Ok(Self { start, end })
     }
 
-    /// `length` bytes from `start`, inside the program's address space. None are allowed.
+    /// `length` bytes from `start`, inside the program's address space. The range may be empty.
     fn bytes(start: u64, length: u64) -> Result<Self, Reason> {
         let end = start.checked_add(length).ok_or(Reason::Address)?;
         ensure(end <= TASK_SIZE, Reason::Address)?;
         Ok(Self { start, end })
     }
 
-    /// Whether the two have an address in common.
+    /// Returns whether the two ranges overlap.
     pub const fn touches(self, other: Span) -> bool {
         self.start < other.end && other.start < self.end
     }
@@ -242,7 +242,7 @@ pub fn page_range(range: &PageRange) -> Result<Span, Reason> {
     Span::pages(range.start.get(), range.end.get())
 }
 
-/// Where the kernel is to begin its search for room for new mappings.
+/// Checks and returns `mmap_base`.
 pub fn map_base(memory: &Memory) -> Result<usize, Reason> {
     let base = memory.map_base.get();
     ensure(base % PAGE_SIZE == 0, Reason::Alignment)?;
@@ -250,18 +250,18 @@ pub fn map_base(memory: &Memory) -> Result<usize, Reason> {
     usize::try_from(base).map_err(|_| Reason::Address)
 }
 
-/// What the parent of a process that has ended is told.
+/// Checks and returns the wait status of a zombie.
 pub fn end_status(zombie: &Zombie) -> Result<u32, Reason> {
     status(zombie.status.get())
 }
 
-/// How the first thread of a process has ended.
+/// Checks and returns the wait status of an exited thread-group leader.
 pub fn ended(record: &Ended, known: impl Fn(u32) -> bool) -> Result<u32, Reason> {
     tid(record.tid.get(), known)?;
     status(record.status.get())
 }
 
-/// An exit code, or a signal and whether memory was dumped.
+/// Checks a wait status: an exit code, or a signal and the core dump flag.
 fn status(status: u32) -> Result<u32, Reason> {
     let (code, signal) = (status >> 8, status & 0x7f);
     let is_exit = code <= 0xff && status & 0xff == 0;
@@ -270,13 +270,13 @@ fn status(status: u32) -> Result<u32, Reason> {
     Ok(status)
 }
 
-/// Who may look into a process: as `PR_GET_DUMPABLE`.
+/// Checks and returns the `PR_GET_DUMPABLE` value.
 pub fn dumpable(process: &Process) -> Result<u32, Reason> {
     ensure(process.dumpable <= 2, Reason::Dumpable)?;
     Ok(process.dumpable.into())
 }
 
-/// Whether and how job control has stopped a process.
+/// Checks and returns the group stop state.
 pub fn job_stop(process: &Process) -> Result<u32, Reason> {
     // SIGSTOP, SIGTSTP, SIGTTIN, SIGTTOU.
     const SIGNALS: RangeInclusive<u32> = 19..=22;
@@ -291,7 +291,7 @@ pub fn job_stop(process: &Process) -> Result<u32, Reason> {
     Ok(how)
 }
 
-/// Checks the header of a frame of pages that a peer sent. `None` is the end of the stream.
+/// Checks the header of a page frame from a peer. `None` is the end of the stream.
 pub fn page_header(header: &PageHeader, stub: Span) -> Result<Option<Span>, Reason> {
     let pages = header.pages.get();
     ensure(
@@ -314,10 +314,10 @@ const SCHED_FIFO: u32 = 1;
 const SCHED_RR: u32 = 2;
 const SCHED_BATCH: u32 = 3;
 const SCHED_IDLE: u32 = 5;
-/// The class of threads that have a [`Deadline`].
+/// The policy of threads that have a [`Deadline`].
 pub const SCHED_DEADLINE: u32 = 6;
 
-/// Whether this scheduling policy is rebuilt.
+/// Returns whether this scheduling policy can be restored.
 pub const fn policy_is_known(policy: u32) -> bool {
     matches!(
         policy,
@@ -346,7 +346,7 @@ pub fn thread(record: &Thread, known: impl Fn(u32) -> bool) -> Result<(), Reason
         record.parent_death_signal.get() <= SIGNAL_COUNT,
         Reason::Signal,
     )?;
-    // The kernel only ever reads and writes these with checks, but keeps no address outside.
+    // The kernel accesses these only with checks, but never stores an address outside user space.
     Span::bytes(record.robust_list.get(), 24)?;
     Span::bytes(record.clear_child_tid.get(), 4)?;
     rseq(record)?;
@@ -367,15 +367,15 @@ fn scheduling(record: &Thread) -> Result<(), Reason> {
     )
 }
 
-/// Checks which system calls of a thread send a signal. The kernel reads the selector without looking at its address again.
+/// Checks syscall user dispatch. The kernel reads the selector without validating its address again.
 pub fn dispatch(record: &SyscallDispatch, known: impl Fn(u32) -> bool) -> Result<(), Reason> {
     tid(record.tid.get(), known)?;
     Span::bytes(record.selector.get(), 1).map(|_| ())
 }
 
-/// Checks the times of a thread of the deadline class (`__checkparam_dl()`, kernel/sched/deadline.c).
+/// Checks `SCHED_DEADLINE` parameters (`__checkparam_dl()`, kernel/sched/deadline.c).
 pub fn deadline(record: &Deadline) -> Result<(), Reason> {
-    const LEAST: u64 = 1 << 10;
+    const MIN_RUNTIME: u64 = 1 << 10;
     let (runtime, deadline) = (record.runtime.get(), record.deadline.get());
     let period = match record.period.get() {
         0 => deadline,
@@ -384,7 +384,10 @@ pub fn deadline(record: &Deadline) -> Result<(), Reason> {
     let known = thread::DEADLINE_RECLAIM | thread::DEADLINE_OVERRUN;
     ensure(record.flags.get() & !known == 0, Reason::Flags)?;
     ensure(
-        LEAST <= runtime && runtime <= deadline && deadline <= period && period <= LONGEST_TIME,
+        MIN_RUNTIME <= runtime
+            && runtime <= deadline
+            && deadline <= period
+            && period <= LONGEST_TIME,
         Reason::Scheduling,
     )
 }
@@ -478,8 +481,8 @@ fn general_registers(bytes: &[u8]) -> Result<(), Reason> {
     for base in [position::FS_BASE, position::GS_BASE] {
         ensure(word(base)? < TASK_SIZE, Reason::Segments)?;
     }
-    // A program may have anything in its stack pointer; it is only ever used with its own rights. The instruction
-    // pointer has to be canonical: returning to another one is slow and special on x86.
+    // The stack pointer may hold anything, because it is only used in user mode. The instruction pointer must be
+    // canonical: returning to a non-canonical address takes a slow, special path on x86.
     let _ = word(position::RSP)?;
     ensure(word(position::RIP)? <= TASK_SIZE, Reason::Address)
 }
@@ -494,7 +497,7 @@ const FUTEX_SHARED: u32 = 0x0010;
 const FUTEX_CLOCK_REALTIME: u32 = 0x0020;
 const FUTEX_HAS_TIMEOUT: u32 = 0x0040;
 
-/// Checks the system call that a thread goes on with. `entries` is the most that `poll(2)` may have (`RLIMIT_NOFILE`).
+/// Checks a restart block. `entries` is the limit on `poll(2)` entries (`RLIMIT_NOFILE`).
 pub fn restart(
     record: &Restart,
     entries: u32,
@@ -543,7 +546,7 @@ pub fn restart(
     Ok(kind)
 }
 
-/// Checks who shall be shown as the maker of a connection.
+/// Checks an `SO_PEERCRED` record.
 pub fn unix_peer(record: &UnixPeer) -> Result<(), Reason> {
     let other = record.other.get();
     let is_index = (other & OF_PENDING != 0) != (other & OF_IN_FLIGHT != 0);
@@ -551,7 +554,7 @@ pub fn unix_peer(record: &UnixPeer) -> Result<(), Reason> {
     ensure(record.pid.get() < PID_MAX_LIMIT, Reason::Tid)
 }
 
-/// Checks what every System V object has. Returns its identifier.
+/// Checks the common fields of a System V object. Returns its identifier.
 pub fn ipc(record: &Ipc) -> Result<i32, Reason> {
     let owners = [
         record.uid,
@@ -564,8 +567,8 @@ pub fn ipc(record: &Ipc) -> Result<i32, Reason> {
     i32::try_from(record.id.get()).map_err(|_| Reason::SystemV)
 }
 
-/// Checks a signal that waits. Returns its number. Its code can be anything: a program may send itself what it likes
-/// (do_rt_sigqueueinfo() of kernel/signal.c).
+/// Checks a pending signal and returns its number. Any `si_code` is accepted, because a program may send itself any
+/// (`do_rt_sigqueueinfo()`, kernel/signal.c).
 pub fn pending(record: &Pending, known: impl Fn(u32) -> bool) -> Result<u32, Reason> {
     if record.tid.get() != 0 {
         tid(record.tid.get(), known)?;

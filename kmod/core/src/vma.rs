@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Mappings: from the properties on the wire to the arguments of `mmap(2)` that make the same mapping, and back.
+//! Conversion between the mapping flags on the wire and the arguments of `mmap(2)`.
 //!
 //! The numbers are those of x86-64 (`include/uapi/asm-generic/mman*.h`, `arch/x86/include/uapi/asm/mman.h`).
 
@@ -26,9 +26,9 @@ pub const MAP_ANONYMOUS: u32 = 0x20;
 pub const MAP_GROWSDOWN: u32 = 0x0100;
 /// `MAP_NORESERVE`
 pub const MAP_NORESERVE: u32 = 0x4000;
-/// `MAP_HUGETLB`. The size of the pages is not part of [`Mapping`]: see [`MAP_HUGE_SHIFT`].
+/// `MAP_HUGETLB`. The page size is not part of [`Mapping`]: see [`MAP_HUGE_SHIFT`].
 pub const MAP_HUGETLB: u32 = 0x4_0000;
-/// Where the size of the pages of `MAP_HUGETLB` is given, as a power of two.
+/// Shift of the log2 page size in the flags of a `MAP_HUGETLB` mapping.
 pub const MAP_HUGE_SHIFT: u32 = 26;
 /// `MAP_FIXED_NOREPLACE`
 pub const MAP_FIXED_NOREPLACE: u32 = 0x10_0000;
@@ -44,14 +44,14 @@ pub struct Mapping {
     pub flags: u32,
 }
 
-/// Why a mapping cannot be made by `mmap(2)`.
+/// Why `mmap(2)` cannot create a mapping.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Unmappable {
-    /// The vdso and its data, which have a call of their own.
+    /// The vdso and vvar, which are mapped by a system call of their own.
     Special,
-    /// The properties contradict each other.
+    /// The flags contradict each other.
     Contradiction,
-    /// A property that is not movable, see [`crate::admission::MAPPING_FLAGS`].
+    /// Flags that cannot be migrated, see [`crate::admission::MAPPING_FLAGS`].
     NotMovable(u64),
 }
 
@@ -61,7 +61,7 @@ const PROTECTIONS: [(u64, u32); 3] = [
     (vma::EXEC, PROT_EXEC),
 ];
 
-/// The arguments of the `mmap(2)` that makes a mapping with the properties `flags` of [`pmig_wire::mm::vma`].
+/// Returns the `mmap(2)` arguments for a mapping with `flags` of [`pmig_wire::mm::vma`].
 pub fn to_mmap(flags: u64) -> Result<Mapping, Unmappable> {
     let has = |bits: u64| flags & bits != 0;
     let foreign = flags & !crate::admission::MOVABLE_MAPPING_FLAGS;
@@ -108,8 +108,8 @@ pub fn to_mmap(flags: u64) -> Result<Mapping, Unmappable> {
     })
 }
 
-/// The properties that an `mmap(2)` with these arguments gives a mapping: the inverse of [`to_mmap`] for what `mmap(2)`
-/// decides. `None` for arguments that [`to_mmap`] never makes.
+/// Returns the wire flags that `mmap(2)` gives a mapping: the inverse of [`to_mmap`] for the flags that `mmap(2)` sets.
+/// `None` for arguments that [`to_mmap`] never returns.
 pub fn from_mmap(mapping: Mapping) -> Option<u64> {
     let known = MAP_TYPE | MAP_ANONYMOUS | MAP_GROWSDOWN | MAP_NORESERVE | MAP_HUGETLB;
     if mapping.flags & !known != 0 || mapping.prot & !(PROT_READ | PROT_WRITE | PROT_EXEC) != 0 {
@@ -146,9 +146,9 @@ pub fn from_mmap(mapping: Mapping) -> Option<u64> {
     Some(flags)
 }
 
-/// The `madvise(2)` calls that give a fresh mapping the rest of its properties, in an order that works.
+/// Returns the `madvise(2)` advice that gives a new mapping its remaining flags, in a valid order.
 pub fn advice(flags: u64) -> impl Iterator<Item = i32> {
-    // MAP_DROPPABLE sets these two by itself, and forbids to change them.
+    // `MAP_DROPPABLE` implies these two and forbids changing them.
     let implied = if flags & vma::DROPPABLE != 0 {
         vma::WIPEONFORK | vma::DONTDUMP
     } else {

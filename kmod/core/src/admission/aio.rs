@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Asynchronous I/O.
+//! Admission of AIO contexts.
 
 use super::each_of;
 use pmig_wire::aio::AioContext;
@@ -9,10 +9,10 @@ use pmig_wire::record::Kind;
 use pmig_wire::record::Reader;
 use pmig_wire::PAGE_SIZE;
 
-/// How the kernel maps a ring (`aio_setup_ring()` of fs/aio.c).
+/// The flags of a ring's mapping (`aio_setup_ring()`, fs/aio.c).
 const RING: u64 = vma::READ | vma::WRITE | vma::MAY_WRITE | vma::SHARED | vma::DONTFORK | vma::AIO;
 
-/// Whether a mapping is the whole ring of a context, as the kernel has made it or the program has moved it.
+/// Returns whether a mapping is the whole ring of a context, at its original or its `mremap`ped address.
 fn is_ring(one: &AioContext, mapping: &Vma) -> bool {
     let length = u64::from(one.pages.get()).saturating_mul(PAGE_SIZE);
     let start = mapping.start.get();
@@ -21,13 +21,13 @@ fn is_ring(one: &AioContext, mapping: &Vma) -> bool {
         && mapping.flags.get() == RING
 }
 
-/// Whether a context of the process `pid` has its ring.
+/// Returns whether the process `pid` still has the context's whole ring mapped.
 pub(super) fn has_ring(one: &AioContext, pid: u32, records: &Reader<'_>) -> bool {
-    each_of::<Vma>(records, Kind::Vma).any(|(whose, mapping)| whose == pid && is_ring(one, mapping))
+    each_of::<Vma>(records, Kind::Vma).any(|(owner, mapping)| owner == pid && is_ring(one, mapping))
 }
 
-/// Whether a mapping of the process `pid` that is a ring, or a part of one, has its context.
+/// Returns whether an AIO mapping of the process `pid` is the whole ring of a context.
 pub(super) fn has_context(mapping: &Vma, pid: u32, records: &Reader<'_>) -> bool {
     each_of::<AioContext>(records, Kind::AioContext)
-        .any(|(whose, one)| whose == pid && is_ring(one, mapping))
+        .any(|(owner, one)| owner == pid && is_ring(one, mapping))
 }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Sockets of netlink.
+//! Admission of netlink sockets.
 
 use crate::obstacle::source as found;
 use crate::obstacle::Obstacle;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! io_uring.
+//! Admission of io_uring instances.
 
 use super::each_of;
 use super::unix::moves_without_descriptor;
@@ -29,12 +29,12 @@ use pmig_wire::ring::REGION_SUBMISSIONS;
 use pmig_wire::ring::SLOT_LONE_FILE;
 use pmig_wire::thread::Thread;
 
-/// Whether the open file `id` is a ring that is described.
+/// Returns whether the open file `id` has a `Ring` record.
 pub(super) fn is_ring(records: &Reader<'_>, id: u32) -> bool {
     each_of::<Ring>(records, Kind::Ring).any(|(_, one)| one.file.get() == id)
 }
 
-/// Whether a mapping is the whole ring of a group of buffers.
+/// Returns whether a mapping is a whole provided buffer ring.
 fn is_group(ring: &Ring, one: &Vma, length: u64, records: &Reader<'_>) -> bool {
     let number = group_at(one.offset.get());
     let mut groups = each_of::<RingGroup>(records, Kind::RingGroup);
@@ -44,8 +44,8 @@ fn is_group(ring: &Ring, one: &Vma, length: u64, records: &Reader<'_>) -> bool {
     })
 }
 
-/// Whether a mapping of a ring can be made by a single call: of a region from its beginning, and of others than the queues to
-/// their end.
+/// Returns whether one `mmap` can recreate a mapping of a ring: it starts at the beginning of a region and, except for
+/// the queues, covers all of it.
 fn is_whole(ring: &Ring, one: &Vma, records: &Reader<'_>) -> bool {
     let length = one.end.get().saturating_sub(one.start.get());
     match OFFSETS
@@ -58,7 +58,7 @@ fn is_whole(ring: &Ring, one: &Vma, records: &Reader<'_>) -> bool {
     }
 }
 
-/// Whether what is registered with a ring can be registered again.
+/// Returns whether a registered file or buffer can be registered again.
 pub(super) fn slot_moves(one: &RingSlot, records: &Reader<'_>) -> bool {
     one.kind.get() != SLOT_LONE_FILE || moves_without_descriptor(records, one.target.get())
 }
@@ -66,17 +66,17 @@ pub(super) fn slot_moves(one: &RingSlot, records: &Reader<'_>) -> bool {
 /// Whether the process `pid` has this thread.
 fn has_thread(pid: Option<u32>, tid: u32, records: &Reader<'_>) -> bool {
     let mut threads = each_of::<Thread>(records, Kind::Thread);
-    threads.any(|(whose, thread)| Some(whose) == pid && thread.tid.get() == tid)
+    threads.any(|(owner, thread)| Some(owner) == pid && thread.tid.get() == tid)
 }
 
-/// Whether the only thread that may submit to a ring is one of the process `pid`, or nobody is yet.
+/// Returns whether the ring's single issuer, if it has one yet, is a thread of the process `pid`.
 fn has_submitter(ring: &Ring, pid: Option<u32>, records: &Reader<'_>) -> bool {
     let setup = ring.setup.get();
     let is_for_all = setup & setup::SINGLE_ISSUER == 0 || setup & setup::DISABLED != 0;
     is_for_all || has_thread(pid, ring.submitter.get(), records)
 }
 
-/// Whether the credentials of a ring are those of a thread of the process that has it.
+/// Returns whether all credentials of a ring are those of threads of the process `pid`.
 fn has_credentials(ring: &Ring, pid: Option<u32>, records: &Reader<'_>) -> bool {
     let all = each_of::<RingCredentials>(records, Kind::RingCredentials);
     let mut own = all.filter(|(_, one)| one.file == ring.file);
@@ -97,10 +97,10 @@ pub(super) fn ring(one: &Ring, records: &Reader<'_>, report: &mut impl FnMut(&'s
         }
     }
     let id = one.file.get();
-    // A child that has not yet executed its program has copies of all descriptors for a moment.
+    // A `vfork` child has copies of all file descriptors until it calls `execve`.
     let is_lasting = |pid: &u32| {
         !each_of::<Process>(records, Kind::Process)
-            .any(|(whose, process)| whose == *pid && process.facts.get() & facts::VFORK_CHILD != 0)
+            .any(|(owner, process)| owner == *pid && process.facts.get() & facts::VFORK_CHILD != 0)
     };
     let mut holders = each_of::<Descriptor>(records, Kind::Descriptor)
         .filter(|(_, descriptor)| descriptor.file.get() == id)
@@ -108,7 +108,7 @@ pub(super) fn ring(one: &Ring, records: &Reader<'_>, report: &mut impl FnMut(&'s
         .filter(is_lasting);
     let first = holders.next();
     let is_alone = first.is_some() && holders.all(|pid| Some(pid) == first);
-    let is_common = super::is_of_process(records, id);
+    let is_common = super::is_in_process_table(records, id);
     let mut mappings =
         each_of::<Vma>(records, Kind::Vma).filter(|(_, mapping)| mapping.file.get() == id);
     let is_movable = mappings.all(|(pid, mapping)| {

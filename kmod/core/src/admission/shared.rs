@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Memory files, System V objects and message queues.
+//! Admission of memfds, System V objects, POSIX message queues and BPF maps.
 
 use super::each_of;
 use super::MEMFD;
@@ -25,7 +25,7 @@ use pmig_wire::sysv;
 use pmig_wire::sysv::Ipc;
 use pmig_wire::sysv::SharedMemory;
 
-/// Reports the obstacles in what every System V object has.
+/// Reports the obstacles in the common fields of a System V object.
 pub(super) fn system_v(
     ipc: &Ipc,
     what: &'static str,
@@ -46,7 +46,7 @@ pub(super) fn system_v(
     }
 }
 
-/// Reports the obstacles in what a POSIX message queue is.
+/// Reports the obstacles in one `Mqueue` record.
 pub(super) fn mqueue(queue: &Mqueue, report: &mut impl FnMut(&'static Obstacle)) {
     let flags = queue.flags.get();
     for (bits, obstacle) in [
@@ -59,7 +59,7 @@ pub(super) fn mqueue(queue: &Mqueue, report: &mut impl FnMut(&'static Obstacle))
     }
 }
 
-/// Reports the obstacles in what a BPF map is.
+/// Reports the obstacles in one `BpfMap` record.
 pub(super) fn bpf_map(map: &BpfMap, report: &mut impl FnMut(&'static Obstacle)) {
     if !map.is_plain() {
         report(&found::BPF);
@@ -68,7 +68,7 @@ pub(super) fn bpf_map(map: &BpfMap, report: &mut impl FnMut(&'static Obstacle)) 
     }
 }
 
-/// Whether the process that a queue tells of messages can be told likewise elsewhere.
+/// Returns whether an `mq_notify` registration can be restored.
 pub(super) fn notification_moves(one: &MqueueNotification) -> bool {
     let kind = NotificationKind::from_wire(one.kind.get());
     let is_known = matches!(
@@ -78,7 +78,7 @@ pub(super) fn notification_moves(one: &MqueueNotification) -> bool {
     is_known && one.pid.get() != 0
 }
 
-/// Whether the open file `id` is a System V segment that is described.
+/// Returns whether the open file `id` is a System V segment with a `SharedMemory` record.
 pub(super) fn is_segment(records: &Reader<'_>, id: u32) -> bool {
     let mut files = each_of::<File>(records, Kind::File);
     let Some((_, file)) = files.find(|(_, file)| file.id.get() == id) else {
@@ -88,7 +88,7 @@ pub(super) fn is_segment(records: &Reader<'_>, id: u32) -> bool {
         .any(|(_, one)| u64::from(one.ipc.id.get()) == file.inode.get())
 }
 
-/// Whether the file is offered to a destination that lacks it, through this open file or another.
+/// Returns whether the file is offered for copying, through this open file or another.
 pub(super) fn is_offered(records: &Reader<'_>, file: &File) -> bool {
     let is_it = |one: &Contents| {
         each_of::<File>(records, Kind::File)
@@ -102,7 +102,8 @@ pub(super) fn is_mapped_memfd(file: &File) -> bool {
     file.kind.get() == FileKind::Memfd as u16 && file.flags.get() & open::NOT_A_DESCRIPTOR != 0
 }
 
-/// Shared anonymous memory is such a file as well; what is mapped as anything else is a memfd whose descriptor is closed.
+/// Reports the obstacles of a shmem file that is only mapped: shared anonymous memory, or a memfd whose descriptor is
+/// closed.
 pub(super) fn mapped_memfd(
     records: &Reader<'_>,
     file: &File,

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Which sockets are of a kind that can be moved: only those have a record of their own.
+//! Finds the address family of sockets. Only migratable kinds have a record of their own.
 
 use pmig_wire::inet::InetSocket;
 use pmig_wire::netlink_socket::NetlinkSocket;
@@ -11,18 +11,18 @@ use pmig_wire::unix::UnixSocket;
 /// The family of a socket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Family {
-    /// The unix family.
+    /// `AF_UNIX`
     Unix,
     /// IPv4 or IPv6.
     Inet,
-    /// Netlink.
+    /// `AF_NETLINK`
     Netlink,
-    /// Whole packets.
+    /// `AF_PACKET`
     Packet,
 }
 
-/// Finds the families of sockets. There may be very many; both files and these records come in ascending order, so one walk
-/// through the stream for each family answers for all.
+/// Looks up the families of sockets. There may be very many, but files and socket records are both in ascending order,
+/// so one pass over the stream for each family answers all queries.
 pub(super) struct Sockets<'a> {
     unix: Walk<'a>,
     inet: Walk<'a>,
@@ -39,7 +39,7 @@ impl<'a> Sockets<'a> {
         };
         Self {
             unix: walk(|record| Some(record.parse::<UnixSocket>().ok()?.0.file.get())),
-            // What waits to be accepted has no file.
+            // Connections in an accept queue have no file.
             inet: walk(|record| {
                 let (socket, _) = record.parse::<InetSocket>().ok()?;
                 (socket.listener.get() == 0).then(|| socket.socket.get())
@@ -49,7 +49,7 @@ impl<'a> Sockets<'a> {
         }
     }
 
-    /// That of the open file `id`. Who asks in another order is told of none.
+    /// Returns the family of the open file `id`. Queries must be in ascending order; others return `None`.
     pub(super) fn family(&mut self, id: u32) -> Option<Family> {
         let mut walks = [
             (&mut self.unix, Family::Unix),
@@ -66,9 +66,9 @@ impl<'a> Sockets<'a> {
 
 struct Walk<'a> {
     rest: Reader<'a>,
-    /// The file that the walk has come to.
+    /// The last file ID that was read.
     last: u32,
-    /// Whose record it is, if it is one of the family.
+    /// Returns the file ID of a record of this family.
     file: fn(&Record<'a>) -> Option<u32>,
 }
 

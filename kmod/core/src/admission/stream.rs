@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Whole record streams.
+//! Admission of a whole record stream.
 
 use super::aio;
 use super::file;
@@ -34,7 +34,7 @@ use super::terminals::terminal;
 use super::terminals::terminal_moves;
 use super::thread;
 use super::unix::moves_in_flight;
-use super::unix::sender_is_there;
+use super::unix::sender_is_migrated;
 use super::unix::unix_socket;
 use super::unknown_bits;
 use super::Context;
@@ -101,9 +101,9 @@ use pmig_wire::tun::TUN_STAYS;
 use pmig_wire::unix::UnixMessage;
 use pmig_wire::unix::UnixSocket;
 
-/// Reports everything in a whole survey or capture, with the PID on the host of the process that it is about.
+/// Reports all obstacles in a survey or capture, each with the host PID of its process.
 ///
-/// A record that cannot be decoded is an obstacle too, and ends the search.
+/// A record that cannot be decoded is an obstacle too, and ends the scan.
 pub fn records(
     records: &Reader<'_>,
     context: &Context<'_>,
@@ -117,8 +117,8 @@ pub fn records(
                 seen.finish(report);
             }
             seen.note(&item);
-            let whose = (seen.host_pid, seen.first);
-            record(&item, records, &mut sockets, whose, context, report)
+            let owner = (seen.host_pid, seen.first);
+            record(&item, records, &mut sockets, owner, context, report)
         });
         if outcome.is_err() {
             report(seen.host_pid, &found::UNKNOWN_RECORD, Object::Process);
@@ -128,7 +128,7 @@ pub fn records(
     seen.finish(report);
 }
 
-/// Which of the records that no description lacks have been seen. What has no memory has only the first.
+/// Tracks the mandatory records of a process. A task without an address space has only its `Process` record.
 #[derive(Default)]
 struct Seen {
     /// The process that the records belong to.
@@ -170,7 +170,7 @@ impl Seen {
         }
     }
 
-    /// The records of a process end here.
+    /// Ends the records of a process, and reports if any are missing.
     fn finish(&mut self, report: &mut impl FnMut(u32, &'static Obstacle, Object)) {
         let is_complete =
             self.process && (self.no_memory || (self.namespaces && self.memory && self.thread));
@@ -184,7 +184,7 @@ impl Seen {
     }
 }
 
-/// Whether the agent has described the namespace that is in the way.
+/// Returns whether the agent has described the namespace that `obstacle` is about.
 fn is_described(records: &Reader<'_>, obstacle: &Obstacle) -> bool {
     let shows = |one: Record<'_>| match one.kind {
         Kind::Mount => Some(&found::MOUNT_NAMESPACE),
@@ -200,15 +200,15 @@ fn is_described(records: &Reader<'_>, obstacle: &Obstacle) -> bool {
         }
         _ => None,
     };
-    // What follows is seen by some only.
+    // Records after a `Space` apply only to some of the processes.
     let common = records.clone().flatten();
     let common = common.take_while(|one| one.kind != Kind::Space);
     let mut all = common.filter_map(shows);
     all.any(|one| ptr::eq(one, obstacle))
 }
 
-/// Whether the agent has described what processes see that are in these namespaces.
-fn is_space(records: &Reader<'_>, own: &Namespaces) -> bool {
+/// Returns whether the agent has described this mount and UTS namespace pair.
+fn has_space_record(records: &Reader<'_>, own: &Namespaces) -> bool {
     let is_it = |one: Record<'_>| {
         let space = one.parse::<Space>();
         space.is_ok_and(|(space, _)| (space.mnt, space.uts) == (own.mnt, own.uts))
@@ -217,7 +217,7 @@ fn is_space(records: &Reader<'_>, own: &Namespaces) -> bool {
     all.filter(|one| one.kind == Kind::Space).any(is_it)
 }
 
-/// Whether a PID namespace below that of the first process is described, with its own first process, and so can be made again.
+/// Returns whether a nested PID namespace has its init in the stream, and so can be recreated.
 fn has_init(records: &Reader<'_>, namespace: u32) -> bool {
     let is_init = |one: Record<'_>| {
         let inner = one.parse::<InnerNumbers>().ok();
@@ -227,7 +227,7 @@ fn has_init(records: &Reader<'_>, namespace: u32) -> bool {
     records.clone().flatten().any(is_init)
 }
 
-/// What watches files, has `waiting` bytes of events, and is `object` to the process `pid`.
+/// Reports the obstacles of an inotify or fanotify instance with `waiting` bytes of unread events.
 fn watcher(
     (pid, object): (u32, Object),
     waiting: u32,
@@ -239,7 +239,7 @@ fn watcher(
     }
 }
 
-/// `pid` is the process that the record belongs to, `first` are the namespaces of the first one.
+/// Reports the obstacles in one record of the process `pid`. `first` are the namespaces of the first process.
 pub(super) fn record(
     item: &Record<'_>,
     records: &Reader<'_>,
@@ -253,7 +253,7 @@ pub(super) fn record(
         Kind::Process => {
             let own: &Process = item.parse()?.0;
             process(own, context, &mut |obstacle, object| {
-                // The module says so of every process that has one.
+                // The module sets this fact for every process with a controlling terminal.
                 if !ptr::eq(obstacle, &found::TERMINAL) || !terminal_moves(records, own.pid.get()) {
                     all(pid, obstacle, object);
                 }
@@ -262,7 +262,7 @@ pub(super) fn record(
         Kind::Namespaces => {
             let own: &Namespaces = item.parse()?.0;
             let first = first.unwrap_or(*own);
-            // What all processes have in common is described.
+            // Only namespaces that all processes share are described.
             let common = [
                 (own.mnt == first.mnt, &found::MOUNT_NAMESPACE),
                 (own.uts == first.uts, &found::UTS_NAMESPACE),
@@ -289,7 +289,7 @@ pub(super) fn record(
             for (_, obstacle) in common.iter().filter(|(is_same, _)| !is_same) {
                 let may_differ = [&found::MOUNT_NAMESPACE, &found::UTS_NAMESPACE];
                 let may_differ = may_differ.iter().any(|one| ptr::eq(*one, *obstacle));
-                if !may_differ || !is_space(records, own) {
+                if !may_differ || !has_space_record(records, own) {
                     report(obstacle, Object::Process);
                 }
             }
@@ -309,7 +309,7 @@ pub(super) fn record(
         Kind::Vma => {
             let own: &Vma = item.parse()?.0;
             mapping(own, &mut |obstacle, object| {
-                // The agent describes the segments that move.
+                // The agent describes the segments that can be migrated.
                 if !ptr::eq(obstacle, &found::MAPPING_SYSV) || !is_segment(records, own.file.get())
                 {
                     all(pid, obstacle, object);
@@ -378,7 +378,7 @@ pub(super) fn record(
                 path,
                 Object::File { file: id },
                 &mut |obstacle, _| {
-                    // What is offered is made there, and a container has its output wherever it is.
+                    // An offered file is copied, and a container gets new output pipes on the destination.
                     let is_moved = ptr::eq(obstacle, &found::HUGETLB) && is_offered(records, entry)
                         || ptr::eq(obstacle, &found::PIPE_OUTSIDE) && is_output(records, entry);
                     if !is_moved {
@@ -395,7 +395,7 @@ pub(super) fn record(
                 let is_shared = entry.outside.get() != 0;
                 let obstacle = match (sockets.family(id), is_shared) {
                     (Some(_), false) => None,
-                    // Who stays here goes on with a connection of his own.
+                    // Processes that stay keep their own connection to the log.
                     (Some(Family::Unix), true) if is_log(records, id) => None,
                     (Some(Family::Unix), true) => Some(&found::UNIX_PEER_OUTSIDE),
                     (Some(Family::Inet | Family::Netlink | Family::Packet), true) => {
@@ -434,11 +434,11 @@ pub(super) fn record(
         Kind::InetSocket => {
             let (socket, _) = item.parse::<InetSocket>()?;
             inet_socket(socket, &mut |obstacle| {
-                let whose = match socket.listener.get() {
+                let owner = match socket.listener.get() {
                     0 => socket.socket.get(),
                     listener => listener,
                 };
-                let (pid, object) = named(records, whose);
+                let (pid, object) = named(records, owner);
                 all(pid, obstacle, object);
             });
         }
@@ -471,7 +471,7 @@ pub(super) fn record(
         Kind::UnixMessage => {
             let (waiting, tail) = item.parse::<UnixMessage>()?;
             let id = waiting.file.get();
-            if !sender_is_there(waiting, context) {
+            if !sender_is_migrated(waiting, context) {
                 let (pid, object) = named(records, id);
                 all(pid, &found::UNIX_SENDER, object);
             }
@@ -538,9 +538,9 @@ pub(super) fn record(
                 Owner::from_wire(one.owner.get()),
                 Some(Owner::Nobody | Owner::Thread | Owner::Process | Owner::Group)
             );
-            // Only a real-time signal tells the descriptor.
-            let is_vague = one.flags.get() & OWNER_SEVERAL != 0 && one.signal.get() != 0;
-            if !is_known || is_vague {
+            // Only a signal chosen by `F_SETSIG` reports the fd.
+            let is_ambiguous = one.flags.get() & OWNER_SEVERAL != 0 && one.signal.get() != 0;
+            if !is_known || is_ambiguous {
                 let (pid, object) = named(records, one.file.get());
                 all(pid, &found::FILE_OWNER, object);
             }
@@ -562,15 +562,15 @@ pub(super) fn record(
         }
         Kind::Inotify => {
             let (one, _) = item.parse::<Inotify>()?;
-            let whose = named(records, one.file.get());
-            watcher(whose, one.waiting.get(), all);
+            let owner = named(records, one.file.get());
+            watcher(owner, one.waiting.get(), all);
         }
         Kind::Fanotify => {
             let (one, _) = item.parse::<Fanotify>()?;
-            let whose = named(records, one.file.get());
-            watcher(whose, one.waiting.get(), all);
+            let owner = named(records, one.file.get());
+            watcher(owner, one.waiting.get(), all);
             if one.flags.get() & !FANOTIFY_FLAGS != 0 {
-                all(whose.0, &found::FANOTIFY, whose.1);
+                all(owner.0, &found::FANOTIFY, owner.1);
             }
         }
         Kind::FanotifyMark => {

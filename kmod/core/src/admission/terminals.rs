@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Terminals.
+//! Admission of pty pairs and controlling terminals.
 
 use super::each_of;
 use super::Context;
@@ -15,18 +15,18 @@ use pmig_wire::terminal::Terminal;
 use pmig_wire::terminal::TerminalFile;
 use pmig_wire::terminal::TERMINAL_MASTER;
 
-/// Whether the open file `id` is an end of a pair whose master is moved along.
+/// Returns whether the open file `id` is an end of a pty pair whose master is migrated.
 pub(super) fn is_end_of_pair(records: &Reader<'_>, id: u32) -> bool {
     each_of::<TerminalFile>(records, Kind::TerminalFile).any(|(_, end)| end.file.get() == id)
 }
 
-/// Whether the controlling terminal of a process is moved along.
+/// Returns whether the controlling terminal of a process is migrated.
 pub(super) fn terminal_moves(records: &Reader<'_>, pid: u32) -> bool {
     each_of::<ControllingTerminal>(records, Kind::ControllingTerminal)
         .any(|(_, own)| own.pid.get() == pid)
 }
 
-/// The open file that is the master of a pair.
+/// Returns the ID of the open file that is the master of a pty pair.
 pub(super) fn master_of(records: &Reader<'_>, pair: u32) -> u32 {
     each_of::<TerminalFile>(records, Kind::TerminalFile)
         .find(|(_, end)| end.pair.get() == pair && end.flags.get() & TERMINAL_MASTER != 0)

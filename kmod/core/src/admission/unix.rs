@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Unix sockets and what is on its way in them.
+//! Admission of unix sockets, their queued messages and files in flight.
 
 use super::each_of;
 use super::Context;
@@ -54,16 +54,16 @@ fn is_member(pid: u32, context: &Context<'_>) -> bool {
     context.members.binary_search(&pid).is_ok()
 }
 
-/// Whether a message can be sent again as who sent it.
-pub(super) fn sender_is_there(waiting: &UnixMessage, context: &Context<'_>) -> bool {
+/// Returns whether a queued message can be resent with its original sender.
+pub(super) fn sender_is_migrated(waiting: &UnixMessage, context: &Context<'_>) -> bool {
     let flags = waiting.flags.get();
     let has_credentials = flags & message::CREDENTIALS != 0;
     let is_known = !has_credentials || is_member(waiting.pid.get(), context);
     is_known && flags & message::SENDER_OUTSIDE == 0
 }
 
-/// Whether an open file can move that the processes have only in flight. The agent borrows a descriptor to describe it. Other
-/// kinds are restored through a descriptor of a process.
+/// Returns whether an open file that exists only in flight can be migrated. The agent borrows a file descriptor to
+/// describe it. Other kinds can only be restored through a file descriptor of a process.
 pub fn moves_in_socket(file: &File) -> bool {
     use FileKind as Of;
     let is_independent = matches!(
@@ -108,7 +108,7 @@ pub(super) fn moves_without_descriptor(records: &Reader<'_>, id: u32) -> bool {
     ];
     let kind = FileKind::from_wire(file.kind.get());
     let has_descriptor = file.flags.get() & open::NOT_A_DESCRIPTOR == 0;
-    // What was written through it cannot be brought to storage without a descriptor.
+    // Data written through it cannot be synced without a file descriptor.
     let is_own = file.outside.get() == 0
         && (kind != Some(FileKind::Regular) || file.flags.get() & open::WRITE == 0);
     has_descriptor || (is_own && kind.is_some_and(|kind| simple.contains(&kind)))

@@ -4,272 +4,272 @@
 use super::obstacles;
 
 obstacles! {
-    // Who asks.
+    // Authorization.
     USER_MISSING, Refusal, Destination, "O18", "user-missing",
-        "the destination knows no user {object}",
-        "ask its administrator for an account, or let root move the process";
+        "the user {object} does not exist on the destination",
+        "ask its administrator for an account, or have root migrate the process";
     USER_RIGHTS, Refusal, Destination, "O18", "user-rights",
-        "{object} takes more rights than you have on the destination",
-        "let root move the process; if it is all yours, compare your UID, groups and limits on both hosts";
+        "{object} needs more privileges than you have on the destination",
+        "have root migrate the process; if you own all of it, compare your UID, groups and limits on both hosts";
     USER_PLACE, Refusal, Destination, "O18", "user-place",
-        "you may not open, make or replace {object} on the destination",
-        "compare its owner and mode on both hosts, or let root move the process";
+        "you have no permission to open, create or replace {object} on the destination",
+        "compare its owner and mode on both hosts, or have root migrate the process";
     USER_LIMITS, Note, Destination, "O18", "user-limits",
-        "the process gets no more than its user has on the destination: {object}",
-        "nothing to do unless it needs more: see limits.conf(5) and the user's slice there";
+        "the process is capped at its user's limits on the destination: {object}",
+        "nothing to do unless it needs more: see limits.conf(5) and the user's slice on the destination";
     OVER_LIMIT, Refusal, Destination, "O18", "over-limit",
-        "the destination takes less from this host at once: {object}",
-        "move less, or raise the limit in /etc/pmig/pmig.toml there";
+        "the migration exceeds a limit that the destination sets for this host: {object}",
+        "migrate less at once, or raise the limit in /etc/pmig/pmig.toml on the destination";
     // Between the two hosts.
     ABI_VERSION, Refusal, Both, "O16", "abi-version",
-        "pmig on the two hosts speaks different protocol versions: {object}",
-        "install the same version of pmig on both";
+        "the two hosts use different pmig protocol versions: {object}",
+        "install the same version of pmig on both hosts";
     MODULE_VERSION, Note, Both, "O16", "module-version",
         "the two hosts have different versions of pmig.ko: {object}",
-        "nothing to do: they speak the same protocol";
+        "nothing to do: they use the same protocol";
     KERNEL_RELEASE, Refusal, Both, "O16", "kernel-release",
-        "the two hosts run kernels of different series: {object}",
-        "boot both with kernels whose first two numbers are the same";
+        "the two hosts run different kernel series: {object}",
+        "boot both hosts with the same major.minor kernel version";
     KERNEL_BUILD, Note, Both, "O16", "kernel-build",
-        "the two hosts run different builds of the kernel: {object}",
-        "nothing to do, unless the program needs a driver or an option that only one of them has";
+        "the two hosts run different kernel builds: {object}",
+        "nothing to do unless the program needs a driver or a config option that only one of them has";
     VDSO, Refusal, Both, "O16", "vdso",
-        "the kernels of the two hosts give programs different vdso code: {object}",
-        "boot both with the same kernel package; CPUs that differ in RDPID or RDTSCP need clearcpuid= as well";
+        "the two hosts have different vdso code: {object}",
+        "boot both with the same kernel package; CPUs that differ in RDPID or RDTSCP also need clearcpuid=";
     PAGE_SIZE, Refusal, Both, "O16", "page-size",
         "the two hosts have different page sizes: {object}",
-        "use hosts of one architecture";
+        "use hosts of the same architecture";
     CPU_FEATURES, Refusal, Both, "O15", "cpu-features",
-        "the destination's CPU lacks what the process may use: {object}",
-        "move to a host with the same or a newer CPU";
+        "the destination's CPU lacks features that the process may use: {object}",
+        "choose a host with the same or a newer CPU";
     CPU_STATE, Refusal, Both, "O15", "cpu-state",
-        "the destination's CPU saves registers otherwise than the process counts on: {object}",
-        "try again if it is for a signal handler; else move to a host with the same CPU state (XCR0)";
+        "the destination's CPU has an incompatible XSAVE layout: {object}",
+        "if a signal handler is the cause, try again; otherwise choose a host with the same XSAVE features (XCR0)";
     CPU_OLDER, Note, Both, "O15", "cpu-older",
-        "the destination's CPU lacks {object}: only processes that have no code for that go there",
+        "the destination's CPU lacks {object}: only processes whose code does not use that can migrate there",
         "nothing to do unless a process loads such code later";
     CPU_VENDOR, Note, Both, "O15", "cpu-vendor",
-        "the CPUs of the two hosts differ: {object}",
-        "nothing to do: what counts is which features the process uses";
+        "the two hosts have different CPU models: {object}",
+        "nothing to do: only the CPU features that the process uses matter";
     CLOCK_SKEW, Note, Both, "T7", "clock-skew",
-        "the clocks of the two hosts differ by {object}: the process sees CLOCK_REALTIME jump",
-        "run a time service (chrony, systemd-timesyncd) on both";
+        "the clocks of the two hosts differ by {object}: the process will see CLOCK_REALTIME jump",
+        "synchronize both hosts with NTP (chrony, systemd-timesyncd)";
 
-    // The destination as a host.
+    // The destination host.
     HARVEST_MISSING, Refusal, Destination, "T5", "restart-unknown",
-        "{object} has not yet learned how its kernel resumes system calls",
-        "restart the agent there";
+        "{object} is not ready to resume interrupted system calls (restart blocks not probed)",
+        "restart the agent on the destination";
     TIME_NAMESPACE_UNAVAILABLE, Refusal, Destination, "T7", "time-namespace-unavailable",
-        "{object} cannot make time namespaces, so the clocks of the process would jump",
-        "boot a kernel with CONFIG_TIME_NS there";
+        "{object} does not support time namespaces, so the clocks of the process would jump",
+        "boot the destination with a kernel that has CONFIG_TIME_NS";
     NOT_ENOUGH_MEMORY, Refusal, Destination, "O14", "not-enough-memory",
         "the destination has too little memory: {object}",
-        "free memory there or choose another host";
+        "free memory on the destination, or choose another host";
     PID_TAKEN, Note, Destination, "T3", "pid-taken",
-        "the destination already uses PID or TID {object}: the process gets a PID namespace to keep it",
-        "nothing to do: the process sees its own numbers, ps on that host sees others";
+        "the destination already uses PID or TID {object}: the process keeps it in a new PID namespace",
+        "nothing to do: the process sees its old PIDs, while ps on the destination shows different ones";
     TERMINAL_TAKEN, Note, Destination, "F16", "terminal-taken",
-        "the destination already uses the pseudo terminal {object}: the process gets a /dev/pts of its own",
-        "nothing to do: the process sees its own numbers, others on that host see none of its terminals";
+        "the destination already uses pty number {object}: the process gets a private /dev/pts",
+        "nothing to do: the process keeps its pty numbers, but other processes there cannot see its ptys";
     PID_LIMIT, Refusal, Destination, "T3", "pid-limit",
         "the PID or TID {object} is above the destination's kernel.pid_max",
-        "raise kernel.pid_max there (sysctl)";
+        "raise the sysctl kernel.pid_max on the destination";
     TASK_LIMIT, Refusal, Destination, "T1", "task-limit",
-        "the destination does not allow so many more threads: {object}",
-        "raise pids.max of the agent's cgroup or kernel.threads-max there";
+        "the threads would exceed the destination's task limit: {object}",
+        "raise the sysctl kernel.threads-max, or pids.max of the agent's cgroup, on the destination";
     DEADLINE_TIME, Refusal, Destination, "T15", "deadline-refused",
-        "the destination cannot promise a thread of the deadline class its time: {object}",
+        "the destination cannot admit a SCHED_DEADLINE thread: {object}",
         "compare kernel.sched_rt_runtime_us, kernel.sched_deadline_period_max_us and the CPUs of both hosts";
     CPU_MISSING, Refusal, Destination, "T16", "cpu-missing",
-        "a thread may run only on CPUs that the destination does not have: {object}",
-        "lift it with taskset -a -p ffffffff PID";
+        "a thread's CPU affinity contains no CPU of the destination: {object}",
+        "widen the affinity: taskset -a -p ffffffff PID";
     CPU_FEWER, Note, Destination, "T16", "cpu-fewer",
-        "the destination has only some of the CPUs that a thread may run on: {object}",
-        "nothing to do unless the process counts on that number of CPUs";
+        "the destination has only some of the CPUs in a thread's affinity: {object}",
+        "nothing to do unless the process relies on that number of CPUs";
     CPU_SETTINGS, Refusal, Destination, "T9", "cpu-settings",
-        "the destination cannot set for a thread what it has set of the CPU for itself: {object}",
-        "move to a host with such a CPU, booted without mitigations=off";
+        "the destination does not support a thread's CPUID faulting or speculation control: {object}",
+        "choose a host whose CPU supports it, booted without mitigations=off";
     NUMA_NODE_MISSING, Refusal, Destination, "M9", "numa-node-missing",
-        "the destination lacks a memory node of a NUMA policy: {object}",
-        "move to a host with the same memory nodes, or start the program without numactl and mbind";
+        "the destination lacks a node of a NUMA memory policy: {object}",
+        "choose a host with the same NUMA nodes, or run the program without numactl and mbind";
     SYSCALL_DISPATCH, Refusal, Destination, "T18", "syscall-user-dispatch",
-        "the destination lets no thread intercept its own system calls: {object}",
-        "switch it on there (sysctl kernel.syscall_user_dispatch=1)";
+        "syscall user dispatch is disabled on the destination, but in use by {object}",
+        "enable it on the destination: sysctl kernel.syscall_user_dispatch=1";
     TRACE_FORBIDDEN, Refusal, Destination, "T14", "trace-forbidden",
-        "the destination lets no process trace another: {object}",
-        "boot it without kernel.yama.ptrace_scope=3 (sysctl), which cannot be taken back";
+        "ptrace is disabled on the destination: {object}",
+        "remove kernel.yama.ptrace_scope=3 from its sysctl settings and reboot it; the value cannot be lowered";
     HUGEPAGES_MISSING, Refusal, Destination, "M7", "hugepages-missing",
         "the destination has too few free huge pages: {object}",
-        "raise nr_hugepages there (sysctl vm.nr_hugepages, or /sys/kernel/mm/hugepages)";
+        "reserve more on the destination (sysctl vm.nr_hugepages, or /sys/kernel/mm/hugepages)";
     CAPABILITY_MISSING, Refusal, Destination, "T17", "capability-missing",
-        "the destination's agent may not give the process {object}",
-        "run the agent there as root with all capabilities, outside containers and without its sandbox";
+        "the destination's agent cannot grant the process {object}",
+        "run that agent as root with all capabilities, outside containers and without its sandbox";
     AGENT_CONFINED, Note, Destination, "T17", "agent-confined",
         "the process inherits the sandbox of the destination's agent: {object}",
-        "nothing to do unless it starts programs that gain rights, such as sudo";
+        "nothing to do unless it runs programs that gain privileges, such as sudo";
     MAPPING_LIMIT, Refusal, Destination, "M1", "mapping-limit",
-        "the process has more mappings than the destination allows: {object}",
-        "raise vm.max_map_count there (sysctl)";
+        "the process has more memory mappings than the destination allows: {object}",
+        "raise the sysctl vm.max_map_count on the destination";
     DESCRIPTOR_LIMIT, Refusal, Destination, "F1", "descriptor-limit",
-        "descriptor {object} is above what the destination allows",
-        "raise fs.nr_open there (sysctl)";
+        "file descriptor {object} is above the destination's fs.nr_open",
+        "raise the sysctl fs.nr_open on the destination";
     LOW_ADDRESS, Refusal, Destination, "M1", "low-address",
         "{object} is below the destination's vm.mmap_min_addr",
-        "lower vm.mmap_min_addr there (sysctl)";
+        "lower the sysctl vm.mmap_min_addr on the destination";
 
     // Files on the destination.
     FILE_MISSING, Refusal, Destination, "F2", "file-missing",
         "{object} does not exist on the destination",
-        "keep the file on a file system that both hosts mount, or let it be copied with --copy-files";
+        "put the file on a file system that both hosts mount, or migrate with --copy-files";
     FILE_COPIED, Note, Destination, "F2", "file-copied",
         "{object} does not exist on the destination and is copied there",
-        "nothing to do unless processes that stay here use the file too: each has its own from then on";
+        "nothing to do unless processes that stay behind also use the file: the two copies will diverge";
     FILE_REPLACED, Note, Destination, "F2", "file-replaced",
-        "{object} takes the place of another version of the file on the destination",
-        "nothing to do unless processes that stay here use the file too: each has its own from then on";
+        "{object} replaces a different version of the file on the destination",
+        "nothing to do unless processes that stay behind also use the file: the two copies will diverge";
     DIRECTORY_MADE, Note, Destination, "F2", "directory-made",
-        "the directory {object} does not exist on the destination and is made there for files or sockets that move",
-        "nothing to do unless the program needs more files of it than those that it has open";
+        "the directory {object} does not exist on the destination and is created for migrated files or sockets",
+        "nothing to do unless the program needs files in it that it does not have open";
     FILE_REMOVED, Note, Destination, "F2", "file-removed",
-        "{object} was left on the destination by these processes, is gone where they are now, and is removed there too",
-        "nothing to do unless processes that stay here use the file too";
+        "{object} is removed on the destination: these processes left it there, and it has since been deleted here",
+        "nothing to do unless other processes also use the file";
     FILE_NEWER, Refusal, Destination, "F2", "file-newer",
-        "{object} is newer on the destination, or of the same time and different",
-        "look at both, and overwrite the destination's with --copy-files=replace if that is right";
+        "{object} is newer on the destination, or differs with the same mtime",
+        "compare the two; to overwrite the destination's file, migrate with --copy-files=replace";
     BUILD_DIFFERS, Refusal, Destination, "F2", "build-id-differs",
-        "{object} is another build of a program or library on the destination",
+        "{object} is a different build of the program or library on the destination",
         "install the same version of its package on both hosts";
     ATTRIBUTE_UNSUPPORTED, Refusal, Destination, "F2", "attribute-unsupported",
-        "an extended attribute or access list cannot be set on the destination: {object}",
-        "use a file system there that has the attributes, or take them away with setfattr -x";
+        "an extended attribute or ACL cannot be set on the destination: {object}",
+        "use a file system there that supports it, or remove it with setfattr -x";
     FILE_DIFFERS, Refusal, Destination, "F1", "file-differs",
         "{object} is a different file on the destination",
-        "keep the file on a file system that both hosts mount, or copy it with rsync -a or --copy-files";
+        "put the file on a file system that both hosts mount, or copy it with rsync -a or --copy-files";
     FILE_KIND_DIFFERS, Refusal, Destination, "F1", "file-kind-differs",
-        "{object} is a file of another kind on the destination",
-        "look at the path on both hosts";
+        "{object} has a different file type on the destination",
+        "compare the path on both hosts (stat) and make the types match";
     FILE_PERMISSION, Refusal, Destination, "F1", "file-permission",
-        "{object} cannot be opened on the destination as the process has it open",
-        "compare owner, mode and mount options (ro, noexec) of the file on both hosts";
+        "{object} cannot be opened on the destination with the access that the process has",
+        "compare the file's owner, mode and mount options (ro, noexec) on both hosts";
     FILE_BUSY, Refusal, Destination, "F1", "file-busy",
-        "{object} is a running program or open for writing on the destination",
-        "wait until nobody uses it there";
+        "{object} is being executed or open for writing on the destination (ETXTBSY)",
+        "wait until no process on the destination uses it";
     DIRECTORY_MISSING, Refusal, Destination, "F3", "directory-missing",
-        "{object} was deleted or has to be made, but its directory on the destination is missing or read-only",
-        "make the directory there, or let it be made with --copy-files";
+        "{object} must be recreated, but its directory on the destination is missing or read-only",
+        "create the directory on the destination, or migrate with --copy-files";
     NOT_ENOUGH_DISK, Refusal, Destination, "F3", "not-enough-disk",
-        "the destination has too little space for files that travel along: {object}",
-        "free space there";
+        "the destination has too little disk space for the migrated files: {object}",
+        "free disk space on the destination";
     FIFO_BUSY, Refusal, Destination, "F4", "fifo-busy",
-        "{object} is a named pipe that another process has open on the destination",
-        "wait until nobody uses it there";
+        "{object} is a FIFO that another process has open on the destination",
+        "wait until no process on the destination has it open";
     MOUNT_MISSING, Refusal, Destination, "T19", "mount-missing",
-        "{object} is mounted for the process, and the destination has no such thing",
-        "make it there: the same directories, or the same services";
+        "{object} is needed for a mount of the process, but does not exist on the destination",
+        "create the same path, or install the same services, on the destination";
     SERVICE_MISSING, Note, Destination, "T20", "service-missing",
-        "systemd cannot take over {object} there: its processes come without it",
-        "install the same service on the destination, and stop it there";
+        "systemd on the destination cannot take over {object}: its processes will run outside the unit",
+        "install the same service on the destination, and leave it stopped";
     HOOKS_MISSING, Refusal, Destination, "T20", "service-hooks-missing",
-        "systemd cannot take over {object} there, so its hooks (OnSuccess=, ExecStopPost= and the like) would never run",
-        "install the same service on the destination, and stop it there";
+        "systemd on the destination cannot take over {object}, so its hooks (OnSuccess=, ExecStopPost= …) never run",
+        "install the same service on the destination, and leave it stopped";
     CONTAINER_TOOL, Refusal, Destination, "O19", "container-tool",
-        "podman there cannot take over a container: {object}",
-        "install podman and criu there; pmig does not use criu, but podman asks for it";
+        "podman on the destination cannot take over a container: {object}",
+        "install podman and criu on the destination; pmig does not use criu, but podman requires it";
     IMAGE_MISSING, Refusal, Destination, "O19", "image-missing",
-        "podman there does not have the image of the container, {object}",
-        "podman image scp or podman pull; it has to be the same build";
+        "podman on the destination does not have the container's image {object}",
+        "get it there with podman image scp or podman pull; the image ID must be the same";
     CONTAINER_TAKEN, Refusal, Destination, "O19", "container-taken",
-        "podman there has a container or volume {object} already",
-        "remove or rename it there";
+        "podman on the destination already has a container or volume {object}",
+        "remove or rename it on the destination";
     CONTAINER_NETWORK, Refusal, Destination, "O19", "container-network",
-        "podman there cannot give {object} a network like the one that it has here",
-        "make a network with the same name and addresses there; see podman network inspect";
+        "podman on the destination cannot give {object} the same network as on this host",
+        "create a network with the same name and subnet on the destination; see podman network inspect";
     LOG_MISSING, Refusal, Destination, "F5", "log-missing",
-        "the destination has no log at {object}",
-        "start systemd-journald or a syslog daemon there";
+        "the destination has no log socket at {object}",
+        "start systemd-journald or a syslog daemon on the destination";
     UNIX_PATH_BUSY, Refusal, Destination, "F6", "unix-path-busy",
-        "{object} is the path of a unix socket that another process has on the destination",
-        "end that process, or let one of the two use another path";
+        "another process on the destination has a unix socket bound to {object}",
+        "stop that process, or configure one of the two to use another path";
     UNIX_NAME_TAKEN, Refusal, Destination, "F6", "unix-name-taken",
-        "the name {object} of a unix socket is in use on the destination",
-        "end the program there that has it";
+        "the unix socket name {object} is in use on the destination",
+        "stop the program that has bound it on the destination (see ss -xap)";
     INODE_CHANGES, Note, Both, "F2", "inode-changes",
-        "{object} has another inode number on the destination",
-        "nothing to do unless the program compares inode numbers, as sqlite does that keeps no WAL";
+        "{object} has a different inode number on the destination",
+        "nothing to do unless the program compares inode numbers, as SQLite does without WAL";
     PORT_TAKEN, Refusal, Destination, "F7", "port-taken",
-        "another program of the destination has the port {object}",
-        "end that program, or move this one elsewhere";
+        "another program on the destination uses the port {object}",
+        "stop that program, or choose another host";
     PING_FORBIDDEN, Refusal, Destination, "F12", "ping-forbidden",
-        "the destination lets nobody make sockets of ping, such as {object}",
-        "allow it there (sysctl net.ipv4.ping_group_range=\"0 2147483647\")";
+        "the destination does not allow ping sockets, such as {object}",
+        "allow them on the destination: sysctl net.ipv4.ping_group_range=\"0 2147483647\"";
     ADDRESS_TAKEN, Refusal, Destination, "F8", "address-taken",
-        "the destination has the address {object} already",
-        "take it away there (ip address del)";
+        "the destination already has the address {object}",
+        "remove it on the destination (ip address del)";
     ADDRESS_OF_AGENTS, Refusal, Both, "F8", "address-of-agents",
-        "the address {object} would move along, but the agents talk over it",
-        "give the service an address of its own, or let the agents use others";
+        "the address {object} would be migrated, but the connection between the agents uses it",
+        "give the service its own address, or have the agents use other addresses";
     ADDRESS_HOMELESS, Refusal, Destination, "F8", "address-homeless",
-        "no interface of the destination is in the network of the address {object}",
-        "connect the destination to that network, or choose a host that is";
+        "no interface of the destination is in the subnet of the address {object}",
+        "connect the destination to that subnet, or choose a host that is in it";
     TUN_TAKEN, Refusal, Destination, "F12", "tun-taken",
-        "a program has the network device {object} here, and the destination has another one of that name",
-        "rename that one, or let the program ask for another name";
+        "the process has the TUN/TAP device {object}, but the destination already has a device of that name",
+        "rename the destination's device, or configure the program to use another name";
     INTERFACE_MISSING, Refusal, Destination, "T19", "interface-missing",
-        "the processes or their network use the interface {object} here, and the destination has none like that",
-        "let its interface to the same network have the same name there, and the same number if that is named";
+        "the processes or their network namespace use the interface {object}, which the destination lacks",
+        "give the destination's interface on that network the same name and, if one is shown, the same ifindex";
     BRIDGE_MISSING, Refusal, Destination, "T19", "bridge-missing",
-        "the network of the processes is in the bridge {object} here, and the destination has none like that",
-        "make one of that name there, without STP and VLANs, with an interface of the same network, and switch it on";
+        "the network namespace is attached to the bridge {object}, and the destination has no matching bridge",
+        "create a bridge of that name there, without STP or VLANs, add an interface on the same network, and set it up";
 
     // System V objects on the destination.
     SYSV_TAKEN, Refusal, Destination, "M5", "sysv-taken",
-        "the destination already uses the identifier or the key of {object}",
-        "remove what has it there (ipcs, ipcrm) if nobody needs it";
+        "the destination already uses the ID or the key of {object}",
+        "remove the conflicting object on the destination (ipcs, ipcrm) if it is not needed";
     SYSV_LIMIT, Refusal, Destination, "M5", "sysv-limit",
-        "the destination does not allow a System V object of this size: {object}",
-        "raise the limit there (sysctl)";
+        "a System V IPC object exceeds a limit of the destination: {object}",
+        "raise that sysctl on the destination";
     IO_URING_DISABLED, Refusal, Destination, "F19", "io-uring-disabled",
-        "the destination has io_uring switched off, which {object} uses",
-        "switch it on there (sysctl kernel.io_uring_disabled=0), or off in the program";
+        "io_uring is disabled on the destination, but in use by {object}",
+        "enable it on the destination (sysctl kernel.io_uring_disabled=0), or disable it in the program";
     AIO_LIMIT, Refusal, Destination, "F19", "aio-limit",
-        "the destination does not allow so many more requests of asynchronous I/O: {object}",
-        "raise fs.aio-max-nr there (sysctl)";
+        "the AIO contexts (io_setup) would exceed the destination's limit on requests: {object}",
+        "raise the sysctl fs.aio-max-nr on the destination";
     AIO_CPUS, Refusal, Destination, "F19", "aio-cpus",
-        "the destination may have too many CPUs for a ring of asynchronous I/O: {object}",
-        "boot it with fewer possible CPUs, or choose another host";
+        "an AIO ring (io_setup) is too small for the destination's number of possible CPUs: {object}",
+        "boot the destination with fewer possible CPUs (possible_cpus=), or choose another host";
     BPF_CPUS, Refusal, Destination, "F15", "bpf-cpus",
-        "the destination is ready for another number of CPUs, for each of which a BPF map has values: {object}",
-        "boot it with as many possible CPUs, or choose another host";
+        "a per-CPU BPF map needs a different number of possible CPUs than the destination has: {object}",
+        "boot the destination with the same number of possible CPUs (possible_cpus=), or choose another host";
 
     // AppArmor on the destination.
     APPARMOR_MISSING, Refusal, Destination, "T17", "apparmor-missing",
         "AppArmor on the destination cannot confine a process as {object}",
-        "load the profile there (apparmor_parser -r), and start the agent unconfined";
+        "load the profile on the destination (apparmor_parser -r), and run its agent unconfined";
     APPARMOR_MODE, Refusal, Destination, "T17", "apparmor-mode",
-        "an AppArmor profile is in another mode on the destination: {object}",
-        "put it into the same mode on both hosts (aa-enforce, aa-complain)";
+        "an AppArmor profile is in a different mode on the destination: {object}",
+        "set the same mode on both hosts (aa-enforce, aa-complain)";
     APPARMOR_DIFFERS, Note, Destination, "T17", "apparmor-differs",
-        "the AppArmor profile {object} has other rules on the destination, which the process has to follow there",
-        "nothing to do if that is right; otherwise install the same profile on both hosts and load it again";
+        "the AppArmor profile {object} has different rules on the destination, and those will apply to the process",
+        "nothing to do if that is intended; otherwise install the same profile on both hosts and reload it";
 
-    // Landlock and cgroups of version 1 on the destination.
+    // Landlock and cgroup v1 on the destination.
     LANDLOCK_MISSING, Refusal, Destination, "T17", "landlock-missing",
         "Landlock on the destination cannot enforce the domain of the process: {object}",
         "boot the destination with the same kernel, and with landlock first in the parameter lsm=";
     CGROUP_V1_DIFFERS, Note, Destination, "T20", "cgroup-v1-differs",
-        "the process is in another cgroup of version 1 on the destination: {object}",
+        "the process will be in a different cgroup v1 on the destination: {object}",
         "mount the hierarchy there and create the cgroup, or move the process into it afterwards";
 
     // POSIX message queues on the destination.
     MQUEUE_TAKEN, Refusal, Destination, "F18", "mqueue-taken",
-        "the destination already has a POSIX message queue with the name {object}",
-        "remove it there (rm in /dev/mqueue) if nobody needs it";
+        "the destination already has a POSIX message queue named {object}",
+        "remove it on the destination (rm in /dev/mqueue) if it is not needed";
 
     // Between offer and commit.
     REFUSED_BY_PEER, Refusal, Destination, "O14", "refused-by-destination",
         "the destination refuses for a reason that this pmigctl does not know: {object}",
-        "install the same version of pmig on both";
+        "install the same version of pmig on both hosts";
     NOTED_BY_PEER, Note, Destination, "O14", "noted-by-destination",
-        "the destination notes something that this pmigctl does not know: {object}",
-        "install the same version of pmig on both";
+        "the destination reports a note that this pmigctl does not know: {object}",
+        "install the same version of pmig on both hosts";
 }

@@ -1,158 +1,158 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Obstacles in the process itself: what it owns and pmig cannot move yet, and what it could notice.
+//! Obstacles in the process itself: state that pmig cannot migrate, and changes that the process could notice.
 
 use super::obstacles;
 
 obstacles! {
     // Relations to other tasks.
     CHILDREN, Refusal, Source, "T2", "children",
-        "{object} has a child that is not moved along with it",
+        "{object} has a child that is not part of the migration",
         "try again";
     TRACED, Refusal, Source, "T14", "traced",
-        "{object} is traced by a debugger that is not moved along",
-        "move both together, by a common parent or their cgroup, or detach the debugger or strace";
+        "{object} is traced (ptrace) by a process that is not being migrated",
+        "detach the debugger or strace, or migrate both together: select a common ancestor or their cgroup";
     TRACER, Refusal, Source, "T14", "tracer",
-        "{object} traces a process or thread that is not moved along",
-        "move both together, or let it detach; if one of the two has just ended, try again";
+        "{object} traces (ptrace) a process or thread that is not being migrated",
+        "migrate both together, or detach the tracer; if one of the two has just exited, try again";
     TRACE_STOP, Refusal, Source, "T14", "trace-stop",
-        "{object} has stopped for its tracer at an event, by a group stop or in a single step",
-        "try again in a moment; in a debugger, go on to a breakpoint";
+        "{object} is in a ptrace stop that cannot be restored (event stop, group stop or single step)",
+        "try again in a moment; in a debugger, continue to a breakpoint";
     TRACE_PRIVILEGES, Refusal, Source, "T14", "trace-privileges",
-        "the tracer of {object} has other privileges now than when it attached",
-        "let it detach and attach again";
+        "the tracer of {object} has changed its credentials since it attached",
+        "detach the tracer and attach it again";
     MEMORY_SHARED, Refusal, Source, "T2", "memory-shared",
-        "{object} shares its memory with a process that is not moved along",
-        "the other was made by clone(CLONE_VM) or vfork; wait until it executes a program or ends";
+        "{object} shares its address space (CLONE_VM) with a process that is not being migrated",
+        "wait until the other process, created by vfork or clone, calls execve or exits";
     FILES_SHARED, Refusal, Source, "T2", "files-shared",
-        "{object} shares descriptors with a process that stays here",
-        "move all processes that share them together, by a common parent or their cgroup";
+        "{object} shares its file descriptor table (CLONE_FILES) with a process that is not being migrated",
+        "migrate all processes that share it together: select a common ancestor or their cgroup";
     FS_SHARED, Refusal, Source, "T2", "fs-shared",
-        "{object} shares its working directory with a process that stays here",
-        "move all processes that share it together, by a common parent or their cgroup";
+        "{object} shares its working directory (CLONE_FS) with a process that is not being migrated",
+        "migrate all processes that share it together: select a common ancestor or their cgroup";
     SIGHAND_SHARED, Refusal, Source, "T2", "signal-handlers-shared",
-        "{object} shares its signal handlers with a process that is not moved along",
-        "move all processes that share them together, by a common parent or their cgroup";
+        "{object} shares its signal handlers (CLONE_SIGHAND) with a process that is not being migrated",
+        "migrate all processes that share them together: select a common ancestor or their cgroup";
     VFORK_PARENT, Refusal, Source, "T2", "vfork-parent",
-        "{object} waits for a child made by vfork",
-        "try again once the child has executed a program";
+        "{object} is blocked in vfork, waiting for its child",
+        "try again once the child has called execve or exited";
     VFORK_CHILD, Refusal, Source, "T2", "vfork-child",
-        "{object} was made by vfork and has not yet executed a program",
+        "{object} is a vfork child that has not called execve yet",
         "try again in a moment";
     ODD_PARENT, Refusal, Source, "T2", "odd-parent",
-        "{object} cannot be made in its session by anybody whose child it is",
-        "such a relation to the parent cannot be rebuilt yet";
+        "a process cannot be recreated with its parent and session: {object}",
+        "this combination of parent and session is not supported yet";
     PARENT_CHANGES, Note, Source, "P2", "parent-changes",
-        "the parent of {object} stays here: it sees its child end, and the process gets another parent",
+        "the parent of {object} stays behind: it sees its child exit, and the process gets a new parent",
         "nothing to do unless the parent relies on wait() or the process on getppid()";
     GROUP_CHANGES, Note, Source, "T2", "group-changes",
-        "{object} leaves its process group, whose leader stays here",
-        "nothing to do unless it signals its group";
+        "{object} leaves its process group, whose leader stays behind",
+        "nothing to do unless it sends signals to its process group";
     SESSION_CHANGES, Note, Source, "T2", "session-changes",
-        "{object} leaves its session, whose leader stays here",
+        "{object} leaves its session, whose leader stays behind",
         "nothing to do unless it relies on getsid()";
     CGROUP_CHANGES, Note, Source, "T20", "cgroup-changes",
         "{object} leaves its cgroup and that cgroup's limits",
-        "set limits on the destination's agent if they are needed there";
+        "if the limits are needed on the destination, set them on its agent's cgroup";
     CGROUP_MOVES, Note, Source, "T20", "cgroup-moves",
-        "the cgroup {object} is made again on the destination, with its limits",
-        "nothing to do unless io.max, filters of devices or addresses, or the cgroups around it matter";
+        "the cgroup {object} is recreated on the destination, with its limits",
+        "nothing to do unless you rely on io.max, device or IP address filters, or its parent cgroups";
     CGROUP_KIND, Refusal, Source, "T20", "cgroup-kind",
-        "threads of {object} are in cgroups of their own (cgroup.type is threaded)",
-        "let all threads of each process be in one cgroup";
+        "threads of {object} are in separate cgroups (cgroup.type is threaded)",
+        "keep all threads of each process in one cgroup";
     SERVICE_MOVES, Note, Source, "T20", "service-moves",
-        "{object} moves: systemd here takes it for stopped, and systemd there for started",
-        "disable it here if it shall not start at the next boot";
+        "{object} is migrated: systemd will show it as stopped here, and as running on the destination",
+        "disable it on this host if it should not start at the next boot";
     SERVICE_PARTED, Refusal, Source, "T20", "service-parted",
-        "{object} is a service of systemd that would not be moved as a whole, or not alone",
-        "move it by its name: pmigctl migrate NAME.service HOST";
+        "{object} is a systemd service that would be migrated only in part, or together with other services",
+        "migrate it by name: pmigctl migrate NAME.service HOST";
     SERVICE_TRIGGERED, Refusal, Source, "T20", "service-triggered",
-        "{object} would start the service again on this host when it has left",
-        "stop it (systemctl stop --job-mode=ignore-requirements UNIT) or remove its Upholds=, and start it there later";
+        "{object} would start the service again on this host after the migration",
+        "stop it (systemctl stop --job-mode=ignore-requirements UNIT) or remove its Upholds=; start it there afterwards";
     SERVICE_HOOKS, Note, Source, "T20", "service-hooks",
-        "what follows the end of {object} (OnSuccess=, ExecStopPost= and the like) is up to its unit on the destination",
-        "give it the same hooks there; it stands still while systemd reloads its units on both hosts";
+        "the exit hooks of {object} (OnSuccess=, ExecStopPost= …) will be those of its unit on the destination",
+        "give that unit the same hooks; the service stays frozen while systemd reloads its units on both hosts";
     USER_SERVICE, Refusal, Source, "T20", "user-service",
-        "{object} is a service of a user's systemd, which would restart it or run its hooks after the move",
-        "remove that setting (systemctl --user edit --full NAME), or run it as a service of the system with User=";
+        "{object} is a systemd user service, which systemd would restart or run hooks for after the migration",
+        "remove that setting (systemctl --user edit --full NAME), or run it as a system service with User=";
     CONTAINER_MOVES, Note, Source, "O19", "container-moves",
-        "{object} moves: podman here forgets it and its volumes, and podman there knows them",
-        "nothing to do; its logs stay here if the journal keeps them";
+        "{object} is migrated: it and its volumes are removed from podman here and added on the destination",
+        "nothing to do; logs that are in the journal stay on this host";
     CONTAINER_KIND, Refusal, Source, "O19", "container-kind",
-        "podman cannot make the container {object} again on another host",
-        "start it without that";
+        "podman cannot recreate the container {object} on another host",
+        "run the container without the feature in parentheses";
     TERMINAL, Refusal, Source, "F16", "controlling-terminal",
-        "{object} has a controlling terminal whose other end stays here",
-        "move it together with the program that shows the terminal (script, tmux), or start it with setsid";
+        "{object} has a controlling terminal whose other end stays on this host",
+        "migrate it together with the program that holds the pty master (script, tmux), or start it with setsid";
 
     // Threads.
     SECCOMP_LISTENER, Refusal, Source, "T18", "seccomp-listener",
-        "a listener decides about system calls of {object} (seccomp user notification)",
-        "the listener stays with who has it; end it, or start the process without it";
+        "{object} has a seccomp filter with a user notification listener",
+        "the listener cannot be migrated; stop the program that holds it, or start the process without it";
     COMPAT, Refusal, Source, "T1", "32-bit",
         "{object} runs 32-bit or x32 code",
-        "only 64-bit programs can be moved";
+        "only 64-bit programs can be migrated";
     LSM_LABEL, Refusal, Source, "T17", "lsm-label",
-        "{object} is confined by another security module than AppArmor and Landlock (SELinux, Smack …)",
-        "start it unconfined; for Landlock, name it first in the boot parameter lsm=";
+        "{object} is confined by a security module other than AppArmor or Landlock (SELinux, Smack …)",
+        "start it unconfined; if it uses Landlock, put landlock first in the boot parameter lsm=";
     LANDLOCK_RULE, Refusal, Source, "T17", "landlock-rule",
-        "a Landlock rule is for a file that no known path leads to: {object}",
-        "if the file has a name, look it up (find MOUNT -xdev -inum INODE -ls) and try again";
+        "a Landlock rule refers to a file whose path is unknown: {object}",
+        "if the file still has a name, look it up (find MOUNT -xdev -inum INODE -ls) and try again";
     LANDLOCK_SIGIO, Refusal, Source, "T17", "landlock-sigio",
         "a Landlock scope limits which processes get SIGIO from {object}",
         "make the process itself the owner of the file (F_SETOWN), or close the file";
     SETTING_STAYS, Note, Source, "T17", "setting-stays",
-        "{object} is not set on the destination",
-        "set it there again if it is needed";
+        "{object} is not restored on the destination",
+        "set it again on the destination if it is needed";
     KEYRINGS, Refusal, Source, "T17", "keyrings",
-        "{object} holds keys in a keyring of its own, or has one that its threads share",
-        "keys cannot be moved; revoke them with keyctl, or start it with KeyringMode=inherit";
+        "{object} has keys in a thread or process keyring, or a keyring that its threads share",
+        "keys cannot be migrated; revoke them with keyctl, or start it with KeyringMode=inherit";
     SESSION_KEYRING, Note, Source, "T17", "session-keyring",
-        "the session keyring of {object} stays here",
+        "the session keyring of {object} is not migrated",
         "nothing to do unless it uses keys of its login session (Kerberos, encrypted directories)";
     SCHED_SPECIAL, Refusal, Source, "T15", "scheduling-class",
-        "{object} uses an extensible scheduling class (sched_ext)",
+        "{object} uses the sched_ext scheduling class",
         "give it a normal or real-time policy with chrt";
     IO_CONTEXT_SHARED, Refusal, Source, "T16", "io-context-shared",
-        "{object} shares its I/O context (CLONE_IO) with a process that is not moved along",
-        "move all processes that share it together, by a common parent or their cgroup";
+        "{object} shares its I/O context (CLONE_IO) with a process that is not being migrated",
+        "migrate all processes that share it together: select a common ancestor or their cgroup";
     UNKNOWN_RESTART, Refusal, Source, "T5", "unknown-restart",
-        "{object} waits in a system call that cannot be resumed elsewhere",
-        "try again when it does something else";
+        "{object} is blocked in a system call that cannot be restarted on another host",
+        "try again after that system call has returned";
     IO_URING, Refusal, Source, "F19", "io-uring",
-        "{object} is restricted in io_uring, waits in a special way, or has a kernel thread that works for others",
-        "try again when it does something else, or switch io_uring off in the program";
+        "{object} has per-task io_uring restrictions, an unrestartable io_uring wait, or a busy io_uring thread",
+        "try again when its io_uring is idle, or disable io_uring in the program";
     AIO, Refusal, Source, "F19", "aio",
-        "{object} has a ring of asynchronous I/O (io_setup) that is unmapped or protected in part",
-        "switch asynchronous I/O off in the program";
+        "{object} has an AIO ring (io_setup) that it has unmapped, or changed with mprotect or madvise",
+        "disable native AIO in the program";
     AIO_BUSY, Refusal, Source, "F19", "aio-busy",
-        "{object} has requests of asynchronous I/O (io_submit) that wait for something else than a disk",
-        "try again when they are done, or switch asynchronous I/O off in the program";
+        "{object} has AIO requests (io_submit) in flight that are not disk I/O, such as IOCB_CMD_POLL",
+        "try again when they have completed, or disable native AIO in the program";
     POSIX_TIMER, Refusal, Source, "T6", "posix-timer",
-        "{object} has a POSIX timer that wakes the host, or of the CPU time of another process or an ended thread",
-        "let the program delete such timers (timer_delete)";
+        "{object} has a POSIX timer on an alarm clock, or on the CPU clock of another process or an exited thread",
+        "the program must delete such timers first (timer_delete)";
     PERF_EVENTS, Refusal, Source, "F15", "perf-events",
-        "{object} is measured by performance events",
-        "stop perf";
+        "{object} has perf events attached",
+        "stop perf, or the profiler that is attached to it";
     UPROBES, Refusal, Source, "T14", "uprobes",
-        "{object} is watched by uprobes",
+        "{object} is probed by uprobes",
         "remove the probes (perf probe -d, bpftrace)";
     SEM_UNDO, Refusal, Source, "M5", "semaphore-undo",
-        "{object} shares what it undoes on System V semaphores (SEM_UNDO) with a process that stays here",
-        "move all processes that share it together, by a common parent or their cgroup";
+        "{object} shares its System V semaphore undo list (SEM_UNDO) with a process that is not being migrated",
+        "migrate all processes that share it together: select a common ancestor or their cgroup";
     UNKNOWN_FACT, Refusal, Source, "O14", "unknown-fact",
-        "the module reports a property of {object} that this pmigctl does not know",
-        "use a pmigctl and a pmig.ko of the same version";
+        "pmig.ko reports a property of {object} that this pmigctl does not know",
+        "use the same version of pmigctl and pmig.ko";
     UNKNOWN_RECORD, Refusal, Source, "O14", "unknown-record",
-        "the module reports {object} in a form that this pmigctl does not know",
-        "use a pmigctl and a pmig.ko of the same version";
+        "pmig.ko describes {object} in a format that this pmigctl does not know",
+        "use the same version of pmigctl and pmig.ko";
     NO_CAPTURE, Refusal, Source, "O14", "incomplete-records",
-        "the description of {object} is incomplete",
-        "use a pmigctl and a pmig.ko of the same version; see the kernel log";
+        "the captured state of {object} is incomplete",
+        "use the same version of pmigctl and pmig.ko, and check the kernel log";
 
     // Processor state.
     IO_PORTS, Refusal, Source, "T9", "io-ports",
-        "{object} has access to I/O ports",
-        "a program that drives hardware belongs to its host";
+        "{object} has access to I/O ports (ioperm, iopl)",
+        "a program that accesses hardware directly cannot be migrated";
     BREAKPOINT, Refusal, Source, "T14", "hardware-breakpoint",
         "{object} has a hardware breakpoint",
         "detach the debugger";
@@ -160,320 +160,320 @@ obstacles! {
         "{object} has a user-mode shadow stack",
         "start it with GLIBC_TUNABLES=glibc.cpu.x86_shstk=off";
     AMX, Refusal, Source, "T10", "amx",
-        "{object} may use AMX tiles",
-        "AMX state cannot be rebuilt yet; switch AMX off in the program";
+        "{object} has permission to use Intel AMX",
+        "AMX state cannot be migrated yet; disable AMX in the program";
 
     // Memory.
     USERFAULTFD, Refusal, Source, "F13", "userfaultfd",
-        "{object} handles page faults by userfaultfd",
-        "it cannot be rebuilt yet";
+        "{object} handles page faults with userfaultfd",
+        "userfaultfd is not supported yet; disable its use in the program";
     UNKNOWN_MAPPING, Refusal, Source, "M1", "unknown-mapping",
-        "{object} has memory of a kind that pmig does not know",
-        "nothing can be done but to tell the developers which program it is";
+        "{object} has a kind of memory mapping that pmig does not know",
+        "there is no workaround; please report the program to the pmig developers";
     UNKNOWN_MAPPING_FLAG, Refusal, Source, "O14", "unknown-mapping-flag",
-        "the module reports a property of {object} that this pmigctl does not know",
-        "use a pmigctl and a pmig.ko of the same version";
+        "pmig.ko reports a property of {object} that this pmigctl does not know",
+        "use the same version of pmigctl and pmig.ko";
     VDSO_APART, Refusal, Source, "M1", "vdso-apart",
-        "{object} has moved or unmapped a part of its vdso",
-        "the kernel maps the vdso as a whole only; start the program without what did that (a checkpointer, a sandbox)";
+        "{object} has remapped or unmapped part of its vdso",
+        "the vdso can only be restored whole; start the program without the checkpointer or sandbox that changed it";
     HUGETLB, Refusal, Source, "M7", "hugetlb",
-        "{object} is a file of huge pages that has a name (hugetlbfs)",
-        "let it be copied with --copy-files, or let the program delete it once it is open (DPDK: --huge-unlink)";
+        "{object} is a named file on hugetlbfs",
+        "migrate with --copy-files, or have the program unlink the file after opening it (DPDK: --huge-unlink)";
     DEVICE_MEMORY, Refusal, Source, "M1", "device-memory",
         "{object} is device memory",
-        "a program that drives hardware belongs to its host";
+        "a program that accesses hardware directly cannot be migrated";
     MAPPING_USERFAULTFD, Refusal, Source, "F13", "mapping-userfaultfd",
-        "{object} is watched by userfaultfd",
-        "it cannot be rebuilt yet";
+        "{object} is registered with a userfaultfd",
+        "userfaultfd is not supported yet; disable its use in the program";
     MAPPING_SHADOW_STACK, Refusal, Source, "T11", "mapping-shadow-stack",
         "{object} is a shadow stack",
         "start the program with GLIBC_TUNABLES=glibc.cpu.x86_shstk=off";
     MAPPING_SYNC, Refusal, Source, "M3", "mapping-sync",
         "{object} is persistent memory mapped with MAP_SYNC",
-        "persistent memory belongs to its host";
+        "persistent memory cannot be migrated; the program must unmap it first";
     MAPPING_SHARED, Refusal, Source, "M4", "shared-anonymous-outside",
-        "{object} is shared with a process that is not moved along",
-        "move all processes that share it together, by a common parent or their cgroup";
+        "{object} is shared with a process that is not being migrated",
+        "migrate all processes that share it together: select a common ancestor or their cgroup";
     MAPPING_SYSV, Refusal, Source, "M5", "sysv-shared-memory",
-        "{object} is a System V shared memory segment that pmig cannot look at",
-        "let the program detach what it has attached in another IPC namespace";
+        "{object} is a System V shared memory segment that pmig cannot inspect",
+        "the program must first detach segments that it attached in another IPC namespace";
     SYSV_OUTSIDE, Refusal, Source, "M5", "sysv-outside",
-        "{object} is also used by a process that is not moved along",
-        "move all processes that use it together, by a common parent or their cgroup";
+        "{object} is also used by a process that is not being migrated",
+        "migrate all processes that use it together: select a common ancestor or their cgroup";
     SYSV_DETACHED, Refusal, Source, "M5", "sysv-detached",
-        "{object} was made by a process that is moved, and nobody has it attached",
-        "let the program attach it, or remove it with ipcrm if nobody needs it";
+        "{object} was created by one of the processes, but no process has it attached",
+        "try again when the program has attached it, or remove it with ipcrm if it is not needed";
     SYSV_LARGE, Refusal, Source, "M5", "sysv-too-large",
         "{object} has more than 4096 semaphores, or more than 256 MiB of messages",
-        "such large objects cannot be moved";
+        "objects of this size cannot be migrated";
     SYSV_UNUSED, Note, Source, "M5", "sysv-unused-stays",
-        "{object} has not been used by anybody yet and stays here",
-        "nothing to do unless the program will use it: who made it is not known";
+        "{object} has never been used and stays on this host",
+        "nothing to do unless the program will use it; the kernel does not record which process created it";
 
-    // Descriptors and files, by kind.
+    // File descriptors and files, by kind.
     FIFO_OUTSIDE, Refusal, Source, "F5", "fifo-outside",
-        "{object} is a named pipe that another process also has open, or wants to open",
-        "move the processes at both ends together, or let one end be closed";
+        "{object} is a FIFO that another process also has open, or is waiting to open",
+        "migrate the processes at both ends together, or close one end";
     TERMINAL_FILE, Refusal, Source, "F16", "terminal",
-        "{object} is a terminal whose other end stays here",
-        "move it together with the program that shows the terminal (script, tmux), or redirect it to files";
+        "{object} is a terminal whose other end stays on this host",
+        "migrate it together with the program that holds the pty master (script, tmux), or redirect it to a file";
     TERMINAL_OUTSIDE, Refusal, Source, "F16", "terminal-outside",
-        "{object} is a pseudo terminal that another process also has open",
-        "move all processes that use it together, by a common parent or their cgroup";
+        "{object} is a pty that another process also has open",
+        "migrate all processes that use it together: select a common ancestor or their cgroup";
     TERMINAL_SESSION, Refusal, Source, "F16", "terminal-session",
-        "{object} is a pseudo terminal that controls a session whose leader is not moved along",
-        "move the leader of the session along, by a common parent or the cgroup";
+        "{object} is the controlling pty of a session whose leader is not being migrated",
+        "migrate the session leader too: select a common ancestor or their cgroup";
     TERMINAL_STOPPED, Refusal, Source, "F16", "terminal-stopped",
-        "{object} is a pseudo terminal whose output is stopped",
-        "continue the output with Ctrl-Q";
+        "{object} is a pty whose output is stopped (Ctrl-S)",
+        "resume the output with Ctrl-Q";
     TERMINAL_PENDING, Refusal, Source, "F16", "terminal-pending",
-        "{object} is a pseudo terminal with an echo, news of packet mode, or input that cannot be rebuilt",
+        "{object} is a pty with a pending echo, a packet mode status, or input that cannot be restored",
         "try again in a moment";
     TERMINAL_FOREGROUND, Refusal, Source, "F16", "terminal-foreground",
-        "{object} is a pseudo terminal whose foreground process group has no process that is moved along",
+        "{object} is a pty whose foreground process group contains none of the migrated processes",
         "try again in a moment";
     TERMINAL_DISCIPLINE, Refusal, Source, "F16", "terminal-discipline",
-        "{object} is a pseudo terminal with a line discipline of its own (PPP, SLIP …)",
-        "such terminals cannot be moved";
+        "{object} is a pty with a line discipline other than N_TTY (PPP, SLIP …)",
+        "such terminals cannot be migrated";
     CHAR_DEVICE, Refusal, Source, "F1", "character-device",
-        "{object} is a device",
-        "a program that drives hardware belongs to its host";
+        "{object} is a character device",
+        "a device cannot be migrated; the program must close it first";
     BLOCK_DEVICE, Refusal, Source, "F1", "block-device",
         "{object} is a block device",
-        "a program that uses a disk directly belongs to its host";
+        "a device cannot be migrated; the program must close it first";
     SOCKET, Refusal, Source, "F12", "socket",
         "{object} is a socket of a kind that cannot be moved yet",
-        "sockets of IP, the unix family and, in part, netlink can be moved; let the program close it";
+        "the program must close it first; TCP, UDP, raw, unix, packet and some netlink sockets are supported";
     NETLINK_UNREAD, Refusal, Source, "F12", "netlink-unread",
-        "{object} is a netlink socket with an answer or news that the program has not read",
-        "try again when it has read them";
+        "{object} is a netlink socket with unread replies or notifications",
+        "try again when the program has read them";
     NETLINK_LEAVES, Note, Source, "F12", "netlink-leaves",
-        "{object} tells of the devices and addresses of the destination from then on",
-        "nothing to do unless the program counts on the devices of this host";
+        "{object} is a netlink socket and will report the destination's devices and addresses",
+        "nothing to do unless the program relies on the devices of this host";
     PACKET_KIND, Refusal, Source, "F12", "packet-kind",
-        "{object} is a packet socket that shares memory with the kernel, or has a program of eBPF",
-        "tcpdump and its like can be started again on the destination; let the program close the socket";
+        "{object} is a packet socket with a memory-mapped ring or an eBPF program",
+        "the program must close the socket first; restart tools such as tcpdump on the destination instead";
     PACKET_LEAVES, Note, Source, "F12", "packet-leaves",
-        "{object} hears the packets of the destination from then on, and none that it has not read",
-        "nothing to do unless the program watches this host";
+        "{object} is a packet socket and will receive the destination's traffic; unread packets are dropped",
+        "nothing to do unless the program is meant to monitor this host";
     TUN_DEVICE, Refusal, Source, "F12", "tun-device",
-        "{object} is a tun or tap device with headers, queues, a bridge or a filter, or that others have too",
-        "let the program do without IFF_VNET_HDR and IFF_MULTI_QUEUE, and keep the device to itself";
+        "{object} is a TUN/TAP device that is shared or bridged, or has vnet headers, multiqueue, a qdisc or a filter",
+        "use a plain device: no IFF_VNET_HDR or IFF_MULTI_QUEUE, and open only in this program";
     TUN_ROUTE, Refusal, Source, "F12", "tun-route",
-        "nearly all packets of this host leave through {object}, and those of the destination would do so too",
-        "remove the route to 0.0.0.0 or ::, and add it again on the destination if that is wanted";
+        "{object} is the TUN/TAP device of this host's default route, and would take over the destination's too",
+        "remove the route to 0.0.0.0 or ::, and add it again on the destination if you want it there";
     TUN_LEAVES, Note, Source, "F12", "tun-leaves",
-        "the network device of {object} moves with its addresses and routes, without packets that wait in it",
-        "nothing to do: programs send again what is lost on the way";
+        "the TUN/TAP device of {object} is migrated with its addresses and routes; queued packets are dropped",
+        "nothing to do: lost packets are retransmitted as usual";
     SOCKET_STATE, Refusal, Source, "F10", "socket-state",
         "{object} is a socket with an eBPF filter, kTLS, urgent or corked data, queued errors, or a reset before accept",
-        "try again when the program has handled what is queued, or let it do without";
+        "try again when the program has handled what is queued, or disable that feature in the program";
     SOCKET_BEGINS, Refusal, Source, "F7", "socket-begins",
-        "{object} is a network socket with a connection whose handshake does not end",
+        "{object} is a socket with a TCP handshake that has not completed",
         "try again in a moment";
     SOCKET_SHARED, Refusal, Source, "F8", "socket-shared",
-        "{object} is a network socket that a process which stays here has too",
-        "move both together, by a common parent or their cgroup, or let one of them close it";
+        "{object} is a network socket that is shared with a process that is not being migrated",
+        "migrate both together (select a common ancestor or their cgroup), or have one of them close it";
     ADDRESS_STAYS, Refusal, Source, "F9", "address-stays",
-        "{object} uses an address of this host that stays here",
-        "let it move along (--address), or let the program close the connection";
+        "{object} uses an IP address that stays on this host",
+        "migrate the address too (--address), or have the program close the socket";
     ADDRESS_CHANGES, Note, Source, "F10", "address-changes",
-        "{object} sends from an address of the destination from then on",
-        "nothing to do unless its peer knows it by its address (or let that move along: --address)";
+        "{object} will send from an IP address of the destination",
+        "nothing to do unless its peer relies on the source address; then migrate the address too (--address)";
     ADDRESS_MOVES, Note, Source, "F8", "address-moves",
-        "the address {object} moves along: this host gives it away",
-        "nothing to do, unless somebody else needs it here";
+        "the address {object} is migrated too, and removed from this host",
+        "nothing to do unless other programs on this host need it";
     CONNECTION_OUTSIDE, Refusal, Source, "F9", "connection-outside",
-        "{object} is connected to a process of this host that is not moved along",
-        "move both together, by a common parent or their cgroup";
+        "{object} is connected to a local process that is not being migrated",
+        "migrate both together: select a common ancestor or their cgroup";
     CONNECTION_ROUTED, Refusal, Source, "F9", "connection-routed",
-        "{object} is connected through a bridge that leads to no other host: this host routes or translates it (NAT)",
-        "let the address move by which its peer knows it (--address), or let the program close the connection";
+        "{object} is a connection that this host routes or NATs from a bridge without an uplink",
+        "migrate the address that its peer sees (--address), or have the program close the connection";
     UNIX_PEER_OUTSIDE, Refusal, Source, "F6", "unix-peer-outside",
-        "{object} is a unix socket that a process which is not moved along also holds, or is connected to",
-        "move both together, by a common parent or their cgroup, or let it close the connection";
+        "{object} is a unix socket that is shared with, or connected to, a process that is not being migrated",
+        "migrate both together (select a common ancestor or their cgroup), or have the program close the connection";
     LOG_CHANGES, Note, Source, "F5", "log-changes",
-        "{object} leads to the log of this host, and from then on to that of the destination",
-        "nothing to do: look for later messages in the log there";
+        "{object} is connected to this host's syslog or journal, and will be reconnected to the destination's",
+        "nothing to do: later messages are in the destination's log";
     UNIX_PENDING, Refusal, Source, "F6", "unix-pending",
-        "{object} is a unix socket with a connection that is not accepted yet, and whose other side does not move along",
+        "{object} is a unix socket with an unaccepted connection whose other side is not being migrated",
         "try again in a moment";
     UNIX_PATH, Refusal, Source, "F6", "unix-path",
-        "{object} is a unix socket whose file is not at its name and cannot be found",
-        "let the program name it by the absolute path of its file, of 90 bytes at most";
+        "{object} is a unix socket whose socket file is not at its bound path and cannot be found",
+        "have the program bind it to the absolute path of its file, at most 90 bytes long";
     UNIX_STATE, Refusal, Source, "F6", "unix-state",
-        "{object} is a unix socket with urgent data, an error, a filter or another property that cannot be rebuilt yet",
-        "try again when the program has read what waits";
+        "{object} is a unix socket with out-of-band data, a pending error, a filter or other unsupported state",
+        "try again when the program has read the queued data";
     UNIX_IN_FLIGHT, Refusal, Source, "F6", "unix-in-flight",
-        "{object} is in flight in a unix socket, and is shared with a process that stays or cannot move in flight",
-        "try again when it has been received; files, pipes, sockets, eventfds, signalfds and timerfds move in flight";
+        "{object} is in flight in a unix socket (SCM_RIGHTS), and has an unsupported type or a holder that stays behind",
+        "try again when it has been received; files, pipes, sockets, eventfds, signalfds and timerfds are supported";
     UNIX_SENDER, Refusal, Source, "F6", "unix-sender-gone",
-        "{object} is a unix socket in which a message waits whose sender is gone or is not moved along",
-        "try again when the program has read what waits";
+        "{object} is a unix socket with a queued message whose sender is gone or is not being migrated",
+        "try again when the program has read the message";
     UNIX_MAKER_GONE, Note, Source, "F6", "unix-maker-gone",
-        "SO_PEERCRED of {object} will show no PID: who made the connection is gone, or not moved along",
-        "nothing to do unless the program looks at the PID";
+        "SO_PEERCRED of {object} will show no PID: the process that connected has exited or is not being migrated",
+        "nothing to do unless the program checks that PID";
     EVENTS_SHARED, Refusal, Source, "F13", "event-descriptor-shared",
-        "{object} waits for events (epoll, eventfd, timerfd, inotify …), and another process also holds it",
-        "let one of the two close it; a program that starts others should open such descriptors with CLOEXEC";
+        "{object} is an epoll, eventfd, signalfd, timerfd, inotify or fanotify fd that another process also holds",
+        "have one of the two close it; programs that start others should open such descriptors with CLOEXEC";
     EPOLL_TARGET, Refusal, Source, "F13", "epoll-target",
-        "{object} is an epoll set that watches a file of which the process has no descriptor any more",
-        "let the program take files out of the set before it closes them";
+        "{object} is an epoll set that watches a file whose descriptor the process has closed",
+        "the program must remove files from the set (EPOLL_CTL_DEL) before it closes them";
     INOTIFY, Refusal, Source, "F13", "inotify",
-        "{object} watches a file by inotify that has no path any more, or whose file system does not tell it",
-        "let the program take the watch away";
+        "{object} has an inotify watch on a file that was deleted, or whose path cannot be determined",
+        "the program must remove the watch first";
     INOTIFY_WAITING, Refusal, Source, "F13", "inotify-events-waiting",
-        "{object} watches files (inotify, fanotify), and has events that the program has not read",
-        "try again when it has read them";
+        "{object} has unread inotify or fanotify events",
+        "try again when the program has read them";
     INOTIFY_LEAVES, Note, Source, "F13", "inotify-leaves",
-        "the watches of {object} tell of what is done to files on the destination from then on",
-        "nothing to do unless processes that stay here change these files: no file system tells other hosts";
+        "the inotify or fanotify watches of {object} will report only changes made on the destination",
+        "nothing to do unless processes that stay behind change these files: events do not cross hosts";
     FANOTIFY, Refusal, Source, "F15", "fanotify",
-        "{object} is a fanotify group that gives permissions, reports handles, or marks more than files with paths",
-        "let the program close it, or watch single files and directories and get descriptors of them";
+        "{object} is a fanotify group with permission events, file handles, or mount, file system or pathless marks",
+        "the program must close it, or mark only files and directories and receive events with file descriptors";
     USERFAULTFD_FILE, Refusal, Source, "F13", "userfaultfd-descriptor",
         "{object} is a userfaultfd",
-        "it cannot be rebuilt yet";
+        "userfaultfd is not supported yet; disable its use in the program";
     IO_URING_FILE, Refusal, Source, "F19", "io-uring-descriptor",
-        "{object} is an io_uring of a thread that has ended, or whose kernel thread has descriptors of its own",
-        "switch io_uring off in the program, or on the host before it starts (sysctl kernel.io_uring_disabled=2)";
+        "{object} is an io_uring whose submitter thread has exited, or whose kernel thread has its own fd table",
+        "disable io_uring in the program, or on the host before it starts (sysctl kernel.io_uring_disabled=2)";
     IO_URING_BUSY, Refusal, Source, "F19", "io-uring-busy",
-        "{object} is an io_uring with requests under way",
-        "try again when they are done, or switch io_uring off in the program";
+        "{object} is an io_uring with requests in flight",
+        "try again when they have completed, or disable io_uring in the program";
     IO_URING_REGISTERED, Refusal, Source, "F19", "io-uring-registered",
-        "{object} is an io_uring with credentials that no thread has, BPF filters, or a region of memory",
-        "switch io_uring off in the program";
+        "{object} is an io_uring with BPF filters, a registered memory region, or credentials that no thread has",
+        "disable io_uring in the program";
     IO_URING_SHARED, Refusal, Source, "F19", "io-uring-shared",
-        "{object} is an io_uring of several processes, mapped in parts, or without a descriptor of the process",
-        "move its processes when each has its own";
+        "{object} is an io_uring that is shared between processes, partly mapped, or not in the process's fd table",
+        "try again when each process has its own ring";
     PIDFD, Refusal, Source, "F14", "pidfd",
-        "{object} is a pidfd of a process that is not moved along",
-        "move the two together, by a common parent or their cgroup, or let the program close it";
+        "{object} is a pidfd of a process that is not being migrated",
+        "migrate both together (select a common ancestor or their cgroup), or have the program close it";
     PIDFD_KILLS, Refusal, Source, "F14", "pidfd-kills",
         "{object} is a pidfd that kills its process when it is closed (CLONE_PIDFD_AUTOKILL)",
-        "only the making of a process gives such a pidfd; it cannot be rebuilt";
+        "such a pidfd cannot be restored, because only clone3 can create one";
     PIDFD_CORE, Refusal, Source, "F14", "pidfd-core-dump",
-        "{object} is a pidfd that tells of the core dump of its process",
-        "let the program close it; what it tells cannot be rebuilt";
+        "{object} is a pidfd with core dump information about its process",
+        "the program must close it first; that information cannot be restored";
     PERF_EVENT_FILE, Refusal, Source, "F15", "perf-event-descriptor",
-        "{object} is a performance event",
-        "performance is measured on one host";
+        "{object} is a perf event",
+        "a perf event cannot be migrated; the program must close it first";
     BPF, Refusal, Source, "F15", "bpf",
-        "{object} is a BPF program or link, or a map with types (BTF) or of a kind that cannot be moved",
-        "let the program close it; hashes, arrays and LPM tries of plain bytes can be moved";
+        "{object} is a BPF program or link, or a map with BTF or of an unsupported type",
+        "the program must close it first; hash, array and LPM trie maps without BTF are supported";
     BPF_OUTSIDE, Refusal, Source, "F15", "bpf-outside",
-        "{object} is a BPF map that a program, a pin or a process that stays here uses as well",
-        "unload the program, remove the pin (rm in /sys/fs/bpf), or move both processes together";
+        "{object} is a BPF map that is pinned, or also used by a BPF program or a process that is not being migrated",
+        "unload the BPF program, remove the pin (rm in /sys/fs/bpf), or migrate both processes together";
     BPF_LARGE, Refusal, Source, "F15", "bpf-too-large",
-        "{object} is a BPF map that may come to hold more than 64 MiB",
-        "let the program make it with fewer elements";
+        "{object} is a BPF map with a capacity of more than 64 MiB",
+        "have the program create it with a lower max_entries";
     MEMFD, Refusal, Source, "M6", "memfd",
         "{object} is shared anonymous memory or a System V segment that was opened through /proc",
-        "let the program close it";
+        "the program must close it first";
     MEMFD_SHARED, Refusal, Source, "M6", "memfd-shared",
-        "{object} is a memory file (memfd) that another process also holds",
-        "move all processes that share it together, by a common parent or their cgroup";
+        "{object} is a memfd that another process also holds",
+        "migrate all processes that share it together: select a common ancestor or their cgroup";
     KERNEL_FILE, Refusal, Source, "F1", "kernel-file",
-        "{object} is a file of this host's kernel (its log, debugfs, tracefs, namespaces …)",
-        "let the program close it";
+        "{object} is specific to this host's kernel (kernel log, debugfs, tracefs, a namespace …)",
+        "the program must close it first";
     KERNEL_FILE_OUTSIDE, Refusal, Source, "F1", "kernel-file-outside",
-        "{object} is a file of procfs that tells of a process that has ended or is not moved along",
-        "move the two together, by a common parent or their cgroup, or let the program close it";
+        "{object} is a procfs file of a process that has exited or is not being migrated",
+        "migrate both together (select a common ancestor or their cgroup), or have the program close it";
     KERNEL_FILE_HALF, Refusal, Source, "F1", "kernel-file-half-read",
-        "{object} has been read in part, and the rest of its text is too long or is produced anew by each read",
-        "try again when the program has read it to its end";
+        "{object} is a partly read pseudo file whose remaining text is too long or is regenerated on each read",
+        "try again when the program has read it to the end";
     KERNEL_FILE_PRIVILEGES, Refusal, Source, "F1", "kernel-file-privileges",
-        "{object} is a file of the kernel, opened with other privileges than the program has now",
-        "let the program close it, or open it again";
+        "{object} is a pseudo file (procfs, sysfs …) that was opened with credentials the process no longer has",
+        "the program must close or reopen it first";
     MQUEUE_OUTSIDE, Refusal, Source, "F18", "mqueue-outside",
         "{object} is a POSIX message queue that another process also has open",
-        "move all processes that use it together, by a common parent or their cgroup";
+        "migrate all processes that use it together: select a common ancestor or their cgroup";
     MQUEUE_NOTIFY, Refusal, Source, "F18", "mqueue-notify",
-        "{object} is a POSIX message queue that tells of messages by a thread, or one who has it no longer open",
-        "let the program be told by a signal (SIGEV_SIGNAL), or wait for messages";
+        "{object} is a POSIX message queue with mq_notify by SIGEV_THREAD, or for a process that has closed it",
+        "have the program use SIGEV_SIGNAL, or block in mq_receive";
     MQUEUE_LARGE, Refusal, Source, "F18", "mqueue-too-large",
-        "in {object}, a POSIX message queue, more than 16 MiB wait",
-        "try again when the program has received some of it";
+        "{object} is a POSIX message queue with more than 16 MiB of messages",
+        "try again when the program has received some of them";
     OTHER_FILE, Refusal, Source, "F1", "other-file",
-        "{object} is a file of a kind that cannot be moved",
-        "let the program close it";
+        "{object} is a type of file that cannot be migrated",
+        "the program must close it first";
     UNKNOWN_FILE_KIND, Refusal, Source, "O14", "unknown-file-kind",
-        "{object} is of a kind that this pmigctl does not know",
-        "use a pmigctl and a pmig.ko of the same version";
+        "{object} is a type of file that this pmigctl does not know",
+        "use the same version of pmigctl and pmig.ko";
     UNKNOWN_FILE_FLAG, Refusal, Source, "O14", "unknown-file-flag",
-        "the module reports a property of {object} that this pmigctl does not know",
-        "use a pmigctl and a pmig.ko of the same version";
+        "pmig.ko reports a property of {object} that this pmigctl does not know",
+        "use the same version of pmigctl and pmig.ko";
 
-    // Descriptors and files, by state.
+    // File descriptors and files, by state.
     UNLINKED, Refusal, Source, "F3", "deleted-file",
-        "{object} is hidden by a mount, is a deleted device or symbolic link, or has a hard link that was not found",
-        "let the program close it or open it by its present name";
+        "{object} is hidden by a mount, is a deleted device or symlink, or has a hard link that was not found",
+        "the program must close it, or reopen it by its current name";
     UNLINKED_SHARED, Refusal, Source, "F3", "deleted-file-shared",
-        "{object} was deleted, and another process also holds it while it is open for writing",
-        "move all processes that share it together, by a common parent or their cgroup";
+        "{object} is a deleted file that is open for writing and that another process also holds",
+        "migrate all processes that share it together: select a common ancestor or their cgroup";
     ATTRIBUTE_TOO_LONG, Refusal, Source, "F3", "attribute-too-long",
-        "{object} has an extended attribute that is too long to travel",
-        "take it away with setfattr -x";
+        "{object} has an extended attribute of more than 32 KiB",
+        "remove it with setfattr -x";
     FILE_OWNER, Refusal, Source, "F1", "signal-driven-io",
-        "{object} signals (O_ASYNC) somebody who is not moved along, or has descriptors of several numbers",
-        "move all of them together, by a common parent or their cgroup, or let the program reset O_ASYNC";
+        "{object} sends SIGIO (O_ASYNC) to a process that is not being migrated, or is open under several fd numbers",
+        "migrate all of them together (select a common ancestor or their cgroup), or have the program clear O_ASYNC";
     DIRECTORY_NOTIFY, Refusal, Source, "F13", "directory-notify",
-        "{object} is a directory that is watched with F_NOTIFY, or owned by somebody",
-        "let the program close it; inotify watches can be moved";
+        "{object} is a directory with a dnotify watch (F_NOTIFY) or a signal owner (F_SETOWN)",
+        "the program must close it first; inotify watches are supported";
     FILE_LOCK, Refusal, Source, "F17", "file-lock",
-        "{object} holds a lease that is being broken or cannot be kept, or a lock that other processes also hold",
+        "{object} has a lease that is being broken or cannot be kept, or a lock shared with another process",
         "try again when the program has released it";
     FILE_LOCK_LEAVES, Note, Source, "F17", "file-lock-leaves",
-        "the locks of {object} are held on the destination from then on",
-        "nothing to do unless processes that stay here count on them: only some network file systems tell other hosts";
+        "the file locks of {object} will be held on the destination instead of this host",
+        "nothing to do unless processes that stay behind rely on them: only some network file systems share locks";
     NO_PATH, Refusal, Source, "F1", "path-too-long",
-        "the path of {object} is longer than the kernel's limit",
+        "the path of {object} is longer than PATH_MAX",
         "use shorter directory names";
     PIPE_OUTSIDE, Refusal, Source, "F5", "pipe-outside",
-        "{object} is a pipe whose other end, or this one, another process also holds",
+        "{object} is a pipe that a process outside the migration also has open, at either end",
         "redirect the program's input and output to files instead of a pipeline";
     DESCRIPTION_SHARED, Refusal, Source, "F1", "file-position-shared",
         "{object} shares its file position with another process",
-        "let each program open the file itself, or write with >>";
+        "have each program open the file itself, or redirect with >> (O_APPEND)";
     DESCRIPTION_PARTED, Note, Source, "F1", "file-description-parted",
-        "{object} is shared with another process, and is no longer afterwards",
-        "nothing to do: its position matters to neither";
+        "{object} is shared with another process, and will be a separate open file after the migration",
+        "nothing to do: neither process depends on its file position";
 
     // Namespaces.
     MOUNT_NAMESPACE, Refusal, Source, "T19", "mount-namespace",
-        "{object} sees other mounts than the processes that are moved with it",
-        "such processes cannot be moved together yet";
+        "{object} is in a different mount namespace than the other migrated processes",
+        "such processes cannot be migrated together yet";
     MOUNT_KIND, Refusal, Source, "T19", "mount-kind",
-        "{object} is mounted for these processes, and cannot be so on another host",
-        "directories of the host, tmpfs, overlays of directories of the host, proc, sysfs, devpts and mqueue can";
+        "the mount {object} cannot be recreated on another host",
+        "unmount it; bind mounts and overlays of host directories, tmpfs, proc, sysfs, devpts and mqueue are supported";
     OVERLAY_MOVES, Note, Source, "T19", "overlay-moves",
-        "what has changed in the overlay at {object} goes along, and is in memory there",
-        "nothing to do unless it has to outlive the processes: the upper directory here stays as it is now";
+        "the upper layer of the overlayfs at {object} is migrated, and kept in memory on the destination",
+        "nothing to do unless it must outlive the processes; the upper directory on this host stays as it is now";
     DEVICE_FILTER, Refusal, Source, "T19", "device-filter",
-        "{object} of a container may make devices, and what keeps it from using them stays here",
-        "start the container without the capability CAP_MKNOD";
+        "{object} has CAP_MKNOD, and its container's cgroup device filter cannot be migrated",
+        "start the container without CAP_MKNOD";
     UTS_NAMESPACE, Refusal, Source, "T19", "uts-namespace",
-        "{object} has another host name than the processes that are moved with it",
-        "such processes cannot be moved together yet";
+        "{object} is in a different UTS namespace than the other migrated processes",
+        "such processes cannot be migrated together yet";
     IPC_NAMESPACE, Refusal, Source, "T19", "ipc-namespace",
-        "{object} has its IPC namespace in common with processes that are not moved along, or not with those that are",
-        "move all processes of the namespace together, by a common parent or their cgroup";
+        "{object} is in an IPC namespace that has processes that stay behind, or not all of the migrated ones",
+        "migrate all processes of the namespace together: select a common ancestor or their cgroup";
     NETWORK_NAMESPACE, Refusal, Source, "T19", "network-namespace",
-        "{object} has a network that cannot be made elsewhere, or that processes which stay here have too",
-        "its devices can be veth, macvlan, tun and plain bridges, without queues; move all who are in it together";
+        "{object} is in a network namespace that cannot be recreated, or that has processes that stay behind",
+        "migrate all its processes together; only veth, macvlan, tun and plain bridges without qdiscs are supported";
     PID_NAMESPACE, Refusal, Source, "T19", "pid-namespace",
-        "{object} is in a PID namespace that would not be moved as a whole and alone",
-        "name its first process (PID 1 in there), and let nobody else enter it";
+        "{object} is in a PID namespace that would be migrated only in part, or together with outside processes",
+        "select the namespace's init (its PID 1), and make sure that no other process has entered it";
     USER_NAMESPACE, Refusal, Source, "T19", "user-namespace",
-        "{object} is in a user namespace that a user has made, or that not all have in common",
-        "rootless containers and sandboxes cannot be moved yet";
+        "{object} is in a user namespace that an unprivileged user created, or that not all migrated processes share",
+        "rootless containers and sandboxes cannot be migrated yet";
     CGROUP_NAMESPACE, Refusal, Source, "T19", "cgroup-namespace",
-        "{object} is in a cgroup namespace that not all have in common, or that begins above its cgroup",
-        "move the first process of the container, with all others";
+        "{object} is in a cgroup namespace that not all migrated processes share, or whose root is above its cgroup",
+        "migrate the whole container: select its init process";
     TIME_NAMESPACE, Refusal, Source, "T19", "time-namespace",
-        "{object} is in a time namespace that a user has made, or that not all have in common",
-        "name the first process that is in it";
+        "{object} is in a time namespace that a user created, or that not all migrated processes share",
+        "select the topmost process in the namespace";
     CHILD_NAMESPACE, Refusal, Source, "T19", "child-namespace",
-        "children of {object} will be in a time namespace, or in a PID namespace without a first process",
-        "start its child first (unshare --fork), or do without unshare --time";
+        "{object} has unshared a time namespace for its children, or a PID namespace that has no init yet",
+        "have it fork its child first (unshare --fork), or run it without unshare --time";
 }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! What processes have used, and timers that count it.
+//! Validation of resource usage and CPU-time timers.
 
 use super::ensure;
 use super::tid;
@@ -19,10 +19,10 @@ use pmig_wire::usage::Usage;
 
 /// Longer than any process runs, on all CPUs together: 146 years, nanoseconds.
 pub const LONGEST_TIME: u64 = 1 << 62;
-/// The most of anything that a process can have done.
-const MOST: u64 = 1 << 62;
-/// More pages than there can be.
-const MOST_PAGES: u64 = 1 << 52;
+/// Upper bound for event counters.
+const MAX_COUNT: u64 = 1 << 62;
+/// Upper bound for page counts.
+const MAX_PAGES: u64 = 1 << 52;
 
 fn usage(all: &Usage) -> Result<(), Reason> {
     let times = [all.user_time, all.system_time, all.guest_time, all.run_time];
@@ -36,12 +36,12 @@ fn usage(all: &Usage) -> Result<(), Reason> {
     ];
     ensure(
         times.iter().all(|time| time.get() <= LONGEST_TIME)
-            && counts.iter().all(|count| count.get() <= MOST),
+            && counts.iter().all(|count| count.get() <= MAX_COUNT),
         Reason::Usage,
     )
 }
 
-fn told(all: &Told) -> Result<(), Reason> {
+fn prev_cputime(all: &Told) -> Result<(), Reason> {
     let times = [all.user_time, all.system_time];
     ensure(
         times.iter().all(|time| time.get() <= LONGEST_TIME),
@@ -60,32 +60,32 @@ fn io(all: &Io) -> Result<(), Reason> {
         all.cancelled,
     ];
     ensure(
-        counts.iter().all(|count| count.get() <= MOST),
+        counts.iter().all(|count| count.get() <= MAX_COUNT),
         Reason::Usage,
     )
 }
 
-/// Checks what a thread has used. Times since the boot are the program's view, in which nothing was before.
+/// Checks the usage of a thread. Start times are in the view of the process, so they cannot be negative.
 pub fn thread_usage(record: &ThreadUsage, known: impl Fn(u32) -> bool) -> Result<(), Reason> {
     tid(record.tid.get(), known)?;
     usage(&record.usage)?;
-    told(&record.told)?;
+    prev_cputime(&record.told)?;
     io(&record.io)?;
     let is_time = |time: i64| u64::try_from(time).is_ok_and(|time| time <= LONGEST_TIME);
     ensure(
         is_time(record.start.get())
             && is_time(record.start_boottime.get())
-            && record.runs.get() <= MOST
+            && record.runs.get() <= MAX_COUNT
             && record.run_delay.get() <= LONGEST_TIME,
         Reason::Usage,
     )
 }
 
-/// Checks what ended threads and children of a process have used.
+/// Checks the usage of a process's exited threads and children.
 pub fn process_usage(record: &ProcessUsage) -> Result<(), Reason> {
     usage(&record.ended)?;
     usage(&record.children)?;
-    told(&record.told)?;
+    prev_cputime(&record.told)?;
     io(&record.io)?;
     let pages = [
         record.peak_before,
@@ -94,12 +94,12 @@ pub fn process_usage(record: &ProcessUsage) -> Result<(), Reason> {
         record.peak_mapped,
     ];
     ensure(
-        pages.iter().all(|count| count.get() <= MOST_PAGES),
+        pages.iter().all(|count| count.get() <= MAX_PAGES),
         Reason::Usage,
     )
 }
 
-/// Checks a POSIX timer of CPU time.
+/// Checks a POSIX timer on a CPU-time clock.
 pub fn cpu_timer(record: &PosixTimer) -> Result<(), Reason> {
     let clock = record.clock.get();
     ensure(
@@ -111,7 +111,7 @@ pub fn cpu_timer(record: &PosixTimer) -> Result<(), Reason> {
     )
 }
 
-/// Checks an interval timer of CPU time. Returns when it expires.
+/// Checks a CPU-time interval timer. Returns its expiry.
 pub fn cpu_interval_timer(record: &IntervalTimer) -> Result<u64, Reason> {
     let which = record.which.get();
     ensure(
