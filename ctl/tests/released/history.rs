@@ -1,0 +1,61 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The history of finished migrations.
+
+use crate::golden;
+use crate::samples;
+use crate::verbs::Host;
+use pmig_ctl::history::History;
+use std::fs;
+
+#[test]
+fn both_files_are_read() {
+    let history = History::new(&golden::path("state"));
+    assert_eq!(history.read().expect("read"), samples::history());
+}
+
+#[test]
+fn lines_keep_their_keys() {
+    let state = tempfile::tempdir().expect("a directory");
+    let history = History::new(state.path());
+    samples::history().iter().for_each(|past| history.add(past));
+    let written = fs::read_to_string(state.path().join("history")).expect("read");
+    let released = golden::text("state/history.old") + &golden::text("state/history");
+    let lines = |text: &str| text.lines().map(golden::json).collect();
+    golden::assert_covers("history", &lines(&written), &lines(&released), &[]);
+    assert!(written
+        .lines()
+        .all(|line| golden::json(line)["schema"] == 1));
+}
+
+#[test]
+fn metrics_keep_their_names() {
+    let output = Host::new().run(&["history", "--metrics"]);
+    let text = String::from_utf8(output.stdout).expect("UTF-8");
+    let lines = text.lines().filter(|line| !line.starts_with("# HELP"));
+    let lines: Vec<String> = lines.map(str::to_owned).collect();
+    golden::assert_lines("verbs/metrics.txt", &lines);
+}
+
+#[test]
+fn unreadable_lines_are_reported_and_kept() {
+    let host = Host::new();
+    let path = host.state.path().join("history");
+    let released = golden::text("state/history");
+    let newer = released.replacen('{', "{\"schema\":2,", 1);
+    let bytes = [b"{\"time\":\xff\n", newer.as_bytes()].concat();
+    fs::write(&path, &bytes).expect("written");
+    for format in ["--json", "--metrics"] {
+        let output = host.run(&["history", format]);
+        let log = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success(), "{log}");
+        let lines: Vec<&str> = log.lines().collect();
+        assert_eq!(lines.len(), 2, "{log}");
+        assert!(lines[0].contains(&format!("{}:1", path.display())), "{log}");
+        assert!(lines[1].contains(&format!("{}:2", path.display())), "{log}");
+        assert!(lines[1].contains("schema 2"), "{log}");
+    }
+    let [left, _, failed] = samples::history();
+    let read = History::new(host.state.path()).read();
+    assert_eq!(read.expect("read"), [left, failed]);
+    assert_eq!(fs::read(&path).expect("read"), bytes);
+}
