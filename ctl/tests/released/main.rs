@@ -4,6 +4,7 @@
 //! That release wrote everything in `golden/`; see the README there. If a test here fails, fix the code, not the file.
 #![allow(deprecated)]
 
+mod behaviour;
 mod config;
 mod golden;
 mod history;

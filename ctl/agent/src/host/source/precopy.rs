@@ -118,7 +118,7 @@ impl HostSource {
         let frozen = &mut self.frozen;
         // Of processes that share memory (`CLONE_VM`) only the last to start keeps a valid log, and pages are sent for the first.
         for pid in frozen.pids.iter().rev() {
-            let start = |tracker| PrecopyProcess::new(*pid, Some(tracker), &frozen.pids);
+            let start = |tracker| PrecopyProcess::with_tracker(*pid, tracker, &frozen.pids);
             let tracker = frozen.kernel.track(frozen.session, *pid);
             match tracker.map_err(std::io::Error::other).and_then(start) {
                 Ok(one) => self.watched.push(one),

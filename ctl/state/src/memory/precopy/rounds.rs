@@ -140,13 +140,24 @@ pub fn trackable_pages(pid: u32, others: &[u32]) -> io::Result<Vec<Range<u64>>> 
 }
 
 impl PrecopyProcess {
-    /// Starts tracking a frozen process with its write tracker ([`pmig_sys::kernel::Kernel::track`]); without one, nothing
-    /// is pre-copied. `others` are the other pre-copied processes.
-    pub fn new(pid: u32, watch: Option<OwnedFd>, others: &[u32]) -> io::Result<Self> {
-        let start = |file| DirtyLog::start(pid, Tracker::new(file), mappings(pid)?);
+    /// Starts tracking a frozen process with its write tracker ([`pmig_sys::kernel::Kernel::track`]). `others` are the
+    /// other pre-copied processes.
+    pub fn with_tracker(pid: u32, tracker: OwnedFd, others: &[u32]) -> io::Result<Self> {
         Ok(Self {
             pid,
-            log: watch.map(start).transpose()?,
+            log: Some(DirtyLog::start(pid, Tracker::new(tracker), mappings(pid)?)?),
+            is_fork_child: is_fork_child(pid, others),
+            sent: Vec::new(),
+        })
+    }
+
+    /// The constructor of release 0.2.0. Tracking with a userfaultfd can make the process's `mremap` fail, so it is
+    /// closed unused: no page is pre-copied, and all are left for the freeze.
+    #[deprecated(since = "0.3.0", note = "pre-copies nothing; use `with_tracker`")]
+    pub fn new(pid: u32, _userfaultfd: Option<OwnedFd>, others: &[u32]) -> io::Result<Self> {
+        Ok(Self {
+            pid,
+            log: None,
             is_fork_child: is_fork_child(pid, others),
             sent: Vec::new(),
         })
