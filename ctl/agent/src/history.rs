@@ -1,12 +1,15 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The log of finished migrations, for users and monitoring: one JSON document per line, oldest first. Correctness does
-//! not depend on it.
+//! not depend on it. Each line has its own schema, so versions can append to one file; unreadable lines are reported,
+//! skipped and left in the file.
 
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::MigrationId;
 use pmig_proto::MigrationReport;
 use pmig_proto::Role;
+use pmig_proto::Schema;
+use pmig_proto::SchemaError;
 use pmig_state::memory::strategy::PRECOPY_THRESHOLD;
 use serde::Deserialize;
 use serde::Serialize;
@@ -25,6 +28,7 @@ use time::OffsetDateTime;
 
 /// File name in the state directory. The rotated file has the extension `old`.
 const FILE_NAME: &str = "history";
+const SCHEMA: Schema = Schema(1);
 /// The file is rotated when it exceeds this size.
 const ROTATE_BYTES: u64 = 1024 * 1024;
 
@@ -108,14 +112,6 @@ impl Totals {
         }
         self
     }
-
-    /// Returns the totals after the lines of one file.
-    fn after(self, text: &str) -> Self {
-        let lines = text.lines().flat_map(serde_json::from_str::<Line>);
-        lines.fold(self, |sum, line| {
-            line.earlier.unwrap_or(sum).plus(&line.past)
-        })
-    }
 }
 
 /// One line of a file.
@@ -133,11 +129,33 @@ struct Line {
 static WRITING: Mutex<()> = Mutex::new(());
 
 /// Reads a file. A missing file is empty.
-fn text_of(path: &Path) -> io::Result<String> {
-    match fs::read_to_string(path) {
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(String::new()),
-        text => text,
+fn bytes_of(path: &Path) -> io::Result<Vec<u8>> {
+    match fs::read(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
+        bytes => bytes,
     }
+}
+
+/// A line that is damaged or of a newer schema.
+#[derive(Debug, thiserror::Error)]
+#[error("{}:{number}: {error}", path.display())]
+struct UnreadableLine {
+    path: PathBuf,
+    /// Counted from 1.
+    number: usize,
+    error: SchemaError,
+}
+
+fn parse(path: &Path, bytes: &[u8]) -> Vec<Result<Line, UnreadableLine>> {
+    let parse_line = |(line, number)| {
+        SCHEMA.parse(line).map_err(|error| UnreadableLine {
+            path: path.to_owned(),
+            number,
+            error,
+        })
+    };
+    let lines = bytes.split_inclusive(|byte| *byte == b'\n');
+    lines.zip(1..).map(parse_line).collect()
 }
 
 /// The history file. The default has no file and records nothing.
@@ -167,7 +185,7 @@ impl History {
             earlier = Some(totals);
         }
         let past = past.clone();
-        let mut line = serde_json::to_vec(&Line { past, earlier })?;
+        let mut line = serde_json::to_vec(&SCHEMA.tag(&Line { past, earlier }))?;
         line.push(b'\n');
         let mut options = OpenOptions::new();
         let options = options.append(true).create(true).mode(0o600);
@@ -177,21 +195,22 @@ impl History {
     /// Returns the best outgoing transfer rate so far in bytes per second, or `None` if no migration was large enough
     /// to tell.
     pub fn rate(&self) -> Option<f64> {
-        let all = self.read().ok()?.into_iter();
+        // An estimate does not report unreadable lines: a drain asks for one per process.
+        let all = self
+            .lines()
+            .ok()?
+            .into_iter()
+            .flatten()
+            .map(|line| line.past);
         let telling = all.filter(|one| one.bytes >= PRECOPY_THRESHOLD && one.total_us > 0);
         telling
             .map(|one| one.bytes as f64 * 1e6 / one.total_us as f64)
             .reduce(f64::max)
     }
 
-    /// Returns all retained records, oldest first.
+    /// Returns all retained records, oldest first. Logs a warning for each line that cannot be read.
     pub fn read(&self) -> io::Result<Vec<HistoryRecord>> {
-        let mut all = Vec::new();
-        for text in self.texts()? {
-            // Skip lines that do not parse: a later version may have written them.
-            all.extend(text.lines().flat_map(serde_json::from_str::<HistoryRecord>));
-        }
-        Ok(all)
+        Ok(self.readable_lines()?.map(|line| line.past).collect())
     }
 
     /// Returns counters in Prometheus text format. They cover all migrations ever added, including those rotated out.
@@ -200,20 +219,28 @@ impl History {
     }
 
     fn totals(&self) -> io::Result<Totals> {
-        let [old, current] = self.texts()?;
-        Ok(Totals::default().after(&old).after(&current))
+        let add = |sum, line: Line| line.earlier.unwrap_or(sum).plus(&line.past);
+        Ok(self.readable_lines()?.fold(Totals::default(), add))
+    }
+
+    fn readable_lines(&self) -> io::Result<impl Iterator<Item = Line>> {
+        let report = |error: &UnreadableLine| tracing::warn!(%error, "skipping an unreadable line of the history");
+        let lines = self.lines()?.into_iter();
+        Ok(lines.filter_map(move |line| line.inspect_err(report).ok()))
     }
 
     /// Reads the previous file and the current one, with no rotation in between.
-    fn texts(&self) -> io::Result<[String; 2]> {
+    fn lines(&self) -> io::Result<Vec<Result<Line, UnreadableLine>>> {
         let Some(path) = &self.0 else {
-            return Ok(Default::default());
+            return Ok(Vec::new());
         };
         let old = path.with_extension("old");
         loop {
-            let texts = [text_of(&old)?, text_of(path)?];
-            if text_of(&old)? == texts[0] {
-                return Ok(texts);
+            let (previous, current) = (bytes_of(&old)?, bytes_of(path)?);
+            if bytes_of(&old)? == previous {
+                let mut lines = parse(&old, &previous);
+                lines.extend(parse(path, &current));
+                return Ok(lines);
             }
         }
     }

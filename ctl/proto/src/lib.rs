@@ -9,6 +9,7 @@ mod frame;
 mod messages;
 mod migration_id;
 mod reports;
+mod schema;
 mod target;
 
 pub use exit_status::ExitStatus;
@@ -63,5 +64,7 @@ pub use reports::Role;
 pub use reports::SessionReport;
 pub use reports::StatusReport;
 pub use reports::StrategyName;
+pub use schema::Schema;
+pub use schema::SchemaError;
 pub use target::ParseTargetError;
 pub use target::Target;

@@ -7,6 +7,8 @@ pub mod capture;
 pub mod codec;
 pub mod compat;
 pub mod filesync;
+#[cfg(test)]
+mod golden;
 pub mod host;
 pub mod image;
 pub mod memory;

@@ -11,6 +11,7 @@ use crate::trust::NODE_KEY;
 use crate::trust::REVOKED;
 use nix::fcntl::Flock;
 use nix::fcntl::FlockArg;
+use pmig_proto::Schema;
 use rcgen::BasicConstraints;
 use rcgen::CertificateParams;
 use rcgen::CertificateRevocationListParams;
@@ -38,6 +39,7 @@ use x509_parser::prelude::X509Certificate;
 /// The files of the CA's key and of the list of issued certificates.
 const AUTHORITY_KEY: &str = "authority.key";
 const MEMBERS: &str = "members.json";
+const MEMBERS_SCHEMA: Schema = Schema(1);
 /// The validity of certificates and revocation lists. It is long because trust ends by revocation, not by expiry.
 const VALIDITY: Duration = Duration::days(3650);
 /// The allowance for clock skew.
@@ -123,12 +125,15 @@ impl<'a> Authority<'a> {
     pub fn members(&self) -> Result<Vec<Member>, TrustError> {
         match self.trust.read(MEMBERS) {
             Err(TrustError::Missing) => Ok(Vec::new()),
-            list => serde_json::from_slice(&list?).map_err(invalid("the list of nodes")),
+            list => MEMBERS_SCHEMA
+                .parse_all(&list?)
+                .map_err(invalid(&self.trust.path(MEMBERS).to_string_lossy())),
         }
     }
 
     fn keep(&self, members: &[Member]) -> Result<(), TrustError> {
-        let list = serde_json::to_vec_pretty(members).map_err(invalid("the list of nodes"))?;
+        let list = serde_json::to_vec_pretty(&MEMBERS_SCHEMA.tag_all(members));
+        let list = list.map_err(invalid("the list of nodes"))?;
         self.trust.write(MEMBERS, &list)
     }
 

@@ -6,6 +6,7 @@ use crate::trust::Trust;
 use crate::trust::TrustError;
 use hmac::Hmac;
 use hmac::Mac;
+use pmig_proto::Schema;
 use serde::Deserialize;
 use serde::Serialize;
 use sha2::Sha256;
@@ -17,6 +18,7 @@ use std::time::UNIX_EPOCH;
 
 /// The file of issued invitations.
 const INVITATIONS: &str = "invitations.json";
+const SCHEMA: Schema = Schema(1);
 
 /// A token that lets hosts join until it expires.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,7 +51,8 @@ impl Invitation {
         };
         let mut all = Self::all(trust)?;
         all.push(new.clone());
-        let list = serde_json::to_vec(&all).map_err(invalid("the list of invitations"))?;
+        let list = serde_json::to_vec(&SCHEMA.tag_all(&all));
+        let list = list.map_err(invalid("the list of invitations"))?;
         trust.write(INVITATIONS, &list)?;
         Ok(new)
     }
@@ -60,8 +63,10 @@ impl Invitation {
             Err(TrustError::Missing) => return Ok(Vec::new()),
             list => list?,
         };
-        let mut all: Vec<Self> =
-            serde_json::from_slice(&list).map_err(invalid("the list of invitations"))?;
+        let path = trust.path(INVITATIONS);
+        let mut all: Vec<Self> = SCHEMA
+            .parse_all(&list)
+            .map_err(invalid(&path.to_string_lossy()))?;
         all.retain(|one| one.expires > now());
         Ok(all)
     }

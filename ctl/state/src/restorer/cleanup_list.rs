@@ -3,6 +3,8 @@
 //! agent after a crash.
 
 use crate::restorer::error::VesselError;
+use pmig_proto::Schema;
+use pmig_proto::SchemaError;
 use serde::de::DeserializeOwned;
 use serde::Serialize;
 use std::fs;
@@ -14,6 +16,7 @@ use std::path::PathBuf;
 
 /// Directory of the lists. A reboot clears it along with the objects.
 const DIRECTORY: &str = "/proc/self/root/run/pmig";
+const SCHEMA: Schema = Schema(1);
 
 /// An object that belongs to the host rather than to a process.
 pub(crate) trait HostObject: Serialize + DeserializeOwned {
@@ -46,7 +49,7 @@ impl<T: HostObject> CleanupList<T> {
     pub(crate) fn add(&mut self, restore_helper: u32, object: T) -> Result<(), VesselError> {
         let list = Path::new(DIRECTORY).join(format!("{}{restore_helper}", T::LIST));
         let what = || VesselError::agent(format!("write to {}", list.display()));
-        let line = serde_json::to_string(&object).map_err(|error| what()(error.into()));
+        let line = encode(&object).map_err(|error| what()(error.into()));
         // Pushed first, so that it is removed even if the write fails.
         self.all.push(object);
         let mut options = OpenOptions::new();
@@ -82,6 +85,26 @@ impl<T: HostObject> Drop for CleanupList<T> {
     }
 }
 
+fn encode<T: HostObject>(object: &T) -> serde_json::Result<String> {
+    serde_json::to_string(&SCHEMA.tag(object))
+}
+
+/// Parses the list at `path`. Fails only if a line has a newer schema.
+fn decode<T: HostObject>(path: &Path, bytes: &[u8]) -> Result<Vec<T>, SchemaError> {
+    let mut objects = Vec::new();
+    for line in bytes.split_inclusive(|byte| *byte == b'\n') {
+        match SCHEMA.parse(line) {
+            Ok(object) => objects.push(object),
+            // The last line may be truncated.
+            Err(SchemaError::Malformed(error)) => {
+                tracing::warn!(list = %path.display(), %error, "a cleanup list has a damaged line; its object is leaked");
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(objects)
+}
+
 fn forget(list: &Path) {
     if let Err(error) = fs::remove_file(list) {
         tracing::warn!(list = %list.display(), %error, "cannot remove a cleanup list");
@@ -93,12 +116,63 @@ pub(crate) fn clean_up<T: HostObject>() {
     let entries = fs::read_dir(DIRECTORY).into_iter().flatten().flatten();
     let is_list = |entry: &fs::DirEntry| entry.file_name().to_string_lossy().starts_with(T::LIST);
     for entry in entries.filter(is_list) {
-        let text = fs::read_to_string(entry.path()).unwrap_or_default();
-        // The last line may be truncated; its object is then leaked.
-        let objects = text
-            .lines()
-            .filter_map(|line| serde_json::from_str(line).ok());
-        objects.for_each(|object: T| object.remove());
-        forget(&entry.path());
+        replay::<T>(&entry.path());
+    }
+}
+
+fn replay<T: HostObject>(list: &Path) {
+    match decode::<T>(list, &fs::read(list).unwrap_or_default()) {
+        Ok(objects) => {
+            objects.iter().for_each(T::remove);
+            forget(list);
+        }
+        Err(error) => {
+            tracing::warn!(list = %list.display(), %error, "leaving a cleanup list alone")
+        }
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+    use crate::golden;
+    use serde::Deserialize;
+    use std::fmt::Debug;
+
+    /// Asserts that the release's list of this kind holds `objects`, and that they are written with the same keys.
+    pub(crate) fn assert_released<T: HostObject + Debug>(objects: &[T]) {
+        let name = format!("run/{}77", T::LIST);
+        let read = decode::<T>(Path::new(&name), &golden::bytes(&name)).expect("decoded");
+        assert_eq!(format!("{read:?}"), format!("{objects:?}"));
+        let line = |object| encode(object).expect("encoded") + "\n";
+        let written: String = objects.iter().map(line).collect();
+        assert_eq!(written, golden::with_schema(&name, 1));
+    }
+
+    #[derive(Serialize, Deserialize)]
+    struct ScratchFile {
+        path: PathBuf,
+    }
+
+    impl HostObject for ScratchFile {
+        const LIST: &'static str = "scratch-";
+
+        fn remove(&self) {
+            fs::remove_file(&self.path).expect("removed");
+        }
+    }
+
+    #[test]
+    fn a_truncated_list_is_replayed_and_a_newer_one_is_left_alone() {
+        for (last_line, is_replayed) in [("{\"sche", true), ("{\"schema\":2}\n", false)] {
+            let directory = tempfile::tempdir().expect("a directory");
+            let [list, path] = ["list", "object"].map(|name| directory.path().join(name));
+            let object = ScratchFile { path };
+            fs::write(&object.path, "").expect("written");
+            let text = encode(&object).expect("encoded") + "\n" + last_line;
+            fs::write(&list, text).expect("written");
+            replay::<ScratchFile>(&list);
+            assert_eq!([list.exists(), object.path.exists()], [!is_replayed; 2]);
+        }
     }
 }

@@ -25,6 +25,7 @@ use nix::fcntl::RenameFlags;
 use nix::fcntl::AT_FDCWD;
 use nix::sched::CloneFlags;
 use pmig_proto::MigrationId;
+use pmig_proto::Schema;
 use pmig_sys::file;
 use pmig_sys::file::Status;
 use pmig_sys::kernel::Kernel;
@@ -44,6 +45,8 @@ use std::os::fd::AsFd;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 use std::path::PathBuf;
+
+const SCHEMA: Schema = Schema(1);
 
 /// The identity and version of a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -213,7 +216,7 @@ impl UndoLog {
             Ok(bytes) if bytes.is_empty() => Ok(fresh),
             Ok(bytes) => Ok(Self {
                 file: fresh.file,
-                ..serde_json::from_slice(&bytes)?
+                ..SCHEMA.parse(&bytes).map_err(|error| error.in_file(&path))?
             }),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(fresh),
             Err(error) => Err(error),
@@ -250,7 +253,7 @@ impl UndoLog {
             .create(directory)?;
         let new = path.with_extension("new");
         let mut file = File::create(&new)?;
-        file.write_all(&serde_json::to_vec(self)?)?;
+        file.write_all(&serde_json::to_vec(&SCHEMA.tag(self))?)?;
         if !self.outlives_host() {
             return fs::rename(&new, path);
         }

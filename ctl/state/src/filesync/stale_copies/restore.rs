@@ -7,15 +7,18 @@ use crate::host::process_tree::first_alive;
 use crate::host::view;
 use crate::image::tree::Tree;
 use crate::restorer::undo_log::Stamp;
+use pmig_proto::Schema;
 use std::collections::HashSet;
 use std::fs;
 use std::io;
 use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt;
+use std::path::Path;
 use std::path::PathBuf;
 
 /// Directory of the records. A reboot clears it along with the processes.
 const RECORDS_DIRECTORY: &str = "/proc/self/root/run/pmig/remnants";
+const SCHEMA: Schema = Schema(1);
 
 /// Returns the path of the record for a migrated process and its descendants. It is named after their time namespace,
 /// which nothing else shares.
@@ -26,10 +29,13 @@ fn record_path(pid: u32) -> Option<PathBuf> {
 
 /// Returns the stale copies that the tree of the process with this host PID has left on other hosts.
 pub fn stale_copies_of(pid: u32) -> Vec<StaleCopy> {
-    let bytes = record_path(pid).and_then(|note| fs::read(note).ok());
-    bytes
-        .and_then(|bytes| serde_json::from_slice(&bytes).ok())
-        .unwrap_or_default()
+    let Some(record) = record_path(pid) else {
+        return Vec::new();
+    };
+    read(&record).unwrap_or_else(|error| {
+        tracing::warn!(%error, pid, "cannot read the record of stale copies; they will not be removed");
+        Vec::new()
+    })
 }
 
 /// Records the stale copies of a process that is about to run here.
@@ -46,7 +52,20 @@ pub fn record_stale_copies(pid: u32, remnants: &[StaleCopy]) -> io::Result<()> {
         return Ok(());
     }
     fs::create_dir_all(RECORDS_DIRECTORY)?;
-    fs::write(&note, serde_json::to_vec(remnants)?)
+    write(&note, remnants)
+}
+
+fn read(record: &Path) -> io::Result<Vec<StaleCopy>> {
+    match fs::read(record) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
+        bytes => SCHEMA
+            .parse_all(&bytes?)
+            .map_err(|error| error.in_file(record)),
+    }
+}
+
+fn write(record: &Path, copies: &[StaleCopy]) -> io::Result<()> {
+    fs::write(record, serde_json::to_vec(&SCHEMA.tag_all(copies))?)
 }
 
 /// Removes the records of processes that have exited.
@@ -104,4 +123,36 @@ pub(crate) fn fate(tree: &Tree) -> StaleCopies {
         }
     }
     fate
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::golden;
+
+    const RELEASED: &str = "run/remnants/4026532001";
+
+    #[test]
+    fn the_released_record_is_read_and_keeps_its_keys() {
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        fs::write(&file, golden::bytes(RELEASED)).expect("written");
+        let copies = [StaleCopy {
+            path: b"/s/\xff".to_vec(),
+            inode: 41,
+            size: 42,
+            mtime: (43, 44),
+        }];
+        assert_eq!(read(file.path()).expect("read"), copies);
+        write(file.path(), &copies).expect("written");
+        let written = fs::read_to_string(&file).expect("read");
+        assert_eq!(written, golden::with_schema(RELEASED, 1));
+    }
+
+    #[test]
+    fn a_newer_schema_is_refused() {
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        fs::write(&file, golden::with_schema(RELEASED, 2)).expect("written");
+        let error = read(file.path()).expect_err("refused");
+        assert!(error.to_string().contains("schema 2"), "{error}");
+    }
 }

@@ -1,11 +1,15 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The post-copy log, from which a restarted agent resumes. It is a memfd that the module keeps open.
+//!
+//! The first entry holds the schema. Release 0.2.0 fails on an unknown kind of entry, so this one is a [`Note::Drop`] for
+//! an address space that does not exist, which that release skips. A log without it has schema 1.
 
 use crate::memory::postcopy::page_map::MissingRanges;
 use crate::memory::postcopy::state::AddressSpace;
 use crate::memory::postcopy::state::State;
 use crate::memory::precopy::receive::PrecopiedPages;
 use crate::memory::precopy::receive::Region;
+use pmig_proto::Schema;
 use pmig_sys::kernel::Kernel;
 use pmig_sys::kernel::KernelError;
 use pmig_sys::memory::memfd;
@@ -20,6 +24,9 @@ use std::io::Write;
 
 /// Index of the log among the files that a session keeps.
 const LOG_INDEX: u32 = 0;
+const SCHEMA: Schema = Schema(1);
+/// The `memory` of the entry that holds the schema in `start`.
+const SCHEMA_ENTRY: u32 = u32::MAX;
 
 /// A log entry. `memory` is the index of an address space, `file` the index of a file that the session keeps.
 #[derive(Debug, Serialize, Deserialize)]
@@ -46,8 +53,43 @@ pub(crate) enum Note {
     Complete,
 }
 
+/// Creates a log that holds only its schema.
 pub(crate) fn make() -> io::Result<File> {
-    Ok(memfd(c"pmig-notes", false)?.into())
+    let log = memfd(c"pmig-notes", false)?.into();
+    write(&log, &schema_entry(SCHEMA))?;
+    Ok(log)
+}
+
+fn schema_entry(schema: Schema) -> Note {
+    Note::Drop {
+        memory: SCHEMA_ENTRY,
+        start: schema.0.into(),
+        end: 0,
+    }
+}
+
+/// Returns the entries of a log, without the one for the schema.
+fn entries(mut log: &File) -> io::Result<Vec<Note>> {
+    let mut bytes = Vec::new();
+    log.rewind()?;
+    log.read_to_end(&mut bytes)?;
+    let (mut all, mut rest) = (Vec::new(), bytes.as_slice());
+    while !rest.is_empty() {
+        let (note, next) = postcard::take_from_bytes(rest).map_err(io::Error::other)?;
+        rest = next;
+        match note {
+            Note::Drop {
+                memory: SCHEMA_ENTRY,
+                start,
+                ..
+            } => {
+                let checked = SCHEMA.check(u32::try_from(start).unwrap_or(u32::MAX));
+                checked.map_err(|error| io::Error::other(format!("the post-copy log: {error}")))?;
+            }
+            note => all.push(note),
+        }
+    }
+    Ok(all)
 }
 
 /// Appends an entry. A single `write` keeps it atomic.
@@ -61,20 +103,14 @@ pub(crate) fn read(
     kernel: &mut dyn Kernel,
     session: u32,
 ) -> Result<Option<(State, PrecopiedPages)>, KernelError> {
-    let mut notes = match kernel.kept(session, LOG_INDEX) {
+    let notes = match kernel.kept(session, LOG_INDEX) {
         Ok(notes) => File::from(notes),
         Err(error) if error.errno() == Some(libc::ENOENT) => return Ok(None),
         Err(error) => return Err(error),
     };
-    let mut bytes = Vec::new();
-    notes.rewind()?;
-    notes.read_to_end(&mut bytes)?;
-    let mut rest = bytes.as_slice();
     let mut stores = Vec::new();
     let mut memories: BTreeMap<u32, (u32, u32, MissingRanges)> = BTreeMap::new();
-    while !rest.is_empty() {
-        let (note, next) = postcard::take_from_bytes(rest).map_err(io::Error::other)?;
-        rest = next;
+    for note in entries(&notes)? {
         match note {
             Note::Store { region, file } => {
                 stores.push((region, File::from(kernel.kept(session, file)?)));
@@ -110,4 +146,80 @@ pub(crate) fn read(
     let memories: Result<_, KernelError> = memories.into_values().map(memory).collect();
     let state = State::resumed(notes, memories?);
     Ok(Some((state, PrecopiedPages::of(stores))))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::golden;
+
+    fn released() -> [Note; 5] {
+        let mut pieces = MissingRanges::default();
+        pieces.add(&(0x1000..0x5000), true);
+        pieces.add(&(0x8000..0x9000), false);
+        pieces.shift(0x8000, 0xa000, 0x1000);
+        [
+            Note::Store {
+                region: (7, 2),
+                file: 1,
+            },
+            Note::Memory {
+                memory: 3,
+                file: 4,
+                pid: 8,
+                pieces,
+            },
+            Note::Move {
+                memory: 3,
+                from: 0x1000,
+                to: 0x20000,
+                length: 0x2000,
+            },
+            Note::Drop {
+                memory: 3,
+                start: 0x3000,
+                end: 0x4000,
+            },
+            Note::Complete,
+        ]
+    }
+
+    fn assert_holds_released(log: &File) {
+        let read = entries(log).expect("read");
+        assert_eq!(format!("{read:?}"), format!("{:?}", released()));
+    }
+
+    #[test]
+    fn the_released_log_is_read() {
+        let mut log = tempfile::tempfile().expect("a file");
+        log.write_all(&golden::bytes("postcopy.log"))
+            .expect("written");
+        assert_holds_released(&log);
+    }
+
+    #[test]
+    fn the_same_entries_give_the_same_bytes_after_the_schema() {
+        let mut log = make().expect("a log");
+        for note in released() {
+            write(&log, &note).expect("written");
+        }
+        assert_holds_released(&log);
+        let mut bytes = Vec::new();
+        log.rewind().expect("rewound");
+        log.read_to_end(&mut bytes).expect("read");
+        let schema = [3, 0xff, 0xff, 0xff, 0xff, 0x0f, 1, 0];
+        assert_eq!(
+            bytes,
+            [&schema[..], &golden::bytes("postcopy.log")].concat()
+        );
+    }
+
+    #[test]
+    fn a_newer_schema_is_refused_before_its_entries_are_parsed() {
+        let mut log = tempfile::tempfile().expect("a file");
+        write(&log, &schema_entry(Schema(2))).expect("written");
+        log.write_all(&[0x7f]).expect("written");
+        let error = entries(&log).expect_err("refused");
+        assert!(error.to_string().contains("schema 2"), "{error}");
+    }
 }

@@ -205,3 +205,15 @@ pub(crate) fn notify(vessel: &Vessel, tree: &Tree, place: usize) -> Result<(), V
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::restorer::cleanup_list::tests::assert_released;
+
+    #[test]
+    fn the_released_cleanup_list_is_read() {
+        let name = c"/jobs".into();
+        assert_released(&[Name { inode: 21, name }]);
+    }
+}

@@ -433,3 +433,19 @@ pub(crate) fn settle<'a>(
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::restorer::cleanup_list::tests::assert_released;
+
+    #[test]
+    fn the_released_cleanup_list_is_read() {
+        let objects = [
+            (Kind::SharedMemory, 11),
+            (Kind::Semaphores, 12),
+            (Kind::Messages, 13),
+        ];
+        assert_released(&objects.map(|(kind, id)| Made { kind, id }));
+    }
+}

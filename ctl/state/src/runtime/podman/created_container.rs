@@ -228,3 +228,27 @@ impl Drop for CreatedContainer {
         container::remove(&self.id);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::golden;
+    use std::io::Read;
+
+    #[test]
+    fn orders_keep_their_released_bytes() {
+        let start = Order::Start {
+            program: "/vessel".into(),
+            files: ["/0", "/1", "/2"].map(PathBuf::from),
+            namespaces: vec!["/ns".into()],
+        };
+        let (sender, mut receiver) = UnixStream::pair().expect("a pair");
+        for order in [start, Order::End { pid: 1001 }] {
+            send(&sender, &order).expect("sent");
+        }
+        drop(sender);
+        let mut sent = Vec::new();
+        receiver.read_to_end(&mut sent).expect("read");
+        assert_eq!(sent, golden::bytes("messages/container-runtime.jsonl"));
+    }
+}
