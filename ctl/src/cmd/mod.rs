@@ -199,6 +199,14 @@ fn start_log(verbose: u8) {
     // Targets match by prefix, so `pmig` covers all crates. `pmig_ctl` has always meant that too.
     let filter = std::env::var("PMIG_LOG")
         .ok()
+        // neli traces every byte that it decodes, which includes the state of processes.
+        .map(|wanted| {
+            if wanted.contains("trace") {
+                format!("neli=off,{wanted}")
+            } else {
+                wanted
+            }
+        })
         .and_then(|wanted| EnvFilter::try_new(wanted.replace("pmig_ctl=", "pmig=")).ok())
         .unwrap_or_else(|| EnvFilter::new(format!("pmig={level}")));
     let colors = io::stderr().is_terminal()

@@ -1,30 +1,47 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Parses netlink messages: headers, errors with their extended acknowledgement, and attributes. Every length is
-//! checked.
+//! Decodes the replies of generic netlink with neli's types.
+//!
+//! A message is decoded header by header. neli's `Nlmsghdr` subtracts from length fields without checking them, and
+//! does not know `NLM_F_CAPPED`. Payloads are `Buffer`s, which are copied at once: a `Vec<u8>` is decoded byte by byte,
+//! too slowly for dumps during the freeze.
 
+use neli::consts::alignto;
+use neli::consts::nl::NlmF;
+use neli::consts::nl::Nlmsg;
+use neli::consts::nl::NlmsgerrAttr;
+use neli::err::DeError;
+use neli::err::NlmsghdrAck;
+use neli::genl::Genlmsghdr;
+use neli::types::Buffer;
+use neli::types::GenlBuffer;
+use neli::FromBytes;
+use neli::FromBytesWithInput;
 use pmig_wire::netlink::Attribute;
+use std::io::Cursor;
 
-const HEADER: usize = 16;
-const GENERIC_HEADER: usize = 4;
-const ATTRIBUTE_HEADER: usize = 4;
-const TYPE_ERROR: u16 = 2;
-const TYPE_DONE: u16 = 3;
-const FLAG_CAPPED: u16 = 0x100;
-const FLAG_ACK_TLVS: u16 = 0x200;
-const EXTACK_MESSAGE: u16 = 1;
-const TYPE_MASK: u16 = 0x3fff;
+/// `struct nlmsghdr`, without a payload.
+type Header = NlmsghdrAck<u16>;
 
-/// A message is shorter than its length field says.
+const HEADER: usize = size_of::<libc::nlmsghdr>();
+const ERRNO: usize = size_of::<libc::c_int>();
+
+/// A message or an attribute is shorter than its length field says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Truncated;
 
+impl From<DeError> for Truncated {
+    fn from(_: DeError) -> Self {
+        Self
+    }
+}
+
 /// One message of a datagram.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Message<'a> {
+pub(crate) enum Message {
     /// A reply, with its sequence number and attributes.
     Payload {
         sequence: u32,
-        attributes: Attributes<'a>,
+        attributes: Attributes,
     },
     /// The request succeeded (`errno` 0) or failed.
     Ack {
@@ -53,51 +70,50 @@ impl<'a> Messages<'a> {
         Self { rest: datagram }
     }
 
-    fn step(&mut self) -> Result<Message<'a>, Truncated> {
-        let length = u32_at(self.rest, 0)? as usize;
-        let kind = u16_at(self.rest, 4)?;
-        let flags = u16_at(self.rest, 6)?;
-        let sequence = u32_at(self.rest, 8)?;
+    fn step(&mut self) -> Result<Message, Truncated> {
+        let header: Header = decode(self.rest)?;
+        let (length, flags, sequence) = (
+            *header.nl_len() as usize,
+            *header.nl_flags(),
+            *header.nl_seq(),
+        );
         let body = self.rest.get(HEADER..length).ok_or(Truncated)?;
-        self.rest = self.rest.get(align(length)..).unwrap_or(&[]);
-        Ok(match kind {
-            TYPE_ERROR => {
-                let errno = errno_at(body)?;
+        self.rest = self.rest.get(alignto(length)..).unwrap_or(&[]);
+        let errno = || decode(body).map(i32::saturating_neg);
+        Ok(match Nlmsg::from(*header.nl_type()) {
+            Nlmsg::Error => {
+                let errno = errno()?;
                 // The request is echoed after the errno: in full, or only its header for a success or with
                 // `NLM_F_CAPPED`.
-                let request = u32_at(body, 4)? as usize;
-                let echoed = if errno == 0 || flags & FLAG_CAPPED != 0 {
+                let request: Header = decode(body.get(ERRNO..).ok_or(Truncated)?)?;
+                let echoed = if errno == 0 || flags.contains(NlmF::CAPPED) {
                     HEADER
                 } else {
-                    align(request)
+                    alignto(*request.nl_len() as usize)
                 };
+                let text = extack(body, ERRNO + echoed, flags).unwrap_or_default();
                 Message::Ack {
                     sequence,
                     errno,
-                    text: extack(body, 4usize.saturating_add(echoed), flags),
+                    text,
                 }
             }
-            TYPE_DONE => Message::Done {
+            Nlmsg::Done => Message::Done {
                 sequence,
-                errno: errno_at(body).unwrap_or(0),
-                text: extack(body, 4, flags),
+                errno: errno().unwrap_or(0),
+                text: extack(body, ERRNO, flags).unwrap_or_default(),
             },
-            0..=15 => Message::Other,
-            _ => {
-                let attributes = Attributes {
-                    rest: body.get(GENERIC_HEADER..).ok_or(Truncated)?,
-                };
-                Message::Payload {
-                    sequence,
-                    attributes,
-                }
-            }
+            _ if i32::from(*header.nl_type()) < libc::NLMSG_MIN_TYPE => Message::Other,
+            _ => Message::Payload {
+                sequence,
+                attributes: Attributes(decode_all(body)?),
+            },
         })
     }
 }
 
 impl<'a> Iterator for Messages<'a> {
-    type Item = Result<Message<'a>, Truncated>;
+    type Item = Result<Message, Truncated>;
 
     fn next(&mut self) -> Option<Self::Item> {
         if self.rest.is_empty() {
@@ -111,23 +127,25 @@ impl<'a> Iterator for Messages<'a> {
     }
 }
 
-/// The attributes of a message, or of an extended acknowledgement.
+/// The attributes of a reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Attributes<'a> {
-    rest: &'a [u8],
-}
+pub(crate) struct Attributes(Genlmsghdr<u8, u16>);
 
-impl<'a> Attributes<'a> {
+impl Attributes {
+    /// Returns the type number and value of each attribute.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (u16, &[u8])> {
+        values(self.0.attrs())
+    }
+
     /// Returns the value of the first attribute with this name.
-    pub(crate) fn get(&self, name: Attribute) -> Option<&'a [u8]> {
+    pub(crate) fn get(&self, name: Attribute) -> Option<&[u8]> {
         self.raw(name as u16)
     }
 
     /// Returns the value of the first attribute with this type number.
-    pub(crate) fn raw(&self, number: u16) -> Option<&'a [u8]> {
-        self.clone()
-            .find(|(found, _)| *found == number)
-            .map(|(_, value)| value)
+    pub(crate) fn raw(&self, number: u16) -> Option<&[u8]> {
+        self.iter()
+            .find_map(|(found, value)| (found == number).then_some(value))
     }
 
     pub(crate) fn u8(&self, name: Attribute) -> Option<u8> {
@@ -147,26 +165,19 @@ impl<'a> Attributes<'a> {
     }
 }
 
-impl<'a> Iterator for Attributes<'a> {
-    type Item = (u16, &'a [u8]);
-
-    fn next(&mut self) -> Option<Self::Item> {
-        let length = usize::from(u16_at(self.rest, 0).ok()?);
-        let number = u16_at(self.rest, 2).ok()? & TYPE_MASK;
-        let value = self.rest.get(ATTRIBUTE_HEADER..length)?;
-        self.rest = self.rest.get(align(length)..).unwrap_or(&[]);
-        Some((number, value))
-    }
+fn values(all: &GenlBuffer<u16, Buffer>) -> impl Iterator<Item = (u16, &[u8])> {
+    all.iter()
+        .map(|one| (*one.nla_type().nla_type(), one.nla_payload().as_ref()))
 }
 
-fn extack(body: &[u8], offset: usize, flags: u16) -> String {
-    if flags & FLAG_ACK_TLVS == 0 {
-        return String::new();
-    }
-    let attributes = Attributes {
-        rest: body.get(offset..).unwrap_or(&[]),
-    };
-    attributes.raw(EXTACK_MESSAGE).map(text).unwrap_or_default()
+/// Returns the text of the extended acknowledgement that starts at `offset`.
+fn extack(body: &[u8], offset: usize, flags: NlmF) -> Option<String> {
+    let bytes = body
+        .get(offset..)
+        .filter(|_| flags.contains(NlmF::ACK_TLVS))?;
+    let attributes = decode_all(bytes).ok()?;
+    let found = values(&attributes).find(|(number, _)| *number == u16::from(NlmsgerrAttr::Msg));
+    found.map(|(_, value)| text(value))
 }
 
 fn text(bytes: &[u8]) -> String {
@@ -177,37 +188,17 @@ fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes.get(..end).unwrap_or(bytes)).into_owned()
 }
 
-fn errno_at(body: &[u8]) -> Result<i32, Truncated> {
-    let bytes = body.get(..4).ok_or(Truncated)?;
-    bytes
-        .try_into()
-        .map(i32::from_ne_bytes)
-        .map(i32::saturating_neg)
-        .map_err(|_| Truncated)
+/// Decodes a value of fixed size from the start of `bytes`.
+fn decode<T: FromBytes>(bytes: &[u8]) -> Result<T, Truncated> {
+    Ok(T::from_bytes(&mut Cursor::new(bytes))?)
 }
 
-fn u16_at(bytes: &[u8], offset: usize) -> Result<u16, Truncated> {
-    let bytes = bytes
-        .get(offset..offset.saturating_add(2))
-        .ok_or(Truncated)?;
-    bytes
-        .try_into()
-        .map(u16::from_ne_bytes)
-        .map_err(|_| Truncated)
-}
-
-fn u32_at(bytes: &[u8], offset: usize) -> Result<u32, Truncated> {
-    let bytes = bytes
-        .get(offset..offset.saturating_add(4))
-        .ok_or(Truncated)?;
-    bytes
-        .try_into()
-        .map(u32::from_ne_bytes)
-        .map_err(|_| Truncated)
-}
-
-fn align(length: usize) -> usize {
-    length.saturating_add(3) & !3
+/// Decodes a value that fills `bytes`.
+fn decode_all<T: FromBytesWithInput<Input = usize>>(bytes: &[u8]) -> Result<T, Truncated> {
+    Ok(T::from_bytes_with_input(
+        &mut Cursor::new(bytes),
+        bytes.len(),
+    )?)
 }
 
 #[cfg(test)]
@@ -234,9 +225,9 @@ mod tests {
         let mut body = (-libc::EBUSY).to_ne_bytes().to_vec();
         body.extend(&request);
         body.extend(9u16.to_ne_bytes());
-        body.extend(EXTACK_MESSAGE.to_ne_bytes());
+        body.extend(u16::from(NlmsgerrAttr::Msg).to_ne_bytes());
         body.extend(b"busy\0\0\0\0");
-        let datagram = header(TYPE_ERROR, FLAG_ACK_TLVS, &body);
+        let datagram = header(Nlmsg::Error.into(), NlmF::ACK_TLVS.bits(), &body);
         let message = Messages::new(&datagram).next();
         assert_eq!(
             message,
@@ -262,12 +253,56 @@ mod tests {
         assert_eq!(attributes.u64(Attribute::Pages), None);
     }
 
+    #[test]
+    fn a_capped_error_and_a_failed_dump_carry_the_extack_message() {
+        let errno = (-libc::EBUSY).to_ne_bytes();
+        let extack = *b"\x07\0\x01\0no\0\0";
+        let request = header(20, 0, &[0; 40]);
+        let capped = [&errno[..], &request[..HEADER], &extack].concat();
+        let datagram = [
+            header(
+                Nlmsg::Error.into(),
+                (NlmF::ACK_TLVS | NlmF::CAPPED).bits(),
+                &capped,
+            ),
+            header(
+                Nlmsg::Done.into(),
+                NlmF::ACK_TLVS.bits(),
+                &[&errno[..], &extack].concat(),
+            ),
+        ]
+        .concat();
+        let (sequence, errno, text) = (7, libc::EBUSY, "no".to_owned());
+        let expected = [
+            Ok(Message::Ack {
+                sequence,
+                errno,
+                text: text.clone(),
+            }),
+            Ok(Message::Done {
+                sequence,
+                errno,
+                text,
+            }),
+        ];
+        assert_eq!(Messages::new(&datagram).collect::<Vec<_>>(), expected);
+    }
+
     proptest! {
+        #[test]
+        fn any_body_is_read_without_a_panic(
+            kind in prop_oneof![2u16..4, Just(20)],
+            flags: u16,
+            body in proptest::collection::vec(prop_oneof![Just(0u8), 0u8..24, any::<u8>()], 0..64),
+        ) {
+            prop_assert_eq!(Messages::new(&header(kind, flags, &body)).count(), 1);
+        }
+
         #[test]
         fn any_bytes_are_read_to_an_end(bytes in proptest::collection::vec(any::<u8>(), 0..256)) {
             for message in Messages::new(&bytes).flatten() {
                 if let Message::Payload { attributes, .. } = message {
-                    prop_assert!(attributes.count() <= 64);
+                    prop_assert!(attributes.iter().count() <= 64);
                 }
             }
         }

@@ -14,6 +14,8 @@ use crate::kernel::ModuleInfo;
 use crate::kernel::PageTotals;
 use crate::kernel::SessionInfo;
 use crate::process;
+use neli::consts::genl::CtrlAttr;
+use neli::consts::genl::CtrlCmd;
 use neli::consts::nl::NlmF;
 use neli::consts::socket::Msg;
 use neli::consts::socket::NlFamily;
@@ -47,10 +49,6 @@ const SOCKET_BUFFER: usize = 1024 * 1024;
 const MAX_ATTRIBUTE: usize = 60 * 1024;
 /// Maximum size of a record stream. A larger one means that the module is malfunctioning.
 const MAX_RECORDS: usize = 256 * 1024 * 1024;
-
-const CONTROL_GET_FAMILY: u8 = 3;
-const CONTROL_FAMILY_ID: u16 = 1;
-const CONTROL_FAMILY_NAME: u16 = 2;
 
 /// Opens netlink connections to the module of this host.
 #[derive(Clone, Copy, Debug, Default)]
@@ -129,11 +127,12 @@ impl NetlinkKernel {
     fn resolve(&mut self) -> Result<u16, KernelError> {
         let mut name = FAMILY.as_bytes().to_vec();
         name.push(0);
-        let request = Request::raw(CONTROL_GET_FAMILY).raw_attribute(CONTROL_FAMILY_NAME, name);
+        let request = Request::raw(CtrlCmd::Getfamily.into())
+            .raw_attribute(CtrlAttr::FamilyName.into(), name);
         let mut family = None;
         let answer = self.exchange(CONTROL_FAMILY, NlmF::ACK, request, |attributes| {
             family = attributes
-                .raw(CONTROL_FAMILY_ID)
+                .raw(CtrlAttr::FamilyId.into())
                 .and_then(|id| id.try_into().ok())
                 .map(u16::from_ne_bytes);
             Ok(())
@@ -157,7 +156,7 @@ impl NetlinkKernel {
         family: u16,
         flags: NlmF,
         request: Request,
-        mut answer: impl FnMut(Attributes<'_>) -> Result<(), &'static str>,
+        mut answer: impl FnMut(Attributes) -> Result<(), &'static str>,
     ) -> Result<(), Problem> {
         self.sequence = self.sequence.wrapping_add(1).max(1);
         let expected = self.sequence;
@@ -204,7 +203,7 @@ impl NetlinkKernel {
     fn call<T>(
         &mut self,
         request: Request,
-        read: impl Fn(&Attributes<'_>) -> Option<T>,
+        read: impl Fn(&Attributes) -> Option<T>,
     ) -> Result<T, KernelError> {
         let command = request.command;
         let mut result = None;
@@ -231,7 +230,7 @@ impl NetlinkKernel {
         let command = request.command;
         let mut records = Vec::new();
         self.exchange(self.family, NlmF::DUMP, request, |attributes| {
-            for (number, value) in attributes {
+            for (number, value) in attributes.iter() {
                 if number == Attribute::Records as u16 {
                     if records.len().saturating_add(value.len()) > MAX_RECORDS {
                         return Err("too many records");
@@ -478,7 +477,7 @@ impl Kernel for NetlinkKernel {
     }
 }
 
-fn page_totals(attributes: &Attributes<'_>) -> Option<PageTotals> {
+fn page_totals(attributes: &Attributes) -> Option<PageTotals> {
     Some(PageTotals {
         pages: attributes.u64(Attribute::Pages)?,
         zero_pages: attributes.u64(Attribute::ZeroPages).unwrap_or(0),
@@ -486,7 +485,7 @@ fn page_totals(attributes: &Attributes<'_>) -> Option<PageTotals> {
     })
 }
 
-fn session_info(attributes: &Attributes<'_>) -> Option<SessionInfo> {
+fn session_info(attributes: &Attributes) -> Option<SessionInfo> {
     Some(SessionInfo {
         session: attributes.u32(Attribute::Session)?,
         role: Role::from_wire(attributes.u8(Attribute::Role)?)?,

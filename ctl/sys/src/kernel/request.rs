@@ -21,8 +21,8 @@ use std::fmt;
 use std::io;
 use std::io::Cursor;
 
-/// `GENL_ID_CTRL`: the generic netlink controller, which resolves family names to IDs.
-pub(crate) const CONTROL_FAMILY: u16 = 16;
+/// The generic netlink controller, which resolves family names to IDs.
+pub(crate) const CONTROL_FAMILY: u16 = libc::GENL_ID_CTRL as u16;
 
 /// A request, before it has a sequence number.
 pub(crate) struct Request {
