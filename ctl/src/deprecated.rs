@@ -178,8 +178,8 @@ pub mod host {
     }
 
     pub mod mountinfo {
-        pub use pmig_state::host::mountinfo::of;
-        pub use pmig_state::host::mountinfo::MountInfo;
+        pub use pmig_sys::procfs::mountinfo::of;
+        pub use pmig_sys::procfs::mountinfo::MountInfo;
     }
 
     pub mod overlay {

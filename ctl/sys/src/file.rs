@@ -2,6 +2,9 @@
 //! System calls on files and pipes.
 
 use crate::check_errno;
+use libc::EPIOCGPARAMS;
+use linux_raw_sys::general;
+use linux_raw_sys::ioctl;
 use nix::sys::statfs::fstatfs;
 use nix::sys::statfs::FsType;
 use nix::sys::statfs::BTRFS_SUPER_MAGIC;
@@ -318,11 +321,11 @@ pub struct FileOwner {
 
 /// Returns the owner and signal of an open file (include/uapi/asm-generic/fcntl.h).
 pub fn owner(file: BorrowedFd<'_>) -> io::Result<FileOwner> {
-    const F_GETSIG: i32 = 11;
-    const F_GETOWN_EX: i32 = 16;
-    const F_GETOWNER_UIDS: i32 = 17;
-    const F_OWNER_TID: i32 = 0;
-    const F_OWNER_PID: i32 = 1;
+    const F_GETSIG: i32 = general::F_GETSIG as i32;
+    const F_GETOWN_EX: i32 = general::F_GETOWN_EX as i32;
+    const F_GETOWNER_UIDS: i32 = general::F_GETOWNER_UIDS as i32;
+    const F_OWNER_TID: i32 = general::F_OWNER_TID as i32;
+    const F_OWNER_PID: i32 = general::F_OWNER_PID as i32;
     let (mut owner, mut users) = ([0i32; 2], [0u32; 2]);
     // SAFETY: no pointer is passed.
     let signal = check_errno(unsafe { libc::fcntl(file.as_raw_fd(), F_GETSIG) }.into())?;
@@ -350,8 +353,7 @@ pub fn owner(file: BorrowedFd<'_>) -> io::Result<FileOwner> {
 
 /// Sets the next watch descriptor of an inotify instance.
 pub fn inotify_set_next(instance: BorrowedFd<'_>, number: u32) -> io::Result<()> {
-    /// `INOTIFY_IOC_SETNEXTWD` of include/uapi/linux/inotify.h.
-    const INOTIFY_IOC_SETNEXTWD: libc::c_ulong = 0x4004_4900;
+    const INOTIFY_IOC_SETNEXTWD: libc::c_ulong = ioctl::INOTIFY_IOC_SETNEXTWD as libc::c_ulong;
     // SAFETY: no pointer is passed.
     let result = unsafe { libc::ioctl(instance.as_raw_fd(), INOTIFY_IOC_SETNEXTWD, number) };
     check_errno(result.into())?;
@@ -361,7 +363,6 @@ pub fn inotify_set_next(instance: BorrowedFd<'_>, number: u32) -> io::Result<()>
 /// Returns the busy-poll parameters of an epoll instance (`struct epoll_params`, include/uapi/linux/eventpoll.h), or
 /// `None` if the kernel does not support them.
 pub fn epoll_polling(set: BorrowedFd<'_>) -> io::Result<Option<[u8; 8]>> {
-    const EPIOCGPARAMS: libc::c_ulong = 0x8008_8a02;
     let mut parameters = [0u8; 8];
     // SAFETY: the structure has 8 bytes and outlives the call.
     let result = unsafe { libc::ioctl(set.as_raw_fd(), EPIOCGPARAMS, parameters.as_mut_ptr()) };

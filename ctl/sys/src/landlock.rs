@@ -2,6 +2,7 @@
 //! The system calls of Landlock (landlock(7)).
 
 use crate::check_errno;
+use linux_raw_sys::landlock;
 use pmig_wire::landlock::Access;
 use std::io;
 use std::os::fd::AsRawFd;
@@ -11,9 +12,9 @@ use std::os::fd::OwnedFd;
 use zerocopy::IntoBytes;
 
 /// `LANDLOCK_RESTRICT_SELF_LOG_SAME_EXEC_OFF`
-pub const LOG_SAME_EXEC_OFF: u32 = 1;
+pub const LOG_SAME_EXEC_OFF: u32 = landlock::LANDLOCK_RESTRICT_SELF_LOG_SAME_EXEC_OFF;
 /// `LANDLOCK_RESTRICT_SELF_LOG_NEW_EXEC_ON`
-pub const LOG_NEW_EXEC_ON: u32 = 1 << 1;
+pub const LOG_NEW_EXEC_ON: u32 = landlock::LANDLOCK_RESTRICT_SELF_LOG_NEW_EXEC_ON;
 
 /// The object of a rule.
 #[derive(Debug, Clone, Copy)]

@@ -2,6 +2,8 @@
 //! Shared memory, futexes and reclaimable memory.
 
 use crate::check_errno;
+use libc::MFD_EXEC;
+use libc::MFD_NOEXEC_SEAL;
 use std::ffi::CStr;
 use std::fs::File;
 use std::io;
@@ -18,8 +20,6 @@ use std::time::Duration;
 
 /// Creates a memfd. `executable` selects `MFD_EXEC` or `MFD_NOEXEC_SEAL`.
 pub fn memfd(name: &CStr, executable: bool) -> io::Result<OwnedFd> {
-    const MFD_NOEXEC_SEAL: libc::c_uint = 8;
-    const MFD_EXEC: libc::c_uint = 16;
     let wanted = if executable {
         MFD_EXEC
     } else {

@@ -2,6 +2,7 @@
 //! The file descriptor based mount API: fsopen(2), open_tree(2) and related system calls.
 
 use crate::check_errno;
+use linux_raw_sys::general;
 use std::ffi::CStr;
 use std::ffi::CString;
 use std::io;
@@ -15,8 +16,7 @@ const NO_AUTOMOUNT: i32 = libc::AT_NO_AUTOMOUNT;
 
 /// Returns a detached bind mount of `path`, recursive if `tree`. It is a slave: mounts propagate into it, but not back.
 pub fn copy(path: &CStr, tree: bool) -> io::Result<OwnedFd> {
-    /// `OPEN_TREE_CLONE` and `OPEN_TREE_CLOEXEC` of include/uapi/linux/mount.h.
-    const CLONE: i32 = 1 | libc::O_CLOEXEC;
+    const CLONE: i32 = (libc::OPEN_TREE_CLONE | libc::OPEN_TREE_CLOEXEC) as i32;
     let depth = if tree { libc::AT_RECURSIVE } else { 0 };
     let how = CLONE | NO_AUTOMOUNT | depth;
     // SAFETY: the path is NUL-terminated and outlives the call.
@@ -35,11 +35,10 @@ pub fn copy(path: &CStr, tree: bool) -> io::Result<OwnedFd> {
 pub struct FileSystem(OwnedFd);
 
 impl FileSystem {
-    /// `FSCONFIG_SET_FLAG`, `_SET_STRING`, `_SET_FD`, `_CMD_CREATE` of include/uapi/linux/mount.h.
-    const FLAG: u32 = 0;
-    const STRING: u32 = 1;
-    const DESCRIPTOR: u32 = 5;
-    const CREATE: u32 = 6;
+    const FSCONFIG_SET_FLAG: u32 = general::fsconfig_command::FSCONFIG_SET_FLAG as u32;
+    const FSCONFIG_SET_STRING: u32 = general::fsconfig_command::FSCONFIG_SET_STRING as u32;
+    const FSCONFIG_SET_FD: u32 = general::fsconfig_command::FSCONFIG_SET_FD as u32;
+    const FSCONFIG_CMD_CREATE: u32 = general::fsconfig_command::FSCONFIG_CMD_CREATE as u32;
 
     /// Opens a context for the file system type `kind`.
     pub fn new(kind: &CStr) -> io::Result<Self> {
@@ -64,19 +63,19 @@ impl FileSystem {
         let (key, value) = option.split_once('=').unwrap_or((option, ""));
         let (key, value) = (CString::new(key)?, CString::new(value)?);
         match value.is_empty() {
-            true => self.fsconfig(Self::FLAG, [Some(&key), None], 0),
-            false => self.fsconfig(Self::STRING, [Some(&key), Some(&value)], 0),
+            true => self.fsconfig(Self::FSCONFIG_SET_FLAG, [Some(&key), None], 0),
+            false => self.fsconfig(Self::FSCONFIG_SET_STRING, [Some(&key), Some(&value)], 0),
         }
     }
 
     /// Sets an option whose value is an open file.
     pub fn set_file(&self, key: &CStr, file: BorrowedFd<'_>) -> io::Result<()> {
-        self.fsconfig(Self::DESCRIPTOR, [Some(key), None], file.as_raw_fd())
+        self.fsconfig(Self::FSCONFIG_SET_FD, [Some(key), None], file.as_raw_fd())
     }
 
     /// Creates the file system and returns a detached mount with these `MOUNT_ATTR_*`.
     pub fn mount(self, attributes: u64) -> io::Result<OwnedFd> {
-        self.fsconfig(Self::CREATE, [None, None], 0)?;
+        self.fsconfig(Self::FSCONFIG_CMD_CREATE, [None, None], 0)?;
         let system = self.0.as_raw_fd();
         // SAFETY: the descriptor is open. `FSMOUNT_CLOEXEC` is 1.
         let fd = check_errno(unsafe { libc::syscall(libc::SYS_fsmount, system, 1, attributes) })?;
@@ -97,8 +96,7 @@ pub fn processes(namespace: BorrowedFd<'_>, options: &str) -> io::Result<OwnedFd
 
 /// Attaches a detached mount at `path`.
 pub fn attach(copy: BorrowedFd<'_>, path: &CStr) -> io::Result<()> {
-    /// `MOVE_MOUNT_F_EMPTY_PATH` of include/uapi/linux/mount.h.
-    const EMPTY_PATH: i32 = 4;
+    const MOVE_MOUNT_F_EMPTY_PATH: i32 = libc::MOVE_MOUNT_F_EMPTY_PATH as i32;
     // SAFETY: the paths are NUL-terminated and outlive the call.
     check_errno(unsafe {
         libc::syscall(
@@ -107,7 +105,7 @@ pub fn attach(copy: BorrowedFd<'_>, path: &CStr) -> io::Result<()> {
             c"".as_ptr(),
             libc::AT_FDCWD,
             path.as_ptr(),
-            EMPTY_PATH,
+            MOVE_MOUNT_F_EMPTY_PATH,
         )
     })?;
     Ok(())

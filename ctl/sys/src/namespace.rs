@@ -2,16 +2,13 @@
 //! Queries on namespace file descriptors (ioctl_nsfs(2)).
 
 use crate::check_errno;
+use libc::NS_GET_OWNER_UID;
+use libc::NS_GET_USERNS;
 use std::io;
 use std::os::fd::AsRawFd;
 use std::os::fd::BorrowedFd;
 use std::os::fd::FromRawFd;
 use std::os::fd::OwnedFd;
-
-/// `NS_GET_USERNS` of include/uapi/linux/nsfs.h.
-const NS_GET_USERNS: libc::Ioctl = 0xb701;
-/// `NS_GET_OWNER_UID`
-const NS_GET_OWNER_UID: libc::Ioctl = 0xb704;
 
 /// Returns the user namespace that owns a namespace.
 pub fn users(of: BorrowedFd<'_>) -> io::Result<OwnedFd> {

@@ -2,6 +2,7 @@
 //! Scans the page tables of a process with `PAGEMAP_SCAN` (Linux 6.7 and later).
 
 use crate::check_errno;
+use linux_raw_sys::general;
 use std::io;
 use std::ops::Range;
 use std::os::fd::AsRawFd;
@@ -9,24 +10,24 @@ use std::os::fd::BorrowedFd;
 use std::ptr;
 
 /// `PAGE_IS_WPALLOWED`: writes to the page can be tracked (`UFFD_FEATURE_WP_ASYNC`).
-pub const WATCHED: u64 = 1 << 0;
+pub const WATCHED: u64 = general::PAGE_IS_WPALLOWED as u64;
 /// The page was written since it was write-protected.
-pub const WRITTEN: u64 = 1 << 1;
+pub const WRITTEN: u64 = general::PAGE_IS_WRITTEN as u64;
 /// The page belongs to a file.
-pub const FILE: u64 = 1 << 2;
+pub const FILE: u64 = general::PAGE_IS_FILE as u64;
 /// The page is in memory.
-pub const PRESENT: u64 = 1 << 3;
+pub const PRESENT: u64 = general::PAGE_IS_PRESENT as u64;
 /// The page is in swap.
-pub const SWAPPED: u64 = 1 << 4;
+pub const SWAPPED: u64 = general::PAGE_IS_SWAPPED as u64;
 /// The page is the shared zero page.
-pub const ZERO: u64 = 1 << 5;
+pub const ZERO: u64 = general::PAGE_IS_PFNZERO as u64;
 /// The page is part of a huge page that is mapped as a whole.
-pub const HUGE: u64 = 1 << 6;
+pub const HUGE: u64 = general::PAGE_IS_HUGE as u64;
 /// The page was written since 4 was written to `/proc/PID/clear_refs`.
-pub const SOFT_DIRTY: u64 = 1 << 7;
+pub const SOFT_DIRTY: u64 = general::PAGE_IS_SOFT_DIRTY as u64;
 
 /// The page is a guard page (`MADV_GUARD_INSTALL`). The kernel also reports it as swapped (fs/proc/task_mmu.c).
-pub const GUARD: u64 = 1 << 8;
+pub const GUARD: u64 = libc::PAGE_IS_GUARD as u64;
 
 /// A filter on page categories.
 #[derive(Debug, Clone, Copy)]

@@ -3,6 +3,8 @@
 
 use crate::check_errno;
 use crate::procfs;
+use crate::procfs::status::Status;
+use libc::PR_GET_SPECULATION_CTRL;
 use pmig_core::validate::SCHED_DEADLINE;
 use pmig_wire::thread::Deadline;
 use pmig_wire::thread::DEADLINE_OVERRUN;
@@ -81,7 +83,7 @@ pub struct PidfdInfo {
 pub fn pidfd_info(pidfd: BorrowedFd<'_>) -> io::Result<PidfdInfo> {
     /// `PIDFD_GET_INFO`, `PIDFD_INFO_EXIT`, `PIDFD_INFO_COREDUMP` and `PIDFD_COREDUMPED` of include/uapi/linux/pidfd.h.
     const PIDFD_GET_INFO: libc::c_ulong = 0xc058_ff0b;
-    const PIDFD_INFO_EXIT: u64 = 1 << 3;
+    const PIDFD_INFO_EXIT: u64 = libc::PIDFD_INFO_EXIT as u64;
     const PIDFD_INFO_COREDUMP: u64 = 1 << 4;
     const PIDFD_COREDUMPED: u64 = 1;
     let mut info = [0u64; 11];
@@ -242,12 +244,12 @@ pub fn deadline(tid: u32) -> io::Result<Option<Deadline>> {
 
 /// Sets the scheduling parameters of a thread.
 pub fn set_scheduling(tid: u32, scheduling: Scheduling) -> io::Result<()> {
-    const RESET_ON_FORK: u64 = 1;
+    const SCHED_FLAG_RESET_ON_FORK: u64 = libc::SCHED_FLAG_RESET_ON_FORK as u64;
     let mut attributes = SchedulingAttributes {
         size: size_of::<SchedulingAttributes>() as u32,
         policy: scheduling.policy,
         flags: if scheduling.reset_on_fork {
-            RESET_ON_FORK
+            SCHED_FLAG_RESET_ON_FORK
         } else {
             0
         },
@@ -279,13 +281,8 @@ pub fn set_scheduling(tid: u32, scheduling: Scheduling) -> io::Result<()> {
 pub fn own_capabilities() -> (u64, u64) {
     static OWN: OnceLock<(u64, u64)> = OnceLock::new();
     *OWN.get_or_init(|| {
-        let text = procfs::read_to_string("/proc/thread-self/status").unwrap_or_default();
-        let set = |name: &str| {
-            text.lines()
-                .find_map(|line| line.strip_prefix(name))
-                .and_then(|value| u64::from_str_radix(value.trim(), 16).ok())
-                .unwrap_or(0)
-        };
+        let status = Status::read(procfs::path::THREAD_SELF).unwrap_or_default();
+        let set = |key| status.capabilities(key).unwrap_or(0);
         (set("CapEff:"), set("CapBnd:"))
     })
 }
@@ -358,7 +355,6 @@ pub fn set_io_priority(tid: u32, priority: u32) -> io::Result<()> {
 
 /// Returns a speculation control of the calling thread (`PR_GET_SPECULATION_CTRL`).
 pub fn speculation(control: u32) -> io::Result<u32> {
-    const PR_GET_SPECULATION_CTRL: i32 = 52;
     // SAFETY: no pointer is passed.
     let state = unsafe {
         libc::prctl(

@@ -21,8 +21,7 @@ use std::os::fd::AsRawFd;
 use std::thread;
 use std::time::Duration;
 
-/// `NLA_F_NESTED | NLA_F_NET_BYTEORDER`
-const TYPE_FLAGS: u16 = 0xc000;
+const TYPE_FLAGS: u16 = (libc::NLA_F_NESTED | libc::NLA_F_NET_BYTEORDER) as u16;
 /// Size of an attribute header: length and type.
 const HEADER: usize = 4;
 /// How often an interrupted dump is tried, and by how much the pause before it grows each time: about a second in all.
@@ -73,7 +72,7 @@ pub fn consistent<T: NlType, P>(
 
 /// Encodes a request with its netlink header.
 pub fn message(kind: u16, flags: i32, content: &[u8]) -> Vec<u8> {
-    const HEADER: usize = 16;
+    const HEADER: usize = size_of::<libc::nlmsghdr>();
     let mut bytes = ((HEADER + content.len()) as u32).to_ne_bytes().to_vec();
     bytes.extend(kind.to_ne_bytes());
     bytes.extend(((flags | libc::NLM_F_REQUEST) as u16).to_ne_bytes());
@@ -87,7 +86,7 @@ pub fn message(kind: u16, flags: i32, content: &[u8]) -> Vec<u8> {
 /// would block, because the kernel sets `NLM_F_MULTI` on a reply that has no successor (`ctnetlink_fill_info()`,
 /// net/netfilter/nf_conntrack_netlink.c).
 pub fn exchange(messages: &[u8]) -> io::Result<Vec<u8>> {
-    const HEADER: usize = 16;
+    const HEADER: usize = size_of::<libc::nlmsghdr>();
     let kernel = net::socket(libc::AF_NETLINK, libc::SOCK_RAW, libc::NETLINK_NETFILTER)?;
     // The whole batch must fit into one datagram.
     setsockopt(&kernel, SndBufForce, &messages.len().saturating_mul(2))?;

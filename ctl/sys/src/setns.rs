@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Runs closures in helper threads that enter other namespaces (setns(2)).
 
+use crate::procfs;
 use nix::sched::setns;
 use nix::sched::unshare;
 use nix::sched::CloneFlags;
@@ -24,7 +25,7 @@ pub fn name_of(kind: CloneFlags) -> &'static str {
 
 /// Opens a namespace file of `thread`, which is a TID, `self` or `thread-self`.
 pub fn file(thread: &str, kind: CloneFlags) -> io::Result<File> {
-    File::open(format!("/proc/{thread}/ns/{}", name_of(kind)))
+    File::open(procfs::path::ns(thread, name_of(kind)))
 }
 
 /// Runs `work` in a new thread with an unshared `fs_struct`, so that it can change its mount namespace.

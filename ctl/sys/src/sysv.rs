@@ -7,16 +7,13 @@ use serde::Serialize;
 use std::ffi::c_long;
 use std::io;
 
-/// `IPC_RMID`, `IPC_STAT` of include/uapi/linux/ipc.h.
-const IPC_RMID: c_long = 0;
-const IPC_STAT: c_long = 2;
-/// `GETPID`, `GETALL`, `GETNCNT`, `GETZCNT` of include/uapi/linux/sem.h.
-const GETPID: c_long = 11;
-const GETALL: c_long = 13;
-const GETNCNT: c_long = 14;
-const GETZCNT: c_long = 15;
-/// `MSG_COPY` of include/uapi/linux/msg.h.
-const MSG_COPY: c_long = 0o40000;
+const IPC_RMID: c_long = libc::IPC_RMID as c_long;
+const IPC_STAT: c_long = libc::IPC_STAT as c_long;
+const GETPID: c_long = libc::GETPID as c_long;
+const GETALL: c_long = libc::GETALL as c_long;
+const GETNCNT: c_long = libc::GETNCNT as c_long;
+const GETZCNT: c_long = libc::GETZCNT as c_long;
+const MSG_COPY: c_long = libc::MSG_COPY as c_long;
 
 /// An upper bound on the 64-bit words of `struct shmid64_ds`, `semid64_ds` and `msqid64_ds`.
 const WORDS: usize = 16;

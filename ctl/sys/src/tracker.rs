@@ -2,6 +2,7 @@
 //! The module's write tracker ([`pmig_wire::pages::tracker`]), and the repair of what its [`Tracker::split`] does.
 
 use crate::check_errno;
+use libc::MADV_COLLAPSE;
 use pmig_wire::pages::tracker;
 use pmig_wire::pages::tracker::Probe;
 use pmig_wire::pages::tracker::PROBE_PAGES;
@@ -82,7 +83,6 @@ impl Tracker {
 
 /// Maps a range of the process behind a pidfd by transparent huge pages (`MADV_COLLAPSE`).
 pub fn collapse(process: BorrowedFd<'_>, range: &Range<u64>) -> io::Result<()> {
-    const MADV_COLLAPSE: libc::c_int = 25;
     let vector = libc::iovec {
         iov_base: range.start as *mut libc::c_void,
         iov_len: range.end.saturating_sub(range.start) as usize,

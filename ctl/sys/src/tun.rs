@@ -2,22 +2,19 @@
 //! The ioctls of `/dev/net/tun` (drivers/net/tun.c).
 
 use crate::check_errno;
+use libc::TUNGETDEVNETNS;
+use libc::TUNGETFILTER;
+use libc::TUNGETIFF;
+use libc::TUNGETSNDBUF;
+use libc::TUNSETIFF;
+use libc::TUNSETIFINDEX;
+use libc::TUNSETPERSIST;
 use std::fs::File;
 use std::io;
 use std::os::fd::AsRawFd;
 use std::os::fd::BorrowedFd;
 use std::os::fd::FromRawFd;
 use std::os::fd::OwnedFd;
-
-/// `TUNGETIFF`, `TUNGETSNDBUF`, `TUNGETFILTER`, `TUNGETDEVNETNS`, `TUNSETIFF`, `TUNSETPERSIST`, `TUNSETIFINDEX` of
-/// include/uapi/linux/if_tun.h.
-const TUNGETIFF: libc::Ioctl = 0x8004_54d2;
-const TUNGETSNDBUF: libc::Ioctl = 0x8004_54d3;
-const TUNGETFILTER: libc::Ioctl = 0x8010_54db;
-const TUNGETDEVNETNS: libc::Ioctl = 0x54e3;
-const TUNSETIFF: libc::Ioctl = 0x4004_54ca;
-const TUNSETPERSIST: libc::Ioctl = 0x4004_54cb;
-const TUNSETIFINDEX: libc::Ioctl = 0x4004_54da;
 
 /// Returns the zero-padded name and the `IFF_*` flags of the attached device, or `None` if none is attached.
 pub fn device(of: BorrowedFd<'_>) -> io::Result<Option<([u8; 16], u16)>> {

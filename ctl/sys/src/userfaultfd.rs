@@ -3,6 +3,7 @@
 
 use crate::check_errno;
 use crate::process;
+use linux_raw_sys::general;
 use pmig_wire::PAGE_SIZE;
 use std::fs::File;
 use std::fs::OpenOptions;
@@ -14,14 +15,18 @@ use std::os::fd::BorrowedFd;
 use std::os::fd::OwnedFd;
 use std::ptr;
 
-/// `UFFD_FEATURE_PAGEFAULT_FLAG_WP`, `_WP_HUGETLBFS_SHMEM`, `_WP_UNPOPULATED`, `_WP_ASYNC`: a write fault never blocks
-/// the program.
-const TRACKING_FEATURES: u64 = 1 | 1 << 12 | 1 << 13 | 1 << 15;
-/// `UFFD_FEATURE_EVENT_FORK`, `_REMAP`, `_REMOVE`, `_UNMAP`: report changes to the mappings.
-const POSTCOPY_FEATURES: u64 = 1 << 1 | 1 << 2 | 1 << 3 | 1 << 6;
-/// `UFFDIO_REGISTER_MODE_MISSING`, `UFFDIO_REGISTER_MODE_WP`
-const MODE_MISSING: u64 = 1;
-const MODE_WP: u64 = 1 << 1;
+/// With these features a write fault never blocks the program.
+const TRACKING_FEATURES: u64 = (general::UFFD_FEATURE_PAGEFAULT_FLAG_WP
+    | general::UFFD_FEATURE_WP_HUGETLBFS_SHMEM
+    | general::UFFD_FEATURE_WP_UNPOPULATED
+    | general::UFFD_FEATURE_WP_ASYNC) as u64;
+/// These features report changes to the mappings.
+const POSTCOPY_FEATURES: u64 = (general::UFFD_FEATURE_EVENT_FORK
+    | general::UFFD_FEATURE_EVENT_REMAP
+    | general::UFFD_FEATURE_EVENT_REMOVE
+    | general::UFFD_FEATURE_EVENT_UNMAP) as u64;
+const UFFDIO_REGISTER_MODE_MISSING: u64 = general::UFFDIO_REGISTER_MODE_MISSING as u64;
+const UFFDIO_REGISTER_MODE_WP: u64 = general::UFFDIO_REGISTER_MODE_WP as u64;
 /// Size of `struct uffd_msg`.
 const MESSAGE: usize = 32;
 /// `_IOWR`, `_IOR`
@@ -119,9 +124,9 @@ pub fn device() -> io::Result<File> {
 }
 
 fn handshake(one: BorrowedFd<'_>, features: u64) -> io::Result<()> {
-    const API: u64 = 0xaa;
+    const UFFD_API: u64 = general::UFFD_API as u64;
     let mut api = Api {
-        api: API,
+        api: UFFD_API,
         features,
         ioctls: 0,
     };
@@ -145,7 +150,7 @@ pub fn init_write_tracking(watch: BorrowedFd<'_>) -> io::Result<()> {
 
 /// Registers a mapping for write tracking. Fails if the mapping does not support it.
 pub fn watch(watch: BorrowedFd<'_>, part: &Range<u64>) -> io::Result<()> {
-    register(watch, part, MODE_WP)
+    register(watch, part, UFFDIO_REGISTER_MODE_WP)
 }
 
 /// Performs the API handshake for post-copy.
@@ -155,7 +160,7 @@ pub fn init_postcopy(supply: BorrowedFd<'_>) -> io::Result<()> {
 
 /// Registers a private anonymous mapping for missing-page faults, which block until [`copy`] or [`zero`].
 pub fn supply(supply: BorrowedFd<'_>, part: &Range<u64>) -> io::Result<()> {
-    register(supply, part, MODE_MISSING)
+    register(supply, part, UFFDIO_REGISTER_MODE_MISSING)
 }
 
 /// Returns the bytes done by a request that may succeed partially.

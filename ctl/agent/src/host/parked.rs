@@ -24,6 +24,7 @@ use pmig_state::runtime::systemd::hooks;
 use pmig_state::runtime::systemd::service;
 use pmig_sys::kernel::Kernel;
 use pmig_sys::process;
+use pmig_sys::procfs;
 use std::os::fd::AsFd;
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;
@@ -56,7 +57,7 @@ fn wait_until_reaped(killed: &[(u32, OwnedFd)]) {
     let end = Instant::now() + REAP_LIMIT;
     for (pid, pidfd) in killed {
         process::pidfd_wait(pidfd.as_fd(), end.saturating_duration_since(Instant::now()));
-        let path = PathBuf::from(format!("/proc/{pid}"));
+        let path = PathBuf::from(procfs::path::task(pid));
         while path.exists() && Instant::now() < end {
             thread::sleep(Duration::from_millis(1));
         }

@@ -9,6 +9,7 @@ use pmig_proto::MigrationId;
 use pmig_sys::kernel::Device;
 use pmig_sys::kernel::KernelError;
 use pmig_sys::procfs;
+use pmig_sys::procfs::path::SELF;
 use pmig_wire::netlink::Role;
 use pmig_wire::thread::RestartKind;
 use std::io;
@@ -89,14 +90,14 @@ struct Probe(Child);
 impl Probe {
     fn start(kind: RestartKind) -> io::Result<Self> {
         let (name, number) = call_of(kind);
-        let child = Command::new("/proc/self/exe")
+        let child = Command::new(procfs::path::exe(SELF))
             .args([WAIT_VERB, name])
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(Stdio::null())
             .spawn()?;
         let waiting = Self(child);
-        let path = format!("/proc/{}/syscall", waiting.0.id());
+        let path = procfs::path::of(waiting.0.id(), "syscall");
         let begin = Instant::now();
         loop {
             // The system call number is the first field.

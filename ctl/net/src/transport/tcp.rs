@@ -12,6 +12,7 @@ use nix::poll::PollFlags;
 use nix::poll::PollTimeout;
 use nix::sys::socket::setsockopt;
 use nix::sys::socket::sockopt;
+use pmig_sys::procfs;
 use pmig_sys::setns;
 use std::fs;
 use std::io;
@@ -72,7 +73,7 @@ impl Transport for TcpTransport {
 /// modules into the agent, from the root directory of a container that the calling thread has entered.
 fn resolve(peer: &PeerAddress) -> io::Result<Vec<SocketAddr>> {
     let look_up = || Ok((peer.host.as_str(), peer.port).to_socket_addrs()?.collect());
-    let mounts = |task: &str| Some(fs::metadata(format!("/proc/{task}/ns/mnt")).ok()?.ino());
+    let mounts = |task: &str| Some(fs::metadata(procfs::path::ns(task, "mnt")).ok()?.ino());
     // `setns()` needs privileges that `pmigctl` may lack.
     match mounts("thread-self") == mounts("self") {
         true => look_up(),

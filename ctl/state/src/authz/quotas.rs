@@ -13,7 +13,7 @@ use std::io;
 
 /// Reads a numeric sysctl.
 fn sysctl(name: &str) -> io::Result<u64> {
-    let text = procfs::read_to_string(format!("/proc/sys/{name}"))?;
+    let text = procfs::read_to_string(procfs::path::sysctl(name))?;
     text.trim().parse().map_err(io::Error::other)
 }
 

@@ -12,6 +12,7 @@ use pmig_proto::FailureCode;
 use pmig_proto::ObstacleReport;
 use pmig_sys::command;
 use pmig_sys::process;
+use pmig_sys::procfs;
 use pmig_sys::setns;
 use pmig_wire::copy::Access;
 use pmig_wire::file::open;
@@ -64,7 +65,7 @@ impl User {
 
     /// Returns whether the user owns `/proc/PID`. The kernel shows a non-dumpable process as owned by root.
     pub fn has(&self, pid: u32) -> bool {
-        fs::metadata(format!("/proc/{pid}")).is_ok_and(|status| status.uid() == self.uid)
+        fs::metadata(procfs::path::task(pid)).is_ok_and(|status| status.uid() == self.uid)
     }
 
     /// Runs `work` in a thread with this user's fsuid, fsgid and supplementary groups.

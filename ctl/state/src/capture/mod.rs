@@ -59,6 +59,7 @@ use crate::restorer::error::VesselError;
 use crate::restorer::outline::RestorePlan;
 use crate::runtime::podman::container::Container;
 use pmig_proto::CopyMode;
+use pmig_sys::procfs;
 use pmig_wire::pages::PageRange;
 
 use crate::resources::ghost_files::capture::Content;
@@ -207,19 +208,13 @@ pub fn settle_files(tree: &mut Tree) -> Result<(), CaptureError> {
 /// pages, in bytes.
 pub fn resident_bytes(pid: u32) -> u64 {
     let thread = first_alive(pid);
-    let text = std::fs::read_to_string(format!("/proc/{thread}/smaps_rollup")).unwrap_or_default();
-    let kilobytes = |name: &str| -> u64 {
-        let line = text.lines().find_map(|line| line.strip_prefix(name));
-        let word = line.and_then(|line| line.split_ascii_whitespace().next());
-        word.and_then(|word| word.parse().ok()).unwrap_or(0)
-    };
+    let text = procfs::read_to_string(procfs::path::of(thread, "smaps_rollup")).unwrap_or_default();
     // File-backed pages are already cached on the destination, or are read on demand.
     let names = ["Pss_Anon:", "Pss_Shmem:", "SwapPss:"];
     names
         .into_iter()
-        .map(kilobytes)
+        .filter_map(|name| procfs::size_field(&text, name))
         .fold(0, u64::saturating_add)
-        .saturating_mul(1024)
 }
 
 /// Returns whether a process and its descendants can keep their PIDs on another host: they are in a PID namespace that

@@ -2,6 +2,7 @@
 //! The CPU features and XSAVE layout that user space sees.
 
 use pmig_sys::process;
+use pmig_sys::procfs::system;
 use raw_cpuid::cpuid;
 use serde::Deserialize;
 use serde::Serialize;
@@ -32,8 +33,14 @@ impl CpuFacts {
         let xcr0 = process::enabled_xsave_components();
         let components = (2..u64::BITS).filter(|number| xcr0 >> number & 1 != 0);
         Self {
-            vendor: field(cpuinfo, "vendor_id").unwrap_or_default().to_owned(),
-            model: field(cpuinfo, "model name").unwrap_or_default().to_owned(),
+            vendor: system::cpuinfo_values(cpuinfo, "vendor_id")
+                .next()
+                .unwrap_or_default()
+                .to_owned(),
+            model: system::cpuinfo_values(cpuinfo, "model name")
+                .next()
+                .unwrap_or_default()
+                .to_owned(),
             features: features(cpuinfo),
             xcr0,
             xstate_size: cpuid!(0xd, 0).ebx,
@@ -44,23 +51,10 @@ impl CpuFacts {
     }
 }
 
-fn field<'a>(cpuinfo: &'a str, name: &str) -> Option<&'a str> {
-    cpuinfo.lines().find_map(|line| {
-        let (key, value) = line.split_once(':')?;
-        (key.trim() == name).then_some(value.trim())
-    })
-}
-
 /// Returns the features common to all CPUs of the host, except [`KERNEL_ONLY`].
 fn features(cpuinfo: &str) -> BTreeSet<String> {
     let mut common: Option<BTreeSet<&str>> = None;
-    for line in cpuinfo.lines() {
-        let Some((key, value)) = line.split_once(':') else {
-            continue;
-        };
-        if key.trim() != "flags" {
-            continue;
-        }
+    for value in system::cpuinfo_values(cpuinfo, "flags") {
         let own: BTreeSet<&str> = value.split_ascii_whitespace().collect();
         common = Some(match common {
             Some(common) => common.intersection(&own).copied().collect(),

@@ -15,6 +15,7 @@ use iced_x86::Decoder;
 use iced_x86::DecoderOptions;
 use pmig_core::obstacle::destination::CPU_FEATURES;
 use pmig_core::obstacle::destination::CPU_STATE;
+use pmig_sys::procfs;
 use pmig_wire::mm::vma;
 use pmig_wire::mm::Vma;
 use pmig_wire::thread::NOTE_PRSTATUS;
@@ -153,7 +154,7 @@ fn is_in_handler(image: &Image, one: &ThreadImage) -> io::Result<bool> {
 /// Reads process memory. The result may be short, because the process may be running.
 fn read(image: &Image, range: Range<u64>) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
-    let read = File::open(format!("/proc/{}/mem", image.host_tid())).and_then(|mut memory| {
+    let read = File::open(procfs::path::mem(image.host_tid())).and_then(|mut memory| {
         memory.seek(SeekFrom::Start(range.start))?;
         memory
             .take(range.end.saturating_sub(range.start))

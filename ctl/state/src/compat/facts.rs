@@ -8,6 +8,8 @@ use nix::time::clock_gettime;
 use nix::time::ClockId;
 use pmig_sys::kernel::ModuleInfo;
 use pmig_sys::procfs;
+use pmig_sys::procfs::path::SELF;
+use pmig_sys::procfs::system;
 use pmig_wire::process::Namespaces;
 use serde::Deserialize;
 use serde::Serialize;
@@ -18,7 +20,6 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::os::unix::fs::MetadataExt;
-use std::path::Path;
 use std::sync::OnceLock;
 
 /// A failure to collect or decode host facts.
@@ -111,7 +112,7 @@ impl HostNamespaces {
 
     fn read() -> Self {
         let read = |name: &str| {
-            fs::metadata(Path::new("/proc/self/ns").join(name))
+            fs::metadata(procfs::path::ns(SELF, name))
                 .ok()
                 .and_then(|metadata| u32::try_from(metadata.ino()).ok())
                 .unwrap_or(0)
@@ -189,7 +190,7 @@ impl HostFacts {
     /// Collects the facts about this host, and about its module if it is loaded.
     pub fn collect(module: Option<&ModuleInfo>) -> Result<Self, HostError> {
         Ok(Self {
-            hostname: read("/proc/sys/kernel/hostname")?,
+            hostname: read(&procfs::path::sysctl("kernel/hostname"))?,
             module_version: module
                 .map(|module| module.version.clone())
                 .unwrap_or_default(),
@@ -212,7 +213,7 @@ impl HostFacts {
         let vdso = vdso()?;
         let digest = |bytes: &[u8]| hex(&Sha256::digest(bytes));
         let found = Self {
-            release: read("/proc/sys/kernel/osrelease")?,
+            release: read(&procfs::path::sysctl("kernel/osrelease"))?,
             build_id: build_id()?,
             vdso: vdso.as_deref().map(digest).unwrap_or_default(),
             vdso_code: vdso
@@ -220,8 +221,8 @@ impl HostFacts {
                 .map_or_else(String::new, |bytes| digest(&bytes)),
             page_size: page_size()?,
             abi: pmig_wire::ABI_VERSION,
-            cpu: CpuFacts::read(&read("/proc/cpuinfo")?),
-            boot_id: read("/proc/sys/kernel/random/boot_id")?,
+            cpu: CpuFacts::read(&read(system::CPUINFO)?),
+            boot_id: read(&procfs::path::sysctl("kernel/random/boot_id"))?,
             namespaces: HostNamespaces::own(),
             ..Self::default()
         };
@@ -277,11 +278,11 @@ fn build_id() -> Result<String, HostError> {
 }
 
 fn vdso() -> Result<Option<Vec<u8>>, HostError> {
-    let maps = read("/proc/self/maps")?;
+    let maps = read(&procfs::path::of(SELF, "maps"))?;
     let Some((start, end)) = vdso_range(&maps) else {
         return Ok(None);
     };
-    let path = "/proc/self/mem";
+    let path = &procfs::path::mem(SELF);
     let error = |source| HostError::Read {
         path: path.to_owned(),
         source,
@@ -294,10 +295,8 @@ fn vdso() -> Result<Option<Vec<u8>>, HostError> {
 }
 
 fn vdso_range(maps: &str) -> Option<(u64, u64)> {
-    let line = maps.lines().find(|line| line.ends_with("[vdso]"))?;
-    let (start, end) = line.split_ascii_whitespace().next()?.split_once('-')?;
-    let parse = |text| u64::from_str_radix(text, 16).ok();
-    let (start, end) = (parse(start)?, parse(end)?);
+    let vdso = procfs::maps::parse(maps).find(|one| one.name == "[vdso]")?;
+    let (start, end) = (vdso.range.start, vdso.range.end);
     // The limit is far above the size of any vDSO.
     (start < end && end - start <= 1 << 20).then_some((start, end))
 }

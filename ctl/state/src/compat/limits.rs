@@ -1,10 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Checks processes against the destination's system-wide limits.
 
-use crate::compat::facts::read;
 use crate::host::found::Found;
 use crate::image::tree::Tree;
 use pmig_core::obstacle::destination;
+use pmig_sys::procfs;
+use pmig_sys::procfs::path::SELF;
+use pmig_sys::procfs::system;
 use pmig_wire::mm::vma;
 use serde::Deserialize;
 use serde::Serialize;
@@ -34,11 +36,8 @@ impl HostLimits {
     /// Reads the limits of this host. An unreadable limit counts as none; the restore fails if there is one.
     pub fn read() -> Self {
         Self {
-            mmap_min_addr: read("/proc/sys/vm/mmap_min_addr")
-                .ok()
-                .and_then(|text| text.parse().ok())
-                .unwrap_or(0),
-            time_namespaces: Path::new("/proc/self/ns/time").exists(),
+            mmap_min_addr: system::sysctl("vm/mmap_min_addr").unwrap_or(0),
+            time_namespaces: Path::new(&procfs::path::ns(SELF, "time")).exists(),
         }
     }
 }

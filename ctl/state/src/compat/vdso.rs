@@ -2,6 +2,7 @@
 //! Checks that the vDSO and vvar mappings of a process are intact: the kernel can only map them as a whole.
 
 use pmig_sys::procfs;
+use pmig_sys::procfs::path::SELF;
 use pmig_wire::mm::vma;
 use pmig_wire::mm::Vma;
 use pmig_wire::process::Process;
@@ -25,16 +26,11 @@ fn own() -> &'static Layout {
 }
 
 fn read_own() -> Layout {
-    let text = procfs::read_to_string("/proc/self/maps").unwrap_or_default();
-    let parse = |line: &str| {
-        let is_part = ["[vvar]", "[vvar_vclock]", "[vdso]"]
-            .iter()
-            .any(|name| line.ends_with(name));
-        let (start, end) = line.split_ascii_whitespace().next()?.split_once('-')?;
-        let number = |text| u64::from_str_radix(text, 16).ok();
-        Some((number(start)?, number(end)?)).filter(|_| is_part)
-    };
-    layout(&text.lines().filter_map(parse).collect::<Vec<_>>())
+    let text = procfs::maps::read(SELF).unwrap_or_default();
+    let parts = procfs::maps::parse(&text)
+        .filter(|one| ["[vvar]", "[vvar_vclock]", "[vdso]"].contains(&one.name));
+    let parts: Vec<_> = parts.map(|one| (one.range.start, one.range.end)).collect();
+    layout(&parts)
 }
 
 /// Returns the host PIDs of the processes in a record stream whose vDSO was partly moved or unmapped.

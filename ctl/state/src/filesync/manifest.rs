@@ -51,8 +51,8 @@ const SHARED: [u64; 14] = [
 /// `TMPFS_MAGIC`. Only the first write to a mapped page updates the timestamps: tmpfs has no writeback that would
 /// write-protect the page again (`fault_dirty_shared_page()`, mm/memory.c).
 const TMPFS: u64 = 0x0102_1994;
-/// `HUGETLBFS_MAGIC`. Writes to mapped huge pages never update the timestamps.
-const HUGETLBFS: u64 = 0x9584_58f6;
+/// Writes to mapped huge pages never update the timestamps.
+const HUGETLBFS_MAGIC: u64 = libc::HUGETLBFS_MAGIC as u64;
 
 /// `statx` attributes that a copy would lose: immutable, append-only, encrypted, verity.
 const SPECIAL: u64 = (libc::STATX_ATTR_IMMUTABLE
@@ -93,7 +93,7 @@ pub(crate) fn describe(
         if mode == CopyMode::Memory && !is_own && !known.contains(&of.path) {
             continue;
         }
-        let has_huge_pages = kind == Some(HUGETLBFS);
+        let has_huge_pages = kind == Some(HUGETLBFS_MAGIC);
         if has_huge_pages && !of.has(open::HUGE_PAGES) {
             // The file is not open, so its populated ranges are unknown.
             continue;

@@ -78,7 +78,7 @@ pub(crate) fn find(tree: &Tree) -> BTreeSet<Vec<u8>> {
 /// Returns `/tmp` and the `TMPDIR` of the root process.
 fn directories(tree: &Tree) -> BTreeSet<PathBuf> {
     let tid = tree.first().map_or(0, Image::host_tid);
-    let environment = procfs::read(format!("/proc/{tid}/environ")).unwrap_or_default();
+    let environment = procfs::read(procfs::path::of(tid, "environ")).unwrap_or_default();
     let mut variables = environment.split(|byte| *byte == 0);
     let own = variables.find_map(|one| one.strip_prefix(b"TMPDIR="));
     let own = own.map(|path| PathBuf::from(OsStr::from_bytes(path)));
@@ -115,7 +115,7 @@ fn started(image: &Image) -> Option<SystemTime> {
 
 /// Reads the arguments of a process and the start of its heap, as far as they are readable and `budget` allows.
 fn strings(image: &Image, budget: &mut u64) -> Vec<u8> {
-    let Ok(memory) = File::open(format!("/proc/{}/mem", image.host_tid())) else {
+    let Ok(memory) = File::open(procfs::path::mem(image.host_tid())) else {
         return Vec::new();
     };
     let layout = &image.memory;

@@ -5,7 +5,6 @@ use crate::compat::compare::compare;
 use crate::compat::facts::read;
 use crate::compat::facts::HostFacts;
 use crate::host::found::Found;
-use crate::host::mountinfo;
 use nix::unistd::access;
 use nix::unistd::AccessFlags;
 use pmig_net::trust::Trust;
@@ -14,6 +13,10 @@ use pmig_proto::Failure;
 use pmig_sys::kernel::KernelError;
 use pmig_sys::kernel::ModuleInfo;
 use pmig_sys::process;
+use pmig_sys::procfs;
+use pmig_sys::procfs::mountinfo;
+use pmig_sys::procfs::path::SELF;
+use pmig_sys::procfs::system;
 use pmig_wire::thread::RestartKind;
 use serde::Serialize;
 use std::collections::BTreeSet;
@@ -85,7 +88,7 @@ pub fn check_host(
     let mut checks = vec![architecture(), capabilities(), proc_mount()];
     checks.extend(check_module(
         module,
-        &read("/proc/sys/kernel/osrelease").unwrap_or_default(),
+        &read(&procfs::path::sysctl("kernel/osrelease")).unwrap_or_default(),
     ));
     checks.extend(namespaces());
     checks.push(checkpoint_restore());
@@ -294,11 +297,8 @@ fn check_module(module: &Result<ModuleInfo, KernelError>, release: &str) -> Vec<
 
 fn namespaces() -> Vec<Check> {
     let kind = |name: &str, file: &str, limit: &str, hint: &str| {
-        let there = Path::new("/proc/self/ns").join(file).exists();
-        let allowed = read(limit)
-            .ok()
-            .and_then(|text| text.parse::<u64>().ok())
-            .unwrap_or(0);
+        let there = Path::new(&procfs::path::ns(SELF, file)).exists();
+        let allowed = system::sysctl(limit).unwrap_or(0);
         let detail = match (there, allowed) {
             (false, _) => "not in this kernel".to_owned(),
             (true, 0) => format!("forbidden by {limit}"),
@@ -310,13 +310,13 @@ fn namespaces() -> Vec<Check> {
         kind(
             "time-namespaces",
             "time",
-            "/proc/sys/user/max_time_namespaces",
+            "user/max_time_namespaces",
             "boot a kernel with CONFIG_TIME_NS and raise user.max_time_namespaces: clocks would jump",
         ),
         kind(
             "pid-namespaces",
             "pid",
-            "/proc/sys/user/max_pid_namespaces",
+            "user/max_pid_namespaces",
             "boot a kernel with CONFIG_PID_NS and raise user.max_pid_namespaces: PIDs that are in use could not be preserved",
         ),
     ]
@@ -325,7 +325,7 @@ fn namespaces() -> Vec<Check> {
 /// Detects `CONFIG_CHECKPOINT_RESTORE` by a sysctl that only it provides. It is needed to choose PIDs and to map the
 /// vDSO.
 fn checkpoint_restore() -> Check {
-    let there = Path::new("/proc/sys/kernel/ns_last_pid").exists();
+    let there = Path::new(&procfs::path::sysctl("kernel/ns_last_pid")).exists();
     let detail = if there {
         "in this kernel"
     } else {

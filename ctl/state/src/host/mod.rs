@@ -9,7 +9,6 @@ pub mod addresses;
 pub mod admission;
 pub mod doctor;
 pub mod found;
-pub mod mountinfo;
 pub mod process;
 pub mod process_tree;
 pub mod view;

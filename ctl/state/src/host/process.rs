@@ -7,15 +7,14 @@ use nix::unistd::getsid;
 use pmig_core::obstacle::selection;
 use pmig_sys::procfs;
 use pmig_sys::procfs::names;
-use std::ffi::OsStr;
+use pmig_sys::procfs::stat::Stat;
+use pmig_sys::procfs::status::Status;
+use pmig_sys::procfs::tasks;
 use std::fs;
 use std::io;
-use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::path::PathBuf;
 
-/// The flag of kernel threads, in the ninth field of `/proc/PID/stat`.
-const PF_KTHREAD: u64 = 0x0020_0000;
 /// Maximum number of ancestors that are followed.
 const MAX_ANCESTORS: usize = 4096;
 
@@ -55,7 +54,7 @@ pub struct ProcessFacts {
 impl ProcessFacts {
     /// Reads the facts of the process `pid`. Returns `None` if it does not exist.
     pub fn read(pid: u32) -> io::Result<Option<Self>> {
-        Self::read_in(Path::new("/proc"), pid)
+        Self::read_in(Path::new(procfs::path::PROC), pid)
     }
 
     /// Like [`Self::read`], with procfs mounted at `proc`.
@@ -63,9 +62,10 @@ impl ProcessFacts {
         let directory = proc.join(pid.to_string());
         let text = |name: &str| {
             let bytes = procfs::read(directory.join(name))?;
-            Ok(String::from_utf8_lossy(&bytes).into_owned())
+            io::Result::Ok(String::from_utf8_lossy(&bytes).into_owned())
         };
-        let (stat, status) = match text("stat").and_then(|stat| Ok((stat, text("status")?))) {
+        let stat = procfs::read(directory.join("stat")).map(Stat::from);
+        let (stat, status) = match stat.and_then(|stat| Ok((stat, Status::from(text("status")?)))) {
             Ok(texts) => texts,
             Err(error) if is_gone(&error) => return Ok(None),
             Err(error) => return Err(error),
@@ -94,54 +94,28 @@ impl ProcessFacts {
     /// Returns all processes of this host, by ascending PID.
     pub fn all() -> io::Result<Vec<Self>> {
         let mut all = Vec::new();
-        for entry in fs::read_dir("/proc")? {
-            let Some(pid) = number(&entry?.file_name()) else {
-                continue;
-            };
-            all.extend(Self::read(pid)?);
+        for pid in tasks::processes()? {
+            all.extend(Self::read(pid?)?);
         }
         all.sort_by_key(|facts| facts.pid);
         Ok(all)
     }
 
-    /// Parses the fields after the command name, which is in parentheses and may contain any character.
-    fn parse_stat(&mut self, stat: &str) -> Option<()> {
-        let (before, after) = stat.rsplit_once(')')?;
-        self.comm = before.split_once('(')?.1.to_owned();
-        let fields: Vec<&str> = after.split_ascii_whitespace().collect();
-        self.state = fields.first()?.chars().next()?;
-        self.parent = fields.get(1)?.parse().ok()?;
-        self.session = fields.get(3)?.parse().ok()?;
-        let flags: u64 = fields.get(6)?.parse().ok()?;
-        self.kernel_thread = flags & PF_KTHREAD != 0;
+    fn parse_stat(&mut self, stat: &Stat) -> Option<()> {
+        self.comm = String::from_utf8_lossy(stat.comm()?).into_owned();
+        self.state = stat.state()?;
+        self.parent = stat.ppid()?;
+        self.session = stat.session()?;
+        self.kernel_thread = stat.has_any_flag(libc::PF_KTHREAD)?;
         Some(())
     }
 
-    fn parse_status(&mut self, status: &str) -> Option<()> {
-        let field = |name: &str| {
-            status.lines().find_map(|line| {
-                let (key, value) = line.split_once(':')?;
-                (key == name).then_some(value.trim())
-            })
-        };
-        self.thread_group = field("Tgid")?.parse().ok()?;
-        self.uid = field("Uid")?
-            .split_ascii_whitespace()
-            .nth(1)?
-            .parse()
-            .ok()?;
-        self.threads = field("Threads")
-            .and_then(|value| value.parse().ok())
-            .unwrap_or(0);
-        self.resident = field("VmRSS")
-            .and_then(|value| value.strip_suffix("kB")?.trim().parse::<u64>().ok())
-            .unwrap_or(0)
-            .saturating_mul(1024);
-        self.namespace_pids = field("NSpid")
-            .unwrap_or_default()
-            .split_ascii_whitespace()
-            .filter_map(|number| number.parse().ok())
-            .collect();
+    fn parse_status(&mut self, status: &Status) -> Option<()> {
+        self.thread_group = status.tgid()?;
+        [_, self.uid, _, _] = status.uids()?;
+        self.threads = status.threads().unwrap_or(0);
+        self.resident = status.resident_bytes().unwrap_or(0);
+        self.namespace_pids = status.namespace_pids();
         Some(())
     }
 
@@ -206,16 +180,12 @@ fn executable_in(directory: &Path) -> PathBuf {
 /// Returns whether a process runs the same executable as this one.
 pub fn is_pmig(pid: u32) -> bool {
     let own = std::env::current_exe();
-    own.is_ok_and(|own| executable_in(&Path::new("/proc").join(pid.to_string())) == own)
+    own.is_ok_and(|own| executable_in(&PathBuf::from(procfs::path::task(pid))) == own)
 }
 
 /// Returns whether `error` means that the process exited during the read.
 fn is_gone(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::NotFound || error.raw_os_error() == Some(nix::libc::ESRCH)
-}
-
-fn number(name: &OsStr) -> Option<u32> {
-    std::str::from_utf8(name.as_bytes()).ok()?.parse().ok()
 }
 
 fn command(line: &str) -> String {
@@ -233,17 +203,14 @@ fn command(line: &str) -> String {
 
 /// Returns the cgroup of a process, as in [`ProcessFacts`]; empty if it has exited.
 pub fn cgroup_of(pid: u32) -> String {
-    let text = procfs::read_to_string(format!("/proc/{pid}/cgroup"));
+    let text = procfs::cgroup::read(pid);
     text.map(|text| cgroup(&text)).unwrap_or_default()
 }
 
 /// Returns the PID of a process in its own PID namespace, or 0 if it has exited.
 pub fn own_pid_of(pid: u32) -> u32 {
-    let status = procfs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
-    let mut lines = status.lines();
-    let numbers = lines.find_map(|line| line.strip_prefix("NSpid:"));
-    let last = numbers.and_then(|numbers| numbers.split_ascii_whitespace().last());
-    last.and_then(|number| number.parse().ok()).unwrap_or(0)
+    let status = Status::read(pid).unwrap_or_default();
+    status.namespace_pids().pop().unwrap_or(0)
 }
 
 /// Mount point of the cgroup hierarchy.
@@ -256,12 +223,7 @@ pub fn cgroup_directory(pid: u32) -> PathBuf {
 
 /// Returns the path in the unified hierarchy, or else in the `name=systemd` hierarchy.
 fn cgroup(text: &str) -> String {
-    let path = |controller: &str| {
-        text.lines().find_map(|line| {
-            let mut parts = line.splitn(3, ':').skip(1);
-            (parts.next()? == controller).then(|| parts.next().unwrap_or_default().to_owned())
-        })
-    };
+    let path = |hierarchy| procfs::cgroup::path_in(text, hierarchy);
     path("")
         .or_else(|| path("name=systemd"))
         .unwrap_or_default()

@@ -4,10 +4,11 @@
 use crate::host::process::ProcessFacts;
 use crate::runtime::podman::container;
 use pmig_proto::Target;
-use pmig_sys::procfs;
+use pmig_sys::procfs::stat::Stat;
+use pmig_sys::procfs::system;
+use pmig_sys::procfs::tasks;
 use std::collections::BTreeMap;
 use std::collections::HashSet;
-use std::fs;
 use std::io;
 
 /// Resolves a container name to the PID of its init process, so that podman need not be queried again. Other targets
@@ -103,50 +104,34 @@ fn ordered(all: impl Iterator<Item = (u32, Option<u32>)>) -> Vec<u32> {
 
 /// Returns the children of all threads of a process, in creation order.
 fn children(pid: u32) -> Vec<u32> {
-    let Ok(threads) = fs::read_dir(format!("/proc/{pid}/task")) else {
-        return Vec::new();
-    };
-    let of_thread = |path: std::path::PathBuf| procfs::read_to_string(path.join("children"));
-    threads
-        .filter_map(|entry| of_thread(entry.ok()?.path()).ok())
-        .flat_map(|text| {
-            let numbers = text.split_ascii_whitespace();
-            numbers
-                .filter_map(|word| word.parse().ok())
-                .collect::<Vec<u32>>()
-        })
-        .collect()
+    let threads = tasks::threads(pid).into_iter().flatten().flatten();
+    threads.flat_map(|tid| tasks::children(pid, tid)).collect()
 }
 
 /// Returns `starttime` from `/proc/PID/stat`, or `None` if the process is gone.
 pub fn start_time(pid: u32) -> Option<u64> {
-    let stat = procfs::read(format!("/proc/{pid}/stat")).ok()?;
-    let found = after_name(&stat).nth(19)?.parse().ok();
-    found
+    Stat::read(pid).ok()?.start_time()
 }
 
 /// Returns the most recently allocated PID of this host. While it stays the same, no process or thread has been
 /// created.
 pub fn last_allocated_pid() -> Option<u32> {
-    let load = procfs::read_to_string("/proc/loadavg").ok()?;
-    load.split_ascii_whitespace().last()?.parse().ok()
+    system::last_pid()
 }
 
 /// Returns the parent of a process, or `None` if the process is gone.
 pub fn parent(pid: u32) -> Option<u32> {
-    let stat = procfs::read(format!("/proc/{pid}/stat")).ok()?;
-    let found = after_name(&stat).nth(1)?.parse().ok();
-    found
+    Stat::read(pid).ok()?.ppid()
 }
 
 /// Returns whether a process has a thread that has not exited.
 fn is_alive(pid: u32) -> bool {
     // Keep this cheap: it runs for each process of a tree during the freeze.
-    let Ok(stat) = procfs::read(format!("/proc/{pid}/stat")) else {
+    let Ok(stat) = Stat::read(pid) else {
         return false;
     };
-    let threads = || fs::read_dir(format!("/proc/{pid}/task")).map_or(0, Iterator::count);
-    !has_ended(&stat) || threads() > 1
+    let threads = || tasks::threads(pid).map_or(0, Iterator::count);
+    !stat.has_ended() || threads() > 1
 }
 
 /// Returns whether a process is exiting or has exited. It runs no more user code, but may still hold its open files.
@@ -159,54 +144,20 @@ pub fn first_alive(pid: u32) -> u32 {
     if !is_exiting(pid) {
         return pid;
     }
-    let threads = fs::read_dir(format!("/proc/{pid}/task"))
-        .into_iter()
-        .flatten();
-    let number = |thread: fs::DirEntry| thread.file_name().to_str()?.parse().ok();
-    let mut numbers = threads.flatten().filter_map(number);
-    numbers.find(|tid| !is_exiting(*tid)).unwrap_or(pid)
+    let mut threads = tasks::threads(pid).into_iter().flatten().flatten();
+    threads.find(|tid| !is_exiting(*tid)).unwrap_or(pid)
 }
 
 /// Returns whether a thread is exiting or has exited.
 fn is_exiting(tid: u32) -> bool {
-    /// include/linux/sched.h.
-    const PF_EXITING: u64 = 4;
-    match procfs::read(format!("/proc/{tid}/stat")) {
-        Ok(stat) => {
-            let flags = after_name(&stat).nth(6).and_then(|word| word.parse().ok());
-            flags.unwrap_or(0) & PF_EXITING != 0
-        }
-        Err(_) => true,
-    }
-}
-
-/// Returns whether a `stat` line shows a zombie or dead thread.
-fn has_ended(stat: &[u8]) -> bool {
-    matches!(after_name(stat).next(), Some("Z" | "X"))
-}
-
-/// Returns the fields of a `stat` line after the command name, which is in parentheses and may contain any character:
-/// state, ppid, pgrp, session, tty_nr, tpgid, flags … (`do_task_stat()`, fs/proc/array.c).
-fn after_name(stat: &[u8]) -> impl Iterator<Item = &str> {
-    let end = stat.iter().rposition(|byte| *byte == b')');
-    let rest = end.and_then(|end| stat.get(end.saturating_add(1)..));
-    let rest = std::str::from_utf8(rest.unwrap_or_default()).unwrap_or_default();
-    rest.split_ascii_whitespace()
+    Stat::read(tid).map_or(true, |stat| {
+        stat.has_any_flag(libc::PF_EXITING) == Some(true)
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn the_state_follows_the_name() {
-        assert!(has_ended(b"7 (a) R 1 (b) Z 3 4"));
-        assert!(has_ended(b"7 (x) X 3 4"));
-        assert!(!has_ended(b"7 (a) Z 1 (b) S 3 4"));
-        assert!(!has_ended(b""));
-        let flags = after_name(b"7 (a) b) S 1 2 3 4 5 4194564 7").nth(6);
-        assert_eq!(flags, Some("4194564"));
-    }
 
     #[test]
     fn parents_come_before_their_children() {

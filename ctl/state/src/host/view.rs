@@ -2,13 +2,15 @@
 //! Lets agent threads enter the mount, IPC and network namespaces of other processes, to inspect their resources.
 
 use crate::compat::facts::HostNamespaces;
-use crate::host::mountinfo;
 use crate::resources::mounts::image::is_below;
 use nix::mount::mount;
 use nix::mount::MsFlags;
 use nix::sched::setns;
 use nix::sched::unshare;
 use nix::sched::CloneFlags;
+use pmig_sys::procfs;
+use pmig_sys::procfs::mountinfo;
+use pmig_sys::procfs::path::SELF;
 use pmig_sys::setns::aside;
 use pmig_sys::setns::file;
 use pmig_sys::setns::name_of;
@@ -40,7 +42,7 @@ pub fn is_covered(path: &[u8]) -> bool {
 /// the host's.
 pub fn on_host(path: &Path) -> PathBuf {
     let path = path.strip_prefix("/").unwrap_or(path);
-    Path::new("/proc/self/root").join(path)
+    Path::new(&procfs::path::root(SELF)).join(path)
 }
 
 /// Returns whether a thread is in another mount namespace than the host.
@@ -51,7 +53,7 @@ pub fn has_own_mount_namespace(tid: u32) -> bool {
 /// Returns the inode of a thread's time namespace, unless it is the host's. Migrated processes and their descendants
 /// have their own.
 pub fn own_time_namespace(tid: u32) -> Option<u64> {
-    let namespace = |who: &str| Some(fs::metadata(format!("/proc/{who}/ns/time")).ok()?.ino());
+    let namespace = |who: &str| Some(fs::metadata(procfs::path::ns(who, "time")).ok()?.ino());
     namespace(&tid.to_string()).filter(|own| Some(*own) != namespace("self"))
 }
 
@@ -64,7 +66,7 @@ fn is_in_other(tid: u32, kind: CloneFlags) -> bool {
         CloneFlags::CLONE_NEWPID => own.pid,
         _ => own.mnt,
     };
-    let theirs = fs::metadata(format!("/proc/{tid}/ns/{}", name_of(kind)));
+    let theirs = fs::metadata(procfs::path::ns(tid, name_of(kind)));
     theirs.is_ok_and(|found| found.ino() != u64::from(own))
 }
 

@@ -7,6 +7,7 @@ use crate::image::process::Image;
 use pmig_sys::pagemap;
 use pmig_sys::pagemap::Region;
 use pmig_sys::pagemap::ScanFilter;
+use pmig_sys::procfs;
 use pmig_wire::mm::vma;
 use pmig_wire::mm::Vma;
 use pmig_wire::pages::PageRange;
@@ -28,7 +29,7 @@ fn has(one: &Vma, flags: u64) -> bool {
 
 /// Opens `/proc/PID/pagemap` of a process.
 pub(crate) fn open(image: &Image) -> Result<File, CaptureError> {
-    let path = format!("/proc/{}/pagemap", image.host_tid());
+    let path = procfs::path::pagemap(image.host_tid());
     File::open(&path).map_err(io(format!("open {path}")))
 }
 

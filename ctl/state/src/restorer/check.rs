@@ -48,7 +48,7 @@ use pmig_core::obstacle::Obstacle;
 use pmig_sys::file;
 use pmig_sys::file::Status;
 use pmig_sys::process;
-use pmig_sys::procfs;
+use pmig_sys::procfs::system;
 use pmig_wire::file::open;
 use pmig_wire::file::FileKind;
 use pmig_wire::mm::vma;
@@ -76,16 +76,6 @@ impl Report {
             message,
         });
     }
-}
-
-/// Reads the first number of a procfs file.
-pub(crate) fn number(path: &str) -> Option<u64> {
-    procfs::read_to_string(path)
-        .ok()?
-        .split_ascii_whitespace()
-        .next()?
-        .parse()
-        .ok()
 }
 
 /// See [`crate::restorer::check_mounts`].
@@ -172,7 +162,8 @@ fn host(tree: &Tree, moment: CaptureMode, resident: u64, report: &mut Report) {
     let needs_tracing =
         ptrace::restore::is_needed(tree) || kernel_files::restore::needs_tracing(tree);
     if needs_tracing
-        && number(ptrace::restore::SCOPE).is_some_and(|scope| scope >= ptrace::restore::NOBODY)
+        && system::sysctl(ptrace::restore::SCOPE)
+            .is_some_and(|scope| scope >= ptrace::restore::NOBODY)
     {
         report.add(
             &destination::TRACE_FORBIDDEN,
@@ -181,7 +172,7 @@ fn host(tree: &Tree, moment: CaptureMode, resident: u64, report: &mut Report) {
     }
     let mut threads = tree.processes.iter().flat_map(|image| &image.threads);
     if let Some(one) = threads.find(|one| one.dispatch.is_some()) {
-        if number("/proc/sys/kernel/syscall_user_dispatch") == Some(0) {
+        if system::sysctl("kernel/syscall_user_dispatch") == Some(0) {
             report.add(
                 &destination::SYSCALL_DISPATCH,
                 format!("thread {}", one.tid()),
@@ -200,8 +191,9 @@ fn mappings(tree: &Tree) -> u64 {
 }
 
 fn limits(tree: &Tree, is_more: impl Fn(fn(&Tree) -> u64) -> bool, report: &mut Report) {
-    let number = |path: &str, count: fn(&Tree) -> u64| is_more(count).then(|| number(path))?;
-    if let Some(most) = number("/proc/sys/vm/max_map_count", mappings) {
+    let limit =
+        |name: &str, count: fn(&Tree) -> u64| is_more(count).then(|| system::sysctl(name))?;
+    if let Some(most) = limit("vm/max_map_count", mappings) {
         let count = mappings(tree);
         if count > most {
             report.add(
@@ -210,7 +202,7 @@ fn limits(tree: &Tree, is_more: impl Fn(fn(&Tree) -> u64) -> bool, report: &mut 
             );
         }
     }
-    if let Some(most) = number("/proc/sys/fs/nr_open", fdstore::limit) {
+    if let Some(most) = limit("fs/nr_open", fdstore::limit) {
         // While file descriptors are installed, all files are also open at higher fds.
         if fdstore::limit(tree) > most {
             let tables = tree.processes.iter().flat_map(Image::tables);
@@ -220,7 +212,7 @@ fn limits(tree: &Tree, is_more: impl Fn(fn(&Tree) -> u64) -> bool, report: &mut 
         }
     }
     let threads = |tree: &Tree| tree.thread_count() as u64;
-    if let Some(most) = number("/proc/sys/kernel/threads-max", threads) {
+    if let Some(most) = limit("kernel/threads-max", threads) {
         let count = threads(tree);
         if count > most {
             report.add(
@@ -233,12 +225,7 @@ fn limits(tree: &Tree, is_more: impl Fn(fn(&Tree) -> u64) -> bool, report: &mut 
 
 /// Returns `MemAvailable` in bytes.
 pub fn available_memory() -> Option<u64> {
-    let text = procfs::read_to_string("/proc/meminfo").ok()?;
-    let line = text
-        .lines()
-        .find_map(|line| line.strip_prefix("MemAvailable:"))?;
-    let kilobytes: u64 = line.split_ascii_whitespace().next()?.parse().ok()?;
-    kilobytes.checked_mul(1024)
+    system::available_memory()
 }
 
 fn numbers(
@@ -258,7 +245,7 @@ fn numbers(
         return;
     }
     let numbers = restorer::plan::numbers(tree);
-    let most = number("/proc/sys/kernel/pid_max").unwrap_or(u64::MAX);
+    let most = system::sysctl("kernel/pid_max").unwrap_or(u64::MAX);
     if let Some(large) = numbers.iter().find(|number| u64::from(**number) >= most) {
         report.add(&destination::PID_LIMIT, large.to_string());
     } else if let Some(taken) = numbers
@@ -280,7 +267,7 @@ fn deadlines(tree: &Tree, report: &mut Report) {
     if all.is_empty() {
         return;
     }
-    let span = |name: &str| number(&format!("/proc/sys/kernel/{name}"));
+    let span = |name: &str| system::sysctl(&format!("kernel/{name}"));
     let longest = span("sched_deadline_period_max_us").unwrap_or(u64::MAX);
     let period_of = |one: &Deadline| one.period.get().max(one.deadline.get());
     if let Some(one) = all.iter().find(|one| period_of(one) / 1000 > longest) {

@@ -12,6 +12,9 @@ use crate::runtime::podman::created_container::Order;
 use pmig_sys::memory;
 use pmig_sys::process;
 use pmig_sys::procfs;
+use pmig_sys::procfs::path::THREAD_SELF;
+use pmig_sys::procfs::status::Status;
+use pmig_sys::procfs::tasks;
 use std::fs;
 use std::fs::File;
 use std::io;
@@ -173,7 +176,7 @@ fn program() -> io::Result<BorrowedFd<'static>> {
     let mut writable = File::from(memory::memfd(c"pmig-vessel", true)?);
     writable.write_all(VESSEL)?;
     // A file that is open for writing cannot be executed.
-    let program = File::open(format!("/proc/self/fd/{}", writable.as_raw_fd()))?;
+    let program = File::open(procfs::path::own_fd(writable.as_raw_fd()))?;
     drop(writable);
     Ok(PROGRAM.get_or_init(|| program.into()).as_fd())
 }
@@ -218,7 +221,7 @@ fn start_here(program: BorrowedFd<'_>, files: [Option<BorrowedFd<'_>>; 3]) -> io
         Some(file) => file.try_clone_to_owned().map(Stdio::from),
         None => Ok(Stdio::null()),
     });
-    Command::new(format!("/proc/self/fd/{}", program.as_raw_fd()))
+    Command::new(procfs::path::own_fd(program.as_raw_fd()))
         .arg0("pmig-vessel")
         .env_clear()
         .current_dir("/")
@@ -235,9 +238,9 @@ fn start_in(
     files: [Option<BorrowedFd<'_>>; 3],
 ) -> io::Result<OwnedFd> {
     let own = std::process::id();
-    let path = |file: BorrowedFd<'_>| format!("/proc/{own}/fd/{}", file.as_raw_fd()).into();
-    let thread = fs::read_link("/proc/thread-self")?;
-    let namespaces = Path::new("/proc").join(thread).join("ns");
+    let path = |file: BorrowedFd<'_>| procfs::path::fd(own, file.as_raw_fd()).into();
+    let thread = fs::read_link(procfs::path::task(THREAD_SELF))?;
+    let namespaces = Path::new(procfs::path::PROC).join(thread).join("ns");
     hull.start(&Order::Start {
         program: path(program),
         files: files.map(|file| file.map_or_else(|| "/dev/null".into(), path)),
@@ -301,31 +304,22 @@ fn failure(control: &Control) -> VesselError {
 
 /// Returns the PID of the only child of a process.
 fn only_child(pid: u32) -> Option<u32> {
-    let text = procfs::read_to_string(format!("/proc/{pid}/task/{pid}/children")).ok()?;
-    let mut children = text
-        .split_ascii_whitespace()
-        .filter_map(|word| word.parse().ok());
-    let child = children.next()?;
-    children.next().is_none().then_some(child)
+    match tasks::children(pid, pid)[..] {
+        [child] => Some(child),
+        _ => None,
+    }
 }
 
 /// Returns the host PID of the thread's child that has PID `number` in the namespace `level` levels below the host's.
 /// It is usually the youngest.
 pub(crate) fn child(pid: u32, tid: u32, (level, number): (usize, u32)) -> Option<u32> {
-    let text = procfs::read_to_string(format!("/proc/{pid}/task/{tid}/children")).ok()?;
-    let mut children = text
-        .split_ascii_whitespace()
-        .rev()
-        .filter_map(|word| word.parse().ok());
+    let mut children = tasks::children(pid, tid).into_iter().rev();
     children.find(|child| namespace_pids(*child).get(level) == Some(&number))
 }
 
 /// Returns the IDs of a task in its PID namespaces, outermost first (`NSpid`).
 pub(crate) fn namespace_pids(task: u32) -> Vec<u32> {
-    let text = procfs::read_to_string(format!("/proc/{task}/status")).unwrap_or_default();
-    let line = text.lines().find_map(|line| line.strip_prefix("NSpid:"));
-    let numbers = line.unwrap_or_default().split_ascii_whitespace();
-    numbers.filter_map(|word| word.parse().ok()).collect()
+    Status::read(task).unwrap_or_default().namespace_pids()
 }
 
 #[cfg(test)]

@@ -27,8 +27,10 @@ use crate::restorer::syscall_list;
 use crate::restorer::syscall_list::args;
 use crate::restorer::syscall_list::CallResults;
 use crate::restorer::syscall_list::List;
+use linux_raw_sys::general;
 use pmig_sys::process;
 use pmig_sys::process::Scheduling;
+use pmig_sys::procfs;
 use pmig_wire::process::InnerNumber;
 use pmig_wire::record::Kind;
 use pmig_wire::thread::RESET_ON_FORK;
@@ -43,7 +45,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The resource number of the open file limit.
-const RLIMIT_NOFILE: u32 = 7;
+const RLIMIT_NOFILE: u32 = general::RLIMIT_NOFILE;
 
 /// Clone flags: `CLONE_VM`, `CLONE_FS`, `CLONE_FILES`, `CLONE_SIGHAND`, `CLONE_SYSVSEM`.
 pub(crate) mod share {
@@ -52,8 +54,7 @@ pub(crate) mod share {
     pub(crate) const DESCRIPTORS: u64 = 0x400;
     pub(crate) const ACTIONS: u64 = 0x800;
     pub(crate) const UNDO: u64 = 0x4_0000;
-    /// `CLONE_NEWPID`
-    pub(crate) const NEW_PID_NAMESPACE: u64 = 0x2000_0000;
+    pub(crate) const NEW_PID_NAMESPACE: u64 = libc::CLONE_NEWPID as u64;
 }
 
 /// Parameters for creating a process.
@@ -396,7 +397,7 @@ impl Vessel {
 
     /// Clears `PR_SET_PDEATHSIG`, so that the process survives its parent.
     pub(crate) fn clear_pdeathsig(&self) -> Result<(), VesselError> {
-        const PR_SET_PDEATHSIG: u64 = 1;
+        const PR_SET_PDEATHSIG: u64 = libc::PR_SET_PDEATHSIG as u64;
         self.call(
             "clear the parent death signal",
             libc::SYS_prctl,
@@ -586,7 +587,7 @@ impl Vessel {
 
     /// Restores signal actions, personality and the subreaper flag.
     fn set_actions(&self, image: &Image) -> Result<(), VesselError> {
-        const PR_SET_CHILD_SUBREAPER: u64 = 36;
+        const PR_SET_CHILD_SUBREAPER: u64 = libc::PR_SET_CHILD_SUBREAPER as u64;
         let mut list = List::new();
         for action in &image.actions {
             let parts = [action.handler, action.flags, action.restorer, action.mask];
@@ -622,7 +623,7 @@ impl Vessel {
         let pid = self.pid;
         let write = |name: &str, value: String| {
             let what = VesselError::agent(format!("set {name} to {value}"));
-            fs::write(format!("/proc/{pid}/{name}"), &value).map_err(what)
+            fs::write(procfs::path::of(pid, name), &value).map_err(what)
         };
         write(
             "coredump_filter",

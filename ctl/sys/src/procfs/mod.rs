@@ -1,11 +1,21 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Reads files of procfs, sysfs and similar file systems with few system calls.
+//! Access to procfs: its paths, and one parser for each format that several resources read.
 //!
-//! These files are generated on read and report no size, so `std::fs` would read them in many small pieces. Many are
-//! read while processes are frozen.
+//! Files of procfs and sysfs are generated on read and report no size, so `std::fs` would read them in many small
+//! pieces. Many are read while processes are frozen, so all go through [`read`]: the `procfs` crate also opens
+//! `/proc/PID` for each task. Its parsers are used where they give the same result. Most reject names that are not
+//! UTF-8, or a file that lacks any field they know; each module here says why it has its own.
 #![forbid(unsafe_code)]
 
+pub mod cgroup;
+pub mod maps;
+pub mod mountinfo;
 pub mod names;
+pub mod path;
+pub mod stat;
+pub mod status;
+pub mod system;
+pub mod tasks;
 
 use crate::procfs::names::escape;
 
@@ -31,9 +41,39 @@ pub fn read_to_string(path: impl AsRef<Path>) -> io::Result<String> {
     Ok(escape(&read(path)?))
 }
 
+/// Returns the value of the first line that starts with `key`, in the format of `status`, `fdinfo` and `meminfo`. The
+/// key includes its colon.
+pub fn field<'a>(text: &'a str, key: &str) -> Option<&'a str> {
+    let rest = text.lines().find_map(|line| line.strip_prefix(key))?;
+    Some(rest.trim())
+}
+
+/// Returns a [`field`] that is given in kB, in bytes.
+pub fn size_field(text: &str, key: &str) -> Option<u64> {
+    first_number(field(text, key)?)?.checked_mul(1024)
+}
+
+fn first_number(text: &str) -> Option<u64> {
+    text.split_ascii_whitespace().next()?.parse().ok()
+}
+
+/// Parses a list of PIDs or UIDs.
+fn numbers(text: &str) -> Vec<u32> {
+    let words = text.split_ascii_whitespace();
+    words.filter_map(|word| word.parse().ok()).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn fields_are_found_by_their_whole_key() {
+        let text = "SwapPss:  2 kB\nPss:\t3 kB\nNew: a:b\n";
+        assert_eq!(size_field(text, "Pss:"), Some(3072));
+        assert_eq!(field(text, "New:"), Some("a:b"));
+        assert_eq!(field(text, "Swap:"), None);
+    }
 
     #[test]
     fn files_of_any_length_are_read() {

@@ -8,6 +8,8 @@ use crate::host::view;
 use crate::image::tree::Tree;
 use crate::restorer::undo_log::Stamp;
 use pmig_proto::Schema;
+use pmig_sys::procfs;
+use pmig_sys::procfs::tasks;
 use std::collections::HashSet;
 use std::fs;
 use std::io;
@@ -78,11 +80,8 @@ pub(crate) fn clean_up() {
     if notes.is_empty() {
         return;
     }
-    let processes = fs::read_dir("/proc").into_iter().flatten().flatten();
-    let namespace = |process: fs::DirEntry| {
-        let thread = first_alive(process.file_name().to_str()?.parse().ok()?);
-        fs::metadata(format!("/proc/{thread}/ns/time")).ok()
-    };
+    let processes = tasks::processes().into_iter().flatten().flatten();
+    let namespace = |pid| fs::metadata(procfs::path::ns(first_alive(pid), "time")).ok();
     let alive: HashSet<String> = processes
         .filter_map(namespace)
         .map(|found| found.ino().to_string())

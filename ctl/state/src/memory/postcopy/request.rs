@@ -6,6 +6,7 @@ use crate::host::process_tree::first_alive;
 use crate::memory::postcopy::supplier::set_realtime;
 use pmig_net::transport::Connection;
 use pmig_sys::memory::ReclaimableMemory;
+use pmig_sys::procfs;
 use pmig_wire::pages::PageHeader;
 use pmig_wire::pages::PageRange;
 use pmig_wire::pages::PageRequest;
@@ -128,7 +129,7 @@ pub struct ProcessMemory(HashMap<u32, File>);
 impl ProcessMemory {
     /// Opens the memory of `pids`. It stays readable until they are killed.
     pub fn open(pids: &[u32]) -> io::Result<Self> {
-        let path = |pid: u32| format!("/proc/{}/mem", first_alive(pid));
+        let path = |pid: u32| procfs::path::mem(first_alive(pid));
         let open = |pid: &u32| Ok((*pid, File::open(path(*pid))?));
         Ok(Self(pids.iter().map(open).collect::<io::Result<_>>()?))
     }

@@ -5,6 +5,8 @@ use crate::image::process::Image;
 use crate::image::ranges;
 use crate::image::thread::ThreadImage;
 use crate::image::tree::Tree;
+use linux_raw_sys::general;
+use pmig_sys::procfs;
 use pmig_wire::pages::PageRange;
 use pmig_wire::thread::NOTE_PRSTATUS;
 use pmig_wire::PAGE_SIZE;
@@ -20,8 +22,7 @@ const HOT_STACK_BYTES: u64 = 4 * PAGE_SIZE;
 /// Mappings with at most this many bytes to send are not left to post-copy. Most are stacks or program data, which are
 /// soon accessed in full.
 const SMALL_MAPPING_BYTES: u64 = 128 << 10;
-/// `ROBUST_LIST_LIMIT` of include/uapi/linux/futex.h.
-const ROBUST_LIST_LIMIT: usize = 2048;
+const ROBUST_LIST_LIMIT: usize = general::ROBUST_LIST_LIMIT as usize;
 
 fn page(address: u64) -> Range<u64> {
     let start = address & !(PAGE_SIZE - 1);
@@ -90,7 +91,7 @@ fn robust_mutex_pages(head: u64, memory: &File) -> Vec<Range<u64>> {
 
 /// Returns the pages that must be present when the process resumes.
 fn first_used(image: &Image) -> Vec<Range<u64>> {
-    let memory = File::open(format!("/proc/{}/mem", image.host_tid())).ok();
+    let memory = File::open(procfs::path::mem(image.host_tid())).ok();
     let threads = image.threads.iter();
     let mut all: Vec<Range<u64>> = threads
         .flat_map(|one| hot_pages(one, memory.as_ref()))

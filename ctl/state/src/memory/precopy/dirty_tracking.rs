@@ -16,6 +16,8 @@ use pmig_sys::pagemap;
 use pmig_sys::pagemap::ScanFilter;
 use pmig_sys::process;
 use pmig_sys::procfs;
+use pmig_sys::procfs::stat::Stat;
+use pmig_sys::procfs::tasks;
 use pmig_sys::tracker;
 use pmig_sys::tracker::Tracker;
 use pmig_wire::pages::PageRange;
@@ -69,7 +71,7 @@ impl DirtyLog {
 
     /// Marks all pages of the frozen process as clean.
     pub(crate) fn clear(&self) -> io::Result<()> {
-        fs::write(format!("/proc/{}/clear_refs", self.pid), "4")?;
+        fs::write(procfs::path::of(self.pid, "clear_refs"), "4")?;
         self.tracker.reset()
     }
 
@@ -139,7 +141,7 @@ pub(crate) fn ensure_reliable(pid: u32) -> io::Result<()> {
     if !is_supported() {
         return Err(io::Error::other("the kernel has no soft-dirty bits"));
     }
-    let links = fs::read_dir(format!("/proc/{pid}/fd"))?.flatten();
+    let links = fs::read_dir(procfs::path::fds(pid))?.flatten();
     let mut paths = links.flat_map(|link| fs::read_link(link.path()));
     if paths.any(|path| path.ends_with("clear_refs")) {
         return Err(io::Error::other(
@@ -148,7 +150,7 @@ pub(crate) fn ensure_reliable(pid: u32) -> io::Result<()> {
     }
     let text = |path: &str| procfs::read_to_string(path).unwrap_or_default();
     let is_merged = || {
-        let status = text(&format!("/proc/{pid}/ksm_stat"));
+        let status = text(&procfs::path::of(pid, "ksm_stat"));
         status.lines().any(|line| line == "ksm_mergeable: yes")
     };
     if text("/sys/kernel/mm/ksm/run").trim() == "1" && is_merged() {
@@ -160,18 +162,12 @@ pub(crate) fn ensure_reliable(pid: u32) -> io::Result<()> {
 /// Returns whether a thread may write to memory although its process is frozen: an io_uring worker, or an exiting
 /// thread that has yet to clear its `clear_child_tid`. A write between reading and clearing the bits would be lost.
 pub(crate) fn has_unfrozen_writers(pid: u32) -> bool {
-    /// include/linux/sched.h.
-    const PF_EXITING: u64 = 0x4;
-    const PF_IO_WORKER: u64 = 0x10;
-    let flags = |thread: io::Result<fs::DirEntry>| -> Option<u64> {
-        let stat = procfs::read_to_string(thread.ok()?.path().join("stat")).ok()?;
-        let mut fields = stat.rsplit_once(')')?.1.split_ascii_whitespace();
-        fields.nth(6)?.parse().ok()
+    let is_unfrozen = |tid: io::Result<u32>| {
+        let line = procfs::read(procfs::path::of_thread(pid, tid.ok()?, "stat")).ok()?;
+        Stat::from(line).has_any_flag(libc::PF_EXITING | libc::PF_IO_WORKER)
     };
-    let Ok(threads) = fs::read_dir(format!("/proc/{pid}/task")) else {
+    let Ok(mut threads) = tasks::threads(pid) else {
         return true;
     };
-    threads
-        .map(flags)
-        .any(|flags| flags.is_none_or(|flags| flags & (PF_EXITING | PF_IO_WORKER) != 0))
+    threads.any(|tid| is_unfrozen(tid).unwrap_or(true))
 }

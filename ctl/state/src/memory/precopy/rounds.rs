@@ -66,27 +66,20 @@ pub struct PrecopyProcess {
 /// When a file-backed page is written again after `MADV_DONTNEED`, there is a moment in which it has been replaced but
 /// looks clean (`set_pte_range()`, mm/memory.c).
 fn mappings(pid: u32) -> io::Result<Vec<Range<u64>>> {
-    let text = procfs::read_to_string(format!("/proc/{pid}/maps"))?;
+    let text = procfs::maps::read(pid)?;
     Ok(anonymous(&text))
 }
 
 fn anonymous(text: &str) -> Vec<Range<u64>> {
-    let line = |line: &str| {
-        let mut words = line.split_ascii_whitespace();
-        let (start, end) = words.next()?.split_once('-')?;
-        let is_private = words.next()?.ends_with('p');
-        let has_file = words.nth(2) != Some("0");
-        let name = words.next().unwrap_or_default();
-        // Special mappings that the kernel provides.
-        let is_own = is_private
-            && !has_file
-            && !["[vvar", "[vdso", "[vsyscall"]
-                .iter()
-                .any(|own| name.starts_with(own));
-        let number = |text| u64::from_str_radix(text, 16).ok();
-        is_own.then_some(number(start)?..number(end)?)
+    // Special mappings that the kernel provides.
+    let is_special = |name: &str| {
+        ["[vvar", "[vdso", "[vsyscall"]
+            .iter()
+            .any(|own| name.starts_with(own))
     };
-    text.lines().filter_map(line).collect()
+    let own = procfs::maps::parse(text)
+        .filter(|one| one.is_private && !one.has_file && !is_special(one.name));
+    own.map(|one| one.range).collect()
 }
 
 pub(crate) fn scan(
@@ -96,7 +89,7 @@ pub(crate) fn scan(
 ) -> io::Result<Vec<Range<u64>>> {
     let mut found = Vec::new();
     // Reopen pagemap: the process may have called `execve` since the last scan.
-    let pagemap = File::open(format!("/proc/{pid}/pagemap"))?;
+    let pagemap = File::open(procfs::path::pagemap(pid))?;
     for part in ranges::join(parts.into_iter().collect()) {
         let scanned = scan::scan_for(&pagemap, part, wanted, &mut found);
         scanned.map_err(|error| io::Error::other(error.to_string()))?;
@@ -107,7 +100,7 @@ pub(crate) fn scan(
 /// Returns the pages in `parts` that are mapped exclusively.
 fn exclusive(pid: u32, parts: &[Range<u64>]) -> io::Result<Vec<Range<u64>>> {
     let mut found = Vec::new();
-    let pagemap = File::open(format!("/proc/{pid}/pagemap"))?;
+    let pagemap = File::open(procfs::path::pagemap(pid))?;
     for part in parts {
         for start in part.clone().step_by(CHUNK as usize) {
             let end = part.end.min(start + CHUNK);
@@ -125,7 +118,7 @@ fn exclusive(pid: u32, parts: &[Range<u64>]) -> io::Result<Vec<Range<u64>>> {
 
 /// Returns whether the parent of a process is among `others` and runs the same executable.
 fn is_fork_child(pid: u32, others: &[u32]) -> bool {
-    let program = |pid: u32| fs::read_link(format!("/proc/{pid}/exe")).ok();
+    let program = |pid: u32| fs::read_link(procfs::path::exe(pid)).ok();
     let parent = process_tree::parent(pid).filter(|parent| others.contains(parent));
     parent.is_some_and(|parent| program(parent) == program(pid))
 }

@@ -4,7 +4,6 @@
 
 use crate::image::process::Image;
 use crate::image::tree::Tree;
-use crate::restorer::check::number;
 use crate::restorer::check::Report;
 use crate::restorer::error::VesselError;
 use crate::restorer::syscall_list::args;
@@ -17,6 +16,7 @@ use pmig_core::vma::MAP_FIXED_NOREPLACE;
 use pmig_core::vma::MAP_NORESERVE;
 use pmig_core::vma::MAP_PRIVATE;
 use pmig_sys::process;
+use pmig_sys::procfs::system;
 use pmig_wire::aio::AioContext;
 use pmig_wire::mm::vma;
 
@@ -29,8 +29,8 @@ pub(crate) fn check(tree: &Tree, report: &mut Report) {
     let cpus = process::possible_cpus();
     let wanted = contexts().map(|one| u64::from(aio::wanted(&one.context, cpus)));
     let wanted = wanted.fold(0, u64::saturating_add);
-    let most = number("/proc/sys/fs/aio-max-nr").unwrap_or(u64::MAX);
-    let free = most.saturating_sub(number("/proc/sys/fs/aio-nr").unwrap_or(0));
+    let most = system::sysctl("fs/aio-max-nr").unwrap_or(u64::MAX);
+    let free = most.saturating_sub(system::sysctl("fs/aio-nr").unwrap_or(0));
     if wanted > free {
         let text = format!("{wanted} needed, {free} available");
         report.add(&destination::AIO_LIMIT, text);

@@ -12,6 +12,7 @@ use crate::resources::fdtable::image::Holder;
 use pmig_sys::file;
 use pmig_sys::process;
 use pmig_sys::procfs;
+use pmig_sys::procfs::field;
 use pmig_wire::event::EpollEntry;
 use pmig_wire::event::Eventfd;
 use pmig_wire::event::Signalfd;
@@ -76,7 +77,7 @@ pub(crate) fn describe(tree: &mut Tree, moment: CaptureMode) -> Result<(), Captu
 /// Reads the fdinfo of a file descriptor.
 fn fdinfo(holder: Holder<'_>) -> Result<String, CaptureError> {
     let (tid, fd) = holder.name();
-    let path = format!("/proc/{tid}/fdinfo/{fd}");
+    let path = procfs::path::fdinfo(tid, fd);
     procfs::read_to_string(&path).map_err(io(format!("read {path}")))
 }
 
@@ -234,7 +235,7 @@ impl<'a> Found<'a> {
         let watches = |candidate: Holder<'_>| {
             let is_closed = || {
                 let (tid, fd) = candidate.name();
-                fs::symlink_metadata(format!("/proc/{tid}/fd/{fd}")).is_err()
+                fs::symlink_metadata(procfs::path::fd(tid, fd)).is_err()
             };
             match process::epoll_watches(set.name(), fd, index, candidate.name()) {
                 // A running process has closed the candidate fd.
@@ -280,12 +281,6 @@ fn in_time_namespace(now: &HostClocks, offsets: &Clocks, clock: Option<u32>) -> 
         Some(CLOCK_BOOTTIME) => now.boottime.saturating_add(offsets.boottime_offset.get()),
         _ => now.realtime,
     }
-}
-
-/// Returns the value that follows `name` on its line.
-fn field<'a>(text: &'a str, name: &str) -> Option<&'a str> {
-    let rest = text.lines().find_map(|line| line.strip_prefix(name))?;
-    Some(rest.trim())
 }
 
 fn eventfd(text: &str) -> Option<Eventfd> {

@@ -12,6 +12,8 @@ use crate::restorer::syscall_list::args;
 use crate::restorer::syscall_list::Call;
 use crate::restorer::syscall_list::List;
 use crate::restorer::vessel::Vessel;
+use libc::EPIOCSPARAMS;
+use linux_raw_sys::ioctl;
 use pmig_wire::event::EpollEntry;
 use pmig_wire::event::Timerfd;
 use pmig_wire::event::CLOCK_MONOTONIC;
@@ -22,10 +24,7 @@ use pmig_wire::record::Kind;
 use std::collections::BTreeMap;
 use std::collections::HashMap;
 
-/// `TFD_IOC_SET_TICKS` of include/uapi/linux/timerfd.h.
-const TFD_IOC_SET_TICKS: u64 = 0x4008_5400;
-/// `EPIOCSPARAMS` of include/uapi/linux/eventpoll.h.
-const EPIOCSPARAMS: u64 = 0x4008_8a01;
+const TFD_IOC_SET_TICKS: u64 = ioctl::TFD_IOC_SET_TICKS as u64;
 /// The largest count that can be written to an eventfd.
 const MAX_COUNT: u64 = u64::MAX - 1;
 /// Maximum number of attempts to set a timer that keeps expiring meanwhile.

@@ -10,6 +10,7 @@ use crate::image::tree::Uses;
 use pmig_sys::file;
 use pmig_sys::file::Status;
 use pmig_sys::process;
+use pmig_sys::procfs;
 use pmig_sys::procfs::names;
 use pmig_wire::file::open;
 use pmig_wire::file::FileKind;
@@ -146,17 +147,17 @@ pub(crate) fn link(
     let host_tid = |place: usize| tree.processes.get(place).map_or(0, Image::host_tid);
     if let Some(holder) = uses.descriptors(of.id()).first() {
         let (tid, fd) = holder.name();
-        return Some(format!("/proc/{tid}/fd/{fd}"));
+        return Some(procfs::path::fd(tid, fd));
     }
     if let Some((place, one)) = uses.vmas(of.id()).first() {
         let (tid, start, end) = (host_tid(*place), one.start.get(), one.end.get());
-        return Some(format!("/proc/{tid}/map_files/{start:x}-{end:x}"));
+        return Some(procfs::path::map_files(tid, start..end));
     }
     if of.has(open::FOLLOWS) {
         return Some(names::escape(&of.path));
     }
     let (pid, name) = places.get(&of.id())?;
-    Some(format!("/proc/{pid}/{name}"))
+    Some(procfs::path::of(pid, name))
 }
 
 /// Returns whether the process may have changed the file's data.

@@ -12,6 +12,7 @@ use nix::fcntl::OpenHow;
 use nix::fcntl::ResolveFlag;
 use pmig_sys::file;
 use pmig_sys::file::Status;
+use pmig_sys::procfs;
 use pmig_wire::file::open;
 use pmig_wire::file::FileKind;
 use std::collections::HashMap;
@@ -169,7 +170,7 @@ fn cached(directory: &Path, link: &CStr) -> Option<PathBuf> {
     let (kind, handle) = file::handle_of(link).ok()?;
     let mount = File::open(directory).ok()?;
     let found = file::open_by_handle(mount.as_fd(), kind, &handle).ok()?;
-    fs::read_link(format!("/proc/self/fd/{}", found.as_raw_fd())).ok()
+    fs::read_link(procfs::path::own_fd(found.as_raw_fd())).ok()
 }
 
 /// Searches below each directory in turn, breadth first. It does not cross mounts, whose server might be frozen.
@@ -186,7 +187,7 @@ fn search(directories: &[&Path], inode: u64, is_it: impl Fn(&Path) -> bool) -> O
             let Ok(held) = openat2(&root, &Path::new(".").join(&below), how) else {
                 continue;
             };
-            let entries = fs::read_dir(format!("/proc/self/fd/{}", held.as_raw_fd()));
+            let entries = fs::read_dir(procfs::path::own_fd(held.as_raw_fd()));
             for entry in entries.into_iter().flatten().flatten() {
                 left = left.checked_sub(1)?;
                 let relative = below.join(entry.file_name());

@@ -17,6 +17,7 @@ use nix::fcntl::ResolveFlag;
 use nix::fcntl::AT_FDCWD;
 use nix::unistd::geteuid;
 use pmig_sys::file;
+use pmig_sys::procfs;
 use std::ffi::OsStr;
 use std::io;
 use std::os::fd::AsFd;
@@ -142,7 +143,7 @@ impl Parent {
     /// Returns a `/proc/self/fd` path for the entry of `path` in this directory.
     pub(crate) fn reach(&self, path: &[u8]) -> PathBuf {
         let (directory, name) = self.entry(path);
-        let directory = PathBuf::from(format!("/proc/self/fd/{}", directory.as_raw_fd()));
+        let directory = PathBuf::from(procfs::path::own_fd(directory.as_raw_fd()));
         directory.join(OsStr::from_bytes(name))
     }
 }

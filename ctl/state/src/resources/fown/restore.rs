@@ -9,6 +9,7 @@ use crate::restorer::error::VesselError;
 use crate::restorer::syscall_list::args;
 use crate::restorer::syscall_list::List;
 use crate::restorer::vessel::Vessel;
+use linux_raw_sys::general;
 use pmig_wire::file::open;
 use pmig_wire::owner::Owner;
 use pmig_wire::record::Kind;
@@ -18,8 +19,8 @@ pub(crate) fn set<'a>(
     tree: &Tree,
     node: impl Fn(usize) -> Result<&'a Vessel, VesselError>,
 ) -> Result<(), VesselError> {
-    const F_SETSIG: i32 = 10;
-    const F_SETOWN_EX: i32 = 15;
+    const F_SETSIG: i32 = general::F_SETSIG as i32;
+    const F_SETOWN_EX: i32 = general::F_SETOWN_EX as i32;
     let uses = tree.uses();
     let signals = |of: &&file::OpenFile| of.has(open::OWNER) || of.has(open::ASYNC);
     for of in tree.files.iter().filter(signals) {

@@ -6,8 +6,6 @@
 
 use crate::capture::error::io;
 use crate::capture::error::CaptureError;
-use crate::host::mountinfo;
-use crate::host::mountinfo::MountInfo;
 use crate::image::capture_mode::CaptureMode;
 use crate::image::tree::Tree;
 use crate::resources::ghost_files::image::path_of;
@@ -15,6 +13,8 @@ use pmig_sys::file;
 use pmig_sys::file::Status;
 use pmig_sys::process;
 use pmig_sys::procfs;
+use pmig_sys::procfs::mountinfo;
+use pmig_sys::procfs::mountinfo::MountInfo;
 use pmig_wire::file::FileKind;
 use std::collections::BTreeSet;
 use std::collections::HashMap;
@@ -71,7 +71,7 @@ fn inspect<T>(
 ) -> Result<(u32, T), CaptureError> {
     let what = format!("duplicate file descriptor {fd}");
     let copy = process::copy_descriptor((tid, fd)).map_err(io(what))?;
-    let path = format!("/proc/{tid}/fdinfo/{fd}");
+    let path = procfs::path::fdinfo(tid, fd);
     let text = procfs::read_to_string(&path).map_err(io(format!("read {path}")))?;
     let waiting = file::pipe_queued_bytes(copy.as_fd());
     let waiting = waiting.map_err(io(format!(
@@ -159,7 +159,7 @@ impl Search {
         let device = watch.device;
         let mount = self.mounts.entry(device).or_insert_with(|| mount(device));
         let found = file::open_by_handle(mount.as_ref()?.as_fd(), *kind, bytes).ok()?;
-        let link = fs::read_link(format!("/proc/self/fd/{}", found.as_raw_fd())).ok()?;
+        let link = fs::read_link(procfs::path::own_fd(found.as_raw_fd())).ok()?;
         let path = link.as_os_str().as_bytes().to_vec();
         // For an unlinked inode or a disconnected dentry, the link is not a usable path.
         let leads_there = status(&path)

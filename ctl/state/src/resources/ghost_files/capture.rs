@@ -11,7 +11,9 @@ use crate::resources::files;
 use crate::resources::hugetlb::image::HugetlbImage;
 use pmig_sys::file;
 use pmig_sys::process;
+use pmig_sys::procfs;
 use pmig_sys::procfs::names;
+use pmig_sys::procfs::path::THREAD_SELF;
 use pmig_wire::contents::Contents;
 use pmig_wire::contents::CONTENTS_HUNG_UP;
 use pmig_wire::contents::CONTENTS_UNLINKED;
@@ -216,7 +218,7 @@ pub(crate) fn open_again(of: &OpenFile, link: &str) -> Result<File, CaptureError
         if kind != libc::S_IFREG && kind != of.file.mode.get() & libc::S_IFMT {
             return Err(std::io::Error::other("the file descriptor has been reused"));
         }
-        let path = format!("/proc/thread-self/fd/{}", handle.as_raw_fd());
+        let path = procfs::path::fd(THREAD_SELF, handle.as_raw_fd());
         open(Path::new(&path), libc::O_NOATIME | libc::O_NONBLOCK)
     };
     open(&names::unescape_path(link), libc::O_PATH)

@@ -16,6 +16,8 @@ use nix::sys::statfs::TMPFS_MAGIC;
 use pmig_core::obstacle::destination;
 use pmig_sys::file;
 use pmig_sys::file::Status;
+use pmig_sys::procfs;
+use pmig_sys::procfs::tasks;
 use pmig_wire::file::open;
 use pmig_wire::file::FileKind;
 use std::collections::BTreeMap;
@@ -23,7 +25,6 @@ use std::ffi::CString;
 use std::fs;
 use std::fs::DirEntry;
 use std::os::unix::fs::MetadataExt;
-use std::path::PathBuf;
 
 /// Checks the directories of deleted files and FIFOs, and the disk space that they and the staged files need.
 pub(crate) fn check(tree: &Tree, plan: &Plan, report: &mut Report) {
@@ -123,18 +124,18 @@ fn has_pages(of: &OpenFile, size: u64) -> bool {
 /// Returns whether a process of this host has the FIFO open. Probing with `open` would wake processes that are blocked
 /// in theirs.
 fn is_open(status: &Status) -> bool {
-    let entries = |path: PathBuf| fs::read_dir(path).into_iter().flatten().flatten();
-    let is_process = |entry: &DirEntry| {
-        let name = entry.file_name();
-        name.as_encoded_bytes().iter().all(u8::is_ascii_digit)
+    let fds = |pid| {
+        fs::read_dir(procfs::path::fds(pid))
+            .into_iter()
+            .flatten()
+            .flatten()
     };
     let is_it = |entry: DirEntry| {
         let found = fs::metadata(entry.path());
         found.is_ok_and(|found| (found.dev(), found.ino()) == (status.device, status.inode))
     };
-    entries("/proc".into())
-        .filter(is_process)
-        .any(|process| entries(process.path().join("fd")).any(is_it))
+    let mut processes = tasks::processes().into_iter().flatten().flatten();
+    processes.any(|pid| fds(pid).any(is_it))
 }
 
 #[cfg(test)]

@@ -17,6 +17,8 @@ use crate::restorer::fdstore::FileRestorer;
 use crate::restorer::syscall_list::args;
 use crate::restorer::syscall_list::Call;
 use crate::restorer::syscall_list::List;
+use libc::MFD_EXEC;
+use libc::MFD_NOEXEC_SEAL;
 use nix::fcntl::fcntl;
 use nix::fcntl::FallocateFlags;
 use nix::fcntl::FcntlArg;
@@ -26,6 +28,7 @@ use pmig_core::vma::MAP_HUGE_SHIFT;
 use pmig_sys::file;
 use pmig_sys::file::Status;
 use pmig_sys::process;
+use pmig_sys::procfs;
 use pmig_sys::xattr;
 use pmig_wire::contents::Contents;
 use pmig_wire::contents::CONTENTS_OFFERED;
@@ -48,8 +51,6 @@ use std::time::SystemTime;
 const SEAL_WRITE: u32 = libc::F_SEAL_WRITE as u32;
 const SEAL_FUTURE_WRITE: u32 = 0x10;
 const SEAL_EXEC: u32 = 0x20;
-const MFD_NOEXEC_SEAL: u32 = 0x8;
-const MFD_EXEC: u32 = 0x10;
 /// Number of alternative names to try if a deleted file's name is taken.
 const NAMES: u32 = 16;
 /// Maximum length of the original name within an alternative one.
@@ -330,7 +331,7 @@ fn maps_sealed(restorer: &FileRestorer<'_>, of: &OpenFile) -> bool {
 
 /// Returns the procfs link of the restore helper's fd `number`.
 pub(crate) fn proc_fd_link(number: u32) -> String {
-    format!("/proc/self/fd/{number}")
+    procfs::path::own_fd(number)
 }
 
 pub(crate) fn close(restorer: &FileRestorer<'_>, number: u32) -> Result<(), VesselError> {

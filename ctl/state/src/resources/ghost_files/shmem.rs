@@ -9,6 +9,7 @@ use crate::restorer::fdstore::FileRestorer;
 use crate::restorer::syscall_list::args;
 use crate::restorer::syscall_list::List;
 use pmig_core::vma::MAP_HUGETLB;
+use pmig_sys::procfs;
 use pmig_wire::file::FileKind;
 use pmig_wire::mm::vma;
 use pmig_wire::PAGE_SIZE;
@@ -57,10 +58,7 @@ fn anonymous(
     let made = list.call(what, libc::SYS_mmap, arguments);
     let start = restorer.restore_helper.run(&list)?.of(made) as u64;
     let mut list = List::new();
-    let path = format!(
-        "/proc/self/map_files/{start:x}-{:x}",
-        start.saturating_add(size)
-    );
+    let path = procfs::path::map_files(procfs::path::SELF, start..start.saturating_add(size));
     let path = list.path(path.as_bytes());
     let how = libc::O_RDWR | libc::O_CLOEXEC;
     let arguments = args![libc::AT_FDCWD, path, how, 0];

@@ -239,7 +239,7 @@ fn others(tree: &Tree, used: &HashSet<IpAddr>) -> std::io::Result<HashSet<IpAddr
 
 /// Returns the inode numbers of the sockets that a thread has open.
 fn sockets(tid: u32) -> Vec<u64> {
-    let all = fs::read_dir(format!("/proc/{tid}/fd"));
+    let all = fs::read_dir(procfs::path::fds(tid));
     let links = all.into_iter().flatten().flatten();
     let inode = |link: fs::DirEntry| {
         let name = fs::read_link(link.path()).ok()?;
@@ -268,7 +268,7 @@ struct Listed {
 fn listed() -> std::io::Result<Vec<Listed>> {
     let mut found = Vec::new();
     for name in ["tcp", "tcp6", "udp", "udp6"] {
-        match procfs::read_to_string(format!("/proc/thread-self/net/{name}")) {
+        match procfs::read_to_string(procfs::path::net(name)) {
             // A host without IPv6.
             Err(error) if error.kind() == ErrorKind::NotFound => {}
             text => found.extend(text?.lines().skip(1).filter_map(line)),

@@ -16,8 +16,8 @@ use std::net::SocketAddr;
 
 /// `struct nfgenmsg`
 const HEADER: usize = 4;
-/// `NFNL_SUBSYS_CTNETLINK`, and in it `IPCTNL_MSG_CT_NEW`, `_GET` and `_DELETE`.
-const NEW: u16 = 1 << 8;
+/// `IPCTNL_MSG_CT_NEW`, `_GET` and `_DELETE`.
+const NEW: u16 = (libc::NFNL_SUBSYS_CTNETLINK as u16) << 8;
 const GET: u16 = NEW + 1;
 const DELETE: u16 = NEW + 2;
 /// `CTA_TUPLE_ORIG`, `CTA_TUPLE_REPLY`

@@ -21,6 +21,14 @@ use crate::restorer::syscall_list::args;
 use crate::restorer::syscall_list::Argument;
 use crate::restorer::syscall_list::Call;
 use crate::restorer::syscall_list::List;
+use libc::IPV6_FREEBIND;
+use libc::IPV6_TRANSPARENT;
+use libc::MCAST_JOIN_GROUP;
+use libc::TCP_QUEUE_SEQ;
+use libc::TCP_REPAIR;
+use libc::TCP_REPAIR_OPTIONS;
+use libc::TCP_REPAIR_QUEUE;
+use libc::TCP_TIMESTAMP;
 use pmig_core::inet;
 use pmig_core::obstacle::destination;
 use pmig_sys::net;
@@ -50,26 +58,15 @@ const BYTES: usize = 8 * CHUNK_SIZE;
 /// Temporary buffer size that fits all queued data, until the original size is restored.
 const TEMPORARY_BUFFER_SIZE: i32 = 1 << 29;
 
-/// From include/uapi/linux/tcp.h.
-const TCP_REPAIR: i32 = 19;
-const TCP_REPAIR_QUEUE: i32 = 20;
-const TCP_QUEUE_SEQ: i32 = 21;
-const TCP_REPAIR_OPTIONS: i32 = 22;
-const TCP_TIMESTAMP: i32 = 24;
-const REPAIR_ON: i32 = 1;
-const REPAIR_OFF: i32 = -1;
-const RECEIVE_QUEUE: i32 = 1;
-const SEND_QUEUE: i32 = 2;
+const TCP_REPAIR_ON: i32 = linux_raw_sys::net::TCP_REPAIR_ON as i32;
+const TCP_REPAIR_OFF_NO_WP: i32 = linux_raw_sys::net::TCP_REPAIR_OFF_NO_WP;
+const TCP_RECV_QUEUE: i32 = linux_raw_sys::net::TCP_RECV_QUEUE as i32;
+const TCP_SEND_QUEUE: i32 = linux_raw_sys::net::TCP_SEND_QUEUE as i32;
 /// `TCPOPT_*` of include/net/tcp.h.
 const OPTION_SEGMENT: u32 = 2;
 const OPTION_WINDOW: u32 = 3;
 const OPTION_SACK: u32 = 4;
 const OPTION_TIMESTAMP: u32 = 8;
-/// `MCAST_JOIN_GROUP` of include/uapi/linux/in.h.
-const MCAST_JOIN_GROUP: i32 = 42;
-/// `IPV6_TRANSPARENT` and `IPV6_FREEBIND` of include/uapi/linux/in6.h.
-const IPV6_TRANSPARENT: i32 = 75;
-const IPV6_FREEBIND: i32 = 78;
 
 /// Encodes a `sockaddr_in` or `sockaddr_in6`.
 fn socket_address(address: SocketAddr, interface: u32) -> Vec<u8> {
@@ -278,10 +275,10 @@ impl Builder<'_> {
             buffer(libc::SO_RCVBUFFORCE),
             TEMPORARY_BUFFER_SIZE,
         );
-        self.tcp("enable TCP_REPAIR", TCP_REPAIR, REPAIR_ON);
-        self.tcp("set TCP_REPAIR_QUEUE", TCP_REPAIR_QUEUE, RECEIVE_QUEUE);
+        self.tcp("enable TCP_REPAIR", TCP_REPAIR, TCP_REPAIR_ON);
+        self.tcp("set TCP_REPAIR_QUEUE", TCP_REPAIR_QUEUE, TCP_RECV_QUEUE);
         self.tcp("set a sequence number", TCP_QUEUE_SEQ, first as i32);
-        self.tcp("set TCP_REPAIR_QUEUE", TCP_REPAIR_QUEUE, SEND_QUEUE);
+        self.tcp("set TCP_REPAIR_QUEUE", TCP_REPAIR_QUEUE, TCP_SEND_QUEUE);
         let sent = one.send_first.get() as i32;
         self.tcp("set a sequence number", TCP_QUEUE_SEQ, sent);
         self.bind(self.end.own());
@@ -437,17 +434,27 @@ pub(crate) fn make(restorer: &FileRestorer<'_>) -> Result<(), VesselError> {
         fill(
             restorer,
             number,
-            &[(TCP_REPAIR_QUEUE, RECEIVE_QUEUE)],
+            &[(TCP_REPAIR_QUEUE, TCP_RECV_QUEUE)],
             &end.received,
         )?;
         let length = one.send_next.get().wrapping_sub(one.send_first.get()) as usize;
         let (sent, waiting) = end.sent.split_at(length.min(end.sent.len()));
-        fill(restorer, number, &[(TCP_REPAIR_QUEUE, SEND_QUEUE)], sent)?;
+        fill(
+            restorer,
+            number,
+            &[(TCP_REPAIR_QUEUE, TCP_SEND_QUEUE)],
+            sent,
+        )?;
         if !waiting.is_empty() {
             // The send window is still closed, so the data stays queued.
-            let filled = fill(restorer, number, &[(TCP_REPAIR, REPAIR_OFF)], waiting);
+            let filled = fill(
+                restorer,
+                number,
+                &[(TCP_REPAIR, TCP_REPAIR_OFF_NO_WP)],
+                waiting,
+            );
             let mut list = List::new();
-            let place = list.data(&REPAIR_ON.to_ne_bytes());
+            let place = list.data(&TCP_REPAIR_ON.to_ne_bytes());
             let arguments = args![
                 number,
                 libc::IPPROTO_TCP,

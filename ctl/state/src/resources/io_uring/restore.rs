@@ -21,6 +21,11 @@ use crate::restorer::syscall_list::Argument;
 use crate::restorer::syscall_list::Call;
 use crate::restorer::syscall_list::List;
 use crate::restorer::vessel::Vessel;
+use linux_raw_sys::io_uring;
+use linux_raw_sys::io_uring::IORING_SETUP_ATTACH_WQ;
+use linux_raw_sys::io_uring::IORING_SETUP_CQSIZE;
+use linux_raw_sys::io_uring::IORING_SETUP_R_DISABLED;
+use linux_raw_sys::io_uring::IORING_SETUP_SQ_AFF;
 use pmig_core::obstacle::destination;
 use pmig_core::ring;
 use pmig_core::vma::to_mmap;
@@ -42,10 +47,6 @@ use pmig_wire::ring::GROUP_MAPPED;
 use pmig_wire::ring::SLOT_BUFFER;
 use std::ops::Range;
 
-const IORING_SETUP_SQ_AFF: u32 = 1 << 2;
-const IORING_SETUP_CQSIZE: u32 = 1 << 3;
-const IORING_SETUP_ATTACH_WQ: u32 = 1 << 5;
-const IORING_SETUP_R_DISABLED: u32 = 1 << 6;
 /// Opcodes of `io_uring_register` (include/uapi/linux/io_uring.h).
 mod operation {
     pub(crate) const EVENTFD: u32 = 4;
@@ -62,8 +63,7 @@ mod operation {
 }
 /// Bytes of `struct io_uring_rsrc_register` and of `struct io_uring_rsrc_update2`.
 const TABLE_SIZE: u32 = 32;
-/// `IORING_RSRC_REGISTER_SPARSE`
-const SPARSE: u64 = 1;
+const IORING_RSRC_REGISTER_SPARSE: u64 = io_uring::IORING_RSRC_REGISTER_SPARSE as u64;
 /// Number of table slots updated by one system call.
 const BATCH: usize = 1024;
 const CAP_IPC_LOCK: u64 = 1 << 14;
@@ -80,7 +80,7 @@ pub(crate) fn check(tree: &Tree, report: &mut Report) {
     if tree.rings.is_empty() {
         return;
     }
-    let setting = procfs::read_to_string("/proc/sys/kernel/io_uring_disabled");
+    let setting = procfs::read_to_string(procfs::path::sysctl("kernel/io_uring_disabled"));
     if setting.map_or(true, |text| text.trim() == DISABLED) {
         for one in &tree.rings {
             let holder = tree
@@ -287,7 +287,12 @@ fn add_groups(
 fn add_table(list: &mut List, fd: u32, operation: u32, places: u32) {
     if places != 0 {
         // `nr` and `flags`, reserved, `data`, `tags`.
-        let table = list.words(&[u64::from(places) | SPARSE << 32, 0, 0, 0]);
+        let table = list.words(&[
+            u64::from(places) | IORING_RSRC_REGISTER_SPARSE << 32,
+            0,
+            0,
+            0,
+        ]);
         let what = "register a sparse table with an io_uring";
         let arguments = args![fd, operation, table, TABLE_SIZE];
         list.call(what, libc::SYS_io_uring_register, arguments);

@@ -15,6 +15,8 @@ use nix::sys::statfs::PROC_SUPER_MAGIC;
 use nix::sys::statfs::SYSFS_MAGIC;
 use pmig_sys::file;
 use pmig_sys::process;
+use pmig_sys::procfs;
+use pmig_sys::procfs::path::THREAD_SELF;
 use pmig_wire::file::open;
 use pmig_wire::file::FileKind;
 use pmig_wire::kernel_file::KernelFile;
@@ -153,7 +155,7 @@ fn subject(system: FsType, path: &[u8]) -> (Subject, u32) {
 /// Returns whether the path still resolves to this file for the process. The PID of an exited process may have been
 /// reused.
 fn is_found(of: &OpenFile, pid: u32) -> bool {
-    let own = [format!("/proc/{pid}/root").as_bytes(), &of.path].concat();
+    let own = [procfs::path::root(pid).as_bytes(), &of.path].concat();
     [own, of.path.clone()].into_iter().any(|path| {
         let path = CString::new(path).unwrap_or_default();
         let found = file::status_of_path(&path, false);
@@ -201,10 +203,8 @@ fn progress(of: &OpenFile, text: Option<&UnreadText>, copy: &File, moment: Captu
         // This is what a reader would get next.
         (CaptureMode::Frozen, None) => copy.read_at(&mut [0], position),
         // The text may have grown since it was read, though hardly to twice its length.
-        (CaptureMode::Running, _) => {
-            File::open(format!("/proc/thread-self/fd/{}", copy.as_raw_fd()))
-                .and_then(|fresh| fresh.read_at(&mut [0], position.saturating_mul(2)))
-        }
+        (CaptureMode::Running, _) => File::open(procfs::path::fd(THREAD_SELF, copy.as_raw_fd()))
+            .and_then(|fresh| fresh.read_at(&mut [0], position.saturating_mul(2))),
     };
     match rest {
         Ok(0) => KERNEL_FILE_AT_END,

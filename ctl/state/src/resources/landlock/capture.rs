@@ -1,14 +1,15 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Finds paths for the rules of Landlock domains. A rule holds only an inode, not the path that named it.
 
-use crate::host::mountinfo;
-use crate::host::mountinfo::MountInfo;
 use crate::image::file::OpenFile;
 use crate::image::tree::Tree;
 use crate::resources::fsnotify::capture::Search;
 use crate::resources::fsnotify::capture::Target;
 use crate::resources::ghost_files::image::path_of;
 use crate::resources::landlock::image::RuleImage;
+use pmig_sys::procfs;
+use pmig_sys::procfs::mountinfo;
+use pmig_sys::procfs::mountinfo::MountInfo;
 use pmig_wire::file::FileKind;
 use pmig_wire::landlock::rule;
 use std::fs;
@@ -28,7 +29,7 @@ impl Mounts {
     fn of(tid: &str, root: &[u8]) -> Self {
         Self {
             all: mountinfo::of(tid).unwrap_or_default(),
-            link: format!("/proc/{tid}/root").into_bytes(),
+            link: procfs::path::root(tid).into_bytes(),
             root: root.strip_suffix(b"/").unwrap_or(root).to_vec(),
         }
     }

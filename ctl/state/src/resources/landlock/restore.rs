@@ -24,6 +24,7 @@ use pmig_sys::landlock;
 use pmig_sys::landlock::Object;
 use pmig_sys::landlock::Ruleset;
 use pmig_sys::process;
+use pmig_sys::procfs;
 use pmig_sys::setns;
 use pmig_wire::landlock::domain;
 use pmig_wire::landlock::rule;
@@ -118,7 +119,7 @@ impl Domains {
             ..Self::default()
         };
         if !all.rules.is_empty() {
-            let root = File::open(format!("/proc/{}/root", restore_helper.pid()));
+            let root = File::open(procfs::path::root(restore_helper.pid()));
             domains.root = Some(root.map_err(VesselError::agent(
                 "open the root directory of the restore helper",
             ))?);

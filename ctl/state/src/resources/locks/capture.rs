@@ -62,7 +62,7 @@ fn of_descriptor(
     (tid, fd): (u32, u32),
     moment: CaptureMode,
 ) -> Result<Vec<FileLock>, CaptureError> {
-    let path = format!("/proc/{tid}/fdinfo/{fd}");
+    let path = procfs::path::fdinfo(tid, fd);
     let text = match procfs::read_to_string(&path) {
         Ok(text) => text,
         // A running process may have closed the fd.

@@ -9,6 +9,7 @@ use crate::restorer::fdstore::FdStore;
 use crate::restorer::syscall_list::args;
 use crate::restorer::syscall_list::List;
 use crate::restorer::vessel::Vessel;
+use libc::F_SETLEASE;
 use pmig_wire::file::FileLock;
 use pmig_wire::file::LockKind;
 use pmig_wire::record::Kind;
@@ -16,8 +17,6 @@ use std::collections::HashMap;
 
 /// Number of locks taken by one list.
 const BATCH: usize = 4096;
-
-const F_SETLEASE: i32 = 1024;
 
 /// Takes all locks that belong to an fd table of `vessel`.
 pub(crate) fn take(

@@ -13,7 +13,7 @@ pub(crate) struct Autogroup {
 
 /// Returns the autogroup of a process, or `None` if it is in the default group or has exited.
 pub(crate) fn of(pid: &str) -> Option<Autogroup> {
-    let text = procfs::read_to_string(format!("/proc/{pid}/autogroup")).ok()?;
+    let text = procfs::read_to_string(procfs::path::of(pid, "autogroup")).ok()?;
     let (name, nice) = text.trim_end().split_once(" nice ")?;
     Some(Autogroup {
         name: name.to_owned(),

@@ -29,7 +29,7 @@ pub(crate) fn describe(tree: &mut Tree) -> Result<(), CaptureError> {
 
 /// Returns the v1 cgroups of a thread as the caller's cgroup namespace shows them; empty if it has exited.
 fn of_thread(tid: &str) -> std::io::Result<Vec<CgroupPath>> {
-    match procfs::read(format!("/proc/{tid}/cgroup")) {
+    match procfs::read(procfs::path::of(tid, "cgroup")) {
         Err(error) if matches!(error.raw_os_error(), Some(libc::ENOENT | libc::ESRCH)) => {
             Ok(Vec::new())
         }
@@ -65,7 +65,7 @@ fn cgroups(tree: &Tree) -> std::io::Result<Vec<CgroupMember>> {
 /// Returns the root of a thread's cgroup namespace in each hierarchy: its path on the host minus the path that it sees
 /// itself.
 fn namespace_roots(tid: &str) -> std::io::Result<Vec<CgroupPath>> {
-    let namespace = File::open(format!("/proc/{tid}/ns/cgroup"))?;
+    let namespace = File::open(procfs::path::ns(tid, "cgroup"))?;
     let inside = pmig_sys::setns::aside(|| {
         setns(&namespace, CloneFlags::CLONE_NEWCGROUP)?;
         of_thread(tid)

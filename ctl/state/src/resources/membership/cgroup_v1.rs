@@ -3,7 +3,6 @@
 //!
 //! For a restricted peer or an unprivileged user, cgroups are created and joined with the rights of that user.
 
-use crate::host::mountinfo;
 use crate::image::tree::Tree;
 use crate::resources::files::opener;
 use crate::resources::ghost_files::image::path_of;
@@ -11,6 +10,7 @@ use crate::resources::membership::image::CgroupPath;
 use crate::restorer::check::Report;
 use pmig_core::obstacle::destination::CGROUP_V1_DIFFERS;
 use pmig_sys::procfs;
+use pmig_sys::procfs::mountinfo;
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::fs;
@@ -56,7 +56,14 @@ fn mount_of(cgroup: &CgroupPath) -> Result<PathBuf, &'static str> {
     });
     let mount = mount.ok_or("the hierarchy is not mounted")?;
     // The calling thread may see the mounts of the processes.
-    let root = path_of(&[b"/proc/self/root", mount.point.as_slice()].concat()).to_owned();
+    let root = path_of(
+        &[
+            procfs::path::root(procfs::path::SELF).as_bytes(),
+            mount.point.as_slice(),
+        ]
+        .concat(),
+    )
+    .to_owned();
     // A newly created cgroup would lack the limits of the original.
     let has_controllers = options().any(|option| !option.starts_with("name="));
     let directory = cgroup
@@ -69,7 +76,7 @@ fn mount_of(cgroup: &CgroupPath) -> Result<PathBuf, &'static str> {
 }
 
 fn cgroups_of(tid: &str) -> Vec<CgroupPath> {
-    CgroupPath::all(&procfs::read(format!("/proc/{tid}/cgroup")).unwrap_or_default())
+    CgroupPath::all(&procfs::read(procfs::path::of(tid, "cgroup")).unwrap_or_default())
 }
 
 /// The cgroups that were created for a tree. Empty ones are removed on drop.

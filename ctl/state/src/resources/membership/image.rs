@@ -7,6 +7,7 @@ use crate::image::error::ImageError;
 use crate::image::limits::MAX_PROCESSES;
 use crate::image::limits::MAX_THREADS;
 use crate::image::tree::Tree;
+use pmig_sys::procfs;
 use pmig_wire::membership::Autogroup;
 use pmig_wire::membership::CgroupV1;
 use pmig_wire::membership::Login;
@@ -60,10 +61,13 @@ impl CgroupPath {
 
     /// Parses the v1 entries of `/proc/PID/cgroup`.
     pub fn all(text: &[u8]) -> Vec<Self> {
-        let lines = text.split(|byte| *byte == b'\n');
-        let all =
-            lines.filter_map(|line| Self::parse(line.splitn(2, |byte| *byte == b':').nth(1)?));
-        all.filter(|one| !one.hierarchy.is_empty()).collect()
+        let text = procfs::names::escape(text);
+        let v1 = procfs::cgroup::parse(&text).filter(|one| !one.hierarchy.is_empty());
+        v1.map(|one| Self {
+            hierarchy: one.hierarchy,
+            path: procfs::names::unescape(&one.path),
+        })
+        .collect()
     }
 
     /// Returns the components of its path.

@@ -8,6 +8,7 @@
 use crate::image::tree::Tree;
 use crate::restorer::subjects::Task;
 use pmig_sys::procfs;
+use pmig_sys::procfs::path::THREAD_SELF;
 use pmig_wire::membership::Login;
 use std::collections::BTreeSet;
 use std::collections::HashMap;
@@ -31,7 +32,7 @@ struct Donor {
 }
 
 fn own(name: &str) -> io::Result<u32> {
-    let text = procfs::read_to_string(format!("/proc/thread-self/{name}"))?;
+    let text = procfs::read_to_string(procfs::path::of(THREAD_SELF, name))?;
     text.trim().parse().map_err(io::Error::other)
 }
 
@@ -40,7 +41,7 @@ impl Donor {
         let (alive, end) = mpsc::channel();
         let (tell, told) = mpsc::channel();
         thread::Builder::new().spawn(move || {
-            let session = fs::write("/proc/thread-self/loginuid", uid.to_string())
+            let session = fs::write(procfs::path::of(THREAD_SELF, "loginuid"), uid.to_string())
                 .and_then(|()| own("sessionid"));
             let _ =
                 tell.send(session.map(|session| (nix::unistd::gettid().as_raw() as u32, session)));

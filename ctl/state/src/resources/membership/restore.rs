@@ -3,6 +3,7 @@
 
 use crate::image::tree::Tree;
 use crate::resources::membership::autogroup;
+use pmig_sys::procfs;
 use std::collections::HashSet;
 use std::fs;
 use std::io;
@@ -24,7 +25,7 @@ pub(crate) fn set(tree: &Tree, pid: impl Fn(usize) -> Option<u32>) -> Vec<String
                 Err(io::ErrorKind::PermissionDenied.into())
             }
             Some(name) if autogroup::of("self").is_none_or(|own| own.name != name) => {
-                fs::write(format!("/proc/{here}/autogroup"), one.nice.to_string())
+                fs::write(procfs::path::of(here, "autogroup"), one.nice.to_string())
             }
             _ => Err(io::Error::other("it has no autogroup of its own")),
         };

@@ -12,6 +12,8 @@ use crate::restorer::syscall_list::Argument;
 use crate::restorer::syscall_list::List;
 use crate::restorer::vessel::Vessel;
 use pmig_sys::procfs;
+use pmig_sys::procfs::path::SELF;
+use pmig_sys::procfs::status::Status;
 use pmig_wire::mm::vma;
 use pmig_wire::mm::Vma;
 use pmig_wire::policy::BALANCING;
@@ -23,8 +25,7 @@ use std::ops::Range;
 
 /// Number of policies set by one list.
 const BATCH: usize = 1024;
-/// Not in the C library's headers yet.
-const SYS_SET_MEMPOLICY_HOME_NODE: libc::c_long = 450;
+const SYS_SET_MEMPOLICY_HOME_NODE: libc::c_long = libc::SYS_set_mempolicy_home_node;
 /// Length of the file range that gets policies: larger than any memory, but less than half the address space. The
 /// `mpol` mount option covers a file up to its maximum size.
 const FILE_END: u64 = 1 << 45;
@@ -141,7 +142,7 @@ fn through_mapping(
     fill: impl FnOnce(&mut List, u64),
 ) -> Result<(), VesselError> {
     let mut list = List::new();
-    let path = list.path(format!("/proc/self/fd/{number}").as_bytes());
+    let path = list.path(procfs::path::own_fd(number).as_bytes());
     let how = libc::O_RDONLY | libc::O_CLOEXEC;
     let arguments = args![libc::AT_FDCWD, path, how, 0];
     let file = list.call("reopen a file", libc::SYS_openat, arguments);
@@ -190,10 +191,8 @@ fn set(text: &str) -> Vec<u8> {
 /// Returns the nodes of this host that have memory and that the agent may use.
 fn nodes_here() -> Option<Vec<u8>> {
     let with_memory = procfs::read_to_string("/sys/devices/system/node/has_memory").ok()?;
-    let status = procfs::read_to_string("/proc/self/status").ok()?;
-    let allowed = status
-        .lines()
-        .find_map(|line| line.strip_prefix("Mems_allowed_list:"))?;
+    let status = Status::read(SELF).ok()?;
+    let allowed = status.field("Mems_allowed_list:")?;
     let (mut here, allowed) = (set(&with_memory), set(allowed));
     for (index, byte) in here.iter_mut().enumerate() {
         *byte &= allowed.get(index).copied().unwrap_or(0);

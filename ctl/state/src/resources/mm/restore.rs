@@ -11,6 +11,9 @@ use crate::restorer::fdstore::FdStore;
 use crate::restorer::syscall_list::args;
 use crate::restorer::syscall_list::List;
 use crate::restorer::vessel::Vessel;
+use libc::MADV_MERGEABLE;
+use libc::MADV_UNMERGEABLE;
+use linux_raw_sys::general;
 use pmig_core::vma::advice;
 use pmig_core::vma::to_mmap;
 use pmig_core::vma::MAP_ANONYMOUS;
@@ -31,12 +34,8 @@ use std::os::fd::OwnedFd;
 /// Number of system calls after which a list of mappings is executed.
 const BATCH: usize = 8192;
 const NO_FILE: u64 = u64::MAX;
-const MADV_MERGEABLE: i32 = 12;
-const MADV_UNMERGEABLE: i32 = 13;
-/// Not in the C library's headers yet.
-const MADV_GUARD_INSTALL: i32 = 102;
-/// Not in the C library's headers yet.
-const SYS_MSEAL: libc::c_long = 462;
+const MADV_GUARD_INSTALL: i32 = general::MADV_GUARD_INSTALL as i32;
+const SYS_MSEAL: libc::c_long = general::__NR_mseal as libc::c_long;
 
 fn has(one: &Vma, flags: u64) -> bool {
     one.flags.get() & flags != 0
@@ -165,7 +164,7 @@ pub(crate) fn part(
     }
     for range in image.inherited.iter().flatten() {
         let (start, end) = (range.start.get(), range.end.get());
-        const MADV_DONTNEED: u64 = 4;
+        const MADV_DONTNEED: u64 = libc::MADV_DONTNEED as u64;
         let arguments = args![start, end.saturating_sub(start), MADV_DONTNEED];
         list.call("drop pages", libc::SYS_madvise, arguments);
     }
@@ -231,8 +230,8 @@ pub(crate) fn set_boundaries(
     image: &Image,
     executable: Option<u32>,
 ) -> Result<(), VesselError> {
-    const PR_SET_MM: u64 = 35;
-    const PR_SET_MM_MAP: u64 = 14;
+    const PR_SET_MM: u64 = libc::PR_SET_MM as u64;
+    const PR_SET_MM_MAP: u64 = libc::PR_SET_MM_MAP as u64;
     const SIZE: usize = 104;
     let memory = &image.memory;
     let mut list = List::new();
@@ -269,10 +268,9 @@ pub(crate) fn set_boundaries(
     Ok(())
 }
 
-/// `PR_SET_THP_DISABLE`, `PR_SET_MDWE`, `PR_SET_MEMORY_MERGE` of include/uapi/linux/prctl.h.
-const PR_SET_THP_DISABLE: u64 = 41;
-const PR_SET_MDWE: u64 = 65;
-const PR_SET_MEMORY_MERGE: u64 = 67;
+const PR_SET_THP_DISABLE: u64 = libc::PR_SET_THP_DISABLE as u64;
+const PR_SET_MDWE: u64 = libc::PR_SET_MDWE as u64;
+const PR_SET_MEMORY_MERGE: u64 = libc::PR_SET_MEMORY_MERGE as u64;
 
 /// Restores the transparent huge page setting, which must precede the contents.
 pub(crate) fn choose(vessel: &Vessel, image: &Image) -> Result<(), VesselError> {
@@ -369,7 +367,7 @@ pub(crate) fn finish(list: &mut List, image: &Image) {
     merge(list, image);
     guard(list, image);
     for one in image.vmas.iter().filter(|one| has(one, vma::LOCKED)) {
-        const MLOCK_ONFAULT: u64 = 1;
+        const MLOCK_ONFAULT: u64 = libc::MLOCK_ONFAULT as u64;
         let how = if has(one, vma::LOCK_ON_FAULT) {
             MLOCK_ONFAULT
         } else {
@@ -389,8 +387,8 @@ pub(crate) fn finish(list: &mut List, image: &Image) {
     register(list, image.memory.settings.get());
     let future = image.memory.lock_flags.get();
     if future & LOCK_FUTURE != 0 {
-        const MCL_FUTURE: u64 = 2;
-        const MCL_ONFAULT: u64 = 4;
+        const MCL_FUTURE: u64 = libc::MCL_FUTURE as u64;
+        const MCL_ONFAULT: u64 = libc::MCL_ONFAULT as u64;
         let on_fault = if future & LOCK_ON_FAULT != 0 {
             MCL_ONFAULT
         } else {
@@ -455,19 +453,9 @@ fn join(ranges: impl Iterator<Item = Range<u64>>) -> Vec<Range<u64>> {
 
 /// Returns the ranges and names in `/proc/PID/maps`.
 fn maps(pid: u32) -> std::io::Result<Vec<(Range<u64>, String)>> {
-    let text = procfs::read_to_string(format!("/proc/{pid}/maps"))?;
-    let parse = |line: &str| {
-        let (start, rest) = line.split_once('-')?;
-        let (end, rest) = rest.split_once(' ')?;
-        let range = u64::from_str_radix(start, 16).ok()?..u64::from_str_radix(end, 16).ok()?;
-        let name = rest.split_ascii_whitespace().nth(4).unwrap_or_default();
-        Some((range, name.to_owned()))
-    };
-    Ok(text
-        .lines()
-        .filter_map(parse)
-        .filter(|(_, name)| name != "[vsyscall]")
-        .collect())
+    let text = procfs::maps::read(pid)?;
+    let all = procfs::maps::parse(&text).filter(|one| one.name != "[vsyscall]");
+    Ok(all.map(|one| (one.range, one.name.to_owned())).collect())
 }
 
 /// Returns the mapped ranges of a vessel, in ascending order.

@@ -1,8 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Captures how the tree's mount namespace differs from the host's, as for services with `PrivateTmp=`.
 
-use crate::host::mountinfo;
-use crate::host::mountinfo::MountInfo;
 use crate::host::process::cgroup_directory;
 use crate::host::view;
 use crate::image::process::Image;
@@ -16,6 +14,9 @@ use crate::resources::namespaces;
 use crate::resources::namespaces::image::BOOT_ID_PATH;
 use crate::resources::nested_namespaces::image::numbers;
 use crate::runtime::podman::container::Container;
+use pmig_sys::procfs;
+use pmig_sys::procfs::mountinfo;
+use pmig_sys::procfs::mountinfo::MountInfo;
 use pmig_sys::procfs::names;
 use pmig_wire::mount::property;
 use pmig_wire::mount::MountSource;
@@ -119,7 +120,7 @@ pub(crate) fn describe(tree: &mut Tree, container: Option<&Container>) {
         take_layers(one, tid, (&theirs, &own));
     }
     // These mounts mask something, and their contents cannot be inspected later.
-    let root = PathBuf::from(format!("/proc/{tid}/root"));
+    let root = PathBuf::from(procfs::path::root(tid));
     let is_mask =
         |one: &&mut MountPoint| one.source == MountSource::Memory && view::is_covered(&one.path);
     for one in tree.mounts.iter_mut().filter(is_mask) {
@@ -192,7 +193,7 @@ pub(crate) fn take_inner(
         let is_seen = seen.insert(one.point.clone());
         let is_it = is_seen && one.kind == "proc" && one.root == b"/";
         let shown = || {
-            let root = format!("/proc/{tid}/root");
+            let root = procfs::path::root(tid);
             let path = [root.as_bytes(), &one.point, b"/1/ns/pid"].concat();
             let namespace = fs::metadata(path_of(&path)).ok()?.ino() as u32;
             let init = tree.init_of(namespace);

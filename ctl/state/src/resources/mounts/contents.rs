@@ -13,6 +13,7 @@ use crate::resources::mounts::image::Node;
 use crate::resources::mounts::overlay::Layers;
 use pmig_sys::file;
 use pmig_sys::file::Status;
+use pmig_sys::procfs;
 use pmig_sys::xattr;
 use pmig_wire::mount::MountNode;
 use pmig_wire::mount::MountSource;
@@ -148,7 +149,7 @@ impl Walk<'_> {
         let Some(upper) = layers.upper else {
             return Ok(());
         };
-        let layer = PathBuf::from(format!("/proc/self/fd/{}/", upper.as_raw_fd()));
+        let layer = PathBuf::from(procfs::path::own_fd(upper.as_raw_fd()) + "/");
         self.changes(path_of(point), &layer)
     }
 

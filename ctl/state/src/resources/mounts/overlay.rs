@@ -4,8 +4,6 @@
 //! A migrated overlay has its upper layer in a tmpfs mounted beneath it. That way the tmpfs lives exactly as long as
 //! the overlay, and the next migration can find it.
 
-use crate::host::mountinfo;
-use crate::host::mountinfo::MountInfo;
 use crate::host::view;
 use crate::resources::ghost_files::image::path_of;
 use nix::fcntl::openat;
@@ -20,7 +18,11 @@ use nix::sys::stat::mkdirat;
 use nix::sys::stat::Mode;
 use pmig_sys::mount;
 use pmig_sys::mount::FileSystem;
+use pmig_sys::procfs;
+use pmig_sys::procfs::mountinfo;
+use pmig_sys::procfs::mountinfo::MountInfo;
 use pmig_sys::procfs::names;
+use pmig_sys::procfs::path::THREAD_SELF;
 use std::ffi::CString;
 use std::fs;
 use std::fs::File;
@@ -88,7 +90,7 @@ impl Layers {
             // fs/overlayfs/inode.c).
             let identity = |status: fs::Metadata| (status.created().ok(), status.mode());
             let inside = point.strip_prefix("/").unwrap_or(point);
-            let root = fs::metadata(Path::new(&format!("/proc/{tid}/root")).join(inside))?;
+            let root = fs::metadata(Path::new(&procfs::path::root(tid)).join(inside))?;
             let found = File::open(on_host(path)).map_err(|_| lost(path))?;
             let is_it = identity(found.metadata()?) == identity(root);
             is_it.then_some(found).ok_or_else(|| lost(path))
@@ -106,7 +108,7 @@ fn beneath(tid: u32, point: &Path) -> io::Result<File> {
     let kind = CloneFlags::CLONE_NEWNS;
     pmig_sys::setns::aside(|| {
         // The host's procfs may not be mounted in that namespace.
-        let own = File::open("/proc/thread-self/ns")?;
+        let own = File::open(procfs::path::of(THREAD_SELF, "ns"))?;
         setns(pmig_sys::setns::file(&tid.to_string(), kind)?, kind)?;
         unshare(kind)?;
         let (none, private) = (None::<&str>, MsFlags::MS_REC | MsFlags::MS_PRIVATE);
@@ -135,7 +137,7 @@ pub fn make(lower: &[File]) -> io::Result<OwnedFd> {
         }
         overlay.set_file(key, directory.as_fd())?;
     }
-    let root = CString::new(format!("/proc/self/fd/{}/.", memory.as_raw_fd()))?;
+    let root = CString::new(procfs::path::own_fd(memory.as_raw_fd()) + "/.")?;
     mount::attach(overlay.mount(0)?.as_fd(), &root)?;
     Ok(memory)
 }

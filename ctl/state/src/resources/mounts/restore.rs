@@ -34,6 +34,8 @@ use nix::unistd::fchdir;
 use nix::unistd::pivot_root;
 use pmig_core::obstacle::destination;
 use pmig_sys::mount;
+use pmig_sys::procfs;
+use pmig_sys::procfs::path::THREAD_SELF;
 use pmig_wire::mount::property;
 use pmig_wire::mount::MountSource;
 use std::collections::BTreeSet;
@@ -176,7 +178,7 @@ fn copies(tree: &Tree, group: &Path) -> io::Result<Vec<Option<OwnedFd>>> {
 fn namespace(tree: &Tree, group: &Path) -> io::Result<OwnedFd> {
     let copies = copies(tree, group);
     unshare(CloneFlags::CLONE_NEWNS)?;
-    let namespace = File::open("/proc/thread-self/ns/mnt")?;
+    let namespace = File::open(procfs::path::ns(THREAD_SELF, "mnt"))?;
     mount_all(tree, copies?)?;
     Ok(namespace.into())
 }
@@ -378,7 +380,7 @@ pub(crate) fn renew_proc(tree: &Tree, pid: u32) -> Result<(), VesselError> {
         set_properties(one, own_propagation(tree, one))
     };
     let work = || {
-        let namespace = File::open(format!("/proc/{pid}/ns/mnt"))?;
+        let namespace = File::open(procfs::path::ns(pid, "mnt"))?;
         let copies = copies?;
         pmig_sys::setns::aside(|| {
             setns(&namespace, CloneFlags::CLONE_NEWNS)?;
@@ -467,7 +469,7 @@ fn clear(one: &MountPoint) -> io::Result<()> {
 pub(crate) fn of_container(tree: &Tree, pid: u32) -> Result<OwnedFd, VesselError> {
     let made = pmig_sys::setns::aside(|| {
         // The host's procfs is unreachable inside the container.
-        let own = File::open("/proc/thread-self/ns")?;
+        let own = File::open(procfs::path::of(THREAD_SELF, "ns"))?;
         setns(
             pmig_sys::setns::file(&pid.to_string(), CloneFlags::CLONE_NEWNS)?,
             CloneFlags::CLONE_NEWNS,

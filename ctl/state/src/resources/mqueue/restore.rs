@@ -33,9 +33,8 @@ use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 use std::time::SystemTime;
 
-/// `SIGEV_SIGNAL` and `SIGEV_NONE` of include/uapi/asm-generic/siginfo.h.
-const SIGEV_SIGNAL: u64 = 0;
-const SIGEV_NONE: u64 = 1;
+const SIGEV_SIGNAL: u64 = libc::SIGEV_SIGNAL as u64;
+const SIGEV_NONE: u64 = libc::SIGEV_NONE as u64;
 
 /// Reports queue names that are in use on this host.
 pub(crate) fn check(tree: &Tree, report: &mut Report) {

@@ -18,6 +18,8 @@ use nix::sys::utsname::uname;
 use pmig_sys::namespace;
 use pmig_sys::procfs;
 use pmig_sys::procfs::names;
+use pmig_sys::procfs::status::Status;
+use pmig_sys::procfs::tasks;
 use pmig_wire::namespace::IdRange;
 use pmig_wire::process::InnerNumber;
 use std::collections::BTreeSet;
@@ -33,27 +35,14 @@ use std::sync::OnceLock;
 /// The `comm` that the vessel program gives the init of a PID namespace created by pmig.
 const INIT_NAME: &str = "pmig-init";
 
-fn status(pid: u32, name: &str) -> Option<String> {
-    let text = procfs::read_to_string(format!("/proc/{pid}/status")).ok()?;
-    let line = text.lines().find_map(|line| line.strip_prefix(name))?;
-    Some(line.trim().to_owned())
-}
-
 /// Returns the `NSpid` list of a process: its PIDs from this namespace inwards.
 fn numbers(pid: u32) -> Vec<u32> {
-    let line = status(pid, "NSpid:").unwrap_or_default();
-    line.split_ascii_whitespace()
-        .filter_map(|word| word.parse().ok())
-        .collect()
+    Status::read(pid).unwrap_or_default().namespace_pids()
 }
 
 fn namespace(pid: u32, kind: &str) -> Option<u64> {
     let thread = first_alive(pid);
-    Some(
-        fs::metadata(format!("/proc/{thread}/ns/{kind}"))
-            .ok()?
-            .ino(),
-    )
+    Some(fs::metadata(procfs::path::ns(thread, kind)).ok()?.ino())
 }
 
 /// Returns whether a thread is in a nested PID namespace.
@@ -72,7 +61,7 @@ pub(crate) fn is_pmig(pid: u32) -> bool {
     let mut parent = pid;
     // The process is a descendant of the init.
     for _ in 0..64 {
-        let Some(next) = status(parent, "PPid:").and_then(|text| text.parse().ok()) else {
+        let Some(next) = Status::read(parent).ok().and_then(|status| status.ppid()) else {
             return false;
         };
         parent = next;
@@ -95,7 +84,7 @@ pub(crate) fn is_whole(pid: u32) -> bool {
     }
     let own = namespace(pid, "pid");
     let has_entered = |other: u32| {
-        let parent = || status(other, "PPid:")?.parse().ok();
+        let parent = || Status::read(other).ok()?.ppid();
         // A parent that has just exited has had its children reparented inside the namespace.
         let around = || namespace(parent()?, "pid");
         other != pid && namespace(other, "pid") == own && around().is_some_and(|it| Some(it) != own)
@@ -113,7 +102,7 @@ fn has_own_time_namespace(pid: u32) -> bool {
 /// over it.
 pub(crate) fn is_of_host(pid: u32, kind: &str) -> bool {
     let users = || -> io::Result<u64> {
-        let file = File::open(format!("/proc/{}/ns/{kind}", first_alive(pid)))?;
+        let file = File::open(procfs::path::ns(first_alive(pid), kind))?;
         Ok(File::from(namespace::users(file.as_fd())?)
             .metadata()?
             .ino())
@@ -183,8 +172,7 @@ fn refuse_entered(tree: &mut Tree, pids: &[u32]) {
 }
 
 fn processes() -> impl Iterator<Item = u32> {
-    let all = fs::read_dir("/proc").into_iter().flatten().flatten();
-    all.filter_map(|entry| entry.file_name().to_str()?.parse().ok())
+    tasks::processes().into_iter().flatten().flatten()
 }
 
 /// Finds a process that shares the `kind` namespace of thread `tid` and is neither in `own` nor a descendant of one of
@@ -198,7 +186,7 @@ pub(crate) fn stranger(tid: u32, kind: &str, own: &[u32]) -> Option<u32> {
 /// Returns whether a process is in `all`, descends from one of them (such as a child forked during the scan), or has
 /// exited.
 pub(crate) fn is_below(pid: u32, all: &[u32]) -> bool {
-    let parent = |pid: &u32| status(*pid, "PPid:").and_then(|text| text.parse().ok());
+    let parent = |pid: &u32| Status::read(*pid).ok().and_then(|status| status.ppid());
     let mut line = std::iter::successors(Some(pid), parent);
     // Only init and processes that entered from another PID namespace have PPID 0.
     line.find(|one| *one == 0 || all.contains(one))
@@ -208,7 +196,7 @@ pub(crate) fn is_below(pid: u32, all: &[u32]) -> bool {
 /// Reads the sysctls at `paths`, files or directories relative to `/proc/sys`, as the calling thread sees them.
 /// Read-only ones are skipped.
 pub(crate) fn settings(paths: &[String]) -> Vec<(String, String)> {
-    let directory = Path::new("/proc/sys");
+    let directory = Path::new(procfs::path::SYSCTLS);
     let mut found = Vec::new();
     for path in paths.iter().map(|path| names::unescape_path(path)) {
         let files = fs::read_dir(directory.join(&path)).into_iter().flatten();
@@ -265,13 +253,12 @@ fn shows_groups(tree: &Tree, tid: u32) -> bool {
 
 /// Returns the cgroup of a thread as its own cgroup namespace shows it.
 pub(crate) fn own_cgroup(tid: u32) -> io::Result<String> {
-    let file = File::open(format!("/proc/{tid}/ns/cgroup"))?;
+    let file = File::open(procfs::path::ns(tid, "cgroup"))?;
     let text = pmig_sys::setns::aside(|| {
         setns(&file, CloneFlags::CLONE_NEWCGROUP)?;
-        procfs::read_to_string(format!("/proc/{tid}/cgroup"))
+        procfs::cgroup::read(tid)
     })?;
-    let path = text.lines().find_map(|line| line.strip_prefix("0::"));
-    Ok(path.unwrap_or_default().to_owned())
+    Ok(procfs::cgroup::path_in(&text, "").unwrap_or_default())
 }
 
 /// Captures a cgroup namespace if it is rooted at the thread's cgroup, as it will be on the destination.
@@ -280,7 +267,7 @@ fn cgroup(tid: u32) -> io::Result<Option<NamespaceImage>> {
 }
 
 pub(crate) fn host_names(tid: u32) -> io::Result<UtsImage> {
-    let file = File::open(format!("/proc/{tid}/ns/uts"))?;
+    let file = File::open(procfs::path::ns(tid, "uts"))?;
     let names = pmig_sys::setns::aside(|| {
         setns(&file, CloneFlags::CLONE_NEWUTS)?;
         Ok(uname()?)
@@ -294,11 +281,11 @@ pub(crate) fn host_names(tid: u32) -> io::Result<UtsImage> {
 /// Captures a user namespace. Returns `None` if its owner is not root, because that user has capabilities in it and it
 /// cannot be recreated so, or if it maps root to another user.
 fn users(tid: u32) -> io::Result<Option<UserNamespaceImage>> {
-    let file = File::open(format!("/proc/{tid}/ns/user"))?;
+    let file = File::open(procfs::path::ns(tid, "user"))?;
     if namespace::owner(file.as_fd())? != 0 {
         return Ok(None);
     }
-    let text = |name: &str| procfs::read_to_string(format!("/proc/{tid}/{name}"));
+    let text = |name: &str| procfs::read_to_string(procfs::path::of(tid, name));
     let users = ranges(&text("uid_map")?);
     let mut roots = users.iter().filter(|one| one.inside.get() == 0);
     if !roots.any(|one| one.outside.get() == 0) {
@@ -332,9 +319,9 @@ pub(crate) fn is_keeper(pid: u32) -> bool {
 /// Returns whether a process is pmig's init. Any user can create a PID namespace and choose a `comm`, but not as root
 /// of the initial user namespace.
 fn is_init(pid: u32) -> bool {
-    let name = procfs::read_to_string(format!("/proc/{pid}/comm")).unwrap_or_default();
-    let user = status(pid, "Uid:").unwrap_or_default();
-    let root = user.split_ascii_whitespace().all(|id| id == "0");
+    let name = procfs::read_to_string(procfs::path::of(pid, "comm")).unwrap_or_default();
+    let uids = Status::read(pid).unwrap_or_default().uids();
+    let root = uids.is_none_or(|all| all == [0; 4]);
     name.trim() == INIT_NAME
         && root
         && namespace(pid, "user") == Some(HostNamespaces::own().user.into())

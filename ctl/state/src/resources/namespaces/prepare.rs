@@ -177,7 +177,9 @@ fn make_tuns(image: &NamespaceImage) -> io::Result<Vec<File>> {
 fn start(one: &NetworkDevice, settings: &[(String, String)]) -> io::Result<()> {
     let name = names::escape(device_name(&one.name));
     identify(&name, settings)?;
-    let asks = names::unescape_path(&format!("/proc/sys/net/ipv6/conf/{name}/accept_dad"));
+    let asks = names::unescape_path(&procfs::path::sysctl(&format!(
+        "net/ipv6/conf/{name}/accept_dad"
+    )));
     // This host may have no IPv6.
     let usual = procfs::read_to_string(&asks).ok();
     let set = |value: &str| usual.as_ref().map_or(Ok(()), |_| fs::write(&asks, value));
@@ -216,7 +218,7 @@ pub(crate) fn settle<'a>(
     settings: impl IntoIterator<Item = &'a (String, String)>,
 ) -> io::Result<()> {
     for (name, value) in settings {
-        let file = Path::new("/proc/sys").join(names::unescape_path(name));
+        let file = Path::new(procfs::path::SYSCTLS).join(names::unescape_path(name));
         // One sysctl may have changed others, and some cannot be read before they are set.
         let now = procfs::read_to_string(&file).unwrap_or_default();
         let set = match now.trim() == value {

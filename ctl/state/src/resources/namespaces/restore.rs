@@ -8,6 +8,8 @@ use crate::restorer::error::VesselError;
 use crate::restorer::syscall_list::args;
 use crate::restorer::syscall_list::List;
 use crate::restorer::vessel::Vessel;
+use linux_raw_sys::general;
+use pmig_sys::procfs;
 use pmig_sys::setns;
 use pmig_wire::namespace::IdRange;
 use std::collections::BTreeSet;
@@ -45,15 +47,18 @@ pub(crate) fn unshare_uts(list: &mut List, names: &UtsImage) {
 
 /// Sets `ns_last_pid` in the PID namespace of `vessel`.
 pub(crate) fn set_last_pid(vessel: &Vessel, last: u32) -> Result<(), VesselError> {
-    /// `FSCONFIG_CMD_CREATE`
-    const CREATE: u32 = 6;
+    const FSCONFIG_CMD_CREATE: u32 = general::fsconfig_command::FSCONFIG_CMD_CREATE as u32;
     let last = last.to_string();
     let mut list = List::new();
     // `/proc` may be mounted read-only, so use a fresh procfs.
     let what = "open ns_last_pid in a new procfs";
     let kind = list.data(b"proc\0");
     let context = list.call(what, libc::SYS_fsopen, args![kind, 0]);
-    list.call(what, libc::SYS_fsconfig, args![context, CREATE, 0, 0, 0]);
+    list.call(
+        what,
+        libc::SYS_fsconfig,
+        args![context, FSCONFIG_CMD_CREATE, 0, 0, 0],
+    );
     let mount = list.call(what, libc::SYS_fsmount, args![context, 0, 0]);
     let name = list.data(b"sys/kernel/ns_last_pid\0");
     let arguments = args![mount, name, libc::O_WRONLY];
@@ -135,7 +140,7 @@ impl Users {
 
     fn make(image: &UserNamespaceImage, uids: BTreeSet<u32>) -> io::Result<Self> {
         let first = start(&["unshare", "--user"])?;
-        let place = format!("/proc/{}", first.id());
+        let place = procfs::path::task(first.id());
         let mut users = Self {
             image: image.clone(),
             uids,

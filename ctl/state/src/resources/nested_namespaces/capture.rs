@@ -2,8 +2,6 @@
 //! Captures mount and UTS namespaces that differ from those of the root process, such as those of services started by a
 //! systemd in a container. Their mounts and file paths are recorded relative to the root process's mount namespace.
 
-use crate::host::mountinfo;
-use crate::host::mountinfo::MountInfo;
 use crate::host::view;
 use crate::host::view::NamespaceView;
 use crate::image::process::Image;
@@ -18,6 +16,9 @@ use crate::resources::nested_namespaces::image::numbers;
 use crate::resources::nested_namespaces::image::SubNamespaceImage;
 use pmig_sys::file;
 use pmig_sys::file::Status;
+use pmig_sys::procfs;
+use pmig_sys::procfs::mountinfo;
+use pmig_sys::procfs::mountinfo::MountInfo;
 use pmig_wire::file::FileKind;
 use pmig_wire::mount::MountSource;
 use std::collections::BTreeMap;
@@ -198,7 +199,7 @@ fn other_names(
 ) -> Vec<(u32, Vec<u8>, bool)> {
     let (uses, places) = (tree.uses(), files::capture::places(tree));
     let status = |path: &[u8]| -> Option<Status> {
-        let path = [format!("/proc/{first}/root").as_bytes(), path].concat();
+        let path = [procfs::path::root(first).as_bytes(), path].concat();
         file::status_of_path(&CString::new(path).ok()?, false).ok()
     };
     let other = |id: u32| {

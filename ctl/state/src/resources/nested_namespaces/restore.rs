@@ -15,6 +15,7 @@ use crate::restorer::syscall_list::args;
 use crate::restorer::syscall_list::Call;
 use crate::restorer::syscall_list::List;
 use crate::restorer::vessel::Vessel;
+use pmig_sys::procfs;
 use pmig_wire::file::open;
 use pmig_wire::file::FileKind;
 use std::collections::HashMap;
@@ -135,7 +136,7 @@ fn reopen(
             continue;
         };
         let status = |pid: u32, fd: u32| {
-            let found = fs::metadata(format!("/proc/{pid}/fd/{fd}")).ok()?;
+            let found = fs::metadata(procfs::path::fd(pid, fd)).ok()?;
             Some((found.dev(), found.ino()))
         };
         // Another file system may be mounted there by now.

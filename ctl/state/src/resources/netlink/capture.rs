@@ -87,7 +87,7 @@ fn read(socket: BorrowedFd<'_>, id: u32) -> std::io::Result<Option<NetlinkSocket
 /// owns nftables tables.
 fn is_used_by_netfilter(port: u32) -> std::io::Result<bool> {
     let listed = |name: &str| {
-        let text = procfs::read_to_string(format!("/proc/thread-self/net/netfilter/{name}"));
+        let text = procfs::read_to_string(procfs::path::net(&format!("netfilter/{name}")));
         is_listed(&text.unwrap_or_default(), port)
     };
     let is_listed = ["nfnetlink_queue", "nfnetlink_log"].into_iter().any(listed);
@@ -110,7 +110,7 @@ fn is_unread(inode: u64, moment: CaptureMode) -> bool {
         if attempt != 0 {
             thread::sleep(PAUSE);
         }
-        let text = procfs::read_to_string("/proc/thread-self/net/netlink").unwrap_or_default();
+        let text = procfs::read_to_string(procfs::path::net("netlink")).unwrap_or_default();
         text.lines().any(|line| is_busy(line, inode))
     })
 }

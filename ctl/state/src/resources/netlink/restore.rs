@@ -10,6 +10,7 @@ use crate::restorer::error::VesselError;
 use crate::restorer::fdstore::FileRestorer;
 use crate::restorer::syscall_list::args;
 use crate::restorer::syscall_list::List;
+use libc::NETLINK_ADD_MEMBERSHIP;
 use pmig_core::obstacle::destination;
 use pmig_sys::net;
 use pmig_wire::netlink_socket::GROUPS;
@@ -17,9 +18,6 @@ use pmig_wire::netlink_socket::LEVEL;
 use pmig_wire::netlink_socket::NETLINK;
 use std::io::ErrorKind;
 use std::os::fd::AsFd;
-
-/// `NETLINK_ADD_MEMBERSHIP` of include/uapi/linux/netlink.h.
-const NETLINK_ADD_MEMBERSHIP: i32 = 1;
 
 /// `struct sockaddr_nl`
 fn address(port: u32, groups: u32) -> [u8; 12] {

@@ -7,6 +7,15 @@ use crate::resources::netns::image::NetlinkConfigImage;
 use crate::resources::netns::image::NFTABLES_MESSAGES;
 use crate::resources::netns::nftables;
 use crate::resources::tun::image::TunImage;
+use libc::IFA_CACHEINFO;
+use libc::IFA_FLAGS;
+use libc::IFA_F_NODAD;
+use libc::NTF_PROXY;
+use libc::NUD_PERMANENT;
+use libc::RTA_EXPIRES;
+use libc::RTA_OIF;
+use libc::RTPROT_KERNEL;
+use linux_raw_sys::netlink;
 use neli::consts::nl::NlmF;
 use neli::consts::socket::NlFamily;
 use pmig_sys::procfs;
@@ -40,24 +49,21 @@ const ADDRESSES: Kind = Kind {
     request: libc::RTM_GETADDR,
     message: libc::RTM_NEWADDR,
     header: 8,
-    // IFA_CACHEINFO
-    statistics: &[6],
+    statistics: &[libc::IFA_CACHEINFO],
 };
 
 const ROUTES: Kind = Kind {
     request: libc::RTM_GETROUTE,
     message: libc::RTM_NEWROUTE,
     header: 12,
-    // RTA_CACHEINFO
-    statistics: &[12],
+    statistics: &[libc::RTA_CACHEINFO],
     ..ADDRESSES
 };
 
 const NEIGHBOURS: Kind = Kind {
     request: libc::RTM_GETNEIGH,
     message: libc::RTM_NEWNEIGH,
-    // NDA_CACHEINFO, NDA_PROBES
-    statistics: &[3, 4],
+    statistics: &[libc::NDA_CACHEINFO, libc::NDA_PROBES],
     ..ROUTES
 };
 
@@ -72,8 +78,7 @@ const QDISCS: Kind = Kind {
     request: libc::RTM_GETQDISC,
     message: 0,
     header: 20,
-    // TCA_STATS, TCA_XSTATS, TCA_STATS2
-    statistics: &[3, 4, 7],
+    statistics: &[libc::TCA_STATS, libc::TCA_XSTATS, libc::TCA_STATS2],
     ..ROUTES
 };
 
@@ -93,40 +98,28 @@ const ASSOCIATIONS: Kind = Kind {
     ..POLICIES
 };
 
-/// ipsets: `NFNL_SUBSYS_IPSET`, `IPSET_CMD_LIST`.
+/// ipsets: `IPSET_CMD_LIST`.
 const IPSETS: Kind = Kind {
     family: NlFamily::Netfilter,
-    request: 6 << 8 | 7,
+    request: (libc::NFNL_SUBSYS_IPSET as u16) << 8 | 7,
     message: 0,
     header: 4,
     statistics: &[],
 };
 
-/// Address flags of duplicate address detection: `IFA_F_NODAD`, `IFA_F_OPTIMISTIC`, `IFA_F_TENTATIVE`.
-const DAD_FLAGS: u8 = 0x02 | 0x04 | TENTATIVE;
-/// `IFA_F_TENTATIVE`
-const TENTATIVE: u8 = 0x40;
-/// `IFA_F_STABLE_PRIVACY`: set by the kernel on addresses that it generates, and not accepted from user space.
-const STABLE: u32 = 0x800;
-/// `IFA_F_NODAD`
-const NODAD: u32 = 0x02;
-/// `IFA_FLAGS`
-const FLAGS: u16 = 8;
-/// `NUD_PERMANENT`
-const PERMANENT: u16 = 0x80;
-/// `RTM_F_CLONED`: a route cache entry.
-const CLONED: u32 = 0x200;
-/// The route flags that are kept: `RTNH_F_PERVASIVE`, `RTNH_F_ONLINK`. The kernel sets the others.
-const USER_ROUTE_FLAGS: u32 = 0x02 | 0x04;
-/// `IFA_CACHEINFO`
-const ADDRESS_TIMES: u16 = 6;
-/// `RTA_CACHEINFO`, whose third word is the remaining lifetime, and `RTA_EXPIRES`.
-const ROUTE_TIMES: u16 = 12;
-const ROUTE_EXPIRES: u16 = 23;
+/// Address flags of duplicate address detection.
+const DAD_FLAGS: u8 = libc::IFA_F_NODAD as u8 | libc::IFA_F_OPTIMISTIC as u8 | IFA_F_TENTATIVE;
+const IFA_F_TENTATIVE: u8 = libc::IFA_F_TENTATIVE as u8;
+/// Set by the kernel on addresses that it generates, and not accepted from user space.
+const IFA_F_STABLE_PRIVACY: u32 = libc::IFA_F_STABLE_PRIVACY;
+/// A route cache entry.
+const RTM_F_CLONED: u32 = libc::RTM_F_CLONED;
+/// The route flags that are kept. The kernel sets the others.
+const USER_ROUTE_FLAGS: u32 = netlink::RTNH_F_PERVASIVE | netlink::RTNH_F_ONLINK;
+/// Its third word is the remaining lifetime.
+const RTA_CACHEINFO: u16 = libc::RTA_CACHEINFO;
 /// `USER_HZ`
 const USER_HZ: u32 = 100;
-/// `NTF_PROXY`
-const PROXY: u8 = 8;
 /// How long to wait until all addresses are usable.
 const READY_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -171,7 +164,7 @@ fn dump_images(kinds: &[Kind]) -> io::Result<(Vec<NetlinkConfigImage>, bool)> {
     let mut is_tentative = false;
     for kind in kinds {
         for reply in dump(kind)? {
-            is_tentative |= kind.message == ADDRESSES.message && flag(&reply, TENTATIVE);
+            is_tentative |= kind.message == ADDRESSES.message && flag(&reply, IFA_F_TENTATIVE);
             let content = normalize(&reply, kind);
             images.extend(content.map(|content| NetlinkConfigImage {
                 message: kind.message,
@@ -185,7 +178,6 @@ fn dump_images(kinds: &[Kind]) -> io::Result<(Vec<NetlinkConfigImage>, bool)> {
 
 /// Returns the byte range of the interface index in a message: a header field, or `RTA_OIF`.
 fn ifindex_range(one: &NetlinkConfigImage) -> Option<Range<usize>> {
-    const OUTPUT: u16 = 4;
     const NUMBER: usize = size_of::<u32>();
     if one.message != libc::RTM_NEWROUTE {
         return Some(NUMBER..2 * NUMBER);
@@ -193,7 +185,7 @@ fn ifindex_range(one: &NetlinkConfigImage) -> Option<Range<usize>> {
     let mut offset = ROUTES.header;
     for (name, payload) in attributes(one.content.get(offset..)?) {
         offset = offset.saturating_add(NUMBER);
-        if name == OUTPUT {
+        if name == RTA_OIF {
             return Some(offset..offset.saturating_add(NUMBER));
         }
         offset = offset.saturating_add(payload.len().next_multiple_of(NUMBER));
@@ -228,7 +220,7 @@ pub fn of_tuns(all: &[TunImage]) -> impl Iterator<Item = IpAddr> + '_ {
 /// Returns the IP addresses among these objects.
 fn addresses(all: &[NetlinkConfigImage]) -> impl Iterator<Item = IpAddr> + '_ {
     /// `IFA_ADDRESS`, which is the peer's if there is an `IFA_LOCAL`.
-    const OWN: [u16; 2] = [1, 2];
+    const OWN: [u16; 2] = [libc::IFA_ADDRESS, libc::IFA_LOCAL];
     let all = all.iter().filter(|one| one.message == ADDRESSES.message);
     all.filter_map(|one| {
         let rest = attributes(one.content.get(ADDRESSES.header..)?).into_iter();
@@ -266,7 +258,7 @@ fn others() -> io::Result<BTreeSet<Vec<u8>>> {
     // Proxy ARP and NDP entries.
     let mut proxies = vec![0; NEIGHBOURS.header];
     if let Some(flags) = proxies.get_mut(10) {
-        *flags = PROXY;
+        *flags = NTF_PROXY;
     }
     found.extend(request(&NEIGHBOURS, proxies)?);
     // Static bridge FDB entries (`bridge fdb add … static`).
@@ -280,14 +272,14 @@ fn others() -> io::Result<BTreeSet<Vec<u8>>> {
         found.extend(request(&IPSETS, content)?);
     }
     // IPVS services follow a header of three lines.
-    let ipvs = procfs::read_to_string("/proc/thread-self/net/ip_vs").unwrap_or_default();
+    let ipvs = procfs::read_to_string(procfs::path::net("ip_vs")).unwrap_or_default();
     found.extend(ipvs.lines().skip(3).map(|line| line.as_bytes().to_vec()));
     if is_loaded("xfrm_user") {
         found.extend(dump(&POLICIES)?);
         found.extend(dump(&ASSOCIATIONS)?);
     }
     for file in ["ip_tables_names", "ip6_tables_names", "arp_tables_names"] {
-        let names = procfs::read(Path::new("/proc/thread-self/net").join(file)).ok();
+        let names = procfs::read(procfs::path::net(file)).ok();
         found.extend(names.filter(|names| !names.is_empty()));
     }
     Ok(found)
@@ -316,8 +308,8 @@ fn lifetime(reply: &[u8], kind: &Kind) -> Lifetime {
     let rest = reply.get(kind.header..).unwrap_or_default();
     let times = attributes(rest).into_iter().find_map(|(name, payload)| {
         match (kind.message, name) {
-            (libc::RTM_NEWADDR, ADDRESS_TIMES) => Some((number(payload, 0)?, number(payload, 1)?)),
-            (libc::RTM_NEWROUTE, ROUTE_TIMES) => {
+            (libc::RTM_NEWADDR, IFA_CACHEINFO) => Some((number(payload, 0)?, number(payload, 1)?)),
+            (libc::RTM_NEWROUTE, RTA_CACHEINFO) => {
                 // 0 means that it never expires.
                 let left = number(payload, 2).filter(|left| *left != 0)?;
                 Some((left / USER_HZ, left.div_ceil(USER_HZ)))
@@ -345,18 +337,19 @@ fn normalize(reply: &[u8], kind: &Kind) -> Option<Vec<u8>> {
         libc::RTM_NEWROUTE => {
             let flags = kept.last_chunk_mut::<4>()?;
             let all = u32::from_ne_bytes(*flags);
-            if all & CLONED != 0 {
+            if all & RTM_F_CLONED != 0 {
                 return None;
             }
             *flags = (all & USER_ROUTE_FLAGS).to_ne_bytes();
         }
         // Dynamic neighbour entries are resolved again.
-        libc::RTM_NEWNEIGH if *kept.get(8..10)? != PERMANENT.to_ne_bytes() => return None,
+        libc::RTM_NEWNEIGH if *kept.get(8..10)? != NUD_PERMANENT.to_ne_bytes() => return None,
         _ => {}
     }
     for (name, payload) in attributes(rest) {
-        if kind.message == libc::RTM_NEWADDR && name == FLAGS {
-            let flags = number(payload, 0).unwrap_or(0) & !(u32::from(DAD_FLAGS) | STABLE);
+        if kind.message == libc::RTM_NEWADDR && name == IFA_FLAGS {
+            let flags =
+                number(payload, 0).unwrap_or(0) & !(u32::from(DAD_FLAGS) | IFA_F_STABLE_PRIVACY);
             kept.extend(attribute(name, &flags.to_ne_bytes()));
         } else if !kind.statistics.contains(&name) {
             kept.extend(attribute(name, payload));
@@ -367,9 +360,7 @@ fn normalize(reply: &[u8], kind: &Kind) -> Option<Vec<u8>> {
 
 /// Returns whether this is a route that the kernel adds for an address.
 fn is_kernel_route(one: &NetlinkConfigImage) -> bool {
-    /// `RTPROT_KERNEL`
-    const KERNEL: u8 = 2;
-    one.message == libc::RTM_NEWROUTE && one.content.get(5) == Some(&KERNEL)
+    one.message == libc::RTM_NEWROUTE && one.content.get(5) == Some(&RTPROT_KERNEL)
 }
 
 fn make(one: &NetlinkConfigImage, kernel: &Rtnetlink) -> io::Result<()> {
@@ -381,12 +372,12 @@ fn make(one: &NetlinkConfigImage, kernel: &Rtnetlink) -> io::Result<()> {
             let rest = content.get(ADDRESSES.header..).unwrap_or_default();
             let own = attributes(rest)
                 .into_iter()
-                .find(|(name, _)| *name == FLAGS);
-            let flags = own.and_then(|(_, own)| number(own, 0)).unwrap_or(0) | NODAD;
-            content.extend(attribute(FLAGS, &flags.to_ne_bytes()));
+                .find(|(name, _)| *name == IFA_FLAGS);
+            let flags = own.and_then(|(_, own)| number(own, 0)).unwrap_or(0) | IFA_F_NODAD;
+            content.extend(attribute(IFA_FLAGS, &flags.to_ne_bytes()));
             let times = [one.lifetime.preferred, one.lifetime.valid, 0, 0];
             content.extend(attribute(
-                ADDRESS_TIMES,
+                IFA_CACHEINFO,
                 &times.map(u32::to_ne_bytes).concat(),
             ));
             NlmF::REPLACE
@@ -394,7 +385,7 @@ fn make(one: &NetlinkConfigImage, kernel: &Rtnetlink) -> io::Result<()> {
         libc::RTM_NEWROUTE => {
             if one.lifetime.valid != u32::MAX {
                 let valid = one.lifetime.valid.to_ne_bytes();
-                content.extend(attribute(ROUTE_EXPIRES, &valid));
+                content.extend(attribute(RTA_EXPIRES, &valid));
             }
             NlmF::APPEND
         }
@@ -466,12 +457,12 @@ mod tests {
             let wide = u32::from(flags).to_ne_bytes();
             [
                 &[10, 64, flags, 0, 2, 0, 0, 0][..],
-                &attribute(FLAGS, &wide),
+                &attribute(IFA_FLAGS, &wide),
             ]
             .concat()
         };
         let normalize = |flags| normalize(&address(flags), &ADDRESSES);
-        assert_eq!(normalize(0x80 | TENTATIVE), normalize(0x80));
+        assert_eq!(normalize(0x80 | IFA_F_TENTATIVE), normalize(0x80));
         assert_ne!(normalize(0x80), normalize(0));
     }
 
@@ -500,7 +491,7 @@ mod tests {
     #[test]
     fn only_permanent_neighbours_are_kept() {
         let neighbour = |state: u16| [&[0; 8][..], &state.to_ne_bytes(), &[0; 2]].concat();
-        assert!(normalize(&neighbour(PERMANENT), &NEIGHBOURS).is_some());
+        assert!(normalize(&neighbour(NUD_PERMANENT), &NEIGHBOURS).is_some());
         assert_eq!(normalize(&neighbour(2), &NEIGHBOURS), None);
     }
 }

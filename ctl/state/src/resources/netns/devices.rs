@@ -4,6 +4,8 @@
 
 use crate::host::view;
 use crate::resources::netns::image::device_name;
+use libc::RTM_GETNSID;
+use linux_raw_sys::netlink;
 use neli::consts::nl::NlmF;
 use neli::consts::socket::NlFamily;
 use nix::sched::CloneFlags;
@@ -33,23 +35,24 @@ use std::time::Instant;
 const HEADER: usize = 16;
 /// `LOOPBACK_IFINDEX` of include/net/flow.h: the index of `lo` in every network namespace.
 const LOOPBACK: u32 = 1;
-/// `RTM_GETNSID` of include/uapi/linux/rtnetlink.h.
-const RTM_GETNSID: u16 = 90;
 /// `NETNSA_NSID` and `NETNSA_FD` of include/uapi/linux/net_namespace.h.
 const NETNSA_NSID: u16 = 1;
 const NETNSA_FD: u16 = 3;
 /// `VETH_INFO_PEER` of include/uapi/linux/veth.h.
 const VETH_INFO_PEER: u16 = 1;
-/// `IFLA_MACVLAN_MODE`, and the supported modes (`MACVLAN_MODE_PRIVATE`, `_VEPA`, `_BRIDGE`).
-const IFLA_MACVLAN_MODE: u16 = 1;
-const MACVLAN_MODES: [u32; 3] = [1, 2, 4];
-/// `MACVLAN_MODE_SOURCE`: receives only from listed MAC addresses, so nothing while the list is empty.
-const MACVLAN_MODE_SOURCE: u32 = 16;
-/// `IFLA_TUN_TYPE`, `IFLA_TUN_PI`, `IFLA_TUN_VNET_HDR`, `IFLA_TUN_MULTI_QUEUE`.
-const TUN_TYPE: u16 = 3;
-const TUN_PI: u16 = 4;
-const TUN_VNET_HDR: u16 = 5;
-const TUN_MULTI_QUEUE: u16 = 7;
+const IFLA_MACVLAN_MODE: u16 = netlink::IFLA_MACVLAN_MODE as u16;
+/// The supported macvlan modes.
+const MACVLAN_MODES: [u32; 3] = [
+    netlink::macvlan_mode::MACVLAN_MODE_PRIVATE as u32,
+    netlink::macvlan_mode::MACVLAN_MODE_VEPA as u32,
+    netlink::macvlan_mode::MACVLAN_MODE_BRIDGE as u32,
+];
+/// Receives only from listed MAC addresses, so nothing while the list is empty.
+const MACVLAN_MODE_SOURCE: u32 = netlink::macvlan_mode::MACVLAN_MODE_SOURCE as u32;
+const IFLA_TUN_TYPE: u16 = netlink::IFLA_TUN_TYPE as u16;
+const IFLA_TUN_PI: u16 = netlink::IFLA_TUN_PI as u16;
+const IFLA_TUN_VNET_HDR: u16 = netlink::IFLA_TUN_VNET_HDR as u16;
+const IFLA_TUN_MULTI_QUEUE: u16 = netlink::IFLA_TUN_MULTI_QUEUE as u16;
 /// `TC_H_ROOT` of include/uapi/linux/pkt_sched.h.
 const TC_H_ROOT: u32 = u32::MAX;
 /// First byte of the MAC address of a host veth end. It is high because a bridge adopts the lowest address among its
@@ -59,25 +62,38 @@ const HIGH_MAC_BYTE: u8 = 0xfe;
 const LOCAL: [&[u8]; 3] = [b"veth", b"tun", b"dummy"];
 /// Defaults of the bridge options that would have to be reproduced on the destination: STP and VLAN filtering
 /// (`IFLA_BR_*`).
-const BRIDGE_DEFAULTS: [(u16, u8); 2] = [(5, 0), (7, 0)];
+const BRIDGE_DEFAULTS: [(u16, u8); 2] = [
+    (netlink::IFLA_BR_STP_STATE as u16, 0),
+    (netlink::IFLA_BR_VLAN_FILTERING as u16, 0),
+];
 /// The other bridge options: timers, priority and multicast.
-const BRIDGE_SETTINGS: [u16; 9] = [1, 2, 3, 4, 6, 9, 22, 23, 25];
+const BRIDGE_SETTINGS: [u16; 9] = [
+    netlink::IFLA_BR_FORWARD_DELAY as u16,
+    netlink::IFLA_BR_HELLO_TIME as u16,
+    netlink::IFLA_BR_MAX_AGE as u16,
+    netlink::IFLA_BR_AGEING_TIME as u16,
+    netlink::IFLA_BR_PRIORITY as u16,
+    netlink::IFLA_BR_GROUP_FWD_MASK as u16,
+    netlink::IFLA_BR_MCAST_ROUTER as u16,
+    netlink::IFLA_BR_MCAST_SNOOPING as u16,
+    netlink::IFLA_BR_MCAST_QUERIER as u16,
+];
 /// Like [`BRIDGE_DEFAULTS`], for bridge ports (`IFLA_BRPORT_*`): proxy ARP, flooding, isolation and learning.
 const PORT_DEFAULTS: [(u16, u8); 14] = [
-    (4, 0),
-    (5, 0),
-    (6, 0),
-    (7, 0),
-    (8, 1),
-    (9, 1),
-    (10, 0),
-    (27, 1),
-    (28, 0),
-    (29, 0),
-    (30, 1),
-    (32, 0),
-    (33, 0),
-    (39, 0),
+    (netlink::IFLA_BRPORT_MODE as u16, 0),
+    (netlink::IFLA_BRPORT_GUARD as u16, 0),
+    (netlink::IFLA_BRPORT_PROTECT as u16, 0),
+    (netlink::IFLA_BRPORT_FAST_LEAVE as u16, 0),
+    (netlink::IFLA_BRPORT_LEARNING as u16, 1),
+    (netlink::IFLA_BRPORT_UNICAST_FLOOD as u16, 1),
+    (netlink::IFLA_BRPORT_PROXYARP as u16, 0),
+    (netlink::IFLA_BRPORT_MCAST_FLOOD as u16, 1),
+    (netlink::IFLA_BRPORT_MCAST_TO_UCAST as u16, 0),
+    (netlink::IFLA_BRPORT_VLAN_TUNNEL as u16, 0),
+    (netlink::IFLA_BRPORT_BCAST_FLOOD as u16, 1),
+    (netlink::IFLA_BRPORT_NEIGH_SUPPRESS as u16, 0),
+    (netlink::IFLA_BRPORT_ISOLATED as u16, 0),
+    (netlink::IFLA_BRPORT_LOCKED as u16, 0),
 ];
 /// How long to wait for a device to report `IFF_RUNNING`.
 const UP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -135,10 +151,10 @@ fn tun_mode(settings: &[u8]) -> u32 {
     let mode = attributes(settings).into_iter().map(|(kind, payload)| {
         let value = payload.first().copied().unwrap_or(0);
         match kind {
-            TUN_TYPE => value.into(),
-            TUN_PI if value == 0 => libc::IFF_NO_PI as u32,
-            TUN_VNET_HDR if value != 0 => libc::IFF_VNET_HDR as u32,
-            TUN_MULTI_QUEUE if value != 0 => libc::IFF_MULTI_QUEUE as u32,
+            IFLA_TUN_TYPE => value.into(),
+            IFLA_TUN_PI if value == 0 => libc::IFF_NO_PI as u32,
+            IFLA_TUN_VNET_HDR if value != 0 => libc::IFF_VNET_HDR as u32,
+            IFLA_TUN_MULTI_QUEUE if value != 0 => libc::IFF_MULTI_QUEUE as u32,
             _ => 0,
         }
     });
@@ -223,7 +239,8 @@ impl Device {
 
     /// Describes a standalone device. Returns `None` if it is a bridge port or has a non-default qdisc.
     pub fn as_own(&self) -> Option<NetworkDevice> {
-        let defaults = procfs::read("/proc/sys/net/core/default_qdisc").unwrap_or_default();
+        let defaults =
+            procfs::read(procfs::path::sysctl("net/core/default_qdisc")).unwrap_or_default();
         let qdiscs = [defaults.trim_ascii(), b"pfifo_fast", b"noqueue", b"noop"];
         let is_free = self.master.is_none() && qdiscs.contains(&self.qdisc.as_slice());
         self.described(0).filter(|_| is_free)

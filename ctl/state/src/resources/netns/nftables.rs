@@ -20,8 +20,7 @@ use std::io;
 
 /// `struct nfgenmsg`
 const HEADER: usize = 4;
-/// `NFNL_SUBSYS_NFTABLES`
-const NFTABLES: u16 = 10;
+const NFNL_SUBSYS_NFTABLES: u16 = libc::NFNL_SUBSYS_NFTABLES as u16;
 /// Bytes of set elements per message.
 const ELEMENT_BATCH_BYTES: usize = 2048;
 
@@ -34,20 +33,20 @@ struct Kind {
 }
 
 const TABLES: Kind = Kind {
-    message: 0,
+    message: libc::NFT_MSG_NEWTABLE as u16,
     own: &[3, 4],
 };
 const SETS: Kind = Kind {
-    message: 9,
+    message: libc::NFT_MSG_NEWSET as u16,
     // Also the set's backend type and element count.
     own: &[16, 19, 20],
 };
 const OBJECTS: Kind = Kind {
-    message: 18,
+    message: libc::NFT_MSG_NEWOBJ as u16,
     own: &[5, 6],
 };
 const CHAINS: Kind = Kind {
-    message: 3,
+    message: libc::NFT_MSG_NEWCHAIN as u16,
     own: &[2, 6, 8],
 };
 const FLOWTABLES: Kind = Kind {
@@ -55,13 +54,12 @@ const FLOWTABLES: Kind = Kind {
     own: &[4, 5],
 };
 const RULES: Kind = Kind {
-    message: 6,
+    message: libc::NFT_MSG_NEWRULE as u16,
     own: &[3, 6],
 };
 /// `NFTA_TABLE_OWNER`
 const OWNER: u16 = 7;
-/// `NFT_MSG_NEWSETELEM`
-const ELEMENTS: u16 = 12;
+const NFT_MSG_NEWSETELEM: u16 = libc::NFT_MSG_NEWSETELEM as u16;
 
 /// The nftables ruleset of a network namespace.
 #[derive(Debug, Default)]
@@ -86,7 +84,7 @@ fn find(content: &[u8], wanted: u16) -> Option<&[u8]> {
 
 fn dump(message: u16, content: Vec<u8>) -> io::Result<Vec<Vec<u8>>> {
     let kernel = Rtnetlink::connect(NlFamily::Netfilter)?;
-    kernel.send(NFTABLES << 8 | message, NlmF::DUMP, content)
+    kernel.send(NFNL_SUBSYS_NFTABLES << 8 | message, NlmF::DUMP, content)
 }
 
 /// Dumps all objects of one type, without kernel-assigned attributes.
@@ -156,8 +154,7 @@ fn normalize(reply: &[u8], kind: &Kind) -> Vec<u8> {
 
 /// Returns messages that create the elements of a set. Dynamic sets are skipped: traffic refills them.
 fn elements(set: &[u8]) -> io::Result<Vec<Vec<u8>>> {
-    /// `NFT_SET_EVAL`
-    const NFT_SET_EVAL: u32 = 0x20;
+    const NFT_SET_EVAL: u32 = libc::NFT_SET_EVAL as u32;
     /// `NFTA_SET_TABLE`, `NFTA_SET_NAME`, `NFTA_SET_FLAGS`. Element messages use the same first two, and the third for
     /// the list.
     const TABLE: u16 = 1;
@@ -171,7 +168,7 @@ fn elements(set: &[u8]) -> io::Result<Vec<Vec<u8>>> {
     for name in [TABLE, NAME] {
         begin.extend(attribute(name, find(set, name).unwrap_or_default()));
     }
-    let replies = dump(ELEMENTS + 1, begin.clone())?;
+    let replies = dump(NFT_MSG_NEWSETELEM + 1, begin.clone())?;
     let lists = replies.iter().filter_map(|one| find(one, LIST));
     let mut all: Vec<(Vec<u8>, bool, Vec<u8>)> = lists.flat_map(attributes).map(element).collect();
     // Hash sets are dumped in any order, and intervals must be added in ascending order, each end before the next
@@ -198,8 +195,7 @@ fn element((kind, payload): (u16, &[u8])) -> (Vec<u8>, bool, Vec<u8>) {
     const EXPIRATION: u16 = 5;
     const EXPRESSION: u16 = 7;
     const EXPRESSIONS: u16 = 11;
-    /// `NFT_SET_ELEM_INTERVAL_END`
-    const END: u32 = 1;
+    const END: u32 = libc::NFT_SET_ELEM_INTERVAL_END as u32;
     let (mut key, mut begins, mut content) = (Vec::new(), true, Vec::new());
     for (name, payload) in attributes(payload) {
         let payload = match name {
@@ -220,8 +216,8 @@ fn element((kind, payload): (u16, &[u8])) -> (Vec<u8>, bool, Vec<u8>) {
 
 /// Returns the conntrack entries that use NAT.
 fn nat_entries() -> io::Result<Vec<Vec<u8>>> {
-    /// `NFNL_SUBSYS_CTNETLINK` and `IPCTNL_MSG_CT_GET`
-    const CONNECTIONS: u16 = 1 << 8 | 1;
+    /// `IPCTNL_MSG_CT_GET`
+    const CONNECTIONS: u16 = (libc::NFNL_SUBSYS_CTNETLINK as u16) << 8 | 1;
     /// `CTA_STATUS`, and in it `IPS_NAT_MASK`
     const STATUS: u16 = 3;
     const TRANSLATED: u16 = 0x30;
@@ -286,19 +282,23 @@ pub fn all() -> io::Result<NftRuleset> {
 
 /// Atomically replaces the ruleset of the calling thread's network namespace.
 pub fn make(wanted: &[&NetlinkConfigImage]) -> io::Result<()> {
-    /// `NFNL_MSG_BATCH_BEGIN`, `NFNL_MSG_BATCH_END`, `NFTA_SET_ID`
-    const BEGIN: u16 = 0x10;
-    const END: u16 = 0x11;
+    const NFNL_MSG_BATCH_BEGIN: u16 = libc::NFNL_MSG_BATCH_BEGIN as u16;
+    const END: u16 = libc::NFNL_MSG_BATCH_END as u16;
+    /// `NFTA_SET_ID`
     const SET_ID: u16 = 10;
-    /// `NFT_MSG_DELTABLE`; without a name it deletes all tables.
-    const REMOVE_TABLES: u16 = 2;
+    /// Without a name it deletes all tables.
+    const NFT_MSG_DELTABLE: u16 = libc::NFT_MSG_DELTABLE as u16;
     let mut batch_header = vec![0; 2];
-    batch_header.extend(NFTABLES.to_be_bytes());
-    let mut batch = message(BEGIN, 0, &batch_header);
-    batch.extend(message(NFTABLES << 8 | REMOVE_TABLES, 0, &[0; HEADER]));
+    batch_header.extend(NFNL_SUBSYS_NFTABLES.to_be_bytes());
+    let mut batch = message(NFNL_MSG_BATCH_BEGIN, 0, &batch_header);
+    batch.extend(message(
+        NFNL_SUBSYS_NFTABLES << 8 | NFT_MSG_DELTABLE,
+        0,
+        &[0; HEADER],
+    ));
     for (number, one) in wanted.iter().enumerate() {
         let mut content = one.content.clone();
-        if one.message == NFTABLES << 8 | SETS.message {
+        if one.message == NFNL_SUBSYS_NFTABLES << 8 | SETS.message {
             content.extend(attribute(SET_ID, &(number as u32 + 1).to_be_bytes()));
         }
         let flags = libc::NLM_F_CREATE | libc::NLM_F_APPEND;

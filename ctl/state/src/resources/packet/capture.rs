@@ -13,6 +13,7 @@ use crate::resources::packet::sock_diag::PacketFacts;
 use crate::resources::sockopt;
 use crate::resources::sockopt::capture::DefaultOptions;
 use crate::resources::sockopt::image::OptionValue;
+use libc::PACKET_FANOUT;
 use pmig_sys::net;
 use pmig_wire::packet::PacketMembership;
 use pmig_wire::packet::PacketSocket;
@@ -23,8 +24,6 @@ use pmig_wire::packet::SHARES;
 use std::os::fd::AsFd;
 use std::os::fd::BorrowedFd;
 
-/// `PACKET_FANOUT`
-const FANOUT: i32 = 18;
 /// `PACKET_FANOUT_CBPF`, `PACKET_FANOUT_EBPF`: the program cannot be read back.
 const BPF_FANOUT_MODES: [u32; 2] = [6, 7];
 
@@ -82,7 +81,7 @@ fn read(
     let protocol = address.get(2..).and_then(<[u8]>::first_chunk);
     let interface = address.get(4..).and_then(<[u8]>::first_chunk);
     let interface = interface.map_or(0, |bytes| u32::from_ne_bytes(*bytes));
-    let fanout = net::option(socket, (LEVEL as i32, FANOUT), size_of::<u32>())?;
+    let fanout = net::option(socket, (LEVEL as i32, PACKET_FANOUT), size_of::<u32>())?;
     let fanout = fanout
         .first_chunk()
         .map_or(0, |bytes| u32::from_ne_bytes(*bytes));

@@ -11,15 +11,14 @@ use crate::restorer::error::VesselError;
 use crate::restorer::fdstore::FileRestorer;
 use crate::restorer::syscall_list::args;
 use crate::restorer::syscall_list::List;
+use libc::PACKET_ADD_MEMBERSHIP;
+use libc::PACKET_FANOUT;
 use pmig_core::obstacle::destination;
 use pmig_wire::packet::LEVEL;
 use pmig_wire::packet::PACKET;
 use pmig_wire::packet::SHARES;
 use std::collections::BTreeSet;
 
-/// `PACKET_ADD_MEMBERSHIP`, `PACKET_FANOUT`
-const PACKET_ADD_MEMBERSHIP: i32 = 1;
-const PACKET_FANOUT: i32 = 18;
 /// `struct sockaddr_ll`
 fn address(protocol: u32, interface: u32) -> [u8; 20] {
     let mut bytes = [0; 20];

@@ -55,7 +55,7 @@ fn inspect((tid, fd): (u32, u32), own: &HashMap<u32, u32>) -> Result<Pidfd, Capt
     let copy = process::copy_descriptor((tid, fd)).map_err(io(what))?;
     // Query first: a task that fdinfo shows as alive afterwards was alive at this point.
     let info = process::pidfd_info(copy.as_fd());
-    let path = format!("/proc/{tid}/fdinfo/{fd}");
+    let path = procfs::path::fdinfo(tid, fd);
     let text = procfs::read_to_string(&path).map_err(io(format!("read {path}")))?;
     let info = match info {
         // It may have exited between the two reads.
@@ -72,10 +72,7 @@ fn inspect((tid, fd): (u32, u32), own: &HashMap<u32, u32>) -> Result<Pidfd, Capt
 }
 
 fn pidfd(text: &str, info: PidfdInfo, own: &HashMap<u32, u32>) -> Option<Pidfd> {
-    let field = |name: &str| {
-        let rest = text.lines().find_map(|line| line.strip_prefix(name))?;
-        Some(rest.trim())
-    };
+    let field = |name| procfs::field(text, name);
     // As `PIDFD_THREAD` and `PIDFD_AUTOKILL` are defined (include/uapi/linux/pidfd.h).
     let known = [
         (libc::O_EXCL, PIDFD_THREAD),

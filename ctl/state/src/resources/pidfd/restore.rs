@@ -73,7 +73,7 @@ pub(crate) fn gone(restorer: &FileRestorer<'_>) -> Result<(), VesselError> {
 
 /// Terminates a helper with the given exit code or signal.
 fn end_like(helper: &Vessel, end: End) -> Result<(), VesselError> {
-    const PR_SET_DUMPABLE: u64 = 4;
+    const PR_SET_DUMPABLE: u64 = libc::PR_SET_DUMPABLE as u64;
     let mut list = List::new();
     match end {
         End::Code(code) => {

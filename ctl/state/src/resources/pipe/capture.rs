@@ -8,6 +8,7 @@ use crate::image::FifoBytes;
 use crate::image::PipeBytes;
 use pmig_sys::file;
 use pmig_sys::process;
+use pmig_sys::procfs;
 use pmig_wire::file::open;
 use pmig_wire::file::FileKind;
 use std::collections::BTreeMap;
@@ -68,7 +69,7 @@ fn named(tree: &mut Tree) -> Result<(), CaptureError> {
                 OpenOptions::new()
                     .read(true)
                     .custom_flags(libc::O_NONBLOCK)
-                    .open(format!("/proc/{tid}/fd/{fd}"))
+                    .open(procfs::path::fd(tid, fd))
                     .map_err(io(what()))?
                     .into()
             };

@@ -12,6 +12,7 @@ use crate::restorer::fdstore::FileRestorer;
 use crate::restorer::syscall_list;
 use crate::restorer::syscall_list::args;
 use crate::restorer::syscall_list::List;
+use pmig_sys::procfs;
 use pmig_wire::file::open;
 use pmig_wire::file::FileKind;
 use std::collections::BTreeMap;
@@ -181,7 +182,7 @@ fn settle(
         }
         // Another open file description of the same end.
         restorer.add(of.id(), |list| {
-            let path = list.path(format!("/proc/self/fd/{made}").as_bytes());
+            let path = list.path(procfs::path::own_fd(made).as_bytes());
             let how = access(of) | libc::O_NONBLOCK | libc::O_CLOEXEC;
             let arguments = args![libc::AT_FDCWD, path, how, 0];
             let opened = list.call("reopen a pipe", libc::SYS_openat, arguments);

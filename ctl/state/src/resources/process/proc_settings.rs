@@ -10,7 +10,7 @@ use std::fs;
 /// Returns a note for each such setting of these processes.
 pub(crate) fn notes(pids: &[u32]) -> Vec<Found> {
     let read =
-        |task: &str, name: &str| procfs::read(format!("/proc/{task}/{name}")).unwrap_or_default();
+        |task: &str, name: &str| procfs::read(procfs::path::of(task, name)).unwrap_or_default();
     let own_projects = read("self", "projid_map");
     let has_resctrl = read("self", "cpu_resctrl_groups").starts_with(b"res:/");
     let mut objects = BTreeSet::new();
@@ -19,7 +19,7 @@ pub(crate) fn notes(pids: &[u32]) -> Vec<Found> {
         if !projects.is_empty() && projects != own_projects {
             objects.insert(format!("the projid_map of process {pid}"));
         }
-        let threads = has_resctrl.then(|| fs::read_dir(format!("/proc/{pid}/task")).ok());
+        let threads = has_resctrl.then(|| fs::read_dir(procfs::path::threads(*pid)).ok());
         for thread in threads.flatten().into_iter().flatten().flatten() {
             let groups = read(&thread.file_name().to_string_lossy(), "cpu_resctrl_groups");
             if !groups.is_empty() && groups != b"res:/\nmon:\n" {

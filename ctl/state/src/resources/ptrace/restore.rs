@@ -14,10 +14,10 @@ use std::collections::BTreeMap;
 
 /// From include/uapi/linux/ptrace.h. It does not stop the tracee. The module clears the seized state of tracees that
 /// were attached otherwise.
-const PTRACE_SEIZE: u32 = 0x4206;
+const PTRACE_SEIZE: u32 = libc::PTRACE_SEIZE;
 
 /// The Yama ptrace scope (Documentation/admin-guide/LSM/Yama.rst).
-pub(crate) const SCOPE: &str = "/proc/sys/kernel/yama/ptrace_scope";
+pub(crate) const SCOPE: &str = "kernel/yama/ptrace_scope";
 /// The scope that forbids all attaching.
 pub(crate) const NOBODY: u64 = 3;
 

@@ -27,6 +27,10 @@ const IPV6: i32 = libc::IPPROTO_IPV6;
 const OF_TCP: i32 = libc::IPPROTO_TCP;
 const OF_UDP: i32 = libc::IPPROTO_UDP;
 
+// Neither libc nor linux-raw-sys has these.
+const ICMP_FILTER: i32 = 1;
+const ICMPV6_FILTER: i32 = 1;
+
 /// Returns the sockets that have no record yet, each with a duplicate of its file descriptor.
 pub(crate) fn unknown(
     tree: &Tree,
@@ -63,70 +67,166 @@ pub(crate) fn number(socket: BorrowedFd<'_>, name: i32) -> std::io::Result<u32> 
 /// include/uapi/linux/in.h, in6.h, tcp.h, udp.h, netlink.h, if_packet.h). For IP sockets, buffer sizes and the
 /// `SO_REUSEADDR` of connections are in the socket record.
 const OPTIONS: [(i32, &[i32]); 7] = [
-    // SO_REUSEADDR, SO_DONTROUTE, SO_BROADCAST, SO_KEEPALIVE, SO_OOBINLINE, SO_NO_CHECK, SO_PRIORITY, SO_LINGER, SO_REUSEPORT,
-    // SO_RCVLOWAT, SO_RCVTIMEO, SO_SNDTIMEO, SO_BINDTODEVICE, SO_TIMESTAMP, SO_TIMESTAMPNS, SO_MARK, SO_TIMESTAMPING, SO_RXQ_OVFL,
-    // SO_PEEK_OFF, SO_LOCK_FILTER, SO_SELECT_ERR_QUEUE, SO_BUSY_POLL, SO_MAX_PACING_RATE, SO_ZEROCOPY, SO_TXTIME, SO_PREFER_BUSY_POLL,
-    // SO_BUSY_POLL_BUDGET, SO_RESERVE_MEM, SO_TXREHASH, SO_RCVMARK, SO_RCVPRIORITY
     (
         SOCKET,
         &[
-            2, 5, 6, 9, 10, 11, 12, 13, 15, 18, 20, 21, 25, 29, 35, 36, 37, 40, 42, 44, 45, 46, 47,
-            60, 61, 69, 70, 73, 74, 75, 82,
+            libc::SO_REUSEADDR,
+            libc::SO_DONTROUTE,
+            libc::SO_BROADCAST,
+            libc::SO_KEEPALIVE,
+            libc::SO_OOBINLINE,
+            libc::SO_NO_CHECK,
+            libc::SO_PRIORITY,
+            libc::SO_LINGER,
+            libc::SO_REUSEPORT,
+            libc::SO_RCVLOWAT,
+            libc::SO_RCVTIMEO,
+            libc::SO_SNDTIMEO,
+            libc::SO_BINDTODEVICE,
+            libc::SO_TIMESTAMP,
+            libc::SO_TIMESTAMPNS,
+            libc::SO_MARK,
+            libc::SO_TIMESTAMPING,
+            libc::SO_RXQ_OVFL,
+            libc::SO_PEEK_OFF,
+            libc::SO_LOCK_FILTER,
+            libc::SO_SELECT_ERR_QUEUE,
+            libc::SO_BUSY_POLL,
+            libc::SO_MAX_PACING_RATE,
+            libc::SO_ZEROCOPY,
+            libc::SO_TXTIME,
+            libc::SO_PREFER_BUSY_POLL,
+            libc::SO_BUSY_POLL_BUDGET,
+            libc::SO_RESERVE_MEM,
+            libc::SO_TXREHASH,
+            libc::SO_RCVMARK,
+            linux_raw_sys::net::SO_RCVPRIORITY as i32,
         ],
     ),
-    // IP_TOS, IP_TTL, IP_RECVOPTS, IP_RETOPTS, IP_PKTINFO, IP_MTU_DISCOVER, IP_RECVERR, IP_RECVTTL, IP_RECVTOS, IP_FREEBIND,
-    // IP_PASSSEC, IP_TRANSPARENT, IP_ORIGDSTADDR, IP_MINTTL, IP_CHECKSUM, IP_BIND_ADDRESS_NO_PORT, IP_RECVFRAGSIZE,
-    // IP_RECVERR_RFC4884, IP_MULTICAST_TTL, IP_MULTICAST_LOOP, IP_MULTICAST_ALL, IP_LOCAL_PORT_RANGE
     (
         IP,
         &[
-            1, 2, 6, 7, 8, 10, 11, 12, 13, 15, 18, 19, 20, 21, 23, 24, 25, 26, 33, 34, 49, 51,
+            libc::IP_TOS,
+            libc::IP_TTL,
+            libc::IP_RECVOPTS,
+            libc::IP_RETOPTS,
+            libc::IP_PKTINFO,
+            libc::IP_MTU_DISCOVER,
+            libc::IP_RECVERR,
+            libc::IP_RECVTTL,
+            libc::IP_RECVTOS,
+            libc::IP_FREEBIND,
+            libc::IP_PASSSEC,
+            libc::IP_TRANSPARENT,
+            libc::IP_ORIGDSTADDR,
+            libc::IP_MINTTL,
+            libc::IP_CHECKSUM,
+            libc::IP_BIND_ADDRESS_NO_PORT,
+            libc::IP_RECVFRAGSIZE,
+            linux_raw_sys::net::IP_RECVERR_RFC4884 as i32,
+            libc::IP_MULTICAST_TTL,
+            libc::IP_MULTICAST_LOOP,
+            libc::IP_MULTICAST_ALL,
+            linux_raw_sys::net::IP_LOCAL_PORT_RANGE as i32,
         ],
     ),
-    // IPV6_UNICAST_HOPS, IPV6_MULTICAST_HOPS, IPV6_MULTICAST_LOOP, IPV6_MTU_DISCOVER, IPV6_RECVERR, IPV6_V6ONLY,
-    // IPV6_MULTICAST_ALL, IPV6_RECVERR_RFC4884, IPV6_RECVPKTINFO, IPV6_RECVHOPLIMIT, IPV6_RECVRTHDR, IPV6_RECVHOPOPTS,
-    // IPV6_RECVDSTOPTS, IPV6_DONTFRAG, IPV6_RECVTCLASS, IPV6_TCLASS, IPV6_AUTOFLOWLABEL, IPV6_MINHOPCOUNT, IPV6_TRANSPARENT,
-    // IPV6_RECVFRAGSIZE, IPV6_FREEBIND
     (
         IPV6,
         &[
-            16, 18, 19, 23, 25, 26, 29, 31, 49, 51, 56, 53, 58, 62, 66, 67, 70, 73, 75, 77, 78,
+            libc::IPV6_UNICAST_HOPS,
+            libc::IPV6_MULTICAST_HOPS,
+            libc::IPV6_MULTICAST_LOOP,
+            libc::IPV6_MTU_DISCOVER,
+            libc::IPV6_RECVERR,
+            libc::IPV6_V6ONLY,
+            libc::IPV6_MULTICAST_ALL,
+            linux_raw_sys::net::IPV6_RECVERR_RFC4884 as i32,
+            libc::IPV6_RECVPKTINFO,
+            libc::IPV6_RECVHOPLIMIT,
+            libc::IPV6_RECVRTHDR,
+            libc::IPV6_RECVHOPOPTS,
+            libc::IPV6_RECVDSTOPTS,
+            libc::IPV6_DONTFRAG,
+            libc::IPV6_RECVTCLASS,
+            libc::IPV6_TCLASS,
+            libc::IPV6_AUTOFLOWLABEL,
+            libc::IPV6_MINHOPCOUNT,
+            libc::IPV6_TRANSPARENT,
+            libc::IPV6_RECVFRAGSIZE,
+            libc::IPV6_FREEBIND,
         ],
     ),
-    // TCP_NODELAY, TCP_CORK, TCP_KEEPIDLE, TCP_KEEPINTVL, TCP_KEEPCNT, TCP_SYNCNT, TCP_LINGER2, TCP_DEFER_ACCEPT,
-    // TCP_CONGESTION, TCP_THIN_LINEAR_TIMEOUTS, TCP_USER_TIMEOUT, TCP_NOTSENT_LOWAT, TCP_SAVE_SYN, TCP_INQ, TCP_TX_DELAY,
-    // TCP_RTO_MAX_MS, TCP_RTO_MIN_US, TCP_DELACK_MAX_US
     (
         OF_TCP,
         &[
-            1, 3, 4, 5, 6, 7, 8, 9, 13, 16, 18, 25, 27, 36, 37, 44, 45, 46,
+            libc::TCP_NODELAY,
+            libc::TCP_CORK,
+            libc::TCP_KEEPIDLE,
+            libc::TCP_KEEPINTVL,
+            libc::TCP_KEEPCNT,
+            libc::TCP_SYNCNT,
+            libc::TCP_LINGER2,
+            libc::TCP_DEFER_ACCEPT,
+            libc::TCP_CONGESTION,
+            libc::TCP_THIN_LINEAR_TIMEOUTS,
+            libc::TCP_USER_TIMEOUT,
+            libc::TCP_NOTSENT_LOWAT,
+            libc::TCP_SAVE_SYN,
+            libc::TCP_INQ,
+            linux_raw_sys::net::TCP_TX_DELAY as i32,
+            linux_raw_sys::net::TCP_RTO_MAX_MS as i32,
+            linux_raw_sys::net::TCP_RTO_MIN_US as i32,
+            linux_raw_sys::net::TCP_DELACK_MAX_US as i32,
         ],
     ),
-    // UDP_NO_CHECK6_TX, UDP_NO_CHECK6_RX, UDP_SEGMENT, UDP_GRO
-    (OF_UDP, &[101, 102, 103, 104]),
-    // NETLINK_PKTINFO, NETLINK_BROADCAST_ERROR, NETLINK_NO_ENOBUFS, NETLINK_LISTEN_ALL_NSID, NETLINK_LIST_MEMBERSHIPS, NETLINK_CAP_ACK,
-    // NETLINK_EXT_ACK, NETLINK_GET_STRICT_CHK
+    (
+        OF_UDP,
+        &[
+            libc::UDP_NO_CHECK6_TX,
+            libc::UDP_NO_CHECK6_RX,
+            libc::UDP_SEGMENT,
+            libc::UDP_GRO,
+        ],
+    ),
     (
         netlink_socket::LEVEL as i32,
-        &[3, 4, 5, 8, netlink_socket::GROUPS as i32, 10, 11, 12],
+        &[
+            libc::NETLINK_PKTINFO,
+            libc::NETLINK_BROADCAST_ERROR,
+            libc::NETLINK_NO_ENOBUFS,
+            libc::NETLINK_LISTEN_ALL_NSID,
+            netlink_socket::GROUPS as i32,
+            libc::NETLINK_CAP_ACK,
+            libc::NETLINK_EXT_ACK,
+            libc::NETLINK_GET_STRICT_CHK,
+        ],
     ),
-    // PACKET_COPY_THRESH, PACKET_AUXDATA, PACKET_ORIGDEV, PACKET_VERSION, PACKET_RESERVE, PACKET_LOSS, PACKET_TIMESTAMP,
-    // PACKET_TX_HAS_OFF, PACKET_QDISC_BYPASS, PACKET_IGNORE_OUTGOING, PACKET_VNET_HDR_SZ
     (
         packet::LEVEL as i32,
-        &[7, 8, 9, 10, 12, 14, 17, 19, 20, 23, 24],
+        &[
+            libc::PACKET_COPY_THRESH,
+            libc::PACKET_AUXDATA,
+            libc::PACKET_ORIGDEV,
+            libc::PACKET_VERSION,
+            libc::PACKET_RESERVE,
+            libc::PACKET_LOSS,
+            libc::PACKET_TIMESTAMP,
+            libc::PACKET_TX_HAS_OFF,
+            libc::PACKET_QDISC_BYPASS,
+            libc::PACKET_IGNORE_OUTGOING,
+            libc::PACKET_VNET_HDR_SZ,
+        ],
     ),
 ];
 
-/// Additional options of packet sockets: buffer sizes, `SO_WIFI_STATUS`, `SO_NOFCS`, `SO_TIMESTAMP_NEW`,
-/// `SO_TIMESTAMPNS_NEW`.
+/// Additional options of packet sockets.
 const OF_PACKETS: [(i32, i32); 6] = [
     (SOCKET, libc::SO_SNDBUF),
     (SOCKET, libc::SO_RCVBUF),
-    (SOCKET, 41),
-    (SOCKET, 43),
-    (SOCKET, 63),
-    (SOCKET, 64),
+    (SOCKET, libc::SO_WIFI_STATUS),
+    (SOCKET, libc::SO_NOFCS),
+    (SOCKET, libc::SO_TIMESTAMP_NEW),
+    (SOCKET, libc::SO_TIMESTAMPNS_NEW),
 ];
 
 /// Additional options of netlink sockets.
@@ -137,16 +237,15 @@ const OF_NETLINK: [(i32, i32); 4] = [
     (SOCKET, libc::SO_PASSSEC),
 ];
 
-/// Options of raw sockets only: `IP_HDRINCL`, `IP_ROUTER_ALERT`, `IP_NODEFRAG`, `IPV6_CHECKSUM`, `IPV6_HDRINCL`,
-/// `ICMP_FILTER`, `ICMPV6_FILTER`.
+/// Options of raw sockets only.
 const OF_RAW: [(i32, i32); 7] = [
-    (IP, 3),
-    (IP, 5),
-    (IP, 22),
-    (IPV6, 7),
-    (IPV6, 36),
-    (libc::SOL_RAW, 1),
-    (libc::SOL_ICMPV6, 1),
+    (IP, libc::IP_HDRINCL),
+    (IP, libc::IP_ROUTER_ALERT),
+    (IP, libc::IP_NODEFRAG),
+    (IPV6, libc::IPV6_CHECKSUM),
+    (IPV6, libc::IPV6_HDRINCL),
+    (libc::SOL_RAW, ICMP_FILTER),
+    (libc::SOL_ICMPV6, ICMPV6_FILTER),
 ];
 
 /// Options that stream sockets lack: `IP_MULTICAST_*`, `IPV6_MULTICAST_*`.

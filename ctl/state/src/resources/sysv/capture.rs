@@ -17,6 +17,8 @@ use crate::resources::sysv::image::is_attached;
 use crate::resources::sysv::image::Semaphores;
 use crate::resources::sysv::image::SysvMessage;
 use pmig_sys::procfs;
+use pmig_sys::procfs::system;
+use pmig_sys::procfs::tasks;
 use pmig_sys::sysv;
 use pmig_sys::sysv::Kind;
 use pmig_sys::sysv::Permissions;
@@ -51,7 +53,7 @@ const MAX_QUEUE: u64 = 1 << 28;
 
 /// Returns the inode number of a process's IPC namespace.
 fn namespace(process: &str) -> Option<u64> {
-    let path = format!("/proc/{process}/ns/ipc");
+    let path = procfs::path::ns(process, "ipc");
     Some(fs::metadata(path).ok()?.ino())
 }
 
@@ -62,9 +64,7 @@ fn all(kind: Kind) -> Vec<u32> {
         Kind::Semaphores => "sem",
         Kind::Messages => "msg",
     };
-    let text = procfs::read_to_string(format!("/proc/sysvipc/{name}")).unwrap_or_default();
-    let second = |line: &str| line.split_ascii_whitespace().nth(1)?.parse().ok();
-    text.lines().skip(1).filter_map(second).collect()
+    system::sysvipc_ids(name)
 }
 
 /// The number of threads that are in a system call on each semaphore set and message queue.
@@ -91,23 +91,16 @@ impl Callers {
     /// Counts the threads of all other processes in IPC namespace `own`.
     fn others(own: u64, members: &Members) -> Self {
         let mut callers = Self::default();
-        let Ok(processes) = fs::read_dir("/proc") else {
-            return callers;
-        };
-        for process in processes.filter_map(Result::ok) {
-            let name = process.file_name().to_string_lossy().into_owned();
-            match name.parse() {
-                Ok(pid) if !members.has(pid) && namespace(&name) == Some(own) => {
-                    callers.add_process(pid);
-                }
-                _ => {}
+        for pid in tasks::processes().into_iter().flatten().flatten() {
+            if !members.has(pid) && namespace(&pid.to_string()) == Some(own) {
+                callers.add_process(pid);
             }
         }
         callers
     }
 
     fn add_process(&mut self, pid: u32) {
-        let Ok(threads) = fs::read_dir(format!("/proc/{pid}/task")) else {
+        let Ok(threads) = fs::read_dir(procfs::path::threads(pid)) else {
             return;
         };
         for thread in threads.filter_map(Result::ok) {
@@ -165,7 +158,7 @@ impl Members {
 
     /// Returns whether the process exists and is outside the tree.
     fn is_outside(&self, pid: u32) -> bool {
-        pid != 0 && !self.has(pid) && Path::new(&format!("/proc/{pid}")).exists()
+        pid != 0 && !self.has(pid) && Path::new(&procfs::path::task(pid)).exists()
     }
 }
 

@@ -22,6 +22,8 @@ use crate::restorer::vessel::Vessel;
 use pmig_core::obstacle::destination;
 use pmig_core::obstacle::Object;
 use pmig_sys::procfs;
+use pmig_sys::procfs::path::SELF;
+use pmig_sys::procfs::system;
 use pmig_sys::sysv;
 use pmig_sys::sysv::Kind;
 use pmig_wire::mm::vma;
@@ -39,23 +41,20 @@ use std::collections::HashMap;
 
 /// `IPC_CREAT | IPC_EXCL` of include/uapi/linux/ipc.h.
 const CREATE_EXCLUSIVE: u32 = 0o1000 | 0o2000;
-/// `IPC_SET` of include/uapi/linux/ipc.h, `SHM_LOCK` of include/uapi/linux/shm.h.
-const IPC_SET: u32 = 1;
-const SHM_LOCK: u32 = 11;
-/// Flags of `shmat` and `shmget`, from include/uapi/linux/shm.h.
-const SHM_RDONLY: u32 = 0o10000;
-const SHM_HUGETLB: u32 = 0o4000;
-const SHM_NORESERVE: u32 = 0o10000;
-/// `SEM_UNDO` of include/uapi/linux/sem.h.
-const SEM_UNDO: i16 = 0x1000;
+const IPC_SET: u32 = libc::IPC_SET as u32;
+const SHM_LOCK: u32 = libc::SHM_LOCK as u32;
+/// Flags of `shmat` and `shmget`.
+const SHM_RDONLY: u32 = libc::SHM_RDONLY as u32;
+const SHM_HUGETLB: u32 = libc::SHM_HUGETLB as u32;
+const SHM_NORESERVE: u32 = libc::SHM_NORESERVE as u32;
+const SEM_UNDO: i16 = libc::SEM_UNDO as i16;
 /// Semaphores changed by one `semop`. Each takes at most two operations, and the limit is 500 (`SEMOPM`).
 const SEMAPHORES_PER_CALL: usize = 128;
 /// Bytes of messages sent by one list.
 const BATCH: usize = 64 * 1024;
 
 fn number(name: &str) -> Option<u64> {
-    let text = procfs::read_to_string(format!("/proc/sys/kernel/{name}")).ok()?;
-    text.split_ascii_whitespace().next()?.parse().ok()
+    system::sysctl(&format!("kernel/{name}"))
 }
 
 /// Returns the kernel's short name for a kind of object.
@@ -170,7 +169,8 @@ fn create(
 ) -> Result<(), VesselError> {
     let id = ipc.id.get();
     let mut list = List::new();
-    let path = list.path(format!("/proc/sys/kernel/{}_next_id", name(kind)).as_bytes());
+    let path =
+        list.path(procfs::path::sysctl(&format!("kernel/{}_next_id", name(kind))).as_bytes());
     let text = id.to_string();
     let next_id = list.data(text.as_bytes());
     let how = libc::O_WRONLY | libc::O_CLOEXEC;
@@ -235,7 +235,7 @@ fn segment(restorer: &FileRestorer<'_>, one: &SharedMemory) -> Result<(), Vessel
     let start = restorer.restore_helper.run(&list)?.of(attached) as u64;
     let end = start.saturating_add(whole);
     let mut list = List::new();
-    let path = list.path(format!("/proc/self/map_files/{start:x}-{end:x}").as_bytes());
+    let path = list.path(procfs::path::map_files(SELF, start..end).as_bytes());
     let how = libc::O_RDWR | libc::O_CLOEXEC;
     let arguments = args![libc::AT_FDCWD, path, how, 0];
     let opened = list.call("open shared memory", libc::SYS_openat, arguments);

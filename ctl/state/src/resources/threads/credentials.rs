@@ -5,10 +5,10 @@ use crate::image::thread::ThreadCredentials;
 use crate::restorer::syscall_list::args;
 use crate::restorer::syscall_list::List;
 
-const PR_SET_SECUREBITS: u64 = 28;
-const PR_CAPBSET_DROP: u64 = 24;
-const PR_CAP_AMBIENT: u64 = 47;
-const PR_CAP_AMBIENT_RAISE: u64 = 2;
+const PR_SET_SECUREBITS: u64 = libc::PR_SET_SECUREBITS as u64;
+const PR_CAPBSET_DROP: u64 = libc::PR_CAPBSET_DROP as u64;
+const PR_CAP_AMBIENT: u64 = libc::PR_CAP_AMBIENT as u64;
+const PR_CAP_AMBIENT_RAISE: u64 = libc::PR_CAP_AMBIENT_RAISE as u64;
 /// `SECBIT_NO_SETUID_FIXUP | SECBIT_KEEP_CAPS`: changing UIDs does not affect capabilities.
 const KEEP_EVERYTHING: u64 = (1 << 2) | (1 << 4);
 const CAPABILITY_VERSION_3: u32 = 0x2008_0522;

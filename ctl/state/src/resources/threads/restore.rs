@@ -13,10 +13,14 @@ use crate::restorer::spawn;
 use crate::restorer::syscall_list::args;
 use crate::restorer::syscall_list::List;
 use crate::restorer::vessel::CloneParams;
+use libc::KEY_SPEC_PROCESS_KEYRING;
+use libc::KEY_SPEC_THREAD_KEYRING;
+use linux_raw_sys::general;
 use nix::errno::Errno;
 use nix::sys::signal::kill;
 use nix::unistd::Pid;
-use pmig_sys::procfs;
+use pmig_sys::procfs::stat::Stat;
+use pmig_sys::procfs::tasks;
 use pmig_wire::process::InnerNumber;
 use pmig_wire::record::Kind;
 use pmig_wire::thread::NO_CPUID;
@@ -24,7 +28,6 @@ use pmig_wire::thread::NO_NEW_PRIVS;
 use pmig_wire::thread::NO_TSC;
 use pmig_wire::thread::PROCESS_KEYRING;
 use pmig_wire::thread::THREAD_KEYRING;
-use std::fs;
 
 /// Number of threads created by one list.
 pub(crate) const BATCH: usize = 8192;
@@ -120,24 +123,15 @@ pub(crate) fn in_use(tid: u32) -> bool {
 /// Returns whether the task will disappear soon: a zombie, or a vessel that was killed or belongs to a failing
 /// migration.
 pub(crate) fn is_ending(tid: u32) -> bool {
-    let text = procfs::read_to_string(format!("/proc/{tid}/stat")).unwrap_or_default();
-    let Some((name, rest)) = text
-        .split_once('(')
-        .and_then(|(_, rest)| rest.rsplit_once(") "))
-    else {
-        return false;
-    };
-    rest.starts_with(['Z', 'X']) || name == VESSEL_NAME
+    Stat::read(tid)
+        .is_ok_and(|stat| stat.has_ended() || stat.comm() == Some(VESSEL_NAME.as_bytes()))
 }
 
 /// Returns the host TIDs of a process, each with its TID in the PID namespace `level` levels below the host's.
 pub(crate) fn numbers(pid: u32, level: usize) -> std::io::Result<Vec<(u32, u32)>> {
     let mut numbers = Vec::new();
-    for entry in fs::read_dir(format!("/proc/{pid}/task"))? {
-        let name = entry?.file_name();
-        let Some(host_tid) = name.to_str().and_then(|name| name.parse().ok()) else {
-            continue;
-        };
+    for host_tid in tasks::threads(pid)? {
+        let host_tid = host_tid?;
         if let Some(tid) = spawn::namespace_pids(host_tid).get(level) {
             numbers.push((host_tid, *tid));
         }
@@ -153,16 +147,14 @@ pub(crate) fn finish(
     all: u64,
     bounding: u64,
 ) -> Result<(), VesselError> {
-    const PR_SET_PDEATHSIG: u64 = 1;
-    const PR_SET_NAME: u64 = 15;
-    const PR_SET_TIMERSLACK: u64 = 29;
-    const PR_SET_NO_NEW_PRIVS: u64 = 38;
-    const PR_SET_TSC: u64 = 26;
-    const PR_TSC_SIGSEGV: u64 = 2;
+    const PR_SET_PDEATHSIG: u64 = libc::PR_SET_PDEATHSIG as u64;
+    const PR_SET_NAME: u64 = libc::PR_SET_NAME as u64;
+    const PR_SET_TIMERSLACK: u64 = libc::PR_SET_TIMERSLACK as u64;
+    const PR_SET_NO_NEW_PRIVS: u64 = libc::PR_SET_NO_NEW_PRIVS as u64;
+    const PR_SET_TSC: u64 = libc::PR_SET_TSC as u64;
+    const PR_TSC_SIGSEGV: u64 = libc::PR_TSC_SIGSEGV as u64;
     const ARCH_SET_CPUID: u64 = 0x1012;
-    const KEYCTL_GET_KEYRING_ID: u64 = 0;
-    const KEY_SPEC_THREAD_KEYRING: i32 = -1;
-    const KEY_SPEC_PROCESS_KEYRING: i32 = -2;
+    const KEYCTL_GET_KEYRING_ID: u64 = libc::KEYCTL_GET_KEYRING_ID as u64;
     let thread = &one.thread;
     let mut comm = thread.comm.to_vec();
     comm.push(0);
@@ -218,8 +210,8 @@ pub(crate) fn finish(
 }
 
 fn alternate_stack(list: &mut List, one: &ThreadImage) {
-    const SS_DISABLE: u64 = 2;
-    const SS_AUTODISARM: u64 = 1 << 31;
+    const SS_DISABLE: u64 = libc::SS_DISABLE as u64;
+    const SS_AUTODISARM: u64 = general::SS_AUTODISARM as u64;
     let thread = &one.thread;
     let (start, size) = (thread.altstack_start.get(), thread.altstack_size.get());
     let flags = u64::from(thread.altstack_flags.get());

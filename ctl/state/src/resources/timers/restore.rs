@@ -11,6 +11,7 @@ use crate::restorer::error::VesselError;
 use crate::restorer::syscall_list::args;
 use crate::restorer::syscall_list::List;
 use crate::restorer::vessel::Vessel;
+use linux_raw_sys::prctl;
 use pmig_wire::event::CLOCK_MONOTONIC;
 use pmig_wire::timer::cpu_clock;
 use pmig_wire::timer::is_cpu_clock;
@@ -43,7 +44,7 @@ pub(crate) fn set(vessel: &Vessel, tree: &Tree, image: &Image) -> Result<(), Ves
 
 /// Turns `PR_TIMER_CREATE_RESTORE_IDS` on or off.
 fn set_restore_ids(list: &mut List, on: u64) {
-    const PR_TIMER_CREATE_RESTORE_IDS: u64 = 77;
+    const PR_TIMER_CREATE_RESTORE_IDS: u64 = prctl::PR_TIMER_CREATE_RESTORE_IDS as u64;
     let arguments = args![PR_TIMER_CREATE_RESTORE_IDS, on, 0, 0, 0];
     list.call(
         "set PR_TIMER_CREATE_RESTORE_IDS",

@@ -13,35 +13,32 @@ use crate::restorer::fdstore::FileRestorer;
 use crate::restorer::syscall_list::args;
 use crate::restorer::syscall_list::List;
 use crate::restorer::vessel::Vessel;
+use libc::EXTPROC;
+use libc::ICANON;
+use libc::IEXTEN;
+use libc::VEOF;
+use libc::VEOL;
+use libc::VLNEXT;
+use linux_raw_sys::general;
+use linux_raw_sys::ioctl::TCSETS2;
+use linux_raw_sys::ioctl::TIOCEXCL;
+use linux_raw_sys::ioctl::TIOCGPTN;
+use linux_raw_sys::ioctl::TIOCGPTPEER;
+use linux_raw_sys::ioctl::TIOCNOTTY;
+use linux_raw_sys::ioctl::TIOCPKT;
+use linux_raw_sys::ioctl::TIOCSCTTY;
+use linux_raw_sys::ioctl::TIOCSPGRP;
+use linux_raw_sys::ioctl::TIOCSPTLCK;
+use linux_raw_sys::ioctl::TIOCSTI;
+use linux_raw_sys::ioctl::TIOCSWINSZ;
 use pmig_wire::record::Kind;
 use pmig_wire::terminal::pair;
 use pmig_wire::terminal::Terminal;
 use pmig_wire::terminal::Waiting;
 use std::path::Path;
 
-// include/uapi/asm-generic/ioctls.h
-const TIOCEXCL: u32 = 0x540c;
-const TIOCSCTTY: u32 = 0x540e;
-const TIOCSPGRP: u32 = 0x5410;
-const TIOCSTI: u32 = 0x5412;
-const TIOCSWINSZ: u32 = 0x5414;
-const TIOCPKT: u32 = 0x5420;
-const TIOCNOTTY: u32 = 0x5422;
-const TCSETS2: u32 = 0x402c_542b;
-const TIOCGPTN: u32 = 0x8004_5430;
-const TIOCSPTLCK: u32 = 0x4004_5431;
-const TIOCGPTPEER: u32 = 0x5441;
-
-// include/uapi/asm-generic/termbits.h
-const ICANON: u32 = 0x2;
-const IEXTEN: u32 = 0x8000;
-const EXTPROC: u32 = 0x1_0000;
-const VEOF: usize = 4;
-const VEOL: usize = 11;
-const VLNEXT: usize = 15;
-
 /// `O_LARGEFILE` of include/uapi/asm-generic/fcntl.h; the C library says 0.
-const O_LARGEFILE: i32 = 0o100_000;
+const O_LARGEFILE: i32 = general::O_LARGEFILE as i32;
 
 /// The `VEOF` and `VLNEXT` characters used while input is injected.
 const END: u8 = 4;

@@ -12,6 +12,8 @@ use crate::resources::netns::devices;
 use crate::resources::netns::devices::Device;
 use crate::resources::netns::image::device_name;
 use crate::resources::tun::image::TunImage;
+use linux_raw_sys::if_tun;
+use linux_raw_sys::if_tun::IFF_PERSIST;
 use nix::sched::CloneFlags;
 use pmig_sys::process;
 use pmig_sys::setns;
@@ -27,12 +29,15 @@ use std::os::fd::AsFd;
 use std::os::fd::BorrowedFd;
 use std::os::unix::fs::MetadataExt;
 
-/// `IFF_PERSIST`
-const PERSISTENT: u32 = 0x800;
-/// The `TUNSETIFF` flags that can migrate: `IFF_TUN`, `IFF_TAP`, `IFF_NAPI`, `IFF_NAPI_FRAGS`, `IFF_BACKPRESSURE`,
-/// `IFF_NO_PI`, `IFF_ONE_QUEUE`. Others imply state that cannot be read back, such as `TUNSETOFFLOAD` with
-/// `IFF_VNET_HDR`.
-const SUPPORTED_FLAGS: u32 = 0x1 | 0x2 | 0x10 | 0x20 | 0x80 | 0x1000 | 0x2000;
+/// The `TUNSETIFF` flags that can migrate; 0x80 is `IFF_BACKPRESSURE`. Others imply state that cannot be read back, such
+/// as `TUNSETOFFLOAD` with `IFF_VNET_HDR`.
+const SUPPORTED_FLAGS: u32 = if_tun::IFF_TUN
+    | if_tun::IFF_TAP
+    | if_tun::IFF_NAPI
+    | if_tun::IFF_NAPI_FRAGS
+    | 0x80
+    | if_tun::IFF_NO_PI
+    | if_tun::IFF_ONE_QUEUE;
 
 /// Captures the open TUN/TAP files. The tree's network namespace must already be captured.
 pub(crate) fn describe(tree: &mut Tree, moment: CaptureMode) -> Result<(), CaptureError> {
@@ -77,7 +82,7 @@ fn inspect(file: BorrowedFd<'_>, own: u64) -> std::io::Result<TunImage> {
     };
     let mode = u32::from(mode);
     found.tun.buffer.set(tun::buffer(file)?);
-    found.tun.mode.set(mode & !PERSISTENT);
+    found.tun.mode.set(mode & !IFF_PERSIST);
     let network = File::from(tun::network(file)?);
     let number = network.metadata()?.ino();
     let host = setns::file("self", CloneFlags::CLONE_NEWNET)?;
@@ -87,7 +92,7 @@ fn inspect(file: BorrowedFd<'_>, own: u64) -> std::io::Result<TunImage> {
     if is_inside {
         flags |= TUN_INSIDE;
     }
-    if mode & PERSISTENT != 0 {
+    if mode & IFF_PERSIST != 0 {
         flags |= TUN_STAYS;
     }
     let all = setns::within(network.as_fd(), devices::all)?;
@@ -96,7 +101,7 @@ fn inspect(file: BorrowedFd<'_>, own: u64) -> std::io::Result<TunImage> {
         let mut all = all.iter().filter(|_| number == own);
         found.device = all.find(|one| one.name == name).and_then(Device::as_own);
         match &found.device {
-            _ if mode & !(SUPPORTED_FLAGS | PERSISTENT) != 0 || tun::has_filter(file) => {
+            _ if mode & !(SUPPORTED_FLAGS | IFF_PERSIST) != 0 || tun::has_filter(file) => {
                 flags |= TUN_ODD
             }
             // It is configured with its network namespace, or by the host, as its counterpart on the destination is.

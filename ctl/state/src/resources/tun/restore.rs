@@ -17,6 +17,10 @@ use crate::restorer::error::VesselError;
 use crate::restorer::fdstore::FileRestorer;
 use crate::restorer::syscall_list::args;
 use crate::restorer::syscall_list::List;
+use linux_raw_sys::ioctl::TUNSETIFF;
+use linux_raw_sys::ioctl::TUNSETIFINDEX;
+use linux_raw_sys::ioctl::TUNSETPERSIST;
+use linux_raw_sys::ioctl::TUNSETSNDBUF;
 use pmig_core::obstacle::destination;
 use pmig_sys::procfs::names;
 use pmig_sys::setns;
@@ -25,12 +29,6 @@ use pmig_wire::record::Kind;
 use pmig_wire::tun::TUN_INSIDE;
 use pmig_wire::tun::TUN_STAYS;
 use std::io;
-
-/// `TUNSETIFF`, `TUNSETPERSIST`, `TUNSETSNDBUF`, `TUNSETIFINDEX` of include/uapi/linux/if_tun.h.
-const TUNSETIFF: u32 = 0x4004_54ca;
-const TUNSETPERSIST: u32 = 0x4004_54cb;
-const TUNSETSNDBUF: u32 = 0x4004_54d4;
-const TUNSETIFINDEX: u32 = 0x4004_54da;
 
 /// Opens all TUN/TAP files and attaches them to their devices.
 pub(crate) fn make(restorer: &FileRestorer<'_>) -> Result<(), VesselError> {

@@ -32,7 +32,7 @@ pub(crate) fn check(tree: &Tree, report: &mut Report) {
     if own.is_empty() {
         return;
     }
-    let taken = in_use(&procfs::read("/proc/thread-self/net/unix").unwrap_or_default());
+    let taken = in_use(&procfs::read(procfs::path::net("unix")).unwrap_or_default());
     let mut both: Vec<&Vec<u8>> = own.intersection(&taken).collect();
     both.sort();
     for name in both {

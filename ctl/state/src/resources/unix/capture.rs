@@ -12,6 +12,7 @@ use crate::resources::socket_states::image::SocketFileLocation;
 use crate::resources::unix::image::UnixSocketImage;
 use pmig_sys::net;
 use pmig_sys::process;
+use pmig_sys::procfs;
 use pmig_wire::unix::property;
 use std::fs;
 use std::fs::File;
@@ -53,7 +54,7 @@ fn locate(tree: &Tree, uses: &Uses<'_>, end: &UnixSocketImage) -> Option<SocketF
         return None;
     }
     let file = File::from(net::unix_file(socket.as_fd()).ok()?);
-    let link = fs::read_link(format!("/proc/self/fd/{}", file.as_raw_fd())).ok()?;
+    let link = fs::read_link(procfs::path::own_fd(file.as_raw_fd())).ok()?;
     let link = link.into_os_string().into_vec();
     let path = match end.is_gone() {
         true => link.strip_suffix(b" (deleted)").unwrap_or(&link),
@@ -76,7 +77,7 @@ fn locate(tree: &Tree, uses: &Uses<'_>, end: &UnixSocketImage) -> Option<SocketF
 
 /// Finds a hard link to the socket file `status` in `directory`, as seen by thread `tid` or by the agent.
 fn other_link(tid: u32, directory: &[u8], status: &Metadata) -> Option<Vec<u8>> {
-    let theirs = [format!("/proc/{tid}/root").as_bytes(), directory].concat();
+    let theirs = [procfs::path::root(tid).as_bytes(), directory].concat();
     let is_same = |entry: &fs::DirEntry| {
         let is_it = |found: Metadata| (found.dev(), found.ino()) == (status.dev(), status.ino());
         entry.file_type().is_ok_and(|kind| kind.is_socket()) && entry.metadata().is_ok_and(is_it)

@@ -17,6 +17,7 @@ use crate::restorer::syscall_list::Call;
 use crate::restorer::syscall_list::Data;
 use crate::restorer::syscall_list::List;
 use crate::restorer::vessel::Vessel;
+use libc::SO_PASSPIDFD;
 use pmig_wire::record::Kind;
 use pmig_wire::unix::message;
 use pmig_wire::unix::property;
@@ -30,9 +31,7 @@ const BYTES: usize = 1 << 19;
 const TEMPORARY_BUFFER_SIZE: u32 = 1 << 29;
 /// Temporary listen backlog during restore.
 const BACKLOG: u32 = 4096;
-/// `SO_PASSPIDFD`, `SO_PASSRIGHTS` of include/uapi/asm-generic/socket.h.
-const SO_PASSPIDFD: i32 = 76;
-const SO_PASSRIGHTS: i32 = 83;
+const SO_PASSRIGHTS: i32 = linux_raw_sys::net::SO_PASSRIGHTS as i32;
 
 /// Options that a connection inherits from its listener: the flag, the option, and whether a new socket has it.
 const INHERITED: [(u32, i32, bool); 4] = [

@@ -246,7 +246,7 @@ impl SocketPaths {
         if !found.file_type().is_socket() {
             return Err(no_socket(path));
         }
-        let own = format!("/proc/self/fd/{}", held.as_raw_fd());
+        let own = procfs::path::own_fd(held.as_raw_fd());
         let (uid, gid) = (file.uid.get(), file.gid.get());
         if (found.uid(), found.gid()) != (uid, gid) {
             act(tree, || chown(&own, Some(uid), Some(gid)))
@@ -368,7 +368,7 @@ pub(crate) fn check(tree: &Tree, report: &mut Report) {
     if names.is_empty() {
         return;
     }
-    let taken = procfs::read("/proc/thread-self/net/unix").unwrap_or_default();
+    let taken = procfs::read(procfs::path::net("unix")).unwrap_or_default();
     let planned = directories::restore::missing(tree);
     for name in names {
         let path = path_of(name);
@@ -398,7 +398,7 @@ pub(crate) fn check(tree: &Tree, report: &mut Report) {
 fn has_socket(path: &Path) -> bool {
     let probe = || -> io::Result<_> {
         let file = hold(path)?;
-        let name = UnixAddr::new(format!("/proc/self/fd/{}", file.as_raw_fd()).as_str())?;
+        let name = UnixAddr::new(procfs::path::own_fd(file.as_raw_fd()).as_str())?;
         let (probe, _peer) = UnixStream::pair()?;
         probe.set_nonblocking(true)?;
         Ok(connect(probe.as_raw_fd(), &name))

@@ -193,7 +193,7 @@ impl TreeRestorer {
         child: usize,
         adopter: Option<usize>,
     ) -> Result<(), VesselError> {
-        const PR_SET_CHILD_SUBREAPER: u64 = 36;
+        const PR_SET_CHILD_SUBREAPER: u64 = libc::PR_SET_CHILD_SUBREAPER as u64;
         let set = |vessel: &Vessel, on: u32| {
             let arguments = args![PR_SET_CHILD_SUBREAPER, on];
             vessel.call("set PR_SET_CHILD_SUBREAPER", libc::SYS_prctl, arguments)
@@ -230,7 +230,7 @@ fn zombie(tree: &Tree, place: usize) -> Option<&Zombie> {
 
 /// Sets the `comm` of a future zombie.
 fn set_zombie_name(vessel: &Vessel, zombie: Option<&Zombie>) -> Result<(), VesselError> {
-    const PR_SET_NAME: u64 = 15;
+    const PR_SET_NAME: u64 = libc::PR_SET_NAME as u64;
     let Some(zombie) = zombie else { return Ok(()) };
     let mut list = List::new();
     let mut comm = zombie.comm.to_vec();

@@ -81,7 +81,7 @@ fn pid_if_named(answer: &str, wanted: &str) -> Option<u32> {
 /// Returns the container whose init process is `pid`, or `None` if podman knows none or did not start it as root.
 pub fn container(pid: u32) -> Option<Container> {
     let monitor = process_tree::parent(pid)?;
-    let words = procfs::read(format!("/proc/{monitor}/cmdline")).ok()?;
+    let words = procfs::read(procfs::path::of(monitor, "cmdline")).ok()?;
     let mut words = words.split(|byte| *byte == 0);
     if !words.next()?.ends_with(b"conmon") {
         return None;
@@ -214,7 +214,7 @@ pub fn ports_of_others(id: &str) -> Vec<SocketAddr> {
 /// Returns the inodes of the stdout and stderr pipes that `conmon` reads. It creates the stdout pipe first (`main()`,
 /// src/conmon.c).
 fn outputs(monitor: u32) -> [u64; 2] {
-    let all = fs::read_dir(format!("/proc/{monitor}/fd"));
+    let all = fs::read_dir(procfs::path::fds(monitor));
     let mut ends: Vec<(u32, u64, bool)> = Vec::new();
     for entry in all.into_iter().flatten().flatten() {
         let number = entry
@@ -304,7 +304,7 @@ pub fn check_health(id: &str) -> io::Result<()> {
 
 /// Returns whether the process `monitor` is the `conmon` of this container.
 pub fn watches(monitor: u32, id: &str) -> bool {
-    let words = procfs::read(format!("/proc/{monitor}/cmdline")).unwrap_or_default();
+    let words = procfs::read(procfs::path::of(monitor, "cmdline")).unwrap_or_default();
     let mut words = words.split(|byte| *byte == 0);
     words.next().is_some_and(|name| name.ends_with(b"conmon"))
         && words.any(|word| word == id.as_bytes())

@@ -1,9 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Parses `/proc/PID/mountinfo` (proc_pid_mountinfo(5)).
+//!
+//! The `procfs` crate splits at any Unicode white space, leaves octal escapes in place and needs UTF-8.
 
-use crate::resources::mounts::image::is_below;
-use pmig_sys::procfs;
-use pmig_sys::procfs::names;
+use crate::procfs;
+use crate::procfs::names;
+use crate::procfs::path;
 use std::io;
 
 /// A mount.
@@ -27,7 +29,7 @@ pub struct MountInfo {
     pub follows: bool,
     /// File system type.
     pub kind: String,
-    /// Superblock options, escaped by [`pmig_sys::procfs::names::escape`].
+    /// Superblock options, escaped by [`names::escape`].
     pub file_system_options: Vec<String>,
 }
 
@@ -78,6 +80,12 @@ fn line(text: &str) -> Option<MountInfo> {
     })
 }
 
+/// Returns whether `path` is `directory` or below it.
+fn is_below(path: &[u8], directory: &[u8]) -> bool {
+    let rest = path.strip_prefix(directory);
+    rest.is_some_and(|rest| directory == b"/" || rest.is_empty() || rest.starts_with(b"/"))
+}
+
 /// Returns the visible mounts, parents first. A mount is hidden by one mounted on top of it, and by a later one on an
 /// ancestor directory.
 fn visible(all: Vec<MountInfo>) -> Vec<MountInfo> {
@@ -103,7 +111,7 @@ fn visible(all: Vec<MountInfo>) -> Vec<MountInfo> {
 
 /// Returns the mounts that a thread sees, parents first.
 pub fn of(tid: &str) -> io::Result<Vec<MountInfo>> {
-    let text = procfs::read_to_string(format!("/proc/{tid}/mountinfo"))?;
+    let text = procfs::read_to_string(path::of(tid, "mountinfo"))?;
     let all: Option<Vec<MountInfo>> = text.lines().map(line).collect();
     let all = all.ok_or_else(|| io::Error::other("cannot parse mountinfo"))?;
     Ok(visible(all))
