@@ -8,20 +8,19 @@
 #[deprecated(since = "0.3.0", note = "run `pmigctl --json` instead")]
 pub mod agent {
     pub use pmig_agent::agent::Agent;
-    pub use pmig_agent::agent::Options;
     pub use pmig_agent::client::Client;
+    pub use pmig_agent::faults::Faults;
+    pub use pmig_agent::host::machine::HostMachine;
     pub use pmig_agent::host::restart_probe::RestartProbeError as HarvestError;
     pub use pmig_agent::host::restart_probe::WAIT_VERB;
-    pub use pmig_agent::host::HostMachine;
     pub use pmig_agent::machine::Captured;
     pub use pmig_agent::machine::Destination;
     pub use pmig_agent::machine::Machine;
     pub use pmig_agent::machine::Parked;
     pub use pmig_agent::machine::Rounds;
     pub use pmig_agent::machine::Source;
-    pub use pmig_agent::machine::Survey;
-    pub use pmig_agent::migrate::phases::Faults;
     pub use pmig_agent::migrate::phases::Observer;
+    pub use pmig_agent::options::Options;
     pub use pmig_agent::peer::inspect;
     pub use pmig_agent::peer::request_certificate as ask_to_join;
     pub use pmig_agent::peer::status_of;
@@ -29,6 +28,7 @@ pub mod agent {
     pub use pmig_agent::peer::Inspection;
     pub use pmig_agent::policy::Allowance;
     pub use pmig_agent::requests::LocalSocket;
+    pub use pmig_agent::survey::Survey;
     pub use pmig_net::cancel::Cancel;
     pub use pmig_net::cancel::CancelGuard;
     pub use pmig_state::memory::postcopy::supplier::PostcopyTransfer as Supply;

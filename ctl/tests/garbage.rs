@@ -4,7 +4,6 @@
 mod common;
 
 use common::*;
-use pmig_agent::agent;
 use pmig_net::transport::address::PeerAddress;
 use pmig_net::transport::memory;
 use pmig_net::transport::Connection;
@@ -229,7 +228,7 @@ fn a_thousand_odd_conversations_change_nothing() {
 #[test]
 fn one_caller_too_many_is_told_so() {
     let network = memory::Network::default();
-    let options = agent::Options {
+    let options = pmig_agent::options::Options {
         max_connections: 4,
         ..options()
     };

@@ -513,7 +513,7 @@ fn an_agent_that_is_told_to_stop_gives_back_what_it_can() {
 #[test]
 fn one_process_is_moved_once_at_a_time_and_not_too_many_at_all() {
     let network = Network::default();
-    let limited = agent::Options {
+    let limited = pmig_agent::options::Options {
         max_migrations: 2,
         ..options()
     };

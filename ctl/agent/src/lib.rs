@@ -1,5 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The agent: runs migrations, commits them, and keeps the journal and the history.
+//!
+//! Everything is synchronous. Each role of a migration is one straight-line `run` (see [`migrate`]) on its own thread,
+//! because calls into the kernel module block. Other threads reach a running migration only through its `Cancel`.
 #![forbid(unsafe_code)]
 
 pub mod agent;
@@ -10,13 +13,17 @@ pub mod config;
 pub mod drain;
 pub mod events;
 pub mod fake;
+pub mod faults;
 pub mod history;
 pub mod host;
 pub mod journal;
 pub mod machine;
 pub mod migrate;
+pub mod options;
 pub mod peer;
 pub mod peers;
 pub mod policy;
 pub mod registry;
 pub mod requests;
+mod service;
+pub mod survey;

@@ -7,9 +7,9 @@
 //! even if dropped.
 
 use crate::policy::Allowance;
+use crate::survey::Survey;
 use pmig_net::cancel::Cancel;
 use pmig_net::transport::Connection;
-use pmig_proto::CopyMode;
 use pmig_proto::Failure;
 use pmig_proto::MigrateExtras;
 use pmig_proto::MigrationId;
@@ -62,25 +62,6 @@ pub trait Machine: Send + Sync + fmt::Debug {
     fn adopt(&self, session: &SessionInfo) -> Result<Box<dyn Parked>, Failure>;
     /// Adopts a session that is in post-copy and has no owner.
     fn resume(&self, session: &SessionInfo) -> Result<Box<dyn PostcopyTransfer>, Failure>;
-}
-
-/// The result of surveying running processes.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Survey {
-    /// The PID of the first process on its host, or 0 if unknown.
-    pub pid: u32,
-    /// Their state, as a record stream.
-    pub records: Vec<u8>,
-    /// The source's obstacles.
-    pub obstacles: Vec<ObstacleReport>,
-    /// Their resident memory in bytes, or 0 if unknown.
-    pub memory_bytes: u64,
-    /// Which of the offered files are copied; `None` if there are none.
-    pub copies: Option<CopyMode>,
-    /// Whether the records fail to form a valid tree, as happens for some refused processes.
-    pub is_odd: bool,
-    /// The requesting user on the source; empty for root.
-    pub user: String,
 }
 
 /// The captured state of frozen processes.

@@ -4,8 +4,7 @@
 use crate::agent::Agent;
 use crate::api::Reply;
 use crate::client::unexpected;
-use crate::commit::doubt;
-use crate::machine::Survey;
+use crate::survey::Survey;
 use pmig_core::commit::Answer;
 use pmig_net::cancel::Cancel;
 use pmig_net::link::Link;
@@ -21,7 +20,6 @@ use pmig_proto::write_body;
 use pmig_proto::Abort;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
-use pmig_proto::FrameError;
 use pmig_proto::Hello;
 use pmig_proto::JournalId;
 use pmig_proto::ObstacleReport;
@@ -44,7 +42,7 @@ pub(crate) const CONNECT_LIMIT: Duration = Duration::from_secs(5);
 /// How long a live peer may take to reply, including its admission checks.
 pub(crate) const REPLY_LIMIT: Duration = Duration::from_secs(60);
 /// The timeout of a query. The peer may have to thaw the process first.
-const ANSWER_LIMIT: Duration = Duration::from_secs(15);
+pub(crate) const ANSWER_LIMIT: Duration = Duration::from_secs(15);
 /// Multiplies the silence timeout while a peer collects its host facts: it may have to probe restart blocks for a
 /// freshly loaded module.
 const FACTS_TIMEOUT_FACTOR: u32 = 3;
@@ -111,22 +109,6 @@ pub(crate) fn query(
     write_body(connection.as_mut(), query)?;
     let answer = read_body(connection.as_mut())?;
     Ok((answer, connection))
-}
-
-/// Lets the agent at `address`, which cannot connect to this one, query its in-doubt migrations.
-pub(crate) fn answer_queries(agent: &Agent, address: &PeerAddress) -> Result<(), Failure> {
-    let mut connection = agent.transport.connect(address, CONNECT_LIMIT)?;
-    greet(
-        connection.as_mut(),
-        &hello(agent, Purpose::Doubts, Vec::new()),
-        ANSWER_LIMIT,
-    )?;
-    loop {
-        match read_body(connection.as_mut()) {
-            Err(FrameError::Closed) => return Ok(()),
-            query => write_body(connection.as_mut(), &doubt::answer(agent, &query?)?)?,
-        }
-    }
 }
 
 /// Returns this host's `CLOCK_REALTIME` in nanoseconds.
@@ -285,4 +267,24 @@ pub fn inspect(
         facts: welcome.facts,
         obstacles,
     })
+}
+
+/// Opens another connection to the peer of a migration.
+pub(crate) fn connect_for(
+    agent: &Agent,
+    address: &PeerAddress,
+    purpose: Purpose,
+    cancel: &Cancel,
+) -> Result<Box<dyn Connection>, Failure> {
+    let mut pages = agent.transport.connect(address, CONNECT_LIMIT)?;
+    let lost = pmig_proto::system_error("the page connection");
+    let _guard = cancel.guard(pages.as_ref()).map_err(&lost)?;
+    greet(
+        pages.as_mut(),
+        &hello(agent, purpose, Vec::new()),
+        agent.options.link.silence,
+    )?;
+    // From here on the module blocks on this socket, and the control link detects a lost peer.
+    pages.wait_for_ever().map_err(&lost)?;
+    Ok(pages)
 }

@@ -3,7 +3,7 @@
 
 use crate::agent::Agent;
 use crate::api::Reply;
-use crate::commit::doubt;
+use crate::commit::resolution;
 use crate::journal::Entry;
 use crate::migrate::destination;
 use crate::policy;
@@ -166,7 +166,7 @@ pub(crate) fn answer(
         )),
         Purpose::Doubts => {
             welcome(agent, connection.as_mut(), false)?;
-            doubt::ask_caller(agent, hello.journal, connection.as_mut());
+            resolution::ask_caller(agent, hello.journal, connection.as_mut());
             Ok(())
         }
         Purpose::Inspect => {
@@ -305,7 +305,7 @@ fn settle(
             "the query is about another migration than the hello",
         ));
     }
-    let answer = match doubt::answer(agent, &query) {
+    let answer = match resolution::answer(agent, &query) {
         Ok(answer) => answer,
         Err(failure) => {
             let _ = write_body(connection.as_mut(), &Abort(failure.clone()));

@@ -2,7 +2,7 @@
 //! Enforces each peer's [`PeerPolicy`] on incoming migrations.
 
 use crate::config::PeerPolicy;
-use crate::machine::Survey;
+use crate::survey::Survey;
 use bytesize::ByteSize;
 use pmig_core::obstacle::destination::OVER_LIMIT;
 use pmig_core::obstacle::destination::USER_MISSING;

@@ -3,13 +3,13 @@
 
 use crate::failure::Failure;
 use crate::failure::FailureCode;
-use crate::messages;
 use pmig_wire::message::MessageHeader;
 use pmig_wire::message::MessageKind;
 use pmig_wire::message::MAX_BODY;
 use pmig_wire::message::MESSAGE_MAGIC;
 use pmig_wire::ABI_VERSION;
 use serde::de::DeserializeOwned;
+use serde::Deserialize;
 use serde::Serialize;
 use std::io;
 use std::io::Read;
@@ -24,6 +24,14 @@ pub const VERSION: u16 = ABI_VERSION as u16;
 pub trait Body: Serialize + DeserializeOwned {
     /// The message kind.
     const KIND: MessageKind;
+}
+
+/// Aborts the exchange, with the reason.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Abort(pub Failure);
+
+impl Body for Abort {
+    const KIND: MessageKind = MessageKind::Abort;
 }
 
 /// One message, with its body not yet decoded.
@@ -113,7 +121,7 @@ impl Frame {
     /// Decodes the body as a `T`. An `Abort` from the peer becomes an error.
     pub fn parse<T: Body>(&self) -> Result<T, FrameError> {
         if self.kind == MessageKind::Abort && T::KIND != MessageKind::Abort {
-            let abort: messages::Abort = decode(self.kind, &self.body)?;
+            let abort: Abort = decode(self.kind, &self.body)?;
             return Err(FrameError::Aborted(Box::new(abort.0.sanitized())));
         }
         if self.kind != T::KIND {

@@ -3,7 +3,6 @@
 
 use pmig_core::commit::Answer;
 
-use crate::failure::Failure;
 use crate::failure::ObstacleReport;
 use crate::frame::Body;
 use crate::migration_id::MigrationId;
@@ -81,11 +80,6 @@ pub struct Welcome {
     pub revoked: Vec<u8>,
 }
 body!(Welcome, Welcome);
-
-/// Aborts the exchange, with the reason.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Abort(pub Failure);
-body!(Abort, Abort);
 
 /// A heartbeat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

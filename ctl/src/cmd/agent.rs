@@ -2,7 +2,7 @@
 //! `pmigctl agent`
 
 use crate::cli::AgentArgs;
-use crate::cmd::Context;
+use crate::cmd::context::Context;
 use anyhow::Context as _;
 use nix::fcntl::Flock;
 use nix::fcntl::FlockArg;
@@ -10,11 +10,11 @@ use nix::sys::resource::getrlimit;
 use nix::sys::resource::setrlimit;
 use nix::sys::resource::Resource;
 use pmig_agent::agent::Agent;
-use pmig_agent::agent::Options;
 use pmig_agent::drain::cordon::Cordon;
+use pmig_agent::faults::Faults;
 use pmig_agent::history::History;
 use pmig_agent::journal::Journal;
-use pmig_agent::migrate::phases::Faults;
+use pmig_agent::options::Options;
 use pmig_agent::requests::LocalSocket;
 use pmig_core::commit::State;
 use pmig_net::link::LinkOptions;

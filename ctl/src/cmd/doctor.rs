@@ -4,8 +4,8 @@
 use crate::cli;
 use crate::cli::output;
 use crate::cli::DoctorArgs;
+use crate::cmd::context::Context;
 use crate::cmd::table;
-use crate::cmd::Context;
 use pmig_agent::peer;
 use pmig_net::transport::address::PeerAddress;
 use pmig_proto::ExitStatus;

@@ -2,7 +2,7 @@
 //! `pmigctl events`
 
 use crate::cli::output;
-use crate::cmd::Context;
+use crate::cmd::context::Context;
 use pmig_agent::client::Client;
 use pmig_proto::ExitStatus;
 use std::io;

@@ -4,12 +4,12 @@
 use crate::cli;
 use crate::cli::output;
 use crate::cli::ExplainArgs;
+use crate::cmd::context::Context;
 use crate::cmd::table;
-use crate::cmd::Context;
-use pmig_agent::host::HostMachine;
+use pmig_agent::host::machine::HostMachine;
 use pmig_agent::machine::Machine;
-use pmig_agent::machine::Survey;
 use pmig_agent::peer;
+use pmig_agent::survey::Survey;
 use pmig_net::transport::address::PeerAddress;
 use pmig_proto::ExitStatus;
 use pmig_proto::Failure;

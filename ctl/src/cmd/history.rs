@@ -3,8 +3,8 @@
 
 use crate::cli::output;
 use crate::cli::HistoryArgs;
+use crate::cmd::context::Context;
 use crate::cmd::table;
-use crate::cmd::Context;
 use pmig_agent::history::History;
 use pmig_agent::history::HistoryRecord;
 use pmig_proto::ExitStatus;

@@ -5,7 +5,7 @@ use crate::cli::obstacles;
 use crate::cli::output;
 use crate::cli::progress;
 use crate::cli::MigrateArgs;
-use crate::cmd::Context;
+use crate::cmd::context::Context;
 use pmig_agent::api::MigrateRequest;
 use pmig_agent::client::Client;
 use pmig_net::transport::address::PeerAddress;

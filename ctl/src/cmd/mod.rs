@@ -4,6 +4,7 @@
 mod agent;
 mod cancel;
 mod completions;
+mod context;
 mod doctor;
 mod drain;
 mod events;
@@ -22,6 +23,8 @@ mod trust;
 mod undrain;
 mod wait_in_call;
 
+pub use context::Context;
+
 use crate::cli::examples;
 use crate::cli::obstacles;
 use crate::cli::output;
@@ -29,83 +32,15 @@ use crate::cli::Cli;
 use crate::cli::Command;
 use clap::Parser;
 use pmig_agent::config::ConfigFile;
-use pmig_agent::host::HostMachine;
-use pmig_net::transport::address::PeerAddress;
-use pmig_net::transport::ssh::Ssh;
-use pmig_net::transport::ssh::SshTransport;
 use pmig_net::transport::ssh::RELAY_VERB;
-use pmig_net::transport::tcp::TcpTransport;
-use pmig_net::transport::tls::TlsTransport;
-use pmig_net::transport::Transport;
-use pmig_net::trust::Trust;
 use pmig_proto::ExitStatus;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_state::runtime::podman::container;
-use pmig_sys::kernel::netlink::Netlink;
 use std::io;
 use std::io::IsTerminal;
-use std::path::PathBuf;
 use std::process::ExitCode;
-use std::sync::Arc;
 use tracing_subscriber::EnvFilter;
-
-/// The global options, as the subcommands use them.
-#[derive(Clone, Debug)]
-pub struct Context {
-    /// Print one JSON document.
-    pub json: bool,
-    /// Socket of the local agent.
-    pub socket: PathBuf,
-    /// Directory of this node's TLS certificates.
-    pub trust_dir: PathBuf,
-    /// The configuration file.
-    pub config: ConfigFile,
-}
-
-impl Context {
-    /// Returns the local machine.
-    fn machine(&self) -> HostMachine {
-        HostMachine::new(Arc::new(Netlink), self.config.clone())
-    }
-
-    /// Returns the `named` hosts, or else the configured `nodes`. `port` is the default port.
-    fn nodes(&self, named: &[String], port: u16) -> Result<Vec<PeerAddress>, Failure> {
-        let all = match named {
-            [] => self.config.read()?.nodes,
-            named => named.to_vec(),
-        };
-        if all.is_empty() {
-            let text = "no host is given, and the configuration file has no `nodes`";
-            return Err(Failure::new(FailureCode::NoNodes, text));
-        }
-        let all: Result<_, _> = all
-            .iter()
-            .map(|one| PeerAddress::parse(one, port))
-            .collect();
-        all.map_err(|error| Failure::new(FailureCode::UnknownHost, error.to_string()))
-    }
-
-    /// Returns the transport to other hosts: TLS if this host is in a cluster, otherwise plain TCP.
-    fn transport(&self) -> Arc<dyn Transport> {
-        self.transport_with(Trust::new(&self.trust_dir).exists())
-    }
-
-    fn transport_with(&self, tls: bool) -> Arc<dyn Transport> {
-        let others: Arc<dyn Transport> = match tls {
-            true => Arc::new(TlsTransport::new(Arc::new(Trust::new(&self.trust_dir)))),
-            false => Arc::new(TcpTransport),
-        };
-        Arc::new(SshTransport {
-            ssh: self.ssh(),
-            others,
-        })
-    }
-
-    fn ssh(&self) -> Ssh {
-        Ssh::of(&self.socket)
-    }
-}
 
 /// Parses the command line, runs the subcommand and returns its exit code.
 pub fn main() -> ExitCode {

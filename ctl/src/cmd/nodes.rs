@@ -2,9 +2,9 @@
 //! `pmigctl nodes`
 
 use crate::cli::output;
+use crate::cmd::context::Context;
 use crate::cmd::status;
 use crate::cmd::table;
-use crate::cmd::Context;
 use pmig_agent::peer;
 use pmig_net::transport::address;
 use pmig_proto::printable;

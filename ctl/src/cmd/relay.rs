@@ -2,7 +2,7 @@
 
 //! `pmigctl relay`, which another host starts over ssh.
 
-use crate::cmd::Context;
+use crate::cmd::context::Context;
 use pmig_agent::client::Client;
 use pmig_net::transport::ssh::RELAYS;
 use pmig_proto::ExitStatus;

@@ -3,7 +3,7 @@
 
 use crate::cli::output;
 use crate::cli::ResolveArgs;
-use crate::cmd::Context;
+use crate::cmd::context::Context;
 use pmig_agent::client::Client;
 use pmig_proto::Decision;
 use pmig_proto::ExitStatus;

@@ -2,8 +2,8 @@
 //! `pmigctl status`
 
 use crate::cli::output;
+use crate::cmd::context::Context;
 use crate::cmd::table;
-use crate::cmd::Context;
 use pmig_agent::client::Client;
 use pmig_proto::ExitStatus;
 use pmig_proto::StatusReport;

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0
 //! `pmigctl top`
 
+use crate::cmd::context::Context;
 use crate::cmd::history;
 use crate::cmd::status;
 use crate::cmd::table;
-use crate::cmd::Context;
 use pmig_agent::api::Event;
 use pmig_agent::client::Client;
 use pmig_proto::ExitStatus;

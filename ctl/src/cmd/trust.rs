@@ -3,7 +3,7 @@
 
 use crate::cli::output;
 use crate::cli::TrustCommand;
-use crate::cmd::Context;
+use crate::cmd::context::Context;
 use pmig_agent::peer;
 use pmig_net::transport::address::PeerAddress;
 use pmig_net::transport::tcp::TcpTransport;

@@ -2,7 +2,7 @@
 //! `pmigctl undrain`
 
 use crate::cli::output;
-use crate::cmd::Context;
+use crate::cmd::context::Context;
 use anyhow::Context as _;
 use pmig_agent::drain::cordon::Cordon;
 use pmig_proto::ExitStatus;

@@ -3,11 +3,11 @@
 #![allow(dead_code, reason = "each test uses what it needs")]
 
 use pmig_agent::agent::Agent;
-use pmig_agent::agent::Options;
 use pmig_agent::api::MigrateRequest;
 use pmig_agent::fake::FakeMachine;
+use pmig_agent::faults::Faults;
 use pmig_agent::journal::Journal;
-use pmig_agent::migrate::phases::Faults;
+use pmig_agent::options::Options;
 use pmig_net::cancel::Cancel;
 use pmig_net::link::LinkOptions;
 use pmig_net::transport::memory::Network;

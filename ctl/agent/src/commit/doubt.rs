@@ -5,36 +5,14 @@
 //! frozen copy is then killed) or that it never will (the copy is then thawed). A destination that is ready queries the
 //! source for its decision. A peer that has lost its journal cannot answer, and an administrator has to decide.
 
-use crate::agent::Agent;
-use crate::commit::recovery;
 use crate::journal::Entry;
 use crate::machine::Parked;
-use crate::migrate::source::connect_for;
-use crate::peer;
-use pmig_core::commit;
 use pmig_core::commit::Answer;
-use pmig_core::commit::Deed;
-use pmig_core::commit::State;
-use pmig_core::commit::Vessel;
-use pmig_net::cancel::Cancel;
 use pmig_net::transport::Connection;
-use pmig_proto::read_body;
-use pmig_proto::write_body;
-use pmig_proto::Asker;
-use pmig_proto::Decision;
-use pmig_proto::Failure;
-use pmig_proto::FailureCode;
 use pmig_proto::InDoubtMigration;
-use pmig_proto::JournalId;
 use pmig_proto::MigrationId;
-use pmig_proto::Owner;
-use pmig_proto::Purpose;
-use pmig_proto::Query;
-use pmig_proto::Released;
 use pmig_proto::Role;
 use pmig_state::memory::postcopy::server::PageServer;
-use pmig_sys::kernel::SessionInfo;
-use pmig_wire::netlink::SessionState;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::Condvar;
@@ -43,9 +21,6 @@ use std::sync::MutexGuard;
 use std::sync::PoisonError;
 use std::time::Duration;
 use std::time::Instant;
-
-/// How often a running agent looks for frozen processes without an owner.
-const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The outcome of an in-doubt migration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,7 +38,7 @@ pub(crate) struct Doubt {
     pub(crate) entry: Entry,
     pub(crate) parked: Option<Box<dyn Parked>>,
     /// On the destination: the local copy is being killed.
-    is_given_up: bool,
+    pub(crate) is_given_up: bool,
     /// Only an administrator can resolve it.
     pub(crate) manual: bool,
     pub(crate) attempts: u32,
@@ -71,10 +46,10 @@ pub(crate) struct Doubt {
     pub(crate) outcome: Option<Outcome>,
     /// When the local copy was thawed, in nanoseconds of `CLOCK_REALTIME`; 0 if it was not.
     pub(crate) thawed_at_ns: i64,
-    next_attempt: Instant,
-    delay: Duration,
+    pub(crate) next_attempt: Instant,
+    pub(crate) delay: Duration,
     /// On the source: the page server, while the destination is in post-copy.
-    server: Option<PageServer>,
+    pub(crate) server: Option<PageServer>,
 }
 
 impl Doubt {
@@ -111,107 +86,20 @@ impl Doubt {
             last_error: self.last_error.clone(),
         }
     }
-
-    fn note(&self, agent: &Agent, state: State) -> Result<(), Failure> {
-        Ok(agent.journal.write(
-            self.migration,
-            Entry {
-                state,
-                ..self.entry.clone()
-            },
-        )?)
-    }
-
-    /// Thaws the local copy.
-    fn thaw(&mut self) -> Result<(), Failure> {
-        if let Some(parked) = &mut self.parked {
-            self.thawed_at_ns = parked.thaw()?;
-        }
-        Ok(())
-    }
-
-    /// Kills the local copy.
-    fn kill(&mut self) -> Result<(), Failure> {
-        self.parked.as_mut().map_or(Ok(()), |parked| parked.kill())
-    }
-
-    /// On the source: serves post-copy pages to the process, which runs on the destination.
-    fn serve(&mut self, agent: &Agent) -> Result<(), Failure> {
-        self.delay = agent.options.doubt_first_delay;
-        if self.server.as_ref().is_some_and(|server| !server.is_over()) {
-            return Ok(());
-        }
-        self.server = None;
-        let Some(parked) = &self.parked else {
-            let text = "the process is in post-copy on the destination, but its pages on the source are gone";
-            return Err(Failure::new(FailureCode::ProcessDied, text));
-        };
-        let (peer, migration, cancel) = (&self.entry.peer, self.migration, Cancel::new());
-        let connect = || connect_for(agent, peer, Purpose::Memory(migration), &cancel);
-        self.server = Some(PageServer::new(connect)?.serve(parked.memory()?));
-        Ok(())
-    }
-
-    /// On the source: kills the local copy, because the process runs on the destination.
-    fn is_running_there(&mut self, agent: &Agent) -> Result<Outcome, Failure> {
-        self.server = None;
-        self.kill()?;
-        self.parked = None;
-        self.note(agent, State::Done)?;
-        Ok(Outcome::OnDestination)
-    }
-
-    /// On the source: thaws the local copy, because the process never ran on the destination and never will.
-    fn never_ran_there(&mut self, agent: &Agent) -> Result<Outcome, Failure> {
-        self.note(agent, State::Aborted)?;
-        if self.parked.is_none() {
-            tracing::error!(migration = %self.migration, "the process is lost: neither side has a copy");
-        }
-        self.thaw()?;
-        self.parked = None;
-        Ok(Outcome::OnSource)
-    }
-
-    /// On the destination: takes ownership of the process and thaws it.
-    pub(crate) fn run_here(&mut self, agent: &Agent) -> Result<Outcome, Failure> {
-        if self.is_given_up {
-            // Its files and addresses have already been removed.
-            return self.give_up_here(agent);
-        }
-        self.note(agent, State::Running)?;
-        if let Err(failure) = self.thaw() {
-            // It has not run, and once `aborted` is journaled it never will, so the source may resume its copy.
-            tracing::warn!(migration = %self.migration, %failure, "the process could not be thawed");
-            return self.give_up_here(agent);
-        }
-        if let Some(supply) = self.parked.take().and_then(|parked| parked.supply()) {
-            agent.supplies.add(self.migration, supply);
-        }
-        Ok(Outcome::OnDestination)
-    }
-
-    /// On the destination: kills the local copy, because the source keeps the process.
-    pub(crate) fn give_up_here(&mut self, agent: &Agent) -> Result<Outcome, Failure> {
-        self.note(agent, State::Aborted)?;
-        self.is_given_up = true;
-        self.kill()?;
-        self.parked = None;
-        Ok(Outcome::OnSource)
-    }
 }
 
 /// An in-doubt migration, shared by outgoing queries, incoming queries and `resolve`.
-type SharedDoubt = Arc<Mutex<Doubt>>;
+pub(crate) type SharedDoubt = Arc<Mutex<Doubt>>;
 
 /// All migrations in doubt.
 #[derive(Debug, Default)]
 pub(crate) struct Doubts {
-    list: Mutex<HashMap<(MigrationId, Role), SharedDoubt>>,
+    pub(crate) list: Mutex<HashMap<(MigrationId, Role), SharedDoubt>>,
     /// Signalled when one is added or resolved.
     changed: Condvar,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -271,7 +159,7 @@ impl Doubts {
         }
     }
 
-    fn due(&self) -> Vec<SharedDoubt> {
+    pub(crate) fn due(&self) -> Vec<SharedDoubt> {
         let doubts: Vec<_> = lock(&self.list).values().cloned().collect();
         let now = Instant::now();
         doubts
@@ -283,7 +171,7 @@ impl Doubts {
             .collect()
     }
 
-    fn sleep(&self, limit: Duration) {
+    pub(crate) fn sleep(&self, limit: Duration) {
         let list = lock(&self.list);
         drop(
             self.changed
@@ -293,273 +181,4 @@ impl Doubts {
     }
 }
 
-/// Queries the peers of all in-doubt migrations repeatedly, until the agent stops.
-pub(crate) fn settle_all(agent: &Agent) {
-    let mut swept = Instant::now();
-    while !agent.is_ended() {
-        if swept.elapsed() >= SWEEP_INTERVAL {
-            swept = Instant::now();
-            if let Err(failure) = recovery::adopt_orphans(agent) {
-                tracing::debug!(%failure, "cannot list the module's sessions");
-            }
-        }
-        for doubt in agent.doubts.due() {
-            if !agent.is_ended() {
-                attempt(agent, &doubt, |migration, entry| {
-                    ask(agent, migration, entry)
-                });
-            }
-        }
-        agent.doubts.sleep(
-            agent
-                .options
-                .doubt_first_delay
-                .min(Duration::from_millis(200)),
-        );
-    }
-}
-
-/// Queries all in-doubt migrations from the agent with `journal`, on the connection that it opened for that.
-pub(crate) fn ask_caller(agent: &Agent, journal: JournalId, connection: &mut dyn Connection) {
-    let all: Vec<_> = lock(&agent.doubts.list).values().cloned().collect();
-    let is_its = |doubt: &&SharedDoubt| {
-        let entry = &lock(doubt).entry;
-        (entry.role, entry.peer_journal) == (Role::Destination, journal)
-    };
-    for doubt in all.iter().filter(is_its) {
-        attempt(agent, doubt, |migration, _| {
-            write_body(
-                connection,
-                &Query {
-                    migration,
-                    asker: Asker::Destination,
-                    journal,
-                },
-            )?;
-            Ok((read_body(connection)?, None))
-        });
-    }
-}
-
-fn attempt(
-    agent: &Agent,
-    shared: &Mutex<Doubt>,
-    ask: impl FnOnce(MigrationId, &Entry) -> Result<Asked, Failure>,
-) {
-    let (migration, entry) = {
-        let doubt = lock(shared);
-        (doubt.migration, doubt.entry.clone())
-    };
-    // Unlocked: the peer may be querying this host about the same migration.
-    let asked = ask(migration, &entry);
-    let mut doubt = lock(shared);
-    if doubt.outcome.is_some() || agent.is_ended() {
-        return;
-    }
-    doubt.attempts = doubt.attempts.saturating_add(1);
-    let result = asked.and_then(|(answer, connection)| {
-        let outcome = apply(agent, &mut doubt, answer)?;
-        if (outcome, doubt.entry.role) == (Outcome::OnDestination, Role::Source) {
-            // If this is lost, the peer only keeps its journal entry for longer than necessary.
-            drop(connection.map(|mut connection| write_body(connection.as_mut(), &Released)));
-        }
-        Ok(outcome)
-    });
-    match result {
-        Ok(outcome) => agent.doubts.settled(&mut doubt, outcome),
-        Err(failure) => {
-            tracing::debug!(migration = %doubt.migration, %failure, "still in doubt");
-            doubt.last_error = failure.message;
-            doubt.next_attempt = Instant::now() + doubt.delay;
-            doubt.delay = (doubt.delay * 2).min(agent.options.doubt_last_delay);
-        }
-    }
-}
-
-type Asked = (Answer, Option<Box<dyn Connection>>);
-
-fn ask(agent: &Agent, migration: MigrationId, entry: &Entry) -> Result<Asked, Failure> {
-    if entry.peer.port == 0 {
-        return Err(in_doubt(
-            "the source cannot be reached from here: it answers when it next connects over ssh",
-        ));
-    }
-    let asker = match entry.role {
-        Role::Source => Asker::Source,
-        Role::Destination => Asker::Destination,
-    };
-    let query = Query {
-        migration,
-        asker,
-        journal: entry.peer_journal,
-    };
-    let (answer, connection) = peer::query(agent, &entry.peer, &query)?;
-    Ok((answer, Some(connection)))
-}
-
-/// Acts on the peer's answer.
-fn apply(agent: &Agent, doubt: &mut Doubt, answer: Answer) -> Result<Outcome, Failure> {
-    match commit::hears(doubt.entry.role.into(), answer) {
-        Deed::LetGo => doubt.is_running_there(agent),
-        Deed::TakeBack => doubt.never_ran_there(agent),
-        Deed::Run => doubt.run_here(agent),
-        Deed::GiveUp => doubt.give_up_here(agent),
-        Deed::Supply => {
-            doubt.serve(agent)?;
-            Err(in_doubt("the process runs on the destination, and post-copy still needs memory from here"))
-        }
-        Deed::Ask => Err(in_doubt(match answer {
-            Answer::Undecided => "the other host does not know the outcome yet either",
-            Answer::Unknown => "the other host has lost its journal: decide with `pmigctl resolve`, after making sure what runs there",
-            _ => "the other host's answer is invalid",
-        })),
-    }
-}
-
-fn in_doubt(message: &str) -> Failure {
-    Failure::new(FailureCode::InDoubt, message).owned_by(Owner::Unknown)
-}
-
-/// Answers a peer's query about a migration.
-pub(crate) fn answer(agent: &Agent, query: &Query) -> Result<Answer, Failure> {
-    if query.journal != agent.journal.id() {
-        return Ok(Answer::Unknown);
-    }
-    let noted = |role| {
-        let entry = agent.journal.entry(query.migration, role);
-        entry.map(|entry| entry.state)
-    };
-    match query.asker {
-        Asker::Destination => {
-            // The order matters: a migration that ends between the two reads has already journaled its decision.
-            let is_active = agent.registry.is_active(query.migration, Role::Source);
-            Ok(commit::source_answers(noted(Role::Source), is_active))
-        }
-        Asker::Source => {
-            let is_active = agent.registry.is_active(query.migration, Role::Destination);
-            if let Some(doubt) = agent.doubts.get(query.migration, Role::Destination) {
-                let mut doubt = lock(&doubt);
-                if doubt.outcome.is_none() {
-                    let outcome = doubt.run_here(agent)?;
-                    agent.doubts.settled(&mut doubt, outcome);
-                }
-            }
-            // The order matters: a copy that is no longer parked was journaled as running or aborted before.
-            let is_parked = is_parked_here(agent, query.migration)?;
-            let noted = noted(Role::Destination);
-            let vessel = match agent.supplies.has(query.migration) {
-                true => Vessel::Supplied,
-                false if is_active || is_parked => Vessel::Waits,
-                false => Vessel::Settled,
-            };
-            Ok(commit::destination_answers(noted, vessel))
-        }
-    }
-}
-
-/// Returns whether the destination's copy is still parked or in post-copy, possibly waiting for an agent to adopt it.
-fn is_parked_here(agent: &Agent, migration: MigrationId) -> Result<bool, Failure> {
-    let is_it = |one: &SessionInfo| {
-        (one.migration, Role::from(one.role)) == (migration, Role::Destination)
-            && matches!(one.state, SessionState::Committed | SessionState::Supplied)
-    };
-    Ok(agent.machine.sessions()?.iter().any(is_it))
-}
-
-/// Fails if the peer's `answer` contradicts the administrator's `decision`.
-fn contradict(role: Role, decision: Decision, answer: &Answer) -> Result<(), Failure> {
-    let (message, owner) = match (role, decision, answer) {
-        (Role::Source, Decision::KillHere, Answer::Supplied) => (
-            "the process runs on the destination, and still needs memory from here",
-            Owner::DestinationRunning,
-        ),
-        (Role::Source, Decision::RunHere, Answer::Running | Answer::Supplied) => (
-            "the process runs on the destination",
-            Owner::DestinationRunning,
-        ),
-        (Role::Source, Decision::KillHere, Answer::NeverRan) => (
-            "the process never ran on the destination: this is the only copy",
-            Owner::Unknown,
-        ),
-        (Role::Destination, Decision::RunHere, Answer::Aborted) => {
-            ("the source has kept the process", Owner::SourceRunning)
-        }
-        (Role::Destination, Decision::KillHere, Answer::Committed) => (
-            "the source has committed the migration: this is the only copy",
-            Owner::Unknown,
-        ),
-        (_, _, Answer::Undecided) => (
-            "the other host is still determining the outcome: see `pmigctl status`",
-            Owner::Unknown,
-        ),
-        _ => return Ok(()),
-    };
-    Err(Failure::new(FailureCode::NotResolvable, message).owned_by(owner))
-}
-
-/// Applies an administrator's decision to the copy on this host.
-pub(crate) fn resolve(
-    agent: &Agent,
-    name: &str,
-    decision: Decision,
-) -> Result<MigrationId, Failure> {
-    let found: Vec<_> = lock(&agent.doubts.list)
-        .iter()
-        .filter(|((migration, _), _)| !name.is_empty() && migration.to_string().starts_with(name))
-        .map(|(_, doubt)| doubt.clone())
-        .collect();
-    let [shared] = found.as_slice() else {
-        let message = match found.len() {
-            0 => format!("no migration `{name}` is in doubt on this host"),
-            many => format!("`{name}` matches {many} migrations in doubt"),
-        };
-        return Err(Failure::new(FailureCode::NoSuchMigration, message));
-    };
-    let (migration, entry) = {
-        let doubt = lock(shared);
-        (doubt.migration, doubt.entry.clone())
-    };
-    // Exactly one copy must run, so check with the peer. An unreachable peer is ignored: that is what `resolve` is for.
-    if let Ok((answer, _)) = ask(agent, migration, &entry) {
-        contradict(entry.role, decision, &answer)?;
-    }
-    let mut doubt = lock(shared);
-    if doubt.outcome.is_some() {
-        return Ok(migration);
-    }
-    tracing::warn!(%migration, role = %entry.role, ?decision, "an administrator decides");
-    let outcome = match (entry.role, decision) {
-        (Role::Source, Decision::RunHere) => doubt.never_ran_there(agent)?,
-        (Role::Destination, Decision::RunHere) => doubt.run_here(agent)?,
-        (Role::Destination, Decision::KillHere) => doubt.give_up_here(agent)?,
-        (Role::Source, Decision::KillHere) => {
-            // The journal stays at `committed`: a destination that waits for the decision must still get it.
-            doubt.kill()?;
-            doubt.parked = None;
-            return Ok(migration);
-        }
-    };
-    agent.doubts.settled(&mut doubt, outcome);
-    if (entry.role, decision, outcome) == (Role::Destination, Decision::RunHere, Outcome::OnSource)
-    {
-        let message =
-            "the copy here could not be thawed and was killed: the one on the source may run";
-        return Err(Failure::new(FailureCode::RestoreFailed, message).owned_by(Owner::Unknown));
-    }
-    Ok(migration)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn resolve_is_refused_on_the_source_during_postcopy() {
-        for decision in [Decision::RunHere, Decision::KillHere] {
-            let refused = contradict(Role::Source, decision, &Answer::Supplied);
-            let owner = refused.expect_err("two copies, or none").owner;
-            assert_eq!(owner, Owner::DestinationRunning);
-        }
-        assert!(contradict(Role::Source, Decision::KillHere, &Answer::Running).is_ok());
-    }
-}
+pub(crate) type Asked = (Answer, Option<Box<dyn Connection>>);

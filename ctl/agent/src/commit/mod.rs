@@ -2,4 +2,6 @@
 //! Resolves migrations whose outcome is unknown, after a lost link or an agent restart.
 
 pub mod doubt;
+mod outcome;
 pub mod recovery;
+pub mod resolution;

@@ -1,14 +1,14 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The real [`Destination`]: restores the processes of an incoming migration.
 
-use crate::host::allowed_tree;
-use crate::host::block_packets;
-use crate::host::failure;
-use crate::host::found;
+use crate::host::common::allowed_tree;
+use crate::host::common::block_packets;
+use crate::host::common::failure;
+use crate::host::common::found;
+use crate::host::common::reports;
+use crate::host::machine::HostMachine;
 use crate::host::parked::HostParked;
-use crate::host::reports;
 use crate::host::streams::Streams;
-use crate::host::HostMachine;
 use crate::machine::Captured;
 use crate::machine::Destination;
 use crate::machine::Parked;

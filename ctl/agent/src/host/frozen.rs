@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Freezes a process tree, while its processes fork and exit.
 
-use crate::host::members;
+use crate::host::common::members;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::MigrationId;

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The source's admission checks: finds the obstacles to migrating local processes.
 
-use crate::host::failure;
-use crate::host::reports;
-use crate::host::HostMachine;
+use crate::host::common::failure;
+use crate::host::common::reports;
+use crate::host::machine::HostMachine;
 use crate::machine::Machine;
 use pmig_core::obstacle;
 use pmig_core::obstacle::selection;
@@ -18,6 +18,7 @@ use pmig_state::host::process;
 use pmig_state::host::process::cgroup_directory;
 use pmig_state::host::process::OwnProcess;
 use pmig_state::host::process::ProcessFacts;
+use pmig_state::host::view::NamespaceView;
 use pmig_state::image::process::Image;
 use pmig_state::image::thread::ThreadImage;
 use pmig_state::image::tree::Tree;
@@ -277,4 +278,13 @@ pub(crate) fn unsupported_mounts(tree: &Tree) -> Vec<Found> {
         Found::new(&obstacle::source::MOUNT_KIND, format!("{path} ({what})"))
     })
     .collect()
+}
+
+/// Returns the namespaces of the processes, if they differ from the host's.
+pub(crate) fn view_of(tree: &Tree) -> Result<Option<NamespaceView>, Failure> {
+    let Some(first) = tree.first().filter(|_| unsupported_mounts(tree).is_empty()) else {
+        return Ok(None);
+    };
+    let view = NamespaceView::of(first.host_tid(), !tree.mounts.is_empty());
+    view.map_err(failure(FailureCode::CaptureFailed))
 }

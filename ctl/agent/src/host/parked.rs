@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Parked processes on this host, which wait for the commit decision.
 
-use crate::host::enter;
-use crate::host::failure;
-use crate::host::own_tree;
+use crate::host::common::enter;
+use crate::host::common::failure;
+use crate::host::common::own_tree;
 use crate::host::streams::Streams;
 use crate::machine::Parked;
 use crate::peer::realtime_ns;

@@ -2,15 +2,15 @@
 //! The survey: the admission scan of running processes.
 
 use crate::host::admission_retries::SurveyRetries;
-use crate::host::enter;
-use crate::host::failure;
+use crate::host::common::enter;
+use crate::host::common::failure;
+use crate::host::common::members;
 use crate::host::frozen::FreezeGuard;
 use crate::host::frozen::Frozen;
-use crate::host::members;
-use crate::host::view_of;
-use crate::host::HostMachine;
-use crate::machine::Survey;
+use crate::host::machine::HostMachine;
+use crate::host::obstacles::view_of;
 use crate::migrate::vfork::VforkChildren;
+use crate::survey::Survey;
 use pmig_core::obstacle;
 use pmig_proto::CopyMode;
 use pmig_proto::Failure;

@@ -5,5 +5,6 @@ pub mod destination;
 pub mod page_link;
 pub mod phases;
 pub mod postcopy;
+mod postcopy_wait;
 pub mod source;
 pub mod vfork;

@@ -4,7 +4,6 @@
 use crate::agent::Agent;
 use crate::api::Event;
 use pmig_core::phase::Edge;
-use pmig_core::phase::Fault;
 use pmig_core::phase::FaultAction;
 use pmig_core::phase::Phase;
 use pmig_net::cancel::Cancel;
@@ -17,64 +16,12 @@ use pmig_proto::PhaseTime;
 use pmig_proto::Progress;
 use pmig_proto::Role;
 use pmig_proto::Side;
-use std::fmt;
-use std::sync::Mutex;
-use std::sync::PoisonError;
 use std::thread;
 use std::time::Duration;
 use std::time::Instant;
 
 /// Receives the progress events of a migration.
 pub type Observer<'a> = &'a (dyn Fn(Progress) + Send + Sync);
-
-/// Faults to inject, for tests. Each fires once.
-pub struct Faults {
-    pending: Mutex<Vec<Fault>>,
-    kill: Box<dyn Fn() + Send + Sync>,
-}
-
-impl fmt::Debug for Faults {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Faults")
-            .field("pending", &self.pending)
-            .finish_non_exhaustive()
-    }
-}
-
-impl Default for Faults {
-    fn default() -> Self {
-        Self::new(Vec::new())
-    }
-}
-
-impl Faults {
-    /// Injects `faults`. Kill faults kill this process.
-    pub fn new(faults: Vec<Fault>) -> Self {
-        Self::with_kill(faults, Box::new(kill_self))
-    }
-
-    /// Injects `faults`. Kill faults call `kill` instead.
-    pub fn with_kill(faults: Vec<Fault>, kill: Box<dyn Fn() + Send + Sync>) -> Self {
-        Self {
-            pending: Mutex::new(faults),
-            kill,
-        }
-    }
-
-    fn take(&self, role: Role, phase: Phase, edge: Edge) -> Option<FaultAction> {
-        let mut pending = self.pending.lock().unwrap_or_else(PoisonError::into_inner);
-        let index = pending.iter().position(|fault| {
-            fault.role == role.into() && fault.phase == phase && fault.edge == edge
-        })?;
-        Some(pending.remove(index).action)
-    }
-}
-
-fn kill_self() {
-    // Nothing may run after this, not even a destructor.
-    let _ = nix::sys::signal::raise(nix::sys::signal::Signal::SIGKILL);
-    std::process::abort();
-}
 
 /// Runs the phases of one role of one migration.
 pub(crate) struct Phases<'a> {

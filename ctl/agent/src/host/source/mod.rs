@@ -3,23 +3,23 @@
 
 pub mod precopy;
 
-use crate::host::block_packets;
-use crate::host::enter;
-use crate::host::failure;
+use crate::host::common::block_packets;
+use crate::host::common::enter;
+use crate::host::common::failure;
+use crate::host::common::own_tree;
+use crate::host::common::reports;
 use crate::host::frozen::Frozen;
-use crate::host::own_tree;
+use crate::host::machine::HostMachine;
+use crate::host::obstacles::view_of;
 use crate::host::parked::is_gone;
 use crate::host::parked::HostParked;
-use crate::host::reports;
 use crate::host::streams::Stream;
 use crate::host::streams::Streams;
-use crate::host::view_of;
-use crate::host::HostMachine;
 use crate::machine::Captured;
 use crate::machine::Parked;
 use crate::machine::Rounds;
 use crate::machine::Source;
-use crate::machine::Survey;
+use crate::survey::Survey;
 use pmig_net::transport::Connection;
 use pmig_proto::CopyMode;
 use pmig_proto::Failure;

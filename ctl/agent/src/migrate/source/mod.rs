@@ -7,12 +7,14 @@ pub mod precopy;
 
 use crate::agent::Agent;
 use crate::api::MigrateRequest;
+use crate::commit::resolution;
 use crate::machine::Captured;
 use crate::machine::Source;
-use crate::machine::Survey;
 use crate::migrate::phases::Observer;
 use crate::migrate::phases::Phases;
 use crate::peer;
+use crate::peer::connect_for;
+use crate::survey::Survey;
 use indicatif::HumanBytes;
 use pmig_core::obstacle::destination;
 use pmig_core::obstacle::selection;
@@ -88,7 +90,7 @@ pub(crate) fn migrate(
     let address = PeerAddress::parse(&request.host, request.port)
         .map_err(|error| Failure::new(FailureCode::UnknownHost, error.to_string()))?;
     if address.is_by_ssh() {
-        peer::answer_queries(agent, &address)?;
+        resolution::answer_queries(agent, &address)?;
     }
     let mut attempt = 1;
     loop {
@@ -576,26 +578,6 @@ pub(crate) fn no_store(store: &Path) -> impl Fn(io::Error) -> Failure + '_ {
         let text = format!("the store {}: {error}", store.display());
         Failure::new(FailureCode::StoreUnavailable, text)
     }
-}
-
-/// Opens another connection to the peer of a migration.
-pub(crate) fn connect_for(
-    agent: &Agent,
-    address: &PeerAddress,
-    purpose: Purpose,
-    cancel: &Cancel,
-) -> Result<Box<dyn Connection>, Failure> {
-    let mut pages = agent.transport.connect(address, peer::CONNECT_LIMIT)?;
-    let lost = pmig_proto::system_error("the page connection");
-    let _guard = cancel.guard(pages.as_ref()).map_err(&lost)?;
-    peer::greet(
-        pages.as_mut(),
-        &peer::hello(agent, purpose, Vec::new()),
-        agent.options.link.silence,
-    )?;
-    // From here on the module blocks on this socket, and the control link detects a lost peer.
-    pages.wait_for_ever().map_err(&lost)?;
-    Ok(pages)
 }
 
 /// Aborts a migration before the commit point and resumes the processes.

@@ -3,12 +3,12 @@
 
 use crate::machine::Rounds;
 use crate::machine::Source;
-use crate::machine::Survey;
 use crate::migrate::page_link::PageLink;
 use crate::migrate::phases::Phases;
-use crate::migrate::source::connect_for;
 use crate::migrate::source::reason_or;
 use crate::migrate::source::SourceRun;
+use crate::peer::connect_for;
+use crate::survey::Survey;
 use pmig_core::phase::Phase;
 use pmig_net::link::Link;
 use pmig_proto::Failure;

@@ -1,0 +1,103 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Carries out the outcome of a migration: journals it, then thaws or kills the local copy.
+
+use crate::agent::Agent;
+use crate::commit::doubt::Doubt;
+use crate::commit::doubt::Outcome;
+use crate::journal::Entry;
+use crate::peer::connect_for;
+use pmig_core::commit::State;
+use pmig_net::cancel::Cancel;
+use pmig_proto::Failure;
+use pmig_proto::FailureCode;
+use pmig_proto::Purpose;
+use pmig_state::memory::postcopy::server::PageServer;
+
+impl Doubt {
+    fn note(&self, agent: &Agent, state: State) -> Result<(), Failure> {
+        Ok(agent.journal.write(
+            self.migration,
+            Entry {
+                state,
+                ..self.entry.clone()
+            },
+        )?)
+    }
+
+    /// Thaws the local copy.
+    fn thaw(&mut self) -> Result<(), Failure> {
+        if let Some(parked) = &mut self.parked {
+            self.thawed_at_ns = parked.thaw()?;
+        }
+        Ok(())
+    }
+
+    /// Kills the local copy.
+    pub(crate) fn kill(&mut self) -> Result<(), Failure> {
+        self.parked.as_mut().map_or(Ok(()), |parked| parked.kill())
+    }
+
+    /// On the source: serves post-copy pages to the process, which runs on the destination.
+    pub(crate) fn serve(&mut self, agent: &Agent) -> Result<(), Failure> {
+        self.delay = agent.options.doubt_first_delay;
+        if self.server.as_ref().is_some_and(|server| !server.is_over()) {
+            return Ok(());
+        }
+        self.server = None;
+        let Some(parked) = &self.parked else {
+            let text = "the process is in post-copy on the destination, but its pages on the source are gone";
+            return Err(Failure::new(FailureCode::ProcessDied, text));
+        };
+        let (peer, migration, cancel) = (&self.entry.peer, self.migration, Cancel::new());
+        let connect = || connect_for(agent, peer, Purpose::Memory(migration), &cancel);
+        self.server = Some(PageServer::new(connect)?.serve(parked.memory()?));
+        Ok(())
+    }
+
+    /// On the source: kills the local copy, because the process runs on the destination.
+    pub(crate) fn is_running_there(&mut self, agent: &Agent) -> Result<Outcome, Failure> {
+        self.server = None;
+        self.kill()?;
+        self.parked = None;
+        self.note(agent, State::Done)?;
+        Ok(Outcome::OnDestination)
+    }
+
+    /// On the source: thaws the local copy, because the process never ran on the destination and never will.
+    pub(crate) fn never_ran_there(&mut self, agent: &Agent) -> Result<Outcome, Failure> {
+        self.note(agent, State::Aborted)?;
+        if self.parked.is_none() {
+            tracing::error!(migration = %self.migration, "the process is lost: neither side has a copy");
+        }
+        self.thaw()?;
+        self.parked = None;
+        Ok(Outcome::OnSource)
+    }
+
+    /// On the destination: takes ownership of the process and thaws it.
+    pub(crate) fn run_here(&mut self, agent: &Agent) -> Result<Outcome, Failure> {
+        if self.is_given_up {
+            // Its files and addresses have already been removed.
+            return self.give_up_here(agent);
+        }
+        self.note(agent, State::Running)?;
+        if let Err(failure) = self.thaw() {
+            // It has not run, and once `aborted` is journaled it never will, so the source may resume its copy.
+            tracing::warn!(migration = %self.migration, %failure, "the process could not be thawed");
+            return self.give_up_here(agent);
+        }
+        if let Some(supply) = self.parked.take().and_then(|parked| parked.supply()) {
+            agent.supplies.add(self.migration, supply);
+        }
+        Ok(Outcome::OnDestination)
+    }
+
+    /// On the destination: kills the local copy, because the source keeps the process.
+    pub(crate) fn give_up_here(&mut self, agent: &Agent) -> Result<Outcome, Failure> {
+        self.note(agent, State::Aborted)?;
+        self.is_given_up = true;
+        self.kill()?;
+        self.parked = None;
+        Ok(Outcome::OnSource)
+    }
+}

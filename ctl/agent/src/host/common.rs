@@ -1,0 +1,116 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Steps that both roles share: decoding trees, reporting obstacles, entering namespaces.
+
+use crate::policy::Allowance;
+use pmig_proto::Failure;
+use pmig_proto::FailureCode;
+use pmig_proto::MigrationId;
+use pmig_proto::ObstacleReport;
+use pmig_proto::Target;
+use pmig_state::host::found::Found;
+use pmig_state::host::process_tree;
+use pmig_state::host::view::NamespaceView;
+use pmig_state::host::view::NamespaceViewGuard;
+use pmig_state::image::error::ImageError;
+use pmig_state::image::tree::Tree;
+use pmig_state::resources::inet;
+use pmig_state::restorer::Finding;
+use pmig_sys::kernel::Kernel;
+use pmig_sys::setns;
+use pmig_wire::inet::MovedAddress;
+use pmig_wire::inet::OUTSIDE;
+use std::fmt::Display;
+
+/// Maps an error to a failure with `code`.
+pub(crate) fn failure<E: Display>(code: FailureCode) -> impl Fn(E) -> Failure {
+    move |error| Failure::new(code, error.to_string())
+}
+
+pub(crate) fn own_tree(records: &[u8]) -> Result<Tree, Failure> {
+    Tree::from_records(records).map_err(|error: ImageError| {
+        Failure::new(
+            FailureCode::CaptureFailed,
+            format!("cannot parse the kernel module's records: {error}"),
+        )
+    })
+}
+
+pub(crate) fn peer_tree(records: &[u8]) -> Result<Tree, Failure> {
+    Tree::from_records(records).map_err(|error: ImageError| {
+        Failure::new(
+            FailureCode::ProtocolError,
+            format!("cannot parse the peer's records: {error}"),
+        )
+    })
+}
+
+/// Parses a peer's records and confines the processes to their `allowance`.
+pub(crate) fn allowed_tree(
+    records: &[u8],
+    allowance: &Allowance,
+    migration: MigrationId,
+) -> Result<Tree, Failure> {
+    let mut tree = peer_tree(records)?;
+    if let Some(unprivileged) = &allowance.unprivileged {
+        unprivileged.confine(&mut tree, migration);
+    }
+    Ok(tree)
+}
+
+pub(crate) fn reports<'a>(found: impl IntoIterator<Item = &'a Found>) -> Vec<ObstacleReport> {
+    found.into_iter().map(Found::report).collect()
+}
+
+pub(crate) fn found(finding: Finding) -> Found {
+    let report = |obstacle| Found {
+        obstacle,
+        object: finding.object.clone(),
+        message: finding.message.clone(),
+    };
+    match pmig_core::obstacle::find(finding.code) {
+        Some(obstacle) => report(obstacle),
+        // A finding with an unknown code is still a refusal.
+        None => report(&pmig_core::obstacle::destination::REFUSED_BY_PEER),
+    }
+}
+
+/// Moves the calling thread into `view` until the guard is dropped.
+pub(crate) fn enter(view: Option<&NamespaceView>) -> Result<Option<NamespaceViewGuard>, Failure> {
+    let guard = view.map(NamespaceView::enter).transpose();
+    guard.map_err(failure(FailureCode::SystemError))
+}
+
+/// Blocks packets to and from `addresses`: in the calling thread's network namespace, or in the host's for those marked
+/// `OUTSIDE`.
+pub(crate) fn block_packets(
+    kernel: &mut dyn Kernel,
+    session: u32,
+    addresses: &[MovedAddress],
+) -> Result<(), Failure> {
+    let (outside, own): (Vec<_>, Vec<_>) = addresses
+        .iter()
+        .partition(|one| one.flags.get() & OUTSIDE != 0);
+    let [outside, own] =
+        [outside, own].map(|all| all.into_iter().map(inet::image::mapped).collect::<Vec<_>>());
+    kernel.hold(session, &own)?;
+    if outside.is_empty() {
+        return Ok(());
+    }
+    let held = setns::outside(|| Ok(kernel.hold(session, &outside)));
+    Ok(held.map_err(pmig_proto::system_error("the host's network namespace"))??)
+}
+
+/// Returns the PIDs of the target's processes and all their descendants.
+pub(crate) fn members(target: &Target) -> Result<Vec<u32>, Failure> {
+    let roots = process_tree::roots(target).map_err(failure(FailureCode::SystemError))?;
+    let found = process_tree::below(&roots);
+    match (found.is_empty(), target) {
+        (false, _) => Ok(found),
+        // Keep the PID, so that the survey reports why it cannot be migrated.
+        (true, Target::Process(pid)) => Ok(vec![*pid]),
+        (true, _) => Err(Failure::new(
+            FailureCode::NoSuchProcess,
+            format!("{target} has no processes"),
+        )),
+    }
+}

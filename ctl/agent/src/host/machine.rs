@@ -1,0 +1,143 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The local machine: the module's device, the configuration and the state directory.
+
+use crate::config::ConfigFile;
+use crate::host::common::failure;
+use crate::host::restart_probe;
+use crate::machine::Machine;
+use pmig_proto::Failure;
+use pmig_proto::FailureCode;
+use pmig_proto::MigrationId;
+use pmig_state::compat::facts::HostFacts;
+use pmig_state::host::view;
+use pmig_state::memory::page_cache::PageCache;
+use pmig_state::restorer::undo_log::UndoLog;
+use pmig_state::runtime::podman::created_container;
+use pmig_state::runtime::systemd;
+use pmig_sys::kernel::Device;
+use pmig_sys::kernel::Kernel;
+use pmig_sys::kernel::SessionInfo;
+use pmig_sys::setns;
+use pmig_wire::netlink::SessionState;
+use std::path::Path;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+/// The local machine.
+#[derive(Clone, Debug)]
+pub struct HostMachine {
+    pub(crate) device: Arc<dyn Device>,
+    pub(crate) config: ConfigFile,
+    /// The directory of the undo logs.
+    pub(crate) copies: Option<PathBuf>,
+    /// The page cache of departed processes, used if they return.
+    pub(crate) page_cache: Arc<PageCache>,
+}
+
+impl HostMachine {
+    /// Creates the machine with the module behind `device` and this configuration.
+    pub fn new(device: Arc<dyn Device>, config: ConfigFile) -> Self {
+        Self {
+            device,
+            config,
+            copies: None,
+            page_cache: Arc::default(),
+        }
+    }
+
+    /// Enables the page cache of departed processes, limited to `share` percent of available memory.
+    pub fn with_memories(self, share: u32) -> Self {
+        Self {
+            page_cache: Arc::new(PageCache::new(share)),
+            ..self
+        }
+    }
+
+    /// Keeps undo logs in the directory `state`, which receiving files requires.
+    pub fn with_state(self, state: &Path) -> Self {
+        Self {
+            copies: Some(view::on_host(&state.join("copies"))),
+            ..self
+        }
+    }
+
+    /// Replays the undo logs that a dead agent left for migrations without a committed session. If `runs` says that the
+    /// processes run here, the agent died before it could settle the log, and the staged files are kept instead.
+    pub fn discard_orphans(&self, runs: impl Fn(MigrationId) -> bool) -> Result<(), Failure> {
+        let Some(directory) = &self.copies else {
+            return Ok(());
+        };
+        let failed = pmig_proto::system_error("the undo log");
+        let sessions = self.sessions()?;
+        let (mut claimed, mut containers) = (Vec::new(), Vec::new());
+        for migration in UndoLog::all(directory).map_err(&failed)? {
+            let is_alive = |one: &SessionInfo| {
+                one.migration == migration && one.state == SessionState::Committed
+            };
+            let mut undo_log = UndoLog::load(directory, migration).map_err(&failed)?;
+            let own = undo_log.container.iter().map(|(id, _)| id.clone());
+            containers.extend(own);
+            if sessions.iter().any(is_alive) {
+                let names = undo_log.service.into_iter().chain(undo_log.departs);
+                claimed.extend(names.map(|(name, _)| name));
+                continue;
+            }
+            if runs(migration) {
+                undo_log.place();
+                undo_log.announce(self.open()?.as_mut());
+                undo_log.settle();
+            } else {
+                tracing::warn!(%migration, "removing staged files that the previous agent left behind");
+                undo_log.discard_outside();
+            }
+        }
+        systemd::restore::clean_up(&claimed);
+        if let Some(place) = self.work_root() {
+            created_container::clean_up(&place, &containers);
+        }
+        Ok(())
+    }
+
+    /// Returns this migration's working directory for podman.
+    pub(crate) fn work_dir(&self, migration: MigrationId) -> Result<PathBuf, Failure> {
+        let missing = || {
+            Failure::new(
+                FailureCode::SystemError,
+                "this agent has no state directory",
+            )
+        };
+        let place = self.work_root().ok_or_else(missing)?;
+        Ok(place.join(migration.to_string()))
+    }
+
+    pub(crate) fn work_root(&self) -> Option<PathBuf> {
+        let state = self.copies.as_ref()?.parent()?;
+        Some(state.join("containers"))
+    }
+
+    pub(crate) fn open(&self) -> Result<Box<dyn Kernel>, Failure> {
+        Ok(self.device.open()?)
+    }
+
+    /// Opens the module from a thread that may have entered the processes' namespaces: the netlink family exists only
+    /// in the host's network namespace.
+    pub(crate) fn open_outside(&self) -> Result<Box<dyn Kernel>, Failure> {
+        let opened = setns::outside(|| Ok(self.device.open()));
+        Ok(opened.map_err(pmig_proto::system_error("the namespaces of this host"))??)
+    }
+
+    /// Probes the restart blocks that the module does not know yet. It forgets them when unloaded, which may happen at
+    /// any time.
+    pub fn learn(&self) -> Result<(), Failure> {
+        for (kind, error) in restart_probe::probe_all(self.device.as_ref())? {
+            tracing::warn!(?kind, %error, "restart block probing failed");
+        }
+        Ok(())
+    }
+
+    pub(crate) fn host_facts(&self) -> Result<HostFacts, Failure> {
+        self.learn()?;
+        let module = self.open()?.hello()?;
+        HostFacts::collect(Some(&module)).map_err(failure(FailureCode::SystemError))
+    }
+}

@@ -1,0 +1,401 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The operations of `Machine` on the local host.
+
+use crate::host::common::allowed_tree;
+use crate::host::common::enter;
+use crate::host::common::failure;
+use crate::host::common::found;
+use crate::host::common::members;
+use crate::host::common::own_tree;
+use crate::host::common::peer_tree;
+use crate::host::common::reports;
+use crate::host::destination::spawn_options;
+use crate::host::destination::HostDestination;
+use crate::host::destination::VesselSession;
+use crate::host::frozen::Frozen;
+use crate::host::machine::HostMachine;
+use crate::host::obstacles::view_of;
+use crate::host::parked::leftovers;
+use crate::host::parked::HostParked;
+use crate::host::source::HostSource;
+use crate::host::streams::Streams;
+use crate::machine::Destination;
+use crate::machine::Machine;
+use crate::machine::Parked;
+use crate::machine::Source;
+use crate::policy::Allowance;
+use crate::survey::Survey;
+use pmig_core::obstacle;
+use pmig_proto::Failure;
+use pmig_proto::FailureCode;
+use pmig_proto::MigrateExtras;
+use pmig_proto::MigrationId;
+use pmig_proto::ObstacleReport;
+use pmig_proto::Role;
+use pmig_proto::Target;
+use pmig_state::capture;
+use pmig_state::compat::compare;
+use pmig_state::compat::cpu_use;
+use pmig_state::compat::facts::HostFacts;
+use pmig_state::compat::limits;
+use pmig_state::compat::limits::HostLimits;
+use pmig_state::filesync::deltas::Deltas;
+use pmig_state::filesync::staging::StagedFiles;
+use pmig_state::host::found::Found;
+use pmig_state::host::process::cgroup_directory;
+use pmig_state::host::process_tree;
+use pmig_state::host::view::NamespaceView;
+use pmig_state::image::capture_mode::CaptureMode;
+use pmig_state::image::tree::Tree;
+use pmig_state::memory::page_cache::DepartingProcesses;
+use pmig_state::memory::postcopy::supplier::PostcopyReceiver;
+use pmig_state::memory::postcopy::supplier::PostcopyTransfer;
+use pmig_state::memory::precopy::rounds;
+use pmig_state::resources::cgroup::prepare::PreparedCgroup;
+use pmig_state::resources::ghost_files::image::path_of;
+use pmig_state::resources::namespaces::prepare::HostVethMode;
+use pmig_state::resources::sysv::capture::Leftovers;
+use pmig_state::restorer;
+use pmig_state::restorer::undo_log::UndoLog;
+use pmig_state::runtime::podman::container;
+use pmig_state::runtime::podman::created_container::CreatedContainer;
+use pmig_state::runtime::podman::runtime_override;
+use pmig_state::runtime::systemd;
+use pmig_state::runtime::systemd::restore::StandbyService;
+use pmig_state::runtime::systemd::service::ServiceDeparture;
+use pmig_sys::kernel::SessionInfo;
+use pmig_wire::mount::MountSource;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::thread;
+use std::time::Duration;
+use std::time::Instant;
+
+/// How long the kernel may take to autoconfigure the addresses of a new network namespace.
+const AUTOCONF_LIMIT: Duration = Duration::from_secs(5);
+
+impl Machine for HostMachine {
+    fn facts(&self) -> Result<Vec<u8>, Failure> {
+        self.host_facts()?
+            .to_bytes()
+            .map_err(failure(FailureCode::SystemError))
+    }
+
+    fn compare(&self, facts: &[u8], role: Role) -> Result<Vec<ObstacleReport>, Failure> {
+        let theirs = HostFacts::from_bytes(facts).map_err(failure(FailureCode::ProtocolError))?;
+        let own = self.host_facts()?;
+        Ok(reports(&match role {
+            Role::Source => compare::compare(&own, &theirs),
+            Role::Destination => compare::compare(&theirs, &own),
+        }))
+    }
+
+    fn fit(&self, facts: &[u8], records: &[u8]) -> Result<Vec<ObstacleReport>, Failure> {
+        let there = HostFacts::from_bytes(facts)
+            .map_err(failure(FailureCode::ProtocolError))?
+            .cpu;
+        let here = &HostFacts::lasting()
+            .map_err(failure(FailureCode::SystemError))?
+            .cpu;
+        if *here == there {
+            return Ok(Vec::new());
+        }
+        let found = cpu_use::check(&own_tree(records)?, here, &there);
+        Ok(reports(
+            &found.map_err(failure(FailureCode::CaptureFailed))?,
+        ))
+    }
+
+    fn survey(&self, target: &Target, luggage: &MigrateExtras) -> Result<Survey, Failure> {
+        let mut luggage = luggage.clone();
+        for (bearer, addresses) in self.config.read()?.addresses() {
+            let own = process_tree::roots(bearer).map_err(failure(FailureCode::SystemError))?;
+            let moved = members(target)?;
+            let first = process_tree::below(&own).first().copied();
+            if first.is_some_and(|pid| moved.contains(&pid)) {
+                luggage.addresses.extend(addresses);
+            }
+        }
+        self.survey_until_stable(target, &luggage)
+    }
+
+    fn admit(&self, records: &[u8]) -> Result<Vec<ObstacleReport>, Failure> {
+        self.judge(records, true)
+    }
+
+    fn receive(&self, survey: &Survey) -> Result<Vec<ObstacleReport>, Failure> {
+        let mut tree = peer_tree(&survey.records)?;
+        let mut all = limits::check(&tree, &HostLimits::read());
+        if let Some(one) = &tree.container {
+            // The other checks have to wait until podman has created the container.
+            let missing = container::lacks(one).map(|(what, object)| Found::new(what, object));
+            all.extend(missing);
+            return Ok(reports(&all));
+        }
+        all.extend(prepare_service(&mut tree)?);
+        let mut findings = restorer::check_mounts(&tree);
+        // The files can only be checked if the mounts can be restored.
+        if findings.is_empty() {
+            let group = cgroup_directory(std::process::id());
+            let own = restorer::surroundings(&tree, &group, HostVethMode::Trial);
+            let own = own.map_err(failure(FailureCode::RestoreFailed))?;
+            let _view = enter(own.as_ref().map(|own| own.view.as_ref()))?;
+            findings = restorer::check(&tree, CaptureMode::Running, survey.memory_bytes);
+        }
+        all.extend(findings.into_iter().map(found));
+        Ok(reports(&all))
+    }
+
+    fn source(
+        &self,
+        migration: MigrationId,
+        target: &Target,
+        survey: &Survey,
+    ) -> Result<Box<dyn Source>, Failure> {
+        let known = own_tree(&survey.records)?;
+        let undo_log = |directory: &PathBuf| UndoLog::new(directory, migration);
+        let departure = depart(&known)?;
+        let container = known
+            .container
+            .as_ref()
+            .and_then(|_| container::container(survey.pid));
+        let archive = container.as_ref().map(|own| {
+            let made = runtime_override::export(&own.image.id, &self.work_dir(migration)?);
+            made.map_err(failure(FailureCode::CaptureFailed))
+        });
+        let archive = archive.transpose()?.unwrap_or_default();
+        let frozen = Frozen::new(self.open()?, migration, target)?;
+        let is_trackable = !rounds::has_untracked_writes(&known);
+        Ok(Box::new(HostSource {
+            container,
+            archive,
+            departure,
+            view: view_of(&known)?,
+            services: known.services,
+            frozen,
+            contents: Vec::new(),
+            copies: survey.copies,
+            deltas: Deltas::default(),
+            rest: Vec::new(),
+            tree: Tree::default(),
+            ranges: Vec::new(),
+            leftovers: Leftovers::default(),
+            addresses: (!known.inet_sockets.is_empty()).then_some(known.addresses),
+            has_network: known.network.is_some(),
+            is_trackable,
+            page_store: None,
+            leaves: false,
+            watched: Vec::new(),
+            streams: Streams::default(),
+            machine: self.clone(),
+            undo_log: self.copies.as_ref().map(undo_log).unwrap_or_default(),
+            parting: DepartingProcesses::new(self.page_cache.clone()),
+        }))
+    }
+
+    fn destination(
+        &self,
+        migration: MigrationId,
+        survey: &[u8],
+        clock_offset_ns: i64,
+        container: &[u8],
+        allowance: &Allowance,
+    ) -> Result<Box<dyn Destination>, Failure> {
+        let tree = allowed_tree(survey, allowance, migration)?;
+        let mut options = spawn_options(&tree, clock_offset_ns)?;
+        let (standby, note) = stand_by(&tree)?;
+        let (group, missed) = prepare_group(&tree);
+        let note = note.or(missed);
+        options.cgroup = standby.as_ref().map(|one| one.cgroup().to_owned());
+        if let Some(group) = &group {
+            options.cgroup = Some(group.directory().to_owned());
+        }
+        let own = match &tree.container {
+            Some(one) => {
+                let hull = CreatedContainer::make(one, container, &self.work_dir(migration)?);
+                let hull = hull.map_err(failure(FailureCode::RestoreFailed))?;
+                options.cgroup = Some(hull.cgroup());
+                let pid = options.hull.insert(Arc::new(hull)).pid();
+                restorer::container_namespaces(&tree, pid).map(Some)
+            }
+            None => {
+                let group = options.cgroup.clone();
+                let group = group.unwrap_or_else(|| cgroup_directory(std::process::id()));
+                restorer::surroundings(&tree, &group, HostVethMode::Made)
+            }
+        };
+        let own = own.map_err(failure(FailureCode::RestoreFailed))?;
+        options.surroundings = own.map(Arc::new);
+        let view = options.surroundings.as_ref().map(|own| own.view.clone());
+        // Vessels inherit this thread's namespaces, except for the mount namespace.
+        let view = enter(view.as_deref())?;
+        if let Some(hull) = &options.hull {
+            let odd = restorer::check(&tree, CaptureMode::Running, 0).into_iter();
+            let mut odd: Vec<Found> = odd.map(found).collect();
+            odd.extend(network_mismatch(&tree, hull.pid()));
+            if odd.iter().any(Found::refuses) {
+                return Err(Failure::not_movable(reports(&odd)));
+            }
+        }
+        let vessels = VesselSession::new(self, migration, &tree, &options)?;
+        if let Some(hull) = &options.hull {
+            let manned = hull.man(vessels.restorer.first());
+            manned.map_err(failure(FailureCode::RestoreFailed))?;
+        }
+        let copies = StagedFiles::new(self.copies.as_deref(), migration);
+        Ok(Box::new(HostDestination {
+            machine: self.clone(),
+            migration,
+            allowance: allowance.clone(),
+            vessels,
+            copies,
+            ahead: Arc::default(),
+            spare: None,
+            may_defer: false,
+            streams: Streams::default(),
+            page_store: None,
+            supplier: None,
+            mode: CaptureMode::Running,
+            tree,
+            standby,
+            group,
+            hull: options.hull.clone(),
+            options,
+            note,
+            _view: view,
+        }))
+    }
+
+    fn sessions(&self) -> Result<Vec<SessionInfo>, Failure> {
+        Ok(self.open()?.status()?)
+    }
+
+    fn resume(&self, session: &SessionInfo) -> Result<Box<dyn PostcopyTransfer>, Failure> {
+        let mut kernel = self.open()?;
+        kernel.adopt(session.session)?;
+        let supplier = PostcopyReceiver::recover(kernel.as_mut(), session.session)?;
+        let missing = || {
+            Failure::new(
+                FailureCode::SystemError,
+                "the session has no post-copy state",
+            )
+        };
+        let supplier = supplier.ok_or_else(missing)?;
+        supplier.own(kernel, session.session);
+        Ok(Box::new(supplier))
+    }
+
+    fn adopt(&self, session: &SessionInfo) -> Result<Box<dyn Parked>, Failure> {
+        let mut kernel = self.open()?;
+        kernel.adopt(session.session)?;
+        let load = |directory: &PathBuf| UndoLog::load(directory, session.migration);
+        let copies = self.copies.as_ref().map(load).transpose();
+        let copies = copies.map_err(pmig_proto::system_error("the undo log"))?;
+        let copies = copies.unwrap_or_default();
+        let leftovers = leftovers(kernel.as_mut(), session.pid);
+        let supplier = PostcopyReceiver::recover(kernel.as_mut(), session.session)?;
+        let tid = process_tree::first_alive(session.pid);
+        let view = NamespaceView::to_write(tid)
+            .map_err(pmig_proto::system_error("the mount namespace of a process"))?;
+        Ok(Box::new(HostParked {
+            kernel,
+            session: session.session,
+            pid: session.pid,
+            pids: process_tree::below(&[session.pid]),
+            arrives: Role::from(session.role) == Role::Destination,
+            departs: copies.departs.clone(),
+            container: copies.container_id(),
+            copies,
+            leftovers,
+            view: view.map(Arc::new),
+            supplier,
+            parting: None,
+            _streams: Streams::default(),
+        }))
+    }
+}
+
+/// Checks that this host can take over the tree's systemd service. Drops bind mounts of directories that systemd has
+/// yet to create for it, so that they are not reported missing.
+fn prepare_service(tree: &mut Tree) -> Result<Option<Found>, Failure> {
+    let Some(name) = tree.service().map(|one| one.name.clone()) else {
+        return Ok(None);
+    };
+    let directories = systemd::restore::directories(&name);
+    let Some(directories) = directories.map_err(failure(FailureCode::SystemError))? else {
+        return Ok(Some(Found::new(
+            &obstacle::destination::SERVICE_MISSING,
+            name,
+        )));
+    };
+    tree.mounts.retain(|one| {
+        let path = path_of(&one.from);
+        // Likewise the files of its cgroup that systemd mounts for it (`memory.pressure`).
+        let is_group = || path.iter().any(|part| part == name.as_str());
+        let will_be_there = directories.iter().any(|made| path.starts_with(made))
+            || path.starts_with("/sys/fs/cgroup") && is_group();
+        one.source != MountSource::Bind || !will_be_there || path.exists()
+    });
+    Ok(None)
+}
+
+/// Tells systemd that the tree's service, if any, is leaving this host.
+fn depart(tree: &Tree) -> Result<Option<ServiceDeparture>, Failure> {
+    let Some(service) = tree.service() else {
+        return Ok(None);
+    };
+    let mut images = tree.processes.iter();
+    let main = images.find(|image| image.pid() == service.main);
+    let main = main.map_or(0, |image| image.host_pid());
+    ServiceDeparture::begin(&service.name, main).map_err(failure(FailureCode::SystemError))
+}
+
+/// Starts the systemd service that will adopt the tree, or returns a note on why that failed.
+fn stand_by(tree: &Tree) -> Result<(Option<StandbyService>, Option<String>), Failure> {
+    let Some(service) = tree.service() else {
+        return Ok((None, None));
+    };
+    Ok(match StandbyService::start(&service.name) {
+        Ok(standby) => (Some(standby), None),
+        Err(error) => {
+            let note = format!("{} runs without its service: {error}", service.name);
+            (None, Some(note))
+        }
+    })
+}
+
+/// Creates the tree's own cgroup, or returns a note on why that failed.
+fn prepare_group(tree: &Tree) -> (Option<PreparedCgroup>, Option<String>) {
+    let Some(place) = &tree.group_place else {
+        return (None, None);
+    };
+    match PreparedCgroup::make(place, &tree.groups) {
+        Ok(group) => (Some(group), None),
+        Err(error) => {
+            let note = format!("cannot create the cgroup {} here: {error}", place.path);
+            (None, Some(note))
+        }
+    }
+}
+
+/// Returns an obstacle if the network namespace that podman created for `pid` differs from the container's original
+/// one.
+fn network_mismatch(tree: &Tree, pid: u32) -> Option<Found> {
+    let wanted = tree.network.as_ref()?;
+    let end = Instant::now() + AUTOCONF_LIMIT;
+    loop {
+        let found = capture::network(pid);
+        if found.as_ref().is_some_and(|found| found.is_like(wanted)) {
+            return None;
+        }
+        if Instant::now() > end {
+            tracing::debug!(
+                ?found,
+                ?wanted,
+                "podman created a different network namespace"
+            );
+            return Some(Found::process(&obstacle::destination::CONTAINER_NETWORK));
+        }
+        thread::sleep(Duration::from_millis(50));
+    }
+}

@@ -1,0 +1,78 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The agent's entry points: it recovers, serves peers and `pmigctl`, and runs migrations.
+
+use crate::agent::Agent;
+use crate::api::MigrateRequest;
+use crate::commit::recovery;
+use crate::commit::resolution;
+use crate::history::HistoryRecord;
+use crate::migrate::phases::Observer;
+use crate::migrate::source;
+use crate::peers;
+use crate::requests;
+use crate::requests::LocalSocket;
+use pmig_net::cancel::Cancel;
+use pmig_net::transport::Listener;
+use pmig_proto::Decision;
+use pmig_proto::Failure;
+use pmig_proto::MigrationId;
+use pmig_proto::MigrationReport;
+use pmig_proto::Progress;
+use std::io;
+use std::sync::atomic::Ordering;
+use std::sync::Arc;
+use std::sync::Mutex;
+use std::sync::PoisonError;
+
+impl Agent {
+    /// Recovers the migrations that the previous agent left unfinished. Must precede [`Agent::serve`].
+    pub fn recover(&self) -> Result<(), Failure> {
+        recovery::recover(self)
+    }
+
+    /// Accepts connections from other agents and resolves in-doubt migrations, until [`Agent::end`].
+    pub fn serve(self: &Arc<Self>, listener: &dyn Listener) -> io::Result<()> {
+        self.port.store(listener.port(), Ordering::Relaxed);
+        let agent = self.clone();
+        let settling = std::thread::Builder::new()
+            .name("doubts".into())
+            .spawn(move || resolution::settle_all(&agent))?;
+        let result = peers::serve(self, listener);
+        self.end();
+        drop(settling.join());
+        result
+    }
+
+    /// Accepts requests from `pmigctl`, until [`Agent::end`].
+    pub fn serve_requests(self: &Arc<Self>, socket: &LocalSocket) -> io::Result<()> {
+        requests::serve(self, socket)
+    }
+
+    /// Migrates processes to another host. `cancel` takes effect until the commit point.
+    pub fn migrate(
+        &self,
+        request: &MigrateRequest,
+        cancel: &Cancel,
+        observer: Observer<'_>,
+    ) -> Result<MigrationReport, Failure> {
+        let last = Mutex::new(None);
+        let name = || last.lock().unwrap_or_else(PoisonError::into_inner);
+        let result = source::migrate(self, request, cancel, &|progress| {
+            if let Progress::Started(migration) = progress {
+                *name() = Some(migration);
+            }
+            observer(progress);
+        });
+        if !request.dry_run {
+            let past = HistoryRecord::of(request.target.pid(), &request.host, &result);
+            let migration = *name();
+            self.remember(HistoryRecord { migration, ..past });
+        }
+        result
+    }
+
+    /// Applies an administrator's decision to an in-doubt migration. `name` is its ID or a prefix of it.
+    pub fn resolve(&self, name: &str, decision: Decision) -> Result<MigrationId, Failure> {
+        resolution::resolve(self, name, decision)
+    }
+}
