@@ -378,7 +378,7 @@ mod tests {
 
     #[test]
     fn the_page_for_administrators_has_every_code() {
-        let page = include_str!("../../../docs/operations.md");
+        let page = include_str!("../../../docs/reference.md");
         for code in FailureCode::ALL {
             let row = format!("| `{code}` | {} |", code.exit_status().number());
             assert!(page.contains(&row), "{row}");

@@ -95,51 +95,51 @@ pub(crate) fn all(counts: &Counts, work: &Work, rows: &[Row]) -> Vec<Goal> {
     let one = "size=1";
     let mut goals = vec![
         beside(
-            "downtime of 1 MiB, all at once",
+            "downtime of 1 MiB, stop-and-copy",
             both(one),
             [1.0 / 3.0, 1.0 / 6.0, 1.0 / 8.0],
             ("1 MiB", EAGER),
         ),
         beside(
-            "downtime of 1 MiB, memory later",
+            "downtime of 1 MiB, post-copy",
             (gap(one, LATE), gap(one, CRIU)),
             [1.0 / 5.0, 1.0 / 15.0, 1.0 / 40.0],
             ("1 MiB", LATE),
         ),
         beside(
-            "downtime of 64 MiB, all at once",
+            "downtime of 64 MiB, stop-and-copy",
             both("size=64"),
             [1.0 / 2.0, 1.0 / 2.6, 1.0 / 3.0],
             ("64 MiB", EAGER),
         ),
         beside(
-            "downtime of 64 MiB that were sent before",
+            "downtime of 64 MiB, pre-copy",
             (gap("size=64", AHEAD), gap("size=64", CRIU_TWICE)),
             [1.0 / 5.0, 1.0 / 15.0, 1.0 / 40.0],
             ("64 MiB", AHEAD),
         ),
         alone(
-            "instructions in that time for each page that was sent before",
+            "instructions in that downtime per pre-copied page",
             (gap("size=64", AHEAD) - gap(one, AHEAD)).max(0.0) / 4e-9 / (63.0 * 256.0),
             [60.0, 60.0, 0.0],
         ),
         alone(
-            "downtime of 1 GiB beside 16 MiB, memory later",
+            "downtime of 1 GiB ÷ that of 16 MiB, post-copy",
             gap("size=1024", LATE) / gap("size=16", LATE),
             [1.5, 1.1, 1.02],
         ),
         alone(
-            "rate of pages beside a stream of TCP",
+            "page throughput ÷ that of a TCP stream",
             counts.tcp / counts.stream,
             [0.7, 0.92, 1.05],
         ),
         alone(
-            "bytes on the wire for each byte of 64 MiB",
+            "bytes sent per byte of 64 MiB",
             counts.wire,
             [1.02, 1.005, 0.5],
         ),
         alone(
-            "what is sent of a process besides its pages, KiB",
+            "records sent per process, without pages, KiB",
             counts.records / 1024.0,
             [8.0, 3.0, f64::NAN],
         ),
@@ -149,13 +149,13 @@ pub(crate) fn all(counts: &Counts, work: &Work, rows: &[Row]) -> Vec<Goal> {
             [40.0, 40.0, f64::NAN],
         ),
         beside(
-            "downtime for each process more, with 1 MiB",
+            "downtime per additional process of 1 MiB",
             slope("size=1 processes=64", one, 63.0),
             [1.0 / 4.0, 1.0 / 10.0, 1.0 / 20.0],
             ("32 processes", EAGER),
         ),
         beside(
-            "downtime for each thread more",
+            "downtime per additional thread",
             slope("size=1 threads=64", one, 63.0),
             [1.0 / 4.0, 1.0 / 12.0, 1.0 / 24.0],
             ("64 threads", EAGER),
@@ -171,7 +171,7 @@ pub(crate) fn all(counts: &Counts, work: &Work, rows: &[Row]) -> Vec<Goal> {
         let Writer { size, rate, .. } = writer;
         goals.push(match *rate < 1.0 {
             true => alone(
-                &format!("bytes on the wire beside {size} MiB ÷ (1 − r), written to at r = {rate:.2} times the rate of the link"),
+                &format!("bytes sent relative to {size} MiB ÷ (1 − r), at a dirty rate of r = {rate:.2} times the link rate"),
                 writer.sent * (1.0 - rate),
                 [1.3, 1.1, 1.0],
             ),
@@ -182,7 +182,7 @@ pub(crate) fn all(counts: &Counts, work: &Work, rows: &[Row]) -> Vec<Goal> {
                     false => Verdict::Missed,
                 },
                 ..alone(
-                    &format!("the same beside {size} MiB at r = {rate:.2}, by `auto`"),
+                    &format!("bytes sent relative to {size} MiB at r = {rate:.2}, by `auto`"),
                     writer.sent,
                     [2.1, 1.6, 1.0],
                 )
@@ -194,12 +194,12 @@ pub(crate) fn all(counts: &Counts, work: &Work, rows: &[Row]) -> Vec<Goal> {
     if let Some(writer) = hindered {
         goals.extend([
             alone(
-                "more time for the same work while memory is sent, written to at half the rate of the link",
+                "slowdown during pre-copy, at a dirty rate of half the link rate",
                 writer.slower,
                 [0.15, 0.08, 0.03],
             ),
             alone(
-                "longest pause of such a program before it is frozen, ms",
+                "longest pause of that program before the freeze, ms",
                 writer.pause * 1e3,
                 [20.0, 4.0, f64::NAN],
             ),
@@ -218,18 +218,18 @@ pub(crate) fn all(counts: &Counts, work: &Work, rows: &[Row]) -> Vec<Goal> {
         };
         goals.extend([
             late(
-                "wait for a page that comes later, beside a fetch of 4 KiB by TCP: median",
+                "post-copy fault latency ÷ a TCP fetch of 4 KiB: median",
                 0,
                 [1.5, 1.15, 1.05],
             ),
-            late("the same: one of a hundred", 1, [4.0, 2.0, f64::NAN]),
+            late("the same: 99th percentile", 1, [4.0, 2.0, f64::NAN]),
             alone(
-                "pages waited for, of those that a program reads at random while its memory comes",
+                "share of random page reads that fault during post-copy",
                 *missing,
                 [0.3, 0.1, f64::NAN],
             ),
             alone(
-                "rate at which its memory comes, beside that of a program that reads nothing",
+                "post-copy throughput of that program ÷ that of an idle one",
                 *push,
                 [0.7, 0.7, 1.0],
             ),
@@ -241,13 +241,13 @@ pub(crate) fn all(counts: &Counts, work: &Work, rows: &[Row]) -> Vec<Goal> {
         let kib = 1024.0;
         goals.extend([
             alone(
-                "memory that the kernel holds while 64 MiB are sent before, KiB",
+                "kernel memory during a pre-copy of 64 MiB, KiB",
                 ahead / kib,
                 limits,
             ),
-            alone("the same while they come later", late / kib, limits),
+            alone("the same during post-copy", late / kib, limits),
             alone(
-                "what is left of it after each of 100 migrations, KiB",
+                "kernel memory retained per migration, over 100, KiB",
                 left / kib,
                 [1.0, f64::NAN, f64::NAN],
             ),

@@ -51,10 +51,10 @@ fn named(victim: &str) -> String {
 pub(crate) fn counted(results: &Results) -> String {
     let counts = &results.counts;
     let mut text = String::from(
-        "One guest, which is both hosts, in QEMU (`tcg,thread=single`, `-icount shift=2`): an instruction takes 4 ns, whatever it does, so\n\
-         times are work, and the same however busy the machine is. Medians of 5. Nothing is claimed where the two guests below say that\n\
-         somebody else is faster.\n\n\
-         | what | pmig | CRIU | ratio | wanted: at least, better, best | reached |\n|---|---|---|---|---|---|\n",
+        "One QEMU guest is both source and destination (`tcg,thread=single`, `-icount shift=2`). Every instruction takes 4 ns, so\n\
+         times measure work and do not depend on the host's load. Medians of 5. No goal counts as met if the two-guest measurement below\n\
+         disagrees on which tool is faster.\n\n\
+         | metric | pmig | CRIU | ratio or value | goals: minimum, target, stretch | goal met |\n|---|---|---|---|---|---|\n",
     );
     let time = |time: Option<f64>| time.map_or("".to_owned(), |time| format!("{time:.2} ms"));
     for goal in &results.goals {
@@ -62,10 +62,10 @@ pub(crate) fn counted(results: &Results) -> String {
         let limits: Vec<String> = limits.map(|limit| format!("{limit:.3}")).collect();
         let limits = limits.join(", ");
         let verdict = match goal.verdict {
-            Verdict::Missed => "no",
-            Verdict::Bar => "at least",
-            Verdict::Target => "better",
-            Verdict::Moonshot => "best",
+            Verdict::Missed => "none",
+            Verdict::Bar => "minimum",
+            Verdict::Target => "target",
+            Verdict::Moonshot => "stretch",
             Verdict::Disputed => "the two rigs disagree",
         };
         let _ = writeln!(
@@ -78,17 +78,19 @@ pub(crate) fn counted(results: &Results) -> String {
         );
     }
     text.push_str(
-        "\nPrograms that write or read meanwhile go before all others (`SCHED_FIFO`), as if they had a processor of their own. Those that write\n\
-         work for two fifths of the time, and the link carries 200 Mbit/s then. The kernel's memory is all that cannot be had back at once,\n\
-         with the agents' threads and the buffers of sockets. These are medians of 3.\n",
+        "\nPrograms that read or write memory during the migration run under `SCHED_FIFO`, as if they had their own CPU. Writers are busy\n\
+         for two fifths of the time, on a link of 200 Mbit/s. Kernel memory means all that is not immediately reclaimable, including\n\
+         the agents' threads and socket buffers. These rows are medians of 3.\n",
     );
     let [few, many] = counts.calls;
     let _ = writeln!(
         text,
-        "\npmig makes {few} system calls for a process with 1 MiB, the tool and both agents together, from the first look at it to the\n\
+        "\npmig makes {few} system calls for a process with 1 MiB, counting `pmigctl` and both agents from admission to the\n\
          end, and {many} for one with 64 MiB."
     );
-    text.push_str("\nFor how long a program stands still, ms:\n\n| what is moved | by | median | from | to |\n|---|---|---|---|---|\n");
+    text.push_str(
+        "\nDowntime, ms:\n\n| workload | by | median | min | max |\n|---|---|---|---|---|\n",
+    );
     for gap in &counts.gaps {
         let [time, least, most] = [gap.time, gap.least, gap.most].map(|time| time * 1e3);
         let _ = writeln!(
@@ -111,22 +113,22 @@ pub(crate) fn text(results: &Results) -> String {
     let _ = write!(
         text,
         "\nTwo guests with {} in QEMU (`{}`), {} pairs of measurements, medians, CRIU {}. The time that CRIU's images\n\
-         take to the other guest is not counted; that of pmig's pages is. For `pre-copy` CRIU dumps memory once before (`pre-dump`),\n\
-         for `post-copy` it serves it afterwards (`lazy-pages`). Neither of the two encrypts (`pmigctl agent --insecure`).\n\n\
-         | what is moved | strategy | downtime | CRIU's | ratio (95 % interval of the median) |\n|---|---|---|---|---|\n",
+         take to reach the other guest is not counted; that of pmig's pages is. For `pre-copy` CRIU runs one `pre-dump`,\n\
+         and for `post-copy` it uses `lazy-pages`. Neither tool encrypts (`pmigctl agent --insecure`).\n\n\
+         | workload | strategy | downtime | CRIU's | ratio (95 % interval of the median) |\n|---|---|---|---|---|\n",
         results.kernel, results.accelerator, results.pairs, results.criu
     );
     for row in &results.rows {
         text.push_str(&line(row));
         text.push('\n');
     }
-    text.push_str("\nWhat pmig does in that time, ms:\n\n");
+    text.push_str("\npmig's downtime by phase, ms:\n\n");
     let names = results.rows.first().map(|row| &row.phases);
     let names = names.into_iter().flatten().map(|(name, _)| name.as_str());
     let names: Vec<&str> = names.collect();
     let _ = writeln!(
         text,
-        "| what is moved | strategy | {} |\n|---|---|{}",
+        "| workload | strategy | {} |\n|---|---|{}",
         names.join(" | "),
         "---|".repeat(names.len())
     );
@@ -147,14 +149,14 @@ pub(crate) fn text(results: &Results) -> String {
     if let Some(stream) = &results.stream {
         let _ = write!(
             text,
-            "\nPages leave the source at {} times the rate of a stream of TCP (iperf3) between the same guests.\n",
+            "\nPages leave the source at {} times the throughput of a TCP stream (iperf3) between the same guests.\n",
             interval(stream)
         );
     }
     if let Some(stream) = &results.encrypted {
         let _ = writeln!(
             text,
-            "With TLS it is {}, in a fifth as many pairs, on processors whose AES is emulated.",
+            "With TLS it is {}, in a fifth as many pairs, with emulated AES.",
             interval(stream)
         );
     }
@@ -168,10 +170,10 @@ fn stalls(results: &Results) -> String {
         return String::new();
     }
     let mut text = format!(
-        "\nThe longest that a client on a third guest waits for an answer when its server is moved, seconds; median of {}. Four clients of\n\
-         redis read all of its memory and write to it, each 5 ms after an answer; four of pgbench use PostgreSQL. The address moves along,\n\
-         which is done by hand for CRIU. The time that CRIU's images take to the other guest is not counted.\n\n\
-         | server | moved by | median | from | to |\n|---|---|---|---|---|\n",
+        "\nThe longest response time that a client on a third guest sees while its server migrates, seconds; median of {}. Four clients of\n\
+         redis read all of its memory and write to it, each 5 ms after an answer; four of pgbench use PostgreSQL. The IP address moves too,\n\
+         which is done by hand for CRIU. The time that CRIU's images take to reach the other guest is not counted.\n\n\
+         | server | moved by | median | min | max |\n|---|---|---|---|---|\n",
         results.clients_runs
     );
     for gap in &results.stalls {
