@@ -1,6 +1,14 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Reads the build ID of an executable or library from its ELF notes.
+//!
+//! The files come from users, so only the headers and note segments of a bounded size are read.
 
+use object::elf;
+use object::pod;
+use object::read::elf::FileHeader;
+use object::read::elf::NoteIterator;
+use object::read::elf::ProgramHeader;
+use object::LittleEndian;
 use pmig_sys::file::Status;
 use pmig_wire::copy::DIGEST;
 use pmig_wire::copy::MAX_BUILD_ID;
@@ -14,12 +22,11 @@ use std::os::unix::fs::FileExt;
 use std::sync::Mutex;
 use std::sync::PoisonError;
 
-const HEADER: usize = 64;
-const SEGMENT: usize = 56;
-/// The first bytes of a 64-bit little-endian ELF file.
-const MAGIC: [u8; 6] = [0x7f, b'E', b'L', b'F', 2, 1];
-const PT_NOTE: u32 = 4;
-const NT_GNU_BUILD_ID: u32 = 3;
+type Header = elf::FileHeader64<LittleEndian>;
+type Segment = elf::ProgramHeader64<LittleEndian>;
+
+const HEADER: usize = size_of::<Header>();
+const SEGMENT: usize = size_of::<Segment>();
 /// Maximum size of a note segment that is read.
 const MAX_NOTES_SIZE: u64 = 1 << 20;
 
@@ -30,16 +37,6 @@ pub struct Identity {
     pub id: Vec<u8>,
     /// Digest of the program headers.
     pub segments: [u8; DIGEST],
-}
-
-fn word(bytes: &[u8], at: usize) -> Option<u32> {
-    let bytes = bytes.get(at..at.checked_add(4)?)?;
-    Some(u32::from_le_bytes(bytes.try_into().ok()?))
-}
-
-fn long(bytes: &[u8], at: usize) -> Option<u64> {
-    let bytes = bytes.get(at..at.checked_add(8)?)?;
-    Some(u64::from_le_bytes(bytes.try_into().ok()?))
 }
 
 /// Reads `length` bytes at the offset `at`. Returns `None` if the file is too short.
@@ -94,7 +91,7 @@ pub fn identity(file: &File) -> io::Result<Option<Identity>> {
     let Some(table) = read(file, offset, length)? else {
         return Ok(None);
     };
-    for (at, size, align) in table.chunks_exact(SEGMENT).filter_map(notes) {
+    for (at, size, align) in note_segments(&table) {
         let Some(notes) = read(file, at, size)? else {
             continue;
         };
@@ -110,16 +107,24 @@ pub fn identity(file: &File) -> io::Result<Option<Identity>> {
 
 /// Returns the offset and length in bytes of the program header table, given the ELF header.
 fn table(header: &[u8]) -> Option<(u64, usize)> {
-    let both = word(header, 54).filter(|_| header.starts_with(&MAGIC))? as usize;
-    let (size, count) = (both & 0xffff, both >> 16);
-    (size == SEGMENT && count != 0).then_some((long(header, 32)?, SEGMENT * count))
+    // `FileHeader::parse` would also check `EI_VERSION`, which the kernel's loader ignores.
+    let (header, _) = pod::from_bytes::<Header>(header).ok()?;
+    let count = usize::from(header.e_phnum(LittleEndian));
+    let is_supported = header.e_ident.magic == elf::ELFMAG
+        && header.is_class_64()
+        && header.is_little_endian()
+        && usize::from(header.e_phentsize(LittleEndian)) == SEGMENT;
+    (is_supported && count != 0).then_some((header.e_phoff(LittleEndian), SEGMENT * count))
 }
 
-/// Returns the offset, length and alignment in bytes of a `PT_NOTE` segment.
-fn notes(segment: &[u8]) -> Option<(u64, usize, usize)> {
-    let size = long(segment, 32).filter(|size| *size <= MAX_NOTES_SIZE)?;
-    let align = if long(segment, 48)? == 8 { 8 } else { 4 };
-    (word(segment, 0)? == PT_NOTE).then_some((long(segment, 8)?, size as usize, align))
+/// Returns the offset, length and alignment in bytes of each `PT_NOTE` segment in a program header table.
+fn note_segments(table: &[u8]) -> impl Iterator<Item = (u64, usize, u64)> + '_ {
+    let segments = pod::slice_from_all_bytes::<Segment>(table).unwrap_or_default();
+    segments.iter().filter_map(|segment| {
+        let (offset, size) = segment.file_range(LittleEndian);
+        let is_wanted = segment.p_type(LittleEndian) == elf::PT_NOTE && size <= MAX_NOTES_SIZE;
+        is_wanted.then_some((offset, size as usize, segment.p_align(LittleEndian)))
+    })
 }
 
 /// Returns a copy of an ELF file with its notes zeroed, or `None` if it is not ELF.
@@ -127,34 +132,32 @@ pub(crate) fn without_notes(bytes: &[u8]) -> Option<Vec<u8>> {
     let (offset, length) = table(bytes)?;
     let table = bytes.get(offset as usize..)?.get(..length)?;
     let mut bare = bytes.to_vec();
-    for (at, size, _) in table.chunks_exact(SEGMENT).filter_map(notes) {
+    for (at, size, _) in note_segments(table) {
         bare.get_mut(at as usize..)?.get_mut(..size)?.fill(0);
     }
     Some(bare)
 }
 
-/// Finds the build ID in a sequence of notes.
-pub(crate) fn build_id(notes: &[u8], align: usize) -> Option<Vec<u8>> {
-    let mut rest = notes;
-    loop {
-        let name = usize::try_from(word(rest, 0)?).ok()?;
-        let length = usize::try_from(word(rest, 4)?).ok()?;
-        let kind = word(rest, 8)?;
-        let start = 12usize.checked_add(name)?.checked_next_multiple_of(align)?;
-        let end = start.checked_add(length)?;
-        let is_id = kind == NT_GNU_BUILD_ID && rest.get(12..)?.starts_with(b"GNU\0") && name == 4;
-        let value = rest.get(start..end)?;
-        if is_id && (1..=MAX_BUILD_ID).contains(&length) {
-            return Some(value.to_vec());
-        }
-        rest = rest.get(end.checked_next_multiple_of(align)?..)?;
-    }
+/// Finds the build ID in a sequence of notes. Any alignment but 8 counts as 4.
+pub(crate) fn build_id(notes: &[u8], align: u64) -> Option<Vec<u8>> {
+    let align = if align == 8 { 8 } else { 4 };
+    let notes = NoteIterator::<Header>::new(LittleEndian, align, notes).ok()?;
+    let id = notes.map_while(Result::ok).find(|note| {
+        note.n_type(LittleEndian) == elf::NT_GNU_BUILD_ID
+            && note.name_bytes() == b"GNU\0"
+            && (1..=MAX_BUILD_ID).contains(&note.desc().len())
+    })?;
+    Some(id.desc().to_vec())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use std::io::Write;
+
+    /// The first bytes of a 64-bit little-endian ELF file.
+    const MAGIC: [u8; 6] = [0x7f, b'E', b'L', b'F', 2, 1];
+    const PT_NOTE: u32 = 4;
 
     fn file(bytes: &[u8]) -> File {
         let mut file = tempfile::tempfile().expect("a file");
