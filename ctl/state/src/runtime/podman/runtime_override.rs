@@ -2,14 +2,16 @@
 //! Runs podman with pmigctl in place of its OCI runtimes.
 
 use crate::host::view;
+use crate::runtime::podman::archive;
+use crate::runtime::podman::archive::SHARED_MEMORY;
 use crate::runtime::podman::container;
 use crate::runtime::podman::container::RUNTIMES;
 use crate::runtime::podman::container::RUNTIME_VERB;
 use pmig_sys::command;
 use pmig_sys::setns;
-use serde_json::Value;
 use std::fs;
 use std::fs::DirBuilder;
+use std::fs::File;
 use std::fs::OpenOptions;
 use std::io;
 use std::io::Write;
@@ -19,9 +21,6 @@ use std::path::Path;
 use std::path::PathBuf;
 use std::process::Command;
 use std::process::Stdio;
-
-/// The archive member with `/dev/shm`. It is dropped: it may be large, and is migrated with the processes.
-const SHARED_MEMORY: &str = "devshm-checkpoint.tar";
 
 /// Writes an executable script.
 fn write_script(path: &Path, text: &str) -> io::Result<()> {
@@ -127,10 +126,7 @@ pub fn export(id: &str, directory: &Path) -> io::Result<Vec<u8>> {
     let output = setns::outside(|| kit.podman(&words).output())?;
     remove_leftovers(id);
     command::printed(&output, "podman container checkpoint")?;
-    // The member is missing if the container uses the host's `/dev/shm`.
-    let _ = command::run(&["tar", "--delete", "--file", &path, SHARED_MEMORY]);
-    remove_restart_policy(&path, directory)?;
-    fs::read(archive)
+    archive::for_destination(&File::open(&archive)?)
 }
 
 /// Removes podman's leftovers of a checkpoint: the copy of `/dev/shm` may be large.
@@ -141,36 +137,4 @@ fn remove_leftovers(id: &str) {
     let place = view::on_host(Path::new(&place));
     let _ = fs::remove_file(place.join(SHARED_MEMORY));
     let _ = fs::remove_dir_all(place.join("checkpoint"));
-}
-
-/// Removes the restart policy from an archive, so that the destination cannot restart the container during the
-/// migration.
-fn remove_restart_policy(archive: &str, directory: &Path) -> io::Result<()> {
-    const SETTINGS: &str = "config.dump";
-    let text = command::run(&[
-        "tar",
-        "--extract",
-        "--to-stdout",
-        "--file",
-        archive,
-        SETTINGS,
-    ])?;
-    let mut settings: Value = serde_json::from_str(&text)?;
-    if let Some(settings) = settings.as_object_mut() {
-        settings.remove("restart_policy");
-        settings.remove("restart_retries");
-    }
-    fs::write(directory.join(SETTINGS), serde_json::to_vec(&settings)?)?;
-    command::run(&["tar", "--delete", "--file", archive, SETTINGS])?;
-    let place = directory.to_string_lossy();
-    command::run(&[
-        "tar",
-        "--append",
-        "--file",
-        archive,
-        "--directory",
-        &place,
-        SETTINGS,
-    ])?;
-    Ok(())
 }

@@ -1,0 +1,99 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Edits podman's checkpoint archive, an uncompressed tar file, for the destination.
+
+use serde_json::Value;
+use std::fs::File;
+use std::io;
+use std::io::BufReader;
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+use tar::Archive;
+use tar::Builder;
+
+/// The member with `/dev/shm`. It is missing if the container uses the host's.
+pub(super) const SHARED_MEMORY: &str = "devshm-checkpoint.tar";
+/// The member with the container's configuration, as JSON.
+const CONFIG: &str = "config.dump";
+/// Members are padded to a multiple of this size.
+const BLOCK_SIZE: u64 = 512;
+
+/// Returns the archive in `file` without `/dev/shm`, which may be large and is migrated with the processes, and
+/// without the restart policy, so that the destination cannot restart the container during the migration.
+pub(super) fn for_destination(file: &File) -> io::Result<Vec<u8>> {
+    let mut kept = Vec::new();
+    let mut config = None;
+    let mut start = 0;
+    for entry in Archive::new(file).entries_with_seek()? {
+        let entry = entry?;
+        let end = (entry.raw_file_position() + entry.size()).next_multiple_of(BLOCK_SIZE);
+        let path = entry.path()?.into_owned();
+        if path == Path::new(CONFIG) {
+            let header = entry.header().clone();
+            let value: Value = serde_json::from_reader(BufReader::new(entry))?;
+            config = Some((header, value));
+        } else if path != Path::new(SHARED_MEMORY) {
+            // Copying the blocks keeps the member's PAX and GNU extension headers.
+            let length = kept.len();
+            kept.resize(length + (end - start) as usize, 0);
+            file.read_exact_at(&mut kept[length..], start)?;
+        }
+        start = end;
+    }
+    let missing = || io::Error::other(format!("the checkpoint archive has no {CONFIG}"));
+    let (mut header, mut config) = config.ok_or_else(missing)?;
+    if let Some(config) = config.as_object_mut() {
+        config.remove("restart_policy");
+        config.remove("restart_retries");
+    }
+    let config = serde_json::to_vec(&config)?;
+    header.set_size(config.len() as u64);
+    let mut builder = Builder::new(kept);
+    builder.append_data(&mut header, CONFIG, config.as_slice())?;
+    builder.into_inner()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::io::Seek;
+    use tar::Header;
+
+    fn edited(members: &[(&str, &str)]) -> io::Result<Vec<(String, String)>> {
+        let mut builder = Builder::new(tempfile::tempfile()?);
+        for (name, data) in members {
+            let mut header = Header::new_gnu();
+            header.set_size(data.len() as u64);
+            builder.append_data(&mut header, name, data.as_bytes())?;
+        }
+        let mut file = builder.into_inner()?;
+        file.rewind()?;
+        let bytes = for_destination(&file)?;
+        let mut found = Vec::new();
+        for entry in Archive::new(bytes.as_slice()).entries()? {
+            let entry = entry?;
+            let name = entry.path()?.display().to_string();
+            found.push((name, io::read_to_string(entry)?));
+        }
+        Ok(found)
+    }
+
+    #[test]
+    fn only_shared_memory_and_the_restart_policy_are_removed() {
+        let long = "n".repeat(200);
+        let config = r#"{"id":"a","restart_policy":"always","restart_retries":3}"#;
+        let members = [
+            ("spec.dump", "{}"),
+            (CONFIG, config),
+            (SHARED_MEMORY, "pages"),
+            (long.as_str(), "log"),
+        ];
+        let expected = [
+            ("spec.dump", "{}"),
+            (long.as_str(), "log"),
+            (CONFIG, r#"{"id":"a"}"#),
+        ];
+        let expected = expected.map(|(name, data)| (name.to_owned(), data.to_owned()));
+        assert_eq!(edited(&members).expect("an archive"), expected);
+        assert!(edited(&[("spec.dump", "{}")]).is_err());
+    }
+}
