@@ -1,14 +1,17 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Queries on namespace file descriptors (ioctl_nsfs(2)).
+//! User namespaces: queries on namespace file descriptors (ioctl_nsfs(2)), and children that run in one.
 
 use crate::check_errno;
 use libc::NS_GET_OWNER_UID;
 use libc::NS_GET_USERNS;
+use nix::sched::CloneFlags;
 use std::io;
 use std::os::fd::AsRawFd;
 use std::os::fd::BorrowedFd;
 use std::os::fd::FromRawFd;
 use std::os::fd::OwnedFd;
+use std::os::unix::process::CommandExt;
+use std::process::Command;
 
 /// Returns the user namespace that owns a namespace.
 pub fn users(of: BorrowedFd<'_>) -> io::Result<OwnedFd> {
@@ -24,4 +27,22 @@ pub fn owner(of: BorrowedFd<'_>) -> io::Result<u32> {
     // SAFETY: the request writes a 32-bit integer.
     check_errno(unsafe { libc::ioctl(of.as_raw_fd(), NS_GET_OWNER_UID, &raw mut uid) }.into())?;
     Ok(uid)
+}
+
+/// Makes `command` run in a new user namespace, which has no ID mappings yet.
+pub fn unshare_user(command: &mut Command) {
+    let unshare = || Ok(nix::sched::unshare(CloneFlags::CLONE_NEWUSER)?);
+    // SAFETY: the closure makes one system call, and neither allocates nor locks, as is required after `fork`.
+    unsafe { command.pre_exec(unshare) };
+}
+
+/// Makes `command` run in the user namespace `namespace`, as the user `uid` of that namespace.
+pub fn enter_user(command: &mut Command, namespace: OwnedFd, uid: u32) {
+    let enter = move || {
+        nix::sched::setns(&namespace, CloneFlags::CLONE_NEWUSER)?;
+        // SAFETY: no pointer is passed.
+        check_errno(unsafe { libc::syscall(libc::SYS_setresuid, uid, uid, uid) }).map(drop)
+    };
+    // SAFETY: the closure makes two system calls, and neither allocates nor locks, as is required after `fork`.
+    unsafe { command.pre_exec(enter) };
 }

@@ -99,7 +99,7 @@ impl PreparedCgroup {
         let [name, slice] = names.as_slice() else {
             return Err(io::ErrorKind::InvalidInput.into());
         };
-        let placeholder = namespaces::restore::start(&[])?;
+        let placeholder = namespaces::restore::start(|_| ())?;
         let pid = placeholder.id();
         self.placeholder = Some(placeholder);
         run(&[

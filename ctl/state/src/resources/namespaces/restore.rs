@@ -10,10 +10,12 @@ use crate::restorer::syscall_list::List;
 use crate::restorer::vessel::Vessel;
 use linux_raw_sys::general;
 use pmig_sys::procfs;
+use pmig_sys::namespace;
 use pmig_sys::setns;
 use pmig_wire::namespace::IdRange;
 use std::collections::BTreeSet;
 use std::fs;
+use std::fs::File;
 use std::io;
 use std::io::Read;
 use std::io::Write;
@@ -105,15 +107,10 @@ fn inside(image: &UserNamespaceImage, uid: u32) -> Option<u32> {
     })
 }
 
-/// Starts `cat`, through the wrapper command `words` if given, and waits until it runs. It exits at the end of its
-/// input.
-pub(crate) fn start(words: &[&str]) -> io::Result<Child> {
-    let (first, rest) = words.split_first().unwrap_or((&"cat", &[]));
-    let mut command = Command::new(first);
-    command.args(rest);
-    if !words.is_empty() {
-        command.arg("cat");
-    }
+/// Starts `cat`, after `configure` has seen the command, and waits until it runs. It exits at the end of its input.
+pub(crate) fn start(configure: impl FnOnce(&mut Command)) -> io::Result<Child> {
+    let mut command = Command::new("cat");
+    configure(&mut command);
     command.stdin(Stdio::piped()).stdout(Stdio::piped());
     let mut child = setns::outside(|| command.spawn())?;
     if let (Some(input), Some(output)) = (&mut child.stdin, &mut child.stdout) {
@@ -139,7 +136,7 @@ impl Users {
     }
 
     fn make(image: &UserNamespaceImage, uids: BTreeSet<u32>) -> io::Result<Self> {
-        let first = start(&["unshare", "--user"])?;
+        let first = start(namespace::unshare_user)?;
         let place = procfs::path::task(first.id());
         let mut users = Self {
             image: image.clone(),
@@ -151,19 +148,12 @@ impl Users {
         }
         fs::write(format!("{place}/uid_map"), lines(&image.users))?;
         fs::write(format!("{place}/gid_map"), lines(&image.groups))?;
-        let namespace = format!("--user={place}/ns/user");
         for uid in users.uids.clone() {
             let own = inside(image, uid);
             let own = own.ok_or_else(|| io::Error::other(format!("UID {uid} is not mapped")))?;
-            let user = format!("--reuid={own}");
-            let words = [
-                "nsenter",
-                "--preserve-credentials",
-                &namespace,
-                "setpriv",
-                &user,
-            ];
-            users.donors.push(start(&words)?);
+            let file = File::open(format!("{place}/ns/user"))?;
+            let donor = start(|command| namespace::enter_user(command, file.into(), own))?;
+            users.donors.push(donor);
         }
         Ok(users)
     }
