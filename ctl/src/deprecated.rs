@@ -689,6 +689,7 @@ pub mod sys {
         pub use pmig_sys::process::io_priority;
         pub use pmig_sys::process::limit;
         pub use pmig_sys::process::own_capabilities;
+        #[allow(deprecated)]
         pub use pmig_sys::process::own_descriptor;
         pub use pmig_sys::process::pidfd_getfd;
         pub use pmig_sys::process::pidfd_info;

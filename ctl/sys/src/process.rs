@@ -40,8 +40,12 @@ pub fn possible_cpus() -> u32 {
 }
 
 /// Takes ownership of a descriptor that the kernel has just installed in this process, and that nothing else knows.
+///
+/// This function is unsound: it is safe to call, but cannot check that `number` is open and has no other owner. pmig
+/// does not use it; it remains because it is a released path.
+#[deprecated(note = "unsound: use `OwnedFd::from_raw_fd`")]
 pub fn own_descriptor(number: u32) -> OwnedFd {
-    // SAFETY: as documented above, the descriptor has no other owner.
+    // SAFETY: not guaranteed. It rests on the caller, as documented above.
     unsafe { OwnedFd::from_raw_fd(number as i32) }
 }
 

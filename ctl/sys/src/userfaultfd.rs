@@ -2,7 +2,6 @@
 //! userfaultfd(2), for dirty tracking and post-copy of another process (include/uapi/linux/userfaultfd.h).
 
 use crate::check_errno;
-use crate::process;
 use linux_raw_sys::general;
 use pmig_wire::PAGE_SIZE;
 use std::fs::File;
@@ -12,6 +11,7 @@ use std::io::Read;
 use std::ops::Range;
 use std::os::fd::AsRawFd;
 use std::os::fd::BorrowedFd;
+use std::os::fd::FromRawFd;
 use std::os::fd::OwnedFd;
 use std::ptr;
 
@@ -242,7 +242,9 @@ fn event(message: &[u8]) -> Option<Event> {
     // `UFFD_EVENT_*`
     Some(match message.first()? {
         0x12 => Event::Fault(second),
-        0x13 => Event::Fork(process::own_descriptor(first as u32)),
+        // SAFETY: reading the event from a userfaultfd has installed this descriptor (`resolve_userfault_fork()`,
+        // mm/userfaultfd.c), and each message is decoded once, so nothing else owns it.
+        0x13 => Event::Fork(unsafe { OwnedFd::from_raw_fd(first as i32) }),
         0x14 => Event::Move {
             from: first,
             to: second,

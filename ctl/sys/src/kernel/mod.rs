@@ -4,7 +4,7 @@
 //!
 //! A [`Kernel`] is one socket, and a session is owned by the socket that created it. Dropping the value tells the
 //! module that the owner is gone.
-#![forbid(unsafe_code)]
+#![deny(unsafe_code)]
 
 pub mod fake;
 pub mod message;

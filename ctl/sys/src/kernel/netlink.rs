@@ -13,7 +13,6 @@ use crate::kernel::KernelError;
 use crate::kernel::ModuleInfo;
 use crate::kernel::PageTotals;
 use crate::kernel::SessionInfo;
-use crate::process;
 use neli::consts::genl::CtrlAttr;
 use neli::consts::genl::CtrlCmd;
 use neli::consts::nl::NlmF;
@@ -37,6 +36,7 @@ use std::io;
 use std::ops::Range;
 use std::os::fd::AsRawFd;
 use std::os::fd::BorrowedFd;
+use std::os::fd::FromRawFd;
 use std::os::fd::OwnedFd;
 use std::time::Duration;
 use zerocopy::IntoBytes;
@@ -218,6 +218,15 @@ impl NetlinkKernel {
         })
     }
 
+    /// Sends a command for which the module installs a file descriptor in this process, and returns that.
+    #[expect(unsafe_code)]
+    fn call_for_descriptor(&mut self, request: Request) -> Result<OwnedFd, KernelError> {
+        let number = self.call(request, |attributes| attributes.u32(Attribute::Socket))?;
+        // SAFETY: the module has just installed this descriptor and names it only in this reply (kmod/pmig.yaml), so
+        // nothing else owns it.
+        Ok(unsafe { OwnedFd::from_raw_fd(number as i32) })
+    }
+
     /// Sends a command that has no reply.
     fn execute(&mut self, request: Request) -> Result<(), KernelError> {
         let command = request.command;
@@ -349,16 +358,14 @@ impl Kernel for NetlinkKernel {
         let request = Request::session(Command::Watch, session)
             .u32(Attribute::Pid, pid)
             .u32(Attribute::Socket, descriptor_number(device));
-        let number = self.call(request, |attributes| attributes.u32(Attribute::Socket))?;
-        Ok(process::own_descriptor(number))
+        self.call_for_descriptor(request)
     }
 
     fn track(&mut self, session: u32, pid: u32) -> Result<OwnedFd, KernelError> {
         let request = Request::session(Command::Watch, session)
             .u32(Attribute::Pid, pid)
             .u32(Attribute::Socket, NO_DEVICE);
-        let number = self.call(request, |attributes| attributes.u32(Attribute::Socket))?;
-        Ok(process::own_descriptor(number))
+        self.call_for_descriptor(request)
     }
 
     fn keep(&mut self, session: u32, file: BorrowedFd<'_>) -> Result<u32, KernelError> {
@@ -371,14 +378,12 @@ impl Kernel for NetlinkKernel {
         let request = Request::new(Command::InFlight)
             .u32(Attribute::Socket, descriptor_number(socket))
             .u32(Attribute::Kind, index);
-        let number = self.call(request, |attributes| attributes.u32(Attribute::Socket))?;
-        Ok(process::own_descriptor(number))
+        self.call_for_descriptor(request)
     }
 
     fn kept(&mut self, session: u32, number: u32) -> Result<OwnedFd, KernelError> {
         let request = Request::session(Command::Kept, session).u32(Attribute::Kind, number);
-        let number = self.call(request, |attributes| attributes.u32(Attribute::Socket))?;
-        Ok(process::own_descriptor(number))
+        self.call_for_descriptor(request)
     }
 
     fn receive_pages(
