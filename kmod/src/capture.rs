@@ -4,6 +4,11 @@
 //!
 //! The same code describes running processes (a survey, for admission) and frozen ones (a capture). State that can only
 //! be read from a frozen process is reached through its parks.
+//!
+//! A survey reads each object under the kernel's lock for it or under RCU, and copies single fields once. The objects
+//! need not be consistent with each other, so the agent repeats an inconsistent survey. A survey holds a reference to
+//! each open file. As with a reader of `/proc/PID/fdinfo`, a file that the process closes meanwhile keeps its port or
+//! `flock` until the survey ends.
 
 use crate::freeze::Parks;
 use crate::kx::fault;

@@ -1,6 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0
 
 //! Freezes all threads of a set of processes.
+//!
+//! The freeze rescans until every thread is parked. If one misses the deadline, it is named and the others resume. A
+//! thread in a job-control stop counts as frozen. A thread that is killed while the module reads it stays parked until
+//! the read ends. A signal, a stop or a new tracer during the freeze is detected at the commit, and rolls the migration
+//! back.
 
 use crate::kx::fault;
 use crate::kx::netlink::Failure;

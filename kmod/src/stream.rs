@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 
 //! Streams page frames between the memory of a process and a socket ([`pmig_wire::pages`]).
+//!
+//! Pages go into the socket by reference (`MSG_SPLICE_PAGES`), and from the socket straight into the vessel's memory.
 
 use crate::kx::fault;
 use crate::kx::mm::Mapping;

@@ -1,5 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! `--copy-files`: copies the files that the destination lacks, as block deltas.
+//!
+//! Most blocks are sent before the freeze. The processes are restored with the staged files open, and these get their
+//! final names at the thaw. `docs/protocol.md` describes the exchange.
 
 pub mod blocks;
 pub mod deltas;

@@ -17,6 +17,17 @@
 //! 6. [`Fleet::restore_records`] returns the state that the module restores in the frozen vessels. Vessels of stopped
 //!    processes stop at the thaw.
 //! 7. [`Fleet::release`] leaves the vessels to the module. Dropping the tree restorer before that kills them.
+//!
+//! # Vessels
+//!
+//! A vessel is created by `clone3(set_tid)`. It maps memory, installs files, starts threads and takes on credentials
+//! and limits with its own system calls, so the kernel makes every check that it would make for the program. Where a
+//! PID is taken, the tree gets a new PID namespace. A time namespace keeps `CLOCK_MONOTONIC` and `CLOCK_BOOTTIME`
+//! continuous.
+//!
+//! Some vessels are still root when others already belong to a user, and all share the memory of their syscall lists.
+//! So the module makes them dumpable only when all are frozen. The restore helper and all temporary helpers exit before
+//! the thaw.
 
 #[allow(
     dead_code,

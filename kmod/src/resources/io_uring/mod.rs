@@ -1,6 +1,14 @@
 // SPDX-License-Identifier: GPL-2.0
 
 //! io_uring instances.
+//!
+//! The module reads and fills the regions of a ring through the kernel's own mapping, and charges pinned memory to the
+//! restored process. Of a provided buffer ring the kernel keeps only the pages, which the module finds again in a
+//! mapping of the process. An SQPOLL thread has the vessel's credentials until the module gives it those of a thread of
+//! the program.
+//!
+//! A thread that waits for completions is parked inside the call. After an abort it waits on. On the destination the
+//! call restarts, or returns the number that it had submitted, as after a signal. Idle io-wq workers are not migrated.
 
 mod capture;
 mod restore;

@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 
 //! Landlock domains of tasks and open files.
+//!
+//! Landlock must be the first LSM, as it is in Debian's kernel.
 
 mod capture;
 mod restore;

@@ -1,5 +1,13 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Post-copy: sends missing pages while the processes already run on the destination.
+//!
+//! The userfaultfd also reports `fork`, `mremap`, `munmap` and `madvise`, so each page is installed where it belongs by
+//! then, or not at all. The module's session stays in the state `supplied` until all pages have arrived. If an agent is
+//! killed in the microseconds between reading such an event and logging it, pages that the process has just dropped
+//! come back.
+//!
+//! The kernel does not wait for faults of an exiting thread. So its `clear_child_tid` word and robust futexes are sent
+//! before the thaw, together with the pages that threads use first.
 
 pub mod eligibility;
 pub mod missing_pages;

@@ -1,5 +1,19 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Pre-copy: sends memory while the processes still run.
+//!
+//! Soft-dirty bits cannot be read and cleared in one step, so between two rounds the processes are frozen for one pass
+//! over their page tables (`PAGEMAP_SCAN`, `clear_refs`). A page that is dirtied again before its turn is left to the
+//! next round. The module's write tracker corrects the bits:
+//!
+//! - A page is clean if it is still write-protected and was not invalidated.
+//! - Whatever was unmapped or moved is dirty.
+//! - After a foreign write to `clear_refs`, the whole process is sent again.
+//! - Transparent huge pages are mapped by PTEs first, so that one write dirties one small page. An abort collapses them
+//!   again.
+//!
+//! DMA bypasses the page tables, so the module dirties pinned pages itself. io_uring workers write while their process
+//! is frozen, so its bits are cleared only once. A process is not pre-copied if it is stopped, has `clear_refs` open,
+//! uses KSM, or reads a network file system with `O_DIRECT`, which pins nothing.
 
 pub mod dirty_tracking;
 pub mod receive;

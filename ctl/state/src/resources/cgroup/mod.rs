@@ -1,5 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! cgroup v2 subtrees that belong to the processes.
+//!
+//! Each vessel enters its cgroup before it has memory, so that the memory is charged there. Limits are applied last.
 
 pub mod capture;
 pub mod image;

@@ -1,5 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Connections to syslog and journald.
+//!
+//! They are not carried over: the process logs to the host that it runs on. A stream to journald first gets the header
+//! with the program's identifier, as when a service is started.
 
 pub mod capture;
 pub mod image;

@@ -1,5 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Unix domain sockets.
+//!
+//! Queued messages are restored once all processes exist, because each carries its sender's PID. An unaccepted
+//! connection is recreated by connecting its client, in the order of the accept queue. `SIOCUNIXFILE` gives the source
+//! the file of a bound socket.
 
 pub mod abstract_names;
 pub mod capture;

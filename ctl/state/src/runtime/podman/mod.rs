@@ -1,5 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0
 //! podman containers.
+//!
+//! podman recreates the container with the same ID, addresses and settings; `CONTAINERS_CONF_OVERRIDE` makes it leave
+//! the processes to pmig. The writable overlayfs layer with its whiteouts, the volumes and `/dev/shm` are copied. The
+//! vessels write to conmon's pipes. At the end the waiting init exits, and the runtime's state names the restored one.
+//!
+//! On the source conmon is killed before the frozen copy, so that nothing restarts the container. podman then removes
+//! it.
 
 mod archive;
 pub mod container;

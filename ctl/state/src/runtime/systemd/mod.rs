@@ -1,5 +1,13 @@
 // SPDX-License-Identifier: GPL-2.0
 //! systemd services.
+//!
+//! On the destination the service starts before the freeze, so its directories and cgroup exist, and its limits and
+//! memory accounting apply from the start. On the source, systemd is told not to restart it before the frozen copy
+//! dies. Both use drop-ins below `/run/systemd/system`, which the next agent removes after a crash. The undo log
+//! records which service still waits for its main process.
+//!
+//! For a service with hooks, the drop-ins change only while its processes are frozen: on the source at the commit, and
+//! on the destination before the thaw. So its job never ends while its hooks are off.
 
 pub mod hooks;
 pub mod image;
