@@ -1,8 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The real [`Source`]: captures and sends the processes of an outgoing migration.
 
+mod page_sink;
 pub mod precopy;
 
+use crate::host::source::page_sink::store_error;
 use crate::host::common::block_packets;
 use crate::host::common::enter;
 use crate::host::common::failure;
@@ -401,10 +403,6 @@ impl HostSource {
         }
         page_store.publish().map_err(store_error)
     }
-}
-
-fn store_error(error: io::Error) -> Failure {
-    Failure::new(FailureCode::StoreUnavailable, format!("the store: {error}"))
 }
 
 /// Splits `ranges` into batches of `most` bytes. Returns one empty batch if there are none.

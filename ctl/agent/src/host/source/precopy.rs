@@ -1,9 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The pre-copy rounds: sending memory while the processes run.
 
+use crate::host::source::page_sink::PROBE_BYTES;
+use crate::host::source::page_sink::StreamSink;
+use crate::host::source::page_sink::PageSink;
 use crate::host::source::batches;
 use crate::host::source::length;
-use crate::host::source::store_error;
 use crate::host::source::HostSource;
 use crate::host::source::BATCH_BYTES;
 use crate::machine::Rounds;
@@ -27,8 +29,6 @@ use std::time::Instant;
 /// The maximum number of rounds, and the dirty bytes below which the rounds stop.
 const MAX_ROUNDS: u32 = 10;
 const CONVERGED_BYTES: u64 = 512 * 1024;
-/// After this many bytes it is decided whether to compress the rest.
-const PROBE_BYTES: u64 = 8 * 1024 * 1024;
 /// The maximum throttle level. At level n the processes are frozen for n out of n + 1 batches of [`SLOW_BATCH_BYTES`].
 const MAX_THROTTLE: usize = 3;
 const SLOW_BATCH_BYTES: u64 = 1024 * 1024;
@@ -39,10 +39,6 @@ struct RoundState {
     totals: PageTotals,
     /// The throttle level: the processes are frozen for this many batches, then run for one.
     slowness: usize,
-    /// Whether the compression probe has run.
-    is_probed: bool,
-    /// How many bytes were sent before compression began.
-    packed_from: Option<u64>,
 }
 
 /// Page ranges by PID, in the order of [`HostSource::watched`].
@@ -57,6 +53,24 @@ impl HostSource {
     pub(crate) fn send_rounds(
         &mut self,
         rounds: &Rounds<'_>,
+        progress: &mut dyn FnMut(PageTotals),
+    ) -> Result<PageTotals, Failure> {
+        // The rounds borrow `self` to freeze and thaw, so the sink is taken out meanwhile.
+        let mut streams = std::mem::take(&mut self.streams);
+        let mut store = self.page_store.take();
+        let sent = match (rounds.connection, &mut store) {
+            (Some(_), _) => self.run_rounds(rounds, &mut StreamSink::new(&mut streams), progress),
+            (None, Some(store)) => self.run_rounds(rounds, store, progress),
+            (None, None) => Ok(PageTotals::default()),
+        };
+        (self.streams, self.page_store) = (streams, store);
+        sent
+    }
+
+    fn run_rounds(
+        &mut self,
+        rounds: &Rounds<'_>,
+        sink: &mut dyn PageSink,
         progress: &mut dyn FnMut(PageTotals),
     ) -> Result<PageTotals, Failure> {
         if self.is_trackable {
@@ -101,15 +115,13 @@ impl HostSource {
                 );
             }
             (rounds.begun)(number, bytes_of(&all));
-            self.send_round(rounds, all, &mut course, progress)?;
+            self.send_round(rounds, sink, all, &mut course, progress)?;
             if bytes < CONVERGED_BYTES {
                 break;
             }
             last = bytes;
         }
-        if rounds.connection.is_some() {
-            self.end_rounds(&mut course)?;
-        }
+        sink.finish(&mut course.totals)?;
         Ok(course.totals)
     }
 
@@ -154,6 +166,7 @@ impl HostSource {
     fn send_round(
         &mut self,
         rounds: &Rounds<'_>,
+        sink: &mut dyn PageSink,
         all: Pages,
         course: &mut RoundState,
         progress: &mut dyn FnMut(PageTotals),
@@ -178,10 +191,7 @@ impl HostSource {
                     _ => {}
                 }
                 count += 1;
-                let missed = match rounds.connection {
-                    Some(_) => self.send_batch(pid, batch, course)?,
-                    None => self.store_batch(pid, batch, &mut course.totals)?,
-                };
+                let missed = sink.put(self.frozen.session, pid, batch, &mut course.totals)?;
                 if let Some(one) = self.watched.get_mut(place) {
                     one.forget(&missed);
                 }
@@ -191,11 +201,7 @@ impl HostSource {
         if slowness > 0 {
             self.thaw()?;
         }
-        let published = self
-            .page_store
-            .as_ref()
-            .map(|page_store| page_store.publish());
-        published.unwrap_or(Ok(())).map_err(store_error)
+        sink.end_round()
     }
 
     /// Freezes the processes to throttle them, if that is possible now.
@@ -206,81 +212,4 @@ impl HostSource {
         })
     }
 
-    /// Sends pages of a running process. Returns those that may not have been sent.
-    fn send_batch(
-        &mut self,
-        pid: u32,
-        batch: Vec<PageRange>,
-        course: &mut RoundState,
-    ) -> Result<Vec<PageRange>, Failure> {
-        let (whose, pages, begin) = ((self.frozen.session, pid), batch.clone(), Instant::now());
-        self.streams.begin(move |stream| {
-            stream.tell(&PageHeader::new(pid.into(), 0))?;
-            match stream.send(whose, &pages, false) {
-                Err(error) if error.is_gone() => Ok(PageTotals::default()),
-                sent => Ok(sent?),
-            }
-        });
-        let sent = self.streams.wait()?;
-        course.totals.add(sent);
-        // A smaller batch does not measure the link: it may still be in the socket buffer.
-        if !course.is_probed && sent.bytes >= PROBE_BYTES / 2 {
-            course.is_probed = true;
-            let rate = (sent.bytes, begin.elapsed());
-            let pays = |memory: ProcessMemory| compression_pays(&memory.sample(pid, &batch), rate);
-            if ProcessMemory::open(&[pid]).and_then(pays).unwrap_or(false) {
-                course.packed_from = Some(course.totals.bytes);
-                self.pack();
-            }
-        }
-        let is_whole = sent.pages * PAGE_SIZE == batch.iter().map(length).sum::<u64>();
-        Ok(if is_whole { Vec::new() } else { batch })
-    }
-
-    /// Like [`Self::send_batch`], but writes to the page store.
-    fn store_batch(
-        &mut self,
-        pid: u32,
-        batch: Vec<PageRange>,
-        totals: &mut PageTotals,
-    ) -> Result<Vec<PageRange>, Failure> {
-        let (Some(page_store), Ok(memory)) = (&mut self.page_store, ProcessMemory::open(&[pid]))
-        else {
-            // The process has exited.
-            return Ok(batch);
-        };
-        let missed = page_store.put(&memory, pid, &batch).map_err(store_error)?;
-        let [wanted, left] = [&batch, &missed].map(|all| all.iter().map(length).sum::<u64>());
-        totals.bytes += wanted - left;
-        totals.pages += (wanted - left) / PAGE_SIZE;
-        Ok(missed)
-    }
-
-    /// Switches the streams to compression for the remaining rounds.
-    fn pack(&mut self) {
-        self.streams.begin(|stream| {
-            let mut header = PageHeader::new(0, 0);
-            header.magic.set(PACKED_MAGIC);
-            let told = stream.tell(&header)?;
-            let packer = stream.connection.try_clone().and_then(Compressor::new);
-            stream.packer = Some(packer.map_err(system_error("the page connection"))?);
-            Ok(told)
-        });
-    }
-
-    fn end_rounds(&mut self, course: &mut RoundState) -> Result<(), Failure> {
-        self.streams.begin(|stream| {
-            let told = stream.tell(&PageHeader::new(0, 0))?;
-            let packed = stream.packer.take().map_or(Ok(0), Compressor::finish);
-            let bytes = packed.map_err(system_error("the page connection"))?;
-            Ok(PageTotals { bytes, ..told })
-        });
-        let packed = self.streams.wait()?.bytes;
-        if let Some(before) = course.packed_from {
-            let plain = course.totals.bytes - before;
-            tracing::info!(plain, packed, "memory was compressed for a slow link");
-            course.totals.bytes = before + packed;
-        }
-        Ok(())
-    }
 }

@@ -5,8 +5,6 @@
 //! an address space that does not exist, which that release skips. A log without it has schema 1.
 
 use crate::memory::postcopy::page_map::MissingRanges;
-use crate::memory::postcopy::state::AddressSpace;
-use crate::memory::postcopy::state::State;
 use crate::memory::precopy::receive::PrecopiedPages;
 use crate::memory::precopy::receive::Region;
 use pmig_proto::Schema;
@@ -23,7 +21,7 @@ use std::io::Seek;
 use std::io::Write;
 
 /// Index of the log among the files that a session keeps.
-const LOG_INDEX: u32 = 0;
+pub(crate) const LOG_INDEX: u32 = 0;
 const SCHEMA: Schema = Schema(1);
 /// The `memory` of the entry that holds the schema in `start`.
 const SCHEMA_ENTRY: u32 = u32::MAX;
@@ -69,7 +67,7 @@ fn schema_entry(schema: Schema) -> Note {
 }
 
 /// Returns the entries of a log, without the one for the schema.
-fn entries(mut log: &File) -> io::Result<Vec<Note>> {
+pub(crate) fn entries(mut log: &File) -> io::Result<Vec<Note>> {
     let mut bytes = Vec::new();
     log.rewind()?;
     log.read_to_end(&mut bytes)?;
@@ -96,56 +94,6 @@ fn entries(mut log: &File) -> io::Result<Vec<Note>> {
 pub(crate) fn write(mut notes: &File, note: &Note) -> io::Result<()> {
     let bytes = postcard::to_stdvec(note).map_err(io::Error::other)?;
     notes.write_all(&bytes)
-}
-
-/// Replays the log of a session. Returns `None` if it has none.
-pub(crate) fn read(
-    kernel: &mut dyn Kernel,
-    session: u32,
-) -> Result<Option<(State, PrecopiedPages)>, KernelError> {
-    let notes = match kernel.kept(session, LOG_INDEX) {
-        Ok(notes) => File::from(notes),
-        Err(error) if error.errno() == Some(libc::ENOENT) => return Ok(None),
-        Err(error) => return Err(error),
-    };
-    let mut stores = Vec::new();
-    let mut memories: BTreeMap<u32, (u32, u32, MissingRanges)> = BTreeMap::new();
-    for note in entries(&notes)? {
-        match note {
-            Note::Store { region, file } => {
-                stores.push((region, File::from(kernel.kept(session, file)?)));
-            }
-            Note::Memory {
-                memory,
-                file,
-                pid,
-                pieces,
-            } => drop(memories.insert(memory, (file, pid, pieces))),
-            Note::Move {
-                memory,
-                from,
-                to,
-                length,
-            } => {
-                if let Some((.., own)) = memories.get_mut(&memory) {
-                    own.shift(from, to, length);
-                }
-            }
-            Note::Drop { memory, start, end } => {
-                if let Some((.., own)) = memories.get_mut(&memory) {
-                    own.take(&(start..end));
-                }
-            }
-            Note::Complete => memories.clear(),
-        }
-    }
-    let memory = |(file, pid, pieces)| {
-        let supply = File::from(kernel.kept(session, file)?);
-        Ok(AddressSpace::new(supply, pid, pieces, true))
-    };
-    let memories: Result<_, KernelError> = memories.into_values().map(memory).collect();
-    let state = State::resumed(notes, memories?);
-    Ok(Some((state, PrecopiedPages::of(stores))))
 }
 
 #[cfg(test)]

@@ -2,8 +2,33 @@
 //! The post-copy page protocol. The client sends a [`PageRequest`]; the reply is a page stream as in
 //! [`pmig_wire::pages`], without zero pages. Requests may be pipelined, and are answered in order.
 
+use std::thread::JoinHandle;
+use std::thread;
+use std::sync::PoisonError;
+use std::sync::MutexGuard;
+use std::sync::Mutex;
+use std::sync::Condvar;
+use std::sync::Arc;
+use std::os::fd::OwnedFd;
+use std::os::fd::AsFd;
+use std::fmt;
+use std::collections::BTreeSet;
+use std::borrow::Cow;
+use pmig_sys::process::Scheduling;
+use pmig_sys::kernel::KernelError;
+use pmig_sys::kernel::Kernel;
+use nix::sys::eventfd::EventFd;
+use nix::sys::eventfd::EfdFlags;
+use nix::poll::PollTimeout;
+use nix::poll::PollFlags;
+use nix::poll::PollFd;
+use nix::poll::poll;
+use crate::memory::precopy::receive::PrecopiedPages;
+use pmig_sys::userfaultfd;
+use pmig_sys::process;
+use crate::memory::postcopy::page_map::MissingRanges;
+use crate::memory::postcopy::missing_pages::MissingPages;
 use crate::host::process_tree::first_alive;
-use crate::memory::postcopy::supplier::set_realtime;
 use pmig_net::transport::Connection;
 use pmig_sys::memory::ReclaimableMemory;
 use pmig_sys::procfs;
@@ -233,6 +258,21 @@ fn send_reply(to: &mut dyn Write, start: u64, bytes: &[u8]) -> io::Result<u64> {
     }
     to.write_all(PageHeader::new(0, 0).as_bytes())?;
     Ok(count)
+}
+
+/// Moves the calling thread to `SCHED_FIFO`, so that it preempts normal threads even in the kernel. It only runs while
+/// a thread is blocked on a page fault, and would otherwise queue behind the background copy.
+pub(crate) fn set_realtime() {
+    let first = Scheduling {
+        policy: libc::SCHED_FIFO as u32,
+        reset_on_fork: true,
+        nice: 0,
+        priority: 1,
+        deadline: None,
+    };
+    if let Err(error) = process::set_scheduling(0, first) {
+        tracing::debug!(%error, "cannot set SCHED_FIFO; page faults will take longer");
+    }
 }
 
 #[cfg(test)]

@@ -7,10 +7,6 @@ use crate::memory::postcopy::notes::Note;
 use crate::memory::postcopy::page_map::MissingRange;
 use crate::memory::postcopy::page_map::MissingRanges;
 use crate::memory::postcopy::request::MAX_REQUEST;
-use crate::memory::postcopy::supplier;
-use crate::memory::postcopy::supplier::DEPTH;
-use crate::memory::postcopy::supplier::DEPTH_BYTES;
-use crate::memory::postcopy::supplier::FAULT_AROUND;
 use crate::memory::precopy::receive::PrecopiedPages;
 use pmig_net::transport::Connection;
 use pmig_sys::kernel::Kernel;
@@ -18,6 +14,7 @@ use pmig_sys::kernel::KernelError;
 use pmig_sys::userfaultfd;
 use pmig_sys::userfaultfd::Event;
 use pmig_wire::PAGE_SIZE;
+use std::time::Duration;
 use std::collections::BTreeSet;
 use std::collections::VecDeque;
 use std::fs::File;
@@ -25,6 +22,15 @@ use std::io;
 use std::ops::Range;
 use std::os::fd::AsFd;
 use std::sync::Arc;
+
+/// Fault-around window in bytes, used if a recent fault was nearby.
+pub(crate) const FAULT_AROUND: u64 = 64 << 10;
+/// Maximum number and total size of requests in flight. Pages dirtied during pre-copy are scattered in many small
+/// ranges.
+pub(crate) const DEPTH: usize = 64;
+pub(crate) const DEPTH_BYTES: u64 = 4 << 20;
+/// Delay before retrying while a mapping is being changed.
+pub(crate) const RETRY_DELAY: Duration = Duration::from_millis(1);
 
 /// Number of recent page faults remembered for fault-around.
 const RECENT: usize = 16;
@@ -238,7 +244,7 @@ impl State {
                 Err(error) => {
                     tracing::error!(%error, "cannot read userfaultfd events");
                     // Otherwise this `SCHED_FIFO` thread would spin on the error.
-                    std::thread::sleep(supplier::RETRY_DELAY);
+                    std::thread::sleep(RETRY_DELAY);
                     index += 1;
                 }
             }

@@ -9,8 +9,11 @@
 //! dies, together with a log of the process's mapping changes, from which the next agent resumes
 //! ([`PostcopyReceiver::recover`]).
 
+use crate::memory::postcopy::state::RETRY_DELAY;
+use crate::memory::postcopy::state::DEPTH;
+use crate::memory::postcopy::request::set_realtime;
 use crate::memory::postcopy::missing_pages::MissingPages;
-use crate::memory::postcopy::notes;
+use crate::memory::postcopy::replay;
 use crate::memory::postcopy::page_map::MissingRanges;
 use pmig_sys::process;
 use pmig_sys::userfaultfd;
@@ -52,34 +55,11 @@ pub const POSTCOPY_CONNECTIONS: usize = 2;
 const SLICE: u64 = 32 << 10;
 /// How often to check for completion while nothing can be fetched.
 const IDLE: Duration = Duration::from_millis(200);
-/// Fault-around window in bytes, used if a recent fault was nearby.
-pub(crate) const FAULT_AROUND: u64 = 64 << 10;
-/// Maximum number and total size of requests in flight. Pages dirtied during pre-copy are scattered in many small
-/// ranges.
-pub(crate) const DEPTH: usize = 64;
-pub(crate) const DEPTH_BYTES: u64 = 4 << 20;
 /// Timeout for a reply from the source.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
-/// Delay before retrying while a mapping is being changed.
-pub(crate) const RETRY_DELAY: Duration = Duration::from_millis(1);
 /// Attempts to install pages before they are fetched again. A program that constantly changes its mappings would
 /// otherwise wait for the same pages to be fetched over and over.
 const MAX_INSTALL_TRIES: usize = 1000;
-
-/// Moves the calling thread to `SCHED_FIFO`, so that it preempts normal threads even in the kernel. It only runs while
-/// a thread is blocked on a page fault, and would otherwise queue behind the background copy.
-pub(crate) fn set_realtime() {
-    let first = Scheduling {
-        policy: libc::SCHED_FIFO as u32,
-        reset_on_fork: true,
-        nice: 0,
-        priority: 1,
-        deadline: None,
-    };
-    if let Err(error) = process::set_scheduling(0, first) {
-        tracing::debug!(%error, "cannot set SCHED_FIFO; page faults will take longer");
-    }
-}
 
 /// State shared by the fault thread and the background thread.
 #[derive(Debug)]
@@ -298,7 +278,7 @@ impl PostcopyReceiver {
 
     /// Resumes the post-copy of a previous agent. Returns `None` if the session keeps no files.
     pub fn recover(kernel: &mut dyn Kernel, session: u32) -> Result<Option<Self>, KernelError> {
-        match notes::read(kernel, session)? {
+        match replay::read(kernel, session)? {
             Some((state, store)) => Ok(Some(Self::with(state, Arc::new(store))?)),
             None => Ok(None),
         }

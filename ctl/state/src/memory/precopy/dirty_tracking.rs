@@ -9,9 +9,21 @@
 //! - Pages look clean that `mremap` has moved together with their page table (`move_normal_pmd()`, mm/mremap.c).
 //! - All pages look clean after another write to `clear_refs`.
 
+use std::thread;
+use std::os::unix::fs::FileExt;
+use std::fs::File;
+use std::ffi::CString;
+use pmig_wire::PAGE_SIZE;
+use pmig_wire::file::FileKind;
+use pmig_wire::file::open;
+use crate::resources::files;
+use crate::image::tree::Tree;
+use crate::image::process::Image;
+use crate::image::file::OpenFile;
+use crate::host::process_tree;
+use crate::filesync::manifest;
 use crate::image::limits::ADDRESS_END;
 use crate::image::ranges;
-use crate::memory::precopy::rounds::scan;
 use pmig_sys::pagemap;
 use pmig_sys::pagemap::ScanFilter;
 use pmig_sys::process;
@@ -170,4 +182,19 @@ pub(crate) fn has_unfrozen_writers(pid: u32) -> bool {
         return true;
     };
     threads.any(|tid| is_unfrozen(tid).unwrap_or(true))
+}
+
+pub(crate) fn scan(
+    pid: u32,
+    parts: impl IntoIterator<Item = Range<u64>>,
+    wanted: &ScanFilter,
+) -> io::Result<Vec<Range<u64>>> {
+    let mut found = Vec::new();
+    // Reopen pagemap: the process may have called `execve` since the last scan.
+    let pagemap = File::open(procfs::path::pagemap(pid))?;
+    for part in ranges::join(parts.into_iter().collect()) {
+        let scanned = crate::memory::scan::scan_for(&pagemap, part, wanted, &mut found);
+        scanned.map_err(|error| io::Error::other(error.to_string()))?;
+    }
+    Ok(ranges::join(found))
 }

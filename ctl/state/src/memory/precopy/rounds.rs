@@ -2,6 +2,7 @@
 //! Pre-copy rounds: tracks which pages have been sent while the processes run, and which are dirty and must be sent
 //! again.
 
+use crate::memory::precopy::dirty_tracking::scan;
 use crate::filesync::manifest;
 use crate::host::process_tree;
 use crate::image::file::OpenFile;
@@ -80,21 +81,6 @@ fn anonymous(text: &str) -> Vec<Range<u64>> {
     let own = procfs::maps::parse(text)
         .filter(|one| one.is_private && !one.has_file && !is_special(one.name));
     own.map(|one| one.range).collect()
-}
-
-pub(crate) fn scan(
-    pid: u32,
-    parts: impl IntoIterator<Item = Range<u64>>,
-    wanted: &ScanFilter,
-) -> io::Result<Vec<Range<u64>>> {
-    let mut found = Vec::new();
-    // Reopen pagemap: the process may have called `execve` since the last scan.
-    let pagemap = File::open(procfs::path::pagemap(pid))?;
-    for part in ranges::join(parts.into_iter().collect()) {
-        let scanned = scan::scan_for(&pagemap, part, wanted, &mut found);
-        scanned.map_err(|error| io::Error::other(error.to_string()))?;
-    }
-    Ok(ranges::join(found))
 }
 
 /// Returns the pages in `parts` that are mapped exclusively.
