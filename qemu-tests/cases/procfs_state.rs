@@ -231,5 +231,22 @@ fn notes(cluster: &Cluster) -> Result<()> {
         "projid_map",
     ];
     contains(&told.text(), &texts)?;
+    end(source, &pid)?;
+
+    // `ADDR_NO_RANDOMIZE`, in one thread only.
+    let program = "import ctypes, signal, threading; \
+        threading.Thread(target=lambda: (ctypes.CDLL(None).personality(0x40000), signal.pause())).start()";
+    let pid = source.run_ok(&format!(
+        "setsid python3 -c '{program}' </dev/null >/dev/null 2>&1 & echo $!"
+    ))?;
+    source.wait_until(
+        30,
+        &format!("grep -qx 00040000 /proc/{pid}/task/*/personality"),
+    )?;
+    let told = agents.pmigctl(0, &format!("migrate --json --dry-run {pid} node2"))?;
+    contains(
+        &told.text(),
+        &["setting-stays", "the personality of thread"],
+    )?;
     end(source, &pid)
 }

@@ -4,7 +4,6 @@
 mod page_sink;
 pub mod precopy;
 
-use crate::host::source::page_sink::store_error;
 use crate::host::common::block_packets;
 use crate::host::common::enter;
 use crate::host::common::failure;
@@ -15,6 +14,7 @@ use crate::host::machine::HostMachine;
 use crate::host::obstacles::view_of;
 use crate::host::parked::is_gone;
 use crate::host::parked::HostParked;
+use crate::host::source::page_sink::store_error;
 use crate::host::streams::Stream;
 use crate::host::streams::Streams;
 use crate::machine::Captured;
@@ -63,7 +63,6 @@ use pmig_wire::inet::MovedAddress;
 use pmig_wire::inet::OUTSIDE;
 use pmig_wire::pages::PageRange;
 use std::collections::HashMap;
-use std::io;
 use std::ops::Range;
 use std::time::Duration;
 

@@ -1,26 +1,21 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Where pre-copy sends pages: to the page streams, or to the page store of the flush strategy.
 
-use crate::machine::Rounds;
-use crate::machine::Source;
+use crate::host::source::length;
+use crate::host::streams::Streams;
 use pmig_net::transport::compression::compression_pays;
 use pmig_net::transport::compression::Compressor;
 use pmig_proto::system_error;
 use pmig_proto::Failure;
-use pmig_state::memory::digests::skip_unchanged_pages;
+use pmig_proto::FailureCode;
+use pmig_state::memory::page_store::PageStore;
 use pmig_state::memory::postcopy::request::ProcessMemory;
-use pmig_state::memory::precopy::rounds::PrecopyProcess;
 use pmig_sys::kernel::PageTotals;
 use pmig_wire::pages::PageHeader;
 use pmig_wire::pages::PageRange;
 use pmig_wire::pages::PACKED_MAGIC;
 use pmig_wire::PAGE_SIZE;
-use crate::host::streams::Streams;
-use pmig_proto::FailureCode;
-use pmig_state::memory::page_store::PageStore;
 use std::io;
-use std::collections::HashSet;
-use std::time::Duration;
 use std::time::Instant;
 
 /// After this many bytes it is decided whether to compress the rest.

@@ -1,30 +1,24 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The pre-copy rounds: sending memory while the processes run.
 
-use crate::host::source::page_sink::PROBE_BYTES;
-use crate::host::source::page_sink::StreamSink;
-use crate::host::source::page_sink::PageSink;
 use crate::host::source::batches;
 use crate::host::source::length;
+use crate::host::source::page_sink::PageSink;
+use crate::host::source::page_sink::StreamSink;
+use crate::host::source::page_sink::PROBE_BYTES;
 use crate::host::source::HostSource;
 use crate::host::source::BATCH_BYTES;
 use crate::machine::Rounds;
 use crate::machine::Source;
-use pmig_net::transport::compression::compression_pays;
-use pmig_net::transport::compression::Compressor;
 use pmig_proto::system_error;
 use pmig_proto::Failure;
 use pmig_state::memory::digests::skip_unchanged_pages;
-use pmig_state::memory::postcopy::request::ProcessMemory;
 use pmig_state::memory::precopy::rounds::PrecopyProcess;
 use pmig_sys::kernel::PageTotals;
-use pmig_wire::pages::PageHeader;
 use pmig_wire::pages::PageRange;
-use pmig_wire::pages::PACKED_MAGIC;
 use pmig_wire::PAGE_SIZE;
 use std::collections::HashSet;
 use std::time::Duration;
-use std::time::Instant;
 
 /// The maximum number of rounds, and the dirty bytes below which the rounds stop.
 const MAX_ROUNDS: u32 = 10;
@@ -211,5 +205,4 @@ impl HostSource {
             self.thaw()
         })
     }
-
 }

@@ -9,11 +9,11 @@
 //! The kernel does not wait for faults of an exiting thread. So its `clear_child_tid` word and robust futexes are sent
 //! before the thaw, together with the pages that threads use first.
 
-mod replay;
 pub mod eligibility;
 pub mod missing_pages;
 pub mod notes;
 pub mod page_map;
+mod replay;
 pub mod request;
 pub mod selection;
 pub mod server;

@@ -5,15 +5,11 @@
 //! an address space that does not exist, which that release skips. A log without it has schema 1.
 
 use crate::memory::postcopy::page_map::MissingRanges;
-use crate::memory::precopy::receive::PrecopiedPages;
 use crate::memory::precopy::receive::Region;
 use pmig_proto::Schema;
-use pmig_sys::kernel::Kernel;
-use pmig_sys::kernel::KernelError;
 use pmig_sys::memory::memfd;
 use serde::Deserialize;
 use serde::Serialize;
-use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
 use std::io::Read;

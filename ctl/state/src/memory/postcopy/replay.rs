@@ -1,26 +1,17 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Rebuilds the state of a post-copy from its log, after an agent restart.
 
-use crate::memory::postcopy::notes::LOG_INDEX;
-use crate::memory::postcopy::notes::Note;
 use crate::memory::postcopy::notes::entries;
+use crate::memory::postcopy::notes::Note;
+use crate::memory::postcopy::notes::LOG_INDEX;
 use crate::memory::postcopy::page_map::MissingRanges;
 use crate::memory::postcopy::state::AddressSpace;
 use crate::memory::postcopy::state::State;
 use crate::memory::precopy::receive::PrecopiedPages;
-use crate::memory::precopy::receive::Region;
-use pmig_proto::Schema;
 use pmig_sys::kernel::Kernel;
 use pmig_sys::kernel::KernelError;
-use pmig_sys::memory::memfd;
-use serde::Deserialize;
-use serde::Serialize;
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io;
-use std::io::Read;
-use std::io::Seek;
-use std::io::Write;
 
 /// Replays the log of a session. Returns `None` if it has none.
 pub(crate) fn read(

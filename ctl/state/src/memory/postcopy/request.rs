@@ -2,35 +2,11 @@
 //! The post-copy page protocol. The client sends a [`PageRequest`]; the reply is a page stream as in
 //! [`pmig_wire::pages`], without zero pages. Requests may be pipelined, and are answered in order.
 
-use std::thread::JoinHandle;
-use std::thread;
-use std::sync::PoisonError;
-use std::sync::MutexGuard;
-use std::sync::Mutex;
-use std::sync::Condvar;
-use std::sync::Arc;
-use std::os::fd::OwnedFd;
-use std::os::fd::AsFd;
-use std::fmt;
-use std::collections::BTreeSet;
-use std::borrow::Cow;
-use pmig_sys::process::Scheduling;
-use pmig_sys::kernel::KernelError;
-use pmig_sys::kernel::Kernel;
-use nix::sys::eventfd::EventFd;
-use nix::sys::eventfd::EfdFlags;
-use nix::poll::PollTimeout;
-use nix::poll::PollFlags;
-use nix::poll::PollFd;
-use nix::poll::poll;
-use crate::memory::precopy::receive::PrecopiedPages;
-use pmig_sys::userfaultfd;
-use pmig_sys::process;
-use crate::memory::postcopy::page_map::MissingRanges;
-use crate::memory::postcopy::missing_pages::MissingPages;
 use crate::host::process_tree::first_alive;
 use pmig_net::transport::Connection;
 use pmig_sys::memory::ReclaimableMemory;
+use pmig_sys::process;
+use pmig_sys::process::Scheduling;
 use pmig_sys::procfs;
 use pmig_wire::pages::PageHeader;
 use pmig_wire::pages::PageRange;

@@ -14,7 +14,6 @@ use pmig_sys::kernel::KernelError;
 use pmig_sys::userfaultfd;
 use pmig_sys::userfaultfd::Event;
 use pmig_wire::PAGE_SIZE;
-use std::time::Duration;
 use std::collections::BTreeSet;
 use std::collections::VecDeque;
 use std::fs::File;
@@ -22,6 +21,7 @@ use std::io;
 use std::ops::Range;
 use std::os::fd::AsFd;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// Fault-around window in bytes, used if a recent fault was nearby.
 pub(crate) const FAULT_AROUND: u64 = 64 << 10;

@@ -9,13 +9,12 @@
 //! dies, together with a log of the process's mapping changes, from which the next agent resumes
 //! ([`PostcopyReceiver::recover`]).
 
-use crate::memory::postcopy::state::RETRY_DELAY;
-use crate::memory::postcopy::state::DEPTH;
-use crate::memory::postcopy::request::set_realtime;
 use crate::memory::postcopy::missing_pages::MissingPages;
-use crate::memory::postcopy::replay;
 use crate::memory::postcopy::page_map::MissingRanges;
-use pmig_sys::process;
+use crate::memory::postcopy::replay;
+use crate::memory::postcopy::request::set_realtime;
+use crate::memory::postcopy::state::DEPTH;
+use crate::memory::postcopy::state::RETRY_DELAY;
 use pmig_sys::userfaultfd;
 
 use crate::memory::postcopy::request::PageClient;
@@ -31,7 +30,6 @@ use nix::sys::eventfd::EventFd;
 use pmig_net::transport::Connection;
 use pmig_sys::kernel::Kernel;
 use pmig_sys::kernel::KernelError;
-use pmig_sys::process::Scheduling;
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::fmt;

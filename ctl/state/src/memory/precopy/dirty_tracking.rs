@@ -9,19 +9,6 @@
 //! - Pages look clean that `mremap` has moved together with their page table (`move_normal_pmd()`, mm/mremap.c).
 //! - All pages look clean after another write to `clear_refs`.
 
-use std::thread;
-use std::os::unix::fs::FileExt;
-use std::fs::File;
-use std::ffi::CString;
-use pmig_wire::PAGE_SIZE;
-use pmig_wire::file::FileKind;
-use pmig_wire::file::open;
-use crate::resources::files;
-use crate::image::tree::Tree;
-use crate::image::process::Image;
-use crate::image::file::OpenFile;
-use crate::host::process_tree;
-use crate::filesync::manifest;
 use crate::image::limits::ADDRESS_END;
 use crate::image::ranges;
 use pmig_sys::pagemap;
@@ -34,6 +21,7 @@ use pmig_sys::tracker;
 use pmig_sys::tracker::Tracker;
 use pmig_wire::pages::PageRange;
 use std::fs;
+use std::fs::File;
 use std::io;
 use std::ops::Range;
 use std::os::fd::AsFd;

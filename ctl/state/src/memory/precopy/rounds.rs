@@ -2,7 +2,6 @@
 //! Pre-copy rounds: tracks which pages have been sent while the processes run, and which are dirty and must be sent
 //! again.
 
-use crate::memory::precopy::dirty_tracking::scan;
 use crate::filesync::manifest;
 use crate::host::process_tree;
 use crate::image::file::OpenFile;
@@ -10,11 +9,10 @@ use crate::image::process::Image;
 use crate::image::ranges;
 use crate::image::tree::Tree;
 use crate::memory::precopy::dirty_tracking;
+use crate::memory::precopy::dirty_tracking::scan;
 use crate::memory::precopy::dirty_tracking::DirtyLog;
-use crate::memory::scan;
 use crate::resources::files;
 use pmig_sys::pagemap;
-use pmig_sys::pagemap::ScanFilter;
 use pmig_sys::procfs;
 use pmig_sys::tracker::Tracker;
 use pmig_wire::file::open;

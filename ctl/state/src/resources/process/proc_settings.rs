@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Reports settings in `/proc/PID` that are not migrated: `projid_map` and resctrl groups.
+//! Reports settings in `/proc/PID` that are not migrated: `projid_map`, resctrl groups, and the personality of a
+//! thread that differs from its leader's.
 
 use crate::host::found::Found;
 use pmig_core::obstacle::source;
@@ -19,9 +20,18 @@ pub(crate) fn notes(pids: &[u32]) -> Vec<Found> {
         if !projects.is_empty() && projects != own_projects {
             objects.insert(format!("the projid_map of process {pid}"));
         }
-        let threads = has_resctrl.then(|| fs::read_dir(procfs::path::threads(*pid)).ok());
-        for thread in threads.flatten().into_iter().flatten().flatten() {
-            let groups = read(&thread.file_name().to_string_lossy(), "cpu_resctrl_groups");
+        let personality = read(&pid.to_string(), "personality");
+        let threads = fs::read_dir(procfs::path::threads(*pid));
+        for thread in threads.into_iter().flatten().flatten() {
+            let tid = thread.file_name().to_string_lossy().into_owned();
+            let own = read(&tid, "personality");
+            if !own.is_empty() && own != personality {
+                objects.insert(format!("the personality of thread {tid}"));
+            }
+            if !has_resctrl {
+                continue;
+            }
+            let groups = read(&tid, "cpu_resctrl_groups");
             if !groups.is_empty() && groups != b"res:/\nmon:\n" {
                 objects.insert(format!("the resctrl group of process {pid}"));
             }
