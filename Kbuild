@@ -7,8 +7,7 @@
 #   pmig        kmod/src/main.rs       the module (uses both, and sys/)
 
 obj-m := pmig.o
-pmig_helpers := bpf cpu cred file genetlink helpers hold hugetlb inet label mm namespace peer policy \
-	seccomp share sock terminal trace udp unix
+pmig_helpers := bpf cpu cred file genetlink helpers hugetlb label mm namespace policy seccomp share terminal trace
 pmig_helpers := $(patsubst %,kmod/src/sys/%.o,$(pmig_helpers))
 pmig-y := kmod/src/main.o kmod/core/src/lib.o kmod/wire/src/lib.o $(pmig_helpers)
 
@@ -82,3 +81,27 @@ $(obj)/$(pmig_sys)/bindings_generated.rs: $(src)/$(pmig_sys)/bindings.h $(src)/$
 
 targets += $(pmig_sys)/bindings_generated.rs
 clean-files += $(pmig_sys)/bindings_generated.rs kmod/wire/src/libpmig_wire.rmeta kmod/core/src/libpmig_core.rmeta
+
+# The network stack, which the `kernel` crate's bindings know mostly by name. These bindings have their own types, whose
+# layout is asserted, and come with a C file of wrappers for the inline functions. sys/net.rs includes them.
+export PMIG_NET := $(abspath $(obj))/$(pmig_sys)/net_generated.rs
+
+quiet_cmd_pmig_net = BINDGEN $(quiet_modtag) $@
+      cmd_pmig_net = \
+	$(BINDGEN) $(abspath $<) $(shell sed -En "s/^(--[^ ]*) (.*)/\1 '\2'/p" $(word 2,$^)) \
+		--rust-target 1.85 --use-core --with-derive-default --ctypes-prefix ffi --no-derive-debug \
+		--no-doc-comments --no-prepend-enum-name \
+		--wrap-static-fns --wrap-static-fns-suffix _pmig --wrap-static-fns-path $(basename $@) \
+		-o $@ -- $(filter-out $(pmig_bindgen_skip),$(c_flags)) -w --target=x86_64-linux-gnu \
+		-fno-builtin -D__BINDGEN__ -DMODULE
+
+$(obj)/$(pmig_sys)/net_generated.rs: $(src)/$(pmig_sys)/net.h $(src)/$(pmig_sys)/net_parameters FORCE
+	$(call if_changed_dep,pmig_net)
+
+$(obj)/$(pmig_sys)/net_generated.c: $(obj)/$(pmig_sys)/net_generated.rs ;
+$(obj)/$(pmig_main).o: $(obj)/$(pmig_sys)/net_generated.rs
+
+pmig-y += $(pmig_sys)/net_generated.o
+CFLAGS_$(pmig_sys)/net_generated.o := -Wno-missing-prototypes -Wno-missing-declarations
+targets += $(pmig_sys)/net_generated.rs
+clean-files += $(pmig_sys)/net_generated.rs $(pmig_sys)/net_generated.c

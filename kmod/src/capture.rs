@@ -62,7 +62,7 @@ pub(crate) type Subject<'a> = (&'a Task, Option<&'a Parks>);
 /// their TCP sockets are returned too, and `holds` drop all packets from then on.
 pub(crate) fn capture(
     subjects: &[Subject<'_>],
-    holds: &[Hold],
+    holds: &mut [Hold],
 ) -> Result<(KVVec<u8>, KVVec<Moving>), Failure> {
     let mut leaders = KVVec::with_capacity(subjects.len(), GFP_KERNEL)?;
     for (leader, _) in subjects {

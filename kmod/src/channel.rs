@@ -285,7 +285,7 @@ fn survey(request: &Request<'_>) -> Result<Dump, Failure> {
     for task in tasks.iter() {
         subjects.push((task, None), GFP_KERNEL)?;
     }
-    let (records, _) = capture::capture(&subjects, &[])?;
+    let (records, _) = capture::capture(&subjects, &mut [])?;
     // A process that has lost its PID cannot be identified in the records.
     match tasks.iter().any(|task| task.global_tgid() == 0) {
         true => Err(Failure::new(

@@ -63,6 +63,27 @@ pub(crate) struct Inner {
     kept: KVVec<FileRef>,
 }
 
+fn find_member<'a>(members: &'a [Member], leader: &Task) -> Result<&'a Member, Failure> {
+    let member = members.iter().find(|member| member.leader == *leader);
+    member.ok_or_else(|| {
+        Failure::new(
+            ESRCH,
+            format_args!("the session does not hold this process"),
+        )
+    })
+}
+
+fn find_frozen<'a>(members: &'a [Member], leader: &Task) -> Result<&'a Member, Failure> {
+    let member = find_member(members, leader)?;
+    match member.is_frozen() {
+        true => Ok(member),
+        false => Err(Failure::new(
+            EBUSY,
+            format_args!("the process is not frozen"),
+        )),
+    }
+}
+
 impl Inner {
     /// The threads of all frozen processes.
     fn parks(&self) -> impl Iterator<Item = &Arc<Park>> + Clone {
@@ -79,28 +100,12 @@ impl Inner {
 
     /// Returns the member that `leader` leads.
     pub(crate) fn member(&self, leader: &Task) -> Result<&Member, Failure> {
-        self.members
-            .iter()
-            .find(|member| member.leader == *leader)
-            .ok_or_else(|| {
-                Failure::new(
-                    ESRCH,
-                    format_args!("the session does not hold this process"),
-                )
-            })
+        find_member(&self.members, leader)
     }
 
     /// Returns the member that `leader` leads, which must be frozen.
     pub(crate) fn frozen(&self, leader: &Task) -> Result<&Member, Failure> {
-        let member = self.member(leader)?;
-        if member.is_frozen() {
-            Ok(member)
-        } else {
-            Err(Failure::new(
-                EBUSY,
-                format_args!("the process is not frozen"),
-            ))
-        }
+        find_frozen(&self.members, leader)
     }
 
     /// The mutable form of [`Self::frozen`].
@@ -150,7 +155,7 @@ impl Session {
         match action {
             Action::Release => {
                 let silence = inner.holds.iter().map(Hold::age).max().unwrap_or(0);
-                inner.holds.iter().for_each(Hold::end);
+                inner.holds.iter_mut().for_each(Hold::end);
                 // Before the thaw: a connection in `TCP_REPAIR` mode is unusable.
                 inner.moving.iter().for_each(|one| one.wake(silence));
                 // Drop our references, so that a `close` by the program takes effect.
@@ -160,7 +165,7 @@ impl Session {
             Action::Kill => {
                 if !inner.holds.is_empty() {
                     inner.moving.iter().for_each(Moving::silence);
-                    inner.holds.iter().for_each(Hold::forget);
+                    inner.holds.iter_mut().for_each(Hold::forget);
                 }
                 inner.members.iter().for_each(|one| one.leader.kill());
             }
@@ -323,23 +328,24 @@ impl Session {
             // commit.
             member.captured = Some(member.census()?);
         }
+        let Inner { members, holds, .. } = &mut *inner;
         let mut subjects: KVVec<capture::Subject<'_>> =
             KVVec::with_capacity(leaders.len(), GFP_KERNEL)?;
         for leader in leaders {
-            let member = inner.frozen(leader)?;
+            let member = find_frozen(members, leader)?;
             if subjects.iter().any(|(other, _)| *other == leader) {
                 return Err(Failure::new(EINVAL, format_args!("duplicate process")));
             }
             subjects.push((&member.leader, Some(&member.parks)), GFP_KERNEL)?;
         }
-        let frozen = inner.members.iter().filter(|member| member.is_frozen());
+        let frozen = members.iter().filter(|member| member.is_frozen());
         if frozen.count() != subjects.len() {
             return Err(Failure::new(
                 EINVAL,
                 format_args!("the session holds other processes"),
             ));
         }
-        let (records, moving) = capture::capture(&subjects, &inner.holds)?;
+        let (records, moving) = capture::capture(&subjects, holds)?;
         drop(subjects);
         inner.moving = moving;
         if !inner.holds.is_empty() {
@@ -396,7 +402,7 @@ impl Session {
             ));
         }
         inner.holds.reserve(1, GFP_KERNEL)?;
-        let hold = Hold::new(addresses)?;
+        let mut hold = Hold::new(addresses)?;
         if self.role == Role::Destination {
             hold.close()?;
         }

@@ -94,7 +94,7 @@ fn attributes_of(path: &bindings::path) -> Result<Attributes> {
 }
 
 /// Returns the path as the caller sees it, and whether it is unlinked.
-fn name_of<'a>(path: &bindings::path, buffer: &'a mut [u8]) -> Result<(&'a [u8], bool)> {
+pub(super) fn name_of<'a>(path: &bindings::path, buffer: &'a mut [u8]) -> Result<(&'a [u8], bool)> {
     let length = i32::try_from(buffer.len()).map_err(|_| EINVAL)?;
     let start = buffer.as_mut_ptr();
     // SAFETY: The path is held by its file or directory, the buffer is `length` bytes long.

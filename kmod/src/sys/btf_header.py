@@ -13,7 +13,7 @@ import sys
 import zlib
 
 STRUCTURES = (
-    "unix_skb_parms seccomp_filter action_cache shmid_kernel sem sem_array sem_undo sem_undo_list msg_queue"
+    "seccomp_filter action_cache shmid_kernel sem sem_array sem_undo sem_undo_list msg_queue"
     " posix_msg_tree_node ext_wait_queue mqueue_inode_info msg_msgseg io_rsrc_node io_mapped_ubuf io_ev_fd"
     " io_buffer_list io_buffer io_sq_data"
     " aio_ring kioctx_table kioctx_cpu kioctx aa_file_ctx aa_task_ctx aa_sk_ctx".split()
@@ -31,7 +31,6 @@ PARTS = {
     "cgroup_file_ctx": ("CGROUP_FILE", ["psi"]),
     "proc_inode": ("PROC_INODE", ["pde", "vfs_inode"]),
     "proc_dir_entry": ("PDE", "in_use pde_unload_completion proc_iops write".split()),
-    "mptcp_sock": ("MPTCP_SOCK", ["first"]),
     "access_masks": ("LL_MASKS", ["fs", "net", "scope"]),
     "landlock_cred_security": ("LL_CRED", ["domain", "domain_exec", "log_subdomains_off"]),
     "landlock_file_security": ("LL_FILE", ["allowed_access", "deny_masks", "quiet_optional_accesses", "fown_subject"]),

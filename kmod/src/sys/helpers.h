@@ -17,8 +17,6 @@
 #include <uapi/linux/eventpoll.h>
 #include <generated/utsrelease.h>
 
-#include "sock.h"
-
 #define PMIG_UTS_RELEASE UTS_RELEASE
 
 /* Kernel constants that are no plain literals, so that bindgen evaluates them. */
@@ -368,68 +366,6 @@ void pmig_sock_put(struct sock *sock);
 const struct genl_info *pmig_genl_info_dump(struct netlink_callback *cb);
 void pmig_consume_skb(struct sk_buff *skb);
 
-/* What a unix socket is, read under its lock. Addresses of files are there to compare by. */
-struct pmig_unix {
-	u32 kind;
-	u32 shutdown;
-	u32 backlog;
-	u32 error;
-	u32 send_buffer;
-	u32 receive_buffer;
-	u32 low_water;
-	s32 peek_offset;
-	u32 peer_pid;
-	u32 peer_uid;
-	u32 peer_gid;
-	u64 send_timeout;
-	u64 receive_timeout;
-	unsigned long peer_file;
-	bool listening;
-	bool pending;
-	bool has_peer;
-	bool peer_closed;
-	bool peer_pending;
-	bool peer_has_name;
-	bool has_peer_cred;
-	bool pass_credentials;
-	bool pass_security;
-	bool pass_pidfd;
-	bool pass_rights;
-	bool time_stamps;
-	bool fine_time_stamps;
-	bool urgent;
-	bool special;
-	bool own_name;
-	bool has_name;
-	bool has_path;
-	bool path_gone;
-	bool path_odd;
-	u32 path_mode;
-	u32 path_uid;
-	u32 path_gid;
-	u32 name_length;
-	u8 name[108];
-};
-
-/* A message that waits in a unix socket. */
-struct pmig_unix_message {
-	u32 length;
-	u32 copied;
-	u32 files;
-	u32 pid;
-	u32 uid;
-	u32 gid;
-	unsigned long sender_file;
-	bool has_credentials;
-	bool sender_has_name;
-};
-
-bool pmig_file_is_unix(struct file *file);
-void pmig_read_unix(struct sock *sk, struct task_struct *task, u32 level, struct pmig_unix *read);
-bool pmig_read_unix_message(struct sock *sk, struct task_struct *task, u32 level, u32 index,
-			    struct pmig_unix_message *read, struct file **files, u32 most, u32 offset, u8 *bytes, u32 size);
-int pmig_set_unix_peer(struct sock *own, bool other, struct task_struct *task, u32 level, u32 number, u32 uid, u32 gid);
-
 /* How a task stands to its tracer. What only a stop has is zero outside of one. */
 struct pmig_stop {
 	/* PTRACE_O_* */
@@ -547,142 +483,8 @@ int pmig_set_file_label(struct file *file, enum pmig_label which, const struct c
 int pmig_set_file_peer_seen(struct file *file, const struct cred *peer);
 void pmig_set_file_allowed(struct file *file, u32 allowed);
 
-/* How far a TCP connection is; see struct TcpConnection of pmig_wire::inet. */
-struct pmig_tcp {
-	u32 send_first;
-	u32 send_next;
-	u32 send_end;
-	u32 receive_first;
-	u32 receive_next;
-	u32 window_update;
-	u32 send_window;
-	u32 send_window_most;
-	u32 receive_window;
-	u32 receive_window_start;
-	u32 segment;
-	u32 send_scale;
-	u32 receive_scale;
-	u32 timestamp;
-	u32 peer_timestamp;
-	u32 round_trip;
-	u32 deviation;
-	u32 variation;
-	bool window_scaling;
-	bool sack;
-	bool timestamps;
-	bool microseconds;
-	bool ecn;
-};
-
-/* A socket of IPv4 or IPv6. */
-struct pmig_inet {
-	u32 family;
-	u32 protocol;
-	u32 state;
-	u32 shutdown;
-	u32 backlog;
-	u32 error;
-	u32 port;
-	u32 peer_port;
-	u32 interface;
-	u32 send_buffer;
-	u32 receive_buffer;
-	u8 address[16];
-	u8 peer[16];
-	bool own_port;
-	bool own_address;
-	bool reuse;
-	bool own_send_buffer;
-	bool own_receive_buffer;
-	bool special;
-	/* It is, or has, a connection in the middle of its handshake. */
-	bool begins;
-	/* That was to be its own, and its peer has not answered for a second. */
-	bool stuck;
-	/* A call that connects it has not ended, or was not told of success. */
-	bool connecting;
-	/* It gets all packets of its protocol. */
-	bool raw;
-	/* It has a filter whose program getsockopt() tells. */
-	bool filter;
-	/* It waits for connections of MPTCP as well. */
-	bool multipath;
-	/* Of TCP: see struct InetShutdown of pmig_wire::inet. */
-	bool done;
-	u32 socket_state;
-	u32 soft_error;
-	u32 last_port;
-	u8 source[16];
-	struct pmig_tcp tcp;
-};
-
-/* A datagram that waits in a socket; see struct Datagram of pmig_wire::inet. */
-struct pmig_datagram {
-	u32 family;
-	u32 port;
-	u32 peer_port;
-	u32 traffic_class;
-	u32 hops;
-	u32 length;
-	s64 time;
-	u8 address[16];
-	u8 peer[16];
-};
-
-/* A group of hosts that a socket has joined; without an address, over which interface it sends to groups. */
-struct pmig_group {
-	u32 family;
-	u32 interface;
-	u8 address[16];
-};
-
-/* As MAX_DATAGRAM of pmig_wire::inet. */
-enum { PMIG_MAX_DATAGRAM = 48 * 1024 - 64 };
-
-/* For all but those of TCP. */
-bool pmig_inet_chooses_senders(struct sock *sk);
-bool pmig_inet_group(struct file *file, u32 place, struct pmig_group *read);
-
-/* For sockets of UDP. */
-bool pmig_udp_has_long(struct sock *sk);
-bool pmig_udp_read(struct file *file, u32 place, u32 *next, struct pmig_datagram *read, u8 *bytes, u32 size);
-int pmig_udp_deliver(struct file *file, const struct pmig_datagram *from, const u8 *bytes);
-
 /* A userfaultfd for the memory of the current task, made through the open device of such. Counted; an error pointer without one. */
 bool pmig_makes_watches(struct file *device);
 struct file *pmig_watch_own(struct file *device);
-
-struct pmig_hold;
-
-/* For locked sockets. */
-void pmig_sock_read(struct sock *sk, struct pmig_inet *read);
-u32 pmig_sock_bytes(struct sock *sk, bool received, u32 sequence, u8 *bytes, u32 size);
-void pmig_sock_pause(struct sock *sk);
-void pmig_sock_go_on(struct sock *sk);
-void pmig_sock_hurry(const struct sock *sk, u32 milliseconds);
-
-/* Whether it is one of TCP, UDP or ping, or a raw one. The others are for such files, those with tcp in their names for TCP. */
-bool pmig_file_is_inet(struct file *file);
-bool pmig_file_is_udp(struct file *file);
-bool pmig_file_is_tcp(struct file *file);
-bool pmig_inet_read(struct file *file, u32 place, struct pmig_inet *read);
-/* Bytes that were copied, or an error number. */
-int pmig_tcp_bytes(struct file *file, u32 place, bool received, u32 sequence, u8 *bytes, u32 size);
-bool pmig_tcp_restore(struct file *file, const struct pmig_inet *from);
-int pmig_tcp_queue(struct file *file, struct file *listener);
-void pmig_tcp_pause(struct file *file);
-void pmig_tcp_wake(struct file *file, u32 milliseconds);
-void pmig_tcp_silence(struct file *file);
-void pmig_hooks_expect(bool are_expected);
-struct pmig_hold *pmig_hold_new(const u8 (*addresses)[16], u32 count);
-int pmig_hold_whole(struct pmig_hold *hold);
-bool pmig_closed_read(struct pmig_hold *hold, u32 place, struct pmig_inet *read);
-u32 pmig_closed_bytes(struct pmig_hold *hold, u32 place, bool received, u32 sequence, u8 *bytes, u32 size);
-void pmig_hold_forget(struct pmig_hold *hold);
-void pmig_hold_give(struct pmig_hold *hold);
-u32 pmig_hold_age(const struct pmig_hold *hold);
-void pmig_hold_end(struct pmig_hold *hold);
-void pmig_hold_free(struct pmig_hold *hold);
-void pmig_announce(u32 interface);
 
 #endif

@@ -20,5 +20,6 @@
 )]
 
 pub(crate) mod btf;
+pub(crate) mod net;
 
 include!(env!("PMIG_BINDINGS"));

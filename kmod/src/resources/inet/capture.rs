@@ -2,7 +2,6 @@
 
 //! Captures IPv4 and IPv6 sockets, their queued data and their accept queues.
 
-use crate::kx::inet::Connection;
 use crate::kx::inet::Facts;
 use crate::kx::inet::Hold;
 use crate::kx::inet::InetRef;
@@ -12,7 +11,6 @@ use crate::resources::files::Files;
 use crate::resources::records::Records;
 use kernel::prelude::*;
 use pmig_wire::inet::connect;
-use pmig_wire::inet::option;
 use pmig_wire::inet::property;
 use pmig_wire::inet::state;
 use pmig_wire::inet::Datagram;
@@ -22,89 +20,56 @@ use pmig_wire::inet::InetSocket;
 use pmig_wire::inet::TcpConnection;
 use pmig_wire::inet::TcpData;
 use pmig_wire::inet::FIRST_WAITING;
-use pmig_wire::inet::GOT_FIN;
 use pmig_wire::inet::MAX_DATAGRAM;
 use pmig_wire::inet::RECEIVED;
 use pmig_wire::inet::SENT;
 use pmig_wire::inet::TCP;
-use zerocopy::little_endian::I64;
 use zerocopy::little_endian::U32;
-use zerocopy::FromZeros;
 
 /// How often the capture is repeated until no connection changes during it.
 const ATTEMPTS: usize = 20;
 /// How long to wait for handshakes in progress, in milliseconds. A peer that has not answered by then no longer counts.
 const HANDSHAKE: u32 = 1100;
 
-fn bits(all: &[(bool, u32)]) -> u32 {
-    let set = all.iter().filter(|(is_set, _)| *is_set);
-    set.fold(0, |sum, (_, bit)| sum | bit)
+fn socket_of(facts: &Facts, (id, listener): (u32, u32), is_frozen: bool) -> InetSocket {
+    let mut record = facts.socket;
+    record.socket.set(id);
+    record.listener.set(listener);
+    if facts.is_in_handshake && is_frozen {
+        record.flags |= property::BEGINS;
+    }
+    record
 }
 
-fn socket_of(facts: &Facts, (id, listener): (u32, u32), is_frozen: bool) -> InetSocket {
-    let flags = bits(&[
-        (facts.special, property::SPECIAL),
-        (facts.own_port, property::OWN_PORT),
-        (facts.own_address, property::OWN_ADDRESS),
-        (facts.stuck || (facts.begins && is_frozen), property::BEGINS),
-        (facts.reuse, property::REUSE),
-        (facts.own_send_buffer, property::SEND_BUFFER),
-        (facts.own_receive_buffer, property::RECEIVE_BUFFER),
-        (facts.connecting, property::CONNECTING),
-        (facts.raw, property::RAW),
-        (facts.filter, property::FILTER),
-        (facts.multipath, property::MULTIPATH),
-    ]);
-    InetSocket {
-        socket: U32::new(id),
-        listener: U32::new(listener),
-        family: U32::new(facts.family),
-        protocol: U32::new(facts.protocol),
-        state: U32::new(facts.state),
-        flags: U32::new(flags),
-        shutdown: U32::new(facts.shutdown),
-        backlog: U32::new(facts.backlog),
-        error: U32::new(facts.error),
-        port: U32::new(facts.port),
-        peer_port: U32::new(facts.peer_port),
-        interface: U32::new(facts.interface),
-        send_buffer: U32::new(facts.send_buffer),
-        receive_buffer: U32::new(facts.receive_buffer),
-        address: facts.address,
-        peer: facts.peer,
-    }
+fn is_tcp(facts: &Facts) -> bool {
+    facts.socket.protocol.get() == TCP && !facts.has(property::RAW)
 }
 
 /// Returns the state of a closed or shut down socket, if it differs from a new one. Clears the fields of `socket` that
 /// only its former connection needed.
 fn shutdown_of(facts: &Facts, socket: &mut InetSocket) -> Option<InetShutdown> {
-    let is_tcp = facts.protocol == TCP && !facts.raw;
-    if facts.special || (is_tcp && facts.state != state::CLOSE) {
+    let is_tcp = is_tcp(facts);
+    if facts.has(property::SPECIAL) || (is_tcp && socket.state.get() != state::CLOSE) {
         return None;
     }
-    let mut left = InetShutdown::new_zeroed();
+    let mut left = facts.shutdown;
     left.socket = socket.socket;
-    let mut is_shut = facts.shutdown != 0 || facts.error != 0;
-    if is_tcp {
-        is_shut |= facts.socket_state != connect::UNCONNECTED;
-        left.flags = U32::new(bits(&[(facts.done, GOT_FIN)]));
-        left.connect = U32::new(facts.socket_state);
-        left.soft_error = U32::new(facts.soft_error);
-        left.port = U32::new(facts.last_port);
-    }
+    let is_shut = socket.shutdown.get() != 0
+        || socket.error.get() != 0
+        || (is_tcp && left.connect.get() != connect::UNCONNECTED);
     if !is_shut {
         // A failed blocking `connect` leaves its port visible.
-        return (left.port.get() > facts.port).then_some(left);
+        return (left.port.get() > socket.port.get()).then_some(left);
     }
-    if is_tcp && facts.peer_port != 0 {
+    if is_tcp && socket.peer_port.get() != 0 {
         left.peer_port = core::mem::take(&mut socket.peer_port);
         left.peer = core::mem::take(&mut socket.peer);
         // As `inet_getname()`.
-        left.address = match facts.address == [0; 16] {
+        left.address = match socket.address == [0; 16] {
             true => facts.source,
-            false => facts.address,
+            false => socket.address,
         };
-        if !facts.own_address {
+        if !facts.has(property::OWN_ADDRESS) {
             socket.address = [0; 16];
         }
     }
@@ -118,44 +83,12 @@ fn shutdown_of(facts: &Facts, socket: &mut InetSocket) -> Option<InetShutdown> {
     fits.then_some(left)
 }
 
-fn connection_of(tcp: &Connection, id: u32) -> TcpConnection {
-    let options = bits(&[
-        (tcp.window_scaling, option::WINDOW_SCALE),
-        (tcp.sack, option::SACK),
-        (tcp.timestamps, option::TIMESTAMPS),
-        (tcp.microseconds, option::MICROSECONDS),
-        (tcp.ecn, option::ECN),
-    ]);
-    TcpConnection {
-        socket: U32::new(id),
-        options: U32::new(options),
-        send_first: U32::new(tcp.send_first),
-        send_next: U32::new(tcp.send_next),
-        send_end: U32::new(tcp.send_end),
-        receive_first: U32::new(tcp.receive_first),
-        receive_next: U32::new(tcp.receive_next),
-        window_update: U32::new(tcp.window_update),
-        send_window: U32::new(tcp.send_window),
-        send_window_most: U32::new(tcp.send_window_most),
-        receive_window: U32::new(tcp.receive_window),
-        receive_window_start: U32::new(tcp.receive_window_start),
-        segment: U32::new(tcp.segment),
-        send_scale: U32::new(tcp.send_scale),
-        receive_scale: U32::new(tcp.receive_scale),
-        timestamp: U32::new(tcp.timestamp),
-        peer_timestamp: U32::new(tcp.peer_timestamp),
-        round_trip: U32::new(tcp.round_trip),
-        deviation: U32::new(tcp.deviation),
-        variation: U32::new(tcp.variation),
-    }
-}
-
 /// Waits for a limited time until no connection of the frozen processes is in its handshake.
 fn await_handshakes(files: &Files) {
     let begins = |file| {
         InetRef::of(file)
             .and_then(|one| one.facts(0))
-            .is_some_and(|facts| facts.begins)
+            .is_some_and(|facts| facts.is_in_handshake)
     };
     for _ in 0..HANDSHAKE {
         if !files.all().any(|(_, file)| begins(file)) {
@@ -171,12 +104,12 @@ pub(crate) fn capture(
     records: &mut Records,
     files: &Files,
     is_frozen: bool,
-    holds: &[Hold],
+    holds: &mut [Hold],
 ) -> Result<KVVec<Moving>> {
     let mut moving = KVVec::new();
     if is_frozen {
         await_handshakes(files);
-        holds.iter().try_for_each(Hold::close)?;
+        holds.iter_mut().try_for_each(Hold::close)?;
     }
     for (_, file) in files.all().filter(|_| is_frozen) {
         if let Some(connection) = Moving::of(file) {
@@ -201,16 +134,17 @@ pub(crate) fn capture(
 }
 
 /// A connection's TCP state, its acknowledged, sent and written sequence numbers, and its read and received ones.
-type Progress = (u32, [u32; 3], [u32; 2]);
+type Progress = (U32, [U32; 3], [U32; 2]);
 
 /// Returns the progress of all connections.
 fn progress(files: &Files) -> Result<KVVec<Progress>> {
     let mut all = KVVec::new();
     for (_, file) in files.all() {
-        if let Some(Facts { state, tcp, .. }) = InetRef::of(file).and_then(|one| one.facts(0)) {
+        if let Some(facts) = InetRef::of(file).and_then(|one| one.facts(0)) {
+            let tcp = &facts.connection;
             let sent = [tcp.send_first, tcp.send_next, tcp.send_end];
             let received = [tcp.receive_first, tcp.receive_next];
-            all.push((state, sent, received), GFP_KERNEL)?;
+            all.push((facts.socket.state, sent, received), GFP_KERNEL)?;
         }
     }
     Ok(all)
@@ -267,60 +201,47 @@ impl SocketWriter<'_> {
         if let Some(left) = left {
             self.records.add(&left)?;
             if left.has_queue(&record) {
-                self.waiting(end, id, (RECEIVED, facts.tcp.receive_first))?;
+                self.waiting(end, id, (RECEIVED, facts.connection.receive_first.get()))?;
             }
         }
         if let End::Of(socket, 0) = end {
             self.groups(socket, id)?;
             self.datagrams(socket, id)?;
         }
-        let is_tcp = facts.protocol == TCP && !facts.raw;
-        if !is_tcp || !state::CONNECTED.contains(&facts.state) {
+        if !is_tcp(facts) || !state::CONNECTED.contains(&facts.socket.state.get()) {
             return Ok(());
         }
-        self.records.add(&connection_of(&facts.tcp, id))?;
-        self.waiting(end, id, (RECEIVED, facts.tcp.receive_first))?;
-        self.waiting(end, id, (SENT, facts.tcp.send_first))
+        self.records.add(&TcpConnection {
+            socket: U32::new(id),
+            ..facts.connection
+        })?;
+        self.waiting(end, id, (RECEIVED, facts.connection.receive_first.get()))?;
+        self.waiting(end, id, (SENT, facts.connection.send_first.get()))
     }
 
     /// Captures the multicast group memberships of a socket.
     fn groups(&mut self, socket: InetRef<'_>, id: u32) -> Result {
-        let mut place = 0u32;
-        while let Some(one) = socket.group(place) {
+        for group in (0..u32::MAX).map_while(|index| socket.group(index)) {
             self.records.add(&Group {
                 socket: U32::new(id),
-                family: U32::new(one.family),
-                interface: U32::new(one.interface),
-                address: one.address,
+                ..group
             })?;
-            place = place.saturating_add(1);
         }
         Ok(())
     }
 
     /// Captures the queued datagrams of a socket.
     fn datagrams(&mut self, socket: InetRef<'_>, id: u32) -> Result {
-        let (mut place, mut next) = (0u32, 0);
-        while !self.buffer.is_empty() {
-            let Some(one) = socket.datagram(place, &mut next, &mut self.buffer) else {
-                break;
-            };
-            let bytes = self.buffer.get(..one.length as usize).ok_or(EMSGSIZE)?;
+        if self.buffer.is_empty() {
+            return Ok(());
+        }
+        socket.datagrams(&mut self.buffer, |datagram, payload| {
             let record = Datagram {
                 socket: U32::new(id),
-                family: U32::new(one.family),
-                port: U32::new(one.port),
-                peer_port: U32::new(one.peer_port),
-                traffic_class: U32::new(one.traffic_class),
-                hops: U32::new(one.hops),
-                time: I64::new(one.time),
-                address: one.address,
-                peer: one.peer,
+                ..datagram
             };
-            self.records.add_with_tail(&record, bytes)?;
-            place = place.saturating_add(u32::from(next == 0));
-        }
-        Ok(())
+            self.records.add_with_tail(&record, payload)
+        })
     }
 
     /// Captures one queue of a connection, starting at sequence number `first`.
@@ -366,7 +287,7 @@ fn describe(records: &mut Records, files: &Files, is_frozen: bool, holds: &[Hold
             writer.socket(end, &facts, names)?;
             // A running process may have called `listen` since, but its accept queue would belong to no captured
             // listener.
-            if place == 0 && facts.state != state::LISTEN {
+            if place == 0 && facts.socket.state.get() != state::LISTEN {
                 break;
             }
             place = place.saturating_add(1);
@@ -378,7 +299,7 @@ fn describe(records: &mut Records, files: &Files, is_frozen: bool, holds: &[Hold
         let mut place = 0u32;
         while let Some(facts) = hold.facts(place) {
             // It may have closed since it was found.
-            if state::CONNECTED.contains(&facts.state) {
+            if state::CONNECTED.contains(&facts.socket.state.get()) {
                 writer.socket(End::Closed(hold, place), &facts, (0, 0))?;
             }
             place = place.saturating_add(1);

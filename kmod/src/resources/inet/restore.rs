@@ -3,19 +3,14 @@
 //! Restores TCP connections, shutdown states and queued datagrams.
 
 use crate::kx::file::FileRef;
-use crate::kx::inet::Connection;
-use crate::kx::inet::Facts;
+use crate::kx::inet::InetGuard;
 use crate::kx::inet::InetRef;
-use crate::kx::inet::Message;
 use crate::kx::inet::Moving;
 use crate::kx::netlink::Failure;
-use crate::kx::shutdown::InetGuard;
 use crate::resources::vessel::bad;
 use crate::resources::vessel::malformed;
 use kernel::prelude::*;
 use pmig_core::inet as judge;
-use pmig_wire::inet::option;
-use pmig_wire::inet::property;
 use pmig_wire::inet::Datagram;
 use pmig_wire::inet::InetShutdown;
 use pmig_wire::inet::InetSocket;
@@ -31,66 +26,6 @@ fn next<'a, T: Payload + 'a>(records: &mut Reader<'a>) -> Result<&'a T, Failure>
     parsed.map(|(one, _)| one).ok_or_else(|| malformed(T::KIND))
 }
 
-fn facts_of(socket: &InetSocket, one: &TcpConnection) -> Facts {
-    let is = |bit| socket.flags.get() & bit != 0;
-    Facts {
-        family: socket.family.get(),
-        state: socket.state.get(),
-        send_buffer: socket.send_buffer.get(),
-        receive_buffer: socket.receive_buffer.get(),
-        shutdown: socket.shutdown.get(),
-        reuse: is(property::REUSE),
-        own_send_buffer: is(property::SEND_BUFFER),
-        own_receive_buffer: is(property::RECEIVE_BUFFER),
-        connecting: is(property::CONNECTING),
-        tcp: connection_of(one),
-        ..Facts::default()
-    }
-}
-
-fn connection_of(one: &TcpConnection) -> Connection {
-    let has = |bit| one.options.get() & bit != 0;
-    Connection {
-        send_first: one.send_first.get(),
-        send_next: one.send_next.get(),
-        send_end: one.send_end.get(),
-        receive_first: one.receive_first.get(),
-        receive_next: one.receive_next.get(),
-        window_update: one.window_update.get(),
-        send_window: one.send_window.get(),
-        send_window_most: one.send_window_most.get(),
-        receive_window: one.receive_window.get(),
-        receive_window_start: one.receive_window_start.get(),
-        segment: one.segment.get(),
-        send_scale: one.send_scale.get(),
-        receive_scale: one.receive_scale.get(),
-        timestamp: one.timestamp.get(),
-        peer_timestamp: one.peer_timestamp.get(),
-        round_trip: one.round_trip.get(),
-        deviation: one.deviation.get(),
-        variation: one.variation.get(),
-        window_scaling: has(option::WINDOW_SCALE),
-        sack: has(option::SACK),
-        timestamps: has(option::TIMESTAMPS),
-        microseconds: has(option::MICROSECONDS),
-        ecn: has(option::ECN),
-    }
-}
-
-fn message_of(one: &Datagram, length: usize) -> Message {
-    Message {
-        family: one.family.get(),
-        port: one.port.get(),
-        peer_port: one.peer_port.get(),
-        traffic_class: one.traffic_class.get(),
-        hops: one.hops.get(),
-        length: u32::try_from(length).unwrap_or(u32::MAX),
-        time: one.time.get(),
-        address: one.address,
-        peer: one.peer,
-    }
-}
-
 /// Queues datagrams in the socket behind the caller's file descriptor `fd`.
 fn datagrams(fd: u32, records: Reader<'_>) -> Result<(), Failure> {
     let file = FileRef::of_caller(fd)?;
@@ -102,7 +37,7 @@ fn datagrams(fd: u32, records: Reader<'_>) -> Result<(), Failure> {
             .map_err(|_| malformed(record.kind))?;
         judge::datagram(one).map_err(bad)?;
         socket
-            .deliver(&message_of(one, bytes.len()), bytes)
+            .deliver(one, bytes)
             .map_err(|errno| Failure::new(errno, format_args!("a datagram cannot be queued")))?;
     }
     Ok(())
@@ -146,7 +81,7 @@ pub(crate) fn socket(fd: u32, bytes: &[u8]) -> Result<Option<Moving>, Failure> {
         )
     };
     let connection = InetRef::of(&file).ok_or_else(|| odd(ENOTSOCK))?;
-    connection.restore(&facts_of(socket, one)).map_err(odd)?;
+    connection.restore(socket, one).map_err(odd)?;
     if socket.listener.get() == 0 {
         return Ok(Moving::of(&file));
     }

@@ -4,8 +4,10 @@
 
 use crate::kx::file::FileRef;
 use crate::kx::task::Task;
+use crate::kx::unix::BoundFile;
 use crate::kx::unix::Facts;
 use crate::kx::unix::Message;
+use crate::kx::unix::Name;
 use crate::kx::unix::Pending;
 use crate::kx::unix::UnixRef;
 use crate::kx::unix::MAX_MESSAGES;
@@ -24,11 +26,7 @@ use pmig_wire::unix::UnixSocket;
 use pmig_wire::unix::DATAGRAM;
 use pmig_wire::unix::FIRST_PENDING;
 use pmig_wire::unix::MAX_PATH;
-use pmig_wire::unix::PATH_GONE;
-use zerocopy::little_endian::I32;
 use zerocopy::little_endian::U32;
-use zerocopy::little_endian::U64;
-use zerocopy::FromZeros;
 
 /// Message bytes per record. Together with the file IDs this stays within the payload limit.
 const PIECE: usize = 32 * 1024;
@@ -99,9 +97,9 @@ impl Queues {
         let mut is_complete = socket.pending(MAX_PENDING).is_none();
         for pending in (0..MAX_PENDING).map_while(|index| socket.pending(index)) {
             let facts = pending.socket().facts(task);
-            let client = files.id_at(facts.peer_file);
+            let client = files.id_at(facts.peer.file);
             // `accept` reports the name even of a closed client, which is not restored.
-            let is_known = client != 0 || (facts.peer_closed && !facts.peer_has_name);
+            let is_known = client != 0 || (facts.peer.is_closed && !facts.peer.has_name);
             if !is_known || self.of_client.get(&client).is_some() {
                 is_complete = false;
                 continue;
@@ -118,30 +116,27 @@ impl Queues {
     }
 }
 
-fn flags_of(facts: &Facts, peer: u32, is_crowded: bool) -> u32 {
-    let is_odd = facts.path_odd || facts.name_length as usize > MAX_PATH;
-    let is_outside = facts.has_peer && peer == 0 && !facts.peer_closed && !facts.peer_pending;
-    let is_reset =
-        facts.error == bindings::ECONNRESET && facts.peer_closed && facts.kind != DATAGRAM;
+/// Returns the flags that depend on the peer, the name and the length of the queue.
+fn flags_of(facts: &Facts, peer_id: u32, is_crowded: bool) -> u32 {
+    let Facts {
+        socket,
+        peer,
+        name,
+        file,
+    } = facts;
+    let is_odd = |file: &BoundFile| file.is_odd || name.as_bytes().len() > MAX_PATH;
+    let is_outside = peer.exists && peer_id == 0 && !peer.is_closed && !peer.is_pending;
+    let is_reset = socket.error.get() == bindings::ECONNRESET
+        && peer.is_closed
+        && socket.kind.get() != DATAGRAM;
     let all = [
-        (facts.listening, property::LISTENING),
         (is_outside, property::PEER_OUTSIDE),
-        (facts.peer_closed, property::PEER_CLOSED),
-        (facts.peer_pending, property::PEER_PENDING),
-        (facts.pending, property::PENDING),
+        (peer.is_closed, property::PEER_CLOSED),
+        (peer.is_pending, property::PEER_PENDING),
         (is_reset, property::RESET),
-        (facts.urgent, property::URGENT),
-        (facts.special || is_crowded, property::SPECIAL),
-        (facts.has_path, property::PATH),
-        (facts.has_path && is_odd, property::ODD_PATH),
-        (facts.own_name, property::OWN_NAME),
-        (facts.pass_credentials, property::PASS_CREDENTIALS),
-        (facts.pass_security, property::PASS_SECURITY),
-        (facts.pass_pidfd, property::PASS_PIDFD),
-        (facts.pass_rights, property::PASS_RIGHTS),
-        (facts.time_stamps, property::TIME_STAMPS),
-        (facts.fine_time_stamps, property::FINE_TIME_STAMPS),
-        (facts.has_peer_cred, property::PEER_CREDENTIALS),
+        (is_crowded, property::SPECIAL),
+        (file.is_some(), property::PATH),
+        (file.as_ref().is_some_and(is_odd), property::ODD_PATH),
     ];
     let set = all.into_iter().filter(|(is_set, _)| *is_set);
     set.fold(0, |sum, (_, bit)| sum | bit)
@@ -172,18 +167,20 @@ pub(crate) fn capture(records: &mut Records, files: &Files, is_frozen: bool) -> 
             continue;
         };
         let mut facts = socket.facts(task);
-        let mut peer = files.id_at(facts.peer_file);
-        facts.pending = queues.incomplete.contains(&id);
+        let mut peer = files.id_at(facts.peer.file);
+        if queues.incomplete.contains(&id) {
+            facts.socket.flags |= property::PENDING;
+        }
         if let Some(own) = queues.of_client.get(&id) {
-            (peer, facts.peer_pending, facts.peer_closed) = (*own, false, false);
+            (peer, facts.peer.is_pending, facts.peer.is_closed) = (*own, false, false);
         }
         whole(records, id, socket, &facts, peer)?;
     }
     for (id, (pending, listener, client)) in (FIRST_PENDING..).zip(queues.connections.iter()) {
         let mut facts = pending.socket().facts(task);
         // It inherits its name from the listener.
-        (facts.name_length, facts.has_path) = (0, false);
-        facts.peer_closed = *client == 0;
+        (facts.name, facts.file) = (Name::NONE, None);
+        facts.peer.is_closed = *client == 0;
         whole(records, id, pending.socket(), &facts, *client)?;
         records.add(&UnixPending {
             socket: U32::new(id),
@@ -207,62 +204,36 @@ fn describe(
     let record = UnixSocket {
         file: U32::new(id),
         peer: U32::new(peer),
-        kind: U32::new(facts.kind),
-        flags: U32::new(flags_of(facts, peer, is_crowded)),
-        shutdown: U32::new(facts.shutdown),
-        backlog: U32::new(facts.backlog),
-        error: U32::new(facts.error),
-        send_buffer: U32::new(facts.send_buffer),
-        receive_buffer: U32::new(facts.receive_buffer),
-        low_water: U32::new(facts.low_water),
-        peek_offset: I32::new(facts.peek_offset),
-        peer_pid: U32::new(facts.peer_pid),
-        peer_uid: U32::new(facts.peer_uid),
-        peer_gid: U32::new(facts.peer_gid),
-        send_timeout: U64::new(facts.send_timeout),
-        receive_timeout: U64::new(facts.receive_timeout),
+        flags: facts.socket.flags | flags_of(facts, peer, is_crowded),
+        ..facts.socket
     };
-    let name = facts.name.get(..facts.name_length as usize);
-    let mut name = name.unwrap_or_default();
+    let mut name = facts.name.as_bytes();
     if name.first().is_some_and(|byte| *byte != 0) {
         // The length of a pathname address includes the terminating NUL.
         let end = name.iter().position(|byte| *byte == 0);
         name = name.get(..end.unwrap_or(name.len())).unwrap_or_default();
     }
     records.add_with_tail(&record, name)?;
-    if !facts.has_path {
-        return Ok(());
+    match &facts.file {
+        Some(file) => records.add(&UnixFile {
+            file: U32::new(id),
+            ..file.record
+        }),
+        None => Ok(()),
     }
-    let flags = if facts.path_gone { PATH_GONE } else { 0 };
-    records.add(&UnixFile {
-        file: U32::new(id),
-        flags: U32::new(flags),
-        mode: U32::new(facts.path_mode),
-        uid: U32::new(facts.path_uid),
-        gid: U32::new(facts.path_gid),
-        reserved: U32::new(0),
-    })
 }
 
 fn record_of(files: &Files, id: u32, found: &Message) -> UnixMessage {
-    let mut record = UnixMessage::new_zeroed();
+    let mut record = found.record;
     let sender = match found.sender_file {
         0 => 0,
         address => files.id_at(address),
     };
-    let mut flags = 0;
-    if found.has_credentials {
-        flags |= message::CREDENTIALS;
-        record.pid = U32::new(found.pid);
-        record.uid = U32::new(found.uid);
-        record.gid = U32::new(found.gid);
-    }
     if sender == 0 && found.sender_has_name {
-        flags |= message::SENDER_OUTSIDE;
+        record.flags |= message::SENDER_OUTSIDE;
     }
     record.file = U32::new(id);
     record.sender = U32::new(sender);
-    record.flags = U32::new(flags);
     record
 }
 

@@ -1,0 +1,47 @@
+// SPDX-License-Identifier: GPL-2.0
+
+//! The TCP sockets of a session, between capture or restore and the end of the migration.
+
+use super::icmp;
+use super::InetRef;
+use crate::kx::file::FileRef;
+use crate::sys::net;
+use kernel::time::Msecs;
+
+/// A TCP connection, or a listener with its accept queue, that is being migrated without its peers noticing.
+pub(crate) struct Moving(FileRef);
+
+impl Moving {
+    /// Returns `None` unless `file` is a TCP socket.
+    pub(crate) fn of(file: &FileRef) -> Option<Self> {
+        let is_tcp = InetRef::of(file).is_some_and(InetRef::is_tcp);
+        is_tcp.then(|| Self(file.clone()))
+    }
+
+    /// Returns whether both are the same open file.
+    pub(crate) fn is(&self, other: &Self) -> bool {
+        self.0.key() == other.0.key()
+    }
+
+    /// Suspends its timers until [`Self::wake`], while its packets are blocked.
+    pub(crate) fn pause(&self) {
+        InetRef(&self.0).for_each_tcp(|tcp| tcp.pause());
+    }
+
+    /// Resumes it immediately, after its packets were blocked for `silence` or after it was restored.
+    pub(crate) fn wake(&self, silence: Msecs) {
+        InetRef(&self.0).for_each_tcp(|tcp| {
+            tcp.resume();
+            icmp::revert_backoff(tcp, silence);
+        });
+    }
+
+    /// Makes it close without sending a FIN or RST, because it continues on the other host.
+    pub(crate) fn silence(&self) {
+        InetRef(&self.0).for_each_tcp(|tcp| {
+            if tcp.state() != net::TCP_LISTEN {
+                tcp.set_repair(true);
+            }
+        });
+    }
+}
