@@ -45,6 +45,7 @@ pub mod capture {
     pub use pmig_state::capture::describe_mounts;
     pub use pmig_state::capture::error::CaptureError;
     pub use pmig_state::capture::has_movable_pids as has_movable_numbers;
+    pub use pmig_state::capture::leftovers::Leftovers;
     pub use pmig_state::capture::network;
     pub use pmig_state::capture::ordinary_bytes;
     pub use pmig_state::capture::pipe_contents;
@@ -64,7 +65,6 @@ pub mod capture {
     pub use pmig_state::resources::ghost_files::capture::Content;
     pub use pmig_state::resources::inet::capture::migrating_addresses as moving;
     pub use pmig_state::resources::inet::capture::stranded_sockets as stranded;
-    pub use pmig_state::resources::sysv::capture::Leftovers;
 }
 
 #[deprecated(since = "0.3.0", note = "run `pmigctl --json` instead")]
@@ -518,7 +518,6 @@ pub mod restore {
     pub use pmig_state::resources::namespaces::prepare::HostVethMode as Plugs;
     pub use pmig_state::resources::namespaces::prepare::PreparedNamespaces as Surroundings;
     pub use pmig_state::restorer::check;
-    pub use pmig_state::restorer::check::available_memory;
     pub use pmig_state::restorer::check_again;
     pub use pmig_state::restorer::check_mounts;
     pub use pmig_state::restorer::clean_up;
@@ -526,6 +525,7 @@ pub mod restore {
     pub use pmig_state::restorer::error::VesselError;
     pub use pmig_state::restorer::outline::RestorePlan as Outline;
     pub use pmig_state::restorer::refresh_mounts;
+    pub use pmig_state::restorer::report::Finding;
     pub use pmig_state::restorer::spawn_options::PidNamespaceMode as PidPlace;
     pub use pmig_state::restorer::spawn_options::SpawnOptions;
     pub use pmig_state::restorer::surroundings;
@@ -533,12 +533,12 @@ pub mod restore {
     pub use pmig_state::restorer::unconnectable_unix_sockets as one_sided;
     pub use pmig_state::restorer::undo_log::HostVeth as Plug;
     pub use pmig_state::restorer::undo_log::UndoLog as Ledger;
-    pub use pmig_state::restorer::Finding;
     pub use pmig_state::runtime::podman::created_container::clean_up as clean_up_containers;
     pub use pmig_state::runtime::podman::created_container::CreatedContainer as Hull;
     pub use pmig_state::runtime::systemd::restore::clean_up as clean_up_services;
     pub use pmig_state::runtime::systemd::restore::directories as directories_of_service;
     pub use pmig_state::runtime::systemd::restore::StandbyService as Standby;
+    pub use pmig_sys::procfs::system::available_memory;
 }
 
 #[deprecated(since = "0.3.0", note = "run `pmigctl --json` instead")]

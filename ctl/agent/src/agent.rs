@@ -19,7 +19,7 @@ use pmig_proto::Failure;
 use pmig_proto::MigrationId;
 use pmig_proto::SessionReport;
 use pmig_proto::StatusReport;
-use pmig_state::restorer::check::available_memory;
+use pmig_sys::procfs::system::available_memory;
 use pmig_wire::netlink::SessionState;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::AtomicU16;

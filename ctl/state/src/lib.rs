@@ -12,6 +12,8 @@ mod golden;
 pub mod host;
 pub mod image;
 pub mod memory;
+pub mod registry;
+pub mod resource;
 pub mod resources;
 pub mod restorer;
 pub mod runtime;

@@ -14,7 +14,7 @@ use pmig_state::host::view::NamespaceViewGuard;
 use pmig_state::image::error::ImageError;
 use pmig_state::image::tree::Tree;
 use pmig_state::resources::inet;
-use pmig_state::restorer::Finding;
+use pmig_state::restorer::report::Finding;
 use pmig_sys::kernel::Kernel;
 use pmig_sys::setns;
 use pmig_wire::inet::MovedAddress;

@@ -54,7 +54,7 @@ use pmig_state::memory::precopy::rounds;
 use pmig_state::resources::cgroup::prepare::PreparedCgroup;
 use pmig_state::resources::ghost_files::image::path_of;
 use pmig_state::resources::namespaces::prepare::HostVethMode;
-use pmig_state::resources::sysv::capture::Leftovers;
+use pmig_state::capture::leftovers::Leftovers;
 use pmig_state::restorer;
 use pmig_state::restorer::undo_log::UndoLog;
 use pmig_state::runtime::podman::container;

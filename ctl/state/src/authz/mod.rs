@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! What an unprivileged user may migrate, and with which rights it is restored.
 
+pub mod demands;
 pub mod file_access;
 pub mod privileges;
 pub mod quotas;

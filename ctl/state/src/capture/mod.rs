@@ -6,55 +6,31 @@
 //! processes can observe.
 
 pub mod error;
+pub mod leftovers;
 #[cfg(test)]
 mod tests;
 
 use crate::capture::error::CaptureError;
-use crate::filesync::directories;
-use crate::filesync::manifest;
-use crate::filesync::stale_copies;
 use crate::host::process_tree::first_alive;
 use crate::image::capture_mode::CaptureMode;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
 use crate::memory::cow;
 use crate::memory::scan;
-use crate::resources::apparmor;
-use crate::resources::bpf;
-use crate::resources::cgroup;
-use crate::resources::events;
-use crate::resources::events::busy_poll;
+use crate::registry::RESOURCES;
+use crate::resource::Capture;
+use crate::resource::CaptureStage;
 use crate::resources::files;
-use crate::resources::files::build_ids;
-use crate::resources::files::hard_links;
-use crate::resources::files::ownership;
-use crate::resources::fown;
-use crate::resources::fsnotify;
-use crate::resources::fsnotify::fanotify;
-use crate::resources::fsnotify::inotify;
+use crate::resources::fsnotify::capture::Search;
 use crate::resources::ghost_files;
-use crate::resources::ghost_files::xattr;
-use crate::resources::inet;
-use crate::resources::kernel_files;
-use crate::resources::landlock;
-use crate::resources::locks;
-use crate::resources::membership;
 use crate::resources::mm::guard_regions;
 use crate::resources::mounts;
 use crate::resources::mounts::contents;
 use crate::resources::namespaces;
 use crate::resources::namespaces::image::NamespaceImage;
-use crate::resources::nested_namespaces;
-use crate::resources::netlink;
 use crate::resources::netns;
-use crate::resources::packet;
-use crate::resources::pidfd;
 use crate::resources::pipe;
-use crate::resources::syslog;
-use crate::resources::sysv;
 use crate::resources::threads;
-use crate::resources::tun;
-use crate::resources::unix;
 use crate::restorer::error::VesselError;
 use crate::restorer::outline::RestorePlan;
 use crate::runtime::podman::container::Container;
@@ -127,10 +103,15 @@ pub fn pipe_contents(tree: &mut Tree) -> Result<(), CaptureError> {
 /// Captures the mounts that differ from the host's, or between processes of the tree. `container` is the Podman
 /// container that the tree runs as.
 pub fn describe_mounts(tree: &mut Tree, container: Option<&Container>) {
-    mounts::capture::describe(tree, container);
-    // The location of a socket file decides whether it is in a private mount.
-    unix::capture::describe(tree);
-    nested_namespaces::capture::describe(tree);
+    let mut capture = Capture {
+        mode: CaptureMode::Running,
+        copies: None,
+        container,
+        search: Search::default(),
+    };
+    if let Err(error) = run(CaptureStage::Mounts, tree, &mut capture) {
+        tracing::warn!(%error, "cannot capture the mounts");
+    }
 }
 
 /// Captures the network namespace of a process. Returns `None` if that is not possible.
@@ -154,48 +135,36 @@ pub fn describe(
     moment: CaptureMode,
     copies: Option<CopyMode>,
 ) -> Result<(), CaptureError> {
-    if moment == CaptureMode::Running {
-        files::capture::find_names(tree);
+    let mut capture = Capture {
+        mode: moment,
+        copies,
+        container: None,
+        search: Search::default(),
+    };
+    for stage in [
+        CaptureStage::FileList,
+        CaptureStage::FileMetadata,
+        CaptureStage::OpenFiles,
+        CaptureStage::Environment,
+    ] {
+        run(stage, tree, &mut capture)?;
     }
-    hard_links::describe(tree);
-    ghost_files::capture::describe(tree, moment)?;
-    contents::contents(tree);
-    stale_copies::capture::follow(tree);
-    build_ids::describe(tree);
-    ownership::describe(tree);
-    if let Some(mode) = copies {
-        manifest::describe(tree, mode, moment)?;
-        stale_copies::capture::leave(tree);
-    }
-    directories::capture::describe(tree, copies);
-    xattr::describe(tree, moment)?;
-    events::capture::describe(tree, moment)?;
-    busy_poll::describe(tree, moment)?;
-    let mut search = fsnotify::capture::Search::default();
-    inotify::describe(tree, &mut search, moment)?;
-    fanotify::describe(tree, &mut search, moment)?;
-    pidfd::capture::describe(tree, moment)?;
-    kernel_files::capture::describe(tree, moment)?;
-    fown::capture::describe(tree, moment)?;
-    inet::capture::describe(tree, moment)?;
-    netlink::capture::describe(tree, moment)?;
-    packet::capture::describe(tree, moment)?;
-    bpf::capture::describe(tree, moment)?;
-    syslog::capture::describe(tree);
-    cgroup::capture::describe(tree);
-    namespaces::capture::describe(tree);
-    tun::capture::describe(tree, moment)?;
-    inet::capture::translate(tree)?;
-    locks::capture::describe(tree, moment)?;
-    sysv::capture::describe(tree, moment)?;
-    apparmor::capture::describe(tree, moment);
-    landlock::capture::describe(tree, &mut search);
-    membership::capture::describe(tree)?;
     for image in &mut tree.processes {
         guard_regions::describe(image, moment)?;
         threads::capture::describe(image)?;
     }
     Ok(())
+}
+
+/// Makes one pass over the resources.
+fn run(
+    stage: CaptureStage,
+    tree: &mut Tree,
+    capture: &mut Capture<'_>,
+) -> Result<(), CaptureError> {
+    RESOURCES
+        .iter()
+        .try_for_each(|resource| resource.capture(stage, tree, capture))
 }
 
 /// Flushes the files that frozen processes have written, and refreshes their sizes, timestamps and names in the tree. A

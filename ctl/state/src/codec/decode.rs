@@ -1,24 +1,21 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Decodes a record stream into a tree. References between records are checked afterwards, in `validate`.
 
-use crate::filesync;
+use crate::codec::records::once;
+use crate::codec::records::parse;
+use crate::codec::records::push;
+use crate::codec::records::ByteCounts;
 use crate::image::error::ImageError;
-use crate::image::file::OpenFile;
-use crate::image::limits::MAX_EPOLL_ENTRIES;
 use crate::image::limits::MAX_FILES;
 use crate::image::limits::MAX_GUARDS;
 use crate::image::limits::MAX_LOCKS;
 use crate::image::limits::MAX_PENDING;
-use crate::image::limits::MAX_PIPE_BYTES;
 use crate::image::limits::MAX_PROCESSES;
 use crate::image::limits::MAX_RANGES;
 use crate::image::limits::MAX_SEGMENTS;
-use crate::image::limits::MAX_TERMINALS;
-use crate::image::limits::MAX_TERMINAL_BYTES;
 use crate::image::limits::MAX_THREADS;
 use crate::image::limits::MAX_TIMERS;
 use crate::image::limits::MAX_VMAS;
-use crate::image::limits::MAX_WATCHES;
 use crate::image::process::Image;
 use crate::image::thread::Filter;
 use crate::image::thread::RegisterSet;
@@ -26,47 +23,15 @@ use crate::image::thread::ThreadCredentials;
 use crate::image::thread::ThreadImage;
 use crate::image::thread::ThreadPlacement;
 use crate::image::tree::Tree;
-use crate::image::FifoBytes;
-use crate::image::Mark;
-use crate::image::PipeBytes;
-use crate::image::TerminalBytes;
-use crate::image::Watch;
+use crate::registry;
+use crate::registry::RESOURCES;
 use crate::resources::aio;
 use crate::resources::aio::image::AioImage;
-use crate::resources::apparmor;
-use crate::resources::bpf;
-use crate::resources::cgroup;
 use crate::resources::fdtable::image::UnsharedThread;
-use crate::resources::files;
-use crate::resources::hugetlb;
-use crate::resources::inet;
-use crate::resources::io_uring;
-use crate::resources::landlock;
-use crate::resources::membership;
-use crate::resources::mempolicy;
 use crate::resources::mempolicy::image::NodePolicy;
-use crate::resources::mounts;
-use crate::resources::mqueue;
-use crate::resources::namespaces;
-use crate::resources::nested_namespaces;
-use crate::resources::netlink;
-use crate::resources::netns;
-use crate::resources::packet;
-use crate::resources::pidns;
-use crate::resources::socket_states;
-use crate::resources::sysv;
-use crate::resources::tun;
-use crate::resources::unix;
-use crate::runtime::podman;
-use crate::runtime::systemd;
-use pmig_wire::contents::FifoData;
 use pmig_wire::cred::Credentials;
-use pmig_wire::event::FanotifyMark;
-use pmig_wire::event::InotifyWatch;
 use pmig_wire::file::Descriptor;
-use pmig_wire::file::File;
 use pmig_wire::file::FileLock;
-use pmig_wire::file::PipeData;
 use pmig_wire::label::ThreadLabel;
 use pmig_wire::mm::GuardRegion;
 use pmig_wire::mm::Inherited;
@@ -84,7 +49,6 @@ use pmig_wire::process::Process;
 use pmig_wire::process::Sharing;
 use pmig_wire::record::DecodeError;
 use pmig_wire::record::Kind;
-use pmig_wire::record::Payload;
 use pmig_wire::record::Reader;
 use pmig_wire::record::Record;
 use pmig_wire::seccomp::Instruction;
@@ -94,7 +58,6 @@ use pmig_wire::seccomp::MAX_FILTERS;
 use pmig_wire::segment::Segment;
 use pmig_wire::signal::Action;
 use pmig_wire::signal::Pending;
-use pmig_wire::terminal::TerminalData;
 use pmig_wire::thread::Apart;
 use pmig_wire::thread::Deadline;
 use pmig_wire::thread::Ended;
@@ -133,7 +96,7 @@ struct Section {
     segments: Vec<Segment>,
     descriptors: Vec<Descriptor>,
     locks: Vec<FileLock>,
-    apart: Vec<UnsharedThread>,
+    unshared: Vec<UnsharedThread>,
     threads: Vec<ThreadImage>,
     thread_index: HashMap<u32, usize>,
     filters: Vec<Filter>,
@@ -149,15 +112,7 @@ struct Section {
 struct Draft {
     tree: Tree,
     section: Section,
-    pipe_bytes: usize,
-    terminal_bytes: usize,
-    socket_bytes: usize,
-    attribute_bytes: usize,
-    text_bytes: usize,
-    sysv_bytes: usize,
-    mqueue_bytes: usize,
-    ring_bytes: usize,
-    inet_bytes: usize,
+    counts: ByteCounts,
 }
 
 /// Decodes all records in `bytes`.
@@ -169,204 +124,24 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Tree, ImageError> {
     draft.finish()
 }
 
-fn parse<'a, T: Payload>(record: &Record<'a>) -> Result<(&'a T, &'a [u8]), ImageError> {
-    record.parse().map_err(ImageError::Decode)
-}
-
-fn once<T>(place: &mut Option<T>, kind: Kind, value: T) -> Result<(), ImageError> {
-    match place.replace(value) {
-        None => Ok(()),
-        Some(_) => Err(ImageError::Duplicate(kind, 0)),
-    }
-}
-
-fn push<T>(list: &mut Vec<T>, kind: Kind, most: usize, value: T) -> Result<(), ImageError> {
-    if list.len() >= most {
-        return Err(ImageError::TooMany(kind));
-    }
-    list.push(value);
-    Ok(())
-}
-
 impl Draft {
     fn take(&mut self, record: &Record<'_>) -> Result<(), ImageError> {
         let kind = record.kind;
-        let tree = &mut self.tree;
+        if let Some(resource) = registry::owner(kind) {
+            return resource.decode(&mut self.tree, &mut self.counts, record);
+        }
         match kind {
             Kind::Process => {
                 self.end_section()?;
                 self.section.process = Some(*parse(record)?.0);
                 Ok(())
             }
-            Kind::Zombie => push(&mut tree.zombies, kind, MAX_PROCESSES, *parse(record)?.0),
-            Kind::InnerNumbers => pidns::image::take(tree, record),
-            Kind::File => {
-                let (file, path) = parse::<File>(record)?;
-                let open = OpenFile {
-                    file: *file,
-                    path: path.to_vec(),
-                };
-                push(&mut tree.files, kind, MAX_FILES, open)
-            }
-            Kind::PipeData => {
-                let (data, bytes) = parse::<PipeData>(record)?;
-                self.pipe_bytes = self.pipe_bytes.saturating_add(bytes.len());
-                if bytes.is_empty() || self.pipe_bytes > MAX_PIPE_BYTES {
-                    return Err(ImageError::TooMany(kind));
-                }
-                tree.pipe_data.push(PipeBytes {
-                    inode: data.inode.get(),
-                    bytes: bytes.to_vec(),
-                });
-                Ok(())
-            }
-            Kind::Contents => push(&mut tree.contents, kind, MAX_FILES, *parse(record)?.0),
-            Kind::Build | Kind::Access | Kind::Attribute | Kind::Directory | Kind::Remnant => {
-                filesync::image::take(tree, &mut self.attribute_bytes, record)
-            }
-            Kind::DetachedLock | Kind::FormerName | Kind::KernelText => {
-                files::image::take(tree, &mut self.text_bytes, record)
-            }
-            Kind::FifoData => {
-                let (data, bytes) = parse::<FifoData>(record)?;
-                self.pipe_bytes = self.pipe_bytes.saturating_add(bytes.len());
-                if bytes.is_empty() || self.pipe_bytes > MAX_PIPE_BYTES {
-                    return Err(ImageError::TooMany(kind));
-                }
-                tree.fifo_data.push(FifoBytes {
-                    file: data.file.get(),
-                    bytes: bytes.to_vec(),
-                });
-                Ok(())
-            }
-            Kind::UnixSocket => unix::image::take_socket(tree, record),
-            Kind::UnixFile => unix::image::take_file(tree, record),
-            Kind::UnixPlace | Kind::UnixPending | Kind::InetShutdown => {
-                socket_states::image::take(tree, record)
-            }
-            Kind::LogSocket => push(&mut tree.logs, kind, MAX_FILES, *parse(record)?.0),
-            Kind::UnixMessage => unix::image::take_message(tree, &mut self.socket_bytes, record),
-            Kind::Eventfd => push(&mut tree.eventfds, kind, MAX_FILES, *parse(record)?.0),
-            Kind::Signalfd => push(&mut tree.signalfds, kind, MAX_FILES, *parse(record)?.0),
-            Kind::Timerfd => push(&mut tree.timerfds, kind, MAX_FILES, *parse(record)?.0),
-            Kind::FileOwner => push(&mut tree.owners, kind, MAX_FILES, *parse(record)?.0),
-            Kind::Pidfd => push(&mut tree.pidfds, kind, MAX_FILES, *parse(record)?.0),
-            Kind::KernelFile => push(&mut tree.kernel_files, kind, MAX_FILES, *parse(record)?.0),
-            Kind::EpollPolling => push(&mut tree.epoll_polling, kind, MAX_FILES, *parse(record)?.0),
-            Kind::Inotify => push(&mut tree.inotifies, kind, MAX_FILES, *parse(record)?.0),
-            Kind::InotifyWatch => {
-                let (watch, path) = parse::<InotifyWatch>(record)?;
-                let one = Watch {
-                    watch: *watch,
-                    path: path.to_vec(),
-                };
-                push(&mut tree.watches, kind, MAX_WATCHES, one)
-            }
-            Kind::Fanotify => push(&mut tree.fanotifies, kind, MAX_FILES, *parse(record)?.0),
-            Kind::FanotifyMark => {
-                let (mark, path) = parse::<FanotifyMark>(record)?;
-                let one = Mark {
-                    mark: *mark,
-                    path: path.to_vec(),
-                };
-                push(&mut tree.marks, kind, MAX_WATCHES, one)
-            }
-            Kind::SharedMemory
-            | Kind::SemaphoreSet
-            | Kind::SemaphoreUndo
-            | Kind::MessageQueue
-            | Kind::QueuedMessage => {
-                sysv::image::take(&mut tree.sysv, &mut self.sysv_bytes, record)
-            }
-            Kind::Mqueue | Kind::MqueueMessage | Kind::MqueueNotification => {
-                mqueue::image::take(&mut tree.mqueues, &mut self.mqueue_bytes, record)
-            }
-            Kind::BpfMap | Kind::BpfData => bpf::image::take(&mut tree.bpf_maps, record),
-            Kind::Label | Kind::FileLabel | Kind::Profile => {
-                apparmor::image::take(&mut tree.labels, record)
-            }
-            Kind::LandlockDomain
-            | Kind::LandlockRule
-            | Kind::LandlockThread
-            | Kind::LandlockFile => landlock::image::take(&mut tree.landlock, record),
-            Kind::Login | Kind::CgroupV1 | Kind::Autogroup => {
-                membership::image::take(&mut tree.memberships, record)
-            }
-            Kind::Mount | Kind::MountNode => mounts::image::take(tree, record),
-            Kind::Space | Kind::SpacePath => nested_namespaces::image::take(tree, record),
-            Kind::HostNames | Kind::UserNamespace | Kind::OwnNamespace | Kind::Boot => {
-                namespaces::image::take(tree, record)
-            }
-            Kind::Tun => tun::image::take(tree, record),
-            // The records of a network namespace precede those of TUN devices.
-            Kind::NetworkDevice | Kind::NetworkSetup if !tree.tuns.is_empty() => {
-                tun::image::take(tree, record)
-            }
-            Kind::NetworkDevice | Kind::NetworkSetup => netns::image::take(tree, record),
-            Kind::Service => systemd::image::take(tree, record),
-            Kind::Container => podman::image::take(tree, record),
-            Kind::ControlGroup | Kind::OwnGroup => cgroup::image::take(tree, record),
-            Kind::HugeFile => hugetlb::image::take(tree, record),
-            Kind::FilePolicy => mempolicy::image::take(tree, record),
-            Kind::IoContext => push(&mut tree.io_contexts, kind, MAX_THREADS, *parse(record)?.0),
-            // Options belong to the last socket; IP sockets are encoded first, packet sockets last.
-            Kind::SocketOption if !tree.packet_sockets.is_empty() => {
-                packet::image::take(tree, &mut self.inet_bytes, record)
-            }
-            Kind::PacketSocket | Kind::PacketMembership => {
-                packet::image::take(tree, &mut self.inet_bytes, record)
-            }
-            Kind::SocketOption if !tree.netlink_sockets.is_empty() => {
-                netlink::image::take(tree, &mut self.inet_bytes, record)
-            }
-            Kind::NetlinkSocket => netlink::image::take(tree, &mut self.inet_bytes, record),
-            Kind::InetSocket
-            | Kind::TcpConnection
-            | Kind::TcpData
-            | Kind::SocketOption
-            | Kind::Datagram
-            | Kind::Group
-            | Kind::MovedAddress
-            | Kind::Translation => inet::image::take(tree, &mut self.inet_bytes, record),
-            Kind::Ring
-            | Kind::RingSlot
-            | Kind::RingGroup
-            | Kind::RingPoller
-            | Kind::RingMemory
-            | Kind::RingCredentials
-            | Kind::RingHandle
-            | Kind::RingData => io_uring::image::take(tree, &mut self.ring_bytes, record),
-            Kind::EpollEntry => push(
-                &mut tree.epoll_entries,
-                kind,
-                MAX_EPOLL_ENTRIES,
-                *parse(record)?.0,
-            ),
-            Kind::TerminalFile => {
-                push(&mut tree.terminal_files, kind, MAX_FILES, *parse(record)?.0)
-            }
-            Kind::Terminal => push(&mut tree.terminals, kind, MAX_TERMINALS, *parse(record)?.0),
-            Kind::ControllingTerminal => push(
-                &mut tree.controlling_terminals,
+            Kind::Zombie => push(
+                &mut self.tree.zombies,
                 kind,
                 MAX_PROCESSES,
                 *parse(record)?.0,
             ),
-            Kind::TerminalData => {
-                let (data, bytes) = parse::<TerminalData>(record)?;
-                // An empty line counts against the limit too.
-                let cost = bytes.len().saturating_add(1);
-                self.terminal_bytes = self.terminal_bytes.saturating_add(cost);
-                let most = tree.terminals.len().saturating_mul(MAX_TERMINAL_BYTES);
-                if self.terminal_bytes > most {
-                    return Err(ImageError::TooMany(kind));
-                }
-                tree.terminal_data.push(TerminalBytes {
-                    data: *data,
-                    bytes: bytes.to_vec(),
-                });
-                Ok(())
-            }
             _ if self.section.process.is_none() => Err(ImageError::Missing(Kind::Process)),
             _ => self.section.take(record),
         }
@@ -394,29 +169,9 @@ impl Draft {
         if tree.processes.is_empty() {
             return Err(ImageError::Missing(Kind::Process));
         }
-        tree.files.sort_by_key(OpenFile::id);
-        tree.contents.sort_by_key(|one| one.file.get());
-        tree.builds.sort_by_key(|one| one.build.file.get());
-        tree.access.sort_by_key(|one| one.file.get());
-        tree.attributes.sort_by_key(|one| one.file);
-        tree.eventfds.sort_by_key(|one| one.file.get());
-        tree.signalfds.sort_by_key(|one| one.file.get());
-        tree.timerfds.sort_by_key(|one| one.file.get());
-        tree.huge_files
-            .sort_by_key(hugetlb::image::HugetlbImage::id);
-        tree.inet_sockets
-            .sort_by_key(inet::image::InetSocketImage::id);
-        tree.netlink_sockets
-            .sort_by_key(netlink::image::NetlinkSocketImage::id);
-        tree.packet_sockets
-            .sort_by_key(packet::image::PacketSocketImage::id);
-        tree.unix_sockets
-            .sort_by_key(unix::image::UnixSocketImage::id);
-        tree.pidfds.sort_by_key(|one| one.file.get());
-        tree.kernel_files.sort_by_key(|one| one.file.get());
-        tree.owners.sort_by_key(|one| one.file.get());
-        tree.epoll_polling.sort_by_key(|one| one.file.get());
-        tree.inotifies.sort_by_key(|one| one.file.get());
+        for resource in RESOURCES {
+            resource.sort(&mut tree);
+        }
         Ok(tree)
     }
 }
@@ -466,12 +221,12 @@ impl Section {
                 Ok(())
             }
             Kind::Descriptor => {
-                let own = self.apart.last_mut().map(|one| &mut one.descriptors);
+                let own = self.unshared.last_mut().map(|one| &mut one.descriptors);
                 let table = own.unwrap_or(&mut self.descriptors);
                 push(table, kind, MAX_FILES, *parse(record)?.0)
             }
             Kind::FileLock => {
-                let own = self.apart.last_mut().map(|one| &mut one.locks);
+                let own = self.unshared.last_mut().map(|one| &mut one.locks);
                 let table = own.unwrap_or(&mut self.locks);
                 push(table, kind, MAX_LOCKS, *parse(record)?.0)
             }
@@ -481,7 +236,7 @@ impl Section {
                     descriptors: Vec::new(),
                     locks: Vec::new(),
                 };
-                push(&mut self.apart, kind, MAX_THREADS, own)
+                push(&mut self.unshared, kind, MAX_THREADS, own)
             }
             Kind::Thread => self.take_thread(*parse(record)?.0),
             Kind::Registers => {
@@ -690,7 +445,7 @@ impl Section {
         (image.memory, image.auxv) = require(Kind::Memory, self.memory, has_memory, none)?;
         self.descriptors
             .sort_by_key(|descriptor| descriptor.fd.get());
-        for one in &mut self.apart {
+        for one in &mut self.unshared {
             one.descriptors
                 .sort_by_key(|descriptor| descriptor.fd.get());
         }
@@ -706,7 +461,7 @@ impl Section {
         image.segments = self.segments;
         image.descriptors = self.descriptors;
         image.locks = self.locks;
-        image.apart = self.apart;
+        image.apart = self.unshared;
         image.threads = self.threads;
         image.filters = self.filters;
         image.actions = self.actions;
@@ -716,4 +471,17 @@ impl Section {
         image.usage = self.usage;
         Ok(image)
     }
+}
+
+/// Returns whether the decoder itself consumes records of `kind`, as the core of a process.
+#[cfg(test)]
+pub(crate) fn is_of_process(kind: Kind) -> bool {
+    let payload = Sharing::new_zeroed();
+    let mut buffer = crate::codec::records::Buffer::default();
+    buffer.record(&payload, &[]);
+    let record = Reader::new(buffer.bytes()).next().expect("a record");
+    let mut record = record.expect("a good record");
+    record.kind = kind;
+    matches!(kind, Kind::Process | Kind::Zombie)
+        || Section::default().take(&record) != Err(ImageError::Unconsumed(kind))
 }

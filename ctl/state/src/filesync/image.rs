@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Image records for file synchronization: build IDs, ownership, extended attributes, parent directories, stale copies.
 
-use crate::codec::validate::invalid;
-use crate::codec::validate::resolve;
+use crate::codec::references::invalid;
+use crate::codec::references::resolve;
 use crate::image::error::ImageError;
 use crate::image::file::OpenFile;
 use crate::image::limits::MAX_FILES;

@@ -10,6 +10,7 @@ pub mod directories;
 pub mod image;
 pub mod manifest;
 pub mod plan;
+pub mod resource;
 pub mod staging;
 pub mod stale_copies;
 pub mod temporary_files;

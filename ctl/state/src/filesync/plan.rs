@@ -14,7 +14,7 @@ use crate::resources::files::identity::Difference;
 use crate::resources::files::symlinks;
 use crate::resources::ghost_files;
 use crate::resources::ghost_files::image::split;
-use crate::restorer::check::Report;
+use crate::restorer::report::Report;
 use crate::restorer::undo_log::Stamp;
 use nix::sys::memfd;
 use pmig_core::obstacle::destination;

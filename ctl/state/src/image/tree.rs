@@ -2,14 +2,10 @@
 //! The image of a process tree: the processes that migrate together, and the objects that they share.
 
 use crate::authz::user::User;
-use crate::codec;
-use crate::codec::decode;
-use crate::codec::encode;
 use crate::filesync::image::AncestorDirectory;
 use crate::filesync::image::FileAttribute;
 use crate::filesync::image::FileBuild;
 use crate::filesync::image::StaleCopy;
-use crate::image::error::ImageError;
 use crate::image::file::OpenFile;
 use crate::image::process::Image;
 use crate::image::FifoBytes;
@@ -273,40 +269,6 @@ fn of_file<T>(list: &[T], id: u32, file: impl Fn(&T) -> u32) -> Option<&T> {
 }
 
 impl Tree {
-    /// Decodes and validates a complete record stream.
-    pub fn from_records(bytes: &[u8]) -> Result<Self, ImageError> {
-        let tree = decode::decode(bytes)?;
-        codec::validate::validate(&tree)?;
-        Ok(tree)
-    }
-
-    /// Encodes the tree as a record stream.
-    pub fn to_records(&self) -> Vec<u8> {
-        encode::encode(self)
-    }
-
-    /// Encodes the records that the module restores into the vessel of the process at index `place`: memory, zombie
-    /// children, threads, registers, restart blocks, seccomp filters, labels, pending signals, timers, resource usage.
-    ///
-    /// - `host_tid` maps a TID of the image to that of the restored thread. The result is `None` if it fails for one.
-    /// - `descriptor` maps a file ID to the agent's fd.
-    /// - `donors` are processes in the user namespace that the vessels enter, one per real UID.
-    pub fn restore_records(
-        &self,
-        place: usize,
-        uses: &Uses<'_>,
-        host_tid: impl Fn(u32) -> Option<u32>,
-        descriptor: impl Fn(u32) -> Option<u32>,
-        donors: &[u32],
-    ) -> Option<Vec<u8>> {
-        encode::restore_records(self, place, uses, host_tid, descriptor, donors)
-    }
-
-    /// Checks that the image has everything needed to resume the processes. A survey, for example, lacks registers.
-    pub fn require_complete(&self) -> Result<(), ImageError> {
-        codec::validate::require_complete(self)
-    }
-
     /// Returns the root process.
     pub fn first(&self) -> Option<&Image> {
         self.processes.first()

@@ -7,6 +7,8 @@ use pmig_proto::Schema;
 use pmig_proto::SchemaError;
 use serde::de::DeserializeOwned;
 use serde::Serialize;
+use std::collections::BTreeSet;
+use std::fmt::Debug;
 use std::fs;
 use std::fs::OpenOptions;
 use std::io::Write;
@@ -19,49 +21,46 @@ const DIRECTORY: &str = "/proc/self/root/run/pmig";
 const SCHEMA: Schema = Schema(1);
 
 /// An object that belongs to the host rather than to a process.
-pub(crate) trait HostObject: Serialize + DeserializeOwned {
-    /// Prefix of the list's file name. The restore helper's PID follows.
-    const LIST: &'static str;
+pub(crate) trait HostObject: Debug + Send + Sync + 'static {
+    /// Returns the prefix of its list's file name. The restore helper's PID follows.
+    fn list() -> &'static str
+    where
+        Self: Sized;
 
     /// Removes the object if it still exists.
     fn remove(&self);
 }
 
-/// The created objects of one kind. They are removed on drop, unless they were released.
-#[derive(Debug)]
-pub(crate) struct CleanupList<T: HostObject> {
-    all: Vec<T>,
-    /// The on-disk list for the next agent, in case this one dies.
-    list: Option<PathBuf>,
+/// The created objects. They are removed on drop, unless they were released.
+#[derive(Debug, Default)]
+pub(crate) struct CleanupList {
+    all: Vec<Box<dyn HostObject>>,
+    /// The on-disk lists for the next agent, in case this one dies: one for each kind of object.
+    lists: BTreeSet<PathBuf>,
 }
 
-impl<T: HostObject> Default for CleanupList<T> {
-    fn default() -> Self {
-        Self {
-            all: Vec::new(),
-            list: None,
-        }
-    }
-}
-
-impl<T: HostObject> CleanupList<T> {
+impl CleanupList {
     /// Records an object that the restore helper with PID `restore_helper` has created.
-    pub(crate) fn add(&mut self, restore_helper: u32, object: T) -> Result<(), VesselError> {
-        let list = Path::new(DIRECTORY).join(format!("{}{restore_helper}", T::LIST));
+    pub(crate) fn add<T: HostObject + Serialize>(
+        &mut self,
+        restore_helper: u32,
+        object: T,
+    ) -> Result<(), VesselError> {
+        let list = Path::new(DIRECTORY).join(format!("{}{restore_helper}", T::list()));
         let what = || VesselError::agent(format!("write to {}", list.display()));
         let line = encode(&object).map_err(|error| what()(error.into()));
         // Pushed first, so that it is removed even if the write fails.
-        self.all.push(object);
+        self.all.push(Box::new(object));
         let mut options = OpenOptions::new();
         let file = options.append(true).create(true).mode(0o600).open(&list);
         writeln!(file.map_err(what())?, "{}", line?).map_err(what())?;
-        self.list = Some(list);
+        self.lists.insert(list);
         Ok(())
     }
 
-    /// Deletes the on-disk list, so that the next agent leaves the objects alone.
+    /// Deletes the on-disk lists, so that the next agent leaves the objects alone.
     pub(crate) fn hand_over(&mut self) {
-        if let Some(list) = self.list.take() {
+        for list in std::mem::take(&mut self.lists) {
             forget(&list);
         }
     }
@@ -79,18 +78,18 @@ impl<T: HostObject> CleanupList<T> {
     }
 }
 
-impl<T: HostObject> Drop for CleanupList<T> {
+impl Drop for CleanupList {
     fn drop(&mut self) {
         self.remove();
     }
 }
 
-fn encode<T: HostObject>(object: &T) -> serde_json::Result<String> {
+fn encode<T: Serialize>(object: &T) -> serde_json::Result<String> {
     serde_json::to_string(&SCHEMA.tag(object))
 }
 
 /// Parses the list at `path`. Fails only if a line has a newer schema.
-fn decode<T: HostObject>(path: &Path, bytes: &[u8]) -> Result<Vec<T>, SchemaError> {
+fn decode<T: DeserializeOwned>(path: &Path, bytes: &[u8]) -> Result<Vec<T>, SchemaError> {
     let mut objects = Vec::new();
     for line in bytes.split_inclusive(|byte| *byte == b'\n') {
         match SCHEMA.parse(line) {
@@ -112,15 +111,15 @@ fn forget(list: &Path) {
 }
 
 /// Removes the objects of an agent that died during a migration. Its vessels died with it.
-pub(crate) fn clean_up<T: HostObject>() {
+pub(crate) fn clean_up<T: HostObject + DeserializeOwned>() {
     let entries = fs::read_dir(DIRECTORY).into_iter().flatten().flatten();
-    let is_list = |entry: &fs::DirEntry| entry.file_name().to_string_lossy().starts_with(T::LIST);
+    let is_list = |entry: &fs::DirEntry| entry.file_name().to_string_lossy().starts_with(T::list());
     for entry in entries.filter(is_list) {
         replay::<T>(&entry.path());
     }
 }
 
-fn replay<T: HostObject>(list: &Path) {
+fn replay<T: HostObject + DeserializeOwned>(list: &Path) {
     match decode::<T>(list, &fs::read(list).unwrap_or_default()) {
         Ok(objects) => {
             objects.iter().for_each(T::remove);
@@ -137,11 +136,10 @@ pub(crate) mod tests {
     use super::*;
     use crate::golden;
     use serde::Deserialize;
-    use std::fmt::Debug;
 
     /// Asserts that the release's list of this kind holds `objects`, and that they are written with the same keys.
-    pub(crate) fn assert_released<T: HostObject + Debug>(objects: &[T]) {
-        let name = format!("run/{}77", T::LIST);
+    pub(crate) fn assert_released<T: HostObject + Serialize + DeserializeOwned>(objects: &[T]) {
+        let name = format!("run/{}77", T::list());
         let read = decode::<T>(Path::new(&name), &golden::bytes(&name)).expect("decoded");
         assert_eq!(format!("{read:?}"), format!("{objects:?}"));
         let line = |object| encode(object).expect("encoded") + "\n";
@@ -149,13 +147,15 @@ pub(crate) mod tests {
         assert_eq!(written, golden::with_schema(&name, 1));
     }
 
-    #[derive(Serialize, Deserialize)]
+    #[derive(Debug, Serialize, Deserialize)]
     struct ScratchFile {
         path: PathBuf,
     }
 
     impl HostObject for ScratchFile {
-        const LIST: &'static str = "scratch-";
+        fn list() -> &'static str {
+            "scratch-"
+        }
 
         fn remove(&self) {
             fs::remove_file(&self.path).expect("removed");

@@ -3,32 +3,18 @@
 //! their own.
 
 use crate::filesync::staging::StagedFiles;
+use crate::image::file::OpenFile;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
 use crate::image::tree::Uses;
-use crate::resources::bpf;
-use crate::resources::events;
-use crate::resources::files;
-use crate::resources::files::former_names;
 use crate::resources::files::opener;
 use crate::resources::files::opener::Opener;
-use crate::resources::ghost_files;
 use crate::resources::ghost_files::restore::PendingFile;
-use crate::resources::ghost_files::shmem;
-use crate::resources::inet;
 use crate::resources::io_uring;
 use crate::resources::io_uring::image::RingImage;
-use crate::resources::mqueue;
-use crate::resources::netlink;
-use crate::resources::packet;
-use crate::resources::pidfd;
-use crate::resources::pipe;
-use crate::resources::pipe::fifo;
 use crate::resources::pipe::fifo::Names;
 use crate::resources::sysv;
 use crate::resources::tty;
-use crate::resources::tun;
-use crate::resources::unix;
 use crate::resources::unix::socket_paths::SocketPaths;
 use crate::restorer::batch::Batch;
 use crate::restorer::batch::BATCH;
@@ -39,7 +25,6 @@ use crate::restorer::syscall_list::Argument;
 use crate::restorer::syscall_list::Call;
 use crate::restorer::syscall_list::List;
 use crate::restorer::vessel::Vessel;
-use pmig_wire::file::FileKind;
 use pmig_wire::mm::vma;
 use pmig_wire::mm::Vma;
 use pmig_wire::record::Kind;
@@ -49,7 +34,7 @@ use std::collections::BTreeSet;
 use std::collections::HashMap;
 use std::collections::HashSet;
 
-/// Maximum number of temporary file descriptors that are open at once.
+/// Maximum fd of temporary file descriptors that are open at once.
 const SPARE: usize = 9;
 
 /// The fds at which the restore helper holds the open files of the tree.
@@ -59,7 +44,7 @@ pub(crate) struct FdStore {
     pub(crate) scratch: u32,
     /// A pidfd of the restore helper, for vessels in nested PID namespaces.
     pub(crate) restore_helper: Option<u32>,
-    numbers: HashMap<u32, u32>,
+    fds: HashMap<u32, u32>,
     /// IDs of the files that were opened after the processes were forked, and so are not inherited.
     pub(crate) late: BTreeSet<u32>,
     /// Read-only fds of memfds, for mappings that can never become writable.
@@ -67,17 +52,15 @@ pub(crate) struct FdStore {
     /// Files that await their contents, and later their seals, by the ID of their first open file.
     pub(crate) masters: HashMap<u32, PendingFile>,
     /// FIFOs that were created.
-    pub(crate) names: Names,
-    /// System V objects that were created.
-    pub(crate) sysv: CleanupList<sysv::restore::Made>,
+    pub(crate) fifos: Names,
+    /// Host-wide objects that were created.
+    pub(crate) created: CleanupList,
     /// Shared memory segments to attach.
     pub(crate) segments: sysv::restore::Segments,
-    /// POSIX message queues that were created.
-    pub(crate) mqueues: CleanupList<mqueue::restore::Name>,
     /// Unix socket files that were created.
     pub(crate) socket_paths: SocketPaths,
     /// Temporary peers of unix sockets whose real peer is closed.
-    pub(crate) doomed: HashMap<u32, u32>,
+    pub(crate) temporary_peers: HashMap<u32, u32>,
 }
 
 impl FdStore {
@@ -86,7 +69,7 @@ impl FdStore {
         let flags = one.flags.get();
         let is_sealed = flags & vma::SHARED != 0 && flags & vma::MAY_WRITE == 0;
         match self.read_only.get(&one.file.get()) {
-            Some(number) if is_sealed => Ok(*number),
+            Some(fd) if is_sealed => Ok(*fd),
             _ => self.fd_of(one.file.get()),
         }
     }
@@ -98,15 +81,15 @@ impl FdStore {
     }
 
     /// Records the fd of the open file `id`, which was opened after the processes were forked.
-    pub(crate) fn keep_late(&mut self, id: u32, number: u32) {
-        self.numbers.insert(id, number);
+    pub(crate) fn keep_late(&mut self, id: u32, fd: u32) {
+        self.fds.insert(id, fd);
         self.late.insert(id);
     }
 
     /// Returns the restore helper's fd of the open file `id`.
     pub(crate) fn fd_of(&self, id: u32) -> Result<u32, VesselError> {
-        let number = self.numbers.get(&id).copied();
-        number.ok_or(VesselError::Incomplete(Kind::File))
+        let fd = self.fds.get(&id).copied();
+        fd.ok_or(VesselError::Incomplete(Kind::File))
     }
 }
 
@@ -115,18 +98,19 @@ pub(crate) struct FileRestorer<'a> {
     pub(crate) restore_helper: &'a Vessel,
     pub(crate) tree: &'a Tree,
     pub(crate) uses: Uses<'a>,
+    /// The open files that are in use, except ghost files.
+    pub(crate) needed: Vec<&'a OpenFile>,
     pub(crate) scratch: u32,
     /// Staged files, which still have their temporary names.
     pub(crate) copies: &'a StagedFiles,
-    numbers: RefCell<HashMap<u32, u32>>,
+    fds: RefCell<HashMap<u32, u32>>,
     read_only: RefCell<HashMap<u32, u32>>,
     masters: RefCell<HashMap<u32, PendingFile>>,
-    pub(crate) names: RefCell<Names>,
-    pub(crate) sysv: RefCell<CleanupList<sysv::restore::Made>>,
+    pub(crate) fifos: RefCell<Names>,
+    pub(crate) created: RefCell<CleanupList>,
     pub(crate) segments: RefCell<sysv::restore::Segments>,
-    pub(crate) mqueues: RefCell<CleanupList<mqueue::restore::Name>>,
     pub(crate) socket_paths: RefCell<SocketPaths>,
-    pub(crate) doomed: RefCell<HashMap<u32, u32>>,
+    pub(crate) temporary_peers: RefCell<HashMap<u32, u32>>,
     /// Index of the process whose supplementary groups the restore helper has.
     groups_of: Cell<Option<usize>>,
     /// Queued system calls of the restore helper.
@@ -156,54 +140,62 @@ pub(crate) fn limit(tree: &Tree) -> u64 {
     limit.max(io_uring::restore::limit(tree))
 }
 
-/// Creates all open files of the tree.
-pub(crate) fn make(
-    restore_helper: &Vessel,
-    tree: &Tree,
-    copies: &StagedFiles,
-) -> Result<FdStore, VesselError> {
-    let restorer = FileRestorer {
-        restore_helper,
-        tree,
-        uses: tree.uses(),
-        scratch: scratch(tree),
-        copies,
-        numbers: RefCell::default(),
-        read_only: RefCell::default(),
-        masters: RefCell::default(),
-        names: RefCell::default(),
-        sysv: RefCell::default(),
-        segments: RefCell::default(),
-        mqueues: RefCell::default(),
-        socket_paths: RefCell::default(),
-        doomed: RefCell::default(),
-        groups_of: Cell::new(None),
-        batch: RefCell::default(),
-    };
-    let itself = match tree.inner_numbers.is_empty() {
-        true => None,
-        false => Some(restorer.find_restore_helper()?),
-    };
-    restorer.make()?;
-    Ok(FdStore {
-        scratch: restorer.scratch,
-        restore_helper: itself,
-        numbers: restorer.numbers.into_inner(),
-        late: BTreeSet::new(),
-        read_only: restorer.read_only.into_inner(),
-        masters: restorer.masters.into_inner(),
-        names: restorer.names.into_inner(),
-        sysv: restorer.sysv.into_inner(),
-        segments: restorer.segments.into_inner(),
-        mqueues: restorer.mqueues.into_inner(),
-        socket_paths: restorer.socket_paths.into_inner(),
-        doomed: restorer.doomed.into_inner(),
-    })
-}
+impl<'a> FileRestorer<'a> {
+    /// Starts with no open files.
+    pub(crate) fn new(restore_helper: &'a Vessel, tree: &'a Tree, copies: &'a StagedFiles) -> Self {
+        let uses = tree.uses();
+        let executables = tree
+            .processes
+            .iter()
+            .map(|image| image.process.executable.get());
+        let in_flight = tree
+            .unix_messages
+            .iter()
+            .flat_map(|one| &one.rights)
+            .copied();
+        let registered = tree.rings.iter().flat_map(RingImage::targets);
+        let held: HashSet<u32> = executables.chain(in_flight).chain(registered).collect();
+        let is_needed =
+            |of: &&OpenFile| (uses.any(of.id()) || held.contains(&of.id())) && !of.is_made();
+        Self {
+            restore_helper,
+            tree,
+            needed: tree.files.iter().filter(is_needed).collect(),
+            uses,
+            scratch: scratch(tree),
+            copies,
+            fds: RefCell::default(),
+            read_only: RefCell::default(),
+            masters: RefCell::default(),
+            fifos: RefCell::default(),
+            created: RefCell::default(),
+            segments: RefCell::default(),
+            socket_paths: RefCell::default(),
+            temporary_peers: RefCell::default(),
+            groups_of: Cell::new(None),
+            batch: RefCell::default(),
+        }
+    }
 
-impl FileRestorer<'_> {
+    /// Returns what was created. See [`FdStore::restore_helper`] for `pidfd`.
+    pub(crate) fn into_store(self, pidfd: Option<u32>) -> FdStore {
+        FdStore {
+            scratch: self.scratch,
+            restore_helper: pidfd,
+            fds: self.fds.into_inner(),
+            late: BTreeSet::new(),
+            read_only: self.read_only.into_inner(),
+            masters: self.masters.into_inner(),
+            fifos: self.fifos.into_inner(),
+            created: self.created.into_inner(),
+            segments: self.segments.into_inner(),
+            socket_paths: self.socket_paths.into_inner(),
+            temporary_peers: self.temporary_peers.into_inner(),
+        }
+    }
+
     /// See [`FdStore::restore_helper`].
-    fn find_restore_helper(&self) -> Result<u32, VesselError> {
+    pub(crate) fn find_restore_helper(&self) -> Result<u32, VesselError> {
         const WHAT: &str = "open a pidfd of the restore helper";
         let mut list = List::new();
         let pid = list.call(WHAT, libc::SYS_getpid, args![]);
@@ -212,93 +204,24 @@ impl FileRestorer<'_> {
         Ok(self.restore_helper.run(&list)?.of(lifted) as u32)
     }
 
-    fn make(&self) -> Result<(), VesselError> {
-        let executables: HashSet<u32> = self
-            .tree
-            .processes
-            .iter()
-            .map(|image| image.process.executable.get())
-            .collect();
-        let messages = self.tree.unix_messages.iter();
-        let in_flight = messages.flat_map(|one| &one.rights).copied();
-        let registered = self.tree.rings.iter().flat_map(RingImage::targets);
-        let held: HashSet<u32> = in_flight.chain(registered).collect();
-        let is_used = |id| self.uses.any(id) || held.contains(&id);
-        let mut named = Vec::new();
-        for of in &self.tree.files {
-            if !is_used(of.id()) && !executables.contains(&of.id()) {
-                continue;
-            }
-            match of.kind() {
-                _ if of.is_made() => {}
-                FileKind::Regular
-                | FileKind::Directory
-                | FileKind::MemoryDevice
-                | FileKind::Path => named.push(of),
-                // Created by kind below, or once the processes exist if they refer to them.
-                FileKind::Pipe
-                | FileKind::Terminal
-                | FileKind::Socket
-                | FileKind::Pidfd
-                | FileKind::Kernel
-                | FileKind::MessageQueue
-                | FileKind::BpfMap
-                | FileKind::Tun => {}
-                FileKind::Eventfd
-                | FileKind::Signalfd
-                | FileKind::Timerfd
-                | FileKind::Epoll
-                | FileKind::Inotify
-                | FileKind::Fanotify => {
-                    events::restore::make(self, of)?;
-                }
-                FileKind::IoUring => io_uring::restore::make(self, of)?,
-                FileKind::Memfd if self.uses.descriptors(of.id()).is_empty() => {}
-                kind => {
-                    let object = format!("{} ({kind:?})", of.display());
-                    return Err(VesselError::Unsupported { object });
-                }
-            }
-        }
-        self.flush()?;
-        files::restore::open(self, &named)?;
-        former_names::reopen(self)?;
-        shmem::make(self)?;
-        sysv::restore::make(self)?;
-        mqueue::restore::make(self)?;
-        bpf::restore::make(self)?;
-        ghost_files::restore::make(self)?;
-        ghost_files::restore::copies(self)?;
-        fifo::make(self)?;
-        pidfd::restore::gone(self)?;
-        pipe::restore::make(self)?;
-        tty::restore::make(self)?;
-        // Before the sockets, which may use these devices.
-        tun::restore::make(self)?;
-        inet::restore::make(self)?;
-        netlink::restore::make(self)?;
-        packet::restore::make(self)?;
-        unix::restore::make(self)
-    }
-
     /// Records a file that awaits its contents.
     pub(crate) fn keep_pending(&self, id: u32, master: PendingFile) {
         self.masters.borrow_mut().insert(id, master);
     }
 
     /// Records the read-only fd of a memfd.
-    pub(crate) fn keep_read_only(&self, id: u32, number: u32) {
-        self.read_only.borrow_mut().insert(id, number);
+    pub(crate) fn keep_read_only(&self, id: u32, fd: u32) {
+        self.read_only.borrow_mut().insert(id, fd);
     }
 
     /// Records the fd of the open file `id`.
-    pub(crate) fn keep(&self, id: u32, number: u32) {
-        self.numbers.borrow_mut().insert(id, number);
+    pub(crate) fn keep(&self, id: u32, fd: u32) {
+        self.fds.borrow_mut().insert(id, fd);
     }
 
     /// Returns the fd of the open file `id`, if it was created.
     pub(crate) fn kept(&self, id: u32) -> Option<u32> {
-        self.numbers.borrow().get(&id).copied()
+        self.fds.borrow().get(&id).copied()
     }
 
     /// Returns the index of the first process that has an open file.
@@ -314,17 +237,17 @@ impl FileRestorer<'_> {
     /// Returns the index and image of the first process that has an open file.
     fn holder(&self, id: u32) -> (usize, &Image) {
         let descriptor = self.uses.descriptors(id).first().map(|one| one.place);
-        let mapping = || self.uses.vmas(id).first().map(|(place, _)| *place);
+        let mapping = || self.uses.vmas(id).first().map(|(index, _)| *index);
         let runs = || {
             let processes = &self.tree.processes;
             processes
                 .iter()
                 .position(|image| image.process.executable.get() == id)
         };
-        let place = descriptor.or_else(mapping).or_else(runs).unwrap_or(0);
+        let index = descriptor.or_else(mapping).or_else(runs).unwrap_or(0);
         (
-            place,
-            self.tree.processes.get(place).unwrap_or(self.first()),
+            index,
+            self.tree.processes.get(index).unwrap_or(self.first()),
         )
     }
 
@@ -336,11 +259,11 @@ impl FileRestorer<'_> {
     /// Returns the identity that opens or creates a file: that of the first process that has it. The restore helper
     /// takes on its supplementary groups.
     pub(crate) fn opener_of(&self, id: u32) -> Result<Opener, VesselError> {
-        let (place, image) = self.holder(id);
+        let (index, image) = self.holder(id);
         let opener = Opener::of(image);
-        if opener != Opener::Root && self.groups_of.get() != Some(place) {
+        if opener != Opener::Root && self.groups_of.get() != Some(index) {
             opener::set_supplementary_groups(self.restore_helper, image)?;
-            self.groups_of.set(Some(place));
+            self.groups_of.set(Some(index));
         }
         Ok(opener)
     }

@@ -46,8 +46,11 @@ pub mod fdstore;
 pub mod fork_planner;
 pub mod late_files;
 pub mod layout;
+pub mod open_files;
 pub mod outline;
 pub mod plan;
+pub mod process;
+pub mod report;
 pub mod spawn;
 pub mod spawn_options;
 pub mod subjects;
@@ -60,31 +63,19 @@ pub mod tree_restorer;
 pub mod undo_log;
 pub mod vessel;
 
-use crate::filesync::stale_copies;
 use crate::image::capture_mode::CaptureMode;
 use crate::image::tree::Tree;
+use crate::registry::RESOURCES;
 use crate::resources::mounts::nodes;
-use crate::resources::mqueue;
 use crate::resources::namespaces;
-use crate::resources::sysv;
 use crate::resources::unix;
 use crate::restorer;
+use crate::restorer::report::Finding;
 use std::path::Path;
 
 use crate::resources::namespaces::prepare::HostVethMode;
 use crate::resources::namespaces::prepare::PreparedNamespaces;
 use crate::restorer::error::VesselError;
-
-/// An obstacle to a migration, or a note about it.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Finding {
-    /// Code of an obstacle in `pmig_core::obstacle`.
-    pub code: &'static str,
-    /// The affected object.
-    pub object: String,
-    /// The message for the user.
-    pub message: String,
-}
 
 /// Lists what this host lacks to recreate the tree's mounts. [`check`] inspects the files in them.
 pub fn check_mounts(tree: &Tree) -> Vec<Finding> {
@@ -125,9 +116,7 @@ pub fn check_again(tree: &Tree, survey: &Tree, resident: u64) -> Vec<Finding> {
 
 /// Removes what an earlier agent left behind when it died during a migration.
 pub fn clean_up() {
-    cleanup_list::clean_up::<sysv::restore::Made>();
-    cleanup_list::clean_up::<mqueue::restore::Name>();
-    stale_copies::restore::clean_up();
+    RESOURCES.iter().for_each(|resource| resource.recover());
 }
 
 /// Returns the open file IDs of unix sockets that cannot be reconnected, because their peers are unnamed and connected

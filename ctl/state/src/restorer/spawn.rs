@@ -101,7 +101,7 @@ pub(crate) struct Own {
 }
 
 /// Returns the mount namespace for the process.
-fn mounts(options: &SpawnOptions) -> Option<&OwnedFd> {
+pub(crate) fn mounts(options: &SpawnOptions) -> Option<&OwnedFd> {
     options.surroundings.as_ref()?.mounts.as_ref()
 }
 

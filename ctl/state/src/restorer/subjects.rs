@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Builds the records with which the module assigns Landlock domains and audit sessions to tasks.
 
-use crate::codec::encode::Buffer;
+use crate::codec::records::Buffer;
 use crate::image::tree::Tree;
 use crate::resources::landlock::restore::Domains;
 use crate::resources::membership::loginuid::Logins;

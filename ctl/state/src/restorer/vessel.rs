@@ -2,26 +2,11 @@
 //! The agent's handle to one vessel.
 
 use crate::image::process::Image;
-use crate::image::thread::ThreadPlacement;
 use crate::image::tree::Tree;
-use crate::memory::cow;
-use crate::resources::aio;
-use crate::resources::events;
-use crate::resources::events::restore::EpollSets;
-use crate::resources::fdtable;
-use crate::resources::io_uring;
-use crate::resources::locks;
-use crate::resources::mempolicy;
-use crate::resources::mm;
-use crate::resources::mm::pkeys;
-use crate::resources::mqueue;
 use crate::resources::threads;
 use crate::resources::threads::restore::VesselThread;
-use crate::resources::timers;
 use crate::restorer::control::Control;
 use crate::restorer::error::VesselError;
-use crate::restorer::fdstore::FdStore;
-use crate::restorer::late_files;
 use crate::restorer::spawn;
 use crate::restorer::syscall_list;
 use crate::restorer::syscall_list::args;
@@ -29,13 +14,9 @@ use crate::restorer::syscall_list::CallResults;
 use crate::restorer::syscall_list::List;
 use linux_raw_sys::general;
 use pmig_sys::process;
-use pmig_sys::process::Scheduling;
-use pmig_sys::procfs;
 use pmig_wire::process::InnerNumber;
 use pmig_wire::record::Kind;
-use pmig_wire::thread::RESET_ON_FORK;
 use std::collections::HashMap;
-use std::fs;
 use std::io;
 use std::ops::Range;
 use std::os::fd::AsFd;
@@ -75,9 +56,9 @@ pub(crate) struct CloneParams<'a> {
 /// A process that is being restored, or a helper.
 #[derive(Debug)]
 pub(crate) struct Vessel {
-    control: Arc<Control>,
+    pub(super) control: Arc<Control>,
     /// PID on this host.
-    pid: u32,
+    pub(super) pid: u32,
     /// PID in the namespace of the tree.
     own_pid: u32,
     /// PIDs in nested namespaces.
@@ -85,11 +66,11 @@ pub(crate) struct Vessel {
     pidfd: OwnedFd,
     /// The thread that executes the lists.
     first: VesselThread,
-    threads: HashMap<u32, VesselThread>,
+    pub(super) threads: HashMap<u32, VesselThread>,
     /// Depth of the tree's PID namespace below the host's.
     depth: usize,
-    timeout: Duration,
-    capabilities: (u64, u64),
+    pub(super) timeout: Duration,
+    pub(super) capabilities: (u64, u64),
 }
 
 impl Vessel {
@@ -309,7 +290,7 @@ impl Vessel {
         Ok(())
     }
 
-    fn thread(&self, tid: u32) -> Option<VesselThread> {
+    pub(super) fn thread(&self, tid: u32) -> Option<VesselThread> {
         self.threads.get(&tid).copied()
     }
 
@@ -459,228 +440,5 @@ impl Vessel {
             }
         }
         Ok(())
-    }
-
-    /// Creates the mappings of the process at index `place`, except those that it inherits.
-    pub(crate) fn fill(
-        &self,
-        tree: &Tree,
-        place: usize,
-        store: &FdStore,
-    ) -> Result<(), VesselError> {
-        let Some(image) = tree.processes.get(place) else {
-            return Err(VesselError::Incomplete(Kind::Process));
-        };
-        if image.sharing.memory.get() != 0 {
-            return Ok(());
-        }
-        let parent = match image.inherited {
-            Some(_) => tree
-                .place_of(image.process.parent_pid.get())
-                .and_then(|parent| tree.processes.get(tree.memory_of(parent))),
-            None => None,
-        };
-        mm::restore::choose(self, image)?;
-        pkeys::take(self, tree, image)?;
-        let common = |parent| cow::image::in_common(parent, image);
-        let kept = parent.map(common).unwrap_or_default();
-        mm::restore::part(self, image, parent, &kept)?;
-        let executable = match image.process.executable.get() {
-            0 => None,
-            id if parent.is_some_and(|parent| parent.process.executable.get() == id) => None,
-            id => Some(store.fd_of(id)?),
-        };
-        // Before anything is mapped: the executable cannot be replaced while the previous one, which may be the same
-        // file, is mapped (replace_mm_exe_file(), kernel/fork.c).
-        mm::restore::set_boundaries(self, image, executable)?;
-        mm::restore::map_vdso(self, image, parent)?;
-        mm::restore::map_all(self, image, store, &kept)?;
-        mempolicy::restore::of_mappings(self, image)?;
-        mm::restore::verify(self, image)
-    }
-
-    /// Restores the state that needs all processes and their pages: memory attributes, locks, signal actions, timers,
-    /// limits, credentials and scheduling.
-    pub(crate) fn finish(
-        &self,
-        tree: &Tree,
-        place: usize,
-        store: &FdStore,
-    ) -> Result<(), VesselError> {
-        let Some(image) = tree.processes.get(place) else {
-            return Err(VesselError::Incomplete(Kind::Process));
-        };
-        aio::restore::make(self, image)?;
-        let mut list = List::new();
-        mm::restore::finish(&mut list, image);
-        self.run_long(list)?;
-        mm::restore::segment(self, image)?;
-        pkeys::finish(self, image)?;
-        for table in image.tables() {
-            let vessel = self.through(table.tid)?;
-            fdtable::restore::close_store(&vessel, store)?;
-            locks::restore::take(&vessel, tree, &table)?;
-        }
-        io_uring::restore::register_buffers(self, tree, image)?;
-        mqueue::restore::notify(self, tree, place)?;
-        self.set_actions(image)?;
-        self.discard_signals()?;
-        timers::restore::set(self, tree, image)?;
-        self.set_by_agent(image)?;
-        self.set_limits(image)?;
-        let (all, bounding) = self.capabilities;
-        let mut lists = Vec::with_capacity(self.threads.len());
-        for one in &image.threads {
-            let slot = self.thread(one.tid());
-            let slot = slot.ok_or(VesselError::Incomplete(Kind::Thread))?.slot;
-            let mut list = List::new();
-            io_uring::restore::of_thread(&mut list, tree, image, one.tid());
-            threads::restore::finish(&mut list, image, one, all, bounding)?;
-            lists.push((slot, list));
-        }
-        self.control.run_all(&lists, self.pidfd(), self.timeout)?;
-        let mut list = List::new();
-        mm::restore::seal(&mut list, image);
-        self.run_long(list)?;
-        self.set_scheduling(image)
-    }
-
-    /// Restores each `fs_struct` that this process is the first to have.
-    pub(crate) fn change_directories(
-        &self,
-        tree: &Tree,
-        place: usize,
-        store: &FdStore,
-    ) -> Result<(), VesselError> {
-        let Some(image) = tree.processes.get(place) else {
-            return Err(VesselError::Incomplete(Kind::Process));
-        };
-        for own in image.directories() {
-            fdtable::restore::directories(&self.through(own.tid)?, tree, image, &own, store)?;
-        }
-        Ok(())
-    }
-
-    /// Installs the file descriptors of each table that this process is the first to have. The restore helper must
-    /// still be alive.
-    pub(crate) fn place_files(
-        &self,
-        restore_helper: &Vessel,
-        tree: &Tree,
-        place: usize,
-        sets: &EpollSets<'_>,
-        store: &FdStore,
-    ) -> Result<(), VesselError> {
-        let Some(image) = tree.processes.get(place) else {
-            return Err(VesselError::Incomplete(Kind::Process));
-        };
-        locks::restore::take_detached(self, tree, place, store)?;
-        for table in image.tables() {
-            let vessel = self.through(table.tid)?;
-            let own = sets.first_in(place, table.tid);
-            late_files::fetch(&vessel, restore_helper, &table, own, store)?;
-            events::restore::watch(&vessel, own, store)?;
-            fdtable::restore::place(&vessel, &table, store)?;
-        }
-        Ok(())
-    }
-
-    /// Restores signal actions, personality and the subreaper flag.
-    fn set_actions(&self, image: &Image) -> Result<(), VesselError> {
-        const PR_SET_CHILD_SUBREAPER: u64 = libc::PR_SET_CHILD_SUBREAPER as u64;
-        let mut list = List::new();
-        for action in &image.actions {
-            let parts = [action.handler, action.flags, action.restorer, action.mask];
-            let place = list.words(&parts.map(|part| part.get()));
-            let what = format!("set the action of signal {}", action.signal.get());
-            let arguments = args![action.signal.get(), place, 0, 8];
-            list.call(what, libc::SYS_rt_sigaction, arguments);
-        }
-        let arguments = args![image.process.personality.get()];
-        list.call("set the personality", libc::SYS_personality, arguments);
-        let arguments = args![PR_SET_CHILD_SUBREAPER, u32::from(image.process.subreaper)];
-        list.call("set PR_SET_CHILD_SUBREAPER", libc::SYS_prctl, arguments);
-        self.run(&list)?;
-        Ok(())
-    }
-
-    /// Discards the pending signals that creating children has caused. All signals are blocked.
-    fn discard_signals(&self) -> Result<(), VesselError> {
-        loop {
-            let mut list = List::new();
-            let all = list.words(&[u64::MAX]);
-            let none = list.words(&[0, 0]);
-            let arguments = args![all, 0, none, 8];
-            let taken = list.attempt("dequeue a signal", libc::SYS_rt_sigtimedwait, arguments);
-            if self.run(&list)?.of(taken) < 0 {
-                return Ok(());
-            }
-        }
-    }
-
-    /// Applies the settings that the agent writes through procfs.
-    fn set_by_agent(&self, image: &Image) -> Result<(), VesselError> {
-        let pid = self.pid;
-        let write = |name: &str, value: String| {
-            let what = VesselError::agent(format!("set {name} to {value}"));
-            fs::write(procfs::path::of(pid, name), &value).map_err(what)
-        };
-        write(
-            "coredump_filter",
-            format!("{:#x}", image.process.coredump_filter.get()),
-        )?;
-        write(
-            "oom_score_adj",
-            image.process.oom_score_adj.get().to_string(),
-        )?;
-        Ok(())
-    }
-
-    /// Restores the scheduling of all threads. This comes last, since a low-priority thread is slow.
-    fn set_scheduling(&self, image: &Image) -> Result<(), VesselError> {
-        for one in &image.threads {
-            let tid = one.tid();
-            let host_tid = self
-                .host_tid(tid)
-                .ok_or(VesselError::Incomplete(Kind::Thread))?;
-            let scheduling = Scheduling {
-                policy: one.thread.policy.get(),
-                reset_on_fork: one.thread.flags.get() & RESET_ON_FORK != 0,
-                nice: one.thread.nice.get(),
-                priority: one.thread.priority.get(),
-                deadline: one.deadline,
-            };
-            let what = format!("set the scheduling of thread {tid}");
-            process::set_scheduling(host_tid, scheduling).map_err(VesselError::agent(what))?;
-            if let Some(own) = &one.placement {
-                set_placement(host_tid, own).map_err(VesselError::agent(format!(
-                    "set the CPU affinity or I/O priority of thread {tid}"
-                )))?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Has the vessel set its own resource limits while it is still privileged.
-    fn set_limits(&self, image: &Image) -> Result<(), VesselError> {
-        let mut list = List::new();
-        for (resource, limit) in image.limits.limits.iter().enumerate() {
-            let place = list.words(&[limit.current.get(), limit.maximum.get()]);
-            let what = format!("set the resource limit {resource}");
-            list.call(what, libc::SYS_prlimit64, args![0, resource, place, 0]);
-        }
-        self.run(&list)?;
-        Ok(())
-    }
-}
-
-fn set_placement(host_tid: u32, own: &ThreadPlacement) -> io::Result<()> {
-    let priority = own.placement.io_priority.get();
-    if priority != 0 {
-        process::set_io_priority(host_tid, priority)?;
-    }
-    match own.cpus.is_empty() {
-        true => Ok(()),
-        false => process::set_cpus(host_tid, &own.cpus),
     }
 }

@@ -7,7 +7,7 @@ use crate::filesync::plan::Plan;
 use crate::image::tree::Tree;
 use crate::resources::files::symlinks;
 use crate::resources::ghost_files::image::path_of;
-use crate::restorer::check::Report;
+use crate::restorer::report::Report;
 use pmig_core::obstacle::destination;
 use pmig_sys::file;
 use std::collections::HashMap;

@@ -3,13 +3,13 @@
 //! offsets derived from their addresses, until it is known which of them are still valid.
 
 use crate::image::ranges;
-use crate::restorer::check::available_memory;
 use crate::restorer::error::VesselError;
 use nix::fcntl::fallocate;
 use nix::fcntl::FallocateFlags;
 use nix::sys::sendfile::sendfile64;
 use pmig_net::transport::compression::unpack;
 use pmig_sys::memory;
+use pmig_sys::procfs::system::available_memory;
 use pmig_wire::pages::PageHeader;
 use pmig_wire::pages::PageRange;
 use pmig_wire::pages::MAX_PAGES;

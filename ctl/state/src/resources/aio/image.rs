@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Image records of Linux AIO contexts and the completion events in their rings.
 
-use crate::codec::encode::Buffer;
+use crate::codec::records::Buffer;
 use crate::image::error::ImageError;
 use crate::image::process::Image;
 use pmig_core::aio;

@@ -4,7 +4,7 @@
 
 use crate::image::process::Image;
 use crate::image::tree::Tree;
-use crate::restorer::check::Report;
+use crate::restorer::report::Report;
 use crate::restorer::error::VesselError;
 use crate::restorer::syscall_list::args;
 use crate::restorer::syscall_list::List;

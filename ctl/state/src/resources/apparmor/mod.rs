@@ -7,5 +7,6 @@
 
 pub mod capture;
 pub mod image;
+pub mod resource;
 pub mod restore;
 pub mod securityfs;

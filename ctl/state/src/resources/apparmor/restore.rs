@@ -4,9 +4,9 @@
 
 use crate::image::tree::Tree;
 use crate::resources::apparmor::securityfs;
-use crate::restorer::check::Report;
 use crate::restorer::error::VesselError;
 use crate::restorer::fdstore::FdStore;
+use crate::restorer::report::Report;
 use crate::restorer::vessel::Vessel;
 use pmig_core::obstacle::destination;
 use pmig_sys::process;

@@ -8,4 +8,5 @@
 
 pub mod capture;
 pub mod image;
+pub mod resource;
 pub mod restore;

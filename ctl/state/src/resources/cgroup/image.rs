@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Image records of the cgroups that belong to the tree, such as those that a service manager creates in a container.
 
-use crate::codec::encode::Buffer;
-use crate::codec::validate::invalid;
+use crate::codec::records::Buffer;
+use crate::codec::references::invalid;
 use crate::image::error::ImageError;
 use crate::image::tree::Tree;
 use pmig_wire::control_group::ControlGroup;

@@ -3,5 +3,6 @@
 
 pub mod busy_poll;
 pub mod capture;
+pub mod resource;
 pub mod restore;
 pub mod validate;

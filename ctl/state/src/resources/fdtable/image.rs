@@ -3,7 +3,7 @@
 //!
 //! Most processes have one of each. A thread may have its own, or share that of another process.
 
-use crate::codec::encode::Buffer;
+use crate::codec::records::Buffer;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
 use pmig_wire::file::Descriptor;

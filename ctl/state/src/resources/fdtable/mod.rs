@@ -7,5 +7,6 @@
 //! processes exist.
 
 pub mod image;
+pub mod resource;
 pub mod restore;
 pub mod validate;

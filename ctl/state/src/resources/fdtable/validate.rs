@@ -1,12 +1,14 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Validates threads that do not share the `files_struct`, `fs_struct` or `SEM_UNDO` list of their process.
 
-use crate::codec::validate::invalid;
-use crate::codec::validate::resolve;
-use crate::codec::validate::unresolved;
+use crate::codec::references::invalid;
+use crate::codec::references::resolve;
+use crate::codec::references::unresolved;
+use crate::codec::references::FD_END;
 use crate::image::error::ImageError;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
+use crate::resources::fdtable::image::FdTableView;
 use pmig_wire::record::Kind;
 use pmig_wire::thread::Apart;
 use std::collections::HashSet;
@@ -82,6 +84,26 @@ fn threads(tree: &Tree, image: &Image, first: &HashSet<(usize, u32)>) -> Result<
         for id in places.into_iter().filter(|id| *id != 0) {
             resolve(tree, Kind::Apart, tid.into(), id)?;
         }
+    }
+    Ok(())
+}
+
+/// Checks that the fds of a table are unique and in range, and refer to open files.
+pub(crate) fn descriptors(tree: &Tree, table: &FdTableView<'_>) -> Result<(), ImageError> {
+    let mut last = None;
+    for descriptor in table.descriptors {
+        let fd = descriptor.fd.get();
+        if fd >= FD_END {
+            return invalid(Kind::Descriptor, fd.into(), "fd out of range");
+        }
+        if last == Some(fd) {
+            return Err(ImageError::Duplicate(Kind::Descriptor, fd.into()));
+        }
+        last = Some(fd);
+        if descriptor.flags.get() & !pmig_wire::file::DESCRIPTOR_CLOEXEC != 0 {
+            return invalid(Kind::Descriptor, fd.into(), "unknown flags");
+        }
+        resolve(tree, Kind::Descriptor, fd.into(), descriptor.file.get())?;
     }
     Ok(())
 }

@@ -2,16 +2,16 @@
 //! State of open files beyond their `File` records: former names, locks without a file descriptor, unread `seq_file`
 //! text.
 
-use crate::codec::encode::Buffer;
-use crate::codec::validate::invalid;
-use crate::codec::validate::lock;
-use crate::codec::validate::resolve;
+use crate::codec::records::Buffer;
+use crate::codec::references::invalid;
+use crate::codec::references::resolve;
 use crate::filesync::image::is_plain;
 use crate::image::error::ImageError;
 use crate::image::file::OpenFile;
 use crate::image::limits::MAX_FILES;
 use crate::image::limits::MAX_LOCKS;
 use crate::image::tree::Tree;
+use crate::resources::locks::validate::lock;
 use pmig_wire::file::open;
 use pmig_wire::file::DetachedLock;
 use pmig_wire::file::FileKind;

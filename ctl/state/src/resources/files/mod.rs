@@ -6,11 +6,13 @@
 
 pub mod build_ids;
 pub mod capture;
+pub mod check;
 pub mod former_names;
 pub mod hard_links;
 pub mod identity;
 pub mod image;
 pub mod opener;
 pub mod ownership;
+pub mod resource;
 pub mod restore;
 pub mod symlinks;

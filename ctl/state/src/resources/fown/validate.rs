@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Validates the `F_SETOWN` owners of open files.
 
-use crate::codec::validate::invalid;
-use crate::codec::validate::resolve;
-use crate::codec::validate::unresolved;
+use crate::codec::references::invalid;
+use crate::codec::references::resolve;
+use crate::codec::references::unresolved;
 use crate::image::error::ImageError;
 use crate::image::file;
 use crate::image::tree::Tree;

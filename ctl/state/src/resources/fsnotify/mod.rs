@@ -4,4 +4,6 @@
 pub mod capture;
 pub mod fanotify;
 pub mod inotify;
+pub mod resource;
 pub mod restore;
+pub mod validate;

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Validates the records of ghost files: deleted files, memfds and FIFOs that the destination creates.
 
-use crate::codec::validate::invalid;
-use crate::codec::validate::resolve;
+use crate::codec::references::invalid;
+use crate::codec::references::resolve;
 use crate::image::error::ImageError;
 use crate::image::file::OpenFile;
 use crate::image::tree::Tree;

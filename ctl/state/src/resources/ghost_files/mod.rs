@@ -9,6 +9,7 @@ pub mod check;
 pub mod data;
 pub mod image;
 pub mod removed_directories;
+pub mod resource;
 pub mod restore;
 pub mod shmem;
 pub mod xattr;

@@ -18,4 +18,5 @@
 pub mod capture;
 pub mod conntrack;
 pub mod image;
+pub mod resource;
 pub mod restore;

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Image records of io_uring instances, their registered resources and their ring memory.
 
-use crate::codec::encode::Buffer;
+use crate::codec::records::Buffer;
 use crate::image::error::ImageError;
 use crate::image::limits::MAX_FILES;
 use crate::image::tree::Tree;

@@ -9,4 +9,6 @@
 //! what their opener may see, so the process must still have the privileges with which it opened them.
 
 pub mod capture;
+pub mod resource;
 pub mod restore;
+pub mod validate;

@@ -5,4 +5,6 @@
 //! locks, and the vessel takes them before it closes the file descriptors of the fdstore.
 
 pub mod capture;
+pub mod resource;
 pub mod restore;
+pub mod validate;

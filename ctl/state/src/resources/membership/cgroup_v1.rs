@@ -7,7 +7,7 @@ use crate::image::tree::Tree;
 use crate::resources::files::opener;
 use crate::resources::ghost_files::image::path_of;
 use crate::resources::membership::image::CgroupPath;
-use crate::restorer::check::Report;
+use crate::restorer::report::Report;
 use pmig_core::obstacle::destination::CGROUP_V1_DIFFERS;
 use pmig_sys::procfs;
 use pmig_sys::procfs::mountinfo;

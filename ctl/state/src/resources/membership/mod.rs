@@ -10,4 +10,5 @@ pub mod capture;
 pub mod cgroup_v1;
 pub mod image;
 pub mod loginuid;
+pub mod resource;
 pub mod restore;

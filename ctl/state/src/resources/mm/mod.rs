@@ -8,5 +8,6 @@
 
 pub mod guard_regions;
 pub mod pkeys;
+pub mod resource;
 pub mod restore;
 pub mod validate;

@@ -2,8 +2,8 @@
 //! Validates the address space of a process: layout, mappings, guard regions, protection keys, NUMA policies, page
 //! ranges.
 
-use crate::codec::validate::invalid;
-use crate::codec::validate::resolve;
+use crate::codec::references::invalid;
+use crate::codec::references::resolve;
 use crate::image::error::ImageError;
 use crate::image::process::Image;
 use crate::image::ranges;

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Image records of the mounts in which the tree's mount namespace differs from the host's.
 
-use crate::codec::encode::Buffer;
-use crate::codec::validate::invalid;
+use crate::codec::records::Buffer;
+use crate::codec::references::invalid;
 use crate::filesync::image::ancestor_directories;
 use crate::filesync::image::is_plain;
 use crate::image::error::ImageError;

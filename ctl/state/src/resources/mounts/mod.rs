@@ -14,4 +14,5 @@ pub mod contents;
 pub mod image;
 pub mod nodes;
 pub mod overlay;
+pub mod resource;
 pub mod restore;

@@ -3,12 +3,13 @@
 
 use crate::image::file::OpenFile;
 use crate::image::tree::Tree;
+use crate::resource::Leftover;
 use pmig_sys::mqueue;
 use std::collections::BTreeSet;
 use std::ffi::CString;
 
 /// Names and inode numbers of message queues on this host.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Names(Vec<(CString, u64)>);
 
 impl Names {
@@ -23,9 +24,10 @@ impl Names {
         };
         Self(names.into_iter().filter_map(look).collect())
     }
+}
 
-    /// Unlinks the queues.
-    pub(crate) fn remove(&mut self) {
+impl Leftover for Names {
+    fn remove(&mut self) {
         for (name, inode) in self.0.drain(..) {
             if let Err(error) = mqueue::unlink(&name, inode) {
                 tracing::debug!(?name, %error, "cannot unlink a message queue");

@@ -6,10 +6,10 @@ use crate::image::tree::Tree;
 use crate::resources::files::opener::access;
 use crate::resources::files::opener::status_flags;
 use crate::resources::mqueue::image::PosixQueue;
-use crate::restorer::check::Report;
 use crate::restorer::cleanup_list::HostObject;
 use crate::restorer::error::VesselError;
 use crate::restorer::fdstore::FileRestorer;
+use crate::restorer::report::Report;
 use crate::restorer::syscall_list::args;
 use crate::restorer::syscall_list::List;
 use crate::restorer::vessel::Vessel;
@@ -58,7 +58,9 @@ pub(crate) struct Name {
 }
 
 impl HostObject for Name {
-    const LIST: &'static str = "mqueue-";
+    fn list() -> &'static str {
+        "mqueue-"
+    }
 
     fn remove(&self) {
         if let Err(error) = mqueue::unlink(&self.name, self.inode) {
@@ -123,7 +125,7 @@ fn queue(restorer: &FileRestorer<'_>, one: &PosixQueue) -> Result<(), VesselErro
         name: CString::new(name.clone()).map_err(|error| failed("name")(error.into()))?,
     };
     if restorer.tree.ipc_namespace.is_none() {
-        restorer.mqueues.borrow_mut().add(restore_helper, made)?;
+        restorer.created.borrow_mut().add(restore_helper, made)?;
     }
 
     fill(one, master.as_fd()).map_err(failed("fill"))?;

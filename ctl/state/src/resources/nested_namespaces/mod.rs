@@ -3,4 +3,5 @@
 
 pub mod capture;
 pub mod image;
+pub mod resource;
 pub mod restore;

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Image records of netlink sockets.
 
-use crate::codec::encode::Buffer;
-use crate::codec::validate::invalid;
-use crate::codec::validate::resolve;
+use crate::codec::records::Buffer;
+use crate::codec::references::invalid;
+use crate::codec::references::resolve;
 use crate::image::error::ImageError;
 use crate::image::limits::MAX_FILES;
 use crate::image::limits::MAX_PIPE_BYTES;

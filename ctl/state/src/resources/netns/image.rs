@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Image records of the tree's own network namespace: devices, addresses, routes, neighbours, rules and nftables.
 
-use crate::codec::encode::Buffer;
-use crate::codec::validate::invalid;
+use crate::codec::records::Buffer;
+use crate::codec::references::invalid;
 use crate::image::error::ImageError;
 use crate::image::tree::Tree;
 use crate::resources::namespaces::image::NamespaceImage;

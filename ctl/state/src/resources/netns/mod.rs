@@ -12,3 +12,4 @@ pub mod configuration;
 pub mod devices;
 pub mod image;
 pub mod nftables;
+pub mod resource;

@@ -2,4 +2,6 @@
 //! pidfds.
 
 pub mod capture;
+pub mod resource;
 pub mod restore;
+pub mod validate;

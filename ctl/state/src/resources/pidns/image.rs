@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! TIDs, PGIDs and SIDs in PID namespaces nested below that of the root process.
 
-use crate::codec::encode::Buffer;
-use crate::codec::validate::invalid;
+use crate::codec::records::Buffer;
+use crate::codec::references::invalid;
 use crate::image::error::ImageError;
 use crate::image::limits::MAX_THREADS;
 use crate::image::tree::Tree;

@@ -7,4 +7,5 @@
 //! inherited at fork.
 
 pub mod image;
+pub mod resource;
 pub mod restore;

@@ -160,7 +160,7 @@ fn fifo(
         match first.has(open::UNLINKED) {
             // Dropping the name unlinks it.
             true => drop(Names(vec![made])),
-            false => restorer.names.borrow_mut().0.push(made),
+            false => restorer.fifos.borrow_mut().0.push(made),
         }
         fchown(&pipe, Some(contents.uid.get()), Some(contents.gid.get()))
             .map_err(failed("set the owner of"))?;

@@ -10,4 +10,5 @@
 //! then left it does both again in the fork plan.
 
 pub mod proc_settings;
+pub mod resource;
 pub mod validate;

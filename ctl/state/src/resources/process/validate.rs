@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Validates processes and the relations between them.
 
-use crate::codec::validate::invalid;
-use crate::codec::validate::resolve;
-use crate::codec::validate::unresolved;
+use crate::codec::references::invalid;
+use crate::codec::references::resolve;
+use crate::codec::references::unresolved;
 use crate::image::error::ImageError;
 use crate::image::process::Image;
 use crate::image::tree::Tree;

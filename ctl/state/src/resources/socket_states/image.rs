@@ -2,8 +2,8 @@
 //! Less common socket state: a socket file that is not at the bound name, pending unix connections, shutdown IP
 //! sockets.
 
-use crate::codec::encode::Buffer;
-use crate::codec::validate::invalid;
+use crate::codec::records::Buffer;
+use crate::codec::references::invalid;
 use crate::image::error::ImageError;
 use crate::image::limits::MAX_FILES;
 use crate::image::tree::Tree;

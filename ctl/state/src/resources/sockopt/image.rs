@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Image records of socket options.
 
-use crate::codec::encode::Buffer;
-use crate::codec::validate::invalid;
+use crate::codec::records::Buffer;
+use crate::codec::references::invalid;
 use crate::image::error::ImageError;
 use pmig_wire::inet::SocketOption;
 use pmig_wire::inet::FILTER;

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Validates the records of sockets that are connected to syslog or journald.
 
-use crate::codec::validate::invalid;
+use crate::codec::references::invalid;
 use crate::image::error::ImageError;
 use crate::image::tree::Tree;
 use pmig_wire::log::LogService;

@@ -4,9 +4,9 @@
 use crate::image::tree::Tree;
 use crate::resources::files::opener::Opener;
 use crate::resources::unix::restore::address;
-use crate::restorer::check::Report;
 use crate::restorer::error::VesselError;
 use crate::restorer::fdstore::FileRestorer;
+use crate::restorer::report::Report;
 use crate::restorer::syscall_list::args;
 use crate::restorer::syscall_list::List;
 use pmig_core::obstacle::destination;

@@ -11,8 +11,7 @@ use crate::capture::error::CaptureError;
 use crate::image::capture_mode::CaptureMode;
 use crate::image::thread::ThreadImage;
 use crate::image::tree::Tree;
-use crate::resources::cgroup;
-use crate::resources::mqueue;
+use crate::resource::Leftover;
 use crate::resources::sysv::image::is_attached;
 use crate::resources::sysv::image::Semaphores;
 use crate::resources::sysv::image::SysvMessage;
@@ -41,7 +40,6 @@ use std::collections::HashSet;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
-use std::path::PathBuf;
 
 /// `SHM_DEST` and `SHM_LOCKED` of include/uapi/linux/shm.h.
 const SHM_DEST: u32 = 0o1000;
@@ -369,24 +367,18 @@ fn segments(tree: &Tree, members: &Members) -> Vec<SharedMemory> {
     found
 }
 
-/// The IPC objects and cgroups that migrated processes leave on the source.
-#[derive(Debug, Default)]
-pub struct Leftovers {
-    sysv: Vec<(Kind, u32)>,
-    queues: mqueue::capture::Names,
-    groups: Vec<PathBuf>,
+/// Returns whether the processes are in the IPC namespace of the calling thread.
+pub(crate) fn is_visible(tree: &Tree) -> bool {
+    namespace("thread-self").is_some_and(|own| are_in(tree, own))
 }
 
-impl Leftovers {
-    /// Collects those of a tree. A private IPC namespace disappears with the processes.
-    pub fn of(tree: &Tree) -> Self {
-        let groups = cgroup::capture::left_behind(tree);
-        if tree.ipc_namespace.is_some() {
-            return Self {
-                groups,
-                ..Self::default()
-            };
-        }
+/// The IDs of the objects that migrated processes leave on the source.
+#[derive(Debug)]
+pub(crate) struct Ids(Vec<(Kind, u32)>);
+
+impl Ids {
+    /// Collects those of a tree.
+    pub(crate) fn of(tree: &Tree) -> Self {
         let sysv = &tree.sysv;
         let segments = sysv
             .segments
@@ -396,36 +388,13 @@ impl Leftovers {
         let queues = sysv.queues.iter().map(|one| (Kind::Messages, one.ipc));
         let all = segments.chain(sets).chain(queues);
         let moved = all.filter(|(_, ipc)| ipc.flags.get() & (SEGMENT_DETACHED | UNUSED) == 0);
-        Self {
-            sysv: moved.map(|(kind, ipc)| (kind, ipc.id.get())).collect(),
-            queues: mqueue::capture::Names::of(tree),
-            groups,
-        }
+        Self(moved.map(|(kind, ipc)| (kind, ipc.id.get())).collect())
     }
+}
 
-    /// Collects those of frozen processes that were captured earlier.
-    pub fn found(tree: &mut Tree) -> Self {
-        if !namespace("thread-self").is_some_and(|own| are_in(tree, own)) {
-            return Self::default();
-        }
-        cgroup::capture::describe(tree);
-        match describe(tree, CaptureMode::Frozen) {
-            Ok(()) => Self::of(tree),
-            Err(error) => {
-                tracing::warn!(%error, "System V IPC objects may be left behind");
-                Self::default()
-            }
-        }
-    }
-
-    /// Removes them. Call this once the processes are dead.
-    pub fn remove(&mut self) {
-        self.queues.remove();
-        for directory in self.groups.drain(..).rev() {
-            // Another process may be using it by now.
-            let _ = fs::remove_dir(directory);
-        }
-        for (kind, id) in self.sysv.drain(..) {
+impl Leftover for Ids {
+    fn remove(&mut self) {
+        for (kind, id) in self.0.drain(..) {
             if let Err(error) = sysv::remove(kind, id) {
                 // A segment marked `SHM_DEST` has disappeared with its last user.
                 tracing::debug!(?kind, id, %error, "cannot remove a System V IPC object");

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Decodes, encodes and validates the image records of System V IPC objects.
 
-use crate::codec::encode::Buffer;
-use crate::codec::validate::invalid;
+use crate::codec::records::Buffer;
+use crate::codec::references::invalid;
 use crate::image::error::ImageError;
 use crate::image::file::OpenFile;
 use crate::image::process::Image;

@@ -11,10 +11,10 @@ use crate::resources::mm;
 use crate::resources::sysv::image::is_attached;
 use crate::resources::sysv::image::Semaphores;
 use crate::resources::sysv::image::Undo;
-use crate::restorer::check::Report;
 use crate::restorer::cleanup_list::HostObject;
 use crate::restorer::error::VesselError;
 use crate::restorer::fdstore::FileRestorer;
+use crate::restorer::report::Report;
 use crate::restorer::syscall_list::args;
 use crate::restorer::syscall_list::Call;
 use crate::restorer::syscall_list::List;
@@ -119,13 +119,15 @@ pub(crate) fn check(tree: &Tree, report: &mut Report) {
 
 /// An object that was created on this host.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Made {
+pub(crate) struct CreatedObject {
     kind: Kind,
     id: u32,
 }
 
-impl HostObject for Made {
-    const LIST: &'static str = "sysv-";
+impl HostObject for CreatedObject {
+    fn list() -> &'static str {
+        "sysv-"
+    }
 
     fn remove(&self) {
         if let Err(error) = sysv::remove(self.kind, self.id) {
@@ -193,9 +195,9 @@ fn create(
     };
     // A private IPC namespace disappears with the vessels.
     if restorer.tree.ipc_namespace.is_none() {
-        let made = Made { kind, id: found };
+        let made = CreatedObject { kind, id: found };
         restorer
-            .sysv
+            .created
             .borrow_mut()
             .add(restorer.restore_helper.pid(), made)?;
     }
@@ -446,6 +448,6 @@ mod tests {
             (Kind::Semaphores, 12),
             (Kind::Messages, 13),
         ];
-        assert_released(&objects.map(|(kind, id)| Made { kind, id }));
+        assert_released(&objects.map(|(kind, id)| CreatedObject { kind, id }));
     }
 }

@@ -2,7 +2,7 @@
 //! Checks that this host supports the per-thread CPU settings: CPUID faulting and speculation controls.
 
 use crate::image::tree::Tree;
-use crate::restorer::check::Report;
+use crate::restorer::report::Report;
 use pmig_core::obstacle::destination;
 use pmig_sys::process;
 use pmig_wire::thread::speculation;

@@ -8,7 +8,9 @@
 //! status and resource usage.
 
 pub mod capture;
+pub mod check;
 pub mod cpu_settings;
 pub mod credentials;
+pub mod resource;
 pub mod restore;
 pub mod validate;

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Validates threads: scheduling, registers, seccomp, signals, timers, ptrace and resource usage.
 
-use crate::codec::validate::invalid;
-use crate::codec::validate::unresolved;
+use crate::codec::references::invalid;
+use crate::codec::references::unresolved;
 use crate::image::error::ImageError;
 use crate::image::process::Image;
 use crate::image::tree::Tree;

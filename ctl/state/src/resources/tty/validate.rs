@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Validates pty pairs, their open files and queued data, and controlling terminals.
 
-use crate::codec::validate::invalid;
-use crate::codec::validate::resolve;
-use crate::codec::validate::unresolved;
+use crate::codec::references::invalid;
+use crate::codec::references::resolve;
+use crate::codec::references::unresolved;
 use crate::image::error::ImageError;
 use crate::image::file::OpenFile;
 use crate::image::limits::MAX_TERMINALS;

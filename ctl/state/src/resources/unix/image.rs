@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Decodes, encodes and validates the image records of unix sockets.
 
-use crate::codec::validate::invalid;
-use crate::codec::validate::resolve;
+use crate::codec::records::Buffer;
+use crate::codec::references::invalid;
+use crate::codec::references::resolve;
 use crate::image::error::ImageError;
 use crate::image::limits::MAX_FILES;
 use crate::image::limits::MAX_PIPE_BYTES;
@@ -160,16 +161,11 @@ pub(crate) fn take_message(
     Ok(())
 }
 
-/// Passes each socket, socket file and queued message to the corresponding callback.
-pub(crate) fn encode(
-    tree: &Tree,
-    mut socket: impl FnMut(&UnixSocket, &[u8]),
-    mut file: impl FnMut(&UnixFile),
-    mut message: impl FnMut(&UnixMessage, &[u8]),
-) {
+/// Appends the sockets, each followed by its socket file, then the queued messages.
+pub(crate) fn encode(tree: &Tree, out: &mut Buffer) {
     for end in &tree.unix_sockets {
-        socket(&end.socket, &end.name);
-        end.file.iter().for_each(&mut file);
+        out.record(&end.socket, &end.name);
+        out.records(end.file.as_slice());
     }
     for waiting in &tree.unix_messages {
         let mut tail: Vec<u8> = waiting
@@ -179,12 +175,12 @@ pub(crate) fn encode(
             .collect();
         let (first, rest) = waiting.bytes.split_at(waiting.bytes.len().min(PIECE));
         tail.extend_from_slice(first);
-        message(&waiting.message, &tail);
+        out.record(&waiting.message, &tail);
         let mut more = waiting.message;
         more.flags.set(message::CONTINUES);
         more.rights.set(0);
         for piece in rest.chunks(PIECE) {
-            message(&more, piece);
+            out.record(&more, piece);
         }
     }
 }

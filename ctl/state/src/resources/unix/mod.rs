@@ -9,5 +9,6 @@ pub mod abstract_names;
 pub mod capture;
 pub mod image;
 pub mod in_flight;
+pub mod resource;
 pub mod restore;
 pub mod socket_paths;

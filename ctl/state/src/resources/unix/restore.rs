@@ -317,7 +317,12 @@ impl<'a> Builder<'a> {
     fn keep_other(&mut self, end: &UnixSocketImage, peer: Option<&UnixSocketImage>, number: u32) {
         match peer {
             Some(peer) => self.keep(peer, number),
-            None => drop(self.restorer.doomed.borrow_mut().insert(end.id(), number)),
+            None => drop(
+                self.restorer
+                    .temporary_peers
+                    .borrow_mut()
+                    .insert(end.id(), number),
+            ),
         }
     }
 
@@ -502,7 +507,7 @@ impl Sender<'_> {
                 return Ok(Some((number, sender.peer() != id)));
             }
         }
-        if let Some(number) = self.store.doomed.get(&id) {
+        if let Some(number) = self.store.temporary_peers.get(&id) {
             return Ok(Some((*number, false)));
         }
         match receiver.peer() {

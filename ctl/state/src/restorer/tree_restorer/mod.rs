@@ -8,20 +8,16 @@ use crate::filesync::staging::StagedFiles;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
 use crate::image::tree::Uses;
-use crate::resources::apparmor;
+use crate::registry::RESOURCES;
+use crate::resource::HandOverStage;
+use crate::resource::ResourceState;
+use crate::resource::Restore;
+use crate::resource::RestoreStage;
 use crate::resources::cgroup::restore::Groups;
 use crate::resources::events::restore::EpollSets;
-use crate::resources::fown;
-use crate::resources::fsnotify;
 use crate::resources::ghost_files::data;
-use crate::resources::inet;
 use crate::resources::inet::image::InetSocketImage;
 use crate::resources::io_uring;
-use crate::resources::kernel_files;
-use crate::resources::landlock::restore::Domains;
-use crate::resources::membership;
-use crate::resources::membership::cgroup_v1::CgroupsV1;
-use crate::resources::membership::loginuid::Logins;
 use crate::resources::mempolicy;
 use crate::resources::mm;
 use crate::resources::mounts;
@@ -29,12 +25,8 @@ use crate::resources::namespaces;
 use crate::resources::namespaces::restore::Users;
 use crate::resources::nested_namespaces::restore::Spaces;
 use crate::resources::pidfd;
-use crate::resources::pidns;
-use crate::resources::ptrace;
-use crate::resources::sysv;
 use crate::resources::threads;
 use crate::resources::tty;
-use crate::resources::unix;
 use crate::restorer::abi;
 use crate::restorer::clone_flags;
 use crate::restorer::control;
@@ -43,6 +35,7 @@ use crate::restorer::error::VesselError;
 use crate::restorer::fdstore;
 use crate::restorer::fdstore::FdStore;
 use crate::restorer::layout;
+use crate::restorer::open_files;
 use crate::restorer::outline::RestorePlan;
 use crate::restorer::plan;
 use crate::restorer::plan::Plan;
@@ -54,7 +47,6 @@ use crate::restorer::spawn::Spawned;
 use crate::restorer::spawn::Spawner;
 use crate::restorer::spawn_options::PidNamespaceMode;
 use crate::restorer::spawn_options::SpawnOptions;
-use crate::restorer::subjects::SecurityState;
 use crate::restorer::undo_log::UndoLog;
 use crate::restorer::vessel::CloneParams;
 use crate::restorer::vessel::Vessel;
@@ -117,15 +109,9 @@ pub struct TreeRestorer {
     /// Indices of the processes that still have to be given the address space that they share.
     apart: BTreeSet<usize>,
     store: FdStore,
-    /// Open files that the module has to label, by ID.
-    labelled: HashMap<u32, OwnedFd>,
-    /// Landlock domains and audit sessions that the module has to assign.
-    subjects: SecurityState,
-    cgroups_v1: CgroupsV1,
+    state: ResourceState,
     /// Directory of the cgroup that the restore helper was created in, unless that is the agent's.
     group: Option<PathBuf>,
-    /// The tree's cgroups below that one.
-    groups: Option<Groups>,
     /// Mount and UTS namespaces that differ from those of the first process.
     spaces: Spaces,
     /// The user namespace that the processes will be in, if that is not the host's.
@@ -239,11 +225,8 @@ impl TreeRestorer {
             plan: Plan::default(),
             apart: BTreeSet::new(),
             store: FdStore::default(),
-            labelled: HashMap::new(),
-            subjects: SecurityState::default(),
-            cgroups_v1: CgroupsV1::default(),
+            state: ResourceState::default(),
             group: options.cgroup.clone(),
-            groups: None,
             spaces: Spaces::default(),
             users: None,
             unlisted: Vec::new(),
@@ -342,11 +325,12 @@ impl TreeRestorer {
         self.note(tree);
         self.restore_helper.relax_limits(fdstore::limit(tree))?;
         let of_namespace = |tid| (tid == 0).then(|| self.restore_helper.pid());
-        self.notes.extend(self.cgroups_v1.join(tree, of_namespace));
+        self.notes
+            .extend(self.state.cgroups_v1.join(tree, of_namespace));
         namespaces::restore::part(&self.restore_helper, tree)?;
         // The root of the cgroup namespace is the cgroup that the restore helper was in.
         if let Some(group) = &self.group {
-            self.groups = Groups::make(tree, group)?;
+            self.state.groups = Groups::make(tree, group)?;
         }
         if self.own.is_init {
             // Tasks created without `set_tid` must not take a PID that the tree needs.
@@ -360,7 +344,7 @@ impl TreeRestorer {
             self.init = Some(std::mem::replace(&mut self.restore_helper, restore_helper));
         }
         self.users = Users::of(self.users.take(), tree)?;
-        self.store = fdstore::make(&self.restore_helper, tree, copies)?;
+        self.store = open_files::create(&self.restore_helper, tree, copies)?;
         mempolicy::restore::of_files(&self.restore_helper, tree, &self.store)?;
         self.advance(tree)
     }
@@ -419,8 +403,15 @@ impl TreeRestorer {
         let Some(Step::Fill(place)) = self.steps.pop_front() else {
             return Ok(None);
         };
-        self.make_rings(tree, place, false)?;
-        let vessel = self.node(place)?;
+        let vessel = self.nodes.get(&place);
+        let vessel = vessel.ok_or(VesselError::Incomplete(Kind::Process))?;
+        io_uring::restore::make_bound(
+            (vessel, place),
+            &self.restore_helper,
+            tree,
+            &mut self.store,
+            false,
+        )?;
         vessel.fill(tree, place, &self.store)?;
         Ok(Some(place))
     }
@@ -441,25 +432,6 @@ impl TreeRestorer {
     /// Continues with the next process. If this one [forks others](Fleet::is_maker), its pages must have arrived.
     pub fn filled(&mut self, tree: &Tree) -> Result<(), VesselError> {
         self.advance(tree)
-    }
-
-    /// See [`crate::resources::io_uring::restore::make_bound`].
-    fn make_rings(
-        &mut self,
-        tree: &Tree,
-        place: usize,
-        is_in_memory: bool,
-    ) -> Result<(), VesselError> {
-        let vessel = self.nodes.get(&place);
-        let vessel = vessel.ok_or(VesselError::Incomplete(Kind::Process))?;
-        let own = (vessel, place);
-        io_uring::restore::make_bound(
-            own,
-            &self.restore_helper,
-            tree,
-            &mut self.store,
-            is_in_memory,
-        )
     }
 
     fn node(&self, place: usize) -> Result<&Vessel, VesselError> {
@@ -498,31 +470,22 @@ impl TreeRestorer {
             self.vessel(by)?.reap(vessel)?;
         }
         self.helpers.clear();
-        for (place, image) in tree.processes.iter().enumerate() {
-            tty::restore::settle(self.node(place)?, tree, image, &self.store)?;
-        }
+        self.restore(RestoreStage::Sessions, tree)?;
         for place in 0..alive {
             self.node(place)?
                 .change_directories(tree, place, &self.store)?;
         }
-        pidfd::restore::open(&self.restore_helper, tree, &mut self.store)?;
-        kernel_files::restore::open(&self.restore_helper, tree, &mut self.store)?;
-        for place in 0..alive {
-            self.make_rings(tree, place, true)?;
-        }
-        io_uring::restore::register_files(&self.restore_helper, tree, &self.store)?;
+        self.restore(RestoreStage::LateFiles, tree)?;
         for place in alive..alive + tree.zombies.len() {
             self.node(place)?.exit()?;
         }
-        unix::restore::fill(&self.restore_helper, tree, &self.store)?;
-        sysv::restore::settle(&self.restore_helper, tree, |place| self.node(place))?;
+        self.restore(RestoreStage::Queues, tree)?;
         let sets = EpollSets::of(tree);
         for place in 0..alive {
             let vessel = self.node(place)?;
             vessel.place_files(&self.restore_helper, tree, place, &sets, &self.store)?;
         }
-        self.labelled = apparmor::restore::reach(&self.restore_helper, tree, &self.store)?;
-        self.subjects.domains = Domains::prepare(&self.restore_helper, tree, &self.store)?;
+        self.restore(RestoreStage::Installed, tree)?;
         self.restore_helper.exit()?;
         if let Some(init) = place_of_init(tree) {
             self.node(init)?.reap(&self.restore_helper)?;
@@ -541,10 +504,7 @@ impl TreeRestorer {
 
     /// Restores the remaining state, after all pages have arrived and [`TreeRestorer::settle`] has run.
     pub fn finish(&mut self, tree: &Tree) -> Result<(), VesselError> {
-        // These need privileges, so they precede the change of credentials.
-        ptrace::restore::attach(tree, |place| self.node(place))?;
-        fown::restore::set(tree, |place| self.node(place))?;
-        pidns::restore::of_children(tree, |place| self.node(place))?;
+        self.restore(RestoreStage::Privileged, tree)?;
         for (place, image) in tree.processes.iter().enumerate() {
             self.node(place)?.finish(tree, place, &self.store)?;
             // The leader must exit before its children, which come later, set `PR_SET_PDEATHSIG`.
@@ -552,32 +512,37 @@ impl TreeRestorer {
                 vessel.end_leader(image)?;
             }
         }
-        if let Some(groups) = &self.groups {
-            self.notes.extend(groups.set(tree));
-        }
-        mounts::restore::mount_nested_procfs(tree, |place| self.pid(place))?;
-        let host_tid = |tid| self.nodes.values().find_map(|vessel| vessel.host_tid(tid));
-        self.notes.extend(self.cgroups_v1.join(tree, host_tid));
-        self.notes
-            .extend(membership::restore::set(tree, |place| self.pid(place)));
-        self.subjects.domains.create(tree)?;
-        self.subjects.logins = Logins::open(tree, &mut self.notes);
-        // Last, so that the restore itself causes no inotify or fanotify events.
-        fsnotify::restore::watch(tree, |place| self.node(place))
+        self.restore(RestoreStage::Limits, tree)?;
+        self.restore(RestoreStage::Security, tree)?;
+        self.restore(RestoreStage::Watches, tree)
+    }
+
+    /// Makes one pass over the resources.
+    fn restore(&mut self, stage: RestoreStage, tree: &Tree) -> Result<(), VesselError> {
+        let mut restore = Restore {
+            helper: &self.restore_helper,
+            vessels: &self.nodes,
+            store: &mut self.store,
+            state: &mut self.state,
+            notes: &mut self.notes,
+        };
+        RESOURCES
+            .iter()
+            .try_for_each(|resource| resource.restore(stage, tree, &mut restore))
     }
 
     /// Transfers the cleanup of created objects: from here on they are undone together with the frozen processes.
     /// `undo_log` moves the files into place.
     pub fn hand_over(&mut self, tree: &Tree, undo_log: &mut UndoLog) -> Result<(), VesselError> {
-        self.store.names.hand_over(undo_log)?;
-        self.store.socket_paths.hand_over(undo_log)?;
-        self.store.sysv.hand_over();
-        self.store.mqueues.hand_over();
-        undo_log.arriving = inet::restore::arriving(tree)?;
-        undo_log.translations = inet::restore::translations(tree);
-        if tree.container.is_none() {
-            undo_log.plugs = namespaces::prepare::plugs(tree)?;
-        }
+        let mut run = |stage, store: &mut FdStore| {
+            RESOURCES
+                .iter()
+                .try_for_each(|resource| resource.hand_over(stage, tree, store, undo_log))
+        };
+        run(HandOverStage::Files, &mut self.store)?;
+        self.store.created.hand_over();
+        run(HandOverStage::Addresses, &mut self.store)?;
+        run(HandOverStage::Devices, &mut self.store)?;
         let is_noted =
             undo_log.arriving.is_empty() && undo_log.plugs.is_empty() && undo_log.scope.is_none();
         match is_noted && undo_log.service.is_none() && undo_log.container.is_none() {
@@ -591,8 +556,7 @@ impl TreeRestorer {
         let all = || self.nodes.values().chain(self.helpers.values());
         all().for_each(Vessel::kill);
         self.restore_helper.kill();
-        self.store.sysv.remove();
-        self.store.mqueues.remove();
+        self.store.created.remove();
         let deadline = Instant::now() + EXIT_TIMEOUT;
         let wait = |vessel: &Vessel| {
             let left = deadline.saturating_duration_since(Instant::now());
@@ -645,13 +609,14 @@ impl TreeRestorer {
         let elsewhere = |tid| self.nodes.values().find_map(|vessel| vessel.host_tid(tid));
         let host_tid = |tid| self.host_tid(place, tid).or_else(|| elsewhere(tid));
         let descriptor = |id: u32| {
-            let file = self.labelled.get(&id)?;
+            let file = self.state.labelled.get(&id)?;
             u32::try_from(file.as_raw_fd()).ok()
         };
         let donors = self.users.as_ref().map(Users::donors).unwrap_or_default();
         tree.restore_records(place, uses, host_tid, descriptor, &donors)
             .and_then(|records| {
-                self.subjects
+                self.state
+                    .subjects
                     .around(tree, place, |place| self.pid(place), &records)
             })
             .ok_or(VesselError::Incomplete(Kind::Thread))
@@ -661,8 +626,7 @@ impl TreeRestorer {
     pub fn release(mut self) {
         self.release_spawner(abi::RELEASE);
         self.released = true;
-        self.store.sysv.release();
-        self.store.mqueues.release();
+        self.store.created.release();
     }
 }
 

@@ -116,7 +116,7 @@ impl TreeRestorer {
             pid: vessel.pid(),
             depth: vessel.inner().len(),
         }));
-        if let Some((groups, image)) = self.groups.as_ref().zip(image) {
+        if let Some((groups, image)) = self.state.groups.as_ref().zip(image) {
             groups.admit(image.pid(), vessel.pid())?;
         }
         if let Some(image) = image {

@@ -12,4 +12,5 @@ mod archive;
 pub mod container;
 pub mod created_container;
 pub mod image;
+pub mod resource;
 pub mod runtime_override;

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Image records of the systemd service that a tree runs as.
 
-use crate::codec::encode::Buffer;
-use crate::codec::validate::invalid;
+use crate::codec::records::Buffer;
+use crate::codec::references::invalid;
 use crate::image::error::ImageError;
 use crate::image::tree::Tree;
 use pmig_wire::record::Kind;

@@ -13,5 +13,6 @@ pub mod hooks;
 pub mod image;
 pub mod manager;
 pub mod obstacles;
+pub mod resource;
 pub mod restore;
 pub mod service;

@@ -1,0 +1,39 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The host-wide objects that migrated processes leave behind.
+
+use crate::image::tree::Tree;
+use crate::registry::RESOURCES;
+use crate::resource::Leftover;
+use crate::resources::sysv;
+use std::fmt::Debug;
+
+/// The IPC objects and cgroups that migrated processes leave on the source.
+#[derive(Debug, Default)]
+pub struct Leftovers(Vec<Box<dyn Leftover>>);
+
+impl Leftovers {
+    /// Collects those of a tree.
+    pub fn of(tree: &Tree) -> Self {
+        let all = RESOURCES.iter().filter_map(|one| one.leftovers(tree));
+        Self(all.collect())
+    }
+
+    /// Collects those of frozen processes that were captured earlier.
+    pub fn found(tree: &mut Tree) -> Self {
+        if !sysv::capture::is_visible(tree) {
+            return Self::default();
+        }
+        match RESOURCES.iter().try_for_each(|one| one.recapture(tree)) {
+            Ok(()) => Self::of(tree),
+            Err(error) => {
+                tracing::warn!(%error, "System V IPC objects may be left behind");
+                Self::default()
+            }
+        }
+    }
+
+    /// Removes them. Call this once the processes are dead.
+    pub fn remove(&mut self) {
+        self.0.drain(..).for_each(|mut one| one.remove());
+    }
+}

@@ -1,0 +1,305 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The list of all resources, in the one order in which every driver calls them.
+//!
+//! A new resource is a folder with a `resource.rs`, a line in [`RESOURCES`], its wire kinds and its field of [`Tree`].
+//! If it must precede another resource in one pass and follow it in another, add a stage in [`crate::resource`].
+//!
+//! The core of a process (threads, address space, AIO contexts, file descriptor tables with their locks, signals and
+//! timers) has a section of its own in the record stream and is restored one process at a time. That part is not driven
+//! from here, but by the per-process code of [`crate::codec`] and by [`crate::restorer::process`].
+
+use crate::filesync::resource::FilesyncResource;
+use crate::image::tree::Tree;
+use crate::resource::Resource;
+use crate::resources::aio::resource::AioResource;
+use crate::resources::apparmor::resource::ApparmorResource;
+use crate::resources::bpf::resource::BpfResource;
+use crate::resources::cgroup::resource::CgroupResource;
+use crate::resources::events::resource::EventsResource;
+use crate::resources::fdtable::resource::FdtableResource;
+use crate::resources::files::resource::FilesResource;
+use crate::resources::fown::resource::FownResource;
+use crate::resources::fsnotify::resource::FsnotifyResource;
+use crate::resources::ghost_files::resource::GhostFilesResource;
+use crate::resources::hugetlb::resource::HugetlbResource;
+use crate::resources::inet::resource::InetResource;
+use crate::resources::io_uring::resource::IoUringResource;
+use crate::resources::kernel_files::resource::KernelFilesResource;
+use crate::resources::landlock::resource::LandlockResource;
+use crate::resources::locks::resource::LocksResource;
+use crate::resources::membership::resource::MembershipResource;
+use crate::resources::mempolicy::resource::MempolicyResource;
+use crate::resources::mm::resource::MmResource;
+use crate::resources::mounts::resource::MountsResource;
+use crate::resources::mqueue::resource::MqueueResource;
+use crate::resources::namespaces::resource::NamespacesResource;
+use crate::resources::nested_namespaces::resource::NestedNamespacesResource;
+use crate::resources::netlink::resource::NetlinkResource;
+use crate::resources::netns::resource::NetnsResource;
+use crate::resources::packet::resource::PacketResource;
+use crate::resources::pidfd::resource::PidfdResource;
+use crate::resources::pidns::resource::PidnsResource;
+use crate::resources::pipe::resource::PipeResource;
+use crate::resources::process::resource::ProcessResource;
+use crate::resources::ptrace::resource::PtraceResource;
+use crate::resources::socket_states::resource::SocketStatesResource;
+use crate::resources::sockopt::resource::SockoptResource;
+use crate::resources::syslog::resource::SyslogResource;
+use crate::resources::sysv::resource::SysvResource;
+use crate::resources::threads::resource::ThreadsResource;
+use crate::resources::tty::resource::TtyResource;
+use crate::resources::tun::resource::TunResource;
+use crate::resources::unix::resource::UnixResource;
+use crate::runtime::podman::resource::PodmanResource;
+use crate::runtime::systemd::resource::SystemdResource;
+use pmig_wire::file::FileKind;
+use pmig_wire::record::Kind;
+use std::sync::LazyLock;
+
+/// All resources. The decoder of the previous release depends on the order of the records, so the constraints that
+/// name the decoder are part of the wire format.
+pub(crate) static RESOURCES: &[&dyn Resource] = &[
+    // The core of a process. First, so that its findings and violations lead the lists.
+    &MmResource,
+    &FdtableResource,
+    &ProcessResource,
+    &ThreadsResource,
+    &PtraceResource,
+    // Before all that refer to open files: their validators rely on unique IDs and known kinds.
+    &FilesResource,
+    // After `files`, whose capture finds the unlinked files that have another name, and so are no ghost files.
+    &GhostFilesResource,
+    &SystemdResource,
+    &PodmanResource,
+    &CgroupResource,
+    // After `cgroup`: the capture of a cgroup namespace reads the captured cgroups.
+    &NamespacesResource,
+    // After `namespaces`: the decoder adds devices to the network namespace that it has seen.
+    &NetnsResource,
+    // After `ghost_files`: its capture adds the files of private mounts to those that are open.
+    &MountsResource,
+    // After `mounts`: files in private mounts are not added again as stale copies or temporary files.
+    &FilesyncResource,
+    &LocksResource,
+    &HugetlbResource,
+    &MempolicyResource,
+    &EventsResource,
+    &KernelFilesResource,
+    &PidfdResource,
+    // After `kernel_files` and `pidfd`: a ring may have their late files registered.
+    &IoUringResource,
+    &AioResource,
+    &FownResource,
+    &PidnsResource,
+    // After `namespaces`, whose capture tells whether the IPC namespace is private. After `hugetlb`, which validates
+    // the page sizes that segments are rounded to.
+    &SysvResource,
+    &MqueueResource,
+    &BpfResource,
+    &PipeResource,
+    &TtyResource,
+    // After `netns`: once the decoder has seen a TUN device, it gives it all device and setup records.
+    &TunResource,
+    &SockoptResource,
+    // After `tun`: sockets may use those devices. After `namespaces`: NAT is captured only for a private network.
+    &InetResource,
+    // After `inet`: once the decoder has seen a netlink socket, it gives it all socket options.
+    &NetlinkResource,
+    // After `netlink`, for the same reason. Its capture inspects only the sockets that have no record yet.
+    &PacketResource,
+    // After `mounts`: where a socket file is decides whether it is in a private mount.
+    &UnixResource,
+    // These two come after `unix`: their validators look up its sockets.
+    &SocketStatesResource,
+    &SyslogResource,
+    // After `namespaces` and `mounts`: once the decoder has seen a nested namespace, it gives it all mounts and host
+    // names. After `unix`: its capture reads where the socket files are.
+    &NestedNamespacesResource,
+    &ApparmorResource,
+    // After `filesync`: a rule may name a directory that the restore creates.
+    &LandlockResource,
+    // After `namespaces`: cgroup v1 paths are captured relative to the cgroup namespace.
+    &MembershipResource,
+    // After `filesync`: a watched file cannot be copied.
+    &FsnotifyResource,
+];
+
+/// Returns the resource that decodes records of `kind`, or `None` if they are in the section of a process.
+pub(crate) fn owner(kind: Kind) -> Option<&'static dyn Resource> {
+    // A table, because this runs for every record while the processes are frozen.
+    static OWNERS: LazyLock<Vec<Option<&dyn Resource>>> = LazyLock::new(|| {
+        let mut owners = Vec::new();
+        for resource in RESOURCES {
+            for kind in resource.kinds() {
+                let index = *kind as usize;
+                owners.resize(owners.len().max(index + 1), None);
+                owners[index] = Some(*resource);
+            }
+        }
+        owners
+    });
+    OWNERS.get(kind as usize).copied().flatten()
+}
+
+/// Returns the resource that creates open files of `kind`.
+pub(crate) fn file_owner(kind: FileKind) -> Option<&'static dyn Resource> {
+    let mut all = RESOURCES.iter().copied();
+    all.find(|resource| resource.file_kinds().contains(&kind))
+}
+
+// No `..`: whoever adds a field to `Tree` must decide here whether it needs privileges.
+const _: fn(&Tree) = |tree| {
+    let Tree {
+        // Their resources check these in `authorize`.
+        processes: _,
+        zombies: _,
+        contents: _,
+        attributes: _,
+        timerfds: _,
+        owners: _,
+        epoll_polling: _,
+        fanotifies: _,
+        terminals: _,
+        unix_sockets: _,
+        unix_messages: _,
+        inet_sockets: _,
+        netlink_sockets: _,
+        packet_sockets: _,
+        tuns: _,
+        addresses: _,
+        rings: _,
+        sysv: _,
+        mqueues: _,
+        bpf_maps: _,
+        mounts: _,
+        spaces: _,
+        host_names: _,
+        boot: _,
+        ipc_namespace: _,
+        cgroup_namespace: _,
+        network: _,
+        user_namespace: _,
+        services: _,
+        container: _,
+        landlock: _,
+        // These are checked by path.
+        files: _,
+        socket_states: _,
+        kernel_files: _,
+        watches: _,
+        remnants: _,
+        // The link is created with the user's permissions, or not at all.
+        former_names: _,
+        // `UnprivilegedUser::confine` handles these.
+        guest: _,
+        access: _,
+        ways: _,
+        groups: _,
+        group_place: _,
+        // These are restored with the user's permissions and login UID, whatever the image says.
+        memberships: _,
+        // These need no privileges, or only occur with one of the above.
+        inner_numbers: _,
+        pipe_data: _,
+        builds: _,
+        fifo_data: _,
+        detached_locks: _,
+        unread_texts: _,
+        eventfds: _,
+        signalfds: _,
+        pidfds: _,
+        inotifies: _,
+        marks: _,
+        epoll_entries: _,
+        terminal_files: _,
+        terminal_data: _,
+        controlling_terminals: _,
+        logs: _,
+        huge_files: _,
+        file_policies: _,
+        ring_handles: _,
+        ring_strangers: _,
+        io_contexts: _,
+        nodes: _,
+        labels: _,
+    } = tree;
+};
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn position(resource: &dyn Resource) -> usize {
+        let found = RESOURCES
+            .iter()
+            .position(|one| one.name() == resource.name());
+        found.expect("a registered resource")
+    }
+
+    #[test]
+    fn each_resource_is_registered_once() {
+        for (index, resource) in RESOURCES.iter().enumerate() {
+            assert_eq!(position(*resource), index, "{}", resource.name());
+        }
+    }
+
+    #[test]
+    fn each_record_kind_of_a_tree_has_one_owner() {
+        // These go to the module or into the file content stream.
+        let foreign = [Kind::UnixPeer, Kind::PidfdInode, Kind::Blocks];
+        for kind in Kind::ALL {
+            let owners = RESOURCES.iter().filter(|one| one.kinds().contains(&kind));
+            let owners = owners.count() + usize::from(crate::codec::decode::is_of_process(kind));
+            assert_eq!(owners, usize::from(!foreign.contains(&kind)), "{kind:?}");
+        }
+    }
+
+    #[test]
+    fn each_file_kind_has_at_most_one_owner() {
+        for resource in RESOURCES {
+            for kind in resource.file_kinds() {
+                assert_eq!(file_owner(*kind).map(Resource::name), Some(resource.name()));
+            }
+        }
+    }
+
+    #[test]
+    fn the_stated_order_holds() {
+        let constraints: &[(&dyn Resource, &dyn Resource)] = &[
+            (&FilesResource, &GhostFilesResource),
+            (&GhostFilesResource, &MountsResource),
+            (&MountsResource, &FilesyncResource),
+            (&CgroupResource, &NamespacesResource),
+            (&NamespacesResource, &NetnsResource),
+            (&KernelFilesResource, &IoUringResource),
+            (&PidfdResource, &IoUringResource),
+            (&NamespacesResource, &SysvResource),
+            (&HugetlbResource, &SysvResource),
+            (&NetnsResource, &TunResource),
+            (&TunResource, &InetResource),
+            (&NamespacesResource, &InetResource),
+            (&InetResource, &NetlinkResource),
+            (&NetlinkResource, &PacketResource),
+            (&MountsResource, &UnixResource),
+            (&UnixResource, &SocketStatesResource),
+            (&UnixResource, &SyslogResource),
+            (&NamespacesResource, &NestedNamespacesResource),
+            (&MountsResource, &NestedNamespacesResource),
+            (&UnixResource, &NestedNamespacesResource),
+            (&FilesyncResource, &LandlockResource),
+            (&NamespacesResource, &MembershipResource),
+            (&FilesyncResource, &FsnotifyResource),
+        ];
+        for (first, second) in constraints {
+            let names = (first.name(), second.name());
+            assert!(position(*first) < position(*second), "{names:?}");
+        }
+    }
+
+    #[test]
+    fn only_the_core_of_a_process_precedes_the_open_files() {
+        let before = RESOURCES[..position(&FilesResource)].iter();
+        let kinds: Vec<Kind> = before.flat_map(|one| one.kinds()).copied().collect();
+        assert_eq!(kinds, [Kind::IoContext]);
+    }
+}

@@ -1,0 +1,24 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The [`Resource`] implementation for AIO contexts. Their records are in the section of their process.
+
+use crate::authz::demands::Violations;
+use crate::authz::user::User;
+use crate::image::tree::Tree;
+use crate::resource::Check;
+use crate::resource::CheckStage;
+use crate::resource::Resource;
+use crate::resources::aio;
+
+pub(crate) struct AioResource;
+
+impl Resource for AioResource {
+    fn authorize(&self, _: &User, _: &Tree, _: &mut Violations) {
+        // Needs no privileges.
+    }
+
+    fn check(&self, stage: CheckStage, tree: &Tree, check: &mut Check<'_>) {
+        if stage == CheckStage::Host {
+            aio::restore::check(tree, &mut check.report);
+        }
+    }
+}

@@ -1,0 +1,84 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The [`Resource`] implementation for BPF maps.
+
+use crate::authz::demands::Violations;
+use crate::authz::user::User;
+use crate::capture::error::CaptureError;
+use crate::codec::records::Buffer;
+use crate::codec::records::ByteCounts;
+use crate::image::error::ImageError;
+use crate::image::tree::Tree;
+use crate::resource::Capture;
+use crate::resource::CaptureStage;
+use crate::resource::Check;
+use crate::resource::CheckStage;
+use crate::resource::OpenStage;
+use crate::resource::Resource;
+use crate::resources::bpf;
+use crate::restorer::error::VesselError;
+use crate::restorer::fdstore::FileRestorer;
+use pmig_wire::file::FileKind;
+use pmig_wire::record::Kind;
+use pmig_wire::record::Record;
+
+pub(crate) struct BpfResource;
+
+impl Resource for BpfResource {
+    fn kinds(&self) -> &'static [Kind] {
+        &[Kind::BpfMap, Kind::BpfData]
+    }
+
+    fn decode(
+        &self,
+        tree: &mut Tree,
+        _: &mut ByteCounts,
+        record: &Record<'_>,
+    ) -> Result<(), ImageError> {
+        bpf::image::take(&mut tree.bpf_maps, record)
+    }
+
+    fn encode(&self, tree: &Tree, out: &mut Buffer) {
+        bpf::image::encode(&tree.bpf_maps, out);
+    }
+
+    fn validate(&self, tree: &Tree) -> Result<(), ImageError> {
+        bpf::image::validate(tree)
+    }
+
+    fn require_complete(&self, tree: &Tree) -> Result<(), ImageError> {
+        bpf::image::complete(tree)
+    }
+
+    fn authorize(&self, _: &User, tree: &Tree, found: &mut Violations) {
+        found.add_if("a BPF map", !tree.bpf_maps.is_empty());
+    }
+
+    fn capture(
+        &self,
+        stage: CaptureStage,
+        tree: &mut Tree,
+        capture: &mut Capture<'_>,
+    ) -> Result<(), CaptureError> {
+        match stage {
+            CaptureStage::OpenFiles => bpf::capture::describe(tree, capture.mode),
+            _ => Ok(()),
+        }
+    }
+
+    fn check(&self, stage: CheckStage, tree: &Tree, check: &mut Check<'_>) {
+        if stage == CheckStage::Host {
+            bpf::restore::check(tree, &mut check.report);
+        }
+    }
+
+    fn file_kinds(&self) -> &'static [FileKind] {
+        &[FileKind::BpfMap]
+    }
+
+    fn open(&self, stage: OpenStage, restorer: &FileRestorer<'_>) -> Result<(), VesselError> {
+        match stage {
+            OpenStage::Objects => bpf::restore::make(restorer),
+            _ => Ok(()),
+        }
+    }
+}

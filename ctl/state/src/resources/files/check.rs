@@ -1,0 +1,221 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Admission checks for the files that the destination opens by path.
+
+use crate::filesync::plan;
+use crate::image::capture_mode::CaptureMode;
+use crate::image::file::OpenFile;
+use crate::image::process::Image;
+use crate::image::tree::Tree;
+use crate::image::tree::Uses;
+use crate::resource::Check;
+use crate::resources::cgroup;
+use crate::resources::files::identity;
+use crate::resources::files::identity::Difference;
+use crate::resources::files::symlinks;
+use crate::restorer::report::Report;
+use nix::sys::statfs::statfs;
+use nix::sys::statfs::TMPFS_MAGIC;
+use pmig_core::obstacle::destination;
+use pmig_sys::file;
+use pmig_sys::file::Status;
+use pmig_wire::file::open;
+use pmig_wire::file::FileKind;
+use pmig_wire::mm::vma;
+use pmig_wire::mm::Vma;
+use std::collections::HashSet;
+use std::ffi::CString;
+use std::io;
+use std::io::Read;
+
+/// Reports the files that are missing here, differ, or cannot be opened. Those unchanged since the survey are skipped.
+pub(crate) fn check(tree: &Tree, check: &mut Check<'_>) {
+    let (survey, moment, plan) = (check.survey, check.mode, &check.plan);
+    let uses = tree.uses();
+    let named = named(tree);
+    let surveyed = || survey.into_iter().flat_map(|survey| &survey.files);
+    let same: HashSet<_> = surveyed().filter_map(description).collect();
+    let opened: HashSet<_> = surveyed().map(open_key).collect();
+    for of in &tree.files {
+        if description(of).is_some_and(|own| same.contains(&own)) {
+            continue;
+        }
+        let is_known = opened.contains(&open_key(of));
+        let is_created = of.kind() == FileKind::Directory && plan.directories.contains(&of.path);
+        if is_needed(&named, &uses, of) && !plan.judged.contains(&of.id()) && !is_created {
+            path(tree, &uses, of, (moment, is_known), &mut check.report);
+        }
+    }
+}
+
+/// Returns the IDs of files that are an executable, a working or root directory, or in flight in a unix socket.
+fn named(tree: &Tree) -> HashSet<u32> {
+    let executables = tree.processes.iter().map(|image| &image.process.executable);
+    let directories = tree.processes.iter().flat_map(Image::directories);
+    let directories = directories.flat_map(|own| [own.working, own.root]);
+    let in_flight = tree.in_flight().into_iter().map(|one| one.file);
+    let executables = executables.map(|id| id.get());
+    executables.chain(directories).chain(in_flight).collect()
+}
+
+/// Returns whether a file must be opened by path: for a file descriptor, a mapping, or as an executable or directory.
+fn is_needed(named: &HashSet<u32>, uses: &Uses<'_>, of: &OpenFile) -> bool {
+    let opened = [
+        FileKind::Regular,
+        FileKind::Directory,
+        FileKind::MemoryDevice,
+        FileKind::Path,
+    ]
+    .contains(&of.kind());
+    // The source reports files without a path.
+    opened
+        && !of.path.is_empty()
+        && !of.has(open::UNLINKED)
+        && (named.contains(&of.id()) || uses.any(of.id()) || of.has(open::FOLLOWS))
+}
+
+/// Path, kind and flags: what decides whether a file can be opened, regardless of its contents.
+type OpenKey<'a> = (&'a [u8], u16, u32);
+
+/// Returns the open key, size and mtime of a regular file or directory that is not open for writing.
+fn description(of: &OpenFile) -> Option<(OpenKey<'_>, u64, (i64, u32))> {
+    let file = &of.file;
+    let time = (file.mtime_seconds.get(), file.mtime_nanoseconds.get());
+    let is_plain = [FileKind::Regular, FileKind::Directory].contains(&of.kind());
+    (is_plain && !of.is_writable()).then(|| (open_key(of), file.size.get(), time))
+}
+
+fn open_key(of: &OpenFile) -> OpenKey<'_> {
+    (&of.path, of.file.kind.get(), of.file.flags.get())
+}
+
+/// Checks the file at the path of `of`. If the survey has checked opening it (`is_known`), only its identity is
+/// checked.
+fn path(
+    tree: &Tree,
+    uses: &Uses<'_>,
+    of: &OpenFile,
+    (moment, is_known): (CaptureMode, bool),
+    report: &mut Report,
+) {
+    let object = of.display();
+    let Ok(path) = CString::new(of.path.clone()) else {
+        return report.add(&destination::FILE_MISSING, object);
+    };
+    let status = match file::status_of_path(&path, !of.has(open::NOFOLLOW)) {
+        Ok(status) => status,
+        Err(_) if cgroup::restore::is_in_own_cgroups(tree, &of.path) => return,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            return report.add(&destination::FILE_MISSING, object);
+        }
+        // A file server may trust the user of the process more than root; the vessel tries as both.
+        Err(error)
+            if error.kind() == io::ErrorKind::PermissionDenied
+                && !tree.processes.iter().all(is_root) =>
+        {
+            return
+        }
+        Err(error) => {
+            return report.add(&destination::FILE_PERMISSION, format!("{object} ({error})"));
+        }
+    };
+    let look = || plan::look(&of.path);
+    // No process has this file open: it is only carried along from an earlier migration.
+    let moment = match of.has(open::FOLLOWS) {
+        true => CaptureMode::Frozen,
+        false => moment,
+    };
+    match identity::differs(of, tree.build(of.id()), &status, moment, look) {
+        Some(Difference::Kind(text)) => {
+            return report.add(
+                &destination::FILE_KIND_DIFFERS,
+                format!("{object} ({text})"),
+            );
+        }
+        Some(Difference::Content(text)) => {
+            return report.add(&destination::FILE_DIFFERS, format!("{object} ({text})"));
+        }
+        Some(Difference::Build(text)) => {
+            return report.add(&destination::BUILD_DIFFERS, format!("{object} ({text})"));
+        }
+        None if of.kind() == FileKind::Regular
+            && uses.is_mapped_for_writing(of.id())
+            && is_tmpfs(&path) =>
+        {
+            let text = plan::UNTRACED;
+            return report.add(&destination::FILE_DIFFERS, format!("{object} ({text})"));
+        }
+        None if is_known => return,
+        None => {}
+    }
+    let is_followed = !of.has(open::NOFOLLOW);
+    // Only root is restricted in the symlinks that it follows.
+    if tree.processes.iter().all(is_root) && symlinks::is_foreign(&of.path, is_followed) {
+        let text = format!("{object} ({})", symlinks::FOREIGN);
+        return report.add(&destination::FILE_PERMISSION, text);
+    }
+    let is_others = |image: &Image| !may_open(image, of, &status);
+    if tree.processes.iter().all(is_others) && !identity::has_same_owner(tree, of, &status) {
+        let text = format!("{object} ({})", identity::OWNER_DIFFERS);
+        return report.add(&destination::FILE_PERMISSION, text);
+    }
+    access(tree, uses, of, &path, report);
+    let descriptors = || !uses.descriptors(of.id()).is_empty();
+    if of.kind() == FileKind::Regular && status.inode != of.file.inode.get() && descriptors() {
+        report.add(&destination::INODE_CHANGES, object);
+    }
+}
+
+/// Returns whether the file is on tmpfs, and so cannot be shared with another host.
+fn is_tmpfs(path: &CString) -> bool {
+    let found = statfs(path.as_c_str());
+    found.is_ok_and(|found| found.filesystem_type() == TMPFS_MAGIC)
+}
+
+/// Returns whether the fsuid of the process is 0.
+fn is_root(image: &Image) -> bool {
+    let leader = image
+        .threads
+        .first()
+        .and_then(|one| one.credentials.as_ref());
+    leader.is_none_or(|own| own.credentials.fsuid.get() == 0)
+}
+
+/// Returns whether the mode bits in `status` allow the process to open the file.
+fn may_open(image: &Image, of: &OpenFile, status: &Status) -> bool {
+    let (uid, gid) = image.file_user();
+    let leader = image.threads.first();
+    let own = leader.and_then(|one| one.credentials.as_ref());
+    let has_group = status.gid == gid || own.is_some_and(|own| own.groups.contains(&status.gid));
+    let rights = match () {
+        () if uid == 0 => return true,
+        () if status.uid == uid => status.mode >> 6,
+        () if has_group => status.mode >> 3,
+        () => status.mode,
+    };
+    let wanted = [(open::READ, 4), (open::WRITE, 2)];
+    let wanted = wanted.iter().filter(|(flag, _)| of.has(*flag));
+    wanted.map(|(_, bit)| bit).all(|bit| rights & bit != 0)
+}
+
+/// Reports access that the mount flags or `ETXTBSY` would prevent.
+fn access(tree: &Tree, uses: &Uses<'_>, of: &OpenFile, path: &CString, report: &mut Report) {
+    let runs = |image: &Image| image.process.executable.get() == of.id();
+    let executable = tree.processes.iter().any(runs);
+    let exec = |(_, one): &(usize, &Vma)| one.flags.get() & vma::EXEC != 0;
+    let mapped = || uses.vmas(of.id()).iter().any(exec);
+    let file_system = file::mount_flags(path).unwrap_or_default();
+    let object = of.display();
+    if of.is_writable() && of.kind() != FileKind::MemoryDevice && file_system.read_only {
+        report.add(
+            &destination::FILE_PERMISSION,
+            format!("{object} (mounted read-only)"),
+        );
+    } else if (executable || mapped()) && file_system.no_exec {
+        report.add(
+            &destination::FILE_PERMISSION,
+            format!("{object} (mounted noexec)"),
+        );
+    } else if of.is_writable() && of.kind() == FileKind::Regular && file::is_busy(path) {
+        report.add(&destination::FILE_BUSY, object);
+    }
+}

@@ -1,0 +1,168 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The [`Resource`] implementation for open files, and those among them that are opened by path.
+
+use crate::authz::demands::Violations;
+use crate::authz::user::User;
+use crate::capture::error::CaptureError;
+use crate::codec::records::parse;
+use crate::codec::records::push;
+use crate::codec::records::Buffer;
+use crate::codec::records::ByteCounts;
+use crate::codec::references::invalid;
+use crate::codec::references::MAX_PATH_LENGTH;
+use crate::image::capture_mode::CaptureMode;
+use crate::image::error::ImageError;
+use crate::image::file::OpenFile;
+use crate::image::limits::MAX_FILES;
+use crate::image::tree::Tree;
+use crate::resource::Capture;
+use crate::resource::CaptureStage;
+use crate::resource::Check;
+use crate::resource::CheckStage;
+use crate::resource::OpenStage;
+use crate::resource::Resource;
+use crate::resources::files;
+use crate::resources::files::build_ids;
+use crate::resources::files::former_names;
+use crate::resources::files::hard_links;
+use crate::resources::files::ownership;
+use crate::restorer::error::VesselError;
+use crate::restorer::fdstore::FileRestorer;
+use pmig_wire::file::File;
+use pmig_wire::file::FileKind;
+use pmig_wire::record::Kind;
+use pmig_wire::record::Record;
+
+pub(crate) struct FilesResource;
+
+impl Resource for FilesResource {
+    fn kinds(&self) -> &'static [Kind] {
+        &[
+            Kind::File,
+            Kind::DetachedLock,
+            Kind::FormerName,
+            Kind::KernelText,
+        ]
+    }
+
+    fn decode(
+        &self,
+        tree: &mut Tree,
+        counts: &mut ByteCounts,
+        record: &Record<'_>,
+    ) -> Result<(), ImageError> {
+        let kind = record.kind;
+        match kind {
+            Kind::File => {
+                let (file, path) = parse::<File>(record)?;
+                let open = OpenFile {
+                    file: *file,
+                    path: path.to_vec(),
+                };
+                push(&mut tree.files, kind, MAX_FILES, open)
+            }
+            _ => files::image::take(tree, counts.of(Kind::KernelText), record),
+        }
+    }
+
+    fn sort(&self, tree: &mut Tree) {
+        tree.files.sort_by_key(OpenFile::id);
+    }
+
+    fn encode(&self, tree: &Tree, out: &mut Buffer) {
+        for open in &tree.files {
+            out.record(&open.file, &open.path);
+        }
+        files::image::encode(tree, out);
+    }
+
+    fn validate(&self, tree: &Tree) -> Result<(), ImageError> {
+        validate_files(tree)?;
+        files::image::validate(tree)
+    }
+
+    fn authorize(&self, _: &User, _: &Tree, _: &mut Violations) {
+        // `authz::file_access` checks the paths. A former name is linked with the user's permissions, or not at all.
+    }
+
+    fn capture(
+        &self,
+        stage: CaptureStage,
+        tree: &mut Tree,
+        capture: &mut Capture<'_>,
+    ) -> Result<(), CaptureError> {
+        match stage {
+            CaptureStage::FileList => {
+                if capture.mode == CaptureMode::Running {
+                    files::capture::find_names(tree);
+                }
+                hard_links::describe(tree);
+                Ok(())
+            }
+            CaptureStage::FileMetadata => {
+                build_ids::describe(tree);
+                ownership::describe(tree);
+                Ok(())
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn check(&self, stage: CheckStage, tree: &Tree, check: &mut Check<'_>) {
+        if stage == CheckStage::Paths {
+            files::check::check(tree, check);
+        }
+    }
+
+    fn file_kinds(&self) -> &'static [FileKind] {
+        &[
+            FileKind::Regular,
+            FileKind::Directory,
+            FileKind::MemoryDevice,
+            FileKind::Path,
+        ]
+    }
+
+    fn open(&self, stage: OpenStage, restorer: &FileRestorer<'_>) -> Result<(), VesselError> {
+        match stage {
+            OpenStage::Objects => {
+                let needed = restorer.needed.iter().copied();
+                let named: Vec<_> = needed
+                    .filter(|of| self.file_kinds().contains(&of.kind()))
+                    .collect();
+                files::restore::open(restorer, &named)?;
+                former_names::reopen(restorer)
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Checks that file IDs are unique, and kinds and paths valid.
+fn validate_files(tree: &Tree) -> Result<(), ImageError> {
+    let mut last = 0;
+    for open in &tree.files {
+        let id = u64::from(open.id());
+        if open.id() == 0 {
+            return invalid(Kind::File, id, "file ID 0 is reserved");
+        }
+        if open.id() == last {
+            return Err(ImageError::Duplicate(Kind::File, id));
+        }
+        last = open.id();
+        if FileKind::from_wire(open.file.kind.get()).is_none() {
+            return invalid(Kind::File, id, "unknown kind");
+        }
+        if open.path.len() > MAX_PATH_LENGTH || open.path.contains(&0) {
+            return invalid(
+                Kind::File,
+                id,
+                "the path is too long or contains a zero byte",
+            );
+        }
+        if open.file.mtime_nanoseconds.get() >= 1_000_000_000 {
+            return invalid(Kind::File, id, "nanoseconds out of range");
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,58 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The [`Resource`] implementation for hugetlbfs files.
+
+use crate::authz::demands::Violations;
+use crate::authz::user::User;
+use crate::codec::records::Buffer;
+use crate::codec::records::ByteCounts;
+use crate::image::error::ImageError;
+use crate::image::tree::Tree;
+use crate::resource::Check;
+use crate::resource::CheckStage;
+use crate::resource::Resource;
+use crate::resources::hugetlb;
+use crate::resources::hugetlb::image::HugetlbImage;
+use pmig_core::obstacle::destination;
+use pmig_wire::record::Kind;
+use pmig_wire::record::Record;
+
+pub(crate) struct HugetlbResource;
+
+impl Resource for HugetlbResource {
+    fn kinds(&self) -> &'static [Kind] {
+        &[Kind::HugeFile]
+    }
+
+    fn decode(
+        &self,
+        tree: &mut Tree,
+        _: &mut ByteCounts,
+        record: &Record<'_>,
+    ) -> Result<(), ImageError> {
+        hugetlb::image::take(tree, record)
+    }
+
+    fn sort(&self, tree: &mut Tree) {
+        tree.huge_files.sort_by_key(HugetlbImage::id);
+    }
+
+    fn encode(&self, tree: &Tree, out: &mut Buffer) {
+        hugetlb::image::encode(tree, out);
+    }
+
+    fn validate(&self, tree: &Tree) -> Result<(), ImageError> {
+        hugetlb::image::validate(tree)
+    }
+
+    fn authorize(&self, _: &User, _: &Tree, _: &mut Violations) {
+        // Needs no privileges.
+    }
+
+    fn check(&self, stage: CheckStage, tree: &Tree, check: &mut Check<'_>) {
+        if stage == CheckStage::Host {
+            if let Some(text) = hugetlb::check::missing(tree, check.mode) {
+                check.report.add(&destination::HUGEPAGES_MISSING, text);
+            }
+        }
+    }
+}

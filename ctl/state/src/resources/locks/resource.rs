@@ -1,0 +1,62 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The [`Resource`] implementation for file locks. Their records are in the section of their process.
+
+use crate::authz::demands::Violations;
+use crate::authz::user::User;
+use crate::capture::error::CaptureError;
+use crate::image::error::ImageError;
+use crate::image::file::OpenFile;
+use crate::image::process::Image;
+use crate::image::tree::Tree;
+use crate::resource::Capture;
+use crate::resource::CaptureStage;
+use crate::resource::Resource;
+use crate::resources::locks;
+use pmig_wire::file::open;
+use pmig_wire::record::Kind;
+use std::collections::HashSet;
+
+pub(crate) struct LocksResource;
+
+impl Resource for LocksResource {
+    fn require_complete(&self, tree: &Tree) -> Result<(), ImageError> {
+        complete_locks(tree)
+    }
+
+    fn authorize(&self, _: &User, _: &Tree, _: &mut Violations) {
+        // `ProcessResource` checks leases. Other locks need no privileges.
+    }
+
+    fn capture(
+        &self,
+        stage: CaptureStage,
+        tree: &mut Tree,
+        capture: &mut Capture<'_>,
+    ) -> Result<(), CaptureError> {
+        match stage {
+            CaptureStage::Environment => locks::capture::describe(tree, capture.mode),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Checks that each open file flagged as locked has a lock record, its own or that of another open file of the inode.
+fn complete_locks(tree: &Tree) -> Result<(), ImageError> {
+    let inode = |of: &OpenFile| (of.file.device.get(), of.file.inode.get());
+    let tables = tree.processes.iter().flat_map(Image::tables);
+    let locks = tables.flat_map(|table| table.locks);
+    let described: HashSet<(u64, u64)> = locks
+        .filter_map(|lock| tree.file(lock.file.get()))
+        .map(inode)
+        .collect();
+    let is_held = |of: &&OpenFile| of.has(open::LOCKED);
+    match tree
+        .files
+        .iter()
+        .filter(is_held)
+        .all(|of| described.contains(&inode(of)))
+    {
+        true => Ok(()),
+        false => Err(ImageError::Missing(Kind::FileLock)),
+    }
+}

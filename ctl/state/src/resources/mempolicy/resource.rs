@@ -1,0 +1,58 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The [`Resource`] implementation for NUMA policies.
+
+use crate::authz::demands::Violations;
+use crate::authz::user::User;
+use crate::codec::records::Buffer;
+use crate::codec::records::ByteCounts;
+use crate::image::error::ImageError;
+use crate::image::tree::Tree;
+use crate::resource::Check;
+use crate::resource::CheckStage;
+use crate::resource::Resource;
+use crate::resources::mempolicy;
+use pmig_core::obstacle::destination;
+use pmig_wire::record::Kind;
+use pmig_wire::record::Record;
+
+pub(crate) struct MempolicyResource;
+
+impl Resource for MempolicyResource {
+    fn kinds(&self) -> &'static [Kind] {
+        &[Kind::FilePolicy]
+    }
+
+    fn decode(
+        &self,
+        tree: &mut Tree,
+        _: &mut ByteCounts,
+        record: &Record<'_>,
+    ) -> Result<(), ImageError> {
+        mempolicy::image::take(tree, record)
+    }
+
+    fn encode(&self, tree: &Tree, out: &mut Buffer) {
+        mempolicy::image::encode(tree, out);
+    }
+
+    fn validate(&self, tree: &Tree) -> Result<(), ImageError> {
+        mempolicy::image::validate(tree)
+    }
+
+    fn authorize(&self, _: &User, _: &Tree, _: &mut Violations) {
+        // Needs no privileges.
+    }
+
+    fn check(&self, stage: CheckStage, tree: &Tree, check: &mut Check<'_>) {
+        if stage == CheckStage::Host {
+            let of_files = mempolicy::restore::missing_of_files(tree);
+            let of_processes = tree
+                .processes
+                .iter()
+                .filter_map(mempolicy::restore::missing);
+            for text in of_files.into_iter().chain(of_processes) {
+                check.report.add(&destination::NUMA_NODE_MISSING, text);
+            }
+        }
+    }
+}

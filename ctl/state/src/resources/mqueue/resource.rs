@@ -1,0 +1,104 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The [`Resource`] implementation for POSIX message queues.
+
+use crate::authz::demands::Quotas;
+use crate::authz::demands::Violations;
+use crate::authz::user::User;
+use crate::codec::records::Buffer;
+use crate::codec::records::ByteCounts;
+use crate::image::error::ImageError;
+use crate::image::tree::Tree;
+use crate::resource::Check;
+use crate::resource::CheckStage;
+use crate::resource::Leftover;
+use crate::resource::OpenStage;
+use crate::resource::Resource;
+use crate::resources::mqueue;
+use crate::restorer::cleanup_list;
+use crate::restorer::error::VesselError;
+use crate::restorer::fdstore::FileRestorer;
+use crate::restorer::vessel::Vessel;
+use pmig_wire::file::FileKind;
+use pmig_wire::record::Kind;
+use pmig_wire::record::Record;
+
+pub(crate) struct MqueueResource;
+
+impl Resource for MqueueResource {
+    fn kinds(&self) -> &'static [Kind] {
+        &[Kind::Mqueue, Kind::MqueueMessage, Kind::MqueueNotification]
+    }
+
+    fn decode(
+        &self,
+        tree: &mut Tree,
+        counts: &mut ByteCounts,
+        record: &Record<'_>,
+    ) -> Result<(), ImageError> {
+        mqueue::image::take(&mut tree.mqueues, counts.of(Kind::MqueueMessage), record)
+    }
+
+    fn encode(&self, tree: &Tree, out: &mut Buffer) {
+        mqueue::image::encode(&tree.mqueues, out);
+    }
+
+    fn validate(&self, tree: &Tree) -> Result<(), ImageError> {
+        mqueue::image::validate(tree)
+    }
+
+    fn require_complete(&self, tree: &Tree) -> Result<(), ImageError> {
+        mqueue::image::complete(tree)
+    }
+
+    fn authorize(&self, user: &User, tree: &Tree, found: &mut Violations) {
+        let mut queues = tree.mqueues.iter().map(|one| &one.queue);
+        found.add_if(
+            "a message queue",
+            !queues.all(|one| user.is(one.uid, one.gid) && one.payer == user.uid),
+        );
+    }
+
+    fn quotas(&self, tree: &Tree, quotas: &mut Quotas) {
+        let queues = || tree.mqueues.iter().map(|one| &one.queue);
+        quotas.sysctl("fs/mqueue/msg_max", queues().map(|one| one.most.get()));
+        quotas.sysctl("fs/mqueue/msgsize_max", queues().map(|one| one.size.get()));
+    }
+
+    fn check(&self, stage: CheckStage, tree: &Tree, check: &mut Check<'_>) {
+        if stage == CheckStage::Host {
+            mqueue::restore::check(tree, &mut check.report);
+        }
+    }
+
+    fn file_kinds(&self) -> &'static [FileKind] {
+        &[FileKind::MessageQueue]
+    }
+
+    fn open(&self, stage: OpenStage, restorer: &FileRestorer<'_>) -> Result<(), VesselError> {
+        match stage {
+            OpenStage::Objects => mqueue::restore::make(restorer),
+            _ => Ok(()),
+        }
+    }
+
+    fn restore_process(
+        &self,
+        vessel: &Vessel,
+        tree: &Tree,
+        index: usize,
+    ) -> Result<(), VesselError> {
+        mqueue::restore::notify(vessel, tree, index)
+    }
+
+    fn leftovers(&self, tree: &Tree) -> Option<Box<dyn Leftover>> {
+        // A private IPC namespace disappears with the processes.
+        match tree.ipc_namespace {
+            Some(_) => None,
+            None => Some(Box::new(mqueue::capture::Names::of(tree))),
+        }
+    }
+
+    fn recover(&self) {
+        cleanup_list::clean_up::<mqueue::restore::Name>();
+    }
+}

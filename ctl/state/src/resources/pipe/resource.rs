@@ -1,0 +1,152 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The [`Resource`] implementation for pipes and FIFOs.
+
+use crate::authz::demands::Quotas;
+use crate::authz::demands::Violations;
+use crate::authz::user::User;
+use crate::codec::records::parse;
+use crate::codec::records::Buffer;
+use crate::codec::records::ByteCounts;
+use crate::image::error::ImageError;
+use crate::image::limits::MAX_PIPE_BYTES;
+use crate::image::tree::Tree;
+use crate::image::FifoBytes;
+use crate::image::PipeBytes;
+use crate::resource::HandOverStage;
+use crate::resource::OpenStage;
+use crate::resource::Resource;
+use crate::resources::pipe;
+use crate::resources::pipe::fifo;
+use crate::restorer::error::VesselError;
+use crate::restorer::fdstore::FdStore;
+use crate::restorer::fdstore::FileRestorer;
+use crate::restorer::undo_log::UndoLog;
+use pmig_wire::contents::FifoData;
+use pmig_wire::file::FileKind;
+use pmig_wire::file::PipeData;
+use pmig_wire::record::Kind;
+use pmig_wire::record::Record;
+use std::collections::HashSet;
+use zerocopy::little_endian::U64;
+
+pub(crate) struct PipeResource;
+
+impl Resource for PipeResource {
+    fn kinds(&self) -> &'static [Kind] {
+        &[Kind::PipeData, Kind::FifoData]
+    }
+
+    fn decode(
+        &self,
+        tree: &mut Tree,
+        counts: &mut ByteCounts,
+        record: &Record<'_>,
+    ) -> Result<(), ImageError> {
+        let kind = record.kind;
+        // Pipes and FIFOs share one limit.
+        match kind {
+            Kind::PipeData => {
+                let (data, bytes) = parse::<PipeData>(record)?;
+                let size = counts.of(Kind::PipeData);
+                *size = size.saturating_add(bytes.len());
+                if bytes.is_empty() || *size > MAX_PIPE_BYTES {
+                    return Err(ImageError::TooMany(kind));
+                }
+                tree.pipe_data.push(PipeBytes {
+                    inode: data.inode.get(),
+                    bytes: bytes.to_vec(),
+                });
+                Ok(())
+            }
+            Kind::FifoData => {
+                let (data, bytes) = parse::<FifoData>(record)?;
+                let size = counts.of(Kind::PipeData);
+                *size = size.saturating_add(bytes.len());
+                if bytes.is_empty() || *size > MAX_PIPE_BYTES {
+                    return Err(ImageError::TooMany(kind));
+                }
+                tree.fifo_data.push(FifoBytes {
+                    file: data.file.get(),
+                    bytes: bytes.to_vec(),
+                });
+                Ok(())
+            }
+            _ => Err(ImageError::Unconsumed(kind)),
+        }
+    }
+
+    fn encode(&self, tree: &Tree, out: &mut Buffer) {
+        for data in &tree.pipe_data {
+            out.record(
+                &PipeData {
+                    inode: U64::new(data.inode),
+                },
+                &data.bytes,
+            );
+        }
+        for data in &tree.fifo_data {
+            let record = FifoData {
+                file: data.file.into(),
+                reserved: 0.into(),
+            };
+            out.record(&record, &data.bytes);
+        }
+    }
+
+    fn validate(&self, tree: &Tree) -> Result<(), ImageError> {
+        let pipes: HashSet<u64> = tree
+            .files
+            .iter()
+            .filter(|open| open.kind() == FileKind::Pipe)
+            .map(|open| open.file.inode.get())
+            .collect();
+        for data in &tree.pipe_data {
+            if !pipes.contains(&data.inode) {
+                return Err(ImageError::Unresolved {
+                    kind: Kind::PipeData,
+                    object: data.inode,
+                    target: Kind::File,
+                    reference: data.inode,
+                });
+            }
+        }
+        Ok(())
+    }
+
+    fn authorize(&self, _: &User, _: &Tree, _: &mut Violations) {
+        // `GhostFilesResource` checks the owner of a FIFO.
+    }
+
+    fn quotas(&self, tree: &Tree, quotas: &mut Quotas) {
+        let pipes = tree
+            .files
+            .iter()
+            .filter(|of| matches!(of.kind(), FileKind::Pipe | FileKind::Fifo));
+        quotas.sysctl("fs/pipe-max-size", pipes.map(|of| of.file.special.get()));
+    }
+
+    fn file_kinds(&self) -> &'static [FileKind] {
+        &[FileKind::Pipe]
+    }
+
+    fn open(&self, stage: OpenStage, restorer: &FileRestorer<'_>) -> Result<(), VesselError> {
+        match stage {
+            OpenStage::Contents => fifo::make(restorer),
+            OpenStage::Channels => pipe::restore::make(restorer),
+            _ => Ok(()),
+        }
+    }
+
+    fn hand_over(
+        &self,
+        stage: HandOverStage,
+        _: &Tree,
+        store: &mut FdStore,
+        undo_log: &mut UndoLog,
+    ) -> Result<(), VesselError> {
+        match stage {
+            HandOverStage::Files => store.fifos.hand_over(undo_log),
+            _ => Ok(()),
+        }
+    }
+}

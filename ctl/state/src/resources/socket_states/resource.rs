@@ -1,0 +1,42 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The [`Resource`] implementation for the socket state that has records of its own.
+
+use crate::authz::demands::Violations;
+use crate::authz::user::User;
+use crate::codec::records::Buffer;
+use crate::codec::records::ByteCounts;
+use crate::image::error::ImageError;
+use crate::image::tree::Tree;
+use crate::resource::Resource;
+use crate::resources::socket_states;
+use pmig_wire::record::Kind;
+use pmig_wire::record::Record;
+
+pub(crate) struct SocketStatesResource;
+
+impl Resource for SocketStatesResource {
+    fn kinds(&self) -> &'static [Kind] {
+        &[Kind::UnixPlace, Kind::UnixPending, Kind::InetShutdown]
+    }
+
+    fn decode(
+        &self,
+        tree: &mut Tree,
+        _: &mut ByteCounts,
+        record: &Record<'_>,
+    ) -> Result<(), ImageError> {
+        socket_states::image::take(tree, record)
+    }
+
+    fn encode(&self, tree: &Tree, out: &mut Buffer) {
+        socket_states::image::encode(tree, out);
+    }
+
+    fn validate(&self, tree: &Tree) -> Result<(), ImageError> {
+        socket_states::image::validate(tree)
+    }
+
+    fn authorize(&self, _: &User, _: &Tree, _: &mut Violations) {
+        // `authz::file_access` checks the paths, and `UnixResource` the accept queues.
+    }
+}

@@ -1,0 +1,152 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The [`Resource`] implementation for System V IPC.
+
+use crate::authz::demands::Quotas;
+use crate::authz::demands::Violations;
+use crate::authz::user::User;
+use crate::capture::error::CaptureError;
+use crate::codec::records::Buffer;
+use crate::codec::records::ByteCounts;
+use crate::image::capture_mode::CaptureMode;
+use crate::image::error::ImageError;
+use crate::image::tree::Tree;
+use crate::resource::Capture;
+use crate::resource::CaptureStage;
+use crate::resource::Check;
+use crate::resource::CheckStage;
+use crate::resource::Leftover;
+use crate::resource::ModuleRecords;
+use crate::resource::OpenStage;
+use crate::resource::RecordStage;
+use crate::resource::Resource;
+use crate::resource::Restore;
+use crate::resource::RestoreStage;
+use crate::resources::sysv;
+use crate::restorer::cleanup_list;
+use crate::restorer::error::VesselError;
+use crate::restorer::fdstore::FileRestorer;
+use pmig_wire::record::Kind;
+use pmig_wire::record::Record;
+use pmig_wire::sysv::SEGMENT_LOCKED;
+
+pub(crate) struct SysvResource;
+
+impl Resource for SysvResource {
+    fn kinds(&self) -> &'static [Kind] {
+        &[
+            Kind::SharedMemory,
+            Kind::SemaphoreSet,
+            Kind::SemaphoreUndo,
+            Kind::MessageQueue,
+            Kind::QueuedMessage,
+        ]
+    }
+
+    fn decode(
+        &self,
+        tree: &mut Tree,
+        counts: &mut ByteCounts,
+        record: &Record<'_>,
+    ) -> Result<(), ImageError> {
+        sysv::image::take(&mut tree.sysv, counts.of(Kind::QueuedMessage), record)
+    }
+
+    fn encode(&self, tree: &Tree, out: &mut Buffer) {
+        sysv::image::encode(&tree.sysv, out);
+    }
+
+    fn validate(&self, tree: &Tree) -> Result<(), ImageError> {
+        sysv::image::validate(tree)
+    }
+
+    fn require_complete(&self, tree: &Tree) -> Result<(), ImageError> {
+        sysv::image::complete(tree)
+    }
+
+    fn authorize(&self, user: &User, tree: &Tree, found: &mut Violations) {
+        let sysv = &tree.sysv;
+        let objects = sysv.segments.iter().map(|one| &one.ipc);
+        let mut objects = objects
+            .chain(sysv.sets.iter().map(|one| &one.set.ipc))
+            .chain(sysv.queues.iter().map(|one| &one.ipc));
+        found.add_if(
+            "a System V object",
+            !objects.all(|one| user.is(one.creator_uid, one.creator_gid)),
+        );
+    }
+
+    fn quotas(&self, tree: &Tree, quotas: &mut Quotas) {
+        let queues = tree.sysv.queues.iter();
+        quotas.sysctl("kernel/msgmnb", queues.map(|one| one.most.get()));
+        let segments = tree.sysv.segments.iter();
+        let locked = segments.filter(|one| one.ipc.flags.get() & SEGMENT_LOCKED != 0);
+        quotas.lock(locked.map(|one| one.size.get()));
+    }
+
+    fn capture(
+        &self,
+        stage: CaptureStage,
+        tree: &mut Tree,
+        capture: &mut Capture<'_>,
+    ) -> Result<(), CaptureError> {
+        match stage {
+            CaptureStage::Environment => sysv::capture::describe(tree, capture.mode),
+            _ => Ok(()),
+        }
+    }
+
+    fn check(&self, stage: CheckStage, tree: &Tree, check: &mut Check<'_>) {
+        if stage == CheckStage::Host {
+            sysv::restore::check(tree, &mut check.report);
+        }
+    }
+
+    fn open(&self, stage: OpenStage, restorer: &FileRestorer<'_>) -> Result<(), VesselError> {
+        match stage {
+            OpenStage::Objects => sysv::restore::make(restorer),
+            _ => Ok(()),
+        }
+    }
+
+    fn restore(
+        &self,
+        stage: RestoreStage,
+        tree: &Tree,
+        restore: &mut Restore<'_>,
+    ) -> Result<(), VesselError> {
+        match stage {
+            RestoreStage::Queues => {
+                sysv::restore::settle(restore.helper, tree, |index| restore.vessel(index))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn module_records(
+        &self,
+        stage: RecordStage,
+        tree: &Tree,
+        process: &ModuleRecords<'_>,
+        out: &mut Buffer,
+    ) {
+        if stage == RecordStage::Objects && process.index == 0 {
+            sysv::image::objects(&tree.sysv, out);
+        }
+    }
+
+    fn recapture(&self, tree: &mut Tree) -> Result<(), CaptureError> {
+        sysv::capture::describe(tree, CaptureMode::Frozen)
+    }
+
+    fn leftovers(&self, tree: &Tree) -> Option<Box<dyn Leftover>> {
+        // A private IPC namespace disappears with the processes.
+        match tree.ipc_namespace {
+            Some(_) => None,
+            None => Some(Box::new(sysv::capture::Ids::of(tree))),
+        }
+    }
+
+    fn recover(&self) {
+        cleanup_list::clean_up::<sysv::restore::CreatedObject>();
+    }
+}

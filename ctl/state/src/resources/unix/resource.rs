@@ -1,0 +1,190 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The [`Resource`] implementation for unix sockets.
+
+use crate::authz::demands::Quotas;
+use crate::authz::demands::Violations;
+use crate::authz::user::User;
+use crate::capture::error::CaptureError;
+use crate::codec::records::Buffer;
+use crate::codec::records::ByteCounts;
+use crate::image::error::ImageError;
+use crate::image::tree::Tree;
+use crate::resource::Capture;
+use crate::resource::CaptureStage;
+use crate::resource::Check;
+use crate::resource::CheckStage;
+use crate::resource::HandOverStage;
+use crate::resource::ModuleRecords;
+use crate::resource::OpenStage;
+use crate::resource::RecordStage;
+use crate::resource::Resource;
+use crate::resource::Restore;
+use crate::resource::RestoreStage;
+use crate::resources::unix;
+use crate::resources::unix::abstract_names;
+use crate::resources::unix::image::UnixSocketImage;
+use crate::resources::unix::socket_paths;
+use crate::restorer::error::VesselError;
+use crate::restorer::fdstore::FdStore;
+use crate::restorer::fdstore::FileRestorer;
+use crate::restorer::undo_log::UndoLog;
+use pmig_wire::file::FileKind;
+use pmig_wire::record::Kind;
+use pmig_wire::record::Record;
+use pmig_wire::unix::message;
+use pmig_wire::unix::property;
+
+pub(crate) struct UnixResource;
+
+impl Resource for UnixResource {
+    fn kinds(&self) -> &'static [Kind] {
+        &[Kind::UnixSocket, Kind::UnixFile, Kind::UnixMessage]
+    }
+
+    fn decode(
+        &self,
+        tree: &mut Tree,
+        counts: &mut ByteCounts,
+        record: &Record<'_>,
+    ) -> Result<(), ImageError> {
+        let kind = record.kind;
+        match kind {
+            Kind::UnixSocket => unix::image::take_socket(tree, record),
+            Kind::UnixFile => unix::image::take_file(tree, record),
+            Kind::UnixMessage => unix::image::take_message(tree, counts.of(kind), record),
+            _ => Err(ImageError::Unconsumed(kind)),
+        }
+    }
+
+    fn sort(&self, tree: &mut Tree) {
+        tree.unix_sockets.sort_by_key(UnixSocketImage::id);
+    }
+
+    fn encode(&self, tree: &Tree, out: &mut Buffer) {
+        unix::image::encode(tree, out);
+    }
+
+    fn validate(&self, tree: &Tree) -> Result<(), ImageError> {
+        unix::image::validate(tree)
+    }
+
+    fn require_complete(&self, tree: &Tree) -> Result<(), ImageError> {
+        unix::image::complete(tree)
+    }
+
+    fn authorize(&self, user: &User, tree: &Tree, found: &mut Violations) {
+        let mut sockets = tree.unix_sockets.iter();
+        found.add_if(
+            "a unix socket",
+            !sockets.all(|end| is_unprivileged_unix(user, tree, end)),
+        );
+        let mut signed = tree
+            .unix_messages
+            .iter()
+            .map(|one| &one.message)
+            .filter(|one| one.flags.get() & message::CREDENTIALS != 0);
+        found.add_if(
+            "a message of another user",
+            !signed.all(|one| user.is(one.uid, one.gid)),
+        );
+    }
+
+    fn quotas(&self, tree: &Tree, quotas: &mut Quotas) {
+        let sockets = || tree.unix_sockets.iter().map(|end| &end.socket);
+        quotas.socket_buffers(
+            sockets().map(|one| one.send_buffer.get()),
+            sockets().map(|one| one.receive_buffer.get()),
+        );
+    }
+
+    fn capture(
+        &self,
+        stage: CaptureStage,
+        tree: &mut Tree,
+        _: &mut Capture<'_>,
+    ) -> Result<(), CaptureError> {
+        if stage == CaptureStage::Mounts {
+            unix::capture::describe(tree);
+        }
+        Ok(())
+    }
+
+    fn check(&self, stage: CheckStage, tree: &Tree, check: &mut Check<'_>) {
+        match stage {
+            CheckStage::Host => abstract_names::check(tree, &mut check.report),
+            CheckStage::Paths => socket_paths::check(tree, &mut check.report),
+        }
+    }
+
+    // Stands for all address families, which `FileKind` does not tell apart.
+    fn file_kinds(&self) -> &'static [FileKind] {
+        &[FileKind::Socket]
+    }
+
+    fn open(&self, stage: OpenStage, restorer: &FileRestorer<'_>) -> Result<(), VesselError> {
+        match stage {
+            OpenStage::Channels => unix::restore::make(restorer),
+            _ => Ok(()),
+        }
+    }
+
+    fn restore(
+        &self,
+        stage: RestoreStage,
+        tree: &Tree,
+        restore: &mut Restore<'_>,
+    ) -> Result<(), VesselError> {
+        match stage {
+            RestoreStage::Queues => unix::restore::fill(restore.helper, tree, restore.store),
+            _ => Ok(()),
+        }
+    }
+
+    fn module_records(
+        &self,
+        stage: RecordStage,
+        tree: &Tree,
+        process: &ModuleRecords<'_>,
+        out: &mut Buffer,
+    ) {
+        if stage == RecordStage::Peers {
+            out.records(&unix::image::makers(tree, process.uses, process.index));
+        }
+    }
+
+    fn hand_over(
+        &self,
+        stage: HandOverStage,
+        _: &Tree,
+        store: &mut FdStore,
+        undo_log: &mut UndoLog,
+    ) -> Result<(), VesselError> {
+        match stage {
+            HandOverStage::Files => store.socket_paths.hand_over(undo_log),
+            _ => Ok(()),
+        }
+    }
+}
+
+fn is_unprivileged_unix(user: &User, tree: &Tree, end: &UnixSocketImage) -> bool {
+    let own = &end.socket;
+    let is_log = tree.logs.iter().any(|one| one.file == own.file);
+    // Root would connect by path, and by then the user could have replaced the path with a link to a socket of root's.
+    let is_reached = || {
+        let mut listeners = tree.socket_states.pending.values();
+        !end.has(property::OWN_NAME)
+            || listeners.any(|id| *id == end.id())
+            || tree
+                .unix_sockets
+                .iter()
+                .any(|one| one.socket.peer == own.file)
+            || tree
+                .unix_messages
+                .iter()
+                .any(|one| one.message.file == own.file)
+    };
+    (is_log || !end.has(property::PEER_CREDENTIALS) || user.is(own.peer_uid, own.peer_gid))
+        && end
+            .file
+            .is_none_or(|file| user.is(file.uid, file.gid) && !is_reached())
+}

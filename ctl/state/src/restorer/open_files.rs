@@ -1,0 +1,45 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Fills the fdstore: has each resource create its open files in the restore helper.
+
+use crate::filesync::staging::StagedFiles;
+use crate::image::tree::Tree;
+use crate::registry;
+use crate::registry::RESOURCES;
+use crate::resource::OpenStage;
+use crate::restorer::error::VesselError;
+use crate::restorer::fdstore::FdStore;
+use crate::restorer::fdstore::FileRestorer;
+use crate::restorer::vessel::Vessel;
+use pmig_wire::file::FileKind;
+
+/// Creates all open files of the tree, except those that refer to its processes.
+pub(crate) fn create(
+    restore_helper: &Vessel,
+    tree: &Tree,
+    copies: &StagedFiles,
+) -> Result<FdStore, VesselError> {
+    let restorer = FileRestorer::new(restore_helper, tree, copies);
+    let pidfd = match tree.inner_numbers.is_empty() {
+        true => None,
+        false => Some(restorer.find_restore_helper()?),
+    };
+    for of in &restorer.needed {
+        let kind = of.kind();
+        match registry::file_owner(kind) {
+            Some(resource) => resource.open_file(&restorer, of)?,
+            // Shared memory that is only mapped.
+            None if kind == FileKind::Memfd && restorer.uses.descriptors(of.id()).is_empty() => {}
+            None => {
+                let object = format!("{} ({kind:?})", of.display());
+                return Err(VesselError::Unsupported { object });
+            }
+        }
+    }
+    restorer.flush()?;
+    for stage in [OpenStage::Objects, OpenStage::Contents, OpenStage::Channels] {
+        for resource in RESOURCES {
+            resource.open(stage, &restorer)?;
+        }
+    }
+    Ok(restorer.into_store(pidfd))
+}
