@@ -103,10 +103,10 @@ pub mod host {
     pub use pmig_state::compat::compare::compare;
     pub use pmig_state::compat::cpu::CpuFacts;
     pub use pmig_state::compat::facts::HostClocks;
-    pub use pmig_state::compat::facts::HostError;
     pub use pmig_state::compat::facts::HostFacts;
     pub use pmig_state::compat::facts::HostNamespaces;
     pub use pmig_state::compat::limits::HostLimits;
+    pub use pmig_state::compat::read::HostError;
     pub use pmig_state::host::found::Found;
 
     pub mod addresses {
@@ -261,13 +261,13 @@ pub mod host {
         pub use pmig_state::host::process_tree::is_ending;
         pub use pmig_state::host::process_tree::last_allocated_pid as last_born;
         pub use pmig_state::host::process_tree::parent;
-        pub use pmig_state::host::process_tree::roots;
-        pub use pmig_state::host::process_tree::settled;
         pub use pmig_state::host::process_tree::start_time;
+        pub use pmig_state::host::targets::roots;
+        pub use pmig_state::host::targets::settled;
     }
 
     pub mod user {
-        pub use pmig_state::authz::user::tree_of;
+        pub use pmig_state::authz::selection::tree_of;
         pub use pmig_state::authz::user::User;
     }
 
@@ -315,6 +315,7 @@ pub mod image {
     pub use pmig_state::image::limits::MAX_TIMERS;
     pub use pmig_state::image::limits::MAX_VMAS;
     pub use pmig_state::image::limits::MAX_WATCHES;
+    pub use pmig_state::image::paths::is_below;
     pub use pmig_state::image::process::Image;
     pub use pmig_state::image::thread::Filter;
     pub use pmig_state::image::thread::RegisterSet;
@@ -323,11 +324,6 @@ pub mod image {
     pub use pmig_state::image::thread::ThreadPlacement;
     pub use pmig_state::image::tree::Tree;
     pub use pmig_state::image::tree::Uses;
-    pub use pmig_state::image::FifoBytes;
-    pub use pmig_state::image::Mark;
-    pub use pmig_state::image::PipeBytes;
-    pub use pmig_state::image::TerminalBytes;
-    pub use pmig_state::image::Watch;
     pub use pmig_state::memory::cow::image::in_common;
     pub use pmig_state::resources::aio::image::AioImage;
     pub use pmig_state::resources::apparmor::image::Labels;
@@ -339,17 +335,18 @@ pub mod image {
     pub use pmig_state::resources::cgroup::image::CgroupLocation as GroupPlace;
     pub use pmig_state::resources::cgroup::image::CONTROLLERS;
     pub use pmig_state::resources::cgroup::image::CREATED_XATTR as MADE;
-    pub use pmig_state::resources::fdtable::image::mm_swap_records as exchanges;
+    pub use pmig_state::resources::fdtable::codec::mm_swap_records as exchanges;
     pub use pmig_state::resources::fdtable::image::FdTableView as Table;
     pub use pmig_state::resources::fdtable::image::FsContext as Directories;
     pub use pmig_state::resources::fdtable::image::Holder;
     pub use pmig_state::resources::fdtable::image::UnsharedThread as ApartThread;
+    pub use pmig_state::resources::fsnotify::image::Mark;
+    pub use pmig_state::resources::fsnotify::image::Watch;
     pub use pmig_state::resources::hugetlb::image::HugetlbImage as HugeImage;
     pub use pmig_state::resources::inet::image::InetSocketImage as InetEnd;
     pub use pmig_state::resources::io_uring::image::RingImage;
     pub use pmig_state::resources::mempolicy::image::NodePolicy;
     pub use pmig_state::resources::mempolicy::image::RangePolicy;
-    pub use pmig_state::resources::mounts::image::is_below;
     pub use pmig_state::resources::mounts::image::is_harmless_device as is_harmless;
     pub use pmig_state::resources::mounts::image::is_whiteout;
     pub use pmig_state::resources::mounts::image::MountPoint;
@@ -372,12 +369,15 @@ pub mod image {
     pub use pmig_state::resources::netns::image::NFTABLES_MESSAGES as FILTERS;
     pub use pmig_state::resources::netns::image::RTNETLINK_MESSAGES as SETUP;
     pub use pmig_state::resources::packet::image::PacketSocketImage as PacketEnd;
+    pub use pmig_state::resources::pipe::image::FifoBytes;
+    pub use pmig_state::resources::pipe::image::PipeBytes;
     pub use pmig_state::resources::sockopt::image::OptionValue;
     pub use pmig_state::resources::sysv::image::is_attached;
     pub use pmig_state::resources::sysv::image::Semaphores;
     pub use pmig_state::resources::sysv::image::Sysv;
     pub use pmig_state::resources::sysv::image::SysvMessage;
     pub use pmig_state::resources::sysv::image::Undo;
+    pub use pmig_state::resources::tty::image::TerminalBytes;
     pub use pmig_state::resources::tun::image::TunImage;
     pub use pmig_state::resources::unix::image::UnixQueuedMessage as UnixWaiting;
     pub use pmig_state::resources::unix::image::UnixSocketImage as UnixEnd;

@@ -24,6 +24,7 @@ use pmig_proto::Progress;
 use pmig_proto::Target;
 use pmig_state::authz::user::User;
 use pmig_state::host::process_tree;
+use pmig_state::host::targets;
 use pmig_sys::command;
 use std::fs;
 use std::fs::Permissions;
@@ -225,7 +226,7 @@ fn as_user(
             "only root may copy files, move addresses, use a page store or ssh, or migrate containers";
         return Err(denied(text));
     }
-    let all = process_tree::below(&process_tree::roots(&request.target).map_err(failed)?);
+    let all = process_tree::below(&targets::roots(&request.target).map_err(failed)?);
     if let Some(pid) = all.iter().find(|pid| !user.has(**pid)) {
         return Err(denied(format!("process {pid} is not yours")));
     }

@@ -39,7 +39,8 @@ use pmig_proto::Target;
 use pmig_state::host::found::Found;
 use pmig_state::host::process::OwnProcess;
 use pmig_state::host::process::ProcessFacts;
-use pmig_state::host::process_tree;
+
+use pmig_state::host::targets;
 use serde::Serialize;
 use std::io;
 use std::io::Write;
@@ -100,7 +101,7 @@ pub(super) fn run(context: &Context, arguments: &DrainArgs) -> anyhow::Result<Ex
         .filter(|one| excepted_users.contains(&one.uid));
     criteria.excepted.extend(theirs.map(|one| one.pid));
     for target in &arguments.except {
-        criteria.excepted.extend(process_tree::roots(target)?);
+        criteria.excepted.extend(targets::roots(target)?);
     }
     let host = LocalHost {
         machine: context.machine(),

@@ -21,6 +21,7 @@ use pmig_state::host::found::Found;
 use pmig_state::host::process::OwnProcess;
 use pmig_state::host::process::ProcessFacts;
 use pmig_state::host::process_tree;
+use pmig_state::host::targets;
 use pmig_state::runtime::systemd::obstacles;
 use pmig_sys::setns;
 use serde::Serialize;
@@ -40,8 +41,8 @@ struct Explanation {
 
 /// Lists the obstacles to migrating the target.
 pub(super) fn run(context: &Context, arguments: &ExplainArgs) -> anyhow::Result<ExitStatus> {
-    let target = &process_tree::settled(&arguments.target);
-    let first = process_tree::below(&process_tree::roots(target)?)
+    let target = &targets::settled(&arguments.target);
+    let first = process_tree::below(&targets::roots(target)?)
         .first()
         .copied();
     let first = first.unwrap_or(target.pid());

@@ -13,7 +13,8 @@ use pmig_proto::ExitStatus;
 use pmig_proto::MigrateExtras;
 use pmig_proto::MigrationReport;
 use pmig_proto::StrategyName;
-use pmig_state::host::process_tree;
+
+use pmig_state::host::targets;
 use std::io;
 use std::io::Write;
 use std::time::Duration;
@@ -30,7 +31,7 @@ pub(super) fn run(
         other => other,
     };
     let request = MigrateRequest {
-        target: process_tree::settled(&arguments.target),
+        target: targets::settled(&arguments.target),
         host: arguments.host.clone(),
         port: arguments.to_port,
         dry_run: arguments.dry_run,

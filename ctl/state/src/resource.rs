@@ -30,7 +30,6 @@ use crate::runtime::podman::container::Container;
 use pmig_proto::CopyMode;
 use pmig_sys::procfs::system;
 use pmig_wire::file::FileKind;
-use pmig_wire::process::Limits;
 use pmig_wire::record::Kind;
 use pmig_wire::record::Record;
 use std::collections::HashMap;

@@ -29,7 +29,7 @@ struct Batch {
     next: u64,
     keys: u64,
     values: u64,
-    count: u32,
+    pub count: u32,
     map: i32,
     element_flags: u64,
     flags: u64,

@@ -9,6 +9,7 @@ use pmig_proto::ObstacleReport;
 use pmig_proto::Target;
 use pmig_state::host::found::Found;
 use pmig_state::host::process_tree;
+use pmig_state::host::targets;
 use pmig_state::host::view::NamespaceView;
 use pmig_state::host::view::NamespaceViewGuard;
 use pmig_state::image::error::ImageError;
@@ -102,7 +103,7 @@ pub(crate) fn block_packets(
 
 /// Returns the PIDs of the target's processes and all their descendants.
 pub(crate) fn members(target: &Target) -> Result<Vec<u32>, Failure> {
-    let roots = process_tree::roots(target).map_err(failure(FailureCode::SystemError))?;
+    let roots = targets::roots(target).map_err(failure(FailureCode::SystemError))?;
     let found = process_tree::below(&roots);
     match (found.is_empty(), target) {
         (false, _) => Ok(found),

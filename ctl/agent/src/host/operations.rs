@@ -34,6 +34,7 @@ use pmig_proto::ObstacleReport;
 use pmig_proto::Role;
 use pmig_proto::Target;
 use pmig_state::capture;
+use pmig_state::capture::leftovers::Leftovers;
 use pmig_state::compat::compare;
 use pmig_state::compat::cpu_use;
 use pmig_state::compat::facts::HostFacts;
@@ -44,17 +45,17 @@ use pmig_state::filesync::staging::StagedFiles;
 use pmig_state::host::found::Found;
 use pmig_state::host::process::cgroup_directory;
 use pmig_state::host::process_tree;
+use pmig_state::host::targets;
 use pmig_state::host::view::NamespaceView;
 use pmig_state::image::capture_mode::CaptureMode;
+use pmig_state::image::paths::path_of;
 use pmig_state::image::tree::Tree;
 use pmig_state::memory::page_cache::DepartingProcesses;
 use pmig_state::memory::postcopy::supplier::PostcopyReceiver;
 use pmig_state::memory::postcopy::supplier::PostcopyTransfer;
 use pmig_state::memory::precopy::rounds;
 use pmig_state::resources::cgroup::prepare::PreparedCgroup;
-use pmig_state::resources::ghost_files::image::path_of;
 use pmig_state::resources::namespaces::prepare::HostVethMode;
-use pmig_state::capture::leftovers::Leftovers;
 use pmig_state::restorer;
 use pmig_state::restorer::undo_log::UndoLog;
 use pmig_state::runtime::podman::container;
@@ -109,7 +110,7 @@ impl Machine for HostMachine {
     fn survey(&self, target: &Target, luggage: &MigrateExtras) -> Result<Survey, Failure> {
         let mut luggage = luggage.clone();
         for (bearer, addresses) in self.config.read()?.addresses() {
-            let own = process_tree::roots(bearer).map_err(failure(FailureCode::SystemError))?;
+            let own = targets::roots(bearer).map_err(failure(FailureCode::SystemError))?;
             let moved = members(target)?;
             let first = process_tree::below(&own).first().copied();
             if first.is_some_and(|pid| moved.contains(&pid)) {

@@ -4,8 +4,8 @@
 
 use crate::authz::user::User;
 use crate::image::file::OpenFile;
+use crate::image::paths::path_of;
 use crate::image::tree::Tree;
-use crate::resources::ghost_files::image::path_of;
 use nix::errno::Errno;
 use nix::fcntl::AtFlags;
 use nix::fcntl::AT_FDCWD;

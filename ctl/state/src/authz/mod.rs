@@ -5,5 +5,6 @@ pub mod demands;
 pub mod file_access;
 pub mod privileges;
 pub mod quotas;
+pub mod selection;
 pub mod unprivileged_user;
 pub mod user;

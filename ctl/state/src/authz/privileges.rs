@@ -5,15 +5,8 @@
 
 use crate::authz::demands::Violations;
 use crate::authz::user::User;
-use crate::filesync::image::FileAttribute;
-use crate::image::process::Image;
-use crate::image::thread::ThreadCredentials;
 use crate::image::tree::Tree;
 use crate::registry::RESOURCES;
-use crate::resources::inet::image::InetSocketImage;
-use pmig_wire::file::LockKind;
-use pmig_wire::owner::Owner;
-use pmig_wire::thread::NO_NEW_PRIVS;
 
 /// Names everything in `tree` that `user` could not have created on any host. [`crate::authz::file_access`] checks access to this
 /// host's files.
@@ -28,10 +21,17 @@ pub(crate) fn violations(user: &User, tree: &Tree) -> Vec<String> {
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
+    use crate::filesync::image::FileAttribute;
     use crate::image::file::OpenFile;
+    use crate::image::process::Image;
+    use crate::image::thread::ThreadCredentials;
+    use crate::resources::inet::image::InetSocketImage;
     use crate::resources::sockopt::image::OptionValue;
     use pmig_wire::file::File;
+    use pmig_wire::file::LockKind;
+    use pmig_wire::owner::Owner;
     use pmig_wire::seccomp::Seccomp;
+    use pmig_wire::thread::NO_NEW_PRIVS;
     use zerocopy::FromZeros;
 
     pub(crate) fn alice() -> User {
@@ -168,7 +168,7 @@ pub(crate) mod tests {
             (NO_NEW_PRIVS, ""),
         ] {
             let confined = |tree: &mut Tree| {
-                tree.landlock = crate::resources::landlock::image::tests::tree().landlock;
+                tree.landlock = crate::resources::landlock::codec::tests::tree().landlock;
                 tree.processes[0].threads[0].thread.flags.set(flags);
             };
             assert_eq!(found(confined), expected);

@@ -2,20 +2,11 @@
 //! Unprivileged users and what they may migrate: processes that are entirely theirs on both hosts, and that need no
 //! root privileges.
 
-use crate::authz::privileges;
-use crate::host::found::Found;
-use crate::image::tree::Tree;
 use nix::unistd;
-use pmig_core::obstacle::selection;
-use pmig_proto::Failure;
-use pmig_proto::FailureCode;
-use pmig_proto::ObstacleReport;
 use pmig_sys::command;
 use pmig_sys::process;
 use pmig_sys::procfs;
 use pmig_sys::setns;
-use pmig_wire::copy::Access;
-use pmig_wire::file::open;
 use serde::Deserialize;
 use serde::Serialize;
 use std::fs;
@@ -88,18 +79,8 @@ impl User {
         uid.into() == self.uid && self.groups.contains(&gid.into())
     }
 
-    /// Returns the obstacles to migrating these local processes on behalf of this user.
-    pub fn judge(&self, records: &[u8]) -> Result<Vec<ObstacleReport>, Failure> {
-        let tree = tree_of(records)?;
-        let files = tree.access.iter().filter(|one| !self.may_open(&tree, one));
-        let files = files.filter_map(|one| Some(tree.file(one.file.get())?.display()));
-        let violating = privileges::violations(self, &tree).into_iter().chain(files);
-        let found = violating.map(|object| Found::new(&selection::NOT_OWN, object).report());
-        Ok(found.collect())
-    }
-
     /// Returns the permission bits of `mode` that apply to the user: 4 read, 2 write, 1 execute or search.
-    fn rights(&self, mode: u32, uid: u32, gid: u32) -> u32 {
+    pub(super) fn rights(&self, mode: u32, uid: u32, gid: u32) -> u32 {
         let shift = match uid == self.uid {
             true => 6,
             false if self.groups.contains(&gid) => 3,
@@ -107,22 +88,6 @@ impl User {
         };
         mode >> shift & 7
     }
-
-    /// Returns whether the user could have opened a file, as opposed to only inheriting it.
-    fn may_open(&self, tree: &Tree, one: &Access) -> bool {
-        let Some(of) = tree.file(one.file.get()) else {
-            return false;
-        };
-        let rights = self.rights(one.mode.get(), one.uid.get(), one.gid.get());
-        // A running executable or a working directory need not be readable.
-        (!of.has(open::WRITE) || rights & 2 != 0) && (!of.has(open::READ) || rights & 5 != 0)
-    }
-}
-
-/// Decodes a record stream into a process tree.
-pub fn tree_of(records: &[u8]) -> Result<Tree, Failure> {
-    let tree = Tree::from_records(records);
-    tree.map_err(|error| Failure::new(FailureCode::ProtocolError, error.to_string()))
 }
 
 #[cfg(test)]

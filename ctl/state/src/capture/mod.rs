@@ -25,7 +25,6 @@ use crate::resources::fsnotify::capture::Search;
 use crate::resources::ghost_files;
 use crate::resources::mm::guard_regions;
 use crate::resources::mounts;
-use crate::resources::mounts::contents;
 use crate::resources::namespaces;
 use crate::resources::namespaces::image::NamespaceImage;
 use crate::resources::netns;

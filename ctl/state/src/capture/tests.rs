@@ -3,7 +3,7 @@
 
 use crate::capture::*;
 use crate::compat::facts;
-use crate::image::PipeBytes;
+use crate::resources::pipe::image::PipeBytes;
 use crate::restorer::spawn_options::SpawnOptions;
 use crate::restorer::testing::*;
 use pmig_wire::event::EpollEntry;

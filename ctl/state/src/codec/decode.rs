@@ -200,7 +200,7 @@ impl Section {
                 push(&mut self.policies, kind, MAX_VMAS, own)
             }
             Kind::AioContext | Kind::AioEvents => {
-                aio::image::take(&mut self.aio, &mut self.aio_bytes, record)
+                aio::codec::take(&mut self.aio, &mut self.aio_bytes, record)
             }
             Kind::Segment => push(&mut self.segments, kind, MAX_SEGMENTS, *parse(record)?.0),
             Kind::Inherited | Kind::SentAhead | Kind::LeftBehind => {

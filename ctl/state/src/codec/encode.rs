@@ -103,7 +103,7 @@ fn process(buffer: &mut Buffer, image: &Image) {
     for one in &image.policies {
         buffer.record(&one.policy, &one.nodes);
     }
-    aio::image::encode(image, buffer);
+    aio::codec::encode(image, buffer);
     for one in &image.segments {
         buffer.record(one, &[]);
     }
@@ -155,7 +155,7 @@ fn process(buffer: &mut Buffer, image: &Image) {
         }
     }
     seccomp(buffer, image);
-    apparmor::image::threads(image, buffer);
+    apparmor::codec::threads(image, buffer);
     for action in &image.actions {
         buffer.record(action, &[]);
     }
@@ -188,7 +188,7 @@ pub(crate) fn restore_records(
         buffer.record(&image.memory, &image.auxv);
     }
     // Before resource usage is restored: the vessel has to run to create AIO contexts.
-    aio::image::encode(image, &mut buffer);
+    aio::codec::encode(image, &mut buffer);
     buffer.record(&image.process, &[]);
     // Before any object takes the credentials of the threads.
     for donor in donors {

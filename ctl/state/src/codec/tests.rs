@@ -7,8 +7,8 @@ use crate::image::process::Image;
 use crate::image::thread::Filter;
 use crate::image::thread::RegisterSet;
 use crate::image::tree::Tree;
-use crate::image::*;
 use crate::resources::fdtable::image::UnsharedThread;
+use crate::resources::pipe::image::PipeBytes;
 use crate::resources::unix;
 use crate::resources::unix::image::UnixQueuedMessage;
 use crate::resources::unix::image::UnixSocketImage;
@@ -1005,7 +1005,7 @@ fn unix_sockets_and_messages_are_checked() {
     let check = |change: &dyn Fn(&mut Tree)| {
         let mut changed = tree.clone();
         change(&mut changed);
-        unix::image::validate(&changed).is_ok()
+        unix::codec::validate(&changed).is_ok()
     };
     assert!(check(&|_| {}));
     let file = |tree: &mut Tree, name: &[u8]| {
@@ -1023,9 +1023,9 @@ fn unix_sockets_and_messages_are_checked() {
     };
     assert!(check(&odd));
     let mut changed = tree.clone();
-    assert!(unix::image::complete(&changed).is_ok());
+    assert!(unix::codec::complete(&changed).is_ok());
     odd(&mut changed);
-    assert!(unix::image::complete(&changed).is_err());
+    assert!(unix::codec::complete(&changed).is_err());
     let bad: [&dyn Fn(&mut Tree); 15] = [
         &|tree| tree.unix_sockets[0].socket.flags.set(property::PATH),
         &|tree| file(tree, b"a"),

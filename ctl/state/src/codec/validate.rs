@@ -32,7 +32,7 @@ pub(crate) fn validate(tree: &Tree) -> Result<(), ImageError> {
         mm::validate::policies(image)?;
         mm::validate::inherited(tree, image)?;
         mm::validate::sent_ahead(image)?;
-        aio::image::validate(image)?;
+        aio::codec::validate(image)?;
         for table in image.tables() {
             fdtable::validate::descriptors(tree, &table)?;
             locks::validate::locks(tree, &table)?;
@@ -73,7 +73,7 @@ fn complete_process(image: &Image) -> Result<(), ImageError> {
         );
     }
     mm::validate::complete_policies(image)?;
-    aio::image::complete(image)?;
+    aio::codec::complete(image)?;
     for one in &image.threads {
         let has = |note: u32| {
             let mut sets = one.registers.iter();

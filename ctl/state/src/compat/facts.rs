@@ -4,6 +4,8 @@
 use crate::compat::cpu::CpuFacts;
 use crate::compat::elf;
 use crate::compat::limits::HostLimits;
+use crate::compat::read::read;
+use crate::compat::read::HostError;
 use nix::time::clock_gettime;
 use nix::time::ClockId;
 use pmig_sys::kernel::ModuleInfo;
@@ -17,42 +19,9 @@ use sha2::Digest;
 use sha2::Sha256;
 use std::fs;
 use std::fs::File;
-use std::io;
 use std::os::unix::fs::FileExt;
 use std::os::unix::fs::MetadataExt;
 use std::sync::OnceLock;
-
-/// A failure to collect or decode host facts.
-#[derive(Debug, thiserror::Error)]
-pub enum HostError {
-    /// A file cannot be read.
-    #[error("cannot read {path}: {source}")]
-    Read {
-        /// The file.
-        path: String,
-        /// The cause.
-        source: io::Error,
-    },
-    /// A file lacks expected content.
-    #[error("{path} has no {what}")]
-    Format {
-        /// The file.
-        path: String,
-        /// What is missing.
-        what: &'static str,
-    },
-    /// A peer's facts cannot be decoded.
-    #[error("malformed host facts: {0}")]
-    Encoding(serde_json::Error),
-    /// A system call failed.
-    #[error("{call}: {source}")]
-    Call {
-        /// The system call.
-        call: &'static str,
-        /// The cause.
-        source: nix::Error,
-    },
-}
 
 /// A snapshot of a host's clocks, in nanoseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -239,16 +208,6 @@ impl HostFacts {
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, HostError> {
         serde_json::from_slice(bytes).map_err(HostError::Encoding)
     }
-}
-
-/// Reads a small text file and trims trailing whitespace.
-pub(crate) fn read(path: &str) -> Result<String, HostError> {
-    procfs::read_to_string(path)
-        .map(|text| text.trim_end().to_owned())
-        .map_err(|source| HostError::Read {
-            path: path.to_owned(),
-            source,
-        })
 }
 
 fn page_size() -> Result<u64, HostError> {

@@ -7,4 +7,5 @@ pub mod cpu_use;
 pub mod elf;
 pub mod facts;
 pub mod limits;
+pub mod read;
 pub mod vdso;

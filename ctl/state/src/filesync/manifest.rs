@@ -3,10 +3,10 @@
 
 use crate::capture::error::io;
 use crate::capture::error::CaptureError;
-use crate::filesync::image::ancestor_directories;
 use crate::filesync::image::AncestorDirectory;
 use crate::image::capture_mode::CaptureMode;
 use crate::image::file::OpenFile;
+use crate::image::paths::ancestor_directories;
 use crate::image::tree::Tree;
 use crate::resources::files;
 use crate::resources::files::build_ids;

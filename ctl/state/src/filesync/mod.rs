@@ -5,6 +5,7 @@
 //! final names at the thaw. `docs/protocol.md` describes the exchange.
 
 pub mod blocks;
+pub mod codec;
 pub mod deltas;
 pub mod directories;
 pub mod image;

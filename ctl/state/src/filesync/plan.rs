@@ -2,18 +2,19 @@
 //! Decides for each file in the source's manifest whether it is already here, is created, replaces another, or is
 //! refused.
 
-use crate::filesync::image::ancestor_directories;
 use crate::filesync::image::ManifestEntry;
 use crate::filesync::image::StaleCopy;
 use crate::filesync::stale_copies;
 use crate::image::capture_mode::CaptureMode;
+use crate::image::paths::ancestor_directories;
 use crate::image::process;
 use crate::image::tree::Tree;
 use crate::resources::files::identity;
 use crate::resources::files::identity::Difference;
 use crate::resources::files::symlinks;
-use crate::resources::ghost_files;
-use crate::resources::ghost_files::image::split;
+
+use crate::image::paths::split;
+use crate::resources::hugetlb::check;
 use crate::restorer::report::Report;
 use crate::restorer::undo_log::Stamp;
 use nix::sys::memfd;
@@ -211,7 +212,7 @@ pub(crate) fn check(tree: &Tree, moment: CaptureMode, report: &mut Report) -> Pl
         } else if executed && mount.no_exec {
             report.add(&destination::FILE_PERMISSION, text("mounted noexec"));
         } else if let Some(huge) = tree.huge_file(offer.first.id()) {
-            ghost_files::check::pages(offer.first, huge, report);
+            check::pages(offer.first, huge, report);
         } else if moment == CaptureMode::Running {
             // After the freeze, the initial copy has already taken its space.
             let need = plan.needs.entry(last.to_vec()).or_default();

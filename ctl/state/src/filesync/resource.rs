@@ -48,7 +48,7 @@ impl Resource for FilesyncResource {
         counts: &mut ByteCounts,
         record: &Record<'_>,
     ) -> Result<(), ImageError> {
-        filesync::image::take(tree, counts.of(Kind::Attribute), record)
+        filesync::codec::take(tree, counts.of(Kind::Attribute), record)
     }
 
     fn sort(&self, tree: &mut Tree) {
@@ -81,7 +81,7 @@ impl Resource for FilesyncResource {
     }
 
     fn validate(&self, tree: &Tree) -> Result<(), ImageError> {
-        filesync::image::validate(tree)
+        filesync::codec::validate(tree)
     }
 
     fn authorize(&self, _: &User, tree: &Tree, found: &mut Violations) {

@@ -11,13 +11,13 @@ use crate::filesync::plan;
 use crate::filesync::plan::Verdict;
 use crate::filesync::stale_copies;
 use crate::image::capture_mode::CaptureMode;
+use crate::image::paths::path_of;
+use crate::image::paths::split;
 use crate::image::tree::Tree;
 use crate::image::tree::Uses;
 use crate::resources::files::opener::act;
 use crate::resources::files::symlinks::Parent;
-use crate::resources::ghost_files::data;
-use crate::resources::ghost_files::image::path_of;
-use crate::resources::ghost_files::image::split;
+use crate::resources::ghost_files::pieces;
 use crate::restorer::error::VesselError;
 use crate::restorer::undo_log;
 use crate::restorer::undo_log::Entry;
@@ -232,7 +232,7 @@ impl StagedFiles {
 
     /// Receives the initial copy of the requested files. Returns the number of bytes.
     pub fn receive_first(&mut self, tree: &Tree, from: &mut dyn Read) -> Result<u64, VesselError> {
-        let total = data::pieces(from, tree, |of| {
+        let total = pieces::pieces(from, tree, |of| {
             let file = self.copy_of(of.id())?.file.as_ref()?;
             Some((file.try_clone().ok()?, of.file.size.get()))
         })?;
@@ -336,7 +336,9 @@ mod tests {
     use crate::authz::user::User;
     use crate::filesync;
     use crate::image::file::OpenFile;
+    use crate::image::paths;
     use crate::image::process::Image;
+    use crate::resources::ghost_files::data;
     use pmig_wire::contents::Contents;
     use pmig_wire::contents::CONTENTS_OFFERED;
     use pmig_wire::contents::CONTENTS_YIELDS;
@@ -357,7 +359,7 @@ mod tests {
         file.size.set(size);
         file.mtime_seconds.set(mtime);
         let path = path.as_os_str().as_bytes().to_vec();
-        for way in filesync::image::ancestor_directories(&path) {
+        for way in paths::ancestor_directories(&path) {
             tree.ways.push(AncestorDirectory {
                 directory: Directory {
                     mode: 0o40750.into(),

@@ -2,8 +2,8 @@
 //! The checks of `pmigctl doctor`: the prerequisites of one host, and the compatibility of two.
 
 use crate::compat::compare::compare;
-use crate::compat::facts::read;
 use crate::compat::facts::HostFacts;
+use crate::compat::read::read;
 use crate::host::found::Found;
 use nix::unistd::access;
 use nix::unistd::AccessFlags;

@@ -9,6 +9,8 @@ pub mod addresses;
 pub mod admission;
 pub mod doctor;
 pub mod found;
+pub mod modules;
 pub mod process;
 pub mod process_tree;
+pub mod targets;
 pub mod view;

@@ -2,7 +2,7 @@
 //! Lets agent threads enter the mount, IPC and network namespaces of other processes, to inspect their resources.
 
 use crate::compat::facts::HostNamespaces;
-use crate::resources::mounts::image::is_below;
+use crate::image::paths::is_below;
 use nix::mount::mount;
 use nix::mount::MsFlags;
 use nix::sched::setns;

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! An open file description and its path.
 
+use crate::image::paths::is_plain;
 use pmig_core::admission::MEMFD;
 use pmig_wire::file::open;
 use pmig_wire::file::File;
@@ -48,7 +49,11 @@ impl OpenFile {
 
     /// Returns whether the source may offer its data for copying.
     pub fn can_be_offered(&self) -> bool {
-        crate::filesync::image::can_be_offered(self)
+        self.kind() == FileKind::Regular
+            && !self.has(open::UNLINKED)
+            && !self.has(open::TMPFILE)
+            && !self.has(open::NO_PATH)
+            && is_plain(&self.path)
     }
 
     /// Returns whether it is a ghost file, which the destination creates from a [`pmig_wire::contents::Contents`].

@@ -8,10 +8,10 @@
 
 use crate::image::process::Image;
 use crate::image::tree::Tree;
-use crate::restorer::plan::Plan;
-use crate::restorer::plan::PlanProcess;
-use crate::restorer::plan::Step;
-use crate::restorer::vessel::share;
+use crate::restorer::clone::share;
+use crate::restorer::fork_planner::model::Plan;
+use crate::restorer::fork_planner::model::PlanProcess;
+use crate::restorer::fork_planner::model::Step;
 use std::collections::BTreeSet;
 
 /// The clone flags of a helper: `CLONE_FILES | CLONE_FS`.

@@ -9,17 +9,15 @@ use crate::image::tree::Tree;
 use crate::image::tree::Uses;
 use crate::resources::files::opener;
 use crate::resources::files::opener::Opener;
-use crate::resources::ghost_files::restore::PendingFile;
-use crate::resources::io_uring;
+use crate::resources::ghost_files::pending_file::PendingFile;
 use crate::resources::io_uring::image::RingImage;
-use crate::resources::pipe::fifo::Names;
-use crate::resources::sysv;
-use crate::resources::tty;
+use crate::resources::pipe::created_fifos::Names;
 use crate::resources::unix::socket_paths::SocketPaths;
 use crate::restorer::batch::Batch;
 use crate::restorer::batch::BATCH;
 use crate::restorer::cleanup_list::CleanupList;
 use crate::restorer::error::VesselError;
+use crate::restorer::fdstore;
 use crate::restorer::syscall_list::args;
 use crate::restorer::syscall_list::Argument;
 use crate::restorer::syscall_list::Call;
@@ -35,7 +33,7 @@ use std::collections::HashMap;
 use std::collections::HashSet;
 
 /// Maximum fd of temporary file descriptors that are open at once.
-const SPARE: usize = 9;
+pub(crate) const SPARE: usize = 9;
 
 /// The fds at which the restore helper holds the open files of the tree.
 #[derive(Debug, Default)]
@@ -56,7 +54,7 @@ pub(crate) struct FdStore {
     /// Host-wide objects that were created.
     pub(crate) created: CleanupList,
     /// Shared memory segments to attach.
-    pub(crate) segments: sysv::restore::Segments,
+    pub(crate) segments: fdstore::Segments,
     /// Unix socket files that were created.
     pub(crate) socket_paths: SocketPaths,
     /// Temporary peers of unix sockets whose real peer is closed.
@@ -108,7 +106,7 @@ pub(crate) struct FileRestorer<'a> {
     masters: RefCell<HashMap<u32, PendingFile>>,
     pub(crate) fifos: RefCell<Names>,
     pub(crate) created: RefCell<CleanupList>,
-    pub(crate) segments: RefCell<sysv::restore::Segments>,
+    pub(crate) segments: RefCell<fdstore::Segments>,
     pub(crate) socket_paths: RefCell<SocketPaths>,
     pub(crate) temporary_peers: RefCell<HashMap<u32, u32>>,
     /// Index of the process whose supplementary groups the restore helper has.
@@ -118,7 +116,7 @@ pub(crate) struct FileRestorer<'a> {
 }
 
 /// Returns the first fd above all that the tree uses.
-fn scratch(tree: &Tree) -> u32 {
+pub(crate) fn scratch(tree: &Tree) -> u32 {
     let tables = tree.processes.iter().flat_map(Image::tables);
     let used = tables.flat_map(|table| table.descriptors);
     let used = used.map(|descriptor| descriptor.fd.get());
@@ -127,17 +125,6 @@ fn scratch(tree: &Tree) -> u32 {
     let end = used.chain(added).max().unwrap_or(0).saturating_add(1);
     // Temporary file descriptors take the lowest fds.
     end.max(SPARE as u32)
-}
-
-/// Returns the `RLIMIT_NOFILE` that the restore helper needs.
-pub(crate) fn limit(tree: &Tree) -> u64 {
-    // A socket with a closed peer needs a temporary one.
-    let unusual = tree.netlink_sockets.len() + tree.packet_sockets.len();
-    let sockets = tree.unix_sockets.len() + tree.inet_sockets.len() + unusual;
-    let files = tree.files.len() + sockets + tty::restore::limit(tree);
-    let files = files.saturating_add(SPARE + 2 * BATCH);
-    let limit = u64::from(scratch(tree)).saturating_add(files as u64);
-    limit.max(io_uring::restore::limit(tree))
 }
 
 impl<'a> FileRestorer<'a> {
@@ -286,5 +273,47 @@ impl<'a> FileRestorer<'a> {
         let call = list.call("move a file descriptor", libc::SYS_fcntl, &arguments);
         list.call("close a file descriptor", libc::SYS_close, &[fresh.into()]);
         call
+    }
+}
+
+/// The ID and page-aligned size of each segment to attach, by open file ID.
+pub(crate) type Segments = HashMap<u32, (u32, u64)>;
+
+impl FileRestorer<'_> {
+    /// Queues the system calls that create the open file `id`. `fill` returns the call whose result is the fd.
+    pub(crate) fn add(
+        &self,
+        id: u32,
+        fill: impl FnOnce(&mut List) -> Call,
+    ) -> Result<(), VesselError> {
+        self.add_some(|list, kept| kept.push((id, fill(list))))
+    }
+
+    /// Queues system calls. `fill` records the open files that they create.
+    pub(crate) fn add_some(
+        &self,
+        fill: impl FnOnce(&mut List, &mut Vec<(u32, Call)>),
+    ) -> Result<(), VesselError> {
+        let is_full = {
+            let mut batch = self.batch.borrow_mut();
+            let Batch { list, kept, count } = &mut *batch;
+            fill(list, kept);
+            *count += 1;
+            *count >= BATCH
+        };
+        match is_full {
+            true => self.flush(),
+            false => Ok(()),
+        }
+    }
+
+    /// Executes the queued calls.
+    pub(crate) fn flush(&self) -> Result<(), VesselError> {
+        let Batch { list, kept, .. } = self.batch.take();
+        let answers = self.restore_helper.run(&list)?;
+        for (id, call) in kept {
+            self.keep(id, answers.of(call) as u32);
+        }
+        Ok(())
     }
 }

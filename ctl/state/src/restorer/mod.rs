@@ -39,11 +39,14 @@ pub(crate) mod abi;
 pub mod batch;
 pub mod check;
 pub mod cleanup_list;
+pub mod clone;
 pub mod clone_flags;
 pub mod control;
 pub mod error;
+pub mod fd_limit;
 pub mod fdstore;
 pub mod fork_planner;
+pub mod host_pids;
 pub mod late_files;
 pub mod layout;
 pub mod open_files;
@@ -55,6 +58,7 @@ pub mod spawn;
 pub mod spawn_options;
 pub mod subjects;
 pub mod syscall_list;
+pub mod task;
 #[cfg(test)]
 pub(crate) mod testing;
 #[cfg(test)]

@@ -5,8 +5,8 @@ use crate::image::tree::Tree;
 use crate::resources::io_uring::image::RingImage;
 use crate::restorer::clone_flags;
 use crate::restorer::error::VesselError;
+use crate::restorer::fork_planner::model::Plan;
 use crate::restorer::plan;
-use crate::restorer::plan::Plan;
 use std::collections::BTreeSet;
 
 /// How the processes of a tree are created.

@@ -10,125 +10,14 @@
 
 use crate::image::tree::Tree;
 use crate::restorer::error::VesselError;
+use crate::restorer::fork_planner::model::Node;
+use crate::restorer::fork_planner::model::Plan;
+use crate::restorer::fork_planner::model::COMMON;
 use crate::restorer::fork_planner::Planner;
 use pmig_wire::process::GROUP_OUTSIDE;
-use pmig_wire::process::MAX_INNER_NUMBERS;
 use pmig_wire::process::SESSION_OUTSIDE;
-use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::collections::HashMap;
-
-/// A process in the plan.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub(crate) enum PlanProcess {
-    /// The restore helper, from which all others descend during restore.
-    RestoreHelper,
-    /// A process of the tree, by index. Zombies are indexed after the live processes.
-    Node(usize),
-    /// A temporary helper that exits before the thaw.
-    Helper(usize),
-}
-
-/// One step of the plan.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Step {
-    /// `by` forks a process with this PID, or any PID if 0.
-    Make {
-        who: PlanProcess,
-        by: PlanProcess,
-        pid: u32,
-    },
-    /// The process calls `setsid`.
-    Lead(PlanProcess),
-    /// A helper exits and its child is reparented to `adopter`, or to a reaper outside the tree if `None`.
-    Adopt {
-        helper: usize,
-        child: usize,
-        adopter: Option<usize>,
-    },
-    /// The process gets its memory.
-    Fill(usize),
-    /// The process joins or creates the process group `number`.
-    Group { who: PlanProcess, number: u32 },
-}
-
-/// The steps in their order.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Plan {
-    pub(crate) steps: Vec<Step>,
-    /// The creator of each helper that lives until all steps are done.
-    pub(crate) helpers: BTreeMap<usize, PlanProcess>,
-}
-
-impl Plan {
-    /// Returns the indices of the processes that can inherit memory: those forked by their parent, directly or through
-    /// helpers.
-    pub(crate) fn heirs(&self, nodes: &[Node]) -> BTreeSet<usize> {
-        let mut makers: HashMap<PlanProcess, PlanProcess> = HashMap::new();
-        for step in &self.steps {
-            if let Step::Make { who, by, .. } = *step {
-                makers.insert(who, by);
-            }
-        }
-        // Heirs are forked late, which could delay a group leader that other processes wait for.
-        let is_free = !nodes.iter().any(|node| must_inherit_group(nodes, node));
-        let is_heir = |place: &usize| {
-            let mut restorer = makers.get(&PlanProcess::Node(*place)).copied();
-            while let Some(helper @ PlanProcess::Helper(_)) = restorer {
-                restorer = makers.get(&helper).copied();
-            }
-            let parent = nodes.get(*place).and_then(|node| node.parent);
-            is_free && parent.is_some() && restorer == parent.map(PlanProcess::Node)
-        };
-        (0..nodes.len()).filter(is_heir).collect()
-    }
-
-    /// Returns the process indices in the order in which they get their memory.
-    pub(crate) fn fills(&self) -> impl Iterator<Item = usize> + '_ {
-        self.steps.iter().filter_map(|step| match step {
-            Step::Fill(place) => Some(*place),
-            _ => None,
-        })
-    }
-}
-
-/// The attributes of a process that the planner needs.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Node {
-    pub(crate) pid: u32,
-    /// Index of the parent, or `None` if it is outside the tree.
-    pub(crate) parent: Option<usize>,
-    pub(crate) session: u32,
-    pub(crate) group: u32,
-    /// [`SESSION_OUTSIDE`], [`GROUP_OUTSIDE`].
-    pub(crate) outside: u8,
-    /// Whether it is a subreaper or the init of a PID namespace.
-    pub(crate) subreaper: bool,
-    /// Whether it inherits pages from its parent.
-    pub(crate) late: bool,
-    /// Its PID namespace, identified by the PID of that namespace's init; 0 for the namespace of the tree's root.
-    pub(crate) space: u32,
-    /// The PID namespaces in which its PGID and SID were allocated.
-    pub(crate) group_space: u32,
-    pub(crate) session_space: u32,
-}
-
-/// Returns whether IDs allocated in the PID namespace `space` are visible in `viewer`, that is, `space` is `viewer` or
-/// a descendant. Both are as in [`Node::space`].
-pub(crate) fn sees(nodes: &[Node], viewer: u32, space: u32) -> bool {
-    let around = |space: &u32| {
-        let init = nodes.iter().find(|node| node.pid == *space)?;
-        let restorer = init.parent.and_then(|restorer| nodes.get(restorer));
-        Some(restorer.map_or(0, |restorer| restorer.space))
-    };
-    let all = std::iter::successors(Some(space), around);
-    viewer == 0 || all.take(MAX_INNER_NUMBERS).any(|space| space == viewer)
-}
-
-/// Returns whether a node cannot name its process group, and so must inherit it at fork.
-pub(crate) fn must_inherit_group(nodes: &[Node], node: &Node) -> bool {
-    node.group != COMMON && !sees(nodes, node.space, node.group_space)
-}
 
 /// Returns the nodes of a tree: its processes, then its zombies. `late` has the indices that inherit memory.
 pub(crate) fn nodes(tree: &Tree, late: &BTreeSet<usize>) -> Vec<Node> {
@@ -205,9 +94,6 @@ pub(crate) fn plan(nodes: &[Node], alive: usize) -> Result<Plan, VesselError> {
         .or_else(|_: VesselError| with(Some(false)))
         .or_else(|_: VesselError| with(Some(true)))
 }
-
-/// The session and process group of the restore helper, which stand in for those led from outside the tree.
-pub(crate) const COMMON: u32 = 0;
 
 /// Replaces the sessions and groups that are led from outside the tree.
 fn settled(nodes: &[Node]) -> Vec<Node> {

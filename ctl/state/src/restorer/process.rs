@@ -26,7 +26,6 @@ use crate::restorer::vessel::Vessel;
 use pmig_sys::process;
 use pmig_sys::process::Scheduling;
 use pmig_sys::procfs;
-use pmig_wire::record::write;
 use pmig_wire::record::Kind;
 use pmig_wire::thread::RESET_ON_FORK;
 use std::fs;

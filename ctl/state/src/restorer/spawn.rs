@@ -6,6 +6,7 @@ use crate::restorer::abi::step;
 use crate::restorer::control::Control;
 use crate::restorer::control::SpawnParams;
 use crate::restorer::error::VesselError;
+use crate::restorer::host_pids::namespace_pids;
 use crate::restorer::spawn_options::SpawnOptions;
 use crate::runtime::podman::created_container::CreatedContainer;
 use crate::runtime::podman::created_container::Order;
@@ -13,7 +14,6 @@ use pmig_sys::memory;
 use pmig_sys::process;
 use pmig_sys::procfs;
 use pmig_sys::procfs::path::THREAD_SELF;
-use pmig_sys::procfs::status::Status;
 use pmig_sys::procfs::tasks;
 use std::fs;
 use std::fs::File;
@@ -308,18 +308,6 @@ fn only_child(pid: u32) -> Option<u32> {
         [child] => Some(child),
         _ => None,
     }
-}
-
-/// Returns the host PID of the thread's child that has PID `number` in the namespace `level` levels below the host's.
-/// It is usually the youngest.
-pub(crate) fn child(pid: u32, tid: u32, (level, number): (usize, u32)) -> Option<u32> {
-    let mut children = tasks::children(pid, tid).into_iter().rev();
-    children.find(|child| namespace_pids(*child).get(level) == Some(&number))
-}
-
-/// Returns the IDs of a task in its PID namespaces, outermost first (`NSpid`).
-pub(crate) fn namespace_pids(task: u32) -> Vec<u32> {
-    Status::read(task).unwrap_or_default().namespace_pids()
 }
 
 #[cfg(test)]

@@ -5,15 +5,7 @@ use crate::codec::records::Buffer;
 use crate::image::tree::Tree;
 use crate::resources::landlock::restore::Domains;
 use crate::resources::membership::loginuid::Logins;
-
-/// Identifies a thread or a zombie to the module.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Task {
-    /// Its TID in the tree.
-    pub(crate) tid: u32,
-    /// Its TID on this host if it has exited, else 0.
-    pub(crate) exited: u32,
-}
+use crate::restorer::task::Task;
 
 /// The Landlock domains and audit sessions that the agent has created for a tree.
 #[derive(Debug, Default)]

@@ -8,10 +8,10 @@
 use crate::filesync::image::StaleCopy;
 use crate::host::addresses;
 use crate::host::addresses::InterfaceAddress;
+use crate::image::paths::path_of;
 use crate::image::tree::Tree;
 use crate::resources::cgroup;
 use crate::resources::files::symlinks::Parent;
-use crate::resources::ghost_files::image::path_of;
 use crate::resources::inet::conntrack::NatMapping;
 use crate::resources::namespaces::image::NamespaceImage;
 use crate::resources::netns::devices;

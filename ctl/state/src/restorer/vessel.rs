@@ -3,11 +3,15 @@
 
 use crate::image::process::Image;
 use crate::image::tree::Tree;
-use crate::resources::threads;
-use crate::resources::threads::restore::VesselThread;
+use crate::restorer::clone::share;
+use crate::restorer::clone::CloneParams;
+
+use crate::restorer::clone;
+use crate::restorer::clone::VesselThread;
 use crate::restorer::control::Control;
 use crate::restorer::error::VesselError;
-use crate::restorer::spawn;
+use crate::restorer::host_pids;
+
 use crate::restorer::syscall_list;
 use crate::restorer::syscall_list::args;
 use crate::restorer::syscall_list::CallResults;
@@ -27,31 +31,6 @@ use std::time::Duration;
 
 /// The resource number of the open file limit.
 const RLIMIT_NOFILE: u32 = general::RLIMIT_NOFILE;
-
-/// Clone flags: `CLONE_VM`, `CLONE_FS`, `CLONE_FILES`, `CLONE_SIGHAND`, `CLONE_SYSVSEM`.
-pub(crate) mod share {
-    pub(crate) const MEMORY: u64 = 0x100;
-    pub(crate) const DIRECTORIES: u64 = 0x200;
-    pub(crate) const DESCRIPTORS: u64 = 0x400;
-    pub(crate) const ACTIONS: u64 = 0x800;
-    pub(crate) const UNDO: u64 = 0x4_0000;
-    pub(crate) const NEW_PID_NAMESPACE: u64 = libc::CLONE_NEWPID as u64;
-}
-
-/// Parameters for creating a process.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) struct CloneParams<'a> {
-    /// Its PID, or 0 for any.
-    pub(crate) pid: u32,
-    /// Its PIDs in nested namespaces, outermost first. If `pid` is 0, it is in its creator's namespace.
-    pub(crate) inner: &'a [InnerNumber],
-    /// The signal that its parent gets when it exits.
-    pub(crate) exit_signal: u32,
-    /// See [`share`].
-    pub(crate) shares: u64,
-    /// TID of the creator's thread that becomes its parent, or 0 for the first thread.
-    pub(crate) tid: u32,
-}
 
 /// A process that is being restored, or a helper.
 #[derive(Debug)]
@@ -83,7 +62,7 @@ impl Vessel {
         timeout: Duration,
     ) -> Self {
         let depth = match inside {
-            true => spawn::namespace_pids(pid).len().saturating_sub(1),
+            true => host_pids::namespace_pids(pid).len().saturating_sub(1),
             false => 0,
         };
         let names = (pid, own_pid, Vec::new());
@@ -130,7 +109,7 @@ impl Vessel {
             0 => self.first,
             tid => self.thread(tid).unwrap_or(self.first),
         };
-        let list = threads::restore::make_process(&self.control, birth, self.inner.len(), slot);
+        let list = clone::make_process(&self.control, birth, self.inner.len(), slot);
         let answers = self
             .control
             .run_some(parent.slot, &list, self.pidfd(), self.timeout)?;
@@ -145,7 +124,7 @@ impl Vessel {
         let pid = match self.depth + self.inner.len() {
             0 => seen,
             level => {
-                let found = spawn::child(self.pid, parent.host_tid, (level, seen));
+                let found = host_pids::child(self.pid, parent.host_tid, (level, seen));
                 found.ok_or(VesselError::Died)?
             }
         };
@@ -169,7 +148,7 @@ impl Vessel {
 
     /// Returns the tree PID and nested PIDs of the host process `pid`, which is in the same PID namespace.
     fn pids_in_same_namespace(&self, pid: u32) -> Result<(u32, Vec<InnerNumber>), VesselError> {
-        let numbers = spawn::namespace_pids(pid);
+        let numbers = host_pids::namespace_pids(pid);
         let own_pid = numbers.get(self.depth).copied();
         let inner = numbers.into_iter().skip(self.depth + 1);
         let inner = self.inner.iter().zip(inner);
@@ -212,7 +191,7 @@ impl Vessel {
         let mut host: HashMap<u32, u32> = HashMap::new();
         let is_elsewhere = self.depth + self.inner.len() != 0;
         if is_elsewhere {
-            let numbers = threads::restore::numbers(self.pid, self.depth);
+            let numbers = host_pids::numbers(self.pid, self.depth);
             let numbers = numbers.map_err(VesselError::agent("list the vessel's threads"))?;
             host.extend(numbers.into_iter().map(|(host_tid, tid)| (tid, host_tid)));
         }
@@ -235,8 +214,8 @@ impl Vessel {
         wanted: &[(u32, usize)],
         flags: u64,
     ) -> Result<(), VesselError> {
-        for batch in wanted.chunks(threads::restore::BATCH) {
-            let list = threads::restore::make(&self.control, tree, batch, flags);
+        for batch in wanted.chunks(clone::BATCH) {
+            let list = clone::make(&self.control, tree, batch, flags);
             let answers =
                 self.control
                     .run_some(self.first.slot, &list, self.pidfd.as_fd(), self.timeout)?;

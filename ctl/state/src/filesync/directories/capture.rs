@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Captures the ancestor directories of unix sockets, FIFOs and deleted files, which the destination may lack.
 
-use crate::filesync::image::ancestor_directories;
 use crate::filesync::image::AncestorDirectory;
 use crate::filesync::manifest::is_elsewhere;
+use crate::image::paths::ancestor_directories;
 use crate::image::tree::Tree;
 use nix::sys::statfs::statfs;
 use nix::sys::statfs::TMPFS_MAGIC;

@@ -4,9 +4,9 @@
 use crate::filesync::image::AncestorDirectory;
 use crate::filesync::plan::missing_ancestors;
 use crate::filesync::plan::Plan;
+use crate::image::paths::path_of;
 use crate::image::tree::Tree;
 use crate::resources::files::symlinks;
-use crate::resources::ghost_files::image::path_of;
 use crate::restorer::report::Report;
 use pmig_core::obstacle::destination;
 use pmig_sys::file;

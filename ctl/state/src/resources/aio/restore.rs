@@ -4,8 +4,8 @@
 
 use crate::image::process::Image;
 use crate::image::tree::Tree;
-use crate::restorer::report::Report;
 use crate::restorer::error::VesselError;
+use crate::restorer::report::Report;
 use crate::restorer::syscall_list::args;
 use crate::restorer::syscall_list::List;
 use crate::restorer::vessel::Vessel;

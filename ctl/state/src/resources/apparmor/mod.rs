@@ -6,6 +6,7 @@
 //! connection is not a file yet: after a migration, `SO_PEERSEC` reports its client as unconfined.
 
 pub mod capture;
+pub mod codec;
 pub mod image;
 pub mod resource;
 pub mod restore;

@@ -35,15 +35,15 @@ impl Resource for ApparmorResource {
         _: &mut ByteCounts,
         record: &Record<'_>,
     ) -> Result<(), ImageError> {
-        apparmor::image::take(&mut tree.labels, record)
+        apparmor::codec::take(&mut tree.labels, record)
     }
 
     fn encode(&self, tree: &Tree, out: &mut Buffer) {
-        apparmor::image::encode(&tree.labels, out);
+        apparmor::codec::encode(&tree.labels, out);
     }
 
     fn validate(&self, tree: &Tree) -> Result<(), ImageError> {
-        apparmor::image::validate(tree)
+        apparmor::codec::validate(tree)
     }
 
     fn authorize(&self, _: &User, _: &Tree, _: &mut Violations) {
@@ -88,7 +88,7 @@ impl Resource for ApparmorResource {
         out: &mut Buffer,
     ) {
         if stage == RecordStage::Labels {
-            apparmor::image::objects(tree, process.index, process.descriptor, out);
+            apparmor::codec::objects(tree, process.index, process.descriptor, out);
         }
     }
 }

@@ -7,6 +7,7 @@
 //! charged. After the agent has filled and frozen it, the helper opens it by ID once for each open file.
 
 pub mod capture;
+pub mod codec;
 pub mod image;
 pub mod resource;
 pub mod restore;

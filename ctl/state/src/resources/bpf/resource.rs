@@ -34,19 +34,19 @@ impl Resource for BpfResource {
         _: &mut ByteCounts,
         record: &Record<'_>,
     ) -> Result<(), ImageError> {
-        bpf::image::take(&mut tree.bpf_maps, record)
+        bpf::codec::take(&mut tree.bpf_maps, record)
     }
 
     fn encode(&self, tree: &Tree, out: &mut Buffer) {
-        bpf::image::encode(&tree.bpf_maps, out);
+        bpf::codec::encode(&tree.bpf_maps, out);
     }
 
     fn validate(&self, tree: &Tree) -> Result<(), ImageError> {
-        bpf::image::validate(tree)
+        bpf::codec::validate(tree)
     }
 
     fn require_complete(&self, tree: &Tree) -> Result<(), ImageError> {
-        bpf::image::complete(tree)
+        bpf::codec::complete(tree)
     }
 
     fn authorize(&self, _: &User, tree: &Tree, found: &mut Violations) {

@@ -4,6 +4,7 @@
 //! Each vessel enters its cgroup before it has memory, so that the memory is charged there. Limits are applied last.
 
 pub mod capture;
+pub mod codec;
 pub mod image;
 pub mod prepare;
 pub mod resource;

@@ -35,15 +35,15 @@ impl Resource for CgroupResource {
         _: &mut ByteCounts,
         record: &Record<'_>,
     ) -> Result<(), ImageError> {
-        cgroup::image::take(tree, record)
+        cgroup::codec::take(tree, record)
     }
 
     fn encode(&self, tree: &Tree, out: &mut Buffer) {
-        cgroup::image::encode(tree, out);
+        cgroup::codec::encode(tree, out);
     }
 
     fn validate(&self, tree: &Tree) -> Result<(), ImageError> {
-        cgroup::image::validate(tree)
+        cgroup::codec::validate(tree)
     }
 
     fn authorize(&self, _: &User, _: &Tree, _: &mut Violations) {

@@ -2,10 +2,10 @@
 //! Restores the cgroup subtree below the cgroup of a service or container.
 
 use crate::host::process::CGROUPS;
+use crate::image::paths::path_of;
 use crate::image::tree::Tree;
 use crate::resources::cgroup::image::CgroupImage;
 use crate::resources::cgroup::image::CONTROLLERS;
-use crate::resources::ghost_files::image::path_of;
 use crate::restorer::error::VesselError;
 use pmig_sys::procfs;
 use pmig_sys::procfs::names;

@@ -6,6 +6,7 @@
 //! with a sibling or grandparent but not with the process in between, a temporary thread there keeps it until all
 //! processes exist.
 
+pub mod codec;
 pub mod image;
 pub mod resource;
 pub mod restore;

@@ -8,7 +8,8 @@ use crate::image::tree::Tree;
 use crate::resource::Check;
 use crate::resource::CheckStage;
 use crate::resource::Resource;
-use crate::restorer::fdstore;
+
+use crate::restorer::fd_limit;
 use pmig_core::obstacle::destination;
 
 pub(crate) struct FdtableResource;
@@ -22,9 +23,9 @@ impl Resource for FdtableResource {
         if stage != CheckStage::Host {
             return;
         }
-        if let Some(limit) = check.limit(tree, "fs/nr_open", fdstore::limit) {
+        if let Some(limit) = check.limit(tree, "fs/nr_open", fd_limit::limit) {
             // While file descriptors are installed, all files are also open at higher fds.
-            if fdstore::limit(tree) > limit {
+            if fd_limit::limit(tree) > limit {
                 let tables = tree.processes.iter().flat_map(Image::tables);
                 let last = tables.filter_map(|table| table.descriptors.last());
                 let last = last.map(|one| one.fd.get()).max().unwrap_or(0);

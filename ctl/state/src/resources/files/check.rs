@@ -25,7 +25,6 @@ use pmig_wire::mm::Vma;
 use std::collections::HashSet;
 use std::ffi::CString;
 use std::io;
-use std::io::Read;
 
 /// Reports the files that are missing here, differ, or cannot be opened. Those unchanged since the survey are skipped.
 pub(crate) fn check(tree: &Tree, check: &mut Check<'_>) {

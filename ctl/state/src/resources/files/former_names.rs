@@ -3,8 +3,8 @@
 //! link; it links the former name, opens that and unlinks it, so that procfs shows what it showed on the source.
 
 use crate::image::file::OpenFile;
+use crate::image::paths::split;
 use crate::resources::ghost_files;
-use crate::resources::ghost_files::image::split;
 use crate::restorer::error::VesselError;
 use crate::restorer::fdstore::FileRestorer;
 use crate::restorer::syscall_list::args;
@@ -21,17 +21,17 @@ pub(crate) fn reopen(restorer: &FileRestorer<'_>) -> Result<(), VesselError> {
         let (Some(of), Some(number), Some((parent, name))) = found else {
             continue;
         };
-        let Ok(parent) = ghost_files::restore::directory(restorer, parent) else {
+        let Ok(parent) = ghost_files::nodes::directory(restorer, parent) else {
             continue;
         };
         if let Some(link) = through_link(restorer, of, number, (parent, name))? {
             if inode(restorer, link)? == inode(restorer, number)? {
-                ghost_files::restore::again(restorer, of, link)?;
-                ghost_files::restore::close(restorer, number)?;
+                ghost_files::nodes::again(restorer, of, link)?;
+                ghost_files::nodes::close(restorer, number)?;
             }
-            ghost_files::restore::close(restorer, link)?;
+            ghost_files::nodes::close(restorer, link)?;
         }
-        ghost_files::restore::close(restorer, parent)?;
+        ghost_files::nodes::close(restorer, parent)?;
     }
     Ok(())
 }
@@ -47,7 +47,7 @@ fn through_link(
     let namer = restorer.creator_of(of.id())?;
     let what = format!("open {} by its former name", of.display());
     let mut list = List::new();
-    let own = list.path(ghost_files::restore::proc_fd_link(number).as_bytes());
+    let own = list.path(ghost_files::nodes::proc_fd_link(number).as_bytes());
     let path = list.path(name);
     let arguments = args![libc::AT_FDCWD, own, parent, path, libc::AT_SYMLINK_FOLLOW];
     namer.begin(&mut list);

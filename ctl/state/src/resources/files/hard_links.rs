@@ -3,9 +3,9 @@
 //! Such files migrate under the remaining name.
 
 use crate::image::file::OpenFile;
+use crate::image::paths::path_of;
 use crate::image::tree::Tree;
 use crate::resources::files;
-use crate::resources::ghost_files::image::path_of;
 use nix::fcntl::openat2;
 use nix::fcntl::OFlag;
 use nix::fcntl::OpenHow;

@@ -7,6 +7,7 @@
 pub mod build_ids;
 pub mod capture;
 pub mod check;
+pub mod codec;
 pub mod former_names;
 pub mod hard_links;
 pub mod identity;

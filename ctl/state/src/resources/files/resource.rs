@@ -61,7 +61,7 @@ impl Resource for FilesResource {
                 };
                 push(&mut tree.files, kind, MAX_FILES, open)
             }
-            _ => files::image::take(tree, counts.of(Kind::KernelText), record),
+            _ => files::codec::take(tree, counts.of(Kind::KernelText), record),
         }
     }
 
@@ -73,12 +73,12 @@ impl Resource for FilesResource {
         for open in &tree.files {
             out.record(&open.file, &open.path);
         }
-        files::image::encode(tree, out);
+        files::codec::encode(tree, out);
     }
 
     fn validate(&self, tree: &Tree) -> Result<(), ImageError> {
         validate_files(tree)?;
-        files::image::validate(tree)
+        files::codec::validate(tree)
     }
 
     fn authorize(&self, _: &User, _: &Tree, _: &mut Violations) {

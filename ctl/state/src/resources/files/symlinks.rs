@@ -4,7 +4,7 @@
 //! On the source no path component was a symlink. Here the owner of any directory in the path could plant one that
 //! points anywhere, and root would open or overwrite its target. So root follows only symlinks that it owns.
 
-use crate::resources::ghost_files::image::split;
+use crate::image::paths::split;
 use crate::restorer::syscall_list::args;
 use crate::restorer::syscall_list::Argument;
 use crate::restorer::syscall_list::List;

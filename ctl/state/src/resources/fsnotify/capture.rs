@@ -7,8 +7,8 @@
 use crate::capture::error::io;
 use crate::capture::error::CaptureError;
 use crate::image::capture_mode::CaptureMode;
+use crate::image::paths::path_of;
 use crate::image::tree::Tree;
-use crate::resources::ghost_files::image::path_of;
 use pmig_sys::file;
 use pmig_sys::file::Status;
 use pmig_sys::process;

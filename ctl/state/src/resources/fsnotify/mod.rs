@@ -3,6 +3,7 @@
 
 pub mod capture;
 pub mod fanotify;
+pub mod image;
 pub mod inotify;
 pub mod resource;
 pub mod restore;

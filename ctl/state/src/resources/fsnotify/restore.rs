@@ -4,11 +4,11 @@
 use crate::filesync::plan::Plan;
 use crate::image::file::OpenFile;
 use crate::image::tree::Tree;
-use crate::image::Mark;
-use crate::image::Watch;
 use crate::resources::cgroup;
 use crate::resources::files::opener;
 use crate::resources::files::symlinks;
+use crate::resources::fsnotify::image::Mark;
+use crate::resources::fsnotify::image::Watch;
 use crate::restorer::error::VesselError;
 use crate::restorer::report::Report;
 use crate::restorer::vessel::Vessel;

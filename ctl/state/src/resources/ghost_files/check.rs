@@ -4,13 +4,12 @@
 use crate::filesync::plan::missing_ancestors;
 use crate::filesync::plan::Plan;
 use crate::image::file::OpenFile;
+use crate::image::paths::split;
 use crate::image::tree::Tree;
 use crate::resources::files::symlinks;
-use crate::resources::ghost_files::image::split;
-use crate::resources::hugetlb::image::HugetlbImage;
+use crate::resources::hugetlb::check::pages;
 use crate::restorer::report::Report;
 use nix::sys::statfs::statfs;
-use nix::sys::statfs::HUGETLBFS_MAGIC;
 use nix::sys::statfs::TMPFS_MAGIC;
 use pmig_core::obstacle::destination;
 use pmig_sys::file;
@@ -101,24 +100,6 @@ fn place(of: &OpenFile, plan: &Plan, report: &mut Report) -> Option<(u64, u64)> 
             None
         }
     }
-}
-
-/// Reports a file whose directory is not on a hugetlbfs with its page size.
-pub(crate) fn pages(of: &OpenFile, huge: &HugetlbImage, report: &mut Report) {
-    if !has_pages(of, huge.page_size()) {
-        let kilobytes = huge.page_size() >> 10;
-        let text = format!("{} (no hugetlbfs of {kilobytes} KiB)", of.display());
-        report.add(&destination::DIRECTORY_MISSING, text);
-    }
-}
-
-/// Returns whether the file's directory is on a hugetlbfs with this page size.
-fn has_pages(of: &OpenFile, size: u64) -> bool {
-    let directory = split(&of.path).and_then(|(directory, _)| CString::new(directory).ok());
-    let found = directory.and_then(|directory| statfs(directory.as_c_str()).ok());
-    found.is_some_and(|found| {
-        found.filesystem_type() == HUGETLBFS_MAGIC && found.block_size() as u64 == size
-    })
 }
 
 /// Returns whether a process of this host has the FIFO open. Probing with `open` would wake processes that are blocked

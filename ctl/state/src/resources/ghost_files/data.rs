@@ -1,37 +1,16 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Receives file contents from the source and writes them to the files that the restore helper created.
 
-use crate::image::file::OpenFile;
 use crate::image::tree::Tree;
+use crate::resources::ghost_files::pieces::pieces;
 use crate::restorer::error::VesselError;
 use crate::restorer::fdstore::FdStore;
 use crate::restorer::vessel::Vessel;
-use nix::errno::Errno;
-use nix::fcntl::fallocate;
-use nix::fcntl::FallocateFlags;
-use pmig_sys::memory::SharedMemory;
 use pmig_sys::process;
 use pmig_wire::file::FileKind;
-use pmig_wire::pages::ContentHeader;
-use pmig_wire::pages::CONTENT_MAGIC;
-use pmig_wire::pages::HOLE_MAGIC;
 use std::collections::HashMap;
 use std::fs::File;
-use std::io;
 use std::io::Read;
-use std::os::unix::fs::FileExt;
-use zerocopy::FromZeros;
-use zerocopy::IntoBytes;
-
-/// Maximum size of one write, in bytes.
-const CHUNK_SIZE: usize = 1 << 20;
-
-fn invalid_stream(text: &'static str) -> VesselError {
-    VesselError::Agent {
-        what: "read the contents of files".to_owned(),
-        source: io::Error::new(io::ErrorKind::InvalidData, text),
-    }
-}
 
 /// Receives the content stream to its end. Returns the number of bytes.
 pub(crate) fn receive(
@@ -53,133 +32,18 @@ pub(crate) fn receive(
         let whole = size.checked_next_multiple_of(pmig_wire::PAGE_SIZE);
         Some((File::from(copy), whole.unwrap_or(size)))
     })?;
-    dress(store)?;
+    apply_metadata(store)?;
     Ok(total)
-}
-
-/// Receives chunks until the stream ends. `file` returns the file to write to and its maximum size. Returns the number
-/// of bytes.
-pub(crate) fn pieces(
-    from: &mut dyn Read,
-    tree: &Tree,
-    file: impl Fn(&OpenFile) -> Option<(File, u64)>,
-) -> Result<u64, VesselError> {
-    let lost = || VesselError::agent("receive the contents of files");
-    let mut buffer = Vec::new();
-    let mut total = 0u64;
-    // The chunks of one file are consecutive.
-    let mut last: Option<(u32, File, u64)> = None;
-    loop {
-        let mut header = ContentHeader::new_zeroed();
-        from.read_exact(header.as_mut_bytes()).map_err(lost())?;
-        let magic = header.magic.get();
-        if ![CONTENT_MAGIC, HOLE_MAGIC].contains(&magic) {
-            return Err(invalid_stream("invalid frame header in the stream"));
-        }
-        let id = header.file.get();
-        if id == 0 {
-            return Ok(total);
-        }
-        // Allocated lazily: most processes have no such files, and faulting the buffer in takes time.
-        buffer.resize(CHUNK_SIZE, 0);
-        let of = tree.file(id);
-        let of = of.ok_or_else(|| invalid_stream("contents for an unknown file"))?;
-        if last.as_ref().is_none_or(|(known, ..)| *known != id) {
-            let found = file(of)
-                .ok_or_else(|| invalid_stream("contents for a file that is not transferred"))?;
-            last = Some((id, found.0, found.1));
-        }
-        let Some((_, file, most)) = &last else {
-            return Err(invalid_stream(
-                "contents for a file that is not transferred",
-            ));
-        };
-        let (offset, length) = (header.offset.get(), header.length.get());
-        if offset.checked_add(length).is_none_or(|end| end > *most) {
-            return Err(invalid_stream("contents beyond the end of the file"));
-        }
-        let filled = || VesselError::agent(format!("fill {}", of.display()));
-        if magic == HOLE_MAGIC {
-            punch(file, offset, length, &mut buffer).map_err(filled())?;
-            continue;
-        }
-        let mut done = 0;
-        while done < length {
-            let size = usize::try_from(length - done)
-                .unwrap_or(CHUNK_SIZE)
-                .min(CHUNK_SIZE);
-            let piece = buffer.get_mut(..size).unwrap_or_default();
-            from.read_exact(piece).map_err(lost())?;
-            let written = match tree.huge_file(id) {
-                Some(huge) => write_huge(file, huge.page_size(), piece, offset + done),
-                None => file.write_all_at(piece, offset + done),
-            };
-            written.map_err(filled())?;
-            done += size as u64;
-        }
-        total = total.saturating_add(length);
-    }
-}
-
-/// Calls `fallocate`, retrying on `EINTR`.
-pub(crate) fn allocate(
-    file: &File,
-    flags: FallocateFlags,
-    offset: u64,
-    length: u64,
-) -> io::Result<()> {
-    let at = |number: u64| i64::try_from(number).map_err(io::Error::other);
-    let (offset, length) = (at(offset)?, at(length)?);
-    loop {
-        match fallocate(file, flags, offset, length) {
-            Err(Errno::EINTR) => {}
-            other => return Ok(other?),
-        }
-    }
-}
-
-/// Writes to a hugetlbfs file through a mapping, since `write` is unsupported (hugetlbfs_write_begin(),
-/// fs/hugetlbfs/inode.c).
-fn write_huge(file: &File, page: u64, bytes: &[u8], offset: u64) -> io::Result<()> {
-    let start = offset - offset % page;
-    let end = offset.saturating_add(bytes.len() as u64);
-    let length = end.next_multiple_of(page) - start;
-    // Allocate first: a write fault without a free huge page raises `SIGBUS`.
-    allocate(file, FallocateFlags::FALLOC_FL_KEEP_SIZE, start, length)?;
-    let size = usize::try_from(length).map_err(io::Error::other)?;
-    let view = SharedMemory::of_file(file.try_clone()?.into(), start, size)?;
-    match view.write((offset - start) as usize, bytes) {
-        true => Ok(()),
-        false => Err(io::ErrorKind::InvalidInput.into()),
-    }
-}
-
-/// Punches a hole, or writes zeros if the file system does not support holes.
-fn punch(file: &File, offset: u64, length: u64, buffer: &mut [u8]) -> io::Result<()> {
-    let end = offset.saturating_add(length).min(file.metadata()?.len());
-    if offset >= end {
-        return Ok(());
-    }
-    let flags = FallocateFlags::FALLOC_FL_PUNCH_HOLE | FallocateFlags::FALLOC_FL_KEEP_SIZE;
-    match allocate(file, flags, offset, end - offset) {
-        Err(error) if error.raw_os_error() == Some(libc::EOPNOTSUPP) => {}
-        other => return other,
-    }
-    buffer.fill(0);
-    let mut start = offset;
-    while start < end {
-        let size = usize::try_from(end - start)
-            .unwrap_or(CHUNK_SIZE)
-            .min(buffer.len());
-        file.write_all_at(buffer.get(..size).unwrap_or_default(), start)?;
-        start += size as u64;
-    }
-    Ok(())
 }
 
 /// Returns the header that ends the content stream.
 #[cfg(test)]
 pub(crate) fn end() -> Vec<u8> {
+    use pmig_wire::pages::ContentHeader;
+    use pmig_wire::pages::CONTENT_MAGIC;
+    use zerocopy::FromZeros;
+    use zerocopy::IntoBytes;
+
     let mut header = ContentHeader::new_zeroed();
     header.magic.set(CONTENT_MAGIC);
     header.as_bytes().to_vec()
@@ -187,10 +51,10 @@ pub(crate) fn end() -> Vec<u8> {
 
 /// Applies the metadata of the filled files, and closes all that need not be sealed later. An extra writer would cause
 /// `ETXTBSY` for an executable.
-fn dress(store: &mut FdStore) -> Result<(), VesselError> {
+fn apply_metadata(store: &mut FdStore) -> Result<(), VesselError> {
     let mut late = HashMap::new();
     for (id, master) in store.masters.drain() {
-        if master.dress()? {
+        if master.apply_metadata()? {
             late.insert(id, master);
         }
     }

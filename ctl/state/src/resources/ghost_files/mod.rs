@@ -6,8 +6,11 @@
 
 pub mod capture;
 pub mod check;
+pub mod codec;
 pub mod data;
-pub mod image;
+pub mod nodes;
+pub mod pending_file;
+pub mod pieces;
 pub mod removed_directories;
 pub mod resource;
 pub mod restore;

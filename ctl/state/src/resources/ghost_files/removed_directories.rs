@@ -3,9 +3,9 @@
 //! them.
 
 use crate::image::file::OpenFile;
+use crate::image::paths::split;
 use crate::resources::ghost_files;
-use crate::resources::ghost_files::image::split;
-use crate::resources::ghost_files::restore::PendingFile;
+use crate::resources::ghost_files::pending_file::PendingFile;
 use crate::restorer::error::VesselError;
 use crate::restorer::fdstore::FileRestorer;
 use crate::restorer::syscall_list::args;
@@ -25,15 +25,15 @@ pub(crate) fn make(
     group: &[&OpenFile],
 ) -> Result<(), VesselError> {
     let (parent, name) =
-        split(&first.path).ok_or_else(|| ghost_files::restore::unsupported(first))?;
-    let parent = ghost_files::restore::directory(restorer, parent)?;
+        split(&first.path).ok_or_else(|| ghost_files::nodes::unsupported(first))?;
+    let parent = ghost_files::nodes::directory(restorer, parent)?;
     if is_made_already(restorer, first) {
         let number = open(restorer, first, (parent, name), group)?;
-        ghost_files::restore::close(restorer, number)?;
-        return ghost_files::restore::close(restorer, parent);
+        ghost_files::nodes::close(restorer, number)?;
+        return ghost_files::nodes::close(restorer, parent);
     }
     let name =
-        ghost_files::restore::node(restorer, first, (parent, name), (libc::SYS_mkdirat, 0o700))?;
+        ghost_files::nodes::node(restorer, first, (parent, name), (libc::SYS_mkdirat, 0o700))?;
     let opened = open(restorer, first, (parent, &name), group);
     let removed = remove(restorer, first, (parent, &name));
     let number = opened?;
@@ -47,9 +47,9 @@ pub(crate) fn make(
             difference: "it was replaced while it was being created".to_owned(),
         });
     }
-    PendingFile::new(File::from(copy), restorer.tree, first, contents).dress()?;
-    ghost_files::restore::close(restorer, number)?;
-    ghost_files::restore::close(restorer, parent)
+    PendingFile::new(File::from(copy), restorer.tree, first, contents).apply_metadata()?;
+    ghost_files::nodes::close(restorer, number)?;
+    ghost_files::nodes::close(restorer, parent)
 }
 
 /// Returns whether the directory was already created for the deleted files in it. Several removed directories may have
@@ -78,7 +78,7 @@ fn open(
     let lifted = restorer.lift(&mut list, opened);
     let number = restorer.restore_helper.run(&list)?.of(lifted) as u32;
     for of in group {
-        ghost_files::restore::again(restorer, of, number)?;
+        ghost_files::nodes::again(restorer, of, number)?;
     }
     Ok(number)
 }

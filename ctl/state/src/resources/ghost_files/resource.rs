@@ -55,11 +55,11 @@ impl Resource for GhostFilesResource {
     }
 
     fn validate(&self, tree: &Tree) -> Result<(), ImageError> {
-        ghost_files::image::validate(tree)
+        ghost_files::codec::validate(tree)
     }
 
     fn require_complete(&self, tree: &Tree) -> Result<(), ImageError> {
-        ghost_files::image::complete(tree)
+        ghost_files::codec::complete(tree)
     }
 
     fn authorize(&self, user: &User, tree: &Tree, found: &mut Violations) {

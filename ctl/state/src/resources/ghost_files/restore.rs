@@ -3,191 +3,44 @@
 //! mode, times and seals come last, since they would interfere with filling.
 
 use crate::image::file::OpenFile;
-use crate::image::tree::Tree;
+use crate::image::paths::split;
 use crate::resources::files::opener;
 use crate::resources::files::opener::access;
 use crate::resources::files::opener::status_flags;
 use crate::resources::files::opener::Opener;
-use crate::resources::ghost_files::data::allocate;
-use crate::resources::ghost_files::image::split;
+use crate::resources::ghost_files::nodes::again;
+use crate::resources::ghost_files::nodes::candidate;
+use crate::resources::ghost_files::nodes::close;
+use crate::resources::ghost_files::nodes::directory;
+use crate::resources::ghost_files::nodes::huge_flags;
+use crate::resources::ghost_files::nodes::proc_fd_link;
+use crate::resources::ghost_files::nodes::settle;
+use crate::resources::ghost_files::nodes::unsupported;
+use crate::resources::ghost_files::nodes::NAMES;
+use crate::resources::ghost_files::pending_file::seals_late;
+use crate::resources::ghost_files::pending_file::PendingFile;
 use crate::resources::ghost_files::removed_directories;
-use crate::resources::hugetlb::image::HugetlbImage;
 use crate::restorer::error::VesselError;
 use crate::restorer::fdstore::FileRestorer;
 use crate::restorer::syscall_list::args;
-use crate::restorer::syscall_list::Call;
 use crate::restorer::syscall_list::List;
 use libc::MFD_EXEC;
 use libc::MFD_NOEXEC_SEAL;
-use nix::fcntl::fcntl;
-use nix::fcntl::FallocateFlags;
-use nix::fcntl::FcntlArg;
-use nix::fcntl::OFlag;
 use pmig_core::admission::MEMFD;
-use pmig_core::vma::MAP_HUGE_SHIFT;
 use pmig_sys::file;
 use pmig_sys::file::Status;
 use pmig_sys::process;
-use pmig_sys::procfs;
-use pmig_sys::xattr;
 use pmig_wire::contents::Contents;
-use pmig_wire::contents::CONTENTS_OFFERED;
 use pmig_wire::file::open;
 use pmig_wire::file::FileKind;
 use pmig_wire::file::MEMFD_WRITER;
 use pmig_wire::mm::vma;
-use pmig_wire::PAGE_SIZE;
-use std::ffi::CString;
 use std::fs::File;
-use std::fs::FileTimes;
-use std::fs::Permissions;
-use std::io;
 use std::os::fd::AsFd;
-use std::os::unix::fs::fchown;
-use std::os::unix::fs::PermissionsExt;
-use std::time::Duration;
-use std::time::SystemTime;
 
-const SEAL_WRITE: u32 = libc::F_SEAL_WRITE as u32;
-const SEAL_FUTURE_WRITE: u32 = 0x10;
 const SEAL_EXEC: u32 = 0x20;
-/// Number of alternative names to try if a deleted file's name is taken.
-const NAMES: u32 = 16;
-/// Maximum length of the original name within an alternative one.
-const NAME_PART: usize = 200;
 /// `O_TMPFILE`, which includes `O_DIRECTORY`.
 const TMPFILE: i32 = libc::O_TMPFILE;
-
-/// A created file that the agent has open for writing, and the metadata to apply once it is filled.
-#[derive(Debug)]
-pub(crate) struct PendingFile {
-    pub(crate) file: File,
-    /// File size in bytes.
-    pub(crate) size: u64,
-    /// Page size in bytes.
-    page: u64,
-    what: String,
-    mode: u32,
-    times: [(i64, u32); 2],
-    owner: (u32, u32),
-    attributes: Vec<(Vec<u8>, Vec<u8>)>,
-    seals: u32,
-    is_copy: bool,
-    /// Status flags, if a process gets this very open file. They are set last: `O_APPEND` and `O_DIRECT` would affect filling it.
-    status_flags: Option<i32>,
-}
-
-/// Converts seconds, which may be negative, and nanoseconds to a `SystemTime`.
-fn time((seconds, nanoseconds): (i64, u32)) -> Option<SystemTime> {
-    let whole = Duration::from_secs(seconds.unsigned_abs());
-    let at = match seconds < 0 {
-        true => SystemTime::UNIX_EPOCH.checked_sub(whole)?,
-        false => SystemTime::UNIX_EPOCH.checked_add(whole)?,
-    };
-    at.checked_add(Duration::from_nanos(nanoseconds.into()))
-}
-
-impl PendingFile {
-    pub(crate) fn new(file: File, tree: &Tree, of: &OpenFile, contents: &Contents) -> Self {
-        let record = &of.file;
-        Self {
-            file,
-            size: record.size.get(),
-            page: tree.page_size_of(of.id()),
-            what: of.display(),
-            mode: record.mode.get() & 0o7777,
-            times: [
-                (
-                    contents.atime_seconds.get(),
-                    contents.atime_nanoseconds.get(),
-                ),
-                (record.mtime_seconds.get(), record.mtime_nanoseconds.get()),
-            ],
-            owner: (contents.uid.get(), contents.gid.get()),
-            attributes: tree
-                .attributes_of(of.id())
-                .map(|(name, value)| (name.to_vec(), value.to_vec()))
-                .collect(),
-            is_copy: contents.flags.get() & CONTENTS_OFFERED != 0,
-            seals: contents.seals.get(),
-            status_flags: None,
-        }
-    }
-
-    fn failed(&self, what: &str) -> impl FnOnce(io::Error) -> VesselError {
-        VesselError::agent(format!("{what} of {}", self.what))
-    }
-
-    /// Extends the file to its final size.
-    fn extend_to_size(&self) -> Result<(), VesselError> {
-        let is_odd = self.page != PAGE_SIZE && self.size % self.page != 0;
-        let result = match is_odd {
-            // Only `fallocate` can give a hugetlbfs file an unaligned size.
-            true => allocate(&self.file, FallocateFlags::empty(), self.size - 1, 1),
-            false => self.file.set_len(self.size),
-        };
-        result.map_err(self.failed("set the size"))
-    }
-
-    /// Applies the metadata to the filled file. Returns whether [`PendingFile::seal`] must be called after the file is
-    /// mapped; otherwise it is already sealed.
-    pub(crate) fn dress(&self) -> Result<bool, VesselError> {
-        if let Some(flags) = self.status_flags {
-            let result = fcntl(
-                &self.file,
-                FcntlArg::F_SETFL(OFlag::from_bits_retain(flags)),
-            );
-            result.map_err(|errno| self.failed("set the flags")(errno.into()))?;
-        }
-        let (uid, gid) = self.owner;
-        let status = file::status_of(self.file.as_fd()).map_err(self.failed("read the owner"))?;
-        if (status.uid, status.gid) != (uid, gid) {
-            let owner = fchown(&self.file, Some(uid), Some(gid));
-            owner.map_err(self.failed("set the owner"))?;
-        }
-        let mode = Permissions::from_mode(self.mode);
-        let result = self.file.set_permissions(mode);
-        result.map_err(self.failed("set the mode"))?;
-        // Last, because an ACL changes the mode and `chown` clears file capabilities.
-        for (name, value) in &self.attributes {
-            let c_name = CString::new(name.as_slice()).unwrap_or_default();
-            let result = xattr::set(self.file.as_fd(), &c_name, value);
-            result.map_err(self.failed("set an extended attribute"))?;
-        }
-        let [accessed, modified] = self.times.map(time);
-        if let (Some(accessed), Some(modified)) = (accessed, modified) {
-            let times = FileTimes::new()
-                .set_accessed(accessed)
-                .set_modified(modified);
-            let result = self.file.set_times(times);
-            result.map_err(self.failed("set the times"))?;
-        }
-        if self.is_copy {
-            let result = self.file.sync_all();
-            result.map_err(self.failed("sync the contents"))?;
-        }
-        let is_late = seals_late(self.seals);
-        if !is_late {
-            self.seal()?;
-        }
-        Ok(is_late)
-    }
-
-    /// Adds the seals.
-    pub(crate) fn seal(&self) -> Result<(), VesselError> {
-        if self.seals == 0 {
-            return Ok(());
-        }
-        let result = file::add_seals(self.file.as_fd(), self.seals);
-        result.map_err(self.failed("set the seals"))
-    }
-}
-
-/// Returns whether the seals would prevent recreating existing mappings. `F_SEAL_FUTURE_WRITE` leaves writable mappings
-/// in place; with `F_SEAL_WRITE` there are none.
-fn seals_late(seals: u32) -> bool {
-    seals & SEAL_WRITE == 0 && seals & SEAL_FUTURE_WRITE != 0
-}
 
 /// Creates all ghost files.
 pub(crate) fn make(restorer: &FileRestorer<'_>) -> Result<(), VesselError> {
@@ -238,13 +91,6 @@ fn master(
     let made = PendingFile::new(File::from(copy), restorer.tree, of, contents);
     made.extend_to_size()?;
     Ok(made)
-}
-
-/// Returns `flag` with the encoded huge page size of `file`, or 0 without one. All system calls use the same encoding
-/// (include/uapi/asm-generic/hugetlb_encode.h).
-pub(crate) fn huge_flags(file: Option<&HugetlbImage>, flag: u32) -> u32 {
-    let size = |file: &HugetlbImage| u32::from(file.file.page_shift) << MAP_HUGE_SHIFT;
-    file.map_or(0, |file| flag | size(file))
 }
 
 fn memfd(
@@ -329,76 +175,6 @@ fn maps_sealed(restorer: &FileRestorer<'_>, of: &OpenFile) -> bool {
     of.is_writable() && mappings.any(|(_, one)| is_sealed(one.flags.get()))
 }
 
-/// Returns the procfs link of the restore helper's fd `number`.
-pub(crate) fn proc_fd_link(number: u32) -> String {
-    procfs::path::own_fd(number)
-}
-
-pub(crate) fn close(restorer: &FileRestorer<'_>, number: u32) -> Result<(), VesselError> {
-    let mut list = List::new();
-    list.call("close a file", libc::SYS_close, args![number]);
-    restorer.restore_helper.run(&list)?;
-    Ok(())
-}
-
-/// Reopens the restore helper's fd `number` as the open file `of`, and adds it to the fdstore.
-pub(crate) fn again(
-    restorer: &FileRestorer<'_>,
-    of: &OpenFile,
-    number: u32,
-) -> Result<(), VesselError> {
-    let mut list = List::new();
-    let path = list.path(proc_fd_link(number).as_bytes());
-    // The procfs link must be followed.
-    let flags = opener::open_flags(of) & !libc::O_NOFOLLOW;
-    let how = access(of) | flags | libc::O_NONBLOCK | libc::O_CLOEXEC;
-    let arguments = args![libc::AT_FDCWD, path, how, 0];
-    let what = format!("reopen {}", of.display());
-    let opened = list.call(what, libc::SYS_openat, arguments);
-    let call = restorer.lift(&mut list, opened);
-    settle(&mut list, of, call);
-    let answers = restorer.restore_helper.run(&list)?;
-    restorer.keep(of.id(), answers.of(call) as u32);
-    Ok(())
-}
-
-/// Appends the calls that set the status flags and position of a newly opened file.
-fn settle(list: &mut List, of: &OpenFile, call: Call) {
-    if of.has(open::PATH) {
-        return;
-    }
-    let arguments = args![call, libc::F_SETFL, status_flags(of)];
-    let what = format!("set flags of {}", of.display());
-    list.call(what, libc::SYS_fcntl, arguments);
-    let position = of.file.position.get();
-    if of.kind() != FileKind::Fifo && position != 0 {
-        let what = format!("seek in {}", of.display());
-        let arguments = args![call, position, libc::SEEK_SET];
-        match of.kind() {
-            // The cookie of another file system may be invalid here, and a removed directory has no entries at any position.
-            FileKind::Directory => list.attempt(what, libc::SYS_lseek, arguments),
-            _ => list.expect(what, libc::SYS_lseek, arguments, position),
-        };
-    }
-}
-
-pub(crate) fn unsupported(of: &OpenFile) -> VesselError {
-    VesselError::Unsupported {
-        object: of.display(),
-    }
-}
-
-/// Opens the parent directory of a deleted file.
-pub(crate) fn directory(restorer: &FileRestorer<'_>, path: &[u8]) -> Result<u32, VesselError> {
-    let mut list = List::new();
-    let what = format!("open {}", String::from_utf8_lossy(path));
-    let how = libc::O_PATH | libc::O_DIRECTORY | libc::O_CLOEXEC;
-    let (number, arguments) = Opener::Root.open(&mut list, path, how);
-    let opened = list.call(what, number, &arguments);
-    let lifted = restorer.lift(&mut list, opened);
-    Ok(restorer.restore_helper.run(&list)?.of(lifted) as u32)
-}
-
 /// Returns the identity that creates a file. A file server may trust only the file's owner.
 fn creating_identity(
     restorer: &FileRestorer<'_>,
@@ -475,42 +251,6 @@ fn unnamed(
     let made = master(restorer, number, first, contents)?;
     distribute(restorer, first, group, own.copied(), (number, made))?;
     Ok(0)
-}
-
-/// Returns the name to try for a deleted file: its own first, then alternatives.
-fn candidate(name: &[u8], attempt: u32) -> Vec<u8> {
-    match attempt {
-        0 => name.to_vec(),
-        attempt => {
-            let part = name.get(..NAME_PART).unwrap_or(name);
-            [b".", part, format!(".{attempt}").as_bytes()].concat()
-        }
-    }
-}
-
-/// Creates a deleted inode with `mkdirat` or `mknodat`, under its own name or an alternative. Returns the name.
-pub(crate) fn node(
-    restorer: &FileRestorer<'_>,
-    of: &OpenFile,
-    (parent, name): (u32, &[u8]),
-    (call, mode): (libc::c_long, u32),
-) -> Result<Vec<u8>, VesselError> {
-    let namer = restorer.creator_of(of.id())?;
-    let what = format!("create {}", of.display());
-    let mut attempt = 0;
-    loop {
-        let name = candidate(name, attempt);
-        let mut list = List::new();
-        let path = list.path(&name);
-        namer.begin(&mut list);
-        let made = list.attempt(what.clone(), call, args![parent, path, mode, 0]);
-        namer.end(&mut list);
-        match restorer.restore_helper.run(&list)?.of(made) {
-            0 => return Ok(name),
-            result if result == -i64::from(libc::EEXIST) && attempt < NAMES => attempt += 1,
-            result => return Err(VesselError::call(what, result)),
-        }
-    }
 }
 
 /// Creates a file by name, opens all its open files, and unlinks it.
@@ -622,6 +362,11 @@ fn open_named(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::resources::ghost_files::pending_file::time;
+    use crate::resources::ghost_files::pending_file::SEAL_FUTURE_WRITE;
+    use crate::resources::ghost_files::pending_file::SEAL_WRITE;
+    use std::time::Duration;
+    use std::time::SystemTime;
 
     #[test]
     fn times_before_the_epoch_are_times() {

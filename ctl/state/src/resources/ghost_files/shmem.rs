@@ -2,7 +2,7 @@
 //! Restores shared anonymous memory. Each object is created once, however many processes map parts of it.
 
 use crate::image::file::OpenFile;
-use crate::resources::ghost_files::restore::huge_flags;
+use crate::resources::ghost_files::nodes::huge_flags;
 use crate::resources::hugetlb::image::HugetlbImage;
 use crate::restorer::error::VesselError;
 use crate::restorer::fdstore::FileRestorer;

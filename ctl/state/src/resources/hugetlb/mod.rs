@@ -9,5 +9,6 @@
 //! named file is never assumed to match the destination's, because writes through a mapping do not change its times.
 
 pub mod check;
+pub mod codec;
 pub mod image;
 pub mod resource;

@@ -29,7 +29,7 @@ impl Resource for HugetlbResource {
         _: &mut ByteCounts,
         record: &Record<'_>,
     ) -> Result<(), ImageError> {
-        hugetlb::image::take(tree, record)
+        hugetlb::codec::take(tree, record)
     }
 
     fn sort(&self, tree: &mut Tree) {
@@ -37,11 +37,11 @@ impl Resource for HugetlbResource {
     }
 
     fn encode(&self, tree: &Tree, out: &mut Buffer) {
-        hugetlb::image::encode(tree, out);
+        hugetlb::codec::encode(tree, out);
     }
 
     fn validate(&self, tree: &Tree) -> Result<(), ImageError> {
-        hugetlb::image::validate(tree)
+        hugetlb::codec::validate(tree)
     }
 
     fn authorize(&self, _: &User, _: &Tree, _: &mut Violations) {

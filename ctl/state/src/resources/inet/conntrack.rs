@@ -3,7 +3,7 @@
 //! network namespace (`net/netfilter/nf_conntrack_netlink.c`).
 
 use crate::host::addresses::parse_address;
-use crate::resources::netns::configuration::is_loaded;
+use crate::host::modules::is_loaded;
 use pmig_sys::rtnetlink::attribute;
 use pmig_sys::rtnetlink::attributes;
 use pmig_sys::rtnetlink::exchange;

@@ -16,6 +16,7 @@
 //! again first.
 
 pub mod capture;
+pub mod codec;
 pub mod conntrack;
 pub mod image;
 pub mod resource;

@@ -50,7 +50,7 @@ impl Resource for InetResource {
         record: &Record<'_>,
     ) -> Result<(), ImageError> {
         // IP, netlink and packet sockets share one limit.
-        inet::image::take(tree, counts.of(Kind::InetSocket), record)
+        inet::codec::take(tree, counts.of(Kind::InetSocket), record)
     }
 
     fn sort(&self, tree: &mut Tree) {
@@ -59,11 +59,11 @@ impl Resource for InetResource {
     }
 
     fn encode(&self, tree: &Tree, out: &mut Buffer) {
-        inet::image::encode(tree, out);
+        inet::codec::encode(tree, out);
     }
 
     fn validate(&self, tree: &Tree) -> Result<(), ImageError> {
-        inet::image::validate(tree)
+        inet::codec::validate(tree)
     }
 
     fn authorize(&self, _: &User, tree: &Tree, found: &mut Violations) {

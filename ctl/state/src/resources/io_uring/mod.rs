@@ -10,6 +10,7 @@
 //! would submit whatever is queued, even in a vessel, so its ring migrates only with an empty submission queue. The
 //! program is told that the thread sleeps, and wakes it.
 
+pub mod codec;
 pub mod image;
 pub mod resource;
 pub mod restore;

@@ -47,19 +47,19 @@ impl Resource for IoUringResource {
         counts: &mut ByteCounts,
         record: &Record<'_>,
     ) -> Result<(), ImageError> {
-        io_uring::image::take(tree, counts.of(Kind::RingData), record)
+        io_uring::codec::take(tree, counts.of(Kind::RingData), record)
     }
 
     fn encode(&self, tree: &Tree, out: &mut Buffer) {
-        io_uring::image::encode(tree, out);
+        io_uring::codec::encode(tree, out);
     }
 
     fn validate(&self, tree: &Tree) -> Result<(), ImageError> {
-        io_uring::image::validate(tree)
+        io_uring::codec::validate(tree)
     }
 
     fn require_complete(&self, tree: &Tree) -> Result<(), ImageError> {
-        io_uring::image::complete(tree)
+        io_uring::codec::complete(tree)
     }
 
     fn authorize(&self, user: &User, tree: &Tree, found: &mut Violations) {
@@ -126,7 +126,7 @@ impl Resource for IoUringResource {
         out: &mut Buffer,
     ) {
         if stage == RecordStage::Objects {
-            io_uring::image::objects(tree, process.index, out);
+            io_uring::codec::objects(tree, process.index, out);
         }
     }
 }

@@ -484,7 +484,7 @@ pub(crate) fn map(vessel: &Vessel, image: &Image, store: &FdStore) -> Result<(),
             object: format!("a mapping of an io_uring at {:x}", wanted.start),
         };
         let mapping = to_mmap(one.flags.get()).map_err(unsupported)?;
-        let used = mm::restore::ranges(vessel)?;
+        let used = mm::maps::ranges(vessel)?;
         let gaps_to_fill = gaps_to_fill(&used, &wanted, size);
         let mut list = List::new();
         let how = MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE | MAP_FIXED_NOREPLACE;
@@ -513,7 +513,7 @@ pub(crate) fn map(vessel: &Vessel, image: &Image, store: &FdStore) -> Result<(),
             let arguments = args![gap.start, gap.end - gap.start];
             list.call("unmap a reservation", libc::SYS_munmap, arguments);
         }
-        mm::restore::advise(&mut list, one);
+        mm::advice::advise(&mut list, one);
         vessel.run_long(list)?;
     }
     Ok(())

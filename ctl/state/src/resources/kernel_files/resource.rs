@@ -133,7 +133,7 @@ fn first_held(tree: &Tree, uses: &Uses<'_>, index: usize, buffer: &mut Buffer) {
             here.fd = first.descriptor.fd;
             here.tid.set(first.tid);
             buffer.record(&here, &[]);
-            files::image::encode_text(tree, one.file.get(), (first.tid, first.fd()), buffer);
+            files::codec::encode_text(tree, one.file.get(), (first.tid, first.fd()), buffer);
         }
     }
 }

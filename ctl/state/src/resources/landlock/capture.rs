@@ -2,10 +2,10 @@
 //! Finds paths for the rules of Landlock domains. A rule holds only an inode, not the path that named it.
 
 use crate::image::file::OpenFile;
+use crate::image::paths::path_of;
 use crate::image::tree::Tree;
 use crate::resources::fsnotify::capture::Search;
 use crate::resources::fsnotify::capture::Target;
-use crate::resources::ghost_files::image::path_of;
 use crate::resources::landlock::image::RuleImage;
 use pmig_sys::procfs;
 use pmig_sys::procfs::mountinfo;

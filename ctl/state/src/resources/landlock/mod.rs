@@ -9,6 +9,7 @@
 //! scopes require. Open files get back the domain that opened them, and whether `ftruncate` and `ioctl` were denied.
 
 pub mod capture;
+pub mod codec;
 pub mod image;
 pub mod obstacles;
 pub mod resource;

@@ -42,15 +42,15 @@ impl Resource for LandlockResource {
         _: &mut ByteCounts,
         record: &Record<'_>,
     ) -> Result<(), ImageError> {
-        landlock::image::take(&mut tree.landlock, record)
+        landlock::codec::take(&mut tree.landlock, record)
     }
 
     fn encode(&self, tree: &Tree, out: &mut Buffer) {
-        landlock::image::encode(&tree.landlock, out);
+        landlock::codec::encode(&tree.landlock, out);
     }
 
     fn validate(&self, tree: &Tree) -> Result<(), ImageError> {
-        landlock::image::validate(tree)
+        landlock::codec::validate(tree)
     }
 
     fn authorize(&self, _: &User, tree: &Tree, found: &mut Violations) {

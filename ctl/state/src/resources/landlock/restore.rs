@@ -3,15 +3,15 @@
 //! a file there, whose credentials pin the domain; the module assigns it to the frozen threads and to their open files.
 
 use crate::filesync::plan::Plan;
+use crate::image::paths::path_of;
 use crate::image::tree::Tree;
 use crate::resources::cgroup;
 use crate::resources::files::opener;
-use crate::resources::ghost_files::image::path_of;
 use crate::resources::landlock::image::RuleImage;
 use crate::restorer::error::VesselError;
 use crate::restorer::fdstore::FdStore;
 use crate::restorer::report::Report;
-use crate::restorer::subjects::Task;
+use crate::restorer::task::Task;
 use crate::restorer::vessel::Vessel;
 use nix::fcntl::openat2;
 use nix::fcntl::OFlag;
@@ -244,7 +244,7 @@ fn number(file: Option<&OwnedFd>) -> u32 {
 mod tests {
     use crate::image::capture_mode::CaptureMode;
     use crate::image::tree::Tree;
-    use crate::resources::landlock::image::tests::tree;
+    use crate::resources::landlock::codec::tests::tree;
     use crate::restorer;
     use crate::restorer::testing;
     use std::os::unix::ffi::OsStrExt;

@@ -3,9 +3,9 @@
 //!
 //! For a restricted peer or an unprivileged user, cgroups are created and joined with the rights of that user.
 
+use crate::image::paths::path_of;
 use crate::image::tree::Tree;
 use crate::resources::files::opener;
-use crate::resources::ghost_files::image::path_of;
 use crate::resources::membership::image::CgroupPath;
 use crate::restorer::report::Report;
 use pmig_core::obstacle::destination::CGROUP_V1_DIFFERS;

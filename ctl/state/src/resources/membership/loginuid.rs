@@ -6,7 +6,7 @@
 //! copies both values from the donor.
 
 use crate::image::tree::Tree;
-use crate::restorer::subjects::Task;
+use crate::restorer::task::Task;
 use pmig_sys::procfs;
 use pmig_sys::procfs::path::THREAD_SELF;
 use pmig_wire::membership::Login;

@@ -8,6 +8,7 @@
 pub mod autogroup;
 pub mod capture;
 pub mod cgroup_v1;
+pub mod codec;
 pub mod image;
 pub mod loginuid;
 pub mod resource;

@@ -35,15 +35,15 @@ impl Resource for MembershipResource {
         _: &mut ByteCounts,
         record: &Record<'_>,
     ) -> Result<(), ImageError> {
-        membership::image::take(&mut tree.memberships, record)
+        membership::codec::take(&mut tree.memberships, record)
     }
 
     fn encode(&self, tree: &Tree, out: &mut Buffer) {
-        membership::image::encode(&tree.memberships, out);
+        membership::codec::encode(&tree.memberships, out);
     }
 
     fn validate(&self, tree: &Tree) -> Result<(), ImageError> {
-        membership::image::validate(tree)
+        membership::codec::validate(tree)
     }
 
     fn authorize(&self, _: &User, _: &Tree, _: &mut Violations) {

@@ -28,15 +28,15 @@ impl Resource for MempolicyResource {
         _: &mut ByteCounts,
         record: &Record<'_>,
     ) -> Result<(), ImageError> {
-        mempolicy::image::take(tree, record)
+        mempolicy::codec::take(tree, record)
     }
 
     fn encode(&self, tree: &Tree, out: &mut Buffer) {
-        mempolicy::image::encode(tree, out);
+        mempolicy::codec::encode(tree, out);
     }
 
     fn validate(&self, tree: &Tree) -> Result<(), ImageError> {
-        mempolicy::image::validate(tree)
+        mempolicy::codec::validate(tree)
     }
 
     fn authorize(&self, _: &User, _: &Tree, _: &mut Violations) {

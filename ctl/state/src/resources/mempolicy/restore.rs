@@ -4,7 +4,8 @@
 use crate::image::process::Image;
 use crate::image::tree::Tree;
 use crate::resources::mempolicy::image::NodePolicy;
-use crate::resources::threads;
+
+use crate::image::bitmap;
 use crate::restorer::error::VesselError;
 use crate::restorer::fdstore::FdStore;
 use crate::restorer::syscall_list::args;
@@ -220,7 +221,7 @@ fn lack(own: &NodePolicy, here: &[u8]) -> Option<String> {
     if enough && (home == NO_NODE || has(home as usize)) {
         return None;
     }
-    let nodes = threads::check::list_of(&own.nodes);
+    let nodes = bitmap::list_of(&own.nodes);
     Some(match home {
         NO_NODE => format!("nodes {nodes}"),
         home => format!("nodes {nodes}, home node {home}"),

@@ -6,7 +6,9 @@
 //! the program has freed. It then assigns them, lets the kernel take its execute-only key, and frees the rest. Guards
 //! and keys are set once all processes exist, so that no child inherits them.
 
+pub mod advice;
 pub mod guard_regions;
+pub mod maps;
 pub mod pkeys;
 pub mod resource;
 pub mod restore;

@@ -5,6 +5,10 @@ use crate::image::limits::ADDRESS_END;
 use crate::image::process::Image;
 use crate::resources::aio;
 use crate::resources::io_uring;
+use crate::resources::mm::advice::advise;
+use crate::resources::mm::advice::length;
+use crate::resources::mm::advice::name;
+use crate::resources::mm::maps::maps;
 use crate::resources::sysv;
 use crate::restorer::error::VesselError;
 use crate::restorer::fdstore::FdStore;
@@ -14,7 +18,6 @@ use crate::restorer::vessel::Vessel;
 use libc::MADV_MERGEABLE;
 use libc::MADV_UNMERGEABLE;
 use linux_raw_sys::general;
-use pmig_core::vma::advice;
 use pmig_core::vma::to_mmap;
 use pmig_core::vma::MAP_ANONYMOUS;
 use pmig_core::vma::MAP_FIXED_NOREPLACE;
@@ -22,7 +25,6 @@ use pmig_core::vma::MAP_HUGE_SHIFT;
 use pmig_core::vma::PROT_READ;
 use pmig_core::vma::PROT_WRITE;
 use pmig_sys::process;
-use pmig_sys::procfs;
 use pmig_wire::mm::setting;
 use pmig_wire::mm::vma;
 use pmig_wire::mm::Vma;
@@ -39,14 +41,6 @@ const SYS_MSEAL: libc::c_long = general::__NR_mseal as libc::c_long;
 
 fn has(one: &Vma, flags: u64) -> bool {
     one.flags.get() & flags != 0
-}
-
-fn length(one: &Vma) -> u64 {
-    one.end.get().saturating_sub(one.start.get())
-}
-
-fn name(one: &Vma) -> String {
-    format!("mapping {:x}-{:x}", one.start.get(), one.end.get())
 }
 
 /// Returns whether this is a private hugetlb mapping, anonymous or file-backed.
@@ -94,18 +88,6 @@ fn map(list: &mut List, one: &Vma, file: Option<u32>) -> Result<(), VesselError>
     }
     advise(list, one);
     Ok(())
-}
-
-/// Appends the `madvise` calls that must precede the contents.
-pub(crate) fn advise(list: &mut List, one: &Vma) {
-    for advice in advice(one.flags.get()).filter(|advice| *advice != MADV_MERGEABLE) {
-        let what = format!("madvise {}", name(one));
-        list.call(
-            what,
-            libc::SYS_madvise,
-            args![one.start.get(), length(one), advice],
-        );
-    }
 }
 
 /// Maps the vDSO unless it was inherited. This must come first: the address is only a hint, which the kernel honours
@@ -449,19 +431,6 @@ fn join(ranges: impl Iterator<Item = Range<u64>>) -> Vec<Range<u64>> {
         }
     }
     joined
-}
-
-/// Returns the ranges and names in `/proc/PID/maps`.
-fn maps(pid: u32) -> std::io::Result<Vec<(Range<u64>, String)>> {
-    let text = procfs::maps::read(pid)?;
-    let all = procfs::maps::parse(&text).filter(|one| one.name != "[vsyscall]");
-    Ok(all.map(|one| (one.range, one.name.to_owned())).collect())
-}
-
-/// Returns the mapped ranges of a vessel, in ascending order.
-pub(crate) fn ranges(vessel: &Vessel) -> Result<Vec<Range<u64>>, VesselError> {
-    let maps = maps(vessel.pid()).map_err(VesselError::agent("read the vessel's mappings"))?;
-    Ok(maps.into_iter().map(|(range, _)| range).collect())
 }
 
 /// Checks that the vessel's mappings cover exactly the ranges of the image, apart from the stub.

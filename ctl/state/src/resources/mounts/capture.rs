@@ -3,11 +3,11 @@
 
 use crate::host::process::cgroup_directory;
 use crate::host::view;
+use crate::image::paths::is_below;
+use crate::image::paths::path_of;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
 use crate::resources::cgroup;
-use crate::resources::ghost_files::image::path_of;
-use crate::resources::mounts::image::is_below;
 use crate::resources::mounts::image::MountPoint;
 use crate::resources::mounts::overlay::Layers;
 use crate::resources::namespaces;

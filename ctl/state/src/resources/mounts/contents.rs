@@ -4,9 +4,9 @@
 use crate::filesync::stale_copies::capture::follower;
 use crate::host::view;
 use crate::image::file::OpenFile;
+use crate::image::paths::path_of;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
-use crate::resources::ghost_files::image::path_of;
 use crate::resources::mounts::image::is_harmless_device;
 use crate::resources::mounts::image::MountPoint;
 use crate::resources::mounts::image::Node;

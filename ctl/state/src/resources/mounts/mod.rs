@@ -10,6 +10,7 @@
 //! host's `/proc` and `/sys` ([`crate::host::view`]), and reach the host through `/proc/self/root`.
 
 pub mod capture;
+pub mod codec;
 pub mod contents;
 pub mod image;
 pub mod nodes;

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Restores directories, symlinks and device nodes in mounts whose contents migrate.
 
+use crate::image::paths::path_of;
 use crate::image::tree::Tree;
 use crate::resources::files::symlinks::Parent;
-use crate::resources::ghost_files::image::path_of;
 use crate::resources::mounts::image::is_whiteout;
 use crate::resources::mounts::image::Node;
 use crate::restorer::error::VesselError;

@@ -5,7 +5,7 @@
 //! the overlay, and the next migration can find it.
 
 use crate::host::view;
-use crate::resources::ghost_files::image::path_of;
+use crate::image::paths::path_of;
 use nix::fcntl::openat;
 use nix::fcntl::OFlag;
 use nix::mount::umount2;

@@ -31,15 +31,15 @@ impl Resource for MountsResource {
         _: &mut ByteCounts,
         record: &Record<'_>,
     ) -> Result<(), ImageError> {
-        mounts::image::take(tree, record)
+        mounts::codec::take(tree, record)
     }
 
     fn encode(&self, tree: &Tree, out: &mut Buffer) {
-        mounts::image::encode(&tree.mounts, &tree.nodes, out);
+        mounts::codec::encode(&tree.mounts, &tree.nodes, out);
     }
 
     fn validate(&self, tree: &Tree) -> Result<(), ImageError> {
-        mounts::image::validate(tree)
+        mounts::codec::validate(tree)
     }
 
     fn authorize(&self, _: &User, tree: &Tree, found: &mut Violations) {

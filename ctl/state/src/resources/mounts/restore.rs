@@ -4,10 +4,10 @@
 use crate::host::process_tree::first_alive;
 use crate::host::view::is_covered;
 use crate::host::view::Namespace;
+use crate::image::paths::is_below;
+use crate::image::paths::path_of;
 use crate::image::tree::Tree;
 use crate::resources::files::symlinks;
-use crate::resources::ghost_files::image::path_of;
-use crate::resources::mounts::image::is_below;
 use crate::resources::mounts::image::MountPoint;
 use crate::resources::mounts::nodes::empty;
 use crate::resources::mounts::nodes::make_node;

@@ -10,6 +10,7 @@
 //! unlinks a name only while it still refers to the same queue.
 
 pub mod capture;
+pub mod codec;
 pub mod image;
 pub mod resource;
 pub mod restore;

@@ -35,19 +35,19 @@ impl Resource for MqueueResource {
         counts: &mut ByteCounts,
         record: &Record<'_>,
     ) -> Result<(), ImageError> {
-        mqueue::image::take(&mut tree.mqueues, counts.of(Kind::MqueueMessage), record)
+        mqueue::codec::take(&mut tree.mqueues, counts.of(Kind::MqueueMessage), record)
     }
 
     fn encode(&self, tree: &Tree, out: &mut Buffer) {
-        mqueue::image::encode(&tree.mqueues, out);
+        mqueue::codec::encode(&tree.mqueues, out);
     }
 
     fn validate(&self, tree: &Tree) -> Result<(), ImageError> {
-        mqueue::image::validate(tree)
+        mqueue::codec::validate(tree)
     }
 
     fn require_complete(&self, tree: &Tree) -> Result<(), ImageError> {
-        mqueue::image::complete(tree)
+        mqueue::codec::complete(tree)
     }
 
     fn authorize(&self, user: &User, tree: &Tree, found: &mut Violations) {

@@ -53,8 +53,8 @@ pub(crate) fn check(tree: &Tree, report: &mut Report) {
 /// The name of a queue that was created on this host.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Name {
-    inode: u64,
-    name: CString,
+    pub(crate) inode: u64,
+    pub(crate) name: CString,
 }
 
 impl HostObject for Name {

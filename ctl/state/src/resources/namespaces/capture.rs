@@ -10,6 +10,7 @@ use crate::resources::namespaces::image::NamespaceImage;
 use crate::resources::namespaces::image::UserNamespaceImage;
 use crate::resources::namespaces::image::UtsImage;
 use crate::resources::namespaces::image::IPC_SYSCTLS;
+use crate::resources::namespaces::sysctls::settings;
 use crate::resources::netns;
 use nix::sched::setns;
 use nix::sched::unshare;
@@ -17,7 +18,6 @@ use nix::sched::CloneFlags;
 use nix::sys::utsname::uname;
 use pmig_sys::namespace;
 use pmig_sys::procfs;
-use pmig_sys::procfs::names;
 use pmig_sys::procfs::status::Status;
 use pmig_sys::procfs::tasks;
 use pmig_wire::namespace::IdRange;
@@ -29,7 +29,6 @@ use std::io;
 use std::os::fd::AsFd;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
-use std::path::Path;
 use std::sync::OnceLock;
 
 /// The `comm` that the vessel program gives the init of a PID namespace created by pmig.
@@ -191,30 +190,6 @@ pub(crate) fn is_below(pid: u32, all: &[u32]) -> bool {
     // Only init and processes that entered from another PID namespace have PPID 0.
     line.find(|one| *one == 0 || all.contains(one))
         .is_none_or(|found| found != 0)
-}
-
-/// Reads the sysctls at `paths`, files or directories relative to `/proc/sys`, as the calling thread sees them.
-/// Read-only ones are skipped.
-pub(crate) fn settings(paths: &[String]) -> Vec<(String, String)> {
-    let directory = Path::new(procfs::path::SYSCTLS);
-    let mut found = Vec::new();
-    for path in paths.iter().map(|path| names::unescape_path(path)) {
-        let files = fs::read_dir(directory.join(&path)).into_iter().flatten();
-        let files = files.flatten().map(|file| file.path());
-        for file in files.chain([directory.join(path)]) {
-            let mode = fs::metadata(&file).map_or(0, |found| found.mode());
-            let is_set = mode & libc::S_IFMT == libc::S_IFREG && mode & 0o600 == 0o600;
-            let text = is_set.then(|| procfs::read_to_string(&file).ok()).flatten();
-            let name = file.strip_prefix(directory).unwrap_or(&file);
-            if let Some(text) = text.filter(|text| text.trim().lines().count() <= 1) {
-                found.push((
-                    names::escape(name.as_os_str().as_bytes()),
-                    text.trim().to_owned(),
-                ));
-            }
-        }
-    }
-    found
 }
 
 /// Captures an IPC namespace as the sysctls that differ from those of a new one.

@@ -11,7 +11,9 @@
 //! helpers.
 
 pub mod capture;
+pub mod codec;
 pub mod image;
 pub mod prepare;
 pub mod resource;
 pub mod restore;
+pub mod sysctls;

@@ -33,15 +33,15 @@ impl Resource for NamespacesResource {
         _: &mut ByteCounts,
         record: &Record<'_>,
     ) -> Result<(), ImageError> {
-        namespaces::image::take(tree, record)
+        namespaces::codec::take(tree, record)
     }
 
     fn encode(&self, tree: &Tree, out: &mut Buffer) {
-        namespaces::image::encode(tree, out);
+        namespaces::codec::encode(tree, out);
     }
 
     fn validate(&self, tree: &Tree) -> Result<(), ImageError> {
-        namespaces::image::validate(tree)
+        namespaces::codec::validate(tree)
     }
 
     fn authorize(&self, _: &User, tree: &Tree, found: &mut Violations) {

@@ -4,12 +4,12 @@
 
 use crate::host::view;
 use crate::host::view::NamespaceView;
+use crate::image::paths::is_below;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
 use crate::resources::files;
 use crate::resources::mounts;
 use crate::resources::mounts::contents;
-use crate::resources::mounts::image::is_below;
 use crate::resources::mounts::image::MountPoint;
 use crate::resources::namespaces;
 use crate::resources::nested_namespaces::image::numbers;

@@ -2,6 +2,7 @@
 //! Mount and UTS namespaces that only some processes of the tree are in.
 
 pub mod capture;
+pub mod codec;
 pub mod image;
 pub mod resource;
 pub mod restore;

@@ -28,15 +28,15 @@ impl Resource for NestedNamespacesResource {
         _: &mut ByteCounts,
         record: &Record<'_>,
     ) -> Result<(), ImageError> {
-        nested_namespaces::image::take(tree, record)
+        nested_namespaces::codec::take(tree, record)
     }
 
     fn encode(&self, tree: &Tree, out: &mut Buffer) {
-        nested_namespaces::image::encode(tree, out);
+        nested_namespaces::codec::encode(tree, out);
     }
 
     fn validate(&self, tree: &Tree) -> Result<(), ImageError> {
-        nested_namespaces::image::validate(tree)
+        nested_namespaces::codec::validate(tree)
     }
 
     fn authorize(&self, _: &User, tree: &Tree, found: &mut Violations) {

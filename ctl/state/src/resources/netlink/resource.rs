@@ -35,7 +35,7 @@ impl Resource for NetlinkResource {
         record: &Record<'_>,
     ) -> Result<(), ImageError> {
         // IP, netlink and packet sockets share one limit.
-        netlink::image::take(tree, counts.of(Kind::InetSocket), record)
+        netlink::codec::take(tree, counts.of(Kind::InetSocket), record)
     }
 
     fn sort(&self, tree: &mut Tree) {
@@ -44,11 +44,11 @@ impl Resource for NetlinkResource {
     }
 
     fn encode(&self, tree: &Tree, out: &mut Buffer) {
-        netlink::image::encode(tree, out);
+        netlink::codec::encode(tree, out);
     }
 
     fn validate(&self, tree: &Tree) -> Result<(), ImageError> {
-        netlink::image::validate(tree)
+        netlink::codec::validate(tree)
     }
 
     fn authorize(&self, _: &User, tree: &Tree, found: &mut Violations) {

@@ -2,11 +2,11 @@
 //! Captures the tree's own network namespace.
 
 use crate::resources::namespaces;
-use crate::resources::namespaces::capture::settings;
 use crate::resources::namespaces::image::device_sysctls;
 use crate::resources::namespaces::image::NamespaceImage;
 use crate::resources::namespaces::image::NETWORK_SYSCTLS;
 use crate::resources::namespaces::prepare::HostVethMode;
+use crate::resources::namespaces::sysctls::settings;
 use crate::resources::netns::configuration;
 use crate::resources::netns::configuration::NetnsConfig;
 use crate::resources::netns::devices;

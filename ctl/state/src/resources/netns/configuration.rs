@@ -2,6 +2,7 @@
 //! Dumps and restores the configuration of a network namespace other than its devices: addresses, routes, neighbours,
 //! routing rules and nftables. Qdiscs, IPsec, ipsets and the like are dumped only for comparison.
 
+use crate::host::modules::is_loaded;
 use crate::resources::netns::image::Lifetime;
 use crate::resources::netns::image::NetlinkConfigImage;
 use crate::resources::netns::image::NFTABLES_MESSAGES;
@@ -26,7 +27,6 @@ use std::collections::BTreeSet;
 use std::io;
 use std::net::IpAddr;
 use std::ops::Range;
-use std::path::Path;
 use std::thread;
 use std::time::Duration;
 use std::time::Instant;
@@ -283,11 +283,6 @@ fn others() -> io::Result<BTreeSet<Vec<u8>>> {
         found.extend(names.filter(|names| !names.is_empty()));
     }
     Ok(found)
-}
-
-/// Returns whether a kernel module is loaded. A netlink request to it would autoload it.
-pub(crate) fn is_loaded(module: &str) -> bool {
-    Path::new("/sys/module").join(module).exists()
 }
 
 fn dump(kind: &Kind) -> io::Result<Vec<Vec<u8>>> {

@@ -8,6 +8,7 @@
 //! run there, and the source deletes its own. So no address is in use twice, and peers hear from one host at a time.
 
 pub mod capture;
+pub mod codec;
 pub mod configuration;
 pub mod devices;
 pub mod image;

@@ -5,7 +5,7 @@
 //! Counters and the timeouts of set elements are reset. The kernel does not report the protocol for which an iptables
 //! rule was written; where that matters it rejects the rule on restore, and the namespace is refused.
 
-use crate::resources::netns::configuration::is_loaded;
+use crate::host::modules::is_loaded;
 use crate::resources::netns::image::Lifetime;
 use crate::resources::netns::image::NetlinkConfigImage;
 use crate::resources::netns::image::NFTABLES_MESSAGES;

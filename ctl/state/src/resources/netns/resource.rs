@@ -33,17 +33,17 @@ impl Resource for NetnsResource {
     ) -> Result<(), ImageError> {
         // The records of a network namespace precede those of TUN devices.
         match tree.tuns.is_empty() {
-            true => netns::image::take(tree, record),
-            false => tun::image::take(tree, record),
+            true => netns::codec::take(tree, record),
+            false => tun::codec::take(tree, record),
         }
     }
 
     fn encode(&self, tree: &Tree, out: &mut Buffer) {
-        netns::image::encode(tree, out);
+        netns::codec::encode(tree, out);
     }
 
     fn validate(&self, tree: &Tree) -> Result<(), ImageError> {
-        netns::image::validate(tree)
+        netns::codec::validate(tree)
     }
 
     fn authorize(&self, _: &User, tree: &Tree, found: &mut Violations) {

@@ -34,7 +34,7 @@ impl Resource for PacketResource {
         record: &Record<'_>,
     ) -> Result<(), ImageError> {
         // IP, netlink and packet sockets share one limit.
-        packet::image::take(tree, counts.of(Kind::InetSocket), record)
+        packet::codec::take(tree, counts.of(Kind::InetSocket), record)
     }
 
     fn sort(&self, tree: &mut Tree) {
@@ -43,11 +43,11 @@ impl Resource for PacketResource {
     }
 
     fn encode(&self, tree: &Tree, out: &mut Buffer) {
-        packet::image::encode(tree, out);
+        packet::codec::encode(tree, out);
     }
 
     fn validate(&self, tree: &Tree) -> Result<(), ImageError> {
-        packet::image::validate(tree)
+        packet::codec::validate(tree)
     }
 
     fn authorize(&self, _: &User, tree: &Tree, found: &mut Violations) {

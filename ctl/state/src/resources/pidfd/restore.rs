@@ -5,12 +5,12 @@
 use crate::image::file::OpenFile;
 use crate::image::tree::Tree;
 use crate::resources::files::opener::status_flags;
+use crate::restorer::clone::CloneParams;
 use crate::restorer::error::VesselError;
 use crate::restorer::fdstore::FdStore;
 use crate::restorer::fdstore::FileRestorer;
 use crate::restorer::syscall_list::args;
 use crate::restorer::syscall_list::List;
-use crate::restorer::vessel::CloneParams;
 use crate::restorer::vessel::Vessel;
 use pmig_wire::pidfd::End;
 use pmig_wire::pidfd::Pidfd;

@@ -4,11 +4,11 @@
 use crate::image::process::Image;
 use crate::image::tree::Tree;
 use crate::resources::namespaces;
+use crate::restorer::clone::share;
+use crate::restorer::clone::CloneParams;
 use crate::restorer::error::VesselError;
 use crate::restorer::syscall_list::args;
 use crate::restorer::syscall_list::List;
-use crate::restorer::vessel::share;
-use crate::restorer::vessel::CloneParams;
 use crate::restorer::vessel::Vessel;
 use pmig_wire::record::Kind;
 

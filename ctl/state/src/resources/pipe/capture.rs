@@ -4,8 +4,8 @@
 use crate::capture::error::io;
 use crate::capture::error::CaptureError;
 use crate::image::tree::Tree;
-use crate::image::FifoBytes;
-use crate::image::PipeBytes;
+use crate::resources::pipe::image::FifoBytes;
+use crate::resources::pipe::image::PipeBytes;
 use pmig_sys::file;
 use pmig_sys::process;
 use pmig_sys::procfs;

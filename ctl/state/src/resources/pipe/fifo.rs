@@ -2,15 +2,14 @@
 //! Restores FIFOs with both ends inside the tree: opens or creates them, and writes their queued data.
 
 use crate::image::file::OpenFile;
+use crate::image::paths::split;
 use crate::resources::ghost_files;
-use crate::resources::ghost_files::image::split;
+use crate::resources::pipe::created_fifos::Name;
+use crate::resources::pipe::created_fifos::Names;
 use crate::restorer::error::VesselError;
 use crate::restorer::fdstore::FileRestorer;
 use crate::restorer::syscall_list::args;
 use crate::restorer::syscall_list::List;
-use crate::restorer::undo_log::Entry;
-use crate::restorer::undo_log::Stamp;
-use crate::restorer::undo_log::UndoLog;
 use pmig_sys::file;
 use pmig_sys::process;
 use pmig_wire::contents::Contents;
@@ -23,53 +22,8 @@ use std::fs::Permissions;
 use std::io;
 use std::io::Write;
 use std::os::fd::AsFd;
-use std::os::fd::OwnedFd;
 use std::os::unix::fs::fchown;
 use std::os::unix::fs::PermissionsExt;
-
-/// The FIFOs that were created. They are unlinked on drop, unless they were handed over.
-#[derive(Debug, Default)]
-pub(crate) struct Names(Vec<Name>);
-
-#[derive(Debug)]
-struct Name {
-    directory: OwnedFd,
-    name: CString,
-    inode: (u64, u64),
-    path: Vec<u8>,
-}
-
-impl Names {
-    /// Hands the FIFOs over to the undo log, which unlinks them if the migration aborts.
-    pub(crate) fn hand_over(&mut self, undo_log: &mut UndoLog) -> Result<(), VesselError> {
-        if self.0.is_empty() {
-            return Ok(());
-        }
-        let entry = |one: &Name| Entry {
-            temporary: one.path.clone(),
-            path: one.path.clone(),
-            before: None,
-            made: Stamp::of_path(&one.path).ok().flatten(),
-        };
-        undo_log.entries.extend(self.0.iter().map(entry));
-        undo_log.write()?;
-        self.0.clear();
-        Ok(())
-    }
-}
-
-impl Drop for Names {
-    fn drop(&mut self) {
-        for one in self.0.drain(..) {
-            let found = file::status_at(one.directory.as_fd(), &one.name);
-            if found.is_ok_and(|status| (status.device, status.inode) == one.inode) {
-                if let Err(error) = file::unlink_at(one.directory.as_fd(), &one.name) {
-                    tracing::warn!(name = ?one.name, %error, "cannot remove a file that was created");
-                }
-            }
-        }
-    }
-}
 
 /// Creates or opens all FIFOs.
 pub(crate) fn make(restorer: &FileRestorer<'_>) -> Result<(), VesselError> {
@@ -96,7 +50,7 @@ fn node(
     let mode = libc::S_IFIFO | 0o600;
     if of.has(open::UNLINKED) {
         let name =
-            ghost_files::restore::node(restorer, of, (directory, name), (libc::SYS_mknodat, mode))?;
+            ghost_files::nodes::node(restorer, of, (directory, name), (libc::SYS_mknodat, mode))?;
         return Ok((name, true));
     }
     let namer = restorer.creator_of(of.id())?;
@@ -126,7 +80,7 @@ fn fifo(
     };
     let (parent, name) = split(&first.path).ok_or_else(unsupported)?;
     let namer = restorer.creator_of(first.id())?;
-    let directory = ghost_files::restore::directory(restorer, parent)?;
+    let directory = ghost_files::nodes::directory(restorer, parent)?;
     let (name, is_new) = node(restorer, first, (directory, name))?;
     let name = name.as_slice();
     // With `O_RDWR` the open does not block, and the FIFO keeps its data.
@@ -178,7 +132,7 @@ fn fifo(
     let is_quiet = !has_writer && contents.flags.get() & CONTENTS_HUNG_UP == 0;
     let mut list = List::new();
     // Not by path, which may refer to another file by now.
-    let path = list.path(ghost_files::restore::proc_fd_link(number).as_bytes());
+    let path = list.path(ghost_files::nodes::proc_fd_link(number).as_bytes());
     let how = libc::O_PATH | libc::O_CLOEXEC;
     let arguments = args![libc::AT_FDCWD, path, how, 0];
     let opened = list.call("open a FIFO with O_PATH", libc::SYS_openat, arguments);
@@ -191,7 +145,7 @@ fn fifo(
         drop(pipe);
     }
     for of in group {
-        ghost_files::restore::again(restorer, of, handle)?;
+        ghost_files::nodes::again(restorer, of, handle)?;
     }
     let mut list = List::new();
     for number in [handle, directory] {

@@ -2,6 +2,8 @@
 //! Pipes and FIFOs.
 
 pub mod capture;
+pub mod created_fifos;
 pub mod fifo;
+pub mod image;
 pub mod resource;
 pub mod restore;

@@ -2,9 +2,9 @@
 //! Restores pipes with both ends inside the tree, and their queued data.
 
 use crate::image::file::OpenFile;
-use crate::image::PipeBytes;
 use crate::resources::files::opener::access;
 use crate::resources::files::opener::status_flags;
+use crate::resources::pipe::image::PipeBytes;
 use crate::restorer::abi::OUTPUTS;
 use crate::restorer::batch::BATCH;
 use crate::restorer::error::VesselError;

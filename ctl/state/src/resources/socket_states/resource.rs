@@ -25,15 +25,15 @@ impl Resource for SocketStatesResource {
         _: &mut ByteCounts,
         record: &Record<'_>,
     ) -> Result<(), ImageError> {
-        socket_states::image::take(tree, record)
+        socket_states::codec::take(tree, record)
     }
 
     fn encode(&self, tree: &Tree, out: &mut Buffer) {
-        socket_states::image::encode(tree, out);
+        socket_states::codec::encode(tree, out);
     }
 
     fn validate(&self, tree: &Tree) -> Result<(), ImageError> {
-        socket_states::image::validate(tree)
+        socket_states::codec::validate(tree)
     }
 
     fn authorize(&self, _: &User, _: &Tree, _: &mut Violations) {

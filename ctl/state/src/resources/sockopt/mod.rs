@@ -2,6 +2,7 @@
 //! Socket options of inet, netlink and packet sockets.
 
 pub mod capture;
+pub mod codec;
 pub mod image;
 pub mod resource;
 pub mod restore;

@@ -30,11 +30,11 @@ impl Resource for SockoptResource {
         let size = counts.of(Kind::InetSocket);
         // Options belong to the last socket; IP sockets are encoded first, packet sockets last.
         if !tree.packet_sockets.is_empty() {
-            packet::image::take(tree, size, record)
+            packet::codec::take(tree, size, record)
         } else if !tree.netlink_sockets.is_empty() {
-            netlink::image::take(tree, size, record)
+            netlink::codec::take(tree, size, record)
         } else {
-            inet::image::take(tree, size, record)
+            inet::codec::take(tree, size, record)
         }
     }
 

@@ -5,6 +5,6 @@
 //! with the program's identifier, as when a service is started.
 
 pub mod capture;
-pub mod image;
+pub mod codec;
 pub mod resource;
 pub mod restore;

@@ -41,7 +41,7 @@ impl Resource for SyslogResource {
     }
 
     fn validate(&self, tree: &Tree) -> Result<(), ImageError> {
-        syslog::image::validate(tree)
+        syslog::codec::validate(tree)
     }
 
     fn authorize(&self, _: &User, _: &Tree, _: &mut Violations) {

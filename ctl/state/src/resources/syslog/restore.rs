@@ -3,7 +3,7 @@
 
 use crate::image::tree::Tree;
 use crate::resources::files::opener::Opener;
-use crate::resources::unix::restore::address;
+use crate::resources::unix::address::address;
 use crate::restorer::error::VesselError;
 use crate::restorer::fdstore::FileRestorer;
 use crate::restorer::report::Report;

@@ -10,6 +10,7 @@
 //! it created, or the next agent does.
 
 pub mod capture;
+pub mod codec;
 pub mod image;
 pub mod resource;
 pub mod restore;

@@ -48,19 +48,19 @@ impl Resource for SysvResource {
         counts: &mut ByteCounts,
         record: &Record<'_>,
     ) -> Result<(), ImageError> {
-        sysv::image::take(&mut tree.sysv, counts.of(Kind::QueuedMessage), record)
+        sysv::codec::take(&mut tree.sysv, counts.of(Kind::QueuedMessage), record)
     }
 
     fn encode(&self, tree: &Tree, out: &mut Buffer) {
-        sysv::image::encode(&tree.sysv, out);
+        sysv::codec::encode(&tree.sysv, out);
     }
 
     fn validate(&self, tree: &Tree) -> Result<(), ImageError> {
-        sysv::image::validate(tree)
+        sysv::codec::validate(tree)
     }
 
     fn require_complete(&self, tree: &Tree) -> Result<(), ImageError> {
-        sysv::image::complete(tree)
+        sysv::codec::complete(tree)
     }
 
     fn authorize(&self, user: &User, tree: &Tree, found: &mut Violations) {
@@ -130,7 +130,7 @@ impl Resource for SysvResource {
         out: &mut Buffer,
     ) {
         if stage == RecordStage::Objects && process.index == 0 {
-            sysv::image::objects(&tree.sysv, out);
+            sysv::codec::objects(&tree.sysv, out);
         }
     }
 

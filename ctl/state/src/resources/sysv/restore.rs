@@ -5,7 +5,7 @@
 use crate::image::file::OpenFile;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
-use crate::resources::ghost_files::restore::huge_flags;
+use crate::resources::ghost_files::nodes::huge_flags;
 use crate::resources::hugetlb::image::HugetlbImage;
 use crate::resources::mm;
 use crate::resources::sysv::image::is_attached;
@@ -14,6 +14,7 @@ use crate::resources::sysv::image::Undo;
 use crate::restorer::cleanup_list::HostObject;
 use crate::restorer::error::VesselError;
 use crate::restorer::fdstore::FileRestorer;
+use crate::restorer::fdstore::Segments;
 use crate::restorer::report::Report;
 use crate::restorer::syscall_list::args;
 use crate::restorer::syscall_list::Call;
@@ -37,7 +38,6 @@ use pmig_wire::PAGE_SIZE;
 use serde::Deserialize;
 use serde::Serialize;
 use std::collections::BTreeMap;
-use std::collections::HashMap;
 
 /// `IPC_CREAT | IPC_EXCL` of include/uapi/linux/ipc.h.
 const CREATE_EXCLUSIVE: u32 = 0o1000 | 0o2000;
@@ -135,9 +135,6 @@ impl HostObject for CreatedObject {
         }
     }
 }
-
-/// The ID and page-aligned size of each segment to attach, by open file ID.
-pub(crate) type Segments = HashMap<u32, (u32, u64)>;
 
 /// Creates all objects. Semaphores have the value 0 until [`settle`].
 pub(crate) fn make(restorer: &FileRestorer<'_>) -> Result<(), VesselError> {
@@ -359,7 +356,7 @@ fn attach_one(vessel: &Vessel, parts: &[&Vma], id: u32, size: u64) -> Result<(),
         }
         let arguments = args![one.start.get(), length(one), prot];
         list.call("protect shared memory", libc::SYS_mprotect, arguments);
-        mm::restore::advise(&mut list, one);
+        mm::advice::advise(&mut list, one);
     }
     vessel.run(&list)?;
     Ok(())

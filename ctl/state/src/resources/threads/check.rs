@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Admission checks for threads: their number, scheduling, capabilities and CPU affinity.
 
+use crate::image::bitmap::list_of;
 use crate::image::process::Image;
 use crate::image::thread::ThreadImage;
 use crate::image::tree::Tree;
 use crate::resource::Check;
-use crate::resources::threads;
 use crate::resources::threads::cpu_settings;
 use crate::restorer::report::Report;
 use pmig_core::obstacle::destination;
@@ -152,28 +152,6 @@ fn cpus(image: &Image, report: &mut Report) {
             return;
         }
     }
-}
-
-/// Formats a bitmap as a list such as `0,2-5`.
-pub(crate) fn list_of(set: &[u8]) -> String {
-    let has = |cpu: usize| {
-        set.get(cpu / 8)
-            .is_some_and(|byte| byte >> (cpu % 8) & 1 != 0)
-    };
-    let mut parts = Vec::new();
-    let mut cpu = 0;
-    while cpu < set.len() * 8 {
-        let start = cpu;
-        while has(cpu) {
-            cpu += 1;
-        }
-        match cpu - start {
-            0 => cpu += 1,
-            1 => parts.push(start.to_string()),
-            _ => parts.push(format!("{start}-{}", cpu - 1)),
-        }
-    }
-    parts.join(",")
 }
 
 #[cfg(test)]

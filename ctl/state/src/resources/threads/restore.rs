@@ -3,16 +3,11 @@
 
 use crate::image::process::Image;
 use crate::image::thread::ThreadImage;
-use crate::image::tree::Tree;
 use crate::resources::mempolicy;
 use crate::resources::threads::credentials;
-use crate::restorer::abi::PAGE;
-use crate::restorer::control::Control;
 use crate::restorer::error::VesselError;
-use crate::restorer::spawn;
 use crate::restorer::syscall_list::args;
 use crate::restorer::syscall_list::List;
-use crate::restorer::vessel::CloneParams;
 use libc::KEY_SPEC_PROCESS_KEYRING;
 use libc::KEY_SPEC_THREAD_KEYRING;
 use linux_raw_sys::general;
@@ -20,8 +15,6 @@ use nix::errno::Errno;
 use nix::sys::signal::kill;
 use nix::unistd::Pid;
 use pmig_sys::procfs::stat::Stat;
-use pmig_sys::procfs::tasks;
-use pmig_wire::process::InnerNumber;
 use pmig_wire::record::Kind;
 use pmig_wire::thread::NO_CPUID;
 use pmig_wire::thread::NO_NEW_PRIVS;
@@ -29,87 +22,8 @@ use pmig_wire::thread::NO_TSC;
 use pmig_wire::thread::PROCESS_KEYRING;
 use pmig_wire::thread::THREAD_KEYRING;
 
-/// Number of threads created by one list.
-pub(crate) const BATCH: usize = 8192;
-/// `CLONE_VM | CLONE_FS | CLONE_FILES | CLONE_SIGHAND | CLONE_THREAD`
-const FLAGS: u64 = 0x100 | 0x200 | 0x400 | 0x800 | 0x1_0000;
-
 /// The `comm` of a vessel until it gets the program's.
 const VESSEL_NAME: &str = "pmig-vessel";
-
-/// A thread of a vessel.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct VesselThread {
-    /// TID on this host.
-    pub(crate) host_tid: u32,
-    /// Its slot.
-    pub(crate) slot: usize,
-}
-
-/// Words of a `struct clone_args`: flags, pidfd, child_tid, parent_tid, exit_signal, stack, stack_size, tls, set_tid,
-/// set_tid_size, cgroup.
-const WORDS: usize = 11;
-/// Offset of its `set_tid`.
-const SET_TID: usize = 8 * 8;
-
-/// Encodes the `set_tid` array of `clone3`, innermost namespace first, and its length. It is empty if any ID will do.
-fn set_tid(number: u32, inner: &[InnerNumber]) -> (Vec<u8>, u64) {
-    let inner = inner.iter().rev().map(|one| one.number.get());
-    let all = inner.chain([number]).filter(|number| *number != 0);
-    let all: Vec<u32> = all.collect();
-    let bytes = all.iter().flat_map(|number| number.to_le_bytes());
-    (bytes.collect(), all.len() as u64)
-}
-
-/// Returns a list that creates threads with these TIDs in these slots. It must be submitted alone. `flags` are
-/// additional clone flags.
-pub(crate) fn make(control: &Control, tree: &Tree, threads: &[(u32, usize)], flags: u64) -> List {
-    let mut list = List::new();
-    let mut pointers = Vec::with_capacity(threads.len());
-    for (tid, slot) in threads {
-        let stack = control.slot_address(*slot);
-        let inner = tree.inner_numbers(*tid);
-        let (numbers, count) = set_tid(*tid, inner);
-        let set_tid = list.data(&numbers);
-        let arguments = list.words(&[FLAGS | flags, 0, 0, 0, 0, stack, PAGE, 0, 0, count, 0]);
-        let seen = inner.last().map_or(*tid, |one| one.number.get());
-        list.spawn(arguments, 8 * WORDS, stack, seen);
-        pointers.push((arguments, set_tid));
-    }
-    // Addresses are known only once the list is complete.
-    for (arguments, set_tid) in pointers {
-        let address = list.address_of(set_tid, control.list_address());
-        list.set_word(arguments, SET_TID, address);
-    }
-    list
-}
-
-/// Returns a list that creates a process whose first thread uses `slot`. The creator is `level` PID namespaces below
-/// the tree's.
-pub(crate) fn make_process(
-    control: &Control,
-    birth: CloneParams<'_>,
-    level: usize,
-    slot: usize,
-) -> List {
-    let mut list = List::new();
-    let stack = control.slot_address(slot);
-    let (numbers, count) = set_tid(birth.pid, birth.inner);
-    let set_tid = list.data(&numbers);
-    let seen = match level.checked_sub(1) {
-        None => birth.pid,
-        Some(place) => birth.inner.get(place).map_or(0, |one| one.number.get()),
-    };
-    let signal = u64::from(birth.exit_signal);
-    let words = [birth.shares, 0, 0, 0, signal, stack, PAGE, 0, 0, count, 0];
-    let arguments = list.words(&words);
-    list.spawn_process(arguments, 8 * WORDS, stack, seen);
-    if birth.pid != 0 {
-        let address = list.address_of(set_tid, control.list_address());
-        list.set_word(arguments, SET_TID, address);
-    }
-    list
-}
 
 /// Returns whether a task of this host has this TID.
 pub(crate) fn in_use(tid: u32) -> bool {
@@ -125,18 +39,6 @@ pub(crate) fn in_use(tid: u32) -> bool {
 pub(crate) fn is_ending(tid: u32) -> bool {
     Stat::read(tid)
         .is_ok_and(|stat| stat.has_ended() || stat.comm() == Some(VESSEL_NAME.as_bytes()))
-}
-
-/// Returns the host TIDs of a process, each with its TID in the PID namespace `level` levels below the host's.
-pub(crate) fn numbers(pid: u32, level: usize) -> std::io::Result<Vec<(u32, u32)>> {
-    let mut numbers = Vec::new();
-    for host_tid in tasks::threads(pid)? {
-        let host_tid = host_tid?;
-        if let Some(tid) = spawn::namespace_pids(host_tid).get(level) {
-            numbers.push((host_tid, *tid));
-        }
-    }
-    Ok(numbers)
 }
 
 /// Appends the final per-thread calls. `all` and `bounding` are the thread's current capabilities and bounding set.

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Pseudoterminals.
 
+pub mod image;
 pub mod resource;
 pub mod restore;
 pub mod validate;

@@ -4,9 +4,9 @@
 use crate::image::file::OpenFile;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
-use crate::image::TerminalBytes;
 use crate::resources::files::opener::access;
 use crate::resources::files::opener::status_flags;
+use crate::resources::tty::image::TerminalBytes;
 use crate::restorer::error::VesselError;
 use crate::restorer::fdstore::FdStore;
 use crate::restorer::fdstore::FileRestorer;

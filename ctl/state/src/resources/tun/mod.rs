@@ -2,6 +2,7 @@
 //! TUN and TAP devices.
 
 pub mod capture;
+pub mod codec;
 pub mod image;
 pub mod resource;
 pub mod restore;

@@ -36,15 +36,15 @@ impl Resource for TunResource {
         _: &mut ByteCounts,
         record: &Record<'_>,
     ) -> Result<(), ImageError> {
-        tun::image::take(tree, record)
+        tun::codec::take(tree, record)
     }
 
     fn encode(&self, tree: &Tree, out: &mut Buffer) {
-        tun::image::encode(tree, out);
+        tun::codec::encode(tree, out);
     }
 
     fn validate(&self, tree: &Tree) -> Result<(), ImageError> {
-        tun::image::validate(tree)
+        tun::codec::validate(tree)
     }
 
     fn require_complete(&self, tree: &Tree) -> Result<(), ImageError> {

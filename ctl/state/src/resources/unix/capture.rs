@@ -4,10 +4,10 @@
 //! The kernel keeps the name as `bind` got it. The file is elsewhere if the name is relative or leads through a symbolic link,
 //! if the file was renamed (the JVM), or if it was linked and then unlinked (the control socket of ssh).
 
+use crate::image::paths::path_of;
+use crate::image::paths::split;
 use crate::image::tree::Tree;
 use crate::image::tree::Uses;
-use crate::resources::ghost_files::image::path_of;
-use crate::resources::ghost_files::image::split;
 use crate::resources::socket_states::image::SocketFileLocation;
 use crate::resources::unix::image::UnixSocketImage;
 use pmig_sys::net;

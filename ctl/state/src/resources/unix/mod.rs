@@ -6,7 +6,9 @@
 //! the file of a bound socket.
 
 pub mod abstract_names;
+pub mod address;
 pub mod capture;
+pub mod codec;
 pub mod image;
 pub mod in_flight;
 pub mod resource;

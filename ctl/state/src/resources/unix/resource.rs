@@ -49,9 +49,9 @@ impl Resource for UnixResource {
     ) -> Result<(), ImageError> {
         let kind = record.kind;
         match kind {
-            Kind::UnixSocket => unix::image::take_socket(tree, record),
-            Kind::UnixFile => unix::image::take_file(tree, record),
-            Kind::UnixMessage => unix::image::take_message(tree, counts.of(kind), record),
+            Kind::UnixSocket => unix::codec::take_socket(tree, record),
+            Kind::UnixFile => unix::codec::take_file(tree, record),
+            Kind::UnixMessage => unix::codec::take_message(tree, counts.of(kind), record),
             _ => Err(ImageError::Unconsumed(kind)),
         }
     }
@@ -61,15 +61,15 @@ impl Resource for UnixResource {
     }
 
     fn encode(&self, tree: &Tree, out: &mut Buffer) {
-        unix::image::encode(tree, out);
+        unix::codec::encode(tree, out);
     }
 
     fn validate(&self, tree: &Tree) -> Result<(), ImageError> {
-        unix::image::validate(tree)
+        unix::codec::validate(tree)
     }
 
     fn require_complete(&self, tree: &Tree) -> Result<(), ImageError> {
-        unix::image::complete(tree)
+        unix::codec::complete(tree)
     }
 
     fn authorize(&self, user: &User, tree: &Tree, found: &mut Violations) {
@@ -148,7 +148,7 @@ impl Resource for UnixResource {
         out: &mut Buffer,
     ) {
         if stage == RecordStage::Peers {
-            out.records(&unix::image::makers(tree, process.uses, process.index));
+            out.records(&unix::codec::makers(tree, process.uses, process.index));
         }
     }
 

@@ -4,6 +4,7 @@
 use crate::image::tree::Tree;
 use crate::resources::files::opener::status_flags;
 use crate::resources::syslog;
+use crate::resources::unix::address::address;
 use crate::resources::unix::image::UnixQueuedMessage;
 use crate::resources::unix::image::UnixSocketImage;
 use crate::resources::unix::socket_paths::enter;
@@ -42,13 +43,6 @@ const INHERITED: [(u32, i32, bool); 4] = [
 ];
 
 const CLOSE_ON_EXEC: u32 = libc::SOCK_CLOEXEC as u32;
-
-/// Adds a `sockaddr_un` with this name. Returns its location and length.
-pub(crate) fn address(list: &mut List, name: &[u8]) -> (Data, usize) {
-    let mut bytes = (libc::AF_UNIX as u16).to_le_bytes().to_vec();
-    bytes.extend_from_slice(name);
-    (list.data(&bytes), bytes.len())
-}
 
 /// The type of a socket, its name, and the path of its file.
 type Binding<'a> = (u32, &'a [u8], &'a [u8]);

@@ -9,14 +9,14 @@
 //! so any name is free and has no effect outside. Its file then waits under a temporary name in the same way.
 
 use crate::filesync::directories;
+use crate::image::paths::path_of;
+use crate::image::paths::split;
 use crate::image::tree::Tree;
 use crate::resources::files::opener::act;
 use crate::resources::files::opener::Opener;
 use crate::resources::files::symlinks;
-use crate::resources::ghost_files::image::path_of;
-use crate::resources::ghost_files::image::split;
+use crate::resources::unix::address::address;
 use crate::resources::unix::image::UnixSocketImage;
-use crate::resources::unix::restore::address;
 use crate::restorer::error::VesselError;
 use crate::restorer::report::Report;
 use crate::restorer::syscall_list::args;

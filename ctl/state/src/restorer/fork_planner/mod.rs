@@ -1,15 +1,16 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Computes the steps of the fork plan.
 
+pub mod model;
 pub mod process_groups;
 
 use crate::restorer::error::VesselError;
-use crate::restorer::plan::sees;
-use crate::restorer::plan::Node;
-use crate::restorer::plan::Plan;
-use crate::restorer::plan::PlanProcess;
-use crate::restorer::plan::Step;
-use crate::restorer::plan::COMMON;
+use crate::restorer::fork_planner::model::sees;
+use crate::restorer::fork_planner::model::Node;
+use crate::restorer::fork_planner::model::Plan;
+use crate::restorer::fork_planner::model::PlanProcess;
+use crate::restorer::fork_planner::model::Step;
+use crate::restorer::fork_planner::model::COMMON;
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::collections::HashMap;

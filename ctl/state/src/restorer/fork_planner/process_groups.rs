@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Plans which process groups the processes inherit and join.
 
+use crate::restorer::fork_planner::model::must_inherit_group;
+use crate::restorer::fork_planner::model::sees;
+use crate::restorer::fork_planner::model::Node;
+use crate::restorer::fork_planner::model::PlanProcess;
+use crate::restorer::fork_planner::model::Step;
+use crate::restorer::fork_planner::model::COMMON;
 use crate::restorer::fork_planner::Planner;
-use crate::restorer::plan::must_inherit_group;
-use crate::restorer::plan::sees;
-use crate::restorer::plan::Node;
-use crate::restorer::plan::PlanProcess;
-use crate::restorer::plan::Step;
-use crate::restorer::plan::COMMON;
 use std::collections::BTreeMap;
 use std::collections::HashSet;
 

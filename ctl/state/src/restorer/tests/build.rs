@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Tests the mappings, file descriptors and address space boundaries of real vessels.
 
-use crate::image::PipeBytes;
+use crate::resources::pipe::image::PipeBytes;
 use crate::resources::unix::image::UnixQueuedMessage;
 use crate::resources::unix::image::UnixSocketImage;
 use crate::restorer::spawn_options::SpawnOptions;

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Tests the ptys of real vessels.
 
-use crate::image::TerminalBytes;
+use crate::resources::tty::image::TerminalBytes;
 use crate::restorer::spawn_options::PidNamespaceMode;
 use crate::restorer::spawn_options::SpawnOptions;
 use crate::restorer::testing::*;

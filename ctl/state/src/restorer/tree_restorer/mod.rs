@@ -32,15 +32,17 @@ use crate::restorer::clone_flags;
 use crate::restorer::control;
 use crate::restorer::control::Control;
 use crate::restorer::error::VesselError;
-use crate::restorer::fdstore;
+
+use crate::restorer::clone::CloneParams;
+use crate::restorer::fd_limit;
 use crate::restorer::fdstore::FdStore;
+use crate::restorer::fork_planner::model::Plan;
+use crate::restorer::fork_planner::model::PlanProcess;
+use crate::restorer::fork_planner::model::Step;
 use crate::restorer::layout;
 use crate::restorer::open_files;
 use crate::restorer::outline::RestorePlan;
 use crate::restorer::plan;
-use crate::restorer::plan::Plan;
-use crate::restorer::plan::PlanProcess;
-use crate::restorer::plan::Step;
 use crate::restorer::spawn;
 use crate::restorer::spawn::Own;
 use crate::restorer::spawn::Spawned;
@@ -48,7 +50,6 @@ use crate::restorer::spawn::Spawner;
 use crate::restorer::spawn_options::PidNamespaceMode;
 use crate::restorer::spawn_options::SpawnOptions;
 use crate::restorer::undo_log::UndoLog;
-use crate::restorer::vessel::CloneParams;
 use crate::restorer::vessel::Vessel;
 use pmig_sys::process;
 use pmig_wire::record::Kind;
@@ -107,7 +108,7 @@ pub struct TreeRestorer {
     helpers: HashMap<usize, Vessel>,
     plan: Plan,
     /// Indices of the processes that still have to be given the address space that they share.
-    apart: BTreeSet<usize>,
+    unshared_mm: BTreeSet<usize>,
     store: FdStore,
     state: ResourceState,
     /// Directory of the cgroup that the restore helper was created in, unless that is the agent's.
@@ -123,7 +124,7 @@ pub struct TreeRestorer {
 }
 
 /// Returns the index of the process with PID 1, if the tree has one.
-fn place_of_init(tree: &Tree) -> Option<usize> {
+fn index_of_init(tree: &Tree) -> Option<usize> {
     tree.place_of(1)
 }
 
@@ -142,7 +143,7 @@ fn count(tree: &Tree) -> usize {
 impl TreeRestorer {
     /// Spawns the restore helper. The tree may be a survey; see [`TreeRestorer::suits`].
     pub fn spawn(tree: &Tree, options: &SpawnOptions) -> Result<Self, VesselError> {
-        if place_of_init(tree).is_some() {
+        if index_of_init(tree).is_some() {
             return Self::spawn_at(tree, options, true);
         }
         let inside = match (options.place, Self::taken(tree)) {
@@ -180,13 +181,13 @@ impl TreeRestorer {
         let size = control::stub_size(slots);
         let places = layout::places(tree, size);
         let mut last = VesselError::NoGap { size };
-        for place in places.iter().cycle().take(places.len().max(ATTEMPTS)) {
+        for address in places.iter().cycle().take(places.len().max(ATTEMPTS)) {
             let own = Own {
                 numbers: inside,
                 terminals: inside && !tree.terminals.is_empty(),
-                is_init: place_of_init(tree).is_some(),
+                is_init: index_of_init(tree).is_some(),
             };
-            match spawn::spawn(slots, *place, own, options) {
+            match spawn::spawn(slots, *address, own, options) {
                 Ok(spawned) => {
                     let mut restorer = Self::from_spawned(spawned, own, options);
                     restorer.users = Users::of(None, tree)?;
@@ -223,7 +224,7 @@ impl TreeRestorer {
             nodes: HashMap::new(),
             helpers: HashMap::new(),
             plan: Plan::default(),
-            apart: BTreeSet::new(),
+            unshared_mm: BTreeSet::new(),
             store: FdStore::default(),
             state: ResourceState::default(),
             group: options.cgroup.clone(),
@@ -280,20 +281,20 @@ impl TreeRestorer {
         self.restore_helper.pid()
     }
 
-    /// Returns the host PID of the process at index `place`, once it exists.
-    pub fn pid(&self, place: usize) -> Option<u32> {
-        self.nodes.get(&place).map(Vessel::pid)
+    /// Returns the host PID of the process at `index`, once it exists.
+    pub fn pid(&self, index: usize) -> Option<u32> {
+        self.nodes.get(&index).map(Vessel::pid)
     }
 
-    /// Returns the host TID of a thread of the process at index `place`.
-    pub fn host_tid(&self, place: usize, tid: u32) -> Option<u32> {
-        self.nodes.get(&place)?.host_tid(tid)
+    /// Returns the host TID of a thread of the process at `index`.
+    pub fn host_tid(&self, index: usize, tid: u32) -> Option<u32> {
+        self.nodes.get(&index)?.host_tid(tid)
     }
 
     /// Returns the host PIDs of all processes, in tree order.
     pub fn pids(&self, tree: &Tree) -> Vec<u32> {
         (0..tree.processes.len())
-            .filter_map(|place| self.pid(place))
+            .filter_map(|index| self.pid(index))
             .collect()
     }
 
@@ -313,7 +314,7 @@ impl TreeRestorer {
         let RestorePlan { plan, apart, heirs } = RestorePlan::of(tree)?;
         let mut processes = tree.processes.iter().enumerate();
         let is_odd =
-            |(place, image): &(usize, &Image)| image.inherited.is_some() && !heirs.contains(place);
+            |(index, image): &(usize, &Image)| image.inherited.is_some() && !heirs.contains(index);
         if let Some((_, image)) = processes.find(is_odd) {
             let pid = image.pid();
             let object =
@@ -321,9 +322,9 @@ impl TreeRestorer {
             return Err(VesselError::Unsupported { object });
         }
         self.steps = plan.steps.clone().into();
-        (self.plan, self.apart) = (plan, apart);
+        (self.plan, self.unshared_mm) = (plan, apart);
         self.note(tree);
-        self.restore_helper.relax_limits(fdstore::limit(tree))?;
+        self.restore_helper.relax_limits(fd_limit::limit(tree))?;
         let of_namespace = |tid| (tid == 0).then(|| self.restore_helper.pid());
         self.notes
             .extend(self.state.cgroups_v1.join(tree, of_namespace));
@@ -400,33 +401,33 @@ impl TreeRestorer {
     /// Creates the mappings of the next process and returns its index; its pages can then be received. Returns `None`
     /// when all processes are done.
     pub fn fill(&mut self, tree: &Tree) -> Result<Option<usize>, VesselError> {
-        let Some(Step::Fill(place)) = self.steps.pop_front() else {
+        let Some(Step::Fill(index)) = self.steps.pop_front() else {
             return Ok(None);
         };
-        let vessel = self.nodes.get(&place);
+        let vessel = self.nodes.get(&index);
         let vessel = vessel.ok_or(VesselError::Incomplete(Kind::Process))?;
         io_uring::restore::make_bound(
-            (vessel, place),
+            (vessel, index),
             &self.restore_helper,
             tree,
             &mut self.store,
             false,
         )?;
-        vessel.fill(tree, place, &self.store)?;
-        Ok(Some(place))
+        vessel.fill(tree, index, &self.store)?;
+        Ok(Some(index))
     }
 
-    /// Disables transparent huge pages for the process at index `place` until [`TreeRestorer::supply`].
-    pub fn hold_huge_pages(&self, place: usize) -> Result<(), VesselError> {
-        mm::restore::hold_huge_pages(self.node(place)?)
+    /// Disables transparent huge pages for the process at `index` until [`TreeRestorer::supply`].
+    pub fn hold_huge_pages(&self, index: usize) -> Result<(), VesselError> {
+        mm::restore::hold_huge_pages(self.node(index)?)
     }
 
-    /// Creates the post-copy userfaultfd of the process at index `place`. All pages that are sent before the thaw must
+    /// Creates the post-copy userfaultfd of the process at `index`. All pages that are sent before the thaw must
     /// have arrived.
-    pub fn supply(&self, tree: &Tree, place: usize) -> Result<OwnedFd, VesselError> {
-        let image = tree.processes.get(place);
+    pub fn supply(&self, tree: &Tree, index: usize) -> Result<OwnedFd, VesselError> {
+        let image = tree.processes.get(index);
         let image = image.ok_or(VesselError::Incomplete(Kind::Process))?;
-        mm::restore::supply(self.node(place)?, image)
+        mm::restore::supply(self.node(index)?, image)
     }
 
     /// Continues with the next process. If this one [forks others](Fleet::is_maker), its pages must have arrived.
@@ -434,15 +435,15 @@ impl TreeRestorer {
         self.advance(tree)
     }
 
-    fn node(&self, place: usize) -> Result<&Vessel, VesselError> {
-        let node = self.nodes.get(&place);
+    fn node(&self, index: usize) -> Result<&Vessel, VesselError> {
+        let node = self.nodes.get(&index);
         node.ok_or(VesselError::Incomplete(Kind::Process))
     }
 
     fn vessel(&self, who: PlanProcess) -> Result<&Vessel, VesselError> {
         let found = match who {
             PlanProcess::RestoreHelper => Some(&self.restore_helper),
-            PlanProcess::Node(place) => self.nodes.get(&place),
+            PlanProcess::Node(index) => self.nodes.get(&index),
             PlanProcess::Helper(helper) => self.helpers.get(&helper),
         };
         found.ok_or(VesselError::Incomplete(Kind::Process))
@@ -471,29 +472,29 @@ impl TreeRestorer {
         }
         self.helpers.clear();
         self.restore(RestoreStage::Sessions, tree)?;
-        for place in 0..alive {
-            self.node(place)?
-                .change_directories(tree, place, &self.store)?;
+        for index in 0..alive {
+            self.node(index)?
+                .change_directories(tree, index, &self.store)?;
         }
         self.restore(RestoreStage::LateFiles, tree)?;
-        for place in alive..alive + tree.zombies.len() {
-            self.node(place)?.exit()?;
+        for index in alive..alive + tree.zombies.len() {
+            self.node(index)?.exit()?;
         }
         self.restore(RestoreStage::Queues, tree)?;
         let sets = EpollSets::of(tree);
-        for place in 0..alive {
-            let vessel = self.node(place)?;
-            vessel.place_files(&self.restore_helper, tree, place, &sets, &self.store)?;
+        for index in 0..alive {
+            let vessel = self.node(index)?;
+            vessel.place_files(&self.restore_helper, tree, index, &sets, &self.store)?;
         }
         self.restore(RestoreStage::Installed, tree)?;
         self.restore_helper.exit()?;
-        if let Some(init) = place_of_init(tree) {
+        if let Some(init) = index_of_init(tree) {
             self.node(init)?.reap(&self.restore_helper)?;
         }
-        for (place, image) in tree.processes.iter().enumerate() {
+        for (index, image) in tree.processes.iter().enumerate() {
             if tree.is_init(image.pid()) {
                 namespaces::restore::set_last_pid(
-                    self.node(place)?,
+                    self.node(index)?,
                     image.namespaces.last_pid.get(),
                 )?;
             }
@@ -505,10 +506,10 @@ impl TreeRestorer {
     /// Restores the remaining state, after all pages have arrived and [`TreeRestorer::settle`] has run.
     pub fn finish(&mut self, tree: &Tree) -> Result<(), VesselError> {
         self.restore(RestoreStage::Privileged, tree)?;
-        for (place, image) in tree.processes.iter().enumerate() {
-            self.node(place)?.finish(tree, place, &self.store)?;
+        for (index, image) in tree.processes.iter().enumerate() {
+            self.node(index)?.finish(tree, index, &self.store)?;
             // The leader must exit before its children, which come later, set `PR_SET_PDEATHSIG`.
-            if let Some(vessel) = self.nodes.get_mut(&place) {
+            if let Some(vessel) = self.nodes.get_mut(&index) {
                 vessel.end_leader(image)?;
             }
         }
@@ -597,27 +598,27 @@ impl TreeRestorer {
         }
     }
 
-    /// Returns the records that the module restores for the process at index `place`: threads with their host TIDs,
+    /// Returns the records that the module restores for the process at `index`: threads with their host TIDs,
     /// registers, restart blocks, seccomp filters, labels, pending signals, timers and resource usage.
     pub fn restore_records(
         &self,
         tree: &Tree,
         uses: &Uses<'_>,
-        place: usize,
+        index: usize,
     ) -> Result<Vec<u8>, VesselError> {
         // Some records refer to threads of other processes.
         let elsewhere = |tid| self.nodes.values().find_map(|vessel| vessel.host_tid(tid));
-        let host_tid = |tid| self.host_tid(place, tid).or_else(|| elsewhere(tid));
+        let host_tid = |tid| self.host_tid(index, tid).or_else(|| elsewhere(tid));
         let descriptor = |id: u32| {
             let file = self.state.labelled.get(&id)?;
             u32::try_from(file.as_raw_fd()).ok()
         };
         let donors = self.users.as_ref().map(Users::donors).unwrap_or_default();
-        tree.restore_records(place, uses, host_tid, descriptor, &donors)
+        tree.restore_records(index, uses, host_tid, descriptor, &donors)
             .and_then(|records| {
                 self.state
                     .subjects
-                    .around(tree, place, |place| self.pid(place), &records)
+                    .around(tree, index, |index| self.pid(index), &records)
             })
             .ok_or(VesselError::Incomplete(Kind::Thread))
     }

@@ -5,16 +5,16 @@ use crate::image::tree::Tree;
 use crate::resources::fdtable;
 use crate::resources::pidns;
 use crate::resources::tty;
+use crate::restorer::clone::share;
+use crate::restorer::clone::CloneParams;
 use crate::restorer::clone_flags;
 use crate::restorer::error::VesselError;
-use crate::restorer::plan::PlanProcess;
-use crate::restorer::plan::Step;
+use crate::restorer::fork_planner::model::PlanProcess;
+use crate::restorer::fork_planner::model::Step;
 use crate::restorer::syscall_list::args;
 use crate::restorer::syscall_list::List;
 use crate::restorer::tree_restorer::TreeRestorer;
 use crate::restorer::tree_restorer::Unregistered;
-use crate::restorer::vessel::share;
-use crate::restorer::vessel::CloneParams;
 use crate::restorer::vessel::Vessel;
 use pmig_wire::process::Zombie;
 use pmig_wire::record::Kind;
@@ -27,7 +27,7 @@ impl TreeRestorer {
                 let vessel = self.vessel(who)?;
                 vessel.call("create a session", libc::SYS_setsid, args![])?;
                 match who {
-                    PlanProcess::Node(place) => match tree.processes.get(place) {
+                    PlanProcess::Node(index) => match tree.processes.get(index) {
                         Some(image) => tty::restore::control(vessel, tree, image, &self.store),
                         None => Ok(()),
                     },
@@ -50,10 +50,10 @@ impl TreeRestorer {
         }
     }
 
-    /// Returns whether the process at index `place` has yet to fork others, which inherit its pages.
-    pub fn is_maker(&self, place: usize) -> bool {
+    /// Returns whether the process at `index` has yet to fork others, which inherit its pages.
+    pub fn is_maker(&self, index: usize) -> bool {
         let mut steps = self.steps.iter();
-        steps.any(|step| matches!(step, Step::Make { by, .. } if *by == PlanProcess::Node(place)))
+        steps.any(|step| matches!(step, Step::Make { by, .. } if *by == PlanProcess::Node(index)))
     }
 
     fn make(
@@ -70,8 +70,8 @@ impl TreeRestorer {
             ..CloneParams::default()
         };
         let image = match who {
-            PlanProcess::Node(place) => {
-                match (tree.processes.get(place), zombie(tree, place)) {
+            PlanProcess::Node(index) => {
+                match (tree.processes.get(index), zombie(tree, index)) {
                     (Some(image), _) => {
                         birth.exit_signal = image.process.exit_signal.get();
                         birth.tid = image.process.parent_tid.get();
@@ -82,13 +82,13 @@ impl TreeRestorer {
                     }
                     (None, None) => return Err(VesselError::Incomplete(Kind::Process)),
                 }
-                tree.processes.get(place)
+                tree.processes.get(index)
             }
             _ => None,
         };
         birth.shares = match (who, image) {
-            (PlanProcess::Node(place), Some(image)) => {
-                clone_flags::shares(image, self.apart.contains(&place))
+            (PlanProcess::Node(index), Some(image)) => {
+                clone_flags::shares(image, self.unshared_mm.contains(&index))
             }
             _ => clone_flags::HELPER_CLONE_FLAGS,
         };
@@ -138,13 +138,13 @@ impl TreeRestorer {
         match image {
             Some(image) => vessel.make_threads(tree, image)?,
             None => {
-                if let PlanProcess::Node(place) = who {
-                    set_zombie_name(&vessel, zombie(tree, place))?;
+                if let PlanProcess::Node(index) = who {
+                    set_zombie_name(&vessel, zombie(tree, index))?;
                 }
             }
         }
         match who {
-            PlanProcess::Node(place) => drop(self.nodes.insert(place, vessel)),
+            PlanProcess::Node(index) => drop(self.nodes.insert(index, vessel)),
             PlanProcess::Helper(helper) => drop(self.helpers.insert(helper, vessel)),
             PlanProcess::RestoreHelper => {}
         }
@@ -156,11 +156,11 @@ impl TreeRestorer {
     /// clones a helper that shares them. Returns the records that the module must get before the next call, or `None`
     /// when no such process is left.
     pub fn share_memory(&mut self, tree: &Tree) -> Result<Option<Vec<u8>>, VesselError> {
-        let Some(place) = self.apart.pop_first() else {
+        let Some(index) = self.unshared_mm.pop_first() else {
             return Ok(None);
         };
         let missing = || VesselError::Incomplete(Kind::Process);
-        let image = tree.processes.get(place).ok_or_else(missing)?;
+        let image = tree.processes.get(index).ok_or_else(missing)?;
         let mut birth = CloneParams {
             shares: clone_flags::HELPER_CLONE_FLAGS | share::MEMORY,
             ..CloneParams::default()
@@ -176,14 +176,14 @@ impl TreeRestorer {
         let mut helpers = Vec::new();
         for one in &image.threads {
             let vessel = self.node(owner)?.spawn(birth)?;
-            let tid = self.host_tid(place, one.tid()).ok_or_else(missing)?;
+            let tid = self.host_tid(index, one.tid()).ok_or_else(missing)?;
             helpers.push((tid, vessel.pid()));
             let number = self.plan.helpers.last_key_value();
             let number = number.map_or(0, |(last, _)| last + 1);
             self.plan.helpers.insert(number, PlanProcess::Node(owner));
             self.helpers.insert(number, vessel);
         }
-        Ok(Some(fdtable::image::mm_swap_records(&helpers)))
+        Ok(Some(fdtable::codec::mm_swap_records(&helpers)))
     }
 
     /// Makes a helper exit so that its child is reparented to `adopter`.
@@ -199,7 +199,7 @@ impl TreeRestorer {
             vessel.call("set PR_SET_CHILD_SUBREAPER", libc::SYS_prctl, arguments)
         };
         self.node(child)?.clear_pdeathsig()?;
-        let adopter = adopter.map(|place| self.node(place)).transpose()?;
+        let adopter = adopter.map(|index| self.node(index)).transpose()?;
         if let Some(adopter) = adopter {
             set(adopter, 1)?;
         }
@@ -208,7 +208,9 @@ impl TreeRestorer {
         vessel.exit()?;
         let mut steps = self.plan.steps.iter();
         let restorer = steps.find_map(|step| match *step {
-            Step::Make { who: made, by, .. } if made == who => Some(by),
+            Step::Make {
+                who: created, by, ..
+            } if created == who => Some(by),
             _ => None,
         });
         if let Some(restorer) = restorer {
@@ -222,9 +224,9 @@ impl TreeRestorer {
     }
 }
 
-/// Returns the zombie at index `place`. Zombies are indexed after the processes.
-fn zombie(tree: &Tree, place: usize) -> Option<&Zombie> {
-    let index = place.checked_sub(tree.processes.len())?;
+/// Returns the zombie at `index`. Zombies are indexed after the processes.
+fn zombie(tree: &Tree, index: usize) -> Option<&Zombie> {
+    let index = index.checked_sub(tree.processes.len())?;
     tree.zombies.get(index)
 }
 

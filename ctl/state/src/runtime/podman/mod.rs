@@ -9,6 +9,7 @@
 //! it.
 
 mod archive;
+pub mod codec;
 pub mod container;
 pub mod created_container;
 pub mod image;

@@ -25,15 +25,15 @@ impl Resource for PodmanResource {
         _: &mut ByteCounts,
         record: &Record<'_>,
     ) -> Result<(), ImageError> {
-        podman::image::take(tree, record)
+        podman::codec::take(tree, record)
     }
 
     fn encode(&self, tree: &Tree, out: &mut Buffer) {
-        podman::image::encode(tree, out);
+        podman::codec::encode(tree, out);
     }
 
     fn validate(&self, tree: &Tree) -> Result<(), ImageError> {
-        podman::image::validate(tree)
+        podman::codec::validate(tree)
     }
 
     fn authorize(&self, _: &User, tree: &Tree, found: &mut Violations) {

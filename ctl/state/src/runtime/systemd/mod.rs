@@ -9,6 +9,7 @@
 //! For a service with hooks, the drop-ins change only while its processes are frozen: on the source at the commit, and
 //! on the destination before the thaw. So its job never ends while its hooks are off.
 
+pub mod codec;
 pub mod hooks;
 pub mod image;
 pub mod manager;

@@ -25,15 +25,15 @@ impl Resource for SystemdResource {
         _: &mut ByteCounts,
         record: &Record<'_>,
     ) -> Result<(), ImageError> {
-        systemd::image::take(tree, record)
+        systemd::codec::take(tree, record)
     }
 
     fn encode(&self, tree: &Tree, out: &mut Buffer) {
-        systemd::image::encode(tree, out);
+        systemd::codec::encode(tree, out);
     }
 
     fn validate(&self, tree: &Tree) -> Result<(), ImageError> {
-        systemd::image::validate(tree)
+        systemd::codec::validate(tree)
     }
 
     fn authorize(&self, _: &User, tree: &Tree, found: &mut Violations) {

@@ -3,6 +3,7 @@
 
 use crate::host::process;
 use crate::host::process_tree;
+use crate::host::targets;
 use crate::host::view;
 use crate::runtime::systemd::hooks;
 use pmig_proto::Target;
@@ -107,7 +108,7 @@ pub fn among(pids: &[u32]) -> io::Result<Vec<Service>> {
         if !pids.contains(&main) {
             continue;
         }
-        let members = process_tree::below(&process_tree::roots(&Target::Unit(name.clone()))?);
+        let members = process_tree::below(&targets::roots(&Target::Unit(name.clone()))?);
         let is_settled = main != 0 && matches!(active, "active" | "reloading");
         // Processes may have exited or forked since `pids` was collected.
         let now = process_tree::below(pids);

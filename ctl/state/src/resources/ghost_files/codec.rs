@@ -5,6 +5,7 @@ use crate::codec::references::invalid;
 use crate::codec::references::resolve;
 use crate::image::error::ImageError;
 use crate::image::file::OpenFile;
+use crate::image::paths::split;
 use crate::image::tree::Tree;
 use pmig_core::admission::MEMFD;
 use pmig_wire::contents::CONTENTS_HUNG_UP;
@@ -15,9 +16,6 @@ use pmig_wire::contents::CONTENTS_UNTRACED;
 use pmig_wire::contents::CONTENTS_YIELDS;
 use pmig_wire::record::Kind;
 use std::collections::HashSet;
-use std::ffi::OsStr;
-use std::os::unix::ffi::OsStrExt;
-use std::path::Path;
 
 /// All seals (include/uapi/linux/fcntl.h): `F_SEAL_SEAL`, `SHRINK`, `GROW`, `WRITE`, `FUTURE_WRITE`, `EXEC`.
 const SEALS: u32 = 0x3f;
@@ -32,25 +30,6 @@ const FLAGS: u32 = CONTENTS_HUNG_UP
     | CONTENTS_UNLINKED;
 /// `-1` means "unchanged" to `chown`.
 const NOBODY: u32 = u32::MAX;
-
-/// Converts a path of an image to a [`Path`].
-pub fn path_of(bytes: &[u8]) -> &Path {
-    Path::new(OsStr::from_bytes(bytes))
-}
-
-/// Splits an absolute path into directory and file name. Returns `None` if it is relative or has no file name.
-pub(crate) fn split(path: &[u8]) -> Option<(&[u8], &[u8])> {
-    let slash = path.iter().rposition(|byte| *byte == b'/')?;
-    let (directory, name) = (path.get(..slash)?, path.get(slash + 1..)?);
-    let is_name = !name.is_empty() && name != b"." && name != b"..";
-    let is_absolute = path.first() == Some(&b'/');
-    let directory = if directory.is_empty() {
-        b"/"
-    } else {
-        directory
-    };
-    (is_name && is_absolute).then_some((directory, name))
-}
 
 /// Checks that each record belongs to a ghost file or an offered file, and that no file has two.
 pub(crate) fn validate(tree: &Tree) -> Result<(), ImageError> {

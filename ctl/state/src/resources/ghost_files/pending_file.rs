@@ -1,0 +1,178 @@
+// SPDX-License-Identifier: GPL-2.0
+//! A created file that awaits its data, metadata and seals.
+
+use crate::image::file::OpenFile;
+use crate::image::tree::Tree;
+use crate::restorer::error::VesselError;
+use nix::errno::Errno;
+use nix::fcntl::fallocate;
+use nix::fcntl::fcntl;
+use nix::fcntl::FallocateFlags;
+use nix::fcntl::FcntlArg;
+use nix::fcntl::OFlag;
+use pmig_sys::file;
+use pmig_sys::xattr;
+use pmig_wire::contents::Contents;
+use pmig_wire::contents::CONTENTS_OFFERED;
+use pmig_wire::PAGE_SIZE;
+use std::ffi::CString;
+use std::fs::File;
+use std::fs::FileTimes;
+use std::fs::Permissions;
+use std::io;
+use std::os::fd::AsFd;
+use std::os::unix::fs::fchown;
+use std::os::unix::fs::PermissionsExt;
+use std::time::Duration;
+use std::time::SystemTime;
+
+pub(crate) const SEAL_WRITE: u32 = libc::F_SEAL_WRITE as u32;
+pub(crate) const SEAL_FUTURE_WRITE: u32 = 0x10;
+
+/// A created file that the agent has open for writing, and the metadata to apply once it is filled.
+#[derive(Debug)]
+pub(crate) struct PendingFile {
+    pub(crate) file: File,
+    /// File size in bytes.
+    pub(crate) size: u64,
+    /// Page size in bytes.
+    page: u64,
+    what: String,
+    mode: u32,
+    times: [(i64, u32); 2],
+    owner: (u32, u32),
+    attributes: Vec<(Vec<u8>, Vec<u8>)>,
+    seals: u32,
+    is_copy: bool,
+    /// Status flags, if a process gets this very open file. They are set last: `O_APPEND` and `O_DIRECT` would affect filling it.
+    pub(crate) status_flags: Option<i32>,
+}
+
+/// Converts seconds, which may be negative, and nanoseconds to a `SystemTime`.
+pub(crate) fn time((seconds, nanoseconds): (i64, u32)) -> Option<SystemTime> {
+    let whole = Duration::from_secs(seconds.unsigned_abs());
+    let at = match seconds < 0 {
+        true => SystemTime::UNIX_EPOCH.checked_sub(whole)?,
+        false => SystemTime::UNIX_EPOCH.checked_add(whole)?,
+    };
+    at.checked_add(Duration::from_nanos(nanoseconds.into()))
+}
+
+impl PendingFile {
+    pub(crate) fn new(file: File, tree: &Tree, of: &OpenFile, contents: &Contents) -> Self {
+        let record = &of.file;
+        Self {
+            file,
+            size: record.size.get(),
+            page: tree.page_size_of(of.id()),
+            what: of.display(),
+            mode: record.mode.get() & 0o7777,
+            times: [
+                (
+                    contents.atime_seconds.get(),
+                    contents.atime_nanoseconds.get(),
+                ),
+                (record.mtime_seconds.get(), record.mtime_nanoseconds.get()),
+            ],
+            owner: (contents.uid.get(), contents.gid.get()),
+            attributes: tree
+                .attributes_of(of.id())
+                .map(|(name, value)| (name.to_vec(), value.to_vec()))
+                .collect(),
+            is_copy: contents.flags.get() & CONTENTS_OFFERED != 0,
+            seals: contents.seals.get(),
+            status_flags: None,
+        }
+    }
+
+    pub(crate) fn failed(&self, what: &str) -> impl FnOnce(io::Error) -> VesselError {
+        VesselError::agent(format!("{what} of {}", self.what))
+    }
+
+    /// Extends the file to its final size.
+    pub(crate) fn extend_to_size(&self) -> Result<(), VesselError> {
+        let is_odd = self.page != PAGE_SIZE && self.size % self.page != 0;
+        let result = match is_odd {
+            // Only `fallocate` can give a hugetlbfs file an unaligned size.
+            true => allocate(&self.file, FallocateFlags::empty(), self.size - 1, 1),
+            false => self.file.set_len(self.size),
+        };
+        result.map_err(self.failed("set the size"))
+    }
+
+    /// Applies the metadata to the filled file. Returns whether [`PendingFile::seal`] must be called after the file is
+    /// mapped; otherwise it is already sealed.
+    pub(crate) fn apply_metadata(&self) -> Result<bool, VesselError> {
+        if let Some(flags) = self.status_flags {
+            let result = fcntl(
+                &self.file,
+                FcntlArg::F_SETFL(OFlag::from_bits_retain(flags)),
+            );
+            result.map_err(|errno| self.failed("set the flags")(errno.into()))?;
+        }
+        let (uid, gid) = self.owner;
+        let status = file::status_of(self.file.as_fd()).map_err(self.failed("read the owner"))?;
+        if (status.uid, status.gid) != (uid, gid) {
+            let owner = fchown(&self.file, Some(uid), Some(gid));
+            owner.map_err(self.failed("set the owner"))?;
+        }
+        let mode = Permissions::from_mode(self.mode);
+        let result = self.file.set_permissions(mode);
+        result.map_err(self.failed("set the mode"))?;
+        // Last, because an ACL changes the mode and `chown` clears file capabilities.
+        for (name, value) in &self.attributes {
+            let c_name = CString::new(name.as_slice()).unwrap_or_default();
+            let result = xattr::set(self.file.as_fd(), &c_name, value);
+            result.map_err(self.failed("set an extended attribute"))?;
+        }
+        let [accessed, modified] = self.times.map(time);
+        if let (Some(accessed), Some(modified)) = (accessed, modified) {
+            let times = FileTimes::new()
+                .set_accessed(accessed)
+                .set_modified(modified);
+            let result = self.file.set_times(times);
+            result.map_err(self.failed("set the times"))?;
+        }
+        if self.is_copy {
+            let result = self.file.sync_all();
+            result.map_err(self.failed("sync the contents"))?;
+        }
+        let is_late = seals_late(self.seals);
+        if !is_late {
+            self.seal()?;
+        }
+        Ok(is_late)
+    }
+
+    /// Adds the seals.
+    pub(crate) fn seal(&self) -> Result<(), VesselError> {
+        if self.seals == 0 {
+            return Ok(());
+        }
+        let result = file::add_seals(self.file.as_fd(), self.seals);
+        result.map_err(self.failed("set the seals"))
+    }
+}
+
+/// Returns whether the seals would prevent recreating existing mappings. `F_SEAL_FUTURE_WRITE` leaves writable mappings
+/// in place; with `F_SEAL_WRITE` there are none.
+pub(crate) fn seals_late(seals: u32) -> bool {
+    seals & SEAL_WRITE == 0 && seals & SEAL_FUTURE_WRITE != 0
+}
+
+/// Calls `fallocate`, retrying on `EINTR`.
+pub(crate) fn allocate(
+    file: &File,
+    flags: FallocateFlags,
+    offset: u64,
+    length: u64,
+) -> io::Result<()> {
+    let at = |number: u64| i64::try_from(number).map_err(io::Error::other);
+    let (offset, length) = (at(offset)?, at(length)?);
+    loop {
+        match fallocate(file, flags, offset, length) {
+            Err(Errno::EINTR) => {}
+            other => return Ok(other?),
+        }
+    }
+}

@@ -1,0 +1,28 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Restores the `madvise` flags of a mapping.
+
+use crate::restorer::syscall_list::args;
+use crate::restorer::syscall_list::List;
+use libc::MADV_MERGEABLE;
+use pmig_core::vma::advice;
+use pmig_wire::mm::Vma;
+
+pub(crate) fn length(one: &Vma) -> u64 {
+    one.end.get().saturating_sub(one.start.get())
+}
+
+pub(crate) fn name(one: &Vma) -> String {
+    format!("mapping {:x}-{:x}", one.start.get(), one.end.get())
+}
+
+/// Appends the `madvise` calls that must precede the contents.
+pub(crate) fn advise(list: &mut List, one: &Vma) {
+    for advice in advice(one.flags.get()).filter(|advice| *advice != MADV_MERGEABLE) {
+        let what = format!("madvise {}", name(one));
+        list.call(
+            what,
+            libc::SYS_madvise,
+            args![one.start.get(), length(one), advice],
+        );
+    }
+}

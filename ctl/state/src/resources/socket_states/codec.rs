@@ -1,0 +1,312 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Decodes, encodes and validates the less common state of sockets.
+
+use crate::codec::records::Buffer;
+use crate::codec::references::invalid;
+use crate::image::error::ImageError;
+use crate::image::limits::MAX_FILES;
+use crate::image::paths::split;
+use crate::image::tree::Tree;
+use crate::resources::inet::image::InetSocketImage;
+use crate::resources::socket_states::image::InFlight;
+use crate::resources::socket_states::image::SocketFileLocation;
+use crate::resources::unix::image::UnixSocketImage;
+use pmig_wire::inet;
+use pmig_wire::inet::InetShutdown;
+use pmig_wire::inet::TcpData;
+use pmig_wire::record::Kind;
+use pmig_wire::record::Record;
+use pmig_wire::unix::property;
+use pmig_wire::unix::UnixPending;
+use pmig_wire::unix::UnixPlace;
+use pmig_wire::unix::DATAGRAM;
+use pmig_wire::unix::FIRST_PENDING;
+use pmig_wire::unix::PLACE_LINKED;
+use std::collections::BTreeMap;
+use std::collections::HashMap;
+
+/// Bytes of a receive queue per record.
+const PIECE: usize = 32 * 1024;
+
+impl Tree {
+    /// Returns the absolute path of a bound unix socket's file.
+    pub fn unix_path<'a>(&'a self, end: &'a UnixSocketImage) -> &'a [u8] {
+        let place = self.socket_states.places.get(&end.id());
+        place.map_or(&end.name, |place| &place.path)
+    }
+
+    /// Returns whether clients can reach a unix socket through its file.
+    pub fn is_reachable(&self, end: &UnixSocketImage) -> bool {
+        let place = self.socket_states.places.get(&end.id());
+        let is_linked = !end.is_gone() || place.is_some_and(|place| place.is_linked);
+        end.file.is_some() && end.has(property::OWN_NAME) && is_linked
+    }
+
+    /// Returns whether the destination creates a file at [`Self::unix_path`], even if only temporarily.
+    pub fn needs_place(&self, end: &UnixSocketImage) -> bool {
+        let is_displaced = self.socket_states.places.contains_key(&end.id());
+        end.file.is_some() && (!is_displaced || self.is_reachable(end))
+    }
+
+    /// Returns whether it is a terminated TCP connection, which needs neither its address nor its peer.
+    pub fn is_disconnected(&self, end: &InetSocketImage) -> bool {
+        let own = self.socket_states.shutdowns.get(&end.id());
+        own.is_some_and(|own| own.peer_port.get() != 0)
+    }
+
+    /// Returns all open files in flight in unix sockets, in queue order.
+    pub fn in_flight(&self) -> Vec<InFlight> {
+        let mut counts: HashMap<u32, u32> = HashMap::new();
+        let mut all = Vec::new();
+        for waiting in &self.unix_messages {
+            let id = waiting.message.file.get();
+            let carrier = self.socket_states.pending.get(&id).copied().unwrap_or(id);
+            for file in waiting.rights.iter().copied() {
+                let count = counts.entry(carrier).or_default();
+                let index = std::mem::replace(count, count.saturating_add(1));
+                all.push(InFlight {
+                    file,
+                    carrier,
+                    index,
+                });
+            }
+        }
+        all
+    }
+
+    /// Encodes the requests with which the module closes or shuts down an IP socket and refills its receive queue.
+    pub fn shutdown_records(&self, end: &InetSocketImage) -> Vec<Vec<u8>> {
+        let Some(own) = self.socket_states.shutdowns.get(&end.id()) else {
+            return Vec::new();
+        };
+        let request = |data: Option<&[u8]>| {
+            let mut buffer = Buffer(Vec::new());
+            buffer.record(&end.socket, &[]);
+            buffer.record(own, &[]);
+            if let Some(bytes) = data {
+                let (socket, queue) = (own.socket, inet::RECEIVED.into());
+                buffer.record(&TcpData { socket, queue }, bytes);
+            }
+            buffer.0
+        };
+        let pieces = end.received.chunks(PIECE).map(Some);
+        std::iter::once(None).chain(pieces).map(request).collect()
+    }
+}
+
+fn insert<T>(all: &mut BTreeMap<u32, T>, kind: Kind, id: u32, one: T) -> Result<(), ImageError> {
+    if all.len() >= MAX_FILES {
+        return Err(ImageError::TooMany(kind));
+    }
+    match all.insert(id, one) {
+        Some(_) => Err(ImageError::Duplicate(kind, id.into())),
+        None => Ok(()),
+    }
+}
+
+/// Decodes a `UnixPlace`, `UnixPending` or `InetShutdown` record.
+pub(crate) fn take(tree: &mut Tree, record: &Record<'_>) -> Result<(), ImageError> {
+    let (states, kind) = (&mut tree.socket_states, record.kind);
+    match kind {
+        Kind::UnixPlace => {
+            let (own, path) = record.parse::<UnixPlace>().map_err(ImageError::Decode)?;
+            let (id, flags) = (own.file.get(), own.flags.get());
+            if flags & !PLACE_LINKED != 0 || path.len() >= libc::PATH_MAX as usize {
+                return invalid(kind, id.into(), "unknown flags, or the path is too long");
+            }
+            let place = SocketFileLocation {
+                path: path.to_vec(),
+                is_linked: flags != 0,
+            };
+            insert(&mut states.places, kind, id, place)
+        }
+        Kind::UnixPending => {
+            let (own, _) = record.parse::<UnixPending>().map_err(ImageError::Decode)?;
+            let (id, listener) = (own.socket.get(), own.listener.get());
+            insert(&mut states.pending, kind, id, listener)
+        }
+        _ => {
+            let (own, _) = record.parse::<InetShutdown>().map_err(ImageError::Decode)?;
+            insert(&mut states.shutdowns, kind, own.socket.get(), *own)
+        }
+    }
+}
+
+/// Appends the records of all socket states.
+pub(crate) fn encode(tree: &Tree, buffer: &mut Buffer) {
+    let states = &tree.socket_states;
+    for (id, place) in &states.places {
+        let own = UnixPlace {
+            file: (*id).into(),
+            flags: if place.is_linked { PLACE_LINKED } else { 0 }.into(),
+        };
+        buffer.record(&own, &place.path);
+    }
+    for (id, listener) in &states.pending {
+        let (socket, listener) = ((*id).into(), (*listener).into());
+        buffer.record(&UnixPending { socket, listener }, &[]);
+    }
+    for own in states.shutdowns.values() {
+        buffer.record(own, &[]);
+    }
+}
+
+/// Returns whether `id` is the unnamed server end of a connection that `listener` can accept.
+fn is_pending(tree: &Tree, id: u32, listener: u32) -> bool {
+    let (Some(end), Some(listener)) = (tree.unix_socket(id), tree.unix_socket(listener)) else {
+        return false;
+    };
+    let has_client = match tree.unix_socket(end.peer()) {
+        Some(client) => {
+            client.peer() == id && client.id() < FIRST_PENDING && !client.has(property::LISTENING)
+        }
+        None => end.has(property::PEER_CLOSED),
+    };
+    id >= FIRST_PENDING
+        && has_client
+        && end.name.is_empty()
+        && !end.has(property::LISTENING)
+        && listener.has(property::LISTENING)
+        && listener.socket.kind == end.socket.kind
+        && end.socket.kind.get() != DATAGRAM
+}
+
+/// Checks that each record belongs to a socket that can be in that state.
+pub(crate) fn validate(tree: &Tree) -> Result<(), ImageError> {
+    let states = &tree.socket_states;
+    for (id, place) in &states.places {
+        let is_bound = |end: &UnixSocketImage| {
+            end.file.is_some() && !end.name.is_empty() && !end.name.contains(&0)
+        };
+        if !tree.unix_socket(*id).is_some_and(is_bound) {
+            return invalid(
+                Kind::UnixPlace,
+                (*id).into(),
+                "the socket is missing or not bound to a path",
+            );
+        }
+        if split(&place.path).is_none() || place.path.contains(&0) {
+            return invalid(Kind::UnixPlace, (*id).into(), "invalid path");
+        }
+    }
+    for end in &tree.unix_sockets {
+        if end.has(property::PLACED) && !states.places.contains_key(&end.id()) {
+            return Err(ImageError::Missing(Kind::UnixPlace));
+        }
+    }
+    for (id, listener) in &states.pending {
+        if !is_pending(tree, *id, *listener) {
+            let reason = "the listener cannot have this connection";
+            return invalid(Kind::UnixPending, (*id).into(), reason);
+        }
+    }
+    let mut known = 0;
+    for end in &tree.inet_sockets {
+        let Some(own) = states.shutdowns.get(&end.id()) else {
+            match end.has(inet::property::SHUT) {
+                true => return Err(ImageError::Missing(Kind::InetShutdown)),
+                false => continue,
+            }
+        };
+        known += 1;
+        if !own.fits(&end.socket) || !(end.received.is_empty() || own.has_queue(&end.socket)) {
+            let reason = "the socket cannot be in this state";
+            return invalid(Kind::InetShutdown, end.id().into(), reason);
+        }
+    }
+    match known == states.shutdowns.len() {
+        true => Ok(()),
+        false => Err(ImageError::Missing(Kind::InetSocket)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::codec::tests::file;
+    use crate::image::process::Image;
+    use pmig_wire::file::FileKind;
+    use pmig_wire::inet::InetSocket;
+    use pmig_wire::unix::UnixFile;
+    use pmig_wire::unix::UnixSocket;
+    use pmig_wire::unix::STREAM;
+    use zerocopy::FromZeros;
+
+    fn end(id: u32, peer: u32, flags: u32, name: &[u8]) -> UnixSocketImage {
+        let mut socket = UnixSocket::new_zeroed();
+        socket.file.set(id);
+        socket.peer.set(peer);
+        socket.kind.set(STREAM);
+        socket.flags.set(flags);
+        let file = (flags & property::PATH != 0).then(|| UnixFile {
+            file: id.into(),
+            ..UnixFile::new_zeroed()
+        });
+        let name = name.to_vec();
+        UnixSocketImage { socket, name, file }
+    }
+
+    /// Builds a listener with a relative name, its pending connection and client, and a TCP connection that was reset.
+    fn tree() -> Tree {
+        let mut tree = Tree::from(Image::empty(5));
+        tree.files = (1..=3).map(|id| file(id, FileKind::Socket, "")).collect();
+        let listens = property::LISTENING | property::PATH | property::PLACED;
+        tree.unix_sockets = vec![
+            end(1, 0, listens, b"socket"),
+            end(2, FIRST_PENDING, 0, b""),
+            end(FIRST_PENDING, 2, 0, b""),
+        ];
+        let mut socket = InetSocket::new_zeroed();
+        socket.socket.set(3);
+        socket.family.set(inet::IPV4);
+        socket.protocol.set(inet::TCP);
+        socket.state.set(inet::state::CLOSE);
+        socket.flags.set(inet::property::SHUT);
+        socket.shutdown.set(3);
+        tree.inet_sockets.push(InetSocketImage {
+            received: b"unread".to_vec(),
+            ..InetSocketImage::new(socket)
+        });
+        let mut left = InetShutdown::new_zeroed();
+        left.socket.set(3);
+        left.connect.set(inet::connect::CONNECTED);
+        left.peer_port.set(80);
+        let place = SocketFileLocation {
+            path: b"/run/socket".to_vec(),
+            is_linked: false,
+        };
+        let states = &mut tree.socket_states;
+        states.places.insert(1, place);
+        states.pending.insert(FIRST_PENDING, 1);
+        states.shutdowns.insert(3, left);
+        tree
+    }
+
+    #[test]
+    fn states_are_read_as_they_were_written() {
+        let tree = tree();
+        assert_eq!(Tree::from_records(&tree.to_records()), Ok(tree));
+    }
+
+    #[test]
+    fn impossible_states_are_refused() {
+        let changes: [fn(&mut Tree); 10] = [
+            |tree| tree.socket_states.places.clear(),
+            |tree| tree.socket_states.shutdowns.clear(),
+            |tree| tree.socket_states.pending.extend([(FIRST_PENDING, 2)]),
+            |tree| tree.socket_states.pending.extend([(2, 1)]),
+            |tree| tree.unix_sockets[0].name.clear(),
+            |tree| tree.unix_sockets[1].socket.peer.set(0),
+            |tree| tree.inet_sockets[0].socket.state.set(inet::state::LISTEN),
+            |tree| tree.inet_sockets[0].socket.protocol.set(inet::UDP),
+            |tree| tree.inet_sockets[0].socket.shutdown.set(0),
+            |tree| tree.inet_sockets[0].socket.error.set(4096),
+        ];
+        assert_eq!(validate(&tree()), Ok(()));
+        for (index, change) in changes.into_iter().enumerate() {
+            let mut tree = tree();
+            change(&mut tree);
+            assert!(validate(&tree).is_err(), "{index}");
+        }
+    }
+}
