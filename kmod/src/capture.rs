@@ -3,7 +3,7 @@
 //! Captures processes as a record stream, by calling each of the [`resources`](crate::resources) in order.
 //!
 //! The same code describes running processes (a survey, for admission) and frozen ones (a capture). State that can only
-//! be read from a frozen process is reached through its parks.
+//! be read from a frozen process is reached through its parks: the task works in which its frozen threads block.
 //!
 //! A survey reads each object under the kernel's lock for it or under RCU, and copies single fields once. The objects
 //! need not be consistent with each other, so the agent repeats an inconsistent survey. A survey holds a reference to

@@ -2,9 +2,10 @@
 
 //! pmig: live process migration.
 //!
-//! Every request arrives through [`channel`]. [`session`] owns the tasks that [`freeze`] parks. [`capture`] describes a
-//! process, and [`restore`] and [`stream`] turn a vessel into one; both drivers call into [`resources`], which has a
-//! folder for each kind of state. [`kx`] holds the wrappers that need `unsafe`.
+//! Every request arrives through [`channel`]. [`session`] owns the tasks that [`freeze`] parks, that is, blocks on
+//! their return to user mode. [`capture`] describes a process, and [`restore`] and [`stream`] turn a vessel, a new
+//! process that the agent has prepared, into one; both drivers call into [`resources`], which has a folder for each
+//! kind of state. [`kx`] holds the wrappers that need `unsafe`.
 
 use kernel::prelude::*;
 

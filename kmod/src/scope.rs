@@ -3,8 +3,8 @@
 //! Tracks which running processes a source session may read.
 //!
 //! Pre-copy freezes processes briefly, ends that session, and reads their memory in a new one while they run. So the
-//! right to read belongs to the owner's socket and the migration. It begins with a `Freeze` that no other session's
-//! claim blocked.
+//! right to read belongs to the owner's socket and the migration. It is granted by a `Freeze` of a process that no
+//! other session had claimed.
 
 use crate::kx::table;
 use crate::kx::task::Task;

@@ -21,8 +21,8 @@ use std::path::PathBuf;
 /// A request to the local agent. Each connection carries one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Request {
-    /// Migrate processes. Answered by any number of [`Progress`] messages and then a [`Reply`]. Closing the connection
-    /// before the commit point cancels the migration.
+    /// Migrate processes. Answered by any number of [`pmig_proto::Progress`] messages and then a [`Reply`]. Closing the
+    /// connection before the commit point cancels the migration.
     Migrate(MigrateRequest),
     /// Report the agent's status.
     Status,

@@ -244,7 +244,7 @@ pub struct SessionReport {
     pub migration: MigrationId,
     /// Which side it is.
     pub role: Role,
-    /// `open`, `frozen`, `committed` or `ended`.
+    /// `open`, `frozen`, `committed`, `supplied` (post-copy is in progress) or `ended`.
     pub state: String,
     /// The PID, or 0 while the session has no process.
     pub pid: u32,

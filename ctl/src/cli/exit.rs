@@ -19,7 +19,8 @@ Exit codes:
   12  drain: some processes stayed; doctor: a check failed
   13  no agent runs on this host
 
-Environment: PMIG_CONFIG, PMIG_SOCKET, PMIG_STATE_DIR, PMIG_LOG (log filter), NO_COLOR.";
+Environment: PMIG_CONFIG, PMIG_SOCKET, PMIG_STATE_DIR, PMIG_TRUST_DIR, PMIG_LOG (log filter),
+NO_COLOR.";
 
 #[cfg(test)]
 mod tests {

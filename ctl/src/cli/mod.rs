@@ -296,8 +296,8 @@ pub struct AgentArgs {
     /// Treat a peer as lost after this much silence, and roll back its uncommitted migrations (`5`, `1m`)
     #[arg(long, value_name = "TIME", default_value = "5", value_parser = parse_peer_timeout)]
     pub peer_timeout: Duration,
-    /// Cache the memory of departed processes, so that less is sent if they return. Uses at most this percentage of
-    /// available memory, and is reclaimed under memory pressure
+    /// Cache the memory of processes that migrate away, so that less is sent if they return. Uses at most this
+    /// percentage of available memory, and is reclaimed under memory pressure
     #[arg(long, value_name = "PERCENT", default_value_t = 0, value_parser = clap::value_parser!(u32).range(0..=100))]
     pub keep_memory: u32,
     /// Inject a fault, for tests: `source:commit:end:kill`, `destination:rebuild:error`

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The state of processes: its image, its capture on the source and its restore on the destination.
+//! The state of processes: its image, its capture on the source and its restore on the destination. [`restorer`]
+//! explains vessels, the stub and the restore helper.
 #![forbid(unsafe_code)]
 
 pub mod authz;

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The module's write tracker ([`pmig_wire::pages::tracker`]), and the repair of what its [`Tracker::split`] does.
+//! The module's write tracker ([`pmig_wire::pages::tracker`]), and [`collapse`], which restores the transparent huge
+//! pages that [`Tracker::split`] has split.
 
 use crate::check_errno;
 use libc::MADV_COLLAPSE;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Released functions whose work has moved to a new name.
+//! The behaviour of released functions that have been superseded.
 
 use pmig_ctl::capture::Watched;
 use std::fs::File;

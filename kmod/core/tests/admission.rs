@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Admission reports exactly what is there, and all of it.
+//! Admission reports every obstacle in the records, and no other.
 
 use pmig_core::admission;
 use pmig_core::admission::Context;

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Every order in which the steps of two agents, broken connections, crashes of agents and of hosts can follow each other from the moment
-//! in which a process is frozen: at no time two copies run, and in the end one does.
+//! Model check of the commit protocol. It explores every interleaving of agent steps, lost connections, and agent and
+//! host crashes from the freeze on: two copies never run at once, and in the end one runs.
 
 use pmig_core::commit::destination_answers;
 use pmig_core::commit::hears;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Mappings to `mmap(2)` and back.
+//! Conversion of mapping records to `mmap(2)` arguments and back.
 
 use pmig_core::admission;
 use pmig_core::vma as plan;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! What the table of obstacles promises.
+//! Invariants of the obstacle table: unique codes, well-formed messages, and a code for each unsupported feature.
 
 use pmig_core::admission;
 use pmig_core::feature;

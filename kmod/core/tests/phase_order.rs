@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The phases, their undo, and fault points as text.
+//! The order of the phases, their undo actions, and the syntax of fault injection points.
 
 use pmig_core::phase::Edge;
 use pmig_core::phase::Fault;

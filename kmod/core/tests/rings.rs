@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Which instances of io_uring can be moved.
+//! Admission of io_uring instances.
 
 use pmig_core::admission;
 use pmig_core::admission::Context;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Filters of a peer are judged, and programs become what the kernel makes of them.
+//! Validation of a peer's seccomp filters, and their conversion as in kernel/seccomp.c.
 
 use pmig_core::seccomp;
 use pmig_core::seccomp::Totals;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Descriptors of segments.
+//! Conversion and validation of x86 segment descriptors (LDT and TLS).
 
 use pmig_core::segment;
 use pmig_core::validate::Reason;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The session's states, exhaustively.
+//! Every transition of the session state machine.
 
 use pmig_core::session::Action;
 use pmig_core::session::Event;

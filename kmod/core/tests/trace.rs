@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Where a peer may say that a traced thread has stopped.
+//! Validation of the ptrace stops in a peer's records.
 
 use pmig_core::trace::check;
 use pmig_wire::trace::Stop;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! What the module believes of a peer, and what it does not.
+//! Which records from a peer the module accepts, and which it rejects.
 
 use pmig_core::validate;
 use pmig_core::validate::Reason;

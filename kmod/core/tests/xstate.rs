@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Extended registers between CPUs that have them in different places.
+//! Conversion of XSAVE state between CPUs with different component offsets.
 
 use pmig_core::xstate::pack;
 use pmig_core::xstate::unpack;

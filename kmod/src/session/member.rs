@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! One process of a session: its parks, and what is remembered of it between requests.
+//! One process of a session: its parked threads, and the state that is kept between requests.
 
 use crate::freeze::Parks;
 use crate::kx::fault;

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The bytes of version 1, kept in `golden/v1.txt`: a change of any of them is a new version.
 //!
-//! `UPDATE=1 cargo test -p pmig-wire` writes the file anew. Do that only for what is added.
+//! `UPDATE=1 cargo test -p pmig-wire` regenerates the file. Do that only to add new records.
 
 use pmig_wire::aio::AioContext;
 use pmig_wire::aio::AioEvents;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Reading records: what is good is read back, what is not is refused, and nothing panics.
+//! The record reader: valid records round-trip, invalid ones are rejected, and no input causes a panic.
 
 use pmig_wire::aio::AioContext;
 use pmig_wire::aio::AioEvents;

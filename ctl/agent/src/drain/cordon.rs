@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The marker of a drained host. Its agent refuses incoming migrations, or two hosts that shut down together would send
-//! their processes back and forth.
+//! The cordon: the marker of a drained host. Its agent refuses incoming migrations; otherwise two hosts that shut down
+//! together would send their processes back and forth.
 //!
 //! The marker is a file beside the agent's socket, so it survives an agent restart but not a reboot.
 

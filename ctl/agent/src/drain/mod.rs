@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Drain: migrates all movable processes off a host.
 //!
-//! [`select`] chooses the processes, without I/O. [`Drain`] checks each of them, produces the plan, migrates them one
-//! after another, and reports what stayed and why.
+//! [`selection::select`] chooses the processes, without I/O. [`run::Drain`] checks each of them, produces the plan,
+//! migrates them (one at a time to each destination), and reports what stayed and why.
 
 pub mod cordon;
 pub mod infrastructure;

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The real `Machine`: the kernel module, `/proc` and vessels.
+//! The real `Machine`: the kernel module, `/proc` and vessels, the new processes that migrated ones are restored into
+//! ([`pmig_state::restorer`]).
 
 pub mod admission_retries;
 mod common;

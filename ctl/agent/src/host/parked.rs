@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Parked processes on this host, which wait for the commit decision.
+//! Parked processes: frozen copies on this host, which the module holds until the commit decision is known.
 
 use crate::host::common::enter;
 use crate::host::common::failure;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The destination's side of a migration, from the handshake to the release.
+//! The destination's side of a migration, from the handshake to the `Released` message.
 
 use crate::agent::Agent;
 use crate::commit::doubt;

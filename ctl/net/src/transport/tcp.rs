@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Plain TCP, without authentication or encryption. Migrations use it bare only with `--insecure`.
+//! Plain TCP, without authentication or encryption. Migrations use it without TLS only with `--insecure`.
 
 use crate::transport::address::PeerAddress;
 use crate::transport::ConnectError;

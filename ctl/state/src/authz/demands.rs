@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! What the resources of a tree demand of an unprivileged user: privileges and quotas.
+//! The privileges and quotas that a tree's resources need, to be checked against those of an unprivileged user.
 
 use std::collections::BTreeMap;
 

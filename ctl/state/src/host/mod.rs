@@ -1,9 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Facts about this host and its processes, and the checks for obstacles to migration.
 //!
-//! Agents first exchange [`HostFacts`], and [`compare()`] checks that the two hosts are compatible. [`admission`] turns
-//! the module's records of a process into [`Found`] obstacles, and [`limits`] checks system-wide limits. The obstacles
-//! are defined in [`pmig_core::obstacle`].
+//! [`admission`] turns the module's records of a process into [`found::Found`] obstacles, which are defined in
+//! [`pmig_core::obstacle`]. The checks between two hosts are in [`crate::compat`].
 
 pub mod addresses;
 pub mod admission;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Resolves the target of a command to root processes.
+//! Resolves the target of a command to the PIDs at the roots of its process trees.
 
 use crate::host::process::ProcessFacts;
 use crate::host::process_tree::is_below;

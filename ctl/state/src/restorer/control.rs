@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The agent's side of the control memory: submits syscall lists to vessel threads and collects the results.
+//! The agent's side of the control memory, which it shares with all vessels: submits syscall lists to vessel threads
+//! and collects the results.
 
 use crate::restorer::abi;
 use crate::restorer::abi::Header;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Finds a gap in the program's address space for the stub.
+//! Finds a gap in the program's address space for the stub: the vessel's own code and control memory.
 
 use crate::image::limits::ADDRESS_END;
 use crate::image::process::Image;

@@ -3,20 +3,20 @@
 //!
 //! A vessel is a new process with the PID and TIDs of a migrated one. It only executes lists of system calls, which the
 //! agent writes into memory that all vessels share. The first vessel is the restore helper: it opens all files, and the
-//! others descend from it. In the order of a migration:
+//! others descend from it. The stub is the vessel's own code and data, in a range that the migrated program does not
+//! use. In the order of a migration, with the methods of [`TreeRestorer`](tree_restorer::TreeRestorer):
 //!
 //! 1. [`check`] lists the obstacles on this host, before anything is created.
-//! 2. [`Fleet::spawn`] creates the restore helper and its namespaces.
-//! 3. [`Fleet::build`] takes the images of the frozen processes, opens the files and creates processes in their
-//!    sessions. The agent registers those of [`Fleet::take_unlisted`] with the module (`Command::Vessel` with
-//!    [`Fleet::stub`]), then and whenever there are new ones.
-//! 4. [`Fleet::fill`] and [`Fleet::filled`] create the mappings, one process at a time. The module receives the pages
-//!    in between.
-//! 5. [`Fleet::shares`] tells the module which threads share structures with tasks other than their creators.
-//!    [`Fleet::settle`] and [`Fleet::finish`] restore what needs all processes or the pages, or drops privileges.
-//! 6. [`Fleet::restore_records`] returns the state that the module restores in the frozen vessels. Vessels of stopped
-//!    processes stop at the thaw.
-//! 7. [`Fleet::release`] leaves the vessels to the module. Dropping the tree restorer before that kills them.
+//! 2. `spawn` creates the restore helper and its namespaces.
+//! 3. `build` takes the images of the frozen processes, opens the files and creates processes in their sessions.
+//!    Whenever `take_unlisted` returns new vessels, the agent registers them with the module (`Command::Vessel`, with
+//!    the range from `stub`).
+//! 4. `fill` and `filled` create the mappings, one process at a time. The module receives the pages in between.
+//! 5. `shares` tells the module which threads share structures with tasks other than their creators. `settle` installs
+//!    the file descriptors, and `finish` restores the remaining state once the pages have arrived.
+//! 6. `restore_records` returns the state that the module restores in the frozen vessels. Vessels of stopped processes
+//!    stop at the thaw.
+//! 7. `release` leaves the vessels to the module. Dropping the tree restorer before that kills them.
 //!
 //! # Vessels
 //!

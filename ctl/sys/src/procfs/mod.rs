@@ -35,8 +35,8 @@ pub fn read(path: impl AsRef<Path>) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Reads a whole file as text. Names in it may be any bytes, so it is passed through [`escape`]: [`unescape`] a name
-/// before using it.
+/// Reads a whole file as text. Names in it may be any bytes, so it is passed through [`escape`]: call
+/// [`names::unescape`] on a name before using it.
 pub fn read_to_string(path: impl AsRef<Path>) -> io::Result<String> {
     Ok(escape(&read(path)?))
 }

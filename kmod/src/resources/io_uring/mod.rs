@@ -7,8 +7,9 @@
 //! mapping of the process. An SQPOLL thread has the vessel's credentials until the module gives it those of a thread of
 //! the program.
 //!
-//! A thread that waits for completions is parked inside the call. After an abort it waits on. On the destination the
-//! call restarts, or returns the number that it had submitted, as after a signal. Idle io-wq workers are not migrated.
+//! A thread that waits for completions is parked inside the call. After an abort it continues to wait. On the
+//! destination the system call restarts, or returns the number of SQEs that it had submitted, as after a signal. Idle
+//! io-wq workers are not migrated.
 
 mod capture;
 mod restore;

@@ -6,7 +6,7 @@
 //! and compile it on the destination. The action cache is recomputed, and the capture compares that computation with
 //! the kernel's.
 //!
-//! Filters judge a restarted system call again, as after any signal. If they forbid `restart_syscall()`, the freeze
+//! Filters run again for a restarted system call, as after any signal. If they forbid `restart_syscall()`, the freeze
 //! itself could be fatal, so the original call is restarted instead (`kx/call.rs`).
 
 mod capture;

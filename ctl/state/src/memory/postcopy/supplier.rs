@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Post-copy: delivers memory to processes that are already running on the destination.
 //!
-//! The destination registers the missing ranges with a userfaultfd, so a thread that touches one blocks. A [`PostcopyReceiver`]
-//! serves these page faults first and fills in the rest in the background, from pre-copied pages or from the frozen
-//! copy on the source, which [`Memory`] reads.
+//! The destination registers the missing ranges with a userfaultfd, so a thread that touches one blocks. A
+//! [`PostcopyReceiver`] serves these page faults first and fills in the rest in the background, from pre-copied pages
+//! or from the frozen copy on the source, which [`PageServer`](super::server::PageServer) reads.
 //!
 //! If its userfaultfd were closed too early, a process would read zeros. So the module keeps it open even if the agent
 //! dies, together with a log of the process's mapping changes, from which the next agent resumes

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Decodes, encodes and validates former names, detached locks and unread `seq_file` text.
+//! Decodes, encodes and validates the unlinked names by which files were opened, locks without a file descriptor, and
+//! unread `seq_file` text.
 
 use crate::codec::records::Buffer;
 use crate::codec::references::invalid;

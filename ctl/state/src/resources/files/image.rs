@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! State of open files beyond their `File` records: former names, locks without a file descriptor, unread `seq_file`
-//! text.
+//! State of open files beyond their `File` records: the unlinked names by which they were opened, locks without a file
+//! descriptor, unread `seq_file` text.
 
 use crate::image::file::OpenFile;
 use pmig_wire::file::open;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Reads the pieces of a file content stream.
+//! Receives the chunks of a file data stream, and writes them to their files.
 
 use crate::image::file::OpenFile;
 use crate::image::tree::Tree;

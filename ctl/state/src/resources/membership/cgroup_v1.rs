@@ -1,7 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Cgroups of version 1. Each thread joins the cgroup with the same path in the same hierarchy; where it cannot, that is noted.
+//! cgroup v1 membership. Each thread joins the cgroup with the same path in the same hierarchy; if it cannot, the
+//! migration reports a note.
 //!
-//! For a restricted peer or an unprivileged user, cgroups are created and joined with the rights of that user.
+//! For a peer that is restricted to certain users (`peers.NAME.users`), or an unprivileged user, cgroups are created
+//! and joined with the rights of that user.
 
 use crate::image::paths::path_of;
 use crate::image::tree::Tree;

@@ -23,7 +23,7 @@ const DEVICES: [(u32, u32); 8] = [
 pub struct MountPoint {
     /// What is mounted.
     pub source: MountSource,
-    /// [`property`] bits.
+    /// [`pmig_wire::mount::property`] bits.
     pub flags: u32,
     /// The mount point.
     pub path: Vec<u8>,

@@ -10,7 +10,7 @@ use pmig_wire::namespace::DEVICE_BRIDGE;
 use pmig_wire::namespace::DEVICE_TUN;
 use pmig_wire::namespace::DEVICE_UP;
 
-/// Path of the boot ID ([`Boot`]).
+/// Path of the boot ID ([`pmig_wire::namespace::Boot`]).
 pub const BOOT_ID_PATH: &[u8] = b"/proc/sys/kernel/random/boot_id";
 
 /// The names of a UTS namespace.
@@ -67,7 +67,7 @@ pub fn device_sysctls(name: &[u8]) -> [String; 4] {
 /// A namespace that the destination recreates.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct NamespaceImage {
-    /// [`LOOPBACK_UP`], or 0.
+    /// [`pmig_wire::namespace::LOOPBACK_UP`], or 0.
     pub flags: u32,
     /// Sysctls: path relative to `/proc/sys`, and value.
     pub settings: Vec<(String, String)>,

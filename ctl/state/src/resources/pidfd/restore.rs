@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Restores pidfds. Those of reaped tasks refer to helpers that exit the same way; the others are opened once their
-//! processes exist.
+//! Restores pidfds. A pidfd of a reaped task is opened on a temporary process that exits with the same status. The
+//! others are opened once their processes exist.
 
 use crate::image::file::OpenFile;
 use crate::image::tree::Tree;

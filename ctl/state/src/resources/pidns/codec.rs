@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! TIDs, PGIDs and SIDs in PID namespaces nested below that of the root process.
+//! Decodes, encodes, validates and looks up the TIDs, PGIDs and SIDs in PID namespaces nested below that of the root
+//! process.
 
 use crate::codec::records::Buffer;
 use crate::codec::references::invalid;

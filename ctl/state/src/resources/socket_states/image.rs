@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Less common socket state: a socket file that is not at the bound name, pending unix connections, shutdown IP
-//! sockets.
+//! Less common socket state: a socket file that is not at the bound name, pending unix connections, IP sockets that
+//! were shut down.
 
 use pmig_wire::file::Descriptor;
 use pmig_wire::inet::InetShutdown;
@@ -13,7 +13,7 @@ use std::sync::Arc;
 pub struct SocketFileLocation {
     /// Its absolute path.
     pub path: Vec<u8>,
-    /// See [`PLACE_LINKED`].
+    /// See [`pmig_wire::unix::PLACE_LINKED`].
     pub is_linked: bool,
 }
 

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The [`Resource`] implementation for the options of inet, netlink and packet sockets, which encode and restore them.
+//! The [`Resource`] implementation for the options of inet, netlink and packet sockets. The resources of those sockets
+//! encode and restore the options.
 
 use crate::authz::demands::Quotas;
 use crate::authz::demands::Violations;

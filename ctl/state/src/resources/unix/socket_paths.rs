@@ -79,7 +79,7 @@ struct Made {
     goal: Option<PathBuf>,
 }
 
-/// Runs `work` on a path without following symlinks of other users ([`links`]).
+/// Runs `work` on a path without following symlinks of other users ([`symlinks`]).
 fn at<T>(path: &Path, work: impl FnOnce(&Path) -> io::Result<T>) -> io::Result<T> {
     let path = path.as_os_str().as_bytes();
     let parent = symlinks::Parent::of(path)?;

@@ -88,7 +88,7 @@ pub(crate) struct Node {
     pub(crate) parent: Option<usize>,
     pub(crate) session: u32,
     pub(crate) group: u32,
-    /// [`SESSION_OUTSIDE`], [`GROUP_OUTSIDE`].
+    /// [`pmig_wire::process::SESSION_OUTSIDE`], [`pmig_wire::process::GROUP_OUTSIDE`].
     pub(crate) outside: u8,
     /// Whether it is a subreaper or the init of a PID namespace.
     pub(crate) subreaper: bool,

@@ -430,7 +430,7 @@ impl TreeRestorer {
         mm::restore::supply(self.node(index)?, image)
     }
 
-    /// Continues with the next process. If this one [forks others](Fleet::is_maker), its pages must have arrived.
+    /// Continues with the next process. If this one [forks others](Self::is_maker), its pages must have arrived.
     pub fn filled(&mut self, tree: &Tree) -> Result<(), VesselError> {
         self.advance(tree)
     }

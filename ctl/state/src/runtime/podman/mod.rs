@@ -3,7 +3,8 @@
 //!
 //! podman recreates the container with the same ID, addresses and settings; `CONTAINERS_CONF_OVERRIDE` makes it leave
 //! the processes to pmig. The writable overlayfs layer with its whiteouts, the volumes and `/dev/shm` are copied. The
-//! vessels write to conmon's pipes. At the end the waiting init exits, and the runtime's state names the restored one.
+//! vessels write to conmon's pipes. At the end the placeholder init that the OCI runtime started exits, and the
+//! runtime's state refers to the restored init.
 //!
 //! On the source conmon is killed before the frozen copy, so that nothing restarts the container. podman then removes
 //! it.

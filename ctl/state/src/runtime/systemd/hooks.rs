@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Hooks: what systemd does when a service ends. They must run when its job ends, and not when a copy of it is killed.
+//! Exit hooks of a service, such as `OnSuccess=` and `ExecStopPost=`. They must run when the service really exits, and
+//! not when a migration kills its frozen copy.
 
 use crate::runtime::systemd::service;
 use crate::runtime::systemd::service::properties;

@@ -6,8 +6,8 @@
 //! dies. Both use drop-ins below `/run/systemd/system`, which the next agent removes after a crash. The undo log
 //! records which service still waits for its main process.
 //!
-//! For a service with hooks, the drop-ins change only while its processes are frozen: on the source at the commit, and
-//! on the destination before the thaw. So its job never ends while its hooks are off.
+//! For a service with exit hooks ([`hooks`]), the drop-ins change only while its processes are frozen: on the source at
+//! the commit, and on the destination before the thaw. So it cannot exit while its hooks are disabled.
 
 pub mod codec;
 pub mod hooks;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Finds what systemd would do on the source after a service has left, and pmig cannot prevent.
+//! Finds actions that systemd would take on the source after a service has migrated, and that pmig cannot prevent.
 
 use crate::host::found::Found;
 use crate::host::process::cgroup_of;
