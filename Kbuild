@@ -1,15 +1,13 @@
 # SPDX-License-Identifier: GPL-2.0
 #
-# pmig.ko: three Rust crates, C files and a bindgen step. scripts/build runs this with M=<repository> MO=<objects>.
+# pmig.ko: three Rust crates, C helpers and generated bindings. scripts/build runs this with M=<repository> MO=<objects>.
 #
 #   pmig_wire   kmod/wire/src/lib.rs   the ABI, shared with the tools
 #   pmig_core   kmod/core/src/lib.rs   decisions without kernel or I/O (uses pmig_wire)
 #   pmig        kmod/src/main.rs       the module (uses both, and sys/)
 
 obj-m := pmig.o
-pmig_helpers := bpf cpu cred file genetlink helpers hugetlb label mm namespace policy seccomp share terminal trace
-pmig_helpers := $(patsubst %,kmod/src/sys/%.o,$(pmig_helpers))
-pmig-y := kmod/src/main.o kmod/core/src/lib.o kmod/wire/src/lib.o $(pmig_helpers)
+pmig-y := kmod/src/main.o kmod/core/src/lib.o kmod/wire/src/lib.o kmod/src/sys/helpers.o
 
 pmig_wire := kmod/wire/src/lib
 pmig_core := kmod/core/src/lib
@@ -46,20 +44,6 @@ quiet_cmd_pmig_bindgen = BINDGEN $(quiet_modtag) $@
 		-o $@ -- $(filter-out $(pmig_bindgen_skip),$(c_flags)) -w --target=x86_64-linux-gnu \
 		-fno-builtin -D__BINDGEN__ -DMODULE
 
-# The type information of the kernel that the module is built for: CRC-32 of the .BTF section of its vmlinux, 0 if it has
-# none, which the module compares with the running kernel's when it is loaded; and the layout of private structures, which
-# the C files compare with what they restate when they are compiled.
-quiet_cmd_pmig_btf = BTF     $(quiet_modtag) $@
-      cmd_pmig_btf = python3 $(filter %.py,$^) $< > $@
-
-$(obj)/$(pmig_sys)/btf_generated.h: $(objtree)/vmlinux $(src)/$(pmig_sys)/btf_header.py FORCE
-	$(call if_changed,pmig_btf)
-
-targets += $(pmig_sys)/btf_generated.h
-clean-files += $(pmig_sys)/btf_generated.h
-ccflags-y += -I$(obj)/$(pmig_sys)
-$(addprefix $(obj)/,$(pmig_helpers)): $(obj)/$(pmig_sys)/btf_generated.h
-
 # Rust mirrors of the kernel's private types, and the CRC-32 of its BTF, which the module compares with the running
 # kernel's when it is loaded. sys/btf.rs includes the file through this variable.
 export PMIG_BTF := $(abspath $(obj))/$(pmig_sys)/btf_generated.rs
@@ -75,8 +59,7 @@ targets += $(pmig_sys)/btf_generated.rs
 clean-files += $(pmig_sys)/btf_generated.rs
 $(obj)/$(pmig_main).o: $(obj)/$(pmig_sys)/btf_generated.rs
 
-$(obj)/$(pmig_sys)/bindings_generated.rs: $(src)/$(pmig_sys)/bindings.h $(src)/$(pmig_sys)/bindgen_parameters \
-		$(obj)/$(pmig_sys)/btf_generated.h FORCE
+$(obj)/$(pmig_sys)/bindings_generated.rs: $(src)/$(pmig_sys)/bindings.h $(src)/$(pmig_sys)/bindgen_parameters FORCE
 	$(call if_changed_dep,pmig_bindgen)
 
 targets += $(pmig_sys)/bindings_generated.rs

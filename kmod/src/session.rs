@@ -28,10 +28,9 @@ use crate::resources::sharing;
 use crate::resources::vessel::Index;
 use crate::scope;
 use crate::thaw;
-use core::sync::atomic::AtomicU32;
-use core::sync::atomic::AtomicU64;
-use core::sync::atomic::Ordering;
 use kernel::prelude::*;
+use kernel::sync::atomic::Atomic;
+use kernel::sync::atomic::Relaxed;
 use kernel::sync::Arc;
 use kernel::sync::Mutex;
 use member::Member;
@@ -137,9 +136,9 @@ pub(crate) struct Session {
     pub(crate) migration: [u8; 16],
     pub(crate) role: Role,
     /// Port ID of the owner's socket, 0 for none.
-    owner: AtomicU32,
+    owner: Atomic<u32>,
     /// Pages received for its vessels, over all streams.
-    pub(crate) received: AtomicU64,
+    pub(crate) received: Atomic<u64>,
     #[pin]
     pub(crate) inner: Mutex<Inner>,
     /// Addresses of the leaders of the processes that it has frozen or is about to freeze. Other sessions read this, so
@@ -230,7 +229,7 @@ impl Session {
     /// Lets later sessions of the same migration read these processes while they run.
     fn add_to_scope(&self, leaders: &[Task]) -> Result<(), Failure> {
         if self.role == Role::Source {
-            scope::extend(self.owner.load(Ordering::Relaxed), self.migration, leaders)?;
+            scope::extend(self.owner.load(Relaxed), self.migration, leaders)?;
         }
         Ok(())
     }
@@ -238,7 +237,7 @@ impl Session {
     /// Returns whether a process whose memory is to be sent is running. Fails if it is not part of the migration.
     pub(crate) fn is_running(&self, leader: &Task) -> Result<bool, Failure> {
         let member = self.inner.lock().member(leader).map(Member::is_frozen);
-        let owner = self.owner.load(Ordering::Relaxed);
+        let owner = self.owner.load(Relaxed);
         match (self.role, member) {
             (Role::Source, Ok(is_frozen)) => Ok(!is_frozen),
             (Role::Source, Err(_)) if scope::contains(owner, self.migration, leader) => Ok(true),

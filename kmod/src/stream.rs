@@ -12,9 +12,9 @@ use crate::kx::pages;
 use crate::kx::pages::Access;
 use crate::kx::pages::PageBatch;
 use crate::kx::socket::Socket;
-use core::sync::atomic::AtomicU64;
-use core::sync::atomic::Ordering;
 use kernel::prelude::*;
+use kernel::sync::atomic::Atomic;
+use kernel::sync::atomic::Relaxed;
 use pmig_core::validate;
 use pmig_core::validate::Span;
 use pmig_wire::mm::vma;
@@ -205,7 +205,7 @@ pub(crate) fn receive(
     mm: &Mm,
     socket: &Socket,
     stub: Span,
-    received: &AtomicU64,
+    received: &Atomic<u64>,
     most: u64,
 ) -> Result<Counts, Failure> {
     let mut counts = Counts::default();
@@ -223,7 +223,7 @@ pub(crate) fn receive(
         };
         let bytes = end.saturating_sub(start);
         let pages = (bytes / PAGE_SIZE) as usize;
-        let before = received.fetch_add(pages as u64, Ordering::Relaxed);
+        let before = received.fetch_add(pages as u64, Relaxed);
         if before.saturating_add(pages as u64) > most {
             return Err(Failure::new(
                 ENOSPC,

@@ -83,8 +83,11 @@ fn reach_goals<'a>(parks: &(impl Iterator<Item = &'a Arc<Park>> + Clone)) {
         }
     }
     let with_goals = || {
-        let all = parks.clone().filter(|park| park.task().is_traced());
-        all.filter(|park| park.trip.goal() != Goal::None && park.trip.stage() != Stage::Done)
+        parks.clone().filter(|park| {
+            park.task().is_traced()
+                && park.trip.goal() != Goal::None
+                && park.trip.stage() != Stage::Done
+        })
     };
     if with_goals().next().is_none() {
         return;

@@ -1,40 +1,72 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! BPF maps (kernel/bpf/syscall.c).
+//! BPF maps behind open files (kernel/bpf/syscall.c).
 
 use super::file::FileRef;
+use super::live::read_once;
+use super::live::Live;
 use crate::sys;
-use core::marker::PhantomData;
-use core::mem::MaybeUninit;
-use core::ptr::NonNull;
 use kernel::bindings;
+use pmig_wire::bpf::BpfMap;
+use pmig_wire::bpf::BPF_FROZEN;
+use pmig_wire::bpf::BPF_SPECIAL;
 
-pub(crate) use crate::sys::pmig_bpf_map as Facts;
-
-/// A BPF map, kept alive by an open file.
+/// A map that an open file keeps.
 #[derive(Clone, Copy)]
-pub(crate) struct MapRef<'a>(NonNull<bindings::bpf_map>, PhantomData<&'a FileRef>);
+pub(crate) struct MapRef<'a>(Live<'a, bindings::bpf_map>);
 
 impl<'a> MapRef<'a> {
-    /// Returns the map behind `file`, if it is a BPF map.
+    /// Returns the map behind `file`, if there is one.
     pub(crate) fn of(file: &'a FileRef) -> Option<Self> {
-        // SAFETY: The reference keeps the file alive, and the file its name.
-        let map = unsafe { sys::pmig_file_bpf_map(file.as_ptr()) };
-        Some(Self(NonNull::new(map)?, PhantomData))
+        // `bpf_map_fops` is not exported, but no other anonymous inode has this name.
+        if !file.is_anonymous(c"bpf-map") {
+            return None;
+        }
+        // SAFETY: `private_data` of such a file is a reference to the map (`bpf_map_new_fd()`).
+        unsafe { Live::from_ptr(read_once!(file.raw(), private_data).cast()) }.map(Self)
     }
 
-    /// Returns the map's address, for identity comparisons.
+    /// Returns its address, to compare by.
     pub(crate) fn key(self) -> usize {
         self.0.as_ptr() as usize
     }
 
-    /// Returns the map's attributes.
-    pub(crate) fn facts(self) -> Facts {
-        let mut read = MaybeUninit::<Facts>::zeroed();
-        // SAFETY: The file keeps the map, and zeroes are a valid value.
-        unsafe {
-            sys::pmig_bpf_map_read(self.0.as_ptr(), read.as_mut_ptr());
-            read.assume_init()
+    /// Returns its ID on this host.
+    pub(crate) fn id(self) -> u32 {
+        read_once!(self.0, id)
+    }
+
+    /// Returns how many open files, programs, pins and outer maps refer to it.
+    pub(crate) fn references(self) -> usize {
+        usize::try_from(read_once!(self.0, refcnt.counter)).unwrap_or(usize::MAX)
+    }
+
+    /// Returns its record, for the open file with the ID `file`.
+    pub(crate) fn record(self, file: u32) -> BpfMap {
+        let map = self.0;
+        // SAFETY: The operations of a map are static. The number of possible CPUs is constant after boot.
+        let (operations, cpus) = unsafe { (&*read_once!(map, ops), sys::pmig_num_possible_cpus()) };
+        // Maps that are offloaded to a network device have no batch operations.
+        let is_special = !read_once!(map, btf).is_null()
+            || !read_once!(map, excl_prog_sha).is_null()
+            || operations.map_lookup_batch.is_none()
+            || operations.map_update_batch.is_none();
+        let frozen = if read_once!(map, frozen) {
+            BPF_FROZEN
+        } else {
+            0
+        };
+        let special = if is_special { BPF_SPECIAL } else { 0 };
+        BpfMap {
+            file: file.into(),
+            kind: read_once!(map, map_type).into(),
+            key_size: read_once!(map, key_size).into(),
+            value_size: read_once!(map, value_size).into(),
+            most: read_once!(map, max_entries).into(),
+            settings: read_once!(map, map_flags).into(),
+            flags: (frozen | special).into(),
+            cpus: cpus.into(),
+            name: read_once!(map, name),
         }
     }
 }

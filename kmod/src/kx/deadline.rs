@@ -24,16 +24,16 @@ use crate::kx::time;
 use crate::sys;
 use core::cell::UnsafeCell;
 use core::mem::offset_of;
-use core::sync::atomic::AtomicBool;
-use core::sync::atomic::AtomicU32;
-use core::sync::atomic::AtomicU64;
-use core::sync::atomic::Ordering;
 use kernel::bindings;
 use kernel::impl_has_hr_timer;
 use kernel::prelude::*;
 use kernel::rbtree::RBTree;
 use kernel::rbtree::RBTreeNode;
 use kernel::rbtree::RBTreeNodeReservation;
+use kernel::sync::atomic::Acquire;
+use kernel::sync::atomic::Atomic;
+use kernel::sync::atomic::Full;
+use kernel::sync::atomic::Relaxed;
 use kernel::sync::Arc;
 use kernel::sync::ArcBorrow;
 use kernel::time::hrtimer::ArcHrTimerHandle;
@@ -223,9 +223,9 @@ struct Deadline {
     /// `CLOCK_MONOTONIC`, nanoseconds.
     ends: i64,
     /// The thread's count of voluntary context switches before the restart.
-    sleeps: AtomicU64,
-    attempts: AtomicU32,
-    fired: AtomicBool,
+    sleeps: Atomic<u64>,
+    attempts: Atomic<u32>,
+    fired: Atomic<bool>,
     #[pin]
     timer: HrTimer<Self>,
 }
@@ -249,7 +249,7 @@ impl HrTimerCallback for Deadline {
         mut context: HrTimerCallbackContext<'_, Self>,
     ) -> HrTimerRestart {
         let is_late = this.slept() == 0
-            && this.attempts.fetch_add(1, Ordering::Relaxed) < ATTEMPTS
+            && this.attempts.fetch_add(1, Relaxed) < ATTEMPTS
             && !this.task.is_exiting();
         if is_late {
             context.forward_now(Delta::from_nanos(SHORTEST));
@@ -263,7 +263,7 @@ impl HrTimerCallback for Deadline {
 impl Deadline {
     /// Returns how often the thread has slept since the restart.
     fn slept(&self) -> u64 {
-        let before = self.sleeps.load(Ordering::Relaxed);
+        let before = self.sleeps.load(Relaxed);
         self.task.sleeps().wrapping_sub(before)
     }
 
@@ -272,7 +272,7 @@ impl Deadline {
         // The restarted system call is the thread's first sleep. After more sleeps it is in another system call, or was
         // woken and resumed waiting; that wait gets its full timeout.
         let waits = self.slept() == 1 && self.task.sleeps_since().is_some();
-        if self.fired.swap(true, Ordering::AcqRel) || !waits {
+        if self.fired.xchg(true, Full) || !waits {
             return;
         }
         // SAFETY: May be called in interrupt context; fails if the module is about to go.
@@ -369,7 +369,7 @@ impl Deadlines {
         let cursor = self.all.cursor_lower_bound_mut(&next)?;
         let (place, (deadline, _)) = cursor.current();
         self.scanned = *place;
-        let is_over = deadline.fired.load(Ordering::Acquire) || deadline.task.is_exiting();
+        let is_over = deadline.fired.load(Acquire) || deadline.task.is_exiting();
         is_over.then(|| cursor.remove_current().1)
     }
 }
@@ -445,9 +445,7 @@ pub(super) fn of_interrupted_call(
     // A loop repeats the same system call at the same call site, each time with a new timeout.
     let is_known = is_restarted || task.is_traced() || matches!(timed.limit, Limit::IoUring);
     let is_this = |one: &Deadline| {
-        let slept = task
-            .sleeps()
-            .wrapping_sub(one.sleeps.load(Ordering::Relaxed));
+        let slept = task.sleeps().wrapping_sub(one.sleeps.load(Relaxed));
         is_known && one.frame == frame && slept <= 1 && one.awaited == awaited(task)
     };
     if let Some((deadline, _)) = before.as_ref().filter(|(one, _)| is_this(one)) {
@@ -484,9 +482,9 @@ pub(super) fn arm(task: &Task, ends: i64) {
             frame: Frame::current(),
             awaited: awaited(task),
             ends,
-            sleeps: AtomicU64::new(0),
-            attempts: AtomicU32::new(0),
-            fired: AtomicBool::new(false),
+            sleeps: Atomic::new(0),
+            attempts: Atomic::new(0),
+            fired: Atomic::new(false),
             timer <- HrTimer::new(),
         }),
         GFP_KERNEL,
@@ -499,7 +497,7 @@ pub(super) fn arm(task: &Task, ends: i64) {
         registers().orig_ax |= RESTART_MARK;
     }
     // Read only here, because the allocations above may have slept.
-    deadline.sleeps.store(task.sleeps(), Ordering::Relaxed);
+    deadline.sleeps.store(task.sleeps(), Relaxed);
     let left = ends.saturating_sub(time::monotonic()).max(SHORTEST);
     let mut list = DEADLINES.lock();
     let deadlines = list.get_or_insert_with(Deadlines::new);

@@ -9,6 +9,7 @@
 
 use crate::kx::file::FileRef;
 use crate::kx::module::ModuleRef;
+use crate::kx::net::sock::Sock;
 use crate::kx::netlink;
 use crate::kx::netlink::Failure;
 use crate::kx::netlink::Handler;
@@ -19,11 +20,12 @@ use core::ptr;
 use core::ptr::NonNull;
 use kernel::bindings;
 use kernel::prelude::*;
+use kernel::sync::aref::ARef;
 
 /// The request's message, and the socket that it came from.
 struct Message {
     skb: NonNull<bindings::sk_buff>,
-    socket: NonNull<bindings::sock>,
+    socket: ARef<Sock>,
     header: *const bindings::nlmsghdr,
     /// Keeps the socket open: a session created after its release would never be cleaned up.
     _file: Option<FileRef>,
@@ -31,11 +33,8 @@ struct Message {
 
 impl Drop for Message {
     fn drop(&mut self) {
-        // SAFETY: Both references are ours to drop.
-        unsafe {
-            sys::pmig_consume_skb(self.skb.as_ptr());
-            sys::pmig_sock_put(self.socket.as_ptr());
-        }
+        // SAFETY: The reference is ours to drop.
+        unsafe { bindings::consume_skb(self.skb.as_ptr()) };
     }
 }
 
@@ -114,12 +113,14 @@ pub(super) unsafe fn defer<H: Handler>(
 ) -> Result {
     // SAFETY: The message is valid, as the caller guarantees, and its sender is in `sendmsg()` with the socket and its file.
     let message = unsafe {
-        let socket = NonNull::new(sys::pmig_netlink_sock_hold(skb)).ok_or(EINVAL)?;
+        let socket = Sock::from_raw(sys::pmig_netlink_sock(skb).cast()).ok_or(EINVAL)?;
+        let owner = (*socket.as_ptr()).sk_socket;
         Message {
-            skb: NonNull::new(sys::pmig_skb_get(skb)).ok_or(EINVAL)?,
-            socket,
+            skb: NonNull::new(sys::net::skb_get(skb.cast()).cast()).ok_or(EINVAL)?,
+            socket: socket.into(),
             header,
-            _file: FileRef::count(sys::pmig_sock_file(socket.as_ptr())),
+            _file: NonNull::new(owner)
+                .and_then(|owner| FileRef::count((*owner.as_ptr()).file.cast())),
         }
     };
     let work = Work {
@@ -170,7 +171,7 @@ fn handle<H: Handler>(
         return message.acknowledge(H::request(&request));
     }
     let started = H::dump(&request).and_then(|dump| {
-        let (socket, skb) = (message.socket.as_ptr(), message.skb.as_ptr());
+        let (socket, skb) = (message.socket.as_ptr().cast(), message.skb.as_ptr());
         // SAFETY: All three are kept by `message`, and belong together.
         Ok(unsafe { dump.start(&request, socket, skb, message.header) }?)
     });

@@ -4,9 +4,13 @@
 
 use crate::kx::live::read_once;
 use crate::kx::live::Live;
+use crate::kx::park::Held;
+use crate::kx::rseq;
 use crate::kx::settings;
+use crate::kx::task::Flag;
 use crate::kx::task::Task;
 use crate::sys;
+use crate::sys::btf;
 use core::ptr;
 use kernel::bindings;
 use kernel::prelude::*;
@@ -14,7 +18,6 @@ use kernel::sync::rcu;
 use pmig_wire::cred::Credentials;
 use pmig_wire::cred::MAX_GROUPS;
 use pmig_wire::process::Limits;
-use pmig_wire::process::Namespaces;
 use pmig_wire::process::Process;
 use pmig_wire::process::Zombie;
 use pmig_wire::thread::Thread;
@@ -78,54 +81,13 @@ impl Task {
         limits
     }
 
-    /// Returns the inode numbers of its namespaces, and the last PID allocated in its PID namespace.
-    pub(crate) fn namespaces(&self) -> Namespaces {
-        // SAFETY: The task is alive; the helper takes the locks that it needs.
-        let number = |which| U32::new(unsafe { sys::pmig_task_namespace(self.as_ptr(), which) });
-        Namespaces {
-            mnt: number(sys::pmig_namespace_PMIG_NS_MNT),
-            uts: number(sys::pmig_namespace_PMIG_NS_UTS),
-            ipc: number(sys::pmig_namespace_PMIG_NS_IPC),
-            net: number(sys::pmig_namespace_PMIG_NS_NET),
-            pid: number(sys::pmig_namespace_PMIG_NS_PID),
-            pid_for_children: number(sys::pmig_namespace_PMIG_NS_PID_CHILDREN),
-            user: number(sys::pmig_namespace_PMIG_NS_USER),
-            cgroup: number(sys::pmig_namespace_PMIG_NS_CGROUP),
-            time: number(sys::pmig_namespace_PMIG_NS_TIME),
-            time_for_children: number(sys::pmig_namespace_PMIG_NS_TIME_CHILDREN),
-            // SAFETY: As above.
-            last_pid: U32::new(unsafe { sys::pmig_task_last_pid(self.as_ptr()) }),
-        }
-    }
-
-    /// Returns whether its `pid_for_children` namespace differs from its own PID namespace.
-    pub(crate) fn makes_children_elsewhere(&self) -> bool {
-        // SAFETY: The task is alive; the helper takes the locks that it needs.
-        let number = |which| unsafe { sys::pmig_task_namespace(self.as_ptr(), which) };
-        let children = number(sys::pmig_namespace_PMIG_NS_PID_CHILDREN);
-        // An exited task has none.
-        children != 0 && children != number(sys::pmig_namespace_PMIG_NS_PID)
-    }
-
-    /// Returns the monotonic and boottime offsets of its time namespace, in nanoseconds.
-    pub(crate) fn clock_offsets(&self) -> (i64, i64) {
-        // SAFETY: The task is alive; the helpers take the lock that they need.
-        unsafe {
-            (
-                sys::pmig_task_monotonic_offset(self.as_ptr()),
-                sys::pmig_task_boottime_offset(self.as_ptr()),
-            )
-        }
-    }
-
     /// Fills in umask, personality, dumpable, `oom_score_adj`, subreaper, exit signal and job-control state.
     pub(crate) fn describe(&self, process: &mut Process) {
         let raw = self.raw();
         let first = self.first_alive();
         process.umask.set(first.umask());
         let signal = self.signal();
-        // SAFETY: The task is alive.
-        process.dumpable = unsafe { sys::pmig_task_dumpable(self.as_ptr()) } as u8;
+        process.dumpable = self.dumpable();
         process
             .oom_score_adj
             .set(i32::from(read_once!(signal, oom_score_adj)));
@@ -135,12 +97,6 @@ impl Task {
         process
             .exit_signal
             .set(u32::try_from(read_once!(raw, exit_signal)).unwrap_or(0));
-    }
-
-    /// Sets the dumpable mode of a frozen task. Unlike `PR_SET_DUMPABLE`, accepts 2.
-    pub(crate) fn set_dumpable(&self, value: u32) {
-        // SAFETY: The task is alive; the helper takes the lock that it needs.
-        unsafe { sys::pmig_task_set_dumpable(self.as_ptr(), value) };
     }
 
     /// Fills in a zombie's wait status (`wait_task_zombie()`, kernel/exit.c), exit signal, name and IDs.
@@ -166,42 +122,17 @@ impl Task {
         });
     }
 
-    /// Sets the wait status of a zombie child of this process. Fails with `ESRCH` if there is no such child.
-    pub(crate) fn set_end_of_child(&self, pid: u32, status: u32) -> Result {
-        let number = i32::try_from(pid).map_err(|_| ESRCH)?;
-        let _guard = rcu::read_lock();
-        // SAFETY: RCU keeps the child alive. A zombie changes only when its parent reaps it. The parent is parked, so
-        // it also still has its PID namespace.
-        unsafe {
-            let namespace = sys::pmig_task_numbers(self.as_ptr(), self.level());
-            if namespace.is_null() {
-                return Err(ESRCH);
-            }
-            let found = bindings::find_pid_ns(number, namespace);
-            let found = bindings::pid_task(found, bindings::pid_type_PIDTYPE_TGID);
-            let child = Live::from_ptr(found).ok_or(ESRCH)?;
-            let parent = Live::from_ptr(read_once!(child, real_parent)).ok_or(ESRCH)?;
-            let is_own = read_once!(parent, group_leader) == read_once!(self.raw(), group_leader);
-            if !is_own || read_once!(child, exit_state) as u32 != bindings::EXIT_ZOMBIE {
-                return Err(ESRCH);
-            }
-            (*found).exit_code = status as i32;
-            (*(*found).signal).group_exit_code = status as i32;
-        }
-        Ok(())
-    }
-
     /// Fills in the per-thread state, except what other records hold, such as signal masks.
     pub(crate) fn describe_thread(&self, thread: &mut Thread) {
         let raw = self.raw();
         let mut flags = settings::of(self);
-        // SAFETY: The task is alive; single words are read.
-        unsafe {
-            if sys::pmig_task_no_new_privs(self.as_ptr()) {
-                flags |= NO_NEW_PRIVS;
-            }
-            thread.nice.set(sys::pmig_task_nice(self.as_ptr()));
+        if self.has_flag(Flag::Atomic(bindings::PFA_NO_NEW_PRIVS)) {
+            flags |= NO_NEW_PRIVS;
         }
+        thread
+            .nice
+            // SAFETY: The reference keeps the task.
+            .set(unsafe { sys::pmig_task_nice(self.as_ptr()) });
         // SAFETY: The task is alive; one bit is read.
         if unsafe { bindings::task_struct::sched_reset_on_fork_raw(self.as_ptr()) } != 0 {
             flags |= RESET_ON_FORK;
@@ -236,40 +167,66 @@ impl Task {
         thread
             .clear_child_tid
             .set(read_once!(raw, clear_child_tid) as u64);
-        thread.rseq_start.set(read_once!(raw, rseq.usrptr) as u64);
-        thread.rseq_length.set(read_once!(raw, rseq.len));
-        thread.rseq_signature.set(read_once!(raw, rseq.sig));
-        // SAFETY: The task is alive; one byte is read.
-        let version = unsafe { sys::pmig_rseq_version(self.as_ptr()) };
-        thread.rseq_version.set(u32::from(version));
-        let (mut cpu, mut node, mut concurrency) = (0, 0, 0);
-        // SAFETY: The task is alive; three words are read.
-        unsafe { sys::pmig_rseq_ids(self.as_ptr(), &mut cpu, &mut node, &mut concurrency) };
-        thread.rseq_cpu.set(cpu);
-        thread.rseq_node.set(node);
-        thread.rseq_concurrency.set(concurrency);
+        rseq::describe(self, thread);
         thread.timer_slack.set(read_once!(raw, timer_slack_ns));
         thread.comm = self.comm();
     }
 
-    /// Registers the rseq area for this parked task. The record must have passed [`pmig_core::validate::thread`].
-    pub(crate) fn set_rseq(&self, thread: &Thread) -> Result {
-        let version = u8::try_from(thread.rseq_version.get()).map_err(|_| EINVAL)?;
-        // SAFETY: The task is parked: it reads the registration when it goes back to user mode.
+    /// Runs `body` with its `task_exec_state`, which all tasks with its mm share.
+    fn with_exec_state<T>(
+        &self,
+        body: impl FnOnce(Live<'_, btf::task_exec_state>) -> T,
+    ) -> Option<T> {
+        let _guard = rcu::read_lock();
+        // SAFETY: The state is freed after a grace period (`put_task_exec_state()`).
+        unsafe { Live::from_ptr(read_once!(self.raw(), exec_state).cast()) }.map(body)
+    }
+
+    /// As `PR_GET_DUMPABLE`.
+    fn dumpable(&self) -> u8 {
+        self.with_exec_state(|state| read_once!(state, dumpable) as u8)
+            .unwrap_or(0)
+    }
+}
+
+impl Held<'_> {
+    /// As `PR_SET_DUMPABLE`, which does not accept 2.
+    pub(crate) fn set_dumpable(&self, value: u32) {
+        // SAFETY: The state is valid by the invariant of `Live`; the kernel writes this word without a lock as well.
+        self.task().with_exec_state(|state| unsafe {
+            (&raw mut (*state.as_ptr()).dumpable).write_volatile(value)
+        });
+    }
+
+    /// Sets the exit status of its thread group leader, if that has exited.
+    pub(crate) fn set_leader_exit_status(&self, status: u32) {
+        if let Some(leader) = self.task().ended_leader() {
+            // SAFETY: The reference keeps the leader, which has written this word for the last time.
+            unsafe { (*leader.as_ptr()).exit_code = status as i32 };
+        }
+    }
+
+    /// Sets the status that `wait` reports of a zombie child of its process. Fails with `ESRCH` if there is no such child.
+    pub(crate) fn set_end_of_child(&self, pid: u32, status: u32) -> Result {
+        let number = i32::try_from(pid).map_err(|_| ESRCH)?;
+        let guard = rcu::read_lock();
+        let namespace = self.task().pid_namespace(&guard);
+        if namespace.is_null() {
+            return Err(ESRCH);
+        }
+        // SAFETY: RCU keeps the namespace and the child. A zombie changes only when its parent reaps it, and that is frozen.
         unsafe {
-            sys::pmig_set_rseq(
-                self.as_ptr(),
-                thread.rseq_start.get() as usize,
-                thread.rseq_length.get(),
-                thread.rseq_signature.get(),
-                version,
-            );
-            sys::pmig_set_rseq_ids(
-                self.as_ptr(),
-                thread.rseq_cpu.get(),
-                thread.rseq_node.get(),
-                thread.rseq_concurrency.get(),
-            );
+            let found = bindings::find_pid_ns(number, namespace);
+            let found = bindings::pid_task(found, bindings::pid_type_PIDTYPE_TGID);
+            let child = Live::from_ptr(found).ok_or(ESRCH)?;
+            let parent = Live::from_ptr(read_once!(child, real_parent)).ok_or(ESRCH)?;
+            let is_own =
+                read_once!(parent, group_leader) == read_once!(self.task().raw(), group_leader);
+            if !is_own || read_once!(child, exit_state) as u32 != bindings::EXIT_ZOMBIE {
+                return Err(ESRCH);
+            }
+            (*found).exit_code = status as i32;
+            (*(*found).signal).group_exit_code = status as i32;
         }
         Ok(())
     }

@@ -4,16 +4,16 @@
 
 use super::live::read_once;
 use super::park::Held;
+use super::task::Flag;
 use super::task::Task;
-use crate::sys;
+use kernel::bindings;
 use pmig_wire::thread::SyscallDispatch;
 use zerocopy::little_endian::U32;
 use zerocopy::little_endian::U64;
 
 /// Returns the thread's syscall user dispatch configuration, if it is enabled.
 pub(crate) fn get(task: &Task) -> Option<SyscallDispatch> {
-    // SAFETY: The task is alive; a bit is read.
-    let is_on = unsafe { sys::pmig_task_dispatches_syscalls(task.as_ptr()) };
+    let is_on = task.has_flag(Flag::SYSCALL_USER_DISPATCH);
     let own = read_once!(task.raw(), syscall_dispatch);
     is_on.then(|| SyscallDispatch {
         tid: U32::new(task.own_tid()),
@@ -26,9 +26,14 @@ pub(crate) fn get(task: &Task) -> Option<SyscallDispatch> {
 
 /// Enables syscall user dispatch for a frozen thread. The record must have passed [`pmig_core::validate::dispatch`].
 pub(crate) fn set(held: &Held<'_>, from: &SyscallDispatch) {
-    let (start, length) = (from.start.get(), from.length.get());
-    // SAFETY: The task is held, so it makes no system call.
-    unsafe {
-        sys::pmig_set_syscall_dispatch(held.task().as_ptr(), start, length, from.selector.get())
+    // As `task_set_syscall_user_dispatch()`, with the range as that has stored it.
+    let dispatch = bindings::syscall_user_dispatch {
+        selector: from.selector.get() as *mut u8,
+        offset: from.start.get() as usize,
+        len: from.length.get() as usize,
+        on_dispatch: false,
     };
+    // SAFETY: The task is held, so it makes no system call.
+    unsafe { (*held.task().as_ptr()).syscall_dispatch = dispatch };
+    held.task().assign_flag(Flag::SYSCALL_USER_DISPATCH, true);
 }

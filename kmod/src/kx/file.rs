@@ -2,41 +2,36 @@
 
 //! References to open files and directories.
 
+mod fs;
+mod pressure;
+
 use crate::kx::bpf::MapRef;
+use crate::kx::cred;
 use crate::kx::live::read_once;
 use crate::kx::live::Live;
 use crate::kx::park::Held;
 use crate::kx::task::Task;
 use crate::sys;
+use crate::sys::btf;
 use core::mem::MaybeUninit;
 use core::ptr;
 use core::ptr::NonNull;
 use kernel::bindings;
+use kernel::error::from_err_ptr;
 use kernel::error::to_result;
+use kernel::fs::File;
 use kernel::prelude::*;
+use kernel::sync::aref::ARef;
+use kernel::sync::rcu;
+
+pub(crate) use fs::close_on_exec;
+pub(crate) use fs::DirectoryRef;
 
 /// A counted reference to an open file.
-pub(crate) struct FileRef(NonNull<bindings::file>);
-
-// SAFETY: A reference to a file may be used and dropped anywhere.
-unsafe impl Send for FileRef {}
-// SAFETY: All methods only read.
-unsafe impl Sync for FileRef {}
-
-impl Clone for FileRef {
-    fn clone(&self) -> Self {
-        // SAFETY: The file is alive: this value has a reference.
-        unsafe { bindings::get_file(self.0.as_ptr()) };
-        Self(self.0)
-    }
-}
-
-impl Drop for FileRef {
-    fn drop(&mut self) {
-        // SAFETY: The reference is ours to drop.
-        unsafe { bindings::fput(self.0.as_ptr()) };
-    }
-}
+///
+/// It may come from the table of a task that is inside `fdget_pos()`. So nothing here does I/O at the file's own position.
+#[derive(Clone)]
+pub(crate) struct FileRef(ARef<File>);
 
 /// The `stat` attributes of a file, and its file system type.
 pub(crate) struct Attributes {
@@ -93,6 +88,19 @@ fn attributes_of(path: &bindings::path) -> Result<Attributes> {
     })
 }
 
+/// # Safety
+///
+/// The caller holds a reference to `dentry`, which is positive.
+unsafe fn is_unlinked(dentry: *mut bindings::dentry) -> bool {
+    // SAFETY: By the safety requirement; a dentry keeps its inode.
+    unsafe {
+        // Files that the kernel creates without a name (mm/shmem.c) were never linked.
+        let is_nameless =
+            (*dentry).d_parent == dentry && (*(*dentry).d_inode).__bindgen_anon_1.i_nlink == 0;
+        sys::pmig_d_unlinked(dentry) || is_nameless
+    }
+}
+
 /// Returns the path as the caller sees it, and whether it is unlinked.
 pub(super) fn name_of<'a>(path: &bindings::path, buffer: &'a mut [u8]) -> Result<(&'a [u8], bool)> {
     let length = i32::try_from(buffer.len()).map_err(|_| EINVAL)?;
@@ -101,10 +109,10 @@ pub(super) fn name_of<'a>(path: &bindings::path, buffer: &'a mut [u8]) -> Result
     let (name, unlinked) = unsafe {
         (
             bindings::d_path(path, start.cast(), length),
-            sys::pmig_d_unlinked(path.dentry),
+            is_unlinked(path.dentry),
         )
     };
-    let name = kernel::error::from_err_ptr(name)?;
+    let name = from_err_ptr(name)?;
     let offset = (name as usize).checked_sub(start as usize).ok_or(EINVAL)?;
     let bytes = buffer.get(offset..).ok_or(EINVAL)?;
     let end = bytes.iter().position(|byte| *byte == 0).ok_or(EINVAL)?;
@@ -124,7 +132,8 @@ impl FileRef {
     ///
     /// `file` must be null or a reference that the caller owns.
     pub(super) unsafe fn from_counted(file: *mut bindings::file) -> Option<Self> {
-        NonNull::new(file).map(Self)
+        // SAFETY: By the safety requirement; `File` is a transparent wrapper.
+        NonNull::new(file).map(|file| Self(unsafe { ARef::from_raw(file.cast()) }))
     }
 
     /// Takes a new reference to `file`. Returns `None` for null.
@@ -133,17 +142,27 @@ impl FileRef {
     ///
     /// `file` must be null or valid during the call.
     pub(super) unsafe fn count(file: *mut bindings::file) -> Option<Self> {
-        let file = NonNull::new(file)?;
         // SAFETY: Valid, as the caller guarantees.
-        unsafe { bindings::get_file(file.as_ptr()) };
-        Some(Self(file))
+        (!file.is_null()).then(|| Self(unsafe { File::from_raw_file(file) }.into()))
     }
 
     /// Looks up a file descriptor of the calling task.
     pub(crate) fn of_caller(fd: u32) -> Result<Self> {
         // SAFETY: Called in the context of the task whose descriptor it is; returns a counted reference or null.
-        let file = unsafe { bindings::fget_raw(fd) };
-        NonNull::new(file).map(Self).ok_or(EBADF)
+        unsafe { Self::from_counted(bindings::fget_raw(fd)) }.ok_or(EBADF)
+    }
+
+    /// Opens a path as the calling task sees it.
+    pub(super) fn open(path: &CStr, flags: u32) -> Result<Self> {
+        // SAFETY: The path is terminated. The call returns a counted reference or an error.
+        unsafe {
+            Self::from_counted(from_err_ptr(bindings::filp_open(
+                path.as_char_ptr(),
+                flags as c_int,
+                0,
+            ))?)
+        }
+        .ok_or(ENOENT)
     }
 
     /// Installs the file in the calling task and returns the new file descriptor.
@@ -157,7 +176,7 @@ impl FileRef {
     /// Returns the first open file of `task` at or after `*fd`, and sets `*fd` to its file descriptor.
     pub(crate) fn next_of(task: &Task, fd: &mut u32) -> Option<Self> {
         // SAFETY: The task is alive; the call returns a counted reference or null (fs/file.c).
-        NonNull::new(unsafe { bindings::fget_task_next(task.as_ptr(), fd) }).map(Self)
+        unsafe { Self::from_counted(bindings::fget_task_next(task.as_ptr(), fd)) }
     }
 
     pub(super) fn as_ptr(&self) -> *mut bindings::file {
@@ -175,50 +194,104 @@ impl FileRef {
         if let Some(map) = MapRef::of(self) {
             return map.key();
         }
-        // SAFETY: The file is alive.
-        let pipe = unsafe { sys::pmig_file_pipe(self.0.as_ptr()) };
-        match pipe.is_null() {
-            true => self.path().dentry as usize,
-            false => pipe as usize,
-        }
+        self.raw_pipe()
+            .map_or(self.path().dentry as usize, |pipe| pipe.as_ptr() as usize)
     }
 
     /// Returns the dentry's reference count: the open files and other users of a file that has only this name.
     pub(crate) fn opened(&self) -> u32 {
-        // SAFETY: The file keeps its path.
-        unsafe { sys::pmig_dentry_count(self.path().dentry) }
+        // SAFETY: The file keeps its dentry, and that its superblock.
+        let (count, magic) = unsafe {
+            let dentry = self.path().dentry;
+            let count = &raw const (*dentry).d_lockref.__bindgen_anon_1.__bindgen_anon_1.count;
+            (count.read_volatile() as u32, (*(*dentry).d_sb).s_magic)
+        };
+        // Each open overlayfs file has a backing file, which keeps its name too (`backing_file_open()`).
+        match magic == bindings::OVERLAYFS_SUPER_MAGIC as usize {
+            true => count.div_ceil(2),
+            false => count,
+        }
     }
 
     /// Returns the address of its inode, for identity comparisons.
     pub(crate) fn inode(&self) -> usize {
-        // SAFETY: The file is alive, and its inode is constant.
-        unsafe { (*self.0.as_ptr()).f_inode as usize }
+        self.raw_inode().as_ptr() as usize
     }
 
     /// Returns how often the inode is open for reading or writing, through any name (do_dentry_open(), fs/open.c).
     pub(crate) fn openers(&self) -> u32 {
-        // SAFETY: The file keeps its inode.
-        let counts = unsafe {
-            let inode = (*self.0.as_ptr()).f_inode;
-            [
-                &raw const (*inode).i_readcount,
-                &raw const (*inode).i_writecount,
-            ]
-            .map(|count| bindings::atomic_read(count))
-        };
+        let inode = self.raw_inode();
+        let counts = [
+            read_once!(inode, i_readcount.counter),
+            read_once!(inode, i_writecount.counter),
+        ];
         // `i_writecount` is negative while the file is being executed.
         let [readers, writers] = counts.map(|count| u32::try_from(count).unwrap_or(0));
         readers.saturating_add(writers)
     }
 
+    /// Its fields, for [`read_once!`].
     pub(super) fn raw(&self) -> Live<'_, bindings::file> {
         // SAFETY: The reference keeps the file alive.
-        unsafe { Live::new(self.0) }
+        unsafe { Live::new(NonNull::from(&*self.0).cast()) }
     }
 
+    /// Its inode, for [`read_once!`].
+    pub(super) fn raw_inode(&self) -> Live<'_, bindings::inode> {
+        // SAFETY: An open file has an inode, and keeps it (`do_dentry_open()`, `alloc_file()`).
+        unsafe { Live::new(NonNull::new_unchecked(read_once!(self.raw(), f_inode))) }
+    }
+
+    fn super_block(&self) -> Live<'_, bindings::super_block> {
+        // SAFETY: An inode has a superblock, which the file's mount keeps.
+        unsafe { Live::new(NonNull::new_unchecked(read_once!(self.raw_inode(), i_sb))) }
+    }
+
+    fn raw_pipe(&self) -> Option<Live<'_, btf::pipe_inode_info>> {
+        let pipe = (self.file_type() == bindings::S_IFIFO)
+            .then(|| read_once!(self.raw(), private_data))?;
+        // SAFETY: An open FIFO keeps its pipe there (`fifo_open()`, fs/pipe.c); with `O_PATH` it is null.
+        unsafe { Live::from_ptr(pipe.cast()) }
+    }
+
+    /// Returns the dentry of `f_path`, which the file keeps.
+    pub(super) fn dentry(&self) -> *mut bindings::dentry {
+        read_once!(self.raw(), __bindgen_anon_1.f_path.dentry)
+    }
+
+    /// Returns the `S_IFMT` bits.
+    pub(super) fn file_type(&self) -> u32 {
+        u32::from(read_once!(self.raw_inode(), i_mode)) & bindings::S_IFMT
+    }
+
+    /// Returns the major number, if it is a character device.
+    pub(super) fn char_major(&self) -> Option<u32> {
+        (self.file_type() == bindings::S_IFCHR)
+            .then(|| read_once!(self.raw_inode(), i_rdev) >> bindings::MINORBITS)
+    }
+
+    /// Returns the magic number of its file system.
+    pub(super) fn magic(&self) -> usize {
+        read_once!(self.super_block(), s_magic)
+    }
+
+    /// Returns the `SB_*` flags of its file system.
+    pub(super) fn super_flags(&self) -> usize {
+        read_once!(self.super_block(), s_flags)
+    }
+
+    /// Returns whether it is an anonymous inode of this class, not opened with `O_PATH`. Only the kernel names those.
+    pub(super) fn is_anonymous(&self, class: &CStr) -> bool {
+        self.magic() == bindings::ANON_INODE_FS_MAGIC as usize
+            && self.mode() & sys::PMIG_FMODE_PATH == 0
+            // SAFETY: The file keeps its dentry.
+            && unsafe { has_name(self.dentry(), class) }
+    }
+
+    /// Returns where it was opened. A mapping of an overlayfs file has a file of the layer below (fs/backing-file.c).
     pub(super) fn path(&self) -> &bindings::path {
         // SAFETY: The file is alive; its path is constant while it is open.
-        unsafe { &*sys::pmig_file_path(self.0.as_ptr()) }
+        unsafe { &*sys::pmig_file_user_path(self.0.as_ptr()) }
     }
 
     /// References to the open file, this one included.
@@ -254,140 +327,84 @@ impl FileRef {
 
     /// Returns whether it has an owner for signals (`F_SETOWN`).
     pub(crate) fn has_owner(&self) -> bool {
-        // SAFETY: The file is alive.
-        unsafe { sys::pmig_file_has_owner(self.0.as_ptr()) }
+        // SAFETY: Once allocated, the owner lives as long as the file (`file_f_owner_release()`).
+        let owner = unsafe { Live::from_ptr(read_once!(self.raw(), f_owner)) };
+        owner.is_some_and(|owner| {
+            !read_once!(owner, pid).is_null() || read_once!(owner, signum) != 0
+        })
     }
 
     /// Returns whether its `f_cred` has the same privileges as `task` currently has.
     pub(crate) fn is_openers(&self, task: &Task) -> bool {
-        // SAFETY: Both are alive, and keep their credentials for the call.
-        unsafe { sys::pmig_file_is_openers(self.0.as_ptr(), task.as_ptr()) }
+        // SAFETY: The file keeps its credentials, which do not change.
+        let then = unsafe { &*self.0.cred().as_ptr() };
+        task.with_cred(|now| {
+            cred::have_same_privileges(then, now)
+                && then.fsuid.val == now.fsuid.val
+                && then.fsgid.val == now.fsgid.val
+        })
     }
 
     /// Sets its `f_cred` to the current credentials of `task`. All tasks that have the file open must be frozen.
     pub(crate) fn set_opener(&self, task: &Held<'_>) {
-        // SAFETY: Both are alive; nobody reads the credentials of a file that is not in use.
-        unsafe { sys::pmig_file_set_opener(self.0.as_ptr(), task.task().as_ptr()) };
+        let new = ARef::into_raw(cred::of_task(task.task())).as_ptr();
+        // SAFETY: `f_cred` owns a reference, and nobody reads the credentials of a file that is not in use.
+        unsafe { bindings::put_cred((&raw mut (*self.as_ptr()).f_cred).replace(new.cast())) };
     }
 
     /// Changes the inode number of a pidfd.
     pub(crate) fn set_inode_number(&self, number: u64) {
         // SAFETY: The file keeps its inode alive. The number is only displayed: it is no lookup key.
-        unsafe { sys::pmig_file_set_inode_number(self.0.as_ptr(), number) };
-    }
-
-    /// Returns whether the inode has a lock context, that is, whether it was ever locked.
-    pub(crate) fn may_have_locks(&self) -> bool {
-        // SAFETY: The file is alive.
-        unsafe { sys::pmig_file_may_have_locks(self.0.as_ptr()) }
-    }
-
-    /// Returns whether `task` holds a lock or lease through it.
-    pub(crate) fn has_locks(&self, task: &Task) -> bool {
-        // SAFETY: Both are alive; the table's address is only compared.
-        unsafe { sys::pmig_file_has_locks(self.0.as_ptr(), read_once!(task.raw(), files)) }
-    }
-
-    /// Returns whether a write lease was taken through it.
-    pub(crate) fn has_write_lease(&self) -> bool {
-        // SAFETY: The file is alive.
-        unsafe { sys::pmig_file_has_write_lease(self.0.as_ptr()) }
+        unsafe { (&raw mut (*self.raw_inode().as_ptr()).i_ino).write_volatile(number) };
     }
 
     /// Returns whether the unlinked file may be linked (`I_LINKABLE`).
     pub(crate) fn is_linkable(&self) -> bool {
-        // SAFETY: The file keeps its inode.
-        unsafe { sys::pmig_file_is_linkable(self.0.as_ptr()) }
+        read_once!(self.raw_inode(), i_state.__state) & bindings::inode_state_flags_enum_I_LINKABLE
+            != 0
     }
 
     /// Whether anybody has the file open for writing.
     pub(crate) fn has_writers(&self) -> bool {
-        // SAFETY: The file keeps its inode.
-        unsafe { sys::pmig_file_has_writers(self.0.as_ptr()) }
+        read_once!(self.raw_inode(), i_writecount.counter) > 0
     }
 
     /// Returns whether its file system is kernel-internal (`SB_KERNMOUNT`).
     pub(crate) fn is_internal(&self) -> bool {
-        // SAFETY: The file keeps its inode, and that its file system.
-        unsafe { sys::pmig_file_is_internal(self.0.as_ptr()) }
+        self.super_flags() & sys::PMIG_SB_KERNMOUNT != 0
     }
 
     /// Returns the next watch descriptor of an inotify instance, or 0 for any other file.
     pub(crate) fn inotify_next(&self) -> u64 {
-        // SAFETY: The file is alive, and what it leads to is asked for in the helper.
-        unsafe { sys::pmig_inotify_next(self.0.as_ptr()) }.into()
-    }
-
-    /// Returns its PSI trigger, encoded as in [`pmig_wire::file::File::special`], or 0 if it has none.
-    pub(crate) fn pressure_trigger(&self) -> u64 {
-        // SAFETY: The file is alive; the helper checks whether it is one that can have a trigger.
-        unsafe { sys::pmig_pressure_trigger(self.0.as_ptr()) }
+        if !self.is_anonymous(c"inotify") {
+            return 0;
+        }
+        let group = read_once!(self.raw(), private_data).cast::<btf::fsnotify_group>();
+        // SAFETY: An inotify file keeps its group there (`do_inotify_init()`), and that has `inotify_data`.
+        let data = unsafe { Live::from_ptr(btf::fsnotify_group::inotify_data(group)) };
+        data.map_or(0, |data| read_once!(data, idr.idr_next).into())
     }
 
     /// Returns the properties of the pipe, if the file is one.
     pub(crate) fn pipe(&self) -> Option<PipeFacts> {
-        // SAFETY: The file is alive; a pipe belongs to its inode, which the file keeps.
-        let pipe = unsafe { NonNull::new(sys::pmig_file_pipe(self.0.as_ptr())) }?;
-        // SAFETY: Single words of a structure that lives as long as the file.
-        let (files, slots) = unsafe {
-            (
-                sys::pmig_pipe_files(pipe.as_ptr()),
-                sys::pmig_pipe_slots(pipe.as_ptr()),
-            )
-        };
+        let pipe = self.raw_pipe()?;
         Some(PipeFacts {
-            files,
-            capacity: u64::from(slots).wrapping_shl(bindings::PAGE_SHIFT),
+            files: read_once!(pipe, files),
+            capacity: u64::from(read_once!(pipe, max_usage)) << bindings::PAGE_SHIFT,
         })
     }
 }
 
-/// Returns whether file descriptor `fd` of `task` has `FD_CLOEXEC`.
-pub(crate) fn close_on_exec(task: &Task, fd: u32) -> bool {
-    // SAFETY: The task is alive.
-    unsafe { sys::pmig_close_on_exec(task.as_ptr(), fd) }
-}
-
-/// A counted reference to a directory: a working directory or a root.
-pub(crate) struct DirectoryRef(bindings::path);
-
-// SAFETY: A reference to a path may be used and dropped anywhere that may sleep.
-unsafe impl Send for DirectoryRef {}
-
-impl Drop for DirectoryRef {
-    fn drop(&mut self) {
-        // SAFETY: The reference is ours to drop.
-        unsafe { bindings::path_put(&self.0) };
-    }
-}
-
-impl DirectoryRef {
-    fn of(
-        task: &Task,
-        get: unsafe extern "C" fn(*mut bindings::task_struct, *mut bindings::path) -> bool,
-    ) -> Option<Self> {
-        let mut path = MaybeUninit::<bindings::path>::zeroed();
-        // SAFETY: The task is alive; zeroes are a valid path, and on success it is a counted one.
-        unsafe { get(task.as_ptr(), path.as_mut_ptr()).then(|| Self(path.assume_init())) }
-    }
-
-    /// The working directory of `task`.
-    pub(crate) fn working(task: &Task) -> Option<Self> {
-        Self::of(task, sys::pmig_task_working_directory)
-    }
-
-    /// The root directory of `task`.
-    pub(crate) fn root(task: &Task) -> Option<Self> {
-        Self::of(task, sys::pmig_task_root)
-    }
-
-    /// Returns its `stat` attributes.
-    pub(crate) fn attributes(&self) -> Result<Attributes> {
-        attributes_of(&self.0)
-    }
-
-    /// Returns the path as the caller sees it, and whether it is unlinked.
-    pub(crate) fn name<'a>(&self, buffer: &'a mut [u8]) -> Result<(&'a [u8], bool)> {
-        name_of(&self.0, buffer)
+/// Compares the name of a dentry.
+///
+/// # Safety
+///
+/// `dentry` is valid.
+pub(super) unsafe fn has_name(dentry: *mut bindings::dentry, name: &CStr) -> bool {
+    let _guard = rcu::read_lock();
+    // SAFETY: A name is always terminated, and a rename frees the old one after a grace period (`copy_name()`, fs/dcache.c).
+    unsafe {
+        let own = (&raw const (*dentry).__bindgen_anon_1.d_name.name).read_volatile();
+        bindings::strcmp(own, name.as_char_ptr()) == 0
     }
 }

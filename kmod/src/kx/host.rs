@@ -2,11 +2,9 @@
 
 //! Identifies the running kernel.
 
+use super::file::FileRef;
 use crate::sys;
-use core::ptr;
-use core::ptr::NonNull;
 use kernel::bindings;
-use kernel::error::from_err_ptr;
 use kernel::prelude::*;
 
 /// Returns the kernel release, as `uname -r` does.
@@ -22,22 +20,9 @@ pub(crate) fn btf_checksum_of_build() -> u32 {
     unsafe { (&raw const sys::btf::CHECKSUM).read_volatile() }
 }
 
-/// A file that the module reads.
-struct OpenFile(NonNull<bindings::file>);
-
-impl Drop for OpenFile {
-    fn drop(&mut self) {
-        // SAFETY: Opened by `btf_checksum`.
-        unsafe { bindings::filp_close(self.0.as_ptr(), ptr::null_mut()) };
-    }
-}
-
 /// Returns the CRC-32 of the running kernel's BTF.
 pub(crate) fn btf_checksum() -> Result<u32> {
-    let path = c"/sys/kernel/btf/vmlinux";
-    // SAFETY: Process context; the path ends with a zero.
-    let file = unsafe { bindings::filp_open(path.as_char_ptr(), bindings::O_RDONLY as i32, 0) };
-    let file = OpenFile(NonNull::new(from_err_ptr(file)?).ok_or(ENOENT)?);
+    let file = FileRef::open(c"/sys/kernel/btf/vmlinux", bindings::O_RDONLY)?;
     let mut buffer = KVec::from_elem(0u8, 1 << 16, GFP_KERNEL)?;
     let mut position = 0;
     let mut checksum = !0;
@@ -45,7 +30,7 @@ pub(crate) fn btf_checksum() -> Result<u32> {
         // SAFETY: The file is open; the buffer has the given length.
         let read = unsafe {
             bindings::kernel_read(
-                file.0.as_ptr(),
+                file.as_ptr(),
                 buffer.as_mut_ptr().cast(),
                 buffer.len(),
                 &mut position,
@@ -56,6 +41,6 @@ pub(crate) fn btf_checksum() -> Result<u32> {
             return Ok(!checksum);
         };
         // SAFETY: The bytes are valid.
-        checksum = unsafe { sys::pmig_crc32(checksum, bytes.as_ptr().cast(), length) };
+        checksum = unsafe { sys::crc32_le(checksum, bytes.as_ptr().cast(), length) };
     }
 }

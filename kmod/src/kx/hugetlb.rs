@@ -1,16 +1,24 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Finds the populated ranges of hugetlbfs files (fs/hugetlbfs/inode.c).
+//! Files of hugetlbfs (fs/hugetlbfs/inode.c): their page size, reservations and populated ranges.
 
+use super::file::has_name;
 use super::file::FileRef;
+use super::list;
+use super::live::read_once;
+use super::sync::SpinGuard;
 use crate::sys;
+use crate::sys::btf;
 use core::ops::Range;
+use kernel::bindings;
+use kernel::container_of;
+use kernel::page::PAGE_SHIFT;
 
-/// An open hugetlbfs file.
+/// An open file that consists of huge pages.
 ///
 /// # Invariants
 ///
-/// `is_file_hugepages()` holds for `file`, and `shift` is the page shift of its file system.
+/// `is_file_hugepages()` is true of it, and `shift` is its `huge_page_shift()`.
 #[derive(Clone, Copy)]
 pub(crate) struct HugeFileRef<'a> {
     file: &'a FileRef,
@@ -18,36 +26,71 @@ pub(crate) struct HugeFileRef<'a> {
 }
 
 impl<'a> HugeFileRef<'a> {
-    /// Returns `None` unless `file` is on hugetlbfs.
+    /// Returns `file`, if it is one.
     pub(crate) fn of(file: &'a FileRef) -> Option<Self> {
-        // SAFETY: The reference keeps the file alive, and the file its file system.
+        // SAFETY: The reference keeps the file, and the file its superblock.
         let shift = unsafe { sys::pmig_file_page_shift(file.as_ptr()) } as u8;
-        // INVARIANT: The helper returns a shift only for hugetlbfs files.
+        // INVARIANT: The shift is 0 for all other files.
         (shift != 0).then_some(Self { file, shift })
     }
 
-    /// Returns log2 of its page size.
+    /// Returns the base-2 logarithm of its page size.
     pub(crate) fn page_shift(self) -> u8 {
         self.shift
     }
 
-    /// Returns the number of its allocated or reserved huge pages.
-    pub(crate) fn pages(self) -> u64 {
-        // SAFETY: The file is alive and such a file by the type's invariant.
-        unsafe { sys::pmig_huge_file_pages(self.file.as_ptr()) as u64 }
+    /// Returns whether `mmap(MAP_HUGETLB)` has made it for itself (mm/mmap.c), and it has no pages.
+    ///
+    /// A memfd on the same mount has another name. A private mapping adds no page to the file; it has some if it is shared
+    /// memory that was opened through procfs.
+    pub(super) fn is_empty_and_anonymous(self) -> bool {
+        let file = self.file.raw();
+        // SAFETY: The file keeps its mapping, its mount and its dentry.
+        unsafe {
+            let mount = read_once!(file, __bindgen_anon_1.f_path.mnt);
+            (&raw const (*read_once!(file, f_mapping)).nrpages).read_volatile() == 0
+                && (*mount).mnt_flags as u32 & bindings::mount_flags_MNT_INTERNAL != 0
+                && has_name(self.file.dentry(), c"anon_hugepage")
+        }
     }
 
-    /// Returns its populated byte ranges, in ascending order.
+    /// Returns how many pages it has or has reserved.
+    pub(crate) fn pages(self) -> u64 {
+        // SAFETY: The inode is one of hugetlbfs by the invariant, and keeps its reserve map, whose lock protects the regions.
+        unsafe {
+            let inode = container_of!(
+                self.file.raw_inode().as_ptr(),
+                btf::hugetlbfs_inode_info,
+                vfs_inode
+            );
+            let map = (*inode).resv_map;
+            let _lock = SpinGuard::lock(&raw mut (*map).lock);
+            // A page is entered there at the latest when it is allocated (`alloc_hugetlb_folio()`, mm/hugetlb.c).
+            list::entries(&raw mut (*map).regions).fold(0u64, |pages, link| {
+                let region = container_of!(link, btf::file_region, link);
+                pages.saturating_add((*region).to.abs_diff((*region).from) as u64)
+            })
+        }
+    }
+
+    /// Iterates over the byte ranges that have pages, in ascending order.
     pub(crate) fn ranges(self) -> impl Iterator<Item = Range<u64>> + 'a {
-        let mut from = 0u64;
-        core::iter::from_fn(move || {
-            let (mut start, mut end) = (from, from);
-            // SAFETY: The file is alive and such a file by the type's invariant; the numbers live as long as the call.
-            let found = unsafe {
-                sys::pmig_huge_file_range(self.file.as_ptr(), &raw mut start, &raw mut end)
-            };
-            from = end;
-            found.then_some(start..end)
+        // The page cache is indexed in base pages.
+        let step = 1usize.wrapping_shl(u32::from(self.shift)) >> PAGE_SHIFT;
+        let mut index = 0usize;
+        // SAFETY: The file keeps its mapping. Both look-ups take the RCU lock, and the entries are not dereferenced.
+        core::iter::from_fn(move || unsafe {
+            let pages = &raw mut (*read_once!(self.file.raw(), f_mapping)).i_pages;
+            if bindings::xa_find(pages, &mut index, usize::MAX, bindings::XA_PRESENT).is_null() {
+                return None;
+            }
+            let start = index;
+            loop {
+                index = index.checked_add(step)?;
+                if bindings::xa_load(pages, index).is_null() {
+                    return Some((start as u64) << PAGE_SHIFT..(index as u64) << PAGE_SHIFT);
+                }
+            }
         })
     }
 }

@@ -2,11 +2,17 @@
 
 //! I/O contexts, which hold the I/O priority and are shared by `CLONE_IO` (block/blk-ioc.c).
 
+use super::live::read_once;
+use super::live::Live;
+use super::park::Held;
 use super::task::Task;
-use crate::sys;
+use kernel::bindings;
 use kernel::error::to_result;
 use kernel::prelude::*;
 use kernel::rbtree::RBTree;
+
+/// `IOPRIO_CLASS_NONE` at level 0 (include/linux/ioprio.h).
+const IOPRIO_DEFAULT: c_int = 0;
 
 /// An I/O context that several tasks share.
 #[derive(Clone, Copy)]
@@ -22,10 +28,15 @@ pub(crate) struct IoContexts(RBTree<usize, Shared>);
 
 /// Returns the address of the task's I/O context, only for comparisons, and the number of tasks that use it.
 fn of_task(task: &Task) -> (usize, u32) {
-    let mut holders = 0;
-    // SAFETY: The task is alive; the helper takes the lock that guards the pointer. The number lives as long as the call.
-    let address = unsafe { sys::pmig_task_io_context(task.as_ptr(), &raw mut holders) };
-    (address as usize, holders)
+    let _lock = task.lock();
+    // SAFETY: The task lock keeps the context (`exit_io_context()`).
+    let context = unsafe { Live::from_ptr(read_once!(task.raw(), io_context)) };
+    context.map_or((0, 0), |context| {
+        (
+            context.as_ptr() as usize,
+            read_once!(context, active_ref.counter) as u32,
+        )
+    })
 }
 
 impl IoContexts {
@@ -65,7 +76,31 @@ impl IoContexts {
 }
 
 /// Makes a frozen task share the I/O context of `first`.
-pub(crate) fn share(task: &Task, first: &Task) -> Result {
-    // SAFETY: Both tasks are alive; the helper takes the locks that guard the pointers.
-    to_result(unsafe { sys::pmig_share_io_context(task.as_ptr(), first.as_ptr()) })
+pub(crate) fn share(held: &Held<'_>, first: &Task) -> Result {
+    if read_once!(first.raw(), io_context).is_null() {
+        // SAFETY: The reference keeps the task. The call creates a context for it.
+        to_result(unsafe { bindings::set_task_ioprio(first.as_ptr(), IOPRIO_DEFAULT) })?;
+    }
+    let shared = {
+        let _lock = first.lock();
+        let shared = read_once!(first.raw(), io_context);
+        if shared.is_null() {
+            return Err(ESRCH);
+        }
+        // SAFETY: The task lock keeps the context. As `__copy_io()`.
+        unsafe { bindings::atomic_inc(&raw mut (*shared).active_ref) };
+        shared
+    };
+    let old = {
+        let _lock = held.task().lock();
+        // SAFETY: The task lock protects the pointer, and the task is frozen, so it does not use its context.
+        unsafe { (&raw mut (*held.task().as_ptr()).io_context).replace(shared) }
+    };
+    // SAFETY: The task's active reference is ours to drop, as in `exit_io_context()`.
+    unsafe {
+        if !old.is_null() && bindings::atomic_dec_and_test(&raw mut (*old).active_ref) {
+            bindings::put_io_context(old);
+        }
+    }
+    Ok(())
 }

@@ -6,11 +6,11 @@
 use super::io_context::IoContexts;
 use super::live::read_once;
 use super::live::Live;
+use super::task::list;
+use super::task::list::Threads;
 use super::task::Numbered;
 use super::task::Task;
-use crate::sys;
 use core::ptr;
-use core::ptr::NonNull;
 use kernel::bindings;
 use kernel::prelude::*;
 use kernel::rbtree::RBTree;
@@ -126,21 +126,14 @@ impl<'a> Kin<'a> {
         let mut shared_outside: KVVec<(usize, usize)> =
             KVVec::with_capacity(self.leaders.len().saturating_mul(KINDS), GFP_KERNEL)?;
         {
-            let _guard = rcu::read_lock();
-            let first: *mut Raw = ptr::addr_of!(bindings::init_task).cast_mut();
-            let mut process = first;
-            loop {
-                // SAFETY: RCU keeps the lists of processes and threads intact and their tasks alive.
-                unsafe {
-                    self.scan_tracers(process);
-                    if self.place(process).is_none() {
-                        self.scan_outsider(process, firsts, &mut shared_outside);
-                        self.scan_child(process)?;
-                    }
-                    process = sys::pmig_next_process(process);
-                }
-                if ptr::eq(process, first) {
-                    break;
+            let guard = rcu::read_lock();
+            for process in list::processes(&guard) {
+                // SAFETY: The process was in the list during this RCU section, so it had not been released when that began.
+                let threads = || unsafe { Threads::starting_at(process, &guard) };
+                self.scan_tracers(process, threads());
+                if self.place(process.as_ptr()).is_none() {
+                    scan_outsider(threads(), firsts, &mut shared_outside);
+                    self.scan_child(process, &guard)?;
                 }
             }
         }
@@ -164,18 +157,12 @@ impl<'a> Kin<'a> {
 
     /// Finds threads of `process` whose tracer is on the other side of the set's boundary, and exited threads that wait
     /// for a tracer to reap them.
-    ///
-    /// # Safety
-    ///
-    /// RCU must keep `process` alive.
-    unsafe fn scan_tracers(&mut self, process: *mut Raw) {
-        let own = self.place(process);
-        let mut thread = process;
-        // SAFETY: Guaranteed by the caller; under RCU a tracer outlives its tracee.
-        while let Some(task) = unsafe { Live::from_ptr(thread) } {
+    fn scan_tracers(&mut self, process: Live<'_, Raw>, threads: Threads<'_>) {
+        let own = self.place(process.as_ptr());
+        for task in threads {
             if read_once!(task, ptrace) != 0 {
                 let (tracer, parent) = (read_once!(task, parent), read_once!(task, real_parent));
-                // SAFETY: As above.
+                // SAFETY: The threads come from an RCU section, in which a parent or tracer outlives its child or tracee.
                 let (tracer, parent) = unsafe { (leader_of(tracer), leader_of(parent)) };
                 // A zombie that is traced by its own parent is an ordinary zombie.
                 let is_alive = read_once!(task, exit_state) == 0;
@@ -187,8 +174,6 @@ impl<'a> Kin<'a> {
                     _ => {}
                 }
             }
-            // SAFETY: As above.
-            thread = unsafe { sys::pmig_next_thread(thread) };
         }
     }
 
@@ -197,61 +182,20 @@ impl<'a> Kin<'a> {
         self.place(read_once!(task.raw(), group_leader)).is_some()
     }
 
-    /// Records what a process outside the set shares with one inside.
-    ///
-    /// # Safety
-    ///
-    /// RCU must keep `process` alive.
-    unsafe fn scan_outsider(
-        &mut self,
-        process: *mut Raw,
-        firsts: &RBTree<(usize, usize), usize>,
-        shared_outside: &mut KVVec<(usize, usize)>,
-    ) {
-        let mut thread = process;
-        // SAFETY: Guaranteed by the caller.
-        while let Some(task) = unsafe { Live::from_ptr(thread) } {
-            if read_once!(task, flags) & (bindings::PF_EXITING | bindings::PF_KTHREAD) == 0 {
-                for (kind, address) in shareables(task).into_iter().enumerate() {
-                    if let Some(first) = firsts.get(&(kind, address)).filter(|_| address != 0) {
-                        let found = (kind, *first);
-                        // The capacity covers all distinct pairs.
-                        if !shared_outside.contains(&found) {
-                            let _ = shared_outside.push(found, GFP_ATOMIC);
-                        }
-                    }
-                }
-            }
-            // SAFETY: Guaranteed by the caller.
-            thread = unsafe { sys::pmig_next_thread(thread) };
-        }
-    }
-
     /// Handles a child that is outside the set: a zombie is collected, a live one is an obstacle.
-    ///
-    /// # Safety
-    ///
-    /// RCU must keep `process` alive.
-    unsafe fn scan_child(&mut self, process: *mut Raw) -> Result {
-        // SAFETY: Guaranteed by the caller; under RCU a parent outlives its child.
-        unsafe {
-            let Some(task) = NonNull::new(process) else {
-                return Ok(());
-            };
-            let child = Live::new(task);
-            let Some(place) = self.place(leader_of(read_once!(child, real_parent))) else {
-                return Ok(());
-            };
-            if !is_zombie(child) {
-                self.add_fact(place, facts::CHILDREN);
-                return Ok(());
-            }
-            if self.zombies.len() >= self.zombies.capacity() {
-                return Err(E2BIG);
-            }
-            let first = self.leaders.first().ok_or(EINVAL)?;
-            Ok(self.zombies.push(first.beside(task), GFP_ATOMIC)?)
+    fn scan_child(&mut self, child: Live<'_, Raw>, _guard: &rcu::Guard) -> Result {
+        // SAFETY: Under RCU a parent outlives its child.
+        let Some(place) = self.place(unsafe { leader_of(read_once!(child, real_parent)) }) else {
+            return Ok(());
+        };
+        if !is_zombie(child) {
+            self.add_fact(place, facts::CHILDREN);
+            return Ok(());
         }
+        let first = self.leaders.first().ok_or(EINVAL)?;
+        self.zombies
+            .push_within_capacity(first.beside(child))
+            .map_err(|_| E2BIG)
     }
 
     /// Returns the shared I/O contexts of their threads.
@@ -365,25 +309,37 @@ impl<'a> Kin<'a> {
 
 /// Adds to `firsts` the structures that threads have unshared from their leader, unless they are already known.
 fn scan_threads(leader: &Task, place: usize, firsts: &mut RBTree<(usize, usize), usize>) -> Result {
-    let _guard = rcu::read_lock();
-    // SAFETY: The task is alive.
-    if !unsafe { sys::pmig_pid_alive(leader.as_ptr()) } {
-        return Ok(());
-    }
-    let mut next = leader.as_ptr();
-    loop {
-        // SAFETY: RCU keeps the list intact, which the leader was in when the lock was taken, and its tasks alive.
-        let thread = unsafe {
-            next = sys::pmig_next_thread(next);
-            Live::from_ptr(next)
-        };
-        let Some(thread) = thread else { return Ok(()) };
+    let guard = rcu::read_lock();
+    for thread in leader.raw_threads(&guard).skip(1) {
         if read_once!(thread, flags) & bindings::PF_EXITING != 0 {
             continue;
         }
         for own in shareables(thread).into_iter().enumerate() {
             if firsts.get(&own).is_none() {
                 firsts.try_create_and_insert(own, place, GFP_ATOMIC)?;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Records what the threads of a process outside the set share with one inside.
+fn scan_outsider(
+    threads: Threads<'_>,
+    firsts: &RBTree<(usize, usize), usize>,
+    shared_outside: &mut KVVec<(usize, usize)>,
+) {
+    for task in threads {
+        if read_once!(task, flags) & (bindings::PF_EXITING | bindings::PF_KTHREAD) != 0 {
+            continue;
+        }
+        for (kind, address) in shareables(task).into_iter().enumerate() {
+            if let Some(first) = firsts.get(&(kind, address)).filter(|_| address != 0) {
+                let found = (kind, *first);
+                // The capacity covers all distinct pairs.
+                if !shared_outside.contains(&found) {
+                    let _ = shared_outside.push(found, GFP_ATOMIC);
+                }
             }
         }
     }

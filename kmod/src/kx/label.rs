@@ -1,161 +1,236 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! AppArmor labels (security/apparmor) of tasks, open files and sockets.
+//! AppArmor labels of tasks, open files and sockets (security/apparmor).
+//!
+//! No function that counts references to a label is exported, so none is counted here. A label is held as credentials that
+//! have it, and AppArmor counts one reference for each copy of these. A label is installed in exchange for what was in its
+//! place, which is then dropped with the copy.
 
+mod blobs;
+mod name;
+
+use super::cred;
 use super::file::FileRef;
 use super::park::Held;
+use super::subject::Still;
+use super::sync::SpinGuard;
 use super::task::Task;
 use crate::sys;
-use core::ptr::NonNull;
+use blobs::Blobs;
+use core::ptr;
 use kernel::bindings;
-use kernel::error::from_err_ptr;
-use kernel::error::to_result;
+use kernel::bindings::aa_label;
+use kernel::cred::Credential;
 use kernel::prelude::*;
+use kernel::sync::aref::ARef;
+use kernel::sync::atomic::atomic_store;
+use kernel::sync::atomic::Release;
+use kernel::sync::rcu;
+
+pub(super) use blobs::cred_offset;
+pub(crate) use blobs::learn;
 
 /// The labels of a task.
 #[derive(Clone, Copy)]
-#[repr(u32)]
 pub(crate) enum OfTask {
-    /// The current label.
-    Own = sys::pmig_label_PMIG_LABEL_OWN,
-    /// The label that it returns to when it leaves its hat.
-    Previous = sys::pmig_label_PMIG_LABEL_PREVIOUS,
-    /// The label for its next `execve` (`onexec`).
-    Next = sys::pmig_label_PMIG_LABEL_NEXT,
-    /// The label that it had when `no_new_privs` was first seen (`nnp`).
-    Bound = sys::pmig_label_PMIG_LABEL_BOUND,
+    /// What confines it.
+    Own,
+    /// What it returns to when it leaves its hat.
+    Previous,
+    /// What it gets at `execve()`.
+    Next,
+    /// What it had when it was found to have `no_new_privs`.
+    Bound,
 }
 
 /// The labels of an open file.
 #[derive(Clone, Copy)]
-#[repr(u32)]
 pub(crate) enum OfFile {
-    /// The label of the task that opened it.
-    Opener = sys::pmig_label_PMIG_LABEL_FILE,
-    /// The label of the socket's creator.
-    Socket = sys::pmig_label_PMIG_LABEL_SOCKET,
-    /// The label of the peer socket.
-    Peer = sys::pmig_label_PMIG_LABEL_PEER,
+    /// Of the task that opened it.
+    Opener,
+    /// Of the task that created the socket.
+    Socket,
+    /// Of the task that created the peer socket.
+    Peer,
 }
 
-/// Probes where AppArmor keeps its labels in the security blobs, using the calling process. If that fails, a task that
-/// is confined differently from this process counts as confined by an unknown LSM.
-pub(crate) fn learn() {
-    // SAFETY: This is process context, and may sleep.
-    unsafe { sys::pmig_learn_labels() };
-}
-
-fn filled(name: &[u8], length: i32) -> Result<&[u8]> {
-    to_result(length)?;
-    name.get(..length as usize).ok_or(EINVAL)
-}
-
-/// Returns the name of a label of `task`; empty if there is none or it is unconfined.
-pub(crate) fn of_task<'a>(task: &Task, which: OfTask, name: &'a mut [u8]) -> Result<&'a [u8]> {
-    let size = u32::try_from(name.len()).map_err(|_| EINVAL)?;
-    // SAFETY: The task is alive, and the buffer has the given size.
-    let length = unsafe {
-        sys::pmig_read_task_label(task.as_ptr(), which as u32, name.as_mut_ptr().cast(), size)
-    };
-    filled(name, length)
-}
-
-/// Returns the task's `change_hat` token, which also says whether its `onexec` label is stacked.
-pub(crate) fn token(task: &Task) -> u64 {
-    // SAFETY: The task is alive; a single word is read.
-    unsafe { sys::pmig_task_label_token(task.as_ptr()) }
-}
-
-/// Returns the name of a label of a labelled file; empty if there is none or it is unconfined.
-pub(crate) fn of_file<'a>(file: &FileRef, which: OfFile, name: &'a mut [u8]) -> Result<&'a [u8]> {
-    let size = u32::try_from(name.len()).map_err(|_| EINVAL)?;
-    // SAFETY: The file is alive, and the buffer has the given size.
-    let length = unsafe {
-        sys::pmig_read_file_label(file.as_ptr(), which as u32, name.as_mut_ptr().cast(), size)
-    };
-    filled(name, length)
-}
-
-/// Returns whether AppArmor mediates the file by its label.
-pub(crate) fn has_any(file: &FileRef) -> bool {
-    // SAFETY: The file is alive.
-    unsafe { sys::pmig_file_has_label(file.as_ptr()) }
-}
-
-/// Returns the permissions that were granted when a labelled file was opened.
-pub(crate) fn allowed(file: &FileRef) -> u32 {
-    // SAFETY: The file is alive; a single word is read.
-    unsafe { sys::pmig_file_allowed(file.as_ptr()) }
-}
-
-/// Returns whether AppArmor's cached peer label of a socket is up to date.
-pub(crate) fn is_peer_seen(file: &FileRef) -> bool {
-    // SAFETY: The file is alive; single words are read.
-    unsafe { sys::pmig_file_peer_seen(file.as_ptr()) }
-}
-
-/// A label of this host.
-pub(crate) struct Label(NonNull<bindings::cred>);
-
-// SAFETY: These are counted credentials, which do not change.
-unsafe impl Send for Label {}
-// SAFETY: Likewise.
-unsafe impl Sync for Label {}
-
-impl Drop for Label {
-    fn drop(&mut self) {
-        // SAFETY: The reference is ours to drop.
-        unsafe { sys::pmig_put_label(self.0.as_ptr()) };
-    }
-}
-
-impl Label {
-    /// Looks up a label by name, as the calling process would to set it for its next `execve`. `buffer` must hold the
-    /// longest name.
-    pub(crate) fn find(name: &[u8], buffer: &mut [u8]) -> Result<Self> {
-        let length = u32::try_from(name.len()).map_err(|_| EINVAL)?;
-        let size = u32::try_from(buffer.len()).map_err(|_| EINVAL)?;
-        // SAFETY: The name has the given length; this is process context, and may sleep.
-        let found = unsafe { sys::pmig_find_label(name.as_ptr().cast(), length) };
-        let label = Self(NonNull::new(from_err_ptr(found.cast_mut())?).ok_or(ENOMEM)?);
-        // SAFETY: The label is alive, and the buffer has the given size.
-        let length =
-            unsafe { sys::pmig_read_label(label.0.as_ptr(), buffer.as_mut_ptr().cast(), size) };
-        // AppArmor parses some names as expressions, so check the result.
-        match filled(buffer, length)? == name {
-            true => Ok(label),
-            false => Err(ENOENT),
+/// Returns where a label of a task is; `None` for the one in its credentials.
+fn task_place(blobs: &Blobs, task: &Task, which: OfTask) -> Option<*mut *mut aa_label> {
+    let context = blobs.of_task(task);
+    // SAFETY: The task keeps its blob.
+    unsafe {
+        match which {
+            OfTask::Own => None,
+            OfTask::Previous => Some(&raw mut (*context).previous),
+            OfTask::Next => Some(&raw mut (*context).onexec),
+            OfTask::Bound => Some(&raw mut (*context).nnp),
         }
     }
+}
 
-    /// Sets this label on a frozen task.
-    pub(crate) fn give_task(&self, held: &Held<'_>, which: OfTask) -> Result {
-        let task = held.task().as_ptr();
-        // SAFETY: The task does not run, so nobody changes its credentials; the label is alive.
-        to_result(unsafe { sys::pmig_set_task_label(task, which as u32, self.0.as_ptr()) })
+/// Returns where a label of a file is; `None` for one that only sockets have.
+fn file_place(blobs: &Blobs, file: &FileRef, which: OfFile) -> Option<*mut *mut aa_label> {
+    // SAFETY: The file keeps its blob and that of its socket.
+    unsafe {
+        Some(match which {
+            OfFile::Opener => &raw mut (*blobs.of_file(file)).label,
+            OfFile::Socket => &raw mut (*blobs.of_socket(file)?).label,
+            OfFile::Peer => &raw mut (*blobs.of_socket(file)?).peer,
+        })
     }
+}
 
-    /// Sets this label on a labelled file that only frozen tasks use.
-    pub(crate) fn give_file(&self, file: &FileRef, which: OfFile) -> Result {
-        // SAFETY: Both are alive.
-        to_result(unsafe { sys::pmig_set_file_label(file.as_ptr(), which as u32, self.0.as_ptr()) })
+/// Returns the name of a label of `task`; empty if there is none, or if its own is unconfined.
+pub(crate) fn of_task<'a>(task: &Task, which: OfTask, buffer: &'a mut [u8]) -> Result<&'a [u8]> {
+    let Some(blobs) = Blobs::get() else {
+        return Ok(&[]);
+    };
+    let _guard = rcu::read_lock();
+    // SAFETY: The task keeps its blob, and labels are freed after a grace period (`aa_label_kref()`).
+    unsafe {
+        let label = match task_place(blobs, task, which) {
+            Some(place) => place.read_volatile(),
+            None => {
+                // This gives the newest label of the name: the profile may have been replaced.
+                let mut own = bindings::lsm_prop::default();
+                bindings::security_task_getlsmprop_obj(task.as_ptr(), &mut own);
+                blobs.unless_unconfined(own.apparmor.label)
+            }
+        };
+        name::of(label, buffer)
     }
+}
 
-    /// Sets this label as the cached peer label of a socket.
-    pub(crate) fn see_peer(&self, file: &FileRef) -> Result {
-        // SAFETY: Both are alive.
-        to_result(unsafe { sys::pmig_set_file_peer_seen(file.as_ptr(), self.0.as_ptr()) })
-    }
+/// Returns the token that `task` must present to leave its hat, or whether its next label is stacked.
+pub(crate) fn token(task: &Task) -> u64 {
+    // SAFETY: The task keeps its blob.
+    Blobs::get().map_or(0, |blobs| unsafe {
+        (&raw const (*blobs.of_task(task)).token).read_volatile()
+    })
 }
 
 /// Sets the token of a frozen task.
 pub(crate) fn set_token(held: &Held<'_>, token: u64) {
-    // SAFETY: The task is alive and does not run.
-    unsafe { sys::pmig_set_task_label_token(held.task().as_ptr(), token) };
+    if let Some(blobs) = Blobs::get() {
+        // SAFETY: The task keeps its blob. Only the task itself uses the token, and it does not run.
+        unsafe { (*blobs.of_task(held.task())).token = token };
+    }
 }
 
-/// Sets the granted permissions of a labelled file.
+/// Returns the name of a label of a file; empty if there is none or it is unconfined.
+pub(crate) fn of_file<'a>(file: &FileRef, which: OfFile, buffer: &'a mut [u8]) -> Result<&'a [u8]> {
+    let Some((blobs, place)) =
+        Blobs::get().and_then(|blobs| Some((blobs, file_place(blobs, file, which)?)))
+    else {
+        return Ok(&[]);
+    };
+    let _guard = rcu::read_lock();
+    // SAFETY: The file keeps the place, and labels are freed after a grace period (`aa_label_kref()`).
+    unsafe { name::of(blobs.unless_unconfined(place.read_volatile()), buffer) }
+}
+
+/// Returns whether AppArmor looks at the labels of a file: only if a path leads to it (`path_mediated_fs()`), or if it is a
+/// socket (`aa_file_perm()`).
+pub(crate) fn has_any(file: &FileRef) -> bool {
+    Blobs::get().is_some_and(|blobs| {
+        file.super_flags() & sys::PMIG_SB_NOUSER == 0 || blobs.of_socket(file).is_some()
+    })
+}
+
+/// Returns the permissions that were granted to the opener of a file.
+pub(crate) fn allowed(file: &FileRef) -> u32 {
+    // SAFETY: The file keeps its blob.
+    Blobs::get().map_or(0, |blobs| unsafe {
+        (&raw const (*blobs.of_file(file)).allow).read_volatile()
+    })
+}
+
+/// Sets the permissions that count as granted.
 pub(crate) fn set_allowed(file: &FileRef, allowed: u32) {
-    // SAFETY: The file is alive; the helper takes the lock of its label.
-    unsafe { sys::pmig_set_file_allowed(file.as_ptr(), allowed) };
+    if let Some(context) = Blobs::get().map(|blobs| blobs.of_file(file)) {
+        // SAFETY: The file keeps its blob, whose lock serializes writers (`update_file_ctx()`).
+        unsafe {
+            let _lock = SpinGuard::lock(&raw mut (*context).lock);
+            (*context).allow = allowed;
+        }
+    }
+}
+
+/// Returns whether a socket has a peer label, and `peer_lastupdate` is that label.
+pub(crate) fn is_peer_seen(file: &FileRef) -> bool {
+    Blobs::get()
+        .and_then(|blobs| blobs.of_socket(file))
+        // SAFETY: The file keeps the blob of its socket; the labels are only compared.
+        .is_some_and(|context| unsafe {
+            let peer = (&raw const (*context).peer).read_volatile();
+            !peer.is_null() && peer == (&raw const (*context).peer_lastupdate).read_volatile()
+        })
+}
+
+/// A label of this host, held as credentials that have it.
+pub(crate) struct Label {
+    cred: ARef<Credential>,
+    blobs: &'static Blobs,
+}
+
+impl Label {
+    /// Looks a label up as the calling process would for `aa_change_onexec()`. `buffer` is as long as names may be.
+    pub(crate) fn find(name: &[u8], buffer: &mut [u8]) -> Result<Self> {
+        let blobs = Blobs::get().ok_or(EOPNOTSUPP)?;
+        name::change_onexec(name)?;
+        // SAFETY: The current task keeps its credentials.
+        let cred = cred::copy(unsafe { Credential::from_ptr((*bindings::get_current()).cred) })?;
+        let place = blobs.of_cred(&cred);
+        let _guard = rcu::read_lock();
+        // SAFETY: Nobody else has the copy, and only the current task writes its own blob. Each place keeps one reference.
+        let found = unsafe {
+            // The next program of the caller is as unconfined as the caller.
+            ptr::swap(place, &raw mut (*blobs.of_current()).onexec);
+            name::of(*place, buffer)?
+        };
+        // AppArmor parses some names as more than a name.
+        match found == name {
+            true => Ok(Self { cred, blobs }),
+            false => Err(ENOENT),
+        }
+    }
+
+    /// Replaces the label at `place`.
+    ///
+    /// # Safety
+    ///
+    /// `place` owns a reference or is null, nobody else writes it, and its readers are in RCU.
+    unsafe fn install(&self, place: *mut *mut aa_label) -> Result {
+        let copy = cred::copy(&self.cred)?;
+        // SAFETY: Nobody else has the copy, which drops the old label when it is freed.
+        unsafe { atomic_store(place, self.blobs.of_cred(&copy).replace(*place), Release) };
+        Ok(())
+    }
+
+    /// Gives it to a frozen task.
+    pub(crate) fn give_task(&self, held: &Held<'_>, which: OfTask) -> Result {
+        if let Some(place) = task_place(self.blobs, held.task(), which) {
+            // SAFETY: Only the task itself writes its blob, and it does not run.
+            return unsafe { self.install(place) };
+        }
+        // As `aa_replace_current_label()`.
+        let new = cred::copy(&cred::of_task(held.task()))?;
+        // SAFETY: Nobody else has the copy.
+        unsafe { self.install(self.blobs.of_cred(&new)) }?;
+        cred::replace(&Still::frozen(held), new)
+    }
+
+    /// Gives it to a file that only frozen tasks use.
+    pub(crate) fn give_file(&self, file: &FileRef, which: OfFile) -> Result {
+        let place = file_place(self.blobs, file, which).ok_or(ENOTSOCK)?;
+        // SAFETY: AppArmor writes the labels of a file only while a task uses it.
+        unsafe { self.install(place) }
+    }
+
+    /// Makes it the `peer_lastupdate` of a socket that only frozen tasks use.
+    pub(crate) fn see_peer(&self, file: &FileRef) -> Result {
+        let context = self.blobs.of_socket(file).ok_or(ENOTSOCK)?;
+        // SAFETY: The file keeps the blob, which AppArmor writes only while a task uses the socket.
+        unsafe { self.install(&raw mut (*context).peer_lastupdate) }
+    }
 }

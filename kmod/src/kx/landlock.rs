@@ -10,17 +10,20 @@
 use super::file::FileRef;
 use super::subject::Still;
 use super::task::Task;
+use crate::kx::cred;
 use crate::sys;
 use crate::sys::btf;
 use core::mem::offset_of;
 use core::mem::ManuallyDrop;
 use core::ptr;
 use core::ptr::NonNull;
-use core::sync::atomic::AtomicBool;
-use core::sync::atomic::Ordering;
 use kernel::bindings;
+use kernel::cred::Credential;
 use kernel::error::from_err_ptr;
 use kernel::prelude::*;
+use kernel::sync::aref::ARef;
+use kernel::sync::atomic::Atomic;
+use kernel::sync::atomic::Relaxed;
 use pmig_wire::landlock as wire;
 use pmig_wire::landlock::Access;
 use pmig_wire::landlock::MAX_LAYERS;
@@ -51,7 +54,7 @@ const OPTIONAL: u16 = wire::file::NO_TRUNCATE | wire::file::NO_IOCTL;
 const _: () = assert!(OPTIONAL == 3);
 
 /// Whether Landlock is active and comes first in the security blobs that LSMs share.
-static IS_FIRST: AtomicBool = AtomicBool::new(false);
+static IS_FIRST: Atomic<bool> = Atomic::new(false);
 
 /// Probes whether Landlock's state can be read. If not, a thread in a domain counts as confined by an unknown LSM.
 ///
@@ -69,12 +72,12 @@ pub(crate) fn learn() {
     // SAFETY: The file is alive. Its blob, if any, is aligned and at least a pointer long, and only this thread has the file.
     let first = unsafe { (*file.as_ptr()).f_security.cast::<u64>().as_ref().copied() };
     if first == Some(ALL_FS.into()) {
-        IS_FIRST.store(true, Ordering::Relaxed);
+        IS_FIRST.store(true, Relaxed);
     }
 }
 
 fn is_known() -> bool {
-    IS_FIRST.load(Ordering::Relaxed)
+    IS_FIRST.load(Relaxed)
 }
 
 /// Returns how many bytes at the start of the credentials' security blob belong to Landlock.
@@ -298,10 +301,10 @@ impl Cred {
     }
 
     fn copy(&self) -> Result<Self> {
-        // SAFETY: The credentials are alive; this is process context.
-        let copy = unsafe { sys::pmig_copy_cred(self.0.as_ptr()) };
+        // SAFETY: This value keeps the credentials.
+        let copy = cred::copy(unsafe { Credential::from_ptr(self.0.as_ptr()) })?;
         // INVARIANT: A copy has the same layout.
-        NonNull::new(copy).map(Self).ok_or(ENOMEM)
+        Ok(Self(ARef::into_raw(copy).cast()))
     }
 
     /// Returns a copy with the domain of `donor`, if given, and the logging state of `subject`.
@@ -413,15 +416,10 @@ impl Inode<'_> {
 pub(crate) fn confine(task: &Still<'_>, donor: Option<&Cred>, subject: &wire::Subject) -> Result {
     let old = Cred::of_task(task.task()).ok_or(EOPNOTSUPP)?;
     let new = old.with_domain(donor, subject)?;
-    let task = task.task().as_ptr();
-    // SAFETY: The task does not run, so its credentials do not change. The helper takes over the reference.
-    unsafe {
-        if (*task).cred != (*task).real_cred {
-            return Err(EBUSY);
-        }
-        sys::pmig_replace_cred(task, new.into_raw());
-    }
-    Ok(())
+    // SAFETY: `new` gives up its reference.
+    cred::replace(task, unsafe {
+        ARef::from_raw(NonNull::new_unchecked(new.into_raw()).cast())
+    })
 }
 
 /// The `S_IFMT` bits of an open file.

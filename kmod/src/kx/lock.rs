@@ -3,8 +3,15 @@
 //! Locks that belong to an open file: `flock` and OFD locks.
 
 use crate::kx::file::FileRef;
+use crate::kx::list;
+use crate::kx::live::read_once;
+use crate::kx::live::Live;
+use crate::kx::sync::SpinGuard;
+use crate::kx::task::Task;
 use crate::sys;
+use crate::sys::btf;
 use kernel::bindings;
+use kernel::container_of;
 use kernel::prelude::*;
 use pmig_wire::file::FileLock;
 use pmig_wire::file::LockKind;
@@ -13,46 +20,108 @@ use zerocopy::FromZeros;
 /// Maximum number of locks read for one open file. Their space is allocated before the spinlock is taken.
 const MAX_LOCKS: usize = 1024;
 
+type Core<'a> = Live<'a, btf::file_lock_core>;
+
+/// The lock context of an inode.
+struct Context<'a>(Live<'a, btf::file_lock_context>);
+
+impl<'a> Context<'a> {
+    /// Returns `None` if the inode was never locked.
+    fn of(file: &'a FileRef) -> Option<Self> {
+        // SAFETY: The file keeps its inode, and that its context (`locks_free_lock_context()`, fs/locks.c).
+        unsafe { Live::from_ptr(sys::pmig_locks_inode_context(file.raw_inode().as_ptr()).cast()) }
+            .map(Self)
+    }
+
+    /// Runs `body` under the spinlock with all locks and leases. POSIX locks count as [`LockKind::OpenFile`].
+    fn with_locks<T>(
+        &self,
+        body: impl FnOnce(&mut dyn Iterator<Item = (LockKind, Core<'_>)>) -> T,
+    ) -> T {
+        let context = self.0.as_ptr();
+        // SAFETY: `flc_lock` protects the lists and keeps their entries, which do not outlive `body`.
+        unsafe {
+            let _lock = SpinGuard::lock(&raw mut (*context).flc_lock);
+            let lists = [
+                (LockKind::Whole, &raw mut (*context).flc_flock),
+                (LockKind::OpenFile, &raw mut (*context).flc_posix),
+                (LockKind::Lease, &raw mut (*context).flc_lease),
+            ];
+            body(&mut lists.into_iter().flat_map(|(kind, head)| {
+                list::entries(head).filter_map(move |entry| {
+                    Some((
+                        kind,
+                        Live::from_ptr(container_of!(entry, btf::file_lock_core, flc_list))?,
+                    ))
+                })
+            }))
+        }
+    }
+}
+
+/// Returns whether a lock belongs to `file`. Process-associated POSIX locks are owned by a `files_struct` instead.
+fn is_through(file: &FileRef, kind: LockKind, core: Core<'_>) -> bool {
+    match kind {
+        LockKind::OpenFile => read_once!(core, flc_owner) == file.as_ptr().cast(),
+        _ => read_once!(core, flc_file) == file.as_ptr(),
+    }
+}
+
+impl FileRef {
+    fn has_lock(&self, test: impl Fn(LockKind, Core<'_>) -> bool) -> bool {
+        Context::of(self).is_some_and(|context| {
+            context.with_locks(|mut all| Iterator::any(&mut all, |(kind, core)| test(kind, core)))
+        })
+    }
+
+    /// Returns whether the inode has a lock context, that is, whether it was ever locked.
+    pub(crate) fn may_have_locks(&self) -> bool {
+        Context::of(self).is_some()
+    }
+
+    /// Returns whether `task` holds a lock or lease through it.
+    pub(crate) fn has_locks(&self, task: &Task) -> bool {
+        let table = read_once!(task.raw(), files);
+        self.has_lock(|kind, core| {
+            is_through(self, kind, core)
+                || (kind == LockKind::OpenFile && read_once!(core, flc_owner) == table.cast())
+        })
+    }
+
+    /// Returns whether a write lease was taken through it.
+    pub(crate) fn has_write_lease(&self) -> bool {
+        self.has_lock(|kind, core| {
+            kind == LockKind::Lease
+                && is_through(self, kind, core)
+                && u32::from(read_once!(core, flc_type)) == bindings::F_WRLCK
+        })
+    }
+}
+
 /// Returns the locks of an open file, with the file ID left unset. Returns `None` if it has a lease or too many locks.
 pub(crate) fn of_open_file(file: &FileRef) -> Result<Option<KVVec<FileLock>>> {
-    if !file.may_have_locks() {
+    let Some(context) = Context::of(file) else {
         return Ok(Some(KVVec::new()));
-    }
+    };
     let mut locks = KVVec::with_capacity(MAX_LOCKS, GFP_KERNEL)?;
-    let file = file.as_ptr();
-    let mut is_whole = true;
-    // SAFETY: The file keeps its inode. That has a lock context, as seen above with acquire ordering, and keeps it until it is
-    // freed (locks_free_lock_context(), fs/locks.c). `flc_lock` protects the lists and their entries, which are
-    // `struct file_lock` except on `flc_lease`.
-    unsafe {
-        let context: *mut sys::file_lock_context = (*(*file).f_inode).i_flctx.cast();
-        let lists = [
-            (&raw mut (*context).flc_flock, LockKind::Whole),
-            (&raw mut (*context).flc_posix, LockKind::OpenFile),
-            (&raw mut (*context).flc_lease, LockKind::Lease),
-        ];
-        bindings::spin_lock(&raw mut (*context).flc_lock);
-        for (list, kind) in lists {
-            let mut entry = (*list).next;
-            while entry != list {
-                let core = kernel::container_of!(entry, sys::file_lock_core, flc_list);
-                entry = (*entry).next;
-                // Process-associated POSIX locks are owned by a `files_struct`.
-                let is_own = match kind {
-                    LockKind::OpenFile => (*core).flc_owner == file.cast(),
-                    _ => (*core).flc_file == file,
-                };
-                if is_own && kind == LockKind::Lease {
-                    is_whole = false;
-                } else if is_own {
-                    let range = (sys::pmig_lock_start(core), sys::pmig_lock_end(core));
-                    let lock = describe(kind, (*core).flc_type, range);
-                    is_whole &= locks.push_within_capacity(lock).is_ok();
-                }
+    let is_whole = context.with_locks(|mut all| {
+        Iterator::all(&mut all, |(kind, core)| {
+            if !is_through(file, kind, core) {
+                return true;
             }
-        }
-        bindings::spin_unlock(&raw mut (*context).flc_lock);
-    }
+            if kind == LockKind::Lease {
+                return false;
+            }
+            // SAFETY: Except for leases, the core is part of a `struct file_lock`.
+            let range = unsafe {
+                let lock = container_of!(core.as_ptr(), btf::file_lock, c);
+                ((*lock).fl_start, (*lock).fl_end)
+            };
+            locks
+                .push_within_capacity(describe(kind, read_once!(core, flc_type), range))
+                .is_ok()
+        })
+    });
     Ok(is_whole.then_some(locks))
 }
 

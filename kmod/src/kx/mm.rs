@@ -2,53 +2,50 @@
 
 //! The address space of a process: its layout and its VMAs.
 
+mod scratch;
+
 use crate::kx::file::FileRef;
+use crate::kx::hugetlb::HugeFileRef;
 use crate::kx::live::read_once;
 use crate::kx::live::Live;
+use crate::kx::park::Held;
 use crate::kx::policy::Policy;
 use crate::kx::task::Task;
 use crate::sys;
 use core::ptr::NonNull;
 use kernel::bindings;
 use kernel::error::to_result;
+use kernel::mm::MmWithUser;
+use kernel::mm::MmWithUserAsync;
+use kernel::mm::MmapReadGuard;
 use kernel::prelude::*;
+use kernel::sync::aref::ARef;
+use kernel::sync::rcu;
 use kernel::time::delay::fsleep;
 use kernel::time::Delta;
 use pmig_wire::mm::vma;
 
+pub(super) use scratch::ScratchMapping;
+
 /// A reference to the mm of a process, from `get_task_mm`.
-pub(crate) struct Mm(NonNull<bindings::mm_struct>);
-
-// SAFETY: A reference to an mm may be used and dropped anywhere that may sleep.
-unsafe impl Send for Mm {}
-// SAFETY: Methods take the locks that they need.
-unsafe impl Sync for Mm {}
-
-impl Drop for Mm {
-    fn drop(&mut self) {
-        // Asynchronous, because the last put waits for the process's AIO and frees all of its memory.
-        // SAFETY: The reference is ours to drop.
-        unsafe { bindings::mmput_async(self.0.as_ptr()) };
-    }
-}
+///
+/// Dropping the last one waits for the process's AIO and frees all of its memory, so that is left to a work queue.
+pub(crate) struct Mm(ARef<MmWithUserAsync>);
 
 impl Mm {
     /// Returns the RSS and virtual size high-water marks, in pages.
     pub(super) fn peaks(&self) -> (u64, u64) {
-        let mm = self.0.as_ptr();
-        // SAFETY: The mm is referenced; both are sums of words that any thread may change.
-        unsafe {
-            (
-                sys::pmig_mm_peak_resident(mm) as u64,
-                sys::pmig_mm_peak_mapped(mm) as u64,
-            )
-        }
+        // SAFETY: The mm is alive.
+        let resident = unsafe { sys::pmig_get_mm_hiwater_rss(self.as_ptr()) };
+        let mapped = read_once!(self.fields(), hiwater_vm).max(read_once!(self.fields(), total_vm));
+        (resident as u64, mapped as u64)
     }
 
     /// Sets the high-water marks. The current values count if they are higher.
-    pub(super) fn set_peaks(&self, resident: u64, mapped: u64) {
-        // SAFETY: The mm is referenced. Two words are written, which only its own threads write, and these are frozen.
-        unsafe { sys::pmig_set_mm_peaks(self.0.as_ptr(), resident as usize, mapped as usize) };
+    pub(super) fn set_peaks(&self, _frozen: &Held<'_>, resident: u64, mapped: u64) {
+        let mm = self.fields().as_ptr();
+        // SAFETY: The mm is alive. Only its own threads write these words, and they are frozen.
+        unsafe { ((*mm).hiwater_rss, (*mm).hiwater_vm) = (resident as usize, mapped as usize) };
     }
 }
 
@@ -138,6 +135,8 @@ fn key(kernel: u64) -> u8 {
     ((kernel & PKEYS) >> PKEYS.trailing_zeros()) as u8
 }
 
+const HUGETLB: u64 = sys::pmig_vm_PMIG_VM_HUGETLB as u64;
+const MAYSHARE: u64 = sys::pmig_vm_PMIG_VM_MAYSHARE as u64;
 const SYNC: u64 = sys::pmig_vm_PMIG_VM_SYNC as u64;
 /// Flags that follow from others, or that a program cannot observe.
 const IMPLIED: u64 = sys::pmig_vm_PMIG_VM_SHARED as u64
@@ -175,47 +174,42 @@ impl Mm {
     pub(crate) fn of(task: &Task) -> Option<Self> {
         let task = task.first_alive();
         // SAFETY: The task is alive; the call returns a counted reference or null.
-        NonNull::new(unsafe { bindings::get_task_mm(task.as_ptr()) }).map(Self)
+        unsafe {
+            NonNull::new(bindings::get_task_mm(task.as_ptr()))
+                .map(|mm| Self(ARef::from_raw(mm.cast())))
+        }
     }
 
     /// Returns the mm of the current task.
     pub(super) fn current() -> Option<Self> {
-        // SAFETY: The current task is valid; the call returns a counted reference or null.
-        NonNull::new(unsafe { bindings::get_task_mm(bindings::get_current()) }).map(Self)
+        current!()
+            .mm()
+            .map(|mm| Self(MmWithUser::into_mmput_async(mm.into())))
     }
 
     /// For other wrappers of this directory.
     pub(super) fn as_ptr(&self) -> *mut bindings::mm_struct {
-        self.0.as_ptr()
+        self.0.as_raw()
     }
 
     /// Takes the mmap lock for reading. Fails with `EBUSY` after a timeout: a process holds the lock while it maps a
     /// file, and may itself be that file's FUSE server and never reply (`fuse_file_mmap()`, fs/fuse/file.c).
-    pub(super) fn lock(&self) -> Result {
+    pub(super) fn read_lock(&self) -> Result<MmapReadGuard<'_>> {
         const PAUSE: Delta = Delta::from_micros(100);
         const ATTEMPTS: u32 = 50_000;
         for _ in 0..ATTEMPTS {
-            // SAFETY: The mm is alive.
-            if unsafe { bindings::mmap_read_trylock(self.0.as_ptr()) } {
-                return Ok(());
+            if let Some(guard) = self.0.mmap_read_trylock() {
+                return Ok(guard);
             }
             fsleep(PAUSE);
         }
         Err(EBUSY)
     }
 
-    /// Holds the lock for reading while `body` runs.
-    fn with_lock<T>(&self, body: impl FnOnce(*mut bindings::mm_struct) -> Result<T>) -> Result<T> {
-        self.lock()?;
-        let result = body(self.0.as_ptr());
-        // SAFETY: Locked above.
-        unsafe { bindings::mmap_read_unlock(self.0.as_ptr()) };
-        result
-    }
-
+    /// Its fields, for [`read_once!`].
     pub(super) fn fields(&self) -> Live<'_, bindings::mm_struct__bindgen_ty_1> {
         // SAFETY: The mm is alive, and begins with this structure (include/linux/mm_types.h).
-        unsafe { Live::new(self.0.cast()) }
+        unsafe { Live::new(NonNull::from(&*self.0).cast()) }
     }
 
     /// Its boundaries.
@@ -234,8 +228,7 @@ impl Mm {
             arg_end: read_once!(mm, arg_end) as u64,
             env_start: read_once!(mm, env_start) as u64,
             env_end: read_once!(mm, env_end) as u64,
-            // SAFETY: The mm is alive.
-            vdso: unsafe { sys::pmig_mm_vdso(self.0.as_ptr()) } as u64,
+            vdso: read_once!(mm, context.vdso) as u64,
             map_base: read_once!(mm, mmap_base) as u64,
             locks_future: future & sys::pmig_vm_PMIG_VM_LOCKED as u64 != 0,
             locks_on_fault: future & sys::pmig_vm_PMIG_VM_LOCKONFAULT as u64 != 0,
@@ -243,10 +236,10 @@ impl Mm {
     }
 
     /// Sets `mmap_base`, where the search for free address ranges starts (`mm_get_unmapped_area()`, mm/mmap.c).
-    pub(crate) fn set_map_base(&self, base: usize) {
+    pub(crate) fn set_map_base(&self, _frozen: &Held<'_>, base: usize) {
         // SAFETY: The mm is alive. Only its own tasks read the word, and all of them are parked. Any value is safe:
         // outside user addresses the search merely fails.
-        unsafe { (*self.0.as_ptr()).__bindgen_anon_1.mmap_base = base };
+        unsafe { (*self.as_ptr()).__bindgen_anon_1.mmap_base = base };
     }
 
     /// Returns the saved auxiliary vector, as bytes in native order.
@@ -261,22 +254,25 @@ impl Mm {
 
     /// Returns the per-mm settings that admission checks.
     pub(crate) fn peculiarities(&self) -> Peculiarities {
-        let mm = self.0.as_ptr();
-        // SAFETY: The mm is alive; all of these are reads of one word.
-        unsafe {
-            Peculiarities {
-                flags: sys::pmig_mm_flags(mm),
-                protection_keys: sys::pmig_mm_pkeys(mm) as u16,
-                execute_only_key: u16::try_from(sys::pmig_mm_execute_only_pkey(mm)).unwrap_or(0),
-                membarrier: sys::pmig_mm_membarrier(mm) as u32,
-            }
+        let mm = self.fields();
+        let [flags, ..] = read_once!(mm, flags.__mm_flags);
+        Peculiarities {
+            flags,
+            protection_keys: read_once!(mm, context.pkey_allocation_map),
+            execute_only_key: u16::try_from(read_once!(mm, context.execute_only_pkey)).unwrap_or(0),
+            membarrier: read_once!(mm, membarrier_state.counter) as u32,
         }
     }
 
     /// The executable.
     pub(crate) fn executable(&self) -> Option<FileRef> {
-        // SAFETY: The mm is alive; the call returns a counted reference or null.
-        unsafe { FileRef::from_counted(sys::pmig_mm_exe_file(self.0.as_ptr())) }
+        let _guard = rcu::read_lock();
+        // SAFETY: As `get_mm_exe_file()`, which is not exported: in RCU the call returns a counted reference or null.
+        unsafe {
+            FileRef::from_counted(bindings::get_file_rcu(
+                &raw mut (*self.fields().as_ptr()).exe_file,
+            ))
+        }
     }
 
     /// Number of mappings.
@@ -288,82 +284,79 @@ impl Mm {
     pub(crate) fn mappings(&self) -> Result<KVVec<Mapping>> {
         let mut mappings =
             KVVec::with_capacity(self.mapping_count().saturating_add(16), GFP_KERNEL)?;
-        // SAFETY: The mm is alive.
-        let vdso = unsafe { sys::pmig_mm_vdso(self.0.as_ptr()) };
-        self.with_lock(|mm| {
-            // SAFETY: The lock is held, which is what finding and reading mappings needs (mm/mmap.c).
-            unsafe {
-                let special = match vdso {
-                    0 => core::ptr::null(),
-                    address => match NonNull::new(bindings::find_vma(mm, address)) {
-                        Some(vma) => vma.as_ref().vm_ops,
-                        None => core::ptr::null(),
-                    },
+        let vdso = read_once!(self.fields(), context.vdso) as usize;
+        let _lock = self.read_lock()?;
+        let mm = self.as_ptr();
+        // SAFETY: The lock is held, which is what finding and reading mappings needs (mm/mmap.c).
+        unsafe {
+            let special = match vdso {
+                0 => core::ptr::null(),
+                address => match NonNull::new(bindings::find_vma(mm, address)) {
+                    Some(vma) => vma.as_ref().vm_ops,
+                    None => core::ptr::null(),
+                },
+            };
+            let mut address = 0;
+            while let Some(found) = NonNull::new(bindings::find_vma(mm, address)) {
+                let found = found.as_ref();
+                let bounds = found.__bindgen_anon_1.__bindgen_anon_1;
+                let kernel = found.__bindgen_anon_2.vm_flags as u64;
+                let file = FileRef::count(found.vm_file);
+                let huge = file.as_ref().and_then(HugeFileRef::of);
+                let page_shift = huge.map_or(0, HugeFileRef::page_shift);
+                let is_hugetlb = kernel & (HUGETLB | MAYSHARE) == HUGETLB
+                    && huge.is_some_and(HugeFileRef::is_empty_and_anonymous);
+                let file = match is_hugetlb {
+                    // The program sees anonymous memory.
+                    true => None,
+                    false => file,
                 };
-                let mut address = 0;
-                while let Some(found) = NonNull::new(bindings::find_vma(mm, address)) {
-                    let found = found.as_ref();
-                    let bounds = found.__bindgen_anon_1.__bindgen_anon_1;
-                    let kernel = found.__bindgen_anon_2.vm_flags as u64;
-                    let is_hugetlb = sys::pmig_vma_is_anonymous_hugetlb(found);
-                    let file = match is_hugetlb {
-                        // The program sees anonymous memory.
-                        true => None,
-                        false => FileRef::count(found.vm_file),
-                    };
-                    let is_special =
-                        file.is_none() && !special.is_null() && found.vm_ops == special;
-                    let mut flags = if is_special {
-                        vma::SPECIAL
-                    } else {
-                        flags_to_wire(kernel)
-                    };
-                    if is_special {
-                        flags |= flags_to_wire(kernel) & (vma::READ | vma::WRITE | vma::EXEC);
-                        if key(kernel) != 0 {
-                            flags |= vma::UNKNOWN;
-                        }
-                    } else if file.is_some() {
-                        flags |= vma::FILE;
-                    } else if !found.vm_ops.is_null() && !is_hugetlb {
-                        // Neither anonymous nor a file: a mapping of a driver or of the kernel.
+                let is_special = file.is_none() && !special.is_null() && found.vm_ops == special;
+                let mut flags = if is_special {
+                    vma::SPECIAL
+                } else {
+                    flags_to_wire(kernel)
+                };
+                if is_special {
+                    flags |= flags_to_wire(kernel) & (vma::READ | vma::WRITE | vma::EXEC);
+                    if key(kernel) != 0 {
                         flags |= vma::UNKNOWN;
                     }
-                    let mut policy = None;
-                    if let Some(own) = Policy::of_mapping(found) {
-                        flags |= vma::POLICY;
-                        policy = Some(KBox::new(own, GFP_KERNEL)?);
-                    }
-                    let page_shift = match NonNull::new(found.vm_file) {
-                        Some(file) => sys::pmig_file_page_shift(file.as_ptr()) as u8,
-                        None => 0,
-                    };
-                    let offset = if file.is_some() {
-                        (found.vm_pgoff as u64).wrapping_shl(bindings::PAGE_SHIFT)
-                    } else {
-                        0
-                    };
-                    mappings.push(
-                        Mapping {
-                            start: bounds.vm_start as u64,
-                            end: bounds.vm_end as u64,
-                            offset,
-                            flags,
-                            file,
-                            page_shift,
-                            protection_key: match is_special {
-                                true => 0,
-                                false => key(kernel),
-                            },
-                            policy,
-                        },
-                        GFP_KERNEL,
-                    )?;
-                    address = bounds.vm_end;
+                } else if file.is_some() {
+                    flags |= vma::FILE;
+                } else if !found.vm_ops.is_null() && !is_hugetlb {
+                    // Neither anonymous nor a file: a mapping of a driver or of the kernel.
+                    flags |= vma::UNKNOWN;
                 }
+                let mut policy = None;
+                if let Some(own) = Policy::of_mapping(found) {
+                    flags |= vma::POLICY;
+                    policy = Some(KBox::new(own, GFP_KERNEL)?);
+                }
+                let offset = if file.is_some() {
+                    (found.vm_pgoff as u64).wrapping_shl(bindings::PAGE_SHIFT)
+                } else {
+                    0
+                };
+                mappings.push(
+                    Mapping {
+                        start: bounds.vm_start as u64,
+                        end: bounds.vm_end as u64,
+                        offset,
+                        flags,
+                        file,
+                        page_shift,
+                        protection_key: match is_special {
+                            true => 0,
+                            false => key(kernel),
+                        },
+                        policy,
+                    },
+                    GFP_KERNEL,
+                )?;
+                address = bounds.vm_end;
             }
-            Ok(())
-        })?;
+        }
         Ok(mappings)
     }
 }

@@ -33,23 +33,22 @@ fn get(
         Access::Write => bindings::pin_user_pages_remote,
     };
     let mut locked = 1;
-    mm.lock()?;
+    let lock = mm.read_lock()?;
     // SAFETY: The mm is alive and locked; `pages` has room for as many as are asked for; `locked` says afterwards whether
     // the lock is still held.
     let result = unsafe {
-        let result = take(
+        take(
             mm.as_ptr(),
             address as usize,
             pages.len(),
             flags,
             pages.as_mut_ptr().cast(),
             &mut locked,
-        );
-        if locked != 0 {
-            bindings::mmap_read_unlock(mm.as_ptr());
-        }
-        result
+        )
     };
+    if locked == 0 {
+        core::mem::forget(lock);
+    }
     usize::try_from(result).map_err(|_| Error::from_errno(result as i32))
 }
 
@@ -215,7 +214,12 @@ impl PageBatch {
     pub(crate) fn is_zero(&self, index: usize) -> bool {
         self.page(index).is_some_and(|page| {
             // SAFETY: The batch holds the page.
-            unsafe { sys::pmig_page_is_zero(page.as_ptr()) }
+            unsafe {
+                let address = bindings::kmap_local_page(page.as_ptr());
+                let is_zero = bindings::memchr_inv(address, 0, kernel::page::PAGE_SIZE).is_null();
+                bindings::kunmap_local(address);
+                is_zero
+            }
         })
     }
 }

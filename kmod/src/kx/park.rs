@@ -22,7 +22,7 @@ use crate::kx::deadline;
 use crate::kx::mm;
 use crate::kx::restart;
 use crate::kx::ring;
-use crate::kx::share::Share;
+use crate::kx::share::Take;
 use crate::kx::signal;
 use crate::kx::task::Task;
 use crate::kx::time;
@@ -32,15 +32,15 @@ use crate::kx::trace::Goal;
 use crate::kx::trace::Trip;
 use crate::kx::watch::Watch;
 use crate::sys;
-use core::sync::atomic::AtomicBool;
-use core::sync::atomic::AtomicI64;
-use core::sync::atomic::AtomicPtr;
-use core::sync::atomic::AtomicU32;
-use core::sync::atomic::AtomicU64;
-use core::sync::atomic::Ordering;
 use kernel::bindings;
 use kernel::new_mutex;
 use kernel::prelude::*;
+use kernel::sync::atomic::Acquire;
+use kernel::sync::atomic::Atomic;
+use kernel::sync::atomic::AtomicType;
+use kernel::sync::atomic::Full;
+use kernel::sync::atomic::Relaxed;
+use kernel::sync::atomic::Release;
 use kernel::sync::lock::mutex::MutexGuard;
 use kernel::sync::Arc;
 use kernel::sync::Mutex;
@@ -66,12 +66,23 @@ pub(crate) enum ParkState {
     Passed = 4,
 }
 
+// SAFETY: It has the size and alignment of `i32`, and an `Atomic` holds only values that were stored in it.
+unsafe impl AtomicType for ParkState {
+    type Repr = i32;
+}
+
 /// What a parked task is told to do.
+#[derive(Clone, Copy, PartialEq, Eq)]
 #[repr(u32)]
 enum Command {
     None = 0,
     Release = 1,
     Errand = 2,
+}
+
+// SAFETY: It has the size and alignment of `i32`, and an `Atomic` holds only values that were stored in it.
+unsafe impl AtomicType for Command {
+    type Repr = i32;
 }
 
 /// An operation that a parked task runs in its own context.
@@ -81,7 +92,7 @@ pub(crate) enum Errand {
     /// Restores the ring state of the new AIO context at the record's index.
     PlaceAio(AioContext),
     /// Starts sharing a structure with another task.
-    Take(Share, Task),
+    Take(Take),
     /// Creates a dirty tracker for its mm.
     Watch(Arc<Watch>),
 }
@@ -91,7 +102,7 @@ impl Errand {
         match self {
             Self::Unmap(start, end) => mm::unmap_own(*start, *end),
             Self::PlaceAio(from) => aio::place_own(from),
-            Self::Take(what, first) => what.take(first),
+            Self::Take(take) => take.run(),
             Self::Watch(watch) => watch.make(),
         }
     }
@@ -128,27 +139,27 @@ struct Work {
 pub(crate) struct Park {
     /// The [`Work`], or null once it was taken back. Accessed only while the task cannot run it, because running frees
     /// it.
-    work: AtomicPtr<Work>,
+    work: Atomic<*mut Work>,
     task: Task,
-    state: AtomicU32,
-    command: AtomicU32,
+    state: Atomic<ParkState>,
+    command: Atomic<Command>,
     /// Whether the task is a vessel that resumes as the restored process.
-    restored: AtomicBool,
+    restored: Atomic<bool>,
     /// When the task went to sleep before the park woke it, in `CLOCK_MONOTONIC` nanoseconds; 0 if it was not asleep.
-    slept_since: AtomicI64,
+    slept_since: Atomic<i64>,
     /// Its count of voluntary context switches at that time. It may since have woken by itself and entered another
     /// system call.
-    sleeps: AtomicU64,
+    sleeps: Atomic<u64>,
     /// The deadline of the interrupted system call if it restarts, in `CLOCK_MONOTONIC` nanoseconds; 0 for none.
-    deadline: AtomicI64,
+    deadline: Atomic<i64>,
     /// The [`RestartKind`] of the system call that the park interrupted; `None` if that is not certain.
-    interrupted: AtomicU32,
-    robust_list: AtomicU64,
-    clear_child_tid: AtomicU64,
+    interrupted: Atomic<u32>,
+    robust_list: Atomic<u64>,
+    clear_child_tid: Atomic<u64>,
     /// Whether queueing the task work has completed.
-    armed: AtomicBool,
+    armed: Atomic<bool>,
     /// Whether the task must delay its exit if killed, for example while its tracees are moving to their stops.
-    awaited: AtomicBool,
+    awaited: Atomic<bool>,
     /// For a tracee, the ptrace stop to reach on release; for a tracer, whether its notifications are suppressed.
     #[pin]
     pub(crate) trip: Trip,
@@ -197,19 +208,19 @@ impl Park {
     pub(crate) fn queue(task: Task) -> Result<Arc<Self>> {
         let park = Arc::pin_init(
             try_pin_init!(Self {
-                work: AtomicPtr::new(core::ptr::null_mut()),
+                work: Atomic::new(core::ptr::null_mut()),
                 task,
-                state: AtomicU32::new(ParkState::Queued as u32),
-                command: AtomicU32::new(Command::None as u32),
-                restored: AtomicBool::new(false),
-                slept_since: AtomicI64::new(0),
-                sleeps: AtomicU64::new(0),
-                deadline: AtomicI64::new(0),
-                interrupted: AtomicU32::new(RestartKind::None as u32),
-                robust_list: AtomicU64::new(0),
-                clear_child_tid: AtomicU64::new(0),
-                armed: AtomicBool::new(false),
-                awaited: AtomicBool::new(false),
+                state: Atomic::new(ParkState::Queued),
+                command: Atomic::new(Command::None),
+                restored: Atomic::new(false),
+                slept_since: Atomic::new(0),
+                sleeps: Atomic::new(0),
+                deadline: Atomic::new(0),
+                interrupted: Atomic::new(RestartKind::None as u32),
+                robust_list: Atomic::new(0),
+                clear_child_tid: Atomic::new(0),
+                armed: Atomic::new(false),
+                awaited: Atomic::new(false),
                 trip <- Trip::new(),
                 errand <- new_mutex!(None),
                 wake <- new_completion(),
@@ -224,15 +235,14 @@ impl Park {
 
     /// Queues another task work after [`ParkState::Passed`]. Fails with `ESRCH` if the task is exiting.
     pub(crate) fn requeue(park: &Arc<Self>) -> Result {
-        park.state
-            .store(ParkState::Queued as u32, Ordering::Release);
+        park.state.store(ParkState::Queued, Release);
         // SAFETY: The completion was initialised, and nobody waits for it: the caller holds the session.
         unsafe { sys::pmig_reinit_completion(park.arrived.get()) };
         Self::add_work(park).inspect_err(|_| park.arrive(ParkState::Dead))
     }
 
     fn add_work(park: &Arc<Self>) -> Result {
-        park.armed.store(false, Ordering::Release);
+        park.armed.store(false, Release);
         park.note_sleep();
         let work = KBox::new(
             Work {
@@ -245,7 +255,7 @@ impl Park {
             GFP_KERNEL,
         )?;
         let work = KBox::into_raw(work);
-        park.work.store(work, Ordering::Release);
+        park.work.store(work, Release);
         // SAFETY: The calling session holds a module reference, so the count is not zero.
         unsafe { sys::pmig_module_get() };
         // SAFETY: The work is not queued yet, so it is ours. `Task` keeps the task alive. The work stays valid until
@@ -266,22 +276,22 @@ impl Park {
             }
             return Err(ESRCH);
         }
-        park.armed.store(true, Ordering::Release);
+        park.armed.store(true, Release);
         Ok(())
     }
 
     /// Remembers when the task went to sleep, before it is woken.
     fn note_sleep(&self) {
-        self.sleeps.store(self.task.sleeps(), Ordering::Relaxed);
+        self.sleeps.store(self.task.sleeps(), Relaxed);
         let since = slept_since(&self.task).unwrap_or(0);
-        self.slept_since.store(since, Ordering::Relaxed);
+        self.slept_since.store(since, Relaxed);
     }
 
     /// Returns when the current task went to sleep in the system call that the park interrupted, in `CLOCK_MONOTONIC`
     /// nanoseconds. Returns `None` if it was not asleep, or has slept or stopped again since.
     fn waits_since(&self) -> Option<i64> {
-        let since = self.slept_since.load(Ordering::Relaxed);
-        let is_same = self.task.sleeps() == self.sleeps.load(Ordering::Relaxed);
+        let since = self.slept_since.load(Relaxed);
+        let is_same = self.task.sleeps() == self.sleeps.load(Relaxed);
         (is_same && since != 0).then_some(since)
     }
 
@@ -302,17 +312,11 @@ impl Park {
 
     /// Returns the state of the park.
     pub(crate) fn state(&self) -> ParkState {
-        match self.state.load(Ordering::Acquire) {
-            0 => ParkState::Queued,
-            1 => ParkState::Parked,
-            2 => ParkState::Released,
-            4 => ParkState::Passed,
-            _ => ParkState::Dead,
-        }
+        self.state.load(Acquire)
     }
 
     fn arrive(&self, state: ParkState) {
-        self.state.store(state as u32, Ordering::Release);
+        self.state.store(state, Release);
         // SAFETY: The completion was initialised and lives as long as the park.
         unsafe { bindings::complete_all(self.arrived.get()) };
     }
@@ -377,7 +381,7 @@ impl Park {
         self.arrive(ParkState::Dead);
         // A holder found the task frozen, and still needs its stack and its `sighand` briefly.
         drop(self.access.lock());
-        while self.awaited.load(Ordering::Acquire) {
+        while self.awaited.load(Acquire) {
             time::sleep(1);
         }
     }
@@ -386,13 +390,13 @@ impl Park {
     pub(crate) fn detain(&self) -> bool {
         let _access = self.access.lock();
         let is_there = self.state() != ParkState::Dead;
-        self.awaited.store(is_there, Ordering::Release);
+        self.awaited.store(is_there, Release);
         is_there
     }
 
     /// Undoes [`Park::detain`].
     pub(crate) fn dismiss(&self) {
-        self.awaited.store(false, Ordering::Release);
+        self.awaited.store(false, Release);
     }
 
     /// The last step of the callback of a task that needs another task work. A killed task may die before it gets one.
@@ -402,7 +406,7 @@ impl Park {
     }
 
     fn tell(&self, command: Command) {
-        self.command.store(command as u32, Ordering::Release);
+        self.command.store(command, Release);
         // SAFETY: The completion was initialised and lives as long as the park.
         unsafe { bindings::complete(self.wake.get()) };
     }
@@ -424,7 +428,7 @@ impl Park {
         };
         let taken = signal::while_stopped(&held, || {
             let work = match self.state() {
-                ParkState::Queued => self.work.swap(core::ptr::null_mut(), Ordering::AcqRel),
+                ParkState::Queued => self.work.xchg(core::ptr::null_mut(), Full),
                 _ => core::ptr::null_mut(),
             };
             if work.is_null() {
@@ -457,26 +461,22 @@ impl Park {
 
     /// Notes that the task's user state was replaced while it was parked, so it resumes as the restored process.
     pub(crate) fn mark_restored(&self) {
-        self.restored.store(true, Ordering::Release);
+        self.restored.store(true, Release);
     }
 
     /// Sets the addresses that the kernel writes to when the thread exits. They take effect on release.
     pub(crate) fn set_exit_addresses(&self, robust_list: u64, clear_child_tid: u64) {
-        self.robust_list.store(robust_list, Ordering::Relaxed);
-        self.clear_child_tid
-            .store(clear_child_tid, Ordering::Relaxed);
+        self.robust_list.store(robust_list, Relaxed);
+        self.clear_child_tid.store(clear_child_tid, Relaxed);
     }
 
     /// Makes the parked task run an errand and park again. If the wait fails, an errand that has not started is
     /// withdrawn, and one that [needs its sender](Errand::needs_sender) is waited for.
     pub(crate) fn send_on(&self, errand: Errand) -> Result {
         // A task that was just killed will not park again.
-        let is_parked = self.state.compare_exchange(
-            ParkState::Parked as u32,
-            ParkState::Queued as u32,
-            Ordering::AcqRel,
-            Ordering::Relaxed,
-        );
+        let is_parked = self
+            .state
+            .cmpxchg(ParkState::Parked, ParkState::Queued, Full);
         if is_parked.is_err() {
             return Err(ESRCH);
         }
@@ -514,21 +514,21 @@ impl Park {
                 self.die();
                 return;
             }
-            let command = self.command.swap(Command::None as u32, Ordering::AcqRel);
-            if command == Command::Release as u32 {
+            let command = self.command.xchg(Command::None, Full);
+            if command == Command::Release {
                 break;
             }
-            if command == Command::Errand as u32 {
+            if command == Command::Errand {
                 let mut errand = self.errand.lock();
                 if errand.as_ref().is_some_and(|errand| errand.run().is_ok()) {
                     *errand = None;
                 }
             }
         }
-        if self.restored.load(Ordering::Acquire) {
-            Task::refresh_restored_current(
-                self.robust_list.load(Ordering::Relaxed),
-                self.clear_child_tid.load(Ordering::Relaxed),
+        if self.restored.load(Acquire) {
+            self.task.refresh_restored_current(
+                self.robust_list.load(Relaxed),
+                self.clear_child_tid.load(Relaxed),
             );
         }
         self.leave();
@@ -546,12 +546,12 @@ impl Park {
     /// Returns the deadline of the interrupted system call if it restarts, in `CLOCK_MONOTONIC` nanoseconds; 0 for
     /// none.
     pub(crate) fn deadline(&self) -> i64 {
-        self.deadline.load(Ordering::Acquire)
+        self.deadline.load(Acquire)
     }
 
     /// Sets the deadline of the system call that restarts on release.
     pub(crate) fn set_deadline(&self, ends: i64) {
-        self.deadline.store(ends, Ordering::Release);
+        self.deadline.store(ends, Release);
     }
 
     /// The body of the callback, in the context of the task.
@@ -563,11 +563,11 @@ impl Park {
         let waits_since = self.waits_since();
         // Only a task that was asleep rules out that a tracer changed the system call registers.
         let kind = waits_since.map_or(RestartKind::None, |_| restart::of_call(&self.task));
-        self.interrupted.store(kind as u32, Ordering::Release);
+        self.interrupted.store(kind as u32, Release);
         let waits_since = waits_since.unwrap_or_else(time::monotonic);
         let is_restarted = deadline::unmark();
         if self.task.is_traced() {
-            match trace::course(&self.task, || self.armed.load(Ordering::Acquire)) {
+            match trace::course(&self.task, || self.armed.load(Acquire)) {
                 Course::GoesOn => {
                     self.pass();
                     return;
@@ -588,12 +588,12 @@ impl Park {
         // Needed even if the freeze was aborted meanwhile, since it did interrupt the system call.
         if call::restart() || aio::put_back() || ring::is_in_wait() {
             let ends = deadline::of_interrupted_call(&self.task, waits_since, is_restarted);
-            self.deadline.store(ends.unwrap_or(0), Ordering::Release);
+            self.deadline.store(ends.unwrap_or(0), Release);
         }
         if self.task.is_traced() && trace::is_asked_again(&self.task) {
             self.trip.set_goal(Goal::Again, None);
         }
-        if self.command.load(Ordering::Acquire) != Command::Release as u32 {
+        if self.command.load(Acquire) != Command::Release {
             self.wait();
         } else {
             self.leave();
@@ -619,7 +619,7 @@ impl Held<'_> {
 
     /// Returns the kind of system call that the freeze is known to have interrupted.
     pub(super) fn interrupted(&self) -> Option<RestartKind> {
-        RestartKind::from_wire(self.park.interrupted.load(Ordering::Acquire))
+        RestartKind::from_wire(self.park.interrupted.load(Acquire))
     }
 }
 
@@ -631,7 +631,7 @@ impl Held<'_> {
 unsafe extern "C" fn park_callback(head: *mut bindings::callback_head) {
     // SAFETY: `head` is the first field of a work that `queue` gave away for this call.
     let park = unsafe { Park::from_work(head.cast()) };
-    park.work.store(core::ptr::null_mut(), Ordering::Release);
+    park.work.store(core::ptr::null_mut(), Release);
     park.run();
     drop(park);
     // SAFETY: Gives back the reference that `queue` took. `drain` keeps the code here until this task has left it.

@@ -1,85 +1,57 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! NUMA memory policies of threads, VMAs and tmpfs files.
+//! NUMA memory policies of threads, mappings and tmpfs files (mm/mempolicy.c).
+
+#[cfg(CONFIG_NUMA)]
+mod read;
 
 use crate::kx::file::FileRef;
-use crate::kx::task::Task;
-use crate::sys;
 use core::ops::Range;
 use kernel::bindings;
 use pmig_wire::policy::MemoryPolicy;
-use pmig_wire::policy::BALANCING;
-use pmig_wire::policy::NO_NODE;
-use pmig_wire::policy::RELATIVE_NODES;
-use pmig_wire::policy::STATIC_NODES;
-use zerocopy::FromZeros;
 
-/// A snapshot of a memory policy, taken under its lock.
-pub(crate) struct Policy(sys::pmig_policy);
+/// A copy of a `struct mempolicy`.
+pub(crate) struct Policy {
+    record: MemoryPolicy,
+    nodes: [u8; size_of::<bindings::nodemask_t>()],
+}
 
+#[cfg(not(CONFIG_NUMA))]
 impl Policy {
-    /// Returns the policy of a thread, if it has one.
-    pub(crate) fn of_task(task: &Task) -> Option<Self> {
-        let mut read = sys::pmig_policy::default();
-        // SAFETY: The task is alive; the call takes the lock that guards its policy.
-        unsafe { sys::pmig_task_policy(task.as_ptr(), &mut read) }.then_some(Self(read))
+    pub(crate) fn of_task(_task: &super::task::Task) -> Option<Self> {
+        None
     }
 
-    /// Returns the policy of a VMA, if it has one.
-    ///
     /// # Safety
     ///
-    /// The mmap lock of the VMA's mm must be held.
-    pub(super) unsafe fn of_mapping(mapping: &bindings::vm_area_struct) -> Option<Self> {
-        let mut read = sys::pmig_policy::default();
-        // SAFETY: Guaranteed by the caller.
-        unsafe { sys::pmig_vma_policy(mapping, &mut read) }.then_some(Self(read))
+    /// As with `CONFIG_NUMA`.
+    pub(super) unsafe fn of_mapping(_mapping: &bindings::vm_area_struct) -> Option<Self> {
+        None
     }
 
-    /// Returns the shared policies of a tmpfs file with their byte ranges, in ascending order.
+    fn next_of_file(_file: &FileRef, _from: u64) -> Option<(Range<u64>, Self)> {
+        None
+    }
+}
+
+impl Policy {
+    /// Iterates over the policies of a tmpfs file and their byte ranges, in ascending order.
     pub(crate) fn of_file(file: &FileRef) -> impl Iterator<Item = (Range<u64>, Self)> + '_ {
-        let mut from = 0u64;
+        let mut from = 0;
         core::iter::from_fn(move || {
-            let (mut start, mut end) = (from, from);
-            let mut read = sys::pmig_policy::default();
-            // SAFETY: The file is alive; the call takes the lock that guards its policies. What it writes lives as long as it.
-            let found = unsafe {
-                sys::pmig_file_policy(
-                    file.as_ptr(),
-                    from,
-                    &raw mut start,
-                    &raw mut end,
-                    &raw mut read,
-                )
-            };
-            from = end;
-            found.then_some((start..end, Self(read)))
+            Self::next_of_file(file, from).inspect(|(range, _)| from = range.end)
         })
     }
 
-    /// Returns the wire record, with its owner left unset.
+    /// Returns the record, without its owner.
     pub(crate) fn record(&self) -> MemoryPolicy {
-        let mut record = MemoryPolicy::new_zeroed();
-        record.mode = u8::try_from(self.0.mode).unwrap_or(u8::MAX);
-        for (kernel, ours) in [
-            (bindings::MPOL_F_STATIC_NODES, STATIC_NODES),
-            (bindings::MPOL_F_RELATIVE_NODES, RELATIVE_NODES),
-            (bindings::MPOL_F_NUMA_BALANCING, BALANCING),
-        ] {
-            if u32::from(self.0.flags) & kernel != 0 {
-                record.flags |= ours;
-            }
-        }
-        record
-            .home_node
-            .set(u32::try_from(self.0.home_node).unwrap_or(NO_NODE));
-        record
+        self.record
     }
 
-    /// Returns the node mask as bytes, without trailing zeros.
+    /// Returns the node mask without trailing zero bytes.
     pub(crate) fn nodes(&self) -> &[u8] {
-        let last = self.0.nodes.iter().rposition(|byte| *byte != 0);
+        let last = self.nodes.iter().rposition(|byte| *byte != 0);
         let length = last.map_or(0, |index| index.saturating_add(1));
-        self.0.nodes.get(..length).unwrap_or(&[])
+        self.nodes.get(..length).unwrap_or(&[])
     }
 }

@@ -11,10 +11,11 @@ use crate::kx::park::Held;
 use crate::kx::seccomp;
 use crate::kx::task::Task;
 use crate::kx::time;
-use core::sync::atomic::AtomicUsize;
-use core::sync::atomic::Ordering;
 use kernel::bindings;
 use kernel::prelude::*;
+use kernel::sync::atomic::Acquire;
+use kernel::sync::atomic::Atomic;
+use kernel::sync::atomic::Full;
 use pmig_wire::thread::Restart;
 use pmig_wire::thread::RestartKind;
 use pmig_wire::timer::cpu_clock_id;
@@ -24,9 +25,9 @@ use zerocopy::FromZeros;
 const KINDS: usize = RestartKind::ALL.len() + 1;
 
 /// By kind: the address of the function, 0 while unknown.
-static FUNCTIONS: [AtomicUsize; KINDS] = [const { AtomicUsize::new(0) }; KINDS];
+static FUNCTIONS: [Atomic<usize>; KINDS] = [const { Atomic::new(0) }; KINDS];
 
-fn slot(kind: RestartKind) -> Option<&'static AtomicUsize> {
+fn slot(kind: RestartKind) -> Option<&'static Atomic<usize>> {
     FUNCTIONS.get(kind as usize)
 }
 
@@ -69,7 +70,7 @@ pub(crate) fn learn(held: &Held<'_>, kind: RestartKind) -> Result {
         return Err(EINVAL);
     }
     let slot = slot(kind).ok_or(EINVAL)?;
-    match slot.compare_exchange(0, address, Ordering::AcqRel, Ordering::Acquire) {
+    match slot.cmpxchg(0, address, Full) {
         Err(known) if known != address => Err(EINVAL),
         _ => Ok(()),
     }
@@ -79,7 +80,7 @@ pub(crate) fn learn(held: &Held<'_>, kind: RestartKind) -> Result {
 pub(crate) fn known() -> u32 {
     let mut bits = 0;
     for kind in RestartKind::ALL {
-        if slot(kind).is_some_and(|slot| slot.load(Ordering::Acquire) != 0) {
+        if slot(kind).is_some_and(|slot| slot.load(Acquire) != 0) {
             bits |= 1 << (kind as u32);
         }
     }
@@ -89,9 +90,7 @@ pub(crate) fn known() -> u32 {
 /// Returns the kind of a restart block, if its function has been probed.
 fn kind_of(block: &bindings::restart_block) -> Option<RestartKind> {
     let address = function(block);
-    let is_it = |kind: &RestartKind| {
-        slot(*kind).is_some_and(|slot| slot.load(Ordering::Acquire) == address)
-    };
+    let is_it = |kind: &RestartKind| slot(*kind).is_some_and(|slot| slot.load(Acquire) == address);
     RestartKind::ALL.into_iter().find(is_it)
 }
 
@@ -230,7 +229,7 @@ pub(crate) fn get(held: &Held<'_>) -> Option<Restart> {
 /// Sets the restart block of a parked thread. The record must have passed [`pmig_core::validate::restart`].
 pub(crate) fn set(held: &Held<'_>, restart: &Restart) -> Result {
     let kind = RestartKind::from_wire(restart.kind.get()).ok_or(EINVAL)?;
-    let address = slot(kind).ok_or(EINVAL)?.load(Ordering::Acquire);
+    let address = slot(kind).ok_or(EINVAL)?.load(Acquire);
     let task = held.task();
     if address == 0 {
         return Err(EINVAL);

@@ -8,7 +8,7 @@
 
 use crate::kx::file::FileRef;
 use crate::sys;
-use core::mem::MaybeUninit;
+use crate::sys::btf;
 use core::ptr;
 use core::slice;
 use kernel::alloc::flags::GFP_KERNEL_ACCOUNT;
@@ -25,8 +25,8 @@ const FMODE_READ: u32 = 1;
 ///
 /// # Invariants
 ///
-/// The pointers are into a live entry whose `in_use` counts this value.
-struct EntryGuard(sys::pmig_pde);
+/// The pointer is to a live entry whose `in_use` counts this value.
+struct EntryGuard(*mut btf::proc_dir_entry);
 
 impl EntryGuard {
     /// As use_pde(). `None` if the inode has no entry, or that is being removed.
@@ -35,18 +35,19 @@ impl EntryGuard {
     ///
     /// `inode` must be of procfs, and outlive the result.
     unsafe fn of(inode: *mut bindings::inode) -> Option<Self> {
-        let mut entry = MaybeUninit::uninit();
-        // SAFETY: The helper fills `entry` if it returns true. The inode holds a reference to its entry.
+        // SAFETY: An inode of procfs is part of a `proc_inode`, which holds a reference to its entry, if it has one.
         unsafe {
-            let entry = sys::pmig_pde(inode, entry.as_mut_ptr()).then(|| entry.assume_init())?;
+            let entry = (*kernel::container_of!(inode, btf::proc_inode, vfs_inode)).pde;
             // INVARIANT: Counted here.
-            bindings::atomic_inc_unless_negative(entry.in_use).then(|| Self(entry))
+            (!entry.is_null() && bindings::atomic_inc_unless_negative(&raw mut (*entry).in_use))
+                .then(|| Self(entry))
         }
     }
 
     fn is_read_as_seq_file(&self) -> bool {
         // SAFETY: The entry is of a regular file and in use, so its operations are not unloaded.
-        let operations = unsafe { &**self.0.proc_ops };
+        let operations =
+            unsafe { &*(*btf::proc_dir_entry::proc_ops(self.0)).cast::<sys::proc_ops>() };
         is_seq_read(operations.proc_read, operations.proc_read_iter)
     }
 }
@@ -57,8 +58,8 @@ impl Drop for EntryGuard {
         // SAFETY: By the invariant. The remover sets the completion before it biases the count by `i32::MIN`, and waits for it
         // (proc_entry_rundown(), fs/proc/inode.c).
         unsafe {
-            if bindings::atomic_dec_return(self.0.in_use) == i32::MIN {
-                bindings::complete(*self.0.unload_completion);
+            if bindings::atomic_dec_return(&raw mut (*self.0).in_use) == i32::MIN {
+                bindings::complete((*self.0).pde_unload_completion);
             }
         }
     }

@@ -5,10 +5,9 @@
 //! The vessel disables the TSC and CPUID itself. Speculation controls are set here, because a host with an unaffected
 //! CPU refuses the `prctl`, and the process must still have them after its next migration.
 
-use super::live::read_once;
 use super::park::Held;
+use super::task::Flag;
 use super::task::Task;
-use crate::sys;
 use kernel::bindings;
 use pmig_wire::thread::speculation;
 use pmig_wire::thread::NO_CPUID;
@@ -41,24 +40,25 @@ const THREAD: [(u32, u32); 3] = [
 
 /// Returns the controls that a thread has set.
 pub(super) fn of(task: &Task) -> u32 {
-    let raw = task.raw();
-    let atomic = ATOMIC.map(|(flag, bit)| (flag, read_once!(raw, atomic_flags) as u64 >> bit));
-    let thread = THREAD.map(|(flag, bit)| (flag, read_once!(raw, thread_info.flags) as u64 >> bit));
-    let all = atomic.into_iter().chain(thread);
-    all.fold(0, |flags, (flag, word)| match word & 1 {
-        0 => flags,
-        _ => flags | flag,
-    })
+    let atomic = ATOMIC.map(|(flag, bit)| (flag, Flag::Atomic(bit)));
+    let thread = THREAD.map(|(flag, bit)| (flag, Flag::Thread(bit)));
+    let set = atomic
+        .into_iter()
+        .chain(thread)
+        .filter(|(_, bit)| task.has_flag(*bit));
+    set.fold(0, |flags, (flag, _)| flags | flag)
 }
 
 /// Sets the speculation controls of a frozen thread. They take effect when it is next scheduled.
 pub(crate) fn set_speculation(held: &Held<'_>, flags: u32) {
-    let has = |(flag, _): &&(u32, u32)| flags & flag != 0;
-    let atomic = ATOMIC
-        .iter()
-        .filter(has)
-        .fold(0, |all, (_, bit)| all | 1usize << *bit);
-    let flush = flags & speculation::CACHE != 0;
-    // SAFETY: The task is held, and off its CPU; single bits are set and cleared.
-    unsafe { sys::pmig_set_speculation(held.task().as_ptr(), atomic, flush) };
+    // As `ssb_prctl_set()`, `ib_prctl_set()` and `l1d_flush_prctl_set()` (arch/x86/kernel/cpu/bugs.c) for another task.
+    let task = held.task();
+    for (flag, bit) in ATOMIC {
+        task.assign_flag(Flag::Atomic(bit), flags & flag != 0);
+    }
+    task.assign_flag(
+        Flag::Thread(bindings::TIF_SPEC_L1D_FLUSH),
+        flags & speculation::CACHE != 0,
+    );
+    task.assign_flag(Flag::Thread(bindings::TIF_SPEC_FORCE_UPDATE), true);
 }

@@ -2,9 +2,12 @@
 
 //! Signal state of a frozen task, read and written under its siglock.
 
+mod lock;
+
 use crate::kx::live::read_once;
+use crate::kx::live::Live;
 use crate::kx::park::Held;
-use crate::kx::task::Task;
+use crate::kx::task::Flag;
 use crate::sys;
 use core::mem::MaybeUninit;
 use core::ptr::addr_of_mut;
@@ -13,25 +16,9 @@ use kernel::error::to_result;
 use kernel::prelude::*;
 use pmig_wire::signal::SIGINFO_SIZE;
 
+pub(super) use lock::SiglockGuard;
+
 const _: () = assert!(size_of::<bindings::kernel_siginfo>() == SIGINFO_SIZE);
-
-/// Holds the siglock of a task while it lives.
-pub(super) struct SiglockGuard<'a>(&'a Task);
-
-impl<'a> SiglockGuard<'a> {
-    pub(super) fn lock(held: &'a Held<'_>) -> Self {
-        // SAFETY: A held task has not been released, so it has its sighand.
-        unsafe { sys::pmig_lock_siglock(held.task().as_ptr()) };
-        Self(held.task())
-    }
-}
-
-impl Drop for SiglockGuard<'_> {
-    fn drop(&mut self) {
-        // SAFETY: Locked when the guard was created.
-        unsafe { sys::pmig_unlock_siglock(self.0.as_ptr()) };
-    }
-}
 
 /// Runs `body` if the task is in a job-control or ptrace stop. It can neither continue nor die meanwhile: both need the
 /// siglock (`prepare_signal()` and `get_signal()`, kernel/signal.c; `ptrace_resume()`, kernel/ptrace.c).
@@ -43,10 +30,20 @@ pub(super) fn while_stopped<T>(held: &Held<'_>, body: impl FnOnce() -> T) -> Opt
 /// Clears `TIF_NOTIFY_SIGNAL` of a task in a ptrace stop whose task works were all taken back, so that its next system
 /// call is not interrupted. Call within [`while_stopped`].
 pub(super) fn forget_works(held: &Held<'_>) {
-    if held.task().is_trace_stopped() {
-        // SAFETY: The task is referenced and stopped, and its siglock is held.
-        unsafe { sys::pmig_forget_notify_signal(held.task().as_ptr()) };
+    let task = held.task();
+    if !task.is_trace_stopped() {
+        return;
     }
+    let mut next = read_once!(task.raw(), task_works);
+    // SAFETY: Only the task itself runs and frees its works, and the siglock keeps it in its stop.
+    while let Some(work) = unsafe { Live::from_ptr(next) } {
+        // A work that was taken back only frees itself.
+        if read_once!(work, func).map(|func| func as usize) != Some(bindings::kfree as usize) {
+            return;
+        }
+        next = read_once!(work, next);
+    }
+    task.assign_flag(Flag::NOTIFY_SIGNAL, false);
 }
 
 /// A signal action.

@@ -4,10 +4,11 @@
 //! kernel/signal.c).
 
 use super::live::read_once;
+use super::live::Live;
 use super::park::Held;
 use super::signal::SiglockGuard;
+use super::task::list::Threads;
 use super::task::Task;
-use crate::sys;
 use kernel::bindings;
 use kernel::prelude::*;
 use kernel::sync::rcu;
@@ -57,7 +58,7 @@ pub(crate) fn stop_at_thaw(leader: &Held<'_>, how: u32) -> Result {
         // The last one to stop tells the parent (`task_participate_group_stop()`).
         job |= bindings::JOBCTL_STOP_CONSUME as usize;
     }
-    let _rcu = rcu::read_lock();
+    let rcu = rcu::read_lock();
     let _guard = SiglockGuard::lock(leader);
     // SAFETY: The leader is held, so its threads are in its list; all of this is protected by the siglock, which is taken.
     unsafe {
@@ -74,11 +75,9 @@ pub(crate) fn stop_at_thaw(leader: &Held<'_>, how: u32) -> Result {
             return Ok(());
         }
         let mut count = 0i32;
-        let mut thread = leader.task().as_ptr();
-        while !thread.is_null() {
+        for thread in Threads::starting_at(leader.task().raw(), &rcu).map(Live::as_ptr) {
             (*thread).jobctl = (*thread).jobctl & !JOBCTL_SIGNAL | job;
             count = count.saturating_add(1);
-            thread = sys::pmig_next_thread(thread);
         }
         if is_coming {
             (*signal).group_stop_count = count;

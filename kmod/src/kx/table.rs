@@ -6,9 +6,9 @@ use crate::kx::deadline;
 use crate::kx::deferred;
 use crate::scope::Scope;
 use crate::session::Session;
-use core::sync::atomic::AtomicBool;
-use core::sync::atomic::Ordering;
 use kernel::prelude::*;
+use kernel::sync::atomic::Atomic;
+use kernel::sync::atomic::Full;
 use kernel::sync::Arc;
 
 kernel::sync::global_lock! {
@@ -21,11 +21,11 @@ kernel::sync::global_lock! {
     unsafe(uninit) static SCOPES: Mutex<KVVec<Scope>> = KVVec::new();
 }
 
-static READY: AtomicBool = AtomicBool::new(false);
+static READY: Atomic<bool> = Atomic::new(false);
 
 /// Initializes the tables of sessions, scopes, requests and deadlines.
 pub(crate) fn init() {
-    if !READY.swap(true, Ordering::AcqRel) {
+    if !READY.xchg(true, Full) {
         // SAFETY: Runs once, before the family is registered.
         unsafe {
             SESSIONS.init();

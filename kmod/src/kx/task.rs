@@ -2,43 +2,36 @@
 
 //! Tasks: a counted reference, and what can be read of a task that is not the current one.
 
+mod flags;
+pub(super) mod list;
+mod pid;
+
 use crate::kx::live::read_once;
 use crate::kx::live::Live;
+use crate::kx::rseq;
+use crate::kx::sync::SpinGuard;
 use crate::kx::time;
 use crate::sys;
 use core::ptr::NonNull;
 use kernel::bindings;
 use kernel::prelude::*;
+use kernel::sync::aref::ARef;
+use kernel::sync::atomic::atomic_load;
+use kernel::sync::atomic::Acquire;
+use kernel::sync::barrier;
+use kernel::sync::barrier::smp_mb;
 use kernel::sync::rcu;
 use kernel::time::Msecs;
-use pmig_wire::process::InnerNumber;
-use pmig_wire::process::MAX_INNER_NUMBERS;
+use list::Threads;
+
+pub(super) use flags::Flag;
 
 /// A reference to a task. Its PIDs are reported in one chosen PID namespace among those that it is in.
+#[derive(Clone)]
 pub(crate) struct Task {
-    task: NonNull<bindings::task_struct>,
+    task: ARef<kernel::task::Task>,
     /// The depth of that namespace (`level` of `struct pid_namespace`).
     level: u32,
-}
-
-// SAFETY: A reference to a task may be used and dropped anywhere.
-unsafe impl Send for Task {}
-// SAFETY: All methods only read, or lock what they change.
-unsafe impl Sync for Task {}
-
-impl Clone for Task {
-    fn clone(&self) -> Self {
-        // SAFETY: `self` keeps the task alive.
-        unsafe { bindings::get_task_struct(self.as_ptr()) };
-        Self { ..*self }
-    }
-}
-
-impl Drop for Task {
-    fn drop(&mut self) {
-        // SAFETY: The reference is ours to drop.
-        unsafe { bindings::put_task_struct(self.task.as_ptr()) };
-    }
 }
 
 /// Addresses of the structures that a thread may have unshared from its process, for identity comparisons.
@@ -76,22 +69,22 @@ impl Task {
             bindings::put_pid(pid);
             task
         };
-        let task = NonNull::new(task)?;
-        // SAFETY: The reference that was counted keeps the task alive.
-        let level = unsafe { sys::pmig_task_level(task.as_ptr()) };
-        Some(Self { task, level })
+        // SAFETY: The reference was just counted.
+        let task = unsafe { ARef::from_raw(NonNull::new(task)?.cast()) };
+        let mut task = Self { task, level: 0 };
+        task.level = task.own_level();
+        Some(task)
     }
 
     /// Takes a reference to a task that RCU or another reference keeps alive. It reports PIDs in the same namespace as
     /// `self`.
-    ///
-    /// # Safety
-    ///
-    /// `task` must be valid during the call.
-    pub(super) unsafe fn beside(&self, task: NonNull<bindings::task_struct>) -> Self {
-        // SAFETY: Valid, as the caller guarantees.
-        unsafe { bindings::get_task_struct(task.as_ptr()) };
-        Self { task, ..*self }
+    pub(super) fn beside(&self, task: Live<'_, bindings::task_struct>) -> Self {
+        // SAFETY: The task is valid by the invariant of `Live`, and `kernel::task::Task` is a transparent wrapper of it.
+        let task = ARef::from(unsafe { &*task.as_ptr().cast::<kernel::task::Task>() });
+        Self {
+            task,
+            level: self.level,
+        }
     }
 
     /// Returns the same task, reporting PIDs in the same namespace as `other`.
@@ -100,15 +93,9 @@ impl Task {
         self
     }
 
-    /// Returns the depth of the PID namespace in which it reports PIDs.
-    pub(super) fn level(&self) -> u32 {
-        self.level
-    }
-
     /// Returns whether it is in a PID namespace nested below the one in which it reports PIDs.
     pub(crate) fn has_inner_numbers(&self) -> bool {
-        // SAFETY: The task is alive.
-        unsafe { sys::pmig_task_level(self.as_ptr()) > self.level }
+        self.own_level() > self.level
     }
 
     /// For other wrappers of this directory.
@@ -124,7 +111,32 @@ impl Task {
     /// Its fields, for [`read_once!`].
     pub(super) fn raw(&self) -> Live<'_, bindings::task_struct> {
         // SAFETY: The reference keeps the task alive.
-        unsafe { Live::new(self.task) }
+        unsafe { Live::new(NonNull::from(&*self.task).cast()) }
+    }
+
+    /// As `task_lock()`.
+    pub(super) fn lock(&self) -> SpinGuard<'_> {
+        // SAFETY: The reference keeps the task, and so its lock.
+        unsafe { SpinGuard::lock(&raw mut (*self.as_ptr()).alloc_lock) }
+    }
+
+    /// Returns whether it has been released, as `!pid_alive()`. Its pointers to other tasks are stale then.
+    pub(super) fn is_released(&self) -> bool {
+        read_once!(self.raw(), thread_pid).is_null()
+    }
+
+    /// Returns whether any of these `JOBCTL_*` bits is set.
+    pub(super) fn has_jobctl(&self, bits: u32) -> bool {
+        read_once!(self.raw(), jobctl) & bits as usize != 0
+    }
+
+    /// Iterates over the threads of its process, the leader first, without io_uring workers. Empty once it has been released.
+    pub(super) fn raw_threads<'a>(&self, guard: &'a rcu::Guard) -> Threads<'a> {
+        match self.relative(guard, |task| read_once!(task, group_leader)) {
+            // SAFETY: The leader is released last, and this task had not been when the guard was taken.
+            Some(leader) => unsafe { Threads::starting_at(leader, guard) },
+            None => Threads::EMPTY,
+        }
     }
 
     /// Its `signal_struct`, for [`read_once!`].
@@ -141,7 +153,7 @@ impl Task {
         pointer: impl FnOnce(Live<'_, bindings::task_struct>) -> *mut bindings::task_struct,
     ) -> Option<Live<'a, bindings::task_struct>> {
         // SAFETY: The task is alive. It was not released when the guard was taken, so neither were its relatives, which RCU keeps.
-        unsafe { Live::from_ptr(sys::pmig_pid_alive(self.as_ptr()).then(|| pointer(self.raw()))?) }
+        unsafe { Live::from_ptr((!self.is_released()).then(|| pointer(self.raw()))?) }
     }
 
     /// Whether this is the leader of its thread group.
@@ -152,37 +164,31 @@ impl Task {
     /// Returns the first thread of its process that has not exited, which stands for the process: the leader, unless
     /// that has exited while others run. Returns the task itself if all have exited.
     pub(crate) fn first_alive(&self) -> Self {
-        let _guard = rcu::read_lock();
-        // SAFETY: The task is alive, and RCU keeps the threads that are found.
-        unsafe {
-            let first = NonNull::new(sys::pmig_first_alive(self.as_ptr()));
-            self.beside(first.unwrap_or(self.task))
-        }
+        let guard = rcu::read_lock();
+        self.beside(list::first_alive(self.raw(), &guard).unwrap_or(self.raw()))
     }
 
     /// Returns whether it is the thread that [`Self::first_alive`] finds.
     pub(crate) fn is_first_alive(&self) -> bool {
-        let _guard = rcu::read_lock();
-        // SAFETY: The task is alive; an address is compared.
-        unsafe { sys::pmig_first_alive(self.as_ptr()) == self.as_ptr() }
+        let guard = rcu::read_lock();
+        list::first_alive(self.raw(), &guard).is_some_and(|first| first.as_ptr() == self.as_ptr())
     }
 
     /// The leader of its thread group; itself if it has been released.
     pub(crate) fn leader(&self) -> Self {
         let guard = rcu::read_lock();
         let leader = self.relative(&guard, |task| read_once!(task, group_leader));
-        let leader = leader.and_then(|leader| NonNull::new(leader.as_ptr()));
-        // SAFETY: The guard keeps the leader.
-        unsafe { self.beside(leader.unwrap_or(self.task)) }
+        self.beside(leader.unwrap_or(self.raw()))
     }
 
     /// Returns the thread group leader of its parent, or the task itself if it has been released.
     pub(crate) fn parent(&self) -> Self {
         let guard = rcu::read_lock();
         let parent = self.relative(&guard, |task| read_once!(task, real_parent));
-        let leader = parent.and_then(|parent| NonNull::new(read_once!(parent, group_leader)));
-        // SAFETY: The guard keeps the parent, and its first thread with it.
-        unsafe { self.beside(leader.unwrap_or(self.task)) }
+        let leader =
+            // SAFETY: The guard keeps the parent, and its leader with it.
+            parent.and_then(|parent| unsafe { Live::from_ptr(read_once!(parent, group_leader)) });
+        self.beside(leader.unwrap_or(self.raw()))
     }
 
     /// Returns its thread group leader, if that has exited while this thread lives.
@@ -202,28 +208,27 @@ impl Task {
     }
 
     /// Returns a PID of `task` in the namespace in which `self` reports PIDs, or 0 if it has none there.
-    ///
-    /// # Safety
-    ///
-    /// RCU must keep `task` alive, unless it is null.
-    unsafe fn number_of(&self, task: *mut bindings::task_struct, of: Numbered) -> u32 {
-        // SAFETY: Guaranteed by the caller. A task that has been released has no namespace any more.
+    fn number_of(
+        &self,
+        task: Live<'_, bindings::task_struct>,
+        of: Numbered,
+        guard: &rcu::Guard,
+    ) -> u32 {
+        let namespace = self.pid_namespace(guard);
+        // For null the call would use the namespace of the current task.
+        if namespace.is_null() {
+            return 0;
+        }
+        // SAFETY: The task is valid by the invariant of `Live`, and the guard keeps the namespace.
         let number = unsafe {
-            let namespace = sys::pmig_task_numbers(self.as_ptr(), self.level);
-            if namespace.is_null() || task.is_null() {
-                0
-            } else {
-                bindings::__task_pid_nr_ns(task, of as bindings::pid_type, namespace)
-            }
+            bindings::__task_pid_nr_ns(task.as_ptr(), of as bindings::pid_type, namespace)
         };
         u32::try_from(number).unwrap_or(0)
     }
 
     /// Returns its TID, TGID, PGID or SID.
     pub(crate) fn number(&self, of: Numbered) -> u32 {
-        let _guard = rcu::read_lock();
-        // SAFETY: The task is alive.
-        unsafe { self.number_of(self.as_ptr(), of) }
+        self.number_of(self.raw(), of, &rcu::read_lock())
     }
 
     /// Returns its TID.
@@ -239,8 +244,7 @@ impl Task {
     /// Returns its TGID in its innermost PID namespace, as `getpid` does.
     pub(crate) fn inmost_tgid(&self) -> u32 {
         let mut inmost = self.clone();
-        // SAFETY: The task is alive.
-        inmost.level = unsafe { sys::pmig_task_level(self.as_ptr()) };
+        inmost.level = self.own_level();
         inmost.own_tgid()
     }
 
@@ -248,34 +252,8 @@ impl Task {
     pub(crate) fn own_parent(&self) -> [u32; 2] {
         let guard = rcu::read_lock();
         let parent = self.relative(&guard, |task| read_once!(task, real_parent));
-        let parent = parent.map_or(core::ptr::null_mut(), Live::as_ptr);
-        [Numbered::Process, Numbered::Thread].map(|of| {
-            // SAFETY: The guard keeps the parent.
-            unsafe { self.number_of(parent, of) }
-        })
-    }
-
-    /// Returns its PIDs in the namespaces nested below the one in which it reports PIDs, outermost first.
-    pub(crate) fn inner_numbers(&self, of: Numbered) -> Result<KVec<InnerNumber>> {
-        let mut found: [_; MAX_INNER_NUMBERS] = core::array::from_fn(|_| sys::pmig_inner_number {
-            namespace: 0,
-            number: 0,
-        });
-        // SAFETY: The task is alive, and the array has the given length.
-        let count = unsafe {
-            let most = MAX_INNER_NUMBERS as u32;
-            let of = of as bindings::pid_type;
-            sys::pmig_inner_numbers(self.as_ptr(), of, self.level, found.as_mut_ptr(), most)
-        };
-        let mut numbers = KVec::with_capacity(MAX_INNER_NUMBERS, GFP_KERNEL)?;
-        for one in found.iter().take(count as usize) {
-            let one = InnerNumber {
-                namespace: one.namespace.into(),
-                number: one.number.into(),
-            };
-            numbers.push(one, GFP_KERNEL)?;
-        }
-        Ok(numbers)
+        [Numbered::Process, Numbered::Thread]
+            .map(|of| parent.map_or(0, |parent| self.number_of(parent, of, &guard)))
     }
 
     /// Returns the addresses of its `files_struct`, `fs_struct` and semaphore undo list.
@@ -285,12 +263,6 @@ impl Task {
             directories: read_once!(self.raw(), real_fs) as usize,
             undo: read_once!(self.raw(), sysvsem.undo_list) as usize,
         }
-    }
-
-    /// As `umask(2)`.
-    pub(crate) fn umask(&self) -> u32 {
-        // SAFETY: The task is alive.
-        unsafe { sys::pmig_task_umask(self.as_ptr()) as u32 }
     }
 
     /// Its name, padded with zeros.
@@ -311,12 +283,6 @@ impl Task {
     /// Returns its exit status, in the format of `waitpid(2)`.
     pub(crate) fn exit_status(&self) -> u32 {
         read_once!(self.raw(), exit_code) as u32
-    }
-
-    /// Sets the exit status of the exited leader of a frozen process.
-    pub(crate) fn set_exit_status(&self, status: u32) {
-        // SAFETY: The task is alive, and has written this word for the last time.
-        unsafe { (*self.as_ptr()).exit_code = status as i32 };
     }
 
     /// Returns whether it is exiting but not yet a zombie.
@@ -350,14 +316,12 @@ impl Task {
 
     /// Whether job control has stopped it.
     pub(crate) fn is_stopped(&self) -> bool {
-        // SAFETY: The task is alive.
-        unsafe { sys::pmig_task_is_stopped(self.task.as_ptr()) }
+        self.has_jobctl(bindings::JOBCTL_STOPPED)
     }
 
     /// Whether its tracer has stopped it.
     pub(crate) fn is_trace_stopped(&self) -> bool {
-        // SAFETY: The task is alive.
-        unsafe { sys::pmig_task_is_trace_stopped(self.task.as_ptr()) }
+        self.has_jobctl(bindings::JOBCTL_TRACED)
     }
 
     /// Returns whether it is in a job-control or ptrace stop. For the latter to last, the tracer has to be frozen too.
@@ -367,8 +331,8 @@ impl Task {
 
     /// Whether it traces others.
     pub(crate) fn is_tracer(&self) -> bool {
-        // SAFETY: The task is alive.
-        unsafe { sys::pmig_task_is_tracer(self.task.as_ptr()) }
+        // SAFETY: The reference keeps the task, and so the head of the list.
+        !unsafe { sys::pmig_list_empty_careful(&raw const (*self.as_ptr()).ptraced) }
     }
 
     /// Whether another task traces it.
@@ -397,8 +361,17 @@ impl Task {
 
     /// Returns whether it is on a CPU or a run queue.
     pub(crate) fn is_awake(&self) -> bool {
-        // SAFETY: The task is alive.
-        unsafe { sys::pmig_task_is_awake(self.task.as_ptr()) }
+        // A wake-up marks the task first, and another CPU may queue it later (`ttwu_queue_wakelist()`,
+        // kernel/sched/core.c). A task that goes to sleep leaves the run queue first, then the CPU.
+        let is_waking = read_once!(self.raw(), __state) == bindings::TASK_WAKING;
+        smp_mb(barrier::Read);
+        // SAFETY: The reference keeps the task.
+        let is_queued = unsafe { sys::pmig_task_is_runnable(self.as_ptr()) };
+        smp_mb(barrier::Read);
+        is_waking
+            || is_queued
+            // SAFETY: As above. The scheduler clears this byte with release ordering (`finish_task()`).
+            || unsafe { atomic_load((&raw mut (*self.as_ptr()).on_cpu).cast::<i8>(), Acquire) } != 0
     }
 
     /// Waits until the task, which has set a sleeping state, has been fully descheduled.
@@ -418,26 +391,6 @@ impl Task {
         }
     }
 
-    /// Collects the threads of the process, at most `room` of them.
-    fn collect(&self, threads: &mut KVVec<Self>, room: usize) {
-        let _guard = rcu::read_lock();
-        // SAFETY: The task is alive.
-        if !unsafe { sys::pmig_pid_alive(self.as_ptr()) } {
-            // The list pointers of a released task are stale.
-            return;
-        }
-        let mut next = read_once!(self.raw(), group_leader);
-        while let Some(task) = NonNull::new(next) {
-            // SAFETY: RCU keeps the threads of the list alive, as the task was in it when the lock was taken.
-            let thread = unsafe { self.beside(task) };
-            if threads.len() >= room || threads.push(thread, GFP_ATOMIC).is_err() {
-                return;
-            }
-            // SAFETY: RCU keeps the list intact.
-            next = unsafe { sys::pmig_next_thread(next) };
-        }
-    }
-
     /// Number of threads.
     pub(crate) fn thread_count(&self) -> usize {
         usize::try_from(read_once!(self.signal(), nr_threads)).unwrap_or(0)
@@ -448,7 +401,10 @@ impl Task {
         // Allocate before taking the RCU lock, with some slack for new threads.
         let room = self.thread_count().saturating_add(16);
         let mut threads = KVVec::with_capacity(room, GFP_KERNEL)?;
-        self.collect(&mut threads, room);
+        let guard = rcu::read_lock();
+        for thread in self.raw_threads(&guard).take(room) {
+            threads.push_within_capacity(self.beside(thread))?;
+        }
         Ok(threads)
     }
 
@@ -466,13 +422,26 @@ impl Task {
             bindings::__NR_restart_syscall,
         ];
         let threads = self.thread_count();
-        // SAFETY: The task is alive; the helper takes the lock that it needs.
-        if threads > 1 || unsafe { sys::pmig_task_files_users(self.as_ptr()) } > 1 {
+        if threads > 1 || self.files_users() > 1 {
             return threads;
         }
-        // SAFETY: The task is referenced; its stack may go, which the helper expects.
-        let call = unsafe { sys::pmig_task_last_call(self.as_ptr()) };
-        usize::from(POLLS.iter().any(|number| i64::from(*number) == call as i64))
+        usize::from(self.last_call().is_some_and(|call| POLLS.contains(&call)))
+    }
+
+    /// Returns the number of its last system call. Only a hint: the task may run, and give up its stack at any time.
+    fn last_call(&self) -> Option<u32> {
+        let mut call = 0usize;
+        // SAFETY: The reference keeps the task. The address is only computed, and the copy survives a fault.
+        let error = unsafe {
+            let source = sys::pmig_task_pt_regs(self.as_ptr())
+                .wrapping_byte_add(core::mem::offset_of!(bindings::pt_regs, orig_ax));
+            bindings::copy_from_kernel_nofault(
+                (&raw mut call).cast(),
+                source.cast(),
+                size_of::<usize>(),
+            )
+        };
+        (error == 0).then_some(call as u32)
     }
 
     /// Kills the process.
@@ -483,25 +452,25 @@ impl Task {
         unsafe { bindings::send_sig(bindings::SIGKILL as i32, task.as_ptr(), 1) };
     }
 
-    /// The last step before the current task returns to user mode as the restored process.
+    /// The last step before this task, the current one, returns to user mode as the restored process.
     ///
     /// The addresses that the kernel writes to on exit are set only here: had the vessel died earlier, they might have
     /// pointed into memory that it shares with the process on the source.
-    pub(super) fn refresh_restored_current(robust_list: u64, clear_child_tid: u64) {
-        // SAFETY: All of these concern the current task only and may be called in process context.
+    pub(super) fn refresh_restored_current(&self, robust_list: u64, clear_child_tid: u64) {
+        // SAFETY: Only the current task uses its exit addresses. It has its `sighand_struct`, whose lock
+        // `recalc_sigpending()` needs.
         unsafe {
-            sys::pmig_set_exit_addresses(robust_list as usize, clear_child_tid as usize);
-            // Its pending signals and its mask were replaced.
             let current = bindings::get_current();
-            sys::pmig_lock_siglock(current);
+            (*current).futex.robust_list = robust_list as *mut bindings::robust_list_head;
+            (*current).clear_child_tid = clear_child_tid as *mut c_int;
+            // Its pending signals and its mask were replaced.
+            let _lock = SpinGuard::lock_irq(&raw mut (*(*current).sighand).siglock);
             bindings::recalc_sigpending();
-            sys::pmig_unlock_siglock(current);
-            // The kernel must write CPU numbers to the program's own rseq area and abort a critical section.
-            sys::pmig_rseq_force_update();
-            // Wherever the vessel was parked, the restored frame's interrupted system call must be handled before user
-            // mode.
-            sys::pmig_set_notify_signal();
         }
+        rseq::force_update();
+        // Wherever the vessel was parked, the restored frame's interrupted system call must be handled before user
+        // mode.
+        self.assign_flag(Flag::NOTIFY_SIGNAL, true);
     }
 
     /// The credentials, while `body` runs.

@@ -17,13 +17,13 @@ pub(crate) fn monotonic() -> i64 {
 /// `CLOCK_BOOTTIME`.
 pub(crate) fn boottime() -> i64 {
     // SAFETY: May be called anywhere.
-    unsafe { sys::pmig_ktime_get_boottime() }
+    unsafe { bindings::ktime_get_boottime() }
 }
 
 /// `CLOCK_REALTIME`.
 pub(crate) fn realtime() -> i64 {
     // SAFETY: May be called anywhere.
-    unsafe { sys::pmig_ktime_get_real() }
+    unsafe { bindings::ktime_get_real() }
 }
 
 /// This CPU's scheduler clock, which timestamps context switches.

@@ -13,31 +13,42 @@
 //! before running task work while `ptrace_notify()` does not. When in doubt the task continues, and soon meets another
 //! task work.
 
+mod status;
+mod stopped;
+
+use crate::kx::cred;
 use crate::kx::live::read_once;
+use crate::kx::live::Live;
 use crate::kx::park::Held;
 use crate::kx::park::Park;
 use crate::kx::seccomp;
 use crate::kx::signal::Masks;
+use crate::kx::signal::SiglockGuard;
+use crate::kx::task::Flag;
 use crate::kx::task::Task;
 use crate::kx::time;
 use crate::sys;
-use core::mem::MaybeUninit;
-use core::ptr::NonNull;
-use core::sync::atomic::AtomicBool;
-use core::sync::atomic::AtomicU32;
-use core::sync::atomic::AtomicU64;
-use core::sync::atomic::Ordering;
 use kernel::bindings;
-use kernel::error::to_result;
 use kernel::new_mutex;
 use kernel::prelude::*;
+use kernel::sync::aref::ARef;
+use kernel::sync::atomic::xchg;
+use kernel::sync::atomic::Acquire;
+use kernel::sync::atomic::Atomic;
+use kernel::sync::atomic::AtomicType;
+use kernel::sync::atomic::Full;
+use kernel::sync::atomic::Relaxed;
+use kernel::sync::atomic::Release;
 use kernel::sync::rcu;
 use kernel::sync::Mutex;
 use pmig_wire::process::stop as job_stop;
 use pmig_wire::signal::SIGINFO_SIZE;
 use pmig_wire::trace;
 use pmig_wire::trace::Stop;
+use status::Status;
 use zerocopy::IntoBytes;
+
+pub(crate) use stopped::Stopped;
 
 /// Words of the general registers (`struct user_regs_struct`).
 pub(crate) const GENERAL_REGISTERS: usize = 27;
@@ -54,51 +65,33 @@ pub(crate) struct View {
     pub(crate) siginfo: [u8; SIGINFO_SIZE],
 }
 
-fn word(siginfo: &[u8], at: usize) -> u32 {
-    let bytes = siginfo.get(at..).and_then(<[u8]>::first_chunk::<4>);
-    bytes.map_or(0, |bytes| u32::from_ne_bytes(*bytes))
+/// Returns whether the tracer has the privileges with which it attached. They decide what the tracee may gain by `execve()`
+/// (`ptracer_capable()`).
+fn privileges_match(task: &Task) -> bool {
+    let Some(tracer) = tracer(task) else {
+        return false;
+    };
+    tracer.with_cred(|now| {
+        // SAFETY: `with_cred` is in RCU, which keeps these credentials as well (`__ptrace_unlink()`).
+        let then = unsafe { read_once!(task.raw(), ptracer_cred).as_ref() };
+        then.is_some_and(|then| cred::have_same_privileges(then, now))
+    })
 }
 
-/// Classifies a stop as `PTRACE_GET_SYSCALL_INFO` does (kernel/ptrace.c).
-fn stop_of(stop: &sys::pmig_stop) -> Stop {
-    const SYSTEM_CALL: u32 = bindings::SIGTRAP | 0x80;
-    const SECCOMP: u32 = bindings::SIGTRAP | bindings::PTRACE_EVENT_SECCOMP << 8;
-    if !stop.stopped {
-        return Stop::Running;
+/// Sets `SA_NOCLDSTOP` for the process of `tracer`, and returns its old value; true if the tracer has been released.
+fn swap_nocldstop(tracer: &Task, on: bool) -> bool {
+    const FLAG: usize = bindings::SA_NOCLDSTOP as usize;
+    const INDEX: usize = bindings::SIGCHLD as usize - 1;
+    let Some(_guard) = SiglockGuard::try_lock(tracer) else {
+        return true;
+    };
+    // SAFETY: The siglock keeps the `sighand_struct`, and protects its actions.
+    unsafe {
+        let flags = &raw mut (*read_once!(tracer.raw(), sighand)).action[INDEX]
+            .sa
+            .sa_flags;
+        flags.replace(if on { *flags | FLAG } else { *flags & !FLAG }) & FLAG != 0
     }
-    if !stop.has_siginfo {
-        // Only the group-stop of a tracee that was not seized has none.
-        return Stop::Trap;
-    }
-    let (signal, code) = (word(&stop.siginfo, 0), word(&stop.siginfo, 8));
-    match (signal, code, stop.message) {
-        (bindings::SIGTRAP, SYSTEM_CALL, 1) if !stop.emulates => Stop::Entry,
-        (bindings::SIGTRAP, SYSTEM_CALL, 2) => Stop::Exit,
-        (bindings::SIGTRAP, SYSTEM_CALL | bindings::SIGTRAP, _) => Stop::Other,
-        (bindings::SIGTRAP, SECCOMP, _) => Stop::Seccomp,
-        (_, code, _) if code == signal | bindings::PTRACE_EVENT_STOP << 8 => Stop::Trap,
-        // Events have their number above the signal.
-        (_, 0x100..=0xffff, _) => Stop::Other,
-        _ => Stop::Signal,
-    }
-}
-
-/// Whether the tracer can tell system calls from signals (`PTRACE_O_TRACESYSGOOD`).
-fn tells_calls(stop: &sys::pmig_stop) -> bool {
-    stop.options & bindings::PTRACE_O_TRACESYSGOOD != 0
-}
-
-/// Returns whether the signal of a stop is `SIGTRAP`.
-fn has_trap(stop: &sys::pmig_stop) -> bool {
-    stop.has_siginfo && word(&stop.siginfo, 0) == bindings::SIGTRAP
-}
-
-fn read(task: &Task) -> Option<sys::pmig_stop> {
-    let mut stop = MaybeUninit::<sys::pmig_stop>::zeroed();
-    // SAFETY: The task is referenced; the helper copes with its exit, and fills the structure.
-    let is_there = unsafe { sys::pmig_stop_read(task.as_ptr(), stop.as_mut_ptr()) };
-    // SAFETY: It was filled in or is zeroed, which is a valid value.
-    is_there.then(|| unsafe { stop.assume_init() })
 }
 
 /// Returns the ptrace state of a thread, or `None` if it is not traced.
@@ -106,24 +99,20 @@ pub(crate) fn look(task: &Task) -> Option<View> {
     if !task.is_traced() {
         return None;
     }
-    let found = read(task)?;
-    let stop = match stop_of(&found) {
+    let found = Status::of(task)?;
+    let stop = match found.stop() {
         // Restoring this stop reruns the filters after a syscall-entry stop. The tracer may have changed the system
         // call since.
-        Stop::Seccomp if !tells_calls(&found) || !seccomp::ask_tracer(task) => Stop::Other,
+        Stop::Seccomp if !found.has_sysgood() || !seccomp::ask_tracer(task) => Stop::Other,
         stop => stop,
     };
-    let has_siginfo = stop == Stop::Signal;
     let mut flags = 0;
     for (flag, is_true) in [
         (trace::SEIZED, found.seized),
         (trace::SYSCALLS, found.syscalls),
         (trace::TOLD, found.stopped && found.exit_code == 0),
         (trace::LISTENS, found.listening),
-        // SAFETY: The task is referenced.
-        (trace::OTHER_PRIVILEGES, unsafe {
-            !sys::pmig_trace_privileges_match(task.as_ptr())
-        }),
+        (trace::OTHER_PRIVILEGES, !privileges_match(task)),
     ] {
         if is_true {
             flags |= flag;
@@ -134,7 +123,7 @@ pub(crate) fn look(task: &Task) -> Option<View> {
     let is_odd = match stop {
         // The kernel reports the stop signal if the process is group-stopped, and `SIGTRAP` otherwise.
         Stop::Trap => {
-            let is_trap = has_trap(&found);
+            let is_trap = found.has_trap();
             process & job_stop::COMING != 0 || is_trap == is_stopped
         }
         _ => is_stopped,
@@ -146,10 +135,10 @@ pub(crate) fn look(task: &Task) -> Option<View> {
         is_unsettled: found.group_stop
             || is_odd
             || (!found.stopped && (found.steps || found.emulates)),
-        siginfo: match has_siginfo {
-            true => found.siginfo,
-            false => [0; SIGINFO_SIZE],
-        },
+        siginfo: found
+            .siginfo
+            .filter(|_| stop == Stop::Signal)
+            .unwrap_or([0; SIGINFO_SIZE]),
     })
 }
 
@@ -164,9 +153,9 @@ pub(crate) fn has_synchronous_signal(held: &Held<'_>) -> bool {
 pub(crate) fn tracer(task: &Task) -> Option<Task> {
     let _guard = rcu::read_lock();
     // A task that has been released is not traced, and its parent may be gone.
-    let tracer = NonNull::new(read_once!(task.raw(), parent)).filter(|_| task.is_traced())?;
+    let tracer = Some(read_once!(task.raw(), parent)).filter(|_| task.is_traced())?;
     // SAFETY: RCU keeps it alive, as the task was traced after the lock was taken.
-    Some(unsafe { task.beside(tracer) })
+    Some(task.beside(unsafe { Live::from_ptr(tracer) }?))
 }
 
 /// The general registers of a task.
@@ -203,6 +192,11 @@ pub(crate) enum Goal {
     Seccomp = 6,
 }
 
+// SAFETY: It has the size and alignment of `i32`, and an `Atomic` holds only values that were stored in it.
+unsafe impl AtomicType for Goal {
+    type Repr = i32;
+}
+
 impl Goal {
     /// Returns whether the stop is reached through a dummy system call.
     pub(crate) fn is_in_call(self) -> bool {
@@ -224,18 +218,23 @@ pub(crate) enum Stage {
     Done = 3,
 }
 
+// SAFETY: It has the size and alignment of `i32`, and an `Atomic` holds only values that were stored in it.
+unsafe impl AtomicType for Stage {
+    type Repr = i32;
+}
+
 /// The state of a tracee on its way from the park to its goal.
 #[pin_data]
 pub(crate) struct Trip {
-    goal: AtomicU32,
-    stage: AtomicU32,
-    blocked: AtomicU64,
-    saved: AtomicU64,
-    restore: AtomicBool,
-    filtered: AtomicBool,
-    dispatches: AtomicBool,
+    goal: Atomic<Goal>,
+    stage: Atomic<Stage>,
+    blocked: Atomic<u64>,
+    saved: Atomic<u64>,
+    restore: Atomic<bool>,
+    filtered: Atomic<bool>,
+    dispatches: Atomic<bool>,
     /// For a tracer: whether this module has suppressed its stop notifications.
-    quiet: AtomicBool,
+    quiet: Atomic<bool>,
     #[pin]
     scene: Mutex<Option<KBox<Scene>>>,
 }
@@ -243,65 +242,52 @@ pub(crate) struct Trip {
 impl Trip {
     pub(super) fn new() -> impl PinInit<Self> {
         pin_init!(Self {
-            goal: AtomicU32::new(Goal::None as u32),
-            stage: AtomicU32::new(Stage::Ready as u32),
-            blocked: AtomicU64::new(0),
-            saved: AtomicU64::new(0),
-            restore: AtomicBool::new(false),
-            filtered: AtomicBool::new(false),
-            dispatches: AtomicBool::new(false),
-            quiet: AtomicBool::new(false),
+            goal: Atomic::new(Goal::None),
+            stage: Atomic::new(Stage::Ready),
+            blocked: Atomic::new(0),
+            saved: Atomic::new(0),
+            restore: Atomic::new(false),
+            filtered: Atomic::new(false),
+            dispatches: Atomic::new(false),
+            quiet: Atomic::new(false),
             scene <- new_mutex!(None),
         })
     }
 
     /// Returns the goal.
     pub(crate) fn goal(&self) -> Goal {
-        match self.goal.load(Ordering::Acquire) {
-            1 => Goal::Again,
-            2 => Goal::Entry,
-            3 => Goal::Exit,
-            4 => Goal::Signal,
-            5 => Goal::Trap,
-            6 => Goal::Seccomp,
-            _ => Goal::None,
-        }
+        self.goal.load(Acquire)
     }
 
     /// Sets the goal, and the state to restore there.
     pub(crate) fn set_goal(&self, goal: Goal, scene: Option<KBox<Scene>>) {
         *self.scene.lock() = scene;
-        self.goal.store(goal as u32, Ordering::Release);
+        self.goal.store(goal, Release);
     }
 
     /// Returns the progress.
     pub(crate) fn stage(&self) -> Stage {
-        match self.stage.load(Ordering::Acquire) {
-            0 => Stage::Ready,
-            1 => Stage::Moving,
-            2 => Stage::Waiting,
-            _ => Stage::Done,
-        }
+        self.stage.load(Acquire)
     }
 
     /// Records the progress.
     pub(crate) fn set_stage(&self, stage: Stage) {
-        self.stage.store(stage as u32, Ordering::Release);
+        self.stage.store(stage, Release);
     }
 
     /// Saves the signal masks until the goal is reached.
     pub(crate) fn keep_masks(&self, masks: Masks) {
-        self.blocked.store(masks.blocked, Ordering::Relaxed);
-        self.saved.store(masks.saved, Ordering::Relaxed);
-        self.restore.store(masks.restore, Ordering::Relaxed);
+        self.blocked.store(masks.blocked, Relaxed);
+        self.saved.store(masks.saved, Relaxed);
+        self.restore.store(masks.restore, Relaxed);
     }
 
     /// Returns the saved signal masks.
     pub(crate) fn masks(&self) -> Masks {
         Masks {
-            blocked: self.blocked.load(Ordering::Relaxed),
-            saved: self.saved.load(Ordering::Relaxed),
-            restore: self.restore.load(Ordering::Relaxed),
+            blocked: self.blocked.load(Relaxed),
+            saved: self.saved.load(Relaxed),
+            restore: self.restore.load(Relaxed),
         }
     }
 
@@ -312,166 +298,71 @@ impl Trip {
 
     /// Suppresses `SIGCHLD` for stops to the process of a tracer that is not running.
     pub(crate) fn quiet(&self, tracer: &Task) {
-        // SAFETY: The tracer is referenced; the helper copes with its exit.
-        let was = unsafe { sys::pmig_tracer_quiet(tracer.as_ptr(), true) };
-        if !was {
-            self.quiet.store(true, Ordering::Relaxed);
+        if !swap_nocldstop(tracer, true) {
+            self.quiet.store(true, Relaxed);
         }
     }
 
     /// Undoes [`Trip::quiet`].
     pub(crate) fn unquiet(&self, tracer: &Task) {
-        if self.quiet.swap(false, Ordering::Relaxed) {
-            // SAFETY: As above.
-            unsafe { sys::pmig_tracer_quiet(tracer.as_ptr(), false) };
+        if self.quiet.xchg(false, Relaxed) {
+            swap_nocldstop(tracer, false);
         }
     }
 }
 
-/// A task that is held in a ptrace stop. While this lives not even `SIGKILL` ends the stop. The tracer's exit does, and
-/// most methods then have no effect.
-pub(crate) struct Stopped<'a>(&'a Task);
-
-impl<'a> Stopped<'a> {
-    /// Holds a task in its stop, or returns `None` if the stop has ended. Its tracer must be frozen.
-    pub(crate) fn hold(task: &'a Task) -> Option<Self> {
-        // SAFETY: The task is referenced; the helper copes with its exit.
-        let is_held = unsafe { sys::pmig_stop_hold(task.as_ptr()) };
-        if !is_held {
-            return None;
-        }
-        let stopped = Self(task);
-        // If its tracer has died, it may run indefinitely.
-        task.wait_off_cpu(|| task.is_trace_stopped());
-        task.is_trace_stopped().then_some(stopped)
-    }
-
-    /// The task.
-    pub(crate) fn task(&self) -> &Task {
-        self.0
-    }
-
-    /// Runs `body`, which must not sleep, while the task cannot leave its stop. Returns `None` if it already has.
-    pub(crate) fn while_held<T>(&self, body: impl FnOnce() -> T) -> Option<T> {
-        // SAFETY: The task is referenced; the helper copes with the stop having ended.
-        if !unsafe { sys::pmig_stop_lock(self.0.as_ptr()) } {
-            return None;
-        }
-        let result = body();
-        // SAFETY: Locked above.
-        unsafe { sys::pmig_unlock_siglock(self.0.as_ptr()) };
-        Some(result)
-    }
-
-    /// Sets the siginfo of the stop, unless `siginfo` is all zeros, and whether the tracer has already waited for it.
-    pub(crate) fn describe(&self, siginfo: &[u8; SIGINFO_SIZE], is_told: bool) {
-        // SAFETY: The stop is held; as many bytes are read as there are.
-        unsafe { sys::pmig_stop_describe(self.0.as_ptr(), siginfo.as_ptr(), is_told) };
-    }
-
-    /// Makes it wait for `SIGCONT` in its stop, as `PTRACE_LISTEN` does.
-    pub(crate) fn listen(&self) {
-        // SAFETY: The stop is held; a bit is set.
-        unsafe { sys::pmig_stop_listen(self.0.as_ptr()) };
-    }
-
-    /// Sets the masks.
-    pub(crate) fn set_masks(&self, masks: Masks) {
-        // SAFETY: The stop is held, so the task has its signal handlers, and does not read its masks.
-        unsafe { set_masks(self.0, masks) };
-    }
-
-    /// Sets whether it stops for its next system call.
-    pub(crate) fn set_syscalls(&self, on: bool) {
-        // SAFETY: The task is alive; a bit is set.
-        unsafe { sys::pmig_stop_set_syscalls(self.0.as_ptr(), on) };
-    }
-
-    /// Keeps seccomp filters from seeing the dummy system call.
-    pub(crate) fn suspend_filters(&self, trip: &Trip) {
-        // SAFETY: The stop is held; a bit is cleared.
-        let was = unsafe { sys::pmig_stop_set_seccomp(self.0.as_ptr(), false) };
-        trip.filtered.store(was, Ordering::Relaxed);
-    }
-
-    /// Undoes [`suspend_dispatch`].
-    pub(crate) fn resume_dispatch(&self, trip: &Trip) {
-        if trip.dispatches.swap(false, Ordering::Relaxed) {
-            // SAFETY: The stop is held; a bit is set that was set before.
-            unsafe { sys::pmig_set_dispatches_syscalls(self.0.as_ptr(), true) };
-        }
-    }
-
-    /// Undoes [`Stopped::suspend_filters`].
-    pub(crate) fn resume_filters(&self, trip: &Trip) {
-        if trip.filtered.swap(false, Ordering::Relaxed) {
-            // SAFETY: The stop is held; a bit is set that was set before.
-            unsafe { sys::pmig_stop_set_seccomp(self.0.as_ptr(), true) };
-        }
-    }
-
-    /// Returns whether its seccomp filters return `SECCOMP_RET_TRACE` for its system call.
-    pub(crate) fn is_asked(&self) -> bool {
-        seccomp::ask_tracer(self.0)
-    }
-
-    /// Resumes the task without a signal.
-    pub(crate) fn resume(self) {
-        // SAFETY: The stop is held, once.
-        unsafe { sys::pmig_stop_let_go(self.0.as_ptr(), true) };
-        core::mem::forget(self);
-    }
-}
-
-impl Drop for Stopped<'_> {
-    fn drop(&mut self) {
-        // SAFETY: The stop is held, once.
-        unsafe { sys::pmig_stop_let_go(self.0.as_ptr(), false) };
-    }
-}
-
-/// # Safety
-///
-/// The task must have its `sighand`, and be held where it does not read its signal masks.
-unsafe fn set_masks(task: &Task, masks: Masks) {
-    // SAFETY: Guaranteed by the caller.
+/// Sets the signal masks of a task that is parked or stopped. It looks at pending signals when it resumes.
+fn set_masks(task: &Task, masks: Masks) {
+    const KILL: u64 = 1 << (bindings::SIGKILL - 1);
+    let Some(_guard) = SiglockGuard::try_lock(task) else {
+        return;
+    };
+    let task = task.as_ptr();
+    // SAFETY: The siglock is held. Only the task itself reads its masks without it, and it does not run.
     unsafe {
-        sys::pmig_stop_set_masks(task.as_ptr(), masks.blocked, masks.saved, masks.restore);
+        (*task).blocked.sig[0] = (masks.blocked & !KILL) as usize;
+        (*task).saved_sigmask.sig[0] = (masks.saved & !KILL) as usize;
+        sys::pmig_set_restore_sigmask(task, masks.restore);
     }
 }
 
 /// Sets the signal masks of a parked task, including masks that user space cannot set.
 pub(crate) fn set_masks_of(held: &Held<'_>, masks: Masks) {
-    // SAFETY: The task is held.
-    unsafe { set_masks(held.task(), masks) };
+    set_masks(held.task(), masks);
 }
 
 /// Sets whether a parked task stops for its next system call.
 pub(crate) fn set_syscalls_of(held: &Held<'_>, on: bool) {
-    // SAFETY: The task is held; a bit is set.
-    unsafe { sys::pmig_stop_set_syscalls(held.task().as_ptr(), on) };
+    held.task().assign_flag(Flag::SYSCALL_TRACE, on);
 }
 
 /// Disables syscall user dispatch of a parked task, so that the dummy system call raises no `SIGSYS`.
 pub(crate) fn suspend_dispatch(held: &Held<'_>, trip: &Trip) {
-    let task = held.task().as_ptr();
-    // SAFETY: The task is held; a bit is read and cleared.
-    let was = unsafe {
-        let was = sys::pmig_task_dispatches_syscalls(task);
-        sys::pmig_set_dispatches_syscalls(task, false);
-        was
-    };
-    trip.dispatches.store(was, Ordering::Relaxed);
+    let task = held.task();
+    trip.dispatches
+        .store(task.has_flag(Flag::SYSCALL_USER_DISPATCH), Relaxed);
+    task.assign_flag(Flag::SYSCALL_USER_DISPATCH, false);
 }
 
 /// Makes a parked task stop before it returns to user mode. Fails if only a group-stop could stop it and its process is
 /// not stopped.
 pub(crate) fn request_stop(held: &Held<'_>) -> Result {
-    // SAFETY: The task is held.
-    to_result(unsafe { sys::pmig_stop_request(held.task().as_ptr()) })
+    let task = held.task();
+    let guard = SiglockGuard::lock(held);
+    let ptrace = read_once!(task.raw(), ptrace);
+    // As `do_signal_stop()` and `PTRACE_INTERRUPT`. `do_jobctl_trap()` needs a signal, which only a group-stop gives to a
+    // task that was not seized. A task without a tracer would never get past the request (`get_signal()`).
+    let can_trap = ptrace & bindings::PT_SEIZED != 0
+        || (ptrace != 0 && task.has_jobctl(bindings::JOBCTL_STOP_SIGMASK));
+    if !can_trap {
+        return Err(EINVAL);
+    }
+    guard.assign_jobctl(bindings::JOBCTL_TRAP_STOP, true);
+    Ok(())
 }
 
-/// Restores the ptrace options and flags of a parked task that `tracer` has seized.
+/// Restores the ptrace options and flags of a parked task that `tracer` has seized. `ptracer_cred` becomes the tracer's
+/// current credentials.
 pub(crate) fn restore(
     held: &Held<'_>,
     tracer: &Task,
@@ -479,16 +370,32 @@ pub(crate) fn restore(
     seized: bool,
     syscalls: bool,
 ) -> Result {
-    // SAFETY: The task is held; the tracer is referenced, and compared with the one that it has.
-    to_result(unsafe {
-        sys::pmig_trace_restore(
-            held.task().as_ptr(),
-            tracer.key(),
-            options,
-            seized,
-            syscalls,
-        )
-    })
+    let task = held.task();
+    if options & !bindings::PTRACE_O_MASK != 0 || read_once!(task.raw(), parent) != tracer.as_ptr()
+    {
+        return Err(EINVAL);
+    }
+    let seized = if seized { bindings::PT_SEIZED } else { 0 };
+    {
+        let _guard = SiglockGuard::lock(held);
+        if read_once!(task.raw(), ptrace) & bindings::PT_SEIZED == 0 {
+            return Err(ESRCH);
+        }
+        // SAFETY: The task is held. `__ptrace_unlink()` clears this word under the siglock, so it is still traced.
+        unsafe {
+            (*task.as_ptr()).ptrace =
+                bindings::PT_PTRACED | (options << bindings::PT_OPT_FLAG_SHIFT) | seized
+        };
+    }
+    task.assign_flag(Flag::SYSCALL_TRACE, syscalls);
+    let new = ARef::into_raw(cred::of_task(tracer))
+        .as_ptr()
+        .cast_const()
+        .cast();
+    // SAFETY: `ptracer_cred` owns a reference or is null, which `put_cred()` accepts. An exiting tracer drops the one that it
+    // finds there.
+    unsafe { bindings::put_cred(xchg(&raw mut (*task.as_ptr()).ptracer_cred, new, Full)) };
+    Ok(())
 }
 
 /// Finds a `syscall` instruction in the vDSO of a parked task, at or after `start`.
@@ -531,12 +438,10 @@ pub(super) fn course(task: &Task, is_armed: impl Fn() -> bool) -> Course {
         // The queueing task is nearly done, but may need this CPU.
         time::sleep(1);
     }
-    let raw = task.raw();
-    let has_thread_flag = |bit: u32| read_once!(raw, thread_info.flags) as u64 & (1 << bit) != 0;
-    let Some(found) = read(task) else {
+    let Some(found) = Status::of(task) else {
         return Course::Parks;
     };
-    if !has_thread_flag(bindings::TIF_NOTIFY_SIGNAL) {
+    if !task.has_flag(Flag::NOTIFY_SIGNAL) {
         // A requested stop comes next.
         return match found.group_stop {
             true => Course::GoesOn,
@@ -552,7 +457,7 @@ pub(super) fn course(task: &Task, is_armed: impl Fn() -> bool) -> Course {
         || !found.syscalls
         || found.steps
         || found.emulates
-        || has_thread_flag(bindings::TIF_SIGPENDING)
+        || task.has_flag(Flag::Thread(bindings::TIF_SIGPENDING))
         || call < 0;
     match result {
         answer if !is_other && is_restart(answer) => Course::Interrupted,
@@ -604,7 +509,7 @@ pub(crate) fn set_registers_stopped(stopped: &Stopped<'_>, registers: &Registers
 
 /// The kind of stop that a task is in, none if it is going away.
 pub(crate) fn stop(task: &Task) -> Option<Stop> {
-    read(task).map(|found| stop_of(&found))
+    Status::of(task).map(|found| found.stop())
 }
 
 /// The park of the tracer of `task` among `parks`.

@@ -11,10 +11,10 @@ use crate::kx::mm::Mm;
 use crate::kx::park::Held;
 use crate::kx::park::Park;
 use crate::kx::ring;
+use crate::kx::sync::RawSpinIrqGuard;
 use crate::kx::task::Task;
 use crate::kx::timer;
 use crate::sys;
-use core::ptr::addr_of_mut;
 use kernel::bindings;
 use kernel::prelude::*;
 use kernel::sync::rcu;
@@ -39,6 +39,50 @@ impl Drop for StatsGuard<'_> {
     fn drop(&mut self) {
         // SAFETY: Locked when the guard was created.
         unsafe { sys::pmig_unlock_stats(self.0.as_ptr()) };
+    }
+}
+
+/// Returns the user and system time that were last reported (`cputime_adjust()`).
+///
+/// # Safety
+///
+/// `prev` is valid.
+unsafe fn prev_cputime(prev: *mut bindings::prev_cputime) -> (u64, u64) {
+    // SAFETY: By the safety requirement; the lock protects both times.
+    unsafe {
+        let _lock = RawSpinIrqGuard::lock(&raw mut (*prev).lock);
+        ((*prev).utime, (*prev).stime)
+    }
+}
+
+/// # Safety
+///
+/// `prev` is valid.
+unsafe fn set_prev_cputime(prev: *mut bindings::prev_cputime, user: u64, system: u64) {
+    // SAFETY: By the safety requirement; the lock protects both times.
+    unsafe {
+        let _lock = RawSpinIrqGuard::lock(&raw mut (*prev).lock);
+        ((*prev).utime, (*prev).stime) = (user, system);
+    }
+}
+
+/// Sets `sum_exec_runtime`, and shifts the scheduler's earlier readings of it along: only differences count.
+///
+/// # Safety
+///
+/// `task` is valid and off its CPU.
+unsafe fn set_run_time(task: *mut bindings::task_struct, time: u64) {
+    // SAFETY: By the safety requirement; the scheduler writes these only while the task runs.
+    unsafe {
+        let change = time.wrapping_sub((*task).se.sum_exec_runtime);
+        let shift = |reading: *mut u64| *reading = (*reading).wrapping_add(change);
+        shift(&raw mut (*task).se.sum_exec_runtime);
+        shift(&raw mut (*task).se.prev_sum_exec_runtime);
+        #[cfg(CONFIG_NUMA_BALANCING)]
+        {
+            shift(&raw mut (*task).node_stamp);
+            shift(&raw mut (*task).last_sum_exec_runtime);
+        }
     }
 }
 
@@ -78,12 +122,8 @@ pub(crate) fn of_thread(held: &Held<'_>) -> ThreadUsage {
 /// Returns the usage of `task`, which is the frozen thread or its exited thread group leader.
 pub(crate) fn of_ended(held: &Held<'_>, task: &Task) -> ThreadUsage {
     let raw = task.raw();
-    let (mut user, mut system) = (0, 0);
-    // SAFETY: The task is referenced; the helper takes the lock of what it reads.
-    unsafe {
-        let told = addr_of_mut!((*task.as_ptr()).prev_cputime);
-        sys::pmig_read_prev_cputime(told, &mut user, &mut system);
-    }
+    // SAFETY: The reference keeps the task.
+    let (user, system) = unsafe { prev_cputime(&raw mut (*task.as_ptr()).prev_cputime) };
     let (monotonic, boottime) = held.task().clock_offsets();
     let mut all = ThreadUsage::new_zeroed();
     all.tid.set(task.own_tid());
@@ -126,7 +166,7 @@ pub(crate) fn set_ended(held: &Held<'_>, task: &Task, all: &ThreadUsage) {
         (*raw).utime = all.usage.user_time.get();
         (*raw).stime = all.usage.system_time.get();
         (*raw).gtime = all.usage.guest_time.get();
-        sys::pmig_set_run_time(raw, all.usage.run_time.get());
+        set_run_time(raw, all.usage.run_time.get());
         (*raw).nvcsw = all.usage.voluntary_switches.get() as usize;
         (*raw).nivcsw = all.usage.involuntary_switches.get() as usize;
         (*raw).min_flt = all.usage.minor_faults.get() as usize;
@@ -135,7 +175,7 @@ pub(crate) fn set_ended(held: &Held<'_>, task: &Task, all: &ThreadUsage) {
         (*raw).sched_info.pcount = all.runs.get() as usize;
         (*raw).sched_info.run_delay = all.run_delay.get();
         let (user, system) = (all.told.user_time.get(), all.told.system_time.get());
-        sys::pmig_set_prev_cputime(addr_of_mut!((*raw).prev_cputime), user, system);
+        set_prev_cputime(&raw mut (*raw).prev_cputime, user, system);
     }
 }
 
@@ -148,14 +188,10 @@ pub(crate) fn of_process(leader: &Held<'_>) -> ProcessUsage {
         all.peak_resident = word(resident);
         all.peak_mapped = word(mapped);
     }
-    let (mut user, mut system) = (0, 0);
     let _guard = StatsGuard::lock(leader);
     let signal = task.signal();
-    // SAFETY: `signal` lives as long as the task, and its counters are stable under the lock.
-    unsafe {
-        let told = addr_of_mut!((*signal.as_ptr()).prev_cputime);
-        sys::pmig_read_prev_cputime(told, &mut user, &mut system);
-    }
+    // SAFETY: `signal` lives as long as the task.
+    let (user, system) = unsafe { prev_cputime(&raw mut (*signal.as_ptr()).prev_cputime) };
     all.told.user_time = word(user);
     all.told.system_time = word(system);
     all.io = io(&read_once!(signal, ioac));
@@ -229,7 +265,7 @@ fn add_workers(leader: &Task, all: &mut ProcessUsage) {
 pub(crate) fn set_process(leader: &Held<'_>, all: &ProcessUsage) {
     let task = leader.task();
     if let Some(mm) = Mm::of(task) {
-        mm.set_peaks(all.peak_resident.get(), all.peak_mapped.get());
+        mm.set_peaks(leader, all.peak_resident.get(), all.peak_mapped.get());
     }
     let _guard = StatsGuard::lock(leader);
     let signal = task.signal().as_ptr();
@@ -260,7 +296,7 @@ pub(crate) fn set_process(leader: &Held<'_>, all: &ProcessUsage) {
         (*signal).cinblock = children.blocks_in.get() as usize;
         (*signal).coublock = children.blocks_out.get() as usize;
         let (user, system) = (all.told.user_time.get(), all.told.system_time.get());
-        sys::pmig_set_prev_cputime(addr_of_mut!((*signal).prev_cputime), user, system);
+        set_prev_cputime(&raw mut (*signal).prev_cputime, user, system);
     }
 }
 
@@ -268,19 +304,13 @@ pub(crate) fn set_process(leader: &Held<'_>, all: &ProcessUsage) {
 pub(crate) fn ticks(leader: &Held<'_>) -> u64 {
     let task = leader.task();
     let _stats = StatsGuard::lock(leader);
-    let _guard = rcu::read_lock();
+    let guard = rcu::read_lock();
     let signal = task.signal();
-    let mut sum = read_once!(signal, utime).saturating_add(read_once!(signal, stime));
-    let mut next = read_once!(task.raw(), group_leader);
-    while !next.is_null() {
-        // SAFETY: RCU keeps the threads of a task that is held, and the list of them; two words are read.
-        unsafe {
-            sum = sum.saturating_add((*next).utime);
-            sum = sum.saturating_add((*next).stime);
-            next = sys::pmig_next_thread(next);
-        }
-    }
-    sum
+    let ended = read_once!(signal, utime).saturating_add(read_once!(signal, stime));
+    task.raw_threads(&guard).fold(ended, |sum, thread| {
+        sum.saturating_add(read_once!(thread, utime))
+            .saturating_add(read_once!(thread, stime))
+    })
 }
 
 /// Runs `work` without charging it to the first thread of a frozen vessel. This is the last step before the release, so

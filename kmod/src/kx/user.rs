@@ -1,15 +1,81 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! User namespaces (kernel/user_namespace.c).
+//! Moving a frozen thread into a user namespace (kernel/user_namespace.c).
 
+use super::cred;
+use super::live::read_once;
 use super::park::Held;
+use super::subject::Still;
 use super::task::Task;
 use crate::sys;
-use kernel::error::to_result;
+use crate::sys::btf;
+use core::ptr;
+use kernel::bindings;
 use kernel::prelude::*;
+use kernel::sync::atomic::atomic_store;
+use kernel::sync::atomic::Release;
 
-/// Moves a frozen thread from the initial user namespace into that of `donor`, if both have the same real UID.
+/// Adds to the `RLIMIT_NPROC` count in each namespace from the user's own outwards, as `inc_rlimit_ucounts()` (kernel/ucount.c).
+///
+/// # Safety
+///
+/// The caller holds a reference to `ucounts`.
+unsafe fn count_tasks(mut ucounts: *mut bindings::ucounts, count: i64) {
+    const NPROC: usize = bindings::rlimit_type_UCOUNT_RLIMIT_NPROC as usize;
+    while !ucounts.is_null() {
+        // SAFETY: A `ucounts` keeps its namespace, and that keeps the `ucounts` of its creator.
+        unsafe {
+            bindings::atomic64_add(count, &raw mut (*ucounts).rlimit[NPROC]);
+            ucounts = (*(*ucounts).ns).ucounts;
+        }
+    }
+}
+
+/// Moves a frozen thread from the initial user namespace into that of `donor`, if both have the same real UID. It keeps its IDs
+/// and capabilities. The donor stays in the namespace meanwhile.
+///
+/// As `userns_install()`. No exported function finds the `ucounts` of a user in a namespace, so a copy of the donor's credentials
+/// gives up its own in exchange. The initial namespace is never freed, so concurrent readers of the old pointers are safe.
 pub(crate) fn enter(held: &Held<'_>, donor: &Task) -> Result {
-    // SAFETY: Both are alive. The thread does not run, so nobody changes its credentials; this may sleep.
-    to_result(unsafe { sys::pmig_enter_user_namespace(held.task().as_ptr(), donor.as_ptr()) })
+    let task = held.task();
+    let lent_cred = cred::copy(&cred::of_task(donor))?;
+    let new_cred = cred::copy(&cred::of_task(task))?;
+    let (lent, new) = (lent_cred.as_ptr().cast_mut(), new_cred.as_ptr().cast_mut());
+    let initial = &raw mut bindings::init_user_ns;
+    // SAFETY: Nobody else has the two copies, and each keeps its namespace and its `ucounts`.
+    let namespace = unsafe {
+        if (*new).uid.val != (*lent).uid.val {
+            return Ok(());
+        }
+        let (namespace, ucounts) = ((*lent).user_ns, (*lent).ucounts);
+        let is_counted_there = (*ucounts).ns == namespace && (*ucounts).uid.val == (*lent).uid.val;
+        if namespace == initial
+            || !is_counted_there
+            || cred::is_overridden(task)
+            || (*new).user_ns != initial
+        {
+            return Err(EBUSY);
+        }
+        count_tasks((*new).ucounts, -1);
+        ptr::swap(&raw mut (*new).ucounts, &raw mut (*lent).ucounts);
+        count_tasks((*new).ucounts, 1);
+        (*new).user_ns = sys::pmig_get_user_ns(namespace);
+        // As `switch_cred_namespaces()`. The donor keeps the namespace active, so none has to be reactivated.
+        bindings::atomic_inc(sys::pmig_ns_ref_active(&raw mut (*namespace).ns));
+        namespace
+    };
+    cred::replace(&Still::frozen(held), new_cred)?;
+    // All tasks with this mm share the `task_exec_state`.
+    let state = read_once!(task.raw(), exec_state).cast::<btf::task_exec_state>();
+    // SAFETY: Only `execve()` replaces the state of a task, which keeps it until it is freed. `lent_cred` keeps the namespace.
+    unsafe {
+        if (*state).user_ns == initial {
+            atomic_store(
+                &raw mut (*state).user_ns,
+                sys::pmig_get_user_ns(namespace),
+                Release,
+            );
+        }
+    }
+    Ok(())
 }

@@ -7,13 +7,12 @@
 
 mod tracker;
 
+use super::file::has_name;
 use super::file::FileRef;
 use super::task::Task;
 use crate::sys;
-use core::ptr;
-use core::sync::atomic::AtomicPtr;
-use core::sync::atomic::Ordering;
 use kernel::bindings;
+use kernel::error::to_result;
 use kernel::prelude::*;
 use kernel::sync::Arc;
 use kernel::sync::SetOnce;
@@ -25,8 +24,8 @@ pub(crate) struct Watch {
     device: Option<FileRef>,
     /// The process to be tracked.
     leader: SetOnce<Task>,
-    /// A reference to the new userfaultfd.
-    made: AtomicPtr<bindings::file>,
+    /// The new userfaultfd.
+    made: SetOnce<FileRef>,
 }
 
 impl Watch {
@@ -35,15 +34,16 @@ impl Watch {
     pub(crate) fn new(device: u32) -> Result<Arc<Self>> {
         let device = (device != NO_DEVICE).then(|| FileRef::of_caller(device));
         let device = device.transpose()?;
-        // SAFETY: The file is alive.
-        let is_other = |file: &FileRef| !unsafe { sys::pmig_makes_watches(file.as_ptr()) };
-        if device.as_ref().is_some_and(is_other) {
+        if device
+            .as_ref()
+            .is_some_and(|device| !is_userfaultfd_device(device))
+        {
             return Err(ENOTTY);
         }
         let watch = Self {
             device,
             leader: SetOnce::new(),
-            made: AtomicPtr::new(ptr::null_mut()),
+            made: SetOnce::new(),
         };
         Ok(Arc::new(watch, GFP_KERNEL)?)
     }
@@ -56,11 +56,7 @@ impl Watch {
             self.leader.populate(Task::find(pid).ok_or(ESRCH)?);
             return Ok(());
         };
-        // SAFETY: The file is alive and that device, as `new` has checked, and this may sleep.
-        let made = unsafe { sys::pmig_watch_own(device.as_ptr()) };
-        let made = kernel::error::from_err_ptr(made)?;
-        // SAFETY: What was there before is a reference that is ours.
-        drop(unsafe { FileRef::from_counted(self.made.swap(made, Ordering::AcqRel)) });
+        self.made.populate(new_userfaultfd(device)?);
         Ok(())
     }
 
@@ -69,15 +65,41 @@ impl Watch {
         if let Some(leader) = self.leader.as_ref() {
             return tracker::open(leader.clone())?.receive();
         }
-        // SAFETY: The file is alive if there is one: this value has a reference.
-        let made = unsafe { FileRef::count(self.made.load(Ordering::Acquire)) };
-        made.ok_or(EBADF)?.receive()
+        self.made.as_ref().ok_or(EBADF)?.receive()
     }
 }
 
-impl Drop for Watch {
-    fn drop(&mut self) {
-        // SAFETY: The reference is ours, and nobody else has it.
-        drop(unsafe { FileRef::from_counted(*self.made.get_mut()) });
+/// Returns whether `device` looks like `/dev/userfaultfd`.
+fn is_userfaultfd_device(device: &FileRef) -> bool {
+    device.char_major() == Some(bindings::MISC_MAJOR)
+        // SAFETY: The file keeps its dentry and its operations.
+        && unsafe {
+            has_name(device.dentry(), c"userfaultfd")
+                && (*(*device.as_ptr()).f_op).unlocked_ioctl.is_some()
+        }
+}
+
+/// Creates a userfaultfd for the mm of the current task, and leaves no file descriptor of it there.
+fn new_userfaultfd(device: &FileRef) -> Result<FileRef> {
+    // SAFETY: The file keeps its operations.
+    let ioctl = unsafe { (*(*device.as_ptr()).f_op).unlocked_ioctl }.ok_or(ENOTTY)?;
+    let flags = bindings::O_CLOEXEC | bindings::O_NONBLOCK;
+    // SAFETY: The handler belongs to this file, and takes any command and argument, as from user space.
+    let number = unsafe {
+        ioctl(
+            device.as_ptr(),
+            sys::PMIG_USERFAULTFD_IOC_NEW,
+            flags as c_ulong,
+        )
+    };
+    to_result(number.min(0) as c_int)?;
+    let fd = u32::try_from(number).map_err(|_| EBADF)?;
+    let made = FileRef::of_caller(fd)?;
+    // Another device of that name may return any number, and that file descriptor is the program's.
+    if !made.is_anonymous(c"[userfaultfd]") {
+        return Err(ENOTTY);
     }
+    // SAFETY: The current task is parked and its other threads are frozen, so nobody has borrowed the file descriptor.
+    unsafe { bindings::close_fd(fd) };
+    Ok(made)
 }

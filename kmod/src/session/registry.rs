@@ -9,11 +9,10 @@ use crate::kx::netlink::Failure;
 use crate::kx::table;
 use crate::kx::task::Task;
 use crate::scope;
-use core::sync::atomic::AtomicU32;
-use core::sync::atomic::AtomicU64;
-use core::sync::atomic::Ordering;
 use kernel::new_mutex;
 use kernel::prelude::*;
+use kernel::sync::atomic::Atomic;
+use kernel::sync::atomic::Relaxed;
 use kernel::sync::Arc;
 use pmig_core::session as core_session;
 use pmig_core::session::Event;
@@ -23,12 +22,12 @@ use pmig_wire::netlink::SessionState;
 /// Maximum number of concurrent sessions.
 const MAX_SESSIONS: usize = 1024;
 
-static NEXT_ID: AtomicU32 = AtomicU32::new(1);
+static NEXT_ID: Atomic<u32> = Atomic::new(1);
 
 impl Session {
     /// Opens a session for the socket `owner`.
     pub(crate) fn open(owner: u32, role: Role, migration: [u8; 16]) -> Result<u32, Failure> {
-        let id = NEXT_ID.fetch_add(1, Ordering::Relaxed).max(1);
+        let id = NEXT_ID.fetch_add(1, Relaxed).max(1);
         let core = core_session::Session::new(role);
         let module = ModuleRef::new()?;
         let session = Arc::pin_init(
@@ -36,8 +35,8 @@ impl Session {
                 id,
                 migration,
                 role,
-                owner: AtomicU32::new(owner),
-                received: AtomicU64::new(0),
+                owner: Atomic::new(owner),
+                received: Atomic::new(0),
                 inner <- new_mutex!(Inner {
                     core,
                     members: KVec::new(),
@@ -67,7 +66,7 @@ impl Session {
 
     /// Fails unless the socket `port` owns it.
     pub(crate) fn require_owner(&self, port: u32) -> Result<(), Failure> {
-        match self.owner.load(Ordering::Relaxed) {
+        match self.owner.load(Relaxed) {
             owner if owner == port => Ok(()),
             0 => Err(Failure::new(
                 EPERM,
@@ -137,7 +136,7 @@ impl Session {
     pub(crate) fn adopt(&self, port: u32) -> Result<(), Failure> {
         let mut inner = self.inner.lock();
         let (next, action) = inner.ask(Event::Adopt)?;
-        self.owner.store(port, Ordering::Relaxed);
+        self.owner.store(port, Relaxed);
         self.apply(&mut inner, next, action);
         Ok(())
     }
@@ -147,11 +146,11 @@ impl Session {
         scope::forget(port);
         // One at a time, so that nothing has to be allocated: this cannot fail.
         while let Some(session) = table::with(|sessions| {
-            let owned = |session: &&Arc<Self>| session.owner.load(Ordering::Relaxed) == port;
+            let owned = |session: &&Arc<Self>| session.owner.load(Relaxed) == port;
             sessions.iter().find(owned).cloned()
         }) {
             let mut inner = session.inner.lock();
-            session.owner.store(0, Ordering::Relaxed);
+            session.owner.store(0, Relaxed);
             let Ok((next, action)) = inner.ask(Event::OwnerGone) else {
                 continue;
             };

@@ -2,22 +2,21 @@
 /* See helpers.h. */
 
 #include <linux/completion.h>
-#include <linux/crc32.h>
 #include <linux/cred.h>
-#include <linux/hrtimer.h>
-#include <linux/iocontext.h>
-#include <linux/ioprio.h>
+#include <linux/filelock.h>
+#include <linux/filter.h>
+#include <linux/hugetlb.h>
+#include <linux/init_task.h>
 #include <linux/ipc_namespace.h>
-#include <linux/key.h>
 #include <linux/module.h>
 #include <linux/pagemap.h>
 #include <linux/posix-timers.h>
+#include <linux/rseq.h>
 #include <linux/sched/clock.h>
-#include <linux/sched/exec_state.h>
 #include <linux/sched/signal.h>
 #include <linux/sched/task.h>
 #include <linux/sched/task_stack.h>
-#include <linux/string.h>
+#include <linux/user_namespace.h>
 #include <linux/utsname.h>
 
 #include "helpers.h"
@@ -25,85 +24,67 @@
 /* A work that a stopped task keeps is freed by kfree(), which has another type than a work's function (kx/park.rs). */
 static_assert(!IS_ENABLED(CONFIG_CFI) && !IS_ENABLED(CONFIG_CFI_CLANG));
 
-struct task_struct *pmig_next_thread(struct task_struct *task)
-{
-	do
-		task = __next_thread(task);
-	while (task && task->flags & PF_IO_WORKER);
-	return task;
-}
-
-struct task_struct *pmig_next_process(struct task_struct *task)
-{
-	return next_task(task);
-}
-
-struct task_struct *pmig_first_alive(struct task_struct *task)
-{
-	struct task_struct *thread;
-
-	for_each_thread(task, thread)
-		if (!(thread->flags & (PF_EXITING | PF_IO_WORKER)))
-			return thread;
-	return NULL;
-}
-
-bool pmig_pid_alive(struct task_struct *task)
-{
-	return pid_alive(task);
-}
-
 struct pt_regs *pmig_task_pt_regs(struct task_struct *task)
 {
 	return task_pt_regs(task);
 }
 
-/*
- * The number of the system call that a task that may run has made last, or -1. Only a hint: the task may give up its stack
- * at any time.
- */
-long pmig_task_last_call(struct task_struct *task)
+bool pmig_task_is_runnable(struct task_struct *task)
 {
-	unsigned long call;
-
-	if (copy_from_kernel_nofault(&call, &task_pt_regs(task)->orig_ax, sizeof(call)))
-		return -1;
-	return (int)call;
+	return task_is_runnable(task);
 }
 
-/*
- * Whether a task has a CPU, or waits for one. One that is woken is marked first, and another CPU may queue it later
- * (ttwu_queue_wakelist(), kernel/sched/core.c). One that goes to sleep leaves the queue first, then the CPU.
- */
-bool pmig_task_is_awake(struct task_struct *task)
+/* As x86_task_fpu(), which is not exported with CONFIG_X86_DEBUG_FPU. */
+struct fpu *pmig_x86_task_fpu(struct task_struct *task)
 {
-	bool woken = READ_ONCE(task->__state) == TASK_WAKING;
-	bool queued;
-
-	smp_rmb();
-	queued = task_is_runnable(task);
-	smp_rmb();
-	return woken || queued || smp_load_acquire(&task->on_cpu);
+	return (struct fpu *)(task + 1);
 }
 
-bool pmig_task_is_stopped(struct task_struct *task)
+void pmig_rseq_force_update(void)
 {
-	return task_is_stopped(task);
+	rseq_force_update();
+}
+
+const struct cred *pmig_override_creds(const struct cred *cred)
+{
+	return override_creds(cred);
+}
+
+void pmig_revert_creds(const struct cred *cred)
+{
+	revert_creds(cred);
+}
+
+struct user_namespace *pmig_get_user_ns(struct user_namespace *ns)
+{
+	return get_user_ns(ns);
+}
+
+/* bindgen leaves out the members of the anonymous struct ns_tree. */
+atomic_t *pmig_ns_ref_active(struct ns_common *ns)
+{
+	return &ns->__ns_ref_active;
+}
+
+u32 pmig_bpf_prog_run_pin_on_cpu(const struct bpf_prog *prog, const void *context)
+{
+	return bpf_prog_run_pin_on_cpu(prog, context);
+}
+
+/* Seccomp filters outlive this module, so their locks must not have lockdep classes of it. */
+void pmig_init_filter_locks(struct mutex *mutex, wait_queue_head_t *queue)
+{
+	mutex_init(mutex);
+	init_waitqueue_head(queue);
+#ifdef CONFIG_DEBUG_LOCK_ALLOC
+	mutex->dep_map = init_task.signal->cred_guard_mutex.dep_map;
+	queue->lock.dep_map = init_task.signal->wait_chldexit.lock.dep_map;
+#endif
 }
 
 int pmig_task_nice(struct task_struct *task)
 {
 	return task_nice(task);
-}
-
-bool pmig_task_no_new_privs(struct task_struct *task)
-{
-	return task_no_new_privs(task);
-}
-
-bool pmig_task_is_tracer(struct task_struct *task)
-{
-	return !list_empty_careful(&task->ptraced);
 }
 
 bool pmig_restore_sigmask(struct task_struct *task)
@@ -114,21 +95,6 @@ bool pmig_restore_sigmask(struct task_struct *task)
 void pmig_set_restore_sigmask(struct task_struct *task, bool on)
 {
 	task->restore_sigmask = on;
-}
-
-void pmig_lock_siglock(struct task_struct *task)
-{
-	spin_lock_irq(&task->sighand->siglock);
-}
-
-void pmig_unlock_siglock(struct task_struct *task)
-{
-	spin_unlock_irq(&task->sighand->siglock);
-}
-
-void pmig_set_notify_signal(void)
-{
-	set_thread_flag(TIF_NOTIFY_SIGNAL);
 }
 
 void pmig_reinit_completion(struct completion *completion)
@@ -146,28 +112,52 @@ void pmig_module_put(void)
 	module_put(THIS_MODULE);
 }
 
-unsigned int pmig_task_dumpable(struct task_struct *task)
+void pmig_spin_lock_nested(spinlock_t *lock)
 {
-	struct task_exec_state *state;
-	unsigned int dumpable = 0;
-
-	rcu_read_lock();
-	state = rcu_dereference(task->exec_state);
-	if (state)
-		dumpable = READ_ONCE(state->dumpable);
-	rcu_read_unlock();
-	return dumpable;
+	spin_lock_nested(lock, SINGLE_DEPTH_NESTING);
 }
 
-void pmig_task_set_dumpable(struct task_struct *task, unsigned int value)
+unsigned long pmig_raw_spin_lock_irqsave_nested(raw_spinlock_t *lock, int subclass)
 {
-	struct task_exec_state *state;
+	unsigned long flags;
 
-	rcu_read_lock();
-	state = rcu_dereference(task->exec_state);
-	if (state)
-		WRITE_ONCE(state->dumpable, value);
-	rcu_read_unlock();
+	raw_spin_lock_irqsave_nested(lock, flags, subclass);
+	return flags;
+}
+
+void pmig_raw_spin_unlock_irqrestore(raw_spinlock_t *lock, unsigned long flags)
+{
+	raw_spin_unlock_irqrestore(lock, flags);
+}
+
+void pmig_read_lock(rwlock_t *lock)
+{
+	read_lock(lock);
+}
+
+void pmig_read_unlock(rwlock_t *lock)
+{
+	read_unlock(lock);
+}
+
+void pmig_mutex_lock_nested(struct mutex *lock)
+{
+	mutex_lock_nested(lock, SINGLE_DEPTH_NESTING);
+}
+
+bool pmig_list_empty_careful(const struct list_head *head)
+{
+	return list_empty_careful(head);
+}
+
+void pmig_hlist_del(struct hlist_node *node)
+{
+	hlist_del(node);
+}
+
+void pmig_hlist_add_head(struct hlist_node *node, struct hlist_head *head)
+{
+	hlist_add_head(node, head);
 }
 
 void pmig_list_move_tail(struct list_head *entry, struct list_head *head)
@@ -175,107 +165,69 @@ void pmig_list_move_tail(struct list_head *entry, struct list_head *head)
 	list_move_tail(entry, head);
 }
 
-#ifdef CONFIG_SECURITY
-/*
- * How much of a credentials' LSM blob is known to have been asked for: it is made by kzalloc() with the sum of what the
- * modules want, in words (security/security.c), and that sum is not exported. What the allocator added is not compared.
- */
-static size_t pmig_lsm_blob_size(const void *blob)
+unsigned long pmig_get_mm_hiwater_rss(struct mm_struct *mm)
 {
-	static const unsigned short buckets[] = { 128, 96, 64, 32, 16 };
-	size_t size = ksize(blob), i;
-
-	for (i = 0; i + 1 < ARRAY_SIZE(buckets); i++)
-		if (size >= buckets[i])
-			return buckets[i + 1] + sizeof(long);
-	return size >= 16 ? 16 : sizeof(long);
-}
-#endif
-
-/* As install_process_keyring_to_cred() in security/keys/process_keys.c leaves it. */
-bool pmig_keyring_is_fresh(const struct key *keyring)
-{
-	return !keyring->keys.nr_leaves_on_tree && !keyring->restrict_link && !key_validate(keyring) &&
-	       keyring->perm == (KEY_POS_ALL | KEY_USR_VIEW) && keyring->expiry == TIME64_MAX;
+	return get_mm_hiwater_rss(mm);
 }
 
-/* Whether a security module that pmig knows nothing of has something to say about a task that it has not about pmig. */
-bool pmig_task_is_confined(struct task_struct *task, size_t landlock_bytes)
+void pmig_put_page(struct page *page)
 {
-	bool differs = false;
-#ifdef CONFIG_SECURITY
-	const void *theirs, *ours = current_cred()->security;
-	size_t size, known, end;
-	u32 place;
-
-	rcu_read_lock();
-	theirs = __task_cred(task)->security;
-	if (theirs && ours) {
-		size = min(pmig_lsm_blob_size(theirs), pmig_lsm_blob_size(ours));
-		/* That of AppArmor moves. */
-		known = pmig_label_place(&place) ? min_t(size_t, place, size) : size;
-		end = min(known + sizeof(long), size);
-		/* So does that of Landlock, which comes first. */
-		landlock_bytes = min(landlock_bytes, known);
-		differs = memcmp(theirs + landlock_bytes, ours + landlock_bytes, known - landlock_bytes) ||
-			  memcmp(theirs + end, ours + end, size - end);
-	} else {
-		differs = theirs != ours;
-	}
-	rcu_read_unlock();
-#endif
-	return differs;
+	put_page(page);
 }
 
-unsigned long pmig_task_io_context(struct task_struct *task, u32 *holders)
+bool pmig_page_is_anonymous(struct page *page)
 {
-	unsigned long found = 0;
-#ifdef CONFIG_BLOCK
-	task_lock(task);
-	if (task->io_context) {
-		found = (unsigned long)task->io_context;
-		*holders = atomic_read(&task->io_context->active_ref);
-	}
-	task_unlock(task);
-#endif
-	return found;
+	return PageAnon(page);
 }
 
-/* As __copy_io() and exit_io_context() of block/blk-ioc.c do it. */
-int pmig_share_io_context(struct task_struct *task, struct task_struct *first)
+bool pmig_page_is_pinned(struct page *page)
 {
-#ifdef CONFIG_BLOCK
-	struct io_context *shared, *old;
-	int error;
-
-	if (!READ_ONCE(first->io_context)) {
-		/* This makes one. */
-		error = set_task_ioprio(first, IOPRIO_DEFAULT);
-		if (error)
-			return error;
-	}
-	task_lock(first);
-	shared = first->io_context;
-	if (shared)
-		atomic_inc(&shared->active_ref);
-	task_unlock(first);
-	if (!shared)
-		return -ESRCH;
-	task_lock(task);
-	old = task->io_context;
-	task->io_context = shared;
-	task_unlock(task);
-	if (old && atomic_dec_and_test(&old->active_ref))
-		put_io_context(old);
-	return 0;
-#else
-	return -EOPNOTSUPP;
-#endif
+	return folio_maybe_dma_pinned(page_folio(page));
 }
 
-bool pmig_task_has_perf_events(struct task_struct *task)
+unsigned int pmig_file_page_shift(struct file *file)
 {
-	return READ_ONCE(task->perf_event_ctxp) || !list_empty_careful(&task->perf_event_list);
+	return is_file_hugepages(file) ? huge_page_shift(hstate_file(file)) : 0;
+}
+
+const struct path *pmig_file_user_path(struct file *file)
+{
+	return file_user_path(file);
+}
+
+unsigned long pmig_file_count(struct file *file)
+{
+	return file_count(file);
+}
+
+bool pmig_d_unlinked(struct dentry *dentry)
+{
+	return d_unlinked(dentry);
+}
+
+u64 pmig_encode_dev(dev_t device)
+{
+	return new_encode_dev(device);
+}
+
+struct file_lock_context *pmig_locks_inode_context(struct inode *inode)
+{
+	return locks_inode_context(inode);
+}
+
+int pmig_genlmsg_unicast(struct sk_buff *skb, u32 port)
+{
+	return genlmsg_unicast(&init_net, skb, port);
+}
+
+const struct genl_info *pmig_genl_info_dump(struct netlink_callback *cb)
+{
+	return genl_info_dump(cb);
+}
+
+struct sock *pmig_netlink_sock(struct sk_buff *skb)
+{
+	return NETLINK_CB(skb).sk;
 }
 
 struct ipc_namespace *pmig_get_ipc_ns(struct ipc_namespace *ns)
@@ -388,30 +340,9 @@ pgoff_t pmig_page_pgoff(const struct page *page)
 	return page_pgoff(page_folio(page), page);
 }
 
-s64 pmig_ktime_get_boottime(void)
-{
-	return ktime_get_boottime();
-}
-
-s64 pmig_ktime_get_real(void)
-{
-	return ktime_get_real();
-}
-
 const char *pmig_release(void)
 {
 	return init_utsname()->release;
-}
-
-u32 pmig_crc32(u32 seed, const void *data, size_t length)
-{
-	return crc32_le(seed, data, length);
-}
-
-void pmig_set_exit_addresses(unsigned long robust_list, unsigned long clear_child_tid)
-{
-	current->futex.robust_list = (struct robust_list_head __user *)robust_list;
-	current->clear_child_tid = (int __user *)clear_child_tid;
 }
 
 /* Parameters that the `module!` macro declares cannot be changed once the module is loaded (rust/macros/module.rs). */
@@ -442,31 +373,4 @@ void pmig_lock_stats(struct task_struct *task)
 void pmig_unlock_stats(struct task_struct *task)
 {
 	write_sequnlock_irq(&task->signal->stats_lock);
-}
-
-void pmig_read_prev_cputime(struct prev_cputime *prev, u64 *user, u64 *system)
-{
-	guard(raw_spinlock_irqsave)(&prev->lock);
-	*user = prev->utime;
-	*system = prev->stime;
-}
-
-void pmig_set_prev_cputime(struct prev_cputime *prev, u64 user, u64 system)
-{
-	guard(raw_spinlock_irqsave)(&prev->lock);
-	prev->utime = user;
-	prev->stime = system;
-}
-
-/* What the scheduler has noted of the time at which something happened moves along: only differences count. */
-void pmig_set_run_time(struct task_struct *task, u64 time)
-{
-	u64 change = time - task->se.sum_exec_runtime;
-
-	task->se.sum_exec_runtime += change;
-	task->se.prev_sum_exec_runtime += change;
-#ifdef CONFIG_NUMA_BALANCING
-	task->node_stamp += change;
-	task->last_sum_exec_runtime += change;
-#endif
 }

@@ -6,7 +6,6 @@ use super::family;
 use super::reply::put;
 use super::Asker;
 use super::Request;
-use crate::sys;
 use core::ptr;
 use core::ptr::NonNull;
 use kernel::bindings;
@@ -172,13 +171,13 @@ fn fill(state: &mut DumpState, skb: NonNull<bindings::sk_buff>) -> Result<bool> 
         };
         if let Err(error) = result {
             // SAFETY: Takes back what was put after `header`.
-            unsafe { sys::pmig_genlmsg_cancel(skb.as_ptr(), header.as_ptr()) };
+            unsafe { bindings::genlmsg_cancel(skb.as_ptr(), header.as_ptr()) };
             return Err(error);
         }
         from = end;
     }
     // SAFETY: The message is complete.
-    unsafe { sys::pmig_genlmsg_end(skb.as_ptr(), header.as_ptr()) };
+    unsafe { bindings::genlmsg_end(skb.as_ptr(), header.as_ptr()) };
     state.offset = state.offset.saturating_add(length);
     dump.sent = dump.sent.saturating_add(1);
     Ok(true)

@@ -5,7 +5,7 @@
 use super::family;
 use super::reply::Reply;
 use super::Asker;
-use crate::sys;
+use kernel::bindings;
 use kernel::error::to_result;
 use kernel::prelude::*;
 use pmig_wire::netlink::Attribute;
@@ -28,7 +28,15 @@ pub(crate) fn announce(attributes: &[(Attribute, &[u8])]) -> Result {
     let message = event.into_message();
     // SAFETY: The message is complete, and sending consumes it even on failure. The family is registered: this runs
     // within a request or a socket release, which only arrive while it is.
-    match unsafe { to_result(sys::pmig_genlmsg_multicast(family::raw(), message.as_ptr())) } {
+    match unsafe {
+        to_result(bindings::genlmsg_multicast(
+            family::raw(),
+            message.as_ptr(),
+            0,
+            0,
+            bindings::GFP_KERNEL,
+        ))
+    } {
         Err(error) if error == ESRCH => Ok(()),
         result => result,
     }

@@ -25,7 +25,7 @@ pub(crate) struct Reply {
 impl Drop for Reply {
     fn drop(&mut self) {
         // SAFETY: Not sent, so still ours.
-        unsafe { sys::pmig_consume_skb(self.skb.as_ptr()) };
+        unsafe { bindings::consume_skb(self.skb.as_ptr()) };
     }
 }
 
@@ -40,7 +40,8 @@ impl Reply {
         fault::point(format_args!("answer to {:?}", asker.command))?;
         // SAFETY: Both calls return null if there is no room.
         unsafe {
-            let skb = NonNull::new(sys::pmig_genlmsg_new(size)).ok_or(ENOMEM)?;
+            let skb =
+                NonNull::new(bindings::genlmsg_new(size, bindings::GFP_KERNEL)).ok_or(ENOMEM)?;
             let header = bindings::genlmsg_put(
                 skb.as_ptr(),
                 asker.port,
@@ -56,7 +57,7 @@ impl Reply {
                     port: asker.port,
                 }),
                 None => {
-                    sys::pmig_consume_skb(skb.as_ptr());
+                    bindings::consume_skb(skb.as_ptr());
                     Err(EMSGSIZE)
                 }
             }
@@ -81,7 +82,7 @@ impl Reply {
     pub(super) fn into_message(self) -> NonNull<bindings::sk_buff> {
         let this = core::mem::ManuallyDrop::new(self);
         // SAFETY: The message is ours, and `header` is where it begins.
-        unsafe { sys::pmig_genlmsg_end(this.skb.as_ptr(), this.header.as_ptr()) };
+        unsafe { bindings::genlmsg_end(this.skb.as_ptr(), this.header.as_ptr()) };
         this.skb
     }
 }

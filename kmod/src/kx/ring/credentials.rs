@@ -5,8 +5,8 @@
 use super::context::xa_entries;
 use super::RingRef;
 use crate::kx::live::read_once;
+use crate::kx::park::Held;
 use crate::kx::sync::MutexGuard;
-use crate::kx::task::Task;
 use crate::sys::btf;
 use kernel::bindings;
 use kernel::prelude::*;
@@ -29,8 +29,9 @@ impl RingRef<'_> {
         Some(cred.as_ptr() as usize)
     }
 
-    /// Registers the credentials of `task`, which does not run, under `id`.
-    pub(crate) fn set_credentials(self, id: u32, task: &Task) -> Result {
+    /// Registers the credentials of a frozen task under `id`.
+    pub(crate) fn set_credentials(self, id: u32, held: &Held<'_>) -> Result {
+        let task = held.task();
         // SAFETY: The reference keeps the task. `get_task_cred()` takes a reference, which lasts until the guard drops it.
         let is_set = unsafe {
             let cred = ScopeGuard::new_with_data(bindings::get_task_cred(task.as_ptr()), |cred| {

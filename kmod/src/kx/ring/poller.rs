@@ -6,6 +6,7 @@ use super::task::workers;
 use super::RingRef;
 use crate::kx::live::read_once;
 use crate::kx::live::Live;
+use crate::kx::task::list;
 use crate::kx::task::Task;
 use crate::sys;
 use crate::sys::btf;
@@ -51,9 +52,7 @@ impl<'a> RingRef<'a> {
     pub(super) fn has_odd_poller(self) -> bool {
         let guard = rcu::read_lock();
         let is_ordinary = |thread: Live<'_, bindings::task_struct>| {
-            // SAFETY: RCU keeps the thread and the others of its process.
-            let first = unsafe { Live::from_ptr(sys::pmig_first_alive(thread.as_ptr())) };
-            first.is_some_and(|first| {
+            list::first_alive(thread, &guard).is_some_and(|first| {
                 read_once!(thread, files) == read_once!(first, files)
                     && read_once!(thread, fs) == read_once!(first, fs)
                     && read_once!(thread, real_cred) == read_once!(self.0 .0, sq_creds)

@@ -8,6 +8,7 @@ use crate::kx::file::FileRef;
 use crate::kx::live::read_once;
 use crate::kx::live::Live;
 use crate::kx::mm::Mm;
+use crate::kx::park::Held;
 use crate::kx::task::Task;
 use crate::sys;
 use crate::sys::btf;
@@ -118,11 +119,12 @@ impl RingRef<'_> {
         })
     }
 
-    /// Makes a fresh ring continue where the validated record `from` left off, and charges it to the mm of `task`. `setup` is the
+    /// Makes a fresh ring continue where the validated record `from` left off, and charges it to the mm of `held`. `setup` is the
     /// record's `IORING_SETUP_*`.
     ///
     /// What the program can write to the queues is not checked: the kernel trusts none of it.
-    pub(crate) fn restore(self, task: &Task, from: &Ring, setup: u32) -> Result {
+    pub(crate) fn restore(self, held: &Held<'_>, from: &Ring, setup: u32) -> Result {
+        let task = held.task();
         let mm = Mm::of(task).ok_or(EINVAL)?;
         let guard = self.0.lock().ok_or(EINVAL)?;
         let (ring, rings) = (guard.raw(), guard.rings());
@@ -210,10 +212,9 @@ impl RingGuard<'_> {
 
     fn read_tables(&self, task: &Task, facts: &mut Facts) {
         let (ring, record) = (self.raw(), &mut facts.record);
-        if let Some(submitter) = ptr::NonNull::new(read_once!(ring, submitter_task)) {
-            // SAFETY: The ring holds a reference to its submitter.
-            let submitter = unsafe { task.beside(submitter) };
-            record.submitter.set(submitter.own_tid());
+        // SAFETY: The ring holds a reference to its submitter.
+        if let Some(submitter) = unsafe { Live::from_ptr(read_once!(ring, submitter_task)) } {
+            record.submitter.set(task.beside(submitter).own_tid());
         }
         record.files.set(read_once!(ring, file_table.data.nr));
         record.buffers.set(read_once!(ring, buf_table.nr));

@@ -41,7 +41,7 @@ pub(in crate::kx) fn workers<'a>(
     // SAFETY: A task that was not yet released in this RCU read-side section leads to its leader and to the thread list, and RCU
     // keeps the threads on that.
     unsafe {
-        let is_alive = sys::pmig_pid_alive(task.as_ptr());
+        let is_alive = !task.is_released();
         let leader = Live::from_ptr(read_once!(task.raw(), group_leader)).filter(|_| is_alive);
         let threads = successors(leader, |thread| {
             Live::from_ptr(sys::pmig___next_thread(thread.as_ptr()))

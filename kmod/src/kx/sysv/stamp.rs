@@ -5,8 +5,8 @@
 use super::namespace::IpcNamespace;
 use super::namespace::Table;
 use crate::kx::live::read_once;
+use crate::kx::park::Held;
 use crate::kx::sync::SpinGuard;
-use crate::kx::task::Task;
 use crate::sys;
 use crate::sys::btf;
 use core::ptr;
@@ -47,19 +47,20 @@ impl<'a> Object<'a> {
     }
 }
 
-/// Writes a validated record into the object with its ID in the IPC namespace of `task`. PIDs are numbered as `task` is.
-pub(crate) fn stamp(task: &Task, from: Object<'_>) -> Result {
+/// Writes a validated record into the object with its ID in the IPC namespace of `held`. PIDs are numbered as `held` is.
+pub(crate) fn stamp(held: &Held<'_>, from: Object<'_>) -> Result {
+    let task = held.task();
     let ipc = from.ipc();
     let namespace = IpcNamespace::of(task).ok_or(ENOENT)?;
     let table = namespace.write(from.table());
-    let _guard = rcu::read_lock();
+    let guard = rcu::read_lock();
     let mut objects = table.objects(0).map(|(_, perm)| perm);
     let perm = objects.find(|perm| read_once!(*perm, id) as u32 == ipc.id.get());
     let perm = perm.ok_or(ENOENT)?.as_ptr();
     // SAFETY: RCU keeps the task's PID namespace. The table keeps the object, whose kind is that of `from`. Its lock protects all
     // that is written, except for what the lock of a semaphore does.
     unsafe {
-        let pids = sys::pmig_task_numbers(task.as_ptr(), task.level());
+        let pids = task.pid_namespace(&guard);
         if pids.is_null() {
             return Err(ENOENT);
         }

@@ -127,8 +127,8 @@ impl<'a> TimerGuard<'a> {
             bindings::CLOCK_TAI,
         ];
         let (timer, clock) = (self.timer, self.clock());
-        // SAFETY: The reference keeps the task, and this is an RCU read-side section.
-        let namespace = unsafe { sys::pmig_task_numbers(task.as_ptr(), task.level()) };
+        let guard = rcu::read_lock();
+        let namespace = task.pid_namespace(&guard);
         let mut record = PosixTimer::new_zeroed();
         record.id.set(read_once!(timer, it_id) as u32);
         record.clock.set(clock);
@@ -195,9 +195,7 @@ impl<'a> TimerGuard<'a> {
 fn for_each(leader: &Task, mut body: impl FnMut(PosixTimer, bool)) {
     let guard = rcu::read_lock();
     // A task that has been released has no timers.
-    // SAFETY: The reference keeps the task.
-    let is_alive = |_: &Timer<'_>| unsafe { sys::pmig_pid_alive(leader.as_ptr()) };
-    for timer in Timer::all(leader, &guard).take_while(is_alive) {
+    for timer in Timer::all(leader, &guard).take_while(|_| !leader.is_released()) {
         if let Some((record, is_movable)) = timer.lock().map(|timer| timer.describe(leader)) {
             body(record, is_movable);
         }
@@ -225,9 +223,11 @@ pub(crate) fn posix_timers(leader: &Task) -> Result<KVVec<PosixTimer>> {
 }
 
 /// Sets what `timer_getoverrun` returns.
-pub(crate) fn set_last_overrun(leader: &Task, id: u32, overrun: i64) -> Result {
+pub(crate) fn set_last_overrun(leader: &Held<'_>, id: u32, overrun: i64) -> Result {
     let guard = rcu::read_lock();
-    let locked = Timer::find(leader, id, &guard)?.lock().ok_or(ENOENT)?;
+    let locked = Timer::find(leader.task(), id, &guard)?
+        .lock()
+        .ok_or(ENOENT)?;
     // SAFETY: `it_lock` protects the field.
     unsafe { (*locked.timer.as_ptr()).it_overrun_last = overrun };
     Ok(())

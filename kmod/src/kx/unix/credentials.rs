@@ -5,7 +5,6 @@
 use super::UnixRef;
 use crate::kx::sync::SpinGuard;
 use crate::kx::task::Task;
-use crate::sys;
 use crate::sys::net;
 use core::ptr;
 use kernel::bindings;
@@ -33,9 +32,9 @@ pub(super) fn ids(uid: bindings::kuid_t, gid: bindings::kgid_t) -> (u32, u32) {
 ///
 /// `pid` must be null or valid during the call.
 pub(super) unsafe fn number_of(pid: *mut bindings::pid, task: &Task) -> u32 {
-    let _rcu = rcu::read_lock();
+    let rcu = rcu::read_lock();
     // SAFETY: RCU keeps the namespace, and the function accepts null for both (kernel/pid.c).
-    unsafe { bindings::pid_nr_ns(pid, sys::pmig_task_numbers(task.as_ptr(), task.level())) as u32 }
+    unsafe { bindings::pid_nr_ns(pid, task.pid_namespace(&rcu)) as u32 }
 }
 
 impl UnixRef<'_> {
@@ -79,7 +78,7 @@ impl UnixRef<'_> {
         let rcu = rcu::read_lock();
         // SAFETY: RCU keeps the namespace and what is found in it. `get_pid()` accepts null.
         let pid = unsafe {
-            let namespace = sys::pmig_task_numbers(task.as_ptr(), task.level());
+            let namespace = task.pid_namespace(&rcu);
             match namespace.is_null() {
                 true => ptr::null_mut(),
                 false => net::get_pid(bindings::find_pid_ns(pid as i32, namespace).cast()),

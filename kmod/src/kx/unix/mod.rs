@@ -11,7 +11,7 @@ use super::file::FileRef;
 use super::live::read_once;
 use super::live::Live;
 use super::net::sock::Sock;
-use super::task::Task;
+use crate::kx::park::Held;
 use crate::sys::net;
 use core::ptr::NonNull;
 use kernel::bindings;
@@ -120,9 +120,10 @@ impl<'a> UnixRef<'a> {
     }
 }
 
-/// Sets `SO_PEERCRED` of the socket `fd` of `task`, or of the related socket that `other` selects, as in
+/// Sets `SO_PEERCRED` of the socket `fd` of `holder`, or of the related socket that `other` selects, as in
 /// [`pmig_wire::unix::UnixPeer`].
-pub(crate) fn set_peer(task: &Task, fd: u32, other: u32, shown: Ucred) -> Result {
+pub(crate) fn set_peer(holder: &Held<'_>, fd: u32, other: u32, shown: Ucred) -> Result {
+    let task = holder.task();
     let mut found = fd;
     let file = FileRef::next_of(task, &mut found).filter(|_| found == fd);
     let file = file.ok_or(EBADF)?;

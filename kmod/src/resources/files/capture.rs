@@ -608,9 +608,8 @@ impl Files {
             outside = outside.saturating_add(pipe.files.saturating_sub(inside) as usize);
         } else if let Some(map) = MapRef::of(&known.file) {
             // BPF programs and pins also hold references, without an open file.
-            let map = map.facts();
-            record.special = U64::new(map.id.into());
-            let references = usize::try_from(map.references).unwrap_or(usize::MAX);
+            record.special = U64::new(map.id().into());
+            let references = map.references();
             outside = outside.saturating_add(references.saturating_sub(inside as usize));
         } else if kind == FileKind::Inotify {
             record.special = U64::new(known.file.inotify_next());

@@ -26,7 +26,7 @@ pub(crate) fn restore_ring(finder: &mut Finder<'_>, record: &Record<'_>) -> Resu
     let file = ring::file_of(leader.task(), fd)?;
     let odd = |errno| Failure::new(errno, format_args!("fd {fd} is not a matching io_uring"));
     let of = RingRef::of(&file).ok_or_else(|| odd(EBADF))?;
-    of.restore(leader.task(), one, setup).map_err(odd)
+    of.restore(&leader, one, setup).map_err(odd)
 }
 
 /// Writes a part of a ring's memory.
@@ -91,5 +91,5 @@ pub(crate) fn restore_credentials(
         )
     };
     let of = RingRef::of(&file).ok_or_else(|| odd(EBADF))?;
-    of.set_credentials(number, held.task()).map_err(odd)
+    of.set_credentials(number, &held).map_err(odd)
 }

@@ -20,7 +20,8 @@ pub(crate) fn restore_memory(finder: &mut Finder<'_>, record: &Record<'_>) -> Re
         .map_err(|_| malformed(record.kind))?;
     let base = validate::map_base(memory).map_err(bad)?;
     let leader = finder.parks.first().ok_or(ESRCH)?;
-    let mm = Mm::of(leader.hold()?.task()).ok_or(ESRCH)?;
-    mm.set_map_base(base);
+    let held = leader.hold()?;
+    let mm = Mm::of(held.task()).ok_or(ESRCH)?;
+    mm.set_map_base(&held, base);
     Ok(())
 }

@@ -23,8 +23,7 @@ pub(crate) fn restore_zombie(finder: &mut Finder<'_>, record: &Record<'_>) -> Re
     let pid = zombie.pid.get();
     let leader = finder.parks.first().ok_or(ESRCH)?;
     let held = leader.hold()?;
-    held.task()
-        .set_end_of_child(pid, status)
+    held.set_end_of_child(pid, status)
         .map_err(|errno| Failure::new(errno, format_args!("no zombie child {pid}")))
 }
 
@@ -40,7 +39,7 @@ pub(crate) fn restore_process(finder: &mut Finder<'_>, record: &Record<'_>) -> R
     let dumpable = validate::dumpable(process).map_err(bad)?;
     let how = validate::job_stop(process).map_err(bad)?;
     let leader = finder.parks.first().ok_or(ESRCH)?.hold()?;
-    leader.task().set_dumpable(dumpable);
+    leader.set_dumpable(dumpable);
     if how == 0 {
         return Ok(());
     }

@@ -6,7 +6,6 @@
 use crate::freeze;
 use crate::freeze::Subject;
 use crate::kx::netlink::Failure;
-use crate::kx::park::Errand;
 use crate::kx::park::Park;
 use crate::kx::share;
 use crate::kx::share::Pair;
@@ -122,8 +121,7 @@ fn give<'a>(
         }
         // Hold the owner until the other thread has taken its reference.
         let from = find(first)?.hold()?;
-        let errand = Errand::Take(what, from.task().clone());
-        find(tid)?.send_on(errand).map_err(|errno| {
+        what.give(find(tid)?, &from).map_err(|errno| {
             Failure::new(
                 errno,
                 format_args!("thread {tid} cannot share state with thread {first}"),

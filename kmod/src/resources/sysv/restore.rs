@@ -21,7 +21,7 @@ use zerocopy::FromBytes;
 fn stamp(finder: &Finder<'_>, object: Object<'_>) -> Result<(), Failure> {
     let id = validate::ipc(object.ipc()).map_err(bad)?;
     let leader = finder.parks.first().ok_or(ESRCH)?;
-    sysv::stamp(leader.hold()?.task(), object).map_err(|errno| {
+    sysv::stamp(&leader.hold()?, object).map_err(|errno| {
         Failure::new(
             errno,
             format_args!("the System V object {id} does not exist"),

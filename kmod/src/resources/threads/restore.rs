@@ -7,6 +7,7 @@ use crate::kx::io_context;
 use crate::kx::netlink::Failure;
 use crate::kx::regset;
 use crate::kx::restart;
+use crate::kx::rseq;
 use crate::kx::segment;
 use crate::kx::settings;
 use crate::kx::signal;
@@ -54,9 +55,7 @@ pub(crate) fn restore_thread(finder: &mut Finder<'_>, record: &Record<'_>) -> Re
         park.set_deadline(thread.deadline.get().saturating_sub(monotonic));
     }
     park.set_exit_addresses(thread.robust_list.get(), thread.clear_child_tid.get());
-    park.task()
-        .set_rseq(thread)
-        .map_err(|_| malformed(record.kind))
+    rseq::set(&held, thread).map_err(|_| malformed(record.kind))
 }
 
 /// Enables syscall user dispatch for a thread. The vessel makes no system calls after this.
@@ -94,9 +93,12 @@ pub(crate) fn restore_ended(finder: &mut Finder<'_>, record: &Record<'_>) -> Res
         .map_err(|_| malformed(record.kind))?;
     let leader = finder.ended(ended.tid.get());
     let status = validate::ended(ended, |_| leader.is_some()).map_err(bad)?;
-    if let Some(leader) = leader {
-        leader.set_exit_status(status);
-    }
+    finder
+        .parks
+        .first()
+        .ok_or(ESRCH)?
+        .hold()?
+        .set_leader_exit_status(status);
     Ok(())
 }
 
@@ -155,5 +157,5 @@ pub(crate) fn restore_io_context(
     };
     let held = finder.find(tid)?.hold()?;
     let first = Task::find(first).ok_or_else(|| failed(ESRCH))?;
-    io_context::share(held.task(), &first).map_err(failed)
+    io_context::share(&held, &first).map_err(failed)
 }

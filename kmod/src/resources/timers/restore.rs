@@ -24,7 +24,7 @@ pub(crate) fn restore_timer(finder: &mut Finder<'_>, record: &Record<'_>) -> Res
     let (id, overrun) = (timer.id.get(), timer.last_overrun.get());
     let leader = finder.parks.first().ok_or(ESRCH)?.hold()?;
     let missing = |errno| Failure::new(errno, format_args!("the vessel has no timer {id}"));
-    timer::set_last_overrun(leader.task(), id, overrun).map_err(missing)?;
+    timer::set_last_overrun(&leader, id, overrun).map_err(missing)?;
     if !is_cpu_clock(timer.clock.get()) {
         return Ok(());
     }

@@ -18,13 +18,12 @@ use pmig_wire::terminal::TerminalData;
 use pmig_wire::terminal::TerminalFile;
 use pmig_wire::terminal::Waiting;
 use pmig_wire::terminal::TERMINAL_MASTER;
-use zerocopy::little_endian::U16;
 use zerocopy::little_endian::U32;
 
 /// Bytes per record, within the payload limit.
 const PIECE: usize = 16 * 1024;
 /// How much can be written into the buffer of an end at once (n_tty_receive_buf_common() of drivers/tty/n_tty.c).
-const ROOM: u32 = 4095;
+const ROOM: usize = 4095;
 
 /// Captures the pairs, and then the controlling terminals. Queued data is captured if the processes are frozen.
 pub(crate) fn capture(records: &mut Records, files: &Files, is_frozen: bool) -> Result {
@@ -89,48 +88,23 @@ fn describe(
         }
     }
     let is_usual = master.is_usual(Side::Master) && master.is_usual(Side::Slave);
-    let mut flags = 0;
-    for (flag, is_true) in [
-        (pair::LOCKED, facts.locked),
-        (pair::PACKET, facts.packet),
-        (pair::EXCLUSIVE, facts.exclusive),
-        (pair::CLOSED, facts.closed),
-        (pair::OUTSIDE, outside || facts.opened > opened),
-        (pair::STOPPED, facts.stopped),
-        (pair::PENDING, facts.news),
-        (pair::DISCIPLINE, !is_usual),
-    ] {
-        if is_true {
-            flags |= flag;
-        }
+    let mut flags = facts.record.flags.get();
+    if outside || facts.opened > opened {
+        flags |= pair::OUTSIDE;
+    }
+    if !is_usual {
+        flags |= pair::DISCIPLINE;
     }
     let mut data = Records::new();
     // A slave that was never opened cannot be opened to restore queued data.
-    let can_open = facts.closed || facts.opened != 0;
+    let can_open = flags & pair::CLOSED != 0 || facts.opened != 0;
     if is_frozen && is_usual && !waiting(&mut data, &facts, master, id, can_open)? {
         flags |= pair::PENDING;
     }
     records.add(&Terminal {
         pair: id,
-        index: U32::new(facts.index),
         flags: U32::new(flags),
-        session: U32::new(facts.session),
-        foreground: U32::new(facts.foreground),
-        uid: U32::new(facts.uid),
-        gid: U32::new(facts.gid),
-        mode: U32::new(facts.mode & 0o7777),
-        input: U32::new(facts.iflag),
-        output: U32::new(facts.oflag),
-        control: U32::new(facts.cflag),
-        local: U32::new(facts.lflag),
-        input_speed: U32::new(facts.ispeed),
-        output_speed: U32::new(facts.ospeed),
-        rows: U16::new(facts.rows),
-        columns: U16::new(facts.columns),
-        width: U16::new(facts.width),
-        height: U16::new(facts.height),
-        characters: facts.cc,
-        discipline: facts.line,
+        ..facts.record
     })?;
     records.append(&data)
 }
@@ -166,21 +140,18 @@ fn waiting(
     else {
         return Ok(false);
     };
-    let length = |queue: &terminal::Queue| queue.count.saturating_add(queue.outside) as usize;
-    let written = output.bytes.get(..length(&output.queue)).ok_or(EINVAL)?;
-    add(records, id, Waiting::Output, written)?;
+    add(records, id, Waiting::Output, &output.bytes)?;
 
-    let seen = input.queue.count as usize;
-    let bytes = input.bytes.get(..seen).ok_or(EINVAL)?;
-    let unseen = input.bytes.get(seen..length(&input.queue)).ok_or(EINVAL)?;
-    let has_lines = facts.lflag & bindings::ICANON != 0 && facts.lflag & bindings::EXTPROC == 0;
-    let lines = match has_lines {
-        true => (input.queue.lines as usize).min(seen),
-        false => 0,
-    };
+    let (bytes, unseen) = input
+        .bytes
+        .split_at_checked(input.ends.len())
+        .ok_or(EINVAL)?;
+    let local = facts.record.local.get();
+    let has_lines = local & bindings::ICANON != 0 && local & bindings::EXTPROC == 0;
+    let lines = if has_lines { input.lines } else { 0 };
     let mut start = 0usize;
     for place in 0..lines {
-        let is_end = input.ends.get(place).is_some_and(|end| *end != 0);
+        let is_end = input.ends.get(place).is_some_and(|end| *end);
         let next = place.saturating_add(1);
         if !is_end && next != lines {
             continue;
@@ -206,9 +177,8 @@ fn waiting(
     )?;
     add(records, id, Waiting::Unseen, unseen)?;
 
-    let is_pending = output.queue.pending || input.queue.pending;
-    let too_much =
-        !can_open && (length(&input.queue) != 0 || length(&output.queue) > ROOM as usize);
-    let no_room = input.queue.count > ROOM;
+    let is_pending = output.is_pending || input.is_pending;
+    let too_much = !can_open && (!input.bytes.is_empty() || output.bytes.len() > ROOM);
+    let no_room = bytes.len() > ROOM;
     Ok(!is_pending && !too_much && !no_room)
 }

@@ -25,7 +25,7 @@ pub(crate) fn restore_peer(finder: &mut Finder<'_>, record: &Record<'_>) -> Resu
     };
     let shown = (peer.pid.get(), peer.uid.get(), peer.gid.get());
     let fd = peer.fd.get();
-    unix::set_peer(holder.hold()?.task(), fd, peer.other.get(), shown).map_err(|errno| {
+    unix::set_peer(&holder.hold()?, fd, peer.other.get(), shown).map_err(|errno| {
         Failure::new(
             errno,
             format_args!("SO_PEERCRED of unix socket {fd} could not be set"),

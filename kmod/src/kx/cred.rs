@@ -1,0 +1,77 @@
+// SPDX-License-Identifier: GPL-2.0
+
+//! Copying credentials, and replacing those of another task (kernel/cred.c).
+
+use super::live::read_once;
+use super::subject::Still;
+use super::task::Task;
+use crate::sys;
+use core::ptr::NonNull;
+use kernel::bindings;
+use kernel::cred::Credential;
+use kernel::prelude::*;
+use kernel::sync::aref::ARef;
+use kernel::sync::atomic::atomic_store;
+use kernel::sync::atomic::Release;
+
+/// Returns the objective credentials of a task.
+pub(super) fn of_task(task: &Task) -> ARef<Credential> {
+    // SAFETY: The reference keeps the task. `get_task_cred()` returns a counted reference, never null.
+    unsafe {
+        let cred = bindings::get_task_cred(task.as_ptr());
+        ARef::from_raw(NonNull::new_unchecked(cred.cast_mut()).cast())
+    }
+}
+
+/// Returns a copy that only the caller has, and may change until it publishes it.
+pub(super) fn copy(cred: &Credential) -> Result<ARef<Credential>> {
+    // SAFETY: `prepare_creds()` copies only the credentials of the current task. `cred` outlives the override.
+    let copy = unsafe {
+        let own = sys::pmig_override_creds(cred.as_ptr());
+        let copy = bindings::prepare_creds();
+        sys::pmig_revert_creds(own);
+        copy
+    };
+    let copy = NonNull::new(copy).ok_or(ENOMEM)?;
+    // SAFETY: `prepare_creds()` returns a counted reference.
+    Ok(unsafe { ARef::from_raw(copy.cast()) })
+}
+
+/// Returns whether a task is within `override_creds()`.
+pub(super) fn is_overridden(task: &Task) -> bool {
+    read_once!(task.raw(), cred) != read_once!(task.raw(), real_cred)
+}
+
+/// Replaces the credentials of a task. Fails with `EBUSY` if they are overridden.
+pub(super) fn replace(task: &Still<'_>, new: ARef<Credential>) -> Result {
+    if is_overridden(task.task()) {
+        return Err(EBUSY);
+    }
+    let task = task.task().as_ptr();
+    // SAFETY: Only a task itself changes its credentials, and this one does not run. Each pointer owns a reference, and
+    // readers are in RCU, as with `commit_creds()`.
+    unsafe {
+        let old = (*task).real_cred;
+        let places = [
+            (&raw mut (*task).real_cred, new.clone()),
+            (&raw mut (*task).cred, new),
+        ];
+        for (place, new) in places {
+            atomic_store(
+                place,
+                ARef::into_raw(new).as_ptr().cast_const().cast(),
+                Release,
+            );
+        }
+        bindings::put_cred(old);
+        bindings::put_cred(old);
+    }
+    Ok(())
+}
+
+/// Returns whether both have the same user namespace, effective UID and effective capabilities.
+pub(super) fn have_same_privileges(one: &bindings::cred, other: &bindings::cred) -> bool {
+    one.user_ns == other.user_ns
+        && one.euid.val == other.euid.val
+        && one.cap_effective.val == other.cap_effective.val
+}

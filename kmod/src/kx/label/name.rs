@@ -1,0 +1,77 @@
+// SPDX-License-Identifier: GPL-2.0
+
+//! Converts between AppArmor labels and their names.
+
+use crate::kx::file::FileRef;
+use crate::kx::mm::ScratchMapping;
+use core::slice;
+use kernel::bindings;
+use kernel::error::to_result;
+use kernel::page::PAGE_SIZE;
+use kernel::prelude::*;
+
+/// Strips the ` (mode)` that the sysctl `kernel.apparmor_display_secid_mode` appends.
+fn without_mode(context: &[u8]) -> &[u8] {
+    let mode = context
+        .iter()
+        .rposition(|byte| *byte == b'(')
+        .filter(|at| *at > 1 && context.ends_with(b")"));
+    mode.and_then(|at| context.get(..at.saturating_sub(1)))
+        .unwrap_or(context)
+}
+
+/// Copies the name of a label into `buffer`; empty for null.
+///
+/// # Safety
+///
+/// `label` is null, or valid during the call.
+pub(super) unsafe fn of(label: *mut bindings::aa_label, buffer: &mut [u8]) -> Result<&[u8]> {
+    if label.is_null() {
+        return Ok(&[]);
+    }
+    let mut property = bindings::lsm_prop::default();
+    property.apparmor.label = label;
+    let mut context = bindings::lsm_context::default();
+    // SAFETY: The label is valid. On success the context has `length` bytes, until it is released.
+    unsafe {
+        let length = bindings::security_lsmprop_to_secctx(
+            &mut property,
+            &mut context,
+            bindings::LSM_ID_APPARMOR as c_int,
+        );
+        to_result(length)?;
+        let name = match length {
+            0 => &[],
+            length => without_mode(slice::from_raw_parts(context.context, length as usize)),
+        };
+        let copy = buffer.get_mut(..name.len()).map(|copy| {
+            copy.copy_from_slice(name);
+            &*copy
+        });
+        bindings::security_release_secctx(&mut context);
+        copy.ok_or(ENAMETOOLONG)
+    }
+}
+
+/// Makes AppArmor look a label up, which it then keeps as `onexec` of the current task.
+pub(super) fn change_onexec(name: &[u8]) -> Result {
+    const COMMAND: &[u8] = b"exec ";
+    if name.len() > PAGE_SIZE - COMMAND.len() {
+        return Err(EINVAL);
+    }
+    // The file has no `write_iter`, so `kernel_write()` refuses it.
+    let text = ScratchMapping::new(&[COMMAND, name])?;
+    let file = FileRef::open(c"/proc/thread-self/attr/apparmor/exec", bindings::O_WRONLY)?;
+    let mut position = 0;
+    // SAFETY: The file is open for writing and keeps its operations, which take a `__user` pointer.
+    let written = unsafe {
+        let write = (*(*file.as_ptr()).f_op).write.ok_or(EINVAL)?;
+        write(
+            file.as_ptr(),
+            text.as_user_ptr::<c_char>(),
+            text.len(),
+            &mut position,
+        )
+    };
+    to_result(written.min(0) as c_int)
+}

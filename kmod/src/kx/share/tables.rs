@@ -1,0 +1,77 @@
+// SPDX-License-Identifier: GPL-2.0
+
+//! Makes the current task share the `files_struct` or `fs_struct` of another, as `copy_files()` and `copy_fs()` (kernel/fork.c).
+//!
+//! `put_files_struct()` and `free_fs_struct()` are not exported. So the task that created the current one must still share
+//! what it gives up; otherwise both functions fail with `EBUSY`.
+
+use crate::kx::live::read_once;
+use crate::kx::sync::SpinGuard;
+use crate::kx::task::Task;
+use crate::sys;
+use kernel::bindings;
+use kernel::prelude::*;
+
+/// # Safety
+///
+/// `first` is held. The current task is parked, so it is in no system call that uses its table.
+pub(super) unsafe fn take_files(first: &Task) -> Result {
+    let shared = read_once!(first.raw(), files);
+    // SAFETY: A held task keeps its table. The task lock protects the pointer against readers (`exit_files()`, fs/file.c).
+    unsafe {
+        let current = bindings::get_current();
+        let _lock = SpinGuard::lock(&raw mut (*current).alloc_lock);
+        if shared.is_null() {
+            return Err(ESRCH);
+        }
+        if !bindings::atomic_add_unless(&raw mut (*(*current).files).count, -1, 1) {
+            return Err(EBUSY);
+        }
+        bindings::atomic_inc(&raw mut (*shared).count);
+        (*current).files = shared;
+    }
+    Ok(())
+}
+
+/// # Safety
+///
+/// As for [`take_files`].
+pub(super) unsafe fn take_fs(first: &Task) -> Result {
+    let (shared, proxy) = (
+        read_once!(first.raw(), fs),
+        read_once!(first.raw(), nsproxy),
+    );
+    if shared.is_null() || proxy.is_null() {
+        return Err(ESRCH);
+    }
+    let user_ns = first.with_cred(|cred| cred.user_ns);
+    // SAFETY: A held task keeps its `fs_struct` and `nsproxy`. The lock of `seq` protects `users`, and the task lock the
+    // pointers (`exit_fs()`, fs/fs_struct.c).
+    unsafe {
+        let current = bindings::get_current();
+        // As `clone()` and `setns()` demand: else one task could move the root of the other to a mount that it cannot reach.
+        if (*proxy).mnt_ns != (*(*current).nsproxy).mnt_ns || user_ns != bindings::current_user_ns()
+        {
+            return Err(EINVAL);
+        }
+        let _lock = SpinGuard::lock(&raw mut (*current).alloc_lock);
+        let (old, new) = (
+            (*current).fs.cast::<sys::fs_struct>(),
+            shared.cast::<sys::fs_struct>(),
+        );
+        {
+            let _lock = SpinGuard::lock(&raw mut (*old).seq.lock);
+            if (*old).users == 1 {
+                return Err(EBUSY);
+            }
+            (*old).users = (*old).users.wrapping_sub(1);
+        }
+        {
+            let _lock = SpinGuard::lock(&raw mut (*new).seq.lock);
+            (*new).users = (*new).users.wrapping_add(1);
+        }
+        (*current).real_fs = shared;
+        (*current).fs = shared;
+    }
+    Ok(())
+}

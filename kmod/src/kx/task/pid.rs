@@ -1,0 +1,65 @@
+// SPDX-License-Identifier: GPL-2.0
+
+//! The IDs of a task in nested PID namespaces (kernel/pid.c).
+
+use super::Numbered;
+use super::Task;
+use crate::kx::live::read_once;
+use core::ptr;
+use core::slice;
+use kernel::bindings;
+use kernel::prelude::*;
+use kernel::sync::rcu;
+use pmig_wire::process::InnerNumber;
+use pmig_wire::process::MAX_INNER_NUMBERS;
+
+impl Task {
+    /// Returns the `upid`s of a PID of the task, indexed by namespace level. Empty once the task has been released.
+    fn upids<'a>(&self, of: Numbered, _guard: &'a rcu::Guard) -> &'a [bindings::upid] {
+        let pid = match of {
+            Numbered::Thread => Some(read_once!(self.raw(), thread_pid)),
+            of => read_once!(self.signal(), pids).get(of as usize).copied(),
+        };
+        let Some(pid) = pid.filter(|pid| !pid.is_null()) else {
+            return &[];
+        };
+        // SAFETY: A `struct pid` is freed after a grace period (`free_pid()`). `alloc_pid()` fills in `level + 1` entries,
+        // which never change.
+        unsafe {
+            let count = ((*pid).level as usize).saturating_add(1);
+            slice::from_raw_parts((&raw const (*pid).numbers).cast(), count)
+        }
+    }
+
+    /// Returns the level of its own PID namespace; 0 once it has been released.
+    pub(super) fn own_level(&self) -> u32 {
+        let guard = rcu::read_lock();
+        self.upids(Numbered::Thread, &guard).len().saturating_sub(1) as u32
+    }
+
+    /// Returns the PID namespace in which it is numbered, valid as long as `guard`. Null once it has been released.
+    pub(in crate::kx) fn pid_namespace(&self, guard: &rcu::Guard) -> *mut bindings::pid_namespace {
+        let upid = self.upids(Numbered::Thread, guard).get(self.level as usize);
+        upid.map_or(ptr::null_mut(), |upid| upid.ns)
+    }
+
+    /// Returns its IDs in the PID namespaces below the one in which it is numbered, outermost first.
+    pub(crate) fn inner_numbers(&self, of: Numbered) -> Result<KVec<InnerNumber>> {
+        let mut numbers = KVec::with_capacity(MAX_INNER_NUMBERS, GFP_KERNEL)?;
+        let guard = rcu::read_lock();
+        let inner = self
+            .upids(of, &guard)
+            .iter()
+            .skip((self.level as usize).saturating_add(1));
+        for upid in inner.take(MAX_INNER_NUMBERS) {
+            // SAFETY: A `struct pid` holds a reference to its innermost namespace, and each namespace one to its parent.
+            let namespace = unsafe { (*upid.ns).ns.inum };
+            let number = InnerNumber {
+                namespace: namespace.into(),
+                number: (upid.nr as u32).into(),
+            };
+            numbers.push_within_capacity(number)?;
+        }
+        Ok(numbers)
+    }
+}
