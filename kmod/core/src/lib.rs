@@ -3,10 +3,12 @@
 //!
 //! Every decision that the module and pmigctl must make identically is made here:
 //!
-//! - [`obstacle`], [`admission`]: whether a process can be migrated, and the message if it cannot - [`phase`]: the
-//! phases of a migration and their undo - [`session`]: which request a session of the module accepts in which state -
-//! [`commit`]: who owns the process after a crash - [`validate`], [`seccomp`]: which records from a peer the module
-//! accepts - [`vma`]: how a mapping is recreated
+//! - [`obstacle`], [`admission`]: whether a process can be migrated, and the message if it cannot
+//! - [`phase`]: the phases of a migration and their undo
+//! - [`session`]: which request a session of the module accepts in which state
+//! - [`commit`]: who owns the process after a crash
+//! - [`validate`], [`seccomp`]: which records from a peer the module accepts
+//! - [`vma`]: how a mapping is recreated
 //!
 //! The crate is compiled into `pmig.ko` and into `pmigctl`. It allocates nothing and cannot panic.
 
