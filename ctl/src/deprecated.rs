@@ -31,7 +31,7 @@ pub mod agent {
     pub use pmig_agent::survey::Survey;
     pub use pmig_net::cancel::Cancel;
     pub use pmig_net::cancel::CancelGuard;
-    pub use pmig_state::memory::postcopy::supplier::PostcopyTransfer as Supply;
+    pub use pmig_state::memory::postcopy::receiver::PostcopyTransfer as Supply;
 
     pub mod fake {
         pub use pmig_agent::fake::FakeMachine;
@@ -523,9 +523,9 @@ pub mod restore {
     pub use pmig_state::restorer::clean_up;
     pub use pmig_state::restorer::container_namespaces as surroundings_of_container;
     pub use pmig_state::restorer::error::VesselError;
-    pub use pmig_state::restorer::outline::RestorePlan as Outline;
     pub use pmig_state::restorer::refresh_mounts;
     pub use pmig_state::restorer::report::Finding;
+    pub use pmig_state::restorer::restore_plan::RestorePlan as Outline;
     pub use pmig_state::restorer::spawn_options::PidNamespaceMode as PidPlace;
     pub use pmig_state::restorer::spawn_options::SpawnOptions;
     pub use pmig_state::restorer::surroundings;
@@ -564,10 +564,10 @@ pub mod supply {
     pub use pmig_state::memory::page_store::PageStore as Shelf;
     pub use pmig_state::memory::postcopy::missing_pages::MissingPages as Lack;
     pub use pmig_state::memory::postcopy::page_map::MissingRanges as Pieces;
+    pub use pmig_state::memory::postcopy::receiver::PostcopyReceiver as Supplier;
+    pub use pmig_state::memory::postcopy::receiver::POSTCOPY_CONNECTIONS as LINES;
     pub use pmig_state::memory::postcopy::request::ProcessMemory as Memory;
     pub use pmig_state::memory::postcopy::server::PageServer as Server;
-    pub use pmig_state::memory::postcopy::supplier::PostcopyReceiver as Supplier;
-    pub use pmig_state::memory::postcopy::supplier::POSTCOPY_CONNECTIONS as LINES;
 }
 
 #[deprecated(since = "0.3.0", note = "run `pmigctl --json` instead")]

@@ -13,13 +13,13 @@
 use crate::freeze::Parks;
 use crate::kx::fault;
 use crate::kx::inet::Hold;
-use crate::kx::inet::Moving;
-use crate::kx::kin::Kin;
+use crate::kx::inet::MigratingSocket;
 use crate::kx::mm::Mm;
 use crate::kx::netlink::Failure;
+use crate::kx::relations::Relations;
 use crate::kx::segment;
 use crate::kx::task::Task;
-use crate::kx::time::Patience;
+use crate::kx::time::RetryBudget;
 use crate::resources::aio;
 use crate::resources::apparmor::LabelNames;
 use crate::resources::audit;
@@ -63,16 +63,16 @@ pub(crate) type Subject<'a> = (&'a Task, Option<&'a Parks>);
 pub(crate) fn capture(
     subjects: &[Subject<'_>],
     holds: &mut [Hold],
-) -> Result<(KVVec<u8>, KVVec<Moving>), Failure> {
+) -> Result<(KVVec<u8>, KVVec<MigratingSocket>), Failure> {
     let mut leaders = KVVec::with_capacity(subjects.len(), GFP_KERNEL)?;
     for (leader, _) in subjects {
         leaders.push(*leader, GFP_KERNEL)?;
     }
-    let kin = Kin::of(&leaders)?;
+    let relations = Relations::of(&leaders)?;
     let mut files = Files::new();
     let mut labels = LabelNames::new()?;
     let is_frozen = subjects.iter().all(|(_, parks)| parks.is_some());
-    let patience = Patience::of(if is_frozen { FROZEN } else { RUNNING });
+    let retry_budget = RetryBudget::of(if is_frozen { FROZEN } else { RUNNING });
     let mut owners = Owners::of(&leaders)?;
     // Files come first in the stream, but their outside holders are known only after all processes were scanned.
     let mut sections = Records::new();
@@ -82,14 +82,14 @@ pub(crate) fn capture(
             &mut sections,
             *subject,
             place,
-            &kin,
-            (&mut files, &mut labels, &patience, &mut owners),
+            &relations,
+            (&mut files, &mut labels, &retry_budget, &mut owners),
         )?;
     }
-    for zombie in kin.zombies() {
+    for zombie in relations.zombies() {
         sections.add(&zombie)?;
     }
-    pid_namespace::capture(&mut sections, &leaders, &kin)?;
+    pid_namespace::capture(&mut sections, &leaders, &relations)?;
     let mut records = Records::new();
     io_uring::add_registered(&mut files)?;
     unix::add_in_flight(&mut files)?;
@@ -100,49 +100,49 @@ pub(crate) fn capture(
     tty::capture(&mut records, &files, is_frozen)?;
     unix::capture(&mut records, &files, is_frozen)?;
     let moving = inet::capture(&mut records, &files, is_frozen, holds)?;
-    io_uring::capture(&mut records, &files, is_frozen, &patience)?;
+    io_uring::capture(&mut records, &files, is_frozen, &retry_budget)?;
     sysv::capture(&mut records, &files, &owners)?;
     mqueue::capture(&mut records, &files, is_frozen)?;
     bpf::capture(&mut records, &files)?;
     labels.files(&mut records, &files)?;
     labels.finish(&mut records)?;
-    landlock::capture(&mut records, &leaders, &kin, &files)?;
-    audit::capture(&mut records, &leaders, &kin)?;
+    landlock::capture(&mut records, &leaders, &relations, &files)?;
+    audit::capture(&mut records, &leaders, &relations)?;
     for leader in leaders.iter() {
-        threads::io_contexts(&mut records, leader, &kin)?;
+        threads::io_contexts(&mut records, leader, &relations)?;
     }
     fault::point(format_args!("the end of a capture"))?;
     records.append(&sections)?;
     Ok((records.into_bytes(), moving))
 }
 
-/// Captures the process at index `place` of `kin`.
+/// Captures the process at index `place` of `relations`.
 fn section(
     records: &mut Records,
     (leader, parks): Subject<'_>,
     place: usize,
-    kin: &Kin<'_>,
-    (files, labels, patience, owners): (&mut Files, &mut LabelNames, &Patience, &mut Owners),
+    relations: &Relations<'_>,
+    (files, labels, retry_budget, owners): (&mut Files, &mut LabelNames, &RetryBudget, &mut Owners),
 ) -> Result<(), Failure> {
     let Some(mm) = Mm::of(leader) else {
         // A kernel thread or an exited process: its facts say so, and there is nothing else.
-        process::describe_without_memory(records, leader, kin)?;
+        process::describe_without_memory(records, leader, relations)?;
         return Ok(());
     };
     let first = leader.first_alive();
     let mut later = Records::new();
     // File descriptors first: counting the holders of mapped files needs to know which files have one.
     files.enter(&first, parks.is_some())?;
-    match kin.shares_descriptors(place) {
+    match relations.shares_descriptors(place) {
         true => files.calls_of_sharer(&first)?,
         false => files.descriptors(&mut later, &first)?,
     }
     let threads = leader.threads()?;
     sharing::capture(&mut later, &first, &threads, files, owners)?;
     let mut facts = 0;
-    if !kin.shares_memory(place) {
+    if !relations.shares_memory(place) {
         mm::capture(&mut later, &mm, files)?;
-        aio::capture(&mut later, &mm, parks.is_some(), patience)?;
+        aio::capture(&mut later, &mm, parks.is_some(), retry_budget)?;
         if parks.is_some() {
             for one in segment::of_memory(&mm)?.iter() {
                 later.add(one)?;
@@ -153,16 +153,23 @@ fn section(
         Some(parks) => facts |= threads::capture(&mut later, &first, parks)?,
         None => threads::survey(&mut later, &threads)?,
     }
-    ptrace::capture(&mut later, leader, parks, kin, &mm)?;
+    ptrace::capture(&mut later, leader, parks, relations, &mm)?;
     creds::capture(&mut later, leader)?;
     labels.threads(&mut later, &threads)?;
     if let Some(parks) = parks {
         seccomp::capture(&mut later, parks)?;
-        signals::capture(&mut later, parks, kin.shares_actions(place))?;
+        signals::capture(&mut later, parks, relations.shares_actions(place))?;
         timers::capture(&mut later, &first)?;
         usage::capture(&mut later, parks)?;
     }
     // The process record comes first, but its facts and file IDs are known only here.
-    process::describe(records, (leader, &first, place), kin, &mm, files, facts)?;
+    process::describe(
+        records,
+        (leader, &first, place),
+        relations,
+        &mm,
+        files,
+        facts,
+    )?;
     Ok(records.append(&later)?)
 }

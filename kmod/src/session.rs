@@ -14,13 +14,13 @@ use crate::freeze::Parks;
 use crate::freeze::Subject;
 use crate::kx::file::FileRef;
 use crate::kx::inet::Hold;
-use crate::kx::inet::Moving;
+use crate::kx::inet::MigratingSocket;
 use crate::kx::module::ModuleRef;
 use crate::kx::netlink::announce;
 use crate::kx::netlink::Failure;
-use crate::kx::park::Errand;
 use crate::kx::park::Park;
 use crate::kx::park::ParkState;
+use crate::kx::park::TaskRequest;
 use crate::kx::task::Task;
 use crate::kx::watch::Watch;
 use crate::resources::inet;
@@ -54,7 +54,7 @@ pub(crate) struct Inner {
     pub(crate) core: core_session::Session,
     pub(crate) members: KVec<Member>,
     /// The migrating TCP connections, once they are captured or restored.
-    moving: KVVec<Moving>,
+    moving: KVVec<MigratingSocket>,
     /// Packet blocks that hide the downtime from the processes' peers, one for each network namespace.
     holds: KVec<Hold>,
     /// The files through which post-copy delivers pages to the restored processes. They must stay open even if the
@@ -163,7 +163,7 @@ impl Session {
             }
             Action::Kill => {
                 if !inner.holds.is_empty() {
-                    inner.moving.iter().for_each(Moving::silence);
+                    inner.moving.iter().for_each(MigratingSocket::silence);
                     inner.holds.iter_mut().for_each(Hold::forget);
                 }
                 inner.members.iter().for_each(|one| one.leader.kill());
@@ -325,7 +325,7 @@ impl Session {
         for member in inner.members.iter_mut() {
             // Before the capture, so that a signal that arrives in between is either captured or detected at the
             // commit.
-            member.captured = Some(member.census()?);
+            member.captured = Some(member.signal_summary()?);
         }
         let Inner { members, holds, .. } = &mut *inner;
         let mut subjects: KVVec<capture::Subject<'_>> =
@@ -348,7 +348,7 @@ impl Session {
         drop(subjects);
         inner.moving = moving;
         if !inner.holds.is_empty() {
-            inner.moving.iter().for_each(Moving::pause);
+            inner.moving.iter().for_each(MigratingSocket::pause);
         }
         Ok(records)
     }
@@ -357,10 +357,10 @@ impl Session {
     pub(crate) fn watch(&self, leader: &Task, watch: &Arc<Watch>) -> Result<(), Failure> {
         let inner = self.inner.lock();
         let member = inner.frozen(leader)?;
-        // A thread in a job-control stop cannot run an errand.
+        // A thread in a job-control stop cannot run a request.
         let is_parked = |park: &&Arc<Park>| park.state() == ParkState::Parked;
         let park = member.parks.iter().find(is_parked).ok_or(EAGAIN)?;
-        Ok(park.send_on(Errand::Watch(watch.clone()))?)
+        Ok(park.run_in_task(TaskRequest::Watch(watch.clone()))?)
     }
 
     /// Restores the state in `records` into the caller's file descriptor `socket`. A connection becomes usable at the

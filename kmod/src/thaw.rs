@@ -2,12 +2,12 @@
 
 //! Thaws processes that were frozen together with their tracers, so that a tracer finds each tracee where it left it.
 //!
-//! Some tracees must reach a ptrace stop, or reenter a system call, before their tracers run: see [`Goal`]. On the way
+//! Some tracees must reach a ptrace stop, or reenter a system call, before their tracers run: see [`TraceeTarget`]. On the way
 //! they pass through other ptrace stops, which are hidden from the tracer; this module resumes them. All reach their
 //! goals before the first tracer runs, and before the first interrupted system call continues. From then on the tracer
 //! is notified as usual.
 
-use crate::kx::park::Held;
+use crate::kx::park::FrozenTask;
 use crate::kx::park::Park;
 use crate::kx::park::ParkState;
 use crate::kx::signal;
@@ -15,10 +15,10 @@ use crate::kx::signal::Masks;
 use crate::kx::signal::Waiting;
 use crate::kx::time;
 use crate::kx::trace;
-use crate::kx::trace::Goal;
 use crate::kx::trace::Stage;
 use crate::kx::trace::Stopped;
-use crate::kx::trace::Trip;
+use crate::kx::trace::TraceeProgress;
+use crate::kx::trace::TraceeTarget;
 use kernel::bindings;
 use kernel::prelude::*;
 use kernel::sync::Arc;
@@ -60,9 +60,9 @@ pub(crate) fn release<'a>(parks: impl Iterator<Item = &'a Arc<Park>> + Clone) {
 
 fn resume(park: &Park) {
     park.dismiss();
-    match park.trip.stage() {
+    match park.tracee_progress.stage() {
         Stage::Ready => {
-            park.trip.set_stage(Stage::Done);
+            park.tracee_progress.set_stage(Stage::Done);
             park.release();
         }
         Stage::Waiting => enter_call(park),
@@ -85,8 +85,8 @@ fn reach_goals<'a>(parks: &(impl Iterator<Item = &'a Arc<Park>> + Clone)) {
     let with_goals = || {
         parks.clone().filter(|park| {
             park.task().is_traced()
-                && park.trip.goal() != Goal::None
-                && park.trip.stage() != Stage::Done
+                && park.tracee_progress.goal() != TraceeTarget::None
+                && park.tracee_progress.stage() != Stage::Done
         })
     };
     if with_goals().next().is_none() {
@@ -96,7 +96,7 @@ fn reach_goals<'a>(parks: &(impl Iterator<Item = &'a Arc<Park>> + Clone)) {
         let all = parks.clone().map(|park| &**park);
         // If the tracer exited here, its tracees would resume from an intermediate state.
         if trace::park_of_tracer(park.task(), all).is_some_and(|tracer| !tracer.detain()) {
-            park.trip.set_goal(Goal::None, None);
+            park.tracee_progress.set_goal(TraceeTarget::None, None);
         }
     }
     set_quiet(with_goals(), parks, true);
@@ -105,7 +105,7 @@ fn reach_goals<'a>(parks: &(impl Iterator<Item = &'a Arc<Park>> + Clone)) {
             Ok(()) => Stage::Moving,
             Err(_) => Stage::Ready,
         };
-        park.trip.set_stage(stage);
+        park.tracee_progress.set_stage(stage);
         if stage == Stage::Moving {
             park.release();
         }
@@ -113,13 +113,13 @@ fn reach_goals<'a>(parks: &(impl Iterator<Item = &'a Arc<Park>> + Clone)) {
     let deadline = time::monotonic().saturating_add(STOP_TIMEOUT);
     loop {
         let mut is_over = true;
-        for park in with_goals().filter(|park| park.trip.stage() == Stage::Moving) {
+        for park in with_goals().filter(|park| park.tracee_progress.stage() == Stage::Moving) {
             if park.state() == ParkState::Dead {
-                park.trip.set_stage(Stage::Done);
+                park.tracee_progress.set_stage(Stage::Done);
             } else {
                 step(park);
             }
-            is_over &= park.trip.stage() != Stage::Moving;
+            is_over &= park.tracee_progress.stage() != Stage::Moving;
         }
         if is_over {
             break;
@@ -150,29 +150,29 @@ fn set_quiet<'a>(
         };
         // A tracer that is itself traced may have been released, and be in a stop of its own.
         match quiet {
-            true => tracer.trip.quiet(tracer.task()),
-            false => tracer.trip.unquiet(tracer.task()),
+            true => tracer.tracee_progress.quiet(tracer.task()),
+            false => tracer.tracee_progress.unquiet(tracer.task()),
         }
     }
 }
 
 /// Prepares a parked tracee to reach its goal. On failure its signal masks are put back.
-fn depart(park: &Park, held: &Held<'_>) -> Result {
+fn depart(park: &Park, held: &FrozenTask<'_>) -> Result {
     let masks = signal::masks(held);
-    park.trip.keep_masks(masks);
-    prepare(&park.trip, held, masks).inspect_err(|_| {
+    park.tracee_progress.keep_masks(masks);
+    prepare(&park.tracee_progress, held, masks).inspect_err(|_| {
         pr_warn!("a traced thread cannot be brought to the stop that its tracer expects\n");
         trace::set_masks_of(held, masks);
     })
 }
 
-fn prepare(trip: &Trip, held: &Held<'_>, masks: Masks) -> Result {
-    let goal = trip.goal();
+fn prepare(tracee_progress: &TraceeProgress, held: &FrozenTask<'_>, masks: Masks) -> Result {
+    let goal = tracee_progress.goal();
     if goal.is_in_call() {
         let registers = trace::registers(held)?;
-        let gate = trip.with_scene(|scene| {
-            scene.registers = registers;
-            scene.gate
+        let gate = tracee_progress.with_scene(|stop_state| {
+            stop_state.registers = registers;
+            stop_state.gate
         });
         let mut start = registers;
         for (place, value) in [
@@ -184,9 +184,9 @@ fn prepare(trip: &Trip, held: &Held<'_>, masks: Masks) -> Result {
         }
         trace::set_registers(held, &start)?;
         trace::set_syscalls_of(held, true);
-        trace::suspend_dispatch(held, trip);
+        trace::suspend_dispatch(held, tracee_progress);
     }
-    if goal == Goal::Signal {
+    if goal == TraceeTarget::Signal {
         // Any signal will do, since the real siginfo is set in the stop. A synchronous one is delivered before all
         // others.
         let signal = Waiting {
@@ -196,17 +196,17 @@ fn prepare(trip: &Trip, held: &Held<'_>, masks: Masks) -> Result {
         trace::set_masks_of(held, blocked(ALL));
         signal::queue(held, &signal)?;
     }
-    if goal == Goal::Trap {
+    if goal == TraceeTarget::Trap {
         trace::request_stop(held)?;
     }
     let on_the_way = match goal {
         // It restarts the system call, which restores the saved signal mask.
-        Goal::Again => Masks {
+        TraceeTarget::Again => Masks {
             blocked: ALL,
             saved: ALL,
             restore: masks.restore,
         },
-        Goal::Signal => blocked(!(1 << (bindings::SIGTRAP - 1))),
+        TraceeTarget::Signal => blocked(!(1 << (bindings::SIGTRAP - 1))),
         _ => blocked(ALL),
     };
     trace::set_masks_of(held, on_the_way);
@@ -234,47 +234,50 @@ fn trap() -> [u8; SIGINFO_SIZE] {
 
 /// Resumes a tracee from an intermediate stop, or finishes it at its goal.
 fn step(park: &Park) {
-    let trip = &park.trip;
+    let tracee_progress = &park.tracee_progress;
     let at = match trace::stop(park.task()) {
-        None => return trip.set_stage(Stage::Done),
+        None => return tracee_progress.set_stage(Stage::Done),
         Some(Stop::Running) => return,
         Some(at) => at,
     };
     let Some(stopped) = Stopped::hold(park.task()) else {
         return;
     };
-    match (trip.goal(), at) {
-        (Goal::Again, Stop::Exit) => stopped.resume(),
-        (Goal::Again, Stop::Entry) if stopped.is_asked() => stopped.resume(),
-        (Goal::Again, Stop::Entry | Stop::Seccomp) => trip.set_stage(Stage::Waiting),
-        (Goal::Exit, Stop::Entry) => {
-            stopped.suspend_filters(trip);
+    match (tracee_progress.goal(), at) {
+        (TraceeTarget::Again, Stop::Exit) => stopped.resume(),
+        (TraceeTarget::Again, Stop::Entry) if stopped.is_asked() => stopped.resume(),
+        (TraceeTarget::Again, Stop::Entry | Stop::Seccomp) => {
+            tracee_progress.set_stage(Stage::Waiting)
+        }
+        (TraceeTarget::Exit, Stop::Entry) => {
+            stopped.suspend_filters(tracee_progress);
             stopped.resume();
         }
-        (Goal::Seccomp, Stop::Entry) => {
+        (TraceeTarget::Seccomp, Stop::Entry) => {
             // The filters must see the real system call.
-            set_registers(trip, &stopped);
+            set_registers(tracee_progress, &stopped);
             stopped.resume();
         }
-        (Goal::Entry, Stop::Entry)
-        | (Goal::Exit, Stop::Exit)
-        | (Goal::Seccomp, Stop::Seccomp)
-        | (Goal::Signal, Stop::Signal)
-        | (Goal::Trap, Stop::Trap) => {
-            stopped.resume_filters(trip);
-            stopped.resume_dispatch(trip);
+        (TraceeTarget::Entry, Stop::Entry)
+        | (TraceeTarget::Exit, Stop::Exit)
+        | (TraceeTarget::Seccomp, Stop::Seccomp)
+        | (TraceeTarget::Signal, Stop::Signal)
+        | (TraceeTarget::Trap, Stop::Trap) => {
+            stopped.resume_filters(tracee_progress);
+            stopped.resume_dispatch(tracee_progress);
             arrive(park, &stopped);
         }
         _ => {
             pr_warn!("a traced thread is in an unexpected stop\n");
-            trip.set_stage(Stage::Done);
+            tracee_progress.set_stage(Stage::Done);
         }
     }
 }
 
 /// Sets the saved registers of a tracee in a stop.
-fn set_registers(trip: &Trip, stopped: &Stopped<'_>) {
-    let result = trip.with_scene(|scene| trace::set_registers_stopped(stopped, &scene.registers));
+fn set_registers(tracee_progress: &TraceeProgress, stopped: &Stopped<'_>) {
+    let result = tracee_progress
+        .with_scene(|stop_state| trace::set_registers_stopped(stopped, &stop_state.registers));
     if result.is_some_and(|result| result.is_err()) {
         pr_warn!("the registers of a traced thread are not accepted\n");
     }
@@ -282,24 +285,24 @@ fn set_registers(trip: &Trip, stopped: &Stopped<'_>) {
 
 /// Makes the stop that a tracee has reached look like its original one.
 fn arrive(park: &Park, stopped: &Stopped<'_>) {
-    let trip = &park.trip;
-    if trip.goal().is_in_call() {
-        set_registers(trip, stopped);
+    let tracee_progress = &park.tracee_progress;
+    if tracee_progress.goal().is_in_call() {
+        set_registers(tracee_progress, stopped);
     }
-    trip.with_scene(|scene| {
-        stopped.set_syscalls(scene.syscalls);
-        stopped.describe(&scene.siginfo, scene.is_told);
-        if scene.listens {
+    tracee_progress.with_scene(|stop_state| {
+        stopped.set_syscalls(stop_state.syscalls);
+        stopped.describe(&stop_state.siginfo, stop_state.is_told);
+        if stop_state.listens {
             stopped.listen();
         }
     });
-    stopped.set_masks(trip.masks());
-    trip.set_stage(Stage::Done);
+    stopped.set_masks(tracee_progress.masks());
+    tracee_progress.set_stage(Stage::Done);
 }
 
 /// Lets a tracee restart the system call that the freeze interrupted.
 fn enter_call(park: &Park) {
-    let masks = park.trip.masks();
+    let masks = park.tracee_progress.masks();
     if let Some(stopped) = Stopped::hold(park.task()) {
         // The system call installs its temporary mask again, if it has one.
         stopped.set_masks(Masks {
@@ -313,5 +316,5 @@ fn enter_call(park: &Park) {
         });
         stopped.resume();
     }
-    park.trip.set_stage(Stage::Done);
+    park.tracee_progress.set_stage(Stage::Done);
 }

@@ -9,7 +9,7 @@ use pmig_proto::FailureCode;
 use pmig_proto::MigrationId;
 use pmig_proto::Progress;
 use pmig_proto::Role;
-use pmig_state::memory::postcopy::supplier::POSTCOPY_CONNECTIONS;
+use pmig_state::memory::postcopy::receiver::POSTCOPY_CONNECTIONS;
 use pmig_state::memory::strategy::MAX_STREAMS;
 use std::collections::HashMap;
 use std::sync::mpsc::sync_channel;

@@ -23,7 +23,7 @@ use crate::restorer::error::VesselError;
 use crate::restorer::fdstore::FdStore;
 use crate::restorer::fdstore::FileRestorer;
 use crate::restorer::report::Report;
-use crate::restorer::subjects::SecurityState;
+use crate::restorer::security_state::SecurityState;
 use crate::restorer::undo_log::UndoLog;
 use crate::restorer::vessel::Vessel;
 use crate::runtime::podman::container::Container;

@@ -2,7 +2,7 @@
 
 //! The login UID and the audit session of a task (kernel/audit.c).
 
-use super::subject::Still;
+use super::subject::QuiescentTask;
 use super::task::Task;
 use core::ptr;
 use kernel::bindings;
@@ -29,7 +29,7 @@ pub(crate) fn login(task: &Task) -> Option<(u32, u32)> {
 
 /// Copies the login UID and audit session ID of `donor`, a thread of the calling process, to `task`. Going through a
 /// donor means that the kernel has checked and logged the login UID, and has chosen the session ID.
-pub(crate) fn inherit(task: &Still<'_>, donor: &Task) -> Result {
+pub(crate) fn inherit(task: &QuiescentTask<'_>, donor: &Task) -> Result {
     // SAFETY: The current task is alive, and its thread group does not change.
     let caller = unsafe { (*bindings::get_current()).tgid };
     if donor.global_tgid() != caller as u32 {

@@ -3,7 +3,7 @@
 //! Copying credentials, and replacing those of another task (kernel/cred.c).
 
 use super::live::read_once;
-use super::subject::Still;
+use super::subject::QuiescentTask;
 use super::task::Task;
 use crate::sys;
 use core::ptr::NonNull;
@@ -43,7 +43,7 @@ pub(super) fn is_overridden(task: &Task) -> bool {
 }
 
 /// Replaces the credentials of a task. Fails with `EBUSY` if they are overridden.
-pub(super) fn replace(task: &Still<'_>, new: ARef<Credential>) -> Result {
+pub(super) fn replace(task: &QuiescentTask<'_>, new: ARef<Credential>) -> Result {
     if is_overridden(task.task()) {
         return Err(EBUSY);
     }

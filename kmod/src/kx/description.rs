@@ -4,7 +4,7 @@
 
 use crate::kx::live::read_once;
 use crate::kx::live::Live;
-use crate::kx::park::Held;
+use crate::kx::park::FrozenTask;
 use crate::kx::rseq;
 use crate::kx::settings;
 use crate::kx::task::Flag;
@@ -189,7 +189,7 @@ impl Task {
     }
 }
 
-impl Held<'_> {
+impl FrozenTask<'_> {
     /// As `PR_SET_DUMPABLE`, which does not accept 2.
     pub(crate) fn set_dumpable(&self, value: u32) {
         // SAFETY: The state is valid by the invariant of `Live`; the kernel writes this word without a lock as well.

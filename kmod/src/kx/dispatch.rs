@@ -3,7 +3,7 @@
 //! Syscall user dispatch (kernel/entry/syscall_user_dispatch.c).
 
 use super::live::read_once;
-use super::park::Held;
+use super::park::FrozenTask;
 use super::task::Flag;
 use super::task::Task;
 use kernel::bindings;
@@ -25,7 +25,7 @@ pub(crate) fn get(task: &Task) -> Option<SyscallDispatch> {
 }
 
 /// Enables syscall user dispatch for a frozen thread. The record must have passed [`pmig_core::validate::dispatch`].
-pub(crate) fn set(held: &Held<'_>, from: &SyscallDispatch) {
+pub(crate) fn set(held: &FrozenTask<'_>, from: &SyscallDispatch) {
     // As `task_set_syscall_user_dispatch()`, with the range as that has stored it.
     let dispatch = bindings::syscall_user_dispatch {
         selector: from.selector.get() as *mut u8,

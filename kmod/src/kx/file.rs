@@ -9,7 +9,7 @@ use crate::kx::bpf::MapRef;
 use crate::kx::cred;
 use crate::kx::live::read_once;
 use crate::kx::live::Live;
-use crate::kx::park::Held;
+use crate::kx::park::FrozenTask;
 use crate::kx::task::Task;
 use crate::sys;
 use crate::sys::btf;
@@ -346,7 +346,7 @@ impl FileRef {
     }
 
     /// Sets its `f_cred` to the current credentials of `task`. All tasks that have the file open must be frozen.
-    pub(crate) fn set_opener(&self, task: &Held<'_>) {
+    pub(crate) fn set_opener(&self, task: &FrozenTask<'_>) {
         let new = ARef::into_raw(cred::of_task(task.task())).as_ptr();
         // SAFETY: `f_cred` owns a reference, and nobody reads the credentials of a file that is not in use.
         unsafe { bindings::put_cred((&raw mut (*self.as_ptr()).f_cred).replace(new.cast())) };

@@ -4,7 +4,7 @@
 
 use super::live::read_once;
 use super::live::Live;
-use super::park::Held;
+use super::park::FrozenTask;
 use super::task::Task;
 use kernel::bindings;
 use kernel::error::to_result;
@@ -76,7 +76,7 @@ impl IoContexts {
 }
 
 /// Makes a frozen task share the I/O context of `first`.
-pub(crate) fn share(held: &Held<'_>, first: &Task) -> Result {
+pub(crate) fn share(held: &FrozenTask<'_>, first: &Task) -> Result {
     if read_once!(first.raw(), io_context).is_null() {
         // SAFETY: The reference keeps the task. The call creates a context for it.
         to_result(unsafe { bindings::set_task_ioprio(first.as_ptr(), IOPRIO_DEFAULT) })?;

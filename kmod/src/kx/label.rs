@@ -11,8 +11,8 @@ mod name;
 
 use super::cred;
 use super::file::FileRef;
-use super::park::Held;
-use super::subject::Still;
+use super::park::FrozenTask;
+use super::subject::QuiescentTask;
 use super::sync::SpinGuard;
 use super::task::Task;
 use crate::sys;
@@ -110,7 +110,7 @@ pub(crate) fn token(task: &Task) -> u64 {
 }
 
 /// Sets the token of a frozen task.
-pub(crate) fn set_token(held: &Held<'_>, token: u64) {
+pub(crate) fn set_token(held: &FrozenTask<'_>, token: u64) {
     if let Some(blobs) = Blobs::get() {
         // SAFETY: The task keeps its blob. Only the task itself uses the token, and it does not run.
         unsafe { (*blobs.of_task(held.task())).token = token };
@@ -208,7 +208,7 @@ impl Label {
     }
 
     /// Gives it to a frozen task.
-    pub(crate) fn give_task(&self, held: &Held<'_>, which: OfTask) -> Result {
+    pub(crate) fn give_task(&self, held: &FrozenTask<'_>, which: OfTask) -> Result {
         if let Some(place) = task_place(self.blobs, held.task(), which) {
             // SAFETY: Only the task itself writes its blob, and it does not run.
             return unsafe { self.install(place) };
@@ -217,7 +217,7 @@ impl Label {
         let new = cred::copy(&cred::of_task(held.task()))?;
         // SAFETY: Nobody else has the copy.
         unsafe { self.install(self.blobs.of_cred(&new)) }?;
-        cred::replace(&Still::frozen(held), new)
+        cred::replace(&QuiescentTask::frozen(held), new)
     }
 
     /// Gives it to a file that only frozen tasks use.

@@ -8,7 +8,7 @@
 //! copies of credentials.
 
 use super::file::FileRef;
-use super::subject::Still;
+use super::subject::QuiescentTask;
 use super::task::Task;
 use crate::kx::cred;
 use crate::sys;
@@ -413,7 +413,11 @@ impl Inode<'_> {
 }
 
 /// Puts a task into the domain of `donor`.
-pub(crate) fn confine(task: &Still<'_>, donor: Option<&Cred>, subject: &wire::Subject) -> Result {
+pub(crate) fn confine(
+    task: &QuiescentTask<'_>,
+    donor: Option<&Cred>,
+    subject: &wire::Subject,
+) -> Result {
     let old = Cred::of_task(task.task()).ok_or(EOPNOTSUPP)?;
     let new = old.with_domain(donor, subject)?;
     // SAFETY: `new` gives up its reference.

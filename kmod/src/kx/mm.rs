@@ -8,7 +8,7 @@ use crate::kx::file::FileRef;
 use crate::kx::hugetlb::HugeFileRef;
 use crate::kx::live::read_once;
 use crate::kx::live::Live;
-use crate::kx::park::Held;
+use crate::kx::park::FrozenTask;
 use crate::kx::policy::Policy;
 use crate::kx::task::Task;
 use crate::sys;
@@ -42,7 +42,7 @@ impl Mm {
     }
 
     /// Sets the high-water marks. The current values count if they are higher.
-    pub(super) fn set_peaks(&self, _frozen: &Held<'_>, resident: u64, mapped: u64) {
+    pub(super) fn set_peaks(&self, _frozen: &FrozenTask<'_>, resident: u64, mapped: u64) {
         let mm = self.fields().as_ptr();
         // SAFETY: The mm is alive. Only its own threads write these words, and they are frozen.
         unsafe { ((*mm).hiwater_rss, (*mm).hiwater_vm) = (resident as usize, mapped as usize) };
@@ -85,7 +85,7 @@ pub(crate) struct Mapping {
 }
 
 /// Per-mm settings that a process may have changed.
-pub(crate) struct Peculiarities {
+pub(crate) struct MmSettings {
     pub(crate) flags: usize,
     /// The allocated protection keys, bit n for key n; 0 if the CPU has none.
     pub(crate) protection_keys: u16,
@@ -236,7 +236,7 @@ impl Mm {
     }
 
     /// Sets `mmap_base`, where the search for free address ranges starts (`mm_get_unmapped_area()`, mm/mmap.c).
-    pub(crate) fn set_map_base(&self, _frozen: &Held<'_>, base: usize) {
+    pub(crate) fn set_map_base(&self, _frozen: &FrozenTask<'_>, base: usize) {
         // SAFETY: The mm is alive. Only its own tasks read the word, and all of them are parked. Any value is safe:
         // outside user addresses the search merely fails.
         unsafe { (*self.as_ptr()).__bindgen_anon_1.mmap_base = base };
@@ -253,10 +253,10 @@ impl Mm {
     }
 
     /// Returns the per-mm settings that admission checks.
-    pub(crate) fn peculiarities(&self) -> Peculiarities {
+    pub(crate) fn mm_settings(&self) -> MmSettings {
         let mm = self.fields();
         let [flags, ..] = read_once!(mm, flags.__mm_flags);
-        Peculiarities {
+        MmSettings {
             flags,
             protection_keys: read_once!(mm, context.pkey_allocation_map),
             execute_only_key: u16::try_from(read_once!(mm, context.execute_only_pkey)).unwrap_or(0),

@@ -2,7 +2,7 @@
 
 //! Safe wrappers of what the `kernel` crate lacks. Together with [`crate::sys`] the only place with `unsafe`.
 //!
-//! Lock order, outermost first: session, session table, claims of one session, errand of one park, mmap lock of one process,
+//! Lock order, outermost first: session, session table, claims of one session, request of one park, mmap lock of one process,
 //! lock of one POSIX timer, siglock of one task; or the lock of the counters of one process.
 
 pub(crate) mod aio;
@@ -21,7 +21,6 @@ pub(crate) mod host;
 pub(crate) mod hugetlb;
 pub(crate) mod inet;
 pub(crate) mod io_context;
-pub(crate) mod kin;
 pub(crate) mod label;
 pub(crate) mod landlock;
 mod list;
@@ -38,6 +37,7 @@ pub(crate) mod pages;
 pub(crate) mod park;
 pub(crate) mod policy;
 pub(crate) mod regset;
+pub(crate) mod relations;
 pub(crate) mod restart;
 pub(crate) mod ring;
 pub(crate) mod rseq;

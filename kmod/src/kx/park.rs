@@ -27,9 +27,9 @@ use crate::kx::signal;
 use crate::kx::task::Task;
 use crate::kx::time;
 use crate::kx::trace;
-use crate::kx::trace::Course;
-use crate::kx::trace::Goal;
-use crate::kx::trace::Trip;
+use crate::kx::trace::TraceeDirection;
+use crate::kx::trace::TraceeProgress;
+use crate::kx::trace::TraceeTarget;
 use crate::kx::watch::Watch;
 use crate::sys;
 use kernel::bindings;
@@ -77,7 +77,7 @@ unsafe impl AtomicType for ParkState {
 enum Command {
     None = 0,
     Release = 1,
-    Errand = 2,
+    TaskRequest = 2,
 }
 
 // SAFETY: It has the size and alignment of `i32`, and an `Atomic` holds only values that were stored in it.
@@ -86,7 +86,7 @@ unsafe impl AtomicType for Command {
 }
 
 /// An operation that a parked task runs in its own context.
-pub(crate) enum Errand {
+pub(crate) enum TaskRequest {
     /// Unmaps the range from the first address up to the second.
     Unmap(u64, u64),
     /// Restores the ring state of the new AIO context at the record's index.
@@ -97,7 +97,7 @@ pub(crate) enum Errand {
     Watch(Arc<Watch>),
 }
 
-impl Errand {
+impl TaskRequest {
     fn run(&self) -> Result {
         match self {
             Self::Unmap(start, end) => mm::unmap_own(*start, *end),
@@ -108,7 +108,7 @@ impl Errand {
     }
 
     /// Returns whether it relies on what the sender keeps frozen: the other task's tables, or the other threads that
-    /// use its file descriptors. Such errands never block on user space. The others may block on a userfaultfd, and own
+    /// use its file descriptors. Such requests never block on user space. The others may block on a userfaultfd, and own
     /// all that they use.
     fn needs_sender(&self) -> bool {
         matches!(self, Self::Take(..) | Self::Watch(_))
@@ -162,10 +162,10 @@ pub(crate) struct Park {
     awaited: Atomic<bool>,
     /// For a tracee, the ptrace stop to reach on release; for a tracer, whether its notifications are suppressed.
     #[pin]
-    pub(crate) trip: Trip,
-    /// The pending errand, until it has succeeded.
+    pub(crate) tracee_progress: TraceeProgress,
+    /// The pending request, until it has succeeded.
     #[pin]
-    errand: Mutex<Option<Errand>>,
+    task_request: Mutex<Option<TaskRequest>>,
     #[pin]
     wake: Opaque<bindings::completion>,
     #[pin]
@@ -221,8 +221,8 @@ impl Park {
                 clear_child_tid: Atomic::new(0),
                 armed: Atomic::new(false),
                 awaited: Atomic::new(false),
-                trip <- Trip::new(),
-                errand <- new_mutex!(None),
+                tracee_progress <- TraceeProgress::new(),
+                task_request <- new_mutex!(None),
                 wake <- new_completion(),
                 arrived <- new_completion(),
                 access <- new_mutex!(()),
@@ -360,7 +360,7 @@ impl Park {
     }
 
     /// Keeps the frozen task from exiting. Fails with `ESRCH` if it was killed.
-    pub(crate) fn hold(&self) -> Result<Held<'_>> {
+    pub(crate) fn hold(&self) -> Result<FrozenTask<'_>> {
         let access = self.access.lock();
         while !self.is_frozen() {
             if self.state() != ParkState::Queued {
@@ -370,7 +370,7 @@ impl Park {
             self.wait_parked(CONTINUED)?;
         }
         self.task.wait_off_cpu(|| true);
-        Ok(Held {
+        Ok(FrozenTask {
             park: self,
             _access: access,
         })
@@ -470,9 +470,9 @@ impl Park {
         self.clear_child_tid.store(clear_child_tid, Relaxed);
     }
 
-    /// Makes the parked task run an errand and park again. If the wait fails, an errand that has not started is
+    /// Makes the parked task run a request and park again. If the wait fails, a request that has not started is
     /// withdrawn, and one that [needs its sender](Errand::needs_sender) is waited for.
-    pub(crate) fn send_on(&self, errand: Errand) -> Result {
+    pub(crate) fn run_in_task(&self, task_request: TaskRequest) -> Result {
         // A task that was just killed will not park again.
         let is_parked = self
             .state
@@ -480,23 +480,23 @@ impl Park {
         if is_parked.is_err() {
             return Err(ESRCH);
         }
-        let needs_sender = errand.needs_sender();
-        *self.errand.lock() = Some(errand);
+        let needs_sender = task_request.needs_sender();
+        *self.task_request.lock() = Some(task_request);
         // SAFETY: The completion was initialised, and nobody waits for it: the caller holds the session.
         unsafe { sys::pmig_reinit_completion(self.arrived.get()) };
-        self.tell(Command::Errand);
+        self.tell(Command::TaskRequest);
         if let Err(error) = self.wait_parked(10_000) {
-            // The task holds this lock while it runs the errand.
+            // The task holds this lock while it runs the request.
             let pending = match needs_sender {
-                true => Some(self.errand.lock()),
-                false => self.errand.try_lock(),
+                true => Some(self.task_request.lock()),
+                false => self.task_request.try_lock(),
             };
             if let Some(mut pending) = pending {
                 *pending = None;
             }
             return Err(error);
         }
-        match (self.state(), self.errand.lock().take()) {
+        match (self.state(), self.task_request.lock().take()) {
             (ParkState::Parked, None) => Ok(()),
             (ParkState::Parked, Some(_)) => Err(EFAULT),
             _ => Err(ESRCH),
@@ -518,10 +518,13 @@ impl Park {
             if command == Command::Release {
                 break;
             }
-            if command == Command::Errand {
-                let mut errand = self.errand.lock();
-                if errand.as_ref().is_some_and(|errand| errand.run().is_ok()) {
-                    *errand = None;
+            if command == Command::TaskRequest {
+                let mut task_request = self.task_request.lock();
+                if task_request
+                    .as_ref()
+                    .is_some_and(|task_request| task_request.run().is_ok())
+                {
+                    *task_request = None;
                 }
             }
         }
@@ -567,13 +570,15 @@ impl Park {
         let waits_since = waits_since.unwrap_or_else(time::monotonic);
         let is_restarted = deadline::unmark();
         if self.task.is_traced() {
-            match trace::course(&self.task, || self.armed.load(Acquire)) {
-                Course::GoesOn => {
+            match trace::direction(&self.task, || self.armed.load(Acquire)) {
+                TraceeDirection::GoesOn => {
                     self.pass();
                     return;
                 }
-                Course::Interrupted => self.trip.set_goal(Goal::Again, None),
-                Course::Parks => {}
+                TraceeDirection::Interrupted => {
+                    self.tracee_progress.set_goal(TraceeTarget::Again, None)
+                }
+                TraceeDirection::Parks => {}
             }
         }
         // An exiting thread group ignores further `SIGKILL`s, so nothing would wake it here.
@@ -591,7 +596,7 @@ impl Park {
             self.deadline.store(ends.unwrap_or(0), Release);
         }
         if self.task.is_traced() && trace::is_asked_again(&self.task) {
-            self.trip.set_goal(Goal::Again, None);
+            self.tracee_progress.set_goal(TraceeTarget::Again, None);
         }
         if self.command.load(Acquire) != Command::Release {
             self.wait();
@@ -606,12 +611,12 @@ impl Park {
 ///
 /// A killed task, even one stopped by job control, runs the callback before it releases any of them: at the latest in
 /// `exit_task_work()` (kernel/exit.c).
-pub(crate) struct Held<'a> {
+pub(crate) struct FrozenTask<'a> {
     park: &'a Park,
     _access: MutexGuard<'a, ()>,
 }
 
-impl Held<'_> {
+impl FrozenTask<'_> {
     /// The task.
     pub(crate) fn task(&self) -> &Task {
         &self.park.task

@@ -2,7 +2,7 @@
 
 //! Registers of a frozen task through the kernel's user_regset interface (include/linux/regset.h).
 
-use crate::kx::park::Held;
+use crate::kx::park::FrozenTask;
 use crate::kx::task::Task;
 use crate::kx::trace::Stopped;
 use crate::sys;
@@ -69,7 +69,7 @@ fn room(buffer: &mut KVVec<u8>, size: usize) -> Result<&mut [u8]> {
 
 /// Returns the register set `note` of a frozen task in wire format, stored within `buffer`.
 pub(crate) fn get<'a>(
-    held: &Held<'_>,
+    held: &FrozenTask<'_>,
     note: u32,
     buffer: &'a mut KVVec<u8>,
 ) -> Result<&'a mut [u8]> {
@@ -98,7 +98,7 @@ pub(crate) fn get<'a>(
 ///
 /// The kernel validates it as it does for ptrace: selectors, flags, segment bases and reserved XSAVE bits
 /// (arch/x86/kernel/ptrace.c, arch/x86/kernel/fpu/regset.c).
-pub(crate) fn set(held: &Held<'_>, note: u32, bytes: &[u8]) -> Result {
+pub(crate) fn set(held: &FrozenTask<'_>, note: u32, bytes: &[u8]) -> Result {
     let mut buffer = KVVec::new();
     let bytes = match note {
         NOTE_XSTATE => {

@@ -7,7 +7,7 @@
 
 use crate::kx::call;
 use crate::kx::live::read_once;
-use crate::kx::park::Held;
+use crate::kx::park::FrozenTask;
 use crate::kx::seccomp;
 use crate::kx::task::Task;
 use crate::kx::time;
@@ -59,7 +59,7 @@ pub(super) fn of_call(task: &Task) -> RestartKind {
 
 /// Records the restart function of a frozen thread. Its system call must be of this kind, because the function is later
 /// called with that kind's union member, filled in by a peer. A recorded function never changes.
-pub(crate) fn learn(held: &Held<'_>, kind: RestartKind) -> Result {
+pub(crate) fn learn(held: &FrozenTask<'_>, kind: RestartKind) -> Result {
     let address = function(&read_once!(held.task().raw(), restart_block));
     let is_of_kind = match kind {
         // SAFETY: The idle task makes no system call, so its block keeps `do_no_restart_syscall()` (init/init_task.c).
@@ -178,7 +178,7 @@ fn is_own(task: &Task, clock: u32) -> bool {
 
 /// Returns the restart block of a frozen thread. Returns `None` if its function was not probed, or if it sleeps on the
 /// CPU clock of another process.
-pub(crate) fn get(held: &Held<'_>) -> Option<Restart> {
+pub(crate) fn get(held: &FrozenTask<'_>) -> Option<Restart> {
     let task = held.task();
     let block = &read_once!(task.raw(), restart_block);
     let kind = kind_of(block)?;
@@ -227,7 +227,7 @@ pub(crate) fn get(held: &Held<'_>) -> Option<Restart> {
 }
 
 /// Sets the restart block of a parked thread. The record must have passed [`pmig_core::validate::restart`].
-pub(crate) fn set(held: &Held<'_>, restart: &Restart) -> Result {
+pub(crate) fn set(held: &FrozenTask<'_>, restart: &Restart) -> Result {
     let kind = RestartKind::from_wire(restart.kind.get()).ok_or(EINVAL)?;
     let address = slot(kind).ok_or(EINVAL)?.load(Acquire);
     let task = held.task();

@@ -3,7 +3,7 @@
 //! The registration of restartable sequences (kernel/rseq.c).
 
 use super::live::read_once;
-use super::park::Held;
+use super::park::FrozenTask;
 use super::task::Task;
 use crate::sys;
 use kernel::bindings;
@@ -25,7 +25,7 @@ pub(super) fn describe(task: &Task, thread: &mut Thread) {
 }
 
 /// Registers the rseq area of a record that [`pmig_core::validate::thread`] has accepted.
-pub(crate) fn set(held: &Held<'_>, thread: &Thread) -> Result {
+pub(crate) fn set(held: &FrozenTask<'_>, thread: &Thread) -> Result {
     let version = u8::try_from(thread.rseq_version.get()).map_err(|_| EINVAL)?;
     // SAFETY: The task is held and off its CPU. It looks at the registration when it returns to user mode.
     unsafe {

@@ -12,7 +12,7 @@ mod cache;
 mod filter;
 
 use super::live::read_once;
-use super::park::Held;
+use super::park::FrozenTask;
 use super::signal::SiglockGuard;
 use super::task::Flag;
 use super::task::Task;
@@ -124,7 +124,7 @@ pub(super) fn ask_tracer(task: &Task) -> bool {
 /// Puts a parked thread into strict mode, or gives it filters. Fails with `EBUSY` if it has a mode already.
 ///
 /// As `seccomp_assign_mode()` without its speculation mitigations, which [`super::settings`] restores.
-pub(crate) fn assign(held: &Held<'_>, filter: Option<&Filter>) -> Result {
+pub(crate) fn assign(held: &FrozenTask<'_>, filter: Option<&Filter>) -> Result {
     let task = held.task();
     let _guard = SiglockGuard::lock(held);
     if mode(task) != Mode::Free {

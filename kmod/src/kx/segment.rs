@@ -6,7 +6,7 @@
 use super::live::read_once;
 use super::live::Live;
 use super::mm::Mm;
-use super::park::Held;
+use super::park::FrozenTask;
 use super::sync::ReadSemGuard;
 use crate::sys;
 use crate::sys::btf;
@@ -20,7 +20,7 @@ use zerocopy::little_endian::U64;
 const _: () = assert!(size_of::<bindings::desc_struct>() == size_of::<U64>());
 
 /// Returns where the TLS descriptors of a thread are.
-fn tls_array(held: &Held<'_>) -> *mut [U64; segment::OWN] {
+fn tls_array(held: &FrozenTask<'_>) -> *mut [U64; segment::OWN] {
     // SAFETY: The task is alive.
     let array: *mut [bindings::desc_struct; segment::OWN] =
         unsafe { &raw mut (*held.task().as_ptr()).thread.tls_array };
@@ -54,7 +54,7 @@ pub(crate) fn of_memory(mm: &Mm) -> Result<KVVec<Segment>> {
 }
 
 /// Returns the TLS entries of a frozen thread.
-pub(crate) fn of_thread(held: &Held<'_>) -> impl Iterator<Item = Segment> {
+pub(crate) fn of_thread(held: &FrozenTask<'_>) -> impl Iterator<Item = Segment> {
     let tid = held.task().own_tid();
     // SAFETY: The task is held, and only it changes its descriptors.
     let descriptors = unsafe { tls_array(held).read() }.map(U64::get);
@@ -63,7 +63,7 @@ pub(crate) fn of_thread(held: &Held<'_>) -> impl Iterator<Item = Segment> {
 }
 
 /// Sets a TLS entry of a frozen thread. The record must have passed [`segment::check`].
-pub(crate) fn set(held: &Held<'_>, one: &Segment) {
+pub(crate) fn set(held: &FrozenTask<'_>, one: &Segment) {
     let index = one.number.get().saturating_sub(segment::FIRST_OWN) as usize;
     // SAFETY: The task is held and off its CPU, which loads the descriptors when it runs next (`set_tls_desc()`).
     let descriptors = unsafe { &mut *tls_array(held) };
@@ -73,7 +73,7 @@ pub(crate) fn set(held: &Held<'_>, one: &Segment) {
 }
 
 /// Returns whether a frozen thread runs in 64-bit mode. Other modes have different registers and system calls.
-pub(crate) fn are_those_of_64_bits(held: &Held<'_>) -> bool {
+pub(crate) fn are_those_of_64_bits(held: &FrozenTask<'_>) -> bool {
     // SAFETY: The task is held, so it has its stack, on which its registers are.
     let regs = unsafe { Live::from_ptr(sys::pmig_task_pt_regs(held.task().as_ptr())) };
     regs.is_some_and(|regs| {

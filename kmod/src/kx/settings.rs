@@ -5,7 +5,7 @@
 //! The vessel disables the TSC and CPUID itself. Speculation controls are set here, because a host with an unaffected
 //! CPU refuses the `prctl`, and the process must still have them after its next migration.
 
-use super::park::Held;
+use super::park::FrozenTask;
 use super::task::Flag;
 use super::task::Task;
 use kernel::bindings;
@@ -50,7 +50,7 @@ pub(super) fn of(task: &Task) -> u32 {
 }
 
 /// Sets the speculation controls of a frozen thread. They take effect when it is next scheduled.
-pub(crate) fn set_speculation(held: &Held<'_>, flags: u32) {
+pub(crate) fn set_speculation(held: &FrozenTask<'_>, flags: u32) {
     // As `ssb_prctl_set()`, `ib_prctl_set()` and `l1d_flush_prctl_set()` (arch/x86/kernel/cpu/bugs.c) for another task.
     let task = held.task();
     for (flag, bit) in ATOMIC {

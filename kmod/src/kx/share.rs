@@ -5,9 +5,9 @@
 mod exchange;
 mod tables;
 
-use super::park::Errand;
-use super::park::Held;
+use super::park::FrozenTask;
 use super::park::Park;
+use super::park::TaskRequest;
 use super::task::Task;
 use crate::kx::sysv;
 use kernel::prelude::*;
@@ -28,20 +28,20 @@ pub(crate) enum Share {
 
 impl Share {
     /// Makes the parked task of `park` share the structure of `first`.
-    pub(crate) fn give(self, park: &Park, first: &Held<'_>) -> Result {
-        // INVARIANT: `send_on` returns only when this errand has run or has been withdrawn.
-        park.send_on(Errand::Take(Take {
+    pub(crate) fn give(self, park: &Park, first: &FrozenTask<'_>) -> Result {
+        // INVARIANT: `run_in_task` returns only when this request has run or has been withdrawn.
+        park.run_in_task(TaskRequest::Take(Take {
             what: self,
             first: first.task().clone(),
         }))
     }
 }
 
-/// The errand of [`Share::give`].
+/// The request of [`Share::give`].
 ///
 /// # Invariants
 ///
-/// `first` is held while the errand runs.
+/// `first` is held while the request runs.
 pub(crate) struct Take {
     what: Share,
     first: Task,

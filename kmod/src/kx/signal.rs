@@ -6,7 +6,7 @@ mod lock;
 
 use crate::kx::live::read_once;
 use crate::kx::live::Live;
-use crate::kx::park::Held;
+use crate::kx::park::FrozenTask;
 use crate::kx::task::Flag;
 use crate::sys;
 use core::mem::MaybeUninit;
@@ -22,14 +22,14 @@ const _: () = assert!(size_of::<bindings::kernel_siginfo>() == SIGINFO_SIZE);
 
 /// Runs `body` if the task is in a job-control or ptrace stop. It can neither continue nor die meanwhile: both need the
 /// siglock (`prepare_signal()` and `get_signal()`, kernel/signal.c; `ptrace_resume()`, kernel/ptrace.c).
-pub(super) fn while_stopped<T>(held: &Held<'_>, body: impl FnOnce() -> T) -> Option<T> {
+pub(super) fn while_stopped<T>(held: &FrozenTask<'_>, body: impl FnOnce() -> T) -> Option<T> {
     let _guard = SiglockGuard::lock(held);
     held.task().is_halted().then(body)
 }
 
 /// Clears `TIF_NOTIFY_SIGNAL` of a task in a ptrace stop whose task works were all taken back, so that its next system
 /// call is not interrupted. Call within [`while_stopped`].
-pub(super) fn forget_works(held: &Held<'_>) {
+pub(super) fn forget_works(held: &FrozenTask<'_>) {
     let task = held.task();
     if !task.is_trace_stopped() {
         return;
@@ -72,7 +72,7 @@ pub(crate) struct Waiting {
 }
 
 /// Returns the action for signal `number` (1 to 64) in the process of `held`.
-pub(crate) fn action(held: &Held<'_>, number: u32) -> Result<Action> {
+pub(crate) fn action(held: &FrozenTask<'_>, number: u32) -> Result<Action> {
     let index = number.checked_sub(1).ok_or(EINVAL)? as usize;
     let task = held.task();
     let _guard = SiglockGuard::lock(held);
@@ -92,7 +92,7 @@ pub(crate) fn action(held: &Held<'_>, number: u32) -> Result<Action> {
 }
 
 /// The masks of a frozen thread.
-pub(crate) fn masks(held: &Held<'_>) -> Masks {
+pub(crate) fn masks(held: &FrozenTask<'_>) -> Masks {
     let task = held.task();
     let _guard = SiglockGuard::lock(held);
     Masks {
@@ -104,7 +104,7 @@ pub(crate) fn masks(held: &Held<'_>) -> Masks {
 }
 
 /// Sets the signal masks of a parked thread. It rechecks its pending signals on release.
-pub(crate) fn set_masks(held: &Held<'_>, masks: Masks) {
+pub(crate) fn set_masks(held: &FrozenTask<'_>, masks: Masks) {
     const KILL_AND_STOP: u64 = (1 << (bindings::SIGKILL - 1)) | (1 << (bindings::SIGSTOP - 1));
     let task = held.task();
     let _guard = SiglockGuard::lock(held);
@@ -118,7 +118,7 @@ pub(crate) fn set_masks(held: &Held<'_>, masks: Masks) {
 }
 
 /// Appends the pending signals of a frozen thread in queue order, plus the shared ones if it is the first live thread.
-pub(crate) fn waiting(held: &Held<'_>, found: &mut KVVec<Waiting>) -> Result {
+pub(crate) fn waiting(held: &FrozenTask<'_>, found: &mut KVVec<Waiting>) -> Result {
     const MOST: usize = 4096;
     let task = held.task();
     found.reserve(MOST, GFP_KERNEL)?;
@@ -193,7 +193,7 @@ unsafe fn is_from_timer(queue: *const bindings::sigqueue) -> bool {
 /// A summary of what others can change about frozen threads: pending signals, job-control stop and tracers. Pending
 /// signals only accumulate during the freeze.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Census {
+pub(crate) struct SignalSummary {
     entries: usize,
     numbers: u64,
     stop: u32,
@@ -201,9 +201,9 @@ pub(crate) struct Census {
     tracers: usize,
 }
 
-impl Census {
+impl SignalSummary {
     /// Adds the state of this thread, plus that of its process if it is the first live thread.
-    pub(crate) fn add(&mut self, held: &Held<'_>) {
+    pub(crate) fn add(&mut self, held: &FrozenTask<'_>) {
         let task = held.task();
         let is_first = task.is_first_alive();
         let _guard = SiglockGuard::lock(held);
@@ -262,7 +262,7 @@ unsafe fn last_ordinary(list: *mut bindings::list_head) -> *mut bindings::list_h
 ///
 /// In 7.3 `send_sig_info` queues to the thread (kernel/signal.c), and may rewrite the sender's PID and UID. So the
 /// queued entry then gets its original siginfo back, and is moved to the shared queue if it is process-directed.
-pub(crate) fn queue(held: &Held<'_>, signal: &Waiting) -> Result {
+pub(crate) fn queue(held: &FrozenTask<'_>, signal: &Waiting) -> Result {
     let task = held.task();
     let mut info = MaybeUninit::<bindings::kernel_siginfo>::zeroed();
     // SAFETY: Plain bytes of the same size.

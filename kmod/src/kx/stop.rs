@@ -5,7 +5,7 @@
 
 use super::live::read_once;
 use super::live::Live;
-use super::park::Held;
+use super::park::FrozenTask;
 use super::signal::SiglockGuard;
 use super::task::list::Threads;
 use super::task::Task;
@@ -46,7 +46,7 @@ impl Task {
 /// Restores the job-control state `how` ([`pmig_wire::process::Process::stop`]) of a frozen vessel whose first live
 /// thread is `leader`. On thaw its threads stop before they return to user mode, and the parent is notified only if it
 /// had not been yet.
-pub(crate) fn stop_at_thaw(leader: &Held<'_>, how: u32) -> Result {
+pub(crate) fn stop_at_thaw(leader: &FrozenTask<'_>, how: u32) -> Result {
     let (number, is_coming) = (how & stop::SIGNAL, how & stop::COMING != 0);
     let flag = match how {
         _ if how & stop::CONTINUED != 0 => bindings::SIGNAL_STOP_CONTINUED,

@@ -2,15 +2,15 @@
 
 //! Tasks whose identity (credentials, login UID) another task may change.
 
-use super::park::Held;
+use super::park::FrozenTask;
 use super::task::Task;
 
 /// A task that does not run while this value lives: a frozen thread, or a zombie.
-pub(crate) struct Still<'a>(&'a Task);
+pub(crate) struct QuiescentTask<'a>(&'a Task);
 
-impl<'a> Still<'a> {
+impl<'a> QuiescentTask<'a> {
     /// A frozen thread.
-    pub(crate) fn frozen(held: &'a Held<'_>) -> Self {
+    pub(crate) fn frozen(held: &'a FrozenTask<'_>) -> Self {
         Self(held.task())
     }
 

@@ -45,7 +45,7 @@ pub(crate) struct Tables {
 
 /// A PID type (`enum pid_type`).
 #[derive(Clone, Copy)]
-pub(crate) enum Numbered {
+pub(crate) enum PidType {
     Thread = bindings::pid_type_PIDTYPE_PID as isize,
     Process = bindings::pid_type_PIDTYPE_TGID as isize,
     Group = bindings::pid_type_PIDTYPE_PGID as isize,
@@ -211,7 +211,7 @@ impl Task {
     fn number_of(
         &self,
         task: Live<'_, bindings::task_struct>,
-        of: Numbered,
+        of: PidType,
         guard: &rcu::Guard,
     ) -> u32 {
         let namespace = self.pid_namespace(guard);
@@ -227,18 +227,18 @@ impl Task {
     }
 
     /// Returns its TID, TGID, PGID or SID.
-    pub(crate) fn number(&self, of: Numbered) -> u32 {
+    pub(crate) fn number(&self, of: PidType) -> u32 {
         self.number_of(self.raw(), of, &rcu::read_lock())
     }
 
     /// Returns its TID.
     pub(crate) fn own_tid(&self) -> u32 {
-        self.number(Numbered::Thread)
+        self.number(PidType::Thread)
     }
 
     /// Returns its TGID.
     pub(crate) fn own_tgid(&self) -> u32 {
-        self.number(Numbered::Process)
+        self.number(PidType::Process)
     }
 
     /// Returns its TGID in its innermost PID namespace, as `getpid` does.
@@ -252,7 +252,7 @@ impl Task {
     pub(crate) fn own_parent(&self) -> [u32; 2] {
         let guard = rcu::read_lock();
         let parent = self.relative(&guard, |task| read_once!(task, real_parent));
-        [Numbered::Process, Numbered::Thread]
+        [PidType::Process, PidType::Thread]
             .map(|of| parent.map_or(0, |parent| self.number_of(parent, of, &guard)))
     }
 

@@ -33,9 +33,9 @@ pub(super) fn scheduler() -> u64 {
 }
 
 /// A time budget shared by all waits for transient states, since a program can have very many that never end.
-pub(crate) struct Patience(i64);
+pub(crate) struct RetryBudget(i64);
 
-impl Patience {
+impl RetryBudget {
     /// Creates a budget that ends `milliseconds` from now.
     pub(crate) fn of(milliseconds: Msecs) -> Self {
         let length = i64::from(milliseconds).saturating_mul(1_000_000);

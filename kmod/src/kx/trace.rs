@@ -7,7 +7,7 @@
 //! Tracers are frozen first, so a tracee in a ptrace stop stays there. A running tracee is parked like any task. A
 //! tracee whose system call the freeze interrupted is heading for the syscall-exit stop, which its tracer must not see.
 //! `ptrace_notify()` runs task work before it stops (kernel/signal.c), so the tracee is parked there with
-//! [`Goal::Again`]. A tracee that is heading for any other stop continues, and is checked again there.
+//! [`TraceeTarget::Again`]. A tracee that is heading for any other stop continues, and is checked again there.
 //!
 //! `TIF_NOTIFY_SIGNAL` tells the cases apart: it is set after the task work is queued, and `get_signal()` clears it
 //! before running task work while `ptrace_notify()` does not. When in doubt the task continues, and soon meets another
@@ -19,7 +19,7 @@ mod stopped;
 use crate::kx::cred;
 use crate::kx::live::read_once;
 use crate::kx::live::Live;
-use crate::kx::park::Held;
+use crate::kx::park::FrozenTask;
 use crate::kx::park::Park;
 use crate::kx::seccomp;
 use crate::kx::signal::Masks;
@@ -143,7 +143,7 @@ pub(crate) fn look(task: &Task) -> Option<View> {
 }
 
 /// Returns whether a synchronous signal is pending for a frozen thread. It would be delivered first.
-pub(crate) fn has_synchronous_signal(held: &Held<'_>) -> bool {
+pub(crate) fn has_synchronous_signal(held: &FrozenTask<'_>) -> bool {
     /// ILL, TRAP, BUS, FPE, SEGV, SYS (kernel/signal.c).
     const SYNCHRONOUS: u64 = 1 << 3 | 1 << 4 | 1 << 6 | 1 << 7 | 1 << 10 | 1 << 30;
     read_once!(held.task().raw(), pending.signal).sig[0] as u64 & SYNCHRONOUS != 0
@@ -162,7 +162,7 @@ pub(crate) fn tracer(task: &Task) -> Option<Task> {
 pub(crate) type Registers = [u64; GENERAL_REGISTERS];
 
 /// The state that a vessel must have once it has reached its ptrace stop.
-pub(crate) struct Scene {
+pub(crate) struct StopState {
     pub(crate) siginfo: [u8; SIGINFO_SIZE],
     pub(crate) registers: Registers,
     pub(crate) is_told: bool,
@@ -175,7 +175,7 @@ pub(crate) struct Scene {
 /// The state that a parked tracee must reach before its tracer may run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u32)]
-pub(crate) enum Goal {
+pub(crate) enum TraceeTarget {
     /// Running.
     None = 0,
     /// Inside the system call that the freeze interrupted.
@@ -193,11 +193,11 @@ pub(crate) enum Goal {
 }
 
 // SAFETY: It has the size and alignment of `i32`, and an `Atomic` holds only values that were stored in it.
-unsafe impl AtomicType for Goal {
+unsafe impl AtomicType for TraceeTarget {
     type Repr = i32;
 }
 
-impl Goal {
+impl TraceeTarget {
     /// Returns whether the stop is reached through a dummy system call.
     pub(crate) fn is_in_call(self) -> bool {
         matches!(self, Self::Entry | Self::Exit | Self::Seccomp)
@@ -225,8 +225,8 @@ unsafe impl AtomicType for Stage {
 
 /// The state of a tracee on its way from the park to its goal.
 #[pin_data]
-pub(crate) struct Trip {
-    goal: Atomic<Goal>,
+pub(crate) struct TraceeProgress {
+    goal: Atomic<TraceeTarget>,
     stage: Atomic<Stage>,
     blocked: Atomic<u64>,
     saved: Atomic<u64>,
@@ -236,13 +236,13 @@ pub(crate) struct Trip {
     /// For a tracer: whether this module has suppressed its stop notifications.
     quiet: Atomic<bool>,
     #[pin]
-    scene: Mutex<Option<KBox<Scene>>>,
+    stop_state: Mutex<Option<KBox<StopState>>>,
 }
 
-impl Trip {
+impl TraceeProgress {
     pub(super) fn new() -> impl PinInit<Self> {
         pin_init!(Self {
-            goal: Atomic::new(Goal::None),
+            goal: Atomic::new(TraceeTarget::None),
             stage: Atomic::new(Stage::Ready),
             blocked: Atomic::new(0),
             saved: Atomic::new(0),
@@ -250,18 +250,18 @@ impl Trip {
             filtered: Atomic::new(false),
             dispatches: Atomic::new(false),
             quiet: Atomic::new(false),
-            scene <- new_mutex!(None),
+            stop_state <- new_mutex!(None),
         })
     }
 
     /// Returns the goal.
-    pub(crate) fn goal(&self) -> Goal {
+    pub(crate) fn goal(&self) -> TraceeTarget {
         self.goal.load(Acquire)
     }
 
     /// Sets the goal, and the state to restore there.
-    pub(crate) fn set_goal(&self, goal: Goal, scene: Option<KBox<Scene>>) {
-        *self.scene.lock() = scene;
+    pub(crate) fn set_goal(&self, goal: TraceeTarget, stop_state: Option<KBox<StopState>>) {
+        *self.stop_state.lock() = stop_state;
         self.goal.store(goal, Release);
     }
 
@@ -292,8 +292,8 @@ impl Trip {
     }
 
     /// Runs `body` with the state to restore at the goal.
-    pub(crate) fn with_scene<T>(&self, body: impl FnOnce(&mut Scene) -> T) -> Option<T> {
-        self.scene.lock().as_deref_mut().map(body)
+    pub(crate) fn with_scene<T>(&self, body: impl FnOnce(&mut StopState) -> T) -> Option<T> {
+        self.stop_state.lock().as_deref_mut().map(body)
     }
 
     /// Suppresses `SIGCHLD` for stops to the process of a tracer that is not running.
@@ -303,7 +303,7 @@ impl Trip {
         }
     }
 
-    /// Undoes [`Trip::quiet`].
+    /// Undoes [`TraceeProgress::quiet`].
     pub(crate) fn unquiet(&self, tracer: &Task) {
         if self.quiet.xchg(false, Relaxed) {
             swap_nocldstop(tracer, false);
@@ -327,26 +327,27 @@ fn set_masks(task: &Task, masks: Masks) {
 }
 
 /// Sets the signal masks of a parked task, including masks that user space cannot set.
-pub(crate) fn set_masks_of(held: &Held<'_>, masks: Masks) {
+pub(crate) fn set_masks_of(held: &FrozenTask<'_>, masks: Masks) {
     set_masks(held.task(), masks);
 }
 
 /// Sets whether a parked task stops for its next system call.
-pub(crate) fn set_syscalls_of(held: &Held<'_>, on: bool) {
+pub(crate) fn set_syscalls_of(held: &FrozenTask<'_>, on: bool) {
     held.task().assign_flag(Flag::SYSCALL_TRACE, on);
 }
 
 /// Disables syscall user dispatch of a parked task, so that the dummy system call raises no `SIGSYS`.
-pub(crate) fn suspend_dispatch(held: &Held<'_>, trip: &Trip) {
+pub(crate) fn suspend_dispatch(held: &FrozenTask<'_>, tracee_progress: &TraceeProgress) {
     let task = held.task();
-    trip.dispatches
+    tracee_progress
+        .dispatches
         .store(task.has_flag(Flag::SYSCALL_USER_DISPATCH), Relaxed);
     task.assign_flag(Flag::SYSCALL_USER_DISPATCH, false);
 }
 
 /// Makes a parked task stop before it returns to user mode. Fails if only a group-stop could stop it and its process is
 /// not stopped.
-pub(crate) fn request_stop(held: &Held<'_>) -> Result {
+pub(crate) fn request_stop(held: &FrozenTask<'_>) -> Result {
     let task = held.task();
     let guard = SiglockGuard::lock(held);
     let ptrace = read_once!(task.raw(), ptrace);
@@ -364,7 +365,7 @@ pub(crate) fn request_stop(held: &Held<'_>) -> Result {
 /// Restores the ptrace options and flags of a parked task that `tracer` has seized. `ptracer_cred` becomes the tracer's
 /// current credentials.
 pub(crate) fn restore(
-    held: &Held<'_>,
+    held: &FrozenTask<'_>,
     tracer: &Task,
     options: u32,
     seized: bool,
@@ -399,7 +400,7 @@ pub(crate) fn restore(
 }
 
 /// Finds a `syscall` instruction in the vDSO of a parked task, at or after `start`.
-pub(crate) fn gate(held: &Held<'_>, start: u64) -> Result<u64> {
+pub(crate) fn gate(held: &FrozenTask<'_>, start: u64) -> Result<u64> {
     const LENGTH: usize = 8192;
     const SYSCALL: [u8; 2] = [0x0f, 0x05];
     let mut code = KVVec::from_elem(0u8, LENGTH, GFP_KERNEL)?;
@@ -423,7 +424,7 @@ pub(crate) fn gate(held: &Held<'_>, start: u64) -> Result<u64> {
 
 /// Where a tracee is heading when it runs its task work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Course {
+pub(super) enum TraceeDirection {
     /// To user mode: it can be parked.
     Parks,
     /// To a ptrace stop.
@@ -433,19 +434,19 @@ pub(super) enum Course {
 }
 
 /// Returns where `task`, the current task, is heading. `is_armed` says whether queueing the task work has completed.
-pub(super) fn course(task: &Task, is_armed: impl Fn() -> bool) -> Course {
+pub(super) fn direction(task: &Task, is_armed: impl Fn() -> bool) -> TraceeDirection {
     while !is_armed() {
         // The queueing task is nearly done, but may need this CPU.
         time::sleep(1);
     }
     let Some(found) = Status::of(task) else {
-        return Course::Parks;
+        return TraceeDirection::Parks;
     };
     if !task.has_flag(Flag::NOTIFY_SIGNAL) {
         // A requested stop comes next.
         return match found.group_stop {
-            true => Course::GoesOn,
-            false => Course::Parks,
+            true => TraceeDirection::GoesOn,
+            false => TraceeDirection::Parks,
         };
     }
     // SAFETY: The task's saved registers are its own.
@@ -460,9 +461,9 @@ pub(super) fn course(task: &Task, is_armed: impl Fn() -> bool) -> Course {
         || task.has_flag(Flag::Thread(bindings::TIF_SIGPENDING))
         || call < 0;
     match result {
-        answer if !is_other && is_restart(answer) => Course::Interrupted,
-        _ if !is_other && super::call::is_interrupted() => Course::Interrupted,
-        _ => Course::GoesOn,
+        answer if !is_other && is_restart(answer) => TraceeDirection::Interrupted,
+        _ if !is_other && super::call::is_interrupted() => TraceeDirection::Interrupted,
+        _ => TraceeDirection::GoesOn,
     }
 }
 
@@ -484,7 +485,7 @@ pub(super) fn is_asked_again(task: &Task) -> bool {
 }
 
 /// The general registers of a parked task.
-pub(crate) fn registers(held: &Held<'_>) -> Result<Registers> {
+pub(crate) fn registers(held: &FrozenTask<'_>) -> Result<Registers> {
     let mut buffer = KVVec::new();
     let bytes = super::regset::get(held, pmig_wire::thread::NOTE_PRSTATUS, &mut buffer)?;
     let mut registers = [0u64; GENERAL_REGISTERS];
@@ -497,7 +498,7 @@ pub(crate) fn registers(held: &Held<'_>) -> Result<Registers> {
 }
 
 /// Sets the general registers of a parked task.
-pub(crate) fn set_registers(held: &Held<'_>, registers: &Registers) -> Result {
+pub(crate) fn set_registers(held: &FrozenTask<'_>, registers: &Registers) -> Result {
     super::regset::set(held, pmig_wire::thread::NOTE_PRSTATUS, registers.as_bytes())
 }
 

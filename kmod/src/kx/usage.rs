@@ -8,7 +8,7 @@
 
 use crate::kx::live::read_once;
 use crate::kx::mm::Mm;
-use crate::kx::park::Held;
+use crate::kx::park::FrozenTask;
 use crate::kx::park::Park;
 use crate::kx::ring;
 use crate::kx::sync::RawSpinIrqGuard;
@@ -28,7 +28,7 @@ use zerocopy::FromZeros;
 struct StatsGuard<'a>(&'a Task);
 
 impl<'a> StatsGuard<'a> {
-    fn lock(held: &'a Held<'_>) -> Self {
+    fn lock(held: &'a FrozenTask<'_>) -> Self {
         // SAFETY: The task is referenced, and its `signal` lives as long.
         unsafe { sys::pmig_lock_stats(held.task().as_ptr()) };
         Self(held.task())
@@ -115,12 +115,12 @@ fn accounting(from: &Io) -> bindings::task_io_accounting {
 }
 
 /// Returns the usage of a frozen thread.
-pub(crate) fn of_thread(held: &Held<'_>) -> ThreadUsage {
+pub(crate) fn of_thread(held: &FrozenTask<'_>) -> ThreadUsage {
     of_ended(held, held.task())
 }
 
 /// Returns the usage of `task`, which is the frozen thread or its exited thread group leader.
-pub(crate) fn of_ended(held: &Held<'_>, task: &Task) -> ThreadUsage {
+pub(crate) fn of_ended(held: &FrozenTask<'_>, task: &Task) -> ThreadUsage {
     let raw = task.raw();
     // SAFETY: The reference keeps the task.
     let (user, system) = unsafe { prev_cputime(&raw mut (*task.as_ptr()).prev_cputime) };
@@ -149,12 +149,12 @@ pub(crate) fn of_ended(held: &Held<'_>, task: &Task) -> ThreadUsage {
 }
 
 /// Sets the usage of a parked thread. The record must have passed [`pmig_core::validate::thread_usage`].
-pub(crate) fn set_thread(held: &Held<'_>, all: &ThreadUsage) {
+pub(crate) fn set_thread(held: &FrozenTask<'_>, all: &ThreadUsage) {
     set_ended(held, held.task(), all);
 }
 
 /// Sets the usage of `task`, which is the parked thread or its exited thread group leader.
-pub(crate) fn set_ended(held: &Held<'_>, task: &Task, all: &ThreadUsage) {
+pub(crate) fn set_ended(held: &FrozenTask<'_>, task: &Task, all: &ThreadUsage) {
     let (monotonic, boottime) = held.task().clock_offsets();
     let _guard = StatsGuard::lock(held);
     let raw = task.as_ptr();
@@ -180,7 +180,7 @@ pub(crate) fn set_ended(held: &Held<'_>, task: &Task, all: &ThreadUsage) {
 }
 
 /// Returns the usage of the exited threads and reaped children of a frozen process.
-pub(crate) fn of_process(leader: &Held<'_>) -> ProcessUsage {
+pub(crate) fn of_process(leader: &FrozenTask<'_>) -> ProcessUsage {
     let task = leader.task();
     let mut all = ProcessUsage::new_zeroed();
     if let Some(mm) = Mm::of(task) {
@@ -262,7 +262,7 @@ fn add_workers(leader: &Task, all: &mut ProcessUsage) {
 
 /// Sets the usage of exited threads and reaped children in a frozen vessel. The record must have passed
 /// [`pmig_core::validate::process_usage`].
-pub(crate) fn set_process(leader: &Held<'_>, all: &ProcessUsage) {
+pub(crate) fn set_process(leader: &FrozenTask<'_>, all: &ProcessUsage) {
     let task = leader.task();
     if let Some(mm) = Mm::of(task) {
         mm.set_peaks(leader, all.peak_resident.get(), all.peak_mapped.get());
@@ -301,7 +301,7 @@ pub(crate) fn set_process(leader: &Held<'_>, all: &ProcessUsage) {
 }
 
 /// Returns the tick-based CPU time of all threads of a frozen process, including exited ones.
-pub(crate) fn ticks(leader: &Held<'_>) -> u64 {
+pub(crate) fn ticks(leader: &FrozenTask<'_>) -> u64 {
     let task = leader.task();
     let _stats = StatsGuard::lock(leader);
     let guard = rcu::read_lock();

@@ -4,8 +4,8 @@
 
 use super::cred;
 use super::live::read_once;
-use super::park::Held;
-use super::subject::Still;
+use super::park::FrozenTask;
+use super::subject::QuiescentTask;
 use super::task::Task;
 use crate::sys;
 use crate::sys::btf;
@@ -36,7 +36,7 @@ unsafe fn count_tasks(mut ucounts: *mut bindings::ucounts, count: i64) {
 ///
 /// As `userns_install()`. No exported function finds the `ucounts` of a user in a namespace, so a copy of the donor's credentials
 /// gives up its own in exchange. The initial namespace is never freed, so concurrent readers of the old pointers are safe.
-pub(crate) fn enter(held: &Held<'_>, donor: &Task) -> Result {
+pub(crate) fn enter(held: &FrozenTask<'_>, donor: &Task) -> Result {
     let task = held.task();
     let lent_cred = cred::copy(&cred::of_task(donor))?;
     let new_cred = cred::copy(&cred::of_task(task))?;
@@ -64,7 +64,7 @@ pub(crate) fn enter(held: &Held<'_>, donor: &Task) -> Result {
         bindings::atomic_inc(sys::pmig_ns_ref_active(&raw mut (*namespace).ns));
         namespace
     };
-    cred::replace(&Still::frozen(held), new_cred)?;
+    cred::replace(&QuiescentTask::frozen(held), new_cred)?;
     // All tasks with this mm share the `task_exec_state`.
     let state = read_once!(task.raw(), exec_state).cast::<btf::task_exec_state>();
     // SAFETY: Only `execve()` replaces the state of a task, which keeps it until it is freed. `lent_cred` keeps the namespace.

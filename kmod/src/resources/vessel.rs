@@ -5,7 +5,7 @@
 use crate::freeze::Parks;
 use crate::kx::netlink::Failure;
 use crate::kx::park::Park;
-use crate::kx::subject::Still;
+use crate::kx::subject::QuiescentTask;
 use crate::kx::task::Task;
 use kernel::prelude::*;
 use kernel::rbtree::RBTree;
@@ -83,15 +83,15 @@ impl<'a> Finder<'a> {
     pub(super) fn with_still(
         &self,
         (tid, exited): (u32, u32),
-        body: impl FnOnce(&Still<'_>) -> Result,
+        body: impl FnOnce(&QuiescentTask<'_>) -> Result,
     ) -> Result<(), Failure> {
         if exited == 0 {
             let held = self.find(tid)?.hold()?;
-            return Ok(body(&Still::frozen(&held))?);
+            return Ok(body(&QuiescentTask::frozen(&held))?);
         }
         let leader = self.parks.first().ok_or(ESRCH)?.task().leader();
         let task = Task::find(exited).filter(|task| *task == leader || task.parent() == leader);
-        let zombie = task.as_ref().and_then(Still::zombie);
+        let zombie = task.as_ref().and_then(QuiescentTask::zombie);
         let zombie = zombie.ok_or_else(|| {
             Failure::new(ESRCH, format_args!("the vessel has no zombie {exited}"))
         })?;

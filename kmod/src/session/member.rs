@@ -5,8 +5,8 @@
 use crate::freeze::Parks;
 use crate::kx::fault;
 use crate::kx::netlink::Failure;
-use crate::kx::park::Errand;
-use crate::kx::signal::Census;
+use crate::kx::park::TaskRequest;
+use crate::kx::signal::SignalSummary;
 use crate::kx::task::Task;
 use crate::kx::usage;
 use crate::resources::apparmor::Labels;
@@ -24,7 +24,7 @@ pub(crate) struct Member {
     /// Addresses of a vessel's stub; none for a source.
     pub(crate) stub: Option<Span>,
     /// Its pending signals, stop state and tracers at the time of the capture.
-    pub(crate) captured: Option<Census>,
+    pub(crate) captured: Option<SignalSummary>,
     /// Maps a vessel's TIDs to its parks.
     pub(crate) index: Index,
     /// Seccomp filters of a vessel, until they are installed in its threads.
@@ -53,8 +53,8 @@ impl Member {
     }
 
     /// Returns its pending signals, stop state and tracers. Fails if it was killed while it was frozen.
-    pub(crate) fn census(&self) -> Result<Census, Failure> {
-        let mut census = Census::default();
+    pub(crate) fn signal_summary(&self) -> Result<SignalSummary, Failure> {
+        let mut signal_summary = SignalSummary::default();
         for park in self.parks.iter() {
             let held = park.hold().map_err(|errno| {
                 Failure::new(
@@ -62,14 +62,14 @@ impl Member {
                     format_args!("the process was killed while it was frozen"),
                 )
             })?;
-            census.add(&held);
+            signal_summary.add(&held);
         }
-        Ok(census)
+        Ok(signal_summary)
     }
 
     /// Fails if the process has changed since the capture, so that the change would be lost on the destination.
     pub(super) fn is_as_captured(&self) -> Result<(), Failure> {
-        let now = self.census()?;
+        let now = self.signal_summary()?;
         match self.captured {
             Some(then) if then != now => Err(Failure::new(
                 EAGAIN,
@@ -91,7 +91,7 @@ impl Member {
         }
         fault::point(format_args!("unmapping a stub"))?;
         // This wake-up must not be charged to the program.
-        let unmap = || first.send_on(Errand::Unmap(stub.start, stub.end));
+        let unmap = || first.run_in_task(TaskRequest::Unmap(stub.start, stub.end));
         usage::unaccounted(first, unmap).map_err(|errno| {
             Failure::new(errno, format_args!("the vessel's stub cannot be unmapped"))
         })

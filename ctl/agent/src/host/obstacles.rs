@@ -25,7 +25,7 @@ use pmig_state::image::tree::Tree;
 use pmig_state::resources::inet;
 use pmig_state::resources::namespaces::image::NamespaceImage;
 use pmig_state::restorer;
-use pmig_state::restorer::outline::RestorePlan;
+use pmig_state::restorer::restore_plan::RestorePlan;
 use pmig_state::runtime::podman::image::ContainerImage;
 use pmig_state::runtime::systemd::obstacles;
 use pmig_sys::bpf;

@@ -50,7 +50,7 @@ use pmig_proto::Supplied;
 use pmig_proto::TimeReply;
 use pmig_proto::TimeRequest;
 use pmig_state::memory::page_store::PageStore;
-use pmig_state::memory::postcopy::supplier::POSTCOPY_CONNECTIONS;
+use pmig_state::memory::postcopy::receiver::POSTCOPY_CONNECTIONS;
 use pmig_state::memory::strategy::MAX_STREAMS;
 use pmig_sys::kernel::PageTotals;
 use pmig_wire::message::MessageKind;

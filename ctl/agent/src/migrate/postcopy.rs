@@ -3,7 +3,7 @@
 
 use pmig_net::transport::Connection;
 use pmig_proto::MigrationId;
-use pmig_state::memory::postcopy::supplier::PostcopyTransfer;
+use pmig_state::memory::postcopy::receiver::PostcopyTransfer;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::Mutex;

@@ -31,7 +31,7 @@ use crate::resources::netns;
 use crate::resources::pipe;
 use crate::resources::threads;
 use crate::restorer::error::VesselError;
-use crate::restorer::outline::RestorePlan;
+use crate::restorer::restore_plan::RestorePlan;
 use crate::runtime::podman::container::Container;
 use pmig_proto::CopyMode;
 use pmig_sys::procfs;

@@ -50,13 +50,13 @@ pub mod host_pids;
 pub mod late_files;
 pub mod layout;
 pub mod open_files;
-pub mod outline;
 pub mod plan;
 pub mod process;
 pub mod report;
+pub mod restore_plan;
+pub mod security_state;
 pub mod spawn;
 pub mod spawn_options;
-pub mod subjects;
 pub mod syscall_list;
 pub mod task;
 #[cfg(test)]

@@ -9,7 +9,7 @@ mod facts;
 mod filter;
 mod hold;
 mod icmp;
-mod moving;
+mod migrating;
 mod multicast;
 mod repair;
 mod shutdown;
@@ -35,7 +35,7 @@ use pmig_wire::inet::TcpConnection;
 pub(crate) use self::facts::Facts;
 pub(crate) use self::filter::HooksGuard;
 pub(crate) use self::hold::Hold;
-pub(crate) use self::moving::Moving;
+pub(crate) use self::migrating::MigratingSocket;
 pub(crate) use self::shutdown::InetGuard;
 
 /// An open TCP, UDP, ping or raw socket, or an MPTCP listener.

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! What all IP sockets have, `struct inet_sock`, and which of them can be migrated.
+//! `struct inet_sock`, the part that all IP sockets share, and the check whether one can be migrated.
 
 use crate::kx::live::read_once;
 use crate::kx::live::Live;

@@ -4,8 +4,8 @@
 
 use super::family;
 use super::reply::put;
-use super::Asker;
 use super::Request;
+use super::RequestOrigin;
 use core::ptr;
 use core::ptr::NonNull;
 use kernel::bindings;
@@ -73,7 +73,7 @@ fn next_records(bytes: &[u8]) -> usize {
 struct DumpState {
     dump: Dump,
     offset: usize,
-    asker: Asker,
+    origin: RequestOrigin,
 }
 
 impl Dump {
@@ -92,7 +92,7 @@ impl Dump {
         let state = DumpState {
             dump: self,
             offset: 0,
-            asker: request.asker(),
+            origin: request.origin(),
         };
         // It is dropped here unless netlink gets as far as `adopt`.
         let mut state = Some(KBox::new(state, GFP_KERNEL)?);
@@ -154,11 +154,11 @@ fn fill(state: &mut DumpState, skb: NonNull<bindings::sk_buff>) -> Result<bool> 
     let header = unsafe {
         bindings::genlmsg_put(
             skb.as_ptr(),
-            state.asker.port,
-            state.asker.sequence,
+            state.origin.port,
+            state.origin.sequence,
             family::raw(),
             bindings::NLM_F_MULTI as c_int,
-            state.asker.command as u8,
+            state.origin.command as u8,
         )
     };
     let header = NonNull::new(header).ok_or(EMSGSIZE)?;

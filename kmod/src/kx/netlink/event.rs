@@ -4,7 +4,7 @@
 
 use super::family;
 use super::reply::Reply;
-use super::Asker;
+use super::RequestOrigin;
 use kernel::bindings;
 use kernel::error::to_result;
 use kernel::prelude::*;
@@ -16,7 +16,7 @@ const EVENT_BYTES: usize = 128;
 
 /// Sends an event to the multicast group. May sleep. Having no listeners is not an error.
 pub(crate) fn announce(attributes: &[(Attribute, &[u8])]) -> Result {
-    let nobody = Asker {
+    let nobody = RequestOrigin {
         port: 0,
         sequence: 0,
         command: Command::Event,

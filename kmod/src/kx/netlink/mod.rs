@@ -22,9 +22,9 @@ pub(crate) use event::announce;
 pub(super) use family::is_dump;
 pub(crate) use family::Registration;
 pub(crate) use reply::Reply;
-use request::Asker;
 pub(super) use request::Parsed;
 pub(crate) use request::Request;
+use request::RequestOrigin;
 
 /// The module's request handlers.
 pub(crate) trait Handler {

@@ -3,8 +3,8 @@
 //! Builds and sends replies.
 
 use super::family;
-use super::Asker;
 use super::Request;
+use super::RequestOrigin;
 use crate::kx::fault;
 use crate::sys;
 use core::ptr::NonNull;
@@ -32,29 +32,29 @@ impl Drop for Reply {
 impl Reply {
     /// Creates an empty reply to `request` with room for `size` bytes of attributes.
     pub(crate) fn new(request: &Request<'_>, size: usize) -> Result<Self> {
-        Self::to(request.asker(), size)
+        Self::to(request.origin(), size)
     }
 
-    /// Creates an empty reply to `asker`.
-    pub(super) fn to(asker: Asker, size: usize) -> Result<Self> {
-        fault::point(format_args!("answer to {:?}", asker.command))?;
+    /// Creates an empty reply to `origin`.
+    pub(super) fn to(origin: RequestOrigin, size: usize) -> Result<Self> {
+        fault::point(format_args!("answer to {:?}", origin.command))?;
         // SAFETY: Both calls return null if there is no room.
         unsafe {
             let skb =
                 NonNull::new(bindings::genlmsg_new(size, bindings::GFP_KERNEL)).ok_or(ENOMEM)?;
             let header = bindings::genlmsg_put(
                 skb.as_ptr(),
-                asker.port,
-                asker.sequence,
+                origin.port,
+                origin.sequence,
                 family::raw(),
                 0,
-                asker.command as u8,
+                origin.command as u8,
             );
             match NonNull::new(header) {
                 Some(header) => Ok(Self {
                     skb,
                     header,
-                    port: asker.port,
+                    port: origin.port,
                 }),
                 None => {
                     bindings::consume_skb(skb.as_ptr());

@@ -13,7 +13,7 @@ use pmig_wire::netlink::Command;
 pub(in crate::kx) struct Parsed {
     /// Indexed by attribute type; they point into the message.
     attributes: [*mut bindings::nlattr; Attribute::MAX as usize + 1],
-    asker: Asker,
+    origin: RequestOrigin,
 }
 
 impl Parsed {
@@ -27,7 +27,7 @@ impl Parsed {
         let attributes = unsafe { *info.attrs.cast::<[_; Attribute::MAX as usize + 1]>() };
         Self {
             attributes,
-            asker: Asker {
+            origin: RequestOrigin {
                 port: info.snd_portid,
                 sequence: info.snd_seq,
                 command,
@@ -51,12 +51,12 @@ pub(crate) struct Request<'a>(&'a Parsed);
 impl Request<'_> {
     /// Returns the command.
     pub(crate) fn command(&self) -> Command {
-        self.0.asker.command
+        self.0.origin.command
     }
 
     /// Returns the sender's port ID.
     pub(crate) fn port(&self) -> u32 {
-        self.0.asker.port
+        self.0.origin.port
     }
 
     /// The payload of an attribute, if it is there.
@@ -112,14 +112,14 @@ impl Request<'_> {
     }
 
     /// Returns the addressee of the reply.
-    pub(super) fn asker(&self) -> Asker {
-        self.0.asker
+    pub(super) fn origin(&self) -> RequestOrigin {
+        self.0.origin
     }
 }
 
 /// The sender, sequence number and command of a request.
 #[derive(Clone, Copy)]
-pub(super) struct Asker {
+pub(super) struct RequestOrigin {
     pub(super) port: u32,
     pub(super) sequence: u32,
     pub(super) command: Command,

@@ -5,7 +5,7 @@
 use super::context::xa_entries;
 use super::RingRef;
 use crate::kx::live::read_once;
-use crate::kx::park::Held;
+use crate::kx::park::FrozenTask;
 use crate::kx::sync::MutexGuard;
 use crate::sys::btf;
 use kernel::bindings;
@@ -30,7 +30,7 @@ impl RingRef<'_> {
     }
 
     /// Registers the credentials of a frozen task under `id`.
-    pub(crate) fn set_credentials(self, id: u32, held: &Held<'_>) -> Result {
+    pub(crate) fn set_credentials(self, id: u32, held: &FrozenTask<'_>) -> Result {
         let task = held.task();
         // SAFETY: The reference keeps the task. `get_task_cred()` takes a reference, which lasts until the guard drops it.
         let is_set = unsafe {

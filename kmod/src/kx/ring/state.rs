@@ -8,7 +8,7 @@ use crate::kx::file::FileRef;
 use crate::kx::live::read_once;
 use crate::kx::live::Live;
 use crate::kx::mm::Mm;
-use crate::kx::park::Held;
+use crate::kx::park::FrozenTask;
 use crate::kx::task::Task;
 use crate::sys;
 use crate::sys::btf;
@@ -123,7 +123,7 @@ impl RingRef<'_> {
     /// record's `IORING_SETUP_*`.
     ///
     /// What the program can write to the queues is not checked: the kernel trusts none of it.
-    pub(crate) fn restore(self, held: &Held<'_>, from: &Ring, setup: u32) -> Result {
+    pub(crate) fn restore(self, held: &FrozenTask<'_>, from: &Ring, setup: u32) -> Result {
         let task = held.task();
         let mm = Mm::of(task).ok_or(EINVAL)?;
         let guard = self.0.lock().ok_or(EINVAL)?;

@@ -8,7 +8,7 @@ use super::context::Context;
 use crate::kx::file::FileRef;
 use crate::kx::live::read_once;
 use crate::kx::live::Live;
-use crate::kx::park::Held;
+use crate::kx::park::FrozenTask;
 use crate::kx::task::Task;
 use crate::sys;
 use crate::sys::btf;
@@ -79,7 +79,7 @@ pub(in crate::kx) fn has_work(leader: &Task) -> bool {
 }
 
 /// Whether a ring that a parked thread has used has requests in flight, or cannot be locked.
-pub(crate) fn has_requests(held: &Held<'_>) -> bool {
+pub(crate) fn has_requests(held: &FrozenTask<'_>) -> bool {
     let own = read_once!(held.task().raw(), io_uring).cast::<btf::io_uring_task>();
     if own.is_null() {
         return false;

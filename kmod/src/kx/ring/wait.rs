@@ -9,7 +9,7 @@ use crate::kx::call::peek_registers;
 use crate::kx::call::registers;
 use crate::kx::file::FileRef;
 use crate::kx::live::read_once;
-use crate::kx::park::Held;
+use crate::kx::park::FrozenTask;
 use crate::kx::task::Task;
 use crate::sys;
 use crate::sys::btf;
@@ -45,7 +45,7 @@ fn interrupted_result(task: &Task, regs: &bindings::pt_regs) -> Option<i64> {
 }
 
 /// The result of the call of a frozen thread that waits for completions, if it resumes on another host.
-pub(crate) fn answer_elsewhere(held: &Held<'_>) -> Option<i64> {
+pub(crate) fn answer_elsewhere(held: &FrozenTask<'_>) -> Option<i64> {
     interrupted_result(held.task(), &sleeping_call(held.task())?)
 }
 

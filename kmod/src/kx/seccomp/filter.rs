@@ -6,7 +6,7 @@ use super::cache::Cache;
 use crate::kx::live::read_once;
 use crate::kx::live::Live;
 use crate::kx::mm::ScratchMapping;
-use crate::kx::park::Held;
+use crate::kx::park::FrozenTask;
 use crate::kx::signal::SiglockGuard;
 use crate::sys;
 use crate::sys::btf;
@@ -211,7 +211,7 @@ impl Filter {
     }
 
     /// Returns the last filter of a frozen thread. A killed one has none: it drops them before it runs task work (`do_exit()`).
-    pub(crate) fn of(held: &Held<'_>) -> Option<Self> {
+    pub(crate) fn of(held: &FrozenTask<'_>) -> Option<Self> {
         let _guard = SiglockGuard::try_lock(held.task())?;
         // SAFETY: A task gives up its filters under the siglock (`seccomp_filter_release()`).
         unsafe { Live::from_ptr(read_once!(held.task().raw(), seccomp.filter).cast()) }

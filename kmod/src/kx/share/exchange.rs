@@ -12,7 +12,7 @@ use crate::kx::sync::RawSpinIrqGuard;
 use crate::kx::sync::SpinGuard;
 use crate::kx::task::Task;
 use crate::kx::time;
-use crate::kx::time::Patience;
+use crate::kx::time::RetryBudget;
 use crate::sys;
 use core::ptr;
 use kernel::prelude::*;
@@ -32,7 +32,7 @@ pub(crate) type Pair<'a> = (&'a Park, &'a Park);
 /// # Invariants
 ///
 /// Each task is parked and detained, so it has an mm and a `sighand_struct`, and uses neither.
-struct Detained<'a>(&'a [Pair<'a>]);
+struct PinnedPairs<'a>(&'a [Pair<'a>]);
 
 /// Gives the first task of each pair the mm of the second, and its signal actions if that shares them. The first tasks are all
 /// threads of one process.
@@ -43,10 +43,10 @@ pub(crate) fn exchange(pairs: &[Pair<'_>]) -> Result {
         return Err(ESRCH);
     }
     // INVARIANT: Detained above, and dismissed when this returns.
-    Detained(pairs).exchange()
+    PinnedPairs(pairs).exchange()
 }
 
-impl Detained<'_> {
+impl PinnedPairs<'_> {
     fn tasks(&self) -> impl Iterator<Item = (&Task, &Task)> {
         self.0.iter().map(|(one, other)| (one.task(), other.task()))
     }
@@ -60,12 +60,12 @@ impl Detained<'_> {
             return Err(EBUSY);
         }
         // After the first exchange there is no way back. None wakes then unless it is killed, and it sleeps again at once.
-        let patience = Patience::of(ASLEEP);
+        let retry_budget = RetryBudget::of(ASLEEP);
         while self
             .tasks()
             .any(|(one, other)| one.is_awake() || other.is_awake())
         {
-            if !patience.wait() {
+            if !retry_budget.wait() {
                 return Err(ETIMEDOUT);
             }
         }

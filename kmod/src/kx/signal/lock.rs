@@ -3,7 +3,7 @@
 //! The siglock of a task.
 
 use crate::kx::live::read_once;
-use crate::kx::park::Held;
+use crate::kx::park::FrozenTask;
 use crate::kx::sync::SpinGuard;
 use crate::kx::task::Task;
 use kernel::sync::rcu;
@@ -16,7 +16,7 @@ pub(in crate::kx) struct SiglockGuard<'a> {
 
 impl<'a> SiglockGuard<'a> {
     /// Takes the siglock of a frozen task.
-    pub(in crate::kx) fn lock(held: &'a Held<'_>) -> Self {
+    pub(in crate::kx) fn lock(held: &'a FrozenTask<'_>) -> Self {
         let task = held.task();
         // SAFETY: A held task has not been released, so it has its `sighand_struct`.
         let _lock =

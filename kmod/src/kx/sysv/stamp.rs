@@ -5,7 +5,7 @@
 use super::namespace::IpcNamespace;
 use super::namespace::Table;
 use crate::kx::live::read_once;
-use crate::kx::park::Held;
+use crate::kx::park::FrozenTask;
 use crate::kx::sync::SpinGuard;
 use crate::sys;
 use crate::sys::btf;
@@ -48,7 +48,7 @@ impl<'a> Object<'a> {
 }
 
 /// Writes a validated record into the object with its ID in the IPC namespace of `held`. PIDs are numbered as `held` is.
-pub(crate) fn stamp(held: &Held<'_>, from: Object<'_>) -> Result {
+pub(crate) fn stamp(held: &FrozenTask<'_>, from: Object<'_>) -> Result {
     let task = held.task();
     let ipc = from.ipc();
     let namespace = IpcNamespace::of(task).ok_or(ENOENT)?;

@@ -2,7 +2,7 @@
 
 //! The IDs of a task in nested PID namespaces (kernel/pid.c).
 
-use super::Numbered;
+use super::PidType;
 use super::Task;
 use crate::kx::live::read_once;
 use core::ptr;
@@ -15,9 +15,9 @@ use pmig_wire::process::MAX_INNER_NUMBERS;
 
 impl Task {
     /// Returns the `upid`s of a PID of the task, indexed by namespace level. Empty once the task has been released.
-    fn upids<'a>(&self, of: Numbered, _guard: &'a rcu::Guard) -> &'a [bindings::upid] {
+    fn upids<'a>(&self, of: PidType, _guard: &'a rcu::Guard) -> &'a [bindings::upid] {
         let pid = match of {
-            Numbered::Thread => Some(read_once!(self.raw(), thread_pid)),
+            PidType::Thread => Some(read_once!(self.raw(), thread_pid)),
             of => read_once!(self.signal(), pids).get(of as usize).copied(),
         };
         let Some(pid) = pid.filter(|pid| !pid.is_null()) else {
@@ -34,17 +34,17 @@ impl Task {
     /// Returns the level of its own PID namespace; 0 once it has been released.
     pub(super) fn own_level(&self) -> u32 {
         let guard = rcu::read_lock();
-        self.upids(Numbered::Thread, &guard).len().saturating_sub(1) as u32
+        self.upids(PidType::Thread, &guard).len().saturating_sub(1) as u32
     }
 
     /// Returns the PID namespace in which it is numbered, valid as long as `guard`. Null once it has been released.
     pub(in crate::kx) fn pid_namespace(&self, guard: &rcu::Guard) -> *mut bindings::pid_namespace {
-        let upid = self.upids(Numbered::Thread, guard).get(self.level as usize);
+        let upid = self.upids(PidType::Thread, guard).get(self.level as usize);
         upid.map_or(ptr::null_mut(), |upid| upid.ns)
     }
 
     /// Returns its IDs in the PID namespaces below the one in which it is numbered, outermost first.
-    pub(crate) fn inner_numbers(&self, of: Numbered) -> Result<KVec<InnerNumber>> {
+    pub(crate) fn inner_numbers(&self, of: PidType) -> Result<KVec<InnerNumber>> {
         let mut numbers = KVec::with_capacity(MAX_INNER_NUMBERS, GFP_KERNEL)?;
         let guard = rcu::read_lock();
         let inner = self

@@ -3,7 +3,7 @@
 //! The interval timers of `setitimer`.
 
 use crate::kx::live::read_once;
-use crate::kx::park::Held;
+use crate::kx::park::FrozenTask;
 use crate::kx::signal::SiglockGuard;
 use crate::kx::task::Task;
 use kernel::bindings;
@@ -20,7 +20,7 @@ fn cpu_index(which: u32) -> Option<usize> {
 }
 
 /// Sets the expiry of a CPU-time interval timer, which the vessel has armed with a distant one.
-pub(crate) fn set_cpu_interval_timer(leader: &Held<'_>, which: u32, expires: u64) -> Result {
+pub(crate) fn set_cpu_interval_timer(leader: &FrozenTask<'_>, which: u32, expires: u64) -> Result {
     let index = cpu_index(which).ok_or(EINVAL)?;
     let _siglock = SiglockGuard::lock(leader);
     // SAFETY: The task keeps its `signal`, and the siglock protects `it`, which has both indices.

@@ -7,7 +7,7 @@ mod posix;
 
 use super::live::read_once;
 use super::live::Live;
-use super::park::Held;
+use super::park::FrozenTask;
 use super::signal::SiglockGuard;
 use crate::sys;
 use kernel::bindings;
@@ -23,7 +23,7 @@ pub(crate) use posix::set_last_overrun;
 
 /// Makes the process-wide CPU timers of a frozen vessel count the CPU time that its threads were given, as
 /// `thread_group_start_cputime()` does. The kernel checks them on the next tick.
-pub(super) fn restart_cpu_timers(held: &Held<'_>) {
+pub(super) fn restart_cpu_timers(held: &FrozenTask<'_>) {
     let signal = held.task().signal();
     let _siglock = SiglockGuard::lock(held);
     if read_once!(signal, posix_cputimers.timers_active) == 0 {

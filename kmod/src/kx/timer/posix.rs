@@ -5,7 +5,7 @@
 use crate::kx::list;
 use crate::kx::live::read_once;
 use crate::kx::live::Live;
-use crate::kx::park::Held;
+use crate::kx::park::FrozenTask;
 use crate::kx::sync::SpinGuard;
 use crate::kx::task::Task;
 use crate::sys;
@@ -223,7 +223,7 @@ pub(crate) fn posix_timers(leader: &Task) -> Result<KVVec<PosixTimer>> {
 }
 
 /// Sets what `timer_getoverrun` returns.
-pub(crate) fn set_last_overrun(leader: &Held<'_>, id: u32, overrun: i64) -> Result {
+pub(crate) fn set_last_overrun(leader: &FrozenTask<'_>, id: u32, overrun: i64) -> Result {
     let guard = rcu::read_lock();
     let locked = Timer::find(leader.task(), id, &guard)?
         .lock()
@@ -235,7 +235,7 @@ pub(crate) fn set_last_overrun(leader: &Held<'_>, id: u32, overrun: i64) -> Resu
 
 /// Sets the clock of a CPU timer that the vessel has created, and its expiry unless that is 0, as `posix_cpu_timer_set()` does.
 /// The vessel's own expiry is distant. The kernel checks the timer on the next tick.
-pub(crate) fn set_cpu_timer(leader: &Held<'_>, id: u32, clock: u32, expires: u64) -> Result {
+pub(crate) fn set_cpu_timer(leader: &FrozenTask<'_>, id: u32, clock: u32, expires: u64) -> Result {
     const KIND: u32 = bindings::CPUCLOCK_PERTHREAD_MASK | bindings::CPUCLOCK_CLOCK_MASK;
     let task = leader.task();
     let guard = rcu::read_lock();

@@ -5,7 +5,7 @@
 //! Follows kernel/ptrace.c and `ptrace_stop()` of kernel/signal.c, which export nothing.
 
 use super::status::word;
-use super::Trip;
+use super::TraceeProgress;
 use crate::kx::live::read_once;
 use crate::kx::seccomp;
 use crate::kx::signal::Masks;
@@ -95,21 +95,23 @@ impl<'a> Stopped<'a> {
     }
 
     /// Keeps seccomp filters from seeing a dummy system call.
-    pub(crate) fn suspend_filters(&self, trip: &Trip) {
-        trip.filtered.store(self.0.has_flag(Flag::SECCOMP), Relaxed);
+    pub(crate) fn suspend_filters(&self, tracee_progress: &TraceeProgress) {
+        tracee_progress
+            .filtered
+            .store(self.0.has_flag(Flag::SECCOMP), Relaxed);
         self.0.assign_flag(Flag::SECCOMP, false);
     }
 
     /// Undoes [`Stopped::suspend_filters`].
-    pub(crate) fn resume_filters(&self, trip: &Trip) {
-        if trip.filtered.xchg(false, Relaxed) {
+    pub(crate) fn resume_filters(&self, tracee_progress: &TraceeProgress) {
+        if tracee_progress.filtered.xchg(false, Relaxed) {
             self.0.assign_flag(Flag::SECCOMP, true);
         }
     }
 
     /// Undoes [`super::suspend_dispatch`].
-    pub(crate) fn resume_dispatch(&self, trip: &Trip) {
-        if trip.dispatches.xchg(false, Relaxed) {
+    pub(crate) fn resume_dispatch(&self, tracee_progress: &TraceeProgress) {
+        if tracee_progress.dispatches.xchg(false, Relaxed) {
             self.0.assign_flag(Flag::SYSCALL_USER_DISPATCH, true);
         }
     }

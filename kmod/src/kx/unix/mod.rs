@@ -11,7 +11,7 @@ use super::file::FileRef;
 use super::live::read_once;
 use super::live::Live;
 use super::net::sock::Sock;
-use crate::kx::park::Held;
+use crate::kx::park::FrozenTask;
 use crate::sys::net;
 use core::ptr::NonNull;
 use kernel::bindings;
@@ -122,7 +122,7 @@ impl<'a> UnixRef<'a> {
 
 /// Sets `SO_PEERCRED` of the socket `fd` of `holder`, or of the related socket that `other` selects, as in
 /// [`pmig_wire::unix::UnixPeer`].
-pub(crate) fn set_peer(holder: &Held<'_>, fd: u32, other: u32, shown: Ucred) -> Result {
+pub(crate) fn set_peer(holder: &FrozenTask<'_>, fd: u32, other: u32, shown: Ucred) -> Result {
     let task = holder.task();
     let mut found = fd;
     let file = FileRef::next_of(task, &mut found).filter(|_| found == fd);

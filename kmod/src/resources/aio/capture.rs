@@ -5,7 +5,7 @@
 use crate::kx::aio;
 use crate::kx::aio::Facts;
 use crate::kx::mm::Mm;
-use crate::kx::time::Patience;
+use crate::kx::time::RetryBudget;
 use crate::resources::records::Records;
 use crate::resources::MAX_POLLS;
 use kernel::prelude::*;
@@ -24,7 +24,7 @@ fn settled(
     mm: &Mm,
     index: &mut u32,
     is_frozen: bool,
-    patience: &Patience,
+    retry_budget: &RetryBudget,
 ) -> Option<(Facts, bool)> {
     let mut polls = 0u32;
     loop {
@@ -32,7 +32,7 @@ fn settled(
         let is_busy = facts.waits || (is_frozen && facts.in_flight != 0);
         // A request that waits for something other than disk I/O may never complete.
         let is_hopeless = facts.waits && polls >= MAX_POLLS;
-        if !is_busy || is_hopeless || !patience.wait() {
+        if !is_busy || is_hopeless || !retry_budget.wait() {
             return Some((facts, is_busy));
         }
         polls = polls.saturating_add(1);
@@ -69,10 +69,10 @@ pub(crate) fn capture(
     records: &mut Records,
     mm: &Mm,
     is_frozen: bool,
-    patience: &Patience,
+    retry_budget: &RetryBudget,
 ) -> Result {
     let (mut index, mut number) = (0u32, 0u32);
-    while let Some((facts, is_busy)) = settled(mm, &mut index, is_frozen, patience) {
+    while let Some((facts, is_busy)) = settled(mm, &mut index, is_frozen, retry_budget) {
         let one = AioContext {
             index: U32::new(number),
             state: U32::new(if is_busy { AIO_BUSY } else { 0 }),

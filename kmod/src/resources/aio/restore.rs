@@ -5,7 +5,7 @@
 use crate::kx::aio;
 use crate::kx::mm::Mm;
 use crate::kx::netlink::Failure;
-use crate::kx::park::Errand;
+use crate::kx::park::TaskRequest;
 use crate::resources::vessel::bad;
 use crate::resources::vessel::malformed;
 use crate::resources::vessel::Finder;
@@ -23,8 +23,8 @@ pub(crate) fn restore_context(finder: &mut Finder<'_>, record: &Record<'_>) -> R
         .map_err(|_| malformed(record.kind))?;
     judge::context(one).map_err(bad)?;
     let leader = finder.parks.first().ok_or(ESRCH)?;
-    let errand = Errand::PlaceAio(*one);
-    leader.send_on(errand).map_err(|errno| {
+    let task_request = TaskRequest::PlaceAio(*one);
+    leader.run_in_task(task_request).map_err(|errno| {
         let address = one.address.get();
         Failure::new(
             errno,

@@ -3,7 +3,7 @@
 //! Captures login UIDs and audit session IDs.
 
 use crate::kx::audit;
-use crate::kx::kin::Kin;
+use crate::kx::relations::Relations;
 use crate::kx::task::Task;
 use crate::resources::records::Records;
 use kernel::prelude::*;
@@ -11,11 +11,15 @@ use pmig_wire::membership::Login;
 use zerocopy::FromZeros;
 
 /// Captures them for all threads and zombies.
-pub(crate) fn capture(records: &mut Records, leaders: &[&Task], kin: &Kin<'_>) -> Result {
+pub(crate) fn capture(
+    records: &mut Records,
+    leaders: &[&Task],
+    relations: &Relations<'_>,
+) -> Result {
     for leader in leaders {
         describe(records, &leader.threads()?)?;
     }
-    describe(records, kin.ended())
+    describe(records, relations.ended())
 }
 
 fn describe(records: &mut Records, tasks: &[Task]) -> Result {

@@ -5,7 +5,7 @@
 use crate::kx::inet::Facts;
 use crate::kx::inet::Hold;
 use crate::kx::inet::InetRef;
-use crate::kx::inet::Moving;
+use crate::kx::inet::MigratingSocket;
 use crate::kx::time;
 use crate::resources::files::Files;
 use crate::resources::records::Records;
@@ -105,14 +105,14 @@ pub(crate) fn capture(
     files: &Files,
     is_frozen: bool,
     holds: &mut [Hold],
-) -> Result<KVVec<Moving>> {
+) -> Result<KVVec<MigratingSocket>> {
     let mut moving = KVVec::new();
     if is_frozen {
         await_handshakes(files);
         holds.iter_mut().try_for_each(Hold::close)?;
     }
     for (_, file) in files.all().filter(|_| is_frozen) {
-        if let Some(connection) = Moving::of(file) {
+        if let Some(connection) = MigratingSocket::of(file) {
             moving.push(connection, GFP_KERNEL)?;
         }
     }

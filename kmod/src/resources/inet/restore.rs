@@ -5,7 +5,7 @@
 use crate::kx::file::FileRef;
 use crate::kx::inet::InetGuard;
 use crate::kx::inet::InetRef;
-use crate::kx::inet::Moving;
+use crate::kx::inet::MigratingSocket;
 use crate::kx::netlink::Failure;
 use crate::resources::vessel::bad;
 use crate::resources::vessel::malformed;
@@ -62,7 +62,7 @@ fn shutdown(fd: u32, socket: &InetSocket, mut records: Reader<'_>) -> Result<(),
 /// Restores the record stream `bytes` into the caller's socket `fd`: its datagrams, its shutdown state, or its
 /// connection, which goes back into its accept queue if it was in one. The returned socket must be woken before it can
 /// be used.
-pub(crate) fn socket(fd: u32, bytes: &[u8]) -> Result<Option<Moving>, Failure> {
+pub(crate) fn socket(fd: u32, bytes: &[u8]) -> Result<Option<MigratingSocket>, Failure> {
     let mut records = Reader::new(bytes);
     let socket: &InetSocket = next(&mut records)?;
     if next::<InetShutdown>(&mut records.clone()).is_ok() {
@@ -83,7 +83,7 @@ pub(crate) fn socket(fd: u32, bytes: &[u8]) -> Result<Option<Moving>, Failure> {
     let connection = InetRef::of(&file).ok_or_else(|| odd(ENOTSOCK))?;
     connection.restore(socket, one).map_err(odd)?;
     if socket.listener.get() == 0 {
-        return Ok(Moving::of(&file));
+        return Ok(MigratingSocket::of(&file));
     }
     let listener = FileRef::of_caller(socket.listener.get())?;
     let queue = |errno| {
@@ -94,5 +94,5 @@ pub(crate) fn socket(fd: u32, bytes: &[u8]) -> Result<Option<Moving>, Failure> {
     };
     let to = InetRef::of(&listener).ok_or_else(|| queue(ENOTSOCK))?;
     connection.queue(to).map_err(queue)?;
-    Ok(Moving::of(&listener))
+    Ok(MigratingSocket::of(&listener))
 }

@@ -6,7 +6,7 @@ use crate::kx::ring;
 use crate::kx::ring::Facts;
 use crate::kx::ring::RingRef;
 use crate::kx::task::Task;
-use crate::kx::time::Patience;
+use crate::kx::time::RetryBudget;
 use crate::resources::files::Files;
 use crate::resources::records::Records;
 use crate::resources::MAX_POLLS;
@@ -64,11 +64,11 @@ pub(crate) fn add_registered(files: &mut Files) -> Result {
 
 /// Returns the state of a ring. A program that does file I/O through it has requests in flight only intermittently, so
 /// this polls for an idle moment.
-fn settled(ring: RingRef<'_>, first: &Task, patience: &Patience) -> Facts {
+fn settled(ring: RingRef<'_>, first: &Task, retry_budget: &RetryBudget) -> Facts {
     let mut polls = 0u32;
     loop {
         let facts = ring.facts(first);
-        if !facts.is_busy() || polls >= MAX_POLLS || !patience.wait() {
+        if !facts.is_busy() || polls >= MAX_POLLS || !retry_budget.wait() {
             return facts;
         }
         polls = polls.saturating_add(1);
@@ -324,7 +324,7 @@ pub(crate) fn capture(
     records: &mut Records,
     files: &Files,
     is_frozen: bool,
-    patience: &Patience,
+    retry_budget: &RetryBudget,
 ) -> Result {
     let Some(first) = files.firsts().next() else {
         return Ok(());
@@ -333,7 +333,7 @@ pub(crate) fn capture(
     while let Some(file) = files.file(id) {
         if let Some(ring) = RingRef::of(file) {
             let mut slots = Records::new();
-            let mut facts = settled(ring, first, patience);
+            let mut facts = settled(ring, first, retry_budget);
             registered(&mut slots, files, id, ring, &mut facts)?;
             let has_group = groups(&mut slots, files, id, ring, (&mut facts, is_frozen))?;
             let has_bond = bindings_to_process(&mut slots, files, id, ring)?;

@@ -2,12 +2,12 @@
 
 //! Captures the Landlock domains of threads, zombies and open files.
 
-use crate::kx::kin::Kin;
 use crate::kx::landlock;
 use crate::kx::landlock::Cred;
 use crate::kx::landlock::Key;
 use crate::kx::landlock::Layer;
 use crate::kx::landlock::Rule;
+use crate::kx::relations::Relations;
 use crate::kx::task::Task;
 use crate::resources::files::Files;
 use crate::resources::records::Records;
@@ -41,7 +41,7 @@ struct Domains<'a> {
 pub(crate) fn capture(
     records: &mut Records,
     leaders: &[&Task],
-    kin: &Kin<'_>,
+    relations: &Relations<'_>,
     files: &Files,
 ) -> Result {
     let mut domains = Domains {
@@ -55,7 +55,7 @@ pub(crate) fn capture(
     // The domains of zombies and sockets only decide what confined threads may do to them.
     let is_confined = !domains.known.is_empty();
     if is_confined {
-        domains.tasks(kin.ended())?;
+        domains.tasks(relations.ended())?;
     }
     for (id, open) in files.all() {
         let mut record = LandlockFile::new_zeroed();

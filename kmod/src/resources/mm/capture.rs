@@ -21,7 +21,7 @@ use zerocopy::little_endian::U64;
 
 /// Returns the per-mm settings in wire format.
 fn settings(mm: &Mm) -> u32 {
-    let found = mm.peculiarities();
+    let found = mm.mm_settings();
     let mut all = 0;
     for (bit, ours) in [
         (bindings::MMF_HAS_MDWE, setting::DENY_WRITE_EXECUTE),
@@ -91,7 +91,7 @@ pub(crate) fn capture(records: &mut Records, mm: &Mm, files: &mut Files) -> Resu
         settings: U32::new(settings(mm)),
     };
     records.add_with_tail(&memory, &mm.auxv()?)?;
-    let found = mm.peculiarities();
+    let found = mm.mm_settings();
     if found.protection_keys != 0 {
         records.add(&ProtectionKeys {
             allocated: U16::new(found.protection_keys),

@@ -2,9 +2,9 @@
 
 //! Captures a process's identity, resource limits, clocks and namespaces.
 
-use crate::kx::kin::Kin;
 use crate::kx::mm::Mm;
-use crate::kx::mm::Peculiarities;
+use crate::kx::mm::MmSettings;
+use crate::kx::relations::Relations;
 use crate::kx::task::Task;
 use crate::kx::time;
 use crate::kx::timer;
@@ -18,11 +18,11 @@ use pmig_wire::process::Process;
 use zerocopy::little_endian::I64;
 use zerocopy::FromZeros;
 
-fn identity(leader: &Task, kin: &Kin<'_>) -> Process {
+fn identity(leader: &Task, relations: &Relations<'_>) -> Process {
     let mut process = Process::new_zeroed();
     process.pid.set(leader.own_tgid());
     process.host_pid.set(leader.global_tgid());
-    kin.place_in_tree(leader, &mut process);
+    relations.place_in_tree(leader, &mut process);
     process
         .threads
         .set(u32::try_from(leader.thread_count()).unwrap_or(u32::MAX));
@@ -35,9 +35,9 @@ fn identity(leader: &Task, kin: &Kin<'_>) -> Process {
 pub(crate) fn describe_without_memory(
     records: &mut Records,
     leader: &Task,
-    kin: &Kin<'_>,
+    relations: &Relations<'_>,
 ) -> Result {
-    let mut process = identity(leader, kin);
+    let mut process = identity(leader, relations);
     let ended = if leader.is_kernel_thread() {
         facts::KERNEL_THREAD
     } else {
@@ -47,33 +47,33 @@ pub(crate) fn describe_without_memory(
     records.add(&process)
 }
 
-fn memory_facts(memory: &Peculiarities) -> u64 {
+fn memory_facts(memory: &MmSettings) -> u64 {
     match memory.flags & 1 << bindings::MMF_HAS_UPROBES {
         0 => 0,
         _ => facts::UPROBES,
     }
 }
 
-/// Captures the process at index `place` of `kin`, whose first live thread is `first`. `found` holds the facts that
+/// Captures the process at index `place` of `relations`, whose first live thread is `first`. `found` holds the facts that
 /// other resources detected.
 pub(crate) fn describe(
     records: &mut Records,
     (leader, first, place): (&Task, &Task, usize),
-    kin: &Kin<'_>,
+    relations: &Relations<'_>,
     mm: &Mm,
     files: &mut Files,
     found: u64,
 ) -> Result {
-    let memory = mm.peculiarities();
-    let mut all = found | leader.process_facts() | kin.facts(place) | memory_facts(&memory);
+    let memory = mm.mm_settings();
+    let mut all = found | leader.process_facts() | relations.facts(place) | memory_facts(&memory);
     let threads = leader.threads()?;
     for thread in threads.iter().filter(|thread| !thread.is_exiting()) {
         all |= thread.thread_facts();
-        if kin.io_contexts().is_outside(thread) {
+        if relations.io_contexts().is_outside(thread) {
             all |= facts::IO_CONTEXT_SHARED;
         }
     }
-    let mut process = identity(leader, kin);
+    let mut process = identity(leader, relations);
     process.facts.set(all);
     process
         .threads
@@ -87,7 +87,7 @@ pub(crate) fn describe(
         .set(files.working_directory(first)?);
     process.root_directory.set(files.root_directory(first)?);
     records.add(&process)?;
-    records.add(&kin.sharing(place))?;
+    records.add(&relations.sharing(place))?;
     records.add(&leader.limits())?;
     let mut namespaces = first.namespaces();
     let others = threads.iter().filter(|thread| *thread != first);

@@ -3,11 +3,11 @@
 //! Captures threads whose tracers are in the same stream.
 
 use crate::freeze::Parks;
-use crate::kx::kin::Kin;
 use crate::kx::mm::Mm;
+use crate::kx::relations::Relations;
 use crate::kx::task::Task;
 use crate::kx::trace;
-use crate::kx::trace::Goal;
+use crate::kx::trace::TraceeTarget;
 use crate::resources::records::Records;
 use kernel::prelude::*;
 use pmig_wire::signal::SIGINFO_SIZE;
@@ -21,16 +21,16 @@ pub(crate) fn capture(
     records: &mut Records,
     leader: &Task,
     parks: Option<&Parks>,
-    kin: &Kin<'_>,
+    relations: &Relations<'_>,
     mm: &Mm,
 ) -> Result {
     match parks {
         Some(parks) => {
             for park in parks.iter() {
-                let Some(mut one) = describe(park.task(), kin, mm)? else {
+                let Some(mut one) = describe(park.task(), relations, mm)? else {
                     continue;
                 };
-                if park.trip.goal() == Goal::Again {
+                if park.tracee_progress.goal() == TraceeTarget::Again {
                     one.flags.set(one.flags.get() | AGAIN);
                 }
                 let is_signal = one.stop.get() == Stop::Signal as u32;
@@ -43,7 +43,7 @@ pub(crate) fn capture(
         }
         None => {
             for task in leader.threads()? {
-                if let Some(one) = describe(&task, kin, mm)? {
+                if let Some(one) = describe(&task, relations, mm)? {
                     records.add(&one)?;
                 }
             }
@@ -52,11 +52,11 @@ pub(crate) fn capture(
     Ok(())
 }
 
-fn describe(task: &Task, kin: &Kin<'_>, mm: &Mm) -> Result<Option<Trace>> {
+fn describe(task: &Task, relations: &Relations<'_>, mm: &Mm) -> Result<Option<Trace>> {
     let (Some(view), Some(tracer)) = (trace::look(task), trace::tracer(task)) else {
         return Ok(None);
     };
-    if !kin.has_process_of(&tracer) {
+    if !relations.has_process_of(&tracer) {
         // Reported as a fact of the process.
         return Ok(None);
     }

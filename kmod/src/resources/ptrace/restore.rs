@@ -5,8 +5,8 @@
 use crate::kx::mm::Mm;
 use crate::kx::netlink::Failure;
 use crate::kx::trace;
-use crate::kx::trace::Goal;
-use crate::kx::trace::Scene;
+use crate::kx::trace::StopState;
+use crate::kx::trace::TraceeTarget;
 use crate::resources::vessel::bad;
 use crate::resources::vessel::malformed;
 use crate::resources::vessel::Finder;
@@ -52,12 +52,12 @@ pub(crate) fn restore_trace(finder: &mut Finder<'_>, record: &Record<'_>) -> Res
     )
     .map_err(|_| stranger())?;
     let goal = match stop {
-        Stop::Running if has(AGAIN) => Goal::Again,
-        Stop::Entry => Goal::Entry,
-        Stop::Exit => Goal::Exit,
-        Stop::Signal => Goal::Signal,
-        Stop::Trap => Goal::Trap,
-        Stop::Seccomp => Goal::Seccomp,
+        Stop::Running if has(AGAIN) => TraceeTarget::Again,
+        Stop::Entry => TraceeTarget::Entry,
+        Stop::Exit => TraceeTarget::Exit,
+        Stop::Signal => TraceeTarget::Signal,
+        Stop::Trap => TraceeTarget::Trap,
+        Stop::Seccomp => TraceeTarget::Seccomp,
         Stop::Running | Stop::Other => return Ok(()),
     };
     let gate = match goal.is_in_call() {
@@ -70,8 +70,8 @@ pub(crate) fn restore_trace(finder: &mut Finder<'_>, record: &Record<'_>) -> Res
         }
         false => 0,
     };
-    let scene = KBox::new(
-        Scene {
+    let stop_state = KBox::new(
+        StopState {
             siginfo: one.siginfo,
             registers: [0; trace::GENERAL_REGISTERS],
             is_told: has(TOLD),
@@ -81,6 +81,6 @@ pub(crate) fn restore_trace(finder: &mut Finder<'_>, record: &Record<'_>) -> Res
         },
         GFP_KERNEL,
     )?;
-    park.trip.set_goal(goal, Some(scene));
+    park.tracee_progress.set_goal(goal, Some(stop_state));
     Ok(())
 }

@@ -4,7 +4,7 @@
 
 use crate::freeze::Parks;
 use crate::kx::netlink::Failure;
-use crate::kx::park::Held;
+use crate::kx::park::FrozenTask;
 use crate::kx::seccomp;
 use crate::kx::seccomp::Filter;
 use crate::kx::seccomp::Mode;
@@ -58,7 +58,7 @@ pub(crate) fn capture(records: &mut Records, parks: &Parks) -> Result<(), Failur
 fn path(
     records: &mut Records,
     known: &mut Known,
-    held: &Held<'_>,
+    held: &FrozenTask<'_>,
     last: usize,
 ) -> Result<u32, Failure> {
     if let Some(id) = known.ids.get(&last) {

@@ -4,8 +4,8 @@
 
 use crate::freeze::Parks;
 use crate::kx::dispatch;
-use crate::kx::kin::Kin;
 use crate::kx::regset;
+use crate::kx::relations::Relations;
 use crate::kx::restart;
 use crate::kx::ring;
 use crate::kx::segment;
@@ -106,11 +106,15 @@ pub(crate) fn capture(records: &mut Records, first: &Task, parks: &Parks) -> Res
 }
 
 /// Captures which threads of a process share an I/O context with earlier threads.
-pub(crate) fn io_contexts(records: &mut Records, leader: &Task, kin: &Kin<'_>) -> Result {
+pub(crate) fn io_contexts(
+    records: &mut Records,
+    leader: &Task,
+    relations: &Relations<'_>,
+) -> Result {
     let threads = leader.threads()?;
     // io_uring workers inherit the I/O context of their creators.
     for thread in threads.iter().filter(|thread| !thread.is_kernel_thread()) {
-        if let Some(first) = kin.io_contexts().first(thread) {
+        if let Some(first) = relations.io_contexts().first(thread) {
             records.add(&IoContext {
                 tid: U32::new(thread.own_tid()),
                 first: U32::new(first),

@@ -14,6 +14,7 @@ use crate::host::machine::HostMachine;
 use crate::host::obstacles::view_of;
 use crate::host::parked::is_gone;
 use crate::host::parked::HostParked;
+use crate::host::source::page_sink::length;
 use crate::host::source::page_sink::store_error;
 use crate::host::streams::Stream;
 use crate::host::streams::Streams;
@@ -50,7 +51,7 @@ use pmig_state::resources::ghost_files;
 use pmig_state::resources::ghost_files::capture::Content;
 use pmig_state::resources::inet;
 use pmig_state::resources::unix::in_flight;
-use pmig_state::restorer::outline::RestorePlan;
+use pmig_state::restorer::restore_plan::RestorePlan;
 use pmig_state::restorer::undo_log::HostVeth;
 use pmig_state::restorer::undo_log::UndoLog;
 use pmig_state::runtime::podman::container;
@@ -436,10 +437,6 @@ fn refusals(records: &[u8]) -> Vec<ObstacleReport> {
 /// Parses the list of file blocks that the destination needs.
 fn wants(records: &[u8]) -> Result<Vec<BlockRequest>, Failure> {
     BlockRequest::from_records(records).map_err(failure(FailureCode::ProtocolError))
-}
-
-fn length(range: &PageRange) -> u64 {
-    range.end.get().saturating_sub(range.start.get())
 }
 
 #[cfg(test)]

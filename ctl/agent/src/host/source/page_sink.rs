@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Where pre-copy sends pages: to the page streams, or to the page store of the flush strategy.
 
-use crate::host::source::length;
 use crate::host::streams::Streams;
 use pmig_net::transport::compression::compression_pays;
 use pmig_net::transport::compression::Compressor;
@@ -153,4 +152,8 @@ impl PageSink for PageStore {
 
 pub(super) fn store_error(error: io::Error) -> Failure {
     Failure::new(FailureCode::StoreUnavailable, format!("the store: {error}"))
+}
+
+pub(super) fn length(range: &PageRange) -> u64 {
+    range.end.get().saturating_sub(range.start.get())
 }

@@ -2,7 +2,7 @@
 //! The pre-copy rounds: sending memory while the processes run.
 
 use crate::host::source::batches;
-use crate::host::source::length;
+use crate::host::source::page_sink::length;
 use crate::host::source::page_sink::PageSink;
 use crate::host::source::page_sink::StreamSink;
 use crate::host::source::page_sink::PROBE_BYTES;

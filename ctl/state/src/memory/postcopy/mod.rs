@@ -10,12 +10,12 @@
 //! before the thaw, together with the pages that threads use first.
 
 pub mod eligibility;
+pub mod log;
 pub mod missing_pages;
-pub mod notes;
 pub mod page_map;
+pub mod receiver;
 mod replay;
 pub mod request;
 pub mod selection;
 pub mod server;
 pub mod state;
-pub mod supplier;

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Rebuilds the state of a post-copy from its log, after an agent restart.
 
-use crate::memory::postcopy::notes::entries;
-use crate::memory::postcopy::notes::Note;
-use crate::memory::postcopy::notes::LOG_INDEX;
+use crate::memory::postcopy::log::entries;
+use crate::memory::postcopy::log::Note;
+use crate::memory::postcopy::log::LOG_INDEX;
 use crate::memory::postcopy::page_map::MissingRanges;
 use crate::memory::postcopy::state::AddressSpace;
 use crate::memory::postcopy::state::State;

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The source side of post-copy: serves pages from the frozen copy of the processes.
 
+use crate::memory::postcopy::receiver::POSTCOPY_CONNECTIONS;
 use crate::memory::postcopy::request::ProcessMemory;
-use crate::memory::postcopy::supplier::POSTCOPY_CONNECTIONS;
 use pmig_net::transport::Connection;
 use pmig_proto::system_error;
 use pmig_proto::Failure;

@@ -2,8 +2,8 @@
 //! The state of post-copy on the destination: each address space's userfaultfd and missing pages, and the connections
 //! to the source.
 
-use crate::memory::postcopy::notes;
-use crate::memory::postcopy::notes::Note;
+use crate::memory::postcopy::log;
+use crate::memory::postcopy::log::Note;
 use crate::memory::postcopy::page_map::MissingRange;
 use crate::memory::postcopy::page_map::MissingRanges;
 use crate::memory::postcopy::request::MAX_REQUEST;
@@ -146,7 +146,7 @@ struct Owner {
     session: u32,
 }
 
-/// See [`crate::memory::postcopy::supplier::Shared`].
+/// See [`crate::memory::postcopy::receiver::Shared`].
 #[derive(Debug, Default)]
 pub(crate) struct State {
     memories: Vec<AddressSpace>,
@@ -283,7 +283,7 @@ impl State {
             }
         };
         match &self.notes {
-            Some(notes) if memory.is_kept => notes::write(notes, &note),
+            Some(notes) if memory.is_kept => log::write(notes, &note),
             _ => Ok(()),
         }
     }
@@ -410,7 +410,7 @@ impl State {
         others.count() == 1 && !self.has_moved
     }
 
-    /// See [`crate::memory::postcopy::supplier::PostcopyReceiver::keep`].
+    /// See [`crate::memory::postcopy::receiver::PostcopyReceiver::keep`].
     pub(crate) fn keep(
         &mut self,
         kernel: &mut dyn Kernel,
@@ -422,7 +422,7 @@ impl State {
             self.finish();
             return Ok(());
         }
-        let file = notes::make()?;
+        let file = log::make()?;
         kernel.keep(session, file.as_fd())?;
         for (region, own) in store.files() {
             let number = kernel.keep(session, own.as_fd())?;
@@ -430,7 +430,7 @@ impl State {
                 region,
                 file: number,
             };
-            notes::write(&file, &note)?;
+            log::write(&file, &note)?;
         }
         self.notes = Some(file);
         self.keep_memories(kernel, session)
@@ -452,7 +452,7 @@ impl State {
                 pid: memory.source_pid,
                 pieces: memory.pieces.clone(),
             };
-            notes::write(notes, &note)?;
+            log::write(notes, &note)?;
             memory.is_kept = true;
         }
         Ok(())
@@ -467,7 +467,7 @@ impl State {
         kept
     }
 
-    /// See [`crate::memory::postcopy::supplier::PostcopyReceiver::own`].
+    /// See [`crate::memory::postcopy::receiver::PostcopyReceiver::own`].
     pub(crate) fn own(&mut self, kernel: Box<dyn Kernel>, session: u32) {
         self.owner = Some(Owner { kernel, session });
         self.is_running = true;
@@ -491,7 +491,7 @@ impl State {
                 let noted = self
                     .notes
                     .as_ref()
-                    .map(|own| notes::write(own, &Note::Complete));
+                    .map(|own| log::write(own, &Note::Complete));
                 tracing::warn!(%error, session, ?noted, "cannot end the post-copy session; it will be ended later");
             }
         }

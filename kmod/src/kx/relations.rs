@@ -8,7 +8,7 @@ use super::live::read_once;
 use super::live::Live;
 use super::task::list;
 use super::task::list::Threads;
-use super::task::Numbered;
+use super::task::PidType;
 use super::task::Task;
 use core::ptr;
 use kernel::bindings;
@@ -63,7 +63,7 @@ struct Relation {
 }
 
 /// The relations of some processes.
-pub(crate) struct Kin<'a> {
+pub(crate) struct Relations<'a> {
     leaders: &'a [&'a Task],
     places: RBTree<usize, usize>,
     relations: KVVec<Relation>,
@@ -74,7 +74,7 @@ pub(crate) struct Kin<'a> {
 /// Capacity for zombie children, in addition to one for each process.
 const SPARE: usize = 4096;
 
-impl<'a> Kin<'a> {
+impl<'a> Relations<'a> {
     /// Scans all tasks of the host. For running processes the result may be slightly stale.
     pub(crate) fn of(leaders: &'a [&'a Task]) -> Result<Self> {
         let mut places = RBTree::new();
@@ -100,15 +100,15 @@ impl<'a> Kin<'a> {
             scan_threads(leader, place, &mut firsts)?;
         }
         let zombies = KVVec::with_capacity(leaders.len().saturating_add(SPARE), GFP_KERNEL)?;
-        let mut kin = Self {
+        let mut relations = Self {
             leaders,
             places,
             relations,
             zombies,
             io_contexts: IoContexts::of(leaders)?,
         };
-        kin.scan(&firsts)?;
-        Ok(kin)
+        relations.scan(&firsts)?;
+        Ok(relations)
     }
 
     fn place(&self, task: *const Raw) -> Option<usize> {
@@ -244,7 +244,7 @@ impl<'a> Kin<'a> {
     }
 
     /// Returns whether the leader of the process group or session of `task` is alive and outside the set.
-    fn is_outside(&self, task: &Task, of: Numbered) -> bool {
+    fn is_outside(&self, task: &Task, of: PidType) -> bool {
         let _guard = rcu::read_lock();
         // SAFETY: RCU keeps the tasks and their `struct pid` alive; null is accepted everywhere.
         unsafe {
@@ -266,15 +266,15 @@ impl<'a> Kin<'a> {
     fn numbers(&self, task: &Task) -> (U32, U32, u8) {
         let mut outside = 0;
         for (of, bit) in [
-            (Numbered::Session, SESSION_OUTSIDE),
-            (Numbered::Group, GROUP_OUTSIDE),
+            (PidType::Session, SESSION_OUTSIDE),
+            (PidType::Group, GROUP_OUTSIDE),
         ] {
             if self.is_outside(task, of) {
                 outside |= bit;
             }
         }
         let number = |of| U32::new(task.number(of));
-        (number(Numbered::Group), number(Numbered::Session), outside)
+        (number(PidType::Group), number(PidType::Session), outside)
     }
 
     /// Fills in the parent, process group and session of the process that `task` leads.

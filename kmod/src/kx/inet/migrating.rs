@@ -9,9 +9,9 @@ use crate::sys::net;
 use kernel::time::Msecs;
 
 /// A TCP connection, or a listener with its accept queue, that is being migrated without its peers noticing.
-pub(crate) struct Moving(FileRef);
+pub(crate) struct MigratingSocket(FileRef);
 
-impl Moving {
+impl MigratingSocket {
     /// Returns `None` unless `file` is a TCP socket.
     pub(crate) fn of(file: &FileRef) -> Option<Self> {
         let is_tcp = InetRef::of(file).is_some_and(InetRef::is_tcp);
