@@ -21,7 +21,9 @@ previous_build() {
 		mkdir -p "$tree/target"
 		git -C "$PMIG_REPO" archive "$PREVIOUS_RELEASE" | tar -xm -C "$tree"
 		# With this tree's libraries and profile, and its own code unoptimised, it builds in a fraction of the time.
-		cp -a "$PMIG_REPO"/{.cargo,Cargo.lock,Cargo.toml} "$tree/"
+		cp -a "$PMIG_REPO"/{.cargo,Cargo.lock} "$tree/"
+		sed -i '/^\[profile\./,$d' "$tree/Cargo.toml"
+		sed -n '/^\[profile\./,$p' "$PMIG_REPO/Cargo.toml" >>"$tree/Cargo.toml"
 		cp -a "$PMIG_REPO/target/release" "$tree/target/"
 		(cd "$tree" && CARGO_TARGET_DIR=target cargo build --release -p pmig-ctl --bin pmigctl \
 			--config profile.release.package.pmig-ctl.opt-level=0) >&2
