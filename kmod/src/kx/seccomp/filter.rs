@@ -3,6 +3,7 @@
 //! Reads, creates and frees a `struct seccomp_filter`, which is private to kernel/seccomp.c.
 
 use super::cache::Cache;
+use crate::kx::list;
 use crate::kx::live::read_once;
 use crate::kx::live::Live;
 use crate::kx::mm::ScratchMapping;
@@ -285,8 +286,12 @@ impl Drop for Filter {
         unsafe {
             let mut filter = self.0.as_ptr();
             while !filter.is_null() && bindings::refcount_dec_and_test(&raw mut (*filter).users) {
-                let hangup = sys::PMIG_EPOLLHUP as *mut c_void;
-                bindings::__wake_up(&raw mut (*filter).wqh, bindings::TASK_NORMAL, 1, hangup);
+                // As `waitqueue_active()`. Only a listener has waiters, and the lock of a restored filter has no lockdep key.
+                let queue = &raw mut (*filter).wqh;
+                if !list::is_empty(&raw const (*queue).head) {
+                    let hangup = sys::PMIG_EPOLLHUP as *mut c_void;
+                    bindings::__wake_up(queue, bindings::TASK_NORMAL, 1, hangup);
+                }
                 filter = (*filter).prev;
             }
             let mut filter = self.0.as_ptr();
