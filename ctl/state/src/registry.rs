@@ -84,6 +84,9 @@ pub(crate) static RESOURCES: &[&dyn Resource] = &[
     &HugetlbResource,
     &MempolicyResource,
     &EventsResource,
+    // After `filesync`: a watched file cannot be copied.
+    &FsnotifyResource,
+    // After `fsnotify`: its capture opens and reads files, and those events would count as unread by the process.
     &KernelFilesResource,
     &PidfdResource,
     // After `kernel_files` and `pidfd`: a ring may have their late files registered.
@@ -120,8 +123,6 @@ pub(crate) static RESOURCES: &[&dyn Resource] = &[
     &LandlockResource,
     // After `namespaces`: cgroup v1 paths are captured relative to the cgroup namespace.
     &MembershipResource,
-    // After `filesync`: a watched file cannot be copied.
-    &FsnotifyResource,
 ];
 
 /// Returns the resource that decodes records of `kind`, or `None` if they are in the section of a process.
@@ -289,6 +290,7 @@ mod tests {
             (&FilesyncResource, &LandlockResource),
             (&NamespacesResource, &MembershipResource),
             (&FilesyncResource, &FsnotifyResource),
+            (&FsnotifyResource, &KernelFilesResource),
         ];
         for (first, second) in constraints {
             let names = (first.name(), second.name());
