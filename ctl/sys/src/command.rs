@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Runs external programs, such as systemctl and podman, in the host's namespaces.
+//! Runs external programs, such as podman, in the host's namespaces.
 
 use crate::process;
 use crate::setns;
@@ -22,17 +22,12 @@ use std::time::Instant;
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// Time between `SIGTERM` and `SIGKILL` for a command that has timed out.
 const GRACE_PERIOD: Duration = Duration::from_secs(10);
-/// systemd's notification socket (`sd_notify(3)`).
-const NOTIFY: &str = "/run/systemd/notify";
 
 /// Runs a command with a timeout and returns its stdout.
 pub fn run(words: &[&str]) -> io::Result<String> {
     let (program, arguments) = words.split_first().ok_or(io::ErrorKind::InvalidInput)?;
     let mut command = Command::new(program);
     command.args(arguments);
-    if *program == "systemd-notify" {
-        command.env("NOTIFY_SOCKET", NOTIFY);
-    }
     let name = words.join(" ");
     let output = setns::outside(|| output_within(&mut command, TIMEOUT));
     let output = output.map_err(|error| io::Error::other(format!("{name}: {error}")))?;

@@ -298,6 +298,20 @@ pub fn set_thread_groups(groups: &[u32]) -> io::Result<()> {
         .map(drop)
 }
 
+/// Sets the effective UID and GID of the calling thread only, which loses its effective capabilities. Its real and
+/// saved IDs stay, so the user cannot signal it.
+pub fn set_thread_effective_ids(uid: u32, gid: u32) -> io::Result<()> {
+    const UNCHANGED: u32 = u32::MAX;
+    for (call, id) in [(libc::SYS_setresgid, gid), (libc::SYS_setresuid, uid)] {
+        if id == UNCHANGED {
+            return Err(io::ErrorKind::InvalidInput.into());
+        }
+        // SAFETY: no pointer is passed.
+        check_errno(unsafe { libc::syscall(call, UNCHANGED, id, UNCHANGED) })?;
+    }
+    Ok(())
+}
+
 /// Returns XCR0: the XSAVE components that the kernel has enabled.
 pub fn enabled_xsave_components() -> u64 {
     match is_x86_feature_detected!("xsave") {

@@ -8,8 +8,9 @@ use crate::resources::cgroup::image::CgroupImage;
 use crate::resources::cgroup::image::CgroupLocation;
 use crate::resources::cgroup::image::CREATED_XATTR;
 use crate::resources::namespaces;
+use crate::runtime::systemd::manager::Manager;
+use crate::runtime::systemd::manager::Setting;
 use crate::runtime::systemd::service::is_managed;
-use pmig_sys::command::run;
 use pmig_sys::procfs;
 use pmig_sys::procfs::names;
 use pmig_sys::xattr;
@@ -27,6 +28,8 @@ use std::time::Instant;
 
 /// How long systemd may take to start a scope.
 const START_TIMEOUT: Duration = Duration::from_secs(10);
+/// The value of a systemd property that sets no limit.
+const INFINITY: u64 = u64::MAX;
 /// Cgroup files that systemd manages, and their property names (systemd.resource-control(5)).
 const PROPERTIES: [(&str, &str); 11] = [
     ("cpu.weight", "CPUWeight"),
@@ -102,33 +105,14 @@ impl PreparedCgroup {
         let placeholder = namespaces::restore::start(|_| ())?;
         let pid = placeholder.id();
         self.placeholder = Some(placeholder);
-        run(&[
-            "busctl",
-            "call",
-            "org.freedesktop.systemd1",
-            "/org/freedesktop/systemd1",
-            "org.freedesktop.systemd1.Manager",
-            "StartTransientUnit",
-            "ssa(sv)a(sa(sv))",
-            name,
-            "fail",
-            "4",
-            "PIDs",
-            "au",
-            "1",
-            &pid.to_string(),
-            "Slice",
-            "s",
-            slice,
-            "TasksMax",
-            "t",
-            &u64::MAX.to_string(),
+        let settings = [
+            ("PIDs", vec![pid].into()),
+            ("Slice", slice.to_string().into()),
+            ("TasksMax", INFINITY.into()),
             // Delegation keeps systemd from touching the child cgroups.
-            "Delegate",
-            "b",
-            "true",
-            "0",
-        ])?;
+            ("Delegate", true.into()),
+        ];
+        Manager::System.queue_transient(name, &settings)?;
         let end = Instant::now() + START_TIMEOUT;
         while cgroup_directory(pid) != self.directory {
             if Instant::now() > end {
@@ -169,28 +153,45 @@ impl PreparedCgroup {
 
 /// Tells systemd the limits that pmig has set on a scope.
 pub(crate) fn set_limits(scope: &str, limits: &[(String, String)]) -> io::Result<()> {
-    let properties: Vec<String> = limits.iter().filter_map(property).collect();
-    let mut words = vec!["systemctl", "set-property", "--runtime", "--", scope];
-    words.extend(properties.iter().map(String::as_str));
-    match properties.is_empty() {
+    let settings: Vec<Setting> = limits.iter().filter_map(property).collect();
+    match settings.is_empty() {
         true => Ok(()),
-        false => run(&words).map(drop),
+        false => Manager::System.set_properties(scope, &settings),
     }
 }
 
-/// Returns the systemd property assignment for a cgroup setting, if there is one.
-fn property((name, value): &(String, String)) -> Option<String> {
+/// Returns the systemd property for a cgroup setting, if there is one.
+fn property((name, value): &(String, String)) -> Option<Setting> {
     if name == "cpu.max" {
         let (quota, period) = value.split_once(' ')?;
         let (quota, period): (u64, u64) = (quota.parse().ok()?, period.parse().ok()?);
+        // systemd stores a quota in whole percent.
         let percent = quota.saturating_mul(100).checked_div(period)?;
-        return (percent > 0).then(|| format!("CPUQuota={percent}%"));
+        let microseconds = percent.saturating_mul(10_000);
+        return (percent > 0).then(|| ("CPUQuotaPerSecUSec", microseconds.into()));
     }
     let known = PROPERTIES.iter().find(|(file, _)| file == name);
     let (_, property) = known.filter(|_| !value.is_empty())?;
-    let value = value.strip_prefix("default ").unwrap_or(value);
-    let value = if value == "max" { "infinity" } else { value };
-    Some(format!("{property}={value}"))
+    let value = match value.strip_prefix("default ").unwrap_or(value) {
+        list if name.starts_with("cpuset.") => bitmask(list)?.into(),
+        "max" => INFINITY.into(),
+        number => number.parse::<u64>().ok()?.into(),
+    };
+    Some((*property, value))
+}
+
+/// Converts a list such as `0-3,8` into a mask in which n is bit n % 8 of byte n / 8.
+fn bitmask(list: &str) -> Option<Vec<u8>> {
+    let mut mask = Vec::new();
+    for range in list.split(',') {
+        let (first, last) = range.split_once('-').unwrap_or((range, range));
+        for bit in first.parse::<u16>().ok()?..=last.parse().ok()? {
+            let byte = usize::from(bit / 8);
+            mask.resize(mask.len().max(byte + 1), 0);
+            mask[byte] |= 1 << (bit % 8);
+        }
+    }
+    Some(mask)
 }
 
 impl Drop for PreparedCgroup {
@@ -225,13 +226,18 @@ mod tests {
     #[test]
     fn limits_map_to_systemd_properties() {
         let told = |name: &str, value: &str| property(&(name.to_owned(), value.to_owned()));
-        let is = |text: &str| Some(text.to_owned());
-        assert_eq!(told("memory.max", "max"), is("MemoryMax=infinity"));
-        assert_eq!(told("pids.max", "50"), is("TasksMax=50"));
-        assert_eq!(told("cpu.max", "50000 100000"), is("CPUQuota=50%"));
+        let is = |name, value: u64| Some((name, value.into()));
+        assert_eq!(told("memory.max", "max"), is("MemoryMax", u64::MAX));
+        assert_eq!(told("pids.max", "50"), is("TasksMax", 50));
+        assert_eq!(
+            told("cpu.max", "50000 100000"),
+            is("CPUQuotaPerSecUSec", 500_000)
+        );
         assert_eq!(told("cpu.max", "max 100000"), None);
-        assert_eq!(told("io.weight", "default 100"), is("IOWeight=100"));
+        assert_eq!(told("io.weight", "default 100"), is("IOWeight", 100));
         assert_eq!(told("cpuset.cpus", ""), None);
+        let cpus = Some(("AllowedCPUs", vec![0b111u8, 0b10].into()));
+        assert_eq!(told("cpuset.cpus", "0-2,9"), cpus);
         assert_eq!(told("memory.oom.group", "1"), None);
     }
 }

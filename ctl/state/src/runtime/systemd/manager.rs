@@ -1,10 +1,22 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Queries the systemd system manager or a user manager.
+//! Queries and controls the systemd system manager or a user manager (org.freedesktop.systemd1(5)).
 
+use crate::runtime::systemd::dbus::Connection;
+use crate::runtime::systemd::dbus::MANAGER_PATH;
 use crate::runtime::systemd::service::word;
 use crate::runtime::systemd::service::Properties;
-use pmig_sys::command::run;
+use pmig_sys::process;
+use pmig_sys::setns;
+use serde::Serialize;
 use std::io;
+use zbus::zvariant::DynamicType;
+use zbus::zvariant::Value;
+
+/// GID of the group `nogroup`.
+const NOGROUP: u32 = 65534;
+
+/// A unit property to set, by its D-Bus name.
+pub(crate) type Setting = (&'static str, Value<'static>);
 
 /// An instance of systemd.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -17,7 +29,7 @@ pub(crate) enum Manager {
 impl Manager {
     /// Queries properties of a unit, or of the manager if `name` is `None`.
     pub(crate) fn properties(self, name: Option<&str>, wanted: &str) -> io::Result<Properties> {
-        Ok(parse(&self.show(name.as_slice(), wanted)?))
+        query(&mut self.connect()?, name, wanted)
     }
 
     /// Queries properties of several units, in the order of `names`.
@@ -29,9 +41,10 @@ impl Manager {
         if names.is_empty() {
             return Ok(Vec::new());
         }
-        // Every unit has an ID, so none of the paragraphs is empty.
-        let text = self.show(names, &format!("Id,{wanted}"))?;
-        Ok(text.split("\n\n").map(parse).collect())
+        let mut connection = self.connect()?;
+        let wanted = format!("Id,{wanted}");
+        let each = |name: &&str| query(&mut connection, Some(name), &wanted);
+        names.iter().map(each).collect()
     }
 
     /// Returns whether the manager is shutting down, and so starts no units.
@@ -40,27 +53,147 @@ impl Manager {
         Ok(word(&state, "SystemState") == "stopping")
     }
 
-    fn show(self, names: &[&str], wanted: &str) -> io::Result<String> {
-        let systemctl = match self {
-            Self::System => "systemctl".to_owned(),
-            // The socket is in a directory that the user controls, so connect without root privileges.
-            Self::User(uid) => format!(
-                "setpriv --reuid={uid} --regid=65534 --clear-groups \
-                 env -i XDG_RUNTIME_DIR=/run/user/{uid} systemctl --user"
-            ),
+    /// Reloads the unit files, like `systemctl daemon-reload`. systemd replies once it has finished.
+    pub(crate) fn reload(self) -> io::Result<()> {
+        self.call("Reload", &())
+    }
+
+    /// Starts a unit and waits for the job.
+    pub(crate) fn start(self, name: &str) -> io::Result<()> {
+        self.run_job("StartUnit", name)
+    }
+
+    /// Stops a unit and waits for the job.
+    pub(crate) fn stop(self, name: &str) -> io::Result<()> {
+        self.run_job("StopUnit", name)
+    }
+
+    /// Queues a job that stops a unit, and does not wait for it.
+    pub(crate) fn queue_stop(self, name: &str) -> io::Result<()> {
+        self.call("StopUnit", &(name, "replace"))
+    }
+
+    /// Creates a transient unit and queues a job that starts it. Fails if the unit exists.
+    pub(crate) fn queue_transient(self, name: &str, settings: &[Setting]) -> io::Result<()> {
+        let auxiliary_units: &[(&str, &[Setting])] = &[];
+        self.call(
+            "StartTransientUnit",
+            &(name, "fail", settings, auxiliary_units),
+        )
+    }
+
+    /// Sets properties of a unit until the next boot, like `systemctl set-property --runtime`.
+    pub(crate) fn set_properties(self, name: &str, settings: &[Setting]) -> io::Result<()> {
+        self.call("SetUnitProperties", &(name, true, settings))
+    }
+
+    fn call(self, method: &str, arguments: &(impl Serialize + DynamicType)) -> io::Result<()> {
+        let reply = self.connect()?.call_manager(method, arguments);
+        reply.map(drop).map_err(failed(method))
+    }
+
+    fn run_job(self, method: &str, name: &str) -> io::Result<()> {
+        let what = format!("{method} {name}");
+        let result = self.connect()?.run_job(method, &(name, "replace"));
+        match result.map_err(failed(&what))?.as_str() {
+            "done" | "skipped" => Ok(()),
+            result => Err(io::Error::other(format!(
+                "systemd: {what}: the job's result is `{result}`; see `systemctl status {name}`"
+            ))),
+        }
+    }
+
+    /// Opens a new connection. None is kept, since systemd queues all its signals on each.
+    fn connect(self) -> io::Result<Connection> {
+        let (path, uid) = match self {
+            Self::System => ("/run/systemd/private".to_owned(), 0),
+            Self::User(uid) => (format!("/run/user/{uid}/systemd/private"), uid),
         };
-        let wanted = format!("--property={wanted}");
-        let mut words: Vec<&str> = systemctl.split(' ').collect();
-        words.extend(["show", &wanted, "--"]);
-        words.extend(names);
-        run(&words)
+        let connection = setns::outside(|| {
+            if self != Self::System {
+                // The socket is in a directory that the user controls, so connect without root privileges.
+                process::set_thread_groups(&[])?;
+                process::set_thread_effective_ids(uid, NOGROUP)?;
+            }
+            Connection::open(&path, uid)
+        });
+        connection.map_err(failed(&path))
     }
 }
 
-/// Reads the `NAME=VALUE` lines of `systemctl show`.
+/// Returns a function that prefixes an error with what failed.
+fn failed(what: &str) -> impl Fn(io::Error) -> io::Error + '_ {
+    move |error| io::Error::other(format!("systemd: {what}: {error}"))
+}
+
+/// Returns those of the comma-separated properties `wanted` that a unit, or the manager, has.
+fn query(connection: &mut Connection, name: Option<&str>, wanted: &str) -> io::Result<Properties> {
+    let path = name.map_or_else(|| MANAGER_PATH.to_owned(), unit_path);
+    let all = connection.properties(&path);
+    let all = all.map_err(failed(name.unwrap_or(MANAGER_PATH)))?;
+    let property = |key: &str| Some((key.to_owned(), text(all.get(key)?)));
+    Ok(wanted.split(',').filter_map(property).collect())
+}
+
+/// Returns the object path of a unit. Using it makes systemd load the unit.
+fn unit_path(name: &str) -> String {
+    let escape = |byte: u8| match byte {
+        _ if byte.is_ascii_alphanumeric() => char::from(byte).to_string(),
+        b':' | b'-' | b'_' | b'.' | b'\\' | b'@' => format!("_{byte:02x}"),
+        // A cgroup may have a name that no unit can have. systemctl escapes it as `\xNN`, and finds no such unit.
+        _ => format!("_5cx{byte:02x}"),
+    };
+    let label: String = name.bytes().map(escape).collect();
+    format!("{MANAGER_PATH}/unit/{label}")
+}
+
+/// Formats the value of a property. Lists are separated by spaces.
+fn text(value: &Value<'_>) -> String {
+    match value {
+        Value::Str(string) => string.as_str().to_owned(),
+        Value::Bool(true) => "yes".to_owned(),
+        Value::Bool(false) => "no".to_owned(),
+        Value::U32(number) => number.to_string(),
+        Value::I32(number) => number.to_string(),
+        Value::U64(number) => number.to_string(),
+        Value::Array(list) => list.iter().map(text).collect::<Vec<_>>().join(" "),
+        other => other.to_string(),
+    }
+}
+
+/// Reads `NAME=VALUE` lines.
+#[cfg(test)]
 pub(crate) fn parse(text: &str) -> Properties {
     let pairs = text.lines().filter_map(|line| line.split_once('='));
     pairs
         .map(|(name, value)| (name.to_owned(), value.to_owned()))
         .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unit_names_are_escaped_in_object_paths() {
+        for (name, label) in [
+            ("a-b@1.service", "a_2db_401_2eservice"),
+            (r"a\x2d_.service", "a_5cx2d_5f_2eservice"),
+            ("a b.service", "a_5cx20b_2eservice"),
+        ] {
+            assert_eq!(unit_path(name), format!("{MANAGER_PATH}/unit/{label}"));
+        }
+    }
+
+    #[test]
+    fn only_an_empty_list_of_commands_is_empty_text() {
+        assert_eq!(text(&Vec::<(&str, bool)>::new().into()), "");
+        assert_ne!(text(&vec![("", false)].into()), "");
+        assert_eq!(
+            text(&vec!["a.socket", "b.timer"].into()),
+            "a.socket b.timer"
+        );
+        assert_eq!(text(&7u32.into()), "7");
+        assert_eq!(text(&false.into()), "no");
+    }
 }

@@ -10,6 +10,7 @@
 //! the commit, and on the destination before the thaw. So it cannot exit while its hooks are disabled.
 
 pub mod codec;
+mod dbus;
 pub mod hooks;
 pub mod image;
 pub mod manager;

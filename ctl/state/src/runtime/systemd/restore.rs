@@ -9,6 +9,7 @@ use crate::host::process_tree::is_ending;
 use crate::host::view;
 use crate::runtime::systemd::hooks::has_hooks;
 use crate::runtime::systemd::hooks::NO_HOOKS;
+use crate::runtime::systemd::manager::Manager;
 use crate::runtime::systemd::service::is_managed;
 use crate::runtime::systemd::service::main_process;
 use crate::runtime::systemd::service::notify;
@@ -19,7 +20,6 @@ use crate::runtime::systemd::service::Properties;
 use nix::sys::signal::kill;
 use nix::sys::signal::Signal;
 use nix::unistd::Pid;
-use pmig_sys::command::run;
 use pmig_sys::procfs;
 use std::fs;
 use std::fs::OpenOptions;
@@ -158,7 +158,7 @@ impl StandbyService {
             // The placeholder's exit must not trigger the unit's hooks.
             let hooks = if has_hooks(name)? { NO_HOOKS } else { "" };
             let _settings = DropIn::of(name).set(&[SETTINGS, hooks].concat())?;
-            run(&["systemctl", "start", "--", name])?;
+            Manager::System.start(name)?;
             match is_placeholder(&main_process(name)?) {
                 true => cgroup(name),
                 false => Err(io::Error::other(format!("{name} was started concurrently"))),
@@ -210,7 +210,7 @@ pub(crate) fn dismiss(name: &str) {
 fn end(name: &str) {
     let is_ours = main_process(name).map_or(true, |main| main == 0 || is_placeholder(&main));
     if is_ours {
-        if let Err(error) = run(&["systemctl", "stop", "--", name]) {
+        if let Err(error) = Manager::System.stop(name) {
             tracing::warn!(%error, service = name, "cannot stop the placeholder of a service");
         }
     }

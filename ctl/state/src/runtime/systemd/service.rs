@@ -1,18 +1,26 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Queries and controls systemd services through systemd's command line tools. A host without systemd has no services.
+//! Queries and controls systemd services. A host without systemd has no services.
 
 use crate::host::process;
 use crate::host::process_tree;
 use crate::host::targets;
 use crate::host::view;
 use crate::runtime::systemd::hooks;
+use nix::sys::socket::sendmsg;
+use nix::sys::socket::ControlMessage;
+use nix::sys::socket::MsgFlags;
+use nix::sys::socket::UnixAddr;
+use nix::sys::socket::UnixCredentials;
 use pmig_proto::Target;
-use pmig_sys::command::run as tool;
 use pmig_sys::procfs;
+use pmig_sys::setns;
 use std::collections::BTreeMap;
 use std::collections::HashMap;
 use std::fs;
 use std::io;
+use std::io::IoSlice;
+use std::os::fd::AsRawFd;
+use std::os::unix::net::UnixDatagram;
 use std::path::Path;
 use std::path::PathBuf;
 use std::thread;
@@ -25,6 +33,10 @@ use crate::runtime::systemd::manager::Manager;
 
 /// Exists if systemd manages the host (`sd_booted(3)`). Its contents last until the next boot.
 const MANAGED: &str = "/run/systemd/system";
+/// systemd's notification socket (`sd_notify(3)`).
+const NOTIFY_SOCKET: &str = "/run/systemd/notify";
+/// How long to wait for room in its queue.
+const NOTIFY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Name of our drop-in. Drop-ins apply in lexical order, and the last one wins.
 pub(crate) const DROP_IN: &str = "zz-pmig.conf";
 /// How long to wait for a service to become inactive after its processes have died.
@@ -50,7 +62,7 @@ pub struct Service {
     pub is_parted: bool,
 }
 
-/// Properties of a unit or of the manager, as `systemctl show` prints them.
+/// Properties of a unit or of the manager, as text: booleans are `yes` or `no`, and lists are separated by spaces.
 pub type Properties = HashMap<String, String>;
 
 /// Returns whether systemd manages this host.
@@ -132,10 +144,27 @@ pub fn among(pids: &[u32]) -> io::Result<Vec<Service>> {
     Ok(found)
 }
 
-/// Sends a notification to systemd on behalf of a process (`sd_notify(3)`).
+/// Sends `MAINPID=` and the assignments `words` to systemd on behalf of a process, like `sd_pid_notify(3)`.
 pub fn notify(pid: u32, words: &[&str]) -> io::Result<()> {
-    let who = format!("--pid={pid}");
-    tool(&[&["systemd-notify", "--no-block", &who], words].concat()).map(drop)
+    let main = format!("MAINPID={pid}");
+    let message = [&[main.as_str()], words].concat().join("\n");
+    // systemd finds the unit by the sender's PID. Sent with the agent's, the message would change the agent's unit.
+    let sender = UnixCredentials::from(libc::ucred {
+        pid: pid as i32,
+        ..UnixCredentials::new().into()
+    });
+    setns::outside(|| {
+        let socket = UnixDatagram::unbound()?;
+        socket.set_write_timeout(Some(NOTIFY_TIMEOUT))?;
+        sendmsg(
+            socket.as_raw_fd(),
+            &[IoSlice::new(message.as_bytes())],
+            &[ControlMessage::ScmCredentials(&sender)],
+            MsgFlags::MSG_NOSIGNAL,
+            Some(&UnixAddr::new(NOTIFY_SOCKET)?),
+        )?;
+        Ok(())
+    })
 }
 
 /// Returns `WATCHDOG_USEC` from the environment of a process, or `None` if the watchdog does not apply to it.
@@ -202,8 +231,8 @@ impl DropIn {
             fs::create_dir_all(directory)?;
         }
         fs::write(&self.file, text)?;
-        match tool(&["systemctl", "daemon-reload"]) {
-            Ok(_) => Ok(self),
+        match Manager::System.reload() {
+            Ok(()) => Ok(self),
             Err(error) => {
                 self.forget();
                 Err(error)
@@ -221,7 +250,7 @@ impl DropIn {
             // The directory may hold other drop-ins.
             let _ = fs::remove_dir(directory);
         }
-        let reloaded = removed.and_then(|()| tool(&["systemctl", "daemon-reload"]));
+        let reloaded = removed.and_then(|()| Manager::System.reload());
         if let Err(error) = reloaded {
             tracing::warn!(%error, service = self.name, "cannot remove the drop-in of a service");
         }
@@ -302,8 +331,7 @@ pub fn left(name: &str) {
     }
     if !is_inactive(name) {
         // Freeing a lot of memory takes long. A unit with a stop job is not restarted.
-        let words = ["systemctl", "stop", "--no-block", "--", name];
-        if let Err(error) = tool(&words) {
+        if let Err(error) = Manager::System.queue_stop(name) {
             tracing::warn!(%error, service = name, "cannot stop a migrated service; systemd may restart it here");
         }
     }

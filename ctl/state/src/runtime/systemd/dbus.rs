@@ -1,0 +1,271 @@
+// SPDX-License-Identifier: GPL-2.0
+//! A D-Bus connection to the private socket of a systemd manager. As for systemctl, no broker is involved, so it works
+//! on hosts without one and late in a shutdown.
+//!
+//! zbus encodes and decodes the messages, but its `Connection` is not used: systemd sends with the well-known name
+//! `org.freedesktop.systemd1` (`bus_on_connection()`, src/core/dbus.c), and `Message::header` of zbus 5.19 panics
+//! unless the sender is a unique name. A plain socket also needs no threads, which would inherit their creator's
+//! namespaces.
+
+use nix::sys::socket;
+use nix::sys::socket::sockopt::PeerCredentials;
+use nix::sys::socket::AddressFamily;
+use nix::sys::socket::SockFlag;
+use nix::sys::socket::SockType;
+use nix::sys::socket::UnixAddr;
+use serde::de::DeserializeOwned;
+use serde::Serialize;
+use std::collections::HashMap;
+use std::io;
+use std::io::Read;
+use std::io::Write;
+use std::os::fd::AsRawFd;
+use std::os::unix::net::UnixStream;
+use std::time::Duration;
+use std::time::Instant;
+use zbus::message;
+use zbus::zvariant::serialized::Context;
+use zbus::zvariant::serialized::Data;
+use zbus::zvariant::DynamicType;
+use zbus::zvariant::OwnedObjectPath;
+use zbus::zvariant::OwnedValue;
+use zbus::zvariant::Type;
+use zbus::zvariant::LE;
+use zbus::Message;
+
+/// Object path of the manager.
+pub(super) const MANAGER_PATH: &str = "/org/freedesktop/systemd1";
+/// Timeout of a method call, including the job that it queues.
+const TIMEOUT: Duration = Duration::from_secs(60);
+/// Maximum size of a received message. A user controls what a user manager sends.
+const MAX_MESSAGE_SIZE: usize = 4 << 20;
+/// Size of a message header before its fields.
+const FIXED_HEADER_SIZE: usize = 16;
+/// Length of the server's reply to `AUTH`: `OK`, a GUID and CRLF.
+const AUTH_REPLY_LENGTH: usize = 37;
+/// Codes of header fields (D-Bus specification, "Message Format").
+const MEMBER: u8 = 3;
+const REPLY_SERIAL: u8 = 5;
+
+/// Byte order, type, flags, version, length of the body and serial; then the header fields, or their length.
+type Header<Fields> = (u8, u8, u8, u8, u32, u32, Fields);
+
+/// A received message.
+struct Received {
+    kind: u8,
+    fields: Vec<(u8, OwnedValue)>,
+    body: Vec<u8>,
+}
+
+impl Received {
+    fn field(&self, code: u8) -> Option<&OwnedValue> {
+        let found = self.fields.iter().find(|field| field.0 == code);
+        found.map(|(_, value)| value)
+    }
+}
+
+fn decode<T: DeserializeOwned + Type>(bytes: &[u8]) -> io::Result<T> {
+    let data = Data::new(bytes, Context::new_dbus(LE, 0));
+    let (value, _) = data.deserialize().map_err(io::Error::other)?;
+    Ok(value)
+}
+
+/// An authenticated connection. It survives `daemon-reload`.
+pub(super) struct Connection {
+    stream: UnixStream,
+    deadline: Instant,
+    /// The results of the jobs that have finished, by object path. A private connection gets every signal without
+    /// subscribing (`bus_foreach_bus()`, src/core/dbus.c).
+    finished_jobs: HashMap<OwnedObjectPath, String>,
+}
+
+impl Connection {
+    /// Connects to the manager at `path`, which must run as `uid`, as must the calling thread.
+    pub(super) fn open(path: &str, uid: u32) -> io::Result<Self> {
+        let flags = SockFlag::SOCK_CLOEXEC;
+        let socket = socket::socket(AddressFamily::Unix, SockType::Stream, flags, None)?;
+        let stream = UnixStream::from(socket);
+        // This also limits `connect`, which waits while the backlog is full.
+        stream.set_write_timeout(Some(TIMEOUT))?;
+        let address = UnixAddr::new(path)?;
+        while let Err(errno) = socket::connect(stream.as_raw_fd(), &address) {
+            if errno != nix::Error::EINTR {
+                return Err(errno.into());
+            }
+        }
+        if socket::getsockopt(&stream, PeerCredentials)?.uid() != uid {
+            return Err(io::ErrorKind::PermissionDenied.into());
+        }
+        let mut connection = Self::new(stream);
+        connection.authenticate(uid)?;
+        Ok(connection)
+    }
+
+    fn new(stream: UnixStream) -> Self {
+        Self {
+            stream,
+            deadline: Instant::now() + TIMEOUT,
+            finished_jobs: HashMap::new(),
+        }
+    }
+
+    fn authenticate(&mut self, uid: u32) -> io::Result<()> {
+        // The decimal digits of the UID, hex-encoded.
+        let identity: String = uid
+            .to_string()
+            .chars()
+            .flat_map(|digit| ['3', digit])
+            .collect();
+        // One write, as in sd-bus: the server then reads `BEGIN` apart from the first message.
+        let request = format!("\0AUTH EXTERNAL {identity}\r\nBEGIN\r\n");
+        self.stream.write_all(request.as_bytes())?;
+        let mut reply = [0; AUTH_REPLY_LENGTH];
+        let (status, guid) = reply.split_at_mut(3);
+        self.read_exact(status)?;
+        match &*status == b"OK " {
+            true => self.read_exact(guid),
+            false => Err(io::ErrorKind::PermissionDenied.into()),
+        }
+    }
+
+    /// Calls a method and returns the body of its reply.
+    fn exchange(
+        &mut self,
+        (path, interface, method): (&str, &str, &str),
+        arguments: &(impl Serialize + DynamicType),
+    ) -> io::Result<Vec<u8>> {
+        let call = Message::method_call(path, method)
+            .and_then(|call| call.destination("org.freedesktop.systemd1"))
+            .and_then(|call| call.interface(interface))
+            .and_then(|call| call.build(arguments))
+            .map_err(io::Error::other)?;
+        let serial = OwnedValue::from(call.primary_header().serial_num().get());
+        self.deadline = Instant::now() + TIMEOUT;
+        self.stream.write_all(call.data().bytes())?;
+        loop {
+            let reply = self.receive()?;
+            if reply.field(REPLY_SERIAL) != Some(&serial) {
+                continue;
+            }
+            return match reply.kind == message::Type::MethodReturn as u8 {
+                true => Ok(reply.body),
+                false => Err(io::Error::other(decode::<String>(&reply.body)?)),
+            };
+        }
+    }
+
+    /// Calls a method of `org.freedesktop.systemd1.Manager` and returns the body of its reply.
+    pub(super) fn call_manager(
+        &mut self,
+        method: &str,
+        arguments: &(impl Serialize + DynamicType),
+    ) -> io::Result<Vec<u8>> {
+        let interface = "org.freedesktop.systemd1.Manager";
+        self.exchange((MANAGER_PATH, interface, method), arguments)
+    }
+
+    /// Calls a method of the manager that queues a job, and returns the job's result once it has finished.
+    pub(super) fn run_job(
+        &mut self,
+        method: &str,
+        arguments: &(impl Serialize + DynamicType),
+    ) -> io::Result<String> {
+        let job: OwnedObjectPath = decode(&self.call_manager(method, arguments)?)?;
+        loop {
+            if let Some(result) = self.finished_jobs.remove(&job) {
+                return Ok(result);
+            }
+            self.receive()?;
+        }
+    }
+
+    /// Returns the properties of all interfaces of the object at `path`.
+    pub(super) fn properties(&mut self, path: &str) -> io::Result<HashMap<String, OwnedValue>> {
+        let method = (path, "org.freedesktop.DBus.Properties", "GetAll");
+        decode(&self.exchange(method, &"")?)
+    }
+
+    fn receive(&mut self) -> io::Result<Received> {
+        let mut bytes = vec![0; FIXED_HEADER_SIZE];
+        self.read_exact(&mut bytes)?;
+        let (order, kind, _, _, body_length, _, fields_length): Header<u32> = decode(&bytes)?;
+        let body_offset = (FIXED_HEADER_SIZE + fields_length as usize).next_multiple_of(8);
+        let size = body_offset + body_length as usize;
+        if order != b'l' || size > MAX_MESSAGE_SIZE {
+            return Err(io::ErrorKind::InvalidData.into());
+        }
+        bytes.resize(size, 0);
+        self.read_exact(&mut bytes[FIXED_HEADER_SIZE..])?;
+        let body = bytes.split_off(body_offset);
+        let (.., fields): Header<Vec<(u8, OwnedValue)>> = decode(&bytes)?;
+        let received = Received { kind, fields, body };
+        let member = received.field(MEMBER);
+        if member.is_some_and(|member| matches!(<&str>::try_from(member), Ok("JobRemoved"))) {
+            let (_id, job, _unit, result): (u32, OwnedObjectPath, String, String) =
+                decode(&received.body)?;
+            self.finished_jobs.insert(job, result);
+        }
+        Ok(received)
+    }
+}
+
+/// Reads fail once the deadline has passed.
+impl Read for Connection {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        loop {
+            let rest = self.deadline.saturating_duration_since(Instant::now());
+            if rest.is_zero() {
+                return Err(io::ErrorKind::TimedOut.into());
+            }
+            self.stream.set_read_timeout(Some(rest))?;
+            match self.stream.read(buffer) {
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+                result => return result,
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn job(id: u32) -> OwnedObjectPath {
+        let path = format!("{MANAGER_PATH}/job/{id}");
+        path.try_into().expect("a path")
+    }
+
+    #[test]
+    fn finished_jobs_are_noted_with_a_well_known_name_as_sender() {
+        let (ours, mut theirs) = UnixStream::pair().expect("sockets");
+        let signal = Message::signal(
+            MANAGER_PATH,
+            "org.freedesktop.systemd1.Manager",
+            "JobRemoved",
+        )
+        .and_then(|signal| signal.sender(":rg.freedesktop.systemd1"))
+        .and_then(|signal| signal.build(&(7u32, job(7), "a.service", "failed")))
+        .expect("a signal");
+        let mut bytes = signal.data().bytes().to_vec();
+        let colon = bytes.windows(3).position(|text| text == b":rg");
+        bytes[colon.expect("a sender")] = b'o';
+        theirs.write_all(&bytes).expect("written");
+        let mut connection = Connection::new(ours);
+        connection.receive().expect("a message");
+        assert_eq!(connection.finished_jobs[&job(7)], "failed");
+    }
+
+    #[test]
+    fn a_silent_or_excessive_peer_is_an_error() {
+        let (ours, mut theirs) = UnixStream::pair().expect("sockets");
+        let mut connection = Connection::new(ours);
+        theirs
+            .write_all(&[b'l'; FIXED_HEADER_SIZE])
+            .expect("written");
+        let error = connection.receive().err().map(|error| error.kind());
+        assert_eq!(error, Some(io::ErrorKind::InvalidData));
+        connection.deadline = Instant::now() + Duration::from_millis(20);
+        let error = connection.receive().err().map(|error| error.kind());
+        assert_eq!(error, Some(io::ErrorKind::TimedOut));
+    }
+}
