@@ -223,16 +223,16 @@ pub mod host {
     }
 
     pub mod service {
+        pub use pmig_state::runtime::systemd::drop_in::DropIn as Settings;
+        pub use pmig_state::runtime::systemd::manager::properties;
+        pub use pmig_state::runtime::systemd::manager::Properties;
         pub use pmig_state::runtime::systemd::service::among;
         pub use pmig_state::runtime::systemd::service::is_managed;
         pub use pmig_state::runtime::systemd::service::left;
         pub use pmig_state::runtime::systemd::service::main_process;
         pub use pmig_state::runtime::systemd::service::notify;
-        pub use pmig_state::runtime::systemd::service::properties;
         pub use pmig_state::runtime::systemd::service::stay;
         pub use pmig_state::runtime::systemd::service::watch;
-        pub use pmig_state::runtime::systemd::service::DropIn as Settings;
-        pub use pmig_state::runtime::systemd::service::Properties;
         pub use pmig_state::runtime::systemd::service::Service;
         pub use pmig_state::runtime::systemd::service::ServiceDeparture as Departure;
         pub use pmig_sys::command::run as tool;

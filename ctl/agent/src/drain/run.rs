@@ -19,8 +19,8 @@ use pmig_proto::Side;
 use pmig_state::host::found::Found;
 use pmig_state::host::process::OwnProcess;
 use pmig_state::host::process::ProcessFacts;
-use pmig_state::runtime::systemd::service;
-use pmig_state::runtime::systemd::service::Properties;
+use pmig_state::runtime::systemd::manager;
+use pmig_state::runtime::systemd::manager::Properties;
 use std::io;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering;
@@ -43,7 +43,7 @@ pub trait Host: Sync {
 
     /// Returns the `wanted` properties of each of these systemd units, in order.
     fn units(&self, names: &[&str], wanted: &str) -> io::Result<Vec<Properties>> {
-        service::properties_of_each(names, wanted)
+        manager::properties_of_each(names, wanted)
     }
 
     /// Sleeps while all destinations are busy.

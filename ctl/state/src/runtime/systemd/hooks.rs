@@ -2,11 +2,11 @@
 //! Exit hooks of a service, such as `OnSuccess=` and `ExecStopPost=`. They must run when the service really exits, and
 //! not when a migration kills its frozen copy.
 
-use crate::runtime::systemd::service;
-use crate::runtime::systemd::service::properties;
-use crate::runtime::systemd::service::word;
-use crate::runtime::systemd::service::DropIn;
-use crate::runtime::systemd::service::Properties;
+use crate::runtime::systemd::drop_in::DropIn;
+use crate::runtime::systemd::drop_in::DROP_IN;
+use crate::runtime::systemd::manager::properties;
+use crate::runtime::systemd::manager::word;
+use crate::runtime::systemd::manager::Properties;
 use std::io;
 
 /// The properties that hold hooks. `ExecStop=` is not among them: it is there to end a job that still runs.
@@ -48,7 +48,7 @@ pub(crate) fn ensure_hidden(name: &str) -> io::Result<()> {
         None => Ok(()),
         Some(hook) => Err(io::Error::other(format!(
             "{hook}= of {name} cannot be turned off: see `systemctl cat {name}` for a drop-in that sorts after {}",
-            service::DROP_IN
+            DROP_IN
         ))),
     }
 }

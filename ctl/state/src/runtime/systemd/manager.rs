@@ -3,11 +3,10 @@
 
 use crate::runtime::systemd::dbus::Connection;
 use crate::runtime::systemd::dbus::MANAGER_PATH;
-use crate::runtime::systemd::service::word;
-use crate::runtime::systemd::service::Properties;
 use pmig_sys::process;
 use pmig_sys::setns;
 use serde::Serialize;
+use std::collections::HashMap;
 use std::io;
 use zbus::zvariant::DynamicType;
 use zbus::zvariant::Value;
@@ -119,6 +118,24 @@ impl Manager {
         });
         connection.map_err(failed(&path))
     }
+}
+
+/// Properties of a unit or of the manager, as text: booleans are `yes` or `no`, and lists are separated by spaces.
+pub type Properties = HashMap<String, String>;
+
+/// Returns the value of a property; empty if it is missing.
+pub fn word<'a>(found: &'a Properties, name: &str) -> &'a str {
+    found.get(name).map_or("", String::as_str)
+}
+
+/// Queries properties of a service, or of the manager if `name` is `None`.
+pub fn properties(name: Option<&str>, wanted: &str) -> io::Result<Properties> {
+    Manager::System.properties(name, wanted)
+}
+
+/// Queries properties of several units at once. The results are in the order of `names`.
+pub fn properties_of_each(names: &[&str], wanted: &str) -> io::Result<Vec<Properties>> {
+    Manager::System.properties_of_each(names, wanted)
 }
 
 /// Returns a function that prefixes an error with what failed.

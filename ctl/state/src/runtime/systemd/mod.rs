@@ -11,6 +11,7 @@
 
 pub mod codec;
 mod dbus;
+pub mod drop_in;
 pub mod hooks;
 pub mod image;
 pub mod manager;

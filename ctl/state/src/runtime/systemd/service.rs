@@ -5,7 +5,11 @@ use crate::host::process;
 use crate::host::process_tree;
 use crate::host::targets;
 use crate::host::view;
+use crate::runtime::systemd::drop_in::DropIn;
+use crate::runtime::systemd::drop_in::MANAGED;
 use crate::runtime::systemd::hooks;
+use crate::runtime::systemd::manager::properties;
+use crate::runtime::systemd::manager::word;
 use nix::sys::socket::sendmsg;
 use nix::sys::socket::ControlMessage;
 use nix::sys::socket::MsgFlags;
@@ -15,14 +19,11 @@ use pmig_proto::Target;
 use pmig_sys::procfs;
 use pmig_sys::setns;
 use std::collections::BTreeMap;
-use std::collections::HashMap;
-use std::fs;
 use std::io;
 use std::io::IoSlice;
 use std::os::fd::AsRawFd;
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
-use std::path::PathBuf;
 use std::thread;
 use std::time::Duration;
 use std::time::Instant;
@@ -31,14 +32,10 @@ use crate::runtime::systemd::hooks::has_hooks;
 use crate::runtime::systemd::hooks::NO_HOOKS;
 use crate::runtime::systemd::manager::Manager;
 
-/// Exists if systemd manages the host (`sd_booted(3)`). Its contents last until the next boot.
-const MANAGED: &str = "/run/systemd/system";
 /// systemd's notification socket (`sd_notify(3)`).
 const NOTIFY_SOCKET: &str = "/run/systemd/notify";
 /// How long to wait for room in its queue.
 const NOTIFY_TIMEOUT: Duration = Duration::from_secs(60);
-/// Name of our drop-in. Drop-ins apply in lexical order, and the last one wins.
-pub(crate) const DROP_IN: &str = "zz-pmig.conf";
 /// How long to wait for a service to become inactive after its processes have died.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// Drop-in for a service whose processes continue elsewhere: their death here is not a failure and triggers nothing.
@@ -62,27 +59,9 @@ pub struct Service {
     pub is_parted: bool,
 }
 
-/// Properties of a unit or of the manager, as text: booleans are `yes` or `no`, and lists are separated by spaces.
-pub type Properties = HashMap<String, String>;
-
 /// Returns whether systemd manages this host.
 pub fn is_managed() -> bool {
     view::on_host(Path::new(MANAGED)).exists()
-}
-
-/// Queries properties of a service, or of the manager if `name` is `None`.
-pub fn properties(name: Option<&str>, wanted: &str) -> io::Result<Properties> {
-    Manager::System.properties(name, wanted)
-}
-
-/// Queries properties of several units at once. The results are in the order of `names`.
-pub fn properties_of_each(names: &[&str], wanted: &str) -> io::Result<Vec<Properties>> {
-    Manager::System.properties_of_each(names, wanted)
-}
-
-/// Returns the value of a property; empty if it is missing.
-pub fn word<'a>(found: &'a Properties, name: &str) -> &'a str {
-    found.get(name).map_or("", String::as_str)
 }
 
 /// Returns the PID of the main process of a service, or 0 if it has none.
@@ -187,73 +166,6 @@ pub fn watch(main: u32, is_watched: bool) {
     let time = if is_watched { time.as_str() } else { "0" };
     if let Err(error) = notify(main, &[&format!("WATCHDOG_USEC={time}")]) {
         tracing::warn!(%error, main, "cannot update the systemd watchdog; it may kill the process");
-    }
-}
-
-/// A temporary drop-in that overrides the settings of a service.
-#[derive(Debug)]
-#[must_use]
-pub struct DropIn {
-    name: String,
-    file: PathBuf,
-}
-
-impl DropIn {
-    /// Refers to the drop-in of the service `name`, whether or not it exists.
-    pub fn of(name: &str) -> Self {
-        let directory = Path::new(MANAGED).join(format!("{name}.d"));
-        Self {
-            name: name.to_owned(),
-            file: view::on_host(&directory.join(DROP_IN)),
-        }
-    }
-
-    /// Returns the content of the drop-in, or `None` if it does not exist.
-    pub(crate) fn text(&self) -> Option<String> {
-        fs::read_to_string(&self.file).ok()
-    }
-
-    /// Returns the services that have such a drop-in.
-    pub fn all() -> Vec<String> {
-        let entries = fs::read_dir(view::on_host(Path::new(MANAGED)));
-        let entries = entries.into_iter().flatten().flatten();
-        let settled = entries.filter(|entry| entry.path().join(DROP_IN).exists());
-        let name = |entry: fs::DirEntry| {
-            let name = entry.file_name().into_string().ok()?;
-            name.strip_suffix(".d").map(str::to_owned)
-        };
-        settled.filter_map(name).collect()
-    }
-
-    /// Writes the drop-in and reloads systemd.
-    pub fn set(self, text: &str) -> io::Result<Self> {
-        if let Some(directory) = self.file.parent() {
-            fs::create_dir_all(directory)?;
-        }
-        fs::write(&self.file, text)?;
-        match Manager::System.reload() {
-            Ok(()) => Ok(self),
-            Err(error) => {
-                self.forget();
-                Err(error)
-            }
-        }
-    }
-
-    /// Removes the drop-in and reloads systemd.
-    pub fn forget(self) {
-        let removed = match fs::remove_file(&self.file) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-            _ => Ok(()),
-        };
-        if let Some(directory) = self.file.parent() {
-            // The directory may hold other drop-ins.
-            let _ = fs::remove_dir(directory);
-        }
-        let reloaded = removed.and_then(|()| Manager::System.reload());
-        if let Err(error) = reloaded {
-            tracing::warn!(%error, service = self.name, "cannot remove the drop-in of a service");
-        }
     }
 }
 
