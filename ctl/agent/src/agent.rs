@@ -38,7 +38,7 @@ pub struct Agent {
     pub(crate) faults: Faults,
     pub(crate) registry: Registry,
     pub(crate) doubts: Doubts,
-    pub(crate) supplies: PostcopyTable,
+    pub(crate) postcopy_table: PostcopyTable,
     pub(crate) arrivals: Arrivals,
     pub(crate) events: Events,
     /// The number of active migrations of unprivileged users.
@@ -65,7 +65,7 @@ impl Agent {
             faults,
             registry,
             doubts: Doubts::default(),
-            supplies: PostcopyTable::default(),
+            postcopy_table: PostcopyTable::default(),
             arrivals: Arrivals::default(),
             events: Events::default(),
             users: AtomicUsize::new(0),
@@ -74,9 +74,9 @@ impl Agent {
         })
     }
 
-    pub(crate) fn remember(&self, past: HistoryRecord) {
-        self.options.history.add(&past);
-        self.events.tell(&Event::End(past));
+    pub(crate) fn remember(&self, history_record: HistoryRecord) {
+        self.options.history.add(&history_record);
+        self.events.tell(&Event::End(history_record));
     }
 
     /// Cancels a migration on either side. `name` is its ID or a prefix of it.

@@ -118,7 +118,7 @@ impl Totals {
 #[derive(Debug, Serialize, Deserialize)]
 struct Line {
     #[serde(flatten)]
-    past: HistoryRecord,
+    history_record: HistoryRecord,
     /// Set in the first line of a file: the totals of all earlier files, so that counters do not decrease when those
     /// are dropped.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -169,13 +169,13 @@ impl History {
     }
 
     /// Appends a record. Errors are only logged.
-    pub fn add(&self, past: &HistoryRecord) {
-        if let Err(error) = self.write(past) {
+    pub fn add(&self, history_record: &HistoryRecord) {
+        if let Err(error) = self.write(history_record) {
             tracing::warn!(%error, "cannot append a migration to the history");
         }
     }
 
-    fn write(&self, past: &HistoryRecord) -> io::Result<()> {
+    fn write(&self, history_record: &HistoryRecord) -> io::Result<()> {
         let Some(path) = &self.0 else { return Ok(()) };
         let _writing = WRITING.lock().unwrap_or_else(PoisonError::into_inner);
         let mut earlier = None;
@@ -184,8 +184,11 @@ impl History {
             fs::rename(path, old)?;
             earlier = Some(totals);
         }
-        let past = past.clone();
-        let mut line = serde_json::to_vec(&SCHEMA.tag(&Line { past, earlier }))?;
+        let history_record = history_record.clone();
+        let mut line = serde_json::to_vec(&SCHEMA.tag(&Line {
+            history_record,
+            earlier,
+        }))?;
         line.push(b'\n');
         let mut options = OpenOptions::new();
         let options = options.append(true).create(true).mode(0o600);
@@ -201,7 +204,7 @@ impl History {
             .ok()?
             .into_iter()
             .flatten()
-            .map(|line| line.past);
+            .map(|line| line.history_record);
         let telling = all.filter(|one| one.bytes >= PRECOPY_THRESHOLD && one.total_us > 0);
         telling
             .map(|one| one.bytes as f64 * 1e6 / one.total_us as f64)
@@ -210,7 +213,10 @@ impl History {
 
     /// Returns all retained records, oldest first. Logs a warning for each line that cannot be read.
     pub fn read(&self) -> io::Result<Vec<HistoryRecord>> {
-        Ok(self.readable_lines()?.map(|line| line.past).collect())
+        Ok(self
+            .readable_lines()?
+            .map(|line| line.history_record)
+            .collect())
     }
 
     /// Returns counters in Prometheus text format. They cover all migrations ever added, including those rotated out.
@@ -219,7 +225,7 @@ impl History {
     }
 
     fn totals(&self) -> io::Result<Totals> {
-        let add = |sum, line: Line| line.earlier.unwrap_or(sum).plus(&line.past);
+        let add = |sum, line: Line| line.earlier.unwrap_or(sum).plus(&line.history_record);
         Ok(self.readable_lines()?.fold(Totals::default(), add))
     }
 

@@ -117,7 +117,7 @@ pub trait Source: Send + fmt::Debug {
         progress: &mut dyn FnMut(PageTotals),
     ) -> Result<PageTotals, Failure>;
     /// Sends pre-copied and post-copy pages to this page store instead of the destination.
-    fn use_shelf(&mut self, _shelf: PageStore) {}
+    fn use_shelf(&mut self, _page_store: PageStore) {}
     /// Forgets the pre-copied pages, for which the destination had no room after all: all memory is sent again.
     fn forget_ahead(&mut self);
     /// Freezes the processes.
@@ -171,7 +171,7 @@ pub trait Destination: fmt::Debug {
     /// Returns whether there is room for `bytes` of pre-copied memory.
     fn has_room(&self, bytes: u64) -> bool;
     /// Reads memory from this page store.
-    fn use_shelf(&mut self, _shelf: PageStore) {}
+    fn use_shelf(&mut self, _page_store: PageStore) {}
     /// Sets the parallel page streams. The connection passed to later calls is the first of them.
     fn use_streams(&mut self, _connections: &[Box<dyn Connection>]) -> Result<(), Failure> {
         Ok(())

@@ -269,7 +269,7 @@ fn deliver(
     carries: Channel,
 ) -> Result<(), Failure> {
     let is_known = agent.registry.is_active(migration, Role::Destination)
-        || carries == Channel::Memory && agent.supplies.has(migration);
+        || carries == Channel::Memory && agent.postcopy_table.has(migration);
     if !is_known {
         let failure = Failure::new(
             FailureCode::ProtocolError,
@@ -284,7 +284,7 @@ fn deliver(
         .map_err(pmig_proto::system_error("the page connection"))?;
     let rest = match carries {
         Channel::Copies | Channel::Pages | Channel::Stripes => Some(connection),
-        Channel::Memory => agent.supplies.connect(migration, connection),
+        Channel::Memory => agent.postcopy_table.connect(migration, connection),
     };
     rest.map_or(Ok(()), |connection| {
         agent.registry.deliver(migration, connection, carries)

@@ -64,9 +64,12 @@ impl Agent {
             observer(progress);
         });
         if !request.dry_run {
-            let past = HistoryRecord::of(request.target.pid(), &request.host, &result);
+            let history_record = HistoryRecord::of(request.target.pid(), &request.host, &result);
             let migration = *name();
-            self.remember(HistoryRecord { migration, ..past });
+            self.remember(HistoryRecord {
+                migration,
+                ..history_record
+            });
         }
         result
     }

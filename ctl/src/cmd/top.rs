@@ -34,8 +34,8 @@ pub(super) fn run(context: &Context) -> anyhow::Result<ExitStatus> {
     let mut ended = VecDeque::new();
     loop {
         for event in events.try_iter() {
-            if let Event::End(past) = event {
-                ended.push_front(history::row(&past));
+            if let Event::End(history_record) = event {
+                ended.push_front(history::row(&history_record));
                 ended.truncate(MAX_FINISHED);
             }
         }

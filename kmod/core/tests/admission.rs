@@ -210,7 +210,7 @@ fn each_unknown_fact_is_reported() {
 }
 
 #[test]
-fn locks_go_along_unless_they_are_shared_or_of_an_unknown_kind() {
+fn locks_migrate_unless_shared_or_of_an_unknown_kind() {
     let lock = |kind: u32| FileLock {
         file: 1.into(),
         kind: kind.into(),
@@ -246,7 +246,7 @@ fn locks_go_along_unless_they_are_shared_or_of_an_unknown_kind() {
 }
 
 #[test]
-fn relations_to_those_who_stay_are_notes() {
+fn relations_to_processes_outside_the_tree_are_notes() {
     let mut process = plain();
     process.parent_pid.set(7);
     process.outside = GROUP_OUTSIDE | SESSION_OUTSIDE;
@@ -261,7 +261,7 @@ fn relations_to_those_who_stay_are_notes() {
 }
 
 #[test]
-fn a_parent_that_comes_along_stays_the_parent() {
+fn a_parent_inside_the_tree_stays_the_parent() {
     let mut process = plain();
     process.parent_pid.set(7);
     let context = Context {
@@ -272,7 +272,7 @@ fn a_parent_that_comes_along_stays_the_parent() {
 }
 
 #[test]
-fn children_that_are_being_made_are_no_obstacle() {
+fn children_that_are_being_forked_are_no_obstacle() {
     let mut process = plain();
     process.facts.set(facts::CHILDREN | facts::TRACED);
     let running = Context {
@@ -395,7 +395,7 @@ fn a_pipe_must_be_inside_with_both_ends() {
 }
 
 #[test]
-fn a_named_pipe_and_a_memory_file_must_be_inside() {
+fn a_fifo_and_a_memfd_must_be_inside() {
     assert_eq!(of_file(&file(FileKind::Fifo, open::READ, 0)), [""; 0]);
     assert_eq!(
         of_file(&file(FileKind::Fifo, open::READ, 1)),
@@ -414,7 +414,7 @@ fn a_named_pipe_and_a_memory_file_must_be_inside() {
 }
 
 #[test]
-fn what_waits_for_events_must_be_the_processs_own() {
+fn event_files_must_not_be_shared_outside_the_tree() {
     for kind in [
         FileKind::Epoll,
         FileKind::Eventfd,
@@ -485,7 +485,7 @@ fn a_pidfd_is_of_a_task_that_moves_or_is_gone() {
 }
 
 #[test]
-fn a_file_of_the_kernel_tells_of_who_moves_along_or_of_the_host() {
+fn a_procfs_file_describes_the_tree_or_the_host() {
     let found = |subject: u32, flags: u32| {
         let one = KernelFile {
             file: 1.into(),
@@ -520,7 +520,7 @@ fn a_file_of_the_kernel_tells_of_who_moves_along_or_of_the_host() {
 }
 
 #[test]
-fn a_file_signals_who_moves_along() {
+fn a_sigio_owner_must_be_in_the_tree() {
     let found = |owner: u32, flags: u32, signal: u32| {
         let one = FileOwner {
             file: 1.into(),
@@ -548,7 +548,7 @@ fn a_file_signals_who_moves_along() {
 }
 
 #[test]
-fn watches_need_paths_and_no_event_may_wait() {
+fn watches_need_paths_and_an_empty_event_queue() {
     let found = |waiting: u32, path: &[u8]| {
         let one = Inotify {
             file: 1.into(),
@@ -726,7 +726,7 @@ fn threads_and_restarts_of_unknown_kinds_are_refused() {
 }
 
 #[test]
-fn what_has_no_memory_is_described_by_one_record() {
+fn a_task_without_mm_has_one_record() {
     for (fact, code) in [
         (facts::KERNEL_THREAD, "kernel-thread"),
         (facts::EXITING, "exiting"),
@@ -797,7 +797,7 @@ fn a_whole_stream_is_searched_and_files_are_named_by_descriptor() {
 }
 
 #[test]
-fn a_memory_file_is_told_by_its_mapping() {
+fn a_memfd_is_reported_by_its_mapping() {
     let memfd = file(FileKind::Memfd, open::NOT_A_DESCRIPTOR | open::UNLINKED, 0);
     let mapping = |flags| {
         let mut mapping = Vma::new_zeroed();
@@ -845,7 +845,7 @@ fn a_memory_file_is_told_by_its_mapping() {
 }
 
 #[test]
-fn system_v_objects_are_told_by_their_records() {
+fn sysv_objects_are_reported_by_their_records() {
     let mut segment = SharedMemory::new_zeroed();
     segment.ipc.id.set(7);
     let mut mapping = Vma::new_zeroed();
@@ -957,7 +957,7 @@ fn message_queues_are_moved_if_only_the_processes_use_them() {
 }
 
 #[test]
-fn what_is_found_is_told_of_the_process_that_has_it() {
+fn obstacles_name_the_process_that_has_them() {
     let mut second = plain();
     second.pid.set(1001);
     second.host_pid.set(2001);
@@ -986,7 +986,7 @@ fn what_is_found_is_told_of_the_process_that_has_it() {
 }
 
 #[test]
-fn pid_namespaces_below_the_first_move_with_their_first_processes() {
+fn nested_pid_namespaces_migrate_with_their_init() {
     /// The second process is in the namespace 9 below that of the first, whose children are in `children`.
     fn found(children: u32, number_inside: u32) -> Vec<&'static str> {
         let (mut first, mut second) = (Namespaces::new_zeroed(), Namespaces::new_zeroed());
@@ -1198,7 +1198,7 @@ fn unix_sockets_are_moved_if_their_peers_are() {
 }
 
 #[test]
-fn what_is_on_its_way_in_a_socket_must_be_movable() {
+fn files_in_flight_must_be_migratable() {
     let found = |of: File, mut waiting: UnixMessage| {
         let mut of = of;
         of.id.set(2);

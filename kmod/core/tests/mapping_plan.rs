@@ -60,7 +60,7 @@ fn usual_mappings() {
 }
 
 #[test]
-fn what_cannot_be_mapped_is_said() {
+fn unmappable_vmas_are_reported() {
     assert_eq!(
         plan::to_mmap(vma::SPECIAL | vma::READ),
         Err(Unmappable::Special)

@@ -27,7 +27,7 @@ fn codes_are_unique_and_kebab_case() {
 }
 
 #[test]
-fn words_are_one_line_without_full_stop() {
+fn texts_are_one_line_without_full_stop() {
     for obstacle in obstacle::all() {
         for text in [obstacle.template, obstacle.hint] {
             assert!(

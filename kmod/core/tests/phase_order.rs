@@ -30,7 +30,7 @@ fn names_are_read_back() {
 }
 
 #[test]
-fn there_is_a_way_back_exactly_until_commit() {
+fn rollback_is_possible_exactly_until_commit() {
     for phase in Phase::ALL {
         for role in [Role::Source, Role::Destination] {
             assert_eq!(phase.undo(role) == Undo::AskPeer, !phase.is_before_commit());

@@ -100,7 +100,7 @@ fn ring(flags: u32) -> Bytes {
 }
 
 #[test]
-fn a_ring_at_rest_moves() {
+fn an_idle_ring_migrates() {
     let good = ring(state::CHARGED).process(5).descriptor();
     assert_eq!(good.codes(), [""; 0]);
     let mapped = good
@@ -123,7 +123,7 @@ fn each_state_has_its_code() {
 }
 
 #[test]
-fn a_ring_of_one_thread_moves_with_it() {
+fn a_single_issuer_ring_migrates_with_its_thread() {
     let with_thread = |tid: u32| {
         let mut one = Ring::new_zeroed();
         one.file.set(1);
@@ -140,7 +140,7 @@ fn a_ring_of_one_thread_moves_with_it() {
 }
 
 #[test]
-fn what_is_registered_belongs_to_the_process() {
+fn registered_resources_belong_to_the_process() {
     let with_memory_of = |pid: u32| {
         let mut one = Ring::new_zeroed();
         one.file.set(1);
@@ -158,7 +158,7 @@ fn what_is_registered_belongs_to_the_process() {
 }
 
 #[test]
-fn what_is_not_described_is_refused() {
+fn a_ring_without_a_record_is_refused() {
     assert_eq!(
         file(0).process(5).descriptor().codes(),
         ["io-uring-descriptor"]
@@ -180,7 +180,7 @@ fn a_ring_belongs_to_one_process_and_is_mapped_whole() {
 }
 
 #[test]
-fn the_ring_of_a_group_of_buffers_is_mapped_whole() {
+fn a_provided_buffer_ring_is_mapped_whole() {
     let with_group = |flags: u32| {
         let mut group = RingGroup::new_zeroed();
         group.file.set(1);
@@ -200,7 +200,7 @@ fn the_ring_of_a_group_of_buffers_is_mapped_whole() {
 }
 
 #[test]
-fn credentials_are_those_of_a_thread_that_moves_along() {
+fn personalities_match_a_thread_of_the_tree() {
     let with_thread = |tid: u32| {
         let mut one = RingCredentials::new_zeroed();
         one.file.set(1);
@@ -215,7 +215,7 @@ fn credentials_are_those_of_a_thread_that_moves_along() {
 }
 
 #[test]
-fn a_thread_that_works_for_others_stays() {
+fn an_sqpoll_thread_of_a_foreign_ring_is_refused() {
     let mut one = RingPoller::new_zeroed();
     one.thread.set(5);
     let other = ring(0).with(&one).process(5).descriptor();

@@ -77,7 +77,7 @@ fn filters_come_in_their_order_with_programs_of_a_possible_length() {
 }
 
 #[test]
-fn there_is_an_end_to_filters_and_instructions() {
+fn filters_and_instructions_are_bounded() {
     let last = MAX_FILTERS as u32;
     assert_eq!(judged(filter(last, 0, 0), 1, MAX_FILTERS - 1), Ok(()));
     let many = judged(filter(last + 1, 0, 0), 1, MAX_FILTERS);
@@ -92,7 +92,7 @@ fn there_is_an_end_to_filters_and_instructions() {
 }
 
 #[test]
-fn a_thread_has_a_filter_that_is_there_or_strict_mode() {
+fn a_thread_has_an_existing_filter_or_strict_mode() {
     let judged = |tid: u32, mode: u32, filter: u32| {
         let record = Seccomp {
             tid: tid.into(),
@@ -116,7 +116,7 @@ fn a_thread_has_a_filter_that_is_there_or_strict_mode() {
 }
 
 #[test]
-fn loads_become_those_of_the_description_of_a_call() {
+fn loads_become_loads_of_seccomp_data() {
     let mut program = [
         step(LOAD, 0, 0, 60),
         step(0x80, 0, 0, 1),
@@ -136,7 +136,7 @@ fn loads_become_those_of_the_description_of_a_call() {
 }
 
 #[test]
-fn nothing_outside_the_description_of_a_call_is_read() {
+fn nothing_outside_seccomp_data_is_read() {
     for (code, k) in [
         (LOAD, 64),
         (LOAD, 61),

@@ -25,7 +25,7 @@ fn made(tid: u32, number: u32, base: u32, limit: u32, flags: u32) -> Segment {
 
 /// What Linux has in its GDT for 32-bit programs, and for a segment of one byte.
 #[test]
-fn descriptors_are_those_of_the_cpu() {
+fn segment_descriptors_match_the_cpu() {
     let code = BITS_32 | CODE | PAGES;
     let data = BITS_32 | PAGES;
     for (flags, descriptor) in [(code, 0x00cf_fb00_0000_ffff), (data, 0x00cf_f300_0000_ffff)] {
@@ -39,7 +39,7 @@ fn descriptors_are_those_of_the_cpu() {
 }
 
 #[test]
-fn threads_have_only_data_of_their_own() {
+fn tls_entries_are_data_segments() {
     let check = |tid, number, limit, flags| {
         segment::check(&made(tid, number, 0, limit, flags), |tid| tid == 7)
     };

@@ -137,7 +137,7 @@ fn a_session_without_owner_has_passed_its_commit_point_or_is_over() {
 }
 
 #[test]
-fn nothing_leaves_the_end() {
+fn the_ended_state_is_final() {
     for role in ROLES {
         for event in Event::ALL {
             if let Ok((next, action)) = (Session {

@@ -29,7 +29,7 @@ fn is_right_with(options: u32, stop: Stop, flags: u32, signal: u8) -> bool {
 }
 
 #[test]
-fn only_a_signal_has_one() {
+fn only_a_signal_delivery_stop_has_a_signal() {
     assert!(is_right(Stop::Signal, TOLD, 5));
     assert!(!is_right(Stop::Signal, TOLD, 0));
     assert!(!is_right(Stop::Signal, TOLD, 9), "nothing stops SIGKILL");
@@ -39,7 +39,7 @@ fn only_a_signal_has_one() {
 }
 
 #[test]
-fn only_what_was_seized_and_has_stopped_listens() {
+fn only_a_seized_and_stopped_tracee_listens() {
     assert!(is_right(Stop::Trap, TOLD, 0));
     assert!(is_right(Stop::Trap, TOLD | SEIZED | LISTENS, 0));
     assert!(!is_right(Stop::Trap, TOLD | LISTENS, 0));
@@ -47,7 +47,7 @@ fn only_what_was_seized_and_has_stopped_listens() {
 }
 
 #[test]
-fn only_what_runs_makes_a_call_again() {
+fn only_a_running_tracee_restarts_a_syscall() {
     assert!(is_right(Stop::Running, AGAIN | SYSCALLS, 0));
     assert!(!is_right(Stop::Running, AGAIN, 0));
     assert!(!is_right(Stop::Trap, AGAIN | SYSCALLS, 0));
@@ -55,7 +55,7 @@ fn only_what_runs_makes_a_call_again() {
 }
 
 #[test]
-fn only_who_may_be_asked_by_filters_is_asked() {
+fn seccomp_stops_need_the_trace_seccomp_option() {
     const CALLS: u32 = 1;
     let asked = CALLS | OPTION_SECCOMP;
     let suspended = asked | OPTION_SUSPEND_SECCOMP;

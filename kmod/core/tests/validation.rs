@@ -53,7 +53,7 @@ fn with(change: impl FnOnce(&mut Thread)) -> Result<(), Reason> {
 }
 
 #[test]
-fn a_deadline_is_one_that_can_be_kept() {
+fn sched_deadline_parameters_are_feasible() {
     let check = |runtime: u64, deadline: u64, period: u64, flags: u32| {
         let mut one = Deadline::new_zeroed();
         one.runtime.set(runtime);
@@ -79,7 +79,7 @@ fn a_deadline_is_one_that_can_be_kept() {
 }
 
 #[test]
-fn a_thread_ends_by_a_code_or_a_signal() {
+fn a_thread_exits_by_a_code_or_a_signal() {
     let check = |tid: u32, status: u32| {
         let (tid, status) = (tid.into(), status.into());
         validate::ended(&Ended { tid, status }, |tid| tid == 7)
@@ -94,7 +94,7 @@ fn a_thread_ends_by_a_code_or_a_signal() {
 }
 
 #[test]
-fn the_selector_of_calls_is_a_byte_of_the_program() {
+fn the_syscall_dispatch_selector_is_in_user_memory() {
     let check = |tid: u32, selector: u64| {
         let mut one = SyscallDispatch::new_zeroed();
         one.tid.set(tid);
@@ -385,7 +385,7 @@ fn thread_usage(change: impl FnOnce(&mut ThreadUsage)) -> Result<(), Reason> {
 }
 
 #[test]
-fn usage_is_such_that_can_be() {
+fn resource_usage_is_plausible() {
     const LONGEST: u64 = validate::LONGEST_TIME;
     assert_eq!(thread_usage(|_| {}), Ok(()));
     assert_eq!(
@@ -482,7 +482,7 @@ fn pending(tid: u32, signal: i32, code: i32) -> Result<u32, Reason> {
 }
 
 #[test]
-fn pending_signals_are_ones_that_can_wait() {
+fn pending_signals_can_be_queued() {
     assert_eq!(pending(0, 10, 0), Ok(10));
     assert_eq!(pending(TID, 64, -1), Ok(64));
     assert_eq!(pending(0, 17, 6), Ok(17), "a child");
@@ -592,7 +592,7 @@ proptest! {
 }
 
 #[test]
-fn ends_are_exits_or_signals() {
+fn wait_statuses_are_exits_or_signals() {
     let end = |status: u32| {
         let mut zombie = Zombie::new_zeroed();
         zombie.status.set(status);
@@ -649,7 +649,7 @@ fn stops_are_those_of_job_control() {
 }
 
 #[test]
-fn room_for_mappings_is_below_the_end_of_the_program() {
+fn the_mmap_base_is_below_the_end_of_user_space() {
     let base = |base: u64| {
         let mut memory = Memory::new_zeroed();
         memory.map_base.set(base);

@@ -37,7 +37,7 @@ fn packed(masks: u8) -> Vec<u8> {
 }
 
 #[test]
-fn what_is_in_use_finds_its_place() {
+fn xsave_components_in_use_are_relocated() {
     let (packed, mut area) = (packed(0), [0; 2440]);
     assert_eq!(packed.len(), 576 + 256 + 8);
     assert_eq!(unpack(&packed, amd, &mut area), Some(()));
@@ -48,7 +48,7 @@ fn what_is_in_use_finds_its_place() {
 }
 
 #[test]
-fn nothing_that_is_in_use_is_dropped() {
+fn no_xsave_component_in_use_is_dropped() {
     assert_eq!(unpack(&packed(5), amd, &mut [0; 2440]), None);
     assert_eq!(unpack(&packed(5), intel, &mut [0; 2696]), Some(()));
 }

@@ -87,7 +87,7 @@ impl Doubt {
             return self.give_up_here(agent);
         }
         if let Some(supply) = self.parked.take().and_then(|parked| parked.supply()) {
-            agent.supplies.add(self.migration, supply);
+            agent.postcopy_table.add(self.migration, supply);
         }
         Ok(Outcome::OnDestination)
     }

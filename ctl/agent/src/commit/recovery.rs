@@ -46,7 +46,7 @@ pub(crate) fn adopt_orphans(agent: &Agent) -> Result<HashSet<(MigrationId, Role)
             seen.insert((session.migration, session.role.into()));
             if !session.owned {
                 match agent.machine.resume(&session) {
-                    Ok(supply) => agent.supplies.add(session.migration, supply),
+                    Ok(supply) => agent.postcopy_table.add(session.migration, supply),
                     Err(failure) => {
                         tracing::error!(pid = session.pid, %failure, "cannot resume post-copy; a process waits for its missing pages");
                     }

@@ -193,7 +193,7 @@ pub(crate) fn answer(agent: &Agent, query: &Query) -> Result<Answer, Failure> {
             // The order matters: a copy that is no longer parked was journaled as running or aborted before.
             let is_parked = is_parked_here(agent, query.migration)?;
             let noted = noted(Role::Destination);
-            let vessel = match agent.supplies.has(query.migration) {
+            let vessel = match agent.postcopy_table.has(query.migration) {
                 true => Vessel::Supplied,
                 false if is_active || is_parked => Vessel::Waits,
                 false => Vessel::Settled,

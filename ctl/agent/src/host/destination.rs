@@ -161,7 +161,7 @@ pub(crate) struct HostDestination {
     /// The page store, if memory comes through one.
     pub(crate) page_store: Option<PageStore>,
     /// Fetches their missing pages after the thaw.
-    pub(crate) supplier: Option<PostcopyReceiver>,
+    pub(crate) postcopy_receiver: Option<PostcopyReceiver>,
     /// The systemd service that will adopt them.
     pub(crate) standby: Option<StandbyService>,
     /// Their created container. Dropped after the vessels.
@@ -333,14 +333,14 @@ impl Destination for HostDestination {
     }
 
     fn connect(&mut self, connection: Box<dyn Connection>) {
-        if let Some(supplier) = &self.supplier {
-            supplier.connect(connection);
+        if let Some(postcopy_receiver) = &self.postcopy_receiver {
+            postcopy_receiver.connect(connection);
         }
     }
 
     fn receive_pages(&mut self, connection: &dyn Connection) -> Result<PageTotals, Failure> {
         let failed = failure(FailureCode::RestoreFailed);
-        let failed_to_supply = pmig_proto::system_error("userfaultfd");
+        let postcopy_failed = pmig_proto::system_error("userfaultfd");
         let mut totals = PageTotals::default();
         let most = self.allowance.memory() / PAGE_SIZE;
         let mut stream = connection
@@ -361,47 +361,48 @@ impl Destination for HostDestination {
             let Some(image) = self.tree.processes.get(place) else {
                 continue;
             };
-            let lack = MissingPages::with_deferral(&self.tree, place, self.may_defer);
-            if !lack.is_empty() {
+            let missing_pages = MissingPages::with_deferral(&self.tree, place, self.may_defer);
+            if !missing_pages.is_empty() {
                 // Pages installed now would fault in whole huge pages, covering the missing pages too.
                 self.vessels
                     .restorer
                     .hold_huge_pages(place)
                     .map_err(&failed)?;
             }
-            if !lack.before.is_empty() {
+            if !missing_pages.before.is_empty() {
                 let mut receive =
                     |from: &UnixStream| kernel.receive_pages(session, pid, from.as_fd(), most);
-                let given = ahead.give(image.host_pid(), &lack.before, &mut receive);
+                let given = ahead.give(image.host_pid(), &missing_pages.before, &mut receive);
                 given.map_err(&failed)??;
             }
             self.streams
                 .begin(move |stream| stream.receive((session, pid), most));
             // Otherwise the process receives its pages while the next ones are built.
-            if !lack.is_empty() || self.vessels.restorer.is_maker(place) {
+            if !missing_pages.is_empty() || self.vessels.restorer.is_maker(place) {
                 totals.add(self.streams.wait()?);
             }
-            if !lack.is_empty() {
+            if !missing_pages.is_empty() {
                 let supply = self.vessels.restorer.supply(&self.tree, place);
                 let supply = supply.map_err(&failed)?;
-                let supplier = match &self.supplier {
-                    Some(supplier) => supplier,
+                let postcopy_receiver = match &self.postcopy_receiver {
+                    Some(postcopy_receiver) => postcopy_receiver,
                     None => {
                         let new = self
                             .spare
                             .take()
                             .map_or_else(|| PostcopyReceiver::new(ahead.clone()), Ok);
-                        self.supplier.insert(new.map_err(&failed_to_supply)?)
+                        self.postcopy_receiver
+                            .insert(new.map_err(&postcopy_failed)?)
                     }
                 };
-                let added = supplier.add(supply, image.host_pid(), &lack);
-                added.map_err(&failed_to_supply)?;
+                let added = postcopy_receiver.add(supply, image.host_pid(), &missing_pages);
+                added.map_err(&postcopy_failed)?;
             }
             self.vessels.restorer.filled(&self.tree).map_err(&failed)?;
             self.vessels.register_new()?;
         }
         totals.add(self.streams.wait()?);
-        if self.supplier.is_none() && !ahead.is_empty() {
+        if self.postcopy_receiver.is_none() && !ahead.is_empty() {
             let unused = (ahead, self.spare.take());
             // Freeing it takes time, so keep that out of the downtime.
             std::thread::spawn(move || drop(unused));
@@ -456,10 +457,12 @@ impl Destination for HostDestination {
         let restart = self.tree.container.as_ref().map(|own| own.restart.clone());
         copies.restart = restart.unwrap_or_default();
         let handed = restorer.hand_over(&self.tree, &mut copies);
-        let supplier = self.supplier.as_ref();
+        let postcopy_receiver = self.postcopy_receiver.as_ref();
         let committed = handed
             .map_err(failure(FailureCode::RestoreFailed))
-            .and_then(|()| Ok(supplier.map_or(Ok(()), |own| own.keep(kernel.as_mut(), session))?))
+            .and_then(|()| {
+                Ok(postcopy_receiver.map_or(Ok(()), |own| own.keep(kernel.as_mut(), session))?)
+            })
             .and_then(|()| Ok(kernel.commit(session)?));
         if let Err(failure) = committed {
             copies.discard();
@@ -483,7 +486,7 @@ impl Destination for HostDestination {
             copies,
             leftovers: Leftovers::of(&self.tree),
             view: self.options.surroundings.map(|own| own.view.clone()),
-            supplier: self.supplier,
+            postcopy_receiver: self.postcopy_receiver,
             parting: None,
             _streams: self.streams,
         }))

@@ -240,8 +240,8 @@ impl Machine for HostMachine {
         }
         let vessels = VesselSession::new(self, migration, &tree, &options)?;
         if let Some(hull) = &options.hull {
-            let manned = hull.man(vessels.restorer.first());
-            manned.map_err(failure(FailureCode::RestoreFailed))?;
+            let adopted = hull.man(vessels.restorer.first());
+            adopted.map_err(failure(FailureCode::RestoreFailed))?;
         }
         let copies = StagedFiles::new(self.copies.as_deref(), migration);
         Ok(Box::new(HostDestination {
@@ -255,7 +255,7 @@ impl Machine for HostMachine {
             may_defer: false,
             streams: Streams::default(),
             page_store: None,
-            supplier: None,
+            postcopy_receiver: None,
             mode: CaptureMode::Running,
             tree,
             standby,
@@ -274,16 +274,16 @@ impl Machine for HostMachine {
     fn resume(&self, session: &SessionInfo) -> Result<Box<dyn PostcopyTransfer>, Failure> {
         let mut kernel = self.open()?;
         kernel.adopt(session.session)?;
-        let supplier = PostcopyReceiver::recover(kernel.as_mut(), session.session)?;
+        let postcopy_receiver = PostcopyReceiver::recover(kernel.as_mut(), session.session)?;
         let missing = || {
             Failure::new(
                 FailureCode::SystemError,
                 "the session has no post-copy state",
             )
         };
-        let supplier = supplier.ok_or_else(missing)?;
-        supplier.own(kernel, session.session);
-        Ok(Box::new(supplier))
+        let postcopy_receiver = postcopy_receiver.ok_or_else(missing)?;
+        postcopy_receiver.own(kernel, session.session);
+        Ok(Box::new(postcopy_receiver))
     }
 
     fn adopt(&self, session: &SessionInfo) -> Result<Box<dyn Parked>, Failure> {
@@ -294,7 +294,7 @@ impl Machine for HostMachine {
         let copies = copies.map_err(pmig_proto::system_error("the undo log"))?;
         let copies = copies.unwrap_or_default();
         let leftovers = leftovers(kernel.as_mut(), session.pid);
-        let supplier = PostcopyReceiver::recover(kernel.as_mut(), session.session)?;
+        let postcopy_receiver = PostcopyReceiver::recover(kernel.as_mut(), session.session)?;
         let tid = process_tree::first_alive(session.pid);
         let view = NamespaceView::to_write(tid)
             .map_err(pmig_proto::system_error("the mount namespace of a process"))?;
@@ -309,7 +309,7 @@ impl Machine for HostMachine {
             copies,
             leftovers,
             view: view.map(Arc::new),
-            supplier,
+            postcopy_receiver,
             parting: None,
             _streams: Streams::default(),
         }))

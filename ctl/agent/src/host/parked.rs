@@ -86,7 +86,7 @@ pub(crate) struct HostParked {
     /// Their namespaces, in which the staged files are renamed, if they differ from the host's.
     pub(crate) view: Option<Arc<NamespaceView>>,
     /// Fetches their missing pages in post-copy.
-    pub(crate) supplier: Option<PostcopyReceiver>,
+    pub(crate) postcopy_receiver: Option<PostcopyReceiver>,
     /// Moves their memory to the page cache once they run elsewhere.
     pub(crate) parting: Option<DepartingProcesses>,
     /// Kept so that the stream threads exit outside the downtime.
@@ -202,9 +202,9 @@ impl Parked for HostParked {
     }
 
     fn supply(self: Box<Self>) -> Option<Box<dyn PostcopyTransfer>> {
-        let supplier = self.supplier?;
-        supplier.own(self.kernel, self.session);
-        Some(Box::new(supplier))
+        let postcopy_receiver = self.postcopy_receiver?;
+        postcopy_receiver.own(self.kernel, self.session);
+        Some(Box::new(postcopy_receiver))
     }
 
     fn memory(&self) -> Result<ProcessMemory, Failure> {

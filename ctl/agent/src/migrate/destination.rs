@@ -545,14 +545,14 @@ impl DestinationRun<'_> {
         }
         let entry = doubt.entry.clone();
         // If the connection fails from here on, the source can query the outcome.
-        let is_supplied = agent.supplies.has(migration);
+        let is_supplied = agent.postcopy_table.has(migration);
         let running = Running {
             thawed_at_ns,
             is_supplied,
         };
         let mut hears = link.send(&running).is_ok();
         self.phases.run(Phase::Postcopy, |_| {
-            agent.supplies.wait(agent, migration)?;
+            agent.postcopy_table.wait(agent, migration)?;
             if is_supplied {
                 hears = link.send(&Supplied).is_ok();
             }

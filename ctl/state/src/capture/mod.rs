@@ -49,7 +49,7 @@ pub fn scan_pages(image: &Image) -> Result<Vec<PageRange>, CaptureError> {
 /// parents.
 pub fn scan_tree(tree: &mut Tree) -> Result<Vec<Vec<PageRange>>, CaptureError> {
     let lost = |error: VesselError| CaptureError::Lost(error.to_string());
-    let heirs = RestorePlan::of(tree).map_err(lost)?.heirs;
+    let cow_children = RestorePlan::of(tree).map_err(lost)?.cow_children;
     let scan = |image: &Image| match image.sharing.memory.get() {
         0 => scan::scan(image),
         _ => Ok(Vec::new()),
@@ -61,7 +61,7 @@ pub fn scan_tree(tree: &mut Tree) -> Result<Vec<Vec<PageRange>>, CaptureError> {
     for (place, (image, own)) in tree.processes.iter().zip(&present).enumerate() {
         let parent = tree
             .place_of(image.process.parent_pid.get())
-            .filter(|_| heirs.contains(&place) && image.sharing.memory.get() == 0)
+            .filter(|_| cow_children.contains(&place) && image.sharing.memory.get() == 0)
             .map(|parent| tree.memory_of(parent));
         let parent = parent.and_then(|place| {
             let theirs = present.get(place)?;
@@ -131,11 +131,11 @@ pub fn refuse_shared_mounts(tree: &mut Tree, pids: &[u32]) {
 /// The calling thread must see the mounts of the processes.
 pub fn describe(
     tree: &mut Tree,
-    moment: CaptureMode,
+    capture_mode: CaptureMode,
     copies: Option<CopyMode>,
 ) -> Result<(), CaptureError> {
     let mut capture = Capture {
-        mode: moment,
+        mode: capture_mode,
         copies,
         container: None,
         search: Search::default(),
@@ -149,7 +149,7 @@ pub fn describe(
         run(stage, tree, &mut capture)?;
     }
     for image in &mut tree.processes {
-        guard_regions::describe(image, moment)?;
+        guard_regions::describe(image, capture_mode)?;
         threads::capture::describe(image)?;
     }
     Ok(())

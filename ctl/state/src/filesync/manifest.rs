@@ -65,21 +65,21 @@ const SPECIAL: u64 = (libc::STATX_ATTR_IMMUTABLE
 pub(crate) fn describe(
     tree: &mut Tree,
     mode: CopyMode,
-    moment: CaptureMode,
+    capture_mode: CaptureMode,
 ) -> Result<(), CaptureError> {
     let (mut offered, mut directories) = (Vec::new(), BTreeMap::new());
     let known = tree.remnants.iter().map(|one| one.path.clone());
     let known: HashSet<Vec<u8>> = known.collect();
     for (of, link, is_mapped) in candidates(tree) {
         let mut path = CString::new(names::unescape(&link)).unwrap_or_default();
-        if moment == CaptureMode::Running && file::status_of_path(&path, true).is_err() {
+        if capture_mode == CaptureMode::Running && file::status_of_path(&path, true).is_err() {
             // A process has closed the file meanwhile, and may reopen it.
             path = CString::new(of.path.clone()).unwrap_or_default();
         }
         let what = || io(format!("inspect {}", of.display()));
         let found = file::status_of_path(&path, true).map_err(what());
         let status = match found {
-            Err(_) if moment == CaptureMode::Running => continue,
+            Err(_) if capture_mode == CaptureMode::Running => continue,
             found => found?,
         };
         let kind = file_system(&path);

@@ -152,7 +152,7 @@ pub(crate) struct Plan {
 }
 
 /// Reports the decisions for the files in the manifest.
-pub(crate) fn check(tree: &Tree, moment: CaptureMode, report: &mut Report) -> Plan {
+pub(crate) fn check(tree: &Tree, capture_mode: CaptureMode, report: &mut Report) -> Plan {
     let mut plan = Plan::default();
     let uses = tree.uses();
     for offer in tree.offered() {
@@ -213,7 +213,7 @@ pub(crate) fn check(tree: &Tree, moment: CaptureMode, report: &mut Report) -> Pl
             report.add(&destination::FILE_PERMISSION, text("mounted noexec"));
         } else if let Some(huge) = tree.huge_file(offer.first.id()) {
             check::pages(offer.first, huge, report);
-        } else if moment == CaptureMode::Running {
+        } else if capture_mode == CaptureMode::Running {
             // After the freeze, the initial copy has already taken its space.
             let need = plan.needs.entry(last.to_vec()).or_default();
             *need = need.saturating_add(offer.contents.bytes.get());

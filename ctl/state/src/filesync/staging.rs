@@ -95,7 +95,7 @@ impl StagedFiles {
 
     /// Stages the files that `tree` needs and removes copies that it no longer needs. While the processes run, files
     /// that they can still modify are staged too.
-    pub fn prepare(&mut self, tree: &Tree, moment: CaptureMode) -> Result<(), VesselError> {
+    pub fn prepare(&mut self, tree: &Tree, capture_mode: CaptureMode) -> Result<(), VesselError> {
         let uses = tree.uses();
         self.paths.clear();
         let mut begun = Vec::new();
@@ -107,8 +107,8 @@ impl StagedFiles {
             let path = &offer.first.path;
             match plan::judge(tree, &offer) {
                 Verdict::Made | Verdict::Replaces(..) => {}
-                Verdict::Same(_) if moment == CaptureMode::Running && is_written(&uses, &offer) => {
-                }
+                Verdict::Same(_)
+                    if capture_mode == CaptureMode::Running && is_written(&uses, &offer) => {}
                 Verdict::Same(_) => continue,
                 Verdict::Refused(_, difference) => {
                     return Err(VesselError::FileDiffers {
@@ -139,7 +139,7 @@ impl StagedFiles {
             });
         }
         self.drop_others();
-        if moment == CaptureMode::Frozen {
+        if capture_mode == CaptureMode::Frozen {
             let fate = stale_copies::restore::fate(tree);
             self.undo_log.removed = fate.removed;
             self.undo_log.remnants = fate.elsewhere;

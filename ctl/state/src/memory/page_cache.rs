@@ -195,17 +195,17 @@ impl PageCache {
 /// The processes of an outgoing migration, whose memory is to be cached.
 #[derive(Debug, Default)]
 pub struct DepartingProcesses {
-    visits: Arc<PageCache>,
+    page_cache: Arc<PageCache>,
     host: String,
     /// Host PID and identity of each.
     processes: Vec<(u32, ProcessIdentity)>,
 }
 
 impl DepartingProcesses {
-    /// Creates an empty set whose memory will be cached in `visits`.
-    pub fn new(visits: Arc<PageCache>) -> Self {
+    /// Creates an empty set whose memory will be cached in `page_cache`.
+    pub fn new(page_cache: Arc<PageCache>) -> Self {
         Self {
-            visits,
+            page_cache,
             ..Self::default()
         }
     }
@@ -223,7 +223,7 @@ impl DepartingProcesses {
 
     /// Caches the memory of the frozen processes, which run on the destination by now and are about to be killed here.
     pub fn remember(&self) {
-        if self.visits.share == 0 {
+        if self.page_cache.share == 0 {
             return;
         }
         let pids: Vec<u32> = self.processes.iter().map(|(pid, _)| *pid).collect();
@@ -233,8 +233,8 @@ impl DepartingProcesses {
             (*pid, *identity, pages.unwrap_or_default())
         };
         let leaving: Vec<_> = self.processes.iter().map(pages).collect();
-        let most = available_memory().unwrap_or(0) / 100 * self.visits.share;
-        let reserved = self.visits.reserve(&self.host, leaving, most);
+        let most = available_memory().unwrap_or(0) / 100 * self.page_cache.share;
+        let reserved = self.page_cache.reserve(&self.host, leaving, most);
         let kept = reserved.and_then(|new| {
             let mut new = new.iter();
             new.try_for_each(|(pid, entry)| entry.fill(*pid))
@@ -257,28 +257,32 @@ mod tests {
     }
 
     /// Caches processes with `bytes` of memory each, and returns the PIDs in the cache.
-    fn leave(visits: &PageCache, pids: &[u32], bytes: u64, most: u64) -> Vec<u32> {
+    fn leave(page_cache: &PageCache, pids: &[u32], bytes: u64, most: u64) -> Vec<u32> {
         let pages = || std::iter::once(0..bytes).collect();
         let leaving = pids.iter().map(|pid| (*pid, identity(*pid), pages()));
-        let reserved = visits.reserve("there", leaving.collect(), most);
+        let reserved = page_cache.reserve("there", leaving.collect(), most);
         reserved.expect("reserved");
-        visits.all().iter().map(|one| one.identity.pid).collect()
+        page_cache
+            .all()
+            .iter()
+            .map(|one| one.identity.pid)
+            .collect()
     }
 
     #[test]
     fn the_oldest_goes_first() {
         const SOME: u64 = PRECOPY_THRESHOLD;
-        let visits = PageCache::new(1);
+        let page_cache = PageCache::new(1);
         // Too small for pre-copy, and too large.
-        assert!(leave(&visits, &[1], SOME - PAGE_SIZE, 4 * SOME).is_empty());
-        assert!(leave(&visits, &[1], 5 * SOME, 4 * SOME).is_empty());
-        assert_eq!(leave(&visits, &[1, 2], SOME, 4 * SOME), [1, 2]);
-        assert_eq!(leave(&visits, &[3], 2 * SOME, 4 * SOME), [1, 2, 3]);
+        assert!(leave(&page_cache, &[1], SOME - PAGE_SIZE, 4 * SOME).is_empty());
+        assert!(leave(&page_cache, &[1], 5 * SOME, 4 * SOME).is_empty());
+        assert_eq!(leave(&page_cache, &[1, 2], SOME, 4 * SOME), [1, 2]);
+        assert_eq!(leave(&page_cache, &[3], 2 * SOME, 4 * SOME), [1, 2, 3]);
         // Replaces the stale entry.
-        assert_eq!(leave(&visits, &[1], SOME, 4 * SOME), [2, 3, 1]);
-        assert_eq!(leave(&visits, &[4], SOME, 4 * SOME), [3, 1, 4]);
-        assert_eq!(leave(&visits, &[5], SOME, 2 * SOME), [4, 5]);
-        assert_eq!(leave(&visits, &[4], 0, 4 * SOME), [5]);
+        assert_eq!(leave(&page_cache, &[1], SOME, 4 * SOME), [2, 3, 1]);
+        assert_eq!(leave(&page_cache, &[4], SOME, 4 * SOME), [3, 1, 4]);
+        assert_eq!(leave(&page_cache, &[5], SOME, 2 * SOME), [4, 5]);
+        assert_eq!(leave(&page_cache, &[4], 0, 4 * SOME), [5]);
     }
 
     #[test]
@@ -298,14 +302,14 @@ mod tests {
             pages,
         };
         entry.fill(pid).expect("read");
-        let visits = PageCache::new(1);
-        visits.all().push_back(Arc::new(entry));
+        let page_cache = PageCache::new(1);
+        page_cache.all().push_back(Arc::new(entry));
         let mut image = Image::empty(pid);
         image.memory.start_stack.set(7);
         let tree = Tree::from(image);
         let recall = |host: &str| {
             let (mut ahead, mut told) = (PrecopiedPages::default(), Vec::new());
-            let recalled = visits.recall(host, &tree, &mut ahead, &mut told);
+            let recalled = page_cache.recall(host, &tree, &mut ahead, &mut told);
             recalled.expect("told");
             let mut wanted = [(pid, vec![ranges::wire(&part(0, 599))])];
             let known = skip_unchanged_pages(&mut told.as_slice(), &mut wanted);

@@ -52,16 +52,16 @@ impl PageStore {
 
     /// Creates a page store in the directory `store`, with a marker file by which the destination finds it.
     pub fn make(store: &Path, migration: MigrationId) -> io::Result<Self> {
-        let shelf = Self::at(store, migration, true)?;
-        shelf.open(None, OFlag::O_CREAT | OFlag::O_EXCL | OFlag::O_WRONLY)?;
-        Ok(shelf)
+        let page_store = Self::at(store, migration, true)?;
+        page_store.open(None, OFlag::O_CREAT | OFlag::O_EXCL | OFlag::O_WRONLY)?;
+        Ok(page_store)
     }
 
     /// Opens the page store that the source has created in the same directory.
     pub fn find(store: &Path, migration: MigrationId) -> io::Result<Self> {
-        let shelf = Self::at(store, migration, false)?;
-        shelf.open(None, OFlag::O_RDWR)?;
-        Ok(shelf)
+        let page_store = Self::at(store, migration, false)?;
+        page_store.open(None, OFlag::O_RDWR)?;
+        Ok(page_store)
     }
 
     /// Returns the file name of a memory region, or of the empty marker file for `None`.

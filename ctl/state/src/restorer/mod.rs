@@ -108,8 +108,8 @@ pub fn refresh_mounts(before: &Tree, tree: &Tree) -> Result<(), VesselError> {
 
 /// Lists the obstacles to restoring this tree on this host. `resident` is the resident memory of the processes on the
 /// source in bytes, or 0 if unknown.
-pub fn check(tree: &Tree, moment: CaptureMode, resident: u64) -> Vec<Finding> {
-    restorer::check::check(tree, moment, resident, None)
+pub fn check(tree: &Tree, capture_mode: CaptureMode, resident: u64) -> Vec<Finding> {
+    restorer::check::check(tree, capture_mode, resident, None)
 }
 
 /// Like [`check`], for frozen processes whose `survey` had no obstacles. Unchanged files are skipped; they are verified

@@ -16,7 +16,7 @@ pub struct RestorePlan {
     /// Indices of the processes that share an address space with a process other than their creator.
     pub(crate) apart: BTreeSet<usize>,
     /// Indices of the processes that can inherit pages: their parent forks them after it has its memory.
-    pub(crate) heirs: BTreeSet<usize>,
+    pub(crate) cow_children: BTreeSet<usize>,
 }
 
 impl RestorePlan {
@@ -28,12 +28,16 @@ impl RestorePlan {
         let nodes = plan::nodes(tree, &late.map(|(place, _)| place).collect());
         let plan = plan::plan(&nodes, alive)?;
         let apart = clone_flags::apart(tree, &plan);
-        let mut heirs = plan.heirs(&nodes);
-        heirs.retain(|place| {
+        let mut cow_children = plan.cow_children(&nodes);
+        cow_children.retain(|place| {
             let parent = nodes.get(*place).and_then(|node| node.parent);
             *place < alive && parent.is_none_or(|parent| !apart.contains(&parent))
         });
-        Ok(Self { plan, apart, heirs })
+        Ok(Self {
+            plan,
+            apart,
+            cow_children,
+        })
     }
 
     /// Returns the process indices in the order in which their pages are sent and received.

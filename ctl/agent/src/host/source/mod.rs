@@ -361,7 +361,7 @@ impl Source for HostSource {
             copies: self.undo_log,
             leftovers: self.leftovers,
             view: None,
-            supplier: None,
+            postcopy_receiver: None,
             parting: Some(self.parting),
             _streams: self.streams,
         }))

@@ -365,7 +365,7 @@ impl SourceRun<'_> {
         let (request, first) = (self.request, &mut self.pid);
         self.phases.run(Phase::Negotiate, |phases| {
             let mut survey = survey_target(agent, request)?;
-            while agent.supplies.finish(agent, survey.pid, cancel)? {
+            while agent.postcopy_table.finish(agent, survey.pid, cancel)? {
                 survey = survey_target(agent, request)?;
             }
             *first = survey.pid;

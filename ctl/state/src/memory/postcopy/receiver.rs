@@ -246,13 +246,19 @@ impl PostcopyReceiver {
     }
 
     /// Adds a process, given the userfaultfd of its address space, its `pid` on the source and its missing pages.
-    pub fn add(&self, supply: OwnedFd, pid: u32, lack: &MissingPages) -> io::Result<()> {
+    pub fn add(&self, supply: OwnedFd, pid: u32, missing_pages: &MissingPages) -> io::Result<()> {
         userfaultfd::init_postcopy(supply.as_fd())?;
         let mut pieces = MissingRanges::default();
-        lack.here.iter().for_each(|range| pieces.add(range, true));
-        lack.there.iter().for_each(|range| pieces.add(range, false));
+        missing_pages
+            .here
+            .iter()
+            .for_each(|range| pieces.add(range, true));
+        missing_pages
+            .there
+            .iter()
+            .for_each(|range| pieces.add(range, false));
         let lacks = |one: &&Range<u64>| !pieces.within(one).is_empty();
-        for one in lack.mappings.iter().filter(lacks) {
+        for one in missing_pages.mappings.iter().filter(lacks) {
             userfaultfd::supply(supply.as_fd(), one)?;
         }
         self.shared.state().add(File::from(supply), pid, pieces);

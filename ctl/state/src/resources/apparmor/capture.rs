@@ -10,8 +10,8 @@ use zerocopy::little_endian::U32;
 
 /// Records the profiles of all labels, so that the destination can compare them with its own. It does so before the
 /// freeze, so only a survey needs them.
-pub(crate) fn describe(tree: &mut Tree, moment: CaptureMode) {
-    if moment == CaptureMode::Frozen {
+pub(crate) fn describe(tree: &mut Tree, capture_mode: CaptureMode) {
+    if capture_mode == CaptureMode::Frozen {
         return;
     }
     let wanted = securityfs::profiles_of(&tree.labels.names);

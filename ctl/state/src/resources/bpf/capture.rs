@@ -9,8 +9,8 @@ use pmig_sys::bpf;
 use std::os::fd::AsFd;
 
 /// Reads the elements of all maps. Does nothing in a survey.
-pub(crate) fn describe(tree: &mut Tree, moment: CaptureMode) -> Result<(), CaptureError> {
-    if moment == CaptureMode::Running {
+pub(crate) fn describe(tree: &mut Tree, capture_mode: CaptureMode) -> Result<(), CaptureError> {
+    if capture_mode == CaptureMode::Running {
         return Ok(());
     }
     let mut maps = std::mem::take(&mut tree.bpf_maps);

@@ -12,7 +12,7 @@ use pmig_wire::file::FileKind;
 use std::os::fd::AsFd;
 
 /// Records the parameters of each epoll instance that has any set.
-pub(crate) fn describe(tree: &mut Tree, moment: CaptureMode) -> Result<(), CaptureError> {
+pub(crate) fn describe(tree: &mut Tree, capture_mode: CaptureMode) -> Result<(), CaptureError> {
     let uses = tree.uses();
     let mut all = Vec::new();
     let is_set = |kind: FileKind| kind == FileKind::Epoll;
@@ -27,7 +27,7 @@ pub(crate) fn describe(tree: &mut Tree, moment: CaptureMode) -> Result<(), Captu
                 all.push(one);
             }
             // A running process may have closed the fd.
-            Err(_) if moment == CaptureMode::Running => {}
+            Err(_) if capture_mode == CaptureMode::Running => {}
             Err(error) => return Err(error),
         }
     }

@@ -37,26 +37,26 @@ const DUE: Duration = Duration::from_millis(2);
 const MAX_READS: usize = 5;
 
 /// Captures the eventfds, signalfds, timerfds and epoll instances.
-pub(crate) fn describe(tree: &mut Tree, moment: CaptureMode) -> Result<(), CaptureError> {
-    let mut found = Found::new(tree, moment);
+pub(crate) fn describe(tree: &mut Tree, capture_mode: CaptureMode) -> Result<(), CaptureError> {
+    let mut found = Found::new(tree, capture_mode);
     let mut idle = Vec::new();
     for (of, holder) in found.files() {
         match found.describe(of, holder) {
             Ok(true) => {}
             Ok(false) => idle.push((of, holder)),
             // A running process may have closed the fd.
-            Err(_) if moment == CaptureMode::Running => {}
+            Err(_) if capture_mode == CaptureMode::Running => {}
             Err(error) => return Err(error),
         }
     }
-    if moment == CaptureMode::Frozen && !idle.is_empty() {
+    if capture_mode == CaptureMode::Frozen && !idle.is_empty() {
         // A timer that appears disarmed may be expiring right now.
         thread::sleep(DUE);
     }
     for (of, holder) in idle {
         match found.timerfd(of, holder) {
             Ok(timer) => found.timerfds.push(timer),
-            Err(_) if moment == CaptureMode::Running => {}
+            Err(_) if capture_mode == CaptureMode::Running => {}
             Err(error) => return Err(error),
         }
     }
@@ -90,7 +90,7 @@ fn unknown(holder: Holder<'_>, text: &str) -> CaptureError {
 /// The records captured so far.
 struct Found<'a> {
     tree: &'a Tree,
-    moment: CaptureMode,
+    capture_mode: CaptureMode,
     eventfds: Vec<Eventfd>,
     signalfds: Vec<Signalfd>,
     timerfds: Vec<Timerfd>,
@@ -100,7 +100,7 @@ struct Found<'a> {
 }
 
 impl<'a> Found<'a> {
-    fn new(tree: &'a Tree, moment: CaptureMode) -> Self {
+    fn new(tree: &'a Tree, capture_mode: CaptureMode) -> Self {
         let uses = tree.uses();
         let mut inodes: HashMap<u64, Vec<(u32, Holder<'a>)>> = HashMap::new();
         for of in &tree.files {
@@ -111,7 +111,7 @@ impl<'a> Found<'a> {
         }
         Self {
             tree,
-            moment,
+            capture_mode,
             inodes,
             eventfds: Vec::new(),
             signalfds: Vec::new(),
@@ -183,7 +183,7 @@ impl<'a> Found<'a> {
             timer.file.set(of.id());
             // A disarmed timer may have an interval too, but has no ticks.
             let waits = left == 0 && timer.interval.get() != 0 && timer.ticks.get() != 0;
-            if waits && self.moment == CaptureMode::Frozen && reads < MAX_READS {
+            if waits && self.capture_mode == CaptureMode::Frozen && reads < MAX_READS {
                 // An expired periodic timer is rearmed only when it is read or queried.
                 let copy = process::copy_descriptor(holder.name());
                 let copy = copy.map_err(io(format!("duplicate file descriptor {fd}")))?;
@@ -212,7 +212,8 @@ impl<'a> Found<'a> {
             let fd = entry.fd.get();
             let count = counts.entry(fd).or_default();
             let target = self.target(set, fd, *count, inode)?;
-            if target == 0 && self.moment == CaptureMode::Running && is_fresh(set, fd, *count) {
+            if target == 0 && self.capture_mode == CaptureMode::Running && is_fresh(set, fd, *count)
+            {
                 continue;
             }
             *count += 1;

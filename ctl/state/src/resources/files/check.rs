@@ -28,7 +28,7 @@ use std::io;
 
 /// Reports the files that are missing here, differ, or cannot be opened. Those unchanged since the survey are skipped.
 pub(crate) fn check(tree: &Tree, check: &mut Check<'_>) {
-    let (survey, moment, plan) = (check.survey, check.mode, &check.plan);
+    let (survey, capture_mode, plan) = (check.survey, check.mode, &check.plan);
     let uses = tree.uses();
     let named = named(tree);
     let surveyed = || survey.into_iter().flat_map(|survey| &survey.files);
@@ -41,7 +41,7 @@ pub(crate) fn check(tree: &Tree, check: &mut Check<'_>) {
         let is_known = opened.contains(&open_key(of));
         let is_created = of.kind() == FileKind::Directory && plan.directories.contains(&of.path);
         if is_needed(&named, &uses, of) && !plan.judged.contains(&of.id()) && !is_created {
-            path(tree, &uses, of, (moment, is_known), &mut check.report);
+            path(tree, &uses, of, (capture_mode, is_known), &mut check.report);
         }
     }
 }
@@ -93,7 +93,7 @@ fn path(
     tree: &Tree,
     uses: &Uses<'_>,
     of: &OpenFile,
-    (moment, is_known): (CaptureMode, bool),
+    (capture_mode, is_known): (CaptureMode, bool),
     report: &mut Report,
 ) {
     let object = of.display();
@@ -119,11 +119,11 @@ fn path(
     };
     let look = || plan::look(&of.path);
     // No process has this file open: it is only carried along from an earlier migration.
-    let moment = match of.has(open::FOLLOWS) {
+    let capture_mode = match of.has(open::FOLLOWS) {
         true => CaptureMode::Frozen,
-        false => moment,
+        false => capture_mode,
     };
-    match identity::differs(of, tree.build(of.id()), &status, moment, look) {
+    match identity::differs(of, tree.build(of.id()), &status, capture_mode, look) {
         Some(Difference::Kind(text)) => {
             return report.add(
                 &destination::FILE_KIND_DIFFERS,

@@ -58,7 +58,11 @@ fn kind_name(mode: u32) -> &'static str {
 }
 
 /// Compares the attributes that are comparable between hosts, which device and inode numbers are not.
-pub(crate) fn compare(open: &OpenFile, status: &Status, moment: CaptureMode) -> Option<Difference> {
+pub(crate) fn compare(
+    open: &OpenFile,
+    status: &Status,
+    capture_mode: CaptureMode,
+) -> Option<Difference> {
     let mode = open.file.mode.get();
     if mode & libc::S_IFMT != status.kind() {
         let (here, there) = (kind_name(status.mode), kind_name(mode));
@@ -70,7 +74,7 @@ pub(crate) fn compare(open: &OpenFile, status: &Status, moment: CaptureMode) -> 
         FileKind::MemoryDevice if open.file.special.get() != status.special => {
             Some(Difference::Kind("another device".into()))
         }
-        FileKind::Regular if moment == CaptureMode::Frozen || !open.is_writable() => {
+        FileKind::Regular if capture_mode == CaptureMode::Frozen || !open.is_writable() => {
             content(open, status)
         }
         _ => None,
@@ -83,10 +87,10 @@ pub(crate) fn differs(
     open: &OpenFile,
     build: Option<&FileBuild>,
     status: &Status,
-    moment: CaptureMode,
+    capture_mode: CaptureMode,
     file: impl FnOnce() -> io::Result<File>,
 ) -> Option<Difference> {
-    let by_status = compare(open, status, moment);
+    let by_status = compare(open, status, capture_mode);
     let (Some(build), false) = (build, matches!(by_status, Some(Difference::Kind(_)))) else {
         return by_status;
     };

@@ -42,7 +42,7 @@ pub(crate) struct Watcher<T> {
 pub(crate) fn watchers<T>(
     tree: &Tree,
     kind: FileKind,
-    moment: CaptureMode,
+    capture_mode: CaptureMode,
     read: impl Fn(&str) -> Option<T>,
 ) -> Result<Vec<Watcher<T>>, CaptureError> {
     let mut found = Vec::new();
@@ -58,7 +58,7 @@ pub(crate) fn watchers<T>(
                 shown,
             }),
             // A running process may have closed the fd.
-            Err(_) if moment == CaptureMode::Running => {}
+            Err(_) if capture_mode == CaptureMode::Running => {}
             Err(error) => return Err(error),
         }
     }

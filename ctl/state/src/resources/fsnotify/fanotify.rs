@@ -18,11 +18,11 @@ use pmig_wire::file::FileKind;
 pub(crate) fn describe(
     tree: &mut Tree,
     search: &mut Search,
-    moment: CaptureMode,
+    capture_mode: CaptureMode,
 ) -> Result<(), CaptureError> {
     let mut groups = Vec::new();
     let mut marks = Vec::new();
-    for of in watchers(tree, FileKind::Fanotify, moment, shown)? {
+    for of in watchers(tree, FileKind::Fanotify, capture_mode, shown)? {
         groups.push(Fanotify {
             file: of.id.into(),
             waiting: of.waiting.into(),

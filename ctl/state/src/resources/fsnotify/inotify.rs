@@ -17,11 +17,11 @@ use pmig_wire::file::FileKind;
 pub(crate) fn describe(
     tree: &mut Tree,
     search: &mut Search,
-    moment: CaptureMode,
+    capture_mode: CaptureMode,
 ) -> Result<(), CaptureError> {
     let mut inotifies = Vec::new();
     let mut watches = Vec::new();
-    for of in watchers(tree, FileKind::Inotify, moment, shown)? {
+    for of in watchers(tree, FileKind::Inotify, capture_mode, shown)? {
         inotifies.push(Inotify {
             file: of.id.into(),
             waiting: of.waiting.into(),

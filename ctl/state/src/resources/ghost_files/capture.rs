@@ -129,7 +129,7 @@ pub fn send_end(to: &mut dyn Write) -> std::io::Result<()> {
 }
 
 /// Adds a `Contents` record for each ghost file. A survey does not open the files.
-pub(crate) fn describe(tree: &mut Tree, moment: CaptureMode) -> Result<(), CaptureError> {
+pub(crate) fn describe(tree: &mut Tree, capture_mode: CaptureMode) -> Result<(), CaptureError> {
     let mut all = Vec::new();
     {
         let (uses, places) = (tree.uses(), files::capture::places(tree));
@@ -141,7 +141,7 @@ pub(crate) fn describe(tree: &mut Tree, moment: CaptureMode) -> Result<(), Captu
             let path = CString::new(link.clone()).unwrap_or_default();
             let status = file::status_of_path(&path, true);
             // A running process may have reused the fd.
-            if moment == CaptureMode::Running
+            if capture_mode == CaptureMode::Running
                 && !status
                     .as_ref()
                     .is_ok_and(|now| now.inode == of.file.inode.get())
@@ -155,7 +155,7 @@ pub(crate) fn describe(tree: &mut Tree, moment: CaptureMode) -> Result<(), Captu
             record.gid.set(status.gid);
             record.atime_seconds.set(status.atime_seconds);
             record.atime_nanoseconds.set(status.atime_nanoseconds);
-            if moment == CaptureMode::Running {
+            if capture_mode == CaptureMode::Running {
                 record.bytes.set(status.allocated.min(status.size));
             } else if of.kind() == FileKind::Fifo {
                 // Opening a FIFO would wake blocked openers.

@@ -16,7 +16,7 @@ use pmig_wire::file::FileKind;
 use std::ffi::CString;
 
 /// Reads the extended attributes of all ghost files and offered files. In a survey, files may disappear meanwhile.
-pub(crate) fn describe(tree: &mut Tree, moment: CaptureMode) -> Result<(), CaptureError> {
+pub(crate) fn describe(tree: &mut Tree, capture_mode: CaptureMode) -> Result<(), CaptureError> {
     let mut all = Vec::new();
     {
         let (uses, places) = (tree.uses(), files::capture::places(tree));
@@ -36,7 +36,7 @@ pub(crate) fn describe(tree: &mut Tree, moment: CaptureMode) -> Result<(), Captu
             }
             match read(of, link) {
                 Ok(attributes) => all.extend(attributes),
-                Err(_) if moment == CaptureMode::Running => {}
+                Err(_) if capture_mode == CaptureMode::Running => {}
                 Err(error) => return Err(error),
             }
         }

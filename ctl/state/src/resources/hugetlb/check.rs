@@ -17,7 +17,7 @@ use std::collections::HashSet;
 use std::ffi::CString;
 
 /// Returns the maximum number of huge pages that a tree needs, by page shift. `MAP_NORESERVE` mappings may use fewer.
-fn needed(tree: &Tree, moment: CaptureMode) -> BTreeMap<u8, u64> {
+fn needed(tree: &Tree, capture_mode: CaptureMode) -> BTreeMap<u8, u64> {
     let mut needed = BTreeMap::new();
     let mut add = |shift: u8, pages: u64| {
         let sum: &mut u64 = needed.entry(shift).or_default();
@@ -32,7 +32,7 @@ fn needed(tree: &Tree, moment: CaptureMode) -> BTreeMap<u8, u64> {
     }
     // Several open files may be one object.
     let mut seen = HashSet::new();
-    if moment == CaptureMode::Frozen {
+    if capture_mode == CaptureMode::Frozen {
         // The initial copies of staged files already hold their pages.
         let offers = tree.offered().into_iter();
         seen.extend(offers.map(|offer| offer.first.object()));
@@ -62,7 +62,7 @@ fn available(shift: u8) -> u64 {
 }
 
 /// Describes the first shortage.
-fn lack(needed: &BTreeMap<u8, u64>, available: impl Fn(u8) -> u64) -> Option<String> {
+fn missing_pages(needed: &BTreeMap<u8, u64>, available: impl Fn(u8) -> u64) -> Option<String> {
     let lacks = |(shift, pages): (&u8, &u64)| {
         let kilobytes = (1u64 << shift) >> 10;
         let have = available(*shift);
@@ -72,8 +72,8 @@ fn lack(needed: &BTreeMap<u8, u64>, available: impl Fn(u8) -> u64) -> Option<Str
 }
 
 /// Describes the huge pages that the tree needs and this host lacks, if any.
-pub(crate) fn missing(tree: &Tree, moment: CaptureMode) -> Option<String> {
-    lack(&needed(tree, moment), available)
+pub(crate) fn missing(tree: &Tree, capture_mode: CaptureMode) -> Option<String> {
+    missing_pages(&needed(tree, capture_mode), available)
 }
 
 /// Reports a file whose directory is not on a hugetlbfs with its page size.
@@ -133,13 +133,13 @@ mod tests {
         tree.processes.truncate(1);
         let needed = needed(&tree, CaptureMode::Running);
         assert_eq!(needed, BTreeMap::from([(21, 7), (30, 1)]));
-        assert_eq!(lack(&needed, |_| 7), None);
+        assert_eq!(missing_pages(&needed, |_| 7), None);
         let few = |shift| u64::from(shift == 21) * 6;
         let text = "7 of 2048 KiB needed, 6 available";
-        assert_eq!(lack(&needed, few).as_deref(), Some(text));
+        assert_eq!(missing_pages(&needed, few).as_deref(), Some(text));
         let none = |shift| u64::from(shift == 21) * 7;
         let text = "1 of 1048576 KiB needed, 0 available";
-        assert_eq!(lack(&needed, none).as_deref(), Some(text));
+        assert_eq!(missing_pages(&needed, none).as_deref(), Some(text));
     }
 
     #[test]

@@ -45,7 +45,7 @@ use std::thread;
 use std::time::Duration;
 
 /// Captures the non-default options of all IP sockets. A socket that a running process has closed gets none.
-pub(crate) fn describe(tree: &mut Tree, moment: CaptureMode) -> Result<(), CaptureError> {
+pub(crate) fn describe(tree: &mut Tree, capture_mode: CaptureMode) -> Result<(), CaptureError> {
     if tree.inet_sockets.is_empty() {
         return Ok(());
     }
@@ -63,7 +63,7 @@ pub(crate) fn describe(tree: &mut Tree, moment: CaptureMode) -> Result<(), Captu
                 continue;
             };
             let copy = match process::copy_descriptor(holder.name()) {
-                Err(_) if moment == CaptureMode::Running => continue,
+                Err(_) if capture_mode == CaptureMode::Running => continue,
                 copy => copy.map_err(io(format!("duplicate file descriptor {}", holder.fd())))?,
             };
             let kind = [end.socket.family.get(), end.kind(), end.protocol()];

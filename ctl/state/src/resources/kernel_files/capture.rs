@@ -31,7 +31,7 @@ use std::os::unix::fs::FileExt;
 use std::os::unix::fs::MetadataExt;
 
 /// Captures the open pseudo-files.
-pub(crate) fn describe(tree: &mut Tree, moment: CaptureMode) -> Result<(), CaptureError> {
+pub(crate) fn describe(tree: &mut Tree, capture_mode: CaptureMode) -> Result<(), CaptureError> {
     let threads = tree.processes.iter().flat_map(|image| &image.threads);
     let alive: HashSet<u32> = threads.map(|one| one.tid()).collect();
     let uses = tree.uses();
@@ -43,7 +43,7 @@ pub(crate) fn describe(tree: &mut Tree, moment: CaptureMode) -> Result<(), Captu
         };
         let pid = tree.processes.get(holder.place).map_or(0, Image::pid);
         let text = tree.unread_texts.get(&of.id());
-        match inspect(of, text, holder.name(), &alive, moment) {
+        match inspect(of, text, holder.name(), &alive, capture_mode) {
             // The holder is in a nested PID namespace, so reopening the path would name other processes.
             Ok(mut one)
                 if !tree.inner_numbers(pid).is_empty()
@@ -55,7 +55,7 @@ pub(crate) fn describe(tree: &mut Tree, moment: CaptureMode) -> Result<(), Captu
             }
             Ok(one) => all.push(one),
             // A running process may have closed the fd.
-            Err(_) if moment == CaptureMode::Running => {}
+            Err(_) if capture_mode == CaptureMode::Running => {}
             Err(error) => return Err(error),
         }
     }
@@ -79,14 +79,14 @@ fn inspect(
     text: Option<&UnreadText>,
     (pid, fd): (u32, u32),
     alive: &HashSet<u32>,
-    moment: CaptureMode,
+    capture_mode: CaptureMode,
 ) -> Result<KernelFile, CaptureError> {
     // The holding thread need not be the leader of its process.
     let copy = process::copy_descriptor((pid, fd));
     let copy = File::from(copy.map_err(io(format!("duplicate file descriptor {fd}")))?);
     // If the fd has been reused, opening or reading the new file, such as a FIFO, would have side effects.
     let is_other = |now: std::fs::Metadata| now.ino() != of.file.inode.get();
-    if moment == CaptureMode::Running && copy.metadata().is_ok_and(is_other) {
+    if capture_mode == CaptureMode::Running && copy.metadata().is_ok_and(is_other) {
         return Err(CaptureError::Lost(format!(
             "file descriptor {fd} has been reused"
         )));
@@ -107,7 +107,7 @@ fn inspect(
     };
     let flags = match subject {
         Subject::Task if is_from_memory(of) => 0,
-        Subject::Host | Subject::Task => progress(of, text, &copy, moment),
+        Subject::Host | Subject::Task => progress(of, text, &copy, capture_mode),
         Subject::Outside | Subject::Other => 0,
     };
     Ok(KernelFile {
@@ -188,7 +188,12 @@ fn has_stale_mm(of: &OpenFile, copy: &File) -> bool {
 }
 
 /// Returns the flags that say how far the file has been read, without consuming anything.
-fn progress(of: &OpenFile, text: Option<&UnreadText>, copy: &File, moment: CaptureMode) -> u32 {
+fn progress(
+    of: &OpenFile,
+    text: Option<&UnreadText>,
+    copy: &File,
+    capture_mode: CaptureMode,
+) -> u32 {
     let position = of.file.position.get();
     // A PSI trigger is only polled; writing the trigger has advanced the offset.
     let is_trigger = of.file.special.get() != 0;
@@ -196,7 +201,7 @@ fn progress(of: &OpenFile, text: Option<&UnreadText>, copy: &File, moment: Captu
     if position == 0 || is_trigger || !is_text || !of.has(open::READ) || of.has(open::PATH) {
         return 0;
     }
-    let rest = match (moment, text) {
+    let rest = match (capture_mode, text) {
         // A read would consume the buffer of the seq_file.
         (CaptureMode::Frozen, Some(text)) if !text.is_complete => return KERNEL_FILE_HALF_READ,
         (CaptureMode::Frozen, Some(text)) => Ok(text.bytes.len()),
@@ -254,7 +259,7 @@ mod tests {
         let mut at = |position: u64| {
             of.file.position.set(position);
             [CaptureMode::Running, CaptureMode::Frozen]
-                .map(|moment| progress(&of, None, &file, moment))
+                .map(|capture_mode| progress(&of, None, &file, capture_mode))
         };
         assert_eq!(at(0), [0, 0]);
         assert_eq!(at(1), [KERNEL_FILE_HALF_READ; 2]);

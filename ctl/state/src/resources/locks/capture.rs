@@ -16,7 +16,7 @@ use zerocopy::FromZeros;
 
 /// Captures the file locks of all processes. Locks owned by an open file description are recorded with its first
 /// holder.
-pub(crate) fn describe(tree: &mut Tree, moment: CaptureMode) -> Result<(), CaptureError> {
+pub(crate) fn describe(tree: &mut Tree, capture_mode: CaptureMode) -> Result<(), CaptureError> {
     // Keyed by process index and `Table::tid`.
     let mut all: HashMap<(usize, u32), Vec<FileLock>> = HashMap::new();
     let mut seen = HashSet::new();
@@ -35,7 +35,7 @@ pub(crate) fn describe(tree: &mut Tree, moment: CaptureMode) -> Result<(), Captu
             if !own.insert(of.id()) {
                 continue;
             }
-            let found = of_descriptor((table.host_tid, descriptor.fd.get()), moment)?;
+            let found = of_descriptor((table.host_tid, descriptor.fd.get()), capture_mode)?;
             let is_first = seen.insert(of.id());
             for mut lock in found {
                 let is_own = lock.kind.get() == LockKind::Process as u32;
@@ -60,13 +60,13 @@ pub(crate) fn describe(tree: &mut Tree, moment: CaptureMode) -> Result<(), Captu
 /// Reads the locks that a file descriptor table holds through `fd`.
 fn of_descriptor(
     (tid, fd): (u32, u32),
-    moment: CaptureMode,
+    capture_mode: CaptureMode,
 ) -> Result<Vec<FileLock>, CaptureError> {
     let path = procfs::path::fdinfo(tid, fd);
     let text = match procfs::read_to_string(&path) {
         Ok(text) => text,
         // A running process may have closed the fd.
-        Err(_) if moment == CaptureMode::Running => return Ok(Vec::new()),
+        Err(_) if capture_mode == CaptureMode::Running => return Ok(Vec::new()),
         Err(error) => return Err(io(format!("read {path}"))(error)),
     };
     text.lines()

@@ -202,7 +202,7 @@ fn nodes_here() -> Option<Vec<u8>> {
 }
 
 /// Describes the nodes of a policy if `here` cannot satisfy it.
-fn lack(own: &NodePolicy, here: &[u8]) -> Option<String> {
+fn missing_pages(own: &NodePolicy, here: &[u8]) -> Option<String> {
     let of = |index: usize| here.get(index).copied().unwrap_or(0);
     let sets = || own.nodes.iter().enumerate();
     let (any, every) = (
@@ -235,7 +235,7 @@ pub(crate) fn missing(image: &Image) -> Option<String> {
     }
     let here = nodes_here()?;
     image.policies.iter().find_map(|own| {
-        let nodes = lack(own, &here)?;
+        let nodes = missing_pages(own, &here)?;
         Some(match own.policy.tid.get() {
             0 => format!("mapping at {:x}, {nodes}", own.policy.start.get()),
             tid => format!("thread {tid}, {nodes}"),
@@ -250,7 +250,7 @@ pub(crate) fn missing_of_files(tree: &Tree) -> Option<String> {
     }
     let here = nodes_here()?;
     tree.file_policies.iter().find_map(|one| {
-        let nodes = lack(&one.own, &here)?;
+        let nodes = missing_pages(&one.own, &here)?;
         let file = tree.file(one.file)?.display();
         Some(format!("{file}, {nodes}"))
     })
@@ -279,7 +279,7 @@ mod tests {
             policy.flags = flags;
             policy.home_node.set(home);
             let nodes = nodes.to_vec();
-            lack(&NodePolicy { policy, nodes }, &[0b101])
+            missing_pages(&NodePolicy { policy, nodes }, &[0b101])
         };
         assert_eq!(lacks(0, &[0b100], NO_NODE), None);
         assert_eq!(lacks(0, &[], NO_NODE), None);

@@ -11,11 +11,11 @@ use pmig_wire::mm::vma;
 use pmig_wire::mm::GuardRegion;
 
 /// Scans the mappings that may have guard regions, and records those found.
-pub(crate) fn describe(image: &mut Image, moment: CaptureMode) -> Result<(), CaptureError> {
+pub(crate) fn describe(image: &mut Image, capture_mode: CaptureMode) -> Result<(), CaptureError> {
     match find(image) {
         Ok(guards) => image.guards = guards,
         // The process has exited.
-        Err(_) if moment == CaptureMode::Running => {}
+        Err(_) if capture_mode == CaptureMode::Running => {}
         Err(error) => return Err(error),
     }
     Ok(())

@@ -17,7 +17,7 @@ use pmig_wire::record::Kind;
 use pmig_wire::record::Record;
 
 /// Maximum number of spaces.
-const MAX_SPACES: usize = 1 << 10;
+const MAX_SUB_NAMESPACES: usize = 1 << 10;
 
 impl Tree {
     /// Returns the index of a process's space; `None` if it has the namespaces of the root process.
@@ -43,7 +43,7 @@ pub(crate) fn take(tree: &mut Tree, record: &Record<'_>) -> Result<(), ImageErro
         let (own, _) = record.parse::<Space>().map_err(ImageError::Decode)?;
         tree.spaces
             .push(SubNamespaceImage::new((own.mnt.get(), own.uts.get())));
-        return match tree.spaces.len() > MAX_SPACES {
+        return match tree.spaces.len() > MAX_SUB_NAMESPACES {
             true => Err(ImageError::TooMany(record.kind)),
             false => Ok(()),
         };

@@ -25,9 +25,9 @@ use std::os::unix::fs::MetadataExt;
 
 /// Maps each index of the tree's `spaces` to the PID of the first process in those namespaces.
 #[derive(Debug, Default)]
-pub(crate) struct Spaces(HashMap<usize, u32>);
+pub(crate) struct SubNamespaces(HashMap<usize, u32>);
 
-impl Spaces {
+impl SubNamespaces {
     /// Moves a new process into its namespaces. It starts in those of `restorer`, or else in the restore helper's, which
     /// are the first process's.
     pub(crate) fn enter(

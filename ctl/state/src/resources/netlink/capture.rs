@@ -28,19 +28,19 @@ const ATTEMPTS: u32 = 10;
 const PAUSE: Duration = Duration::from_millis(10);
 
 /// Captures the netlink sockets.
-pub(crate) fn describe(tree: &mut Tree, moment: CaptureMode) -> Result<(), CaptureError> {
+pub(crate) fn describe(tree: &mut Tree, capture_mode: CaptureMode) -> Result<(), CaptureError> {
     tree.netlink_sockets.clear();
     let mut found = Vec::new();
     let mut defaults = DefaultOptions::default();
-    for (of, copy) in sockopt::capture::unknown(tree, moment)? {
+    for (of, copy) in sockopt::capture::unknown(tree, capture_mode)? {
         let mut socket = match read(copy.as_fd(), of.id()) {
             Ok(None) => continue,
             // The fd has been reused.
-            Err(_) if moment == CaptureMode::Running => continue,
+            Err(_) if capture_mode == CaptureMode::Running => continue,
             Err(error) => return Err(io("read a socket")(error)),
             Ok(Some(socket)) => socket,
         };
-        if is_unread(of.file.inode.get(), moment) {
+        if is_unread(of.file.inode.get(), capture_mode) {
             socket.flags.set(UNREAD);
         }
         let kind = [NETLINK, socket.kind.get(), socket.protocol.get()];
@@ -101,8 +101,8 @@ fn is_listed(text: &str, port: u32) -> bool {
 }
 
 /// Returns whether a socket has queued data that its program does not read promptly, or a dump in progress.
-fn is_unread(inode: u64, moment: CaptureMode) -> bool {
-    let attempts = match moment {
+fn is_unread(inode: u64, capture_mode: CaptureMode) -> bool {
+    let attempts = match capture_mode {
         CaptureMode::Running => ATTEMPTS,
         CaptureMode::Frozen => 1,
     };

@@ -28,12 +28,12 @@ use std::os::fd::BorrowedFd;
 const BPF_FANOUT_MODES: [u32; 2] = [6, 7];
 
 /// Captures the packet sockets.
-pub(crate) fn describe(tree: &mut Tree, moment: CaptureMode) -> Result<(), CaptureError> {
+pub(crate) fn describe(tree: &mut Tree, capture_mode: CaptureMode) -> Result<(), CaptureError> {
     tree.packet_sockets.clear();
     let mut found = Vec::new();
     let mut defaults = DefaultOptions::default();
     let mut known = None;
-    for (of, copy) in sockopt::capture::unknown(tree, moment)? {
+    for (of, copy) in sockopt::capture::unknown(tree, capture_mode)? {
         // Another family, or a running process has reused the fd.
         if !sockopt::capture::number(copy.as_fd(), libc::SO_DOMAIN)
             .is_ok_and(|family| family == PACKET)
@@ -43,7 +43,7 @@ pub(crate) fn describe(tree: &mut Tree, moment: CaptureMode) -> Result<(), Captu
         let known = known.get_or_insert_with(|| sock_diag::all().unwrap_or_default());
         let facts = known.get(&of.file.inode.get());
         let (mut socket, memberships) = match read(copy.as_fd(), of.id(), facts) {
-            Err(_) if moment == CaptureMode::Running => continue,
+            Err(_) if capture_mode == CaptureMode::Running => continue,
             socket => socket.map_err(io("read a packet socket"))?,
         };
         let kind = [PACKET, socket.kind.get(), 0];

@@ -18,7 +18,7 @@ use std::collections::HashMap;
 use std::os::fd::AsFd;
 
 /// Captures the pidfds.
-pub(crate) fn describe(tree: &mut Tree, moment: CaptureMode) -> Result<(), CaptureError> {
+pub(crate) fn describe(tree: &mut Tree, capture_mode: CaptureMode) -> Result<(), CaptureError> {
     let own = numbers(tree);
     let uses = tree.uses();
     let mut all = Vec::new();
@@ -33,7 +33,7 @@ pub(crate) fn describe(tree: &mut Tree, moment: CaptureMode) -> Result<(), Captu
                 all.push(one);
             }
             // A running process may have closed the fd.
-            Err(_) if moment == CaptureMode::Running => {}
+            Err(_) if capture_mode == CaptureMode::Running => {}
             Err(error) => return Err(error),
         }
     }

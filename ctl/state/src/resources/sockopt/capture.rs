@@ -34,7 +34,7 @@ const ICMPV6_FILTER: i32 = 1;
 /// Returns the sockets that have no record yet, each with a duplicate of its file descriptor.
 pub(crate) fn unknown(
     tree: &Tree,
-    moment: CaptureMode,
+    capture_mode: CaptureMode,
 ) -> Result<Vec<(&OpenFile, OwnedFd)>, CaptureError> {
     let uses = tree.uses();
     let mut found = Vec::new();
@@ -45,7 +45,7 @@ pub(crate) fn unknown(
         };
         match process::copy_descriptor(holder.name()) {
             Ok(copy) => found.push((of, copy)),
-            Err(_) if moment == CaptureMode::Running => {}
+            Err(_) if capture_mode == CaptureMode::Running => {}
             Err(error) => {
                 return Err(io(format!("duplicate file descriptor {}", holder.fd()))(
                     error,

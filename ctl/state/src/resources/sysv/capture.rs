@@ -189,7 +189,7 @@ fn are_in(tree: &Tree, namespace: u64) -> bool {
 
 /// Captures the objects that belong to the tree. The module has already exported the `SEM_UNDO` adjustments, of the
 /// tree and of other processes.
-pub(crate) fn describe(tree: &mut Tree, moment: CaptureMode) -> Result<(), CaptureError> {
+pub(crate) fn describe(tree: &mut Tree, capture_mode: CaptureMode) -> Result<(), CaptureError> {
     let undos = std::mem::take(&mut tree.sysv.undos);
     // Admission refuses processes in other IPC namespaces.
     let Some(own) = namespace("thread-self").filter(|own| are_in(tree, *own)) else {
@@ -209,7 +209,7 @@ pub(crate) fn describe(tree: &mut Tree, moment: CaptureMode) -> Result<(), Captu
     let users = users.filter_map(|one| one.credentials.as_ref());
     let users: HashSet<u32> = users.map(|own| own.credentials.euid.get()).collect();
     let is_unused = |permissions: &Permissions| {
-        moment == CaptureMode::Running && users.contains(&permissions.creator_uid)
+        capture_mode == CaptureMode::Running && users.contains(&permissions.creator_uid)
     };
     for id in sets {
         // Skip a set that has been removed meanwhile.
@@ -231,7 +231,7 @@ pub(crate) fn describe(tree: &mut Tree, moment: CaptureMode) -> Result<(), Captu
         }
         let mut ipc = ipc(id, &set.permissions, set.changed);
         // Frozen threads are not counted as waiters.
-        let waits = match moment {
+        let waits = match capture_mode {
             CaptureMode::Running => calls,
             CaptureMode::Frozen => 0,
         };
@@ -290,7 +290,7 @@ pub(crate) fn describe(tree: &mut Tree, moment: CaptureMode) -> Result<(), Captu
             sender_pid: members.own(queue.sender_pid).into(),
             receiver_pid: members.own(queue.receiver_pid).into(),
         });
-        if is_used && queue.bytes <= MAX_QUEUE && moment == CaptureMode::Frozen {
+        if is_used && queue.bytes <= MAX_QUEUE && capture_mode == CaptureMode::Frozen {
             messages(tree, id, &queue)?;
         }
     }

@@ -40,7 +40,7 @@ const SUPPORTED_FLAGS: u32 = if_tun::IFF_TUN
     | if_tun::IFF_ONE_QUEUE;
 
 /// Captures the open TUN/TAP files. The tree's network namespace must already be captured.
-pub(crate) fn describe(tree: &mut Tree, moment: CaptureMode) -> Result<(), CaptureError> {
+pub(crate) fn describe(tree: &mut Tree, capture_mode: CaptureMode) -> Result<(), CaptureError> {
     let uses = tree.uses();
     let own = tree.first().map_or(0, |first| first.namespaces.net.get());
     let mut all = Vec::new();
@@ -56,7 +56,7 @@ pub(crate) fn describe(tree: &mut Tree, moment: CaptureMode) -> Result<(), Captu
                 all.push(one);
             }
             // A running process may have closed the fd.
-            Err(_) if moment == CaptureMode::Running => {}
+            Err(_) if capture_mode == CaptureMode::Running => {}
             Err(error) => return Err(io("inspect a TUN/TAP device")(error)),
         }
     }

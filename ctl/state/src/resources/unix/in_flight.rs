@@ -27,7 +27,7 @@ use std::sync::Arc;
 pub fn borrow_in_flight(
     tree: &mut Tree,
     kernel: &mut dyn Kernel,
-    moment: CaptureMode,
+    capture_mode: CaptureMode,
 ) -> Result<(), CaptureError> {
     let mut wanted = tree.in_flight();
     wanted.retain(|one| {
@@ -56,7 +56,7 @@ pub fn borrow_in_flight(
         };
         match carrier.and_then(|carrier| borrow(tree, kernel, &carrier, one)) {
             Ok(fd) => drop(found.insert(one.file, Arc::new(fd))),
-            Err(_) if moment == CaptureMode::Running => {}
+            Err(_) if capture_mode == CaptureMode::Running => {}
             Err(error) => return Err(io("access a file in flight in SCM_RIGHTS")(error)),
         }
     }

@@ -576,9 +576,9 @@ impl<'a> Planner<'a> {
             // A helper leads it, so all adopters from this session must exist first.
             None => {
                 // The helper passes its inherited memory on to its children, whatever their final session.
-                let mut heirs = self.nodes.iter().enumerate();
-                let is_late =
-                    heirs.any(|(place, node)| node.late && self.birth(place) == Some(session));
+                let mut cow_children = self.nodes.iter().enumerate();
+                let is_late = cow_children
+                    .any(|(place, node)| node.late && self.birth(place) == Some(session));
                 let deepest = self.deepest_adopter(session);
                 let is_filled = deepest.is_none_or(|place| Self::flag(&self.filled, place));
                 let mut adopters = self.adopters(session);

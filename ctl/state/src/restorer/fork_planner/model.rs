@@ -51,7 +51,7 @@ pub(crate) struct Plan {
 impl Plan {
     /// Returns the indices of the processes that can inherit memory: those forked by their parent, directly or through
     /// helpers.
-    pub(crate) fn heirs(&self, nodes: &[Node]) -> BTreeSet<usize> {
+    pub(crate) fn cow_children(&self, nodes: &[Node]) -> BTreeSet<usize> {
         let mut makers: HashMap<PlanProcess, PlanProcess> = HashMap::new();
         for step in &self.steps {
             if let Step::Make { who, by, .. } = *step {

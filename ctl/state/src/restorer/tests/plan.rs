@@ -394,7 +394,7 @@ fn execute(nodes: &[Node], alive: usize, plan: &Plan, homes: &BTreeMap<u32, u32>
         HashMap::from([(PlanProcess::RestoreHelper, RESTORE_HELPER)]);
     let mut next = RESTORE_HELPER;
     let mut filled = BTreeSet::new();
-    let heirs = plan.heirs(nodes);
+    let cow_children = plan.cow_children(nodes);
     // Whose memory each process has inherited, directly or indirectly.
     let mut inherited: HashMap<PlanProcess, BTreeSet<usize>> =
         HashMap::from([(PlanProcess::RestoreHelper, BTreeSet::new())]);
@@ -404,7 +404,7 @@ fn execute(nodes: &[Node], alive: usize, plan: &Plan, homes: &BTreeMap<u32, u32>
                 if let PlanProcess::Node(place) = who {
                     let is_late = nodes[place].late;
                     let parent = nodes[place].parent.unwrap_or(0);
-                    assert!(!is_late || heirs.contains(&place));
+                    assert!(!is_late || cow_children.contains(&place));
                     assert!(
                         !is_late || has(&inherited, &filled, by).contains(&parent),
                         "{pid} inherits nothing"
@@ -472,9 +472,9 @@ fn check(world: &World, root: Option<u32>, late: &dyn Fn(u32) -> bool) {
         early => early.expect("a plan"),
     };
     // Any subset of the heirs that a capture computes must be restorable as heirs.
-    let heirs = early.heirs(&world.nodes(&members, &|_| false));
+    let cow_children = early.cow_children(&world.nodes(&members, &|_| false));
     let place = |pid| members.iter().position(|member| *member == pid);
-    let is_heir = |pid| place(pid).is_some_and(|place| heirs.contains(&place));
+    let is_heir = |pid| place(pid).is_some_and(|place| cow_children.contains(&place));
     let nodes = world.nodes(&members, &|pid| late(pid) && is_heir(pid));
     let plan = plan(&nodes, alive).expect("a plan, as there is one without heirs");
     let made = execute(

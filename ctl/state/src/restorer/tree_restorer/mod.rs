@@ -23,7 +23,7 @@ use crate::resources::mm;
 use crate::resources::mounts;
 use crate::resources::namespaces;
 use crate::resources::namespaces::restore::Users;
-use crate::resources::nested_namespaces::restore::Spaces;
+use crate::resources::nested_namespaces::restore::SubNamespaces;
 use crate::resources::pidfd;
 use crate::resources::threads;
 use crate::resources::tty;
@@ -114,7 +114,7 @@ pub struct TreeRestorer {
     /// Directory of the cgroup that the restore helper was created in, unless that is the agent's.
     group: Option<PathBuf>,
     /// Mount and UTS namespaces that differ from those of the first process.
-    spaces: Spaces,
+    spaces: SubNamespaces,
     /// The user namespace that the processes will be in, if that is not the host's.
     users: Option<Users>,
     /// Processes that are not yet registered with the module.
@@ -228,7 +228,7 @@ impl TreeRestorer {
             store: FdStore::default(),
             state: ResourceState::default(),
             group: options.cgroup.clone(),
-            spaces: Spaces::default(),
+            spaces: SubNamespaces::default(),
             users: None,
             unlisted: Vec::new(),
             notes: Vec::new(),
@@ -311,10 +311,15 @@ impl TreeRestorer {
     /// names.
     pub fn build(&mut self, tree: &Tree, copies: &StagedFiles) -> Result<(), VesselError> {
         self.suits(tree)?;
-        let RestorePlan { plan, apart, heirs } = RestorePlan::of(tree)?;
+        let RestorePlan {
+            plan,
+            apart,
+            cow_children,
+        } = RestorePlan::of(tree)?;
         let mut processes = tree.processes.iter().enumerate();
-        let is_odd =
-            |(index, image): &(usize, &Image)| image.inherited.is_some() && !heirs.contains(index);
+        let is_odd = |(index, image): &(usize, &Image)| {
+            image.inherited.is_some() && !cow_children.contains(index)
+        };
         if let Some((_, image)) = processes.find(is_odd) {
             let pid = image.pid();
             let object =
