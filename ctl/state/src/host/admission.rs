@@ -75,7 +75,7 @@ pub fn of_records(records: &[u8], members: &Members, is_frozen: bool) -> Vec<Fou
     };
     let mut found = find_obstacles(records, members, &context);
     if !is_frozen {
-        found.extend(proc_settings::notes(&members.host_pids));
+        found.extend(proc_settings::notes(&members.host_pids, records));
     }
     found
 }
