@@ -59,6 +59,10 @@ fn across(cluster: &Cluster) -> Result<()> {
         ahead >= LARGE_PAGES && all < LARGE_PAGES * 3 / 2 + collapsed,
         "the pre-copy was not incremental: {report}"
     );
+    ensure!(
+        report["strategy"] == "pre-copy",
+        "the default may use post-copy: {report}"
+    );
     workload.wait_for_beat(cluster.guest(1))?;
 
     meddle_during_precopy(cluster, &agents, &workload, 1, Ending::Completed)?;

@@ -65,7 +65,7 @@ pub enum CopyMode {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub enum StrategyName {
-    /// Choose for the shortest downtime: stop-and-copy for small processes, otherwise hybrid
+    /// stop-and-copy for small processes, otherwise pre-copy; with --max-downtime, hybrid
     #[default]
     Auto,
     /// Freeze the processes, then send all memory

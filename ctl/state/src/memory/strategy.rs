@@ -11,8 +11,6 @@ pub const PRECOPY_THRESHOLD: u64 = 16 << 20;
 const POSTCOPY_THRESHOLD: u64 = 64 << 20;
 /// Once the rate is known, the threshold is what the link carries in this time.
 const POSTCOPY_THRESHOLD_TIME: Duration = Duration::from_millis(250);
-/// Bytes of pre-copied memory that the destination can install in about that time.
-const DEFER_THRESHOLD: u64 = 256 << 20;
 /// The rate assumed for an unmeasured link, in bytes per second.
 const GIGABIT: f64 = 125e6;
 
@@ -84,13 +82,6 @@ impl Strategy {
         self.leaves_behind.is_some() && !self.needs_store
     }
 
-    /// Returns whether processes with `bytes` of memory may resume before their pre-copied pages are installed. That
-    /// shortens the downtime, but takes a userfaultfd, which a program can notice.
-    pub fn may_defer(&self, bytes: u64, downtime: Option<Duration>) -> bool {
-        let is_chosen = self.leaves_behind == Some(0);
-        self.may_serve() && (is_chosen || downtime.is_some() || bytes > DEFER_THRESHOLD)
-    }
-
     /// Estimates the downtime spent on `bytes` of memory at `rate` bytes per second, for processes that write little.
     pub fn standstill(&self, bytes: u64, rate: Option<f64>) -> Duration {
         match self.sends_ahead || self.leaves_behind.is_some() {
@@ -133,9 +124,14 @@ pub fn choose(wanted: StrategyName, bytes: u64, downtime: Option<Duration>) -> S
         StrategyName::PostCopy => POST_COPY,
         StrategyName::Hybrid => HYBRID,
         StrategyName::Flush => FLUSH,
-        StrategyName::Auto if bytes >= PRECOPY_THRESHOLD || downtime.is_some() => Strategy {
+        StrategyName::Auto if downtime.is_some() => Strategy {
             leaves_behind: Some(POSTCOPY_THRESHOLD),
             ..HYBRID
+        },
+        // Never post-copy unasked: its userfaultfd keeps new mappings from merging, and an mremap across them fails.
+        StrategyName::Auto if bytes >= PRECOPY_THRESHOLD => Strategy {
+            slows_down: false,
+            ..PRE_COPY
         },
         StrategyName::Auto | StrategyName::StopAndCopy => STOP_AND_COPY,
     }
@@ -152,20 +148,20 @@ mod tests {
             chosen(StrategyName::Auto, PRECOPY_THRESHOLD - 1),
             STOP_AND_COPY
         );
-        assert_eq!(chosen(StrategyName::Auto, PRECOPY_THRESHOLD).name, "hybrid");
+        assert_eq!(
+            chosen(StrategyName::Auto, PRECOPY_THRESHOLD).name,
+            "pre-copy"
+        );
         assert_eq!(chosen(StrategyName::PreCopy, 0), PRE_COPY);
         assert_eq!(chosen(StrategyName::StopAndCopy, u64::MAX), STOP_AND_COPY);
     }
 
     #[test]
-    fn precopied_pages_are_in_place_before_the_thaw_unless_that_takes_too_long() {
-        let defers = |wanted, bytes, limit| choose(wanted, bytes, limit).may_defer(bytes, limit);
-        let limit = Some(Duration::from_millis(100));
-        assert!(!defers(StrategyName::PreCopy, u64::MAX, limit));
-        assert!(!defers(StrategyName::Auto, DEFER_THRESHOLD, None));
-        assert!(defers(StrategyName::Auto, DEFER_THRESHOLD + 1, None));
-        assert!(defers(StrategyName::Auto, DEFER_THRESHOLD, limit));
-        assert!(defers(StrategyName::Hybrid, 0, None));
+    fn the_default_takes_no_userfaultfd_whatever_the_size_and_the_link() {
+        for bytes in [0, PRECOPY_THRESHOLD, u64::MAX] {
+            let auto = choose(StrategyName::Auto, bytes, None).for_link(1e3, None);
+            assert_eq!((auto.leaves_behind, auto.may_serve()), (None, false));
+        }
     }
 
     #[test]
@@ -180,8 +176,9 @@ mod tests {
     }
 
     #[test]
-    fn processes_depend_on_two_hosts_only_if_that_is_wanted_or_pays() {
-        let leaves = |wanted| choose(wanted, PRECOPY_THRESHOLD, None).leaves_behind;
+    fn a_downtime_limit_lets_auto_use_postcopy() {
+        let limit = Some(Duration::from_millis(100));
+        let leaves = |wanted| choose(wanted, PRECOPY_THRESHOLD, limit).leaves_behind;
         assert_eq!(leaves(StrategyName::PreCopy), None);
         assert_eq!(leaves(StrategyName::Hybrid), Some(0));
         assert_eq!(leaves(StrategyName::Auto), Some(POSTCOPY_THRESHOLD));

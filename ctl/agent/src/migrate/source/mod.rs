@@ -460,9 +460,7 @@ impl SourceRun<'_> {
             false => 0,
         };
         let needs_store = self.strategy.needs_store;
-        let later = self
-            .strategy
-            .may_defer(survey.memory_bytes, self.downtime());
+        let later = self.strategy.may_serve();
         self.phases.run(Phase::Prepare, |_| {
             let copies = survey.copies;
             let machine = &agent.machine;
