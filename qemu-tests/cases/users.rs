@@ -61,13 +61,17 @@ fn users(cluster: &Cluster) -> Result<()> {
     }
     add_user(node1, "bob", 1501)?;
     node1.run_ok("chmod 1777 /shared")?;
-    let start = |name: &str, more: &str| {
+    let start = |name: &str, more: &str| -> Result<Workload> {
         let program = "python3 /pmig/workloads/python_pure.py LOG";
-        Workload::launch(
+        let mut workload = Workload::launch(
             node1,
             "python_pure",
             &format!("sh -c 'chmod 666 LOG; exec \"$@\"' sh runuser -u {name} -- {more} {program}"),
-        )
+        )?;
+        // The program detaches, but `runuser` exits only after it is ready, and would be counted as one of its processes.
+        node1.wait_until(20, "! grep -qsx runuser /proc/[0-9]*/comm")?;
+        workload.count = 1;
+        Ok(workload)
     };
 
     // Her own, which checks itself there.
