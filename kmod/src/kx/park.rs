@@ -471,7 +471,7 @@ impl Park {
     }
 
     /// Makes the parked task run a request and park again. If the wait fails, a request that has not started is
-    /// withdrawn, and one that [needs its sender](Errand::needs_sender) is waited for.
+    /// withdrawn, and one that [needs its sender](TaskRequest::needs_sender) is waited for.
     pub(crate) fn run_in_task(&self, task_request: TaskRequest) -> Result {
         // A task that was just killed will not park again.
         let is_parked = self
