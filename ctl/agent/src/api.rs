@@ -7,6 +7,7 @@ use pmig_proto::Body;
 use pmig_proto::Decision;
 use pmig_proto::Failure;
 use pmig_proto::MigrateExtras;
+use pmig_proto::MigrateOptions;
 use pmig_proto::MigrationId;
 use pmig_proto::MigrationReport;
 use pmig_proto::StatusReport;
@@ -39,6 +40,8 @@ pub enum Request {
     Events,
     /// Treat the rest of this connection as coming from the agent of this host, which has logged in as root over ssh.
     Relay(String),
+    /// [`Request::Migrate`] with other than the default options.
+    MigrateWith(MigrateRequest, MigrateOptions),
 }
 
 impl Body for Request {

@@ -11,6 +11,7 @@ use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::Frame;
 use pmig_proto::FrameError;
+use pmig_proto::MigrateOptions;
 use pmig_proto::MigrationId;
 use pmig_proto::MigrationReport;
 use pmig_proto::Owner;
@@ -49,11 +50,26 @@ impl Client {
 
     /// Migrates a process. Closing the connection midway, as a killed `pmigctl` does, cancels the migration.
     pub fn migrate(
+        self,
+        request: &MigrateRequest,
+        progress: impl FnMut(Progress),
+    ) -> Result<MigrationReport, Failure> {
+        self.migrate_with(request, &MigrateOptions::default(), progress)
+    }
+
+    /// [`Client::migrate`] with options.
+    pub fn migrate_with(
         mut self,
         request: &MigrateRequest,
+        options: &MigrateOptions,
         mut progress: impl FnMut(Progress),
     ) -> Result<MigrationReport, Failure> {
-        write_body(&mut self.stream, &Request::Migrate(request.clone())).map_err(gone)?;
+        // An agent of an earlier release, which runs until it is restarted, knows only the first form.
+        let request = match *options == MigrateOptions::default() {
+            true => Request::Migrate(request.clone()),
+            false => Request::MigrateWith(request.clone(), options.clone()),
+        };
+        write_body(&mut self.stream, &request).map_err(gone)?;
         loop {
             let frame = Frame::read(&mut self.stream).map_err(|error| {
                 let message = format!("the agent of this host went away ({error}); see `pmigctl status` when it is back");

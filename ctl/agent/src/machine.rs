@@ -12,6 +12,7 @@ use pmig_net::cancel::Cancel;
 use pmig_net::transport::Connection;
 use pmig_proto::Failure;
 use pmig_proto::MigrateExtras;
+use pmig_proto::MigrateOptions;
 use pmig_proto::MigrationId;
 use pmig_proto::ObstacleReport;
 use pmig_proto::Role;
@@ -36,6 +37,15 @@ pub trait Machine: Send + Sync + fmt::Debug {
     fn fit(&self, facts: &[u8], records: &[u8]) -> Result<Vec<ObstacleReport>, Failure>;
     /// Surveys running processes, and the files and addresses that move with them.
     fn survey(&self, target: &Target, luggage: &MigrateExtras) -> Result<Survey, Failure>;
+    /// [`Machine::survey`] with other than the default options.
+    fn survey_with(
+        &self,
+        target: &Target,
+        luggage: &MigrateExtras,
+        _options: &MigrateOptions,
+    ) -> Result<Survey, Failure> {
+        self.survey(target, luggage)
+    }
     /// Returns the source's obstacles to the frozen processes in `records`.
     fn admit(&self, records: &[u8]) -> Result<Vec<ObstacleReport>, Failure>;
     /// Returns the destination's obstacles to the processes in `survey`.

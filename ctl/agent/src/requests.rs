@@ -20,6 +20,7 @@ use pmig_proto::read_body;
 use pmig_proto::write_body;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
+use pmig_proto::MigrateOptions;
 use pmig_proto::Progress;
 use pmig_proto::Target;
 use pmig_state::authz::user::User;
@@ -140,10 +141,13 @@ fn answer(agent: &Agent, uid: Option<u32>, mut stream: UnixStream) -> Result<(),
         .set_write_timeout(Some(REQUEST_LIMIT))
         .map_err(&lost)?;
     let reply = match (read_body::<Request>(&mut stream)?, uid) {
-        (Request::Migrate(request), Some(uid)) => as_user(agent, request, uid)
-            .and_then(|(request, _turn)| migrate(agent, &request, &stream)),
+        (Request::Migrate(request), uid) => {
+            migrate_for(agent, uid, request, &MigrateOptions::default(), &stream)
+        }
+        (Request::MigrateWith(request, options), uid) => {
+            migrate_for(agent, uid, request, &options, &stream)
+        }
         (_, Some(_)) => Err(denied("only root may make requests other than migrate")),
-        (Request::Migrate(request), None) => migrate(agent, &request, &stream),
         (Request::Cancel(name), None) => agent.cancel(&name).map(Reply::Cancelled),
         (Request::Relay(peer), None) => {
             return peers::answer(
@@ -257,8 +261,28 @@ impl Drop for UserSlot<'_> {
     }
 }
 
+/// Runs a migration for the user `uid`, or for root if `None`.
+fn migrate_for(
+    agent: &Agent,
+    uid: Option<u32>,
+    request: MigrateRequest,
+    options: &MigrateOptions,
+    stream: &UnixStream,
+) -> Result<Reply, Failure> {
+    let Some(uid) = uid else {
+        return migrate(agent, &request, options, stream);
+    };
+    let (request, _turn) = as_user(agent, request, uid)?;
+    migrate(agent, &request, options, stream)
+}
+
 /// Runs a migration while another thread watches the client and the timeout.
-fn migrate(agent: &Agent, request: &MigrateRequest, stream: &UnixStream) -> Result<Reply, Failure> {
+fn migrate(
+    agent: &Agent,
+    request: &MigrateRequest,
+    options: &MigrateOptions,
+    stream: &UnixStream,
+) -> Result<Reply, Failure> {
     let lost = pmig_proto::system_error("the request");
     let watched = stream.try_clone().map_err(&lost)?;
     let writer = Mutex::new(Some(stream.try_clone().map_err(&lost)?));
@@ -276,7 +300,7 @@ fn migrate(agent: &Agent, request: &MigrateRequest, stream: &UnixStream) -> Resu
                 *writer = None;
             }
         };
-        let result = agent.migrate(request, &cancel, &observer);
+        let result = agent.migrate_with(request, options, &cancel, &observer);
         is_over.store(true, Ordering::Release);
         result.map(Reply::Migrated)
     })

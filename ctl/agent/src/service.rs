@@ -15,6 +15,7 @@ use pmig_net::cancel::Cancel;
 use pmig_net::transport::Listener;
 use pmig_proto::Decision;
 use pmig_proto::Failure;
+use pmig_proto::MigrateOptions;
 use pmig_proto::MigrationId;
 use pmig_proto::MigrationReport;
 use pmig_proto::Progress;
@@ -55,9 +56,20 @@ impl Agent {
         cancel: &Cancel,
         observer: Observer<'_>,
     ) -> Result<MigrationReport, Failure> {
+        self.migrate_with(request, &MigrateOptions::default(), cancel, observer)
+    }
+
+    /// [`Agent::migrate`] with options.
+    pub fn migrate_with(
+        &self,
+        request: &MigrateRequest,
+        options: &MigrateOptions,
+        cancel: &Cancel,
+        observer: Observer<'_>,
+    ) -> Result<MigrationReport, Failure> {
         let last = Mutex::new(None);
         let name = || last.lock().unwrap_or_else(PoisonError::into_inner);
-        let result = source::migrate(self, request, cancel, &|progress| {
+        let result = source::migrate(self, (request, options), cancel, &|progress| {
             if let Progress::Started(migration) = progress {
                 *name() = Some(migration);
             }

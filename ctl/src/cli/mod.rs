@@ -34,6 +34,7 @@ use clap::Subcommand;
 use pmig_core::phase::Fault;
 use pmig_net::trust::invitation::Invitation;
 use pmig_proto::CopyMode;
+use pmig_proto::HomeMode;
 use pmig_proto::StrategyName;
 use pmig_proto::Target;
 use pmig_state::memory::strategy::MAX_STREAMS;
@@ -258,6 +259,9 @@ pub struct MigrateArgs {
     /// alone move automatically (repeatable)
     #[arg(long = "address", value_name = "ADDRESS")]
     pub addresses: Vec<IpAddr>,
+    /// What happens to a waiting parent, a terminal, pipes and connections that stay on this host
+    #[arg(long, value_name = "WHEN", value_enum, default_value_t)]
+    pub home: HomeMode,
     /// Memory transfer strategy
     #[arg(long, value_name = "HOW", value_enum, default_value_t)]
     pub strategy: StrategyName,
@@ -332,6 +336,9 @@ pub struct ExplainArgs {
     /// Check as if this IP address were moved with `migrate --address` (repeatable)
     #[arg(long = "address", value_name = "ADDRESS")]
     pub addresses: Vec<IpAddr>,
+    /// Check as for `migrate --home`
+    #[arg(long, value_name = "WHEN", value_enum, default_value_t)]
+    pub home: HomeMode,
     /// Port of the destination's agent
     #[arg(long, value_name = "PORT", default_value_t = DEFAULT_PORT)]
     pub to_port: u16,
@@ -410,6 +417,12 @@ pub struct DrainArgs {
     /// Also migrate system daemons, except those that serve the host itself
     #[arg(long)]
     pub system: bool,
+    /// Copy files that the destinations lack, as `migrate --copy-files` does
+    #[arg(long, value_name = "WHAT", num_args = 0..=1, require_equals = true, default_missing_value = "update")]
+    pub copy_files: Option<CopyMode>,
+    /// Also migrate processes with pipes or connections that stay on this host. They break when it shuts down
+    #[arg(long)]
+    pub sever: bool,
     /// Time limit for each migration
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     pub timeout: Option<Duration>,

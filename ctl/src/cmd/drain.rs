@@ -31,7 +31,9 @@ use pmig_net::transport::ssh::Ssh;
 use pmig_proto::ExitStatus;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
+use pmig_proto::HomeMode;
 use pmig_proto::MigrateExtras;
+use pmig_proto::MigrateOptions;
 use pmig_proto::MigrationReport;
 use pmig_proto::Role;
 use pmig_proto::StrategyName;
@@ -109,6 +111,16 @@ pub(super) fn run(context: &Context, arguments: &DrainArgs) -> anyhow::Result<Ex
         // Parallel progress bars would overwrite each other.
         silent: context.json || addresses.len() > 1,
         addresses,
+        luggage: MigrateExtras {
+            copies: arguments.copy_files,
+            ..MigrateExtras::default()
+        },
+        options: MigrateOptions {
+            home: match arguments.sever {
+                true => HomeMode::Sever,
+                false => HomeMode::Drain,
+            },
+        },
         timeout_ms: arguments
             .timeout
             .map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX)),
@@ -192,13 +204,15 @@ struct LocalHost {
     machine: HostMachine,
     socket: PathBuf,
     addresses: Vec<PeerAddress>,
+    luggage: MigrateExtras,
+    options: MigrateOptions,
     timeout_ms: Option<u64>,
     silent: bool,
 }
 
 impl Host for LocalHost {
     fn explain(&self, process: &ProcessFacts) -> Result<Vec<Found>, Failure> {
-        explain::find(&self.machine, process)
+        explain::find(&self.machine, process, &self.luggage, &self.options)
     }
 
     fn migrate(&self, pid: u32, to: usize, is_dry: bool) -> Result<MigrationReport, Failure> {
@@ -206,7 +220,7 @@ impl Host for LocalHost {
         let address = self.addresses.get(to).ok_or_else(unknown)?;
         Ssh::of(&self.socket).log_in(address)?;
         let request = MigrateRequest {
-            luggage: MigrateExtras::default(),
+            luggage: self.luggage.clone(),
             target: Target::Process(pid),
             host: address.host.clone(),
             port: address.port,
@@ -220,7 +234,8 @@ impl Host for LocalHost {
         };
         let what = if is_dry { "checking" } else { "moving" };
         let progress = Progress::new(&format!("{what} {pid}"), self.silent);
-        let result = Client::connect(&self.socket)?.migrate(&request, |event| progress.show(event));
+        let client = Client::connect(&self.socket)?;
+        let result = client.migrate_with(&request, &self.options, |event| progress.show(event));
         progress.finish();
         result
     }

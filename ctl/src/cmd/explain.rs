@@ -15,6 +15,7 @@ use pmig_proto::ExitStatus;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::MigrateExtras;
+use pmig_proto::MigrateOptions;
 use pmig_proto::ObstacleReport;
 use pmig_proto::Target;
 use pmig_state::host::found::Found;
@@ -86,8 +87,9 @@ fn survey(
     machine: &HostMachine,
     target: &Target,
     luggage: &MigrateExtras,
+    options: &MigrateOptions,
 ) -> Result<Survey, Failure> {
-    let found = setns::aside(|| Ok(machine.survey(target, luggage)));
+    let found = setns::aside(|| Ok(machine.survey_with(target, luggage, options)));
     found.map_err(|error| Failure::new(FailureCode::SystemError, error.to_string()))?
 }
 
@@ -101,7 +103,10 @@ fn collect_obstacles(
         copies: arguments.copy_files,
         addresses: arguments.addresses.clone(),
     };
-    let survey = survey(&machine, target, &luggage)?;
+    let options = MigrateOptions {
+        home: arguments.home,
+    };
+    let survey = survey(&machine, target, &luggage, &options)?;
     let mut obstacles = survey.obstacles.clone();
     // The destination cannot check a refused target whose records do not form a valid tree.
     let can_ask_peer = !obstacles.iter().any(ObstacleReport::refuses) || !survey.is_odd;
@@ -157,8 +162,13 @@ fn print(explanation: &Explanation) -> io::Result<()> {
 }
 
 /// Returns the refusals and notes that `explain` would list for `process`.
-pub(super) fn find(machine: &HostMachine, process: &ProcessFacts) -> Result<Vec<Found>, Failure> {
+pub(super) fn find(
+    machine: &HostMachine,
+    process: &ProcessFacts,
+    luggage: &MigrateExtras,
+    options: &MigrateOptions,
+) -> Result<Vec<Found>, Failure> {
     let target = Target::Process(process.pid);
-    let survey = survey(machine, &target, &MigrateExtras::default())?;
+    let survey = survey(machine, &target, luggage, options)?;
     Ok(survey.obstacles.iter().map(Found::from).collect())
 }

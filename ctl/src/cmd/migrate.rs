@@ -11,6 +11,7 @@ use pmig_agent::client::Client;
 use pmig_net::transport::address::PeerAddress;
 use pmig_proto::ExitStatus;
 use pmig_proto::MigrateExtras;
+use pmig_proto::MigrateOptions;
 use pmig_proto::MigrationReport;
 use pmig_proto::StrategyName;
 
@@ -46,6 +47,9 @@ pub(super) fn run(
         streams: arguments.streams,
         user: None,
     };
+    let options = MigrateOptions {
+        home: arguments.home,
+    };
     // The agent reports an invalid host name.
     if let Ok(peer) = PeerAddress::parse(&request.host, request.port) {
         context.ssh().log_in(&peer)?;
@@ -54,7 +58,8 @@ pub(super) fn run(
         &format!("{} → {}", arguments.target, arguments.host),
         context.json,
     );
-    let result = Client::connect(&context.socket)?.migrate(&request, |event| progress.show(event));
+    let client = Client::connect(&context.socket)?;
+    let result = client.migrate_with(&request, &options, |event| progress.show(event));
     progress.finish();
     let report = result?;
     if context.json {

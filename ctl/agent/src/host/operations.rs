@@ -29,6 +29,7 @@ use pmig_core::obstacle;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::MigrateExtras;
+use pmig_proto::MigrateOptions;
 use pmig_proto::MigrationId;
 use pmig_proto::ObstacleReport;
 use pmig_proto::Role;
@@ -108,6 +109,15 @@ impl Machine for HostMachine {
     }
 
     fn survey(&self, target: &Target, luggage: &MigrateExtras) -> Result<Survey, Failure> {
+        self.survey_with(target, luggage, &MigrateOptions::default())
+    }
+
+    fn survey_with(
+        &self,
+        target: &Target,
+        luggage: &MigrateExtras,
+        options: &MigrateOptions,
+    ) -> Result<Survey, Failure> {
         let mut luggage = luggage.clone();
         for (bearer, addresses) in self.config.read()?.addresses() {
             let own = targets::roots(bearer).map_err(failure(FailureCode::SystemError))?;
@@ -117,7 +127,7 @@ impl Machine for HostMachine {
                 luggage.addresses.extend(addresses);
             }
         }
-        self.survey_until_stable(target, &luggage)
+        self.survey_until_stable(target, &luggage, options)
     }
 
     fn admit(&self, records: &[u8]) -> Result<Vec<ObstacleReport>, Failure> {

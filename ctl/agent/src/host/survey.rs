@@ -16,6 +16,7 @@ use pmig_proto::CopyMode;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::MigrateExtras;
+use pmig_proto::MigrateOptions;
 use pmig_proto::MigrationId;
 use pmig_proto::Target;
 use pmig_state::capture;
@@ -45,6 +46,7 @@ impl HostMachine {
         &self,
         target: &Target,
         luggage: &MigrateExtras,
+        options: &MigrateOptions,
     ) -> Result<Survey, Failure> {
         let mut vforked = VforkChildren::new();
         let mut looks = SurveyRetries::new();
@@ -92,7 +94,8 @@ impl HostMachine {
             if !are_frozen && looks.is_quick() && found.iter().any(Found::refuses) {
                 continue;
             }
-            let mut survey = match self.describe(&pids, records, tree, &vforked, luggage, still) {
+            let wanted = (luggage, options);
+            let mut survey = match self.describe(&pids, records, tree, &vforked, wanted, still) {
                 // A running process closes, unmaps and executes while it is read. Only a failure with frozen processes is believed.
                 Err(failure) if !are_frozen && !is_last => {
                     tracing::debug!(%failure, "the processes are surveyed again");
@@ -146,7 +149,7 @@ impl HostMachine {
         mut records: Vec<u8>,
         tree: Option<Result<Tree, ImageError>>,
         vforked: &VforkChildren,
-        luggage: &MigrateExtras,
+        (luggage, options): (&MigrateExtras, &MigrateOptions),
         still: Option<FreezeGuard>,
     ) -> Result<Survey, Failure> {
         let is_odd = matches!(tree, Some(Err(_)));

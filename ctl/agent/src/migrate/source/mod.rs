@@ -30,6 +30,7 @@ use pmig_proto::Abort;
 use pmig_proto::Capture;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
+use pmig_proto::MigrateOptions;
 use pmig_proto::MigrationId;
 use pmig_proto::MigrationReport;
 use pmig_proto::ObstacleReport;
@@ -82,7 +83,7 @@ const ATTEMPTS: u32 = 5;
 /// Migrates the target of `request`.
 pub(crate) fn migrate(
     agent: &Agent,
-    request: &MigrateRequest,
+    (request, options): (&MigrateRequest, &MigrateOptions),
     cancel: &Cancel,
     observer: Observer<'_>,
 ) -> Result<MigrationReport, Failure> {
@@ -94,7 +95,8 @@ pub(crate) fn migrate(
     }
     let mut attempt = 1;
     loop {
-        match migrate_once(agent, request, &address, &cancel.attempt()?, observer) {
+        let wanted = (request, options);
+        match migrate_once(agent, wanted, &address, &cancel.attempt()?, observer) {
             Err(failure) if attempt < ATTEMPTS && is_transient(&failure) => attempt += 1,
             Err(failure) => return Err(failure),
             Ok(report) => {
@@ -131,7 +133,7 @@ fn are_transient(obstacles: &[ObstacleReport]) -> bool {
 
 fn migrate_once(
     agent: &Agent,
-    request: &MigrateRequest,
+    (request, options): (&MigrateRequest, &MigrateOptions),
     address: &PeerAddress,
     cancel: &Cancel,
     observer: Observer<'_>,
@@ -159,6 +161,7 @@ fn migrate_once(
     SourceRun {
         agent,
         request,
+        options: options.clone(),
         cancel,
         migration,
         address: address.clone(),
@@ -176,6 +179,7 @@ fn migrate_once(
 struct SourceRun<'a> {
     agent: &'a Agent,
     request: &'a MigrateRequest,
+    options: MigrateOptions,
     cancel: &'a Cancel,
     migration: MigrationId,
     address: PeerAddress,
@@ -362,11 +366,11 @@ impl SourceRun<'_> {
     fn negotiate(&mut self) -> Result<(Survey, Vec<ObstacleReport>, Peer), Failure> {
         let (agent, cancel) = (self.agent, self.cancel);
         let (migration, address) = (self.migration, self.address.clone());
-        let (request, first) = (self.request, &mut self.pid);
+        let (request, options, first) = (self.request, &mut self.options, &mut self.pid);
         self.phases.run(Phase::Negotiate, |phases| {
-            let mut survey = survey_target(agent, request)?;
+            let mut survey = survey_target(agent, request, options)?;
             while agent.postcopy_table.finish(agent, survey.pid, cancel)? {
-                survey = survey_target(agent, request)?;
+                survey = survey_target(agent, request, options)?;
             }
             *first = survey.pid;
             agent.registry.set_pid(migration, Role::Source, survey.pid);
@@ -418,7 +422,7 @@ impl SourceRun<'_> {
         mut survey: Survey,
         mut own: Vec<ObstacleReport>,
     ) -> Result<(Vec<ObstacleReport>, Survey), Failure> {
-        let (agent, request) = (self.agent, self.request);
+        let (agent, request, options) = (self.agent, self.request, &self.options);
         self.phases.run(Phase::Admit, |_| {
             let mut asked = 0;
             loop {
@@ -433,7 +437,7 @@ impl SourceRun<'_> {
                 if asked > ADMISSION_RETRIES || !are_transient(&all) {
                     return Err(refusal(all));
                 }
-                let next = survey_target(agent, request)?;
+                let next = survey_target(agent, request, options)?;
                 // The processes have not changed, so the answer would not either.
                 if next.records == survey.records {
                     return Err(refusal(all));
@@ -558,8 +562,13 @@ impl SourceRun<'_> {
 }
 
 /// Surveys the running processes, and adds the obstacles that apply to an unprivileged requester.
-fn survey_target(agent: &Agent, request: &MigrateRequest) -> Result<Survey, Failure> {
-    let mut survey = agent.machine.survey(&request.target, &request.luggage)?;
+fn survey_target(
+    agent: &Agent,
+    request: &MigrateRequest,
+    options: &MigrateOptions,
+) -> Result<Survey, Failure> {
+    let machine = &agent.machine;
+    let mut survey = machine.survey_with(&request.target, &request.luggage, options)?;
     if let Some(user) = &request.user {
         survey.user.clone_from(&user.name);
         // Records that form no valid tree are refused anyway.

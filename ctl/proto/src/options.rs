@@ -1,0 +1,29 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The options of a migration that the first release's request has no room for.
+
+use serde::Deserialize;
+use serde::Serialize;
+
+/// What happens to the ties of the processes: what they have on this host and cannot take along.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
+#[serde(rename_all = "kebab-case")]
+pub enum HomeMode {
+    /// Leave a deputy on this host if the processes have ties, and relay them
+    #[default]
+    Auto,
+    /// Leave nothing: refuse ties, and let a waiting parent see the process killed
+    Never,
+    /// This host is about to shut down: only ties that the processes survive losing are relayed
+    #[value(skip)]
+    Drain,
+    /// As `Drain`, but all ties are relayed until the shutdown severs them
+    #[value(skip)]
+    Sever,
+}
+
+/// Options beside those of [`crate::MigrateExtras`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MigrateOptions {
+    /// What happens to ties.
+    pub home: HomeMode,
+}
