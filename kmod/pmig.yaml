@@ -221,6 +221,16 @@ attribute-sets:
         type: u32
         value: 26
         doc: An interface index.
+      -
+        name: program
+        type: u32
+        value: 27
+        doc: A file descriptor of the caller, for an executable.
+      -
+        name: arguments
+        type: binary
+        value: 28
+        doc: An argument vector, each string with its NUL.
 
 operations:
   list:
@@ -571,6 +581,44 @@ operations:
         reply:
           attributes:
             - socket
+    -
+      name: deputy
+      value: 26
+      doc: As kill, but one process of the committed source session executes the program instead of dying.
+      attribute-set: pmig
+      flags: [ admin-perm ]
+      do:
+        request:
+          attributes:
+            - session
+            - pid
+            - socket
+            - program
+            - arguments
+    -
+      name: stay
+      value: 27
+      doc: Leaves an IP socket on this host. Later captures of the session neither read its queues nor pause it.
+      attribute-set: pmig
+      flags: [ admin-perm ]
+      do:
+        request:
+          attributes:
+            - session
+            - socket
+    -
+      name: demand
+      value: 28
+      doc: Tells for how many bytes of input a task waits on a pipe, terminal or socket.
+      attribute-set: pmig
+      flags: [ admin-perm ]
+      do:
+        request:
+          attributes:
+            - socket
+        reply:
+          attributes:
+            - bytes
 
 mcast-groups:
   list:

@@ -59,10 +59,12 @@ const FROZEN: Msecs = 3000;
 pub(crate) type Subject<'a> = (&'a Task, Option<&'a Parks>);
 
 /// Captures processes, and what they share, as one stream. Processes with parks are frozen and are captured completely:
-/// their TCP sockets are returned too, and `holds` drop all packets from then on.
+/// their TCP sockets are returned too, except those whose open files are at the sorted addresses `staying`, and `holds`
+/// drop all packets from then on.
 pub(crate) fn capture(
     subjects: &[Subject<'_>],
     holds: &mut [Hold],
+    staying: &[usize],
 ) -> Result<(KVVec<u8>, KVVec<MigratingSocket>), Failure> {
     let mut leaders = KVVec::with_capacity(subjects.len(), GFP_KERNEL)?;
     for (leader, _) in subjects {
@@ -99,7 +101,7 @@ pub(crate) fn capture(
     mempolicy::of_files(&mut records, &files)?;
     tty::capture(&mut records, &files, is_frozen)?;
     unix::capture(&mut records, &files, is_frozen)?;
-    let moving = inet::capture(&mut records, &files, is_frozen, holds)?;
+    let moving = inet::capture(&mut records, &files, is_frozen, holds, staying)?;
     io_uring::capture(&mut records, &files, is_frozen, &retry_budget)?;
     sysv::capture(&mut records, &files, &owners)?;
     mqueue::capture(&mut records, &files, is_frozen)?;

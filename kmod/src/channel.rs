@@ -3,6 +3,8 @@
 //! Handles the requests of the generic netlink family ([`pmig_wire::netlink`]).
 
 use crate::capture;
+use crate::kx::demand;
+use crate::kx::deputy::Deputy;
 use crate::kx::fault;
 use crate::kx::file::FileRef;
 use crate::kx::inet;
@@ -279,13 +281,28 @@ fn in_flight(request: &Request<'_>) -> Result<(), Failure> {
         .send()?)
 }
 
+fn deputy(request: &Request<'_>) -> Result<(), Failure> {
+    let program = request.u32(Attribute::Program)?;
+    let socket = request.u32(Attribute::Socket)?;
+    let arguments = request.blob(Attribute::Arguments)?;
+    let deputy = |thread| Deputy::new(thread, program, socket, arguments);
+    session(request)?.leave_deputy(&task(request)?, deputy)
+}
+
+fn demand(request: &Request<'_>) -> Result<(), Failure> {
+    let bytes = demand::of(&FileRef::of_caller(request.u32(Attribute::Socket)?)?)?;
+    Ok(Reply::new(request, 64)?
+        .put(Attribute::Bytes, &bytes.to_ne_bytes())?
+        .send()?)
+}
+
 fn survey(request: &Request<'_>) -> Result<Dump, Failure> {
     let tasks = tasks(request, true)?;
     let mut subjects = KVVec::with_capacity(tasks.len(), GFP_KERNEL)?;
     for task in tasks.iter() {
         subjects.push((task, None), GFP_KERNEL)?;
     }
-    let (records, _) = capture::capture(&subjects, &mut [])?;
+    let (records, _) = capture::capture(&subjects, &mut [], &[])?;
     // A process that has lost its PID cannot be identified in the records.
     match tasks.iter().any(|task| task.global_tgid() == 0) {
         true => Err(Failure::new(
@@ -360,6 +377,11 @@ impl Handler for Channel {
             Command::Keep => keep(request),
             Command::Kept => kept(request),
             Command::InFlight => in_flight(request),
+            Command::Deputy => deputy(request),
+            Command::Stay => {
+                session(request)?.stay(&FileRef::of_caller(request.u32(Attribute::Socket)?)?)
+            }
+            Command::Demand => demand(request),
             Command::Share => session(request)?.share(request.blob(Attribute::Records)?),
             Command::Survey | Command::Capture | Command::Status | Command::Event => {
                 Err(EOPNOTSUPP.into())

@@ -5,6 +5,7 @@
 //! A session belongs to the netlink socket that created it. Until it is committed it ends with that socket: a source
 //! session thaws its processes, a destination session kills its vessels. A committed session waits for a new owner.
 
+mod deputy;
 mod member;
 mod registry;
 
@@ -55,6 +56,9 @@ pub(crate) struct Inner {
     pub(crate) members: KVec<Member>,
     /// The migrating TCP connections, once they are captured or restored.
     moving: KVVec<MigratingSocket>,
+    /// Addresses of the open files of sockets that stay on this host. They are only compared: a reference would count
+    /// as that of another process.
+    staying: KVVec<usize>,
     /// Packet blocks that hide the downtime from the processes' peers, one for each network namespace.
     holds: KVec<Hold>,
     /// The files through which post-copy delivers pages to the restored processes. They must stay open even if the
@@ -327,7 +331,12 @@ impl Session {
             // commit.
             member.captured = Some(member.signal_summary()?);
         }
-        let Inner { members, holds, .. } = &mut *inner;
+        let Inner {
+            members,
+            holds,
+            staying,
+            ..
+        } = &mut *inner;
         let mut subjects: KVVec<capture::Subject<'_>> =
             KVVec::with_capacity(leaders.len(), GFP_KERNEL)?;
         for leader in leaders {
@@ -344,7 +353,7 @@ impl Session {
                 format_args!("the session holds other processes"),
             ));
         }
-        let (records, moving) = capture::capture(&subjects, holds)?;
+        let (records, moving) = capture::capture(&subjects, holds, staying)?;
         drop(subjects);
         inner.moving = moving;
         if !inner.holds.is_empty() {

@@ -196,6 +196,7 @@ pub const fn file_kind(kind: FileKind) -> Option<&'static Obstacle> {
         | FileKind::IoUring
         | FileKind::BpfMap
         | FileKind::Tun
+        | FileKind::Relayed
         | FileKind::Kernel
         | FileKind::Path => None,
         FileKind::CharDevice => Some(&found::CHAR_DEVICE),

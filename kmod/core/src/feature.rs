@@ -162,7 +162,7 @@ pub const FEATURES: &[Feature] = &[
     ),
     feature(
         "F5",
-        "pipes, terminals and sockets whose other end stays behind: connections to syslog and the journal",
+        "pipes, terminals and unix sockets whose other end stays behind: relayed, except that connections to syslog and the journal are made again",
         Coverage::Part,
     ),
     feature("F6", "unix sockets", Coverage::Part),
@@ -174,8 +174,8 @@ pub const FEATURES: &[Feature] = &[
     ),
     feature(
         "F9",
-        "TCP connections whose address stays on the source",
-        Coverage::Refused,
+        "TCP sockets and connected UDP sockets whose address stays on the source: relayed",
+        Coverage::Part,
     ),
     feature("F10", "UDP sockets", Coverage::Part),
     feature(

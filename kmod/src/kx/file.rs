@@ -167,9 +167,13 @@ impl FileRef {
 
     /// Installs the file in the calling task and returns the new file descriptor.
     pub(crate) fn receive(&self) -> Result<u32> {
+        self.receive_with(bindings::O_CLOEXEC)
+    }
+
+    /// As [`Self::receive`], with `O_CLOEXEC` or 0 as `flags`.
+    pub(super) fn receive_with(&self, flags: u32) -> Result<u32> {
         // SAFETY: The file is alive: this value has a reference. The descriptor gets another one.
-        let number =
-            unsafe { bindings::receive_fd(self.as_ptr(), ptr::null_mut(), bindings::O_CLOEXEC) };
+        let number = unsafe { bindings::receive_fd(self.as_ptr(), ptr::null_mut(), flags) };
         u32::try_from(number).map_err(|_| Error::from_errno(number))
     }
 

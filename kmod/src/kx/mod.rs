@@ -12,6 +12,8 @@ mod call;
 mod cred;
 mod deadline;
 mod deferred;
+pub(crate) mod demand;
+pub(crate) mod deputy;
 mod description;
 pub(crate) mod dispatch;
 mod facts;

@@ -19,6 +19,7 @@
 use crate::kx::aio;
 use crate::kx::call;
 use crate::kx::deadline;
+use crate::kx::deputy::Deputy;
 use crate::kx::mm;
 use crate::kx::restart;
 use crate::kx::ring;
@@ -95,6 +96,8 @@ pub(crate) enum TaskRequest {
     Take(Take),
     /// Creates a dirty tracker for its mm.
     Watch(Arc<Watch>),
+    /// Makes the task execute another program when it is released.
+    Deputy(Deputy),
 }
 
 impl TaskRequest {
@@ -104,6 +107,7 @@ impl TaskRequest {
             Self::PlaceAio(from) => aio::place_own(from),
             Self::Take(take) => take.run(),
             Self::Watch(watch) => watch.make(),
+            Self::Deputy(deputy) => deputy.prepare(),
         }
     }
 

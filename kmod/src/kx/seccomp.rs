@@ -14,6 +14,7 @@ mod filter;
 use super::live::read_once;
 use super::park::FrozenTask;
 use super::signal::SiglockGuard;
+use super::sync::SpinGuard;
 use super::task::Flag;
 use super::task::Task;
 use crate::sys;
@@ -119,6 +120,17 @@ pub(super) fn ask_tracer(task: &Task) -> bool {
         });
         action == bindings::SECCOMP_RET_TRACE
     })
+}
+
+/// Turns seccomp off for the current task and its future children. It keeps the reference to its filters until it exits.
+pub(super) fn disable_current(task: &Task) {
+    task.assign_flag(Flag::SECCOMP, false);
+    // SAFETY: The current task has its `sighand_struct`, whose lock protects the mode (`seccomp_assign_mode()`).
+    unsafe {
+        let current = bindings::get_current();
+        let _lock = SpinGuard::lock_irq(&raw mut (*(*current).sighand).siglock);
+        (*current).seccomp.mode = bindings::SECCOMP_MODE_DISABLED as i32;
+    }
 }
 
 /// Puts a parked thread into strict mode, or gives it filters. Fails with `EBUSY` if it has a mode already.

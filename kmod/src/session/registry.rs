@@ -41,6 +41,7 @@ impl Session {
                     core,
                     members: KVec::new(),
                     moving: KVVec::new(),
+                    staying: KVVec::new(),
                     holds: KVec::new(),
                     kept: KVVec::new(),
                 }),

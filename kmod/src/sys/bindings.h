@@ -28,6 +28,7 @@ const fmode_t PMIG_FMODE_PATH = FMODE_PATH;
 const unsigned long PMIG_MAP_ANONYMOUS = MAP_ANONYMOUS;
 const unsigned long PMIG_MAP_PRIVATE = MAP_PRIVATE;
 const int PMIG_N_TTY = N_TTY;
+const unsigned long PMIG_PROT_EXEC = PROT_EXEC;
 const unsigned long PMIG_PROT_READ = PROT_READ;
 const unsigned long PMIG_PROT_WRITE = PROT_WRITE;
 const unsigned long PMIG_SB_KERNMOUNT = SB_KERNMOUNT;

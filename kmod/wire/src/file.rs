@@ -70,11 +70,13 @@ pub enum FileKind {
     BpfMap = 26,
     /// `/dev/net/tun`.
     Tun = 27,
+    /// A pipe, terminal or socket that stays on the home node and is relayed ([`crate::ties`]). Only the agent sets it.
+    Relayed = 28,
 }
 
 impl FileKind {
     /// Every kind, in numerical order.
-    pub const ALL: [FileKind; 27] = [
+    pub const ALL: [FileKind; 28] = [
         FileKind::Regular,
         FileKind::Directory,
         FileKind::Pipe,
@@ -102,6 +104,7 @@ impl FileKind {
         FileKind::Other,
         FileKind::BpfMap,
         FileKind::Tun,
+        FileKind::Relayed,
     ];
 
     /// Returns the kind with this wire value.

@@ -70,6 +70,7 @@ pub mod signal;
 pub mod sysv;
 pub mod terminal;
 pub mod thread;
+pub mod ties;
 pub mod timer;
 pub mod trace;
 pub mod tun;

@@ -13,6 +13,12 @@ pub const FAMILY: &str = "pmig";
 pub const VERSION: u8 = 1;
 /// Name of the multicast group that carries [`Command::Event`].
 pub const EVENTS: &str = "events";
+/// The only environment variable of the program that [`Command::Deputy`] starts.
+pub const DEPUTY_VARIABLE: &str = "PMIG_MAILBOX";
+/// Maximum size of [`Attribute::Arguments`].
+pub const MAX_ARGUMENTS: usize = 4096;
+/// In the reply to [`Command::Demand`]: a task waits, as in `poll`, without having said for how many bytes.
+pub const ANY_BYTES: u64 = u64::MAX;
 
 /// The requests. `dump` means that the request is made with `NLM_F_DUMP` and answered by several messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -88,11 +94,21 @@ pub enum Command {
     /// Returns the open file at index `Kind` among those in flight in the unix socket `Socket` or in its pending
     /// connections. The message stays queued. Reply: `Socket`, a file descriptor.
     InFlight = 25,
+    /// As `Kill`, but the process `Pid` of the committed source `Session` executes `Program` with `Arguments` instead
+    /// of dying. It has all signals blocked, no seccomp filter, and `Socket` at the fd that [`DEPUTY_VARIABLE`] names.
+    /// Fails with `EAGAIN` while job control keeps it stopped.
+    Deputy = 26,
+    /// Leaves the IP socket `Socket` on this host: later captures of `Session` describe it as a survey does, and it is
+    /// neither paused nor silenced.
+    Stay = 27,
+    /// Tells whether a task waits for input on the pipe, terminal or socket `Socket`. Reply: `Bytes`, the count of a
+    /// blocked `read`, [`ANY_BYTES`] if that is unknown, or 0 if none waits or input is queued.
+    Demand = 28,
 }
 
 impl Command {
     /// Every command, in numerical order.
-    pub const ALL: [Command; 25] = [
+    pub const ALL: [Command; 28] = [
         Command::Hello,
         Command::Survey,
         Command::SessionNew,
@@ -118,6 +134,9 @@ impl Command {
         Command::Keep,
         Command::Kept,
         Command::InFlight,
+        Command::Deputy,
+        Command::Stay,
+        Command::Demand,
     ];
 
     /// Returns the command with this wire value.
@@ -184,11 +203,15 @@ pub enum Attribute {
     Addresses = 25,
     /// u32. An interface index.
     Interface = 26,
+    /// u32. A file descriptor of the caller: an executable.
+    Program = 27,
+    /// Bytes: an argument vector, each string with its NUL, at most [`MAX_ARGUMENTS`].
+    Arguments = 28,
 }
 
 impl Attribute {
     /// The highest number.
-    pub const MAX: u16 = Attribute::Interface as u16;
+    pub const MAX: u16 = Attribute::Arguments as u16;
 }
 
 /// Which side of a migration a session is. 0 is invalid.

@@ -310,11 +310,13 @@ pub enum Kind {
     CgroupV1 = 225,
     /// [`crate::membership::Autogroup`]
     Autogroup = 226,
+    /// [`crate::ties::Ties`]
+    Ties = 227,
 }
 
 impl Kind {
     /// Every kind, in numerical order.
-    pub const ALL: [Kind; 134] = [
+    pub const ALL: [Kind; 135] = [
         Kind::Process,
         Kind::Limits,
         Kind::Clocks,
@@ -449,6 +451,7 @@ impl Kind {
         Kind::Login,
         Kind::CgroupV1,
         Kind::Autogroup,
+        Kind::Ties,
     ];
 
     /// Returns the kind with this wire value.

@@ -184,6 +184,12 @@ obstacles! {
     CONTAINER_NETWORK, Refusal, Destination, "O19", "container-network",
         "podman on the destination cannot give {object} the same network as on this host",
         "create a network with the same name and subnet on the destination; see podman network inspect";
+    RELAY_MISSING, Refusal, Destination, "F5", "relay-missing-there",
+        "the destination cannot relay ties: {object}",
+        "install pmig-relay there, beside pmigctl or in /usr/libexec/pmig, and reload the module";
+    HOME_UNREACHABLE, Refusal, Destination, "F5", "home-unreachable",
+        "the destination cannot reach the agent of the home node, which relays the ties: {object}",
+        "let the destination connect to that port, or use --home=never";
     LOG_MISSING, Refusal, Destination, "F5", "log-missing",
         "the destination has no log socket at {object}",
         "start systemd-journald or a syslog daemon on the destination";

@@ -84,6 +84,35 @@ obstacles! {
         "{object} has a controlling terminal whose other end stays on this host",
         "migrate it together with the program that holds the pty master (script, tmux), or start it with setsid";
 
+    // Ties, which a deputy relays.
+    TIE_PARENT, Note, Source, "P2", "tie-parent",
+        "the parent of {object} stays on the home node, and waits for a deputy with the same PID",
+        "nothing to do: if the home node goes away, the process goes on as an orphan";
+    TIE_TERMINAL, Note, Source, "F5", "tie-terminal",
+        "{object} stays on the home node, and is relayed",
+        "nothing to do: if the home node goes away, `pmigctl attach` connects to the terminal";
+    TIE_PIPE, Note, Source, "F5", "tie-pipe",
+        "{object} is a pipe to the home node: it is relayed, and breaks if that host goes away",
+        "keep the home node running, or migrate the processes at both ends together";
+    TIE_SOCKET, Note, Source, "F5", "tie-unix-socket",
+        "{object} is a unix socket to the home node: it is relayed, and breaks if that host goes away",
+        "keep the home node running; file descriptors cannot be passed over the socket any more";
+    TIE_CONNECTION, Note, Source, "F9", "tie-connection",
+        "{object} uses an address of the home node: it is relayed, and breaks if that host goes away",
+        "keep the home node running, or migrate the address too (--address)";
+    LOCAL_SERVICES, Note, Source, "F5", "new-connections-local",
+        "{object} uses services of the home node, but its new connections will start from the destination",
+        "nothing to do unless it reconnects to localhost or to a socket file";
+    LISTENER_LEAVES, Note, Source, "F7", "listener-leaves",
+        "{object} will accept new clients on the destination, and no longer on this host",
+        "point new clients at the destination; a listener that is bound to one address of this host is relayed instead";
+    RELAY_MISSING, Refusal, Source, "F5", "relay-missing",
+        "{object} has ties, but this host lacks pmig-relay or has an older pmig.ko loaded",
+        "install pmig-relay beside pmigctl or in /usr/libexec/pmig and reload the module, or use --home=never";
+    RELAY_BUSY, Refusal, Source, "F5", "relay-busy",
+        "the relay cannot be handed over: {object}",
+        "try again in a moment";
+
     // Threads.
     SECCOMP_LISTENER, Refusal, Source, "T18", "seccomp-listener",
         "{object} has a seccomp filter with a user notification listener",

@@ -2,6 +2,7 @@
 
 //! Captures IPv4 and IPv6 sockets, their queued data and their accept queues.
 
+use crate::kx::file::FileRef;
 use crate::kx::inet::Facts;
 use crate::kx::inet::Hold;
 use crate::kx::inet::InetRef;
@@ -83,15 +84,25 @@ fn shutdown_of(facts: &Facts, socket: &mut InetSocket) -> Option<InetShutdown> {
     fits.then_some(left)
 }
 
+fn stays(file: &FileRef, staying: &[usize]) -> bool {
+    staying.binary_search(&file.key()).is_ok()
+}
+
+/// Returns the open files that do not stay on this host.
+fn leaving<'a>(files: &'a Files, staying: &'a [usize]) -> impl Iterator<Item = &'a FileRef> {
+    let all = files.all().map(|(_, file)| file);
+    all.filter(move |file| !stays(file, staying))
+}
+
 /// Waits for a limited time until no connection of the frozen processes is in its handshake.
-fn await_handshakes(files: &Files) {
+fn await_handshakes(files: &Files, staying: &[usize]) {
     let begins = |file| {
         InetRef::of(file)
             .and_then(|one| one.facts(0))
             .is_some_and(|facts| facts.is_in_handshake)
     };
     for _ in 0..HANDSHAKE {
-        if !files.all().any(|(_, file)| begins(file)) {
+        if !leaving(files, staying).any(begins) {
             break;
         }
         time::sleep(1);
@@ -99,30 +110,31 @@ fn await_handshakes(files: &Files) {
 }
 
 /// Captures all known sockets. For frozen processes it also captures queued data, makes `holds` drop all packets, and
-/// returns the TCP sockets.
+/// returns the TCP sockets. Those in `staying` are only described.
 pub(crate) fn capture(
     records: &mut Records,
     files: &Files,
     is_frozen: bool,
     holds: &mut [Hold],
+    staying: &[usize],
 ) -> Result<KVVec<MigratingSocket>> {
     let mut moving = KVVec::new();
     if is_frozen {
-        await_handshakes(files);
+        await_handshakes(files, staying);
         holds.iter_mut().try_for_each(Hold::close)?;
     }
-    for (_, file) in files.all().filter(|_| is_frozen) {
+    for file in leaving(files, staying).filter(|_| is_frozen) {
         if let Some(connection) = MigratingSocket::of(file) {
             moving.push(connection, GFP_KERNEL)?;
         }
     }
     // Data that the two ends of a connection sent before the freeze may still be in flight between them.
     for _ in 0..ATTEMPTS {
-        let before = is_frozen.then(|| progress(files)).transpose()?;
+        let before = is_frozen.then(|| progress(files, staying)).transpose()?;
         let mut found = Records::new();
-        describe(&mut found, files, is_frozen, holds)?;
+        describe(&mut found, files, is_frozen, holds, staying)?;
         let is_settled = match before {
-            Some(before) => *progress(files)? == *before,
+            Some(before) => *progress(files, staying)? == *before,
             None => true,
         };
         if is_settled {
@@ -137,9 +149,9 @@ pub(crate) fn capture(
 type Progress = (U32, [U32; 3], [U32; 2]);
 
 /// Returns the progress of all connections.
-fn progress(files: &Files) -> Result<KVVec<Progress>> {
+fn progress(files: &Files, staying: &[usize]) -> Result<KVVec<Progress>> {
     let mut all = KVVec::new();
-    for (_, file) in files.all() {
+    for file in leaving(files, staying) {
         if let Some(facts) = InetRef::of(file).and_then(|one| one.facts(0)) {
             let tcp = &facts.connection;
             let sent = [tcp.send_first, tcp.send_next, tcp.send_end];
@@ -179,7 +191,8 @@ impl End<'_> {
 struct SocketWriter<'a> {
     records: &'a mut Records,
     is_frozen: bool,
-    /// Empty if queued data is not captured.
+    /// Whether the queued data of the current socket is captured.
+    reads_queues: bool,
     buffer: KVVec<u8>,
     /// The ID for the next connection that has no file.
     next: u32,
@@ -232,7 +245,7 @@ impl SocketWriter<'_> {
 
     /// Captures the queued datagrams of a socket.
     fn datagrams(&mut self, socket: InetRef<'_>, id: u32) -> Result {
-        if self.buffer.is_empty() {
+        if !self.reads_queues {
             return Ok(());
         }
         socket.datagrams(&mut self.buffer, |datagram, payload| {
@@ -247,7 +260,7 @@ impl SocketWriter<'_> {
     /// Captures one queue of a connection, starting at sequence number `first`.
     fn waiting(&mut self, end: End<'_>, id: u32, (queue, first): (u32, u32)) -> Result {
         let mut sequence = first;
-        while !self.buffer.is_empty() {
+        while self.reads_queues {
             let copied = end.bytes(queue == RECEIVED, sequence, &mut self.buffer)?;
             if copied == 0 {
                 break;
@@ -265,10 +278,17 @@ impl SocketWriter<'_> {
 }
 
 /// Captures all sockets and their queued data.
-fn describe(records: &mut Records, files: &Files, is_frozen: bool, holds: &[Hold]) -> Result {
+fn describe(
+    records: &mut Records,
+    files: &Files,
+    is_frozen: bool,
+    holds: &[Hold],
+    staying: &[usize],
+) -> Result {
     let mut writer = SocketWriter {
         records,
         is_frozen,
+        reads_queues: false,
         buffer: KVVec::new(),
         next: FIRST_WAITING,
     };
@@ -280,6 +300,7 @@ fn describe(records: &mut Records, files: &Files, is_frozen: bool, holds: &[Hold
         let Some(socket) = InetRef::of(file) else {
             continue;
         };
+        writer.reads_queues = is_frozen && !stays(file, staying);
         let mut end = End::Of(socket, 0);
         let mut names = (id, 0);
         let mut place = 0u32;
@@ -295,6 +316,7 @@ fn describe(records: &mut Records, files: &Files, is_frozen: bool, holds: &[Hold
             names = (0, id);
         }
     }
+    writer.reads_queues = is_frozen;
     for hold in holds {
         let mut place = 0u32;
         while let Some(facts) = hold.facts(place) {
