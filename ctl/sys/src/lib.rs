@@ -7,6 +7,7 @@
 pub mod bpf;
 pub mod command;
 pub mod file;
+pub mod job;
 pub mod kernel;
 pub mod landlock;
 pub mod memory;
@@ -20,6 +21,7 @@ pub mod procfs;
 pub mod rtnetlink;
 pub mod setns;
 pub mod sysv;
+pub mod terminal;
 pub mod tracker;
 pub mod tun;
 pub mod userfaultfd;

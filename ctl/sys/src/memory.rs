@@ -20,11 +20,18 @@ use std::time::Duration;
 
 /// Creates a memfd. `executable` selects `MFD_EXEC` or `MFD_NOEXEC_SEAL`.
 pub fn memfd(name: &CStr, executable: bool) -> io::Result<OwnedFd> {
-    let wanted = if executable {
-        MFD_EXEC
-    } else {
-        MFD_NOEXEC_SEAL
-    };
+    match executable {
+        true => memfd_with(name, MFD_EXEC),
+        false => memfd_with(name, MFD_NOEXEC_SEAL),
+    }
+}
+
+/// Creates an executable memfd that can be sealed.
+pub fn sealable_memfd(name: &CStr) -> io::Result<OwnedFd> {
+    memfd_with(name, MFD_EXEC | libc::MFD_ALLOW_SEALING)
+}
+
+fn memfd_with(name: &CStr, wanted: libc::c_uint) -> io::Result<OwnedFd> {
     let create = |flags: libc::c_uint| {
         // SAFETY: the name is NUL-terminated.
         check_errno(unsafe { libc::memfd_create(name.as_ptr(), flags) }.into())

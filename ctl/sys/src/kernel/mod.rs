@@ -83,6 +83,25 @@ pub trait Kernel: Send + fmt::Debug {
     fn in_flight(&mut self, _socket: BorrowedFd<'_>, _index: u32) -> Result<OwnedFd, KernelError> {
         Err(io::Error::from(io::ErrorKind::Unsupported).into())
     }
+    /// Ends a committed source session like [`Kernel::kill`], but makes the process `pid` execute `program`. See
+    /// [`Command::Deputy`].
+    fn deputy(
+        &mut self,
+        _session: u32,
+        _pid: u32,
+        [_program, _socket]: [BorrowedFd<'_>; 2],
+        _arguments: &[u8],
+    ) -> Result<(), KernelError> {
+        Err(io::Error::from(io::ErrorKind::Unsupported).into())
+    }
+    /// Leaves an IP socket of the frozen processes on this host, untouched by later captures.
+    fn stay(&mut self, _session: u32, _socket: BorrowedFd<'_>) -> Result<(), KernelError> {
+        Err(io::Error::from(io::ErrorKind::Unsupported).into())
+    }
+    /// Returns for how many bytes of input a task waits on `file`. See [`Command::Demand`].
+    fn demand(&mut self, _file: BorrowedFd<'_>) -> Result<u64, KernelError> {
+        Err(io::Error::from(io::ErrorKind::Unsupported).into())
+    }
     /// Receives pages for the vessel `pid` from `socket` until the stream ends. Fails once the session has received
     /// more than `most` pages.
     fn receive_pages(

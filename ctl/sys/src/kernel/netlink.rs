@@ -381,6 +381,32 @@ impl Kernel for NetlinkKernel {
         self.call_for_descriptor(request)
     }
 
+    fn deputy(
+        &mut self,
+        session: u32,
+        pid: u32,
+        [program, socket]: [BorrowedFd<'_>; 2],
+        arguments: &[u8],
+    ) -> Result<(), KernelError> {
+        let request = Request::session(Command::Deputy, session)
+            .u32(Attribute::Pid, pid)
+            .u32(Attribute::Socket, descriptor_number(socket))
+            .u32(Attribute::Program, descriptor_number(program))
+            .attribute(Attribute::Arguments, arguments.to_vec());
+        self.execute(request)
+    }
+
+    fn stay(&mut self, session: u32, socket: BorrowedFd<'_>) -> Result<(), KernelError> {
+        let request = Request::session(Command::Stay, session)
+            .u32(Attribute::Socket, descriptor_number(socket));
+        self.execute(request)
+    }
+
+    fn demand(&mut self, file: BorrowedFd<'_>) -> Result<u64, KernelError> {
+        let request = Request::new(Command::Demand).u32(Attribute::Socket, descriptor_number(file));
+        self.call(request, |attributes| attributes.u64(Attribute::Bytes))
+    }
+
     fn kept(&mut self, session: u32, number: u32) -> Result<OwnedFd, KernelError> {
         let request = Request::session(Command::Kept, session).u32(Attribute::Kind, number);
         self.call_for_descriptor(request)

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! System calls on sockets.
 
+pub mod rights;
 pub mod tls;
 
 use crate::check_errno;
@@ -35,6 +36,35 @@ pub fn option(
     check_errno(result.into())?;
     value.truncate(length as usize);
     Ok(value)
+}
+
+/// Returns an integer socket option.
+pub fn number_option(socket: BorrowedFd<'_>, name: (i32, i32)) -> io::Result<i32> {
+    let bytes = option(socket, name, size_of::<i32>())?;
+    let bytes = bytes.try_into().map_err(|_| io::ErrorKind::InvalidData)?;
+    Ok(i32::from_ne_bytes(bytes))
+}
+
+fn queued(socket: BorrowedFd<'_>, only_unsent: bool) -> io::Result<usize> {
+    let request = if only_unsent {
+        libc::SIOCOUTQNSD
+    } else {
+        libc::TIOCOUTQ
+    };
+    let mut bytes: libc::c_int = 0;
+    // SAFETY: both requests write one `int`, which outlives the call.
+    check_errno(unsafe { libc::ioctl(socket.as_raw_fd(), request, &mut bytes) }.into())
+        .map(|_| bytes as usize)
+}
+
+/// Returns the bytes in the send queue of a TCP socket, and how many of them are not sent yet.
+pub fn send_queue(socket: BorrowedFd<'_>) -> io::Result<(usize, usize)> {
+    Ok((queued(socket, false)?, queued(socket, true)?))
+}
+
+/// Returns the memory of what was sent on a unix socket and is not read yet.
+pub fn unread_by_peer(socket: BorrowedFd<'_>) -> io::Result<usize> {
+    queued(socket, false)
 }
 
 /// Returns the classic BPF filter of a socket as it was attached; empty if it has none. Fails if the kernel has no

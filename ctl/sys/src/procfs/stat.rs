@@ -52,6 +52,21 @@ impl Stat {
         self.field(6)
     }
 
+    /// Returns the process group ID.
+    pub fn group(&self) -> Option<u32> {
+        self.field(5)
+    }
+
+    /// Returns the device number of the controlling terminal, or 0.
+    pub fn terminal(&self) -> Option<u32> {
+        self.field::<i32>(7).map(|device| device as u32)
+    }
+
+    /// Returns the foreground process group of the controlling terminal, if there is one.
+    pub fn foreground(&self) -> Option<u32> {
+        self.field(8)
+    }
+
     /// Returns whether any of these `PF_*` flags is set.
     pub fn has_any_flag(&self, flags: libc::c_int) -> Option<bool> {
         Some(self.field::<u64>(9)? & u64::from(flags as u32) != 0)

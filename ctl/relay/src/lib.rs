@@ -1,0 +1,52 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The two ends of a relay: the [`deputy`] on a process's home node, and the [`proxy`] on the host where it runs.
+//!
+//! ```text
+//! parent, terminal, peers ── deputy ── agent ═══ TLS ═══ agent ── proxy ── process
+//! ```
+//!
+//! Both are the program `pmig-relay`. They hold all state, and the agents only carry [`frame`]s between them, so a relay
+//! outlives either agent and any connection. [`stream`] makes the [`message`]s reliable. Each pipe, terminal or socket
+//! is a [`channel`] with its own flow control. An agent reaches its local end through a [`mailbox`].
+//!
+//! The program is linked statically and executed from a memfd, because a deputy keeps the root directory and the
+//! Landlock domain of its process, and may be unable to open any file.
+#![forbid(unsafe_code)]
+
+pub mod channel;
+mod channels;
+pub mod deputy;
+pub mod frame;
+pub mod mailbox;
+pub mod message;
+pub mod program;
+pub mod proxy;
+pub mod spec;
+pub mod stream;
+mod terminal;
+#[cfg(test)]
+mod tests;
+
+use crate::mailbox::Mailbox;
+use crate::spec::Setup;
+use pmig_sys::job::Startup;
+use pmig_wire::netlink::DEPUTY_VARIABLE;
+use std::io;
+
+/// The version of all formats of this crate. A relay keeps running the program that started it, whatever is installed
+/// later, so they only ever grow: variants are added at the end, and fields never.
+pub const VERSION: u32 = 1;
+
+/// Runs as the deputy or the proxy that the first message in the mailbox describes.
+pub fn run(startup: Startup) -> io::Result<()> {
+    let fd = std::env::var(DEPUTY_VARIABLE).ok();
+    let fd = fd.and_then(|text| text.parse().ok());
+    let fd = fd.ok_or_else(|| io::Error::other("only the pmig agent starts this program"))?;
+    let (own, spare, forker) = startup.keep_only(fd)?;
+    // The user's other processes, which may be more confined, must not ptrace it. Nor does it dump core.
+    nix::sys::prctl::set_dumpable(false)?;
+    match Mailbox::open(own, spare)? {
+        (mailbox, Setup::Deputy(setup), files) => deputy::run(mailbox, setup, files, &forker),
+        (mailbox, Setup::Proxy(setup), files) => proxy::run(mailbox, *setup, files),
+    }
+}

@@ -1,0 +1,178 @@
+// SPDX-License-Identifier: GPL-2.0
+//! How an agent reaches a deputy or a proxy of its host.
+//!
+//! A mailbox is a socket pair. The relay keeps both ends, and any later agent takes a copy of one with `pidfd_getfd`. So
+//! a relay needs no right to connect to anything, and nobody but root can reach it.
+//!
+//! A message is the count of its file descriptors as a `u32`, with as many further `u32`s as it takes to carry them. The
+//! first is a memfd with the value in postcard encoding. The relay itself writes only [`STARTED`] and [`ALONE`] there, and
+//! answers on a socket that comes with the order.
+
+use crate::spec::Origin;
+use crate::spec::Setup;
+use nix::sys::socket::socketpair;
+use nix::sys::socket::AddressFamily;
+use nix::sys::socket::MsgFlags;
+use nix::sys::socket::SockFlag;
+use nix::sys::socket::SockType;
+use pmig_sys::job;
+use pmig_sys::memory;
+use pmig_sys::net::rights;
+use pmig_sys::process;
+use serde::de::DeserializeOwned;
+use serde::Deserialize;
+use serde::Serialize;
+use std::fs::File;
+use std::io;
+use std::io::Read;
+use std::io::Seek;
+use std::io::Write;
+use std::os::fd::AsFd;
+use std::os::fd::AsRawFd;
+use std::os::fd::BorrowedFd;
+use std::os::fd::OwnedFd;
+use std::time::Duration;
+
+/// The fd at which a relay keeps the agent's end.
+const AGENT_END: u32 = 4;
+/// From a relay: it has taken over its file descriptors, and closed all others.
+pub const STARTED: u8 = 1;
+/// From a deputy's witness: the deputy was killed, and its process group was not.
+pub const ALONE: u8 = 2;
+/// The value of a `SIGCONT` that only wakes a deputy, and is not meant for its process.
+pub const WAKE: u64 = u64::from_le_bytes(*b"pmigwake");
+
+/// An order of the agent.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Order {
+    /// Use the stream socket that comes with this, instead of the last one.
+    Link,
+    /// Give up the other end.
+    Sever,
+    /// To a deputy's successor: the agent knows you, and the deputy may exit.
+    Adopted,
+    /// To a proxy: the processes are about to be committed, and this is their home node.
+    Keep(Option<Origin>),
+    /// To a proxy: answer with a [`crate::proxy::hand_over::Outline`] on the socket that comes with this. With `pause`,
+    /// relay nothing until that socket is closed, and take [`crate::proxy::hand_over::Step`]s from it.
+    Describe {
+        /// Whether the processes are frozen for another migration.
+        pause: bool,
+    },
+    /// To a proxy that was told to stay paused: the processes stay here after all.
+    Resume,
+    /// To a proxy: answer on the socket that comes with this, with `Result<scrollback, reason>` and a pty master. Leave
+    /// the master alone until that socket is closed.
+    Attach,
+}
+
+/// Creates a socket pair that keeps the boundaries of messages.
+pub fn pair() -> io::Result<(OwnedFd, OwnedFd)> {
+    let (family, flags) = (AddressFamily::Unix, SockFlag::SOCK_CLOEXEC);
+    Ok(socketpair(family, SockType::SeqPacket, None, flags)?)
+}
+
+/// Takes the agent's end of the mailbox of the relay `pid`.
+pub fn of(pid: u32) -> io::Result<OwnedFd> {
+    process::copy_descriptor((pid, AGENT_END))
+}
+
+/// Sends a value and file descriptors, without blocking.
+pub fn send(
+    to: BorrowedFd<'_>,
+    value: &impl Serialize,
+    files: &[BorrowedFd<'_>],
+) -> io::Result<()> {
+    let mut body = File::from(memory::memfd(c"pmig-mail", false)?);
+    body.write_all(&postcard::to_stdvec(value).map_err(io::Error::other)?)?;
+    body.rewind()?;
+    let all = [&[body.as_fd()], files].concat();
+    let count = (all.len() as u32).to_le_bytes();
+    all.chunks(rights::MAX_FILES)
+        .try_for_each(|some| rights::send(to, &count, some))
+}
+
+/// Receives what [`send`] has sent. The sender must be trusted.
+pub fn receive<T: DeserializeOwned>(from: BorrowedFd<'_>) -> io::Result<(T, Vec<OwnedFd>)> {
+    let mut files = Vec::new();
+    loop {
+        let mut count = [0; 4];
+        let (length, some) = rights::receive(from, &mut count)?;
+        if length != count.len() || some.is_empty() {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        files.extend(some);
+        if files.len() >= u32::from_le_bytes(count) as usize {
+            break;
+        }
+    }
+    let mut body = Vec::new();
+    File::from(files.remove(0)).read_to_end(&mut body)?;
+    let value = postcard::from_bytes(&body).map_err(io::Error::other)?;
+    Ok((value, files))
+}
+
+/// Waits at most `limit` until one of `files` is readable or has hung up. Returns whether the first is.
+pub fn wait(files: &[BorrowedFd<'_>], limit: Duration) -> io::Result<bool> {
+    let mut entries: Vec<_> = files.iter().map(|fd| entry(*fd, libc::POLLIN)).collect();
+    job::poll(&mut entries, Some(limit))?;
+    Ok(entries.first().is_some_and(|first| first.revents != 0))
+}
+
+/// Returns the next byte that a relay has written to its mailbox, if there is one.
+pub fn next_sign(mailbox: BorrowedFd<'_>) -> Option<u8> {
+    let mut sign = [0];
+    let flags = MsgFlags::MSG_DONTWAIT;
+    let length = nix::sys::socket::recv(mailbox.as_raw_fd(), &mut sign, flags);
+    (length == Ok(1)).then_some(sign[0])
+}
+
+pub(crate) fn entry(fd: BorrowedFd<'_>, events: i16) -> libc::pollfd {
+    libc::pollfd {
+        fd: fd.as_raw_fd(),
+        events,
+        revents: 0,
+    }
+}
+
+/// A relay's side of its mailbox.
+#[derive(Debug)]
+pub(crate) struct Mailbox {
+    own: OwnedFd,
+    _agent_end: OwnedFd,
+}
+
+impl Mailbox {
+    /// Receives the setup, which comes with the agent's end first. That end replaces `spare`, which is [`AGENT_END`].
+    pub(crate) fn open(
+        own: OwnedFd,
+        mut spare: OwnedFd,
+    ) -> io::Result<(Self, Setup, Vec<OwnedFd>)> {
+        let (setup, mut files) = receive(own.as_fd())?;
+        if files.is_empty() {
+            return Err(io::ErrorKind::InvalidData.into());
+        }
+        nix::unistd::dup2(files.remove(0), &mut spare)?;
+        let mailbox = Self {
+            own,
+            _agent_end: spare,
+        };
+        Ok((mailbox, setup, files))
+    }
+
+    pub(crate) fn entry(&self) -> libc::pollfd {
+        entry(self.own.as_fd(), libc::POLLIN)
+    }
+
+    /// Returns the next order and its socket. One that this version does not know is dropped.
+    pub(crate) fn next(&self) -> Option<(Order, Option<OwnedFd>)> {
+        let (order, mut files) = receive(self.own.as_fd()).ok()?;
+        Some((order, files.pop()))
+    }
+
+    pub(crate) fn sign(&self, sign: u8) {
+        let flags = MsgFlags::MSG_DONTWAIT | MsgFlags::MSG_NOSIGNAL;
+        // The relay holds the other end itself, and writes at most two bytes.
+        let _ = nix::sys::socket::send(self.own.as_raw_fd(), &[sign], flags);
+    }
+}

@@ -1,0 +1,260 @@
+// SPDX-License-Identifier: GPL-2.0
+//! A reliable, ordered stream of messages over links that come and go.
+//!
+//! Messages are numbered and kept until they are acknowledged. A new link starts with all of those, and the receiver
+//! drops the ones that it has. So there is no handshake, which a stopped deputy could not answer.
+
+use crate::frame::Frame;
+use crate::frame::Kind;
+use crate::frame::Notice;
+use crate::mailbox;
+use crate::message::Message;
+use serde::Deserialize;
+use serde::Serialize;
+use std::collections::VecDeque;
+use std::io;
+use std::io::Read;
+use std::io::Write;
+use std::os::fd::AsFd;
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
+use std::rc::Rc;
+use std::time::Duration;
+
+/// No more is read from files or signals while this much is unacknowledged.
+const MAX_UNACKED_BYTES: usize = 384 << 10;
+const MAX_UNACKED_FRAMES: usize = 1024;
+/// An acknowledgement is sent after this much. Less than the above, or the stream would stall.
+const ACK_BYTES: usize = 64 << 10;
+const ACK_FRAMES: usize = 32;
+/// How much is read from the link at once.
+const READ_BYTES: usize = 96 << 10;
+
+/// The state of a stream without its link.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Backlog {
+    unacked: Vec<Frame>,
+    /// The sequence numbers of the next message to send and to receive.
+    sent: u64,
+    received: u64,
+}
+
+/// What has arrived.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Incoming {
+    /// A message and its data.
+    Message(Message, Vec<u8>),
+    Notice(Notice),
+}
+
+/// A connection to the local agent.
+#[derive(Debug)]
+struct Link {
+    socket: UnixStream,
+    /// The start of an incomplete frame.
+    input: Vec<u8>,
+    output: VecDeque<Rc<Frame>>,
+    /// How much of the first frame of `output` is written.
+    written: usize,
+    /// Bytes and frames received since the last acknowledgement.
+    unanswered: (usize, usize),
+}
+
+/// One end of the stream.
+#[derive(Debug, Default)]
+pub(crate) struct Stream {
+    unacked: VecDeque<Rc<Frame>>,
+    unacked_bytes: usize,
+    sent: u64,
+    received: u64,
+    link: Option<Link>,
+}
+
+impl From<Backlog> for Stream {
+    fn from(backlog: Backlog) -> Self {
+        Self {
+            unacked_bytes: backlog.unacked.iter().map(|one| one.bytes().len()).sum(),
+            unacked: backlog.unacked.into_iter().map(Rc::new).collect(),
+            sent: backlog.sent,
+            received: backlog.received,
+            link: None,
+        }
+    }
+}
+
+impl Stream {
+    pub(crate) fn backlog(&self) -> Backlog {
+        Backlog {
+            unacked: self.unacked.iter().map(|one| Frame::clone(one)).collect(),
+            sent: self.sent,
+            received: self.received,
+        }
+    }
+
+    /// Replaces the link.
+    pub(crate) fn attach(&mut self, socket: OwnedFd) {
+        let socket = UnixStream::from(socket);
+        self.link = socket.set_nonblocking(true).ok().map(|()| Link {
+            socket,
+            input: Vec::new(),
+            output: self.unacked.clone(),
+            written: 0,
+            unanswered: (0, 0),
+        });
+        self.acknowledge();
+    }
+
+    pub(crate) fn is_linked(&self) -> bool {
+        self.link.is_some()
+    }
+
+    /// Returns whether the other end keeps up.
+    pub(crate) fn has_room(&self) -> bool {
+        self.unacked_bytes < MAX_UNACKED_BYTES && self.unacked.len() < MAX_UNACKED_FRAMES
+    }
+
+    pub(crate) fn send(&mut self, message: &Message) {
+        self.send_as(Kind::Message, message, &[]);
+    }
+
+    pub(crate) fn send_as(&mut self, kind: Kind, message: &Message, data: &[u8]) {
+        let frame = Rc::new(Frame::new(kind, self.sent, message, data));
+        self.sent += 1;
+        self.unacked_bytes += frame.bytes().len();
+        self.unacked.push_back(frame.clone());
+        self.enqueue(frame);
+    }
+
+    /// Sends a notice, if there is a link.
+    pub(crate) fn notify(&mut self, notice: &Notice) {
+        self.enqueue(Rc::new(Frame::of(notice)));
+    }
+
+    /// Forgets the unacknowledged messages, which nobody will read.
+    pub(crate) fn abandon(&mut self) {
+        self.unacked.clear();
+        self.unacked_bytes = 0;
+    }
+
+    fn enqueue(&mut self, frame: Rc<Frame>) {
+        if let Some(link) = &mut self.link {
+            link.output.push_back(frame);
+        }
+    }
+
+    fn acknowledge(&mut self) {
+        self.enqueue(Rc::new(Frame::new(Kind::Ack, self.received, &(), &[])));
+    }
+
+    /// Returns what to wait for. Without a link the entry is ignored.
+    pub(crate) fn entry(&self) -> libc::pollfd {
+        match &self.link {
+            Some(link) if link.output.is_empty() => {
+                mailbox::entry(link.socket.as_fd(), libc::POLLIN)
+            }
+            Some(link) => mailbox::entry(link.socket.as_fd(), libc::POLLIN | libc::POLLOUT),
+            None => libc::pollfd {
+                fd: -1,
+                events: 0,
+                revents: 0,
+            },
+        }
+    }
+
+    /// Writes as much as the link takes.
+    pub(crate) fn flush(&mut self) {
+        let Some(link) = &mut self.link else { return };
+        while let Some(frame) = link.output.front() {
+            match link.socket.write(&frame.bytes()[link.written..]) {
+                Ok(count) if link.written + count < frame.bytes().len() => link.written += count,
+                Ok(_) => {
+                    link.output.pop_front();
+                    link.written = 0;
+                }
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => return,
+                // What the agent wrote before it closed the link can still be read.
+                Err(_) => return link.output.clear(),
+            }
+        }
+    }
+
+    /// Writes everything, unless the link takes nothing for a second. For the last words before a stop or an exit.
+    pub(crate) fn flush_all(&mut self) {
+        loop {
+            self.flush();
+            let mut entry = [self.entry()];
+            entry[0].events &= libc::POLLOUT;
+            if entry[0].events == 0 {
+                return;
+            }
+            let waited = pmig_sys::job::poll(&mut entry, Some(Duration::from_secs(1)));
+            if waited.is_err() || entry[0].revents == 0 {
+                return;
+            }
+        }
+    }
+
+    /// Reads from the link. One that fails or breaks the protocol is dropped.
+    pub(crate) fn receive(&mut self) -> Vec<Incoming> {
+        let mut all = Vec::new();
+        let Some(mut link) = self.link.take() else {
+            return all;
+        };
+        if self.read(&mut link, &mut all).is_ok() {
+            let is_due = link.unanswered.0 >= ACK_BYTES || link.unanswered.1 >= ACK_FRAMES;
+            link.unanswered = if is_due { (0, 0) } else { link.unanswered };
+            self.link = Some(link);
+            if is_due {
+                self.acknowledge();
+            }
+        }
+        all
+    }
+
+    fn read(&mut self, link: &mut Link, all: &mut Vec<Incoming>) -> io::Result<()> {
+        let before = link.input.len();
+        link.input.reserve(READ_BYTES);
+        // Unlike `read`, this does not zero the buffer first.
+        match (&link.socket)
+            .take(READ_BYTES as u64)
+            .read_to_end(&mut link.input)
+        {
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+            _ if link.input.len() == before => return Err(io::ErrorKind::UnexpectedEof.into()),
+            _ => {}
+        }
+        let mut rest = link.input.as_slice();
+        while let Some((frame, more)) = Frame::split(rest)? {
+            rest = more;
+            match frame.kind() {
+                Kind::Ping => {}
+                Kind::Ack => self.forget(frame.sequence()),
+                Kind::Notice => all.extend(frame.notice().map(Incoming::Notice)),
+                _ if frame.sequence() > self.received => {
+                    return Err(io::ErrorKind::InvalidData.into())
+                }
+                _ => {
+                    link.unanswered.0 += frame.bytes().len();
+                    link.unanswered.1 += 1;
+                    if frame.sequence() == self.received {
+                        self.received += 1;
+                        // A message of a later version is skipped.
+                        let parts = postcard::take_from_bytes(frame.body()).ok();
+                        all.extend(parts.map(|(one, data)| Incoming::Message(one, data.to_vec())));
+                    }
+                }
+            }
+        }
+        let used = link.input.len() - rest.len();
+        link.input.drain(..used);
+        Ok(())
+    }
+
+    /// Forgets the messages before `sequence`.
+    fn forget(&mut self, sequence: u64) {
+        while let Some(frame) = self.unacked.front().filter(|one| one.sequence() < sequence) {
+            self.unacked_bytes -= frame.bytes().len();
+            self.unacked.pop_front();
+        }
+    }
+}

@@ -1,0 +1,193 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Signals, children and inherited file descriptors of a single-threaded program that stands in for another.
+
+use crate::check_errno;
+use nix::sys::signal::SigSet;
+use nix::sys::signalfd::SfdFlags;
+use nix::sys::signalfd::SignalFd;
+use std::io;
+use std::mem::MaybeUninit;
+use std::os::fd::AsRawFd;
+use std::os::fd::BorrowedFd;
+use std::os::fd::FromRawFd;
+use std::os::fd::OwnedFd;
+use std::os::fd::RawFd;
+use std::ptr;
+use std::time::Duration;
+
+/// Blocks all signals, and returns a non-blocking signalfd for them.
+pub fn catch_signals() -> io::Result<SignalFd> {
+    let all = SigSet::all();
+    all.thread_block()?;
+    let flags = SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC;
+    Ok(SignalFd::with_flags(&all, flags)?)
+}
+
+fn set_of(signal: i32) -> u64 {
+    1u64.checked_shl(signal.wrapping_sub(1) as u32).unwrap_or(0)
+}
+
+/// Gives a blocked signal its default action, sends it to this process, or to its process group, and returns if that
+/// has not ended the process. A signal that stops the process returns when it is continued.
+pub fn suffer(signal: i32, with_group: bool) {
+    let set = set_of(signal);
+    let mask = |how: i32| {
+        // SAFETY: the set has the kernel's size, and outlives the call.
+        unsafe { libc::syscall(libc::SYS_rt_sigprocmask, how, &raw const set, 0, 8) };
+    };
+    // SAFETY: no handler is installed, and no pointer is passed.
+    unsafe {
+        libc::signal(signal, libc::SIG_DFL);
+        libc::kill(if with_group { 0 } else { libc::getpid() }, signal);
+    }
+    mask(libc::SIG_UNBLOCK);
+    mask(libc::SIG_BLOCK);
+}
+
+/// Returns whether a blocked signal is pending.
+pub fn is_pending(signal: i32) -> bool {
+    let mut set = 0u64;
+    // SAFETY: the set has the kernel's size, and outlives the call.
+    unsafe { libc::syscall(libc::SYS_rt_sigpending, &raw mut set, 8) };
+    set & set_of(signal) != 0
+}
+
+/// Dequeues a blocked signal. Returns whether it was pending.
+pub fn take_signal(signal: i32) -> bool {
+    let (set, none) = (set_of(signal), [0i64; 2]);
+    // SAFETY: the set has the kernel's size, `none` is a `timespec`, and both outlive the call.
+    unsafe {
+        libc::syscall(
+            libc::SYS_rt_sigtimedwait,
+            &raw const set,
+            0,
+            &raw const none,
+            8,
+        ) > 0
+    }
+}
+
+/// Sends a signal to a process, or with a negative `pid` to a process group.
+pub fn kill(pid: i32, signal: i32) -> io::Result<()> {
+    // SAFETY: no pointer is passed.
+    check_errno(unsafe { libc::kill(pid, signal) }.into()).map(drop)
+}
+
+/// Sends a signal with a value to the process of a pidfd, as sigqueue(3) does.
+pub fn queue_signal(process: BorrowedFd<'_>, signal: i32, value: u64) -> io::Result<()> {
+    // `siginfo_t`: `si_signo` and `si_errno`, `si_code`, `si_pid` and `si_uid`, `si_value`.
+    let mut info = [0u64; 16];
+    info[..4].copy_from_slice(&[signal as u32 as u64, libc::SI_QUEUE as u32 as u64, 0, value]);
+    let fd = process.as_raw_fd();
+    // SAFETY: `info` has the size of a `siginfo_t`, and outlives the call.
+    check_errno(unsafe { libc::syscall(libc::SYS_pidfd_send_signal, fd, signal, &info, 0) })
+        .map(drop)
+}
+
+/// Disarms the interval timers, which outlive `execve`.
+pub fn disarm_timers() {
+    let none = [0i64; 4];
+    for timer in [libc::ITIMER_REAL, libc::ITIMER_VIRTUAL, libc::ITIMER_PROF] {
+        // SAFETY: `none` is an `itimerval`, and outlives the call.
+        unsafe { libc::syscall(libc::SYS_setitimer, timer, &raw const none, 0) };
+    }
+}
+
+/// Returns the PID and wait status of a child that has ended, stopped or continued, or `None` if none has. Fails with
+/// `ECHILD` if there is no child.
+pub fn next_child_event() -> io::Result<Option<(u32, i32)>> {
+    let mut status = 0;
+    let how = libc::WNOHANG | libc::WUNTRACED | libc::WCONTINUED | libc::__WALL;
+    // SAFETY: `status` outlives the call.
+    let pid = check_errno(unsafe { libc::waitpid(-1, &mut status, how) }.into())?;
+    Ok((pid != 0).then_some((pid as u32, status)))
+}
+
+/// Waits until a child has ended, and reaps it.
+pub fn reap(pid: u32) {
+    // SAFETY: the status may be null.
+    unsafe { libc::waitpid(pid as i32, ptr::null_mut(), libc::__WALL) };
+}
+
+fn finds_child(kind: libc::idtype_t, id: u32) -> bool {
+    let how = libc::WNOHANG | libc::WNOWAIT | libc::WEXITED | libc::__WALL;
+    let mut info = MaybeUninit::<libc::siginfo_t>::zeroed();
+    // SAFETY: `info` outlives the call.
+    unsafe { libc::waitid(kind, id, info.as_mut_ptr(), how) == 0 }
+}
+
+/// Returns whether this process has a child, which may be a zombie.
+pub fn has_children() -> bool {
+    finds_child(libc::P_ALL, 0)
+}
+
+/// Returns whether a child has the PID `id`, or with `is_group` is in the process group `id`.
+pub fn has_child(id: u32, is_group: bool) -> bool {
+    id != 0 && finds_child(if is_group { libc::P_PGID } else { libc::P_PID }, id)
+}
+
+/// Proof that this process has one thread, and no file descriptor that a value owns.
+#[derive(Debug)]
+pub struct Startup(());
+
+impl Startup {
+    /// # Safety
+    ///
+    /// Must be called first in `main`, and the program must never create a thread.
+    pub unsafe fn new() -> Self {
+        Self(())
+    }
+
+    /// Closes all inherited file descriptors but `fd`, which becomes 3. Fds 0 to 2 and 4 get an eventfd, so that no
+    /// other file takes their numbers. Returns fds 3 and 4.
+    pub fn keep_only(self, fd: RawFd) -> io::Result<(OwnedFd, OwnedFd, Forker)> {
+        // SAFETY: by the invariant of `Startup` nothing owns these file descriptors. Both results are open.
+        unsafe {
+            check_errno(libc::dup2(fd, 3).into())?;
+            libc::close_range(0, 2, 0);
+            libc::close_range(4, u32::MAX, 0);
+            check_errno(libc::eventfd(0, libc::EFD_NONBLOCK).into())?;
+            for number in [1, 2, 4] {
+                check_errno(libc::dup2(0, number).into())?;
+            }
+            Ok((OwnedFd::from_raw_fd(3), OwnedFd::from_raw_fd(4), Forker(())))
+        }
+    }
+}
+
+/// Proof that this process has one thread.
+#[derive(Debug)]
+pub struct Forker(());
+
+impl Forker {
+    /// Forks. Returns the child's PID in the parent, and `None` in the child.
+    pub fn fork(&self) -> io::Result<Option<u32>> {
+        // SAFETY: there is no other thread that could hold a lock.
+        let pid = check_errno(unsafe { libc::fork() }.into())?;
+        Ok((pid != 0).then_some(pid as u32))
+    }
+}
+
+/// Waits for the events in `files`, at most for `timeout`. Entries with a negative fd are ignored.
+pub fn poll(files: &mut [libc::pollfd], timeout: Option<Duration>) -> io::Result<()> {
+    let milliseconds = timeout.map_or(-1, |time| {
+        i32::try_from(time.as_micros().div_ceil(1000)).unwrap_or(i32::MAX)
+    });
+    // SAFETY: the count is that of the slice, which outlives the call.
+    let result = unsafe { libc::poll(files.as_mut_ptr(), files.len() as u64, milliseconds) };
+    match check_errno(result.into()) {
+        Err(error) if error.kind() != io::ErrorKind::Interrupted => Err(error),
+        _ => Ok(()),
+    }
+}
+
+/// Defines `main` as a call of `$run` with the [`Startup`]. The program must never create a thread.
+#[macro_export]
+macro_rules! single_threaded_main {
+    ($run:path) => {
+        fn main() -> std::io::Result<()> {
+            // SAFETY: this is the start of `main`.
+            $run(unsafe { $crate::job::Startup::new() })
+        }
+    };
+}
