@@ -47,6 +47,7 @@ use crate::resources::sockopt::resource::SockoptResource;
 use crate::resources::syslog::resource::SyslogResource;
 use crate::resources::sysv::resource::SysvResource;
 use crate::resources::threads::resource::ThreadsResource;
+use crate::resources::ties::resource::TiesResource;
 use crate::resources::tty::resource::TtyResource;
 use crate::resources::tun::resource::TunResource;
 use crate::resources::unix::resource::UnixResource;
@@ -123,6 +124,8 @@ pub(crate) static RESOURCES: &[&dyn Resource] = &[
     &LandlockResource,
     // After `namespaces`: cgroup v1 paths are captured relative to the cgroup namespace.
     &MembershipResource,
+    // After `tty`: the tree's own ptys need their indices, and the restore helper must have no controlling terminal yet.
+    &TiesResource,
 ];
 
 /// Returns the resource that decodes records of `kind`, or `None` if they are in the section of a process.
@@ -199,6 +202,7 @@ const _: fn(&Tree) = |tree| {
         group_place: _,
         // These are restored with the user's permissions and login UID, whatever the image says.
         memberships: _,
+        ties: _,
         // These need no privileges, or only occur with one of the above.
         inner_numbers: _,
         pipe_data: _,
@@ -289,6 +293,7 @@ mod tests {
             (&UnixResource, &NestedNamespacesResource),
             (&FilesyncResource, &LandlockResource),
             (&NamespacesResource, &MembershipResource),
+            (&TtyResource, &TiesResource),
             (&FilesyncResource, &FsnotifyResource),
             (&FsnotifyResource, &KernelFilesResource),
         ];

@@ -118,6 +118,8 @@ pub struct Header {
     pub control_size: u64,
     /// PID of the agent. The child is killed if the agent dies before releasing it.
     pub agent: u32,
+    /// The PID that the restore helper gets if it is free, or 0.
+    pub pid: u32,
     /// Bytes of [`Header::clock_offsets`] in use.
     pub clock_offsets_length: u32,
     /// [`STARTING`], [`READY`] or [`FAILED`]; a futex.

@@ -138,7 +138,7 @@ unsafe fn run(raw: *mut Header) -> ! {
             let result = syscall(sys::UNSHARE, [CLONE_NEWPID | CLONE_NEWNS, 0, 0, 0, 0, 0]);
             check(header, step::PID_NAMESPACE, result);
         }
-        let child = clone(header, true);
+        let child = clone(header, true, !inside);
         check(header, step::CLONE, child);
         if child == 0 {
             if inside {
@@ -163,16 +163,16 @@ unsafe fn open_offsets() -> i64 {
     }
 }
 
-/// Forks with `clone3`.
+/// Forks with `clone3`. The restore helper gets [`Header::pid`] if it can.
 ///
 /// # Safety
 ///
 /// Returns twice.
 #[inline(always)]
-unsafe fn clone(header: &Header, into_cgroup: bool) -> i64 {
+unsafe fn clone(header: &Header, into_cgroup: bool, is_helper: bool) -> i64 {
     const SIGCHLD: u64 = 17;
     let into_cgroup = into_cgroup && header.flags & INTO_CGROUP != 0;
-    let arguments = CloneArguments {
+    let mut arguments = CloneArguments {
         flags: if into_cgroup { CLONE_INTO_CGROUP } else { 0 },
         pidfd: 0,
         child_tid: 0,
@@ -188,6 +188,14 @@ unsafe fn clone(header: &Header, into_cgroup: bool) -> i64 {
     // SAFETY: the child gets a copy of the stack and continues from here.
     unsafe {
         let size = size_of::<CloneArguments>() as u64;
+        if is_helper && header.pid != 0 {
+            (arguments.set_tid, arguments.set_tid_size) = (ptr::addr_of!(header.pid) as u64, 1);
+            let child = syscall(sys::CLONE3, [ptr::addr_of!(arguments) as u64, size, 0, 0, 0, 0]);
+            if child >= 0 {
+                return child;
+            }
+            (arguments.set_tid, arguments.set_tid_size) = (0, 0);
+        }
         syscall(
             sys::CLONE3,
             [ptr::addr_of!(arguments) as u64, size, 0, 0, 0, 0],
@@ -281,7 +289,7 @@ unsafe fn init(raw: *mut Header) -> ! {
         reset_signals();
         name(c"pmig-init");
         check(header, step::SESSION, syscall(sys::SETSID, [0; 6]));
-        let child = clone(header, false);
+        let child = clone(header, false, true);
         check(header, step::CLONE_INSIDE, child);
         if child == 0 {
             vessel(raw);

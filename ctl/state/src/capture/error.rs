@@ -15,6 +15,9 @@ pub enum CaptureError {
     /// Some state could not be captured and would be lost.
     #[error("{0}")]
     Lost(String),
+    /// A relay has data in transit that cannot be captured at this moment.
+    #[error("{0}")]
+    Busy(String),
 }
 
 pub(crate) fn io(what: impl Into<String>) -> impl FnOnce(std::io::Error) -> CaptureError {

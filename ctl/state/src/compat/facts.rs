@@ -153,6 +153,8 @@ pub struct HostFacts {
     pub namespaces: HostNamespaces,
     /// Limits that apply to every process.
     pub limits: HostLimits,
+    /// [`pmig_relay::VERSION`] of pmigctl; 0 if it relays no ties.
+    pub relay: u32,
 }
 
 impl HostFacts {
@@ -190,6 +192,7 @@ impl HostFacts {
                 .map_or_else(String::new, |bytes| digest(&bytes)),
             page_size: page_size()?,
             abi: pmig_wire::ABI_VERSION,
+            relay: pmig_relay::VERSION,
             cpu: CpuFacts::read(&read(system::CPUINFO)?),
             boot_id: read(&procfs::path::sysctl("kernel/random/boot_id"))?,
             namespaces: HostNamespaces::own(),

@@ -5,6 +5,7 @@ use crate::host::found::Found;
 use crate::host::process_tree;
 use nix::unistd::getsid;
 use pmig_core::obstacle::selection;
+use pmig_relay::program;
 use pmig_sys::procfs;
 use pmig_sys::procfs::names;
 use pmig_sys::procfs::stat::Stat;
@@ -135,6 +136,7 @@ impl ProcessFacts {
         } else if self.pid == 1 || self.is_keeper() {
             &selection::INIT
         } else if own.line.contains(&self.pid)
+            || program::is_relay(&self.executable)
             || (self.executable == own.executable && self.executable.is_absolute())
         {
             &selection::PMIG_ITSELF

@@ -35,6 +35,7 @@ use crate::resources::pipe::image::FifoBytes;
 use crate::resources::pipe::image::PipeBytes;
 use crate::resources::socket_states::image::SocketStates;
 use crate::resources::sysv::image::Sysv;
+use crate::resources::ties::image::TieRecords;
 use crate::resources::tty::image::TerminalBytes;
 use crate::resources::tun::image::TunImage;
 use crate::resources::unix::image::UnixQueuedMessage;
@@ -206,6 +207,8 @@ pub struct Tree {
     pub landlock: Landlock,
     /// Audit sessions, cgroup v1 memberships and autogroups.
     pub memberships: Memberships,
+    /// What stays on the home node, and is relayed.
+    pub ties: TieRecords,
     /// The unprivileged user of the destination whose permissions alone are used to access files. Set by the
     /// destination, never by a record.
     pub guest: Option<User>,

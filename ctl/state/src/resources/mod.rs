@@ -37,6 +37,7 @@ pub mod sockopt;
 pub mod syslog;
 pub mod sysv;
 pub mod threads;
+pub mod ties;
 pub mod timers;
 pub mod tty;
 pub mod tun;

@@ -46,6 +46,7 @@ const fn parse(text: &str) -> u64 {
 pub(crate) struct SpawnParams {
     pub(crate) stub_start: u64,
     pub(crate) flags: u32,
+    pub(crate) pid: u32,
     pub(crate) clock_offsets: String,
 }
 
@@ -94,6 +95,7 @@ impl Control {
         number(offset_of!(Header, control_size), &size.to_le_bytes());
         let agent = std::process::id();
         number(offset_of!(Header, agent), &agent.to_le_bytes());
+        number(offset_of!(Header, pid), &orders.pid.to_le_bytes());
         let length = text.len() as u32;
         number(
             offset_of!(Header, clock_offsets_length),

@@ -3,6 +3,7 @@
 
 use crate::image::tree::Tree;
 use crate::resources::io_uring;
+use crate::resources::ties;
 use crate::resources::tty;
 use crate::restorer::batch::BATCH;
 use crate::restorer::fdstore::scratch;
@@ -14,7 +15,7 @@ pub(crate) fn limit(tree: &Tree) -> u64 {
     let unusual = tree.netlink_sockets.len() + tree.packet_sockets.len();
     let sockets = tree.unix_sockets.len() + tree.inet_sockets.len() + unusual;
     let files = tree.files.len() + sockets + tty::restore::limit(tree);
-    let files = files.saturating_add(SPARE + 2 * BATCH);
+    let files = files.saturating_add(SPARE + 2 * BATCH + ties::restore::limit(tree));
     let limit = u64::from(scratch(tree)).saturating_add(files as u64);
     limit.max(io_uring::restore::limit(tree))
 }

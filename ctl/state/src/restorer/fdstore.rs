@@ -12,6 +12,7 @@ use crate::resources::files::opener::Opener;
 use crate::resources::ghost_files::pending_file::PendingFile;
 use crate::resources::io_uring::image::RingImage;
 use crate::resources::pipe::created_fifos::Names;
+use crate::resources::ties::restore::PendingProxy;
 use crate::resources::unix::socket_paths::SocketPaths;
 use crate::restorer::batch::Batch;
 use crate::restorer::batch::BATCH;
@@ -59,6 +60,8 @@ pub(crate) struct FdStore {
     pub(crate) socket_paths: SocketPaths,
     /// Temporary peers of unix sockets whose real peer is closed.
     pub(crate) temporary_peers: HashMap<u32, u32>,
+    /// What the restore helper needs to become the proxy, if the tree has ties.
+    pub(crate) proxy: Option<PendingProxy>,
 }
 
 impl FdStore {
@@ -109,6 +112,7 @@ pub(crate) struct FileRestorer<'a> {
     pub(crate) segments: RefCell<fdstore::Segments>,
     pub(crate) socket_paths: RefCell<SocketPaths>,
     pub(crate) temporary_peers: RefCell<HashMap<u32, u32>>,
+    pub(crate) proxy: RefCell<Option<PendingProxy>>,
     /// Index of the process whose supplementary groups the restore helper has.
     groups_of: Cell<Option<usize>>,
     /// Queued system calls of the restore helper.
@@ -159,6 +163,7 @@ impl<'a> FileRestorer<'a> {
             segments: RefCell::default(),
             socket_paths: RefCell::default(),
             temporary_peers: RefCell::default(),
+            proxy: RefCell::default(),
             groups_of: Cell::new(None),
             batch: RefCell::default(),
         }
@@ -178,6 +183,7 @@ impl<'a> FileRestorer<'a> {
             segments: self.segments.into_inner(),
             socket_paths: self.socket_paths.into_inner(),
             temporary_peers: self.temporary_peers.into_inner(),
+            proxy: self.proxy.into_inner(),
         }
     }
 

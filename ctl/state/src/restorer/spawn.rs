@@ -115,11 +115,12 @@ fn clock_offsets(options: &SpawnOptions) -> String {
     format!("monotonic {monotonic} {monotonic_rest}\nboottime {boottime} {boottime_rest}\n")
 }
 
-/// Spawns the restore helper with the stub at `stub_start`.
+/// Spawns the restore helper with the stub at `stub_start`, and with the PID `pid` unless that is 0 or in use.
 pub(crate) fn spawn(
     slots: usize,
     stub_start: u64,
     own: Own,
+    pid: u32,
     options: &SpawnOptions,
 ) -> Result<Spawned, VesselError> {
     let mut flags = 0;
@@ -147,6 +148,7 @@ pub(crate) fn spawn(
     let orders = SpawnParams {
         stub_start,
         flags,
+        pid,
         clock_offsets: clock_offsets(options),
     };
     let control = Control::new(slots, &orders)?;

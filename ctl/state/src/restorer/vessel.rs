@@ -383,6 +383,11 @@ impl Vessel {
         Err(VesselError::Timeout { what })
     }
 
+    /// Starts a list that ends with an `execve`, after which the process is no vessel any more.
+    pub(crate) fn execute(&self, list: &List) -> Result<(), VesselError> {
+        self.control.submit_last(self.first.slot, list)
+    }
+
     /// Reaps a child that has exited.
     pub(crate) fn reap(&self, child: &Vessel) -> Result<(), VesselError> {
         const WALL: u64 = 0x4000_0000;

@@ -26,6 +26,8 @@ use crate::resources::namespaces::restore::Users;
 use crate::resources::nested_namespaces::restore::SubNamespaces;
 use crate::resources::pidfd;
 use crate::resources::threads;
+use crate::resources::ties;
+use crate::resources::ties::restore::StartedProxy;
 use crate::resources::tty;
 use crate::restorer::abi;
 use crate::restorer::clone_flags;
@@ -187,7 +189,13 @@ impl TreeRestorer {
                 terminals: inside && !tree.terminals.is_empty(),
                 is_init: index_of_init(tree).is_some(),
             };
-            match spawn::spawn(slots, *address, own, options) {
+            match spawn::spawn(
+                slots,
+                *address,
+                own,
+                ties::restore::proxy_pid(tree),
+                options,
+            ) {
                 Ok(spawned) => {
                     let mut restorer = Self::from_spawned(spawned, own, options);
                     restorer.users = Users::of(None, tree)?;
@@ -492,7 +500,10 @@ impl TreeRestorer {
             vessel.place_files(&self.restore_helper, tree, index, &sets, &self.store)?;
         }
         self.restore(RestoreStage::Installed, tree)?;
-        self.restore_helper.exit()?;
+        match &self.store.proxy {
+            Some(proxy) => proxy.start(&self.restore_helper, self.group.is_some())?,
+            None => self.restore_helper.exit()?,
+        }
         if let Some(init) = index_of_init(tree) {
             self.node(init)?.reap(&self.restore_helper)?;
         }
@@ -521,6 +532,14 @@ impl TreeRestorer {
         self.restore(RestoreStage::Limits, tree)?;
         self.restore(RestoreStage::Security, tree)?;
         self.restore(RestoreStage::Watches, tree)
+    }
+
+    /// Waits until the proxy runs, if the tree has ties. It is killed with the vessels.
+    pub fn proxy(&mut self) -> Result<Option<StartedProxy>, VesselError> {
+        let pending = self.store.proxy.take();
+        pending
+            .map(|proxy| proxy.wait(&self.restore_helper))
+            .transpose()
     }
 
     /// Makes one pass over the resources.
@@ -597,6 +616,9 @@ impl TreeRestorer {
             && tree.place_of(process.parent_pid.get()).is_none()
         {
             note("the exit signal of the process becomes SIGCHLD");
+        }
+        if ![0, self.restore_helper.own_pid()].contains(&ties::restore::proxy_pid(tree)) {
+            note("getppid() changes: the parent's PID is in use on the destination");
         }
         if tree.processes.iter().any(is_older_than_host) {
             note("other processes see a wrong start time: the process is older than this host's last boot");

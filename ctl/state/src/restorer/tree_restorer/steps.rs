@@ -4,6 +4,7 @@
 use crate::image::tree::Tree;
 use crate::resources::fdtable;
 use crate::resources::pidns;
+use crate::resources::ties;
 use crate::resources::tty;
 use crate::restorer::clone::share;
 use crate::restorer::clone::CloneParams;
@@ -28,7 +29,10 @@ impl TreeRestorer {
                 vessel.call("create a session", libc::SYS_setsid, args![])?;
                 match who {
                     PlanProcess::Node(index) => match tree.processes.get(index) {
-                        Some(image) => tty::restore::control(vessel, tree, image, &self.store),
+                        Some(image) => {
+                            ties::restore::control(vessel, tree, image.pid(), &self.store)?;
+                            tty::restore::control(vessel, tree, image, &self.store)
+                        }
                         None => Ok(()),
                     },
                     _ => Ok(()),

@@ -187,6 +187,11 @@ pub(crate) fn parse(text: &str) -> Properties {
         .collect()
 }
 
+/// Returns whether systemd is shutting this host down.
+pub fn is_shutting_down() -> bool {
+    Manager::System.is_stopping().unwrap_or(false)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,0 +1,82 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The image of a tree's ties.
+
+use pmig_relay::spec::ChannelId;
+use pmig_relay::spec::ChannelSpec;
+use pmig_relay::spec::Job;
+use pmig_relay::spec::RelayState;
+use pmig_wire::record::Kind;
+use pmig_wire::record::Reader;
+use pmig_wire::ties::Ties;
+use serde::Deserialize;
+use serde::Serialize;
+
+/// The socket options that a relayed socket keeps: those that change what its system calls do.
+pub(super) const OPTIONS: [(i32, i32); 11] = [
+    (libc::SOL_SOCKET, libc::SO_RCVTIMEO),
+    (libc::SOL_SOCKET, libc::SO_SNDTIMEO),
+    (libc::SOL_SOCKET, libc::SO_RCVLOWAT),
+    (libc::SOL_SOCKET, libc::SO_KEEPALIVE),
+    (libc::SOL_SOCKET, libc::SO_LINGER),
+    (libc::SOL_SOCKET, libc::SO_PASSCRED),
+    (libc::SOL_SOCKET, libc::SO_TIMESTAMP),
+    (libc::SOL_SOCKET, libc::SO_TIMESTAMPNS),
+    (libc::SOL_TCP, libc::TCP_NODELAY),
+    (libc::SOL_IP, libc::IP_PKTINFO),
+    (libc::SOL_IPV6, libc::IPV6_RECVPKTINFO),
+];
+
+/// An open file that is relayed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RelayedFile {
+    /// Its file ID.
+    pub file: u32,
+    /// Its channel. Open files of one terminal, or of one end of a pipe, have the same.
+    pub channel: ChannelId,
+    /// The level, name and value of each of its socket options that is set.
+    pub options: Vec<((i32, i32), Vec<u8>)>,
+}
+
+/// The ties of a tree.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TiesImage {
+    /// The process that has the deputy, and its process groups.
+    pub job: Job,
+    /// Whether a parent waits for the deputy.
+    pub has_parent: bool,
+    /// The leader of the session that has the relayed controlling terminal, or 0 if the proxy leads it.
+    pub leader: u32,
+    /// The relayed open files, sorted by file ID.
+    pub files: Vec<RelayedFile>,
+    /// The state of the proxy.
+    pub state: RelayState,
+}
+
+impl TiesImage {
+    /// Returns the ties in the records of a tree. A tree without any is not decoded.
+    pub fn among(records: &[u8]) -> Option<Self> {
+        let all = Reader::new(records).map_while(Result::ok);
+        let own = all.filter(|record| record.kind == Kind::Ties);
+        let chunks = own.map(|record| Some(record.parse::<Ties>().ok()?.1));
+        postcard::from_bytes(&chunks.collect::<Option<Vec<_>>>()?.concat()).ok()
+    }
+
+    /// Returns the channels.
+    pub fn channels(&self) -> impl Iterator<Item = &ChannelSpec> {
+        self.state.channels.iter().map(|(spec, _)| spec)
+    }
+
+    /// Returns the open files of a channel.
+    pub fn files_of(&self, channel: ChannelId) -> impl Iterator<Item = &RelayedFile> {
+        self.files.iter().filter(move |one| one.channel == channel)
+    }
+}
+
+/// The ties of a tree, while they are decoded and after.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct TieRecords {
+    /// `None` if the tree has no ties.
+    pub image: Option<TiesImage>,
+    /// The chunks of an image that is not complete yet.
+    pub(crate) chunks: Vec<u8>,
+}

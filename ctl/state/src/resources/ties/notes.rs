@@ -1,0 +1,95 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Tells the user what will still depend on the home node.
+
+use crate::host::found::Found;
+use crate::image::tree::Tree;
+use crate::resources::ties::image::TiesImage;
+use pmig_core::obstacle::source;
+use pmig_core::obstacle::Obstacle;
+use pmig_relay::spec::Endpoint;
+
+/// The notes for ties: each with the kind that the JSON output names, and whether the process survives losing it.
+pub static KINDS: [(&Obstacle, &str, bool); 5] = [
+    (&source::TIE_PARENT, "parent", true),
+    (&source::TIE_TERMINAL, "terminal", true),
+    (&source::TIE_PIPE, "pipe", false),
+    (&source::TIE_SOCKET, "unix-socket", false),
+    (&source::TIE_CONNECTION, "connection", false),
+];
+
+/// Returns the note for a relayed file.
+pub fn obstacle_of(endpoint: &Endpoint) -> &'static Obstacle {
+    match endpoint {
+        Endpoint::Terminal { .. } => &source::TIE_TERMINAL,
+        Endpoint::Pipe { .. } => &source::TIE_PIPE,
+        Endpoint::Unix { .. } => &source::TIE_SOCKET,
+        _ => &source::TIE_CONNECTION,
+    }
+}
+
+/// Returns the kinds of the ties in `image`.
+pub fn kinds(image: &TiesImage) -> Vec<String> {
+    let has = |wanted: &Obstacle| {
+        (image.has_parent && *wanted == source::TIE_PARENT)
+            || image
+                .channels()
+                .any(|spec| obstacle_of(&spec.endpoint) == wanted)
+    };
+    let all = KINDS.iter().filter(|(obstacle, ..)| has(obstacle));
+    all.map(|(_, kind, _)| (*kind).to_owned()).collect()
+}
+
+/// Returns a note for each tie, and notes on what the ties may make the user expect wrongly.
+pub fn of(tree: &Tree, image: &TiesImage) -> Vec<Found> {
+    let uses = tree.uses();
+    let name = |file: u32| {
+        let holder = uses.descriptors(file).first()?;
+        Some(
+            match tree
+                .processes
+                .get(holder.place)
+                .filter(|_| holder.place != 0)
+            {
+                Some(other) => {
+                    format!("descriptor {} of process {}", holder.fd(), other.host_pid())
+                }
+                None => format!("descriptor {}", holder.fd()),
+            },
+        )
+    };
+    let mut all = Vec::new();
+    if image.state.is_severed {
+        return all;
+    }
+    all.extend(
+        image
+            .has_parent
+            .then(|| Found::process(&source::TIE_PARENT)),
+    );
+    let mut has_services = false;
+    for spec in image.channels() {
+        let name = image.files_of(spec.id).find_map(|one| name(one.file));
+        let object = match (&spec.endpoint, name) {
+            (endpoint, _) if endpoint.is_controlling() => "the controlling terminal".to_owned(),
+            (_, None) => continue,
+            (Endpoint::Terminal { .. }, Some(name)) => format!("the terminal of {name}"),
+            (Endpoint::Tcp([local, peer]) | Endpoint::Udp([local, peer]), Some(name)) => {
+                has_services |= peer.ip().to_canonical().is_loopback();
+                format!("{name} ({local} to {peer})")
+            }
+            (Endpoint::Listener { address, .. }, Some(name)) => format!("{name} ({address})"),
+            (Endpoint::Unix { names, .. }, Some(name)) => {
+                has_services |= !names[1].is_empty();
+                name
+            }
+            (Endpoint::Pipe { .. }, Some(name)) => name,
+        };
+        all.push(Found::new(obstacle_of(&spec.endpoint), object));
+    }
+    all.extend(has_services.then(|| Found::process(&source::LOCAL_SERVICES)));
+    let listeners = tree.inet_sockets.iter().filter(|end| end.is_listening());
+    let listeners =
+        listeners.filter_map(|end| Some(format!("{} ({})", name(end.id())?, end.own())));
+    all.extend(listeners.map(|object| Found::new(&source::LISTENER_LEAVES, object)));
+    all
+}

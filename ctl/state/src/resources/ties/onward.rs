@@ -1,0 +1,193 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Takes over the ties of processes that have a proxy here, so that the next one talks to their home node directly.
+
+use crate::capture::error::io;
+use crate::capture::error::CaptureError;
+use crate::image::file::OpenFile;
+use crate::image::tree::Tree;
+use crate::image::tree::Uses;
+use crate::resources::ties::capture::relayed;
+use crate::resources::ties::find;
+use crate::resources::ties::find::Connections;
+use crate::resources::ties::find::Tie;
+use crate::resources::ties::image::TiesImage;
+use nix::sys::socket::setsockopt;
+use nix::sys::socket::sockopt::ReceiveTimeout;
+use nix::sys::time::TimeVal;
+use pmig_relay::mailbox;
+use pmig_relay::mailbox::Order;
+use pmig_relay::program;
+use pmig_relay::proxy::hand_over::Outline;
+use pmig_relay::proxy::hand_over::Step;
+use pmig_relay::spec::ChannelSpec;
+use pmig_relay::spec::Endpoint;
+use pmig_relay::spec::RelayState;
+use pmig_sys::procfs::stat::Stat;
+use pmig_sys::procfs::tasks;
+use pmig_sys::terminal;
+use pmig_wire::file::FileKind;
+use std::collections::BTreeMap;
+use std::collections::HashSet;
+use std::os::fd::AsFd;
+use std::os::fd::OwnedFd;
+
+/// How long a proxy may take to answer, in seconds.
+const ANSWER_LIMIT: i64 = 10;
+
+/// The proxy of the processes that leave. If it is paused, it goes on when this is dropped.
+#[derive(Debug)]
+pub(super) struct LocalProxy {
+    pid: u32,
+    socket: OwnedFd,
+    outline: Outline,
+    is_paused: bool,
+}
+
+impl LocalProxy {
+    /// Returns the proxy whose descendants are exactly the processes `pids`, if there is one.
+    pub(super) fn of(pids: &[u32], pause: bool) -> Result<Option<Self>, CaptureError> {
+        let parent = pids.first().and_then(|pid| Stat::read(pid).ok()?.ppid());
+        let Some(pid) = parent.filter(|parent| program::is_proxy(*parent)) else {
+            return Ok(None);
+        };
+        let is_ours = |other: &u32| pids.contains(other) || *other == pid;
+        let has_our_parent = |member: &u32| {
+            Stat::read(member)
+                .ok()
+                .and_then(|stat| stat.ppid())
+                .is_none_or(|parent| is_ours(&parent))
+        };
+        if !tasks::children(pid, pid).iter().all(is_ours) || !pids.iter().all(has_our_parent) {
+            return Ok(None);
+        }
+        let ask = || {
+            let (socket, theirs) = mailbox::pair()?;
+            setsockopt(&socket, ReceiveTimeout, &TimeVal::new(ANSWER_LIMIT, 0))?;
+            mailbox::send(
+                mailbox::of(pid)?.as_fd(),
+                &Order::Describe { pause },
+                &[theirs.as_fd()],
+            )?;
+            drop(theirs);
+            let (outline, _) = mailbox::receive(socket.as_fd())?;
+            Ok(Some(Self {
+                pid,
+                socket,
+                outline,
+                is_paused: pause,
+            }))
+        };
+        ask().map_err(io("ask the proxy for its channels"))
+    }
+
+    pub(super) fn pid(&self) -> u32 {
+        self.pid
+    }
+
+    fn channels(&self) -> impl Iterator<Item = &ChannelSpec> {
+        self.outline.state.channels.iter().map(|(spec, _)| spec)
+    }
+
+    /// Returns the IP sockets of `tree` that it relays.
+    pub(super) fn connections(&self, tree: &Tree) -> Connections {
+        let uses = tree.uses();
+        let files = tree
+            .inet_sockets
+            .iter()
+            .filter_map(|end| tree.file(end.id()));
+        let endpoint = |of: &OpenFile| {
+            Some((
+                of.file.inode.get(),
+                self.channel_of(tree, &uses, of)?.endpoint.clone(),
+            ))
+        };
+        files.filter_map(endpoint).collect()
+    }
+
+    /// Returns the channel whose end is the open file `of`.
+    fn channel_of(&self, tree: &Tree, uses: &Uses<'_>, of: &OpenFile) -> Option<&ChannelSpec> {
+        let identity = match of.kind() {
+            FileKind::Pipe | FileKind::Socket => of.file.inode.get(),
+            FileKind::Terminal if find::outside_terminals(tree).any(|one| one.id() == of.id()) => {
+                terminal::device(find::copy(uses, of.id()).ok()?.as_fd())
+                    .ok()?
+                    .into()
+            }
+            _ => return None,
+        };
+        let addresses = tree.inet_socket(of.id()).map(|end| [end.own(), end.peer()]);
+        self.channels().find(|spec| {
+            let kind = match spec.endpoint {
+                Endpoint::Pipe { .. } => FileKind::Pipe,
+                Endpoint::Terminal { .. } => FileKind::Terminal,
+                _ => FileKind::Socket,
+            };
+            match self.outline.identities.get(&spec.id) {
+                Some(known) => kind == of.kind() && *known == identity,
+                None => addresses.is_some_and(|own| spec.endpoint == Endpoint::Tcp(own)),
+            }
+        })
+    }
+
+    /// Returns the image that continues this relay, or `None` if some of `ties` lead to this host and not to the proxy.
+    pub(super) fn hand_over(
+        &self,
+        tree: &Tree,
+        ties: &[Tie],
+    ) -> Result<Option<TiesImage>, CaptureError> {
+        let uses = tree.uses();
+        let own = |of: &OpenFile| Some(relayed(of.id(), self.channel_of(tree, &uses, of)?.id));
+        let files: Vec<_> = tree.files.iter().filter_map(own).collect();
+        let ids: HashSet<u32> = files.iter().map(|one| one.file).collect();
+        if !ties
+            .iter()
+            .flat_map(|tie| &tie.files)
+            .all(|id| ids.contains(id))
+        {
+            return Ok(None);
+        }
+        let mut state = self.outline.state.clone();
+        if self.is_paused {
+            if tree
+                .inet_sockets
+                .iter()
+                .any(|end| ids.contains(&end.socket.listener.get()))
+            {
+                return Err(CaptureError::Busy(
+                    "a relayed connection has not been accepted yet".to_owned(),
+                ));
+            }
+            let ends: BTreeMap<_, _> = files.iter().map(|one| (one.channel, one.file)).collect();
+            let ask = || {
+                let copies = ends.values().map(|id| find::copy(&uses, *id));
+                let copies = copies.collect::<std::io::Result<Vec<_>>>()?;
+                let copies: Vec<_> = copies.iter().map(AsFd::as_fd).collect();
+                let step = Step::Snapshot(ends.keys().copied().collect());
+                mailbox::send(self.socket.as_fd(), &step, &copies)?;
+                mailbox::receive::<Result<RelayState, String>>(self.socket.as_fd())
+            };
+            state = ask()
+                .map_err(io("ask the proxy for its state"))?
+                .0
+                .map_err(CaptureError::Busy)?;
+        }
+        if let Some(origin) = &mut state.origin {
+            origin.epoch = origin.epoch.saturating_add(1);
+        }
+        let mut job = self.outline.job;
+        if state.has_exited {
+            job.pid = tree.pid();
+        }
+        Ok(Some(TiesImage {
+            job,
+            has_parent: !state.is_severed,
+            leader: 0,
+            files,
+            state,
+        }))
+    }
+
+    pub(super) fn stay_paused(&self) -> Result<(), CaptureError> {
+        mailbox::send(self.socket.as_fd(), &Step::Stay, &[]).map_err(io("keep the proxy paused"))
+    }
+}

@@ -1,0 +1,179 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The [`Resource`] implementation for ties.
+
+use crate::authz::demands::Violations;
+use crate::authz::user::User;
+use crate::codec::records::once;
+use crate::codec::records::parse;
+use crate::codec::records::Buffer;
+use crate::codec::records::ByteCounts;
+use crate::codec::references::invalid;
+use crate::image::capture_mode::CaptureMode;
+use crate::image::error::ImageError;
+use crate::image::limits::MAX_FILES;
+use crate::image::tree::Tree;
+use crate::resource::Check;
+use crate::resource::CheckStage;
+use crate::resource::OpenStage;
+use crate::resource::Resource;
+use crate::resource::Restore;
+use crate::resource::RestoreStage;
+use crate::resources::ties;
+use crate::resources::ties::image::TiesImage;
+use crate::resources::ties::image::OPTIONS;
+use crate::restorer::error::VesselError;
+use crate::restorer::fdstore::FileRestorer;
+use pmig_core::obstacle::destination;
+use pmig_relay::spec::Endpoint;
+use pmig_wire::file::FileKind;
+use pmig_wire::record::Kind;
+use pmig_wire::record::Record;
+use pmig_wire::ties::Ties;
+use pmig_wire::unix::MAX_NAME;
+use std::collections::HashSet;
+
+/// Bytes per record.
+const CHUNK: usize = 32 * 1024;
+/// Maximum size of an image, nearly all of which is data in transit.
+const MAX_BYTES: usize = 256 << 20;
+
+pub(crate) struct TiesResource;
+
+impl Resource for TiesResource {
+    fn kinds(&self) -> &'static [Kind] {
+        &[Kind::Ties]
+    }
+
+    fn decode(
+        &self,
+        tree: &mut Tree,
+        _: &mut ByteCounts,
+        record: &Record<'_>,
+    ) -> Result<(), ImageError> {
+        let (header, chunk) = parse::<Ties>(record)?;
+        let (length, own) = (header.length.get() as usize, &mut tree.ties);
+        own.chunks.extend_from_slice(chunk);
+        if length > MAX_BYTES || own.chunks.len() > length {
+            return Err(ImageError::TooMany(Kind::Ties));
+        }
+        if own.chunks.len() < length {
+            return Ok(());
+        }
+        match postcard::take_from_bytes(&std::mem::take(&mut own.chunks)) {
+            Ok((image, [])) => once(&mut own.image, Kind::Ties, image),
+            _ => invalid(Kind::Ties, 0, "it cannot be decoded"),
+        }
+    }
+
+    fn encode(&self, tree: &Tree, out: &mut Buffer) {
+        let encoded = tree.ties.image.as_ref().map(postcard::to_stdvec);
+        // Without its records the relayed files make the image invalid.
+        let bytes = encoded.and_then(Result::ok).unwrap_or_default();
+        let length = (bytes.len() as u32).into();
+        for chunk in bytes.chunks(CHUNK) {
+            out.record(&Ties { length }, chunk);
+        }
+    }
+
+    fn validate(&self, tree: &Tree) -> Result<(), ImageError> {
+        let relayed = tree
+            .files
+            .iter()
+            .filter(|of| of.kind() == FileKind::Relayed);
+        let listed = tree.ties.image.iter().flat_map(|image| &image.files);
+        if !tree.ties.chunks.is_empty() || !relayed.map(|of| of.id()).eq(listed.map(|one| one.file))
+        {
+            return invalid(Kind::Ties, 0, "it does not list the relayed files");
+        }
+        match tree.ties.image.as_ref().and_then(|image| flaw(tree, image)) {
+            Some(reason) => invalid(Kind::Ties, 0, reason),
+            None => Ok(()),
+        }
+    }
+
+    fn authorize(&self, _: &User, _: &Tree, _: &mut Violations) {
+        // The proxy acts only on the processes and their new files. `endpoints` gives those the user's credentials.
+    }
+
+    fn check(&self, stage: CheckStage, tree: &Tree, check: &mut Check<'_>) {
+        if stage == CheckStage::Host
+            && check.mode == CaptureMode::Running
+            && tree.ties.image.is_some()
+        {
+            if let Err(error) = ties::deputy::check_host() {
+                check
+                    .report
+                    .add(&destination::RELAY_MISSING, error.to_string());
+            }
+        }
+    }
+
+    fn file_kinds(&self) -> &'static [FileKind] {
+        &[FileKind::Relayed]
+    }
+
+    fn open(&self, stage: OpenStage, restorer: &FileRestorer<'_>) -> Result<(), VesselError> {
+        match (stage, &restorer.tree.ties.image) {
+            (OpenStage::Channels, Some(image)) => ties::restore::make(restorer, image),
+            _ => Ok(()),
+        }
+    }
+
+    fn restore(
+        &self,
+        stage: RestoreStage,
+        tree: &Tree,
+        restore: &mut Restore<'_>,
+    ) -> Result<(), VesselError> {
+        match (stage, &tree.ties.image) {
+            (RestoreStage::Sessions, Some(image)) => {
+                ties::restore::give_terminal(restore, tree, image)
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Returns why a peer's image cannot be that of `tree`.
+fn flaw(tree: &Tree, image: &TiesImage) -> Option<&'static str> {
+    let ids: HashSet<_> = image.channels().map(|spec| spec.id).collect();
+    if ids.len() != image.state.channels.len() || ids.len() > MAX_FILES {
+        return Some("its channels are too many or not unique");
+    }
+    if image.files.iter().any(|one| !ids.contains(&one.channel)) {
+        return Some("a file has no channel");
+    }
+    let mut options = image.files.iter().flat_map(|one| &one.options);
+    if options.any(|(name, value)| !OPTIONS.contains(name) || value.len() > 16) {
+        return Some("unknown socket option");
+    }
+    let is_valid = |endpoint: &Endpoint| match endpoint {
+        Endpoint::Unix { kind, names, .. } => {
+            [libc::SOCK_STREAM, libc::SOCK_DGRAM, libc::SOCK_SEQPACKET].contains(kind)
+                && names.iter().all(|name| name.len() <= MAX_NAME)
+        }
+        _ => true,
+    };
+    if !image
+        .channels()
+        .all(|spec| is_valid(&spec.endpoint) && (spec.is_shared || !spec.endpoint.is_terminal()))
+    {
+        return Some("invalid channel");
+    }
+    if image
+        .channels()
+        .filter(|spec| spec.endpoint.is_controlling())
+        .count()
+        > 1
+    {
+        return Some("several controlling terminals");
+    }
+    let is_member = |pid| tree.place_of(pid).is_some();
+    if !is_member(image.job.pid) || (image.leader != 0 && !is_member(image.leader)) {
+        return Some("it names another process");
+    }
+    let is_apart =
+        tree.network.is_some() || tree.user_namespace.is_some() || !tree.mounts.is_empty();
+    let is_managed = tree.container.is_some() || !tree.services.is_empty();
+    (is_apart || is_managed || is_member(1)).then_some("such a tree cannot have a proxy")
+}

@@ -1,0 +1,389 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Gives the processes their relayed files, and turns the restore helper into their proxy.
+
+use crate::host::process::cgroup_directory;
+use crate::image::tree::Tree;
+use crate::resource::Restore;
+use crate::resources::files::opener::access;
+use crate::resources::files::opener::status_flags;
+use crate::resources::ties::endpoints;
+use crate::resources::ties::endpoints::Ends;
+use crate::resources::ties::image::TiesImage;
+use crate::restorer::error::VesselError;
+use crate::restorer::fdstore::FdStore;
+use crate::restorer::fdstore::FileRestorer;
+use crate::restorer::syscall_list::args;
+use crate::restorer::syscall_list::List;
+use crate::restorer::vessel::Vessel;
+use linux_raw_sys::ioctl::TIOCSCTTY;
+use linux_raw_sys::ioctl::TIOCSPGRP;
+use nix::fcntl::fcntl;
+use nix::fcntl::FcntlArg;
+use nix::fcntl::OFlag;
+use pmig_relay::mailbox;
+use pmig_relay::program;
+use pmig_relay::spec::ChannelId;
+use pmig_relay::spec::Endpoint;
+use pmig_relay::spec::ProxySetup;
+use pmig_relay::spec::Setup;
+use pmig_sys::net;
+use pmig_sys::net::rights;
+use pmig_sys::process;
+use pmig_sys::procfs;
+use pmig_sys::setns;
+use pmig_wire::netlink::DEPUTY_VARIABLE;
+use pmig_wire::record::Kind;
+use std::collections::HashMap;
+use std::fs;
+use std::io;
+use std::os::fd::AsFd;
+use std::os::fd::BorrowedFd;
+use std::os::fd::OwnedFd;
+use std::time::Duration;
+
+/// How long the proxy may take to start.
+const START_LIMIT: Duration = Duration::from_secs(30);
+
+/// Returns the PID that the restore helper should have, so that `getppid()` does not change; 0 for any.
+pub(crate) fn proxy_pid(tree: &Tree) -> u32 {
+    let image = tree.ties.image.as_ref().filter(|image| image.has_parent);
+    let root = image.and_then(|image| tree.processes.get(tree.place_of(image.job.pid)?));
+    root.map_or(0, |root| root.process.parent_pid.get())
+}
+
+/// Returns the number of file descriptors that the restore helper needs for ties, besides one for each open file.
+pub(crate) fn limit(tree: &Tree) -> usize {
+    let image = tree.ties.image.as_ref();
+    image.map_or(0, |image| {
+        rights::MAX_FILES + 8 + 2 * image.state.channels.len()
+    })
+}
+
+/// What the restore helper has for its life as the proxy.
+#[derive(Debug)]
+pub(crate) struct PendingProxy {
+    /// The agent's end of the mailbox.
+    mailbox: OwnedFd,
+    /// The restore helper's fds of its own end, of the program, and of the controlling terminal.
+    own_end: u32,
+    program: u32,
+    terminal: Option<u32>,
+}
+
+/// A proxy that runs.
+#[derive(Debug)]
+pub struct StartedProxy {
+    /// Its PID on this host.
+    pub pid: u32,
+    /// The agent's end of its mailbox.
+    pub mailbox: OwnedFd,
+}
+
+fn failed() -> impl FnOnce(io::Error) -> VesselError {
+    VesselError::agent("create the relayed files")
+}
+
+/// Creates the relayed files in the fdstore, and puts all that the proxy needs into its mailbox.
+pub(crate) fn make(restorer: &FileRestorer<'_>, image: &TiesImage) -> Result<(), VesselError> {
+    let (own_end, mailbox) = make_mailbox(restorer)?;
+    let (network, ends) = make_ends(restorer, image)?;
+    let ends_of = |id| ends.get(&id).ok_or(io::ErrorKind::NotFound);
+    let open_files = || {
+        let mut files = Vec::new();
+        for spec in image.channels() {
+            for one in image.files_of(spec.id) {
+                let of = restorer
+                    .tree
+                    .file(one.file)
+                    .ok_or(io::ErrorKind::NotFound)?;
+                let file = ends_of(spec.id)?.open(&spec.endpoint, access(of))?;
+                fcntl(
+                    &file,
+                    FcntlArg::F_SETFL(OFlag::from_bits_retain(status_flags(of))),
+                )?;
+                for (name, value) in &one.options {
+                    net::set_option(file.as_fd(), *name, value)?;
+                }
+                files.push((one.file, file));
+            }
+        }
+        io::Result::Ok((program::open()?, files))
+    };
+    let (program, files) = open_files().map_err(failed())?;
+    let controlling = image.channels().find(|spec| spec.endpoint.is_controlling());
+    let controlling = controlling.and_then(|spec| ends.get(&spec.id));
+    let mut given: Vec<_> = files.iter().map(|(_, file)| file.as_fd()).collect();
+    given.extend(controlling.map(|ends| ends.process.as_fd()));
+    given.push(program);
+    let mut numbers = give(restorer, (mailbox.as_fd(), own_end), &given)?.into_iter();
+    for ((id, _), number) in files.iter().zip(&mut numbers) {
+        restorer.keep(*id, number);
+    }
+    let terminal = controlling.and_then(|_| numbers.next());
+    let program = numbers.next().ok_or(VesselError::Incomplete(Kind::Ties))?;
+    let mut list = List::new();
+    // Processes that a temporary helper forks must become its children too.
+    list.call(
+        "become a subreaper",
+        libc::SYS_prctl,
+        args![libc::PR_SET_CHILD_SUBREAPER, 1],
+    );
+    if let Some(slave) = terminal.filter(|_| image.leader == 0) {
+        list.call(
+            "take the controlling terminal",
+            libc::SYS_ioctl,
+            args![slave, TIOCSCTTY, 0],
+        );
+    }
+    restorer.restore_helper.run(&list)?;
+    let send_setup = || {
+        let mut files = vec![mailbox.as_fd()];
+        files.extend(network.as_ref().map(AsFd::as_fd));
+        let mut identities = Vec::new();
+        for spec in image.channels() {
+            let ends = ends_of(spec.id)?;
+            identities.push(ends.identity(&spec.endpoint)?);
+            if let Some(own) = &ends.proxy {
+                files.push(own.as_fd());
+                files.extend(spec.is_on_demand().then(|| ends.process.as_fd()));
+            }
+        }
+        let setup = ProxySetup {
+            job: image.job,
+            state: image.state.clone(),
+            identities,
+            has_network: network.is_some(),
+        };
+        mailbox::send(mailbox.as_fd(), &Setup::Proxy(Box::new(setup)), &files)
+    };
+    send_setup().map_err(failed())?;
+    restorer.proxy.replace(Some(PendingProxy {
+        mailbox,
+        own_end,
+        program,
+        terminal,
+    }));
+    Ok(())
+}
+
+/// Has the restore helper create the mailbox. Returns its fd of its own end, and the agent's end.
+fn make_mailbox(restorer: &FileRestorer<'_>) -> Result<(u32, OwnedFd), VesselError> {
+    let helper = restorer.restore_helper;
+    let mut list = List::new();
+    let room = list.room(8);
+    let arguments = args![libc::AF_UNIX, libc::SOCK_SEQPACKET, 0, room];
+    list.call("create a mailbox", libc::SYS_socketpair, arguments);
+    let [own, other] = helper.run(&list)?.two(room);
+    let mailbox = process::copy_descriptor((helper.pid(), other)).map_err(failed())?;
+    let mut list = List::new();
+    list.call("close a file descriptor", libc::SYS_close, args![other]);
+    let lifted = restorer.lift(&mut list, own);
+    Ok((helper.run(&list)?.of(lifted) as u32, mailbox))
+}
+
+/// Creates both ends of each channel, and the scratch network namespace if one is needed.
+fn make_ends(
+    restorer: &FileRestorer<'_>,
+    image: &TiesImage,
+) -> Result<(Option<OwnedFd>, HashMap<ChannelId, Ends>), VesselError> {
+    let tree = restorer.tree;
+    let root = tree
+        .place_of(image.job.pid)
+        .and_then(|index| tree.processes.get(index));
+    let (uid, gid) = root
+        .ok_or(VesselError::Incomplete(Kind::Process))?
+        .file_user();
+    let (mut all, mut inet) = (HashMap::new(), Vec::new());
+    for spec in image.channels() {
+        let ends = match spec.endpoint {
+            Endpoint::Pipe {
+                is_input, capacity, ..
+            } => endpoints::pipe(is_input, capacity, uid),
+            Endpoint::Terminal {
+                termios, window, ..
+            } => endpoints::pty(open_master(restorer)?, termios, window, uid),
+            // A socket with another user's credentials could be passed to a daemon that believes them.
+            Endpoint::Unix {
+                kind,
+                ref names,
+                peer_ids,
+            } => endpoints::unix(
+                kind,
+                names,
+                tree.guest.as_ref().map_or(peer_ids, |_| [uid, gid]),
+            ),
+            _ => {
+                inet.push(spec);
+                continue;
+            }
+        };
+        all.insert(spec.id, ends.map_err(failed())?);
+    }
+    if inet.is_empty() {
+        return Ok((None, all));
+    }
+    // A connection cannot be bound to the port of a listener.
+    inet.sort_by_key(|spec| matches!(spec.endpoint, Endpoint::Listener { .. }));
+    let network = setns::aside(|| {
+        let network = endpoints::enter_scratch_network()?;
+        for spec in inet {
+            all.insert(spec.id, endpoints::inet(&spec.endpoint)?);
+        }
+        Ok(network)
+    });
+    Ok((Some(network.map_err(failed())?), all))
+}
+
+/// Opens a pty master in the devpts instance that the processes see.
+fn open_master(restorer: &FileRestorer<'_>) -> Result<OwnedFd, VesselError> {
+    let helper = restorer.restore_helper;
+    let mut list = List::new();
+    let path = list.path(b"/dev/ptmx");
+    let how = libc::O_RDWR | libc::O_NOCTTY | libc::O_NONBLOCK;
+    let opened = list.call(
+        "open a pseudo terminal",
+        libc::SYS_openat,
+        args![libc::AT_FDCWD, path, how, 0],
+    );
+    let number = helper.run(&list)?.of(opened) as u32;
+    let master = process::copy_descriptor((helper.pid(), number)).map_err(failed())?;
+    helper.call("close a terminal", libc::SYS_close, args![number])?;
+    Ok(master)
+}
+
+/// Passes files through the mailbox into the fdstore. Returns their fds there.
+fn give(
+    restorer: &FileRestorer<'_>,
+    (mailbox, own_end): (BorrowedFd<'_>, u32),
+    files: &[BorrowedFd<'_>],
+) -> Result<Vec<u32>, VesselError> {
+    const HEADER: usize = size_of::<libc::cmsghdr>();
+    let helper = restorer.restore_helper;
+    let mut numbers = Vec::new();
+    for some in files.chunks(rights::MAX_FILES) {
+        rights::send(mailbox, &[0], some).map_err(failed())?;
+        let mut list = List::new();
+        let size = HEADER + some.len() * size_of::<u32>();
+        let control = list.room(size.next_multiple_of(8));
+        // `struct msghdr`, with no room for the one byte of data.
+        let header = list.words(&[0, 0, 0, 0, 0, size as u64, 0]);
+        let arguments = args![own_end, header, libc::MSG_DONTWAIT];
+        list.call("receive the relayed files", libc::SYS_recvmsg, arguments);
+        list.set_word(header, 32, list.address_of(control, helper.list_address()));
+        let answers = helper.run(&list)?;
+        let bytes = answers.bytes(control, size);
+        if bytes
+            .first_chunk()
+            .map(|length| usize::from_ne_bytes(*length))
+            != Some(size)
+        {
+            return Err(VesselError::Incomplete(Kind::Ties));
+        }
+        let mut list = List::new();
+        let received = bytes[HEADER..]
+            .chunks_exact(4)
+            .filter_map(<[u8]>::first_chunk);
+        let lifted: Vec<_> = received
+            .map(|fd| restorer.lift(&mut list, u32::from_ne_bytes(*fd)))
+            .collect();
+        let answers = helper.run(&list)?;
+        numbers.extend(lifted.into_iter().map(|call| answers.of(call) as u32));
+    }
+    Ok(numbers)
+}
+
+/// Returns the fd of the relayed controlling terminal, if the process `pid` leads its session.
+fn terminal_of(tree: &Tree, pid: u32, store: &FdStore) -> Option<u32> {
+    let image = tree.ties.image.as_ref()?;
+    store
+        .proxy
+        .as_ref()?
+        .terminal
+        .filter(|_| image.leader == pid)
+}
+
+/// Gives the new session leader `pid` the relayed controlling terminal, if that is its own.
+pub(crate) fn control(
+    leader: &Vessel,
+    tree: &Tree,
+    pid: u32,
+    store: &FdStore,
+) -> Result<(), VesselError> {
+    let Some(slave) = terminal_of(tree, pid, store) else {
+        return Ok(());
+    };
+    let what = "take the controlling terminal";
+    leader
+        .call(what, libc::SYS_ioctl, args![slave, TIOCSCTTY, 0])
+        .map(drop)
+}
+
+/// Sets the foreground process group of a terminal whose session the proxy does not lead.
+pub(crate) fn give_terminal(
+    restore: &Restore<'_>,
+    tree: &Tree,
+    image: &TiesImage,
+) -> Result<(), VesselError> {
+    let index = tree.place_of(image.leader);
+    let Some((index, slave)) = index.zip(terminal_of(tree, image.leader, restore.store)) else {
+        return Ok(());
+    };
+    let mut list = List::new();
+    let group = list.data(&image.job.foreground.to_le_bytes());
+    let what = "set the foreground process group";
+    list.attempt(what, libc::SYS_ioctl, args![slave, TIOCSPGRP, group]);
+    restore.vessel(index)?.run(&list).map(drop)
+}
+
+impl PendingProxy {
+    /// Has the restore helper execute the proxy. With `leaves_cgroup` it first moves from the processes' cgroup to the
+    /// agent's, so that theirs is still theirs alone.
+    pub(crate) fn start(&self, helper: &Vessel, leaves_cgroup: bool) -> Result<(), VesselError> {
+        let pid = helper.pid();
+        if leaves_cgroup {
+            let members = cgroup_directory(std::process::id()).join("cgroup.procs");
+            fs::write(members, pid.to_string()).map_err(VesselError::agent("move the proxy"))?;
+        }
+        // It is small, and the processes would lose their ties with it.
+        let score = fs::write(procfs::path::of(pid, "oom_score_adj"), "-1000");
+        score.map_err(VesselError::agent("protect the proxy"))?;
+        let mut list = List::new();
+        let name = list.path(b"pmig-proxy");
+        let variable = list.path(format!("{DEPUTY_VARIABLE}={}", self.own_end).as_bytes());
+        let (none, arguments, environment) =
+            (list.path(b""), list.words(&[0, 0]), list.words(&[0, 0]));
+        list.attempt(
+            "keep the mailbox",
+            libc::SYS_fcntl,
+            args![self.own_end, libc::F_SETFD, 0],
+        );
+        let call = args![
+            self.program,
+            none,
+            arguments,
+            environment,
+            libc::AT_EMPTY_PATH
+        ];
+        list.attempt("execute the proxy", libc::SYS_execveat, call);
+        list.call("exit", libc::SYS_exit_group, args![1]);
+        for (vector, string) in [(arguments, name), (environment, variable)] {
+            list.set_word(vector, 0, list.address_of(string, helper.list_address()));
+        }
+        helper.execute(&list)
+    }
+
+    /// Waits until the proxy has closed the files of the processes and has given them the terminal.
+    pub(crate) fn wait(self, helper: &Vessel) -> Result<StartedProxy, VesselError> {
+        let waited = mailbox::wait(&[self.mailbox.as_fd(), helper.pidfd()], START_LIMIT);
+        waited.map_err(VesselError::agent("wait for the proxy"))?;
+        match mailbox::next_sign(self.mailbox.as_fd()) {
+            Some(mailbox::STARTED) => Ok(StartedProxy {
+                pid: helper.pid(),
+                mailbox: self.mailbox,
+            }),
+            _ => Err(VesselError::agent("start the proxy")(
+                io::ErrorKind::UnexpectedEof.into(),
+            )),
+        }
+    }
+}
