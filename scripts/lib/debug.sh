@@ -151,7 +151,7 @@ debug_module_build() {
 	local to=$PMIG_REPO/target/pmig/debug file
 	mkdir -p "$to" "$PMIG_REPO/target/pmig/kbuild-debug"
 	DEBUG_TREE=$(readlink -f "$PMIG_CACHE/debug-kernel")/tree debug_make M=/pmig/repo MO=/pmig/target/kbuild-debug modules
-	for file in pmigctl guest-runner pmig.yaml workloads ynl; do
+	for file in pmigctl pmig-relay guest-runner pmig.yaml workloads ynl; do
 		rm -rf "${to:?}/$file"
 		cp -a "$PMIG_REPO/target/pmig/$file" "$to/$file"
 	done

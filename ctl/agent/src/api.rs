@@ -13,6 +13,7 @@ use pmig_proto::MigrationReport;
 use pmig_proto::StatusReport;
 use pmig_proto::StrategyName;
 use pmig_proto::Target;
+use pmig_proto::TieReport;
 use pmig_state::authz::user::User;
 use pmig_wire::message::MessageKind;
 use serde::Deserialize;
@@ -42,6 +43,12 @@ pub enum Request {
     Relay(String),
     /// [`Request::Migrate`] with other than the default options.
     MigrateWith(MigrateRequest, MigrateOptions),
+    /// List this host's relays.
+    Ties,
+    /// End the relay of this deputy or migrated process.
+    Sever(u32),
+    /// Lend the terminal of this process until the connection is closed. Its pty master follows the reply.
+    Attach(u32),
 }
 
 impl Body for Request {
@@ -91,6 +98,12 @@ pub enum Reply {
     Cancelled(MigrationId),
     /// One event of the event stream.
     Event(Event),
+    /// This host's relays.
+    Ties(Vec<TieReport>),
+    /// The ties are severed.
+    Severed,
+    /// The last output of the terminal.
+    Attached(Vec<u8>),
 }
 
 impl Body for Reply {

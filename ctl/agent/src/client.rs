@@ -17,8 +17,12 @@ use pmig_proto::MigrationReport;
 use pmig_proto::Owner;
 use pmig_proto::Progress;
 use pmig_proto::StatusReport;
+use pmig_proto::TieReport;
+use pmig_sys::net::rights;
 use pmig_wire::message::MessageKind;
 use std::io;
+use std::os::fd::AsFd;
+use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 
@@ -111,6 +115,39 @@ impl Client {
             Reply::Cancelled(migration) => Ok(migration),
             other => Err(unexpected(other)),
         }
+    }
+
+    /// Returns this host's relays.
+    pub fn ties(self) -> Result<Vec<TieReport>, Failure> {
+        match self.ask(&Request::Ties)? {
+            Reply::Ties(all) => Ok(all),
+            other => Err(unexpected(other)),
+        }
+    }
+
+    /// Ends the relay of a deputy or of a migrated process.
+    pub fn sever(self, pid: u32) -> Result<(), Failure> {
+        match self.ask(&Request::Sever(pid))? {
+            Reply::Severed => Ok(()),
+            other => Err(unexpected(other)),
+        }
+    }
+
+    /// Borrows the terminal of a process. Returns its last output, its pty master, and the connection, which ends the loan
+    /// when either side closes it.
+    pub fn attach(mut self, pid: u32) -> Result<(Vec<u8>, OwnedFd, UnixStream), Failure> {
+        write_body(&mut self.stream, &Request::Attach(pid)).map_err(gone)?;
+        let scrollback = match Frame::read(&mut self.stream).map_err(gone)?.parse()? {
+            Reply::Attached(scrollback) => scrollback,
+            other => return Err(unexpected(other)),
+        };
+        let received = rights::receive(self.stream.as_fd(), &mut [0]);
+        let master = received.ok().and_then(|(_, mut files)| files.pop());
+        Ok((
+            scrollback,
+            master.ok_or_else(|| gone(FrameError::Closed))?,
+            self.stream,
+        ))
     }
 
     /// Subscribes to events. The returned function blocks for the next one; the stream ends only with a failure.

@@ -27,3 +27,4 @@ pub mod registry;
 pub mod requests;
 mod service;
 pub mod survey;
+pub mod ties;

@@ -8,7 +8,9 @@
 
 use crate::policy::Allowance;
 use crate::survey::Survey;
+use crate::ties::table::TieTable;
 use pmig_net::cancel::Cancel;
+use pmig_net::transport::address::PeerAddress;
 use pmig_net::transport::Connection;
 use pmig_proto::Failure;
 use pmig_proto::MigrateExtras;
@@ -23,6 +25,7 @@ use pmig_state::memory::postcopy::request::ProcessMemory;
 use pmig_sys::kernel::PageTotals;
 use pmig_sys::kernel::SessionInfo;
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// One host.
@@ -66,6 +69,10 @@ pub trait Machine: Send + Sync + fmt::Debug {
         container: &[u8],
         allowance: &Allowance,
     ) -> Result<Box<dyn Destination>, Failure>;
+    /// Returns this host's relays, if it can have any.
+    fn ties(&self) -> Option<Arc<TieTable>> {
+        None
+    }
     /// Returns the module's sessions.
     fn sessions(&self) -> Result<Vec<SessionInfo>, Failure>;
     /// Adopts a committed session that has no owner.
@@ -106,6 +113,8 @@ pub trait Source: Send + fmt::Debug {
     fn container(&self) -> &[u8] {
         &[]
     }
+    /// Sets the options with which the processes were surveyed.
+    fn use_options(&mut self, _options: &MigrateOptions) {}
     /// Sends the `wanted` blocks of the files in `survey` while the processes run. Returns the number of bytes.
     fn send_copies(
         &mut self,
@@ -164,6 +173,8 @@ pub trait Source: Send + fmt::Debug {
 pub trait Destination: fmt::Debug {
     /// Returns the PID that the first process will have on this host.
     fn pid(&self) -> u32;
+    /// Sets the source's agent, which is the home node of ties that are new.
+    fn comes_from(&mut self, _source: &PeerAddress) {}
     /// Returns notes on what will be different here.
     fn notes(&self) -> Vec<String>;
     /// Restores the part of `captured` that needs no pages. Creates new vessels if the processes have changed since the

@@ -67,6 +67,7 @@ pub(crate) fn greet(
         | Purpose::Memory(_)
         | Purpose::Status
         | Purpose::Doubts
+        | Purpose::Tie(..)
         | Purpose::Query(_) => silence,
     };
     connection

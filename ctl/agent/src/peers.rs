@@ -8,6 +8,7 @@ use crate::journal::Entry;
 use crate::migrate::destination;
 use crate::policy;
 use crate::registry::Channel;
+use crate::ties;
 use pmig_core::commit::Answer;
 use pmig_core::commit::State;
 use pmig_net::cancel::Cancel;
@@ -168,6 +169,10 @@ pub(crate) fn answer(
             welcome(agent, connection.as_mut(), false)?;
             resolution::ask_caller(agent, hello.journal, connection.as_mut());
             Ok(())
+        }
+        Purpose::Tie(migration, epoch) => {
+            welcome(agent, connection.as_mut(), false)?;
+            ties::service::answer(agent, connection, migration, epoch)
         }
         Purpose::Inspect => {
             welcome(agent, connection.as_mut(), true)?;

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Serves requests from `pmigctl` on a Unix socket. `SO_PEERCRED` identifies the caller: root may do everything, other
-//! users may only migrate their own processes.
+//! users may only migrate their own processes and attach to their terminals.
 
 use crate::agent::Agent;
 use crate::api::Event;
@@ -8,6 +8,8 @@ use crate::api::MigrateRequest;
 use crate::api::Reply;
 use crate::api::Request;
 use crate::peers;
+use crate::ties;
+use crate::ties::requests::Attachment;
 use nix::sys::socket::getsockopt;
 use nix::sys::socket::sockopt::PeerCredentials;
 use nix::unistd::geteuid;
@@ -23,10 +25,12 @@ use pmig_proto::FailureCode;
 use pmig_proto::MigrateOptions;
 use pmig_proto::Progress;
 use pmig_proto::Target;
+use pmig_relay::mailbox;
 use pmig_state::authz::user::User;
 use pmig_state::host::process_tree;
 use pmig_state::host::targets;
 use pmig_sys::command;
+use pmig_sys::net::rights;
 use std::fs;
 use std::fs::Permissions;
 use std::io;
@@ -147,7 +151,15 @@ fn answer(agent: &Agent, uid: Option<u32>, mut stream: UnixStream) -> Result<(),
         (Request::MigrateWith(request, options), uid) => {
             migrate_for(agent, uid, request, &options, &stream)
         }
-        (_, Some(_)) => Err(denied("only root may make requests other than migrate")),
+        (Request::Attach(pid), uid) => match ties::requests::attach(pid, uid) {
+            Ok(attachment) => return lend(agent, attachment, &mut stream),
+            Err(failure) => Err(failure),
+        },
+        (_, Some(_)) => Err(denied(
+            "only root may make requests other than migrate and attach",
+        )),
+        (Request::Ties, None) => Ok(Reply::Ties(ties::requests::list(agent))),
+        (Request::Sever(pid), None) => ties::requests::sever(agent, pid).map(|()| Reply::Severed),
         (Request::Cancel(name), None) => agent.cancel(&name).map(Reply::Cancelled),
         (Request::Relay(peer), None) => {
             return peers::answer(
@@ -170,6 +182,20 @@ fn answer(agent: &Agent, uid: Option<u32>, mut stream: UnixStream) -> Result<(),
         &mut stream,
         &reply.unwrap_or_else(Reply::Failed),
     )?)
+}
+
+/// Gives a terminal to the client until that disconnects, the proxy ends or the agent stops.
+fn lend(agent: &Agent, attachment: Attachment, stream: &mut UnixStream) -> Result<(), Failure> {
+    let lost = pmig_proto::system_error("the request");
+    write_body(stream, &Reply::Attached(attachment.scrollback))?;
+    rights::send(stream.as_fd(), &[0], &[attachment.master.as_fd()]).map_err(&lost)?;
+    drop(attachment.master);
+    let is_over = |file| wait_readable(file, Duration::ZERO).unwrap_or(true);
+    let files = [stream.as_fd(), attachment.lease.as_fd()];
+    while !agent.is_ended() && !files.into_iter().any(is_over) {
+        mailbox::wait(&files, ACCEPT_LIMIT).map_err(&lost)?;
+    }
+    Ok(())
 }
 
 /// Streams events until the client disconnects, falls behind or the agent stops. Returns the reason as an error.

@@ -11,6 +11,7 @@ use crate::migrate::source;
 use crate::peers;
 use crate::requests;
 use crate::requests::LocalSocket;
+use crate::ties;
 use pmig_net::cancel::Cancel;
 use pmig_net::transport::Listener;
 use pmig_proto::Decision;
@@ -28,6 +29,9 @@ use std::sync::PoisonError;
 impl Agent {
     /// Recovers the migrations that the previous agent left unfinished. Must precede [`Agent::serve`].
     pub fn recover(&self) -> Result<(), Failure> {
+        if let Some(table) = self.machine.ties() {
+            ties::transition::recover(&table, &self.machine.sessions()?);
+        }
         recovery::recover(self)
     }
 
@@ -38,8 +42,18 @@ impl Agent {
         let settling = std::thread::Builder::new()
             .name("doubts".into())
             .spawn(move || resolution::settle_all(&agent))?;
+        let relays = self.machine.ties().map(|table| {
+            let (agent, thread) = (
+                self.clone(),
+                std::thread::Builder::new().name("ties".into()),
+            );
+            thread.spawn(move || ties::service::serve(&agent, &table))
+        });
+        let relays = relays.transpose()?;
         let result = peers::serve(self, listener);
         self.end();
+        self.machine.ties().inspect(|table| table.close());
+        drop(relays.map(std::thread::JoinHandle::join));
         drop(settling.join());
         result
     }

@@ -150,6 +150,8 @@ codes! {
     Tampered = "tampered" => Protocol,
     /// The command names a user that this host does not know.
     UnknownUser = "unknown-user" => Usage,
+    /// The process has no relay, or none that can do what was asked.
+    NoRelay = "no-relay" => Usage,
 }
 
 impl fmt::Display for FailureCode {

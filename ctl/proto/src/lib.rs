@@ -67,6 +67,7 @@ pub use reports::Role;
 pub use reports::SessionReport;
 pub use reports::StatusReport;
 pub use reports::StrategyName;
+pub use reports::TieReport;
 pub use schema::Schema;
 pub use schema::SchemaError;
 pub use target::ParseTargetError;

@@ -42,6 +42,9 @@ pub enum Purpose {
     Status,
     /// Lets the callee query the outcome of migrations from the caller, which it cannot connect to.
     Doubts,
+    /// The frames of a relay, for the deputy that this migration left, from the host that got the process this many
+    /// migrations later.
+    Tie(MigrationId, u32),
 }
 
 /// Identifies a journal, and so the decisions that its agent remembers.

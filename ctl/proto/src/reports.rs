@@ -253,3 +253,18 @@ pub struct SessionReport {
     /// Whether an agent owns it.
     pub owned: bool,
 }
+
+/// A relay that has one end on this host.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TieReport {
+    /// The PID of the deputy if this is the home node, and else that of the process.
+    pub pid: u32,
+    /// Whether this is the home node.
+    pub is_home: bool,
+    /// The other host; empty if it has not connected yet.
+    pub peer: String,
+    /// Whether the two agents are connected.
+    pub connected: bool,
+    /// The kinds of the ties at the last migration from or to this host.
+    pub ties: Vec<String>,
+}

@@ -182,6 +182,20 @@ pub enum Command {
         /// Migration ID as shown by `status`, or a unique prefix
         migration: String,
     },
+    /// List the processes that depend on a home node: those that left a deputy here, and those that came with ties
+    Ties,
+    /// Cut the ties of a migrated process for good, on its home node or where it runs
+    Sever {
+        /// The process, or its deputy
+        #[arg(value_name = "PID")]
+        pid: u32,
+    },
+    /// Connect to the terminal of a migrated process whose home node is gone; Ctrl-] detaches
+    Attach {
+        /// The process
+        #[arg(value_name = "PID")]
+        pid: u32,
+    },
     /// List past migrations from and to this host
     History(HistoryArgs),
     /// Decide an in-doubt migration by hand: resume or kill the frozen copy on this host

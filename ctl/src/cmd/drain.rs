@@ -7,6 +7,7 @@ use crate::cli::DrainArgs;
 use crate::cmd::context::Context;
 use crate::cmd::explain;
 use crate::cmd::table;
+use crate::cmd::ties;
 use anyhow::Context as _;
 use nix::errno::Errno;
 use nix::poll::poll;
@@ -38,6 +39,7 @@ use pmig_proto::MigrationReport;
 use pmig_proto::Role;
 use pmig_proto::StrategyName;
 use pmig_proto::Target;
+use pmig_proto::TieReport;
 use pmig_state::host::found::Found;
 use pmig_state::host::process::OwnProcess;
 use pmig_state::host::process::ProcessFacts;
@@ -128,14 +130,14 @@ pub(super) fn run(context: &Context, arguments: &DrainArgs) -> anyhow::Result<Ex
     let mut drain = Drain::plan(&names, &processes, &criteria, &OwnProcess::read()?, &host)?;
     if arguments.dry_run {
         drain.ask(&host);
-        return finish(context, drain.report());
+        return finish(context, drain.report(), &criteria, arguments.sever);
     }
     // JSON output omits the plan, so querying the destinations would only cost time.
     if !context.json {
         drain.ask(&host);
         print_plan(drain.report())?;
     }
-    finish(context, &drain.run(&host))
+    finish(context, &drain.run(&host), &criteria, arguments.sever)
 }
 
 /// Raises `SIGHUP` when stdout is closed. Without a terminal, sshd sends no signal when its client disconnects.
@@ -241,13 +243,29 @@ impl Host for LocalHost {
     }
 }
 
-fn finish(context: &Context, report: &DrainReport) -> anyhow::Result<ExitStatus> {
+/// Returns the processes on other hosts whose home node this is.
+fn dependents(context: &Context) -> Vec<TieReport> {
+    // A dry run needs no agent, and one of an earlier release has no relays.
+    let all = Client::connect(&context.socket).and_then(Client::ties);
+    let mut all = all.unwrap_or_default();
+    all.retain(|one| one.is_home);
+    all
+}
+
+fn finish(
+    context: &Context,
+    report: &DrainReport,
+    criteria: &Criteria,
+    severs: bool,
+) -> anyhow::Result<ExitStatus> {
+    let dependents = dependents(context);
     if context.json {
         #[derive(Serialize)]
         struct Totals<'a> {
             moved: usize,
             stayed: usize,
             left_alone: usize,
+            dependents: &'a [TieReport],
             #[serde(flatten)]
             report: &'a DrainReport,
         }
@@ -255,6 +273,7 @@ fn finish(context: &Context, report: &DrainReport) -> anyhow::Result<ExitStatus>
             moved: report.moved(),
             stayed: report.stayed(),
             left_alone: report.left_alone(),
+            dependents: &dependents,
             report,
         };
         output::print_json("drain", totals)?;
@@ -269,7 +288,23 @@ fn finish(context: &Context, report: &DrainReport) -> anyhow::Result<ExitStatus>
             )?;
         }
     }
-    Ok(report.exit_status())
+    let would_break = criteria.is_whole_host() && !severs && dependents.iter().any(ties::is_hard);
+    if !context.json && !dependents.is_empty() {
+        let mut out = io::stdout().lock();
+        writeln!(out, "Processes elsewhere whose home node this is:")?;
+        ties::write(&mut out, &dependents)?;
+        if would_break {
+            writeln!(
+                out,
+                "Their pipes and sockets break if this host is switched off; --sever accepts that."
+            )?;
+        }
+    }
+    Ok(if would_break {
+        ExitStatus::Stayed
+    } else {
+        report.exit_status()
+    })
 }
 
 fn print_plan(report: &DrainReport) -> io::Result<()> {

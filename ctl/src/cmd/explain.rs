@@ -6,6 +6,8 @@ use crate::cli::output;
 use crate::cli::ExplainArgs;
 use crate::cmd::context::Context;
 use crate::cmd::table;
+use crate::cmd::ties;
+use crate::cmd::ties::Tie;
 use pmig_agent::host::machine::HostMachine;
 use pmig_agent::machine::Machine;
 use pmig_agent::peer;
@@ -14,15 +16,18 @@ use pmig_net::transport::address::PeerAddress;
 use pmig_proto::ExitStatus;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
+use pmig_proto::HomeMode;
 use pmig_proto::MigrateExtras;
 use pmig_proto::MigrateOptions;
 use pmig_proto::ObstacleReport;
 use pmig_proto::Target;
+use pmig_state::compat::facts::HostFacts;
 use pmig_state::host::found::Found;
 use pmig_state::host::process::OwnProcess;
 use pmig_state::host::process::ProcessFacts;
 use pmig_state::host::process_tree;
 use pmig_state::host::targets;
+use pmig_state::resources::ties::image::TiesImage;
 use pmig_state::runtime::systemd::obstacles;
 use pmig_sys::setns;
 use serde::Serialize;
@@ -38,6 +43,7 @@ struct Explanation {
     resident_bytes: u64,
     movable: bool,
     obstacles: Vec<ObstacleReport>,
+    ties: Vec<Tie>,
 }
 
 /// Lists the obstacles to migrating the target.
@@ -66,6 +72,7 @@ pub(super) fn run(context: &Context, arguments: &ExplainArgs) -> anyhow::Result<
         command: process.command,
         resident_bytes: process.resident,
         movable: !obstacles.iter().any(ObstacleReport::refuses),
+        ties: ties::among(&obstacles),
         obstacles,
     };
     let status = match (explanation.movable, is_protected) {
@@ -103,16 +110,39 @@ fn collect_obstacles(
         copies: arguments.copy_files,
         addresses: arguments.addresses.clone(),
     };
-    let options = MigrateOptions {
+    let mut options = MigrateOptions {
         home: arguments.home,
     };
-    let survey = survey(&machine, target, &luggage, &options)?;
+    let unknown = |error| Failure::new(FailureCode::UnknownHost, format!("{error}"));
+    let address = arguments
+        .to
+        .as_ref()
+        .map(|host| PeerAddress::parse(host, arguments.to_port));
+    let address = address.transpose().map_err(unknown)?;
+    let mut found = survey(&machine, target, &luggage, &options)?;
+    if let Some(address) = address
+        .as_ref()
+        .filter(|_| TiesImage::among(&found.records).is_some())
+    {
+        // As in a migration, only a peer that can connect back relays ties.
+        let there = peer::inspect(
+            context.transport().as_ref(),
+            address,
+            machine.facts()?,
+            None,
+        )?;
+        if address.is_by_ssh()
+            || !HostFacts::from_bytes(&there.facts).is_ok_and(|facts| facts.relay != 0)
+        {
+            options.home = HomeMode::Never;
+            found = survey(&machine, target, &luggage, &options)?;
+        }
+    }
+    let survey = found;
     let mut obstacles = survey.obstacles.clone();
     // The destination cannot check a refused target whose records do not form a valid tree.
     let can_ask_peer = !obstacles.iter().any(ObstacleReport::refuses) || !survey.is_odd;
-    if let Some(host) = arguments.to.as_ref().filter(|_| can_ask_peer) {
-        let address = PeerAddress::parse(host, arguments.to_port)
-            .map_err(|error| Failure::new(FailureCode::UnknownHost, error.to_string()))?;
+    if let Some(address) = address.filter(|_| can_ask_peer) {
         let inspection = peer::inspect(
             context.transport().as_ref(),
             &address,

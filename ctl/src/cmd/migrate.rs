@@ -6,6 +6,8 @@ use crate::cli::output;
 use crate::cli::progress;
 use crate::cli::MigrateArgs;
 use crate::cmd::context::Context;
+use crate::cmd::ties;
+use crate::cmd::ties::Tie;
 use pmig_agent::api::MigrateRequest;
 use pmig_agent::client::Client;
 use pmig_net::transport::address::PeerAddress;
@@ -14,6 +16,7 @@ use pmig_proto::MigrateExtras;
 use pmig_proto::MigrateOptions;
 use pmig_proto::MigrationReport;
 use pmig_proto::StrategyName;
+use serde::Serialize;
 
 use pmig_state::host::targets;
 use std::io;
@@ -63,7 +66,20 @@ pub(super) fn run(
     progress.finish();
     let report = result?;
     if context.json {
-        output::print_json("migrate", &report)?;
+        #[derive(Serialize)]
+        struct WithTies<'a> {
+            #[serde(flatten)]
+            report: &'a MigrationReport,
+            ties: Vec<Tie>,
+        }
+        let ties = ties::among(&report.obstacles);
+        output::print_json(
+            "migrate",
+            WithTies {
+                report: &report,
+                ties,
+            },
+        )?;
     } else {
         print(report, verbose)?;
     }

@@ -2,6 +2,7 @@
 //! The subcommands of `pmigctl`, one per file. They make requests and print the results; the work is done elsewhere.
 
 mod agent;
+mod attach;
 mod cancel;
 mod completions;
 mod context;
@@ -16,8 +17,10 @@ mod nodes;
 mod relay;
 mod resolve;
 mod runtime;
+mod sever;
 mod status;
 mod table;
+mod ties;
 mod top;
 mod trust;
 mod undrain;
@@ -80,6 +83,9 @@ pub fn main() -> ExitCode {
         Command::Events => ("events", events::run(&context)),
         Command::Nodes { hosts } => ("nodes", nodes::run(&context, &hosts)),
         Command::Cancel { migration } => ("cancel", cancel::run(&context, &migration)),
+        Command::Ties => ("ties", ties::run(&context)),
+        Command::Sever { pid } => ("sever", sever::run(&context, pid)),
+        Command::Attach { pid } => ("attach", attach::run(&context, pid)),
         Command::Undrain => ("undrain", undrain::run(&context)),
         Command::Resolve(arguments) => ("resolve", resolve::run(&context, &arguments)),
         Command::Doctor(arguments) => ("doctor", doctor::run(&context, &arguments)),

@@ -6,6 +6,7 @@
 
 pub mod cordon;
 pub mod infrastructure;
+mod logins;
 pub mod report;
 pub mod run;
 pub mod selection;

@@ -2,6 +2,7 @@
 //! Runs a drain: the destinations work in parallel, each on one migration at a time.
 
 use crate::drain::infrastructure;
+use crate::drain::logins;
 use crate::drain::report::DrainReport;
 use crate::drain::report::Item;
 use crate::drain::report::Outcome;
@@ -172,8 +173,9 @@ impl Drain {
         let spared = infrastructure::spare(&mut choices, criteria, |names, wanted| {
             host.units(names, wanted)
         });
-        let spared =
+        let mut spared =
             spared.map_err(|error| Failure::new(FailureCode::SystemError, error.to_string()))?;
+        spared.extend(logins::spare(&mut choices, processes, criteria));
         let trees = trees(&choices);
         for choice in choices {
             items.push(match choice {

@@ -13,6 +13,7 @@ use crate::machine::Captured;
 use crate::machine::Destination;
 use crate::machine::Parked;
 use crate::policy::Allowance;
+use pmig_net::transport::address::PeerAddress;
 use pmig_net::transport::Connection;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
@@ -143,6 +144,8 @@ impl VesselSession {
 pub(crate) struct HostDestination {
     pub(crate) machine: HostMachine,
     pub(crate) migration: MigrationId,
+    /// The source's agent.
+    pub(crate) source: Option<PeerAddress>,
     pub(crate) options: SpawnOptions,
     pub(crate) allowance: Allowance,
     /// The page streams. Dropped before the vessels, whose memory they may hold.
@@ -177,6 +180,10 @@ pub(crate) struct HostDestination {
 impl Destination for HostDestination {
     fn pid(&self) -> u32 {
         self.vessels.restorer.pid(0).unwrap_or(0)
+    }
+
+    fn comes_from(&mut self, source: &PeerAddress) {
+        self.source = Some(source.clone());
     }
 
     fn notes(&self) -> Vec<String> {
@@ -442,6 +449,9 @@ impl Destination for HostDestination {
             mut restorer,
         } = self.vessels;
         let pids = restorer.pids(&self.tree);
+        let proxy = restorer
+            .proxy()
+            .map_err(failure(FailureCode::RestoreFailed))?;
         let undo_log = self.copies.into_ledger();
         let mut copies = undo_log.map_err(failure(FailureCode::RestoreFailed))?;
         let main = |service: &ServiceImage| restorer.pid(self.tree.place_of(service.main)?);
@@ -458,14 +468,32 @@ impl Destination for HostDestination {
         copies.restart = restart.unwrap_or_default();
         let handed = restorer.hand_over(&self.tree, &mut copies);
         let postcopy_receiver = self.postcopy_receiver.as_ref();
+        let ties = self.machine.transition(self.migration, Role::Destination);
+        let record_proxy = || {
+            let Some((proxy, image)) = proxy.as_ref().zip(self.tree.ties.image.as_ref()) else {
+                return Ok(());
+            };
+            let root = self
+                .tree
+                .place_of(image.job.pid)
+                .and_then(|place| restorer.pid(place));
+            let (root, source) = root
+                .zip(self.source.as_ref())
+                .ok_or(io::ErrorKind::NotFound)?;
+            ties.arrive(proxy, root, image, source)
+        };
         let committed = handed
             .map_err(failure(FailureCode::RestoreFailed))
+            .and_then(|()| {
+                record_proxy().map_err(pmig_proto::system_error("the record of the relay"))
+            })
             .and_then(|()| {
                 Ok(postcopy_receiver.map_or(Ok(()), |own| own.keep(kernel.as_mut(), session))?)
             })
             .and_then(|()| Ok(kernel.commit(session)?));
         if let Err(failure) = committed {
             copies.discard();
+            ties.before_kill();
             return Err(failure);
         }
         restorer.release();
@@ -488,6 +516,7 @@ impl Destination for HostDestination {
             view: self.options.surroundings.map(|own| own.view.clone()),
             postcopy_receiver: self.postcopy_receiver,
             parting: None,
+            ties,
             _streams: self.streams,
         }))
     }

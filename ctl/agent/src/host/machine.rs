@@ -5,9 +5,12 @@ use crate::config::ConfigFile;
 use crate::host::common::failure;
 use crate::host::restart_probe;
 use crate::machine::Machine;
+use crate::ties::table::TieTable;
+use crate::ties::transition::Transition;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::MigrationId;
+use pmig_proto::Role;
 use pmig_state::compat::facts::HostFacts;
 use pmig_state::host::view;
 use pmig_state::memory::page_cache::PageCache;
@@ -32,6 +35,8 @@ pub struct HostMachine {
     pub(crate) copies: Option<PathBuf>,
     /// The page cache of departed processes, used if they return.
     pub(crate) page_cache: Arc<PageCache>,
+    /// The deputies and proxies.
+    pub(crate) ties: Option<Arc<TieTable>>,
 }
 
 impl HostMachine {
@@ -42,6 +47,7 @@ impl HostMachine {
             config,
             copies: None,
             page_cache: Arc::default(),
+            ties: None,
         }
     }
 
@@ -53,10 +59,13 @@ impl HostMachine {
         }
     }
 
-    /// Keeps undo logs in the directory `state`, which receiving files requires.
+    /// Keeps undo logs and the records of relays in the directory `state`, which receiving files and ties require.
     pub fn with_state(self, state: &Path) -> Self {
         Self {
             copies: Some(view::on_host(&state.join("copies"))),
+            ties: Some(Arc::new(TieTable::load(&view::on_host(
+                &state.join("ties"),
+            )))),
             ..self
         }
     }
@@ -96,6 +105,11 @@ impl HostMachine {
             created_container::clean_up(&place, &containers);
         }
         Ok(())
+    }
+
+    /// Returns the relay of this host's side of a migration.
+    pub(crate) fn transition(&self, migration: MigrationId, role: Role) -> Transition {
+        Transition::new(self.ties.clone(), migration, role)
     }
 
     /// Returns this migration's working directory for podman.

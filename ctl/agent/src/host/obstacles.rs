@@ -24,6 +24,7 @@ use pmig_state::image::thread::ThreadImage;
 use pmig_state::image::tree::Tree;
 use pmig_state::resources::inet;
 use pmig_state::resources::namespaces::image::NamespaceImage;
+use pmig_state::resources::ties;
 use pmig_state::restorer;
 use pmig_state::restorer::restore_plan::RestorePlan;
 use pmig_state::runtime::podman::image::ContainerImage;
@@ -86,6 +87,19 @@ impl HostMachine {
             ];
             all.retain(|found| !is_kept.contains(&found.obstacle));
             all.push(of_container(tree, one));
+        }
+        let ties = tree.as_ref().ok().filter(|_| !frozen);
+        if let Some((tree, image)) = ties.and_then(|tree| Some((tree, tree.ties.image.as_ref()?))) {
+            // The proxy stands for the parent, the session and the process group.
+            let kept = [
+                &obstacle::source::PARENT_CHANGES,
+                &obstacle::source::SESSION_CHANGES,
+                &obstacle::source::GROUP_CHANGES,
+            ];
+            all.retain(|found| !image.has_parent || !kept.contains(&found.obstacle));
+            all.extend(ties::notes::of(tree, image));
+            let missing = ties::deputy::check_host().err();
+            all.extend(missing.map(|_| Found::process(&obstacle::source::RELAY_MISSING)));
         }
         match tree {
             Ok(tree) => match RestorePlan::of(&tree) {

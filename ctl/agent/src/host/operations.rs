@@ -17,6 +17,7 @@ use crate::host::machine::HostMachine;
 use crate::host::obstacles::view_of;
 use crate::host::parked::leftovers;
 use crate::host::parked::HostParked;
+use crate::host::source::ties::SourceTies;
 use crate::host::source::HostSource;
 use crate::host::streams::Streams;
 use crate::machine::Destination;
@@ -25,6 +26,7 @@ use crate::machine::Parked;
 use crate::machine::Source;
 use crate::policy::Allowance;
 use crate::survey::Survey;
+use crate::ties::table::TieTable;
 use pmig_core::obstacle;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
@@ -177,7 +179,9 @@ impl Machine for HostMachine {
         let archive = archive.transpose()?.unwrap_or_default();
         let frozen = Frozen::new(self.open()?, migration, target)?;
         let is_trackable = !rounds::has_untracked_writes(&known);
+        let ties = SourceTies::of(&known);
         Ok(Box::new(HostSource {
+            ties,
             container,
             archive,
             departure,
@@ -257,6 +261,7 @@ impl Machine for HostMachine {
         Ok(Box::new(HostDestination {
             machine: self.clone(),
             migration,
+            source: None,
             allowance: allowance.clone(),
             vessels,
             copies,
@@ -275,6 +280,10 @@ impl Machine for HostMachine {
             note,
             _view: view,
         }))
+    }
+
+    fn ties(&self) -> Option<Arc<TieTable>> {
+        self.ties.clone()
     }
 
     fn sessions(&self) -> Result<Vec<SessionInfo>, Failure> {
@@ -321,6 +330,7 @@ impl Machine for HostMachine {
             view: view.map(Arc::new),
             postcopy_receiver,
             parting: None,
+            ties: self.transition(session.migration, session.role.into()),
             _streams: Streams::default(),
         }))
     }

@@ -7,6 +7,7 @@ use crate::host::common::own_tree;
 use crate::host::streams::Streams;
 use crate::machine::Parked;
 use crate::peer::realtime_ns;
+use crate::ties::transition::Transition;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_state::capture::leftovers::Leftovers;
@@ -89,6 +90,8 @@ pub(crate) struct HostParked {
     pub(crate) postcopy_receiver: Option<PostcopyReceiver>,
     /// Moves their memory to the page cache once they run elsewhere.
     pub(crate) parting: Option<DepartingProcesses>,
+    /// Their relay, if they have ties.
+    pub(crate) ties: Transition,
     /// Kept so that the stream threads exit outside the downtime.
     pub(crate) _streams: Streams,
 }
@@ -139,6 +142,8 @@ impl Parked for HostParked {
                 tracing::warn!(%error, "cannot record the stale copies that the processes left on other hosts");
             }
         }
+        let activated = self.ties.before_thaw();
+        activated.map_err(pmig_proto::system_error("the record of the relay"))?;
         let hooked = self.restore_hooks();
         // Announce before packets are unblocked, so that the replies to the first ones come to this host.
         self.copies.announce(self.kernel.as_mut());
@@ -149,6 +154,7 @@ impl Parked for HostParked {
             return Err(error.into());
         }
         let thawed_at = realtime_ns();
+        self.ties.after_thaw();
         self.copies.settle();
         if let Some((name, main)) = self.departs.take() {
             service::stay(&name, main);
@@ -181,8 +187,11 @@ impl Parked for HostParked {
         }
         // They are parked or zombies, so their PIDs have not been reused.
         let open = |pid: &u32| Some((*pid, process::pidfd_open(*pid).ok()?));
-        let killed: Vec<(u32, OwnedFd)> = self.pids.iter().filter_map(open).collect();
-        match self.kernel.kill(self.session) {
+        let mut killed: Vec<(u32, OwnedFd)> = self.pids.iter().filter_map(open).collect();
+        self.ties.before_kill();
+        let deputy = self.ties.leave_deputy(self.kernel.as_mut(), self.session);
+        killed.retain(|(pid, _)| Some(*pid) != deputy);
+        match deputy.map_or_else(|| self.kernel.kill(self.session), |_| Ok(())) {
             Err(error) if is_gone(self.kernel.as_mut(), self.session) => {
                 tracing::debug!(%error, "the session had already ended");
             }

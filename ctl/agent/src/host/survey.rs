@@ -20,6 +20,7 @@ use pmig_proto::MigrateOptions;
 use pmig_proto::MigrationId;
 use pmig_proto::Target;
 use pmig_state::capture;
+use pmig_state::capture::error::CaptureError;
 use pmig_state::host::admission;
 use pmig_state::host::found::Found;
 use pmig_state::host::process::OwnProcess;
@@ -29,10 +30,12 @@ use pmig_state::image::capture_mode::CaptureMode;
 use pmig_state::image::error::ImageError;
 use pmig_state::image::tree::Tree;
 use pmig_state::resources::inet;
+use pmig_state::resources::ties;
 use pmig_state::resources::unix::in_flight;
 use pmig_state::runtime::podman::container;
 use pmig_state::runtime::systemd::image::ServiceImage;
 use pmig_state::runtime::systemd::service;
+use pmig_wire::inet::MovedAddress;
 use std::time::Duration;
 
 /// How long a freeze for a survey may take.
@@ -167,6 +170,7 @@ impl HostMachine {
             }
             capture::describe_mounts(&mut tree, container.as_ref());
             capture::refuse_shared_mounts(&mut tree, pids);
+            let addresses = lift_ties(&mut tree, luggage, options).map_err(&failed)?;
             let view = view_of(&tree)?;
             let _view = enter(view.as_ref())?;
             capture::describe(&mut tree, CaptureMode::Running, Some(mode)).map_err(&failed)?;
@@ -174,8 +178,8 @@ impl HostMachine {
             // has none now.
             let may_offer = pids.len() > 1 || !tree.offered().is_empty();
             copies = copies.or(may_offer.then_some(mode));
-            tree.addresses =
-                inet::capture::migrating_addresses(&tree, &luggage.addresses).map_err(&failed)?;
+            let find = || inet::capture::migrating_addresses(&tree, &luggage.addresses);
+            tree.addresses = addresses.map_or_else(find, Ok).map_err(&failed)?;
             records = tree.to_records();
         }
         drop(still);
@@ -189,6 +193,25 @@ impl HostMachine {
             user: String::new(),
         })
     }
+}
+
+/// Takes the ties out of a survey. Returns the addresses that move, if it had to find them and they still hold.
+fn lift_ties(
+    tree: &mut Tree,
+    luggage: &MigrateExtras,
+    options: &MigrateOptions,
+) -> Result<Option<Vec<MovedAddress>>, CaptureError> {
+    if !ties::capture::may_have_ties(tree, options.home) {
+        return Ok(None);
+    }
+    let has_addresses = ties::capture::may_relay_connections(tree);
+    if has_addresses {
+        tree.addresses = inet::capture::migrating_addresses(tree, &luggage.addresses)?;
+    }
+    let sockets = tree.inet_sockets.len();
+    ties::capture::lift_running(tree, options.home)?;
+    let addresses = std::mem::take(&mut tree.addresses);
+    Ok((has_addresses && tree.inet_sockets.len() == sockets).then_some(addresses))
 }
 
 /// Drops the exiting processes, except for the first. They stay on this host.

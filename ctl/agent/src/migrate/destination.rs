@@ -19,6 +19,7 @@ use crate::policy::max_records;
 use crate::policy::Allowance;
 use crate::registry::ActiveGuard;
 use crate::survey::Survey;
+use crate::ties;
 use pmig_core::commit::State;
 use pmig_core::phase::Phase;
 use pmig_net::cancel::Cancel;
@@ -120,6 +121,10 @@ pub(crate) fn inspect(
     hello: &Hello,
 ) -> Result<(), Failure> {
     let peer = connection.identity();
+    let source = PeerAddress {
+        host: connection.peer(),
+        port: hello.port,
+    };
     let link = Link::start(connection, agent.options.link, Cancel::new())
         .map_err(pmig_proto::system_error("the connection"))?;
     let look = || {
@@ -128,7 +133,7 @@ pub(crate) fn inspect(
         let (_, survey) = receive_offer(&link, &policy)?;
         policy::ensure_permitted(&policy)?;
         agent.options.cordon.ensure_lifted()?;
-        obstacles.extend(judge(agent, &policy, &survey)?.1);
+        obstacles.extend(judge(agent, &policy, &survey, &source)?.1);
         link.send(&Obstacles(listed(obstacles)))
     };
     let result = look().map_err(|failure: Failure| failure.on(Side::Destination));
@@ -145,11 +150,19 @@ fn judge(
     agent: &Agent,
     policy: &PeerPolicy,
     survey: &Survey,
+    source: &PeerAddress,
 ) -> Result<(Allowance, Vec<ObstacleReport>), Failure> {
     let (allowance, mut all) = Allowance::choose(policy, survey)?;
     // The check creates their mounts and network namespaces on trial. Skip it for a peer that may not send them.
     if !all.iter().any(ObstacleReport::refuses) || policy.users.is_none() {
         all.extend(agent.machine.receive(survey)?);
+    }
+    if !all.iter().any(ObstacleReport::refuses) {
+        all.extend(ties::service::home_unreachable(
+            agent,
+            &survey.records,
+            source,
+        ));
     }
     Ok((allowance, all))
 }
@@ -268,7 +281,7 @@ impl DestinationRun<'_> {
         let (agent, link, policy) = (self.agent, self.link, self.policy);
         self.phases.run(Phase::Admit, |_| loop {
             let mut obstacles = differences.to_vec();
-            let (allowance, found) = judge(agent, policy, &survey)?;
+            let (allowance, found) = judge(agent, policy, &survey, &self.peer)?;
             obstacles.extend(found);
             obstacles.dedup();
             let obstacles = listed(obstacles);
@@ -313,6 +326,7 @@ impl DestinationRun<'_> {
                 &container,
                 allowance,
             )?;
+            vessel.comes_from(&self.peer);
             if let Some(page_store) = page_store {
                 vessel.use_shelf(page_store);
             }

@@ -3,6 +3,7 @@
 
 mod page_sink;
 pub mod precopy;
+pub(crate) mod ties;
 
 use crate::host::common::block_packets;
 use crate::host::common::enter;
@@ -16,6 +17,7 @@ use crate::host::parked::is_gone;
 use crate::host::parked::HostParked;
 use crate::host::source::page_sink::length;
 use crate::host::source::page_sink::store_error;
+use crate::host::source::ties::SourceTies;
 use crate::host::streams::Stream;
 use crate::host::streams::Streams;
 use crate::machine::Captured;
@@ -27,7 +29,9 @@ use pmig_net::transport::Connection;
 use pmig_proto::CopyMode;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
+use pmig_proto::MigrateOptions;
 use pmig_proto::ObstacleReport;
+use pmig_proto::Role;
 use pmig_state::capture;
 use pmig_state::capture::leftovers::Leftovers;
 use pmig_state::filesync::blocks::BlockRequest;
@@ -114,11 +118,19 @@ pub(crate) struct HostSource {
     pub(crate) archive: Vec<u8>,
     /// Moves their memory to the page cache, in case they return.
     pub(crate) parting: DepartingProcesses,
+    /// What they leave on this host.
+    pub(crate) ties: Option<SourceTies>,
 }
 
 impl Source for HostSource {
     fn container(&self) -> &[u8] {
         &self.archive
+    }
+
+    fn use_options(&mut self, options: &MigrateOptions) {
+        if let Some(ties) = &mut self.ties {
+            ties.mode = options.home;
+        }
     }
 
     fn use_shelf(&mut self, page_store: PageStore) {
@@ -158,6 +170,10 @@ impl Source for HostSource {
         let known = self.watched.drain(..).map(|one| (one.pid, one.finish()));
         let mut known: HashMap<u32, Vec<Range<u64>>> = known.collect();
         let frozen = &mut self.frozen;
+        if let Some(ties) = &mut self.ties {
+            let addresses = self.addresses.as_deref().unwrap_or_default();
+            ties.begin(&self.machine, frozen, addresses)?;
+        }
         let records = frozen.kernel.capture(frozen.session, &frozen.pids)?;
         let mut tree = own_tree(&records)?;
         tree.addresses = self.addresses.clone().unwrap_or_default();
@@ -167,6 +183,9 @@ impl Source for HostSource {
         let kernel = self.frozen.kernel.as_mut();
         in_flight::borrow_in_flight(&mut tree, kernel, CaptureMode::Frozen).map_err(&failed)?;
         capture::describe_mounts(&mut tree, self.container.as_ref());
+        if let Some(ties) = &mut self.ties {
+            ties.lift(&mut tree)?;
+        }
         self.view = view_of(&tree)?;
         let _view = enter(self.view.as_ref())?;
         capture::settle_files(&mut tree).map_err(&failed)?;
@@ -235,6 +254,7 @@ impl Source for HostSource {
 
     fn thaw(&mut self) -> Result<(), Failure> {
         self.frozen.thaw()?;
+        self.ties.iter_mut().for_each(SourceTies::thaw);
         // Close the files opened for sending, or the next capture would count them as another process's references.
         self.contents.clear();
         self.tree.socket_states.borrowed.clear();
@@ -334,6 +354,9 @@ impl Source for HostSource {
             false => self.undo_log.write(),
         };
         let noted = noted.map_err(failure(FailureCode::SystemError));
+        let ties = self.machine.transition(self.frozen.migration, Role::Source);
+        let own_ties = self.ties.take();
+        let noted = noted.and_then(|()| own_ties.map_or(Ok(()), |own| own.commit(&ties)));
         if let Some((id, monitor)) = &container {
             container::hold(id, *monitor);
         }
@@ -345,6 +368,7 @@ impl Source for HostSource {
         } = self.frozen;
         if let Err(failure) = noted.and_then(|()| Ok(kernel.commit(session)?)) {
             self.undo_log.discard();
+            ties.after_thaw();
             if let Some((name, main)) = departs {
                 service::stay(&name, main);
             }
@@ -363,6 +387,7 @@ impl Source for HostSource {
             view: None,
             postcopy_receiver: None,
             parting: Some(self.parting),
+            ties,
             _streams: self.streams,
         }))
     }

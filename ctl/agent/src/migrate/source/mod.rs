@@ -30,6 +30,7 @@ use pmig_proto::Abort;
 use pmig_proto::Capture;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
+use pmig_proto::HomeMode;
 use pmig_proto::MigrateOptions;
 use pmig_proto::MigrationId;
 use pmig_proto::MigrationReport;
@@ -46,14 +47,17 @@ use pmig_proto::Role;
 use pmig_proto::Side;
 use pmig_proto::StrategyName;
 use pmig_proto::Welcome;
+use pmig_state::compat::facts::HostFacts;
 use pmig_state::host::found::Found;
 use pmig_state::memory::page_store::PageStore;
 use pmig_state::memory::postcopy::server::PageServer;
 use pmig_state::memory::strategy;
 use pmig_state::memory::strategy::Strategy;
+use pmig_state::resources::ties::image::TiesImage;
 use pmig_state::runtime::systemd::obstacles;
 use pmig_sys::kernel::PageTotals;
 use std::io;
+use std::net::IpAddr;
 use std::net::TcpStream;
 use std::path::Path;
 use std::thread;
@@ -368,6 +372,10 @@ impl SourceRun<'_> {
         let (migration, address) = (self.migration, self.address.clone());
         let (request, options, first) = (self.request, &mut self.options, &mut self.pid);
         self.phases.run(Phase::Negotiate, |phases| {
+            // The destination could not connect back.
+            if address.is_by_ssh() {
+                options.home = HomeMode::Never;
+            }
             let mut survey = survey_target(agent, request, options)?;
             while agent.postcopy_table.finish(agent, survey.pid, cancel)? {
                 survey = survey_target(agent, request, options)?;
@@ -399,9 +407,18 @@ impl SourceRun<'_> {
                 .map_err(|failure| cancel.check().err().unwrap_or(failure))?;
             drop(guard);
             agent.transport.learn(&welcome.revoked);
-            own.extend(agent.machine.compare(&welcome.facts, Role::Source)?);
-            own.extend(agent_address_obstacle(&own, connection.as_ref()));
+            let differences = agent.machine.compare(&welcome.facts, Role::Source)?;
+            let local = local_address(connection.as_ref());
             let link = Link::start(connection, agent.options.link, cancel.clone()).map_err(lost)?;
+            let relays =
+                || HostFacts::from_bytes(&welcome.facts).is_ok_and(|facts| facts.relay != 0);
+            if TiesImage::among(&survey.records).is_some() && !relays() {
+                options.home = HomeMode::Never;
+                survey = survey_target(agent, request, options)?;
+                own.clone_from(&survey.obstacles);
+            }
+            own.extend(differences);
+            own.extend(local.and_then(|address| agent_address_obstacle(&own, address)));
             let clock_offset_ns = peer::clock_offset_ns(&link)?;
             Ok((
                 survey,
@@ -458,7 +475,7 @@ impl SourceRun<'_> {
     ) -> Result<(Box<dyn Source>, u64, bool), Failure> {
         let (agent, cancel, migration) = (self.agent, self.cancel, self.migration);
         let address = self.address_of(&peer.link);
-        let request = self.request;
+        let (request, options) = (self.request, &self.options);
         let ahead = match self.strategy.sends_ahead && !self.strategy.needs_store {
             true => survey.memory_bytes,
             false => 0,
@@ -469,6 +486,7 @@ impl SourceRun<'_> {
             let copies = survey.copies;
             let machine = &agent.machine;
             let mut source = machine.source(migration, &request.target, survey)?;
+            source.use_options(options);
             let store = request.store.clone().filter(|_| needs_store);
             if let Some(store) = &store {
                 source.use_shelf(PageStore::make(store, migration).map_err(no_store(store))?);
@@ -617,13 +635,13 @@ fn both_sides(mut all: Vec<ObstacleReport>, theirs: Vec<ObstacleReport>) -> Vec<
     all
 }
 
-/// Returns an obstacle if the local address of the connection to the destination would move with the processes.
-fn agent_address_obstacle(
-    own: &[ObstacleReport],
-    connection: &dyn Connection,
-) -> Option<ObstacleReport> {
+fn local_address(connection: &dyn Connection) -> Option<IpAddr> {
     let socket = connection.socket().try_clone_to_owned().ok()?;
-    let address = TcpStream::from(socket).local_addr().ok()?.ip();
+    Some(TcpStream::from(socket).local_addr().ok()?.ip())
+}
+
+/// Returns an obstacle if `address`, from which the destination is reached, would move with the processes.
+fn agent_address_obstacle(own: &[ObstacleReport], address: IpAddr) -> Option<ObstacleReport> {
     let address = address.to_canonical().to_string();
     let moves =
         |one: &ObstacleReport| one.code == source::ADDRESS_MOVES.code && one.object == address;

@@ -1,0 +1,256 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Serves a deputy. It also reports what the deputy cannot: that it was stopped by `SIGSTOP`, or killed.
+
+use crate::agent::Agent;
+use crate::ties::carrier;
+use crate::ties::carrier::Carrier;
+use crate::ties::record::Key;
+use crate::ties::record::Process;
+use crate::ties::record::Record;
+use crate::ties::table::Caller;
+use crate::ties::table::TieTable;
+use pmig_relay::frame::Frame;
+use pmig_relay::frame::Kind;
+use pmig_relay::frame::Notice;
+use pmig_relay::mailbox;
+use pmig_relay::mailbox::Order;
+use pmig_relay::program;
+use pmig_state::runtime::systemd::manager;
+use pmig_sys::job;
+use pmig_sys::process;
+use pmig_sys::procfs::stat::Stat;
+use pmig_sys::procfs::tasks;
+use std::io;
+use std::os::fd::AsFd;
+use std::os::fd::BorrowedFd;
+use std::os::fd::OwnedFd;
+use std::sync::mpsc::Receiver;
+use std::sync::mpsc::RecvTimeoutError;
+use std::time::Duration;
+use std::time::Instant;
+
+/// How often the deputy's state is read. Only a parent or a tracer is told of a stop.
+const INTERVAL: Duration = Duration::from_millis(200);
+/// How long the witness may take to report that it has outlived the deputy.
+const WITNESS_LIMIT: Duration = Duration::from_secs(2);
+
+/// Why a deputy is served no longer.
+enum Ending {
+    /// The proxy's agent has heard all that it needs, or is told [`Notice::Severed`] when it next connects.
+    Settled,
+    Died,
+    AgentStops,
+}
+
+struct Deputy<'a> {
+    table: &'a TieTable,
+    key: Key,
+    pid: u32,
+    pidfd: OwnedFd,
+    mailbox: OwnedFd,
+    carrier: Option<Carrier>,
+    /// Whether the proxy knows of the deputy's present stop.
+    is_stop_known: bool,
+    /// Whether the deputy has said its last word.
+    is_done: bool,
+    checked_at: Instant,
+}
+
+/// Serves the deputy of `record` until its relay ends or the agent stops.
+pub(super) fn serve(agent: &Agent, table: &TieTable, record: &Record, callers: &Receiver<Caller>) {
+    let (key, pid) = (record.key(), record.process.pid);
+    let opened = record.process.open().zip(mailbox::of(pid).ok());
+    // Unless its process group is known to have been killed, only the process is.
+    let mut is_alone = true;
+    if let Some((pidfd, mailbox)) = opened {
+        let mut deputy = Deputy {
+            table,
+            key,
+            pid,
+            pidfd,
+            mailbox,
+            carrier: None,
+            is_stop_known: false,
+            is_done: false,
+            checked_at: Instant::now(),
+        };
+        match deputy.run(agent, callers) {
+            Ending::Settled => return table.remove(key),
+            Ending::AgentStops => return,
+            Ending::Died if manager::is_shutting_down() => return table.remove(key),
+            Ending::Died => is_alone = deputy.was_killed_alone(),
+        }
+        if let Some(carrier) = &mut deputy.carrier {
+            carrier.send(&[Frame::of(&Notice::Killed { is_alone })]);
+        }
+    }
+    tracing::info!(pid, "a deputy was killed, and so is its process");
+    while !agent.is_ended() {
+        match callers.recv_timeout(INTERVAL) {
+            Ok(caller) => {
+                if carrier::part(caller, &Notice::Killed { is_alone }).is_ok() {
+                    return table.remove(key);
+                }
+            }
+            Err(RecvTimeoutError::Timeout) => {}
+            Err(RecvTimeoutError::Disconnected) => return,
+        }
+    }
+}
+
+/// Continues a deputy without continuing its process.
+fn wake(pidfd: BorrowedFd<'_>) {
+    // It fails only if the deputy has ended.
+    let _ = job::queue_signal(pidfd, libc::SIGCONT, mailbox::WAKE);
+}
+
+/// Makes a deputy close its files. It stays until a signal ends it.
+pub(super) fn sever(deputy: &Process) -> io::Result<()> {
+    let pidfd = deputy.open().ok_or(io::ErrorKind::NotFound)?;
+    mailbox::send(mailbox::of(deputy.pid)?.as_fd(), &Order::Sever, &[])?;
+    wake(pidfd.as_fd());
+    Ok(())
+}
+
+impl Deputy<'_> {
+    fn run(&mut self, agent: &Agent, callers: &Receiver<Caller>) -> Ending {
+        while !agent.is_ended() {
+            let limit = self.carrier.as_ref().map_or(INTERVAL, |_| Duration::ZERO);
+            match callers.recv_timeout(limit) {
+                Ok(caller) => self.link(caller),
+                Err(RecvTimeoutError::Timeout) => {}
+                Err(RecvTimeoutError::Disconnected) => return Ending::Settled,
+            }
+            let is_busy = match self.forward(INTERVAL) {
+                Ok(is_busy) => is_busy,
+                Err(ending) => return ending,
+            };
+            if !is_busy || self.checked_at.elapsed() >= INTERVAL {
+                if let Err(ending) = self.check() {
+                    return ending;
+                }
+            }
+        }
+        Ending::AgentStops
+    }
+
+    fn link(&mut self, caller: Caller) {
+        // The deputy may have said its last word on the old link.
+        while let Ok(true) = self.forward(Duration::ZERO) {}
+        let started = Carrier::start(caller, self.mailbox.as_fd());
+        let log =
+            |error: &io::Error| tracing::debug!(pid = self.pid, %error, "cannot link a deputy");
+        self.carrier = started.inspect_err(log).ok();
+        self.is_stop_known = false;
+        self.table.set_linked(self.key, self.carrier.is_some());
+    }
+
+    /// Sends on what the deputy writes within `limit`. Returns whether there was anything.
+    fn forward(&mut self, limit: Duration) -> Result<bool, Ending> {
+        let Some(carrier) = &mut self.carrier else {
+            return Ok(false);
+        };
+        let Ok(mut frames) = carrier.read(self.pidfd.as_fd(), limit) else {
+            self.unlink();
+            return Ok(false);
+        };
+        let is_busy = !frames.is_empty();
+        // A shutdown ends every process of this host, and this one is not of this host any more.
+        if frames.iter().any(|frame| frame.kind() == Kind::Fatal) && manager::is_shutting_down() {
+            carrier.send(&[Frame::of(&Notice::Severed)]);
+            // If this fails, the shutdown kills it.
+            let _ = mailbox::send(self.mailbox.as_fd(), &Order::Sever, &[]);
+            return Err(Ending::Settled);
+        }
+        let mut has_successor = false;
+        frames.retain(|frame| {
+            let notice = frame.notice();
+            self.is_stop_known = notice == Some(Notice::Stopping);
+            self.is_done |= notice == Some(Notice::Done);
+            has_successor |= notice == Some(Notice::Successor);
+            if let Some(Notice::Log(text)) = &notice {
+                tracing::warn!(pid = self.pid, "{text}");
+            }
+            matches!(notice, None | Some(Notice::Done))
+        });
+        carrier.send(&frames);
+        if has_successor {
+            self.adopt_successor();
+        }
+        Ok(is_busy)
+    }
+
+    fn unlink(&mut self) {
+        self.carrier = None;
+        self.table.set_linked(self.key, false);
+    }
+
+    /// Looks at the deputy and at the link.
+    fn check(&mut self) -> Result<(), Ending> {
+        self.checked_at = Instant::now();
+        let has_ended = process::pidfd_wait(self.pidfd.as_fd(), Duration::ZERO);
+        let is_stopped =
+            !has_ended && Stat::read(self.pid).is_ok_and(|stat| stat.state() == Some('T'));
+        // What it wrote before it stopped or ended says why it did.
+        while (has_ended || is_stopped) && self.forward(Duration::ZERO)? {}
+        if self.is_done {
+            return Err(Ending::Settled);
+        }
+        if has_ended {
+            return Err(Ending::Died);
+        }
+        let is_still_stopped =
+            is_stopped && Stat::read(self.pid).is_ok_and(|stat| stat.state() == Some('T'));
+        let Some(carrier) = &mut self.carrier else {
+            // Its notice is lost without a link.
+            self.adopt_successor();
+            return Ok(());
+        };
+        let has_heard_end = carrier.has_heard_end();
+        if carrier.needs_wake() {
+            if is_still_stopped {
+                wake(self.pidfd.as_fd());
+            }
+        } else if has_heard_end {
+            carrier.send(&[Frame::of(&Notice::Done)]);
+            return Err(Ending::Settled);
+        } else if carrier.is_lost() || carrier.is_local_closed() {
+            self.unlink();
+        } else if is_still_stopped && !std::mem::replace(&mut self.is_stop_known, true) {
+            carrier.send(&[Frame::of(&Notice::Stopped)]);
+        }
+        Ok(())
+    }
+
+    /// Serves the child that has taken over from the deputy instead, if there is one.
+    fn adopt_successor(&mut self) {
+        let mut children = tasks::children(self.pid, self.pid).into_iter();
+        let Some(pid) = children.find(|pid| program::is_successor(*pid)) else {
+            return;
+        };
+        let Some((pidfd, process)) = Process::of(pid)
+            .ok()
+            .and_then(|new| Some((new.open()?, new)))
+        else {
+            return;
+        };
+        let adopted = self
+            .table
+            .update(self.key, false, |record| record.process = process);
+        match adopted.and_then(|()| mailbox::send(self.mailbox.as_fd(), &Order::Adopted, &[])) {
+            Ok(()) => (self.pid, self.pidfd) = (pid, pidfd),
+            Err(error) => tracing::warn!(pid, %error, "cannot adopt a deputy's successor"),
+        }
+    }
+
+    fn was_killed_alone(&self) -> bool {
+        let mailbox = self.mailbox.as_fd();
+        loop {
+            match mailbox::wait(&[mailbox], WITNESS_LIMIT).map(|_| mailbox::next_sign(mailbox)) {
+                // The agent that started it has not lived to read this.
+                Ok(Some(mailbox::STARTED)) => {}
+                sign => return matches!(sign, Ok(Some(mailbox::ALONE))),
+            }
+        }
+    }
+}

@@ -1,0 +1,15 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The agent's part in relays: it connects each deputy and each proxy of this host to its other end.
+//!
+//! All state of a relay is in its two ends (see [`pmig_relay`]). The agent keeps one [`record`] for each local end, so
+//! that the next agent finds it, and one thread: [`home`] for a deputy, [`remote`] for a proxy. The proxy's agent
+//! connects, and a [`carrier`] copies frames in both directions. [`transition`] starts and ends relays at the commit.
+
+mod carrier;
+mod home;
+mod record;
+mod remote;
+pub(crate) mod requests;
+pub(crate) mod service;
+pub mod table;
+pub(crate) mod transition;

@@ -1,0 +1,184 @@
+// SPDX-License-Identifier: GPL-2.0
+//! What is stored about each deputy and each proxy of this host: one JSON file in `ties/` of the state directory.
+
+use pmig_proto::MigrationId;
+use pmig_proto::Role;
+use pmig_proto::Schema;
+use pmig_relay::spec::Origin;
+use pmig_state::resources::ties::deputy::DeputyPlan;
+use pmig_sys::process;
+use pmig_sys::procfs;
+use pmig_sys::procfs::stat::Stat;
+use serde::Deserialize;
+use serde::Serialize;
+use std::fs;
+use std::fs::DirBuilder;
+use std::fs::File;
+use std::io;
+use std::io::Write;
+use std::os::fd::OwnedFd;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::Path;
+use std::path::PathBuf;
+
+const SCHEMA: Schema = Schema(1);
+
+/// Names a record: the migration that made the deputy or the proxy, and this host's role in it.
+pub(super) type Key = (MigrationId, Role);
+
+/// A process, which no later one with its PID is mistaken for.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Process {
+    pub(super) pid: u32,
+    start_time: u64,
+    boot_id: String,
+}
+
+fn boot_id() -> io::Result<String> {
+    let id = fs::read_to_string(procfs::path::sysctl("kernel/random/boot_id"))?;
+    Ok(id.trim().to_owned())
+}
+
+impl Process {
+    pub(super) fn of(pid: u32) -> io::Result<Self> {
+        let start_time = Stat::read(pid)?.start_time();
+        Ok(Self {
+            pid,
+            start_time: start_time.ok_or(io::ErrorKind::InvalidData)?,
+            boot_id: boot_id()?,
+        })
+    }
+
+    /// Returns its pidfd, unless it has been reaped.
+    pub(super) fn open(&self) -> Option<OwnedFd> {
+        let pidfd = process::pidfd_open(self.pid).ok()?;
+        (Self::of(self.pid).ok()? == *self).then_some(pidfd)
+    }
+
+    pub(super) fn is_of_this_boot(&self) -> bool {
+        boot_id().is_ok_and(|id| id == self.boot_id)
+    }
+}
+
+/// One end of a relay.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Record {
+    pub(super) migration: MigrationId,
+    /// The deputy or the proxy.
+    pub(super) process: Process,
+    /// Whether the migration has succeeded. Until then the record is removed if that is aborted.
+    pub(super) is_active: bool,
+    /// The kinds of its ties, as in [`pmig_state::resources::ties::notes::KINDS`].
+    pub(super) ties: Vec<String>,
+    pub(super) end: End,
+}
+
+/// What differs between the two ends.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(super) enum End {
+    Deputy {
+        /// How to make it, until it exists.
+        plan: Option<DeputyPlan>,
+        /// The highest [`Origin::epoch`] that has connected, and from where.
+        epoch: u32,
+        peer: String,
+    },
+    Proxy {
+        /// The process that the deputy stands in for.
+        root: Process,
+        origin: Origin,
+        /// The committed migration that takes the relay to another host.
+        leaves_by: Option<MigrationId>,
+    },
+}
+
+fn path(directory: &Path, (migration, role): Key) -> PathBuf {
+    directory.join(format!("{migration}.{role}.json"))
+}
+
+impl Record {
+    pub(super) fn key(&self) -> Key {
+        match self.end {
+            End::Deputy { .. } => (self.migration, Role::Source),
+            End::Proxy { .. } => (self.migration, Role::Destination),
+        }
+    }
+
+    /// Replaces its file atomically. With `sync` that outlives a crash of the host too.
+    pub(super) fn write(&self, directory: &Path, sync: bool) -> io::Result<()> {
+        let mut builder = DirBuilder::new();
+        builder.recursive(true).mode(0o700).create(directory)?;
+        let path = path(directory, self.key());
+        let temporary = path.with_extension("new");
+        let mut file = File::create(&temporary)?;
+        file.write_all(&serde_json::to_vec(&SCHEMA.tag(self))?)?;
+        if sync {
+            file.sync_data()?;
+        }
+        fs::rename(temporary, path)?;
+        match sync {
+            true => File::open(directory)?.sync_all(),
+            false => Ok(()),
+        }
+    }
+
+    pub(super) fn remove(directory: &Path, key: Key) -> io::Result<()> {
+        fs::remove_file(path(directory, key))
+    }
+
+    /// Reads all records. A file that cannot be read is logged and left as it is.
+    pub(super) fn all(directory: &Path) -> Vec<Self> {
+        let entries = fs::read_dir(directory).into_iter().flatten().flatten();
+        let paths = entries.map(|entry| entry.path());
+        let paths = paths.filter(|path| path.extension().is_some_and(|end| end == "json"));
+        let read = |path: PathBuf| {
+            let parse = |bytes: Vec<u8>| SCHEMA.parse(&bytes).map_err(|why| why.in_file(&path));
+            let record = fs::read(&path).and_then(parse);
+            let log = |error: &io::Error| tracing::error!(%error, "a relay cannot be resumed");
+            record.inspect_err(log).ok()
+        };
+        paths.filter_map(read).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Written by release 0.4.0. These files never change.
+    const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/ties-1");
+
+    #[test]
+    fn the_records_of_schema_1_are_read_whole() {
+        let mut all = Record::all(Path::new(GOLDEN));
+        all.sort_by_key(|record| (record.process.pid, record.is_active));
+        let kinds: Vec<_> = all.iter().map(|one| (one.key().1, one.is_active)).collect();
+        assert_eq!(kinds, [(Role::Destination, true), (Role::Source, false)]);
+        let directory = tempfile::tempdir().expect("a directory");
+        for record in &all {
+            record.write(directory.path(), true).expect("written");
+            let json = |place: &Path| {
+                let bytes = fs::read(path(place, record.key())).expect("a file");
+                serde_json::from_slice::<serde_json::Value>(&bytes).expect("JSON")
+            };
+            assert_eq!(json(directory.path()), json(Path::new(GOLDEN)));
+        }
+    }
+
+    #[test]
+    fn a_process_is_not_mistaken_for_another_with_its_pid() {
+        let own = Process::of(std::process::id()).expect("this process");
+        assert!(own.open().is_some() && own.is_of_this_boot());
+        let later = Process {
+            start_time: own.start_time + 1,
+            ..own.clone()
+        };
+        assert!(later.open().is_none());
+        let rebooted = Process {
+            boot_id: "another".to_owned(),
+            ..own
+        };
+        assert!(rebooted.open().is_none() && !rebooted.is_of_this_boot());
+    }
+}

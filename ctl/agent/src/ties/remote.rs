@@ -1,0 +1,186 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Serves a proxy: keeps it connected to its home node.
+
+use crate::agent::Agent;
+use crate::peer;
+use crate::ties::carrier;
+use crate::ties::carrier::Carrier;
+use crate::ties::record::End;
+use crate::ties::record::Key;
+use crate::ties::record::Record;
+use crate::ties::table::TieTable;
+use pmig_net::transport::address::PeerAddress;
+use pmig_net::transport::Connection;
+use pmig_proto::Failure;
+use pmig_proto::Purpose;
+use pmig_relay::frame::Frame;
+use pmig_relay::frame::Notice;
+use pmig_relay::mailbox;
+use pmig_relay::spec::Origin;
+use pmig_sys::process;
+use std::io;
+use std::os::fd::AsFd;
+use std::os::fd::BorrowedFd;
+use std::thread;
+use std::time::Duration;
+use std::time::Instant;
+
+/// How often the thread checks that it is still needed.
+const INTERVAL: Duration = Duration::from_millis(200);
+/// The pause between connection attempts is a quarter of the time without a connection, within these bounds.
+const PAUSES: [Duration; 2] = [Duration::from_millis(50), Duration::from_secs(3)];
+/// How long the end of a relay is offered to a home node that does not answer.
+const PARTING_LIMIT: Duration = Duration::from_secs(7 * 24 * 3600);
+
+/// Connects to the agent of a home node.
+pub(super) fn call(
+    agent: &Agent,
+    origin: &Origin,
+    purpose: Purpose,
+) -> Result<Box<dyn Connection>, Failure> {
+    let address = PeerAddress {
+        host: origin.host.clone(),
+        port: origin.port,
+    };
+    let mut connection = agent.transport.connect(&address, peer::CONNECT_LIMIT)?;
+    let hello = peer::hello(agent, purpose, Vec::new());
+    peer::greet(connection.as_mut(), &hello, agent.options.link.silence)?;
+    Ok(connection)
+}
+
+struct Proxy<'a> {
+    agent: &'a Agent,
+    table: &'a TieTable,
+    key: Key,
+    origin: &'a Origin,
+    /// The PID of its process.
+    pid: u32,
+    /// Whether the proxy, and whether the home node, has said its last word.
+    is_done: bool,
+    is_home_done: bool,
+}
+
+/// Serves the proxy of `record` until its relay ends, is handed over, or the agent stops.
+pub(super) fn serve(agent: &Agent, table: &TieTable, record: &Record) {
+    let End::Proxy { root, origin, .. } = &record.end else {
+        return;
+    };
+    let mut proxy = Proxy {
+        agent,
+        table,
+        key: record.key(),
+        origin,
+        pid: root.pid,
+        is_done: false,
+        is_home_done: false,
+    };
+    // After a crash of this host, the deputy must be told that its process is lost.
+    if let Err(error) = table.update(proxy.key, true, |_| ()) {
+        tracing::warn!(%error, "cannot sync the record of a relay");
+    }
+    let opened = record
+        .process
+        .open()
+        .zip(mailbox::of(record.process.pid).ok());
+    if let Some((pidfd, mailbox)) = opened {
+        proxy.relay(pidfd.as_fd(), mailbox.as_fd());
+    }
+    // A process that has lost its proxy still runs, and its parent must go on waiting.
+    if let Some(root) = root.open().filter(|_| !proxy.is_done) {
+        while proxy.is_needed() && !process::pidfd_wait(root.as_fd(), INTERVAL) {}
+    }
+    proxy.part();
+}
+
+impl Proxy<'_> {
+    fn is_needed(&self) -> bool {
+        !self.agent.is_ended() && self.table.has(self.key)
+    }
+
+    fn connect(&self) -> Result<Box<dyn Connection>, Failure> {
+        let purpose = Purpose::Tie(self.origin.migration, self.origin.epoch);
+        call(self.agent, self.origin, purpose)
+    }
+
+    /// Links the proxy to its home node again and again, until it is done or has ended.
+    fn relay(&mut self, pidfd: BorrowedFd<'_>, mailbox: BorrowedFd<'_>) {
+        let (mut lost_at, mut is_logged) = (Instant::now(), false);
+        while self.is_needed() && !self.is_done {
+            let start = |connection| {
+                Carrier::start(connection, mailbox).map_err(pmig_proto::system_error("the proxy"))
+            };
+            match self.connect().and_then(start) {
+                Ok(carrier) => {
+                    tracing::info!(
+                        pid = self.pid,
+                        home = self.origin.host,
+                        "a relay is connected"
+                    );
+                    self.table.set_linked(self.key, true);
+                    if let Err(error) = self.carry(carrier, pidfd) {
+                        tracing::warn!(pid = self.pid, %error, "a proxy broke the protocol");
+                    }
+                    self.table.set_linked(self.key, false);
+                    (lost_at, is_logged) = (Instant::now(), false);
+                }
+                Err(failure) if !std::mem::replace(&mut is_logged, true) => {
+                    tracing::warn!(pid = self.pid, %failure, "cannot reach the home node; will retry");
+                }
+                Err(_) => {}
+            }
+            if process::pidfd_wait(pidfd, pause(lost_at)) {
+                return;
+            }
+        }
+    }
+
+    fn carry(&mut self, mut carrier: Carrier, pidfd: BorrowedFd<'_>) -> io::Result<()> {
+        while self.is_needed() && !carrier.is_local_closed() && !self.is_done {
+            let is_lost = carrier.is_lost();
+            let limit = if is_lost { Duration::ZERO } else { INTERVAL };
+            let mut frames = carrier.read(pidfd, limit)?;
+            // A proxy that has heard the end answers it.
+            if is_lost && frames.is_empty() && !carrier.has_heard_end() {
+                break;
+            }
+            if is_lost && frames.is_empty() {
+                thread::sleep(PAUSES[0]);
+            }
+            frames.retain(|frame: &Frame| {
+                let notice = frame.notice();
+                self.is_done |= notice == Some(Notice::Done);
+                if let Some(Notice::Log(text)) = &notice {
+                    tracing::warn!(pid = self.pid, "{text}");
+                }
+                matches!(notice, None | Some(Notice::Done))
+            });
+            carrier.send(&frames);
+        }
+        self.is_home_done = carrier.has_heard_end();
+        Ok(())
+    }
+
+    /// Tells the home node that the relay has ended, and forgets it.
+    fn part(&self) {
+        let notice = if self.is_done {
+            Notice::Done
+        } else {
+            Notice::Lost
+        };
+        let begin = Instant::now();
+        while self.is_needed() {
+            let tell = || {
+                self.connect()
+                    .is_ok_and(|new| carrier::part(new, &notice).is_ok())
+            };
+            if self.is_home_done || tell() || begin.elapsed() >= PARTING_LIMIT {
+                return self.table.remove(self.key);
+            }
+            thread::sleep(pause(begin));
+        }
+    }
+}
+
+fn pause(since: Instant) -> Duration {
+    (since.elapsed() / 4).clamp(PAUSES[0], PAUSES[1])
+}

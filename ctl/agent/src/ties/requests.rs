@@ -1,0 +1,110 @@
+// SPDX-License-Identifier: GPL-2.0
+//! `pmigctl ties`, `sever` and `attach`, in the agent.
+
+use crate::agent::Agent;
+use crate::ties::home;
+use crate::ties::record::End;
+use pmig_proto::Failure;
+use pmig_proto::FailureCode;
+use pmig_proto::TieReport;
+use pmig_relay::mailbox;
+use pmig_relay::mailbox::Order;
+use pmig_relay::program;
+use pmig_state::authz::user::User;
+use pmig_state::host::process_tree;
+use pmig_sys::procfs::stat::Stat;
+use std::io;
+use std::os::fd::AsFd;
+use std::os::fd::OwnedFd;
+use std::time::Duration;
+
+/// How long a proxy may take to answer. It does not while its processes are frozen.
+const ANSWER_LIMIT: Duration = Duration::from_secs(10);
+/// More generations than any process tree has.
+const MAX_DEPTH: usize = 4096;
+
+/// A terminal that a client may use until it drops `lease`.
+#[derive(Debug)]
+pub(crate) struct Attachment {
+    /// Its last output.
+    pub(crate) scrollback: Vec<u8>,
+    pub(crate) master: OwnedFd,
+    pub(crate) lease: OwnedFd,
+}
+
+pub(crate) fn list(agent: &Agent) -> Vec<TieReport> {
+    let table = agent.machine.ties();
+    table.map(|table| table.reports()).unwrap_or_default()
+}
+
+/// Returns the proxy that is `pid` or its nearest such ancestor.
+fn proxy_of(pid: u32) -> Result<u32, Failure> {
+    if Stat::read(pid).is_err() {
+        let text = format!("there is no process {pid}");
+        return Err(Failure::new(FailureCode::NoSuchProcess, text));
+    }
+    let line = std::iter::successors(Some(pid), |pid| Stat::read(pid).ok()?.ppid());
+    let found = line.take(MAX_DEPTH).find(|pid| program::is_proxy(*pid));
+    let text = format!("process {pid} has no relayed ties: see `pmigctl ties`");
+    found.ok_or(Failure::new(FailureCode::NoRelay, text))
+}
+
+/// Ends the relay of the deputy or the migrated process `pid`. The process goes on without its ties.
+pub(crate) fn sever(agent: &Agent, pid: u32) -> Result<(), Failure> {
+    let failed = pmig_proto::system_error("the relay");
+    if let Some(table) = agent.machine.ties() {
+        let mut all = table.records().into_iter();
+        let deputy = all.find(|one| {
+            one.process.pid == pid && one.is_active && matches!(one.end, End::Deputy { .. })
+        });
+        if let Some(record) = deputy.filter(|record| record.process.open().is_some()) {
+            home::sever(&record.process).map_err(failed)?;
+            table.remove(record.key());
+            return Ok(());
+        }
+    }
+    let mailbox = mailbox::of(proxy_of(pid)?).map_err(&failed)?;
+    mailbox::send(mailbox.as_fd(), &Order::Sever, &[]).map_err(failed)
+}
+
+/// Borrows the terminal of a process whose ties are severed, for the user `uid` or for root.
+pub(crate) fn attach(pid: u32, uid: Option<u32>) -> Result<Attachment, Failure> {
+    let failed = pmig_proto::system_error("the proxy");
+    let proxy = proxy_of(pid)?;
+    if let Some(user) = uid.map(User::with_uid).transpose().map_err(&failed)? {
+        // Keys typed there reach every process that has the terminal.
+        let mut all = process_tree::below(&[proxy]).into_iter();
+        if let Some(other) = all.find(|other| *other != proxy && !user.has(*other)) {
+            let text = format!("process {other} is not yours");
+            return Err(Failure::new(FailureCode::PermissionDenied, text));
+        }
+    }
+    let ask = || {
+        let (lease, theirs) = mailbox::pair()?;
+        mailbox::send(
+            mailbox::of(proxy)?.as_fd(),
+            &Order::Attach,
+            &[theirs.as_fd()],
+        )?;
+        drop(theirs);
+        if !mailbox::wait(&[lease.as_fd()], ANSWER_LIMIT)? {
+            return Err(io::ErrorKind::TimedOut.into());
+        }
+        let (answer, mut files) = mailbox::receive::<Result<Vec<u8>, String>>(lease.as_fd())?;
+        io::Result::Ok((lease, answer, files.pop()))
+    };
+    match ask().map_err(failed)? {
+        (lease, Ok(scrollback), Some(master)) => Ok(Attachment {
+            scrollback,
+            master,
+            lease,
+        }),
+        (_, answer, _) => {
+            let text = format!(
+                "cannot attach to process {pid}: {}",
+                answer.err().unwrap_or_default()
+            );
+            Err(Failure::new(FailureCode::NoRelay, text))
+        }
+    }
+}

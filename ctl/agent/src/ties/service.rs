@@ -1,0 +1,107 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Starts the threads of the relays, and takes the calls of proxies' agents.
+
+use crate::agent::Agent;
+use crate::ties::carrier;
+use crate::ties::home;
+use crate::ties::record::End;
+use crate::ties::record::Record;
+use crate::ties::remote;
+use crate::ties::table::TieTable;
+use pmig_core::obstacle::destination::HOME_UNREACHABLE;
+use pmig_net::transport::address::PeerAddress;
+use pmig_net::transport::Connection;
+use pmig_proto::Failure;
+use pmig_proto::FailureCode;
+use pmig_proto::MigrationId;
+use pmig_proto::ObstacleReport;
+use pmig_proto::Purpose;
+use pmig_proto::Role;
+use pmig_relay::frame::Notice;
+use pmig_relay::spec::Origin;
+use pmig_state::host::found::Found;
+use pmig_state::resources::ties::image::TiesImage;
+use std::sync::Arc;
+use std::thread;
+use std::time::Duration;
+
+/// How long a call waits for its deputy to start, which it does after post-copy. The caller then tries again.
+const START_LIMIT: Duration = Duration::from_secs(5);
+
+/// Gives each relay its thread, until the table is closed.
+pub(crate) fn serve(agent: &Arc<Agent>, table: &Arc<TieTable>) {
+    while let Some((record, callers)) = table.next_unserved() {
+        let (agent, table) = (agent.clone(), table.clone());
+        let run = move || match record.end {
+            End::Deputy { .. } => home::serve(&agent, &table, &record, &callers),
+            End::Proxy { .. } => remote::serve(&agent, &table, &record),
+        };
+        if let Err(error) = thread::Builder::new().name("tie".into()).spawn(run) {
+            tracing::error!(%error, "a relay is not served until the agent is restarted");
+        }
+    }
+}
+
+/// Hands a call to the deputy that `migration` made. The caller knows its ID only if it was given the process.
+pub(crate) fn answer(
+    agent: &Agent,
+    connection: Box<dyn Connection>,
+    migration: MigrationId,
+    epoch: u32,
+) -> Result<(), Failure> {
+    let failed = pmig_proto::system_error("the relay");
+    let key = (migration, Role::Source);
+    let table = agent.machine.ties();
+    let queue = table.as_ref().map(|table| table.queue(key, START_LIMIT));
+    let (Some(table), Some(queue)) = (
+        table.as_ref(),
+        queue.transpose().map_err(&failed)?.flatten(),
+    ) else {
+        return carrier::part(connection, &Notice::Severed).map_err(failed);
+    };
+    let (mut is_current, caller) = (false, connection.identity());
+    let note = |record: &mut Record| {
+        if let End::Deputy {
+            epoch: last, peer, ..
+        } = &mut record.end
+        {
+            is_current = epoch >= *last;
+            if is_current {
+                (*last, *peer) = (epoch, caller);
+            }
+        }
+    };
+    if let Err(error) = table.update(key, false, note) {
+        tracing::warn!(%error, "cannot update the record of a relay");
+    }
+    // A deputy that has just ended is unknown at the next call.
+    match is_current && queue.send(connection).is_ok() {
+        true => Ok(()),
+        false => Err(Failure::new(
+            FailureCode::ProtocolError,
+            "the process has left the caller's host",
+        )),
+    }
+}
+
+/// Returns an obstacle if this host cannot reach the home node of the processes in `records`, which come from `source`.
+pub(crate) fn home_unreachable(
+    agent: &Agent,
+    records: &[u8],
+    source: &PeerAddress,
+) -> Option<ObstacleReport> {
+    // A drained home node is not needed.
+    let state = TiesImage::among(records)?.state;
+    let first = || Origin {
+        host: source.host.clone(),
+        port: source.port,
+        migration: MigrationId::HIDDEN,
+        epoch: 0,
+    };
+    let origin = state.origin.unwrap_or_else(first);
+    if state.is_severed || state.is_drained || origin.port == 0 {
+        return None;
+    }
+    let failure = remote::call(agent, &origin, Purpose::Status).err()?;
+    Some(Found::new(&HOME_UNREACHABLE, failure.message).report())
+}

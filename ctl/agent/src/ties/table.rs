@@ -1,0 +1,203 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The deputies and proxies of this host.
+
+use crate::ties::record::End;
+use crate::ties::record::Key;
+use crate::ties::record::Record;
+use pmig_net::transport::Connection;
+use pmig_proto::Role;
+use pmig_proto::TieReport;
+use std::collections::HashMap;
+use std::io;
+use std::path::Path;
+use std::path::PathBuf;
+use std::sync::mpsc;
+use std::sync::mpsc::Receiver;
+use std::sync::mpsc::Sender;
+use std::sync::Condvar;
+use std::sync::Mutex;
+use std::sync::MutexGuard;
+use std::sync::PoisonError;
+use std::time::Duration;
+
+/// A connection from a proxy's agent, for the thread of its deputy.
+pub(super) type Caller = Box<dyn Connection>;
+
+#[derive(Debug)]
+struct Entry {
+    record: Record,
+    /// Whether its processes wait for the commit decision, so that it must not be served yet.
+    is_parked: bool,
+    /// Set once a thread serves it.
+    callers: Option<Sender<Caller>>,
+    is_linked: bool,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    entries: HashMap<Key, Entry>,
+    is_closed: bool,
+}
+
+/// The records of this host, in memory and on disk.
+#[derive(Debug)]
+pub struct TieTable {
+    directory: PathBuf,
+    state: Mutex<State>,
+    changed: Condvar,
+}
+
+impl TieTable {
+    /// Loads the records in `directory`. None is served before it is [released](Self::release).
+    pub(crate) fn load(directory: &Path) -> Self {
+        let all = Record::all(directory).into_iter();
+        let entries = all.map(|record| (record.key(), Entry::new(record)));
+        Self {
+            directory: directory.to_owned(),
+            state: Mutex::new(State {
+                entries: entries.collect(),
+                is_closed: false,
+            }),
+            changed: Condvar::new(),
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn records(&self) -> Vec<Record> {
+        let state = self.lock();
+        let all = state.entries.values();
+        all.map(|entry| entry.record.clone()).collect()
+    }
+
+    pub(super) fn get(&self, key: Key) -> Option<Record> {
+        let state = self.lock();
+        state.entries.get(&key).map(|entry| entry.record.clone())
+    }
+
+    pub(super) fn has(&self, key: Key) -> bool {
+        self.lock().entries.contains_key(&key)
+    }
+
+    pub(super) fn insert(&self, record: Record) -> io::Result<()> {
+        record.write(&self.directory, false)?;
+        self.lock().entries.insert(record.key(), Entry::new(record));
+        Ok(())
+    }
+
+    /// Changes a record, if it exists. See [`Record::write`] for `sync`.
+    pub(super) fn update(
+        &self,
+        key: Key,
+        sync: bool,
+        change: impl FnOnce(&mut Record),
+    ) -> io::Result<()> {
+        let mut state = self.lock();
+        let Some(entry) = state.entries.get_mut(&key) else {
+            return Ok(());
+        };
+        change(&mut entry.record);
+        entry.record.write(&self.directory, sync)
+    }
+
+    /// Removes a record, which ends its thread.
+    pub(super) fn remove(&self, key: Key) {
+        let mut state = self.lock();
+        if state.entries.remove(&key).is_some() {
+            if let Err(error) = Record::remove(&self.directory, key) {
+                tracing::warn!(%error, "cannot remove the record of a relay");
+            }
+        }
+        self.changed.notify_all();
+    }
+
+    /// Lets a record be served.
+    pub(super) fn release(&self, key: Key) {
+        if let Some(entry) = self.lock().entries.get_mut(&key) {
+            entry.is_parked = false;
+        }
+        self.changed.notify_all();
+    }
+
+    pub(super) fn set_linked(&self, key: Key, is_linked: bool) {
+        if let Some(entry) = self.lock().entries.get_mut(&key) {
+            entry.is_linked = is_linked;
+        }
+    }
+
+    /// Ends [`Self::next_unserved`].
+    pub(crate) fn close(&self) {
+        self.lock().is_closed = true;
+        self.changed.notify_all();
+    }
+
+    /// Waits for a record that needs a thread. Returns `None` once the table is closed.
+    pub(super) fn next_unserved(&self) -> Option<(Record, Receiver<Caller>)> {
+        let mut state = self.lock();
+        while !state.is_closed {
+            let mut all = state.entries.values_mut();
+            if let Some(entry) = all.find(|one| !one.is_parked && one.callers.is_none()) {
+                let (sender, receiver) = mpsc::channel();
+                entry.callers = Some(sender);
+                self.changed.notify_all();
+                return Some((entry.record.clone(), receiver));
+            }
+            state = self
+                .changed
+                .wait(state)
+                .unwrap_or_else(PoisonError::into_inner);
+        }
+        None
+    }
+
+    /// Returns the queue of a deputy's thread, waiting at most `limit` for the deputy to start. `Ok(None)` means that
+    /// there is no such deputy.
+    pub(super) fn queue(&self, key: Key, limit: Duration) -> io::Result<Option<Sender<Caller>>> {
+        let is_pending = |state: &mut State| {
+            let entry = state.entries.get(&key);
+            entry.is_some_and(|entry| entry.callers.is_none())
+        };
+        let waited = self
+            .changed
+            .wait_timeout_while(self.lock(), limit, is_pending);
+        let (state, _) = waited.unwrap_or_else(PoisonError::into_inner);
+        let queue = |entry: &Entry| entry.callers.clone().ok_or(io::ErrorKind::TimedOut.into());
+        state.entries.get(&key).map(queue).transpose()
+    }
+
+    /// Returns the relays whose local end is alive, by PID.
+    pub(crate) fn reports(&self) -> Vec<TieReport> {
+        let report = |entry: &Entry| {
+            let (role, pid, peer) = match &entry.record.end {
+                End::Deputy { peer, .. } => (Role::Source, entry.record.process.pid, peer),
+                End::Proxy { root, origin, .. } => (Role::Destination, root.pid, &origin.host),
+            };
+            TieReport {
+                pid,
+                is_home: role == Role::Source,
+                peer: peer.clone(),
+                connected: entry.is_linked,
+                ties: entry.record.ties.clone(),
+            }
+        };
+        let state = self.lock();
+        let all = state.entries.values().filter(|entry| !entry.is_parked);
+        let all = all.filter(|entry| entry.record.process.open().is_some());
+        let mut all: Vec<_> = all.map(report).collect();
+        all.sort_by_key(|one| (one.pid, one.is_home));
+        all
+    }
+}
+
+impl Entry {
+    fn new(record: Record) -> Self {
+        Self {
+            record,
+            is_parked: true,
+            callers: None,
+            is_linked: false,
+        }
+    }
+}

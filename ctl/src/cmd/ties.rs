@@ -1,0 +1,76 @@
+// SPDX-License-Identifier: GPL-2.0
+//! `pmigctl ties`, and the ties in the output of other subcommands.
+
+use crate::cli::output;
+use crate::cmd::context::Context;
+use crate::cmd::table;
+use pmig_agent::client::Client;
+use pmig_proto::ExitStatus;
+use pmig_proto::ObstacleReport;
+use pmig_proto::TieReport;
+use pmig_state::resources::ties::notes::KINDS;
+use serde::Serialize;
+use serde_json::json;
+use std::io;
+use std::io::Write;
+
+/// Something that a process will need its home node for.
+#[derive(Debug, Serialize)]
+pub(super) struct Tie {
+    kind: &'static str,
+    object: String,
+    /// Whether the process survives losing it.
+    soft: bool,
+}
+
+/// Returns the ties among the notes of a migration.
+pub(super) fn among(obstacles: &[ObstacleReport]) -> Vec<Tie> {
+    let tie = |note: &ObstacleReport| {
+        let (_, kind, soft) = KINDS.iter().find(|(known, ..)| known.code == note.code)?;
+        Some(Tie {
+            kind,
+            object: note.object.clone(),
+            soft: *soft,
+        })
+    };
+    obstacles.iter().filter_map(tie).collect()
+}
+
+/// Returns whether a process would lose more than its parent and its terminal with its home node.
+pub(super) fn is_hard(relay: &TieReport) -> bool {
+    let mut hard = KINDS.iter().filter(|(_, _, soft)| !soft);
+    hard.any(|(_, kind, _)| relay.ties.iter().any(|own| own == kind))
+}
+
+pub(super) fn write(out: &mut dyn Write, relays: &[TieReport]) -> io::Result<()> {
+    let row = |one: &TieReport| {
+        let place = match (one.is_home, one.peer.as_str()) {
+            (true, "") => "runs on another host".to_owned(),
+            (true, peer) => format!("runs on {peer}"),
+            (false, peer) => format!("has its home on {peer}"),
+        };
+        let link = if one.connected {
+            "connected"
+        } else {
+            "not connected"
+        };
+        vec![
+            format!("  {}", one.pid),
+            place,
+            link.to_owned(),
+            one.ties.join(", "),
+        ]
+    };
+    table::write_rows(out, &relays.iter().map(row).collect::<Vec<_>>())
+}
+
+/// Lists this host's relays.
+pub(super) fn run(context: &Context) -> anyhow::Result<ExitStatus> {
+    let relays = Client::connect(&context.socket)?.ties()?;
+    match (context.json, relays.is_empty()) {
+        (true, _) => output::print_json("ties", json!({ "relays": relays }))?,
+        (false, true) => writeln!(io::stdout(), "no process has ties from or to this host")?,
+        (false, false) => write(&mut io::stdout().lock(), &relays)?,
+    }
+    Ok(ExitStatus::Success)
+}
