@@ -117,6 +117,71 @@ pub struct Remnant {
 }
 payload!(Remnant, Remnant, tail = true);
 
+/// As [`Remnant::size`]: a directory of a copied tree. The mtime has its UID and GID (seconds, high and low half) and
+/// its mode (nanoseconds).
+pub const REMNANT_DIRECTORY: u64 = u64::MAX;
+
+/// As [`Remnant::size`]: no stale copy, but a [`CopiedRoot`] that later migrations copy too.
+pub const REMNANT_ROOT: u64 = u64::MAX - 1;
+
+/// As [`Remnant::size`]: no stale copy, but a path in a copied tree at which a destination has kept its own file.
+pub const REMNANT_CONFLICT: u64 = u64::MAX - 2;
+
+/// The user has not named the directory, so a conflict in it is no refusal. A bit of [`CopiedRoot::flags`].
+pub const ROOT_OPTIONAL: u32 = 1;
+
+/// A directory whose tree is copied. Its regular files are offered. The tail is its path from the initial root.
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
+)]
+#[repr(C)]
+pub struct CopiedRoot {
+    /// [`ROOT_OPTIONAL`].
+    pub flags: U32,
+}
+const _: () = assert!(size_of::<CopiedRoot>() == 4);
+payload!(CopiedRoot, CopiedRoot, tail = true);
+
+/// A directory, a symlink or a further hard link of a regular file, in a copied tree. The tail is its path from the
+/// initial root, then the text of the symlink or the path of the file. The records are sorted by path.
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
+)]
+#[repr(C)]
+pub struct CopiedNode {
+    /// Type and permissions as `st_mode`.
+    pub mode: U32,
+    /// Its owner.
+    pub uid: U32,
+    /// Its group.
+    pub gid: U32,
+    /// [`crate::contents::CONTENTS_REPLACES`], [`crate::contents::CONTENTS_YIELDS`].
+    pub flags: U32,
+    /// Its size in bytes.
+    pub size: U64,
+    /// mtime, seconds of `CLOCK_REALTIME`.
+    pub mtime_seconds: I64,
+    /// mtime, nanoseconds.
+    pub mtime_nanoseconds: U32,
+    /// Length of the path.
+    pub path: U32,
+}
+const _: () = assert!(size_of::<CopiedNode>() == 40);
+payload!(CopiedNode, CopiedNode, tail = true);
+
+/// An SQLite database that stays writable only if it keeps its inode number. Only admission needs it, so it is not
+/// critical.
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
+)]
+#[repr(C)]
+pub struct Database {
+    /// ID of the [`crate::file::File`].
+    pub file: U32,
+}
+const _: () = assert!(size_of::<Database>() == 4);
+payload!(Database, Database, critical = false);
+
 /// The destination has the data of the initial copy. A bit of [`Blocks::flags`].
 pub const BLOCKS_FIRST_COPY: u32 = 1;
 

@@ -312,11 +312,17 @@ pub enum Kind {
     Autogroup = 226,
     /// [`crate::ties::Ties`]
     Ties = 227,
+    /// [`crate::copy::CopiedRoot`]
+    CopiedRoot = 230,
+    /// [`crate::copy::CopiedNode`]
+    CopiedNode = 231,
+    /// [`crate::copy::Database`]
+    Database = 232,
 }
 
 impl Kind {
     /// Every kind, in numerical order.
-    pub const ALL: [Kind; 135] = [
+    pub const ALL: [Kind; 138] = [
         Kind::Process,
         Kind::Limits,
         Kind::Clocks,
@@ -452,6 +458,9 @@ impl Kind {
         Kind::CgroupV1,
         Kind::Autogroup,
         Kind::Ties,
+        Kind::CopiedRoot,
+        Kind::CopiedNode,
+        Kind::Database,
     ];
 
     /// Returns the kind with this wire value.

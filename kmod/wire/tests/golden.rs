@@ -16,6 +16,9 @@ use pmig_wire::copy::Access;
 use pmig_wire::copy::Attribute;
 use pmig_wire::copy::Blocks;
 use pmig_wire::copy::Build;
+use pmig_wire::copy::CopiedNode;
+use pmig_wire::copy::CopiedRoot;
+use pmig_wire::copy::Database;
 use pmig_wire::copy::Directory;
 use pmig_wire::copy::Remnant;
 use pmig_wire::cred::Credentials;
@@ -1424,6 +1427,40 @@ fn records() -> Vec<(&'static str, Vec<u8>)> {
                     first: word(1).into(),
                 },
                 b"digests",
+            ),
+        ),
+        (
+            "copied-root",
+            record(
+                &CopiedRoot {
+                    flags: half(1).into(),
+                },
+                b"/srv/job",
+            ),
+        ),
+        (
+            "copied-node",
+            record(
+                &CopiedNode {
+                    mode: half(1).into(),
+                    uid: half(2).into(),
+                    gid: half(3).into(),
+                    flags: half(4).into(),
+                    size: word(5).into(),
+                    mtime_seconds: (-6).into(),
+                    mtime_nanoseconds: half(7).into(),
+                    path: half(8).into(),
+                },
+                b"/srv/job/linktarget",
+            ),
+        ),
+        (
+            "database",
+            record(
+                &Database {
+                    file: half(1).into(),
+                },
+                b"",
             ),
         ),
         (

@@ -14,6 +14,9 @@ use pmig_wire::copy::Access;
 use pmig_wire::copy::Attribute;
 use pmig_wire::copy::Blocks;
 use pmig_wire::copy::Build;
+use pmig_wire::copy::CopiedNode;
+use pmig_wire::copy::CopiedRoot;
+use pmig_wire::copy::Database;
 use pmig_wire::copy::Directory;
 use pmig_wire::copy::Remnant;
 use pmig_wire::cred::Credentials;
@@ -294,6 +297,9 @@ fn parse(record: &Record<'_>) -> Result<(), DecodeError> {
         Kind::Directory => record.parse::<Directory>().map(drop),
         Kind::Blocks => record.parse::<Blocks>().map(drop),
         Kind::Remnant => record.parse::<Remnant>().map(drop),
+        Kind::CopiedRoot => record.parse::<CopiedRoot>().map(drop),
+        Kind::CopiedNode => record.parse::<CopiedNode>().map(drop),
+        Kind::Database => record.parse::<Database>().map(drop),
         Kind::HugeFile => record.parse::<HugeFile>().map(drop),
         Kind::KernelFile => record.parse::<KernelFile>().map(drop),
         Kind::KernelText => record.parse::<KernelText>().map(drop),
@@ -438,6 +444,9 @@ fn shape(kind: Kind) -> (usize, bool) {
         Kind::Directory => of::<Directory>(),
         Kind::Blocks => of::<Blocks>(),
         Kind::Remnant => of::<Remnant>(),
+        Kind::CopiedRoot => of::<CopiedRoot>(),
+        Kind::CopiedNode => of::<CopiedNode>(),
+        Kind::Database => of::<Database>(),
         Kind::HugeFile => of::<HugeFile>(),
         Kind::KernelFile => of::<KernelFile>(),
         Kind::KernelText => of::<KernelText>(),

@@ -133,6 +133,12 @@ obstacles! {
     FILE_REMOVED, Note, Destination, "F2", "file-removed",
         "{object} is removed on the destination: these processes left it there, and it has since been deleted here",
         "nothing to do unless other processes also use the file";
+    FILE_KEPT, Note, Destination, "F2", "file-kept",
+        "{object} is not copied: the program will find what the destination has there",
+        "compare the two; --copy-files=replace overwrites newer files, and --copy-dir refuses conflicts";
+    SQLITE_INODE, Refusal, Destination, "F2", "sqlite-inode",
+        "{object} is an SQLite database without WAL, which becomes read-only when a copy changes its inode number",
+        "use PRAGMA journal_mode=WAL, keep it on a shared file system, or migrate while it is closed";
     FILE_NEWER, Refusal, Destination, "F2", "file-newer",
         "{object} is newer on the destination, or differs with the same mtime",
         "compare the two; to overwrite the destination's file, migrate with --copy-files=replace";

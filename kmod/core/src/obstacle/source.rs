@@ -50,6 +50,24 @@ obstacles! {
     SESSION_CHANGES, Note, Source, "T2", "session-changes",
         "{object} leaves its session, whose leader stays behind",
         "nothing to do unless it relies on getsid()";
+    DIRECTORY_STAYS, Note, Source, "F2", "directory-stays",
+        "files opened later in {object} will be the destination's; --copy-files copies the working directory",
+        "nothing to do unless the program opens files there by name";
+    DIRECTORY_COPIED, Note, Source, "F2", "directory-copied",
+        "the directory {object} is copied; only what the destination lacks is sent",
+        "nothing to do unless processes that stay behind also use it: the two copies will diverge";
+    DIRECTORY_NOT_COPIED, Note, Source, "F2", "directory-not-copied",
+        "the directory {object} is not copied; name the directories that the program needs with --copy-dir",
+        "nothing to do unless the program opens files there by name";
+    DIRECTORY_SHARED, Note, Both, "F2", "directory-shared",
+        "the directory {object} is on a network file system, and is not copied",
+        "nothing to do if both hosts see the same directory";
+    FILE_NOT_COPIED, Note, Source, "F2", "file-not-copied",
+        "{object} is not copied with its directory",
+        "if the program needs it, create it on the destination; for a mount point, add --copy-dir";
+    COPY_DIR_REFUSED, Refusal, Source, "F2", "copy-dir-refused",
+        "--copy-dir cannot copy {object}",
+        "name a directory that holds only the program's files, or copy it beforehand with rsync -a";
     CGROUP_CHANGES, Note, Source, "T20", "cgroup-changes",
         "{object} leaves its cgroup and that cgroup's limits",
         "if the limits are needed on the destination, set them on its agent's cgroup";
