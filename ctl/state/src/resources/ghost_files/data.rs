@@ -8,7 +8,7 @@ use crate::restorer::fdstore::FdStore;
 use crate::restorer::vessel::Vessel;
 use pmig_sys::process;
 use pmig_wire::file::FileKind;
-use std::collections::HashMap;
+use std::collections::HashSet;
 use std::fs::File;
 use std::io::Read;
 
@@ -52,12 +52,16 @@ pub(crate) fn end() -> Vec<u8> {
 /// Applies the metadata of the filled files, and closes all that need not be sealed later. An extra writer would cause
 /// `ETXTBSY` for an executable.
 fn apply_metadata(store: &mut FdStore) -> Result<(), VesselError> {
-    let mut late = HashMap::new();
-    for (id, master) in store.masters.drain() {
+    let mut late = HashSet::new();
+    for (id, master) in &store.masters {
         if master.apply_metadata()? {
-            late.insert(id, master);
+            late.insert(*id);
         }
     }
-    store.masters = late;
+    // Only now, so that one commit of the file system's journal covers all files.
+    for master in store.masters.values() {
+        master.sync()?;
+    }
+    store.masters.retain(|id, _| late.contains(id));
     Ok(())
 }

@@ -133,15 +133,20 @@ impl PendingFile {
             let result = self.file.set_times(times);
             result.map_err(self.failed("set the times"))?;
         }
-        if self.is_copy {
-            let result = self.file.sync_all();
-            result.map_err(self.failed("sync the contents"))?;
-        }
         let is_late = seals_late(self.seals);
         if !is_late {
             self.seal()?;
         }
         Ok(is_late)
+    }
+
+    /// Flushes a staged copy to storage.
+    pub(crate) fn sync(&self) -> Result<(), VesselError> {
+        if !self.is_copy {
+            return Ok(());
+        }
+        let result = self.file.sync_all();
+        result.map_err(self.failed("sync the contents"))
     }
 
     /// Adds the seals.
