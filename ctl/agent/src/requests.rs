@@ -299,7 +299,12 @@ fn migrate_for(
         return migrate(agent, &request, options, stream);
     };
     let (request, _turn) = as_user(agent, request, uid)?;
-    migrate(agent, &request, options, stream)
+    if !options.copy_dirs.is_empty() {
+        return Err(denied("only root may copy directories"));
+    }
+    let mut options = options.clone();
+    options.without_directories = true;
+    migrate(agent, &request, &options, stream)
 }
 
 /// Runs a migration while another thread watches the client and the timeout.

@@ -1,8 +1,14 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The result of the admission scan of running processes.
 
+use pmig_net::transport::address::PeerAddress;
 use pmig_proto::CopyMode;
+use pmig_proto::HomeMode;
+use pmig_proto::MigrateOptions;
 use pmig_proto::ObstacleReport;
+use pmig_state::compat::facts::HostFacts;
+use pmig_state::filesync::trees::select;
+use pmig_state::resources::ties::image::TiesImage;
 
 /// The result of surveying running processes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -21,4 +27,30 @@ pub struct Survey {
     pub is_odd: bool,
     /// The requesting user on the source; empty for root.
     pub user: String,
+}
+
+impl Survey {
+    /// Returns whether it uses a feature that the destination may lack.
+    pub fn depends_on_peer(&self) -> bool {
+        select::has_selected(&self.obstacles) || TiesImage::among(&self.records).is_some()
+    }
+
+    /// Turns off in `options` what the destination at `address` with these `facts` cannot do. Returns whether this
+    /// survey has used any of that, and must be repeated.
+    pub fn narrow(
+        &self,
+        options: &mut MigrateOptions,
+        address: &PeerAddress,
+        facts: &[u8],
+    ) -> bool {
+        options.without_directories |= select::is_unknown_to(facts);
+        // Behind ssh it could not connect back.
+        let relays = !address.is_by_ssh()
+            && HostFacts::from_bytes(facts).is_ok_and(|facts| facts.relay != 0);
+        if !relays {
+            options.home = HomeMode::Never;
+        }
+        (options.without_directories && select::has_selected(&self.obstacles))
+            || (!relays && TiesImage::among(&self.records).is_some())
+    }
 }

@@ -3,6 +3,7 @@
 
 use serde::Deserialize;
 use serde::Serialize;
+use std::path::PathBuf;
 
 /// What happens to the ties of the processes: what they have on this host and cannot take along.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
@@ -26,4 +27,9 @@ pub enum HomeMode {
 pub struct MigrateOptions {
     /// What happens to ties.
     pub home: HomeMode,
+    /// Directories whose trees are copied, beside the working directories. The paths are absolute.
+    pub copy_dirs: Vec<PathBuf>,
+    /// No tree can be copied: the destination is too old, or the request is not root's. Set by the agent.
+    #[serde(skip)]
+    pub without_directories: bool,
 }

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The command line of `pmigctl`. Parsing, help, man page and completions all come from this one definition.
 
+pub(crate) mod directories;
 mod duration;
 pub(crate) mod examples;
 mod exit;
@@ -24,6 +25,7 @@ use pmig_net::transport::ssh;
 use pmig_net::trust;
 use pmig_state::runtime::podman::container;
 
+use crate::cli::directories::parse_directory;
 use crate::cli::duration::parse_peer_timeout;
 use crate::cli::names::parse_target;
 use clap::error::ErrorKind;
@@ -265,10 +267,14 @@ pub struct MigrateArgs {
     /// Only run the checks: print the obstacles and the estimated downtime, and migrate nothing
     #[arg(long)]
     pub dry_run: bool,
-    /// Copy open files, executables and libraries that the destination lacks. `update` (the default) also overwrites
-    /// older files there, `replace` newer ones too. --dry-run and `explain` list the files
+    /// Copy open files, executables, libraries and the working directory (up to 10,000 entries and 1 GiB), as far as the
+    /// destination lacks them. `update` (the default) also overwrites older files there, `replace` newer ones too.
+    /// --dry-run and `explain` say what is copied
     #[arg(long, value_name = "WHAT", num_args = 0..=1, require_equals = true, default_missing_value = "update")]
     pub copy_files: Option<CopyMode>,
+    /// Also copy this directory with all below it (repeatable; up to 100,000 entries and 100 GiB). Implies --copy-files
+    #[arg(long = "copy-dir", value_name = "DIR", value_parser = parse_directory)]
+    pub copy_dirs: Vec<PathBuf>,
     /// Also move this IP address from the source, so that its connections survive. Addresses that belong to the process
     /// alone move automatically (repeatable)
     #[arg(long = "address", value_name = "ADDRESS")]
@@ -347,6 +353,9 @@ pub struct ExplainArgs {
     /// Show what `migrate --copy-files` would copy to the destination
     #[arg(long, value_name = "WHAT", num_args = 0..=1, require_equals = true, default_missing_value = "update", requires = "to")]
     pub copy_files: Option<CopyMode>,
+    /// Show what `migrate --copy-dir` would copy to the destination (repeatable)
+    #[arg(long = "copy-dir", value_name = "DIR", value_parser = parse_directory, requires = "to")]
+    pub copy_dirs: Vec<PathBuf>,
     /// Check as if this IP address were moved with `migrate --address` (repeatable)
     #[arg(long = "address", value_name = "ADDRESS")]
     pub addresses: Vec<IpAddr>,

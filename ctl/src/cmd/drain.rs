@@ -122,6 +122,7 @@ pub(super) fn run(context: &Context, arguments: &DrainArgs) -> anyhow::Result<Ex
                 true => HomeMode::Sever,
                 false => HomeMode::Drain,
             },
+            ..MigrateOptions::default()
         },
         timeout_ms: arguments
             .timeout

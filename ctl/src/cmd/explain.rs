@@ -2,6 +2,7 @@
 //! `pmigctl explain`
 
 use crate::cli;
+use crate::cli::directories::copy_mode;
 use crate::cli::output;
 use crate::cli::ExplainArgs;
 use crate::cmd::context::Context;
@@ -16,18 +17,15 @@ use pmig_net::transport::address::PeerAddress;
 use pmig_proto::ExitStatus;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
-use pmig_proto::HomeMode;
 use pmig_proto::MigrateExtras;
 use pmig_proto::MigrateOptions;
 use pmig_proto::ObstacleReport;
 use pmig_proto::Target;
-use pmig_state::compat::facts::HostFacts;
 use pmig_state::host::found::Found;
 use pmig_state::host::process::OwnProcess;
 use pmig_state::host::process::ProcessFacts;
 use pmig_state::host::process_tree;
 use pmig_state::host::targets;
-use pmig_state::resources::ties::image::TiesImage;
 use pmig_state::runtime::systemd::obstacles;
 use pmig_sys::setns;
 use serde::Serialize;
@@ -107,48 +105,37 @@ fn collect_obstacles(
 ) -> anyhow::Result<Vec<ObstacleReport>> {
     let machine = context.machine();
     let luggage = MigrateExtras {
-        copies: arguments.copy_files,
+        copies: copy_mode(arguments.copy_files, &arguments.copy_dirs),
         addresses: arguments.addresses.clone(),
     };
     let mut options = MigrateOptions {
         home: arguments.home,
+        copy_dirs: arguments.copy_dirs.clone(),
+        ..MigrateOptions::default()
     };
-    let unknown = |error| Failure::new(FailureCode::UnknownHost, format!("{error}"));
-    let address = arguments
-        .to
-        .as_ref()
-        .map(|host| PeerAddress::parse(host, arguments.to_port));
-    let address = address.transpose().map_err(unknown)?;
-    let mut found = survey(&machine, target, &luggage, &options)?;
-    if let Some(address) = address
-        .as_ref()
-        .filter(|_| TiesImage::among(&found.records).is_some())
-    {
-        // As in a migration, only a peer that can connect back relays ties.
-        let there = peer::inspect(
+    let to_address = |host: &String| PeerAddress::parse(host, arguments.to_port);
+    let address = arguments.to.as_ref().map(to_address).transpose();
+    let address =
+        address.map_err(|error| Failure::new(FailureCode::UnknownHost, error.to_string()))?;
+    let inspect = |address: &PeerAddress, survey: Option<&Survey>| {
+        peer::inspect(
             context.transport().as_ref(),
             address,
             machine.facts()?,
-            None,
-        )?;
-        if address.is_by_ssh()
-            || !HostFacts::from_bytes(&there.facts).is_ok_and(|facts| facts.relay != 0)
-        {
-            options.home = HomeMode::Never;
-            found = survey(&machine, target, &luggage, &options)?;
+            survey,
+        )
+    };
+    let mut survey = survey(&machine, target, &luggage, &options)?;
+    if let Some(address) = address.as_ref().filter(|_| survey.depends_on_peer()) {
+        if survey.narrow(&mut options, address, &inspect(address, None)?.facts) {
+            survey = self::survey(&machine, target, &luggage, &options)?;
         }
     }
-    let survey = found;
     let mut obstacles = survey.obstacles.clone();
     // The destination cannot check a refused target whose records do not form a valid tree.
     let can_ask_peer = !obstacles.iter().any(ObstacleReport::refuses) || !survey.is_odd;
     if let Some(address) = address.filter(|_| can_ask_peer) {
-        let inspection = peer::inspect(
-            context.transport().as_ref(),
-            &address,
-            machine.facts()?,
-            Some(&survey),
-        )?;
+        let inspection = inspect(&address, Some(&survey))?;
         obstacles.extend(machine.fit(&inspection.facts, &survey.records)?);
         // Both sides compare the hosts and report the same obstacles in slightly different words.
         for obstacle in inspection.obstacles {

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! `pmigctl migrate`
 
+use crate::cli::directories::copy_mode;
 use crate::cli::obstacles;
 use crate::cli::output;
 use crate::cli::progress;
@@ -40,7 +41,7 @@ pub(super) fn run(
         port: arguments.to_port,
         dry_run: arguments.dry_run,
         luggage: MigrateExtras {
-            copies: arguments.copy_files,
+            copies: copy_mode(arguments.copy_files, &arguments.copy_dirs),
             addresses: arguments.addresses.clone(),
         },
         strategy,
@@ -52,6 +53,8 @@ pub(super) fn run(
     };
     let options = MigrateOptions {
         home: arguments.home,
+        copy_dirs: arguments.copy_dirs.clone(),
+        ..MigrateOptions::default()
     };
     // The agent reports an invalid host name.
     if let Ok(peer) = PeerAddress::parse(&request.host, request.port) {

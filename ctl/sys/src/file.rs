@@ -124,6 +124,15 @@ pub fn status_of(file: BorrowedFd<'_>) -> io::Result<Status> {
     statx(file.as_raw_fd(), c"", STATX_FLAGS)
 }
 
+/// Like [`status_of`], but does not ask the server of a network file system.
+pub fn status_of_cached(file: BorrowedFd<'_>) -> io::Result<Status> {
+    statx(
+        file.as_raw_fd(),
+        c"",
+        libc::AT_EMPTY_PATH | libc::AT_STATX_DONT_SYNC,
+    )
+}
+
 /// Returns the status of the entry `name` of an open directory, without following symlinks.
 pub fn status_at(directory: BorrowedFd<'_>, name: &CStr) -> io::Result<Status> {
     statx(directory.as_raw_fd(), name, libc::AT_SYMLINK_NOFOLLOW)

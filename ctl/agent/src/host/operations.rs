@@ -190,6 +190,7 @@ impl Machine for HostMachine {
             frozen,
             contents: Vec::new(),
             copies: survey.copies,
+            copied_roots: known.copied.roots,
             deltas: Deltas::default(),
             rest: Vec::new(),
             tree: Tree::default(),

@@ -21,6 +21,7 @@ use pmig_proto::MigrationId;
 use pmig_proto::Target;
 use pmig_state::capture;
 use pmig_state::capture::error::CaptureError;
+use pmig_state::filesync::trees;
 use pmig_state::host::admission;
 use pmig_state::host::found::Found;
 use pmig_state::host::process::OwnProcess;
@@ -157,6 +158,7 @@ impl HostMachine {
     ) -> Result<Survey, Failure> {
         let is_odd = matches!(tree, Some(Err(_)));
         let mut copies = luggage.copies;
+        let mut of_directories = Vec::new();
         // Records that form no valid tree are refused for that reason.
         if let Some(Ok(mut tree)) = tree {
             vforked.mark(&mut tree);
@@ -173,19 +175,23 @@ impl HostMachine {
             let addresses = lift_ties(&mut tree, luggage, options).map_err(&failed)?;
             let view = view_of(&tree)?;
             let _view = enter(view.as_ref())?;
+            of_directories = trees::select::select(&mut tree, mode != CopyMode::Memory, options);
             capture::describe(&mut tree, CaptureMode::Running, Some(mode)).map_err(&failed)?;
             // Children come and go with their temporary files, so a tree may have such a file at the freeze even if it
             // has none now.
             let may_offer = pids.len() > 1 || !tree.offered().is_empty();
+            let may_offer = may_offer || !tree.copied.roots.is_empty();
             copies = copies.or(may_offer.then_some(mode));
             let find = || inet::capture::migrating_addresses(&tree, &luggage.addresses);
             tree.addresses = addresses.map_or_else(find, Ok).map_err(&failed)?;
             records = tree.to_records();
         }
         drop(still);
+        let mut obstacles = self.judge(&records, false)?;
+        obstacles.extend(of_directories.iter().map(Found::report));
         Ok(Survey {
             pid: pids.first().copied().unwrap_or(0),
-            obstacles: self.judge(&records, false)?,
+            obstacles,
             records,
             memory_bytes: 0,
             copies,

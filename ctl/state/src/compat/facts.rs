@@ -155,6 +155,8 @@ pub struct HostFacts {
     pub limits: HostLimits,
     /// [`pmig_relay::VERSION`] of pmigctl; 0 if it relays no ties.
     pub relay: u32,
+    /// Whether the agent knows the records of copied directory trees.
+    pub copies_directories: bool,
 }
 
 impl HostFacts {
@@ -196,6 +198,7 @@ impl HostFacts {
             cpu: CpuFacts::read(&read(system::CPUINFO)?),
             boot_id: read(&procfs::path::sysctl("kernel/random/boot_id"))?,
             namespaces: HostNamespaces::own(),
+            copies_directories: true,
             ..Self::default()
         };
         Ok(LASTING.get_or_init(|| found))

@@ -8,6 +8,7 @@ use crate::filesync::image::FileAttribute;
 use crate::filesync::image::FileBuild;
 use crate::filesync::image::ManifestEntry;
 use crate::filesync::image::StaleCopy;
+use crate::filesync::trees;
 use crate::image::error::ImageError;
 use crate::image::file::OpenFile;
 use crate::image::limits::MAX_FILES;
@@ -98,6 +99,11 @@ pub(crate) fn take(
             });
             bounded(kind, tree.remnants.len())
         }
+        Kind::CopiedRoot | Kind::CopiedNode => trees::codec::take(&mut tree.copied, record),
+        Kind::Database => {
+            tree.databases.push(*parse::<copy::Database>(record)?.0);
+            bounded(kind, tree.databases.len())
+        }
         _ => Err(ImageError::Unconsumed(kind)),
     }
 }
@@ -132,6 +138,10 @@ pub(crate) fn validate(tree: &Tree) -> Result<(), ImageError> {
     for one in &tree.access {
         let id = one.file.get();
         resolve(tree, Kind::Access, id.into(), id)?;
+    }
+    for one in &tree.databases {
+        let id = one.file.get();
+        resolve(tree, Kind::Database, id.into(), id)?;
     }
     for one in &tree.attributes {
         let id = one.file;

@@ -55,7 +55,7 @@ const TMPFS: u64 = 0x0102_1994;
 const HUGETLBFS_MAGIC: u64 = libc::HUGETLBFS_MAGIC as u64;
 
 /// `statx` attributes that a copy would lose: immutable, append-only, encrypted, verity.
-const SPECIAL: u64 = (libc::STATX_ATTR_IMMUTABLE
+pub(super) const SPECIAL: u64 = (libc::STATX_ATTR_IMMUTABLE
     | libc::STATX_ATTR_APPEND
     | libc::STATX_ATTR_ENCRYPTED
     | libc::STATX_ATTR_VERITY) as u64;
@@ -90,7 +90,8 @@ pub(crate) fn describe(
         // migrates again.
         let is_own =
             (kind == Some(TMPFS) && !of.has(open::CONTENT_SHARED)) || tree.is_private(&of.path);
-        if mode == CopyMode::Memory && !is_own && !known.contains(&of.path) {
+        let follows = known.contains(&of.path) || tree.copied.contains(&of.path);
+        if mode == CopyMode::Memory && !is_own && !follows {
             continue;
         }
         let has_huge_pages = kind == Some(HUGETLBFS_MAGIC);
@@ -175,7 +176,7 @@ pub(crate) fn is_elsewhere(path: &CString) -> bool {
     file_system(path).is_none_or(|kind| SHARED.contains(&kind))
 }
 
-fn directory_record(path: &[u8]) -> Option<Directory> {
+pub(super) fn directory_record(path: &[u8]) -> Option<Directory> {
     let path = CString::new(path).ok()?;
     let status = file::status_of_path(&path, false).ok()?;
     (status.kind() == libc::S_IFDIR).then(|| Directory {
@@ -185,15 +186,19 @@ fn directory_record(path: &[u8]) -> Option<Directory> {
     })
 }
 
-fn contents(of: &OpenFile, status: &Status, mode: CopyMode) -> Contents {
-    let replaces = match mode {
+/// Returns the bit of [`Contents::flags`] that says which files of the destination may be replaced.
+pub(super) fn replacement_flag(mode: CopyMode) -> u32 {
+    match mode {
         CopyMode::Replace => CONTENTS_REPLACES,
         CopyMode::Memory => CONTENTS_YIELDS,
         CopyMode::Update => 0,
-    };
+    }
+}
+
+fn contents(of: &OpenFile, status: &Status, mode: CopyMode) -> Contents {
     let mut record = Contents::new_zeroed();
     record.file.set(of.id());
-    record.flags.set(CONTENTS_OFFERED | replaces);
+    record.flags.set(CONTENTS_OFFERED | replacement_flag(mode));
     record.uid.set(status.uid);
     record.gid.set(status.gid);
     record.atime_seconds.set(status.atime_seconds);

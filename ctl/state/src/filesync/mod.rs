@@ -6,6 +6,7 @@
 
 pub mod blocks;
 pub mod codec;
+pub(crate) mod databases;
 pub mod deltas;
 pub mod directories;
 pub mod image;
@@ -15,3 +16,4 @@ pub mod resource;
 pub mod staging;
 pub mod stale_copies;
 pub mod temporary_files;
+pub mod trees;

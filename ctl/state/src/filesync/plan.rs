@@ -4,7 +4,7 @@
 
 use crate::filesync::image::ManifestEntry;
 use crate::filesync::image::StaleCopy;
-use crate::filesync::stale_copies;
+use crate::filesync::trees::restore::TreePlan;
 use crate::image::capture_mode::CaptureMode;
 use crate::image::paths::ancestor_directories;
 use crate::image::process;
@@ -98,26 +98,26 @@ fn compare(tree: &Tree, offer: &ManifestEntry<'_>) -> Verdict {
     };
     // A stale copy of the tree's own file is older, whatever the clocks of the hosts say.
     let stamp = Stamp::from(&status);
-    let is_left = |one: &StaleCopy| one.path == of.path && stamp.is_of(one);
-    let is_left = tree.remnants.iter().any(is_left);
-    let yields = offer.contents.flags.get() & CONTENTS_YIELDS != 0 && !is_left;
+    let is_it = |one: &StaleCopy| stamp.is_of(one) && one.path == of.path;
+    let is_left = || tree.remnants.iter().any(is_it);
+    let yields = || offer.contents.flags.get() & CONTENTS_YIELDS != 0 && !is_left();
     // Writable files are compared too: one that differs at this point is copied.
     match identity::differs(of, tree.build(of.id()), &status, CaptureMode::Frozen, open) {
-        None if offer.contents.flags.get() & CONTENTS_UNTRACED != 0 => match yields {
+        None if offer.contents.flags.get() & CONTENTS_UNTRACED != 0 => match yields() {
             true => refused(&destination::FILE_DIFFERS, UNTRACED),
             false => Verdict::Replaces(status, UNTRACED.to_owned()),
         },
         None => Verdict::Same(status),
         Some(Difference::Kind(text)) => refused(&destination::FILE_KIND_DIFFERS, &text),
         Some(Difference::Build(text)) => refused(&destination::BUILD_DIFFERS, &text),
-        Some(Difference::Content(text)) if yields => refused(&destination::FILE_DIFFERS, &text),
+        Some(Difference::Content(text)) if yields() => refused(&destination::FILE_DIFFERS, &text),
         Some(Difference::Content(text)) => {
             let (here, there) = (
                 (status.mtime_seconds, status.mtime_nanoseconds),
                 (of.file.mtime_seconds.get(), of.file.mtime_nanoseconds.get()),
             );
             let may_replace = offer.contents.flags.get() & CONTENTS_REPLACES != 0;
-            let is_older = here < there || is_left;
+            let is_older = here < there || is_left();
             if status.attributes & FIXED != 0 {
                 refused(&destination::FILE_PERMISSION, "it cannot be replaced")
             } else if is_older || may_replace {
@@ -155,9 +155,19 @@ pub(crate) struct Plan {
 pub(crate) fn check(tree: &Tree, capture_mode: CaptureMode, report: &mut Report) -> Plan {
     let mut plan = Plan::default();
     let uses = tree.uses();
+    let trees = TreePlan::new(tree);
+    for (obstacle, text) in &trees.findings {
+        report.add(obstacle, text.clone());
+    }
+    let described: HashSet<&[u8]> = tree.ways.iter().map(|one| one.path.as_slice()).collect();
     for offer in tree.offered() {
+        let Some(verdict) = trees.judge(&offer) else {
+            continue;
+        };
+        // One note of the source covers the closed files of a tree, and their directories.
+        let is_covered = verdict == Verdict::Made && tree.is_closed_in_copied_tree(offer.first);
         let object = offer.first.display();
-        let obstacle = match judge(tree, &offer) {
+        let obstacle = match verdict {
             Verdict::Same(_) => continue,
             Verdict::Made => (&destination::FILE_COPIED, object),
             Verdict::Replaces(_, text) => {
@@ -174,7 +184,7 @@ pub(crate) fn check(tree: &Tree, capture_mode: CaptureMode, report: &mut Report)
         plan.judged.extend(offer.group.iter().map(|of| of.id()));
         let (obstacle, text) = obstacle;
         // Files in private mounts concern no other process, so they get no note.
-        if obstacle.refuses() || !tree.is_private(&offer.first.path) {
+        if obstacle.refuses() || !(is_covered || tree.is_private(&offer.first.path)) {
             report.add(obstacle, text);
         }
         if obstacle.refuses() {
@@ -185,14 +195,13 @@ pub(crate) fn check(tree: &Tree, capture_mode: CaptureMode, report: &mut Report)
             report.add(&destination::INODE_CHANGES, offer.first.display());
         }
         let (missing, last) = missing_ancestors(&offer.first.path);
-        let described = |way: &[u8]| tree.ways.iter().any(|one| one.path == way);
-        if let Some(odd) = missing.iter().find(|way| !described(way)) {
+        if let Some(odd) = missing.iter().find(|way| !described.contains(**way)) {
             report.add(
                 &destination::FILE_MISSING,
                 String::from_utf8_lossy(odd).into_owned(),
             );
         }
-        for way in missing {
+        for way in missing.into_iter().filter(|_| !is_covered) {
             if plan.directories.insert(way.to_vec()) {
                 let text = String::from_utf8_lossy(way).into_owned();
                 report.add(&destination::DIRECTORY_MADE, text);
@@ -219,7 +228,9 @@ pub(crate) fn check(tree: &Tree, capture_mode: CaptureMode, report: &mut Report)
             *need = need.saturating_add(offer.contents.bytes.get());
         }
     }
-    for (path, _) in stale_copies::restore::fate(tree).removed {
+    let missing = trees.missing.iter().map(|path| path.to_vec());
+    plan.directories.extend(missing);
+    for (path, _) in trees.fate().removed {
         let text = String::from_utf8_lossy(&path).into_owned();
         report.add(&destination::FILE_REMOVED, text);
     }

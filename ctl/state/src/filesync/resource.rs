@@ -7,12 +7,15 @@ use crate::capture::error::CaptureError;
 use crate::codec::records::Buffer;
 use crate::codec::records::ByteCounts;
 use crate::filesync;
+use crate::filesync::databases;
 use crate::filesync::directories;
 use crate::filesync::image::FileAttribute;
 use crate::filesync::manifest;
 use crate::filesync::plan;
 use crate::filesync::stale_copies;
+use crate::filesync::trees;
 use crate::image::error::ImageError;
+use crate::image::paths::path_of;
 use crate::image::tree::Tree;
 use crate::resource::Capture;
 use crate::resource::CaptureStage;
@@ -39,6 +42,9 @@ impl Resource for FilesyncResource {
             Kind::Attribute,
             Kind::Directory,
             Kind::Remnant,
+            Kind::CopiedRoot,
+            Kind::CopiedNode,
+            Kind::Database,
         ]
     }
 
@@ -75,16 +81,22 @@ impl Resource for FilesyncResource {
         for one in &tree.ways {
             out.record(&one.directory, &one.path);
         }
+        trees::codec::encode(&tree.copied, out);
+        out.records(&tree.databases);
         for one in &tree.remnants {
             out.record(&pmig_wire::copy::Remnant::from(one), &one.path);
         }
     }
 
     fn validate(&self, tree: &Tree) -> Result<(), ImageError> {
+        trees::codec::validate(&tree.copied)?;
         filesync::codec::validate(tree)
     }
 
     fn authorize(&self, _: &User, tree: &Tree, found: &mut Violations) {
+        // Only root may copy directories.
+        let roots = tree.copied.roots.iter();
+        found.extend(roots.map(|root| path_of(&root.path).display().to_string()));
         // File capabilities give privileges to whoever executes the file.
         let foreign = tree
             .attributes
@@ -101,6 +113,7 @@ impl Resource for FilesyncResource {
     ) -> Result<(), CaptureError> {
         match stage {
             CaptureStage::FileList => {
+                trees::capture::list(tree, capture.mode)?;
                 stale_copies::capture::follow(tree);
                 Ok(())
             }
@@ -108,6 +121,8 @@ impl Resource for FilesyncResource {
                 if let Some(copies) = capture.copies {
                     manifest::describe(tree, copies, capture.mode)?;
                     stale_copies::capture::leave(tree);
+                    trees::capture::describe(tree, copies);
+                    databases::describe(tree);
                 }
                 directories::capture::describe(tree, capture.copies);
                 Ok(())
@@ -120,6 +135,7 @@ impl Resource for FilesyncResource {
         if stage == CheckStage::Host {
             check.plan = plan::check(tree, check.mode, &mut check.report);
             directories::restore::check(tree, &mut check.plan, &mut check.report);
+            databases::check(tree, &mut check.report);
         }
     }
 

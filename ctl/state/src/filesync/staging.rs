@@ -9,7 +9,9 @@ use crate::filesync::image::AncestorDirectory;
 use crate::filesync::image::ManifestEntry;
 use crate::filesync::plan;
 use crate::filesync::plan::Verdict;
-use crate::filesync::stale_copies;
+use crate::filesync::trees;
+use crate::filesync::trees::image::Node;
+use crate::filesync::trees::restore::TreePlan;
 use crate::image::capture_mode::CaptureMode;
 use crate::image::paths::path_of;
 use crate::image::paths::split;
@@ -103,9 +105,29 @@ impl StagedFiles {
         let known: HashMap<&[u8], &AncestorDirectory> = known.collect();
         // Sorting by path puts parents before their children.
         let mut ways: BTreeMap<&[u8], &AncestorDirectory> = BTreeMap::new();
+        let trees = TreePlan::new(tree);
+        if let Some((_, text)) = trees
+            .findings
+            .iter()
+            .find(|(obstacle, _)| obstacle.refuses())
+        {
+            return Err(VesselError::FileDiffers {
+                path: text.clone(),
+                difference: "it has changed since admission".to_owned(),
+            });
+        }
+        ways.extend(
+            trees
+                .missing
+                .iter()
+                .filter_map(|path| known.get_key_value(path)),
+        );
         for offer in tree.offered() {
             let path = &offer.first.path;
-            match plan::judge(tree, &offer) {
+            let Some(verdict) = trees.judge(&offer) else {
+                continue;
+            };
+            match verdict {
                 Verdict::Made | Verdict::Replaces(..) => {}
                 Verdict::Same(_)
                     if capture_mode == CaptureMode::Running && is_written(&uses, &offer) => {}
@@ -139,15 +161,20 @@ impl StagedFiles {
             });
         }
         self.drop_others();
+        let mut links = Vec::new();
         if capture_mode == CaptureMode::Frozen {
-            let fate = stale_copies::restore::fate(tree);
+            for one in &trees.links {
+                links.push((*one, self.log_link(one)?));
+            }
+            self.undo_log.directory_changes = trees.changes(&self.undo_log.directories);
+            let fate = trees.fate();
             self.undo_log.removed = fate.removed;
             self.undo_log.remnants = fate.elsewhere;
             let missing = directories::restore::missing(tree).into_iter();
             ways.extend(missing.map(|way| (way.path.as_slice(), way)));
         }
         let has_news = !self.undo_log.removed.is_empty() || !self.undo_log.remnants.is_empty();
-        if begun.is_empty() && ways.is_empty() && !has_news {
+        if begun.is_empty() && ways.is_empty() && links.is_empty() && !has_news {
             return Ok(());
         }
         let entries = begun.iter().map(|one| one.entry.clone());
@@ -168,7 +195,27 @@ impl StagedFiles {
             let copy = act(tree, || begin(&one)).map_err(VesselError::agent(what))?;
             self.copies.insert(one.entry.path, copy);
         }
+        for (one, temporary) in links {
+            let what = format!("create the link {}", path_of(&one.path).display());
+            let staged = self.copies.get(&one.target);
+            let target = staged.map_or(&one.target, |copy| &copy.temporary);
+            let made = act(tree, || trees::restore::make_link(one, &temporary, target));
+            made.map_err(VesselError::agent(what))?;
+        }
         Ok(())
+    }
+
+    /// Enters a link of a copied tree into the undo log. Returns its temporary path.
+    fn log_link(&mut self, one: &Node) -> Result<Vec<u8>, VesselError> {
+        let before = Stamp::of_path(&one.path).map_err(VesselError::agent("stat a link"))?;
+        let temporary = self.fresh_name(&one.path);
+        self.undo_log.entries.push(Entry {
+            temporary: temporary.clone(),
+            path: one.path.clone(),
+            before,
+            made: None,
+        });
+        Ok(temporary)
     }
 
     /// Removes the copies of files that have left the manifest, since their directories may be gone too.
@@ -176,6 +223,14 @@ impl StagedFiles {
         let offers = tree.offered();
         let offered: HashSet<&Vec<u8>> = offers.iter().map(|one| &one.first.path).collect();
         self.keep(|path| offered.contains(path));
+        // Likewise the directories of copied trees that have been removed or renamed since the survey.
+        let ways: HashSet<&Vec<u8>> = tree.ways.iter().map(|way| &way.path).collect();
+        let is_gone = |path: &Vec<u8>| tree.copied.contains(path) && !ways.contains(path);
+        let created = &mut self.undo_log.directories;
+        for path in created.iter().rev().filter(|path| is_gone(path)) {
+            undo_log::remove_directory(path);
+        }
+        created.retain(|path| !is_gone(path));
     }
 
     fn fresh_name(&mut self, path: &[u8]) -> Vec<u8> {

@@ -107,7 +107,7 @@ fn list(directory: &Path) -> Vec<Candidate> {
 }
 
 /// Returns a time shortly before the process started.
-fn started(image: &Image) -> Option<SystemTime> {
+pub(super) fn started(image: &Image) -> Option<SystemTime> {
     let since_boot = Duration::from_millis(start_time(image.host_pid())?.saturating_mul(TICK_MS));
     let uptime = Duration::from(clock_gettime(ClockId::CLOCK_BOOTTIME).ok()?);
     SystemTime::now().checked_sub(uptime.saturating_sub(since_boot).saturating_add(SLACK))

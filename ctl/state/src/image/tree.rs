@@ -6,6 +6,7 @@ use crate::filesync::image::AncestorDirectory;
 use crate::filesync::image::FileAttribute;
 use crate::filesync::image::FileBuild;
 use crate::filesync::image::StaleCopy;
+use crate::filesync::trees::image::CopiedTrees;
 use crate::image::file::OpenFile;
 use crate::image::process::Image;
 use crate::resources::apparmor::image::Labels;
@@ -44,6 +45,7 @@ use crate::runtime::podman::image::ContainerImage;
 use crate::runtime::systemd::image::ServiceImage;
 use pmig_wire::contents::Contents;
 use pmig_wire::copy::Access;
+use pmig_wire::copy::Database;
 use pmig_wire::event::EpollEntry;
 use pmig_wire::event::EpollPolling;
 use pmig_wire::event::Eventfd;
@@ -99,6 +101,10 @@ pub struct Tree {
     pub ways: Vec<AncestorDirectory>,
     /// Stale copies that the processes have left on other hosts.
     pub remnants: Vec<StaleCopy>,
+    /// Directory trees that are copied.
+    pub copied: CopiedTrees,
+    /// Offered files that must keep their inode numbers.
+    pub databases: Vec<Database>,
     /// For files that survive under another hard link: the unlinked name they were opened by, by file ID.
     pub former_names: BTreeMap<u32, Vec<u8>>,
     /// Locks of open files that have no file descriptor.

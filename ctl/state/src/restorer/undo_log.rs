@@ -6,6 +6,7 @@
 //! treated alike. Files that already have their final name, such as FIFOs, are only removed on abort.
 
 use crate::filesync::image::StaleCopy;
+use crate::filesync::trees::restore::DirectoryChanges;
 use crate::host::addresses;
 use crate::host::addresses::InterfaceAddress;
 use crate::image::paths::path_of;
@@ -157,6 +158,9 @@ pub struct UndoLog {
     pub(crate) transient: Vec<Vec<u8>>,
     /// Stale copies from an earlier stay on this host whose files have since been deleted.
     pub(crate) removed: Vec<(Vec<u8>, Stamp)>,
+    /// Changes to the directories of copied trees.
+    #[serde(default, skip_serializing_if = "DirectoryChanges::is_empty")]
+    pub(crate) directory_changes: DirectoryChanges,
     /// Stale copies on other hosts.
     pub remnants: Vec<StaleCopy>,
     /// Addresses that this host gains on commit.
@@ -296,6 +300,7 @@ impl UndoLog {
         self.directories.clear();
         self.transient.clear();
         self.removed.clear();
+        self.directory_changes = DirectoryChanges::default();
         self.remnants.clear();
         self.arriving.clear();
         self.received.clear();
@@ -345,6 +350,7 @@ impl UndoLog {
                     "cannot rename a staged file; it keeps its temporary name");
             }
         }
+        self.directory_changes.apply();
         self.transient
             .iter()
             .rev()
@@ -544,7 +550,7 @@ pub(crate) fn remove(path: &[u8]) {
 }
 
 /// Removes a created directory, unless another process has put files into it.
-fn remove_directory(path: &[u8]) {
+pub(crate) fn remove_directory(path: &[u8]) {
     let _ = Parent::of(path).and_then(|parent| fs::remove_dir(parent.reach(path)));
 }
 

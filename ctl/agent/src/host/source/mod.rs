@@ -37,6 +37,8 @@ use pmig_state::capture::leftovers::Leftovers;
 use pmig_state::filesync::blocks::BlockRequest;
 use pmig_state::filesync::deltas::Delta;
 use pmig_state::filesync::deltas::Deltas;
+use pmig_state::filesync::trees::image::CopiedTrees;
+use pmig_state::filesync::trees::image::Root;
 use pmig_state::host::addresses;
 use pmig_state::host::addresses::InterfaceAddress;
 use pmig_state::host::admission;
@@ -81,6 +83,8 @@ pub(crate) struct HostSource {
     pub(crate) frozen: Frozen,
     pub(crate) contents: Vec<Content>,
     pub(crate) copies: Option<CopyMode>,
+    /// The directories whose trees are copied, as the survey has selected them.
+    pub(crate) copied_roots: Vec<Root>,
     pub(crate) deltas: Deltas,
     /// The blocks of copied files that remain to be sent.
     pub(crate) rest: Vec<Delta>,
@@ -190,6 +194,7 @@ impl Source for HostSource {
         let _view = enter(self.view.as_ref())?;
         capture::settle_files(&mut tree).map_err(&failed)?;
         capture::pipe_contents(&mut tree).map_err(&failed)?;
+        tree.copied.roots = self.copied_roots.clone();
         capture::describe(&mut tree, CaptureMode::Frozen, self.copies).map_err(&failed)?;
         tree.require_complete().map_err(|error| {
             // A missing record may be caused by an obstacle, possibly a transient one.
@@ -258,6 +263,7 @@ impl Source for HostSource {
         // Close the files opened for sending, or the next capture would count them as another process's references.
         self.contents.clear();
         self.tree.socket_states.borrowed.clear();
+        self.tree.copied = CopiedTrees::default();
         Ok(())
     }
 

@@ -30,7 +30,6 @@ use pmig_proto::Abort;
 use pmig_proto::Capture;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
-use pmig_proto::HomeMode;
 use pmig_proto::MigrateOptions;
 use pmig_proto::MigrationId;
 use pmig_proto::MigrationReport;
@@ -47,13 +46,11 @@ use pmig_proto::Role;
 use pmig_proto::Side;
 use pmig_proto::StrategyName;
 use pmig_proto::Welcome;
-use pmig_state::compat::facts::HostFacts;
 use pmig_state::host::found::Found;
 use pmig_state::memory::page_store::PageStore;
 use pmig_state::memory::postcopy::server::PageServer;
 use pmig_state::memory::strategy;
 use pmig_state::memory::strategy::Strategy;
-use pmig_state::resources::ties::image::TiesImage;
 use pmig_state::runtime::systemd::obstacles;
 use pmig_sys::kernel::PageTotals;
 use std::io;
@@ -372,10 +369,6 @@ impl SourceRun<'_> {
         let (migration, address) = (self.migration, self.address.clone());
         let (request, options, first) = (self.request, &mut self.options, &mut self.pid);
         self.phases.run(Phase::Negotiate, |phases| {
-            // The destination could not connect back.
-            if address.is_by_ssh() {
-                options.home = HomeMode::Never;
-            }
             let mut survey = survey_target(agent, request, options)?;
             while agent.postcopy_table.finish(agent, survey.pid, cancel)? {
                 survey = survey_target(agent, request, options)?;
@@ -410,10 +403,7 @@ impl SourceRun<'_> {
             let differences = agent.machine.compare(&welcome.facts, Role::Source)?;
             let local = local_address(connection.as_ref());
             let link = Link::start(connection, agent.options.link, cancel.clone()).map_err(lost)?;
-            let relays =
-                || HostFacts::from_bytes(&welcome.facts).is_ok_and(|facts| facts.relay != 0);
-            if TiesImage::among(&survey.records).is_some() && !relays() {
-                options.home = HomeMode::Never;
+            if survey.narrow(options, &address, &welcome.facts) {
                 survey = survey_target(agent, request, options)?;
                 own.clone_from(&survey.obstacles);
             }

@@ -12,6 +12,8 @@ use crate::image::process::Image;
 use crate::image::tree::Tree;
 use pmig_sys::file;
 use pmig_sys::file::Status;
+use pmig_wire::copy::REMNANT_CONFLICT;
+use pmig_wire::copy::REMNANT_ROOT;
 use pmig_wire::file::open;
 use pmig_wire::file::File;
 use pmig_wire::file::FileKind;
@@ -26,19 +28,37 @@ use zerocopy::FromZeros;
 pub(crate) fn follow(tree: &mut Tree) {
     let mut remnants =
         stale_copies::restore::stale_copies_of(tree.first().map_or(0, Image::host_pid));
-    let mut paths: BTreeSet<Vec<u8>> = remnants.iter().map(|one| one.path.clone()).collect();
+    // The roots are recorded anew, and a conflict matters only while its tree is copied.
+    remnants.retain(|one| match one.size {
+        REMNANT_ROOT => false,
+        REMNANT_CONFLICT => tree.copied.contains(&one.path),
+        _ => true,
+    });
+    let files = remnants.iter().filter(|one| !one.is_marker());
+    let mut paths: BTreeSet<Vec<u8>> = files.map(|one| one.path.clone()).collect();
     paths.extend(temporary_files::find(tree));
+    paths.retain(|path| !tree.copied.has_node(path));
     let open = tree.files.iter().filter(|of| of.can_be_offered());
+    let inode = |of: &OpenFile| (of.file.device.get(), of.file.inode.get());
+    let mut inodes: HashSet<(u64, u64)> = open.clone().map(inode).collect();
     let open: HashSet<&[u8]> = open.map(|of| of.path.as_slice()).collect();
     let is_open = |path: &Vec<u8>| open.contains(path.as_slice());
-    let (mut followers, mut unknown) = (Vec::new(), Vec::new());
+    let (mut followers, mut unknown) = (Vec::new(), HashSet::new());
     for path in paths.into_iter().filter(|path| !is_open(path)) {
         let name = CString::new(path.clone()).unwrap_or_default();
         match file::status_of_path(&name, false) {
-            Ok(status) if status.kind() == libc::S_IFREG => followers.push((path, status)),
+            // A file cannot be offered under a second name.
+            Ok(status)
+                if status.kind() == libc::S_IFREG
+                    && inodes.insert((status.device, status.inode)) =>
+            {
+                followers.push((path, status))
+            }
             Err(error) if error.kind() == ErrorKind::NotFound => {}
             // Its state is unknown, so its stale copy must be kept.
-            _ => unknown.push(path),
+            _ => {
+                unknown.insert(path);
+            }
         }
     }
     remnants.retain(|one| !unknown.contains(&one.path));
@@ -64,11 +84,16 @@ pub(crate) fn follower(id: u32, path: Vec<u8>, status: &Status) -> OpenFile {
     OpenFile { file, path }
 }
 
-/// Records the stale copies that this migration leaves here: the offered files that the processes can write.
+/// Records the stale copies that this migration leaves here: the offered files that the processes can write, and
+/// those of copied trees.
 pub(crate) fn leave(tree: &mut Tree) {
     let left: Vec<StaleCopy> = {
         let uses = tree.uses();
-        let could_change = |of: &&OpenFile| of.is_writable() || uses.is_mapped_for_writing(of.id());
+        let could_change = |of: &&OpenFile| {
+            of.is_writable()
+                || uses.is_mapped_for_writing(of.id())
+                || tree.copied.contains(&of.path)
+        };
         // Files in private mounts disappear with the processes.
         let offers = tree.offered().into_iter();
         let offers = offers.filter(|offer| !tree.is_private(&offer.first.path));

@@ -154,7 +154,8 @@ pub(crate) fn link(
         return Some(procfs::path::map_files(tid, start..end));
     }
     if of.has(open::FOLLOWS) {
-        return Some(names::escape(&of.path));
+        let handle = tree.copied.handles.link(of.id());
+        return handle.or_else(|| Some(names::escape(&of.path)));
     }
     let (pid, name) = places.get(&of.id())?;
     Some(procfs::path::of(pid, name))

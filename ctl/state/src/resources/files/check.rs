@@ -35,7 +35,10 @@ pub(crate) fn check(tree: &Tree, check: &mut Check<'_>) {
     let same: HashSet<_> = surveyed().filter_map(description).collect();
     let opened: HashSet<_> = surveyed().map(open_key).collect();
     for of in &tree.files {
-        if description(of).is_some_and(|own| same.contains(&own)) {
+        // Nothing opens the closed files of a copied tree, and `filesync` has judged them.
+        if tree.is_closed_in_copied_tree(of)
+            || description(of).is_some_and(|own| same.contains(&own))
+        {
             continue;
         }
         let is_known = opened.contains(&open_key(of));

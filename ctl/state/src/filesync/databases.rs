@@ -1,0 +1,87 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Finds the SQLite databases that would become read-only if they were copied.
+//!
+//! Before it opens a rollback journal, SQLite compares the inode number at the database's path with the one that it saw
+//! at `open`, and fails with `SQLITE_READONLY_DBMOVED` if they differ (`databaseIsUnmoved()`, pager.c). No file system
+//! lets a copy choose its number. With `journal_mode` WAL, MEMORY or OFF there is no such journal.
+
+use crate::filesync::manifest::is_elsewhere;
+use crate::filesync::temporary_files::started;
+use crate::image::capture_mode::CaptureMode;
+use crate::image::file::OpenFile;
+use crate::image::paths::path_of;
+use crate::image::process::Image;
+use crate::image::tree::Tree;
+use crate::resources::files::identity;
+use crate::resources::ghost_files::capture::open_again;
+use crate::restorer::report::Report;
+use pmig_core::obstacle::destination;
+use pmig_sys::file;
+use pmig_sys::procfs;
+use pmig_wire::copy::Database;
+use pmig_wire::file::open;
+use std::ffi::CString;
+use std::fs;
+use std::fs::File;
+use std::os::unix::fs::FileExt;
+use std::time::Duration;
+
+const MAGIC: &[u8] = b"SQLite format 3\0";
+/// Offset of the file format write version in the header: 1 for a rollback journal, 2 for WAL.
+const WRITE_VERSION: usize = 18;
+/// A write that follows the creation of a file within this time may be that of `cp`.
+const SLACK: Duration = Duration::from_secs(1);
+
+/// Lists the offered files that a process has open as a database with a rollback journal.
+pub(crate) fn describe(tree: &mut Tree) {
+    let uses = tree.uses();
+    let is_database = |of: &OpenFile| {
+        let holder = uses.descriptors(of.id()).first();
+        let holder = holder.filter(|_| of.has(open::READ | open::WRITE))?;
+        let (tid, fd) = holder.name();
+        let file = open_again(of, &procfs::path::fd(tid, fd)).ok()?;
+        let mut header = [0; WRITE_VERSION + 1];
+        file.read_exact_at(&mut header, 0).ok()?;
+        let is_rollback = header.starts_with(MAGIC) && header[WRITE_VERSION] == 1;
+        let image = tree.processes.get(holder.place)?;
+        Some(is_rollback && has_no_journal(image, of, &file) != Some(true))
+    };
+    let groups = tree.offered().into_iter().map(|offer| offer.group);
+    let found =
+        groups.filter_map(|group| group.into_iter().find(|of| is_database(of) == Some(true)));
+    let found = found.map(|of| Database {
+        file: of.id().into(),
+    });
+    let found = found.collect();
+    tree.databases = found;
+}
+
+/// Returns whether the database has been written without a journal file, as with `journal_mode` MEMORY or OFF, which
+/// the file does not record. In the other modes a commit leaves the journal, or updates the directory by unlinking it.
+fn has_no_journal(image: &Image, of: &OpenFile, file: &File) -> Option<bool> {
+    // In this order, because the process may be running.
+    let written = file.metadata().ok()?.modified().ok()?;
+    let journal = [of.path.as_slice(), b"-journal"].concat();
+    if path_of(&journal).try_exists().ok()? {
+        return Some(false);
+    }
+    let directory = fs::metadata(path_of(&of.path).parent()?).ok()?;
+    let last = directory.modified().ok()?.max(started(image)? + SLACK);
+    Some(written > last.checked_add(SLACK)?)
+}
+
+/// Refuses the databases that would have another inode number on this host.
+pub(crate) fn check(tree: &Tree, report: &mut Report) {
+    let ids = tree.databases.iter().map(|one| one.file.get());
+    for of in ids.filter_map(|id| tree.file(id)) {
+        let path = CString::new(of.path.as_slice()).unwrap_or_default();
+        let keeps_number = file::status_of_path(&path, false).is_ok_and(|status| {
+            let is_same = identity::compare(of, &status, CaptureMode::Frozen).is_none();
+            // If the source is the file server, the file may have changed since the survey.
+            status.inode == of.file.inode.get() && (is_same || is_elsewhere(&path))
+        });
+        if !keeps_number {
+            report.add(&destination::SQLITE_INODE, of.display());
+        }
+    }
+}

@@ -1,0 +1,423 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Merges the copied trees into the directories of this host. What only this host has stays as it is.
+
+use crate::filesync::image::ManifestEntry;
+use crate::filesync::image::StaleCopy;
+use crate::filesync::manifest::is_elsewhere;
+use crate::filesync::plan;
+use crate::filesync::plan::Verdict;
+use crate::filesync::stale_copies;
+use crate::filesync::stale_copies::restore::StaleCopies;
+use crate::filesync::trees::image::Node;
+use crate::image::paths::ancestor_directories;
+use crate::image::paths::path_of;
+use crate::image::tree::Tree;
+use crate::resources::files::symlinks;
+use crate::resources::files::symlinks::Parent;
+use crate::resources::mounts::image as mounts;
+use crate::resources::mounts::nodes::make_node;
+use crate::restorer::undo_log::remove_directory;
+use pmig_core::obstacle::destination;
+use pmig_core::obstacle::source;
+use pmig_core::obstacle::Obstacle;
+use pmig_sys::file;
+use pmig_sys::file::Status;
+use pmig_sys::procfs;
+use pmig_sys::procfs::tasks;
+use pmig_wire::contents::CONTENTS_REPLACES;
+use pmig_wire::contents::CONTENTS_YIELDS;
+use pmig_wire::copy::REMNANT_CONFLICT;
+use pmig_wire::copy::REMNANT_DIRECTORY;
+use pmig_wire::mount::MountNode;
+use serde::Deserialize;
+use serde::Serialize;
+use std::cell::OnceCell;
+use std::collections::BTreeSet;
+use std::collections::HashMap;
+use std::collections::HashSet;
+use std::ffi::CString;
+use std::fs;
+use std::fs::OpenOptions;
+use std::fs::Permissions;
+use std::io;
+use std::io::ErrorKind;
+use std::os::unix::ffi::OsStringExt;
+use std::os::unix::fs::fchown;
+use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::PermissionsExt;
+use zerocopy::FromZeros;
+
+const OTHER_TYPE: &str = "another file type here";
+
+/// The decisions for the closed files and the nodes of the copied trees.
+pub(crate) struct TreePlan<'a> {
+    tree: &'a Tree,
+    stale: HashMap<&'a [u8], Vec<&'a StaleCopy>>,
+    /// The paths at which this host keeps what it has, with all below them.
+    kept: HashSet<&'a [u8]>,
+    /// The closed files that are created or replace another, by file ID.
+    verdicts: HashMap<u32, Verdict>,
+    /// The directories that are here with another owner or mode, and whether each is a stale copy.
+    differing: Vec<(&'a Node, bool)>,
+    written: OnceCell<HashSet<Vec<u8>>>,
+    /// The directories to create.
+    pub(crate) missing: BTreeSet<&'a [u8]>,
+    /// The symlinks and hard links to create.
+    pub(crate) links: Vec<&'a Node>,
+    /// Notes and refusals.
+    pub(crate) findings: Vec<(&'static Obstacle, String)>,
+}
+
+impl<'a> TreePlan<'a> {
+    pub(crate) fn new(tree: &'a Tree) -> Self {
+        let mut plan = Self {
+            tree,
+            stale: HashMap::new(),
+            kept: HashSet::new(),
+            verdicts: HashMap::new(),
+            differing: Vec::new(),
+            written: OnceCell::new(),
+            missing: BTreeSet::new(),
+            links: Vec::new(),
+            findings: Vec::new(),
+        };
+        if tree.copied.roots.is_empty() {
+            return plan;
+        }
+        for one in &tree.remnants {
+            plan.stale.entry(&one.path).or_default().push(one);
+        }
+        let nodes = tree.copied.nodes.iter();
+        let (directories, links): (Vec<_>, Vec<_>) =
+            nodes.partition(|one| one.kind() == libc::S_IFDIR);
+        directories.into_iter().for_each(|one| plan.directory(one));
+        for offer in tree.offered() {
+            if tree.is_closed_in_copied_tree(offer.first) {
+                plan.file(&offer);
+            }
+        }
+        links.into_iter().for_each(|one| plan.link(one));
+        plan
+    }
+
+    /// Like [`plan::judge`], but returns `None` for a closed file of a tree that is not copied.
+    pub(crate) fn judge(&self, offer: &ManifestEntry<'_>) -> Option<Verdict> {
+        match self.tree.is_closed_in_copied_tree(offer.first) {
+            true => self.verdicts.get(&offer.first.id()).cloned(),
+            false => Some(plan::judge(self.tree, offer)),
+        }
+    }
+
+    /// Classifies the stale copies. What was not copied here must lose its records, or a return would take it for
+    /// deleted.
+    pub(crate) fn fate(&self) -> StaleCopies {
+        let mut fate = stale_copies::restore::fate(self.tree);
+        let copied = &self.tree.copied;
+        if copied.roots.is_empty() {
+            return fate;
+        }
+        fate.removed.retain(|(path, _)| {
+            let stays = || copied.has_node(path) || self.is_kept(path) || self.is_written(path);
+            !copied.contains(path) || !stays()
+        });
+        let theirs = self.differing.iter().filter(|(_, is_stale)| !is_stale);
+        let theirs: HashSet<&[u8]> = theirs.map(|(one, _)| one.path.as_slice()).collect();
+        let mut conflicts = BTreeSet::new();
+        fate.elsewhere.retain(|one| {
+            if one.size == REMNANT_CONFLICT || self.is_kept(&one.path) {
+                conflicts.insert(one.path.clone());
+                return false;
+            }
+            let is_directory = one.size == REMNANT_DIRECTORY;
+            !is_directory || !(theirs.contains(one.path.as_slice()) || is_here(one))
+        });
+        let marker = |path: &Vec<u8>| StaleCopy::marker(path, REMNANT_CONFLICT);
+        fate.elsewhere.extend(conflicts.iter().map(marker));
+        fate
+    }
+
+    /// Returns what the commit does to existing directories. `created` are those of this migration.
+    pub(crate) fn changes(&self, created: &[Vec<u8>]) -> DirectoryChanges {
+        let copied = &self.tree.copied;
+        let is_removed = |one: &&StaleCopy| {
+            one.size == REMNANT_DIRECTORY
+                && copied.contains(&one.path)
+                && !copied.has_node(&one.path)
+                && !self.is_kept(&one.path)
+                && is_here(one)
+        };
+        let removed = self.tree.remnants.iter().filter(is_removed);
+        let own = self.differing.iter();
+        let own = own.filter(|(one, is_stale)| *is_stale || created.contains(&one.path));
+        DirectoryChanges {
+            removed: removed.map(|one| one.path.clone()).collect(),
+            updated: own
+                .map(|(one, _)| (one.path.clone(), access(one)))
+                .collect(),
+        }
+    }
+
+    fn is_kept(&self, path: &[u8]) -> bool {
+        let is_it = |path: &[u8]| self.kept.contains(path);
+        !self.kept.is_empty() && (is_it(path) || ancestor_directories(path).into_iter().any(is_it))
+    }
+
+    /// Returns whether the processes have left this file here, and it has not changed since.
+    fn is_stale(&self, path: &[u8], status: &Status) -> bool {
+        let now = StaleCopy::of(path, status);
+        self.stale.get(path).is_some_and(|all| all.contains(&&now))
+    }
+
+    fn is_written(&self, path: &[u8]) -> bool {
+        self.written.get_or_init(written_files).contains(path)
+    }
+
+    fn keep(&mut self, path: &'a [u8], obstacle: &'static Obstacle, reason: &str) {
+        let name = path_of(path).display();
+        let text = match reason {
+            "" => name.to_string(),
+            _ => format!("{name} ({reason})"),
+        };
+        self.findings.push((obstacle, text));
+        self.kept.insert(path);
+    }
+
+    /// Keeps this host's file: with a note if the tree is optional, and otherwise by refusing.
+    fn conflict(&mut self, path: &'a [u8], refusal: &'static Obstacle, reason: &str) {
+        match self.tree.copied.is_optional(path) {
+            true => self.keep(path, &destination::FILE_KEPT, reason),
+            false => self.keep(path, refusal, reason),
+        }
+    }
+
+    fn directory(&mut self, one: &'a Node) {
+        let path = one.path.as_slice();
+        if self.is_kept(path) {
+            return;
+        }
+        let is_root = self.tree.copied.roots.iter().any(|root| root.path == path);
+        if is_root && !self.root(path) {
+            return;
+        }
+        // This host may have a root elsewhere, behind a symlink of root.
+        let found = status_of(path, false).map(|own| match is_root {
+            true => status_of(path, true).unwrap_or(own),
+            false => own,
+        });
+        match found {
+            Err(error) if error.kind() == ErrorKind::NotFound => {
+                self.missing.extend(plan::missing_ancestors(path).0);
+                self.missing.insert(path);
+            }
+            Err(error) => self.conflict(path, &destination::FILE_PERMISSION, &error.to_string()),
+            Ok(status) if status.kind() != libc::S_IFDIR => {
+                self.conflict(path, &destination::FILE_KIND_DIFFERS, OTHER_TYPE);
+            }
+            Ok(status) if !is_root && is_mount(&status) => {
+                self.keep(path, &destination::FILE_KEPT, "a mount point here");
+            }
+            Ok(status) if (status.mode, status.uid, status.gid) != access(one) => {
+                self.differing.push((one, self.is_stale(path, &status)));
+            }
+            Ok(_) => {}
+        }
+    }
+
+    /// Returns whether a tree can be copied to `path`.
+    fn root(&mut self, path: &'a [u8]) -> bool {
+        let nearest = match path_of(path).exists() {
+            true => path,
+            false => plan::missing_ancestors(path).1,
+        };
+        let name = CString::new(nearest).unwrap_or_default();
+        if symlinks::is_foreign(nearest, true) {
+            self.conflict(path, &destination::FILE_PERMISSION, symlinks::FOREIGN);
+        } else if is_elsewhere(&name) {
+            // The source may be the file server.
+            self.keep(path, &source::DIRECTORY_SHARED, "");
+        } else if file::mount_flags(&name).unwrap_or_default().read_only {
+            self.conflict(path, &destination::FILE_PERMISSION, "mounted read-only");
+        }
+        !self.kept.contains(path)
+    }
+
+    fn file(&mut self, offer: &ManifestEntry<'a>) {
+        let path = offer.first.path.as_slice();
+        if self.is_kept(path) {
+            return;
+        }
+        let verdict = plan::judge(self.tree, offer);
+        let contents = &offer.contents;
+        let objection = match &verdict {
+            Verdict::Same(_) => return,
+            Verdict::Made => None,
+            Verdict::Refused(obstacle, reason) => return self.conflict(path, obstacle, reason),
+            Verdict::Replaces(status, _) => {
+                self.objection(path, status, contents.uid.get(), contents.flags.get())
+            }
+        };
+        match objection {
+            Some((obstacle, reason)) => self.conflict(path, obstacle, reason),
+            None => drop(self.verdicts.insert(offer.first.id(), verdict)),
+        }
+    }
+
+    /// Returns why this host's file must stay although its age allows replacing it by one of the user `uid`.
+    fn objection(
+        &self,
+        path: &[u8],
+        status: &Status,
+        uid: u32,
+        flags: u32,
+    ) -> Option<(&'static Obstacle, &'static str)> {
+        let is_forced = flags & CONTENTS_REPLACES != 0;
+        if status.uid != uid && !is_forced && !self.is_stale(path, status) {
+            Some((&destination::FILE_DIFFERS, "it has another owner here"))
+        } else if self.is_written(path) {
+            Some((&destination::FILE_BUSY, "a process here is writing to it"))
+        } else if self.tree.watches.iter().any(|one| one.path == path) {
+            Some((
+                &destination::FILE_DIFFERS,
+                "a watched file cannot be copied",
+            ))
+        } else {
+            None
+        }
+    }
+
+    fn link(&mut self, one: &'a Node) {
+        let path = one.path.as_slice();
+        if self.is_kept(path) {
+            return;
+        }
+        let is_hard = one.kind() == libc::S_IFREG;
+        if is_hard && self.is_kept(&one.target) {
+            return self.conflict(
+                path,
+                &destination::FILE_DIFFERS,
+                "a hard link to a kept file",
+            );
+        }
+        let status = match status_of(path, false) {
+            Ok(status) => status,
+            Err(error) if error.kind() == ErrorKind::NotFound => return self.links.push(one),
+            Err(error) => {
+                return self.conflict(path, &destination::FILE_PERMISSION, &error.to_string());
+            }
+        };
+        let mtime = (status.mtime_seconds, status.mtime_nanoseconds);
+        let is_same = match is_hard {
+            true => (status.size, mtime) == (one.node.size.get(), one.mtime()),
+            false => fs::read_link(path_of(path)).is_ok_and(|own| own == path_of(&one.target)),
+        };
+        if is_same && status.kind() == one.kind() {
+            return;
+        }
+        let (flags, is_stale) = (one.node.flags.get(), self.is_stale(path, &status));
+        let is_older = mtime < one.mtime() && flags & CONTENTS_YIELDS == 0;
+        let objection =
+            if status.kind() == libc::S_IFDIR || status.kind() != one.kind() && !is_stale {
+                Some((&destination::FILE_KIND_DIFFERS, OTHER_TYPE))
+            } else if !is_stale && !is_older && flags & CONTENTS_REPLACES == 0 {
+                Some((&destination::FILE_NEWER, "another link here"))
+            } else {
+                self.objection(path, &status, one.node.uid.get(), flags)
+            };
+        if let Some((obstacle, reason)) = objection {
+            return self.conflict(path, obstacle, reason);
+        }
+        let name = path_of(path).display().to_string();
+        self.findings.push((&destination::FILE_REPLACED, name));
+        self.links.push(one);
+    }
+}
+
+/// Mode, UID and GID.
+type Access = (u32, u32, u32);
+
+fn access(one: &Node) -> Access {
+    (one.node.mode.get(), one.node.uid.get(), one.node.gid.get())
+}
+
+fn status_of(path: &[u8], follow: bool) -> io::Result<Status> {
+    file::status_of_path(&CString::new(path)?, follow)
+}
+
+fn is_mount(status: &Status) -> bool {
+    status.attributes & libc::STATX_ATTR_MOUNT_ROOT as u64 != 0
+}
+
+/// Returns whether the stale copy is on this host, unchanged.
+fn is_here(one: &StaleCopy) -> bool {
+    status_of(&one.path, false).is_ok_and(|now| StaleCopy::of(&one.path, &now) == *one)
+}
+
+/// Returns the paths that processes of this host have open for writing. The mode of a procfs link is the access mode of
+/// its file (`tid_fd_update_inode()`, fs/proc/fd.c).
+fn written_files() -> HashSet<Vec<u8>> {
+    let processes = tasks::processes().into_iter().flatten().flatten();
+    let tables = processes.filter_map(|pid| fs::read_dir(procfs::path::fds(pid)).ok());
+    let links = tables.flatten().flatten();
+    links
+        .filter(|link| {
+            link.metadata()
+                .is_ok_and(|own| own.mode() & libc::S_IWUSR != 0)
+        })
+        .filter_map(|link| fs::read_link(link.path()).ok())
+        .map(|path| path.into_os_string().into_vec())
+        .collect()
+}
+
+/// Creates the link `one` under the name `temporary`. A hard link names the file that is now at `target`.
+pub(crate) fn make_link(one: &Node, temporary: &[u8], target: &[u8]) -> io::Result<()> {
+    if one.kind() == libc::S_IFREG {
+        let (from, to) = (Parent::of(target)?, Parent::of(temporary)?);
+        return fs::hard_link(from.reach(target), to.reach(temporary));
+    }
+    let mut node = MountNode::new_zeroed();
+    (node.mode, node.uid, node.gid) = (one.node.mode, one.node.uid, one.node.gid);
+    node.mtime_seconds = one.node.mtime_seconds;
+    node.mtime_nanoseconds = one.node.mtime_nanoseconds;
+    make_node(&mounts::Node {
+        node,
+        path: temporary.to_vec(),
+        target: one.target.clone(),
+    })
+}
+
+/// What the commit does to directories that the processes have left here, or that were created for them.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct DirectoryChanges {
+    removed: BTreeSet<Vec<u8>>,
+    updated: Vec<(Vec<u8>, Access)>,
+}
+
+impl DirectoryChanges {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.removed.is_empty() && self.updated.is_empty()
+    }
+
+    /// Applies them. A directory that is not empty stays.
+    pub(crate) fn apply(&self) {
+        for path in self.removed.iter().rev() {
+            remove_directory(path);
+        }
+        for (path, access) in &self.updated {
+            if let Err(error) = update(path, *access) {
+                let path = path_of(path).display();
+                tracing::warn!(%error, %path, "cannot set the owner and mode of a directory");
+            }
+        }
+    }
+}
+
+fn update(path: &[u8], (mode, uid, gid): Access) -> io::Result<()> {
+    let parent = Parent::of(path)?;
+    let directory = OpenOptions::new()
+        .read(true)
+        .custom_flags(libc::O_DIRECTORY | libc::O_NOFOLLOW)
+        .open(parent.reach(path))?;
+    fchown(&directory, Some(uid), Some(gid))?;
+    directory.set_permissions(Permissions::from_mode(mode & 0o7777))
+}
