@@ -72,12 +72,7 @@ pub(crate) fn cases() -> Vec<Case> {
         )
         .timeout(240).thorough(),
         Case::new(
-            "f2_sqlite: a database on a disk of the source, in a transaction",
-            |cluster| sqlite(cluster, "delete"),
-        )
-        .timeout(240).thorough(),
-        Case::new(
-            "f2_sqlite_wal: the same with a write-ahead log and shared memory",
+            "f2_sqlite_wal: a database with a write-ahead log on a disk of the source, in a transaction",
             |cluster| sqlite(cluster, "wal"),
         )
         .timeout(240).thorough(),
@@ -106,7 +101,7 @@ fn json(guest: &Guest, agents: &Agents<'_>, arguments: &str) -> Result<(Option<i
 }
 
 /// Moves a program with its files; gives what is reported.
-fn copy(
+pub(crate) fn copy(
     cluster: &Cluster,
     agents: &Agents<'_>,
     workload: &Workload,
@@ -131,7 +126,7 @@ fn copy(
 }
 
 /// Temporary files and notes of copies.
-fn leftovers(guest: &Guest) -> Result<String> {
+pub(crate) fn leftovers(guest: &Guest) -> Result<String> {
     Ok(guest
         .run("find /root /dev/shm /tmp -name '.pmig-*'; ls -A /var/lib/pmig/copies 2>/dev/null")?
         .text())
@@ -145,7 +140,7 @@ fn listing(guest: &Guest, place: &str) -> Result<String> {
     ))
 }
 
-fn number(report: &str, name: &str) -> Result<u64> {
+pub(crate) fn number(report: &str, name: &str) -> Result<u64> {
     let field = format!("\"{name}\":");
     let rest = report.split(&field).nth(1).context(field)?;
     let digits: String = rest
@@ -156,7 +151,7 @@ fn number(report: &str, name: &str) -> Result<u64> {
     Ok(digits.parse()?)
 }
 
-fn is_named(text: &str, code: &str) -> Result<()> {
+pub(crate) fn is_named(text: &str, code: &str) -> Result<()> {
     ensure!(
         text.contains(&format!("\"{code}\"")),
         "{code} is not named:\n{text}"

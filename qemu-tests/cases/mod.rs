@@ -16,6 +16,7 @@ mod cost;
 mod cpus;
 mod datagrams;
 mod destination;
+mod directories;
 mod drain;
 mod endurance;
 mod everyday;
@@ -99,6 +100,7 @@ pub(crate) fn all() -> Vec<Case> {
     cases.extend(rings::cases());
     cases.extend(calls::cases());
     cases.extend(copies::cases());
+    cases.extend(directories::cases());
     cases.extend(trace::cases());
     cases.extend(trust::cases());
     cases.extend(ssh::cases());

@@ -84,6 +84,8 @@ fn users(cluster: &Cluster) -> Result<()> {
         &format!("--copy-files {pid}"),
         (exit::PERMISSION, "only root"),
     )?;
+    let directory = format!("--copy-dir /tmp {pid}");
+    refuses(node1, "alice", &directory, (exit::PERMISSION, "only root"))?;
     refuses(node1, "alice", "1", (exit::PERMISSION, "is not yours"))?;
     configure(node1, "[users]\nalice = ['node3']\nbob = ['*']")?;
     refuses(node1, "alice", &pid, (exit::PERMISSION, "\"forbidden\""))?;
