@@ -69,7 +69,7 @@ def main():
         turns += 1
         try:
             turn(turns)
-        except Exception as error:
+        except (OSError, ValueError) as error:
             check.fail(f"turn {turns}: {error!r}")
     check.done(turns)
 
