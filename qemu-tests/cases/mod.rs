@@ -25,6 +25,7 @@ mod faults;
 mod features;
 mod file_states;
 mod frozen;
+mod home;
 mod hostile;
 mod hundred;
 mod landlock;
@@ -101,6 +102,7 @@ pub(crate) fn all() -> Vec<Case> {
     cases.extend(calls::cases());
     cases.extend(copies::cases());
     cases.extend(directories::cases());
+    cases.extend(home::cases());
     cases.extend(trace::cases());
     cases.extend(trust::cases());
     cases.extend(ssh::cases());

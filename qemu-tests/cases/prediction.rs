@@ -16,6 +16,7 @@ use qemu_tests::Cluster;
 use serde_json::Value;
 
 use crate::cases::refusals::exit;
+use crate::cases::refusals::option_for;
 use crate::cases::workload::agents;
 use crate::cases::workload::Unavailable;
 use crate::cases::workload::Workload;
@@ -121,9 +122,10 @@ fn predict(cluster: &Cluster, agents: &Agents<'_>, command: &str, code: &str) ->
     let (node1, node2) = (cluster.guest(0), cluster.guest(1));
     let workload = Workload::start(node1, command)?;
     let pid = workload.pid;
-    let explained = agents.pmigctl(0, &format!("explain --json --to node2 {pid}"))?;
+    let home = option_for(code);
+    let explained = agents.pmigctl(0, &format!("explain --json{home} --to node2 {pid}"))?;
     let expected = refusals(&explained)?;
-    let outcome = agents.pmigctl(0, &format!("migrate --json {pid} node2"))?;
+    let outcome = agents.pmigctl(0, &format!("migrate --json{home} {pid} node2"))?;
     let found = refusals(&outcome)?;
     let moves = outcome.success();
     let told = || -> Result<String> {

@@ -104,9 +104,29 @@ pub(crate) fn cases() -> Vec<Case> {
     ]
 }
 
-/// A command that must find one of `codes`, separated by `|`, in the way.
+/// The refusals for ties, which a deputy relays by default.
+const TIES: [&str; 7] = [
+    "address-stays",
+    "connection-outside",
+    "controlling-terminal",
+    "fifo-outside",
+    "pipe-outside",
+    "terminal",
+    "unix-peer-outside",
+];
+
+/// Returns the option without which none of `codes`, separated by `|`, is a refusal.
+pub(crate) fn option_for(codes: &str) -> &'static str {
+    match codes.split('|').any(|code| TIES.contains(&code)) {
+        true => " --home=never",
+        false => "",
+    }
+}
+
+/// A command that must find one of `codes` in the way.
 pub(crate) fn refuses_to(agents: &Agents<'_>, command: &str, codes: &str) -> Result<()> {
-    let output = agents.pmigctl(0, command)?;
+    let command = format!("{command}{}", option_for(codes));
+    let output = agents.pmigctl(0, &command)?;
     let all = format!("{}{}", output.text(), output.errors());
     let is_named = |code: &str| all.contains(&format!("\"{code}\""));
     ensure!(

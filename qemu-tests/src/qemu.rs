@@ -38,6 +38,7 @@ use crate::rig::Rig;
 const PRODUCTS: &[&str] = &[
     "pmig.ko",
     "pmigctl",
+    "pmig-relay",
     "packages",
     "pmig.yaml",
     "workloads",

@@ -1,0 +1,125 @@
+// SPDX-License-Identifier: GPL-2.0
+
+//! Processes with ties to their home node. A script on the first host is the user, the parent and the peers; it asks the
+//! harness for migrations and faults (`workloads/home_harness.py`).
+
+use std::time::Duration;
+
+use anyhow::bail;
+use anyhow::ensure;
+use anyhow::Result;
+use qemu_tests::agents::Agents;
+use qemu_tests::Case;
+use qemu_tests::Cluster;
+
+use crate::cases::workload::agents;
+use crate::cases::workload::PROGRAMS;
+
+/// How long the script may take between two requests.
+const PATIENCE: Duration = Duration::from_secs(900);
+
+fn case(name: &str, script: &'static str) -> Case {
+    Case::new(name, move |cluster: &Cluster| play(cluster, script)).timeout(240)
+}
+
+pub(crate) fn cases() -> Vec<Case> {
+    vec![
+        case(
+            "home_c1: a job of an interactive shell keeps its terminal and job control, over two more hosts and back",
+            "home_terminal.py job",
+        )
+        .guests(3),
+        case(
+            "home_background: jobs in the background and under nohup move, and the shell controls them",
+            "home_terminal.py background",
+        )
+        .shares_agents(),
+        case("home_screens: vim and top move and go on drawing", "home_terminal.py screens").shares_agents(),
+        case(
+            "home_attach: a terminal whose ties are severed stays open, and its user attaches to it",
+            "home_terminal.py attach",
+        )
+        .shares_agents(),
+        case(
+            "home_c2: the parts of a pipeline move, and no byte is lost or doubled",
+            "home_streams.py pipelines",
+        )
+        .shares_agents(),
+        case(
+            "home_c3_c4: a parent gets the real exit status, and a supervisor starts no second copy",
+            "home_parent.py waits",
+        )
+        .shares_agents(),
+        case(
+            "home_signals: signals reach the process through a small deputy with the user's rights",
+            "home_parent.py signals",
+        )
+        .shares_agents(),
+        case(
+            "home_c5_c6: connections of each kind go on with the same addresses, and end as they would",
+            "home_streams.py sockets",
+        )
+        .shares_agents(),
+        case(
+            "home_faults: a relay outlives both agents and the link, and so does the deputy",
+            "home_streams.py faults 8 4",
+        ),
+        case(
+            "home_commit: an agent that dies around the commit leaves one process with its ties",
+            "home_parent.py commits",
+        )
+        .thorough()
+        .timeout(600),
+        case(
+            "home_faults_long: 1 GiB through each kind of relay with 20 faults has the same checksum",
+            "home_streams.py faults 1024 20",
+        )
+        .thorough()
+        .timeout(3600),
+        case("home_programs: redis-cli, an X client and a compiler of make move", "home_programs.py everyday").thorough().timeout(600),
+    ]
+}
+
+/// Runs a script and carries out its requests.
+fn play(cluster: &Cluster, script: &str) -> Result<()> {
+    let agents = agents(cluster)?;
+    let script = format!("exec {PROGRAMS}/{script} 2>&1");
+    let command = cluster.guest(0).command(["/bin/bash", "-c", &script]);
+    let mut user = command.piped_input().spawn()?;
+    for number in 1.. {
+        let mark = format!("REQUEST {number} ");
+        let line = user.wait_for_line(&mark, PATIENCE)?;
+        let request = line.split_once(&mark).map_or("", |(_, rest)| rest.trim_end());
+        if request == "end" {
+            break;
+        }
+        let answer = serve(cluster, &agents, request)?;
+        user.write(format!("{}\n", answer.replace('\n', "\r")).as_bytes())?;
+    }
+    let output = user.wait(PATIENCE)?;
+    let logs = cluster.in_each_guest(|index, _| agents.log(index))?;
+    ensure!(output.success(), "{output}\n{}", logs.join("\n--- next agent\n"));
+    Ok(())
+}
+
+fn serve(cluster: &Cluster, agents: &Agents<'_>, request: &str) -> Result<String> {
+    let mut words = request.splitn(3, ' ');
+    let (Some(verb), Some(index)) = (words.next(), words.next()) else {
+        bail!("an incomplete request: {request}");
+    };
+    let (index, rest): (usize, &str) = (index.parse()?, words.next().unwrap_or_default());
+    match verb {
+        "run" => {
+            let output = cluster.guest(index).run(rest)?;
+            let code = output.code.unwrap_or(-1);
+            return Ok(format!("{code} {}{}", output.text(), output.errors()));
+        }
+        "kill" => agents.kill(index)?,
+        "start" => agents.start_with(index, &rest.split_whitespace().collect::<Vec<_>>())?,
+        "await-death" => agents.wait_for_death(index, PATIENCE)?,
+        "cut" => cluster.cut_link(index)?,
+        "restore" => cluster.restore_link(index)?,
+        _ => bail!("an unknown request: {request}"),
+    }
+    Ok("0 ".to_owned())
+}

@@ -1,0 +1,125 @@
+# SPDX-License-Identifier: GPL-2.0
+"""What the scripts of cases/home.rs share: requests to the harness, and a user's terminal."""
+
+import fcntl
+import itertools
+import json
+import os
+import pty
+import re
+import select
+import struct
+import sys
+import termios
+import time
+from pathlib import Path
+
+HERE = Path(__file__).resolve().parent
+JOB = f"{HERE}/home_job.py"
+TOOL = "/pmig/pmigctl"
+PATIENCE = 20
+NOBODY = ["setpriv", "--reuid=65534", "--regid=65534", "--clear-groups"]
+_numbers = itertools.count(1)
+
+
+def ask(verb, host, rest=""):
+    """Returns the exit code and the output of a request."""
+    print(f"REQUEST {next(_numbers)} {verb} {host} {rest}", flush=True)
+    code, _, text = sys.stdin.buffer.readline().decode().partition(" ")
+    return int(code), text.replace("\r", "\n").strip()
+
+
+def run(host, script):
+    code, text = ask("run", host, script)
+    assert code == 0, f"node{host + 1}: {script}: exit {code}: {text}"
+    return text
+
+
+def until(host, condition):
+    run(host, f"timeout {PATIENCE} bash -c 'until {condition}; do sleep 0.1; done'")
+
+
+def wait_for(condition, what):
+    deadline = time.monotonic() + PATIENCE
+    while not (result := condition()):
+        assert time.monotonic() < deadline, f"waited in vain for {what}"
+        time.sleep(0.05)
+    return result
+
+
+def state(pid):
+    return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0]
+
+
+def relays(host):
+    return json.loads(run(host, f"{TOOL} --json ties"))["relays"]
+
+
+class Moved:
+    """A process, wherever it is."""
+
+    def __init__(self, pid):
+        self.home_pid, self.pid, self.host = pid, pid, 0
+
+    def move(self, to, *kinds):
+        """Migrates it with default flags, and checks which kinds of ties it is said to have."""
+        report = json.loads(run(self.host, f"{TOOL} --json migrate {self.pid} node{to + 1}"))
+        told = {tie["kind"] for tie in report["ties"]}
+        assert told == set(kinds), report
+        self.pid, self.host = report["destination_pid"], to
+        return self
+
+    def wait_for_state(self, letters):
+        until(self.host, f"grep -q ^State:.[{letters}] /proc/{self.pid}/status")
+
+    def wait_for_end(self):
+        until(self.host, f"test ! -e /proc/{self.pid}")
+
+
+class Terminal:
+    """A program on a pty of its own, as under sshd."""
+
+    def __init__(self, *argv):
+        self.pid, self.master = pty.fork()
+        if self.pid == 0:
+            os.chdir("/")
+            os.execvpe(argv[0], argv, {**os.environ, "PS1": "prompt> ", "TERM": "vt100", "HISTFILE": ""})
+        self.seen, self.unread = b"", b""
+        self.resize(24, 200)
+
+    def resize(self, rows, columns):
+        fcntl.ioctl(self.master, termios.TIOCSWINSZ, struct.pack("4H", rows, columns, 0, 0))
+
+    def type(self, keys):
+        os.write(self.master, keys.encode())
+
+    def expect(self, pattern):
+        """Consumes the output up to the first match."""
+        deadline = time.monotonic() + PATIENCE
+        while not (found := re.search(pattern.encode(), self.unread)):
+            left = deadline - time.monotonic()
+            assert left > 0 and select.select([self.master], [], [], left)[0], f"no {pattern!r} in {self.seen[-1500:]!r}"
+            data = os.read(self.master, 65536)
+            self.seen, self.unread = self.seen + data, self.unread + data
+        self.unread = self.unread[found.end() :]
+        return found
+
+    def close(self):
+        os.close(self.master)
+        return os.waitpid(self.pid, 0)[1]
+
+
+def shell(*prefix):
+    terminal = Terminal(*prefix, "bash", "--norc", "-i")
+    terminal.expect("prompt> ")
+    return terminal
+
+
+def main(scenarios):
+    """Runs the scenario that the command line names. Afterwards no relay may be left."""
+    try:
+        scenarios[sys.argv[1]](*map(int, sys.argv[2:]))
+        for host in (0, 1):
+            until(host, 'test -z "$(ls /var/lib/pmig/ties)" && ! pgrep -r RSDT "^pmig-(proxy|witness|deputy)"')
+    finally:
+        print(f"REQUEST {next(_numbers)} end", flush=True)

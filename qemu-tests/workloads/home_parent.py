@@ -1,0 +1,128 @@
+#!/usr/bin/python3
+# SPDX-License-Identifier: GPL-2.0
+"""Scripts and supervisors whose children are migrated."""
+
+import os
+import re
+import signal
+import subprocess
+from pathlib import Path
+
+from home_harness import JOB, NOBODY, TOOL, Moved, ask, main, relays, run, state, until, wait_for
+
+TIES = ("parent", "pipe")
+
+
+def start(*argv):
+    child = subprocess.Popen(
+        argv,
+        cwd="/",
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.DEVNULL,
+        text=True,
+        bufsize=1,
+        start_new_session=True,
+    )
+    return child, ready(child)
+
+
+def ready(child):
+    return Moved(int(re.fullmatch(r"ready (\d+)\.\n", child.stdout.readline())[1]))
+
+
+def answer(child, line):
+    child.stdin.write(f"{line}\n")
+    return child.stdout.readline()
+
+
+def waits():
+    script, moved = start("sh", "-c", f"{JOB}; echo status $?; read rest; echo $rest")
+    moved.move(1, *TIES)
+    assert answer(script, "one") == f"got one on node2, tty False, parent {script.pid}.\n"
+    assert answer(script, "exit 42") == "status 42\n"
+    assert answer(script, "for the script") == "for the script\n"
+    assert script.wait() == 0
+
+    loop, moved = start("sh", "-c", f"while :; do {JOB}; done")
+    moved.move(1, *TIES)
+    assert answer(loop, "one").startswith("got one on node2")
+    assert run(0, f"pgrep -P {loop.pid}") == str(moved.home_pid)
+    run(1, f"kill -KILL {moved.pid}")
+    assert ready(loop).pid != moved.home_pid
+    os.killpg(loop.pid, signal.SIGKILL)
+    loop.wait()
+
+    # A descendant goes on writing after the parent has got the status.
+    child, moved = start("sh", "-c", "echo ready $$.; read a; exec 3<&0; (read b <&3; echo $b) & exit 7")
+    moved.move(1, *TIES)
+    child.stdin.write("go\n")
+    assert child.wait() == 7
+    assert answer(child, "late") == "late\n"
+    assert child.stdout.read() == ""
+
+
+def signals():
+    child, moved = start(*NOBODY, JOB)
+    moved.move(1, *TIES)
+    status = dict(re.findall(r"(\w+):\s+(.*)", Path(f"/proc/{child.pid}/status").read_text()))
+    assert status["Uid"].split() == ["65534"] * 4 and int(status["CapPrm"], 16) == 0, status
+    assert status["Name"] == "home_job.py" and status["PPid"] == str(os.getpid()), status
+    assert answer(child, "one").startswith("got one on node2")
+    rollup = Path(f"/proc/{child.pid}/smaps_rollup").read_text()
+    own = int(re.search(r"Anonymous:\s+(\d+) kB", rollup)[1])
+    print(f"the deputy has {own} KiB of anonymous memory")
+    assert own < 1024, rollup
+    assert "[pmig-itself]" in ask("run", 0, f"{TOOL} migrate {child.pid} node2")[1]
+
+    child.send_signal(signal.SIGUSR1)
+    assert child.stdout.readline() == "usr1 on node2.\n"
+    child.send_signal(signal.SIGSTOP)
+    moved.wait_for_state("T")
+    child.send_signal(signal.SIGCONT)
+    moved.wait_for_state("S")
+    # What happens to it there shows here.
+    run(1, f"kill -STOP {moved.pid}")
+    wait_for(lambda: state(child.pid) == "T", "the deputy to stop")
+    run(1, f"kill -CONT {moved.pid}")
+    wait_for(lambda: state(child.pid) == "S", "the deputy to continue")
+    child.terminate()
+    assert child.wait() == -signal.SIGTERM
+
+    child, moved = start(JOB)
+    moved.move(1, *TIES)
+    child.kill()
+    assert child.wait() == -signal.SIGKILL
+    moved.wait_for_end()
+
+
+def commit(host, fault):
+    """Lets an agent die during a first and a second migration. The process must be on one host, with its ties."""
+    child, moved = start(JOB)
+    for source in (0, 1):
+        if moved.host != source:
+            moved.move(source, *TIES)
+        victim = source if host == "source" else 1 - source
+        ask("kill", victim)
+        ask("start", victim, f"--fault {fault}")
+        ask("run", source, f"timeout 10 {TOOL} migrate {moved.pid} node{2 - source}")
+        ask("await-death", victim)
+        ask("start", victim)
+        moved.host = int(re.match(r"got one on node(\d)", answer(child, "one"))[1]) - 1
+        for index in (0, 1):
+            until(index, f'! {TOOL} --json status | grep -q \\"migration\\"')
+        here = [one["pid"] for one in relays(moved.host) if not one["is_home"]]
+        moved.pid = here[0] if here else moved.home_pid
+        print(f"{fault} from node{source + 1}: it is on node{moved.host + 1}")
+    child.stdin.write("exit 42\n")
+    assert child.wait() == 42
+
+
+def commits():
+    for fault in ("commit", "commit:end", "thaw:end", "release"):
+        commit("source", f"source:{fault}:kill")
+    for fault in ("rebuild:end", "thaw", "thaw:end"):
+        commit("destination", f"destination:{fault}:kill")
+
+
+main({"waits": waits, "signals": signals, "commits": commits})

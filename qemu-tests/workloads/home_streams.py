@@ -1,0 +1,207 @@
+#!/usr/bin/python3
+# SPDX-License-Identifier: GPL-2.0
+"""The peers at the other ends of a migrated process's pipes and sockets."""
+
+import lzma
+import os
+import random
+import signal
+import socket
+import subprocess
+import tempfile
+import threading
+import time
+import zlib
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+from home_harness import HERE, PATIENCE, Moved, ask, main, relays, state, until, wait_for
+
+PIPE = subprocess.PIPE
+QUIET = {"cwd": "/", "stderr": subprocess.DEVNULL}
+
+
+def pipelines():
+    with tempfile.NamedTemporaryFile() as log:
+        # The reader is slower, so the pipes are full at each move.
+        script = f'sh -c \'echo $$; exec seq 400000\' | tee {log.name}; echo "${{PIPESTATUS[*]}}"'
+        pipeline = subprocess.Popen(["bash", "-c", script], stdin=subprocess.DEVNULL, stdout=PIPE, **QUIET)
+        first = pipeline.stdout.readline()
+        moved = Moved(int(first))
+        until(0, f"grep -qx seq /proc/{moved.pid}/comm")
+        moved.move(1, "parent", "pipe")
+        output = pipeline.stdout.read(500_000)
+        moved.move(0, "parent", "pipe")
+        output += pipeline.stdout.read()
+        lines = "".join(f"{number}\n" for number in range(1, 400_001)).encode()
+        assert output == lines + b"0 0\n" and Path(log.name).read_bytes() == first + lines
+        pipeline.wait()
+
+    data = random.Random(1).randbytes(1000) * 300
+    xz = subprocess.Popen(["xz"], stdin=PIPE, stdout=PIPE, **QUIET)
+    xz.stdin.write(data)
+    Moved(xz.pid).move(1, "parent", "pipe")
+    assert lzma.decompress(xz.communicate(data)[0]) == data * 2 and xz.returncode == 0
+
+    yes = subprocess.Popen(["yes"], stdin=subprocess.DEVNULL, stdout=PIPE, **QUIET)
+    assert yes.stdout.readline() == b"y\n"
+    Moved(yes.pid).move(1, "parent", "pipe")
+    assert yes.stdout.read(200_000) == b"y\n" * 100_000
+    yes.stdout.close()
+    assert yes.wait() == -signal.SIGPIPE
+
+
+def tcp_pair(host):
+    with socket.create_server((host, 0), family=socket.AF_INET6 if ":" in host else socket.AF_INET) as server:
+        client = socket.create_connection(server.getsockname()[:2])
+        return server.accept()[0], client
+
+
+def udp_pair(host):
+    pair = [socket.socket(type=socket.SOCK_DGRAM) for _ in range(2)]
+    for end in pair:
+        end.bind((host, 0))
+    for end, other in (pair, pair[::-1]):
+        end.connect(other.getsockname())
+    return pair
+
+
+def daemon_pair():
+    with tempfile.TemporaryDirectory() as place, socket.socket(socket.AF_UNIX) as server:
+        server.bind(f"{place}/daemon")
+        server.listen()
+        client = socket.socket(socket.AF_UNIX)
+        client.connect(f"{place}/daemon")
+        return server.accept()[0], client
+
+
+def start_echo(theirs):
+    numbers = [end.fileno() for end in theirs]
+    argv = [f"{HERE}/home_echo.py", *map(str, numbers)]
+    child = subprocess.Popen(argv, stdin=PIPE, stdout=PIPE, pass_fds=numbers, bufsize=0, **QUIET)
+    for end in theirs:
+        end.close()
+    child.stdin.write(b"?")
+    assert child.stdout.read(1) == b"?"
+    return child
+
+
+def exchange(end, data):
+    end.settimeout(PATIENCE)
+    end.sendall(data)
+    return end.recv(1 << 17)
+
+
+def own_address():
+    with socket.socket(type=socket.SOCK_DGRAM) as probe:
+        probe.connect(("node2", 9))
+        return probe.getsockname()[0]
+
+
+def sockets():
+    address = own_address()
+    streams = [tcp_pair(address), tcp_pair("127.0.0.1"), tcp_pair("::1"), daemon_pair()]
+    messages = [udp_pair(address), udp_pair("127.0.0.1")]
+    messages += [socket.socketpair(type=kind) for kind in (socket.SOCK_DGRAM, socket.SOCK_SEQPACKET)]
+    listener = socket.create_server((address, 0))
+    served = listener.getsockname()
+    child = start_echo([theirs for _, theirs in streams + messages] + [listener])
+    ends = [own for own, _ in streams + messages]
+    before = [exchange(end, b"describe") for end in ends]
+    moved = Moved(child.pid)
+    for host in (1, 0):
+        moved.move(host, "parent", "pipe", "unix-socket", "connection")
+        assert [exchange(end, b"describe") for end in ends] == before
+        for end, _ in messages:
+            for size in (1, 3000, 20):
+                end.send(b"x" * size)
+            assert [len(end.recv(1 << 17)) for _ in range(3)] == [1, 3000, 20]
+        ends.append(socket.create_connection(served))
+        before.append(exchange(ends[-1], b"describe"))
+        assert before[-1].decode().endswith(f"{served} {ends[-1].getsockname()}"), before[-1]
+
+    for end in (ends[0], ends[3]):
+        end.shutdown(socket.SHUT_WR)
+        assert end.recv(100) == b"after your end" and end.recv(100) == b""
+    assert exchange(ends[1], b"close") == b""
+    try:
+        raise AssertionError(f"no reset, but {exchange(ends[2], b'reset')}")
+    except ConnectionResetError:
+        pass
+    child.stdin.close()
+    assert child.wait() == 0
+    assert ends[-1].recv(100) == b""
+    with socket.socket() as late:
+        assert late.connect_ex(served) != 0
+
+
+def pump(write, read, total, allowed):
+    """Sends pieces as they are allowed. Returns the checksums of what was sent and of what came back."""
+    pattern = random.Random(2).randbytes(1 << 16)
+
+    def send():
+        checksum = 0
+        for number in range(total >> 16):
+            allowed(number << 16)
+            piece = number.to_bytes(8, "little") + pattern[8:]
+            checksum = zlib.crc32(piece, checksum)
+            while piece:
+                piece = piece[write(piece) :]
+        return checksum
+
+    with ThreadPoolExecutor(1) as pool:
+        sent, checksum, count = pool.submit(send), 0, 0
+        while count < total:
+            data = read(1 << 17)
+            assert data, f"the end after {count} bytes"
+            checksum, count = zlib.crc32(data, checksum), count + len(data)
+        return sent.result(), checksum, count
+
+
+def fault(number):
+    host = number % 2
+    if number % 4 == 3:
+        ask("cut", 1)
+        wait_for(lambda: not relays(0)[0]["connected"], "the silence to be noticed")
+        ask("restore", 1)
+    elif number % 4 == 2:
+        ask("run", 0, "ss -K state established '( sport = :7788 )'")
+    else:
+        ask("kill", host)
+        ask("start", host)
+
+
+def faults(mebibytes, count):
+    pairs = [tcp_pair("127.0.0.1"), daemon_pair()]
+    child = start_echo([theirs for _, theirs in pairs])
+    Moved(child.pid).move(1, "parent", "pipe", "unix-socket", "connection")
+    total, done, reached, changed = mebibytes << 20, [0], [0], threading.Condition()
+
+    def allowed(offset):
+        # Each fault comes in the middle of a share of the data.
+        with changed:
+            reached[0] = max(reached[0], offset)
+            changed.notify_all()
+            changed.wait_for(lambda: offset < total * (done[0] + 1) // count)
+
+    ways = [(end.send, end.recv) for end, _ in pairs] + [(child.stdin.write, child.stdout.read)]
+    begin = time.monotonic()
+    with ThreadPoolExecutor(len(ways)) as pool:
+        results = [pool.submit(pump, *way, total, allowed) for way in ways]
+        for number in range(count):
+            with changed:
+                assert changed.wait_for(lambda n=number: reached[0] >= total * (2 * n + 1) // (2 * count), 600)
+            fault(number)
+            assert state(child.pid) in "RSD", "the deputy has outlived the fault"
+            with changed:
+                done[0] += 1
+                changed.notify_all()
+        for result in results:
+            sent, received, length = result.result()
+            assert (received, length) == (sent, total)
+    print(f"{len(ways)} times {mebibytes} MiB each way in {time.monotonic() - begin:.0f} s")
+    os.close(child.stdin.fileno())
+    assert child.wait() == 0
+
+
+main({"pipelines": pipelines, "sockets": sockets, "faults": faults})
