@@ -89,7 +89,9 @@ fn play(cluster: &Cluster, script: &str) -> Result<()> {
     for number in 1.. {
         let mark = format!("REQUEST {number} ");
         let line = user.wait_for_line(&mark, PATIENCE)?;
-        let request = line.split_once(&mark).map_or("", |(_, rest)| rest.trim_end());
+        let request = line
+            .split_once(&mark)
+            .map_or("", |(_, rest)| rest.trim_end());
         if request == "end" {
             break;
         }
@@ -98,7 +100,11 @@ fn play(cluster: &Cluster, script: &str) -> Result<()> {
     }
     let output = user.wait(PATIENCE)?;
     let logs = cluster.in_each_guest(|index, _| agents.log(index))?;
-    ensure!(output.success(), "{output}\n{}", logs.join("\n--- next agent\n"));
+    ensure!(
+        output.success(),
+        "{output}\n{}",
+        logs.join("\n--- next agent\n")
+    );
     Ok(())
 }
 

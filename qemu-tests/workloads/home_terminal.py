@@ -90,6 +90,10 @@ def screens():
     before = termios.tcgetattr(terminal.master)
     terminal.type("(echo ready $BASHPID.; exec vim.tiny -n)\n")
     moved = Moved(int(terminal.expect(r"ready (\d+)\.")[1]))
+    # It asks for the cursor's position.
+    for row in (2, 3):
+        terminal.expect(r"\x1b\[6n")
+        terminal.type(f"\x1b[{row};2R")
     terminal.expect("~")
     terminal.type("ibefore ")
     terminal.expect("before")

@@ -1,1 +1,156 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Both ends of a relay in one thread, with a link that the tests cut.
 
+use crate::channel::Channel;
+use crate::channel::Flow;
+use crate::channel::Side;
+use crate::channels::Channels;
+use crate::frame::Frame;
+use crate::frame::Notice;
+use crate::message::Message;
+use crate::spec::ChannelSpec;
+use crate::spec::Endpoint;
+use crate::stream::Incoming;
+use crate::stream::Stream;
+use std::io;
+use std::io::Read;
+use std::io::Write;
+use std::net::Shutdown;
+use std::os::unix::net::UnixStream;
+use std::time::Duration;
+
+struct Relay([Channels; 2]);
+
+impl Relay {
+    /// Returns a relay of one stream socket, its peer at home and the process's end.
+    fn new() -> (Self, UnixStream, UnixStream) {
+        let spec = ChannelSpec {
+            id: 1,
+            endpoint: Endpoint::Unix {
+                kind: libc::SOCK_STREAM,
+                names: Default::default(),
+                peer_ids: [0, 0],
+            },
+            is_shared: false,
+        };
+        let [(home, peer), (remote, process)] = [Side::Home, Side::Remote].map(|side| {
+            let (own, other) = UnixStream::pair().expect("sockets");
+            other.set_nonblocking(true).expect("non-blocking");
+            let mut channels = Channels::new(Stream::default());
+            channels.add(Channel::new(
+                spec.clone(),
+                side,
+                own.into(),
+                Flow::default(),
+            ));
+            (channels, other)
+        });
+        let mut relay = Self([home, remote]);
+        relay.relink();
+        (relay, peer, process)
+    }
+
+    /// Replaces the link, with all that is in it.
+    fn relink(&mut self) {
+        let (one, other) = UnixStream::pair().expect("sockets");
+        self.0[0].stream.attach(one.into());
+        self.0[1].stream.attach(other.into());
+    }
+
+    fn step(&mut self, end: usize) {
+        let channels = &mut self.0[end];
+        for incoming in channels.step(&mut [], Some(Duration::ZERO)).expect("poll") {
+            if let Incoming::Message(Message::Channel(id, event), data) = incoming {
+                channels.deliver(id, event, data);
+            }
+        }
+        channels.stream.flush();
+    }
+
+    fn settle(&mut self) {
+        (0..200).for_each(|turn| self.step(turn % 2));
+    }
+}
+
+fn data(length: u32) -> Vec<u8> {
+    (0..length / 4).flat_map(u32::to_le_bytes).collect()
+}
+
+#[test]
+fn no_byte_is_lost_or_doubled_when_links_are_cut() {
+    let (mut relay, mut peer, mut process) = Relay::new();
+    let (sent, mut offset, mut received) = (data(4 << 20), 0, Vec::new());
+    for turn in 0..10_000 {
+        offset += peer.write(&sent[offset..]).unwrap_or(0);
+        relay.step(0);
+        if turn % 7 == 0 {
+            relay.relink();
+        }
+        relay.step(1);
+        // It ends with `EAGAIN`.
+        let _ = process.read_to_end(&mut received);
+    }
+    assert!(received == sent, "{} bytes", received.len());
+}
+
+#[test]
+fn a_reader_that_does_not_read_stops_the_writer() {
+    let (mut relay, mut peer, _process) = Relay::new();
+    let (piece, mut total) = (data(64 << 10), 0);
+    for _ in 0..200 {
+        total += peer.write(&piece).unwrap_or(0);
+        (0..4).for_each(|turn| relay.step(turn % 2));
+    }
+    assert!((256 << 10..2 << 20).contains(&total), "{total}");
+}
+
+#[test]
+fn a_half_close_leaves_the_other_direction_open() {
+    let (mut relay, mut peer, mut process) = Relay::new();
+    peer.write_all(b"question").expect("written");
+    peer.shutdown(Shutdown::Write).expect("shut down");
+    relay.settle();
+    assert_eq!(io::read_to_string(&process).expect("the end"), "question");
+    process.write_all(b"answer").expect("written");
+    drop(process);
+    relay.settle();
+    assert_eq!(io::read_to_string(&peer).expect("the end"), "answer");
+    assert!(relay.0.iter().all(|end| end.iter().next().is_none()));
+}
+
+#[test]
+fn frames_have_the_bytes_of_version_1() {
+    let killed = Frame::of(&Notice::Killed { is_alone: true });
+    assert_eq!(
+        killed.bytes(),
+        b"\x06\0\0\0\x02\0\0\0\0\0\0\0\0\0\0\0\x04\x01"
+    );
+    let mut stream = Stream::default();
+    let (own, mut other) = UnixStream::pair().expect("sockets");
+    stream.attach(own.into());
+    stream.send(&Message::Finished);
+    stream.send(&Message::Exited {
+        status: 42 << 8,
+        is_last: true,
+    });
+    stream.flush();
+    let mut next = || Frame::read(&mut other).expect("a frame").bytes().to_vec();
+    assert_eq!(next(), b"\x02\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0");
+    assert_eq!(next(), b"\x03\0\0\0\x01\0\0\0\0\0\0\0\0\0\0\0\x07");
+    assert_eq!(
+        next(),
+        b"\x03\0\0\0\x05\0\0\0\x01\0\0\0\0\0\0\0\x06\x80\xa8\x01\x01"
+    );
+}
+
+#[test]
+fn a_frame_of_an_unknown_kind_or_a_huge_length_is_refused() {
+    for start in [
+        [0, 0, 0, 0, 0, 0, 0, 0],
+        [7, 0, 0, 0, 0, 0, 0, 0],
+        [3, 0, 0, 0, 0, 0, 0, 1],
+    ] {
+        let error = Frame::read(&mut [start, [0; 8]].concat().as_slice()).expect_err("invalid");
+        assert_eq!(error.kind(), io::ErrorKind::InvalidData);
+    }
+}

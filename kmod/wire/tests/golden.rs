@@ -157,6 +157,7 @@ use pmig_wire::thread::Restart;
 use pmig_wire::thread::RestartKind;
 use pmig_wire::thread::SyscallDispatch;
 use pmig_wire::thread::Thread;
+use pmig_wire::ties::Ties;
 use pmig_wire::timer::IntervalTimer;
 use pmig_wire::timer::PosixTimer;
 use pmig_wire::trace::Trace;
@@ -347,6 +348,15 @@ fn records() -> Vec<(&'static str, Vec<u8>)> {
                     nice: (-2).into(),
                 },
                 b"",
+            ),
+        ),
+        (
+            "ties",
+            record(
+                &Ties {
+                    length: half(1).into(),
+                },
+                b"postcard",
             ),
         ),
         (

@@ -138,6 +138,7 @@ use pmig_wire::thread::Restart;
 use pmig_wire::thread::RestartKind;
 use pmig_wire::thread::SyscallDispatch;
 use pmig_wire::thread::Thread;
+use pmig_wire::ties::Ties;
 use pmig_wire::timer;
 use pmig_wire::timer::IntervalTimer;
 use pmig_wire::timer::PosixTimer;
@@ -206,6 +207,7 @@ fn parse(record: &Record<'_>) -> Result<(), DecodeError> {
         Kind::Login => record.parse::<Login>().map(drop),
         Kind::CgroupV1 => record.parse::<CgroupV1>().map(drop),
         Kind::Autogroup => record.parse::<Autogroup>().map(drop),
+        Kind::Ties => record.parse::<Ties>().map(drop),
         Kind::ProcessUsage => record.parse::<ProcessUsage>().map(drop),
         Kind::Memory => record.parse::<Memory>().map(drop),
         Kind::Vma => record.parse::<Vma>().map(drop),
@@ -353,6 +355,7 @@ fn shape(kind: Kind) -> (usize, bool) {
         Kind::Login => of::<Login>(),
         Kind::CgroupV1 => of::<CgroupV1>(),
         Kind::Autogroup => of::<Autogroup>(),
+        Kind::Ties => of::<Ties>(),
         Kind::ProcessUsage => of::<ProcessUsage>(),
         Kind::Memory => of::<Memory>(),
         Kind::Vma => of::<Vma>(),

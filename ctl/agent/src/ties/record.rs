@@ -146,7 +146,7 @@ impl Record {
 mod tests {
     use super::*;
 
-    /// Written by release 0.4.0. These files never change.
+    /// One record of each kind. These files never change.
     const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/ties-1");
 
     #[test]
