@@ -29,6 +29,7 @@ mod home;
 mod hostile;
 mod hundred;
 mod landlock;
+mod login_node;
 mod memory;
 mod module;
 mod mqueue;
@@ -129,6 +130,7 @@ pub(crate) fn all() -> Vec<Case> {
     cases.extend(probe::cases());
     cases.extend(services::cases());
     cases.extend(drain::cases());
+    cases.extend(login_node::cases());
     cases.extend(hundred::cases());
     cases.extend(faults::cases());
     cases.extend(fault_points::cases());

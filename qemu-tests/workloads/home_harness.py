@@ -17,7 +17,7 @@ from pathlib import Path
 HERE = Path(__file__).resolve().parent
 JOB = f"{HERE}/home_job.py"
 TOOL = "/pmig/pmigctl"
-PATIENCE = 20
+PATIENCE = 90
 NOBODY = ["setpriv", "--reuid=65534", "--regid=65534", "--clear-groups"]
 _numbers = itertools.count(1)
 

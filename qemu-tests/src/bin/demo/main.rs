@@ -4,6 +4,7 @@
 
 mod kept;
 mod screen;
+mod shell_job;
 
 use std::path::Path;
 use std::process::ExitCode;
@@ -130,6 +131,8 @@ fn migrate(cluster: &Cluster, screen: &Screen, keep: bool) -> Result<Option<u32>
                 format!("the agent of {name} does not answer\n{log}")
             })?;
     }
+
+    shell_job::show(node1, screen)?;
 
     screen.step(&format!("on node1: python3 demo.py {OPTIONS}"));
     let mut log = Log::new(cluster.shared().join(LOG));

@@ -1,0 +1,82 @@
+// SPDX-License-Identifier: GPL-2.0
+
+//! A login node that is rebooted while a user's jobs run.
+
+use std::time::Duration;
+
+use anyhow::Context;
+use anyhow::Result;
+use qemu_tests::Case;
+use qemu_tests::Cluster;
+
+use crate::cases::drain::install;
+use crate::cases::workload::PROGRAMS;
+
+const PATIENCE: Duration = Duration::from_secs(120);
+const LOG_IN: &str = "ssh-keygen -q -t ed25519 -N '' -f /tmp/key && install -d -o user ~user/.ssh && \
+    install -o user /tmp/key.pub ~user/.ssh/authorized_keys && systemctl start ssh && \
+    exec ssh -tt -q -i /tmp/key -o StrictHostKeyChecking=no -o UserKnownHostsFile=/dev/null user@localhost";
+/// The jobs besides the one in the foreground, each known by the argument of its `sleep`.
+const JOBS: [&str; 5] = [
+    "setsid -f sleep 9001 </dev/null >/dev/null 2>&1",
+    "tmux new-session -d 'sleep 9002'",
+    "systemd-run --user --quiet sleep 9003",
+    "nohup sleep 9004 &",
+    "sleep 9005 &",
+];
+
+pub(crate) fn cases() -> Vec<Case> {
+    vec![Case::new(
+        "home_c10: the six jobs of a login outlive a reboot of their host, and its terminal can be attached",
+        reboot,
+    )
+    .systemd()
+    .spoils()
+    .timeout(400)]
+}
+
+fn reboot(cluster: &Cluster) -> Result<()> {
+    let (node1, node2) = (cluster.guest(0), cluster.guest(1));
+    cluster.with_trust()?;
+    install(
+        node1,
+        "PMIG_DRAIN_TO=node2\nPMIG_DRAIN_OPTIONS=--copy-files\n",
+    )?;
+    install(node2, "")?;
+    let mut login = node1
+        .command(["/bin/bash", "-c", LOG_IN])
+        .piped_input()
+        .spawn()?;
+    let jobs = format!("{}\n{PROGRAMS}/home_job.py ticks\n", JOBS.join("\n"));
+    login.write(format!("mkdir work; cd work\n{jobs}").as_bytes())?;
+    login.wait_for_line("tick 2.", PATIENCE)?;
+    let has_all = "[ $(pgrep -u user -cfx '(/usr/bin/)?sleep 900[1-5]') = 5 ]";
+    node1.wait_until(60, has_all)?;
+    login.leave()?;
+    node1.reboot_wait()?;
+
+    let told = || {
+        let drain = node1
+            .run_ok("journalctl -b -1 -u pmig-drain -u pmig-agent | grep -v time_us | tail -60");
+        format!("{drain:?}\n{:?}", node2.run_ok("ps -fu user; pmigctl ties"))
+    };
+    // The home node's next agent knows no deputy, which severs the ties.
+    node2
+        .wait_until(60, "[ -z \"$(ls /var/lib/pmig/ties)\" ]")
+        .with_context(told)?;
+    node2
+        .run_ok(&format!("{has_all} && ! pgrep -u user sshd"))
+        .with_context(told)?;
+    let pid = node2.run_ok("pgrep -x home_job.py").with_context(told)?;
+    let attach = format!("exec script -qec 'setpriv --reuid user --regid user --init-groups /usr/sbin/pmigctl attach {pid}' /dev/null");
+    let mut terminal = node2
+        .command(["/bin/bash", "-c", &attach])
+        .piped_input()
+        .spawn()?;
+    terminal.wait_for_line("tick ", PATIENCE)?;
+    terminal.write(b"again\n")?;
+    terminal.wait_for_line("got again on node2, tty True", PATIENCE)?;
+    terminal.write(b"\x03")?;
+    terminal.wait_for_line("detached: the process has ended", PATIENCE)?;
+    Ok(())
+}
