@@ -6,7 +6,6 @@
 #include <linux/filelock.h>
 #include <linux/filter.h>
 #include <linux/hugetlb.h>
-#include <linux/init_task.h>
 #include <linux/ipc_namespace.h>
 #include <linux/module.h>
 #include <linux/pagemap.h>
@@ -16,6 +15,7 @@
 #include <linux/sched/signal.h>
 #include <linux/sched/task.h>
 #include <linux/sched/task_stack.h>
+#include <linux/slab.h>
 #include <linux/user_namespace.h>
 #include <linux/utsname.h>
 
@@ -71,15 +71,53 @@ u32 pmig_bpf_prog_run_pin_on_cpu(const struct bpf_prog *prog, const void *contex
 	return bpf_prog_run_pin_on_cpu(prog, context);
 }
 
-/* Seccomp filters outlive this module, so their locks must not have lockdep classes of it. */
+#ifdef CONFIG_LOCKDEP
+/*
+ * A lockdep class for locks that outlive this module. Unloading it zaps the classes whose key or name is in its image,
+ * so both are on the heap. They are never freed; lockdep's table of keys points to them.
+ */
+struct lasting_class {
+	struct lock_class_key key;
+	char name[32];
+};
+
+static struct lasting_class *lasting_class(struct lasting_class **slot, const char *name)
+{
+	static DEFINE_MUTEX(slots_lock);
+
+	guard(mutex)(&slots_lock);
+	if (!*slot) {
+		*slot = kzalloc(sizeof(**slot), GFP_KERNEL | __GFP_NOFAIL);
+		strscpy((*slot)->name, name);
+		lockdep_register_key(&(*slot)->key);
+	}
+	return *slot;
+}
+
+/* One class for each call site and load of the module. May sleep. */
+#define set_lasting_class(lock, text)						\
+	do {									\
+		static struct lasting_class *slot;				\
+		struct lasting_class *class = lasting_class(&slot, text);	\
+										\
+		lockdep_set_class_and_name(lock, &class->key, class->name);	\
+	} while (0)
+#else
+#define set_lasting_class(lock, text) do { } while (0)
+#endif
+
 void pmig_init_filter_locks(struct mutex *mutex, wait_queue_head_t *queue)
 {
 	mutex_init(mutex);
+	set_lasting_class(mutex, "&sfilter->notify_lock");
 	init_waitqueue_head(queue);
-#ifdef CONFIG_DEBUG_LOCK_ALLOC
-	mutex->dep_map = init_task.signal->cred_guard_mutex.dep_map;
-	queue->lock.dep_map = init_task.signal->wait_chldexit.lock.dep_map;
-#endif
+	set_lasting_class(&queue->lock, "&sfilter->wqh");
+}
+
+void pmig_init_undo_list_lock(spinlock_t *lock)
+{
+	spin_lock_init(lock);
+	set_lasting_class(lock, "&undo_list->lock");
 }
 
 int pmig_task_nice(struct task_struct *task)

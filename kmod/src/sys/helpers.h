@@ -68,6 +68,7 @@ struct user_namespace *pmig_get_user_ns(struct user_namespace *ns);
 atomic_t *pmig_ns_ref_active(struct ns_common *ns);
 u32 pmig_bpf_prog_run_pin_on_cpu(const struct bpf_prog *prog, const void *context);
 void pmig_init_filter_locks(struct mutex *mutex, wait_queue_head_t *queue);
+void pmig_init_undo_list_lock(spinlock_t *lock);
 int pmig_task_nice(struct task_struct *task);
 bool pmig_restore_sigmask(struct task_struct *task);
 void pmig_set_restore_sigmask(struct task_struct *task, bool on);

@@ -286,7 +286,7 @@ impl Drop for Filter {
         unsafe {
             let mut filter = self.0.as_ptr();
             while !filter.is_null() && bindings::refcount_dec_and_test(&raw mut (*filter).users) {
-                // As `waitqueue_active()`. Only a listener has waiters, and the lock of a restored filter has no lockdep key.
+                // As `waitqueue_active()`. Only a listener has waiters.
                 let queue = &raw mut (*filter).wqh;
                 if !list::is_empty(&raw const (*queue).head) {
                     let hangup = sys::PMIG_EPOLLHUP as *mut c_void;

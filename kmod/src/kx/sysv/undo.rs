@@ -8,6 +8,7 @@ use crate::kx::list;
 use crate::kx::live::read_once;
 use crate::kx::sync::SpinGuard;
 use crate::kx::task::Task;
+use crate::sys;
 use crate::sys::btf;
 use core::ffi::c_int;
 use core::ptr;
@@ -16,7 +17,6 @@ use kernel::alloc::flags::__GFP_ZERO;
 use kernel::bindings;
 use kernel::container_of;
 use kernel::prelude::*;
-use kernel::static_lock_class;
 use pmig_wire::sysv::MAX_SEMAPHORES;
 
 /// The adjustments of one undo list to one semaphore set.
@@ -106,8 +106,7 @@ pub(in crate::kx) unsafe fn share_undo_list(first: &Task) -> Result {
                 GFP_KERNEL_ACCOUNT | __GFP_ZERO,
             )?)
             .cast();
-            let (name, class) = (c"&list->lock".as_char_ptr(), static_lock_class!().as_ptr());
-            bindings::__spin_lock_init(&raw mut (*list).lock, name, class);
+            sys::pmig_init_undo_list_lock(&raw mut (*list).lock);
             bindings::refcount_set(&raw mut (*list).refcnt, 1);
             bindings::INIT_LIST_HEAD(&raw mut (*list).list_proc);
             (*first).sysvsem.undo_list = list.cast();
