@@ -157,7 +157,9 @@ static void connect_and_accept(void)
 {
 	connect_once(AF_UNIX, 0);
 	connect_once(AF_INET, 0);
-	connect_once(AF_INET, IPPROTO_MPTCP);
+	/* The debug kernel is built without MPTCP. */
+	if (!access("/proc/sys/net/mptcp", F_OK))
+		connect_once(AF_INET, IPPROTO_MPTCP);
 }
 
 static void make_objects(void)
