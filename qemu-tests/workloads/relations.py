@@ -20,6 +20,7 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import partial
+from itertools import product
 
 # Commands, attributes and records, as kmod/pmig.yaml and kmod/wire have them.
 HELLO, SURVEY, SESSION_NEW, SESSION_END, FREEZE, CAPTURE, SEND_PAGES = 1, 2, 3, 4, 5, 7, 8
@@ -187,8 +188,10 @@ def datagram_family(module: Module) -> None:
 
 
 def mptcp_stops_listening(module: Module) -> None:
-    for ending in [[SESSION_END], [COMMIT, KILL]]:
-        with socket.socket(socket.AF_INET, socket.SOCK_STREAM, socket.IPPROTO_MPTCP) as listener:
+    # The debug kernel is built without MPTCP.
+    multipath = [socket.IPPROTO_MPTCP] if os.path.exists("/proc/sys/net/mptcp") else []
+    for protocol, ending in product([socket.IPPROTO_TCP, *multipath], [[SESSION_END], [COMMIT, KILL]]):
+        with socket.socket(socket.AF_INET, socket.SOCK_STREAM, protocol) as listener:
             listener.bind(("127.0.0.1", 0))
             listener.listen()
             with child() as pid:

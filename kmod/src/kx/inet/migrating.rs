@@ -39,7 +39,9 @@ impl MigratingSocket {
     /// Makes it close without sending a FIN or RST, because it continues on the other host.
     pub(crate) fn silence(&self) {
         InetRef(&self.0).for_each_tcp(|tcp| {
-            if tcp.state() != net::TCP_LISTEN {
+            // A closed socket sends nothing (`__tcp_close()`). A process that stays may have it too and listen on it, and
+            // its connections would inherit repair mode.
+            if !matches!(tcp.state(), net::TCP_LISTEN | net::TCP_CLOSE) {
                 tcp.set_repair(true);
             }
         });
