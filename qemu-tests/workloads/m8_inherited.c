@@ -191,6 +191,10 @@ int main(int argc, char **argv)
 	pid_t pid;
 
 	check_begin(argc, argv, "m8_inherited");
+	if (syscall(SYS_get_mempolicy, NULL, NULL, 0, NULL, 0) && errno == ENOSYS) {
+		check_log("SKIP get_mempolicy: %s", strerror(errno));
+		_exit(0);
+	}
 	shared = map(1);
 	for (int page = 0; page < 16; page++)
 		check_fill(shared + page * PAGE, PAGE, 100 + page);
