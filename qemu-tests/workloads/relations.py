@@ -285,7 +285,9 @@ def freeze_without_lock(module: Module) -> None:
             try:
                 wait_until(lambda: state_of(freezer.native_id or 0) == "D")
                 # It registers a family, which waits for all requests that generic netlink is handling.
-                subprocess.run("modprobe nbd nbds_max=0 && rmmod nbd", shell=True, check=True)
+                # The debug kernel has no modules to load.
+                if not os.uname().release.endswith("-pmig-debug"):
+                    subprocess.run("modprobe nbd nbds_max=0 && rmmod nbd", shell=True, check=True)
             finally:
                 os.close(os.open(fifo, os.O_WRONLY))
                 freezer.join()
