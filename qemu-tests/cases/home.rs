@@ -61,6 +61,10 @@ pub(crate) fn cases() -> Vec<Case> {
         )
         .shares_agents(),
         case(
+            "home_refusals: what would keep a relay from working is refused, and the process goes on",
+            "home_streams.py refusals",
+        ),
+        case(
             "home_faults: a relay outlives both agents and the link, and so does the deputy",
             "home_streams.py faults 8 4",
         ),

@@ -15,7 +15,7 @@ import zlib
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from home_harness import HERE, PATIENCE, Moved, ask, main, relays, state, until, wait_for
+from home_harness import HERE, PATIENCE, TOOL, Moved, ask, main, relays, run, state, until, wait_for
 
 PIPE = subprocess.PIPE
 QUIET = {"cwd": "/", "stderr": subprocess.DEVNULL}
@@ -135,6 +135,44 @@ def sockets():
         assert late.connect_ex(served) != 0
 
 
+def refusals():
+    listener = socket.create_server((own_address(), 0))
+    served = listener.getsockname()
+    quiet = {**QUIET, "stdin": subprocess.DEVNULL, "stdout": subprocess.DEVNULL}
+    child = subprocess.Popen(["sleep", "1000"], pass_fds=[listener.fileno()], **quiet)
+    listener.close()
+    moved = Moved(child.pid)
+
+    def is_refused(code):
+        status, text = ask("run", moved.host, f"{TOOL} migrate {moved.pid} node{2 - moved.host}")
+        assert status == 4 and f"[{code}]" in text, text
+        moved.wait_for_state("S")
+
+    for host, code in enumerate(("relay-missing", "relay-missing-there")):
+        run(host, "mount --bind /dev/null /pmig/pmig-relay")
+        ask("kill", host)
+        ask("start", host)
+        is_refused(code)
+        run(host, "umount /pmig/pmig-relay")
+    rule = "chain input { type filter hook input priority 0; tcp dport 7788 reject with tcp reset; };"
+    run(0, f"nft 'table ip home {{ {rule} }}'")
+    is_refused("home-unreachable")
+    run(0, "nft delete table ip home")
+
+    moved.move(1, "parent", "connection")
+    wait_for(lambda: relays(0)[0]["connected"], "the relay")
+    status, text = ask("run", 0, f"{TOOL} drain --dry-run --to node2 --except {os.getpid()}")
+    assert status == 12 and f"{child.pid}  runs on node2" in text, text
+    sockets_of_proxy = "ls /proc/$(pgrep -r RS -x pmig-proxy)/fd | wc -l"
+    before = run(1, sockets_of_proxy)
+    # It never accepts this client. The relay goes on after the refusal.
+    with socket.create_connection(served):
+        until(1, f"test $({sockets_of_proxy}) -gt {before}")
+        is_refused("relay-busy")
+    child.terminate()
+    assert child.wait() == -signal.SIGTERM
+
+
 def pump(write, read, total, allowed):
     """Sends pieces as they are allowed. Returns the checksums of what was sent and of what came back."""
     pattern = random.Random(2).randbytes(1 << 16)
@@ -204,4 +242,4 @@ def faults(mebibytes, count):
     assert child.wait() == 0
 
 
-main({"pipelines": pipelines, "sockets": sockets, "faults": faults})
+main({"pipelines": pipelines, "sockets": sockets, "refusals": refusals, "faults": faults})

@@ -16,6 +16,7 @@ use std::os::fd::AsFd;
 use std::os::fd::AsRawFd;
 use std::os::fd::BorrowedFd;
 use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::FileExt;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::sync::OnceLock;
@@ -36,6 +37,11 @@ pub fn open() -> io::Result<BorrowedFd<'static>> {
     let beside = std::env::current_exe()?.with_file_name("pmig-relay");
     let mut file = File::open(beside).or_else(|_| File::open(INSTALLED))?;
     let mut copy = File::from(memory::sealable_memfd(c"pmig-relay")?);
+    // It is first executed after the commit, when it is too late to refuse.
+    let mut magic = [0; 4];
+    if file.read_exact_at(&mut magic, 0).is_err() || magic != *b"\x7fELF" {
+        return Err(io::Error::other("not an ELF file"));
+    }
     io::copy(&mut file, &mut copy)?;
     let seals = SealFlag::F_SEAL_WRITE | SealFlag::F_SEAL_SHRINK | SealFlag::F_SEAL_GROW;
     fcntl(&copy, FcntlArg::F_ADD_SEALS(seals))?;

@@ -329,6 +329,7 @@ fn kinds_of_files_are_moved_or_refused() {
         FileKind::IoUring,
         FileKind::BpfMap,
         FileKind::Tun,
+        FileKind::Relayed,
         // Of what it tells is said by another record.
         FileKind::Kernel,
         FileKind::Path,
