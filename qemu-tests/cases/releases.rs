@@ -61,6 +61,17 @@ fn previous(cluster: &Cluster) -> Result<()> {
         told.text().contains("different versions of pmig.ko"),
         "{told}"
     );
+    // It relays no ties.
+    let node1 = cluster.guest(0);
+    node1.start("sh -c 'sleep 7001 | sleep 7002'", "/dev/null")?;
+    node1.wait_until(30, "[ $(pgrep -cfx 'sleep 700[12]') = 2 ]")?;
+    let writer = node1.run_ok("pgrep -fx 'sleep 7001'")?;
+    for verb in ["explain --to node2 PID", "migrate PID node2"] {
+        let told = agents.pmigctl(0, &format!("--json {}", verb.replace("PID", &writer)))?;
+        let is_refused = told.text().contains("\"pipe-outside\"") && !told.text().contains("tie-");
+        ensure!(!told.success() && is_refused, "{told}");
+    }
+    node1.run_ok("pkill -fx 'sleep 700[12]'")?;
     for program in some_of(&PROGRAMS) {
         travel_with(cluster, &agents, program, &[1, 0])?;
     }

@@ -8,7 +8,19 @@ import signal
 import subprocess
 from pathlib import Path
 
-from home_harness import JOB, NOBODY, TOOL, Moved, ask, main, relays, run, state, until, wait_for
+from home_harness import (
+    JOB,
+    NOBODY,
+    TOOL,
+    Moved,
+    ask,
+    main,
+    relays,
+    run,
+    state,
+    until,
+    wait_for,
+)
 
 TIES = ("parent", "pipe")
 

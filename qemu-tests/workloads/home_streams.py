@@ -15,7 +15,19 @@ import zlib
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from home_harness import HERE, PATIENCE, TOOL, Moved, ask, main, relays, run, state, until, wait_for
+from home_harness import (
+    HERE,
+    PATIENCE,
+    TOOL,
+    Moved,
+    ask,
+    main,
+    relays,
+    run,
+    state,
+    until,
+    wait_for,
+)
 
 PIPE = subprocess.PIPE
 QUIET = {"cwd": "/", "stderr": subprocess.DEVNULL}

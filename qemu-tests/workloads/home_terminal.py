@@ -7,7 +7,18 @@ import re
 import termios
 from pathlib import Path
 
-from home_harness import JOB, NOBODY, TOOL, Moved, ask, main, run, shell, until, wait_for
+from home_harness import (
+    JOB,
+    NOBODY,
+    TOOL,
+    Moved,
+    ask,
+    main,
+    run,
+    shell,
+    until,
+    wait_for,
+)
 
 TIES = ("parent", "terminal")
 

@@ -52,6 +52,7 @@ pub(super) struct Carrier {
     local: UnixStream,
     /// Read from the local end, but not a whole frame yet.
     input: Vec<u8>,
+    buffer: Vec<u8>,
     is_local_closed: bool,
     sent_at: Instant,
     heard: Arc<Heard>,
@@ -101,6 +102,7 @@ impl Carrier {
             connection,
             local,
             input: Vec::new(),
+            buffer: vec![0; READ_BYTES],
             is_local_closed: false,
             sent_at: Instant::now(),
             heard,
@@ -123,11 +125,9 @@ impl Carrier {
         if !mailbox::wait(&[self.local.as_fd(), other], limit)? {
             return Ok(Vec::new());
         }
-        let before = self.input.len();
-        self.input.resize(before + READ_BYTES, 0);
         // A peer that closes with input unread causes `ECONNRESET`.
-        let count = self.local.read(&mut self.input[before..]).unwrap_or(0);
-        self.input.truncate(before + count);
+        let count = self.local.read(&mut self.buffer).unwrap_or(0);
+        self.input.extend_from_slice(&self.buffer[..count]);
         self.is_local_closed = count == 0;
         let (mut frames, mut rest) = (Vec::new(), self.input.as_slice());
         while let Some((frame, more)) = Frame::split(rest)? {

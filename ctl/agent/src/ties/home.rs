@@ -142,6 +142,7 @@ impl Deputy<'_> {
             |error: &io::Error| tracing::debug!(pid = self.pid, %error, "cannot link a deputy");
         self.carrier = started.inspect_err(log).ok();
         self.is_stop_known = false;
+        self.adopt_successor();
         self.table.set_linked(self.key, self.carrier.is_some());
     }
 

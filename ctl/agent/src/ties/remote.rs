@@ -85,10 +85,8 @@ pub(super) fn serve(agent: &Agent, table: &TieTable, record: &Record) {
     if let Some((pidfd, mailbox)) = opened {
         proxy.relay(pidfd.as_fd(), mailbox.as_fd());
     }
-    // A process that has lost its proxy still runs, and its parent must go on waiting.
-    if let Some(root) = root.open().filter(|_| !proxy.is_done) {
-        while proxy.is_needed() && !process::pidfd_wait(root.as_fd(), INTERVAL) {}
-    }
+    // A process that has outlived its proxy is severed. It is not lost, and its parent must go on waiting.
+    proxy.is_done |= root.open().is_some();
     proxy.part();
 }
 

@@ -152,11 +152,14 @@ impl Transition {
                     peer: String::new(),
                 },
             }),
-            // It only keeps terminals open, and ends with its processes.
-            Duty::Proxy(_) if image.state.is_severed => Ok(()),
             Duty::Proxy(pid) => {
                 let process = Process::of(pid)?;
                 match table.records().iter().find(|one| one.process == process) {
+                    // It only keeps terminals open, and ends with its processes. They must not be reported as lost.
+                    record if image.state.is_severed => {
+                        record.inspect(|record| table.remove(record.key()));
+                        Ok(())
+                    }
                     Some(record) => set_departure(table, record.key(), Some(migration)),
                     None => Err(io::Error::other("the proxy has no record")),
                 }
