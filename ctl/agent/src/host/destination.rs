@@ -449,9 +449,7 @@ impl Destination for HostDestination {
             mut restorer,
         } = self.vessels;
         let pids = restorer.pids(&self.tree);
-        let proxy = restorer
-            .proxy()
-            .map_err(failure(FailureCode::RestoreFailed))?;
+        let proxy = restorer.proxy();
         let undo_log = self.copies.into_ledger();
         let mut copies = undo_log.map_err(failure(FailureCode::RestoreFailed))?;
         let main = |service: &ServiceImage| restorer.pid(self.tree.place_of(service.main)?);

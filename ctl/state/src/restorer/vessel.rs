@@ -383,7 +383,8 @@ impl Vessel {
         Err(VesselError::Timeout { what })
     }
 
-    /// Starts a list that ends with an `execve`, after which the process is no vessel any more.
+    /// Starts a list that ends with an `execve`, after which the process is no vessel any more. No other list may be
+    /// submitted until it has got that far.
     pub(crate) fn execute(&self, list: &List) -> Result<(), VesselError> {
         self.control.submit_last(self.first.slot, list)
     }

@@ -336,8 +336,8 @@ pub(crate) fn give_terminal(
 }
 
 impl PendingProxy {
-    /// Has the restore helper execute the proxy. With `leaves_cgroup` it first moves from the processes' cgroup to the
-    /// agent's, so that theirs is still theirs alone.
+    /// Has the restore helper execute the proxy, and waits until that has closed the files of the processes. With
+    /// `leaves_cgroup` it first moves from their cgroup to the agent's, so that theirs is still theirs alone.
     pub(crate) fn start(&self, helper: &Vessel, leaves_cgroup: bool) -> Result<(), VesselError> {
         let pid = helper.pid();
         if leaves_cgroup {
@@ -369,21 +369,23 @@ impl PendingProxy {
         for (vector, string) in [(arguments, name), (environment, variable)] {
             list.set_word(vector, 0, list.address_of(string, helper.list_address()));
         }
-        helper.execute(&list)
-    }
-
-    /// Waits until the proxy has closed the files of the processes and has given them the terminal.
-    pub(crate) fn wait(self, helper: &Vessel) -> Result<StartedProxy, VesselError> {
+        helper.execute(&list)?;
+        // The list is in the arena, which the next list of any vessel overwrites.
         let waited = mailbox::wait(&[self.mailbox.as_fd(), helper.pidfd()], START_LIMIT);
         waited.map_err(VesselError::agent("wait for the proxy"))?;
         match mailbox::next_sign(self.mailbox.as_fd()) {
-            Some(mailbox::STARTED) => Ok(StartedProxy {
-                pid: helper.pid(),
-                mailbox: self.mailbox,
-            }),
+            Some(mailbox::STARTED) => Ok(()),
             _ => Err(VesselError::agent("start the proxy")(
                 io::ErrorKind::UnexpectedEof.into(),
             )),
+        }
+    }
+
+    /// Returns the proxy that [`Self::start`] has made of `helper`.
+    pub(crate) fn started(self, helper: &Vessel) -> StartedProxy {
+        StartedProxy {
+            pid: helper.pid(),
+            mailbox: self.mailbox,
         }
     }
 }

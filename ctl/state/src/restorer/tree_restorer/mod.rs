@@ -534,12 +534,10 @@ impl TreeRestorer {
         self.restore(RestoreStage::Watches, tree)
     }
 
-    /// Waits until the proxy runs, if the tree has ties. It is killed with the vessels.
-    pub fn proxy(&mut self) -> Result<Option<StartedProxy>, VesselError> {
+    /// Takes the proxy after [`TreeRestorer::settle`], if the tree has ties. It is killed with the vessels.
+    pub fn proxy(&mut self) -> Option<StartedProxy> {
         let pending = self.store.proxy.take();
-        pending
-            .map(|proxy| proxy.wait(&self.restore_helper))
-            .transpose()
+        pending.map(|proxy| proxy.started(&self.restore_helper))
     }
 
     /// Makes one pass over the resources.
