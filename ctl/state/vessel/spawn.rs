@@ -190,7 +190,10 @@ unsafe fn clone(header: &Header, into_cgroup: bool, is_helper: bool) -> i64 {
         let size = size_of::<CloneArguments>() as u64;
         if is_helper && header.pid != 0 {
             (arguments.set_tid, arguments.set_tid_size) = (ptr::addr_of!(header.pid) as u64, 1);
-            let child = syscall(sys::CLONE3, [ptr::addr_of!(arguments) as u64, size, 0, 0, 0, 0]);
+            let child = syscall(
+                sys::CLONE3,
+                [ptr::addr_of!(arguments) as u64, size, 0, 0, 0, 0],
+            );
             if child >= 0 {
                 return child;
             }

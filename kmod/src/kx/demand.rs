@@ -68,7 +68,8 @@ unsafe extern "C" fn inspect(
         }
         let _lock = SpinGuard::lock_irq(&raw mut (*queue).lock);
         let entries = list::entries(&raw mut (*queue).head).take(MAX_WAITERS);
-        let entries = entries.map(|at| kernel::container_of!(at, bindings::wait_queue_entry, entry));
+        let entries =
+            entries.map(|at| kernel::container_of!(at, bindings::wait_queue_entry, entry));
         probe.bytes = Some(entries.map(|entry| wanted(&*entry)).max().unwrap_or(0));
     }
 }
@@ -83,7 +84,10 @@ unsafe fn wanted(entry: &bindings::wait_queue_entry) -> u64 {
         bindings::autoremove_wake_function as usize,
         bindings::woken_wake_function as usize,
     ];
-    if !entry.func.is_some_and(|func| of_tasks.contains(&(func as usize))) {
+    if !entry
+        .func
+        .is_some_and(|func| of_tasks.contains(&(func as usize)))
+    {
         return ANY_BYTES;
     }
     let mut copy = MaybeUninit::<bindings::pt_regs>::uninit();

@@ -70,7 +70,11 @@ impl Deputy {
     fn image(&self, base: usize, socket: u32) -> Result<KVVec<u8>> {
         let variable = CString::try_from_fmt(fmt!("{DEPUTY_VARIABLE}={socket}"))?;
         let mut image = KVVec::with_capacity(SIZE, GFP_KERNEL)?;
-        for part in [&CODE, self.arguments.as_slice(), variable.to_bytes_with_nul()] {
+        for part in [
+            &CODE,
+            self.arguments.as_slice(),
+            variable.to_bytes_with_nul(),
+        ] {
             image.extend_from_slice(part, GFP_KERNEL)?;
         }
         image.resize(VECTORS, 0, GFP_KERNEL)?;
