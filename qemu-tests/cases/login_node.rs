@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use anyhow::ensure;
 use anyhow::Context;
 use anyhow::Result;
 use qemu_tests::Case;
@@ -16,6 +17,9 @@ const PATIENCE: Duration = Duration::from_secs(120);
 const LOG_IN: &str = "ssh-keygen -q -t ed25519 -N '' -f /tmp/key && install -d -o user ~user/.ssh && \
     install -o user /tmp/key.pub ~user/.ssh/authorized_keys && systemctl start ssh && \
     exec ssh -tt -q -i /tmp/key -o StrictHostKeyChecking=no -o UserKnownHostsFile=/dev/null user@localhost";
+/// Saves the volatile journal after the sessions have stopped.
+const KEEP_JOURNAL: &str = "systemd-run --quiet --unit keep-journal -p RemainAfterExit=yes -p Before=systemd-logind.service \
+    -p ExecStop='journalctl -o short-monotonic' -p StandardOutput=file:/root/journal true";
 /// The jobs besides the one in the foreground, each known by the argument of its `sleep`.
 const JOBS: [&str; 5] = [
     "setsid -f sleep 9001 </dev/null >/dev/null 2>&1",
@@ -43,6 +47,13 @@ fn reboot(cluster: &Cluster) -> Result<()> {
         "PMIG_DRAIN_TO=node2\nPMIG_DRAIN_OPTIONS=--copy-files\n",
     )?;
     install(node2, "")?;
+    // Either may stop first. This way no agent is left when the deputies get their SIGTERM.
+    node1.run_ok(
+        "mkdir -p /run/systemd/system/session-.scope.d && \
+        printf '[Unit]\\nBefore=pmig-agent.service\\n' >/run/systemd/system/session-.scope.d/order.conf && \
+        systemctl daemon-reload",
+    )?;
+    node1.run_ok(KEEP_JOURNAL)?;
     let mut login = node1
         .command(["/bin/bash", "-c", LOG_IN])
         .piped_input()
@@ -55,12 +66,12 @@ fn reboot(cluster: &Cluster) -> Result<()> {
     login.leave()?;
     node1.reboot_wait()?;
 
-    let told = || {
-        let drain = node1
-            .run_ok("journalctl -b -1 -u pmig-drain -u pmig-agent | grep -v time_us | tail -60");
-        format!("{drain:?}\n{:?}", node2.run_ok("ps -fu user; pmigctl ties"))
-    };
-    // The home node's next agent knows no deputy, which severs the ties.
+    let journal = node1.run_ok("grep -v time_us /root/journal | tail -200")?;
+    ensure!(
+        journal.contains("Stopped session-") && !journal.contains("Stopping timed out"),
+        "a deputy has held up the shutdown\n{journal}"
+    );
+    let told = || format!("{journal}\n{:?}", node2.run_ok("ps -fu user; pmigctl ties"));
     node2
         .wait_until(60, "[ -z \"$(ls /var/lib/pmig/ties)\" ]")
         .with_context(told)?;

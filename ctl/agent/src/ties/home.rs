@@ -76,6 +76,11 @@ pub(super) fn serve(agent: &Agent, table: &TieTable, record: &Record, callers: &
         };
         match deputy.run(agent, callers) {
             Ending::Settled => return table.remove(key),
+            // It would pass the shutdown's SIGTERM to nobody, and hold that up until it is killed.
+            Ending::AgentStops if manager::is_shutting_down() => {
+                deputy.leave();
+                return table.remove(key);
+            }
             Ending::AgentStops => return,
             Ending::Died if manager::is_shutting_down() => return table.remove(key),
             Ending::Died => is_alone = deputy.was_killed_alone(),
@@ -158,9 +163,7 @@ impl Deputy<'_> {
         let is_busy = !frames.is_empty();
         // A shutdown ends every process of this host, and this one is not of this host any more.
         if frames.iter().any(|frame| frame.kind() == Kind::Fatal) && manager::is_shutting_down() {
-            carrier.send(&[Frame::of(&Notice::Severed)]);
-            // If this fails, the shutdown kills it.
-            let _ = mailbox::send(self.mailbox.as_fd(), &Order::Sever, &[]);
+            self.leave();
             return Err(Ending::Settled);
         }
         let mut has_successor = false;
@@ -179,6 +182,16 @@ impl Deputy<'_> {
             self.adopt_successor();
         }
         Ok(is_busy)
+    }
+
+    /// Severs the ties, because this host shuts down.
+    fn leave(&mut self) {
+        if let Some(carrier) = &mut self.carrier {
+            carrier.send(&[Frame::of(&Notice::Severed)]);
+        }
+        // If this fails, the shutdown kills it.
+        let _ = mailbox::send(self.mailbox.as_fd(), &Order::Sever, &[]);
+        wake(self.pidfd.as_fd());
     }
 
     fn unlink(&mut self) {

@@ -23,23 +23,31 @@ use pmig_state::host::found::Found;
 use pmig_state::resources::ties::image::TiesImage;
 use std::sync::Arc;
 use std::thread;
+use std::thread::JoinHandle;
 use std::time::Duration;
 
 /// How long a call waits for its deputy to start, which it does after post-copy. The caller then tries again.
 const START_LIMIT: Duration = Duration::from_secs(5);
 
-/// Gives each relay its thread, until the table is closed.
+/// Gives each relay its thread, until the table is closed. Then waits for those of the deputies.
 pub(crate) fn serve(agent: &Arc<Agent>, table: &Arc<TieTable>) {
+    let mut deputies: Vec<JoinHandle<()>> = Vec::new();
     while let Some((record, callers)) = table.next_unserved() {
+        deputies.retain(|thread| !thread.is_finished());
+        let is_deputy = matches!(record.end, End::Deputy { .. });
         let (agent, table) = (agent.clone(), table.clone());
         let run = move || match record.end {
             End::Deputy { .. } => home::serve(&agent, &table, &record, &callers),
             End::Proxy { .. } => remote::serve(&agent, &table, &record),
         };
-        if let Err(error) = thread::Builder::new().name("tie".into()).spawn(run) {
-            tracing::error!(%error, "a relay is not served until the agent is restarted");
+        match thread::Builder::new().name("tie".into()).spawn(run) {
+            Ok(thread) => deputies.extend(is_deputy.then_some(thread)),
+            Err(error) => {
+                tracing::error!(%error, "a relay is not served until the agent is restarted")
+            }
         }
     }
+    deputies.into_iter().for_each(|thread| drop(thread.join()));
 }
 
 /// Hands a call to the deputy that `migration` made. The caller knows its ID only if it was given the process.
