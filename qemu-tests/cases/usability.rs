@@ -1,6 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 //! What users type, and what they read.
 
+use std::time::SystemTime;
+use std::time::UNIX_EPOCH;
+
 use anyhow::ensure;
 use anyhow::Result;
 use qemu_tests::agents::TOOL;
@@ -68,6 +71,11 @@ fn name_services(cluster: &Cluster) -> Result<()> {
 }
 
 fn texts(cluster: &Cluster) -> Result<()> {
+    // Guests start with whole seconds of their RTC, and a difference of one would add the note `clock-skew`.
+    cluster.in_each_guest(|_, guest| {
+        let now = SystemTime::now().duration_since(UNIX_EPOCH)?;
+        guest.run_ok(&format!("date -s @{}", now.as_secs_f64()))
+    })?;
     let agents = agents(cluster)?;
     let (node1, node2) = (cluster.guest(0), cluster.guest(1));
 
