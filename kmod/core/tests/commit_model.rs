@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Model check of the commit protocol. It explores every interleaving of agent steps, lost connections, and agent and
-//! host crashes from the freeze on: two copies never run at once, and in the end one runs.
+//! host crashes from the freeze on: two copies never run at once, and in the end one runs. A parent on the source never sees
+//! its child end, and the destination's copy never runs without its relay.
 
 use pmig_core::commit::destination_answers;
 use pmig_core::commit::hears;
@@ -49,8 +50,18 @@ enum Step {
     Over,
 }
 
+/// The deputy on the source, or the proxy on the destination, as `ties/transition.rs` of the agent records it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum Relay {
+    Absent,
+    /// Recorded before the module commits.
+    Planned,
+    Active,
+}
+
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Host {
+    relay: Relay,
     step: Step,
     copy: Copy,
     noted: Option<State>,
@@ -71,6 +82,8 @@ struct Hosts {
     host_crashes: u8,
     /// A host has died that had the process, or could not run it when it had the only copy.
     is_lost: bool,
+    /// The source has crashed, and the parent with it.
+    is_orphan: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -101,10 +114,14 @@ impl Hosts {
         let host = self.of(role);
         match deed {
             Deed::LetGo => {
+                if (host.copy, host.relay) == (Copy::Committed, Relay::Planned) {
+                    host.relay = Relay::Active;
+                }
                 host.copy = Copy::Gone;
                 host.noted = Some(State::Done);
             }
             Deed::TakeBack => {
+                host.relay = Relay::Absent;
                 host.noted = Some(State::Aborted);
                 if host.copy != Copy::Gone {
                     host.copy = Copy::Runs;
@@ -116,6 +133,7 @@ impl Hosts {
                 return;
             }
             Deed::GiveUp => {
+                host.relay = Relay::Absent;
                 host.noted = Some(State::Aborted);
                 host.copy = Copy::Gone;
             }
@@ -130,6 +148,9 @@ impl Hosts {
     fn step(&mut self, role: Role) -> Option<()> {
         let is_connected = self.is_connected;
         match (role, self.of(role).step) {
+            (Role::Source, Step::Begin) if self.is_ready && self.source.relay == Relay::Absent => {
+                self.source.relay = Relay::Planned;
+            }
             (Role::Source, Step::Begin) if self.is_ready => {
                 self.source.copy = Copy::Committed;
                 self.source.step = Step::Note;
@@ -142,6 +163,11 @@ impl Hosts {
             }
             (Role::Source, Step::Wait) if self.is_running_told => self.settle(role, Deed::LetGo),
             (Role::Source, Step::Wait) if !is_connected => self.source.step = Step::Doubt,
+            (Role::Destination, Step::Begin)
+                if is_connected && self.destination.relay == Relay::Absent =>
+            {
+                self.destination.relay = Relay::Planned;
+            }
             (Role::Destination, Step::Begin) if is_connected => {
                 self.destination.copy = Copy::Committed;
                 self.destination.step = Step::Note;
@@ -155,6 +181,9 @@ impl Hosts {
             (Role::Destination, Step::Wait) if self.is_told => self.settle(role, Deed::Run),
             (Role::Destination, Step::Wait) if !is_connected => {
                 self.destination.step = Step::Doubt;
+            }
+            (Role::Destination, Step::Thaw) if self.destination.relay == Relay::Planned => {
+                self.destination.relay = Relay::Active;
             }
             (Role::Destination, Step::Thaw) => {
                 self.destination.copy = Copy::Runs;
@@ -229,7 +258,9 @@ impl Hosts {
         };
         self.crash_agent(role)?;
         self.is_lost |= owned;
+        self.is_orphan |= role == Role::Source;
         self.of(role).copy = Copy::Gone;
+        self.of(role).relay = Relay::Absent;
         Some(())
     }
 
@@ -238,6 +269,9 @@ impl Hosts {
         let host = self.of(role);
         if host.step != Step::Dead {
             return None;
+        }
+        if host.copy != Copy::Committed && host.relay == Relay::Planned {
+            host.relay = Relay::Absent;
         }
         let deed = match host.copy {
             Copy::Committed => Some(recovers(role, host.noted)),
@@ -257,6 +291,7 @@ impl Model for Protocol {
 
     fn init_states(&self) -> Vec<Hosts> {
         let host = Host {
+            relay: Relay::Absent,
             step: Step::Begin,
             copy: Copy::Frozen,
             noted: None,
@@ -272,6 +307,7 @@ impl Model for Protocol {
             agent_crashes: 0,
             host_crashes: 0,
             is_lost: false,
+            is_orphan: false,
         }]
     }
 
@@ -339,6 +375,16 @@ impl Model for Protocol {
                         || hosts.destination.copy != Copy::Gone
                 },
             ),
+            Property::always(
+                "the parent has its child or a deputy",
+                |_, hosts: &Hosts| {
+                    let has_deputy = hosts.source.relay == Relay::Active;
+                    hosts.is_orphan || has_deputy == (hosts.source.copy == Copy::Gone)
+                },
+            ),
+            Property::always("a copy that has come has its proxy", |_, hosts: &Hosts| {
+                hosts.destination.copy != Copy::Runs || hosts.destination.relay == Relay::Active
+            }),
             Property::eventually("one runs in the end", |_, hosts: &Hosts| {
                 let copies = [hosts.source.copy, hosts.destination.copy];
                 hosts.is_lost || copies.contains(&Copy::Runs)
