@@ -8,6 +8,7 @@ use crate::drain::selection::is_system_daemon;
 use crate::drain::selection::Choice;
 use crate::drain::selection::Criteria;
 use crate::drain::selection::LeftAlone;
+use crate::drain::selection::SESSION_SLICE;
 use pmig_state::host::process::ProcessFacts;
 use pmig_state::runtime::systemd::manager::word;
 use pmig_state::runtime::systemd::manager::Properties;
@@ -98,9 +99,12 @@ pub(crate) fn spare(
         let Some(process) = daemon(choice) else {
             continue;
         };
-        let why = match process.cgroup.ends_with("/init.scope") {
-            true => Some("it is part of a service manager"),
-            false => name_of(&process.cgroup).and_then(|name| role(units.get(name)?)),
+        let why = match process.cgroup.as_str() {
+            path if path.ends_with("/init.scope") => Some("it is part of a service manager"),
+            path if path.split('/').any(|part| part == SESSION_SLICE) => {
+                Some("it serves a user's session")
+            }
+            _ => name_of(&process.cgroup).and_then(|name| role(units.get(name)?)),
         };
         if let Some(why) = why {
             spared.insert(process.pid, why);
@@ -115,7 +119,7 @@ mod tests {
     use super::*;
 
     /// Cgroups, each with the property that distinguishes its unit from an ordinary one. The PID of each is its index.
-    const HOST: [(&str, (&str, &str)); 11] = [
+    const HOST: [(&str, (&str, &str)); 12] = [
         (
             "/system.slice/redis.service",
             ("Before", "multi-user.target"),
@@ -146,6 +150,10 @@ mod tests {
         ),
         (
             "/user.slice/user-7.slice/user@7.service/init.scope",
+            ("KillMode", "mixed"),
+        ),
+        (
+            "/user.slice/user-7.slice/user@7.service/session.slice/dbus.service",
             ("KillMode", "mixed"),
         ),
     ];

@@ -164,15 +164,15 @@ impl Criteria {
     }
 }
 
-/// Returns whether a process in `cgroup` is part of the system: of the system's or a user's service manager, or of a
-/// non-transient service. Units created by `systemd-run` hold user workloads, and the agent's unit holds the processes
+/// Returns whether a process in `cgroup` is part of the system: of the system's or a user's service manager, of a
+/// user's session, or of a non-transient service. Units created by `systemd-run` hold user workloads, and the agent's unit holds the processes
 /// that came from other hosts.
 pub fn is_system_daemon(cgroup: &str) -> bool {
     let mut parts = cgroup.split('/').filter(|part| !part.is_empty());
     match parts.next() {
         Some("init.scope") => true,
         Some("system.slice") => !parts.next().is_some_and(holds_work),
-        Some("user.slice") => parts.any(|part| part == "init.scope"),
+        Some("user.slice") => parts.any(|part| part == "init.scope" || part == SESSION_SLICE),
         _ => false,
     }
 }
@@ -182,6 +182,9 @@ fn holds_work(unit: &str) -> bool {
         unit.starts_with("run-") && (unit.ends_with(".service") || unit.ends_with(".scope"));
     transient || unit == AGENT_UNIT
 }
+
+/// Where a user manager runs what its session cannot do without, such as the session bus (systemd.special(7)).
+pub(super) const SESSION_SLICE: &str = "session.slice";
 
 /// The helpers that podman runs outside its containers.
 const PODMAN_HELPERS: [&str; 2] = ["conmon", "aardvark-dns"];
