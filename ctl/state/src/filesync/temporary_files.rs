@@ -109,8 +109,10 @@ fn list(directory: &Path) -> Vec<Candidate> {
 /// Returns a time shortly before the process started.
 pub(super) fn started(image: &Image) -> Option<SystemTime> {
     let since_boot = Duration::from_millis(start_time(image.host_pid())?.saturating_mul(TICK_MS));
+    // First, so that a delay between the two readings makes the result earlier.
+    let now = SystemTime::now();
     let uptime = Duration::from(clock_gettime(ClockId::CLOCK_BOOTTIME).ok()?);
-    SystemTime::now().checked_sub(uptime.saturating_sub(since_boot).saturating_add(SLACK))
+    now.checked_sub(uptime.saturating_sub(since_boot).saturating_add(SLACK))
 }
 
 /// Reads the arguments of a process and the start of its heap, as far as they are readable and `budget` allows.
