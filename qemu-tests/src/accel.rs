@@ -40,7 +40,9 @@ impl Accel {
     pub fn processor(self, model: &str) -> String {
         match self {
             Self::Kvm => model.to_owned(),
-            Self::Tcg | Self::Counting => format!("{model},-erms,-fsrm,-fsrs,-fsrc,-fzrm"),
+            // Each of the emulator's many TLB misses walks one level less.
+            Self::Tcg => format!("{},-la57", Self::Counting.processor(model)),
+            Self::Counting => format!("{model},-erms,-fsrm,-fsrs,-fsrc,-fzrm"),
         }
     }
 

@@ -68,6 +68,36 @@ stage() {
 	fi
 }
 
+# beside FUNCTION runs stages in the background, on the core that the others leave idle. Their output and their results come
+# with the next `rejoin`.
+beside() {
+	mkdir -p "$TEST_LOGS"
+	rm -f "$TEST_LOGS/beside.results"
+	(
+		TEST_PASSED=0 TEST_FAILED=0 TEST_SKIPS=() TEST_FAILURES=() TEST_TIMES=()
+		"$1"
+		declare -p TEST_PASSED TEST_FAILED TEST_SKIPS TEST_FAILURES TEST_TIMES |
+			sed -E 's/^(declare -[-a]) TEST_/\1 BESIDE_/' >"$TEST_LOGS/beside.results"
+	) >"$TEST_LOGS/beside.log" 2>&1 &
+	TEST_BESIDE=$!
+}
+
+rejoin() {
+	[ -n "${TEST_BESIDE:-}" ] || return 0
+	wait "$TEST_BESIDE" || true
+	TEST_BESIDE=
+	cat "$TEST_LOGS/beside.log" >&2
+	if ! . "$TEST_LOGS/beside.results"; then
+		fail "the stages in the background" "they have not come to an end"
+		return
+	fi
+	pass "$BESIDE_PASSED"
+	TEST_FAILED=$((TEST_FAILED + BESIDE_FAILED))
+	TEST_SKIPS+=("${BESIDE_SKIPS[@]}")
+	TEST_FAILURES+=("${BESIDE_FAILURES[@]}")
+	TEST_TIMES+=("${BESIDE_TIMES[@]}")
+}
+
 # unit_test_needs TEST REASON COMMAND… skips a unit test, and says why, unless the command succeeds.
 unit_test_needs() {
 	if ! "${@:3}"; then
