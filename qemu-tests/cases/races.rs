@@ -22,6 +22,8 @@ const STILL_HERE: i32 = 10;
 /// Calls of `explain` in a thorough run, and how many come between two migrations.
 const EXPLAINS: usize = 10_000;
 const EXPLAINS_PER_ROUND: usize = 200;
+/// The rounds of those for programs that are refused. Each refusal is first tried again for seconds.
+const REFUSED_ROUNDS: u32 = 2;
 /// How often a migration may be refused before it comes to its pre-copy.
 const ATTEMPTS: usize = 5;
 
@@ -82,11 +84,12 @@ fn abort_precopy(agents: &Agents<'_>, pid: u32) -> Result<()> {
 fn races(cluster: &Cluster) -> Result<()> {
     let agents = agents(cluster)?;
     let guest = cluster.guest(0);
-    let (rounds, explains) = match extent::is_thorough() {
-        true => (EXPLAINS / EXPLAINS_PER_ROUND / 2, EXPLAINS_PER_ROUND),
-        false => (1, 4),
-    };
-    for is_movable in [true, false] {
+    let all = (EXPLAINS / EXPLAINS_PER_ROUND) as u32;
+    for (is_movable, rounds) in [(true, all - REFUSED_ROUNDS), (false, REFUSED_ROUNDS)] {
+        let (rounds, explains) = match extent::is_thorough() {
+            true => (extent::rounds(rounds), EXPLAINS_PER_ROUND),
+            false => (1, 4),
+        };
         let workload = Workload::start(guest, &format!("races movable={}", u8::from(is_movable)))?;
         let pids = children(guest, &workload)?;
         ensure!(pids.len() >= 3, "{}", workload.text(guest)?);
