@@ -173,7 +173,11 @@ fn missing(cluster: &Cluster) -> Result<()> {
     let (node1, node2) = (cluster.guest(0), cluster.guest(1));
     let workload = Workload::start(node1, &format!("f2_copies dir={PLACE}"))?;
     let pid = workload.pid;
-    let (code, text) = json(node1, &agents, &format!("migrate --json {pid} node2"))?;
+    let (code, text) = json(
+        node1,
+        &agents,
+        &format!("migrate --json --home=never {pid} node2"),
+    )?;
     ensure!(
         code == Some(exit::NOT_MOVABLE),
         "without the option: {text}"

@@ -49,6 +49,11 @@ pub(crate) fn cases() -> Vec<Case> {
         .timeout(180)
         .shares_agents(),
         Case::new(
+            "f2_tree_tmpfs: a working directory on tmpfs goes along without an option",
+            on_tmpfs,
+        )
+        .shares_agents(),
+        Case::new(
             "f2_tree_limits: a system, scratch, home or huge directory is not copied by accident",
             limits,
         )
@@ -117,7 +122,12 @@ fn inputs(cluster: &Cluster) -> Result<()> {
     let script = format!("{INPUTS}; {VARIED}; mkdir ../more; echo more >../more/file");
     let workload = start(cluster, &script, "job=reads")?;
     let (pid, more) = (workload.pid, format!("--copy-dir {PLACE}/more"));
-    told(&agents, &format!("explain {pid}"), 0, "directory-stays")?;
+    told(
+        &agents,
+        &format!("explain --home=never {pid}"),
+        0,
+        "directory-stays",
+    )?;
     let command = format!("migrate --dry-run --copy-files {pid} node2");
     let text = told(&agents, &command, 0, "directory-copied")?;
     ensure!(text.contains(&format!("{JOB} (10 files, 26 B)")), "{text}");
@@ -175,6 +185,22 @@ fn results(cluster: &Cluster) -> Result<()> {
     copy(cluster, &agents, &workload, (0, 1), "")?;
     workload.finish(cluster.guest(1))?;
     clear(cluster)
+}
+
+fn on_tmpfs(cluster: &Cluster) -> Result<()> {
+    const JOB: &str = "/dev/shm/f2-job";
+    let agents = agents(cluster)?;
+    cluster.guest(0).run_ok(&format!("mkdir {JOB}"))?;
+    let command = format!("f2_directory.py dir={JOB} job=appends pause=20");
+    let workload = Workload::start(cluster.guest(0), &command)?;
+    is_named(
+        &copy(cluster, &agents, &workload, (0, 1), "")?,
+        "directory-copied",
+    )?;
+    copy(cluster, &agents, &workload, (1, 0), "")?;
+    workload.finish(cluster.guest(0))?;
+    cluster.in_each_guest(|_, guest| guest.run_ok(&format!("rm -r {JOB}")))?;
+    Ok(())
 }
 
 fn sqlite(cluster: &Cluster) -> Result<()> {

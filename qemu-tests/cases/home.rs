@@ -61,6 +61,39 @@ pub(crate) fn cases() -> Vec<Case> {
         )
         .shares_agents(),
         case(
+            "home_passing: pipes and sockets that are passed over a relayed socket are relayed, and other files truncate",
+            "home_streams.py passing",
+        )
+        .shares_agents(),
+        case(
+            "home_c7_c8_c9: a job finds its inputs at home, and its results and database stay whole over two hosts and back",
+            "home_files.py jobs",
+        )
+        .guests(3),
+        case(
+            "home_files_calls: system calls act on the home node's directory with the user's rights",
+            "home_files.py calls",
+        )
+        .shares_agents(),
+        case(
+            "home_files_locks: locks exclude the processes at home, and are held across migrations",
+            "home_files.py locks",
+        )
+        .guests(3),
+        case(
+            "home_files_faults: served files outlive both agents, and without the home node paths are the destination's",
+            "home_files.py faults",
+        ),
+        case(
+            "home_files_away: a job whose files are on both hosts goes on while its home node is unreachable",
+            "home_files.py away",
+        )
+        .thorough(),
+        case(
+            "home_shutdown: the signal of a shutdown without systemd does not reach the process, whatever its limits",
+            "home_parent.py shutdown",
+        ),
+        case(
             "home_refusals: what would keep a relay from working is refused, and the process goes on",
             "home_streams.py refusals",
         ),

@@ -459,7 +459,10 @@ fn with_local_file(cluster: &Cluster, spoil: &str, code: &str) -> Result<()> {
     node1.run_ok(make)?;
     node2.run_ok(&format!("{make}; {spoil}"))?;
     let workload = Workload::start(node1, "f1_files local=/root/local")?;
-    let output = agents.pmigctl(0, &format!("migrate --json {} node2", workload.pid))?;
+    let output = agents.pmigctl(
+        0,
+        &format!("migrate --json --home=never {} node2", workload.pid),
+    )?;
     ensure!(
         output.code == Some(exit::NOT_MOVABLE),
         "expected exit code {}\n{output}",

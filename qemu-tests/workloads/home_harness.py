@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0
 """What the scripts of cases/home.rs share: requests to the harness, and a user's terminal."""
 
+import ast
 import fcntl
 import itertools
 import json
@@ -9,6 +10,7 @@ import pty
 import re
 import select
 import struct
+import subprocess
 import sys
 import termios
 import time
@@ -76,6 +78,33 @@ class Moved:
         until(self.host, f"test ! -e /proc/{self.pid}")
 
 
+class Evaluator(Moved):
+    """Python as nobody, which evaluates what it is told."""
+
+    def __init__(self, cwd, **more):
+        pipe = subprocess.PIPE
+        command = [*NOBODY, f"{HERE}/home_eval.py"]
+        self.child = subprocess.Popen(command, cwd=cwd, stdin=pipe, stdout=pipe, stderr=subprocess.STDOUT, text=True, bufsize=1, **more)
+        super().__init__(int(re.fullmatch(r"ready (\d+)\.\n", self.child.stdout.readline())[1]))
+
+    def tell(self, line):
+        self.child.stdin.write(f"{line}\n")
+
+    def answer(self):
+        line = self.child.stdout.readline()
+        assert not line.startswith("Traceback"), line + self.child.stdout.read()
+        return ast.literal_eval(line)
+
+    def __call__(self, line, expected=None):
+        self.tell(line)
+        found = self.answer()
+        assert found == expected, f"{line}: {found!r} and not {expected!r}"
+
+    def end(self):
+        self.child.stdin.close()
+        assert self.child.wait() == 0
+
+
 class Terminal:
     """A program on a pty of its own, as under sshd."""
 
@@ -120,6 +149,6 @@ def main(scenarios):
     try:
         scenarios[sys.argv[1]](*map(int, sys.argv[2:]))
         for host in (0, 1):
-            until(host, 'test -z "$(ls /var/lib/pmig/ties)" && ! pgrep -r RSDT "^pmig-(proxy|witness|deputy)"')
+            until(host, 'test -z "$(ls /var/lib/pmig/ties)" && ! pgrep -r RSDT "^pmig-(proxy|witness|deputy|export|homefs)"')
     finally:
         print(f"REQUEST {next(_numbers)} end", flush=True)

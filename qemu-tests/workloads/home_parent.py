@@ -108,6 +108,28 @@ def signals():
     moved.wait_for_end()
 
 
+def shutdown():
+    child, moved = start(JOB)
+    # No deputy could start under these.
+    run(0, f"prlimit --pid {child.pid} --nofile=3:3 --stack=8192:8192 --data=4096:4096")
+    moved.move(1, *TIES)
+    run(1, f"prlimit --pid {moved.pid} --stack=unlimited --data=unlimited")
+    assert answer(child, "one").startswith("got one on node2")
+    child.stdin.write("exit 42\n")
+    assert child.wait() == 42
+
+    child = subprocess.Popen(["sleep", "600"], cwd="/", stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+    moved = Moved(child.pid).move(1, "parent")
+    wait_for(lambda: relays(0)[0]["connected"], "the link")
+    run(0, f"kill -TERM {child.pid} $(pgrep -f '^{TOOL} .*agent')")
+    assert child.wait() == -signal.SIGTERM
+    ask("await-death", 0)
+    ask("start", 0)
+    until(1, 'test -z "$(ls /var/lib/pmig/ties)"')
+    moved.wait_for_state("S")
+    run(1, f"kill {moved.pid}")
+
+
 def commit(host, fault):
     """Lets an agent die during a first and a second migration. The process must be on one host, with its ties."""
     child, moved = start(JOB)
@@ -137,4 +159,4 @@ def commits():
         commit("destination", f"destination:{fault}:kill")
 
 
-main({"waits": waits, "signals": signals, "commits": commits})
+main({"waits": waits, "signals": signals, "commits": commits, "shutdown": shutdown})

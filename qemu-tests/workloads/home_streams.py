@@ -19,6 +19,7 @@ from home_harness import (
     HERE,
     PATIENCE,
     TOOL,
+    Evaluator,
     Moved,
     ask,
     main,
@@ -147,6 +148,40 @@ def sockets():
         assert late.connect_ex(served) != 0
 
 
+def passing():
+    own, theirs = socket.socketpair()
+    own.settimeout(PATIENCE)
+    job = Evaluator("/", pass_fds=[theirs.fileno()])
+    job(f"end = socket.socket(fileno={theirs.fileno()})")
+    theirs.close()
+    job.move(1, "parent", "pipe", "unix-socket")
+    (reader, writer), (near, far) = os.pipe(), socket.socketpair(type=socket.SOCK_SEQPACKET)
+    socket.send_fds(own, [b"two"], [reader, far.fileno()])
+    os.close(reader)
+    far.close()
+    job("data, (source, packets), flags, _ = socket.recv_fds(end, 9, 2)")
+    job("data, flags, socket.socket(fileno=os.dup(packets)).type.value", (b"two", 0, socket.SOCK_SEQPACKET))
+    job("reader, sink = os.pipe(); socket.send_fds(end, [b'back'], [reader]); os.close(reader)")
+    data, (back,), flags, _ = socket.recv_fds(own, 9, 1)
+    assert (data, flags) == (b"back", 0)
+    for host in (0, None):
+        os.write(writer, b"down")
+        near.send(b"packet")
+        job("os.write(sink, os.read(source, 9)), os.write(packets, os.read(packets, 9))", (4, 6))
+        assert (os.read(back, 9), near.recv(9)) == (b"down", b"packet")
+        if host is not None:
+            job.move(host, "parent", "pipe", "unix-socket")
+    os.close(writer)
+    job("os.read(source, 9), os.close(sink)", (b"", None))
+    assert os.read(back, 9) == b""
+
+    socket.send_fds(own, [b"memory"], [os.memfd_create("stays")])
+    job("data, files, flags, _ = socket.recv_fds(end, 9, 1)")
+    job("data, bool(flags & socket.MSG_CTRUNC), {os.read(file, 1) for file in files}", (b"memory", True, {b""}))
+    job.end()
+    assert near.recv(9) == b""
+
+
 def refusals():
     listener = socket.create_server((own_address(), 0))
     served = listener.getsockname()
@@ -254,4 +289,4 @@ def faults(mebibytes, count):
     assert child.wait() == 0
 
 
-main({"pipelines": pipelines, "sockets": sockets, "refusals": refusals, "faults": faults})
+main({"pipelines": pipelines, "sockets": sockets, "passing": passing, "refusals": refusals, "faults": faults})

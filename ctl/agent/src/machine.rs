@@ -175,6 +175,11 @@ pub trait Destination: fmt::Debug {
     fn pid(&self) -> u32;
     /// Sets the source's agent, which is the home node of ties that are new.
     fn comes_from(&mut self, _source: &PeerAddress) {}
+
+    /// Connects to the home node for the directories that it serves. Follows [`Self::comes_from`].
+    fn reach_home(&mut self) -> Result<(), Failure> {
+        Ok(())
+    }
     /// Returns notes on what will be different here.
     fn notes(&self) -> Vec<String>;
     /// Restores the part of `captured` that needs no pages. Creates new vessels if the processes have changed since the

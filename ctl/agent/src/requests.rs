@@ -304,6 +304,7 @@ fn migrate_for(
     }
     let mut options = options.clone();
     options.without_directories = true;
+    options.without_homefs = true;
     migrate(agent, &request, &options, stream)
 }
 

@@ -8,6 +8,7 @@ use pmig_proto::MigrateOptions;
 use pmig_proto::ObstacleReport;
 use pmig_state::compat::facts::HostFacts;
 use pmig_state::filesync::trees::select;
+use pmig_state::resources::homefs::image::HomefsImage;
 use pmig_state::resources::ties::image::TiesImage;
 
 /// The result of surveying running processes.
@@ -32,7 +33,9 @@ pub struct Survey {
 impl Survey {
     /// Returns whether it uses a feature that the destination may lack.
     pub fn depends_on_peer(&self) -> bool {
-        select::has_selected(&self.obstacles) || TiesImage::among(&self.records).is_some()
+        select::has_selected(&self.obstacles)
+            || TiesImage::among(&self.records).is_some()
+            || HomefsImage::among(&self.records).is_some()
     }
 
     /// Turns off in `options` what the destination at `address` with these `facts` cannot do. Returns whether this
@@ -45,12 +48,16 @@ impl Survey {
     ) -> bool {
         options.without_directories |= select::is_unknown_to(facts);
         // Behind ssh it could not connect back.
-        let relays = !address.is_by_ssh()
-            && HostFacts::from_bytes(facts).is_ok_and(|facts| facts.relay != 0);
+        let facts = HostFacts::from_bytes(facts)
+            .ok()
+            .filter(|_| !address.is_by_ssh());
+        let relays = facts.as_ref().is_some_and(|facts| facts.relay != 0);
+        options.without_homefs |= !facts.is_some_and(|facts| facts.has_homefs);
         if !relays {
             options.home = HomeMode::Never;
         }
         (options.without_directories && select::has_selected(&self.obstacles))
             || (!relays && TiesImage::among(&self.records).is_some())
+            || (options.without_homefs && HomefsImage::among(&self.records).is_some())
     }
 }

@@ -32,4 +32,7 @@ pub struct MigrateOptions {
     /// No tree can be copied: the destination is too old, or the request is not root's. Set by the agent.
     #[serde(skip)]
     pub without_directories: bool,
+    /// No directory can be served, for the same reasons.
+    #[serde(skip)]
+    pub without_homefs: bool,
 }

@@ -8,11 +8,11 @@
 //! ([`Event::Readable`]), and reads when the proxy has seen a task wait for it ([`Event::Want`]).
 
 use crate::frame::Kind;
-use crate::frame::Notice;
 use crate::frame::MAX_BODY;
 use crate::mailbox;
 use crate::message::Event;
 use crate::message::Message;
+use crate::passing::Passing;
 use crate::spec::ChannelSpec;
 use crate::spec::Endpoint;
 use crate::stream::Stream;
@@ -22,12 +22,12 @@ use nix::sys::socket::sockopt;
 use nix::sys::socket::MsgFlags;
 use nix::sys::socket::Shutdown;
 use pmig_sys::job;
+use pmig_sys::net::rights;
 use pmig_sys::terminal::Termios;
 use pmig_wire::netlink::ANY_BYTES;
 use serde::Deserialize;
 use serde::Serialize;
 use std::collections::VecDeque;
-use std::io::IoSliceMut;
 use std::os::fd::AsFd;
 use std::os::fd::AsRawFd;
 use std::os::fd::OwnedFd;
@@ -94,6 +94,9 @@ pub(crate) struct Channel {
     pub(crate) flow: Flow,
     /// At home: whether the deputy is in the background of this terminal.
     pub(crate) is_background: bool,
+    pub(crate) passing: Passing,
+    /// For a passed file: see [`crate::spec::ProxySetup::identities`].
+    pub(crate) identity: Option<u64>,
 }
 
 impl Channel {
@@ -111,6 +114,8 @@ impl Channel {
             fd,
             flow,
             is_background: false,
+            passing: Passing::default(),
+            identity: None,
         }
     }
 
@@ -209,6 +214,7 @@ impl Channel {
         match event {
             Event::Data => {
                 let cost = data.len() as u64 + OVERHEAD;
+                self.passing.attach(self.flow.received);
                 self.enqueue(Item::Data(data, cost), cost, stream);
             }
             Event::Termios(termios) => self.enqueue(Item::Termios(termios), OVERHEAD, stream),
@@ -238,7 +244,10 @@ impl Channel {
                 }
             }
             Event::Window(size) if self.side == Side::Remote => self.resize(size),
-            Event::Readable | Event::Want(_) | Event::Window(_) => {}
+            Event::Passed(spec) if matches!(self.spec.endpoint, Endpoint::Unix { .. }) => {
+                self.accept_passed(spec, stream)
+            }
+            Event::Readable | Event::Want(_) | Event::Window(_) | Event::Passed(_) => {}
         }
     }
 
@@ -259,7 +268,7 @@ impl Channel {
     pub(crate) fn flush(&mut self, stream: &mut Stream) {
         while let Some(item) = self.flow.inbox.pop_front() {
             let cost = match item {
-                Item::Data(data, cost) => match self.write(&data) {
+                Item::Data(data, cost) => match self.write(&data, cost) {
                     Ok(()) => cost,
                     Err(Errno::EAGAIN) => {
                         self.flow.inbox.push_front(Item::Data(data, cost));
@@ -308,15 +317,25 @@ impl Channel {
     }
 
     /// Writes the rest of `data`, and counts in [`Flow::written`] how far it got.
-    fn write(&mut self, data: &[u8]) -> nix::Result<()> {
+    fn write(&mut self, data: &[u8], cost: u64) -> nix::Result<()> {
         if self.is_home_terminal() {
             return self.write_output(data);
+        }
+        // Data without a cost was unread on the last host, and has no position.
+        let passed = (cost != 0).then(|| self.passing.send(&self.fd, self.flow.delivered, data));
+        match passed.flatten().map(|sent| sent.map_err(errno)) {
+            Some(Ok(count)) if count >= data.len() => return Ok(()),
+            Some(Ok(count)) => self.flow.written = count,
+            // The receiver takes no file descriptors, or too many are in flight.
+            None | Some(Err(Errno::EPERM | Errno::ETOOMANYREFS)) => {}
+            Some(Err(errno)) => return Err(errno),
         }
         let flags = MsgFlags::MSG_DONTWAIT | MsgFlags::MSG_NOSIGNAL;
         loop {
             let rest = data.get(self.flow.written..).unwrap_or_default();
             self.flow.written += match self.spec.endpoint {
-                Endpoint::Pipe { .. } if self.spec.is_shared => {
+                Endpoint::Pipe { .. } if self.spec.is_shared || self.was_passed() => {
+                    self.ensure_ready(libc::POLLOUT)?;
                     nix::unistd::write(&self.fd, atomic_part(rest))?
                 }
                 Endpoint::Pipe { .. } | Endpoint::Terminal { .. } => {
@@ -333,6 +352,7 @@ impl Channel {
     /// Gives up writing, and tells the other end to stop reading.
     pub(crate) fn close_sink(&mut self, stream: &mut Stream) {
         self.flow.inbox.clear();
+        self.passing.discard();
         if !std::mem::replace(&mut self.flow.is_written_out, true) {
             self.tell(stream, Event::Closed);
         }
@@ -397,7 +417,9 @@ impl Channel {
     fn read_bytes(&mut self, stream: &mut Stream, buffer: &mut [u8]) -> nix::Result<()> {
         let count = match self.spec.endpoint.is_socket() {
             true => self.receive_from_socket(stream, buffer)?,
-            false => nix::unistd::read(&self.fd, buffer)?,
+            false => self
+                .ensure_ready(libc::POLLIN)
+                .and_then(|()| nix::unistd::read(&self.fd, buffer))?,
         };
         if count == 0 {
             return Err(Errno::ENODATA);
@@ -424,17 +446,17 @@ impl Channel {
         Ok(())
     }
 
-    fn receive_from_socket(&self, stream: &mut Stream, buffer: &mut [u8]) -> nix::Result<usize> {
-        let mut parts = [IoSliceMut::new(buffer)];
-        let flags = MsgFlags::MSG_DONTWAIT;
-        let message = socket::recvmsg::<()>(self.fd.as_raw_fd(), &mut parts, None, flags)?;
-        let has_rights = message.flags.contains(MsgFlags::MSG_CTRUNC)
-            && socket::getsockopt(&self.fd, sockopt::PassCred) == Ok(false);
-        if has_rights && matches!(self.spec.endpoint, Endpoint::Unix { .. }) {
-            let text = "file descriptors that were passed over a relayed unix socket are closed";
-            stream.notify(&Notice::Log(text.to_owned()));
+    fn receive_from_socket(
+        &mut self,
+        stream: &mut Stream,
+        buffer: &mut [u8],
+    ) -> nix::Result<usize> {
+        let (count, files, is_truncated) =
+            rights::receive_now(self.fd.as_fd(), buffer).map_err(errno)?;
+        if matches!(self.spec.endpoint, Endpoint::Unix { .. }) {
+            self.announce(files, is_truncated, stream);
         }
-        Ok(message.bytes)
+        Ok(count)
     }
 
     /// Reads all that the file has, beyond the window if need be. Returns whether that was all.
@@ -446,6 +468,10 @@ impl Channel {
         }
         false
     }
+}
+
+fn errno(error: std::io::Error) -> Errno {
+    error.raw_os_error().map_or(Errno::EIO, Errno::from_raw)
 }
 
 /// Makes closing a TCP socket reset its connection.

@@ -54,7 +54,24 @@ impl Channels {
         for channel in self.all.values_mut() {
             each(channel, &mut self.stream, &mut self.buffer);
         }
+        self.tidy();
+    }
+
+    /// Adds the channels that were passed, and closes those that are over.
+    pub(crate) fn tidy(&mut self) {
+        let passed = self
+            .all
+            .values_mut()
+            .flat_map(|one| one.passing.channels.drain(..));
+        let passed: Vec<Channel> = passed.collect();
         self.all.retain(|_, channel| !channel.is_over());
+        passed
+            .into_iter()
+            .for_each(|channel| self.add_passed(channel));
+    }
+
+    fn add_passed(&mut self, channel: Channel) {
+        self.all.entry(channel.spec.id).or_insert(channel);
     }
 
     /// Removes all channels.
@@ -90,7 +107,7 @@ impl Channels {
                 channel.on_ready(entry, &mut self.stream, &mut self.buffer);
             }
         }
-        self.all.retain(|_, channel| !channel.is_over());
+        self.tidy();
         Ok(match first[0].revents & !libc::POLLOUT {
             0 => Vec::new(),
             _ => self.stream.receive(),
@@ -101,9 +118,13 @@ impl Channels {
     pub(crate) fn deliver(&mut self, id: ChannelId, event: Event, data: Vec<u8>) {
         if let Some(channel) = self.all.get_mut(&id) {
             channel.receive(event, data, &mut self.stream, &mut self.buffer);
+            let passed = std::mem::take(&mut channel.passing.channels);
             if channel.is_over() {
                 self.all.remove(&id);
             }
+            passed
+                .into_iter()
+                .for_each(|channel| self.add_passed(channel));
         }
     }
 

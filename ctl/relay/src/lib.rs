@@ -16,9 +16,11 @@
 pub mod channel;
 mod channels;
 pub mod deputy;
+pub mod files;
 pub mod frame;
 pub mod mailbox;
 pub mod message;
+mod passing;
 pub mod program;
 pub mod proxy;
 pub mod spec;
@@ -37,8 +39,11 @@ use std::io;
 /// later, so they only ever grow: variants are added at the end, and fields never.
 pub const VERSION: u32 = 1;
 
-/// Runs as the deputy or the proxy that the first message in the mailbox describes.
-pub fn run(startup: Startup) -> io::Result<()> {
+/// Runs one end of homefs, with the file descriptors of its setup.
+pub type Homefs = fn(Mailbox, files::FilesSetup, Vec<std::os::fd::OwnedFd>) -> io::Result<()>;
+
+/// Runs as what the first message in the mailbox describes.
+pub fn run(startup: Startup, homefs: Homefs) -> io::Result<()> {
     let fd = std::env::var(DEPUTY_VARIABLE).ok();
     let fd = fd.and_then(|text| text.parse().ok());
     let fd = fd.ok_or_else(|| io::Error::other("only the pmig agent starts this program"))?;
@@ -48,5 +53,10 @@ pub fn run(startup: Startup) -> io::Result<()> {
     match Mailbox::open(own, spare)? {
         (mailbox, Setup::Deputy(setup), files) => deputy::run(mailbox, setup, files, &forker),
         (mailbox, Setup::Proxy(setup), files) => proxy::run(mailbox, *setup, files),
+        (mailbox, Setup::Files(setup), files) => homefs(mailbox, setup, files),
+        (mailbox, Setup::Trial, _) => {
+            mailbox.sign(mailbox::STARTED);
+            Ok(())
+        }
     }
 }

@@ -64,6 +64,10 @@ pub enum Order {
     /// To a proxy: answer on the socket that comes with this, with `Result<scrollback, reason>` and a pty master. Leave
     /// the master alone until that socket is closed.
     Attach,
+    /// To a file server: use the stream socket that comes with this for the client of this session.
+    Session(u32),
+    /// To a file server: these processes are frozen, and hold locks through the open files that come with this.
+    Lend(Vec<u32>),
 }
 
 /// Creates a socket pair that keeps the boundaries of messages.
@@ -127,7 +131,8 @@ pub fn next_sign(mailbox: BorrowedFd<'_>) -> Option<u8> {
     (length == Ok(1)).then_some(sign[0])
 }
 
-pub(crate) fn entry(fd: BorrowedFd<'_>, events: i16) -> libc::pollfd {
+/// Returns an entry for `poll`.
+pub fn entry(fd: BorrowedFd<'_>, events: i16) -> libc::pollfd {
     libc::pollfd {
         fd: fd.as_raw_fd(),
         events,
@@ -137,7 +142,7 @@ pub(crate) fn entry(fd: BorrowedFd<'_>, events: i16) -> libc::pollfd {
 
 /// A relay's side of its mailbox.
 #[derive(Debug)]
-pub(crate) struct Mailbox {
+pub struct Mailbox {
     own: OwnedFd,
     _agent_end: OwnedFd,
 }
@@ -160,17 +165,24 @@ impl Mailbox {
         Ok((mailbox, setup, files))
     }
 
-    pub(crate) fn entry(&self) -> libc::pollfd {
+    /// Returns what to wait for.
+    pub fn entry(&self) -> libc::pollfd {
         entry(self.own.as_fd(), libc::POLLIN)
     }
 
     /// Returns the next order and its socket. One that this version does not know is dropped.
-    pub(crate) fn next(&self) -> Option<(Order, Option<OwnedFd>)> {
-        let (order, mut files) = receive(self.own.as_fd()).ok()?;
+    pub fn next(&self) -> Option<(Order, Option<OwnedFd>)> {
+        let (order, mut files) = self.next_with_files()?;
         Some((order, files.pop()))
     }
 
-    pub(crate) fn sign(&self, sign: u8) {
+    /// Returns the next order and all its file descriptors.
+    pub fn next_with_files(&self) -> Option<(Order, Vec<OwnedFd>)> {
+        receive(self.own.as_fd()).ok()
+    }
+
+    /// Writes [`STARTED`] or [`ALONE`].
+    pub fn sign(&self, sign: u8) {
         let flags = MsgFlags::MSG_DONTWAIT | MsgFlags::MSG_NOSIGNAL;
         // The relay holds the other end itself, and writes at most two bytes.
         let _ = nix::sys::socket::send(self.own.as_raw_fd(), &[sign], flags);

@@ -44,6 +44,8 @@ pub enum Message {
     },
     /// From the proxy: its descendants have ended too, and all their output has been sent.
     Finished,
+    /// A request or an answer of homefs, in the bytes that follow the message.
+    File,
 }
 
 /// The addressee of a signal.
@@ -78,4 +80,6 @@ pub enum Event {
     Termios(Termios),
     /// From the deputy: the terminal has this size now.
     Window(Window),
+    /// The next data comes with this file descriptor, or with one that cannot be relayed.
+    Passed(Option<ChannelSpec>),
 }

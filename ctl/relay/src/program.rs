@@ -1,6 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Finds the program `pmig-relay`, and recognizes the processes that run it.
+//! Finds and starts the program `pmig-relay`, and recognizes the processes that run it.
 
+use crate::files::FilesSetup;
+use crate::mailbox;
+use crate::spec::Setup;
 use nix::fcntl::fcntl;
 use nix::fcntl::FcntlArg;
 use nix::fcntl::SealFlag;
@@ -8,6 +11,7 @@ use pmig_sys::memory;
 use pmig_sys::procfs;
 use pmig_sys::procfs::stat::Stat;
 use pmig_sys::procfs::status::Status;
+use pmig_wire::netlink::DEPUTY_VARIABLE;
 use std::fs;
 use std::fs::File;
 use std::fs::Permissions;
@@ -15,11 +19,16 @@ use std::io;
 use std::os::fd::AsFd;
 use std::os::fd::AsRawFd;
 use std::os::fd::BorrowedFd;
+use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::FileExt;
 use std::os::unix::fs::PermissionsExt;
+use std::os::unix::process::CommandExt;
 use std::path::Path;
+use std::process::Command;
+use std::process::Stdio;
 use std::sync::OnceLock;
+use std::time::Duration;
 
 /// Where the package installs the program. A copy beside `pmigctl` is preferred.
 pub const INSTALLED: &str = "/usr/libexec/pmig/pmig-relay";
@@ -27,6 +36,12 @@ pub const INSTALLED: &str = "/usr/libexec/pmig/pmig-relay";
 pub(crate) const PROXY: &std::ffi::CStr = c"pmig-proxy";
 /// The `comm` of a deputy's successor.
 pub(crate) const SUCCESSOR: &std::ffi::CStr = c"pmig-deputy";
+/// The `comm` of a homefs server.
+pub const FILE_SERVER: &std::ffi::CStr = c"pmig-export";
+/// The `comm` of a homefs client.
+pub const FILE_CLIENT: &std::ffi::CStr = c"pmig-homefs";
+/// How long the program may take to start.
+const START_LIMIT: Duration = Duration::from_secs(30);
 
 /// Returns the program as a sealed memfd, whose pages all relays of this agent share.
 pub fn open() -> io::Result<BorrowedFd<'static>> {
@@ -37,7 +52,7 @@ pub fn open() -> io::Result<BorrowedFd<'static>> {
     let beside = std::env::current_exe()?.with_file_name("pmig-relay");
     let mut file = File::open(beside).or_else(|_| File::open(INSTALLED))?;
     let mut copy = File::from(memory::sealable_memfd(c"pmig-relay")?);
-    // It is first executed after the commit, when it is too late to refuse.
+    // A file that is kept cannot be replaced before the agent restarts.
     let mut magic = [0; 4];
     if file.read_exact_at(&mut magic, 0).is_err() || magic != *b"\x7fELF" {
         return Err(io::Error::other("not an ELF file"));
@@ -51,6 +66,69 @@ pub fn open() -> io::Result<BorrowedFd<'static>> {
     Ok(PROGRAM.get_or_init(|| program).as_fd())
 }
 
+/// The program as a child of the agent, which it outlives.
+#[derive(Debug)]
+pub struct Spawned {
+    /// Its PID.
+    pub pid: u32,
+    /// The agent's end of its mailbox.
+    pub mailbox: OwnedFd,
+}
+
+impl Spawned {
+    /// Executes the program as `name`. It waits for its setup, and ends if this is dropped first.
+    pub fn new(name: &std::ffi::CStr) -> io::Result<Self> {
+        let (mailbox, theirs) = mailbox::pair()?;
+        let mut child = Command::new(procfs::path::own_fd(open()?.as_raw_fd()))
+            .arg0(std::ffi::OsStr::from_bytes(name.to_bytes()))
+            .env_clear()
+            .env(DEPUTY_VARIABLE, "0")
+            .current_dir("/")
+            .process_group(0)
+            .stdin(theirs)
+            .stdout(Stdio::null())
+            .spawn()?;
+        let pid = child.id();
+        let reaper = std::thread::Builder::new().name("reaper".into());
+        reaper.spawn(move || child.wait())?;
+        Ok(Self { pid, mailbox })
+    }
+
+    /// Makes it one end of homefs.
+    pub fn start(&self, setup: FilesSetup, files: &[OwnedFd]) -> io::Result<()> {
+        // It is small, and the processes would lose their files with it.
+        fs::write(procfs::path::of(self.pid, "oom_score_adj"), "-1000")?;
+        self.set_up(&Setup::Files(setup), files)
+    }
+
+    fn set_up(&self, setup: &Setup, files: &[OwnedFd]) -> io::Result<()> {
+        let (own, pidfd) = (
+            self.mailbox.as_fd(),
+            pmig_sys::process::pidfd_open(self.pid)?,
+        );
+        let files: Vec<_> = [own]
+            .into_iter()
+            .chain(files.iter().map(AsFd::as_fd))
+            .collect();
+        mailbox::send(own, setup, &files)?;
+        mailbox::wait(&[own, pidfd.as_fd()], START_LIMIT)?;
+        match mailbox::next_sign(own) {
+            Some(mailbox::STARTED) => Ok(()),
+            _ => Err(io::Error::other("it does not start")),
+        }
+    }
+}
+
+/// Fails unless the program starts. A deputy executes it after the commit, when it is too late to refuse.
+pub fn check() -> io::Result<()> {
+    static WORKS: OnceLock<()> = OnceLock::new();
+    if WORKS.get().is_none() {
+        Spawned::new(c"pmig-relay")?.set_up(&Setup::Trial, &[])?;
+        WORKS.get_or_init(|| ());
+    }
+    Ok(())
+}
+
 /// Returns whether `executable`, a target of `/proc/PID/exe`, is that of a deputy or a proxy.
 pub fn is_relay(executable: &Path) -> bool {
     let path = executable.as_os_str().as_bytes();
@@ -62,6 +140,13 @@ pub fn is_proxy(pid: u32) -> bool {
     Stat::read(pid).is_ok_and(|stat| stat.comm() == Some(PROXY.to_bytes()))
         && is_run_by(pid)
         && Status::read(pid).is_ok_and(|status| status.uids() == Some([0; 4]))
+}
+
+/// Returns whether a process is a homefs client.
+pub fn is_file_client(pid: u32) -> bool {
+    Stat::read(pid).is_ok_and(|stat| stat.comm() == Some(FILE_CLIENT.to_bytes()))
+        && is_run_by(pid)
+        && Status::read(pid).is_ok_and(|status| matches!(status.uids(), Some([0, ..])))
 }
 
 /// Returns whether a process runs the program.

@@ -121,6 +121,10 @@ pub enum Setup {
     /// It comes with the scratch network namespace if [`ProxySetup::has_network`]; then for each channel with the proxy's
     /// end, except for a listener, and with the process's end if it [is on demand](ChannelSpec::is_on_demand).
     Proxy(Box<ProxySetup>),
+    /// One end of homefs.
+    Files(crate::files::FilesSetup),
+    /// Only show that the program starts.
+    Trial,
 }
 
 /// What a deputy needs to know.

@@ -41,9 +41,10 @@ pub struct Backlog {
 
 /// What has arrived.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Incoming {
+pub enum Incoming {
     /// A message and its data.
     Message(Message, Vec<u8>),
+    /// A notice.
     Notice(Notice),
 }
 
@@ -62,7 +63,7 @@ struct Link {
 
 /// One end of the stream.
 #[derive(Debug, Default)]
-pub(crate) struct Stream {
+pub struct Stream {
     unacked: VecDeque<Rc<Frame>>,
     unacked_bytes: usize,
     sent: u64,
@@ -92,7 +93,7 @@ impl Stream {
     }
 
     /// Replaces the link.
-    pub(crate) fn attach(&mut self, socket: OwnedFd) {
+    pub fn attach(&mut self, socket: OwnedFd) {
         let socket = UnixStream::from(socket);
         self.link = socket.set_nonblocking(true).ok().map(|()| Link {
             socket,
@@ -104,7 +105,8 @@ impl Stream {
         self.acknowledge();
     }
 
-    pub(crate) fn is_linked(&self) -> bool {
+    /// Returns whether it has a link.
+    pub fn is_linked(&self) -> bool {
         self.link.is_some()
     }
 
@@ -117,6 +119,20 @@ impl Stream {
         self.send_as(Kind::Message, message, &[]);
     }
 
+    pub(crate) fn next_sequence(&self) -> u64 {
+        self.sent
+    }
+
+    /// Sends a message with data.
+    pub fn send_with(&mut self, message: &Message, data: &[u8]) {
+        self.send_as(Kind::Message, message, data);
+    }
+
+    /// Returns how many bytes the other end has yet to acknowledge.
+    pub fn unacknowledged(&self) -> usize {
+        self.unacked_bytes
+    }
+
     pub(crate) fn send_as(&mut self, kind: Kind, message: &Message, data: &[u8]) {
         let frame = Rc::new(Frame::new(kind, self.sent, message, data));
         self.sent += 1;
@@ -126,12 +142,12 @@ impl Stream {
     }
 
     /// Sends a notice, if there is a link.
-    pub(crate) fn notify(&mut self, notice: &Notice) {
+    pub fn notify(&mut self, notice: &Notice) {
         self.enqueue(Rc::new(Frame::of(notice)));
     }
 
     /// Forgets the unacknowledged messages, which nobody will read.
-    pub(crate) fn abandon(&mut self) {
+    pub fn abandon(&mut self) {
         self.unacked.clear();
         self.unacked_bytes = 0;
     }
@@ -147,7 +163,7 @@ impl Stream {
     }
 
     /// Returns what to wait for. Without a link the entry is ignored.
-    pub(crate) fn entry(&self) -> libc::pollfd {
+    pub fn entry(&self) -> libc::pollfd {
         match &self.link {
             Some(link) if link.output.is_empty() => {
                 mailbox::entry(link.socket.as_fd(), libc::POLLIN)
@@ -162,7 +178,7 @@ impl Stream {
     }
 
     /// Writes as much as the link takes.
-    pub(crate) fn flush(&mut self) {
+    pub fn flush(&mut self) {
         let Some(link) = &mut self.link else { return };
         while let Some(frame) = link.output.front() {
             match link.socket.write(&frame.bytes()[link.written..]) {
@@ -179,7 +195,7 @@ impl Stream {
     }
 
     /// Writes everything, unless the link takes nothing for a second. For the last words before a stop or an exit.
-    pub(crate) fn flush_all(&mut self) {
+    pub fn flush_all(&mut self) {
         loop {
             self.flush();
             let mut entry = [self.entry()];
@@ -195,7 +211,7 @@ impl Stream {
     }
 
     /// Reads from the link. One that fails or breaks the protocol is dropped.
-    pub(crate) fn receive(&mut self) -> Vec<Incoming> {
+    pub fn receive(&mut self) -> Vec<Incoming> {
         let mut all = Vec::new();
         let Some(mut link) = self.link.take() else {
             return all;

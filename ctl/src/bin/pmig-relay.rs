@@ -1,4 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The deputy and the proxy: see [`pmig_relay`]. It is in this package so that it shares the dependencies of pmigctl.
+//! The deputy, the proxy and both ends of homefs: see [`pmig_relay`] and [`pmig_homefs`]. It is in this package so that it
+//! shares the dependencies of pmigctl.
 
-pmig_sys::single_threaded_main!(pmig_relay::run);
+fn run(startup: pmig_sys::job::Startup) -> std::io::Result<()> {
+    pmig_relay::run(startup, pmig_homefs::run)
+}
+
+pmig_sys::single_threaded_main!(run);

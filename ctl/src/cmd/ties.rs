@@ -5,6 +5,8 @@ use crate::cli::output;
 use crate::cmd::context::Context;
 use crate::cmd::table;
 use pmig_agent::client::Client;
+use pmig_core::obstacle::destination::DIRECTORY_LOCAL;
+use pmig_core::obstacle::source::TIE_FILES;
 use pmig_proto::ExitStatus;
 use pmig_proto::ObstacleReport;
 use pmig_proto::TieReport;
@@ -33,7 +35,19 @@ pub(super) fn among(obstacles: &[ObstacleReport]) -> Vec<Tie> {
             soft: *soft,
         })
     };
-    obstacles.iter().filter_map(tie).collect()
+    // The destination may prefer its own directory.
+    let is_declined = |note: &ObstacleReport| {
+        let mut local = obstacles
+            .iter()
+            .filter(|one| one.code == DIRECTORY_LOCAL.code);
+        note.code == TIE_FILES.code
+            && local.any(|one| one.object.starts_with(&format!("{} (", note.object)))
+    };
+    obstacles
+        .iter()
+        .filter(|note| !is_declined(note))
+        .filter_map(tie)
+        .collect()
 }
 
 /// Returns whether a process would lose more than its parent and its terminal with its home node.

@@ -21,6 +21,7 @@ use crate::resources::files::resource::FilesResource;
 use crate::resources::fown::resource::FownResource;
 use crate::resources::fsnotify::resource::FsnotifyResource;
 use crate::resources::ghost_files::resource::GhostFilesResource;
+use crate::resources::homefs::resource::HomefsResource;
 use crate::resources::hugetlb::resource::HugetlbResource;
 use crate::resources::inet::resource::InetResource;
 use crate::resources::io_uring::resource::IoUringResource;
@@ -126,6 +127,8 @@ pub(crate) static RESOURCES: &[&dyn Resource] = &[
     &MembershipResource,
     // After `tty`: the tree's own ptys need their indices, and the restore helper must have no controlling terminal yet.
     &TiesResource,
+    // After `locks`, whose capture replaces the lists that it adds to.
+    &HomefsResource,
 ];
 
 /// Returns the resource that decodes records of `kind`, or `None` if they are in the section of a process.
@@ -187,6 +190,7 @@ const _: fn(&Tree) = |tree| {
         services: _,
         container: _,
         landlock: _,
+        homefs: _,
         // These are checked by path.
         files: _,
         socket_states: _,
@@ -296,6 +300,7 @@ mod tests {
             (&FilesyncResource, &LandlockResource),
             (&NamespacesResource, &MembershipResource),
             (&TtyResource, &TiesResource),
+            (&LocksResource, &HomefsResource),
             (&FilesyncResource, &FsnotifyResource),
             (&FsnotifyResource, &KernelFilesResource),
         ];

@@ -414,6 +414,73 @@ pub fn may_be_shared(file: BorrowedFd<'_>) -> bool {
     found.map_or(true, |found| !OWN.contains(&found.filesystem_type()))
 }
 
+/// Writes at `offset`, or atomically at the end of the file. Returns the count.
+pub fn write_at(file: BorrowedFd<'_>, data: &[u8], offset: Option<u64>) -> io::Result<usize> {
+    let part = libc::iovec {
+        iov_base: data.as_ptr().cast_mut().cast(),
+        iov_len: data.len(),
+    };
+    let flags = offset.map_or(libc::RWF_APPEND, |_| 0);
+    let offset = libc::off_t::try_from(offset.unwrap_or(0)).map_err(io::Error::other)?;
+    // SAFETY: the vector describes `data`, which is only read.
+    let count = unsafe { libc::pwritev2(file.as_raw_fd(), &part, 1, offset, flags) };
+    Ok(check_errno(count as libc::c_long)? as usize)
+}
+
+/// An entry of a directory: `d_ino`, `d_off`, `d_type` and the name.
+pub type DirectoryEntry = (u64, u64, u8, Vec<u8>);
+
+/// Reads some entries of a directory from `offset` on, which is 0 or a `d_off`.
+pub fn entries(directory: BorrowedFd<'_>, offset: i64) -> io::Result<Vec<DirectoryEntry>> {
+    nix::unistd::lseek(directory, offset, nix::unistd::Whence::SeekSet)?;
+    let (mut buffer, fd) = (vec![0u8; 32 << 10], directory.as_raw_fd());
+    // SAFETY: the length is that of the buffer.
+    let length = check_errno(unsafe {
+        libc::syscall(libc::SYS_getdents64, fd, buffer.as_mut_ptr(), buffer.len())
+    })?;
+    let mut rest = &buffer[..length as usize];
+    // `struct linux_dirent64`
+    let next = || {
+        let (inode, more) = rest.split_first_chunk()?;
+        let (after, more) = more.split_first_chunk()?;
+        let (size, more) = more.split_first_chunk()?;
+        let (kind, name) = more.split_first()?;
+        let name = CStr::from_bytes_until_nul(name).ok()?.to_bytes().to_vec();
+        let entry = (
+            u64::from_ne_bytes(*inode),
+            u64::from_ne_bytes(*after),
+            *kind,
+            name,
+        );
+        rest = rest.get(usize::from(u16::from_ne_bytes(*size))..)?;
+        Some(entry)
+    };
+    Ok(std::iter::from_fn(next).collect())
+}
+
+/// Takes an exclusive or a shared `flock` lock without waiting, or with `None` releases it.
+pub fn flock(file: BorrowedFd<'_>, is_exclusive: Option<bool>) -> io::Result<()> {
+    let how = match is_exclusive {
+        Some(true) => libc::LOCK_EX,
+        Some(false) => libc::LOCK_SH,
+        None => libc::LOCK_UN,
+    };
+    // SAFETY: no pointer is passed.
+    check_errno(unsafe { libc::flock(file.as_raw_fd(), how | libc::LOCK_NB) }.into()).map(drop)
+}
+
+const HOMEFS_LOCKS_SIZE: usize = 16_000;
+/// The ioctl that reads the locks of an open file of homefs.
+pub const HOMEFS_LOCKS: u32 = nix::request_code_read!(0xf7, 0x6c, HOMEFS_LOCKS_SIZE) as u32;
+
+/// Returns the answer to [`HOMEFS_LOCKS`], followed by zeroes.
+pub fn homefs_locks(file: BorrowedFd<'_>) -> io::Result<Vec<u8>> {
+    let mut answer = vec![0u8; HOMEFS_LOCKS_SIZE];
+    // SAFETY: the buffer has the size that the command encodes.
+    let result = unsafe { libc::ioctl(file.as_raw_fd(), HOMEFS_LOCKS.into(), answer.as_mut_ptr()) };
+    check_errno(result.into()).map(|_| answer)
+}
+
 /// Flushes an open file's data and metadata to storage.
 pub fn sync(file: BorrowedFd<'_>) -> io::Result<()> {
     // SAFETY: no pointer is passed.

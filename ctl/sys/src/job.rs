@@ -133,7 +133,7 @@ pub struct Startup(());
 impl Startup {
     /// # Safety
     ///
-    /// Must be called first in `main`, and the program must never create a thread.
+    /// Must be called first in `main`, and the program must create no thread while it has this or a [`Forker`].
     pub unsafe fn new() -> Self {
         Self(())
     }
@@ -181,7 +181,8 @@ pub fn poll(files: &mut [libc::pollfd], timeout: Option<Duration>) -> io::Result
     }
 }
 
-/// Defines `main` as a call of `$run` with the [`Startup`]. The program must never create a thread.
+/// Defines `main` as a call of `$run` with the [`Startup`]. The program must create no thread while it has that or
+/// a [`Forker`].
 #[macro_export]
 macro_rules! single_threaded_main {
     ($run:path) => {

@@ -59,7 +59,7 @@ impl FileSystem {
     }
 
     /// Sets an option in mount(8) syntax.
-    fn set(&self, option: &str) -> io::Result<()> {
+    pub fn set(&self, option: &str) -> io::Result<()> {
         let (key, value) = option.split_once('=').unwrap_or((option, ""));
         let (key, value) = (CString::new(key)?, CString::new(value)?);
         match value.is_empty() {

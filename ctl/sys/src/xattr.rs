@@ -61,3 +61,18 @@ pub fn set(file: BorrowedFd<'_>, name: &CStr, value: &[u8]) -> io::Result<()> {
     check_errno(result.into())?;
     Ok(())
 }
+
+/// Sets an attribute of `path` to a value with these `XATTR_*` flags, or removes it. Follows symlinks.
+pub fn change(path: &CStr, name: &CStr, value: Option<(&[u8], i32)>) -> io::Result<()> {
+    let (path, name) = (path.as_ptr(), name.as_ptr());
+    // SAFETY: path and name are NUL-terminated, the length is that of the value.
+    let result = unsafe {
+        match value {
+            Some((bytes, flags)) => {
+                libc::setxattr(path, name, bytes.as_ptr().cast(), bytes.len(), flags)
+            }
+            None => libc::removexattr(path, name),
+        }
+    };
+    check_errno(result.into()).map(drop)
+}

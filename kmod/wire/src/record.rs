@@ -8,11 +8,6 @@ use zerocopy::Immutable;
 use zerocopy::IntoBytes;
 use zerocopy::KnownLayout;
 use zerocopy::Unaligned;
-use zerocopy_derive::FromBytes;
-use zerocopy_derive::Immutable;
-use zerocopy_derive::IntoBytes;
-use zerocopy_derive::KnownLayout;
-use zerocopy_derive::Unaligned;
 
 /// A reader that does not know the kind must refuse the stream.
 pub const FLAG_CRITICAL: u8 = 1;
@@ -21,8 +16,18 @@ pub const FLAG_CRITICAL: u8 = 1;
 pub const MAX_PAYLOAD: usize = 48 * 1024;
 
 /// The header of each record.
+// The derives have the names of the traits, and zerocopy exports both if another crate enables its feature `derive`.
 #[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    zerocopy_derive::FromBytes,
+    zerocopy_derive::IntoBytes,
+    zerocopy_derive::KnownLayout,
+    zerocopy_derive::Immutable,
+    zerocopy_derive::Unaligned,
 )]
 #[repr(C)]
 pub struct RecordHeader {
@@ -312,6 +317,8 @@ pub enum Kind {
     Autogroup = 226,
     /// [`crate::ties::Ties`]
     Ties = 227,
+    /// [`crate::ties::Homefs`]
+    Homefs = 228,
     /// [`crate::copy::CopiedRoot`]
     CopiedRoot = 230,
     /// [`crate::copy::CopiedNode`]
@@ -322,7 +329,7 @@ pub enum Kind {
 
 impl Kind {
     /// Every kind, in numerical order.
-    pub const ALL: [Kind; 138] = [
+    pub const ALL: [Kind; 139] = [
         Kind::Process,
         Kind::Limits,
         Kind::Clocks,
@@ -458,6 +465,7 @@ impl Kind {
         Kind::CgroupV1,
         Kind::Autogroup,
         Kind::Ties,
+        Kind::Homefs,
         Kind::CopiedRoot,
         Kind::CopiedNode,
         Kind::Database,

@@ -21,3 +21,15 @@ pub struct Ties {
 }
 const _: () = assert!(size_of::<Ties>() == 4);
 payload!(Ties, Ties, tail = true);
+
+/// The directories that are served from the home node. The tail is their description, in postcard encoding.
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
+)]
+#[repr(C)]
+pub struct Homefs {
+    /// Bytes of the description.
+    pub length: U32,
+}
+const _: () = assert!(size_of::<Homefs>() == 4);
+payload!(Homefs, Homefs, tail = true);

@@ -157,6 +157,7 @@ use pmig_wire::thread::Restart;
 use pmig_wire::thread::RestartKind;
 use pmig_wire::thread::SyscallDispatch;
 use pmig_wire::thread::Thread;
+use pmig_wire::ties::Homefs;
 use pmig_wire::ties::Ties;
 use pmig_wire::timer::IntervalTimer;
 use pmig_wire::timer::PosixTimer;
@@ -354,6 +355,15 @@ fn records() -> Vec<(&'static str, Vec<u8>)> {
             "ties",
             record(
                 &Ties {
+                    length: half(1).into(),
+                },
+                b"postcard",
+            ),
+        ),
+        (
+            "homefs",
+            record(
+                &Homefs {
                     length: half(1).into(),
                 },
                 b"postcard",

@@ -138,6 +138,7 @@ use pmig_wire::thread::Restart;
 use pmig_wire::thread::RestartKind;
 use pmig_wire::thread::SyscallDispatch;
 use pmig_wire::thread::Thread;
+use pmig_wire::ties::Homefs;
 use pmig_wire::ties::Ties;
 use pmig_wire::timer;
 use pmig_wire::timer::IntervalTimer;
@@ -208,6 +209,7 @@ fn parse(record: &Record<'_>) -> Result<(), DecodeError> {
         Kind::CgroupV1 => record.parse::<CgroupV1>().map(drop),
         Kind::Autogroup => record.parse::<Autogroup>().map(drop),
         Kind::Ties => record.parse::<Ties>().map(drop),
+        Kind::Homefs => record.parse::<Homefs>().map(drop),
         Kind::ProcessUsage => record.parse::<ProcessUsage>().map(drop),
         Kind::Memory => record.parse::<Memory>().map(drop),
         Kind::Vma => record.parse::<Vma>().map(drop),
@@ -356,6 +358,7 @@ fn shape(kind: Kind) -> (usize, bool) {
         Kind::CgroupV1 => of::<CgroupV1>(),
         Kind::Autogroup => of::<Autogroup>(),
         Kind::Ties => of::<Ties>(),
+        Kind::Homefs => of::<Homefs>(),
         Kind::ProcessUsage => of::<ProcessUsage>(),
         Kind::Memory => of::<Memory>(),
         Kind::Vma => of::<Vma>(),

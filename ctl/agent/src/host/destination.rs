@@ -13,18 +13,21 @@ use crate::machine::Captured;
 use crate::machine::Destination;
 use crate::machine::Parked;
 use crate::policy::Allowance;
+use crate::ties::homefs::LinkedClient;
 use pmig_net::transport::address::PeerAddress;
 use pmig_net::transport::Connection;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::MigrationId;
 use pmig_proto::Role;
+use pmig_relay::program::Spawned;
 use pmig_state::capture::leftovers::Leftovers;
 use pmig_state::compat::facts::HostClocks;
 use pmig_state::filesync::staging::StagedFiles;
 use pmig_state::host::found::Found;
 use pmig_state::host::view::NamespaceViewGuard;
 use pmig_state::image::capture_mode::CaptureMode;
+use pmig_state::image::paths::path_of;
 use pmig_state::image::tree::Tree;
 use pmig_state::memory::page_store::PageStore;
 use pmig_state::memory::postcopy::missing_pages::MissingPages;
@@ -146,6 +149,9 @@ pub(crate) struct HostDestination {
     pub(crate) migration: MigrationId,
     /// The source's agent.
     pub(crate) source: Option<PeerAddress>,
+    /// The client of their served directories, before and after it is linked.
+    pub(crate) homefs_client: Option<Spawned>,
+    pub(crate) linked_client: Option<LinkedClient>,
     pub(crate) options: SpawnOptions,
     pub(crate) allowance: Allowance,
     /// The page streams. Dropped before the vessels, whose memory they may hold.
@@ -186,13 +192,38 @@ impl Destination for HostDestination {
         self.source = Some(source.clone());
     }
 
+    fn reach_home(&mut self) -> Result<(), Failure> {
+        let Some((client, image)) = self
+            .homefs_client
+            .take()
+            .zip(self.tree.homefs.image.as_ref())
+        else {
+            return Ok(());
+        };
+        let link = || {
+            let table = self.machine.ties.as_deref().zip(self.source.as_ref());
+            let (table, source) = table.ok_or(io::ErrorKind::Unsupported)?;
+            let linked = LinkedClient::new(table, client, image, source)?;
+            // It waits for the link, which must not add to the downtime.
+            let mut all = image.directories.iter();
+            all.try_for_each(|one| path_of(&one.path).metadata().map(drop))
+                .map(|()| linked)
+        };
+        let linked =
+            link().map_err(pmig_proto::system_error("the directories of the home node"))?;
+        self.linked_client = Some(linked);
+        Ok(())
+    }
+
     fn notes(&self) -> Vec<String> {
         let notes = self.vessels.restorer.notes().iter();
         notes.chain(&self.note).cloned().collect()
     }
 
     fn build(&mut self, captured: &Captured) -> Result<(), Failure> {
-        let tree = allowed_tree(&captured.records, &self.allowance, self.migration)?;
+        let mut tree = allowed_tree(&captured.records, &self.allowance, self.migration)?;
+        // What is mounted was decided from the survey.
+        tree.homefs = self.tree.homefs.clone();
         tree.require_complete()
             .map_err(failure(FailureCode::ProtocolError))?;
         let failed = failure(FailureCode::RestoreFailed);
@@ -468,6 +499,11 @@ impl Destination for HostDestination {
         let postcopy_receiver = self.postcopy_receiver.as_ref();
         let ties = self.machine.transition(self.migration, Role::Destination);
         let record_proxy = || {
+            if let Some((client, table)) =
+                self.linked_client.as_ref().zip(self.machine.ties.as_ref())
+            {
+                client.keep(table, pid)?;
+            }
             let Some((proxy, image)) = proxy.as_ref().zip(self.tree.ties.image.as_ref()) else {
                 return Ok(());
             };

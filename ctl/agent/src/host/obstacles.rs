@@ -98,8 +98,12 @@ impl HostMachine {
             ];
             all.retain(|found| !image.has_parent || !kept.contains(&found.obstacle));
             all.extend(ties::notes::of(tree, image));
-            let missing = ties::deputy::check_host().err();
-            all.extend(missing.map(|_| Found::process(&obstacle::source::RELAY_MISSING)));
+            let is_missing =
+                ties::deputy::check_host().is_err() || ties::deputy::lacks_libraries(tree);
+            all.extend(is_missing.then(|| Found::process(&obstacle::source::RELAY_MISSING)));
+        }
+        if tree.as_ref().is_ok_and(has_only_served_locks) {
+            all.retain(|found| found.obstacle != &obstacle::source::FILE_LOCK_LEAVES);
         }
         match tree {
             Ok(tree) => match RestorePlan::of(&tree) {
@@ -153,6 +157,18 @@ impl HostMachine {
         all.sort_by_key(|found| !found.refuses());
         Ok(reports(&all))
     }
+}
+
+/// Returns whether all file locks of the processes stay on their home node.
+fn has_only_served_locks(tree: &Tree) -> bool {
+    let tables = tree.processes.iter().flat_map(Image::tables);
+    let mut locks = tables
+        .flat_map(|table| table.locks)
+        .chain(&tree.detached_locks);
+    locks.all(|lock| {
+        tree.file(lock.file.get())
+            .is_some_and(|of| tree.homefs.serves(&of.path))
+    })
 }
 
 /// Returns the obstacles for running processes that are protected, and the notes that every migration has.
@@ -299,6 +315,7 @@ pub(crate) fn view_of(tree: &Tree) -> Result<Option<NamespaceView>, Failure> {
     let Some(first) = tree.first().filter(|_| unsupported_mounts(tree).is_empty()) else {
         return Ok(None);
     };
-    let view = NamespaceView::of(first.host_tid(), !tree.mounts.is_empty());
+    let has_mounts = !tree.mounts.is_empty() || tree.homefs.client.is_some();
+    let view = NamespaceView::of(first.host_tid(), has_mounts);
     view.map_err(failure(FailureCode::CaptureFailed))
 }

@@ -26,6 +26,7 @@ use crate::machine::Parked;
 use crate::machine::Source;
 use crate::policy::Allowance;
 use crate::survey::Survey;
+use crate::ties;
 use crate::ties::table::TieTable;
 use pmig_core::obstacle;
 use pmig_proto::Failure;
@@ -58,6 +59,8 @@ use pmig_state::memory::postcopy::receiver::PostcopyReceiver;
 use pmig_state::memory::postcopy::receiver::PostcopyTransfer;
 use pmig_state::memory::precopy::rounds;
 use pmig_state::resources::cgroup::prepare::PreparedCgroup;
+use pmig_state::resources::homefs;
+use pmig_state::resources::homefs::export::Export;
 use pmig_state::resources::namespaces::prepare::HostVethMode;
 use pmig_state::restorer;
 use pmig_state::restorer::undo_log::UndoLog;
@@ -69,6 +72,7 @@ use pmig_state::runtime::systemd::restore::StandbyService;
 use pmig_state::runtime::systemd::service::ServiceDeparture;
 use pmig_sys::kernel::SessionInfo;
 use pmig_wire::mount::MountSource;
+use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::thread;
@@ -146,6 +150,7 @@ impl Machine for HostMachine {
             return Ok(reports(&all));
         }
         all.extend(prepare_service(&mut tree)?);
+        all.extend(self.decide_homefs(&mut tree, true));
         let mut findings = restorer::check_mounts(&tree);
         // The files can only be checked if the mounts can be restored.
         if findings.is_empty() {
@@ -180,8 +185,11 @@ impl Machine for HostMachine {
         let frozen = Frozen::new(self.open()?, migration, target)?;
         let is_trackable = !rounds::has_untracked_writes(&known);
         let ties = SourceTies::of(&known);
+        let export = self.export(migration, &known);
         Ok(Box::new(HostSource {
             ties,
+            export: export.map_err(pmig_proto::system_error("the file server"))?,
+            homefs: known.homefs.image.clone(),
             container,
             archive,
             departure,
@@ -217,7 +225,17 @@ impl Machine for HostMachine {
         container: &[u8],
         allowance: &Allowance,
     ) -> Result<Box<dyn Destination>, Failure> {
-        let tree = allowed_tree(survey, allowance, migration)?;
+        let mut tree = allowed_tree(survey, allowance, migration)?;
+        self.decide_homefs(&mut tree, allowance.unprivileged.is_none());
+        let mounted = tree
+            .homefs
+            .image
+            .as_ref()
+            .map(|image| homefs::restore::mount(&tree, image));
+        let mounted = mounted
+            .transpose()
+            .map_err(pmig_proto::system_error("homefs"))?;
+        let (homefs_client, homefs_mounts) = mounted.unzip();
         let mut options = spawn_options(&tree, clock_offset_ns)?;
         let (standby, note) = stand_by(&tree)?;
         let (group, missed) = prepare_group(&tree);
@@ -241,7 +259,7 @@ impl Machine for HostMachine {
             }
         };
         let own = own.map_err(failure(FailureCode::RestoreFailed))?;
-        options.surroundings = own.map(Arc::new);
+        options.surroundings = own.or(homefs_mounts).map(Arc::new);
         let view = options.surroundings.as_ref().map(|own| own.view.clone());
         // Vessels inherit this thread's namespaces, except for the mount namespace.
         let view = enter(view.as_deref())?;
@@ -263,6 +281,8 @@ impl Machine for HostMachine {
             machine: self.clone(),
             migration,
             source: None,
+            homefs_client,
+            linked_client: None,
             allowance: allowance.clone(),
             vessels,
             copies,
@@ -334,6 +354,31 @@ impl Machine for HostMachine {
             ties: self.transition(session.migration, session.role.into()),
             _streams: Streams::default(),
         }))
+    }
+}
+
+impl HostMachine {
+    fn decide_homefs(&self, tree: &mut Tree, may_mount: bool) -> Vec<Found> {
+        let image = tree.homefs.image.as_ref();
+        let is_home = image.is_some_and(|image| ties::homefs::is_home(self.ties.as_deref(), image));
+        homefs::restore::decide(tree, is_home, may_mount)
+    }
+
+    /// Starts the file server, if this host becomes the home node of directories.
+    fn export(&self, migration: MigrationId, tree: &Tree) -> io::Result<Option<Export>> {
+        let Some(image) = tree
+            .homefs
+            .image
+            .as_ref()
+            .filter(|image| image.home.is_none())
+        else {
+            return Ok(None);
+        };
+        let table = self.ties.as_deref().ok_or(io::ErrorKind::Unsupported)?;
+        let export = Export::start(image)?;
+        let root = tree.first().map_or(0, |image| image.host_pid());
+        ties::homefs::add_server(table, image, migration, [export.pid(), root])?;
+        Ok(Some(export))
     }
 }
 

@@ -30,6 +30,7 @@ use pmig_state::host::process_tree;
 use pmig_state::image::capture_mode::CaptureMode;
 use pmig_state::image::error::ImageError;
 use pmig_state::image::tree::Tree;
+use pmig_state::resources::homefs;
 use pmig_state::resources::inet;
 use pmig_state::resources::ties;
 use pmig_state::resources::unix::in_flight;
@@ -173,9 +174,22 @@ impl HostMachine {
             capture::describe_mounts(&mut tree, container.as_ref());
             capture::refuse_shared_mounts(&mut tree, pids);
             let addresses = lift_ties(&mut tree, luggage, options).map_err(&failed)?;
+            let copies_files = mode != CopyMode::Memory;
+            of_directories =
+                homefs::select::select(&mut tree, copies_files, options).map_err(&failed)?;
+            // Its files cannot be inspected: that would wait for the home node, or take them for this host's.
+            if of_directories.iter().any(Found::refuses) {
+                return Ok(Survey {
+                    pid: pids.first().copied().unwrap_or(0),
+                    obstacles: of_directories.iter().map(Found::report).collect(),
+                    is_odd: true,
+                    records,
+                    ..Survey::default()
+                });
+            }
             let view = view_of(&tree)?;
             let _view = enter(view.as_ref())?;
-            of_directories = trees::select::select(&mut tree, mode != CopyMode::Memory, options);
+            of_directories.extend(trees::select::select(&mut tree, copies_files, options));
             capture::describe(&mut tree, CaptureMode::Running, Some(mode)).map_err(&failed)?;
             // Children come and go with their temporary files, so a tree may have such a file at the freeze even if it
             // has none now.

@@ -50,9 +50,11 @@ use pmig_proto::Side;
 use pmig_proto::Supplied;
 use pmig_proto::TimeReply;
 use pmig_proto::TimeRequest;
+use pmig_state::host::found::Found;
 use pmig_state::memory::page_store::PageStore;
 use pmig_state::memory::postcopy::receiver::POSTCOPY_CONNECTIONS;
 use pmig_state::memory::strategy::MAX_STREAMS;
+use pmig_state::resources::homefs;
 use pmig_sys::kernel::PageTotals;
 use pmig_wire::message::MessageKind;
 use std::sync::mpsc::Receiver;
@@ -155,7 +157,18 @@ fn judge(
     let (allowance, mut all) = Allowance::choose(policy, survey)?;
     // The check creates their mounts and network namespaces on trial. Skip it for a peer that may not send them.
     if !all.iter().any(ObstacleReport::refuses) || policy.users.is_none() {
-        all.extend(agent.machine.receive(survey)?);
+        let without = allowance
+            .unprivileged
+            .as_ref()
+            .and_then(|_| homefs::restore::decline(&survey.records));
+        let narrowed = without.map(|(records, notes)| {
+            all.extend(notes.iter().map(Found::report));
+            Survey {
+                records,
+                ..survey.clone()
+            }
+        });
+        all.extend(agent.machine.receive(narrowed.as_ref().unwrap_or(survey))?);
     }
     if !all.iter().any(ObstacleReport::refuses) {
         all.extend(ties::service::home_unreachable(
@@ -327,6 +340,7 @@ impl DestinationRun<'_> {
                 allowance,
             )?;
             vessel.comes_from(&self.peer);
+            vessel.reach_home()?;
             if let Some(page_store) = page_store {
                 vessel.use_shelf(page_store);
             }

@@ -85,15 +85,16 @@ pub(super) fn part(mut connection: Box<dyn Connection>, notice: &Notice) -> io::
 }
 
 impl Carrier {
-    /// Links the deputy or proxy behind `mailbox` to `connection`.
+    /// Links the deputy or proxy behind `mailbox` to `connection`, with `order`.
     pub(super) fn start(
         connection: Box<dyn Connection>,
         mailbox: BorrowedFd<'_>,
+        order: &Order,
     ) -> io::Result<Self> {
         set_timeouts(connection.as_ref())?;
         let (local, theirs) = UnixStream::pair()?;
         setsockopt(&local, SndBufForce, &LOCAL_BUFFER)?;
-        mailbox::send(mailbox, &Order::Link, &[theirs.as_fd()])?;
+        mailbox::send(mailbox, order, &[theirs.as_fd()])?;
         let heard = Arc::new(Heard::default());
         let (from, to, seen) = (connection.try_clone()?, local.try_clone()?, heard.clone());
         let thread = thread::Builder::new().name("tie input".into());

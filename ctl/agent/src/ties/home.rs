@@ -34,6 +34,9 @@ const INTERVAL: Duration = Duration::from_millis(200);
 /// How long the witness may take to report that it has outlived the deputy.
 const WITNESS_LIMIT: Duration = Duration::from_secs(2);
 
+/// How much later than a deputy the agent may notice the signal of a shutdown.
+const SHUTDOWN_LIMIT: Duration = Duration::from_millis(500);
+
 /// Why a deputy is served no longer.
 enum Ending {
     /// The proxy's agent has heard all that it needs, or is told [`Notice::Severed`] when it next connects.
@@ -43,6 +46,7 @@ enum Ending {
 }
 
 struct Deputy<'a> {
+    agent: &'a Agent,
     table: &'a TieTable,
     key: Key,
     pid: u32,
@@ -64,6 +68,7 @@ pub(super) fn serve(agent: &Agent, table: &TieTable, record: &Record, callers: &
     let mut is_alone = true;
     if let Some((pidfd, mailbox)) = opened {
         let mut deputy = Deputy {
+            agent,
             table,
             key,
             pid,
@@ -74,7 +79,7 @@ pub(super) fn serve(agent: &Agent, table: &TieTable, record: &Record, callers: &
             is_done: false,
             checked_at: Instant::now(),
         };
-        match deputy.run(agent, callers) {
+        match deputy.run(callers) {
             Ending::Settled => return table.remove(key),
             // It would pass the shutdown's SIGTERM to nobody, and hold that up until it is killed.
             Ending::AgentStops if manager::is_shutting_down() => {
@@ -82,7 +87,7 @@ pub(super) fn serve(agent: &Agent, table: &TieTable, record: &Record, callers: &
                 return table.remove(key);
             }
             Ending::AgentStops => return,
-            Ending::Died if manager::is_shutting_down() => return table.remove(key),
+            Ending::Died if is_shutdown(agent) => return table.remove(key),
             Ending::Died => is_alone = deputy.was_killed_alone(),
         }
         if let Some(carrier) = &mut deputy.carrier {
@@ -92,7 +97,7 @@ pub(super) fn serve(agent: &Agent, table: &TieTable, record: &Record, callers: &
     tracing::info!(pid, "a deputy was killed, and so is its process");
     while !agent.is_ended() {
         match callers.recv_timeout(INTERVAL) {
-            Ok(caller) => {
+            Ok((caller, _)) => {
                 if carrier::part(caller, &Notice::Killed { is_alone }).is_ok() {
                     return table.remove(key);
                 }
@@ -101,6 +106,19 @@ pub(super) fn serve(agent: &Agent, table: &TieTable, record: &Record, callers: &
             Err(RecvTimeoutError::Disconnected) => return,
         }
     }
+}
+
+/// Returns whether a shutdown has sent the signal that a deputy has just got. Other inits than systemd cannot be asked,
+/// but they signal all processes at once, and so this agent too.
+fn is_shutdown(agent: &Agent) -> bool {
+    if manager::is_init() {
+        return manager::is_shutting_down();
+    }
+    let deadline = Instant::now() + SHUTDOWN_LIMIT;
+    while !agent.registry.is_stopping() && Instant::now() < deadline {
+        std::thread::sleep(Duration::from_millis(10));
+    }
+    agent.registry.is_stopping()
 }
 
 /// Continues a deputy without continuing its process.
@@ -118,8 +136,8 @@ pub(super) fn sever(deputy: &Process) -> io::Result<()> {
 }
 
 impl Deputy<'_> {
-    fn run(&mut self, agent: &Agent, callers: &Receiver<Caller>) -> Ending {
-        while !agent.is_ended() {
+    fn run(&mut self, callers: &Receiver<Caller>) -> Ending {
+        while !self.agent.is_ended() {
             let limit = self.carrier.as_ref().map_or(INTERVAL, |_| Duration::ZERO);
             match callers.recv_timeout(limit) {
                 Ok(caller) => self.link(caller),
@@ -139,10 +157,10 @@ impl Deputy<'_> {
         Ending::AgentStops
     }
 
-    fn link(&mut self, caller: Caller) {
+    fn link(&mut self, (caller, _): Caller) {
         // The deputy may have said its last word on the old link.
         while let Ok(true) = self.forward(Duration::ZERO) {}
-        let started = Carrier::start(caller, self.mailbox.as_fd());
+        let started = Carrier::start(caller, self.mailbox.as_fd(), &Order::Link);
         let log =
             |error: &io::Error| tracing::debug!(pid = self.pid, %error, "cannot link a deputy");
         self.carrier = started.inspect_err(log).ok();
@@ -162,7 +180,7 @@ impl Deputy<'_> {
         };
         let is_busy = !frames.is_empty();
         // A shutdown ends every process of this host, and this one is not of this host any more.
-        if frames.iter().any(|frame| frame.kind() == Kind::Fatal) && manager::is_shutting_down() {
+        if frames.iter().any(|frame| frame.kind() == Kind::Fatal) && is_shutdown(self.agent) {
             self.leave();
             return Err(Ending::Settled);
         }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! What is stored about each deputy and each proxy of this host: one JSON file in `ties/` of the state directory.
+//! What is stored about each deputy, proxy and end of homefs on this host: one JSON file in `ties/` of the state directory.
 
 use pmig_proto::MigrationId;
 use pmig_proto::Role;
@@ -91,6 +91,20 @@ pub(super) enum End {
         /// The committed migration that takes the relay to another host.
         leaves_by: Option<MigrationId>,
     },
+    /// Its [`Record::migration`] is the export's ID.
+    FileServer {
+        /// The PID that the process had here.
+        root: u32,
+        started_by: MigrationId,
+        /// The host that has last connected.
+        peer: String,
+    },
+    /// Its [`Record::migration`] is random.
+    FileClient {
+        /// The PID of the process; 0 before the commit.
+        root: u32,
+        origin: Origin,
+    },
 }
 
 fn path(directory: &Path, (migration, role): Key) -> PathBuf {
@@ -100,8 +114,8 @@ fn path(directory: &Path, (migration, role): Key) -> PathBuf {
 impl Record {
     pub(super) fn key(&self) -> Key {
         match self.end {
-            End::Deputy { .. } => (self.migration, Role::Source),
-            End::Proxy { .. } => (self.migration, Role::Destination),
+            End::Deputy { .. } | End::FileServer { .. } => (self.migration, Role::Source),
+            End::Proxy { .. } | End::FileClient { .. } => (self.migration, Role::Destination),
         }
     }
 

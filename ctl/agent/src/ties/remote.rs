@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Serves a proxy: keeps it connected to its home node.
+//! Serves a proxy or a homefs client: keeps it connected to its home node.
 
 use crate::agent::Agent;
 use crate::peer;
@@ -16,6 +16,7 @@ use pmig_proto::Purpose;
 use pmig_relay::frame::Frame;
 use pmig_relay::frame::Notice;
 use pmig_relay::mailbox;
+use pmig_relay::mailbox::Order;
 use pmig_relay::spec::Origin;
 use pmig_sys::process;
 use std::io;
@@ -62,8 +63,10 @@ struct Proxy<'a> {
 
 /// Serves the proxy of `record` until its relay ends, is handed over, or the agent stops.
 pub(super) fn serve(agent: &Agent, table: &TieTable, record: &Record) {
-    let End::Proxy { root, origin, .. } = &record.end else {
-        return;
+    let (root, origin) = match &record.end {
+        End::Proxy { root, origin, .. } => (root, origin),
+        End::FileClient { origin, .. } => (&record.process, origin),
+        End::Deputy { .. } | End::FileServer { .. } => return,
     };
     let mut proxy = Proxy {
         agent,
@@ -105,7 +108,8 @@ impl Proxy<'_> {
         let (mut lost_at, mut is_logged) = (Instant::now(), false);
         while self.is_needed() && !self.is_done {
             let start = |connection| {
-                Carrier::start(connection, mailbox).map_err(pmig_proto::system_error("the proxy"))
+                Carrier::start(connection, mailbox, &Order::Link)
+                    .map_err(pmig_proto::system_error("the proxy"))
             };
             match self.connect().and_then(start) {
                 Ok(carrier) => {

@@ -3,7 +3,9 @@
 
 use crate::agent::Agent;
 use crate::ties::home;
+use crate::ties::homefs;
 use crate::ties::record::End;
+use crate::ties::record::Record;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::TieReport;
@@ -12,6 +14,7 @@ use pmig_relay::mailbox::Order;
 use pmig_relay::program;
 use pmig_state::authz::user::User;
 use pmig_state::host::process_tree;
+use pmig_state::resources::homefs::capture::client_of;
 use pmig_sys::procfs::stat::Stat;
 use std::io;
 use std::os::fd::AsFd;
@@ -52,7 +55,18 @@ fn proxy_of(pid: u32) -> Result<u32, Failure> {
 /// Ends the relay of the deputy or the migrated process `pid`. The process goes on without its ties.
 pub(crate) fn sever(agent: &Agent, pid: u32) -> Result<(), Failure> {
     let failed = pmig_proto::system_error("the relay");
+    let mut had_files = false;
+    if let Some(client) = client_of(pid) {
+        let mailbox = mailbox::of(client).map_err(&failed)?;
+        mailbox::send(mailbox.as_fd(), &Order::Sever, &[]).map_err(&failed)?;
+        had_files = true;
+    }
     if let Some(table) = agent.machine.ties() {
+        let is_its = |one: &&Record| matches!(one.end, End::FileServer { root, .. } if root == pid);
+        for server in table.records().iter().filter(is_its) {
+            homefs::end_server(server);
+            had_files = true;
+        }
         let mut all = table.records().into_iter();
         let deputy = all.find(|one| {
             one.process.pid == pid && one.is_active && matches!(one.end, End::Deputy { .. })
@@ -63,7 +77,11 @@ pub(crate) fn sever(agent: &Agent, pid: u32) -> Result<(), Failure> {
             return Ok(());
         }
     }
-    let mailbox = mailbox::of(proxy_of(pid)?).map_err(&failed)?;
+    let proxy = match proxy_of(pid) {
+        Err(_) if had_files => return Ok(()),
+        proxy => proxy?,
+    };
+    let mailbox = mailbox::of(proxy).map_err(&failed)?;
     mailbox::send(mailbox.as_fd(), &Order::Sever, &[]).map_err(failed)
 }
 

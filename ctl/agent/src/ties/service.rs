@@ -4,6 +4,7 @@
 use crate::agent::Agent;
 use crate::ties::carrier;
 use crate::ties::home;
+use crate::ties::homefs;
 use crate::ties::record::End;
 use crate::ties::record::Record;
 use crate::ties::remote;
@@ -20,6 +21,7 @@ use pmig_proto::Role;
 use pmig_relay::frame::Notice;
 use pmig_relay::spec::Origin;
 use pmig_state::host::found::Found;
+use pmig_state::resources::homefs::image::HomefsImage;
 use pmig_state::resources::ties::image::TiesImage;
 use std::sync::Arc;
 use std::thread;
@@ -34,11 +36,12 @@ pub(crate) fn serve(agent: &Arc<Agent>, table: &Arc<TieTable>) {
     let mut deputies: Vec<JoinHandle<()>> = Vec::new();
     while let Some((record, callers)) = table.next_unserved() {
         deputies.retain(|thread| !thread.is_finished());
-        let is_deputy = matches!(record.end, End::Deputy { .. });
+        let is_deputy = record.key().1 == Role::Source;
         let (agent, table) = (agent.clone(), table.clone());
         let run = move || match record.end {
             End::Deputy { .. } => home::serve(&agent, &table, &record, &callers),
-            End::Proxy { .. } => remote::serve(&agent, &table, &record),
+            End::FileServer { .. } => homefs::serve(&agent, &table, &record, &callers),
+            End::Proxy { .. } | End::FileClient { .. } => remote::serve(&agent, &table, &record),
         };
         match thread::Builder::new().name("tie".into()).spawn(run) {
             Ok(thread) => deputies.extend(is_deputy.then_some(thread)),
@@ -50,7 +53,7 @@ pub(crate) fn serve(agent: &Arc<Agent>, table: &Arc<TieTable>) {
     deputies.into_iter().for_each(|thread| drop(thread.join()));
 }
 
-/// Hands a call to the deputy that `migration` made. The caller knows its ID only if it was given the process.
+/// Hands a call to the deputy that `migration` made, or to the file server of that name. The caller knows its ID only if it was given the process.
 pub(crate) fn answer(
     agent: &Agent,
     connection: Box<dyn Connection>,
@@ -68,22 +71,18 @@ pub(crate) fn answer(
         return carrier::part(connection, &Notice::Severed).map_err(failed);
     };
     let (mut is_current, caller) = (false, connection.identity());
-    let note = |record: &mut Record| {
-        if let End::Deputy {
+    let note = |record: &mut Record| match &mut record.end {
+        End::Deputy {
             epoch: last, peer, ..
-        } = &mut record.end
-        {
-            is_current = epoch >= *last;
-            if is_current {
-                (*last, *peer) = (epoch, caller);
-            }
-        }
+        } if epoch >= *last => (is_current, *last, *peer) = (true, epoch, caller),
+        End::FileServer { peer, .. } => (is_current, *peer) = (true, caller),
+        _ => {}
     };
     if let Err(error) = table.update(key, false, note) {
         tracing::warn!(%error, "cannot update the record of a relay");
     }
     // A deputy that has just ended is unknown at the next call.
-    match is_current && queue.send(connection).is_ok() {
+    match is_current && queue.send((connection, epoch)).is_ok() {
         true => Ok(()),
         false => Err(Failure::new(
             FailureCode::ProtocolError,
@@ -99,17 +98,24 @@ pub(crate) fn home_unreachable(
     source: &PeerAddress,
 ) -> Option<ObstacleReport> {
     // A drained home node is not needed.
-    let state = TiesImage::among(records)?.state;
-    let first = || Origin {
-        host: source.host.clone(),
-        port: source.port,
-        migration: MigrationId::HIDDEN,
-        epoch: 0,
+    let state = TiesImage::among(records).map(|image| image.state);
+    let state = state.filter(|state| !state.is_severed && !state.is_drained);
+    let of_relay = state.map(|state| state.origin.map(|origin| (origin.host, origin.port)));
+    let mut homes: Vec<_> = of_relay
+        .into_iter()
+        .chain(HomefsImage::among(records).map(|image| image.home))
+        .collect();
+    homes.dedup();
+    let fails = |home: Option<(String, u16)>| {
+        let (host, port) = home.unwrap_or_else(|| (source.host.clone(), source.port));
+        let origin = Origin {
+            host,
+            port,
+            migration: MigrationId::HIDDEN,
+            epoch: 0,
+        };
+        (port != 0).then(|| remote::call(agent, &origin, Purpose::Status).err())?
     };
-    let origin = state.origin.unwrap_or_else(first);
-    if state.is_severed || state.is_drained || origin.port == 0 {
-        return None;
-    }
-    let failure = remote::call(agent, &origin, Purpose::Status).err()?;
+    let failure = homes.into_iter().find_map(fails)?;
     Some(Found::new(&HOME_UNREACHABLE, failure.message).report())
 }

@@ -20,8 +20,10 @@ use std::sync::MutexGuard;
 use std::sync::PoisonError;
 use std::time::Duration;
 
-/// A connection from a proxy's agent, for the thread of its deputy.
-pub(super) type Caller = Box<dyn Connection>;
+/// A connection from a proxy's agent, for the thread of its deputy, and the caller's [`Origin::epoch`].
+///
+/// [`Origin::epoch`]: pmig_relay::spec::Origin::epoch
+pub(super) type Caller = (Box<dyn Connection>, u32);
 
 #[derive(Debug)]
 struct Entry {
@@ -30,7 +32,7 @@ struct Entry {
     is_parked: bool,
     /// Set once a thread serves it.
     callers: Option<Sender<Caller>>,
-    is_linked: bool,
+    links: i32,
 }
 
 #[derive(Debug, Default)]
@@ -123,7 +125,14 @@ impl TieTable {
 
     pub(super) fn set_linked(&self, key: Key, is_linked: bool) {
         if let Some(entry) = self.lock().entries.get_mut(&key) {
-            entry.is_linked = is_linked;
+            entry.links = is_linked.into();
+        }
+    }
+
+    /// Counts a link of a file server, which may have several.
+    pub(super) fn count_link(&self, key: Key, change: i32) {
+        if let Some(entry) = self.lock().entries.get_mut(&key) {
+            entry.links += change;
         }
     }
 
@@ -173,12 +182,14 @@ impl TieTable {
             let (role, pid, peer) = match &entry.record.end {
                 End::Deputy { peer, .. } => (Role::Source, entry.record.process.pid, peer),
                 End::Proxy { root, origin, .. } => (Role::Destination, root.pid, &origin.host),
+                End::FileServer { root, peer, .. } => (Role::Source, *root, peer),
+                End::FileClient { root, origin } => (Role::Destination, *root, &origin.host),
             };
             TieReport {
                 pid,
                 is_home: role == Role::Source,
                 peer: peer.clone(),
-                connected: entry.is_linked,
+                connected: entry.links != 0,
                 ties: entry.record.ties.clone(),
             }
         };
@@ -186,7 +197,16 @@ impl TieTable {
         let all = state.entries.values().filter(|entry| !entry.is_parked);
         let all = all.filter(|entry| entry.record.process.open().is_some());
         let mut all: Vec<_> = all.map(report).collect();
-        all.sort_by_key(|one| (one.pid, one.is_home));
+        all.retain(|one| one.pid != 0);
+        all.sort_by_key(|one| (one.pid, one.is_home, one.ties == ["files"]));
+        all.dedup_by(|files, first| {
+            let is_same = (files.pid, files.is_home) == (first.pid, first.is_home);
+            if is_same {
+                first.connected &= files.connected;
+                first.ties.append(&mut files.ties);
+            }
+            is_same
+        });
         all
     }
 }
@@ -197,7 +217,7 @@ impl Entry {
             record,
             is_parked: true,
             callers: None,
-            is_linked: false,
+            links: 0,
         }
     }
 }

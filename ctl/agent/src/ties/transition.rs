@@ -9,6 +9,7 @@
 //!
 //! Each step reads the records, so a later agent can take it.
 
+use crate::ties::homefs;
 use crate::ties::record::End;
 use crate::ties::record::Key;
 use crate::ties::record::Process;
@@ -77,7 +78,7 @@ fn resume_proxy(table: &TieTable, record: &Record) {
 fn departure(record: &Record) -> Option<MigrationId> {
     match record.end {
         End::Proxy { leaves_by, .. } => leaves_by,
-        End::Deputy { .. } => None,
+        _ => None,
     }
 }
 
@@ -105,7 +106,9 @@ pub(crate) fn recover(table: &TieTable, sessions: &[SessionInfo]) {
                 table.release(key);
             }
             (End::Proxy { .. }, None) if !record.is_active => kill_proxy(table, record),
-            (End::Proxy { .. }, None) => table.release(key),
+            (End::Proxy { .. } | End::FileServer { .. } | End::FileClient { .. }, None) => {
+                table.release(key)
+            }
             (End::Deputy { .. }, None) if is_alive && program::is_run_by(process.pid) => {
                 table.release(key)
             }
@@ -224,7 +227,10 @@ impl Transition {
             return;
         };
         match self.key.1 {
-            Role::Source => table.remove(self.key),
+            Role::Source => {
+                table.remove(self.key);
+                homefs::abort(table, self.key.0);
+            }
             Role::Destination => table.release(self.key),
         }
         leaving.inspect(|proxy| resume_proxy(table, proxy));

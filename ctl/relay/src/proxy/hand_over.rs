@@ -10,6 +10,7 @@ use crate::channel::Item;
 use crate::channel::CHUNK;
 use crate::mailbox;
 use crate::mailbox::Order;
+use crate::passing::FROM_PROCESS;
 use crate::proxy::Phase;
 use crate::proxy::Proxy;
 use crate::spec::ChannelId;
@@ -65,10 +66,14 @@ pub enum Step {
 impl Proxy {
     /// Answers [`Order::Describe`].
     pub(super) fn describe(&mut self, agent: OwnedFd, pause: bool) {
+        let passed = self
+            .channels
+            .iter()
+            .filter_map(|one| Some((one.spec.id, one.identity?)));
         let outline = Outline {
             job: self.job(),
             state: self.state(|_| Flow::default()),
-            identities: self.identities.clone(),
+            identities: self.identities.clone().into_iter().chain(passed).collect(),
         };
         if mailbox::send(agent.as_fd(), &outline, &[]).is_err() || !pause {
             return;
@@ -164,6 +169,13 @@ impl Proxy {
                     }));
                 }
                 job::poll(&mut [], Some(Duration::from_millis(1)))?;
+            }
+            // The other end of a file that the process has passed may be anywhere on this host.
+            let is_foreign = id >= FROM_PROCESS && end.is_none() && !channel.is_over();
+            if is_foreign || !channel.passing.is_idle() {
+                return Err(io::Error::other(
+                    "a file descriptor is being passed over a relayed socket",
+                ));
             }
             let unread = end.map(|end| unread(channel, end)).transpose()?;
             flows.insert(id, with_unread(channel, unread.unwrap_or_default()));

@@ -157,6 +157,8 @@ pub struct HostFacts {
     pub relay: u32,
     /// Whether the agent knows the records of copied directory trees.
     pub copies_directories: bool,
+    /// Whether it knows homefs.
+    pub has_homefs: bool,
 }
 
 impl HostFacts {
@@ -199,6 +201,7 @@ impl HostFacts {
             boot_id: read(&procfs::path::sysctl("kernel/random/boot_id"))?,
             namespaces: HostNamespaces::own(),
             copies_directories: true,
+            has_homefs: true,
             ..Self::default()
         };
         Ok(LASTING.get_or_init(|| found))

@@ -137,6 +137,7 @@ fn candidates(tree: &Tree) -> Vec<(&OpenFile, String, bool)> {
     let deleted: HashSet<_> = deleted.map(OpenFile::object).collect();
     let is_needed = |of: &&OpenFile| {
         of.can_be_offered()
+            && !tree.homefs.serves(&of.path)
             && !deleted.contains(&of.object())
             && !of.has(open::WRITE_LEASE)
             && (executables.contains(&of.id()) || uses.any(of.id()) || of.has(open::FOLLOWS))
@@ -174,6 +175,17 @@ fn file_system(path: &CString) -> Option<u64> {
 /// Returns whether other hosts may share the file system that holds `path`, or its type is unknown.
 pub(crate) fn is_elsewhere(path: &CString) -> bool {
     file_system(path).is_none_or(|kind| SHARED.contains(&kind))
+}
+
+/// Returns whether `path` is on tmpfs.
+pub(crate) fn is_on_tmpfs(path: &[u8]) -> bool {
+    file_system(&CString::new(path).unwrap_or_default()) == Some(TMPFS)
+}
+
+/// Returns whether `path` is on a file system of this host alone, other than one in memory.
+pub(crate) fn is_on_local_disk(path: &[u8]) -> bool {
+    let kind = file_system(&CString::new(path).unwrap_or_default());
+    kind.is_some_and(|kind| !SHARED.contains(&kind) && ![TMPFS, HUGETLBFS_MAGIC].contains(&kind))
 }
 
 pub(super) fn directory_record(path: &[u8]) -> Option<Directory> {

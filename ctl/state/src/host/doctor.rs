@@ -93,6 +93,7 @@ pub fn check_host(
     checks.extend(namespaces());
     checks.push(checkpoint_restore());
     checks.push(cgroups());
+    checks.push(relay());
     checks.push(trust(places.trust_directory));
     checks.push(agent(places.socket));
     checks.push(journal(places.state_directory));
@@ -337,6 +338,19 @@ fn checkpoint_restore() -> Check {
         detail,
         "boot a kernel with CONFIG_CHECKPOINT_RESTORE",
     )
+}
+
+/// Checks what ties need. Processes without any migrate all the same.
+fn relay() -> Check {
+    let (status, detail) = match pmig_relay::program::check() {
+        Err(error) => (CheckStatus::Warn, format!("pmig-relay: {error}")),
+        Ok(()) if !Path::new("/dev/fuse").exists() => {
+            (CheckStatus::Warn, "no /dev/fuse".to_owned())
+        }
+        Ok(()) => (CheckStatus::Ok, "pmig-relay and FUSE".to_owned()),
+    };
+    let hint = "install pmig-relay in /usr/libexec/pmig and load the fuse module: processes with ties need them";
+    Check::new("relay", status, detail, hint)
 }
 
 fn cgroups() -> Check {

@@ -17,6 +17,7 @@ use crate::resources::fdtable::image::Holder;
 use crate::resources::files::image::UnreadText;
 use crate::resources::fsnotify::image::Mark;
 use crate::resources::fsnotify::image::Watch;
+use crate::resources::homefs::image::HomefsRecords;
 use crate::resources::hugetlb::image::HugetlbImage;
 use crate::resources::inet::image::InetSocketImage;
 use crate::resources::io_uring::image::RingImage;
@@ -215,6 +216,8 @@ pub struct Tree {
     pub memberships: Memberships,
     /// What stays on the home node, and is relayed.
     pub ties: TieRecords,
+    /// The directories that are served from the home node.
+    pub homefs: HomefsRecords,
     /// The unprivileged user of the destination whose permissions alone are used to access files. Set by the
     /// destination, never by a record.
     pub guest: Option<User>,

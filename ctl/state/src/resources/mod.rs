@@ -11,6 +11,7 @@ pub mod files;
 pub mod fown;
 pub mod fsnotify;
 pub mod ghost_files;
+pub mod homefs;
 pub mod hugetlb;
 pub mod inet;
 pub mod io_uring;

@@ -196,6 +196,12 @@ obstacles! {
     HOME_UNREACHABLE, Refusal, Destination, "F5", "home-unreachable",
         "the destination cannot reach the agent of the home node, which relays the ties: {object}",
         "let the destination connect to that port, or use --home=never";
+    DIRECTORY_LOCAL, Note, Destination, "P6", "directory-local",
+        "the destination uses its own directory, and not the home node's: {object}",
+        "nothing to do unless the program opens files there that only the home node has";
+    DIRECTORY_UNMOUNTABLE, Refusal, Destination, "P6", "directory-unmountable",
+        "the destination cannot mount a directory of the home node: {object}",
+        "correct that, or choose another destination";
     LOG_MISSING, Refusal, Destination, "F5", "log-missing",
         "the destination has no log socket at {object}",
         "start systemd-journald or a syslog daemon on the destination";

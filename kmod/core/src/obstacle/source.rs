@@ -114,10 +114,22 @@ obstacles! {
         "keep the home node running, or migrate the processes at both ends together";
     TIE_SOCKET, Note, Source, "F5", "tie-unix-socket",
         "{object} is a unix socket to the home node: it is relayed, and breaks if that host goes away",
-        "keep the home node running; file descriptors cannot be passed over the socket any more";
+        "keep the home node running; only pipes and unix sockets can be passed over the socket";
     TIE_CONNECTION, Note, Source, "F9", "tie-connection",
         "{object} uses an address of the home node: it is relayed, and breaks if that host goes away",
         "keep the home node running, or migrate the address too (--address)";
+    TIE_FILES, Note, Source, "P6", "tie-files",
+        "{object} is served from the home node, and its open files fail if that host goes away",
+        "keep the home node running, or copy the files instead (--copy-files)";
+    DIRECTORY_NOT_SERVED, Note, Source, "P6", "directory-not-served",
+        "the destination's own directory will be used for {object}",
+        "nothing to do if the destination has the files; otherwise use --copy-files";
+    SERVED_DIRECTORY, Refusal, Source, "P6", "served-directory",
+        "{object} is served from the home node, and this migration cannot keep that",
+        "migrate as root with --home=auto to a host of this release, or give up those files with `pmigctl sever`";
+    SERVED_UNREACHABLE, Refusal, Source, "P6", "served-unreachable",
+        "{object} is served from the home node, which cannot be reached",
+        "try again when it is back, or give up those files with `pmigctl sever`";
     LOCAL_SERVICES, Note, Source, "F5", "new-connections-local",
         "{object} uses services of the home node, but its new connections will start from the destination",
         "nothing to do unless it reconnects to localhost or to a socket file";
@@ -125,7 +137,7 @@ obstacles! {
         "{object} will accept new clients on the destination, and no longer on this host",
         "point new clients at the destination; a listener that is bound to one address of this host is relayed instead";
     RELAY_MISSING, Refusal, Source, "F5", "relay-missing",
-        "{object} has ties, but this host lacks pmig-relay or has an older pmig.ko loaded",
+        "{object} has ties, but this host lacks a static pmig-relay that starts, or has an older pmig.ko loaded",
         "install pmig-relay beside pmigctl or in /usr/libexec/pmig and reload the module, or use --home=never";
     RELAY_BUSY, Refusal, Source, "F5", "relay-busy",
         "the relay cannot be handed over: {object}",

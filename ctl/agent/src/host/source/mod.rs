@@ -55,6 +55,8 @@ use pmig_state::memory::precopy::rounds;
 use pmig_state::memory::precopy::rounds::PrecopyProcess;
 use pmig_state::resources::ghost_files;
 use pmig_state::resources::ghost_files::capture::Content;
+use pmig_state::resources::homefs::export::Export;
+use pmig_state::resources::homefs::image::HomefsImage;
 use pmig_state::resources::inet;
 use pmig_state::resources::unix::in_flight;
 use pmig_state::restorer::restore_plan::RestorePlan;
@@ -124,6 +126,9 @@ pub(crate) struct HostSource {
     pub(crate) parting: DepartingProcesses,
     /// What they leave on this host.
     pub(crate) ties: Option<SourceTies>,
+    /// The directories that they see of their home node, and the server if that is this host.
+    pub(crate) homefs: Option<HomefsImage>,
+    pub(crate) export: Option<Export>,
 }
 
 impl Source for HostSource {
@@ -195,7 +200,11 @@ impl Source for HostSource {
         capture::settle_files(&mut tree).map_err(&failed)?;
         capture::pipe_contents(&mut tree).map_err(&failed)?;
         tree.copied.roots = self.copied_roots.clone();
+        tree.homefs.image = self.homefs.clone();
         capture::describe(&mut tree, CaptureMode::Frozen, self.copies).map_err(&failed)?;
+        if let Some(export) = &mut self.export {
+            export.find_locks(&tree).map_err(ties::failed)?;
+        }
         tree.require_complete().map_err(|error| {
             // A missing record may be caused by an obstacle, possibly a transient one.
             let odd = refusals(&tree.to_records());
@@ -297,6 +306,10 @@ impl Source for HostSource {
     ) -> Result<PageTotals, Failure> {
         let lost = pmig_proto::system_error("the page connection");
         self.parting.to(connection.identity());
+        self.export
+            .iter()
+            .try_for_each(Export::lend_locks)
+            .map_err(ties::failed)?;
         let mut totals = PageTotals::default();
         let mut stream = connection.try_clone().map_err(&lost)?;
         for content in &self.contents {
@@ -363,6 +376,12 @@ impl Source for HostSource {
         let ties = self.machine.transition(self.frozen.migration, Role::Source);
         let own_ties = self.ties.take();
         let noted = noted.and_then(|()| own_ties.map_or(Ok(()), |own| own.commit(&ties)));
+        let export = self.export.take();
+        let keep = |own: Export| {
+            own.keep()
+                .map_err(pmig_proto::system_error("the file server"))
+        };
+        let noted = noted.and_then(|()| export.map_or(Ok(()), keep));
         if let Some((id, monitor)) = &container {
             container::hold(id, *monitor);
         }
@@ -399,6 +418,8 @@ impl Source for HostSource {
     }
 
     fn abort(mut self: Box<Self>) -> Result<(), Failure> {
+        // First, because it may hold their locks.
+        self.export = None;
         let Frozen {
             kernel, session, ..
         } = &mut self.frozen;

@@ -30,7 +30,7 @@ pub(crate) struct SourceTies {
     found: Option<(Duty, TiesImage)>,
 }
 
-fn failed(error: CaptureError) -> Failure {
+pub(super) fn failed(error: CaptureError) -> Failure {
     match error {
         CaptureError::Busy(why) => {
             Failure::not_movable(vec![Found::new(&source::RELAY_BUSY, why).report()])

@@ -3,6 +3,7 @@
 
 use crate::compat::facts::HostFacts;
 use crate::filesync::manifest::is_elsewhere;
+use crate::filesync::manifest::is_on_tmpfs;
 use crate::filesync::stale_copies::restore::stale_copies_of;
 use crate::filesync::trees::codec::MAX_ROOTS;
 use crate::filesync::trees::image::Root;
@@ -15,6 +16,7 @@ use crate::image::paths::split;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
 use pmig_core::obstacle::source;
+use pmig_proto::HomeMode;
 use pmig_proto::MigrateOptions;
 use pmig_proto::ObstacleReport;
 use pmig_sys::procfs;
@@ -87,12 +89,12 @@ const SCRATCH: &str = "/dev/shm";
 
 /// Why a directory is a candidate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Origin {
+pub(crate) enum Origin {
     /// `--copy-dir`.
     Named,
     /// An earlier migration has copied it.
     Earlier,
-    /// A working directory, under `--copy-files`.
+    /// A working directory, under `--copy-files` or on tmpfs.
     Working,
 }
 
@@ -129,7 +131,13 @@ pub fn select(tree: &mut Tree, copies_files: bool, options: &MigrateOptions) -> 
         if earlier.contains(path) {
             continue;
         }
-        if copies_files {
+        // Open files on tmpfs are copied in any case, and are no tie. So the closed ones beside them go along.
+        let goes_along = || {
+            options.home != HomeMode::Never
+                && selection.objection(path, Origin::Working).is_none()
+                && is_on_tmpfs(path)
+        };
+        if copies_files || goes_along() {
             selection.consider(path, Origin::Working);
         } else if path != b"/" && selection.is_left_behind(path) {
             let note = Found::new(&source::DIRECTORY_STAYS, path_of(path).display());
@@ -167,7 +175,8 @@ struct Selection<'a> {
 impl Selection<'_> {
     /// Returns whether the processes would lose the files in the directory `path`.
     fn is_left_behind(&self, path: &[u8]) -> bool {
-        !self.covered.contains(path) && !self.tree.is_private(path) && !is_shared(path)
+        let is_kept = self.tree.is_private(path) || self.tree.homefs.serves(path);
+        !self.covered.contains(path) && !is_kept && !is_shared(path)
     }
 
     fn consider(&mut self, path: &[u8], origin: Origin) {
@@ -194,13 +203,9 @@ impl Selection<'_> {
 
     /// Returns why a directory is not copied, whatever its size.
     fn objection(&self, path: &[u8], origin: Origin) -> Option<&'static str> {
-        let is_scratch = || {
-            let for_all = libc::S_ISVTX | libc::S_IWOTH;
-            fs::metadata(path_of(path)).is_ok_and(|found| found.mode() & for_all == for_all)
-        };
         if is_system(path, origin) {
             Some("a system directory")
-        } else if origin == Origin::Working && is_scratch() {
+        } else if origin == Origin::Working && is_scratch(path) {
             Some("a scratch directory of all users")
         } else if origin == Origin::Working && is_home(self.tree, path) {
             Some("a whole home directory")
@@ -288,7 +293,7 @@ fn resolve(path: &Path) -> io::Result<Vec<u8>> {
     }
 }
 
-fn working_directories(tree: &Tree) -> BTreeSet<&[u8]> {
+pub(crate) fn working_directories(tree: &Tree) -> BTreeSet<&[u8]> {
     let contexts = tree.processes.iter().flat_map(Image::directories);
     let files = contexts.filter_map(|own| tree.file(own.working));
     let named = files.filter(|of| of.kind() == FileKind::Directory && !of.has(open::UNLINKED));
@@ -298,11 +303,17 @@ fn working_directories(tree: &Tree) -> BTreeSet<&[u8]> {
         .collect()
 }
 
+/// Returns whether all users keep files in a directory, as in `/tmp`.
+pub(crate) fn is_scratch(path: &[u8]) -> bool {
+    let for_all = libc::S_ISVTX | libc::S_IWOTH;
+    fs::metadata(path_of(path)).is_ok_and(|found| found.mode() & for_all == for_all)
+}
+
 fn is_shared(path: &[u8]) -> bool {
     is_elsewhere(&CString::new(path).unwrap_or_default())
 }
 
-pub(super) fn is_system(path: &[u8], origin: Origin) -> bool {
+pub(crate) fn is_system(path: &[u8], origin: Origin) -> bool {
     let is_one_of = |all: &[&str]| all.iter().any(|one| path == one.as_bytes());
     let is_in = |all: &[&str]| all.iter().any(|one| is_below(path, one.as_bytes()));
     if is_in(&[SCRATCH]) {

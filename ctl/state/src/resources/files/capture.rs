@@ -83,6 +83,15 @@ pub(crate) fn find_names(tree: &mut Tree) {
     }
 }
 
+/// Names the `O_TMPFILE` files of FUSE as other file systems do (`d_mark_tmpfile()`, fs/dcache.c). Their name is `/`.
+pub(crate) fn name_temporary(tree: &mut Tree) {
+    let is_unnamed = |of: &&mut OpenFile| of.has(open::UNLINKED) && of.path.ends_with(b"//");
+    for of in tree.files.iter_mut().filter(is_unnamed) {
+        of.path.pop();
+        of.path.extend(format!("#{}", of.file.inode.get()).bytes());
+    }
+}
+
 /// Returns whether the file has a path that resolves to it.
 fn is_named(of: &OpenFile, status: &Status) -> bool {
     !of.path.is_empty() && status.links != 0 && path_resolves_to(of, status) == Some(true)

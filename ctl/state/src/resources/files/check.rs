@@ -37,6 +37,7 @@ pub(crate) fn check(tree: &Tree, check: &mut Check<'_>) {
     for of in &tree.files {
         // Nothing opens the closed files of a copied tree, and `filesync` has judged them.
         if tree.is_closed_in_copied_tree(of)
+            || tree.homefs.serves(&of.path)
             || description(of).is_some_and(|own| same.contains(&own))
         {
             continue;

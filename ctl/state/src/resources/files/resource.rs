@@ -96,6 +96,7 @@ impl Resource for FilesResource {
                 if capture.mode == CaptureMode::Running {
                     files::capture::find_names(tree);
                 }
+                files::capture::name_temporary(tree);
                 hard_links::describe(tree);
                 Ok(())
             }

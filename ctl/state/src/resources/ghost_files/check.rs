@@ -29,8 +29,9 @@ use std::os::unix::fs::MetadataExt;
 pub(crate) fn check(tree: &Tree, plan: &Plan, report: &mut Report) {
     // Free and needed bytes, by device.
     let mut needs: BTreeMap<u64, (u64, u64)> = BTreeMap::new();
+    let is_here = |of: &&&OpenFile| of.kind() != FileKind::Memfd && !tree.homefs.serves(&of.path);
     for group in tree.made() {
-        let Some(of) = group.first().filter(|of| of.kind() != FileKind::Memfd) else {
+        let Some(of) = group.first().filter(is_here) else {
             continue;
         };
         let Some((device, free)) = place(of, plan, report) else {

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Captures how the tree's mount namespace differs from the host's, as for services with `PrivateTmp=`.
 
+use crate::compat::facts::HostNamespaces;
 use crate::host::process::cgroup_directory;
 use crate::host::view;
 use crate::image::paths::is_below;
@@ -8,6 +9,7 @@ use crate::image::paths::path_of;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
 use crate::resources::cgroup;
+use crate::resources::homefs;
 use crate::resources::mounts::image::MountPoint;
 use crate::resources::mounts::overlay::Layers;
 use crate::resources::namespaces;
@@ -78,6 +80,7 @@ pub(crate) fn describe(tree: &mut Tree, container: Option<&Container>) {
     };
     // A mount over the boot ID comes from an earlier migration.
     theirs.retain(|one| one.point != BOOT_ID_PATH);
+    tree.homefs.client = homefs::capture::take_mounts(&mut theirs);
     let inner = take_inner(tree, (tid, None), &mut theirs);
     let is_inside = namespaces::capture::has_own_numbers(tid);
     let root = |all: &[MountInfo]| all.iter().find(|one| one.point == b"/").map(origin);
@@ -162,11 +165,36 @@ pub(crate) fn describe(tree: &mut Tree, container: Option<&Container>) {
         let number = text.unwrap_or_default().first_chunk().copied();
         tree.boot = number.map(|number| Boot { number });
     }
-    // Only the mounts that come with a PID namespace differed.
-    if is_inside && tree.mounts.len() == 1 && !tree.has_other_root() && inner.is_empty() {
+    // Only the mounts that come with a PID namespace or with homefs differed.
+    // A read-only mount is listed even if the host has it alike.
+    let is_as_on_host = |one: &MountPoint| {
+        let mut all = own.iter().filter(|host| host.point == one.path);
+        let propagation = property::SHARED | property::FOLLOWS;
+        one.source == MountSource::Host && all.any(|host| flags(host) == one.flags & !propagation)
+    };
+    let is_of_pmig =
+        || tree.homefs.client.is_some() || is_inside && namespaces::capture::is_pmig(tid);
+    let is_unchanged = (is_inside && tree.mounts.len() == 1)
+        || (tree.mounts.iter().all(is_as_on_host) && is_of_pmig());
+    if is_unchanged && !tree.has_other_root() && inner.is_empty() {
         tree.mounts.clear();
+        if tree.homefs.client.is_some() {
+            count_as_hosts(tree);
+        }
     }
     add_inner(&mut tree.mounts, inner);
+}
+
+/// Describes the first process's mount namespace as the host's, since admission refuses another one without records.
+fn count_as_hosts(tree: &mut Tree) {
+    let first = tree.first().map(|image| image.namespaces.mnt);
+    let all = tree
+        .processes
+        .iter_mut()
+        .map(|image| &mut image.namespaces.mnt);
+    for own in all.filter(|own| Some(**own) == first) {
+        own.set(HostNamespaces::own().mnt);
+    }
 }
 
 /// Removes from `theirs`, the mounts of thread `tid`, each procfs of a nested PID namespace, and returns those. They

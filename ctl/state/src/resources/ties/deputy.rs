@@ -1,10 +1,16 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Turns the frozen copy of a process into its deputy, once the process runs elsewhere.
 
+use crate::image::process::Image;
 use crate::image::tree::Tree;
 use crate::resources::files::opener::access;
 use crate::resources::ties::image::TiesImage;
 use nix::sys::resource::Resource;
+use object::elf::FileHeader64;
+use object::elf::PT_INTERP;
+use object::read::elf::FileHeader;
+use object::read::elf::ProgramHeader;
+use object::LittleEndian;
 use pmig_relay::mailbox;
 use pmig_relay::program;
 use pmig_relay::spec::DeputySetup;
@@ -36,9 +42,30 @@ use std::time::Instant;
 /// How long a stopped process may take to reach the module after `SIGCONT`.
 const CONTINUE_LIMIT: Duration = Duration::from_secs(5);
 
+/// What a deputy needs: file descriptors besides those of its channels, and bytes of address space and of stack.
+const SPARE_FILES: u64 = 64;
+const LEAST_MEMORY: u64 = 256 << 20;
+const LEAST_STACK: u64 = 1 << 20;
+
+/// Returns whether the processes could not execute the program, because it needs libraries that they cannot open.
+pub fn lacks_libraries(tree: &Tree) -> bool {
+    let has_root = |image: &Image| {
+        let mut all = image.directories();
+        all.any(|own| tree.file(own.root).is_some_and(|of| of.path != b"/"))
+    };
+    let is_dynamic = || {
+        let bytes = std::fs::read(procfs::path::own_fd(program::open().ok()?.as_raw_fd())).ok()?;
+        let header = FileHeader64::<LittleEndian>::parse(&*bytes).ok()?;
+        let mut segments = header.program_headers(LittleEndian, &*bytes).ok()?.iter();
+        Some(segments.any(|one| one.p_type(LittleEndian) == PT_INTERP))
+    };
+    (tree.landlock != Default::default() || tree.processes.iter().any(has_root))
+        && is_dynamic() != Some(false)
+}
+
 /// Fails unless this host has the program and the module that a relay needs.
 pub fn check_host() -> io::Result<()> {
-    program::open().map_err(|error| io::Error::other(format!("pmig-relay: {error}")))?;
+    program::check().map_err(|error| io::Error::other(format!("pmig-relay: {error}")))?;
     let asked = |pipe: OwnedFd| Netlink.open()?.demand(pipe.as_fd());
     let asked = pmig_sys::setns::outside(|| asked(file::pipe()?.0).map_err(io::Error::other));
     asked
@@ -132,15 +159,20 @@ impl DeputyPlan {
         if arguments.last() != Some(&0) {
             arguments.push(0);
         }
-        // The program may have reached its soft limits. It could have raised them itself.
-        for resource in [
-            Resource::RLIMIT_NOFILE,
-            Resource::RLIMIT_AS,
-            Resource::RLIMIT_DATA,
-            Resource::RLIMIT_NPROC,
-            Resource::RLIMIT_CPU,
+        // The program may have reached its soft limits, which it could have raised itself. A sandbox may have hard limits
+        // under which no deputy starts.
+        for (resource, least) in [
+            (
+                Resource::RLIMIT_NOFILE,
+                self.sources.len() as u64 + SPARE_FILES,
+            ),
+            (Resource::RLIMIT_AS, LEAST_MEMORY),
+            (Resource::RLIMIT_DATA, LEAST_MEMORY),
+            (Resource::RLIMIT_STACK, LEAST_STACK),
+            (Resource::RLIMIT_NPROC, 0),
+            (Resource::RLIMIT_CPU, 0),
         ] {
-            let (_, hard) = process::limit(self.pid, resource as u32)?;
+            let hard = process::limit(self.pid, resource as u32)?.1.max(least);
             process::set_limit(self.pid, resource as u32, hard, hard)?;
         }
         let (files, deadline) = ([program::open()?, mailbox], Instant::now() + CONTINUE_LIMIT);

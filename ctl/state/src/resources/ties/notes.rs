@@ -9,12 +9,13 @@ use pmig_core::obstacle::Obstacle;
 use pmig_relay::spec::Endpoint;
 
 /// The notes for ties: each with the kind that the JSON output names, and whether the process survives losing it.
-pub static KINDS: [(&Obstacle, &str, bool); 5] = [
+pub static KINDS: [(&Obstacle, &str, bool); 6] = [
     (&source::TIE_PARENT, "parent", true),
     (&source::TIE_TERMINAL, "terminal", true),
     (&source::TIE_PIPE, "pipe", false),
     (&source::TIE_SOCKET, "unix-socket", false),
     (&source::TIE_CONNECTION, "connection", false),
+    (&source::TIE_FILES, "files", false),
 ];
 
 /// Returns the note for a relayed file.

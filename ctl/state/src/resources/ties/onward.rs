@@ -157,6 +157,11 @@ impl LocalProxy {
                     "a relayed connection has not been accepted yet".to_owned(),
                 ));
             }
+            let mut queued = tree.unix_messages.iter();
+            if queued.any(|one| ids.contains(&one.message.file.get()) && !one.rights.is_empty()) {
+                let text = "a file descriptor is being passed over a relayed socket";
+                return Err(CaptureError::Busy(text.to_owned()));
+            }
             let ends: BTreeMap<_, _> = files.iter().map(|one| (one.channel, one.file)).collect();
             let ask = || {
                 let copies = ends.values().map(|id| find::copy(&uses, *id));

@@ -192,6 +192,11 @@ pub fn is_shutting_down() -> bool {
     Manager::System.is_stopping().unwrap_or(false)
 }
 
+/// Returns whether systemd is the init of this host, as sd_booted(3) does.
+pub fn is_init() -> bool {
+    std::path::Path::new("/run/systemd/system").is_dir()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

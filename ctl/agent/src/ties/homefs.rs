@@ -1,0 +1,199 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Records the homefs servers and clients of this host, and links each server to its clients.
+//!
+//! Neither takes part in the commit. A client ends with the last process that has its mounts, and a server with its last
+//! client. A client's link is that of a proxy ([`super::remote`]).
+
+use crate::agent::Agent;
+use crate::ties::carrier::Carrier;
+use crate::ties::record::End;
+use crate::ties::record::Key;
+use crate::ties::record::Process;
+use crate::ties::record::Record;
+use crate::ties::table::Caller;
+use crate::ties::table::TieTable;
+use pmig_net::transport::address::PeerAddress;
+use pmig_proto::MigrationId;
+use pmig_proto::Role;
+use pmig_relay::frame::Frame;
+use pmig_relay::frame::Notice;
+use pmig_relay::mailbox;
+use pmig_relay::mailbox::Order;
+use pmig_relay::program::Spawned;
+use pmig_relay::spec::Origin;
+use pmig_state::resources::homefs::image::HomefsImage;
+use pmig_state::runtime::systemd::manager;
+use pmig_sys::process;
+use std::io;
+use std::os::fd::AsFd;
+use std::os::fd::BorrowedFd;
+use std::sync::mpsc::Receiver;
+use std::sync::mpsc::RecvTimeoutError;
+use std::thread;
+use std::time::Duration;
+
+/// How often a thread checks that it is still needed.
+const INTERVAL: Duration = Duration::from_millis(200);
+/// The kind of this tie.
+const KIND: &str = "files";
+
+fn insert(table: &TieTable, id: MigrationId, pid: u32, end: End) -> io::Result<Key> {
+    let record = Record {
+        migration: id,
+        process: Process::of(pid)?,
+        is_active: true,
+        ties: vec![KIND.to_owned()],
+        end,
+    };
+    let key = record.key();
+    table.insert(record)?;
+    table.release(key);
+    Ok(key)
+}
+
+/// Returns whether the server of `image` is on this host.
+pub(crate) fn is_home(table: Option<&TieTable>, image: &HomefsImage) -> bool {
+    table.is_some_and(|table| table.has((image.export, Role::Source)))
+}
+
+/// Records the server `pid`, which `migration` has started for the process `root`.
+pub(crate) fn add_server(
+    table: &TieTable,
+    image: &HomefsImage,
+    migration: MigrationId,
+    [pid, root]: [u32; 2],
+) -> io::Result<()> {
+    let end = End::FileServer {
+        root,
+        started_by: migration,
+        peer: String::new(),
+    };
+    insert(table, image.export, pid, end).map(drop)
+}
+
+/// Ends the server that an aborted migration has started: it may hold locks of the processes, which stay.
+pub(super) fn abort(table: &TieTable, migration: MigrationId) {
+    let is_its = |one: &&Record| matches!(one.end, End::FileServer { started_by, .. } if started_by == migration);
+    table.records().iter().filter(is_its).for_each(end_server);
+}
+
+/// Kills a server. Its clients hear that the tie is severed.
+pub(super) fn end_server(record: &Record) {
+    if let Some(pidfd) = record.process.open() {
+        // It fails only if the server has ended.
+        let _ = process::pidfd_send_signal(pidfd.as_fd(), libc::SIGKILL);
+    }
+}
+
+/// The client of an incoming migration.
+#[derive(Debug)]
+pub(crate) struct LinkedClient {
+    client: Spawned,
+    key: Key,
+    origin: Origin,
+}
+
+impl LinkedClient {
+    /// Has a new client linked to the server of `image`, which has come from `source`.
+    pub(crate) fn new(
+        table: &TieTable,
+        client: Spawned,
+        image: &HomefsImage,
+        source: &PeerAddress,
+    ) -> io::Result<Self> {
+        let first = || (source.host.clone(), source.port);
+        let (host, port) = image.home.clone().unwrap_or_else(first);
+        let origin = Origin {
+            host,
+            port,
+            migration: image.export,
+            // The session. Attempts to reach several hosts may overlap, so it is no count.
+            epoch: getrandom::u32().map_err(io::Error::other)?,
+        };
+        let end = End::FileClient {
+            root: 0,
+            origin: origin.clone(),
+        };
+        let id = MigrationId::random().map_err(io::Error::other)?;
+        let key = insert(table, id, client.pid, end)?;
+        Ok(Self {
+            client,
+            key,
+            origin,
+        })
+    }
+
+    /// Before the processes are committed. `pid` is the first one's.
+    pub(crate) fn keep(&self, table: &TieTable, pid: u32) -> io::Result<()> {
+        let order = Order::Keep(Some(self.origin.clone()));
+        mailbox::send(self.client.mailbox.as_fd(), &order, &[])?;
+        table.update(self.key, false, |record| {
+            if let End::FileClient { root, .. } = &mut record.end {
+                *root = pid;
+            }
+        })
+    }
+}
+
+/// Serves the server of `record` until it ends or the agent stops.
+pub(super) fn serve(agent: &Agent, table: &TieTable, record: &Record, callers: &Receiver<Caller>) {
+    let opened = record
+        .process
+        .open()
+        .zip(mailbox::of(record.process.pid).ok());
+    let Some((pidfd, mailbox)) = opened else {
+        return table.remove(record.key());
+    };
+    let (pidfd, mailbox) = (pidfd.as_fd(), mailbox.as_fd());
+    thread::scope(|scope| {
+        while !agent.is_ended() && !process::pidfd_wait(pidfd, Duration::ZERO) {
+            let (connection, session) = match callers.recv_timeout(INTERVAL) {
+                Ok(caller) => caller,
+                Err(RecvTimeoutError::Timeout) => continue,
+                Err(RecvTimeoutError::Disconnected) => break,
+            };
+            let link = move || {
+                let carrier = Carrier::start(connection, mailbox, &Order::Session(session))?;
+                table.count_link(record.key(), 1);
+                let carried = carry(agent, carrier, pidfd);
+                table.count_link(record.key(), -1);
+                carried
+            };
+            // Its client calls again.
+            let run = move || {
+                drop(
+                    link().inspect_err(|error| tracing::debug!(%error, "a homefs link has failed")),
+                )
+            };
+            drop(
+                thread::Builder::new()
+                    .name("tie".into())
+                    .spawn_scoped(scope, run),
+            );
+        }
+    });
+    if agent.is_ended() && manager::is_shutting_down() {
+        end_server(record);
+    } else if !process::pidfd_wait(pidfd, Duration::ZERO) {
+        return;
+    }
+    table.remove(record.key());
+}
+
+fn carry(agent: &Agent, mut carrier: Carrier, server: BorrowedFd<'_>) -> io::Result<()> {
+    while !agent.is_ended()
+        && !carrier.has_heard_end()
+        && !carrier.is_lost()
+        && !carrier.is_local_closed()
+    {
+        let frames = carrier.read(server, INTERVAL)?;
+        carrier.send(&frames);
+    }
+    // A client whose server has ended hears of that when it calls again.
+    if carrier.has_heard_end() {
+        carrier.send(&[Frame::of(&Notice::Done)]);
+    } else if agent.is_ended() && manager::is_shutting_down() {
+        carrier.send(&[Frame::of(&Notice::Severed)]);
+    }
+    Ok(())
+}

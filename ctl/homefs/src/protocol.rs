@@ -1,0 +1,240 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The requests of a client, and their answers.
+//!
+//! Each is the data of a [`Message::File`]: an ID and the value in postcard encoding, and then the bytes that are read
+//! or written. The client numbers requests and handles. Variants are only ever added, at the end.
+
+use nix::errno::Errno;
+use pmig_relay::files::LockOwner;
+use pmig_relay::files::LockRange;
+use pmig_relay::files::Place;
+use pmig_relay::message::Message;
+use pmig_relay::stream::Stream;
+use serde::de::DeserializeOwned;
+use serde::Deserialize;
+use serde::Serialize;
+
+/// The most bytes in one read or write.
+pub(crate) const MAX_DATA: u32 = 1 << 20;
+
+/// Names an open file of a session.
+pub(crate) type Handle = u64;
+
+/// A file.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Target {
+    Path(Place),
+    Open(Handle),
+}
+
+/// Seconds and nanoseconds, as in `struct timespec`.
+pub(crate) type Time = (i64, i64);
+
+/// The UID and GID of the task that creates a file. Only a server of root applies them.
+pub(crate) type Creator = (u32, u32);
+
+/// The result of `stat`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Attributes {
+    pub(crate) device: u64,
+    pub(crate) inode: u64,
+    pub(crate) mode: u32,
+    pub(crate) links: u32,
+    pub(crate) owner: (u32, u32),
+    pub(crate) special: u32,
+    pub(crate) size: u64,
+    pub(crate) blocks: u64,
+    /// atime, mtime and ctime.
+    pub(crate) times: [Time; 3],
+}
+
+impl Attributes {
+    pub(crate) fn is_directory(&self) -> bool {
+        self.mode & libc::S_IFMT == libc::S_IFDIR
+    }
+
+    /// Returns whether a file of another host can stand in for this one.
+    pub(crate) fn is_like(&self, other: &Self) -> bool {
+        let key = |one: &Self| match one.is_directory() {
+            true => None,
+            false => Some((one.mode & libc::S_IFMT, one.size, one.times[1])),
+        };
+        key(self) == key(other)
+    }
+}
+
+/// The attributes to set.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Changes {
+    pub(crate) mode: Option<u32>,
+    pub(crate) uid: Option<u32>,
+    pub(crate) gid: Option<u32>,
+    pub(crate) size: Option<u64>,
+    /// atime and mtime, as for `utimensat`.
+    pub(crate) times: Option<[Time; 2]>,
+}
+
+/// What to create.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum New {
+    /// A directory, regular file, FIFO or socket with this `st_mode`.
+    Node(u32),
+    Symlink(Vec<u8>),
+    Link(Target),
+}
+
+/// An operation on the locks of one owner.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Lock {
+    pub(crate) handle: Handle,
+    /// FUSE's token for an fd table or an open file.
+    pub(crate) owner: u64,
+    /// The caller's PID on its host.
+    pub(crate) pid: u32,
+    /// Whether it is `flock`.
+    pub(crate) is_whole: bool,
+    pub(crate) range: LockRange,
+    pub(crate) action: LockAction,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum LockAction {
+    Test,
+    Try,
+    Wait,
+    Unlock,
+    /// Take over a lock that the frozen copy of the process holds.
+    Restore,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Request {
+    Stat(Target),
+    Change(Target, Changes),
+    Access(Target, i32),
+    ReadLink(Target),
+    StatFs(Target),
+    Create(Place, New, Creator),
+    Remove {
+        place: Place,
+        is_directory: bool,
+    },
+    Rename(Place, Place, u32),
+    Open {
+        handle: Handle,
+        target: Target,
+        flags: i32,
+        mode: u32,
+        creator: Creator,
+    },
+    Close(Handle),
+    /// The offset and the size.
+    Read(Handle, u64, u32),
+    /// At this offset, or with `O_APPEND`.
+    Write(Handle, Option<u64>),
+    /// The directory entries from this offset on.
+    List(Handle, u64),
+    /// Whether `fdatasync` is enough.
+    Sync(Handle, bool),
+    /// The mode, the offset and the length.
+    Allocate(Handle, i32, u64, u64),
+    /// An extended attribute, or the list of their names.
+    GetXattr(Target, Option<Vec<u8>>),
+    /// With these flags, or removed.
+    SetXattr(Target, Vec<u8>, Option<i32>),
+    Lock(Lock),
+    /// A lock owner has closed a file descriptor, which releases its POSIX locks on the file.
+    Flush(Handle, u64),
+    /// Ends the wait of the request with this ID.
+    Cancel(u64),
+    Locks(Handle),
+}
+
+impl Request {
+    /// Returns the open file that it is about.
+    pub(crate) fn handle(&self) -> Option<Handle> {
+        match self {
+            Self::Stat(target)
+            | Self::Change(target, _)
+            | Self::Access(target, _)
+            | Self::ReadLink(target)
+            | Self::StatFs(target)
+            | Self::Create(_, New::Link(target), _)
+            | Self::Open { target, .. }
+            | Self::GetXattr(target, _)
+            | Self::SetXattr(target, ..) => match target {
+                Target::Open(handle) => Some(*handle),
+                Target::Path(_) => None,
+            },
+            Self::Close(handle)
+            | Self::Read(handle, ..)
+            | Self::Write(handle, _)
+            | Self::List(handle, _)
+            | Self::Sync(handle, _)
+            | Self::Allocate(handle, ..)
+            | Self::Lock(Lock { handle, .. })
+            | Self::Flush(handle, _)
+            | Self::Locks(handle) => Some(*handle),
+            Self::Create(..) | Self::Remove { .. } | Self::Rename(..) | Self::Cancel(_) => None,
+        }
+    }
+
+    /// Returns whether it changes and locks nothing.
+    pub(crate) fn only_reads(&self) -> bool {
+        match self {
+            Self::Open { flags, .. } => {
+                flags & (libc::O_ACCMODE | libc::O_CREAT | libc::O_TRUNC) == libc::O_RDONLY
+            }
+            other => matches!(
+                other,
+                Self::Stat(_)
+                    | Self::Access(..)
+                    | Self::ReadLink(_)
+                    | Self::StatFs(_)
+                    | Self::Read(..)
+                    | Self::List(..)
+                    | Self::GetXattr(..)
+                    | Self::Locks(_)
+            ),
+        }
+    }
+}
+
+/// What a request has found. Bytes that it has read follow it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Outcome {
+    Done,
+    Failed(i32),
+    Attributes(Attributes),
+    Written(u32),
+    /// Each with its inode number, the offset of the next, its `d_type` and its name.
+    Entries(Vec<(u64, u64, u8, Vec<u8>)>),
+    /// Blocks: all, free and available; inodes: all and free; the block size; the longest name.
+    Space([u64; 7]),
+    /// The lock that is in the way.
+    Conflict(LockRange),
+    Locks(Vec<(LockOwner, LockRange)>),
+}
+
+/// An outcome and its bytes.
+pub(crate) type Answer = (Outcome, Vec<u8>);
+
+pub(crate) fn failed(errno: Errno) -> Answer {
+    (Outcome::Failed(errno as i32), Vec::new())
+}
+
+pub(crate) fn send(stream: &mut Stream, id: u64, value: &impl Serialize, data: &[u8]) {
+    // Only sequences of unknown length fail to encode.
+    let mut bytes = postcard::to_stdvec(&(id, value)).unwrap_or_default();
+    bytes.extend_from_slice(data);
+    stream.send_with(&Message::File, &bytes);
+}
+
+/// A value and its bytes; `None` for one of a later version.
+type Body<'a, T> = Option<(T, &'a [u8])>;
+
+/// Returns the ID and the body.
+pub(crate) fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Option<(u64, Body<'_, T>)> {
+    let (id, rest) = postcard::take_from_bytes(bytes).ok()?;
+    Some((id, postcard::take_from_bytes(rest).ok()))
+}

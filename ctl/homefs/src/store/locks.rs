@@ -1,0 +1,289 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Holds the file locks of migrated processes, so that they exclude the processes at home.
+//!
+//! Each lock owner has an open file of its own here, with OFD or `flock` locks. A restored owner shares the open file of
+//! its predecessor: that of an earlier session, or the frozen process's own. So no lock is free in between.
+//!
+//! The POSIX locks of a frozen process end with it instead. For a write lock a thread waits in the kernel, which queues
+//! later waiters behind it (`__locks_insert_block()`, fs/locks.c).
+
+use crate::protocol::Handle;
+use crate::protocol::Lock;
+use crate::protocol::LockAction;
+use crate::protocol::Outcome;
+use crate::store::paths;
+use crate::store::paths::Inode;
+use crate::store::SessionId;
+use nix::errno::Errno;
+use nix::fcntl::fcntl;
+use nix::fcntl::FcntlArg;
+use pmig_relay::files::LockOwner;
+use pmig_relay::files::LockRange;
+use pmig_sys::file;
+use pmig_sys::procfs;
+use std::collections::HashMap;
+use std::fs::File;
+use std::io;
+use std::os::fd::AsFd;
+use std::os::fd::AsRawFd;
+use std::os::fd::OwnedFd;
+use std::rc::Rc;
+use std::thread;
+use std::thread::JoinHandle;
+
+/// The last byte of a lock without an end.
+const END: u64 = i64::MAX as u64;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+struct Key {
+    session: SessionId,
+    inode: Inode,
+    owner: u64,
+    is_whole: bool,
+}
+
+#[derive(Debug)]
+struct Holder {
+    file: Rc<File>,
+    /// The handle and the PID of its last request.
+    handle: Handle,
+    pid: u32,
+    /// The threads that wait for write locks of the frozen process.
+    heirs: Vec<JoinHandle<nix::Result<i32>>>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Locks {
+    holders: HashMap<Key, Holder>,
+    /// The frozen processes, and those of their open files that no owner has taken over yet.
+    frozen: Vec<u32>,
+    borrowed: Vec<Rc<File>>,
+    /// The owner that has last tested a lock through each handle.
+    testers: HashMap<(SessionId, Handle), u64>,
+}
+
+fn raw(range: LockRange, is_unlock: bool) -> libc::flock {
+    let kind = match (is_unlock, range.is_exclusive) {
+        (true, _) => libc::F_UNLCK,
+        (_, true) => libc::F_WRLCK,
+        (_, false) => libc::F_RDLCK,
+    };
+    libc::flock {
+        l_type: kind as i16,
+        l_whence: libc::SEEK_SET as i16,
+        l_start: range.start as i64,
+        l_len: match range.last {
+            END.. => 0,
+            last => last.saturating_sub(range.start) as i64 + 1,
+        },
+        l_pid: 0,
+    }
+}
+
+/// Returns a lock that keeps `file` from taking `range`, with its PID.
+fn conflict(file: &File, range: LockRange) -> io::Result<Option<(LockRange, u32)>> {
+    let mut lock = raw(range, false);
+    fcntl(file, FcntlArg::F_OFD_GETLK(&mut lock))?;
+    let range = LockRange {
+        start: lock.l_start as u64,
+        last: match lock.l_len {
+            0 => END,
+            length => (lock.l_start + (length - 1)) as u64,
+        },
+        is_exclusive: lock.l_type == libc::F_WRLCK as i16,
+    };
+    let pid = u32::try_from(lock.l_pid).unwrap_or(0);
+    Ok((lock.l_type != libc::F_UNLCK as i16).then_some((range, pid)))
+}
+
+/// Returns the `flock` or the OFD locks of an open file.
+fn held(file: &File, is_whole: bool) -> io::Result<Vec<LockRange>> {
+    let path = procfs::path::fdinfo(std::process::id(), file.as_raw_fd());
+    let parse = |line: &str| {
+        let words: Vec<&str> = line.split_ascii_whitespace().collect();
+        let ["lock:", _, kind, _, how, _, _, start, last] = words[..] else {
+            return None;
+        };
+        let range = LockRange {
+            start: start.parse().ok()?,
+            last: last.parse().unwrap_or(END),
+            is_exclusive: how == "WRITE",
+        };
+        (kind == if is_whole { "FLOCK" } else { "OFDLCK" }).then_some(range)
+    };
+    let text = procfs::read_to_string(path)?;
+    Ok(text.lines().filter_map(parse).collect())
+}
+
+impl Locks {
+    pub(super) fn borrow(&mut self, pids: Vec<u32>, files: Vec<OwnedFd>) {
+        self.frozen.extend(pids);
+        let files = files.into_iter().map(File::from);
+        self.borrowed.extend(files.map(Rc::new));
+    }
+
+    /// Carries out an operation through the open file `through`. Returns `None` if it has to wait.
+    pub(super) fn apply(
+        &mut self,
+        session: SessionId,
+        through: &File,
+        lock: &Lock,
+    ) -> io::Result<Option<Outcome>> {
+        let key = Key {
+            session,
+            inode: paths::inode(through)?,
+            owner: lock.owner,
+            is_whole: lock.is_whole,
+        };
+        if let Some(holder) = self.holders.get_mut(&key) {
+            holder.heirs.retain(|heir| !heir.is_finished());
+            if !holder.heirs.is_empty() && lock.action != LockAction::Restore {
+                return Ok(None);
+            }
+        }
+        match lock.action {
+            LockAction::Test => {
+                self.testers.insert((session, lock.handle), lock.owner);
+                let file = self.holders.get(&key).map_or(through, |own| &own.file);
+                return Ok(match conflict(file, lock.range)? {
+                    Some((_, pid)) if self.frozen.contains(&pid) => None,
+                    Some((range, _)) => Some(Outcome::Conflict(range)),
+                    None => Some(Outcome::Done),
+                });
+            }
+            LockAction::Unlock if !self.holders.contains_key(&key) => {
+                return Ok(Some(Outcome::Done))
+            }
+            LockAction::Restore => {
+                if let Some(file) = self.predecessor(key, lock.range) {
+                    self.insert(key, lock, file);
+                    return Ok(Some(Outcome::Done));
+                }
+            }
+            _ => {}
+        }
+        let file = match self.holders.get(&key) {
+            Some(holder) => holder.file.clone(),
+            // Its later locks may be of either type.
+            None => Rc::new(paths::reopen(through, libc::O_RDWR).or_else(|_| {
+                let flags = fcntl(through, FcntlArg::F_GETFL)?;
+                paths::reopen(through, flags & libc::O_ACCMODE)
+            })?),
+        };
+        self.insert(key, lock, file.clone());
+        self.set(key, lock, &file)
+    }
+
+    fn insert(&mut self, key: Key, lock: &Lock, file: Rc<File>) {
+        let old = self.holders.remove(&key);
+        let holder = Holder {
+            file,
+            handle: lock.handle,
+            pid: match (&old, lock.action) {
+                // FUSE sends no PID with an unlock.
+                (Some(old), LockAction::Unlock) => old.pid,
+                _ => lock.pid,
+            },
+            heirs: old.map(|old| old.heirs).unwrap_or_default(),
+        };
+        self.holders.insert(key, holder);
+    }
+
+    fn set(&mut self, key: Key, lock: &Lock, file: &File) -> io::Result<Option<Outcome>> {
+        let is_unlock = lock.action == LockAction::Unlock;
+        let raw = raw(lock.range, is_unlock);
+        let result = match lock.is_whole {
+            true => file::flock(
+                file.as_fd(),
+                (!is_unlock).then_some(lock.range.is_exclusive),
+            ),
+            false => fcntl(file, FcntlArg::F_OFD_SETLK(&raw))
+                .map(drop)
+                .map_err(Into::into),
+        };
+        match result {
+            Ok(()) => return Ok(Some(Outcome::Done)),
+            Err(error) if error.kind() != io::ErrorKind::WouldBlock => return Err(error),
+            Err(_) if lock.action == LockAction::Wait => return Ok(None),
+            Err(error) if lock.is_whole => return Err(error),
+            Err(_) => {}
+        }
+        match (conflict(file, lock.range)?, self.holders.get_mut(&key)) {
+            (Some((_, pid)), _) if !self.frozen.contains(&pid) => Err(Errno::EAGAIN.into()),
+            (Some(_), Some(holder)) if lock.action == LockAction::Restore => {
+                let file = file.try_clone()?;
+                // It fails only for lack of memory.
+                let wait = move || fcntl(&file, FcntlArg::F_OFD_SETLKW(&raw));
+                holder.heirs.push(thread::Builder::new().spawn(wait)?);
+                Ok(Some(Outcome::Done))
+            }
+            // The frozen copy is about to end.
+            _ => Ok(None),
+        }
+    }
+
+    /// Returns the open file that holds exactly this lock for the owner's predecessor.
+    fn predecessor(&mut self, key: Key, range: LockRange) -> Option<Rc<File>> {
+        let has_it = |file: &Rc<File>| {
+            paths::inode(file).is_ok_and(|inode| inode == key.inode)
+                && held(file, key.is_whole).is_ok_and(|all| all.contains(&range))
+        };
+        if let Some(own) = self.holders.get(&key).filter(|own| has_it(&own.file)) {
+            return Some(own.file.clone());
+        }
+        if let Some(index) = self.borrowed.iter().position(has_it) {
+            return Some(self.borrowed.swap_remove(index));
+        }
+        let is_taken = |file: &Rc<File>| {
+            let mut all = self.holders.iter();
+            all.any(|(other, own)| other.session == key.session && Rc::ptr_eq(&own.file, file))
+        };
+        let mut all = self.holders.values().map(|holder| &holder.file);
+        all.find(|file| !is_taken(file) && has_it(file)).cloned()
+    }
+
+    /// Releases the POSIX locks of an owner on a file.
+    pub(super) fn flush(&mut self, session: SessionId, inode: Inode, owner: u64) {
+        self.holders.remove(&Key {
+            session,
+            inode,
+            owner,
+            is_whole: false,
+        });
+    }
+
+    /// Releases the locks of an open file.
+    pub(super) fn close(&mut self, session: SessionId, handle: Handle) {
+        self.testers.remove(&(session, handle));
+        self.holders
+            .retain(|key, holder| (key.session, holder.handle) != (session, handle));
+    }
+
+    pub(super) fn end(&mut self, session: SessionId) {
+        self.testers.retain(|(own, _), _| *own != session);
+        self.holders.retain(|key, _| key.session != session);
+    }
+
+    /// Returns the locks that were taken through a handle. FUSE does not tell an OFD lock from a POSIX lock, so the caller
+    /// first shows the open file's token with `F_OFD_GETLK`.
+    pub(super) fn of(
+        &self,
+        session: SessionId,
+        handle: Handle,
+    ) -> io::Result<Vec<(LockOwner, LockRange)>> {
+        let mut all = Vec::new();
+        let holders = self.holders.iter();
+        for (key, holder) in
+            holders.filter(|(key, own)| (key.session, own.handle) == (session, handle))
+        {
+            let owner = match self.testers.get(&(session, handle)) {
+                _ if key.is_whole => LockOwner::Whole,
+                Some(tester) if *tester == key.owner => LockOwner::OpenFile,
+                _ => LockOwner::Process(holder.pid),
+            };
+            let ranges = held(&holder.file, key.is_whole)?.into_iter();
+            all.extend(ranges.map(|range| (owner, range)));
+        }
+        Ok(all)
+    }
+}

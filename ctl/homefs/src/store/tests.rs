@@ -1,0 +1,174 @@
+// SPDX-License-Identifier: GPL-2.0
+//! A store on a temporary directory, with the requests of honest and hostile clients.
+
+use super::*;
+use crate::protocol::Changes;
+use crate::protocol::Lock;
+use crate::protocol::LockAction;
+use crate::protocol::New;
+use pmig_relay::files::LockRange;
+use pmig_relay::files::Place;
+use std::fs;
+use std::os::unix::fs::symlink;
+use tempfile::TempDir;
+
+/// Returns a directory with `secret` and the served directory `job`, which has `data`.
+fn store() -> (TempDir, Store) {
+    let top = tempfile::tempdir().expect("a directory");
+    fs::create_dir(top.path().join("job")).expect("made");
+    fs::write(top.path().join("secret"), "secret").expect("written");
+    fs::write(top.path().join("job/data"), "data").expect("written");
+    let root = File::open(top.path().join("job")).expect("opened");
+    (top, Store::new([(0, root.into())].into_iter()))
+}
+
+fn place(path: &str) -> Place {
+    let path = path.into();
+    Place { root: 0, path }
+}
+
+fn open(path: &str, flags: i32) -> Request {
+    Request::Open {
+        handle: 1,
+        target: Target::Path(place(path)),
+        flags,
+        mode: 0o600,
+        creator: (0, 0),
+    }
+}
+
+fn outcome(store: &mut Store, session: SessionId, request: Request) -> Option<Outcome> {
+    store
+        .apply(session, 7, request, b"more")
+        .map(|(outcome, _)| outcome)
+}
+
+fn lock(
+    store: &mut Store,
+    session: SessionId,
+    is_whole: bool,
+    action: LockAction,
+) -> Option<Outcome> {
+    let range = LockRange {
+        start: 0,
+        last: i64::MAX as u64,
+        is_exclusive: true,
+    };
+    let lock = Lock {
+        handle: 1,
+        owner: 5,
+        pid: 9,
+        is_whole,
+        range,
+        action,
+    };
+    outcome(store, session, Request::Lock(lock))
+}
+
+#[test]
+fn no_request_reaches_a_file_outside_the_directory() {
+    let (top, mut store) = store();
+    let secret = top.path().join("secret");
+    symlink(&secret, top.path().join("job/link")).expect("made");
+    symlink(top.path(), top.path().join("job/up")).expect("made");
+    let truncate = Changes {
+        size: Some(0),
+        ..Changes::default()
+    };
+    let absolute = secret.to_str().expect("UTF-8");
+    for path in ["../secret", "up/secret", absolute, "/data", "..", "link"] {
+        let target = || Target::Path(place(path));
+        let mut all = vec![
+            open(path, libc::O_RDONLY),
+            open(path, libc::O_WRONLY | libc::O_CREAT | libc::O_TRUNC),
+            Request::Change(target(), truncate.clone()),
+        ];
+        if path != "link" {
+            all.extend([
+                Request::Stat(target()),
+                Request::Rename(place(path), place("taken"), 0),
+                Request::Rename(place("data"), place(path), 0),
+                Request::Create(place("taken"), New::Link(target()), (0, 0)),
+            ]);
+        }
+        for request in all {
+            let found = outcome(&mut store, 1, request.clone());
+            assert!(
+                matches!(found, Some(Outcome::Failed(_))),
+                "{request:?}: {found:?}"
+            );
+        }
+    }
+    let device = Request::Create(place("device"), New::Node(libc::S_IFBLK | 0o666), (0, 0));
+    assert_eq!(
+        outcome(&mut store, 1, device),
+        Some(Outcome::Failed(libc::EPERM))
+    );
+    assert_eq!(fs::read_to_string(secret).expect("read"), "secret");
+}
+
+#[test]
+fn a_write_appends_after_what_others_have_written() {
+    let (top, mut store) = store();
+    outcome(&mut store, 1, open("data", libc::O_WRONLY));
+    fs::write(top.path().join("job/data"), "of home, ").expect("written");
+    assert_eq!(
+        outcome(&mut store, 1, Request::Write(1, None)),
+        Some(Outcome::Written(4))
+    );
+    assert_eq!(
+        outcome(&mut store, 2, Request::Write(1, None)),
+        Some(Outcome::Failed(libc::EBADF))
+    );
+    assert_eq!(
+        fs::read(top.path().join("job/data")).expect("read"),
+        b"of home, more"
+    );
+}
+
+#[test]
+fn a_lock_is_never_free_between_two_sessions() {
+    for is_whole in [true, false] {
+        let (_top, mut store) = store();
+        for session in 1..=3 {
+            outcome(&mut store, session, open("data", libc::O_RDWR));
+        }
+        let (done, busy) = (Some(Outcome::Done), Some(Outcome::Failed(libc::EAGAIN)));
+        assert_eq!(lock(&mut store, 1, is_whole, LockAction::Try), done);
+        assert_eq!(lock(&mut store, 2, is_whole, LockAction::Restore), done);
+        store.end(1);
+        assert_eq!(lock(&mut store, 3, is_whole, LockAction::Try), busy);
+        assert_eq!(lock(&mut store, 3, is_whole, LockAction::Wait), None);
+        assert_eq!(store.retry(), []);
+        outcome(&mut store, 2, Request::Close(1));
+        assert_eq!(store.retry(), [(3, 7, (Outcome::Done, Vec::new()))]);
+    }
+}
+
+#[test]
+fn a_wait_for_a_lock_can_be_cancelled() {
+    let (top, mut store) = store();
+    let other = File::open(top.path().join("job/data")).expect("opened");
+    file::flock(other.as_fd(), Some(true)).expect("locked");
+    outcome(&mut store, 1, open("data", libc::O_RDONLY));
+    assert_eq!(lock(&mut store, 1, true, LockAction::Wait), None);
+    outcome(&mut store, 1, Request::Cancel(7));
+    assert_eq!(store.retry(), [(1, 7, failed(Errno::EINTR))]);
+    assert_eq!(store.timeout(), None);
+}
+
+#[test]
+fn requests_have_the_bytes_of_version_1() {
+    let all = [
+        open("a", libc::O_RDWR),
+        Request::Write(1, Some(300)),
+        Request::Locks(2),
+    ];
+    let bytes = all.map(|one| postcard::to_stdvec(&one).expect("encoded"));
+    let golden: [&[u8]; 3] = [
+        b"\x08\x01\0\0\x01a\x04\x80\x03\0\0",
+        b"\x0b\x01\x01\xac\x02",
+        b"\x14\x02",
+    ];
+    assert_eq!(bytes, golden);
+}

@@ -1,0 +1,175 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Captures what processes have of a homefs client on this host.
+
+use crate::capture::error::io;
+use crate::capture::error::CaptureError;
+use crate::image::tree::Tree;
+use crate::resources::homefs::image::HomefsImage;
+use nix::fcntl::fcntl;
+use nix::fcntl::FcntlArg;
+use pmig_relay::files::ClientOutline;
+use pmig_relay::files::HeldLocks;
+use pmig_relay::files::LockOwner;
+use pmig_relay::files::LockRange;
+use pmig_relay::mailbox;
+use pmig_relay::mailbox::Order;
+use pmig_relay::program;
+use pmig_sys::file;
+use pmig_sys::process;
+use pmig_sys::procfs::mountinfo;
+use pmig_sys::procfs::mountinfo::MountInfo;
+use pmig_wire::file::open;
+use pmig_wire::file::FileKind;
+use pmig_wire::file::FileLock;
+use pmig_wire::file::LockKind;
+use std::os::fd::AsFd;
+use std::time::Duration;
+use zerocopy::FromZeros;
+
+/// A client's mounts have this FUSE subtype, followed by its PID.
+pub(super) const SUBTYPE: &str = "pmig-home-";
+/// How long a client may take to answer.
+const ANSWER_LIMIT: Duration = Duration::from_secs(10);
+
+fn client_of_mount(mount: &MountInfo) -> Option<u32> {
+    let pid = mount.kind.strip_prefix("fuse.")?.strip_prefix(SUBTYPE)?;
+    pid.parse().ok().filter(|pid| program::is_file_client(*pid))
+}
+
+/// Returns the PID of the client whose mounts a process has.
+pub fn client_of(pid: u32) -> Option<u32> {
+    mountinfo::of(&pid.to_string())
+        .ok()?
+        .iter()
+        .find_map(client_of_mount)
+}
+
+/// Removes a client's mounts from `mounts`, and returns its PID.
+pub(crate) fn take_mounts(mounts: &mut Vec<MountInfo>) -> Option<u32> {
+    let pid = mounts.iter().find_map(client_of_mount)?;
+    mounts.retain(|one| client_of_mount(one) != Some(pid));
+    Some(pid)
+}
+
+fn outline(pid: u32) -> Result<ClientOutline, CaptureError> {
+    let ask = || {
+        let (socket, theirs) = mailbox::pair()?;
+        let order = Order::Describe { pause: false };
+        mailbox::send(mailbox::of(pid)?.as_fd(), &order, &[theirs.as_fd()])?;
+        drop(theirs);
+        match mailbox::wait(&[socket.as_fd()], ANSWER_LIMIT)? {
+            true => Ok(mailbox::receive(socket.as_fd())?.0),
+            false => Err(std::io::ErrorKind::TimedOut.into()),
+        }
+    };
+    ask().map_err(io("ask the homefs client for its state"))
+}
+
+/// Returns what the processes see of their home node, and whether that can be reached.
+pub(super) fn served(tree: &Tree) -> Result<Option<(HomefsImage, bool)>, CaptureError> {
+    let outline = tree.homefs.client.map(outline).transpose()?;
+    let Some(outline) = outline.filter(|own| !own.is_severed) else {
+        return Ok(None);
+    };
+    let image = postcard::from_bytes(&outline.image).map_err(std::io::Error::other);
+    let image = HomefsImage {
+        home: outline.origin.map(|origin| (origin.host, origin.port)),
+        has_locked: outline.has_locked,
+        ..image.map_err(io("read the state of the homefs client"))?
+    };
+    Ok(Some((image, outline.is_linked)))
+}
+
+/// Adds the locks that frozen processes hold through their client.
+pub(super) fn locks(tree: &mut Tree) -> Result<(), CaptureError> {
+    let Some(outline) = tree.homefs.client.map(outline).transpose()? else {
+        return Ok(());
+    };
+    let is_served = tree
+        .homefs
+        .image
+        .as_ref()
+        .is_some_and(|image| image.home.is_some());
+    if is_served && outline.is_severed {
+        return Err(CaptureError::Lost(
+            "the served directories have been severed".to_owned(),
+        ));
+    }
+    if outline.locked_files == 0 {
+        return Ok(());
+    }
+    let (uses, mut found, mut count) = (tree.uses(), Vec::new(), 0);
+    let kinds = [FileKind::Regular];
+    for of in tree
+        .files
+        .iter()
+        .filter(|of| kinds.contains(&of.kind()) && !of.has(open::PATH))
+    {
+        let holders = uses.descriptors(of.id());
+        let Some(first) = holders.first() else {
+            continue;
+        };
+        let held = held(first.name()).map_err(io(format!("read the locks of {}", of.display())))?;
+        count += u32::from(held.is_some());
+        for (owner, range) in held.into_iter().flatten() {
+            let is_owner = |place: &usize| match owner {
+                LockOwner::Process(pid) => tree
+                    .processes
+                    .get(*place)
+                    .is_some_and(|one| one.host_pid() == pid),
+                _ => true,
+            };
+            let place = holders.iter().map(|one| one.place).find(is_owner);
+            let lost = || CaptureError::Lost(format!("a lock on {} has no owner", of.display()));
+            found.push((place.ok_or_else(lost)?, record(of.id(), owner, range)));
+        }
+    }
+    if count < outline.locked_files {
+        let text = "a locked file of the home node has no file descriptor in these processes";
+        return Err(CaptureError::Lost(text.to_owned()));
+    }
+    for (place, lock) in found {
+        if let Some(image) = tree.processes.get_mut(place) {
+            image.locks.push(lock);
+        }
+    }
+    Ok(())
+}
+
+/// Returns the locks that were taken through a file descriptor, if it is of homefs.
+fn held(descriptor: (u32, u32)) -> std::io::Result<HeldLocks> {
+    let copy = process::copy_descriptor(descriptor)?;
+    if !file::may_be_shared(copy.as_fd()) {
+        return Ok(None);
+    }
+    let mut probe = libc::flock {
+        l_type: libc::F_RDLCK as i16,
+        l_whence: 0,
+        l_start: 0,
+        l_len: 1,
+        l_pid: 0,
+    };
+    // It shows the client which lock owner the open file is.
+    fcntl(&copy, FcntlArg::F_OFD_GETLK(&mut probe))?;
+    match file::homefs_locks(copy.as_fd()) {
+        Err(error) if error.raw_os_error() == Some(libc::ENOTTY) => Ok(None),
+        bytes => postcard::from_bytes(&bytes?).map_err(std::io::Error::other),
+    }
+}
+
+fn record(file: u32, owner: LockOwner, range: LockRange) -> FileLock {
+    let mut lock = FileLock::new_zeroed();
+    lock.file.set(file);
+    lock.kind.set(match owner {
+        LockOwner::Process(_) => LockKind::Process,
+        LockOwner::OpenFile => LockKind::OpenFile,
+        LockOwner::Whole => LockKind::Whole,
+    } as u32);
+    lock.exclusive.set(range.is_exclusive.into());
+    lock.start.set(range.start);
+    lock.last.set(match range.last == i64::MAX as u64 {
+        true => u64::MAX,
+        false => range.last,
+    });
+    lock
+}

@@ -1,0 +1,134 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Starts the server on the home node, and gives it the locks of the frozen processes.
+
+use crate::capture::error::io;
+use crate::capture::error::CaptureError;
+use crate::image::paths::path_of;
+use crate::image::process::Image;
+use crate::image::tree::Tree;
+use crate::resources::homefs::image::HomefsImage;
+use pmig_relay::files::FilesSetup;
+use pmig_relay::mailbox;
+use pmig_relay::mailbox::Order;
+use pmig_relay::program::Spawned;
+use pmig_relay::program::FILE_SERVER;
+use pmig_sys::process;
+use pmig_sys::procfs;
+use pmig_sys::procfs::tasks;
+use pmig_wire::file::LockKind;
+use std::collections::HashSet;
+use std::fs;
+use std::fs::File;
+use std::io;
+use std::os::fd::AsFd;
+use std::os::fd::OwnedFd;
+use std::os::unix::fs::OpenOptionsExt;
+
+/// A server, which ends when this is dropped unless it is [kept](Self::keep).
+#[derive(Debug)]
+pub struct Export {
+    server: Spawned,
+    _lease: OwnedFd,
+    /// The file descriptors through which the frozen processes hold locks, and those processes.
+    locked: Vec<(u32, u32)>,
+    pids: Vec<u32>,
+}
+
+/// Opens the served directories as they are on this host.
+pub(super) fn open_all(image: &HomefsImage) -> io::Result<Vec<OwnedFd>> {
+    let mut options = File::options();
+    options
+        .read(true)
+        .custom_flags(libc::O_PATH | libc::O_DIRECTORY);
+    let all = image.directories.iter();
+    all.map(|one| Ok(options.open(path_of(&one.path))?.into()))
+        .collect()
+}
+
+impl Export {
+    /// Starts the server. The calling thread must be in the host's mount namespace.
+    pub fn start(image: &HomefsImage) -> io::Result<Self> {
+        let (lease, theirs) = mailbox::pair()?;
+        let mut files = open_all(image)?;
+        files.push(theirs);
+        let server = Spawned::new(FILE_SERVER)?;
+        server.start(FilesSetup::Server(image.user.clone()), &files)?;
+        Ok(Self {
+            server,
+            _lease: lease,
+            locked: Vec::new(),
+            pids: Vec::new(),
+        })
+    }
+
+    /// Returns the server's PID.
+    pub fn pid(&self) -> u32 {
+        self.server.pid
+    }
+
+    /// Notes the locks of the captured processes.
+    pub fn find_locks(&mut self, tree: &Tree) -> Result<(), CaptureError> {
+        let uses = tree.uses();
+        self.pids = tree.processes.iter().map(Image::host_pid).collect();
+        self.locked.clear();
+        let tables = tree.processes.iter().flat_map(Image::tables);
+        let (mut seen, mut written) = (HashSet::new(), HashSet::new());
+        let is_served = |id: u32| tree.file(id).filter(|of| tree.homefs.serves(&of.path));
+        for lock in tables.flat_map(|table| table.locks) {
+            let Some(of) = is_served(lock.file.get()) else {
+                continue;
+            };
+            if lock.kind.get() == LockKind::Process as u32 {
+                written.extend((lock.exclusive.get() != 0).then(|| path_of(&of.path)));
+            } else if seen.insert(of.id()) {
+                self.locked
+                    .extend(uses.descriptors(of.id()).first().map(|one| one.name()));
+            }
+        }
+        // A POSIX lock is free for a moment when the frozen process ends.
+        let others = (!written.is_empty())
+            .then(tasks::processes)
+            .into_iter()
+            .flatten()
+            .flatten()
+            .flatten();
+        for pid in others.filter(|pid| !self.pids.contains(pid) && *pid != std::process::id()) {
+            let links = fs::read_dir(procfs::path::fds(pid))
+                .into_iter()
+                .flatten()
+                .flatten();
+            let mut paths = links.filter_map(|link| fs::read_link(link.path()).ok());
+            if let Some(path) = paths.find(|path| written.contains(path.as_path())) {
+                let text = format!(
+                    "{} is locked for writing, and process {pid} has it open",
+                    path.display()
+                );
+                return Err(CaptureError::Busy(text));
+            }
+        }
+        Ok(())
+    }
+
+    /// Lends the server the open files that hold locks. No capture may follow: it would count them as another process's.
+    pub fn lend_locks(&self) -> Result<(), CaptureError> {
+        let lend = || {
+            let copies = self
+                .locked
+                .iter()
+                .map(|name| process::copy_descriptor(*name));
+            let copies = copies.collect::<io::Result<Vec<_>>>()?;
+            let copies: Vec<_> = copies.iter().map(AsFd::as_fd).collect();
+            mailbox::send(
+                self.server.mailbox.as_fd(),
+                &Order::Lend(self.pids.clone()),
+                &copies,
+            )
+        };
+        lend().map_err(io("give the file server the locks"))
+    }
+
+    /// Lets the server outlive this value and this agent.
+    pub fn keep(self) -> io::Result<()> {
+        mailbox::send(self.server.mailbox.as_fd(), &Order::Keep(None), &[])
+    }
+}

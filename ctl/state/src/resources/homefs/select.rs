@@ -1,0 +1,209 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Selects the directories that are served: working directories, and those of open data files.
+
+use crate::capture::error::io;
+use crate::capture::error::CaptureError;
+use crate::compat::facts::HostNamespaces;
+use crate::filesync::manifest;
+use crate::filesync::stale_copies::restore::stale_copies_of;
+use crate::filesync::trees::select as trees;
+use crate::filesync::trees::select::Origin;
+use crate::host::found::Found;
+use crate::image::file::OpenFile;
+use crate::image::paths::ancestor_directories;
+use crate::image::paths::is_below;
+use crate::image::paths::is_plain;
+use crate::image::paths::path_of;
+use crate::image::paths::split;
+use crate::image::process::Image;
+use crate::image::tree::Tree;
+use crate::resources::homefs::capture;
+use crate::resources::homefs::image::HomefsImage;
+use crate::resources::homefs::image::ServedDirectory;
+use crate::resources::homefs::image::MAX_BYTES;
+use crate::resources::homefs::image::MAX_DIRECTORIES;
+use crate::resources::ties::capture::may_have_ties;
+use nix::fcntl::AtFlags;
+use nix::fcntl::AT_FDCWD;
+use nix::unistd::AccessFlags;
+use pmig_core::obstacle::source;
+use pmig_proto::HomeMode;
+use pmig_proto::MigrateOptions;
+use pmig_proto::MigrationId;
+use pmig_relay::files::FileUser;
+use pmig_relay::program;
+use pmig_sys::process;
+use pmig_sys::setns;
+use pmig_wire::file::open;
+use pmig_wire::file::FileKind;
+use std::collections::BTreeSet;
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+
+/// Sets the image of a survey, and returns the notes and refusals. `copies_files` stands for `--copy-files`.
+///
+/// The calling thread must be in the host's mount namespace.
+pub fn select(
+    tree: &mut Tree,
+    copies_files: bool,
+    options: &MigrateOptions,
+) -> Result<Vec<Found>, CaptureError> {
+    let is_possible =
+        !options.without_homefs && may_have_ties(tree, options.home) && has_hosts_ipc(tree);
+    if let Some((image, is_linked)) = capture::served(tree)? {
+        let obstacle = match (is_possible, is_linked) {
+            (false, _) => &source::SERVED_DIRECTORY,
+            (true, false) => &source::SERVED_UNREACHABLE,
+            (true, true) => &source::TIE_FILES,
+        };
+        let all = image.directories.iter();
+        let found = all.map(|one| Found::new(obstacle, path_of(&one.path).display()));
+        let found = found.collect();
+        tree.homefs.image = is_possible.then_some(image);
+        return Ok(found);
+    }
+    // A drained host is about to go away, and copies go on following their processes.
+    if !is_possible || options.home != HomeMode::Auto || copies_files {
+        return Ok(Vec::new());
+    }
+    let candidates = candidates(tree);
+    let first = tree.first().map_or(0, Image::host_pid);
+    if candidates.is_empty() || !stale_copies_of(first).is_empty() || program::open().is_err() {
+        return Ok(Vec::new());
+    }
+    let Some(user) = user_of(tree) else {
+        return Ok(Vec::new());
+    };
+    let mut image = HomefsImage {
+        export: MigrationId::random()
+            .map_err(std::io::Error::other)
+            .map_err(io("name the file server"))?,
+        home: None,
+        user,
+        directories: Vec::new(),
+        has_locked: false,
+    };
+    let mut found = Vec::new();
+    for path in &candidates {
+        if image.place_of(path).is_some() {
+            continue;
+        }
+        let name = path_of(path).display();
+        let added = match objection(tree, &image.user, path) {
+            Some(reason) => Err(reason),
+            None => add(&mut image, path),
+        };
+        found.push(match added {
+            Ok(()) => Found::new(&source::TIE_FILES, name),
+            Err(reason) => Found::new(&source::DIRECTORY_NOT_SERVED, format!("{name} ({reason})")),
+        });
+    }
+    tree.homefs.image = Some(image).filter(|image| !image.directories.is_empty());
+    Ok(found)
+}
+
+fn has_hosts_ipc(tree: &Tree) -> bool {
+    let mut all = tree.processes.iter();
+    all.all(|image| image.namespaces.ipc.get() == HostNamespaces::own().ipc)
+}
+
+/// Returns the directories that only this host has, parents first. What is on tmpfs is copied instead.
+fn candidates(tree: &Tree) -> BTreeSet<Vec<u8>> {
+    let uses = tree.uses();
+    let is_data = |of: &&OpenFile| {
+        of.kind() == FileKind::Regular
+            && !of.has(open::UNLINKED)
+            && !uses.descriptors(of.id()).is_empty()
+    };
+    let data = tree.files.iter().filter(is_data);
+    let mut all = trees::working_directories(tree);
+    all.extend(data.filter_map(|of| Some(split(&of.path)?.0)));
+    let is_own = |path: &&[u8]| {
+        is_plain(path)
+            && !trees::is_system(path, Origin::Working)
+            && manifest::is_on_local_disk(path)
+            && !trees::is_scratch(path)
+    };
+    all.into_iter().filter(is_own).map(<[u8]>::to_vec).collect()
+}
+
+/// Returns the rights for the server: those of all processes, or root's if the first is root's.
+fn user_of(tree: &Tree) -> Option<FileUser> {
+    let of = |image: &Image| {
+        let own = image.threads.first()?.credentials.as_ref()?;
+        let (uid, gid) = image.file_user();
+        let groups = own.groups.clone();
+        Some(FileUser { uid, gid, groups })
+    };
+    let mut all = tree.processes.iter().filter_map(of);
+    let first = all.next()?;
+    (first.uid == 0 || all.all(|other| other == first)).then_some(first)
+}
+
+/// Returns why the processes could not be restored on a FUSE mount of a directory.
+fn objection(tree: &Tree, user: &FileUser, directory: &[u8]) -> Option<&'static str> {
+    let is_in = |path: &[u8]| is_below(path, directory);
+    let files: Vec<&OpenFile> = tree.files.iter().filter(|of| is_in(&of.path)).collect();
+    let may_open = || {
+        process::set_thread_groups(&user.groups)?;
+        process::set_thread_effective_ids(user.uid, user.gid)?;
+        let may =
+            |path: &[u8], how| nix::unistd::faccessat(AT_FDCWD, path, how, AtFlags::AT_EACCESS);
+        let is_denied = |of: &&OpenFile| {
+            let mut how = AccessFlags::empty();
+            how.set(AccessFlags::R_OK, of.has(open::READ));
+            how.set(AccessFlags::W_OK, of.has(open::WRITE));
+            may(of.path.as_slice(), how) == Err(nix::errno::Errno::EACCES)
+        };
+        Ok(
+            may(directory, AccessFlags::R_OK | AccessFlags::X_OK).is_ok()
+                && !files.iter().any(is_denied),
+        )
+    };
+    let is_special = |of: &&OpenFile| {
+        matches!(of.kind(), FileKind::Fifo | FileKind::MemoryDevice) || of.has(open::WRITE_LEASE)
+    };
+    // Each host would have its own copy of the pages. Locks show that other processes are expected, as by SQLite's WAL.
+    let uses = tree.uses();
+    let is_shared_memory = |of: &&OpenFile| {
+        let mut same = files.iter().filter(|other| other.object() == of.object());
+        uses.is_mapped_for_writing(of.id())
+            && same.any(|own| own.has(open::LOCKED) || own.has(open::CONTENT_SHARED))
+    };
+    if files.iter().any(is_shared_memory) {
+        Some("a file there is shared memory of several processes")
+    } else if tree
+        .unix_sockets
+        .iter()
+        .any(|end| is_in(tree.unix_path(end)))
+    {
+        Some("a unix socket is bound there")
+    } else if tree.watches.iter().any(|one| is_in(&one.path)) {
+        Some("it is watched")
+    } else if files.iter().any(is_special) {
+        Some("a FIFO, a device or a lease is in use there")
+    } else if !setns::aside(may_open).unwrap_or(false) {
+        Some("the user could not open it, or its open files, again")
+    } else {
+        None
+    }
+}
+
+fn add(image: &mut HomefsImage, path: &[u8]) -> Result<(), &'static str> {
+    let of =
+        |path: &[u8]| fs::metadata(path_of(path)).map(|own| [own.mode(), own.uid(), own.gid()]);
+    let components = ancestor_directories(path).into_iter().chain([path]).map(of);
+    image.directories.push(ServedDirectory {
+        index: image.directories.len() as u32,
+        path: path.to_vec(),
+        components: components
+            .collect::<Result<_, _>>()
+            .map_err(|_| "it is gone")?,
+    });
+    // The home node's address is added later.
+    if image.directories.len() > MAX_DIRECTORIES || image.to_bytes().len() > MAX_BYTES / 2 {
+        image.directories.pop();
+        return Err("too many directories");
+    }
+    Ok(())
+}

@@ -1,0 +1,253 @@
+#!/usr/bin/python3
+# SPDX-License-Identifier: GPL-2.0
+"""Jobs in a directory that only their home node has."""
+
+import fcntl
+import json
+import os
+import shutil
+import sqlite3
+import subprocess
+from pathlib import Path
+
+from home_harness import (
+    NOBODY,
+    TOOL,
+    Evaluator,
+    Moved,
+    ask,
+    main,
+    relays,
+    run,
+    until,
+    wait_for,
+)
+
+TOP = Path("/srv/home-files")
+JOB = TOP / "job"
+TIES = ("parent", "pipe", "files")
+# Reads inputs in turn (C7), appends and closes (C8), and writes to a database with a rollback journal (C9).
+WORK = """
+import itertools, os, sqlite3
+database = sqlite3.connect("database", isolation_level=None, timeout=0)
+database.execute("CREATE TABLE t(n INTEGER)")
+for n in itertools.count(1):
+    with open(f"in{n % 8}") as part:
+        assert int(part.read()) == n % 8
+    with open("results", "a") as results:
+        results.write(f"{n}\\n")
+    database.execute("INSERT INTO t VALUES (?)", (n,))
+    print(n, os.uname().nodename, flush=True)
+    if os.path.exists("stop"):
+        break
+print("done", flush=True)
+"""
+
+
+def prepare(*hosts):
+    for host in (0, *hosts):
+        run(host, f"rm -rf {TOP}")
+    JOB.mkdir(parents=True)
+    shutil.chown(JOB, 65534, 65534)
+
+
+def is_refused(host, arguments, *codes):
+    status, text = ask("run", host, f"{TOOL} migrate {arguments}")
+    assert status == 4 and all(f"[{code}]" in text for code in codes), text
+
+
+def jobs():
+    prepare(1, 2)
+    for n in range(8):
+        (JOB / f"in{n}").write_text(str(n))
+    (JOB / "work.py").write_text(WORK)
+    start = f"cd {JOB}; setsid {' '.join(NOBODY)} sh -c 'exec python3 work.py >out 2>&1' </dev/null >/dev/null 2>&1 & echo $!"
+    moved = Moved(int(run(0, start)))
+
+    def goes_on(host):
+        def lines():
+            text = (JOB / "out").read_text()
+            assert "Error" not in text, text[-2000:]
+            return text.splitlines()
+
+        wait_for((JOB / "out").exists, "the output")
+        before = len(lines())
+        wait_for(lambda: sum(line.endswith(f"node{host + 1}") for line in lines()[before:]) >= 3, "progress")
+
+    goes_on(0)
+    is_refused(0, f"--home=never {moved.pid} node2", "file-missing")
+    for host in (1, 2, 0):
+        moved.move(host, "files")
+        goes_on(host)
+        if host == 1:
+            assert not Path(f"/proc/{moved.home_pid}").exists(), "files need no deputy"
+            assert [(one["pid"], one["ties"], one["connected"]) for one in relays(0)] == [(moved.home_pid, ["files"], True)]
+            is_refused(1, f"--home=never {moved.pid} node3", "served-directory")
+            run(2, f"mkdir {TOP}; touch {JOB}")
+            is_refused(1, f"{moved.pid} node3", "directory-unmountable")
+            run(2, f"rm -r {TOP}")
+    (JOB / "stop").touch()
+    moved.wait_for_end()
+    *lines, last = (JOB / "out").read_text().splitlines()
+    numbers = [str(n) for n in range(1, len(lines) + 1)]
+    assert last == "done" and [line.split()[0] for line in lines] == numbers, lines[-5:]
+    assert (JOB / "results").read_text().split() == numbers
+    assert [str(n) for (n,) in sqlite3.connect(JOB / "database").execute("SELECT n FROM t")] == numbers
+    for host in (1, 2):
+        assert run(host, f"ls -A {JOB}") == ""
+
+
+def calls():
+    prepare(1)
+    (JOB / "secret").touch(0o600)
+    shutil.copy("/usr/bin/echo", JOB)
+    for n in range(600):
+        (JOB / f"entry-{n:0100}").touch()
+    job = Evaluator(JOB)
+    job("held = open('held', 'w+b', 0); held.write(b'0123456789'); held.seek(4); inode = os.stat('held').st_ino")
+    job("shared = mmap.mmap(held.fileno(), 10); ghost = tempfile.TemporaryFile(dir='.', buffering=0); ghost.write(b'ghost')")
+    job("listing = os.scandir(); names = [next(listing).name]")
+    job.move(1, *TIES)
+    job("os.getcwd(), held.read(2), os.stat('held').st_ino == os.fstat(held.fileno()).st_ino == inode", (str(JOB), b"45", True))
+    job("len(names + [one.name for one in listing]), len(set(os.listdir()))", (603, 603))
+    job("shared[:2] = b'ab'; shared.flush()")
+    job("os.pread(ghost.fileno(), 9, 0), os.fstat(ghost.fileno()).st_nlink", (b"ghost", 0))
+    assert (JOB / "held").read_bytes() == b"ab23456789"
+    job("subprocess.check_output(['./echo', 'runs'])", b"runs\n")
+    job("open('secret')", "EACCES")
+    job("os.access('secret', os.R_OK), os.access('held', os.W_OK)", (False, True))
+    job("os.mkdir('a', 0o750); os.rename('held', 'a/b'); os.link('a/b', 'twin'); os.symlink('a/b', 'link'); os.chdir('a')")
+    job("os.truncate('b', 3); os.chmod('b', 0o640); os.utime('b', ns=(1, 2_000_000_003)); os.setxattr('b', 'user.x', b'y')")
+    own = (JOB / "link").stat()
+    assert (own.st_size, own.st_mode, own.st_mtime_ns, own.st_nlink, own.st_uid) == (3, 0o100640, 2_000_000_003, 2, 65534), own
+    job("os.getxattr('../twin', 'user.x'), os.listxattr('b'), os.readlink('../link')", (b"y", ["user.x"], "a/b"))
+    job("os.rmdir('../a')", "ENOTEMPTY")
+    job("os.statvfs('.').f_blocks", os.statvfs(JOB).f_blocks)
+    job("log = open('log', 'ab', 0); log.write(b'1')")
+    with (JOB / "a/log").open("ab") as log:
+        log.write(b"2")
+    job("log.write(b'3'), open('log').read()", (1, "123"))
+    job("data = os.urandom(3 << 20); big = open('big', 'w+b', 0); big.write(data); os.unlink('big')")
+    job("os.pread(big.fileno(), 4 << 20, 0) == data", True)
+    assert run(1, f"ls -A {JOB}") == ""
+
+    # At home again it has the files themselves, and the server ends.
+    job.move(0, "parent", "pipe")
+    until(0, "! pgrep -x pmig-export")
+    job("os.stat('.').st_dev, os.getcwd(), os.pread(big.fileno(), 4 << 20, 0) == data", (JOB.stat().st_dev, f"{JOB}/a", True))
+    job.end()
+
+
+def is_locked(name, lock):
+    with (JOB / name).open("r+") as file:
+        try:
+            lock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            return True
+    return False
+
+
+def locks():
+    prepare(1, 2)
+    job = Evaluator(JOB)
+    job("whole, posix, ofd, later = (open(name, 'w+') for name in ('whole', 'posix', 'ofd', 'later'))")
+    job("fcntl.flock(whole, fcntl.LOCK_EX); fcntl.lockf(posix, fcntl.LOCK_EX, 2, 1); fcntl.lockf(posix, fcntl.LOCK_SH, 0, 9)")
+    job("_ = fcntl.fcntl(ofd, fcntl.F_OFD_SETLK, struct.pack('hhqqq', fcntl.F_WRLCK, 0, 0, 0, 0))")
+    with (JOB / "posix").open():
+        is_refused(0, f"{job.pid} node2", "relay-busy")
+    # It would get the lock if that were free for a moment.
+    rival = subprocess.Popen(["flock", JOB / "whole", "true"])
+    for host in (1, 2):
+        job.move(host, *TIES)
+        # A POSIX lock is the server's once the frozen copy has ended.
+        job("fcntl.lockf(posix, fcntl.LOCK_EX | fcntl.LOCK_NB, 2, 1)")
+        held = is_locked("posix", fcntl.lockf), is_locked("ofd", fcntl.lockf), rival.poll() is None
+        assert all(held), (held, Path("/proc/locks").read_text())
+    job("open('posix').close(); open('ofd').close(); open('whole').close(); _ = os.stat('.')")
+    assert not is_locked("posix", fcntl.lockf) and is_locked("ofd", fcntl.lockf) and rival.poll() is None
+    job("ofd.close(); whole.close()")
+    assert rival.wait() == 0
+    wait_for(lambda: not is_locked("ofd", fcntl.lockf), "the OFD lock to end")
+
+    with (JOB / "later").open("r+") as file:
+        fcntl.lockf(file, fcntl.LOCK_EX)
+        job("fcntl.lockf(later, fcntl.LOCK_SH | fcntl.LOCK_NB)", "EAGAIN")
+        job("_ = signal.signal(signal.SIGALRM, lambda *_: open('/nowhere'))")
+        job("signal.setitimer(signal.ITIMER_REAL, 0.5); fcntl.lockf(later, fcntl.LOCK_SH)", "ENOENT")
+        job.tell("fcntl.lockf(later, fcntl.LOCK_SH)")
+        until(2, f"grep -q request_wait_answer /proc/{job.pid}/wchan")
+        # It comes home while it waits, and its locks stay the server's.
+        job.move(0, *TIES)
+    assert job.answer() is None and is_locked("later", fcntl.lockf)
+    job.end()
+    wait_for(lambda: not is_locked("later", fcntl.lockf), "the lock to end with its process")
+
+
+def faults():
+    prepare(1)
+    (JOB / "both").write_text("the same")
+    run(1, f"install -d -o nobody {JOB}; echo -n the same >{JOB}/both; touch -d @9 {JOB}/both")
+    os.utime(JOB / "both", (9, 9))
+    job = Evaluator(JOB)
+    job("both = open('both', 'rb', 0)")
+    job.move(1, *TIES)
+    job("log = open('log', 'ab', 0); writer = threading.Thread(target=lambda: [log.write(b'%d\\n' % n) for n in range(300)])")
+    ask("kill", 0)
+    ask("start", 0)
+    job("writer.start()")
+    ask("kill", 1)
+    ask("start", 1)
+    job("writer.join()")
+    assert (JOB / "log").read_text().split() == [str(n) for n in range(300)]
+
+    # Only the files are severed, since the script needs the pipes.
+    run(0, "pkill -x pmig-export")
+    until(1, f"test -z $({TOOL} ties | grep -o files)")
+    job("log.write(b'late')", "EIO")
+    job("both.read(), os.listdir(), os.getcwd()", (b"the same", ["both"], str(JOB)))
+    job("_ = open('new', 'w').write('local')")
+    assert run(1, f"cat {JOB}/new") == "local" and not (JOB / "new").exists()
+    job.end()
+
+    job = Evaluator(JOB)
+    job("database = sqlite3.connect('wal'); _ = database.executescript('PRAGMA journal_mode=WAL; CREATE TABLE t(n)')")
+    is_refused(0, f"{job.pid} node2", "file-missing", "directory-not-served")
+    job.end()
+
+    # A destination with the file that is being written keeps its own directory.
+    job = Evaluator(JOB)
+    run(0, f"chown nobody {JOB}/both")
+    run(1, f"chown nobody {JOB}/both")
+    job("both = open('both', 'r+b', 0)")
+    report = json.loads(run(0, f"{TOOL} --json migrate {job.pid} node2"))
+    assert "directory-local" in {one["code"] for one in report["obstacles"]}, report
+    assert {tie["kind"] for tie in report["ties"]} == {"parent", "pipe"}, report
+    job("sorted(os.listdir())", ["both", "new"])
+    job.end()
+
+
+def away():
+    """What has moved with its files on both hosts goes on when its home node is switched off."""
+    prepare(1)
+    for host in (0, 1):
+        run(host, f"mkdir -p {JOB}; cd {JOB}; echo same >both; touch -d @9 both")
+    script = "while read line <both; do echo $line >>/dev/shm/home-away; sleep 0.2; done"
+    moved = Moved(int(run(0, f"cd {JOB}; setsid sh -c '{script}' </dev/null >/dev/null 2>&1 & echo $!")))
+    moved.move(1, "files")
+    ask("kill", 0)
+    wait_for(lambda: not relays(1)[0]["connected"], "the link to end")
+    status, text = ask("run", 1, f"{TOOL} --json explain {moved.pid}")
+    assert status == 4 and "served-unreachable" in text, text
+    run(1, "rm -f /dev/shm/home-away")
+    until(1, "[ $(grep -c same /dev/shm/home-away) -ge 3 ]")
+    run(1, f"{TOOL} sever {moved.pid}")
+    ask("start", 0)
+    until(0, "! pgrep -x pmig-export")
+    # Its directory is the second host's now.
+    moved.move(0, "files")
+    run(0, f"kill {moved.pid}")
+    moved.wait_for_end()
+    run(0, "rm -f /dev/shm/home-away")
+
+
+main({"jobs": jobs, "calls": calls, "locks": locks, "faults": faults, "away": away})
