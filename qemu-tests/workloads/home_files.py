@@ -200,6 +200,17 @@ def faults():
     job("writer.join()")
     assert (JOB / "log").read_text().split() == [str(n) for n in range(300)]
 
+    # The next agent inspects the frozen process before it links the client.
+    ask("kill", 1)
+    ask("start", 1, "--fault source:commit:end:kill")
+    wait_for(lambda: relays(1)[0]["connected"], "the links")
+    ask("run", 1, f"{TOOL} migrate {job.pid} node1")
+    ask("await-death", 1)
+    ask("start", 1)
+    job("log.write(b'')", 0)
+    (job.pid,), job.host = [one["pid"] for one in relays(0) if not one["is_home"]], 0
+    job.move(1, *TIES)
+
     # Only the files are severed, since the script needs the pipes.
     run(0, "pkill -x pmig-export")
     until(1, f"test -z $({TOOL} ties | grep -o files)")

@@ -25,10 +25,10 @@ from home_harness import (
 TIES = ("parent", "pipe")
 
 
-def start(*argv):
+def start(*argv, cwd="/"):
     child = subprocess.Popen(
         argv,
-        cwd="/",
+        cwd=cwd,
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
         stderr=subprocess.DEVNULL,
@@ -132,10 +132,11 @@ def shutdown():
 
 def commit(host, fault):
     """Lets an agent die during a first and a second migration. The process must be on one host, with its ties."""
-    child, moved = start(JOB)
+    os.makedirs("/srv/home-commit", exist_ok=True)
+    child, moved = start(JOB, cwd="/srv/home-commit")
     for source in (0, 1):
         if moved.host != source:
-            moved.move(source, *TIES)
+            moved.move(source, *TIES, "files")
         victim = source if host == "source" else 1 - source
         ask("kill", victim)
         ask("start", victim, f"--fault {fault}")

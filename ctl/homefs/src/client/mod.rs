@@ -1,13 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The client: a FUSE daemon that ends with its mounts.
-//!
-//! Requests wait for an unreachable server, as on a hard NFS mount. This host's own directories, which the mounts cover,
-//! answer instead in three cases:
-//!
-//! - for good once the tie is severed; an open file that they do not have gives `EIO`;
-//! - for the mapped files that they had too at the migration;
-//! - for reads that succeed there, while the server is unreachable, if the processes have never needed it.
 
+mod calls;
+mod fallback;
 mod fuse;
 mod nodes;
 mod queue;
@@ -42,19 +37,13 @@ use pmig_relay::spec::Origin;
 use pmig_relay::stream::Incoming;
 use pmig_relay::stream::Stream;
 use pmig_sys::job;
-use pmig_sys::procfs;
 use std::collections::BTreeMap;
 use std::collections::HashMap;
 use std::io;
 use std::os::fd::AsFd;
 use std::os::fd::OwnedFd;
-use std::time::Duration;
 use std::time::Instant;
 
-/// How long the server may be unreachable before a restore fails, or this host's directories are tried.
-const AWAY_LIMIT: Duration = Duration::from_secs(15);
-/// How often requests are looked at while it is unreachable.
-const AWAY_INTERVAL: Duration = Duration::from_millis(200);
 /// The ID of requests whose answer nobody waits for. FUSE never uses it.
 const NOBODY: u64 = 0;
 
@@ -147,14 +136,6 @@ pub(crate) fn run(
     client.stream.notify(&Notice::Done);
     client.stream.flush_all();
     Ok(())
-}
-
-/// Returns whether a fatal signal waits for a task. The kernel waits for the answer to its request all the same.
-fn is_dying(tid: u32) -> bool {
-    let status = procfs::read_to_string(procfs::path::of(tid, "status")).unwrap_or_default();
-    let pending = status.lines().find_map(|line| line.strip_prefix("SigPnd:"));
-    let pending = pending.and_then(|text| u64::from_str_radix(text.trim(), 16).ok());
-    pending.is_some_and(|set| set & 1 << (libc::SIGKILL - 1) != 0)
 }
 
 impl Client {
@@ -283,82 +264,6 @@ impl Client {
         self.tell(file.side, Request::Close(handle));
     }
 
-    /// Returns the place of this host's own copy of a file that is only read.
-    fn twin(&mut self, file: &OpenFile) -> Option<Place> {
-        let (theirs, place) = (file.read_only?, self.nodes.get(file.node)?.place.clone()?);
-        let stat = Request::Stat(Target::Path(place.clone()));
-        match self.local.apply(0, NOBODY, stat, &[])? {
-            (Outcome::Attributes(own), _) if own.is_like(&theirs) => Some(place),
-            _ => None,
-        }
-    }
-
-    /// Replaces an open file of the home node with this host's own copy, if there is one.
-    fn localize(&mut self, handle: Handle) {
-        let Some(mut file) = self.files.remove(&handle) else {
-            return;
-        };
-        if let Some(place) = self.twin(&file).filter(|_| file.side == Side::Home) {
-            let open = Request::Open {
-                handle,
-                target: Target::Path(place),
-                flags: libc::O_RDONLY,
-                mode: 0,
-                creator: (0, 0),
-            };
-            if let Some((Outcome::Attributes(_), _)) = self.local.apply(0, NOBODY, open, &[]) {
-                self.tell(Side::Home, Request::Close(handle));
-                file.side = Side::Local;
-            }
-        }
-        self.files.insert(handle, file);
-    }
-
-    /// Returns the answer of this host's directories to a request that waits for the server and only reads.
-    fn try_locally(&mut self, id: u64) -> Option<Answer> {
-        let request = self.pending.get(&id)?.request.clone();
-        if let Some(handle) = request.handle() {
-            self.localize(handle);
-            self.files
-                .get(&handle)
-                .filter(|own| own.side == Side::Local)?;
-        }
-        request
-            .only_reads()
-            .then(|| self.local.apply(0, id, request, &[]))?
-    }
-
-    fn waiting_for_home(&self) -> Vec<(u64, u32)> {
-        let all = self
-            .pending
-            .iter()
-            .filter(|(_, own)| own.side == Side::Home);
-        all.map(|(id, own)| (*id, own.tid)).collect()
-    }
-
-    /// Answers what must not wait for an unreachable server. Returns when to look again.
-    fn watch_link(&mut self) -> Option<Duration> {
-        if self.stream.is_linked() || self.is_severed {
-            self.unlinked_at = None;
-            return None;
-        }
-        let is_away = self.unlinked_at.get_or_insert_with(Instant::now).elapsed() >= AWAY_LIMIT;
-        for (id, tid) in self.waiting_for_home() {
-            let answer = match () {
-                () if is_dying(tid) => Some(failed(Errno::EINTR)),
-                () if is_away && self.origin.is_none() => Some(failed(Errno::EIO)),
-                () if is_away && !self.needs_home => self.try_locally(id).filter(|(outcome, _)| {
-                    !matches!(outcome, Outcome::Failed(errno) if *errno != libc::ENODATA)
-                }),
-                () => None,
-            };
-            if let Some(answer) = answer {
-                self.finish(id, Side::Local, answer);
-            }
-        }
-        (!self.pending.is_empty()).then_some(AWAY_INTERVAL)
-    }
-
     /// Ends the wait for a lock, because its task has a signal. Other requests are as uninterruptible as on a disk.
     fn interrupt(&mut self, id: u64) {
         let waits = |own: &&Pending| matches!(own.request, Request::Lock(lock) if lock.action == LockAction::Wait);
@@ -381,25 +286,6 @@ impl Client {
                 _ => {}
             }
         }
-    }
-
-    /// Gives up the server.
-    fn sever(&mut self) {
-        self.is_severed = true;
-        let handles: Vec<Handle> = self.files.keys().copied().collect();
-        handles.into_iter().for_each(|handle| self.localize(handle));
-        for (id, _) in self.waiting_for_home() {
-            // After `ESTALE` the kernel resolves a path again.
-            let has_path = self
-                .pending
-                .get(&id)
-                .is_some_and(|own| own.request.handle().is_none());
-            let error = if has_path { Errno::ESTALE } else { Errno::EIO };
-            let answer = self.try_locally(id).unwrap_or(failed(error));
-            self.finish(id, Side::Local, answer);
-        }
-        self.stream.abandon();
-        self.stream.notify(&Notice::Done);
     }
 
     fn obey(&mut self, mailbox: &Mailbox) {

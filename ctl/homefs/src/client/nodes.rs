@@ -29,6 +29,8 @@ pub(super) struct Node {
     /// `None` once it is unlinked.
     pub(super) place: Option<Place>,
     pub(super) handles: Vec<Handle>,
+    /// As last seen.
+    pub(super) attributes: Attributes,
     /// `None` for a directory, which is known by its path: a working directory must outlive a change of sides.
     identity: Option<Identity>,
     lookups: u64,
@@ -55,6 +57,10 @@ impl Nodes {
 
     pub(super) fn get_mut(&mut self, id: NodeId) -> Option<&mut Node> {
         self.all.get_mut(&id)
+    }
+
+    pub(super) fn at(&self, place: &Place) -> Option<&Node> {
+        self.get(*self.by_place.get(place)?)
     }
 
     /// Returns the place of an entry of a directory.
@@ -87,6 +93,7 @@ impl Nodes {
         let node = self.all.entry(id).or_default();
         node.lookups += 1;
         node.identity = identity;
+        node.attributes = *own;
         self.by_identity.extend(identity.map(|own| (own, id)));
         if let Some(place) = place {
             self.name(id, place);

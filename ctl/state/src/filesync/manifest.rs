@@ -182,10 +182,21 @@ pub(crate) fn is_on_tmpfs(path: &[u8]) -> bool {
     file_system(&CString::new(path).unwrap_or_default()) == Some(TMPFS)
 }
 
-/// Returns whether `path` is on a file system of this host alone, other than one in memory.
+/// Returns whether `path` is on a file system that only this host can have mounted, other than one in memory. One of
+/// an unknown type may be a cluster's.
 pub(crate) fn is_on_local_disk(path: &[u8]) -> bool {
+    /// ext4, XFS, Btrfs, overlayfs, F2FS, ZFS, bcachefs.
+    const LOCAL: [u64; 7] = [
+        0xef53,
+        0x5846_5342,
+        0x9123_683e,
+        0x794c_7630,
+        0xf2f5_2010,
+        0x2fc1_2fc1,
+        0xca45_1a4e,
+    ];
     let kind = file_system(&CString::new(path).unwrap_or_default());
-    kind.is_some_and(|kind| !SHARED.contains(&kind) && ![TMPFS, HUGETLBFS_MAGIC].contains(&kind))
+    kind.is_some_and(|kind| LOCAL.contains(&kind))
 }
 
 pub(super) fn directory_record(path: &[u8]) -> Option<Directory> {

@@ -1,0 +1,167 @@
+// SPDX-License-Identifier: GPL-2.0
+//! What the client does without its server.
+//!
+//! Requests wait for an unreachable server, as on a hard NFS mount. This host's own directories, which the mounts cover,
+//! answer instead in three cases:
+//!
+//! - for good once the tie is severed; an open file that they do not have gives `EIO`;
+//! - for the mapped files that they had too at the migration;
+//! - for reads that succeed there, while the server is unreachable, if the processes have never needed it.
+
+use crate::client::nodes::Side;
+use crate::client::Client;
+use crate::client::OpenFile;
+use crate::client::NOBODY;
+use crate::protocol::failed;
+use crate::protocol::Answer;
+use crate::protocol::Handle;
+use crate::protocol::Outcome;
+use crate::protocol::Request;
+use crate::protocol::Target;
+use nix::errno::Errno;
+use pmig_relay::files::Place;
+use pmig_relay::frame::Notice;
+use pmig_sys::procfs;
+use std::time::Duration;
+use std::time::Instant;
+
+/// How long the server may be unreachable before a restore fails, or this host's directories are tried.
+const AWAY_LIMIT: Duration = Duration::from_secs(15);
+/// How often requests are looked at while it is unreachable.
+const AWAY_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Returns whether a fatal signal waits for a task. The kernel waits for the answer to its request all the same.
+fn is_dying(tid: u32) -> bool {
+    let status = procfs::read_to_string(procfs::path::of(tid, "status")).unwrap_or_default();
+    let pending = status.lines().find_map(|line| line.strip_prefix("SigPnd:"));
+    let pending = pending.and_then(|text| u64::from_str_radix(text.trim(), 16).ok());
+    pending.is_some_and(|set| set & 1 << (libc::SIGKILL - 1) != 0)
+}
+
+/// Returns whether a task is one of the agent's, which must not wait for a link that it has to make itself.
+fn is_agent(tid: u32) -> bool {
+    let status = procfs::read_to_string(procfs::path::of(tid, "status")).unwrap_or_default();
+    let field = |name| {
+        status
+            .lines()
+            .find_map(|line| line.strip_prefix(name)?.split_whitespace().next())
+    };
+    let comm = |pid| procfs::read_to_string(procfs::path::of(pid, "comm")).ok();
+    field("Uid:") == Some("0")
+        && field("Tgid:")
+            .and_then(comm)
+            .is_some_and(|name| name == "pmigctl\n")
+}
+
+impl Client {
+    /// Returns the last known answer to a `stat`. A failed lookup would make the kernel drop the processes' dentry.
+    fn remembered(&self, id: u64) -> Option<Answer> {
+        let node = match &self.pending.get(&id)?.request {
+            Request::Stat(Target::Path(place)) => self.nodes.at(place),
+            Request::Stat(Target::Open(handle)) => self.nodes.get(self.files.get(handle)?.node),
+            _ => None,
+        };
+        Some((Outcome::Attributes(node?.attributes), Vec::new()))
+    }
+
+    /// Returns the place of this host's own copy of a file that is only read.
+    pub(super) fn twin(&mut self, file: &OpenFile) -> Option<Place> {
+        let (theirs, place) = (file.read_only?, self.nodes.get(file.node)?.place.clone()?);
+        let stat = Request::Stat(Target::Path(place.clone()));
+        match self.local.apply(0, NOBODY, stat, &[])? {
+            (Outcome::Attributes(own), _) if own.is_like(&theirs) => Some(place),
+            _ => None,
+        }
+    }
+
+    /// Replaces an open file of the home node with this host's own copy, if there is one.
+    fn localize(&mut self, handle: Handle) {
+        let Some(mut file) = self.files.remove(&handle) else {
+            return;
+        };
+        if let Some(place) = self.twin(&file).filter(|_| file.side == Side::Home) {
+            let open = Request::Open {
+                handle,
+                target: Target::Path(place),
+                flags: libc::O_RDONLY,
+                mode: 0,
+                creator: (0, 0),
+            };
+            if let Some((Outcome::Attributes(_), _)) = self.local.apply(0, NOBODY, open, &[]) {
+                self.tell(Side::Home, Request::Close(handle));
+                file.side = Side::Local;
+            }
+        }
+        self.files.insert(handle, file);
+    }
+
+    /// Returns the answer of this host's directories to a request that waits for the server and only reads.
+    fn try_locally(&mut self, id: u64) -> Option<Answer> {
+        let request = self.pending.get(&id)?.request.clone();
+        if let Some(handle) = request.handle() {
+            self.localize(handle);
+            self.files
+                .get(&handle)
+                .filter(|own| own.side == Side::Local)?;
+        }
+        request
+            .only_reads()
+            .then(|| self.local.apply(0, id, request, &[]))?
+    }
+
+    fn waiting_for_home(&self) -> Vec<(u64, u32)> {
+        let all = self
+            .pending
+            .iter()
+            .filter(|(_, own)| own.side == Side::Home);
+        all.map(|(id, own)| (*id, own.tid)).collect()
+    }
+
+    /// Answers what must not wait for an unreachable server. Returns when to look again.
+    pub(super) fn watch_link(&mut self) -> Option<Duration> {
+        if self.stream.is_linked() || self.is_severed {
+            self.unlinked_at = None;
+            return None;
+        }
+        let is_away = self.unlinked_at.get_or_insert_with(Instant::now).elapsed() >= AWAY_LIMIT;
+        for (id, tid) in self.waiting_for_home() {
+            let is_agent = self.origin.is_some() && is_agent(tid);
+            if let Some(answer) = self.remembered(id).filter(|_| is_agent) {
+                self.finish(id, Side::Home, answer);
+                continue;
+            }
+            let answer = match () {
+                () if is_agent => Some(failed(Errno::EIO)),
+                () if is_dying(tid) => Some(failed(Errno::EINTR)),
+                () if is_away && self.origin.is_none() => Some(failed(Errno::EIO)),
+                () if is_away && !self.needs_home => self.try_locally(id).filter(|(outcome, _)| {
+                    !matches!(outcome, Outcome::Failed(errno) if *errno != libc::ENODATA)
+                }),
+                () => None,
+            };
+            if let Some(answer) = answer {
+                self.finish(id, Side::Local, answer);
+            }
+        }
+        (!self.pending.is_empty()).then_some(AWAY_INTERVAL)
+    }
+
+    /// Gives up the server.
+    pub(super) fn sever(&mut self) {
+        self.is_severed = true;
+        let handles: Vec<Handle> = self.files.keys().copied().collect();
+        handles.into_iter().for_each(|handle| self.localize(handle));
+        for (id, _) in self.waiting_for_home() {
+            // After `ESTALE` the kernel resolves a path again.
+            let has_path = self
+                .pending
+                .get(&id)
+                .is_some_and(|own| own.request.handle().is_none());
+            let error = if has_path { Errno::ESTALE } else { Errno::EIO };
+            let answer = self.try_locally(id).unwrap_or(failed(error));
+            self.finish(id, Side::Local, answer);
+        }
+        self.stream.abandon();
+        self.stream.notify(&Notice::Done);
+    }
+}
