@@ -12,6 +12,7 @@ use qemu_tests::Cluster;
 use crate::cases::refusals::refuses;
 use crate::cases::refusals::refuses_to;
 use crate::cases::workload::agents;
+use crate::cases::workload::is_refused;
 use crate::cases::workload::migrate;
 use crate::cases::workload::Workload;
 
@@ -52,8 +53,13 @@ fn others_files(cluster: &Cluster) -> Result<()> {
     node2.run_ok(&make(0, "own"))?;
     let thief = node1.start(&format!("{USER} sleep 600 3</opt/files/own"), "/dev/null")?;
     node1.wait_until(10, &format!("grep -q sleep /proc/{thief}/comm"))?;
-    refuses(&agents, thief, "file-permission")?;
-    node1.run_ok(&format!("kill {thief}"))?;
+    let arguments = format!("--home=never {thief} node2");
+    is_refused(&agents, 0, &arguments, &["\"file-permission\""])?;
+    // By default it keeps its own file.
+    agents.migrate(0, thief, 1)?;
+    node2.run_ok(&format!(
+        "[ $(stat -Lc %u /proc/{thief}/fd/3) = 1234 ] && kill {thief}"
+    ))?;
     for node in [node1, node2] {
         node.run_ok(&make(0, "given"))?;
     }

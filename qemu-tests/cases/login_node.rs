@@ -46,7 +46,12 @@ fn reboot(cluster: &Cluster) -> Result<()> {
         node1,
         "PMIG_DRAIN_TO=node2\nPMIG_DRAIN_OPTIONS=--copy-files\n",
     )?;
-    install(node2, "")?;
+    // Without the module's package, whose depmod takes up to a minute under emulation.
+    node2.run_ok_within(
+        90,
+        "{ test -d /sys/module/pmig || insmod /pmig/pmig.ko; } && dpkg --install /pmig/packages/pmig_*.deb",
+    )?;
+    node2.wait_until(60, "pmigctl status")?;
     // Either may stop first. This way no agent is left when the deputies get their SIGTERM.
     node1.run_ok(
         "mkdir -p /run/systemd/system/session-.scope.d && \
@@ -66,6 +71,8 @@ fn reboot(cluster: &Cluster) -> Result<()> {
     login.leave()?;
     node1.reboot_wait()?;
 
+    let whole = node1.run_ok("cat /root/journal")?;
+    std::fs::write(cluster.logs().join("node1.journal"), whole)?;
     let journal = node1.run_ok("grep -v time_us /root/journal | tail -200")?;
     ensure!(
         journal.contains("Stopped session-") && !journal.contains("Stopping timed out"),

@@ -84,9 +84,9 @@ fn texts(cluster: &Cluster) -> Result<()> {
     let twin = sleeper(node1, "env -C /var/tmp/only-here", "napper")?;
     for verb in ["migrate", "migrate --dry-run", "explain"] {
         let host = if verb == "explain" {
-            "--to node2"
+            "--home=never --to node2"
         } else {
-            "node2"
+            "--home=never node2"
         };
         let told = agents.pmigctl(0, &format!("{verb} napper {host}"))?;
         let text = told.text() + &told.errors();
