@@ -165,8 +165,8 @@ impl Criteria {
 }
 
 /// Returns whether a process in `cgroup` is part of the system: of the system's or a user's service manager, of a
-/// user's session, or of a non-transient service. Units created by `systemd-run` hold user workloads, and the agent's unit holds the processes
-/// that came from other hosts.
+/// user's session, or of a non-transient service. Units created by `systemd-run` hold user workloads, and the agent's
+/// unit holds the processes that came from other hosts.
 pub fn is_system_daemon(cgroup: &str) -> bool {
     let mut parts = cgroup.split('/').filter(|part| !part.is_empty());
     match parts.next() {

@@ -168,7 +168,9 @@ mod tests {
         let mut all = Record::all(Path::new(GOLDEN));
         all.sort_by_key(|record| (record.process.pid, record.is_active));
         let kinds: Vec<_> = all.iter().map(|one| (one.key().1, one.is_active)).collect();
-        assert_eq!(kinds, [(Role::Destination, true), (Role::Source, false)]);
+        let relays = [(Role::Destination, true), (Role::Source, false)];
+        let homefs = [(Role::Source, true), (Role::Destination, true)];
+        assert_eq!(kinds, [relays, homefs].concat());
         let directory = tempfile::tempdir().expect("a directory");
         for record in &all {
             record.write(directory.path(), true).expect("written");

@@ -83,3 +83,38 @@ impl HomefsRecords {
         all.any(|one| is_below(path, &one.path))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A client keeps these bytes for whichever agent runs later, so they never change.
+    const GOLDEN: &[u8] =
+        b"\x01\x02n1\xec\x3c\x07\x08\x01\x09\x01\x03\x04/job\x01\xed\x83\x01\x07\x08\x01";
+
+    #[test]
+    fn an_image_has_the_bytes_of_version_1() {
+        let bytes = [&[0; 16], GOLDEN].concat();
+        let image = HomefsImage {
+            export: MigrationId::HIDDEN,
+            home: Some(("n1".to_owned(), 7788)),
+            user: FileUser {
+                uid: 7,
+                gid: 8,
+                groups: vec![9],
+            },
+            directories: vec![ServedDirectory {
+                index: 3,
+                path: b"/job".to_vec(),
+                components: vec![[0o40755, 7, 8]],
+            }],
+            has_locked: true,
+        };
+        assert_eq!(image.to_bytes(), bytes);
+        assert_eq!(
+            image.place_of(b"/job/a/b").map(|place| place.path),
+            Some(b"a/b".to_vec())
+        );
+        assert_eq!(image.place_of(b"/jobs"), None);
+    }
+}
