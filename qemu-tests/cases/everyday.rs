@@ -69,6 +69,10 @@ fn compressors(cluster: &Cluster) -> Result<()> {
     const SCRIPT: &str = r#"cd /shared
         file=$(mktemp)
         echo kept >"$file"
+        # As the assembler has gcc's file: open, but only for reading.
+        input=$(mktemp)
+        echo "$input" >input
+        { until [ -e remove ]; do sleep 0.2; done; rm "$input"; } 5<"$input" &
         numbers() {
             n=0
             until [ -e finish ]; do
@@ -93,7 +97,10 @@ fn compressors(cluster: &Cluster) -> Result<()> {
         guest.run_ok("grep -qx kept /tmp/tmp.*").map(drop)
     };
     goes_on(node1)?;
-    round_trip(cluster, &agents, pid, goes_on)?;
+    round_trip(cluster, &agents, pid, |guest| {
+        guest.wait_until(60, "touch /shared/remove; [ ! -e $(cat /shared/input) ]")?;
+        goes_on(guest)
+    })?;
     node1.run_ok("touch /shared/finish")?;
     node1.wait_until(60, &format!("[ ! -d /proc/{pid} ]"))?;
     node1.run_ok(

@@ -114,13 +114,13 @@ impl Resource for FilesyncResource {
         match stage {
             CaptureStage::FileList => {
                 trees::capture::list(tree, capture.mode)?;
-                stale_copies::capture::follow(tree);
+                capture.followed = stale_copies::capture::follow(tree);
                 Ok(())
             }
             CaptureStage::FileMetadata => {
                 if let Some(copies) = capture.copies {
                     manifest::describe(tree, copies, capture.mode)?;
-                    stale_copies::capture::leave(tree);
+                    stale_copies::capture::leave(tree, &capture.followed);
                     trees::capture::describe(tree, copies);
                     databases::describe(tree);
                 }

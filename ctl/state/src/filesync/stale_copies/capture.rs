@@ -24,8 +24,8 @@ use std::io::ErrorKind;
 use zerocopy::FromZeros;
 
 /// Adds the stale copies of earlier migrations to the tree, and as followers the files at those paths and the tree's
-/// temporary files.
-pub(crate) fn follow(tree: &mut Tree) {
+/// temporary files. Returns the paths of both, including those that are open and so need no follower.
+pub(crate) fn follow(tree: &mut Tree) -> BTreeSet<Vec<u8>> {
     let mut remnants =
         stale_copies::restore::stale_copies_of(tree.first().map_or(0, Image::host_pid));
     // The roots are recorded anew, and a conflict matters only while its tree is copied.
@@ -44,7 +44,7 @@ pub(crate) fn follow(tree: &mut Tree) {
     let open: HashSet<&[u8]> = open.map(|of| of.path.as_slice()).collect();
     let is_open = |path: &Vec<u8>| open.contains(path.as_slice());
     let (mut followers, mut unknown) = (Vec::new(), HashSet::new());
-    for path in paths.into_iter().filter(|path| !is_open(path)) {
+    for path in paths.iter().filter(|path| !is_open(path)).cloned() {
         let name = CString::new(path.clone()).unwrap_or_default();
         match file::status_of_path(&name, false) {
             // A file cannot be offered under a second name.
@@ -67,6 +67,7 @@ pub(crate) fn follow(tree: &mut Tree) {
     let followers = followers.into_iter().zip(first..);
     let followers = followers.map(|((path, status), id)| follower(id, path, &status));
     tree.files.extend(followers);
+    paths
 }
 
 /// Builds the record of a follower: a file that migrates with the processes whether or not it is open.
@@ -84,15 +85,16 @@ pub(crate) fn follower(id: u32, path: Vec<u8>, status: &Status) -> OpenFile {
     OpenFile { file, path }
 }
 
-/// Records the stale copies that this migration leaves here: the offered files that the processes can write, and
-/// those of copied trees.
-pub(crate) fn leave(tree: &mut Tree) {
+/// Records the stale copies that this migration leaves here: the offered files that the processes can write, those of
+/// copied trees, and the `followed` ones, which may be open only for reading at this moment.
+pub(crate) fn leave(tree: &mut Tree, followed: &BTreeSet<Vec<u8>>) {
     let left: Vec<StaleCopy> = {
         let uses = tree.uses();
         let could_change = |of: &&OpenFile| {
             of.is_writable()
                 || uses.is_mapped_for_writing(of.id())
                 || tree.copied.contains(&of.path)
+                || followed.contains(&of.path)
         };
         // Files in private mounts disappear with the processes.
         let offers = tree.offered().into_iter();
