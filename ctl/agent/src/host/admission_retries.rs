@@ -13,8 +13,10 @@ const RUNNING_SURVEYS: usize = 10;
 const RUNNING_TIME: Duration = Duration::from_secs(2);
 /// How many quick surveys are made of processes that appear unmigratable.
 const QUICK_SURVEYS: usize = 5;
-/// The time limit for all surveys together.
+/// The time limit for all surveys together. It does not apply to the first few, or a slow host would take an artefact for
+/// a refusal.
 const TIME_LIMIT: Duration = Duration::from_secs(10);
+const MIN_SURVEYS: usize = QUICK_SURVEYS + 3;
 /// How many failed freezes are tolerated.
 const MAX_FAILED_FREEZES: usize = 2;
 
@@ -46,7 +48,8 @@ impl SurveyRetries {
             thread::sleep(Duration::from_millis(1));
         }
         self.count += 1;
-        self.count < MAX_SURVEYS && self.begin.elapsed() < TIME_LIMIT
+        let has_time = self.count < MIN_SURVEYS || self.begin.elapsed() < TIME_LIMIT;
+        self.count < MAX_SURVEYS && has_time
     }
 
     /// Returns whether so few surveys were made that a retry is better than a full check of an apparent obstacle.
@@ -91,6 +94,19 @@ impl SurveyRetries {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn slow_surveys_go_on_until_a_refusal_can_be_confirmed() {
+        let mut looks = SurveyRetries::new();
+        looks.begin -= TIME_LIMIT;
+        while looks.is_quick() {
+            assert!(looks.next());
+        }
+        assert!(!looks.prove(vec!["a".to_owned()], false, false));
+        assert!(looks.next());
+        while looks.next() {}
+        assert_eq!(looks.count, MIN_SURVEYS);
+    }
 
     #[test]
     fn a_refusal_is_final_when_it_recurs_in_a_quiescent_tree() {
