@@ -231,6 +231,21 @@ attribute-sets:
         type: binary
         value: 28
         doc: An argument vector, each string with its NUL.
+      -
+        name: vessel-program
+        type: u32
+        value: 29
+        doc: A file descriptor of the caller, for the executable of a vessel.
+      -
+        name: control
+        type: u32
+        value: 30
+        doc: A file descriptor of the caller, for the memory that it shares with its vessels.
+      -
+        name: listener
+        type: u32
+        value: 31
+        doc: A file descriptor of the caller, for a listening TCP socket.
 
 operations:
   list:
@@ -619,6 +634,48 @@ operations:
         reply:
           attributes:
             - bytes
+    -
+      name: recall
+      value: 29
+      doc: Makes a deputy the first vessel of a destination session. It is the deputy again if the session kills its vessels.
+      attribute-set: pmig
+      flags: [ admin-perm ]
+      do:
+        request:
+          attributes:
+            - session
+            - pid
+            - stub-start
+            - stub-end
+            - vessel-program
+            - control
+            - socket
+            - program
+            - arguments
+    -
+      name: requeue
+      value: 30
+      doc: Has the thaw put bytes back into a pipe or socket of a recalled deputy.
+      attribute-set: pmig
+      flags: [ admin-perm ]
+      do:
+        request:
+          attributes:
+            - session
+            - socket
+            - records
+            - last
+    -
+      name: enqueue
+      value: 31
+      doc: Moves a new TCP connection into the accept queue of a listener, in any network namespace.
+      attribute-set: pmig
+      flags: [ admin-perm ]
+      do:
+        request:
+          attributes:
+            - socket
+            - listener
 
 mcast-groups:
   list:

@@ -30,6 +30,7 @@ use crate::stream::Counts;
 use kernel::prelude::*;
 use kernel::sync::Arc;
 use pmig_core::validate;
+use pmig_core::validate::Span;
 use pmig_wire::netlink::Attribute;
 use pmig_wire::netlink::Command;
 use pmig_wire::netlink::Role;
@@ -139,13 +140,17 @@ fn freeze(request: &Request<'_>) -> Result<(), Failure> {
         .send()?)
 }
 
-fn vessel(request: &Request<'_>) -> Result<(), Failure> {
+fn stub(request: &Request<'_>) -> Result<Span, Failure> {
     let (start, end) = (
         request.u64(Attribute::StubStart)?,
         request.u64(Attribute::StubEnd)?,
     );
-    let stub = validate::stub(start, end)
-        .map_err(|reason| Failure::new(EINVAL, format_args!("{}", reason.message())))?;
+    validate::stub(start, end)
+        .map_err(|reason| Failure::new(EINVAL, format_args!("{}", reason.message())))
+}
+
+fn vessel(request: &Request<'_>) -> Result<(), Failure> {
+    let stub = stub(request)?;
     session(request)?.add_vessel(task(request)?, stub)
 }
 
@@ -218,13 +223,15 @@ fn restore_records(request: &Request<'_>) -> Result<(), Failure> {
     }
     require_io_contexts(&inner, request.blob(Attribute::Records)?)?;
     let member = inner.frozen_mut(&task)?;
-    restore::restore(
+    let result = restore::restore(
         &member.parks,
         &mut member.index,
         &mut member.filters,
         &mut member.labels,
         request.blob(Attribute::Records)?,
-    )
+    );
+    inner.keep_start_time();
+    result
 }
 
 fn probe_restart_block(request: &Request<'_>) -> Result<(), Failure> {
@@ -287,6 +294,32 @@ fn deputy(request: &Request<'_>) -> Result<(), Failure> {
     let arguments = request.blob(Attribute::Arguments)?;
     let deputy = |thread| Deputy::new(thread, program, socket, arguments);
     session(request)?.leave_deputy(&task(request)?, deputy)
+}
+
+fn recall(request: &Request<'_>) -> Result<(), Failure> {
+    let (session, leader, stub) = (session(request)?, task(request)?, stub(request)?);
+    let arguments = request.blob(Attribute::Arguments)?;
+    let program = |program, socket| -> Result<Deputy, Failure> {
+        let (program, socket) = (request.u32(program)?, request.u32(socket)?);
+        Ok(Deputy::new(leader.clone(), program, socket, arguments)?)
+    };
+    let vessel = program(Attribute::VesselProgram, Attribute::Control)?.into_vessel()?;
+    let fallback = program(Attribute::Program, Attribute::Socket)?.with_present_identity()?;
+    session.recall(leader, stub, vessel, fallback)
+}
+
+fn requeue(request: &Request<'_>) -> Result<(), Failure> {
+    let file = FileRef::of_caller(request.u32(Attribute::Socket)?)?;
+    let bytes = request.blob(Attribute::Records)?;
+    session(request)?.requeue(file, request.flag(Attribute::Last), bytes)
+}
+
+fn enqueue(request: &Request<'_>) -> Result<(), Failure> {
+    let connection = FileRef::of_caller(request.u32(Attribute::Socket)?)?;
+    let listener = FileRef::of_caller(request.u32(Attribute::Listener)?)?;
+    let both = inet::InetRef::of(&connection).zip(inet::InetRef::of(&listener));
+    let (connection, listener) = both.ok_or(ENOTSOCK)?;
+    Ok(connection.queue(listener, inet::Origin::Relayed)?)
 }
 
 fn demand(request: &Request<'_>) -> Result<(), Failure> {
@@ -382,6 +415,9 @@ impl Handler for Channel {
                 session(request)?.stay(&FileRef::of_caller(request.u32(Attribute::Socket)?)?)
             }
             Command::Demand => demand(request),
+            Command::Recall => recall(request),
+            Command::Requeue => requeue(request),
+            Command::Enqueue => enqueue(request),
             Command::Share => session(request)?.share(request.blob(Attribute::Records)?),
             Command::Survey | Command::Capture | Command::Status | Command::Event => {
                 Err(EOPNOTSUPP.into())

@@ -6,6 +6,7 @@
 //! session thaws its processes, a destination session kills its vessels. A committed session waits for a new owner.
 
 mod deputy;
+mod homecoming;
 mod member;
 mod registry;
 
@@ -29,6 +30,7 @@ use crate::resources::sharing;
 use crate::resources::vessel::Index;
 use crate::scope;
 use crate::thaw;
+use homecoming::Homecoming;
 use kernel::prelude::*;
 use kernel::sync::atomic::Atomic;
 use kernel::sync::atomic::Relaxed;
@@ -64,6 +66,8 @@ pub(crate) struct Inner {
     /// The files through which post-copy delivers pages to the restored processes. They must stay open even if the
     /// agent dies.
     kept: KVVec<FileRef>,
+    /// Set until the thaw, if the first vessel was a deputy.
+    homecoming: Option<Homecoming>,
 }
 
 fn find_member<'a>(members: &'a [Member], leader: &Task) -> Result<&'a Member, Failure> {
@@ -163,6 +167,9 @@ impl Session {
                 inner.moving.iter().for_each(|one| one.wake(silence));
                 // Drop our references, so that a `close` by the program takes effect.
                 inner.moving.clear();
+                if let Some(own) = inner.homecoming.take() {
+                    own.complete();
+                }
                 thaw::release(inner.parks());
             }
             Action::Kill => {
@@ -170,7 +177,10 @@ impl Session {
                     inner.moving.iter().for_each(MigratingSocket::silence);
                     inner.holds.iter_mut().for_each(Hold::forget);
                 }
-                inner.members.iter().for_each(|one| one.leader.kill());
+                match inner.homecoming.take() {
+                    Some(own) => own.fall_back(&inner.members),
+                    None => inner.members.iter().for_each(|one| one.leader.kill()),
+                }
             }
             Action::Nothing | Action::Park | Action::Disown | Action::Own => {}
         }

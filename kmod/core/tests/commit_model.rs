@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Model check of the commit protocol. It explores every interleaving of agent steps, lost connections, and agent and
 //! host crashes from the freeze on: two copies never run at once, and in the end one runs. A parent on the source never sees
-//! its child end, and the destination's copy never runs without its relay.
+//! its child end, and the destination's copy never runs without its relay. If the process comes home, its deputy's task is
+//! served as a deputy exactly while it is one.
 
 use pmig_core::commit::destination_answers;
 use pmig_core::commit::hears;
@@ -59,6 +60,17 @@ enum Relay {
     Active,
 }
 
+/// The record of the deputy whose place the destination's copy takes (`ties/homecoming.rs`). Where that copy is gone, the
+/// module has made its task a deputy again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum Recall {
+    Served,
+    Recalled,
+    /// The copy is about to be thawed.
+    Inactive,
+    Forgotten,
+}
+
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Host {
     relay: Relay,
@@ -73,6 +85,8 @@ struct Host {
 struct Hosts {
     source: Host,
     destination: Host,
+    /// `None` unless the destination is the home node.
+    recall: Option<Recall>,
     is_connected: bool,
     /// The destination has said that it is ready, and the source has decided, and said so.
     is_ready: bool,
@@ -111,6 +125,9 @@ impl Hosts {
 
     /// Notes something, and does it.
     fn settle(&mut self, role: Role, deed: Deed) {
+        if let (Deed::GiveUp, Some(Recall::Recalled | Recall::Inactive)) = (deed, self.recall) {
+            self.recall = Some(Recall::Served);
+        }
         let host = self.of(role);
         match deed {
             Deed::LetGo => {
@@ -163,6 +180,17 @@ impl Hosts {
             }
             (Role::Source, Step::Wait) if self.is_running_told => self.settle(role, Deed::LetGo),
             (Role::Source, Step::Wait) if !is_connected => self.source.step = Step::Doubt,
+            (Role::Destination, Step::Begin)
+                if is_connected && self.recall == Some(Recall::Served) =>
+            {
+                self.recall = Some(Recall::Recalled);
+            }
+            (Role::Destination, Step::Thaw) if self.recall == Some(Recall::Recalled) => {
+                self.recall = Some(Recall::Inactive);
+            }
+            (Role::Destination, Step::Over) if self.recall == Some(Recall::Inactive) => {
+                self.recall = Some(Recall::Forgotten);
+            }
             (Role::Destination, Step::Begin)
                 if is_connected && self.destination.relay == Relay::Absent =>
             {
@@ -261,6 +289,7 @@ impl Hosts {
         self.is_orphan |= role == Role::Source;
         self.of(role).copy = Copy::Gone;
         self.of(role).relay = Relay::Absent;
+        self.recall = self.recall.filter(|_| role == Role::Source);
         Some(())
     }
 
@@ -278,6 +307,12 @@ impl Hosts {
             _ => host.noted.and_then(recovers_note),
         };
         host.step = Step::Over;
+        if role == Role::Destination && host.copy != Copy::Committed {
+            self.recall = self.recall.map(|recall| match recall {
+                Recall::Served | Recall::Recalled => Recall::Served,
+                Recall::Inactive | Recall::Forgotten => Recall::Forgotten,
+            });
+        }
         if let Some(deed) = deed {
             self.settle(role, deed);
         }
@@ -297,9 +332,10 @@ impl Model for Protocol {
             noted: None,
             answer: None,
         };
-        vec![Hosts {
+        let hosts = |recall| Hosts {
             source: host.clone(),
-            destination: host,
+            destination: host.clone(),
+            recall,
             is_connected: true,
             is_ready: false,
             is_told: false,
@@ -308,7 +344,8 @@ impl Model for Protocol {
             host_crashes: 0,
             is_lost: false,
             is_orphan: false,
-        }]
+        };
+        vec![hosts(None), hosts(Some(Recall::Served))]
     }
 
     fn actions(&self, _: &Hosts, actions: &mut Vec<Action>) {
@@ -385,6 +422,25 @@ impl Model for Protocol {
             Property::always("a copy that has come has its proxy", |_, hosts: &Hosts| {
                 hosts.destination.copy != Copy::Runs || hosts.destination.relay == Relay::Active
             }),
+            Property::always(
+                "a process at home is not taken for a deputy",
+                |_, hosts: &Hosts| {
+                    let is_process = matches!(hosts.destination.copy, Copy::Committed | Copy::Runs);
+                    !is_process || hosts.recall != Some(Recall::Served)
+                },
+            ),
+            Property::always("a deputy is not forgotten", |_, hosts: &Hosts| {
+                let is_unserved = hosts.recall.is_some_and(|own| own != Recall::Served);
+                !(is_unserved
+                    && hosts.destination.copy == Copy::Gone
+                    && hosts.destination.step == Step::Over)
+            }),
+            Property::sometimes(
+                "the process takes its deputy's place",
+                |_, hosts: &Hosts| {
+                    hosts.recall == Some(Recall::Forgotten) && hosts.destination.copy == Copy::Runs
+                },
+            ),
             Property::eventually("one runs in the end", |_, hosts: &Hosts| {
                 let copies = [hosts.source.copy, hosts.destination.copy];
                 hosts.is_lost || copies.contains(&Copy::Runs)

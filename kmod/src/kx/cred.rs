@@ -23,6 +23,15 @@ pub(super) fn of_task(task: &Task) -> ARef<Credential> {
     }
 }
 
+/// Returns the credentials of the current task.
+pub(super) fn of_current() -> ARef<Credential> {
+    // SAFETY: `get_task_cred()` returns a counted reference, never null.
+    unsafe {
+        let cred = bindings::get_task_cred(bindings::get_current());
+        ARef::from_raw(NonNull::new_unchecked(cred.cast_mut()).cast())
+    }
+}
+
 /// Returns a copy that only the caller has, and may change until it publishes it.
 pub(super) fn copy(cred: &Credential) -> Result<ARef<Credential>> {
     // SAFETY: `prepare_creds()` copies only the credentials of the current task. `cred` outlives the override.

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Turns the frozen copy of a migrated process into its deputy, by sending one of its threads into `execveat()`.
+//! Turns the frozen copy of a migrated process into its deputy, by sending one of its threads into `execveat()`. In the
+//! same way a deputy becomes a vessel, and that a deputy again.
 //!
 //! `kernel_execve()` is not exported. So the thread gets a trampoline in a new mapping, and returns to user mode there.
 //! The kernel's own exec then kills the other threads and frees the memory, and keeps the PID, parent, process group,
@@ -8,6 +9,7 @@
 
 use super::call;
 use super::file::FileRef;
+use super::identity::Identity;
 use super::seccomp;
 use super::task::Flag;
 use super::task::Task;
@@ -33,6 +35,17 @@ const CODE: [u8; 24] = [
     0, 0, 0,
 ];
 const _: () = assert!(bindings::__NR_execveat == 0x142 && bindings::__NR_exit_group == 0xe7);
+/// The trampoline of a vessel, which the end of its session turns back into the deputy.
+#[rustfmt::skip]
+const PATIENT_CODE: [u8; CODE.len()] = [
+    0xb8, 0x42, 0x01, 0x00, 0x00, // mov $__NR_execveat, %eax
+    0x0f, 0x05,                   // syscall
+    0xb8, 0x22, 0x00, 0x00, 0x00, // 1: mov $__NR_pause, %eax
+    0x0f, 0x05,                   // syscall
+    0xeb, 0xf7,                   // jmp 1b
+    0, 0, 0, 0, 0, 0, 0, 0,
+];
+const _: () = assert!(bindings::__NR_pause == 0x22);
 
 /// Offsets in the mapping: the empty path, the strings, and the two vectors.
 const EMPTY_PATH: usize = CODE.len() - 1;
@@ -48,6 +61,9 @@ pub(crate) struct Deputy {
     program: FileRef,
     socket: FileRef,
     arguments: KVec<u8>,
+    code: &'static [u8; CODE.len()],
+    /// Without it the thread keeps its own.
+    identity: Option<Identity>,
 }
 
 impl Deputy {
@@ -63,6 +79,23 @@ impl Deputy {
             program: FileRef::of_caller(program)?,
             socket: FileRef::of_caller(socket)?,
             arguments: own,
+            code: &CODE,
+            identity: None,
+        })
+    }
+
+    /// Makes the thread, which must be a leader, get its present identity back first.
+    pub(crate) fn with_present_identity(self) -> Result<Self> {
+        let identity = Some(Identity::of(&self.task)?);
+        Ok(Self { identity, ..self })
+    }
+
+    /// Makes the thread, which must be a leader, get the caller's privileges first, and wait if the exec fails.
+    pub(crate) fn into_vessel(self) -> Result<Self> {
+        Ok(Self {
+            identity: Some(Identity::privileged(&self.task)?),
+            code: &PATIENT_CODE,
+            ..self
         })
     }
 
@@ -71,7 +104,7 @@ impl Deputy {
         let variable = CString::try_from_fmt(fmt!("{DEPUTY_VARIABLE}={socket}"))?;
         let mut image = KVVec::with_capacity(SIZE, GFP_KERNEL)?;
         for part in [
-            &CODE,
+            self.code,
             self.arguments.as_slice(),
             variable.to_bytes_with_nul(),
         ] {
@@ -92,6 +125,9 @@ impl Deputy {
 
     /// Runs in the parked thread. After this it must never resume as the program, whatever the result.
     pub(super) fn prepare(&self) -> Result {
+        if let Some(identity) = &self.identity {
+            identity.assume(&self.task)?;
+        }
         let program = self.program.receive()?;
         let socket = self.socket.receive_with(0)?;
         // Never writable, which `PR_SET_MDWE` would forbid.

@@ -251,7 +251,7 @@ impl FileRef {
         unsafe { Live::new(NonNull::new_unchecked(read_once!(self.raw_inode(), i_sb))) }
     }
 
-    fn raw_pipe(&self) -> Option<Live<'_, btf::pipe_inode_info>> {
+    pub(super) fn raw_pipe(&self) -> Option<Live<'_, btf::pipe_inode_info>> {
         let pipe = (self.file_type() == bindings::S_IFIFO)
             .then(|| read_once!(self.raw(), private_data))?;
         // SAFETY: An open FIFO keeps its pipe there (`fifo_open()`, fs/pipe.c); with `O_PATH` it is null.

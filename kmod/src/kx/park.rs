@@ -167,6 +167,8 @@ pub(crate) struct Park {
     /// For a tracee, the ptrace stop to reach on release; for a tracer, whether its notifications are suppressed.
     #[pin]
     pub(crate) tracee_progress: TraceeProgress,
+    /// Whether the pending request is the last thing that the task does in the callback.
+    has_last_request: Atomic<bool>,
     /// The pending request, until it has succeeded.
     #[pin]
     task_request: Mutex<Option<TaskRequest>>,
@@ -225,6 +227,7 @@ impl Park {
                 clear_child_tid: Atomic::new(0),
                 armed: Atomic::new(false),
                 awaited: Atomic::new(false),
+                has_last_request: Atomic::new(false),
                 tracee_progress <- TraceeProgress::new(),
                 task_request <- new_mutex!(None),
                 wake <- new_completion(),
@@ -422,6 +425,14 @@ impl Park {
         }
     }
 
+    /// Lets the task execute `program` instead of resuming, as soon as it has reached the callback. It is killed if that
+    /// fails.
+    pub(crate) fn release_into(&self, program: Deputy) {
+        *self.task_request.lock() = Some(TaskRequest::Deputy(program));
+        self.has_last_request.store(true, Release);
+        self.tell(Command::Release);
+    }
+
     /// Detaches the task work of a stopped task from this module. Returns whether that succeeded.
     fn take_back(&self) -> bool {
         if self.state() != ParkState::Queued || !self.task.is_halted() {
@@ -543,9 +554,13 @@ impl Park {
 
     /// The last step of the callback of a task that resumes.
     fn leave(&self) {
-        match self.deadline() {
-            0 => {}
-            ends => deadline::arm(&self.task, ends),
+        if self.has_last_request.load(Acquire) {
+            let last = self.task_request.lock().take();
+            if last.is_some_and(|last| last.run().is_err()) {
+                self.task.kill();
+            }
+        } else if self.deadline() != 0 {
+            deadline::arm(&self.task, self.deadline());
         }
         self.arrive(ParkState::Released);
     }

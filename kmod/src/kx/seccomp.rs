@@ -122,15 +122,20 @@ pub(super) fn ask_tracer(task: &Task) -> bool {
     })
 }
 
-/// Turns seccomp off for the current task and its future children. It keeps the reference to its filters until it exits.
+/// Turns seccomp off for the current task, which is parked, and its future children.
 pub(super) fn disable_current(task: &Task) {
     task.assign_flag(Flag::SECCOMP, false);
-    // SAFETY: The current task has its `sighand_struct`, whose lock protects the mode (`seccomp_assign_mode()`).
-    unsafe {
+    // SAFETY: The current task has its `sighand_struct`, whose lock protects the mode and the filter
+    // (`seccomp_filter_release()`). No filter runs while it is parked.
+    let _filter = unsafe {
         let current = bindings::get_current();
+        let seccomp = &raw mut (*current).seccomp;
         let _lock = SpinGuard::lock_irq(&raw mut (*(*current).sighand).siglock);
-        (*current).seccomp.mode = bindings::SECCOMP_MODE_DISABLED as i32;
-    }
+        (*seccomp).mode = bindings::SECCOMP_MODE_DISABLED as i32;
+        bindings::atomic_set(&raw mut (*seccomp).filter_count, 0);
+        let filter = (&raw mut (*seccomp).filter).replace(core::ptr::null_mut());
+        Filter::from_raw(filter.cast())
+    };
 }
 
 /// Puts a parked thread into strict mode, or gives it filters. Fails with `EBUSY` if it has a mode already.

@@ -44,6 +44,7 @@ impl Session {
                     staying: KVVec::new(),
                     holds: KVec::new(),
                     kept: KVVec::new(),
+                    homecoming: None,
                 }),
                 claims <- new_mutex!(KVVec::new()),
                 _module: module,

@@ -10,6 +10,7 @@
 #include <linux/fs_struct.h>
 #include <linux/ipc_namespace.h>
 #include <linux/mman.h>
+#include <linux/pipe_fs_i.h>
 #include <linux/proc_fs.h>
 #include <linux/regset.h>
 #include <linux/shmem_fs.h>
@@ -24,6 +25,7 @@
 
 /* Macros that bindgen cannot evaluate, or that kernel::bindings does not include. */
 const unsigned int PMIG_EPOLLHUP = EPOLLHUP;
+const unsigned int PMIG_EPOLLIN = EPOLLIN;
 const fmode_t PMIG_FMODE_PATH = FMODE_PATH;
 const unsigned long PMIG_MAP_ANONYMOUS = MAP_ANONYMOUS;
 const unsigned long PMIG_MAP_PRIVATE = MAP_PRIVATE;

@@ -17,6 +17,8 @@ pub const EVENTS: &str = "events";
 pub const DEPUTY_VARIABLE: &str = "PMIG_MAILBOX";
 /// Maximum size of [`Attribute::Arguments`].
 pub const MAX_ARGUMENTS: usize = 4096;
+/// Maximum number of bytes in one [`Command::Requeue`].
+pub const MAX_REQUEUED: usize = 60 << 10;
 /// In the reply to [`Command::Demand`]: a task waits, as in `poll`, without having said for how many bytes.
 pub const ANY_BYTES: u64 = u64::MAX;
 
@@ -104,11 +106,23 @@ pub enum Command {
     /// Tells whether a task waits for input on the pipe, terminal or socket `Socket`. Reply: `Bytes`, the count of a
     /// blocked `read`, [`ANY_BYTES`] if that is unknown, or 0 if none waits or input is queued.
     Demand = 28,
+    /// Makes the deputy `Pid` the first vessel of the new destination `Session`. It executes `VesselProgram` with the
+    /// caller's credentials but its own real UID, and with `Control` where `Deputy` has `Socket`. Request: also
+    /// `StubStart` and `StubEnd`. If the session kills its vessels, this one gets its credentials back, and executes
+    /// `Program` with `Arguments` and `Socket` as after `Deputy`.
+    Recall = 29,
+    /// After `Recall`: has the thaw of `Session` put the bytes in `Records` before what is queued in `Socket`, a pipe or a
+    /// connected unix or TCP socket. With `Last` they go behind the contents of a pipe. Consecutive requests for one
+    /// file keep their order, and each is one message. No running process may read the socket.
+    Requeue = 30,
+    /// Moves the new TCP connection `Socket`, which nobody else uses, into the accept queue of `Listener`. They may be in
+    /// different network namespaces. `Socket` is an unconnected socket afterwards.
+    Enqueue = 31,
 }
 
 impl Command {
     /// Every command, in numerical order.
-    pub const ALL: [Command; 28] = [
+    pub const ALL: [Command; 31] = [
         Command::Hello,
         Command::Survey,
         Command::SessionNew,
@@ -137,6 +151,9 @@ impl Command {
         Command::Deputy,
         Command::Stay,
         Command::Demand,
+        Command::Recall,
+        Command::Requeue,
+        Command::Enqueue,
     ];
 
     /// Returns the command with this wire value.
@@ -207,11 +224,17 @@ pub enum Attribute {
     Program = 27,
     /// Bytes: an argument vector, each string with its NUL, at most [`MAX_ARGUMENTS`].
     Arguments = 28,
+    /// u32. A file descriptor of the caller: the executable of a vessel.
+    VesselProgram = 29,
+    /// u32. A file descriptor of the caller: the memory that it shares with its vessels.
+    Control = 30,
+    /// u32. A file descriptor of the caller: a listening TCP socket.
+    Listener = 31,
 }
 
 impl Attribute {
     /// The highest number.
-    pub const MAX: u16 = Attribute::Arguments as u16;
+    pub const MAX: u16 = Attribute::Listener as u16;
 }
 
 /// Which side of a migration a session is. 0 is invalid.

@@ -109,6 +109,9 @@ obstacles! {
     TIE_TERMINAL, Note, Source, "F5", "tie-terminal",
         "{object} stays on the home node, and is relayed",
         "nothing to do: if the home node goes away, `pmigctl attach` connects to the terminal";
+    TIE_LISTENER, Note, Source, "F7", "tie-listener",
+        "{object} accepts clients on the destination, and through the deputy those of the home node",
+        "nothing to do: if the home node goes away, clients have to connect to the destination";
     TIE_PIPE, Note, Source, "F5", "tie-pipe",
         "{object} is a pipe to the home node: it is relayed, and breaks if that host goes away",
         "keep the home node running, or migrate the processes at both ends together";
@@ -135,7 +138,10 @@ obstacles! {
         "nothing to do unless it reconnects to localhost or to a socket file";
     LISTENER_LEAVES, Note, Source, "F7", "listener-leaves",
         "{object} will accept new clients on the destination, and no longer on this host",
-        "point new clients at the destination; a listener that is bound to one address of this host is relayed instead";
+        "point new clients at the destination";
+    PARENT_WAITS, Refusal, Source, "P2", "parent-waits",
+        "the parent of {object} would see it killed: own namespaces, AppArmor or several parents rule out a deputy",
+        "migrate the parent too, or use --home=never if it may see that";
     RELAY_MISSING, Refusal, Source, "F5", "relay-missing",
         "{object} has ties, but this host lacks a static pmig-relay that starts, or has an older pmig.ko loaded",
         "install pmig-relay beside pmigctl or in /usr/libexec/pmig and reload the module, or use --home=never";

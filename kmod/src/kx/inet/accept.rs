@@ -19,6 +19,19 @@ use kernel::sync::aref::ARef;
 use kernel::sync::atomic::atomic_store;
 use kernel::sync::atomic::Release;
 
+/// Maximum length of an accept queue that gets a relayed connection. No `SYN` is retried for those, so the listener's own
+/// backlog does not apply.
+const MAX_RELAYED: u32 = 4096;
+
+/// Where a connection for an accept queue comes from.
+#[derive(Clone, Copy)]
+pub(crate) enum Origin {
+    /// It is being restored, in repair mode.
+    Restored,
+    /// A proxy has made it, in any network namespace.
+    Relayed,
+}
+
 impl Tcp<'_> {
     fn accept_queue(self) -> *mut net::request_sock_queue {
         // SAFETY: The queue is part of the borrowed socket.
@@ -44,10 +57,17 @@ impl Tcp<'_> {
 
     /// Whether `listener` could have made this connection. `accept` gives it the operations of the listener's family, and
     /// expects that nothing was sent on it: it would not charge that memory (`__sk_charge()`).
-    fn fits(self, listener: Tcp<'_>) -> bool {
-        self.is_repairable()
+    fn fits(self, listener: Tcp<'_>, origin: Origin) -> bool {
+        let is_ready = match origin {
+            Origin::Restored => self.is_repairable() && ptr::eq(self.net(), listener.net()),
+            // Neither `accept` nor `inet_child_forget()` looks at the namespace of a connection.
+            Origin::Relayed => {
+                let is_plain = !self.has_ulp() && read_once!(self.raw(), sk_user_data).is_null();
+                is_plain && read_once!(listener.raw(), sk_ack_backlog) < MAX_RELAYED
+            }
+        };
+        is_ready
             && self.family() == listener.family()
-            && ptr::eq(self.net(), listener.net())
             && matches!(self.state(), net::TCP_ESTABLISHED | net::TCP_CLOSE_WAIT)
             && read_once!(self.raw(), sk_wmem_queued) == 0
     }
@@ -200,7 +220,11 @@ impl Drop for Spare {
 }
 
 /// Moves the connection of `file`, which nobody else uses, to the end of the accept queue of a listener.
-pub(super) fn enqueue(file: &FileRef, lock_listener: impl FnOnce() -> Option<SockGuard>) -> Result {
+pub(super) fn enqueue(
+    file: &FileRef,
+    origin: Origin,
+    lock_listener: impl FnOnce() -> Option<SockGuard>,
+) -> Result {
     let sk: ARef<Sock> = Sock::of_file(file).ok_or(EINVAL)?.into();
     let mut spare = Spare::like(&sk)?;
     let locked = lock_listener().ok_or(EINVAL)?;
@@ -209,7 +233,7 @@ pub(super) fn enqueue(file: &FileRef, lock_listener: impl FnOnce() -> Option<Soc
         return Err(EINVAL);
     }
     let guard = sk.lock_nested(&locked);
-    let connection = Tcp::of(&guard).filter(|one| one.fits(listener));
+    let connection = Tcp::of(&guard).filter(|one| one.fits(listener, origin));
     let connection = connection.ok_or(EINVAL)?;
     let request = listener.new_request(&connection)?;
     connection.uncharge();

@@ -32,6 +32,7 @@ use pmig_wire::inet::Group;
 use pmig_wire::inet::InetSocket;
 use pmig_wire::inet::TcpConnection;
 
+pub(crate) use self::accept::Origin;
 pub(crate) use self::facts::Facts;
 pub(crate) use self::filter::HooksGuard;
 pub(crate) use self::hold::Hold;
@@ -170,11 +171,11 @@ impl<'a> InetRef<'a> {
 
     /// Moves the connection into the accept queue of `listener`. The file, which nobody else may use, gets an
     /// unconnected socket instead.
-    pub(crate) fn queue(self, listener: InetRef<'_>) -> Result {
+    pub(crate) fn queue(self, listener: InetRef<'_>, origin: Origin) -> Result {
         if !self.is_tcp() || !listener.is_tcp() || self.0.key() == listener.0.key() {
             return Err(EINVAL);
         }
-        accept::enqueue(self.0, || listener.lock(0).map(|locked| locked.own))
+        accept::enqueue(self.0, origin, || listener.lock(0).map(|locked| locked.own))
     }
 }
 

@@ -207,6 +207,15 @@ impl Filter {
         Chain(Some(self.raw()))
     }
 
+    /// Takes over the reference of a task, unless the pointer is null.
+    ///
+    /// # Safety
+    ///
+    /// `filter` must be null, or have been removed from a task.
+    pub(super) unsafe fn from_raw(filter: *mut seccomp_filter) -> Option<Self> {
+        NonNull::new(filter).map(Self)
+    }
+
     pub(super) fn into_raw(self) -> *mut seccomp_filter {
         ManuallyDrop::new(self).0.as_ptr()
     }

@@ -96,7 +96,7 @@ impl<'a> UnixRef<'a> {
     }
 
     /// The socket that it is connected to.
-    fn peer(self) -> Option<ARef<Sock>> {
+    pub(super) fn peer(self) -> Option<ARef<Sock>> {
         // SAFETY: It is a `unix_sock` by the invariants. The result is counted, or null.
         unsafe {
             NonNull::new(net::unix_peer_get(self.0.as_ptr()))

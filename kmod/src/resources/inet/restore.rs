@@ -6,6 +6,7 @@ use crate::kx::file::FileRef;
 use crate::kx::inet::InetGuard;
 use crate::kx::inet::InetRef;
 use crate::kx::inet::MigratingSocket;
+use crate::kx::inet::Origin;
 use crate::kx::netlink::Failure;
 use crate::resources::vessel::bad;
 use crate::resources::vessel::malformed;
@@ -93,6 +94,6 @@ pub(crate) fn socket(fd: u32, bytes: &[u8]) -> Result<Option<MigratingSocket>, F
         )
     };
     let to = InetRef::of(&listener).ok_or_else(|| queue(ENOTSOCK))?;
-    connection.queue(to).map_err(queue)?;
+    connection.queue(to, Origin::Restored).map_err(queue)?;
     Ok(MigratingSocket::of(&listener))
 }
