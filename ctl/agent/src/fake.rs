@@ -202,7 +202,7 @@ impl Machine for FakeMachine {
         Ok(Vec::new())
     }
 
-    fn survey(&self, target: &Target, _luggage: &MigrateExtras) -> Result<Survey, Failure> {
+    fn survey(&self, target: &Target, _extras: &MigrateExtras) -> Result<Survey, Failure> {
         let pid = target.pid();
         let records = self.open()?.call(|kernel| kernel.survey(&[pid]))?;
         Ok(Survey {

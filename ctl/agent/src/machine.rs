@@ -39,15 +39,15 @@ pub trait Machine: Send + Sync + fmt::Debug {
     /// lacks.
     fn fit(&self, facts: &[u8], records: &[u8]) -> Result<Vec<ObstacleReport>, Failure>;
     /// Surveys running processes, and the files and addresses that move with them.
-    fn survey(&self, target: &Target, luggage: &MigrateExtras) -> Result<Survey, Failure>;
+    fn survey(&self, target: &Target, extras: &MigrateExtras) -> Result<Survey, Failure>;
     /// [`Machine::survey`] with other than the default options.
     fn survey_with(
         &self,
         target: &Target,
-        luggage: &MigrateExtras,
+        extras: &MigrateExtras,
         _options: &MigrateOptions,
     ) -> Result<Survey, Failure> {
-        self.survey(target, luggage)
+        self.survey(target, extras)
     }
     /// Returns the source's obstacles to the frozen processes in `records`.
     fn admit(&self, records: &[u8]) -> Result<Vec<ObstacleReport>, Failure>;

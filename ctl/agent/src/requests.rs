@@ -244,10 +244,10 @@ fn as_user(
         );
         return Err(Failure::new(FailureCode::Forbidden, text));
     }
-    let luggage = &request.luggage;
+    let extras = &request.luggage;
     let is_container = matches!(request.target, Target::Container(_));
-    if luggage.copies.is_some()
-        || !luggage.addresses.is_empty()
+    if extras.copies.is_some()
+        || !extras.addresses.is_empty()
         || request.store.is_some()
         || is_container
         || PeerAddress::parse(&request.host, request.port).is_ok_and(|peer| peer.is_by_ssh())

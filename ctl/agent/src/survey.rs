@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The result of the admission scan of running processes.
 
+use pmig_core::obstacle::source::PARENT_WAITS;
 use pmig_net::transport::address::PeerAddress;
 use pmig_proto::CopyMode;
 use pmig_proto::HomeMode;
@@ -58,6 +59,11 @@ impl Survey {
         }
         (options.without_directories && select::has_selected(&self.obstacles))
             || (!relays && TiesImage::among(&self.records).is_some())
+            || (!relays
+                && self
+                    .obstacles
+                    .iter()
+                    .any(|one| one.code == PARENT_WAITS.code))
             || (options.without_homefs && HomefsImage::among(&self.records).is_some())
     }
 }

@@ -51,6 +51,7 @@ pub use messages::TimeReply;
 pub use messages::TimeRequest;
 pub use messages::Wanted;
 pub use messages::Welcome;
+pub use messages::CAME_HOME;
 pub use migration_id::MigrationId;
 pub use migration_id::ParseMigrationIdError;
 pub use options::HomeMode;

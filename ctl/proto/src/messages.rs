@@ -175,6 +175,9 @@ pub struct PagesSent {
 }
 body!(PagesSent, PagesSent);
 
+/// The note in [`Ready`] by which the source knows that the ties which it has found are gone.
+pub const CAME_HOME: &str = "the process has taken its deputy's place, and is no longer relayed";
+
 /// The process is restored and parked, and stays parked until the decision is known.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ready {

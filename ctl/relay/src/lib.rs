@@ -18,6 +18,7 @@ mod channels;
 pub mod deputy;
 pub mod files;
 pub mod frame;
+pub mod homecoming;
 pub mod mailbox;
 pub mod message;
 mod passing;
@@ -51,7 +52,10 @@ pub fn run(startup: Startup, homefs: Homefs) -> io::Result<()> {
     // The user's other processes, which may be more confined, must not ptrace it. Nor does it dump core.
     nix::sys::prctl::set_dumpable(false)?;
     match Mailbox::open(own, spare)? {
-        (mailbox, Setup::Deputy(setup), files) => deputy::run(mailbox, setup, files, &forker),
+        (mailbox, Setup::Deputy(setup), files) => {
+            deputy::run(mailbox, setup.into(), files, &forker)
+        }
+        (mailbox, Setup::Resumed(state), files) => deputy::run(mailbox, *state, files, &forker),
         (mailbox, Setup::Proxy(setup), files) => proxy::run(mailbox, *setup, files),
         (mailbox, Setup::Files(setup), files) => homefs(mailbox, setup, files),
         (mailbox, Setup::Trial, _) => {

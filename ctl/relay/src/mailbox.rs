@@ -31,6 +31,7 @@ use std::os::fd::AsFd;
 use std::os::fd::AsRawFd;
 use std::os::fd::BorrowedFd;
 use std::os::fd::OwnedFd;
+use std::os::unix::fs::MetadataExt;
 use std::time::Duration;
 
 /// The fd at which a relay keeps the agent's end.
@@ -68,6 +69,9 @@ pub enum Order {
     Session(u32),
     /// To a file server: these processes are frozen, and hold locks through the open files that come with this.
     Lend(Vec<u32>),
+    /// To a deputy: relay nothing until the socket that comes with this is closed. Take each [`crate::stream::Backlog`] of
+    /// the proxy from it, and answer with a `Result<DeputyState, String>`.
+    Yield,
 }
 
 /// Creates a socket pair that keeps the boundaries of messages.
@@ -79,6 +83,12 @@ pub fn pair() -> io::Result<(OwnedFd, OwnedFd)> {
 /// Takes the agent's end of the mailbox of the relay `pid`.
 pub fn of(pid: u32) -> io::Result<OwnedFd> {
     process::copy_descriptor((pid, AGENT_END))
+}
+
+/// Returns the inode number of what [`of`] would return, without touching that file.
+pub fn inode_of(pid: u32) -> io::Result<u64> {
+    let link = pmig_sys::procfs::path::fd(pid, AGENT_END as i32);
+    std::fs::metadata(link).map(|found| found.ino())
 }
 
 /// Sends a value and file descriptors, without blocking.

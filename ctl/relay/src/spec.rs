@@ -125,6 +125,8 @@ pub enum Setup {
     Files(crate::files::FilesSetup),
     /// Only show that the program starts.
     Trial,
+    /// A deputy again, after its process has failed to take its place.
+    Resumed(Box<crate::homecoming::DeputyState>),
 }
 
 /// What a deputy needs to know.

@@ -39,6 +39,24 @@ pub struct Backlog {
     received: u64,
 }
 
+impl Backlog {
+    /// Returns the messages that the `other` end has not received, or `None` if these are not two ends of one stream.
+    pub(crate) fn unseen_by(&self, other: &Self) -> Option<Vec<(Message, Vec<u8>)>> {
+        let all = self.unacked.iter();
+        let unseen: Vec<_> = all.filter(|one| one.sequence() >= other.received).collect();
+        let numbers = unseen.iter().map(|one| one.sequence());
+        if other.received > self.sent || !numbers.eq(other.received..self.sent) {
+            return None;
+        }
+        unseen.into_iter().map(message_of).collect()
+    }
+}
+
+fn message_of(frame: &Frame) -> Option<(Message, Vec<u8>)> {
+    let (message, data) = postcard::take_from_bytes(frame.body()).ok()?;
+    Some((message, data.to_vec()))
+}
+
 /// What has arrived.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Incoming {
@@ -90,6 +108,18 @@ impl Stream {
             sent: self.sent,
             received: self.received,
         }
+    }
+
+    /// Receives the other end's `backlog` as if it had come over the link, which may bring it again.
+    pub(crate) fn feed(&mut self, backlog: &Backlog) -> Vec<Incoming> {
+        let frames = backlog.unacked.iter();
+        frames.filter_map(|frame| self.accept(frame)).collect()
+    }
+
+    /// Returns the message in a frame, if it is the next. One of a later version is skipped.
+    fn accept(&mut self, frame: &Frame) -> Option<Incoming> {
+        (frame.sequence() == self.received).then(|| self.received += 1)?;
+        message_of(frame).map(|(message, data)| Incoming::Message(message, data))
     }
 
     /// Replaces the link.
@@ -252,12 +282,7 @@ impl Stream {
                 _ => {
                     link.unanswered.0 += frame.bytes().len();
                     link.unanswered.1 += 1;
-                    if frame.sequence() == self.received {
-                        self.received += 1;
-                        // A message of a later version is skipped.
-                        let parts = postcard::take_from_bytes(frame.body()).ok();
-                        all.extend(parts.map(|(one, data)| Incoming::Message(one, data.to_vec())));
-                    }
+                    all.extend(self.accept(&frame));
                 }
             }
         }

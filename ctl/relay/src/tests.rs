@@ -7,9 +7,12 @@ use crate::channel::Side;
 use crate::channels::Channels;
 use crate::frame::Frame;
 use crate::frame::Notice;
+use crate::homecoming::in_transit;
+use crate::homecoming::DeputyState;
 use crate::message::Message;
 use crate::spec::ChannelSpec;
 use crate::spec::Endpoint;
+use crate::spec::RelayState;
 use crate::stream::Incoming;
 use crate::stream::Stream;
 use std::io;
@@ -116,6 +119,46 @@ fn a_half_close_leaves_the_other_direction_open() {
     relay.settle();
     assert_eq!(io::read_to_string(&peer).expect("the end"), "answer");
     assert!(relay.0.iter().all(|end| end.iter().next().is_none()));
+}
+
+#[test]
+fn a_homecoming_finds_each_byte_in_transit_once() {
+    let (mut relay, mut peer, mut process) = Relay::new();
+    let (sent, mut offset) = (data(4 << 20), 0);
+    for turn in 0..41 {
+        // The process has read the beginning, and the proxy has not got the end.
+        offset += peer.write(&sent[offset..offset + 20_000]).unwrap_or(0);
+        relay.step(if turn < 30 { turn % 2 } else { 0 });
+    }
+    let mut found = Vec::new();
+    // It ends with `EAGAIN`.
+    let _ = process.read_to_end(&mut found);
+    let [home, remote] = &relay.0;
+    let flows = |end: &Channels| {
+        let all = end.iter().map(|one| (one.spec.clone(), one.flow.clone()));
+        all.collect::<Vec<_>>()
+    };
+    let proxy = RelayState {
+        channels: flows(remote),
+        backlog: remote.stream.backlog(),
+        ..RelayState::default()
+    };
+    let mut deputy = DeputyState {
+        backlog: home.stream.backlog(),
+        ..DeputyState::default()
+    };
+    let input = in_transit(&deputy, &proxy).expect("in step")[&1]
+        .input
+        .concat();
+    assert!(!found.is_empty() && !input.is_empty());
+    found.extend(input);
+    let mut rest = UnixStream::from(home.get(1).expect("open").fd.try_clone().expect("a copy"));
+    rest.set_nonblocking(true).expect("non-blocking");
+    let _ = rest.read_to_end(&mut found);
+    assert!(found == sent[..offset], "{} of {offset} bytes", found.len());
+
+    deputy.backlog = Stream::default().backlog();
+    assert!(in_transit(&deputy, &proxy).is_err());
 }
 
 #[test]

@@ -113,7 +113,7 @@ pub(super) fn run(context: &Context, arguments: &DrainArgs) -> anyhow::Result<Ex
         // Parallel progress bars would overwrite each other.
         silent: context.json || addresses.len() > 1,
         addresses,
-        luggage: MigrateExtras {
+        extras: MigrateExtras {
             copies: arguments.copy_files,
             ..MigrateExtras::default()
         },
@@ -207,7 +207,7 @@ struct LocalHost {
     machine: HostMachine,
     socket: PathBuf,
     addresses: Vec<PeerAddress>,
-    luggage: MigrateExtras,
+    extras: MigrateExtras,
     options: MigrateOptions,
     timeout_ms: Option<u64>,
     silent: bool,
@@ -215,7 +215,7 @@ struct LocalHost {
 
 impl Host for LocalHost {
     fn explain(&self, process: &ProcessFacts) -> Result<Vec<Found>, Failure> {
-        explain::find(&self.machine, process, &self.luggage, &self.options)
+        explain::find(&self.machine, process, &self.extras, &self.options)
     }
 
     fn migrate(&self, pid: u32, to: usize, is_dry: bool) -> Result<MigrationReport, Failure> {
@@ -223,7 +223,7 @@ impl Host for LocalHost {
         let address = self.addresses.get(to).ok_or_else(unknown)?;
         Ssh::of(&self.socket).log_in(address)?;
         let request = MigrateRequest {
-            luggage: self.luggage.clone(),
+            luggage: self.extras.clone(),
             target: Target::Process(pid),
             host: address.host.clone(),
             port: address.port,

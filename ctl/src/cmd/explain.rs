@@ -91,10 +91,10 @@ pub(super) fn run(context: &Context, arguments: &ExplainArgs) -> anyhow::Result<
 fn survey(
     machine: &HostMachine,
     target: &Target,
-    luggage: &MigrateExtras,
+    extras: &MigrateExtras,
     options: &MigrateOptions,
 ) -> Result<Survey, Failure> {
-    let found = setns::aside(|| Ok(machine.survey_with(target, luggage, options)));
+    let found = setns::aside(|| Ok(machine.survey_with(target, extras, options)));
     found.map_err(|error| Failure::new(FailureCode::SystemError, error.to_string()))?
 }
 
@@ -104,7 +104,7 @@ fn collect_obstacles(
     arguments: &ExplainArgs,
 ) -> anyhow::Result<Vec<ObstacleReport>> {
     let machine = context.machine();
-    let luggage = MigrateExtras {
+    let extras = MigrateExtras {
         copies: copy_mode(arguments.copy_files, &arguments.copy_dirs),
         addresses: arguments.addresses.clone(),
     };
@@ -125,10 +125,10 @@ fn collect_obstacles(
             survey,
         )
     };
-    let mut survey = survey(&machine, target, &luggage, &options)?;
+    let mut survey = survey(&machine, target, &extras, &options)?;
     if let Some(address) = address.as_ref().filter(|_| survey.depends_on_peer()) {
         if survey.narrow(&mut options, address, &inspect(address, None)?.facts) {
-            survey = self::survey(&machine, target, &luggage, &options)?;
+            survey = self::survey(&machine, target, &extras, &options)?;
         }
     }
     let mut obstacles = survey.obstacles.clone();
@@ -182,10 +182,10 @@ fn print(explanation: &Explanation) -> io::Result<()> {
 pub(super) fn find(
     machine: &HostMachine,
     process: &ProcessFacts,
-    luggage: &MigrateExtras,
+    extras: &MigrateExtras,
     options: &MigrateOptions,
 ) -> Result<Vec<Found>, Failure> {
     let target = Target::Process(process.pid);
-    let survey = survey(machine, &target, luggage, options)?;
+    let survey = survey(machine, &target, extras, options)?;
     Ok(survey.obstacles.iter().map(Found::from).collect())
 }

@@ -32,6 +32,7 @@ use pmig_sys::procfs::system;
 use pmig_wire::file::FileKind;
 use pmig_wire::record::Kind;
 use pmig_wire::record::Record;
+use std::collections::BTreeSet;
 use std::collections::HashMap;
 use std::fmt::Debug;
 use std::os::fd::OwnedFd;
@@ -191,6 +192,8 @@ pub(crate) struct Capture<'a> {
     pub(crate) container: Option<&'a Container>,
     /// Resolves inodes to paths.
     pub(crate) search: Search,
+    /// The paths of the files that migrate with the processes whether or not they are open.
+    pub(crate) followed: BTreeSet<Vec<u8>>,
 }
 
 /// The passes of the admission checks, in order.

@@ -35,6 +35,10 @@ pub const IS_INIT: u32 = 32;
 /// whoever started the spawner.
 pub const CONTAINER: u32 = 64;
 
+/// [`Header::flags`]: the process is a recalled deputy, and becomes the vessel itself. It keeps its session, and never
+/// exits.
+pub const RECALLED: u32 = 128;
+
 /// The descriptors of a container's stdout and stderr.
 pub const OUTPUTS: [u32; 2] = [3, 4];
 
@@ -108,7 +112,7 @@ pub struct Header {
     /// [`MAGIC`].
     pub magic: u32,
     /// [`TIME_NAMESPACE`], [`PID_NAMESPACE`], [`INTO_CGROUP`], [`TERMINALS`], [`MOUNTS`], [`IS_INIT`],
-    /// [`CONTAINER`].
+    /// [`CONTAINER`], [`RECALLED`].
     pub flags: u32,
     /// Address of the stub in the vessel.
     pub stub_start: u64,

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The vessel: a minimal process that the module turns into the migrated one.
 //!
-//! The agent starts this program with the shared memory ([`abi`]) as descriptor 0. It creates the namespaces that the
+//! The agent starts this program with the shared memory ([`abi`]) as descriptor 0; in a deputy that the module has recalled,
+//! the only environment variable has its number. It creates the namespaces that the
 //! process needs, and then the process itself with the required PID ([`spawn`]). That process copies this code to an
 //! address range that the migrated program does not use, unmaps everything else, closes all descriptors, and then
 //! executes the system call lists that the agent submits ([`server`]).
@@ -20,11 +21,12 @@ mod sys;
 
 use core::arch::global_asm;
 
-// Aligns the stack and ignores the arguments.
+// Passes the initial stack pointer, and aligns the stack.
 global_asm!(
     ".globl _start",
     "_start:",
     "xor ebp, ebp",
+    "mov rdi, rsp",
     "and rsp, -16",
     "call {start}",
     "ud2",

@@ -21,6 +21,7 @@ use crate::abi::OUTPUTS;
 use crate::abi::PAGE;
 use crate::abi::PID_NAMESPACE;
 use crate::abi::READY;
+use crate::abi::RECALLED;
 use crate::abi::RELEASE;
 use crate::abi::TERMINALS;
 use crate::abi::TIME_NAMESPACE;
@@ -61,31 +62,67 @@ struct CloneArguments {
 ///
 /// # Safety
 ///
-/// Called once, by `_start`.
-pub unsafe extern "C" fn start() -> ! {
-    // SAFETY: maps new memory.
+/// Called once, by `_start`, with the stack pointer of the exec.
+pub unsafe extern "C" fn start(stack: *const u64) -> ! {
+    // SAFETY: reads what the kernel has put on the stack, and maps new memory.
     let header = unsafe {
-        let page = map_control(PAGE);
+        let file = named_descriptor(stack);
+        let page = map_control(PAGE, file);
         let size = (*page).control_size;
         if (*page).magic != MAGIC {
-            sys::exit(3);
+            give_up(file.is_some(), 3);
         }
-        map_control(size)
+        map_control(size, file)
     };
     // SAFETY: the agent filled the header, and it stays mapped.
     unsafe { run(header) }
+}
+
+/// Returns the number in the first environment variable, if there is one.
+///
+/// # Safety
+///
+/// `stack` points to `argc`, which `argv` and `envp` follow.
+unsafe fn named_descriptor(stack: *const u64) -> Option<u64> {
+    // SAFETY: guaranteed by the caller; both vectors and each string end with a zero.
+    unsafe {
+        let mut next = *stack.add((*stack as usize).wrapping_add(2)) as *const u8;
+        if next.is_null() {
+            return None;
+        }
+        let mut number = 0u64;
+        while let byte @ 1.. = next.read_volatile() {
+            if byte.is_ascii_digit() {
+                number = number.wrapping_mul(10).wrapping_add((byte & 15).into());
+            }
+            next = next.add(1);
+        }
+        Some(number)
+    }
+}
+
+/// Exits, or in a recalled deputy, for which a parent waits, lets the module make it a deputy again.
+fn give_up(is_recalled: bool, status: u64) -> ! {
+    if !is_recalled {
+        sys::exit(status);
+    }
+    loop {
+        // SAFETY: it only waits.
+        unsafe { syscall(sys::PAUSE, [0; 6]) };
+    }
 }
 
 /// Maps the first `size` bytes of the shared memory.
 ///
 /// # Safety
 ///
-/// Descriptor 0 is the shared memory.
-unsafe fn map_control(size: u64) -> *mut Header {
+/// `file`, or else descriptor 0, is the shared memory.
+unsafe fn map_control(size: u64, file: Option<u64>) -> *mut Header {
+    let arguments = [0, size, sys::PROT_RW, sys::MAP_SHARED, file.unwrap_or(0), 0];
     // SAFETY: a new mapping.
-    let address = unsafe { syscall(sys::MMAP, [0, size, sys::PROT_RW, sys::MAP_SHARED, 0, 0]) };
+    let address = unsafe { syscall(sys::MMAP, arguments) };
     if (-4095..0).contains(&address) {
-        sys::exit(2);
+        give_up(file.is_some(), 2);
     }
     address as *mut Header
 }
@@ -96,7 +133,7 @@ fn fail(header: &Header, step: u32, result: i64) -> ! {
     header.errno.store((-result) as u32, Ordering::Relaxed);
     header.state.store(FAILED, Ordering::Release);
     sys::wake(&header.state);
-    sys::exit(1)
+    give_up(header.flags & RECALLED != 0, 1)
 }
 
 fn check(header: &Header, step: u32, result: i64) -> i64 {
@@ -116,8 +153,11 @@ unsafe fn run(raw: *mut Header) -> ! {
     let header = unsafe { &*raw };
     // SAFETY: the system calls affect only this process and its future children; the buffers are in the header.
     unsafe {
-        // Killing the agent's process group must not kill the process that cleans up after it.
-        check(header, step::SESSION, syscall(sys::SETSID, [0; 6]));
+        let is_recalled = header.flags & RECALLED != 0;
+        if !is_recalled {
+            // Killing the agent's process group must not kill the process that cleans up after it.
+            check(header, step::SESSION, syscall(sys::SETSID, [0; 6]));
+        }
         if header.flags & TIME_NAMESPACE != 0 {
             let result = syscall(sys::UNSHARE, [CLONE_NEWTIME, 0, 0, 0, 0, 0]);
             check(header, step::TIME_NAMESPACE, result);
@@ -128,6 +168,9 @@ unsafe fn run(raw: *mut Header) -> ! {
             let result = syscall(sys::WRITE, [file as u64, text, length, 0, 0, 0]);
             check(header, step::CLOCK_OFFSETS, result);
             syscall(sys::CLOSE, [file as u64, 0, 0, 0, 0, 0]);
+        }
+        if is_recalled {
+            recalled(raw);
         }
         if header.flags & MOUNTS != 0 {
             let result = syscall(sys::SETNS, [2, CLONE_NEWNS, 0, 0, 0, 0]);
@@ -148,6 +191,30 @@ unsafe fn run(raw: *mut Header) -> ! {
         }
         header.child.store(child as u32, Ordering::Release);
         spawner(header, child)
+    }
+}
+
+/// Becomes the vessel without a fork.
+///
+/// # Safety
+///
+/// As [`run`].
+unsafe fn recalled(raw: *mut Header) -> ! {
+    const PR_SET_CHILD_SUBREAPER: u64 = 36;
+    // SAFETY: guaranteed by the caller; the path is NUL-terminated.
+    unsafe {
+        let header = &*raw;
+        if header.flags & TIME_NAMESPACE != 0 {
+            let path = c"/proc/self/ns/time_for_children".as_ptr() as u64;
+            let file = syscall(sys::OPEN, [path, 0, 0, 0, 0, 0]);
+            let result = syscall(sys::SETNS, [file as u64, CLONE_NEWTIME, 0, 0, 0, 0]);
+            check(header, step::TIME_NAMESPACE, result);
+        }
+        // It must not adopt the orphans of the tree.
+        syscall(sys::PRCTL, [PR_SET_CHILD_SUBREAPER, 0, 0, 0, 0, 0]);
+        // The module has killed the deputy's children.
+        while syscall(sys::WAIT4, [-1i64 as u64, 0, WALL, 0, 0, 0]) != -sys::ECHILD {}
+        vessel(raw)
     }
 }
 
@@ -358,7 +425,7 @@ unsafe fn vessel(raw: *mut Header) -> ! {
         reset_signals();
         name(c"pmig-vessel");
         // An init stays in a session from outside its namespace until it calls `setsid` itself.
-        if header.flags & IS_INIT == 0 {
+        if header.flags & (IS_INIT | RECALLED) == 0 {
             check(header, step::SESSION, syscall(sys::SETSID, [0; 6]));
         }
         let stub = header.stub_start;

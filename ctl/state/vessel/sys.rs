@@ -15,6 +15,7 @@ pub const OPEN: u64 = 2;
 pub const CLOSE: u64 = 3;
 pub const POLL: u64 = 7;
 pub const MREMAP: u64 = 25;
+pub const PAUSE: u64 = 34;
 pub const WAIT4: u64 = 61;
 pub const KILL: u64 = 62;
 pub const GETPPID: u64 = 110;

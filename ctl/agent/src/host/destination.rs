@@ -13,6 +13,7 @@ use crate::machine::Captured;
 use crate::machine::Destination;
 use crate::machine::Parked;
 use crate::policy::Allowance;
+use crate::ties::homecoming::AwaitedDeputy;
 use crate::ties::homefs::LinkedClient;
 use pmig_net::transport::address::PeerAddress;
 use pmig_net::transport::Connection;
@@ -113,7 +114,7 @@ impl VesselSession {
     }
 
     /// Blocks packets, so that this host does not answer for connections that are not restored yet.
-    fn block_packets(&mut self, tree: &Tree) -> Result<(), Failure> {
+    pub(super) fn block_packets(&mut self, tree: &Tree) -> Result<(), Failure> {
         match tree.inet_sockets.is_empty() {
             true => Ok(()),
             false => block_packets(self.kernel.as_mut(), self.session, &tree.addresses),
@@ -157,6 +158,8 @@ pub(crate) struct HostDestination {
     /// The page streams. Dropped before the vessels, whose memory they may hold.
     pub(crate) streams: Streams,
     pub(crate) vessels: VesselSession,
+    /// The deputy whose place they take.
+    pub(crate) deputy: Option<AwaitedDeputy>,
     pub(crate) copies: StagedFiles,
     pub(crate) mode: CaptureMode,
     /// The surveyed tree at first, then the captured one.
@@ -177,7 +180,7 @@ pub(crate) struct HostDestination {
     pub(crate) hull: Option<Arc<CreatedContainer>>,
     /// Their own cgroup.
     pub(crate) group: Option<PreparedCgroup>,
-    /// Why the service or cgroup that they had could not be created.
+    /// Why they could not get their service, their cgroup or their deputy's place.
     pub(crate) note: Option<String>,
     /// Keeps this thread in their namespaces until the other fields are dropped.
     pub(crate) _view: Option<NamespaceViewGuard>,
@@ -224,6 +227,7 @@ impl Destination for HostDestination {
         let mut tree = allowed_tree(&captured.records, &self.allowance, self.migration)?;
         // What is mounted was decided from the survey.
         tree.homefs = self.tree.homefs.clone();
+        self.machine.return_listeners(&mut tree);
         tree.require_complete()
             .map_err(failure(FailureCode::ProtocolError))?;
         let failed = failure(FailureCode::RestoreFailed);
@@ -265,26 +269,8 @@ impl Destination for HostDestination {
         }
         self.mode = CaptureMode::Frozen;
         self.copies.prepare(&tree, self.mode).map_err(&failed)?;
-        self.vessels.block_packets(&tree)?;
-        match self.vessels.restorer.build(&tree, &self.copies) {
-            Ok(()) => {}
-            Err(reason @ VesselError::Outgrown { .. }) if self.hull.is_some() => {
-                // The container's init process cannot be replaced any more.
-                return Err(failed(reason));
-            }
-            Err(
-                reason @ (VesselError::Outgrown { .. }
-                | VesselError::PidTaken { .. }
-                | VesselError::TerminalTaken { .. }),
-            ) => {
-                tracing::info!(%reason, "the process has changed since the survey: replacing the vessels");
-                let is_taken = !matches!(reason, VesselError::Outgrown { .. });
-                self.replace(&tree, is_taken)?;
-                self.vessels.block_packets(&tree)?;
-                let built = self.vessels.restorer.build(&tree, &self.copies);
-                built.map_err(&failed)?;
-            }
-            Err(error) => return Err(failed(error)),
+        if !self.build_at_home(&mut tree) {
+            self.build_anew(&tree)?;
         }
         self.vessels.register_new()?;
         self.vessels.reconnect(&tree)?;
@@ -531,6 +517,9 @@ impl Destination for HostDestination {
             return Err(failure);
         }
         restorer.release();
+        if let Some(deputy) = self.deputy {
+            deputy.keep();
+        }
         if let Some(group) = self.group {
             group.release();
         }
@@ -557,6 +546,33 @@ impl Destination for HostDestination {
 }
 
 impl HostDestination {
+    /// Builds the frozen `tree` in new processes.
+    fn build_anew(&mut self, tree: &Tree) -> Result<(), Failure> {
+        let failed = failure(FailureCode::RestoreFailed);
+        self.vessels.block_packets(tree)?;
+        match self.vessels.restorer.build(tree, &self.copies) {
+            Ok(()) => {}
+            Err(reason @ VesselError::Outgrown { .. }) if self.hull.is_some() => {
+                // The container's init process cannot be replaced any more.
+                return Err(failed(reason));
+            }
+            Err(
+                reason @ (VesselError::Outgrown { .. }
+                | VesselError::PidTaken { .. }
+                | VesselError::TerminalTaken { .. }),
+            ) => {
+                tracing::info!(%reason, "the process has changed since the survey: replacing the vessels");
+                let is_taken = !matches!(reason, VesselError::Outgrown { .. });
+                self.replace(tree, is_taken)?;
+                self.vessels.block_packets(tree)?;
+                let built = self.vessels.restorer.build(tree, &self.copies);
+                built.map_err(&failed)?;
+            }
+            Err(error) => return Err(failed(error)),
+        }
+        Ok(())
+    }
+
     /// Returns the memory that the source has written to the page store.
     fn take_from(&self, page_store: &PageStore) -> io::Result<PrecopiedPages> {
         let images = self.tree.processes.iter();

@@ -6,6 +6,7 @@ pub mod admission_retries;
 mod common;
 pub mod destination;
 pub mod frozen;
+mod homecoming;
 pub mod machine;
 pub mod obstacles;
 mod operations;

@@ -114,26 +114,26 @@ impl Machine for HostMachine {
         ))
     }
 
-    fn survey(&self, target: &Target, luggage: &MigrateExtras) -> Result<Survey, Failure> {
-        self.survey_with(target, luggage, &MigrateOptions::default())
+    fn survey(&self, target: &Target, extras: &MigrateExtras) -> Result<Survey, Failure> {
+        self.survey_with(target, extras, &MigrateOptions::default())
     }
 
     fn survey_with(
         &self,
         target: &Target,
-        luggage: &MigrateExtras,
+        extras: &MigrateExtras,
         options: &MigrateOptions,
     ) -> Result<Survey, Failure> {
-        let mut luggage = luggage.clone();
+        let mut extras = extras.clone();
         for (bearer, addresses) in self.config.read()?.addresses() {
             let own = targets::roots(bearer).map_err(failure(FailureCode::SystemError))?;
             let moved = members(target)?;
             let first = process_tree::below(&own).first().copied();
             if first.is_some_and(|pid| moved.contains(&pid)) {
-                luggage.addresses.extend(addresses);
+                extras.addresses.extend(addresses);
             }
         }
-        self.survey_until_stable(target, &luggage, options)
+        self.survey_until_stable(target, &extras, options)
     }
 
     fn admit(&self, records: &[u8]) -> Result<Vec<ObstacleReport>, Failure> {
@@ -151,6 +151,7 @@ impl Machine for HostMachine {
         }
         all.extend(prepare_service(&mut tree)?);
         all.extend(self.decide_homefs(&mut tree, true));
+        self.return_listeners(&mut tree);
         let mut findings = restorer::check_mounts(&tree);
         // The files can only be checked if the mounts can be restored.
         if findings.is_empty() {
@@ -227,6 +228,7 @@ impl Machine for HostMachine {
     ) -> Result<Box<dyn Destination>, Failure> {
         let mut tree = allowed_tree(survey, allowance, migration)?;
         self.decide_homefs(&mut tree, allowance.unprivileged.is_none());
+        self.return_listeners(&mut tree);
         let mounted = tree
             .homefs
             .image
@@ -285,6 +287,7 @@ impl Machine for HostMachine {
             linked_client: None,
             allowance: allowance.clone(),
             vessels,
+            deputy: None,
             copies,
             ahead: Arc::default(),
             spare: None,

@@ -15,6 +15,7 @@ use pmig_core::obstacle;
 use pmig_proto::CopyMode;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
+use pmig_proto::HomeMode;
 use pmig_proto::MigrateExtras;
 use pmig_proto::MigrateOptions;
 use pmig_proto::MigrationId;
@@ -50,7 +51,7 @@ impl HostMachine {
     pub(crate) fn survey_until_stable(
         &self,
         target: &Target,
-        luggage: &MigrateExtras,
+        extras: &MigrateExtras,
         options: &MigrateOptions,
     ) -> Result<Survey, Failure> {
         let mut vforked = VforkChildren::new();
@@ -99,7 +100,7 @@ impl HostMachine {
             if !are_frozen && looks.is_quick() && found.iter().any(Found::refuses) {
                 continue;
             }
-            let wanted = (luggage, options);
+            let wanted = (extras, options);
             let mut survey = match self.describe(&pids, records, tree, &vforked, wanted, still) {
                 // A running process closes, unmaps and executes while it is read. Only a failure with frozen processes is believed.
                 Err(failure) if !are_frozen && !is_last => {
@@ -154,12 +155,13 @@ impl HostMachine {
         mut records: Vec<u8>,
         tree: Option<Result<Tree, ImageError>>,
         vforked: &VforkChildren,
-        (luggage, options): (&MigrateExtras, &MigrateOptions),
+        (extras, options): (&MigrateExtras, &MigrateOptions),
         still: Option<FreezeGuard>,
     ) -> Result<Survey, Failure> {
         let is_odd = matches!(tree, Some(Err(_)));
-        let mut copies = luggage.copies;
+        let mut copies = extras.copies;
         let mut of_directories = Vec::new();
+        let mut misleads_parent = false;
         // Records that form no valid tree are refused for that reason.
         if let Some(Ok(mut tree)) = tree {
             vforked.mark(&mut tree);
@@ -173,7 +175,10 @@ impl HostMachine {
             }
             capture::describe_mounts(&mut tree, container.as_ref());
             capture::refuse_shared_mounts(&mut tree, pids);
-            let addresses = lift_ties(&mut tree, luggage, options).map_err(&failed)?;
+            let addresses = lift_ties(&mut tree, extras, options).map_err(&failed)?;
+            misleads_parent = matches!(options.home, HomeMode::Auto | HomeMode::Drain)
+                && ties::capture::misleads_parent(&tree)
+                && container.is_none();
             let copies_files = mode != CopyMode::Memory;
             of_directories =
                 homefs::select::select(&mut tree, copies_files, options).map_err(&failed)?;
@@ -196,13 +201,17 @@ impl HostMachine {
             let may_offer = pids.len() > 1 || !tree.offered().is_empty();
             let may_offer = may_offer || !tree.copied.roots.is_empty();
             copies = copies.or(may_offer.then_some(mode));
-            let find = || inet::capture::migrating_addresses(&tree, &luggage.addresses);
+            let find = || inet::capture::migrating_addresses(&tree, &extras.addresses);
             tree.addresses = addresses.map_or_else(find, Ok).map_err(&failed)?;
             records = tree.to_records();
         }
         drop(still);
         let mut obstacles = self.judge(&records, false)?;
         obstacles.extend(of_directories.iter().map(Found::report));
+        if misleads_parent {
+            obstacles.retain(|one| one.code != obstacle::source::PARENT_CHANGES.code);
+            obstacles.push(Found::process(&obstacle::source::PARENT_WAITS).report());
+        }
         Ok(Survey {
             pid: pids.first().copied().unwrap_or(0),
             obstacles,
@@ -218,7 +227,7 @@ impl HostMachine {
 /// Takes the ties out of a survey. Returns the addresses that move, if it had to find them and they still hold.
 fn lift_ties(
     tree: &mut Tree,
-    luggage: &MigrateExtras,
+    extras: &MigrateExtras,
     options: &MigrateOptions,
 ) -> Result<Option<Vec<MovedAddress>>, CaptureError> {
     if !ties::capture::may_have_ties(tree, options.home) {
@@ -226,7 +235,7 @@ fn lift_ties(
     }
     let has_addresses = ties::capture::may_relay_connections(tree);
     if has_addresses {
-        tree.addresses = inet::capture::migrating_addresses(tree, &luggage.addresses)?;
+        tree.addresses = inet::capture::migrating_addresses(tree, &extras.addresses)?;
     }
     let sockets = tree.inet_sockets.len();
     ties::capture::lift_running(tree, options.home)?;

@@ -31,6 +31,8 @@ use std::time::Instant;
 
 /// How often the deputy's state is read. Only a parent or a tracer is told of a stop.
 const INTERVAL: Duration = Duration::from_millis(200);
+/// The shortest pause while a recalled deputy is awaited.
+const PAUSE: Duration = Duration::from_millis(2);
 /// How long the witness may take to report that it has outlived the deputy.
 const WITNESS_LIMIT: Duration = Duration::from_secs(2);
 
@@ -43,6 +45,8 @@ enum Ending {
     Settled,
     Died,
     AgentStops,
+    /// Its record was removed or withdrawn.
+    Withdrawn,
 }
 
 struct Deputy<'a> {
@@ -63,6 +67,9 @@ struct Deputy<'a> {
 /// Serves the deputy of `record` until its relay ends or the agent stops.
 pub(super) fn serve(agent: &Agent, table: &TieTable, record: &Record, callers: &Receiver<Caller>) {
     let (key, pid) = (record.key(), record.process.pid);
+    if !await_fallback(agent, table, record) {
+        return;
+    }
     let opened = record.process.open().zip(mailbox::of(pid).ok());
     // Unless its process group is known to have been killed, only the process is.
     let mut is_alone = true;
@@ -86,7 +93,7 @@ pub(super) fn serve(agent: &Agent, table: &TieTable, record: &Record, callers: &
                 deputy.leave();
                 return table.remove(key);
             }
-            Ending::AgentStops => return,
+            Ending::AgentStops | Ending::Withdrawn => return,
             Ending::Died if is_shutdown(agent) => return table.remove(key),
             Ending::Died => is_alone = deputy.was_killed_alone(),
         }
@@ -106,6 +113,33 @@ pub(super) fn serve(agent: &Agent, table: &TieTable, record: &Record, callers: &
             Err(RecvTimeoutError::Disconnected) => return,
         }
     }
+}
+
+/// Waits until a recalled deputy is one again, or has died. Returns false if it is not to be served any more.
+fn await_fallback(agent: &Agent, table: &TieTable, record: &Record) -> bool {
+    let Some(recall) = &record.recall else {
+        return true;
+    };
+    let (pid, begin) = (record.process.pid, Instant::now());
+    let is_back = || {
+        let has_mailbox = |inode| recall.mailboxes.contains(&inode);
+        program::is_run_by(pid) && mailbox::inode_of(pid).is_ok_and(has_mailbox)
+    };
+    let has_died = |pause| {
+        let pidfd = record.process.open();
+        pidfd.is_none_or(|pidfd| process::pidfd_wait(pidfd.as_fd(), pause))
+    };
+    while !is_back() && !has_died((begin.elapsed() / 4).clamp(PAUSE, INTERVAL)) {
+        let now = table.get(record.key()).and_then(|now| now.recall);
+        if agent.is_ended() || now != record.recall {
+            return false;
+        }
+    }
+    let forget = |now: &mut Record| now.recall = now.recall.take().filter(|own| own != recall);
+    if let Err(error) = table.update(record.key(), false, forget) {
+        tracing::warn!(%error, "cannot update the record of a relay");
+    }
+    true
 }
 
 /// Returns whether a shutdown has sent the signal that a deputy has just got. Other inits than systemd cannot be asked,
@@ -142,7 +176,7 @@ impl Deputy<'_> {
             match callers.recv_timeout(limit) {
                 Ok(caller) => self.link(caller),
                 Err(RecvTimeoutError::Timeout) => {}
-                Err(RecvTimeoutError::Disconnected) => return Ending::Settled,
+                Err(RecvTimeoutError::Disconnected) => return Ending::Withdrawn,
             }
             let is_busy = match self.forward(INTERVAL) {
                 Ok(is_busy) => is_busy,

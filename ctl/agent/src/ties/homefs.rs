@@ -42,6 +42,7 @@ fn insert(table: &TieTable, id: MigrationId, pid: u32, end: End) -> io::Result<K
         migration: id,
         process: Process::of(pid)?,
         is_active: true,
+        recall: None,
         ties: vec![KIND.to_owned()],
         end,
     };

@@ -3,11 +3,13 @@
 //!
 //! All state of a relay is in its two ends (see [`pmig_relay`]). The agent keeps one [`record`] for each local end, so
 //! that the next agent finds it, and one thread: [`home`] for a deputy, [`remote`] for a proxy. The proxy's agent
-//! connects, and a [`carrier`] copies frames in both directions. [`transition`] starts and ends relays at the commit.
+//! connects, and a [`carrier`] copies frames in both directions. [`transition`] starts and ends relays at the commit,
+//! and [`homecoming`] suspends one whose process arrives.
 //! [`homefs`] does the same for served directories.
 
 mod carrier;
 mod home;
+pub(crate) mod homecoming;
 pub(crate) mod homefs;
 mod record;
 mod remote;

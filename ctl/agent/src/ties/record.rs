@@ -66,11 +66,24 @@ pub(super) struct Record {
     pub(super) migration: MigrationId,
     /// The deputy or the proxy.
     pub(super) process: Process,
-    /// Whether the migration has succeeded. Until then the record is removed if that is aborted.
+    /// Whether the migration has succeeded. Until then the record is removed if that is aborted. A recalled deputy is no
+    /// longer active when its process is about to be thawed.
     pub(super) is_active: bool,
     /// The kinds of its ties, as in [`pmig_state::resources::ties::notes::KINDS`].
     pub(super) ties: Vec<String>,
     pub(super) end: End,
+    /// Set from before a deputy is recalled until it is served again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) recall: Option<Recall>,
+}
+
+/// A deputy whose task may be a vessel.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Recall {
+    /// The migration that brings its process home, unless that has failed.
+    pub(super) by: Option<MigrationId>,
+    /// The inode numbers of the mailboxes that it may have as a deputy.
+    pub(super) mailboxes: [u64; 2],
 }
 
 /// What differs between the two ends.
@@ -170,7 +183,8 @@ mod tests {
         let kinds: Vec<_> = all.iter().map(|one| (one.key().1, one.is_active)).collect();
         let relays = [(Role::Destination, true), (Role::Source, false)];
         let homefs = [(Role::Source, true), (Role::Destination, true)];
-        assert_eq!(kinds, [relays, homefs].concat());
+        let recalled = [(Role::Source, true)];
+        assert_eq!(kinds, [&relays[..], &homefs, &recalled].concat());
         let directory = tempfile::tempdir().expect("a directory");
         for record in &all {
             record.write(directory.path(), true).expect("written");

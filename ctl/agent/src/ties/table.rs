@@ -123,6 +123,13 @@ impl TieTable {
         self.changed.notify_all();
     }
 
+    /// Ends the thread of a record, which is not served until it is released again.
+    pub(super) fn withdraw(&self, key: Key) {
+        if let Some(entry) = self.lock().entries.get_mut(&key) {
+            (entry.is_parked, entry.callers, entry.links) = (true, None, 0);
+        }
+    }
+
     pub(super) fn set_linked(&self, key: Key, is_linked: bool) {
         if let Some(entry) = self.lock().entries.get_mut(&key) {
             entry.links = is_linked.into();

@@ -6,9 +6,12 @@
 //! | source | records the plan of the deputy | drops that | makes the deputy instead |
 //! | source with a proxy | keeps the proxy paused | resumes it | kills it first |
 //! | destination | records the proxy | activates it | kills it too |
+//! | destination with the deputy | records the recall | forgets the deputy | serves it again |
 //!
 //! Each step reads the records, so a later agent can take it.
 
+use crate::ties::homecoming;
+use crate::ties::homecoming::recalled_by;
 use crate::ties::homefs;
 use crate::ties::record::End;
 use crate::ties::record::Key;
@@ -97,6 +100,19 @@ pub(crate) fn recover(table: &TieTable, sessions: &[SessionInfo]) {
     {
         let (key, process) = (record.key(), &record.process);
         let is_alive = process.open().is_some();
+        match recalled_by(record) {
+            Some(migration) if is_parked((migration, Role::Destination)) => continue,
+            Some(_) if record.is_active && process.is_of_this_boot() => {
+                homecoming::resume(table, key);
+                continue;
+            }
+            // The process has come home.
+            Some(_) => {
+                table.remove(key);
+                continue;
+            }
+            None => {}
+        }
         match (&record.end, departure(record)) {
             (_, Some(migration)) if is_parked((migration, Role::Source)) => table.release(key),
             // The process may run on another host, so it is not reported as lost.
@@ -140,6 +156,14 @@ impl Transition {
         Some((table, table.get(self.key), leaving))
     }
 
+    /// Returns the record of the deputy that this migration has recalled.
+    fn recalled(&self) -> Option<(&TieTable, Record)> {
+        let table = self.table.as_deref()?;
+        let is_own =
+            |one: &Record| recalled_by(one).map(|by| (by, Role::Destination)) == Some(self.key);
+        Some((table, table.records().into_iter().find(is_own)?))
+    }
+
     /// On the source, before the module commits.
     pub(crate) fn depart(&self, duty: Duty, image: &TiesImage) -> io::Result<()> {
         let (table, migration) = (self.table()?, self.key.0);
@@ -148,6 +172,7 @@ impl Transition {
                 migration,
                 process: Process::of(plan.pid)?,
                 is_active: false,
+                recall: None,
                 ties: notes::kinds(image),
                 end: End::Deputy {
                     plan: Some(plan),
@@ -202,6 +227,7 @@ impl Transition {
             migration: self.key.0,
             process: Process::of(proxy.pid)?,
             is_active: false,
+            recall: None,
             ties: notes::kinds(image),
             end: End::Proxy {
                 root: Process::of(root)?,
@@ -213,6 +239,9 @@ impl Transition {
 
     /// Before the copy on this host is thawed.
     pub(crate) fn before_thaw(&self) -> io::Result<()> {
+        if let Some((table, deputy)) = self.recalled() {
+            return table.update(deputy.key(), false, |record| record.is_active = false);
+        }
         match (&self.table, self.key.1) {
             (Some(table), Role::Destination) => {
                 table.update(self.key, false, |record| record.is_active = true)
@@ -223,6 +252,9 @@ impl Transition {
 
     /// After the copy on this host was thawed, or was never committed.
     pub(crate) fn after_thaw(&self) {
+        if let Some((table, deputy)) = self.recalled() {
+            return table.remove(deputy.key());
+        }
         let Some((table, _, leaving)) = self.records() else {
             return;
         };
@@ -236,14 +268,18 @@ impl Transition {
         leaving.inspect(|proxy| resume_proxy(table, proxy));
     }
 
-    /// Before the copy on this host is killed: its proxy must not report that.
-    pub(crate) fn before_kill(&self) {
+    /// Before the copy on this host is killed: its proxy must not report that. Returns the PID of a recalled deputy, which
+    /// lives on.
+    pub(crate) fn before_kill(&self) -> Option<u32> {
         if let Some((table, own, leaving)) = self.records() {
             let arriving = own.filter(|_| self.key.1 == Role::Destination);
             arriving
                 .or(leaving)
                 .inspect(|proxy| kill_proxy(table, proxy));
         }
+        let (table, deputy) = self.recalled()?;
+        homecoming::resume(table, deputy.key());
+        Some(deputy.process.pid)
     }
 
     /// Ends the source's `session` with a deputy, if one is planned. Returns its PID, or `None` if the session is still to

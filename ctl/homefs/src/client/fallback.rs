@@ -11,7 +11,7 @@
 use crate::client::nodes::Side;
 use crate::client::Client;
 use crate::client::OpenFile;
-use crate::client::NOBODY;
+use crate::client::NO_REPLY;
 use crate::protocol::failed;
 use crate::protocol::Answer;
 use crate::protocol::Handle;
@@ -68,7 +68,7 @@ impl Client {
     pub(super) fn twin(&mut self, file: &OpenFile) -> Option<Place> {
         let (theirs, place) = (file.read_only?, self.nodes.get(file.node)?.place.clone()?);
         let stat = Request::Stat(Target::Path(place.clone()));
-        match self.local.apply(0, NOBODY, stat, &[])? {
+        match self.local.apply(0, NO_REPLY, stat, &[])? {
             (Outcome::Attributes(own), _) if own.is_like(&theirs) => Some(place),
             _ => None,
         }
@@ -87,7 +87,7 @@ impl Client {
                 mode: 0,
                 creator: (0, 0),
             };
-            if let Some((Outcome::Attributes(_), _)) = self.local.apply(0, NOBODY, open, &[]) {
+            if let Some((Outcome::Attributes(_), _)) = self.local.apply(0, NO_REPLY, open, &[]) {
                 self.tell(Side::Home, Request::Close(handle));
                 file.side = Side::Local;
             }

@@ -45,7 +45,7 @@ use std::os::fd::OwnedFd;
 use std::time::Instant;
 
 /// The ID of requests whose answer nobody waits for. FUSE never uses it.
-const NOBODY: u64 = 0;
+const NO_REPLY: u64 = 0;
 
 /// The FUSE request and the TID of its task.
 type Caller = (u64, u32);
@@ -205,9 +205,9 @@ impl Client {
     /// Carries out a request without an answer.
     fn tell(&mut self, side: Side, request: Request) {
         match side {
-            Side::Local => drop(self.local.apply(0, NOBODY, request, &[])),
+            Side::Local => drop(self.local.apply(0, NO_REPLY, request, &[])),
             Side::Home if self.is_severed => {}
-            Side::Home => protocol::send(&mut self.stream, NOBODY, &request, &[]),
+            Side::Home => protocol::send(&mut self.stream, NO_REPLY, &request, &[]),
         }
     }
 

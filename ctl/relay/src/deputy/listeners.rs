@@ -14,32 +14,38 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::TcpListener;
 use std::os::fd::AsFd;
+use std::os::fd::BorrowedFd;
 use std::os::fd::OwnedFd;
 
 /// The listeners of a deputy.
 #[derive(Debug)]
 pub(super) struct Listeners {
-    all: BTreeMap<ChannelId, TcpListener>,
-    next_id: ChannelId,
+    all: BTreeMap<ChannelId, (ChannelSpec, TcpListener)>,
+    pub(super) next_id: ChannelId,
     /// Whether the last `accept` has failed, as for lack of file descriptors.
     is_pausing: bool,
 }
 
 impl Listeners {
-    /// Creates an empty set that gives new connections IDs above `ids`.
-    pub(super) fn above(ids: impl Iterator<Item = ChannelId>) -> Self {
+    /// Creates an empty set that gives new connections IDs from `next_id` on.
+    pub(super) fn new(next_id: ChannelId) -> Self {
         Self {
             all: BTreeMap::new(),
-            next_id: ids.max().unwrap_or(0).wrapping_add(1),
+            next_id,
             is_pausing: false,
         }
     }
 
-    pub(super) fn add(&mut self, id: ChannelId, socket: OwnedFd) -> io::Result<()> {
+    pub(super) fn add(&mut self, spec: ChannelSpec, socket: OwnedFd) -> io::Result<()> {
         let listener = TcpListener::from(socket);
         listener.set_nonblocking(true)?;
-        self.all.insert(id, listener);
+        self.all.insert(spec.id, (spec, listener));
         Ok(())
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = (ChannelSpec, BorrowedFd<'_>)> {
+        let all = self.all.values();
+        all.map(|(spec, listener)| (spec.clone(), listener.as_fd()))
     }
 
     pub(super) fn remove(&mut self, id: ChannelId) {
@@ -56,7 +62,7 @@ impl Listeners {
             .all
             .values()
             .filter(move |_| has_room && !self.is_pausing);
-        all.map(|listener| mailbox::entry(listener.as_fd(), libc::POLLIN))
+        all.map(|(_, listener)| mailbox::entry(listener.as_fd(), libc::POLLIN))
     }
 
     /// Accepts a connection on each listener, if any of `entries` is ready.
@@ -65,7 +71,7 @@ impl Listeners {
         if entries.iter().all(|entry| entry.revents == 0) {
             return;
         }
-        for listener in self.all.values() {
+        for (_, listener) in self.all.values() {
             let accepted = listener.accept();
             let accepted = accepted.and_then(|(new, peer)| Ok(([new.local_addr()?, peer], new)));
             match accepted {

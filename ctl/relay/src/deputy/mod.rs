@@ -6,24 +6,24 @@
 //! because the other host is silent: a supervisor would start a second copy.
 
 mod listeners;
+mod recall;
 mod signals;
 mod witness;
 
 use crate::channel::Channel;
-use crate::channel::Flow;
 use crate::channel::Side;
 use crate::channels::Channels;
 use crate::deputy::listeners::Listeners;
 use crate::deputy::signals::Signals;
 use crate::deputy::witness::Witness;
 use crate::frame::Notice;
+use crate::homecoming::DeputyState;
 use crate::mailbox;
 use crate::mailbox::Mailbox;
 use crate::mailbox::Order;
 use crate::message::Event;
 use crate::message::Message;
 use crate::program::SUCCESSOR;
-use crate::spec::DeputySetup;
 use crate::spec::Endpoint;
 use crate::stream::Incoming;
 use crate::stream::Stream;
@@ -74,13 +74,14 @@ struct Deputy<'a> {
 /// Runs as a deputy.
 pub(crate) fn run(
     mailbox: Mailbox,
-    setup: DeputySetup,
+    mut state: DeputyState,
     files: Vec<OwnedFd>,
     forker: &Forker,
 ) -> io::Result<()> {
+    let setup = state.setup;
     prctl::set_name(&CString::new(setup.name.clone())?)?;
-    let mut channels = Channels::new(Stream::default());
-    let mut listeners = Listeners::above(setup.channels.iter().map(|spec| spec.id));
+    let mut channels = Channels::new(state.backlog.into());
+    let mut listeners = Listeners::new(state.next_id);
     let mut files = files.into_iter();
     for spec in setup.channels.iter().cloned() {
         let file = match setup.opens_tty == Some(spec.id) {
@@ -88,8 +89,14 @@ pub(crate) fn run(
             false => files.next(),
         };
         match (file, &spec.endpoint) {
-            (Some(fd), Endpoint::Listener { .. }) => listeners.add(spec.id, fd)?,
-            (Some(fd), _) => channels.add(Channel::new(spec, Side::Home, fd, Flow::default())),
+            (Some(fd), Endpoint::Listener { .. }) => listeners.add(spec, fd)?,
+            (Some(fd), _) => {
+                let flow = state.flows.remove(&spec.id).unwrap_or_default();
+                let mut channel = Channel::new(spec, Side::Home, fd, flow);
+                channel.is_background =
+                    state.is_background && channel.spec.endpoint.is_controlling();
+                channels.add(channel);
+            }
             (None, _) => {
                 channels.tell(spec.id, Event::Closed);
                 channels.tell(spec.id, Event::End);
@@ -101,7 +108,9 @@ pub(crate) fn run(
         let _ = terminal::set_foreground(own.fd.as_fd(), unistd::getpgrp().as_raw() as u32);
     }
     // The proxy starts from what the source saw at the freeze.
-    channels.stream.send(&Message::Foreground(true));
+    channels
+        .stream
+        .send(&Message::Foreground(!state.is_background));
     channels.for_each(|channel, stream, buffer| match channel.spec.endpoint {
         Endpoint::Terminal { .. } => {
             channel.check_foreground(stream);
@@ -114,7 +123,7 @@ pub(crate) fn run(
         },
         _ => {}
     });
-    let mut signals = Signals::new(setup.pending, &mut channels)?;
+    let mut signals = Signals::new(setup.pending, state.continues, &mut channels)?;
     if setup.stop != 0 {
         signals.inherit_stop();
     }
@@ -152,10 +161,7 @@ impl Deputy<'_> {
             let has_room = self.channels.stream.has_room();
             let mut entries = vec![self.mailbox.entry(), self.signals.entry(has_room)];
             entries.extend(self.listeners.entries(has_room));
-            let is_background = self
-                .channels
-                .controlling()
-                .is_some_and(|own| own.is_background);
+            let is_background = self.is_background();
             let timeout = match self.state {
                 // What is pending may have made the stop obsolete.
                 State::Stopped(_) if self.are_terminals_flushed() => Some(Duration::ZERO),
@@ -183,6 +189,11 @@ impl Deputy<'_> {
                 return Ok(());
             }
         }
+    }
+
+    fn is_background(&self) -> bool {
+        let terminal = self.channels.controlling();
+        terminal.is_some_and(|own| own.is_background)
     }
 
     fn check_foreground(&mut self) {
@@ -244,6 +255,7 @@ impl Deputy<'_> {
             Some((Order::Link, Some(socket))) => self.channels.stream.attach(socket),
             Some((Order::Adopted, _)) => self.predecessor = None,
             Some((Order::Sever, _)) => self.sever(),
+            Some((Order::Yield, Some(socket))) => self.give_way(socket),
             _ => {}
         }
     }

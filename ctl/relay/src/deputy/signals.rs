@@ -42,12 +42,12 @@ fn is_own(info: &siginfo) -> bool {
 impl Signals {
     /// Takes over from the program. Of the signals that are pending, those in `moved` have gone with it, and so have the
     /// timers and children that the kernel sends signals for. The others were sent since the commit.
-    pub(super) fn new(moved: u64, channels: &mut Channels) -> io::Result<Self> {
+    pub(super) fn new(moved: u64, continues: u64, channels: &mut Channels) -> io::Result<Self> {
         job::disarm_timers();
         let mut signals = Self {
             fd: job::catch_signals()?,
             witness: None,
-            continues: 0,
+            continues,
             has_forwarded_stop: false,
             ending: None,
         };
@@ -55,7 +55,8 @@ impl Signals {
             let number = info.ssi_signo as i32;
             let is_sent = [libc::SI_USER, libc::SI_QUEUE, libc::SI_TKILL].contains(&info.ssi_code);
             let has_moved = moved >> (number - 1) & 1 != 0;
-            if (is_sent || KEYS.contains(&number)) && !has_moved && !is_own(&info) {
+            let is_of_terminal = KEYS.contains(&number) || number == libc::SIGHUP;
+            if (is_sent || is_of_terminal) && !has_moved && !is_own(&info) {
                 signals.forward_one(&info, channels);
             }
         }

@@ -9,6 +9,7 @@ mod demand;
 mod detached;
 pub mod hand_over;
 mod job;
+mod listeners;
 pub mod network;
 
 use crate::channel;
@@ -29,6 +30,7 @@ use crate::proxy::demand::Demand;
 use crate::proxy::detached::Detached;
 use crate::proxy::job::Change;
 use crate::proxy::job::Children;
+use crate::proxy::listeners::MovedListeners;
 use crate::proxy::network::ScratchNetwork;
 use crate::spec::ChannelId;
 use crate::spec::ChannelSpec;
@@ -40,6 +42,7 @@ use nix::sys::prctl;
 use nix::sys::signalfd::SignalFd;
 use std::collections::BTreeMap;
 use std::io;
+use std::net::SocketAddr;
 use std::os::fd::AsFd;
 use std::os::fd::OwnedFd;
 use std::time::Duration;
@@ -65,6 +68,7 @@ struct Proxy {
     signals: SignalFd,
     channels: Channels,
     listeners: Vec<ChannelSpec>,
+    moved_listeners: MovedListeners,
     /// See [`ProxySetup::identities`].
     identities: BTreeMap<ChannelId, u64>,
     demand: Demand,
@@ -94,6 +98,7 @@ pub(crate) fn run(mailbox: Mailbox, setup: ProxySetup, files: Vec<OwnedFd>) -> i
         signals: pmig_sys::job::catch_signals()?,
         channels: Channels::new(state.backlog.into()),
         listeners: Vec::new(),
+        moved_listeners: MovedListeners::default(),
         identities: ids.zip(setup.identities).collect(),
         demand: Demand::default(),
         network: network.map(ScratchNetwork::of).transpose()?,
@@ -289,25 +294,31 @@ impl Proxy {
         let Endpoint::Tcp([local, client]) = spec.endpoint else {
             return;
         };
-        let listener = self.listeners.iter().position(|one| {
-            matches!(one.endpoint, Endpoint::Listener { address, .. } if address.port() == local.port()
-                && (address.ip().is_unspecified() || address.ip() == local.ip()))
+        let mut all = self.listeners.iter().enumerate();
+        let listener = all.find_map(|(index, one)| match one.endpoint {
+            Endpoint::Listener { address, .. } if accepts(address, local) => Some((index, address)),
+            _ => None,
         });
-        let network = self
-            .network
-            .as_ref()
-            .filter(|_| listener.is_some() && !spec.is_shared);
-        match network.map(|network| network.connect(client, local)) {
-            Some(Ok(socket)) => {
+        let found = listener.zip(self.network.as_ref());
+        let Some(((index, address), network)) = found.filter(|_| !spec.is_shared) else {
+            return self.channels.tell(spec.id, Event::Reset);
+        };
+        let is_refused = |error: &io::Error| error.kind() == io::ErrorKind::ConnectionRefused;
+        let connected = match network.connect(client, local) {
+            Err(error) if is_refused(&error) => {
+                self.moved_listeners
+                    .connect(network, address, [local, client])
+            }
+            result => result,
+        };
+        match connected {
+            Ok(socket) => {
                 self.channels
                     .add(Channel::new(spec, Side::Remote, socket, Flow::default()))
             }
-            failed => {
+            Err(error) => {
                 self.channels.tell(spec.id, Event::Reset);
-                let is_closed = failed.is_some_and(|result| {
-                    result.is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused)
-                });
-                if let Some(index) = listener.filter(|_| is_closed) {
+                if is_refused(&error) {
                     let listener = self.listeners.remove(index);
                     self.channels.tell(listener.id, Event::Closed);
                 }
@@ -387,4 +398,10 @@ impl Proxy {
             _ => {}
         }
     }
+}
+
+/// Returns whether a listener that is bound to `address` gets the connections to `local`.
+fn accepts(address: SocketAddr, local: SocketAddr) -> bool {
+    let is_near = address.ip().is_unspecified() || address.ip() == local.ip();
+    is_near && (address.port(), address.is_ipv6()) == (local.port(), local.is_ipv6())
 }

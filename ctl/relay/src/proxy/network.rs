@@ -4,6 +4,7 @@
 //! Every address is local in it, and it has no device but `lo`. A socket stays in the namespace that made it, so the
 //! process, which is in the host's, talks to its proxy as if to its old peer.
 
+use crate::mailbox;
 use nix::errno::Errno;
 use nix::sched::setns;
 use nix::sched::CloneFlags;
@@ -15,9 +16,14 @@ use pmig_sys::procfs::path::THREAD_SELF;
 use std::fs::File;
 use std::io;
 use std::net::SocketAddr;
+use std::net::TcpListener;
 use std::os::fd::AsFd;
 use std::os::fd::AsRawFd;
 use std::os::fd::OwnedFd;
+use std::time::Duration;
+
+/// How long a handshake on `lo` may take, which a busy host defers to `ksoftirqd`.
+const HANDSHAKE_LIMIT: Duration = Duration::from_secs(2);
 
 /// A scratch network namespace, for a thread that is in another.
 #[derive(Debug)]
@@ -32,12 +38,25 @@ impl ScratchNetwork {
         Ok(Self { scratch, own })
     }
 
+    fn socket(&self, address: SocketAddr) -> io::Result<OwnedFd> {
+        setns(&self.scratch, CloneFlags::CLONE_NEWNET)?;
+        let new = bound(libc::SOCK_STREAM | libc::SOCK_NONBLOCK, address);
+        setns(&self.own, CloneFlags::CLONE_NEWNET)?;
+        new
+    }
+
+    /// Returns both ends of a new TCP connection, the client's first.
+    pub(super) fn pair(&self, from: SocketAddr, to: SocketAddr) -> io::Result<(OwnedFd, OwnedFd)> {
+        let listener = self.socket(to)?;
+        socket::listen(&listener, socket::Backlog::new(1)?)?;
+        let client = self.connect(from, to)?;
+        mailbox::wait(&[listener.as_fd()], HANDSHAKE_LIMIT)?;
+        Ok((client, TcpListener::from(listener).accept()?.0.into()))
+    }
+
     /// Begins a TCP connection from the address `from`.
     pub(super) fn connect(&self, from: SocketAddr, to: SocketAddr) -> io::Result<OwnedFd> {
-        setns(&self.scratch, CloneFlags::CLONE_NEWNET)?;
-        let client = bound(libc::SOCK_STREAM | libc::SOCK_NONBLOCK, from);
-        setns(&self.own, CloneFlags::CLONE_NEWNET)?;
-        let client = client?;
+        let client = self.socket(from)?;
         socket::setsockopt(&client, sockopt::TcpNoDelay, &true)?;
         match socket::connect(client.as_raw_fd(), &SockaddrStorage::from(to)) {
             Err(Errno::EINPROGRESS) => {}

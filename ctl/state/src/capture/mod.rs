@@ -107,6 +107,7 @@ pub fn describe_mounts(tree: &mut Tree, container: Option<&Container>) {
         copies: None,
         container,
         search: Search::default(),
+        followed: Default::default(),
     };
     if let Err(error) = run(CaptureStage::Mounts, tree, &mut capture) {
         tracing::warn!(%error, "cannot capture the mounts");
@@ -139,6 +140,7 @@ pub fn describe(
         copies,
         container: None,
         search: Search::default(),
+        followed: Default::default(),
     };
     for stage in [
         CaptureStage::FileList,

@@ -213,6 +213,20 @@ impl Control {
         self.submit(slot, list, self.arena().start)
     }
 
+    /// Submits a list of at most a page that nobody waits for. It is kept in the unused slot `room`, where other lists do
+    /// not overwrite it.
+    pub(crate) fn submit_aside(
+        &self,
+        slot: usize,
+        list: &List,
+        room: usize,
+    ) -> Result<(), VesselError> {
+        match list.size() {
+            size if size > PAGE as usize => Err(VesselError::TooLarge { size }),
+            _ => self.submit(slot, list, Self::slot_offset(room)),
+        }
+    }
+
     /// Makes the thread of `slot` exit and waits for it. It must not be the last thread of its process.
     pub(crate) fn end(
         &self,

@@ -72,6 +72,9 @@ pub(crate) fn numbers(tree: &Tree) -> BTreeSet<u32> {
         numbers.extend([node.session, node.group]);
     }
     numbers.remove(&COMMON);
+    if let Some(deputy) = &tree.ties.place {
+        numbers.remove(&deputy.pid);
+    }
     numbers
 }
 

@@ -96,7 +96,7 @@ impl Vessel {
             resource.restore_process(self, tree, index)?;
         }
         self.set_actions(image)?;
-        self.discard_signals()?;
+        self.discard_signals(tree)?;
         timers::restore::set(self, tree, image)?;
         self.set_by_agent(image)?;
         self.set_limits(image)?;
@@ -177,10 +177,20 @@ impl Vessel {
     }
 
     /// Discards the pending signals that creating children has caused. All signals are blocked.
-    fn discard_signals(&self) -> Result<(), VesselError> {
+    fn discard_signals(&self, tree: &Tree) -> Result<(), VesselError> {
+        let mut set = u64::MAX;
+        // In its deputy's place a job is sent signals meanwhile.
+        if tree.ties.place.is_some() {
+            let of_zombies = tree.zombies.iter().map(|one| one.exit_signal.get());
+            let own = [libc::SIGCHLD, libc::SIGIO, libc::SIGURG].map(|number| number as u32);
+            let all = of_zombies
+                .chain(own)
+                .filter(|number| (1..=64).contains(number));
+            set = all.fold(0, |set, number| set | 1 << (number - 1));
+        }
         loop {
             let mut list = List::new();
-            let all = list.words(&[u64::MAX]);
+            let all = list.words(&[set]);
             let none = list.words(&[0, 0]);
             let arguments = args![all, 0, none, 8];
             let taken = list.attempt("dequeue a signal", libc::SYS_rt_sigtimedwait, arguments);

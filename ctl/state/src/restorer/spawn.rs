@@ -19,6 +19,7 @@ use std::fs;
 use std::fs::File;
 use std::io;
 use std::io::Write;
+use std::ops::Range;
 use std::os::fd::AsFd;
 use std::os::fd::AsRawFd;
 use std::os::fd::BorrowedFd;
@@ -48,7 +49,7 @@ pub(crate) struct Spawned {
     /// The shared memory.
     pub(crate) control: Control,
     /// The spawner, which is the parent of the process, or of its namespace's init, until it is released.
-    pub(crate) spawner: Spawner,
+    pub(crate) spawner: Option<Spawner>,
 }
 
 /// The process that forks the restore helper.
@@ -115,6 +116,42 @@ fn clock_offsets(options: &SpawnOptions) -> String {
     format!("monotonic {monotonic} {monotonic_rest}\nboottime {boottime} {boottime_rest}\n")
 }
 
+fn time_flag(options: &SpawnOptions) -> u32 {
+    match options.monotonic_offset != 0 || options.boottime_offset != 0 {
+        true => abi::TIME_NAMESPACE,
+        false => 0,
+    }
+}
+
+/// Has `launch` make the existing process `pid` execute the vessel program with its control memory, and waits for it.
+pub(crate) fn recall(
+    slots: usize,
+    stub_start: u64,
+    pid: u32,
+    options: &SpawnOptions,
+    launch: impl FnOnce([BorrowedFd<'_>; 2], Range<u64>) -> io::Result<()>,
+) -> Result<Spawned, VesselError> {
+    let orders = SpawnParams {
+        stub_start,
+        flags: abi::RECALLED | time_flag(options),
+        pid: 0,
+        clock_offsets: clock_offsets(options),
+    };
+    let control = Control::new(slots, &orders)?;
+    let launched = process::pidfd_open(pid)
+        .and_then(|pidfd| launch([program()?, control.file()], control.stub()).map(|()| pidfd));
+    let pidfd = launched.map_err(VesselError::agent("recall the deputy"))?;
+    let has_ended = || process::pidfd_wait(pidfd.as_fd(), Duration::ZERO);
+    wait_for_start(&control, Instant::now() + options.timeout, has_ended)?;
+    Ok(Spawned {
+        pid,
+        own_pid: pid,
+        pidfd,
+        control,
+        spawner: None,
+    })
+}
+
 /// Spawns the restore helper with the stub at `stub_start`, and with the PID `pid` unless that is 0 or in use.
 pub(crate) fn spawn(
     slots: usize,
@@ -123,10 +160,7 @@ pub(crate) fn spawn(
     pid: u32,
     options: &SpawnOptions,
 ) -> Result<Spawned, VesselError> {
-    let mut flags = 0;
-    if options.monotonic_offset != 0 || options.boottime_offset != 0 {
-        flags |= abi::TIME_NAMESPACE;
-    }
+    let mut flags = time_flag(options);
     if own.numbers {
         flags |= abi::PID_NAMESPACE;
     }
@@ -159,7 +193,7 @@ pub(crate) fn spawn(
             own_pid,
             pidfd,
             control,
-            spawner,
+            spawner: Some(spawner),
         }),
         Err(error) => {
             control.release(abi::DISCARD);
@@ -250,6 +284,30 @@ fn start_in(
     })
 }
 
+/// Waits until the vessel serves its first slot.
+fn wait_for_start(
+    control: &Control,
+    deadline: Instant,
+    mut has_ended: impl FnMut() -> bool,
+) -> Result<(), VesselError> {
+    loop {
+        match control.state().load(Ordering::Acquire) {
+            abi::READY => return Ok(()),
+            abi::FAILED => return Err(failure(control)),
+            state => memory::wait(control.state(), state, Duration::from_millis(50)),
+        }
+        // The state may have changed just before the spawner exited.
+        let over = control.state().load(Ordering::Acquire) == abi::STARTING && has_ended();
+        if over && control.state().load(Ordering::Acquire) == abi::STARTING {
+            return Err(VesselError::Died);
+        }
+        if Instant::now() >= deadline {
+            let what = "start".to_owned();
+            return Err(VesselError::Timeout { what });
+        }
+    }
+}
+
 /// Waits until the vessel is ready. Returns its host PID, its PID in its own namespace, and a pidfd.
 fn wait_until_ready(
     control: &Control,
@@ -258,22 +316,7 @@ fn wait_until_ready(
     timeout: Duration,
 ) -> Result<(u32, u32, OwnedFd), VesselError> {
     let deadline = Instant::now() + timeout;
-    let what = "start".to_owned();
-    loop {
-        match control.state().load(Ordering::Acquire) {
-            abi::READY => break,
-            abi::FAILED => return Err(failure(control)),
-            state => memory::wait(control.state(), state, Duration::from_millis(50)),
-        }
-        // The state may have changed just before the spawner exited.
-        let over = control.state().load(Ordering::Acquire) == abi::STARTING && spawner.has_ended();
-        if over && control.state().load(Ordering::Acquire) == abi::STARTING {
-            return Err(VesselError::Died);
-        }
-        if Instant::now() >= deadline {
-            return Err(VesselError::Timeout { what });
-        }
-    }
+    wait_for_start(control, deadline, || spawner.has_ended())?;
     let mut child = control.child();
     while child == 0 && Instant::now() < deadline {
         // The child was ready before its parent stored the PID.

@@ -383,10 +383,12 @@ impl Vessel {
         Err(VesselError::Timeout { what })
     }
 
-    /// Starts a list that ends with an `execve`, after which the process is no vessel any more. No other list may be
-    /// submitted until it has got that far.
-    pub(crate) fn execute(&self, list: &List) -> Result<(), VesselError> {
-        self.control.submit_last(self.first.slot, list)
+    /// Starts a list that ends with an `execve`, after which the process is no vessel any more. `list` gets the address
+    /// that its result will have.
+    pub(crate) fn execute(&self, list: impl FnOnce(u64) -> List) -> Result<(), VesselError> {
+        let room = self.control.take_slots(1)?;
+        let list = list(self.control.slot_address(room));
+        self.control.submit_aside(self.first.slot, &list, room)
     }
 
     /// Reaps a child that has exited.

@@ -94,6 +94,28 @@ pub trait Kernel: Send + fmt::Debug {
     ) -> Result<(), KernelError> {
         Err(io::Error::from(io::ErrorKind::Unsupported).into())
     }
+    /// Makes a deputy the first vessel of a destination session. See [`Command::Recall`].
+    fn recall(&mut self, _session: u32, _recall: Recall<'_>) -> Result<(), KernelError> {
+        Err(io::Error::from(io::ErrorKind::Unsupported).into())
+    }
+    /// Has the thaw put `bytes` back into a pipe or socket. See [`Command::Requeue`].
+    fn requeue(
+        &mut self,
+        _session: u32,
+        _file: BorrowedFd<'_>,
+        _is_last: bool,
+        _bytes: &[u8],
+    ) -> Result<(), KernelError> {
+        Err(io::Error::from(io::ErrorKind::Unsupported).into())
+    }
+    /// Moves a new connection into the accept queue of `listener`. See [`Command::Enqueue`].
+    fn enqueue(
+        &mut self,
+        _socket: BorrowedFd<'_>,
+        _listener: BorrowedFd<'_>,
+    ) -> Result<(), KernelError> {
+        Err(io::Error::from(io::ErrorKind::Unsupported).into())
+    }
     /// Leaves an IP socket of the frozen processes on this host, untouched by later captures.
     fn stay(&mut self, _session: u32, _socket: BorrowedFd<'_>) -> Result<(), KernelError> {
         Err(io::Error::from(io::ErrorKind::Unsupported).into())
@@ -309,4 +331,19 @@ impl From<KernelError> for Failure {
         };
         Failure::new(code, error.to_string())
     }
+}
+
+/// The arguments of [`Kernel::recall`].
+#[derive(Debug)]
+pub struct Recall<'a> {
+    /// The deputy.
+    pub pid: u32,
+    /// Where it will have its stub.
+    pub stub: Range<u64>,
+    /// The vessel program and its control memory.
+    pub vessel: [BorrowedFd<'a>; 2],
+    /// The program and the mailbox with which it is a deputy again.
+    pub deputy: [BorrowedFd<'a>; 2],
+    /// The argument vector of both.
+    pub arguments: &'a [u8],
 }

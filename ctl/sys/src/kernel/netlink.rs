@@ -396,6 +396,47 @@ impl Kernel for NetlinkKernel {
         self.execute(request)
     }
 
+    fn recall(&mut self, session: u32, recall: super::Recall<'_>) -> Result<(), KernelError> {
+        let ([vessel, control], [program, socket]) = (recall.vessel, recall.deputy);
+        let request = Request::session(Command::Recall, session)
+            .u32(Attribute::Pid, recall.pid)
+            .u64(Attribute::StubStart, recall.stub.start)
+            .u64(Attribute::StubEnd, recall.stub.end)
+            .u32(Attribute::VesselProgram, descriptor_number(vessel))
+            .u32(Attribute::Control, descriptor_number(control))
+            .u32(Attribute::Socket, descriptor_number(socket))
+            .u32(Attribute::Program, descriptor_number(program))
+            .attribute(Attribute::Arguments, recall.arguments.to_vec());
+        self.execute(request)
+    }
+
+    fn requeue(
+        &mut self,
+        session: u32,
+        file: BorrowedFd<'_>,
+        is_last: bool,
+        bytes: &[u8],
+    ) -> Result<(), KernelError> {
+        let request = Request::session(Command::Requeue, session)
+            .u32(Attribute::Socket, descriptor_number(file))
+            .attribute(Attribute::Records, bytes.to_vec());
+        self.execute(match is_last {
+            true => request.attribute(Attribute::Last, Vec::new()),
+            false => request,
+        })
+    }
+
+    fn enqueue(
+        &mut self,
+        socket: BorrowedFd<'_>,
+        listener: BorrowedFd<'_>,
+    ) -> Result<(), KernelError> {
+        let request = Request::new(Command::Enqueue)
+            .u32(Attribute::Socket, descriptor_number(socket))
+            .u32(Attribute::Listener, descriptor_number(listener));
+        self.execute(request)
+    }
+
     fn stay(&mut self, session: u32, socket: BorrowedFd<'_>) -> Result<(), KernelError> {
         let request = Request::session(Command::Stay, session)
             .u32(Attribute::Socket, descriptor_number(socket));

@@ -316,7 +316,7 @@ impl SourceRun<'_> {
             zero_pages: totals.zero_pages,
             strategy_reason: self.reason(survey.memory_bytes, &captured),
             notes: ready.notes.iter().map(|note| printable(note)).collect(),
-            obstacles,
+            obstacles: pmig_state::resources::ties::notes::remaining(obstacles, &ready.notes),
             ..self.report()
         })
     }

@@ -6,6 +6,7 @@ use crate::capture::error::CaptureError;
 use crate::compat::facts::HostNamespaces;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
+use crate::resources::inet::image::InetSocketImage;
 use crate::resources::syslog;
 use crate::resources::ties::deputy::DeputyPlan;
 use crate::resources::ties::find;
@@ -14,6 +15,7 @@ use crate::resources::ties::find::Tie;
 use crate::resources::ties::image::RelayedFile;
 use crate::resources::ties::image::TiesImage;
 use crate::resources::ties::image::OPTIONS;
+use crate::resources::ties::listeners;
 use crate::resources::ties::onward::LocalProxy;
 use pmig_proto::HomeMode;
 use pmig_relay::spec::ChannelId;
@@ -46,6 +48,14 @@ pub fn may_have_ties(tree: &Tree, mode: HomeMode) -> bool {
         && tree.labels.names.iter().all(|name| name == b"unconfined")
 }
 
+/// Returns whether a parent would see a process killed that goes on elsewhere, because the tree has got no deputy. The parent
+/// of a PID namespace's init is its container runtime, which should see the container end here.
+pub fn misleads_parent(tree: &Tree) -> bool {
+    tree.ties.image.is_none()
+        && tree.services.is_empty()
+        && roots(tree).any(|root| root.pid() != 1 && has_waiting_parent(root))
+}
+
 /// Returns whether IP sockets of a tree may be relayed. Which addresses a tun device brings along is not known yet when
 /// ties are found.
 pub fn may_relay_connections(tree: &Tree) -> bool {
@@ -64,6 +74,7 @@ pub fn lift_running(tree: &mut Tree, mode: HomeMode) -> Result<(), CaptureError>
             .transpose()?
             .flatten(),
         connections: Connections::new(),
+        listeners: Connections::new(),
     };
     if may_relay_connections(tree) {
         finder.find_connections(tree);
@@ -86,6 +97,8 @@ pub struct TieFinder {
     mode: HomeMode,
     proxy: Option<LocalProxy>,
     connections: Connections,
+    /// Those that move, and that a new deputy keeps too.
+    listeners: Connections,
 }
 
 impl TieFinder {
@@ -95,13 +108,16 @@ impl TieFinder {
             mode,
             proxy: LocalProxy::of(pids, true)?,
             connections: Connections::new(),
+            listeners: Connections::new(),
         })
     }
 
     fn find_connections(&mut self, tree: &Tree) {
         self.connections = find::connections(tree);
-        if let Some(proxy) = &self.proxy {
-            self.connections.extend(proxy.connections(tree));
+        match &self.proxy {
+            Some(proxy) => self.connections.extend(proxy.connections(tree)),
+            None if self.mode == HomeMode::Auto => self.listeners = listeners::find(tree),
+            None => {}
         }
     }
 
@@ -114,7 +130,8 @@ impl TieFinder {
     ) -> Result<(), CaptureError> {
         self.find_connections(survey);
         let uses = survey.uses();
-        for (of, _) in find::staying(survey, &self.connections) {
+        let kept = find::staying(survey, &self.listeners);
+        for (of, _) in find::staying(survey, &self.connections).chain(kept) {
             let stay = |fd: std::os::fd::OwnedFd| {
                 kernel
                     .stay(session, fd.as_fd())
@@ -160,10 +177,12 @@ impl TieFinder {
         if has_several || (!has_parent && ties.is_empty()) {
             return Ok(None);
         }
+        ties.extend(find::socket_ties(tree, &self.listeners));
         let (mut image, takes_foreground) = new_image(tree, root, ties).map_err(failed())?;
         image.has_parent = has_parent;
         image.state.is_drained = self.mode != HomeMode::Auto;
         let plan = DeputyPlan::of(tree, &image, takes_foreground);
+        listeners::keep_moving(tree, &mut image, &self.listeners);
         replace(tree, image).map_err(failed())?;
         Ok(Some(Duty::Deputy(plan)))
     }
@@ -174,13 +193,7 @@ impl TieFinder {
         let mut ties = find::terminals(tree, &uses, root.ok_or(std::io::ErrorKind::NotFound)?)?;
         ties.extend(find::pipes(tree, &uses)?);
         ties.extend(find::unix_sockets(tree, &uses)?);
-        ties.extend(
-            find::staying(tree, &self.connections).map(|(of, endpoint)| Tie {
-                endpoint: endpoint.clone(),
-                is_shared: of.file.outside.get() != 0,
-                files: vec![of.id()],
-            }),
-        );
+        ties.extend(find::socket_ties(tree, &self.connections));
         Ok(ties)
     }
 }
@@ -261,10 +274,40 @@ fn renumber_groups(tree: &mut Tree) {
     }
 }
 
-/// Removes what the tree says about the relayed files and the relayed controlling terminal, and adds `image`.
-fn replace(tree: &mut Tree, mut image: TiesImage) -> std::io::Result<()> {
+/// Turns the open files `ids` into relayed ones.
+pub(super) fn take_out(tree: &mut Tree, ids: &HashSet<u32>) {
     const KEPT: u32 =
         open::READ | open::WRITE | open::APPEND | open::NONBLOCK | open::ASYNC | open::OWNER;
+    for of in tree.files.iter_mut().filter(|of| ids.contains(&of.id())) {
+        of.file.kind.set(FileKind::Relayed as u16);
+        of.file.flags.set(of.file.flags.get() & KEPT);
+        of.file.outside.set(0);
+        of.path.clear();
+    }
+    tree.unix_sockets.retain(|end| !ids.contains(&end.id()));
+    tree.unix_messages
+        .retain(|one| !ids.contains(&one.message.file.get()));
+    drop_sockets(tree, |end| {
+        ids.contains(&end.id()) || ids.contains(&end.socket.listener.get())
+    });
+}
+
+/// Removes the state of the IP sockets that stay on this host.
+pub(super) fn drop_sockets(tree: &mut Tree, stays: impl Fn(&InetSocketImage) -> bool) {
+    let staying: HashSet<u32> = tree
+        .inet_sockets
+        .iter()
+        .filter(|end| stays(end))
+        .map(|end| end.id())
+        .collect();
+    tree.inet_sockets.retain(|end| !staying.contains(&end.id()));
+    tree.socket_states
+        .shutdowns
+        .retain(|id, _| !staying.contains(id));
+}
+
+/// Removes what the tree says about the relayed files and the relayed controlling terminal, and adds `image`.
+fn replace(tree: &mut Tree, mut image: TiesImage) -> std::io::Result<()> {
     image.files.sort_by_key(|one| one.file);
     let uses = tree.uses();
     for one in &mut image.files {
@@ -281,28 +324,7 @@ fn replace(tree: &mut Tree, mut image: TiesImage) -> std::io::Result<()> {
         }
     }
     let ids: HashSet<u32> = image.files.iter().map(|one| one.file).collect();
-    for of in tree.files.iter_mut().filter(|of| ids.contains(&of.id())) {
-        of.file.kind.set(FileKind::Relayed as u16);
-        of.file.flags.set(of.file.flags.get() & KEPT);
-        of.file.outside.set(0);
-        of.path.clear();
-    }
-    tree.unix_sockets.retain(|end| !ids.contains(&end.id()));
-    tree.unix_messages
-        .retain(|one| !ids.contains(&one.message.file.get()));
-    let stays = |end: &crate::resources::inet::image::InetSocketImage| {
-        ids.contains(&end.id()) || ids.contains(&end.socket.listener.get())
-    };
-    let staying: HashSet<u32> = tree
-        .inet_sockets
-        .iter()
-        .filter(|end| stays(end))
-        .map(|end| end.id())
-        .collect();
-    tree.inet_sockets.retain(|end| !staying.contains(&end.id()));
-    tree.socket_states
-        .shutdowns
-        .retain(|id, _| !staying.contains(id));
+    take_out(tree, &ids);
     let root = tree
         .place_of(image.job.pid)
         .and_then(|index| tree.processes.get(index));

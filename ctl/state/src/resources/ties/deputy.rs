@@ -73,6 +73,23 @@ pub fn check_host() -> io::Result<()> {
         .map_err(|error| io::Error::other(format!("pmig.ko: {error}")))
 }
 
+/// Returns the set of signals that are pending for a process.
+pub(super) fn pending_signals(image: &Image) -> u64 {
+    let numbers = image.pending.iter().map(|one| u32::from(one.siginfo[0]));
+    numbers.fold(0, |set, number| set | 1 << (number.wrapping_sub(1) & 63))
+}
+
+/// Returns the argument vector of a process, as far as the module takes it.
+pub(super) fn arguments(pid: u32) -> io::Result<Vec<u8>> {
+    let tid = crate::host::process_tree::first_alive(pid);
+    let mut arguments = procfs::read(procfs::path::of(tid, "cmdline"))?;
+    arguments.truncate(MAX_ARGUMENTS - 1);
+    if arguments.last() != Some(&0) {
+        arguments.push(0);
+    }
+    Ok(arguments)
+}
+
 /// Where the frozen processes have the file of a channel.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 struct Source {
@@ -121,9 +138,7 @@ impl DeputyPlan {
         if let Some(root) = tree.processes.iter().find(|one| one.pid() == image.job.pid) {
             plan.pid = root.host_pid();
             plan.setup.stop = (root.process.stop.get() & stop::SIGNAL) as i32;
-            let numbers = root.pending.iter().map(|one| u32::from(one.siginfo[0]));
-            plan.setup.pending =
-                numbers.fold(0, |set, number| set | 1 << (number.wrapping_sub(1) & 63));
+            plan.setup.pending = pending_signals(root);
         }
         plan
     }
@@ -153,12 +168,7 @@ impl DeputyPlan {
         session: u32,
         mailbox: BorrowedFd<'_>,
     ) -> io::Result<()> {
-        let tid = crate::host::process_tree::first_alive(self.pid);
-        let mut arguments = procfs::read(procfs::path::of(tid, "cmdline"))?;
-        arguments.truncate(MAX_ARGUMENTS - 1);
-        if arguments.last() != Some(&0) {
-            arguments.push(0);
-        }
+        let arguments = arguments(self.pid)?;
         // The program may have reached its soft limits, which it could have raised itself. A sandbox may have hard limits
         // under which no deputy starts.
         for (resource, least) in [

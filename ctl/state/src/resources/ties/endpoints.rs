@@ -39,6 +39,9 @@ use std::os::fd::AsRawFd;
 use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
+use std::sync::Mutex;
+use std::sync::MutexGuard;
+use std::sync::PoisonError;
 
 /// The default of `fs.pipe-max-size`. A relay has buffers of its own.
 const MAX_PIPE: u32 = 1 << 20;
@@ -147,8 +150,31 @@ pub(super) fn unix(kind: i32, names: &[Vec<u8>; 2], [uid, gid]: [u32; 2]) -> io:
     })
 }
 
-/// Moves the calling thread into a new [scratch network namespace](pmig_relay::proxy::network), and returns that.
+/// An unused scratch network namespace. Making one takes long, so that is done before the freeze.
+static SPARE_NETWORK: Mutex<Option<OwnedFd>> = Mutex::new(None);
+
+fn spare_network() -> MutexGuard<'static, Option<OwnedFd>> {
+    SPARE_NETWORK.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Makes the namespace for the next [`enter_scratch_network`], which reports any failure.
+pub(super) fn prepare_scratch_network() {
+    if spare_network().is_none() {
+        let new = setns::aside(make_scratch_network).ok();
+        *spare_network() = new;
+    }
+}
+
+/// Moves the calling thread into an unused [scratch network namespace](pmig_relay::proxy::network), and returns that.
 pub(super) fn enter_scratch_network() -> io::Result<OwnedFd> {
+    let Some(spare) = spare_network().take() else {
+        return make_scratch_network();
+    };
+    nix::sched::setns(&spare, CloneFlags::CLONE_NEWNET)?;
+    Ok(spare)
+}
+
+fn make_scratch_network() -> io::Result<OwnedFd> {
     unshare(CloneFlags::CLONE_NEWNET)?;
     let netlink = Rtnetlink::connect(NlFamily::Route)?;
     let up = libc::IFF_UP as u32;

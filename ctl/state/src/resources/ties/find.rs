@@ -23,6 +23,7 @@ use pmig_wire::inet::TCP;
 use pmig_wire::process::facts;
 use pmig_wire::unix;
 use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::collections::HashSet;
 use std::io;
 use std::net::SocketAddr;
@@ -264,18 +265,21 @@ pub(super) fn connections(tree: &Tree) -> Connections {
     let stranded = stranded
         .filter(|(_, why)| [&source::ADDRESS_STAYS, &source::CONNECTION_OUTSIDE].contains(why));
     let stranded: HashSet<u32> = stranded.map(|(id, _)| id).collect();
-    let ends: HashSet<_> = tree
+    let ends: HashMap<_, _> = tree
         .inet_sockets
         .iter()
-        .map(|end| (end.own(), end.peer()))
+        .map(|end| ((end.own(), end.peer()), end.id()))
         .collect();
     let tie = |end: &InetSocketImage| {
         let of = tree.file(end.id()).filter(|of| is_plain(of))?;
         let is_shared = of.file.outside.get() != 0;
-        // Another process would take its clients, and two ends of one connection do not fit into one namespace twice.
-        let is_odd = match end.is_listening() {
-            true => is_shared,
-            false => ends.contains(&(end.peer(), end.own())),
+        // Another process would take its clients. The two ends of a connection stay together, if their address does.
+        let is_odd = match (end.is_listening(), ends.get(&(end.peer(), end.own()))) {
+            (true, _) => is_shared,
+            (false, Some(peer)) => {
+                *peer == end.id() || ![*peer, end.id()].iter().all(|id| stranded.contains(id))
+            }
+            (false, None) => false,
         };
         let is_tie = (is_shared || stranded.contains(&end.id())) && !is_odd;
         Some((of.file.inode.get(), endpoint_of(end).filter(|_| is_tie)?))
@@ -293,4 +297,16 @@ pub(super) fn staying<'a>(
         .iter()
         .filter_map(|end| tree.file(end.id()));
     files.filter_map(|of| Some((of, connections.get(&of.file.inode.get())?)))
+}
+
+/// Returns a tie for each IP socket in `connections`.
+pub(super) fn socket_ties<'a>(
+    tree: &'a Tree,
+    connections: &'a Connections,
+) -> impl Iterator<Item = Tie> + 'a {
+    staying(tree, connections).map(|(of, endpoint)| Tie {
+        endpoint: endpoint.clone(),
+        is_shared: of.file.outside.get() != 0,
+        files: vec![of.id()],
+    })
 }

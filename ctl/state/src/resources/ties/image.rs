@@ -10,6 +10,8 @@ use pmig_wire::record::Reader;
 use pmig_wire::ties::Ties;
 use serde::Deserialize;
 use serde::Serialize;
+use std::os::fd::OwnedFd;
+use std::sync::Arc;
 
 /// The socket options that a relayed socket keeps: those that change what its system calls do.
 pub(super) const OPTIONS: [(i32, i32); 11] = [
@@ -62,7 +64,7 @@ impl TiesImage {
     }
 
     /// Returns the channels.
-    pub fn channels(&self) -> impl Iterator<Item = &ChannelSpec> {
+    pub fn channels(&self) -> impl Iterator<Item = &ChannelSpec> + Clone {
         self.state.channels.iter().map(|(spec, _)| spec)
     }
 
@@ -79,4 +81,27 @@ pub struct TieRecords {
     pub image: Option<TiesImage>,
     /// The chunks of an image that is not complete yet.
     pub(crate) chunks: Vec<u8>,
+    /// Set by the home node, if the process takes its deputy's place.
+    pub place: Option<Arc<DeputyPlace>>,
 }
+
+/// What a process gets of its deputy. It is never encoded.
+#[derive(Debug)]
+pub struct DeputyPlace {
+    /// The PID of both.
+    pub(crate) pid: u32,
+    /// The deputy's process group, which replaces the one that the process has led.
+    pub(crate) group: u32,
+    /// Whether [`Job::foreground`] has to be given the terminal.
+    pub(super) sets_foreground: bool,
+    /// The open file for each file ID in [`TiesImage::files`].
+    pub(super) files: Vec<(u32, OwnedFd)>,
+}
+
+impl PartialEq for DeputyPlace {
+    fn eq(&self, other: &Self) -> bool {
+        std::ptr::eq(self, other)
+    }
+}
+
+impl Eq for DeputyPlace {}

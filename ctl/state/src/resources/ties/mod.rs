@@ -5,7 +5,7 @@
 //! [`pmig_wire::file::FileKind::Relayed`] ([`capture`]). What is queued in them stays where it is, for the deputy
 //! ([`deputy`]). The destination makes a new pipe, pty or socket pair for each ([`endpoints`]), and the restore helper keeps
 //! the other ends and becomes the proxy ([`restore`]). If the processes have a proxy already, its state moves with them
-//! ([`onward`]). [`pmig_relay`] describes both programs.
+//! ([`onward`]), and at home again they take the deputy's place ([`homecoming`]). [`pmig_relay`] describes both programs.
 //!
 //! A tree has no ties, and is refused as without a deputy, if it is a service or a container, has an init, other mounts
 //! or a network or user namespace, or is confined by AppArmor: its deputy could not be executed, or would not be what its
@@ -15,7 +15,9 @@ pub mod capture;
 pub mod deputy;
 mod endpoints;
 mod find;
+pub mod homecoming;
 pub mod image;
+pub mod listeners;
 pub mod notes;
 mod onward;
 pub mod resource;

@@ -4,14 +4,19 @@
 use crate::host::found::Found;
 use crate::image::tree::Tree;
 use crate::resources::ties::image::TiesImage;
+use crate::resources::ties::listeners;
+use pmig_core::obstacle::destination::PID_TAKEN;
 use pmig_core::obstacle::source;
 use pmig_core::obstacle::Obstacle;
+use pmig_proto::ObstacleReport;
+use pmig_relay::spec::ChannelSpec;
 use pmig_relay::spec::Endpoint;
 
 /// The notes for ties: each with the kind that the JSON output names, and whether the process survives losing it.
-pub static KINDS: [(&Obstacle, &str, bool); 6] = [
+pub static KINDS: [(&Obstacle, &str, bool); 7] = [
     (&source::TIE_PARENT, "parent", true),
     (&source::TIE_TERMINAL, "terminal", true),
+    (&source::TIE_LISTENER, "listener", true),
     (&source::TIE_PIPE, "pipe", false),
     (&source::TIE_SOCKET, "unix-socket", false),
     (&source::TIE_CONNECTION, "connection", false),
@@ -30,14 +35,31 @@ pub fn obstacle_of(endpoint: &Endpoint) -> &'static Obstacle {
 
 /// Returns the kinds of the ties in `image`.
 pub fn kinds(image: &TiesImage) -> Vec<String> {
+    let moved: Vec<_> = listeners::of(image).map(|(id, _)| id).collect();
+    let kind = |spec: &ChannelSpec| match moved.contains(&spec.id) {
+        true => &source::TIE_LISTENER,
+        false => obstacle_of(&spec.endpoint),
+    };
     let has = |wanted: &Obstacle| {
         (image.has_parent && *wanted == source::TIE_PARENT)
-            || image
-                .channels()
-                .any(|spec| obstacle_of(&spec.endpoint) == wanted)
+            || image.channels().any(|spec| kind(spec) == wanted)
     };
     let all = KINDS.iter().filter(|(obstacle, ..)| has(obstacle));
     all.map(|(_, kind, _)| (*kind).to_owned()).collect()
+}
+
+/// Returns the notes of the admission that still hold, given the `remarks` of the destination.
+pub fn remaining(mut notes: Vec<ObstacleReport>, remarks: &[String]) -> Vec<ObstacleReport> {
+    if remarks.iter().any(|remark| remark == pmig_proto::CAME_HOME) {
+        let others = [
+            &source::LOCAL_SERVICES,
+            &source::LISTENER_LEAVES,
+            &PID_TAKEN,
+        ];
+        let gone = || KINDS.iter().map(|(obstacle, ..)| obstacle).chain(&others);
+        notes.retain(|note| gone().all(|obstacle| obstacle.code != note.code));
+    }
+    notes
 }
 
 /// Returns a note for each tie, and notes on what the ties may make the user expect wrongly.
@@ -88,9 +110,12 @@ pub fn of(tree: &Tree, image: &TiesImage) -> Vec<Found> {
         all.push(Found::new(obstacle_of(&spec.endpoint), object));
     }
     all.extend(has_services.then(|| Found::process(&source::LOCAL_SERVICES)));
-    let listeners = tree.inet_sockets.iter().filter(|end| end.is_listening());
-    let listeners =
-        listeners.filter_map(|end| Some(format!("{} ({})", name(end.id())?, end.own())));
-    all.extend(listeners.map(|object| Found::new(&source::LISTENER_LEAVES, object)));
+    for end in tree.inet_sockets.iter().filter(|end| end.is_listening()) {
+        let what = match listeners::of(image).any(|(_, address)| address == end.own()) {
+            true => &source::TIE_LISTENER,
+            false => &source::LISTENER_LEAVES,
+        };
+        all.extend(name(end.id()).map(|name| Found::new(what, format!("{name} ({})", end.own()))));
+    }
     all
 }

@@ -96,15 +96,17 @@ impl Resource for TiesResource {
     }
 
     fn check(&self, stage: CheckStage, tree: &Tree, check: &mut Check<'_>) {
-        if stage == CheckStage::Host
-            && check.mode == CaptureMode::Running
-            && tree.ties.image.is_some()
-        {
-            if let Err(error) = ties::deputy::check_host() {
-                check
-                    .report
-                    .add(&destination::RELAY_MISSING, error.to_string());
-            }
+        let is_due = stage == CheckStage::Host && check.mode == CaptureMode::Running;
+        let Some(image) = tree.ties.image.as_ref().filter(|_| is_due) else {
+            return;
+        };
+        if let Err(error) = ties::deputy::check_host() {
+            check
+                .report
+                .add(&destination::RELAY_MISSING, error.to_string());
+        }
+        if image.channels().any(|spec| spec.endpoint.is_inet()) {
+            ties::endpoints::prepare_scratch_network();
         }
     }
 
@@ -114,7 +116,10 @@ impl Resource for TiesResource {
 
     fn open(&self, stage: OpenStage, restorer: &FileRestorer<'_>) -> Result<(), VesselError> {
         match (stage, &restorer.tree.ties.image) {
-            (OpenStage::Channels, Some(image)) => ties::restore::make(restorer, image),
+            (OpenStage::Channels, Some(image)) => match &restorer.tree.ties.place {
+                Some(place) => ties::restore::inherit(restorer, image, place),
+                None => ties::restore::make(restorer, image),
+            },
             _ => Ok(()),
         }
     }

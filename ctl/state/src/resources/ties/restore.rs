@@ -8,7 +8,9 @@ use crate::resources::files::opener::access;
 use crate::resources::files::opener::status_flags;
 use crate::resources::ties::endpoints;
 use crate::resources::ties::endpoints::Ends;
+use crate::resources::ties::image::DeputyPlace;
 use crate::resources::ties::image::TiesImage;
+use crate::resources::ties::image::OPTIONS;
 use crate::restorer::error::VesselError;
 use crate::restorer::fdstore::FdStore;
 use crate::restorer::fdstore::FileRestorer;
@@ -23,6 +25,7 @@ use nix::fcntl::OFlag;
 use pmig_relay::mailbox;
 use pmig_relay::program;
 use pmig_relay::spec::ChannelId;
+use pmig_relay::spec::ChannelSpec;
 use pmig_relay::spec::Endpoint;
 use pmig_relay::spec::ProxySetup;
 use pmig_relay::spec::Setup;
@@ -46,7 +49,8 @@ const START_LIMIT: Duration = Duration::from_secs(30);
 
 /// Returns the PID that the restore helper should have, so that `getppid()` does not change; 0 for any.
 pub(crate) fn proxy_pid(tree: &Tree) -> u32 {
-    let image = tree.ties.image.as_ref().filter(|image| image.has_parent);
+    let image = tree.ties.image.as_ref();
+    let image = image.filter(|image| image.has_parent && tree.ties.place.is_none());
     let root = image.and_then(|image| tree.processes.get(tree.place_of(image.job.pid)?));
     root.map_or(0, |root| root.process.parent_pid.get())
 }
@@ -166,6 +170,42 @@ pub(crate) fn make(restorer: &FileRestorer<'_>, image: &TiesImage) -> Result<(),
     Ok(())
 }
 
+/// Puts the files of a recalled deputy into the fdstore, with the flags and options that they have by now.
+pub(crate) fn inherit(
+    restorer: &FileRestorer<'_>,
+    image: &TiesImage,
+    place: &DeputyPlace,
+) -> Result<(), VesselError> {
+    let set_up = |(id, file): &(u32, OwnedFd)| {
+        let of = restorer.tree.file(*id).ok_or(io::ErrorKind::NotFound)?;
+        let flags = OFlag::from_bits_retain(status_flags(of));
+        fcntl(file, FcntlArg::F_SETFL(flags))?;
+        let own = image.files.iter().filter(|one| one.file == *id);
+        // The image has no options of a listener that has moved.
+        let listens = net::number_option(file.as_fd(), (libc::SOL_SOCKET, libc::SO_ACCEPTCONN));
+        for name in OPTIONS.into_iter().filter(|_| matches!(listens, Ok(0))) {
+            let Ok(now) = net::option(file.as_fd(), name, 16) else {
+                continue;
+            };
+            let mut set = own.clone().flat_map(|one| &one.options);
+            let wanted = set.find(|(other, _)| *other == name);
+            let wanted = wanted.map_or_else(|| vec![0; now.len()], |(_, value)| value.clone());
+            if wanted != now {
+                net::set_option(file.as_fd(), name, &wanted)?;
+            }
+        }
+        io::Result::Ok(())
+    };
+    place.files.iter().try_for_each(set_up).map_err(failed())?;
+    let (own_end, mailbox) = make_mailbox(restorer)?;
+    let files: Vec<_> = place.files.iter().map(|(_, file)| file.as_fd()).collect();
+    let numbers = give(restorer, (mailbox.as_fd(), own_end), &files)?;
+    for ((id, _), number) in place.files.iter().zip(numbers) {
+        restorer.keep(*id, number);
+    }
+    Ok(())
+}
+
 /// Has the restore helper create the mailbox. Returns its fd of its own end, and the agent's end.
 fn make_mailbox(restorer: &FileRestorer<'_>) -> Result<(u32, OwnedFd), VesselError> {
     let helper = restorer.restore_helper;
@@ -224,14 +264,37 @@ fn make_ends(
     }
     // A connection cannot be bound to the port of a listener.
     inet.sort_by_key(|spec| matches!(spec.endpoint, Endpoint::Listener { .. }));
-    let network = setns::aside(|| {
-        let network = endpoints::enter_scratch_network()?;
-        for spec in inet {
-            all.insert(spec.id, endpoints::inet(&spec.endpoint)?);
-        }
-        Ok(network)
-    });
-    Ok((Some(network.map_err(failed())?), all))
+    let (apart, inet): (Vec<_>, Vec<_>) = inet
+        .into_iter()
+        .partition(|spec| is_own_client(image, spec));
+    let mut make = |specs: Vec<&ChannelSpec>| {
+        setns::aside(|| {
+            let network = endpoints::enter_scratch_network()?;
+            for spec in specs {
+                all.insert(spec.id, endpoints::inet(&spec.endpoint)?);
+            }
+            Ok(network)
+        })
+    };
+    if !apart.is_empty() {
+        make(apart).map_err(failed())?;
+    }
+    let network = make(inet).map_err(failed())?;
+    Ok((Some(network), all))
+}
+
+/// Returns whether a channel needs a second scratch namespace, because the other end of its connection is a channel too, or
+/// will be when a listener has accepted it.
+fn is_own_client(image: &TiesImage, spec: &ChannelSpec) -> bool {
+    let (Endpoint::Tcp([local, peer]) | Endpoint::Udp([local, peer])) = spec.endpoint else {
+        return false;
+    };
+    let mut all = image.channels().map(|other| &other.endpoint);
+    let reverse = [Endpoint::Tcp([peer, local]), Endpoint::Udp([peer, local])];
+    match all.clone().any(|other| reverse.contains(other)) {
+        true => local > peer,
+        false => all.any(|other| matches!(other, Endpoint::Listener { address, .. } if address.port() == peer.port())),
+    }
 }
 
 /// Opens a pty master in the devpts instance that the processes see.
@@ -324,6 +387,21 @@ pub(crate) fn give_terminal(
     tree: &Tree,
     image: &TiesImage,
 ) -> Result<(), VesselError> {
+    if let Some(place) = tree.ties.place.as_ref().filter(|own| own.sets_foreground) {
+        let mut list = List::new();
+        let (path, group) = (
+            list.path(b"/dev/tty"),
+            list.data(&image.job.foreground.to_le_bytes()),
+        );
+        let arguments = args![libc::AT_FDCWD, path, libc::O_RDWR | libc::O_NONBLOCK, 0];
+        let terminal = list.attempt("open the terminal", libc::SYS_openat, arguments);
+        let what = "set the foreground process group";
+        list.attempt(what, libc::SYS_ioctl, args![terminal, TIOCSPGRP, group]);
+        list.attempt("close the terminal", libc::SYS_close, args![terminal]);
+        let index = tree.place_of(place.pid);
+        let root = restore.vessel(index.ok_or(VesselError::Incomplete(Kind::Ties))?)?;
+        return root.run(&list).map(drop);
+    }
     let index = tree.place_of(image.leader);
     let Some((index, slave)) = index.zip(terminal_of(tree, image.leader, restore.store)) else {
         return Ok(());
@@ -336,8 +414,8 @@ pub(crate) fn give_terminal(
 }
 
 impl PendingProxy {
-    /// Has the restore helper execute the proxy, and waits until that has closed the files of the processes. With
-    /// `leaves_cgroup` it first moves from their cgroup to the agent's, so that theirs is still theirs alone.
+    /// Has the restore helper execute the proxy. With `leaves_cgroup` it first moves from the cgroup of the processes to
+    /// the agent's, so that theirs is still theirs alone.
     pub(crate) fn start(&self, helper: &Vessel, leaves_cgroup: bool) -> Result<(), VesselError> {
         let pid = helper.pid();
         if leaves_cgroup {
@@ -366,11 +444,16 @@ impl PendingProxy {
         ];
         list.attempt("execute the proxy", libc::SYS_execveat, call);
         list.call("exit", libc::SYS_exit_group, args![1]);
-        for (vector, string) in [(arguments, name), (environment, variable)] {
-            list.set_word(vector, 0, list.address_of(string, helper.list_address()));
-        }
-        helper.execute(&list)?;
-        // The list is in the arena, which the next list of any vessel overwrites.
+        helper.execute(|address| {
+            for (vector, string) in [(arguments, name), (environment, variable)] {
+                list.set_word(vector, 0, list.address_of(string, address));
+            }
+            list
+        })
+    }
+
+    /// Waits until the proxy has started, and has closed the files of the processes.
+    pub(crate) fn wait(&self, helper: &Vessel) -> Result<(), VesselError> {
         let waited = mailbox::wait(&[self.mailbox.as_fd(), helper.pidfd()], START_LIMIT);
         waited.map_err(VesselError::agent("wait for the proxy"))?;
         match mailbox::next_sign(self.mailbox.as_fd()) {

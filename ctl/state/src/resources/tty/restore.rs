@@ -7,6 +7,8 @@ use crate::image::tree::Tree;
 use crate::resources::files::opener::access;
 use crate::resources::files::opener::status_flags;
 use crate::resources::tty::image::TerminalBytes;
+use crate::restorer::clone::CloneParams;
+use crate::restorer::clone_flags::HELPER_CLONE_FLAGS;
 use crate::restorer::error::VesselError;
 use crate::restorer::fdstore::FdStore;
 use crate::restorer::fdstore::FileRestorer;
@@ -206,7 +208,18 @@ impl Pair<'_> {
         }
         // `/dev/tty` can only be opened with a controlling terminal. The restore helper is a session leader without
         // one, so it takes this one briefly. The resulting `SIGHUP` stays blocked.
+        let helper = self.restorer.restore_helper;
+        let birth = CloneParams {
+            shares: HELPER_CLONE_FLAGS,
+            ..CloneParams::default()
+        };
+        // It must stay in the session of a recalled deputy, so a child does that.
+        let is_recalled = self.restorer.tree.ties.place.is_some();
+        let child = is_recalled.then(|| helper.spawn(birth)).transpose()?;
         let mut list = List::new();
+        if child.is_some() {
+            list.call("create a session", libc::SYS_setsid, args![]);
+        }
         let what = "take a controlling terminal";
         list.call(what, libc::SYS_ioctl, args![self.number, TIOCSCTTY, 0]);
         let path = list.path(&of.path);
@@ -216,9 +229,11 @@ impl Pair<'_> {
         let what = "give up the controlling terminal";
         list.call(what, libc::SYS_ioctl, args![opened, TIOCNOTTY, 0]);
         let call = self.restorer.lift(&mut list, opened);
-        let answers = self.restorer.restore_helper.run(&list)?;
+        let answers = child.as_ref().unwrap_or(helper).run(&list)?;
         self.restorer.keep(of.id(), answers.of(call) as u32);
-        Ok(())
+        child.map_or(Ok(()), |child| {
+            child.exit().and_then(|()| helper.reap(&child))
+        })
     }
 
     /// Encodes `struct termios2` (include/uapi/asm-generic/termbits.h).

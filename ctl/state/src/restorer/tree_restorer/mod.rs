@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The tree restorer: drives all vessels of a tree, from spawning the restore helper to the hand-over to the module.
 
+mod recall;
 pub mod steps;
 
 use crate::compat::facts::HostClocks;
@@ -102,8 +103,10 @@ pub struct TreeRestorer {
     restore_helper: Vessel,
     /// The private namespaces of the processes.
     own: Own,
-    /// The process with PID 1, until the plan reaches it. It has forked the restore helper.
+    /// The process with PID 1 or the recalled deputy, until the plan reaches it. It has forked the restore helper.
     init: Option<Vessel>,
+    /// The PID of the recalled deputy, which only the module may end.
+    recalled: Option<u32>,
     steps: VecDeque<Step>,
     /// The processes, then the future zombies, by index in the tree.
     nodes: HashMap<usize, Vessel>,
@@ -142,6 +145,12 @@ fn count(tree: &Tree) -> usize {
     tree.thread_count() + tree.zombies.len() + helpers
 }
 
+/// Returns the number of slots, with room for threads that the processes create before the freeze.
+fn slots(tree: &Tree) -> usize {
+    let count = count(tree);
+    count + count / 4 + 64 + HELPERS + count.min(1024)
+}
+
 impl TreeRestorer {
     /// Spawns the restore helper. The tree may be a survey; see [`TreeRestorer::suits`].
     pub fn spawn(tree: &Tree, options: &SpawnOptions) -> Result<Self, VesselError> {
@@ -177,9 +186,7 @@ impl TreeRestorer {
     }
 
     fn spawn_at(tree: &Tree, options: &SpawnOptions, inside: bool) -> Result<Self, VesselError> {
-        let count = count(tree);
-        // Leave room for threads that the processes create before the freeze.
-        let slots = count + count / 4 + 64 + HELPERS + count.min(1024);
+        let slots = slots(tree);
         let size = control::stub_size(slots);
         let places = layout::places(tree, size);
         let mut last = VesselError::NoGap { size };
@@ -224,10 +231,11 @@ impl TreeRestorer {
         );
         Self {
             control,
-            spawner: Some(spawned.spawner),
+            spawner: spawned.spawner,
             restore_helper,
             own,
             init: None,
+            recalled: None,
             steps: VecDeque::new(),
             nodes: HashMap::new(),
             helpers: HashMap::new(),
@@ -350,6 +358,8 @@ impl TreeRestorer {
             // Tasks created without `set_tid` must not take a PID that the tree needs.
             let last = plan::numbers(tree).last().copied();
             namespaces::restore::set_last_pid(&self.restore_helper, last.unwrap_or(1))?;
+        }
+        if self.own.is_init || self.recalled.is_some() {
             let restore_helper = self.restore_helper.spawn(CloneParams {
                 shares: clone_flags::HELPER_CLONE_FLAGS,
                 exit_signal: libc::SIGCHLD as u32,
@@ -504,7 +514,8 @@ impl TreeRestorer {
             Some(proxy) => proxy.start(&self.restore_helper, self.group.is_some())?,
             None => self.restore_helper.exit()?,
         }
-        if let Some(init) = index_of_init(tree) {
+        let recalled = self.recalled.and_then(|pid| tree.place_of(pid));
+        if let Some(init) = index_of_init(tree).or(recalled) {
             self.node(init)?.reap(&self.restore_helper)?;
         }
         for (index, image) in tree.processes.iter().enumerate() {
@@ -521,6 +532,11 @@ impl TreeRestorer {
 
     /// Restores the remaining state, after all pages have arrived and [`TreeRestorer::settle`] has run.
     pub fn finish(&mut self, tree: &Tree) -> Result<(), VesselError> {
+        // The proxy starts meanwhile. Until it has, it holds open files, which locks and watches would notice.
+        let has_locks = has_locks(tree);
+        if has_locks {
+            self.wait_for_proxy()?;
+        }
         self.restore(RestoreStage::Privileged, tree)?;
         for (index, image) in tree.processes.iter().enumerate() {
             self.node(index)?.finish(tree, index, &self.store)?;
@@ -531,10 +547,18 @@ impl TreeRestorer {
         }
         self.restore(RestoreStage::Limits, tree)?;
         self.restore(RestoreStage::Security, tree)?;
+        if !has_locks {
+            self.wait_for_proxy()?;
+        }
         self.restore(RestoreStage::Watches, tree)
     }
 
-    /// Takes the proxy after [`TreeRestorer::settle`], if the tree has ties. It is killed with the vessels.
+    fn wait_for_proxy(&self) -> Result<(), VesselError> {
+        let proxy = self.store.proxy.as_ref();
+        proxy.map_or(Ok(()), |proxy| proxy.wait(&self.restore_helper))
+    }
+
+    /// Takes the proxy after [`TreeRestorer::finish`], if the tree has ties. It is killed with the vessels.
     pub fn proxy(&mut self) -> Option<StartedProxy> {
         let pending = self.store.proxy.take();
         pending.map(|proxy| proxy.started(&self.restore_helper))
@@ -576,9 +600,17 @@ impl TreeRestorer {
 
     /// Kills all vessels and waits until their PIDs are free.
     pub fn clear(&mut self) {
-        let all = || self.nodes.values().chain(self.helpers.values());
+        let is_own = |vessel: &&Vessel| Some(vessel.pid()) != self.recalled;
+        let all = || {
+            self.nodes
+                .values()
+                .chain(self.helpers.values())
+                .filter(is_own)
+        };
         all().for_each(Vessel::kill);
-        self.restore_helper.kill();
+        Some(&self.restore_helper)
+            .filter(is_own)
+            .inspect(|helper| helper.kill());
         self.store.created.remove();
         let deadline = Instant::now() + EXIT_TIMEOUT;
         let wait = |vessel: &Vessel| {
@@ -654,6 +686,14 @@ impl TreeRestorer {
         self.released = true;
         self.store.created.release();
     }
+}
+
+/// Returns whether the tree holds any file lock or lease.
+fn has_locks(tree: &Tree) -> bool {
+    let holds = |image: &Image| {
+        !image.locks.is_empty() || image.apart.iter().any(|one| !one.locks.is_empty())
+    };
+    !tree.detached_locks.is_empty() || tree.processes.iter().any(holds)
 }
 
 /// Returns whether the process started before this host booted.

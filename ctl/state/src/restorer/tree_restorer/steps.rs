@@ -26,7 +26,10 @@ impl TreeRestorer {
             Step::Make { who, by, pid } => self.make(tree, who, by, pid),
             Step::Lead(who) => {
                 let vessel = self.vessel(who)?;
-                vessel.call("create a session", libc::SYS_setsid, args![])?;
+                // A recalled deputy leads its session already.
+                if Some(vessel.pid()) != self.recalled {
+                    vessel.call("create a session", libc::SYS_setsid, args![])?;
+                }
                 match who {
                     PlanProcess::Node(index) => match tree.processes.get(index) {
                         Some(image) => {
@@ -46,7 +49,8 @@ impl TreeRestorer {
             Step::Group { who, number } => {
                 let vessel = self.vessel(who)?;
                 let what = "join a process group";
-                let number = vessel.name_of(tree, number)?;
+                let deputy = tree.ties.place.as_ref().filter(|own| own.pid == number);
+                let number = vessel.name_of(tree, deputy.map_or(number, |own| own.group))?;
                 vessel.call(what, libc::SYS_setpgid, args![0, number])?;
                 Ok(())
             }
@@ -116,10 +120,12 @@ impl TreeRestorer {
         if tree.is_init(pid) && !vessel.inner().is_empty() {
             pidns::restore::begin(&vessel, tree)?;
         }
-        self.unlisted.extend(image.map(|_| Unregistered {
-            pid: vessel.pid(),
-            depth: vessel.inner().len(),
-        }));
+        let is_new = Some(vessel.pid()) != self.recalled;
+        self.unlisted
+            .extend(image.filter(|_| is_new).map(|_| Unregistered {
+                pid: vessel.pid(),
+                depth: vessel.inner().len(),
+            }));
         if let Some((groups, image)) = self.state.groups.as_ref().zip(image) {
             groups.admit(image.pid(), vessel.pid())?;
         }

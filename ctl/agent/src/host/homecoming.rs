@@ -1,0 +1,94 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Restores a process that comes home in the task of its deputy.
+
+use crate::host::common::failure;
+use crate::host::destination::HostDestination;
+use crate::host::destination::VesselSession;
+use crate::host::machine::HostMachine;
+use crate::ties::homecoming::AwaitedDeputy;
+use pmig_proto::Failure;
+use pmig_proto::FailureCode;
+use pmig_proto::Role;
+use pmig_state::image::tree::Tree;
+use pmig_state::resources::ties::homecoming::Homecoming;
+use pmig_state::resources::ties::listeners;
+use pmig_state::restorer::tree_restorer::TreeRestorer;
+use std::io;
+
+impl HostMachine {
+    fn deputy_of(&self, tree: &Tree) -> Option<AwaitedDeputy> {
+        AwaitedDeputy::of(self.ties.as_ref()?, tree.ties.image.as_ref()?)
+    }
+
+    /// If the deputy of `tree` is here, gives the processes its listeners, which have their ports.
+    pub(super) fn return_listeners(&self, tree: &mut Tree) {
+        if self.deputy_of(tree).is_some() {
+            listeners::return_home(tree);
+        }
+    }
+}
+
+impl HostDestination {
+    /// Builds the frozen `tree` in its deputy's place, if that is here. Returns whether it has.
+    pub(super) fn build_at_home(&mut self, tree: &mut Tree) -> bool {
+        let Some(mut deputy) = self.machine.deputy_of(tree) else {
+            return false;
+        };
+        match self.replace_deputy(tree, &mut deputy) {
+            Ok(vessels) => {
+                (self.vessels, self.deputy) = (vessels, Some(deputy));
+                // The processes stay in the deputy's cgroup.
+                self.group = None;
+                self.note = Some(pmig_proto::CAME_HOME.to_owned());
+                true
+            }
+            Err(reason) => {
+                tree.ties.place = None;
+                let text = "the process runs beside its deputy, and is still relayed";
+                let earlier = self
+                    .note
+                    .take()
+                    .map(|note| format!("{note}; "))
+                    .unwrap_or_default();
+                self.note = Some(format!("{earlier}{text}: {}", reason.message));
+                false
+            }
+        }
+    }
+
+    fn replace_deputy(
+        &self,
+        tree: &mut Tree,
+        deputy: &mut AwaitedDeputy,
+    ) -> Result<VesselSession, Failure> {
+        let refused = |why: io::Error| Failure::new(FailureCode::RestoreFailed, why.to_string());
+        let is_plain = self.options.surroundings.is_none() && tree.guest.is_none();
+        let image = tree.ties.image.as_ref().filter(|_| is_plain);
+        let image = image.ok_or_else(|| {
+            io::Error::other(
+                "it has mounts of its own, or comes from a peer that is restricted to users",
+            )
+        });
+        let homecoming = image.and_then(|image| Homecoming::begin(tree, image, deputy.pid));
+        let homecoming = homecoming.map_err(refused)?;
+        tree.ties.place = Some(homecoming.place());
+        let mut kernel = self.machine.open_outside()?;
+        let session = kernel.session_new(Role::Destination.into(), self.migration)?;
+        let restorer = TreeRestorer::recall(tree, deputy.pid, &self.options, |vessel, stub| {
+            deputy.recall(self.migration, homecoming.mailboxes())?;
+            homecoming.recall(kernel.as_mut(), session, vessel, stub)
+        });
+        let failed = failure(FailureCode::RestoreFailed);
+        let mut vessels = VesselSession {
+            kernel,
+            session,
+            restorer: restorer.map_err(&failed)?,
+        };
+        vessels.block_packets(tree)?;
+        vessels
+            .restorer
+            .build(tree, &self.copies)
+            .map_err(&failed)?;
+        Ok(vessels)
+    }
+}

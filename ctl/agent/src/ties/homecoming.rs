@@ -1,0 +1,81 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The record of a deputy whose process comes home. It is not served while its task is a vessel.
+
+use crate::ties::record::End;
+use crate::ties::record::Key;
+use crate::ties::record::Recall;
+use crate::ties::record::Record;
+use crate::ties::table::TieTable;
+use pmig_proto::MigrationId;
+use pmig_proto::Role;
+use pmig_relay::program;
+use pmig_state::resources::ties::image::TiesImage;
+use std::io;
+use std::sync::Arc;
+
+/// A deputy of this host whose process arrives. Unless it is [kept](Self::keep), dropping it serves the deputy again.
+#[derive(Debug)]
+pub(crate) struct AwaitedDeputy {
+    table: Arc<TieTable>,
+    key: Key,
+    pub(crate) pid: u32,
+    is_recalled: bool,
+}
+
+impl AwaitedDeputy {
+    /// Returns the deputy of the relay in `image`, if it is here and the source had the process.
+    pub(crate) fn of(table: &Arc<TieTable>, image: &TiesImage) -> Option<Self> {
+        let origin = image.state.origin.as_ref()?;
+        let record = table.get((origin.migration, Role::Source))?;
+        let is_current = matches!(record.end, End::Deputy { epoch, .. } if origin.epoch > epoch);
+        let is_there = record.process.open().is_some() && program::is_run_by(record.process.pid);
+        (is_current && is_there && record.is_active && !image.state.is_severed).then(|| Self {
+            table: table.clone(),
+            key: record.key(),
+            pid: record.process.pid,
+            is_recalled: false,
+        })
+    }
+
+    /// Before `migration` recalls the deputy.
+    pub(crate) fn recall(&mut self, migration: MigrationId, mailboxes: [u64; 2]) -> io::Result<()> {
+        self.is_recalled = true;
+        self.table.withdraw(self.key);
+        let recall = Recall {
+            by: Some(migration),
+            mailboxes,
+        };
+        self.table
+            .update(self.key, false, |record| record.recall = Some(recall))
+    }
+
+    /// Leaves the record to the [commit](super::transition).
+    pub(crate) fn keep(mut self) {
+        self.is_recalled = false;
+    }
+}
+
+impl Drop for AwaitedDeputy {
+    fn drop(&mut self) {
+        if self.is_recalled {
+            resume(&self.table, self.key);
+        }
+    }
+}
+
+/// Returns the migration that has recalled a deputy, and may yet succeed.
+pub(super) fn recalled_by(record: &Record) -> Option<MigrationId> {
+    record.recall.as_ref()?.by
+}
+
+/// Serves a deputy again, whose process has not come home after all.
+pub(super) fn resume(table: &TieTable, key: Key) {
+    let updated = table.update(key, false, |record| {
+        record.is_active = true;
+        record.recall.iter_mut().for_each(|recall| recall.by = None);
+    });
+    if let Err(error) = updated {
+        tracing::warn!(%error, "cannot update the record of a relay");
+    }
+    table.release(key);
+}
