@@ -11,6 +11,7 @@ mod counted;
 mod goals;
 mod page;
 mod plot;
+mod relays;
 mod rival;
 mod stalls;
 mod statistics;
@@ -39,6 +40,7 @@ use busy::Work;
 use counted::Counts;
 use counted::Gap;
 use goals::Goal;
+use relays::RelayRow;
 use rival::Criu;
 use statistics::Ratio;
 use victim::Victim;
@@ -74,6 +76,9 @@ struct Arguments {
     /// Only see how long clients of servers wait
     #[arg(long, conflicts_with_all = ["counted", "working"])]
     clients: bool,
+    /// Only measure relays and what ties add to the downtime
+    #[arg(long, conflicts_with_all = ["counted", "working", "clients", "only"])]
+    relays: bool,
     /// Only compare subjects between two guests, or servers, whose names contain this
     #[arg(long, value_name = "TEXT", conflicts_with_all = ["counted", "working"])]
     only: Option<String>,
@@ -123,6 +128,9 @@ struct Results {
     stalls: Vec<Gap>,
     /// Out of so many measurements.
     clients_runs: u32,
+    /// What ties cost, out of so many pairs.
+    relays: Vec<RelayRow>,
+    relay_pairs: u32,
 }
 
 fn main() -> Result<ExitCode> {
@@ -139,9 +147,10 @@ fn main() -> Result<ExitCode> {
         counted,
         working,
         clients,
+        relays,
         ..
     } = arguments;
-    let all = !(counted || working || clients || arguments.only.is_some());
+    let all = !(counted || working || clients || relays || arguments.only.is_some());
     if counted || all {
         results.counts = counted::count(&rig, &arguments.criu)?;
         save(&arguments, &mut results)?;
@@ -165,6 +174,11 @@ fn main() -> Result<ExitCode> {
             results.stalls.extend(gaps);
             save(&arguments, &mut results)?;
         }
+    }
+    if relays || all {
+        results.relays = relays::measure(&rig, arguments.pairs)?;
+        results.relay_pairs = arguments.pairs;
+        save(&arguments, &mut results)?;
     }
     println!("{}", page::text(&results));
     if let Some(path) = &arguments.page {
@@ -249,19 +263,7 @@ fn compare(
     // The first of each takes longer: programs are read from disk, and the kernel makes its caches.
     ours()?;
     theirs()?;
-    let mut pairs = Vec::new();
-    for turn in 0..count {
-        pairs.push(match turn % 2 {
-            0 => {
-                let own = ours()?;
-                (own, theirs()?)
-            }
-            _ => {
-                let other = theirs()?;
-                (ours()?, other)
-            }
-        });
-    }
+    let pairs = statistics::in_turns(count, ours, theirs)?;
     let (own, other): (Vec<f64>, Vec<f64>) = pairs.iter().copied().unzip();
     Ok(Row {
         subject: subject.to_owned(),
@@ -298,15 +300,7 @@ impl Phases {
 
 /// Compares the rate at which pages are sent with that of iperf3 between the same guests.
 fn stream(cluster: &Cluster, agents: &Agents<'_>, pairs: u32) -> Result<Ratio> {
-    const SIZE: &str = "size=128";
     let (node1, node2) = (cluster.guest(0), cluster.guest(1));
-    let ours = || -> Result<f64> {
-        let victim = Victim::start(cluster, SIZE)?;
-        let report: Value = serde_json::from_str(&agents.migrate(0, victim.pid, 1)?)?;
-        victim.finish(cluster)?;
-        let bytes = report["bytes"].as_f64().context("no bytes")?;
-        Ok(bytes * 8.0 / phase(&report, "transfer")?)
-    };
     let raw = || -> Result<f64> {
         node2.run_ok("iperf3 --server --one-off --daemon")?;
         let told = node1.run_ok_within(
@@ -317,15 +311,15 @@ fn stream(cluster: &Cluster, agents: &Agents<'_>, pairs: u32) -> Result<Ratio> {
         let rate = &told["end"]["sum_received"]["bits_per_second"];
         rate.as_f64().context("iperf3 tells no rate")
     };
-    let mut all = Vec::new();
-    for turn in 0..pairs {
-        all.push(match turn % 2 {
-            0 => (ours()?, raw()?),
-            _ => {
-                let other = raw()?;
-                (ours()?, other)
-            }
-        });
-    }
-    Ok(Ratio::of(&all))
+    let ours = || page_rate(cluster, agents, "size=128");
+    Ok(Ratio::of(&statistics::in_turns(pairs, ours, raw)?))
+}
+
+/// Returns the bits per second at which the pages of a victim are sent.
+fn page_rate(cluster: &Cluster, agents: &Agents<'_>, options: &str) -> Result<f64> {
+    let victim = Victim::start(cluster, options)?;
+    let report: Value = serde_json::from_str(&agents.migrate(0, victim.pid, 1)?)?;
+    victim.finish(cluster)?;
+    let bytes = report["bytes"].as_f64().context("no bytes")?;
+    Ok(bytes * 8.0 / phase(&report, "transfer")?)
 }

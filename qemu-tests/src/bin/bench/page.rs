@@ -161,6 +161,29 @@ pub(crate) fn text(results: &Results) -> String {
         );
     }
     text.push_str(&stalls(results));
+    text.push_str(&relays(results));
+    text
+}
+
+/// What ties cost.
+fn relays(results: &Results) -> String {
+    if results.relays.is_empty() {
+        return String::new();
+    }
+    let mut text = format!(
+        "\nThe cost of [ties](home-node.md) between two guests, with TLS; medians of {} pairs. Downtime is that which `pmigctl`\n\
+         reports for `sleep`. A round trip is one byte from Python to `cat` and back.\n\n\
+         | metric | value | compared with | ratio (95 % interval of the median) |\n|---|---|---|---|\n",
+        results.relay_pairs
+    );
+    for row in &results.relays {
+        let (metric, unit, ratio) = (&row.metric, &row.unit, interval(&row.ratio));
+        let _ = writeln!(
+            text,
+            "| {metric} | {:.1} {unit} | {:.1} {unit} | {ratio} |",
+            row.value, row.baseline
+        );
+    }
     text
 }
 

@@ -2,6 +2,7 @@
 
 //! What pairs of measurements say.
 
+use anyhow::Result;
 use serde::Deserialize;
 use serde::Serialize;
 
@@ -26,6 +27,19 @@ pub(crate) fn share(all: &[f64], part: f64) -> f64 {
     all.sort_by(f64::total_cmp);
     let place = (all.len() as f64 * part) as usize;
     all.get(place).copied().unwrap_or(f64::NAN)
+}
+
+/// Takes `count` pairs of measurements in the order A B B A, because the speed of emulated guests drifts.
+pub(crate) fn in_turns(
+    count: u32,
+    mut own: impl FnMut() -> Result<f64>,
+    other: impl Fn() -> Result<f64>,
+) -> Result<Vec<(f64, f64)>> {
+    let pair = |turn| match turn % 2 {
+        0 => Ok((own()?, other()?)),
+        _ => other().and_then(|first| Ok((own()?, first))),
+    };
+    (0..count).map(pair).collect()
 }
 
 /// The ratio of the first to the second of a pair.
