@@ -6,6 +6,7 @@ use anyhow::bail;
 use anyhow::ensure;
 use anyhow::Result;
 use qemu_tests::agents::TOOL;
+use qemu_tests::case::skip;
 use qemu_tests::counted::Counted;
 use qemu_tests::Case;
 use qemu_tests::Cluster;
@@ -48,6 +49,13 @@ pub(crate) fn cases() -> Vec<Case> {
 }
 
 fn cost(cluster: &Cluster) -> Result<()> {
+    if cluster
+        .guest(0)
+        .run_ok("uname -r")?
+        .ends_with("-pmig-debug")
+    {
+        return skip("the limits are those of the stock kernel");
+    }
     let counted = Counted::start(cluster)?;
     for (strategy, most) in DOWNTIMES {
         // What else goes on in the guest only adds to it: after one boot of eight it was nearly as much again.

@@ -183,7 +183,9 @@ fn shared_out(cluster: &Cluster) -> Result<()> {
 
 /// Emulated processors take a minute to list all modules of the kernel.
 fn hide_drivers(guest: &Guest) -> Result<()> {
-    let hide = "mount -t tmpfs none /usr/lib/modules/$(uname -r)/kernel/drivers";
+    // The debug kernel has no modules.
+    let hide =
+        "d=/usr/lib/modules/$(uname -r)/kernel/drivers; [ ! -d $d ] || mount -t tmpfs none $d";
     guest.run_ok(hide).map(drop)
 }
 

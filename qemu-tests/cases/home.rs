@@ -18,12 +18,35 @@ use crate::cases::workload::PROGRAMS;
 /// How long the script may take between two requests.
 const PATIENCE: Duration = Duration::from_secs(900);
 
+/// Debian's programs: a name, what moves, and the script.
+const PROGRAM_TOURS: [(&str, &str, &str); 7] = [
+    (
+        "login",
+        "vim or top in an ssh login",
+        "home_programs.py login",
+    ),
+    (
+        "redis",
+        "redis-cli in a transaction",
+        "home_programs.py redis",
+    ),
+    (
+        "postgres",
+        "psql with a temporary table",
+        "home_programs.py postgres",
+    ),
+    ("xz", "xz behind tar", "home_programs.py xz"),
+    ("mpi", "mpirun with two ranks", "home_programs.py mpi"),
+    ("xterm", "xterm on Xvfb", "home_programs.py xterm"),
+    ("make", "one compiler of make -j4", "home_programs.py make"),
+];
+
 fn case(name: &str, script: &'static str) -> Case {
     Case::new(name, move |cluster: &Cluster| play(cluster, script)).timeout(240)
 }
 
 pub(crate) fn cases() -> Vec<Case> {
-    vec![
+    let mut all = vec![
         case(
             "home_c1: a job of an interactive shell keeps its terminal and job control, over two more hosts and back",
             "home_terminal.py job",
@@ -61,8 +84,22 @@ pub(crate) fn cases() -> Vec<Case> {
         )
         .shares_agents(),
         case(
+            "home_listeners: listeners on wildcard and loopback addresses serve the clients of both hosts",
+            "home_streams.py listeners",
+        )
+        .shares_agents(),
+        case(
             "home_passing: pipes and sockets that are passed over a relayed socket are relayed, and other files truncate",
             "home_streams.py passing",
+        )
+        .shares_agents(),
+        case(
+            "home_return: a process takes its deputy's place and files with all that was in transit, and failures leave the deputy",
+            "home_return.py place",
+        ),
+        case(
+            "home_return_jobs: a stopped job and a shell come home into their process groups, unless a PID is in use",
+            "home_return.py jobs",
         )
         .shares_agents(),
         case(
@@ -113,8 +150,15 @@ pub(crate) fn cases() -> Vec<Case> {
         )
         .thorough()
         .timeout(3600),
-        case("home_programs: redis-cli, an X client and a compiler of make move", "home_programs.py everyday").thorough().timeout(600),
-    ]
+    ];
+    let tour = |(name, what, script)| {
+        let name = format!(
+            "home_programs_{name}: {what} moves, moves to a third host, comes back and ends right"
+        );
+        case(&name, script).guests(3).thorough().timeout(600)
+    };
+    all.extend(PROGRAM_TOURS.map(tour));
+    all
 }
 
 /// Runs a script and carries out its requests.

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! A login node that is rebooted while a user's jobs run.
+//! A login node that is rebooted while users' jobs run.
 
 use std::time::Duration;
 
@@ -9,14 +9,13 @@ use anyhow::Context;
 use anyhow::Result;
 use qemu_tests::Case;
 use qemu_tests::Cluster;
+use qemu_tests::Guest;
+use qemu_tests::Running;
 
 use crate::cases::drain::install;
 use crate::cases::workload::PROGRAMS;
 
 const PATIENCE: Duration = Duration::from_secs(120);
-const LOG_IN: &str = "ssh-keygen -q -t ed25519 -N '' -f /tmp/key && install -d -o user ~user/.ssh && \
-    install -o user /tmp/key.pub ~user/.ssh/authorized_keys && systemctl start ssh && \
-    exec ssh -tt -q -i /tmp/key -o StrictHostKeyChecking=no -o UserKnownHostsFile=/dev/null user@localhost";
 /// Saves the volatile journal after the sessions have stopped.
 const KEEP_JOURNAL: &str = "systemd-run --quiet --unit keep-journal -p RemainAfterExit=yes -p Before=systemd-logind.service \
     -p ExecStop='journalctl -o short-monotonic' -p StandardOutput=file:/root/journal true";
@@ -30,16 +29,27 @@ const JOBS: [&str; 5] = [
 ];
 
 pub(crate) fn cases() -> Vec<Case> {
-    vec![Case::new(
-        "home_c10: the six jobs of a login outlive a reboot of their host, and its terminal can be attached",
-        reboot,
-    )
-    .systemd()
-    .spoils()
-    .timeout(400)]
+    vec![
+        Case::new(
+            "home_c10: the six jobs of a login outlive a reboot of their host, and its terminal can be attached",
+            six_jobs,
+        )
+        .systemd()
+        .spoils()
+        .timeout(400),
+        Case::new(
+            "home_users: the jobs of six users outlive a reboot of their host, and each attaches to his terminal",
+            six_users,
+        )
+        .systemd()
+        .spoils()
+        .thorough()
+        .timeout(900),
+    ]
 }
 
-fn reboot(cluster: &Cluster) -> Result<()> {
+/// Installs pmig so that a shutdown drains the first guest.
+fn prepare(cluster: &Cluster) -> Result<()> {
     let (node1, node2) = (cluster.guest(0), cluster.guest(1));
     cluster.with_trust()?;
     install(
@@ -59,18 +69,28 @@ fn reboot(cluster: &Cluster) -> Result<()> {
         systemctl daemon-reload",
     )?;
     node1.run_ok(KEEP_JOURNAL)?;
-    let mut login = node1
-        .command(["/bin/bash", "-c", LOG_IN])
-        .piped_input()
-        .spawn()?;
-    let jobs = format!("{}\n{PROGRAMS}/home_job.py ticks\n", JOBS.join("\n"));
+    node1.run_ok("ssh-keygen -q -t ed25519 -N '' -f /tmp/key && systemctl start ssh")?;
+    Ok(())
+}
+
+/// Logs in, and starts `jobs` and one in the foreground.
+fn log_in(guest: &Guest, user: &str, jobs: &[&str]) -> Result<Running> {
+    let script = format!(
+        "install -d -o {user} ~{user}/.ssh && install -o {user} /tmp/key.pub ~{user}/.ssh/authorized_keys && \
+         exec ssh -tt -q -i /tmp/key -o StrictHostKeyChecking=no -o UserKnownHostsFile=/dev/null {user}@localhost"
+    );
+    let command = guest.command(["/bin/bash", "-c", &script]);
+    let mut login = command.piped_input().spawn()?;
+    let jobs = format!("{}\n{PROGRAMS}/home_job.py ticks\n", jobs.join("\n"));
     login.write(format!("mkdir work; cd work\n{jobs}").as_bytes())?;
     login.wait_for_line("tick 2.", PATIENCE)?;
-    let has_all = "[ $(pgrep -u user -cfx '(/usr/bin/)?sleep 900[1-5]') = 5 ]";
-    node1.wait_until(60, has_all)?;
-    login.leave()?;
-    node1.reboot_wait()?;
+    Ok(login)
+}
 
+/// Reboots the first guest. Afterwards the second has no ties left, and `check` succeeds there.
+fn reboot(cluster: &Cluster, check: &str) -> Result<()> {
+    let (node1, node2) = (cluster.guest(0), cluster.guest(1));
+    node1.reboot_wait()?;
     let whole = node1.run_ok("cat /root/journal")?;
     std::fs::write(cluster.logs().join("node1.journal"), whole)?;
     let journal = node1.run_ok("grep -v time_us /root/journal | tail -200")?;
@@ -78,16 +98,23 @@ fn reboot(cluster: &Cluster) -> Result<()> {
         journal.contains("Stopped session-") && !journal.contains("Stopping timed out"),
         "a deputy has held up the shutdown\n{journal}"
     );
-    let told = || format!("{journal}\n{:?}", node2.run_ok("ps -fu user; pmigctl ties"));
+    let told = || {
+        format!(
+            "{journal}\n{:?}",
+            node2.run_ok("ps -ef | tail -30; pmigctl ties")
+        )
+    };
     node2
         .wait_until(60, "[ -z \"$(ls /var/lib/pmig/ties)\" ]")
         .with_context(told)?;
-    node2
-        .run_ok(&format!("{has_all} && ! pgrep -u user sshd"))
-        .with_context(told)?;
-    let pid = node2.run_ok("pgrep -x home_job.py").with_context(told)?;
-    let attach = format!("exec script -qec 'setpriv --reuid user --regid user --init-groups /usr/sbin/pmigctl attach {pid}' /dev/null");
-    let mut terminal = node2
+    node2.run_ok(check).with_context(told).map(drop)
+}
+
+/// Has a user attach to his job in the foreground, talk to it and end it.
+fn attach(guest: &Guest, user: &str) -> Result<()> {
+    let pid = guest.run_ok(&format!("pgrep -u {user} -x home_job.py"))?;
+    let attach = format!("exec script -qec 'setpriv --reuid {user} --regid {user} --init-groups /usr/sbin/pmigctl attach {pid}' /dev/null");
+    let mut terminal = guest
         .command(["/bin/bash", "-c", &attach])
         .piped_input()
         .spawn()?;
@@ -97,4 +124,28 @@ fn reboot(cluster: &Cluster) -> Result<()> {
     terminal.write(b"\x03")?;
     terminal.wait_for_line("detached: the process has ended", PATIENCE)?;
     Ok(())
+}
+
+fn six_jobs(cluster: &Cluster) -> Result<()> {
+    prepare(cluster)?;
+    let login = log_in(cluster.guest(0), "user", &JOBS)?;
+    let has_all = "[ $(pgrep -u user -cfx '(/usr/bin/)?sleep 900[1-5]') = 5 ]";
+    cluster.guest(0).wait_until(60, has_all)?;
+    login.leave()?;
+    reboot(cluster, &format!("{has_all} && ! pgrep -u user sshd"))?;
+    attach(cluster.guest(1), "user")
+}
+
+fn six_users(cluster: &Cluster) -> Result<()> {
+    prepare(cluster)?;
+    let users: Vec<String> = (1..=6).map(|number| format!("user{number}")).collect();
+    for (uid, user) in (1001..).zip(&users) {
+        let add = format!("useradd --uid {uid} --create-home --shell /bin/bash {user}");
+        cluster.in_each_guest(|_, guest| guest.run_ok(&add))?;
+        log_in(cluster.guest(0), user, &[])?.leave()?;
+    }
+    reboot(cluster, "[ $(pgrep -cx home_job.py) = 6 ]")?;
+    users
+        .iter()
+        .try_for_each(|user| attach(cluster.guest(1), user))
 }

@@ -132,7 +132,7 @@ def calls():
     assert run(1, f"ls -A {JOB}") == ""
 
     # At home again it has the files themselves, and the server ends.
-    job.move(0, "parent", "pipe")
+    job.come_home()
     until(0, "! pgrep -x pmig-export")
     job("os.stat('.').st_dev, os.getcwd(), os.pread(big.fileno(), 4 << 20, 0) == data", (JOB.stat().st_dev, f"{JOB}/a", True))
     job.end()
@@ -175,7 +175,7 @@ def locks():
         job("_ = signal.signal(signal.SIGALRM, lambda *_: open('/nowhere'))")
         job("signal.setitimer(signal.ITIMER_REAL, 0.5); fcntl.lockf(later, fcntl.LOCK_SH)", "ENOENT")
         job.tell("fcntl.lockf(later, fcntl.LOCK_SH)")
-        until(2, f"grep -q request_wait_answer /proc/{job.pid}/wchan")
+        until(2, f"grep -q -e fuse_setlk -e fuse_file_lock /proc/{job.pid}/stack")
         # It comes home while it waits, and its locks stay the server's.
         job.move(0, *TIES)
     assert job.answer() is None and is_locked("later", fcntl.lockf)
@@ -208,7 +208,8 @@ def faults():
     ask("await-death", 1)
     ask("start", 1)
     job("log.write(b'')", 0)
-    (job.pid,), job.host = [one["pid"] for one in relays(0) if not one["is_home"]], 0
+    job("socket.gethostname()", "node1")
+    job.pid, job.host = job.home_pid, 0
     job.move(1, *TIES)
 
     # Only the files are severed, since the script needs the pipes.

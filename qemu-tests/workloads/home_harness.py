@@ -9,6 +9,7 @@ import os
 import pty
 import re
 import select
+import socket
 import struct
 import subprocess
 import sys
@@ -57,19 +58,38 @@ def relays(host):
     return json.loads(run(host, f"{TOOL} --json ties"))["relays"]
 
 
+def tcp_pair(host):
+    with socket.create_server((host, 0), family=socket.AF_INET6 if ":" in host else socket.AF_INET) as server:
+        client = socket.create_connection(server.getsockname()[:2])
+        return server.accept()[0], client
+
+
 class Moved:
     """A process, wherever it is."""
 
     def __init__(self, pid):
         self.home_pid, self.pid, self.host = pid, pid, 0
+        self.options = ""
 
     def move(self, to, *kinds):
-        """Migrates it with default flags, and checks which kinds of ties it is said to have."""
-        report = json.loads(run(self.host, f"{TOOL} --json migrate {self.pid} node{to + 1}"))
+        """Migrates it with default flags unless there are options, and checks which kinds of ties it is said to have."""
+        report = json.loads(run(self.host, f"{TOOL} --json migrate {self.options} {self.pid} node{to + 1}"))
         told = {tie["kind"] for tie in report["ties"]}
-        assert told == set(kinds), report
+        assert told == set(kinds), (report["ties"], report["notes"])
         self.pid, self.host = report["destination_pid"], to
+        self.notes = report["notes"]
         return self
+
+    def come_home(self):
+        """Migrates it into the place of its deputy."""
+        self.move(0)
+        assert self.pid == self.home_pid and "pmig-relay" not in os.readlink(f"/proc/{self.pid}/exe"), self.notes
+        assert all(one["pid"] != self.pid or one["ties"] == ["files"] for one in relays(0))
+        return self
+
+    def visit(self, host, *kinds):
+        """Migrates it to any host. At home it has no ties."""
+        return self.move(host, *kinds) if host else self.come_home()
 
     def wait_for_state(self, letters):
         until(self.host, f"grep -q ^State:.[{letters}] /proc/{self.pid}/status")

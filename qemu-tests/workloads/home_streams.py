@@ -13,6 +13,7 @@ import threading
 import time
 import zlib
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from pathlib import Path
 
 from home_harness import (
@@ -26,6 +27,7 @@ from home_harness import (
     relays,
     run,
     state,
+    tcp_pair,
     until,
     wait_for,
 )
@@ -44,7 +46,7 @@ def pipelines():
         until(0, f"grep -qx seq /proc/{moved.pid}/comm")
         moved.move(1, "parent", "pipe")
         output = pipeline.stdout.read(500_000)
-        moved.move(0, "parent", "pipe")
+        moved.come_home()
         output += pipeline.stdout.read()
         lines = "".join(f"{number}\n" for number in range(1, 400_001)).encode()
         assert output == lines + b"0 0\n" and Path(log.name).read_bytes() == first + lines
@@ -62,12 +64,6 @@ def pipelines():
     assert yes.stdout.read(200_000) == b"y\n" * 100_000
     yes.stdout.close()
     assert yes.wait() == -signal.SIGPIPE
-
-
-def tcp_pair(host):
-    with socket.create_server((host, 0), family=socket.AF_INET6 if ":" in host else socket.AF_INET) as server:
-        client = socket.create_connection(server.getsockname()[:2])
-        return server.accept()[0], client
 
 
 def udp_pair(host):
@@ -123,7 +119,7 @@ def sockets():
     before = [exchange(end, b"describe") for end in ends]
     moved = Moved(child.pid)
     for host in (1, 0):
-        moved.move(host, "parent", "pipe", "unix-socket", "connection")
+        moved.visit(host, "parent", "pipe", "unix-socket", "connection")
         assert [exchange(end, b"describe") for end in ends] == before
         for end, _ in messages:
             for size in (1, 3000, 20):
@@ -148,6 +144,50 @@ def sockets():
         assert late.connect_ex(served) != 0
 
 
+def listeners():
+    job, address = Evaluator("/"), own_address()
+    job("wild, loop = (socket.create_server((host, 0)) for host in ('', '127.0.0.1'))")
+    job("dual = socket.create_server(('', 0), family=socket.AF_INET6, dualstack_ipv6=True)")
+    job("wild.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)")
+    job.tell("[one.getsockname()[1] for one in (wild, loop, dual)]")
+    wild, loop, dual = job.answer()
+    targets = [("wild", address, wild), ("loop", "127.0.0.1", loop), ("dual", "::1", dual), ("dual", address, dual)]
+
+    def serves_home():
+        for name, host, port in targets:
+            client = socket.create_connection((host, port))
+            job(f"end = {name}.accept()[0]; held = [*globals().get('held', []), end]")
+            seen = [(one[0] if ":" in host or name != "dual" else f"::ffff:{one[0]}", one[1]) for one in (client.getpeername(), client.getsockname())]
+            job("[end.getsockname()[:2], end.getpeername()[:2]]", seen)
+            job("end.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE)", int(name == "wild"))
+            clients.append(client)
+        for client in clients:
+            client.sendall(b"ping")
+        job("{one.send(one.recv(4).upper()) for one in held}", {4})
+        assert {client.recv(4) for client in clients} == {b"PING"}
+
+    def serves_its_host():
+        job.tell("loop.accept()[0].recv(9)")
+        run(job.host, f"echo local >/dev/tcp/127.0.0.1/{loop}")
+        assert job.answer() == b"local\n"
+
+    # It has yet to accept the first client.
+    clients, early = [], socket.create_connection((address, wild))
+    early.sendall(b"early")
+    for host, kinds in ((1, ()), (0, ()), (1, ("connection",))):
+        job.visit(host, "parent", "pipe", "listener", *kinds)
+        if not clients:
+            job("wild.accept()[0].recv(9)", b"early")
+        serves_home()
+        serves_its_host()
+    # The next client finds out that it was closed, and frees its port.
+    job("loop.close()")
+    with socket.create_connection(("127.0.0.1", loop)) as late, suppress(ConnectionResetError):
+        assert late.recv(1) == b""
+    until(0, f"! ss -Hltn sport {loop} | grep -q .")
+    job.end()
+
+
 def passing():
     own, theirs = socket.socketpair()
     own.settimeout(PATIENCE)
@@ -164,20 +204,21 @@ def passing():
     job("reader, sink = os.pipe(); socket.send_fds(end, [b'back'], [reader]); os.close(reader)")
     data, (back,), flags, _ = socket.recv_fds(own, 9, 1)
     assert (data, flags) == (b"back", 0)
+    socket.send_fds(own, [b"memory"], [os.memfd_create("stays")])
+    job("data, files, flags, _ = socket.recv_fds(end, 9, 1)")
+    job("data, bool(flags & socket.MSG_CTRUNC), {os.read(file, 1) for file in files}", (b"memory", True, {b""}))
+
     for host in (0, None):
         os.write(writer, b"down")
         near.send(b"packet")
         job("os.write(sink, os.read(source, 9)), os.write(packets, os.read(packets, 9))", (4, 6))
         assert (os.read(back, 9), near.recv(9)) == (b"down", b"packet")
         if host is not None:
-            job.move(host, "parent", "pipe", "unix-socket")
+            job.come_home()
     os.close(writer)
     job("os.read(source, 9), os.close(sink)", (b"", None))
     assert os.read(back, 9) == b""
 
-    socket.send_fds(own, [b"memory"], [os.memfd_create("stays")])
-    job("data, files, flags, _ = socket.recv_fds(end, 9, 1)")
-    job("data, bool(flags & socket.MSG_CTRUNC), {os.read(file, 1) for file in files}", (b"memory", True, {b""}))
     job.end()
     assert near.recv(9) == b""
 
@@ -201,10 +242,10 @@ def refusals():
         ask("start", host)
         is_refused(code)
         run(host, "umount /pmig/pmig-relay")
-    rule = "chain input { type filter hook input priority 0; tcp dport 7788 reject with tcp reset; };"
-    run(0, f"nft 'table ip home {{ {rule} }}'")
+    rule = "ipproto tcp dport 7788 unreachable"
+    run(1, f"ip rule add {rule}")
     is_refused("home-unreachable")
-    run(0, "nft delete table ip home")
+    run(1, f"ip rule delete {rule}")
 
     moved.move(1, "parent", "connection")
     wait_for(lambda: relays(0)[0]["connected"], "the relay")
@@ -218,6 +259,15 @@ def refusals():
         is_refused("relay-busy")
     child.terminate()
     assert child.wait() == -signal.SIGTERM
+
+    # It can have no deputy, and its parent must not see it killed unless the user accepts that.
+    child = subprocess.Popen(["unshare", "--net", "sleep", "1000"], **quiet)
+    until(0, f"grep -qx sleep /proc/{child.pid}/comm")
+    moved = Moved(child.pid)
+    is_refused("parent-waits")
+    assert "[parent-changes]" in run(0, f"{TOOL} migrate --home=never {child.pid} node2")
+    assert child.wait() == -signal.SIGKILL
+    run(1, f"kill {child.pid}")
 
 
 def pump(write, read, total, allowed):
@@ -289,4 +339,4 @@ def faults(mebibytes, count):
     assert child.wait() == 0
 
 
-main({"pipelines": pipelines, "sockets": sockets, "passing": passing, "refusals": refusals, "faults": faults})
+main({"pipelines": pipelines, "sockets": sockets, "listeners": listeners, "passing": passing, "refusals": refusals, "faults": faults})

@@ -39,7 +39,7 @@ def job():
     code, text = ask("run", 0, f"{TOOL} migrate --home=never {moved.pid} node2")
     assert code != 0 and "[controlling-terminal]" in text, text
     for turn, host in enumerate((1, 2, 0)):
-        moved.move(host, *TIES)
+        moved.visit(host, *TIES)
         terminal.type(f"line{turn}\n")
         terminal.expect(rf"got line{turn} on node{host + 1}, tty True, parent {terminal.pid}\.")
         terminal.resize(30 + turn, 150)

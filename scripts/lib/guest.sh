@@ -14,9 +14,10 @@ GUEST_SUITE=trixie
 GUEST_PACKAGES=(
 	aardvark-dns bash bubblewrap busybox-static ca-certificates caddy coreutils criu crun curl dbus dbus-user-session
 	dnsmasq-base e2fsprogs gcc gdb gzip iperf3 iproute2 iputils-ping kmod libc6-dev libnss-myhostname libnss-systemd
-	libpam-systemd make memcached nano nftables nginx-light nodejs openjdk-21-jdk-headless openssh-client openssh-server
-	perl podman postgresql procps psmisc python3 python3-numpy python3-websockets python3-yaml redis-server redis-tools
-	runc sqlite3 strace sudo systemd systemd-sysv tmux util-linux vim-tiny x11-apps x11-utils xvfb xz-utils zstd
+	libpam-systemd make memcached nano nftables nginx-light nodejs openjdk-21-jdk-headless openmpi-bin openssh-client
+	openssh-server perl podman postgresql procps psmisc python3 python3-mpi4py python3-numpy python3-websockets
+	python3-yaml redis-server redis-tools runc sqlite3 strace sudo systemd systemd-sysv tmux util-linux vim-tiny x11-apps
+	x11-utils xdotool xterm xvfb xz-utils zstd
 )
 
 # Drivers that the initramfs loads, where they are not built in.
