@@ -88,6 +88,13 @@ pub(super) fn cred_bytes() -> usize {
     }
 }
 
+/// Returns the layers of a domain as their masks. 7.3.4 has just those, and 7.3.8 wraps each in a `layer_config`.
+fn handled_masks<Config>(layers: *mut [Config; 0]) -> *const btf::access_masks {
+    // Any further member would restrict the process, and has to be migrated too.
+    const { assert!(size_of::<Config>() == size_of::<btf::access_masks>()) };
+    layers.cast()
+}
+
 /// Unpacks a `struct access_masks`.
 fn access(masks: &btf::access_masks) -> Access {
     // SAFETY: The reference is valid for reads.
@@ -217,7 +224,7 @@ impl Cred {
             // SAFETY: The domain keeps its hierarchy, each node its parent, and it has `num_layers` masks. Only `log_status` changes,
             // and never from or to `LOG_DISABLED`.
             let layer = unsafe {
-                let masks = btf::landlock_domain::handled_masks(domain).cast::<btf::access_masks>();
+                let masks = handled_masks(btf::landlock_domain::layers(domain));
                 let is_logged = ptr::read_volatile(&raw const (*node).log_status) != LOG_DISABLED;
                 let flag = |bit: u32, flag: u32| if is_logged && bit != 0 { flag } else { 0 };
                 let layer = Layer {

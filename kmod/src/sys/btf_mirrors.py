@@ -71,6 +71,8 @@ ENUMS = (Kind.ENUM, Kind.ENUM64)
 INT_SIGNED = 1 << 24
 INT_BOOL = 4 << 24
 POINTER_SIZE = 8
+# Members that a stable update has renamed, by type and old name. Mirrors have the new name for all kernels.
+RENAMED: dict[tuple[str, str], str] = {("landlock_domain", "handled_masks"): "layers"}
 KEYWORD = re.compile(
     "abstract|as|async|await|become|box|crate|dyn|final|fn|gen|impl|in|let|loop|macro|match|mod|move|mut|override|priv"
     "|pub|ref|self|super|trait|try|type|unsafe|unsized|use|virtual|where|yield"
@@ -279,7 +281,8 @@ class Generator:
             if offset > end:
                 fields.append(f"_bytes_{end}: [MaybeUninit<u8>; {offset - end}],")
 
-        for member in self.btf.members(composite):
+        for found in self.btf.members(composite):
+            member = found._replace(name=RENAMED.get((composite.name, found.name), found.name))
             field, offset = identifier(member.name), member.bit_offset // 8
             rust_type = self.rust_type(member.type_id, f"{composite.name}_{member.name}")
             if member.bit_width:
