@@ -181,9 +181,11 @@ fn play(cluster: &Cluster, script: &str) -> Result<()> {
     }
     let output = user.wait(PATIENCE)?;
     let logs = cluster.in_each_guest(|index, _| agents.log(index))?;
+    // Summaries are cut, so the exception comes first.
     ensure!(
         output.success(),
-        "{output}\n{}",
+        "{}\n{output}\n{}",
+        output.text().lines().last().unwrap_or_default(),
         logs.join("\n--- next agent\n")
     );
     Ok(())

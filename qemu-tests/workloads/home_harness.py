@@ -94,6 +94,10 @@ class Moved:
     def wait_for_state(self, letters):
         until(self.host, f"grep -q ^State:.[{letters}] /proc/{self.pid}/status")
 
+    def wait_for_read(self):
+        """Python runs the handler of a signal that comes just before a read only when that has returned."""
+        until(self.host, f'grep -q "^0 0x0 " /proc/{self.pid}/syscall')
+
     def wait_for_end(self):
         until(self.host, f"test ! -e /proc/{self.pid}")
 

@@ -42,6 +42,7 @@ def job():
         moved.visit(host, *TIES)
         terminal.type(f"line{turn}\n")
         terminal.expect(rf"got line{turn} on node{host + 1}, tty True, parent {terminal.pid}\.")
+        moved.wait_for_read()
         terminal.resize(30 + turn, 150)
         terminal.expect(rf"size {30 + turn}x150\.")
         terminal.type("\x1a")
