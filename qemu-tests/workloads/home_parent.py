@@ -11,6 +11,7 @@ from pathlib import Path
 from home_harness import (
     JOB,
     NOBODY,
+    PATIENCE,
     TOOL,
     Moved,
     ask,
@@ -87,6 +88,7 @@ def signals():
     assert own < 1024, rollup
     assert "[pmig-itself]" in ask("run", 0, f"{TOOL} migrate {child.pid} node2")[1]
 
+    moved.wait_for_read()
     child.send_signal(signal.SIGUSR1)
     assert child.stdout.readline() == "usr1 on node2.\n"
     child.send_signal(signal.SIGSTOP)
@@ -118,16 +120,25 @@ def shutdown():
     child.stdin.write("exit 42\n")
     assert child.wait() == 42
 
-    child = subprocess.Popen(["sleep", "600"], cwd="/", stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
-    moved = Moved(child.pid).move(1, "parent")
-    wait_for(lambda: relays(0)[0]["connected"], "the link")
-    run(0, f"kill -TERM {child.pid} $(pgrep -f '^{TOOL} .*agent')")
-    assert child.wait() == -signal.SIGTERM
-    ask("await-death", 0)
-    ask("start", 0)
-    until(1, 'test -z "$(ls /var/lib/pmig/ties)"')
-    moved.wait_for_state("S")
-    run(1, f"kill {moved.pid}")
+    for is_deputy_late in (False, True):
+        child = subprocess.Popen(["sleep", "600"], cwd="/", stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+        moved = Moved(child.pid).move(1, "parent")
+        wait_for(lambda: relays(0)[0]["connected"], "the link")
+        agent, witness = map(int, run(0, f"pgrep -f '^{TOOL} .*agent'; pgrep -P {child.pid}").split())
+        if is_deputy_late:
+            # The deputy asks it about each signal.
+            os.kill(witness, signal.SIGSTOP)
+        # Both get it at once, as from kill(-1).
+        os.kill(agent, signal.SIGSTOP)
+        child.terminate()
+        os.kill(agent, signal.SIGTERM)
+        os.kill(agent, signal.SIGCONT)
+        assert child.wait(PATIENCE) == -signal.SIGTERM
+        ask("await-death", 0)
+        ask("start", 0)
+        until(1, 'test -z "$(ls /var/lib/pmig/ties)"')
+        moved.wait_for_state("S")
+        run(1, f"kill {moved.pid}")
 
 
 def commit(host, fault):

@@ -72,6 +72,8 @@ pub enum Order {
     /// To a deputy: relay nothing until the socket that comes with this is closed. Take each [`crate::stream::Backlog`] of
     /// the proxy from it, and answer with a `Result<DeputyState, String>`.
     Yield,
+    /// To a deputy: close the socket that comes with this once the signals so far are written to the link.
+    Flush,
 }
 
 /// Creates a socket pair that keeps the boundaries of messages.

@@ -31,11 +31,12 @@ use std::time::Instant;
 
 /// How often the deputy's state is read. Only a parent or a tracer is told of a stop.
 const INTERVAL: Duration = Duration::from_millis(200);
-/// The shortest pause while a recalled deputy is awaited.
+/// The shortest pause while a deputy is awaited.
 const PAUSE: Duration = Duration::from_millis(2);
 /// How long the witness may take to report that it has outlived the deputy.
 const WITNESS_LIMIT: Duration = Duration::from_secs(2);
-
+/// How long an agent that stops waits for a deputy, which may wait for its witness.
+const FLUSH_LIMIT: Duration = Duration::from_secs(10);
 /// How much later than a deputy the agent may notice the signal of a shutdown.
 const SHUTDOWN_LIMIT: Duration = Duration::from_millis(500);
 
@@ -188,7 +189,32 @@ impl Deputy<'_> {
                 }
             }
         }
-        Ending::AgentStops
+        self.forward_last().err().unwrap_or(Ending::AgentStops)
+    }
+
+    /// Waits for the signals that the deputy has got so far. A shutdown may have stopped this agent first.
+    fn forward_last(&mut self) -> Result<(), Ending> {
+        let ask = || {
+            let (own, theirs) = mailbox::pair()?;
+            mailbox::send(self.mailbox.as_fd(), &Order::Flush, &[theirs.as_fd()]).map(|()| own)
+        };
+        let needs = self.carrier.is_some() && !manager::is_init() && !self.is_stopped();
+        let Some(Ok(answer)) = needs.then(ask) else {
+            return Ok(());
+        };
+        let deadline = Instant::now() + FLUSH_LIMIT;
+        let is_flushed = |pidfd: &OwnedFd| {
+            mailbox::wait(&[answer.as_fd()], PAUSE).unwrap_or(true)
+                || process::pidfd_wait(pidfd.as_fd(), Duration::ZERO)
+        };
+        while !is_flushed(&self.pidfd) && Instant::now() < deadline {
+            self.forward(Duration::ZERO)?;
+        }
+        self.forward(Duration::ZERO).map(drop)
+    }
+
+    fn is_stopped(&self) -> bool {
+        Stat::read(self.pid).is_ok_and(|stat| stat.state() == Some('T'))
     }
 
     fn link(&mut self, (caller, _): Caller) {
@@ -255,8 +281,7 @@ impl Deputy<'_> {
     fn check(&mut self) -> Result<(), Ending> {
         self.checked_at = Instant::now();
         let has_ended = process::pidfd_wait(self.pidfd.as_fd(), Duration::ZERO);
-        let is_stopped =
-            !has_ended && Stat::read(self.pid).is_ok_and(|stat| stat.state() == Some('T'));
+        let is_stopped = !has_ended && self.is_stopped();
         // What it wrote before it stopped or ended says why it did.
         while (has_ended || is_stopped) && self.forward(Duration::ZERO)? {}
         if self.is_done {
@@ -265,8 +290,7 @@ impl Deputy<'_> {
         if has_ended {
             return Err(Ending::Died);
         }
-        let is_still_stopped =
-            is_stopped && Stat::read(self.pid).is_ok_and(|stat| stat.state() == Some('T'));
+        let is_still_stopped = is_stopped && self.is_stopped();
         let Some(carrier) = &mut self.carrier else {
             // Its notice is lost without a link.
             self.adopt_successor();

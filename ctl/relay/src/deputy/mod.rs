@@ -256,6 +256,7 @@ impl Deputy<'_> {
             Some((Order::Adopted, _)) => self.predecessor = None,
             Some((Order::Sever, _)) => self.sever(),
             Some((Order::Yield, Some(socket))) => self.give_way(socket),
+            Some((Order::Flush, _socket)) => self.channels.stream.flush_all(),
             _ => {}
         }
     }
