@@ -43,14 +43,18 @@ fn children(guest: &Guest, workload: &Workload) -> Result<Vec<String>> {
     Ok(pids.map(str::to_owned).collect())
 }
 
-/// Runs `pmigctl` on the first CPU. It must come to a verdict.
-fn judge(guest: &Guest, arguments: &str) -> Result<()> {
-    let told = guest.run(&format!("taskset 1 {TOOL} {arguments}"))?;
-    ensure!(
-        matches!(told.code, Some(0 | NOT_MOVABLE)),
-        "{arguments}: {told}"
+/// Runs `pmigctl` on the first CPU for each `$pid`, and returns how many can move. Each call must come to a verdict.
+fn judge(guest: &Guest, arguments: &str, pids: &[String]) -> Result<usize> {
+    let script = format!(
+        "taskset -p 1 $$ >/dev/null
+        for pid in {}; do
+            {TOOL} {arguments} >/tmp/verdict 2>&1
+            case $? in 0) echo $pid ;; {NOT_MOVABLE}) ;; *) cat /tmp/verdict; exit 1 ;; esac
+        done",
+        pids.join(" ")
     );
-    Ok(())
+    let movable = guest.run_ok_within(60 + 5 * pids.len() as u64, &script)?;
+    Ok(movable.lines().count())
 }
 
 /// Lets the module alone describe the processes for a while.
@@ -94,11 +98,14 @@ fn races(cluster: &Cluster) -> Result<()> {
         let pids = children(guest, &workload)?;
         ensure!(pids.len() >= 3, "{}", workload.text(guest)?);
         survey(guest, &pids)?;
-        for _ in 0..rounds {
-            for pid in pids.iter().cycle().take(explains) {
-                judge(guest, &format!("explain {pid}"))?;
-            }
-            judge(guest, &format!("migrate --dry-run {} node2", workload.pid))?;
+        for round in 0..rounds {
+            let calls: Vec<String> = pids.iter().cycle().take(explains).cloned().collect();
+            // With ties each call also tries `pmig-relay`, which an emulator takes as long to translate as all the rest.
+            let home = if round % 8 == 0 { "auto" } else { "never" };
+            let movable = judge(guest, &format!("explain --home={home} $pid"), &calls)?;
+            ensure!(!is_movable || movable != 0, "all are refused");
+            let root = [workload.pid.to_string()];
+            judge(guest, "migrate --dry-run $pid node2", &root)?;
             if is_movable {
                 abort_precopy(&agents, workload.pid)?;
             }

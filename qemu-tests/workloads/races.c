@@ -205,10 +205,7 @@ static const struct {
 
 int main(int argc, char **argv)
 {
-	struct {
-		atomic_bool is_over;
-		atomic_ullong turns;
-	} *shared;
+	sigset_t ending, pending;
 	pid_t children[KINDS];
 	unsigned count = 0;
 	cpu_set_t second;
@@ -217,7 +214,10 @@ int main(int argc, char **argv)
 	if (argc == 1)
 		return 0;
 	check_begin(argc, argv, "races");
-	shared = CALL(mmap(NULL, PAGE, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0));
+	/* Not by shared memory, for which each child alone would be refused. */
+	sigemptyset(&ending);
+	sigaddset(&ending, SIGURG);
+	CALL(sigprocmask(SIG_BLOCK, &ending, NULL));
 	CPU_ZERO(&second);
 	CPU_SET(1, &second);
 	for (unsigned i = 0; i < KINDS; i++) {
@@ -232,15 +232,16 @@ int main(int argc, char **argv)
 		CALL(sched_setaffinity(0, sizeof(second), &second));
 		do {
 			kinds[i].change();
-			shared->turns++;
-		} while (!shared->is_over);
+			CALL(sigpending(&pending));
+		} while (!sigismember(&pending, SIGURG));
 		_exit(0);
 	}
 	check_ready();
 	while (!check_turn())
 		;
-	shared->is_over = true;
-	while (count)
-		reap(children[--count]);
-	check_done(shared->turns);
+	for (unsigned i = 0; i < count; i++) {
+		CALL(kill(children[i], SIGURG));
+		reap(children[i]);
+	}
+	check_done(count);
 }
