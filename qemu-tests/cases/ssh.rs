@@ -74,6 +74,18 @@ fn once(cluster: &Cluster) -> Result<()> {
     cluster.guest(0).run_ok(&command)?;
     workload.ensure_only_in(cluster, 1)?;
     workload.finish(cluster.guest(1))?;
+
+    // A supervisor would start a second copy, unless the user says that it may.
+    let told = cluster.guest(0).run_ok(&format!(
+        "cd /; sleep 999 </dev/null >/dev/null 2>&1 &
+        until grep -qx sleep /proc/$!/comm; do :; done
+        {KEY} {TOOL} migrate $! root@node2 2>&1; echo refused with $?.
+        {KEY} {TOOL} migrate --home=never $! root@node2 && wait $!; echo ended with $?."
+    ))?;
+    for text in ["[parent-waits]", "refused with 4.", "ended with 137."] {
+        ensure!(told.contains(text), "{told}");
+    }
+    cluster.guest(1).run_ok("pkill -fx 'sleep 999'")?;
     cluster
         .in_each_guest(|_, guest| guest.run_ok("rm -r /root/.ssh"))
         .map(drop)

@@ -55,6 +55,7 @@ impl Survey {
         let relays = facts.as_ref().is_some_and(|facts| facts.relay != 0);
         options.without_homefs |= !facts.is_some_and(|facts| facts.has_homefs);
         if !relays {
+            options.without_deputy = address.is_by_ssh() && options.protects_parent();
             options.home = HomeMode::Never;
         }
         (options.without_directories && select::has_selected(&self.obstacles))

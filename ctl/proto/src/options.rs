@@ -35,4 +35,14 @@ pub struct MigrateOptions {
     /// No directory can be served, for the same reasons.
     #[serde(skip)]
     pub without_homefs: bool,
+    /// `home` is `Never` only because ssh cannot carry a relay, and was a mode that protects a waiting parent.
+    #[serde(skip)]
+    pub without_deputy: bool,
+}
+
+impl MigrateOptions {
+    /// Returns whether a process is refused if its parent would take it for killed.
+    pub fn protects_parent(&self) -> bool {
+        self.without_deputy || matches!(self.home, HomeMode::Auto | HomeMode::Drain)
+    }
 }

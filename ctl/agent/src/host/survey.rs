@@ -15,7 +15,6 @@ use pmig_core::obstacle;
 use pmig_proto::CopyMode;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
-use pmig_proto::HomeMode;
 use pmig_proto::MigrateExtras;
 use pmig_proto::MigrateOptions;
 use pmig_proto::MigrationId;
@@ -176,7 +175,7 @@ impl HostMachine {
             capture::describe_mounts(&mut tree, container.as_ref());
             capture::refuse_shared_mounts(&mut tree, pids);
             let addresses = lift_ties(&mut tree, extras, options).map_err(&failed)?;
-            misleads_parent = matches!(options.home, HomeMode::Auto | HomeMode::Drain)
+            misleads_parent = options.protects_parent()
                 && ties::capture::misleads_parent(&tree)
                 && container.is_none();
             let copies_files = mode != CopyMode::Memory;

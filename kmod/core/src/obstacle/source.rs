@@ -140,7 +140,7 @@ obstacles! {
         "{object} will accept new clients on the destination, and no longer on this host",
         "point new clients at the destination";
     PARENT_WAITS, Refusal, Source, "P2", "parent-waits",
-        "the parent of {object} would see it killed: own namespaces, AppArmor or several parents rule out a deputy",
+        "the parent of {object} would see it killed: ssh, own namespaces, AppArmor or several parents rule out a deputy",
         "migrate the parent too, or use --home=never if it may see that";
     RELAY_MISSING, Refusal, Source, "F5", "relay-missing",
         "{object} has ties, but this host lacks a static pmig-relay that starts, or has an older pmig.ko loaded",
