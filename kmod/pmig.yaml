@@ -676,6 +676,28 @@ operations:
           attributes:
             - socket
             - listener
+    -
+      name: give-mm
+      value: 32
+      doc: Gives the mm of a vessel of the session to the new vessel tid, and kills the former.
+      attribute-set: pmig
+      flags: [ admin-perm ]
+      do:
+        request:
+          attributes:
+            - session
+            - pid
+            - tid
+    -
+      name: track-shmem
+      value: 33
+      doc: Creates a tracker for the writes to one shmem file.
+      attribute-set: pmig
+      flags: [ admin-perm ]
+      do:
+        reply:
+          attributes:
+            - socket
 
 mcast-groups:
   list:

@@ -20,6 +20,7 @@ use crate::kx::restart;
 use crate::kx::socket::Socket;
 use crate::kx::task::Task;
 use crate::kx::unix::UnixRef;
+use crate::kx::watch::shmem;
 use crate::kx::watch::Watch;
 use crate::release;
 use crate::restore;
@@ -261,6 +262,14 @@ fn watch(request: &Request<'_>) -> Result<(), Failure> {
         .send()?)
 }
 
+fn track_shmem(request: &Request<'_>) -> Result<(), Failure> {
+    let reply = Reply::new(request, 64)?;
+    let number = shmem::open()?.receive()?;
+    Ok(reply
+        .put(Attribute::Socket, &number.to_ne_bytes())?
+        .send()?)
+}
+
 fn keep(request: &Request<'_>) -> Result<(), Failure> {
     let file = FileRef::of_caller(request.u32(Attribute::Socket)?)?;
     let number = session(request)?.keep(file)?;
@@ -418,6 +427,10 @@ impl Handler for Channel {
             Command::Recall => recall(request),
             Command::Requeue => requeue(request),
             Command::Enqueue => enqueue(request),
+            Command::GiveMm => {
+                session(request)?.give_mm(task(request)?, find(request.u32(Attribute::Tid)?)?)
+            }
+            Command::TrackShmem => track_shmem(request),
             Command::Share => session(request)?.share(request.blob(Attribute::Records)?),
             Command::Survey | Command::Capture | Command::Status | Command::Event => {
                 Err(EOPNOTSUPP.into())

@@ -445,16 +445,29 @@ impl Session {
         Ok(())
     }
 
+    fn require_building(&self, inner: &Inner) -> Result<(), Failure> {
+        match self.role == Role::Destination && inner.core.state == SessionState::Open {
+            true => Ok(()),
+            false => Err(Failure::new(
+                EBUSY,
+                format_args!("no vessel of the session is being built"),
+            )),
+        }
+    }
+
     /// Makes threads of vessels that are still being built share structures with each other.
     pub(crate) fn share(&self, records: &[u8]) -> Result<(), Failure> {
         let inner = self.inner.lock();
-        if self.role != Role::Destination || inner.core.state != SessionState::Open {
-            return Err(Failure::new(
-                EBUSY,
-                format_args!("no vessel of the session is being built"),
-            ));
-        }
+        self.require_building(&inner)?;
         sharing::share(records, |leader| inner.member(leader).map(|_| ()))
+    }
+
+    /// Gives the mm of the member `donor` to `vessel`, and kills the donor.
+    pub(crate) fn give_mm(&self, donor: Task, vessel: Task) -> Result<(), Failure> {
+        let inner = self.inner.lock();
+        self.require_building(&inner)?;
+        inner.member(&donor)?;
+        sharing::give_mm(donor, vessel)
     }
 
     /// Lets all processes run: a source as if nothing had happened, a destination as the restored process.

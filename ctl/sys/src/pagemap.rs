@@ -91,6 +91,17 @@ pub fn scan(
     wanted: &ScanFilter,
     regions: &mut [Region],
 ) -> io::Result<(usize, u64)> {
+    scan_categories(pagemap, part, wanted, wanted.any, regions)
+}
+
+/// Like [`scan`], and reports which of `categories` each region has.
+pub fn scan_categories(
+    pagemap: BorrowedFd<'_>,
+    part: Range<u64>,
+    wanted: &ScanFilter,
+    categories: u64,
+    regions: &mut [Region],
+) -> io::Result<(usize, u64)> {
     let mut arguments = Arguments {
         size: size_of::<Arguments>() as u64,
         // `PM_SCAN_WP_MATCHING`
@@ -104,7 +115,7 @@ pub fn scan(
         category_inverted: wanted.none,
         category_mask: wanted.none | wanted.all,
         category_anyof_mask: wanted.any,
-        return_mask: wanted.any,
+        return_mask: categories,
     };
     // SAFETY: `arguments` holds its own size and the length of `regions`, and both outlive the call.
     let count = check_errno(

@@ -1,9 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The module's write tracker ([`pmig_wire::pages::tracker`]), and [`collapse`], which restores the transparent huge
-//! pages that [`Tracker::split`] has split.
+//! The module's write trackers ([`pmig_wire::pages::tracker`], [`pmig_wire::pages::shmem`]), and [`collapse`], which
+//! restores the transparent huge pages that [`Tracker::split`] has split.
 
 use crate::check_errno;
 use libc::MADV_COLLAPSE;
+use pmig_wire::mm::Vma;
+use pmig_wire::pages::shmem;
 use pmig_wire::pages::tracker;
 use pmig_wire::pages::tracker::Probe;
 use pmig_wire::pages::tracker::PROBE_PAGES;
@@ -16,6 +18,7 @@ use std::os::fd::AsRawFd;
 use std::os::fd::BorrowedFd;
 use std::os::fd::OwnedFd;
 use std::ptr;
+use zerocopy::FromBytes;
 use zerocopy::FromZeros;
 
 /// The page table invalidations since the last [`Tracker::reset`]. The ranges are unordered, and may cover too much.
@@ -79,6 +82,67 @@ impl Tracker {
     /// Maps the transparent huge page at `address` by ordinary page table entries.
     pub fn split(&self, address: u64) -> io::Result<()> {
         self.request(tracker::SPLIT, address as usize)
+    }
+
+    /// Returns the addresses and flags of all mappings.
+    pub fn mappings(&self) -> io::Result<Vec<Vma>> {
+        let mut room = 256usize;
+        loop {
+            let mut bytes = room.to_ne_bytes().to_vec();
+            bytes.resize(bytes.len() + room * size_of::<Vma>(), 0);
+            self.request(tracker::MAPPINGS, bytes.as_mut_ptr() as usize)?;
+            let (count, rest) = usize::read_from_prefix(&bytes).unwrap_or_default();
+            match <[Vma]>::ref_from_prefix_with_elems(rest, count) {
+                Ok((all, _)) => return Ok(all.to_vec()),
+                Err(_) => room = 2 * count,
+            }
+        }
+    }
+}
+
+/// The write tracker of one shmem file. Dropping it takes time for each armed page.
+#[derive(Debug)]
+pub struct ShmemTracker(Tracker);
+
+impl ShmemTracker {
+    /// The bytes of a file that one request covers.
+    pub const WINDOW: u64 = shmem::WINDOW_PAGES as u64 * PAGE_SIZE;
+
+    /// Wraps the file that [`crate::kernel::Kernel::track_shmem`] has returned.
+    pub fn new(file: OwnedFd) -> Self {
+        Self(Tracker(file))
+    }
+
+    /// Returns the ranges of a window that have not changed since they were armed.
+    pub fn clean(&self, file: BorrowedFd<'_>, window: u64) -> io::Result<Vec<Range<u64>>> {
+        self.scan(shmem::CHECK, file, window, shmem::CLEAN)
+    }
+
+    /// Arms the pages of a window that are not clean. Returns those that could be armed.
+    pub fn arm(&self, file: BorrowedFd<'_>, window: u64) -> io::Result<Vec<Range<u64>>> {
+        self.scan(shmem::ARM, file, window, shmem::ARMED)
+    }
+
+    fn scan(
+        &self,
+        request: u32,
+        file: BorrowedFd<'_>,
+        window: u64,
+        wanted: u8,
+    ) -> io::Result<Vec<Range<u64>>> {
+        let mut scan = shmem::Scan::new_zeroed();
+        scan.window.set(window);
+        scan.file.set(file.as_raw_fd() as u32);
+        self.0.request(request, ptr::from_mut(&mut scan) as usize)?;
+        let (mut found, mut start) = (Vec::new(), window * Self::WINDOW);
+        for run in scan.pages.chunk_by(u8::eq) {
+            let end = start + run.len() as u64 * PAGE_SIZE;
+            if run.first() == Some(&wanted) {
+                found.push(start..end);
+            }
+            start = end;
+        }
+        Ok(found)
     }
 }
 

@@ -21,6 +21,11 @@ kernel::sync::global_lock! {
     unsafe(uninit) static SCOPES: Mutex<KVVec<Scope>> = KVVec::new();
 }
 
+kernel::sync::global_lock! {
+    // SAFETY: As above.
+    unsafe(uninit) static TRACKED: Mutex<KVVec<usize>> = KVVec::new();
+}
+
 static READY: Atomic<bool> = Atomic::new(false);
 
 /// Initializes the tables of sessions, scopes, requests and deadlines.
@@ -30,6 +35,7 @@ pub(crate) fn init() {
         unsafe {
             SESSIONS.init();
             SCOPES.init();
+            TRACKED.init();
             deferred::init();
             deadline::init();
         }
@@ -40,6 +46,7 @@ pub(crate) fn init() {
 pub(crate) fn clear() {
     *SESSIONS.lock() = KVVec::new();
     *SCOPES.lock() = KVVec::new();
+    *TRACKED.lock() = KVVec::new();
     deferred::clear();
     deadline::clear();
 }
@@ -52,4 +59,9 @@ pub(crate) fn with<T>(body: impl FnOnce(&mut KVVec<Arc<Session>>) -> T) -> T {
 /// Runs `body` with the table of scopes locked. No other lock is taken within.
 pub(crate) fn with_scopes<T>(body: impl FnOnce(&mut KVVec<Scope>) -> T) -> T {
     body(&mut SCOPES.lock())
+}
+
+/// Runs `body` with the addresses of the shmem mappings that have a tracker. No other lock is taken within.
+pub(super) fn with_tracked<T>(body: impl FnOnce(&mut KVVec<usize>) -> T) -> T {
+    body(&mut TRACKED.lock())
 }

@@ -5,6 +5,7 @@
 //! A userfaultfd is bound to the mm of the task that creates it. So the frozen process creates it for the agent, and
 //! keeps no file descriptor of it.
 
+pub(crate) mod shmem;
 mod tracker;
 
 use super::file::has_name;
@@ -12,10 +13,12 @@ use super::file::FileRef;
 use super::task::Task;
 use crate::sys;
 use kernel::bindings;
+use kernel::error::from_err_ptr;
 use kernel::error::to_result;
 use kernel::prelude::*;
 use kernel::sync::Arc;
 use kernel::sync::SetOnce;
+use kernel::types::ForeignOwnable;
 use pmig_wire::pages::tracker::NO_DEVICE;
 
 /// A userfaultfd or a write tracker that is being created.
@@ -102,4 +105,25 @@ fn new_userfaultfd(device: &FileRef) -> Result<FileRef> {
     // SAFETY: The current task is parked and its other threads are frozen, so nobody has borrowed the file descriptor.
     unsafe { bindings::close_fd(fd) };
     Ok(made)
+}
+
+/// Creates a file that owns `data`.
+///
+/// # Safety
+///
+/// `operations` must be owned by this module, take `private_data` for a `T`, and drop it in `release`.
+unsafe fn anonymous_file<T: ForeignOwnable>(
+    name: &'static CStr,
+    operations: &'static bindings::file_operations,
+    data: T,
+) -> Result<FileRef> {
+    let data = data.into_foreign();
+    // SAFETY: The name and the operations are static, and the file pins the module that owns them.
+    let file = unsafe { sys::anon_inode_getfile(name.as_char_ptr(), operations, data, 0) };
+    let file = from_err_ptr(file).inspect_err(|_| {
+        // SAFETY: No file has taken over what `into_foreign` gave.
+        drop(unsafe { T::from_foreign(data) });
+    })?;
+    // SAFETY: The only reference to the new file is ours.
+    unsafe { FileRef::from_counted(file) }.ok_or(ENOMEM)
 }

@@ -223,6 +223,31 @@ bool pmig_page_is_pinned(struct page *page)
 	return folio_maybe_dma_pinned(page_folio(page));
 }
 
+struct folio *pmig_filemap_get_folio(struct address_space *mapping, pgoff_t index)
+{
+	return filemap_get_folio(mapping, index);
+}
+
+void pmig_folio_lock(struct folio *folio)
+{
+	folio_lock(folio);
+}
+
+bool pmig_folio_test_uptodate(const struct folio *folio)
+{
+	return folio_test_uptodate(folio);
+}
+
+bool pmig_folio_test_dirty(const struct folio *folio)
+{
+	return folio_test_dirty(folio);
+}
+
+void pmig_folio_clear_dirty(struct folio *folio)
+{
+	folio_clear_dirty(folio);
+}
+
 unsigned int pmig_file_page_shift(struct file *file)
 {
 	return is_file_hugepages(file) ? huge_page_shift(hstate_file(file)) : 0;

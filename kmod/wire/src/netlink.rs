@@ -118,11 +118,16 @@ pub enum Command {
     /// Moves the new TCP connection `Socket`, which nobody else uses, into the accept queue of `Listener`. They may be in
     /// different network namespaces. `Socket` is an unconnected socket afterwards.
     Enqueue = 31,
+    /// Gives the mm of `Pid`, a vessel of the destination session `Session`, to the new vessel `Tid`, and kills `Pid`. Each
+    /// must have one thread, and the mm must have the stub of `Tid`.
+    GiveMm = 32,
+    /// Creates a [`crate::pages::shmem`] tracker. The reply has its file descriptor as `Socket`.
+    TrackShmem = 33,
 }
 
 impl Command {
     /// Every command, in numerical order.
-    pub const ALL: [Command; 31] = [
+    pub const ALL: [Command; 33] = [
         Command::Hello,
         Command::Survey,
         Command::SessionNew,
@@ -154,6 +159,8 @@ impl Command {
         Command::Recall,
         Command::Requeue,
         Command::Enqueue,
+        Command::GiveMm,
+        Command::TrackShmem,
     ];
 
     /// Returns the command with this wire value.

@@ -17,6 +17,7 @@
 //!
 //! Post-copy uses two more connections, on which the destination sends [`PageRequest`]s.
 
+pub mod shmem;
 pub mod tracker;
 
 use zerocopy::little_endian::U32;

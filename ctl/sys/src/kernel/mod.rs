@@ -75,6 +75,14 @@ pub trait Kernel: Send + fmt::Debug {
     fn track(&mut self, _session: u32, _pid: u32) -> Result<OwnedFd, KernelError> {
         Err(KernelError::Io(io::ErrorKind::Unsupported.into()))
     }
+    /// Creates a [`crate::tracker::ShmemTracker`].
+    fn track_shmem(&mut self) -> Result<OwnedFd, KernelError> {
+        Err(KernelError::Io(io::ErrorKind::Unsupported.into()))
+    }
+    /// Gives the mm of `donor` to `vessel`. See [`Command::GiveMm`].
+    fn give_mm(&mut self, _session: u32, _donor: u32, _vessel: u32) -> Result<(), KernelError> {
+        Err(KernelError::Io(io::ErrorKind::Unsupported.into()))
+    }
     /// Holds a reference to an open file until the session ends. Returns its index in the session.
     fn keep(&mut self, session: u32, file: BorrowedFd<'_>) -> Result<u32, KernelError>;
     /// Returns a new descriptor for the file that the session keeps at this index.

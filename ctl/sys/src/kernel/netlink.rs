@@ -426,6 +426,17 @@ impl Kernel for NetlinkKernel {
         })
     }
 
+    fn track_shmem(&mut self) -> Result<OwnedFd, KernelError> {
+        self.call_for_descriptor(Request::new(Command::TrackShmem))
+    }
+
+    fn give_mm(&mut self, session: u32, donor: u32, vessel: u32) -> Result<(), KernelError> {
+        let request = Request::session(Command::GiveMm, session)
+            .u32(Attribute::Pid, donor)
+            .u32(Attribute::Tid, vessel);
+        self.execute(request)
+    }
+
     fn enqueue(
         &mut self,
         socket: BorrowedFd<'_>,

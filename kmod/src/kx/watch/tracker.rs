@@ -11,10 +11,8 @@ use crate::kx::file::FileRef;
 use crate::kx::mm::Mm;
 use crate::kx::pages;
 use crate::kx::task::Task;
-use crate::sys;
 use core::mem;
 use kernel::bindings;
-use kernel::error::from_err_ptr;
 use kernel::error::to_result;
 use kernel::ffi;
 use kernel::module::this_module;
@@ -24,6 +22,7 @@ use kernel::sync::SpinLock;
 use kernel::types::ForeignOwnable;
 use kernel::types::Opaque;
 use kernel::uaccess::UserSlice;
+use pmig_wire::mm::Vma;
 use pmig_wire::pages::tracker;
 use pmig_wire::pages::tracker::Probe;
 use pmig_wire::pages::tracker::SLOTS;
@@ -96,16 +95,8 @@ pub(super) fn open(leader: Task) -> Result<FileRef> {
     // SAFETY: `mm` counts a user. The notifier is pinned, and unregistered before it is freed.
     // INVARIANT: `__mmu_notifier_register()` sets `mm` only if it succeeds.
     to_result(unsafe { bindings::mmu_notifier_register(tracker.notifier.get(), mm.as_ptr()) })?;
-    let data = tracker.into_foreign();
-    let name = c"[pmig-tracker]".as_char_ptr();
-    // SAFETY: The name and the operations are static, and the file pins the module that owns them.
-    let file = unsafe { sys::anon_inode_getfile(name, FILE_OPERATIONS, data, 0) };
-    let file = from_err_ptr(file).inspect_err(|_| {
-        // SAFETY: No file has taken over what `into_foreign` gave.
-        drop(unsafe { Pin::<KBox<Tracker>>::from_foreign(data) });
-    })?;
-    // SAFETY: The only reference to the new file is ours.
-    unsafe { FileRef::from_counted(file) }.ok_or(ENOMEM)
+    // SAFETY: The operations take the private data for this type.
+    unsafe { super::anonymous_file(c"[pmig-tracker]", FILE_OPERATIONS, tracker) }
 }
 
 impl Tracker {
@@ -129,6 +120,7 @@ impl Tracker {
             tracker::READ_LOG => self.read_log(UserPtr::from_addr(argument)),
             tracker::PROBE => probe(&mm, UserPtr::from_addr(argument)),
             tracker::SPLIT => pages::split_huge_mapping(&mm, argument as u64),
+            tracker::MAPPINGS => mappings(&mm, UserPtr::from_addr(argument)),
             _ => Err(ENOTTY),
         }
     }
@@ -160,6 +152,24 @@ fn probe(mm: &Mm, argument: UserPtr) -> Result {
         address = address.saturating_add(PAGE_SIZE);
     }
     writer.write_slice(probe.as_bytes())
+}
+
+fn mappings(mm: &Mm, argument: UserPtr) -> Result {
+    let room: usize = UserSlice::new(argument, size_of::<usize>())
+        .reader()
+        .read()?;
+    let all = mm.mappings()?;
+    let length = all.len().min(room).saturating_mul(size_of::<Vma>());
+    let mut writer = UserSlice::new(argument, length.saturating_add(size_of::<usize>())).writer();
+    writer.write(&all.len())?;
+    for mapping in all.iter().take(room) {
+        let mut vma = Vma::new_zeroed();
+        vma.start.set(mapping.start);
+        vma.end.set(mapping.end);
+        vma.flags.set(mapping.flags);
+        writer.write_slice(vma.as_bytes())?;
+    }
+    Ok(())
 }
 
 #[pinned_drop]

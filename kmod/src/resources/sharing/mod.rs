@@ -8,4 +8,5 @@ mod restore;
 
 pub(crate) use capture::capture;
 pub(crate) use capture::Owners;
+pub(crate) use restore::give_mm;
 pub(crate) use restore::share;

@@ -70,6 +70,31 @@ pub(crate) fn share(
     result
 }
 
+/// Gives the mm of `donor` to `vessel`, and kills the donor, whose code is not in the mm that it gets in exchange.
+pub(crate) fn give_mm(donor: Task, vessel: Task) -> Result<(), Failure> {
+    // It is not registered yet, so only its name tells it from a process that has got the same PID.
+    if !vessel.comm().starts_with(b"pmig-vessel\0")
+        || vessel.is_kernel_thread()
+        || donor.is_kernel_thread()
+    {
+        return Err(Failure::new(
+            EINVAL,
+            format_args!("only a vessel takes an mm"),
+        ));
+    }
+    let mut subjects = [vessel, donor].map(Subject::new);
+    freeze::freeze(&mut subjects, DEADLINE)?;
+    freeze::refuse_stopped(&subjects)?;
+    let [vessel, donor] = &subjects;
+    let result = match (vessel.parks.as_slice(), donor.parks.as_slice()) {
+        ([vessel], [donor]) => share::exchange(&[(vessel, donor)]),
+        _ => Err(EINVAL),
+    };
+    donor.leader.kill();
+    thaw::release(subjects.iter().flat_map(|subject| subject.parks.iter()));
+    result.map_err(|errno| Failure::new(errno, format_args!("a vessel cannot take its mm")))
+}
+
 /// Returns the park of a thread.
 fn find<'a>(
     mut parks: impl Iterator<Item = &'a Arc<Park>>,

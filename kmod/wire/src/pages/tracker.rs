@@ -22,6 +22,9 @@ pub const READ_LOG: u32 = 0xe702;
 pub const PROBE: u32 = 0xe703;
 /// Splits the PMD mapping of the transparent huge page at the address in the argument.
 pub const SPLIT: u32 = 0xe704;
+/// Lists the mappings. The argument points to a `u64`, which room for that many [`crate::mm::Vma`]s follows. It is replaced
+/// by the number of mappings, which may be larger. Only their addresses and flags are set.
+pub const MAPPINGS: u32 = 0xe705;
 
 /// Ranges in each half of the log.
 pub const SLOTS: usize = 128;
