@@ -115,6 +115,8 @@ pub trait Source: Send + fmt::Debug {
     }
     /// Sets the options with which the processes were surveyed.
     fn use_options(&mut self, _options: &MigrateOptions) {}
+    /// Directs pre-copy by orders, which the destination understands.
+    fn use_orders(&mut self) {}
     /// Sends the `wanted` blocks of the files in `survey` while the processes run. Returns the number of bytes.
     fn send_copies(
         &mut self,
@@ -194,6 +196,8 @@ pub trait Destination: fmt::Debug {
     fn receive_copies(&mut self, _connection: &dyn Connection) -> Result<u64, Failure> {
         Ok(0)
     }
+    /// Expects the source to direct pre-copy by orders.
+    fn use_orders(&mut self) {}
     /// Returns whether there is room for `bytes` of pre-copied memory.
     fn has_room(&self, bytes: u64) -> bool;
     /// Reads memory from this page store.

@@ -32,6 +32,7 @@ use pmig_proto::TimeReply;
 use pmig_proto::TimeRequest;
 use pmig_proto::Wanted;
 use pmig_proto::Welcome;
+use pmig_state::compat::facts::HostFacts;
 use std::time::Duration;
 use std::time::Instant;
 use std::time::SystemTime;
@@ -288,4 +289,9 @@ pub(crate) fn connect_for(
     // From here on the module blocks on this socket, and the control link detects a lost peer.
     pages.wait_for_ever().map_err(&lost)?;
     Ok(pages)
+}
+
+/// Returns [`HostFacts::stages_memory`] of the peer with `facts`.
+pub(crate) fn stages_memory(facts: &[u8]) -> bool {
+    HostFacts::from_bytes(facts).is_ok_and(|facts| facts.stages_memory)
 }

@@ -47,6 +47,7 @@ pub use messages::Ready;
 pub use messages::Released;
 pub use messages::Running;
 pub use messages::Supplied;
+pub use messages::SuppliedAfter;
 pub use messages::TimeReply;
 pub use messages::TimeRequest;
 pub use messages::Wanted;

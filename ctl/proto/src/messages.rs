@@ -208,6 +208,14 @@ body!(Running, Running);
 pub struct Supplied;
 body!(Supplied, Supplied);
 
+/// [`Supplied`] for a source whose facts have `stages_memory`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SuppliedAfter {
+    /// For how long at least one thread has waited for a page, in microseconds.
+    pub page_wait_us: u64,
+}
+body!(SuppliedAfter, Supplied);
+
 /// The source has killed its frozen copy: the destination may forget the migration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Released;

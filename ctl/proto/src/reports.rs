@@ -167,6 +167,23 @@ pub struct MigrationReport {
     pub obstacles: Vec<ObstacleReport>,
 }
 
+/// The entry of [`MigrationReport::phases`] that carries the page wait: a new field would change the released encoding.
+const PAGE_WAIT: &str = "page-wait";
+
+impl MigrationReport {
+    /// Records for how many microseconds threads have waited for pages after the thaw.
+    pub fn set_page_wait(&mut self, time_us: u64) {
+        let phase = PAGE_WAIT.to_owned();
+        self.phases.push(PhaseTime { phase, time_us });
+    }
+
+    /// Removes and returns what [`Self::set_page_wait`] has recorded.
+    pub fn take_page_wait(&mut self) -> Option<u64> {
+        let index = self.phases.iter().position(|one| one.phase == PAGE_WAIT)?;
+        Some(self.phases.remove(index).time_us)
+    }
+}
+
 /// How long a phase took.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PhaseTime {

@@ -91,7 +91,7 @@ fn spinner_style() -> ProgressStyle {
 
 fn bar_style() -> ProgressStyle {
     ProgressStyle::with_template(
-        "{prefix}: {msg} {wide_bar} {bytes}/{total_bytes} {bytes_per_sec} {elapsed}",
+        "{prefix}: {msg} {wide_bar} {bytes}/{total_bytes} {bytes_per_sec}, {eta} left",
     )
     .unwrap_or_else(|_| ProgressStyle::default_bar())
 }

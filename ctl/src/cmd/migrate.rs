@@ -67,12 +67,14 @@ pub(super) fn run(
     let client = Client::connect(&context.socket)?;
     let result = client.migrate_with(&request, &options, |event| progress.show(event));
     progress.finish();
-    let report = result?;
+    let mut report = result?;
+    let page_wait_us = report.take_page_wait().unwrap_or(0);
     if context.json {
         #[derive(Serialize)]
         struct WithTies<'a> {
             #[serde(flatten)]
             report: &'a MigrationReport,
+            page_wait_us: u64,
             ties: Vec<Tie>,
         }
         let ties = ties::among(&report.obstacles);
@@ -80,11 +82,12 @@ pub(super) fn run(
             "migrate",
             WithTies {
                 report: &report,
+                page_wait_us,
                 ties,
             },
         )?;
     } else {
-        print(report, verbose)?;
+        print(report, page_wait_us, verbose)?;
     }
     Ok(ExitStatus::Success)
 }
@@ -93,7 +96,7 @@ fn in_milliseconds(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
-fn print(mut report: MigrationReport, verbose: bool) -> io::Result<()> {
+fn print(mut report: MigrationReport, page_wait_us: u64, verbose: bool) -> io::Result<()> {
     let mut out = io::stdout().lock();
     if report.dry_run {
         writeln!(out, "{} can be moved to {}", report.pid, report.destination)?;
@@ -103,6 +106,13 @@ fn print(mut report: MigrationReport, verbose: bool) -> io::Result<()> {
             report.downtime_us.div_ceil(1000),
             report.strategy
         )?;
+        if page_wait_us != 0 {
+            writeln!(
+                out,
+                "  page wait up to {} ms more",
+                page_wait_us.div_ceil(1000)
+            )?;
+        }
     } else {
         writeln!(
             out,
@@ -110,6 +120,9 @@ fn print(mut report: MigrationReport, verbose: bool) -> io::Result<()> {
             report.pid, report.destination, report.destination_pid
         )?;
         writeln!(out, "  downtime  {}", milliseconds(report.downtime_us))?;
+        if page_wait_us != 0 {
+            writeln!(out, "  page wait {}", milliseconds(page_wait_us))?;
+        }
         writeln!(out, "  total     {}", milliseconds(report.total_us))?;
         if verbose {
             write_details(&mut out, &report)?;

@@ -35,7 +35,6 @@ use pmig_state::memory::postcopy::missing_pages::MissingPages;
 use pmig_state::memory::postcopy::receiver::PostcopyReceiver;
 use pmig_state::memory::postcopy::receiver::PostcopyTransfer;
 use pmig_state::memory::precopy::receive::PrecopiedPages;
-use pmig_state::memory::precopy::receive::PrecopyReceiver;
 use pmig_state::resources::cgroup;
 use pmig_state::resources::cgroup::prepare::PreparedCgroup;
 use pmig_state::resources::namespaces::image::NamespaceImage;
@@ -79,7 +78,7 @@ pub(crate) fn spawn_options(tree: &Tree, clock_offset_ns: i64) -> Result<SpawnOp
 }
 
 /// Returns the failure for memory or files that could not be received.
-fn receive_error(errno: Option<i32>, error: impl ToString) -> Failure {
+pub(super) fn receive_error(errno: Option<i32>, error: impl ToString) -> Failure {
     Failure::new(
         FailureCode::RestoreFailed.or_tampered(errno),
         error.to_string(),
@@ -164,7 +163,9 @@ pub(crate) struct HostDestination {
     pub(crate) mode: CaptureMode,
     /// The surveyed tree at first, then the captured one.
     pub(crate) tree: Tree,
-    /// The pre-copied memory.
+    /// Whether pre-copy is directed by orders.
+    pub(crate) is_ordered: bool,
+    /// The pre-copied memory that is not staged.
     pub(crate) ahead: Arc<PrecopiedPages>,
     /// A post-copy handler for that memory, created before the freeze and not in use yet.
     pub(crate) spare: Option<PostcopyReceiver>,
@@ -256,12 +257,12 @@ impl Destination for HostDestination {
         }
         self.copies.retire(&tree);
         restorer::refresh_mounts(&self.tree, &tree).map_err(&failed)?;
-        // Pre-copied memory exists twice while it is being installed.
-        let ahead = tree.processes.iter().flat_map(|one| &one.sent_ahead);
-        let ahead: u64 = ahead.map(|one| one.end.get() - one.start.get()).sum();
-        let needed = captured.memory_bytes.saturating_add(ahead);
+        let needed = captured
+            .memory_bytes
+            .saturating_add(self.settle_staged(&tree));
         let obstacles: Vec<Found> = restorer::check_again(&tree, &self.tree, needed)
             .into_iter()
+            .filter(|finding| !self.vessels.restorer.staged().shmem.explains(finding))
             .map(found)
             .collect();
         if obstacles.iter().any(Found::refuses) {
@@ -302,8 +303,13 @@ impl Destination for HostDestination {
             .map_err(|error| receive_error(error.errno(), error))
     }
 
+    fn use_orders(&mut self) {
+        self.is_ordered = true;
+    }
+
     fn has_room(&self, bytes: u64) -> bool {
-        PrecopiedPages::has_room(bytes)
+        // Staged pages exist once, stored ones twice.
+        PrecopiedPages::has_room(if self.can_stage() { bytes / 2 } else { bytes })
     }
 
     fn use_shelf(&mut self, page_store: PageStore) {
@@ -316,25 +322,9 @@ impl Destination for HostDestination {
     }
 
     fn receive_ahead(&mut self, connection: &dyn Connection) -> Result<u64, Failure> {
-        let lost = pmig_proto::system_error("the page connection");
-        let mut stream = connection.try_clone().map_err(lost)?;
-        let (page_cache, host) = (&self.machine.page_cache, connection.identity());
-        let mut known = PrecopiedPages::default();
-        page_cache
-            .recall(&host, &self.tree, &mut known, &mut stream)
-            .map_err(|error| receive_error(error.raw_os_error(), error))?;
-        let intake = Arc::new(PrecopyReceiver::new(known, self.allowance.memory()));
-        let shared = intake.clone();
-        self.streams.begin(move |stream| {
-            let received = shared.receive(&mut stream.connection);
-            Ok(PageTotals {
-                pages: received.map_err(|error| receive_error(error.raw_os_error(), error))?,
-                ..PageTotals::default()
-            })
-        });
-        let pages = self.streams.wait()?.pages;
-        let Some(all) = intake.finish() else {
-            return Ok(0);
+        let Some((pages, all)) = self.receive_rounds(connection)? else {
+            // Any number but the source's own tells it so.
+            return Ok(u64::MAX);
         };
         self.ahead = Arc::new(all);
         if self.may_defer {
@@ -378,14 +368,17 @@ impl Destination for HostDestination {
             let taken = self.take_from(&page_store);
             self.ahead = Arc::new(taken.map_err(failure(FailureCode::StoreUnavailable))?);
         }
-        let ahead = std::mem::take(&mut self.ahead);
+        let ahead = self.ahead.clone();
         while let Some(place) = self.vessels.restorer.fill(&self.tree).map_err(&failed)? {
             let pid = self.vessels.restorer.pid(place).unwrap_or(0);
             let (kernel, session) = (&mut self.vessels.kernel, self.vessels.session);
             let Some(image) = self.tree.processes.get(place) else {
                 continue;
             };
-            let missing_pages = MissingPages::with_deferral(&self.tree, place, self.may_defer);
+            let mut missing_pages = MissingPages::with_deferral(&self.tree, place, self.may_defer);
+            if self.vessels.restorer.is_staged(place) {
+                missing_pages.forget_precopied();
+            }
             if !missing_pages.is_empty() {
                 // Pages installed now would fault in whole huge pages, covering the missing pages too.
                 self.vessels
@@ -406,8 +399,6 @@ impl Destination for HostDestination {
                 totals.add(self.streams.wait()?);
             }
             if !missing_pages.is_empty() {
-                let supply = self.vessels.restorer.supply(&self.tree, place);
-                let supply = supply.map_err(&failed)?;
                 let postcopy_receiver = match &self.postcopy_receiver {
                     Some(postcopy_receiver) => postcopy_receiver,
                     None => {
@@ -419,17 +410,16 @@ impl Destination for HostDestination {
                             .insert(new.map_err(&postcopy_failed)?)
                     }
                 };
-                let added = postcopy_receiver.add(supply, image.host_pid(), &missing_pages);
-                added.map_err(&postcopy_failed)?;
+                let add = |supply| postcopy_receiver.add(supply, image.host_pid(), &missing_pages);
+                let added = self.vessels.restorer.supply_to(&self.tree, place, add);
+                added.map_err(&failed)?.map_err(&postcopy_failed)?;
             }
             self.vessels.restorer.filled(&self.tree).map_err(&failed)?;
             self.vessels.register_new()?;
         }
         totals.add(self.streams.wait()?);
-        if self.postcopy_receiver.is_none() && !ahead.is_empty() {
-            let unused = (ahead, self.spare.take());
-            // Freeing it takes time, so keep that out of the downtime.
-            std::thread::spawn(move || drop(unused));
+        if let Some(vessels) = &self.vessels.restorer.staged().vessels {
+            vessels.retire();
         }
         Ok(totals)
     }
@@ -516,6 +506,7 @@ impl Destination for HostDestination {
             ties.before_kill();
             return Err(failure);
         }
+        let staged = std::mem::take(restorer.staged());
         restorer.release();
         if let Some(deputy) = self.deputy {
             deputy.keep();
@@ -540,7 +531,8 @@ impl Destination for HostDestination {
             postcopy_receiver: self.postcopy_receiver,
             parting: None,
             ties,
-            _streams: self.streams,
+            watched: Vec::new(),
+            spent: Some(Box::new((self.streams, staged, self.ahead, self.spare))),
         }))
     }
 }
@@ -596,8 +588,9 @@ impl HostDestination {
         if let Some(group) = &self.options.cgroup {
             cgroup::restore::remove(tree, group);
         }
-        let restorer = TreeRestorer::spawn(tree, &self.options)
+        let mut restorer = TreeRestorer::spawn(tree, &self.options)
             .map_err(failure(FailureCode::RestoreFailed))?;
+        std::mem::swap(restorer.staged(), self.vessels.restorer.staged());
         self.vessels = VesselSession {
             kernel,
             session,

@@ -14,9 +14,10 @@ use pmig_state::resources::ties::homecoming::Homecoming;
 use pmig_state::resources::ties::listeners;
 use pmig_state::restorer::tree_restorer::TreeRestorer;
 use std::io;
+use std::mem;
 
 impl HostMachine {
-    fn deputy_of(&self, tree: &Tree) -> Option<AwaitedDeputy> {
+    pub(super) fn deputy_of(&self, tree: &Tree) -> Option<AwaitedDeputy> {
         AwaitedDeputy::of(self.ties.as_ref()?, tree.ties.image.as_ref()?)
     }
 
@@ -57,7 +58,7 @@ impl HostDestination {
     }
 
     fn replace_deputy(
-        &self,
+        &mut self,
         tree: &mut Tree,
         deputy: &mut AwaitedDeputy,
     ) -> Result<VesselSession, Failure> {
@@ -85,10 +86,11 @@ impl HostDestination {
             restorer: restorer.map_err(&failed)?,
         };
         vessels.block_packets(tree)?;
-        vessels
-            .restorer
-            .build(tree, &self.copies)
-            .map_err(&failed)?;
+        mem::swap(vessels.restorer.staged(), self.vessels.restorer.staged());
+        if let Err(error) = vessels.restorer.build(tree, &self.copies) {
+            mem::swap(vessels.restorer.staged(), self.vessels.restorer.staged());
+            return Err(failed(error));
+        }
         Ok(vessels)
     }
 }

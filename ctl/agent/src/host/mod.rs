@@ -13,5 +13,6 @@ mod operations;
 pub mod parked;
 pub mod restart_probe;
 pub mod source;
+mod staging;
 pub mod streams;
 pub mod survey;

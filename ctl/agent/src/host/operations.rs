@@ -195,17 +195,17 @@ impl Machine for HostMachine {
             archive,
             departure,
             view: view_of(&known)?,
-            services: known.services,
+            services: known.services.clone(),
             frozen,
             contents: Vec::new(),
             copies: survey.copies,
-            copied_roots: known.copied.roots,
+            copied_roots: known.copied.roots.clone(),
             deltas: Deltas::default(),
             rest: Vec::new(),
             tree: Tree::default(),
             ranges: Vec::new(),
             leftovers: Leftovers::default(),
-            addresses: (!known.inet_sockets.is_empty()).then_some(known.addresses),
+            addresses: (!known.inet_sockets.is_empty()).then(|| known.addresses.clone()),
             has_network: known.network.is_some(),
             is_trackable,
             page_store: None,
@@ -215,6 +215,9 @@ impl Machine for HostMachine {
             machine: self.clone(),
             undo_log: self.copies.as_ref().map(undo_log).unwrap_or_default(),
             parting: DepartingProcesses::new(self.page_cache.clone()),
+            shmem: Vec::new(),
+            is_ordered: false,
+            survey: known,
         }))
     }
 
@@ -292,6 +295,7 @@ impl Machine for HostMachine {
             ahead: Arc::default(),
             spare: None,
             may_defer: false,
+            is_ordered: false,
             streams: Streams::default(),
             page_store: None,
             postcopy_receiver: None,
@@ -355,7 +359,8 @@ impl Machine for HostMachine {
             postcopy_receiver,
             parting: None,
             ties: self.transition(session.migration, session.role.into()),
-            _streams: Streams::default(),
+            watched: Vec::new(),
+            spent: None,
         }))
     }
 }

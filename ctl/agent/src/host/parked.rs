@@ -4,7 +4,6 @@
 use crate::host::common::enter;
 use crate::host::common::failure;
 use crate::host::common::own_tree;
-use crate::host::streams::Streams;
 use crate::machine::Parked;
 use crate::peer::realtime_ns;
 use crate::ties::transition::Transition;
@@ -18,6 +17,7 @@ use pmig_state::memory::page_cache::DepartingProcesses;
 use pmig_state::memory::postcopy::receiver::PostcopyReceiver;
 use pmig_state::memory::postcopy::receiver::PostcopyTransfer;
 use pmig_state::memory::postcopy::request::ProcessMemory;
+use pmig_state::memory::precopy::rounds::PrecopyProcess;
 use pmig_state::restorer::undo_log::UndoLog;
 use pmig_state::runtime::podman::container;
 use pmig_state::runtime::systemd;
@@ -26,6 +26,7 @@ use pmig_state::runtime::systemd::service;
 use pmig_sys::kernel::Kernel;
 use pmig_sys::process;
 use pmig_sys::procfs;
+use std::fmt::Debug;
 use std::os::fd::AsFd;
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;
@@ -92,8 +93,10 @@ pub(crate) struct HostParked {
     pub(crate) parting: Option<DepartingProcesses>,
     /// Their relay, if they have ties.
     pub(crate) ties: Transition,
-    /// Kept so that the stream threads exit outside the downtime.
-    pub(crate) _streams: Streams,
+    /// Their dirty trackers, which collapse huge pages again if they stay.
+    pub(crate) watched: Vec<PrecopyProcess>,
+    /// What is no longer needed, but takes too long to drop during the downtime.
+    pub(crate) spent: Option<Box<dyn Debug + Send>>,
 }
 
 impl HostParked {
@@ -155,6 +158,7 @@ impl Parked for HostParked {
         }
         let thawed_at = realtime_ns();
         self.ties.after_thaw();
+        self.spent = None;
         self.copies.settle();
         if let Some((name, main)) = self.departs.take() {
             service::stay(&name, main);
@@ -163,6 +167,8 @@ impl Parked for HostParked {
     }
 
     fn kill(&mut self) -> Result<(), Failure> {
+        PrecopyProcess::release(std::mem::take(&mut self.watched));
+        self.spent = None;
         if let Some((id, monitor)) = &self.copies.left_container {
             container::abandon(id, *monitor);
             // If this agent dies, the next one removes the container.

@@ -5,7 +5,10 @@
 //! Memory is striped across the streams. A page always takes the same stream, so the last version sent is the last to
 //! arrive.
 
+use nix::sys::socket;
+use nix::sys::socket::MsgFlags;
 use pmig_net::transport::compression::Compressor;
+use pmig_net::transport::compression::Decompressor;
 use pmig_net::transport::Connection;
 use pmig_proto::system_error;
 use pmig_proto::Failure;
@@ -17,13 +20,18 @@ use pmig_sys::kernel::KernelError;
 use pmig_sys::kernel::PageTotals;
 use pmig_wire::pages::PageHeader;
 use pmig_wire::pages::PageRange;
+use std::io;
 use std::io::Read;
 use std::io::Write;
 use std::os::fd::AsFd;
+use std::os::fd::AsRawFd;
+use std::os::fd::BorrowedFd;
 use std::sync::mpsc::channel;
 use std::sync::mpsc::Receiver;
 use std::sync::mpsc::Sender;
 use std::sync::Arc;
+use std::sync::Mutex;
+use std::sync::MutexGuard;
 use std::thread;
 use zerocopy::IntoBytes;
 
@@ -33,40 +41,150 @@ const STRIPE: u64 = 2 << 20;
 type Outcome = Result<PageTotals, Failure>;
 type Job = Arc<dyn Fn(&mut Stream) -> Outcome + Send + Sync>;
 
-/// One stream, owned by its thread.
+/// One stream. Reads and writes pass its compression.
+#[derive(Debug)]
 pub(crate) struct Stream {
-    pub(crate) kernel: Box<dyn Kernel>,
-    pub(crate) connection: Box<dyn Connection>,
-    /// Compresses what is sent, if that pays.
-    pub(crate) packer: Option<Compressor>,
+    kernel: Box<dyn Kernel>,
+    connection: Box<dyn Connection>,
+    /// Compress and decompress pre-copy, if that pays.
+    packer: Option<Compressor>,
+    unpacker: Option<Decompressor>,
     /// Its index, and the number of streams.
     place: (u64, u64),
 }
 
+impl Read for Stream {
+    fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
+        match &self.unpacker {
+            Some(unpacker) => unpacker.socket().read(bytes),
+            None => self.connection.read(bytes),
+        }
+    }
+}
+
+impl Write for Stream {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        match &self.packer {
+            Some(packer) => packer.socket().write(bytes),
+            None => self.connection.write(bytes),
+        }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.connection.flush()
+    }
+}
+
+pub(crate) fn lost(error: io::Error) -> Failure {
+    system_error("the page connection")(error)
+}
+
+fn died<T>(_: T) -> Failure {
+    Failure::new(FailureCode::SystemError, "a thread has panicked")
+}
+
 impl Stream {
-    /// Sends a header without pages.
-    pub(crate) fn tell(&mut self, header: &PageHeader) -> Outcome {
-        let written = match &self.packer {
-            Some(packer) => packer.socket().write_all(header.as_bytes()),
-            None => self.connection.write_all(header.as_bytes()),
-        };
-        written.map_err(system_error("the page connection"))?;
+    /// Returns the module, and the socket on which it sends or receives.
+    fn module(&mut self) -> (&mut dyn Kernel, BorrowedFd<'_>) {
+        let packer = self.packer.as_ref().map(Compressor::socket);
+        let local = packer.or(self.unpacker.as_ref().map(Decompressor::socket));
+        (
+            self.kernel.as_mut(),
+            local.map_or(self.connection.socket(), AsFd::as_fd),
+        )
+    }
+
+    /// Compresses what is written from here on.
+    pub(crate) fn compress(&mut self) -> Outcome {
+        self.packer = Some(
+            self.connection
+                .try_clone()
+                .and_then(Compressor::new)
+                .map_err(lost)?,
+        );
         Ok(PageTotals::default())
     }
 
+    /// Decompresses what is read from here on.
+    pub(crate) fn decompress(&mut self) -> Outcome {
+        if self.unpacker.is_some() {
+            return Err(Failure::new(
+                FailureCode::ProtocolError,
+                "the stream is compressed twice",
+            ));
+        }
+        self.unpacker = Some(
+            self.connection
+                .try_clone()
+                .and_then(Decompressor::new)
+                .map_err(lost)?,
+        );
+        Ok(PageTotals::default())
+    }
+
+    /// Ends either. Returns the compressed bytes that were sent.
+    pub(crate) fn end_compression(&mut self) -> Outcome {
+        self.unpacker
+            .take()
+            .map_or(Ok(()), Decompressor::finish)
+            .map_err(lost)?;
+        let bytes = self
+            .packer
+            .take()
+            .map_or(Ok(0), Compressor::finish)
+            .map_err(lost)?;
+        Ok(PageTotals {
+            bytes,
+            ..PageTotals::default()
+        })
+    }
+
+    /// Sends a header without pages.
+    pub(crate) fn tell(&mut self, header: &PageHeader) -> Outcome {
+        self.write_all(header.as_bytes()).map_err(lost)?;
+        Ok(PageTotals::default())
+    }
+
+    /// Sends this stream's share of the `pages` of a running process, which may have exited. With `ends` they are a page
+    /// stream of their own.
+    pub(crate) fn send_batch(
+        &mut self,
+        whose: (u32, u32),
+        pages: &[PageRange],
+        ends: bool,
+    ) -> Outcome {
+        self.tell(&PageHeader::new(whose.1.into(), 0))?;
+        match self.send(whose, pages, ends) {
+            Err(error) if error.is_gone() && ends => {
+                // Past the connection, which might put a key update where the peer's module reads.
+                let (socket, end) = (self.module().1.as_raw_fd(), PageHeader::new(0, 0));
+                let sent = socket::send(socket, end.as_bytes(), MsgFlags::MSG_NOSIGNAL);
+                sent.map(|_| PageTotals::default())
+                    .map_err(|errno| lost(errno.into()))
+            }
+            Err(error) if error.is_gone() => Ok(PageTotals::default()),
+            sent => Ok(sent?),
+        }
+    }
+
+    /// Receives such a stream into a staging vessel. A key update can only precede its first header.
+    pub(crate) fn receive_batch(&mut self, (session, pid): (u32, u32)) -> Outcome {
+        self.read_exact(&mut [0; size_of::<PageHeader>()])
+            .map_err(FrameError::from)?;
+        let (kernel, socket) = self.module();
+        Ok(kernel.receive_pages(session, pid, socket, u64::MAX)?)
+    }
+
     /// Sends this stream's share of `pages`, and the end-of-stream marker if they are the `last`.
-    pub(crate) fn send(
+    fn send(
         &mut self,
         (session, pid): (u32, u32),
         pages: &[PageRange],
         last: bool,
     ) -> Result<PageTotals, KernelError> {
-        let socket = match &self.packer {
-            Some(packer) => packer.socket().as_fd(),
-            None => self.connection.socket(),
-        };
         let own = share(pid, pages, self.place);
-        self.kernel.send_pages(session, pid, socket, &own, last)
+        let (kernel, socket) = self.module();
+        kernel.send_pages(session, pid, socket, &own, last)
     }
 
     /// Like [`Self::send`], for pages that the peer's module receives. The module cannot handle a TLS `KeyUpdate`, so
@@ -122,6 +240,7 @@ fn share(pid: u32, pages: &[PageRange], (place, count): (u64, u64)) -> Vec<PageR
 #[derive(Debug)]
 pub(crate) struct Streams {
     workers: Vec<(Sender<Job>, Box<dyn Connection>)>,
+    first: Option<Arc<Mutex<Stream>>>,
     outcomes: Receiver<Outcome>,
     /// How many job results are outstanding.
     pending: usize,
@@ -131,6 +250,7 @@ impl Default for Streams {
     fn default() -> Self {
         Self {
             workers: Vec::new(),
+            first: None,
             outcomes: channel().1,
             pending: 0,
         }
@@ -143,27 +263,50 @@ impl Streams {
         connections: &[Box<dyn Connection>],
         open: impl Fn() -> Result<Box<dyn Kernel>, Failure>,
     ) -> Result<Self, Failure> {
-        let lost = system_error("the page connection");
+        let mut first = None;
         let (done, outcomes) = channel();
         let mut workers = Vec::new();
         for (place, connection) in (0..).zip(connections) {
-            let mut stream = Stream {
+            let stream = Stream {
                 kernel: open()?,
-                connection: connection.try_clone().map_err(&lost)?,
+                connection: connection.try_clone().map_err(lost)?,
                 packer: None,
+                unpacker: None,
                 place: (place, connections.len() as u64),
             };
             let ((queue, jobs), done) = (channel::<Job>(), done.clone());
-            let work = move || jobs.iter().all(|job| done.send(job(&mut stream)).is_ok());
+            let stream = Arc::new(Mutex::new(stream));
+            first.get_or_insert_with(|| stream.clone());
+            let run = move |job: Job| job(&mut *stream.lock().map_err(died)?);
+            let work = move || jobs.iter().all(|job| done.send(run(job)).is_ok());
             let thread = thread::Builder::new().name("pmig-stream".into());
             thread.spawn(work).map_err(system_error("a thread"))?;
-            workers.push((queue, connection.try_clone().map_err(&lost)?));
+            workers.push((queue, connection.try_clone().map_err(lost)?));
         }
         Ok(Self {
             workers,
+            first,
             outcomes,
             pending: 0,
         })
+    }
+
+    /// Returns the first stream, which also carries the orders of pre-copy. No job may be pending.
+    pub(crate) fn first(&self) -> Result<MutexGuard<'_, Stream>, Failure> {
+        let first = self
+            .first
+            .as_ref()
+            .ok_or_else(|| lost(io::ErrorKind::NotConnected.into()))?;
+        first.lock().map_err(died)
+    }
+
+    /// Runs `job` on every stream, and waits for all.
+    pub(crate) fn run(
+        &mut self,
+        job: impl Fn(&mut Stream) -> Outcome + Send + Sync + 'static,
+    ) -> Outcome {
+        self.begin(job);
+        self.wait()
     }
 
     /// Queues `job` on every stream.
@@ -178,7 +321,6 @@ impl Streams {
 
     /// Waits until all jobs are done or one has failed. Calls `progress` with the totals after each job.
     pub(crate) fn follow(&mut self, mut progress: impl FnMut(PageTotals)) -> Outcome {
-        let died = |_| Failure::new(FailureCode::SystemError, "a thread has panicked");
         let mut totals = PageTotals::default();
         while self.pending > 0 {
             self.pending -= 1;
@@ -191,6 +333,15 @@ impl Streams {
     /// Like [`Self::follow`], without progress reports.
     pub(crate) fn wait(&mut self) -> Outcome {
         self.follow(|_| {})
+    }
+}
+
+impl Drop for Stream {
+    fn drop(&mut self) {
+        // Its thread would keep the connection open.
+        if self.unpacker.is_some() {
+            self.connection.shutdown();
+        }
     }
 }
 

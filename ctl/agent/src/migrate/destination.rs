@@ -48,6 +48,7 @@ use pmig_proto::Role;
 use pmig_proto::Running;
 use pmig_proto::Side;
 use pmig_proto::Supplied;
+use pmig_proto::SuppliedAfter;
 use pmig_proto::TimeReply;
 use pmig_proto::TimeRequest;
 use pmig_state::host::found::Found;
@@ -344,6 +345,9 @@ impl DestinationRun<'_> {
             if let Some(page_store) = page_store {
                 vessel.use_shelf(page_store);
             }
+            if prepare.ahead != 0 && peer::stages_memory(&self.hello.facts) {
+                vessel.use_orders();
+            }
             let ahead = prepare.ahead != 0 && vessel.has_room(prepare.ahead);
             if prepare.later || prepare.store.is_some() {
                 vessel.allow_deferral();
@@ -573,7 +577,8 @@ impl DestinationRun<'_> {
         }
         let entry = doubt.entry.clone();
         // If the connection fails from here on, the source can query the outcome.
-        let is_supplied = agent.postcopy_table.has(migration);
+        let transfer = agent.postcopy_table.get(migration);
+        let is_supplied = transfer.is_some();
         let running = Running {
             thawed_at_ns,
             is_supplied,
@@ -581,8 +586,12 @@ impl DestinationRun<'_> {
         let mut hears = link.send(&running).is_ok();
         self.phases.run(Phase::Postcopy, |_| {
             agent.postcopy_table.wait(agent, migration)?;
-            if is_supplied {
-                hears = link.send(&Supplied).is_ok();
+            if let Some(transfer) = transfer {
+                let page_wait_us = transfer.page_wait().as_micros() as u64;
+                hears = match peer::stages_memory(&self.hello.facts) {
+                    true => link.send(&SuppliedAfter { page_wait_us }).is_ok(),
+                    false => link.send(&Supplied).is_ok(),
+                };
             }
             Ok(())
         })?;

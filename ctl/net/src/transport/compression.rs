@@ -24,6 +24,9 @@ const PIECE: usize = 1 << 18;
 /// Compression must cut the transfer time to this fraction to be worth the work of two CPUs.
 const GAIN: f64 = 0.8;
 
+/// An idle compressor flushes after this time: the peer may wait for the end of a batch before it reads other streams.
+const FLUSH_DELAY: Duration = Duration::from_millis(10);
+
 /// Compresses a stream on its way to a connection.
 #[derive(Debug)]
 pub struct Compressor {
@@ -50,15 +53,18 @@ impl Compressor {
     /// Starts compressing to the connection, which nobody else may write to from here on.
     pub fn new(to: Box<dyn Connection>) -> io::Result<Self> {
         let (socket, mut from) = UnixStream::pair()?;
+        from.set_read_timeout(Some(FLUSH_DELAY))?;
         let mut encoder = Encoder::new(Meter(to, 0), LEVEL)?;
         encoder.long_distance_matching(true)?;
         encoder.window_log(WINDOW)?;
         let pump = move || {
             let mut buffer = vec![0; PIECE];
             loop {
-                match from.read(&mut buffer)? {
-                    0 => break,
-                    count => encoder.write_all(buffer.get(..count).unwrap_or_default())?,
+                match from.read(&mut buffer) {
+                    Ok(0) => break,
+                    Err(error) if error.kind() == io::ErrorKind::WouldBlock => encoder.flush()?,
+                    Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                    count => encoder.write_all(buffer.get(..count?).unwrap_or_default())?,
                 }
             }
             let Meter(mut to, bytes) = encoder.finish()?;
@@ -87,6 +93,41 @@ pub fn unpack(from: &mut dyn Read) -> io::Result<impl Read + '_> {
     let mut decoder = Decoder::with_buffer(BufReader::with_capacity(PIECE, from))?;
     decoder.window_log_max(WINDOW)?;
     Ok(decoder.single_frame())
+}
+
+/// Like [`unpack`], for readers that need a socket.
+#[derive(Debug)]
+pub struct Decompressor {
+    socket: UnixStream,
+    pump: JoinHandle<io::Result<u64>>,
+}
+
+impl Decompressor {
+    /// Starts decompressing from the connection, which nobody else may read until [`Self::finish`].
+    pub fn new(mut from: Box<dyn Connection>) -> io::Result<Self> {
+        let (socket, mut to) = UnixStream::pair()?;
+        let pump = move || {
+            io::copy(
+                &mut BufReader::with_capacity(PIECE, unpack(&mut from)?),
+                &mut to,
+            )
+        };
+        let pump = thread::Builder::new().name("unpacker".into()).spawn(pump)?;
+        Ok(Self { socket, pump })
+    }
+
+    /// Returns the socket to read the uncompressed stream from.
+    pub fn socket(&self) -> &UnixStream {
+        &self.socket
+    }
+
+    /// Waits for the end of the compressed stream. Fails if more data comes.
+    pub fn finish(self) -> io::Result<()> {
+        drop(self.socket);
+        let read = self.pump.join();
+        read.unwrap_or_else(|_| Err(io::Error::other("a thread has panicked")))
+            .map(drop)
+    }
 }
 
 /// Returns whether compressing memory like `sample` saves time on a connection that took `time` for `bytes`.

@@ -16,6 +16,7 @@ use crate::image::capture_mode::CaptureMode;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
 use crate::memory::cow;
+use crate::memory::precopy::rounds::CleanPages;
 use crate::memory::scan;
 use crate::registry::RESOURCES;
 use crate::resource::Capture;
@@ -36,22 +37,32 @@ use crate::runtime::podman::container::Container;
 use pmig_proto::CopyMode;
 use pmig_sys::procfs;
 use pmig_wire::pages::PageRange;
+use std::collections::HashMap;
 
 use crate::resources::ghost_files::capture::Content;
 
 /// Lists the pages that the process owns in its private mappings, in ascending order. The cost depends on the populated
 /// pages, not on the mapped size.
 pub fn scan_pages(image: &Image) -> Result<Vec<PageRange>, CaptureError> {
-    scan::scan(image)
+    scan::scan(image, &[])
 }
 
 /// Returns the pages to send for each process, in tree order, and records which pages children share with their
 /// parents.
 pub fn scan_tree(tree: &mut Tree) -> Result<Vec<Vec<PageRange>>, CaptureError> {
+    scan_precopied(tree, &HashMap::new())
+}
+
+/// Like [`scan_tree`], for processes that have `clean` pages, by host PID. A staged process inherits nothing.
+pub fn scan_precopied(
+    tree: &mut Tree,
+    clean: &HashMap<u32, CleanPages>,
+) -> Result<Vec<Vec<PageRange>>, CaptureError> {
+    let clean = |image: &Image| clean.get(&image.host_pid());
     let lost = |error: VesselError| CaptureError::Lost(error.to_string());
     let cow_children = RestorePlan::of(tree).map_err(lost)?.cow_children;
     let scan = |image: &Image| match image.sharing.memory.get() {
-        0 => scan::scan(image),
+        0 => scan::scan(image, clean(image).map_or(&[], |clean| &clean.pages)),
         _ => Ok(Vec::new()),
     };
     let present: Result<Vec<_>, _> = tree.processes.iter().map(scan).collect();
@@ -62,6 +73,7 @@ pub fn scan_tree(tree: &mut Tree) -> Result<Vec<Vec<PageRange>>, CaptureError> {
         let parent = tree
             .place_of(image.process.parent_pid.get())
             .filter(|_| cow_children.contains(&place) && image.sharing.memory.get() == 0)
+            .filter(|_| !clean(image).is_some_and(|clean| clean.is_staged))
             .map(|parent| tree.memory_of(parent));
         let parent = parent.and_then(|place| {
             let theirs = present.get(place)?;

@@ -159,6 +159,8 @@ pub struct HostFacts {
     pub copies_directories: bool,
     /// Whether it knows homefs.
     pub has_homefs: bool,
+    /// Whether it directs pre-copy by orders, and reports how long post-copy has stalled the processes.
+    pub stages_memory: bool,
 }
 
 impl HostFacts {
@@ -202,6 +204,7 @@ impl HostFacts {
             namespaces: HostNamespaces::own(),
             copies_directories: true,
             has_homefs: true,
+            stages_memory: true,
             ..Self::default()
         };
         Ok(LASTING.get_or_init(|| found))

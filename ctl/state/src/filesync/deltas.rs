@@ -8,13 +8,17 @@ use crate::filesync::blocks;
 use crate::filesync::blocks::BlockRequest;
 use crate::filesync::blocks::Digests;
 use crate::image::file::OpenFile;
+use crate::image::ranges;
 use crate::image::tree::Tree;
 use crate::image::tree::Uses;
+use crate::memory::shmem::tracking;
+use crate::memory::shmem::tracking::ShmemLog;
 use crate::resources::files;
 use crate::resources::ghost_files::capture::header;
 use crate::resources::ghost_files::capture::open_again;
 use pmig_sys::file;
 use pmig_sys::file::Status;
+use pmig_sys::kernel::Kernel;
 use pmig_wire::contents::CONTENTS_OFFERED;
 use pmig_wire::copy::BLOCK;
 use pmig_wire::file::open;
@@ -66,6 +70,8 @@ impl From<&Status> for Stamp {
 pub struct Deltas {
     /// By path.
     remembered: HashMap<Vec<u8>, SentFile>,
+    /// The trackers of tmpfs files, and the sizes that were sent, by path.
+    logs: HashMap<Vec<u8>, (ShmemLog, u64)>,
 }
 
 /// A file whose missing blocks are to be sent.
@@ -78,6 +84,8 @@ pub struct Delta {
     pages: Option<Vec<Range<u64>>>,
     /// The blocks that the destination has; `None` if unknown.
     known: Option<Digests>,
+    /// Ranges that have not changed since `known` was computed.
+    clean: Vec<Range<u64>>,
 }
 
 /// Returns the requested files that were offered. A peer cannot request any others.
@@ -116,6 +124,17 @@ impl Deltas {
         wants: Vec<BlockRequest>,
         to: &mut dyn Write,
     ) -> io::Result<u64> {
+        self.send_tracked(tree, wants, to, None)
+    }
+
+    /// Like [`Self::send_first`]. With `kernel`, only the dirty pages of tmpfs files are read again during the freeze.
+    pub fn send_tracked(
+        &mut self,
+        tree: &Tree,
+        wants: Vec<BlockRequest>,
+        to: &mut dyn Write,
+        mut kernel: Option<&mut dyn Kernel>,
+    ) -> io::Result<u64> {
         let (uses, places) = (tree.uses(), files::capture::places(tree));
         let untraced = untraced(&uses, tree);
         let mut total = 0u64;
@@ -133,7 +152,17 @@ impl Deltas {
             if (status.device, status.inode) != (of.file.device.get(), of.file.inode.get()) {
                 continue;
             }
+            let start =
+                |kernel: &mut &mut dyn Kernel| ShmemLog::start(*kernel, (tree, &uses), of, &file);
+            if let Some(mut log) = kernel.as_mut().and_then(start) {
+                let size = of.file.size.get();
+                for window in tracking::windows(&blocks::parts(&file, size)?) {
+                    log.arm(&file, window);
+                }
+                self.logs.insert(of.path.clone(), (log, size));
+            }
             let delta = Delta {
+                clean: Vec::new(),
                 id: of.id(),
                 file,
                 size: of.file.size.get(),
@@ -178,11 +207,19 @@ impl Deltas {
                 .remembered
                 .remove(&of.path)
                 .filter(|one| one.object == of.object());
+            let mut clean = Vec::new();
             let known = match (want.has_first_copy, remembered) {
                 (true, Some(one)) => {
                     let may_have_changed = one.is_untraced || untraced.contains(&of.object());
                     if one.stamp == Some(Stamp::from(&status)) && !may_have_changed {
                         continue;
+                    }
+                    if let Some((log, size)) = self
+                        .logs
+                        .get(&of.path)
+                        .filter(|_| tracking::is_reliable(tree))
+                    {
+                        clean = log.clean(&file, *size);
                     }
                     Some(one.digests)
                 }
@@ -190,6 +227,7 @@ impl Deltas {
                 (false, _) => Some(want.blocks),
             };
             deltas.push(Delta {
+                clean,
                 id: of.id(),
                 file,
                 size: of.file.size.get(),
@@ -221,10 +259,17 @@ impl Delta {
                 while rest.first().is_some_and(|part| part.end <= span.start) {
                     rest = rest.get(1..).unwrap_or_default();
                 }
+                let is_clean =
+                    ranges::clip(&self.clean, &span).any(|part| part.end - part.start == BLOCK);
+                let known = self.known.as_ref().and_then(|known| known.get(&number));
+                if let Some(digest) = known.filter(|_| is_clean) {
+                    own.insert(number, *digest);
+                    continue;
+                }
                 let block = blocks::read(&self.file, &span, &mut buffer)?;
                 let digest = blocks::digest(block);
                 own.insert(number, digest);
-                if self.known.as_ref().and_then(|known| known.get(&number)) == Some(&digest) {
+                if known == Some(&digest) {
                     continue;
                 }
                 total = total.saturating_add(self.send_block(number, &span, rest, block, to)?);
@@ -316,6 +361,7 @@ mod tests {
             file: file.try_clone().expect("a file"),
             size,
             pages: None,
+            clean: Vec::new(),
             known,
         };
         delta.send(&mut bytes).expect("sent");

@@ -53,3 +53,79 @@ pub(crate) fn outside(ranges: &[PageRange], parts: &[Range<u64>]) -> Vec<Range<u
     }
     found
 }
+
+/// Converts ranges to their wire form.
+pub fn to_wire(ranges: &[Range<u64>]) -> Vec<PageRange> {
+    ranges.iter().map(wire).collect()
+}
+
+/// Converts ranges from their wire form.
+pub fn from_wire(ranges: &[PageRange]) -> Vec<Range<u64>> {
+    ranges.iter().map(range).collect()
+}
+
+/// Returns the total length of disjoint ranges.
+pub fn bytes(ranges: &[Range<u64>]) -> u64 {
+    ranges.iter().map(|range| range.end - range.start).sum()
+}
+
+/// Cuts ranges into pieces of at most `most` bytes.
+pub fn pieces(ranges: &[Range<u64>], most: u64) -> impl Iterator<Item = Range<u64>> + '_ {
+    ranges.iter().flat_map(move |range| {
+        let starts = range.clone().step_by(most as usize);
+        starts.map(move |start| start..range.end.min(start.saturating_add(most)))
+    })
+}
+
+/// Like [`within`], for plain ranges.
+pub(crate) fn clip<'a>(
+    ranges: &'a [Range<u64>],
+    part: &Range<u64>,
+) -> impl Iterator<Item = Range<u64>> + 'a {
+    let (start, end) = (part.start, part.end);
+    let rest = ranges[ranges.partition_point(|range| range.end <= start)..].iter();
+    rest.take_while(move |range| range.start < end)
+        .map(move |range| range.start.max(start)..range.end.min(end))
+}
+
+/// Intersects two sorted lists.
+pub(crate) fn intersect(ranges: &[Range<u64>], parts: &[Range<u64>]) -> Vec<Range<u64>> {
+    parts.iter().flat_map(|part| clip(ranges, part)).collect()
+}
+
+/// Like [`outside`], for plain ranges.
+pub(crate) fn subtract(ranges: &[Range<u64>], parts: &[Range<u64>]) -> Vec<Range<u64>> {
+    let mut found = Vec::new();
+    for range in ranges {
+        let mut from = range.start;
+        for part in clip(parts, range).chain(Some(range.end..range.end)) {
+            found.extend((from < part.start).then_some(from..part.start));
+            from = part.end;
+        }
+    }
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    fn of(bits: u64) -> Vec<Range<u64>> {
+        join(
+            (0..64)
+                .filter(|bit| bits >> bit & 1 != 0)
+                .map(|bit| bit..bit + 1)
+                .collect(),
+        )
+    }
+
+    proptest! {
+        #[test]
+        fn ranges_behave_like_sets(one: u64, other: u64) {
+            prop_assert_eq!(intersect(&of(one), &of(other)), of(one & other));
+            prop_assert_eq!(subtract(&of(one), &of(other)), of(one & !other));
+            prop_assert_eq!(join(pieces(&of(one), 2).collect()), of(one));
+        }
+    }
+}

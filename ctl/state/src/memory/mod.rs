@@ -8,4 +8,6 @@ pub mod page_store;
 pub mod postcopy;
 pub mod precopy;
 pub mod scan;
+pub mod shmem;
+pub mod staging;
 pub mod strategy;

@@ -4,6 +4,7 @@
 use crate::capture::error::io;
 use crate::capture::error::CaptureError;
 use crate::image::process::Image;
+use crate::image::ranges;
 use pmig_sys::pagemap;
 use pmig_sys::pagemap::Region;
 use pmig_sys::pagemap::ScanFilter;
@@ -20,6 +21,8 @@ use crate::image::ranges::wire;
 
 /// Regions per `PAGEMAP_SCAN` call; few mappings have more.
 const REGIONS: usize = 256;
+/// Scanning this many bytes costs more than another call.
+const SKIPPED: u64 = 512 << 10;
 /// VMA flags of mappings whose contents the kernel or a device provides.
 const NOT_COPIED: u64 = vma::SPECIAL | vma::DEVICE;
 
@@ -33,11 +36,12 @@ pub(crate) fn open(image: &Image) -> Result<File, CaptureError> {
     File::open(&path).map_err(io(format!("open {path}")))
 }
 
-/// See [`crate::capture::scan_pages`].
-pub(crate) fn scan(image: &Image) -> Result<Vec<PageRange>, CaptureError> {
+/// See [`crate::capture::scan_pages`]. The process is known to have the sorted pages `known`.
+pub(crate) fn scan(image: &Image, known: &[Range<u64>]) -> Result<Vec<PageRange>, CaptureError> {
     let pagemap = open(image)?;
-    let mut ranges = Vec::new();
-    for part in private_parts(&image.vmas) {
+    let mut ranges = known.to_vec();
+    ranges.retain(|range| range.end - range.start >= SKIPPED);
+    for part in ranges::subtract(&private_parts(&image.vmas), &ranges) {
         scan_private(&pagemap, part, &mut ranges)?;
     }
     Ok(join(ranges).iter().map(wire).collect())
@@ -88,13 +92,31 @@ pub(crate) fn scan_for(
     wanted: &ScanFilter,
     ranges: &mut Vec<Range<u64>>,
 ) -> Result<(), CaptureError> {
-    let mut regions = vec![Region::default(); REGIONS];
+    visit(pagemap, part, wanted, wanted.any, |region| {
+        ranges.push(region.start..region.end)
+    })
+}
+
+/// Passes the regions in `part` that match `wanted` to `found`, with those of `categories` that they have.
+pub(crate) fn visit(
+    pagemap: &File,
+    part: Range<u64>,
+    wanted: &ScanFilter,
+    categories: u64,
+    mut found: impl FnMut(&Region),
+) -> Result<(), CaptureError> {
+    let mut regions = [Region::default(); REGIONS];
     let mut from = part.start;
     while from < part.end {
-        let (count, next) = pagemap::scan(pagemap.as_fd(), from..part.end, wanted, &mut regions)
-            .map_err(io(format!("scan the pages {from:x}-{:x}", part.end)))?;
-        let found = regions.iter().take(count);
-        ranges.extend(found.map(|region| region.start..region.end));
+        let (count, next) = pagemap::scan_categories(
+            pagemap.as_fd(),
+            from..part.end,
+            wanted,
+            categories,
+            &mut regions,
+        )
+        .map_err(|error| io(format!("scan the pages {from:x}-{:x}", part.end))(error))?;
+        regions.iter().take(count).for_each(&mut found);
         if next <= from {
             break;
         }

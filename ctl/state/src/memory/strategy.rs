@@ -90,6 +90,14 @@ impl Strategy {
         }
     }
 
+    /// Estimates how long processes that write little and read all their `bytes` wait for pages after the thaw.
+    pub fn page_wait(&self, bytes: u64, rate: Option<f64>) -> Duration {
+        match self.leaves_behind.is_some() && (self.needs_store || !self.sends_ahead) {
+            true => STOP_AND_COPY.standstill(bytes, rate),
+            false => Duration::ZERO,
+        }
+    }
+
     /// Adapts the post-copy threshold to a link of `rate` bytes per second and the `downtime` limit. A strategy that
     /// always or never uses post-copy is unchanged.
     pub fn for_link(self, rate: f64, downtime: Option<Duration>) -> Self {
@@ -126,6 +134,7 @@ pub fn choose(wanted: StrategyName, bytes: u64, downtime: Option<Duration>) -> S
         StrategyName::Flush => FLUSH,
         StrategyName::Auto if downtime.is_some() => Strategy {
             leaves_behind: Some(POSTCOPY_THRESHOLD),
+            slows_down: true,
             ..HYBRID
         },
         // Never post-copy unasked: its userfaultfd keeps new mappings from merging, and an mremap across them fails.

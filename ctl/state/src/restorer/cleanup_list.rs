@@ -58,6 +58,12 @@ impl CleanupList {
         Ok(())
     }
 
+    /// Takes over the objects of `other`.
+    pub(crate) fn append(&mut self, other: &mut Self) {
+        self.all.append(&mut other.all);
+        self.lists.append(&mut other.lists);
+    }
+
     /// Deletes the on-disk lists, so that the next agent leaves the objects alone.
     pub(crate) fn hand_over(&mut self) {
         for list in std::mem::take(&mut self.lists) {

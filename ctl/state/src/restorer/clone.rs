@@ -14,6 +14,7 @@ pub(crate) mod share {
     pub(crate) const DESCRIPTORS: u64 = 0x400;
     pub(crate) const ACTIONS: u64 = 0x800;
     pub(crate) const UNDO: u64 = 0x4_0000;
+    pub(crate) const PARENT: u64 = libc::CLONE_PARENT as u64;
     pub(crate) const NEW_PID_NAMESPACE: u64 = libc::CLONE_NEWPID as u64;
 }
 

@@ -24,7 +24,7 @@ use std::time::Duration;
 use std::time::Instant;
 
 /// Bytes of code that are copied into the stub.
-const CODE_SIZE: u64 = parse(env!("PMIG_VESSEL_CODE_SIZE"));
+pub(crate) const CODE_SIZE: u64 = parse(env!("PMIG_VESSEL_CODE_SIZE"));
 /// Size of the area that holds syscall lists. Longer work is split into several lists.
 pub(crate) const ARENA_SIZE: u64 = 4 << 20;
 /// Interval at which the agent checks that the vessel is alive.

@@ -7,6 +7,7 @@ use crate::image::file::OpenFile;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
 use crate::image::tree::Uses;
+use crate::memory::shmem::receive::PrecopiedShmem;
 use crate::resources::files::opener;
 use crate::resources::files::opener::Opener;
 use crate::resources::ghost_files::pending_file::PendingFile;
@@ -104,6 +105,7 @@ pub(crate) struct FileRestorer<'a> {
     pub(crate) scratch: u32,
     /// Staged files, which still have their temporary names.
     pub(crate) copies: &'a StagedFiles,
+    pub(crate) precopied: &'a RefCell<PrecopiedShmem>,
     fds: RefCell<HashMap<u32, u32>>,
     read_only: RefCell<HashMap<u32, u32>>,
     masters: RefCell<HashMap<u32, PendingFile>>,
@@ -133,7 +135,13 @@ pub(crate) fn scratch(tree: &Tree) -> u32 {
 
 impl<'a> FileRestorer<'a> {
     /// Starts with no open files.
-    pub(crate) fn new(restore_helper: &'a Vessel, tree: &'a Tree, copies: &'a StagedFiles) -> Self {
+    pub(crate) fn new(
+        restore_helper: &'a Vessel,
+        tree: &'a Tree,
+        copies: &'a StagedFiles,
+        precopied: &'a RefCell<PrecopiedShmem>,
+    ) -> Self {
+        precopied.borrow_mut().unclaim();
         let uses = tree.uses();
         let executables = tree
             .processes
@@ -155,6 +163,7 @@ impl<'a> FileRestorer<'a> {
             uses,
             scratch: scratch(tree),
             copies,
+            precopied,
             fds: RefCell::default(),
             read_only: RefCell::default(),
             masters: RefCell::default(),

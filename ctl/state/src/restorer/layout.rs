@@ -68,6 +68,14 @@ pub(crate) fn places(tree: &Tree, size: u64) -> Vec<u64> {
     places
 }
 
+/// Returns an address for the stub of staging vessels, far from all that [`places`] returns.
+pub(crate) fn staging_place(tree: &Tree, size: u64) -> Option<u64> {
+    let gap = gaps(tree, size.max(DISTANCE) * 64, DISTANCE)
+        .into_iter()
+        .next()?;
+    Some((gap.start + (gap.end - gap.start) / 16 * 6) & !(PAGE_SIZE - 1))
+}
+
 /// Returns whether `stub` and a guard gap around it are unmapped in all processes.
 pub(crate) fn is_free(tree: &Tree, stub: &Range<u64>) -> bool {
     let wide = stub.start.saturating_sub(GUARD)..stub.end.saturating_add(GUARD);

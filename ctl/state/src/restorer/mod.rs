@@ -44,6 +44,7 @@ pub mod clone_flags;
 pub mod control;
 pub mod error;
 pub mod fd_limit;
+pub mod fd_passing;
 pub mod fdstore;
 pub mod fork_planner;
 pub mod host_pids;

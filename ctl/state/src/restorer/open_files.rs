@@ -3,6 +3,7 @@
 
 use crate::filesync::staging::StagedFiles;
 use crate::image::tree::Tree;
+use crate::memory::shmem::receive::PrecopiedShmem;
 use crate::registry;
 use crate::registry::RESOURCES;
 use crate::resource::OpenStage;
@@ -11,14 +12,16 @@ use crate::restorer::fdstore::FdStore;
 use crate::restorer::fdstore::FileRestorer;
 use crate::restorer::vessel::Vessel;
 use pmig_wire::file::FileKind;
+use std::cell::RefCell;
 
 /// Creates all open files of the tree, except those that refer to its processes.
 pub(crate) fn create(
     restore_helper: &Vessel,
     tree: &Tree,
     copies: &StagedFiles,
+    precopied: &RefCell<PrecopiedShmem>,
 ) -> Result<FdStore, VesselError> {
-    let restorer = FileRestorer::new(restore_helper, tree, copies);
+    let restorer = FileRestorer::new(restore_helper, tree, copies, precopied);
     let pidfd = match tree.inner_numbers.is_empty() {
         true => None,
         false => Some(restorer.find_restore_helper()?),

@@ -2,9 +2,12 @@
 //! Restores the core of one process in its vessel: memory, file descriptors, signals, limits and credentials.
 
 use crate::image::process::Image;
+use crate::image::ranges;
 use crate::image::thread::ThreadPlacement;
 use crate::image::tree::Tree;
 use crate::memory::cow;
+use crate::memory::staging::mappings;
+use crate::memory::staging::reshape;
 use crate::registry::RESOURCES;
 use crate::resources::aio;
 use crate::resources::events;
@@ -26,18 +29,20 @@ use crate::restorer::vessel::Vessel;
 use pmig_sys::process;
 use pmig_sys::process::Scheduling;
 use pmig_sys::procfs;
+use pmig_wire::mm::Vma;
 use pmig_wire::record::Kind;
 use pmig_wire::thread::RESET_ON_FORK;
 use std::fs;
 use std::io;
 
 impl Vessel {
-    /// Creates the mappings of the process at `index`, except those that it inherits.
+    /// Creates the mappings of the process at `index`, except those that it inherits or that are `staged`.
     pub(crate) fn fill(
         &self,
         tree: &Tree,
         index: usize,
         store: &FdStore,
+        staged: &[Vma],
     ) -> Result<(), VesselError> {
         let Some(image) = tree.processes.get(index) else {
             return Err(VesselError::Incomplete(Kind::Process));
@@ -51,11 +56,20 @@ impl Vessel {
                 .and_then(|parent| tree.processes.get(tree.memory_of(parent))),
             None => None,
         };
-        mm::restore::choose(self, image)?;
+        match staged.is_empty() || image.left_behind.is_empty() {
+            true => mm::restore::choose(self, image)?,
+            // khugepaged must not fill in the stale pages once they are dropped.
+            false => mm::restore::hold_huge_pages(self)?,
+        }
         pkeys::take(self, tree, image)?;
         let common = |parent| cow::image::in_common(parent, image);
-        let kept = parent.map(common).unwrap_or_default();
-        mm::restore::part(self, image, parent, &kept)?;
+        let staged = mappings::kept(staged, &image.vmas);
+        let kept = parent.map_or_else(|| mappings::addresses(&staged), common);
+        let valid = ranges::from_wire(&image.sent_ahead);
+        let mut list = mm::restore::part(self, image, parent, &kept);
+        reshape::madvise(&mut list, &mappings::addresses(&staged), libc::MADV_DOFORK);
+        reshape::update(&mut list, &staged, &valid);
+        self.run_long(list)?;
         let executable = match image.process.executable.get() {
             0 => None,
             id if parent.is_some_and(|parent| parent.process.executable.get() == id) => None,
@@ -66,6 +80,7 @@ impl Vessel {
         mm::restore::set_boundaries(self, image, executable)?;
         mm::restore::map_vdso(self, image, parent)?;
         mm::restore::map_all(self, image, store, &kept)?;
+        reshape::merge(self, &image.vmas, &staged, &valid)?;
         mempolicy::restore::of_mappings(self, image)?;
         mm::restore::verify(self, image)
     }

@@ -5,6 +5,8 @@ use crate::image::process::Image;
 use crate::image::tree::Tree;
 use crate::restorer::clone::share;
 use crate::restorer::clone::CloneParams;
+use pmig_sys::procfs;
+use std::fs::File;
 
 use crate::restorer::clone;
 use crate::restorer::clone::VesselThread;
@@ -104,7 +106,9 @@ impl Vessel {
             .inner
             .last()
             .map_or(self.own_pid, |one| one.number.get());
-        self.control.set_parent(slot, if is_near { own } else { 0 });
+        let is_parent = is_near && birth.shares & share::PARENT == 0;
+        self.control
+            .set_parent(slot, if is_parent { own } else { 0 });
         let parent = match birth.tid {
             0 => self.first,
             tid => self.thread(tid).unwrap_or(self.first),
@@ -353,6 +357,18 @@ impl Vessel {
         let mut list = List::new();
         let call = list.call(what, number, arguments);
         Ok(self.run(&list)?.of(call))
+    }
+
+    /// Opens the file of its mapping at `range` in the agent, and unmaps it.
+    pub(crate) fn take_mapped(&self, range: Range<u64>) -> Result<File, VesselError> {
+        let path = procfs::path::map_files(self.pid, range.clone());
+        let file = File::options().read(true).write(true).open(path);
+        self.call(
+            "unmap shared memory",
+            libc::SYS_munmap,
+            args![range.start, range.end - range.start],
+        )?;
+        file.map_err(VesselError::agent("open shared memory"))
     }
 
     /// Clears `PR_SET_PDEATHSIG`, so that the process survives its parent.

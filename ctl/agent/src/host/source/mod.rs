@@ -53,6 +53,7 @@ use pmig_state::memory::postcopy::request::ProcessMemory;
 use pmig_state::memory::postcopy::selection;
 use pmig_state::memory::precopy::rounds;
 use pmig_state::memory::precopy::rounds::PrecopyProcess;
+use pmig_state::memory::shmem::send::PrecopyShmem;
 use pmig_state::resources::ghost_files;
 use pmig_state::resources::ghost_files::capture::Content;
 use pmig_state::resources::homefs::export::Export;
@@ -72,7 +73,6 @@ use pmig_wire::inet::MovedAddress;
 use pmig_wire::inet::OUTSIDE;
 use pmig_wire::pages::PageRange;
 use std::collections::HashMap;
-use std::ops::Range;
 use std::time::Duration;
 
 /// Pages are sent in batches of about this size, so that progress can be shown.
@@ -106,8 +106,13 @@ pub(crate) struct HostSource {
     pub(crate) leaves: bool,
     /// The page store, which takes the pages that would be left for post-copy.
     pub(crate) page_store: Option<PageStore>,
-    /// The dirty trackers of the pre-copied processes.
+    /// The dirty trackers of the pre-copied processes and shmem files.
     pub(crate) watched: Vec<PrecopyProcess>,
+    pub(crate) shmem: Vec<PrecopyShmem>,
+    /// The surveyed processes.
+    pub(crate) survey: Tree,
+    /// Whether pre-copy is directed by orders.
+    pub(crate) is_ordered: bool,
     /// The page streams.
     pub(crate) streams: Streams,
     /// The undo log of what leaves this host.
@@ -142,6 +147,10 @@ impl Source for HostSource {
         }
     }
 
+    fn use_orders(&mut self) {
+        self.is_ordered = true;
+    }
+
     fn use_shelf(&mut self, page_store: PageStore) {
         self.page_store = Some(page_store);
     }
@@ -161,6 +170,7 @@ impl Source for HostSource {
 
     fn forget_ahead(&mut self) {
         self.watched.clear();
+        self.shmem.iter_mut().for_each(PrecopyShmem::forget);
     }
 
     fn freeze(&mut self, deadline: Duration) -> Result<(), Failure> {
@@ -175,9 +185,6 @@ impl Source for HostSource {
             let frozen = &mut self.frozen;
             block_packets(frozen.kernel.as_mut(), frozen.session, addresses)?;
         }
-        // Stop dirty tracking before capturing the VMAs, which the userfaultfd registration alters.
-        let known = self.watched.drain(..).map(|one| (one.pid, one.finish()));
-        let mut known: HashMap<u32, Vec<Range<u64>>> = known.collect();
         let frozen = &mut self.frozen;
         if let Some(ties) = &mut self.ties {
             let addresses = self.addresses.as_deref().unwrap_or_default();
@@ -185,6 +192,14 @@ impl Source for HostSource {
         }
         let records = frozen.kernel.capture(frozen.session, &frozen.pids)?;
         let mut tree = own_tree(&records)?;
+        let clean = |one: &PrecopyProcess| {
+            let image = tree
+                .processes
+                .iter()
+                .find(|image| image.host_pid() == one.pid)?;
+            Some((one.pid, one.clean_pages(image)?))
+        };
+        let mut known: HashMap<_, _> = self.watched.iter().filter_map(clean).collect();
         tree.addresses = self.addresses.clone().unwrap_or_default();
         tree.services = self.services.clone();
         tree.services
@@ -213,13 +228,13 @@ impl Source for HostSource {
                 false => Failure::not_movable(odd),
             }
         })?;
-        let mut ranges = capture::scan_tree(&mut tree).map_err(&failed)?;
         if rounds::has_untracked_writes(&tree) {
             known.clear();
         }
+        let mut ranges = capture::scan_precopied(&mut tree, &known).map_err(&failed)?;
         for (image, ranges) in tree.processes.iter_mut().zip(&mut ranges) {
             if let Some(known) = known.get(&image.host_pid()) {
-                rounds::exclude_precopied(image, ranges, known);
+                rounds::exclude_precopied(image, ranges, &known.pages);
             }
         }
         if let Some(least) = least {
@@ -231,6 +246,9 @@ impl Source for HostSource {
         let later_bytes = later.map(length).sum();
         self.leaves = later_bytes != 0;
         self.contents = capture::contents(&tree).map_err(&failed)?;
+        for shmem in &self.shmem {
+            shmem.exclude(&tree, &mut self.contents);
+        }
         let pages = tree.processes.iter().zip(&ranges);
         let pages = pages.map(|(image, ranges)| capture::ordinary_bytes(image, ranges));
         let contents = self.contents.iter().map(Content::memory);
@@ -262,8 +280,13 @@ impl Source for HostSource {
 
     fn memory(&self) -> Result<Option<ProcessMemory>, Failure> {
         let memory = self.leaves.then(|| ProcessMemory::open(&self.frozen.pids));
-        let memory = memory.transpose();
-        memory.map_err(failure(FailureCode::CaptureFailed))
+        let memory = memory
+            .transpose()
+            .map_err(failure(FailureCode::CaptureFailed))?;
+        Ok(
+            memory
+                .map(|memory| memory.spliced_by(self.machine.device.clone(), self.frozen.session)),
+        )
     }
 
     fn thaw(&mut self) -> Result<(), Failure> {
@@ -286,7 +309,12 @@ impl Source for HostSource {
         let _view = enter(self.view.as_ref())?;
         let tree = own_tree(&survey.records)?;
         let mut stream = connection.try_clone().map_err(&lost)?;
-        let sent = self.deltas.send_first(&tree, wants(wanted)?, &mut stream);
+        let sent = self.deltas.send_tracked(
+            &tree,
+            wants(wanted)?,
+            &mut stream,
+            Some(self.frozen.kernel.as_mut()),
+        );
         let sent = sent.map_err(&lost)?;
         ghost_files::capture::send_end(&mut stream).map_err(&lost)?;
         Ok(sent)
@@ -413,7 +441,13 @@ impl Source for HostSource {
             postcopy_receiver: None,
             parting: Some(self.parting),
             ties,
-            _streams: self.streams,
+            watched: self.watched,
+            spent: Some(Box::new((
+                self.streams,
+                self.shmem,
+                self.deltas,
+                self.survey,
+            ))),
         }))
     }
 

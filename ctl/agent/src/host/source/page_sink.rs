@@ -1,20 +1,23 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Where pre-copy sends pages: to the page streams, or to the page store of the flush strategy.
 
+use crate::host::streams::lost;
+use crate::host::streams::Stream;
 use crate::host::streams::Streams;
 use pmig_net::transport::compression::compression_pays;
-use pmig_net::transport::compression::Compressor;
-use pmig_proto::system_error;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_state::memory::page_store::PageStore;
 use pmig_state::memory::postcopy::request::ProcessMemory;
+use pmig_state::memory::precopy::order::Order;
 use pmig_sys::kernel::PageTotals;
 use pmig_wire::pages::PageHeader;
 use pmig_wire::pages::PageRange;
 use pmig_wire::pages::PACKED_MAGIC;
+use pmig_wire::pages::PAGE_MAGIC;
 use pmig_wire::PAGE_SIZE;
 use std::io;
+use std::io::Write;
 use std::time::Instant;
 
 /// After this many bytes it is decided whether to compress the rest.
@@ -31,6 +34,16 @@ pub(super) trait PageSink {
         totals: &mut PageTotals,
     ) -> Result<Vec<PageRange>, Failure>;
 
+    /// Sends an order and the `data` that follows it.
+    fn order(
+        &mut self,
+        _order: &Order,
+        _data: &[u8],
+        _totals: &mut PageTotals,
+    ) -> Result<(), Failure> {
+        Err(lost(io::ErrorKind::Unsupported.into()))
+    }
+
     /// Makes the pages of this round available to the destination.
     fn end_round(&mut self) -> Result<(), Failure>;
 
@@ -41,6 +54,8 @@ pub(super) trait PageSink {
 /// The page streams, which switch to compression if the link is slow.
 pub(super) struct StreamSink<'a> {
     streams: &'a mut Streams,
+    /// Whether the destination expects orders.
+    is_ordered: bool,
     /// Whether the compression probe has run.
     is_probed: bool,
     /// How many bytes were sent before compression began.
@@ -48,28 +63,42 @@ pub(super) struct StreamSink<'a> {
 }
 
 impl<'a> StreamSink<'a> {
-    pub(super) fn new(streams: &'a mut Streams) -> Self {
+    pub(super) fn new(streams: &'a mut Streams, is_ordered: bool) -> Self {
         Self {
             streams,
+            is_ordered,
             is_probed: false,
             compressed_from: None,
         }
     }
 
-    /// Switches the streams to compression for the remaining rounds.
-    fn compress(&mut self) {
-        self.streams.begin(|stream| {
-            let mut header = PageHeader::new(0, 0);
-            header.magic.set(PACKED_MAGIC);
-            let told = stream.tell(&header)?;
-            let packer = stream.connection.try_clone().and_then(Compressor::new);
-            stream.packer = Some(packer.map_err(system_error("the page connection"))?);
-            Ok(told)
-        });
+    /// Sends `order`, or to an older destination an empty header with `magic` on every stream.
+    fn announce(&mut self, order: &Order, magic: u32) -> Result<(), Failure> {
+        let mut header = PageHeader::new(0, 0);
+        header.magic.set(magic);
+        match self.is_ordered {
+            true => self.order(order, &[], &mut PageTotals::default()),
+            false => self
+                .streams
+                .run(move |stream| stream.tell(&header))
+                .map(drop),
+        }
     }
 }
 
 impl PageSink for StreamSink<'_> {
+    fn order(
+        &mut self,
+        order: &Order,
+        data: &[u8],
+        totals: &mut PageTotals,
+    ) -> Result<(), Failure> {
+        let mut stream = self.streams.first()?;
+        totals.bytes += order.write(&mut *stream).map_err(lost)? + data.len() as u64;
+        totals.pages += (data.len() as u64).div_ceil(PAGE_SIZE);
+        stream.write_all(data).map_err(lost)
+    }
+
     fn put(
         &mut self,
         session: u32,
@@ -77,15 +106,13 @@ impl PageSink for StreamSink<'_> {
         pages: Vec<PageRange>,
         totals: &mut PageTotals,
     ) -> Result<Vec<PageRange>, Failure> {
-        let (ranges, begin) = (pages.clone(), Instant::now());
-        self.streams.begin(move |stream| {
-            stream.tell(&PageHeader::new(pid.into(), 0))?;
-            match stream.send((session, pid), &ranges, false) {
-                Err(error) if error.is_gone() => Ok(PageTotals::default()),
-                sent => Ok(sent?),
-            }
-        });
-        let sent = self.streams.wait()?;
+        let (ranges, begin, is_ordered) = (pages.clone(), Instant::now(), self.is_ordered);
+        if is_ordered {
+            self.order(&Order::Pages(pid), &[], totals)?;
+        }
+        let sent = self
+            .streams
+            .run(move |stream| stream.send_batch((session, pid), &ranges, is_ordered))?;
         totals.add(sent);
         // A smaller batch does not measure the link: it may still be in the socket buffer.
         if !self.is_probed && sent.bytes >= PROBE_BYTES / 2 {
@@ -94,7 +121,8 @@ impl PageSink for StreamSink<'_> {
             let pays = |memory: ProcessMemory| compression_pays(&memory.sample(pid, &pages), rate);
             if ProcessMemory::open(&[pid]).and_then(pays).unwrap_or(false) {
                 self.compressed_from = Some(totals.bytes);
-                self.compress();
+                self.announce(&Order::Compress, PACKED_MAGIC)?;
+                self.streams.run(Stream::compress)?;
             }
         }
         let is_whole = sent.pages * PAGE_SIZE == pages.iter().map(length).sum::<u64>();
@@ -106,13 +134,8 @@ impl PageSink for StreamSink<'_> {
     }
 
     fn finish(&mut self, totals: &mut PageTotals) -> Result<(), Failure> {
-        self.streams.begin(|stream| {
-            let told = stream.tell(&PageHeader::new(0, 0))?;
-            let packed = stream.packer.take().map_or(Ok(0), Compressor::finish);
-            let bytes = packed.map_err(system_error("the page connection"))?;
-            Ok(PageTotals { bytes, ..told })
-        });
-        let packed = self.streams.wait()?.bytes;
+        self.announce(&Order::End, PAGE_MAGIC)?;
+        let packed = self.streams.run(Stream::end_compression)?.bytes;
         if let Some(before) = self.compressed_from {
             let plain = totals.bytes - before;
             tracing::info!(plain, packed, "memory was compressed for a slow link");

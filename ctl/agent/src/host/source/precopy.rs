@@ -8,16 +8,19 @@ use crate::host::source::page_sink::StreamSink;
 use crate::host::source::page_sink::PROBE_BYTES;
 use crate::host::source::HostSource;
 use crate::host::source::BATCH_BYTES;
+use crate::host::streams::lost;
 use crate::machine::Rounds;
 use crate::machine::Source;
-use pmig_proto::system_error;
 use pmig_proto::Failure;
 use pmig_state::memory::digests::skip_unchanged_pages;
+use pmig_state::memory::precopy::order::Order;
 use pmig_state::memory::precopy::rounds::PrecopyProcess;
+use pmig_state::memory::shmem::send::PrecopyShmem;
 use pmig_sys::kernel::PageTotals;
 use pmig_wire::pages::PageRange;
 use pmig_wire::PAGE_SIZE;
 use std::collections::HashSet;
+use std::io::Read;
 use std::time::Duration;
 
 /// The maximum number of rounds, and the dirty bytes below which the rounds stop.
@@ -33,6 +36,10 @@ struct RoundState {
     totals: PageTotals,
     /// The throttle level: the processes are frozen for this many batches, then run for one.
     slowness: usize,
+    /// The batches of this round so far.
+    batches: usize,
+    /// Whether the destination stages private memory.
+    stages: bool,
 }
 
 /// Page ranges by PID, in the order of [`HostSource::watched`].
@@ -53,7 +60,11 @@ impl HostSource {
         let mut streams = std::mem::take(&mut self.streams);
         let mut store = self.page_store.take();
         let sent = match (rounds.connection, &mut store) {
-            (Some(_), _) => self.run_rounds(rounds, &mut StreamSink::new(&mut streams), progress),
+            (Some(_), _) => self.run_rounds(
+                rounds,
+                &mut StreamSink::new(&mut streams, self.is_ordered),
+                progress,
+            ),
             (None, Some(store)) => self.run_rounds(rounds, store, progress),
             (None, None) => Ok(PageTotals::default()),
         };
@@ -77,6 +88,17 @@ impl HostSource {
             self.thaw()?;
         }
         let mut course = RoundState::default();
+        let mut replies = rounds
+            .connection
+            .map(|connection| connection.try_clone())
+            .transpose()
+            .map_err(lost)?;
+        if let Some(replies) = replies.as_mut().filter(|_| self.is_ordered) {
+            let mut stages = [0];
+            replies.read_exact(&mut stages).map_err(lost)?;
+            course.stages = stages == [1];
+            self.shmem = PrecopyShmem::all(&self.survey, self.frozen.kernel.as_mut());
+        }
         let mut last = u64::MAX;
         for number in 1..=MAX_ROUNDS {
             if number > 1 && !self.checkpoint(rounds.deadline)? {
@@ -84,7 +106,10 @@ impl HostSource {
             }
             let all = self.watched.iter_mut().map(|one| (one.pid, one.advance()));
             let mut all: Pages = all.collect();
-            let bytes = bytes_of(&all);
+            let (windows, shared): (Vec<_>, Vec<u64>) =
+                self.shmem.iter_mut().map(PrecopyShmem::advance).unzip();
+            let shared: u64 = shared.into_iter().sum();
+            let bytes = bytes_of(&all) + shared;
             // The rounds do not converge: this one would leave about as much dirty as the last.
             if bytes > last / 4 * 3 && bytes >= CONVERGED_BYTES {
                 if !rounds.slows_down || course.slowness == MAX_THROTTLE {
@@ -98,9 +123,7 @@ impl HostSource {
                     "throttling: the processes dirty memory faster than it is sent"
                 );
             }
-            if let Some(connection) = rounds.connection.filter(|_| number == 1) {
-                let lost = system_error("the page connection");
-                let mut stream = connection.try_clone().map_err(&lost)?;
+            if let Some(mut stream) = replies.take() {
                 let known = skip_unchanged_pages(&mut stream, &mut all).map_err(lost)?;
                 course.totals.bytes += known.heard;
                 tracing::debug!(
@@ -108,13 +131,20 @@ impl HostSource {
                     "found in the destination's page cache"
                 );
             }
-            (rounds.begun)(number, bytes_of(&all));
-            self.send_round(rounds, sink, all, &mut course, progress)?;
-            if bytes < CONVERGED_BYTES {
+            (rounds.begun)(number, bytes_of(&all) + shared);
+            course.batches = 0;
+            self.send_shmem(rounds, sink, windows, &mut course, progress)?;
+            let is_whole = self.send_round(rounds, sink, all, &mut course, progress)?;
+            if course.slowness > 0 {
+                self.thaw()?;
+            }
+            sink.end_round()?;
+            if bytes < CONVERGED_BYTES && is_whole {
                 break;
             }
-            last = bytes;
+            last = if is_whole { bytes } else { u64::MAX };
         }
+        self.shmem.iter_mut().for_each(PrecopyShmem::close);
         sink.finish(&mut course.totals)?;
         Ok(course.totals)
     }
@@ -157,6 +187,32 @@ impl HostSource {
         Ok(frozen.is_ok())
     }
 
+    fn send_shmem(
+        &mut self,
+        rounds: &Rounds<'_>,
+        sink: &mut dyn PageSink,
+        windows: Vec<Vec<u64>>,
+        course: &mut RoundState,
+        progress: &mut dyn FnMut(PageTotals),
+    ) -> Result<(), Failure> {
+        let (mut data, mut next_batch) = (Vec::new(), 0);
+        for (place, windows) in windows.into_iter().enumerate() {
+            for window in windows {
+                rounds.cancel.check()?;
+                if course.totals.bytes >= next_batch {
+                    next_batch = course.totals.bytes + SLOW_BATCH_BYTES;
+                    self.pace(rounds, course)?;
+                    progress(course.totals);
+                }
+                if let Some(order) = self.shmem[place].take(window, &mut data) {
+                    sink.order(&order, &data, &mut course.totals)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Sends the private pages of one round. Returns false if it has ended early, so that huge pages are split.
     fn send_round(
         &mut self,
         rounds: &Rounds<'_>,
@@ -164,38 +220,51 @@ impl HostSource {
         all: Pages,
         course: &mut RoundState,
         progress: &mut dyn FnMut(PageTotals),
-    ) -> Result<(), Failure> {
-        let slowness = course.slowness;
-        let most = match slowness {
+    ) -> Result<bool, Failure> {
+        let most = match course.slowness {
             0 => (bytes_of(&all) / 16).clamp(PROBE_BYTES, BATCH_BYTES) / PAGE_SIZE * PAGE_SIZE,
             _ => SLOW_BATCH_BYTES,
         };
-        let mut count = 0;
-        for (place, (pid, pages)) in all.into_iter().enumerate() {
-            for batch in batches(&pages, most) {
+        let mut is_whole = true;
+        for (place, (pid, mut pages)) in all.into_iter().enumerate() {
+            let (earlier, rest) = self.watched.split_at_mut(place);
+            if let Some(layout) = course
+                .stages
+                .then(|| rest[0].lay_out(&mut pages, earlier))
+                .flatten()
+            {
+                sink.order(&Order::Layout(layout), &[], &mut course.totals)?;
+            }
+            let batches = batches(&pages, most);
+            for (number, batch) in batches.iter().enumerate() {
                 rounds.cancel.check()?;
-                let still = self.watched.get_mut(place).map(|one| one.unwritten(&batch));
-                let Some(batch) = still.filter(|batch| !batch.is_empty()) else {
-                    continue;
-                };
-                match count % (slowness + 1) {
-                    _ if slowness == 0 => {}
-                    0 => self.thaw()?,
-                    1 => self.throttle(rounds.deadline)?,
-                    _ => {}
+                if self.watched[place].is_too_coarse() {
+                    self.watched[place].forget(&batches[number..].concat());
+                    is_whole = false;
+                    break;
                 }
-                count += 1;
-                let missed = sink.put(self.frozen.session, pid, batch, &mut course.totals)?;
-                if let Some(one) = self.watched.get_mut(place) {
-                    one.forget(&missed);
+                let batch = self.watched[place].unwritten(batch);
+                if !batch.is_empty() {
+                    self.pace(rounds, course)?;
+                    let missed = sink.put(self.frozen.session, pid, batch, &mut course.totals)?;
+                    self.watched[place].forget(&missed);
+                    progress(course.totals);
                 }
-                progress(course.totals);
             }
         }
-        if slowness > 0 {
-            self.thaw()?;
+        Ok(is_whole)
+    }
+
+    /// Freezes or thaws throttled processes for the next batch.
+    fn pace(&mut self, rounds: &Rounds<'_>, course: &mut RoundState) -> Result<(), Failure> {
+        let step = course.batches % (course.slowness + 1);
+        course.batches += 1;
+        match step {
+            _ if course.slowness == 0 => Ok(()),
+            0 => self.thaw(),
+            1 => self.throttle(rounds.deadline),
+            _ => Ok(()),
         }
-        sink.end_round()
     }
 
     /// Freezes the processes to throttle them, if that is possible now.

@@ -22,6 +22,7 @@ use pmig_proto::Released;
 use pmig_proto::Role;
 use pmig_proto::Running;
 use pmig_proto::Supplied;
+use pmig_proto::SuppliedAfter;
 use pmig_state::memory::postcopy::server::PageServer;
 use std::time::Duration;
 use std::time::Instant;
@@ -37,8 +38,12 @@ const STEP: Duration = Duration::from_millis(200);
 /// The post-copy page server, and the total bytes that it has to serve.
 type Served<'a> = Option<(&'a PageServer, u64)>;
 
-/// Waits, without a time limit, until post-copy is complete.
-fn wait_for_postcopy(link: &Link, served: Served<'_>, phases: &Phases<'_>) -> Result<(), Failure> {
+/// Waits, without a time limit, until post-copy is complete. Returns the page wait, unless the destination is too old.
+fn wait_for_postcopy(
+    link: &Link,
+    served: Served<'_>,
+    phases: &Phases<'_>,
+) -> Result<Option<u64>, Failure> {
     let mut asked = Instant::now();
     loop {
         if let Some((server, total)) = served {
@@ -48,11 +53,12 @@ fn wait_for_postcopy(link: &Link, served: Served<'_>, phases: &Phases<'_>) -> Re
         if served.is_none_or(|(server, _)| !server.is_over()) {
             asked = Instant::now();
         }
-        match link.receive_sealed::<Supplied>(STEP) {
+        match link.receive_sealed_frame(STEP) {
             Err(failure)
                 if failure.code == FailureCode::Timeout
                     && asked.elapsed() < POSTCOPY_DONE_LIMIT => {}
-            other => return other.map(drop),
+            Ok(frame) if frame.parse::<Supplied>().is_ok() => return Ok(None),
+            frame => return Ok(Some(frame?.parse::<SuppliedAfter>()?.page_wait_us)),
         }
     }
 }
@@ -122,11 +128,12 @@ impl SourceRun<'_> {
             peer.link.send(&Commit)?;
             peer.link.receive_sealed::<Running>(RUNNING_LIMIT)
         })?;
-        self.phases
-            .run(Phase::Postcopy, |phases| match running.is_supplied {
-                true => wait_for_postcopy(&peer.link, served, phases),
-                false => Ok(()),
-            })?;
+        self.page_wait_us =
+            self.phases
+                .run(Phase::Postcopy, |phases| match running.is_supplied {
+                    true => wait_for_postcopy(&peer.link, served, phases),
+                    false => Ok(Some(0)),
+                })?;
         self.phases.run(Phase::Release, |_| {
             if let Some(copy) = parked.as_mut() {
                 copy.kill()?;

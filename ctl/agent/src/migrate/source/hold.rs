@@ -6,12 +6,15 @@ use crate::machine::Source;
 use crate::migrate::source::refusal;
 use crate::migrate::source::SourceRun;
 use crate::peer;
+use indicatif::HumanBytes;
 use pmig_core::phase::Phase;
 use pmig_net::cancel::Cancel;
 use pmig_proto::system_error;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::ObstacleReport;
+use pmig_proto::Side;
+use pmig_state::memory::strategy::POST_COPY;
 use std::sync::mpsc;
 use std::sync::mpsc::RecvTimeoutError;
 use std::sync::mpsc::Sender;
@@ -67,6 +70,28 @@ impl SourceRun<'_> {
     /// Returns the user's downtime limit, if any.
     pub(crate) fn downtime(&self) -> Option<Duration> {
         self.request.max_downtime_ms.map(Duration::from_millis)
+    }
+
+    /// Fails if the downtime so far, and the wait for all pages that are left to post-copy, exceed the user's limit.
+    pub(crate) fn ensure_within_limit(
+        &self,
+        frozen_at: i64,
+        captured: &Captured,
+    ) -> Result<(), Failure> {
+        let Some(limit) = self.downtime().filter(|_| captured.later_bytes != 0) else {
+            return Ok(());
+        };
+        let rate = self.rate.or_else(|| self.agent.options.history.rate());
+        let wait = POST_COPY.page_wait(captured.later_bytes, rate);
+        let frozen = u64::try_from(peer::realtime_ns() - frozen_at).unwrap_or(0);
+        if Duration::from_nanos(frozen) + wait <= until_decision(limit) {
+            return Ok(());
+        }
+        let left = HumanBytes(captured.later_bytes);
+        let text = format!("the downtime and up to {wait:?} of waiting for {left} by post-copy would exceed {limit:?}");
+        Err(Failure::new(FailureCode::DowntimeExceeded, text)
+            .in_phase(Phase::Capture.name())
+            .on(Side::Source))
     }
 
     /// Returns how long the freeze may take.

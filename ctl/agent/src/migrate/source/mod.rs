@@ -171,6 +171,7 @@ fn migrate_once(
         pid,
         streams: 1,
         rate: None,
+        page_wait_us: None,
         server: None,
     }
     .run()
@@ -190,6 +191,8 @@ struct SourceRun<'a> {
     streams: u8,
     /// Their rate in bytes per second, if enough was pre-copied to measure it.
     rate: Option<f64>,
+    /// For how long threads have waited for pages after the thaw, if that is known.
+    page_wait_us: Option<u64>,
     /// PID of the first process.
     pid: u32,
     /// The post-copy page server. Kept here because both starting and stopping it take time.
@@ -209,6 +212,9 @@ impl SourceRun<'_> {
         match self.move_to(&peer, survey, own) {
             Ok(mut report) => {
                 report.phases = self.phases.into_times();
+                if let Some(time) = self.page_wait_us.filter(|time| *time != 0) {
+                    report.set_page_wait(time);
+                }
                 Ok(report)
             }
             Err(failure) => {
@@ -250,6 +256,10 @@ impl SourceRun<'_> {
                 FailureCode::Cancelled,
                 "only a dry run",
             )));
+            let page_wait = self
+                .strategy
+                .page_wait(bytes, self.agent.options.history.rate());
+            self.page_wait_us = Some(microseconds(page_wait));
             return Ok(MigrationReport {
                 dry_run: true,
                 downtime_us: self.estimate(bytes),
@@ -265,7 +275,7 @@ impl SourceRun<'_> {
             .unwrap_or_else(|| strategy::streams(bytes));
         self.streams = streams.clamp(1, strategy::MAX_STREAMS);
         let (mut source, copied, has_room) = self.prepare(peer, &survey)?;
-        let (ahead, pages) = self.precopy(source.as_mut(), &peer.link, &survey, has_room)?;
+        let (ahead, pages) = self.precopy(source.as_mut(), &peer.link, has_room)?;
         if self.strategy.may_serve() {
             self.server = Some(self.make_server(&peer.link)?);
         }
@@ -273,11 +283,13 @@ impl SourceRun<'_> {
             .hold(source.as_mut(), &peer.welcome.facts)
             .and_then(|held| {
                 let captured = held.captured;
+                self.ensure_within_limit(held.frozen_at, &captured)?;
                 let lines = (&peer.link, pages.first.as_ref());
                 let totals =
                     self.transfer(source.as_mut(), lines, &captured, survey.copies.is_some())?;
                 let server = self.serve(source.as_ref())?;
                 let ready = self.rebuild(&peer.link)?;
+                self.ensure_within_limit(held.frozen_at, &captured)?;
                 let times = (held.frozen_at, held.limit);
                 Ok((captured, totals, times, (ready, server)))
             });
@@ -477,6 +489,9 @@ impl SourceRun<'_> {
             let machine = &agent.machine;
             let mut source = machine.source(migration, &request.target, survey)?;
             source.use_options(options);
+            if ahead != 0 && peer::stages_memory(&peer.welcome.facts) {
+                source.use_orders();
+            }
             let store = request.store.clone().filter(|_| needs_store);
             if let Some(store) = &store {
                 source.use_shelf(PageStore::make(store, migration).map_err(no_store(store))?);

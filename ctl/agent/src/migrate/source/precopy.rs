@@ -8,7 +8,6 @@ use crate::migrate::phases::Phases;
 use crate::migrate::source::reason_or;
 use crate::migrate::source::SourceRun;
 use crate::peer::connect_for;
-use crate::survey::Survey;
 use pmig_core::phase::Phase;
 use pmig_net::link::Link;
 use pmig_proto::Failure;
@@ -28,6 +27,8 @@ const MIN_SAMPLE_BYTES: u64 = 4 << 20;
 struct Meter {
     since: Cell<Option<Instant>>,
     bytes: Cell<u64>,
+    /// What will have been sent at the end of this round.
+    total: Cell<u64>,
 }
 
 impl Meter {
@@ -47,7 +48,6 @@ impl SourceRun<'_> {
         &mut self,
         source: &mut dyn Source,
         link: &Link,
-        survey: &Survey,
         has_room: bool,
     ) -> Result<(PageTotals, PageLink), Failure> {
         let (agent, cancel, migration) = (self.agent, self.cancel, self.migration);
@@ -71,6 +71,7 @@ impl SourceRun<'_> {
                 return Ok((PageTotals::default(), pages));
             }
             let begun = |number, bytes| {
+                meter.total.set(meter.bytes.get() + bytes);
                 meter.since.set(meter.since.get().or(Some(Instant::now())));
                 let rate = meter.rate().map(|rate| rate as u64);
                 phases.report(Progress::Round {
@@ -86,10 +87,9 @@ impl SourceRun<'_> {
                 deadline,
                 slows_down: strategy.slows_down,
             };
-            let total = survey.memory_bytes;
             let sent = source.send_ahead(&rounds, &mut |sent| {
                 meter.bytes.set(sent.bytes);
-                let done = sent.bytes.min(total);
+                let (done, total) = (sent.bytes, meter.total.get().max(sent.bytes));
                 phases.report(Progress::Bytes { done, total });
             })?;
             // Later pages are not compressed, so the rate is based on the bytes on the wire.

@@ -10,6 +10,7 @@ use crate::image::ranges::wire;
 use crate::image::ranges::within;
 use crate::memory::cow::image::in_common;
 use crate::memory::scan;
+use pmig_sys::procfs;
 use pmig_wire::pages::PageRange;
 use pmig_wire::PAGE_SIZE;
 use std::fs::File;
@@ -60,6 +61,21 @@ pub(crate) fn share(
     }))
 }
 
+/// Returns those of the sorted `pages` of the running process `child` that are also its parent's.
+pub(crate) fn shared_pages(
+    parent: u32,
+    child: u32,
+    pages: &[Range<u64>],
+) -> Result<Vec<Range<u64>>, CaptureError> {
+    let open = |pid| File::open(procfs::path::pagemap(pid)).map_err(io("open pagemap"));
+    let (old, new) = (open(parent)?, open(child)?);
+    let mut apart = Vec::new();
+    for range in pages {
+        compare(&old, &new, range, &mut apart, &mut false)?;
+    }
+    Ok(ranges::subtract(pages, &apart))
+}
+
 /// Compares the page frames that two processes map in `range`.
 fn compare(
     old: &File,
@@ -69,14 +85,15 @@ fn compare(
     is_shared: &mut bool,
 ) -> Result<(), CaptureError> {
     let mut at = range.start;
-    let mut buffers = [vec![0; ENTRIES * 8], vec![0; ENTRIES * 8]];
+    let size = ENTRIES.min(((range.end - at) / PAGE_SIZE) as usize) * 8;
+    let mut buffers = [vec![0; size], vec![0; size]];
     while at < range.end {
         let count = usize::try_from((range.end - at) / PAGE_SIZE).unwrap_or(ENTRIES);
         let count = count.min(ENTRIES);
         for (file, buffer) in [old, new].into_iter().zip(&mut buffers) {
             let piece = buffer.get_mut(..count * 8).unwrap_or_default();
             file.read_exact_at(piece, at / PAGE_SIZE * 8)
-                .map_err(io(format!("read pagemap at {at:x}")))?;
+                .map_err(|error| io(format!("read pagemap at {at:x}"))(error))?;
         }
         let [old, new] = &buffers;
         for (index, (old, new)) in old.chunks_exact(8).zip(new.chunks_exact(8)).enumerate() {

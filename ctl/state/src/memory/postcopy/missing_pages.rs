@@ -56,6 +56,12 @@ impl MissingPages {
         }
     }
 
+    /// Leaves out the pre-copied pages, which are in place already.
+    pub fn forget_precopied(&mut self) {
+        self.here.clear();
+        self.before.clear();
+    }
+
     /// Returns whether no page is missing when the process resumes.
     pub fn is_empty(&self) -> bool {
         self.here.is_empty() && self.there.is_empty()

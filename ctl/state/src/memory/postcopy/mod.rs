@@ -13,6 +13,7 @@ pub mod eligibility;
 pub mod log;
 pub mod missing_pages;
 pub mod page_map;
+mod readahead;
 pub mod receiver;
 mod replay;
 pub mod request;

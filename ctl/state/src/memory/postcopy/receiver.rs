@@ -16,6 +16,9 @@ use crate::memory::postcopy::request::set_realtime;
 use crate::memory::postcopy::state::DEPTH;
 use crate::memory::postcopy::state::RETRY_DELAY;
 use pmig_sys::userfaultfd;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering;
+use std::time::Instant;
 
 use crate::memory::postcopy::request::PageClient;
 use crate::memory::postcopy::state::Chunk;
@@ -69,6 +72,8 @@ struct Shared {
     wakeup: EventFd,
     /// The pre-copied pages.
     store: Arc<PrecopiedPages>,
+    /// For how many microseconds at least one page fault has been pending.
+    waited: AtomicU64,
 }
 
 impl Shared {
@@ -145,16 +150,19 @@ impl Shared {
             let all = all.chain([self.wakeup.as_fd()]);
             let mut all: Vec<PollFd<'_>> =
                 all.map(|one| PollFd::new(one, PollFlags::POLLIN)).collect();
+            let pending_since = (!waiting.is_empty()).then(Instant::now);
             let limit = must_retry.then_some(RETRY_DELAY.as_millis() as u8);
             if let Err(error) = poll(&mut all, PollTimeout::from(limit)) {
                 tracing::debug!(%error, "poll");
             }
+            let since = pending_since.unwrap_or_else(Instant::now);
             if all.last().and_then(PollFd::any) != Some(false) {
                 // Clear the eventfd; the state is checked below.
                 let _ = self.wakeup.read();
             }
             let mut state = self.state();
             state.read_events(&mut waiting);
+            let has_faults = !waiting.is_empty();
             userfaultfds = state.userfaultfds();
             client = client.or_else(|| Some(PageClient::new(state.take_connection()?, true)));
             let mut wanted: Vec<Chunk> = Vec::new();
@@ -178,6 +186,10 @@ impl Shared {
                     true => waiting.retain(|(of, at)| !some.iter().any(|one| one.has(*of, *at))),
                     false => must_retry = true,
                 }
+            }
+            if has_faults {
+                self.waited
+                    .fetch_add(since.elapsed().as_micros() as u64, Ordering::Relaxed);
             }
         }
     }
@@ -232,6 +244,7 @@ impl PostcopyReceiver {
             changed: Condvar::new(),
             wakeup: EventFd::from_flags(EfdFlags::EFD_NONBLOCK | EfdFlags::EFD_CLOEXEC)?,
             store,
+            waited: AtomicU64::new(0),
         });
         let start = |name: &str, work: fn(&Shared)| {
             let shared = shared.clone();
@@ -313,6 +326,10 @@ impl PostcopyTransfer for PostcopyReceiver {
     fn missing(&self) -> u64 {
         self.shared.state().missing()
     }
+
+    fn page_wait(&self) -> Duration {
+        Duration::from_micros(self.shared.waited.load(Ordering::Relaxed))
+    }
 }
 
 impl Drop for PostcopyReceiver {
@@ -336,4 +353,8 @@ pub trait PostcopyTransfer: Send + Sync + fmt::Debug {
     fn wait(&self, limit: Duration) -> bool;
     /// Returns the number of bytes still missing.
     fn missing(&self) -> u64;
+    /// Returns for how long at least one thread has waited for a page.
+    fn page_wait(&self) -> Duration {
+        Duration::ZERO
+    }
 }

@@ -3,7 +3,9 @@
 //! [`pmig_wire::pages`], without zero pages. Requests may be pipelined, and are answered in order.
 
 use crate::host::process_tree::first_alive;
+use crate::image::ranges;
 use pmig_net::transport::Connection;
+use pmig_sys::kernel::Device;
 use pmig_sys::memory::ReclaimableMemory;
 use pmig_sys::process;
 use pmig_sys::process::Scheduling;
@@ -27,6 +29,7 @@ use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering;
+use std::sync::Arc;
 use zerocopy::FromZeros;
 use zerocopy::IntoBytes;
 
@@ -34,6 +37,8 @@ use zerocopy::IntoBytes;
 pub(crate) const MAX_REQUEST: u64 = MAX_PAGES as u64 * PAGE_SIZE;
 /// Buffer size: a reply up to this size takes one system call to write and one to read.
 const BUFFER_SIZE: usize = 8 << 10;
+/// From this many bytes on, copying costs more than a request to the module.
+const SPLICE_BYTES: u64 = 128 << 10;
 /// Number of chunks in a sample, and the size of each in bytes.
 const SAMPLES: usize = 16;
 const SAMPLE: usize = 64 << 10;
@@ -125,19 +130,35 @@ fn scratch<'a>(buffer: &'a mut Vec<u8>, pages: &Range<u64>) -> &'a mut [u8] {
 /// Reads the memory of processes by host PID. Uses `/proc/PID/mem`, because `process_vm_readv(2)` pins pages, which
 /// breaks copy-on-write sharing (`gup_must_unshare()`, mm/internal.h).
 #[derive(Debug, Default)]
-pub struct ProcessMemory(HashMap<u32, File>);
+pub struct ProcessMemory {
+    files: HashMap<u32, File>,
+    /// The module and the session in which they are frozen.
+    module: Option<(Arc<dyn Device>, u32)>,
+}
 
 impl ProcessMemory {
     /// Opens the memory of `pids`. It stays readable until they are killed.
     pub fn open(pids: &[u32]) -> io::Result<Self> {
         let path = |pid: u32| procfs::path::mem(first_alive(pid));
         let open = |pid: &u32| Ok((*pid, File::open(path(*pid))?));
-        Ok(Self(pids.iter().map(open).collect::<io::Result<_>>()?))
+        let files = pids.iter().map(open).collect::<io::Result<_>>()?;
+        Ok(Self {
+            files,
+            module: None,
+        })
+    }
+
+    /// Has the module answer large requests, without a copy. The processes must be frozen in `session`.
+    pub fn spliced_by(self, device: Arc<dyn Device>, session: u32) -> Self {
+        Self {
+            module: Some((device, session)),
+            ..self
+        }
     }
 
     /// Fills `bytes` from the memory of the process `pid` at `address`.
     pub(crate) fn read(&self, pid: u32, bytes: &mut [u8], address: u64) -> io::Result<()> {
-        let file = self.0.get(&pid);
+        let file = self.files.get(&pid);
         file.ok_or_else(|| invalid("unknown PID"))?
             .read_exact_at(bytes, address)
     }
@@ -150,7 +171,7 @@ impl ProcessMemory {
         to: &ReclaimableMemory,
         offset: usize,
     ) -> io::Result<()> {
-        let file = self.0.get(&pid).ok_or_else(|| invalid("unknown PID"))?;
+        let file = self.files.get(&pid).ok_or_else(|| invalid("unknown PID"))?;
         to.fill(offset, (part.end - part.start) as usize, file, part.start)
     }
 
@@ -184,6 +205,9 @@ impl ProcessMemory {
         sent: &AtomicU64,
     ) -> io::Result<()> {
         let mut connection = BufWriter::with_capacity(BUFFER_SIZE, connection);
+        let open =
+            |(device, session): &(Arc<dyn Device>, u32)| Some((device.open().ok()?, *session));
+        let mut module = None;
         let (mut buffer, mut is_realtime) = (Vec::new(), false);
         loop {
             let mut request = PageRequest::new_zeroed();
@@ -204,9 +228,19 @@ impl ProcessMemory {
                 is_realtime = true;
                 set_realtime();
             }
-            let bytes = scratch(&mut buffer, &range);
-            self.read(request.pid.get(), bytes, range.start)?;
-            let count = send_reply(&mut connection, range.start, bytes)?;
+            let pid = request.pid.get();
+            let module = (length >= SPLICE_BYTES)
+                .then(|| module.get_or_insert_with(|| self.module.as_ref().and_then(open)));
+            let count = if let Some(Some((kernel, session))) = module {
+                let socket = connection.get_ref().socket();
+                let sent = kernel.send_pages(*session, pid, socket, &[ranges::wire(&range)], false);
+                // The agent writes the end, and with it a TLS key update if one is due.
+                sent.map_err(io::Error::other)?.bytes + send_reply(&mut connection, 0, &[])?
+            } else {
+                let bytes = scratch(&mut buffer, &range);
+                self.read(pid, bytes, range.start)?;
+                send_reply(&mut connection, range.start, bytes)?
+            };
             connection.flush()?;
             sent.fetch_add(count, Ordering::Relaxed);
         }

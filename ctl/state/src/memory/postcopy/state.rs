@@ -6,6 +6,7 @@ use crate::memory::postcopy::log;
 use crate::memory::postcopy::log::Note;
 use crate::memory::postcopy::page_map::MissingRange;
 use crate::memory::postcopy::page_map::MissingRanges;
+use crate::memory::postcopy::readahead::Readahead;
 use crate::memory::postcopy::request::MAX_REQUEST;
 use crate::memory::precopy::receive::PrecopiedPages;
 use pmig_net::transport::Connection;
@@ -15,7 +16,6 @@ use pmig_sys::userfaultfd;
 use pmig_sys::userfaultfd::Event;
 use pmig_wire::PAGE_SIZE;
 use std::collections::BTreeSet;
-use std::collections::VecDeque;
 use std::fs::File;
 use std::io;
 use std::ops::Range;
@@ -23,17 +23,12 @@ use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Fault-around window in bytes, used if a recent fault was nearby.
-pub(crate) const FAULT_AROUND: u64 = 64 << 10;
 /// Maximum number and total size of requests in flight. Pages dirtied during pre-copy are scattered in many small
 /// ranges.
 pub(crate) const DEPTH: usize = 64;
 pub(crate) const DEPTH_BYTES: u64 = 4 << 20;
 /// Delay before retrying while a mapping is being changed.
 pub(crate) const RETRY_DELAY: Duration = Duration::from_millis(1);
-
-/// Number of recent page faults remembered for fault-around.
-const RECENT: usize = 16;
 
 /// The address space of one process.
 #[derive(Debug)]
@@ -150,8 +145,7 @@ struct Owner {
 #[derive(Debug, Default)]
 pub(crate) struct State {
     memories: Vec<AddressSpace>,
-    /// The most recent page faults: address space index and address.
-    recent: VecDeque<(usize, u64)>,
+    readahead: Readahead,
     /// Connections to the source that no thread has taken yet.
     connections: Vec<Box<dyn Connection>>,
     /// Clones of all connections, for shutting them down.
@@ -288,21 +282,10 @@ impl State {
         }
     }
 
-    /// Returns the missing pages for a fault at `address`. Faults around it only if a recent fault was nearby: with
-    /// random access, the thread would wait for more than it needs.
+    /// Returns the missing pages to fetch for a fault at `address`.
     pub(crate) fn fault_around(&mut self, memory: usize, address: u64) -> Option<Chunk> {
         let own = self.memories.get(memory)?;
-        let is_near =
-            |(of, at): &(usize, u64)| *of == memory && at.abs_diff(address) <= FAULT_AROUND;
-        let size = if self.recent.iter().any(is_near) {
-            FAULT_AROUND
-        } else {
-            PAGE_SIZE
-        };
-        self.recent.truncate(RECENT - 1);
-        self.recent.push_front((memory, address));
-        let start = address & !(size - 1);
-        let window = start..start.saturating_add(size);
+        let window = self.readahead.window(memory, address);
         let all = own.pieces.within(&window).into_iter();
         let mut all = all.map(|(start, piece)| Chunk {
             memory,

@@ -19,21 +19,28 @@ use pmig_sys::procfs::stat::Stat;
 use pmig_sys::procfs::tasks;
 use pmig_sys::tracker;
 use pmig_sys::tracker::Tracker;
-use pmig_wire::pages::PageRange;
+use pmig_wire::mm::Vma;
+use pmig_wire::PAGE_SIZE;
 use std::fs;
 use std::fs::File;
 use std::io;
 use std::ops::Range;
 use std::os::fd::AsFd;
-use std::os::fd::OwnedFd;
+use std::os::unix::fs::FileExt;
 use std::sync::OnceLock;
 
 const HUGE_PAGE: u64 = 2 << 20;
+/// Up to this many bytes of huge pages are split at once: a pass over their PTEs is shorter than any downtime.
+const SPLIT_AT_ONCE: u64 = 64 << 20;
+/// The others are all split once more than one in this many is dirty.
+const DIRTY_SHARE: u64 = 16;
 
-const CLEAN: ScanFilter = ScanFilter {
-    none: pagemap::OWN.none | pagemap::SOFT_DIRTY,
-    ..pagemap::OWN
-};
+/// The size of a `/proc/PID/pagemap` entry, the bytes of memory looked up per read, and the bit in an entry's last byte
+/// that marks an exclusively mapped page (`PM_MMAP_EXCLUSIVE`, fs/proc/task_mmu.c).
+const ENTRY: u64 = 8;
+const CHUNK: u64 = 64 << 20;
+const EXCLUSIVE: u8 = 1;
+
 const DIRTY: ScanFilter = ScanFilter {
     all: pagemap::SOFT_DIRTY,
     ..pagemap::OWN
@@ -48,29 +55,67 @@ const HUGE: ScanFilter = ScanFilter {
 pub(crate) struct DirtyLog {
     pid: u32,
     tracker: Tracker,
-    /// A pidfd of the process and the ranges whose transparent huge pages were split, if any were.
-    split: Option<(OwnedFd, Vec<Range<u64>>)>,
+    /// The transparent huge pages that were split, and the others.
+    split: Vec<Range<u64>>,
+    whole: Vec<Range<u64>>,
 }
 
 impl DirtyLog {
     /// Starts tracking the anonymous `mappings` of a frozen process.
     pub(crate) fn start(pid: u32, tracker: Tracker, mappings: Vec<Range<u64>>) -> io::Result<Self> {
         ensure_reliable(pid)?;
-        // One write would make a whole huge page dirty.
-        let huge = scan(pid, mappings, &HUGE)?;
-        huge_pages(&huge).try_for_each(|address| tracker.split(address))?;
-        let pidfd = (!huge.is_empty()).then(|| process::pidfd_open(pid));
-        let log = Self {
+        let mut log = Self {
             pid,
             tracker,
-            split: pidfd.and_then(Result::ok).map(|pidfd| (pidfd, huge)),
+            split: Vec::new(),
+            whole: scan(pid, mappings, &HUGE)?,
         };
+        if ranges::bytes(&log.whole) <= SPLIT_AT_ONCE {
+            log.split(log.whole.clone())?;
+        }
         log.clear()?;
         Ok(log)
     }
 
+    /// Maps huge pages by PTEs, because one write makes a whole one dirty.
+    fn split(&mut self, pages: Vec<Range<u64>>) -> io::Result<()> {
+        huge_pages(&pages).try_for_each(|address| self.tracker.split(address))?;
+        self.whole = ranges::subtract(&self.whole, &pages);
+        self.split.extend(pages);
+        Ok(())
+    }
+
+    /// Returns the whole huge pages that are dirty, or all of them if many are.
+    fn hot_huge_pages(&self) -> io::Result<Vec<Range<u64>>> {
+        let dirty = ranges::subtract(&self.whole, &self.unchanged(&self.whole)?);
+        let around =
+            |part: &Range<u64>| part.start & !(HUGE_PAGE - 1)..part.end.next_multiple_of(HUGE_PAGE);
+        let dirty = ranges::join(dirty.iter().map(around).collect());
+        Ok(
+            match ranges::bytes(&dirty) > ranges::bytes(&self.whole) / DIRTY_SHARE {
+                true => self.whole.clone(),
+                false => dirty,
+            },
+        )
+    }
+
+    /// Returns whether the process writes to so many whole huge pages that sending them is wasted.
+    pub(crate) fn is_too_coarse(&self) -> bool {
+        !self.whole.is_empty() && self.hot_huge_pages().is_ok_and(|hot| hot == self.whole)
+    }
+
+    /// Begins the next round of the frozen process.
+    pub(crate) fn renew(&mut self) -> io::Result<()> {
+        self.split(self.hot_huge_pages()?)?;
+        self.clear()
+    }
+
+    pub(crate) fn vmas(&self) -> io::Result<Vec<Vma>> {
+        self.tracker.mappings()
+    }
+
     /// Marks all pages of the frozen process as clean.
-    pub(crate) fn clear(&self) -> io::Result<()> {
+    fn clear(&self) -> io::Result<()> {
         fs::write(procfs::path::of(self.pid, "clear_refs"), "4")?;
         self.tracker.reset()
     }
@@ -82,22 +127,45 @@ impl DirtyLog {
 
     /// Returns the clean pages among `candidates`, both in ascending order. The result is exact only while the process
     /// is frozen.
-    pub(crate) fn unchanged(&self, candidates: &[PageRange]) -> io::Result<Vec<Range<u64>>> {
-        let ends = candidates.first().zip(candidates.last());
-        let span = ends.map(|(first, last)| first.start.get()..last.end.get());
-        let find = |wanted| -> io::Result<Vec<Range<u64>>> {
-            let found = scan(self.pid, span.clone(), wanted)?;
-            let parts = found
-                .iter()
-                .flat_map(|part| ranges::within(candidates, part));
-            Ok(parts.collect())
-        };
-        let clean = find(&CLEAN)?;
+    pub(crate) fn unchanged(&self, candidates: &[Range<u64>]) -> io::Result<Vec<Range<u64>>> {
+        if candidates.is_empty() {
+            return Ok(Vec::new());
+        }
+        let (mut clean, mut dirty) = (Vec::new(), Vec::new());
+        let file = File::open(procfs::path::pagemap(self.pid))?;
+        // One scan for candidates that are close to each other.
+        for near in candidates.chunk_by(|one, next| next.start - one.end < HUGE_PAGE / 2) {
+            let span = near[0].start..near[near.len() - 1].end;
+            let categories = pagemap::OWN.any | pagemap::SOFT_DIRTY | pagemap::HUGE;
+            let scanned =
+                crate::memory::scan::visit(&file, span, &pagemap::OWN, categories, |region| {
+                    let parts = ranges::clip(near, &(region.start..region.end));
+                    match region.categories & pagemap::SOFT_DIRTY {
+                        0 => clean.extend(parts),
+                        _ => dirty.extend(
+                            parts.map(|part| (part, region.categories & pagemap::HUGE != 0)),
+                        ),
+                    }
+                });
+            scanned.map_err(|error| io::Error::other(error.to_string()))?;
+        }
         // A page that looks dirty only because of `VM_SOFTDIRTY` is still write-protected, and always has been unless
         // the log says otherwise.
         let mut protected = Vec::new();
-        for part in find(&DIRTY)? {
-            protected.extend(ranges::join(self.tracker.write_protected(&part)?));
+        for (part, is_huge) in dirty {
+            if !is_huge {
+                protected.extend(ranges::join(self.tracker.write_protected(&part)?));
+                continue;
+            }
+            for start in (part.start & !(HUGE_PAGE - 1)..part.end).step_by(HUGE_PAGE as usize) {
+                if !self
+                    .tracker
+                    .write_protected(&(start..start + PAGE_SIZE))?
+                    .is_empty()
+                {
+                    protected.push(start.max(part.start)..part.end.min(start + HUGE_PAGE));
+                }
+            }
         }
         // Read the log last: an invalidation is logged before it changes a page table.
         let log = self.tracker.invalidations()?;
@@ -107,15 +175,39 @@ impl DirtyLog {
 
     /// Ends the tracking of a process that stays on this host, and collapses its huge pages again. This may take long.
     pub(crate) fn undo(self) {
-        let Some((pidfd, huge)) = &self.split else {
+        let Ok(pidfd) = process::pidfd_open(self.pid) else {
             return;
         };
-        // It may have called `execve`.
-        for address in huge_pages(huge).take_while(|_| self.is_valid()) {
-            // What fails here is left to khugepaged.
-            let _ = tracker::collapse(pidfd.as_fd(), &(address..address + HUGE_PAGE));
+        // It may have exited or called `execve`.
+        for address in huge_pages(&self.split).take_while(|_| self.is_valid()) {
+            let page = address..address + HUGE_PAGE;
+            // A collapse copies, and so would unshare copy-on-write pages.
+            if exclusive(self.pid, std::slice::from_ref(&page)).is_ok_and(|own| own.contains(&page))
+            {
+                // What fails here is left to khugepaged.
+                let _ = tracker::collapse(pidfd.as_fd(), &page);
+            }
         }
     }
+}
+
+/// Returns the pages in `parts` that are mapped exclusively.
+pub(crate) fn exclusive(pid: u32, parts: &[Range<u64>]) -> io::Result<Vec<Range<u64>>> {
+    let mut found = Vec::new();
+    let pagemap = File::open(procfs::path::pagemap(pid))?;
+    for part in parts {
+        for start in part.clone().step_by(CHUNK as usize) {
+            let end = part.end.min(start + CHUNK);
+            let mut entries = vec![0; ((end - start) / PAGE_SIZE * ENTRY) as usize];
+            pagemap.read_exact_at(&mut entries, start / PAGE_SIZE * ENTRY)?;
+            let own = |entry: &[u8]| entry.last().is_some_and(|byte| byte & EXCLUSIVE != 0);
+            let all = (start..end).step_by(PAGE_SIZE as usize);
+            let all = all.zip(entries.chunks(ENTRY as usize));
+            let own = all.filter(|(_, entry)| own(entry));
+            found.extend(own.map(|(page, _)| page..page + PAGE_SIZE));
+        }
+    }
+    Ok(ranges::join(found))
 }
 
 fn huge_pages(ranges: &[Range<u64>]) -> impl Iterator<Item = u64> + '_ {
@@ -125,8 +217,7 @@ fn huge_pages(ranges: &[Range<u64>]) -> impl Iterator<Item = u64> + '_ {
 
 /// Subtracts `others` from `ranges`. The result is sorted.
 fn without(ranges: Vec<Range<u64>>, others: Vec<Range<u64>>) -> Vec<Range<u64>> {
-    let ranges: Vec<PageRange> = ranges::join(ranges).iter().map(ranges::wire).collect();
-    ranges::outside(&ranges, &ranges::join(others))
+    ranges::subtract(&ranges::join(ranges), &ranges::join(others))
 }
 
 /// Returns whether the kernel has `CONFIG_MEM_SOFT_DIRTY`. Without it all pages look clean, even the agent's.

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Receives and stores pre-copied pages while the processes still run on the source. Pages are kept in sparse files, at
-//! offsets derived from their addresses, until it is known which of them are still valid.
+//! Receives and stores the pre-copied pages of processes that are not [staged](crate::memory::staging). Pages are kept in
+//! sparse files, at offsets derived from their addresses, until it is known which of them are still valid.
 
 use crate::image::ranges;
 use crate::restorer::error::VesselError;
@@ -127,6 +127,15 @@ impl PrecopiedPages {
         }
     }
 
+    /// Frees all pages of a process. Reading them fails afterwards.
+    pub(crate) fn forget(&self, pid: u32) {
+        for (_, file) in self.files().filter(|((own, _), _)| *own == pid) {
+            if let Err(error) = file.set_len(0) {
+                tracing::debug!(%error, "cannot free pre-copied pages");
+            }
+        }
+    }
+
     /// Returns whether this host has memory for `bytes` of pre-copied pages, which exist twice until the processes run.
     pub fn has_room(bytes: u64) -> bool {
         let needed = bytes.saturating_mul(2).saturating_add(RESERVE);
@@ -134,7 +143,7 @@ impl PrecopiedPages {
     }
 
     /// Returns whether the stored pages take at most `most` bytes and there is memory for a second copy of them.
-    fn fits(&self, most: u64) -> bool {
+    pub fn fits(&self, most: u64) -> bool {
         let held = self.0.values().flat_map(File::metadata);
         let held: u64 = held.map(|status| status.blocks() * BLOCK).sum();
         held <= most && available_memory().is_some_and(|free| free > held + RESERVE)
@@ -204,7 +213,8 @@ impl PrecopyReceiver {
         }
     }
 
-    fn store(&self) -> MutexGuard<'_, Option<PrecopiedPages>> {
+    /// Locks the pages; `None` once they are discarded.
+    pub fn store(&self) -> MutexGuard<'_, Option<PrecopiedPages>> {
         self.store.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

@@ -5,6 +5,7 @@ use crate::capture::error::io;
 use crate::capture::error::CaptureError;
 use crate::image::capture_mode::CaptureMode;
 use crate::image::file::OpenFile;
+use crate::image::ranges;
 use crate::image::tree::Tree;
 use crate::image::tree::Uses;
 use crate::resources::files;
@@ -22,6 +23,7 @@ use pmig_wire::file::FileKind;
 use pmig_wire::mm::vma;
 use pmig_wire::pages::ContentHeader;
 use pmig_wire::pages::CONTENT_MAGIC;
+use pmig_wire::pages::HOLE_MAGIC;
 use pmig_wire::PAGE_SIZE;
 use std::collections::HashMap;
 use std::collections::HashSet;
@@ -48,12 +50,25 @@ pub struct Content {
     id: u32,
     file: File,
     parts: Vec<Range<u64>>,
+    /// Where the destination may have pre-copied data that the file has lost.
+    holes: Vec<Range<u64>>,
+    length: u64,
     is_memory: bool,
     /// Its huge page size in bytes, if it is on hugetlbfs.
     huge_page: Option<u64>,
 }
 
 impl Content {
+    pub(crate) fn id(&self) -> u32 {
+        self.id
+    }
+
+    /// Leaves out the `clean` ranges of a pre-copied file.
+    pub(crate) fn exclude(&mut self, clean: impl FnOnce(&File) -> Vec<Range<u64>>) {
+        self.holes = ranges::subtract(std::slice::from_ref(&(0..self.length)), &self.parts);
+        self.parts = ranges::subtract(&self.parts, &clean(&self.file));
+    }
+
     /// Returns how many bytes of the destination's memory it needs. Huge pages come from a separate pool and do not
     /// count.
     pub fn memory(&self) -> u64 {
@@ -73,6 +88,13 @@ impl Content {
     pub fn send(&self, to: &mut dyn Write) -> std::io::Result<u64> {
         let mut buffer = vec![0; PIECE];
         let mut total = 0;
+        // The dirty pages of a pre-copied file are many small parts.
+        let mut to = std::io::BufWriter::with_capacity(PIECE / 8, to);
+        for hole in &self.holes {
+            let mut header = header(self.id, hole.start, hole.end - hole.start);
+            header.magic.set(HOLE_MAGIC);
+            to.write_all(header.as_bytes())?;
+        }
         for part in &self.parts {
             let mut at = part.start;
             while at < part.end {
@@ -89,7 +111,7 @@ impl Content {
                 at += most as u64;
             }
         }
-        Ok(total)
+        to.flush().map(|()| total)
     }
 
     /// Returns the part of the chunk at `offset` that must be sent. Of zeros in huge pages, only the start of each page
@@ -226,9 +248,8 @@ pub(crate) fn open_again(of: &OpenFile, link: &str) -> Result<File, CaptureError
         .map_err(io(format!("open {} through {link}", of.display())))
 }
 
-/// See [`crate::capture::contents`].
-pub(crate) fn contents(tree: &Tree) -> Result<Vec<Content>, CaptureError> {
-    let (uses, places) = (tree.uses(), files::capture::places(tree));
+/// Returns one open file of each inode whose data is sent.
+pub(crate) fn travelling<'a>(tree: &'a Tree, uses: &Uses<'_>) -> Vec<&'a OpenFile> {
     let is_anonymous = |of: &OpenFile| {
         let mut views = uses.vmas(of.id()).iter();
         of.kind() == FileKind::Memfd
@@ -239,14 +260,18 @@ pub(crate) fn contents(tree: &Tree) -> Result<Vec<Content>, CaptureError> {
         has_data && of.is_made() && tree.contents(of.id()).is_some()
     };
     let mut seen = HashSet::new();
-    let mut contents = Vec::new();
-    for of in &tree.files {
-        // Several open files may refer to one inode.
+    let travels = |of: &&OpenFile| {
         let is_shared = is_anonymous(of) || tree.segment_of(of).is_some();
-        let travels = is_made(of) || (is_shared && !of.is_memory_file());
-        if !travels || !seen.insert(of.object()) {
-            continue;
-        }
+        (is_made(of) || (is_shared && !of.is_memory_file())) && seen.insert(of.object())
+    };
+    tree.files.iter().filter(travels).collect()
+}
+
+/// See [`crate::capture::contents`].
+pub(crate) fn contents(tree: &Tree) -> Result<Vec<Content>, CaptureError> {
+    let (uses, places) = (tree.uses(), files::capture::places(tree));
+    let mut contents = Vec::new();
+    for of in travelling(tree, &uses) {
         if let Some(link) = files::capture::link(tree, &uses, &places, of) {
             contents.push(content(tree, of, open_again(of, &link)?)?);
         }
@@ -271,6 +296,8 @@ fn content(tree: &Tree, of: &OpenFile, file: File) -> Result<Content, CaptureErr
         id: of.id(),
         file,
         parts,
+        holes: Vec::new(),
+        length: of.file.size.get(),
         is_memory: of.kind() == FileKind::Memfd,
         huge_page: huge.map(HugetlbImage::page_size),
     })

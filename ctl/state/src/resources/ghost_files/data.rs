@@ -1,7 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Receives file contents from the source and writes them to the files that the restore helper created.
 
+use crate::image::file::OpenFile;
 use crate::image::tree::Tree;
+use crate::memory::shmem::receive::PrecopiedShmem;
 use crate::resources::ghost_files::pieces::pieces;
 use crate::restorer::error::VesselError;
 use crate::restorer::fdstore::FdStore;
@@ -17,9 +19,10 @@ pub(crate) fn receive(
     restore_helper: &Vessel,
     tree: &Tree,
     store: &mut FdStore,
+    precopied: &mut PrecopiedShmem,
     from: &mut dyn Read,
 ) -> Result<u64, VesselError> {
-    let total = pieces(from, tree, |of| {
+    let target = |of: &OpenFile| {
         if let Some(master) = store.masters.get(&of.id()) {
             return Some((master.file.try_clone().ok()?, master.size));
         }
@@ -31,7 +34,11 @@ pub(crate) fn receive(
         let size = of.file.size.get();
         let whole = size.checked_next_multiple_of(pmig_wire::PAGE_SIZE);
         Some((File::from(copy), whole.unwrap_or(size)))
-    })?;
+    };
+    precopied
+        .finish(tree, target)
+        .map_err(VesselError::agent("copy pre-copied shared memory"))?;
+    let total = pieces(from, tree, target)?;
     apply_metadata(store)?;
     Ok(total)
 }

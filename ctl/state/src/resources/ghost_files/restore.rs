@@ -21,6 +21,7 @@ use crate::resources::ghost_files::pending_file::seals_late;
 use crate::resources::ghost_files::pending_file::PendingFile;
 use crate::resources::ghost_files::removed_directories;
 use crate::restorer::error::VesselError;
+use crate::restorer::fd_passing;
 use crate::restorer::fdstore::FileRestorer;
 use crate::restorer::syscall_list::args;
 use crate::restorer::syscall_list::List;
@@ -38,7 +39,7 @@ use pmig_wire::mm::vma;
 use std::fs::File;
 use std::os::fd::AsFd;
 
-const SEAL_EXEC: u32 = 0x20;
+pub(crate) const SEAL_EXEC: u32 = 0x20;
 /// `O_TMPFILE`, which includes `O_DIRECTORY`.
 const TMPFILE: i32 = libc::O_TMPFILE;
 
@@ -93,6 +94,16 @@ fn master(
     Ok(made)
 }
 
+/// Returns the name and the flags that create a memfd which can get `seals`.
+pub(crate) fn memfd_arguments(of: &OpenFile, seals: u32) -> (&[u8], u32) {
+    let how = match (of.file.mode.get() & 0o111 != 0, seals & SEAL_EXEC != 0) {
+        (false, true) => MFD_NOEXEC_SEAL,
+        _ => MFD_EXEC,
+    };
+    let name = of.path.strip_prefix(MEMFD).unwrap_or_default();
+    (name, how | libc::MFD_CLOEXEC | libc::MFD_ALLOW_SEALING)
+}
+
 fn memfd(
     restorer: &FileRestorer<'_>,
     first: &OpenFile,
@@ -100,18 +111,24 @@ fn memfd(
     group: &[&OpenFile],
 ) -> Result<(), VesselError> {
     let seals = contents.seals.get();
-    let how = match (first.file.mode.get() & 0o111 != 0, seals & SEAL_EXEC != 0) {
-        (false, true) => MFD_NOEXEC_SEAL,
-        _ => MFD_EXEC,
+    let (name, how) = memfd_arguments(first, seals);
+    let precopied = match (name, how) == memfd_arguments(first, SEAL_EXEC) {
+        true => fd_passing::precopied(restorer, first)?,
+        false => None,
     };
-    let huge = huge_flags(restorer.tree.huge_file(first.id()), libc::MFD_HUGETLB);
-    let how = how | libc::MFD_CLOEXEC | libc::MFD_ALLOW_SEALING | huge;
-    let mut list = List::new();
-    let name = list.path(first.path.strip_prefix(MEMFD).unwrap_or_default());
-    let what = format!("create {}", first.display());
-    let fresh = list.call(what, libc::SYS_memfd_create, args![name, how]);
-    let lifted = restorer.lift(&mut list, fresh);
-    let number = restorer.restore_helper.run(&list)?.of(lifted) as u32;
+    let create = || {
+        let huge = huge_flags(restorer.tree.huge_file(first.id()), libc::MFD_HUGETLB);
+        let mut list = List::new();
+        let name = list.path(name);
+        let what = format!("create {}", first.display());
+        let fresh = list.call(what, libc::SYS_memfd_create, args![name, how | huge]);
+        let lifted = restorer.lift(&mut list, fresh);
+        restorer
+            .restore_helper
+            .run(&list)
+            .map(|results| results.of(lifted) as u32)
+    };
+    let number = precopied.map_or_else(create, Ok)?;
     let made = master(restorer, number, first, contents)?;
     if seals_late(seals) {
         // A mapping created after the seal can never become writable, like one of a read-only file.

@@ -5,15 +5,18 @@ use crate::image::file::OpenFile;
 use crate::resources::ghost_files::nodes::huge_flags;
 use crate::resources::hugetlb::image::HugetlbImage;
 use crate::restorer::error::VesselError;
+use crate::restorer::fd_passing;
 use crate::restorer::fdstore::FileRestorer;
 use crate::restorer::syscall_list::args;
 use crate::restorer::syscall_list::List;
+use crate::restorer::vessel::Vessel;
 use pmig_core::vma::MAP_HUGETLB;
 use pmig_sys::procfs;
 use pmig_wire::file::FileKind;
 use pmig_wire::mm::vma;
 use pmig_wire::PAGE_SIZE;
 use std::collections::BTreeMap;
+use std::fs::File;
 
 /// Creates all objects. Open files with the same inode are one object.
 pub(crate) fn make(restorer: &FileRestorer<'_>) -> Result<(), VesselError> {
@@ -35,7 +38,10 @@ pub(crate) fn make(restorer: &FileRestorer<'_>) -> Result<(), VesselError> {
         let huge = files.iter().find_map(|of| restorer.tree.huge_file(of.id()));
         let page = huge.map_or(PAGE_SIZE, HugetlbImage::page_size);
         let size = size.unwrap_or(0).next_multiple_of(page).max(page);
-        let number = anonymous(restorer, size, huge)?;
+        let number = match fd_passing::precopied(restorer, files[0])? {
+            Some(number) => number,
+            None => anonymous(restorer, size, huge)?,
+        };
         for of in files {
             restorer.keep(of.id(), number);
         }
@@ -49,14 +55,7 @@ fn anonymous(
     size: u64,
     huge: Option<&HugetlbImage>,
 ) -> Result<u32, VesselError> {
-    let mut list = List::new();
-    let prot = libc::PROT_READ | libc::PROT_WRITE;
-    let how = libc::MAP_SHARED | libc::MAP_ANONYMOUS | libc::MAP_NORESERVE;
-    let how = how as u32 | huge_flags(huge, MAP_HUGETLB);
-    let arguments = args![0, size, prot, how, -1, 0];
-    let what = "create shared memory";
-    let made = list.call(what, libc::SYS_mmap, arguments);
-    let start = restorer.restore_helper.run(&list)?.of(made) as u64;
+    let start = map(restorer.restore_helper, size, huge)?;
     let mut list = List::new();
     let path = procfs::path::map_files(procfs::path::SELF, start..start.saturating_add(size));
     let path = list.path(path.as_bytes());
@@ -66,4 +65,22 @@ fn anonymous(
     let number = restorer.lift(&mut list, opened);
     list.call("unmap shared memory", libc::SYS_munmap, args![start, size]);
     Ok(restorer.restore_helper.run(&list)?.of(number) as u32)
+}
+
+/// Creates an object for pre-copy.
+pub(crate) fn early(restore_helper: &Vessel, size: u64) -> Result<File, VesselError> {
+    let start = map(restore_helper, size, None)?;
+    restore_helper.take_mapped(start..start + size.next_multiple_of(PAGE_SIZE))
+}
+
+fn map(
+    restore_helper: &Vessel,
+    size: u64,
+    huge: Option<&HugetlbImage>,
+) -> Result<u64, VesselError> {
+    let prot = libc::PROT_READ | libc::PROT_WRITE;
+    let how = libc::MAP_SHARED | libc::MAP_ANONYMOUS | libc::MAP_NORESERVE;
+    let how = how as u32 | huge_flags(huge, MAP_HUGETLB);
+    let arguments = args![0, size, prot, how, -1, 0];
+    Ok(restore_helper.call("create shared memory", libc::SYS_mmap, arguments)? as u64)
 }

@@ -3,6 +3,7 @@
 
 use crate::image::limits::ADDRESS_END;
 use crate::image::process::Image;
+use crate::image::ranges;
 use crate::resources::aio;
 use crate::resources::io_uring;
 use crate::resources::mm::advice::advise;
@@ -49,7 +50,7 @@ fn is_private_huge(one: &Vma) -> bool {
 }
 
 /// Appends the calls that map `one`, backed by the fd `file`.
-fn map(list: &mut List, one: &Vma, file: Option<u32>) -> Result<(), VesselError> {
+pub(crate) fn map(list: &mut List, one: &Vma, file: Option<u32>) -> Result<(), VesselError> {
     let unsupported = |_| VesselError::Unsupported {
         object: format!("{} with the flags {:#x}", name(one), one.flags.get()),
     };
@@ -117,14 +118,15 @@ fn has_same_vdso(image: &Image, other: &Image) -> bool {
     place(image) == place(other)
 }
 
-/// Unmaps what a vessel has inherited, directly or not, but does not share with `parent`: everything except the sorted
-/// ranges `kept`, the stub and an identical vDSO. Then drops the inherited pages whose contents differ.
+/// Returns the calls that unmap what a vessel has inherited, directly or not, but does not share with `parent`:
+/// everything except the sorted ranges `kept`, the stub and an identical vDSO. They also drop the inherited pages whose
+/// contents differ.
 pub(crate) fn part(
     vessel: &Vessel,
     image: &Image,
     parent: Option<&Image>,
     kept: &[Range<u64>],
-) -> Result<(), VesselError> {
+) -> List {
     let mut stays: Vec<Range<u64>> = kept.to_vec();
     stays.push(vessel.stub());
     if parent.is_some_and(|parent| has_same_vdso(image, parent)) {
@@ -150,7 +152,7 @@ pub(crate) fn part(
         let arguments = args![start, end.saturating_sub(start), MADV_DONTNEED];
         list.call("drop pages", libc::SYS_madvise, arguments);
     }
-    vessel.run_long(list)
+    list
 }
 
 /// Creates all mappings except the sorted ranges `kept`, which are inherited.
@@ -169,7 +171,7 @@ pub(crate) fn map_all(
             true => Some(store.fd_to_map(one)?),
             false => None,
         };
-        for part in missing(&Image::range(one), kept) {
+        for part in ranges::subtract(&[Image::range(one)], kept) {
             let mut piece = *one;
             let before = part.start.saturating_sub(one.start.get());
             piece.start.set(part.start);
@@ -183,26 +185,6 @@ pub(crate) fn map_all(
     }
     vessel.run(&list)?;
     sysv::restore::attach(vessel, image, &store.segments)
-}
-
-/// Returns the parts of `range` that the sorted ranges `kept` do not cover.
-fn missing(range: &Range<u64>, kept: &[Range<u64>]) -> Vec<Range<u64>> {
-    let first = kept.partition_point(|one| one.end <= range.start);
-    let mut parts = Vec::new();
-    let mut from = range.start;
-    for one in kept.get(first..).unwrap_or_default() {
-        if one.start >= range.end {
-            break;
-        }
-        if from < one.start {
-            parts.push(from..one.start);
-        }
-        from = from.max(one.end);
-    }
-    if from < range.end {
-        parts.push(from..range.end);
-    }
-    parts
 }
 
 /// Sets the `mm_struct` boundaries, the auxiliary vector and the executable with `PR_SET_MM_MAP`. `executable` is an fd
@@ -270,21 +252,20 @@ pub(crate) fn choose(vessel: &Vessel, image: &Image) -> Result<(), VesselError> 
     Ok(())
 }
 
-/// Disables transparent huge pages until [`supply`].
+/// Disables transparent huge pages until [`choose`].
 pub(crate) fn hold_huge_pages(vessel: &Vessel) -> Result<(), VesselError> {
     let arguments = args![PR_SET_THP_DISABLE, 1, 0, 0, 0];
     vessel.call("disable transparent huge pages", libc::SYS_prctl, arguments)?;
     Ok(())
 }
 
-/// Creates a userfaultfd for a vessel's memory, moves it to the agent, and restores the transparent huge page setting.
-pub(crate) fn supply(vessel: &Vessel, image: &Image) -> Result<OwnedFd, VesselError> {
+/// Creates a userfaultfd for a vessel's memory, and moves it to the agent.
+pub(crate) fn supply(vessel: &Vessel) -> Result<OwnedFd, VesselError> {
     let arguments = args![libc::O_CLOEXEC | libc::O_NONBLOCK];
     let number = vessel.call("create a userfaultfd", libc::SYS_userfaultfd, arguments)?;
     let name = (vessel.pid(), number as u32);
     let copy = process::copy_descriptor(name).map_err(VesselError::agent("copy a userfaultfd"))?;
     vessel.call("close a userfaultfd", libc::SYS_close, args![number])?;
-    choose(vessel, image)?;
     Ok(copy)
 }
 

@@ -11,10 +11,12 @@ use crate::resources::mm;
 use crate::resources::sysv::image::is_attached;
 use crate::resources::sysv::image::Semaphores;
 use crate::resources::sysv::image::Undo;
+use crate::restorer::cleanup_list::CleanupList;
 use crate::restorer::cleanup_list::HostObject;
 use crate::restorer::error::VesselError;
 use crate::restorer::fdstore::FileRestorer;
 use crate::restorer::fdstore::Segments;
+use crate::restorer::report::Finding;
 use crate::restorer::report::Report;
 use crate::restorer::syscall_list::args;
 use crate::restorer::syscall_list::Call;
@@ -38,6 +40,7 @@ use pmig_wire::PAGE_SIZE;
 use serde::Deserialize;
 use serde::Serialize;
 use std::collections::BTreeMap;
+use std::fs::File;
 
 /// `IPC_CREAT | IPC_EXCL` of include/uapi/linux/ipc.h.
 const CREATE_EXCLUSIVE: u32 = 0o1000 | 0o2000;
@@ -166,6 +169,24 @@ fn create(
     ipc: &Ipc,
     get: impl FnOnce(&mut List, u32) -> Call,
 ) -> Result<(), VesselError> {
+    let helper = restorer.restore_helper;
+    create_by(helper, kind, ipc, get, |made| {
+        match restorer.tree.ipc_namespace {
+            None => restorer.created.borrow_mut().add(helper.pid(), made),
+            // A private IPC namespace disappears with the vessels.
+            Some(_) => Ok(()),
+        }
+    })
+}
+
+/// Like [`create`], and passes the new object to `note`.
+fn create_by(
+    restore_helper: &Vessel,
+    kind: Kind,
+    ipc: &Ipc,
+    get: impl FnOnce(&mut List, u32) -> Call,
+    note: impl FnOnce(CreatedObject) -> Result<(), VesselError>,
+) -> Result<(), VesselError> {
     let id = ipc.id.get();
     let mut list = List::new();
     let path =
@@ -183,21 +204,14 @@ fn create(
     );
     list.call(what, libc::SYS_close, args![file]);
     let made = get(&mut list, CREATE_EXCLUSIVE | ipc.mode.get());
-    let result = restorer.restore_helper.run(&list)?.of(made);
+    let result = restore_helper.run(&list)?.of(made);
     let Ok(found) = u32::try_from(result) else {
         return Err(VesselError::call(
             format!("create {}", object(kind, id)),
             result,
         ));
     };
-    // A private IPC namespace disappears with the vessels.
-    if restorer.tree.ipc_namespace.is_none() {
-        let made = CreatedObject { kind, id: found };
-        restorer
-            .created
-            .borrow_mut()
-            .add(restorer.restore_helper.pid(), made)?;
-    }
+    note(CreatedObject { kind, id: found })?;
     match found == id {
         true => Ok(()),
         // Another process took the ID first.
@@ -206,6 +220,39 @@ fn create(
             -i64::from(libc::EEXIST),
         )),
     }
+}
+
+fn shmget(segment: &SharedMemory, flags: u32) -> impl FnOnce(&mut List, u32) -> Call + '_ {
+    move |list, mode| {
+        let arguments = args![segment.ipc.key.get(), segment.size.get(), mode | flags];
+        list.attempt("create shared memory", libc::SYS_shmget, arguments)
+    }
+}
+
+/// Creates a segment of the host's IPC namespace for pre-copy, and opens it.
+pub(crate) fn early_segment(
+    restore_helper: &Vessel,
+    segment: &SharedMemory,
+    created: &mut CleanupList,
+) -> Result<File, VesselError> {
+    let id = segment.ipc.id.get();
+    // It has a list of its own, whose number is no PID.
+    let note = |made| created.add(1 << 31 | id, made);
+    create_by(
+        restore_helper,
+        Kind::SharedMemory,
+        &segment.ipc,
+        shmget(segment, 0),
+        note,
+    )?;
+    let start =
+        restore_helper.call("attach shared memory", libc::SYS_shmat, args![id, 0, 0])? as u64;
+    restore_helper.take_mapped(start..start + segment.size.get().next_multiple_of(PAGE_SIZE))
+}
+
+/// Returns whether `finding` says that the segment `id` exists already.
+pub(crate) fn says_taken(finding: &Finding, id: u32) -> bool {
+    finding.code == destination::SYSV_TAKEN.code && finding.object == object(Kind::SharedMemory, id)
 }
 
 /// Creates a segment and opens it for filling. It stays attached to the restore helper until that exits.
@@ -219,11 +266,18 @@ fn segment(restorer: &FileRestorer<'_>, one: &SharedMemory) -> Result<(), Vessel
     // A segment that lacks reserved pages was created with `SHM_NORESERVE`.
     let has_all = huge.is_none_or(|huge| huge.file.pages.get() >= whole / page);
     let reserve = if has_all { 0 } else { SHM_NORESERVE };
-    create(restorer, Kind::SharedMemory, &one.ipc, |list, mode| {
-        let how = mode | huge_flags(huge, SHM_HUGETLB) | reserve;
-        let arguments = args![one.ipc.key.get(), size, how];
-        list.attempt("create shared memory", libc::SYS_shmget, arguments)
-    })?;
+    let is_precopied = files.first().is_some_and(|of| {
+        let mut all = restorer.precopied.borrow_mut();
+        all.claim(of, &mut restorer.created.borrow_mut()).is_some()
+    });
+    if !is_precopied {
+        create(
+            restorer,
+            Kind::SharedMemory,
+            &one.ipc,
+            shmget(one, huge_flags(huge, SHM_HUGETLB) | reserve),
+        )?;
+    }
     let mut list = List::new();
     let what = "attach shared memory";
     let attached = list.call(what, libc::SYS_shmat, args![id, 0, 0]);

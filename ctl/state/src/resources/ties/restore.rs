@@ -12,6 +12,8 @@ use crate::resources::ties::image::DeputyPlace;
 use crate::resources::ties::image::TiesImage;
 use crate::resources::ties::image::OPTIONS;
 use crate::restorer::error::VesselError;
+use crate::restorer::fd_passing::give;
+use crate::restorer::fd_passing::make_mailbox;
 use crate::restorer::fdstore::FdStore;
 use crate::restorer::fdstore::FileRestorer;
 use crate::restorer::syscall_list::args;
@@ -40,7 +42,6 @@ use std::collections::HashMap;
 use std::fs;
 use std::io;
 use std::os::fd::AsFd;
-use std::os::fd::BorrowedFd;
 use std::os::fd::OwnedFd;
 use std::time::Duration;
 
@@ -206,21 +207,6 @@ pub(crate) fn inherit(
     Ok(())
 }
 
-/// Has the restore helper create the mailbox. Returns its fd of its own end, and the agent's end.
-fn make_mailbox(restorer: &FileRestorer<'_>) -> Result<(u32, OwnedFd), VesselError> {
-    let helper = restorer.restore_helper;
-    let mut list = List::new();
-    let room = list.room(8);
-    let arguments = args![libc::AF_UNIX, libc::SOCK_SEQPACKET, 0, room];
-    list.call("create a mailbox", libc::SYS_socketpair, arguments);
-    let [own, other] = helper.run(&list)?.two(room);
-    let mailbox = process::copy_descriptor((helper.pid(), other)).map_err(failed())?;
-    let mut list = List::new();
-    list.call("close a file descriptor", libc::SYS_close, args![other]);
-    let lifted = restorer.lift(&mut list, own);
-    Ok((helper.run(&list)?.of(lifted) as u32, mailbox))
-}
-
 /// Creates both ends of each channel, and the scratch network namespace if one is needed.
 fn make_ends(
     restorer: &FileRestorer<'_>,
@@ -312,47 +298,6 @@ fn open_master(restorer: &FileRestorer<'_>) -> Result<OwnedFd, VesselError> {
     let master = process::copy_descriptor((helper.pid(), number)).map_err(failed())?;
     helper.call("close a terminal", libc::SYS_close, args![number])?;
     Ok(master)
-}
-
-/// Passes files through the mailbox into the fdstore. Returns their fds there.
-fn give(
-    restorer: &FileRestorer<'_>,
-    (mailbox, own_end): (BorrowedFd<'_>, u32),
-    files: &[BorrowedFd<'_>],
-) -> Result<Vec<u32>, VesselError> {
-    const HEADER: usize = size_of::<libc::cmsghdr>();
-    let helper = restorer.restore_helper;
-    let mut numbers = Vec::new();
-    for some in files.chunks(rights::MAX_FILES) {
-        rights::send(mailbox, &[0], some).map_err(failed())?;
-        let mut list = List::new();
-        let size = HEADER + some.len() * size_of::<u32>();
-        let control = list.room(size.next_multiple_of(8));
-        // `struct msghdr`, with no room for the one byte of data.
-        let header = list.words(&[0, 0, 0, 0, 0, size as u64, 0]);
-        let arguments = args![own_end, header, libc::MSG_DONTWAIT];
-        list.call("receive the relayed files", libc::SYS_recvmsg, arguments);
-        list.set_word(header, 32, list.address_of(control, helper.list_address()));
-        let answers = helper.run(&list)?;
-        let bytes = answers.bytes(control, size);
-        if bytes
-            .first_chunk()
-            .map(|length| usize::from_ne_bytes(*length))
-            != Some(size)
-        {
-            return Err(VesselError::Incomplete(Kind::Ties));
-        }
-        let mut list = List::new();
-        let received = bytes[HEADER..]
-            .chunks_exact(4)
-            .filter_map(<[u8]>::first_chunk);
-        let lifted: Vec<_> = received
-            .map(|fd| restorer.lift(&mut list, u32::from_ne_bytes(*fd)))
-            .collect();
-        let answers = helper.run(&list)?;
-        numbers.extend(lifted.into_iter().map(|call| answers.of(call) as u32));
-    }
-    Ok(numbers)
 }
 
 /// Returns the fd of the relayed controlling terminal, if the process `pid` leads its session.

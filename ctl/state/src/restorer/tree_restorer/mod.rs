@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The tree restorer: drives all vessels of a tree, from spawning the restore helper to the hand-over to the module.
 
+pub mod precopied;
 mod recall;
 pub mod steps;
 
@@ -35,6 +36,8 @@ use crate::restorer::clone_flags;
 use crate::restorer::control;
 use crate::restorer::control::Control;
 use crate::restorer::error::VesselError;
+use crate::restorer::tree_restorer::precopied::StagedMemory;
+use pmig_wire::mm::Vma;
 
 use crate::restorer::clone::CloneParams;
 use crate::restorer::fd_limit;
@@ -114,6 +117,9 @@ pub struct TreeRestorer {
     plan: Plan,
     /// Indices of the processes that still have to be given the address space that they share.
     unshared_mm: BTreeSet<usize>,
+    staged: StagedMemory,
+    /// The mappings that processes have got with a staged address space, by index.
+    staged_vmas: HashMap<usize, Vec<Vma>>,
     store: FdStore,
     state: ResourceState,
     /// Directory of the cgroup that the restore helper was created in, unless that is the agent's.
@@ -241,6 +247,8 @@ impl TreeRestorer {
             helpers: HashMap::new(),
             plan: Plan::default(),
             unshared_mm: BTreeSet::new(),
+            staged: StagedMemory::default(),
+            staged_vmas: HashMap::new(),
             store: FdStore::default(),
             state: ResourceState::default(),
             group: options.cgroup.clone(),
@@ -368,7 +376,10 @@ impl TreeRestorer {
             self.init = Some(std::mem::replace(&mut self.restore_helper, restore_helper));
         }
         self.users = Users::of(self.users.take(), tree)?;
-        self.store = open_files::create(&self.restore_helper, tree, copies)?;
+        let shmem = std::mem::take(&mut self.staged.shmem).into();
+        let store = open_files::create(&self.restore_helper, tree, copies, &shmem);
+        self.staged.shmem = shmem.into_inner();
+        self.store = store?;
         mempolicy::restore::of_files(&self.restore_helper, tree, &self.store)?;
         self.advance(tree)
     }
@@ -418,7 +429,13 @@ impl TreeRestorer {
         tree: &Tree,
         from: &mut dyn Read,
     ) -> Result<u64, VesselError> {
-        data::receive(&self.restore_helper, tree, &mut self.store, from)
+        data::receive(
+            &self.restore_helper,
+            tree,
+            &mut self.store,
+            &mut self.staged.shmem,
+            from,
+        )
     }
 
     /// Creates the mappings of the next process and returns its index; its pages can then be received. Returns `None`
@@ -436,7 +453,8 @@ impl TreeRestorer {
             &mut self.store,
             false,
         )?;
-        vessel.fill(tree, index, &self.store)?;
+        let staged = self.staged_vmas.get(&index).map_or(&[][..], Vec::as_slice);
+        vessel.fill(tree, index, &self.store, staged)?;
         Ok(Some(index))
     }
 
@@ -448,9 +466,21 @@ impl TreeRestorer {
     /// Creates the post-copy userfaultfd of the process at `index`. All pages that are sent before the thaw must
     /// have arrived.
     pub fn supply(&self, tree: &Tree, index: usize) -> Result<OwnedFd, VesselError> {
+        self.supply_to(tree, index, |userfaultfd| userfaultfd)
+    }
+
+    /// Like [`Self::supply`]. Transparent huge pages stay disabled until `register` returns: before the mappings are
+    /// registered, khugepaged would fill the missing pages with zeros.
+    pub fn supply_to<T>(
+        &self,
+        tree: &Tree,
+        index: usize,
+        register: impl FnOnce(OwnedFd) -> T,
+    ) -> Result<T, VesselError> {
         let image = tree.processes.get(index);
         let image = image.ok_or(VesselError::Incomplete(Kind::Process))?;
-        mm::restore::supply(self.node(index)?, image)
+        let registered = register(mm::restore::supply(self.node(index)?)?);
+        mm::restore::choose(self.node(index)?, image).map(|()| registered)
     }
 
     /// Continues with the next process. If this one [forks others](Self::is_maker), its pages must have arrived.

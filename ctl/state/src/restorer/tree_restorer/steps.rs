@@ -117,6 +117,13 @@ impl TreeRestorer {
             }
             None => pidns::restore::spawn(self.vessel(by)?, tree, birth)?,
         };
+        // Before it has threads or children, which would keep the old mm.
+        if let (PlanProcess::Node(index), Some(image), Some(staged)) =
+            (who, image, &mut self.staged.vessels)
+        {
+            let vmas = staged.give(image, &vessel, &self.control)?;
+            self.staged_vmas.extend(vmas.map(|vmas| (index, vmas)));
+        }
         if tree.is_init(pid) && !vessel.inner().is_empty() {
             pidns::restore::begin(&vessel, tree)?;
         }

@@ -2,37 +2,35 @@
 //! Pre-copy rounds: tracks which pages have been sent while the processes run, and which are dirty and must be sent
 //! again.
 
+mod layouts;
+
 use crate::filesync::manifest;
 use crate::host::process_tree;
 use crate::image::file::OpenFile;
 use crate::image::process::Image;
 use crate::image::ranges;
 use crate::image::tree::Tree;
+use crate::memory::cow::capture::shared_pages;
 use crate::memory::precopy::dirty_tracking;
+use crate::memory::precopy::dirty_tracking::exclusive;
 use crate::memory::precopy::dirty_tracking::scan;
 use crate::memory::precopy::dirty_tracking::DirtyLog;
+use crate::memory::staging;
 use crate::resources::files;
 use pmig_sys::pagemap;
 use pmig_sys::procfs;
 use pmig_sys::tracker::Tracker;
 use pmig_wire::file::open;
 use pmig_wire::file::FileKind;
+use pmig_wire::mm::vma;
+use pmig_wire::mm::Vma;
 use pmig_wire::pages::PageRange;
-use pmig_wire::PAGE_SIZE;
 use std::ffi::CString;
 use std::fs;
-use std::fs::File;
 use std::io;
 use std::ops::Range;
 use std::os::fd::OwnedFd;
-use std::os::unix::fs::FileExt;
 use std::thread;
-
-/// The size of a `/proc/PID/pagemap` entry, the bytes of memory looked up per read, and the bit in an entry's last byte
-/// that marks an exclusively mapped page (`PM_MMAP_EXCLUSIVE`, fs/proc/task_mmu.c).
-const ENTRY: u64 = 8;
-const CHUNK: u64 = 64 << 20;
-const EXCLUSIVE: u8 = 1;
 
 /// Returns whether something may write to the tree's memory without dirty tracking noticing. Network file systems do so
 /// for `O_DIRECT` reads (fs/nfs/direct.c, for example). Block devices pin the pages instead, which the module detects
@@ -54,10 +52,23 @@ pub struct PrecopyProcess {
     pub pid: u32,
     /// `None` if its writes are not tracked: all its memory is then sent during the freeze.
     log: Option<DirtyLog>,
-    /// Whether its parent is pre-copied too and runs the same executable.
-    is_fork_child: bool,
+    /// Its parent, if that is pre-copied too and runs the same executable.
+    parent: Option<u32>,
+    /// The pages that this round leaves out, because it shares them with that parent.
+    shared: Vec<Range<u64>>,
+    /// The mappings of its staged address space, if it has one.
+    staged: Option<Vec<Vma>>,
     /// The pages sent so far, in ascending order. They are current unless dirtied since the log was last cleared.
     sent: Vec<Range<u64>>,
+}
+
+/// The pre-copied pages of a frozen process that are still valid.
+#[derive(Debug)]
+pub struct CleanPages {
+    /// In ascending order.
+    pub pages: Vec<Range<u64>>,
+    /// Whether the destination has them in a staged address space.
+    pub is_staged: bool,
 }
 
 /// Returns the mappings of a process that can be tracked: the private anonymous ones.
@@ -81,36 +92,17 @@ fn anonymous(text: &str) -> Vec<Range<u64>> {
     own.map(|one| one.range).collect()
 }
 
-/// Returns the pages in `parts` that are mapped exclusively.
-fn exclusive(pid: u32, parts: &[Range<u64>]) -> io::Result<Vec<Range<u64>>> {
-    let mut found = Vec::new();
-    let pagemap = File::open(procfs::path::pagemap(pid))?;
-    for part in parts {
-        for start in part.clone().step_by(CHUNK as usize) {
-            let end = part.end.min(start + CHUNK);
-            let mut entries = vec![0; ((end - start) / PAGE_SIZE * ENTRY) as usize];
-            pagemap.read_exact_at(&mut entries, start / PAGE_SIZE * ENTRY)?;
-            let own = |entry: &[u8]| entry.last().is_some_and(|byte| byte & EXCLUSIVE != 0);
-            let all = (start..end).step_by(PAGE_SIZE as usize);
-            let all = all.zip(entries.chunks(ENTRY as usize));
-            let own = all.filter(|(_, entry)| own(entry));
-            found.extend(own.map(|(page, _)| page..page + PAGE_SIZE));
-        }
-    }
-    Ok(ranges::join(found))
-}
-
-/// Returns whether the parent of a process is among `others` and runs the same executable.
-fn is_fork_child(pid: u32, others: &[u32]) -> bool {
+/// Returns the parent of a process, if that is among `others` and runs the same executable.
+fn fork_parent(pid: u32, others: &[u32]) -> Option<u32> {
     let program = |pid: u32| fs::read_link(procfs::path::exe(pid)).ok();
     let parent = process_tree::parent(pid).filter(|parent| others.contains(parent));
-    parent.is_some_and(|parent| program(parent) == program(pid))
+    parent.filter(|parent| program(*parent) == program(pid))
 }
 
 /// Returns the pages of a frozen process that can be pre-copied if it migrates together with `others`.
 pub fn trackable_pages(pid: u32, others: &[u32]) -> io::Result<Vec<Range<u64>>> {
     let found = scan(pid, mappings(pid)?, &pagemap::OWN)?;
-    match is_fork_child(pid, others) {
+    match fork_parent(pid, others).is_some() {
         true => exclusive(pid, &found),
         false => Ok(found),
     }
@@ -123,7 +115,9 @@ impl PrecopyProcess {
         Ok(Self {
             pid,
             log: Some(DirtyLog::start(pid, Tracker::new(tracker), mappings(pid)?)?),
-            is_fork_child: is_fork_child(pid, others),
+            parent: fork_parent(pid, others),
+            shared: Vec::new(),
+            staged: None,
             sent: Vec::new(),
         })
     }
@@ -135,7 +129,9 @@ impl PrecopyProcess {
         Ok(Self {
             pid,
             log: None,
-            is_fork_child: is_fork_child(pid, others),
+            parent: fork_parent(pid, others),
+            shared: Vec::new(),
+            staged: None,
             sent: Vec::new(),
         })
     }
@@ -147,8 +143,8 @@ impl PrecopyProcess {
         let may_clear = !dirty_tracking::has_unfrozen_writers(self.pid);
         let renewed = self.unchanged().and_then(|unchanged| {
             self.sent = unchanged;
-            let log = self.log.as_ref().filter(|_| may_clear);
-            log.map_or(Ok(()), DirtyLog::clear)
+            let log = self.log.as_mut().filter(|_| may_clear);
+            log.map_or(Ok(()), DirtyLog::renew)
         });
         if let Err(error) = renewed {
             tracing::debug!(%error, pid = self.pid, "cannot pre-copy; the memory is sent later");
@@ -170,7 +166,10 @@ impl PrecopyProcess {
     /// Returns those of `all`, sorted pages of this round, that are still clean. The others are dirty again and would
     /// have to be resent anyway.
     pub fn unwritten(&mut self, all: &[PageRange]) -> Vec<PageRange> {
-        let clean = self.log.as_ref().and_then(|log| log.unchanged(all).ok());
+        let clean = self
+            .log
+            .as_ref()
+            .and_then(|log| log.unchanged(&ranges::from_wire(all)).ok());
         let clean = clean.unwrap_or_default();
         let written: Vec<PageRange> = ranges::outside(all, &clean)
             .iter()
@@ -190,31 +189,77 @@ impl PrecopyProcess {
         self.sent = ranges::outside(&sent, &pages);
     }
 
-    fn unsent(&self) -> io::Result<Vec<Range<u64>>> {
+    /// Returns whether the round should end early, so that [`Self::checkpoint`] splits the huge pages.
+    pub fn is_too_coarse(&self) -> bool {
+        self.log.as_ref().is_some_and(DirtyLog::is_too_coarse)
+            && !dirty_tracking::has_unfrozen_writers(self.pid)
+    }
+
+    fn unsent(&mut self) -> io::Result<Vec<Range<u64>>> {
+        self.shared.clear();
         if !self.log.as_ref().is_some_and(DirtyLog::is_valid) {
             return Ok(Vec::new());
         }
         let present = scan(self.pid, mappings(self.pid)?, &pagemap::OWN)?;
-        let present: Vec<PageRange> = present.iter().map(ranges::wire).collect();
-        let unsent = ranges::outside(&present, &self.sent);
-        match self.is_fork_child {
-            // Pages still shared with the parent since `fork` are sent only once.
-            true => exclusive(self.pid, &unsent),
-            false => Ok(unsent),
+        let unsent = ranges::subtract(&present, &self.sent);
+        // Pages still shared with the parent since `fork` are sent only once.
+        if let Some(parent) = self.parent.filter(|_| self.staged.is_none()) {
+            let shared = shared_pages(parent, self.pid, &unsent);
+            self.shared = shared.map_err(|error| io::Error::other(error.to_string()))?;
         }
+        Ok(ranges::subtract(&unsent, &self.shared))
     }
 
     /// Returns the sent pages of the frozen process that are still clean.
     fn unchanged(&self) -> io::Result<Vec<Range<u64>>> {
+        self.unchanged_in(&ranges::join(mappings(self.pid)?))
+    }
+
+    /// Like [`Self::unchanged`], given its anonymous mappings. `maps` was read while the process ran, so a file may have
+    /// been mapped there before the pages were scanned.
+    fn unchanged_in(&self, mappings: &[Range<u64>]) -> io::Result<Vec<Range<u64>>> {
         let Some(log) = &self.log else {
             return Ok(Vec::new());
         };
         dirty_tracking::ensure_reliable(self.pid)?;
-        let sent: Vec<PageRange> = self.sent.iter().map(ranges::wire).collect();
-        // `maps` was read while the process ran, so a file may have been mapped there before the pages were scanned.
-        let all = ranges::join(mappings(self.pid)?);
-        let sent = all.iter().flat_map(|part| ranges::within(&sent, part));
-        log.unchanged(&sent.map(|part| ranges::wire(&part)).collect::<Vec<_>>())
+        log.unchanged(&ranges::intersect(&self.sent, mappings))
+    }
+
+    /// Returns the valid pages of the frozen process, whose capture is `image`; `None` if there are none.
+    pub fn clean_pages(&self, image: &Image) -> Option<CleanPages> {
+        let is_anonymous = |one: &&Vma| {
+            one.flags.get() & (vma::SHARED | vma::FILE | vma::SPECIAL | vma::HUGETLB) == 0
+        };
+        let mappings = match &self.staged {
+            Some(staged) => {
+                staging::mappings::addresses(&staging::mappings::kept(staged, &image.vmas))
+            }
+            None => ranges::join(
+                image
+                    .vmas
+                    .iter()
+                    .filter(is_anonymous)
+                    .map(Image::range)
+                    .collect(),
+            ),
+        };
+        let pages = self
+            .unchanged_in(&mappings)
+            .ok()
+            .filter(|pages| !pages.is_empty())?;
+        Some(CleanPages {
+            pages,
+            is_staged: self.staged.is_some(),
+        })
+    }
+
+    /// Stops tracking processes that have left this host.
+    pub fn release(all: Vec<Self>) {
+        let logs: Vec<DirtyLog> = all
+            .into_iter()
+            .filter_map(|mut one| one.log.take())
+            .collect();
+        in_background(Some(logs).filter(|logs| !logs.is_empty()), drop);
     }
 
     /// Stops tracking, and returns the sent pages of the frozen process that are still clean.
@@ -236,7 +281,7 @@ impl Drop for PrecopyProcess {
 }
 
 /// Ends a log in another thread, so that a frozen process does not wait for it.
-fn in_background(log: Option<DirtyLog>, end: fn(DirtyLog)) {
+pub(crate) fn in_background<T: Send + 'static>(log: Option<T>, end: fn(T)) {
     if let Some(log) = log {
         // If the thread cannot be spawned, the log is dropped here.
         let _ = thread::Builder::new().spawn(move || end(log));
@@ -261,7 +306,6 @@ pub fn exclude_precopied(image: &mut Image, ranges: &mut Vec<PageRange>, known: 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use pmig_wire::mm::Vma;
     use zerocopy::FromZeros;
 
     #[test]

@@ -1,0 +1,88 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Computes the layouts of the processes that the destination [stages](crate::memory::staging).
+
+use crate::image::process::Image;
+use crate::image::ranges;
+use crate::memory::cow::capture::shared_pages;
+use crate::memory::precopy::dirty_tracking::scan;
+use crate::memory::precopy::order::Layout;
+use crate::memory::precopy::rounds::PrecopyProcess;
+use crate::memory::staging::mappings;
+use crate::memory::staging::plan::Footprint;
+use pmig_sys::pagemap;
+use pmig_wire::mm::vma;
+use pmig_wire::mm::Vma;
+use pmig_wire::pages::PageRange;
+use std::ops::Range;
+
+impl PrecopyProcess {
+    /// Returns the layout that must precede `pages`, those of this round, if the process is or becomes staged. Removes the
+    /// pages that it has no room for. The processes `earlier` have had their turn.
+    pub fn lay_out(&mut self, pages: &mut Vec<PageRange>, earlier: &[Self]) -> Option<Layout> {
+        let all = self.log.as_ref().and_then(|log| log.vmas().ok());
+        let (vmas, others): (Vec<Vma>, Vec<Vma>) =
+            all.into_iter().flatten().partition(mappings::is_stageable);
+        let mapped = ranges::join(vmas.iter().map(Image::range).collect());
+        let due = ranges::from_wire(pages);
+        let there = ranges::subtract(&self.sent, &due);
+        let due = ranges::intersect(&due, &mapped);
+        let mut layout = Layout {
+            pid: self.pid,
+            mappings: vmas
+                .iter()
+                .map(|vma| (Image::range(vma), vma.flags.get()))
+                .collect(),
+            ..Layout::default()
+        };
+        if let Some(old) = &self.staged {
+            let kept = mappings::addresses(&mappings::kept(old, &vmas));
+            // Pages that are about to be overwritten stay too, so that their huge pages are not split.
+            layout.retained = ranges::intersect(&self.sent, &kept);
+        } else {
+            let parent = earlier.iter().find(|other| Some(other.pid) == self.parent);
+            layout.retained = parent
+                .and_then(|parent| parent.bequest(&self.shared, &vmas))
+                .unwrap_or_default();
+            layout.parent = self.parent.filter(|_| !layout.retained.is_empty());
+            layout.stored = ranges::intersect(&there, &mapped);
+            let own = ranges::bytes(&layout.stored) + ranges::bytes(&due);
+            let inherited = ranges::bytes(&layout.retained);
+            let mut footprint = Footprint {
+                own,
+                unstageable: ranges::bytes(&self.sent).saturating_sub(own),
+                inherited,
+                unshared: ranges::bytes(&self.shared) - inherited,
+                inherited_mappings: self.parent.map_or(0, |_| others.len() as u64),
+            };
+            if let Some(parent) = self.parent.filter(|_| footprint.is_worth_staging()) {
+                footprint.unshared += self.shared_file_bytes(parent, &others)?;
+            }
+            if !footprint.is_worth_staging() {
+                return None;
+            }
+        }
+        self.sent = ranges::join([due.as_slice(), &layout.retained, &layout.stored].concat());
+        self.staged = Some(vmas);
+        *pages = ranges::to_wire(&due);
+        Some(layout)
+    }
+
+    /// Returns which of `shared` a child with the mappings `vmas` gets by a fork of this staged address space.
+    ///
+    /// The child had the same page frames at some time in this round. So it has what was sent of them, if neither process
+    /// has changed them since the round began.
+    fn bequest(&self, shared: &[Range<u64>], vmas: &[Vma]) -> Option<Vec<Range<u64>>> {
+        let kept = mappings::addresses(&mappings::kept(self.staged.as_ref()?, vmas));
+        let sent = ranges::intersect(&ranges::intersect(&self.sent, shared), &kept);
+        self.log.as_ref()?.unchanged(&sent).ok()
+    }
+
+    /// Returns how many bytes of its private file mappings, which are among `vmas`, it shares with `parent`.
+    fn shared_file_bytes(&self, parent: u32, vmas: &[Vma]) -> Option<u64> {
+        let private = vmas
+            .iter()
+            .filter(|vma| vma.flags.get() & (vma::SHARED | vma::SPECIAL) == 0);
+        let pages = scan(self.pid, private.map(Image::range), &pagemap::OWN).ok()?;
+        Some(ranges::bytes(&shared_pages(parent, self.pid, &pages).ok()?))
+    }
+}

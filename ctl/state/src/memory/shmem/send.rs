@@ -1,0 +1,120 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The source's side of the pre-copy of shmem files.
+
+use crate::filesync::blocks;
+use crate::image::file::OpenFile;
+use crate::image::ranges;
+use crate::image::tree::Tree;
+use crate::memory::precopy::order::Order;
+use crate::memory::shmem::tracking;
+use crate::memory::shmem::tracking::ShmemLog;
+use crate::memory::shmem::Inode;
+use crate::resources::files;
+use crate::resources::ghost_files::capture::open_again;
+use crate::resources::ghost_files::capture::travelling;
+use crate::resources::ghost_files::capture::Content;
+use pmig_sys::file;
+use pmig_sys::kernel::Kernel;
+use std::fs::File;
+use std::os::fd::AsFd;
+use std::os::unix::fs::FileExt;
+
+/// The pre-copy state of one shmem file.
+#[derive(Debug)]
+pub struct PrecopyShmem {
+    inode: Inode,
+    /// Its size at the survey. What it has grown by is sent at the freeze.
+    size: u64,
+    /// Open during the rounds.
+    file: Option<File>,
+    log: ShmemLog,
+    /// Bytes that were due in this round and are not sent, as they cannot be tracked.
+    unsent: u64,
+}
+
+impl PrecopyShmem {
+    /// Starts tracking the shmem files of the surveyed `tree`.
+    pub fn all(tree: &Tree, kernel: &mut dyn Kernel) -> Vec<Self> {
+        let (uses, places) = (tree.uses(), files::capture::places(tree));
+        let start = |of: &OpenFile| {
+            let (inode, size) = (Inode::of(of), of.file.size.get());
+            let link = files::capture::link(tree, &uses, &places, of)
+                .filter(|_| size >= tracking::MIN_SIZE)?;
+            let file = open_again(of, &link).ok()?;
+            // The running process may have reused the fd or the address.
+            file::status_of(file.as_fd())
+                .ok()
+                .filter(|status| status.inode == inode.number)?;
+            let log = ShmemLog::start(kernel, (tree, &uses), of, &file)?;
+            Some(Self {
+                inode,
+                size,
+                file: Some(file),
+                log,
+                unsent: 0,
+            })
+        };
+        travelling(tree, &uses)
+            .into_iter()
+            .filter_map(start)
+            .collect()
+    }
+
+    /// Returns the windows to send in this round, and about how many bytes that is.
+    pub fn advance(&mut self) -> (Vec<u64>, u64) {
+        let Some(file) = &self.file else {
+            return (Vec::new(), 0);
+        };
+        let data = blocks::parts(file, self.size).unwrap_or_default();
+        let dirty = ranges::subtract(&data, &self.log.clean(file, self.size));
+        let untracked = std::mem::replace(&mut self.unsent, ranges::bytes(&dirty));
+        (
+            tracking::windows(&dirty).into_iter().collect(),
+            self.unsent.saturating_sub(untracked),
+        )
+    }
+
+    /// Reads the dirty pages of a window into `bytes`, and returns their order. The caller must send both.
+    pub fn take(&mut self, window: u64, bytes: &mut Vec<u8>) -> Option<Order> {
+        let file = self.file.as_ref()?;
+        let parts: Vec<_> = ranges::clip(&self.log.arm(file, window), &(0..self.size)).collect();
+        bytes.resize(ranges::bytes(&parts) as usize, 0);
+        let mut rest = bytes.as_mut_slice();
+        for part in &parts {
+            let (own, next) = rest.split_at_mut((part.end - part.start) as usize);
+            // The file has shrunk.
+            if file.read_exact_at(own, part.start).is_err() {
+                self.forget();
+                return None;
+            }
+            rest = next;
+        }
+        self.unsent = self.unsent.saturating_sub(bytes.len() as u64);
+        (!parts.is_empty()).then_some(Order::Shmem(self.inode, parts))
+    }
+
+    /// Closes the file after the last round.
+    pub fn close(&mut self) {
+        self.file = None;
+    }
+
+    /// Leaves all data for the freeze.
+    pub fn forget(&mut self) {
+        self.close();
+        self.log.stop();
+    }
+
+    /// Removes the clean pages from `contents`, those of the frozen `tree`.
+    pub fn exclude(&self, tree: &Tree, contents: &mut [Content]) {
+        let is_it =
+            |content: &&mut Content| tree.file(content.id()).map(Inode::of) == Some(self.inode);
+        let size = if tracking::is_reliable(tree) {
+            self.size
+        } else {
+            0
+        };
+        for content in contents.iter_mut().filter(is_it) {
+            content.exclude(|file| self.log.clean(file, size));
+        }
+    }
+}
