@@ -15,8 +15,7 @@ use serde_json::Value;
 /// For how long a program with 1 MiB may stand still, milliseconds: an eighth more than when this was written.
 const DOWNTIMES: [(&str, f64); 4] = [
     ("stop-and-copy", 28.0),
-    // Its pre-copied pages are put in place before the thaw, those of `hybrid` after it.
-    ("pre-copy", 34.0),
+    ("pre-copy", 21.0),
     ("hybrid", 21.0),
     ("post-copy", 20.5),
 ];
@@ -45,7 +44,28 @@ pub(crate) fn cases() -> Vec<Case> {
         cost,
     )
     .counting()
-    .timeout(120)]
+    .timeout(240)]
+}
+
+/// The longest pause of a program that reads all of its 128 MiB in every turn, by the default strategy, milliseconds.
+const SWEEPING: f64 = 22.0;
+
+/// Clean pages add nothing to the pause, and the report tells it within a fifth.
+fn sweeping(counted: &Counted<'_>) -> Result<()> {
+    let mut seen = Vec::new();
+    for _ in 0..RUNS / 4 {
+        let cost = counted.migrate("size=128 sweep=1", "auto")?;
+        let (pause, told) = (
+            cost.downtime * 1e3,
+            cost.report["downtime_us"].as_f64().unwrap_or(0.0) / 1e3,
+        );
+        println!("          128 MiB, swept: {pause:.1} ms, reported as {told:.1} ms");
+        if pause <= SWEEPING && (0.8..1.2).contains(&(told / pause)) {
+            return Ok(());
+        }
+        seen.push(cost);
+    }
+    bail!("a sweeping program may pause for {SWEEPING} ms: {seen:?}")
 }
 
 fn cost(cluster: &Cluster) -> Result<()> {
@@ -69,11 +89,13 @@ fn cost(cluster: &Cluster) -> Result<()> {
                 break;
             }
         }
+        println!("          {strategy}: {time:.1} ms");
         if time > most {
             let threads = counted.guest().run_ok(BUSIEST)?;
             bail!("{strategy}: {time:.1} ms, allowed are {most}\n{phases}\n{threads}");
         }
     }
+    sweeping(&counted)?;
     // It is called off while its pages are on their way.
     let hasty = format!("{TOOL} --socket /run/source/socket migrate --strategy stop-and-copy --max-downtime 20ms $PID localhost:7789");
     let time = counted.gap(

@@ -28,6 +28,7 @@ mod frozen;
 mod home;
 mod hostile;
 mod hundred;
+mod in_place;
 mod landlock;
 mod login_node;
 mod memory;
@@ -99,6 +100,7 @@ pub(crate) fn all() -> Vec<Case> {
     cases.extend(podman::cases());
     cases.extend(memory::cases());
     cases.extend(strategies::cases());
+    cases.extend(in_place::cases());
     cases.extend(rings::cases());
     cases.extend(calls::cases());
     cases.extend(copies::cases());

@@ -3,7 +3,7 @@
  * What benchmarks move: size=<MiB> of memory that does not compress, threads=<n>, processes=<n>, whose children have a MiB each. A counter
  * in LOG.pulse grows as long as it runs, with pauses of a millisecond; who watches that from outside sees for how long it did not. With
  * pulse=0 there is none. The program also measures that itself, which is right on the same host only, and logs GAP <nanoseconds>. At the
- * end it checks all that it has in memory.
+ * end it checks all that it has in memory. With sweep=1 it reads a word of each page in every turn.
  *
  * In each turn it can also write to so many pages (write=<n>), one after the other, compute (steps=<n>), and read a page at random (read=1).
  * It goes before all others then, as if it had a processor of its own, and LOG.turns tells of each turn in nanoseconds when it began, how
@@ -139,7 +139,7 @@ int main(int argc, char **argv)
 	size_t bytes;
 	uint64_t *memory, pulse = 0;
 	int64_t last, longest = 0;
-	int threads, processes, fd = -1;
+	int threads, processes, sweeps, fd = -1;
 	char path[PATH_MAX + 8];
 	pid_t *children;
 	sigset_t set;
@@ -148,6 +148,7 @@ int main(int argc, char **argv)
 	bytes = check_number("size", 1) * MIB;
 	threads = check_number("threads", 1);
 	processes = check_number("processes", 1);
+	sweeps = check_number("sweep", 0);
 	children = calloc(processes, sizeof(*children));
 	memory = fill(bytes, 7);
 	sigemptyset(&set);
@@ -179,6 +180,8 @@ int main(int argc, char **argv)
 			longest = now - last;
 		last = now;
 		busy_turn();
+		for (size_t word = 0; sweeps && word < bytes / sizeof(*memory); word += PAGE / sizeof(*memory))
+			(void)((volatile uint64_t *)memory)[word];
 		if (fd >= 0)
 			CHECK_EQUAL("pwrite", pwrite(fd, &(uint64_t){ ++pulse }, sizeof(pulse), 0), (ssize_t)sizeof(pulse));
 	} while (!check_turn());

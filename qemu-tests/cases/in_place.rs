@@ -1,0 +1,112 @@
+// SPDX-License-Identifier: GPL-2.0
+
+//! Pre-copy into the address spaces and shmem files that the processes will have, and the wait that post-copy adds.
+
+use anyhow::ensure;
+use anyhow::Context;
+use anyhow::Result;
+use qemu_tests::Case;
+use qemu_tests::Cluster;
+use serde_json::Value;
+
+use crate::cases::strategies::collapsed_pages;
+use crate::cases::workload::agents;
+use crate::cases::workload::migrate;
+use crate::cases::workload::Workload;
+
+pub(crate) fn cases() -> Vec<Case> {
+    vec![
+        Case::new(
+            "x2_in_place: shared memory and forked pages are pre-copied, stay shared, and miss no write",
+            |cluster| in_place(cluster, 24),
+        )
+        .timeout(180),
+        Case::new(
+            "x2_whole_huge_pages: the same with huge pages that are not split",
+            |cluster| in_place(cluster, 80),
+        )
+        .timeout(300)
+        .thorough(),
+        Case::new("x3_page_wait: the wait for post-copy pages is estimated, limited and reported", page_wait)
+            .shares_agents()
+            .timeout(120),
+    ]
+}
+
+fn number(report: &str, key: &str) -> Result<u64> {
+    let report: Value = serde_json::from_str(report)?;
+    report[key]
+        .as_u64()
+        .with_context(|| format!("no {key}: {report}"))
+}
+
+fn in_place(cluster: &Cluster, large: u64) -> Result<()> {
+    const PSS: &str = "cat $(pgrep -x x2_in_place | sed 's,.*,/proc/&/smaps_rollup,') 2>/dev/null | awk '/^Pss_Anon/ { sum += $2 } END { print sum }'";
+    let agents = agents(cluster)?.by("auto");
+    let (node1, node2) = (cluster.guest(0), cluster.guest(1));
+    let collapsed = || anyhow::Ok((collapsed_pages(node1)? + collapsed_pages(node2)?) >> 8);
+    let before = collapsed()?;
+    let workload = Workload::start(node1, &format!("x2_in_place large={large}"))?;
+    let hasty = format!(
+        "migrate --json --strategy pre-copy --max-downtime 30ms {} node2",
+        workload.pid
+    );
+    let refused = agents.pmigctl(0, &hasty)?;
+    ensure!(!refused.success(), "{refused}");
+    node2.wait_until(
+        30,
+        "! pgrep -x pmig-vessel && ! grep -qw 4194304 /proc/sysvipc/shm",
+    )?;
+    for (from, to) in [(0, 1), (1, 0)] {
+        let report = migrate(cluster, &agents, &workload, from, to)?;
+        let ahead = number(&report, "pages_ahead")?;
+        // Records, the two copies of the named file of 1 MiB, and the dirty pages of four files of 4 MiB.
+        let other = number(&report, "bytes")?.saturating_sub(number(&report, "pages")? << 12);
+        let pss = cluster.guest(to).run_ok(PSS)?.parse::<u64>()? >> 10;
+        println!(
+            "          {ahead} pages ahead, {other} bytes of files and records, {pss} MiB resident"
+        );
+        ensure!(ahead > (large + 19) << 8 && other < 4 << 20, "{report}");
+        // Three copies if the sharing were lost. khugepaged unshares what it collapses.
+        ensure!(
+            pss < large + 24 + collapsed()? - before,
+            "{pss} MiB are resident"
+        );
+        let log = agents.log(to)?;
+        ensure!(
+            !log.contains("cannot stage") && !log.contains("discarding"),
+            "{log}"
+        );
+        workload.wait_for_beat(cluster.guest(to))?;
+    }
+    workload.finish(node1).map(drop)
+}
+
+fn page_wait(cluster: &Cluster) -> Result<()> {
+    let agents = agents(cluster)?.by("post-copy");
+    let workload = Workload::start(cluster.guest(0), "bench_victim size=16 sweep=1 pause=10")?;
+    let estimate = agents.pmigctl(
+        0,
+        &format!(
+            "migrate --json --strategy post-copy --dry-run {} node2",
+            workload.pid
+        ),
+    )?;
+    let expected = number(&estimate.text(), "page_wait_us")?;
+    let hasty = format!(
+        "migrate --json --strategy post-copy --max-downtime {}ms {} node2",
+        expected / 1000,
+        workload.pid
+    );
+    let refused = agents.pmigctl(0, &hasty)?;
+    ensure!(
+        refused.text().contains("\"downtime-exceeded\""),
+        "{refused}"
+    );
+    let report = migrate(cluster, &agents, &workload, 0, 1)?;
+    ensure!(
+        (1..number(&report, "total_us")?).contains(&number(&report, "page_wait_us")?),
+        "{report}"
+    );
+    workload.finish(cluster.guest(1)).map(drop)
+}
