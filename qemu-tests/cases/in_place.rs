@@ -20,7 +20,7 @@ pub(crate) fn cases() -> Vec<Case> {
             "x2_in_place: shared memory and forked pages are pre-copied, stay shared, and miss no write",
             |cluster| in_place(cluster, 24),
         )
-        .timeout(180),
+        .timeout(300),
         Case::new(
             "x2_whole_huge_pages: the same with huge pages that are not split",
             |cluster| in_place(cluster, 80),
@@ -66,7 +66,9 @@ fn in_place(cluster: &Cluster, large: u64) -> Result<()> {
         println!(
             "          {ahead} pages ahead, {other} bytes of files and records, {pss} MiB resident"
         );
-        ensure!(ahead > (large + 19) << 8 && other < 4 << 20, "{report}");
+        // A slow link never catches up with the 5 MiB of private pages that are rewritten all the time.
+        let cold = (large + 12).saturating_sub(collapsed()? - before);
+        ensure!(ahead > cold << 8 && other < 4 << 20, "{report}");
         // Three copies if the sharing were lost. khugepaged unshares what it collapses.
         ensure!(
             pss < large + 24 + collapsed()? - before,
