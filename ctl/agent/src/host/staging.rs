@@ -60,9 +60,10 @@ impl HostDestination {
             let vessels = self.can_stage().then(|| self.staging_vessels()).transpose();
             let vessels = vessels.inspect_err(|error| tracing::info!(%error, "cannot stage memory; it is copied during the freeze"));
             let vessels = vessels.ok().flatten();
+            let has_cached = self.machine.page_cache.expects(&connection.identity());
             self.streams
                 .first()?
-                .write_all(&[vessels.is_some().into()])
+                .write_all(&[vessels.is_some().into(), has_cached.into()])
                 .map_err(broken)?;
             self.vessels.restorer.staged().vessels = vessels;
         }

@@ -127,6 +127,11 @@ impl PageCache {
         self.all.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Returns whether it has pages of a process that went to `host`.
+    pub fn expects(&self, host: &str) -> bool {
+        self.all().iter().any(|entry| entry.host == host)
+    }
+
     /// Allocates entries for processes that migrate to `host`, evicting the oldest. Allocates none if they exceed
     /// `most` bytes or are too small for pre-copy.
     fn reserve(

@@ -78,26 +78,28 @@ impl HostSource {
         sink: &mut dyn PageSink,
         progress: &mut dyn FnMut(PageTotals),
     ) -> Result<PageTotals, Failure> {
-        if self.is_trackable {
-            match self.freeze(rounds.deadline) {
-                Ok(()) => self.watch(),
-                Err(error) => {
-                    tracing::info!(%error, "cannot freeze to start dirty tracking; skipping pre-copy")
-                }
-            }
-            self.thaw()?;
-        }
         let mut course = RoundState::default();
         let mut replies = rounds
             .connection
             .map(|connection| connection.try_clone())
             .transpose()
             .map_err(lost)?;
+        let mut splits_all = true;
         if let Some(replies) = replies.as_mut().filter(|_| self.is_ordered) {
-            let mut stages = [0];
-            replies.read_exact(&mut stages).map_err(lost)?;
-            course.stages = stages == [1];
+            let mut flags = [0; 2];
+            replies.read_exact(&mut flags).map_err(lost)?;
+            // With cached pages, one write to a whole huge page would waste 511 of them.
+            [course.stages, splits_all] = flags.map(|flag| flag != 0);
             self.shmem = PrecopyShmem::all(&self.survey, self.frozen.kernel.as_mut());
+        }
+        if self.is_trackable {
+            match self.freeze(rounds.deadline) {
+                Ok(()) => self.watch(splits_all),
+                Err(error) => {
+                    tracing::info!(%error, "cannot freeze to start dirty tracking; skipping pre-copy")
+                }
+            }
+            self.thaw()?;
         }
         let mut last = u64::MAX;
         for number in 1..=MAX_ROUNDS {
@@ -150,11 +152,11 @@ impl HostSource {
     }
 
     /// Starts dirty tracking for the frozen processes.
-    fn watch(&mut self) {
+    fn watch(&mut self, splits_all: bool) {
         let frozen = &mut self.frozen;
         // Of processes that share memory (`CLONE_VM`) only the last to start keeps a valid log, and pages are sent for the first.
         for pid in frozen.pids.iter().rev() {
-            let start = |tracker| PrecopyProcess::with_tracker(*pid, tracker, &frozen.pids);
+            let start = |tracker| PrecopyProcess::start(*pid, tracker, &frozen.pids, splits_all);
             let tracker = frozen.kernel.track(frozen.session, *pid);
             match tracker.map_err(std::io::Error::other).and_then(start) {
                 Ok(one) => self.watched.push(one),

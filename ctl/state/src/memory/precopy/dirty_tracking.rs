@@ -62,7 +62,12 @@ pub(crate) struct DirtyLog {
 
 impl DirtyLog {
     /// Starts tracking the anonymous `mappings` of a frozen process.
-    pub(crate) fn start(pid: u32, tracker: Tracker, mappings: Vec<Range<u64>>) -> io::Result<Self> {
+    pub(crate) fn start(
+        pid: u32,
+        tracker: Tracker,
+        mappings: Vec<Range<u64>>,
+        splits_all: bool,
+    ) -> io::Result<Self> {
         ensure_reliable(pid)?;
         let mut log = Self {
             pid,
@@ -70,7 +75,7 @@ impl DirtyLog {
             split: Vec::new(),
             whole: scan(pid, mappings, &HUGE)?,
         };
-        if ranges::bytes(&log.whole) <= SPLIT_AT_ONCE {
+        if splits_all || ranges::bytes(&log.whole) <= SPLIT_AT_ONCE {
             log.split(log.whole.clone())?;
         }
         log.clear()?;

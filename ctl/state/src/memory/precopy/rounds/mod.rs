@@ -112,9 +112,19 @@ impl PrecopyProcess {
     /// Starts tracking a frozen process with its write tracker ([`pmig_sys::kernel::Kernel::track`]). `others` are the
     /// other pre-copied processes.
     pub fn with_tracker(pid: u32, tracker: OwnedFd, others: &[u32]) -> io::Result<Self> {
+        Self::start(pid, tracker, others, true)
+    }
+
+    /// Like [`Self::with_tracker`]. Unless it `splits_all`, a large process keeps the huge pages that it does not write to.
+    pub fn start(pid: u32, tracker: OwnedFd, others: &[u32], splits_all: bool) -> io::Result<Self> {
         Ok(Self {
             pid,
-            log: Some(DirtyLog::start(pid, Tracker::new(tracker), mappings(pid)?)?),
+            log: Some(DirtyLog::start(
+                pid,
+                Tracker::new(tracker),
+                mappings(pid)?,
+                splits_all,
+            )?),
             parent: fork_parent(pid, others),
             shared: Vec::new(),
             staged: None,
