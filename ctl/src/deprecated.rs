@@ -531,7 +531,7 @@ pub mod restore {
     pub use pmig_state::restorer::surroundings;
     pub use pmig_state::restorer::tree_restorer::TreeRestorer as Fleet;
     pub use pmig_state::restorer::unconnectable_unix_sockets as one_sided;
-    pub use pmig_state::restorer::undo_log::HostVeth as Plug;
+    pub use pmig_state::restorer::undo_log::network::HostVeth as Plug;
     pub use pmig_state::restorer::undo_log::UndoLog as Ledger;
     pub use pmig_state::runtime::podman::created_container::clean_up as clean_up_containers;
     pub use pmig_state::runtime::podman::created_container::CreatedContainer as Hull;

@@ -178,7 +178,7 @@ pub(crate) struct HostDestination {
     /// The systemd service that will adopt them.
     pub(crate) standby: Option<StandbyService>,
     /// Their created container. Dropped after the vessels.
-    pub(crate) hull: Option<Arc<CreatedContainer>>,
+    pub(crate) container: Option<Arc<CreatedContainer>>,
     /// Their own cgroup.
     pub(crate) group: Option<PreparedCgroup>,
     /// Why they could not get their service, their cgroup or their deputy's place.
@@ -468,7 +468,10 @@ impl Destination for HostDestination {
             let limits = self.tree.groups.first()?.settings.clone();
             Some((group.scope()?, limits))
         });
-        copies.container = self.hull.as_ref().map(|hull| (hull.id().to_owned(), pid));
+        copies.container = self
+            .container
+            .as_ref()
+            .map(|created| (created.id().to_owned(), pid));
         let restart = self.tree.container.as_ref().map(|own| own.restart.clone());
         copies.restart = restart.unwrap_or_default();
         let handed = restorer.hand_over(&self.tree, &mut copies);
@@ -514,8 +517,8 @@ impl Destination for HostDestination {
         if let Some(group) = self.group {
             group.release();
         }
-        if let Some(hull) = &self.hull {
-            hull.release();
+        if let Some(created) = &self.container {
+            created.release();
         }
         Ok(Box::new(HostParked {
             kernel,
@@ -544,7 +547,7 @@ impl HostDestination {
         self.vessels.block_packets(tree)?;
         match self.vessels.restorer.build(tree, &self.copies) {
             Ok(()) => {}
-            Err(reason @ VesselError::Outgrown { .. }) if self.hull.is_some() => {
+            Err(reason @ VesselError::Outgrown { .. }) if self.container.is_some() => {
                 // The container's init process cannot be replaced any more.
                 return Err(failed(reason));
             }

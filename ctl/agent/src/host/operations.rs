@@ -251,10 +251,10 @@ impl Machine for HostMachine {
         }
         let own = match &tree.container {
             Some(one) => {
-                let hull = CreatedContainer::make(one, container, &self.work_dir(migration)?);
-                let hull = hull.map_err(failure(FailureCode::RestoreFailed))?;
-                options.cgroup = Some(hull.cgroup());
-                let pid = options.hull.insert(Arc::new(hull)).pid();
+                let created = CreatedContainer::make(one, container, &self.work_dir(migration)?);
+                let created = created.map_err(failure(FailureCode::RestoreFailed))?;
+                options.cgroup = Some(created.cgroup());
+                let pid = options.hull.insert(Arc::new(created)).pid();
                 restorer::container_namespaces(&tree, pid).map(Some)
             }
             None => {
@@ -268,17 +268,17 @@ impl Machine for HostMachine {
         let view = options.surroundings.as_ref().map(|own| own.view.clone());
         // Vessels inherit this thread's namespaces, except for the mount namespace.
         let view = enter(view.as_deref())?;
-        if let Some(hull) = &options.hull {
+        if let Some(created) = &options.hull {
             let odd = restorer::check(&tree, CaptureMode::Running, 0).into_iter();
             let mut odd: Vec<Found> = odd.map(found).collect();
-            odd.extend(network_mismatch(&tree, hull.pid()));
+            odd.extend(network_mismatch(&tree, created.pid()));
             if odd.iter().any(Found::refuses) {
                 return Err(Failure::not_movable(reports(&odd)));
             }
         }
         let vessels = VesselSession::new(self, migration, &tree, &options)?;
-        if let Some(hull) = &options.hull {
-            let adopted = hull.man(vessels.restorer.first());
+        if let Some(created) = &options.hull {
+            let adopted = created.man(vessels.restorer.first());
             adopted.map_err(failure(FailureCode::RestoreFailed))?;
         }
         let copies = StagedFiles::new(self.copies.as_deref(), migration);
@@ -303,7 +303,7 @@ impl Machine for HostMachine {
             tree,
             standby,
             group,
-            hull: options.hull.clone(),
+            container: options.hull.clone(),
             options,
             note,
             _view: view,

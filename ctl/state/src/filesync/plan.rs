@@ -16,7 +16,7 @@ use crate::resources::files::symlinks;
 use crate::image::paths::split;
 use crate::resources::hugetlb::check;
 use crate::restorer::report::Report;
-use crate::restorer::undo_log::Stamp;
+use crate::restorer::undo_log::files::Stamp;
 use nix::sys::memfd;
 use pmig_core::obstacle::destination;
 use pmig_core::obstacle::Obstacle;

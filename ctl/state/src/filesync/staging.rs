@@ -22,8 +22,8 @@ use crate::resources::files::symlinks::Parent;
 use crate::resources::ghost_files::pieces;
 use crate::restorer::error::VesselError;
 use crate::restorer::undo_log;
-use crate::restorer::undo_log::Entry;
-use crate::restorer::undo_log::Stamp;
+use crate::restorer::undo_log::files::Entry;
+use crate::restorer::undo_log::files::Stamp;
 use crate::restorer::undo_log::UndoLog;
 use pmig_proto::MigrationId;
 use pmig_sys::file;
@@ -228,7 +228,7 @@ impl StagedFiles {
         let is_gone = |path: &Vec<u8>| tree.copied.contains(path) && !ways.contains(path);
         let created = &mut self.undo_log.directories;
         for path in created.iter().rev().filter(|path| is_gone(path)) {
-            undo_log::remove_directory(path);
+            undo_log::files::remove_directory(path);
         }
         created.retain(|path| !is_gone(path));
     }
@@ -251,7 +251,7 @@ impl StagedFiles {
         self.copies.retain(|path, copy| {
             let stays = is_needed(path);
             if !stays {
-                undo_log::remove(&copy.temporary);
+                undo_log::files::remove(&copy.temporary);
             }
             stays
         });

@@ -30,30 +30,6 @@ pub fn range(wire: &PageRange) -> Range<u64> {
     wire.start.get()..wire.end.get()
 }
 
-/// Intersects the sorted `ranges` with `part`.
-pub(crate) fn within<'a>(
-    ranges: &'a [PageRange],
-    part: &Range<u64>,
-) -> impl Iterator<Item = Range<u64>> + 'a {
-    let (start, end) = (part.start, part.end);
-    let first = ranges.partition_point(|range| range.end.get() <= start);
-    let rest = ranges.get(first..).unwrap_or_default().iter();
-    rest.take_while(move |range| range.start.get() < end)
-        .map(move |range| range.start.get().max(start)..range.end.get().min(end))
-}
-
-/// Subtracts `parts` from `ranges`. Both must be sorted.
-pub(crate) fn outside(ranges: &[PageRange], parts: &[Range<u64>]) -> Vec<Range<u64>> {
-    let mut found = Vec::new();
-    let mut from = 0;
-    let end = u64::MAX..u64::MAX;
-    for part in parts.iter().chain(std::iter::once(&end)) {
-        found.extend(within(ranges, &(from..part.start)));
-        from = part.end;
-    }
-    found
-}
-
 /// Converts ranges to their wire form.
 pub fn to_wire(ranges: &[Range<u64>]) -> Vec<PageRange> {
     ranges.iter().map(wire).collect()
@@ -77,28 +53,46 @@ pub fn pieces(ranges: &[Range<u64>], most: u64) -> impl Iterator<Item = Range<u6
     })
 }
 
-/// Like [`within`], for plain ranges.
+/// A range, plain or in its wire form.
+pub(crate) trait AsRange {
+    fn as_range(&self) -> Range<u64>;
+}
+
+impl AsRange for Range<u64> {
+    fn as_range(&self) -> Range<u64> {
+        self.clone()
+    }
+}
+
+impl AsRange for PageRange {
+    fn as_range(&self) -> Range<u64> {
+        range(self)
+    }
+}
+
+/// Intersects the sorted `ranges` with `part`.
 pub(crate) fn clip<'a>(
-    ranges: &'a [Range<u64>],
+    ranges: &'a [impl AsRange],
     part: &Range<u64>,
 ) -> impl Iterator<Item = Range<u64>> + 'a {
     let (start, end) = (part.start, part.end);
-    let rest = ranges[ranges.partition_point(|range| range.end <= start)..].iter();
+    let first = ranges.partition_point(|range| range.as_range().end <= start);
+    let rest = ranges[first..].iter().map(AsRange::as_range);
     rest.take_while(move |range| range.start < end)
         .map(move |range| range.start.max(start)..range.end.min(end))
 }
 
 /// Intersects two sorted lists.
-pub(crate) fn intersect(ranges: &[Range<u64>], parts: &[Range<u64>]) -> Vec<Range<u64>> {
+pub(crate) fn intersect(ranges: &[impl AsRange], parts: &[Range<u64>]) -> Vec<Range<u64>> {
     parts.iter().flat_map(|part| clip(ranges, part)).collect()
 }
 
-/// Like [`outside`], for plain ranges.
-pub(crate) fn subtract(ranges: &[Range<u64>], parts: &[Range<u64>]) -> Vec<Range<u64>> {
+/// Subtracts `parts` from `ranges`. Both must be sorted.
+pub(crate) fn subtract(ranges: &[impl AsRange], parts: &[Range<u64>]) -> Vec<Range<u64>> {
     let mut found = Vec::new();
-    for range in ranges {
+    for range in ranges.iter().map(AsRange::as_range) {
         let mut from = range.start;
-        for part in clip(parts, range).chain(Some(range.end..range.end)) {
+        for part in clip(parts, &range).chain(Some(range.end..range.end)) {
             found.extend((from < part.start).then_some(from..part.start));
             from = part.end;
         }

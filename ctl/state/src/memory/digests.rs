@@ -82,7 +82,7 @@ pub fn skip_unchanged_pages(
         let own = wanted.iter().find(|(pid, _)| *pid == current_pid);
         if let (Some(memory), Some((_, own))) = (&memory, own) {
             let same = same.entry(current_pid).or_default();
-            for part in ranges::within(own, &(start..end)) {
+            for part in ranges::clip(own, &(start..end)) {
                 let first = ((part.start - start) / PAGE_SIZE) as usize;
                 let digests = digests.chunks(DIGEST).skip(first);
                 same.extend(unchanged(memory, current_pid, part, digests));
@@ -93,7 +93,7 @@ pub fn skip_unchanged_pages(
     for (pid, own) in wanted {
         let same = ranges::join(same.remove(pid).unwrap_or_default());
         known.memory += same.iter().map(|part| part.end - part.start).sum::<u64>();
-        let rest = ranges::outside(own, &same);
+        let rest = ranges::subtract(own, &same);
         *own = rest.iter().map(ranges::wire).collect();
     }
     Ok(known)

@@ -237,7 +237,7 @@ fn start(control: &Control, options: &SpawnOptions) -> Result<Spawner, VesselErr
     let mut attempt = 0;
     loop {
         let result = match &options.hull {
-            Some(hull) => start_in(hull, program, files).map(Spawner::Foreign),
+            Some(created) => start_in(created, program, files).map(Spawner::Foreign),
             None => start_here(program, files).map(Spawner::Own),
         };
         attempt += 1;
@@ -269,7 +269,7 @@ fn start_here(program: BorrowedFd<'_>, files: [Option<BorrowedFd<'_>>; 3]) -> io
 
 /// Starts the spawner in a container, with the IPC and network namespaces of the calling thread.
 fn start_in(
-    hull: &CreatedContainer,
+    created: &CreatedContainer,
     program: BorrowedFd<'_>,
     files: [Option<BorrowedFd<'_>>; 3],
 ) -> io::Result<OwnedFd> {
@@ -277,7 +277,7 @@ fn start_in(
     let path = |file: BorrowedFd<'_>| procfs::path::fd(own, file.as_raw_fd()).into();
     let thread = fs::read_link(procfs::path::task(THREAD_SELF))?;
     let namespaces = Path::new(procfs::path::PROC).join(thread).join("ns");
-    hull.start(&Order::Start {
+    created.start(&Order::Start {
         program: path(program),
         files: files.map(|file| file.map_or_else(|| "/dev/null".into(), path)),
         namespaces: ["ipc", "net"].map(|kind| namespaces.join(kind)).into(),

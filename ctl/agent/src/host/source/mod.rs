@@ -61,7 +61,7 @@ use pmig_state::resources::homefs::image::HomefsImage;
 use pmig_state::resources::inet;
 use pmig_state::resources::unix::in_flight;
 use pmig_state::restorer::restore_plan::RestorePlan;
-use pmig_state::restorer::undo_log::HostVeth;
+use pmig_state::restorer::undo_log::network::HostVeth;
 use pmig_state::restorer::undo_log::UndoLog;
 use pmig_state::runtime::podman::container;
 use pmig_state::runtime::podman::container::Container;

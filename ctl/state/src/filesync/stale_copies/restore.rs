@@ -6,7 +6,7 @@ use crate::filesync::image::StaleCopy;
 use crate::host::process_tree::first_alive;
 use crate::host::view;
 use crate::image::tree::Tree;
-use crate::restorer::undo_log::Stamp;
+use crate::restorer::undo_log::files::Stamp;
 use pmig_proto::Schema;
 use pmig_sys::procfs;
 use pmig_sys::procfs::tasks;

@@ -16,7 +16,7 @@ use crate::resources::files::symlinks;
 use crate::resources::files::symlinks::Parent;
 use crate::resources::mounts::image as mounts;
 use crate::resources::mounts::nodes::make_node;
-use crate::restorer::undo_log::remove_directory;
+use crate::restorer::undo_log::files::remove_directory;
 use pmig_core::obstacle::destination;
 use pmig_core::obstacle::source;
 use pmig_core::obstacle::Obstacle;

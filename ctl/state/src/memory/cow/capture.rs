@@ -5,9 +5,9 @@ use crate::capture::error::io;
 use crate::capture::error::CaptureError;
 use crate::image::process::Image;
 use crate::image::ranges;
-use crate::image::ranges::outside;
+use crate::image::ranges::clip;
+use crate::image::ranges::subtract;
 use crate::image::ranges::wire;
-use crate::image::ranges::within;
 use crate::memory::cow::image::in_common;
 use crate::memory::scan;
 use pmig_sys::procfs;
@@ -40,7 +40,7 @@ pub(crate) fn share(
     let either = ranges::join(
         common
             .iter()
-            .flat_map(|part| within(own, part).chain(within(theirs, part)))
+            .flat_map(|part| clip(own, part).chain(clip(theirs, part)))
             .collect(),
     );
     let (old, new) = (scan::open(parent)?, scan::open(child)?);
@@ -53,8 +53,8 @@ pub(crate) fn share(
         return Ok(None);
     }
     // Send the pages that differ from the parent's, and those outside the inheritable ranges.
-    let mut ranges: Vec<Range<u64>> = apart.iter().flat_map(|part| within(own, part)).collect();
-    ranges.extend(outside(own, &common));
+    let mut ranges: Vec<Range<u64>> = apart.iter().flat_map(|part| clip(own, part)).collect();
+    ranges.extend(subtract(own, &common));
     Ok(Some(Share {
         ranges: ranges::join(ranges).iter().map(wire).collect(),
         apart: apart.iter().map(wire).collect(),
@@ -133,10 +133,10 @@ mod tests {
     #[test]
     fn ranges_are_cut_by_parts() {
         let all = ranges(&[(0, 10), (20, 30), (40, 50)]);
-        let inside: Vec<_> = within(&all, &(5..45)).collect();
+        let inside: Vec<_> = clip(&all, &(5..45)).collect();
         assert_eq!(inside, [5..10, 20..30, 40..45]);
-        assert_eq!(within(&all, &(10..20)).count(), 0);
-        let apart = outside(&all, &[5..25, 41..42]);
+        assert_eq!(clip(&all, &(10..20)).count(), 0);
+        let apart = subtract(&all, &[5..25, 41..42]);
         assert_eq!(apart, [0..5, 25..30, 40..41, 42..50]);
     }
 }

@@ -37,7 +37,7 @@ impl MissingPages {
         let mappings = tree.supplied(place);
         let joined = ranges::join(mappings.clone());
         let within = |all: &[PageRange]| {
-            let parts = joined.iter().flat_map(|part| ranges::within(all, part));
+            let parts = joined.iter().flat_map(|part| ranges::clip(all, part));
             ranges::join(parts.collect())
         };
         let there = within(&image.left_behind);
@@ -47,7 +47,7 @@ impl MissingPages {
             true => Vec::new(),
             false => here,
         };
-        let before = ranges::outside(&image.sent_ahead, &here);
+        let before = ranges::subtract(&image.sent_ahead, &here);
         Self {
             mappings,
             before: before.iter().map(ranges::wire).collect(),

@@ -108,20 +108,20 @@ pub fn defer_to_postcopy(tree: &mut Tree, ranges: &mut [Vec<PageRange>], least: 
     let of = |(place, own): (usize, &Vec<PageRange>)| {
         let mappings = ranges::join(tree.supplied(place));
         let size = |part: &&Range<u64>| -> u64 {
-            let own = ranges::within(own, part);
+            let own = ranges::clip(own, part);
             own.map(|range| range.end - range.start).sum()
         };
         let large = mappings
             .iter()
             .filter(|part| size(part) > SMALL_MAPPING_BYTES);
-        let late = large.flat_map(|part| ranges::within(own, part));
+        let late = large.flat_map(|part| ranges::clip(own, part));
         let late: Vec<PageRange> = ranges::join(late.collect())
             .iter()
             .map(ranges::wire)
             .collect();
         let image = tree.processes.get(place).filter(|_| !late.is_empty());
         let first = image.map(first_used).unwrap_or_default();
-        ranges::outside(&late, &first)
+        ranges::subtract(&late, &first)
     };
     let late: Vec<Vec<Range<u64>>> = ranges.iter().enumerate().map(of).collect();
     let bytes = late.iter().flatten().map(|part| part.end - part.start);
@@ -129,7 +129,7 @@ pub fn defer_to_postcopy(tree: &mut Tree, ranges: &mut [Vec<PageRange>], least: 
         return;
     }
     for ((image, ranges), late) in tree.processes.iter_mut().zip(ranges).zip(late) {
-        let rest = ranges::outside(ranges, &late);
+        let rest = ranges::subtract(ranges, &late);
         *ranges = rest.iter().map(ranges::wire).collect();
         image.left_behind = late.iter().map(ranges::wire).collect();
     }

@@ -204,7 +204,7 @@ pub(crate) fn left_behind(tree: &Tree, place: usize, image: &Image) -> Result<()
     };
     let is_sorted = all.is_sorted_by(|one, next| one.end.get() <= next.start.get());
     let mappings = ranges::join(tree.supplied(place));
-    if !is_sorted || !all.iter().all(is_good) || !ranges::outside(all, &mappings).is_empty() {
+    if !is_sorted || !all.iter().all(is_good) || !ranges::subtract(all, &mappings).is_empty() {
         let reason = "the pages are not eligible for post-copy";
         return invalid(Kind::LeftBehind, first.start.get(), reason);
     }

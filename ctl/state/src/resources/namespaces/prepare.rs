@@ -10,7 +10,7 @@ use crate::resources::netns::configuration;
 use crate::resources::netns::devices;
 use crate::resources::netns::image::device_name;
 use crate::restorer::error::VesselError;
-use crate::restorer::undo_log::HostVeth;
+use crate::restorer::undo_log::network::HostVeth;
 use nix::sched::setns;
 use nix::sched::unshare;
 use nix::sched::CloneFlags;

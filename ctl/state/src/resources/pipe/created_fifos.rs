@@ -2,8 +2,8 @@
 //! The FIFOs that a restore has created, which are unlinked if it fails.
 
 use crate::restorer::error::VesselError;
-use crate::restorer::undo_log::Entry;
-use crate::restorer::undo_log::Stamp;
+use crate::restorer::undo_log::files::Entry;
+use crate::restorer::undo_log::files::Stamp;
 use crate::restorer::undo_log::UndoLog;
 use pmig_sys::file;
 use std::ffi::CString;

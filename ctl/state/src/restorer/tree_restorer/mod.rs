@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The tree restorer: drives all vessels of a tree, from spawning the restore helper to the hand-over to the module.
 
+mod helper;
 pub mod precopied;
 mod recall;
 pub mod steps;
@@ -22,42 +23,32 @@ use crate::resources::inet::image::InetSocketImage;
 use crate::resources::io_uring;
 use crate::resources::mempolicy;
 use crate::resources::mm;
-use crate::resources::mounts;
 use crate::resources::namespaces;
 use crate::resources::namespaces::restore::Users;
 use crate::resources::nested_namespaces::restore::SubNamespaces;
-use crate::resources::pidfd;
 use crate::resources::threads;
 use crate::resources::ties;
 use crate::resources::ties::restore::StartedProxy;
-use crate::resources::tty;
 use crate::restorer::abi;
+use crate::restorer::clone::CloneParams;
 use crate::restorer::clone_flags;
-use crate::restorer::control;
 use crate::restorer::control::Control;
 use crate::restorer::error::VesselError;
-use crate::restorer::tree_restorer::precopied::StagedMemory;
-use pmig_wire::mm::Vma;
-
-use crate::restorer::clone::CloneParams;
 use crate::restorer::fd_limit;
 use crate::restorer::fdstore::FdStore;
 use crate::restorer::fork_planner::model::Plan;
 use crate::restorer::fork_planner::model::PlanProcess;
 use crate::restorer::fork_planner::model::Step;
-use crate::restorer::layout;
 use crate::restorer::open_files;
 use crate::restorer::plan;
 use crate::restorer::restore_plan::RestorePlan;
-use crate::restorer::spawn;
 use crate::restorer::spawn::Own;
-use crate::restorer::spawn::Spawned;
 use crate::restorer::spawn::Spawner;
-use crate::restorer::spawn_options::PidNamespaceMode;
-use crate::restorer::spawn_options::SpawnOptions;
+use crate::restorer::tree_restorer::precopied::StagedMemory;
 use crate::restorer::undo_log::UndoLog;
 use crate::restorer::vessel::Vessel;
 use pmig_sys::process;
+use pmig_wire::mm::Vma;
 use pmig_wire::record::Kind;
 use std::collections::BTreeSet;
 use std::collections::HashMap;
@@ -91,12 +82,8 @@ struct Unregistered {
     depth: usize,
 }
 
-/// Minimum number of attempts to place the stub.
-const ATTEMPTS: usize = 16;
 /// How long to wait for killed vessels to exit.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Slots reserved for temporary helper processes.
-const HELPERS: usize = 64;
 
 /// Restores a process tree in vessels. They are killed on drop, unless they were released.
 #[derive(Debug)]
@@ -139,152 +126,7 @@ fn index_of_init(tree: &Tree) -> Option<usize> {
     tree.place_of(1)
 }
 
-fn outgrown(reason: &str) -> VesselError {
-    VesselError::Outgrown {
-        reason: reason.to_owned(),
-    }
-}
-
-/// Returns the number of tasks to create, including zombies and the helpers for pidfds and `CLONE_VM` sharing.
-fn count(tree: &Tree) -> usize {
-    let helpers = pidfd::restore::helpers(tree) + clone_flags::helpers(tree);
-    tree.thread_count() + tree.zombies.len() + helpers
-}
-
-/// Returns the number of slots, with room for threads that the processes create before the freeze.
-fn slots(tree: &Tree) -> usize {
-    let count = count(tree);
-    count + count / 4 + 64 + HELPERS + count.min(1024)
-}
-
 impl TreeRestorer {
-    /// Spawns the restore helper. The tree may be a survey; see [`TreeRestorer::suits`].
-    pub fn spawn(tree: &Tree, options: &SpawnOptions) -> Result<Self, VesselError> {
-        if index_of_init(tree).is_some() {
-            return Self::spawn_at(tree, options, true);
-        }
-        let inside = match (options.place, Self::taken(tree)) {
-            (PidNamespaceMode::Namespace, _) => true,
-            (PidNamespaceMode::Auto, taken) => taken.is_some(),
-            (PidNamespaceMode::Host, Some(tid)) => return Err(VesselError::PidTaken { tid }),
-            (PidNamespaceMode::Host, None) => false,
-        };
-        let inside = match tty::restore::taken(tree) {
-            Some(index) if !inside && options.place == PidNamespaceMode::Host => {
-                return Err(VesselError::TerminalTaken { index });
-            }
-            taken => inside || taken.is_some(),
-        };
-        Self::spawn_at(tree, options, inside)
-    }
-
-    /// Returns an ID of the tree that a task of this host uses. Waits for tasks that are about to exit, such as earlier
-    /// vessels.
-    fn taken(tree: &Tree) -> Option<u32> {
-        let deadline = Instant::now() + EXIT_TIMEOUT;
-        let mut numbers = plan::numbers(tree).into_iter();
-        numbers.find(|number| {
-            while threads::restore::is_ending(*number) && Instant::now() < deadline {
-                std::thread::sleep(Duration::from_millis(1));
-            }
-            threads::restore::in_use(*number)
-        })
-    }
-
-    fn spawn_at(tree: &Tree, options: &SpawnOptions, inside: bool) -> Result<Self, VesselError> {
-        let slots = slots(tree);
-        let size = control::stub_size(slots);
-        let places = layout::places(tree, size);
-        let mut last = VesselError::NoGap { size };
-        for address in places.iter().cycle().take(places.len().max(ATTEMPTS)) {
-            let own = Own {
-                numbers: inside,
-                terminals: inside && !tree.terminals.is_empty(),
-                is_init: index_of_init(tree).is_some(),
-            };
-            match spawn::spawn(
-                slots,
-                *address,
-                own,
-                ties::restore::proxy_pid(tree),
-                options,
-            ) {
-                Ok(spawned) => {
-                    let mut restorer = Self::from_spawned(spawned, own, options);
-                    restorer.users = Users::of(None, tree)?;
-                    if inside && !tree.mounts.is_empty() {
-                        mounts::restore::renew_proc(tree, restorer.restore_helper.pid())?;
-                    }
-                    return Ok(restorer);
-                }
-                // The new process has a mapping of its own at this address.
-                Err(error) if error.errno() == Some(libc::EEXIST) => last = error,
-                Err(error) => return Err(error),
-            }
-        }
-        Err(last)
-    }
-
-    fn from_spawned(spawned: Spawned, own: Own, options: &SpawnOptions) -> Self {
-        let control = Arc::new(spawned.control);
-        let numbers = (spawned.pid, spawned.own_pid);
-        let restore_helper = Vessel::restore_helper(
-            control.clone(),
-            numbers,
-            spawned.pidfd,
-            own.numbers,
-            options.timeout,
-        );
-        Self {
-            control,
-            spawner: spawned.spawner,
-            restore_helper,
-            own,
-            init: None,
-            recalled: None,
-            steps: VecDeque::new(),
-            nodes: HashMap::new(),
-            helpers: HashMap::new(),
-            plan: Plan::default(),
-            unshared_mm: BTreeSet::new(),
-            staged: StagedMemory::default(),
-            staged_vmas: HashMap::new(),
-            store: FdStore::default(),
-            state: ResourceState::default(),
-            group: options.cgroup.clone(),
-            spaces: SubNamespaces::default(),
-            users: None,
-            unlisted: Vec::new(),
-            notes: Vec::new(),
-            released: false,
-        }
-    }
-
-    /// Checks that the restore helper, spawned for an earlier survey, can restore this tree. If not, drop it and spawn
-    /// another.
-    pub fn suits(&self, tree: &Tree) -> Result<(), VesselError> {
-        if !layout::is_free(tree, &self.stub()) {
-            return Err(outgrown("it has mapped memory at the address of the stub"));
-        }
-        if count(tree) + HELPERS > self.control.free_slots() {
-            return Err(outgrown("its thread count has grown too much"));
-        }
-        if self.own.numbers && !self.own.terminals && !tree.terminals.is_empty() {
-            return Err(outgrown("it has opened terminals"));
-        }
-        if !self.own.numbers && tty::restore::taken(tree).is_some() {
-            return Err(outgrown("a new pty has an index that is in use here"));
-        }
-        let taken = plan::numbers(tree)
-            .into_iter()
-            .filter(|_| !self.own.numbers)
-            .find(|number| threads::restore::in_use(*number));
-        match taken {
-            Some(_) => Err(outgrown("a new thread has a TID that is in use here")),
-            None => Ok(()),
-        }
-    }
-
     /// Returns the address range that the module unmaps at the thaw.
     pub fn stub(&self) -> Range<u64> {
         self.control.stub()

@@ -10,7 +10,7 @@ use crate::restorer::layout;
 use crate::restorer::spawn;
 use crate::restorer::spawn::Own;
 use crate::restorer::spawn_options::SpawnOptions;
-use crate::restorer::tree_restorer::slots;
+use crate::restorer::tree_restorer::helper::slots;
 use crate::restorer::tree_restorer::TreeRestorer;
 use std::io;
 use std::ops::Range;

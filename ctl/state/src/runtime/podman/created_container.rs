@@ -150,7 +150,7 @@ impl CreatedContainer {
         };
         runtime.set_nonblocking(false)?;
         runtime.set_read_timeout(Some(PODMAN_TIMEOUT))?;
-        let mut hull = Self {
+        let mut created = Self {
             id: one.id.clone(),
             kit,
             podman: Mutex::new(podman),
@@ -158,8 +158,8 @@ impl CreatedContainer {
             waiting: 0,
             is_released: AtomicBool::new(false),
         };
-        hull.waiting = receive(&hull.runtime)?;
-        Ok(hull)
+        created.waiting = receive(&created.runtime)?;
+        Ok(created)
     }
 
     /// Returns the PID of the idle process in the container.

@@ -181,7 +181,7 @@ impl PrecopyProcess {
             .as_ref()
             .and_then(|log| log.unchanged(&ranges::from_wire(all)).ok());
         let clean = clean.unwrap_or_default();
-        let written: Vec<PageRange> = ranges::outside(all, &clean)
+        let written: Vec<PageRange> = ranges::subtract(all, &clean)
             .iter()
             .map(ranges::wire)
             .collect();
@@ -194,9 +194,7 @@ impl PrecopyProcess {
         if pages.is_empty() {
             return;
         }
-        let pages: Vec<Range<u64>> = pages.iter().map(ranges::range).collect();
-        let sent: Vec<PageRange> = self.sent.iter().map(ranges::wire).collect();
-        self.sent = ranges::outside(&sent, &pages);
+        self.sent = ranges::subtract(&self.sent, &ranges::from_wire(pages));
     }
 
     /// Returns whether the round should end early, so that [`Self::checkpoint`] splits the huge pages.
@@ -302,14 +300,14 @@ pub(crate) fn in_background<T: Send + 'static>(log: Option<T>, end: fn(T)) {
 pub fn exclude_precopied(image: &mut Image, ranges: &mut Vec<PageRange>, known: &[Range<u64>]) {
     let own = image.vmas.iter().filter(|one| one.page_shift == 0);
     let own: Vec<PageRange> = own.map(|one| ranges::wire(&Image::range(one))).collect();
-    let known = known.iter().flat_map(|part| ranges::within(&own, part));
+    let known = known.iter().flat_map(|part| ranges::clip(&own, part));
     let known = ranges::join(known.collect());
-    let kept = known.iter().flat_map(|part| ranges::within(ranges, part));
+    let kept = known.iter().flat_map(|part| ranges::clip(ranges, part));
     image.sent_ahead = ranges::join(kept.collect())
         .iter()
         .map(ranges::wire)
         .collect();
-    let rest = ranges::outside(ranges, &known);
+    let rest = ranges::subtract(ranges, &known);
     *ranges = rest.iter().map(ranges::wire).collect();
 }
 

@@ -5,38 +5,37 @@
 //! A staged file has a temporary name next to its final one, and is renamed only on commit. Unix socket files are
 //! treated alike. Files that already have their final name, such as FIFOs, are only removed on abort.
 
+pub(crate) mod files;
+pub mod network;
+#[cfg(test)]
+mod tests;
+
 use crate::filesync::image::StaleCopy;
 use crate::filesync::trees::restore::DirectoryChanges;
 use crate::host::addresses;
 use crate::host::addresses::InterfaceAddress;
 use crate::image::paths::path_of;
-use crate::image::tree::Tree;
 use crate::resources::cgroup;
-use crate::resources::files::symlinks::Parent;
 use crate::resources::inet::conntrack::NatMapping;
-use crate::resources::namespaces::image::NamespaceImage;
 use crate::resources::netns::devices;
-use crate::resources::netns::image::device_name;
 use crate::restorer::error::VesselError;
+use crate::restorer::undo_log::files::place;
+use crate::restorer::undo_log::files::remove;
+use crate::restorer::undo_log::files::remove_directory;
+use crate::restorer::undo_log::files::Entry;
+use crate::restorer::undo_log::files::Stamp;
+use crate::restorer::undo_log::network::remove_addresses;
+use crate::restorer::undo_log::network::HostVeth;
 use crate::runtime::podman::container;
 use crate::runtime::systemd;
-use nix::errno::Errno;
-use nix::fcntl::renameat2;
-use nix::fcntl::RenameFlags;
-use nix::fcntl::AT_FDCWD;
 use nix::sched::CloneFlags;
 use pmig_proto::MigrationId;
 use pmig_proto::Schema;
-use pmig_sys::file;
-use pmig_sys::file::Status;
 use pmig_sys::kernel::Kernel;
 use pmig_sys::setns;
-use pmig_wire::namespace::NetworkDevice;
-use pmig_wire::namespace::DEVICE_MACVLAN;
 use serde::Deserialize;
 use serde::Serialize;
 use std::collections::BTreeSet;
-use std::ffi::CString;
 use std::fs;
 use std::fs::DirBuilder;
 use std::fs::File;
@@ -48,102 +47,6 @@ use std::path::Path;
 use std::path::PathBuf;
 
 const SCHEMA: Schema = Schema(1);
-
-/// The identity and version of a file.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Stamp {
-    device: u64,
-    inode: u64,
-    size: u64,
-    mtime: (i64, u32),
-}
-
-impl From<&Status> for Stamp {
-    fn from(status: &Status) -> Self {
-        Self {
-            device: status.device,
-            inode: status.inode,
-            size: status.size,
-            mtime: (status.mtime_seconds, status.mtime_nanoseconds),
-        }
-    }
-}
-
-impl Stamp {
-    /// Returns whether this is the stale copy `one`. The device is ignored, since its number may change at reboot.
-    pub(crate) fn is_of(&self, one: &StaleCopy) -> bool {
-        (self.inode, self.size, self.mtime) == (one.inode, one.size, one.mtime)
-    }
-
-    /// Returns the stamp of the file at `path`, or `None` if there is none.
-    pub(crate) fn of_path(path: &[u8]) -> io::Result<Option<Self>> {
-        let path = CString::new(path)?;
-        match file::status_of_path(&path, false) {
-            Ok(status) => Ok(Some(Self::from(&status))),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(error),
-        }
-    }
-}
-
-/// A staged file.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Entry {
-    /// Its current path.
-    pub(crate) temporary: Vec<u8>,
-    /// Its final path.
-    pub(crate) path: Vec<u8>,
-    /// The file at the final path when staging began.
-    pub(crate) before: Option<Stamp>,
-    /// Its own stamp, if others could create a file under its current name.
-    #[serde(default)]
-    pub(crate) made: Option<Stamp>,
-}
-
-impl Entry {
-    /// Removes the file, unless another has replaced it.
-    fn remove(&self) {
-        let is_it = |made: &Stamp| {
-            let now = Stamp::of_path(&self.temporary).ok().flatten();
-            now.is_some_and(|now| (now.device, now.inode) == (made.device, made.inode))
-        };
-        if self.made.as_ref().is_none_or(is_it) {
-            remove(&self.temporary);
-        }
-    }
-}
-
-/// The host side of a veth pair or macvlan of the tree's network namespace.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct HostVeth {
-    /// Name of the host end.
-    pub end: Vec<u8>,
-    /// The bridge that it joins when the processes run.
-    pub bridge: Vec<u8>,
-    /// The ifindex of the device in the tree's network namespace.
-    pub index: u32,
-    /// The mode, if the device is a macvlan, which has no host end.
-    #[serde(default)]
-    pub macvlan: Option<u16>,
-    /// The ifindex of the device's bridge in the tree's network namespace, which then has the addresses.
-    #[serde(default)]
-    pub master: Option<u32>,
-}
-
-impl HostVeth {
-    /// Returns the host ends of a tree, with the names that they had at capture.
-    pub fn of(tree: &Tree) -> Vec<Self> {
-        let all = tree.network.iter().flat_map(NamespaceImage::plugged);
-        let plug = |one: &NetworkDevice| Self {
-            end: device_name(&one.peer).to_vec(),
-            bridge: device_name(&one.bridge).to_vec(),
-            index: one.index.get(),
-            macvlan: (one.flags.get() & DEVICE_MACVLAN != 0).then(|| one.mode.get()),
-            master: Some(one.master.get()).filter(|index| *index != 0),
-        };
-        all.map(plug).collect()
-    }
-}
 
 /// The undo log of one migration: staged files, created directories, moving addresses, and service or container state.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -498,220 +401,5 @@ impl UndoLog {
             .rev()
             .for_each(|path| remove_directory(path));
         self.forget();
-    }
-}
-
-/// Removes addresses from this host, without losing others.
-fn remove_addresses(all: &[InterfaceAddress]) {
-    if all.is_empty() {
-        return;
-    }
-    let done = setns::outside(|| {
-        remove_addresses_here(all);
-        Ok(())
-    });
-    if let Err(error) = done {
-        tracing::error!(%error, "cannot remove migrated addresses");
-    }
-}
-
-fn remove_addresses_here(all: &[InterfaceAddress]) {
-    let before = addresses::all().unwrap_or_default();
-    let is_in = |list: &[InterfaceAddress], one: &InterfaceAddress| {
-        let mut list = list.iter();
-        list.any(|own| (own.address, own.interface) == (one.address, one.interface))
-    };
-    for one in all.iter().filter(|one| is_in(&before, one)) {
-        if let Err(error) = addresses::remove(one) {
-            tracing::error!(%error, address = %one.address, "cannot remove a migrated address");
-        }
-    }
-    // Removing a primary address also removes its secondaries, unless `promote_secondaries` is set
-    // (net/ipv4/devinet.c).
-    let Ok(now) = addresses::all() else { return };
-    for one in before
-        .iter()
-        .filter(|one| !is_in(&now, one) && !is_in(all, one))
-    {
-        if let Err(error) = addresses::add(one) {
-            tracing::error!(%error, address = %one.address, "cannot restore a secondary address");
-        }
-    }
-}
-
-/// Removes a staged file or a stale copy.
-pub(crate) fn remove(path: &[u8]) {
-    match Parent::of(path).and_then(|parent| fs::remove_file(parent.reach(path))) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            tracing::warn!(%error, path = %path_of(path).display(), "a file could not be removed");
-        }
-        _ => {}
-    }
-}
-
-/// Removes a created directory, unless another process has put files into it.
-pub(crate) fn remove_directory(path: &[u8]) {
-    let _ = Parent::of(path).and_then(|parent| fs::remove_dir(parent.reach(path)));
-}
-
-fn place(one: &Entry) -> io::Result<()> {
-    // Already in place, perhaps renamed by the previous agent.
-    if one.temporary == one.path || Stamp::of_path(&one.temporary)?.is_none() {
-        return Ok(());
-    }
-    let (home, goal) = (Parent::of(&one.temporary)?, Parent::of(&one.path)?);
-    let (from, to) = (home.reach(&one.temporary), goal.reach(&one.path));
-    if one.before.is_some() && Stamp::of_path(&one.path)? == one.before {
-        return fs::rename(from, to);
-    }
-    let how = RenameFlags::RENAME_NOREPLACE;
-    match renameat2(AT_FDCWD, &from, AT_FDCWD, &to, how) {
-        Ok(()) => Ok(()),
-        // The file system does not support `RENAME_NOREPLACE`.
-        Err(Errno::EINVAL) if !to.exists() => fs::rename(from, to),
-        Err(Errno::EEXIST | Errno::EINVAL) => {
-            let mut aside = one.temporary.clone();
-            aside.extend(b".other");
-            tracing::error!(path = %path_of(&one.path).display(), now = %path_of(&aside).display(),
-                "a file was created or modified while it was being copied here; it was renamed");
-            fs::rename(&to, home.reach(&aside))?;
-            fs::rename(from, to)
-        }
-        Err(error) => Err(error.into()),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use nix::sys::signal::Signal;
-    use nix::sys::wait::waitpid;
-    use nix::sys::wait::WaitPidFlag;
-    use nix::sys::wait::WaitStatus;
-    use nix::unistd::Pid;
-    use std::io::Read;
-    use std::os::unix::ffi::OsStrExt;
-    use std::os::unix::process::CommandExt;
-    use std::process::Command;
-    use std::process::Stdio;
-
-    fn bytes(path: &Path) -> Vec<u8> {
-        path.as_os_str().as_bytes().to_vec()
-    }
-
-    /// If the agent dies before its decision, conmon must resume unaware and the container must keep running.
-    #[test]
-    fn conmon_resumes_after_an_abort() {
-        let mut monitor = Command::new("sh");
-        let monitor = monitor
-            .arg0("conmon")
-            .args(["-c", "echo; read line", "", "id"]);
-        let monitor = monitor.stdin(Stdio::piped()).stdout(Stdio::piped());
-        let mut monitor = monitor.spawn().expect("started");
-        // Its command line is readable once it runs.
-        let output = monitor.stdout.as_mut().expect("an output");
-        output.read_exact(&mut [0]).expect("a line");
-        let pid = Pid::from_raw(monitor.id() as i32);
-        container::hold("id", monitor.id());
-        let stopped = WaitStatus::Stopped(pid, Signal::SIGSTOP);
-        let next = |what| waitpid(pid, Some(what)).expect("a change");
-        assert_eq!(next(WaitPidFlag::WUNTRACED), stopped);
-        let mut undo_log = UndoLog {
-            left_container: Some(("id".into(), monitor.id())),
-            ..UndoLog::default()
-        };
-        undo_log.discard_outside();
-        let goes_on = next(WaitPidFlag::WCONTINUED);
-        assert_eq!(goes_on, WaitStatus::Continued(pid));
-        monitor.kill().expect("killed");
-        monitor.wait().expect("ended");
-    }
-
-    struct Fixture {
-        directory: tempfile::TempDir,
-        undo_log: UndoLog,
-    }
-
-    /// Stages a new file in a created directory, and a replacement for an existing file.
-    fn scene() -> Fixture {
-        let directory = tempfile::tempdir().expect("a directory");
-        let root = directory.path();
-        let mut undo_log = UndoLog::new(&root.join("state"), MigrationId::from_bytes([7; 16]));
-        fs::create_dir(root.join("made")).expect("made");
-        fs::write(root.join("old"), "old").expect("written");
-        for (name, path) in [("1", "made/fresh"), ("2", "old")] {
-            fs::write(root.join(name), format!("copy {name}")).expect("written");
-            let path = bytes(&root.join(path));
-            undo_log.entries.push(Entry {
-                temporary: bytes(&root.join(name)),
-                before: Stamp::of_path(&path).expect("a status"),
-                path,
-                made: None,
-            });
-        }
-        undo_log.directories.push(bytes(&root.join("made")));
-        undo_log.write().expect("written");
-        Fixture {
-            directory,
-            undo_log,
-        }
-    }
-
-    fn text(scene: &Fixture, name: &str) -> Option<String> {
-        fs::read_to_string(scene.directory.path().join(name)).ok()
-    }
-
-    #[test]
-    fn placing_copies_is_idempotent() {
-        let mut scene = scene();
-        scene.undo_log.verify().expect("nobody was here");
-        scene.undo_log.place();
-        scene.undo_log.place();
-        assert_eq!(text(&scene, "made/fresh").as_deref(), Some("copy 1"));
-        assert_eq!(text(&scene, "old").as_deref(), Some("copy 2"));
-        scene.undo_log.settle();
-        let state = scene.directory.path().join("state");
-        assert!(UndoLog::all(&state).expect("listed").is_empty());
-    }
-
-    #[test]
-    fn discard_leaves_no_trace() {
-        let scene = scene();
-        let state = scene.directory.path().join("state");
-        let all = UndoLog::all(&state).expect("listed");
-        assert_eq!(all, [MigrationId::from_bytes([7; 16])]);
-        // As the next agent would.
-        UndoLog::load(&state, all[0]).expect("read").discard();
-        assert_eq!(text(&scene, "old").as_deref(), Some("old"));
-        for gone in ["1", "2", "made"] {
-            assert!(!scene.directory.path().join(gone).exists(), "{gone}");
-        }
-        assert!(UndoLog::all(&state).expect("listed").is_empty());
-    }
-
-    #[test]
-    fn discard_keeps_a_replaced_file() {
-        let mut scene = scene();
-        let name = bytes(&scene.directory.path().join("1"));
-        let made = Stamp::of_path(&name).expect("a status");
-        scene.undo_log.entries[0].made = made;
-        fs::write(scene.directory.path().join("new"), "theirs").expect("written");
-        fs::rename(scene.directory.path().join("new"), path_of(&name)).expect("renamed");
-        scene.undo_log.discard();
-        assert_eq!(text(&scene, "1").as_deref(), Some("theirs"));
-        assert_eq!(text(&scene, "2"), None);
-    }
-
-    #[test]
-    fn conflicting_files_are_renamed_aside() {
-        let scene = scene();
-        let root = scene.directory.path();
-        fs::write(root.join("made/fresh"), "theirs").expect("written");
-        fs::write(root.join("old"), "theirs too").expect("written");
-        assert!(scene.undo_log.verify().is_err());
-        scene.undo_log.place();
-        assert_eq!(text(&scene, "made/fresh").as_deref(), Some("copy 1"));
-        assert_eq!(text(&scene, "1.other").as_deref(), Some("theirs"));
-        assert_eq!(text(&scene, "2.other").as_deref(), Some("theirs too"));
     }
 }
