@@ -5,6 +5,8 @@ use crate::check_errno;
 use crate::procfs;
 use crate::procfs::status::Status;
 use libc::PR_GET_SPECULATION_CTRL;
+use nix::sys::eventfd::EfdFlags;
+use nix::sys::eventfd::EventFd;
 use pmig_core::validate::SCHED_DEADLINE;
 use pmig_wire::thread::Deadline;
 use pmig_wire::thread::DEADLINE_OVERRUN;
@@ -289,6 +291,15 @@ pub fn own_capabilities() -> (u64, u64) {
         let set = |key| status.capabilities(key).unwrap_or(0);
         (set("CapEff:"), set("CapBnd:"))
     })
+}
+
+/// Returns whether `number` is a TID, PGID or SID. `F_SETOWN` also finds one whose task is gone (`f_setown()`, fs/fcntl.c).
+pub fn is_pid_allocated(number: u32) -> bool {
+    let Ok(file) = EventFd::from_flags(EfdFlags::EFD_CLOEXEC) else {
+        return false;
+    };
+    // SAFETY: the command takes an integer.
+    number != 0 && unsafe { libc::fcntl(file.as_raw_fd(), libc::F_SETOWN, number) } == 0
 }
 
 /// Sets the supplementary groups of the calling thread only. The libc wrapper would set them for all threads.

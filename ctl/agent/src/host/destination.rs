@@ -15,6 +15,7 @@ use crate::machine::Parked;
 use crate::policy::Allowance;
 use crate::ties::homecoming::AwaitedDeputy;
 use crate::ties::homefs::LinkedClient;
+use pmig_core::obstacle::destination::PID_TAKEN;
 use pmig_net::transport::address::PeerAddress;
 use pmig_net::transport::Connection;
 use pmig_proto::Failure;
@@ -83,6 +84,15 @@ pub(super) fn receive_error(errno: Option<i32>, error: impl ToString) -> Failure
         FailureCode::RestoreFailed.or_tampered(errno),
         error.to_string(),
     )
+}
+
+/// Returns the failure for vessels that could not be created. It names a taken PID, so that the source starts over.
+pub(super) fn build_error(error: VesselError) -> Failure {
+    let mut failure = Failure::new(FailureCode::RestoreFailed, error.to_string());
+    if let VesselError::PidTaken { tid } = error {
+        failure.obstacles = vec![Found::new(&PID_TAKEN, tid.to_string()).report()];
+    }
+    failure
 }
 
 /// The vessels and their module session.
@@ -270,7 +280,7 @@ impl Destination for HostDestination {
         }
         self.mode = CaptureMode::Frozen;
         self.copies.prepare(&tree, self.mode).map_err(&failed)?;
-        if !self.build_at_home(&mut tree) {
+        if !self.build_at_home(&mut tree)? {
             self.build_anew(&tree)?;
         }
         self.vessels.register_new()?;
@@ -414,7 +424,10 @@ impl Destination for HostDestination {
                 let added = self.vessels.restorer.supply_to(&self.tree, place, add);
                 added.map_err(&failed)?.map_err(&postcopy_failed)?;
             }
-            self.vessels.restorer.filled(&self.tree).map_err(&failed)?;
+            self.vessels
+                .restorer
+                .filled(&self.tree)
+                .map_err(build_error)?;
             self.vessels.register_new()?;
         }
         totals.add(self.streams.wait()?);
@@ -547,6 +560,9 @@ impl HostDestination {
         self.vessels.block_packets(tree)?;
         match self.vessels.restorer.build(tree, &self.copies) {
             Ok(()) => {}
+            Err(error) if !self.vessels.restorer.staged().is_intact() => {
+                return Err(build_error(error))
+            }
             Err(reason @ VesselError::Outgrown { .. }) if self.container.is_some() => {
                 // The container's init process cannot be replaced any more.
                 return Err(failed(reason));

@@ -2,6 +2,7 @@
 //! Restores a process that comes home in the task of its deputy.
 
 use crate::host::common::failure;
+use crate::host::destination::build_error;
 use crate::host::destination::HostDestination;
 use crate::host::destination::VesselSession;
 use crate::host::machine::HostMachine;
@@ -31,9 +32,9 @@ impl HostMachine {
 
 impl HostDestination {
     /// Builds the frozen `tree` in its deputy's place, if that is here. Returns whether it has.
-    pub(super) fn build_at_home(&mut self, tree: &mut Tree) -> bool {
+    pub(super) fn build_at_home(&mut self, tree: &mut Tree) -> Result<bool, Failure> {
         let Some(mut deputy) = self.machine.deputy_of(tree) else {
-            return false;
+            return Ok(false);
         };
         match self.replace_deputy(tree, &mut deputy) {
             Ok(vessels) => {
@@ -41,8 +42,9 @@ impl HostDestination {
                 // The processes stay in the deputy's cgroup.
                 self.group = None;
                 self.note = Some(pmig_proto::CAME_HOME.to_owned());
-                true
+                Ok(true)
             }
+            Err(reason) if !self.vessels.restorer.staged().is_intact() => Err(reason),
             Err(reason) => {
                 tree.ties.place = None;
                 let text = "the process runs beside its deputy, and is still relayed";
@@ -52,7 +54,7 @@ impl HostDestination {
                     .map(|note| format!("{note}; "))
                     .unwrap_or_default();
                 self.note = Some(format!("{earlier}{text}: {}", reason.message));
-                false
+                Ok(false)
             }
         }
     }
@@ -89,7 +91,7 @@ impl HostDestination {
         mem::swap(vessels.restorer.staged(), self.vessels.restorer.staged());
         if let Err(error) = vessels.restorer.build(tree, &self.copies) {
             mem::swap(vessels.restorer.staged(), self.vessels.restorer.staged());
-            return Err(failed(error));
+            return Err(build_error(error));
         }
         Ok(vessels)
     }

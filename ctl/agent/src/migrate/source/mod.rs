@@ -78,7 +78,7 @@ const PROTECTED: [&str; 3] = [
     selection::PMIG_ITSELF.code,
 ];
 
-/// Migration attempts for a process whose files the destination had at the survey, but not at the freeze.
+/// Migration attempts for a process whose files or PIDs were available at the survey, but not at the freeze.
 const ATTEMPTS: u32 = 5;
 
 /// Migrates the target of `request`.
@@ -110,14 +110,20 @@ pub(crate) fn migrate(
     }
 }
 
-/// Returns whether a migration failed because of a file that the process had open only at the freeze.
+/// Returns whether a migration failed because of a file that the process had open only at the freeze, or a PID that was
+/// taken meanwhile.
 fn is_transient(failure: &Failure) -> bool {
     let was_admitted =
         ![Phase::Negotiate.name(), Phase::Admit.name()].contains(&failure.phase.as_str());
-    failure.code == FailureCode::NotMovable
-        && failure.owner == Owner::SourceRunning
-        && was_admitted
-        && are_transient(&failure.obstacles)
+    let may_pass = match failure.code {
+        FailureCode::NotMovable => are_transient(&failure.obstacles),
+        FailureCode::RestoreFailed => failure
+            .obstacles
+            .iter()
+            .any(|one| one.code == destination::PID_TAKEN.code),
+        _ => false,
+    };
+    may_pass && was_admitted && failure.owner == Owner::SourceRunning
 }
 
 /// Returns whether all refusals concern files on the destination, which a running process may since have removed,

@@ -13,7 +13,6 @@ use crate::memory::precopy::receive::PrecopiedPages;
 use crate::memory::staging::mappings;
 use crate::memory::staging::reshape;
 use crate::resources::mm;
-use crate::resources::threads;
 use crate::restorer::abi;
 use crate::restorer::clone::share;
 use crate::restorer::clone::CloneParams;
@@ -70,7 +69,7 @@ pub struct StagingVessels {
     root: Vessel,
     pids: DistantPids,
     all: HashMap<u32, StagingVessel>,
-    /// The processes whose mm a vessel has got. It is lost if that is replaced.
+    /// The processes whose mm a vessel has got.
     given: HashSet<u32>,
 }
 
@@ -97,7 +96,7 @@ impl DistantPids {
     /// Returns a free one, or 0 for any.
     fn take(&mut self) -> u32 {
         let mut all = (self.next..self.next + self.limit).map(|pid| pid % self.limit);
-        let pid = all.find(|pid| !self.needed.contains(pid) && !threads::restore::in_use(*pid));
+        let pid = all.find(|pid| !self.needed.contains(pid) && !process::is_pid_allocated(*pid));
         self.next = pid.unwrap_or(0) + 1;
         pid.unwrap_or(0)
     }
@@ -303,6 +302,11 @@ impl StagingVessels {
             .give_mm(self.session, staged.vessel.pid(), vessel.pid())
             .map_err(failed)?;
         Ok(Some(staged.vmas))
+    }
+
+    /// Returns whether a vessel has got an mm, which is lost if the vessels are replaced.
+    pub(crate) fn has_given(&self) -> bool {
+        !self.given.is_empty()
     }
 
     /// Kills their root without waiting, so that the processes do not find it in their cgroup.

@@ -79,17 +79,19 @@ impl TreeRestorer {
         Self::spawn_at(tree, options, inside)
     }
 
-    /// Returns an ID of the tree that a task of this host uses. Waits for tasks that are about to exit, such as earlier
+    /// Returns an ID of the tree that is in use on this host. Waits for tasks that are about to exit, such as earlier
     /// vessels.
     pub(super) fn taken(tree: &Tree) -> Option<u32> {
         let deadline = Instant::now() + EXIT_TIMEOUT;
-        let mut numbers = plan::numbers(tree).into_iter();
-        numbers.find(|number| {
+        let numbers = plan::numbers(tree);
+        for number in &numbers {
             while threads::restore::is_ending(*number) && Instant::now() < deadline {
                 std::thread::sleep(Duration::from_millis(1));
             }
-            threads::restore::in_use(*number)
-        })
+        }
+        numbers
+            .into_iter()
+            .find(|number| threads::restore::in_use(*number) || process::is_pid_allocated(*number))
     }
 
     fn spawn_at(tree: &Tree, options: &SpawnOptions, inside: bool) -> Result<Self, VesselError> {

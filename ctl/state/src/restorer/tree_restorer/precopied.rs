@@ -17,6 +17,13 @@ pub struct StagedMemory {
     pub shmem: PrecopiedShmem,
 }
 
+impl StagedMemory {
+    /// Returns whether another restorer can still take all of it over.
+    pub fn is_intact(&self) -> bool {
+        !self.vessels.as_ref().is_some_and(StagingVessels::has_given)
+    }
+}
+
 impl TreeRestorer {
     /// Returns the staged memory.
     pub fn staged(&mut self) -> &mut StagedMemory {
