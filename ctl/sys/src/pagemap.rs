@@ -50,6 +50,11 @@ pub const OWN: ScanFilter = ScanFilter {
     protects: false,
 };
 
+/// Those of them that are mapped by a PMD.
+pub const OWN_HUGE: ScanFilter = ScanFilter { all: HUGE, ..OWN };
+/// The size of a transparent huge page.
+pub const HUGE_PAGE: u64 = 2 << 20;
+
 /// `struct page_region` of the kernel.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[repr(C)]

@@ -6,6 +6,7 @@ use crate::image::ranges;
 use crate::image::thread::ThreadPlacement;
 use crate::image::tree::Tree;
 use crate::memory::cow;
+use crate::memory::staging::huge_pages;
 use crate::memory::staging::mappings;
 use crate::memory::staging::reshape;
 use crate::registry::RESOURCES;
@@ -65,7 +66,12 @@ impl Vessel {
         let common = |parent| cow::image::in_common(parent, image);
         let staged = mappings::kept(staged, &image.vmas);
         let kept = parent.map_or_else(|| mappings::addresses(&staged), common);
-        let valid = ranges::from_wire(&image.sent_ahead);
+        let mut valid = ranges::from_wire(&image.sent_ahead);
+        // Post-copy needs its pages to be missing.
+        if image.left_behind.is_empty() {
+            valid =
+                ranges::join([huge_pages::zero_stale(self.pid, &staged, &valid), valid].concat());
+        }
         let mut list = mm::restore::part(self, image, parent, &kept);
         reshape::madvise(&mut list, &mappings::addresses(&staged), libc::MADV_DOFORK);
         reshape::update(&mut list, &staged, &valid);

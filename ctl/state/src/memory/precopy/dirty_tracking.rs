@@ -13,6 +13,7 @@ use crate::image::limits::ADDRESS_END;
 use crate::image::ranges;
 use pmig_sys::pagemap;
 use pmig_sys::pagemap::ScanFilter;
+use pmig_sys::pagemap::HUGE_PAGE;
 use pmig_sys::process;
 use pmig_sys::procfs;
 use pmig_sys::procfs::stat::Stat;
@@ -29,10 +30,7 @@ use std::os::fd::AsFd;
 use std::os::unix::fs::FileExt;
 use std::sync::OnceLock;
 
-const HUGE_PAGE: u64 = 2 << 20;
-/// Up to this many bytes of huge pages are split at once: a pass over their PTEs is shorter than any downtime.
-const SPLIT_AT_ONCE: u64 = 64 << 20;
-/// The others are all split once more than one in this many is dirty.
+/// Whole huge pages are all split once more than one in this many is dirty.
 const DIRTY_SHARE: u64 = 16;
 
 /// The size of a `/proc/PID/pagemap` entry, the bytes of memory looked up per read, and the bit in an entry's last byte
@@ -43,10 +41,6 @@ const EXCLUSIVE: u8 = 1;
 
 const DIRTY: ScanFilter = ScanFilter {
     all: pagemap::SOFT_DIRTY,
-    ..pagemap::OWN
-};
-const HUGE: ScanFilter = ScanFilter {
-    all: pagemap::HUGE,
     ..pagemap::OWN
 };
 
@@ -61,21 +55,21 @@ pub(crate) struct DirtyLog {
 }
 
 impl DirtyLog {
-    /// Starts tracking the anonymous `mappings` of a frozen process.
+    /// Starts tracking the anonymous `mappings` of a frozen process. Up to `split_limit` bytes of huge pages are split at once.
     pub(crate) fn start(
         pid: u32,
         tracker: Tracker,
         mappings: Vec<Range<u64>>,
-        splits_all: bool,
+        split_limit: u64,
     ) -> io::Result<Self> {
         ensure_reliable(pid)?;
         let mut log = Self {
             pid,
             tracker,
             split: Vec::new(),
-            whole: scan(pid, mappings, &HUGE)?,
+            whole: scan(pid, mappings, &pagemap::OWN_HUGE)?,
         };
-        if splits_all || ranges::bytes(&log.whole) <= SPLIT_AT_ONCE {
+        if ranges::bytes(&log.whole) <= split_limit {
             log.split(log.whole.clone())?;
         }
         log.clear()?;

@@ -8,6 +8,7 @@
 //!
 //! Small processes are not staged, because a copy from [`super::precopy::receive`] is cheaper than an mm of their own.
 
+pub(crate) mod huge_pages;
 pub(crate) mod mappings;
 pub(crate) mod plan;
 pub(crate) mod reshape;

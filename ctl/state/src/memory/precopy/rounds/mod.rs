@@ -32,6 +32,9 @@ use std::ops::Range;
 use std::os::fd::OwnedFd;
 use std::thread;
 
+/// Up to this many bytes of a tree's huge pages are split at once: a pass over their PTEs adds little to the downtime.
+const SPLIT_AT_ONCE: u64 = 32 << 20;
+
 /// Returns whether something may write to the tree's memory without dirty tracking noticing. Network file systems do so
 /// for `O_DIRECT` reads (fs/nfs/direct.c, for example). Block devices pin the pages instead, which the module detects
 /// when it sends them.
@@ -123,7 +126,11 @@ impl PrecopyProcess {
                 pid,
                 Tracker::new(tracker),
                 mappings(pid)?,
-                splits_all,
+                if splits_all {
+                    u64::MAX
+                } else {
+                    SPLIT_AT_ONCE / others.len().max(1) as u64
+                },
             )?),
             parent: fork_parent(pid, others),
             shared: Vec::new(),
