@@ -44,6 +44,7 @@ pub(crate) fn restore(
     bytes: &[u8],
 ) -> Result<(), Failure> {
     let mut finder = Finder::new(parks, index)?;
+    let mut registers = KVVec::new();
     for record in Reader::new(bytes) {
         let record = record
             .map_err(|error| Failure::new(EBADMSG, format_args!("malformed records: {error:?}")))?;
@@ -58,7 +59,7 @@ pub(crate) fn restore(
             Kind::Ended => threads::restore_ended(&mut finder, &record),
             Kind::SyscallDispatch => threads::restore_dispatch(&mut finder, &record),
             Kind::Segment => threads::restore_segment(&mut finder, &record),
-            Kind::Registers => threads::restore_registers(&mut finder, &record),
+            Kind::Registers => threads::restore_registers(&mut finder, &mut registers, &record),
             Kind::IoContext => threads::restore_io_context(&mut finder, &record),
             Kind::Trace => ptrace::restore_trace(&mut finder, &record),
             Kind::Restart => threads::restore_restart(&mut finder, &record),

@@ -40,13 +40,24 @@ pub fn pack<'a>(area: &[u8], layout: Layout, room: &'a mut [u8]) -> Option<&'a m
     let mut end = put(room, 0, area.get(..XSTATE_MINIMUM)?)?;
     for number in components(bits) {
         let bytes = area.get(layout(number)).filter(|bytes| !bytes.is_empty())?;
-        match bytes.iter().all(|byte| *byte == 0) {
+        match is_zero(bytes) {
             true => bits &= !1u64.wrapping_shl(number),
             false => end = put(room, end, bytes)?,
         }
     }
     put(room, XSTATE_BV, &bits.to_le_bytes())?;
     room.get_mut(..end)
+}
+
+/// Compares words, since the kernel has no vector instructions.
+fn is_zero(mut bytes: &[u8]) -> bool {
+    while let Some((word, rest)) = bytes.split_first_chunk() {
+        if u64::from_ne_bytes(*word) != 0 {
+            return false;
+        }
+        bytes = rest;
+    }
+    bytes.iter().all(|byte| *byte == 0)
 }
 
 /// Unpacks `packed` into a standard-format `area`. `None` if the CPU lacks a component other than PKRU, or if the

@@ -32,7 +32,14 @@ use zerocopy::FromZeros;
 impl Task {
     /// Returns the credentials and supplementary groups in wire format, with IDs of the initial user namespace.
     pub(crate) fn credentials(&self) -> Result<(Credentials, KVVec<U32>)> {
-        let mut groups = KVVec::with_capacity(MAX_GROUPS, GFP_KERNEL)?;
+        const USUAL_GROUPS: usize = 32;
+        self.credentials_within(USUAL_GROUPS)
+            .or_else(|_| self.credentials_within(MAX_GROUPS))
+    }
+
+    /// Fails if the task has more than `most` groups, which are copied under RCU.
+    fn credentials_within(&self, most: usize) -> Result<(Credentials, KVVec<U32>)> {
+        let mut groups = KVVec::with_capacity(most, GFP_KERNEL)?;
         let mut result = Credentials::new_zeroed();
         self.with_cred(|cred| {
             // SAFETY: The credentials are alive, see `with_cred`; the initial user namespace always is.

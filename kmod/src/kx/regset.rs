@@ -94,15 +94,20 @@ pub(crate) fn get<'a>(
     }
 }
 
-/// Sets the register set `note` of a parked task.
+/// Sets the register set `note` of a parked task. What an earlier call has left in `buffer` is harmless: the kernel reads
+/// only the components in `XSTATE_BV` (`copy_uabi_to_xstate()`).
 ///
 /// The kernel validates it as it does for ptrace: selectors, flags, segment bases and reserved XSAVE bits
 /// (arch/x86/kernel/ptrace.c, arch/x86/kernel/fpu/regset.c).
-pub(crate) fn set(held: &FrozenTask<'_>, note: u32, bytes: &[u8]) -> Result {
-    let mut buffer = KVVec::new();
+pub(crate) fn set(
+    held: &FrozenTask<'_>,
+    note: u32,
+    bytes: &[u8],
+    buffer: &mut KVVec<u8>,
+) -> Result {
     let bytes = match note {
         NOTE_XSTATE => {
-            let area = room(&mut buffer, size_of_set(find(held.task(), note)?)?)?;
+            let area = room(buffer, size_of_set(find(held.task(), note)?)?)?;
             xstate::unpack(bytes, layout, area).ok_or(EINVAL)?;
             &*area
         }

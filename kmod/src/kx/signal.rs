@@ -120,8 +120,18 @@ pub(crate) fn set_masks(held: &FrozenTask<'_>, masks: Masks) {
 /// Appends the pending signals of a frozen thread in queue order, plus the shared ones if it is the first live thread.
 pub(crate) fn waiting(held: &FrozenTask<'_>, found: &mut KVVec<Waiting>) -> Result {
     const MOST: usize = 4096;
+    // Few threads have any, and the kernel clears what is allocated (`init_on_alloc`).
+    let before = found.len();
+    copy_waiting(held, found).or_else(|_| {
+        found.truncate(before);
+        found.reserve(MOST, GFP_KERNEL)?;
+        copy_waiting(held, found)
+    })
+}
+
+/// Like [`waiting`], but fails if `found` would have to grow.
+fn copy_waiting(held: &FrozenTask<'_>, found: &mut KVVec<Waiting>) -> Result {
     let task = held.task();
-    found.reserve(MOST, GFP_KERNEL)?;
     let room = found.capacity();
     let is_first = task.is_first_alive();
     let _guard = SiglockGuard::lock(held);

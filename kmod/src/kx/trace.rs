@@ -499,7 +499,12 @@ pub(crate) fn registers(held: &FrozenTask<'_>) -> Result<Registers> {
 
 /// Sets the general registers of a parked task.
 pub(crate) fn set_registers(held: &FrozenTask<'_>, registers: &Registers) -> Result {
-    super::regset::set(held, pmig_wire::thread::NOTE_PRSTATUS, registers.as_bytes())
+    super::regset::set(
+        held,
+        pmig_wire::thread::NOTE_PRSTATUS,
+        registers.as_bytes(),
+        &mut KVVec::new(),
+    )
 }
 
 /// Sets the general registers of a task in its stop.

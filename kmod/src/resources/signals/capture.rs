@@ -18,8 +18,9 @@ pub(crate) fn capture(records: &mut Records, parks: &Parks, shares_actions: bool
         return Ok(());
     };
     let described = if shares_actions { SIGNAL_COUNT } else { 0 };
+    let held = leader.hold()?;
     for number in described.saturating_add(1)..=SIGNAL_COUNT {
-        let action = signal::action(&leader.hold()?, number)?;
+        let action = signal::action(&held, number)?;
         let is_default = action.handler == 0 && action.flags == 0 && action.mask == 0;
         if is_default {
             continue;
@@ -33,6 +34,7 @@ pub(crate) fn capture(records: &mut Records, parks: &Parks, shares_actions: bool
             mask: U64::new(action.mask),
         })?;
     }
+    drop(held);
     let mut waiting = KVVec::new();
     for park in parks.iter() {
         waiting.clear();

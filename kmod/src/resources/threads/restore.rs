@@ -106,6 +106,7 @@ pub(crate) fn restore_ended(finder: &mut Finder<'_>, record: &Record<'_>) -> Res
 #[inline(never)]
 pub(crate) fn restore_registers(
     finder: &mut Finder<'_>,
+    buffer: &mut KVVec<u8>,
     record: &Record<'_>,
 ) -> Result<(), Failure> {
     let (registers, bytes) = record
@@ -114,7 +115,7 @@ pub(crate) fn restore_registers(
     validate::registers(registers, bytes, |tid| finder.has(tid)).map_err(bad)?;
     let (tid, note) = (registers.tid.get(), registers.note.get());
     let park = finder.find(tid)?;
-    regset::set(&park.hold()?, note, bytes).map_err(|errno| {
+    regset::set(&park.hold()?, note, bytes, buffer).map_err(|errno| {
         Failure::new(
             errno,
             format_args!("register set {note:#x} of thread {tid} is not accepted"),
