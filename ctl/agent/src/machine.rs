@@ -117,6 +117,10 @@ pub trait Source: Send + fmt::Debug {
     fn use_options(&mut self, _options: &MigrateOptions) {}
     /// Directs pre-copy by orders, which the destination understands.
     fn use_orders(&mut self) {}
+    /// Waits for the preparations that have run beside those of the destination.
+    fn finish_preparing(&mut self) -> Result<(), Failure> {
+        Ok(())
+    }
     /// Sends the `wanted` blocks of the files in `survey` while the processes run. Returns the number of bytes.
     fn send_copies(
         &mut self,

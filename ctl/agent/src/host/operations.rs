@@ -422,7 +422,7 @@ fn depart(tree: &Tree) -> Result<Option<ServiceDeparture>, Failure> {
     let mut images = tree.processes.iter();
     let main = images.find(|image| image.pid() == service.main);
     let main = main.map_or(0, |image| image.host_pid());
-    ServiceDeparture::begin(&service.name, main).map_err(failure(FailureCode::SystemError))
+    ServiceDeparture::announce(&service.name, main).map_err(failure(FailureCode::SystemError))
 }
 
 /// Starts the systemd service that will adopt the tree, or returns a note on why that failed.

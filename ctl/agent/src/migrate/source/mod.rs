@@ -512,6 +512,7 @@ impl SourceRun<'_> {
                 streams: self.streams,
             })?;
             peer.link.send_records(source.container())?;
+            source.finish_preparing()?;
             let prepared: Prepared = peer.link.receive(agent.options.step_limit)?;
             if copies.is_none() {
                 return Ok((source, 0, prepared.ahead));

@@ -33,7 +33,8 @@ use zbus::zvariant::Type;
 use zbus::zvariant::LE;
 use zbus::Message;
 
-/// Object path of the manager.
+/// Interface and object path of the manager.
+pub(super) const MANAGER: &str = "org.freedesktop.systemd1.Manager";
 pub(super) const MANAGER_PATH: &str = "/org/freedesktop/systemd1";
 /// Timeout of a method call, including the job that it queues.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -71,6 +72,7 @@ fn decode<T: DeserializeOwned + Type>(bytes: &[u8]) -> io::Result<T> {
 }
 
 /// An authenticated connection. It survives `daemon-reload`.
+#[derive(Debug)]
 pub(super) struct Connection {
     stream: UnixStream,
     deadline: Instant,
@@ -131,17 +133,32 @@ impl Connection {
     /// Calls a method and returns the body of its reply.
     fn exchange(
         &mut self,
-        (path, interface, method): (&str, &str, &str),
+        method: (&str, &str, &str),
         arguments: &(impl Serialize + DynamicType),
     ) -> io::Result<Vec<u8>> {
+        let serial = self.send(method, arguments)?;
+        self.reply(serial)
+    }
+
+    /// Sends a method call, and returns its serial.
+    pub(super) fn send(
+        &mut self,
+        (path, interface, method): (&str, &str, &str),
+        arguments: &(impl Serialize + DynamicType),
+    ) -> io::Result<u32> {
         let call = Message::method_call(path, method)
             .and_then(|call| call.destination("org.freedesktop.systemd1"))
             .and_then(|call| call.interface(interface))
             .and_then(|call| call.build(arguments))
             .map_err(io::Error::other)?;
-        let serial = OwnedValue::from(call.primary_header().serial_num().get());
-        self.deadline = Instant::now() + TIMEOUT;
         self.stream.write_all(call.data().bytes())?;
+        Ok(call.primary_header().serial_num().get())
+    }
+
+    /// Waits for the reply to a call, and returns its body.
+    pub(super) fn reply(&mut self, serial: u32) -> io::Result<Vec<u8>> {
+        let serial = OwnedValue::from(serial);
+        self.deadline = Instant::now() + TIMEOUT;
         loop {
             let reply = self.receive()?;
             if reply.field(REPLY_SERIAL) != Some(&serial) {
@@ -160,8 +177,7 @@ impl Connection {
         method: &str,
         arguments: &(impl Serialize + DynamicType),
     ) -> io::Result<Vec<u8>> {
-        let interface = "org.freedesktop.systemd1.Manager";
-        self.exchange((MANAGER_PATH, interface, method), arguments)
+        self.exchange((MANAGER_PATH, MANAGER, method), arguments)
     }
 
     /// Calls a method of the manager that queues a job, and returns the job's result once it has finished.
@@ -183,6 +199,20 @@ impl Connection {
     pub(super) fn properties(&mut self, path: &str) -> io::Result<HashMap<String, OwnedValue>> {
         let method = (path, "org.freedesktop.DBus.Properties", "GetAll");
         decode(&self.exchange(method, &"")?)
+    }
+
+    /// Returns one property of the object at `path`.
+    pub(super) fn property(
+        &mut self,
+        path: &str,
+        interface: &str,
+        name: &str,
+    ) -> io::Result<OwnedValue> {
+        let method = (path, "org.freedesktop.DBus.Properties", "Get");
+        decode(&self.exchange(
+            method,
+            &(format!("org.freedesktop.systemd1.{interface}"), name),
+        )?)
     }
 
     fn receive(&mut self) -> io::Result<Received> {

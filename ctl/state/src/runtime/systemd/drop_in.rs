@@ -2,11 +2,15 @@
 //! The temporary drop-in with which pmig overrides the settings of a service during its migration.
 
 use crate::host::view;
+use crate::runtime::systemd::manager::properties;
+use crate::runtime::systemd::manager::word;
 use crate::runtime::systemd::manager::Manager;
+use crate::runtime::systemd::manager::Reload;
 use std::fs;
 use std::io;
 use std::path::Path;
 use std::path::PathBuf;
+use std::thread;
 
 /// Exists if systemd manages the host (`sd_booted(3)`). Its contents last until the next boot.
 pub(crate) const MANAGED: &str = "/run/systemd/system";
@@ -49,13 +53,12 @@ impl DropIn {
         settled.filter_map(name).collect()
     }
 
-    /// Writes the drop-in and reloads systemd.
+    /// Writes the drop-in, and waits until it is in force.
     pub fn set(self, text: &str) -> io::Result<Self> {
-        if let Some(directory) = self.file.parent() {
-            fs::create_dir_all(directory)?;
-        }
-        fs::write(&self.file, text)?;
-        match Manager::System.reload() {
+        match self
+            .write(text)
+            .and_then(|reload| reload.map_or(Ok(()), Reload::wait))
+        {
             Ok(()) => Ok(self),
             Err(error) => {
                 self.forget();
@@ -64,18 +67,55 @@ impl DropIn {
         }
     }
 
-    /// Removes the drop-in and reloads systemd.
+    /// Writes the drop-in. Returns the reload that puts it in force, unless systemd has read it anyway: an inactive unit
+    /// that nothing refers to is loaded anew for each use.
+    pub(crate) fn write(&self, text: &str) -> io::Result<Option<Reload>> {
+        let had_another = self.is_loaded()?;
+        if let Some(directory) = self.file.parent() {
+            fs::create_dir_all(directory)?;
+        }
+        // Another reload must not see half of it.
+        let new = self.file.with_extension("new");
+        fs::write(&new, text).and_then(|()| fs::rename(&new, &self.file))?;
+        (had_another || !self.is_loaded()?)
+            .then(|| Manager::System.reload())
+            .transpose()
+    }
+
+    fn is_loaded(&self) -> io::Result<bool> {
+        let found = properties(Some(&self.name), "DropInPaths")?;
+        Ok(word(&found, "DropInPaths").contains(DROP_IN))
+    }
+
+    /// Removes the drop-in, and waits until the service has its own settings.
     pub fn forget(self) {
-        let removed = match fs::remove_file(&self.file) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-            _ => Ok(()),
-        };
+        self.await_removal(self.remove());
+    }
+
+    /// Removes the drop-in without waiting for the reload.
+    pub(crate) fn forget_in_background(self) {
+        let reload = self.remove();
+        // Without the thread, only a failure goes unreported.
+        let _ = thread::Builder::new().spawn(move || self.await_removal(reload));
+    }
+
+    fn remove(&self) -> io::Result<Option<Reload>> {
+        match fs::remove_file(&self.file) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+            _ => {}
+        }
         if let Some(directory) = self.file.parent() {
             // The directory may hold other drop-ins.
             let _ = fs::remove_dir(directory);
         }
-        let reloaded = removed.and_then(|()| Manager::System.reload());
-        if let Err(error) = reloaded {
+        self.is_loaded()
+            .unwrap_or(true)
+            .then(|| Manager::System.reload())
+            .transpose()
+    }
+
+    fn await_removal(&self, reload: io::Result<Option<Reload>>) {
+        if let Err(error) = reload.and_then(|reload| reload.map_or(Ok(()), Reload::wait)) {
             tracing::warn!(%error, service = self.name, "cannot remove the drop-in of a service");
         }
     }

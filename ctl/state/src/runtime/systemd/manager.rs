@@ -2,6 +2,7 @@
 //! Queries and controls the systemd system manager or a user manager (org.freedesktop.systemd1(5)).
 
 use crate::runtime::systemd::dbus::Connection;
+use crate::runtime::systemd::dbus::MANAGER;
 use crate::runtime::systemd::dbus::MANAGER_PATH;
 use pmig_sys::process;
 use pmig_sys::setns;
@@ -52,9 +53,13 @@ impl Manager {
         Ok(word(&state, "SystemState") == "stopping")
     }
 
-    /// Reloads the unit files, like `systemctl daemon-reload`. systemd replies once it has finished.
-    pub(crate) fn reload(self) -> io::Result<()> {
-        self.call("Reload", &())
+    /// Begins to reload the unit files, like `systemctl daemon-reload`. systemd serves no later client until it has finished.
+    pub(crate) fn reload(self) -> io::Result<Reload> {
+        let mut connection = self.connect()?;
+        let serial = connection
+            .send((MANAGER_PATH, MANAGER, "Reload"), &())
+            .map_err(failed("Reload"))?;
+        Ok(Reload { connection, serial })
     }
 
     /// Starts a unit and waits for the job.
@@ -120,6 +125,23 @@ impl Manager {
     }
 }
 
+/// A reload that systemd has been asked for.
+#[derive(Debug)]
+#[must_use]
+pub(crate) struct Reload {
+    connection: Connection,
+    serial: u32,
+}
+
+impl Reload {
+    pub(crate) fn wait(mut self) -> io::Result<()> {
+        self.connection
+            .reply(self.serial)
+            .map(drop)
+            .map_err(failed("Reload"))
+    }
+}
+
 /// Properties of a unit or of the manager, as text: booleans are `yes` or `no`, and lists are separated by spaces.
 pub type Properties = HashMap<String, String>;
 
@@ -146,10 +168,26 @@ fn failed(what: &str) -> impl Fn(io::Error) -> io::Error + '_ {
 /// Returns those of the comma-separated properties `wanted` that a unit, or the manager, has.
 fn query(connection: &mut Connection, name: Option<&str>, wanted: &str) -> io::Result<Properties> {
     let path = name.map_or_else(|| MANAGER_PATH.to_owned(), unit_path);
+    if let Some(interface) = interface_of(name, wanted) {
+        let value = connection
+            .property(&path, interface, wanted)
+            .map_err(failed(name.unwrap_or(MANAGER_PATH)))?;
+        return Ok([(wanted.to_owned(), text(&value))].into());
+    }
     let all = connection.properties(&path);
     let all = all.map_err(failed(name.unwrap_or(MANAGER_PATH)))?;
     let property = |key: &str| Some((key.to_owned(), text(all.get(key)?)));
     Ok(wanted.split(',').filter_map(property).collect())
+}
+
+/// Returns the interface of a property that is often queried alone. `GetAll` computes hundreds, some from files.
+fn interface_of(name: Option<&str>, property: &str) -> Option<&'static str> {
+    match property {
+        "SystemState" if name.is_none() => Some("Manager"),
+        "ActiveState" | "DropInPaths" if name.is_some() => Some("Unit"),
+        "MainPID" | "ControlGroup" | "PIDFile" if name?.ends_with(".service") => Some("Service"),
+        _ => None,
+    }
 }
 
 /// Returns the object path of a unit. Using it makes systemd load the unit.

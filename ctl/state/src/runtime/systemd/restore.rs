@@ -9,6 +9,7 @@ use crate::host::process_tree::is_ending;
 use crate::host::view;
 use crate::runtime::systemd::drop_in::DropIn;
 use crate::runtime::systemd::hooks::has_hooks;
+use crate::runtime::systemd::hooks::hides_hooks;
 use crate::runtime::systemd::hooks::NO_HOOKS;
 use crate::runtime::systemd::manager::properties;
 use crate::runtime::systemd::manager::Manager;
@@ -17,6 +18,7 @@ use crate::runtime::systemd::service::is_managed;
 use crate::runtime::systemd::service::main_process;
 use crate::runtime::systemd::service::notify;
 use crate::runtime::systemd::service::watch;
+use crate::runtime::systemd::service::watchdog;
 use nix::sys::signal::kill;
 use nix::sys::signal::Signal;
 use nix::unistd::Pid;
@@ -243,13 +245,24 @@ pub(crate) fn take_over(name: &str, main: u32) {
             tracing::warn!(%error, service = name, "cannot write the PID file of a service");
         }
     }
-    settle(name);
-    watch(main, true);
+    // Hooks must be in force before the thaw, and the unit's own settings before it loses its main process. A watchdog must
+    // not be armed while systemd takes no keep-alives.
+    if hides_hooks(name) || !is_alive() || watchdog(main).is_some() {
+        settle(name);
+        watch(main, true);
+    } else {
+        kill_placeholder(name);
+        DropIn::of(name).forget_in_background();
+    }
 }
 
 /// Restores the unit's own settings and kills the placeholder. A service without another main process then stops.
 fn settle(name: &str) {
     DropIn::of(name).forget();
+    kill_placeholder(name);
+}
+
+fn kill_placeholder(name: &str) {
     match processes(name).map(|all| all.into_iter().find(is_placeholder)) {
         Ok(Some(pid)) => drop(kill(Pid::from_raw(pid as i32), Signal::SIGKILL)),
         Ok(None) => {}

@@ -10,6 +10,7 @@ use crate::runtime::systemd::drop_in::MANAGED;
 use crate::runtime::systemd::hooks;
 use crate::runtime::systemd::manager::properties;
 use crate::runtime::systemd::manager::word;
+use crate::runtime::systemd::manager::Reload;
 use nix::sys::socket::sendmsg;
 use nix::sys::socket::ControlMessage;
 use nix::sys::socket::MsgFlags;
@@ -147,7 +148,7 @@ pub fn notify(pid: u32, words: &[&str]) -> io::Result<()> {
 }
 
 /// Returns `WATCHDOG_USEC` from the environment of a process, or `None` if the watchdog does not apply to it.
-fn watchdog(pid: u32) -> Option<String> {
+pub(super) fn watchdog(pid: u32) -> Option<String> {
     let all = procfs::read(format!("/proc/{pid}/environ")).ok()?;
     let value = |name: &str| {
         let mut all = all.split(|byte| *byte == 0);
@@ -177,27 +178,41 @@ pub struct ServiceDeparture {
     main: u32,
     /// The service keeps its own settings until [`Self::commit`], because its job may end before that.
     has_hooks: bool,
+    reload: Option<Reload>,
 }
 
 impl ServiceDeparture {
     /// Tells systemd that the exit of the service `name` is not a failure and triggers nothing, and disables its
     /// watchdog.
     pub fn begin(name: &str, main: u32) -> io::Result<Option<Self>> {
+        let mut departure = Self::announce(name, main)?;
+        departure.iter_mut().try_for_each(Self::wait)?;
+        Ok(departure)
+    }
+
+    /// Like [`Self::begin`], but systemd reloads in the background. [`Self::wait`] must precede the freeze.
+    pub fn announce(name: &str, main: u32) -> io::Result<Option<Self>> {
         let has_hooks = has_hooks(name)?;
         // A host that is shutting down restarts nothing, but still runs hooks.
         if !has_hooks && Manager::System.is_stopping()? {
             return Ok(None);
         }
-        let departure = Self {
+        let mut departure = Self {
             name: name.to_owned(),
             main,
             has_hooks,
+            reload: None,
         };
         if !has_hooks {
-            let _settings = DropIn::of(name).set(LEAVING)?;
+            departure.reload = DropIn::of(name).write(LEAVING)?;
         }
         watch(main, false);
         Ok(Some(departure))
+    }
+
+    /// Waits until systemd knows of the departure.
+    pub fn wait(&mut self) -> io::Result<()> {
+        self.reload.take().map_or(Ok(()), Reload::wait)
     }
 
     /// Turns the hooks of the service off. Its processes must be frozen, so that its job cannot end meanwhile.
@@ -247,7 +262,7 @@ pub fn left(name: &str) {
             tracing::warn!(%error, service = name, "cannot stop a migrated service; systemd may restart it here");
         }
     }
-    DropIn::of(name).forget();
+    DropIn::of(name).forget_in_background();
 }
 
 fn is_inactive(name: &str) -> bool {
