@@ -20,6 +20,7 @@ use pmig_sys::file;
 use pmig_sys::procfs;
 use pmig_wire::copy::Database;
 use pmig_wire::file::open;
+use std::cell::LazyCell;
 use std::ffi::CString;
 use std::fs;
 use std::fs::File;
@@ -34,7 +35,7 @@ const SLACK: Duration = Duration::from_secs(1);
 
 /// Lists the offered files that a process has open as a database with a rollback journal.
 pub(crate) fn describe(tree: &mut Tree) {
-    let uses = tree.uses();
+    let uses = LazyCell::new(|| tree.uses());
     let is_database = |of: &OpenFile| {
         let holder = uses.descriptors(of.id()).first();
         let holder = holder.filter(|_| of.has(open::READ | open::WRITE))?;

@@ -24,6 +24,7 @@ use pmig_wire::copy::BLOCK;
 use pmig_wire::file::open;
 use pmig_wire::file::FileKind;
 use pmig_wire::pages::HOLE_MAGIC;
+use std::cell::LazyCell;
 use std::collections::HashMap;
 use std::collections::HashSet;
 use std::fs::File;
@@ -135,7 +136,7 @@ impl Deltas {
         to: &mut dyn Write,
         mut kernel: Option<&mut dyn Kernel>,
     ) -> io::Result<u64> {
-        let (uses, places) = (tree.uses(), files::capture::places(tree));
+        let (uses, places) = (LazyCell::new(|| tree.uses()), files::capture::places(tree));
         let untraced = untraced(&uses, tree);
         let mut total = 0u64;
         for (of, want) in offered(tree, wants) {
@@ -188,7 +189,7 @@ impl Deltas {
         tree: &Tree,
         wants: Vec<BlockRequest>,
     ) -> Result<Vec<Delta>, CaptureError> {
-        let (uses, places) = (tree.uses(), files::capture::places(tree));
+        let (uses, places) = (LazyCell::new(|| tree.uses()), files::capture::places(tree));
         let untraced = untraced(&uses, tree);
         let mut deltas = Vec::new();
         for (of, want) in offered(tree, wants) {

@@ -12,6 +12,7 @@ use crate::image::tree::Tree;
 use crate::resources::files::identity;
 use crate::resources::files::identity::Difference;
 use crate::resources::files::symlinks;
+use std::cell::LazyCell;
 
 use crate::image::paths::split;
 use crate::resources::hugetlb::check;
@@ -154,7 +155,7 @@ pub(crate) struct Plan {
 /// Reports the decisions for the files in the manifest.
 pub(crate) fn check(tree: &Tree, capture_mode: CaptureMode, report: &mut Report) -> Plan {
     let mut plan = Plan::default();
-    let uses = tree.uses();
+    let uses = LazyCell::new(|| tree.uses());
     let trees = TreePlan::new(tree);
     for (obstacle, text) in &trees.findings {
         report.add(obstacle, text.clone());

@@ -28,6 +28,7 @@ use crate::restorer::undo_log::UndoLog;
 use pmig_proto::MigrationId;
 use pmig_sys::file;
 use pmig_wire::file::open;
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::collections::HashMap;
 use std::collections::HashSet;
@@ -98,7 +99,7 @@ impl StagedFiles {
     /// Stages the files that `tree` needs and removes copies that it no longer needs. While the processes run, files
     /// that they can still modify are staged too.
     pub fn prepare(&mut self, tree: &Tree, capture_mode: CaptureMode) -> Result<(), VesselError> {
-        let uses = tree.uses();
+        let uses = LazyCell::new(|| tree.uses());
         self.paths.clear();
         let mut begun = Vec::new();
         let known = tree.ways.iter().map(|way| (way.path.as_slice(), way));

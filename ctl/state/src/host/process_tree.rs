@@ -100,7 +100,7 @@ fn is_alive(pid: u32) -> bool {
 
 /// Returns whether a process is exiting or has exited. It runs no more user code, but may still hold its open files.
 pub fn is_ending(pid: u32) -> bool {
-    is_exiting(first_alive(pid))
+    is_exiting(pid) && is_exiting(first_alive(pid))
 }
 
 /// Returns the TID through which to inspect a process: the leader, or the first live thread if the leader has exited.

@@ -226,8 +226,8 @@ pub struct Tree {
 /// An index from open files to the file descriptors and mappings that refer to them.
 #[derive(Debug, Default)]
 pub struct Uses<'a> {
-    descriptors: HashMap<u32, Vec<Holder<'a>>>,
-    vmas: HashMap<u32, Vec<(usize, &'a Vma)>>,
+    descriptors: BTreeMap<u32, Vec<Holder<'a>>>,
+    vmas: BTreeMap<u32, Vec<(usize, &'a Vma)>>,
 }
 
 impl<'a> Uses<'a> {
@@ -267,9 +267,10 @@ impl<'a> Uses<'a> {
                 });
             }
         }
-        for one in image.vmas.iter().filter(|one| one.file.get() != 0) {
-            let list = self.vmas.entry(one.file.get()).or_default();
-            list.push((place, one));
+        let runs = image.vmas.chunk_by(|one, next| one.file == next.file);
+        for run in runs.filter(|run| run[0].file.get() != 0) {
+            let list = self.vmas.entry(run[0].file.get()).or_default();
+            list.extend(run.iter().map(|one| (place, one)));
         }
     }
 }
@@ -452,7 +453,8 @@ impl Tree {
         of_file(&self.owners, id, |one| one.file.get())
     }
 
-    /// Builds the index from open files to their file descriptors and mappings.
+    /// Builds the index from open files to their file descriptors and mappings. That takes a pass over all of them, so
+    /// resources that most trees lack do it lazily.
     pub fn uses(&self) -> Uses<'_> {
         let mut uses = Uses::default();
         for (place, image) in self.processes.iter().enumerate() {

@@ -253,7 +253,7 @@ impl Control {
                 return Err(VesselError::Died);
             }
             if Instant::now() >= deadline {
-                let what = list.what(1).to_owned();
+                let what = list.what(1);
                 return Err(VesselError::Timeout { what });
             }
         }
@@ -287,7 +287,7 @@ impl Control {
                 return Err(VesselError::Died);
             }
             if Instant::now() >= deadline {
-                let what = list.what(0).to_owned();
+                let what = list.what(0);
                 return Err(VesselError::Timeout { what });
             }
         }

@@ -26,6 +26,7 @@ use crate::restorer::fdstore::FdStore;
 use crate::restorer::late_files;
 use crate::restorer::syscall_list::args;
 use crate::restorer::syscall_list::List;
+use crate::restorer::syscall_list::What;
 use crate::restorer::vessel::Vessel;
 use pmig_sys::process;
 use pmig_sys::process::Scheduling;
@@ -57,11 +58,6 @@ impl Vessel {
                 .and_then(|parent| tree.processes.get(tree.memory_of(parent))),
             None => None,
         };
-        match staged.is_empty() || image.left_behind.is_empty() {
-            true => mm::restore::choose(self, image)?,
-            // khugepaged must not fill in the stale pages once they are dropped.
-            false => mm::restore::hold_huge_pages(self)?,
-        }
         pkeys::take(self, tree, image)?;
         let common = |parent| cow::image::in_common(parent, image);
         let staged = mappings::kept(staged, &image.vmas);
@@ -73,6 +69,11 @@ impl Vessel {
                 ranges::join([huge_pages::zero_stale(self.pid, &staged, &valid), valid].concat());
         }
         let mut list = mm::restore::part(self, image, parent, &kept);
+        match staged.is_empty() || image.left_behind.is_empty() {
+            true => mm::restore::set_thp(&mut list, image),
+            // khugepaged must not fill in the stale pages once they are dropped.
+            false => mm::restore::hold_huge_pages(self)?,
+        }
         reshape::madvise(&mut list, &mappings::addresses(&staged), libc::MADV_DOFORK);
         reshape::update(&mut list, &staged, &valid);
         self.run_long(list)?;
@@ -83,8 +84,7 @@ impl Vessel {
         };
         // Before anything is mapped: the executable cannot be replaced while the previous one, which may be the same
         // file, is mapped (replace_mm_exe_file(), kernel/fork.c).
-        mm::restore::set_boundaries(self, image, executable)?;
-        mm::restore::map_vdso(self, image, parent)?;
+        mm::restore::set_boundaries(self, image, parent, executable)?;
         mm::restore::map_all(self, image, store, &kept)?;
         reshape::merge(self, &image.vmas, &staged, &valid)?;
         mempolicy::restore::of_mappings(self, image)?;
@@ -116,17 +116,20 @@ impl Vessel {
         for resource in RESOURCES {
             resource.restore_process(self, tree, index)?;
         }
-        self.set_actions(image)?;
-        self.discard_signals(tree)?;
+        self.discard_signals(Self::actions(image), tree)?;
         timers::restore::set(self, tree, image)?;
         self.set_by_agent(image)?;
-        self.set_limits(image)?;
+        // The limits precede the credentials of all threads.
+        let mut limits = Self::limits(image);
+        if image.threads.len() != 1 {
+            self.run(&std::mem::take(&mut limits))?;
+        }
         let (all, bounding) = self.capabilities;
         let mut lists = Vec::with_capacity(self.threads.len());
         for one in &image.threads {
             let slot = self.thread(one.tid());
             let slot = slot.ok_or(VesselError::Incomplete(Kind::Thread))?.slot;
-            let mut list = List::new();
+            let mut list = std::mem::take(&mut limits);
             io_uring::restore::of_thread(&mut list, tree, image, one.tid());
             threads::restore::finish(&mut list, image, one, all, bounding)?;
             lists.push((slot, list));
@@ -178,14 +181,14 @@ impl Vessel {
         Ok(())
     }
 
-    /// Restores signal actions, personality and the subreaper flag.
-    fn set_actions(&self, image: &Image) -> Result<(), VesselError> {
+    /// Returns the calls that restore signal actions, personality and the subreaper flag.
+    fn actions(image: &Image) -> List {
         const PR_SET_CHILD_SUBREAPER: u64 = libc::PR_SET_CHILD_SUBREAPER as u64;
         let mut list = List::new();
         for action in &image.actions {
             let parts = [action.handler, action.flags, action.restorer, action.mask];
             let address = list.words(&parts.map(|part| part.get()));
-            let what = format!("set the action of signal {}", action.signal.get());
+            let what = What::Argument("set the action of signal", 0);
             let arguments = args![action.signal.get(), address, 0, 8];
             list.call(what, libc::SYS_rt_sigaction, arguments);
         }
@@ -193,12 +196,11 @@ impl Vessel {
         list.call("set the personality", libc::SYS_personality, arguments);
         let arguments = args![PR_SET_CHILD_SUBREAPER, u32::from(image.process.subreaper)];
         list.call("set PR_SET_CHILD_SUBREAPER", libc::SYS_prctl, arguments);
-        self.run(&list)?;
-        Ok(())
+        list
     }
 
-    /// Discards the pending signals that creating children has caused. All signals are blocked.
-    fn discard_signals(&self, tree: &Tree) -> Result<(), VesselError> {
+    /// Runs `list`, and discards the pending signals that creating children has caused. All signals are blocked.
+    fn discard_signals(&self, mut list: List, tree: &Tree) -> Result<(), VesselError> {
         let mut set = u64::MAX;
         // In its deputy's place a job is sent signals meanwhile.
         if tree.ties.place.is_some() {
@@ -210,12 +212,11 @@ impl Vessel {
             set = all.fold(0, |set, number| set | 1 << (number - 1));
         }
         loop {
-            let mut list = List::new();
             let all = list.words(&[set]);
             let none = list.words(&[0, 0]);
             let arguments = args![all, 0, none, 8];
             let taken = list.attempt("dequeue a signal", libc::SYS_rt_sigtimedwait, arguments);
-            if self.run(&list)?.of(taken) < 0 {
+            if self.run(&std::mem::take(&mut list))?.of(taken) < 0 {
                 return Ok(());
             }
         }
@@ -264,16 +265,15 @@ impl Vessel {
         Ok(())
     }
 
-    /// Has the vessel set its own resource limits while it is still privileged.
-    fn set_limits(&self, image: &Image) -> Result<(), VesselError> {
+    /// Returns the calls by which the vessel sets its own resource limits while it is still privileged.
+    fn limits(image: &Image) -> List {
         let mut list = List::new();
         for (resource, limit) in image.limits.limits.iter().enumerate() {
             let address = list.words(&[limit.current.get(), limit.maximum.get()]);
-            let what = format!("set the resource limit {resource}");
+            let what = What::Argument("set the resource limit", 1);
             list.call(what, libc::SYS_prlimit64, args![0, resource, address, 0]);
         }
-        self.run(&list)?;
-        Ok(())
+        list
     }
 }
 

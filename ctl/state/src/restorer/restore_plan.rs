@@ -7,6 +7,7 @@ use crate::restorer::clone_flags;
 use crate::restorer::error::VesselError;
 use crate::restorer::fork_planner::model::Plan;
 use crate::restorer::plan;
+use std::cell::LazyCell;
 use std::collections::BTreeSet;
 
 /// How the processes of a tree are created.
@@ -47,7 +48,7 @@ impl RestorePlan {
 
     /// Returns the open file IDs of `SQPOLL` rings whose process gets its address space too late to create them.
     pub fn early_rings(&self, tree: &Tree) -> Vec<u32> {
-        let uses = tree.uses();
+        let uses = LazyCell::new(|| tree.uses());
         let is_early = |one: &&RingImage| {
             let first = uses.descriptors(one.id()).first();
             one.poller.is_some() && first.is_some_and(|first| self.apart.contains(&first.place))

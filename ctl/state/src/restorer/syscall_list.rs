@@ -7,6 +7,7 @@ use crate::restorer::abi::CHECK_SUCCESS;
 use crate::restorer::abi::SPAWN_PROCESS;
 use crate::restorer::abi::SPAWN_THREAD;
 use std::borrow::Cow;
+use zerocopy::IntoBytes;
 
 /// Size of an [`crate::restorer::abi::Entry`] in bytes.
 pub(crate) const ENTRY_SIZE: usize = size_of::<abi::Entry>();
@@ -63,6 +64,22 @@ macro_rules! args {
 }
 pub(crate) use args;
 
+/// What an entry does. It is formatted only for an error, because that costs as much as a system call.
+#[derive(Debug)]
+pub(crate) enum What {
+    Text(Cow<'static, str>),
+    /// A text, followed by the argument with this index.
+    Argument(&'static str, usize),
+    /// A verb, for the mapping whose address and length are the first two arguments.
+    Mapping(&'static str),
+}
+
+impl<T: Into<Cow<'static, str>>> From<T> for What {
+    fn from(text: T) -> Self {
+        Self::Text(text.into())
+    }
+}
+
 /// The condition on a call's result for the list to continue.
 #[derive(Debug, Clone, Copy)]
 enum Check {
@@ -76,7 +93,7 @@ struct Entry {
     number: u32,
     arguments: [Argument; 6],
     check: Check,
-    what: Cow<'static, str>,
+    what: What,
 }
 
 /// A sequence of system calls, with the data that they refer to.
@@ -105,8 +122,23 @@ impl List {
     }
 
     /// Returns the description of the entry at `index`.
-    pub(crate) fn what(&self, index: usize) -> &str {
-        self.entries.get(index).map_or("", |entry| &entry.what)
+    pub(crate) fn what(&self, index: usize) -> String {
+        let Some(entry) = self.entries.get(index) else {
+            return String::new();
+        };
+        let value = |index: usize| match entry.arguments.get(index) {
+            Some(Argument::Value(value)) => *value,
+            _ => 0,
+        };
+        match &entry.what {
+            What::Text(text) => text.to_string(),
+            What::Argument(text, index) => format!("{text} {}", value(*index)),
+            What::Mapping(verb) => format!(
+                "{verb} mapping {:x}-{:x}",
+                value(0),
+                value(0).saturating_add(value(1))
+            ),
+        }
     }
 
     /// Adds bytes that calls can refer to.
@@ -131,17 +163,10 @@ impl List {
 
     /// Adds 64-bit words.
     pub(crate) fn words(&mut self, words: &[u64]) -> Data {
-        let bytes: Vec<u8> = words.iter().flat_map(|word| word.to_le_bytes()).collect();
-        self.data(&bytes)
+        self.data(words.as_bytes())
     }
 
-    fn push(
-        &mut self,
-        what: Cow<'static, str>,
-        number: u32,
-        arguments: &[Argument],
-        check: Check,
-    ) -> Call {
+    fn push(&mut self, what: What, number: u32, arguments: &[Argument], check: Check) -> Call {
         let mut all = [Argument::Value(0); 6];
         for (to, from) in all.iter_mut().zip(arguments) {
             *to = *from;
@@ -158,7 +183,7 @@ impl List {
     /// Appends a system call that must succeed.
     pub(crate) fn call(
         &mut self,
-        what: impl Into<Cow<'static, str>>,
+        what: impl Into<What>,
         number: libc::c_long,
         arguments: &[Argument],
     ) -> Call {
@@ -168,7 +193,7 @@ impl List {
     /// Appends a system call that may fail.
     pub(crate) fn attempt(
         &mut self,
-        what: impl Into<Cow<'static, str>>,
+        what: impl Into<What>,
         number: libc::c_long,
         arguments: &[Argument],
     ) -> Call {
@@ -178,7 +203,7 @@ impl List {
     /// Appends a system call that must return `expected`.
     pub(crate) fn expect(
         &mut self,
-        what: impl Into<Cow<'static, str>>,
+        what: impl Into<What>,
         number: libc::c_long,
         arguments: &[Argument],
         expected: u64,
@@ -225,6 +250,9 @@ impl List {
     pub(crate) fn split(self) -> Vec<List> {
         const MAX_ENTRIES: usize = 16384;
         debug_assert!(self.data.is_empty());
+        if self.len() <= MAX_ENTRIES {
+            return vec![self];
+        }
         let mut pieces = vec![List::new()];
         for entry in self.entries {
             match pieces.last_mut().filter(|piece| piece.len() < MAX_ENTRIES) {
@@ -276,13 +304,9 @@ impl List {
                     *place = number;
                 }
             }
-            bytes.extend_from_slice(&entry.number.to_le_bytes());
-            bytes.extend_from_slice(&flags.to_le_bytes());
-            for number in numbers {
-                bytes.extend_from_slice(&number.to_le_bytes());
-            }
-            bytes.extend_from_slice(&expected.to_le_bytes());
-            bytes.extend_from_slice(&0u64.to_le_bytes());
+            bytes.extend_from_slice([entry.number, flags].as_bytes());
+            bytes.extend_from_slice(numbers.as_bytes());
+            bytes.extend_from_slice([expected, 0].as_bytes());
         }
         bytes.extend_from_slice(&self.data);
         bytes

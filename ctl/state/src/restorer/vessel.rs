@@ -44,7 +44,7 @@ pub(crate) struct Vessel {
     own_pid: u32,
     /// PIDs in nested namespaces.
     inner: Vec<InnerNumber>,
-    pidfd: OwnedFd,
+    pidfd: Arc<OwnedFd>,
     /// The thread that executes the lists.
     first: VesselThread,
     pub(super) threads: HashMap<u32, VesselThread>,
@@ -88,7 +88,7 @@ impl Vessel {
             pid,
             own_pid,
             inner,
-            pidfd,
+            pidfd: pidfd.into(),
             first: leader,
             threads: HashMap::from([(own_pid, leader)]),
             depth,
@@ -285,7 +285,10 @@ impl Vessel {
             tid => self.thread(tid),
         };
         let thread = thread.ok_or(VesselError::Incomplete(Kind::Thread))?;
-        let pidfd = process::thread_open(thread.host_tid);
+        let pidfd = match [thread, self.first].map(|one| one.host_tid) == [self.pid; 2] {
+            true => Ok(self.pidfd.clone()),
+            false => process::thread_open(thread.host_tid).map(Arc::new),
+        };
         let pidfd = pidfd.map_err(VesselError::agent("open a pidfd of a vessel thread"))?;
         Ok(Self {
             control: self.control.clone(),

@@ -38,7 +38,11 @@ pub fn read(path: impl AsRef<Path>) -> io::Result<Vec<u8>> {
 /// Reads a whole file as text. Names in it may be any bytes, so it is passed through [`escape`]: call
 /// [`names::unescape`] on a name before using it.
 pub fn read_to_string(path: impl AsRef<Path>) -> io::Result<String> {
-    Ok(escape(&read(path)?))
+    Ok(match String::from_utf8(read(path)?) {
+        Ok(text) if text.is_ascii() => text,
+        Ok(text) => escape(text.as_bytes()),
+        Err(error) => escape(error.as_bytes()),
+    })
 }
 
 /// Returns the value of the first line that starts with `key`, in the format of `status`, `fdinfo` and `meminfo`. The

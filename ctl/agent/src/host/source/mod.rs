@@ -72,7 +72,6 @@ use pmig_sys::kernel::PageTotals;
 use pmig_wire::inet::MovedAddress;
 use pmig_wire::inet::OUTSIDE;
 use pmig_wire::pages::PageRange;
-use std::collections::HashMap;
 use std::time::Duration;
 
 /// Pages are sent in batches of about this size, so that progress can be shown.
@@ -151,6 +150,14 @@ impl Source for HostSource {
         self.is_ordered = true;
     }
 
+    fn finish_preparing(&mut self) -> Result<(), Failure> {
+        let known = self
+            .departure
+            .iter_mut()
+            .try_for_each(ServiceDeparture::wait);
+        known.map_err(failure(FailureCode::SystemError))
+    }
+
     fn use_shelf(&mut self, page_store: PageStore) {
         self.page_store = Some(page_store);
     }
@@ -192,14 +199,7 @@ impl Source for HostSource {
         }
         let records = frozen.kernel.capture(frozen.session, &frozen.pids)?;
         let mut tree = own_tree(&records)?;
-        let clean = |one: &PrecopyProcess| {
-            let image = tree
-                .processes
-                .iter()
-                .find(|image| image.host_pid() == one.pid)?;
-            Some((one.pid, one.clean_pages(image)?))
-        };
-        let mut known: HashMap<_, _> = self.watched.iter().filter_map(clean).collect();
+        let mut known = rounds::clean_pages(&self.watched, &tree);
         tree.addresses = self.addresses.clone().unwrap_or_default();
         tree.services = self.services.clone();
         tree.services
@@ -373,6 +373,7 @@ impl Source for HostSource {
     }
 
     fn commit(mut self: Box<Self>) -> Result<Box<dyn Parked>, Failure> {
+        self.finish_preparing()?;
         if let Some(departure) = &self.departure {
             let hidden = departure.commit();
             hidden.map_err(failure(FailureCode::SystemError))?;

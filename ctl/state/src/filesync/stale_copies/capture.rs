@@ -17,6 +17,7 @@ use pmig_wire::copy::REMNANT_ROOT;
 use pmig_wire::file::open;
 use pmig_wire::file::File;
 use pmig_wire::file::FileKind;
+use std::cell::LazyCell;
 use std::collections::BTreeSet;
 use std::collections::HashSet;
 use std::ffi::CString;
@@ -89,7 +90,7 @@ pub(crate) fn follower(id: u32, path: Vec<u8>, status: &Status) -> OpenFile {
 /// copied trees, and the `followed` ones, which may be open only for reading at this moment.
 pub(crate) fn leave(tree: &mut Tree, followed: &BTreeSet<Vec<u8>>) {
     let left: Vec<StaleCopy> = {
-        let uses = tree.uses();
+        let uses = LazyCell::new(|| tree.uses());
         let could_change = |of: &&OpenFile| {
             of.is_writable()
                 || uses.is_mapped_for_writing(of.id())

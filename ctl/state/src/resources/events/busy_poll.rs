@@ -9,11 +9,12 @@ use pmig_sys::file;
 use pmig_sys::process;
 use pmig_wire::event::EpollPolling;
 use pmig_wire::file::FileKind;
+use std::cell::LazyCell;
 use std::os::fd::AsFd;
 
 /// Records the parameters of each epoll instance that has any set.
 pub(crate) fn describe(tree: &mut Tree, capture_mode: CaptureMode) -> Result<(), CaptureError> {
-    let uses = tree.uses();
+    let uses = LazyCell::new(|| tree.uses());
     let mut all = Vec::new();
     let is_set = |kind: FileKind| kind == FileKind::Epoll;
     for of in tree.files.iter().filter(|of| is_set(of.kind())) {

@@ -24,6 +24,7 @@ use pmig_wire::event::TIMERFD_ABSOLUTE;
 use pmig_wire::event::TIMERFD_CANCEL_ON_SET;
 use pmig_wire::file::FileKind;
 use pmig_wire::process::Clocks;
+use std::cell::LazyCell;
 use std::collections::HashMap;
 use std::fs;
 use std::os::fd::AsFd;
@@ -101,7 +102,7 @@ struct Found<'a> {
 
 impl<'a> Found<'a> {
     fn new(tree: &'a Tree, capture_mode: CaptureMode) -> Self {
-        let uses = tree.uses();
+        let uses = LazyCell::new(|| tree.uses());
         let mut inodes: HashMap<u64, Vec<(u32, Holder<'a>)>> = HashMap::new();
         for of in &tree.files {
             if let Some(holder) = uses.descriptors(of.id()).first() {
@@ -128,7 +129,7 @@ impl<'a> Found<'a> {
             FileKind::Timerfd,
             FileKind::Epoll,
         ];
-        let uses = self.tree.uses();
+        let uses = LazyCell::new(|| self.tree.uses());
         let waits = |of: &&OpenFile| kinds.contains(&of.kind());
         let first = |of: &'a OpenFile| Some((of, *uses.descriptors(of.id()).first()?));
         self.tree

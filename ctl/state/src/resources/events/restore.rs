@@ -21,6 +21,7 @@ use pmig_wire::event::EVENTFD_SEMAPHORE;
 use pmig_wire::event::TIMERFD_CANCEL_ON_SET;
 use pmig_wire::file::FileKind;
 use pmig_wire::record::Kind;
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::collections::HashMap;
 
@@ -250,7 +251,7 @@ impl<'a> EpollSets<'a> {
         if tree.epoll_entries.is_empty() {
             return all;
         }
-        let uses = tree.uses();
+        let uses = LazyCell::new(|| tree.uses());
         let mut sets: BTreeMap<u32, Vec<&EpollEntry>> = BTreeMap::new();
         for entry in &tree.epoll_entries {
             sets.entry(entry.file.get()).or_default().push(entry);

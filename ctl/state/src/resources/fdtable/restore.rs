@@ -12,6 +12,7 @@ use crate::restorer::error::VesselError;
 use crate::restorer::fdstore::FdStore;
 use crate::restorer::syscall_list::args;
 use crate::restorer::syscall_list::List;
+use crate::restorer::syscall_list::What;
 use crate::restorer::vessel::Vessel;
 use pmig_wire::file::DESCRIPTOR_CLOEXEC;
 
@@ -31,7 +32,7 @@ pub(crate) fn place(
             let flags = if cloexec { libc::O_CLOEXEC } else { 0 };
             let from = store.fd_of(descriptor.file.get())?;
             let fd = descriptor.fd.get();
-            let what = format!("install fd {fd}");
+            let what = What::Argument("install fd", 1);
             list.expect(what, libc::SYS_dup3, args![from, fd, flags], fd.into());
         }
         vessel.run(&list)?;

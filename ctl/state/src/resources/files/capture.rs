@@ -14,6 +14,7 @@ use pmig_sys::procfs;
 use pmig_sys::procfs::names;
 use pmig_wire::file::open;
 use pmig_wire::file::FileKind;
+use std::collections::BTreeMap;
 use std::collections::HashMap;
 use std::ffi::CString;
 use std::fs::File;
@@ -105,8 +106,8 @@ fn clear_unlinked(of: &mut OpenFile) {
 }
 
 /// Maps the file IDs of executables and of working and root directories to their procfs links, as (TID, link name).
-pub(crate) fn places(tree: &Tree) -> HashMap<u32, (u32, &'static str)> {
-    let mut places = HashMap::new();
+pub(crate) fn places(tree: &Tree) -> BTreeMap<u32, (u32, &'static str)> {
+    let mut places = BTreeMap::new();
     for image in &tree.processes {
         let executable = image.process.executable.get();
         places
@@ -125,7 +126,7 @@ pub(crate) fn places(tree: &Tree) -> HashMap<u32, (u32, &'static str)> {
 pub(crate) fn reach(
     tree: &Tree,
     uses: &Uses<'_>,
-    places: &HashMap<u32, (u32, &'static str)>,
+    places: &BTreeMap<u32, (u32, &'static str)>,
     of: &OpenFile,
 ) -> Result<Option<OwnedFd>, CaptureError> {
     if let Some(holder) = uses.descriptors(of.id()).first() {
@@ -150,7 +151,7 @@ pub(crate) fn reach(
 pub(crate) fn link(
     tree: &Tree,
     uses: &Uses<'_>,
-    places: &HashMap<u32, (u32, &'static str)>,
+    places: &BTreeMap<u32, (u32, &'static str)>,
     of: &OpenFile,
 ) -> Option<String> {
     let host_tid = |place: usize| tree.processes.get(place).map_or(0, Image::host_tid);

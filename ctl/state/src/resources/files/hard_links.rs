@@ -15,6 +15,7 @@ use pmig_sys::file::Status;
 use pmig_sys::procfs;
 use pmig_wire::file::open;
 use pmig_wire::file::FileKind;
+use std::cell::LazyCell;
 use std::collections::HashMap;
 use std::collections::HashSet;
 use std::collections::VecDeque;
@@ -37,7 +38,7 @@ const MAX_ENTRIES: usize = 100_000;
 /// refused.
 pub(crate) fn describe(tree: &mut Tree) {
     let (found, hidden) = {
-        let (uses, places) = (tree.uses(), files::capture::places(tree));
+        let (uses, places) = (LazyCell::new(|| tree.uses()), files::capture::places(tree));
         let kinds = [
             FileKind::Regular,
             FileKind::Directory,

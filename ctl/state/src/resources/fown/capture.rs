@@ -14,13 +14,14 @@ use pmig_wire::file::open;
 use pmig_wire::owner::FileOwner;
 use pmig_wire::owner::Owner;
 use pmig_wire::owner::OWNER_SEVERAL;
+use std::cell::LazyCell;
 use std::collections::HashMap;
 use std::os::fd::AsFd;
 
 /// Captures the owner of each open file that has one.
 pub(crate) fn describe(tree: &mut Tree, capture_mode: CaptureMode) -> Result<(), CaptureError> {
     let own = numbers(tree);
-    let uses = tree.uses();
+    let uses = LazyCell::new(|| tree.uses());
     let mut all = Vec::new();
     for of in tree.files.iter().filter(|of| of.has(open::OWNER)) {
         let descriptors = uses.descriptors(of.id());

@@ -13,6 +13,7 @@ use linux_raw_sys::general;
 use pmig_wire::file::open;
 use pmig_wire::owner::Owner;
 use pmig_wire::record::Kind;
+use std::cell::LazyCell;
 
 /// Sets all owners, as root. `node` returns the vessel at a process index, with its file descriptors installed.
 pub(crate) fn set<'a>(
@@ -21,7 +22,7 @@ pub(crate) fn set<'a>(
 ) -> Result<(), VesselError> {
     const F_SETSIG: i32 = general::F_SETSIG as i32;
     const F_SETOWN_EX: i32 = general::F_SETOWN_EX as i32;
-    let uses = tree.uses();
+    let uses = LazyCell::new(|| tree.uses());
     let signals = |of: &&file::OpenFile| of.has(open::OWNER) || of.has(open::ASYNC);
     for of in tree.files.iter().filter(signals) {
         let first = uses.descriptors(of.id()).first();

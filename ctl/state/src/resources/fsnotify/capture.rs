@@ -16,6 +16,7 @@ use pmig_sys::procfs;
 use pmig_sys::procfs::mountinfo;
 use pmig_sys::procfs::mountinfo::MountInfo;
 use pmig_wire::file::FileKind;
+use std::cell::LazyCell;
 use std::collections::BTreeSet;
 use std::collections::HashMap;
 use std::ffi::CString;
@@ -46,7 +47,7 @@ pub(crate) fn watchers<T>(
     read: impl Fn(&str) -> Option<T>,
 ) -> Result<Vec<Watcher<T>>, CaptureError> {
     let mut found = Vec::new();
-    let uses = tree.uses();
+    let uses = LazyCell::new(|| tree.uses());
     for of in tree.files.iter().filter(|of| of.kind() == kind) {
         let Some(holder) = uses.descriptors(of.id()).first() else {
             continue;

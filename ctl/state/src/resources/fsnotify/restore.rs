@@ -20,6 +20,7 @@ use pmig_wire::event::MARK_IGNORE;
 use pmig_wire::event::MARK_SURVIVES;
 use pmig_wire::file::FileKind;
 use pmig_wire::record::Kind;
+use std::cell::LazyCell;
 use std::collections::HashSet;
 use std::ffi::CString;
 use std::os::fd::AsFd;
@@ -71,7 +72,7 @@ pub(crate) fn watch<'a>(
     tree: &Tree,
     node: impl Fn(usize) -> Result<&'a Vessel, VesselError>,
 ) -> Result<(), VesselError> {
-    let uses = tree.uses();
+    let uses = LazyCell::new(|| tree.uses());
     let watches = |of: &&OpenFile| matches!(of.kind(), FileKind::Inotify | FileKind::Fanotify);
     for of in tree.files.iter().filter(watches) {
         let first = uses.descriptors(of.id()).first();

@@ -25,7 +25,8 @@ use pmig_wire::pages::ContentHeader;
 use pmig_wire::pages::CONTENT_MAGIC;
 use pmig_wire::pages::HOLE_MAGIC;
 use pmig_wire::PAGE_SIZE;
-use std::collections::HashMap;
+use std::cell::LazyCell;
+use std::collections::BTreeMap;
 use std::collections::HashSet;
 use std::ffi::CString;
 use std::fs::File;
@@ -154,7 +155,7 @@ pub fn send_end(to: &mut dyn Write) -> std::io::Result<()> {
 pub(crate) fn describe(tree: &mut Tree, capture_mode: CaptureMode) -> Result<(), CaptureError> {
     let mut all = Vec::new();
     {
-        let (uses, places) = (tree.uses(), files::capture::places(tree));
+        let (uses, places) = (LazyCell::new(|| tree.uses()), files::capture::places(tree));
         for group in tree.made() {
             let Some((of, link)) = link_of(tree, &uses, &places, &group) else {
                 continue;
@@ -222,7 +223,7 @@ fn has_hung_up(uses: &Uses<'_>, group: &[&OpenFile]) -> Result<bool, CaptureErro
 pub(crate) fn link_of<'a>(
     tree: &Tree,
     uses: &Uses<'_>,
-    places: &HashMap<u32, (u32, &'static str)>,
+    places: &BTreeMap<u32, (u32, &'static str)>,
     group: &[&'a OpenFile],
 ) -> Option<(&'a OpenFile, String)> {
     let mut all = group.iter();
@@ -269,7 +270,7 @@ pub(crate) fn travelling<'a>(tree: &'a Tree, uses: &Uses<'_>) -> Vec<&'a OpenFil
 
 /// See [`crate::capture::contents`].
 pub(crate) fn contents(tree: &Tree) -> Result<Vec<Content>, CaptureError> {
-    let (uses, places) = (tree.uses(), files::capture::places(tree));
+    let (uses, places) = (LazyCell::new(|| tree.uses()), files::capture::places(tree));
     let mut contents = Vec::new();
     for of in travelling(tree, &uses) {
         if let Some(link) = files::capture::link(tree, &uses, &places, of) {

@@ -15,12 +15,13 @@ use pmig_sys::procfs;
 use pmig_wire::file::FileKind;
 use pmig_wire::mm::vma;
 use pmig_wire::PAGE_SIZE;
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::fs::File;
 
 /// Creates all objects. Open files with the same inode are one object.
 pub(crate) fn make(restorer: &FileRestorer<'_>) -> Result<(), VesselError> {
-    let uses = restorer.tree.uses();
+    let uses = LazyCell::new(|| restorer.tree.uses());
     let is_anonymous = |of: &&OpenFile| {
         let mut views = uses.vmas(of.id()).iter();
         of.kind() == FileKind::Memfd

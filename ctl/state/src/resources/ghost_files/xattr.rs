@@ -13,13 +13,14 @@ use pmig_sys::procfs::names;
 use pmig_sys::xattr;
 use pmig_wire::copy::MAX_ATTRIBUTE;
 use pmig_wire::file::FileKind;
+use std::cell::LazyCell;
 use std::ffi::CString;
 
 /// Reads the extended attributes of all ghost files and offered files. In a survey, files may disappear meanwhile.
 pub(crate) fn describe(tree: &mut Tree, capture_mode: CaptureMode) -> Result<(), CaptureError> {
     let mut all = Vec::new();
     {
-        let (uses, places) = (tree.uses(), files::capture::places(tree));
+        let (uses, places) = (LazyCell::new(|| tree.uses()), files::capture::places(tree));
         let mut groups = tree.made();
         groups.extend(tree.offered().into_iter().map(|offer| {
             // The `Contents` record names this open file.

@@ -34,6 +34,7 @@ use pmig_wire::inet::FIRST_WAITING;
 use pmig_wire::inet::OUTSIDE;
 use pmig_wire::inet::TCP;
 use pmig_wire::namespace::DEVICE_CLOSED;
+use std::cell::LazyCell;
 use std::collections::HashMap;
 use std::collections::HashSet;
 use std::fs;
@@ -51,7 +52,7 @@ pub(crate) fn describe(tree: &mut Tree, capture_mode: CaptureMode) -> Result<(),
     }
     let mut found: HashMap<u32, Vec<OptionValue>> = HashMap::new();
     {
-        let uses = tree.uses();
+        let uses = LazyCell::new(|| tree.uses());
         let mut defaults = DefaultOptions::default();
         for end in tree
             .inet_sockets

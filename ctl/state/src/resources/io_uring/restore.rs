@@ -45,6 +45,7 @@ use pmig_wire::ring::RingSlot;
 use pmig_wire::ring::GROUP_INCREMENTAL;
 use pmig_wire::ring::GROUP_MAPPED;
 use pmig_wire::ring::SLOT_BUFFER;
+use std::cell::LazyCell;
 use std::ops::Range;
 
 /// Opcodes of `io_uring_register` (include/uapi/linux/io_uring.h).
@@ -213,7 +214,7 @@ pub(crate) fn make_bound(
     if wanted.peek().is_none() {
         return Ok(());
     }
-    let uses = tree.uses();
+    let uses = LazyCell::new(|| tree.uses());
     let is_own = |one: &&RingImage| {
         let first = uses.descriptors(one.id()).first();
         first.is_some_and(|first| first.place == place)

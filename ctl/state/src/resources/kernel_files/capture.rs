@@ -23,6 +23,7 @@ use pmig_wire::kernel_file::KernelFile;
 use pmig_wire::kernel_file::Subject;
 use pmig_wire::kernel_file::KERNEL_FILE_AT_END;
 use pmig_wire::kernel_file::KERNEL_FILE_HALF_READ;
+use std::cell::LazyCell;
 use std::collections::HashSet;
 use std::ffi::CString;
 use std::fs::File;
@@ -34,7 +35,7 @@ use std::os::unix::fs::MetadataExt;
 pub(crate) fn describe(tree: &mut Tree, capture_mode: CaptureMode) -> Result<(), CaptureError> {
     let threads = tree.processes.iter().flat_map(|image| &image.threads);
     let alive: HashSet<u32> = threads.map(|one| one.tid()).collect();
-    let uses = tree.uses();
+    let uses = LazyCell::new(|| tree.uses());
     let mut all = Vec::new();
     let is_kernels = |of: &&OpenFile| of.kind() == FileKind::Kernel;
     for of in tree.files.iter().filter(is_kernels) {

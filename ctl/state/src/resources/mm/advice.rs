@@ -3,6 +3,7 @@
 
 use crate::restorer::syscall_list::args;
 use crate::restorer::syscall_list::List;
+use crate::restorer::syscall_list::What;
 use libc::MADV_MERGEABLE;
 use pmig_core::vma::advice;
 use pmig_wire::mm::Vma;
@@ -18,7 +19,7 @@ pub(crate) fn name(one: &Vma) -> String {
 /// Appends the `madvise` calls that must precede the contents.
 pub(crate) fn advise(list: &mut List, one: &Vma) {
     for advice in advice(one.flags.get()).filter(|advice| *advice != MADV_MERGEABLE) {
-        let what = format!("madvise {}", name(one));
+        let what = What::Mapping("madvise");
         list.call(
             what,
             libc::SYS_madvise,

@@ -15,6 +15,7 @@ use crate::restorer::error::VesselError;
 use crate::restorer::fdstore::FdStore;
 use crate::restorer::syscall_list::args;
 use crate::restorer::syscall_list::List;
+use crate::restorer::syscall_list::What;
 use crate::restorer::vessel::Vessel;
 use libc::MADV_MERGEABLE;
 use libc::MADV_UNMERGEABLE;
@@ -81,36 +82,28 @@ pub(crate) fn map(list: &mut List, one: &Vma, file: Option<u32>) -> Result<(), V
     let offset = file.map_or(0, |_| one.offset.get());
     let (start, size) = (one.start.get(), length(one));
     let arguments = args![start, size, at_first, flags, descriptor, offset];
-    let what = format!("map {}", name(one));
+    let what = What::Mapping("map");
     list.expect(what, libc::SYS_mmap, arguments, start);
     if prot != at_first {
-        let what = format!("protect {}", name(one));
+        let what = What::Mapping("protect");
         list.call(what, libc::SYS_mprotect, args![start, size, prot]);
     }
     advise(list, one);
     Ok(())
 }
 
-/// Maps the vDSO unless it was inherited. This must come first: the address is only a hint, which the kernel honours
-/// while nothing is mapped nearby.
-pub(crate) fn map_vdso(
-    vessel: &Vessel,
-    image: &Image,
-    parent: Option<&Image>,
-) -> Result<(), VesselError> {
+/// Appends the call that maps the vDSO unless it was inherited. This must come first: the address is only a hint, which
+/// the kernel honours while nothing is mapped nearby.
+fn map_vdso(list: &mut List, image: &Image, parent: Option<&Image>) {
     const ARCH_MAP_VDSO_64: u64 = 0x2003;
     let start = image.memory.vvar_start.get();
-    if start == 0 || parent.is_some_and(|parent| has_same_vdso(image, parent)) {
-        return Ok(());
+    if start != 0 && !parent.is_some_and(|parent| has_same_vdso(image, parent)) {
+        list.call(
+            "map the vdso",
+            libc::SYS_arch_prctl,
+            args![ARCH_MAP_VDSO_64, start],
+        );
     }
-    let mut list = List::new();
-    list.call(
-        "map the vdso",
-        libc::SYS_arch_prctl,
-        args![ARCH_MAP_VDSO_64, start],
-    );
-    vessel.run(&list)?;
-    Ok(())
 }
 
 fn has_same_vdso(image: &Image, other: &Image) -> bool {
@@ -187,11 +180,12 @@ pub(crate) fn map_all(
     sysv::restore::attach(vessel, image, &store.segments)
 }
 
-/// Sets the `mm_struct` boundaries, the auxiliary vector and the executable with `PR_SET_MM_MAP`. `executable` is an fd
-/// of the vessel.
+/// Sets the `mm_struct` boundaries, the auxiliary vector and the executable with `PR_SET_MM_MAP`, and maps the vDSO.
+/// `executable` is an fd of the vessel.
 pub(crate) fn set_boundaries(
     vessel: &Vessel,
     image: &Image,
+    parent: Option<&Image>,
     executable: Option<u32>,
 ) -> Result<(), VesselError> {
     const PR_SET_MM: u64 = libc::PR_SET_MM as u64;
@@ -224,6 +218,7 @@ pub(crate) fn set_boundaries(
         libc::SYS_prctl,
         arguments,
     );
+    map_vdso(&mut list, image, parent);
     if size != 0 {
         let address = list.address_of(auxv, vessel.list_address());
         list.set_word(map, 88, address);
@@ -238,6 +233,13 @@ const PR_SET_MEMORY_MERGE: u64 = libc::PR_SET_MEMORY_MERGE as u64;
 
 /// Restores the transparent huge page setting, which must precede the contents.
 pub(crate) fn choose(vessel: &Vessel, image: &Image) -> Result<(), VesselError> {
+    let mut list = List::new();
+    set_thp(&mut list, image);
+    vessel.run(&list).map(drop)
+}
+
+/// Appends the call of [`choose`].
+pub(crate) fn set_thp(list: &mut List, image: &Image) {
     const PR_THP_DISABLE_EXCEPT_ADVISED: u64 = 2;
     let settings = image.memory.settings.get();
     // Children inherit the setting, so it is always set.
@@ -248,8 +250,7 @@ pub(crate) fn choose(vessel: &Vessel, image: &Image) -> Result<(), VesselError> 
         _ => (1, PR_THP_DISABLE_EXCEPT_ADVISED),
     };
     let arguments = args![PR_SET_THP_DISABLE, disable, how, 0, 0];
-    vessel.call("set PR_SET_THP_DISABLE", libc::SYS_prctl, arguments)?;
-    Ok(())
+    list.call("set PR_SET_THP_DISABLE", libc::SYS_prctl, arguments);
 }
 
 /// Disables transparent huge pages until [`choose`].
@@ -298,7 +299,7 @@ fn merge(list: &mut List, image: &Image) {
             false if all => MADV_UNMERGEABLE,
             false => continue,
         };
-        let what = format!("madvise {}", name(one));
+        let what = What::Mapping("madvise");
         let arguments = args![one.start.get(), length(one), advice];
         list.call(what, libc::SYS_madvise, arguments);
     }
@@ -322,7 +323,7 @@ pub(crate) fn finish(list: &mut List, image: &Image) {
         if is_private_huge(one) {
             let prot = to_mmap(one.flags.get()).map_or(0, |mapping| mapping.prot);
             if prot & (PROT_READ | PROT_WRITE) != (PROT_READ | PROT_WRITE) {
-                let what = format!("protect {}", name(one));
+                let what = What::Mapping("protect");
                 list.call(what, libc::SYS_mprotect, args![start, size, prot]);
             }
         }
@@ -336,7 +337,7 @@ pub(crate) fn finish(list: &mut List, image: &Image) {
         } else {
             0
         };
-        let what = format!("lock {}", name(one));
+        let what = What::Mapping("lock");
         let arguments = args![one.start.get(), length(one), how];
         // As for the program itself, a page that cannot be faulted in is not an error.
         let is_touchable = has(one, vma::READ | vma::WRITE | vma::EXEC)
@@ -389,7 +390,7 @@ pub(crate) fn seal(list: &mut List, image: &Image) {
         .iter()
         .filter(|one| has(one, vma::SEALED) && !has(one, vma::SPECIAL))
     {
-        let what = format!("seal {}", name(one));
+        let what = What::Mapping("seal");
         list.call(what, SYS_MSEAL, args![one.start.get(), length(one), 0]);
     }
     let settings = image.memory.settings.get();

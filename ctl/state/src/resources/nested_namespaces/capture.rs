@@ -21,6 +21,7 @@ use pmig_sys::procfs::mountinfo;
 use pmig_sys::procfs::mountinfo::MountInfo;
 use pmig_wire::file::FileKind;
 use pmig_wire::mount::MountSource;
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::ffi::CString;
@@ -197,7 +198,7 @@ fn other_names(
     (theirs, own): (&[MountInfo], &[MountInfo]),
     first: u32,
 ) -> Vec<(u32, Vec<u8>, bool)> {
-    let (uses, places) = (tree.uses(), files::capture::places(tree));
+    let (uses, places) = (LazyCell::new(|| tree.uses()), files::capture::places(tree));
     let status = |path: &[u8]| -> Option<Status> {
         let path = [procfs::path::root(first).as_bytes(), path].concat();
         file::status_of_path(&CString::new(path).ok()?, false).ok()

@@ -14,13 +14,14 @@ use pmig_wire::pidfd::Target;
 use pmig_wire::pidfd::PIDFD_AUTOKILL;
 use pmig_wire::pidfd::PIDFD_CORE_DUMP;
 use pmig_wire::pidfd::PIDFD_THREAD;
+use std::cell::LazyCell;
 use std::collections::HashMap;
 use std::os::fd::AsFd;
 
 /// Captures the pidfds.
 pub(crate) fn describe(tree: &mut Tree, capture_mode: CaptureMode) -> Result<(), CaptureError> {
     let own = numbers(tree);
-    let uses = tree.uses();
+    let uses = LazyCell::new(|| tree.uses());
     let mut all = Vec::new();
     for of in &tree.files {
         let holder = uses.descriptors(of.id()).first();

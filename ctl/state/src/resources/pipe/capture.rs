@@ -11,6 +11,7 @@ use pmig_sys::process;
 use pmig_sys::procfs;
 use pmig_wire::file::open;
 use pmig_wire::file::FileKind;
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::fs::OpenOptions;
 use std::os::fd::AsFd;
@@ -25,7 +26,7 @@ const PIECE: usize = 32 * 1024;
 pub(crate) fn contents(tree: &mut Tree) -> Result<(), CaptureError> {
     // One read end for each pipe. The data of a pipe without one can never be read, so it is dropped.
     let mut readers: BTreeMap<u64, (u32, u32)> = BTreeMap::new();
-    let uses = tree.uses();
+    let uses = LazyCell::new(|| tree.uses());
     for of in &tree.files {
         let is_reader = of.kind() == FileKind::Pipe && of.has(open::READ);
         if let Some(holder) = uses.descriptors(of.id()).first().filter(|_| is_reader) {
@@ -49,7 +50,7 @@ pub(crate) fn contents(tree: &mut Tree) -> Result<(), CaptureError> {
 fn named(tree: &mut Tree) -> Result<(), CaptureError> {
     let mut all = Vec::new();
     {
-        let uses = tree.uses();
+        let uses = LazyCell::new(|| tree.uses());
         for group in tree.made() {
             let Some(first) = group.first().filter(|of| of.kind() == FileKind::Fifo) else {
                 continue;

@@ -15,6 +15,7 @@ use pmig_wire::inet::MAX_OPTION;
 use pmig_wire::inet::MPTCP;
 use pmig_wire::netlink_socket;
 use pmig_wire::packet;
+use std::cell::LazyCell;
 use std::collections::HashMap;
 use std::io::ErrorKind;
 use std::os::fd::AsFd;
@@ -36,7 +37,7 @@ pub(crate) fn unknown(
     tree: &Tree,
     capture_mode: CaptureMode,
 ) -> Result<Vec<(&OpenFile, OwnedFd)>, CaptureError> {
-    let uses = tree.uses();
+    let uses = LazyCell::new(|| tree.uses());
     let mut found = Vec::new();
     let sockets = tree.files.iter().filter(|of| of.kind() == FileKind::Socket);
     for of in sockets.filter(|of| !tree.knows_socket(of.id())) {

@@ -9,6 +9,7 @@ use pmig_sys::process;
 use pmig_wire::log::LogService;
 use pmig_wire::log::LogSocket;
 use pmig_wire::unix::property;
+use std::cell::LazyCell;
 use std::os::fd::AsRawFd;
 use std::path::Path;
 
@@ -27,7 +28,7 @@ fn service(path: &Path, kind: u32) -> Option<LogService> {
 
 /// Records the log sockets. One that a running process has closed meanwhile is skipped.
 pub(crate) fn describe(tree: &mut Tree) {
-    let uses = tree.uses();
+    let uses = LazyCell::new(|| tree.uses());
     let outside = tree.unix_sockets.iter();
     let outside = outside.filter(|end| end.has(property::PEER_OUTSIDE));
     let find = |end: &UnixSocketImage| {

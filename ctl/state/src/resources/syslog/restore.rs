@@ -12,6 +12,7 @@ use crate::restorer::syscall_list::List;
 use pmig_core::obstacle::destination;
 use pmig_wire::log::LogService;
 use pmig_wire::log::LogSocket;
+use std::cell::LazyCell;
 use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::FileTypeExt;
@@ -33,7 +34,7 @@ pub(crate) fn check(tree: &Tree, report: &mut Report) {
 /// Returns the header of a journal stream: identifier, unit, priority, whether lines may have a level prefix, and
 /// whether to forward to syslog, kmsg and the console (sd_journal_stream_fd(3)).
 fn stream_header(tree: &Tree, own: &LogSocket) -> String {
-    let uses = tree.uses();
+    let uses = LazyCell::new(|| tree.uses());
     let holder = uses.descriptors(own.file.get()).first();
     let image = holder.and_then(|holder| tree.processes.get(holder.place));
     let name = image.and_then(|image| image.threads.first());

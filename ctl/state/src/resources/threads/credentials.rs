@@ -64,14 +64,18 @@ pub(crate) fn become_user(list: &mut List, own: &ThreadCredentials, all: u64, bo
         libc::SYS_setresgid,
         args![real, effective, saved],
     );
-    list.expect_after("set the fsgid", libc::SYS_setfsgid, one.fsgid.get());
+    if one.fsgid != one.egid {
+        list.expect_after("set the fsgid", libc::SYS_setfsgid, one.fsgid.get());
+    }
     let (real, effective, saved) = (one.uid.get(), one.euid.get(), one.suid.get());
     list.call(
         "set the UIDs",
         libc::SYS_setresuid,
         args![real, effective, saved],
     );
-    list.expect_after("set the fsuid", libc::SYS_setfsuid, one.fsuid.get());
+    if one.fsuid != one.euid {
+        list.expect_after("set the fsuid", libc::SYS_setfsuid, one.fsuid.get());
+    }
 
     // Inheritable before bounding: outside the bounding set nothing can be added to it.
     let (inheritable, permitted) = (one.inheritable.get(), one.permitted.get());
@@ -99,7 +103,7 @@ pub(crate) fn become_user(list: &mut List, own: &ThreadCredentials, all: u64, bo
 }
 
 fn numbers(set: u64) -> impl Iterator<Item = u64> {
-    (0..64).filter(move |number| set >> number & 1 == 1)
+    (0..u64::from(u64::BITS - set.leading_zeros())).filter(move |number| set >> number & 1 == 1)
 }
 
 impl List {

@@ -24,6 +24,7 @@ use pmig_wire::tun::TUN_EVERYWHERE;
 use pmig_wire::tun::TUN_INSIDE;
 use pmig_wire::tun::TUN_ODD;
 use pmig_wire::tun::TUN_STAYS;
+use std::cell::LazyCell;
 use std::fs::File;
 use std::os::fd::AsFd;
 use std::os::fd::BorrowedFd;
@@ -41,7 +42,7 @@ const SUPPORTED_FLAGS: u32 = if_tun::IFF_TUN
 
 /// Captures the open TUN/TAP files. The tree's network namespace must already be captured.
 pub(crate) fn describe(tree: &mut Tree, capture_mode: CaptureMode) -> Result<(), CaptureError> {
-    let uses = tree.uses();
+    let uses = LazyCell::new(|| tree.uses());
     let own = tree.first().map_or(0, |first| first.namespaces.net.get());
     let mut all = Vec::new();
     for of in tree.files.iter().filter(|of| of.kind() == FileKind::Tun) {

@@ -14,6 +14,7 @@ use pmig_sys::net;
 use pmig_sys::process;
 use pmig_sys::procfs;
 use pmig_wire::unix::property;
+use std::cell::LazyCell;
 use std::fs;
 use std::fs::File;
 use std::fs::Metadata;
@@ -33,7 +34,7 @@ pub(crate) fn describe(tree: &mut Tree) {
     if ends.is_empty() {
         return;
     }
-    let uses = tree.uses();
+    let uses = LazyCell::new(|| tree.uses());
     let places = ends.into_iter();
     let places = places.filter_map(|end| Some((end.id(), locate(tree, &uses, end)?)));
     tree.socket_states.places = places.collect();

@@ -16,6 +16,7 @@ use pmig_sys::kernel::Kernel;
 use pmig_sys::process;
 use pmig_wire::file::open;
 use pmig_wire::file::Descriptor;
+use std::cell::LazyCell;
 use std::collections::HashMap;
 use std::os::fd::AsFd;
 use std::os::fd::AsRawFd;
@@ -37,7 +38,7 @@ pub fn borrow_in_flight(
     if wanted.is_empty() {
         return Ok(());
     }
-    let uses = tree.uses();
+    let uses = LazyCell::new(|| tree.uses());
     let mut found: HashMap<u32, Arc<OwnedFd>> = HashMap::new();
     // An in-flight socket must precede the files queued in it; the module assigns IDs in discovery order.
     wanted.sort_by_key(|one| one.carrier);

@@ -23,6 +23,7 @@ use pmig_wire::record::Kind;
 use pmig_wire::unix::message;
 use pmig_wire::unix::property;
 use pmig_wire::unix::DATAGRAM;
+use std::cell::LazyCell;
 use std::collections::HashMap;
 use std::collections::HashSet;
 
@@ -72,7 +73,7 @@ pub(crate) fn one_sided(tree: &Tree) -> Vec<u32> {
     let mut all: Vec<u32> = all.map(UnixSocketImage::id).collect();
     if !tree.socket_states.pending.is_empty() {
         // The module sets `SO_PEERCRED` of a pending connection through a descriptor of its client or its listener.
-        let uses = tree.uses();
+        let uses = LazyCell::new(|| tree.uses());
         let is_closed = |id: u32| uses.descriptors(id).is_empty();
         let pending = tree.socket_states.pending.iter();
         all.extend(pending.filter_map(|(id, listener)| {

@@ -25,6 +25,8 @@ use pmig_wire::file::FileKind;
 use pmig_wire::mm::vma;
 use pmig_wire::mm::Vma;
 use pmig_wire::pages::PageRange;
+use std::cell::LazyCell;
+use std::collections::HashMap;
 use std::ffi::CString;
 use std::fs;
 use std::io;
@@ -39,7 +41,7 @@ const SPLIT_AT_ONCE: u64 = 32 << 20;
 /// for `O_DIRECT` reads (fs/nfs/direct.c, for example). Block devices pin the pages instead, which the module detects
 /// when it sends them.
 pub fn has_untracked_writes(tree: &Tree) -> bool {
-    let (uses, places) = (tree.uses(), files::capture::places(tree));
+    let (uses, places) = (LazyCell::new(|| tree.uses()), files::capture::places(tree));
     let is_local = |of: &OpenFile| {
         let path = CString::new(files::capture::link(tree, &uses, &places, of)?).ok()?;
         Some(!manifest::is_elsewhere(&path))
@@ -227,6 +229,7 @@ impl PrecopyProcess {
 
     /// Returns the sent pages of the frozen process that are still clean.
     fn unchanged(&self) -> io::Result<Vec<Range<u64>>> {
+        dirty_tracking::ensure_reliable(self.pid)?;
         self.unchanged_in(&ranges::join(mappings(self.pid)?))
     }
 
@@ -236,12 +239,16 @@ impl PrecopyProcess {
         let Some(log) = &self.log else {
             return Ok(Vec::new());
         };
-        dirty_tracking::ensure_reliable(self.pid)?;
         log.unchanged(&ranges::intersect(&self.sent, mappings))
     }
 
     /// Returns the valid pages of the frozen process, whose capture is `image`; `None` if there are none.
     pub fn clean_pages(&self, image: &Image) -> Option<CleanPages> {
+        dirty_tracking::ensure_reliable(self.pid).ok()?;
+        self.clean_by_log(image)
+    }
+
+    fn clean_by_log(&self, image: &Image) -> Option<CleanPages> {
         let is_anonymous = |one: &&Vma| {
             one.flags.get() & (vma::SHARED | vma::FILE | vma::SPECIAL | vma::HUGETLB) == 0
         };
@@ -293,6 +300,32 @@ impl Drop for PrecopyProcess {
     fn drop(&mut self) {
         self.undo();
     }
+}
+
+/// Returns the valid pages of the frozen processes in `tree`, by host PID.
+pub fn clean_pages(all: &[PrecopyProcess], tree: &Tree) -> HashMap<u32, CleanPages> {
+    let clears_refs = tree.files.iter().any(|of| of.path.ends_with(b"clear_refs"));
+    let clean = |one: &PrecopyProcess| {
+        let image = tree
+            .processes
+            .iter()
+            .find(|image| image.host_pid() == one.pid)?;
+        // Otherwise the capture proves that the log is reliable, without a walk of procfs.
+        let is_doubtful = clears_refs
+            || image
+                .vmas
+                .iter()
+                .any(|vma| vma.flags.get() & vma::MERGEABLE != 0);
+        Some((
+            one.pid,
+            if is_doubtful {
+                one.clean_pages(image)?
+            } else {
+                one.clean_by_log(image)?
+            },
+        ))
+    };
+    all.iter().filter_map(clean).collect()
 }
 
 /// Ends a log in another thread, so that a frozen process does not wait for it.
