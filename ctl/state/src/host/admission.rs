@@ -18,6 +18,7 @@ use pmig_wire::process::Namespaces;
 use pmig_wire::process::Process;
 use pmig_wire::record::Kind;
 use pmig_wire::record::Reader;
+use std::cell::LazyCell;
 use std::collections::HashMap;
 use std::collections::HashSet;
 use std::fs;
@@ -81,13 +82,16 @@ pub fn of_records(records: &[u8], members: &Members, is_frozen: bool) -> Vec<Fou
 }
 
 fn find_obstacles(records: &[u8], members: &Members, context: &Context<'_>) -> Vec<Found> {
-    let names = Names::of(records);
+    let names = LazyCell::new(|| Names::of(records));
     let mut found = Vec::new();
     admission::records(
         &Reader::new(records),
         context,
         &mut |pid, obstacle, object| {
-            let thing = names.of_object(pid, object);
+            let thing = match object {
+                Object::Process => None,
+                object => names.of_object(pid, object),
+            };
             found.push(match (thing, members.name(pid)) {
                 (Some(thing), Some(process)) => {
                     Found::new(obstacle, format!("{thing} of {process}"))

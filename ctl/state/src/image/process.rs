@@ -29,6 +29,7 @@ use pmig_wire::thread::Thread;
 use pmig_wire::timer::IntervalTimer;
 use pmig_wire::timer::PosixTimer;
 use pmig_wire::usage::ProcessUsage;
+use std::collections::HashSet;
 use std::ops::Range;
 use zerocopy::FromZeros;
 
@@ -90,6 +91,10 @@ pub struct Image {
 }
 
 impl Image {
+    pub(crate) fn tids(&self) -> HashSet<u32> {
+        self.threads.iter().map(ThreadImage::tid).collect()
+    }
+
     /// Returns the fsuid and fsgid of the leader.
     pub fn file_user(&self) -> (u32, u32) {
         let leader = self.threads.first();

@@ -19,8 +19,8 @@ use std::os::fd::AsFd;
 use crate::image::ranges::join;
 use crate::image::ranges::wire;
 
-/// Regions per `PAGEMAP_SCAN` call; few mappings have more.
-const REGIONS: usize = 256;
+/// Regions per `PAGEMAP_SCAN` call; few mappings have more, and both sides clear that many for each call.
+const REGIONS: usize = 64;
 /// Scanning this many bytes costs more than another call.
 const SKIPPED: u64 = 512 << 10;
 /// VMA flags of mappings whose contents the kernel or a device provides.

@@ -60,13 +60,24 @@ pub(crate) fn directories(
     if Opener::of(image) != Opener::Root {
         opener::set_supplementary_groups(vessel, image)?;
     }
+    // It goes with the first other call.
+    let mut list = List::new();
+    list.call("set the umask", libc::SYS_umask, args![own.umask]);
     let file = |id: u32| tree.file(id).filter(|of| !of.path.is_empty());
     if let Some(of) = file(own.working) {
         let what = format!("chdir to {}", of.display());
         let path = tree.path_for(image, of);
         match of.is_made() {
             true => removed_directories::chdir_to(vessel, what, store.fd_of(of.id())?)?,
-            false => go(vessel, tree, what, libc::SYS_chdir, path, Opener::of(image))?,
+            false => go(
+                vessel,
+                &mut list,
+                tree,
+                what,
+                libc::SYS_chdir,
+                path,
+                Opener::of(image),
+            )?,
         }
     }
     if let Some(of) = file(own.root).filter(|of| of.path != b"/") {
@@ -74,17 +85,24 @@ pub(crate) fn directories(
         let path = tree.path_for(image, of);
         match of.is_made() {
             true => removed_directories::chroot_to(vessel, what, store.fd_of(of.id())?)?,
-            false => go(vessel, tree, what, libc::SYS_chroot, path, Opener::Root)?,
+            false => go(
+                vessel,
+                &mut list,
+                tree,
+                what,
+                libc::SYS_chroot,
+                path,
+                Opener::Root,
+            )?,
         }
     }
-    let mut list = List::new();
-    list.call("set the umask", libc::SYS_umask, args![own.umask]);
     vessel.run(&list)?;
     Ok(())
 }
 
 fn go(
     vessel: &Vessel,
+    before: &mut List,
     tree: &Tree,
     what: String,
     number: libc::c_long,
@@ -92,7 +110,7 @@ fn go(
     mut opener: Opener,
 ) -> Result<(), VesselError> {
     loop {
-        let mut list = List::new();
+        let mut list = std::mem::take(before);
         let path = list.path(path);
         opener.begin(&mut list);
         let call = list.attempt(what.clone(), number, args![path]);

@@ -49,7 +49,10 @@ pub(crate) fn apart(tree: &Tree) -> Result<(), ImageError> {
 }
 
 fn threads(tree: &Tree, image: &Image, first: &HashSet<(usize, u32)>) -> Result<(), ImageError> {
-    let mut threads: HashSet<u32> = image.threads.iter().map(|one| one.tid()).collect();
+    if image.apart.is_empty() {
+        return Ok(());
+    }
+    let mut threads = image.tids();
     for one in &image.apart {
         let own = &one.apart;
         let tid = own.tid.get();

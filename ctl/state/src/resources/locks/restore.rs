@@ -24,6 +24,9 @@ pub(crate) fn take(
     tree: &Tree,
     table: &FdTableView<'_>,
 ) -> Result<(), VesselError> {
+    if table.locks.is_empty() {
+        return Ok(());
+    }
     let mut numbers: HashMap<u32, u32> = HashMap::new();
     for one in table.descriptors {
         numbers.entry(one.file.get()).or_insert(one.fd.get());

@@ -17,7 +17,7 @@ use pmig_wire::mm::KEY_COUNT;
 use pmig_wire::pages::PageRange;
 use pmig_wire::record::Kind;
 use pmig_wire::PAGE_SIZE;
-use std::collections::HashSet;
+use std::cell::LazyCell;
 use std::ops::Range;
 
 /// Maximum size of the auxiliary vector (`AT_VECTOR_SIZE`, with headroom).
@@ -132,7 +132,7 @@ pub(crate) fn keys(image: &Image) -> Result<(), ImageError> {
 
 /// Checks that each NUMA policy is valid and belongs to a thread or a whole mapping.
 pub(crate) fn policies(image: &Image) -> Result<(), ImageError> {
-    let tids: HashSet<u32> = image.threads.iter().map(|one| one.tid()).collect();
+    let tids = LazyCell::new(|| image.tids());
     let mut last = None;
     for one in &image.policies {
         let policy = &one.policy;

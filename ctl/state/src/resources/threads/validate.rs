@@ -21,6 +21,7 @@ use pmig_wire::timer::ITIMER_PROF;
 use pmig_wire::timer::ITIMER_REAL;
 use pmig_wire::timer::ITIMER_VIRTUAL;
 use pmig_wire::usage::Usage;
+use std::cell::LazyCell;
 use std::collections::HashSet;
 
 /// The clocks on which POSIX timers can be restored, besides CPU-time clocks.
@@ -132,7 +133,7 @@ fn ended(image: &Image) -> Result<(), ImageError> {
 }
 
 pub(crate) fn segments(image: &Image) -> Result<(), ImageError> {
-    let tids: HashSet<u32> = image.threads.iter().map(|one| one.tid()).collect();
+    let tids = LazyCell::new(|| image.tids());
     let mut seen = HashSet::new();
     for one in &image.segments {
         let number = one.number.get();
@@ -176,7 +177,7 @@ pub(crate) fn signals(image: &Image) -> Result<(), ImageError> {
             return Err(ImageError::Duplicate(Kind::SignalAction, signal.into()));
         }
     }
-    let tids: HashSet<u32> = image.threads.iter().map(|one| one.tid()).collect();
+    let tids = LazyCell::new(|| image.tids());
     for pending in &image.pending {
         let tid = pending.tid.get();
         if tid != 0 && !tids.contains(&tid) {
@@ -218,7 +219,7 @@ pub(crate) fn timers(image: &Image) -> Result<(), ImageError> {
             );
         }
     }
-    let tids: HashSet<u32> = image.threads.iter().map(|one| one.tid()).collect();
+    let tids = LazyCell::new(|| image.tids());
     let mut seen = HashSet::new();
     for timer in &image.posix_timers {
         let id = timer.id.get();
