@@ -8,6 +8,7 @@ use anyhow::Result;
 use qemu_tests::Case;
 use qemu_tests::Cluster;
 use serde_json::Value;
+use std::time::Duration;
 
 use crate::cases::strategies::collapsed_pages;
 use crate::cases::workload::agents;
@@ -27,6 +28,7 @@ pub(crate) fn cases() -> Vec<Case> {
         )
         .timeout(300)
         .thorough(),
+        Case::new("x2_taken_late: huge pages arrive whole, also if a TID is taken after the pre-copy", taken_late).timeout(200),
         Case::new("x3_page_wait: the wait for post-copy pages is estimated, limited and reported", page_wait)
             .shares_agents()
             .timeout(120),
@@ -82,6 +84,54 @@ fn in_place(cluster: &Cluster, large: u64) -> Result<()> {
         workload.wait_for_beat(cluster.guest(to))?;
     }
     workload.finish(node1).map(drop)
+}
+
+/// Leaves a session with the ID of the argument, but no such task.
+const LEADERLESS: &str = "
+import os, sys, time
+last = open('/proc/sys/kernel/ns_last_pid').read()
+def set_last(pid):
+    with open('/proc/sys/kernel/ns_last_pid', 'w') as file:
+        file.write(str(pid))
+wanted, child = int(sys.argv[1]), 0
+while child != wanted:
+    set_last(wanted - 1)
+    child = os.fork()
+    if child == 0:
+        set_last(last)
+        os.setsid()
+        if os.getpid() == wanted and os.fork() == 0:
+            os.closerange(0, 3)
+            time.sleep(1000)
+        os._exit(0)
+    os.wait()
+";
+
+fn taken_late(cluster: &Cluster) -> Result<()> {
+    let agents = agents(cluster)?;
+    let (node1, node2) = (cluster.guest(0), cluster.guest(1));
+    let workload = Workload::start(node1, "bench_victim size=8 threads=2 write=1 pause=10")?;
+    let pid = workload.pid;
+    let huge = "awk '/^AnonHuge/ { print $2 }' /proc/$(pgrep -x bench_victim)/smaps_rollup";
+    let tid = node1.run_ok(&format!("ls /proc/{pid}/task | grep -vx {pid}"))?;
+    // The pre-copy lasts until the link is fast again.
+    cluster.limit_link(0, 1)?;
+    let moving = agents.spawn(0, &format!("migrate --strategy pre-copy {pid} node2"))?;
+    node2.wait_until(60, "pgrep -x pmig-vessel")?;
+    node2
+        .command(["python3", "-c", LEADERLESS, &tid])
+        .output_ok()?;
+    cluster.limit_link(0, 0)?;
+    let moved = moving.wait(Duration::from_secs(120))?;
+    ensure!(moved.success(), "{moved}");
+    let log = agents.log(1)?;
+    ensure!(
+        log.contains(&tid),
+        "the first attempt has not met the TID: {log}"
+    );
+    let huge = node2.run_ok(huge)?;
+    ensure!(huge.parse::<u32>()? >= 8 << 10, "{huge} KiB of huge pages");
+    workload.finish(node2).map(drop)
 }
 
 fn page_wait(cluster: &Cluster) -> Result<()> {
