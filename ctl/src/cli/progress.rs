@@ -23,8 +23,8 @@ impl Progress {
         let on_terminal = io::stderr().is_terminal() && !silent;
         let bar = on_terminal.then(|| {
             let bar = ProgressBar::with_draw_target(None, ProgressDrawTarget::stderr());
-            bar.set_prefix(name.to_owned());
             bar.set_style(spinner_style());
+            bar.set_prefix(name.to_owned());
             bar.enable_steady_tick(Duration::from_millis(100));
             bar
         });
@@ -43,6 +43,10 @@ impl Progress {
 
     /// Shows a pre-copy round of `bytes` dirty bytes, on a link that carries `rate` bytes per second.
     fn round(&self, number: u32, bytes: u64, rate: Option<u64>) {
+        // The bar shows the rest.
+        if self.bar.is_some() {
+            return self.phase(&format!("round {number}"));
+        }
         let mut text = format!("round {number}: {} dirty", HumanBytes(bytes));
         if let Some(rate) = rate.filter(|rate| *rate > 0) {
             let (time, rate) = (bytes.saturating_mul(1000) / rate, HumanBytes(rate));
@@ -91,7 +95,7 @@ fn spinner_style() -> ProgressStyle {
 
 fn bar_style() -> ProgressStyle {
     ProgressStyle::with_template(
-        "{prefix}: {msg} {wide_bar} {bytes}/{total_bytes} {bytes_per_sec}, {eta} left",
+        "{msg:9} {wide_bar} {bytes}/{total_bytes} {bytes_per_sec}, {eta} left",
     )
     .unwrap_or_else(|_| ProgressStyle::default_bar())
 }
