@@ -202,11 +202,19 @@ fn returns(cluster: &Cluster) -> Result<()> {
     let pid = start_changed(cluster)?;
     let mut all = Vec::new();
     for (from, to) in [(0, 1), (1, 0), (0, 1)] {
-        all.push(bytes_of_move(&agents, from, pid, to)?);
+        let before = collapsed_pages(cluster.guest(from))?;
+        let bytes = bytes_of_move(&agents, from, pid, to)?;
+        all.push((
+            bytes,
+            (collapsed_pages(cluster.guest(from))? - before) << 12,
+        ));
     }
-    println!("          {all:?} bytes");
+    println!("          {all:?} bytes were sent, and collapsed by khugepaged");
     ensure!(
-        all[0] > 64 << 20 && all[1..].iter().all(|one| *one < all[0] / 4),
+        all[0].0 > 64 << 20
+            && all[1..]
+                .iter()
+                .all(|(sent, collapsed)| *sent < (8 << 20) + collapsed),
         "{all:?} bytes were sent"
     );
     finish_changed(cluster, 1)
