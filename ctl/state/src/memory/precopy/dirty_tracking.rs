@@ -10,6 +10,7 @@
 //! - All pages look clean after another write to `clear_refs`.
 
 use crate::image::limits::ADDRESS_END;
+use crate::image::process::Image;
 use crate::image::ranges;
 use pmig_sys::pagemap;
 use pmig_sys::pagemap::ScanFilter;
@@ -32,6 +33,8 @@ use std::sync::OnceLock;
 
 /// Whole huge pages are all split once more than one in this many is dirty.
 const DIRTY_SHARE: u64 = 16;
+/// Probing more bytes for write protection costs more than listing the VMAs.
+const PROBED_BYTES: u64 = 1 << 20;
 
 /// The size of a `/proc/PID/pagemap` entry, the bytes of memory looked up per read, and the bit in an entry's last byte
 /// that marks an exclusively mapped page (`PM_MMAP_EXCLUSIVE`, fs/proc/task_mmu.c).
@@ -41,6 +44,11 @@ const EXCLUSIVE: u8 = 1;
 
 const DIRTY: ScanFilter = ScanFilter {
     all: pagemap::SOFT_DIRTY,
+    ..pagemap::OWN
+};
+/// [`pagemap::OWN`] for anonymous mappings. The test for file pages would look up each `struct page`.
+const MAPPED: ScanFilter = ScanFilter {
+    none: pagemap::ZERO | pagemap::GUARD,
     ..pagemap::OWN
 };
 
@@ -80,7 +88,7 @@ impl DirtyLog {
     fn split(&mut self, pages: Vec<Range<u64>>) -> io::Result<()> {
         huge_pages(&pages).try_for_each(|address| self.tracker.split(address))?;
         self.whole = ranges::subtract(&self.whole, &pages);
-        self.split.extend(pages);
+        self.split = ranges::join([std::mem::take(&mut self.split), pages].concat());
         Ok(())
     }
 
@@ -98,6 +106,16 @@ impl DirtyLog {
         )
     }
 
+    /// Returns the split huge pages that khugepaged has collapsed again.
+    fn collapsed(&self) -> io::Result<Vec<Range<u64>>> {
+        let heads = huge_pages(&self.split).map(|address| address..address + PAGE_SIZE);
+        let found = scan(self.pid, heads, &pagemap::OWN_HUGE)?;
+        Ok(found
+            .iter()
+            .map(|head| head.start..head.start + HUGE_PAGE)
+            .collect())
+    }
+
     /// Returns whether the process writes to so many whole huge pages that sending them is wasted.
     pub(crate) fn is_too_coarse(&self) -> bool {
         !self.whole.is_empty() && self.hot_huge_pages().is_ok_and(|hot| hot == self.whole)
@@ -105,7 +123,9 @@ impl DirtyLog {
 
     /// Begins the next round of the frozen process.
     pub(crate) fn renew(&mut self) -> io::Result<()> {
-        self.split(self.hot_huge_pages()?)?;
+        self.split(ranges::join(
+            [self.hot_huge_pages()?, self.collapsed()?].concat(),
+        ))?;
         self.clear()
     }
 
@@ -136,21 +156,30 @@ impl DirtyLog {
         for near in candidates.chunk_by(|one, next| next.start - one.end < HUGE_PAGE / 2) {
             let span = near[0].start..near[near.len() - 1].end;
             let categories = pagemap::OWN.any | pagemap::SOFT_DIRTY | pagemap::HUGE;
-            let scanned =
-                crate::memory::scan::visit(&file, span, &pagemap::OWN, categories, |region| {
-                    let parts = ranges::clip(near, &(region.start..region.end));
-                    match region.categories & pagemap::SOFT_DIRTY {
-                        0 => clean.extend(parts),
-                        _ => dirty.extend(
-                            parts.map(|part| (part, region.categories & pagemap::HUGE != 0)),
-                        ),
-                    }
-                });
+            let scanned = crate::memory::scan::visit(&file, span, &MAPPED, categories, |region| {
+                let parts = ranges::clip(near, &(region.start..region.end));
+                match region.categories & pagemap::SOFT_DIRTY {
+                    0 => clean.extend(parts),
+                    _ => dirty
+                        .extend(parts.map(|part| (part, region.categories & pagemap::HUGE != 0))),
+                }
+            });
             scanned.map_err(|error| io::Error::other(error.to_string()))?;
         }
         // A page that looks dirty only because of `VM_SOFTDIRTY` is still write-protected, and always has been unless
         // the log says otherwise.
         let mut protected = Vec::new();
+        if dirty
+            .iter()
+            .map(|(part, _)| part.end - part.start)
+            .sum::<u64>()
+            > PROBED_BYTES
+        {
+            // A VMA with a clean page lacks that flag.
+            let mut exact: Vec<_> = self.vmas().iter().flatten().map(Image::range).collect();
+            exact.retain(|vma| ranges::clip(&clean, vma).next().is_some());
+            dirty.retain(|(part, _)| ranges::clip(&exact, part).next().as_ref() != Some(part));
+        }
         for (part, is_huge) in dirty {
             if !is_huge {
                 protected.extend(ranges::join(self.tracker.write_protected(&part)?));
