@@ -6,6 +6,10 @@
 //! killed in the microseconds between reading such an event and logging it, pages that the process has just dropped
 //! come back.
 //!
+//! Pages pass through a buffer, because running threads must not see a half-filled one, and only `UFFDIO_COPY` installs a
+//! page in another mm atomically. `UFFDIO_MOVE` refuses other mms (`userfaultfd_move()`), `vm_insert_page()` refuses anonymous
+//! folios, and `folio_add_new_anon_rmap()` is not exported.
+//!
 //! The kernel does not wait for faults of an exiting thread. So its `clear_child_tid` word and robust futexes are sent
 //! before the thaw, together with the pages that threads use first.
 

@@ -6,8 +6,10 @@ use pmig_wire::PAGE_SIZE;
 use std::collections::VecDeque;
 use std::ops::Range;
 
-/// A fault this close to an earlier window continues it, and fetches at least as much.
+/// A fault this close to an earlier window continues it.
 const NEAR: u64 = 64 << 10;
+/// The second window of a stream is small, since a random fault may be near by chance.
+const MIN_WINDOW: u64 = 16 << 10;
 /// How many access streams are followed.
 const STREAMS: usize = 16;
 
@@ -27,7 +29,7 @@ impl Readahead {
             .iter()
             .position(is_near)
             .and_then(|index| self.0.remove(index));
-        let size = |last: &Range<u64>| (2 * (last.end - last.start)).clamp(NEAR, MAX_REQUEST);
+        let size = |last: &Range<u64>| (2 * (last.end - last.start)).clamp(MIN_WINDOW, MAX_REQUEST);
         let window = match last {
             Some((_, last)) if address >= last.end => address..address + size(&last),
             Some((_, last)) if address < last.start => {
@@ -50,7 +52,7 @@ mod tests {
     fn windows_grow_along_each_stream_and_not_for_random_faults() {
         let mut readahead = Readahead::default();
         let (mut up, mut down, mut sizes) = (1 << 30, 1 << 40, Vec::new());
-        for random in 1..=7 {
+        for random in 1..=9 {
             let windows = [up, down, random << 32].map(|address| readahead.window(0, address));
             assert_eq!((windows[0].start, windows[1].end), (up, down + PAGE_SIZE));
             (up, down) = (windows[0].end, windows[1].start - PAGE_SIZE);
@@ -58,7 +60,7 @@ mod tests {
         }
         assert_eq!(
             sizes,
-            [4, 64, 128, 256, 512, 1024, 1024].map(|size| [size, size, 4])
+            [4, 16, 32, 64, 128, 256, 512, 1024, 1024].map(|size| [size, size, 4])
         );
     }
 }
