@@ -35,6 +35,8 @@ pub(crate) fn settle(tree: &mut Tree) -> Result<(), CaptureError> {
         let mut found: Vec<(u32, Status, Option<bool>)> = Vec::new();
         // Each process has its own open files for its working and root directories, but most are the same directories.
         let mut directories = HashMap::new();
+        // Workers open the same files, and on a network file system each path component may be a round trip.
+        let mut resolved = HashMap::new();
         for of in tree.files.iter().filter(settles) {
             let place = (of.object(), &of.path);
             if let Some((status, linked)) = directories.get(&place) {
@@ -43,7 +45,9 @@ pub(crate) fn settle(tree: &mut Tree) -> Result<(), CaptureError> {
                 let status = settled(&uses, of, file.as_fd())?;
                 let linked = match of.path.is_empty() {
                     true => None,
-                    false => path_resolves_to(of, &status),
+                    false => *resolved
+                        .entry((&of.path, status.device, status.inode))
+                        .or_insert_with(|| path_resolves_to(of, &status)),
                 };
                 if of.kind() == FileKind::Directory {
                     directories.insert(place, (status, linked));

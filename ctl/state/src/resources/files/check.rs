@@ -34,6 +34,7 @@ pub(crate) fn check(tree: &Tree, check: &mut Check<'_>) {
     let surveyed = || survey.into_iter().flat_map(|survey| &survey.files);
     let same: HashSet<_> = surveyed().filter_map(description).collect();
     let opened: HashSet<_> = surveyed().map(open_key).collect();
+    let mut judged = HashSet::new();
     for of in &tree.files {
         // Nothing opens the closed files of a copied tree, and `filesync` has judged them.
         if tree.is_closed_in_copied_tree(of)
@@ -45,7 +46,11 @@ pub(crate) fn check(tree: &Tree, check: &mut Check<'_>) {
         let is_known = opened.contains(&open_key(of));
         let is_created = of.kind() == FileKind::Directory && plan.directories.contains(&of.path);
         if is_needed(&named, &uses, of) && !plan.judged.contains(&of.id()) && !is_created {
-            path(tree, &uses, of, (capture_mode, is_known), &mut check.report);
+            // Workers open the same files. One verdict serves all that are neither mapped nor executed.
+            let is_plain = uses.vmas(of.id()).is_empty() && !named.contains(&of.id());
+            if !is_plain || judged.insert((open_key(of), of.object())) {
+                path(tree, &uses, of, (capture_mode, is_known), &mut check.report);
+            }
         }
     }
 }

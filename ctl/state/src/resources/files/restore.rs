@@ -4,11 +4,13 @@
 use crate::filesync::plan;
 use crate::image::capture_mode::CaptureMode;
 use crate::image::file::OpenFile;
+use crate::image::paths::split;
 use crate::resources::files::identity;
 use crate::resources::files::opener;
 use crate::resources::files::opener::access;
 use crate::resources::files::opener::status_flags;
 use crate::resources::files::opener::Opener;
+use crate::resources::files::symlinks;
 use crate::restorer::batch::BATCH;
 use crate::restorer::error::VesselError;
 use crate::restorer::fdstore::FileRestorer;
@@ -44,28 +46,66 @@ pub(crate) fn open(restorer: &FileRestorer<'_>, files: &[&OpenFile]) -> Result<(
         for of in some {
             wanted.push((*of, restorer.opener_of(of.id())?));
         }
+        let mut is_first = true;
         while !wanted.is_empty() {
-            wanted = attempt(restorer, wanted)?;
+            wanted = attempt(restorer, wanted, std::mem::take(&mut is_first))?;
         }
     }
     Ok(())
 }
 
 /// Opens files with one list. Returns those to retry, each with the next identity to use.
+///
+/// The first attempt looks up the directory of neighbouring files once, since on a network file system each path component
+/// may be a round trip. What fails that way is retried by its whole path.
 fn attempt<'a>(
     restorer: &FileRestorer<'_>,
     wanted: Vec<(&'a OpenFile, Opener)>,
+    is_first: bool,
 ) -> Result<Vec<(&'a OpenFile, Opener)>, VesselError> {
     let mut list = List::new();
-    let requests: Vec<Request> = wanted
-        .iter()
-        .map(|(of, opener)| Request::add(restorer, &mut list, of, *opener))
-        .collect();
+    let mut requests = Vec::with_capacity(wanted.len());
+    let directory_of = |(of, opener): &(&'a OpenFile, Opener)| {
+        let is_plain = is_first
+            && of.kind() == FileKind::Regular
+            && restorer.copies.copy_of(of.id()).is_none();
+        split(&of.path)
+            .filter(|_| is_plain)
+            .map(|(directory, _)| (directory, *opener))
+    };
+    for run in wanted.chunk_by(|one, next| directory_of(one) == directory_of(next)) {
+        let directory = directory_of(&run[0])
+            .filter(|_| run.len() > 2)
+            .map(|(path, opener)| {
+                let (number, arguments) = opener.open(
+                    &mut list,
+                    path,
+                    libc::O_PATH | libc::O_DIRECTORY | libc::O_CLOEXEC,
+                );
+                opener.begin(&mut list);
+                let opened = list.attempt("open a directory", number, &arguments);
+                opener.end(&mut list);
+                opened
+            });
+        requests.extend(
+            run.iter()
+                .map(|(of, opener)| Request::add(restorer, &mut list, of, *opener, directory)),
+        );
+        if let Some(directory) = directory {
+            list.attempt("close a directory", libc::SYS_close, args![directory]);
+        }
+    }
     let answers = restorer.restore_helper.run(&list)?;
     let mut refused = Vec::new();
     for ((of, opener), request) in wanted.into_iter().zip(requests) {
         let result = answers.of(request.opened);
-        match opener.next(restorer.tree, result) {
+        let is_retried = request
+            .directory
+            .is_some_and(|directory| answers.of(directory).min(result) < 0);
+        match is_retried
+            .then_some(opener)
+            .or(opener.next(restorer.tree, result))
+        {
             Some(next) => refused.push((of, next)),
             None => {
                 request.check(restorer, &list, of, &answers)?;
@@ -82,6 +122,8 @@ fn attempt<'a>(
 /// The calls that open a file, stat it and restore its flags and position. A failure does not stop the list, which also
 /// opens other files.
 struct Request {
+    /// The directory that it is opened relative to.
+    directory: Option<Call>,
     opened: Call,
     lifted: Call,
     room: Data,
@@ -90,7 +132,13 @@ struct Request {
 }
 
 impl Request {
-    fn add(restorer: &FileRestorer<'_>, list: &mut List, of: &OpenFile, opener: Opener) -> Self {
+    fn add(
+        restorer: &FileRestorer<'_>,
+        list: &mut List,
+        of: &OpenFile,
+        opener: Opener,
+        directory: Option<Call>,
+    ) -> Self {
         let mut calls = Vec::new();
         let mut add = |list: &mut List,
                        what: Cow<'static, str>,
@@ -112,7 +160,10 @@ impl Request {
             | libc::O_NOCTTY
             | libc::O_NONBLOCK
             | libc::O_CLOEXEC;
-        let (number, arguments) = opener.open(list, path, how);
+        let (number, arguments) = match directory.zip(split(path)) {
+            Some((directory, (_, name))) => symlinks::open_at(list, directory.into(), name, how),
+            None => opener.open(list, path, how),
+        };
         opener.begin(list);
         let what = format!("open {}", of.display());
         let opened = add(list, what.into(), number, &arguments, None);
@@ -138,6 +189,7 @@ impl Request {
             }
         }
         Self {
+            directory,
             opened,
             lifted,
             room,

@@ -108,17 +108,32 @@ pub(crate) fn explain(object: String, directory: &[u8]) -> String {
 /// Returns the system call and arguments with which root opens a path.
 pub(crate) fn open(list: &mut List, path: &[u8], flags: i32) -> (libc::c_long, [Argument; 4]) {
     let is_followed = flags & libc::O_NOFOLLOW == 0;
+    // If resolving fails, the system call fails too.
+    let place = resolve(path, is_followed);
+    open_at(
+        list,
+        libc::AT_FDCWD.into(),
+        place.as_deref().unwrap_or(path),
+        flags,
+    )
+}
+
+/// Returns the system call and arguments that open a path without any symlink.
+pub(crate) fn open_at(
+    list: &mut List,
+    directory: Argument,
+    path: &[u8],
+    flags: i32,
+) -> (libc::c_long, [Argument; 4]) {
     let known = match flags & libc::O_PATH {
         0 => flags,
         _ => flags & O_PATH_FLAGS,
     };
-    // If resolving fails, the system call fails too.
-    let place = resolve(path, is_followed);
-    let place = list.path(place.as_deref().unwrap_or(path));
+    let place = list.path(path);
     let resolve = ResolveFlag::RESOLVE_NO_SYMLINKS.bits();
     let how = [u64::from(known as u32), 0, resolve];
     let data = list.words(&how);
-    let arguments = args![libc::AT_FDCWD, place, data, size_of_val(&how)];
+    let arguments = args![directory, place, data, size_of_val(&how)];
     (libc::SYS_openat2, *arguments)
 }
 
