@@ -1,9 +1,10 @@
 /* SPDX-License-Identifier: GPL-2.0 */
 /*
- * What benchmarks move: size=<MiB> of memory that does not compress, threads=<n>, processes=<n>, whose children have a MiB each. A counter
+ * What benchmarks move: size=<MiB> of memory that does not compress, threads=<n>, processes=<n>, whose children have each=<MiB>. A counter
  * in LOG.pulse grows as long as it runs, with pauses of a millisecond; who watches that from outside sees for how long it did not. With
  * pulse=0 there is none. The program also measures that itself, which is right on the same host only, and logs GAP <nanoseconds>. At the
- * end it checks all that it has in memory. With sweep=1 it reads a word of each page in every turn.
+ * end it checks all that it has in memory. With sweep=1 it reads a word of each page in every turn. With shared=<n> its memory is
+ * shared: 1 anonymous, 2 System V, 3 a memfd, 4 a file on tmpfs.
  *
  * In each turn it can also write to so many pages (write=<n>), one after the other, compute (steps=<n>), and read a page at random (read=1).
  * It goes before all others then, as if it had a processor of its own, and LOG.turns tells of each turn in nanoseconds when it began, how
@@ -13,6 +14,7 @@
 #include <signal.h>
 #include <sys/mman.h>
 #include <sys/prctl.h>
+#include <sys/shm.h>
 
 enum { MIB = 1 << 20 };
 
@@ -23,9 +25,32 @@ static uint64_t next(uint64_t *state)
 	return *state ^= *state << 17;
 }
 
+enum { PRIVATE, SHARED_ANONYMOUS, SYSTEM_V, MEMFD, TMPFS };
+
+static void *map(size_t bytes, int kind)
+{
+	void *memory;
+	int id;
+
+	switch (kind) {
+	case SYSTEM_V:
+		id = CHECK_CALL("shmget", shmget(IPC_PRIVATE, bytes, 0600));
+		memory = shmat(id, NULL, 0);
+		CHECK_CALL("shmctl", shmctl(id, IPC_RMID, NULL));
+		return memory;
+	case MEMFD:
+	case TMPFS:
+		id = CHECK_CALL("open", kind == MEMFD ? memfd_create("victim", 0) : open("/dev/shm/victim", O_RDWR | O_CREAT, 0600));
+		CHECK_CALL("ftruncate", ftruncate(id, bytes));
+		return mmap(NULL, bytes, PROT_READ | PROT_WRITE, MAP_SHARED, id, 0);
+	default:
+		return mmap(NULL, bytes, PROT_READ | PROT_WRITE, (kind == PRIVATE ? MAP_PRIVATE : MAP_SHARED) | MAP_ANONYMOUS, -1, 0);
+	}
+}
+
 static uint64_t *fill(size_t bytes, uint64_t seed)
 {
-	uint64_t *memory = mmap(NULL, bytes, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
+	uint64_t *memory = map(bytes, check_number("shared", PRIVATE));
 
 	CHECK(memory != MAP_FAILED, "no memory");
 	for (size_t i = 0; i < bytes / sizeof(*memory); i++)
@@ -46,16 +71,19 @@ static void *wait_forever(void *nothing)
 	return nothing;
 }
 
-static void be_child(int number)
+static void be_child(int number, const int filling[2])
 {
-	uint64_t seed = 100 + number, *memory = fill(MIB, seed);
+	size_t bytes = check_number("each", 1) * MIB;
+	uint64_t seed = 100 + number, *memory = fill(bytes, seed);
 	sigset_t set;
 	int signal;
 
+	close(filling[0]);
+	close(filling[1]);
 	sigemptyset(&set);
 	sigaddset(&set, SIGUSR1);
 	sigwait(&set, &signal);
-	verify(memory, MIB, seed);
+	verify(memory, bytes, seed);
 	_exit(0);
 }
 
@@ -97,6 +125,7 @@ static void busy_turn(void)
 
 		for (size_t word = 0; word < PAGE / sizeof(*page); word++)
 			page[word] = page[word];
+		page[0]++;
 	}
 	for (long long i = 0; i < busy.steps; i++)
 		next(&busy.state);
@@ -139,7 +168,7 @@ int main(int argc, char **argv)
 	size_t bytes;
 	uint64_t *memory, pulse = 0;
 	int64_t last, longest = 0;
-	int threads, processes, sweeps, fd = -1;
+	int threads, processes, sweeps, filling[2], fd = -1;
 	char path[PATH_MAX + 8];
 	pid_t *children;
 	sigset_t set;
@@ -154,13 +183,17 @@ int main(int argc, char **argv)
 	sigemptyset(&set);
 	sigaddset(&set, SIGUSR1);
 	sigprocmask(SIG_BLOCK, &set, NULL);
+	CHECK_CALL("pipe", pipe(filling));
 	for (int i = 1; i < processes; i++) {
 		children[i] = CHECK_CALL("fork", fork());
 		if (!children[i]) {
 			munmap(memory, bytes);
-			be_child(i);
+			be_child(i, filling);
 		}
 	}
+	close(filling[1]);
+	CHECK_EQUAL("read", read(filling[0], path, 1), 0);
+	close(filling[0]);
 	for (int i = 1; i < threads; i++) {
 		pthread_t thread;
 
@@ -187,6 +220,8 @@ int main(int argc, char **argv)
 	} while (!check_turn());
 	check_log("GAP %lld", (long long)longest);
 	busy_tell();
+	while (busy.next)
+		memory[--busy.next % busy.pages * (PAGE / sizeof(*memory))]--;
 	verify(memory, bytes, 7);
 	for (int i = 1; i < processes; i++) {
 		int status;

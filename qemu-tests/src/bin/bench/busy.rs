@@ -6,7 +6,6 @@ use std::ops::Range;
 
 use anyhow::Context;
 use anyhow::Result;
-use qemu_tests::agents::TOOL;
 use qemu_tests::counted::phase;
 use qemu_tests::counted::Cost;
 use qemu_tests::counted::Counted;
@@ -16,9 +15,7 @@ use serde::Deserialize;
 use serde::Serialize;
 
 use crate::counted::AHEAD;
-use crate::counted::EAGER;
 use crate::counted::LATE;
-use crate::stalls::AUTO;
 use crate::statistics::median;
 use crate::statistics::share;
 
@@ -70,8 +67,6 @@ pub(crate) struct Reader {
 pub(crate) struct Work {
     pub(crate) writers: Vec<Writer>,
     pub(crate) reader: Option<Reader>,
-    /// Memory that the kernel holds more while 64 MiB are sent before, while they come later, and for each migration that is over, bytes.
-    pub(crate) held: Option<[f64; 3]>,
 }
 
 /// Measures it in one guest that is both hosts.
@@ -82,11 +77,10 @@ pub(crate) fn measure(rig: &Rig) -> Result<Work> {
     let counted = &counted;
     let mut work = Work {
         reader: Some(read(counted)?),
-        held: Some([held(counted, AHEAD)?, held(counted, LATE)?, left(counted)?]),
         ..Work::default()
     };
     // At a quarter of what the link carries, at half of it, and at more than it carries.
-    for (size, pages, strategy) in [(64, 2, AHEAD), (64, 5, AHEAD), (128, 20, AUTO)] {
+    for (size, pages, strategy) in [(64, 2, AHEAD), (64, 5, AHEAD), (128, 20, "hybrid")] {
         work.writers.push(write(counted, size, pages, strategy)?);
     }
     Ok(work)
@@ -201,42 +195,4 @@ fn read(counted: &Counted<'_>) -> Result<Reader> {
         fetch: [0.5, 0.99].map(|part| share(&fetches, part)),
         missing: waits.len() as f64 / reads as f64,
     })
-}
-
-/// How much memory the kernel holds more while a program with 64 MiB is moved, bytes.
-fn held(counted: &Counted<'_>, strategy: &str) -> Result<f64> {
-    let command = format!(
-        "rm -f over*; python3 /pmig/workloads/bench_memory.py $PID over >held & until [ -e over.begin ]; do sleep 0.01; done
-        {TOOL} --socket /run/source/socket migrate --strategy {strategy} $PID localhost:7789 >/dev/null || exit 1
-        touch over; wait %1"
-    );
-    let mut all = Vec::new();
-    for _ in 0..RUNS {
-        counted.gap("size=64", &command)?;
-        all.push(
-            counted
-                .guest()
-                .get_text("/run/held")?
-                .trim()
-                .parse::<f64>()?
-                * 1024.0,
-        );
-    }
-    Ok(median(&all))
-}
-
-/// How much memory the kernel holds more after so many migrations, bytes for each.
-fn left(counted: &Counted<'_>) -> Result<f64> {
-    const MANY: u32 = 100;
-    let held = || -> Result<f64> {
-        let told = counted.guest().run_ok(
-            "echo 3 >/proc/sys/vm/drop_caches; sleep 1; awk '/^(SUnreclaim|KernelStack|VmallocUsed|Percpu)/ { n += $2 } END { print n }' /proc/meminfo",
-        )?;
-        Ok(told.parse::<f64>()? * 1024.0)
-    };
-    let before = held()?;
-    for _ in 0..MANY {
-        counted.migrate("size=1", EAGER)?;
-    }
-    Ok((held()? - before) / f64::from(MANY))
 }

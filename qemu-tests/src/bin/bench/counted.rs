@@ -4,7 +4,6 @@
 
 use std::path::Path;
 
-use anyhow::Context;
 use anyhow::Result;
 use qemu_tests::counted::phase;
 use qemu_tests::counted::Counted;
@@ -12,8 +11,10 @@ use qemu_tests::rig::Rig;
 use qemu_tests::Cluster;
 use serde::Deserialize;
 use serde::Serialize;
-use serde_json::Value;
 
+use crate::comparison::Comparison;
+use crate::hosts::Hosts;
+use crate::pause;
 use crate::rival;
 use crate::statistics::median;
 
@@ -22,7 +23,7 @@ const RUNS: usize = 5;
 
 /// Who moves the victim.
 pub(crate) const CRIU: &str = "CRIU";
-pub(crate) const CRIU_TWICE: &str = "CRIU after `pre-dump`";
+pub(crate) const CRIU_TWICE: &str = "CRIU after two pre-dumps";
 pub(crate) const EAGER: &str = "stop-and-copy";
 pub(crate) const AHEAD: &str = "pre-copy";
 pub(crate) const LATE: &str = "post-copy";
@@ -78,8 +79,7 @@ pub(crate) struct Counts {
     /// Seconds for each MiB more, and that of a stream of TCP.
     pub(crate) stream: f64,
     pub(crate) tcp: f64,
-    /// System calls of pmig for 1 MiB, and for 64 MiB.
-    pub(crate) calls: [u64; 2],
+    pub(crate) pause: Vec<Comparison>,
 }
 
 impl Counts {
@@ -97,7 +97,11 @@ pub(crate) fn count(rig: &Rig, criu: &Path) -> Result<Counts> {
     let cluster = cluster.logs(rig.fresh_logs("counted")?).boot()?;
     let counted = Counted::start(&cluster)?;
     rival::unpack(counted.guest(), criu)?;
-    let mut counts = Counts::default();
+    let mut counts = Counts {
+        pause: pause::in_one_guest(&counted, RUNS as u32)?,
+        tcp: counted.by_tcp(256)? / 256.0,
+        ..Counts::default()
+    };
     let (mut wire, mut freezes, mut criu_freezes) = (Vec::new(), Vec::new(), Vec::new());
     for (victim, movers) in SERIES {
         for mover in movers {
@@ -136,22 +140,5 @@ pub(crate) fn count(rig: &Rig, criu: &Path) -> Result<Counts> {
     counts.freeze = median(&freezes);
     counts.criu_freeze = median(&criu_freezes);
     counts.stream = (counts.gap("size=64", EAGER) - counts.gap("size=1", EAGER)) / 63.0;
-    counts.tcp = tcp(&counted)?;
-    for (calls, victim) in counts.calls.iter_mut().zip(["size=1", "size=64"]) {
-        *calls = counted.calls(victim, EAGER)?;
-    }
     Ok(counts)
-}
-
-/// How long a stream of TCP takes for a MiB, seconds.
-fn tcp(counted: &Counted<'_>) -> Result<f64> {
-    let told = counted.guest().run_ok_within(
-        120,
-        "iperf3 --server --one-off --daemon; until iperf3 --json --client localhost --bytes 64M >/run/iperf; do sleep 0.1; done
-        cat /run/iperf",
-    )?;
-    let told: Value = serde_json::from_str(&told)?;
-    let rate = &told["end"]["sum_received"]["bits_per_second"];
-    let rate = rate.as_f64().context("iperf3 tells no rate")?;
-    Ok(f64::from(8 << 20) / rate)
 }

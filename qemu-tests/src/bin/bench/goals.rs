@@ -143,11 +143,6 @@ pub(crate) fn all(counts: &Counts, work: &Work, rows: &[Row]) -> Vec<Goal> {
             counts.records / 1024.0,
             [8.0, 3.0, f64::NAN],
         ),
-        alone(
-            "system calls for 64 MiB",
-            counts.calls[1] as f64,
-            [40.0, 40.0, f64::NAN],
-        ),
         beside(
             "downtime per additional process of 1 MiB",
             slope("size=1 processes=64", one, 63.0),
@@ -182,7 +177,7 @@ pub(crate) fn all(counts: &Counts, work: &Work, rows: &[Row]) -> Vec<Goal> {
                     false => Verdict::Missed,
                 },
                 ..alone(
-                    &format!("bytes sent relative to {size} MiB at r = {rate:.2}, by `auto`"),
+                    &format!("bytes sent relative to {size} MiB at r = {rate:.2}, by `hybrid`"),
                     writer.sent,
                     [2.1, 1.6, 1.0],
                 )
@@ -232,24 +227,6 @@ pub(crate) fn all(counts: &Counts, work: &Work, rows: &[Row]) -> Vec<Goal> {
                 "post-copy throughput of that program ÷ that of an idle one",
                 *push,
                 [0.7, 0.7, 1.0],
-            ),
-        ]);
-    }
-    if let Some([ahead, late, left]) = work.held {
-        // For 16,384 pages.
-        let limits = [512.0, 192.0, 34.0];
-        let kib = 1024.0;
-        goals.extend([
-            alone(
-                "kernel memory during a pre-copy of 64 MiB, KiB",
-                ahead / kib,
-                limits,
-            ),
-            alone("the same during post-copy", late / kib, limits),
-            alone(
-                "kernel memory retained per migration, over 100, KiB",
-                left / kib,
-                [1.0, f64::NAN, f64::NAN],
             ),
         ]);
     }

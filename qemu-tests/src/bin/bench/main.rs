@@ -7,14 +7,19 @@
 //! counts. At last for the clients of real servers.
 
 mod busy;
+mod comparison;
 mod counted;
 mod goals;
+mod hosts;
 mod page;
+mod pause;
 mod plot;
 mod relays;
 mod rival;
+mod services;
 mod stalls;
 mod statistics;
+mod tcp;
 mod victim;
 
 use std::collections::HashMap;
@@ -22,7 +27,6 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use anyhow::ensure;
 use anyhow::Context;
 use anyhow::Result;
 use clap::Parser;
@@ -37,10 +41,11 @@ use serde::Serialize;
 use serde_json::Value;
 
 use busy::Work;
+use comparison::Comparison;
 use counted::Counts;
 use counted::Gap;
 use goals::Goal;
-use relays::RelayRow;
+use hosts::Hosts;
 use rival::Criu;
 use statistics::Ratio;
 use victim::Victim;
@@ -79,6 +84,12 @@ struct Arguments {
     /// Only measure relays and what ties add to the downtime
     #[arg(long, conflicts_with_all = ["counted", "working", "clients", "only"])]
     relays: bool,
+    /// Only measure the pause and the total time between two guests
+    #[arg(long, conflicts_with = "only")]
+    pause: bool,
+    /// Only measure the total time of a systemd service
+    #[arg(long, conflicts_with = "only")]
+    services: bool,
     /// Only compare subjects between two guests, or servers, whose names contain this
     #[arg(long, value_name = "TEXT", conflicts_with_all = ["counted", "working"])]
     only: Option<String>,
@@ -129,8 +140,12 @@ struct Results {
     /// Out of so many measurements.
     clients_runs: u32,
     /// What ties cost, out of so many pairs.
-    relays: Vec<RelayRow>,
+    relays: Vec<Comparison>,
     relay_pairs: u32,
+    /// The pause and the total time between two guests, out of so many pairs.
+    pause: Vec<Comparison>,
+    services: Vec<Comparison>,
+    pause_runs: u32,
 }
 
 fn main() -> Result<ExitCode> {
@@ -148,9 +163,12 @@ fn main() -> Result<ExitCode> {
         working,
         clients,
         relays,
+        pause,
+        services,
         ..
     } = arguments;
-    let all = !(counted || working || clients || relays || arguments.only.is_some());
+    let all =
+        !(counted || working || clients || relays || pause || services || arguments.only.is_some());
     if counted || all {
         results.counts = counted::count(&rig, &arguments.criu)?;
         save(&arguments, &mut results)?;
@@ -163,9 +181,18 @@ fn main() -> Result<ExitCode> {
         pairs(&rig, &arguments, &mut results)?;
         save(&arguments, &mut results)?;
     }
+    // These take much longer than a pair.
+    let runs = arguments.pairs.div_ceil(3);
+    if pause || all {
+        results.pause = pause::between_guests(&rig, &arguments.criu, runs)?;
+        results.pause_runs = runs;
+        save(&arguments, &mut results)?;
+    }
+    if services || all {
+        results.services = services::measure(&rig, runs)?;
+        save(&arguments, &mut results)?;
+    }
     if clients || all {
-        // Each takes about as long as five pairs.
-        let runs = arguments.pairs.div_ceil(5);
         results.clients_runs = runs;
         let only = arguments.only.as_deref().unwrap_or_default();
         for server in stalls::SERVERS.iter().filter(|one| one.name.contains(only)) {
@@ -221,7 +248,6 @@ fn pairs(rig: &Rig, arguments: &Arguments, results: &mut Results) -> Result<()> 
             let row = compare(
                 &cluster,
                 &agents,
-                &criu,
                 (subject, options),
                 strategy,
                 arguments.pairs,
@@ -242,7 +268,6 @@ fn pairs(rig: &Rig, arguments: &Arguments, results: &mut Results) -> Result<()> 
 fn compare(
     cluster: &Cluster,
     agents: &Agents<'_>,
-    criu: &Criu,
     (subject, options): (&str, &str),
     strategy: &str,
     count: u32,
@@ -251,15 +276,9 @@ fn compare(
     let mut ours = || -> Result<f64> {
         let victim = Victim::start(cluster, options)?;
         phases.add(&agents.migrate(0, victim.pid, 1)?)?;
-        victim.finish(cluster)
+        Ok(victim.finish(cluster)?.seconds)
     };
-    let theirs = || -> Result<f64> {
-        let victim = Victim::start(cluster, options)?;
-        let spared = criu.migrate(cluster, victim.pid, strategy, None)?;
-        let downtime = victim.finish(cluster)? - spared;
-        ensure!(downtime > 0.0, "CRIU's victim has not stood still");
-        Ok(downtime)
-    };
+    let theirs = || cluster.by_criu(options, strategy);
     // The first of each takes longer: programs are read from disk, and the kernel makes its caches.
     ours()?;
     theirs()?;
@@ -298,19 +317,9 @@ impl Phases {
     }
 }
 
-/// Compares the rate at which pages are sent with that of iperf3 between the same guests.
+/// Compares the rate at which pages are sent with that of raw TCP between the same guests.
 fn stream(cluster: &Cluster, agents: &Agents<'_>, pairs: u32) -> Result<Ratio> {
-    let (node1, node2) = (cluster.guest(0), cluster.guest(1));
-    let raw = || -> Result<f64> {
-        node2.run_ok("iperf3 --server --one-off --daemon")?;
-        let told = node1.run_ok_within(
-            120,
-            "until iperf3 --json --client node2 --bytes 128M >/tmp/iperf; do sleep 0.1; done; cat /tmp/iperf",
-        )?;
-        let told: Value = serde_json::from_str(&told)?;
-        let rate = &told["end"]["sum_received"]["bits_per_second"];
-        rate.as_f64().context("iperf3 tells no rate")
-    };
+    let raw = || Ok(f64::from(128 << 23) / cluster.by_tcp(128)?);
     let ours = || page_rate(cluster, agents, "size=128");
     Ok(Ratio::of(&statistics::in_turns(pairs, ours, raw)?))
 }

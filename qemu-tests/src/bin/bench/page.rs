@@ -8,6 +8,7 @@ use std::path::Path;
 use anyhow::Context;
 use anyhow::Result;
 
+use crate::comparison::Comparison;
 use crate::goals::Verdict;
 use crate::plot;
 use crate::statistics::Ratio;
@@ -19,8 +20,9 @@ const BEGIN: &str = "<!-- scripts/bench writes what follows -->";
 const END: &str = "<!-- scripts/bench wrote what precedes -->";
 
 fn interval(ratio: &Ratio) -> String {
+    let digits = if ratio.median < 0.2 { 3 } else { 2 };
     format!(
-        "{:.2} ({:.2} to {:.2})",
+        "{:.digits$} ({:.digits$} to {:.digits$})",
         ratio.median, ratio.low, ratio.high
     )
 }
@@ -51,8 +53,7 @@ fn named(victim: &str) -> String {
 pub(crate) fn counted(results: &Results) -> String {
     let counts = &results.counts;
     let mut text = String::from(
-        "One QEMU guest is both source and destination (`tcg,thread=single`, `-icount shift=2`). Every instruction takes 4 ns, so\n\
-         times measure work and do not depend on the host's load. Medians of 5. No goal counts as met if the two-guest measurement below\n\
+        "\n## Downtime\n\nIn one guest; medians of 5. No goal counts as met if the two-guest measurement below\n\
          disagrees on which tool is faster.\n\n\
          | metric | pmig | CRIU | ratio or value | goals: minimum, target, stretch | goal met |\n|---|---|---|---|---|---|\n",
     );
@@ -79,14 +80,7 @@ pub(crate) fn counted(results: &Results) -> String {
     }
     text.push_str(
         "\nPrograms that read or write memory during the migration run under `SCHED_FIFO`, as if they had their own CPU. Writers are busy\n\
-         for two fifths of the time, on a link of 200 Mbit/s. Kernel memory means all that is not immediately reclaimable, including\n\
-         the agents' threads and socket buffers. These rows are medians of 3.\n",
-    );
-    let [few, many] = counts.calls;
-    let _ = writeln!(
-        text,
-        "\npmig makes {few} system calls for a process with 1 MiB, counting `pmigctl` and both agents from admission to the\n\
-         end, and {many} for one with 64 MiB."
+         for two fifths of the time, on a link of 200 Mbit/s. These rows are medians of 3.\n",
     );
     text.push_str(
         "\nDowntime, ms:\n\n| workload | by | median | min | max |\n|---|---|---|---|---|\n",
@@ -105,16 +99,14 @@ pub(crate) fn counted(results: &Results) -> String {
 
 /// All of it.
 pub(crate) fn text(results: &Results) -> String {
-    let mut text = counted(results);
+    let mut text = pause(results) + &counted(results);
     for (name, what) in plot::NAMES {
         let _ = write!(text, "\n![{what}](performance/{name}.svg)\n");
     }
     // Writing to a string cannot fail.
     let _ = write!(
         text,
-        "\nTwo guests with {} in QEMU (`{}`), {} pairs of measurements, medians, CRIU {}. The time that CRIU's images\n\
-         take to reach the other guest is not counted; that of pmig's pages is. For `pre-copy` CRIU runs one `pre-dump`,\n\
-         and for `post-copy` it uses `lazy-pages`. Neither tool encrypts (`pmigctl agent --insecure`).\n\n\
+        "\nTwo guests with {} in QEMU (`{}`), {} pairs of measurements, medians, CRIU {}.\n\n\
          | workload | strategy | downtime | CRIU's | ratio (95 % interval of the median) |\n|---|---|---|---|---|\n",
         results.kernel, results.accelerator, results.pairs, results.criu
     );
@@ -149,7 +141,7 @@ pub(crate) fn text(results: &Results) -> String {
     if let Some(stream) = &results.stream {
         let _ = write!(
             text,
-            "\nPages leave the source at {} times the throughput of a TCP stream (iperf3) between the same guests.\n",
+            "\nPages leave the source at {} times the throughput of raw TCP between the same guests.\n",
             interval(stream)
         );
     }
@@ -170,17 +162,41 @@ fn relays(results: &Results) -> String {
     if results.relays.is_empty() {
         return String::new();
     }
-    let mut text = format!(
-        "\nThe cost of [ties](home-node.md) between two guests, with TLS; medians of {} pairs. Downtime is that which `pmigctl`\n\
-         reports for `sleep`. A round trip is one byte from Python to `cat` and back.\n\n\
-         | metric | value | compared with | ratio (95 % interval of the median) |\n|---|---|---|---|\n",
+    let text = format!(
+        "\n## Ties\n\nThe cost of [ties](home-node.md) between two guests, with TLS; medians of {} pairs. Downtime is that which `pmigctl`\n\
+         reports for `sleep`. A round trip is one byte from Python to `cat` and back.\n\n",
         results.relay_pairs
     );
-    for row in &results.relays {
+    text + &table(results.relays.iter())
+}
+
+fn pause(results: &Results) -> String {
+    format!(
+        "## Pause and total time\n\nIn one guest; medians of 5 pairs.\n\n{}\nBetween two guests; medians of {} pairs.\n\n{}",
+        table(results.counts.pause.iter()),
+        results.pause_runs,
+        table(results.pause.iter().chain(&results.services))
+    )
+}
+
+fn table<'a>(rows: impl Iterator<Item = &'a Comparison> + Clone) -> String {
+    let has_limits = rows.clone().any(|row| row.limit.is_some());
+    let (title, rule) = if has_limits {
+        (" limit |", "---|")
+    } else {
+        ("", "")
+    };
+    let mut text = format!("| metric | value | compared with | ratio (95 % interval of the median) |{title}\n|---|---|---|---|{rule}\n");
+    for row in rows {
         let (metric, unit, ratio) = (&row.metric, &row.unit, interval(&row.ratio));
+        let limit = match row.limit {
+            Some(limit) if row.ratio.median <= limit => format!(" {limit}, met |"),
+            Some(limit) => format!(" {limit}, missed |"),
+            None => " |".repeat(has_limits.into()),
+        };
         let _ = writeln!(
             text,
-            "| {metric} | {:.1} {unit} | {:.1} {unit} | {ratio} |",
+            "| {metric} | {:.1} {unit} | {:.1} {unit} | {ratio} |{limit}",
             row.value, row.baseline
         );
     }
@@ -193,9 +209,9 @@ fn stalls(results: &Results) -> String {
         return String::new();
     }
     let mut text = format!(
-        "\nThe longest response time that a client on a third guest sees while its server migrates, seconds; median of {}. Four clients of\n\
+        "\n## Clients\n\nThe longest response time that a client on a third guest sees while its server migrates, seconds; median of {}. Four clients of\n\
          redis read all of its memory and write to it, each 5 ms after an answer; four of pgbench use PostgreSQL. The IP address moves too,\n\
-         which is done by hand for CRIU. The time that CRIU's images take to reach the other guest is not counted.\n\n\
+         which is done by hand for CRIU.\n\n\
          | server | moved by | median | min | max |\n|---|---|---|---|---|\n",
         results.clients_runs
     );

@@ -2,54 +2,21 @@
 
 //! What ties cost: a relay beside the link that carries it, and the downtime beside that of a process without ties.
 
-use anyhow::Context;
 use anyhow::Result;
 use qemu_tests::rig::Rig;
 use qemu_tests::Cluster;
-use serde::Deserialize;
-use serde::Serialize;
 
+use crate::comparison::compare;
+use crate::comparison::Comparison;
+use crate::comparison::Measurement;
 use crate::page_rate;
-use crate::statistics;
-use crate::statistics::Ratio;
 
 const METER: &str = "/pmig/workloads/bench_relay.py";
 /// The delay that `netem` adds in each direction, for a link like one between two racks.
 const DELAY: &str = "500us";
 
-/// One metric, and what it is compared with.
-#[derive(Debug, Deserialize, Serialize)]
-pub(crate) struct RelayRow {
-    pub(crate) metric: String,
-    pub(crate) unit: String,
-    /// The medians.
-    pub(crate) value: f64,
-    pub(crate) baseline: f64,
-    pub(crate) ratio: Ratio,
-}
-
-type Measurement<'a> = &'a dyn Fn() -> Result<f64>;
-
-fn compare(
-    (metric, unit, scale): (&str, &str, f64),
-    count: u32,
-    [own, other]: [Measurement<'_>; 2],
-) -> Result<RelayRow> {
-    // The first of each takes longer.
-    own().and(other()).context(metric.to_owned())?;
-    let pairs = statistics::in_turns(count, own, other)?;
-    let (values, baselines): (Vec<f64>, Vec<f64>) = pairs.iter().copied().unzip();
-    Ok(RelayRow {
-        metric: metric.to_owned(),
-        unit: unit.to_owned(),
-        value: statistics::median(&values) * scale,
-        baseline: statistics::median(&baselines) * scale,
-        ratio: Ratio::of(&pairs),
-    })
-}
-
 /// Measures between two guests, with the agents' default of TLS.
-pub(crate) fn measure(rig: &Rig, count: u32) -> Result<Vec<RelayRow>> {
+pub(crate) fn measure(rig: &Rig, count: u32) -> Result<Vec<Comparison>> {
     let builder = Cluster::builder().guests(2).memory_mib(2048);
     let cluster = builder.logs(rig.fresh_logs("bench-relays")?).boot()?;
     // A relay has one connection.

@@ -3,14 +3,14 @@
 //! CRIU in the guests.
 
 use std::path::Path;
-use std::time::Duration;
-use std::time::Instant;
 
 use anyhow::bail;
 use anyhow::Context;
 use anyhow::Result;
 use qemu_tests::Cluster;
 use qemu_tests::Guest;
+
+use crate::tcp;
 
 /// How its program is started: it comes with its own libraries.
 const PROGRAM: &str = "LD_LIBRARY_PATH=/run/criu/usr/lib/x86_64-linux-gnu /run/criu/usr/sbin/criu";
@@ -24,10 +24,6 @@ const PORT: u16 = 27;
 /// What the destination does not answer yet, as nft says it.
 const HELD: &str = "table ip criu";
 
-fn address(guest: &Guest) -> String {
-    guest.address().to_string()
-}
-
 /// Unpacks it in a guest.
 pub(crate) fn unpack(guest: &Guest, archive: &Path) -> Result<()> {
     guest.put_file(archive, "/run/criu.tar", 0o600)?;
@@ -35,21 +31,33 @@ pub(crate) fn unpack(guest: &Guest, archive: &Path) -> Result<()> {
     Ok(())
 }
 
-/// The command that dumps and restores a process in the same guest, with its memory dumped before if it is done `twice`.
-pub(crate) fn here(twice: bool) -> String {
-    let run = |action: &str, place: &str, log: &str| {
-        format!("{PROGRAM} {action} -D images/{place} -o {log} || {{ tail -n 20 images/{place}/{log} >&2; exit 1; }}")
-    };
-    let (first, more) = match twice {
-        true => (
-            run("pre-dump -t $PID --track-mem", "first", "log"),
-            " --track-mem --prev-images-dir ../first",
-        ),
-        false => (String::new(), ""),
-    };
-    let dump = run(&format!("dump -t $PID{more}"), "last", "log");
-    let restore = run("restore --restore-detached", "last", "restored");
-    format!("rm -rf images; mkdir -p images/first images/last\n{first}\n{dump}\n{restore}")
+/// Empties the image directories.
+const FRESH: &str = "rm -rf /run/images; mkdir -p /run/images/{first,second,last}";
+/// The directory and the options of each pre-dump, and those of the dump after them.
+const PRE_DUMPS: [(&str, &str); 2] = [("first", ""), ("second", "--prev-images-dir ../first")];
+const AFTER_PRE_DUMPS: &str = "--track-mem --prev-images-dir ../second";
+
+/// Returns the command for `action` in an image directory. Its log is elsewhere, and so is not copied.
+fn run(action: &str, directory: &str) -> String {
+    let log = format!(
+        "/run/images/{}.log",
+        action.split(' ').next().unwrap_or_default()
+    );
+    format!("{PROGRAM} {action} -D /run/images/{directory} -o {log} || {{ tail -n 20 {log} >&2; exit 1; }}")
+}
+
+/// Returns the command that dumps and restores a process in the same guest.
+pub(crate) fn here(pre_dumps: bool) -> String {
+    let mut all = vec![FRESH.to_owned()];
+    if pre_dumps {
+        all.extend(PRE_DUMPS.map(|(directory, parent)| {
+            run(&format!("pre-dump -t $PID --track-mem {parent}"), directory)
+        }));
+    }
+    let parent = if pre_dumps { AFTER_PRE_DUMPS } else { "" };
+    all.push(run(&format!("dump -t $PID {parent}"), "last"));
+    all.push(run("restore --restore-detached", "last"));
+    all.join("\n")
 }
 
 /// How long the last dump took to freeze the process, seconds, as CRIU says itself.
@@ -88,9 +96,8 @@ impl Criu {
             .to_owned())
     }
 
-    /// Moves a process from the first guest to the second: by `pre-copy` after a dump of its memory while it runs, by `post-copy` without
-    /// its memory, which comes when it is needed. Gives the time that it took to bring the images there, seconds, which does not count:
-    /// they are in memory on both sides.
+    /// Moves a process from the first guest to the second. Pages go through its page server, for `pre-copy` after two pre-dumps, or
+    /// for `post-copy` through `lazy-pages`. The other images are copied over TCP. All are on tmpfs.
     ///
     /// The process may have connections of TCP at an address of its own. That moves by hand: it is gone before the dump, so that nobody is
     /// told meanwhile that there are no such connections, and on the other side it is silent until they are there.
@@ -100,7 +107,7 @@ impl Criu {
         pid: u32,
         strategy: &str,
         served: Option<&str>,
-    ) -> Result<f64> {
+    ) -> Result<()> {
         let (node1, node2) = (cluster.guest(0), cluster.guest(1));
         let (mut leave, mut arrive, mut answer) = <(String, String, String)>::default();
         let (mut dump, mut restore) = (
@@ -117,62 +124,56 @@ impl Criu {
             dump.push_str(" --tcp-established --network-lock skip");
             restore.push_str(" --tcp-established");
         }
-        let run = |action: &str, place: &str| {
-            format!(
-                "{PROGRAM} {action} -D /run/images/{place} -o log || {{ tail -n 20 /run/images/{place}/log >&2; exit 1; }}"
+        node1.run_ok(FRESH)?;
+        node2.run_ok(FRESH)?;
+        let copy = |before: &str, directory: &str, after: &str| {
+            tcp::copy(
+                (node1, before),
+                &format!("/run/images/{directory}"),
+                (node2, after),
             )
         };
-        let fresh = "rm -rf /run/images; mkdir -p /run/images/first /run/images/last";
-        node1.run_ok(fresh)?;
-        if strategy == "pre-copy" {
-            let first = format!("pre-dump -t {pid} --track-mem");
-            node1.run_ok_within(PATIENCE, &run(&first, "first"))?;
-            dump.push_str(" --track-mem --prev-images-dir ../first");
-        }
-        // What the harness itself takes for a command is nobody's downtime.
-        let begin = Instant::now();
-        node1.run_ok("true")?;
-        let overhead = begin.elapsed();
-        let copy = || -> Result<Duration> {
-            let begin = Instant::now();
-            node1.run_ok_within(PATIENCE, "tar -C /run/images -cf /shared/images.tar .")?;
-            let take = "tar -C /run/images -xf /shared/images.tar; rm /shared/images.tar";
-            node2.run_ok_within(PATIENCE, &format!("{fresh}; {take}"))?;
-            Ok(begin.elapsed())
-        };
+        let server =
+            |guest: &Guest| format!("--page-server --address {} --port {PORT}", guest.address());
         if strategy == "post-copy" {
-            // It says by a byte that only memory is missing, and serves that until all is there.
-            let server = format!("{dump} --lazy-pages --port {PORT} --status-fd 3");
-            let server = run(&server, "last");
-            node1.run_ok_within(
-                PATIENCE,
-                &format!(
-                    "{leave}({server}) 3>/run/images/ready </dev/null >/run/images/told 2>&1 &
-                    until [ -s /run/images/ready ]; do sleep 0.001; done"
-                ),
-            )?;
-            let spared = copy()? + overhead;
-            let client = format!(
-                "lazy-pages --page-server --address {} --port {PORT}",
-                address(node1)
-            );
-            let client = run(&client, "last").replace("-o log", "-o lazy.log");
+            // Each says by a byte that it is ready, and goes on until all pages have arrived.
+            let start = |action: String| {
+                let command = run(&format!("{action} --status-fd 3"), "last");
+                format!("cd /run/images/last; read -d '' < <(exec 3>&1 </dev/null &>../told; {command}) || {{ cat ../told >&2; exit 1; }}")
+            };
+            let dump = start(format!("{dump} --lazy-pages --port {PORT}"));
+            let client = start(format!("lazy-pages {}", server(node1)));
             let restore = run(&format!("{restore} --lazy-pages"), "last");
-            node2.run_ok_within(
-                PATIENCE,
-                &format!(
-                    "cd /run/images/last; ({client}) </dev/null >/run/images/told 2>&1 &
-                    cd /run/images/last; until [ -S lazy-pages.socket ]; do sleep 0.001; done; {arrive}{restore}{answer}"
-                ),
+            copy(
+                &format!("{leave}{dump}"),
+                "last",
+                &format!("{client}; {arrive}{restore}{answer}"),
             )?;
-            // What is measured is for how long the victim stands still, however long this takes.
-            node2.wait_until(PATIENCE, "! pgrep -f '[l]azy-pages --page-server'")?;
-            return Ok(spared.as_secs_f64());
+            return node2
+                .run_ok_within(PATIENCE, "pidwait -x criu || true")
+                .map(drop);
         }
-        node1.run_ok_within(PATIENCE, &format!("{leave}{}", run(&dump, "last")))?;
-        let spared = copy()? + overhead;
-        let restore = run(&restore, "last");
-        node2.run_ok_within(PATIENCE, &format!("{arrive}{restore}{answer}"))?;
-        Ok(spared.as_secs_f64())
+        let serve = |directory: &str, parent: &str| {
+            node2.run_ok(&run(
+                &format!("page-server --daemon --port {PORT} {parent}"),
+                directory,
+            ))
+        };
+        let mut parent = "";
+        if strategy == "pre-copy" {
+            for (directory, parent) in PRE_DUMPS {
+                serve(directory, parent)?;
+                let pre_dump = format!("pre-dump -t {pid} --track-mem {parent} {}", server(node2));
+                node1.run_ok_within(PATIENCE, &run(&pre_dump, directory))?;
+            }
+            parent = AFTER_PRE_DUMPS;
+        }
+        serve("last", parent)?;
+        let dump = run(&format!("{dump} {parent} {}", server(node2)), "last");
+        copy(
+            &format!("{leave}{dump}"),
+            "last",
+            &format!("{arrive}{}{answer}", run(&restore, "last")),
+        )
     }
 }

@@ -4,10 +4,8 @@
 
 use std::path::Path;
 
-use anyhow::ensure;
 use anyhow::Context;
 use anyhow::Result;
-use qemu_tests::agents::TOOL;
 use qemu_tests::rig::Rig;
 use qemu_tests::Cluster;
 
@@ -15,8 +13,8 @@ use crate::counted::Gap;
 use crate::counted::AHEAD;
 use crate::counted::CRIU;
 use crate::counted::CRIU_TWICE;
-use crate::counted::EAGER;
 use crate::counted::LATE;
+use crate::hosts;
 use crate::rival::Criu;
 
 /// The address that moves with the servers.
@@ -25,17 +23,7 @@ const SERVICE: &str = "10.77.0.100";
 /// Who moves them; CRIU's last one serves memory when the server runs already.
 pub(crate) const AUTO: &str = "auto";
 pub(crate) const CRIU_LATE: &str = "CRIU with `lazy-pages`";
-const MOVERS: [(&str, &str); 9] = [
-    (EAGER, EAGER),
-    (AHEAD, AHEAD),
-    (LATE, LATE),
-    ("hybrid", "hybrid"),
-    ("flush", "flush --store /shared"),
-    (AUTO, AUTO),
-    (CRIU, EAGER),
-    (CRIU_TWICE, AHEAD),
-    (CRIU_LATE, LATE),
-];
+const MOVERS: [(&str, &str); 3] = [(AUTO, AUTO), (CRIU_TWICE, AHEAD), (CRIU_LATE, LATE)];
 
 pub(crate) struct Server {
     pub(crate) name: &'static str,
@@ -78,8 +66,7 @@ pub(crate) fn measure(rig: &Rig, archive: &Path, server: &Server, runs: u32) -> 
     let cluster = cluster.logs(rig.fresh_logs("clients")?).boot()?;
     let criu = Criu::install(&cluster, archive)?;
     let _agents = cluster.with_insecure_agents()?;
-    // Otherwise clients would only ask again after as long a time as they have waited already, most of it for the copying of CRIU's images,
-    // which does not count.
+    // Otherwise clients would only ask again after as long a time as they have waited already, which would double the longer waits.
     cluster
         .guest(2)
         .run_ok("cd /proc/sys/net/ipv4; echo 1000 >tcp_rto_max_ms; echo 255 >tcp_retries2")?;
@@ -132,13 +119,13 @@ fn stall(cluster: &Cluster, criu: Option<&Criu>, server: &Server, strategy: &str
         60,
         &format!("[ $(ss -Htn state established dst {SERVICE} | wc -l) -ge 4 ]"),
     )?;
-    let spared = match criu {
+    match criu {
         Some(criu) => criu.migrate(cluster, pid, strategy, Some(SERVICE))?,
-        None => {
-            let command = format!("{TOOL} migrate --strategy {strategy} {pid} node2");
-            node1.run_ok_within(600, &command).map(|_| 0.0)?
-        }
-    };
+        None => drop(hosts::migrate(
+            cluster,
+            &format!("--strategy {strategy} {pid}"),
+        )?),
+    }
     let told = host.run_ok_within(
         600,
         &format!(
@@ -159,9 +146,5 @@ fn stall(cluster: &Cluster, criu: Option<&Criu>, server: &Server, strategy: &str
     node2.run_ok(&format!(
         "kill {pid}; while [ -d /proc/{pid} ]; do sleep 0.1; done; ip address del {SERVICE}/24 dev eth0"
     ))?;
-    ensure!(
-        wait > spared,
-        "no client has waited for as long as the server was gone"
-    );
-    Ok(wait - spared)
+    Ok(wait)
 }

@@ -30,11 +30,11 @@ pub(crate) fn share(all: &[f64], part: f64) -> f64 {
 }
 
 /// Takes `count` pairs of measurements in the order A B B A, because the speed of emulated guests drifts.
-pub(crate) fn in_turns(
+pub(crate) fn in_turns<A, B>(
     count: u32,
-    mut own: impl FnMut() -> Result<f64>,
-    other: impl Fn() -> Result<f64>,
-) -> Result<Vec<(f64, f64)>> {
+    mut own: impl FnMut() -> Result<A>,
+    other: impl Fn() -> Result<B>,
+) -> Result<Vec<(A, B)>> {
     let pair = |turn| match turn % 2 {
         0 => Ok((own()?, other()?)),
         _ => other().and_then(|first| Ok((own()?, first))),

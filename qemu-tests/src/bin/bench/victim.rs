@@ -4,6 +4,7 @@
 
 use std::fs;
 use std::fs::File;
+use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::AtomicU32;
@@ -26,12 +27,20 @@ const PAUSE: Duration = Duration::from_micros(200);
 /// How long it may take to check itself.
 const PATIENCE: Duration = Duration::from_secs(120);
 
+/// The longest gap in a victim's pulse.
+#[derive(Default)]
+pub(crate) struct Pause {
+    pub(crate) seconds: f64,
+    /// What the guests have sent meanwhile.
+    pub(crate) bytes: u64,
+}
+
 /// A victim in the first guest, and who watches it from outside.
 pub(crate) struct Victim {
     pub(crate) pid: u32,
     log: PathBuf,
     is_over: Arc<AtomicBool>,
-    watcher: JoinHandle<Duration>,
+    watcher: JoinHandle<Pause>,
 }
 
 impl Victim {
@@ -48,9 +57,12 @@ impl Victim {
         let pid = pid.with_context(|| format!("the victim is not ready: {text}"))?;
         let is_over = Arc::new(AtomicBool::new(false));
         let pulse = cluster.shared().join(format!("{name}.pulse"));
+        let devices = cluster
+            .network()
+            .inside(|| File::open("/proc/thread-self/net/dev"))??;
         let watcher = {
             let is_over = is_over.clone();
-            thread::spawn(move || longest_gap(&pulse, &is_over))
+            thread::spawn(move || longest_gap(&pulse, &devices, &is_over))
         };
         Ok(Self {
             pid: pid.trim().parse()?,
@@ -60,8 +72,8 @@ impl Victim {
         })
     }
 
-    /// Lets it check itself and end; gives the longest time for which it did not run, seconds.
-    pub(crate) fn finish(self, cluster: &Cluster) -> Result<f64> {
+    /// Lets it check itself and end.
+    pub(crate) fn finish(self, cluster: &Cluster) -> Result<Pause> {
         self.is_over.store(true, Ordering::Relaxed);
         let gap = self.watcher.join();
         let gap = gap.map_err(|_| anyhow!("nobody has watched the victim"))?;
@@ -79,20 +91,28 @@ impl Victim {
         }
         // The next one gets what this one has.
         cluster.guest(1).wait_until(20, "! pgrep -x bench_victim")?;
-        Ok(gap.as_secs_f64())
+        Ok(gap)
     }
 }
 
 /// The longest time for which a file did not change, until it has changed once more when all is over.
-fn longest_gap(pulse: &PathBuf, is_over: &AtomicBool) -> Duration {
-    let (mut last, mut since, mut longest) = (Vec::new(), Instant::now(), Duration::ZERO);
+fn longest_gap(pulse: &PathBuf, devices: &File, is_over: &AtomicBool) -> Pause {
+    let (mut last, mut since, mut longest) = (Vec::new(), Instant::now(), Pause::default());
+    let mut sent = sent_bytes(devices);
     loop {
         // A victim that never comes back is found out by who waits for its checks.
         let is_last = is_over.load(Ordering::Relaxed);
         let now = fs::read(pulse).unwrap_or_default();
         let is_new = !now.is_empty() && now != last;
         if is_new {
-            longest = longest.max(since.elapsed());
+            let (seconds, before) = (since.elapsed().as_secs_f64(), sent);
+            sent = sent_bytes(devices);
+            if seconds > longest.seconds {
+                longest = Pause {
+                    seconds,
+                    bytes: sent - before,
+                };
+            }
             (last, since) = (now, Instant::now());
         }
         if is_last && (is_new || since.elapsed() > PATIENCE) {
@@ -100,4 +120,22 @@ fn longest_gap(pulse: &PathBuf, is_over: &AtomicBool) -> Duration {
         }
         thread::sleep(PAUSE);
     }
+}
+
+/// Returns what the tap devices in `/proc/net/dev` have received from their guests.
+fn sent_bytes(devices: &File) -> u64 {
+    let mut text = [0; 4096];
+    let length = devices.read_at(&mut text, 0).unwrap_or(0);
+    let received = |line: &str| {
+        line.split_once(':')?
+            .1
+            .split_whitespace()
+            .next()?
+            .parse::<u64>()
+            .ok()
+    };
+    String::from_utf8_lossy(&text[..length])
+        .lines()
+        .filter_map(received)
+        .sum()
 }

@@ -1,0 +1,207 @@
+// SPDX-License-Identifier: GPL-2.0
+
+//! The pause that a program feels, and the total time of its migration.
+
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::Context;
+use anyhow::Result;
+use qemu_tests::counted::Counted;
+use qemu_tests::rig::Rig;
+use qemu_tests::Cluster;
+
+use crate::comparison::Comparison;
+use crate::counted::AHEAD;
+use crate::counted::LATE;
+use crate::hosts;
+use crate::hosts::Hosts;
+use crate::rival::Criu;
+use crate::stalls::AUTO;
+use crate::statistics::in_turns;
+use crate::victim::Victim;
+
+const MIB: f64 = 1048576.0;
+
+fn times(metric: &str, pairs: &[(f64, f64)]) -> Comparison {
+    Comparison::of((metric, "ms", 1e3), pairs)
+}
+
+/// Measures in the guest that counts instructions.
+pub(crate) fn in_one_guest(counted: &Counted<'_>, runs: u32) -> Result<Vec<Comparison>> {
+    let mut rows = Vec::from(sweeping(counted, runs)?);
+    rows.extend([
+        total(counted, AUTO, runs)?,
+        total(counted, LATE, runs)?,
+        tree(counted, AHEAD, runs)?,
+    ]);
+    Ok(rows)
+}
+
+pub(crate) fn between_guests(rig: &Rig, criu: &Path, runs: u32) -> Result<Vec<Comparison>> {
+    let builder = Cluster::builder().guests(2).memory_mib(4096);
+    let cluster = &builder.logs(rig.fresh_logs("bench-pause")?).boot()?;
+    Criu::install(cluster, criu)?;
+    let agents = cluster.with_insecure_agents()?;
+    let mut rows = Vec::from(sweeping(cluster, runs)?);
+    rows.extend([total(cluster, AUTO, runs)?, total(cluster, LATE, runs)?]);
+    rows.extend([tree(cluster, AHEAD, runs)?, tree(cluster, LATE, runs)?]);
+    for kind in (1..).zip([
+        "anonymous memory",
+        "System V memory",
+        "memfd",
+        "file on tmpfs",
+    ]) {
+        rows.push(shared(cluster, kind, runs)?);
+    }
+    rows.extend(scaling(cluster, runs)?);
+    drop(agents);
+    let _agents = cluster.with_agents()?;
+    for row in sweeping(cluster, runs)?
+        .into_iter()
+        .chain([total(cluster, AUTO, runs)?])
+    {
+        rows.push(Comparison {
+            metric: format!("with TLS for pmig alone: {}", row.metric),
+            limit: None,
+            ..row
+        });
+    }
+    Ok(rows)
+}
+
+fn sweeping(hosts: &dyn Hosts, runs: u32) -> Result<[Comparison; 2]> {
+    const VICTIM: &str = "size=128 sweep=1";
+    hosts
+        .by_pmig("size=1", AHEAD)
+        .and(hosts.by_criu("size=1", AHEAD))?;
+    let all = in_turns(
+        runs,
+        || hosts.by_pmig(VICTIM, AUTO),
+        || hosts.by_criu(VICTIM, AHEAD),
+    )?;
+    let all = all
+        .iter()
+        .map(|(own, criu)| ((own.pause, *criu), (own.reported, own.pause)));
+    let (pauses, reports): (Vec<_>, Vec<_>) = all.unzip();
+    Ok([
+        times(
+            "pause of a program that sweeps 128 MiB ÷ CRIU's after two pre-dumps",
+            &pauses,
+        )
+        .at_most(0.15),
+        times("reported downtime and page wait ÷ that pause", &reports),
+    ])
+}
+
+fn total(hosts: &dyn Hosts, strategy: &str, runs: u32) -> Result<Comparison> {
+    // Like raw TCP, it has the CPUs almost to itself.
+    let own = || Ok(hosts.by_pmig("size=256 pause=100", strategy)?.total);
+    let pairs = in_turns(runs, own, || hosts.by_tcp(256))?;
+    Ok(times(
+        &format!("total time for 256 MiB by `{strategy}` ÷ raw TCP"),
+        &pairs,
+    )
+    .at_most(1.3))
+}
+
+fn tree(hosts: &dyn Hosts, criu: &str, runs: u32) -> Result<Comparison> {
+    const VICTIM: &str = "size=8 each=8 processes=32";
+    let pairs = in_turns(
+        runs,
+        || Ok(hosts.by_pmig(VICTIM, AUTO)?.pause),
+        || hosts.by_criu(VICTIM, criu),
+    )?;
+    let how = if criu == AHEAD {
+        "after two pre-dumps"
+    } else {
+        "with `lazy-pages`"
+    };
+    Ok(times(
+        &format!("pause of 32 forked processes of 8 MiB ÷ CRIU's {how}"),
+        &pairs,
+    )
+    .at_most(0.1))
+}
+
+fn shared(cluster: &Cluster, (kind, name): (u32, &str), runs: u32) -> Result<Comparison> {
+    let run = |_| {
+        let victim = Victim::start(cluster, &format!("size=64 shared={kind} write=1 pause=10"))?;
+        hosts::migrate(cluster, &victim.pid.to_string())?;
+        let sent = victim.finish(cluster)?.bytes;
+        cluster.in_each_guest(|_, guest| guest.run_ok("rm -f /dev/shm/victim"))?;
+        Ok((sent as f64, 64.0 * MIB))
+    };
+    let pairs = (0..runs).map(run).collect::<Result<Vec<_>>>()?;
+    let metric = format!("bytes on the link during the pause ÷ shared {name}");
+    Ok(Comparison::of((&metric, "MiB", 1.0 / MIB), &pairs).at_most(0.05))
+}
+
+/// Returns the CPU seconds of both agents so far.
+fn agents_time(cluster: &Cluster) -> Result<f64> {
+    let read = "awk '{ print ($14 + $15) / 100 }' /proc/$(pgrep -ox pmigctl)/stat";
+    let times = cluster.in_each_guest(|_, guest| Ok(guest.run_ok(read)?.parse::<f64>()?))?;
+    Ok(times.iter().sum())
+}
+
+/// Returns the pause, the total time, the agents' CPU time, and the peak of the MiB that the destination has used.
+fn footprint(cluster: &Cluster, mib: u32) -> Result<[f64; 4]> {
+    let before = agents_time(cluster)?;
+    let sampler = cluster.guest(1).spawn("exec free --mebi --seconds 0.2")?;
+    let times = cluster.by_pmig(&format!("size={mib}"), AUTO)?;
+    sampler.signal(libc::SIGTERM)?;
+    let samples = sampler.wait(Duration::from_secs(10))?.text();
+    let used = |line: &str| {
+        line.strip_prefix("Mem:")?
+            .split_whitespace()
+            .nth(1)?
+            .parse()
+            .ok()
+    };
+    let used: Vec<u32> = samples.lines().filter_map(used).collect();
+    let (most, least) = used
+        .iter()
+        .max()
+        .zip(used.iter().min())
+        .context("no samples")?;
+    Ok([
+        times.pause,
+        times.total,
+        agents_time(cluster)? - before,
+        f64::from(most - least),
+    ])
+}
+
+fn scaling(cluster: &Cluster, runs: u32) -> Result<[Comparison; 4]> {
+    const LARGE: u32 = 2560;
+    let all = in_turns(
+        runs,
+        || footprint(cluster, LARGE),
+        || footprint(cluster, 256),
+    )?;
+    let row = |index: usize, what: &str| {
+        let pairs: Vec<_> = all
+            .iter()
+            .map(|(large, small)| (large[index], small[index]))
+            .collect();
+        times(&format!("{what} for 2.5 GiB ÷ that for 256 MiB"), &pairs)
+    };
+    let peaks: Vec<_> = all
+        .iter()
+        .map(|(large, _)| (large[3], LARGE.into()))
+        .collect();
+    Ok([
+        row(0, "pause").at_most(1.5),
+        row(1, "total time").at_most(10.0),
+        row(2, "CPU time of the agents").at_most(10.0),
+        Comparison::of(
+            (
+                "peak memory on the destination ÷ that of the process",
+                "MiB",
+                1.0,
+            ),
+            &peaks,
+        )
+        .at_most(1.1),
+    ])
+}
