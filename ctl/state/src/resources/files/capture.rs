@@ -33,25 +33,22 @@ pub(crate) fn settle(tree: &mut Tree) -> Result<(), CaptureError> {
         let places = places(tree);
         let settles = |of: &&OpenFile| SETTLED.contains(&of.kind());
         let mut found: Vec<(u32, Status, Option<bool>)> = Vec::new();
-        // Each process has its own open files for its working and root directories, but most are the same directories.
-        let mut directories = HashMap::new();
-        // Workers open the same files, and on a network file system each path component may be a round trip.
-        let mut resolved = HashMap::new();
-        for of in tree.files.iter().filter(settles) {
+        // Workers open the same files and directories. On a network file system each flush and each path component may be a
+        // round trip, and a flush covers the whole inode.
+        let mut known = HashMap::new();
+        let mut files: Vec<&OpenFile> = tree.files.iter().filter(settles).collect();
+        files.sort_by_cached_key(|of| !is_written(&uses, of));
+        for of in files {
             let place = (of.object(), &of.path);
-            if let Some((status, linked)) = directories.get(&place) {
+            if let Some((status, linked)) = known.get(&place) {
                 found.push((of.id(), *status, *linked));
             } else if let Some(file) = reach(tree, &uses, &places, of)? {
                 let status = settled(&uses, of, file.as_fd())?;
                 let linked = match of.path.is_empty() {
                     true => None,
-                    false => *resolved
-                        .entry((&of.path, status.device, status.inode))
-                        .or_insert_with(|| path_resolves_to(of, &status)),
+                    false => path_resolves_to(of, &status),
                 };
-                if of.kind() == FileKind::Directory {
-                    directories.insert(place, (status, linked));
-                }
+                known.insert(place, (status, linked));
                 found.push((of.id(), status, linked));
             }
         }

@@ -9,6 +9,7 @@ use pmig_sys::procfs::names;
 use pmig_wire::copy::Access;
 use pmig_wire::file::open;
 use pmig_wire::file::FileKind;
+use std::collections::HashMap;
 use std::ffi::CString;
 
 /// Records the owner and mode of each named file, unless all processes run as root.
@@ -25,10 +26,16 @@ pub(crate) fn describe(tree: &mut Tree) {
         let kinds = [FileKind::Regular, FileKind::Directory, FileKind::Path];
         let is_named =
             |of: &&OpenFile| kinds.contains(&of.kind()) && !of.has(open::UNLINKED) && !is_root;
-        let access = |of: &OpenFile| {
+        let status = |of: &OpenFile| {
             let link = files::capture::link(tree, &uses, &places, of)?;
-            let link = CString::new(names::unescape(&link)).ok()?;
-            let status = file::status_of_path(&link, true).ok()?;
+            file::status_of_path(&CString::new(names::unescape(&link)).ok()?, true).ok()
+        };
+        // Workers open the same files, and on a network file system each `stat` is a round trip.
+        let mut known = HashMap::new();
+        let access = |of: &OpenFile| {
+            let key = (of.object(), of.path.clone());
+            let status = known.get(&key).copied().or_else(|| status(of))?;
+            known.insert(key, status);
             Some(Access {
                 file: of.id().into(),
                 mode: (status.mode & file::RIGHTS).into(),
