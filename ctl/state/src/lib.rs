@@ -13,6 +13,7 @@ mod golden;
 pub mod host;
 pub mod image;
 pub mod memory;
+mod parallel;
 pub mod registry;
 pub mod resource;
 pub mod resources;

@@ -379,7 +379,12 @@ impl Destination for HostDestination {
             self.ahead = Arc::new(taken.map_err(failure(FailureCode::StoreUnavailable))?);
         }
         let ahead = self.ahead.clone();
-        while let Some(place) = self.vessels.restorer.fill(&self.tree).map_err(&failed)? {
+        // Without pre-copy the link is the limit, and pages should start to flow at once.
+        let fill = match self.may_defer || self.vessels.restorer.staged().vessels.is_none() {
+            true => TreeRestorer::fill,
+            false => TreeRestorer::fill_in_parallel,
+        };
+        while let Some(place) = fill(&mut self.vessels.restorer, &self.tree).map_err(&failed)? {
             let pid = self.vessels.restorer.pid(place).unwrap_or(0);
             let (kernel, session) = (&mut self.vessels.kernel, self.vessels.session);
             let Some(image) = self.tree.processes.get(place) else {

@@ -18,6 +18,7 @@ use pmig_state::memory::precopy::receive::PrecopiedPages;
 use pmig_state::memory::precopy::receive::PrecopyReceiver;
 use pmig_state::memory::shmem::Inode;
 use pmig_state::memory::staging::vessels::StagingVessels;
+use pmig_state::restorer::error::VesselError;
 use pmig_state::restorer::tree_restorer::precopied::StagedMemory;
 use pmig_sys::kernel::PageTotals;
 use pmig_wire::PAGE_SIZE;
@@ -121,10 +122,19 @@ impl HostDestination {
             }
         }
         self.streams.run(Stream::end_compression)?;
-        if let Err(error) = self.vessels.restorer.end_staging() {
+        if let Err(error) = self.prebuild() {
             self.discard(intake, error);
         }
         Ok(pages)
+    }
+
+    fn prebuild(&mut self) -> Result<(), VesselError> {
+        self.vessels.restorer.end_staging()?;
+        // A deputy is recalled only after the freeze, and replaces this restore helper.
+        match self.machine.deputy_of(&self.tree) {
+            Some(_) => Ok(()),
+            None => self.vessels.restorer.prebuild(&self.tree, &self.copies),
+        }
     }
 
     /// Gives up all pre-copied memory. The rest is drained, and the source sends everything during the freeze.
@@ -187,19 +197,16 @@ impl HostDestination {
 
     /// Drops the staged memory that the frozen processes do not use. Returns how many bytes remain to be copied into them.
     pub(super) fn settle_staged(&mut self, tree: &Tree) -> u64 {
-        let StagedMemory { vessels, shmem } = self.vessels.restorer.staged();
-        shmem.retain(tree);
-        vessels.iter_mut().for_each(|vessels| vessels.retain(tree));
-        let is_staged = |pid| {
-            vessels
-                .as_ref()
-                .and_then(|vessels| vessels.receiver(pid))
-                .is_some()
-        };
+        let staged = self.vessels.restorer.staged();
+        staged.shmem.retain(tree);
+        staged
+            .vessels
+            .iter_mut()
+            .for_each(|vessels| vessels.retain(tree));
         let stored = tree
             .processes
             .iter()
-            .filter(|image| !is_staged(image.host_pid()));
+            .filter(|image| !staged.holds(image.host_pid()));
         stored
             .map(|image| ranges::bytes(&ranges::from_wire(&image.sent_ahead)))
             .sum()

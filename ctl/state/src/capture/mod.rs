@@ -18,6 +18,7 @@ use crate::image::tree::Tree;
 use crate::memory::cow;
 use crate::memory::precopy::rounds::CleanPages;
 use crate::memory::scan;
+use crate::parallel;
 use crate::registry::RESOURCES;
 use crate::resource::Capture;
 use crate::resource::CaptureStage;
@@ -65,7 +66,7 @@ pub fn scan_precopied(
         0 => scan::scan(image, clean(image).map_or(&[], |clean| &clean.pages)),
         _ => Ok(Vec::new()),
     };
-    let present: Result<Vec<_>, _> = tree.processes.iter().map(scan).collect();
+    let present: Result<Vec<_>, _> = parallel::map(&tree.processes, scan).into_iter().collect();
     let present = present?;
     let mut all = Vec::with_capacity(present.len());
     let mut inherited = Vec::with_capacity(present.len());

@@ -2,6 +2,7 @@
 //! The agent's side of the control memory, which it shares with all vessels: submits syscall lists to vessel threads
 //! and collects the results.
 
+use crate::parallel;
 use crate::restorer::abi;
 use crate::restorer::abi::Header;
 use crate::restorer::abi::Slot;
@@ -25,7 +26,7 @@ use std::time::Instant;
 
 /// Bytes of code that are copied into the stub.
 pub(crate) const CODE_SIZE: u64 = parse(env!("PMIG_VESSEL_CODE_SIZE"));
-/// Size of the area that holds syscall lists. Longer work is split into several lists.
+/// Size of the area that holds the syscall lists of one worker. Longer work is split into several lists.
 pub(crate) const ARENA_SIZE: u64 = 4 << 20;
 /// Interval at which the agent checks that the vessel is alive.
 const TICK: Duration = Duration::from_millis(50);
@@ -62,7 +63,7 @@ pub(crate) struct Control {
 
 /// Returns the size in bytes of a stub with `slots` thread slots.
 pub(crate) fn stub_size(slots: usize) -> u64 {
-    CODE_SIZE + PAGE + PAGE * slots as u64 + ARENA_SIZE
+    CODE_SIZE + PAGE + PAGE * slots as u64 + ARENA_SIZE * parallel::MAX_WORKERS as u64
 }
 
 impl Control {
@@ -178,7 +179,8 @@ impl Control {
     }
 
     fn arena(&self) -> Range<usize> {
-        Self::slot_offset(self.slots)..self.memory.size()
+        let start = Self::slot_offset(self.slots) + parallel::worker() * ARENA_SIZE as usize;
+        start..start + ARENA_SIZE as usize
     }
 
     /// Returns the vessel address of a list that is submitted alone.

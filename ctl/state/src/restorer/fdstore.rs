@@ -33,6 +33,7 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::collections::HashMap;
 use std::collections::HashSet;
+use std::os::fd::OwnedFd;
 
 /// Maximum fd of temporary file descriptors that are open at once.
 pub(crate) const SPARE: usize = 9;
@@ -115,6 +116,8 @@ pub(crate) struct FileRestorer<'a> {
     pub(crate) socket_paths: RefCell<SocketPaths>,
     pub(crate) temporary_peers: RefCell<HashMap<u32, u32>>,
     pub(crate) proxy: RefCell<Option<PendingProxy>>,
+    /// The master of the controlling terminal, if the restore helper has that already.
+    pub(crate) proxy_terminal: Cell<Option<OwnedFd>>,
     /// Index of the process whose supplementary groups the restore helper has.
     groups_of: Cell<Option<usize>>,
     /// Queued system calls of the restore helper.
@@ -173,6 +176,7 @@ impl<'a> FileRestorer<'a> {
             socket_paths: RefCell::default(),
             temporary_peers: RefCell::default(),
             proxy: RefCell::default(),
+            proxy_terminal: Cell::new(None),
             groups_of: Cell::new(None),
             batch: RefCell::default(),
         }

@@ -4,14 +4,17 @@
 
 use crate::resources::events::restore::EpollSet;
 use crate::resources::fdtable::image::FdTableView;
+use crate::restorer::batch::BATCH;
 use crate::restorer::error::VesselError;
 use crate::restorer::fdstore::FdStore;
 use crate::restorer::syscall_list::args;
 use crate::restorer::syscall_list::Call;
 use crate::restorer::syscall_list::List;
 use crate::restorer::vessel::Vessel;
+use pmig_sys::procfs;
 use pmig_wire::record::Kind;
 use std::collections::BTreeSet;
+use std::io;
 
 /// Gives `vessel` the late files that its fd table or the epoll `sets` need.
 pub(crate) fn fetch(
@@ -36,6 +39,25 @@ pub(crate) fn fetch(
         numbers?,
         (restore_helper, store),
     )
+}
+
+/// Gives the whole fdstore to a vessel that was forked before it was filled.
+pub(crate) fn take_all(
+    vessel: &Vessel,
+    restore_helper: &Vessel,
+    store: &FdStore,
+) -> Result<(), VesselError> {
+    let fds = procfs::tasks::fds(restore_helper.pid())
+        .and_then(Iterator::collect::<io::Result<Vec<u32>>>);
+    let fds = fds.map_err(VesselError::agent("list the fdstore"))?;
+    fds.chunks(BATCH).try_for_each(|some| {
+        take(
+            vessel,
+            restore_helper.own_pid(),
+            some.iter().copied(),
+            (restore_helper, store),
+        )
+    })
 }
 
 /// Copies the fds `numbers` of the process `from` to the same fds in `vessel`.

@@ -7,11 +7,11 @@
 //! use. In the order of a migration, with the methods of [`TreeRestorer`](tree_restorer::TreeRestorer):
 //!
 //! 1. [`check`] lists the obstacles on this host, before anything is created.
-//! 2. `spawn` creates the restore helper and its namespaces.
+//! 2. `spawn` creates the restore helper and its namespaces. After a pre-copy, `prebuild` does part of the next two steps.
 //! 3. `build` takes the images of the frozen processes, opens the files and creates processes in their sessions.
 //!    Whenever `take_unlisted` returns new vessels, the agent registers them with the module (`Command::Vessel`, with
 //!    the range from `stub`).
-//! 4. `fill` and `filled` create the mappings, one process at a time. The module receives the pages in between.
+//! 4. `fill` and `filled` create the mappings of a process. The module receives its pages in between.
 //! 5. `shares` tells the module which threads share structures with tasks other than their creators. `settle` installs
 //!    the file descriptors, and `finish` restores the remaining state once the pages have arrived.
 //! 6. `restore_records` returns the state that the module restores in the frozen vessels. Vessels of stopped processes
@@ -52,6 +52,7 @@ pub mod late_files;
 pub mod layout;
 pub mod open_files;
 pub mod plan;
+mod prebuild;
 pub mod process;
 pub mod report;
 pub mod restore_plan;

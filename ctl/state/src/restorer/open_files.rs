@@ -1,28 +1,17 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Fills the fdstore: has each resource create its open files in the restore helper.
 
-use crate::filesync::staging::StagedFiles;
-use crate::image::tree::Tree;
-use crate::memory::shmem::receive::PrecopiedShmem;
 use crate::registry;
 use crate::registry::RESOURCES;
 use crate::resource::OpenStage;
 use crate::restorer::error::VesselError;
 use crate::restorer::fdstore::FdStore;
 use crate::restorer::fdstore::FileRestorer;
-use crate::restorer::vessel::Vessel;
 use pmig_wire::file::FileKind;
-use std::cell::RefCell;
 
 /// Creates all open files of the tree, except those that refer to its processes.
-pub(crate) fn create(
-    restore_helper: &Vessel,
-    tree: &Tree,
-    copies: &StagedFiles,
-    precopied: &RefCell<PrecopiedShmem>,
-) -> Result<FdStore, VesselError> {
-    let restorer = FileRestorer::new(restore_helper, tree, copies, precopied);
-    let pidfd = match tree.inner_numbers.is_empty() {
+pub(crate) fn create(restorer: FileRestorer<'_>) -> Result<FdStore, VesselError> {
+    let pidfd = match restorer.tree.inner_numbers.is_empty() {
         true => None,
         false => Some(restorer.find_restore_helper()?),
     };

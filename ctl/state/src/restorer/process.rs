@@ -36,19 +36,18 @@ use pmig_wire::record::Kind;
 use pmig_wire::thread::RESET_ON_FORK;
 use std::fs;
 use std::io;
+use std::ops::Range;
 
 impl Vessel {
-    /// Creates the mappings of the process at `index`, except those that it inherits or that are `staged`.
+    /// Creates the mappings of `image`, except those that it inherits or that are `staged` or `premapped`.
     pub(crate) fn fill(
         &self,
         tree: &Tree,
-        index: usize,
+        image: &Image,
         store: &FdStore,
         staged: &[Vma],
+        premapped: Vec<Range<u64>>,
     ) -> Result<(), VesselError> {
-        let Some(image) = tree.processes.get(index) else {
-            return Err(VesselError::Incomplete(Kind::Process));
-        };
         if image.sharing.memory.get() != 0 {
             return Ok(());
         }
@@ -61,7 +60,10 @@ impl Vessel {
         pkeys::take(self, tree, image)?;
         let common = |parent| cow::image::in_common(parent, image);
         let staged = mappings::kept(staged, &image.vmas);
-        let kept = parent.map_or_else(|| mappings::addresses(&staged), common);
+        let kept = parent.map_or_else(
+            || ranges::join([mappings::addresses(&staged), premapped].concat()),
+            common,
+        );
         let mut valid = ranges::from_wire(&image.sent_ahead);
         // Post-copy needs its pages to be missing.
         if image.left_behind.is_empty() {

@@ -6,7 +6,9 @@ use crate::image::tree::Tree;
 use crate::restorer::clone::share;
 use crate::restorer::clone::CloneParams;
 use pmig_sys::procfs;
+use std::collections::HashSet;
 use std::fs::File;
+use std::time::Instant;
 
 use crate::restorer::clone;
 use crate::restorer::clone::VesselThread;
@@ -179,10 +181,12 @@ impl Vessel {
         })
     }
 
-    /// Creates the threads of the image.
+    /// Creates the threads of the image that it lacks.
     pub(crate) fn make_threads(&mut self, tree: &Tree, image: &Image) -> Result<(), VesselError> {
         let tids = image.threads.iter().map(|one| one.tid());
-        let tids: Vec<u32> = tids.filter(|tid| *tid != image.pid()).collect();
+        let tids: Vec<u32> = tids
+            .filter(|tid| *tid != image.pid() && !self.threads.contains_key(tid))
+            .collect();
         if tids.is_empty() {
             return Ok(());
         }
@@ -209,6 +213,21 @@ impl Vessel {
             self.threads.insert(tid, VesselThread { host_tid, slot });
         }
         self.part(image)
+    }
+
+    /// Ends all threads but the leader and `tids`, and waits until their TIDs are free.
+    pub(crate) fn retain_threads(&mut self, tids: &HashSet<u32>) -> Result<(), VesselError> {
+        let stays = |tid: &u32| *tid == self.own_pid || tids.contains(tid);
+        for (_, thread) in self.threads.iter().filter(|(tid, _)| !stays(tid)) {
+            self.control.end(thread.slot, self.pidfd(), self.timeout)?;
+            let deadline = Instant::now() + self.timeout;
+            // The kernel wakes `clear_child_tid` before it releases the task.
+            while process::is_pid_allocated(thread.host_tid) && Instant::now() < deadline {
+                std::thread::yield_now();
+            }
+        }
+        self.threads.retain(|tid, _| stays(tid));
+        Ok(())
     }
 
     /// Has the first thread create threads with these TIDs in these slots.
@@ -432,19 +451,29 @@ impl Vessel {
     /// Lifts the resource limits during restore. The process's own limits are set at the end.
     pub(crate) fn relax_limits(&self, descriptors: u64) -> Result<(), VesselError> {
         let pid = self.pid;
-        for resource in 0..pmig_wire::process::LIMIT_COUNT as u32 {
-            let what = || VesselError::agent(format!("change the resource limit {resource}"));
-            let (soft, hard) = process::limit(pid, resource).map_err(what())?;
-            if resource == RLIMIT_NOFILE {
-                if soft < descriptors {
-                    let hard = hard.max(descriptors);
-                    process::set_limit(pid, resource, descriptors, hard).map_err(what())?;
-                }
-            } else if process::set_limit(pid, resource, u64::MAX, u64::MAX).is_err() {
+        for resource in
+            (0..pmig_wire::process::LIMIT_COUNT as u32).filter(|one| *one != RLIMIT_NOFILE)
+        {
+            if process::set_limit(pid, resource, u64::MAX, u64::MAX).is_err() {
                 // Without `CAP_SYS_RESOURCE`, raise it to the hard limit.
-                process::set_limit(pid, resource, hard, hard).map_err(what())?;
+                process::limit(pid, resource)
+                    .and_then(|(_, hard)| process::set_limit(pid, resource, hard, hard))
+                    .map_err(VesselError::agent(format!(
+                        "change the resource limit {resource}"
+                    )))?;
             }
         }
-        Ok(())
+        self.raise_fd_limit(descriptors)
+    }
+
+    /// Raises `RLIMIT_NOFILE` to at least `descriptors`.
+    pub(crate) fn raise_fd_limit(&self, descriptors: u64) -> Result<(), VesselError> {
+        let raise = |(soft, hard): (u64, u64)| match soft < descriptors {
+            true => process::set_limit(self.pid, RLIMIT_NOFILE, descriptors, hard.max(descriptors)),
+            false => Ok(()),
+        };
+        process::limit(self.pid, RLIMIT_NOFILE)
+            .and_then(raise)
+            .map_err(VesselError::agent("raise RLIMIT_NOFILE"))
     }
 }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Lists processes, threads and children. The `procfs` crate would open the directory of each.
+//! Lists processes, threads, children and file descriptors. The `procfs` crate would open the directory of each.
 
 use crate::procfs;
 use crate::procfs::path;
@@ -14,6 +14,11 @@ pub fn processes() -> io::Result<impl Iterator<Item = io::Result<u32>>> {
 /// Returns the TIDs of a process.
 pub fn threads(pid: u32) -> io::Result<impl Iterator<Item = io::Result<u32>>> {
     numbered(path::threads(pid))
+}
+
+/// Returns the file descriptors of a task.
+pub fn fds(tid: u32) -> io::Result<impl Iterator<Item = io::Result<u32>>> {
+    numbered(path::fds(tid))
 }
 
 /// Returns the children of one thread in creation order; empty if it is gone.

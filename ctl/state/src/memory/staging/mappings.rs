@@ -69,6 +69,15 @@ pub(crate) fn addresses(kept: &[Kept]) -> Vec<Range<u64>> {
     ranges::join(kept.iter().map(|part| Image::range(&part.vma)).collect())
 }
 
+/// Returns whether the `staged` mappings can become the address space of the frozen `image`, with all its pre-copied pages.
+pub(crate) fn serve(staged: &[Vma], image: &Image) -> bool {
+    let lost = ranges::subtract(
+        &ranges::from_wire(&image.sent_ahead),
+        &addresses(&kept(staged, &image.vmas)),
+    );
+    image.inherited.is_none() && image.sharing.memory.get() == 0 && lost.is_empty()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

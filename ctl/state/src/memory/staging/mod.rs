@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Staging: pre-copied pages are received into the address space that their process will have.
 //!
-//! The real vessels exist only after the freeze, so a *staging vessel* holds each mm until then. It has the private
+//! A *staging vessel* holds each mm until the real vessel, which has the right PID, exists. It has the private
 //! anonymous mappings of its process, which the source updates in every round, and is in the cgroup that pays for them.
 //! That of a child is forked from its parent's, so copy-on-write pages stay shared. The module gives the mm to the real
 //! vessel, which drops the stale pages and maps the rest. A clean page costs nothing in the downtime.

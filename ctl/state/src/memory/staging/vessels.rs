@@ -130,7 +130,7 @@ impl StagingVessels {
         kernel: Box<dyn Kernel>,
         session: u32,
     ) -> Result<Self, VesselError> {
-        let slots = 2 * tree.processes.len() + SPARE_TASKS;
+        let slots = 3 * tree.processes.len() + SPARE_TASKS;
         let size = control::stub_size(slots);
         let address = layout::staging_place(tree, size).ok_or(VesselError::NoGap { size })?;
         let options = SpawnOptions {
@@ -278,30 +278,63 @@ impl StagingVessels {
         self.all.retain(|pid, _| !is_doomed(*pid));
     }
 
-    /// Gives the staged mm of `image`, if it has one, to its new `vessel`. Returns the mappings.
+    /// Returns the staging vessel of a process, and its mappings.
+    pub(crate) fn get(&self, pid: u32) -> Option<(&Vessel, &[Vma])> {
+        self.all
+            .get(&pid)
+            .map(|staged| (&staged.vessel, &staged.vmas[..]))
+    }
+
+    /// Returns whether a process is staged, whichever vessel has its mm.
+    pub(crate) fn holds(&self, pid: u32) -> bool {
+        self.all.contains_key(&pid) || self.given.contains(&pid)
+    }
+
+    /// Gives the staged mm of a process, if it has one, to its new `vessel`. Returns the mappings.
     pub(crate) fn give(
         &mut self,
-        image: &Image,
+        pid: u32,
         vessel: &Vessel,
         control: &Arc<Control>,
     ) -> Result<Option<Vec<Vma>>, VesselError> {
-        let Some(mut staged) = self.all.remove(&image.host_pid()) else {
-            return match self.given.contains(&image.host_pid()) {
-                true => Err(invalid(image.pid())),
+        let Some(mut staged) = self.all.remove(&pid) else {
+            return match self.given.contains(&pid) {
+                true => Err(invalid(pid)),
                 false => Ok(None),
             };
         };
-        self.given.insert(image.host_pid());
-        let kept = mappings::addresses(&mappings::kept(&staged.vmas, &image.vmas));
-        let lost = ranges::subtract(&ranges::from_wire(&image.sent_ahead), &kept);
-        if image.inherited.is_some() || image.sharing.memory.get() != 0 || !lost.is_empty() {
-            return Err(invalid(image.pid()));
-        }
+        self.given.insert(pid);
         staged.map_stub(control)?;
         self.kernel
             .give_mm(self.session, staged.vessel.pid(), vessel.pid())
             .map_err(failed)?;
         Ok(Some(staged.vmas))
+    }
+
+    /// Undoes [`Self::give`] and kills `vessel`, which must have one thread and must still map the stub of the staging vessels.
+    pub(crate) fn take_back(
+        &mut self,
+        pid: u32,
+        vessel: &Vessel,
+        vmas: Vec<Vma>,
+    ) -> Result<(), VesselError> {
+        let new = self.fork(&Layout::default())?;
+        for member in [vessel, &new.vessel] {
+            self.kernel
+                .vessel(self.session, member.pid(), member.stub())
+                .map_err(failed)?;
+        }
+        self.kernel
+            .give_mm(self.session, vessel.pid(), new.vessel.pid())
+            .map_err(failed)?;
+        self.all.insert(pid, StagingVessel { vmas, ..new });
+        self.forget(pid);
+        Ok(())
+    }
+
+    /// Forgets that the mm of a process was given.
+    pub(crate) fn forget(&mut self, pid: u32) {
+        self.given.remove(&pid);
     }
 
     /// Returns whether a vessel has got an mm, which is lost if the vessels are replaced.

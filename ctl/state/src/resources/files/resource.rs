@@ -129,7 +129,9 @@ impl Resource for FilesResource {
             OpenStage::Objects => {
                 let needed = restorer.needed.iter().copied();
                 let named: Vec<_> = needed
-                    .filter(|of| self.file_kinds().contains(&of.kind()))
+                    .filter(|of| {
+                        self.file_kinds().contains(&of.kind()) && restorer.kept(of.id()).is_none()
+                    })
                     .collect();
                 files::restore::open(restorer, &named)?;
                 former_names::reopen(restorer)

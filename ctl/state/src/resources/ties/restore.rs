@@ -227,7 +227,16 @@ fn make_ends(
             } => endpoints::pipe(is_input, capacity, uid),
             Endpoint::Terminal {
                 termios, window, ..
-            } => endpoints::pty(open_master(restorer)?, termios, window, uid),
+            } => {
+                let opened = spec
+                    .endpoint
+                    .is_controlling()
+                    .then(|| restorer.proxy_terminal.take());
+                let master = opened
+                    .flatten()
+                    .map_or_else(|| open_master(restorer.restore_helper, false), Ok)?;
+                endpoints::pty(master, termios, window, uid)
+            }
             // A socket with another user's credentials could be passed to a daemon that believes them.
             Endpoint::Unix {
                 kind,
@@ -283,9 +292,24 @@ fn is_own_client(image: &TiesImage, spec: &ChannelSpec) -> bool {
     }
 }
 
+/// Returns whether the processes inherit their controlling terminal from the proxy.
+pub(crate) fn has_proxy_terminal(tree: &Tree) -> bool {
+    let image = tree.ties.image.as_ref().filter(|image| image.leader == 0);
+    image.is_some_and(|image| image.channels().any(|spec| spec.endpoint.is_controlling()))
+}
+
+/// Gives the restore helper that terminal before the freeze, if `survey` has one. Returns the master.
+pub(crate) fn open_proxy_terminal(
+    helper: &Vessel,
+    survey: &Tree,
+) -> Result<Option<OwnedFd>, VesselError> {
+    has_proxy_terminal(survey)
+        .then(|| open_master(helper, true))
+        .transpose()
+}
+
 /// Opens a pty master in the devpts instance that the processes see.
-fn open_master(restorer: &FileRestorer<'_>) -> Result<OwnedFd, VesselError> {
-    let helper = restorer.restore_helper;
+fn open_master(helper: &Vessel, is_controlling: bool) -> Result<OwnedFd, VesselError> {
     let mut list = List::new();
     let path = list.path(b"/dev/ptmx");
     let how = libc::O_RDWR | libc::O_NOCTTY | libc::O_NONBLOCK;
@@ -294,6 +318,13 @@ fn open_master(restorer: &FileRestorer<'_>) -> Result<OwnedFd, VesselError> {
         libc::SYS_openat,
         args![libc::AT_FDCWD, path, how, 0],
     );
+    if is_controlling {
+        list.call(
+            "take the controlling terminal",
+            libc::SYS_ioctl,
+            args![opened, TIOCSCTTY, 0],
+        );
+    }
     let number = helper.run(&list)?.of(opened) as u32;
     let master = process::copy_descriptor((helper.pid(), number)).map_err(failed())?;
     helper.call("close a terminal", libc::SYS_close, args![number])?;

@@ -23,6 +23,7 @@ use crate::restorer::spawn::Spawned;
 use crate::restorer::spawn_options::PidNamespaceMode;
 use crate::restorer::spawn_options::SpawnOptions;
 use crate::restorer::tree_restorer::index_of_init;
+use crate::restorer::tree_restorer::prebuilt::Prebuilt;
 use crate::restorer::tree_restorer::precopied::StagedMemory;
 use crate::restorer::tree_restorer::TreeRestorer;
 use crate::restorer::tree_restorer::EXIT_TIMEOUT;
@@ -52,10 +53,10 @@ fn count(tree: &Tree) -> usize {
     tree.thread_count() + tree.zombies.len() + helpers
 }
 
-/// Returns the number of slots, with room for threads that the processes create before the freeze.
+/// Returns the number of slots, with room for prebuilt threads that are replaced, and for new ones.
 pub(super) fn slots(tree: &Tree) -> usize {
     let count = count(tree);
-    count + count / 4 + 64 + HELPERS + count.min(1024)
+    2 * count + count / 4 + 64 + HELPERS + count.min(1024)
 }
 
 impl TreeRestorer {
@@ -152,6 +153,8 @@ impl TreeRestorer {
             unshared_mm: BTreeSet::new(),
             staged: StagedMemory::default(),
             staged_vmas: HashMap::new(),
+            prebuilt: Prebuilt::default(),
+            mapped: BTreeSet::new(),
             store: FdStore::default(),
             state: ResourceState::default(),
             group: options.cgroup.clone(),
@@ -166,6 +169,7 @@ impl TreeRestorer {
     /// Checks that the restore helper, spawned for an earlier survey, can restore this tree. If not, drop it and spawn
     /// another.
     pub fn suits(&self, tree: &Tree) -> Result<(), VesselError> {
+        let prebuilt = self.prebuilt.tids();
         if !layout::is_free(tree, &self.stub()) {
             return Err(outgrown("it has mapped memory at the address of the stub"));
         }
@@ -178,9 +182,12 @@ impl TreeRestorer {
         if !self.own.numbers && tty::restore::taken(tree).is_some() {
             return Err(outgrown("a new pty has an index that is in use here"));
         }
+        if self.prebuilt.terminal.is_some() && !ties::restore::has_proxy_terminal(tree) {
+            return Err(outgrown("it has given up its terminal"));
+        }
         let taken = plan::numbers(tree)
             .into_iter()
-            .filter(|_| !self.own.numbers)
+            .filter(|number| !self.own.numbers && !prebuilt.contains(number))
             .find(|number| threads::restore::in_use(*number));
         match taken {
             Some(_) => Err(outgrown("a new thread has a TID that is in use here")),

@@ -2,6 +2,8 @@
 //! The tree restorer: drives all vessels of a tree, from spawning the restore helper to the hand-over to the module.
 
 mod helper;
+mod memory;
+mod prebuilt;
 pub mod precopied;
 mod recall;
 pub mod steps;
@@ -11,6 +13,7 @@ use crate::filesync::staging::StagedFiles;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
 use crate::image::tree::Uses;
+use crate::parallel;
 use crate::registry::RESOURCES;
 use crate::resource::HandOverStage;
 use crate::resource::ResourceState;
@@ -20,9 +23,7 @@ use crate::resources::cgroup::restore::Groups;
 use crate::resources::events::restore::EpollSets;
 use crate::resources::ghost_files::data;
 use crate::resources::inet::image::InetSocketImage;
-use crate::resources::io_uring;
 use crate::resources::mempolicy;
-use crate::resources::mm;
 use crate::resources::namespaces;
 use crate::resources::namespaces::restore::Users;
 use crate::resources::nested_namespaces::restore::SubNamespaces;
@@ -36,14 +37,17 @@ use crate::restorer::control::Control;
 use crate::restorer::error::VesselError;
 use crate::restorer::fd_limit;
 use crate::restorer::fdstore::FdStore;
+use crate::restorer::fdstore::FileRestorer;
 use crate::restorer::fork_planner::model::Plan;
 use crate::restorer::fork_planner::model::PlanProcess;
 use crate::restorer::fork_planner::model::Step;
 use crate::restorer::open_files;
 use crate::restorer::plan;
+use crate::restorer::prebuild::forks;
 use crate::restorer::restore_plan::RestorePlan;
 use crate::restorer::spawn::Own;
 use crate::restorer::spawn::Spawner;
+use crate::restorer::tree_restorer::prebuilt::Prebuilt;
 use crate::restorer::tree_restorer::precopied::StagedMemory;
 use crate::restorer::undo_log::UndoLog;
 use crate::restorer::vessel::Vessel;
@@ -107,6 +111,9 @@ pub struct TreeRestorer {
     staged: StagedMemory,
     /// The mappings that processes have got with a staged address space, by index.
     staged_vmas: HashMap<usize, Vec<Vma>>,
+    prebuilt: Prebuilt,
+    /// Indices of the processes that have got their mappings before their turn.
+    mapped: BTreeSet<usize>,
     store: FdStore,
     state: ResourceState,
     /// Directory of the cgroup that the restore helper was created in, unless that is the agent's.
@@ -124,6 +131,21 @@ pub struct TreeRestorer {
 /// Returns the index of the process with PID 1, if the tree has one.
 fn index_of_init(tree: &Tree) -> Option<usize> {
     tree.place_of(1)
+}
+
+/// Returns whether the processes can be restored in any order, and without the restore helper's help.
+fn are_independent(tree: &Tree) -> bool {
+    let has_leader = |image: &Image| {
+        image
+            .first_alive()
+            .is_none_or(|thread| thread.tid() == image.pid())
+    };
+    tree.inner_numbers.is_empty()
+        && tree.rings.is_empty()
+        && tree
+            .processes
+            .iter()
+            .all(|image| forks::is_self_contained(image) && has_leader(image))
 }
 
 impl TreeRestorer {
@@ -176,12 +198,12 @@ impl TreeRestorer {
     /// PID is in use, a retry in a new PID namespace may succeed. Files in `copies` are opened by their temporary
     /// names.
     pub fn build(&mut self, tree: &Tree, copies: &StagedFiles) -> Result<(), VesselError> {
-        self.suits(tree)?;
         let RestorePlan {
             plan,
             apart,
             cow_children,
         } = RestorePlan::of(tree)?;
+        self.reconcile(tree, &plan)?;
         let mut processes = tree.processes.iter().enumerate();
         let is_odd = |(index, image): &(usize, &Image)| {
             image.inherited.is_some() && !cow_children.contains(index)
@@ -219,7 +241,14 @@ impl TreeRestorer {
         }
         self.users = Users::of(self.users.take(), tree)?;
         let shmem = std::mem::take(&mut self.staged.shmem).into();
-        let store = open_files::create(&self.restore_helper, tree, copies, &shmem);
+        let files = FileRestorer::new(&self.restore_helper, tree, copies, &shmem);
+        files.proxy_terminal.set(self.prebuilt.terminal.take());
+        let store = std::mem::take(&mut self.prebuilt.files)
+            .claim(&files)
+            .and_then(|ids| {
+                self.prebuilt.file_ids = ids;
+                open_files::create(files)
+            });
         self.staged.shmem = shmem.into_inner();
         self.store = store?;
         mempolicy::restore::of_files(&self.restore_helper, tree, &self.store)?;
@@ -280,54 +309,22 @@ impl TreeRestorer {
         )
     }
 
-    /// Creates the mappings of the next process and returns its index; its pages can then be received. Returns `None`
-    /// when all processes are done.
-    pub fn fill(&mut self, tree: &Tree) -> Result<Option<usize>, VesselError> {
-        let Some(Step::Fill(index)) = self.steps.pop_front() else {
-            return Ok(None);
-        };
-        let vessel = self.nodes.get(&index);
-        let vessel = vessel.ok_or(VesselError::Incomplete(Kind::Process))?;
-        io_uring::restore::make_bound(
-            (vessel, index),
-            &self.restore_helper,
-            tree,
-            &mut self.store,
-            false,
-        )?;
-        let staged = self.staged_vmas.get(&index).map_or(&[][..], Vec::as_slice);
-        vessel.fill(tree, index, &self.store, staged)?;
-        Ok(Some(index))
-    }
-
-    /// Disables transparent huge pages for the process at `index` until [`TreeRestorer::supply`].
-    pub fn hold_huge_pages(&self, index: usize) -> Result<(), VesselError> {
-        mm::restore::hold_huge_pages(self.node(index)?)
-    }
-
-    /// Creates the post-copy userfaultfd of the process at `index`. All pages that are sent before the thaw must
-    /// have arrived.
-    pub fn supply(&self, tree: &Tree, index: usize) -> Result<OwnedFd, VesselError> {
-        self.supply_to(tree, index, |userfaultfd| userfaultfd)
-    }
-
-    /// Like [`Self::supply`]. Transparent huge pages stay disabled until `register` returns: before the mappings are
-    /// registered, khugepaged would fill the missing pages with zeros.
-    pub fn supply_to<T>(
+    /// Runs `work` for the processes at `indices`, in parallel if they allow it.
+    fn for_each(
         &self,
         tree: &Tree,
-        index: usize,
-        register: impl FnOnce(OwnedFd) -> T,
-    ) -> Result<T, VesselError> {
-        let image = tree.processes.get(index);
-        let image = image.ok_or(VesselError::Incomplete(Kind::Process))?;
-        let registered = register(mm::restore::supply(self.node(index)?)?);
-        mm::restore::choose(self.node(index)?, image).map(|()| registered)
-    }
-
-    /// Continues with the next process. If this one [forks others](Self::is_maker), its pages must have arrived.
-    pub fn filled(&mut self, tree: &Tree) -> Result<(), VesselError> {
-        self.advance(tree)
+        indices: impl IntoIterator<Item = usize>,
+        work: impl Fn(&Vessel, usize) -> Result<(), VesselError> + Sync,
+    ) -> Result<(), VesselError> {
+        let all = indices
+            .into_iter()
+            .map(|index| Ok((self.node(index)?, index)));
+        let all = all.collect::<Result<Vec<_>, VesselError>>()?;
+        let work = |&(vessel, index): &(&Vessel, usize)| work(vessel, index);
+        match all.len() > 1 && are_independent(tree) {
+            true => parallel::map(&all, work).into_iter().collect(),
+            false => all.iter().try_for_each(work),
+        }
     }
 
     fn node(&self, index: usize) -> Result<&Vessel, VesselError> {
@@ -357,9 +354,10 @@ impl TreeRestorer {
         let alive = tree.processes.len();
         self.store.seal()?;
         mempolicy::restore::of_files(&self.restore_helper, tree, &self.store)?;
-        for vessel in self.nodes.values().chain(self.helpers.values()) {
-            vessel.clear_pdeathsig()?;
-        }
+        let vessels: Vec<&Vessel> = self.nodes.values().chain(self.helpers.values()).collect();
+        parallel::map(&vessels, |vessel| vessel.clear_pdeathsig())
+            .into_iter()
+            .collect::<Result<(), _>>()?;
         for (helper, by) in self.plan.helpers.clone() {
             let vessel = self.vessel(PlanProcess::Helper(helper))?;
             vessel.exit()?;
@@ -367,20 +365,18 @@ impl TreeRestorer {
         }
         self.helpers.clear();
         self.restore(RestoreStage::Sessions, tree)?;
-        for index in 0..alive {
-            self.node(index)?
-                .change_directories(tree, index, &self.store)?;
-        }
+        self.for_each(tree, 0..alive, |vessel, index| {
+            vessel.change_directories(tree, index, &self.store)
+        })?;
         self.restore(RestoreStage::LateFiles, tree)?;
         for index in alive..alive + tree.zombies.len() {
             self.node(index)?.exit()?;
         }
         self.restore(RestoreStage::Queues, tree)?;
         let sets = EpollSets::of(tree);
-        for index in 0..alive {
-            let vessel = self.node(index)?;
-            vessel.place_files(&self.restore_helper, tree, index, &sets, &self.store)?;
-        }
+        self.for_each(tree, 0..alive, |vessel, index| {
+            vessel.place_files(&self.restore_helper, tree, index, &sets, &self.store)
+        })?;
         self.restore(RestoreStage::Installed, tree)?;
         match &self.store.proxy {
             Some(proxy) => proxy.start(&self.restore_helper, self.group.is_some())?,
@@ -410,11 +406,18 @@ impl TreeRestorer {
             self.wait_for_proxy()?;
         }
         self.restore(RestoreStage::Privileged, tree)?;
-        for (index, image) in tree.processes.iter().enumerate() {
-            self.node(index)?.finish(tree, index, &self.store)?;
-            // The leader must exit before its children, which come later, set `PR_SET_PDEATHSIG`.
-            if let Some(vessel) = self.nodes.get_mut(&index) {
-                vessel.end_leader(image)?;
+        // Closing its copy of the fdstore in one process may decide whether another gets a lease.
+        if are_independent(tree) && !has_locks {
+            self.for_each(tree, 0..tree.processes.len(), |vessel, index| {
+                vessel.finish(tree, index, &self.store)
+            })?;
+        } else {
+            for (index, image) in tree.processes.iter().enumerate() {
+                self.node(index)?.finish(tree, index, &self.store)?;
+                // The leader must exit before its children, which come later, set `PR_SET_PDEATHSIG`.
+                if let Some(vessel) = self.nodes.get_mut(&index) {
+                    vessel.end_leader(image)?;
+                }
             }
         }
         self.restore(RestoreStage::Limits, tree)?;
@@ -477,6 +480,7 @@ impl TreeRestorer {
             self.nodes
                 .values()
                 .chain(self.helpers.values())
+                .chain(self.prebuilt.vessels.values().map(|one| &one.vessel))
                 .filter(is_own)
         };
         all().for_each(Vessel::kill);
@@ -499,6 +503,7 @@ impl TreeRestorer {
             }
         }
         self.nodes.clear();
+        self.prebuilt = Prebuilt::default();
         self.helpers.clear();
     }
 

@@ -18,6 +18,13 @@ pub struct StagedMemory {
 }
 
 impl StagedMemory {
+    /// Returns whether it has the private memory of the process with this PID on the source.
+    pub fn holds(&self, pid: u32) -> bool {
+        self.vessels
+            .as_ref()
+            .is_some_and(|vessels| vessels.holds(pid))
+    }
+
     /// Returns whether another restorer can still take all of it over.
     pub fn is_intact(&self) -> bool {
         !self.vessels.as_ref().is_some_and(StagingVessels::has_given)

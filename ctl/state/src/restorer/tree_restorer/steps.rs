@@ -1,7 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Executes the steps of the fork plan.
 
+use crate::image::process::Image;
 use crate::image::tree::Tree;
+use crate::memory::staging::mappings;
 use crate::resources::fdtable;
 use crate::resources::pidns;
 use crate::resources::ties;
@@ -14,6 +16,7 @@ use crate::restorer::fork_planner::model::PlanProcess;
 use crate::restorer::fork_planner::model::Step;
 use crate::restorer::syscall_list::args;
 use crate::restorer::syscall_list::List;
+use crate::restorer::tree_restorer::prebuilt::NewVessel;
 use crate::restorer::tree_restorer::TreeRestorer;
 use crate::restorer::tree_restorer::Unregistered;
 use crate::restorer::vessel::Vessel;
@@ -26,8 +29,9 @@ impl TreeRestorer {
             Step::Make { who, by, pid } => self.make(tree, who, by, pid),
             Step::Lead(who) => {
                 let vessel = self.vessel(who)?;
-                // A recalled deputy leads its session already.
-                if Some(vessel.pid()) != self.recalled {
+                let leads = Some(vessel.pid()) == self.recalled
+                    || self.prebuilt.leaders.contains(&vessel.own_pid());
+                if !leads {
                     vessel.call("create a session", libc::SYS_setsid, args![])?;
                 }
                 match who {
@@ -103,26 +107,16 @@ impl TreeRestorer {
         if !matches!(by, PlanProcess::Node(_)) {
             birth.tid = 0;
         }
-        let mut vessel = match self.init.take_if(|init| pid == init.own_pid()) {
-            Some(init) => {
-                // It forked the restore helper with `CLONE_FILES | CLONE_FS`, so it already has what the others
-                // inherit.
-                let what = "unshare from the restore helper";
-                init.call(
-                    what,
-                    libc::SYS_unshare,
-                    args![clone_flags::HELPER_CLONE_FLAGS],
-                )?;
-                init
-            }
-            None => pidns::restore::spawn(self.vessel(by)?, tree, birth)?,
+        let (mut vessel, staged) = match self.claim(pid)? {
+            Some(prebuilt) => prebuilt,
+            None => self.fork(tree, by, birth, image)?,
         };
-        // Before it has threads or children, which would keep the old mm.
-        if let (PlanProcess::Node(index), Some(image), Some(staged)) =
-            (who, image, &mut self.staged.vessels)
-        {
-            let vmas = staged.give(image, &vessel, &self.control)?;
-            self.staged_vmas.extend(vmas.map(|vmas| (index, vmas)));
+        if let (PlanProcess::Node(index), Some(image), Some(vmas)) = (who, image, staged) {
+            if !mappings::serve(&vmas, image) {
+                let object = format!("the pre-copied memory of process {pid}");
+                return Err(VesselError::Unsupported { object });
+            }
+            self.staged_vmas.insert(index, vmas);
         }
         if tree.is_init(pid) && !vessel.inner().is_empty() {
             pidns::restore::begin(&vessel, tree)?;
@@ -166,6 +160,39 @@ impl TreeRestorer {
             PlanProcess::RestoreHelper => {}
         }
         Ok(())
+    }
+
+    /// Creates a vessel, and gives it the staged address space of `image`.
+    fn fork(
+        &mut self,
+        tree: &Tree,
+        by: PlanProcess,
+        birth: CloneParams<'_>,
+        image: Option<&Image>,
+    ) -> Result<NewVessel, VesselError> {
+        let vessel = match self.init.take_if(|init| birth.pid == init.own_pid()) {
+            Some(init) => {
+                // It forked the restore helper with `CLONE_FILES | CLONE_FS`, so it already has what the others
+                // inherit.
+                let what = "unshare from the restore helper";
+                init.call(
+                    what,
+                    libc::SYS_unshare,
+                    args![clone_flags::HELPER_CLONE_FLAGS],
+                )?;
+                init
+            }
+            None => pidns::restore::spawn(self.vessel(by)?, tree, birth)?,
+        };
+        let Some((image, staging)) = image.zip(self.staged.vessels.as_mut()) else {
+            return Ok((vessel, None));
+        };
+        // Before it has threads or children, which would keep the old mm.
+        let staged = staging.give(image.host_pid(), &vessel, &self.control)?;
+        if staged.is_none() {
+            self.prebuilt.mappings.remove(&image.host_pid());
+        }
+        Ok((vessel, staged))
     }
 
     /// Prepares the next process that shares its address space with a process other than its creator. All processes

@@ -16,6 +16,7 @@ use crate::memory::precopy::dirty_tracking::exclusive;
 use crate::memory::precopy::dirty_tracking::scan;
 use crate::memory::precopy::dirty_tracking::DirtyLog;
 use crate::memory::staging;
+use crate::parallel;
 use crate::resources::files;
 use pmig_sys::pagemap;
 use pmig_sys::procfs;
@@ -325,7 +326,7 @@ pub fn clean_pages(all: &[PrecopyProcess], tree: &Tree) -> HashMap<u32, CleanPag
             },
         ))
     };
-    all.iter().filter_map(clean).collect()
+    parallel::map(all, clean).into_iter().flatten().collect()
 }
 
 /// Ends a log in another thread, so that a frozen process does not wait for it.

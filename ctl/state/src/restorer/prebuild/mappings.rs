@@ -1,0 +1,87 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Maps preopened files before the freeze.
+
+use crate::image::process::Image;
+use crate::image::ranges;
+use crate::resources::mm;
+use crate::restorer::error::VesselError;
+use crate::restorer::syscall_list::args;
+use crate::restorer::syscall_list::List;
+use crate::restorer::vessel::Vessel;
+use pmig_wire::mm::vma;
+use pmig_wire::mm::Vma;
+use std::collections::BTreeSet;
+use std::collections::HashMap;
+use std::ops::Range;
+
+/// The flags that the mappings of a library have.
+const ORDINARY: u64 =
+    vma::FILE | vma::READ | vma::WRITE | vma::EXEC | vma::ACCOUNT | vma::MAY_WRITE;
+/// Mappings for which the vessel has file descriptors at one time.
+const BATCH: usize = 512;
+
+/// Creates the private file mappings of the surveyed `image` in `vessel`, except where its newer `staged` mappings are. `fds` are
+/// those of the process `helper`, by file ID. Returns the mappings.
+pub(crate) fn map(
+    vessel: &Vessel,
+    image: &Image,
+    staged: &[Vma],
+    (helper, fds): (u32, &HashMap<u32, u32>),
+) -> Result<Vec<Vma>, VesselError> {
+    const WHAT: &str = "get a file descriptor of the restore helper";
+    let staged: Vec<_> = staged.iter().map(Image::range).collect();
+    let is_wanted = |one: &&Vma| {
+        let flags = one.flags.get();
+        // The kernel would allocate a protection key for an execute-only mapping.
+        flags & !ORDINARY == 0
+            && flags & (vma::READ | vma::EXEC) != vma::EXEC
+            && fds.contains_key(&one.file.get())
+            && ranges::clip(&staged, &Image::range(one)).next().is_none()
+    };
+    let vmas: Vec<Vma> = image.vmas.iter().filter(is_wanted).copied().collect();
+    for batch in vmas.chunks(BATCH) {
+        let mut list = List::new();
+        let pidfd = list.call(WHAT, libc::SYS_pidfd_open, args![helper, 0]);
+        let ids: BTreeSet<u32> = batch.iter().map(|one| one.file.get()).collect();
+        let get = |id| {
+            (
+                id,
+                list.call(WHAT, libc::SYS_pidfd_getfd, args![pidfd, fds[&id], 0]),
+            )
+        };
+        let calls: HashMap<_, _> = ids.into_iter().map(get).collect();
+        let results = vessel.run(&list)?;
+        let mut list = List::new();
+        for one in batch {
+            mm::restore::map(
+                &mut list,
+                one,
+                Some(results.of(calls[&one.file.get()]) as u32),
+            )?;
+        }
+        let mapped = vessel.run(&list);
+        let mut list = List::new();
+        for call in calls.into_values().chain([pidfd]) {
+            list.call(
+                "close a file descriptor",
+                libc::SYS_close,
+                args![results.of(call)],
+            );
+        }
+        vessel.run(&list).and(mapped)?;
+    }
+    Ok(vmas)
+}
+
+/// Returns the addresses of those `premapped` that the frozen `image` has unchanged. `ids` translates their file IDs.
+pub(crate) fn kept(premapped: &[Vma], ids: &HashMap<u32, u32>, image: &Image) -> Vec<Range<u64>> {
+    let kept = |old: &Vma| {
+        let file = (*ids.get(&old.file.get())?).into();
+        let index = image
+            .vmas
+            .binary_search_by_key(&old.start, |new| new.start)
+            .ok()?;
+        (image.vmas[index] == Vma { file, ..*old }).then(|| Image::range(old))
+    };
+    premapped.iter().filter_map(kept).collect()
+}

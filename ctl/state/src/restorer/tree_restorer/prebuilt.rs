@@ -1,0 +1,300 @@
+// SPDX-License-Identifier: GPL-2.0
+//! [Prebuilds](crate::restorer::prebuild) vessels, and reconciles them with the frozen tree.
+
+use crate::filesync::staging::StagedFiles;
+use crate::image::process::Image;
+use crate::image::tree::Tree;
+use crate::resources::ties;
+use crate::restorer::clone::share;
+use crate::restorer::clone::CloneParams;
+use crate::restorer::error::VesselError;
+use crate::restorer::fd_limit;
+use crate::restorer::fdstore;
+use crate::restorer::fork_planner::model::Plan;
+use crate::restorer::late_files;
+use crate::restorer::prebuild::files::PreopenedFiles;
+use crate::restorer::prebuild::forks;
+use crate::restorer::prebuild::forks::Fork;
+use crate::restorer::prebuild::mappings;
+use crate::restorer::restore_plan::RestorePlan;
+use crate::restorer::syscall_list::args;
+use crate::restorer::syscall_list::List;
+use crate::restorer::tree_restorer::TreeRestorer;
+use crate::restorer::vessel::Vessel;
+use pmig_wire::mm::Vma;
+use pmig_wire::record::Kind;
+use std::collections::HashMap;
+use std::collections::HashSet;
+use std::os::fd::OwnedFd;
+
+/// Creating a thread costs about as much as fetching this many files from the restore helper.
+const FILES_PER_THREAD: usize = 16;
+
+/// A vessel, with the mappings of its staged address space if it has one.
+pub(super) type NewVessel = (Vessel, Option<Vec<Vma>>);
+
+#[derive(Debug)]
+pub(super) struct PrebuiltVessel {
+    pub(super) vessel: Vessel,
+    fork: Fork,
+    /// The mappings that came with its staged address space.
+    staged: Option<Vec<Vma>>,
+    /// Whether it has its own fd table. Otherwise it shares its parent's until that has the fdstore, which is cheaper, but
+    /// `unshare` would leave its threads behind.
+    has_threads: bool,
+}
+
+/// What a tree restorer has prebuilt.
+#[derive(Debug, Default)]
+pub(super) struct Prebuilt {
+    /// By PID, until the fork plan reaches them.
+    pub(super) vessels: HashMap<u32, PrebuiltVessel>,
+    /// Their PIDs, parents first.
+    order: Vec<u32>,
+    /// The PIDs of those that have called `setsid`.
+    pub(super) leaders: HashSet<u32>,
+    pub(super) files: PreopenedFiles,
+    /// The file IDs of the frozen tree by those of the survey.
+    pub(super) file_ids: HashMap<u32, u32>,
+    /// The file mappings, by PID on the source.
+    pub(super) mappings: HashMap<u32, Vec<Vma>>,
+    /// The master of the proxy's controlling terminal.
+    pub(super) terminal: Option<OwnedFd>,
+}
+
+impl Prebuilt {
+    /// Returns the TIDs that the vessels hold.
+    pub(super) fn tids(&self) -> HashSet<u32> {
+        let all = self
+            .vessels
+            .values()
+            .flat_map(|one| one.vessel.threads.keys());
+        all.copied().collect()
+    }
+}
+
+/// Returns whether a process may have pages of its parent.
+fn runs_parents_program(tree: &Tree, image: &Image) -> bool {
+    let parent = tree.place_of(image.process.parent_pid.get());
+    parent.is_some_and(|index| tree.processes[index].process.executable == image.process.executable)
+}
+
+/// Makes room in the fd table of `vessel`. Once that is shared, growing it waits for an RCU grace period (`expand_fdtable()`,
+/// fs/file.c).
+fn grow_fd_table(vessel: &Vessel, size: u64) -> Result<(), VesselError> {
+    const WHAT: &str = "grow the fd table";
+    let mut list = List::new();
+    let low = list.call(WHAT, libc::SYS_eventfd2, args![0, 0]);
+    let high = list.call(WHAT, libc::SYS_dup3, args![low, size - 1, 0]);
+    for fd in [low, high] {
+        list.call(WHAT, libc::SYS_close, args![fd]);
+    }
+    vessel.run(&list).map(drop)
+}
+
+impl TreeRestorer {
+    /// Prebuilds `survey` if memory is staged. After a failure the staged memory may be incomplete, and must be discarded.
+    pub fn prebuild(&mut self, survey: &Tree, copies: &StagedFiles) -> Result<(), VesselError> {
+        if self.staged.vessels.is_none() {
+            return Ok(());
+        }
+        self.restore_helper.relax_limits(fd_limit::limit(survey))?;
+        if let Err(error) = self.prebuild_vessels(survey) {
+            self.dismantle(&HashSet::new(), &HashSet::new())?;
+            return Err(error);
+        }
+        self.prebuilt.files = PreopenedFiles::open(&self.restore_helper, survey, copies)?;
+        let fds = self.prebuilt.files.fds();
+        for image in &survey.processes {
+            let staging = self
+                .staged
+                .vessels
+                .as_ref()
+                .and_then(|all| all.get(image.host_pid()));
+            let ((vessel, staged), helper) =
+                match (self.prebuilt.vessels.get(&image.pid()), staging) {
+                    (Some(one), _) => (
+                        (&one.vessel, one.staged.as_deref().unwrap_or_default()),
+                        self.restore_helper.own_pid(),
+                    ),
+                    (None, Some(staging)) => (staging, self.restore_helper.pid()),
+                    (None, None) => continue,
+                };
+            match mappings::map(vessel, image, staged, (helper, &fds)) {
+                Ok(vmas) => drop(self.prebuilt.mappings.insert(image.host_pid(), vmas)),
+                Err(error) => tracing::info!(%error, "cannot map libraries before the freeze"),
+            }
+        }
+        Ok(())
+    }
+
+    fn prebuild_vessels(&mut self, survey: &Tree) -> Result<(), VesselError> {
+        // A survey is not atomic, and may have no plan.
+        let plan = RestorePlan::of(survey)
+            .map(|all| all.plan)
+            .unwrap_or_default();
+        let forks = forks::early(survey, &plan, |fork, image| {
+            self.staged.holds(fork.source_pid) || !runs_parents_program(survey, image)
+        });
+        if forks.is_empty() || (!self.own.numbers && Self::taken(survey).is_some()) {
+            return Ok(());
+        }
+        grow_fd_table(&self.restore_helper, fd_limit::limit(survey))?;
+        self.prebuilt.terminal = ties::restore::open_proxy_terminal(&self.restore_helper, survey)?;
+        forks
+            .into_iter()
+            .try_for_each(|(fork, image)| self.prebuild_vessel(survey, fork, image))
+    }
+
+    fn prebuild_vessel(
+        &mut self,
+        survey: &Tree,
+        fork: Fork,
+        image: &Image,
+    ) -> Result<(), VesselError> {
+        let tid = fork.parent.map_or(0, |(_, tid)| tid);
+        // Its parent, or the thread that has forked it, waits for the freeze.
+        let Some(parent) = self
+            .parent_of(&fork)
+            .filter(|parent| tid == 0 || parent.host_tid(tid).is_some())
+        else {
+            return Ok(());
+        };
+        let has_threads =
+            image.threads.len().saturating_sub(1) * FILES_PER_THREAD > survey.files.len();
+        let vessel = parent.spawn(CloneParams {
+            pid: fork.pid,
+            exit_signal: fork.exit_signal,
+            shares: if has_threads { 0 } else { share::DESCRIPTORS },
+            tid,
+            inner: &[],
+        })?;
+        self.prebuilt.order.push(fork.pid);
+        let new = PrebuiltVessel {
+            vessel,
+            fork,
+            staged: None,
+            has_threads,
+        };
+        let new = self.prebuilt.vessels.entry(fork.pid).or_insert(new);
+        if let Some(staging) = &mut self.staged.vessels {
+            new.staged = staging.give(fork.source_pid, &new.vessel, &self.control)?;
+        }
+        if fork.leads {
+            new.vessel
+                .call("create a session", libc::SYS_setsid, args![])?;
+            self.prebuilt.leaders.insert(fork.pid);
+        }
+        if has_threads {
+            grow_fd_table(
+                &new.vessel,
+                u64::from(fdstore::scratch(survey)) + survey.files.len() as u64,
+            )?;
+            new.vessel.make_threads(survey, image)?;
+        }
+        Ok(())
+    }
+
+    fn parent_of(&self, fork: &Fork) -> Option<&Vessel> {
+        match fork.parent {
+            Some((pid, _)) => Some(&self.prebuilt.vessels.get(&pid)?.vessel),
+            None => Some(&self.restore_helper),
+        }
+    }
+
+    /// Ends the prebuilt vessels and threads that the frozen `tree` does not have. Fails if this restorer does not
+    /// [suit](Self::suits) the tree; another can then take over the staged memory.
+    pub(super) fn reconcile(&mut self, tree: &Tree, plan: &Plan) -> Result<(), VesselError> {
+        let suits = self.suits(tree);
+        if self.prebuilt.vessels.is_empty() {
+            return suits;
+        }
+        let is_usable = suits.is_ok()
+            && self.prebuilt.terminal.is_some() == ties::restore::has_proxy_terminal(tree);
+        let kept = forks::early(tree, plan, |fork, _| {
+            is_usable
+                && self
+                    .prebuilt
+                    .vessels
+                    .get(&fork.pid)
+                    .is_some_and(|one| one.fork == *fork)
+        });
+        tracing::info!(
+            prebuilt = self.prebuilt.vessels.len(),
+            kept = kept.len(),
+            "vessels from before the freeze"
+        );
+        let precopied = tree
+            .processes
+            .iter()
+            .filter(|image| !image.sent_ahead.is_empty());
+        self.dismantle(
+            &kept.iter().map(|(fork, _)| fork.pid).collect(),
+            &precopied.map(Image::host_pid).collect(),
+        )?;
+        let limit = fd_limit::limit(tree);
+        for (fork, image) in kept {
+            if let Some(one) = self.prebuilt.vessels.get_mut(&fork.pid) {
+                one.vessel
+                    .retain_threads(&image.threads.iter().map(|thread| thread.tid()).collect())?;
+                one.vessel.raise_fd_limit(limit)?;
+            }
+        }
+        suits
+    }
+
+    /// Ends all prebuilt vessels but the `kept`. The address spaces of `precopied`, PIDs on the source, go back to staging vessels.
+    fn dismantle(
+        &mut self,
+        kept: &HashSet<u32>,
+        precopied: &HashSet<u32>,
+    ) -> Result<(), VesselError> {
+        for pid in std::mem::take(&mut self.prebuilt.order)
+            .iter()
+            .rev()
+            .filter(|pid| !kept.contains(pid))
+        {
+            let Some(PrebuiltVessel {
+                mut vessel,
+                fork,
+                staged,
+                ..
+            }) = self.prebuilt.vessels.remove(pid)
+            else {
+                continue;
+            };
+            self.prebuilt.leaders.remove(pid);
+            self.prebuilt.mappings.remove(&fork.source_pid);
+            match staged.zip(self.staged.vessels.as_mut()) {
+                Some((vmas, staging)) if precopied.contains(&fork.source_pid) => {
+                    vessel.retain_threads(&HashSet::new())?;
+                    staging.take_back(fork.source_pid, &vessel, vmas)?;
+                }
+                Some((_, staging)) => staging.forget(fork.source_pid),
+                None => {}
+            }
+            vessel.kill();
+            let parent = self
+                .parent_of(&fork)
+                .ok_or(VesselError::Incomplete(Kind::Process))?;
+            parent.reap(&vessel)?;
+        }
+        Ok(())
+    }
+
+    /// Returns the prebuilt vessel with this PID. It has the fdstore, as if it had just been forked.
+    pub(super) fn claim(&mut self, pid: u32) -> Result<Option<NewVessel>, VesselError> {
+        let Some(one) = self.prebuilt.vessels.remove(&pid) else {
+            return Ok(None);
+        };
+        match one.has_threads {
+            true => late_files::take_all(&one.vessel, &self.restore_helper, &self.store)?,
+            false => drop(one.vessel.call(
+                "unshare CLONE_FILES",
+                libc::SYS_unshare,
+                args![share::DESCRIPTORS],
+            )?),
+        }
+        Ok(Some((one.vessel, one.staged)))
+    }
+}
