@@ -39,6 +39,7 @@ mod networks;
 mod objects;
 mod operations;
 mod podman;
+mod prebuilt;
 mod prediction;
 mod probe;
 mod procfs_state;
@@ -101,6 +102,7 @@ pub(crate) fn all() -> Vec<Case> {
     cases.extend(memory::cases());
     cases.extend(strategies::cases());
     cases.extend(in_place::cases());
+    cases.extend(prebuilt::cases());
     cases.extend(rings::cases());
     cases.extend(calls::cases());
     cases.extend(copies::cases());

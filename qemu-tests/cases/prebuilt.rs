@@ -1,0 +1,46 @@
+// SPDX-License-Identifier: GPL-2.0
+
+//! Vessels that are built from the survey, for a tree that changes before the freeze.
+
+use anyhow::ensure;
+use anyhow::Result;
+use qemu_tests::Case;
+use qemu_tests::Cluster;
+use std::time::Duration;
+
+use crate::cases::faults::with_fault;
+use crate::cases::workload::agents;
+use crate::cases::workload::Workload;
+
+pub(crate) fn cases() -> Vec<Case> {
+    vec![
+        // All but the child that exits, its orphan and the new session leader.
+        Case::new("x10_prebuilt: vessels follow forks, exits, setsid, threads and mappings after the pre-copy", |cluster| changes(cluster, 0, 5)).timeout(200),
+        Case::new("x10_outgrown: pre-copied memory survives the replacement of all prebuilt vessels", |cluster| changes(cluster, 200, 0)).timeout(200),
+    ]
+}
+
+fn changes(cluster: &Cluster, threads: u32, kept: u32) -> Result<()> {
+    let agents = agents(cluster)?;
+    let (node1, node2) = (cluster.guest(0), cluster.guest(1));
+    let workload = Workload::start(node1, &format!("x10_prebuilt threads={threads}"))?;
+    let Workload { pid, log, .. } = &workload;
+    with_fault(&agents, 0, "source:freeze:delay=3000")?;
+    let agent = node1.run_ok("pgrep -ox pmigctl")?;
+    let moving = agents.spawn(0, &format!("migrate --strategy pre-copy {pid} node2"))?;
+    agents.wait_for_log(0, "a fault was asked for", Duration::from_secs(60))?;
+    node1.run_ok(&format!("kill -STOP {agent}; kill -USR1 {pid}"))?;
+    let changed = node1.wait_until(60, &format!("grep -q CHANGED {log}"));
+    node1.run_ok(&format!("kill -CONT {agent}")).and(changed)?;
+    let moved = moving.wait(Duration::from_secs(120))?;
+    ensure!(moved.success(), "{moved}");
+    let log = agents.log(1)?;
+    ensure!(
+        log.contains(&format!("prebuilt=8 kept={kept}"))
+            && !log.contains("cannot")
+            && !log.contains("discarding"),
+        "{log}"
+    );
+    node2.wait_until(30, "! pgrep -x pmig-vessel")?;
+    workload.finish(node2).map(drop)
+}
