@@ -21,6 +21,7 @@ use std::os::fd::BorrowedFd;
 use std::sync::atomic::AtomicU32;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering;
+use std::sync::RwLock;
 use std::time::Duration;
 use std::time::Instant;
 
@@ -28,6 +29,8 @@ use std::time::Instant;
 pub(crate) const CODE_SIZE: u64 = parse(env!("PMIG_VESSEL_CODE_SIZE"));
 /// Size of the area that holds the syscall lists of one worker. Longer work is split into several lists.
 pub(crate) const ARENA_SIZE: u64 = 4 << 20;
+/// The distance between the areas of two workers. They overlap, because the stub counts for the program's `VmPeak`.
+const STRIDE: usize = 64 << 10;
 /// Interval at which the agent checks that the vessel is alive.
 const TICK: Duration = Duration::from_millis(50);
 
@@ -59,11 +62,17 @@ pub(crate) struct Control {
     slots: usize,
     /// The first unused slot. Slots are never reused, because each keeps the state of its last list.
     next_slot: AtomicUsize,
+    /// Held while lists run, and for writing if they reach into the next worker's area.
+    overlap: RwLock<()>,
 }
 
 /// Returns the size in bytes of a stub with `slots` thread slots.
 pub(crate) fn stub_size(slots: usize) -> u64 {
-    CODE_SIZE + PAGE + PAGE * slots as u64 + ARENA_SIZE * parallel::MAX_WORKERS as u64
+    CODE_SIZE
+        + PAGE
+        + PAGE * slots as u64
+        + ARENA_SIZE
+        + (STRIDE * (parallel::MAX_WORKERS - 1)) as u64
 }
 
 impl Control {
@@ -78,6 +87,7 @@ impl Control {
             slots,
             // Slot 0 belongs to the restore helper.
             next_slot: AtomicUsize::new(1),
+            overlap: RwLock::default(),
         };
         let number = |offset: usize, bytes: &[u8]| {
             // The header is one page, and the memory is longer than that.
@@ -179,8 +189,16 @@ impl Control {
     }
 
     fn arena(&self) -> Range<usize> {
-        let start = Self::slot_offset(self.slots) + parallel::worker() * ARENA_SIZE as usize;
+        let start = Self::slot_offset(self.slots) + parallel::worker() * STRIDE;
         start..start + ARENA_SIZE as usize
+    }
+
+    /// Keeps other workers out of the first `size` bytes of the caller's area until the result is dropped.
+    fn reserve(&self, size: usize) -> impl Sized + '_ {
+        match size <= STRIDE {
+            true => (Some(self.overlap.read()), None),
+            false => (None, Some(self.overlap.write())),
+        }
     }
 
     /// Returns the vessel address of a list that is submitted alone.
@@ -320,6 +338,7 @@ impl Control {
         vessel: BorrowedFd<'_>,
         timeout: Duration,
     ) -> Result<CallResults, VesselError> {
+        let _reserved = self.reserve(list.size());
         let offset = self.arena().start;
         self.submit(slot, list, offset)?;
         self.collect(slot, list, offset, vessel, Instant::now() + timeout)
@@ -345,6 +364,12 @@ impl Control {
         vessel: BorrowedFd<'_>,
         timeout: Duration,
     ) -> Result<(), VesselError> {
+        let _reserved = self.reserve(
+            lists
+                .iter()
+                .map(|(_, list)| list.size().next_multiple_of(8))
+                .sum(),
+        );
         let arena = self.arena();
         let mut rest = lists;
         while !rest.is_empty() {

@@ -123,6 +123,11 @@ impl PreopenedFiles {
             self.0.remove(&mapping);
         }
         restorer.flush()?;
+        tracing::info!(
+            stale = self.0.len(),
+            kept = ids.len(),
+            "files from before the freeze"
+        );
         let mut list = List::new();
         for stale in self.0.values() {
             list.call("close a file descriptor", libc::SYS_close, args![stale.fd]);
