@@ -57,6 +57,7 @@ pub(crate) fn cases() -> Vec<Case> {
             "home_terminal.py background",
         )
         .shares_agents(),
+        case("home_prebuilt: a job whose vessel is built before the freeze has its terminal", "home_terminal.py prebuilt"),
         case("home_screens: vim and top move and go on drawing", "home_terminal.py screens").shares_agents(),
         case(
             "home_attach: a terminal whose ties are severed stays open, and its user attaches to it",
@@ -203,6 +204,7 @@ fn serve(cluster: &Cluster, agents: &Agents<'_>, request: &str) -> Result<String
             let code = output.code.unwrap_or(-1);
             return Ok(format!("{code} {}{}", output.text(), output.errors()));
         }
+        "log" => return Ok(format!("0 {}", agents.log(index)?)),
         "kill" => agents.kill(index)?,
         "start" => agents.start_with(index, &rest.split_whitespace().collect::<Vec<_>>())?,
         "await-death" => agents.wait_for_death(index, PATIENCE)?,

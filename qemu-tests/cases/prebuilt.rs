@@ -41,6 +41,8 @@ fn changes(cluster: &Cluster, threads: u32, kept: u32) -> Result<()> {
             && !log.contains("discarding"),
         "{log}"
     );
+    // The files of the child that has exited, and of the one that has replaced its mapping.
+    ensure!(kept == 0 || log.contains("stale=2 kept="), "{log}");
     node2.wait_until(30, "! pgrep -x pmig-vessel")?;
     workload.finish(node2).map(drop)
 }

@@ -7,6 +7,7 @@ use std::net::SocketAddr;
 use std::net::TcpStream;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering;
+use std::sync::LazyLock;
 use std::sync::Mutex;
 use std::sync::MutexGuard;
 use std::sync::PoisonError;
@@ -50,12 +51,16 @@ const LONGEST_PEER_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long loading and starting may take.
 const PATIENCE: Duration = Duration::from_secs(40);
 
+/// The strategy of cases that choose none.
+static STRATEGY: LazyLock<String> =
+    LazyLock::new(|| std::env::var("PMIG_STRATEGY").unwrap_or("auto".to_owned()));
+
 impl Cluster {
     fn agents(&self, security: &'static [&'static str]) -> Agents<'_> {
         Agents {
             cluster: self,
             running: self.guests().iter().map(|_| Mutex::new(None)).collect(),
-            strategy: "auto",
+            strategy: &STRATEGY,
             security,
             reusable: AtomicBool::new(false),
         }

@@ -33,12 +33,13 @@ def ends_with(terminal, status, command=""):
     assert int(terminal.expect(r"status=(\d+)\.")[1]) == status, terminal.seen[-500:]
 
 
-def job():
+def job(hosts=(1, 2, 0), options=""):
     terminal = shell(*NOBODY)
     moved = start(terminal, f"{JOB} ticks")
     code, text = ask("run", 0, f"{TOOL} migrate --home=never {moved.pid} node2")
     assert code != 0 and "[controlling-terminal]" in text, text
-    for turn, host in enumerate((1, 2, 0)):
+    moved.options = options
+    for turn, host in enumerate(hosts):
         moved.visit(host, *TIES)
         terminal.type(f"line{turn}\n")
         terminal.expect(rf"got line{turn} on node{host + 1}, tty True, parent {terminal.pid}\.")
@@ -52,7 +53,7 @@ def job():
         terminal.type("fg\n")
         terminal.expect(r"tick \d+\.")
     # It depends on its home node alone.
-    for host in (1, 2):
+    for host in hosts[:-1]:
         until(host, "! pgrep -r RSDT -x pmig-proxy")
     terminal.type("\x03")
     terminal.expect("prompt> ")
@@ -62,6 +63,12 @@ def job():
     assert ticks == list(range(1, len(ticks) + 1)), ticks
     assert terminal.seen.count(b"line1\r\n") == 1, "input is echoed once"
     terminal.close()
+
+
+def prebuilt():
+    job((1, 0), "--strategy pre-copy")
+    log = ask("log", 1, "")[1]
+    assert "prebuilt=1 kept=1" in log, log
 
 
 def background():
@@ -166,4 +173,4 @@ def attach():
     terminal.close()
 
 
-main({"job": job, "background": background, "screens": screens, "attach": attach})
+main({"job": job, "prebuilt": prebuilt, "background": background, "screens": screens, "attach": attach})
