@@ -15,8 +15,8 @@ use serde_json::Value;
 /// For how long a program with 1 MiB may stand still, milliseconds: an eighth more than when this was written.
 const DOWNTIMES: [(&str, f64); 4] = [
     ("stop-and-copy", 28.0),
-    ("pre-copy", 21.0),
-    ("hybrid", 21.0),
+    ("pre-copy", 18.0),
+    ("hybrid", 18.0),
     ("post-copy", 20.5),
 ];
 

@@ -20,6 +20,9 @@ pub enum Accel {
     /// Emulation with a thread for each processor. When the guest's kernel rewrites code that another processor is executing, that may keep
     /// the breakpoint which was there meanwhile: "Oops: int3". A loop over `sysctl kernel.sched_schedstats` under load shows it without pmig.
     Tcg,
+    /// Emulation with one thread for all processors. One that spins on a lock yields to the holder, which matters with the global
+    /// locks of kmemleak and lockdep.
+    RoundRobin,
     /// Emulation in which an instruction takes 4 ns, whatever it does, and in which a guest that waits waits for nobody outside. So times
     /// are the same however busy this machine is.
     Counting,
@@ -31,7 +34,7 @@ impl Accel {
         match self {
             Self::Kvm => "kvm",
             Self::Tcg => "tcg,thread=multi",
-            Self::Counting => "tcg,thread=single",
+            Self::RoundRobin | Self::Counting => "tcg,thread=single",
         }
     }
 
@@ -41,17 +44,18 @@ impl Accel {
         match self {
             Self::Kvm => model.to_owned(),
             // Each of the emulator's many TLB misses walks one level less.
-            Self::Tcg => format!("{},-la57", Self::Counting.processor(model)),
+            Self::Tcg | Self::RoundRobin => format!("{},-la57", Self::Counting.processor(model)),
             Self::Counting => format!("{model},-erms,-fsrm,-fsrs,-fsrc,-fzrm"),
         }
     }
 
-    /// What works here. `PMIG_ACCEL` (`kvm` or `tcg`) overrides; the answer is kept until this machine reboots.
+    /// What works here. `PMIG_ACCEL` (`kvm`, `tcg` or `tcg-single`) overrides; the answer is kept until this machine reboots.
     pub fn find(rig: &Rig) -> Self {
         static FOUND: OnceLock<Accel> = OnceLock::new();
         *FOUND.get_or_init(|| match std::env::var("PMIG_ACCEL").as_deref() {
             Ok("kvm") => Self::Kvm,
             Ok("tcg") => Self::Tcg,
+            Ok("tcg-single") => Self::RoundRobin,
             _ if !Path::new("/dev/kvm").exists() => Self::Tcg,
             _ => Self::remembered(rig),
         })
