@@ -35,6 +35,8 @@ def ends_with(terminal, status, command=""):
 
 def job(hosts=(1, 2, 0), options=""):
     terminal = shell(*NOBODY)
+    # Otherwise the kernel discards pending output at Ctrl-Z, with or without a migration.
+    ends_with(terminal, 0, "stty noflsh; ")
     moved = start(terminal, f"{JOB} ticks")
     code, text = ask("run", 0, f"{TOOL} migrate --home=never {moved.pid} node2")
     assert code != 0 and "[controlling-terminal]" in text, text
@@ -60,7 +62,7 @@ def job(hosts=(1, 2, 0), options=""):
     ends_with(terminal, 130)
     moved.wait_for_end()
     ticks = [int(number) for number in re.findall(rb"tick (\d+)\.\r\n", terminal.seen)]
-    assert ticks == list(range(1, len(ticks) + 1)), ticks
+    assert ticks == list(range(1, len(ticks) + 1)), terminal.seen
     assert terminal.seen.count(b"line1\r\n") == 1, "input is echoed once"
     terminal.close()
 
