@@ -25,7 +25,7 @@ use crate::cases::workload::travel_with;
 use crate::cases::workload::Workload;
 
 /// Name, program with its arguments.
-const MOVES: &[(&str, &str)] = &[
+pub(crate) const MOVES: &[(&str, &str)] = &[
     (
         "m1_anonymous_memory: heap, stack and mappings of every protection",
         "m1_anonymous_memory large=8",

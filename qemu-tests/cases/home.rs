@@ -163,7 +163,7 @@ pub(crate) fn cases() -> Vec<Case> {
 }
 
 /// Runs a script and carries out its requests.
-fn play(cluster: &Cluster, script: &str) -> Result<()> {
+pub(crate) fn play(cluster: &Cluster, script: &str) -> Result<()> {
     let agents = agents(cluster)?;
     let script = format!("exec {PROGRAMS}/{script} 2>&1");
     let command = cluster.guest(0).command(["/bin/bash", "-c", &script]);

@@ -8,6 +8,7 @@ use qemu_tests::Case;
 
 mod bpf;
 mod calls;
+mod checkpoints;
 mod cluster;
 mod config;
 mod containers;
@@ -38,6 +39,7 @@ mod namespaces;
 mod networks;
 mod objects;
 mod operations;
+mod outages;
 mod podman;
 mod prebuilt;
 mod prediction;
@@ -108,6 +110,7 @@ pub(crate) fn all() -> Vec<Case> {
     cases.extend(copies::cases());
     cases.extend(directories::cases());
     cases.extend(home::cases());
+    cases.extend(checkpoints::cases());
     cases.extend(trace::cases());
     cases.extend(trust::cases());
     cases.extend(ssh::cases());
@@ -134,6 +137,7 @@ pub(crate) fn all() -> Vec<Case> {
     cases.extend(probe::cases());
     cases.extend(services::cases());
     cases.extend(drain::cases());
+    cases.extend(outages::cases());
     cases.extend(login_node::cases());
     cases.extend(hundred::cases());
     cases.extend(faults::cases());

@@ -167,7 +167,7 @@ int main(int argc, char **argv)
 {
 	size_t bytes;
 	uint64_t *memory, pulse = 0;
-	int64_t last, longest = 0;
+	int64_t last, longest = 0, resumed = 0;
 	int threads, processes, sweeps, filling[2], fd = -1;
 	char path[PATH_MAX + 8];
 	pid_t *children;
@@ -209,8 +209,10 @@ int main(int argc, char **argv)
 	do {
 		int64_t now = check_clock(CLOCK_REALTIME);
 
-		if (now - last > longest)
+		if (now - last > longest) {
 			longest = now - last;
+			resumed = now;
+		}
 		last = now;
 		busy_turn();
 		for (size_t word = 0; sweeps && word < bytes / sizeof(*memory); word += PAGE / sizeof(*memory))
@@ -219,6 +221,7 @@ int main(int argc, char **argv)
 			CHECK_EQUAL("pwrite", pwrite(fd, &(uint64_t){ ++pulse }, sizeof(pulse), 0), (ssize_t)sizeof(pulse));
 	} while (!check_turn());
 	check_log("GAP %lld", (long long)longest);
+	check_log("RESUMED %lld", (long long)resumed);
 	busy_tell();
 	while (busy.next)
 		memory[--busy.next % busy.pages * (PAGE / sizeof(*memory))]--;

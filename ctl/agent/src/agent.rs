@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The state that the threads of one agent share.
 
+use crate::checkpoint::store::Store;
 use crate::faults::Faults;
 use crate::machine::Machine;
 use crate::options::Options;
@@ -41,6 +42,7 @@ pub struct Agent {
     pub(crate) postcopy_table: PostcopyTable,
     pub(crate) arrivals: Arrivals,
     pub(crate) events: Events,
+    pub(crate) checkpoints: Store,
     /// The number of active migrations of unprivileged users.
     pub(crate) users: AtomicUsize,
     pub(crate) port: AtomicU16,
@@ -58,6 +60,7 @@ impl Agent {
     ) -> Arc<Self> {
         let registry = Registry::new(options.max_migrations);
         Arc::new(Self {
+            checkpoints: Store::new(machine.state_directory()),
             machine,
             transport,
             journal,

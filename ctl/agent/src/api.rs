@@ -1,6 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Requests and replies between `pmigctl` and the agent of its host.
 
+use crate::checkpoint::api::CheckpointReport;
+use crate::checkpoint::api::CheckpointRequest;
+use crate::checkpoint::api::RestoreReport;
+use crate::checkpoint::api::RestoreRequest;
+use crate::checkpoint::api::ScheduleReport;
 use crate::history::HistoryRecord;
 use pmig_proto::ActiveMigration;
 use pmig_proto::Body;
@@ -15,6 +20,7 @@ use pmig_proto::StrategyName;
 use pmig_proto::Target;
 use pmig_proto::TieReport;
 use pmig_state::authz::user::User;
+use pmig_state::resources::ties::checkpoint::CallerSetup;
 use pmig_wire::message::MessageKind;
 use serde::Deserialize;
 use serde::Serialize;
@@ -49,6 +55,15 @@ pub enum Request {
     Sever(u32),
     /// Lend the terminal of this process until the connection is closed. Its pty master follows the reply.
     Attach(u32),
+    /// Take a checkpoint. A file descriptor follows, and the answers are as for [`Request::Migrate`].
+    Checkpoint(CheckpointRequest),
+    /// Restore one. File descriptors follow.
+    Restore(RestoreRequest),
+    /// List the periodic checkpoints.
+    Schedules {
+        /// First end those of this process.
+        remove: Option<u32>,
+    },
 }
 
 impl Body for Request {
@@ -104,6 +119,12 @@ pub enum Reply {
     Severed,
     /// The last output of the terminal.
     Attached(Vec<u8>),
+    /// The checkpoint is on storage.
+    Saved(CheckpointReport),
+    /// The job runs. With a setup, the relay program and both ends of its mailbox follow.
+    Restored(RestoreReport, Option<CallerSetup>),
+    /// The periodic checkpoints.
+    Schedules(Vec<ScheduleReport>),
 }
 
 impl Body for Reply {

@@ -5,6 +5,11 @@ use crate::api::Event;
 use crate::api::MigrateRequest;
 use crate::api::Reply;
 use crate::api::Request;
+use crate::checkpoint::api::CheckpointReport;
+use crate::checkpoint::api::CheckpointRequest;
+use crate::checkpoint::api::RestoreReport;
+use crate::checkpoint::api::RestoreRequest;
+use crate::checkpoint::api::ScheduleReport;
 use pmig_proto::write_body;
 use pmig_proto::Decision;
 use pmig_proto::Failure;
@@ -18,10 +23,12 @@ use pmig_proto::Owner;
 use pmig_proto::Progress;
 use pmig_proto::StatusReport;
 use pmig_proto::TieReport;
+use pmig_state::resources::ties::checkpoint::CallerSetup;
 use pmig_sys::net::rights;
 use pmig_wire::message::MessageKind;
 use std::io;
 use std::os::fd::AsFd;
+use std::os::fd::BorrowedFd;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
@@ -66,14 +73,72 @@ impl Client {
         mut self,
         request: &MigrateRequest,
         options: &MigrateOptions,
-        mut progress: impl FnMut(Progress),
+        progress: impl FnMut(Progress),
     ) -> Result<MigrationReport, Failure> {
         // An agent of an earlier release, which runs until it is restarted, knows only the first form.
         let request = match *options == MigrateOptions::default() {
             true => Request::Migrate(request.clone()),
             false => Request::MigrateWith(request.clone(), options.clone()),
         };
-        write_body(&mut self.stream, &request).map_err(gone)?;
+        match self.follow(&request, &[], progress)? {
+            Reply::Migrated(report) => Ok(report),
+            other => Err(unexpected(other)),
+        }
+    }
+
+    /// Takes a checkpoint to `place`.
+    pub fn checkpoint(
+        mut self,
+        request: &CheckpointRequest,
+        place: BorrowedFd<'_>,
+        progress: impl FnMut(Progress),
+    ) -> Result<CheckpointReport, Failure> {
+        match self.follow(&Request::Checkpoint(request.clone()), &[place], progress)? {
+            Reply::Saved(report) => Ok(report),
+            other => Err(unexpected(other)),
+        }
+    }
+
+    /// Restores a checkpoint. With a setup, the caller goes on with [`Client::deputy_files`].
+    pub fn restore(
+        &mut self,
+        request: &RestoreRequest,
+        files: &[BorrowedFd<'_>],
+        progress: impl FnMut(Progress),
+    ) -> Result<(RestoreReport, Option<CallerSetup>), Failure> {
+        match self.follow(&Request::Restore(request.clone()), files, progress)? {
+            Reply::Restored(report, setup) => Ok((report, setup)),
+            other => Err(unexpected(other)),
+        }
+    }
+
+    /// Returns the relay program, the agent's end of its mailbox, and its own.
+    pub fn deputy_files(self) -> Result<[OwnedFd; 3], Failure> {
+        let received = rights::receive(self.stream.as_fd(), &mut [0]).ok();
+        received
+            .and_then(|(_, files)| files.try_into().ok())
+            .ok_or_else(|| gone(FrameError::Closed))
+    }
+
+    /// Lists the periodic checkpoints, after ending those of the process `remove`.
+    pub fn schedules(self, remove: Option<u32>) -> Result<Vec<ScheduleReport>, Failure> {
+        match self.ask(&Request::Schedules { remove })? {
+            Reply::Schedules(all) => Ok(all),
+            other => Err(unexpected(other)),
+        }
+    }
+
+    /// Makes a request that reports its progress.
+    fn follow(
+        &mut self,
+        request: &Request,
+        files: &[BorrowedFd<'_>],
+        mut progress: impl FnMut(Progress),
+    ) -> Result<Reply, Failure> {
+        write_body(&mut self.stream, request).map_err(gone)?;
+        if !files.is_empty() {
+            rights::send(self.stream.as_fd(), &[0], files).map_err(|error| gone(error.into()))?;
+        }
         loop {
             let frame = Frame::read(&mut self.stream).map_err(|error| {
                 let message = format!("the agent of this host went away ({error}); see `pmigctl status` when it is back");
@@ -83,10 +148,7 @@ impl Client {
                 progress(frame.parse()?);
                 continue;
             }
-            return match frame.parse()? {
-                Reply::Migrated(report) => Ok(report),
-                other => Err(unexpected(other)),
-            };
+            return Ok(frame.parse()?);
         }
     }
 

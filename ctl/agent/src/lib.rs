@@ -7,6 +7,7 @@
 
 pub mod agent;
 pub mod api;
+pub mod checkpoint;
 pub mod client;
 pub mod commit;
 pub mod config;
@@ -23,8 +24,11 @@ pub mod options;
 pub mod peer;
 pub mod peers;
 pub mod policy;
+mod process;
 pub mod registry;
 pub mod requests;
 mod service;
 pub mod survey;
 pub mod ties;
+mod users;
+mod watch;

@@ -9,24 +9,37 @@
 use crate::policy::Allowance;
 use crate::survey::Survey;
 use crate::ties::table::TieTable;
+use pmig_checkpoint::format::Description;
+use pmig_checkpoint::reader::Checkpoint;
+use pmig_checkpoint::writer::Writer;
 use pmig_net::cancel::Cancel;
 use pmig_net::transport::address::PeerAddress;
 use pmig_net::transport::Connection;
 use pmig_proto::Failure;
+use pmig_proto::FailureCode;
 use pmig_proto::MigrateExtras;
 use pmig_proto::MigrateOptions;
 use pmig_proto::MigrationId;
 use pmig_proto::ObstacleReport;
 use pmig_proto::Role;
 use pmig_proto::Target;
+use pmig_state::authz::user::User;
 use pmig_state::memory::page_store::PageStore;
 use pmig_state::memory::postcopy::receiver::PostcopyTransfer;
 use pmig_state::memory::postcopy::request::ProcessMemory;
 use pmig_sys::kernel::PageTotals;
 use pmig_sys::kernel::SessionInfo;
 use std::fmt;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
+
+fn no_checkpoints<T>() -> Result<T, Failure> {
+    Err(Failure::new(
+        FailureCode::SystemError,
+        "this machine takes no checkpoints",
+    ))
+}
 
 /// One host.
 pub trait Machine: Send + Sync + fmt::Debug {
@@ -60,6 +73,21 @@ pub trait Machine: Send + Sync + fmt::Debug {
         target: &Target,
         survey: &Survey,
     ) -> Result<Box<dyn Source>, Failure>;
+    /// [`Machine::source`] for a checkpoint that `user` gets to see, and with which the processes end if it `stops`.
+    fn source_to_save(
+        &self,
+        _id: MigrationId,
+        _target: &Target,
+        _survey: &Survey,
+        _user: Option<&User>,
+        _stops: bool,
+    ) -> Result<Box<dyn Source>, Failure> {
+        no_checkpoints()
+    }
+    /// Returns the agent's state directory, if it has one.
+    fn state_directory(&self) -> Option<&Path> {
+        None
+    }
     /// Creates the vessels for the processes in `survey`. `container` is the source's [`Source::container`].
     fn destination(
         &self,
@@ -168,6 +196,19 @@ pub trait Source: Send + fmt::Debug {
         connection: &dyn Connection,
         progress: &mut dyn FnMut(PageTotals),
     ) -> Result<PageTotals, Failure>;
+    /// [`Source::send_ahead`] for a checkpoint, with the offered files.
+    fn save_ahead(
+        &mut self,
+        _rounds: &Rounds<'_>,
+        _writer: &mut Writer,
+        _progress: &mut dyn FnMut(PageTotals),
+    ) -> Result<(), Failure> {
+        no_checkpoints()
+    }
+    /// [`Source::send_pages`] for a checkpoint. Returns its description, without the summary.
+    fn save(&mut self, _writer: &mut Writer) -> Result<Description, Failure> {
+        no_checkpoints()
+    }
     /// Makes the frozen processes outlive this agent. From here on they wait for the decision.
     fn commit(self: Box<Self>) -> Result<Box<dyn Parked>, Failure>;
     /// Resumes the processes unchanged. Dropping does the same, but cannot report an error.
@@ -204,6 +245,8 @@ pub trait Destination: fmt::Debug {
     fn use_orders(&mut self) {}
     /// Returns whether there is room for `bytes` of pre-copied memory.
     fn has_room(&self, bytes: u64) -> bool;
+    /// Loads the `sent_ahead` pages from this checkpoint, after the thaw.
+    fn use_checkpoint(&mut self, _checkpoint: Arc<Checkpoint>) {}
     /// Reads memory from this page store.
     fn use_shelf(&mut self, _page_store: PageStore) {}
     /// Sets the parallel page streams. The connection passed to later calls is the first of them.

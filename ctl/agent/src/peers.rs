@@ -172,7 +172,7 @@ pub(crate) fn answer(
         }
         Purpose::Tie(migration, epoch) => {
             welcome(agent, connection.as_mut(), false)?;
-            ties::service::answer(agent, connection, migration, epoch)
+            ties::calls::answer(agent, connection, migration, epoch)
         }
         Purpose::Inspect => {
             welcome(agent, connection.as_mut(), true)?;

@@ -21,6 +21,7 @@ use pmig_wire::mm::vma;
 use std::collections::HashMap;
 use std::collections::HashSet;
 use std::fmt::Display;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::Mutex;
 use std::sync::PoisonError;
@@ -111,6 +112,8 @@ pub(crate) fn max_records(policy: &PeerPolicy) -> u64 {
 pub struct Allowance {
     /// The unprivileged user to whom the processes must belong; `None` for root.
     pub(crate) unprivileged: Option<UnprivilegedUser>,
+    /// The cgroup in which they must run, whatever they had.
+    pub(crate) cgroup: Option<PathBuf>,
     policy: PeerPolicy,
 }
 
@@ -123,6 +126,7 @@ impl Allowance {
     ) -> Result<(Self, Vec<ObstacleReport>), Failure> {
         let new = |unprivileged| Self {
             unprivileged,
+            cgroup: None,
             policy: policy.clone(),
         };
         let judged = |own: Self| {

@@ -50,6 +50,8 @@ struct Active {
     bytes: (u64, u64),
     since: Instant,
     cancel: Cancel,
+    /// See [`ActiveGuard::give_way`].
+    gives_way: bool,
     copies: SyncSender<Box<dyn Connection>>,
     pages: SyncSender<Box<dyn Connection>>,
     stripes: SyncSender<Box<dyn Connection>>,
@@ -161,6 +163,7 @@ impl Registry {
             bytes: (0, 0),
             since: Instant::now(),
             cancel,
+            gives_way: false,
             copies: copy_sender,
             pages: page_sender,
             stripes: stripe_sender,
@@ -181,8 +184,21 @@ impl Registry {
     /// before that, and a retry would find the process busy or its PID taken.
     pub(crate) fn wait_for_rollback(&self, role: Role, pid: u32) {
         let is_rolling_back = |(key, active): (&Key, &Active)| {
-            key.1 == role && active.pid == pid && active.cancel.check().is_err()
+            key.1 == role
+                && active.pid == pid
+                && (active.gives_way || active.cancel.check().is_err())
         };
+        for (_, active) in self
+            .inner()
+            .active
+            .iter()
+            .filter(|one| is_rolling_back(*one) && one.1.gives_way)
+        {
+            active.cancel.trip(Failure::new(
+                FailureCode::Cancelled,
+                "another request has precedence",
+            ));
+        }
         let wait = self
             .changed
             .wait_timeout_while(self.inner(), ROLLBACK_LIMIT, |inner| {
@@ -303,6 +319,15 @@ impl Registry {
             .collect();
         list.sort_by_key(|active| std::cmp::Reverse(active.age_ms));
         list
+    }
+}
+
+impl ActiveGuard<'_> {
+    /// Lets [`Registry::wait_for_rollback`] cancel it, so that a periodic checkpoint never makes a drain fail.
+    pub(crate) fn give_way(&self) {
+        if let Some(active) = self.registry.inner().active.get_mut(&self.key) {
+            active.gives_way = true;
+        }
     }
 }
 

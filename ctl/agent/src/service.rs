@@ -3,6 +3,7 @@
 
 use crate::agent::Agent;
 use crate::api::MigrateRequest;
+use crate::checkpoint::schedules;
 use crate::commit::recovery;
 use crate::commit::resolution;
 use crate::history::HistoryRecord;
@@ -58,8 +59,9 @@ impl Agent {
         result
     }
 
-    /// Accepts requests from `pmigctl`, until [`Agent::end`].
+    /// Accepts requests from `pmigctl` and takes periodic checkpoints, until [`Agent::end`].
     pub fn serve_requests(self: &Arc<Self>, socket: &LocalSocket) -> io::Result<()> {
+        schedules::resume(self)?;
         requests::serve(self, socket)
     }
 

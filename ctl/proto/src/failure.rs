@@ -152,6 +152,22 @@ codes! {
     UnknownUser = "unknown-user" => Usage,
     /// The process has no relay, or none that can do what was asked.
     NoRelay = "no-relay" => Usage,
+    /// The checkpoint does not exist, or cannot be read.
+    CheckpointUnreadable = "checkpoint-unreadable" => Failure,
+    /// The checkpoint is truncated, has a wrong checksum, or is none.
+    CheckpointDamaged = "checkpoint-damaged" => Failure,
+    /// A later release has written the checkpoint.
+    CheckpointVersion = "checkpoint-version" => Failure,
+    /// No given identity decrypts the checkpoint.
+    CheckpointEncrypted = "checkpoint-encrypted" => Permission,
+    /// The job of the checkpoint still runs, or another restore has claimed it.
+    CheckpointClaimed = "checkpoint-claimed" => Failure,
+    /// The path has a file, or the checkpoints of another job.
+    CheckpointExists = "checkpoint-exists" => StillHere,
+    /// The checkpoint cannot be written.
+    CheckpointUnwritable = "checkpoint-unwritable" => StillHere,
+    /// A drain has given the process up, because it would not be done by the deadline.
+    Deadline = "deadline" => StillHere,
 }
 
 impl fmt::Display for FailureCode {
@@ -324,6 +340,12 @@ impl Failure {
             obstacles: listed(obstacles),
             ..Self::new(FailureCode::NotMovable, message)
         }
+    }
+
+    /// Makes [`Self::not_movable`] say that the process cannot be `done`, such as "saved".
+    pub fn in_other_words(mut self, done: &str) -> Self {
+        self.message = self.message.replacen("moved", done, 1);
+        self
     }
 
     /// Sets the owner.

@@ -38,6 +38,9 @@ pub struct MigrateOptions {
     /// `home` is `Never` only because ssh cannot carry a relay, and was a mode that protects a waiting parent.
     #[serde(skip)]
     pub without_deputy: bool,
+    /// The processes go into a checkpoint.
+    #[serde(skip)]
+    pub is_checkpoint: bool,
 }
 
 impl MigrateOptions {

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The command line of `pmigctl`. Parsing, help, man page and completions all come from this one definition.
 
+mod checkpoint;
 pub(crate) mod directories;
 mod duration;
 pub(crate) mod examples;
@@ -10,6 +11,10 @@ pub(crate) mod obstacles;
 pub(crate) mod output;
 pub(crate) mod progress;
 
+pub use checkpoint::CheckpointArgs;
+pub use checkpoint::InputArgs;
+pub use checkpoint::RestoreArgs;
+pub use checkpoint::SlurmArgs;
 pub use duration::parse_duration;
 pub use output::print_failure;
 pub use output::print_json;
@@ -24,6 +29,7 @@ use pmig_agent::host::restart_probe;
 use pmig_net::transport::ssh;
 use pmig_net::trust;
 use pmig_state::runtime::podman::container;
+use std::io::IsTerminal;
 
 use crate::cli::directories::parse_directory;
 use crate::cli::duration::parse_peer_timeout;
@@ -72,15 +78,26 @@ pub struct Cli {
 impl Cli {
     /// Rejects combinations of options that clap cannot check.
     pub fn checked(self) -> Result<Self, clap::Error> {
-        let Command::Migrate(arguments) = &self.command else {
-            return Ok(self);
+        let text = match &self.command {
+            Command::Migrate(own)
+                if own.store.is_some()
+                    && !matches!(own.strategy, StrategyName::Auto | StrategyName::Flush) =>
+            {
+                "--store is only for --strategy flush, which it implies"
+            }
+            Command::Checkpoint(own) if own.path.as_os_str() != "-" => return Ok(self),
+            Command::Checkpoint(own) if own.every.is_some() || own.keep.is_some() => {
+                "--every and --keep need a directory"
+            }
+            Command::Checkpoint(_) if self.global.json => {
+                "--json and `-` both need standard output"
+            }
+            Command::Checkpoint(_) if std::io::stdout().is_terminal() => {
+                "a checkpoint is not written to a terminal"
+            }
+            _ => return Ok(self),
         };
-        let uses_store = matches!(arguments.strategy, StrategyName::Auto | StrategyName::Flush);
-        if arguments.store.is_some() && !uses_store {
-            let text = "--store is only for --strategy flush, which it implies";
-            return Err(Self::command().error(ErrorKind::ArgumentConflict, text));
-        }
-        Ok(self)
+        Err(Self::command().error(ErrorKind::ArgumentConflict, text))
     }
 }
 
@@ -164,6 +181,20 @@ pub enum TrustCommand {
 pub enum Command {
     /// Migrate a process and its descendants to another host
     Migrate(MigrateArgs),
+    /// Save a process and its descendants to a file, once or periodically
+    Checkpoint(CheckpointArgs),
+    /// Resume a checkpoint, with this terminal and these standard streams, and exit with the job's status
+    Restore(RestoreArgs),
+    /// Verify a checkpoint and show what is in it
+    Inspect(InputArgs),
+    /// List the processes that are checkpointed periodically
+    Schedules {
+        /// End the periodic checkpoints of this process
+        #[arg(long, value_name = "PID")]
+        remove: Option<u32>,
+    },
+    /// In an sbatch script, after `exec`: run a program so that it goes on after preemption, requeueing or the time limit
+    Slurm(SlurmArgs),
     /// Run the agent, the daemon that sends and receives processes on this host
     Agent(AgentArgs),
     /// List every obstacle to migrating a process, without migrating it
@@ -446,6 +477,12 @@ pub struct DrainArgs {
     /// Also migrate processes with pipes or connections that stay on this host. They break when it shuts down
     #[arg(long)]
     pub sever: bool,
+    /// Save what no destination takes to this directory, and end it. `restore --all DIR` resumes it
+    #[arg(long, value_name = "DIR", value_parser = parse_directory)]
+    pub checkpoint: Option<PathBuf>,
+    /// Be done within this time: take the jobs with the most CPU time first, and give up those that would take too long
+    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
+    pub deadline: Option<Duration>,
     /// Time limit for each migration
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     pub timeout: Option<Duration>,

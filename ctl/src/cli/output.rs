@@ -45,7 +45,8 @@ pub fn print_failure(command: &str, failure: &Failure, json: bool) -> io::Result
     }
     let mut out = io::stderr().lock();
     write!(out, "pmigctl: {} [{}]", headline(failure), failure.code)?;
-    if let Some(side) = failure.side {
+    let has_sides = !matches!(command, "checkpoint" | "restore" | "slurm");
+    if let Some(side) = failure.side.filter(|_| has_sides) {
         write!(out, " on the {side}")?;
     }
     if !failure.phase.is_empty() {

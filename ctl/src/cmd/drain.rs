@@ -2,10 +2,10 @@
 //! `pmigctl drain`
 
 use crate::cli::output;
-use crate::cli::progress::Progress;
 use crate::cli::DrainArgs;
 use crate::cmd::context::Context;
-use crate::cmd::explain;
+use crate::cmd::drain_host;
+use crate::cmd::drain_host::LocalHost;
 use crate::cmd::table;
 use crate::cmd::ties;
 use anyhow::Context as _;
@@ -17,30 +17,18 @@ use nix::poll::PollTimeout;
 use nix::sys::signal::raise;
 use nix::sys::signal::Signal;
 use nix::unistd::User;
-use pmig_agent::api::MigrateRequest;
 use pmig_agent::client::Client;
 use pmig_agent::drain::cordon::Cordon;
 use pmig_agent::drain::report::DrainReport;
 use pmig_agent::drain::report::Item;
 use pmig_agent::drain::report::Outcome;
 use pmig_agent::drain::run::Drain;
-use pmig_agent::drain::run::Host;
 use pmig_agent::drain::selection::Criteria;
-use pmig_agent::host::machine::HostMachine;
-use pmig_net::transport::address::PeerAddress;
-use pmig_net::transport::ssh::Ssh;
 use pmig_proto::ExitStatus;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
-use pmig_proto::HomeMode;
-use pmig_proto::MigrateExtras;
-use pmig_proto::MigrateOptions;
-use pmig_proto::MigrationReport;
 use pmig_proto::Role;
-use pmig_proto::StrategyName;
-use pmig_proto::Target;
 use pmig_proto::TieReport;
-use pmig_state::host::found::Found;
 use pmig_state::host::process::OwnProcess;
 use pmig_state::host::process::ProcessFacts;
 
@@ -49,7 +37,6 @@ use serde::Serialize;
 use std::io;
 use std::io::Write;
 use std::os::fd::AsFd;
-use std::path::PathBuf;
 use std::thread;
 use std::time::Duration;
 use std::time::Instant;
@@ -88,8 +75,8 @@ pub(super) fn run(context: &Context, arguments: &DrainArgs) -> anyhow::Result<Ex
         .map(|name| user(name))
         .collect();
     let excepted_users = excepted_users?;
-    let addresses = context.nodes(&arguments.to, arguments.to_port)?;
-    let names: Vec<String> = addresses.iter().map(ToString::to_string).collect();
+    let host = LocalHost::new(context, arguments)?;
+    let names = host.destinations();
     // Cordon before listing the processes: one that arrived later would be missed.
     if criteria.is_whole_host() && !arguments.dry_run {
         // Reports a missing agent or missing privileges before the cordon is set.
@@ -97,7 +84,12 @@ pub(super) fn run(context: &Context, arguments: &DrainArgs) -> anyhow::Result<Ex
         Cordon::of(&context.socket)
             .set()
             .context("cannot mark this host as drained")?;
-        wait_for_arrivals(context)?;
+        wait_for_arrivals(
+            context,
+            arguments
+                .deadline
+                .map_or(ARRIVAL_LIMIT, |all| ARRIVAL_LIMIT.min(all / 10)),
+        )?;
     }
     let processes = ProcessFacts::all().context("cannot list the processes")?;
     let theirs = processes
@@ -107,34 +99,16 @@ pub(super) fn run(context: &Context, arguments: &DrainArgs) -> anyhow::Result<Ex
     for target in &arguments.except {
         criteria.excepted.extend(targets::roots(target)?);
     }
-    let host = LocalHost {
-        machine: context.machine(),
-        socket: context.socket.clone(),
-        // Parallel progress bars would overwrite each other.
-        silent: context.json || addresses.len() > 1,
-        addresses,
-        extras: MigrateExtras {
-            copies: arguments.copy_files,
-            ..MigrateExtras::default()
-        },
-        options: MigrateOptions {
-            home: match arguments.sever {
-                true => HomeMode::Sever,
-                false => HomeMode::Drain,
-            },
-            ..MigrateOptions::default()
-        },
-        timeout_ms: arguments
-            .timeout
-            .map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX)),
-    };
     let mut drain = Drain::plan(&names, &processes, &criteria, &OwnProcess::read()?, &host)?;
+    if arguments.deadline.is_some() {
+        drain.sort_by_value(drain_host::cpu_ticks);
+    }
     if arguments.dry_run {
         drain.ask(&host);
         return finish(context, drain.report(), &criteria, arguments.sever);
     }
     // JSON output omits the plan, so querying the destinations would only cost time.
-    if !context.json {
+    if !context.json && arguments.deadline.is_none() {
         drain.ask(&host);
         print_plan(drain.report())?;
     }
@@ -169,10 +143,10 @@ fn run_over_ssh(context: &Context, node: &str) -> anyhow::Result<ExitStatus> {
 }
 
 /// Cancels incoming migrations, and waits for those that can no longer be cancelled.
-fn wait_for_arrivals(context: &Context) -> Result<(), Failure> {
+fn wait_for_arrivals(context: &Context, limit: Duration) -> Result<(), Failure> {
     let agent = || Client::connect(&context.socket);
     let begin = Instant::now();
-    while begin.elapsed() < ARRIVAL_LIMIT {
+    while begin.elapsed() < limit {
         let active = agent()?.status()?.active;
         let Some(one) = active.iter().find(|one| one.role == Role::Destination) else {
             break;
@@ -202,48 +176,6 @@ fn user(name: &str) -> anyhow::Result<u32> {
     }
 }
 
-/// The local host's implementation of [`Host`].
-struct LocalHost {
-    machine: HostMachine,
-    socket: PathBuf,
-    addresses: Vec<PeerAddress>,
-    extras: MigrateExtras,
-    options: MigrateOptions,
-    timeout_ms: Option<u64>,
-    silent: bool,
-}
-
-impl Host for LocalHost {
-    fn explain(&self, process: &ProcessFacts) -> Result<Vec<Found>, Failure> {
-        explain::find(&self.machine, process, &self.extras, &self.options)
-    }
-
-    fn migrate(&self, pid: u32, to: usize, is_dry: bool) -> Result<MigrationReport, Failure> {
-        let unknown = || Failure::new(FailureCode::UnknownHost, "there is no such destination");
-        let address = self.addresses.get(to).ok_or_else(unknown)?;
-        Ssh::of(&self.socket).log_in(address)?;
-        let request = MigrateRequest {
-            luggage: self.extras.clone(),
-            target: Target::Process(pid),
-            host: address.host.clone(),
-            port: address.port,
-            dry_run: is_dry,
-            strategy: StrategyName::Auto,
-            timeout_ms: self.timeout_ms,
-            store: None,
-            max_downtime_ms: None,
-            streams: None,
-            user: None,
-        };
-        let what = if is_dry { "checking" } else { "moving" };
-        let progress = Progress::new(&format!("{what} {pid}"), self.silent);
-        let client = Client::connect(&self.socket)?;
-        let result = client.migrate_with(&request, &self.options, |event| progress.show(event));
-        progress.finish();
-        result
-    }
-}
-
 /// Returns the processes on other hosts whose home node this is.
 fn dependents(context: &Context) -> Vec<TieReport> {
     // A dry run needs no agent, and one of an earlier release has no relays.
@@ -264,6 +196,7 @@ fn finish(
         #[derive(Serialize)]
         struct Totals<'a> {
             moved: usize,
+            saved: usize,
             stayed: usize,
             left_alone: usize,
             dependents: &'a [TieReport],
@@ -272,6 +205,7 @@ fn finish(
         }
         let totals = Totals {
             moved: report.moved(),
+            saved: report.saved(),
             stayed: report.stayed(),
             left_alone: report.left_alone(),
             dependents: &dependents,
@@ -308,13 +242,28 @@ fn finish(
     })
 }
 
+fn destinations(report: &DrainReport) -> String {
+    match report.destinations.as_slice() {
+        [] => String::new(),
+        all => format!(" to {}", all.join(", ")),
+    }
+}
+
+fn saved(report: &DrainReport, words: &str) -> String {
+    match report.saved() {
+        0 => String::new(),
+        count => format!(", {count} {words}"),
+    }
+}
+
 fn print_plan(report: &DrainReport) -> io::Result<()> {
     let mut out = io::stdout().lock();
     writeln!(
         out,
-        "Drain to {}: {} to move, {} cannot be moved, {} left alone",
-        report.destinations.join(", "),
+        "Drain{}: {} to move{}, {} cannot be moved, {} left alone",
+        destinations(report),
         report.moved(),
+        saved(report, "to save"),
         report.stayed(),
         report.left_alone()
     )?;
@@ -325,9 +274,10 @@ fn print_result(report: &DrainReport) -> io::Result<()> {
     let mut out = io::stdout().lock();
     writeln!(
         out,
-        "Drained to {}: {} moved, {} stayed",
-        report.destinations.join(", "),
+        "Drained{}: {} moved{}, {} stayed",
+        destinations(report),
         report.moved(),
+        saved(report, "saved"),
         report.stayed()
     )?;
     print_items(&mut out, report)
@@ -367,6 +317,11 @@ fn rows(item: &Item) -> Vec<Vec<String>> {
                 downtime_us.div_ceil(1000)
             ),
         ),
+        Outcome::WouldSave => ("save", "no destination takes it".to_owned()),
+        Outcome::Saved { path } => ("saved", format!("to {path}")),
+        Outcome::Failed { failure } if failure.code == FailureCode::Deadline => {
+            ("stays", failure.message.clone())
+        }
         Outcome::Refused => ("stays", String::new()),
         Outcome::Failed { failure } => (
             "failed",

@@ -16,6 +16,7 @@ use pmig_proto::ExitStatus;
 use pmig_proto::MigrateExtras;
 use pmig_proto::MigrateOptions;
 use pmig_proto::MigrationReport;
+use pmig_proto::PhaseTime;
 use pmig_proto::StrategyName;
 use serde::Serialize;
 
@@ -92,7 +93,7 @@ pub(super) fn run(
     Ok(ExitStatus::Success)
 }
 
-fn in_milliseconds(time: Duration) -> u64 {
+pub(super) fn in_milliseconds(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
@@ -150,7 +151,11 @@ fn write_details(out: &mut dyn Write, report: &MigrationReport) -> io::Result<()
     };
     writeln!(out, "  strategy  {}{reason}", report.strategy)?;
     writeln!(out, "  streams   {}", report.streams)?;
-    for (index, phase) in report.phases.iter().enumerate() {
+    write_phases(out, &report.phases)
+}
+
+pub(super) fn write_phases(out: &mut dyn Write, phases: &[PhaseTime]) -> io::Result<()> {
+    for (index, phase) in phases.iter().enumerate() {
         let title = if index == 0 { "phases" } else { "" };
         writeln!(
             out,
@@ -162,6 +167,6 @@ fn write_details(out: &mut dyn Write, report: &MigrationReport) -> io::Result<()
     Ok(())
 }
 
-fn milliseconds(microseconds: u64) -> String {
+pub(super) fn milliseconds(microseconds: u64) -> String {
     format!("{}.{:03} ms", microseconds / 1_000, microseconds % 1_000)
 }

@@ -4,20 +4,28 @@
 mod agent;
 mod attach;
 mod cancel;
+mod checkpoint;
 mod completions;
 mod context;
 mod doctor;
 mod drain;
+mod drain_host;
 mod events;
 mod explain;
+mod foreground;
 mod history;
+mod input;
+mod inspect;
 mod man;
 mod migrate;
 mod nodes;
 mod relay;
 mod resolve;
+mod restore;
 mod runtime;
+mod schedules;
 mod sever;
+mod slurm;
 mod status;
 mod table;
 mod ties;
@@ -75,6 +83,13 @@ pub fn main() -> ExitCode {
     };
     let (name, result) = match cli.command {
         Command::Migrate(arguments) => ("migrate", migrate::run(&context, &arguments, verbose)),
+        Command::Checkpoint(arguments) => {
+            ("checkpoint", checkpoint::run(&context, &arguments, verbose))
+        }
+        Command::Restore(arguments) => ("restore", restore::run(&context, &arguments, verbose)),
+        Command::Inspect(arguments) => ("inspect", inspect::run(&context, &arguments, verbose)),
+        Command::Schedules { remove } => ("schedules", schedules::run(&context, remove)),
+        Command::Slurm(arguments) => ("slurm", slurm::run(&context, &arguments)),
         Command::Agent(arguments) => ("agent", agent::run(&context, &arguments)),
         Command::Explain(arguments) => ("explain", explain::run(&context, &arguments)),
         Command::History(arguments) => ("history", history::run(&context, &arguments)),

@@ -5,6 +5,7 @@
 
 pub mod authz;
 pub mod capture;
+pub mod checkpoint;
 pub mod codec;
 pub mod compat;
 pub mod filesync;

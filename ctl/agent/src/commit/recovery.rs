@@ -4,7 +4,7 @@
 //! | session in the module | journal | action |
 //! |---|---|---|
 //! | source, committed | committed | queries the destination |
-//! | source, committed | nothing | thaws: the previous agent died before it decided |
+//! | source, committed | nothing | thaws: the previous agent died before it decided. Kills if a checkpoint with `--stop` is published |
 //! | none | source committed | queries the destination, so that it learns the decision |
 //! | destination, committed | ready | queries the source |
 //! | destination, committed | running | thaws, or else kills and journals that: the previous agent died between the journal write and the thaw |
@@ -92,8 +92,17 @@ fn recover_session(
                 agent.doubts.add(doubt);
             }
         }
-        _ if role == Role::Source => drop(parked.thaw()?),
-        _ => parked.kill()?,
+        _ if role == Role::Source => {
+            match agent.checkpoints.has_stopped(migration) {
+                true => parked.kill()?,
+                false => drop(parked.thaw()?),
+            }
+            agent.checkpoints.end_stop(migration);
+        }
+        _ => {
+            parked.kill()?;
+            agent.checkpoints.make_void(migration);
+        }
     }
     Ok(())
 }

@@ -87,6 +87,11 @@ impl Config {
         hosts.any(|one| one == host || one == ANY)
     }
 
+    /// Like [`Self::peer`], without the rule for all nodes.
+    pub(crate) fn named_peer(&self, name: &str) -> PeerPolicy {
+        self.peers.get(name).cloned().unwrap_or_default()
+    }
+
     /// Returns the policy for the node `name`.
     pub fn peer(&self, name: &str) -> PeerPolicy {
         let found = self.peers.get(name).or(self.peers.get(ANY));

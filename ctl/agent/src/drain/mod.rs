@@ -5,6 +5,7 @@
 //! migrates them (one at a time to each destination), and reports what stayed and why.
 
 pub mod cordon;
+pub mod deadline;
 pub mod infrastructure;
 mod logins;
 pub mod report;

@@ -35,6 +35,13 @@ pub enum Outcome {
         /// Why.
         reason: String,
     },
+    /// No destination takes it, and it would be checkpointed.
+    WouldSave,
+    /// It has ended with a checkpoint.
+    Saved {
+        /// The file.
+        path: String,
+    },
 }
 
 impl Outcome {
@@ -44,6 +51,8 @@ impl Outcome {
             Outcome::Refused | Outcome::Failed { .. } | Outcome::NotTried => true,
             Outcome::WouldMove
             | Outcome::Moved { .. }
+            | Outcome::WouldSave
+            | Outcome::Saved { .. }
             | Outcome::Gone
             | Outcome::LeftAlone { .. } => false,
         }
@@ -94,6 +103,11 @@ impl DrainReport {
     /// How many processes were moved, or would be.
     pub fn moved(&self) -> usize {
         self.count(|outcome| matches!(outcome, Outcome::Moved { .. } | Outcome::WouldMove))
+    }
+
+    /// How many processes were checkpointed, or would be.
+    pub fn saved(&self) -> usize {
+        self.count(|outcome| matches!(outcome, Outcome::Saved { .. } | Outcome::WouldSave))
     }
 
     /// How many processes stayed although they were selected.

@@ -42,6 +42,14 @@ pub trait Host: Sync {
     /// Migrates the process to the destination with index `to`, or makes a dry run of that.
     fn migrate(&self, pid: u32, to: usize, is_dry: bool) -> Result<MigrationReport, Failure>;
 
+    /// Checkpoints a process that no destination takes. Returns `None` if the drain takes no checkpoints.
+    fn save(&self, _pid: u32, _is_dry: bool) -> Option<Result<Outcome, Failure>> {
+        None
+    }
+    /// Returns whether a busy destination is worth waiting for.
+    fn has_time(&self) -> bool {
+        true
+    }
     /// Returns the `wanted` properties of each of these systemd units, in order.
     fn units(&self, names: &[&str], wanted: &str) -> io::Result<Vec<Properties>> {
         manager::properties_of_each(names, wanted)
@@ -81,6 +89,25 @@ impl Work<'_> {
         while let Some(item) = self.next(own) {
             let others = (0..self.lost.len()).filter(|to| *to != own);
             self.offer(item, [own].into_iter().chain(others).collect());
+            self.save(item);
+        }
+    }
+
+    /// Checkpoints a process that is known to run here still, unless this host has refused it.
+    fn save(&self, item: &mut Item) {
+        let is_due = match &item.outcome {
+            Outcome::Failed { failure } => failure.owner == Owner::SourceRunning,
+            other => other.stayed() && !item.obstacles.iter().any(is_of_source),
+        };
+        match is_due
+            .then(|| self.host.save(item.pid, self.is_dry))
+            .flatten()
+        {
+            Some(Ok(outcome)) => item.outcome = outcome,
+            Some(Err(failure)) => {
+                (item.outcome, item.obstacles) = after(failure, std::mem::take(&mut item.obstacles))
+            }
+            None => {}
         }
     }
 
@@ -96,7 +123,7 @@ impl Work<'_> {
 
     /// Offers a process to each destination in turn, and retries those that were busy.
     fn offer(&self, item: &mut Item, mut left: Vec<usize>) {
-        for retry in 0..=RETRIES {
+        for retry in (0..=RETRIES).take_while(|retry| *retry == 0 || self.host.has_time()) {
             if retry > 0 && !left.is_empty() {
                 self.host.pause();
             }
@@ -139,7 +166,6 @@ impl Work<'_> {
                 return false;
             }
         };
-        let is_of_source = |one: &ObstacleReport| one.refuses() && one.side == Side::Source;
         let goes_on = failure.owner == Owner::SourceRunning
             && !failure.obstacles.iter().any(is_of_source)
             && !is_gone(failure.code);
@@ -223,6 +249,14 @@ impl Drain {
         })
     }
 
+    /// Takes the processes with the highest `value` first.
+    pub fn sort_by_value(&mut self, value: impl Fn(u32) -> u64) {
+        let value = |item: &Item| (item.outcome == Outcome::WouldMove).then(|| value(item.pid));
+        self.report
+            .processes
+            .sort_by_cached_key(|item| std::cmp::Reverse(value(item)));
+    }
+
     /// Returns the plan.
     pub fn report(&self) -> &DrainReport {
         &self.report
@@ -247,7 +281,10 @@ impl Drain {
         for item in &mut report.processes {
             if matches!(
                 item.outcome,
-                Outcome::WouldMove | Outcome::Failed { .. } | Outcome::NotTried
+                Outcome::WouldMove
+                    | Outcome::WouldSave
+                    | Outcome::Failed { .. }
+                    | Outcome::NotTried
             ) {
                 (item.outcome, item.destination) = (Outcome::NotTried, None);
                 rest.push(item);
@@ -269,6 +306,8 @@ impl Drain {
                 scope.spawn(move || work.run_worker(to));
             }
         });
+        let mut untried = work.rest.lock().unwrap_or_else(PoisonError::into_inner);
+        untried.iter_mut().for_each(|item| work.save(item));
     }
 }
 
@@ -316,6 +355,10 @@ fn after(mut failure: Failure, known: Vec<ObstacleReport>) -> (Outcome, Vec<Obst
         FailureCode::NotMovable => (Outcome::Refused, std::mem::take(&mut failure.obstacles)),
         _ => (Outcome::Failed { failure }, known),
     }
+}
+
+fn is_of_source(one: &ObstacleReport) -> bool {
+    one.refuses() && one.side == Side::Source
 }
 
 fn is_gone(code: FailureCode) -> bool {

@@ -55,6 +55,9 @@ pub(crate) fn allowed_tree(
     if let Some(unprivileged) = &allowance.unprivileged {
         unprivileged.confine(&mut tree, migration);
     }
+    if allowance.cgroup.is_some() {
+        (tree.groups, tree.group_place) = (Vec::new(), None);
+    }
     Ok(tree)
 }
 

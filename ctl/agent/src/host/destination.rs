@@ -15,6 +15,7 @@ use crate::machine::Parked;
 use crate::policy::Allowance;
 use crate::ties::homecoming::AwaitedDeputy;
 use crate::ties::homefs::LinkedClient;
+use pmig_checkpoint::reader::Checkpoint;
 use pmig_core::obstacle::destination::PID_TAKEN;
 use pmig_net::transport::address::PeerAddress;
 use pmig_net::transport::Connection;
@@ -320,6 +321,11 @@ impl Destination for HostDestination {
     fn has_room(&self, bytes: u64) -> bool {
         // Staged pages exist once, stored ones twice.
         PrecopiedPages::has_room(if self.can_stage() { bytes / 2 } else { bytes })
+    }
+
+    fn use_checkpoint(&mut self, checkpoint: Arc<Checkpoint>) {
+        self.ahead = Arc::new(PrecopiedPages::in_checkpoint(checkpoint));
+        self.allow_deferral();
     }
 
     fn use_shelf(&mut self, page_store: PageStore) {

@@ -125,8 +125,7 @@ impl HostMachine {
     }
 
     pub(crate) fn work_root(&self) -> Option<PathBuf> {
-        let state = self.copies.as_ref()?.parent()?;
-        Some(state.join("containers"))
+        Some(self.state_directory()?.join("containers"))
     }
 
     pub(crate) fn open(&self) -> Result<Box<dyn Kernel>, Failure> {

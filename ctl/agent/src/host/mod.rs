@@ -3,7 +3,7 @@
 //! ([`pmig_state::restorer`]).
 
 pub mod admission_retries;
-mod common;
+pub(crate) mod common;
 pub mod destination;
 pub mod frozen;
 mod homecoming;

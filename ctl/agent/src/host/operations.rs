@@ -37,8 +37,10 @@ use pmig_proto::MigrationId;
 use pmig_proto::ObstacleReport;
 use pmig_proto::Role;
 use pmig_proto::Target;
+use pmig_state::authz::user::User;
 use pmig_state::capture;
 use pmig_state::capture::leftovers::Leftovers;
+use pmig_state::checkpoint::file_data::FileSaver;
 use pmig_state::compat::compare;
 use pmig_state::compat::cpu_use;
 use pmig_state::compat::facts::HostFacts;
@@ -73,6 +75,7 @@ use pmig_state::runtime::systemd::service::ServiceDeparture;
 use pmig_sys::kernel::SessionInfo;
 use pmig_wire::mount::MountSource;
 use std::io;
+use std::path::Path;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::thread;
@@ -171,54 +174,25 @@ impl Machine for HostMachine {
         target: &Target,
         survey: &Survey,
     ) -> Result<Box<dyn Source>, Failure> {
-        let known = own_tree(&survey.records)?;
-        let undo_log = |directory: &PathBuf| UndoLog::new(directory, migration);
-        let departure = depart(&known)?;
-        let container = known
-            .container
-            .as_ref()
-            .and_then(|_| container::container(survey.pid));
-        let archive = container.as_ref().map(|own| {
-            let made = runtime_override::export(&own.image.id, &self.work_dir(migration)?);
-            made.map_err(failure(FailureCode::CaptureFailed))
-        });
-        let archive = archive.transpose()?.unwrap_or_default();
-        let frozen = Frozen::new(self.open()?, migration, target)?;
-        let is_trackable = !rounds::has_untracked_writes(&known);
-        let ties = SourceTies::of(&known);
-        let export = self.export(migration, &known);
-        Ok(Box::new(HostSource {
-            ties,
-            export: export.map_err(pmig_proto::system_error("the file server"))?,
-            homefs: known.homefs.image.clone(),
-            container,
-            archive,
-            departure,
-            view: view_of(&known)?,
-            services: known.services.clone(),
-            frozen,
-            contents: Vec::new(),
-            copies: survey.copies,
-            copied_roots: known.copied.roots.clone(),
-            deltas: Deltas::default(),
-            rest: Vec::new(),
-            tree: Tree::default(),
-            ranges: Vec::new(),
-            leftovers: Leftovers::default(),
-            addresses: (!known.inet_sockets.is_empty()).then(|| known.addresses.clone()),
-            has_network: known.network.is_some(),
-            is_trackable,
-            page_store: None,
-            leaves: false,
-            watched: Vec::new(),
-            streams: Streams::default(),
-            machine: self.clone(),
-            undo_log: self.copies.as_ref().map(undo_log).unwrap_or_default(),
-            parting: DepartingProcesses::new(self.page_cache.clone()),
-            shmem: Vec::new(),
-            is_ordered: false,
-            survey: known,
-        }))
+        Ok(self.begin_source(migration, target, survey, true)?)
+    }
+
+    fn source_to_save(
+        &self,
+        id: MigrationId,
+        target: &Target,
+        survey: &Survey,
+        user: Option<&User>,
+        stops: bool,
+    ) -> Result<Box<dyn Source>, Failure> {
+        let mut source = self.begin_source(id, target, survey, stops)?;
+        source.saver = Some(FileSaver::new(user.map(|own| own.uid)));
+        source.reader = user.cloned();
+        Ok(source)
+    }
+
+    fn state_directory(&self) -> Option<&Path> {
+        self.copies.as_ref()?.parent()
     }
 
     fn destination(
@@ -245,7 +219,10 @@ impl Machine for HostMachine {
         let (standby, note) = stand_by(&tree)?;
         let (group, missed) = prepare_group(&tree);
         let note = note.or(missed);
-        options.cgroup = standby.as_ref().map(|one| one.cgroup().to_owned());
+        options.cgroup = standby
+            .as_ref()
+            .map(|one| one.cgroup().to_owned())
+            .or(allowance.cgroup.clone());
         if let Some(group) = &group {
             options.cgroup = Some(group.directory().to_owned());
         }
@@ -366,6 +343,65 @@ impl Machine for HostMachine {
 }
 
 impl HostMachine {
+    fn begin_source(
+        &self,
+        migration: MigrationId,
+        target: &Target,
+        survey: &Survey,
+        departs: bool,
+    ) -> Result<Box<HostSource>, Failure> {
+        let known = own_tree(&survey.records)?;
+        let undo_log = |directory: &PathBuf| UndoLog::new(directory, migration);
+        let departure = if departs { depart(&known)? } else { None };
+        let container = known
+            .container
+            .as_ref()
+            .and_then(|_| container::container(survey.pid));
+        let archive = container.as_ref().map(|own| {
+            let made = runtime_override::export(&own.image.id, &self.work_dir(migration)?);
+            made.map_err(failure(FailureCode::CaptureFailed))
+        });
+        let archive = archive.transpose()?.unwrap_or_default();
+        let frozen = Frozen::new(self.open()?, migration, target)?;
+        let is_trackable = !rounds::has_untracked_writes(&known);
+        let ties = SourceTies::of(&known);
+        let export = self.export(migration, &known);
+        Ok(Box::new(HostSource {
+            ties,
+            saver: None,
+            reader: None,
+            export: export.map_err(pmig_proto::system_error("the file server"))?,
+            homefs: known.homefs.image.clone(),
+            container,
+            archive,
+            departure,
+            view: view_of(&known)?,
+            services: known.services.clone(),
+            frozen,
+            contents: Vec::new(),
+            copies: survey.copies,
+            copied_roots: known.copied.roots.clone(),
+            deltas: Deltas::default(),
+            rest: Vec::new(),
+            tree: Tree::default(),
+            ranges: Vec::new(),
+            leftovers: Leftovers::default(),
+            addresses: (!known.inet_sockets.is_empty()).then(|| known.addresses.clone()),
+            has_network: known.network.is_some(),
+            is_trackable,
+            page_store: None,
+            leaves: false,
+            watched: Vec::new(),
+            streams: Streams::default(),
+            machine: self.clone(),
+            undo_log: self.copies.as_ref().map(undo_log).unwrap_or_default(),
+            parting: DepartingProcesses::new(self.page_cache.clone()),
+            shmem: Vec::new(),
+            is_ordered: false,
+            survey: known,
+        }))
+    }
+
     fn decide_homefs(&self, tree: &mut Tree, may_mount: bool) -> Vec<Found> {
         let image = tree.homefs.image.as_ref();
         let is_home = image.is_some_and(|image| ties::homefs::is_home(self.ties.as_deref(), image));

@@ -164,6 +164,7 @@ impl HostMachine {
         // Records that form no valid tree are refused for that reason.
         if let Some(Ok(mut tree)) = tree {
             vforked.mark(&mut tree);
+            tree.copied.is_checkpoint = options.is_checkpoint;
             tree.services = services(&tree, pids)?;
             let failed = failure(FailureCode::CaptureFailed);
             let mode = copies.unwrap_or(CopyMode::Memory);

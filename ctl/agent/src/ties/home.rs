@@ -2,10 +2,10 @@
 //! Serves a deputy. It also reports what the deputy cannot: that it was stopped by `SIGSTOP`, or killed.
 
 use crate::agent::Agent;
+use crate::process::Process;
 use crate::ties::carrier;
 use crate::ties::carrier::Carrier;
 use crate::ties::record::Key;
-use crate::ties::record::Process;
 use crate::ties::record::Record;
 use crate::ties::table::Caller;
 use crate::ties::table::TieTable;

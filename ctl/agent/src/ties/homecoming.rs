@@ -26,7 +26,9 @@ impl AwaitedDeputy {
     /// Returns the deputy of the relay in `image`, if it is here and the source had the process.
     pub(crate) fn of(table: &Arc<TieTable>, image: &TiesImage) -> Option<Self> {
         let origin = image.state.origin.as_ref()?;
-        let record = table.get((origin.migration, Role::Source))?;
+        let record = table
+            .get((origin.migration, Role::Source))
+            .filter(|own| !own.is_caller)?;
         let is_current = matches!(record.end, End::Deputy { epoch, .. } if origin.epoch > epoch);
         let is_there = record.process.open().is_some() && program::is_run_by(record.process.pid);
         (is_current && is_there && record.is_active && !image.state.is_severed).then(|| Self {

@@ -5,10 +5,10 @@
 //! client. A client's link is that of a proxy ([`super::remote`]).
 
 use crate::agent::Agent;
+use crate::process::Process;
 use crate::ties::carrier::Carrier;
 use crate::ties::record::End;
 use crate::ties::record::Key;
-use crate::ties::record::Process;
 use crate::ties::record::Record;
 use crate::ties::table::Caller;
 use crate::ties::table::TieTable;
@@ -42,6 +42,7 @@ fn insert(table: &TieTable, id: MigrationId, pid: u32, end: End) -> io::Result<K
         migration: id,
         process: Process::of(pid)?,
         is_active: true,
+        is_caller: false,
         recall: None,
         ties: vec![KIND.to_owned()],
         end,

@@ -7,6 +7,8 @@
 //! and [`homecoming`] suspends one whose process arrives.
 //! [`homefs`] does the same for served directories.
 
+pub(crate) mod caller;
+pub(crate) mod calls;
 mod carrier;
 mod home;
 pub(crate) mod homecoming;

@@ -1,14 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0
 //! What is stored about each deputy, proxy and end of homefs on this host: one JSON file in `ties/` of the state directory.
 
+use crate::process::Process;
 use pmig_proto::MigrationId;
 use pmig_proto::Role;
 use pmig_proto::Schema;
 use pmig_relay::spec::Origin;
 use pmig_state::resources::ties::deputy::DeputyPlan;
-use pmig_sys::process;
-use pmig_sys::procfs;
-use pmig_sys::procfs::stat::Stat;
 use serde::Deserialize;
 use serde::Serialize;
 use std::fs;
@@ -16,7 +14,6 @@ use std::fs::DirBuilder;
 use std::fs::File;
 use std::io;
 use std::io::Write;
-use std::os::fd::OwnedFd;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 use std::path::PathBuf;
@@ -25,40 +22,6 @@ const SCHEMA: Schema = Schema(1);
 
 /// Names a record: the migration that made the deputy or the proxy, and this host's role in it.
 pub(super) type Key = (MigrationId, Role);
-
-/// A process, which no later one with its PID is mistaken for.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Process {
-    pub(super) pid: u32,
-    start_time: u64,
-    boot_id: String,
-}
-
-fn boot_id() -> io::Result<String> {
-    let id = fs::read_to_string(procfs::path::sysctl("kernel/random/boot_id"))?;
-    Ok(id.trim().to_owned())
-}
-
-impl Process {
-    pub(super) fn of(pid: u32) -> io::Result<Self> {
-        let start_time = Stat::read(pid)?.start_time();
-        Ok(Self {
-            pid,
-            start_time: start_time.ok_or(io::ErrorKind::InvalidData)?,
-            boot_id: boot_id()?,
-        })
-    }
-
-    /// Returns its pidfd, unless it has been reaped.
-    pub(super) fn open(&self) -> Option<OwnedFd> {
-        let pidfd = process::pidfd_open(self.pid).ok()?;
-        (Self::of(self.pid).ok()? == *self).then_some(pidfd)
-    }
-
-    pub(super) fn is_of_this_boot(&self) -> bool {
-        boot_id().is_ok_and(|id| id == self.boot_id)
-    }
-}
 
 /// One end of a relay.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -69,6 +32,9 @@ pub(super) struct Record {
     /// Whether the migration has succeeded. Until then the record is removed if that is aborted. A recalled deputy is no
     /// longer active when its process is about to be thawed.
     pub(super) is_active: bool,
+    /// Whether it is the caller of a restore. Its user may control it, so it is never recalled.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_caller: bool,
     /// The kinds of its ties, as in [`pmig_state::resources::ties::notes::KINDS`].
     pub(super) ties: Vec<String>,
     pub(super) end: End,

@@ -3,13 +3,16 @@
 
 use crate::agent::Agent;
 use crate::peer;
+use crate::ties::calls;
 use crate::ties::carrier;
 use crate::ties::carrier::Carrier;
 use crate::ties::record::End;
 use crate::ties::record::Key;
 use crate::ties::record::Record;
 use crate::ties::table::TieTable;
+use nix::unistd::gethostname;
 use pmig_net::transport::address::PeerAddress;
+use pmig_net::transport::unix::UnixConnection;
 use pmig_net::transport::Connection;
 use pmig_proto::Failure;
 use pmig_proto::Purpose;
@@ -22,6 +25,8 @@ use pmig_sys::process;
 use std::io;
 use std::os::fd::AsFd;
 use std::os::fd::BorrowedFd;
+use std::os::unix::net::UnixStream;
+use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 use std::time::Instant;
@@ -50,7 +55,7 @@ pub(super) fn call(
 }
 
 struct Proxy<'a> {
-    agent: &'a Agent,
+    agent: &'a Arc<Agent>,
     table: &'a TieTable,
     key: Key,
     origin: &'a Origin,
@@ -62,7 +67,7 @@ struct Proxy<'a> {
 }
 
 /// Serves the proxy of `record` until its relay ends, is handed over, or the agent stops.
-pub(super) fn serve(agent: &Agent, table: &TieTable, record: &Record) {
+pub(super) fn serve(agent: &Arc<Agent>, table: &TieTable, record: &Record) {
     let (root, origin) = match &record.end {
         End::Proxy { root, origin, .. } => (root, origin),
         End::FileClient { origin, .. } => (&record.process, origin),
@@ -99,8 +104,28 @@ impl Proxy<'_> {
     }
 
     fn connect(&self) -> Result<Box<dyn Connection>, Failure> {
-        let purpose = Purpose::Tie(self.origin.migration, self.origin.epoch);
-        call(self.agent, self.origin, purpose)
+        let Origin {
+            host,
+            port,
+            migration,
+            epoch,
+        } = self.origin.clone();
+        if port != self.agent.port() || gethostname().is_ok_and(|own| own != *host) {
+            return call(self.agent, self.origin, Purpose::Tie(migration, epoch));
+        }
+        // The deputy of a restored job is here, and this host may be in no cluster.
+        let (agent, failed) = (self.agent.clone(), pmig_proto::system_error("the relay"));
+        let pair = <[_; 2]>::from(UnixStream::pair().map_err(&failed)?);
+        let [own, other] = pair.map(|stream| {
+            Box::new(UnixConnection {
+                stream,
+                peer: host.clone(),
+            })
+        });
+        thread::Builder::new()
+            .spawn(move || calls::answer(&agent, other, migration, epoch))
+            .map_err(failed)?;
+        Ok(own)
     }
 
     /// Links the proxy to its home node again and again, until it is done or has ended.

@@ -23,8 +23,6 @@ use std::time::Duration;
 
 /// How long a proxy may take to answer. It does not while its processes are frozen.
 const ANSWER_LIMIT: Duration = Duration::from_secs(10);
-/// More generations than any process tree has.
-const MAX_DEPTH: usize = 4096;
 
 /// A terminal that a client may use until it drops `lease`.
 #[derive(Debug)]
@@ -46,8 +44,9 @@ fn proxy_of(pid: u32) -> Result<u32, Failure> {
         let text = format!("there is no process {pid}");
         return Err(Failure::new(FailureCode::NoSuchProcess, text));
     }
-    let line = std::iter::successors(Some(pid), |pid| Stat::read(pid).ok()?.ppid());
-    let found = line.take(MAX_DEPTH).find(|pid| program::is_proxy(*pid));
+    let found = process_tree::lineage(pid)
+        .into_iter()
+        .find(|pid| program::is_proxy(*pid));
     let text = format!("process {pid} has no relayed ties: see `pmigctl ties`");
     found.ok_or(Failure::new(FailureCode::NoRelay, text))
 }

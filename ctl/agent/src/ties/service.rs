@@ -1,24 +1,18 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Starts the threads of the relays, and takes the calls of proxies' agents.
+//! Starts the threads of the relays.
 
 use crate::agent::Agent;
-use crate::ties::carrier;
 use crate::ties::home;
 use crate::ties::homefs;
 use crate::ties::record::End;
-use crate::ties::record::Record;
 use crate::ties::remote;
 use crate::ties::table::TieTable;
 use pmig_core::obstacle::destination::HOME_UNREACHABLE;
 use pmig_net::transport::address::PeerAddress;
-use pmig_net::transport::Connection;
-use pmig_proto::Failure;
-use pmig_proto::FailureCode;
 use pmig_proto::MigrationId;
 use pmig_proto::ObstacleReport;
 use pmig_proto::Purpose;
 use pmig_proto::Role;
-use pmig_relay::frame::Notice;
 use pmig_relay::spec::Origin;
 use pmig_state::host::found::Found;
 use pmig_state::resources::homefs::image::HomefsImage;
@@ -26,10 +20,6 @@ use pmig_state::resources::ties::image::TiesImage;
 use std::sync::Arc;
 use std::thread;
 use std::thread::JoinHandle;
-use std::time::Duration;
-
-/// How long a call waits for its deputy to start, which it does after post-copy. The caller then tries again.
-const START_LIMIT: Duration = Duration::from_secs(5);
 
 /// Gives each relay its thread, until the table is closed. Then waits for those of the deputies.
 pub(crate) fn serve(agent: &Arc<Agent>, table: &Arc<TieTable>) {
@@ -51,44 +41,6 @@ pub(crate) fn serve(agent: &Arc<Agent>, table: &Arc<TieTable>) {
         }
     }
     deputies.into_iter().for_each(|thread| drop(thread.join()));
-}
-
-/// Hands a call to the deputy that `migration` made, or to the file server of that name. The caller knows its ID only if it was given the process.
-pub(crate) fn answer(
-    agent: &Agent,
-    connection: Box<dyn Connection>,
-    migration: MigrationId,
-    epoch: u32,
-) -> Result<(), Failure> {
-    let failed = pmig_proto::system_error("the relay");
-    let key = (migration, Role::Source);
-    let table = agent.machine.ties();
-    let queue = table.as_ref().map(|table| table.queue(key, START_LIMIT));
-    let (Some(table), Some(queue)) = (
-        table.as_ref(),
-        queue.transpose().map_err(&failed)?.flatten(),
-    ) else {
-        return carrier::part(connection, &Notice::Severed).map_err(failed);
-    };
-    let (mut is_current, caller) = (false, connection.identity());
-    let note = |record: &mut Record| match &mut record.end {
-        End::Deputy {
-            epoch: last, peer, ..
-        } if epoch >= *last => (is_current, *last, *peer) = (true, epoch, caller),
-        End::FileServer { peer, .. } => (is_current, *peer) = (true, caller),
-        _ => {}
-    };
-    if let Err(error) = table.update(key, false, note) {
-        tracing::warn!(%error, "cannot update the record of a relay");
-    }
-    // A deputy that has just ended is unknown at the next call.
-    match is_current && queue.send((connection, epoch)).is_ok() {
-        true => Ok(()),
-        false => Err(Failure::new(
-            FailureCode::ProtocolError,
-            "the process has left the caller's host",
-        )),
-    }
 }
 
 /// Returns an obstacle if this host cannot reach the home node of the processes in `records`, which come from `source`.

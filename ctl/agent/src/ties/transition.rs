@@ -10,12 +10,12 @@
 //!
 //! Each step reads the records, so a later agent can take it.
 
+use crate::process::Process;
 use crate::ties::homecoming;
 use crate::ties::homecoming::recalled_by;
 use crate::ties::homefs;
 use crate::ties::record::End;
 use crate::ties::record::Key;
-use crate::ties::record::Process;
 use crate::ties::record::Record;
 use crate::ties::table::TieTable;
 use pmig_net::transport::address::PeerAddress;
@@ -172,6 +172,7 @@ impl Transition {
                 migration,
                 process: Process::of(plan.pid)?,
                 is_active: false,
+                is_caller: false,
                 recall: None,
                 ties: notes::kinds(image),
                 end: End::Deputy {
@@ -227,6 +228,7 @@ impl Transition {
             migration: self.key.0,
             process: Process::of(proxy.pid)?,
             is_active: false,
+            is_caller: false,
             recall: None,
             ties: notes::kinds(image),
             end: End::Proxy {

@@ -54,7 +54,7 @@ impl User {
         })
     }
 
-    /// Returns whether the user owns `/proc/PID`. The kernel shows a non-dumpable process as owned by root.
+    /// Returns whether the user owns `/proc/PID`, as its effective UID does.
     pub fn has(&self, pid: u32) -> bool {
         fs::metadata(procfs::path::task(pid)).is_ok_and(|status| status.uid() == self.uid)
     }
@@ -72,6 +72,26 @@ impl User {
             }
             work()
         })
+    }
+
+    /// Like [`Self::act`], with the user's effective IDs and so without any capability: disk quotas apply.
+    pub fn impersonate<T: Send>(
+        &self,
+        work: impl FnOnce() -> io::Result<T> + Send,
+    ) -> io::Result<T> {
+        setns::aside(|| {
+            process::set_thread_groups(&self.groups)?;
+            process::set_thread_effective_ids(
+                self.uid,
+                *self.groups.first().ok_or(io::ErrorKind::InvalidData)?,
+            )?;
+            work()
+        })
+    }
+
+    /// Returns whether the user may see the memory of a process: it is his, and dumpable (`task_dump_owner()`).
+    pub fn may_dump(&self, pid: u32) -> bool {
+        fs::metadata(procfs::path::mem(pid)).is_ok_and(|status| status.uid() == self.uid)
     }
 
     /// Returns whether the user could create an object with this owner and group.

@@ -113,6 +113,17 @@ pub fn check(tree: &Tree, here: &CpuFacts, there: &CpuFacts) -> io::Result<Vec<F
     Ok(found)
 }
 
+/// Like [`check`] for a checkpoint, whose processes are assumed to use all that their CPU had.
+pub fn check_saved(then: &CpuFacts, now: &CpuFacts) -> Vec<Found> {
+    let missing = then.features.difference(&now.features).map(String::as_str);
+    let missing: Vec<_> = missing.filter(|flag| !HARMLESS.contains(flag)).collect();
+    if !missing.is_empty() {
+        return vec![Found::new(&CPU_FEATURES, missing.join(", "))];
+    }
+    let differs = xsave_overflows(then, now, || false) || !sigframes_compatible(then, now);
+    Vec::from_iter(differs.then(|| Found::new(&CPU_STATE, "that of the checkpoint is another")))
+}
+
 /// Returns whether XSAVE on `there` may overflow a buffer that the process has sized. XSAVEC omits unused components,
 /// but a process that `has_moved` may have started on a CPU without XSAVEC.
 fn xsave_overflows(here: &CpuFacts, there: &CpuFacts, has_moved: impl Fn() -> bool) -> bool {

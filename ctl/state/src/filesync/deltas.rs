@@ -50,7 +50,7 @@ struct SentFile {
 
 /// Size and timestamps, which reveal whether a file has changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Stamp {
+pub(crate) struct Stamp {
     size: u64,
     mtime: (i64, u32),
     ctime: (i64, u32),
@@ -109,7 +109,7 @@ fn untraced(uses: &Uses<'_>, tree: &Tree) -> HashSet<Object> {
 }
 
 /// Returns the populated ranges of a hugetlbfs file; `None` for other files.
-fn huge_pages(tree: &Tree, of: &OpenFile) -> Option<Vec<Range<u64>>> {
+pub(crate) fn huge_pages(tree: &Tree, of: &OpenFile) -> Option<Vec<Range<u64>>> {
     let size = of.file.size.get();
     let ranges = tree.huge_file(of.id())?.ranges.iter();
     let inside = ranges.map(|one| one.start.get()..one.end.get().min(size));

@@ -70,6 +70,11 @@ pub(crate) fn describe(
     let (mut offered, mut directories) = (Vec::new(), BTreeMap::new());
     let known = tree.remnants.iter().map(|one| one.path.clone());
     let known: HashSet<Vec<u8>> = known.collect();
+    let written = tree
+        .files
+        .iter()
+        .filter(|of| tree.copied.is_checkpoint && of.is_writable());
+    let written: HashSet<_> = written.map(OpenFile::object).collect();
     for (of, link, is_mapped) in candidates(tree) {
         let mut path = CString::new(names::unescape(&link)).unwrap_or_default();
         if capture_mode == CaptureMode::Running && file::status_of_path(&path, true).is_err() {
@@ -83,7 +88,7 @@ pub(crate) fn describe(
             found => found?,
         };
         let kind = file_system(&path);
-        if status.attributes & SPECIAL != 0 || is_elsewhere(&path) {
+        if status.attributes & SPECIAL != 0 {
             continue;
         }
         // A copy would stop being shared with outside processes that have the file open. A file that migrated before
@@ -91,7 +96,8 @@ pub(crate) fn describe(
         let is_own =
             (kind == Some(TMPFS) && !of.has(open::CONTENT_SHARED)) || tree.is_private(&of.path);
         let follows = known.contains(&of.path) || tree.copied.contains(&of.path);
-        if mode == CopyMode::Memory && !is_own && !follows {
+        let migrates = (mode != CopyMode::Memory || is_own || follows) && !is_elsewhere(&path);
+        if !migrates && !written.contains(&of.object()) {
             continue;
         }
         let has_huge_pages = kind == Some(HUGETLBFS_MAGIC);
@@ -100,7 +106,10 @@ pub(crate) fn describe(
             continue;
         }
         let is_untraced = has_huge_pages || (is_mapped && kind == Some(TMPFS));
-        for way in ancestor_directories(&of.path) {
+        let ways = ancestor_directories(&of.path);
+        // Otherwise a missing directory means a missing mount, or that the job's closed files are missing too.
+        let may_create = migrates || of.path.starts_with(b"/tmp/");
+        for way in ways.into_iter().filter(|_| may_create) {
             if !directories.contains_key(way) {
                 let Some(directory) = directory_record(way) else {
                     continue;

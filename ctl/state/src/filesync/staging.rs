@@ -72,7 +72,7 @@ pub struct StagedFiles {
 }
 
 /// Returns whether a process of the tree can modify the file.
-fn is_written(uses: &Uses<'_>, offer: &ManifestEntry<'_>) -> bool {
+pub(crate) fn is_written(uses: &Uses<'_>, offer: &ManifestEntry<'_>) -> bool {
     let mut group = offer.group.iter();
     group.any(|of| of.is_writable() || uses.is_mapped_for_writing(of.id()))
 }

@@ -119,6 +119,15 @@ fn is_exiting(tid: u32) -> bool {
     })
 }
 
+/// Returns a process and its ancestors.
+pub fn lineage(pid: u32) -> Vec<u32> {
+    /// More generations than any process tree has. PIDs that are reused meanwhile could form a cycle.
+    const MAX_DEPTH: usize = 4096;
+    std::iter::successors(Some(pid), |pid| parent(*pid))
+        .take(MAX_DEPTH)
+        .collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -77,6 +77,11 @@ impl Stat {
         self.field(22)
     }
 
+    /// Returns the CPU time of the process and of the children that it has reaped, in clock ticks.
+    pub fn cpu_ticks(&self) -> Option<u64> {
+        (14..=17).map(|number| self.field::<u64>(number)).sum()
+    }
+
     fn comm_end(&self) -> Option<usize> {
         self.0.iter().rposition(|byte| *byte == b')')
     }

@@ -139,6 +139,15 @@ obstacles! {
     SQLITE_INODE, Refusal, Destination, "F2", "sqlite-inode",
         "{object} is an SQLite database without WAL, which becomes read-only when a copy changes its inode number",
         "use PRAGMA journal_mode=WAL, keep it on a shared file system, or migrate while it is closed";
+    FILE_CHANGED, Refusal, Destination, "O5", "file-changed",
+        "{object} cannot safely be put back to the checkpoint",
+        "--keep-logs appends to a log as it is; --overwrite discards the changes, unless the file is in use";
+    FILE_REWOUND, Note, Destination, "O5", "file-rewound",
+        "{object} is put back to the checkpoint",
+        "--keep-logs appends to a log as it is";
+    FILE_UNSAVED, Note, Destination, "O5", "file-unsaved",
+        "{object} has changed since the checkpoint, which does not contain it",
+        "if the job writes it, checkpoint with --copy-files, and remove newer files before a restore";
     FILE_NEWER, Refusal, Destination, "F2", "file-newer",
         "{object} is newer on the destination, or differs with the same mtime",
         "compare the two; to overwrite the destination's file, migrate with --copy-files=replace";

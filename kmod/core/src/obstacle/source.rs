@@ -139,6 +139,15 @@ obstacles! {
     LISTENER_LEAVES, Note, Source, "F7", "listener-leaves",
         "{object} will accept new clients on the destination, and no longer on this host",
         "point new clients at the destination";
+    TIE_UNSAVED, Refusal, Source, "O5", "tie-unsaved",
+        "{object} leads out of the processes, and cannot be saved",
+        "checkpoint both ends together, or use --sever if the restored job may find it closed";
+    TIE_SEVERED, Note, Source, "O5", "tie-severed",
+        "{object} is not saved: the restored job finds it closed",
+        "checkpoint both ends together";
+    INPUT_UNSAVED, Note, Source, "O5", "input-unsaved",
+        "what is yet to come on the standard input of {object} is not saved: it reads that of `pmigctl restore`",
+        "checkpoint the whole pipeline, or read the input from a file";
     PARENT_WAITS, Refusal, Source, "P2", "parent-waits",
         "the parent of {object} would see it killed: ssh, own namespaces, AppArmor or several parents rule out a deputy",
         "migrate the parent too, or use --home=never if it may see that";

@@ -7,6 +7,7 @@
 //! counts. At last for the clients of real servers.
 
 mod busy;
+mod checkpoints;
 mod comparison;
 mod counted;
 mod goals;
@@ -90,6 +91,9 @@ struct Arguments {
     /// Only measure the total time of a systemd service
     #[arg(long, conflicts_with = "only")]
     services: bool,
+    /// Only measure checkpoints
+    #[arg(long, conflicts_with = "only")]
+    checkpoints: bool,
     /// Only compare subjects between two guests, or servers, whose names contain this
     #[arg(long, value_name = "TEXT", conflicts_with_all = ["counted", "working"])]
     only: Option<String>,
@@ -146,6 +150,8 @@ struct Results {
     pause: Vec<Comparison>,
     services: Vec<Comparison>,
     pause_runs: u32,
+    checkpoints: Vec<Comparison>,
+    checkpoint_runs: u32,
 }
 
 fn main() -> Result<ExitCode> {
@@ -165,10 +171,17 @@ fn main() -> Result<ExitCode> {
         relays,
         pause,
         services,
+        checkpoints,
         ..
     } = arguments;
-    let all =
-        !(counted || working || clients || relays || pause || services || arguments.only.is_some());
+    let all = !(counted
+        || working
+        || clients
+        || relays
+        || pause
+        || services
+        || checkpoints
+        || arguments.only.is_some());
     if counted || all {
         results.counts = counted::count(&rig, &arguments.criu)?;
         save(&arguments, &mut results)?;
@@ -190,6 +203,11 @@ fn main() -> Result<ExitCode> {
     }
     if services || all {
         results.services = services::measure(&rig, runs)?;
+        save(&arguments, &mut results)?;
+    }
+    if checkpoints || all {
+        results.checkpoints = checkpoints::measure(&rig, &arguments.criu, runs)?;
+        results.checkpoint_runs = runs;
         save(&arguments, &mut results)?;
     }
     if clients || all {

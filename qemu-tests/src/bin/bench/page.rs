@@ -99,7 +99,7 @@ pub(crate) fn counted(results: &Results) -> String {
 
 /// All of it.
 pub(crate) fn text(results: &Results) -> String {
-    let mut text = pause(results) + &counted(results);
+    let mut text = pause(results) + &checkpoints(results) + &counted(results);
     for (name, what) in plot::NAMES {
         let _ = write!(text, "\n![{what}](performance/{name}.svg)\n");
     }
@@ -176,6 +176,14 @@ fn pause(results: &Results) -> String {
         table(results.counts.pause.iter()),
         results.pause_runs,
         table(results.pause.iter().chain(&results.services))
+    )
+}
+
+fn checkpoints(results: &Results) -> String {
+    format!(
+        "## Checkpoints\n\n256 MiB that do not compress, to tmpfs in one guest, timed by the program itself; medians of {} pairs.\n\n{}",
+        results.checkpoint_runs,
+        table(results.checkpoints.iter())
     )
 }
 

@@ -38,7 +38,7 @@ const PRE_DUMPS: [(&str, &str); 2] = [("first", ""), ("second", "--prev-images-d
 const AFTER_PRE_DUMPS: &str = "--track-mem --prev-images-dir ../second";
 
 /// Returns the command for `action` in an image directory. Its log is elsewhere, and so is not copied.
-fn run(action: &str, directory: &str) -> String {
+pub(crate) fn run(action: &str, directory: &str) -> String {
     let log = format!(
         "/run/images/{}.log",
         action.split(' ').next().unwrap_or_default()

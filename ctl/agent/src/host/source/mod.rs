@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The real [`Source`]: captures and sends the processes of an outgoing migration.
 
+mod checkpoint;
 mod page_sink;
 pub mod precopy;
 pub(crate) mod ties;
@@ -25,6 +26,8 @@ use crate::machine::Parked;
 use crate::machine::Rounds;
 use crate::machine::Source;
 use crate::survey::Survey;
+use pmig_checkpoint::format::Description;
+use pmig_checkpoint::writer::Writer;
 use pmig_net::transport::Connection;
 use pmig_proto::CopyMode;
 use pmig_proto::Failure;
@@ -32,8 +35,10 @@ use pmig_proto::FailureCode;
 use pmig_proto::MigrateOptions;
 use pmig_proto::ObstacleReport;
 use pmig_proto::Role;
+use pmig_state::authz::user::User;
 use pmig_state::capture;
 use pmig_state::capture::leftovers::Leftovers;
+use pmig_state::checkpoint::file_data::FileSaver;
 use pmig_state::filesync::blocks::BlockRequest;
 use pmig_state::filesync::deltas::Delta;
 use pmig_state::filesync::deltas::Deltas;
@@ -42,6 +47,7 @@ use pmig_state::filesync::trees::image::Root;
 use pmig_state::host::addresses;
 use pmig_state::host::addresses::InterfaceAddress;
 use pmig_state::host::admission;
+use pmig_state::host::process_tree;
 use pmig_state::host::view::NamespaceView;
 use pmig_state::image::capture_mode::CaptureMode;
 use pmig_state::image::process::Image;
@@ -133,6 +139,10 @@ pub(crate) struct HostSource {
     /// The directories that they see of their home node, and the server if that is this host.
     pub(crate) homefs: Option<HomefsImage>,
     pub(crate) export: Option<Export>,
+    /// Reads their files, if they go into a checkpoint.
+    pub(crate) saver: Option<FileSaver>,
+    /// The unprivileged user who gets to see that.
+    pub(crate) reader: Option<User>,
 }
 
 impl Source for HostSource {
@@ -181,7 +191,32 @@ impl Source for HostSource {
     }
 
     fn freeze(&mut self, deadline: Duration) -> Result<(), Failure> {
-        self.frozen.freeze(deadline)
+        self.frozen.freeze(deadline)?;
+        let is_secret = |pid: &&u32| {
+            self.reader
+                .as_ref()
+                .is_some_and(|user| !user.may_dump(process_tree::first_alive(**pid)))
+        };
+        match self.frozen.pids.iter().find(is_secret) {
+            Some(pid) => Err(Failure::new(
+                FailureCode::PermissionDenied,
+                format!("process {pid} is not dumpable"),
+            )),
+            None => Ok(()),
+        }
+    }
+
+    fn save_ahead(
+        &mut self,
+        rounds: &Rounds<'_>,
+        writer: &mut Writer,
+        progress: &mut dyn FnMut(PageTotals),
+    ) -> Result<(), Failure> {
+        self.save_rounds(rounds, writer, progress)
+    }
+
+    fn save(&mut self, writer: &mut Writer) -> Result<Description, Failure> {
+        self.save_frozen(writer)
     }
 
     fn capture(&mut self, least: Option<u64>) -> Result<Captured, Failure> {
@@ -215,6 +250,7 @@ impl Source for HostSource {
         capture::settle_files(&mut tree).map_err(&failed)?;
         capture::pipe_contents(&mut tree).map_err(&failed)?;
         tree.copied.roots = self.copied_roots.clone();
+        tree.copied.is_checkpoint = self.saver.is_some();
         tree.homefs.image = self.homefs.clone();
         capture::describe(&mut tree, CaptureMode::Frozen, self.copies).map_err(&failed)?;
         if let Some(export) = &mut self.export {

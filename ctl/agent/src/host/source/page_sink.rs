@@ -10,6 +10,7 @@ use pmig_proto::FailureCode;
 use pmig_state::memory::page_store::PageStore;
 use pmig_state::memory::postcopy::request::ProcessMemory;
 use pmig_state::memory::precopy::order::Order;
+use pmig_state::memory::precopy::rounds::PrecopyProcess;
 use pmig_sys::kernel::PageTotals;
 use pmig_wire::pages::PageHeader;
 use pmig_wire::pages::PageRange;
@@ -25,11 +26,11 @@ pub(super) const PROBE_BYTES: u64 = 8 * 1024 * 1024;
 
 /// A destination for the pages of processes that may be running.
 pub(super) trait PageSink {
-    /// Sends `pages` of process `pid`, a member of `session`. Returns those that may not have been sent.
+    /// Sends `pages` of `process`, a member of `session`. Returns those that may not have been sent.
     fn put(
         &mut self,
         session: u32,
-        pid: u32,
+        process: &PrecopyProcess,
         pages: Vec<PageRange>,
         totals: &mut PageTotals,
     ) -> Result<Vec<PageRange>, Failure>;
@@ -102,10 +103,11 @@ impl PageSink for StreamSink<'_> {
     fn put(
         &mut self,
         session: u32,
-        pid: u32,
+        process: &PrecopyProcess,
         pages: Vec<PageRange>,
         totals: &mut PageTotals,
     ) -> Result<Vec<PageRange>, Failure> {
+        let pid = process.pid;
         let (ranges, begin, is_ordered) = (pages.clone(), Instant::now(), self.is_ordered);
         if is_ordered {
             self.order(&Order::Pages(pid), &[], totals)?;
@@ -149,10 +151,11 @@ impl PageSink for PageStore {
     fn put(
         &mut self,
         _session: u32,
-        pid: u32,
+        process: &PrecopyProcess,
         pages: Vec<PageRange>,
         totals: &mut PageTotals,
     ) -> Result<Vec<PageRange>, Failure> {
+        let pid = process.pid;
         let Ok(memory) = ProcessMemory::open(&[pid]) else {
             // The process has exited.
             return Ok(pages);

@@ -72,7 +72,7 @@ impl HostSource {
         sent
     }
 
-    fn run_rounds(
+    pub(super) fn run_rounds(
         &mut self,
         rounds: &Rounds<'_>,
         sink: &mut dyn PageSink,
@@ -84,7 +84,7 @@ impl HostSource {
             .map(|connection| connection.try_clone())
             .transpose()
             .map_err(lost)?;
-        let mut splits_all = true;
+        let mut splits_all = self.saver.is_none();
         if let Some(replies) = replies.as_mut().filter(|_| self.is_ordered) {
             let mut flags = [0; 2];
             replies.read_exact(&mut flags).map_err(lost)?;
@@ -228,7 +228,7 @@ impl HostSource {
             _ => SLOW_BATCH_BYTES,
         };
         let mut is_whole = true;
-        for (place, (pid, mut pages)) in all.into_iter().enumerate() {
+        for (place, (_, mut pages)) in all.into_iter().enumerate() {
             let (earlier, rest) = self.watched.split_at_mut(place);
             if let Some(layout) = course
                 .stages
@@ -248,7 +248,12 @@ impl HostSource {
                 let batch = self.watched[place].unwritten(batch);
                 if !batch.is_empty() {
                     self.pace(rounds, course)?;
-                    let missed = sink.put(self.frozen.session, pid, batch, &mut course.totals)?;
+                    let missed = sink.put(
+                        self.frozen.session,
+                        &self.watched[place],
+                        batch,
+                        &mut course.totals,
+                    )?;
                     self.watched[place].forget(&missed);
                     progress(course.totals);
                 }

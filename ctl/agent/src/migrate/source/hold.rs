@@ -27,6 +27,11 @@ const ATTEMPTS: u32 = 5;
 /// How long they run after the first attempt. The pause doubles each time.
 const PAUSE: Duration = Duration::from_millis(10);
 
+/// Returns the pause before each further attempt.
+pub(crate) fn pauses() -> impl Iterator<Item = Duration> {
+    (0..ATTEMPTS - 1).map(|number| PAUSE * (1 << number))
+}
+
 /// Frozen and captured processes.
 pub(crate) struct Held {
     pub(crate) captured: Captured,
@@ -103,14 +108,14 @@ impl SourceRun<'_> {
 
     /// Freezes and captures the processes, and checks them against the destination's `facts`.
     pub(crate) fn hold(&mut self, source: &mut dyn Source, facts: &[u8]) -> Result<Held, Failure> {
-        let mut attempt = 1;
+        let mut pauses = pauses();
         loop {
             let frozen_at = peer::realtime_ns();
             let limit = self.downtime();
             let limit = limit.map(|downtime| Limit::new(self.cancel, downtime));
             let limit = limit.transpose()?;
             self.freeze(source)?;
-            match self.capture(source, facts) {
+            let pause = match self.capture(source, facts) {
                 Ok(captured) => {
                     return Ok(Held {
                         captured,
@@ -118,13 +123,14 @@ impl SourceRun<'_> {
                         limit,
                     })
                 }
-                Err(failure) if failure.code == FailureCode::NotMovable && attempt < ATTEMPTS => {}
+                Err(failure) if failure.code == FailureCode::NotMovable => {
+                    pauses.next().ok_or(failure)?
+                }
                 Err(failure) => return Err(failure),
-            }
+            };
             drop(limit);
             source.thaw()?;
-            thread::sleep(PAUSE * (1 << attempt) / 2);
-            attempt += 1;
+            thread::sleep(pause);
         }
     }
 

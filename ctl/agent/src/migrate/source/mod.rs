@@ -662,7 +662,7 @@ fn agent_address_obstacle(own: &[ObstacleReport], address: IpAddr) -> Option<Obs
 }
 
 /// Returns the failure for a migration that is not admitted.
-fn refusal(obstacles: Vec<ObstacleReport>) -> Failure {
+pub(crate) fn refusal(obstacles: Vec<ObstacleReport>) -> Failure {
     let protected = obstacles
         .iter()
         .any(|obstacle| obstacle.refuses() && PROTECTED.contains(&obstacle.code.as_str()));
@@ -693,6 +693,6 @@ pub(crate) fn reason_or(cancel: &Cancel, failure: Failure) -> Failure {
     }
 }
 
-fn microseconds(time: Duration) -> u64 {
+pub(crate) fn microseconds(time: Duration) -> u64 {
     u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
 }

@@ -56,6 +56,7 @@ pub(crate) fn list(tree: &mut Tree, mode: CaptureMode) -> Result<(), CaptureErro
             let inode = (entry.status.device, entry.status.inode);
             let target = match (entry.status.kind(), inodes.get(&inode)) {
                 _ if entry.skipped.is_some() || open.contains(&entry.path) => return Ok(()),
+                _ if tree.copied.omits(&entry.path, &entry.status) => return Ok(()),
                 (libc::S_IFDIR, _) => Vec::new(),
                 (libc::S_IFLNK, _) => readlinkat(entry.handle.as_fd(), "")?.into_vec(),
                 (_, Some(first)) if entry.status.links > 1 => first.clone(),

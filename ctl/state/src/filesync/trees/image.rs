@@ -26,6 +26,8 @@ pub struct CopiedTrees {
     pub nodes: Vec<Node>,
     /// On the source, the closed files of a capture.
     pub handles: Handles,
+    /// On the source: they go into a checkpoint, which has all files that are open for writing too, and no other checkpoint.
+    pub is_checkpoint: bool,
 }
 
 /// The top directory of a copied tree.
@@ -83,6 +85,13 @@ impl CopiedTrees {
     /// Returns whether `path` is in a tree that the user has not named.
     pub(crate) fn is_optional(&self, path: &[u8]) -> bool {
         self.root_of(path).is_some_and(|root| root.is_optional)
+    }
+
+    /// Returns whether a file of the trees is left out.
+    pub(super) fn omits(&self, path: &[u8], status: &Status) -> bool {
+        self.is_checkpoint
+            && status.kind() == libc::S_IFREG
+            && pmig_checkpoint::series::is_own(path)
     }
 
     /// Returns whether there is a node at `path`.

@@ -170,7 +170,9 @@ impl<'a> TreePlan<'a> {
     }
 
     fn is_written(&self, path: &[u8]) -> bool {
-        self.written.get_or_init(written_files).contains(path)
+        self.written
+            .get_or_init(|| written_files_except(&[]))
+            .contains(path)
     }
 
     fn keep(&mut self, path: &'a [u8], obstacle: &'static Obstacle, reason: &str) {
@@ -355,8 +357,9 @@ fn is_here(one: &StaleCopy) -> bool {
 
 /// Returns the paths that processes of this host have open for writing. The mode of a procfs link is the access mode of
 /// its file (`tid_fd_update_inode()`, fs/proc/fd.c).
-fn written_files() -> HashSet<Vec<u8>> {
+pub(crate) fn written_files_except(exempt: &[u32]) -> HashSet<Vec<u8>> {
     let processes = tasks::processes().into_iter().flatten().flatten();
+    let processes = processes.filter(|pid| !exempt.contains(pid));
     let tables = processes.filter_map(|pid| fs::read_dir(procfs::path::fds(pid)).ok());
     let links = tables.flatten().flatten();
     links

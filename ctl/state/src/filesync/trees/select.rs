@@ -239,6 +239,7 @@ impl Selection<'_> {
             match entry.skipped {
                 Some(_) if recreated.contains(path) || skipped.len() >= MAX_SKIPPED => {}
                 Some(reason) => skipped.push(format!("{} ({reason})", path_of(path).display())),
+                None if self.tree.copied.omits(path, &entry.status) => {}
                 None if entry.status.kind() == libc::S_IFREG => {
                     // Holes are not sent.
                     let data = entry.status.size.min(entry.status.allocated);

@@ -45,6 +45,8 @@ pub(crate) enum Note {
     Drop { memory: u32, start: u64, end: u64 },
     /// Post-copy is complete. Delivered pages are not logged otherwise, and the source may be gone by now.
     Complete,
+    /// The next file of the checkpoint that has the pages.
+    Checkpoint { file: u32 },
 }
 
 /// Creates a log that holds only its schema.

@@ -8,6 +8,7 @@ use crate::memory::postcopy::page_map::MissingRanges;
 use crate::memory::postcopy::state::AddressSpace;
 use crate::memory::postcopy::state::State;
 use crate::memory::precopy::receive::PrecopiedPages;
+use pmig_checkpoint::reader::Checkpoint;
 use pmig_sys::kernel::Kernel;
 use pmig_sys::kernel::KernelError;
 use std::collections::BTreeMap;
@@ -23,7 +24,7 @@ pub(crate) fn read(
         Err(error) if error.errno() == Some(libc::ENOENT) => return Ok(None),
         Err(error) => return Err(error),
     };
-    let mut stores = Vec::new();
+    let (mut stores, mut chain) = (Vec::new(), Vec::new());
     let mut memories: BTreeMap<u32, (u32, u32, MissingRanges)> = BTreeMap::new();
     for note in entries(&notes)? {
         match note {
@@ -51,6 +52,7 @@ pub(crate) fn read(
                     own.take(&(start..end));
                 }
             }
+            Note::Checkpoint { file } => chain.push(File::from(kernel.kept(session, file)?)),
             Note::Complete => memories.clear(),
         }
     }
@@ -60,5 +62,13 @@ pub(crate) fn read(
     };
     let memories: Result<_, KernelError> = memories.into_values().map(memory).collect();
     let state = State::resumed(notes, memories?);
-    Ok(Some((state, PrecopiedPages::of(stores))))
+    let store = match chain.is_empty() {
+        true => PrecopiedPages::of(stores),
+        false => PrecopiedPages::in_checkpoint(
+            Checkpoint::open(chain)
+                .map_err(std::io::Error::from)?
+                .into(),
+        ),
+    };
+    Ok(Some((state, store)))
 }

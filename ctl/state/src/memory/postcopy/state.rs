@@ -415,6 +415,10 @@ impl State {
             };
             log::write(&file, &note)?;
         }
+        for own in store.checkpoint.iter().flat_map(|own| own.files()) {
+            let number = kernel.keep(session, own.as_fd())?;
+            log::write(&file, &Note::Checkpoint { file: number })?;
+        }
         self.notes = Some(file);
         self.keep_memories(kernel, session)
     }

@@ -7,6 +7,8 @@ use crate::restorer::error::VesselError;
 use nix::fcntl::fallocate;
 use nix::fcntl::FallocateFlags;
 use nix::sys::sendfile::sendfile64;
+use pmig_checkpoint::format::Object;
+use pmig_checkpoint::reader::Checkpoint;
 use pmig_net::transport::compression::unpack;
 use pmig_sys::memory;
 use pmig_sys::procfs::system::available_memory;
@@ -27,6 +29,7 @@ use std::os::fd::AsFd;
 use std::os::unix::fs::FileExt;
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::net::UnixStream;
+use std::sync::Arc;
 use std::sync::Mutex;
 use std::sync::MutexGuard;
 use std::sync::PoisonError;
@@ -68,7 +71,11 @@ pub fn regions(pid: u32, range: &Range<u64>) -> impl Iterator<Item = (Region, Ra
 
 /// Pre-copied pages of a process tree.
 #[derive(Debug, Default)]
-pub struct PrecopiedPages(HashMap<Region, File>);
+pub struct PrecopiedPages {
+    files: HashMap<Region, File>,
+    /// The checkpoint that has the pages instead.
+    pub(crate) checkpoint: Option<Arc<Checkpoint>>,
+}
 
 /// Receives pre-copied pages from several streams concurrently. Discards all pages if memory runs out.
 #[derive(Debug)]
@@ -84,26 +91,40 @@ fn invalid_data(text: &str) -> io::Error {
 impl PrecopiedPages {
     /// Creates a store from existing backing files.
     pub fn of(files: Vec<(Region, File)>) -> Self {
-        Self(files.into_iter().collect())
+        Self {
+            files: files.into_iter().collect(),
+            checkpoint: None,
+        }
+    }
+
+    /// Creates a store that reads a checkpoint.
+    pub fn in_checkpoint(checkpoint: Arc<Checkpoint>) -> Self {
+        Self {
+            files: HashMap::new(),
+            checkpoint: Some(checkpoint),
+        }
     }
 
     /// Returns whether there are no backing files.
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.files.is_empty()
     }
 
     /// Returns the backing files.
     pub fn files(&self) -> impl Iterator<Item = (Region, &File)> {
-        self.0.iter().map(|(region, file)| (*region, file))
+        self.files.iter().map(|(region, file)| (*region, file))
     }
 
     fn file(&self, region: Region) -> io::Result<&File> {
-        let file = self.0.get(&region);
+        let file = self.files.get(&region);
         file.ok_or_else(|| invalid_data("the pages were not pre-copied"))
     }
 
     /// Reads pages of a process.
     pub fn read(&self, pid: u32, pages: &Range<u64>) -> io::Result<Vec<u8>> {
+        if let Some(checkpoint) = &self.checkpoint {
+            return Ok(checkpoint.read(Object::memory(pid), pages)?);
+        }
         let mut bytes = vec![0; pages.end.saturating_sub(pages.start) as usize];
         let mut rest = bytes.as_mut_slice();
         for (region, part) in regions(pid, pages) {
@@ -119,7 +140,7 @@ impl PrecopiedPages {
         let how = FallocateFlags::FALLOC_FL_PUNCH_HOLE | FallocateFlags::FALLOC_FL_KEEP_SIZE;
         for (region, part) in regions(pid, pages) {
             let length = (part.end - part.start) as i64;
-            let file = self.0.get(&region);
+            let file = self.files.get(&region);
             let freed = file.map(|file| fallocate(file, how, part.start as i64, length));
             if let Some(Err(error)) = freed {
                 tracing::debug!(%error, "cannot free pre-copied pages");
@@ -144,7 +165,7 @@ impl PrecopiedPages {
 
     /// Returns whether the stored pages take at most `most` bytes and there is memory for a second copy of them.
     pub fn fits(&self, most: u64) -> bool {
-        let held = self.0.values().flat_map(File::metadata);
+        let held = self.files.values().flat_map(File::metadata);
         let held: u64 = held.map(|status| status.blocks() * BLOCK).sum();
         held <= most && available_memory().is_some_and(|free| free > held + RESERVE)
     }
@@ -153,8 +174,8 @@ impl PrecopiedPages {
     pub fn keep(&mut self, pid: u32, bytes: &[u8], address: u64) -> io::Result<()> {
         let mut rest = bytes;
         for (region, part) in regions(pid, &(address..address.saturating_add(bytes.len() as u64))) {
-            let count = self.0.len();
-            let file = match self.0.entry(region) {
+            let count = self.files.len();
+            let file = match self.files.entry(region) {
                 Entry::Occupied(known) => known.into_mut(),
                 Entry::Vacant(_) if count >= MAX_FILES => {
                     return Err(io::ErrorKind::StorageFull.into())
@@ -195,6 +216,10 @@ impl PrecopiedPages {
                 let end = range.end.min(start.saturating_add(MAX_FRAME_BYTES));
                 let count = (end - start) / PAGE_SIZE;
                 to.write_all(PageHeader::new(start, count as u32).as_bytes())?;
+                if self.checkpoint.is_some() {
+                    to.write_all(&self.read(pid, &(start..end))?)?;
+                    continue;
+                }
                 for (region, part) in regions(pid, &(start..end)) {
                     send(self.file(region)?, part, to)?;
                 }

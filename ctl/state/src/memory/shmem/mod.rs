@@ -10,6 +10,7 @@ pub mod send;
 pub mod tracking;
 
 use crate::image::file::OpenFile;
+use pmig_checkpoint::format::Object;
 use serde::Deserialize;
 use serde::Serialize;
 
@@ -29,5 +30,11 @@ impl Inode {
             number,
             is_segment,
         }
+    }
+}
+
+impl From<Inode> for Object {
+    fn from(inode: Inode) -> Self {
+        Self::ghost(inode.device, inode.number, inode.is_segment)
     }
 }

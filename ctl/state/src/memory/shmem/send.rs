@@ -44,7 +44,7 @@ impl PrecopyShmem {
             // The running process may have reused the fd or the address.
             file::status_of(file.as_fd())
                 .ok()
-                .filter(|status| status.inode == inode.number)?;
+                .filter(|status| (status.device, status.inode) == (inode.device, inode.number))?;
             let log = ShmemLog::start(kernel, (tree, &uses), of, &file)?;
             Some(Self {
                 inode,

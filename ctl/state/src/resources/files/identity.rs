@@ -31,6 +31,9 @@ impl Difference {
     }
 }
 
+/// The mtime of a file whose data is not compared, because the restore of a checkpoint has done that.
+pub(crate) const ANY_MTIME: i64 = i64::MIN;
+
 /// The reason for refusing to open a file as root on behalf of a user.
 pub(crate) const OWNER_DIFFERS: &str =
     "the user may not open it here, and its owner or mode differs from the source's";
@@ -74,6 +77,7 @@ pub(crate) fn compare(
         FileKind::MemoryDevice if open.file.special.get() != status.special => {
             Some(Difference::Kind("another device".into()))
         }
+        FileKind::Regular if open.file.mtime_seconds.get() == ANY_MTIME => None,
         FileKind::Regular if capture_mode == CaptureMode::Frozen || !open.is_writable() => {
             content(open, status)
         }

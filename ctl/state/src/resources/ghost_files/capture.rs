@@ -49,8 +49,10 @@ const PIECE: usize = 1 << 20;
 #[derive(Debug)]
 pub struct Content {
     id: u32,
-    file: File,
-    parts: Vec<Range<u64>>,
+    pub(crate) file: File,
+    /// Where it has data, and what of that is to be sent.
+    pub(crate) extents: Vec<Range<u64>>,
+    pub(crate) parts: Vec<Range<u64>>,
     /// Where the destination may have pre-copied data that the file has lost.
     holes: Vec<Range<u64>>,
     length: u64,
@@ -296,6 +298,7 @@ fn content(tree: &Tree, of: &OpenFile, file: File) -> Result<Content, CaptureErr
     Ok(Content {
         id: of.id(),
         file,
+        extents: parts.clone(),
         parts,
         holes: Vec::new(),
         length: of.file.size.get(),

@@ -119,6 +119,16 @@ impl Tree {
             || self.container.is_some() && self.is_private(path)
     }
 
+    /// Returns whether `path` names the same file for the processes and for the host.
+    pub(crate) fn is_hosts(&self, path: &[u8]) -> bool {
+        let around = self.mounts.iter().filter(|one| is_below(path, &one.path));
+        let nearest = around.max_by_key(|one| one.path.len());
+        nearest.is_none_or(|one| {
+            one.source == MountSource::Host
+                || one.source == MountSource::Bind && one.from == one.path
+        })
+    }
+
     fn source_at(&self, path: &[u8]) -> Option<MountSource> {
         let around = self.mounts.iter().filter(|one| is_below(path, &one.path));
         Some(around.max_by_key(|one| one.path.len())?.source)

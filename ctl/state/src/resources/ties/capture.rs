@@ -48,6 +48,18 @@ pub fn may_have_ties(tree: &Tree, mode: HomeMode) -> bool {
         && tree.labels.names.iter().all(|name| name == b"unconfined")
 }
 
+impl Tree {
+    /// Returns whether the restore helper of these processes could become their proxy.
+    pub(super) fn can_have_proxy(&self) -> bool {
+        let is_apart =
+            self.network.is_some() || self.user_namespace.is_some() || !self.mounts.is_empty();
+        !is_apart
+            && self.container.is_none()
+            && self.services.is_empty()
+            && self.place_of(1).is_none()
+    }
+}
+
 /// Returns whether a parent would see a process killed that goes on elsewhere, because the tree has got no deputy. The parent
 /// of a PID namespace's init is its container runtime, which should see the container end here.
 pub fn misleads_parent(tree: &Tree) -> bool {
@@ -213,7 +225,11 @@ fn has_waiting_parent(root: &Image) -> bool {
 }
 
 /// Returns the image for a first migration, and whether another process group of the tree has the terminal.
-fn new_image(tree: &mut Tree, root: u32, ties: Vec<Tie>) -> std::io::Result<(TiesImage, bool)> {
+pub(super) fn new_image(
+    tree: &mut Tree,
+    root: u32,
+    ties: Vec<Tie>,
+) -> std::io::Result<(TiesImage, bool)> {
     renumber_groups(tree);
     let mut image = TiesImage::default();
     for (id, tie) in (1..).zip(ties) {

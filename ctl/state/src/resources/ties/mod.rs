@@ -12,6 +12,7 @@
 //! manager expects.
 
 pub mod capture;
+pub mod checkpoint;
 pub mod deputy;
 mod endpoints;
 mod find;

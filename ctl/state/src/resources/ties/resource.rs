@@ -177,8 +177,5 @@ fn flaw(tree: &Tree, image: &TiesImage) -> Option<&'static str> {
     if !is_member(image.job.pid) || (image.leader != 0 && !is_member(image.leader)) {
         return Some("it names another process");
     }
-    let is_apart =
-        tree.network.is_some() || tree.user_namespace.is_some() || !tree.mounts.is_empty();
-    let is_managed = tree.container.is_some() || !tree.services.is_empty();
-    (is_apart || is_managed || is_member(1)).then_some("such a tree cannot have a proxy")
+    (!tree.can_have_proxy()).then_some("such a tree cannot have a proxy")
 }

@@ -207,6 +207,11 @@ impl PrecopyProcess {
         self.sent = ranges::subtract(&self.sent, &ranges::from_wire(pages));
     }
 
+    /// Returns whether it is tracked, and still has the address space in which that began.
+    pub fn is_tracked(&self) -> bool {
+        self.log.as_ref().is_some_and(DirtyLog::is_valid)
+    }
+
     /// Returns whether the round should end early, so that [`Self::checkpoint`] splits the huge pages.
     pub fn is_too_coarse(&self) -> bool {
         self.log.as_ref().is_some_and(DirtyLog::is_too_coarse)
@@ -215,7 +220,7 @@ impl PrecopyProcess {
 
     fn unsent(&mut self) -> io::Result<Vec<Range<u64>>> {
         self.shared.clear();
-        if !self.log.as_ref().is_some_and(DirtyLog::is_valid) {
+        if !self.is_tracked() {
             return Ok(Vec::new());
         }
         let present = scan(self.pid, mappings(self.pid)?, &pagemap::OWN)?;

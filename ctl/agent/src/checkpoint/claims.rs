@@ -1,0 +1,152 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Exactly one: keeps a restore from starting a second copy of a job.
+//!
+//! A checkpoint with `--stop` is claimed for good: beside its file for all hosts, and in the state directory for copies and
+//! streams. Any other can be restored again after a crash, so only a copy on this host stands in its way.
+
+use crate::agent::Agent;
+use crate::checkpoint::api::claim_file;
+use crate::checkpoint::api::RestoreRequest;
+use crate::checkpoint::api::JOB_FILE;
+use crate::checkpoint::folder::Folder;
+use crate::checkpoint::saved::Saved;
+use crate::process::Process;
+use pmig_proto::printable;
+use pmig_proto::system_error;
+use pmig_proto::Failure;
+use pmig_proto::FailureCode;
+use pmig_proto::MigrationId;
+use pmig_state::authz::user::User;
+use serde::Deserialize;
+use serde::Serialize;
+use std::io;
+
+/// Who has restored a checkpoint.
+#[derive(Debug, Serialize, Deserialize)]
+struct Claim {
+    host: String,
+    process: Process,
+    restore: MigrationId,
+}
+
+/// The claims of one restore. Dropping it gives them back, unless they are [kept](Self::keep).
+#[derive(Debug, Default)]
+pub(super) struct Claims {
+    name: String,
+    /// Where the claim goes, and in how many of those places it is.
+    places: Vec<Folder>,
+    taken: usize,
+    series: Option<Folder>,
+}
+
+fn claimed(reason: &str) -> Failure {
+    Failure::new(
+        FailureCode::CheckpointClaimed,
+        format!("{}; --clone starts another copy", printable(reason)),
+    )
+}
+
+fn failed(error: io::Error) -> Failure {
+    match error.kind() {
+        io::ErrorKind::AlreadyExists => claimed("another restore has just claimed the checkpoint"),
+        _ => system_error("cannot claim the checkpoint (--clone needs no claim)")(error),
+    }
+}
+
+fn ensure_ended(process: &Process) -> Result<(), Failure> {
+    match process.is_alive() {
+        true => Err(claimed(&format!(
+            "the job still runs here as process {}",
+            process.pid
+        ))),
+        false => Ok(()),
+    }
+}
+
+impl Claims {
+    /// Fails if the checkpoint is claimed, or its job runs here.
+    pub(super) fn check(
+        agent: &Agent,
+        saved: &Saved,
+        request: &RestoreRequest,
+        folder: Option<&Folder>,
+        user: Option<&User>,
+    ) -> Result<Self, Failure> {
+        let mut own = Self::default();
+        own.series = folder
+            .filter(|_| request.is_series && !request.clones)
+            .cloned();
+        if request.clones || request.is_requeued {
+            return Ok(own);
+        }
+        own.name = claim_file(saved.checkpoint.id());
+        own.places
+            .extend(folder.filter(|_| saved.summary.stopped).cloned());
+        own.places.push(
+            agent
+                .checkpoints
+                .folder(&format!("claims/{}", user.map_or(0, |user| user.uid)))
+                .map_err(failed)?,
+        );
+        for place in &own.places {
+            match place.read(&own.name).map_err(failed)? {
+                Some(earlier) if agent.checkpoints.is_void(earlier.restore) => {
+                    place.remove(&own.name)
+                }
+                Some(Claim { host, process, .. }) if saved.summary.stopped => {
+                    return Err(claimed(&format!(
+                        "the checkpoint was restored on {host} as process {}",
+                        process.pid
+                    )));
+                }
+                Some(earlier) => {
+                    ensure_ended(&earlier.process).map(|()| place.remove(&own.name))?
+                }
+                None => {}
+            }
+        }
+        let last = own
+            .series
+            .as_ref()
+            .map_or(Ok(None), |series| series.read(JOB_FILE))
+            .map_err(failed)?;
+        last.iter()
+            .chain([&saved.summary.process])
+            .try_for_each(ensure_ended)?;
+        Ok(own)
+    }
+
+    /// Claims the checkpoint and its series for `process`, which is about to be thawed.
+    pub(super) fn take(
+        &mut self,
+        restore: MigrationId,
+        host: &str,
+        process: &Process,
+    ) -> Result<(), Failure> {
+        let claim = Claim {
+            host: host.to_owned(),
+            process: process.clone(),
+            restore,
+        };
+        for place in &self.places {
+            place.write(&self.name, &claim, false).map_err(failed)?;
+            self.taken += 1;
+        }
+        self.series
+            .iter()
+            .try_for_each(|series| series.write(JOB_FILE, process, true))
+            .map_err(failed)
+    }
+
+    pub(super) fn keep(&mut self) {
+        self.taken = 0;
+    }
+}
+
+impl Drop for Claims {
+    fn drop(&mut self) {
+        self.places[..self.taken]
+            .iter()
+            .for_each(|place| place.remove(&self.name));
+    }
+}

@@ -1,0 +1,167 @@
+// SPDX-License-Identifier: GPL-2.0
+//! A directory with checkpoints or records, which is accessed with the rights of one user.
+
+use pmig_checkpoint::series;
+use pmig_proto::Schema;
+use pmig_state::authz::user::User;
+use pmig_sys::procfs;
+use serde::de::DeserializeOwned;
+use serde::Serialize;
+use std::ffi::OsStr;
+use std::fs;
+use std::fs::File;
+use std::io;
+use std::io::Read;
+use std::io::Write;
+use std::os::fd::AsRawFd;
+use std::os::fd::OwnedFd;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+use std::path::PathBuf;
+use std::sync::Arc;
+use tempfile::NamedTempFile;
+use tempfile::TempPath;
+
+/// That of all records.
+const SCHEMA: Schema = Schema(1);
+const MAX_RECORD: u64 = 4 << 20;
+
+/// Runs `work` as `user`, or as root.
+pub(super) fn act<T: Send>(
+    user: Option<&User>,
+    work: impl FnOnce() -> io::Result<T> + Send,
+) -> io::Result<T> {
+    match user {
+        Some(user) => user.impersonate(work),
+        None => work(),
+    }
+}
+
+/// An open directory.
+#[derive(Clone, Debug)]
+pub(super) struct Folder {
+    directory: Arc<OwnedFd>,
+    pub(super) user: Option<User>,
+}
+
+impl Folder {
+    pub(super) fn new(directory: OwnedFd, user: Option<&User>) -> Self {
+        Self {
+            directory: Arc::new(directory),
+            user: user.cloned(),
+        }
+    }
+
+    pub(super) fn open(path: &Path, user: Option<&User>) -> io::Result<Self> {
+        let directory = act(user, || {
+            File::options()
+                .read(true)
+                .custom_flags(libc::O_DIRECTORY)
+                .open(path)
+        })?;
+        Ok(Self::new(directory.into(), user))
+    }
+
+    fn link(&self) -> PathBuf {
+        procfs::path::own_fd(self.directory.as_raw_fd()).into()
+    }
+
+    /// Returns its path.
+    pub(super) fn path(&self) -> PathBuf {
+        fs::read_link(self.link()).unwrap_or_default()
+    }
+
+    /// Runs `work` as its user, with a path that leads to it from any mount namespace.
+    pub(super) fn act<T: Send>(
+        &self,
+        work: impl FnOnce(&Path) -> io::Result<T> + Send,
+    ) -> io::Result<T> {
+        act(self.user.as_ref(), || work(&self.link()))
+    }
+
+    /// Creates a file with mode 0600, and removes those that a crash has left of earlier attempts for `purpose`.
+    pub(super) fn begin(&self, purpose: &OsStr) -> io::Result<NamedTempFile> {
+        let prefix = format!(
+            "{}partial-{:08x}-",
+            series::PREFIX,
+            crc32c::crc32c(purpose.as_bytes())
+        );
+        self.act(|path| {
+            let entries = fs::read_dir(path)?.flatten();
+            for stale in
+                entries.filter(|one| one.file_name().as_bytes().starts_with(prefix.as_bytes()))
+            {
+                // It may be another user's.
+                let _ = fs::remove_file(stale.path());
+            }
+            // Its own errors would name the link in procfs.
+            let create = |name: &Path| {
+                File::options()
+                    .write(true)
+                    .create_new(true)
+                    .mode(0o600)
+                    .open(name)
+            };
+            tempfile::Builder::new()
+                .prefix(&prefix)
+                .make_in(path, create)
+        })
+    }
+
+    /// Gives a synced file its name, for good.
+    pub(super) fn publish(&self, file: TempPath, name: &OsStr, replaces: bool) -> io::Result<()> {
+        self.act(|path| {
+            match replaces {
+                true => file.persist(path.join(name))?,
+                false => file.persist_noclobber(path.join(name))?,
+            }
+            File::open(path)?.sync_all()
+        })
+    }
+
+    /// Writes a record atomically. Unless it `replaces`, fails if there is one.
+    pub(super) fn write(
+        &self,
+        name: &str,
+        record: &impl Serialize,
+        replaces: bool,
+    ) -> io::Result<()> {
+        let (file, bytes) = (
+            self.begin(name.as_ref())?,
+            serde_json::to_vec(&SCHEMA.tag(record))?,
+        );
+        self.act(|_| {
+            file.as_file()
+                .write_all(&bytes)
+                .and_then(|()| file.as_file().sync_data())
+        })?;
+        self.publish(file.into_temp_path(), name.as_ref(), replaces)
+    }
+
+    pub(super) fn read<T: DeserializeOwned>(&self, name: &str) -> io::Result<Option<T>> {
+        let mut bytes = Vec::new();
+        match self.act(|path| {
+            series::open(&path.join(name))?
+                .take(MAX_RECORD)
+                .read_to_end(&mut bytes)
+        }) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            result => result?,
+        };
+        SCHEMA
+            .parse(&bytes)
+            .map(Some)
+            .map_err(|error| error.in_file(&self.path().join(name)))
+    }
+
+    pub(super) fn remove(&self, name: &str) {
+        let removed = self.act(|path| fs::remove_file(path.join(name)));
+        if let Some(error) = removed
+            .err()
+            .filter(|error| error.kind() != io::ErrorKind::NotFound)
+        {
+            tracing::warn!(%error, name, "cannot remove a record");
+        }
+    }
+}

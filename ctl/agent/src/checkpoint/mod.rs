@@ -1,0 +1,16 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Checkpoints. [`save`] is the source's half of a migration and [`restore`] the destination's, with a file between them.
+//!
+//! `pmigctl` opens the files and passes them, and the agent writes beside them with the caller's IDs. Keys never reach it.
+
+pub mod api;
+mod claims;
+mod folder;
+mod output;
+mod prepare;
+pub(crate) mod requests;
+mod restore;
+mod save;
+pub mod saved;
+pub(crate) mod schedules;
+pub(crate) mod store;

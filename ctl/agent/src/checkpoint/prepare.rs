@@ -1,0 +1,226 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Fits the processes of a checkpoint to this host and to the caller, and finds the obstacles.
+
+use crate::agent::Agent;
+use crate::checkpoint::api::RestoreRequest;
+use crate::checkpoint::api::PEER;
+use crate::checkpoint::folder::act;
+use crate::checkpoint::saved::Saved;
+use crate::host::common::failure;
+use crate::host::common::reports;
+use crate::machine::Captured;
+use crate::policy::Allowance;
+use crate::survey::Survey;
+use pmig_core::obstacle::destination;
+use pmig_core::obstacle::selection;
+use pmig_core::obstacle::source;
+use pmig_core::obstacle::Obstacle;
+use pmig_proto::listed;
+use pmig_proto::system_error;
+use pmig_proto::Failure;
+use pmig_proto::FailureCode;
+use pmig_proto::ObstacleReport;
+use pmig_state::authz::user::User;
+use pmig_state::checkpoint::rewind;
+use pmig_state::checkpoint::rewind::Policy;
+use pmig_state::checkpoint::rewind::Rewind;
+use pmig_state::checkpoint::unsaved_files;
+use pmig_state::compat::compare;
+use pmig_state::compat::cpu_use;
+use pmig_state::compat::facts::HostFacts;
+use pmig_state::host::addresses;
+use pmig_state::host::found::Found;
+use pmig_state::host::process::cgroup_directory;
+use pmig_state::host::process_tree;
+use pmig_state::image::ranges;
+use pmig_state::image::tree::Tree;
+use pmig_state::resources::inet::image::address_of;
+use pmig_state::resources::ties;
+use pmig_state::resources::ties::checkpoint::CallerSetup;
+use pmig_state::runtime::systemd::manager;
+use pmig_state::runtime::systemd::service;
+use pmig_sys::process;
+use pmig_wire::inet::MovedAddress;
+use std::time::Duration;
+use std::time::UNIX_EPOCH;
+
+/// The obstacles between two hosts that are expected of a restore.
+static EXPECTED: [&Obstacle; 2] = [&selection::SAME_HOST, &destination::CLOCK_SKEW];
+
+/// A restore that is admitted.
+#[derive(Debug)]
+pub(super) struct Prepared {
+    pub(super) captured: Captured,
+    pub(super) allowance: Allowance,
+    pub(super) rewinds: Vec<Rewind>,
+    pub(super) caller: Option<CallerSetup>,
+    pub(super) notes: Vec<ObstacleReport>,
+    pub(super) hostname: String,
+}
+
+/// Changes the tree of `saved`, but nothing on this host. `caller` is the PID of `pmigctl`.
+pub(super) fn prepare(
+    agent: &Agent,
+    saved: &mut Saved,
+    request: &RestoreRequest,
+    user: Option<&User>,
+    caller: u32,
+) -> Result<Prepared, Failure> {
+    let here = HostFacts::from_bytes(&agent.machine.facts()?)
+        .map_err(failure(FailureCode::SystemError))?;
+    let mut found = compare::compare(&saved.summary.host, &here);
+    found.retain(|one| !EXPECTED.contains(&one.obstacle));
+    found.extend(cpu_use::check_saved(&saved.summary.host.cpu, &here.cpu));
+    let rewinds = plan_files(saved, request, user, caller, &mut found)?;
+    let memory_bytes = saved
+        .tree
+        .processes
+        .iter()
+        .map(|image| saved.memory_of(image))
+        .sum();
+    let tree = &mut saved.tree;
+    if !request.clones {
+        ensure_service_stopped(tree)?;
+    }
+    found.extend(ties::checkpoint::unsaved(tree, &source::TIE_SEVERED));
+    keep_own_addresses(tree)?;
+    let setup = ties::checkpoint::reconnect(tree, request.caller.as_ref());
+    if setup.is_some() {
+        take_affinity(tree, caller);
+    }
+    let survey = Survey {
+        records: tree.to_records(),
+        memory_bytes,
+        user: user.map(|own| own.name.clone()).unwrap_or_default(),
+        ..Survey::default()
+    };
+    let (mut allowance, mut all) =
+        Allowance::choose(&agent.options.config.read()?.named_peer(PEER), &survey)?;
+    allowance.cgroup = setup.as_ref().map(|_| cgroup_directory(caller));
+    // The check creates their mounts and network namespaces on trial.
+    if !all.iter().any(ObstacleReport::refuses) {
+        all.extend(agent.machine.receive(&survey)?);
+    }
+    all.extend(reports(&found));
+    let all: Vec<_> = all.into_iter().map(with_own_remedy).collect();
+    if all.iter().any(ObstacleReport::refuses) {
+        return Err(Failure::not_movable(all).in_other_words("restored"));
+    }
+    let later_bytes = tree
+        .processes
+        .iter()
+        .map(|image| ranges::bytes(&ranges::from_wire(&image.sent_ahead)))
+        .sum();
+    Ok(Prepared {
+        captured: Captured {
+            records: survey.records,
+            memory_bytes: memory_bytes.saturating_sub(later_bytes),
+            later_bytes,
+        },
+        allowance,
+        rewinds,
+        caller: setup,
+        notes: listed(all),
+        hostname: here.hostname,
+    })
+}
+
+fn plan_files(
+    saved: &mut Saved,
+    request: &RestoreRequest,
+    user: Option<&User>,
+    caller: u32,
+    found: &mut Vec<Found>,
+) -> Result<Vec<Rewind>, Failure> {
+    let Saved {
+        checkpoint,
+        summary,
+        tree,
+    } = saved;
+    let policy = Policy {
+        overwrites: request.overwrites,
+        keeps_logs: request.keeps_logs,
+        has_run_on: !summary.stopped || request.clones,
+        shared: summary.shared_files.clone(),
+        busy: rewind::written_by_others(tree, &process_tree::lineage(caller)),
+    };
+    let since = UNIX_EPOCH + Duration::from_nanos(summary.frozen_at_ns.unsigned_abs());
+    let planned = act(user, || {
+        let (rewinds, obstacles) = rewind::plan(checkpoint, tree, &policy);
+        found.extend(obstacles);
+        if policy.has_run_on {
+            found.extend(unsaved_files::find(tree, since));
+        }
+        Ok(rewinds)
+    });
+    planned.map_err(system_error("the rights of a user"))
+}
+
+/// Fails if systemd has started the job's service anew, as at a boot.
+fn ensure_service_stopped(tree: &Tree) -> Result<(), Failure> {
+    let Some(name) = tree
+        .service()
+        .map(|own| own.name.as_str())
+        .filter(|_| service::is_managed())
+    else {
+        return Ok(());
+    };
+    let found =
+        manager::properties_of_each(&[name], "ActiveState").map_err(system_error("systemd"))?;
+    match found
+        .first()
+        .and_then(|own| own.get("ActiveState"))
+        .map(String::as_str)
+    {
+        Some("active" | "activating" | "reloading") => Err(Failure::new(
+            FailureCode::CheckpointClaimed,
+            format!("{name} runs here; stop it first"),
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// Leaves the job's addresses alone if this host has them still, or again.
+fn keep_own_addresses(tree: &mut Tree) -> Result<(), Failure> {
+    let moved: Vec<MovedAddress> = tree.host_addresses().copied().collect();
+    if !moved.is_empty() {
+        let here = addresses::all().map_err(system_error("addresses"))?;
+        let is_here = |one: &MovedAddress| {
+            here.iter()
+                .any(|own| own.address == address_of(one.family.get(), one.address))
+        };
+        tree.addresses
+            .retain(|one| !(moved.contains(one) && is_here(one)));
+    }
+    Ok(())
+}
+
+/// Keeps the threads on the caller's CPUs, which are those of its allocation under a batch system.
+fn take_affinity(tree: &mut Tree, caller: u32) {
+    let Some(allowed) = process::cpus(caller)
+        .ok()
+        .filter(|own| process::cpus(0).is_ok_and(|all| all != *own))
+    else {
+        return;
+    };
+    let threads = tree
+        .processes
+        .iter_mut()
+        .flat_map(|image| &mut image.threads);
+    for own in threads.filter_map(|one| one.placement.as_mut()) {
+        let is_outside =
+            |(index, byte): (usize, &u8)| byte & !allowed.get(index).unwrap_or(&0) != 0;
+        if own.cpus.is_empty() || own.cpus.iter().enumerate().any(is_outside) {
+            own.cpus.clone_from(&allowed);
+        }
+    }
+}
+
+/// Replaces the remedies that name options of `migrate`.
+fn with_own_remedy(one: ObstacleReport) -> ObstacleReport {
+    let hint = match one.hint.contains("--copy-") && one.code != destination::FILE_UNSAVED.code {
+        true => "put the file back; --overwrite does that for those which `pmigctl inspect` lists as saved".to_owned(),
+        false => one.hint,
+    };
+    ObstacleReport { hint, ..one }.sanitized()
+}

@@ -1,0 +1,180 @@
+// SPDX-License-Identifier: GPL-2.0
+//! `pmigctl checkpoint` and `restore`, in the agent.
+
+use crate::agent::Agent;
+use crate::api::Reply;
+use crate::checkpoint::api::CheckpointRequest;
+use crate::checkpoint::api::Place;
+use crate::checkpoint::api::RestoreRequest;
+use crate::checkpoint::api::Settings;
+use crate::checkpoint::api::PEER;
+use crate::checkpoint::folder::Folder;
+use crate::checkpoint::output::Sink;
+use crate::checkpoint::restore::Restore;
+use crate::checkpoint::restore::Restored;
+use crate::checkpoint::save::Save;
+use crate::checkpoint::schedules;
+use crate::host::common::members;
+use crate::process::Process;
+use crate::ties::caller;
+use crate::users;
+use crate::watch::watched;
+use nix::sys::socket::getsockopt;
+use nix::sys::socket::sockopt::PeerCredentials;
+use pmig_proto::system_error;
+use pmig_proto::write_body;
+use pmig_proto::Failure;
+use pmig_proto::FailureCode;
+use pmig_proto::Target;
+use pmig_sys::net::rights;
+use std::fs::File;
+use std::io;
+use std::os::fd::AsFd;
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
+use std::sync::Arc;
+
+fn broken(error: io::Error) -> Failure {
+    system_error("the request")(error)
+}
+
+/// Receives the file descriptors that follow a request.
+fn passed(stream: &UnixStream) -> Result<Vec<OwnedFd>, Failure> {
+    Ok(rights::receive(stream.as_fd(), &mut [0]).map_err(broken)?.1)
+}
+
+/// Takes a checkpoint for the user `uid`, or for root.
+pub(crate) fn checkpoint(
+    agent: &Arc<Agent>,
+    uid: Option<u32>,
+    mut request: CheckpointRequest,
+    stream: &UnixStream,
+) -> Result<Reply, Failure> {
+    let file = passed(stream)?
+        .pop()
+        .ok_or_else(|| broken(io::ErrorKind::InvalidData.into()))?;
+    if let Some(pid) = agent
+        .machine
+        .ties()
+        .and_then(|table| caller::job_of(&table, request.target.pid()))
+    {
+        request.target = Target::Process(pid);
+    }
+    let pid = members(&request.target)?.first().copied().unwrap_or(0);
+    let job = Process::of(pid).map_err(|_| {
+        Failure::new(
+            FailureCode::NoSuchProcess,
+            format!("there is no process {pid}"),
+        )
+    })?;
+    let admitted = uid
+        .map(|uid| users::for_checkpoint(agent, uid, &request))
+        .transpose()?;
+    let user = admitted.as_ref().map(|(user, _slot)| user);
+    let sink = match request.place {
+        Place::Stream => {
+            let client = UnixStream::from(file);
+            client
+                .local_addr()
+                .map(|_| Sink::Stream(client))
+                .map_err(broken)?
+        }
+        _ => Sink::Folder(Folder::new(file, user)),
+    };
+    let series = match &sink {
+        Sink::Folder(folder) if request.place == Place::Series => Some(folder),
+        _ => None,
+    };
+    // One between periodic checkpoints must not lack their files or their encryption.
+    if let Some(folder) = series.filter(|_| request.settings == Settings::default()) {
+        request.settings = schedules::settings_of(agent, &job, folder).unwrap_or_default();
+    }
+    let report = watched(stream, request.timeout_ms, |cancel, observer| {
+        Save {
+            agent,
+            request: &request,
+            job: &job,
+            user,
+            cancel,
+            is_periodic: false,
+        }
+        .run(&sink, observer)
+    })?;
+    if let Some(folder) = series.filter(|_| request.settings.every_ms.is_some() && !request.stops) {
+        schedules::start(agent, &job, request.target, folder, &request.settings)
+            .map_err(system_error("periodic checkpoints"))?;
+    }
+    Ok(Reply::Saved(report))
+}
+
+/// Restores a checkpoint for the user `uid`, or for root. Sends the reply itself, unless it fails.
+pub(crate) fn restore(
+    agent: &Arc<Agent>,
+    uid: Option<u32>,
+    request: &RestoreRequest,
+    mut stream: &UnixStream,
+) -> Result<(), Failure> {
+    let mut files = passed(stream)?;
+    let caller = getsockopt(stream, PeerCredentials).map_err(io::Error::from);
+    let caller = caller
+        .and_then(|own| Process::of(own.pid() as u32))
+        .map_err(broken)?;
+    let admitted = uid
+        .or(request.owner)
+        .map(|uid| users::admit(agent, uid, PEER))
+        .transpose()?;
+    let user = admitted.as_ref().map(|(user, _slot)| user);
+    let folder = request
+        .has_directory
+        .then(|| files.pop())
+        .flatten()
+        .map(|own| Folder::new(own, user));
+    let chain = files.into_iter().map(File::from).collect();
+    let Restored {
+        id,
+        job,
+        summary,
+        mut report,
+        deputy,
+    } = watched(stream, None, |cancel, observer| {
+        Restore {
+            agent,
+            request,
+            folder: folder.as_ref(),
+            user,
+            caller: &caller,
+            cancel,
+        }
+        .run(chain, observer)
+    })?;
+    drop(admitted);
+    if let Some(folder) = folder
+        .filter(|_| request.is_series && !request.clones && summary.settings.every_ms.is_some())
+    {
+        let target = match summary.target {
+            Target::Process(_) | Target::Container(_) => Ok(Target::Process(job.pid)),
+            other if members(&other).is_ok_and(|all| all.contains(&job.pid)) => Ok(other),
+            other => Err(io::Error::other(format!("the job is no longer {other}"))),
+        };
+        let started = target
+            .and_then(|target| schedules::start(agent, &job, target, &folder, &summary.settings));
+        report.notes.extend(
+            started
+                .err()
+                .map(|error| format!("periodic checkpoints do not go on: {error}")),
+        );
+    }
+    // It fails only if the agent stops, and the next one goes on loading.
+    let await_memory = || drop(agent.postcopy_table.wait(agent, id));
+    let Some((deputy, setup)) = deputy else {
+        await_memory();
+        return Ok(write_body(&mut stream, &Reply::Restored(report, None))?);
+    };
+    let replied =
+        write_body(&mut stream, &Reply::Restored(report, Some(setup))).map_err(io::Error::other);
+    if let Err(error) = replied.and_then(|()| deputy.start(stream)) {
+        tracing::warn!(%error, pid = job.pid, "the caller of a restore is gone: the job goes on without it");
+    }
+    await_memory();
+    Ok(())
+}

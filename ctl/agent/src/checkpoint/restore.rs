@@ -1,0 +1,232 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Restores one checkpoint. Until the claim, which directly precedes the thaw, a failure changes nothing.
+
+use crate::agent::Agent;
+use crate::checkpoint::api::RestoreReport;
+use crate::checkpoint::api::RestoreRequest;
+use crate::checkpoint::api::PEER;
+use crate::checkpoint::claims::Claims;
+use crate::checkpoint::folder::act;
+use crate::checkpoint::folder::Folder;
+use crate::checkpoint::prepare::prepare;
+use crate::checkpoint::prepare::Prepared;
+use crate::checkpoint::saved::Saved;
+use crate::checkpoint::saved::Summary;
+use crate::commit::doubt::Doubt;
+use crate::commit::doubt::Outcome;
+use crate::host::common::failure;
+use crate::journal::Entry;
+use crate::machine::Destination;
+use crate::machine::Parked;
+use crate::migrate::phases::Observer;
+use crate::migrate::phases::Phases;
+use crate::peer::realtime_ns;
+use crate::process::Process;
+use crate::ties::caller::CallerDeputy;
+use pmig_core::commit::State;
+use pmig_core::phase::Phase;
+use pmig_net::cancel::Cancel;
+use pmig_net::transport::address::PeerAddress;
+use pmig_net::transport::unix::UnixConnection;
+use pmig_net::transport::Connection;
+use pmig_proto::printable;
+use pmig_proto::system_error;
+use pmig_proto::Failure;
+use pmig_proto::FailureCode;
+use pmig_proto::MigrationId;
+use pmig_proto::Role;
+use pmig_state::authz::user::User;
+use pmig_state::checkpoint::feed::feed;
+use pmig_state::resources::ties::checkpoint::CallerSetup;
+use std::fs::File;
+use std::io;
+use std::io::BufWriter;
+use std::os::unix::net::UnixStream;
+use std::thread;
+use std::time::Duration;
+
+/// One checkpoint to restore.
+pub(super) struct Restore<'a> {
+    pub(super) agent: &'a Agent,
+    pub(super) request: &'a RestoreRequest,
+    pub(super) folder: Option<&'a Folder>,
+    pub(super) user: Option<&'a User>,
+    /// The `pmigctl` that asks.
+    pub(super) caller: &'a Process,
+    pub(super) cancel: &'a Cancel,
+}
+
+/// A job that runs again. Its memory may still be loading.
+pub(super) struct Restored {
+    pub(super) id: MigrationId,
+    pub(super) job: Process,
+    pub(super) summary: Summary,
+    pub(super) report: RestoreReport,
+    pub(super) deputy: Option<(CallerDeputy, CallerSetup)>,
+}
+
+impl Restore<'_> {
+    pub(super) fn run(
+        &self,
+        chain: Vec<File>,
+        observer: Observer<'_>,
+    ) -> Result<Restored, Failure> {
+        let (agent, begin) = (self.agent, realtime_ns());
+        agent.options.cordon.ensure_lifted()?;
+        let id = MigrationId::random().map_err(failure(FailureCode::SystemError))?;
+        let _active = agent.registry.begin(
+            id,
+            Role::Destination,
+            0,
+            PEER.to_owned(),
+            self.cancel.clone(),
+        )?;
+        let _span = tracing::info_span!("restore", %id).entered();
+        let mut phases = Phases::new(agent, Role::Destination, id, self.cancel.clone(), observer);
+        let mut saved = phases.run(Phase::Negotiate, |_| Ok(Saved::open(chain)?))?;
+        let mut claims = Claims::check(agent, &saved, self.request, self.folder, self.user)?;
+        let prepared = phases.run(Phase::Admit, |_| {
+            prepare(agent, &mut saved, self.request, self.user, self.caller.pid)
+        })?;
+        let vessel = self.build(id, &saved, &prepared, &mut phases)?;
+        let mut notes: Vec<_> = vessel.notes().iter().map(|note| printable(note)).collect();
+        if self.request.caller.is_some() && prepared.caller.is_none() {
+            notes.push(
+                "it runs detached: it is a service or a container, or has namespaces of its own"
+                    .to_owned(),
+            );
+        }
+        let job = Process::of(vessel.pid()).map_err(system_error("the restored process"))?;
+        let table = agent
+            .machine
+            .ties()
+            .zip(saved.tree.ties.image.as_ref())
+            .filter(|_| prepared.caller.is_some());
+        let deputy =
+            table.map(|(table, image)| CallerDeputy::expect(table, id, self.caller, image));
+        let deputy = deputy
+            .transpose()
+            .map_err(system_error("the record of the relay"))?;
+        let mut parked = vessel.commit()?;
+        let committed = phases.run(Phase::Commit, |_| {
+            self.cancel.seal()?;
+            claims.take(id, &prepared.hostname, &job)?;
+            let rewind = || {
+                prepared
+                    .rewinds
+                    .iter()
+                    .try_for_each(|one| one.apply(&saved.checkpoint))
+            };
+            act(self.user, rewind).map_err(failure(FailureCode::RestoreFailed))
+        });
+        if let Err(failure) = committed {
+            return parked.kill().and(Err(failure));
+        }
+        let thawed_at = phases.run(Phase::Thaw, |_| {
+            self.thaw(id, parked).inspect(|_| claims.keep())
+        })?;
+        let report = RestoreReport {
+            checkpoint: saved.checkpoint.id(),
+            pid: job.pid,
+            start_us: u64::try_from((thawed_at - begin) / 1000).unwrap_or(0),
+            lazy_bytes: prepared.captured.later_bytes,
+            phases: phases.into_times(),
+            obstacles: prepared.notes,
+            notes,
+        };
+        Ok(Restored {
+            id,
+            job,
+            summary: saved.summary,
+            report,
+            deputy: deputy.zip(prepared.caller),
+        })
+    }
+
+    fn build(
+        &self,
+        id: MigrationId,
+        saved: &Saved,
+        prepared: &Prepared,
+        phases: &mut Phases<'_>,
+    ) -> Result<Box<dyn Destination>, Failure> {
+        let (
+            agent,
+            Prepared {
+                captured,
+                allowance,
+                ..
+            },
+        ) = (self.agent, prepared);
+        let container = &saved.checkpoint.description.container;
+        let mut vessel = phases.run(Phase::Prepare, |_| {
+            agent
+                .machine
+                .destination(id, &captured.records, 0, container, allowance)
+        })?;
+        vessel.comes_from(&PeerAddress {
+            host: prepared.hostname.clone(),
+            port: agent.port(),
+        });
+        vessel.use_checkpoint(saved.checkpoint.clone());
+        phases.run(Phase::Capture, |_| vessel.build(captured))?;
+        agent.registry.set_pid(id, Role::Destination, vessel.pid());
+        phases.run(Phase::Transfer, |_| self.load(vessel.as_mut(), saved))?;
+        phases.run(Phase::Rebuild, |_| vessel.finish())?;
+        Ok(vessel)
+    }
+
+    /// Gives the vessels their files and pages.
+    fn load(&self, vessel: &mut dyn Destination, saved: &Saved) -> Result<(), Failure> {
+        let (wanted, failed) = (vessel.wanted()?, system_error("loading the checkpoint"));
+        let (stream, to) = UnixStream::pair().map_err(&failed)?;
+        let connection = UnixConnection {
+            stream,
+            peer: String::new(),
+        };
+        let _guard = self.cancel.guard(&connection).map_err(&failed)?;
+        vessel.use_streams(&[connection.try_clone().map_err(&failed)?])?;
+        thread::scope(|scope| {
+            let feeder = scope.spawn(|| {
+                feed(
+                    &saved.checkpoint,
+                    &saved.tree,
+                    &wanted,
+                    &mut BufWriter::with_capacity(64 << 10, to),
+                )
+            });
+            let received = vessel.receive_pages(&connection);
+            connection.shutdown();
+            self.cancel.check()?;
+            match feeder.join() {
+                Ok(Err(error)) if error.kind() != io::ErrorKind::BrokenPipe => Err(failed(error)),
+                _ => received.map(drop),
+            }
+        })
+    }
+
+    /// Thaws the job as after a migration, so that the next agent completes that after a crash. Returns the time.
+    fn thaw(&self, id: MigrationId, parked: Box<dyn Parked>) -> Result<i64, Failure> {
+        let entry = Entry {
+            role: Role::Destination,
+            state: State::Released,
+            pid: parked.pid(),
+            peer: PeerAddress {
+                host: PEER.to_owned(),
+                port: 0,
+            },
+            peer_journal: self.agent.journal.id(),
+        };
+        let mut doubt = Doubt::new(id, entry.clone(), Some(parked), Duration::ZERO);
+        if doubt.run_here(self.agent)? != Outcome::OnDestination {
+            return Err(Failure::new(
+                FailureCode::RestoreFailed,
+                "the restored process could not be thawed and was killed",
+            ));
+        }
+        if let Err(error) = self.agent.journal.write(id, entry) {
+            tracing::warn!(%error, "cannot journal the end of a restore");
+        }
+        Ok(doubt.thawed_at_ns)
+    }
+}

@@ -1,0 +1,260 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Periodic checkpoints: one record and one thread for each job, until it ends or leaves this host.
+
+use crate::agent::Agent;
+use crate::checkpoint::api::CheckpointRequest;
+use crate::checkpoint::api::Place;
+use crate::checkpoint::api::ScheduleReport;
+use crate::checkpoint::api::Settings;
+use crate::checkpoint::folder::Folder;
+use crate::checkpoint::output::ensure_own;
+use crate::checkpoint::output::unwritable;
+use crate::checkpoint::output::Sink;
+use crate::checkpoint::save::Save;
+use crate::commit::doubt::lock;
+use crate::peer::realtime_ns;
+use crate::process::Process;
+use crate::users;
+use pmig_net::cancel::Cancel;
+use pmig_proto::Failure;
+use pmig_proto::FailureCode;
+use pmig_proto::Target;
+use pmig_state::authz::user::User;
+use pmig_sys::process;
+use serde::Deserialize;
+use serde::Serialize;
+use std::fs;
+use std::io;
+use std::os::fd::AsFd;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::thread;
+use std::time::Duration;
+use std::time::Instant;
+
+const KIND: &str = "schedules";
+const MIN_INTERVAL: Duration = Duration::from_secs(1);
+/// How soon a failed checkpoint is repeated at the latest, and how often a thread checks that it is needed.
+const RETRY: Duration = Duration::from_secs(30);
+/// The most schedules of one unprivileged user.
+const MAX_PER_USER: usize = 512;
+
+/// The record of one job, named by its PID.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(super) struct Schedule {
+    job: Process,
+    target: Target,
+    directory: PathBuf,
+    settings: Settings,
+    uid: Option<u32>,
+    /// The time of the last checkpoint, in nanoseconds of `CLOCK_REALTIME`.
+    saved_at_ns: i64,
+    error: Option<String>,
+}
+
+fn all(agent: &Agent) -> Vec<Schedule> {
+    let names = agent
+        .checkpoints
+        .folder(KIND)
+        .and_then(|folder| folder.act(|path| fs::read_dir(path)));
+    let pids = names
+        .into_iter()
+        .flatten()
+        .flatten()
+        .filter_map(|one| one.file_name().to_str()?.parse().ok());
+    pids.filter_map(|pid| read(agent, pid)).collect()
+}
+
+fn read(agent: &Agent, pid: u32) -> Option<Schedule> {
+    let found = agent
+        .checkpoints
+        .folder(KIND)
+        .and_then(|folder| folder.read(&pid.to_string()));
+    found
+        .inspect_err(|error| tracing::error!(%error, pid, "cannot read a schedule"))
+        .ok()?
+}
+
+/// Goes on with the schedules of the previous agent.
+pub(crate) fn resume(agent: &Arc<Agent>) -> io::Result<()> {
+    all(agent).into_iter().try_for_each(|one| one.spawn(agent))
+}
+
+/// Starts or replaces the schedule of a job.
+pub(super) fn start(
+    agent: &Arc<Agent>,
+    job: &Process,
+    target: Target,
+    folder: &Folder,
+    settings: &Settings,
+) -> io::Result<()> {
+    let (_lock, uid) = (
+        lock(&agent.checkpoints.scheduling),
+        folder.user.as_ref().map(|user| user.uid),
+    );
+    if uid.is_some() && list(agent, uid).len() >= MAX_PER_USER {
+        return Err(io::Error::other("the user has too many"));
+    }
+    let own = Schedule {
+        job: job.clone(),
+        target,
+        directory: folder.path(),
+        settings: settings.clone(),
+        uid,
+        saved_at_ns: realtime_ns(),
+        error: None,
+    };
+    own.write(agent)?;
+    own.spawn(agent)
+}
+
+/// Returns the settings with which a job is checkpointed to `folder`, if it is.
+pub(super) fn settings_of(agent: &Agent, job: &Process, folder: &Folder) -> Option<Settings> {
+    read(agent, job.pid)
+        .filter(|own| {
+            (&own.job, &own.directory, own.uid)
+                == (
+                    job,
+                    &folder.path(),
+                    folder.user.as_ref().map(|user| user.uid),
+                )
+        })
+        .map(|own| own.settings)
+}
+
+/// Lists the schedules of the user `uid`, or all.
+pub(crate) fn list(agent: &Agent, uid: Option<u32>) -> Vec<ScheduleReport> {
+    let mut own = all(agent);
+    own.retain(|one| uid.is_none() || one.uid == uid);
+    own.sort_by_key(|one| one.job.pid);
+    let report = |one: Schedule| ScheduleReport {
+        pid: one.job.pid,
+        every_ms: one.interval().as_millis() as u64,
+        age_ms: one.age().as_millis() as u64,
+        directory: one.directory,
+        error: one.error,
+    };
+    own.into_iter().map(report).collect()
+}
+
+/// Ends a schedule for the user `uid`, or for root. Its checkpoints stay.
+pub(crate) fn remove(agent: &Agent, pid: u32, uid: Option<u32>) -> Result<(), Failure> {
+    let _lock = lock(&agent.checkpoints.scheduling);
+    let own = read(agent, pid).filter(|one| uid.is_none() || one.uid == uid);
+    let text = format!("process {pid} has no periodic checkpoints: see `pmigctl schedules`");
+    own.map(|one| one.forget(agent))
+        .ok_or(Failure::new(FailureCode::NoSuchProcess, text))
+}
+
+impl Schedule {
+    fn interval(&self) -> Duration {
+        Duration::from_millis(self.settings.every_ms.unwrap_or(0)).max(MIN_INTERVAL)
+    }
+
+    fn age(&self) -> Duration {
+        Duration::from_nanos(
+            u64::try_from(realtime_ns().saturating_sub(self.saved_at_ns)).unwrap_or(0),
+        )
+    }
+
+    fn write(&self, agent: &Agent) -> io::Result<()> {
+        agent
+            .checkpoints
+            .folder(KIND)?
+            .write(&self.job.pid.to_string(), self, true)
+    }
+
+    fn forget(&self, agent: &Agent) {
+        agent.checkpoints.take_baseline(self.job.pid);
+        agent
+            .checkpoints
+            .folder(KIND)
+            .iter()
+            .for_each(|folder| folder.remove(&self.job.pid.to_string()));
+    }
+
+    fn is_current(&self, agent: &Agent) -> bool {
+        !agent.is_ended() && read(agent, self.job.pid).as_ref() == Some(self)
+    }
+
+    fn spawn(self, agent: &Arc<Agent>) -> io::Result<()> {
+        let agent = agent.clone();
+        thread::Builder::new()
+            .name("schedule".into())
+            .spawn(move || self.serve(&agent))
+            .map(drop)
+    }
+
+    fn serve(mut self, agent: &Agent) {
+        let mut pause = self.interval().saturating_sub(self.age());
+        while self.wait(agent, pause) {
+            let (result, mut next) = (self.save(agent), self.clone());
+            pause = self.interval();
+            match result {
+                Ok(()) => (next.saved_at_ns, next.error) = (realtime_ns(), None),
+                Err(failure) => {
+                    tracing::warn!(%failure, pid = self.job.pid, "a periodic checkpoint has failed");
+                    (next.error, pause) = (
+                        Some(format!("{failure} [{}]", failure.code)),
+                        pause.min(RETRY),
+                    );
+                }
+            }
+            let _lock = lock(&agent.checkpoints.scheduling);
+            if self.is_current(agent) && next.write(agent).is_ok() {
+                self = next;
+            }
+        }
+        let _lock = lock(&agent.checkpoints.scheduling);
+        if self.is_current(agent) {
+            self.forget(agent);
+        }
+    }
+
+    /// Waits for `pause`. Returns false as soon as the job or the schedule has ended.
+    fn wait(&self, agent: &Agent, pause: Duration) -> bool {
+        let (begin, pidfd) = (Instant::now(), self.job.open());
+        loop {
+            let step = pause.saturating_sub(begin.elapsed()).min(RETRY);
+            let has_ended = pidfd
+                .as_ref()
+                .is_none_or(|own| process::pidfd_wait(own.as_fd(), step));
+            // A job that has migrated may have left its deputy.
+            if has_ended || pmig_relay::program::is_run_by(self.job.pid) || !self.is_current(agent)
+            {
+                return false;
+            }
+            if begin.elapsed() >= pause {
+                return true;
+            }
+        }
+    }
+
+    fn save(&self, agent: &Agent) -> Result<(), Failure> {
+        let request = CheckpointRequest {
+            target: self.target.clone(),
+            place: Place::Series,
+            settings: self.settings.clone(),
+            stops: false,
+            forces: false,
+            timeout_ms: None,
+        };
+        let admitted = self
+            .uid
+            .map(|uid| users::for_checkpoint(agent, uid, &request))
+            .transpose()?;
+        let user: Option<&User> = admitted.as_ref().map(|(user, _slot)| user);
+        let folder = Folder::open(&self.directory, user).map_err(unwritable)?;
+        // The path may lead elsewhere by now.
+        ensure_own(&folder, &self.job)?;
+        let save = Save {
+            agent,
+            request: &request,
+            job: &self.job,
+            user,
+            cancel: &Cancel::new(),
+            is_periodic: true,
+        };
+        save.run(&Sink::Folder(folder), &|_| {}).map(drop)
+    }
+}

@@ -1,0 +1,110 @@
+// SPDX-License-Identifier: GPL-2.0
+//! What an agent keeps about checkpoints: records in `checkpoints/` of its state directory, and the baselines of series.
+
+use crate::checkpoint::folder::Folder;
+use crate::commit::doubt::lock;
+use pmig_checkpoint::baseline::Baseline;
+use pmig_proto::MigrationId;
+use pmig_state::authz::user::User;
+use serde::Deserialize;
+use serde::Serialize;
+use std::collections::HashMap;
+use std::ffi::OsString;
+use std::fs::DirBuilder;
+use std::io;
+use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::path::PathBuf;
+use std::sync::Mutex;
+use std::time::SystemTime;
+
+/// The inode number, size and mtime of each file of a chain.
+pub(super) type ChainStamp = Vec<(u64, u64, SystemTime)>;
+
+/// Says that frozen processes must be killed if this file has got its name.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Stop {
+    pub(super) directory: OsString,
+    pub(super) name: OsString,
+    pub(super) inode: u64,
+    pub(super) user: Option<User>,
+}
+
+/// The state of all checkpoints of an agent.
+#[derive(Debug, Default)]
+pub(crate) struct Store {
+    directory: Option<PathBuf>,
+    /// By the PID of each job with periodic checkpoints.
+    baselines: Mutex<HashMap<u32, (ChainStamp, Baseline)>>,
+    /// The restores that the previous agent did not live to thaw.
+    void: Mutex<Vec<MigrationId>>,
+    /// Held while a schedule is read and then changed.
+    pub(super) scheduling: Mutex<()>,
+}
+
+impl Store {
+    pub(crate) fn new(state: Option<&Path>) -> Self {
+        Self {
+            directory: state.map(|own| own.join("checkpoints")),
+            ..Self::default()
+        }
+    }
+
+    /// Returns the directory for one kind of record.
+    pub(super) fn folder(&self, kind: &str) -> io::Result<Folder> {
+        let path = self
+            .directory
+            .as_ref()
+            .ok_or(io::ErrorKind::Unsupported)?
+            .join(kind);
+        DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(&path)?;
+        Folder::open(&path, None)
+    }
+
+    pub(super) fn keep_baseline(&self, pid: u32, stamp: ChainStamp, baseline: Baseline) {
+        lock(&self.baselines).insert(pid, (stamp, baseline));
+    }
+
+    pub(super) fn take_baseline(&self, pid: u32) -> Option<(ChainStamp, Baseline)> {
+        lock(&self.baselines).remove(&pid)
+    }
+
+    /// Notes that the processes of a restore were killed before they ran, so that its claims do not count.
+    pub(crate) fn make_void(&self, restore: MigrationId) {
+        lock(&self.void).push(restore);
+    }
+
+    pub(super) fn is_void(&self, restore: MigrationId) -> bool {
+        lock(&self.void).contains(&restore)
+    }
+
+    pub(super) fn begin_stop(&self, id: MigrationId, stop: &Stop) -> io::Result<()> {
+        self.folder("stops")?.write(&id.to_string(), stop, true)
+    }
+
+    pub(crate) fn end_stop(&self, id: MigrationId) {
+        self.folder("stops")
+            .iter()
+            .for_each(|folder| folder.remove(&id.to_string()));
+    }
+
+    /// Returns whether an earlier agent has published the checkpoint with which frozen processes were to end.
+    pub(crate) fn has_stopped(&self, id: MigrationId) -> bool {
+        let is_there = || {
+            let stop: Stop = self.folder("stops").ok()?.read(&id.to_string()).ok()??;
+            let folder = Folder::open(stop.directory.as_ref(), stop.user.as_ref()).ok()?;
+            Some(
+                folder
+                    .act(|path| path.join(&stop.name).metadata())
+                    .ok()?
+                    .ino()
+                    == stop.inode,
+            )
+        };
+        is_there() == Some(true)
+    }
+}

@@ -1,0 +1,52 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Names a process in stored records.
+
+use pmig_sys::process;
+use pmig_sys::procfs;
+use pmig_sys::procfs::stat::Stat;
+use serde::Deserialize;
+use serde::Serialize;
+use std::fs;
+use std::io;
+use std::os::fd::AsFd;
+use std::os::fd::OwnedFd;
+use std::time::Duration;
+
+/// A process, which no later one with its PID is mistaken for.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Process {
+    pub(crate) pid: u32,
+    start_time: u64,
+    boot_id: String,
+}
+
+fn boot_id() -> io::Result<String> {
+    let id = fs::read_to_string(procfs::path::sysctl("kernel/random/boot_id"))?;
+    Ok(id.trim().to_owned())
+}
+
+impl Process {
+    pub(crate) fn of(pid: u32) -> io::Result<Self> {
+        let start_time = Stat::read(pid)?.start_time();
+        Ok(Self {
+            pid,
+            start_time: start_time.ok_or(io::ErrorKind::InvalidData)?,
+            boot_id: boot_id()?,
+        })
+    }
+
+    /// Returns its pidfd, unless it has been reaped.
+    pub(crate) fn open(&self) -> Option<OwnedFd> {
+        let pidfd = process::pidfd_open(self.pid).ok()?;
+        (Self::of(self.pid).ok()? == *self).then_some(pidfd)
+    }
+
+    pub(crate) fn is_alive(&self) -> bool {
+        self.open()
+            .is_some_and(|pidfd| !process::pidfd_wait(pidfd.as_fd(), Duration::ZERO))
+    }
+
+    pub(crate) fn is_of_this_boot(&self) -> bool {
+        boot_id().is_ok_and(|id| id == self.boot_id)
+    }
+}

@@ -1,0 +1,119 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Authorizes the requests of unprivileged users. Other users' processes are not even surveyed, and root's privileges are used
+//! only as far as the user's own processes require.
+
+use crate::agent::Agent;
+use crate::api::MigrateRequest;
+use crate::checkpoint::api::CheckpointRequest;
+use crate::checkpoint::api::PEER;
+use pmig_net::transport::address::PeerAddress;
+use pmig_proto::system_error;
+use pmig_proto::Failure;
+use pmig_proto::FailureCode;
+use pmig_proto::Target;
+use pmig_state::authz::user::User;
+use pmig_state::host::process_tree;
+use pmig_state::host::targets;
+use pmig_sys::command;
+use pmig_sys::procfs;
+use std::fs;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering;
+
+/// A user whose request may run.
+type Admitted<'a> = (User, UserSlot<'a>);
+
+pub(crate) fn denied(message: impl Into<String>) -> Failure {
+    Failure::new(FailureCode::PermissionDenied, message)
+}
+
+/// Fails unless the configuration lets the user `uid` move processes to `host`, and the agent has a slot.
+pub(crate) fn admit<'a>(agent: &'a Agent, uid: u32, host: &str) -> Result<Admitted<'a>, Failure> {
+    let user = User::with_uid(uid).map_err(system_error("the requesting user"))?;
+    let groups = command::run(&["id", "-Gnz", "--", &user.name]).unwrap_or_default();
+    let groups: Vec<&str> = groups.split('\0').collect();
+    if !agent.options.config.read()?.lets(&user.name, &groups, host) {
+        let text = match host {
+            PEER => format!("{} may not use checkpoints", user.name),
+            _ => format!("{} may not migrate processes to {host}", user.name),
+        };
+        return Err(Failure::new(FailureCode::Forbidden, text));
+    }
+    Ok((
+        user,
+        UserSlot::take(&agent.users, agent.options.max_migrations.div_ceil(2))?,
+    ))
+}
+
+fn ensure_own(user: &User, target: &Target) -> Result<(), Failure> {
+    let all = process_tree::below(&targets::roots(target).map_err(system_error("the processes"))?);
+    // A child may have exited since.
+    let other = all
+        .iter()
+        .find(|pid| !user.has(**pid) && procfs::stat::Stat::read(pid).is_ok());
+    other.map_or(Ok(()), |pid| {
+        Err(denied(format!("process {pid} is not yours")))
+    })
+}
+
+pub(crate) fn for_migration<'a>(
+    agent: &'a Agent,
+    uid: u32,
+    request: &MigrateRequest,
+) -> Result<Admitted<'a>, Failure> {
+    let (user, slot) = admit(agent, uid, &request.host)?;
+    let extras = &request.luggage;
+    if extras.copies.is_some()
+        || !extras.addresses.is_empty()
+        || request.store.is_some()
+        || matches!(request.target, Target::Container(_))
+        || PeerAddress::parse(&request.host, request.port).is_ok_and(|peer| peer.is_by_ssh())
+    {
+        return Err(denied("only root may copy files, move addresses, use a page store or ssh, or migrate containers"));
+    }
+    ensure_own(&user, &request.target).map(|()| (user, slot))
+}
+
+pub(crate) fn for_checkpoint<'a>(
+    agent: &'a Agent,
+    uid: u32,
+    request: &CheckpointRequest,
+) -> Result<Admitted<'a>, Failure> {
+    let ((user, slot), settings) = (admit(agent, uid, PEER)?, &request.settings);
+    if settings.copies.is_some()
+        || !settings.copy_dirs.is_empty()
+        || matches!(request.target, Target::Container(_))
+    {
+        return Err(denied("only root may copy files or checkpoint containers"));
+    }
+    let yama =
+        fs::read_to_string(procfs::path::sysctl("kernel/yama/ptrace_scope")).unwrap_or_default();
+    if matches!(yama.trim(), "2" | "3") {
+        return Err(denied(
+            "kernel.yama.ptrace_scope forbids users to read the memory of processes",
+        ));
+    }
+    ensure_own(&user, &request.target).map(|()| (user, slot))
+}
+
+/// A slot for a migration by an unprivileged user. Their number is limited so that some are left for root.
+pub(crate) struct UserSlot<'a>(&'a AtomicUsize);
+
+impl<'a> UserSlot<'a> {
+    fn take(count: &'a AtomicUsize, most: usize) -> Result<Self, Failure> {
+        let turn = Self(count);
+        match count.fetch_add(1, Ordering::Relaxed) < most {
+            true => Ok(turn),
+            false => Err(Failure::new(
+                FailureCode::Busy,
+                "the agent is at its limit of migrations for unprivileged users",
+            )),
+        }
+    }
+}
+
+impl Drop for UserSlot<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
+    }
+}

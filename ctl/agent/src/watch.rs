@@ -1,0 +1,76 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Sends a client the progress of its request, and cancels that when the client is gone.
+
+use crate::migrate::phases::Observer;
+use pmig_net::cancel::Cancel;
+use pmig_net::transport::tcp::wait_readable;
+use pmig_proto::write_body;
+use pmig_proto::Failure;
+use pmig_proto::FailureCode;
+use pmig_proto::Progress;
+use std::io::Read;
+use std::os::fd::AsFd;
+use std::os::unix::net::UnixStream;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering;
+use std::sync::Mutex;
+use std::sync::PoisonError;
+use std::thread;
+use std::time::Duration;
+use std::time::Instant;
+
+/// How often a running migration checks that its client is still connected.
+const WATCH_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Runs `work` while another thread watches the client and the timeout.
+pub(crate) fn watched<T>(
+    stream: &UnixStream,
+    timeout_ms: Option<u64>,
+    work: impl FnOnce(&Cancel, Observer<'_>) -> Result<T, Failure>,
+) -> Result<T, Failure> {
+    let lost = pmig_proto::system_error("the request");
+    let watched = stream.try_clone().map_err(&lost)?;
+    let writer = Mutex::new(Some(stream.try_clone().map_err(&lost)?));
+    let cancel = Cancel::new();
+    let is_over = AtomicBool::new(false);
+    let limit = timeout_ms.map(Duration::from_millis);
+    thread::scope(|scope| {
+        scope.spawn(|| watch(&watched, &cancel, limit, &is_over));
+        let observer = |progress: Progress| {
+            let mut writer = writer.lock().unwrap_or_else(PoisonError::into_inner);
+            // A client that does not read has exited or is stopped; the watcher detects the former. Frozen processes
+            // must not wait for the latter, so it gets no more progress, only the result.
+            let heard = writer.as_mut().map(|to| write_body(to, &progress));
+            if heard.is_some_and(|result| result.is_err()) {
+                *writer = None;
+            }
+        };
+        let result = work(&cancel, &observer);
+        is_over.store(true, Ordering::Release);
+        result
+    })
+}
+
+/// Cancels the migration when the client disconnects or the timeout expires.
+fn watch(stream: &UnixStream, cancel: &Cancel, limit: Option<Duration>, is_over: &AtomicBool) {
+    let begin = Instant::now();
+    while !is_over.load(Ordering::Acquire) {
+        if limit.is_some_and(|limit| begin.elapsed() >= limit) {
+            cancel.trip(Failure::new(
+                FailureCode::Timeout,
+                "the migration timed out",
+            ));
+            return;
+        }
+        match wait_readable(stream.as_fd(), WATCH_INTERVAL) {
+            Ok(false) => continue,
+            Ok(true) if (&*stream).read(&mut [0]).is_ok_and(|length| length > 0) => continue,
+            _ => {}
+        }
+        cancel.trip(Failure::new(
+            FailureCode::Cancelled,
+            "the client that requested the migration has disconnected",
+        ));
+        return;
+    }
+}

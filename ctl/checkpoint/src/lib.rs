@@ -1,0 +1,13 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Checkpoint files: the pages of memory and files, and an opaque description. `docs/checkpoint-format.md` specifies them.
+#![forbid(unsafe_code)]
+
+pub mod baseline;
+pub mod encryption;
+pub mod error;
+pub mod format;
+pub mod reader;
+pub mod series;
+#[cfg(test)]
+mod tests;
+pub mod writer;

@@ -1,0 +1,181 @@
+// SPDX-License-Identifier: GPL-2.0
+//! What is written is read back, and nothing else is.
+
+use crate::baseline::Baseline;
+use crate::encryption;
+use crate::error::ReadError;
+use crate::format::Description;
+use crate::format::Extents;
+use crate::format::Object;
+use crate::format::PAGE;
+use crate::format::WINDOW;
+use crate::reader::Checkpoint;
+use crate::series;
+use crate::series::Member;
+use crate::writer::Writer;
+use age::secrecy::ExposeSecret;
+use pmig_proto::MigrationId;
+use proptest::collection::vec;
+use proptest::prelude::*;
+use std::fs;
+use std::fs::File;
+use std::io::Write;
+
+const PAGES: u64 = 150;
+
+fn object() -> Object {
+    Object::memory(7)
+}
+
+/// Writes a checkpoint of `pages` valid pages. Each of `rounds` fills a page with one byte.
+fn write(
+    baseline: Baseline,
+    capacity: u64,
+    pages: u64,
+    rounds: &[(u64, u8)],
+) -> (Vec<u8>, Baseline) {
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    let (to, id) = (
+        file.reopen().expect("opened"),
+        MigrationId::random().expect("an ID"),
+    );
+    let mut writer = Writer::new(Box::new(to), id, Some(baseline), capacity).expect("begun");
+    for (index, (page, byte)) in rounds.iter().enumerate() {
+        if index + 9 == rounds.len() {
+            writer.hurry();
+        }
+        writer
+            .put(object(), page * PAGE, &[*byte; PAGE as usize])
+            .expect("put");
+    }
+    let extents = Extents::from([(object(), Vec::from_iter(Some(0..pages * PAGE)))]);
+    let description = Description {
+        records: b"records".to_vec(),
+        extents,
+        ..Description::default()
+    };
+    let (size, baseline) = writer.finish(&description).expect("finished");
+    let bytes = fs::read(file).expect("read");
+    assert_eq!(bytes.len() as u64, size);
+    (bytes, baseline)
+}
+
+fn open(chain: &[impl AsRef<[u8]>]) -> Result<Checkpoint, ReadError> {
+    let file = |bytes: &[u8]| -> File {
+        let mut file = tempfile::tempfile().expect("a file");
+        file.write_all(bytes).expect("written");
+        file
+    };
+    Checkpoint::open(chain.iter().map(|bytes| file(bytes.as_ref())).collect())
+}
+
+fn small() -> (Vec<u8>, Baseline) {
+    write(Baseline::default(), 0, 3, &[(0, 1), (1, 0), (2, 3)])
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(24))]
+    #[test]
+    fn a_chain_has_the_last_version_of_each_page(
+        generations in vec((vec((0..PAGES, 0u8..3), 0..200), any::<bool>()), 1..4),
+        capacity in 0..6 * WINDOW,
+        start in 0..PAGES * PAGE,
+    ) {
+        let (mut model, mut chain, mut baseline) = (vec![1; PAGES as usize], Vec::new(), Baseline::default());
+        for (writes, restarts) in generations {
+            let rounds: Vec<_> = (0..).zip(model.clone()).chain(writes).collect();
+            rounds.iter().for_each(|(page, byte)| model[*page as usize] = *byte);
+            let (bytes, next) = write(baseline, capacity, PAGES, &rounds);
+            chain.push(bytes);
+            let checkpoint = open(&chain)?;
+            let wanted = model.iter().map(|byte| vec![*byte; PAGE as usize]).collect::<Vec<_>>().concat();
+            prop_assert!(checkpoint.read(object(), &(start..PAGES * PAGE))? == wanted[start as usize..]);
+            baseline = if restarts { Baseline::of(&checkpoint)? } else { next };
+        }
+    }
+}
+
+#[test]
+fn an_increment_has_only_what_has_changed_and_needs_its_parent() {
+    let (full, baseline) = small();
+    let (increment, _) = write(baseline, 0, 3, &[(0, 1), (1, 0), (2, 4)]);
+    assert_eq!(open(&[&full, &increment]).expect("opened").frames, 3 + 1);
+    assert!(matches!(open(&[&increment]), Err(ReadError::Parent)));
+    assert!(matches!(
+        open(&[small().0, increment]),
+        Err(ReadError::Parent)
+    ));
+}
+
+#[test]
+fn every_truncation_and_every_flipped_bit_is_refused() {
+    let (bytes, _) = small();
+    assert_eq!(
+        open(&[&bytes]).expect("opened").description.records,
+        b"records"
+    );
+    for length in 0..bytes.len() {
+        assert!(
+            matches!(open(&[&bytes[..length]]), Err(ReadError::Truncated)),
+            "{length}"
+        );
+    }
+    for bit in 0..bytes.len() * 8 {
+        let mut other = bytes.clone();
+        other[bit / 8] ^= 1 << (bit % 8);
+        assert!(open(&[other]).is_err(), "{bit}");
+    }
+    assert!(open(&[[&bytes[..], b"\n"].concat()]).is_err());
+}
+
+#[test]
+fn a_missing_page_is_refused() {
+    let (bytes, _) = write(Baseline::default(), 0, 3, &[(0, 1), (2, 3)]);
+    assert!(open(&[bytes])
+        .expect_err("refused")
+        .to_string()
+        .ends_with("pages are missing"));
+}
+
+#[test]
+fn only_the_recipient_decrypts_and_only_the_whole_file() {
+    let keys = [(); 2].map(|()| age::x25519::Identity::generate());
+    let (plain, mut sealed) = (small().0, Vec::new());
+    encryption::encrypt(
+        &mut plain.as_slice(),
+        &mut sealed,
+        &[keys[0].to_public().to_string()],
+    )
+    .expect("encrypted");
+    let decrypt = |key: usize, bytes: &[u8]| {
+        let (file, mut found) = (tempfile::NamedTempFile::new()?, Vec::new());
+        fs::write(&file, keys[key].to_string().expose_secret())?;
+        encryption::decrypt(bytes, &mut found, &[file.path().to_owned()]).map(|()| found)
+    };
+    assert_eq!(decrypt(0, &sealed).expect("decrypted"), plain);
+    assert!(matches!(decrypt(1, &sealed), Err(ReadError::Encrypted)));
+    assert!(matches!(
+        decrypt(0, &sealed[..sealed.len() - 1]),
+        Err(ReadError::Damaged(_))
+    ));
+}
+
+#[test]
+fn pruning_keeps_what_the_kept_ones_need() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let names = (1..=6).map(|number| {
+        Member {
+            number,
+            is_increment: number % 3 != 1,
+        }
+        .name()
+    });
+    for name in names.chain(["1.full.pmig".to_owned()]) {
+        fs::write(directory.path().join(name), "").expect("written");
+    }
+    for (keep, left) in [(9, 6), (4, 6), (3, 3), (1, 3), (0, 0)] {
+        series::prune(directory.path(), keep).expect("pruned");
+        assert_eq!(series::list(directory.path()).expect("listed").len(), left);
+    }
+    assert!(directory.path().join("1.full.pmig").exists());
+}

@@ -1,0 +1,260 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Migrates and saves the jobs of `pmigctl drain`, through the local agent.
+
+use crate::cli::DrainArgs;
+use crate::cli::Progress;
+use crate::cli::DEFAULT_STATE_DIR;
+use crate::cmd::checkpoint;
+use crate::cmd::context::Context;
+use crate::cmd::explain;
+use crate::cmd::migrate::in_milliseconds;
+use pmig_agent::api::MigrateRequest;
+use pmig_agent::checkpoint::api::CheckpointRequest;
+use pmig_agent::checkpoint::api::Place;
+use pmig_agent::checkpoint::api::Settings;
+use pmig_agent::client::Client;
+use pmig_agent::drain::deadline::storage_rate;
+use pmig_agent::drain::deadline::Deadline;
+use pmig_agent::drain::deadline::Route;
+use pmig_agent::drain::report::Outcome;
+use pmig_agent::drain::run::Host;
+use pmig_agent::history::History;
+use pmig_checkpoint::series;
+use pmig_net::transport::address::PeerAddress;
+use pmig_proto::Failure;
+use pmig_proto::FailureCode;
+use pmig_proto::HomeMode;
+use pmig_proto::MigrateExtras;
+use pmig_proto::MigrateOptions;
+use pmig_proto::MigrationReport;
+use pmig_proto::StrategyName;
+use pmig_proto::Target;
+use pmig_state::capture;
+use pmig_state::host::found::Found;
+use pmig_state::host::process::ProcessFacts;
+use pmig_state::host::process_tree;
+use pmig_sys::procfs::stat::Stat;
+use std::path::Path;
+use std::time::Instant;
+use std::time::UNIX_EPOCH;
+
+/// Returns the CPU time of a process and its descendants.
+pub(super) fn cpu_ticks(pid: u32) -> u64 {
+    process_tree::below(&[pid])
+        .iter()
+        .filter_map(|pid| Stat::read(pid).ok()?.cpu_ticks())
+        .sum()
+}
+
+/// The local host's implementation of [`Host`].
+pub(super) struct LocalHost<'a> {
+    context: &'a Context,
+    arguments: &'a DrainArgs,
+    addresses: Vec<PeerAddress>,
+    extras: MigrateExtras,
+    options: MigrateOptions,
+    deadline: Option<Deadline>,
+}
+
+impl<'a> LocalHost<'a> {
+    pub(super) fn new(context: &'a Context, arguments: &'a DrainArgs) -> Result<Self, Failure> {
+        let begin = Instant::now();
+        let addresses = match context.nodes(&arguments.to, arguments.to_port) {
+            Err(failure)
+                if failure.code == FailureCode::NoNodes && arguments.checkpoint.is_some() =>
+            {
+                Vec::new()
+            }
+            addresses => addresses?,
+        };
+        let directory = arguments
+            .checkpoint
+            .as_deref()
+            .filter(|_| !arguments.dry_run);
+        directory.map_or(Ok(()), checkpoint::make_directory)?;
+        let deadline = |limit| {
+            let state = std::env::var_os("PMIG_STATE_DIR").unwrap_or(DEFAULT_STATE_DIR.into());
+            // If the directory fails, so does each checkpoint, and migrations go on.
+            Deadline::new(
+                begin,
+                limit,
+                History::new(state.as_ref()).rate(),
+                directory.and_then(|own| storage_rate(own).ok()),
+            )
+        };
+        let home = if arguments.sever {
+            HomeMode::Sever
+        } else {
+            HomeMode::Drain
+        };
+        Ok(Self {
+            context,
+            arguments,
+            addresses,
+            extras: MigrateExtras {
+                copies: arguments.copy_files,
+                ..MigrateExtras::default()
+            },
+            options: MigrateOptions {
+                home,
+                ..MigrateOptions::default()
+            },
+            deadline: arguments
+                .deadline
+                .filter(|_| !arguments.dry_run)
+                .map(deadline),
+        })
+    }
+
+    pub(super) fn destinations(&self) -> Vec<String> {
+        self.addresses.iter().map(ToString::to_string).collect()
+    }
+
+    fn obstacles(&self, process: &ProcessFacts) -> Result<Vec<Found>, Failure> {
+        explain::find(
+            &self.context.machine(),
+            process,
+            &self.extras,
+            &self.options,
+        )
+    }
+
+    /// Runs `work` with its timeout and a progress bar, unless it would miss the deadline.
+    fn in_time<T>(
+        &self,
+        what: &str,
+        pid: u32,
+        route: Route,
+        work: impl FnOnce(Option<u64>, &Progress) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        let (begin, bytes) = (
+            Instant::now(),
+            process_tree::below(&[pid])
+                .into_iter()
+                .map(capture::resident_bytes)
+                .sum(),
+        );
+        let left = self
+            .deadline
+            .as_ref()
+            .map(|own| own.allow(route, bytes))
+            .transpose()?;
+        // Parallel progress bars would overwrite each other.
+        let progress = Progress::new(
+            &format!("{what} {pid}"),
+            self.context.json || self.addresses.len() > 1,
+        );
+        let result = work(
+            left.into_iter()
+                .chain(self.arguments.timeout)
+                .min()
+                .map(in_milliseconds),
+            &progress,
+        );
+        progress.finish();
+        result.inspect(|_| {
+            self.deadline
+                .iter()
+                .for_each(|own| own.learn(route, bytes, begin.elapsed()))
+        })
+    }
+
+    fn save_to(
+        &self,
+        directory: &Path,
+        pid: u32,
+        timeout_ms: Option<u64>,
+        progress: &Progress,
+    ) -> Result<Outcome, Failure> {
+        let process = ProcessFacts::read(pid)
+            .ok()
+            .flatten()
+            .ok_or_else(|| Failure::new(FailureCode::NoSuchProcess, "it has exited"))?;
+        // A checkpoint would not mind a pipe as a standard stream.
+        if self.deadline.is_some() && !self.arguments.sever {
+            let found = self.obstacles(&process)?;
+            if found.iter().any(Found::refuses) {
+                return Err(Failure::not_movable(
+                    found.iter().map(Found::report).collect(),
+                ));
+            }
+        }
+        let name = process
+            .comm
+            .replace(|letter: char| !letter.is_ascii_alphanumeric(), "_");
+        let time = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis();
+        let request = CheckpointRequest {
+            target: Target::Process(pid),
+            place: Place::File(format!("{time}-{name}-{pid}{}", series::SUFFIX).into()),
+            settings: Settings {
+                copies: self.arguments.copy_files,
+                severs: self.arguments.sever,
+                ..Settings::default()
+            },
+            stops: true,
+            forces: false,
+            timeout_ms,
+        };
+        checkpoint::save(&self.context.socket, &request, directory, progress)
+            .map(|report| Outcome::Saved { path: report.path })
+    }
+}
+
+impl Host for LocalHost<'_> {
+    fn explain(&self, process: &ProcessFacts) -> Result<Vec<Found>, Failure> {
+        match self.deadline {
+            // Each is checked in its turn, which may never come.
+            Some(_) => Ok(Vec::new()),
+            None => self.obstacles(process),
+        }
+    }
+
+    fn migrate(&self, pid: u32, to: usize, is_dry: bool) -> Result<MigrationReport, Failure> {
+        let unknown = || Failure::new(FailureCode::UnknownHost, "there is no such destination");
+        let address = self.addresses.get(to).ok_or_else(unknown)?;
+        self.context.ssh().log_in(address)?;
+        self.in_time(
+            if is_dry { "checking" } else { "moving" },
+            pid,
+            Route::Link,
+            |timeout_ms, progress| {
+                let request = MigrateRequest {
+                    luggage: self.extras.clone(),
+                    target: Target::Process(pid),
+                    host: address.host.clone(),
+                    port: address.port,
+                    dry_run: is_dry,
+                    // It sends each page once, and leaves none on this host.
+                    strategy: self
+                        .arguments
+                        .deadline
+                        .map_or(StrategyName::Auto, |_| StrategyName::StopAndCopy),
+                    timeout_ms,
+                    store: None,
+                    max_downtime_ms: None,
+                    streams: None,
+                    user: None,
+                };
+                Client::connect(&self.context.socket)?.migrate_with(
+                    &request,
+                    &self.options,
+                    |event| progress.show(event),
+                )
+            },
+        )
+    }
+
+    fn has_time(&self) -> bool {
+        self.deadline.is_none()
+    }
+
+    fn save(&self, pid: u32, is_dry: bool) -> Option<Result<Outcome, Failure>> {
+        let directory = self.arguments.checkpoint.as_deref()?;
+        Some(match is_dry {
+            true => Ok(Outcome::WouldSave),
+            false => self.in_time("saving", pid, Route::Storage, |timeout_ms, progress| {
+                self.save_to(directory, pid, timeout_ms, progress)
+            }),
+        })
+    }
+}

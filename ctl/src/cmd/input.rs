@@ -1,0 +1,108 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Opens a checkpoint for `restore` and `inspect`. A stream or an encrypted file is read into a memfd, so that no plain text
+//! reaches a disk.
+
+use crate::cmd::checkpoint::parent_of;
+use pmig_checkpoint::encryption;
+use pmig_checkpoint::error::ReadError;
+use pmig_checkpoint::series;
+use pmig_checkpoint::series::Member;
+use pmig_proto::Failure;
+use pmig_sys::memory;
+use std::fs::File;
+use std::io;
+use std::io::IsTerminal;
+use std::os::fd::AsFd;
+use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+use std::path::PathBuf;
+
+/// The plain, seekable files of a checkpoint.
+#[derive(Debug)]
+pub(super) struct Input {
+    pub(super) chain: Vec<File>,
+    /// Their directory, unless they came as a stream.
+    pub(super) directory: Option<File>,
+    pub(super) is_series: bool,
+    /// The user who owns any of them, unless all are root's.
+    pub(super) owner: Option<u32>,
+}
+
+impl Input {
+    pub(super) fn open(path: &Path, identities: &[PathBuf]) -> Result<Self, Failure> {
+        let named = |failure: Failure| Failure {
+            message: format!("{}: {failure}", path.display()),
+            ..failure
+        };
+        let mut input = Self::find(path).map_err(|error| named(error.into()))?;
+        for file in input
+            .chain
+            .iter_mut()
+            .filter(|file| !encryption::is_plain(file))
+        {
+            *file = spool(file, identities).map_err(|error| named(error.into()))?;
+        }
+        Ok(input)
+    }
+
+    fn find(path: &Path) -> Result<Self, ReadError> {
+        let is_stdin = path == Path::new("-");
+        let file = if is_stdin {
+            io::stdin().as_fd().try_clone_to_owned()?.into()
+        } else {
+            File::open(path)?
+        };
+        let (status, real) = (file.metadata()?, path.canonicalize().unwrap_or_default());
+        if file.is_terminal() {
+            return Err(io::Error::other("it is a terminal").into());
+        }
+        let (directory, member) =
+            match status.is_dir() {
+                _ if is_stdin => (None, None),
+                true => (
+                    Some(path),
+                    Some(series::list(path)?.pop().ok_or_else(|| {
+                        io::Error::other("the directory has no series; name a file")
+                    })?),
+                ),
+                false => (
+                    status.is_file().then(|| parent_of(&real)),
+                    real.file_name().and_then(Member::named),
+                ),
+            };
+        let chain = directory
+            .zip(member)
+            .map_or(Ok(vec![file]), |(directory, last)| {
+                series::open_chain(directory, last)
+            })?;
+        let owners = chain
+            .iter()
+            .map(|file| file.metadata().map(|own| own.uid()))
+            .collect::<io::Result<Vec<_>>>()?;
+        let mut users = owners.into_iter().filter(|uid| *uid != 0 && !is_stdin);
+        let owner = users.next();
+        if users.any(|other| Some(other) != owner) {
+            return Err(io::Error::other("its files belong to several users").into());
+        }
+        let directory = directory
+            .map(|path| {
+                File::options()
+                    .read(true)
+                    .custom_flags(libc::O_PATH)
+                    .open(path)
+            })
+            .transpose()?;
+        Ok(Self {
+            chain,
+            directory,
+            is_series: member.is_some(),
+            owner,
+        })
+    }
+}
+
+fn spool(from: &File, identities: &[PathBuf]) -> Result<File, ReadError> {
+    let mut plain = File::from(memory::memfd(c"pmig-checkpoint", false)?);
+    encryption::decrypt(from, &mut plain, identities).map(|()| plain)
+}

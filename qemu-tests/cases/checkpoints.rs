@@ -1,0 +1,96 @@
+// SPDX-License-Identifier: GPL-2.0
+
+//! Checkpoints and restores while the hosts stay up.
+
+use anyhow::Context;
+use anyhow::Result;
+use qemu_tests::Case;
+use qemu_tests::Cluster;
+
+use crate::cases::features::MOVES;
+use crate::cases::home::play;
+use crate::cases::workload::agents;
+use crate::cases::workload::Workload;
+
+/// Programs that write their memory on another CPU, in all the ways that dirty tracking must see.
+const WRITERS: [&str; 2] = ["x2_writes large=8", "x2_in_place large=8"];
+const TREES: [&str; 6] = [
+    "t2_tree",
+    "m8_inherited",
+    "m5_shm",
+    "f3_deleted at=/root",
+    "f6_unix",
+    "f16_pty",
+];
+
+pub(crate) fn cases() -> Vec<Case> {
+    let case = |name: &str, scenario: &'static str| {
+        Case::new(name, move |cluster| {
+            play(cluster, &format!("checkpoints.py {scenario}"))
+        })
+        .shares_agents()
+        .timeout(300)
+    };
+    let mut all = vec![
+        case("o5_once: a job is restored once, here or elsewhere, and its log is put back or refused", "once"),
+        case("o5_streams: an encrypted checkpoint goes through pipes, and clones get their callers' streams", "streams"),
+        case("o5_terminal: a restored job has the caller's terminal and job control, or can be attached", "terminal"),
+        case("o5_users: a user saves and restores his own with his own rights", "users"),
+        case("o5_copies: saved directories are made on another host, and put back on request", "copies"),
+        case("o5_faults: a fault around either commit leaves the job or its checkpoint", "faults"),
+        case("o5_drain: what no destination takes is saved, by its CPU time and within the deadline", "drain"),
+        case("o6_periodic: increments go on after a crash of the agent, a full disk and a restore", "periodic"),
+        case("o10_damaged: truncated and bit-flipped checkpoints are refused before a process is made", "damaged 10"),
+        case("o10_thousand: so are 1,000 of them", "damaged 1000").thorough().timeout(1200),
+        Case::new("o6_writers: a live increment misses no write", writers).shares_agents().timeout(300),
+    ];
+    let kind = |command: &'static str| {
+        Case::new(
+            format!("o5_state: {command} goes on from a checkpoint"),
+            move |cluster| stop_and_restore(cluster, command),
+        )
+        .shares_agents()
+        .thorough()
+    };
+    all.extend(
+        MOVES
+            .iter()
+            .map(|(_, command)| *command)
+            .chain(TREES)
+            .map(kind),
+    );
+    all
+}
+
+fn stop_and_restore(cluster: &Cluster, command: &str) -> Result<()> {
+    let (_agents, node1, node2) = (agents(cluster)?, cluster.guest(0), cluster.guest(1));
+    let workload = Workload::start(node1, command)?;
+    node1.run_ok(&format!(
+        "/pmig/pmigctl checkpoint --stop {} /shared/state.pmig",
+        workload.pid
+    ))?;
+    node2.run_ok("/pmig/pmigctl restore --detach /shared/state.pmig")?;
+    workload.ensure_only_in(cluster, 1)?;
+    workload.wait_for_beat(node2)?;
+    workload.finish(node2).map(drop)
+}
+
+fn writers(cluster: &Cluster) -> Result<()> {
+    let (_agents, node1, node2) = (agents(cluster)?, cluster.guest(0), cluster.guest(1));
+    for command in WRITERS {
+        // Its heartbeat would tell it that it has gone back in time.
+        let workload = Workload::start(node1, &format!("{command} beat=0"))?;
+        let Workload { pid, log, .. } = &workload;
+        let save = format!("/pmig/pmigctl checkpoint {pid} {log}.series/");
+        node1.run_ok_within(
+            200,
+            &format!("{save} && {save} && ls {log}.series/000002.inc.pmig"),
+        )?;
+        workload.finish(node1).context("the original")?;
+        node2.run_ok(&format!(
+            "rm {log}.finish && /pmig/pmigctl restore --detach {log}.series && ! grep ^OK {log}"
+        ))?;
+        workload.finish(node2).context("the restored copy")?;
+    }
+    Ok(())
+}
