@@ -60,7 +60,7 @@ fn boot(cluster: &Cluster) -> Result<()> {
     cluster.with_trust()?;
     install(
         node,
-        "PMIG_DRAIN_CHECKPOINT=/var/lib/pmig/drained\nPMIG_DRAIN_OPTIONS='--user user'\n",
+        "PMIG_DRAIN_CHECKPOINT=/var/lib/pmig/drained\nPMIG_DRAIN_OPTIONS='--user user --service work'\n",
     )?;
     let start = |log: &str| format!("sh -c 'exec {JOB} {log}.end 8 >{log}'");
     let logs = ["/home/user/service", "/home/user/job"];

@@ -11,7 +11,7 @@ import subprocess
 import tempfile
 from pathlib import Path
 
-from home_harness import HERE, TOOL, ask, main, run, shell, state, until, wait_for
+from home_harness import HERE, PATIENCE, TOOL, ask, main, run, shell, state, until, wait_for
 
 JOB = f"{HERE}/checkpoint_job.py"
 USER = "setpriv --reuid user --regid user --init-groups"
@@ -19,7 +19,7 @@ NULL, PIPE = subprocess.DEVNULL, subprocess.PIPE
 
 
 def sh(command):
-    return subprocess.run(["bash", "-o", "pipefail", "-c", command], stdin=NULL, capture_output=True, text=True, check=False)
+    return subprocess.run(["bash", "-o", "pipefail", "-c", command], stdin=NULL, capture_output=True, text=True, check=False, timeout=PATIENCE)
 
 
 def ok(command, status=0):
@@ -263,7 +263,7 @@ def users():
     ok("install -m 711 /bin/sleep unreadable")
     secret = subprocess.Popen([*USER.split(), "sh", "-c", "exec ./unreadable 1000"], stdin=NULL, stdout=NULL, stderr=NULL)
     wait_for(lambda: Path(f"/proc/{secret.pid}/comm").read_text() == "unreadable\n", "its start")
-    refused(f"checkpoint {secret.pid} - >leak", "not dumpable", prefix=USER)
+    refused(f"checkpoint {secret.pid} - >leak", "[not-own]", prefix=USER)
     assert Path("leak").stat().st_size < 100
     secret.kill()
     tool(f"checkpoint {own.pid} file", USER)

@@ -17,6 +17,8 @@ use crate::spec::ChannelSpec;
 use crate::spec::Endpoint;
 use crate::stream::Stream;
 use nix::errno::Errno;
+use nix::fcntl::fcntl;
+use nix::fcntl::FcntlArg;
 use nix::sys::socket;
 use nix::sys::socket::sockopt;
 use nix::sys::socket::MsgFlags;
@@ -89,8 +91,9 @@ pub struct Flow {
 pub(crate) struct Channel {
     pub(crate) spec: ChannelSpec,
     pub(crate) side: Side,
-    /// Non-blocking, unless it is a socket.
     pub(crate) fd: OwnedFd,
+    /// Whether it lacks `O_NONBLOCK`, as sockets and the standard streams of `pmigctl restore` may.
+    pub(crate) is_blocking: bool,
     pub(crate) flow: Flow,
     /// At home: whether the deputy is in the background of this terminal.
     pub(crate) is_background: bool,
@@ -111,6 +114,8 @@ impl Channel {
         Self {
             spec,
             side,
+            is_blocking: fcntl(&fd, FcntlArg::F_GETFL)
+                .is_ok_and(|flags| flags & libc::O_NONBLOCK == 0),
             fd,
             flow,
             is_background: false,

@@ -169,13 +169,13 @@ impl Channel {
         self.spec.id >= FROM_HOME
     }
 
-    /// Fails with `EAGAIN` where a passed pipe, which may lack `O_NONBLOCK`, would block.
+    /// Fails with `EAGAIN` where a pipe without `O_NONBLOCK` would block.
     pub(crate) fn ensure_ready(&self, events: i16) -> nix::Result<()> {
         let mut entry = [mailbox::entry(self.fd.as_fd(), events)];
         let is_ready = |entry: &mut [libc::pollfd; 1]| {
             job::poll(entry, Some(Duration::ZERO)).is_ok() && entry[0].revents != 0
         };
-        (!self.was_passed() || is_ready(&mut entry))
+        (!(self.was_passed() || self.is_blocking) || is_ready(&mut entry))
             .then_some(())
             .ok_or(Errno::EAGAIN)
     }

@@ -11,6 +11,7 @@ use serde::Serialize;
 use std::collections::HashMap;
 use std::ffi::OsString;
 use std::fs::DirBuilder;
+use std::fs::File;
 use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::os::unix::fs::MetadataExt;
@@ -37,8 +38,6 @@ pub(crate) struct Store {
     directory: Option<PathBuf>,
     /// By the PID of each job with periodic checkpoints.
     baselines: Mutex<HashMap<u32, (ChainStamp, Baseline)>>,
-    /// The restores that the previous agent did not live to thaw.
-    void: Mutex<Vec<MigrationId>>,
     /// Held while a schedule is read and then changed.
     pub(super) scheduling: Mutex<()>,
 }
@@ -75,11 +74,18 @@ impl Store {
 
     /// Notes that the processes of a restore were killed before they ran, so that its claims do not count.
     pub(crate) fn make_void(&self, restore: MigrationId) {
-        lock(&self.void).push(restore);
+        let noted = self
+            .folder("void")
+            .and_then(|folder| folder.act(|path| File::create(path.join(restore.to_string()))));
+        if let Err(error) = noted {
+            tracing::debug!(%error, "cannot note that processes never ran");
+        }
     }
 
     pub(super) fn is_void(&self, restore: MigrationId) -> bool {
-        lock(&self.void).contains(&restore)
+        self.folder("void")
+            .and_then(|folder| folder.act(|path| path.join(restore.to_string()).metadata()))
+            .is_ok()
     }
 
     pub(super) fn begin_stop(&self, id: MigrationId, stop: &Stop) -> io::Result<()> {

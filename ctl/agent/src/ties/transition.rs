@@ -209,6 +209,10 @@ impl Transition {
         image: &TiesImage,
         source: &PeerAddress,
     ) -> io::Result<()> {
+        // Its proxy needs no home node, and has ended by now unless it keeps a terminal.
+        if image.state.is_severed {
+            return Ok(());
+        }
         let first = || Origin {
             host: source.host.clone(),
             port: source.port,
@@ -221,9 +225,6 @@ impl Transition {
             &Order::Keep(Some(origin.clone())),
             &[],
         )?;
-        if image.state.is_severed {
-            return Ok(());
-        }
         self.table()?.insert(Record {
             migration: self.key.0,
             process: Process::of(proxy.pid)?,

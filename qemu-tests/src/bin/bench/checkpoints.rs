@@ -5,8 +5,8 @@
 use std::path::Path;
 
 use anyhow::Result;
+use qemu_tests::rig::Rig;
 use qemu_tests::Cluster;
-use qemu_tests::Rig;
 
 use crate::comparison::Comparison;
 use crate::rival;
