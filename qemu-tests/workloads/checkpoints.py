@@ -11,7 +11,18 @@ import subprocess
 import tempfile
 from pathlib import Path
 
-from home_harness import HERE, PATIENCE, TOOL, ask, main, run, shell, state, until, wait_for
+from home_harness import (
+    HERE,
+    PATIENCE,
+    TOOL,
+    ask,
+    main,
+    run,
+    shell,
+    state,
+    until,
+    wait_for,
+)
 
 JOB = f"{HERE}/checkpoint_job.py"
 USER = "setpriv --reuid user --regid user --init-groups"
@@ -103,6 +114,8 @@ def once():
         assert job.log.read_text() == text
     run(1, f"{TOOL} restore --detach --overwrite {here}/last.pmig")
     refused("restore last.pmig", "[checkpoint-claimed]", "restored on node2")
+    job.goes_on()
+    refused("restore --clone last.pmig", "[file-changed]")
     job.finish()
     job.log.unlink()
     ok(f"{TOOL} restore --clone last.pmig", 7)
@@ -249,6 +262,23 @@ def faults():
     job.finish()
 
 
+def onward():
+    enter("/root")
+    job = Job(64)
+    tool(f"checkpoint --stop {job.pid} /tmp/file")
+    caller = subprocess.Popen([TOOL, "restore", "/tmp/file"], stdin=NULL)
+    wait_for(lambda: "pmig-relay" in os.readlink(f"/proc/{caller.pid}/exe"), "the deputy")
+    # Its memory is still being loaded.
+    os.truncate("/tmp/file", 0)
+    tool(f"checkpoint --every 1s {job.pid} series")
+    wait_for(lambda: tool("status")["active"], "a periodic checkpoint")
+    tool(f"migrate {job.pid} node2")
+    wait_for(lambda: not tool("schedules")["schedules"], "the end of the schedule")
+    run(1, f"{TOOL} migrate {job.pid} node1")
+    job.finish()
+    assert caller.wait() == 7
+
+
 def users():
     enter("/shared")
     own, other = Job(prefix=USER), Job(name="other")
@@ -327,4 +357,4 @@ def drain():
     moved.finish()
 
 
-main({one.__name__: one for one in (once, streams, terminal, periodic, faults, users, damaged, copies, drain)})
+main({one.__name__: one for one in (once, streams, terminal, periodic, faults, onward, users, damaged, copies, drain)})

@@ -50,6 +50,12 @@ pub fn is_plain(file: &File) -> bool {
     file.read_exact_at(&mut start, 0).is_ok() && start == *format::MAGIC
 }
 
+/// Returns whether a file begins like a checkpoint, encrypted or not.
+pub fn has_magic(file: &File) -> bool {
+    let mut start = [0; MAGIC.len()];
+    file.read_exact_at(&mut start, 0).is_ok() && [MAGIC, format::MAGIC].contains(&&start)
+}
+
 /// Copies a checkpoint. If it is encrypted, decrypts it with a key in one of the files `identities`.
 pub fn decrypt(
     mut from: impl Read,

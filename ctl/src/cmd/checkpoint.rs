@@ -37,6 +37,7 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::sync::mpsc;
 use std::thread;
+use std::time::Duration;
 
 /// Asks the local agent to save the target, and prints the report.
 pub(super) fn run(
@@ -82,6 +83,18 @@ pub(super) fn run(
         _ => print(&mut io::stdout(), &report, verbose)?,
     }
     Ok(ExitStatus::Success)
+}
+
+/// Repeats a request while the agent is at its limit: Slurm ends and starts all jobs of a node at once.
+pub(super) fn patiently<T>(request: impl Fn() -> Result<T, Failure>) -> Result<T, Failure> {
+    loop {
+        match request() {
+            Err(failure) if failure.code == FailureCode::Busy => {
+                thread::sleep(Duration::from_millis(200))
+            }
+            result => return result,
+        }
+    }
 }
 
 pub(super) fn parent_of(path: &Path) -> &Path {

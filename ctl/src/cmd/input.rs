@@ -36,12 +36,13 @@ impl Input {
             ..failure
         };
         let mut input = Self::find(path).map_err(|error| named(error.into()))?;
-        for file in input
-            .chain
-            .iter_mut()
-            .filter(|file| !encryption::is_plain(file))
-        {
-            *file = spool(file, identities).map_err(|error| named(error.into()))?;
+        for file in &mut input.chain {
+            if input.directory.is_some() && encryption::is_plain(file) {
+                // Memory is loaded from it while the job runs. NFS grants a lease only with a delegation.
+                let _ = pmig_sys::file::delay_writers(file.as_fd());
+            } else {
+                *file = spool(file, identities).map_err(|error| named(error.into()))?;
+            }
         }
         Ok(input)
     }

@@ -6,6 +6,7 @@ use crate::cli::output;
 use crate::cli::ExitStatus;
 use crate::cli::Progress;
 use crate::cli::RestoreArgs;
+use crate::cmd::checkpoint::patiently;
 use crate::cmd::context::Context;
 use crate::cmd::foreground;
 use crate::cmd::input::Input;
@@ -39,7 +40,12 @@ pub(super) fn run(
     if arguments.all {
         return run_all(context, arguments, verbose);
     }
-    let (client, mut report, setup) = restore(context, arguments, &arguments.input.path, verbose)?;
+    let attempt = || restore(context, arguments, &arguments.input.path, verbose);
+    let (client, mut report, setup) = if arguments.requeued {
+        patiently(attempt)
+    } else {
+        attempt()
+    }?;
     let Some(setup) = setup else {
         match context.json {
             true => output::print_json("restore", report)?,

@@ -81,12 +81,14 @@ pub(super) fn run(context: &Context, arguments: &SlurmArgs) -> anyhow::Result<Ex
             forces: false,
             timeout_ms: None,
         };
-        let saved = checkpoint::save(
-            &context.socket,
-            &request,
-            &directory,
-            &Progress::new("", true),
-        );
+        let saved = checkpoint::patiently(|| {
+            checkpoint::save(
+                &context.socket,
+                &request,
+                &directory,
+                &Progress::new("", true),
+            )
+        });
         saved
             .inspect_err(|failure| drop(output::print_failure("slurm", failure, false)))
             .is_ok()

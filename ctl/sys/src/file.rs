@@ -184,6 +184,21 @@ pub fn set_pipe_size(pipe: BorrowedFd<'_>, size: u64) -> io::Result<()> {
     Ok(())
 }
 
+/// Takes a read lease: until the open file is closed, or for `fs.lease-break-time`, whoever opens the file for writing waits.
+pub fn delay_writers(file: BorrowedFd<'_>) -> io::Result<()> {
+    // A break of the lease sends this signal, which is ignored, only until the owner is cleared.
+    let signal = (linux_raw_sys::general::F_SETSIG as i32, libc::SIGURG);
+    for (command, argument) in [
+        signal,
+        (libc::F_SETLEASE, libc::F_RDLCK),
+        (libc::F_SETOWN, 0),
+    ] {
+        // SAFETY: these commands take an integer.
+        check_errno(unsafe { libc::fcntl(file.as_raw_fd(), command, argument) }.into())?;
+    }
+    Ok(())
+}
+
 /// Returns the number of bytes queued in a pipe.
 pub fn pipe_queued_bytes(pipe: BorrowedFd<'_>) -> io::Result<u64> {
     let mut count: libc::c_int = 0;

@@ -150,3 +150,19 @@ impl Drop for Claims {
             .for_each(|place| place.remove(&self.name));
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::checkpoint::folder::golden;
+
+    #[test]
+    fn the_records_of_version_1_are_read() {
+        let claim: Claim = golden("claim.json");
+        assert_eq!(
+            (claim.host.as_str(), claim.process.pid),
+            ("node1", 1_000_709)
+        );
+        assert_eq!(claim.process, golden(&format!("series/{JOB_FILE}")));
+    }
+}

@@ -165,3 +165,13 @@ impl Folder {
         }
     }
 }
+
+/// Reads a record that version 1 has written.
+#[cfg(test)]
+pub(super) fn golden<T: DeserializeOwned>(name: &str) -> T {
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/checkpoints/v1");
+    Folder::open(path.as_ref(), None)
+        .and_then(|folder| folder.read(name))
+        .expect("read")
+        .expect("a record")
+}

@@ -141,6 +141,7 @@ fn plan_files(
         overwrites: request.overwrites,
         keeps_logs: request.keeps_logs,
         has_run_on: !summary.stopped || request.clones,
+        is_clone: request.clones,
         shared: summary.shared_files.clone(),
         busy: rewind::written_by_others(tree, &process_tree::lineage(caller)),
     };

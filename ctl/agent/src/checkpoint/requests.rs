@@ -38,6 +38,12 @@ fn broken(error: io::Error) -> Failure {
     system_error("the request")(error)
 }
 
+fn peer_of(socket: &impl AsFd) -> Result<u32, Failure> {
+    getsockopt(socket, PeerCredentials)
+        .map(|peer| peer.pid() as u32)
+        .map_err(|errno| broken(errno.into()))
+}
+
 /// Receives the file descriptors that follow a request.
 fn passed(stream: &UnixStream) -> Result<Vec<OwnedFd>, Failure> {
     Ok(rights::receive(stream.as_fd(), &mut [0]).map_err(broken)?.1)
@@ -72,13 +78,9 @@ pub(crate) fn checkpoint(
         .transpose()?;
     let user = admitted.as_ref().map(|(user, _slot)| user);
     let sink = match request.place {
-        Place::Stream => {
-            let client = UnixStream::from(file);
-            client
-                .local_addr()
-                .map(|_| Sink::Stream(client))
-                .map_err(broken)?
-        }
+        // Any other socket might lead to a daemon that believes what root sends.
+        Place::Stream if peer_of(&file)? == peer_of(stream)? => Sink::Stream(file.into()),
+        Place::Stream => return Err(broken(io::ErrorKind::InvalidInput.into())),
         _ => Sink::Folder(Folder::new(file, user)),
     };
     let series = match &sink {
@@ -115,10 +117,7 @@ pub(crate) fn restore(
     mut stream: &UnixStream,
 ) -> Result<(), Failure> {
     let mut files = passed(stream)?;
-    let caller = getsockopt(stream, PeerCredentials).map_err(io::Error::from);
-    let caller = caller
-        .and_then(|own| Process::of(own.pid() as u32))
-        .map_err(broken)?;
+    let caller = Process::of(peer_of(stream)?).map_err(broken)?;
     let admitted = uid
         .or(request.owner)
         .map(|uid| users::admit(agent, uid, PEER))

@@ -258,3 +258,18 @@ impl Schedule {
         save.run(&Sink::Folder(folder), &|_| {}).map(drop)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::checkpoint::folder::golden;
+
+    #[test]
+    fn a_schedule_of_version_1_is_read() {
+        let own: Schedule = golden("schedule.json");
+        assert_eq!(
+            (own.interval().as_secs(), own.settings.keep, own.target),
+            (3600, Some(2), Target::Process(own.job.pid))
+        );
+    }
+}

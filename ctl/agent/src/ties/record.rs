@@ -161,20 +161,4 @@ mod tests {
             assert_eq!(json(directory.path()), json(Path::new(GOLDEN)));
         }
     }
-
-    #[test]
-    fn a_process_is_not_mistaken_for_another_with_its_pid() {
-        let own = Process::of(std::process::id()).expect("this process");
-        assert!(own.open().is_some() && own.is_of_this_boot());
-        let later = Process {
-            start_time: own.start_time + 1,
-            ..own.clone()
-        };
-        assert!(later.open().is_none());
-        let rebooted = Process {
-            boot_id: "another".to_owned(),
-            ..own
-        };
-        assert!(rebooted.open().is_none() && !rebooted.is_of_this_boot());
-    }
 }

@@ -6,6 +6,7 @@
 
 use crate::filesync::blocks;
 use crate::filesync::image::ManifestEntry;
+use crate::filesync::manifest::is_elsewhere;
 use crate::filesync::manifest::is_on_tmpfs;
 use crate::filesync::staging::is_written;
 use crate::filesync::trees::restore::written_files_except;
@@ -28,6 +29,7 @@ use pmig_wire::contents::CONTENTS_UNTRACED;
 use pmig_wire::contents::CONTENTS_YIELDS;
 use pmig_wire::file::open;
 use std::collections::HashSet;
+use std::ffi::CString;
 use std::fs;
 use std::fs::File;
 use std::io;
@@ -48,6 +50,8 @@ pub struct Policy {
     pub keeps_logs: bool,
     /// Whether the job may have run on after the checkpoint. Otherwise all changes are somebody else's.
     pub has_run_on: bool,
+    /// Whether it may still run on another host.
+    pub is_clone: bool,
     /// The files that other processes had open for writing at the checkpoint, and those that they have now.
     pub shared: Vec<Vec<u8>>,
     /// See `shared`.
@@ -182,7 +186,8 @@ fn decide(
         of.file.mtime_seconds.get(),
         of.file.mtime_nanoseconds.get().into(),
     ));
-    let is_own = policy.has_run_on && !policy.shared.contains(&of.path);
+    let may_be_in_use = policy.is_clone && is_elsewhere(&CString::new(of.path.clone())?);
+    let is_own = policy.has_run_on && !may_be_in_use && !policy.shared.contains(&of.path);
     let is_volatile = || {
         of.path.starts_with(JVM_COUNTERS) || flags & CONTENTS_UNTRACED != 0 && is_on_tmpfs(&of.path)
     };
@@ -198,6 +203,9 @@ fn decide(
         }
         () if flags & CONTENTS_UNTRACED != 0 => Decision::Replace,
         () if !differs && here.len() == size && age.is_eq() => Decision::Unchanged,
+        () if here.uid() != offer.contents.uid.get() && !policy.overwrites => {
+            Decision::Refuse("it has another owner")
+        }
         () => Decision::Rewind(Rewind {
             file: open(true)?,
             saved: of.clone(),

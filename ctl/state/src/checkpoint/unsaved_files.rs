@@ -8,6 +8,7 @@ use crate::filesync::trees::select::Origin;
 use crate::host::found::Found;
 use crate::image::paths::path_of;
 use crate::image::tree::Tree;
+use pmig_checkpoint::encryption;
 use pmig_checkpoint::series;
 use pmig_core::obstacle::destination::FILE_UNSAVED;
 use std::collections::HashSet;
@@ -34,19 +35,26 @@ pub fn find(tree: &Tree, since: SystemTime) -> Vec<Found> {
     let known: HashSet<_> = tree.files.iter().map(|of| path_of(&of.path)).collect();
     let is_news = |entry: &DirEntry| {
         let name = entry.file_name();
-        let is_plain = !name.as_bytes().starts_with(b".") && !series::is_own(name.as_bytes());
+        let is_plain = !name.as_bytes().starts_with(b".");
         is_plain
             && !known.contains(entry.path().as_path())
             && entry.metadata().is_ok_and(|own| {
                 own.is_file() && own.len() != 0 && own.modified().is_ok_and(|time| time > since)
             })
     };
+    let is_checkpoint = |entry: &DirEntry| {
+        series::open(&entry.path()).is_ok_and(|file| encryption::has_magic(&file))
+    };
     let entries = directories
         .into_iter()
         .flat_map(|path| fs::read_dir(path_of(path)))
         .flatten()
         .flatten();
-    let news = entries.take(MAX_ENTRIES).filter(is_news).take(MAX_NOTES);
+    let news = entries
+        .take(MAX_ENTRIES)
+        .filter(is_news)
+        .filter(|entry| !is_checkpoint(entry))
+        .take(MAX_NOTES);
     news.map(|entry| Found::new(&FILE_UNSAVED, entry.path().display()))
         .collect()
 }
