@@ -20,7 +20,6 @@ use pmig_agent::checkpoint::api::JOB_FILE;
 use pmig_agent::client::Client;
 use pmig_checkpoint::series;
 use pmig_proto::Target;
-use pmig_sys::command;
 use pmig_sys::job;
 use pmig_sys::procfs::stat::Stat;
 use signal_hook::consts::SIGCHLD;
@@ -159,16 +158,32 @@ fn requeue(id: &str) -> anyhow::Result<()> {
         [Ok(array), Ok(index)] => format!("{array}_{index}"),
         _ => id.to_owned(),
     };
-    let state = command::run(&[
+    let state = slurm(
         "squeue",
-        "--noheader",
-        "--states=all",
-        "--format=%T %r",
-        "--jobs",
-        &id,
-    ])?;
+        &[
+            "--noheader",
+            "--states=all",
+            "--format=%T %r",
+            "--jobs",
+            &id,
+        ],
+    )?;
     if state.starts_with("RUNNING") || state.contains("TimeLimit") {
-        command::run(&["scontrol", "requeue", &id])?;
+        slurm("scontrol", &["requeue", &id])?;
     }
     Ok(())
+}
+
+/// Runs a program of Slurm, and returns its output.
+fn slurm(program: &str, words: &[&str]) -> anyhow::Result<String> {
+    let output = Command::new(program)
+        .args(words)
+        .output()
+        .with_context(|| format!("cannot start {program}"))?;
+    ensure!(
+        output.status.success(),
+        "the job is saved, but {program} says: {}",
+        String::from_utf8_lossy(&output.stderr).trim()
+    );
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
