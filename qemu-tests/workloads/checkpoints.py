@@ -110,12 +110,12 @@ def once():
     assert not Path(f"/proc/{job.pid}").exists()
     for text, reason in [(job.log.read_text() + "more", "others may have appended"), ("other", "its data differs")]:
         job.log.write_text(text)
-        refused("restore last.pmig", "[file-changed]", reason)
+        refused("restore last.pmig", "file-changed", reason)
         assert job.log.read_text() == text
     run(1, f"{TOOL} restore --detach --overwrite {here}/last.pmig")
     refused("restore last.pmig", "[checkpoint-claimed]", "restored on node2")
     job.goes_on()
-    refused("restore --clone last.pmig", "[file-changed]")
+    refused("restore --clone last.pmig", "file-changed")
     job.finish()
     job.log.unlink()
     ok(f"{TOOL} restore --clone last.pmig", 7)
@@ -131,7 +131,7 @@ def streams():
     job = subprocess.Popen(["bash", "-c", script], stdin=PIPE, stdout=PIPE, stderr=subprocess.STDOUT, pass_fds=[own.fileno()], bufsize=0)
     job.stdin.write(b"secret\n")
     assert job.stdout.readline() == b"got secret\n"
-    refused(f"checkpoint --stop {job.pid} file", "[tie-unsaved]", f"descriptor {own.fileno()} ")
+    refused(f"checkpoint --stop {job.pid} file", "tie-unsaved", f"descriptor {own.fileno()} ")
     own.close()
     for sink in ["| head -c 100 >/dev/null", ">/dev/full"]:
         refused(f"checkpoint --stop --sever {job.pid} - {sink}", "[checkpoint-unwritable]")

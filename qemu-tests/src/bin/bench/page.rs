@@ -181,7 +181,7 @@ fn pause(results: &Results) -> String {
 
 fn checkpoints(results: &Results) -> String {
     format!(
-        "## Checkpoints\n\n256 MiB that do not compress, to tmpfs in one guest, timed by the program itself; medians of {} pairs.\n\n{}",
+        "\n## Checkpoints\n\n256 MiB that do not compress, to tmpfs in one guest, timed by the program itself; medians of {} pairs.\n\n{}",
         results.checkpoint_runs,
         table(results.checkpoints.iter())
     )
