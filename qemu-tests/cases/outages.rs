@@ -70,7 +70,9 @@ fn boot(cluster: &Cluster) -> Result<()> {
     );
     node.put("/etc/systemd/system/work.service", unit.as_bytes(), 0o644)?;
     // A host on its own is in no cluster.
-    node.run_ok("rm -r /etc/pmig/trust && systemctl start work")?;
+    node.run_ok(
+        "rm -r /etc/pmig/trust && systemctl start work && su - user -c 'pmigctl schedules'",
+    )?;
     node.start(
         &format!("systemd-run --scope --uid user {}", start(logs[1])),
         "/dev/null",

@@ -20,6 +20,7 @@ from home_harness import (
     run,
     shell,
     state,
+    tcp_pair,
     until,
     wait_for,
 )
@@ -126,6 +127,10 @@ def streams():
     enter("/root")
     ok("age-keygen -o key && age-keygen -o other")
     key = ok("age-keygen -y key").strip()
+    # A connection whose peer has closed is no tie.
+    with tcp_pair("127.0.0.1")[0] as half_closed:
+        server = subprocess.Popen(["sleep", "1000"], stdin=half_closed, stdout=NULL, stderr=NULL)
+    ok(f"{TOOL} checkpoint --stop {server.pid} - >/dev/null")
     own, peer = socket.socketpair()
     script = f'read -r word; echo "got $word"; read -r line; echo "$word $line"; echo error >&2; cat <&{own.fileno()}; exit 5'
     job = subprocess.Popen(["bash", "-c", script], stdin=PIPE, stdout=PIPE, stderr=subprocess.STDOUT, pass_fds=[own.fileno()], bufsize=0)

@@ -108,7 +108,9 @@ pub fn unsaved(tree: &Tree, obstacle: &'static Obstacle) -> Vec<Found> {
         .iter()
         .filter(|end| end.socket.protocol.get() == TCP)
     {
+        // A peer on loopback has closed, or the connection would be relayed.
         if end.peer().port() != 0
+            && !end.peer().ip().to_canonical().is_loopback()
             && !tree.is_disconnected(end)
             && !ends.contains(&(end.peer(), end.own()))
         {
