@@ -39,6 +39,7 @@ pub(crate) fn cases() -> Vec<Case> {
         case("o5_users: a user saves and restores his own with his own rights", "users"),
         case("o5_copies: saved directories are made on another host, and put back on request", "copies"),
         case("o5_faults: a fault around either commit leaves the job or its checkpoint", "faults"),
+        case("o5_unsynced: a --stop that fails after the rename leaves the job and no checkpoint", "unsynced"),
         case("o5_drain: what no destination takes is saved, by its CPU time and within the deadline", "drain"),
         case("o6_periodic: increments go on after a crash of the agent, a full disk and a restore", "periodic"),
         case("o10_damaged: truncated and bit-flipped checkpoints are refused before a process is made", "damaged 10"),

@@ -267,6 +267,20 @@ def faults():
     job.finish()
 
 
+def unsynced():
+    here = enter("/tmp")
+    job = Job(prefix=USER)
+    ask("kill", 0)
+    ask("start", 0, "--fault source:commit:end:delay=5000")
+    saver = subprocess.Popen([*USER.split(), TOOL, "checkpoint", "--stop", str(job.pid), "file"], stderr=PIPE, text=True)
+    wait_for(lambda: list(here.glob(".pmig-partial-*")), "the partial file")
+    # The rename still works, but the directory cannot be opened for fsync.
+    here.chmod(0o300)
+    assert "[checkpoint-unwritable]" in saver.communicate()[1]
+    assert os.listdir() == ["job.log"], os.listdir()
+    job.finish()
+
+
 def onward():
     enter("/root")
     job = Job(64)
@@ -362,4 +376,4 @@ def drain():
     moved.finish()
 
 
-main({one.__name__: one for one in (once, streams, terminal, periodic, faults, onward, users, damaged, copies, drain)})
+main({one.__name__: one for one in (once, streams, terminal, periodic, faults, unsynced, onward, users, damaged, copies, drain)})

@@ -57,7 +57,7 @@ impl Folder {
         let directory = act(user, || {
             File::options()
                 .read(true)
-                .custom_flags(libc::O_DIRECTORY)
+                .custom_flags(libc::O_DIRECTORY | libc::O_PATH)
                 .open(path)
         })?;
         Ok(Self::new(directory.into(), user))

@@ -329,7 +329,14 @@ impl Save<'_> {
                 .map_err(system_error("the state directory"))?;
         }
         let mut parked = source.commit().inspect_err(|_| store.end_stop(id))?;
-        if let Err(failure) = output.publish() {
+        if let Err(mut failure) = output.publish() {
+            // The fsync of the directory can fail after the rename.
+            if let Err(error) = store.withdraw(id) {
+                failure.message += &format!(
+                    "; the job goes on, so do not restore {}, which cannot be removed: {error}",
+                    output.path()
+                );
+            }
             store.end_stop(id);
             return parked.thaw().and(Err(failure));
         }

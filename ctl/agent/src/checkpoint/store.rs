@@ -98,19 +98,23 @@ impl Store {
             .for_each(|folder| folder.remove(&id.to_string()));
     }
 
-    /// Returns whether an earlier agent has published the checkpoint with which frozen processes were to end.
+    /// Returns where the checkpoint with which frozen processes are to end is, if it has got its name.
+    fn published(&self, id: MigrationId) -> Option<(Folder, OsString)> {
+        let stop: Stop = self.folder("stops").ok()?.read(&id.to_string()).ok()??;
+        let folder = Folder::open(stop.directory.as_ref(), stop.user.as_ref()).ok()?;
+        let found = folder.act(|path| path.join(&stop.name).metadata()).ok()?;
+        (found.ino() == stop.inode).then_some((folder, stop.name))
+    }
+
+    /// Returns whether an earlier agent has published that checkpoint.
     pub(crate) fn has_stopped(&self, id: MigrationId) -> bool {
-        let is_there = || {
-            let stop: Stop = self.folder("stops").ok()?.read(&id.to_string()).ok()??;
-            let folder = Folder::open(stop.directory.as_ref(), stop.user.as_ref()).ok()?;
-            Some(
-                folder
-                    .act(|path| path.join(&stop.name).metadata())
-                    .ok()?
-                    .ino()
-                    == stop.inode,
-            )
-        };
-        is_there() == Some(true)
+        self.published(id).is_some()
+    }
+
+    /// Removes it, because the processes go on and a restore elsewhere would double them.
+    pub(super) fn withdraw(&self, id: MigrationId) -> io::Result<()> {
+        self.published(id).map_or(Ok(()), |(folder, name)| {
+            folder.act(|path| std::fs::remove_file(path.join(name)))
+        })
     }
 }
