@@ -35,6 +35,7 @@ pub(crate) fn cases() -> Vec<Case> {
         case("o5_once: a job is restored once, here or elsewhere, and its log is put back or refused", "once"),
         case("o5_streams: an encrypted checkpoint goes through pipes, and clones get their callers' streams", "streams"),
         case("o5_terminal: a restored job has the caller's terminal and job control, or can be attached", "terminal"),
+        case("o5_renamed: a restored job keeps its deputy when the hostname changes", "renamed"),
         case("o5_onward: a restored job outlives its file, and migrates amid periodic checkpoints", "onward"),
         case("o5_users: a user saves and restores his own with his own rights", "users"),
         case("o5_copies: saved directories are made on another host, and put back on request", "copies"),

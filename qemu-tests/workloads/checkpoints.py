@@ -194,6 +194,23 @@ def terminal():
     second.close()
 
 
+def renamed():
+    enter("/root")
+    job, name = Job(), socket.gethostname()
+    tool(f"checkpoint --stop {job.pid} file")
+    socket.sethostname("former.invalid")
+    try:
+        caller = subprocess.Popen([TOOL, "restore", "file"], stdin=NULL)
+        wait_for(lambda: "pmig-relay" in os.readlink(f"/proc/{caller.pid}/exe"), "the deputy")
+        job.goes_on()
+    finally:
+        socket.sethostname(name)
+    ask("kill", 0)
+    ask("start", 0)
+    job.finish()
+    assert caller.wait(PATIENCE) == 7
+
+
 def newest():
     return max(Path("disk/series").glob("0*.pmig"))
 
@@ -376,4 +393,4 @@ def drain():
     moved.finish()
 
 
-main({one.__name__: one for one in (once, streams, terminal, periodic, faults, unsynced, onward, users, damaged, copies, drain)})
+main({one.__name__: one for one in (once, streams, terminal, renamed, periodic, faults, unsynced, onward, users, damaged, copies, drain)})

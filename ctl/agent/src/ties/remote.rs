@@ -16,6 +16,7 @@ use pmig_net::transport::unix::UnixConnection;
 use pmig_net::transport::Connection;
 use pmig_proto::Failure;
 use pmig_proto::Purpose;
+use pmig_proto::Role;
 use pmig_relay::frame::Frame;
 use pmig_relay::frame::Notice;
 use pmig_relay::mailbox;
@@ -110,7 +111,13 @@ impl Proxy<'_> {
             migration,
             epoch,
         } = self.origin.clone();
-        if port != self.agent.port() || gethostname().is_ok_and(|own| own != *host) {
+        // The hostname may change. It decides only once the deputy has ended.
+        let has_deputy = self
+            .table
+            .get((migration, Role::Source))
+            .is_some_and(|own| own.is_caller);
+        if !has_deputy && (port != self.agent.port() || gethostname().is_ok_and(|own| own != *host))
+        {
             return call(self.agent, self.origin, Purpose::Tie(migration, epoch));
         }
         // The deputy of a restored job is here, and this host may be in no cluster.
