@@ -43,6 +43,7 @@ pub(crate) fn cases() -> Vec<Case> {
         case("o5_unsynced: a --stop that fails after the rename leaves the job and no checkpoint", "unsynced"),
         case("o5_drain: what no destination takes is saved, by its CPU time and within the deadline", "drain"),
         case("o6_periodic: increments go on after a crash of the agent, a full disk and a restore", "periodic"),
+        case("o6_gives_way: a periodic checkpoint gives way to the migration of a session", "gives_way"),
         case("o10_damaged: truncated and bit-flipped checkpoints are refused before a process is made", "damaged 10"),
         case("o10_thousand: so are 1,000 of them", "damaged 1000").thorough().timeout(1200),
         Case::new("o6_writers: a live increment misses no write", writers).shares_agents().timeout(300),

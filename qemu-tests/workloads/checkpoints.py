@@ -315,6 +315,18 @@ def onward():
     assert caller.wait() == 7
 
 
+def gives_way():
+    enter("/shared")
+    job = Job()
+    tool(f"checkpoint --every 1s session:{job.pid} series")
+    ask("kill", 0)
+    ask("start", 0, "--fault source:freeze:end:delay=4000")
+    wait_for(lambda: [one for one in tool("status")["active"] if one["phase"] == "freeze"], "a periodic checkpoint")
+    tool(f"migrate session:{job.pid} node2")
+    await_end(job.pid)
+    job.finish()
+
+
 def users():
     enter("/shared")
     own, other = Job(prefix=USER), Job(name="other")
@@ -393,4 +405,4 @@ def drain():
     moved.finish()
 
 
-main({one.__name__: one for one in (once, streams, terminal, renamed, periodic, faults, unsynced, onward, users, damaged, copies, drain)})
+main({one.__name__: one for one in (once, streams, terminal, renamed, periodic, faults, unsynced, onward, gives_way, users, damaged, copies, drain)})

@@ -14,6 +14,7 @@ use crate::checkpoint::restore::Restore;
 use crate::checkpoint::restore::Restored;
 use crate::checkpoint::save::Save;
 use crate::checkpoint::schedules;
+use crate::host::common::first_pid;
 use crate::host::common::members;
 use crate::process::Process;
 use crate::ties::caller;
@@ -66,7 +67,7 @@ pub(crate) fn checkpoint(
     {
         request.target = Target::Process(pid);
     }
-    let pid = members(&request.target)?.first().copied().unwrap_or(0);
+    let pid = first_pid(&request.target)?;
     let job = Process::of(pid).map_err(|_| {
         Failure::new(
             FailureCode::NoSuchProcess,

@@ -118,3 +118,11 @@ pub(crate) fn members(target: &Target) -> Result<Vec<u32>, Failure> {
         )),
     }
 }
+
+/// Returns the PID under which the registry knows a target.
+pub(crate) fn first_pid(target: &Target) -> Result<u32, Failure> {
+    match target {
+        Target::Process(pid) => Ok(*pid),
+        _ => Ok(members(target)?.first().copied().unwrap_or(0)),
+    }
+}

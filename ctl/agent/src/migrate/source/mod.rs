@@ -8,6 +8,7 @@ pub mod precopy;
 use crate::agent::Agent;
 use crate::api::MigrateRequest;
 use crate::commit::resolution;
+use crate::host::common::first_pid;
 use crate::machine::Captured;
 use crate::machine::Source;
 use crate::migrate::phases::Observer;
@@ -151,7 +152,8 @@ fn migrate_once(
             format!("getrandom failed: {error}"),
         )
     })?;
-    let pid = request.target.pid();
+    // The survey reports a target that has no processes.
+    let pid = first_pid(&request.target).unwrap_or(0);
     agent.registry.wait_for_rollback(Role::Source, pid);
     let _active = agent.registry.begin(
         migration,
