@@ -32,6 +32,7 @@ pub(crate) fn cases() -> Vec<Case> {
         case("o20_requeued: a job of Slurm is preempted, and ends right on another node", |cluster| preempted(cluster, 1)).systemd(),
         case("o20_preempted: so it does after three preemptions", |cluster| preempted(cluster, 3)).systemd().thorough(),
         case("o20_time_limit: a job goes on after its time limit, and a cancelled one does not", time_limit).systemd().thorough(),
+        case("o20_warned: a job of Slurm is saved periodically, and requeues itself at --signal", warned).systemd().thorough(),
     ]
 }
 
@@ -265,5 +266,16 @@ fn time_limit(cluster: &Cluster) -> Result<()> {
         finish(head, &log)?;
         await_job(head, &id, " Restarts=1 .* ExitCode=7:0 ")?;
         await_job(head, &cancelled, "JobState=CANCELLED.* Restarts=0 ")
+    })
+}
+
+fn warned(cluster: &Cluster) -> Result<()> {
+    with_slurm(cluster, |head| {
+        head.run_ok("sed -i 's/pmigctl slurm/& --every 5s/' /shared/work/job")?;
+        let (id, log) = submit(head, "--time 7 --signal=B:TERM@300 -w node2")?;
+        head.wait_until(120, &format!("ls /shared/work/pmig-{id}/000003.*"))?;
+        await_restore(cluster.guest(1), &id, &log)?;
+        finish(head, &log)?;
+        await_job(head, &id, " Restarts=1 .* ExitCode=7:0 ")
     })
 }
