@@ -39,7 +39,7 @@ impl Input {
         for file in &mut input.chain {
             if input.directory.is_some() && encryption::is_plain(file) {
                 // Memory is loaded from it while the job runs. NFS grants a lease only with a delegation.
-                let _ = pmig_sys::file::delay_writers(file.as_fd());
+                let _ = pmig_sys::file::take_read_lease(file.as_fd());
             } else {
                 *file = spool(file, identities).map_err(|error| named(error.into()))?;
             }

@@ -184,8 +184,8 @@ pub fn set_pipe_size(pipe: BorrowedFd<'_>, size: u64) -> io::Result<()> {
     Ok(())
 }
 
-/// Takes a read lease: until the open file is closed, or for `fs.lease-break-time`, whoever opens the file for writing waits.
-pub fn delay_writers(file: BorrowedFd<'_>) -> io::Result<()> {
+/// Takes a read lease (`F_SETLEASE`): `open` for writing blocks until `file` is closed, at most for `fs.lease-break-time`.
+pub fn take_read_lease(file: BorrowedFd<'_>) -> io::Result<()> {
     // A break of the lease sends this signal, which is ignored, only until the owner is cleared.
     let signal = (linux_raw_sys::general::F_SETSIG as i32, libc::SIGURG);
     for (command, argument) in [

@@ -38,7 +38,7 @@ use std::os::unix::fs::FileExt;
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::fs::OpenOptionsExt;
 
-/// Where a JVM maps its counters, which change all the time and matter to nobody once it has ended.
+/// The prefix of a JVM's PerfData file. It changes constantly, and is stale once the JVM has exited.
 const JVM_COUNTERS: &[u8] = b"/tmp/hsperfdata_";
 
 /// What may be done to files that have changed.
@@ -48,7 +48,7 @@ pub struct Policy {
     pub overwrites: bool,
     /// Leave write-only files as they are, and append to them.
     pub keeps_logs: bool,
-    /// Whether the job may have run on after the checkpoint. Otherwise all changes are somebody else's.
+    /// Whether the job may have run on after the checkpoint. Otherwise other processes made all changes.
     pub has_run_on: bool,
     /// Whether it may still run on another host.
     pub is_clone: bool,
