@@ -273,7 +273,15 @@ def faults():
         with_fault(f"source:{fault}", f"checkpoint --stop {job.pid} file")
         job.goes_on()
         assert not Path("file").exists()
-    with_fault("source:release:begin:kill", f"checkpoint --stop {job.pid} file")
+    ask("kill", 0)
+    ask("start", 0, "--fault source:release:begin:kill")
+    refused(f"checkpoint --stop {job.pid} file")
+    ask("await-death", 0)
+    here = Path.cwd()
+    away = here.rename(f"{here}.away")
+    ask("start", 0)
+    assert [one["state"] for one in tool("status")["sessions"]] == ["committed"]
+    away.rename(here)
     await_end(job.pid)
     for fault in ["rebuild:end:kill", "commit:begin:kill", "commit:end:error", "commit:end:kill"]:
         with_fault(f"destination:{fault}", "restore --detach file")

@@ -1,24 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Where a checkpoint is written: to a stream, or to a file that gets its name only when it is whole and synced.
 
-use crate::checkpoint::api::CheckpointRequest;
-use crate::checkpoint::api::Place;
-use crate::checkpoint::api::JOB_FILE;
-use crate::checkpoint::folder::act;
-use crate::checkpoint::folder::Folder;
-use crate::checkpoint::store::ChainStamp;
-use crate::checkpoint::store::Stop;
-use crate::checkpoint::store::Store;
-use crate::process::Process;
-use pmig_checkpoint::baseline::Baseline;
-use pmig_checkpoint::encryption;
-use pmig_checkpoint::reader::Checkpoint;
-use pmig_checkpoint::series;
-use pmig_checkpoint::series::Member;
-use pmig_net::cancel::Cancel;
-use pmig_net::transport::unix::UnixConnection;
-use pmig_proto::Failure;
-use pmig_proto::FailureCode;
 use std::ffi::OsString;
 use std::fs::File;
 use std::io;
@@ -32,7 +14,27 @@ use std::sync::mpsc::Receiver;
 use std::sync::mpsc::RecvTimeoutError;
 use std::thread;
 use std::time::Duration;
+
+use pmig_checkpoint::baseline::Baseline;
+use pmig_checkpoint::encryption;
+use pmig_checkpoint::reader::Checkpoint;
+use pmig_checkpoint::series;
+use pmig_checkpoint::series::Member;
+use pmig_net::cancel::Cancel;
+use pmig_net::transport::unix::UnixConnection;
+use pmig_proto::Failure;
+use pmig_proto::FailureCode;
 use tempfile::TempPath;
+
+use crate::checkpoint::api::CheckpointRequest;
+use crate::checkpoint::api::Place;
+use crate::checkpoint::api::JOB_FILE;
+use crate::checkpoint::folder::act;
+use crate::checkpoint::folder::Folder;
+use crate::checkpoint::store::ChainStamp;
+use crate::checkpoint::store::Stop;
+use crate::checkpoint::store::Store;
+use crate::process::Process;
 
 /// How many checkpoints of a series are kept by default.
 const KEEP: u32 = 3;
@@ -283,6 +285,15 @@ impl<'a> Output<'a> {
             folder
                 .publish(partial, &self.name, replaces)
                 .map_err(unwritable)
+        })
+    }
+
+    /// Returns whether its open directory, which may have been removed or renamed, has no file of its name.
+    pub(super) fn is_absent(&self) -> bool {
+        let name = &self.name;
+        let look = |folder: &Folder| folder.act(|path| path.join(name).symlink_metadata());
+        self.folder().is_none_or(|folder| {
+            look(folder).is_err_and(|error| error.kind() == std::io::ErrorKind::NotFound)
         })
     }
 

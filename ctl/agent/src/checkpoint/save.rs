@@ -4,27 +4,9 @@
 //! With `--stop`, the rename of the file is the commit point. The module is told first, so that the processes stay frozen if the
 //! agent dies, and the next one kills or thaws them by whether the file is there.
 
-use crate::agent::Agent;
-use crate::checkpoint::api::CheckpointReport;
-use crate::checkpoint::api::CheckpointRequest;
-use crate::checkpoint::api::PEER;
-use crate::checkpoint::output::unwritable;
-use crate::checkpoint::output::Output;
-use crate::checkpoint::output::Sink;
-use crate::checkpoint::saved::Summary;
-use crate::host::common::failure;
-use crate::host::common::own_tree;
-use crate::host::common::reports;
-use crate::machine::Rounds;
-use crate::machine::Source;
-use crate::migrate::phases::Observer;
-use crate::migrate::phases::Phases;
-use crate::migrate::source::hold;
-use crate::migrate::source::microseconds;
-use crate::migrate::source::refusal;
-use crate::peer::realtime_ns;
-use crate::process::Process;
-use crate::survey::Survey;
+use std::thread;
+use std::time::Instant;
+
 use pmig_checkpoint::baseline::Baseline;
 use pmig_checkpoint::format::Description;
 use pmig_checkpoint::writer::Writer;
@@ -53,8 +35,28 @@ use pmig_state::host::process_tree;
 use pmig_state::image::process::Image;
 use pmig_state::resources::ties;
 use pmig_sys::procfs::system::available_memory;
-use std::thread;
-use std::time::Instant;
+
+use crate::agent::Agent;
+use crate::checkpoint::api::CheckpointReport;
+use crate::checkpoint::api::CheckpointRequest;
+use crate::checkpoint::api::PEER;
+use crate::checkpoint::output::unwritable;
+use crate::checkpoint::output::Output;
+use crate::checkpoint::output::Sink;
+use crate::checkpoint::saved::Summary;
+use crate::host::common::failure;
+use crate::host::common::own_tree;
+use crate::host::common::reports;
+use crate::machine::Rounds;
+use crate::machine::Source;
+use crate::migrate::phases::Observer;
+use crate::migrate::phases::Phases;
+use crate::migrate::source::hold;
+use crate::migrate::source::microseconds;
+use crate::migrate::source::refusal;
+use crate::peer::realtime_ns;
+use crate::process::Process;
+use crate::survey::Survey;
 
 /// The write-back cache takes a quarter of the available memory, up to this.
 const MAX_CACHE: u64 = 1 << 30;
@@ -331,11 +333,16 @@ impl Save<'_> {
         let mut parked = source.commit().inspect_err(|_| store.end_stop(id))?;
         if let Err(mut failure) = output.publish() {
             // The fsync of the directory can fail after the rename.
-            if let Err(error) = store.withdraw(id) {
-                failure.message += &format!(
-                    "; the job goes on, so do not restore {}, which cannot be removed: {error}",
-                    output.path()
-                );
+            if let Err(error) = store.withdraw(id).or_else(|error| {
+                if output.is_absent() {
+                    Ok(())
+                } else {
+                    Err(error)
+                }
+            }) {
+                failure.message += &format!("; {} may exist ({error}), so the job stays frozen until its directory works again", output.path());
+                // Recovery adopts it.
+                return Err(failure.owned_by(Owner::Unknown));
             }
             store.end_stop(id);
             return parked.thaw().and(Err(failure));

@@ -1,13 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 //! What an agent keeps about checkpoints: records in `checkpoints/` of its state directory, and the baselines of series.
 
-use crate::checkpoint::folder::Folder;
-use crate::commit::doubt::lock;
-use pmig_checkpoint::baseline::Baseline;
-use pmig_proto::MigrationId;
-use pmig_state::authz::user::User;
-use serde::Deserialize;
-use serde::Serialize;
 use std::collections::HashMap;
 use std::ffi::OsString;
 use std::fs::DirBuilder;
@@ -19,6 +12,15 @@ use std::path::Path;
 use std::path::PathBuf;
 use std::sync::Mutex;
 use std::time::SystemTime;
+
+use pmig_checkpoint::baseline::Baseline;
+use pmig_proto::MigrationId;
+use pmig_state::authz::user::User;
+use serde::Deserialize;
+use serde::Serialize;
+
+use crate::checkpoint::folder::Folder;
+use crate::commit::doubt::lock;
 
 /// The inode number, size and mtime of each file of a chain.
 pub(super) type ChainStamp = Vec<(u64, u64, SystemTime)>;
@@ -98,22 +100,36 @@ impl Store {
             .for_each(|folder| folder.remove(&id.to_string()));
     }
 
-    /// Returns where the checkpoint with which frozen processes are to end is, if it has got its name.
-    fn published(&self, id: MigrationId) -> Option<(Folder, OsString)> {
-        let stop: Stop = self.folder("stops").ok()?.read(&id.to_string()).ok()??;
-        let folder = Folder::open(stop.directory.as_ref(), stop.user.as_ref()).ok()?;
-        let found = folder.act(|path| path.join(&stop.name).metadata()).ok()?;
-        (found.ino() == stop.inode).then_some((folder, stop.name))
+    /// Returns where the checkpoint with which frozen processes are to end is, if it has got its name. Fails if that cannot be
+    /// told, as when its directory is gone: it may come back.
+    fn published(&self, id: MigrationId) -> io::Result<Option<(Folder, OsString)>> {
+        let Ok(stops) = self.folder("stops") else {
+            return Ok(None);
+        };
+        let Some(stop): Option<Stop> = stops.read(&id.to_string())? else {
+            return Ok(None);
+        };
+        let named =
+            |error| io::Error::other(format!("{}: {error}", Path::new(&stop.directory).display()));
+        let folder = Folder::open(stop.directory.as_ref(), stop.user.as_ref()).map_err(named)?;
+        match folder.act(|path| path.join(&stop.name).metadata()) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            found => Ok((found.map_err(named)?.ino() == stop.inode).then_some((folder, stop.name))),
+        }
     }
 
-    /// Returns whether an earlier agent has published that checkpoint.
-    pub(crate) fn has_stopped(&self, id: MigrationId) -> bool {
-        self.published(id).is_some()
+    /// Returns whether that checkpoint is published, and makes its name durable.
+    pub(crate) fn has_stopped(&self, id: MigrationId) -> io::Result<bool> {
+        self.published(id)?.map_or(Ok(false), |(folder, _)| {
+            folder
+                .act(|path| File::open(path)?.sync_all())
+                .map(|()| true)
+        })
     }
 
     /// Removes it, because the processes go on and a restore elsewhere would double them.
     pub(super) fn withdraw(&self, id: MigrationId) -> io::Result<()> {
-        self.published(id).map_or(Ok(()), |(folder, name)| {
+        self.published(id)?.map_or(Ok(()), |(folder, name)| {
             folder.act(|path| std::fs::remove_file(path.join(name)))
         })
     }

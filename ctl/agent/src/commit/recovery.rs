@@ -4,7 +4,7 @@
 //! | session in the module | journal | action |
 //! |---|---|---|
 //! | source, committed | committed | queries the destination |
-//! | source, committed | nothing | thaws: the previous agent died before it decided. Kills if a checkpoint with `--stop` is published |
+//! | source, committed | nothing | thaws: the previous agent died before it decided. Kills if a checkpoint with `--stop` is published, and waits if that cannot be told |
 //! | none | source committed | queries the destination, so that it learns the decision |
 //! | destination, committed | ready | queries the source |
 //! | destination, committed | running | thaws, or else kills and journals that: the previous agent died between the journal write and the thaw |
@@ -12,10 +12,8 @@
 //! | destination, supplied | running | resumes post-copy |
 //! | none | destination ready | journals that the process never ran here |
 
-use crate::agent::Agent;
-use crate::commit::doubt::Doubt;
-use crate::journal::Entry;
-use crate::machine::Parked;
+use std::collections::HashSet;
+
 use pmig_core::commit;
 use pmig_core::commit::Deed;
 use pmig_core::commit::State;
@@ -24,7 +22,11 @@ use pmig_proto::MigrationId;
 use pmig_proto::Role;
 use pmig_sys::kernel::SessionInfo;
 use pmig_wire::netlink::SessionState;
-use std::collections::HashSet;
+
+use crate::agent::Agent;
+use crate::commit::doubt::Doubt;
+use crate::journal::Entry;
+use crate::machine::Parked;
 
 /// Recovers the migrations that the previous agent left unfinished.
 pub(crate) fn recover(agent: &Agent) -> Result<(), Failure> {
@@ -93,7 +95,11 @@ fn recover_session(
             }
         }
         _ if role == Role::Source => {
-            match agent.checkpoints.has_stopped(migration) {
+            match agent
+                .checkpoints
+                .has_stopped(migration)
+                .map_err(pmig_proto::system_error("its checkpoint"))?
+            {
                 true => parked.kill()?,
                 false => drop(parked.thaw()?),
             }
