@@ -45,8 +45,12 @@ fn cancelled(cluster: &Cluster) -> Result<()> {
         let event: Value = serde_json::from_str(&events.wait_for_line(phase, PATIENCE)?)?;
         let name = event["phase"]["migration"].as_str().context("no name")?;
         if (host, end) == (0, 0) {
-            let mut top = node1.spawn(&format!("exec script -qfc '{TOOL} top' /dev/null"))?;
-            top.wait_for_line(&format!("active   {name}"), PATIENCE)?;
+            node1.run_ok(&format!("tmux new -d -x 120 -y 30 {TOOL} top"))?;
+            node1.wait_until(
+                60,
+                &format!("tmux capture-pane -p | grep 'active .*transfer.*{name}'"),
+            )?;
+            node1.run_ok("tmux send q")?;
         }
         let told = agents.pmigctl(host, &format!("cancel {}", &name[..6]))?;
         let moved = moving.wait(PATIENCE)?;

@@ -1,19 +1,13 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The state that the threads of one agent share.
 
-use crate::checkpoint::store::Store;
-use crate::faults::Faults;
-use crate::machine::Machine;
-use crate::options::Options;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::AtomicU16;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering;
+use std::sync::Arc;
+use std::time::Duration;
 
-use crate::api::Event;
-use crate::commit::doubt::Doubts;
-use crate::events::Events;
-use crate::history::HistoryRecord;
-use crate::journal::Journal;
-use crate::migrate::postcopy::PostcopyTable;
-use crate::policy::Arrivals;
-use crate::registry::Registry;
 use pmig_net::transport::address::DEFAULT_PORT;
 use pmig_net::transport::Transport;
 use pmig_proto::Failure;
@@ -22,12 +16,21 @@ use pmig_proto::SessionReport;
 use pmig_proto::StatusReport;
 use pmig_sys::procfs::system::available_memory;
 use pmig_wire::netlink::SessionState;
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::AtomicU16;
-use std::sync::atomic::AtomicUsize;
-use std::sync::atomic::Ordering;
-use std::sync::Arc;
-use std::time::Duration;
+
+use crate::api::Event;
+use crate::checkpoint::store::Store;
+use crate::cluster::state::Cluster;
+use crate::commit::doubt::Doubts;
+use crate::events::Events;
+use crate::faults::Faults;
+use crate::history::HistoryEntry;
+use crate::history::HistoryRecord;
+use crate::journal::Journal;
+use crate::machine::Machine;
+use crate::migrate::postcopy::PostcopyTable;
+use crate::options::Options;
+use crate::policy::Arrivals;
+use crate::registry::Registry;
 
 /// The agent of one host.
 #[derive(Debug)]
@@ -43,6 +46,7 @@ pub struct Agent {
     pub(crate) arrivals: Arrivals,
     pub(crate) events: Events,
     pub(crate) checkpoints: Store,
+    pub(crate) cluster: Cluster,
     /// The number of active migrations of unprivileged users.
     pub(crate) users: AtomicUsize,
     pub(crate) port: AtomicU16,
@@ -61,6 +65,7 @@ impl Agent {
         let registry = Registry::new(options.max_migrations);
         Arc::new(Self {
             checkpoints: Store::new(machine.state_directory()),
+            cluster: Cluster::new(machine.state_directory()),
             machine,
             transport,
             journal,
@@ -78,7 +83,15 @@ impl Agent {
     }
 
     pub(crate) fn remember(&self, history_record: HistoryRecord) {
-        self.options.history.add(&history_record);
+        self.remember_with(history_record, None);
+    }
+
+    /// `reason` is why the agent has chosen the destination.
+    pub(crate) fn remember_with(&self, history_record: HistoryRecord, reason: Option<String>) {
+        self.options.history.add_entry(HistoryEntry {
+            record: history_record.clone(),
+            reason,
+        });
         self.events.tell(&Event::End(history_record));
     }
 

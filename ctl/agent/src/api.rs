@@ -1,12 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Requests and replies between `pmigctl` and the agent of its host.
 
-use crate::checkpoint::api::CheckpointReport;
-use crate::checkpoint::api::CheckpointRequest;
-use crate::checkpoint::api::RestoreReport;
-use crate::checkpoint::api::RestoreRequest;
-use crate::checkpoint::api::ScheduleReport;
-use crate::history::HistoryRecord;
+use std::path::PathBuf;
+
 use pmig_proto::ActiveMigration;
 use pmig_proto::Body;
 use pmig_proto::Decision;
@@ -24,7 +20,15 @@ use pmig_state::resources::ties::checkpoint::CallerSetup;
 use pmig_wire::message::MessageKind;
 use serde::Deserialize;
 use serde::Serialize;
-use std::path::PathBuf;
+
+use crate::checkpoint::api::CheckpointReport;
+use crate::checkpoint::api::CheckpointRequest;
+use crate::checkpoint::api::RestoreReport;
+use crate::checkpoint::api::RestoreRequest;
+use crate::checkpoint::api::ScheduleReport;
+use crate::cluster::api::Placement;
+use crate::cluster::api::Query;
+use crate::history::HistoryRecord;
 
 /// A request to the local agent. Each connection carries one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -64,6 +68,10 @@ pub enum Request {
         /// First end those of this process.
         remove: Option<u32>,
     },
+    /// [`Request::MigrateWith`] to the best host. A `host` that is not empty is the name of a node.
+    Place(MigrateRequest, MigrateOptions, Placement),
+    /// Ask about the cluster. The reply has a type of its own.
+    Cluster(Query),
 }
 
 impl Body for Request {
@@ -98,6 +106,25 @@ pub struct MigrateRequest {
     pub user: Option<User>,
 }
 
+impl MigrateRequest {
+    /// Returns a request with the default settings, and no destination yet.
+    pub fn of(target: Target) -> Self {
+        Self {
+            target,
+            host: String::new(),
+            port: pmig_net::transport::address::DEFAULT_PORT,
+            dry_run: false,
+            luggage: MigrateExtras::default(),
+            strategy: StrategyName::Auto,
+            store: None,
+            streams: None,
+            timeout_ms: None,
+            max_downtime_ms: None,
+            user: None,
+        }
+    }
+}
+
 /// The result of a request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reply {
@@ -125,6 +152,8 @@ pub enum Reply {
     Restored(RestoreReport, Option<CallerSetup>),
     /// The periodic checkpoints.
     Schedules(Vec<ScheduleReport>),
+    /// This host is the best for a new process.
+    Stayed,
 }
 
 impl Body for Reply {

@@ -1,15 +1,14 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The client of the local agent's request socket.
 
-use crate::api::Event;
-use crate::api::MigrateRequest;
-use crate::api::Reply;
-use crate::api::Request;
-use crate::checkpoint::api::CheckpointReport;
-use crate::checkpoint::api::CheckpointRequest;
-use crate::checkpoint::api::RestoreReport;
-use crate::checkpoint::api::RestoreRequest;
-use crate::checkpoint::api::ScheduleReport;
+use std::io;
+use std::os::fd::AsFd;
+use std::os::fd::BorrowedFd;
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
+use std::path::Path;
+
+use pmig_cluster::offer::Node;
 use pmig_proto::write_body;
 use pmig_proto::Decision;
 use pmig_proto::Failure;
@@ -22,16 +21,29 @@ use pmig_proto::MigrationReport;
 use pmig_proto::Owner;
 use pmig_proto::Progress;
 use pmig_proto::StatusReport;
+use pmig_proto::Target;
 use pmig_proto::TieReport;
 use pmig_state::resources::ties::checkpoint::CallerSetup;
 use pmig_sys::net::rights;
 use pmig_wire::message::MessageKind;
-use std::io;
-use std::os::fd::AsFd;
-use std::os::fd::BorrowedFd;
-use std::os::fd::OwnedFd;
-use std::os::unix::net::UnixStream;
-use std::path::Path;
+use serde::de::DeserializeOwned;
+use serde::Serialize;
+
+use crate::api::Event;
+use crate::api::MigrateRequest;
+use crate::api::Reply;
+use crate::api::Request;
+use crate::checkpoint::api::CheckpointReport;
+use crate::checkpoint::api::CheckpointRequest;
+use crate::checkpoint::api::RestoreReport;
+use crate::checkpoint::api::RestoreRequest;
+use crate::checkpoint::api::ScheduleReport;
+use crate::cluster::api::Answer;
+use crate::cluster::api::Placement;
+use crate::cluster::api::Plan;
+use crate::cluster::api::Processes;
+use crate::cluster::api::Query;
+use crate::cluster::api::Quote;
 
 /// A connection to the local agent, for one request.
 #[derive(Debug)]
@@ -84,6 +96,73 @@ impl Client {
             Reply::Migrated(report) => Ok(report),
             other => Err(unexpected(other)),
         }
+    }
+
+    /// Migrates a process to the best other host that has these labels.
+    pub fn migrate_to_best(
+        self,
+        request: &MigrateRequest,
+        options: &MigrateOptions,
+        labels: &[String],
+        progress: impl FnMut(Progress),
+    ) -> Result<MigrationReport, Failure> {
+        let placement = Placement {
+            labels: labels.to_vec(),
+            is_new: false,
+        };
+        let request = MigrateRequest {
+            host: String::new(),
+            ..request.clone()
+        };
+        self.place(&request, options, placement, progress)?
+            .ok_or_else(|| unexpected(Reply::Stayed))
+    }
+
+    /// Lets the agent choose the host. Returns `None` if that is this one.
+    pub fn place(
+        mut self,
+        request: &MigrateRequest,
+        options: &MigrateOptions,
+        placement: Placement,
+        progress: impl FnMut(Progress),
+    ) -> Result<Option<MigrationReport>, Failure> {
+        match self.follow(
+            &Request::Place(request.clone(), options.clone(), placement),
+            &[],
+            progress,
+        )? {
+            Reply::Migrated(report) => Ok(Some(report)),
+            Reply::Stayed => Ok(None),
+            other => Err(unexpected(other)),
+        }
+    }
+
+    /// Returns the members of the cluster, by name.
+    pub fn nodes(self) -> Result<Vec<Node>, Failure> {
+        self.query(Query::Nodes)
+    }
+
+    /// Returns the other hosts, the best for `target` first.
+    pub fn ranking(self, target: &Target, labels: &[String]) -> Result<Vec<Quote>, Failure> {
+        self.query(Query::Ranking(target.clone(), labels.to_vec()))
+    }
+
+    /// Returns the moved processes of the cluster.
+    pub fn processes(self) -> Result<Processes, Failure> {
+        self.query(Query::Processes)
+    }
+
+    /// Returns the balancer's next steps.
+    pub fn plan(self) -> Result<Plan, Failure> {
+        self.query(Query::Plan)
+    }
+
+    fn query<T: Serialize + DeserializeOwned>(mut self, query: Query) -> Result<T, Failure> {
+        write_body(&mut self.stream, &Request::Cluster(query)).map_err(gone)?;
+        Frame::read(&mut self.stream)
+            .map_err(gone)?
+            .parse::<Answer<T>>()?
+            .0
     }
 
     /// Takes a checkpoint to `place`.

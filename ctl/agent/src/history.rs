@@ -3,16 +3,6 @@
 //! not depend on it. Each line has its own schema, so versions can append to one file; unreadable lines are reported,
 //! skipped and left in the file.
 
-use pmig_proto::Failure;
-use pmig_proto::FailureCode;
-use pmig_proto::MigrationId;
-use pmig_proto::MigrationReport;
-use pmig_proto::Role;
-use pmig_proto::Schema;
-use pmig_proto::SchemaError;
-use pmig_state::memory::strategy::PRECOPY_THRESHOLD;
-use serde::Deserialize;
-use serde::Serialize;
 use std::fmt::Write as _;
 use std::fs;
 use std::fs::OpenOptions;
@@ -24,6 +14,18 @@ use std::path::Path;
 use std::path::PathBuf;
 use std::sync::Mutex;
 use std::sync::PoisonError;
+use std::time::Duration;
+
+use pmig_proto::Failure;
+use pmig_proto::FailureCode;
+use pmig_proto::MigrationId;
+use pmig_proto::MigrationReport;
+use pmig_proto::Role;
+use pmig_proto::Schema;
+use pmig_proto::SchemaError;
+use pmig_state::memory::strategy::PRECOPY_THRESHOLD;
+use serde::Deserialize;
+use serde::Serialize;
 use time::OffsetDateTime;
 
 /// File name in the state directory. The rotated file has the extension `old`.
@@ -86,6 +88,30 @@ impl HistoryRecord {
     }
 }
 
+/// A record with what its released encoding has no room for.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct HistoryEntry {
+    /// The migration.
+    #[serde(flatten)]
+    pub record: HistoryRecord,
+    /// Why the agent has chosen it, or its destination.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
+}
+
+/// How long this host's migrations take.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct MigrationTimes {
+    fixed: Duration,
+    bytes_per_second: f64,
+}
+
+impl MigrationTimes {
+    pub(crate) fn of(&self, bytes: u64) -> Duration {
+        self.fixed + Duration::from_secs_f64(bytes as f64 / self.bytes_per_second.max(1e3))
+    }
+}
+
 /// The exported counters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -118,7 +144,7 @@ impl Totals {
 #[derive(Debug, Serialize, Deserialize)]
 struct Line {
     #[serde(flatten)]
-    history_record: HistoryRecord,
+    entry: HistoryEntry,
     /// Set in the first line of a file: the totals of all earlier files, so that counters do not decrease when those
     /// are dropped.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -170,12 +196,19 @@ impl History {
 
     /// Appends a record. Errors are only logged.
     pub fn add(&self, history_record: &HistoryRecord) {
-        if let Err(error) = self.write(history_record) {
+        self.add_entry(HistoryEntry {
+            record: history_record.clone(),
+            reason: None,
+        });
+    }
+
+    pub(crate) fn add_entry(&self, entry: HistoryEntry) {
+        if let Err(error) = self.write(entry) {
             tracing::warn!(%error, "cannot append a migration to the history");
         }
     }
 
-    fn write(&self, history_record: &HistoryRecord) -> io::Result<()> {
+    fn write(&self, entry: HistoryEntry) -> io::Result<()> {
         let Some(path) = &self.0 else { return Ok(()) };
         let _writing = WRITING.lock().unwrap_or_else(PoisonError::into_inner);
         let mut earlier = None;
@@ -184,11 +217,7 @@ impl History {
             fs::rename(path, old)?;
             earlier = Some(totals);
         }
-        let history_record = history_record.clone();
-        let mut line = serde_json::to_vec(&SCHEMA.tag(&Line {
-            history_record,
-            earlier,
-        }))?;
+        let mut line = serde_json::to_vec(&SCHEMA.tag(&Line { entry, earlier }))?;
         line.push(b'\n');
         let mut options = OpenOptions::new();
         let options = options.append(true).create(true).mode(0o600);
@@ -198,24 +227,42 @@ impl History {
     /// Returns the best outgoing transfer rate so far in bytes per second, or `None` if no migration was large enough
     /// to tell.
     pub fn rate(&self) -> Option<f64> {
-        // An estimate does not report unreadable lines: a drain asks for one per process.
+        rate_of(&self.departures())
+    }
+
+    /// An estimate does not report unreadable lines: a drain asks for one per process.
+    fn departures(&self) -> Vec<HistoryRecord> {
         let all = self
             .lines()
-            .ok()?
+            .unwrap_or_default()
             .into_iter()
             .flatten()
-            .map(|line| line.history_record);
-        let telling = all.filter(|one| one.bytes >= PRECOPY_THRESHOLD && one.total_us > 0);
-        telling
-            .map(|one| one.bytes as f64 * 1e6 / one.total_us as f64)
-            .reduce(f64::max)
+            .map(|line| line.entry.record);
+        all.filter(|one| one.total_us > 0).collect()
+    }
+
+    /// Estimates migration times: the shortest of the last small migrations, or half a second, plus the transfer at
+    /// [`Self::rate`], or at 1 Gbit/s.
+    pub(crate) fn times(&self) -> MigrationTimes {
+        let all = self.departures();
+        let small = all.iter().rev().filter(|one| one.bytes < PRECOPY_THRESHOLD);
+        let shortest = small.map(|one| one.total_us).take(32).min();
+        MigrationTimes {
+            fixed: Duration::from_micros(shortest.unwrap_or(500_000)),
+            bytes_per_second: rate_of(&all).unwrap_or(125e6),
+        }
+    }
+
+    /// [`Self::read`] with the reasons.
+    pub fn entries(&self) -> io::Result<Vec<HistoryEntry>> {
+        Ok(self.readable_lines()?.map(|line| line.entry).collect())
     }
 
     /// Returns all retained records, oldest first. Logs a warning for each line that cannot be read.
     pub fn read(&self) -> io::Result<Vec<HistoryRecord>> {
         Ok(self
             .readable_lines()?
-            .map(|line| line.history_record)
+            .map(|line| line.entry.record)
             .collect())
     }
 
@@ -225,7 +272,7 @@ impl History {
     }
 
     fn totals(&self) -> io::Result<Totals> {
-        let add = |sum, line: Line| line.earlier.unwrap_or(sum).plus(&line.history_record);
+        let add = |sum, line: Line| line.earlier.unwrap_or(sum).plus(&line.entry.record);
         Ok(self.readable_lines()?.fold(Totals::default(), add))
     }
 
@@ -250,6 +297,15 @@ impl History {
             }
         }
     }
+}
+
+fn rate_of(departures: &[HistoryRecord]) -> Option<f64> {
+    let telling = departures
+        .iter()
+        .filter(|one| one.bytes >= PRECOPY_THRESHOLD);
+    telling
+        .map(|one| one.bytes as f64 * 1e6 / one.total_us as f64)
+        .reduce(f64::max)
 }
 
 /// Returns the counters for `all` in Prometheus text format.

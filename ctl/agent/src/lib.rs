@@ -9,6 +9,7 @@ pub mod agent;
 pub mod api;
 pub mod checkpoint;
 pub mod client;
+pub mod cluster;
 pub mod commit;
 pub mod config;
 pub mod drain;

@@ -1,10 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Outgoing connections and requests to another host's agent.
 
-use crate::agent::Agent;
-use crate::api::Reply;
-use crate::client::unexpected;
-use crate::survey::Survey;
+use std::time::Duration;
+use std::time::Instant;
+use std::time::SystemTime;
+use std::time::UNIX_EPOCH;
+
 use pmig_core::commit::Answer;
 use pmig_net::cancel::Cancel;
 use pmig_net::link::Link;
@@ -33,10 +34,11 @@ use pmig_proto::TimeRequest;
 use pmig_proto::Wanted;
 use pmig_proto::Welcome;
 use pmig_state::compat::facts::HostFacts;
-use std::time::Duration;
-use std::time::Instant;
-use std::time::SystemTime;
-use std::time::UNIX_EPOCH;
+
+use crate::agent::Agent;
+use crate::api::Reply;
+use crate::client::unexpected;
+use crate::survey::Survey;
 
 /// The connect timeout.
 pub(crate) const CONNECT_LIMIT: Duration = Duration::from_secs(5);
@@ -68,6 +70,7 @@ pub(crate) fn greet(
         | Purpose::Memory(_)
         | Purpose::Status
         | Purpose::Doubts
+        | Purpose::Processes
         | Purpose::Tie(..)
         | Purpose::Query(_) => silence,
     };
@@ -170,7 +173,7 @@ pub(crate) fn receive_wanted(agent: &Agent, link: &Link) -> Result<Vec<u8>, Fail
 }
 
 /// Connects to an agent for a purpose that needs no local agent.
-fn call(
+pub(crate) fn call(
     transport: &dyn Transport,
     address: &PeerAddress,
     purpose: Purpose,

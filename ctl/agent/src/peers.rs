@@ -1,14 +1,13 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Incoming connections from other agents: authenticates the caller and dispatches by purpose.
 
-use crate::agent::Agent;
-use crate::api::Reply;
-use crate::commit::resolution;
-use crate::journal::Entry;
-use crate::migrate::destination;
-use crate::policy;
-use crate::registry::Channel;
-use crate::ties;
+use std::io;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering;
+use std::sync::Arc;
+use std::thread;
+use std::time::Duration;
+
 use pmig_core::commit::Answer;
 use pmig_core::commit::State;
 use pmig_net::cancel::Cancel;
@@ -31,12 +30,18 @@ use pmig_proto::Role;
 use pmig_proto::Side;
 use pmig_proto::StatusReport;
 use pmig_proto::Welcome;
-use std::io;
-use std::sync::atomic::AtomicUsize;
-use std::sync::atomic::Ordering;
-use std::sync::Arc;
-use std::thread;
-use std::time::Duration;
+
+use crate::agent::Agent;
+use crate::api::Reply;
+use crate::cluster;
+use crate::cluster::processes;
+use crate::cluster::residents::JobInfo;
+use crate::commit::resolution;
+use crate::journal::Entry;
+use crate::migrate::destination;
+use crate::policy;
+use crate::registry::Channel;
+use crate::ties;
 
 /// How often the listening thread checks whether the agent has stopped.
 const ACCEPT_LIMIT: Duration = Duration::from_millis(200);
@@ -170,6 +175,19 @@ pub(crate) fn answer(
             resolution::ask_caller(agent, hello.journal, connection.as_mut());
             Ok(())
         }
+        Purpose::Processes => {
+            welcome(agent, connection.as_mut(), false)?;
+            let policy = agent
+                .options
+                .config
+                .read()
+                .map(|config| config.peer(&connection.identity()));
+            let all = policy.and_then(|own| {
+                policy::ensure_permitted(&own)
+                    .map(|()| processes::of_host(agent, own.users.as_deref()))
+            });
+            Ok(write_body(connection.as_mut(), &cluster::api::Answer(all))?)
+        }
         Purpose::Tie(migration, epoch) => {
             welcome(agent, connection.as_mut(), false)?;
             ties::calls::answer(agent, connection, migration, epoch)
@@ -244,6 +262,15 @@ fn receive_migration(
         let (name, peer) = (connection.identity(), connection.peer());
         let policy = agent.options.config.read()?.peer(&name);
         let permit = agent.arrivals.permit(&name, policy)?;
+        let mut info = JobInfo::among(&hello.facts).unwrap_or(JobInfo {
+            home: name,
+            is_pinned: true,
+            ..JobInfo::default()
+        });
+        // A restricted peer cannot have this agent pass its processes on.
+        info.is_balanced &= permit.policy.users.is_none();
+        agent.cluster.residents.expect(migration, info);
+        agent.cluster.met(&peer, hello.port);
         let active = agent
             .registry
             .begin(migration, Role::Destination, 0, peer, cancel.clone())?;

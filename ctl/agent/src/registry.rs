@@ -1,16 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The registry of this agent's active migrations.
 
-use pmig_net::cancel::Cancel;
-use pmig_net::transport::Connection;
-use pmig_proto::ActiveMigration;
-use pmig_proto::Failure;
-use pmig_proto::FailureCode;
-use pmig_proto::MigrationId;
-use pmig_proto::Progress;
-use pmig_proto::Role;
-use pmig_state::memory::postcopy::receiver::POSTCOPY_CONNECTIONS;
-use pmig_state::memory::strategy::MAX_STREAMS;
 use std::collections::HashMap;
 use std::sync::mpsc::sync_channel;
 use std::sync::mpsc::Receiver;
@@ -21,6 +11,17 @@ use std::sync::MutexGuard;
 use std::sync::PoisonError;
 use std::time::Duration;
 use std::time::Instant;
+
+use pmig_net::cancel::Cancel;
+use pmig_net::transport::Connection;
+use pmig_proto::ActiveMigration;
+use pmig_proto::Failure;
+use pmig_proto::FailureCode;
+use pmig_proto::MigrationId;
+use pmig_proto::Progress;
+use pmig_proto::Role;
+use pmig_state::memory::postcopy::receiver::POSTCOPY_CONNECTIONS;
+use pmig_state::memory::strategy::MAX_STREAMS;
 
 type Key = (MigrationId, Role);
 
@@ -323,7 +324,7 @@ impl Registry {
 }
 
 impl ActiveGuard<'_> {
-    /// Lets [`Registry::wait_for_rollback`] cancel it, so that a periodic checkpoint never makes a drain fail.
+    /// Lets [`Registry::wait_for_rollback`] cancel it, so that a periodic checkpoint or the balancer never makes a drain fail.
     pub(crate) fn give_way(&self) {
         if let Some(active) = self.registry.inner().active.get_mut(&self.key) {
             active.gives_way = true;

@@ -2,32 +2,6 @@
 //! Serves requests from `pmigctl` on a Unix socket. `SO_PEERCRED` identifies the caller: root may do everything, other
 //! users may only migrate, checkpoint and restore their own processes, and attach to their terminals.
 
-use crate::agent::Agent;
-use crate::api::Event;
-use crate::api::MigrateRequest;
-use crate::api::Reply;
-use crate::api::Request;
-use crate::checkpoint;
-use crate::checkpoint::schedules;
-use crate::peers;
-use crate::ties;
-use crate::ties::requests::Attachment;
-use crate::users;
-use crate::users::denied;
-use crate::watch::watched;
-use nix::sys::socket::getsockopt;
-use nix::sys::socket::sockopt::PeerCredentials;
-use nix::unistd::geteuid;
-use pmig_net::transport::tcp::wait_readable;
-use pmig_net::transport::unix::UnixConnection;
-use pmig_net::transport::Caller;
-use pmig_proto::read_body;
-use pmig_proto::write_body;
-use pmig_proto::Failure;
-use pmig_proto::FailureCode;
-use pmig_proto::MigrateOptions;
-use pmig_relay::mailbox;
-use pmig_sys::net::rights;
 use std::fs;
 use std::fs::Permissions;
 use std::io;
@@ -44,6 +18,35 @@ use std::sync::mpsc::RecvTimeoutError;
 use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
+
+use nix::sys::socket::getsockopt;
+use nix::sys::socket::sockopt::PeerCredentials;
+use nix::unistd::geteuid;
+use pmig_net::transport::tcp::wait_readable;
+use pmig_net::transport::unix::UnixConnection;
+use pmig_net::transport::Caller;
+use pmig_proto::read_body;
+use pmig_proto::write_body;
+use pmig_proto::Failure;
+use pmig_proto::FailureCode;
+use pmig_proto::MigrateOptions;
+use pmig_relay::mailbox;
+use pmig_sys::net::rights;
+
+use crate::agent::Agent;
+use crate::api::Event;
+use crate::api::MigrateRequest;
+use crate::api::Reply;
+use crate::api::Request;
+use crate::checkpoint;
+use crate::checkpoint::schedules;
+use crate::cluster;
+use crate::peers;
+use crate::ties;
+use crate::ties::requests::Attachment;
+use crate::users;
+use crate::users::denied;
+use crate::watch::watched;
 
 const ACCEPT_LIMIT: Duration = Duration::from_millis(200);
 const REQUEST_LIMIT: Duration = Duration::from_secs(5);
@@ -141,6 +144,8 @@ fn answer(agent: &Arc<Agent>, uid: Option<u32>, mut stream: UnixStream) -> Resul
         (Request::MigrateWith(request, options), uid) => {
             migrate_for(agent, uid, request, &options, &stream)
         }
+        (Request::Place(request, options, placement), uid) => cluster::requests::place(agent, uid, (request, options), &placement, &stream),
+        (Request::Cluster(query), uid) => return cluster::requests::query(agent, uid, &query, &mut stream),
         (Request::Attach(pid), uid) => match ties::requests::attach(pid, uid) {
             Ok(attachment) => return lend(agent, attachment, &mut stream),
             Err(failure) => Err(failure),
@@ -155,7 +160,7 @@ fn answer(agent: &Arc<Agent>, uid: Option<u32>, mut stream: UnixStream) -> Resul
             removed.map(|()| Reply::Schedules(schedules::list(agent, uid)))
         }
         (_, Some(_)) => Err(denied(
-            "only root may make requests other than migrate, checkpoint, restore, schedules and attach",
+            "only root may make requests other than migrate, run, nodes, ps, checkpoint, restore, schedules and attach",
         )),
         (Request::Ties, None) => Ok(Reply::Ties(ties::requests::list(agent))),
         (Request::Sever(pid), None) => ties::requests::sever(agent, pid).map(|()| Reply::Severed),
@@ -228,16 +233,8 @@ fn migrate_for(
         return migrate(agent, &request, options, stream);
     };
     let (user, _slot) = users::for_migration(agent, uid, &request)?;
-    let request = MigrateRequest {
-        user: Some(user),
-        ..request
-    };
-    if !options.copy_dirs.is_empty() {
-        return Err(denied("only root may copy directories"));
-    }
-    let mut options = options.clone();
-    options.without_directories = true;
-    options.without_homefs = true;
+    let (mut request, mut options) = (request, options.clone());
+    users::confine(&user, &mut request, &mut options)?;
     migrate(agent, &request, &options, stream)
 }
 

@@ -1,31 +1,39 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The agent's entry points: it recovers, serves peers and `pmigctl`, and runs migrations.
 
-use crate::agent::Agent;
-use crate::api::MigrateRequest;
-use crate::checkpoint::schedules;
-use crate::commit::recovery;
-use crate::commit::resolution;
-use crate::history::HistoryRecord;
-use crate::migrate::phases::Observer;
-use crate::migrate::source;
-use crate::peers;
-use crate::requests;
-use crate::requests::LocalSocket;
-use crate::ties;
-use pmig_net::cancel::Cancel;
-use pmig_net::transport::Listener;
-use pmig_proto::Decision;
-use pmig_proto::Failure;
-use pmig_proto::MigrateOptions;
-use pmig_proto::MigrationId;
-use pmig_proto::MigrationReport;
-use pmig_proto::Progress;
 use std::io;
 use std::sync::atomic::Ordering;
 use std::sync::Arc;
 use std::sync::Mutex;
 use std::sync::PoisonError;
+
+use pmig_cluster::offer::Node;
+use pmig_net::cancel::Cancel;
+use pmig_net::transport::address::PeerAddress;
+use pmig_net::transport::Listener;
+use pmig_proto::Decision;
+use pmig_proto::Failure;
+use pmig_proto::HomeMode;
+use pmig_proto::MigrateOptions;
+use pmig_proto::MigrationId;
+use pmig_proto::MigrationReport;
+use pmig_proto::Progress;
+
+use crate::agent::Agent;
+use crate::api::MigrateRequest;
+use crate::checkpoint::schedules;
+use crate::cluster::residents::JobInfo;
+use crate::commit::recovery;
+use crate::commit::resolution;
+use crate::history::HistoryRecord;
+use crate::host::common::first_pid;
+use crate::migrate::phases::Observer;
+use crate::migrate::source;
+use crate::migrate::source::Order;
+use crate::peers;
+use crate::requests;
+use crate::requests::LocalSocket;
+use crate::ties;
 
 impl Agent {
     /// Recovers the migrations that the previous agent left unfinished. Must precede [`Agent::serve`].
@@ -83,21 +91,81 @@ impl Agent {
         cancel: &Cancel,
         observer: Observer<'_>,
     ) -> Result<MigrationReport, Failure> {
+        let pid = first_pid(&request.target).unwrap_or(0);
+        let info = JobInfo {
+            is_pinned: matches!(options.home, HomeMode::Auto | HomeMode::Never),
+            ..self.cluster.residents.info(pid, self.cluster.name())
+        };
+        self.migrate_and_record(
+            (request, options, &info),
+            &request.host,
+            None,
+            cancel,
+            observer,
+        )
+    }
+
+    /// Migrates to a node that this agent has chosen for a `reason`.
+    pub(crate) fn migrate_to(
+        &self,
+        node: &Node,
+        (request, options, info): Order<'_>,
+        reason: &str,
+        cancel: &Cancel,
+        observer: Observer<'_>,
+    ) -> Result<MigrationReport, Failure> {
+        let PeerAddress { host, port } = node.address.into();
+        let request = MigrateRequest {
+            host,
+            port,
+            ..request.clone()
+        };
+        let report = self.migrate_and_record(
+            (&request, options, info),
+            &node.name,
+            Some(reason),
+            cancel,
+            observer,
+        )?;
+        Ok(MigrationReport {
+            destination: format!("{}:{port}", node.name),
+            ..report
+        })
+    }
+
+    fn migrate_and_record(
+        &self,
+        order @ (request, ..): Order<'_>,
+        peer: &str,
+        reason: Option<&str>,
+        cancel: &Cancel,
+        observer: Observer<'_>,
+    ) -> Result<MigrationReport, Failure> {
         let last = Mutex::new(None);
         let name = || last.lock().unwrap_or_else(PoisonError::into_inner);
-        let result = source::migrate(self, (request, options), cancel, &|progress| {
+        let result = source::migrate(self, order, cancel, &|progress| {
             if let Progress::Started(migration) = progress {
                 *name() = Some(migration);
             }
             observer(progress);
         });
         if !request.dry_run {
-            let history_record = HistoryRecord::of(request.target.pid(), &request.host, &result);
+            let history_record = HistoryRecord::of(request.target.pid(), peer, &result);
             let migration = *name();
-            self.remember(HistoryRecord {
-                migration,
-                ..history_record
-            });
+            let refusal = result
+                .as_ref()
+                .err()
+                .and_then(|failure| failure.obstacles.iter().find(|one| one.refuses()));
+            let refusal = refusal
+                .map(|one| format!("; refused: {} [{}]", one.message, one.code))
+                .unwrap_or_default();
+            self.remember_with(
+                HistoryRecord {
+                    migration,
+                    ..history_record
+                },
+                reason.map(|reason| format!("{reason}{refusal}")),
+            );
         }
         result
     }

@@ -2,23 +2,27 @@
 //! Authorizes the requests of unprivileged users. Other users' processes are not even surveyed, and root's privileges are used
 //! only as far as the user's own processes require.
 
-use crate::agent::Agent;
-use crate::api::MigrateRequest;
-use crate::checkpoint::api::CheckpointRequest;
-use crate::checkpoint::api::PEER;
+use std::fs;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering;
+
 use pmig_net::transport::address::PeerAddress;
 use pmig_proto::system_error;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
+use pmig_proto::MigrateOptions;
 use pmig_proto::Target;
 use pmig_state::authz::user::User;
 use pmig_state::host::process_tree;
 use pmig_state::host::targets;
 use pmig_sys::command;
 use pmig_sys::procfs;
-use std::fs;
-use std::sync::atomic::AtomicUsize;
-use std::sync::atomic::Ordering;
+
+use crate::agent::Agent;
+use crate::api::MigrateRequest;
+use crate::checkpoint::api::CheckpointRequest;
+use crate::checkpoint::api::PEER;
+use crate::config::Config;
 
 /// A user whose request may run.
 type Admitted<'a> = (User, UserSlot<'a>);
@@ -27,12 +31,30 @@ pub(crate) fn denied(message: impl Into<String>) -> Failure {
     Failure::new(FailureCode::PermissionDenied, message)
 }
 
+/// Returns a test for the hosts to which `[users]` lets a user migrate.
+pub(crate) fn allowed_hosts<'a>(config: &'a Config, user: &'a User) -> impl Fn(&str) -> bool + 'a {
+    let groups = command::run(&["id", "-Gnz", "--", &user.name]).unwrap_or_default();
+    move |host| config.lets(&user.name, &groups.split('\0').collect::<Vec<_>>(), host)
+}
+
+/// Marks a migration as a user's, so that both hosts confine it.
+pub(crate) fn confine(
+    user: &User,
+    request: &mut MigrateRequest,
+    options: &mut MigrateOptions,
+) -> Result<(), Failure> {
+    if !options.copy_dirs.is_empty() {
+        return Err(denied("only root may copy directories"));
+    }
+    request.user = Some(user.clone());
+    (options.without_directories, options.without_homefs) = (true, true);
+    Ok(())
+}
+
 /// Fails unless the configuration lets the user `uid` move processes to `host`, and the agent has a slot.
 pub(crate) fn admit<'a>(agent: &'a Agent, uid: u32, host: &str) -> Result<Admitted<'a>, Failure> {
     let user = User::with_uid(uid).map_err(system_error("the requesting user"))?;
-    let groups = command::run(&["id", "-Gnz", "--", &user.name]).unwrap_or_default();
-    let groups: Vec<&str> = groups.split('\0').collect();
-    if !agent.options.config.read()?.lets(&user.name, &groups, host) {
+    if !allowed_hosts(&agent.options.config.read()?, &user)(host) {
         let text = match host {
             PEER => format!("{} may not use checkpoints", user.name),
             _ => format!("{} may not migrate processes to {host}", user.name),
@@ -61,7 +83,29 @@ pub(crate) fn for_migration<'a>(
     uid: u32,
     request: &MigrateRequest,
 ) -> Result<Admitted<'a>, Failure> {
-    let (user, slot) = admit(agent, uid, &request.host)?;
+    check_migration(admit(agent, uid, &request.host)?, request)
+}
+
+/// Like [`for_migration`], but the caller applies [`allowed_hosts`].
+pub(crate) fn for_placement<'a>(
+    agent: &'a Agent,
+    uid: u32,
+    request: &MigrateRequest,
+) -> Result<Admitted<'a>, Failure> {
+    let user = User::with_uid(uid).map_err(system_error("the requesting user"))?;
+    check_migration(
+        (
+            user,
+            UserSlot::take(&agent.users, agent.options.max_migrations.div_ceil(2))?,
+        ),
+        request,
+    )
+}
+
+fn check_migration<'a>(
+    (user, slot): Admitted<'a>,
+    request: &MigrateRequest,
+) -> Result<Admitted<'a>, Failure> {
     let extras = &request.luggage;
     if extras.copies.is_some()
         || !extras.addresses.is_empty()

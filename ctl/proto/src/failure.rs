@@ -1,11 +1,13 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Failures and obstacle reports, as they travel between agents and to the command line.
 
-use crate::exit_status::ExitStatus;
-use serde::Deserialize;
-use serde::Serialize;
 use std::fmt;
 use std::io;
+
+use serde::Deserialize;
+use serde::Serialize;
+
+use crate::exit_status::ExitStatus;
 
 /// Who owns the process after a failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -168,6 +170,8 @@ codes! {
     CheckpointUnwritable = "checkpoint-unwritable" => StillHere,
     /// A drain has given the process up, because it would not be done by the deadline.
     Deadline = "deadline" => StillHere,
+    /// No host of the cluster can take the process.
+    NoDestination = "no-destination" => StillHere,
 }
 
 impl fmt::Display for FailureCode {

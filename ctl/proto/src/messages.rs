@@ -1,15 +1,16 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The bodies of the messages between two agents.
 
+use std::path::PathBuf;
+
 use pmig_core::commit::Answer;
+use pmig_wire::message::MessageKind;
+use serde::Deserialize;
+use serde::Serialize;
 
 use crate::failure::ObstacleReport;
 use crate::frame::Body;
 use crate::migration_id::MigrationId;
-use pmig_wire::message::MessageKind;
-use serde::Deserialize;
-use serde::Serialize;
-use std::path::PathBuf;
 
 macro_rules! body {
     ($type:ty, $kind:ident) => {
@@ -45,6 +46,8 @@ pub enum Purpose {
     /// The frames of a relay, for the deputy that this migration left, from the host that got the process this many
     /// migrations later.
     Tie(MigrationId, u32),
+    /// A query for the processes that have migrated to the callee.
+    Processes,
 }
 
 /// Identifies a journal, and so the decisions that its agent remembers.

@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The options of a migration that the first release's request has no room for.
 
+use std::path::PathBuf;
+
 use serde::Deserialize;
 use serde::Serialize;
-use std::path::PathBuf;
 
 /// What happens to the ties of the processes: what they have on this host and cannot take along.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
@@ -41,6 +42,9 @@ pub struct MigrateOptions {
     /// The processes go into a checkpoint.
     #[serde(skip)]
     pub is_checkpoint: bool,
+    /// Nobody reads the notes: the migration is by `run` or by the balancer.
+    #[serde(skip)]
+    pub is_unattended: bool,
 }
 
 impl MigrateOptions {

@@ -7,7 +7,8 @@ use clap::error::ContextValue;
 use clap::error::ErrorKind;
 
 /// Valid values, by the placeholder that the help shows.
-const EXAMPLES: [(&str, &str); 9] = [
+const EXAMPLES: [(&str, &str); 10] = [
+    ("<LABEL>", "gpu or rack=2"),
     ("<TIME>", "30s, 1.5min or 1h30min"),
     ("<PORT>", "7788"),
     ("<ADDRESS>", "192.0.2.5 or 2001:db8::5"),

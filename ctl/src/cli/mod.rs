@@ -2,6 +2,7 @@
 //! The command line of `pmigctl`. Parsing, help, man page and completions all come from this one definition.
 
 mod checkpoint;
+mod cluster;
 pub(crate) mod directories;
 mod duration;
 pub(crate) mod examples;
@@ -15,6 +16,8 @@ pub use checkpoint::CheckpointArgs;
 pub use checkpoint::InputArgs;
 pub use checkpoint::RestoreArgs;
 pub use checkpoint::SlurmArgs;
+pub use cluster::RunArgs;
+pub use cluster::WhereArgs;
 pub use duration::parse_duration;
 pub use output::print_failure;
 pub use output::print_json;
@@ -24,33 +27,34 @@ pub use pmig_net::transport::address::DEFAULT_PORT;
 pub use pmig_proto::ExitStatus;
 pub use progress::Progress;
 
-use pmig_agent::config;
-use pmig_agent::host::restart_probe;
-use pmig_net::transport::ssh;
-use pmig_net::trust;
-use pmig_state::runtime::podman::container;
+use std::ffi::OsString;
 use std::io::IsTerminal;
+use std::net::IpAddr;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::time::Duration;
 
-use crate::cli::directories::parse_directory;
-use crate::cli::duration::parse_peer_timeout;
-use crate::cli::names::parse_target;
 use clap::error::ErrorKind;
 use clap::Args;
 use clap::CommandFactory;
 use clap::Parser;
 use clap::Subcommand;
+use pmig_agent::config;
+use pmig_agent::host::restart_probe;
 use pmig_core::phase::Fault;
+use pmig_net::transport::ssh;
+use pmig_net::trust;
 use pmig_net::trust::invitation::Invitation;
 use pmig_proto::CopyMode;
 use pmig_proto::HomeMode;
 use pmig_proto::StrategyName;
 use pmig_proto::Target;
 use pmig_state::memory::strategy::MAX_STREAMS;
-use std::ffi::OsString;
-use std::net::IpAddr;
-use std::net::SocketAddr;
-use std::path::PathBuf;
-use std::time::Duration;
+use pmig_state::runtime::podman::container;
+
+use crate::cli::directories::parse_directory;
+use crate::cli::duration::parse_peer_timeout;
+use crate::cli::names::parse_target;
 
 /// The default path of the local agent's request socket.
 pub const DEFAULT_SOCKET: &str = "/run/pmig/agent.sock";
@@ -85,6 +89,16 @@ impl Cli {
             {
                 "--store is only for --strategy flush, which it implies"
             }
+            Command::Migrate(MigrateArgs {
+                to_best: false,
+                among,
+                ..
+            })
+            | Command::Explain(ExplainArgs {
+                to_best: false,
+                among,
+                ..
+            }) if !among.labels.is_empty() => "--where needs --to-best",
             Command::Checkpoint(own) if own.path.as_os_str() != "-" => return Ok(self),
             Command::Checkpoint(own) if own.every.is_some() || own.keep.is_some() => {
                 "--every and --keep need a directory"
@@ -164,8 +178,7 @@ pub enum TrustCommand {
     Revoke {
         /// Name of the node to revoke
         name: String,
-        /// Send the revocation list to this host now; other nodes get it when they next talk to a node that has it
-        /// (repeatable)
+        /// Send the revocation list to this host now; the other nodes get it by gossip (repeatable)
         #[arg(long, value_name = "HOST")]
         tell: Vec<String>,
         /// Port of the agents on the --tell hosts
@@ -181,6 +194,16 @@ pub enum TrustCommand {
 pub enum Command {
     /// Migrate a process and its descendants to another host
     Migrate(MigrateArgs),
+    /// Run a program on the best host of the cluster, with this terminal, working directory and exit status
+    Run(RunArgs),
+    /// List the cluster's moved processes, with their home nodes, hosts and ties
+    Ps,
+    /// Show what the load balancer would move off this host next; [balance] in the configuration file switches it on
+    Balance {
+        /// Move nothing: only the agent does that
+        #[arg(long, required = true)]
+        dry_run: bool,
+    },
     /// Save a process and its descendants to a file, once or periodically
     Checkpoint(CheckpointArgs),
     /// Resume a checkpoint, with this terminal and these standard streams, and exit with the job's status
@@ -201,14 +224,17 @@ pub enum Command {
     Explain(ExplainArgs),
     /// Show this host's migrations, active or in doubt (outcome unknown), and kernel module sessions
     Status,
-    /// Show the status continuously, with the most recently finished migrations
+    /// Show the cluster's nodes, load, moved processes and migrations continuously
     Top,
     /// Stream this host's events as JSON lines: one per phase started and per migration finished
     Events,
-    /// Show whether other hosts are reachable and accept migrations
+    /// Show the cluster's hosts, and whether they accept migrations
     Nodes {
-        /// Hosts to query [default: `nodes` in the configuration file]
+        /// Hosts to query [default: `nodes` in the configuration file, or else --all]
         hosts: Vec<String>,
+        /// Show all members that gossip has found, with their load, memory and labels
+        #[arg(long, conflicts_with = "hosts")]
+        all: bool,
     },
     /// Cancel a migration before it commits; the process resumes on the source
     Cancel {
@@ -291,7 +317,18 @@ pub struct MigrateArgs {
     #[arg(value_parser = parse_target)]
     pub target: Target,
     /// Destination: `HOST[:PORT]` (name or address), or `USER@HOST` to connect over ssh
+    #[arg(
+        required_unless_present = "to_best",
+        default_value = "",
+        hide_default_value = true
+    )]
     pub host: String,
+    /// Choose the destination among the cluster's hosts, by CPU load, memory and ties
+    #[arg(long, conflicts_with_all = ["host", "to_port"])]
+    pub to_best: bool,
+    /// The hosts to choose from.
+    #[command(flatten)]
+    pub among: WhereArgs,
     /// Port of the destination's agent
     #[arg(long, value_name = "PORT", default_value_t = DEFAULT_PORT)]
     pub to_port: u16,
@@ -339,8 +376,8 @@ pub struct AgentArgs {
     /// programs on this host as any user
     #[arg(long)]
     pub insecure: bool,
-    /// Address and port to listen on
-    #[arg(long, value_name = "ADDRESS:PORT", default_value_t = SocketAddr::from(([0, 0, 0, 0], DEFAULT_PORT)))]
+    /// Address and port to listen on, with TCP and for gossip with UDP; `[::]` includes IPv4
+    #[arg(long, value_name = "ADDRESS:PORT", default_value_t = SocketAddr::from((std::net::Ipv6Addr::UNSPECIFIED, DEFAULT_PORT)))]
     pub listen: SocketAddr,
     /// Directory of the agent's journal, history and other state
     #[arg(long, value_name = "DIR", env = "PMIG_STATE_DIR", default_value = DEFAULT_STATE_DIR)]
@@ -379,13 +416,19 @@ pub struct ExplainArgs {
     #[arg(value_parser = parse_target)]
     pub target: Target,
     /// Also check for obstacles on this destination
-    #[arg(long, value_name = "HOST")]
+    #[arg(long, value_name = "HOST", group = "destination")]
     pub to: Option<String>,
+    /// Rank the cluster's hosts as destinations, and say why
+    #[arg(long, group = "destination")]
+    pub to_best: bool,
+    /// The hosts to choose from.
+    #[command(flatten)]
+    pub among: WhereArgs,
     /// Show what `migrate --copy-files` would copy to the destination
-    #[arg(long, value_name = "WHAT", num_args = 0..=1, require_equals = true, default_missing_value = "update", requires = "to")]
+    #[arg(long, value_name = "WHAT", num_args = 0..=1, require_equals = true, default_missing_value = "update", requires = "destination")]
     pub copy_files: Option<CopyMode>,
     /// Show what `migrate --copy-dir` would copy to the destination (repeatable)
-    #[arg(long = "copy-dir", value_name = "DIR", value_parser = parse_directory, requires = "to")]
+    #[arg(long = "copy-dir", value_name = "DIR", value_parser = parse_directory, requires = "destination")]
     pub copy_dirs: Vec<PathBuf>,
     /// Check as if this IP address were moved with `migrate --address` (repeatable)
     #[arg(long = "address", value_name = "ADDRESS")]
@@ -440,9 +483,17 @@ pub struct DrainArgs {
     #[arg(long, hide = true)]
     pub here: bool,
     /// Destinations, comma-separated. They share the load, and a process that one refuses is offered to the others
-    /// [default: `nodes` in the configuration file]
-    #[arg(long, value_name = "HOST", value_delimiter = ',')]
+    /// [default: `nodes` in the configuration file, or else the best host of the cluster for each process]
+    #[arg(
+        long,
+        value_name = "HOST",
+        value_delimiter = ',',
+        conflicts_with = "labels"
+    )]
     pub to: Vec<String>,
+    /// The hosts to choose from.
+    #[command(flatten)]
+    pub among: WhereArgs,
     /// Port of the destinations' agents
     #[arg(long, value_name = "PORT", default_value_t = DEFAULT_PORT)]
     pub to_port: u16,

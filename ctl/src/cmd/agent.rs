@@ -1,8 +1,17 @@
 // SPDX-License-Identifier: GPL-2.0
 //! `pmigctl agent`
 
-use crate::cli::AgentArgs;
-use crate::cmd::context::Context;
+use std::fs::DirBuilder;
+use std::fs::File;
+use std::fs::OpenOptions;
+use std::net::SocketAddr;
+use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+use std::sync::Arc;
+use std::thread;
+use std::time::Duration;
+
 use anyhow::Context as _;
 use nix::fcntl::Flock;
 use nix::fcntl::FlockArg;
@@ -19,6 +28,7 @@ use pmig_agent::requests::LocalSocket;
 use pmig_core::commit::State;
 use pmig_net::link::LinkOptions;
 use pmig_net::transport::listen_gate::ClusterListener;
+use pmig_net::transport::Listener;
 use pmig_net::trust::Trust;
 use pmig_proto::ExitStatus;
 use pmig_proto::Failure;
@@ -29,15 +39,9 @@ use sd_notify::NotifyState;
 use signal_hook::consts::SIGINT;
 use signal_hook::consts::SIGTERM;
 use signal_hook::iterator::Signals;
-use std::fs::DirBuilder;
-use std::fs::File;
-use std::fs::OpenOptions;
-use std::os::unix::fs::DirBuilderExt;
-use std::os::unix::fs::OpenOptionsExt;
-use std::path::Path;
-use std::sync::Arc;
-use std::thread;
-use std::time::Duration;
+
+use crate::cli::AgentArgs;
+use crate::cmd::context::Context;
 
 /// How long shutdown waits for migrations that are past their commit point.
 const STOP_LIMIT: Duration = Duration::from_secs(60);
@@ -85,12 +89,13 @@ pub(super) fn run(context: &Context, arguments: &AgentArgs) -> anyhow::Result<Ex
     let agent = Agent::new(machine, transport, journal, options, faults);
     restorer::clean_up();
     agent.recover()?;
-    let trust = (!arguments.insecure).then(|| Trust::new(&context.trust_dir));
-    let port = ClusterListener::new(arguments.listen, trust)
+    let trust = || (!arguments.insecure).then(|| Trust::new(&context.trust_dir));
+    let port = ClusterListener::new(arguments.listen, trust())
         .with_context(|| format!("cannot listen on {}", arguments.listen))?;
     let socket = LocalSocket::listen(&context.socket)
         .with_context(|| format!("cannot listen at {}", context.socket.display()))?;
     raise_file_limit();
+    agent.join_cluster(trust(), SocketAddr::new(arguments.listen.ip(), port.port()))?;
     stop_on_signal(agent.clone())?;
     if let Err(error) = sd_notify::notify(&[NotifyState::Ready]) {
         tracing::debug!(%error, "sd_notify failed");
@@ -155,6 +160,7 @@ fn stop_on_signal(agent: Arc<Agent>) -> anyhow::Result<()> {
         .spawn(move || {
             if let Some(signal) = signals.forever().next() {
                 tracing::info!(signal, "stopping");
+                agent.leave_cluster();
                 if !agent.stop(STOP_LIMIT) {
                     tracing::warn!(
                         "a migration is still active; the next agent will resolve its outcome"

@@ -1,6 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The global options, and what the subcommands build from them.
 
+use std::path::PathBuf;
+use std::sync::Arc;
+
 use pmig_agent::config::ConfigFile;
 use pmig_agent::host::machine::HostMachine;
 use pmig_net::transport::address::PeerAddress;
@@ -13,8 +16,6 @@ use pmig_net::trust::Trust;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_sys::kernel::netlink::Netlink;
-use std::path::PathBuf;
-use std::sync::Arc;
 
 /// The global options, as the subcommands use them.
 #[derive(Clone, Debug)]
@@ -70,5 +71,13 @@ impl Context {
 
     pub(crate) fn ssh(&self) -> Ssh {
         Ssh::of(&self.socket)
+    }
+}
+
+/// Adds to the `failure` of [`Context::nodes`] why gossip has no hosts either.
+pub(super) fn no_members(failure: Failure, why: &Failure) -> Failure {
+    Failure {
+        message: format!("{}; {}", failure.message, why.message),
+        ..failure
     }
 }

@@ -1,13 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Migrates and saves the jobs of `pmigctl drain`, through the local agent.
 
-use crate::cli::DrainArgs;
-use crate::cli::Progress;
-use crate::cli::DEFAULT_STATE_DIR;
-use crate::cmd::checkpoint;
-use crate::cmd::context::Context;
-use crate::cmd::explain;
-use crate::cmd::migrate::in_milliseconds;
+use std::path::Path;
+use std::time::Instant;
+use std::time::UNIX_EPOCH;
+
 use pmig_agent::api::MigrateRequest;
 use pmig_agent::checkpoint::api::CheckpointRequest;
 use pmig_agent::checkpoint::api::Place;
@@ -20,6 +17,8 @@ use pmig_agent::drain::report::Outcome;
 use pmig_agent::drain::run::Host;
 use pmig_agent::history::History;
 use pmig_checkpoint::series;
+use pmig_cluster::placement;
+use pmig_cluster::placement::Demand;
 use pmig_net::transport::address::PeerAddress;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
@@ -34,9 +33,15 @@ use pmig_state::host::found::Found;
 use pmig_state::host::process::ProcessFacts;
 use pmig_state::host::process_tree;
 use pmig_sys::procfs::stat::Stat;
-use std::path::Path;
-use std::time::Instant;
-use std::time::UNIX_EPOCH;
+
+use super::context;
+use crate::cli::DrainArgs;
+use crate::cli::Progress;
+use crate::cli::DEFAULT_STATE_DIR;
+use crate::cmd::checkpoint;
+use crate::cmd::context::Context;
+use crate::cmd::explain;
+use crate::cmd::migrate::in_milliseconds;
 
 /// Returns the CPU time of a process and its descendants.
 pub(super) fn cpu_ticks(pid: u32) -> u64 {
@@ -46,11 +51,40 @@ pub(super) fn cpu_ticks(pid: u32) -> u64 {
         .sum()
 }
 
+/// Returns the other hosts of the cluster that are ready and have these labels, by name.
+fn members(context: &Context, labels: &[String]) -> Result<Vec<PeerAddress>, Failure> {
+    let demand = Demand {
+        labels: labels.to_vec(),
+        ..Demand::default()
+    };
+    let mut all = Client::connect(&context.socket)?.nodes()?;
+    all.retain(|node| !node.is_local && placement::quote(node, &demand).is_ok());
+    if all.is_empty() {
+        let which = if labels.is_empty() {
+            "of the cluster"
+        } else {
+            "with these labels"
+        };
+        return Err(Failure::new(
+            FailureCode::NoNodes,
+            format!("no other host {which} is ready: see `pmigctl nodes --all`"),
+        ));
+    }
+    Ok(all
+        .into_iter()
+        .map(|node| PeerAddress {
+            host: node.name,
+            port: node.address.port(),
+        })
+        .collect())
+}
+
 /// The local host's implementation of [`Host`].
 pub(super) struct LocalHost<'a> {
     context: &'a Context,
     arguments: &'a DrainArgs,
     addresses: Vec<PeerAddress>,
+    chooses: bool,
     extras: MigrateExtras,
     options: MigrateOptions,
     deadline: Option<Deadline>,
@@ -59,7 +93,20 @@ pub(super) struct LocalHost<'a> {
 impl<'a> LocalHost<'a> {
     pub(super) fn new(context: &'a Context, arguments: &'a DrainArgs) -> Result<Self, Failure> {
         let begin = Instant::now();
+        let (mut chooses, labels) = (true, &arguments.among.labels);
         let addresses = match context.nodes(&arguments.to, arguments.to_port) {
+            _ if !labels.is_empty() => members(context, labels),
+            Err(failure)
+                if failure.code == FailureCode::NoNodes && arguments.checkpoint.is_none() =>
+            {
+                members(context, labels).map_err(|why| context::no_members(failure, &why))
+            }
+            named => {
+                chooses = false;
+                named
+            }
+        };
+        let addresses = match addresses {
             Err(failure)
                 if failure.code == FailureCode::NoNodes && arguments.checkpoint.is_some() =>
             {
@@ -91,6 +138,7 @@ impl<'a> LocalHost<'a> {
             context,
             arguments,
             addresses,
+            chooses,
             extras: MigrateExtras {
                 copies: arguments.copy_files,
                 ..MigrateExtras::default()
@@ -235,13 +283,24 @@ impl Host for LocalHost<'_> {
                     streams: None,
                     user: None,
                 };
-                Client::connect(&self.context.socket)?.migrate_with(
-                    &request,
-                    &self.options,
-                    |event| progress.show(event),
-                )
+                let (agent, show) = (Client::connect(&self.context.socket)?, |event| {
+                    progress.show(event)
+                });
+                match self.chooses {
+                    true => agent.migrate_to_best(
+                        &request,
+                        &self.options,
+                        &self.arguments.among.labels,
+                        show,
+                    ),
+                    false => agent.migrate_with(&request, &self.options, show),
+                }
             },
         )
+    }
+
+    fn chooses(&self) -> bool {
+        self.chooses
     }
 
     fn has_time(&self) -> bool {

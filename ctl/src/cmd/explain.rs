@@ -1,14 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0
 //! `pmigctl explain`
 
-use crate::cli;
-use crate::cli::directories::copy_mode;
-use crate::cli::output;
-use crate::cli::ExplainArgs;
-use crate::cmd::context::Context;
-use crate::cmd::table;
-use crate::cmd::ties;
-use crate::cmd::ties::Tie;
+use std::io;
+use std::io::Write;
+
+use pmig_agent::client::Client;
 use pmig_agent::host::machine::HostMachine;
 use pmig_agent::machine::Machine;
 use pmig_agent::peer;
@@ -29,8 +25,17 @@ use pmig_state::host::targets;
 use pmig_state::runtime::systemd::obstacles;
 use pmig_sys::setns;
 use serde::Serialize;
-use std::io;
-use std::io::Write;
+
+use super::ranking;
+use super::ranking::Ranked;
+use crate::cli;
+use crate::cli::directories::copy_mode;
+use crate::cli::output;
+use crate::cli::ExplainArgs;
+use crate::cmd::context::Context;
+use crate::cmd::table;
+use crate::cmd::ties;
+use crate::cmd::ties::Tie;
 
 /// The result of `explain` for one process.
 #[derive(Debug, Serialize)]
@@ -42,6 +47,8 @@ struct Explanation {
     movable: bool,
     obstacles: Vec<ObstacleReport>,
     ties: Vec<Tie>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    hosts: Option<Vec<Ranked>>,
 }
 
 /// Lists the obstacles to migrating the target.
@@ -60,16 +67,36 @@ pub(super) fn run(context: &Context, arguments: &ExplainArgs) -> anyhow::Result<
     })?;
     let protected = process.protected(&OwnProcess::read()?);
     let is_protected = protected.is_some();
-    let obstacles = match protected {
+    let mut obstacles = match protected {
         Some(found) => vec![found.report()],
         None => collect_obstacles(context, target, arguments)?,
     };
+    let (mut movable, mut hosts) = (!obstacles.iter().any(ObstacleReport::refuses), None);
+    if movable && arguments.to_best {
+        let quotes = Client::connect(&context.socket)?.ranking(target, &arguments.among.labels)?;
+        let all = hosts.insert(ranking::checked(quotes, |to| {
+            collect_obstacles(
+                context,
+                target,
+                &ExplainArgs {
+                    to: Some(to),
+                    ..arguments.clone()
+                },
+            )
+        }));
+        let best = all.first().filter(|one| one.refusal.is_none());
+        movable = best.is_some();
+        obstacles = best
+            .and_then(|one| one.obstacles.clone())
+            .unwrap_or(obstacles);
+    }
     let explanation = Explanation {
         pid: process.pid,
         name: process.comm,
         command: process.command,
         resident_bytes: process.resident,
-        movable: !obstacles.iter().any(ObstacleReport::refuses),
+        movable,
+        hosts,
         ties: ties::among(&obstacles),
         obstacles,
     };
@@ -160,6 +187,7 @@ fn print(explanation: &Explanation) -> io::Result<()> {
         .filter(|obstacle| obstacle.refuses())
         .count();
     let verdict = match refusals {
+        0 if !explanation.movable => "no host can take it".to_owned(),
         0 => "can be moved".to_owned(),
         1 => "cannot be moved: 1 obstacle".to_owned(),
         many => format!("cannot be moved: {many} obstacles"),
@@ -175,6 +203,10 @@ fn print(explanation: &Explanation) -> io::Result<()> {
         explanation.pid,
         table::shortened(name, 60)
     )?;
+    explanation
+        .hosts
+        .as_deref()
+        .map_or(Ok(()), ranking::print)?;
     cli::obstacles::write_obstacles(&mut out, &explanation.obstacles, &[])
 }
 

@@ -1,21 +1,24 @@
 // SPDX-License-Identifier: GPL-2.0
 //! `pmigctl history`
 
+use std::io;
+use std::io::Write;
+
+use pmig_agent::history::History;
+use pmig_agent::history::HistoryEntry;
+use pmig_agent::history::HistoryRecord;
+use pmig_proto::ExitStatus;
+use serde::Serialize;
+use time::OffsetDateTime;
+
 use crate::cli::output;
 use crate::cli::HistoryArgs;
 use crate::cmd::context::Context;
 use crate::cmd::table;
-use pmig_agent::history::History;
-use pmig_agent::history::HistoryRecord;
-use pmig_proto::ExitStatus;
-use serde::Serialize;
-use std::io;
-use std::io::Write;
-use time::OffsetDateTime;
 
 #[derive(Debug, Serialize)]
 struct Outcome {
-    migrations: Vec<HistoryRecord>,
+    migrations: Vec<HistoryEntry>,
 }
 
 /// Prints this host's migration history.
@@ -25,10 +28,12 @@ pub(super) fn run(context: &Context, arguments: &HistoryArgs) -> anyhow::Result<
     if arguments.metrics {
         write!(out, "{}", history.metrics()?)?;
     } else if context.json {
-        let migrations = history.read()?;
+        let migrations = history.entries()?;
         output::print_json("history", Outcome { migrations })?;
     } else {
-        let rows: Vec<Vec<String>> = history.read()?.iter().map(row).collect();
+        let with_reason =
+            |one: HistoryEntry| row(&one.record).into_iter().chain(one.reason).collect();
+        let rows: Vec<Vec<String>> = history.entries()?.into_iter().map(with_reason).collect();
         table::write_rows(&mut out, &rows)?;
     }
     Ok(ExitStatus::Success)

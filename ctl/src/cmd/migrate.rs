@@ -1,14 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0
 //! `pmigctl migrate`
 
-use crate::cli::directories::copy_mode;
-use crate::cli::obstacles;
-use crate::cli::output;
-use crate::cli::progress;
-use crate::cli::MigrateArgs;
-use crate::cmd::context::Context;
-use crate::cmd::ties;
-use crate::cmd::ties::Tie;
+use std::io;
+use std::io::Write;
+use std::time::Duration;
+
 use pmig_agent::api::MigrateRequest;
 use pmig_agent::client::Client;
 use pmig_net::transport::address::PeerAddress;
@@ -18,12 +14,17 @@ use pmig_proto::MigrateOptions;
 use pmig_proto::MigrationReport;
 use pmig_proto::PhaseTime;
 use pmig_proto::StrategyName;
+use pmig_state::host::targets;
 use serde::Serialize;
 
-use pmig_state::host::targets;
-use std::io;
-use std::io::Write;
-use std::time::Duration;
+use crate::cli::directories::copy_mode;
+use crate::cli::obstacles;
+use crate::cli::output;
+use crate::cli::progress;
+use crate::cli::MigrateArgs;
+use crate::cmd::context::Context;
+use crate::cmd::ties;
+use crate::cmd::ties::Tie;
 
 /// Asks the local agent to migrate the target, and prints the report.
 pub(super) fn run(
@@ -62,11 +63,23 @@ pub(super) fn run(
         context.ssh().log_in(&peer)?;
     }
     let progress = progress::Progress::new(
-        &format!("{} → {}", arguments.target, arguments.host),
+        &format!(
+            "{} → {}",
+            arguments.target,
+            if arguments.to_best {
+                "the best host"
+            } else {
+                &arguments.host
+            }
+        ),
         context.json,
     );
     let client = Client::connect(&context.socket)?;
-    let result = client.migrate_with(&request, &options, |event| progress.show(event));
+    let show = |event| progress.show(event);
+    let result = match arguments.to_best {
+        true => client.migrate_to_best(&request, &options, &arguments.among.labels, show),
+        false => client.migrate_with(&request, &options, show),
+    };
     progress.finish();
     let mut report = result?;
     let page_wait_us = report.take_page_wait().unwrap_or(0);

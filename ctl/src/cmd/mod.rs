@@ -3,6 +3,7 @@
 
 mod agent;
 mod attach;
+mod balance;
 mod cancel;
 mod checkpoint;
 mod completions;
@@ -19,9 +20,13 @@ mod inspect;
 mod man;
 mod migrate;
 mod nodes;
+mod ps;
+mod ranking;
 mod relay;
 mod resolve;
 mod restore;
+mod run;
+mod run_streams;
 mod runtime;
 mod schedules;
 mod sever;
@@ -30,17 +35,17 @@ mod status;
 mod table;
 mod ties;
 mod top;
+mod top_view;
 mod trust;
 mod undrain;
 mod wait_in_call;
 
 pub use context::Context;
 
-use crate::cli::examples;
-use crate::cli::obstacles;
-use crate::cli::output;
-use crate::cli::Cli;
-use crate::cli::Command;
+use std::io;
+use std::io::IsTerminal;
+use std::process::ExitCode;
+
 use clap::Parser;
 use pmig_agent::config::ConfigFile;
 use pmig_net::transport::ssh::RELAY_VERB;
@@ -48,10 +53,13 @@ use pmig_proto::ExitStatus;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_state::runtime::podman::container;
-use std::io;
-use std::io::IsTerminal;
-use std::process::ExitCode;
 use tracing_subscriber::EnvFilter;
+
+use crate::cli::examples;
+use crate::cli::obstacles;
+use crate::cli::output;
+use crate::cli::Cli;
+use crate::cli::Command;
 
 /// Parses the command line, runs the subcommand and returns its exit code.
 pub fn main() -> ExitCode {
@@ -96,7 +104,10 @@ pub fn main() -> ExitCode {
         Command::Status => ("status", status::run(&context)),
         Command::Top => ("top", top::run(&context)),
         Command::Events => ("events", events::run(&context)),
-        Command::Nodes { hosts } => ("nodes", nodes::run(&context, &hosts)),
+        Command::Nodes { hosts, all } => ("nodes", nodes::run(&context, &hosts, all, verbose)),
+        Command::Run(arguments) => ("run", run::run(&context, &arguments)),
+        Command::Ps => ("ps", ps::run(&context)),
+        Command::Balance { .. } => ("balance", balance::run(&context)),
         Command::Cancel { migration } => ("cancel", cancel::run(&context, &migration)),
         Command::Ties => ("ties", ties::run(&context)),
         Command::Sever { pid } => ("sever", sever::run(&context, pid)),

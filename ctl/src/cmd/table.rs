@@ -6,6 +6,36 @@ use std::io::Write;
 
 /// Writes rows of cells, each column as wide as its widest cell; the last one is never padded.
 pub(super) fn write_rows(out: &mut dyn Write, rows: &[Vec<String>]) -> io::Result<()> {
+    lines(rows)
+        .iter()
+        .try_for_each(|line| writeln!(out, "{line}"))
+}
+
+/// Prints rows below a header.
+pub(super) fn print(header: &[&str], rows: impl Iterator<Item = Vec<String>>) -> io::Result<()> {
+    write_rows(&mut io::stdout().lock(), &with_header(header, rows))
+}
+
+pub(super) fn with_header(
+    header: &[&str],
+    rows: impl IntoIterator<Item = Vec<String>>,
+) -> Vec<Vec<String>> {
+    [header.iter().map(ToString::to_string).collect()]
+        .into_iter()
+        .chain(rows)
+        .collect()
+}
+
+/// Formats a list as one cell, which is never empty.
+pub(super) fn list(words: &[String]) -> String {
+    if words.is_empty() {
+        "-".to_owned()
+    } else {
+        words.join(",")
+    }
+}
+
+pub(super) fn lines(rows: &[Vec<String>]) -> Vec<String> {
     let columns = rows.iter().map(Vec::len).max().unwrap_or(0);
     let widths: Vec<usize> = (0..columns)
         .map(|column| {
@@ -16,7 +46,7 @@ pub(super) fn write_rows(out: &mut dyn Write, rows: &[Vec<String>]) -> io::Resul
                 .unwrap_or(0)
         })
         .collect();
-    for row in rows {
+    let line = |row: &Vec<String>| {
         let mut line = String::new();
         for (cell, width) in row.iter().zip(&widths) {
             line.push_str(cell);
@@ -25,9 +55,9 @@ pub(super) fn write_rows(out: &mut dyn Write, rows: &[Vec<String>]) -> io::Resul
                 (width + 2).saturating_sub(cell.chars().count()),
             ));
         }
-        writeln!(out, "{}", line.trim_end())?;
-    }
-    Ok(())
+        line.trim_end().to_owned()
+    };
+    rows.iter().map(line).collect()
 }
 
 /// Formats a size in KiB, MiB or GiB.

@@ -1,9 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0
 //! `pmigctl trust`
 
-use crate::cli::output;
-use crate::cli::TrustCommand;
-use crate::cmd::context::Context;
+use std::collections::BTreeMap;
+use std::io;
+use std::io::Write;
+use std::sync::Arc;
+use std::time::Duration;
+
 use pmig_agent::peer;
 use pmig_net::transport::address::PeerAddress;
 use pmig_net::transport::tcp::TcpTransport;
@@ -19,11 +22,10 @@ use pmig_net::trust::TrustError;
 use pmig_proto::ExitStatus;
 use pmig_proto::Failure;
 use serde::Serialize;
-use std::collections::BTreeMap;
-use std::io;
-use std::io::Write;
-use std::sync::Arc;
-use std::time::Duration;
+
+use crate::cli::output;
+use crate::cli::TrustCommand;
+use crate::cmd::context::Context;
 
 /// The node that was acted on, and the invitation if one was created.
 #[derive(Debug, Serialize)]
@@ -88,11 +90,17 @@ pub(super) fn run(context: &Context, command: &TrustCommand) -> anyhow::Result<E
                 ask(host, *port, &TcpTransport, wanted)
             };
             join::join(&trust, invitation, &name, bring)?;
+            trust
+                .set_seed(&PeerAddress::parse(host, *port)?.to_string())
+                .map_err(failed)?;
             tell(context, &mut out, &name, "has joined the cluster")?;
         }
         TrustCommand::Renew { host, port } => {
             let transport = TlsTransport::new(trust.clone());
             join::renew(&trust, |wanted| ask(host, *port, &transport, wanted))?;
+            trust
+                .set_seed(&PeerAddress::parse(host, *port)?.to_string())
+                .map_err(failed)?;
             tell(
                 context,
                 &mut out,

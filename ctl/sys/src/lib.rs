@@ -20,6 +20,7 @@ pub mod process;
 pub mod procfs;
 pub mod rtnetlink;
 pub mod setns;
+pub mod spawn_stopped;
 pub mod sysv;
 pub mod terminal;
 pub mod tracker;

@@ -1,16 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 //! System calls on processes and threads: pidfds, resource limits, scheduling and CPU state.
 
-use crate::check_errno;
-use crate::procfs;
-use crate::procfs::status::Status;
-use libc::PR_GET_SPECULATION_CTRL;
-use nix::sys::eventfd::EfdFlags;
-use nix::sys::eventfd::EventFd;
-use pmig_core::validate::SCHED_DEADLINE;
-use pmig_wire::thread::Deadline;
-use pmig_wire::thread::DEADLINE_OVERRUN;
-use pmig_wire::thread::DEADLINE_RECLAIM;
 use std::io;
 use std::os::fd::AsFd;
 use std::os::fd::AsRawFd;
@@ -20,6 +10,18 @@ use std::os::fd::OwnedFd;
 use std::ptr;
 use std::sync::OnceLock;
 use std::time::Duration;
+
+use libc::PR_GET_SPECULATION_CTRL;
+use nix::sys::eventfd::EfdFlags;
+use nix::sys::eventfd::EventFd;
+use pmig_core::validate::SCHED_DEADLINE;
+use pmig_wire::thread::Deadline;
+use pmig_wire::thread::DEADLINE_OVERRUN;
+use pmig_wire::thread::DEADLINE_RECLAIM;
+
+use crate::check_errno;
+use crate::procfs;
+use crate::procfs::status::Status;
 
 /// Opens a pidfd for the process `pid`.
 pub fn pidfd_open(pid: u32) -> io::Result<OwnedFd> {
@@ -210,6 +212,19 @@ pub struct Scheduling {
     pub priority: u32,
     /// The parameters for `SCHED_DEADLINE`.
     pub deadline: Option<Deadline>,
+}
+
+/// Lets the calling thread overtake the jobs of an overloaded host. Its threads and children do not inherit that.
+pub fn raise_priority() {
+    let scheduling = Scheduling {
+        policy: libc::SCHED_OTHER as u32,
+        reset_on_fork: true,
+        nice: -10,
+        priority: 0,
+        deadline: None,
+    };
+    // Without `CAP_SYS_NICE` it is only slower.
+    let _ = set_scheduling(0, scheduling);
 }
 
 /// `struct sched_attr` of the kernel, first version.

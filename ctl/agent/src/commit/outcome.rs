@@ -1,17 +1,19 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Carries out the outcome of a migration: journals it, then thaws or kills the local copy.
 
-use crate::agent::Agent;
-use crate::commit::doubt::Doubt;
-use crate::commit::doubt::Outcome;
-use crate::journal::Entry;
-use crate::peer::connect_for;
 use pmig_core::commit::State;
 use pmig_net::cancel::Cancel;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::Purpose;
 use pmig_state::memory::postcopy::server::PageServer;
+
+use crate::agent::Agent;
+use crate::checkpoint::api::PEER;
+use crate::commit::doubt::Doubt;
+use crate::commit::doubt::Outcome;
+use crate::journal::Entry;
+use crate::peer::connect_for;
 
 impl Doubt {
     fn note(&self, agent: &Agent, state: State) -> Result<(), Failure> {
@@ -88,6 +90,12 @@ impl Doubt {
         }
         if let Some(supply) = self.parked.take().and_then(|parked| parked.supply()) {
             agent.postcopy_table.add(self.migration, supply);
+        }
+        if self.entry.peer.host != PEER {
+            agent
+                .cluster
+                .residents
+                .arrived(self.migration, self.entry.pid, &self.entry.peer.host);
         }
         Ok(Outcome::OnDestination)
     }

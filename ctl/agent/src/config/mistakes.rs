@@ -7,7 +7,31 @@ use pmig_proto::printable;
 const MAX_QUOTED: usize = 100;
 
 /// The expected type of each setting, with an example: by key, or by table where the keys are free-form.
-const FORMS: [(&str, &str, &str); 10] = [
+const FORMS: [(&str, &str, &str); 18] = [
+    (
+        "labels",
+        "a list of labels",
+        r#"labels = ["gpu", "rack=2"]"#,
+    ),
+    ("where", "a list of labels", r#"where = ["batch"]"#),
+    (
+        "metrics",
+        "an address and a port",
+        r#"metrics = "[::]:9788""#,
+    ),
+    (
+        "cgroups",
+        "a list of cgroups",
+        r#"cgroups = ["/batch.slice"]"#,
+    ),
+    ("units", "a list of units", r#"units = ["render.service"]"#),
+    (
+        "min-available-percent",
+        "a whole number",
+        "min-available-percent = 10",
+    ),
+    ("max-load", "a number", "max-load = 0.5"),
+    ("idle", "a time", r#"idle = "15min""#),
     ("nodes", "a list of hosts", r#"nodes = ["node2", "node3"]"#),
     ("users", "a list of users", r#"users = ["alice"]"#),
     ("max-memory", "a size", r#"max-memory = "16 GiB""#),

@@ -2,7 +2,16 @@
 //! The configuration file; `packaging/pmig.toml` documents each key. It is read on every use, so changes need no agent
 //! restart.
 
+pub mod cluster;
 pub mod mistakes;
+
+use std::collections::HashMap;
+use std::fs;
+use std::io::ErrorKind;
+use std::net::IpAddr;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::path::PathBuf;
 
 use bytesize::ByteSize;
 use pmig_proto::Failure;
@@ -11,12 +20,6 @@ use pmig_proto::ParseTargetError;
 use pmig_proto::Target;
 use pmig_state::host::view;
 use serde::Deserialize;
-use std::collections::HashMap;
-use std::fs;
-use std::io::ErrorKind;
-use std::net::IpAddr;
-use std::path::Path;
-use std::path::PathBuf;
 
 /// The default path of the configuration file.
 pub const DEFAULT_PATH: &str = "/etc/pmig/pmig.toml";
@@ -32,6 +35,11 @@ pub struct Config {
     addresses: HashMap<AddressOwner, Vec<IpAddr>>,
     users: Option<HashMap<String, Vec<String>>>,
     peers: HashMap<String, PeerPolicy>,
+    #[serde(deserialize_with = "cluster::labels")]
+    pub(crate) labels: Vec<String>,
+    pub(crate) metrics: Option<SocketAddr>,
+    pub(crate) balance: cluster::Balance,
+    pub(crate) owner: Option<cluster::Owner>,
 }
 
 /// A key of `[addresses]`: the target that the addresses move with, in command-line syntax.
@@ -90,6 +98,19 @@ impl Config {
     /// Like [`Self::peer`], without the rule for all nodes.
     pub(crate) fn named_peer(&self, name: &str) -> PeerPolicy {
         self.peers.get(name).cloned().unwrap_or_default()
+    }
+
+    /// Returns the nodes whose own tables in `[peers]` leave out a user. They are not chosen for that user's processes.
+    pub(crate) fn restricted_from(&self, uid: u32) -> Vec<String> {
+        let is_it = |name: &String| matches!(nix::unistd::User::from_name(name), Ok(Some(user)) if user.uid.as_raw() == uid);
+        let all = self.peers.iter().filter(|(name, own)| {
+            *name != ANY
+                && own
+                    .users
+                    .as_ref()
+                    .is_some_and(|users| !users.iter().any(is_it))
+        });
+        all.map(|(name, _)| name.clone()).collect()
     }
 
     /// Returns the policy for the node `name`.

@@ -7,7 +7,7 @@
 pub mod cordon;
 pub mod deadline;
 pub mod infrastructure;
-mod logins;
+pub(crate) mod logins;
 pub mod report;
 pub mod run;
 pub mod selection;

@@ -1,16 +1,14 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Runs a drain: the destinations work in parallel, each on one migration at a time.
 
-use crate::drain::infrastructure;
-use crate::drain::logins;
-use crate::drain::report::DrainReport;
-use crate::drain::report::Item;
-use crate::drain::report::Outcome;
-use crate::drain::selection::select;
-use crate::drain::selection::trees;
-use crate::drain::selection::Choice;
-use crate::drain::selection::Criteria;
-use crate::drain::selection::LeftAlone;
+use std::io;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering;
+use std::sync::Mutex;
+use std::sync::PoisonError;
+use std::thread;
+use std::time::Duration;
+
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::MigrationReport;
@@ -22,18 +20,25 @@ use pmig_state::host::process::OwnProcess;
 use pmig_state::host::process::ProcessFacts;
 use pmig_state::runtime::systemd::manager;
 use pmig_state::runtime::systemd::manager::Properties;
-use std::io;
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::Ordering;
-use std::sync::Mutex;
-use std::sync::PoisonError;
-use std::thread;
-use std::time::Duration;
+
+use crate::drain::infrastructure;
+use crate::drain::logins;
+use crate::drain::report::DrainReport;
+use crate::drain::report::Item;
+use crate::drain::report::Outcome;
+use crate::drain::selection::select;
+use crate::drain::selection::trees;
+use crate::drain::selection::Choice;
+use crate::drain::selection::Criteria;
+use crate::drain::selection::LeftAlone;
 
 /// How often, and after what pause, busy destinations are retried: in total a little longer than the `max-per-minute`
 /// window.
 const RETRIES: u32 = 13;
 const PAUSE: Duration = Duration::from_secs(5);
+
+/// How many processes are placed at once: half of an agent's default limit.
+const MAX_PLACING: usize = 4;
 
 /// The operations that a drain needs from its host.
 pub trait Host: Sync {
@@ -46,6 +51,11 @@ pub trait Host: Sync {
     fn save(&self, _pid: u32, _is_dry: bool) -> Option<Result<Outcome, Failure>> {
         None
     }
+    /// Returns whether [`Self::migrate`] ignores `to`, and tries the best hosts of the cluster itself.
+    fn chooses(&self) -> bool {
+        false
+    }
+
     /// Returns whether a busy destination is worth waiting for.
     fn has_time(&self) -> bool {
         true
@@ -87,7 +97,7 @@ impl Work<'_> {
     /// Migrates one process after another to the destination `own`, falling back to the others.
     fn run_worker(&self, own: usize) {
         while let Some(item) = self.next(own) {
-            let others = (0..self.lost.len()).filter(|to| *to != own);
+            let others = (0..self.lost.len()).filter(|to| *to != own && !self.host.chooses());
             self.offer(item, [own].into_iter().chain(others).collect());
             self.save(item);
         }
@@ -293,6 +303,11 @@ impl Drain {
         let lost = report
             .destinations
             .iter()
+            .take(if host.chooses() {
+                MAX_PLACING
+            } else {
+                usize::MAX
+            })
             .map(|_| AtomicBool::default())
             .collect();
         let work = &Work {
@@ -353,6 +368,9 @@ fn after(mut failure: Failure, known: Vec<ObstacleReport>) -> (Outcome, Vec<Obst
     match failure.code {
         code if is_gone(code) => (Outcome::Gone, known),
         FailureCode::NotMovable => (Outcome::Refused, std::mem::take(&mut failure.obstacles)),
+        FailureCode::NoDestination if !failure.obstacles.is_empty() => {
+            (Outcome::Refused, failure.obstacles)
+        }
         _ => (Outcome::Failed { failure }, known),
     }
 }
@@ -380,7 +398,7 @@ fn concerns_all(code: FailureCode) -> bool {
 }
 
 /// Returns whether `code` means that nothing can be migrated to this destination.
-fn concerns_destination(code: FailureCode) -> bool {
+pub(crate) fn concerns_destination(code: FailureCode) -> bool {
     matches!(
         code,
         FailureCode::UnknownHost

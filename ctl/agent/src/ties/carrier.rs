@@ -3,15 +3,6 @@
 //!
 //! A thread of its own copies what arrives. The owner's thread copies what leaves, and sees it first.
 
-use nix::sys::socket::setsockopt;
-use nix::sys::socket::sockopt::SndBufForce;
-use pmig_net::transport::Connection;
-use pmig_relay::frame::Frame;
-use pmig_relay::frame::Kind;
-use pmig_relay::frame::Notice;
-use pmig_relay::mailbox;
-use pmig_relay::mailbox::Order;
-use pmig_sys::net;
 use std::io;
 use std::io::BufReader;
 use std::io::Read;
@@ -21,11 +12,22 @@ use std::os::fd::AsFd;
 use std::os::fd::BorrowedFd;
 use std::os::unix::net::UnixStream;
 use std::sync::atomic::AtomicBool;
+use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering;
 use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 use std::time::Instant;
+
+use nix::sys::socket::setsockopt;
+use nix::sys::socket::sockopt::SndBufForce;
+use pmig_net::transport::Connection;
+use pmig_relay::frame::Frame;
+use pmig_relay::frame::Kind;
+use pmig_relay::frame::Notice;
+use pmig_relay::mailbox;
+use pmig_relay::mailbox::Order;
+use pmig_sys::net;
 
 /// After this much silence a keepalive is sent, and after this much the connection counts as lost.
 const PING_INTERVAL: Duration = Duration::from_secs(2);
@@ -43,6 +45,15 @@ struct Heard {
     /// The other end's last word.
     end: AtomicBool,
     is_lost: AtomicBool,
+    /// Frames and bytes, in both directions.
+    traffic: [AtomicU64; 2],
+}
+
+impl Heard {
+    fn count(&self, frame: &Frame) {
+        self.traffic[0].fetch_add(1, Ordering::Relaxed);
+        self.traffic[1].fetch_add(frame.bytes().len() as u64, Ordering::Relaxed);
+    }
 }
 
 /// One link of a relay. Dropping it ends the link.
@@ -132,6 +143,7 @@ impl Carrier {
         self.is_local_closed = count == 0;
         let (mut frames, mut rest) = (Vec::new(), self.input.as_slice());
         while let Some((frame, more)) = Frame::split(rest)? {
+            self.heard.count(&frame);
             frames.push(frame);
             rest = more;
         }
@@ -154,6 +166,14 @@ impl Carrier {
     /// Returns whether the local end has closed the link, and all that it wrote has been read.
     pub(super) fn is_local_closed(&self) -> bool {
         self.is_local_closed
+    }
+
+    /// Returns the frames and bytes since the last call.
+    pub(super) fn take_traffic(&self) -> [u64; 2] {
+        self.heard
+            .traffic
+            .each_ref()
+            .map(|count| count.swap(0, Ordering::Relaxed))
     }
 
     pub(super) fn is_lost(&self) -> bool {
@@ -195,6 +215,7 @@ fn receive(connection: Box<dyn Connection>, mut local: UnixStream, heard: &Heard
         }
         // The owner notices a local end that is gone, and still needs the other's last word.
         let _ = local.write_all(frame.bytes());
+        heard.count(&frame);
         let is_last = is_last_word(&frame);
         if is_last || frame.kind() == Kind::Wake {
             heard.wake.store(true, Ordering::Release);

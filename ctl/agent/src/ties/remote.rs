@@ -1,15 +1,15 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Serves a proxy or a homefs client: keeps it connected to its home node.
 
-use crate::agent::Agent;
-use crate::peer;
-use crate::ties::calls;
-use crate::ties::carrier;
-use crate::ties::carrier::Carrier;
-use crate::ties::record::End;
-use crate::ties::record::Key;
-use crate::ties::record::Record;
-use crate::ties::table::TieTable;
+use std::io;
+use std::os::fd::AsFd;
+use std::os::fd::BorrowedFd;
+use std::os::unix::net::UnixStream;
+use std::sync::Arc;
+use std::thread;
+use std::time::Duration;
+use std::time::Instant;
+
 use nix::unistd::gethostname;
 use pmig_net::transport::address::PeerAddress;
 use pmig_net::transport::unix::UnixConnection;
@@ -23,14 +23,16 @@ use pmig_relay::mailbox;
 use pmig_relay::mailbox::Order;
 use pmig_relay::spec::Origin;
 use pmig_sys::process;
-use std::io;
-use std::os::fd::AsFd;
-use std::os::fd::BorrowedFd;
-use std::os::unix::net::UnixStream;
-use std::sync::Arc;
-use std::thread;
-use std::time::Duration;
-use std::time::Instant;
+
+use crate::agent::Agent;
+use crate::peer;
+use crate::ties::calls;
+use crate::ties::carrier;
+use crate::ties::carrier::Carrier;
+use crate::ties::record::End;
+use crate::ties::record::Key;
+use crate::ties::record::Record;
+use crate::ties::table::TieTable;
 
 /// How often the thread checks that it is still needed.
 const INTERVAL: Duration = Duration::from_millis(200);
@@ -189,6 +191,7 @@ impl Proxy<'_> {
                 matches!(notice, None | Some(Notice::Done))
             });
             carrier.send(&frames);
+            self.table.count_traffic(self.key, carrier.take_traffic());
         }
         self.is_home_done = carrier.has_heard_end();
         Ok(())

@@ -1,12 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The deputies and proxies of this host.
 
-use crate::ties::record::End;
-use crate::ties::record::Key;
-use crate::ties::record::Record;
-use pmig_net::transport::Connection;
-use pmig_proto::Role;
-use pmig_proto::TieReport;
 use std::collections::HashMap;
 use std::io;
 use std::path::Path;
@@ -19,6 +13,14 @@ use std::sync::Mutex;
 use std::sync::MutexGuard;
 use std::sync::PoisonError;
 use std::time::Duration;
+
+use pmig_net::transport::Connection;
+use pmig_proto::Role;
+use pmig_proto::TieReport;
+
+use crate::ties::record::End;
+use crate::ties::record::Key;
+use crate::ties::record::Record;
 
 /// A connection from a proxy's agent, for the thread of its deputy, and the caller's [`Origin::epoch`].
 ///
@@ -33,6 +35,8 @@ struct Entry {
     /// Set once a thread serves it.
     callers: Option<Sender<Caller>>,
     links: i32,
+    /// The frames and bytes that it has carried.
+    traffic: [u64; 2],
 }
 
 #[derive(Debug, Default)]
@@ -143,6 +147,27 @@ impl TieTable {
         }
     }
 
+    pub(super) fn count_traffic(&self, key: Key, more: [u64; 2]) {
+        if let Some(entry) = self.lock().entries.get_mut(&key) {
+            entry.traffic = [0, 1].map(|index| entry.traffic[index] + more[index]);
+        }
+    }
+
+    /// Returns the frames and bytes that have been relayed for each process with a home elsewhere, by PID.
+    pub(crate) fn traffic(&self) -> HashMap<u32, [u64; 2]> {
+        let mut all = HashMap::<u32, [u64; 2]>::new();
+        for entry in self.lock().entries.values() {
+            let pid = match &entry.record.end {
+                End::Proxy { root, .. } => root.pid,
+                End::FileClient { root, .. } => *root,
+                _ => continue,
+            };
+            let sum = all.entry(pid).or_default();
+            *sum = [0, 1].map(|index| sum[index] + entry.traffic[index]);
+        }
+        all
+    }
+
     /// Ends [`Self::next_unserved`].
     pub(crate) fn close(&self) {
         self.lock().is_closed = true;
@@ -225,6 +250,7 @@ impl Entry {
             is_parked: true,
             callers: None,
             links: 0,
+            traffic: [0; 2],
         }
     }
 }

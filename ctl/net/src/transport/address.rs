@@ -1,10 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The address of a peer.
 
-use serde::Deserialize;
-use serde::Serialize;
 use std::fmt;
 use std::net::Ipv6Addr;
+use std::net::SocketAddr;
+
+use serde::Deserialize;
+use serde::Serialize;
 
 /// A host, by name or address, and the port of its agent.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -68,6 +70,15 @@ impl PeerAddress {
     /// Returns whether the peer is reached over ssh.
     pub fn is_by_ssh(&self) -> bool {
         self.host.contains('@')
+    }
+}
+
+impl From<SocketAddr> for PeerAddress {
+    fn from(address: SocketAddr) -> Self {
+        Self {
+            host: address.ip().to_string(),
+            port: address.port(),
+        }
     }
 }
 

@@ -2,6 +2,7 @@
 //! Connections between agents: TCP with kTLS, plain TCP with `--insecure`, or ssh.
 
 pub mod address;
+pub mod bind;
 pub mod compression;
 pub mod ktls_keys;
 pub mod listen_gate;
@@ -12,18 +13,19 @@ pub mod tcp;
 pub mod tls;
 pub mod unix;
 
-use crate::transport::address::PeerAddress;
-
-use crate::trust::join::JoinReply;
-use crate::trust::join::JoinRequest;
-use pmig_proto::Failure;
-use pmig_proto::FailureCode;
 use std::fmt;
 use std::io;
 use std::io::Read;
 use std::io::Write;
 use std::os::fd::BorrowedFd;
 use std::time::Duration;
+
+use pmig_proto::Failure;
+use pmig_proto::FailureCode;
+
+use crate::transport::address::PeerAddress;
+use crate::trust::join::JoinReply;
+use crate::trust::join::JoinRequest;
 
 /// A blocking, full-duplex connection to another agent.
 pub trait Connection: Read + Write + Send + fmt::Debug {

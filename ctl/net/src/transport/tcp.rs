@@ -1,19 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Plain TCP, without authentication or encryption. Migrations use it without TLS only with `--insecure`.
 
-use crate::transport::address::PeerAddress;
-use crate::transport::ConnectError;
-use crate::transport::Connection;
-use crate::transport::Listener;
-use crate::transport::Transport;
-use nix::poll::poll;
-use nix::poll::PollFd;
-use nix::poll::PollFlags;
-use nix::poll::PollTimeout;
-use nix::sys::socket::setsockopt;
-use nix::sys::socket::sockopt;
-use pmig_sys::procfs;
-use pmig_sys::setns;
 use std::fs;
 use std::io;
 use std::io::Read;
@@ -27,6 +14,21 @@ use std::os::fd::AsFd;
 use std::os::fd::BorrowedFd;
 use std::os::unix::fs::MetadataExt;
 use std::time::Duration;
+
+use nix::poll::poll;
+use nix::poll::PollFd;
+use nix::poll::PollFlags;
+use nix::poll::PollTimeout;
+use nix::sys::socket::setsockopt;
+use nix::sys::socket::sockopt;
+use pmig_sys::procfs;
+use pmig_sys::setns;
+
+use crate::transport::address::PeerAddress;
+use crate::transport::ConnectError;
+use crate::transport::Connection;
+use crate::transport::Listener;
+use crate::transport::Transport;
 
 /// `TCP_USER_TIMEOUT`: data unacknowledged for this many milliseconds means that the link is down.
 const USER_TIMEOUT_MS: u32 = 8_000;
@@ -94,7 +96,7 @@ pub struct TcpPort {
 impl TcpPort {
     /// Listens on `address`.
     pub fn listen(address: SocketAddr) -> io::Result<Self> {
-        let listener = TcpListener::bind(address)?;
+        let listener = super::bind::tcp(address)?;
         listener.set_nonblocking(true)?;
         // Accepted connections inherit the buffer size.
         if let Err(error) = setsockopt(&listener, sockopt::RcvBufForce, &RECEIVE_BUFFER) {

@@ -3,21 +3,10 @@
 //! presents one over TLS is a member. The files are reloaded when they change, so no agent restart is needed.
 
 pub mod authority;
+pub mod envelope;
 pub mod invitation;
 pub mod join;
 
-use rustls::client::Resumption;
-use rustls::client::WebPkiServerVerifier;
-use rustls::crypto::aws_lc_rs::default_provider;
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::CertificateRevocationListDer;
-use rustls::pki_types::PrivateKeyDer;
-use rustls::server::WebPkiClientVerifier;
-use rustls::version::TLS13;
-use rustls::ClientConfig;
-use rustls::RootCertStore;
-use rustls::ServerConfig;
 use std::fs;
 use std::fs::DirBuilder;
 use std::fs::File;
@@ -33,6 +22,20 @@ use std::sync::Arc;
 use std::sync::Mutex;
 use std::sync::PoisonError;
 use std::time::SystemTime;
+
+use rustls::client::Resumption;
+use rustls::client::WebPkiServerVerifier;
+use rustls::crypto::aws_lc_rs::default_provider;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::CertificateRevocationListDer;
+use rustls::pki_types::PrivateKeyDer;
+use rustls::server::danger::ClientCertVerifier;
+use rustls::server::WebPkiClientVerifier;
+use rustls::version::TLS13;
+use rustls::ClientConfig;
+use rustls::RootCertStore;
+use rustls::ServerConfig;
 use x509_parser::certificate::X509Certificate;
 use x509_parser::prelude::FromDer;
 use x509_parser::revocation_list::CertificateRevocationList;
@@ -47,6 +50,9 @@ const AUTHORITY: &str = "authority.pem";
 const NODE: &str = "node.pem";
 const NODE_KEY: &str = "node.key";
 const REVOKED: &str = "revoked.crl";
+
+/// The file with the address of the CA host, where gossip starts.
+const SEED: &str = "seed";
 
 /// An error in handling certificates.
 #[derive(Debug, thiserror::Error)]
@@ -93,6 +99,7 @@ fn invalid<E: ToString>(what: &str) -> impl Fn(E) -> TrustError + '_ {
 pub struct Identity {
     pub(crate) client: Arc<ClientConfig>,
     pub(crate) server: Arc<ServerConfig>,
+    members: Arc<dyn ClientCertVerifier>,
 }
 
 /// The modification times of the files from which an identity was loaded.
@@ -191,7 +198,7 @@ impl Trust {
         let mut server = ServerConfig::builder_with_provider(provider.clone())
             .with_protocol_versions(&[&TLS13])
             .map_err(&wrong)?
-            .with_client_cert_verifier(callers)
+            .with_client_cert_verifier(callers.clone())
             .with_single_cert(chain.clone(), key.clone_key())
             .map_err(&wrong)?;
         // kTLS takes over after the handshake and cannot handle session tickets.
@@ -208,7 +215,23 @@ impl Trust {
         Ok(Identity {
             client: Arc::new(client),
             server: Arc::new(server),
+            members: callers,
         })
+    }
+
+    /// Returns the address through which this node has joined.
+    pub fn seed(&self) -> Option<String> {
+        Some(
+            String::from_utf8(self.read(SEED).ok()?)
+                .ok()?
+                .trim()
+                .to_owned(),
+        )
+    }
+
+    /// Stores [`Self::seed`].
+    pub fn set_seed(&self, address: &str) -> Result<(), TrustError> {
+        self.write(SEED, format!("{address}\n").as_bytes())
     }
 
     /// Returns the name of this node.

@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Resolves a migration target to its process tree, using `/proc`.
 
+use std::collections::BTreeMap;
+use std::collections::HashSet;
+
 use pmig_sys::procfs::stat::Stat;
 use pmig_sys::procfs::system;
 use pmig_sys::procfs::tasks;
-use std::collections::BTreeMap;
-use std::collections::HashSet;
 
 /// Returns whether the cgroup `path` is `ancestor` or below it.
 pub fn is_below(path: &str, ancestor: &str) -> bool {
@@ -67,7 +68,7 @@ fn ordered(all: impl Iterator<Item = (u32, Option<u32>)>) -> Vec<u32> {
 }
 
 /// Returns the children of all threads of a process, in creation order.
-fn children(pid: u32) -> Vec<u32> {
+pub fn children(pid: u32) -> Vec<u32> {
     let threads = tasks::threads(pid).into_iter().flatten().flatten();
     threads.flat_map(|tid| tasks::children(pid, tid)).collect()
 }

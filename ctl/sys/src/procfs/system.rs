@@ -1,10 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Reads the files of procfs that describe the host.
 
-use crate::procfs;
-use crate::procfs::path;
 use ::procfs::FromRead;
 use ::procfs::LoadAverage;
+
+use crate::procfs;
+use crate::procfs::path;
 
 /// Path of the description of the CPUs.
 pub const CPUINFO: &str = "/proc/cpuinfo";
@@ -19,6 +20,24 @@ pub fn available_memory() -> Option<u64> {
     procfs::size_field(
         &procfs::read_to_string("/proc/meminfo").ok()?,
         "MemAvailable:",
+    )
+}
+
+/// Returns the number of runnable threads, including the caller.
+pub fn runnable() -> Option<u32> {
+    let text = procfs::read("/proc/loadavg").ok()?;
+    Some(LoadAverage::from_read(text.as_slice()).ok()?.cur)
+}
+
+/// Returns the PSI `some avg10` of `cpu`, `memory` or `io`, in percent.
+pub fn pressure(resource: &str) -> Option<f32> {
+    let text = procfs::read(format!("/proc/pressure/{resource}")).ok()?;
+    // All three files have this format.
+    Some(
+        ::procfs::MemoryPressure::from_read(text.as_slice())
+            .ok()?
+            .some
+            .avg10,
     )
 }
 

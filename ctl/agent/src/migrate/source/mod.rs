@@ -5,17 +5,14 @@ pub mod decision;
 pub mod hold;
 pub mod precopy;
 
-use crate::agent::Agent;
-use crate::api::MigrateRequest;
-use crate::commit::resolution;
-use crate::host::common::first_pid;
-use crate::machine::Captured;
-use crate::machine::Source;
-use crate::migrate::phases::Observer;
-use crate::migrate::phases::Phases;
-use crate::peer;
-use crate::peer::connect_for;
-use crate::survey::Survey;
+use std::io;
+use std::net::IpAddr;
+use std::net::TcpStream;
+use std::path::Path;
+use std::thread;
+use std::time::Duration;
+use std::time::Instant;
+
 use indicatif::HumanBytes;
 use pmig_core::obstacle::destination;
 use pmig_core::obstacle::selection;
@@ -54,13 +51,20 @@ use pmig_state::memory::strategy;
 use pmig_state::memory::strategy::Strategy;
 use pmig_state::runtime::systemd::obstacles;
 use pmig_sys::kernel::PageTotals;
-use std::io;
-use std::net::IpAddr;
-use std::net::TcpStream;
-use std::path::Path;
-use std::thread;
-use std::time::Duration;
-use std::time::Instant;
+
+use crate::agent::Agent;
+use crate::api::MigrateRequest;
+use crate::cluster::residents::JobInfo;
+use crate::cluster::unattended;
+use crate::commit::resolution;
+use crate::host::common::first_pid;
+use crate::machine::Captured;
+use crate::machine::Source;
+use crate::migrate::phases::Observer;
+use crate::migrate::phases::Phases;
+use crate::peer;
+use crate::peer::connect_for;
+use crate::survey::Survey;
 
 /// How often admission is retried for file obstacles, since a running process may have removed or replaced the files.
 const ADMISSION_RETRIES: usize = 5;
@@ -82,10 +86,13 @@ const PROTECTED: [&str; 3] = [
 /// Migration attempts for a process whose files or PIDs were available at the survey, but not at the freeze.
 const ATTEMPTS: u32 = 5;
 
+/// All that describes an outgoing migration.
+pub(crate) type Order<'a> = (&'a MigrateRequest, &'a MigrateOptions, &'a JobInfo);
+
 /// Migrates the target of `request`.
 pub(crate) fn migrate(
     agent: &Agent,
-    (request, options): (&MigrateRequest, &MigrateOptions),
+    (request, options, info): Order<'_>,
     cancel: &Cancel,
     observer: Observer<'_>,
 ) -> Result<MigrationReport, Failure> {
@@ -97,7 +104,7 @@ pub(crate) fn migrate(
     }
     let mut attempt = 1;
     loop {
-        let wanted = (request, options);
+        let wanted = (request, options, info);
         match migrate_once(agent, wanted, &address, &cancel.attempt()?, observer) {
             Err(failure) if attempt < ATTEMPTS && is_transient(&failure) => attempt += 1,
             Err(failure) => return Err(failure),
@@ -141,7 +148,7 @@ fn are_transient(obstacles: &[ObstacleReport]) -> bool {
 
 fn migrate_once(
     agent: &Agent,
-    (request, options): (&MigrateRequest, &MigrateOptions),
+    (request, options, info): Order<'_>,
     address: &PeerAddress,
     cancel: &Cancel,
     observer: Observer<'_>,
@@ -155,13 +162,16 @@ fn migrate_once(
     // The survey reports a target that has no processes.
     let pid = first_pid(&request.target).unwrap_or(0);
     agent.registry.wait_for_rollback(Role::Source, pid);
-    let _active = agent.registry.begin(
+    let active = agent.registry.begin(
         migration,
         Role::Source,
         pid,
         address.to_string(),
         cancel.clone(),
     )?;
+    if options.is_unattended {
+        active.give_way();
+    }
     let span =
         tracing::info_span!("migration", %migration, target = %request.target, role = "source");
     let _entered = span.enter();
@@ -171,6 +181,7 @@ fn migrate_once(
         agent,
         request,
         options: options.clone(),
+        info,
         cancel,
         migration,
         address: address.clone(),
@@ -190,6 +201,7 @@ struct SourceRun<'a> {
     agent: &'a Agent,
     request: &'a MigrateRequest,
     options: MigrateOptions,
+    info: &'a JobInfo,
     cancel: &'a Cancel,
     migration: MigrationId,
     address: PeerAddress,
@@ -385,7 +397,7 @@ impl SourceRun<'_> {
 
     /// Surveys the processes, connects to the destination and measures the clock offset.
     fn negotiate(&mut self) -> Result<(Survey, Vec<ObstacleReport>, Peer), Failure> {
-        let (agent, cancel) = (self.agent, self.cancel);
+        let (agent, cancel, info) = (self.agent, self.cancel, self.info);
         let (migration, address) = (self.migration, self.address.clone());
         let (request, options, first) = (self.request, &mut self.options, &mut self.pid);
         self.phases.run(Phase::Negotiate, |phases| {
@@ -406,7 +418,7 @@ impl SourceRun<'_> {
             if own.iter().any(ObstacleReport::refuses) && survey.is_odd {
                 return Err(refusal(own));
             }
-            let facts = agent.machine.facts()?;
+            let facts = info.add_to(agent.machine.facts()?);
             let mut connection = agent.transport.connect(&address, peer::CONNECT_LIMIT)?;
             phases.set_connection(connection.as_ref())?;
             let mut hello = peer::hello(agent, Purpose::Migrate(migration), facts);
@@ -456,7 +468,10 @@ impl SourceRun<'_> {
                 own.extend(agent.machine.fit(&welcome.facts, &survey.records)?);
                 peer::send_offer(link, &survey)?;
                 let theirs = link.receive::<Obstacles>(peer::REPLY_LIMIT)?.0;
-                let all = both_sides(own, theirs);
+                let mut all = both_sides(own, theirs);
+                if options.is_unattended {
+                    unattended::tighten(&mut all);
+                }
                 asked += 1;
                 if !all.iter().any(ObstacleReport::refuses) {
                     return Ok((listed(all), survey));

@@ -8,6 +8,7 @@
 //! No deputy is needed: the processes' PIDs play no part.
 
 pub mod capture;
+mod expected;
 pub mod export;
 pub mod image;
 pub mod resource;

@@ -1,24 +1,14 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Starts the client on the destination, and mounts the served directories for the processes.
 
-use crate::filesync::manifest;
-use crate::filesync::plan;
-use crate::host::found::Found;
-use crate::host::view::NamespaceView;
-use crate::image::capture_mode::CaptureMode;
-use crate::image::file::OpenFile;
-use crate::image::paths::ancestor_directories;
-use crate::image::paths::is_below;
-use crate::image::paths::path_of;
-use crate::image::tree::Tree;
-use crate::resources::files::identity;
-use crate::resources::files::symlinks;
-use crate::resources::files::symlinks::Parent;
-use crate::resources::homefs::capture::SUBTYPE;
-use crate::resources::homefs::export;
-use crate::resources::homefs::image::HomefsImage;
-use crate::resources::homefs::image::ServedDirectory;
-use crate::resources::namespaces::prepare::PreparedNamespaces;
+use std::ffi::CString;
+use std::fs::File;
+use std::io;
+use std::os::fd::AsFd;
+use std::os::fd::AsRawFd;
+use std::os::fd::OwnedFd;
+use std::sync::Arc;
+
 use nix::errno::Errno;
 use nix::fcntl;
 use nix::fcntl::OFlag;
@@ -41,15 +31,33 @@ use pmig_sys::procfs::path::THREAD_SELF;
 use pmig_sys::setns;
 use pmig_wire::file::open;
 use pmig_wire::file::FileKind;
-use std::ffi::CString;
-use std::fs::File;
-use std::io;
-use std::os::fd::AsFd;
-use std::os::fd::AsRawFd;
-use std::os::fd::OwnedFd;
-use std::sync::Arc;
+
+use crate::filesync::manifest;
+use crate::filesync::plan;
+use crate::host::found::Found;
+use crate::host::view::NamespaceView;
+use crate::image::capture_mode::CaptureMode;
+use crate::image::file::OpenFile;
+use crate::image::paths::ancestor_directories;
+use crate::image::paths::is_below;
+use crate::image::paths::path_of;
+use crate::image::tree::Tree;
+use crate::resources::files::identity;
+use crate::resources::files::symlinks;
+use crate::resources::files::symlinks::Parent;
+use crate::resources::homefs::capture::SUBTYPE;
+use crate::resources::homefs::export;
+use crate::resources::homefs::image::HomefsImage;
+use crate::resources::homefs::image::ServedDirectory;
+use crate::resources::namespaces::prepare::PreparedNamespaces;
 
 const DEVICE: &str = "/dev/fuse";
+
+const IS_SHARED: &str = "it is on a network file system here";
+const IS_HOME: &str = "this is the home node";
+
+/// The reasons for `directory-local` with which the processes still see the same files.
+pub const SAME_DIRECTORY: [&str; 2] = [IS_SHARED, IS_HOME];
 
 /// Returns whether this host has the same file at its path.
 fn is_here(tree: &Tree, of: &OpenFile) -> bool {
@@ -93,7 +101,7 @@ fn preference(tree: &Tree, path: &[u8]) -> Option<&'static str> {
     let is_written = |of: &&OpenFile| of.is_writable() && is_below(&of.path, path);
     let name = CString::new(path).ok()?;
     if path_of(path).exists() && manifest::is_elsewhere(&name) {
-        Some("it is on a network file system here")
+        Some(IS_SHARED)
     } else if tree
         .files
         .iter()
@@ -121,7 +129,7 @@ pub fn decide(tree: &mut Tree, is_home: bool, may_mount: bool) -> Vec<Found> {
         let reason = match () {
             () if !may_mount => Some("the user may not mount it here"),
             () if is_first => preference(tree, &one.path),
-            () if is_back => Some("this is the home node"),
+            () if is_back => Some(IS_HOME),
             () => None,
         };
         let own = |reason| Found::new(&destination::DIRECTORY_LOCAL, format!("{name} ({reason})"));

@@ -1,6 +1,24 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Selects the directories that are served: working directories, and those of open data files.
 
+use std::collections::BTreeSet;
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+
+use nix::fcntl::AtFlags;
+use nix::fcntl::AT_FDCWD;
+use nix::unistd::AccessFlags;
+use pmig_core::obstacle::source;
+use pmig_proto::HomeMode;
+use pmig_proto::MigrateOptions;
+use pmig_proto::MigrationId;
+use pmig_relay::files::FileUser;
+use pmig_relay::program;
+use pmig_sys::process;
+use pmig_sys::setns;
+use pmig_wire::file::open;
+use pmig_wire::file::FileKind;
+
 use crate::capture::error::io;
 use crate::capture::error::CaptureError;
 use crate::compat::facts::HostNamespaces;
@@ -18,27 +36,12 @@ use crate::image::paths::split;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
 use crate::resources::homefs::capture;
+use crate::resources::homefs::expected;
 use crate::resources::homefs::image::HomefsImage;
 use crate::resources::homefs::image::ServedDirectory;
 use crate::resources::homefs::image::MAX_BYTES;
 use crate::resources::homefs::image::MAX_DIRECTORIES;
 use crate::resources::ties::capture::may_have_ties;
-use nix::fcntl::AtFlags;
-use nix::fcntl::AT_FDCWD;
-use nix::unistd::AccessFlags;
-use pmig_core::obstacle::source;
-use pmig_proto::HomeMode;
-use pmig_proto::MigrateOptions;
-use pmig_proto::MigrationId;
-use pmig_relay::files::FileUser;
-use pmig_relay::program;
-use pmig_sys::process;
-use pmig_sys::setns;
-use pmig_wire::file::open;
-use pmig_wire::file::FileKind;
-use std::collections::BTreeSet;
-use std::fs;
-use std::os::unix::fs::MetadataExt;
 
 /// Sets the image of a survey, and returns the notes and refusals. `copies_files` stands for `--copy-files`.
 ///
@@ -62,11 +65,34 @@ pub fn select(
         tree.homefs.image = is_possible.then_some(image);
         return Ok(found);
     }
+    let expected = if options.is_unattended && tree.container.is_none() {
+        expected::directories(tree)
+    } else {
+        BTreeSet::new()
+    };
     // A drained host is about to go away, and copies go on following their processes.
-    if !is_possible || options.home != HomeMode::Auto || copies_files {
-        return Ok(Vec::new());
-    }
-    let candidates = candidates(tree);
+    let mut found = match is_possible && options.home == HomeMode::Auto && !copies_files {
+        true => serve(tree, &expected)?,
+        false => Vec::new(),
+    };
+    let is_left = |path: &&Vec<u8>| {
+        tree.homefs
+            .image
+            .as_ref()
+            .is_none_or(|image| image.place_of(path).is_none())
+    };
+    found.extend(
+        expected
+            .iter()
+            .filter(is_left)
+            .map(|path| Found::new(&source::DIRECTORY_STAYS, path_of(path).display())),
+    );
+    Ok(found)
+}
+
+/// Sets the image for a first migration.
+fn serve(tree: &mut Tree, expected: &BTreeSet<Vec<u8>>) -> Result<Vec<Found>, CaptureError> {
+    let candidates = candidates(tree, expected);
     let first = tree.first().map_or(0, Image::host_pid);
     if candidates.is_empty() || !stale_copies_of(first).is_empty() || program::open().is_err() {
         return Ok(Vec::new());
@@ -108,7 +134,7 @@ fn has_hosts_ipc(tree: &Tree) -> bool {
 }
 
 /// Returns the directories that only this host has, parents first. What is on tmpfs is copied instead.
-fn candidates(tree: &Tree) -> BTreeSet<Vec<u8>> {
+fn candidates(tree: &Tree, expected: &BTreeSet<Vec<u8>>) -> BTreeSet<Vec<u8>> {
     let uses = tree.uses();
     let is_data = |of: &&OpenFile| {
         of.kind() == FileKind::Regular
@@ -117,6 +143,7 @@ fn candidates(tree: &Tree) -> BTreeSet<Vec<u8>> {
     };
     let data = tree.files.iter().filter(is_data);
     let mut all = trees::working_directories(tree);
+    all.extend(expected.iter().map(Vec::as_slice));
     all.extend(data.filter_map(|of| Some(split(&of.path)?.0)));
     let is_own = |path: &&[u8]| {
         is_plain(path)

@@ -1,0 +1,144 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Authorizes and answers the requests of `pmigctl` that concern the cluster. `uid` is the caller, unless that is root.
+
+use std::os::unix::net::UnixStream;
+use std::time::Duration;
+
+use pmig_cluster::balancer::LOAD_MARGIN;
+use pmig_cluster::offer::Node;
+use pmig_cluster::placement::Demand;
+use pmig_proto::system_error;
+use pmig_proto::write_body;
+use pmig_proto::Failure;
+use pmig_proto::FailureCode;
+use pmig_proto::MigrateOptions;
+use pmig_state::host::process::ProcessFacts;
+
+use crate::agent::Agent;
+use crate::api::MigrateRequest;
+use crate::api::Reply;
+use crate::cluster::api::Answer;
+use crate::cluster::api::Placement;
+use crate::cluster::api::Query;
+use crate::cluster::balance;
+use crate::cluster::place;
+use crate::cluster::place::Place;
+use crate::cluster::processes;
+use crate::cluster::selection;
+use crate::cluster::selection::Selection;
+use crate::users;
+use crate::users::denied;
+use crate::watch::watched;
+
+pub(crate) fn query(
+    agent: &Agent,
+    uid: Option<u32>,
+    query: &Query,
+    stream: &mut UnixStream,
+) -> Result<(), Failure> {
+    Ok(match (query, uid) {
+        (Query::Nodes, None) => write_body(stream, &Answer(agent.cluster.nodes(Duration::ZERO))),
+        (Query::Nodes, Some(_)) => write_body(stream, &Answer(agent.cluster.candidates())),
+        (Query::Processes, _) => write_body(stream, &Answer(processes::of_cluster(agent, uid))),
+        (Query::Ranking(target, labels), None) => {
+            write_body(stream, &Answer(place::ranking(agent, target, labels)))
+        }
+        (Query::Plan, None) => write_body(stream, &Answer(balance::plan(agent))),
+        (_, Some(_)) => write_body(
+            stream,
+            &Answer::<()>(Err(denied(
+                "only root may rank hosts or see the balancer's plan",
+            ))),
+        ),
+    }?)
+}
+
+/// Migrates to the best host, or to the node that `request` names.
+pub(crate) fn place(
+    agent: &Agent,
+    uid: Option<u32>,
+    (mut request, mut options): (MigrateRequest, MigrateOptions),
+    placement: &Placement,
+    stream: &UnixStream,
+) -> Result<Reply, Failure> {
+    let config = agent.options.config.read()?;
+    let admitted = uid
+        .map(|uid| users::for_placement(agent, uid, &request))
+        .transpose()?;
+    let (mut demand, mut info) = place::describe(agent, &request.target, &placement.labels)?;
+    let mut is_selected = false;
+    if placement.is_new {
+        let facts = ProcessFacts::read(request.target.pid())
+            .map_err(system_error("the process"))?
+            .unwrap_or_default();
+        if selection::is_slurms(&facts) {
+            return Err(Failure::new(
+                FailureCode::Forbidden,
+                "jobs of Slurm are left to Slurm: use srun",
+            ));
+        }
+        let mut selection = Selection::default();
+        selection.set(&config.balance);
+        is_selected = facts.pid != 0 && selection.selects(&facts);
+        if is_selected {
+            info.labels.extend(config.balance.labels.iter().cloned());
+        }
+        (info.is_new, info.is_balanced, info.is_pinned) =
+            (true, is_selected, !request.host.is_empty());
+        (info.home, info.moves, info.relay_cost) = (agent.cluster.name(), 0, 0.0);
+        // The local load includes the caller, and a migration is not free.
+        let cpus = agent
+            .cluster
+            .trade(|trader| trader.measured.cpus)
+            .unwrap_or(1);
+        demand = Demand {
+            cpus: 1.0,
+            home: Some(info.home.clone()),
+            labels: info.labels.clone(),
+            is_optional: true,
+            relay_cost: LOAD_MARGIN / cpus.max(1) as f32,
+            ..demand
+        };
+        options = MigrateOptions {
+            is_unattended: true,
+            ..MigrateOptions::default()
+        };
+    }
+    // The balancer would move a selected process with the agent's rights too.
+    if let Some((user, _)) = admitted.as_ref().filter(|_| !is_selected) {
+        users::confine(user, &mut request, &mut options)?;
+    }
+    let is_named = |node: &Node| request.host.is_empty() || request.host == node.name;
+    if !request.host.is_empty() && !agent.cluster.candidates()?.iter().any(is_named) {
+        return Err(Failure::new(
+            FailureCode::UnknownHost,
+            format!(
+                "the cluster has no node {}: see `pmigctl nodes --all`",
+                request.host
+            ),
+        ));
+    }
+    let lets = admitted
+        .as_ref()
+        .map(|(user, _)| users::allowed_hosts(&config, user));
+    let may_use = |node: &Node| {
+        is_named(node)
+            && if node.is_local {
+                placement.is_new
+            } else {
+                lets.as_ref().is_none_or(|lets| lets(&node.name))
+            }
+    };
+    let place = Place {
+        agent,
+        request: &request,
+        options: &options,
+        info: &info,
+        demand,
+        may_use: &may_use,
+    };
+    let report = watched(stream, request.timeout_ms, |cancel, observer| {
+        place.run(cancel, observer)
+    })?;
+    Ok(report.map_or(Reply::Stayed, Reply::Migrated))
+}

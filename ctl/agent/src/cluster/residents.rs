@@ -1,0 +1,236 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The process trees that have migrated to this host, in `residents.json` of the state directory.
+
+use std::collections::VecDeque;
+use std::fs;
+use std::io;
+use std::path::Path;
+use std::path::PathBuf;
+use std::sync::Mutex;
+use std::sync::MutexGuard;
+use std::sync::PoisonError;
+use std::time::Duration;
+use std::time::UNIX_EPOCH;
+
+use nix::sys::signal::kill;
+use nix::sys::signal::Signal;
+use nix::unistd::Pid;
+use pmig_proto::MigrationId;
+use pmig_proto::Schema;
+use pmig_relay::program;
+use pmig_state::host::process_tree;
+use serde::Deserialize;
+use serde::Serialize;
+use serde_json::Map;
+use serde_json::Value;
+
+use crate::process::Process;
+
+const SCHEMA: Schema = Schema(1);
+const FILE_NAME: &str = "residents.json";
+
+/// The key of a [`JobInfo`] among the host facts of a `Hello`, where earlier releases ignore it.
+const KEY: &str = "job";
+
+/// As many as `--max-migrations` allows.
+const MAX_EXPECTED: usize = 256;
+
+/// What travels with a job, for placement.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct JobInfo {
+    /// The node on which it was started.
+    pub(crate) home: String,
+    pub(crate) moves: u32,
+    /// Whether `[balance]` has selected it on an earlier host. Its cgroup may differ here.
+    pub(crate) is_balanced: bool,
+    /// Whether a person has named its host.
+    pub(crate) is_pinned: bool,
+    /// See [`crate::cluster::api::Placement`].
+    pub(crate) is_new: bool,
+    pub(crate) labels: Vec<String>,
+    /// As last measured. At home it cannot be, and the job would be sent away again.
+    pub(crate) relay_cost: f32,
+}
+
+impl JobInfo {
+    pub(crate) fn add_to(&self, facts: Vec<u8>) -> Vec<u8> {
+        let add = || {
+            let mut all: Map<String, Value> = serde_json::from_slice(&facts)?;
+            all.insert(KEY.to_owned(), serde_json::to_value(self)?);
+            serde_json::to_vec(&all)
+        };
+        add().unwrap_or(facts)
+    }
+
+    pub(crate) fn among(facts: &[u8]) -> Option<Self> {
+        let own = Self::deserialize(serde_json::from_slice::<Value>(facts).ok()?.get(KEY)?).ok()?;
+        (own.home.len() + own.labels.join(" ").len() <= 512 && (0.0..1e3).contains(&own.relay_cost))
+            .then_some(own)
+    }
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Resident {
+    pub(crate) process: Process,
+    /// When it arrived, in seconds since the Unix epoch.
+    since: u64,
+    pub(crate) info: JobInfo,
+}
+
+impl Resident {
+    pub(super) fn residence(&self) -> Duration {
+        UNIX_EPOCH
+            .elapsed()
+            .unwrap_or_default()
+            .saturating_sub(Duration::from_secs(self.since))
+    }
+
+    /// A deputy has the PID and the start time of the process that has left.
+    fn is_here(&self) -> bool {
+        self.process.is_alive() && !program::is_run_by(self.process.pid)
+    }
+}
+
+#[derive(Debug, Default)]
+struct State {
+    all: Vec<Resident>,
+    expected: VecDeque<(MigrationId, JobInfo)>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Residents {
+    path: Option<PathBuf>,
+    state: Mutex<State>,
+}
+
+impl Residents {
+    pub(super) fn load(state_directory: Option<&Path>) -> Self {
+        let mut path = state_directory.map(|directory| directory.join(FILE_NAME));
+        let bytes = path
+            .as_ref()
+            .and_then(|path| fs::read(path).ok())
+            .filter(|bytes| !bytes.is_empty());
+        let all = bytes
+            .map_or(Ok(Vec::new()), |bytes| SCHEMA.parse_all(&bytes))
+            .unwrap_or_else(|error| {
+                tracing::warn!(%error, "cannot read {FILE_NAME}: earlier arrivals are not listed");
+                path.take_if(|_| matches!(error, pmig_proto::SchemaError::Newer { .. }));
+                Vec::new()
+            });
+        Self {
+            path,
+            state: Mutex::new(State {
+                all,
+                expected: VecDeque::new(),
+            }),
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn all(&self) -> Vec<Resident> {
+        let mut state = self.lock();
+        state.all.retain(Resident::is_here);
+        state.all.clone()
+    }
+
+    /// Returns what is known of the job that `pid` is part of. `host` is the name of this node.
+    pub(crate) fn info(&self, pid: u32, host: String) -> JobInfo {
+        let all = self.lock().all.clone();
+        let lineage = if all.is_empty() {
+            Vec::new()
+        } else {
+            process_tree::lineage(pid)
+        };
+        let found = lineage.iter().find_map(|pid| {
+            all.iter()
+                .find(|one| one.process.pid == *pid && one.is_here())
+        });
+        found.map_or(
+            JobInfo {
+                home: host,
+                ..JobInfo::default()
+            },
+            |one| one.info.clone(),
+        )
+    }
+
+    pub(super) fn set_relay_cost(&self, pid: u32, cost: f32) {
+        self.lock()
+            .all
+            .iter_mut()
+            .filter(|one| one.process.pid == pid)
+            .for_each(|one| one.info.relay_cost = cost);
+    }
+
+    /// Takes note of a migration that begins.
+    pub(crate) fn expect(&self, migration: MigrationId, info: JobInfo) {
+        let mut state = self.lock();
+        state.expected.truncate(MAX_EXPECTED - 1);
+        state.expected.push_front((migration, info));
+    }
+
+    /// Adds the process that a migration from `peer` has thawed, and starts it if it is new.
+    pub(crate) fn arrived(&self, migration: MigrationId, pid: u32, peer: &str) {
+        let Ok(process) = Process::of(pid) else {
+            return;
+        };
+        let mut state = self.lock();
+        let expected = state
+            .expected
+            .iter()
+            .find(|(id, _)| *id == migration)
+            .map(|(_, info)| info.clone());
+        let mut info = expected.unwrap_or_else(|| JobInfo {
+            home: peer.to_owned(),
+            ..JobInfo::default()
+        });
+        if std::mem::take(&mut info.is_new) {
+            // It may have been killed.
+            let _ = kill(Pid::from_raw(pid as i32), Signal::SIGCONT);
+        }
+        info.moves = info.moves.saturating_add(1);
+        // Checking all at each arrival would make a drain quadratic.
+        let is_due = state.all.len() % 32 == 0;
+        state
+            .all
+            .retain(|one| one.process.pid != pid && (!is_due || one.is_here()));
+        state.all.push(Resident {
+            process,
+            since: UNIX_EPOCH.elapsed().unwrap_or_default().as_secs(),
+            info,
+        });
+        if let Some(Err(error)) = self.path.as_ref().map(|path| write(path, &state.all)) {
+            tracing::warn!(%error, "cannot write {FILE_NAME}");
+        }
+    }
+}
+
+/// The processes do not outlive a crash of the host, so nothing is synced.
+fn write(path: &Path, all: &[Resident]) -> io::Result<()> {
+    let new = path.with_extension("new");
+    fs::write(&new, serde_json::to_vec(&SCHEMA.tag_all(all))?)?;
+    fs::rename(new, path)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn version_1_opens_whole() {
+        let golden = include_str!("../../tests/residents-1.json").trim_end();
+        let all: Vec<Resident> = SCHEMA.parse_all(golden.as_bytes()).expect("it parses");
+        assert_eq!(
+            (all[0].process.pid, all[0].info.home.as_str()),
+            (4711, "node1")
+        );
+        assert_eq!(
+            serde_json::to_string(&SCHEMA.tag_all(&all)).expect("JSON"),
+            golden
+        );
+    }
+}

@@ -1,0 +1,114 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Which processes `[balance]` selects, and which of them are the roots of jobs.
+
+use std::collections::HashMap;
+
+use pmig_state::authz::user::User;
+use pmig_state::host::process::ProcessFacts;
+use pmig_state::host::process_tree;
+use pmig_state::host::process_tree::is_below;
+use pmig_sys::procfs;
+use pmig_sys::procfs::stat::Stat;
+
+use crate::config::cluster::Balance;
+use crate::drain::logins::SERVERS;
+use crate::drain::selection::is_system_daemon;
+
+/// Programs whose children are independent jobs. Any other process moves with its descendants, which may share files and
+/// memory with it.
+const LAUNCHERS: [&str; 25] = [
+    "bash", "dash", "sh", "zsh", "fish", "ksh", "ksh93", "mksh", "csh", "tcsh", "make", "ninja",
+    "xargs", "parallel", "tmux", "screen", "script", "sudo", "su", "runuser", "flock", "timeout",
+    "time", "systemd", "conmon",
+];
+
+pub(super) fn is_launcher(process: &ProcessFacts) -> bool {
+    let program = process
+        .executable
+        .file_name()
+        .unwrap_or_default()
+        .to_string_lossy();
+    let names = [program.trim_end_matches(" (deleted)"), &process.comm];
+    // The init of a container is its root.
+    process.namespace_pids.last() != Some(&1)
+        && LAUNCHERS
+            .iter()
+            .chain(&SERVERS)
+            .any(|one| names.contains(one))
+}
+
+/// Returns whether Slurm accounts for a process. Not every `ProctrackType` uses cgroups, and a job may daemonize.
+pub(super) fn is_slurms(process: &ProcessFacts) -> bool {
+    let is_step = |pid| Stat::read(pid).is_ok_and(|stat| stat.comm() == Some(b"slurmstepd"));
+    let environment = procfs::read(procfs::path::of(process.pid, "environ")).unwrap_or_default();
+    process.cgroup.contains("slurmstepd")
+        || environment
+            .split(|byte| *byte == 0)
+            .any(|one| one.starts_with(b"SLURM_JOB_ID="))
+        || process_tree::lineage(process.pid).into_iter().any(is_step)
+}
+
+/// Returns whether an entry of `users` can match anybody.
+pub(super) fn is_known(name: &str) -> bool {
+    match name.strip_prefix('@') {
+        Some(group) => matches!(nix::unistd::Group::from_name(group), Ok(Some(_))),
+        None => name == "*" || name.parse::<u32>().is_ok() || User::named(name).is_ok(),
+    }
+}
+
+/// `[balance]`, with a cache of what NSS has said.
+#[derive(Default)]
+pub(super) struct Selection {
+    settings: Balance,
+    users: HashMap<u32, bool>,
+}
+
+impl Selection {
+    pub(super) fn set(&mut self, settings: &Balance) {
+        if settings.users != self.settings.users {
+            self.users.clear();
+        }
+        self.settings.clone_from(settings);
+    }
+
+    /// Returns whether a process is in one of the units, or with `suffix` in one of that type.
+    pub(super) fn has_unit(&self, process: &ProcessFacts, suffix: &str) -> bool {
+        let is_named = |part: &str| {
+            self.settings
+                .units
+                .iter()
+                .any(|unit| unit == part || part.strip_suffix(".service") == Some(unit))
+        };
+        process
+            .cgroup
+            .split('/')
+            .any(|part| !part.is_empty() && part.ends_with(suffix) && is_named(part))
+    }
+
+    pub(super) fn selects(&mut self, process: &ProcessFacts) -> bool {
+        let is_in = |cgroup: &String| !cgroup.is_empty() && is_below(&process.cgroup, cgroup);
+        // A daemon must be named, and not only its slice or its user.
+        if is_system_daemon(&process.cgroup) {
+            let is_unit = |cgroup: &&String| {
+                cgroup.starts_with("/system.slice/")
+                    && !cgroup.trim_end_matches('/').ends_with(".slice")
+            };
+            return self.has_unit(process, ".service")
+                || self.settings.cgroups.iter().filter(is_unit).any(is_in);
+        }
+        self.has_unit(process, "")
+            || self.settings.cgroups.iter().any(is_in)
+            || self.has_user(process.uid)
+    }
+
+    fn has_user(&mut self, uid: u32) -> bool {
+        let look_up = || {
+            let user = User::with_uid(uid).ok();
+            self.settings.users.iter().any(|name| match (name.strip_prefix('@'), &user) {
+                (Some(group), Some(user)) => matches!(nix::unistd::Group::from_name(group), Ok(Some(own)) if user.groups.contains(&own.gid.as_raw())),
+                _ => name == "*" && uid != 0 || name.parse() == Ok(uid) || user.as_ref().is_some_and(|own| own.name == *name),
+            })
+        };
+        !self.settings.users.is_empty() && *self.users.entry(uid).or_insert_with(look_up)
+    }
+}
