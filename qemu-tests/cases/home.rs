@@ -41,7 +41,7 @@ const PROGRAM_TOURS: [(&str, &str, &str); 7] = [
     ("make", "one compiler of make -j4", "home_programs.py make"),
 ];
 
-fn case(name: &str, script: &'static str) -> Case {
+pub(crate) fn case(name: &str, script: &'static str) -> Case {
     Case::new(name, move |cluster: &Cluster| play(cluster, script)).timeout(240)
 }
 
@@ -182,6 +182,13 @@ pub(crate) fn play(cluster: &Cluster, script: &str) -> Result<()> {
     }
     let output = user.wait(PATIENCE)?;
     let logs = cluster.in_each_guest(|index, _| agents.log(index))?;
+    for result in output
+        .text()
+        .lines()
+        .filter_map(|line| line.strip_prefix("RESULT "))
+    {
+        println!("          {result}");
+    }
     // Summaries are cut, so the exception comes first.
     ensure!(
         output.success(),
@@ -208,6 +215,13 @@ fn serve(cluster: &Cluster, agents: &Agents<'_>, request: &str) -> Result<String
         "kill" => agents.kill(index)?,
         "start" => agents.start_with(index, &rest.split_whitespace().collect::<Vec<_>>())?,
         "await-death" => agents.wait_for_death(index, PATIENCE)?,
+        "crash" => {
+            cluster.guest(index).assert_clean_log()?;
+            cluster.guest(index).kill_qemu();
+            cluster.guest(index).power_on_again()?;
+            agents.load(index)?;
+            agents.start(index)?;
+        }
         "cut" => cluster.cut_link(index)?,
         "restore" => cluster.restore_link(index)?,
         _ => bail!("an unknown request: {request}"),

@@ -6,6 +6,7 @@ use anyhow::ensure;
 use anyhow::Result;
 use qemu_tests::Case;
 
+mod balancing;
 mod bpf;
 mod calls;
 mod checkpoints;
@@ -110,6 +111,7 @@ pub(crate) fn all() -> Vec<Case> {
     cases.extend(copies::cases());
     cases.extend(directories::cases());
     cases.extend(home::cases());
+    cases.extend(balancing::cases());
     cases.extend(checkpoints::cases());
     cases.extend(trace::cases());
     cases.extend(trust::cases());

@@ -6,6 +6,7 @@
 //! between two guests, where the two take turns (A B B A), because the speed of emulated guests drifts; only the ratio within such a pair
 //! counts. At last for the clients of real servers.
 
+mod balancing;
 mod busy;
 mod checkpoints;
 mod comparison;
@@ -30,24 +31,23 @@ use std::process::ExitCode;
 
 use anyhow::Context;
 use anyhow::Result;
+use busy::Work;
 use clap::Parser;
+use comparison::Comparison;
+use counted::Counts;
+use counted::Gap;
+use goals::Goal;
+use hosts::Hosts;
 use qemu_tests::accel::Accel;
 use qemu_tests::agents::Agents;
 use qemu_tests::children;
 use qemu_tests::counted::phase;
 use qemu_tests::rig::Rig;
 use qemu_tests::Cluster;
+use rival::Criu;
 use serde::Deserialize;
 use serde::Serialize;
 use serde_json::Value;
-
-use busy::Work;
-use comparison::Comparison;
-use counted::Counts;
-use counted::Gap;
-use goals::Goal;
-use hosts::Hosts;
-use rival::Criu;
 use statistics::Ratio;
 use victim::Victim;
 
@@ -94,7 +94,10 @@ struct Arguments {
     /// Only measure checkpoints
     #[arg(long, conflicts_with = "only")]
     checkpoints: bool,
-    /// Only compare subjects between two guests, or servers, whose names contain this
+    /// Only compare load balancing with other placement policies
+    #[arg(long)]
+    balancing: bool,
+    /// Only compare subjects between two guests, servers or policies whose names contain this
     #[arg(long, value_name = "TEXT", conflicts_with_all = ["counted", "working"])]
     only: Option<String>,
     /// Write the results as JSON; what is not measured this time stays as it is there
@@ -152,6 +155,7 @@ struct Results {
     pause_runs: u32,
     checkpoints: Vec<Comparison>,
     checkpoint_runs: u32,
+    balancing: Vec<balancing::Outcome>,
 }
 
 fn main() -> Result<ExitCode> {
@@ -172,6 +176,7 @@ fn main() -> Result<ExitCode> {
         pause,
         services,
         checkpoints,
+        balancing,
         ..
     } = arguments;
     let all = !(counted
@@ -181,6 +186,7 @@ fn main() -> Result<ExitCode> {
         || pause
         || services
         || checkpoints
+        || balancing
         || arguments.only.is_some());
     if counted || all {
         results.counts = counted::count(&rig, &arguments.criu)?;
@@ -190,7 +196,7 @@ fn main() -> Result<ExitCode> {
         results.work = busy::measure(&rig)?;
         save(&arguments, &mut results)?;
     }
-    if arguments.only.is_some() && !clients || all {
+    if arguments.only.is_some() && !clients && !balancing || all {
         pairs(&rig, &arguments, &mut results)?;
         save(&arguments, &mut results)?;
     }
@@ -219,6 +225,11 @@ fn main() -> Result<ExitCode> {
             results.stalls.extend(gaps);
             save(&arguments, &mut results)?;
         }
+    }
+    if balancing || all {
+        results.balancing =
+            balancing::measure(&rig, arguments.only.as_deref().unwrap_or_default())?;
+        save(&arguments, &mut results)?;
     }
     if relays || all {
         results.relays = relays::measure(&rig, arguments.pairs)?;

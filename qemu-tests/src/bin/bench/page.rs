@@ -99,7 +99,10 @@ pub(crate) fn counted(results: &Results) -> String {
 
 /// All of it.
 pub(crate) fn text(results: &Results) -> String {
-    let mut text = pause(results) + &checkpoints(results) + &counted(results);
+    let mut text = pause(results)
+        + &checkpoints(results)
+        + &crate::balancing::text(&results.balancing)
+        + &counted(results);
     for (name, what) in plot::NAMES {
         let _ = write!(text, "\n![{what}](performance/{name}.svg)\n");
     }

@@ -46,6 +46,7 @@ pub(crate) fn all(page: &Path, results: &Results) -> Result<()> {
         // Its errors borrow what it draws on.
         draw(&path, name, results).map_err(|error| anyhow!("{error}"))?;
     }
+    crate::balancing::draw(&directory.join("load.svg"), &results.balancing)?;
     let path = directory.join("clients.svg");
     clients(&path, &results.stalls).map_err(|error| anyhow!("{error}"))
 }

@@ -1,0 +1,36 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Gossip, placement, `run` and load balancing. The scripts work as those of [`super::home`].
+
+use qemu_tests::Case;
+
+use super::home::case;
+
+pub(crate) fn cases() -> Vec<Case> {
+    let all = [
+        ("o4_gossip: nodes find each other, notice a failure and a revocation, and serve metrics and IPv6", "cluster_nodes.py gossip"),
+        ("o4_placement: --to-best and drain choose by load, labels and obstacles, and ps and top show it", "cluster_nodes.py placement"),
+        ("p8_run: a program runs elsewhere with the caller's terminal, files and exit status, or stays", "cluster_run.py basics"),
+        ("p8_make: make -j8 with `pmigctl run` over three hosts builds the same binary", "cluster_run.py make"),
+        ("o3_load: selected jobs spread until the load is even, and those of Slurm or with files in /tmp stay", "cluster_balance.py load"),
+        ("o3_causes: a host sheds a job before it runs out of memory, evicts guests for its owner, and ties draw a job home", "cluster_balance.py causes"),
+    ];
+    let mut all: Vec<_> = all
+        .map(|(name, script)| case(name, script).guests(3).timeout(400))
+        .into();
+    let units = "o3_units: over IPv6, a named service is balanced and stays a service, and its user's other services stay";
+    all.push(
+        case(units, "cluster_balance.py units")
+            .systemd()
+            .spoils()
+            .thorough(),
+    );
+    let hour = "o3_hour: an hour of balancing with crashes, partitions and drains loses no job but with its host, and doubles none";
+    all.push(
+        case(hour, "cluster_soak.py soak 3600")
+            .guests(3)
+            .spoils()
+            .thorough()
+            .timeout(5400),
+    );
+    all
+}

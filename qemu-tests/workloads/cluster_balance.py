@@ -1,0 +1,135 @@
+#!/usr/bin/python3
+# SPDX-License-Identifier: GPL-2.0
+"""An administrator who switches load balancing on."""
+
+import os
+import signal
+import subprocess
+import threading
+
+from cluster_harness import (
+    configure,
+    ctl,
+    decisions,
+    offers,
+    poll,
+    start,
+    wait_for_cluster,
+    wait_for_states,
+)
+from home_harness import NOBODY, TOOL, Evaluator, ask, main, run, shell, until
+
+ON = ("[balance]", 'users = ["nobody"]')
+
+
+def spawn(script):
+    nothing = subprocess.DEVNULL
+    return subprocess.Popen([*NOBODY, "sh", "-c", script], cwd="/", stdin=nothing, stdout=nothing, stderr=nothing)
+
+
+def moved(host, cause):
+    return [one for one in decisions(host) if one["reason"].startswith(cause) and not one["failure"]]
+
+
+def load():
+    wait_for_cluster()
+    # On one CPU, so that the guests leave the machine some time.
+    work = "exec taskset 1 sha1sum /dev/zero"
+    jobs = [spawn(script) for script in (f"{work} >/tmp/balanced", f"SLURM_JOB_ID=1 {work}", work, work)]
+    roots = start(0, work.removeprefix("exec "))
+    poll(lambda: offers(1)["node1"]["load"] >= 5, "the load")
+    assert "balancing is off" in run(0, f"{TOOL} balance --dry-run")
+    configure(0, *ON, "max-per-minute = 0")
+    poll(lambda: len(ctl(0, "balance --dry-run")["decisions"]) == 3, "a plan")
+    assert not decisions(0)
+    for host in range(3):
+        configure(host, *ON)
+    poll(lambda: len(moved(0, "load: ")) == 2 and any("[file-copied]" in one["reason"] for one in decisions(0)), "two moves and a refusal")
+    assert {one["pid"] for one in moved(0, "load: ")} == {job.pid for job in jobs[2:]}, decisions(0)
+    assert {one["pid"] for one in decisions(0) if one["failure"] == "not-movable"} == {jobs[0].pid}, decisions(0)
+    os.kill(roots, signal.SIGKILL)
+    for host in range(3):
+        poll(lambda host=host: not ctl(host, "balance --dry-run")["decisions"], "an empty plan")
+    for job in jobs:
+        job.terminate()
+        assert job.wait() == -signal.SIGTERM
+    os.unlink("/tmp/balanced")
+
+
+def memory():
+    """Two jobs together want more than the host has. The second is root's, and may not move."""
+    available = offers(0)["node1"]["available_bytes"] >> 20
+    job = Evaluator("/")
+    job(f"len(data := b'x' * ({available // 4} << 20))", available // 4 << 20)
+    grow = f"import time\nall = [(b'y' * (2 << 20), time.sleep(0.02 if size < {available // 2} else 0.25)) for size in range(0, {available * 85 // 100}, 2)]"
+    kills = run(0, "grep oom_kill /proc/vmstat")
+    subprocess.run(["python3", "-c", grow], check=True)
+    assert [one["pid"] for one in poll(lambda: moved(0, "memory: "), "the record")] == [job.pid]
+    assert run(0, "grep oom_kill /proc/vmstat") == kills
+    job("data.count(b'x') == len(data) and os.uname().nodename != 'node1'", True)
+    job.end()
+
+
+def owner():
+    own = spawn("exec sleep 999")
+    configure(0, "[owner]", 'idle = "10s"', "max-load = 4")
+    guest = start(1, "sleep 998")
+    run(1, f"{TOOL} migrate {guest} node1")
+    terminal = shell()
+    poll(lambda: terminal.type("\n") or moved(0, "owner: "), "the eviction")
+    assert [one["pid"] for one in moved(0, "owner: ")] == [guest]
+    poll(lambda: terminal.type("\n") or offers(1)["node1"]["state"] == "in-use", "the state")
+    terminal.close()
+    wait_for_states(1, "ready", "ready", "ready")
+    own.kill()
+
+
+def ties():
+    configure(1, *ON)
+    job = Evaluator("/")
+    configure(2, "broken")
+    wait_for_states(0, "ready", "ready", "bad-config")
+    assert ctl(0, f"migrate --to-best {job.pid}")["destination"] == "node2:7788"
+
+    def talk():
+        job.tell("os.uname().nodename")
+        while job.answer() != "node1":
+            job.tell("os.uname().nodename")
+
+    client = threading.Thread(target=talk, daemon=True)
+    client.start()
+    client.join(120)
+    assert not client.is_alive(), (decisions(1), ctl(1, "balance --dry-run"))
+    assert [one["peer"] for one in poll(lambda: moved(1, "ties: "), "the record")] == ["node1"]
+    job.end()
+
+
+def causes():
+    configure(0, *ON)
+    wait_for_cluster()
+    memory()
+    owner()
+    ties()
+
+
+def units():
+    """Also gossip over IPv6."""
+    unit = r"[Service]\nUser=nobody\nCPUAffinity=0\nRestart=always\nExecStart=sha1sum /dev/zero\n"
+    for host in (0, 1):
+        run(host, f"printf '{unit}' >/run/systemd/system/hash@.service && systemctl daemon-reload")
+        run(host, f"ip address add fd77::1{host}/64 dev $(ls /sys/class/net | grep -m 1 ^e) nodad")
+        ask("kill", host)
+    # The harness would wait for an agent on IPv4.
+    for host in (0, 1):
+        configure(host, 'nodes = ["fd77::10"]', *ON, 'units = ["hash@1"]')
+        run(host, f"systemd-run --property Type=notify {TOOL} agent --listen [fd77::1{host}]:7788")
+    wait_for_states(0, "ready", "ready")
+    run(0, "systemctl start hash@{1,2,3,4}")
+    pid = run(0, "systemctl show --value -p MainPID hash@1")
+    assert [(one["pid"], one["failure"]) for one in poll(lambda: decisions(0), "a move")] == [(int(pid), None)], decisions(0)
+    until(1, f"systemctl show -p MainPID hash@1 | grep -x MainPID={pid}")
+    until(0, "systemctl is-active hash@1 | grep -x inactive")
+    assert ctl(0, "balance --dry-run")["jobs"] == 0
+
+
+main({"load": load, "causes": causes, "units": units})
