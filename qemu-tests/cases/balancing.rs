@@ -24,6 +24,8 @@ pub(crate) fn cases() -> Vec<Case> {
             .spoils()
             .thorough(),
     );
+    let crash = "o3_crash: a parent learns that its child was lost with a host that crashed just after the thaw";
+    all.push(case(crash, "cluster_soak.py crash").spoils().thorough());
     let hour = "o3_hour: an hour of balancing with crashes, partitions and drains loses no job but with its host, and doubles none";
     all.push(
         case(hour, "cluster_soak.py soak 3600")

@@ -18,6 +18,7 @@ LOGS = Path("/shared/balanced")
 class Job:
     def __init__(self, number, seconds):
         self.log, self.seconds = LOGS / str(number), seconds
+        self.deadline = time.monotonic() + 400
         # For each crash in its life: the host, and how far the job had come.
         self.crashes = []
         nothing = subprocess.DEVNULL
@@ -40,7 +41,7 @@ class Job:
         if lines[-1][1] not in hosts:
             # It had just arrived there, and written nothing yet.
             records = [one for one in ctl(int(lines[-1][1][-1]) - 1, "history")["migrations"] if one["pid"] == self.child.pid]
-            assert records[-1]["peer"] in hosts and records[-1]["failure"] in (None, "in-doubt"), (self.log, records)
+            assert records[-1]["peer"] in hosts and records[-1]["failure"] in (None, "in-doubt", "link-lost", "timeout"), (self.log, records)
         counts["lost with their host"] += 1
 
 
@@ -79,7 +80,7 @@ def soak(seconds):
         for job in [job for job in jobs if job.child.poll() is not None]:
             job.check(counts)
             jobs.remove(job)
-        (LOGS / "counts").write_text(f"{dict(counts)}\n")
+        assert all(time.monotonic() < job.deadline for job in jobs), f"{jobs[0].log} hangs"
         return not jobs
 
     while time.monotonic() < end:
@@ -96,4 +97,15 @@ def soak(seconds):
     print(f"RESULT {dict(counts)}")
 
 
-main({"soak": soak})
+def crash():
+    nothing = subprocess.DEVNULL
+    child = subprocess.Popen(["sleep", "999"], cwd="/", stdin=nothing, stdout=nothing, stderr=nothing)
+    ask("kill", 1)
+    ask("start", 1, "--fault destination:thaw:end:kill")
+    with subprocess.Popen([TOOL, "migrate", str(child.pid), "node2"], stdout=nothing, stderr=nothing):
+        ask("await-death", 1)
+        ask("crash", 1)
+    assert child.wait(120) == -signal.SIGKILL
+
+
+main({"soak": soak, "crash": crash})

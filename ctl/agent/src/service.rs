@@ -8,6 +8,7 @@ use std::sync::Mutex;
 use std::sync::PoisonError;
 
 use pmig_cluster::offer::Node;
+use pmig_core::commit::State;
 use pmig_net::cancel::Cancel;
 use pmig_net::transport::address::PeerAddress;
 use pmig_net::transport::Listener;
@@ -18,6 +19,7 @@ use pmig_proto::MigrateOptions;
 use pmig_proto::MigrationId;
 use pmig_proto::MigrationReport;
 use pmig_proto::Progress;
+use pmig_proto::Role;
 
 use crate::agent::Agent;
 use crate::api::MigrateRequest;
@@ -39,7 +41,12 @@ impl Agent {
     /// Recovers the migrations that the previous agent left unfinished. Must precede [`Agent::serve`].
     pub fn recover(&self) -> Result<(), Failure> {
         if let Some(table) = self.machine.ties() {
-            ties::transition::recover(&table, &self.machine.sessions()?);
+            let has_run = |migration| {
+                self.journal
+                    .entry(migration, Role::Destination)
+                    .is_some_and(|entry| entry.state == State::Running)
+            };
+            ties::transition::recover(&table, &self.machine.sessions()?, has_run);
         }
         recovery::recover(self)
     }

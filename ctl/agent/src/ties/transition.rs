@@ -10,14 +10,11 @@
 //!
 //! Each step reads the records, so a later agent can take it.
 
-use crate::process::Process;
-use crate::ties::homecoming;
-use crate::ties::homecoming::recalled_by;
-use crate::ties::homefs;
-use crate::ties::record::End;
-use crate::ties::record::Key;
-use crate::ties::record::Record;
-use crate::ties::table::TieTable;
+use std::io;
+use std::os::fd::AsFd;
+use std::sync::Arc;
+use std::time::Duration;
+
 use pmig_net::transport::address::PeerAddress;
 use pmig_proto::MigrationId;
 use pmig_proto::Role;
@@ -34,10 +31,15 @@ use pmig_sys::kernel::Kernel;
 use pmig_sys::kernel::SessionInfo;
 use pmig_sys::process;
 use pmig_wire::netlink::SessionState;
-use std::io;
-use std::os::fd::AsFd;
-use std::sync::Arc;
-use std::time::Duration;
+
+use crate::process::Process;
+use crate::ties::homecoming;
+use crate::ties::homecoming::recalled_by;
+use crate::ties::homefs;
+use crate::ties::record::End;
+use crate::ties::record::Key;
+use crate::ties::record::Record;
+use crate::ties::table::TieTable;
 
 /// How long a deputy may take to start. `execve` has to tear down the address space first.
 const START_LIMIT: Duration = Duration::from_secs(120);
@@ -86,7 +88,12 @@ fn departure(record: &Record) -> Option<MigrationId> {
 }
 
 /// Settles the records that the previous agent left, except those of the committed `sessions`, which are adopted.
-pub(crate) fn recover(table: &TieTable, sessions: &[SessionInfo]) {
+/// `has_run` tells from the journal whether this host has taken the process of a migration.
+pub(crate) fn recover(
+    table: &TieTable,
+    sessions: &[SessionInfo],
+    has_run: impl Fn(MigrationId) -> bool,
+) {
     let is_parked = |key: Key| {
         let mut all = sessions
             .iter()
@@ -121,7 +128,9 @@ pub(crate) fn recover(table: &TieTable, sessions: &[SessionInfo]) {
                 resume_proxy(table, record);
                 table.release(key);
             }
-            (End::Proxy { .. }, None) if !record.is_active => kill_proxy(table, record),
+            (End::Proxy { .. }, None) if !record.is_active && !has_run(record.migration) => {
+                kill_proxy(table, record)
+            }
             (End::Proxy { .. } | End::FileServer { .. } | End::FileClient { .. }, None) => {
                 table.release(key)
             }
@@ -237,7 +246,9 @@ impl Transition {
                 origin,
                 leaves_by: None,
             },
-        })
+        })?;
+        // Once the journal says that the process runs here, only this record can tell its deputy of a crash.
+        self.table()?.update(self.key, true, |_| ())
     }
 
     /// Before the copy on this host is thawed.
