@@ -14,6 +14,8 @@ pmig_core := kmod/core/src/lib
 pmig_main := kmod/src/main
 pmig_sys  := kmod/src/sys
 
+include $(src)/kmod/src/kx/compat/probes.mk
+
 # A crate that another one of the module uses is an ordinary object that also leaves its metadata behind. Kbuild learns
 # from rustc's dep-info that the users depend on it; the explicit rules are for the first build.
 pmig_extern = --extern pmig_$(1)=$(obj)/kmod/$(1)/src/libpmig_$(1).rmeta
@@ -21,7 +23,8 @@ pmig_extern = --extern pmig_$(1)=$(obj)/kmod/$(1)/src/libpmig_$(1).rmeta
 RUSTFLAGS_$(pmig_wire).o := --crate-name pmig_wire --emit=metadata=$(obj)/kmod/wire/src/libpmig_wire.rmeta
 RUSTFLAGS_$(pmig_core).o := --crate-name pmig_core --emit=metadata=$(obj)/kmod/core/src/libpmig_core.rmeta \
 	$(call pmig_extern,wire)
-RUSTFLAGS_$(pmig_main).o := --crate-name pmig $(call pmig_extern,wire) $(call pmig_extern,core) -L $(obj)/kmod/wire/src
+RUSTFLAGS_$(pmig_main).o := --crate-name pmig $(call pmig_extern,wire) $(call pmig_extern,core) -L $(obj)/kmod/wire/src \
+	$(pmig_compat)
 
 $(obj)/$(pmig_core).o: $(obj)/$(pmig_wire).o
 $(obj)/$(pmig_main).o: $(obj)/$(pmig_wire).o $(obj)/$(pmig_core).o $(obj)/$(pmig_sys)/bindings_generated.rs

@@ -20,6 +20,7 @@ use crate::kx::relations::Relations;
 use crate::kx::segment;
 use crate::kx::task::Task;
 use crate::kx::time::RetryBudget;
+#[cfg(CONFIG_AIO)]
 use crate::resources::aio;
 use crate::resources::apparmor::LabelNames;
 use crate::resources::audit;
@@ -28,8 +29,10 @@ use crate::resources::creds;
 use crate::resources::files::Files;
 use crate::resources::hugetlb;
 use crate::resources::inet;
+#[cfg(CONFIG_IO_URING)]
 use crate::resources::io_uring;
 use crate::resources::kernel_files;
+#[cfg(CONFIG_SECURITY_LANDLOCK)]
 use crate::resources::landlock;
 use crate::resources::mempolicy;
 use crate::resources::mm;
@@ -93,6 +96,7 @@ pub(crate) fn capture(
     }
     pid_namespace::capture(&mut sections, &leaders, &relations)?;
     let mut records = Records::new();
+    #[cfg(CONFIG_IO_URING)]
     io_uring::add_registered(&mut files)?;
     unix::add_in_flight(&mut files)?;
     files.finish(&mut records)?;
@@ -102,14 +106,19 @@ pub(crate) fn capture(
     tty::capture(&mut records, &files, is_frozen)?;
     unix::capture(&mut records, &files, is_frozen)?;
     let moving = inet::capture(&mut records, &files, is_frozen, holds, staying)?;
+    #[cfg(CONFIG_IO_URING)]
     io_uring::capture(&mut records, &files, is_frozen, &retry_budget)?;
     sysv::capture(&mut records, &files, &owners)?;
     mqueue::capture(&mut records, &files, is_frozen)?;
     bpf::capture(&mut records, &files)?;
     labels.files(&mut records, &files)?;
     labels.finish(&mut records)?;
+    #[cfg(CONFIG_SECURITY_LANDLOCK)]
     landlock::capture(&mut records, &leaders, &relations, &files)?;
     audit::capture(&mut records, &leaders, &relations)?;
+    if let Some(park) = subjects.iter().find_map(|(_, parks)| (*parks)?.first()) {
+        mm::vvar(&mut records, park.task())?;
+    }
     for leader in leaders.iter() {
         threads::io_contexts(&mut records, leader, &relations)?;
     }
@@ -144,6 +153,7 @@ fn section(
     let mut facts = 0;
     if !relations.shares_memory(place) {
         mm::capture(&mut later, &mm, files)?;
+        #[cfg(CONFIG_AIO)]
         aio::capture(&mut later, &mm, parks.is_some(), retry_budget)?;
         if parks.is_some() {
             for one in segment::of_memory(&mm)?.iter() {

@@ -3,6 +3,8 @@
 //! Handles the requests of the generic netlink family ([`pmig_wire::netlink`]).
 
 use crate::capture;
+use crate::kx::compat::errno::ENOTSOCK;
+use crate::kx::compat::errno::EOPNOTSUPP;
 use crate::kx::demand;
 use crate::kx::deputy::Deputy;
 use crate::kx::fault;

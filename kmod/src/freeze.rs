@@ -7,6 +7,7 @@
 //! the read ends. A signal, a stop or a new tracer during the freeze is detected at the commit, and rolls the migration
 //! back.
 
+use crate::kx::arch;
 use crate::kx::fault;
 use crate::kx::netlink::Failure;
 use crate::kx::park::Park;
@@ -18,6 +19,8 @@ use crate::thaw;
 use kernel::prelude::*;
 use kernel::rbtree::RBTree;
 use kernel::sync::Arc;
+use kernel::time::delay::fsleep;
+use kernel::time::Delta;
 use kernel::time::Msecs;
 
 /// The parks of one process. The leader's is first, unless the leader has exited while other threads run.
@@ -68,12 +71,40 @@ impl Subject {
         Ok(self.parks.len() > first)
     }
 
+    /// Lets new parks run on until they are outside the vDSO. Its code reads the time namespace's page outside the
+    /// sequence count, and would combine the values of two hosts (`do_hres_timens()`, lib/vdso/gettimeofday.c).
+    fn leave_vdso(&mut self, deadline: i64) -> Result<(), Failure> {
+        /// In nanoseconds. A thread may be unable to run, as in a frozen cgroup.
+        const LIMIT: i64 = 50_000_000;
+        let is_inside = |park: &Park| {
+            park.state() == ParkState::Parked
+                && !park.task().is_traced()
+                && park.hold().is_ok_and(|held| arch::is_in_vdso(&held))
+        };
+        let now = time::monotonic();
+        let end = now.saturating_add(LIMIT.min(deadline.saturating_sub(now) / 2));
+        for park in self.parks.iter_mut().skip(self.arrived) {
+            while is_inside(park) && time::monotonic() < end {
+                park.release();
+                fsleep(Delta::from_micros(50));
+                match Park::queue(park.task().clone()) {
+                    Ok(next) => *park = next,
+                    Err(error) if error == ESRCH => break,
+                    Err(error) => return Err(error.into()),
+                }
+                wait_for(park, deadline)?;
+            }
+        }
+        Ok(())
+    }
+
     /// Waits for the parks that were queued.
     fn wait(&mut self, deadline: i64) -> Result<(), Failure> {
         const PAUSE: Msecs = 1;
         for park in self.parks.get(self.arrived..).unwrap_or(&[]) {
             wait_for(park, deadline)?;
         }
+        self.leave_vdso(deadline)?;
         self.arrived = self.parks.len();
         // A leader that is exiting alone is still dropping its references to what it shares with the other threads.
         while self.leader.is_half_gone() && self.parks.iter().any(|park| park.is_frozen()) {

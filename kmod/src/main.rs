@@ -7,6 +7,17 @@
 //! process that the agent has prepared, into one; both drivers call into [`resources`], which has a folder for each
 //! kind of state. [`kx`] holds the wrappers that need `unsafe`.
 
+// Some helpers serve only optional parts of the kernel.
+#![cfg_attr(
+    not(all(
+        CONFIG_AIO,
+        CONFIG_IO_URING,
+        CONFIG_SECURITY_APPARMOR,
+        CONFIG_SECURITY_LANDLOCK
+    )),
+    allow(unused)
+)]
+
 use kernel::prelude::*;
 
 mod capture;

@@ -6,14 +6,19 @@
 //! The records come from a peer. Each is validated before it is used, and the kernel's own functions check again.
 
 use crate::freeze::Parks;
+use crate::kx::compat::errno::EBADMSG;
 use crate::kx::fault;
 use crate::kx::netlink::Failure;
+#[cfg(CONFIG_AIO)]
 use crate::resources::aio;
+#[cfg(CONFIG_SECURITY_APPARMOR)]
 use crate::resources::apparmor;
 use crate::resources::apparmor::Labels;
 use crate::resources::audit;
+#[cfg(CONFIG_IO_URING)]
 use crate::resources::io_uring;
 use crate::resources::kernel_files;
+#[cfg(CONFIG_SECURITY_LANDLOCK)]
 use crate::resources::landlock;
 use crate::resources::mm;
 use crate::resources::pidfd;
@@ -65,10 +70,15 @@ pub(crate) fn restore(
             Kind::Restart => threads::restore_restart(&mut finder, &record),
             Kind::SeccompFilter => seccomp::restore_filter(filters, &record),
             Kind::Seccomp => seccomp::restore_thread(&mut finder, filters, &record),
+            #[cfg(CONFIG_SECURITY_APPARMOR)]
             Kind::Label => apparmor::restore_label(labels, &record),
+            #[cfg(CONFIG_SECURITY_APPARMOR)]
             Kind::ThreadLabel => apparmor::restore_thread(&mut finder, labels, &record),
+            #[cfg(CONFIG_SECURITY_APPARMOR)]
             Kind::FileLabel => apparmor::restore_file(labels, &record),
+            #[cfg(CONFIG_SECURITY_LANDLOCK)]
             Kind::LandlockThread => landlock::restore_domain(&mut finder, &record),
+            #[cfg(CONFIG_SECURITY_LANDLOCK)]
             Kind::LandlockFile => landlock::restore_file(&record),
             Kind::Login => audit::restore_login(&mut finder, &record),
             Kind::PendingSignal => signals::restore_pending(&mut finder, &record),
@@ -80,11 +90,17 @@ pub(crate) fn restore(
             Kind::KernelFile => kernel_files::restore_opener(&mut finder, &record),
             Kind::KernelText => kernel_files::restore_text(&mut finder, &record),
             Kind::PidfdInode => pidfd::restore_inode(&mut finder, &record),
+            #[cfg(CONFIG_IO_URING)]
             Kind::Ring => io_uring::restore_ring(&mut finder, &record),
+            #[cfg(CONFIG_IO_URING)]
             Kind::RingData => io_uring::restore_data(&mut finder, &record),
+            #[cfg(CONFIG_IO_URING)]
             Kind::RingGroup => io_uring::restore_group(&mut finder, &record),
+            #[cfg(CONFIG_IO_URING)]
             Kind::RingCredentials => io_uring::restore_credentials(&mut finder, &record),
+            #[cfg(CONFIG_AIO)]
             Kind::AioContext => aio::restore_context(&mut finder, &record),
+            #[cfg(CONFIG_AIO)]
             Kind::AioEvents => aio::restore_events(&mut finder, &record),
             Kind::SharedMemory => sysv::restore_segment(&mut finder, &record),
             Kind::SemaphoreSet => sysv::restore_set(&mut finder, &record),

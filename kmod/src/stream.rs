@@ -4,6 +4,7 @@
 //!
 //! Pages go into the socket by reference (`MSG_SPLICE_PAGES`), and from the socket straight into the vessel's memory.
 
+use crate::kx::compat::errno::EBADMSG;
 use crate::kx::fault;
 use crate::kx::mm::Mapping;
 use crate::kx::mm::Mm;

@@ -2,6 +2,7 @@
 
 //! Fills in the wire records that describe a thread, its process and its zombie children.
 
+use crate::kx::compat;
 use crate::kx::live::read_once;
 use crate::kx::live::Live;
 use crate::kx::park::FrozenTask;
@@ -98,7 +99,7 @@ impl Task {
         process
             .oom_score_adj
             .set(i32::from(read_once!(signal, oom_score_adj)));
-        process.subreaper = u8::from(read_once!(signal, is_child_subreaper));
+        process.subreaper = u8::from(compat::is_child_subreaper(signal));
         process.stop.set(first.stop());
         process.personality.set(read_once!(raw, personality));
         process

@@ -412,3 +412,10 @@ pub(super) unsafe fn has_name(dentry: *mut bindings::dentry, name: &CStr) -> boo
         bindings::strcmp(own, name.as_char_ptr()) == 0
     }
 }
+
+/// The open file behind the descriptor `fd` of `task`.
+pub(crate) fn file_of(task: &Task, fd: u32) -> Result<FileRef> {
+    let mut found = fd;
+    let file = FileRef::next_of(task, &mut found).filter(|_| found == fd);
+    file.ok_or(EBADF)
+}

@@ -15,6 +15,8 @@ use super::park::FrozenTask;
 use super::subject::QuiescentTask;
 use super::sync::SpinGuard;
 use super::task::Task;
+use crate::kx::compat::errno::ENOTSOCK;
+use crate::kx::compat::errno::EOPNOTSUPP;
 use crate::sys;
 use blobs::Blobs;
 use core::ptr;

@@ -10,6 +10,10 @@
 use super::file::FileRef;
 use super::subject::QuiescentTask;
 use super::task::Task;
+use crate::kx::compat::errno::EOPNOTSUPP;
+use crate::kx::compat::landlock::handled_masks;
+use crate::kx::compat::landlock::rules;
+use crate::kx::compat::landlock::Domain;
 use crate::kx::cred;
 use crate::sys;
 use crate::sys::btf;
@@ -45,8 +49,7 @@ const ALL_FS: u32 = (1 << btf::access_masks::FS_BITS.end) - 1;
 const TRUNCATE: u32 = 1 << 14;
 /// `LANDLOCK_ACCESS_FS_IOCTL_DEV`
 const IOCTL_DEV: u32 = 1 << 15;
-/// `LANDLOCK_LOG_DISABLED`
-const LOG_DISABLED: u32 = 3;
+
 /// `FMODE_WRITE`
 const WRITABLE: u32 = 2;
 /// The rights that are checked after `open`, as [`wire::file`] has them. `quiet_optional_accesses` has the same two bits.
@@ -86,13 +89,6 @@ pub(super) fn cred_bytes() -> usize {
         true => size_of::<btf::landlock_cred_security>(),
         false => 0,
     }
-}
-
-/// Returns the layers of a domain as their masks. 7.3.4 has just those, and 7.3.8 wraps each in a `layer_config`.
-fn handled_masks<Config>(layers: *mut [Config; 0]) -> *const btf::access_masks {
-    // Any further member would restrict the process, and has to be migrated too.
-    const { assert!(size_of::<Config>() == size_of::<btf::access_masks>()) };
-    layers.cast()
 }
 
 /// Unpacks a `struct access_masks`.
@@ -167,7 +163,7 @@ impl Cred {
         unsafe { (*self.0.as_ptr()).security.cast() }
     }
 
-    fn domain(&self) -> *mut btf::landlock_domain {
+    fn domain(&self) -> *mut Domain {
         // SAFETY: By the invariant; published credentials do not change.
         unsafe { (*self.security()).domain }
     }
@@ -208,12 +204,8 @@ impl Cred {
             return Ok(layers);
         }
         // SAFETY: The credentials keep the domain.
-        let (count, mut node) = unsafe {
-            (
-                *btf::landlock_domain::num_layers(domain) as usize,
-                (*domain).hierarchy,
-            )
-        };
+        let (count, mut node) =
+            unsafe { (*Domain::num_layers(domain) as usize, (*domain).hierarchy) };
         if count > MAX_LAYERS {
             return Err(EINVAL);
         }
@@ -224,8 +216,9 @@ impl Cred {
             // SAFETY: The domain keeps its hierarchy, each node its parent, and it has `num_layers` masks. Only `log_status` changes,
             // and never from or to `LOG_DISABLED`.
             let layer = unsafe {
-                let masks = handled_masks(btf::landlock_domain::layers(domain));
-                let is_logged = ptr::read_volatile(&raw const (*node).log_status) != LOG_DISABLED;
+                let masks = handled_masks(Domain::layers(domain));
+                let is_logged =
+                    ptr::read_volatile(&raw const (*node).log_status) != btf::LANDLOCK_LOG_DISABLED;
                 let flag = |bit: u32, flag: u32| if is_logged && bit != 0 { flag } else { 0 };
                 let layer = Layer {
                     id: (*node).id,
@@ -260,7 +253,7 @@ impl Cred {
         }
         // SAFETY: The credentials keep the domain.
         let trees = unsafe {
-            let rules = &raw const (*domain).rules;
+            let rules = rules(domain);
             [
                 (&raw const (*rules).root_inode, false),
                 (&raw const (*rules).root_net_port, true),

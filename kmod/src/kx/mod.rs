@@ -5,10 +5,13 @@
 //! Lock order, outermost first: session, session table, claims of one session, request of one park, mmap lock of one process,
 //! lock of one POSIX timer, siglock of one task; or the lock of the counters of one process.
 
+#[cfg_attr(not(CONFIG_AIO), path = "compat/without/aio.rs")]
 pub(crate) mod aio;
+pub(crate) mod arch;
 pub(crate) mod audit;
 pub(crate) mod bpf;
 mod call;
+pub(crate) mod compat;
 mod cred;
 mod deadline;
 mod deferred;
@@ -24,7 +27,9 @@ pub(crate) mod hugetlb;
 pub(crate) mod identity;
 pub(crate) mod inet;
 pub(crate) mod io_context;
+#[cfg_attr(not(CONFIG_SECURITY_APPARMOR), path = "compat/without/label.rs")]
 pub(crate) mod label;
+#[cfg_attr(not(CONFIG_SECURITY_LANDLOCK), path = "compat/without/landlock.rs")]
 pub(crate) mod landlock;
 mod list;
 mod live;
@@ -43,6 +48,7 @@ pub(crate) mod regset;
 pub(crate) mod relations;
 pub(crate) mod requeue;
 pub(crate) mod restart;
+#[cfg_attr(not(CONFIG_IO_URING), path = "compat/without/ring.rs")]
 pub(crate) mod ring;
 pub(crate) mod rseq;
 pub(crate) mod seccomp;
@@ -65,4 +71,5 @@ pub(crate) mod trace;
 pub(crate) mod unix;
 pub(crate) mod usage;
 pub(crate) mod user;
+pub(crate) mod vdso;
 pub(crate) mod watch;

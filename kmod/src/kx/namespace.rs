@@ -5,6 +5,7 @@
 use super::live::read_once;
 use super::live::Live;
 use super::task::Task;
+use crate::sys;
 use crate::sys::btf;
 use kernel::bindings;
 use kernel::sync::rcu;
@@ -20,7 +21,7 @@ fn nanoseconds(time: bindings::timespec64) -> i64 {
 
 impl Task {
     /// Runs `body` with the `nsproxy` under the task lock, which keeps it (`switch_task_namespaces()`). An exiting task has none.
-    fn with_nsproxy<T>(&self, body: impl FnOnce(&bindings::nsproxy) -> T) -> Option<T> {
+    pub(super) fn with_nsproxy<T>(&self, body: impl FnOnce(&bindings::nsproxy) -> T) -> Option<T> {
         let _lock = self.lock();
         // SAFETY: The task lock is held. The value is a copy, because the reference count may change.
         let proxy = unsafe {
@@ -52,7 +53,7 @@ impl Task {
                 .set((*proxy.uts_ns.cast::<btf::uts_namespace>()).ns.inum);
             all.ipc
                 .set((*proxy.ipc_ns.cast::<btf::ipc_namespace>()).ns.inum);
-            all.net.set((*proxy.net_ns).ns.inum);
+            all.net.set((*sys::pmig_net_to_ns_common(proxy)).inum);
             all.pid_for_children
                 .set((*proxy.pid_ns_for_children).ns.inum);
             all.cgroup.set((*proxy.cgroup_ns).ns.inum);

@@ -48,6 +48,7 @@ use kernel::sync::Mutex;
 use kernel::time::msecs_to_jiffies;
 use kernel::time::Msecs;
 use kernel::types::Opaque;
+#[cfg(CONFIG_AIO)]
 use pmig_wire::aio::AioContext;
 use pmig_wire::thread::RestartKind;
 
@@ -91,6 +92,7 @@ pub(crate) enum TaskRequest {
     /// Unmaps the range from the first address up to the second.
     Unmap(u64, u64),
     /// Restores the ring state of the new AIO context at the record's index.
+    #[cfg(CONFIG_AIO)]
     PlaceAio(AioContext),
     /// Starts sharing a structure with another task.
     Take(Take),
@@ -104,6 +106,7 @@ impl TaskRequest {
     fn run(&self) -> Result {
         match self {
             Self::Unmap(start, end) => mm::unmap_own(*start, *end),
+            #[cfg(CONFIG_AIO)]
             Self::PlaceAio(from) => aio::place_own(from),
             Self::Take(take) => take.run(),
             Self::Watch(watch) => watch.make(),

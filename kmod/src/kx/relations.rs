@@ -10,6 +10,7 @@ use super::task::list;
 use super::task::list::Threads;
 use super::task::PidType;
 use super::task::Task;
+use crate::kx::compat;
 use core::ptr;
 use kernel::bindings;
 use kernel::prelude::*;
@@ -48,7 +49,7 @@ fn shareables(task: Live<'_, Raw>) -> [usize; KINDS] {
     [
         read_once!(task, mm) as usize,
         read_once!(task, files) as usize,
-        read_once!(task, real_fs) as usize,
+        compat::real_fs(task) as usize,
         read_once!(task, sighand) as usize,
         read_once!(task, sysvsem.undo_list) as usize,
     ]

@@ -17,12 +17,11 @@ use super::signal::SiglockGuard;
 use super::sync::SpinGuard;
 use super::task::Flag;
 use super::task::Task;
+use crate::kx::compat;
 use crate::sys;
 use filter::Chain;
 use kernel::bindings;
 use kernel::prelude::*;
-use kernel::sync::barrier::smp_mb;
-use kernel::sync::barrier::Full;
 
 pub(crate) use filter::Filter;
 
@@ -160,7 +159,7 @@ pub(crate) fn assign(held: &FrozenTask<'_>, filter: Option<&Filter>) -> Result {
         (*seccomp).mode = mode as i32;
     }
     // The mode and the filter are visible before the flag.
-    smp_mb(Full);
+    compat::smp_mb();
     task.assign_flag(Flag::SECCOMP, true);
     Ok(())
 }

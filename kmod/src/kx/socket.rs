@@ -2,6 +2,7 @@
 
 //! A connected stream socket that the agent handed over, for page frames.
 
+use crate::kx::compat::errno::EPROTOTYPE;
 use crate::kx::pages::PageBatch;
 use core::mem::MaybeUninit;
 use core::ptr::NonNull;

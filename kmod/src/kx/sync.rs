@@ -9,7 +9,8 @@ use kernel::bindings;
 /// Holds a `spinlock_t`.
 pub(super) struct SpinGuard<'a> {
     lock: *mut bindings::spinlock_t,
-    disables_interrupts: bool,
+    /// The saved flags, if it disables interrupts.
+    flags: Option<usize>,
     owner: PhantomData<&'a ()>,
 }
 
@@ -24,7 +25,7 @@ impl SpinGuard<'_> {
         unsafe { bindings::spin_lock(lock) };
         Self {
             lock,
-            disables_interrupts: false,
+            flags: None,
             owner: PhantomData,
         }
     }
@@ -39,22 +40,22 @@ impl SpinGuard<'_> {
         unsafe { sys::pmig_spin_lock_nested(lock) };
         Self {
             lock,
-            disables_interrupts: false,
+            flags: None,
             owner: PhantomData,
         }
     }
 
-    /// Also disables interrupts. That nests, as with `spin_lock_irqsave()`.
+    /// As `spin_lock_irqsave()`. Nested guards must be dropped in reverse order.
     ///
     /// # Safety
     ///
     /// As for [`SpinGuard::lock`].
     pub(super) unsafe fn lock_irq(lock: *mut bindings::spinlock_t) -> Self {
         // SAFETY: The caller vouches for `lock`.
-        unsafe { bindings::spin_lock_irq_disable(lock) };
+        let flags = unsafe { sys::pmig_spin_lock_irqsave(lock) };
         Self {
             lock,
-            disables_interrupts: true,
+            flags: Some(flags),
             owner: PhantomData,
         }
     }
@@ -64,9 +65,9 @@ impl Drop for SpinGuard<'_> {
     fn drop(&mut self) {
         // SAFETY: The guard holds the lock, taken in the matching way.
         unsafe {
-            match self.disables_interrupts {
-                true => bindings::spin_unlock_irq_enable(self.lock),
-                false => bindings::spin_unlock(self.lock),
+            match self.flags {
+                Some(flags) => sys::pmig_spin_unlock_irqrestore(self.lock, flags),
+                None => bindings::spin_unlock(self.lock),
             }
         }
     }

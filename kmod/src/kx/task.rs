@@ -6,6 +6,7 @@ mod flags;
 pub(super) mod list;
 mod pid;
 
+use crate::kx::compat;
 use crate::kx::live::read_once;
 use crate::kx::live::Live;
 use crate::kx::rseq;
@@ -18,8 +19,6 @@ use kernel::prelude::*;
 use kernel::sync::aref::ARef;
 use kernel::sync::atomic::atomic_load;
 use kernel::sync::atomic::Acquire;
-use kernel::sync::barrier;
-use kernel::sync::barrier::smp_mb;
 use kernel::sync::rcu;
 use kernel::time::Msecs;
 use list::Threads;
@@ -260,7 +259,7 @@ impl Task {
     pub(crate) fn tables(&self) -> Tables {
         Tables {
             descriptors: read_once!(self.raw(), files) as usize,
-            directories: read_once!(self.raw(), real_fs) as usize,
+            directories: compat::real_fs(self.raw()) as usize,
             undo: read_once!(self.raw(), sysvsem.undo_list) as usize,
         }
     }
@@ -364,10 +363,10 @@ impl Task {
         // A wake-up marks the task first, and another CPU may queue it later (`ttwu_queue_wakelist()`,
         // kernel/sched/core.c). A task that goes to sleep leaves the run queue first, then the CPU.
         let is_waking = read_once!(self.raw(), __state) == bindings::TASK_WAKING;
-        smp_mb(barrier::Read);
+        compat::smp_rmb();
         // SAFETY: The reference keeps the task.
         let is_queued = unsafe { sys::pmig_task_is_runnable(self.as_ptr()) };
-        smp_mb(barrier::Read);
+        compat::smp_rmb();
         is_waking
             || is_queued
             // SAFETY: As above. The scheduler clears this byte with release ordering (`finish_task()`).

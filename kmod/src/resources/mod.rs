@@ -6,7 +6,12 @@
 //! [`crate::restore`] dispatches them by kind. A resource has only the side that needs the kernel's help: the agent and
 //! the vessel's stub do the rest with system calls. [`records`] and [`vessel`] serve all resources.
 
+#[cfg(CONFIG_AIO)]
 pub(crate) mod aio;
+#[cfg_attr(
+    not(CONFIG_SECURITY_APPARMOR),
+    path = "../kx/compat/without/apparmor.rs"
+)]
 pub(crate) mod apparmor;
 pub(crate) mod audit;
 pub(crate) mod bpf;
@@ -14,8 +19,10 @@ pub(crate) mod creds;
 pub(crate) mod files;
 pub(crate) mod hugetlb;
 pub(crate) mod inet;
+#[cfg(CONFIG_IO_URING)]
 pub(crate) mod io_uring;
 pub(crate) mod kernel_files;
+#[cfg(CONFIG_SECURITY_LANDLOCK)]
 pub(crate) mod landlock;
 pub(crate) mod mempolicy;
 pub(crate) mod mm;

@@ -3,6 +3,7 @@
 //! The frozen vessel that records are restored into: finds its threads by TID, and reports invalid records.
 
 use crate::freeze::Parks;
+use crate::kx::compat::errno::EBADMSG;
 use crate::kx::netlink::Failure;
 use crate::kx::park::Park;
 use crate::kx::subject::QuiescentTask;

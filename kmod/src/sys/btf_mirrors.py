@@ -71,8 +71,11 @@ ENUMS = (Kind.ENUM, Kind.ENUM64)
 INT_SIGNED = 1 << 24
 INT_BOOL = 4 << 24
 POINTER_SIZE = 8
-# Members that a stable update has renamed, by type and old name. Mirrors have the new name for all kernels.
-RENAMED: dict[tuple[str, str], str] = {("landlock_domain", "handled_masks"): "layers"}
+# Members that a later kernel has renamed, by type and old name. Mirrors have the new name for all kernels.
+RENAMED: dict[tuple[str, str], str] = {
+    ("landlock_domain", "handled_masks"): "layers",
+    ("landlock_ruleset", "access_masks"): "layers",
+}
 KEYWORD = re.compile(
     "abstract|as|async|await|become|box|crate|dyn|final|fn|gen|impl|in|let|loop|macro|match|mod|move|mut|override|priv"
     "|pub|ref|self|super|trait|try|type|unsafe|unsized|use|virtual|where|yield"

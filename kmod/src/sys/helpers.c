@@ -19,7 +19,13 @@
 #include <linux/user_namespace.h>
 #include <linux/utsname.h>
 
+#include <../kernel/futex/futex.h>
+
 #include "helpers.h"
+
+/* `pmig_wire::thread::Restart` defines these values. A kernel with others needs a translation in kx/compat. */
+static_assert(FLAGS_SIZE_32 == 0x2 && FLAGS_SHARED == 0x10 && FLAGS_CLOCKRT == 0x20 && FLAGS_HAS_TIMEOUT == 0x40);
+static_assert(TT_NONE == 0 && TT_NATIVE == 1);
 
 /* A work that a stopped task keeps is freed by kfree(), which has another type than a work's function (kx/park.rs). */
 static_assert(!IS_ENABLED(CONFIG_CFI) && !IS_ENABLED(CONFIG_CFI_CLANG));
@@ -436,4 +442,47 @@ void pmig_lock_stats(struct task_struct *task)
 void pmig_unlock_stats(struct task_struct *task)
 {
 	write_sequnlock_irq(&task->signal->stats_lock);
+}
+
+unsigned long pmig_spin_lock_irqsave(spinlock_t *lock)
+{
+	unsigned long flags;
+
+	spin_lock_irqsave(lock, flags);
+	return flags;
+}
+
+void pmig_spin_unlock_irqrestore(spinlock_t *lock, unsigned long flags)
+{
+	spin_unlock_irqrestore(lock, flags);
+}
+
+struct sk_buff *pmig_genlmsg_new(size_t payload, gfp_t flags)
+{
+	return genlmsg_new(payload, flags);
+}
+
+void pmig_genlmsg_end(struct sk_buff *skb, void *header)
+{
+	genlmsg_end(skb, header);
+}
+
+void pmig_genlmsg_cancel(struct sk_buff *skb, void *header)
+{
+	genlmsg_cancel(skb, header);
+}
+
+int pmig_genlmsg_multicast(const struct genl_family *family, struct sk_buff *skb, u32 port, unsigned int group, gfp_t flags)
+{
+	return genlmsg_multicast(family, skb, port, group, flags);
+}
+
+struct ns_common *pmig_net_to_ns_common(const struct nsproxy *proxy)
+{
+	return to_ns_common(proxy->net_ns);
+}
+
+void *pmig_page_address(const struct page *page)
+{
+	return page_address(page);
 }

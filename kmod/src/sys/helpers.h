@@ -132,6 +132,16 @@ u64 pmig_local_clock(void);
 void pmig_lock_stats(struct task_struct *task);
 void pmig_unlock_stats(struct task_struct *task);
 
+/* What the `kernel` crate has only in some series. */
+unsigned long pmig_spin_lock_irqsave(spinlock_t *lock);
+void pmig_spin_unlock_irqrestore(spinlock_t *lock, unsigned long flags);
+struct sk_buff *pmig_genlmsg_new(size_t payload, gfp_t flags);
+void pmig_genlmsg_end(struct sk_buff *skb, void *header);
+void pmig_genlmsg_cancel(struct sk_buff *skb, void *header);
+int pmig_genlmsg_multicast(const struct genl_family *family, struct sk_buff *skb, u32 port, unsigned int group, gfp_t flags);
+struct ns_common *pmig_net_to_ns_common(const struct nsproxy *proxy);
+void *pmig_page_address(const struct page *page);
+
 /* What io_uring wakes pollers with (io_poll_wq_wake()). */
 enum pmig_poll {
 	PMIG_POLL_RING_READY = (__force unsigned int)(EPOLL_URING_WAKE | EPOLLIN),

@@ -200,3 +200,23 @@ pub struct Blocks {
     pub first: U64,
 }
 payload!(Blocks, Blocks, tail = true);
+
+/// The file is deleted on the source, which its [`crate::file::File`] does not say. Only for a peer that takes private
+/// copies. A bit of [`Installed::flags`].
+pub const INSTALLED_DELETED: u32 = 1;
+
+/// A program, a library or another read-only file of a package. A destination that has another version asks for a private
+/// copy.
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
+)]
+#[repr(C)]
+pub struct Installed {
+    /// ID of the [`crate::file::File`].
+    pub file: U32,
+    /// [`INSTALLED_DELETED`].
+    pub flags: U32,
+}
+
+const _: () = assert!(size_of::<Installed>() == 8);
+payload!(Installed, Installed, critical = false);

@@ -76,6 +76,7 @@ pub mod trace;
 pub mod tun;
 pub mod unix;
 pub mod usage;
+pub mod vdso;
 
 /// Version of the interface between the module and pmigctl, and of the protocol between two agents.
 ///

@@ -18,6 +18,7 @@
 //!                 ◄──────────────── Obstacles   obstacles on the destination
 //! Prepare ────────────────────────►
 //!                 ◄──────────────── Prepared    the vessel exists
+//! Wanted, Records … ◄─────────────► Wanted, Records …   if there are private copies; again after `Capture`
 //!                 ◄──────────────── Wanted, Records …   if files are to be copied: which, and their existing blocks
 //!   Hello (pages) ────────────────►             if any are wanted: on a connection of its own, then their contents
 //!                 ◄────────────────   Welcome

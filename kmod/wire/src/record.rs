@@ -325,11 +325,19 @@ pub enum Kind {
     CopiedNode = 231,
     /// [`crate::copy::Database`]
     Database = 232,
+    /// [`crate::vdso::Vdso`]
+    Vdso = 233,
+    /// [`crate::vdso::VvarWord`]
+    VvarWord = 234,
+    /// [`crate::vdso::VdsoCall`]
+    VdsoCall = 235,
+    /// [`crate::copy::Installed`]
+    Installed = 236,
 }
 
 impl Kind {
     /// Every kind, in numerical order.
-    pub const ALL: [Kind; 139] = [
+    pub const ALL: [Kind; 143] = [
         Kind::Process,
         Kind::Limits,
         Kind::Clocks,
@@ -469,6 +477,10 @@ impl Kind {
         Kind::CopiedRoot,
         Kind::CopiedNode,
         Kind::Database,
+        Kind::Vdso,
+        Kind::VvarWord,
+        Kind::VdsoCall,
+        Kind::Installed,
     ];
 
     /// Returns the kind with this wire value.

@@ -297,9 +297,10 @@ pub struct Restart {
     pub tid: U32,
     /// A [`RestartKind`].
     pub kind: U32,
-    /// Nanosleep: the clock (`CLOCK_*`). CpuSleep: the clock as the kernel keeps it. Futex: the flags. Poll: 1 if it has a timeout.
+    /// Nanosleep: the clock (`CLOCK_*`). CpuSleep: the clock as the kernel keeps it. Poll: 1 if it has a timeout.
+    /// Futex: 0x2, with 0x10 if it is shared, 0x20 for `CLOCK_REALTIME` and 0x40 with a timeout.
     pub selector: U32,
-    /// Nanosleep, CpuSleep: how the remaining time is returned (`enum timespec_type`). Futex: the value. Poll: number of entries.
+    /// Nanosleep, CpuSleep: 1 if the remaining time is returned, else 0. Futex: the value. Poll: number of entries.
     pub argument: U32,
     /// Expiry: nanoseconds of its clock, in the view of the process.
     pub expires: I64,

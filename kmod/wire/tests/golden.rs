@@ -20,6 +20,7 @@ use pmig_wire::copy::CopiedNode;
 use pmig_wire::copy::CopiedRoot;
 use pmig_wire::copy::Database;
 use pmig_wire::copy::Directory;
+use pmig_wire::copy::Installed;
 use pmig_wire::copy::Remnant;
 use pmig_wire::cred::Credentials;
 use pmig_wire::event::EpollEntry;
@@ -174,6 +175,9 @@ use pmig_wire::usage::ProcessUsage;
 use pmig_wire::usage::ThreadUsage;
 use pmig_wire::usage::Told;
 use pmig_wire::usage::Usage;
+use pmig_wire::vdso::Vdso;
+use pmig_wire::vdso::VdsoCall;
+use pmig_wire::vdso::VvarWord;
 use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::fmt::Write;
@@ -358,6 +362,45 @@ fn records() -> Vec<(&'static str, Vec<u8>)> {
                     length: half(1).into(),
                 },
                 b"postcard",
+            ),
+        ),
+        (
+            "vdso",
+            record(
+                &Vdso {
+                    vvar_length: half(1).into(),
+                },
+                b"\x7fELF",
+            ),
+        ),
+        (
+            "vvar word",
+            record(
+                &VvarWord {
+                    offset: half(1).into(),
+                    value: word(2).into(),
+                },
+                b"",
+            ),
+        ),
+        (
+            "vdso call",
+            record(
+                &VdsoCall {
+                    pid: half(1).into(),
+                    address: word(2).into(),
+                },
+                b"",
+            ),
+        ),
+        (
+            "installed",
+            record(
+                &Installed {
+                    file: half(1).into(),
+                    flags: half(2).into(),
+                },
+                b"",
             ),
         ),
         (

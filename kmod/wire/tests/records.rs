@@ -18,6 +18,7 @@ use pmig_wire::copy::CopiedNode;
 use pmig_wire::copy::CopiedRoot;
 use pmig_wire::copy::Database;
 use pmig_wire::copy::Directory;
+use pmig_wire::copy::Installed;
 use pmig_wire::copy::Remnant;
 use pmig_wire::cred::Credentials;
 use pmig_wire::event::EpollEntry;
@@ -153,6 +154,9 @@ use pmig_wire::unix::UnixPlace;
 use pmig_wire::unix::UnixSocket;
 use pmig_wire::usage::ProcessUsage;
 use pmig_wire::usage::ThreadUsage;
+use pmig_wire::vdso::Vdso;
+use pmig_wire::vdso::VdsoCall;
+use pmig_wire::vdso::VvarWord;
 use proptest::prelude::*;
 use std::convert::Infallible;
 use zerocopy::FromZeros;
@@ -210,6 +214,10 @@ fn parse(record: &Record<'_>) -> Result<(), DecodeError> {
         Kind::Autogroup => record.parse::<Autogroup>().map(drop),
         Kind::Ties => record.parse::<Ties>().map(drop),
         Kind::Homefs => record.parse::<Homefs>().map(drop),
+        Kind::Vdso => record.parse::<Vdso>().map(drop),
+        Kind::VvarWord => record.parse::<VvarWord>().map(drop),
+        Kind::VdsoCall => record.parse::<VdsoCall>().map(drop),
+        Kind::Installed => record.parse::<Installed>().map(drop),
         Kind::ProcessUsage => record.parse::<ProcessUsage>().map(drop),
         Kind::Memory => record.parse::<Memory>().map(drop),
         Kind::Vma => record.parse::<Vma>().map(drop),
@@ -359,6 +367,10 @@ fn shape(kind: Kind) -> (usize, bool) {
         Kind::Autogroup => of::<Autogroup>(),
         Kind::Ties => of::<Ties>(),
         Kind::Homefs => of::<Homefs>(),
+        Kind::Vdso => of::<Vdso>(),
+        Kind::VvarWord => of::<VvarWord>(),
+        Kind::VdsoCall => of::<VdsoCall>(),
+        Kind::Installed => of::<Installed>(),
         Kind::ProcessUsage => of::<ProcessUsage>(),
         Kind::Memory => of::<Memory>(),
         Kind::Vma => of::<Vma>(),

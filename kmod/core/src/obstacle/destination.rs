@@ -29,13 +29,25 @@ obstacles! {
         "nothing to do: they use the same protocol";
     KERNEL_RELEASE, Refusal, Both, "O16", "kernel-release",
         "the two hosts run different kernel series: {object}",
-        "boot both hosts with the same major.minor kernel version";
+        "upgrade pmig on both hosts; a checkpoint of an older pmig needs the series that it was written on";
     KERNEL_BUILD, Note, Both, "O16", "kernel-build",
         "the two hosts run different kernel builds: {object}",
         "nothing to do unless the program needs a driver or a config option that only one of them has";
     VDSO, Refusal, Both, "O16", "vdso",
         "the two hosts have different vdso code: {object}",
-        "boot both with the same kernel package; CPUs that differ in RDPID or RDTSCP also need clearcpuid=";
+        "upgrade pmig on both hosts, or boot both with the same kernel package on CPUs that agree in RDPID and RDTSCP";
+    VDSO_REDIRECTED, Note, Both, "O21", "vdso-redirected",
+        "the two hosts have different vdso code ({object}): calls of the old vdso are redirected to the new one",
+        "nothing to do";
+    VDSO_BUSY, Refusal, Destination, "O21", "vdso-busy",
+        "{object} is stopped, or handles a signal, at a point in the vdso that cannot be redirected",
+        "let it continue, and try again";
+    KERNEL_OLDER, Note, Both, "O21", "kernel-older",
+        "the destination's kernel lacks {object}",
+        "nothing to do unless the program calls for that later; a process with such state is refused";
+    KERNEL_FEATURE, Refusal, Destination, "O21", "kernel-feature",
+        "the destination's kernel lacks a feature that the process uses: {object}",
+        "choose a host with the same or a newer kernel";
     PAGE_SIZE, Refusal, Both, "O16", "page-size",
         "the two hosts have different page sizes: {object}",
         "use hosts of the same architecture";
@@ -154,6 +166,9 @@ obstacles! {
     BUILD_DIFFERS, Refusal, Destination, "F2", "build-id-differs",
         "{object} is a different build of the program or library on the destination",
         "install the same version of its package on both hosts";
+    PRIVATE_COPY, Note, Destination, "O21", "private-copy",
+        "the process keeps running its old version of {object}, from a private, unlinked copy",
+        "restart the program when it should use the version that is installed on the destination";
     ATTRIBUTE_UNSUPPORTED, Refusal, Destination, "F2", "attribute-unsupported",
         "an extended attribute or ACL cannot be set on the destination: {object}",
         "use a file system there that supports it, or remove it with setfattr -x";

@@ -5,6 +5,7 @@
 use super::attributes_of;
 use super::name_of;
 use super::Attributes;
+use crate::kx::compat;
 use crate::kx::live::read_once;
 use crate::kx::live::Live;
 use crate::kx::sync::SpinGuard;
@@ -17,9 +18,9 @@ impl Task {
     /// Runs `body` with the `fs_struct` under the task lock, which keeps it (`exit_fs()`, fs/fs_struct.c).
     fn with_fs<T>(&self, body: impl FnOnce(Live<'_, sys::fs_struct>) -> T) -> Option<T> {
         let _lock = self.lock();
-        // Not `fs`, which a running task replaces for a moment without the lock (`scoped_with_init_fs()`).
+
         // SAFETY: The task lock is held.
-        unsafe { Live::from_ptr(read_once!(self.raw(), real_fs).cast()) }.map(body)
+        unsafe { Live::from_ptr(compat::real_fs(self.raw()).cast()) }.map(body)
     }
 
     /// Runs `body` with the `files_struct` under the task lock, which keeps it (`exit_files()`, fs/file.c).

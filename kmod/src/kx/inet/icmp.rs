@@ -9,6 +9,7 @@
 use super::sock::Addresses;
 use super::sock::Inet;
 use super::tcp::Tcp;
+use crate::kx::compat::errno::ENETUNREACH;
 use crate::kx::live::read_once;
 use crate::kx::net::header::IcmpHeader;
 use crate::kx::net::header::IpHeader;

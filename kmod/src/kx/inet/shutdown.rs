@@ -6,6 +6,7 @@ use super::sock::ipv4_of_record;
 use super::sock::Inet;
 use super::tcp::Tcp;
 use super::InetRef;
+use crate::kx::compat::errno::ENOTSOCK;
 use crate::kx::file::FileRef;
 use crate::kx::live::read_once;
 use crate::kx::net::narrow;

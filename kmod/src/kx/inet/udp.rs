@@ -4,6 +4,8 @@
 
 use super::sock::ipv4_of_record;
 use super::sock::to_record;
+use crate::kx::compat::errno::ENETUNREACH;
+use crate::kx::compat::errno::ENOBUFS;
 use crate::kx::live::read_once;
 use crate::kx::live::Live;
 use crate::kx::net::header::IpHeader;

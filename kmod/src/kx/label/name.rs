@@ -2,6 +2,7 @@
 
 //! Converts between AppArmor labels and their names.
 
+use crate::kx::compat::errno::ENAMETOOLONG;
 use crate::kx::file::FileRef;
 use crate::kx::mm::ScratchMapping;
 use core::slice;

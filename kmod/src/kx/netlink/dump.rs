@@ -6,6 +6,7 @@ use super::family;
 use super::reply::put;
 use super::Request;
 use super::RequestOrigin;
+use crate::sys;
 use core::ptr;
 use core::ptr::NonNull;
 use kernel::bindings;
@@ -152,7 +153,7 @@ fn fill(state: &mut DumpState, skb: NonNull<bindings::sk_buff>) -> Result<bool> 
     };
     // SAFETY: The message belongs to the dump; the call returns null if there is no room.
     let header = unsafe {
-        bindings::genlmsg_put(
+        sys::genlmsg_put(
             skb.as_ptr(),
             state.origin.port,
             state.origin.sequence,
@@ -171,13 +172,13 @@ fn fill(state: &mut DumpState, skb: NonNull<bindings::sk_buff>) -> Result<bool> 
         };
         if let Err(error) = result {
             // SAFETY: Takes back what was put after `header`.
-            unsafe { bindings::genlmsg_cancel(skb.as_ptr(), header.as_ptr()) };
+            unsafe { sys::pmig_genlmsg_cancel(skb.as_ptr(), header.as_ptr()) };
             return Err(error);
         }
         from = end;
     }
     // SAFETY: The message is complete.
-    unsafe { bindings::genlmsg_end(skb.as_ptr(), header.as_ptr()) };
+    unsafe { sys::pmig_genlmsg_end(skb.as_ptr(), header.as_ptr()) };
     state.offset = state.offset.saturating_add(length);
     dump.sent = dump.sent.saturating_add(1);
     Ok(true)

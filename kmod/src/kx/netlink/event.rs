@@ -5,6 +5,7 @@
 use super::family;
 use super::reply::Reply;
 use super::RequestOrigin;
+use crate::sys;
 use kernel::bindings;
 use kernel::error::to_result;
 use kernel::prelude::*;
@@ -29,7 +30,7 @@ pub(crate) fn announce(attributes: &[(Attribute, &[u8])]) -> Result {
     // SAFETY: The message is complete, and sending consumes it even on failure. The family is registered: this runs
     // within a request or a socket release, which only arrive while it is.
     match unsafe {
-        to_result(bindings::genlmsg_multicast(
+        to_result(sys::pmig_genlmsg_multicast(
             family::raw(),
             message.as_ptr(),
             0,

@@ -4,6 +4,7 @@
 
 use super::Handler;
 use super::Parsed;
+use crate::kx::compat::errno::EOPNOTSUPP;
 use crate::kx::deferred;
 use crate::sys;
 use core::cell::UnsafeCell;
@@ -22,7 +23,7 @@ use pmig_wire::netlink::FAMILY;
 use pmig_wire::netlink::VERSION;
 
 /// The family. It is written once, by its registration, before anything reads it.
-struct FamilyState(UnsafeCell<MaybeUninit<bindings::genl_family>>);
+struct FamilyState(UnsafeCell<MaybeUninit<sys::genl_family>>);
 
 // SAFETY: Written only by `Registration::new`, which runs once, before the family is known to anybody.
 unsafe impl Sync for FamilyState {}
@@ -30,22 +31,22 @@ unsafe impl Sync for FamilyState {}
 static FAMILY_STATE: FamilyState = FamilyState(UnsafeCell::new(MaybeUninit::zeroed()));
 
 impl FamilyState {
-    fn raw(&self) -> *mut bindings::genl_family {
+    fn raw(&self) -> *mut sys::genl_family {
         self.0.get().cast()
     }
 }
 
 /// Returns the family for kernel functions that take it.
-pub(super) fn raw() -> *mut bindings::genl_family {
+pub(super) fn raw() -> *mut sys::genl_family {
     FAMILY_STATE.raw()
 }
 
 const OPS: usize = Command::ALL.len() - 1;
 
 struct Tables {
-    ops: UnsafeCell<[MaybeUninit<bindings::genl_ops>; OPS]>,
-    policy: UnsafeCell<[MaybeUninit<bindings::nla_policy>; Attribute::MAX as usize + 1]>,
-    group: UnsafeCell<MaybeUninit<bindings::genl_multicast_group>>,
+    ops: UnsafeCell<[MaybeUninit<sys::genl_ops>; OPS]>,
+    policy: UnsafeCell<[MaybeUninit<sys::nla_policy>; Attribute::MAX as usize + 1]>,
+    group: UnsafeCell<MaybeUninit<sys::genl_multicast_group>>,
 }
 
 // SAFETY: As for `FamilyState`.
@@ -67,10 +68,10 @@ pub(in crate::kx) fn is_dump(command: Command) -> bool {
 
 /// Returns the policy type and maximum length of an attribute. Integer types imply their exact length.
 fn policy_of(attribute: u16) -> (u32, u16) {
-    const U8: u32 = bindings::NLA_U8;
-    const U32: u32 = bindings::NLA_U32;
-    const U64: u32 = bindings::NLA_U64;
-    const BINARY: u32 = bindings::NLA_BINARY;
+    const U8: u32 = sys::NLA_U8;
+    const U32: u32 = sys::NLA_U32;
+    const U64: u32 = sys::NLA_U64;
+    const BINARY: u32 = sys::NLA_BINARY;
     match attribute {
         x if x == Attribute::Role as u16 || x == Attribute::State as u16 => (U8, 0),
         x if x == Attribute::Owned as u16 => (U8, 0),
@@ -83,7 +84,7 @@ fn policy_of(attribute: u16) -> (u32, u16) {
         {
             (BINARY, u16::MAX)
         }
-        x if x == Attribute::Last as u16 => (bindings::NLA_FLAG, 0),
+        x if x == Attribute::Last as u16 => (sys::NLA_FLAG, 0),
         x if x == Attribute::Pages as u16
             || x == Attribute::ZeroPages as u16
             || x == Attribute::Bytes as u16
@@ -118,7 +119,7 @@ unsafe fn is_allowed(skb: *mut bindings::sk_buff, command: Command) -> bool {
 /// Must only be called by generic netlink, with a message and what it has parsed of it.
 unsafe extern "C" fn doit<H: Handler>(
     skb: *mut bindings::sk_buff,
-    info: *mut bindings::genl_info,
+    info: *mut sys::genl_info,
 ) -> c_int {
     // SAFETY: Generic netlink calls this with a request that it has parsed.
     let result = unsafe {
@@ -199,7 +200,7 @@ impl Registration {
                     write_tables::<H>(module);
                     let notifier = (*this.as_ptr()).notifier.get();
                     to_result(bindings::netlink_register_notifier(notifier))?;
-                    let result = to_result(bindings::genl_register_family(FAMILY_STATE.raw()));
+                    let result = to_result(sys::genl_register_family(FAMILY_STATE.raw()));
                     if let Err(error) = result {
                         bindings::netlink_unregister_notifier(notifier);
                         return Err(error);
@@ -215,7 +216,7 @@ impl PinnedDrop for Registration {
     fn drop(self: Pin<&mut Self>) {
         // SAFETY: Registered by `new`. No request runs after the family is gone (net/netlink/genetlink.c).
         unsafe {
-            bindings::genl_unregister_family(FAMILY_STATE.raw());
+            sys::genl_unregister_family(FAMILY_STATE.raw());
             bindings::netlink_unregister_notifier(self.notifier.get());
         }
     }
@@ -229,13 +230,13 @@ impl PinnedDrop for Registration {
 unsafe fn write_tables<H: Handler>(module: &'static ThisModule) {
     // SAFETY: Guaranteed by the caller. Zeroes are valid for all of these structures.
     unsafe {
-        let policy = TABLES.policy.get().cast::<bindings::nla_policy>();
+        let policy = TABLES.policy.get().cast::<sys::nla_policy>();
         for number in 1..=Attribute::MAX {
             let (kind, length) = policy_of(number);
             (*policy.add(usize::from(number))).type_ = kind as u8;
             (*policy.add(usize::from(number))).len = length;
         }
-        let ops = TABLES.ops.get().cast::<bindings::genl_ops>();
+        let ops = TABLES.ops.get().cast::<sys::genl_ops>();
         let commands = Command::ALL
             .into_iter()
             .filter(|command| *command != Command::Event);
@@ -249,7 +250,7 @@ unsafe fn write_tables<H: Handler>(module: &'static ThisModule) {
                 (*op).doit = Some(doit::<H>);
             }
         }
-        let group = TABLES.group.get().cast::<bindings::genl_multicast_group>();
+        let group = TABLES.group.get().cast::<sys::genl_multicast_group>();
         for (to, from) in (*group).name.iter_mut().zip(EVENTS.bytes()) {
             *to = from;
         }

@@ -41,8 +41,8 @@ impl Reply {
         // SAFETY: Both calls return null if there is no room.
         unsafe {
             let skb =
-                NonNull::new(bindings::genlmsg_new(size, bindings::GFP_KERNEL)).ok_or(ENOMEM)?;
-            let header = bindings::genlmsg_put(
+                NonNull::new(sys::pmig_genlmsg_new(size, bindings::GFP_KERNEL)).ok_or(ENOMEM)?;
+            let header = sys::genlmsg_put(
                 skb.as_ptr(),
                 origin.port,
                 origin.sequence,
@@ -82,7 +82,7 @@ impl Reply {
     pub(super) fn into_message(self) -> NonNull<bindings::sk_buff> {
         let this = core::mem::ManuallyDrop::new(self);
         // SAFETY: The message is ours, and `header` is where it begins.
-        unsafe { bindings::genlmsg_end(this.skb.as_ptr(), this.header.as_ptr()) };
+        unsafe { sys::pmig_genlmsg_end(this.skb.as_ptr(), this.header.as_ptr()) };
         this.skb
     }
 }
@@ -92,7 +92,7 @@ pub(super) fn put(skb: NonNull<bindings::sk_buff>, attribute: Attribute, bytes: 
     let length = c_int::try_from(bytes.len()).map_err(|_| EMSGSIZE)?;
     // SAFETY: The message is ours; the call checks that there is room.
     to_result(unsafe {
-        bindings::nla_put(
+        sys::nla_put(
             skb.as_ptr(),
             attribute as c_int,
             length,

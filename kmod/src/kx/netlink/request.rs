@@ -3,6 +3,7 @@
 //! Parsed requests and their attributes.
 
 use super::Failure;
+use crate::sys;
 use core::ptr::NonNull;
 use kernel::bindings;
 use kernel::prelude::*;
@@ -22,7 +23,7 @@ impl Parsed {
     /// # Safety
     ///
     /// `info` must be that of a request to our family that is being handled.
-    pub(super) unsafe fn new(info: &bindings::genl_info, command: Command) -> Self {
+    pub(super) unsafe fn new(info: &sys::genl_info, command: Command) -> Self {
         // SAFETY: `attrs` has an entry for each attribute of the family's policy.
         let attributes = unsafe { *info.attrs.cast::<[_; Attribute::MAX as usize + 1]>() };
         Self {

@@ -2,6 +2,8 @@
 
 //! Adds buffers at the front of the receive queue of a unix or TCP socket. No running process may read it.
 
+use crate::kx::compat::errno::ENOTCONN;
+use crate::kx::compat::errno::ENOTSOCK;
 use crate::kx::file::FileRef;
 use crate::kx::net::skb::Packet;
 use crate::kx::net::sock::Sock;

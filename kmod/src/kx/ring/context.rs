@@ -5,6 +5,7 @@
 //! `uring_lock` protects all that is read or set of a ring. A submitter holds it, so a program that is not frozen can keep it for
 //! as long as it likes: it is never waited for without a limit.
 
+use crate::kx::compat;
 use crate::kx::list;
 use crate::kx::live::read_once;
 use crate::kx::live::Live;
@@ -125,7 +126,7 @@ impl RingGuard<'_> {
         let sq_head = read_once!(ring, cached_sq_head);
         !self.are_all_requests_free()
             || read_once!(ring, int_flags) & DRAINS != 0
-            || !read_once!(ring, drain_req).is_null()
+            || compat::has_drain_request(ring)
             || has_backlog
             || !read_once!(ring, submit_state.link.head).is_null()
             || !read_once!(ring, submit_state.compl_reqs.first).is_null()

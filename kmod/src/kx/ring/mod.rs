@@ -16,11 +16,9 @@ mod wait;
 
 use super::file::FileRef;
 use super::live::Live;
-use super::task::Task;
 use context::Context;
 use core::ptr::NonNull;
 use kernel::bindings;
-use kernel::prelude::*;
 
 pub(crate) use poller::pollers;
 pub(crate) use state::Facts;
@@ -56,11 +54,4 @@ impl<'a> RingRef<'a> {
         let context = unsafe { Live::new(NonNull::new((*file.as_ptr()).private_data.cast())?) };
         Some(Self(Context(context)))
     }
-}
-
-/// The open file behind the descriptor `fd` of `task`.
-pub(crate) fn file_of(task: &Task, fd: u32) -> Result<FileRef> {
-    let mut found = fd;
-    let file = FileRef::next_of(task, &mut found).filter(|_| found == fd);
-    file.ok_or(EBADF)
 }

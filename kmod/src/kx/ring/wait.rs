@@ -2,11 +2,11 @@
 
 //! Tasks that wait in `io_uring_enter`. The wait runs task work in the middle of the call, so a freeze does not end it.
 
-use super::file_of;
 use super::handle_of;
 use super::RingRef;
 use crate::kx::call::peek_registers;
 use crate::kx::call::registers;
+use crate::kx::file::file_of;
 use crate::kx::file::FileRef;
 use crate::kx::live::read_once;
 use crate::kx::park::FrozenTask;

@@ -3,6 +3,7 @@
 //! Reads, creates and frees a `struct seccomp_filter`, which is private to kernel/seccomp.c.
 
 use super::cache::Cache;
+use crate::kx::compat::errno::EOPNOTSUPP;
 use crate::kx::list;
 use crate::kx::live::read_once;
 use crate::kx::live::Live;

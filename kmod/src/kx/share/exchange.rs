@@ -5,6 +5,7 @@
 //! So every count of the users of either stays right, and the kernel frees both (compare `copy_mm()` and `copy_sighand()`,
 //! kernel/fork.c).
 
+use crate::kx::compat;
 use crate::kx::live::read_once;
 use crate::kx::park::Park;
 use crate::kx::sync::MutexGuard;
@@ -175,10 +176,7 @@ unsafe fn exchange_mm(one: &Task, other: &Task) -> bool {
             &raw mut (*high).mm_cid.node,
             &raw mut (*low_fields).mm_cid.user_list,
         );
-        ptr::swap(
-            &raw mut (*low).sched_cache_grp,
-            &raw mut (*high).sched_cache_grp,
-        );
+        compat::swap_sched_cache(low, high);
         // All tasks with one mm share whether they are dumpable (`copy_exec_state()`).
         ptr::swap(&raw mut (*low).exec_state, &raw mut (*high).exec_state);
     }

@@ -5,6 +5,7 @@
 //! `put_files_struct()` and `free_fs_struct()` are not exported. So the task that created the current one must still share
 //! what it gives up; otherwise both functions fail with `EBUSY`.
 
+use crate::kx::compat;
 use crate::kx::live::read_once;
 use crate::kx::sync::SpinGuard;
 use crate::kx::task::Task;
@@ -70,7 +71,7 @@ pub(super) unsafe fn take_fs(first: &Task) -> Result {
             let _lock = SpinGuard::lock(&raw mut (*new).seq.lock);
             (*new).users = (*new).users.wrapping_add(1);
         }
-        (*current).real_fs = shared;
+        *compat::real_fs_place(current) = shared;
         (*current).fs = shared;
     }
     Ok(())

@@ -3,6 +3,7 @@
 //! Reads the state of a unix socket into records.
 
 use super::UnixRef;
+use crate::kx::compat;
 use crate::kx::file::name_of;
 use crate::kx::live::read_once;
 use crate::kx::live::Live;
@@ -168,7 +169,7 @@ impl UnixRef<'_> {
             || self.0.has_flag(net::SOCK_TSTAMP_NEW)
             || !read_once!(sk, sk_user_data).is_null()
             || read_once!(own, recvmsg_inq)
-            || read_once!(own, scm_rights_notrunc)
+            || compat::has_rights_notrunc(own)
             || send_timeout == 0
             || receive_timeout == 0
             || read_once!(sk, sk_err_soft) != 0;

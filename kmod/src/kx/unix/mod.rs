@@ -11,6 +11,8 @@ use super::file::FileRef;
 use super::live::read_once;
 use super::live::Live;
 use super::net::sock::Sock;
+use crate::kx::compat::errno::ENOTCONN;
+use crate::kx::compat::errno::ENOTSOCK;
 use crate::kx::park::FrozenTask;
 use crate::sys::net;
 use core::ptr::NonNull;

@@ -9,6 +9,8 @@
 //! The tracker clears the flag only while it holds a reference, which keeps reclaim away (`__remove_mapping()`,
 //! mm/vmscan.c).
 
+use crate::kx::compat;
+use crate::kx::compat::errno::ESTALE;
 use crate::kx::file::FileRef;
 use crate::kx::live::read_once;
 use crate::kx::table;
@@ -18,7 +20,6 @@ use core::ptr::NonNull;
 use kernel::bindings;
 use kernel::error::from_err_ptr;
 use kernel::ffi;
-use kernel::module::this_module;
 use kernel::new_mutex;
 use kernel::prelude::*;
 use kernel::rbtree::RBTree;
@@ -172,7 +173,7 @@ impl State {
 }
 
 const FILE_OPERATIONS: &bindings::file_operations = &bindings::file_operations {
-    owner: this_module::<crate::Pmig>().as_ptr(),
+    owner: compat::this_module(),
     unlocked_ioctl: Some(ioctl),
     release: Some(release),
     // SAFETY: The other fields are optional functions and flags.

@@ -7,6 +7,8 @@
 //!
 //! The lock of the log is taken under any lock of the memory management, and nothing is locked or allocated under it.
 
+use crate::kx::compat;
+use crate::kx::compat::errno::ESTALE;
 use crate::kx::file::FileRef;
 use crate::kx::mm::Mm;
 use crate::kx::pages;
@@ -15,7 +17,6 @@ use core::mem;
 use kernel::bindings;
 use kernel::error::to_result;
 use kernel::ffi;
-use kernel::module::this_module;
 use kernel::new_spinlock;
 use kernel::prelude::*;
 use kernel::sync::SpinLock;
@@ -65,7 +66,7 @@ static NOTIFIER_OPERATIONS: bindings::mmu_notifier_ops = bindings::mmu_notifier_
 };
 
 const FILE_OPERATIONS: &bindings::file_operations = &bindings::file_operations {
-    owner: this_module::<crate::Pmig>().as_ptr(),
+    owner: compat::this_module(),
     unlocked_ioctl: Some(ioctl),
     release: Some(release),
     // SAFETY: The other fields are optional functions and flags.

@@ -12,6 +12,7 @@ use crate::kx::hugetlb::HugeFileRef;
 use crate::kx::lock;
 use crate::kx::mm::Mm;
 use crate::kx::mqueue::QueueRef;
+#[cfg(CONFIG_IO_URING)]
 use crate::kx::ring;
 use crate::kx::task::Task;
 use crate::resources::records::Records;
@@ -27,6 +28,7 @@ use pmig_wire::file::FileKind;
 use pmig_wire::file::DESCRIPTOR_CLOEXEC;
 use pmig_wire::file::MEMFD_WRITER;
 use pmig_wire::mm::vma;
+use pmig_wire::vdso;
 use zerocopy::little_endian::I64;
 use zerocopy::little_endian::U16;
 use zerocopy::little_endian::U32;
@@ -405,7 +407,9 @@ impl Files {
         let flags = match file.name(&mut buffer) {
             Ok((name, true)) if ANONYMOUS_MEMORY.contains(&name) => vma::SHARED_ANONYMOUS,
             Ok((name, true)) if name.starts_with(b"/SYSV") => vma::SYSV,
+            #[cfg(CONFIG_IO_URING)]
             Ok((ring::NAME, _)) => vma::RING,
+            #[cfg(CONFIG_AIO)]
             Ok((aio::NAME, _)) if file.attributes()?.magic == aio::MAGIC => {
                 return Ok((0, vma::AIO))
             }
@@ -621,6 +625,11 @@ impl Files {
             }
             // Other processes may have reopened it through procfs.
             outside = outside.saturating_add(known.file.opened().saturating_sub(inside) as usize);
+            // Forked processes share a retired vDSO, which never changes.
+            let is_vdso = |own: &[u8]| own.starts_with(vdso::RETIRED.as_bytes());
+            if !known.is_descriptor && name.strip_prefix(MEMFD).is_some_and(is_vdso) {
+                outside = 0;
+            }
         } else if kind == FileKind::MessageQueue {
             // Its name holds a reference too, and so do `mq_open` calls of running processes.
             let calls = u32::try_from(known.calls).unwrap_or(u32::MAX);

@@ -2,6 +2,7 @@
 
 //! Restores TCP connections, shutdown states and queued datagrams.
 
+use crate::kx::compat::errno::ENOTSOCK;
 use crate::kx::file::FileRef;
 use crate::kx::inet::InetGuard;
 use crate::kx::inet::InetRef;

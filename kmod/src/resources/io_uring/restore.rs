@@ -2,8 +2,8 @@
 
 //! Restores the state of the source's io_uring instances into new ones.
 
+use crate::kx::file::file_of;
 use crate::kx::netlink::Failure;
-use crate::kx::ring;
 use crate::kx::ring::RingRef;
 use crate::resources::vessel::bad;
 use crate::resources::vessel::malformed;
@@ -23,7 +23,7 @@ pub(crate) fn restore_ring(finder: &mut Finder<'_>, record: &Record<'_>) -> Resu
     let setup = judge::ring(one).map_err(bad)?;
     let fd = one.fd.get();
     let leader = finder.parks.first().ok_or(ESRCH)?.hold()?;
-    let file = ring::file_of(leader.task(), fd)?;
+    let file = file_of(leader.task(), fd)?;
     let odd = |errno| Failure::new(errno, format_args!("fd {fd} is not a matching io_uring"));
     let of = RingRef::of(&file).ok_or_else(|| odd(EBADF))?;
     of.restore(&leader, one, setup).map_err(odd)
@@ -38,7 +38,7 @@ pub(crate) fn restore_data(finder: &mut Finder<'_>, record: &Record<'_>) -> Resu
     judge::data(piece, bytes).map_err(bad)?;
     let fd = piece.fd.get();
     let leader = finder.parks.first().ok_or(ESRCH)?.hold()?;
-    let file = ring::file_of(leader.task(), fd)?;
+    let file = file_of(leader.task(), fd)?;
     let odd = |errno| {
         Failure::new(
             errno,
@@ -59,7 +59,7 @@ pub(crate) fn restore_group(finder: &mut Finder<'_>, record: &Record<'_>) -> Res
     judge::group(one, list).map_err(bad)?;
     let (fd, number) = (one.fd.get(), one.group.get());
     let leader = finder.parks.first().ok_or(ESRCH)?.hold()?;
-    let file = ring::file_of(leader.task(), fd)?;
+    let file = file_of(leader.task(), fd)?;
     let odd = |errno| {
         Failure::new(
             errno,
@@ -82,7 +82,7 @@ pub(crate) fn restore_credentials(
     judge::credentials(one).map_err(bad)?;
     let (fd, number) = (one.fd.get(), one.number.get());
     let leader = finder.parks.first().ok_or(ESRCH)?;
-    let file = ring::file_of(leader.hold()?.task(), fd)?;
+    let file = file_of(leader.hold()?.task(), fd)?;
     let held = finder.find(one.tid.get())?.hold()?;
     let odd = |errno| {
         Failure::new(

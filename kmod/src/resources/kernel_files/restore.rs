@@ -2,8 +2,8 @@
 
 //! Restores the opener's credentials and the unread text of procfs, sysfs and cgroup2 files.
 
+use crate::kx::file::file_of;
 use crate::kx::netlink::Failure;
-use crate::kx::ring::file_of;
 use crate::kx::seq_file::SeqFile;
 use crate::resources::vessel::malformed;
 use crate::resources::vessel::Finder;

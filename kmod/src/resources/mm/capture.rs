@@ -4,6 +4,8 @@
 
 use crate::kx::bpf::MapRef;
 use crate::kx::mm::Mm;
+use crate::kx::task::Task;
+use crate::kx::vdso;
 use crate::resources::files::Files;
 use crate::resources::records::Records;
 use kernel::bindings;
@@ -15,6 +17,7 @@ use pmig_wire::mm::ProtectionKeys;
 use pmig_wire::mm::Vma;
 use pmig_wire::mm::LOCK_FUTURE;
 use pmig_wire::mm::LOCK_ON_FAULT;
+use pmig_wire::vdso::VvarWord;
 use zerocopy::little_endian::U16;
 use zerocopy::little_endian::U32;
 use zerocopy::little_endian::U64;
@@ -133,6 +136,19 @@ pub(crate) fn capture(records: &mut Records, mm: &Mm, files: &mut Files) -> Resu
             records.add_with_tail(&policy, own.nodes())?;
         }
         records.add(&record)?;
+    }
+    Ok(())
+}
+
+/// Captures the vvar pages of a frozen task. All processes of a tree have the same, as they share a time namespace.
+pub(crate) fn vvar(records: &mut Records, task: &Task) -> Result {
+    let words = vdso::constant_vvar(task)?;
+    let offsets = (0..u32::MAX).step_by(size_of::<u64>());
+    for (offset, value) in offsets.zip(words.iter()).filter(|(_, value)| **value != 0) {
+        records.add(&VvarWord {
+            offset: U32::new(offset),
+            value: U64::new(*value),
+        })?;
     }
     Ok(())
 }

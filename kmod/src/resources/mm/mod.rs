@@ -6,4 +6,5 @@ mod capture;
 mod restore;
 
 pub(crate) use capture::capture;
+pub(crate) use capture::vvar;
 pub(crate) use restore::restore_memory;

@@ -2,8 +2,8 @@
 
 //! Restores the inode numbers of pidfds, by which programs identify processes.
 
+use crate::kx::file::file_of;
 use crate::kx::netlink::Failure;
-use crate::kx::ring::file_of;
 use crate::resources::vessel::malformed;
 use crate::resources::vessel::Finder;
 use kernel::prelude::*;

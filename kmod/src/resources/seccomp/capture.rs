@@ -3,6 +3,7 @@
 //! Captures seccomp modes and filters.
 
 use crate::freeze::Parks;
+use crate::kx::compat::errno::EOPNOTSUPP;
 use crate::kx::netlink::Failure;
 use crate::kx::park::FrozenTask;
 use crate::kx::seccomp;

@@ -5,6 +5,7 @@
 
 use crate::freeze;
 use crate::freeze::Subject;
+use crate::kx::compat::errno::EBADMSG;
 use crate::kx::netlink::Failure;
 use crate::kx::park::Park;
 use crate::kx::share;

@@ -9,7 +9,7 @@ use crate::kx::terminal::Facts;
 use crate::kx::terminal::Side;
 use crate::resources::files::Files;
 use crate::resources::records::Records;
-use kernel::bindings;
+use crate::sys;
 use kernel::prelude::*;
 use pmig_wire::terminal::pair;
 use pmig_wire::terminal::ControllingTerminal;
@@ -147,7 +147,7 @@ fn waiting(
         .split_at_checked(input.ends.len())
         .ok_or(EINVAL)?;
     let local = facts.record.local.get();
-    let has_lines = local & bindings::ICANON != 0 && local & bindings::EXTPROC == 0;
+    let has_lines = local & sys::ICANON != 0 && local & sys::EXTPROC == 0;
     let lines = if has_lines { input.lines } else { 0 };
     let mut start = 0usize;
     for place in 0..lines {

@@ -1,0 +1,90 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The differences between the supported kernels. `probes.mk` sets the `HAS_*` flags, which no other module tests.
+//!
+//! `without/` has what replaces a module if the kernel is configured without its subject.
+
+pub(crate) mod errno;
+#[cfg(CONFIG_SECURITY_LANDLOCK)]
+pub(super) mod landlock;
+
+use crate::kx::live::Live;
+use crate::sys;
+use kernel::bindings;
+use kernel::bindings::task_struct;
+use kernel::types::Opaque;
+
+/// `THIS_MODULE`, which each series names differently in Rust.
+pub(super) const fn this_module() -> *mut bindings::module {
+    #[expect(improper_ctypes)]
+    unsafe extern "C" {
+        static __this_module: Opaque<bindings::module>;
+    }
+    (&raw const __this_module).cast_mut().cast()
+}
+
+/// Returns the place of a task's own `fs_struct`. Since 7.3 a running task overrides `fs` for a moment, without the task
+/// lock (`scoped_with_init_fs()`).
+pub(super) fn real_fs_place(task: *mut task_struct) -> *mut *mut bindings::fs_struct {
+    #[cfg(HAS_REAL_FS)]
+    let offset = core::mem::offset_of!(task_struct, real_fs);
+    #[cfg(not(HAS_REAL_FS))]
+    let offset = core::mem::offset_of!(task_struct, fs);
+    task.wrapping_byte_add(offset).cast()
+}
+
+pub(super) fn real_fs(task: Live<'_, task_struct>) -> *mut bindings::fs_struct {
+    // SAFETY: It is a field of the task, which is valid by the invariant of `Live`.
+    unsafe { real_fs_place(task.as_ptr()).read_volatile() }
+}
+
+/// Exchanges the cache-aware scheduling groups of two tasks, which go with their mms.
+///
+/// # Safety
+///
+/// Both tasks are valid and cannot run.
+pub(super) unsafe fn swap_sched_cache(_one: *mut task_struct, _other: *mut task_struct) {
+    #[cfg(all(CONFIG_SCHED_CACHE, HAS_SCHED_CACHE_GRP))]
+    // SAFETY: By the safety requirement.
+    unsafe {
+        core::ptr::swap(
+            &raw mut (*_one).sched_cache_grp,
+            &raw mut (*_other).sched_cache_grp,
+        )
+    };
+}
+
+/// Returns whether `SO_RIGHTS_NOTRUNC` is set.
+pub(super) fn has_rights_notrunc(_socket: Live<'_, sys::net::unix_sock>) -> bool {
+    #[cfg(HAS_RIGHTS_NOTRUNC)]
+    return crate::kx::live::read_once!(_socket, scm_rights_notrunc);
+    #[cfg(not(HAS_RIGHTS_NOTRUNC))]
+    false
+}
+
+/// Returns whether a ring remembers a running `IOSQE_IO_DRAIN` request.
+#[cfg(CONFIG_IO_URING)]
+pub(super) fn has_drain_request(_ring: Live<'_, sys::btf::io_ring_ctx>) -> bool {
+    #[cfg(HAS_DRAIN_REQ)]
+    return !crate::kx::live::read_once!(_ring, drain_req).is_null();
+    #[cfg(not(HAS_DRAIN_REQ))]
+    false
+}
+
+/// The `kernel` crate's barriers have another signature in each series.
+pub(super) fn smp_mb() {
+    // SAFETY: A barrier has no precondition.
+    unsafe { bindings::smp_mb() }
+}
+
+pub(super) fn smp_rmb() {
+    // SAFETY: A barrier has no precondition.
+    unsafe { bindings::smp_rmb() }
+}
+
+pub(super) fn is_child_subreaper(signal: Live<'_, bindings::signal_struct>) -> bool {
+    #[cfg(HAS_SUBREAPER_BIT)]
+    // SAFETY: The structure is valid by the invariant of `Live`, and the accessor makes no reference to it.
+    return unsafe { bindings::signal_struct::is_child_subreaper_raw(signal.as_ptr()) } != 0;
+    #[cfg(not(HAS_SUBREAPER_BIT))]
+    crate::kx::live::read_once!(signal, is_child_subreaper)
+}

@@ -1,0 +1,8 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Without `CONFIG_SECURITY_LANDLOCK`, no security blob has a domain.
+
+pub(crate) fn learn() {}
+
+pub(super) fn cred_bytes() -> usize {
+    0
+}
