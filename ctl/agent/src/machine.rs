@@ -27,6 +27,7 @@ use pmig_state::authz::user::User;
 use pmig_state::memory::page_store::PageStore;
 use pmig_state::memory::postcopy::receiver::PostcopyTransfer;
 use pmig_state::memory::postcopy::request::ProcessMemory;
+use pmig_state::resources::private_copies::transfer::Ask;
 use pmig_sys::kernel::PageTotals;
 use pmig_sys::kernel::SessionInfo;
 use std::fmt;
@@ -232,6 +233,16 @@ pub trait Destination: fmt::Debug {
     /// Restores the part of `captured` that needs no pages. Creates new vessels if the processes have changed since the
     /// survey, in which case [`Destination::pid`] may change too.
     fn build(&mut self, captured: &Captured) -> Result<(), Failure>;
+    /// Fetches the private copies that the surveyed processes need.
+    fn fetch_private_copies(&mut self, _ask: Ask<'_>) -> Result<(), Failure> {
+        Ok(())
+    }
+
+    /// [`Destination::build`] after that. Fetches those that they have come to need since.
+    fn build_with(&mut self, captured: &Captured, _ask: Ask<'_>) -> Result<(), Failure> {
+        self.build(captured)
+    }
+
     /// Returns the blocks that this host needs of the files offered last: first by the survey, then by the capture.
     /// Empty if it needs none.
     fn wanted(&mut self) -> Result<Vec<u8>, Failure> {

@@ -10,6 +10,7 @@ use pmig_proto::ObstacleReport;
 use pmig_state::compat::facts::HostFacts;
 use pmig_state::filesync::trees::select;
 use pmig_state::resources::homefs::image::HomefsImage;
+use pmig_state::resources::private_copies::image::InstalledFiles;
 use pmig_state::resources::ties::image::TiesImage;
 
 /// The result of surveying running processes.
@@ -34,7 +35,8 @@ pub struct Survey {
 impl Survey {
     /// Returns whether it uses a feature that the destination may lack.
     pub fn depends_on_peer(&self) -> bool {
-        select::has_selected(&self.obstacles)
+        InstalledFiles::has_deleted(&self.records)
+            || select::has_selected(&self.obstacles)
             || TiesImage::among(&self.records).is_some()
             || HomefsImage::among(&self.records).is_some()
     }
@@ -48,10 +50,16 @@ impl Survey {
         facts: &[u8],
     ) -> bool {
         options.without_directories |= select::is_unknown_to(facts);
+        let facts = HostFacts::from_bytes(facts).ok();
+        options.without_private_copies |= !facts
+            .as_ref()
+            .is_some_and(|facts| facts.takes_private_copies);
+        options.redirects_vdso = facts
+            .as_ref()
+            .zip(HostFacts::lasting().ok())
+            .is_some_and(|(there, here)| !here.has_vdso_of(there));
         // Behind ssh it could not connect back.
-        let facts = HostFacts::from_bytes(facts)
-            .ok()
-            .filter(|_| !address.is_by_ssh());
+        let facts = facts.filter(|_| !address.is_by_ssh());
         let relays = facts.as_ref().is_some_and(|facts| facts.relay != 0);
         options.without_homefs |= !facts.is_some_and(|facts| facts.has_homefs);
         if !relays {
@@ -65,6 +73,7 @@ impl Survey {
                     .obstacles
                     .iter()
                     .any(|one| one.code == PARENT_WAITS.code))
+            || (options.without_private_copies && InstalledFiles::has_deleted(&self.records))
             || (options.without_homefs && HomefsImage::among(&self.records).is_some())
     }
 }

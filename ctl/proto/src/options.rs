@@ -39,15 +39,26 @@ pub struct MigrateOptions {
     /// `home` is `Never` only because ssh cannot carry a relay, and was a mode that protects a waiting parent.
     #[serde(skip)]
     pub without_deputy: bool,
+    /// The destination is too old for private copies.
+    #[serde(skip)]
+    pub without_private_copies: bool,
+    /// The destination has another vDSO.
+    #[serde(skip)]
+    pub redirects_vdso: bool,
     /// The processes go into a checkpoint.
     #[serde(skip)]
     pub is_checkpoint: bool,
-    /// Nobody reads the notes: the migration is by `run` or by the balancer.
+    /// The migration is by `run` or by the balancer, for which some notes are refusals.
     #[serde(skip)]
     pub is_unattended: bool,
 }
 
 impl MigrateOptions {
+    /// Returns whether the destination can ask for private copies of installed files.
+    pub fn offers_private_copies(&self) -> bool {
+        !self.without_private_copies && !self.is_checkpoint
+    }
+
     /// Returns whether a process is refused if its parent would take it for killed.
     pub fn protects_parent(&self) -> bool {
         self.without_deputy || matches!(self.home, HomeMode::Auto | HomeMode::Drain)

@@ -3,6 +3,7 @@
 //! explains vessels, the stub and the restore helper.
 #![forbid(unsafe_code)]
 
+mod arch;
 pub mod authz;
 pub mod capture;
 pub mod checkpoint;

@@ -41,6 +41,7 @@ use crate::resources::packet::resource::PacketResource;
 use crate::resources::pidfd::resource::PidfdResource;
 use crate::resources::pidns::resource::PidnsResource;
 use crate::resources::pipe::resource::PipeResource;
+use crate::resources::private_copies::resource::PrivateCopiesResource;
 use crate::resources::process::resource::ProcessResource;
 use crate::resources::ptrace::resource::PtraceResource;
 use crate::resources::socket_states::resource::SocketStatesResource;
@@ -52,6 +53,7 @@ use crate::resources::ties::resource::TiesResource;
 use crate::resources::tty::resource::TtyResource;
 use crate::resources::tun::resource::TunResource;
 use crate::resources::unix::resource::UnixResource;
+use crate::resources::vdso::resource::VdsoResource;
 use crate::runtime::podman::resource::PodmanResource;
 use crate::runtime::systemd::resource::SystemdResource;
 use pmig_wire::file::FileKind;
@@ -67,8 +69,11 @@ pub(crate) static RESOURCES: &[&dyn Resource] = &[
     &ProcessResource,
     &ThreadsResource,
     &PtraceResource,
+    &VdsoResource,
     // Before all that refer to open files: their validators rely on unique IDs and known kinds.
     &FilesResource,
+    // Before `ghost_files` and `filesync`, from which its capture takes deleted files.
+    &PrivateCopiesResource,
     // After `files`, whose capture finds the unlinked files that have another name, and so are no ghost files.
     &GhostFilesResource,
     &SystemdResource,
@@ -212,6 +217,8 @@ const _: fn(&Tree) = |tree| {
         inner_numbers: _,
         pipe_data: _,
         builds: _,
+        vdso: _,
+        installed: _,
         databases: _,
         fifo_data: _,
         detached_locks: _,

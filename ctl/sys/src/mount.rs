@@ -119,6 +119,14 @@ pub fn set_attributes(path: &CStr, set: u64, clear: u64, propagation: u64) -> io
     )
 }
 
+/// Sets and clears `MOUNT_ATTR_*` on a detached mount.
+pub fn set_detached_attributes(mount: BorrowedFd<'_>, set: u64, clear: u64) -> io::Result<()> {
+    mount_setattr(
+        (mount.as_raw_fd(), c"", libc::AT_EMPTY_PATH),
+        [set, clear, 0],
+    )
+}
+
 /// See mount_setattr(2).
 fn mount_setattr(
     (directory, path, how): (i32, &CStr, i32),

@@ -418,3 +418,11 @@ pub fn has_cpuid_faulting() -> bool {
     // SAFETY: no pointer is passed, and enabling CPUID, which is enabled already, changes nothing.
     check_errno(unsafe { libc::syscall(libc::SYS_arch_prctl, ARCH_SET_CPUID, 1) }).is_ok()
 }
+
+/// Returns whether the kernel has `fchroot(2)`.
+pub fn has_fchroot() -> bool {
+    const SYS_FCHROOT: libc::c_long = 472;
+    // SAFETY: The call takes no pointer, and fails with these arguments.
+    let result = check_errno(unsafe { libc::syscall(SYS_FCHROOT, -1, u32::MAX) });
+    result.is_err_and(|error| error.raw_os_error() != Some(libc::ENOSYS))
+}

@@ -77,3 +77,12 @@ pub fn has_filter(of: BorrowedFd<'_>) -> bool {
     let result = unsafe { libc::ioctl(of.as_raw_fd(), TUNGETFILTER, program.as_mut_ptr()) };
     result == 0 && program[0] as u16 != 0
 }
+
+/// Returns the `IFF_*` flags that the kernel supports. It ignores others without an error.
+pub fn features() -> io::Result<u32> {
+    let (file, mut flags) = (File::open("/dev/net/tun")?, 0u32);
+    // SAFETY: the request writes a 32-bit integer.
+    let result = unsafe { libc::ioctl(file.as_raw_fd(), libc::TUNGETFEATURES, &raw mut flags) };
+    check_errno(result.into())?;
+    Ok(flags)
+}

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Admission for `run` and the balancer. A person who migrates a process reads the notes. Here nobody does, so those that
-//! could change the result of a job are refusals.
+//! Admission for `run` and the balancer. No user reviews their notes, so those that could change the result of a job
+//! are refusals.
 
 use pmig_core::obstacle::destination;
 use pmig_core::obstacle::source;

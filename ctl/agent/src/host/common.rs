@@ -15,6 +15,7 @@ use pmig_state::host::view::NamespaceViewGuard;
 use pmig_state::image::error::ImageError;
 use pmig_state::image::tree::Tree;
 use pmig_state::resources::inet;
+use pmig_state::resources::vdso;
 use pmig_state::restorer::report::Finding;
 use pmig_sys::kernel::Kernel;
 use pmig_sys::setns;
@@ -45,13 +46,14 @@ pub(crate) fn peer_tree(records: &[u8]) -> Result<Tree, Failure> {
     })
 }
 
-/// Parses a peer's records and confines the processes to their `allowance`.
+/// Parses a peer's records, fits them to this host's vDSO and confines the processes to their `allowance`.
 pub(crate) fn allowed_tree(
     records: &[u8],
     allowance: &Allowance,
     migration: MigrationId,
 ) -> Result<Tree, Failure> {
     let mut tree = peer_tree(records)?;
+    vdso::restore::plan(&mut tree).map_err(|found| Failure::not_movable(vec![found.report()]))?;
     if let Some(unprivileged) = &allowance.unprivileged {
         unprivileged.confine(&mut tree, migration);
     }

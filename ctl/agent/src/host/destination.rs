@@ -11,6 +11,7 @@ use crate::host::parked::HostParked;
 use crate::host::streams::Streams;
 use crate::machine::Captured;
 use crate::machine::Destination;
+use crate::machine::Machine;
 use crate::machine::Parked;
 use crate::policy::Allowance;
 use crate::ties::homecoming::AwaitedDeputy;
@@ -41,6 +42,8 @@ use pmig_state::resources::cgroup;
 use pmig_state::resources::cgroup::prepare::PreparedCgroup;
 use pmig_state::resources::namespaces::image::NamespaceImage;
 use pmig_state::resources::netns::nftables;
+use pmig_state::resources::private_copies::transfer::Ask;
+use pmig_state::resources::private_copies::transfer::Fetcher;
 use pmig_state::restorer;
 use pmig_state::restorer::error::VesselError;
 use pmig_state::restorer::spawn_options::PidNamespaceMode;
@@ -171,6 +174,8 @@ pub(crate) struct HostDestination {
     /// The deputy whose place they take.
     pub(crate) deputy: Option<AwaitedDeputy>,
     pub(crate) copies: StagedFiles,
+    /// Set if the survey has needed private copies.
+    pub(crate) private_copies: Option<Fetcher>,
     pub(crate) mode: CaptureMode,
     /// The surveyed tree at first, then the captured one.
     pub(crate) tree: Tree,
@@ -235,7 +240,31 @@ impl Destination for HostDestination {
         notes.chain(&self.note).cloned().collect()
     }
 
+    fn fetch_private_copies(&mut self, ask: Ask<'_>) -> Result<(), Failure> {
+        let missing = || {
+            Failure::new(
+                FailureCode::SystemError,
+                "this agent has no state directory",
+            )
+        };
+        let directory = self
+            .machine
+            .state_directory()
+            .ok_or_else(missing)?
+            .join("private-copies");
+        let fetcher = self
+            .private_copies
+            .insert(Fetcher::new(directory, self.allowance.memory()));
+        fetcher
+            .fetch(&mut self.tree, CaptureMode::Running, ask)
+            .map_err(failure(FailureCode::RestoreFailed))
+    }
+
     fn build(&mut self, captured: &Captured) -> Result<(), Failure> {
+        self.build_with(captured, &mut |_| Err(io::ErrorKind::NotConnected.into()))
+    }
+
+    fn build_with(&mut self, captured: &Captured, ask: Ask<'_>) -> Result<(), Failure> {
         let mut tree = allowed_tree(&captured.records, &self.allowance, self.migration)?;
         // What is mounted was decided from the survey.
         tree.homefs = self.tree.homefs.clone();
@@ -265,6 +294,11 @@ impl Destination for HostDestination {
         if self.standby.is_some() && tree.service().is_none() {
             let text = "the main process of the service has exited since the survey";
             return Err(Failure::new(FailureCode::RestoreFailed, text));
+        }
+        if let Some(fetcher) = &mut self.private_copies {
+            fetcher
+                .fetch(&mut tree, CaptureMode::Frozen, ask)
+                .map_err(failure(FailureCode::RestoreFailed))?;
         }
         self.copies.retire(&tree);
         restorer::refresh_mounts(&self.tree, &tree).map_err(&failed)?;

@@ -11,8 +11,12 @@ use pmig_state::host::process_tree;
 use pmig_sys::kernel::Kernel;
 use pmig_sys::kernel::KernelError;
 use std::collections::HashSet;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering;
 use std::sync::mpsc;
+use std::sync::mpsc::RecvTimeoutError;
 use std::sync::mpsc::Sender;
+use std::sync::Arc;
 use std::thread;
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -130,14 +134,20 @@ impl Frozen {
     /// them, such as a FUSE server.
     pub(crate) fn hold(mut self, limit: Duration) -> FreezeGuard {
         let (end, is_over) = mpsc::channel();
+        let expired = Arc::new(AtomicBool::new(false));
+        let flag = expired.clone();
         let thread = thread::spawn(move || {
             // Nothing is ever sent.
-            let _ = is_over.recv_timeout(limit);
+            flag.store(
+                is_over.recv_timeout(limit) == Err(RecvTimeoutError::Timeout),
+                Ordering::Relaxed,
+            );
             // On failure the session still ends when its owner closes it.
             let _ = self.kernel.session_end(self.session);
         });
         FreezeGuard {
             end: Some(end),
+            expired,
             thread: Some(thread),
         }
     }
@@ -157,7 +167,16 @@ impl Frozen {
 #[derive(Debug)]
 pub(crate) struct FreezeGuard {
     end: Option<Sender<()>>,
+    expired: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
+}
+
+impl FreezeGuard {
+    /// Returns a function that tells, after the drop, whether the time had run out before it.
+    pub(crate) fn has_expired(&self) -> impl Fn() -> bool {
+        let expired = self.expired.clone();
+        move || expired.load(Ordering::Relaxed)
+    }
 }
 
 impl Drop for FreezeGuard {

@@ -64,6 +64,7 @@ use pmig_state::resources::cgroup::prepare::PreparedCgroup;
 use pmig_state::resources::homefs;
 use pmig_state::resources::homefs::export::Export;
 use pmig_state::resources::namespaces::prepare::HostVethMode;
+use pmig_state::resources::private_copies;
 use pmig_state::restorer;
 use pmig_state::restorer::undo_log::UndoLog;
 use pmig_state::runtime::podman::container;
@@ -162,6 +163,7 @@ impl Machine for HostMachine {
             let own = restorer::surroundings(&tree, &group, HostVethMode::Trial);
             let own = own.map_err(failure(FailureCode::RestoreFailed))?;
             let _view = enter(own.as_ref().map(|own| own.view.as_ref()))?;
+            private_copies::restore::select(&mut tree);
             findings = restorer::check(&tree, CaptureMode::Running, survey.memory_bytes);
         }
         all.extend(findings.into_iter().map(found));
@@ -265,6 +267,7 @@ impl Machine for HostMachine {
             source: None,
             homefs_client,
             linked_client: None,
+            private_copies: None,
             allowance: allowance.clone(),
             vessels,
             deputy: None,
@@ -369,6 +372,7 @@ impl HostMachine {
         Ok(Box::new(HostSource {
             ties,
             saver: None,
+            options: MigrateOptions::default(),
             reader: None,
             export: export.map_err(pmig_proto::system_error("the file server"))?,
             homefs: known.homefs.image.clone(),

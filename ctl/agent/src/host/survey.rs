@@ -39,11 +39,12 @@ use pmig_state::runtime::systemd::image::ServiceImage;
 use pmig_state::runtime::systemd::service;
 use pmig_wire::inet::MovedAddress;
 use std::time::Duration;
+use std::time::Instant;
 
 /// How long a freeze for a survey may take.
 const FREEZE_LIMIT: Duration = Duration::from_millis(250);
-/// How long the processes stay frozen for a survey at most.
-const FROZEN_LIMIT: Duration = Duration::from_secs(1);
+/// How long the processes stay frozen for a survey at most: twice as long as the last one took, within these bounds.
+const FROZEN_LIMITS: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(10));
 
 impl HostMachine {
     /// Surveys the target, retrying until the result is stable.
@@ -56,6 +57,7 @@ impl HostMachine {
         let mut vforked = VforkChildren::new();
         let mut looks = SurveyRetries::new();
         let mut last = members(target)?;
+        let mut frozen_limit = FROZEN_LIMITS.0;
         loop {
             let is_last = !looks.next();
             let frozen = match vforked.last() {
@@ -71,7 +73,9 @@ impl HostMachine {
             };
             // An exiting process still holds resources that will shortly belong to the others alone.
             let are_settled = all == pids;
-            let still = frozen.map(|frozen| frozen.hold(FROZEN_LIMIT));
+            let begin = Instant::now();
+            let still = frozen.map(|frozen| frozen.hold(frozen_limit));
+            let has_expired = still.as_ref().map(FreezeGuard::has_expired);
             let are_frozen = still.is_some();
             if are_frozen && !are_settled {
                 looks.count_failed_freeze();
@@ -100,7 +104,13 @@ impl HostMachine {
                 continue;
             }
             let wanted = (extras, options);
-            let mut survey = match self.describe(&pids, records, tree, &vforked, wanted, still) {
+            let described = self.describe(&pids, records, tree, &vforked, wanted, still);
+            // They may have resumed before the survey was complete.
+            let are_frozen = has_expired.is_some_and(|has_expired| !has_expired());
+            if !are_frozen {
+                frozen_limit = (2 * begin.elapsed()).clamp(FROZEN_LIMITS.0, FROZEN_LIMITS.1);
+            }
+            let mut survey = match described {
                 // A running process closes, unmaps and executes while it is read. Only a failure with frozen processes is believed.
                 Err(failure) if !are_frozen && !is_last => {
                     tracing::debug!(%failure, "the processes are surveyed again");
@@ -165,6 +175,7 @@ impl HostMachine {
         if let Some(Ok(mut tree)) = tree {
             vforked.mark(&mut tree);
             tree.copied.is_checkpoint = options.is_checkpoint;
+            tree.installed.is_enabled = options.offers_private_copies();
             tree.services = services(&tree, pids)?;
             let failed = failure(FailureCode::CaptureFailed);
             let mode = copies.unwrap_or(CopyMode::Memory);

@@ -11,6 +11,7 @@ use crate::machine::Captured;
 use crate::machine::Destination;
 use crate::migrate::page_link::PageLink;
 use crate::migrate::phases::Phases;
+use crate::migrate::private_copies;
 use crate::migrate::source::no_store;
 use crate::migrate::source::reason_or;
 use crate::peer;
@@ -101,6 +102,7 @@ pub(crate) fn receive_migration(
         active,
         policy,
         phases,
+        has_private_copies: false,
     }
     .run()
     .map_err(|failure| failure.on(Side::Destination));
@@ -225,6 +227,7 @@ struct DestinationRun<'a> {
     active: &'a ActiveGuard<'a>,
     policy: &'a PeerPolicy,
     phases: Phases<'a>,
+    has_private_copies: bool,
 }
 
 impl DestinationRun<'_> {
@@ -299,6 +302,7 @@ impl DestinationRun<'_> {
             obstacles.extend(found);
             obstacles.dedup();
             let obstacles = listed(obstacles);
+            self.has_private_copies = private_copies::are_needed(&obstacles);
             link.send(&Obstacles(obstacles.clone()))?;
             let frame = link.receive_frame(STEP_LIMIT)?;
             match frame.kind {
@@ -356,6 +360,9 @@ impl DestinationRun<'_> {
                 vessel.expect_lack();
             }
             link.send(&Prepared { ahead })?;
+            if self.has_private_copies {
+                private_copies::fetch(agent, link, |ask| vessel.fetch_private_copies(ask))?;
+            }
             if prepare.copies {
                 let wanted = vessel.wanted()?;
                 peer::send_wanted(link, &wanted)?;
@@ -425,7 +432,10 @@ impl DestinationRun<'_> {
             if odd.iter().any(ObstacleReport::refuses) {
                 return Err(Failure::not_movable(odd));
             }
-            vessel.build(captured)?;
+            match self.has_private_copies {
+                true => private_copies::fetch(agent, link, |ask| vessel.build_with(captured, ask))?,
+                false => vessel.build(captured)?,
+            }
             if copies {
                 peer::send_wanted(link, &vessel.wanted()?)?;
             }

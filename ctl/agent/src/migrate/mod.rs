@@ -6,5 +6,6 @@ pub mod page_link;
 pub mod phases;
 pub mod postcopy;
 mod postcopy_wait;
+mod private_copies;
 pub mod source;
 pub mod vfork;

@@ -34,8 +34,8 @@ pub fn compare(source: &HostFacts, destination: &HostFacts) -> Vec<Found> {
         or_none(&source.module_version),
         or_none(&destination.module_version),
     );
-    // Updates within a series add no system calls that a program would miss after migrating back.
-    if series(&source.release) != series(&destination.release) {
+    let negotiate = source.kernel_features.is_some() && destination.kernel_features.is_some();
+    if !negotiate && series(&source.release) != series(&destination.release) {
         equal(
             &between::KERNEL_RELEASE,
             &source.release,
@@ -55,18 +55,22 @@ pub fn compare(source: &HostFacts, destination: &HostFacts) -> Vec<Found> {
         );
     }
     // Programs hold the addresses of vDSO functions, and a thread may be executing one.
-    if source.vdso_code.is_empty() || source.vdso_code != destination.vdso_code {
-        equal(
-            &between::VDSO,
-            short(&source.vdso),
-            short(&destination.vdso),
-        );
+    if !source.has_vdso_of(destination) {
+        let obstacle = match source.redirects_vdso && destination.redirects_vdso {
+            true => &between::VDSO_REDIRECTED,
+            false => &between::VDSO,
+        };
+        equal(obstacle, short(&source.vdso), short(&destination.vdso));
     }
     equal(
         &between::PAGE_SIZE,
         &source.page_size.to_string(),
         &destination.page_size.to_string(),
     );
+    let missing = source.features_missing_on(destination);
+    if !missing.is_empty() {
+        found.push(Found::new(&between::KERNEL_OLDER, missing.join(", ")));
+    }
     cpu(source, destination, &mut found);
     if !has_probed_all(destination) && !destination.module_version.is_empty() {
         found.push(Found::new(

@@ -4,12 +4,14 @@
 //! A program queries CPUID once, and what it concluded cannot be observed. So it is assumed to use every feature for
 //! which its code has instructions, and all features if it generates code at run time.
 
+use crate::arch;
 use crate::compat::cpu::CpuFacts;
 use crate::host::found::Found;
 use crate::host::view;
 use crate::image::process::Image;
 use crate::image::thread::ThreadImage;
 use crate::image::tree::Tree;
+use crate::resources::vdso::image::retired;
 use iced_x86::CpuidFeature;
 use iced_x86::Decoder;
 use iced_x86::DecoderOptions;
@@ -18,7 +20,6 @@ use pmig_core::obstacle::destination::CPU_STATE;
 use pmig_sys::procfs;
 use pmig_wire::mm::vma;
 use pmig_wire::mm::Vma;
-use pmig_wire::thread::NOTE_PRSTATUS;
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -64,6 +65,16 @@ pub fn check(tree: &Tree, here: &CpuFacts, there: &CpuFacts) -> io::Result<Vec<F
     };
     let mut overflows = xsave_overflows(here, there, has_moved);
     let mut found = Vec::new();
+    if !tree.vdso.calls.is_empty() {
+        let lacking = arch::VDSO_FEATURES
+            .iter()
+            .filter(|flag| missing.contains(flag));
+        found.extend(
+            lacking.map(|flag| {
+                Found::new(&CPU_FEATURES, format!("{flag} in an interrupted vDSO call"))
+            }),
+        );
+    }
     for image in &tree.processes {
         if lacks_keys && image.keys.is_some_and(|own| own.allocated.get() > 1) {
             found.push(Found::new(&CPU_FEATURES, "protection keys"));
@@ -72,6 +83,7 @@ pub fn check(tree: &Tree, here: &CpuFacts, there: &CpuFacts) -> io::Result<Vec<F
             .vmas
             .iter()
             .filter(|one| one.flags.get() & (vma::EXEC | vma::SPECIAL) == vma::EXEC)
+            .filter(|one| retired(tree, one).is_none())
         {
             if missing.is_empty() && !overflows {
                 break;
@@ -145,14 +157,7 @@ fn sigframes_compatible(here: &CpuFacts, there: &CpuFacts) -> bool {
 /// Returns whether a thread has a signal frame, live or stale, on its stack. This is only known while it is frozen.
 fn is_in_handler(image: &Image, one: &ThreadImage) -> io::Result<bool> {
     let stack = || {
-        let general = one
-            .registers
-            .iter()
-            .find(|set| set.registers.note == NOTE_PRSTATUS)?;
-        let pointer = general
-            .bytes
-            .get(std::mem::offset_of!(libc::user_regs_struct, rsp)..)?;
-        let pointer = u64::from_le_bytes(*pointer.first_chunk()?);
+        let pointer = arch::Context::of(one)?.stack;
         let end = image.mapping_at(pointer)?.end.get().min(pointer + STACK);
         Some(pointer.next_multiple_of(FRAME_ALIGNMENT) + FRAME_MAGIC_AT..end)
     };

@@ -3,9 +3,11 @@
 
 use crate::compat::cpu::CpuFacts;
 use crate::compat::elf;
+use crate::compat::kernel_features;
 use crate::compat::limits::HostLimits;
 use crate::compat::read::read;
 use crate::compat::read::HostError;
+use crate::resources::vdso::code::Code;
 use nix::time::clock_gettime;
 use nix::time::ClockId;
 use pmig_sys::kernel::ModuleInfo;
@@ -17,6 +19,7 @@ use serde::Deserialize;
 use serde::Serialize;
 use sha2::Digest;
 use sha2::Sha256;
+use std::collections::BTreeSet;
 use std::fs;
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -161,6 +164,12 @@ pub struct HostFacts {
     pub has_homefs: bool,
     /// Whether it directs pre-copy by orders, and reports how long post-copy has stalled the processes.
     pub stages_memory: bool,
+    /// Whether its vDSO can be redirected to another, and the reverse.
+    pub redirects_vdso: bool,
+    /// Whether it takes private copies of installed files.
+    pub takes_private_copies: bool,
+    /// The optional features of the kernel; `None` if the agent only migrates within one series.
+    pub kernel_features: Option<BTreeSet<String>>,
 }
 
 impl HostFacts {
@@ -205,9 +214,25 @@ impl HostFacts {
             copies_directories: true,
             has_homefs: true,
             stages_memory: true,
+            redirects_vdso: Code::own().is_some(),
+            takes_private_copies: true,
+            kernel_features: Some(kernel_features::probe()),
             ..Self::default()
         };
         Ok(LASTING.get_or_init(|| found))
+    }
+
+    /// Returns whether a process can keep its vDSO between the two hosts.
+    pub fn has_vdso_of(&self, other: &Self) -> bool {
+        self.vdso == other.vdso || (!self.vdso_code.is_empty() && self.vdso_code == other.vdso_code)
+    }
+
+    /// Returns the features of this kernel that the other is known to lack.
+    pub fn features_missing_on<'a>(&'a self, other: &'a Self) -> Vec<&'a str> {
+        let both = self.kernel_features.iter().zip(&other.kernel_features);
+        both.flat_map(|(own, other)| own.difference(other))
+            .map(String::as_str)
+            .collect()
     }
 
     /// Encodes the facts for a peer.

@@ -6,6 +6,7 @@ pub mod cpu;
 pub mod cpu_use;
 pub mod elf;
 pub mod facts;
+pub mod kernel_features;
 pub mod limits;
 pub mod read;
 pub mod vdso;

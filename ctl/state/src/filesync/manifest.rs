@@ -148,6 +148,7 @@ fn candidates(tree: &Tree) -> Vec<(&OpenFile, String, bool)> {
         of.can_be_offered()
             && !tree.homefs.serves(&of.path)
             && !deleted.contains(&of.object())
+            && !tree.installed.is_deleted(of.id())
             && !of.has(open::WRITE_LEASE)
             && (executables.contains(&of.id()) || uses.any(of.id()) || of.has(open::FOLLOWS))
     };

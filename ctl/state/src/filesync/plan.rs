@@ -111,7 +111,9 @@ fn compare(tree: &Tree, offer: &ManifestEntry<'_>) -> Verdict {
         None => Verdict::Same(status),
         Some(Difference::Kind(text)) => refused(&destination::FILE_KIND_DIFFERS, &text),
         Some(Difference::Build(text)) => refused(&destination::BUILD_DIFFERS, &text),
-        Some(Difference::Content(text)) if yields() => refused(&destination::FILE_DIFFERS, &text),
+        Some(Difference::Content(text)) if yields() || tree.installed.mark(of.id()).is_some() => {
+            refused(&destination::FILE_DIFFERS, &text)
+        }
         Some(Difference::Content(text)) => {
             let (here, there) = (
                 (status.mtime_seconds, status.mtime_nanoseconds),

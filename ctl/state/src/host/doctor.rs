@@ -5,6 +5,7 @@ use crate::compat::compare::compare;
 use crate::compat::facts::HostFacts;
 use crate::compat::read::read;
 use crate::host::found::Found;
+use crate::host::module_file;
 use nix::unistd::access;
 use nix::unistd::AccessFlags;
 use pmig_net::trust::Trust;
@@ -146,7 +147,7 @@ pub fn check_peer(here: &HostFacts, there: &HostFacts) -> Vec<Check> {
             "module-version",
             format!("both have {}", here.module_version),
         ),
-        ("kernel-release", "the same series".to_owned()),
+        ("kernel-release", "compatible series".to_owned()),
         ("kernel-build", format!("both run {}", here.release)),
         ("vdso", "the same code".to_owned()),
         ("page-size", format!("both have {} bytes", here.page_size)),
@@ -157,7 +158,8 @@ pub fn check_peer(here: &HostFacts, there: &HostFacts) -> Vec<Check> {
         ("clock-skew", "the clocks agree".to_owned()),
     ] {
         // Builds of different series are not compared.
-        let moot = code == "kernel-build" && named.contains("kernel-release");
+        let moot = code == "kernel-build" && named.contains("kernel-release")
+            || code == "vdso" && named.contains("vdso-redirected");
         if !named.contains(code) && !moot {
             checks.push(Check::new(code, CheckStatus::Ok, detail, ""));
         }
@@ -246,7 +248,13 @@ fn check_module(module: &Result<ModuleInfo, KernelError>, release: &str) -> Vec<
         Err(error) => {
             let hint = match error {
                 KernelError::NotLoaded => {
-                    "insmod pmig.ko, or modprobe pmig; the kernel log says why it does not load"
+                    let (cause, hint) = module_file::why_not_loaded(release);
+                    return vec![Check::new(
+                        "module",
+                        CheckStatus::Fail,
+                        format!("{error}: {cause}"),
+                        hint,
+                    )];
                 }
                 KernelError::Version { .. } => "install pmig.ko and pmigctl of the same version",
                 _ => "run pmigctl as root; see the kernel log",

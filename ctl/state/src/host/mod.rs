@@ -8,6 +8,7 @@ pub mod addresses;
 pub mod admission;
 pub mod doctor;
 pub mod found;
+mod module_file;
 pub mod modules;
 pub mod process;
 pub mod process_tree;

@@ -35,6 +35,7 @@ use crate::resources::netlink::image::NetlinkSocketImage;
 use crate::resources::packet::image::PacketSocketImage;
 use crate::resources::pipe::image::FifoBytes;
 use crate::resources::pipe::image::PipeBytes;
+use crate::resources::private_copies::image::InstalledFiles;
 use crate::resources::socket_states::image::SocketStates;
 use crate::resources::sysv::image::Sysv;
 use crate::resources::ties::image::TieRecords;
@@ -42,6 +43,7 @@ use crate::resources::tty::image::TerminalBytes;
 use crate::resources::tun::image::TunImage;
 use crate::resources::unix::image::UnixQueuedMessage;
 use crate::resources::unix::image::UnixSocketImage;
+use crate::resources::vdso::image::VdsoImage;
 use crate::runtime::podman::image::ContainerImage;
 use crate::runtime::systemd::image::ServiceImage;
 use pmig_wire::contents::Contents;
@@ -218,6 +220,10 @@ pub struct Tree {
     pub ties: TieRecords,
     /// The directories that are served from the home node.
     pub homefs: HomefsRecords,
+    /// The vDSO of the source.
+    pub vdso: VdsoImage,
+    /// The files of which the destination may get private copies.
+    pub installed: InstalledFiles,
     /// The unprivileged user of the destination whose permissions alone are used to access files. Set by the
     /// destination, never by a record.
     pub guest: Option<User>,

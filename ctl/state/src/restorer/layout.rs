@@ -3,6 +3,7 @@
 
 use crate::image::limits::ADDRESS_END;
 use crate::image::process::Image;
+use crate::image::ranges;
 use crate::image::tree::Tree;
 use pmig_wire::PAGE_SIZE;
 use std::ops::Range;
@@ -80,6 +81,14 @@ pub(crate) fn staging_place(tree: &Tree, size: u64) -> Option<u64> {
 pub(crate) fn is_free(tree: &Tree, stub: &Range<u64>) -> bool {
     let wide = stub.start.saturating_sub(GUARD)..stub.end.saturating_add(GUARD);
     used(tree).all(|range| range.end <= wide.start || range.start >= wide.end)
+}
+
+/// Returns an address for a second vDSO: the middle of the largest gap, which heap, stack and `mmap` reach last.
+pub(crate) fn vdso_place(image: &Image, stub: Range<u64>) -> u64 {
+    let used = ranges::join(image.vmas.iter().map(Image::range).chain([stub]).collect());
+    let gaps = ranges::subtract(std::slice::from_ref(&(LOWEST..ADDRESS_END)), &used);
+    let largest = gaps.into_iter().max_by_key(|gap| gap.end - gap.start);
+    largest.map_or(0, |gap| gap.start.midpoint(gap.end) & !(PAGE_SIZE - 1))
 }
 
 #[cfg(test)]

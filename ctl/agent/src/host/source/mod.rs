@@ -66,6 +66,7 @@ use pmig_state::resources::homefs::export::Export;
 use pmig_state::resources::homefs::image::HomefsImage;
 use pmig_state::resources::inet;
 use pmig_state::resources::unix::in_flight;
+use pmig_state::resources::vdso;
 use pmig_state::restorer::restore_plan::RestorePlan;
 use pmig_state::restorer::undo_log::network::HostVeth;
 use pmig_state::restorer::undo_log::UndoLog;
@@ -88,6 +89,7 @@ const BATCH_BYTES: u64 = 32 * 1024 * 1024;
 pub(crate) struct HostSource {
     pub(crate) machine: HostMachine,
     pub(crate) frozen: Frozen,
+    pub(crate) options: MigrateOptions,
     pub(crate) contents: Vec<Content>,
     pub(crate) copies: Option<CopyMode>,
     /// The directories whose trees are copied, as the survey has selected them.
@@ -151,6 +153,7 @@ impl Source for HostSource {
     }
 
     fn use_options(&mut self, options: &MigrateOptions) {
+        self.options = options.clone();
         if let Some(ties) = &mut self.ties {
             ties.mode = options.home;
         }
@@ -252,6 +255,12 @@ impl Source for HostSource {
         tree.copied.roots = self.copied_roots.clone();
         tree.copied.is_checkpoint = self.saver.is_some();
         tree.homefs.image = self.homefs.clone();
+        tree.installed.is_enabled = self.options.offers_private_copies();
+        vdso::capture::describe(
+            &mut tree,
+            self.options.redirects_vdso || self.saver.is_some(),
+        )
+        .map_err(&failed)?;
         capture::describe(&mut tree, CaptureMode::Frozen, self.copies).map_err(&failed)?;
         if let Some(export) = &mut self.export {
             export.find_locks(&tree).map_err(ties::failed)?;

@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Freezes and captures the processes, retrying until they are in a migratable state.
 
+use crate::cluster::unattended;
 use crate::machine::Captured;
 use crate::machine::Source;
-use crate::migrate::source::refusal;
+use crate::migrate::source::admit::refusal;
 use crate::migrate::source::SourceRun;
 use crate::peer;
 use indicatif::HumanBytes;
@@ -106,8 +107,13 @@ impl SourceRun<'_> {
         wanted.map_or(usual, |wanted| usual.min(wanted))
     }
 
-    /// Freezes and captures the processes, and checks them against the destination's `facts`.
-    pub(crate) fn hold(&mut self, source: &mut dyn Source, facts: &[u8]) -> Result<Held, Failure> {
+    /// Freezes and captures the processes, and checks them against the destination's `facts`. `notes` are those of admission.
+    pub(crate) fn hold(
+        &mut self,
+        source: &mut dyn Source,
+        facts: &[u8],
+        notes: &[ObstacleReport],
+    ) -> Result<Held, Failure> {
         let mut pauses = pauses();
         loop {
             let frozen_at = peer::realtime_ns();
@@ -115,7 +121,7 @@ impl SourceRun<'_> {
             let limit = limit.map(|downtime| Limit::new(self.cancel, downtime));
             let limit = limit.transpose()?;
             self.freeze(source)?;
-            let pause = match self.capture(source, facts) {
+            let pause = match self.capture(source, facts, notes) {
                 Ok(captured) => {
                     return Ok(Held {
                         captured,
@@ -142,7 +148,12 @@ impl SourceRun<'_> {
         })
     }
 
-    fn capture(&mut self, source: &mut dyn Source, facts: &[u8]) -> Result<Captured, Failure> {
+    fn capture(
+        &mut self,
+        source: &mut dyn Source,
+        facts: &[u8],
+        notes: &[ObstacleReport],
+    ) -> Result<Captured, Failure> {
         let (machine, least) = (&self.agent.machine, self.strategy.leaves_behind);
         let user = self.request.user.as_ref();
         self.phases.run(Phase::Capture, |_| {
@@ -152,6 +163,11 @@ impl SourceRun<'_> {
             obstacles.extend(machine.fit(facts, &captured.records)?);
             if let Some(user) = user {
                 obstacles.extend(user.judge(&captured.records)?);
+            }
+            if self.options.is_unattended {
+                // They say what is served from the home node.
+                obstacles.extend_from_slice(notes);
+                unattended::tighten(&mut obstacles);
             }
             if obstacles.iter().any(ObstacleReport::refuses) {
                 return Err(refusal(obstacles));

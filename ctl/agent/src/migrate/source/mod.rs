@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The source's side of a migration, from the request to the report.
 
+pub(crate) mod admit;
 pub mod decision;
 pub mod hold;
 pub mod precopy;
 
+use crate::migrate::private_copies;
 use std::io;
-use std::net::IpAddr;
-use std::net::TcpStream;
 use std::path::Path;
 use std::thread;
 use std::time::Duration;
@@ -15,14 +15,11 @@ use std::time::Instant;
 
 use indicatif::HumanBytes;
 use pmig_core::obstacle::destination;
-use pmig_core::obstacle::selection;
-use pmig_core::obstacle::source;
 use pmig_core::phase::Phase;
 use pmig_net::cancel::Cancel;
 use pmig_net::link::Link;
 use pmig_net::transport::address::PeerAddress;
 use pmig_net::transport::Connection;
-use pmig_proto::listed;
 use pmig_proto::printable;
 use pmig_proto::Abort;
 use pmig_proto::Capture;
@@ -32,7 +29,6 @@ use pmig_proto::MigrateOptions;
 use pmig_proto::MigrationId;
 use pmig_proto::MigrationReport;
 use pmig_proto::ObstacleReport;
-use pmig_proto::Obstacles;
 use pmig_proto::Owner;
 use pmig_proto::PagesSent;
 use pmig_proto::Prepare;
@@ -44,18 +40,15 @@ use pmig_proto::Role;
 use pmig_proto::Side;
 use pmig_proto::StrategyName;
 use pmig_proto::Welcome;
-use pmig_state::host::found::Found;
 use pmig_state::memory::page_store::PageStore;
 use pmig_state::memory::postcopy::server::PageServer;
 use pmig_state::memory::strategy;
 use pmig_state::memory::strategy::Strategy;
-use pmig_state::runtime::systemd::obstacles;
 use pmig_sys::kernel::PageTotals;
 
 use crate::agent::Agent;
 use crate::api::MigrateRequest;
 use crate::cluster::residents::JobInfo;
-use crate::cluster::unattended;
 use crate::commit::resolution;
 use crate::host::common::first_pid;
 use crate::machine::Captured;
@@ -66,22 +59,8 @@ use crate::peer;
 use crate::peer::connect_for;
 use crate::survey::Survey;
 
-/// How often admission is retried for file obstacles, since a running process may have removed or replaced the files.
-const ADMISSION_RETRIES: usize = 5;
-/// The obstacles that such transient files cause.
-const TRANSIENT_FILE_OBSTACLES: [&str; 3] = [
-    destination::FILE_MISSING.code,
-    destination::FILE_DIFFERS.code,
-    destination::FILE_KIND_DIFFERS.code,
-];
 /// How long to wait for the root cause of an error.
 const REASON_LIMIT: Duration = Duration::from_millis(300);
-/// The obstacles of processes that are never migrated.
-const PROTECTED: [&str; 3] = [
-    selection::KERNEL_THREAD.code,
-    selection::INIT.code,
-    selection::PMIG_ITSELF.code,
-];
 
 /// Migration attempts for a process whose files or PIDs were available at the survey, but not at the freeze.
 const ATTEMPTS: u32 = 5;
@@ -124,7 +103,7 @@ fn is_transient(failure: &Failure) -> bool {
     let was_admitted =
         ![Phase::Negotiate.name(), Phase::Admit.name()].contains(&failure.phase.as_str());
     let may_pass = match failure.code {
-        FailureCode::NotMovable => are_transient(&failure.obstacles),
+        FailureCode::NotMovable => admit::are_transient(&failure.obstacles),
         FailureCode::RestoreFailed => failure
             .obstacles
             .iter()
@@ -132,18 +111,6 @@ fn is_transient(failure: &Failure) -> bool {
         _ => false,
     };
     may_pass && was_admitted && failure.owner == Owner::SourceRunning
-}
-
-/// Returns whether all refusals concern files on the destination, which a running process may since have removed,
-/// replaced or closed.
-fn are_transient(obstacles: &[ObstacleReport]) -> bool {
-    obstacles
-        .iter()
-        .filter(|obstacle| obstacle.refuses())
-        .all(|obstacle| {
-            obstacle.side == Side::Destination
-                && TRANSIENT_FILE_OBSTACLES.contains(&obstacle.code.as_str())
-        })
 }
 
 fn migrate_once(
@@ -192,6 +159,7 @@ fn migrate_once(
         rate: None,
         page_wait_us: None,
         server: None,
+        has_private_copies: false,
     }
     .run()
 }
@@ -213,6 +181,8 @@ struct SourceRun<'a> {
     rate: Option<f64>,
     /// For how long threads have waited for pages after the thaw, if that is known.
     page_wait_us: Option<u64>,
+    /// Whether the destination asks for private copies.
+    has_private_copies: bool,
     /// PID of the first process.
     pid: u32,
     /// The post-copy page server. Kept here because both starting and stopping it take time.
@@ -300,7 +270,7 @@ impl SourceRun<'_> {
             self.server = Some(self.make_server(&peer.link)?);
         }
         let moved = self
-            .hold(source.as_mut(), &peer.welcome.facts)
+            .hold(source.as_mut(), &peer.welcome.facts, &obstacles)
             .and_then(|held| {
                 let captured = held.captured;
                 self.ensure_within_limit(held.frozen_at, &captured)?;
@@ -395,102 +365,6 @@ impl SourceRun<'_> {
         }
     }
 
-    /// Surveys the processes, connects to the destination and measures the clock offset.
-    fn negotiate(&mut self) -> Result<(Survey, Vec<ObstacleReport>, Peer), Failure> {
-        let (agent, cancel, info) = (self.agent, self.cancel, self.info);
-        let (migration, address) = (self.migration, self.address.clone());
-        let (request, options, first) = (self.request, &mut self.options, &mut self.pid);
-        self.phases.run(Phase::Negotiate, |phases| {
-            let mut survey = survey_target(agent, request, options)?;
-            while agent.postcopy_table.finish(agent, survey.pid, cancel)? {
-                survey = survey_target(agent, request, options)?;
-            }
-            *first = survey.pid;
-            agent.registry.set_pid(migration, Role::Source, survey.pid);
-            let mut own = survey.obstacles.clone();
-            if own
-                .iter()
-                .any(|obstacle| obstacle.refuses() && PROTECTED.contains(&obstacle.code.as_str()))
-            {
-                return Err(refusal(own));
-            }
-            // The destination could not parse these records either.
-            if own.iter().any(ObstacleReport::refuses) && survey.is_odd {
-                return Err(refusal(own));
-            }
-            let facts = info.add_to(agent.machine.facts()?);
-            let mut connection = agent.transport.connect(&address, peer::CONNECT_LIMIT)?;
-            phases.set_connection(connection.as_ref())?;
-            let mut hello = peer::hello(agent, Purpose::Migrate(migration), facts);
-            if address.is_by_ssh() {
-                hello.port = 0;
-            }
-            let silence = agent.options.link.silence;
-            let lost = pmig_proto::system_error("the connection");
-            let guard = cancel.guard(connection.as_ref()).map_err(&lost)?;
-            let welcome = peer::greet(connection.as_mut(), &hello, silence)
-                .map_err(|failure| cancel.check().err().unwrap_or(failure))?;
-            drop(guard);
-            agent.transport.learn(&welcome.revoked);
-            let differences = agent.machine.compare(&welcome.facts, Role::Source)?;
-            let local = local_address(connection.as_ref());
-            let link = Link::start(connection, agent.options.link, cancel.clone()).map_err(lost)?;
-            if survey.narrow(options, &address, &welcome.facts) {
-                survey = survey_target(agent, request, options)?;
-                own.clone_from(&survey.obstacles);
-            }
-            own.extend(differences);
-            own.extend(local.and_then(|address| agent_address_obstacle(&own, address)));
-            let clock_offset_ns = peer::clock_offset_ns(&link)?;
-            Ok((
-                survey,
-                own,
-                Peer {
-                    link,
-                    welcome,
-                    clock_offset_ns,
-                },
-            ))
-        })
-    }
-
-    /// Collects the obstacles of both sides and fails on any refusal. Returns the notes and the last survey.
-    fn admit(
-        &mut self,
-        Peer { link, welcome, .. }: &Peer,
-        mut survey: Survey,
-        mut own: Vec<ObstacleReport>,
-    ) -> Result<(Vec<ObstacleReport>, Survey), Failure> {
-        let (agent, request, options) = (self.agent, self.request, &self.options);
-        self.phases.run(Phase::Admit, |_| {
-            let mut asked = 0;
-            loop {
-                own.extend(agent.machine.fit(&welcome.facts, &survey.records)?);
-                peer::send_offer(link, &survey)?;
-                let theirs = link.receive::<Obstacles>(peer::REPLY_LIMIT)?.0;
-                let mut all = both_sides(own, theirs);
-                if options.is_unattended {
-                    unattended::tighten(&mut all);
-                }
-                asked += 1;
-                if !all.iter().any(ObstacleReport::refuses) {
-                    return Ok((listed(all), survey));
-                }
-                if asked > ADMISSION_RETRIES || !are_transient(&all) {
-                    return Err(refusal(all));
-                }
-                let next = survey_target(agent, request, options)?;
-                // The processes have not changed, so the answer would not either.
-                if next.records == survey.records {
-                    return Err(refusal(all));
-                }
-                own = next.obstacles.clone();
-                own.extend(all.into_iter().filter(|of| of.side == Side::Both));
-                survey = next;
-            }
-        })
-    }
-
     /// Prepares both sides, and sends a first copy of the files that the destination needs. Also returns the bytes
     /// copied, and whether the destination has room for pre-copy.
     fn prepare(
@@ -531,11 +405,15 @@ impl SourceRun<'_> {
             peer.link.send_records(source.container())?;
             source.finish_preparing()?;
             let prepared: Prepared = peer.link.receive(agent.options.step_limit)?;
+            let mut copied = 0;
+            if self.has_private_copies {
+                copied = private_copies::serve(agent, &peer.link, &survey.records)?;
+            }
             if copies.is_none() {
-                return Ok((source, 0, prepared.ahead));
+                return Ok((source, copied, prepared.ahead));
             }
             let wanted = peer::receive_wanted(agent, &peer.link)?;
-            let mut copied = 0;
+
             if !wanted.is_empty() {
                 let mut send = || {
                     let purpose = Purpose::Copies(migration);
@@ -544,7 +422,7 @@ impl SourceRun<'_> {
                     let _guard = cancel.guard(pages.as_ref()).map_err(lost)?;
                     source.send_copies(survey, &wanted, pages.as_ref())
                 };
-                copied = send().map_err(|failure| reason_or(cancel, failure))?;
+                copied += send().map_err(|failure| reason_or(cancel, failure))?;
             }
             Ok((source, copied, prepared.ahead))
         })
@@ -565,6 +443,10 @@ impl SourceRun<'_> {
                 memory_bytes: captured.memory_bytes,
             })?;
             link.send_records(&captured.records)?;
+            let mut copied = 0;
+            if self.has_private_copies {
+                copied = private_copies::serve(agent, link, &captured.records)?;
+            }
             if copies {
                 source.want(&peer::receive_wanted(agent, link)?)?;
             }
@@ -575,7 +457,8 @@ impl SourceRun<'_> {
                     total,
                 })
             };
-            let totals = source.send_pages(pages, &mut progress)?;
+            let mut totals = source.send_pages(pages, &mut progress)?;
+            totals.bytes += copied;
             link.send(&PagesSent {
                 pages: totals.pages,
             })?;
@@ -608,24 +491,6 @@ impl SourceRun<'_> {
     }
 }
 
-/// Surveys the running processes, and adds the obstacles that apply to an unprivileged requester.
-fn survey_target(
-    agent: &Agent,
-    request: &MigrateRequest,
-    options: &MigrateOptions,
-) -> Result<Survey, Failure> {
-    let machine = &agent.machine;
-    let mut survey = machine.survey_with(&request.target, &request.luggage, options)?;
-    if let Some(user) = &request.user {
-        survey.user.clone_from(&user.name);
-        // Records that form no valid tree are refused anyway.
-        if !survey.is_odd {
-            survey.obstacles.extend(user.judge(&survey.records)?);
-        }
-    }
-    Ok(survey)
-}
-
 /// Maps an I/O error on the page store to a failure.
 pub(crate) fn no_store(store: &Path) -> impl Fn(io::Error) -> Failure + '_ {
     move |error| {
@@ -645,52 +510,6 @@ fn roll_back(source: Box<dyn Source>, failure: Failure) -> Failure {
             );
             Failure { message, ..failure }
         }
-    }
-}
-
-/// Merges the destination's obstacles into the source's.
-fn both_sides(mut all: Vec<ObstacleReport>, theirs: Vec<ObstacleReport>) -> Vec<ObstacleReport> {
-    for obstacle in theirs.into_iter().map(ObstacleReport::sanitized) {
-        // Both sides compare the hosts and report the same obstacles in slightly different words.
-        let is_skew = obstacle.code == destination::CLOCK_SKEW.code;
-        let is_known = |other: &ObstacleReport| {
-            other.code == obstacle.code && (other.object == obstacle.object || is_skew)
-        };
-        if !all.iter().any(is_known) {
-            all.push(obstacle);
-        }
-    }
-    all.extend(obstacles::hooks_missing(&all));
-    all
-}
-
-fn local_address(connection: &dyn Connection) -> Option<IpAddr> {
-    let socket = connection.socket().try_clone_to_owned().ok()?;
-    Some(TcpStream::from(socket).local_addr().ok()?.ip())
-}
-
-/// Returns an obstacle if `address`, from which the destination is reached, would move with the processes.
-fn agent_address_obstacle(own: &[ObstacleReport], address: IpAddr) -> Option<ObstacleReport> {
-    let address = address.to_canonical().to_string();
-    let moves =
-        |one: &ObstacleReport| one.code == source::ADDRESS_MOVES.code && one.object == address;
-    let found = own.iter().any(moves);
-    found.then(|| Found::new(&destination::ADDRESS_OF_AGENTS, address).report())
-}
-
-/// Returns the failure for a migration that is not admitted.
-pub(crate) fn refusal(obstacles: Vec<ObstacleReport>) -> Failure {
-    let protected = obstacles
-        .iter()
-        .any(|obstacle| obstacle.refuses() && PROTECTED.contains(&obstacle.code.as_str()));
-    let failure = Failure::not_movable(obstacles);
-    if protected {
-        Failure {
-            code: FailureCode::Protected,
-            ..failure
-        }
-    } else {
-        failure
     }
 }
 

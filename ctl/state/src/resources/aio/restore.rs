@@ -2,6 +2,7 @@
 //! Restores kernel AIO contexts. `io_setup` chooses the size and address of a ring, so the module moves each ring to
 //! its original address.
 
+use crate::compat::kernel_features;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
 use crate::restorer::error::VesselError;
@@ -25,6 +26,9 @@ pub(crate) fn check(tree: &Tree, report: &mut Report) {
     let contexts = || tree.processes.iter().flat_map(|image| &image.aio);
     if contexts().next().is_none() {
         return;
+    }
+    if !kernel_features::has_aio() {
+        return report.add(&destination::KERNEL_FEATURE, "AIO".to_owned());
     }
     let cpus = process::possible_cpus();
     let wanted = contexts().map(|one| u64::from(aio::wanted(&one.context, cpus)));

@@ -39,6 +39,7 @@ pub(crate) fn check(tree: &Tree, check: &mut Check<'_>) {
         // Nothing opens the closed files of a copied tree, and `filesync` has judged them.
         if tree.is_closed_in_copied_tree(of)
             || tree.homefs.serves(&of.path)
+            || tree.installed.is_selected(of.id())
             || description(of).is_some_and(|own| same.contains(&own))
         {
             continue;

@@ -130,7 +130,9 @@ impl Resource for FilesResource {
                 let needed = restorer.needed.iter().copied();
                 let named: Vec<_> = needed
                     .filter(|of| {
-                        self.file_kinds().contains(&of.kind()) && restorer.kept(of.id()).is_none()
+                        self.file_kinds().contains(&of.kind())
+                            && restorer.kept(of.id()).is_none()
+                            && !restorer.tree.installed.is_selected(of.id())
                     })
                     .collect();
                 files::restore::open(restorer, &named)?;

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Restores the address space layout: the mappings and their attributes, without page contents.
 
+use crate::arch;
 use crate::image::limits::ADDRESS_END;
 use crate::image::process::Image;
 use crate::image::ranges;
@@ -95,13 +96,12 @@ pub(crate) fn map(list: &mut List, one: &Vma, file: Option<u32>) -> Result<(), V
 /// Appends the call that maps the vDSO unless it was inherited. This must come first: the address is only a hint, which
 /// the kernel honours while nothing is mapped nearby.
 fn map_vdso(list: &mut List, image: &Image, parent: Option<&Image>) {
-    const ARCH_MAP_VDSO_64: u64 = 0x2003;
     let start = image.memory.vvar_start.get();
     if start != 0 && !parent.is_some_and(|parent| has_same_vdso(image, parent)) {
         list.call(
             "map the vdso",
-            libc::SYS_arch_prctl,
-            args![ARCH_MAP_VDSO_64, start],
+            arch::MAP_VDSO.0,
+            args![arch::MAP_VDSO.1, start],
         );
     }
 }

@@ -74,6 +74,7 @@ impl Resource for TunResource {
 
     fn check(&self, stage: CheckStage, tree: &Tree, check: &mut Check<'_>) {
         if stage == CheckStage::Host {
+            tun::restore::check_flags(tree, &mut check.report);
             tun::restore::check(tree, &mut check.report);
         }
     }

@@ -25,6 +25,7 @@ use pmig_core::obstacle::destination;
 use pmig_sys::procfs::names;
 use pmig_sys::setns;
 use pmig_wire::namespace::NetworkDevice;
+use pmig_wire::namespace::DEVICE_TUN;
 use pmig_wire::record::Kind;
 use pmig_wire::tun::TUN_INSIDE;
 use pmig_wire::tun::TUN_STAYS;
@@ -109,5 +110,24 @@ pub(crate) fn check(tree: &Tree, report: &mut Report) {
             _ => continue,
         };
         report.add(obstacle, String::from_utf8_lossy(name).into_owned());
+    }
+}
+
+/// Reports devices with a flag that this kernel would ignore.
+pub(crate) fn check_flags(tree: &Tree, report: &mut Report) {
+    const IFF_BACKPRESSURE: u32 = 0x80;
+    let devices = tree.network.iter().flat_map(|own| &own.devices);
+    let private = devices
+        .filter(|one| one.flags.get() & DEVICE_TUN != 0)
+        .map(|one| one.mode.get().into());
+    let mut modes = tree
+        .tuns
+        .iter()
+        .map(|one| one.tun.mode.get())
+        .chain(private);
+    if modes.any(|mode| mode & IFF_BACKPRESSURE != 0)
+        && pmig_sys::tun::features().is_ok_and(|all| all & IFF_BACKPRESSURE == 0)
+    {
+        report.add(&destination::KERNEL_FEATURE, "IFF_BACKPRESSURE".to_owned());
     }
 }

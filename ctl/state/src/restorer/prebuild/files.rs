@@ -50,6 +50,7 @@ fn candidates<'a>(
             .all(|flag| !of.has(*flag))
             && uses.descriptors(of.id()).is_empty()
             && restorer.copies.copy_of(of.id()).is_none()
+            && !tree.installed.is_selected(of.id())
             && !tree.former_names.contains_key(&of.id());
         let image = tree.processes.get(*index).filter(|_| is_plain)?;
         Some((*of, (image.pid(), vma.start.get()), image.file_user()))

@@ -1,0 +1,53 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Carries the requests for private copies over the control link. Each request and reply is a `Wanted` message with its
+//! records, and an empty request ends the exchange.
+
+use crate::agent::Agent;
+use crate::host::common::own_tree;
+use crate::peer;
+use pmig_core::obstacle::destination::PRIVATE_COPY;
+use pmig_net::link::Link;
+use pmig_proto::system_error;
+use pmig_proto::Failure;
+use pmig_proto::ObstacleReport;
+use pmig_state::resources::private_copies::transfer::Ask;
+use pmig_state::resources::private_copies::transfer::Server;
+use std::io;
+
+/// Returns whether a migration with these `obstacles` of the destination has the exchange.
+pub(super) fn are_needed(obstacles: &[ObstacleReport]) -> bool {
+    obstacles.iter().any(|one| one.code == PRIVATE_COPY.code)
+}
+
+/// Serves the files of the processes in `records`. Returns the bytes sent.
+pub(super) fn serve(agent: &Agent, link: &Link, records: &[u8]) -> Result<u64, Failure> {
+    let tree = own_tree(records)?;
+    let (mut server, mut sent) = (Server::new(&tree), 0);
+    loop {
+        let request = peer::receive_wanted(agent, link)?;
+        if request.is_empty() {
+            return Ok(sent);
+        }
+        let reply = server
+            .reply(&request)
+            .map_err(system_error("a private copy"))?;
+        peer::send_wanted(link, &reply)?;
+        sent += reply.len() as u64;
+    }
+}
+
+/// Runs `work`, which makes the requests.
+pub(super) fn fetch(
+    agent: &Agent,
+    link: &Link,
+    work: impl FnOnce(Ask<'_>) -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    let mut lost = None;
+    let result = work(&mut |request| {
+        let reply =
+            peer::send_wanted(link, request).and_then(|()| peer::receive_wanted(agent, link));
+        reply.map_err(|failure| io::Error::other(lost.insert(failure).to_string()))
+    });
+    lost.map_or(result, Err)?;
+    peer::send_wanted(link, &[])
+}

@@ -1,0 +1,222 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The source's `negotiate` and `admit` phases.
+
+use crate::agent::Agent;
+use crate::api::MigrateRequest;
+use crate::cluster::unattended;
+use crate::migrate::private_copies;
+use crate::migrate::source::Peer;
+use crate::migrate::source::SourceRun;
+use crate::peer;
+use crate::survey::Survey;
+use pmig_core::obstacle::destination;
+use pmig_core::obstacle::selection;
+use pmig_core::obstacle::source;
+use pmig_core::phase::Phase;
+use pmig_net::link::Link;
+use pmig_net::transport::Connection;
+use pmig_proto::listed;
+use pmig_proto::Failure;
+use pmig_proto::FailureCode;
+use pmig_proto::MigrateOptions;
+use pmig_proto::ObstacleReport;
+use pmig_proto::Obstacles;
+use pmig_proto::Purpose;
+use pmig_proto::Role;
+use pmig_proto::Side;
+use pmig_state::host::found::Found;
+use pmig_state::runtime::systemd::obstacles;
+use std::net::IpAddr;
+use std::net::TcpStream;
+
+/// How often admission is retried for file obstacles, since a running process may have removed or replaced the files.
+const ADMISSION_RETRIES: usize = 5;
+/// The obstacles that such transient files cause, or a signal handler.
+const TRANSIENT_OBSTACLES: [&str; 5] = [
+    destination::VDSO_BUSY.code,
+    destination::BUILD_DIFFERS.code,
+    destination::FILE_MISSING.code,
+    destination::FILE_DIFFERS.code,
+    destination::FILE_KIND_DIFFERS.code,
+];
+/// The obstacles of processes that are never migrated.
+const PROTECTED: [&str; 3] = [
+    selection::KERNEL_THREAD.code,
+    selection::INIT.code,
+    selection::PMIG_ITSELF.code,
+];
+
+impl SourceRun<'_> {
+    /// Surveys the processes, connects to the destination and measures the clock offset.
+    pub(super) fn negotiate(&mut self) -> Result<(Survey, Vec<ObstacleReport>, Peer), Failure> {
+        let (agent, cancel, info) = (self.agent, self.cancel, self.info);
+        let (migration, address) = (self.migration, self.address.clone());
+        let (request, options, first) = (self.request, &mut self.options, &mut self.pid);
+        self.phases.run(Phase::Negotiate, |phases| {
+            let mut survey = survey_target(agent, request, options)?;
+            while agent.postcopy_table.finish(agent, survey.pid, cancel)? {
+                survey = survey_target(agent, request, options)?;
+            }
+            *first = survey.pid;
+            agent.registry.set_pid(migration, Role::Source, survey.pid);
+            let mut own = survey.obstacles.clone();
+            if own
+                .iter()
+                .any(|obstacle| obstacle.refuses() && PROTECTED.contains(&obstacle.code.as_str()))
+            {
+                return Err(refusal(own));
+            }
+            // The destination could not parse these records either.
+            if own.iter().any(ObstacleReport::refuses) && survey.is_odd {
+                return Err(refusal(own));
+            }
+            let facts = info.add_to(agent.machine.facts()?);
+            let mut connection = agent.transport.connect(&address, peer::CONNECT_LIMIT)?;
+            phases.set_connection(connection.as_ref())?;
+            let mut hello = peer::hello(agent, Purpose::Migrate(migration), facts);
+            if address.is_by_ssh() {
+                hello.port = 0;
+            }
+            let silence = agent.options.link.silence;
+            let lost = pmig_proto::system_error("the connection");
+            let guard = cancel.guard(connection.as_ref()).map_err(&lost)?;
+            let welcome = peer::greet(connection.as_mut(), &hello, silence)
+                .map_err(|failure| cancel.check().err().unwrap_or(failure))?;
+            drop(guard);
+            agent.transport.learn(&welcome.revoked);
+            let differences = agent.machine.compare(&welcome.facts, Role::Source)?;
+            let local = local_address(connection.as_ref());
+            let link = Link::start(connection, agent.options.link, cancel.clone()).map_err(lost)?;
+            if survey.narrow(options, &address, &welcome.facts) {
+                survey = survey_target(agent, request, options)?;
+                own.clone_from(&survey.obstacles);
+            }
+            own.extend(differences);
+            own.extend(local.and_then(|address| agent_address_obstacle(&own, address)));
+            let clock_offset_ns = peer::clock_offset_ns(&link)?;
+            Ok((
+                survey,
+                own,
+                Peer {
+                    link,
+                    welcome,
+                    clock_offset_ns,
+                },
+            ))
+        })
+    }
+
+    /// Collects the obstacles of both sides and fails on any refusal. Returns the notes and the last survey.
+    pub(super) fn admit(
+        &mut self,
+        Peer { link, welcome, .. }: &Peer,
+        mut survey: Survey,
+        mut own: Vec<ObstacleReport>,
+    ) -> Result<(Vec<ObstacleReport>, Survey), Failure> {
+        let (agent, request, options) = (self.agent, self.request, &self.options);
+        self.phases.run(Phase::Admit, |_| {
+            let mut asked = 0;
+            loop {
+                own.extend(agent.machine.fit(&welcome.facts, &survey.records)?);
+                peer::send_offer(link, &survey)?;
+                let theirs = link.receive::<Obstacles>(peer::REPLY_LIMIT)?.0;
+                self.has_private_copies = private_copies::are_needed(&theirs);
+                let mut all = both_sides(own, theirs);
+                if options.is_unattended {
+                    unattended::tighten(&mut all);
+                }
+                asked += 1;
+                if !all.iter().any(ObstacleReport::refuses) {
+                    return Ok((listed(all), survey));
+                }
+                if asked > ADMISSION_RETRIES || !are_transient(&all) {
+                    return Err(refusal(all));
+                }
+                let next = survey_target(agent, request, options)?;
+                // The processes have not changed, so the answer would not either.
+                if next.records == survey.records {
+                    return Err(refusal(all));
+                }
+                own = next.obstacles.clone();
+                own.extend(all.into_iter().filter(|of| of.side == Side::Both));
+                survey = next;
+            }
+        })
+    }
+}
+
+/// Returns whether all refusals concern files on the destination, which a running process may since have removed,
+/// replaced or closed.
+pub(super) fn are_transient(obstacles: &[ObstacleReport]) -> bool {
+    obstacles
+        .iter()
+        .filter(|obstacle| obstacle.refuses())
+        .all(|obstacle| {
+            obstacle.side == Side::Destination
+                && TRANSIENT_OBSTACLES.contains(&obstacle.code.as_str())
+        })
+}
+
+/// Surveys the running processes, and adds the obstacles that apply to an unprivileged requester.
+fn survey_target(
+    agent: &Agent,
+    request: &MigrateRequest,
+    options: &MigrateOptions,
+) -> Result<Survey, Failure> {
+    let machine = &agent.machine;
+    let mut survey = machine.survey_with(&request.target, &request.luggage, options)?;
+    if let Some(user) = &request.user {
+        survey.user.clone_from(&user.name);
+        // Records that form no valid tree are refused anyway.
+        if !survey.is_odd {
+            survey.obstacles.extend(user.judge(&survey.records)?);
+        }
+    }
+    Ok(survey)
+}
+
+/// Merges the destination's obstacles into the source's.
+fn both_sides(mut all: Vec<ObstacleReport>, theirs: Vec<ObstacleReport>) -> Vec<ObstacleReport> {
+    for obstacle in theirs.into_iter().map(ObstacleReport::sanitized) {
+        // Both sides compare the hosts and report the same obstacles in slightly different words.
+        let is_skew = obstacle.code == destination::CLOCK_SKEW.code;
+        let is_known = |other: &ObstacleReport| {
+            other.code == obstacle.code && (other.object == obstacle.object || is_skew)
+        };
+        if !all.iter().any(is_known) {
+            all.push(obstacle);
+        }
+    }
+    all.extend(obstacles::hooks_missing(&all));
+    all
+}
+
+fn local_address(connection: &dyn Connection) -> Option<IpAddr> {
+    let socket = connection.socket().try_clone_to_owned().ok()?;
+    Some(TcpStream::from(socket).local_addr().ok()?.ip())
+}
+
+/// Returns an obstacle if `address`, from which the destination is reached, would move with the processes.
+fn agent_address_obstacle(own: &[ObstacleReport], address: IpAddr) -> Option<ObstacleReport> {
+    let address = address.to_canonical().to_string();
+    let moves =
+        |one: &ObstacleReport| one.code == source::ADDRESS_MOVES.code && one.object == address;
+    let found = own.iter().any(moves);
+    found.then(|| Found::new(&destination::ADDRESS_OF_AGENTS, address).report())
+}
+
+/// Returns the failure for a migration that is not admitted.
+pub(crate) fn refusal(obstacles: Vec<ObstacleReport>) -> Failure {
+    let protected = obstacles
+        .iter()
+        .any(|obstacle| obstacle.refuses() && PROTECTED.contains(&obstacle.code.as_str()));
+    let failure = Failure::not_movable(obstacles);
+    if protected {
+        Failure {
+            code: FailureCode::Protected,
+            ..failure
+        }
+    } else {
+        failure
+    }
+}
