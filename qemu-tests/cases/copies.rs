@@ -51,7 +51,7 @@ pub(crate) fn cases() -> Vec<Case> {
         )
         .timeout(180).thorough(),
         Case::new(
-            "f2_build: a program is known by its build-id, and another build is refused",
+            "f2_build: a program is known by its build-id, and another build is neither run nor replaced",
             build,
         )
         .timeout(180).thorough(),
@@ -342,23 +342,29 @@ fn build(cluster: &Cluster) -> Result<()> {
     migrate(cluster, &agents, &workload, 0, 1)?;
     workload.wait_for_beat(node2)?;
     // Another build, older and newer, and no program at all.
-    for (other, day) in [
-        ("t12_rseq", "2025-01-01"),
-        ("t12_rseq", "2030-01-01"),
-        ("check.py", "2025-01-01"),
+    for (other, day, option) in [
+        ("t12_rseq", "2025-01-01", "--copy-files"),
+        ("t12_rseq", "2030-01-01", "--copy-files=replace"),
+        ("check.py", "2025-01-01", ""),
     ] {
         node1.run_ok(&install(other, day))?;
         let before = listing(node1, "/root/bin")?;
-        for option in ["", "--copy-files", "--copy-files=replace"] {
-            let command = format!("migrate --json {option} {} node1", workload.pid);
-            let (code, text) = json(node2, &agents, &command)?;
-            ensure!(code == Some(exit::NOT_MOVABLE), "{command}: {text}");
-            is_named(&text, "build-id-differs")?;
-        }
+        let another = Workload::launch(node2, "program", &command)?;
+        let told = agents.pmigctl(1, &format!("migrate --json {option} {} node1", another.pid))?;
+        ensure!(
+            told.success() && told.text().contains("private-copy"),
+            "{told}"
+        );
+        node1.run_ok(&format!(
+            "cmp /proc/{}/exe {PROGRAMS}/t1_threads",
+            another.pid
+        ))?;
         ensure!(
             listing(node1, "/root/bin")? == before,
-            "a refusal changed the program"
+            "the destination's program has changed"
         );
+        migrate(cluster, &agents, &another, 0, 1)?;
+        another.finish(node2)?;
     }
     workload.wait_for_beat(node2)?;
     // A program that the host lacks comes along like any file.

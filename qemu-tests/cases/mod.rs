@@ -68,6 +68,7 @@ mod tcp_states;
 mod trace;
 mod triggers;
 mod trust;
+mod upgrades;
 mod usability;
 mod users;
 mod workload;
@@ -121,6 +122,7 @@ pub(crate) fn all() -> Vec<Case> {
     cases.extend(hostile::cases());
     cases.extend(cpus::cases());
     cases.extend(releases::cases());
+    cases.extend(upgrades::cases());
     cases.extend(operations::cases());
     cases.extend(sockets::cases());
     cases.extend(tcp_states::cases());

@@ -1,30 +1,24 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Other builds of pmig and of the kernel than the usual ones, which scripts/lib/releases.sh makes.
+//! Other builds of pmig than the usual one, which scripts/lib/releases.sh makes.
 
 use crate::cases::strategies::STRATEGIES;
 use crate::cases::workload::agents;
 use crate::cases::workload::travel_with;
+use anyhow::anyhow;
 use anyhow::ensure;
-use anyhow::Context;
 use anyhow::Result;
 use qemu_tests::agents::TOOL;
+use qemu_tests::boot::Boot;
 use qemu_tests::case::skip;
 use qemu_tests::extent::some_of;
 use qemu_tests::Case;
 use qemu_tests::Cluster;
-use std::process::Command;
+use qemu_tests::Guest;
+use std::thread;
+use std::time::Duration;
+use std::time::Instant;
 
 const PROGRAMS: [&str; 4] = ["t9_registers", "t2_tree", "f6_unix", "f13_events"];
-/// Those whose state rests most on what a build of the kernel has of its own: its vdso, its functions, its private structures.
-const OF_THE_KERNEL: [&str; 7] = [
-    "m1_vdso_and_auxv",
-    "t7_clocks",
-    "t5_blocked_call call=nanosleep wait=8000 slack=30000 skew=3000",
-    "t6_timers",
-    "t18_seccomp",
-    "f19_rings",
-    "python_pure.py",
-];
 
 pub(crate) fn cases() -> Vec<Case> {
     vec![
@@ -34,17 +28,17 @@ pub(crate) fn cases() -> Vec<Case> {
         )
         .timeout(300),
         Case::new(
-            "o16_kernels: processes go to a host with another update of the kernel, and come back",
-            kernels,
-        )
-        .thorough()
-        .spoils()
-        .timeout(400),
-        Case::new(
             "o19_dkms: the module that DKMS has built loads, and moves processes",
             dkms,
         )
         .thorough(),
+        Case::new(
+            "o19_dkms_secure_boot: doctor names a rejected key, and after its enrolment processes move",
+            secure_boot,
+        )
+        .thorough()
+        .spoils()
+        .timeout(900),
     ]
 }
 
@@ -72,6 +66,17 @@ fn previous(cluster: &Cluster) -> Result<()> {
         ensure!(!told.success() && is_refused, "{told}");
     }
     node1.run_ok("pkill -fx 'sleep 700[12]'")?;
+    // It takes no private copies, so a program that an upgrade has replaced is a ghost file.
+    node1.run_ok("cp /usr/bin/sleep /opt/replaced")?;
+    let replaced = node1.start("/opt/replaced 600", "/dev/null")?;
+    node1.wait_until(
+        30,
+        &format!("[ /proc/{replaced}/exe -ef /opt/replaced ] && rm /opt/replaced"),
+    )?;
+    agents.migrate(0, replaced, 1)?;
+    node2.run_ok(&format!(
+        "cmp /proc/{replaced}/exe /usr/bin/sleep && kill {replaced}"
+    ))?;
     for program in some_of(&PROGRAMS) {
         travel_with(cluster, &agents, program, &[1, 0])?;
     }
@@ -83,38 +88,6 @@ fn previous(cluster: &Cluster) -> Result<()> {
     node2.run_ok("umount --lazy /pmig/pmigctl").map(drop)
 }
 
-fn kernels(cluster: &Cluster) -> Result<()> {
-    let (node1, node2) = (cluster.guest(0), cluster.guest(1));
-    let other = node2.spec().rig.products().join("other-kernel");
-    if !other.exists() {
-        return skip("no other kernel of this series is built");
-    }
-    let shared = node2.shared_file("/shared/other").context("no /shared")?;
-    ensure!(Command::new("cp")
-        .arg("-a")
-        .args([&other, &shared])
-        .status()?
-        .success());
-    node2.change_kernel(other)?;
-    node2.run_ok(
-        "mount --bind /shared/other/modules /usr/lib/modules && insmod /shared/other/pmig.ko",
-    )?;
-    let releases = [node1.run_ok("uname -r")?, node2.run_ok("uname -r")?];
-    let differ = format!("{} here, {} there", releases[0].trim(), releases[1].trim());
-    println!("          {differ}");
-    let mut agents = agents(cluster)?;
-    let told = agents.pmigctl(0, "doctor --peer node2")?;
-    ensure!(told.text().contains(&differ), "{told}");
-    if told.text().contains("different vdso code") {
-        return skip("the vdso of the other kernel has other code");
-    }
-    for program in PROGRAMS.iter().chain(&OF_THE_KERNEL) {
-        travel_with(cluster, &agents, program, &[1, 0])?;
-    }
-    agents = agents.by("hybrid");
-    travel_with(cluster, &agents, "m1_anonymous_memory large=4", &[1, 0])
-}
-
 fn dkms(cluster: &Cluster) -> Result<()> {
     let node2 = cluster.guest(1);
     if !node2.run("test -d /pmig/dkms")?.success() {
@@ -122,4 +95,59 @@ fn dkms(cluster: &Cluster) -> Result<()> {
     }
     node2.run_ok("insmod /pmig/dkms/pmig.ko*")?;
     travel_with(cluster, &agents(cluster)?, "t2_tree", &[1, 0])
+}
+
+/// Follows docs/kernels.md.
+fn secure_boot(cluster: &Cluster) -> Result<()> {
+    let node2 = cluster.guest(1);
+    node2.reboot_into(Boot::Secure)?;
+    node2.run_ok("mount -t efivarfs none /sys/firmware/efi/efivars && mount -t securityfs none /sys/kernel/security; dpkg -i /pmig/dkms/*.deb")?;
+    ensure!(node2
+        .run_ok("mokutil --sb-state")?
+        .contains("SecureBoot enabled"));
+    for (module, cause) in [
+        ("", "none is installed"),
+        ("/pmig/pmig.ko", "it is unsigned"),
+        ("/pmig/dkms/pmig.ko*", "is not enrolled"),
+    ] {
+        if !module.is_empty() {
+            node2.run_ok(&format!("to=/usr/lib/modules/$(uname -r)/updates; rm -rf $to && install -Dt $to {module} && depmod"))?;
+        }
+        let told = node2.run(&format!("! modprobe pmig && {TOOL} doctor"))?;
+        ensure!(told.text().contains(cause), "{told}");
+    }
+    node2.run_ok("printf 'once\\nonce\\n' | mokutil --import /pmig/dkms/mok.pub")?;
+    thread::scope(|scope| {
+        let user = scope.spawn(|| enrol(node2));
+        node2.reboot_into(Boot::Secure).and(
+            user.join()
+                .map_err(|_| anyhow!("the console's thread has panicked"))?,
+        )
+    })?;
+    node2.run_ok("modprobe pmig && dmesg | grep -q 'Secure boot enabled'")?;
+    travel_with(cluster, &agents(cluster)?, "t2_tree", &[1, 0])
+}
+
+/// Answers MokManager.
+fn enrol(guest: &Guest) -> Result<()> {
+    const SECOND: &str = "\x1b[B\r";
+    let (mut seen, end) = (0, Instant::now() + Duration::from_secs(180));
+    for (prompt, keys) in [
+        ("Press any key", " "),
+        ("Enroll hash from disk", SECOND),
+        ("View key 0", SECOND),
+        ("Yes", SECOND),
+        ("Password", "once\r"),
+        ("Reboot", "\r"),
+    ] {
+        seen += loop {
+            if let Some(offset) = guest.console()[seen..].find(prompt) {
+                break offset;
+            }
+            ensure!(Instant::now() < end, "the console does not say {prompt}");
+            thread::sleep(Duration::from_millis(100));
+        };
+        guest.type_on_console(keys)?;
+    }
+    Ok(())
 }

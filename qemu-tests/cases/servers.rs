@@ -167,7 +167,12 @@ fn nginx(cluster: &Cluster) -> Result<()> {
 }
 
 fn postgres(cluster: &Cluster) -> Result<()> {
-    let server = format!(
+    serve(cluster, &start_postgres(), "sql_clients.py")
+}
+
+/// Returns a script that starts PostgreSQL at [`SERVICE`] and prints its PID.
+pub(crate) fn start_postgres() -> String {
+    format!(
         "B=$(ls -d /usr/lib/postgresql/*/bin); D=/shared/postgres; cd /tmp &&
          run() {{ setpriv --reuid postgres --regid postgres --init-groups \"$@\"; }};
          run $B/initdb -D /tmp/postgres -A trust --no-sync -N >/dev/null && mv /tmp/postgres $D && cd $D &&
@@ -175,8 +180,7 @@ fn postgres(cluster: &Cluster) -> Result<()> {
          run $B/pg_ctl -D $D -l $D/log -w -t 2000 -o '-h {SERVICE} -k {PLACE} -F -B 16MB -N 20' start >/dev/null &&
          head -1 $D/postmaster.pid",
         PLACE = "/shared/postgres"
-    );
-    serve(cluster, &server, "sql_clients.py")
+    )
 }
 
 fn memcached(cluster: &Cluster) -> Result<()> {

@@ -88,6 +88,12 @@ impl Case {
         self
     }
 
+    /// Needs these kernels, one for each guest, whatever the run has chosen.
+    pub fn kernels(mut self, names: &[&str]) -> Self {
+        self.shape.kernels = names.iter().map(|name| (*name).to_owned()).collect();
+        self
+    }
+
     /// Needs that much memory in each guest.
     pub fn memory_mib(mut self, memory: u32) -> Self {
         self.shape.memory_mib = memory;

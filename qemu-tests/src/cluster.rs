@@ -2,6 +2,8 @@
 
 //! A few guests on a network of their own.
 
+use crate::boot::Boot;
+use crate::boot::DEFAULT_KERNEL;
 use std::fs;
 use std::fs::File;
 use std::path::Path;
@@ -55,6 +57,8 @@ pub struct Shape {
     pub memory_mib: u32,
     /// Memory nodes (NUMA), one number for each guest; the last one stands for the rest.
     pub nodes: Vec<u32>,
+    /// The name of each guest's kernel in `target/pmig/kernels`, or `default`; the last one stands for the rest.
+    pub kernels: Vec<String>,
     /// More words for the kernel's command line.
     pub append: String,
     /// Its time is that of the instructions it has executed ([`Accel::Counting`](crate::accel::Accel::Counting)). Such a guest has one CPU.
@@ -84,6 +88,11 @@ impl Default for Shape {
             most_cpus: vec![2],
             memory_mib: 1024,
             nodes: vec![1],
+            kernels: std::env::var("PMIG_KERNELS")
+                .unwrap_or(DEFAULT_KERNEL.to_owned())
+                .split(',')
+                .map(str::to_owned)
+                .collect(),
             append: String::new(),
             counts: false,
         }
@@ -199,7 +208,12 @@ impl Builder {
                 outlive: self.outlive,
             };
             spec.make_disk()?;
-            let guest = Guest::new(spec, limit.clone());
+            let kernel = self.shape.kernels.get(index).or(self.shape.kernels.last());
+            let guest = Guest::new(
+                spec,
+                kernel.map_or(Boot::Default, |name| Boot::kernel(name)),
+                limit.clone(),
+            );
             guest
                 .power_on()
                 .with_context(|| format!("cannot start node{}", index + 1))?;

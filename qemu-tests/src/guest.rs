@@ -2,12 +2,12 @@
 
 //! One guest: commands, files, its kernel log, its power switch.
 
+use crate::boot::Boot;
 use std::path::Path;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::Mutex;
 use std::sync::MutexGuard;
-use std::sync::OnceLock;
 use std::sync::PoisonError;
 use std::time::Duration;
 use std::time::Instant;
@@ -37,8 +37,7 @@ use crate::rig::scaled;
 pub struct Guest {
     spec: Spec,
     machine: Mutex<Option<Machine>>,
-    /// The directory of the kernel that it boots instead of the rig's.
-    other_kernel: OnceLock<PathBuf>,
+    boot: Mutex<Boot>,
     /// Up to where the kernel log is known to be clean: boot and next record.
     mark: Mutex<(String, u64)>,
     /// No operation lasts beyond this.
@@ -46,11 +45,11 @@ pub struct Guest {
 }
 
 impl Guest {
-    pub(crate) fn new(spec: Spec, limit: Arc<Mutex<Option<Instant>>>) -> Self {
+    pub(crate) fn new(spec: Spec, boot: Boot, limit: Arc<Mutex<Option<Instant>>>) -> Self {
         Self {
             spec,
             machine: Mutex::default(),
-            other_kernel: OnceLock::new(),
+            boot: Mutex::new(boot),
             mark: Mutex::default(),
             limit,
         }
@@ -324,7 +323,9 @@ impl Guest {
     // ---- power
 
     pub(crate) fn power_on(&self) -> Result<()> {
-        let machine = self.spec.power_on(self.other_kernel.get())?;
+        let machine = self
+            .spec
+            .power_on(&self.boot.lock().unwrap_or_else(PoisonError::into_inner))?;
         *self.machine() = Some(machine);
         Ok(())
     }
@@ -392,13 +393,21 @@ impl Guest {
         self.wait_ready()
     }
 
-    /// Lets it crash and come back with the `vmlinuz` and `initramfs.cpio` of a directory, for good.
-    pub fn change_kernel(&self, directory: PathBuf) -> Result<()> {
+    /// Syncs its disk, switches it off, and boots it this way from now on.
+    pub fn reboot_into(&self, boot: Boot) -> Result<()> {
         self.pass_log()?;
-        if self.other_kernel.set(directory).is_err() {
-            bail!("{} has another kernel already", self.name());
-        }
+        self.sync()?;
+        *self.boot.lock().unwrap_or_else(PoisonError::into_inner) = boot;
         self.power_on_again()
+    }
+
+    /// Types on its serial console.
+    pub fn type_on_console(&self, keys: &str) -> Result<()> {
+        let mut machine = self.machine();
+        Ok(std::io::Write::write_all(
+            &mut machine.as_mut().context("it is switched off")?.console,
+            keys.as_bytes(),
+        )?)
     }
 
     /// Stops its virtual processors, as a host that hangs; [`Guest::resume`] lets them go on.

@@ -25,6 +25,7 @@
 
 pub mod accel;
 pub mod agents;
+pub mod boot;
 pub mod case;
 pub mod children;
 pub mod cluster;

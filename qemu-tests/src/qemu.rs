@@ -2,6 +2,8 @@
 
 //! One virtual machine: QEMU, the file servers it needs, and its console.
 
+use crate::boot;
+use crate::boot::Boot;
 use std::collections::VecDeque;
 use std::fs;
 use std::fs::File;
@@ -110,20 +112,27 @@ impl Spec {
 
     /// Makes an empty disk over the root file system.
     pub fn make_disk(&self) -> Result<()> {
+        self.overlay(&self.rig.root_image(), &self.disk())
+    }
+
+    fn overlay(&self, image: &Path, path: &Path) -> Result<()> {
         let mut command = self.rig.tool("usr/bin/qemu-img");
         command
             .args(["create", "-q", "-f", "qcow2", "-F", "raw", "-b"])
-            .arg(self.rig.root_image())
-            .arg(self.disk());
+            .args([image, path]);
         succeed(command)
+    }
+
+    fn other_kernel(&self, name: &str) -> PathBuf {
+        self.rig.products().join("kernels").join(name)
     }
 
     /// A disk with the build products as they are now.
     ///
     /// Guests run programs from it. They could not run them from a directory that virtiofsd serves: it writes into the
     /// guest's memory behind the back of QEMU, which then executes what it has translated of the old content.
-    fn products(&self) -> Result<PathBuf> {
-        let path = self.directory.join("products.ext4");
+    fn products(&self, kernel: &str) -> Result<PathBuf> {
+        let path = self.directory.join(format!("products-{kernel}.ext4"));
         if path.exists() {
             return Ok(path);
         }
@@ -131,7 +140,12 @@ impl Spec {
         fs::create_dir(&copy)?;
         let existing = PRODUCTS
             .iter()
-            .map(|name| self.rig.products().join(name))
+            .map(|name| match *name {
+                "pmig.ko" | "packages" if kernel != boot::DEFAULT_KERNEL => {
+                    self.other_kernel(kernel).join(name)
+                }
+                _ => self.rig.products().join(name),
+            })
             .filter(|path| path.exists());
         let mut cp = Command::new("cp");
         cp.arg("-a").args(existing).arg(&copy);
@@ -189,10 +203,13 @@ impl Spec {
         Child::start(command, None, vec![listener], self.outlive).context("cannot run virtiofsd")
     }
 
-    /// Starts it, with `vmlinuz` and `initramfs.cpio` of a directory if it has an `other_kernel`. The link's first greeting says when it is
-    /// ready.
-    pub fn power_on(&self, other_kernel: Option<&PathBuf>) -> Result<Machine> {
-        let products = self.products()?;
+    /// Starts it. The link's first greeting says when it is ready.
+    pub fn power_on(&self, boot: &Boot) -> Result<Machine> {
+        let other = match boot {
+            Boot::Other(name) => Some(name.as_str()),
+            Boot::Default | Boot::Secure => None,
+        };
+        let products = self.products(other.unwrap_or(boot::DEFAULT_KERNEL))?;
         // Without caching, so that a node sees at once what another has written.
         let shared = self.share(
             "shared",
@@ -247,12 +264,11 @@ impl Spec {
                 args(&["-numa", &format!("node,nodeid={node},memdev={id}")]);
             }
         }
-        let (kernel, initramfs) = match other_kernel {
-            Some(other) => (other.join("vmlinuz"), other.join("initramfs.cpio")),
+        let (kernel, initramfs) = match other.map(|name| self.other_kernel(name).join("boot")) {
+            Some(other) => (other.join("image/vmlinuz"), other.join("initramfs.cpio")),
             None => (self.rig.kernel().to_owned(), self.rig.initramfs()),
         };
-        args(&["-kernel", &kernel.display().to_string()]);
-        args(&["-initrd", &self.initrd(&initramfs)?.display().to_string()]);
+        let initrd = self.initrd(&initramfs)?;
         let init = match self.mode {
             Mode::Fast => "/run/pmig-runner",
             Mode::Systemd => "/sbin/init",
@@ -260,9 +276,7 @@ impl Spec {
         let number = self.index + 1;
         // The kernel counts ticks of its timer when it boots, and panics if there are too few: that is so on a busy machine, where
         // guests also stand still for longer than it takes for a stall.
-        args(&[
-            "-append",
-            &format!(
+        let mut line = format!(
                 "console=ttyS0 loglevel=5 no_timer_check rcupdate.rcu_cpu_stall_timeout=120 pmig.init={init} pmig.address={}/24 \
                  pmig.first-pid={number}000000 \
                  systemd.hostname={name} \
@@ -270,9 +284,37 @@ impl Spec {
                  systemd.default_timeout_start_sec=300 systemd.log_target=journal maxcpus={} {}",
                 network::address(self.index),
                 self.cpus,
-                self.append
-            ),
-        ]);
+                 self.append);
+        if let Some(other) = other {
+            let disk = self.directory.join(format!("{name}-{other}.qcow2"));
+            if !disk.exists() {
+                self.overlay(&self.other_kernel(other).join("boot/modules.ext4"), &disk)?;
+            }
+            args(&[
+                "-drive",
+                &format!("if=none,id=modules,file={},cache=unsafe", disk.display()),
+            ]);
+            args(&["-device", "virtio-blk-pci,drive=modules,addr=0x10"]);
+            line += " pmig.modules=/dev/vdc";
+        }
+        if *boot == Boot::Secure {
+            let (firmware, own) = (
+                self.rig.products().join("dkms"),
+                self.directory.join(format!("{name}.efi")),
+            );
+            for word in boot::secure_boot(&firmware, &own, [&kernel, &initrd], &line)? {
+                args(&[&word]);
+            }
+        } else {
+            args(&[
+                "-kernel",
+                &kernel.to_string_lossy(),
+                "-initrd",
+                &initrd.to_string_lossy(),
+                "-append",
+                &line,
+            ]);
+        }
         args(&[
             "-drive",
             &format!(
@@ -343,8 +385,9 @@ impl Spec {
         let process = Child::start(command, Some(&self.namespace), inherit, self.outlive)
             .context("cannot run QEMU")?;
         let link = Arc::new(Link::connect(&self.socket("runner"))?);
-        watch_console(&self.socket("console"), link.clone())?;
+        let console = watch_console(&self.socket("console"), link.clone())?;
         Ok(Machine {
+            console,
             process,
             shared,
             link,
@@ -358,6 +401,7 @@ pub struct Machine {
     process: Child,
     shared: Child,
     pub link: Arc<Link>,
+    pub console: UnixStream,
 }
 
 impl Machine {
@@ -387,9 +431,10 @@ impl Drop for Machine {
 /// Lines of the console that tell why a kernel has given up.
 const TRACE: usize = 80;
 
-/// Ends all waiting for a guest whose kernel has given up.
-fn watch_console(path: &Path, link: Arc<Link>) -> Result<()> {
+/// Ends all waiting for a guest whose kernel has given up. Returns the console, for typing.
+fn watch_console(path: &Path, link: Arc<Link>) -> Result<UnixStream> {
     let stream = UnixStream::connect(path).with_context(|| path.display().to_string())?;
+    let keyboard = stream.try_clone()?;
     thread::spawn(move || {
         let mut reader = BufReader::new(stream);
         let mut line = Vec::new();
@@ -410,7 +455,7 @@ fn watch_console(path: &Path, link: Arc<Link>) -> Result<()> {
             }
         }
     });
-    Ok(())
+    Ok(keyboard)
 }
 
 /// Adds a file to a cpio archive ("newc"): the kernel unpacks one archive after the other.

@@ -5,6 +5,7 @@
 #include <link.h>
 #include <sys/auxv.h>
 #include <sys/syscall.h>
+#include <sys/utsname.h>
 
 extern char **environ;
 
@@ -48,6 +49,8 @@ int main(int argc, char **argv)
 	unsigned long values[TYPES], vdso, vvar, stack, heap, turns = 0;
 	uint64_t auxv, cmdline, environment, random[2];
 	int64_t last = 0;
+	struct utsname first, before, after;
+	unsigned long places[2];
 
 	setenv("PMIG_WORKLOAD", "environment of the workload", 1);
 	check_begin(argc, argv, "m1_vdso_and_auxv");
@@ -63,6 +66,7 @@ int main(int argc, char **argv)
 	auxv = hash_of("/proc/self/auxv");
 	cmdline = hash_of("/proc/self/cmdline");
 	environment = hash_of("/proc/self/environ");
+	uname(&first);
 	check_ready();
 
 	do {
@@ -87,8 +91,15 @@ int main(int argc, char **argv)
 		for (int i = 0; i < TYPES; i++)
 			CHECK_EQUAL("getauxval", getauxval(types[i]), values[i]);
 		CHECK(!memcmp(random, (void *)getauxval(AT_RANDOM), 16), "AT_RANDOM differs");
-		CHECK_EQUAL("vdso in maps", place_of("[vdso]"), vdso);
-		CHECK_EQUAL("vvar in maps", place_of("[vvar]"), vvar);
+		/* Between different kernels it is redirected (o21_vdso). */
+		uname(&before);
+		places[0] = place_of("[vdso]");
+		places[1] = place_of("[vvar]");
+		uname(&after);
+		if (!strcmp(first.release, before.release) && !strcmp(first.release, after.release)) {
+			CHECK_EQUAL("vdso in maps", places[0], vdso);
+			CHECK_EQUAL("vvar in maps", places[1], vvar);
+		}
 		CHECK_EQUAL("heap in maps", place_of("[heap]"), heap);
 		CHECK(place_of("[stack]") <= stack, "stack in maps: expected %#lx, got %#lx", stack, place_of("[stack]"));
 		CHECK_EQUAL("auxv", hash_of("/proc/self/auxv"), auxv);

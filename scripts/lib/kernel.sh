@@ -3,8 +3,8 @@
 #
 # Finding the kernel to build for, preparing its tree, and building the module against that. ROOT is a chroot.
 
-# kernel_candidates ROOT [PREFIX] prints "RELEASE VERSION SERIES" for every kernel whose image, headers and source packages
-# exist in one Debian version, the newest first. The name of the image's package is PREFIX, or linux-image-, and the release.
+# kernel_candidates ROOT [FLAVOUR] prints "RELEASE VERSION SERIES" for every kernel whose image, headers and source packages
+# exist in one Debian version, the newest first. Its release ends in FLAVOUR, by default cloud-amd64.
 kernel_candidates() {
 	# shellcheck disable=SC2016 # the inner shell and awk expand
 	chroot_run "$1" -- sh -c '
@@ -13,7 +13,7 @@ kernel_candidates() {
 		awk '
 			$1 == "Package:" { package = $2 }
 			$1 == "Version:" && package ~ /^linux-/ { print package, $2 }' |
-		awk -v flavour=cloud-amd64 -v prefix="${2:-linux-image-}" '
+		awk -v flavour="${2:-cloud-amd64}" -v prefix=linux-image- '
 			{ have[$1, $2] = 1 }
 			$1 ~ "^" prefix "[0-9].*-" flavour "$" { image[$0] = 1 }
 			END {
@@ -28,11 +28,12 @@ kernel_candidates() {
 			}' | sort -k2,2Vr
 }
 
-# kernel_choose ROOT prints the first candidate that has Rust support which the compiler of ROOT fits.
+# kernel_choose ROOT prints the first candidate of an audited series that has Rust support which the compiler of ROOT fits.
 kernel_choose() {
 	local root=$1 release version series work config rustc want count=0
 	rustc=$(chroot_run "$root" -- rustc --version)
 	while read -r release version series; do
+		grep -qxF "$series" "$PMIG_REPO/kmod/audit/series" || continue
 		count=$((count + 1))
 		work=/tmp/pmig-headers
 		chroot_run "$root" -- sh -c "rm -rf $work && mkdir -p $work && cd $work &&
@@ -54,7 +55,7 @@ kernel_choose() {
 	die "none of $count kernels in the archive (image, headers and source of one version) was built with Rust support for this compiler"
 }
 
-# kernel_image ROOT RELEASE VERSION DEST [PACKAGES] unpacks the signed kernel, or these packages, into DEST: vmlinuz, config,
+# kernel_image ROOT RELEASE VERSION DEST unpacks the signed kernel into DEST: vmlinuz, config,
 # System.map, and the modules below lib/modules.
 kernel_image() {
 	# shellcheck disable=SC2016 # the inner shell expands
@@ -78,7 +79,6 @@ kernel_image() {
 		rm -rf "$work"
 		cd /pmig/out
 		if [ ! -e lib ]; then ln -s usr/lib lib; fi
-		if [ -e "usr/lib/modules/$1/vmlinuz.unsigned" ]; then ln -s vmlinuz.unsigned "usr/lib/modules/$1/vmlinuz"; fi
 		# Newer packages keep everything below usr/lib/modules. One name for both:
 		mkdir -p boot
 		for file in vmlinuz config System.map; do
@@ -86,7 +86,7 @@ kernel_image() {
 			ln -s "boot/$file-$1" "$file"
 		done
 		depmod -b /pmig/out "$1"
-	' kernel_image "$2" "$3" "${5:-linux-image-$2}"
+	' kernel_image "$2" "$3" "linux-image-$2"
 	[ -f "$4/vmlinuz" ] || die "the packages of linux-image-$2 hold no vmlinuz"
 }
 

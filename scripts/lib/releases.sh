@@ -4,8 +4,7 @@
 # Other builds of pmig that guest tests try. Source common.sh, chroot.sh, kernel.sh and guest.sh first.
 #
 #   target/pmig/previous/       pmigctl and pmig.ko of the previous release
-#   target/pmig/dkms/           the module as DKMS builds it from the package
-#   target/pmig/other-kernel/   vmlinuz, initramfs.cpio, modules/ and pmig.ko of another release of the kernel
+#   target/pmig/dkms/           the module as DKMS builds it from the package, its key, and what Secure Boot needs
 
 # The release that processes have to move to and from.
 PREVIOUS_RELEASE=ffbccd01e965db16a3b8ddb3f07e99667d986d6a
@@ -35,46 +34,38 @@ previous_build() {
 	install -D -t "$PMIG_REPO/target/pmig/previous" "$built"/*
 }
 
-# dkms_build installs and removes the package in a copy of the tools chroot. A guest would compile for an hour.
+# dkms_build installs the package in a copy of the tools chroot, then a kernel's headers as an upgrade does, and removes it.
+# A guest would compile for an hour.
 dkms_build() {
 	local root=$PMIG_CACHE/dkms-root to=$PMIG_REPO/target/pmig/dkms
 	rm -rf "$root" "$to"
 	cp -a "$PMIG_CACHE/tools/" "$root"
 	# shellcheck disable=SC2016 # the inner shell expands
 	chroot_run "$root" --bind "$PMIG_REPO/target/pmig:/pmig/target" -- sh -euc '
-		version=$(apt-cache show "linux-headers-$1" | sed -n "s/^Version: //p" | head -n 1)
-		apt-get -q install -y --no-install-recommends "linux-headers-$1" "linux-source-$(echo "$1" | cut -d . -f 1,2)=$version"
-		apt-get -q install -y --no-install-recommends /pmig/target/packages/dkms/*.deb || { cat /var/lib/dkms/pmig/*/build/make.log; exit 1; }
-		install -D -t /pmig/target/dkms "/lib/modules/$1"/updates/dkms/pmig.ko*
+		apt-get -q install -y --no-install-recommends /pmig/target/packages/dkms/*.deb
+		# DKMS does not sign in a chroot by default.
+		echo try_sign_modules=true >/etc/dkms/framework.conf.d/chroot.conf
+		apt-get -q install -y --no-install-recommends "linux-headers-$1" || { cat /var/lib/dkms/pmig/*/build/make.log; exit 1; }
+		install -D -t /pmig/target/dkms "/lib/modules/$1"/updates/dkms/pmig.ko* /var/lib/dkms/mok.pub
 		dpkg --remove pmig-dkms
 		! find /lib/modules /var/lib/dkms /usr/src -maxdepth 4 -name "pmig*" | grep .
 	' dkms_build "$(cache_release)" >&2
 	rm -rf "$root"
+	secure_boot_fetch
 }
 
-# other_kernel_build builds the module for another kernel of the same series, if the archive has one. Updates are there unsigned first.
-other_kernel_build() {
-	local tools own release version series to=$PMIG_REPO/target/pmig/other-kernel
-	tools=$(readlink -f "$PMIG_CACHE/tools") own=$(cache_release)
-	rm -rf "$to"
-	read -r release version series < <(kernel_candidates "$tools" linux-binary-unsigned- |
-		awk -v own="$own" '$1 != own && index(own, $3 ".") == 1') || return 0
-	# A cache of its own, for the functions that look there.
-	local cache=$PMIG_CACHE/other-$release
-	local PMIG_CACHE=$cache
-	if [ ! -f "$cache/initramfs.cpio" ]; then
-		rm -rf "$cache"
-		mkdir -p "$cache"/{image/bin,"kernel-$release"}
-		ln -s "$tools" "$cache/tools"
-		ln -s "kernel-$release" "$cache/kernel"
-		ln -s image "$cache/root"
-		kernel_image "$tools" "$release" "$version" "$cache/image" "linux-binary-unsigned-$release linux-modules-$release"
-		kernel_tree "$tools" "$release" "$version" "$series" "$cache/kernel-$release"
-		cp "$tools/bin/busybox" "$cache/root/bin/"
-		guest_initramfs "$cache"
-	fi
-	module_build kbuild-other
-	install -D -t "$to" "$cache/image/vmlinuz" "$cache/initramfs.cpio"
-	module_install kbuild-other "$to"
-	cp -a "$cache/image/usr/lib/modules" "$to/"
+# secure_boot_fetch gets mokutil, OVMF with Microsoft's keys, and an EFI system partition with Debian's shim and GRUB.
+secure_boot_fetch() {
+	# shellcheck disable=SC2016 # the inner shell expands
+	tools_run -- sh -euc '
+		to=/pmig/target/dkms work=$(mktemp -d)
+		mkdir -p $to && cd $to && apt-get -q download mokutil libefivar1t64
+		cd "$work" && apt-get -q download ovmf shim-signed shim-helpers-amd64-signed grub-efi-amd64-signed
+		for deb in *.deb; do dpkg-deb -x "$deb" .; done
+		cp usr/share/OVMF/OVMF_CODE_4M.secboot.fd usr/share/OVMF/OVMF_VARS_4M.ms.fd $to
+		install -D usr/lib/shim/shimx64.efi.signed $to/esp/EFI/boot/bootx64.efi
+		cp usr/lib/shim/mmx64.efi.signed $to/esp/EFI/boot/mmx64.efi
+		cp usr/lib/grub/x86_64-efi-signed/grubx64.efi.signed $to/esp/EFI/boot/grubx64.efi
+		rm -rf "$work"
+	' >&2
 }

@@ -102,6 +102,16 @@ pub(crate) fn prepare(is_init: bool) {
             complain(&format!("cannot set the next process number: {error}"));
         }
     }
+    if let Some(disk) = option("pmig.modules") {
+        let release = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
+        mount_one(
+            disk,
+            &format!("/usr/lib/modules/{}", release.trim()),
+            "ext4",
+            MsFlags::empty(),
+            "",
+        );
+    }
     if let Some(address) = option("pmig.address") {
         let batch =
             format!("link set lo up\naddress replace {address} dev eth0\nlink set eth0 up\n");

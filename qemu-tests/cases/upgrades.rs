@@ -1,0 +1,160 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Rolling upgrades: another kernel series, another vDSO, patched libraries.
+
+use crate::cases::home;
+use crate::cases::program_trees::told;
+use crate::cases::servers::start_postgres;
+use crate::cases::servers::SERVICE;
+use crate::cases::workload::agents;
+use crate::cases::workload::migrate;
+use crate::cases::workload::travel_with;
+use crate::cases::workload::Workload;
+use crate::cases::workload::PROGRAMS;
+use anyhow::ensure;
+use anyhow::Context;
+use anyhow::Result;
+use qemu_tests::agents::TOOL;
+use qemu_tests::boot::Boot;
+use qemu_tests::boot::DEFAULT_KERNEL;
+use qemu_tests::Case;
+use qemu_tests::Cluster;
+
+/// The kernel that `scripts/test` builds for the cases named `o21_series`.
+const OLDER: &str = "7.2-cloud";
+
+pub(crate) fn cases() -> Vec<Case> {
+    let pairs = [
+        Case::new("o21_series_state: processes move from 7.2 to 7.3 and back", state).timeout(300),
+        Case::new("o21_series_vdso: calls and signal frames survive a checkpoint and moves to another vDSO", |cluster| vdso(cluster, 4)).timeout(300),
+        Case::new("o21_series_endurance: so they do for 200 moves", |cluster| vdso(cluster, 200)).thorough().timeout(2400),
+        home::case("o21_series_features: what 7.2 lacks is refused only for a process that has it", "upgrade.py features"),
+        home::case("o21_series_libraries: a process keeps its program and libraries, and an upgraded host its own", "upgrade.py libraries").spoils(),
+    ];
+    let mut all = Vec::from(pairs.map(|case| case.kernels(&[OLDER, DEFAULT_KERNEL])));
+    let name = "o21_series_rolling: three hosts are drained, upgraded and take their work back, and no client sees an error";
+    all.push(
+        Case::new(name, rolling)
+            .guests(4)
+            .kernels(&[OLDER])
+            .thorough()
+            .spoils()
+            .timeout(1800),
+    );
+    all.push(
+        Case::new(
+            "m1_vdso_calls: threads that call the vDSO without pause are frozen outside it",
+            |cluster| {
+                travel_with(
+                    cluster,
+                    &agents(cluster)?,
+                    "o21_vdso frames=0",
+                    &[1, 0, 1, 0],
+                )
+            },
+        )
+        .shares_agents(),
+    );
+    all
+}
+
+fn state(cluster: &Cluster) -> Result<()> {
+    let agents = agents(cluster)?;
+    let told = agents.pmigctl(0, "doctor --peer node2")?;
+    let says = |text| told.text().contains(text);
+    ensure!(
+        told.success() && says("builds: 7.2.") && says("here, 7.3.") && says("redirected"),
+        "{told}"
+    );
+    for program in [
+        "t2_tree",
+        "t5_blocked_call call=nanosleep wait=8000 slack=30000 skew=3000",
+        "t18_seccomp",
+        "f6_unix",
+    ] {
+        travel_with(cluster, &agents, program, &[1, 0])?;
+    }
+    Ok(())
+}
+
+fn vdso(cluster: &Cluster, moves: usize) -> Result<()> {
+    let mut agents = agents(cluster)?;
+    let (node1, node2) = (cluster.guest(0), cluster.guest(1));
+    // Whether the first instructions survive depends on the padding in this build of the vDSO.
+    let early = Workload::start(node1, "o21_vdso frames=28 entry=1")?;
+    let told = agents.pmigctl(0, &format!("--json migrate {} node2", early.pid))?;
+    ensure!(
+        told.success() || told.text().contains("vdso-busy"),
+        "{told}"
+    );
+    println!(
+        "          calls in their first instructions have moved: {}",
+        told.success()
+    );
+    early.finish(cluster.guest(told.success().into()))?;
+
+    let workload = Workload::start(node1, "o21_vdso")?;
+    node1.run_ok(&format!(
+        "{TOOL} checkpoint --stop {} /shared/job.pmig",
+        workload.pid
+    ))?;
+    node2.run_ok(&format!("{TOOL} restore --detach /shared/job.pmig"))?;
+    // The first heartbeat may be from before it has noticed the move.
+    let settle = || (0..2).try_for_each(|_| workload.wait_for_beat(node1));
+    settle()?;
+    for turn in 0..moves {
+        agents = agents.by(["stop-and-copy", "pre-copy", "post-copy"][turn % 3]);
+        migrate(cluster, &agents, &workload, (turn + 1) % 2, turn % 2)
+            .with_context(|| format!("move {turn}"))?;
+        settle()?;
+    }
+    let text = workload.finish(node2)?;
+    ensure!(
+        text.contains(&format!("iterations={}\n", moves + 1)),
+        "{text}"
+    );
+    Ok(())
+}
+
+fn rolling(cluster: &Cluster) -> Result<()> {
+    const UPGRADED: &str = "/usr/lib/x86_64-linux-gnu/lib{c.so.6,m.so.6,ssl.so.3} /usr/bin/bash /usr/lib/postgresql/*/bin/postgres \
+        /usr/lib/jvm/java-21-*/lib/{modules,server/libjvm.so}";
+    let agents = agents(cluster)?;
+    let guest = |index| cluster.guest(index);
+    guest(0).run_ok(&format!("ip address add {SERVICE}/24 dev eth0"))?;
+    let postgres = guest(0)
+        .run_ok_within(120, &start_postgres())?
+        .trim()
+        .parse()?;
+    let java = Workload::launch(
+        guest(1),
+        "java_threads",
+        &told("java -cp /usr/lib/pmig-tests JavaThreads LOG"),
+    )?;
+    let shell = Workload::start(guest(2), "bash_loop.sh")?;
+    let clients = Workload::start(guest(3), &format!("sql_clients.py host={SERVICE}"))?;
+    for (index, pid) in [postgres, java.pid, shell.pid].into_iter().enumerate() {
+        let (host, next) = (guest(index), (index + 1) % 3);
+        host.run_ok_within(120, &format!("{TOOL} drain --to {}", guest(next).name()))?;
+        host.run_ok(&format!("{PROGRAMS}/upgrade_files.py {UPGRADED}"))?;
+        agents.stop(index)?;
+        host.reboot_into(Boot::Default)?;
+        ensure!(host.run_ok("uname -r")?.starts_with("7.3."));
+        agents.load(index)?;
+        agents.start(index)?;
+        let report = agents.migrate(next, pid, index)?;
+        ensure!(report.contains("private-copy"), "{report}");
+        [&java, &shell, &clients]
+            .iter()
+            .try_for_each(|one| one.wait_for_beat(host))?;
+    }
+    java.finish(guest(1))?;
+    shell.finish(guest(2))?;
+    clients.finish(guest(3))?;
+    ensure!(
+        guest(0)
+            .run_ok("grep -c 'ready to accept connections' /shared/postgres/log")?
+            .trim()
+            == "1"
+    );
+    Ok(())
+}

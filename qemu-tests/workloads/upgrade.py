@@ -1,0 +1,91 @@
+#!/usr/bin/python3
+# SPDX-License-Identifier: GPL-2.0
+"""The scripts of cases/upgrades.rs. The first host has the older kernel."""
+
+import json
+import os
+import re
+import shlex
+from pathlib import Path
+
+from cluster_harness import ctl, start
+from home_harness import HERE, TOOL, Evaluator, main, run, until
+
+LIB = "/usr/lib/x86_64-linux-gnu"
+USER = "setpriv --reuid=1000 --regid=1000 --init-groups"
+
+
+def move(job, to, options=""):
+    report = json.loads(run(job.host, f"{TOOL} --json migrate {options} {job.pid} node{to + 1}"))
+    job.pid, job.host = report["destination_pid"], to
+    return report
+
+
+def objects(report, code):
+    return " ".join(one["object"] for one in report["obstacles"] if one["code"] == code)
+
+
+def libraries():
+    python, libc, libz = (os.path.realpath(path) for path in ("/usr/bin/python3", f"{LIB}/libc.so.6", f"{LIB}/libz.so.1"))
+    changed = [python, libc, "/usr/lib/locale/C.utf8/LC_CTYPE"]
+    run(1, f"{HERE}/upgrade_files.py {' '.join(changed)} && mv {libz} {libz}.1 && ln -sf {libz}.1 {LIB}/libz.so.1")
+    listing = f"stat -c '%n %i %z' {' '.join(changed)} {LIB} /usr/bin"
+    before = run(1, listing)
+    job = Evaluator("/", env={"LC_ALL": "C.UTF-8", "PATH": "/usr/bin"})
+    job(f"libc = open('{libc}', 'rb', 0); libc.seek(16)")
+    reports = []
+    for to, options in ((1, "--copy-files=replace"), (0, "--strategy post-copy"), (1, "--strategy pre-copy")):
+        reports.append(move(job, to, options))
+        assert set(objects(reports[-1], "private-copy").split(", ")) == {*changed, libz}, reports[-1]
+        job("os.readlink('/proc/self/exe')", f"{python} (deleted)")
+        job("libc.tell(), os.pread(libc.fileno(), 4096, 0)", (16, Path(libc).read_bytes()[:4096]))
+        job("open('/proc/self/exe', 'rb').read(4096)", Path(python).read_bytes()[:4096])
+        job("subprocess.check_output(['/proc/self/exe', '-SV'])[:8]", b"Python 3")
+        deleted = re.findall(r"(/usr/\S+) \(deleted\)", run(to, f"cat /proc/{job.pid}/maps"))
+        assert set(deleted) == {*changed, libz}, deleted
+    job.end()
+    assert run(1, listing) == before
+    size = sum(map(os.path.getsize, changed))
+    assert reports[2]["bytes"] < reports[0]["bytes"] - size * 0.8, "the cache is not used"
+
+    # A user's job, and then its child alone, which shares the copies and the retired vdso.
+    run(0, "mkdir -m 777 /shared/job")
+    script = "until [ -e /shared/job/fork ]; do sleep 0.1; done; (echo $BASHPID >/shared/job/child; kill -STOP $BASHPID; "
+    script += "echo $EPOCHSECONDS >/shared/job/time); true"
+    pid = start(0, f"{USER} bash -c {shlex.quote(script)}")
+    until(0, f"pgrep -P {pid} sleep")
+    assert "private, unlinked copy" in run(0, f"{USER} {TOOL} migrate {pid} node2")
+    Path("/shared/job/fork").touch()
+    until(1, "grep -qs ^State:.T /proc/$(cat /shared/job/child)/status")
+    report = json.loads(run(1, f"{USER} {TOOL} --json migrate $(cat /shared/job/child) node1"))
+    run(0, f"kill -CONT {report['destination_pid']}")
+    until(0, "test -s /shared/job/time")
+    assert abs(int(Path("/shared/job/time").read_text()) - int(run(0, "date +%s"))) < 90
+
+    # A full disk ends the migration before the freeze.
+    pid = start(0, "sleep 600")
+    run(1, "mount -t tmpfs -o size=64k none /var/lib/pmig/private-copies")
+    error = ctl(0, f"migrate {pid} node2")["error"]
+    assert "No space left" in error["message"] and error["phase"] == "prepare", error
+    run(0, f"kill {pid}")
+
+
+def features():
+    def waiting(code):
+        pid = start(1, f'python3 -c "import ctypes, fcntl, signal, struct; {code}; signal.pause()"')
+        until(1, f'grep -q "^34 " /proc/{pid}/syscall')
+        return pid
+
+    for host in (0, 1):
+        run(host, "modprobe tun")
+    tun = "f = open('/dev/net/tun'); fcntl.ioctl(f, 0x400454CA, struct.pack('16sH22x', b'tun%%d', %d))"
+    error = ctl(1, f"migrate {waiting(tun % 0x1081)} node1")["error"]
+    assert objects(error, "kernel-feature") == "IFF_BACKPRESSURE" and error["phase"] == "admit", error
+    report = ctl(1, f"migrate {waiting(tun % 0x1001)} node1")
+    assert objects(report, "kernel-older") == "SO_RIGHTS_NOTRUNC, fchroot", report
+    # fchroot(FD_FAILFS_ROOT)
+    error = ctl(1, f"migrate {waiting('assert ctypes.CDLL(None).syscall(472, -10004, 0) == 0')} node1")["error"]
+    assert error["code"] == "not-movable" and error["phase"] in ("negotiate", "admit"), error
+
+
+main({"libraries": libraries, "features": features})

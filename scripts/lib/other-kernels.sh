@@ -1,0 +1,77 @@
+# shellcheck shell=bash
+# SPDX-License-Identifier: GPL-2.0
+#
+# Kernels other than the one that scripts/setup has chosen. Source common.sh, chroot.sh, kernel.sh and guest.sh first.
+#
+# A kernel's NAME is its release, or VERSION-FLAVOUR for the newest such: 7.2-cloud, 7.3-plain, 7.3.4-rt.
+#
+#   PMIG_CACHE/kernels/RELEASE/   a cache of its own, with `tools`, `kernel` and `image`, and the files that guests boot
+#   target/pmig/kernels/NAME/     pmig.ko and packages/ for it, and `boot`, a link to that cache
+
+# other_kernel_find NAME prints "RELEASE VERSION SERIES", or says why there can be no module for it.
+other_kernel_find() {
+	local name=$1 series release version flavour
+	[[ $name =~ ^([0-9]+\.[0-9]+)[.+-] ]] || die "$name is no kernel release, and no name such as 7.3-cloud"
+	series=${BASH_REMATCH[1]}
+	grep -qxF "$series" "$PMIG_REPO/kmod/audit/series" ||
+		die "pmig cannot work on Linux $name: it supports the series $(paste -sd ' ' "$PMIG_REPO/kmod/audit/series") (docs/kernels.md)"
+	while read -r release version series; do
+		flavour=${release#*-}
+		flavour=${flavour%amd64}
+		if [[ $release = "$name" || ($release = "${name%-*}"[.+]* && ${flavour:-plain-} = "${name##*-}-") ]]; then
+			printf '%s %s %s\n' "$release" "$version" "$series"
+			return
+		fi
+	done < <(kernel_candidates "$(readlink -f "$PMIG_CACHE/tools")" amd64)
+	die "Debian's archive has no image, headers and source of Linux $name; if it is new, run scripts/setup --update"
+}
+
+# other_kernel_fetch RELEASE VERSION SERIES makes its cache.
+other_kernel_fetch() {
+	local release=$1 tools cache=$PMIG_CACHE/kernels/$1
+	tools=$(readlink -f "$PMIG_CACHE/tools")
+	if [ ! -d "$cache" ]; then
+		step "preparing the kernel $release"
+		rm -rf "$cache.new"
+		mkdir -p "$cache.new"/{image,"kernel-$release"}
+		ln -s ../../tools "$cache.new/tools"
+		ln -s "kernel-$release" "$cache.new/kernel"
+		kernel_tree "$tools" "$@" "$cache.new/kernel-$release"
+		kernel_image "$tools" "$release" "$2" "$cache.new/image"
+		mv "$cache.new" "$cache"
+	fi
+}
+
+# other_kernel_module NAME builds pmig.ko for it.
+other_kernel_module() {
+	local found release version series to=$PMIG_REPO/target/pmig/kernels/$1
+	need_setup
+	found=$(other_kernel_find "$1") || exit
+	read -r release version series <<<"$found"
+	with_lock "kernel-$release" other_kernel_fetch "$release" "$version" "$series"
+	local PMIG_CACHE=$PMIG_CACHE/kernels/$release
+	step "building pmig.ko for $release"
+	with_lock build module_build "kbuild-$release"
+	mkdir -p "$to"
+	module_install "kbuild-$release" "$to"
+	ln -sfnT "$PMIG_CACHE" "$to/boot"
+}
+
+# other_kernel_boot_files makes the initramfs and a disk with the modules of the kernel in PMIG_CACHE.
+other_kernel_boot_files() {
+	[ ! -f "$PMIG_CACHE/modules.ext4" ] || return 0
+	ln -sfnT image "$PMIG_CACHE/root"
+	install -D -t "$PMIG_CACHE/root/bin" "$PMIG_CACHE/tools/bin/busybox"
+	guest_initramfs "$PMIG_CACHE"
+	tools_run --bind "$PMIG_CACHE:/mnt" -- mke2fs -qF -t ext4 -d "/pmig/image/usr/lib/modules/$(cache_release)" /mnt/modules.new 512M >&2
+	mv "$PMIG_CACHE/modules.new" "$PMIG_CACHE/modules.ext4"
+}
+
+# other_kernel_build NAME makes all that a guest needs to run it.
+other_kernel_build() {
+	local to=$PMIG_REPO/target/pmig/kernels/$1
+	other_kernel_module "$1"
+	PMIG_CACHE=$(readlink "$to/boot") with_lock boot other_kernel_boot_files
+	ln -sf ../../{pmigctl,pmig-relay} "$to/"
+	PMIG_PRODUCTS=$to "$PMIG_REPO/scripts/package" --no-build
+}
