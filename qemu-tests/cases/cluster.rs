@@ -54,7 +54,9 @@ fn reach(cluster: &Cluster) -> Result<()> {
         node1.run_ok(inode)? == node2.run_ok(inode)?,
         "the same file has two inode numbers"
     );
-    ensure!(node1.run_ok("uname -rv")? == node2.run_ok("uname -rv")?);
+    let kernels = &cluster.shape().kernels;
+    let is_same = kernels.get(1).is_none_or(|second| *second == kernels[0]);
+    ensure!((node1.run_ok("uname -rv")? == node2.run_ok("uname -rv")?) == is_same);
     Ok(())
 }
 

@@ -2,6 +2,7 @@
 
 //! Pre-copy into the address spaces and shmem files that the processes will have, and the wait that post-copy adds.
 
+use crate::cases::strategies::has_thp;
 use anyhow::ensure;
 use anyhow::Context;
 use anyhow::Result;
@@ -130,7 +131,10 @@ fn taken_late(cluster: &Cluster) -> Result<()> {
         "the first attempt has not met the TID: {log}"
     );
     let huge = node2.run_ok(huge)?;
-    ensure!(huge.parse::<u32>()? >= 8 << 10, "{huge} KiB of huge pages");
+    ensure!(
+        huge.parse::<u32>()? >= 8 << 10 || !(has_thp(node1)? && has_thp(node2)?),
+        "{huge} KiB of huge pages"
+    );
     workload.finish(node2).map(drop)
 }
 

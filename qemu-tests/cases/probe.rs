@@ -27,12 +27,12 @@ pub(crate) fn cases() -> Vec<Case> {
             "t17_probe: what a program learns about itself differs in what is listed, after one move",
             |cluster| probe(cluster, &[1]),
         )
-        .timeout(120).shares_agents(),
+        .timeout(120).one_kernel().shares_agents(),
         Case::new(
             "t17_probe_there_and_back: the same when it is back where it came from",
             |cluster| probe(cluster, &[1, 0]),
         )
-        .timeout(120).thorough(),
+        .timeout(120).one_kernel().thorough(),
     ]
 }
 

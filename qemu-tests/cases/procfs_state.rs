@@ -53,7 +53,7 @@ pub(crate) fn cases() -> Vec<Case> {
         Case::new(
             "t17_procfs_walk: all below /proc/PID is as it was, with login UIDs and a named cgroup hierarchy",
             |cluster| with_hierarchy(cluster, everything),
-        ).shares_agents(),
+        ).one_kernel().shares_agents(),
         Case::new(
             "t17_procfs_notes: a user gets no other's login UID or cgroup, and what stays behind is named",
             |cluster| with_hierarchy(cluster, notes),
@@ -151,11 +151,18 @@ fn everything(cluster: &Cluster) -> Result<()> {
     let pid = workload.pid;
     let before = walk(source, pid)?;
     let own = before.get(&format!("/proc/{pid}")).context("no process")?;
+    // The rt flavour has none.
+    let autogroup = source
+        .run("test -e /proc/self/autogroup")?
+        .success()
+        .then_some(("nice of autogroup", "7"));
     for (key, value) in [
         ("loginuid", "1000"),
         ("cgroup of name=pmigtest", "/job/main"),
-        ("nice of autogroup", "7"),
-    ] {
+    ]
+    .into_iter()
+    .chain(autogroup)
+    {
         ensure!(
             own.get(key).is_some_and(|own| own == value),
             "{key} is not set: {own:?}"

@@ -9,6 +9,7 @@ use anyhow::ensure;
 use anyhow::Result;
 use qemu_tests::agents::TOOL;
 use qemu_tests::boot::Boot;
+use qemu_tests::boot::DEFAULT_KERNEL;
 use qemu_tests::case::skip;
 use qemu_tests::extent::some_of;
 use qemu_tests::Case;
@@ -26,16 +27,19 @@ pub(crate) fn cases() -> Vec<Case> {
             "o16_previous: processes go to a host with the previous release, and come back",
             previous,
         )
+        .kernels(&[DEFAULT_KERNEL])
         .timeout(300),
         Case::new(
             "o19_dkms: the module that DKMS has built loads, and moves processes",
             dkms,
         )
+        .kernels(&[DEFAULT_KERNEL])
         .thorough(),
         Case::new(
             "o19_dkms_secure_boot: doctor names a rejected key, and after its enrolment processes move",
             secure_boot,
         )
+        .kernels(&[DEFAULT_KERNEL])
         .thorough()
         .spoils()
         .timeout(900),

@@ -261,8 +261,18 @@ while not os.path.exists('/shared/finish'):
 print('same' if memory == block * 48 else 'other', flush=True)
 ";
 
+/// The rt flavour has no transparent huge pages.
+pub(crate) fn has_thp(guest: &Guest) -> Result<bool> {
+    Ok(guest
+        .run("test -d /sys/kernel/mm/transparent_hugepage")?
+        .success())
+}
+
 /// How many pages khugepaged has collapsed since the boot. It wakes every ten seconds, and a pre-copy sends those pages again.
 pub(crate) fn collapsed_pages(guest: &Guest) -> Result<u64> {
+    if !has_thp(guest)? {
+        return Ok(0);
+    }
     let huge = guest.get_text("/sys/kernel/mm/transparent_hugepage/khugepaged/pages_collapsed")?;
     Ok(huge.trim().parse::<u64>()? * 512)
 }

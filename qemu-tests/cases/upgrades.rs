@@ -42,15 +42,8 @@ pub(crate) fn cases() -> Vec<Case> {
     );
     all.push(
         Case::new(
-            "m1_vdso_calls: threads that call the vDSO without pause are frozen outside it",
-            |cluster| {
-                travel_with(
-                    cluster,
-                    &agents(cluster)?,
-                    "o21_vdso frames=0",
-                    &[1, 0, 1, 0],
-                )
-            },
+            "m1_vdso_calls: the clock is right for a thread that runs or is stopped in the vDSO",
+            calls,
         )
         .shares_agents(),
     );
@@ -157,4 +150,25 @@ fn rolling(cluster: &Cluster) -> Result<()> {
             == "1"
     );
     Ok(())
+}
+
+fn calls(cluster: &Cluster) -> Result<()> {
+    let agents = agents(cluster)?;
+    let (node1, node2) = (cluster.guest(0), cluster.guest(1));
+    let workload = Workload::start(node1, "o21_vdso frames=0")?;
+    let pid = workload.pid;
+    migrate(cluster, &agents, &workload, 0, 1)?;
+    workload.wait_for_beat(node2)?;
+    let page = format!("$(sed -n 's/000-.*\\[vdso]//p' /proc/{pid}/maps)");
+    let stop = format!("kill -CONT {pid}; sleep 0.05; kill -STOP {pid}; while grep -q ^State:.[^T] /proc/{pid}/task/*/status; do :; done");
+    node2.wait_until(
+        60,
+        &format!("{stop}; grep -q \"^-1 .* 0x{page}...$\" /proc/{pid}/task/*/syscall"),
+    )?;
+    migrate(cluster, &agents, &workload, 1, 0)?;
+    node1.run_ok(&format!(
+        "grep -q pmig-vdso /proc/{pid}/maps && kill -CONT {pid}"
+    ))?;
+    workload.wait_for_beat(node1)?;
+    workload.finish(node1).map(drop)
 }

@@ -94,6 +94,12 @@ impl Case {
         self
     }
 
+    /// Needs one kernel in all guests: the last of those that the run has chosen.
+    pub fn one_kernel(mut self) -> Self {
+        self.shape.kernels = Vec::from_iter(self.shape.kernels.pop());
+        self
+    }
+
     /// Needs that much memory in each guest.
     pub fn memory_mib(mut self, memory: u32) -> Self {
         self.shape.memory_mib = memory;

@@ -2,7 +2,6 @@
 # SPDX-License-Identifier: GPL-2.0
 """An administrator who names no hosts."""
 
-import os
 import re
 import socket
 from urllib.request import urlopen
@@ -26,7 +25,7 @@ def gossip():
     wait_for_cluster()
     poll(lambda: offers(2)["node2"]["labels"] == ["gpu", "rack=2"], "the labels")
     own = offers(2)["node2"]
-    assert (own["kernel"], own["cpus"]) == (os.uname().release, 2) and "sse4_2" in own["cpu_features"], own
+    assert (own["kernel"], own["cpus"]) == (run(1, "uname -r"), 2) and "sse4_2" in own["cpu_features"], own
     assert own["memory_bytes"] > own["available_bytes"] > 100 << 20, own
     assert re.search(r"^node2 +ready .* gpu,rack=2 ", run(0, f"{' '.join(NOBODY)} {TOOL} nodes"), re.MULTILINE)
     assert "ready" in run(0, f"{TOOL} nodes ::1")

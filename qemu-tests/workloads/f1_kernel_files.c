@@ -31,7 +31,7 @@ static struct {
 	{ "/proc/stat", "cpu ", 0 },
 	{ "/proc/meminfo", "MemTotal:", 0 },
 	{ "/proc/sys/kernel/ostype", "Linux\n", 0 },
-	{ "/sys/kernel/mm/transparent_hugepage/enabled", "", 0 },
+	{ "/sys/kernel/mm/ksm/run", "", 0 },
 	{ "/sys/fs/cgroup/cgroup.controllers", "", 0 },
 };
 /* Some tasks wait for memory for so many microseconds within so many. */

@@ -5,7 +5,6 @@
 #include <link.h>
 #include <sys/auxv.h>
 #include <sys/syscall.h>
-#include <sys/utsname.h>
 
 extern char **environ;
 
@@ -41,6 +40,19 @@ static unsigned long place_of(const char *name)
 	return start;
 }
 
+/* The mapping may change between two calls. */
+static bool is_mapped(const char *name, unsigned long start)
+{
+	char line[512];
+	bool found = false;
+	FILE *maps = fopen("/proc/self/maps", "re");
+
+	while (fgets(line, sizeof(line), maps))
+		found |= strstr(line, name) && strtoul(line, NULL, 16) == start;
+	fclose(maps);
+	return found;
+}
+
 int main(int argc, char **argv)
 {
 	static const int types[] = { AT_SYSINFO_EHDR, AT_PHDR, AT_ENTRY, AT_RANDOM, AT_EXECFN, AT_HWCAP, AT_PLATFORM,
@@ -49,8 +61,6 @@ int main(int argc, char **argv)
 	unsigned long values[TYPES], vdso, vvar, stack, heap, turns = 0;
 	uint64_t auxv, cmdline, environment, random[2];
 	int64_t last = 0;
-	struct utsname first, before, after;
-	unsigned long places[2];
 
 	setenv("PMIG_WORKLOAD", "environment of the workload", 1);
 	check_begin(argc, argv, "m1_vdso_and_auxv");
@@ -66,7 +76,6 @@ int main(int argc, char **argv)
 	auxv = hash_of("/proc/self/auxv");
 	cmdline = hash_of("/proc/self/cmdline");
 	environment = hash_of("/proc/self/environ");
-	uname(&first);
 	check_ready();
 
 	do {
@@ -91,15 +100,9 @@ int main(int argc, char **argv)
 		for (int i = 0; i < TYPES; i++)
 			CHECK_EQUAL("getauxval", getauxval(types[i]), values[i]);
 		CHECK(!memcmp(random, (void *)getauxval(AT_RANDOM), 16), "AT_RANDOM differs");
-		/* Between different kernels it is redirected (o21_vdso). */
-		uname(&before);
-		places[0] = place_of("[vdso]");
-		places[1] = place_of("[vvar]");
-		uname(&after);
-		if (!strcmp(first.release, before.release) && !strcmp(first.release, after.release)) {
-			CHECK_EQUAL("vdso in maps", places[0], vdso);
-			CHECK_EQUAL("vvar in maps", places[1], vvar);
-		}
+		/* Another kernel, or a move in the middle of a call, leaves a retired copy in their place (o21_vdso). */
+		CHECK(is_mapped("[vdso]", vdso) || is_mapped("pmig-vdso", vvar) || is_mapped("[vdso]", vdso), "vdso in maps");
+		CHECK(is_mapped("[vvar]", vvar) || is_mapped("pmig-vdso", vvar) || is_mapped("[vvar]", vvar), "vvar in maps");
 		CHECK_EQUAL("heap in maps", place_of("[heap]"), heap);
 		CHECK(place_of("[stack]") <= stack, "stack in maps: expected %#lx, got %#lx", stack, place_of("[stack]"));
 		CHECK_EQUAL("auxv", hash_of("/proc/self/auxv"), auxv);

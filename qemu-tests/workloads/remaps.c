@@ -106,7 +106,7 @@ int main(int argc, char **argv)
 	map(large, LARGE);
 	check_fill(large, LARGE, large_seed);
 	map(tables, TABLES * TABLE);
-	CHECK_CALL("madvise", madvise(tables, TABLES * TABLE, MADV_NOHUGEPAGE));
+	CHECK(!madvise(tables, TABLES * TABLE, MADV_NOHUGEPAGE) || access("/sys/kernel/mm/transparent_hugepage", F_OK), "madvise");
 	for (int i = 0; i < TABLES; i++) {
 		CHECK_CALL("madvise", madvise(tables + i * TABLE, TABLE, advice[i]));
 		check_fill(tables + i * TABLE, TABLE_PAGES * PAGE, i);

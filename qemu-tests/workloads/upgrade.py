@@ -62,6 +62,16 @@ def libraries():
     until(0, "test -s /shared/job/time")
     assert abs(int(Path("/shared/job/time").read_text()) - int(run(0, "date +%s"))) < 90
 
+    # As under ProtectSystem=, and through a checkpoint.
+    pid = start(0, "unshare --mount sh -c 'mount --bind -o ro /usr /usr && exec sleep 600'")
+    until(0, f"grep -q nanosleep /proc/{pid}/wchan")
+    run(0, f"{TOOL} migrate {pid} node2")
+    run(1, f"{TOOL} checkpoint --stop {pid} /tmp/job.pmig")
+    until(1, f"test ! -e /proc/{pid}")
+    run(1, f"rm /var/lib/pmig/private-copies/* && {TOOL} restore --detach /tmp/job.pmig")
+    copy = run(1, f"sha1sum <$(find /proc/{pid}/map_files -lname '{libc} (deleted)' -print -quit) && kill {pid}")
+    assert copy == run(0, f"sha1sum <{libc}")
+
     # A full disk ends the migration before the freeze.
     pid = start(0, "sleep 600")
     run(1, "mount -t tmpfs -o size=64k none /var/lib/pmig/private-copies")

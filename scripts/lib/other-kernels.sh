@@ -75,3 +75,18 @@ other_kernel_build() {
 	ln -sf ../../{pmigctl,pmig-relay} "$to/"
 	PMIG_PRODUCTS=$to "$PMIG_REPO/scripts/package" --no-build
 }
+
+# without_options_build compiles the module with the optional parts of the kernel switched off. The kernel's own crates keep them, so
+# the result must not be loaded.
+without_options_build() {
+	local own=$PMIG_CACHE
+	local PMIG_CACHE=$own/without-options
+	rm -rf "$PMIG_CACHE"
+	mkdir "$PMIG_CACHE"
+	ln -s ../tools ../image "$PMIG_CACHE"
+	cp -al "$own/kernel/" "$PMIG_CACHE/kernel"
+	sed -i -E '/CONFIG_(AIO|IO_URING|SCHED_CACHE|SECURITY_APPARMOR|SECURITY_LANDLOCK)\b/d' \
+		"$PMIG_CACHE"/kernel/include/generated/{rustc_cfg,autoconf.h}
+	module_build kbuild-without KRUSTFLAGS=-Dwarnings
+	rm -rf "$PMIG_CACHE"
+}

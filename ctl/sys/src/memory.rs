@@ -185,14 +185,12 @@ impl ReclaimableMemory {
         // SAFETY: without `MAP_FIXED`, no existing mapping is replaced.
         let address = unsafe { libc::mmap(ptr::null_mut(), size, prot, how, -1, 0) };
         let spare = Self(Mapping::new(address, size)?);
-        // Keep it out of forked vessels and core dumps, and let it be reclaimed in small pages.
-        for advice in [
-            libc::MADV_DONTFORK,
-            libc::MADV_DONTDUMP,
-            libc::MADV_NOHUGEPAGE,
-        ] {
+        // Keep it out of forked vessels and core dumps.
+        for advice in [libc::MADV_DONTFORK, libc::MADV_DONTDUMP] {
             spare.advise(0, size, advice)?;
         }
+        // Let it be reclaimed in small pages. This fails on a kernel that has no others.
+        let _ = spare.advise(0, size, libc::MADV_NOHUGEPAGE);
         Ok(spare)
     }
 

@@ -35,6 +35,7 @@ use pmig_state::host::process_tree;
 use pmig_state::image::ranges;
 use pmig_state::image::tree::Tree;
 use pmig_state::resources::inet::image::address_of;
+use pmig_state::resources::private_copies::checkpoint::SavedFiles;
 use pmig_state::resources::ties;
 use pmig_state::resources::ties::checkpoint::CallerSetup;
 use pmig_state::runtime::systemd::manager;
@@ -56,6 +57,7 @@ pub(super) struct Prepared {
     pub(super) caller: Option<CallerSetup>,
     pub(super) notes: Vec<ObstacleReport>,
     pub(super) hostname: String,
+    pub(super) private_copies: Option<SavedFiles>,
 }
 
 /// Changes the tree of `saved`, but nothing on this host. `caller` is the PID of `pmigctl`.
@@ -84,6 +86,7 @@ pub(super) fn prepare(
     }
     found.extend(ties::checkpoint::unsaved(tree, &source::TIE_SEVERED));
     keep_own_addresses(tree)?;
+    let private_copies = SavedFiles::take(tree);
     let setup = ties::checkpoint::reconnect(tree, request.caller.as_ref());
     if setup.is_some() {
         take_affinity(tree, caller);
@@ -122,6 +125,7 @@ pub(super) fn prepare(
         caller: setup,
         notes: listed(all),
         hostname: here.hostname,
+        private_copies,
     })
 }
 

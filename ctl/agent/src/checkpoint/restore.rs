@@ -37,6 +37,7 @@ use pmig_proto::MigrationId;
 use pmig_proto::Role;
 use pmig_state::authz::user::User;
 use pmig_state::checkpoint::feed::feed;
+use pmig_state::resources::private_copies::transfer::Server;
 use pmig_state::resources::ties::checkpoint::CallerSetup;
 use std::fs::File;
 use std::io;
@@ -169,7 +170,14 @@ impl Restore<'_> {
             port: agent.port(),
         });
         vessel.use_checkpoint(saved.checkpoint.clone());
-        phases.run(Phase::Capture, |_| vessel.build(captured))?;
+        phases.run(Phase::Capture, |_| {
+            if let Some(files) = &prepared.private_copies {
+                let open = |id| files.open(&saved.checkpoint, &saved.tree, id).map(Some);
+                let mut server = Server::default();
+                vessel.fetch_private_copies(&mut |request| server.reply(request, open))?;
+            }
+            vessel.build(captured)
+        })?;
         agent.registry.set_pid(id, Role::Destination, vessel.pid());
         phases.run(Phase::Transfer, |_| self.load(vessel.as_mut(), saved))?;
         phases.run(Phase::Rebuild, |_| vessel.finish())?;

@@ -10,6 +10,7 @@ use pmig_net::link::Link;
 use pmig_proto::system_error;
 use pmig_proto::Failure;
 use pmig_proto::ObstacleReport;
+use pmig_state::resources::private_copies::transfer::open_marked;
 use pmig_state::resources::private_copies::transfer::Ask;
 use pmig_state::resources::private_copies::transfer::Server;
 use std::io;
@@ -22,14 +23,14 @@ pub(super) fn are_needed(obstacles: &[ObstacleReport]) -> bool {
 /// Serves the files of the processes in `records`. Returns the bytes sent.
 pub(super) fn serve(agent: &Agent, link: &Link, records: &[u8]) -> Result<u64, Failure> {
     let tree = own_tree(records)?;
-    let (mut server, mut sent) = (Server::new(&tree), 0);
+    let (uses, mut server, mut sent) = (tree.uses(), Server::default(), 0);
     loop {
         let request = peer::receive_wanted(agent, link)?;
         if request.is_empty() {
             return Ok(sent);
         }
         let reply = server
-            .reply(&request)
+            .reply(&request, |id| Ok(open_marked(&tree, &uses, id)))
             .map_err(system_error("a private copy"))?;
         peer::send_wanted(link, &reply)?;
         sent += reply.len() as u64;

@@ -23,17 +23,27 @@ fn word(bytes: &[u8], offset: usize) -> Option<u64> {
     Some(u64::from_le_bytes(*bytes.get(offset..)?.first_chunk()?))
 }
 
+fn register(thread: &ThreadImage, offset: usize) -> Option<u64> {
+    let general = thread
+        .registers
+        .iter()
+        .find(|set| set.registers.note == NOTE_PRSTATUS)?;
+    word(&general.bytes, offset)
+}
+
 impl Context {
     /// Returns `None` for a thread that is not frozen.
     pub(crate) fn of(thread: &ThreadImage) -> Option<Self> {
-        let general = thread
-            .registers
-            .iter()
-            .find(|set| set.registers.note == NOTE_PRSTATUS)?;
         Some(Self {
-            instruction: word(&general.bytes, offset_of!(libc::user_regs_struct, rip))?,
-            stack: word(&general.bytes, offset_of!(libc::user_regs_struct, rsp))?,
+            instruction: register(thread, offset_of!(libc::user_regs_struct, rip))?,
+            stack: register(thread, offset_of!(libc::user_regs_struct, rsp))?,
         })
+    }
+
+    /// Like [`Self::of`], but `None` for a thread in a system call.
+    pub(crate) fn of_interrupted(thread: &ThreadImage) -> Option<Self> {
+        let number = register(thread, offset_of!(libc::user_regs_struct, orig_rax))?;
+        Self::of(thread).filter(|_| (number as i64) < 0)
     }
 
     /// Finds each `struct sigcontext`, live or stale, in an aligned part of a stack.

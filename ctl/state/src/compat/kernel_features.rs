@@ -33,6 +33,10 @@ pub(crate) fn probe() -> BTreeSet<String> {
         ("AIO", has_aio()),
         ("AppArmor", Path::new("/sys/module/apparmor").exists()),
         ("io_uring", has_sysctl("kernel/io_uring_disabled")),
+        (
+            "transparent huge pages",
+            Path::new("/sys/kernel/mm/transparent_hugepage").exists(),
+        ),
         ("fchroot", process::has_fchroot()),
         ("SO_RIGHTS_NOTRUNC", option(SO_RIGHTS_NOTRUNC).is_ok()),
     ];

@@ -7,6 +7,7 @@ pub(crate) mod errno;
 #[cfg(CONFIG_SECURITY_LANDLOCK)]
 pub(super) mod landlock;
 
+use crate::kx::live::read_once;
 use crate::kx::live::Live;
 use crate::sys;
 use kernel::bindings;
@@ -56,7 +57,7 @@ pub(super) unsafe fn swap_sched_cache(_one: *mut task_struct, _other: *mut task_
 /// Returns whether `SO_RIGHTS_NOTRUNC` is set.
 pub(super) fn has_rights_notrunc(_socket: Live<'_, sys::net::unix_sock>) -> bool {
     #[cfg(HAS_RIGHTS_NOTRUNC)]
-    return crate::kx::live::read_once!(_socket, scm_rights_notrunc);
+    return read_once!(_socket, scm_rights_notrunc);
     #[cfg(not(HAS_RIGHTS_NOTRUNC))]
     false
 }
@@ -65,7 +66,7 @@ pub(super) fn has_rights_notrunc(_socket: Live<'_, sys::net::unix_sock>) -> bool
 #[cfg(CONFIG_IO_URING)]
 pub(super) fn has_drain_request(_ring: Live<'_, sys::btf::io_ring_ctx>) -> bool {
     #[cfg(HAS_DRAIN_REQ)]
-    return !crate::kx::live::read_once!(_ring, drain_req).is_null();
+    return !read_once!(_ring, drain_req).is_null();
     #[cfg(not(HAS_DRAIN_REQ))]
     false
 }
@@ -86,5 +87,13 @@ pub(super) fn is_child_subreaper(signal: Live<'_, bindings::signal_struct>) -> b
     // SAFETY: The structure is valid by the invariant of `Live`, and the accessor makes no reference to it.
     return unsafe { bindings::signal_struct::is_child_subreaper_raw(signal.as_ptr()) } != 0;
     #[cfg(not(HAS_SUBREAPER_BIT))]
-    crate::kx::live::read_once!(signal, is_child_subreaper)
+    read_once!(signal, is_child_subreaper)
+}
+
+/// Returns whether an hrtimer-based POSIX timer runs although its status is `POSIX_TIMER_DISARMED`. Older kernels never mark one with
+/// `SIGEV_NONE` as armed (`common_timer_set()`, `common_timer_get()`).
+pub(super) fn is_armed_silently(timer: Live<'_, bindings::k_itimer>) -> bool {
+    cfg!(not(HAS_ARMED_SIGEV_NONE))
+        && read_once!(timer, it_sigev_notify) as u32 == bindings::SIGEV_NONE
+        && read_once!(timer, it.real.timer.node.expires) != 0
 }

@@ -20,6 +20,7 @@ pmig_compat := \
 	$(call pmig_probe,REAL_FS,real_fs,include/linux/sched.h) \
 	$(call pmig_probe,SCHED_CACHE_GRP,sched_cache_grp,include/linux/sched.h) \
 	$(call pmig_probe,SUBREAPER_BIT,is_child_subreaper:1,include/linux/sched/signal.h) \
+	$(call pmig_probe,ARMED_SIGEV_NONE,sig_none || timr->it_status,kernel/time/posix-timers.c) \
 	$(call pmig_probe,DRAIN_REQ,drain_req,include/linux/io_uring_types.h) \
 	$(call pmig_probe,RIGHTS_NOTRUNC,scm_rights_notrunc,include/net/af_unix.h) \
 	$(call pmig_probe,LANDLOCK_DOMAIN,struct landlock_domain,security/landlock/cred.h)

@@ -2,6 +2,7 @@
 
 //! The POSIX timers of `timer_create`.
 
+use crate::kx::compat;
 use crate::kx::list;
 use crate::kx::live::read_once;
 use crate::kx::live::Live;
@@ -177,7 +178,10 @@ impl<'a> TimerGuard<'a> {
             return (record, false);
         }
         // If it has expired and its signal is pending, the time of that expiry counts.
-        if self.status() != btf::POSIX_TIMER_DISARMED || self.is_signal_pending() {
+        if self.status() != btf::POSIX_TIMER_DISARMED
+            || compat::is_armed_silently(timer)
+            || self.is_signal_pending()
+        {
             let base = read_once!(timer, it.real.timer.base).cast::<btf::hrtimer_clock_base>();
             // SAFETY: An initialized hrtimer always points to a clock base, and those are static (kernel/time/hrtimer.c).
             record.base.set(unsafe { (*base).clockid } as u32);

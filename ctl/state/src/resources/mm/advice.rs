@@ -20,10 +20,13 @@ pub(crate) fn name(one: &Vma) -> String {
 pub(crate) fn advise(list: &mut List, one: &Vma) {
     for advice in advice(one.flags.get()).filter(|advice| *advice != MADV_MERGEABLE) {
         let what = What::Mapping("madvise");
-        list.call(
-            what,
-            libc::SYS_madvise,
-            args![one.start.get(), length(one), advice],
-        );
+        let arguments = args![one.start.get(), length(one), advice];
+        match advice {
+            // Hints, which a kernel without transparent huge pages rejects, such as one with `PREEMPT_RT`.
+            libc::MADV_HUGEPAGE | libc::MADV_NOHUGEPAGE => {
+                list.attempt(what, libc::SYS_madvise, arguments)
+            }
+            _ => list.call(what, libc::SYS_madvise, arguments),
+        };
     }
 }

@@ -4,6 +4,7 @@
 use crate::image::file::OpenFile;
 use crate::image::paths::is_plain;
 use crate::image::tree::Tree;
+use crate::resources::private_copies::cache;
 use pmig_wire::copy::Installed;
 use pmig_wire::copy::INSTALLED_DELETED;
 use pmig_wire::file::open;
@@ -46,6 +47,7 @@ fn candidates(tree: &Tree, is_wanted: impl Fn(&OpenFile) -> bool) -> Vec<u32> {
         .collect();
     let fits = |of: &&OpenFile| {
         is_wanted(of)
+            && of.file.size.get() <= cache::CAPACITY
             && is_plain(&of.path)
             && !unfit.contains(&of.object())
             && !tree.former_names.contains_key(&of.id())

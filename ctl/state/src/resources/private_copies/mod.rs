@@ -10,6 +10,7 @@
 
 mod cache;
 pub mod capture;
+pub mod checkpoint;
 pub mod image;
 pub(crate) mod resource;
 pub mod restore;

@@ -57,28 +57,21 @@ fn encode(value: &impl Serialize) -> io::Result<Vec<u8>> {
 }
 
 /// The source's side.
-#[derive(Debug)]
-pub struct Server<'a> {
-    tree: &'a Tree,
-    uses: Uses<'a>,
+#[derive(Debug, Default)]
+pub struct Server {
     file: Option<File>,
 }
 
-impl<'a> Server<'a> {
-    /// Serves the marked files of local processes.
-    pub fn new(tree: &'a Tree) -> Self {
-        Self {
-            tree,
-            uses: tree.uses(),
-            file: None,
-        }
-    }
-
-    /// Answers one request.
-    pub fn reply(&mut self, request: &[u8]) -> io::Result<Vec<u8>> {
+impl Server {
+    /// Answers one request. `open` takes a file ID.
+    pub fn reply(
+        &mut self,
+        request: &[u8],
+        open: impl FnOnce(u32) -> io::Result<Option<File>>,
+    ) -> io::Result<Vec<u8>> {
         match postcard::from_bytes(request).map_err(io::Error::other)? {
             Request::Open(id) => {
-                self.file = self.open(id);
+                self.file = open(id)?;
                 let describe = |file: &File| {
                     let (own, digest) = (file.metadata()?, cache::digest(file)?.into());
                     io::Result::Ok(Description {
@@ -99,23 +92,19 @@ impl<'a> Server<'a> {
             }
         }
     }
+}
 
-    fn open(&self, id: u32) -> Option<File> {
-        let of = self.tree.installed.mark(id).and(self.tree.file(id))?;
-        let link = files::capture::link(
-            self.tree,
-            &self.uses,
-            &files::capture::places(self.tree),
-            of,
-        )?;
-        let file = open_again(of, &link).ok()?;
-        // A running process may have reused the file descriptor or the address.
-        let now = file.metadata().ok()?;
-        (of.file.inode == now.ino()
-            && of.file.size == now.len()
-            && of.file.mtime_seconds == now.mtime())
-        .then_some(file)
-    }
+/// Opens a marked file of local processes, unless they have closed it.
+pub fn open_marked(tree: &Tree, uses: &Uses<'_>, id: u32) -> Option<File> {
+    let of = tree.installed.mark(id).and(tree.file(id))?;
+    let link = files::capture::link(tree, uses, &files::capture::places(tree), of)?;
+    let file = open_again(of, &link).ok()?;
+    // A running process may have reused the file descriptor or the address.
+    let now = file.metadata().ok()?;
+    (of.file.inode == now.ino()
+        && of.file.size == now.len()
+        && of.file.mtime_seconds == now.mtime())
+    .then_some(file)
 }
 
 /// A file of the source, in the survey and in the capture: path, inode number, size and mtime.
@@ -179,6 +168,10 @@ impl Fetcher {
         of: &OpenFile,
         ask: Ask<'_>,
     ) -> io::Result<Option<PrivateCopy>> {
+        self.room = self
+            .room
+            .checked_sub(of.file.size.get())
+            .ok_or(io::ErrorKind::QuotaExceeded)?;
         let reply = ask(&encode(&Request::Open(of.id()))?)?;
         let Some(Description { digest, uid, gid }) =
             postcard::from_bytes(&reply).map_err(io::Error::other)?
@@ -187,10 +180,7 @@ impl Fetcher {
         };
         let ((.., size, mtime), digest) = (version(of), Hash::from(digest));
         let mode = of.file.mode.get() & 0o777;
-        self.room = self
-            .room
-            .checked_sub(size)
-            .ok_or(io::ErrorKind::QuotaExceeded)?;
+
         let (writer, reader) = self.cache.create_private(path_of(&of.path))?;
         if let Some(user) = &tree.guest {
             fchown(&writer, Some(user.uid), user.groups.first().copied())?;

@@ -20,9 +20,19 @@ use std::os::unix::fs::FileExt;
 /// How far above the stack pointer signal frames are looked for, in bytes.
 const STACK_DEPTH: u64 = 1 << 20;
 
-/// Completes the image of frozen processes if the destination's vDSO `may_differ`, and empties it otherwise.
+/// Completes the image of frozen processes if the destination's vDSO `may_differ` or a thread is inside this one, and
+/// empties it otherwise.
 pub fn describe(tree: &mut Tree, may_differ: bool) -> Result<(), CaptureError> {
-    let Some(code) = Code::own().filter(|_| may_differ) else {
+    let is_inside = |image: &Image| {
+        let code = image.memory.vdso_start.get()..image.memory.vdso_end.get();
+        image
+            .threads
+            .iter()
+            .filter_map(Context::of_interrupted)
+            .any(|one| code.contains(&one.instruction))
+    };
+    let Some(code) = Code::own().filter(|_| may_differ || tree.processes.iter().any(is_inside))
+    else {
         tree.vdso = VdsoImage::default();
         return Ok(());
     };

@@ -8,7 +8,7 @@ use pmig_wire::vdso::VvarWord;
 use pmig_wire::vdso::RETIRED;
 use std::collections::BTreeMap;
 
-/// Empty, unless the destination may have another vDSO.
+/// Empty, unless the destination may have to retire it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct VdsoImage {
     /// The length of the vvar pages, and the ELF image.

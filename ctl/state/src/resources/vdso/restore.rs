@@ -40,15 +40,13 @@ fn calls(tree: &Tree, pid: u32, range: Range<u64>) -> impl Iterator<Item = u64> 
         .map(move |address| address - start)
 }
 
-/// If this host has another vDSO, turns the mappings of the old one into placeholders, which the restore replaces.
+/// Turns the mappings of each vDSO that has to be retired into placeholders, which the restore replaces.
 pub fn plan(tree: &mut Tree) -> Result<(), Found> {
     if tree.vdso.code.is_none() {
         return Ok(());
     }
     let (old, new) = both(tree).ok_or_else(|| Found::new(&VDSO, "it cannot be redirected"))?;
-    if old.digest == new.digest {
-        return Ok(());
-    }
+
     if let Some(name) = old.missing_in(new) {
         return Err(Found::new(&VDSO, format!("the destination's lacks {name}")));
     }
@@ -58,16 +56,18 @@ pub fn plan(tree: &mut Tree) -> Result<(), Found> {
             image.pid(),
             image.memory.vvar_start.get()..image.memory.vdso_end.get(),
         );
-        if range.is_empty() {
+        // An older module captures no vvar pages.
+        let is_lost = calls(tree, pid, range.clone())
+            .any(|offset| old.is_overwritten(offset) || tree.vdso.vvar.is_empty());
+        // Even in the same code, a pending call could add this host's clock offset to the source's time.
+        let is_idle = calls(tree, pid, range.clone()).next().is_none();
+        if range.is_empty() || (old.digest == new.digest && (is_idle || is_lost)) {
             continue;
         }
         if range.end - range.start != old.length() {
             return Err(Found::new(&VDSO, format!("process {pid} has a third one")));
         }
-        // An older module captures no vvar pages.
-        if calls(tree, pid, range.clone())
-            .any(|offset| old.is_overwritten(offset) || tree.vdso.vvar.is_empty())
-        {
+        if is_lost {
             return Err(Found::new(&VDSO_BUSY, format!("process {pid}")));
         }
         tree.vdso.retiring.insert(pid, range.start);
