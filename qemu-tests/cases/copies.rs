@@ -367,6 +367,16 @@ fn build(cluster: &Cluster) -> Result<()> {
         another.finish(node2)?;
     }
     workload.wait_for_beat(node2)?;
+    // A checkpoint does not contain the program.
+    let saved = agents.pmigctl(1, &format!("checkpoint {} /shared/job.pmig", workload.pid))?;
+    ensure!(saved.success(), "{saved}");
+    let (code, text) = json(
+        node1,
+        &agents,
+        "restore --json --detach --clone /shared/job.pmig",
+    )?;
+    ensure!(code == Some(exit::NOT_MOVABLE), "{text}");
+    is_named(&text, "build-id-differs")?;
     // A program that the host lacks comes along like any file.
     node1.run_ok("rm -rf /root/bin")?;
     copy(cluster, &agents, &workload, (1, 0), "--copy-files")?;

@@ -61,8 +61,8 @@ fn state(cluster: &Cluster) -> Result<()> {
     for program in [
         "t2_tree",
         "t5_blocked_call call=nanosleep wait=8000 slack=30000 skew=3000",
-        "t18_seccomp",
-        "f6_unix",
+        "t6_timers",
+        "t19_namespaces",
     ] {
         travel_with(cluster, &agents, program, &[1, 0])?;
     }

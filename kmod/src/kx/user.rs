@@ -7,6 +7,7 @@ use super::live::read_once;
 use super::park::FrozenTask;
 use super::subject::QuiescentTask;
 use super::task::Task;
+use crate::kx::compat;
 use crate::sys;
 use crate::sys::btf;
 use core::ptr;
@@ -26,7 +27,7 @@ unsafe fn count_tasks(mut ucounts: *mut bindings::ucounts, count: i64) {
         // SAFETY: A `ucounts` keeps its namespace, and that keeps the `ucounts` of its creator.
         unsafe {
             bindings::atomic64_add(count, &raw mut (*ucounts).rlimit[NPROC]);
-            ucounts = (*(*ucounts).ns).ucounts;
+            ucounts = compat::owner_ucounts((*ucounts).ns);
         }
     }
 }
@@ -69,10 +70,10 @@ pub(crate) fn enter(held: &FrozenTask<'_>, donor: &Task) -> Result {
     let state = read_once!(task.raw(), exec_state).cast::<btf::task_exec_state>();
     // SAFETY: Only `execve()` replaces the state of a task, which keeps it until it is freed. `lent_cred` keeps the namespace.
     unsafe {
-        if (*state).user_ns == initial {
+        if (*state).user_ns.cast() == initial {
             atomic_store(
                 &raw mut (*state).user_ns,
-                sys::pmig_get_user_ns(namespace),
+                sys::pmig_get_user_ns(namespace).cast(),
                 Release,
             );
         }

@@ -97,3 +97,15 @@ pub(super) fn is_armed_silently(timer: Live<'_, bindings::k_itimer>) -> bool {
         && read_once!(timer, it_sigev_notify) as u32 == bindings::SIGEV_NONE
         && read_once!(timer, it.real.timer.node.expires) != 0
 }
+
+/// Returns the counts of the owner of a user namespace. The bindings of 7.2 have a wrong size for `ns_common`, and so a wrong offset.
+///
+/// # Safety
+///
+/// `namespace` is valid.
+pub(super) unsafe fn owner_ucounts(
+    namespace: *mut bindings::user_namespace,
+) -> *mut bindings::ucounts {
+    // SAFETY: By the safety requirement.
+    unsafe { (*namespace.cast::<sys::btf::user_namespace>()).ucounts }
+}

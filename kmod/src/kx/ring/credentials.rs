@@ -4,6 +4,7 @@
 
 use super::context::xa_entries;
 use super::RingRef;
+use crate::kx::compat;
 use crate::kx::live::read_once;
 use crate::kx::park::FrozenTask;
 use crate::kx::sync::MutexGuard;
@@ -126,7 +127,7 @@ unsafe fn commit_creds(thread: *mut bindings::task_struct, new: *const bindings:
                 let count =
                     &raw mut (*ucounts).rlimit[bindings::rlimit_type_UCOUNT_RLIMIT_NPROC as usize];
                 bindings::atomic64_add(change, count);
-                ucounts = (*(*ucounts).ns).ucounts;
+                ucounts = compat::owner_ucounts((*ucounts).ns);
             }
         };
         let old = (*thread).real_cred;
