@@ -25,7 +25,11 @@ const OLDER: &str = "7.2-cloud";
 pub(crate) fn cases() -> Vec<Case> {
     let pairs = [
         Case::new("o21_series_state: processes move from 7.2 to 7.3 and back", state).timeout(300),
-        Case::new("o21_series_vdso: calls and signal frames survive a checkpoint and moves to another vDSO", |cluster| vdso(cluster, 4)).timeout(300),
+        Case::new(
+            "o21_series_vdso: calls and signal frames survive a checkpoint and moves to another vDSO",
+            |cluster| vdso(cluster, 4),
+        )
+        .timeout(300),
         Case::new("o21_series_endurance: so they do for 200 moves", |cluster| vdso(cluster, 200)).thorough().timeout(2400),
         home::case("o21_series_features: what 7.2 lacks is refused only for a process that has it", "upgrade.py features"),
         home::case("o21_series_libraries: a process keeps its program and libraries, and an upgraded host its own", "upgrade.py libraries").spoils(),
@@ -123,7 +127,11 @@ fn rolling(cluster: &Cluster) -> Result<()> {
         "java_threads",
         &told("java -cp /usr/lib/pmig-tests JavaThreads LOG"),
     )?;
-    let shell = Workload::start(guest(2), "bash_loop.sh")?;
+    let shell = Workload::launch(
+        guest(2),
+        "bash_loop",
+        &format!("bash {PROGRAMS}/bash_loop.sh LOG"),
+    )?;
     let clients = Workload::start(guest(3), &format!("sql_clients.py host={SERVICE}"))?;
     for (index, pid) in [postgres, java.pid, shell.pid].into_iter().enumerate() {
         let (host, next) = (guest(index), (index + 1) % 3);

@@ -155,6 +155,7 @@ debug_module_build() {
 		rm -rf "${to:?}/$file"
 		cp -a "$PMIG_REPO/target/pmig/$file" "$to/$file"
 	done
+	ln -sfnT ../kernels "$to/kernels"
 	cp "$PMIG_REPO/target/pmig/kbuild-debug/pmig.ko" "$to/pmig.ko.new"
 	mv "$to/pmig.ko.new" "$to/pmig.ko"
 	PMIG_PRODUCTS=$to "$PMIG_REPO/scripts/package" --no-build
