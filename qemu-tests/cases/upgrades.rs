@@ -114,7 +114,7 @@ fn vdso(cluster: &Cluster, moves: usize) -> Result<()> {
 
 fn rolling(cluster: &Cluster) -> Result<()> {
     const UPGRADED: &str = "/usr/lib/x86_64-linux-gnu/lib{c.so.6,m.so.6,ssl.so.3} /usr/bin/bash /usr/lib/postgresql/*/bin/postgres \
-        /usr/lib/jvm/java-21-*/lib/{modules,server/libjvm.so}";
+        /usr/lib/jvm/java-21-*/lib/server/{classes.jsa,libjvm.so}";
     let agents = agents(cluster)?;
     let guest = |index| cluster.guest(index);
     guest(0).run_ok(&format!("ip address add {SERVICE}/24 dev eth0"))?;
@@ -142,7 +142,8 @@ fn rolling(cluster: &Cluster) -> Result<()> {
         ensure!(host.run_ok("uname -r")?.starts_with("7.3."));
         agents.load(index)?;
         agents.start(index)?;
-        let report = agents.migrate(next, pid, index)?;
+        let back = format!("{TOOL} --json migrate {pid} {}", host.name());
+        let report = guest(next).run_ok_within(300, &back)?;
         ensure!(report.contains("private-copy"), "{report}");
         [&java, &shell, &clients]
             .iter()

@@ -69,13 +69,13 @@ pub(crate) static RESOURCES: &[&dyn Resource] = &[
     &ProcessResource,
     &ThreadsResource,
     &PtraceResource,
-    &VdsoResource,
     // Before all that refer to open files: their validators rely on unique IDs and known kinds.
     &FilesResource,
     // Before `ghost_files` and `filesync`, from which its capture takes deleted files.
     &PrivateCopiesResource,
     // After `files`, whose capture finds the unlinked files that have another name, and so are no ghost files.
     &GhostFilesResource,
+    &VdsoResource,
     &SystemdResource,
     &PodmanResource,
     &CgroupResource,

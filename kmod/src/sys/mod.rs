@@ -8,6 +8,8 @@
 // As rust/bindings/lib.rs in the kernel.
 #![allow(
     clippy::all,
+    clippy::cast_lossless,
+    clippy::ptr_as_ptr,
     clippy::undocumented_unsafe_blocks,
     dead_code,
     improper_ctypes,
