@@ -144,6 +144,16 @@ fn inputs(cluster: &Cluster) -> Result<()> {
     is_named(&report, "file-removed")?;
     same(&listing(node2)?, &listing(node1)?)?;
 
+    // Which name of a file travels as the hard link depends on the order of readdir.
+    for (route, script) in [
+        ((0, 1), "mv moved/deep/file moved/deep/renamed"),
+        ((1, 0), "mv twin moved/twin"),
+    ] {
+        in_job(cluster.guest(route.0), script)?;
+        copy(cluster, &agents, &workload, route, "")?;
+        same(&listing(node1)?, &listing(node2)?)?;
+    }
+
     // The destination has a file of its own, a newer one, an older one that is in use, and a symlink for a directory.
     in_job(
         node1,

@@ -97,7 +97,10 @@ impl<'a> TreePlan<'a> {
                 plan.file(&offer);
             }
         }
-        links.into_iter().for_each(|one| plan.link(one));
+        let unchanged = plan.unchanged_targets(&links);
+        links
+            .into_iter()
+            .for_each(|one| plan.link(one, unchanged.get(one.target.as_slice())));
         plan
     }
 
@@ -288,7 +291,22 @@ impl<'a> TreePlan<'a> {
         }
     }
 
-    fn link(&mut self, one: &'a Node) {
+    /// Returns the targets of hard links that keep their inodes on this host.
+    fn unchanged_targets(&self, links: &[&'a Node]) -> HashMap<&'a [u8], Status> {
+        let hard = links.iter().filter(|one| one.kind() == libc::S_IFREG);
+        let mut all: HashMap<_, _> = hard
+            .filter_map(|one| Some((one.target.as_slice(), status_of(&one.target, false).ok()?)))
+            .collect();
+        for offer in self.tree.offered() {
+            let path = offer.first.path.as_slice();
+            if all.contains_key(path) && matches!(self.judge(&offer), Some(Verdict::Replaces(..))) {
+                all.remove(path);
+            }
+        }
+        all
+    }
+
+    fn link(&mut self, one: &'a Node, unchanged_target: Option<&Status>) {
         let path = one.path.as_slice();
         if self.is_kept(path) {
             return;
@@ -310,18 +328,20 @@ impl<'a> TreePlan<'a> {
         };
         let mtime = (status.mtime_seconds, status.mtime_nanoseconds);
         let is_same = match is_hard {
-            true => (status.size, mtime) == (one.node.size.get(), one.mtime()),
+            true => unchanged_target
+                .is_some_and(|own| (own.device, own.inode) == (status.device, status.inode)),
             false => fs::read_link(path_of(path)).is_ok_and(|own| own == path_of(&one.target)),
         };
         if is_same && status.kind() == one.kind() {
             return;
         }
         let (flags, is_stale) = (one.node.flags.get(), self.is_stale(path, &status));
-        let is_older = mtime < one.mtime() && flags & CONTENTS_YIELDS == 0;
+        let has_same_data = is_hard && (status.size, mtime) == (one.node.size.get(), one.mtime());
+        let gives_way = has_same_data || mtime < one.mtime() && flags & CONTENTS_YIELDS == 0;
         let objection =
             if status.kind() == libc::S_IFDIR || status.kind() != one.kind() && !is_stale {
                 Some((&destination::FILE_KIND_DIFFERS, OTHER_TYPE))
-            } else if !is_stale && !is_older && flags & CONTENTS_REPLACES == 0 {
+            } else if !is_stale && !gives_way && flags & CONTENTS_REPLACES == 0 {
                 Some((&destination::FILE_NEWER, "another link here"))
             } else {
                 self.objection(path, &status, one.node.uid.get(), flags)
