@@ -6,6 +6,7 @@ import os
 import re
 import signal
 import subprocess
+import time
 from pathlib import Path
 
 from home_harness import (
@@ -100,6 +101,19 @@ def signals():
     wait_for(lambda: state(child.pid) == "T", "the deputy to stop")
     run(1, f"kill -CONT {moved.pid}")
     wait_for(lambda: state(child.pid) == "S", "the deputy to continue")
+    # An agent that finds the deputy stopped must not take that for a SIGSTOP at home.
+    run(1, f"kill -STOP {moved.pid}")
+    wait_for(lambda: state(child.pid) == "T", "the deputy to stop")
+    ask("kill", 0)
+    proxy = run(1, f"ps -o ppid= {moved.pid}")
+    run(1, f"kill -STOP {proxy} && kill -CONT {moved.pid}")
+    ask("start", 0)
+    wait_for(lambda: relays(0)[0]["connected"], "the link")
+    # The agent looks at a deputy five times a second, and shows no sign of it.
+    time.sleep(1)
+    run(1, f"kill -CONT {proxy}")
+    wait_for(lambda: state(child.pid) == "S", "the deputy to continue")
+    assert answer(child, "two").startswith("got two on node2")
     child.terminate()
     assert child.wait() == -signal.SIGTERM
 

@@ -2,6 +2,7 @@
 //! Signals, children and inherited file descriptors of a single-threaded program that stands in for another.
 
 use crate::check_errno;
+use crate::procfs::tasks;
 use nix::sys::signal::SigSet;
 use nix::sys::signalfd::SfdFlags;
 use nix::sys::signalfd::SignalFd;
@@ -42,6 +43,15 @@ pub fn suffer(signal: i32, with_group: bool) {
     }
     mask(libc::SIG_UNBLOCK);
     mask(libc::SIG_BLOCK);
+}
+
+/// Returns whether the stopped process `pid` has stopped itself, in [`suffer`].
+pub fn has_stopped_itself(pid: u32) -> bool {
+    match tasks::syscall(pid) {
+        Some((libc::SYS_kill, [_, signal])) => signal as i32 == libc::SIGSTOP,
+        Some((libc::SYS_rt_sigprocmask, [how, _])) => how as i32 == libc::SIG_UNBLOCK,
+        _ => false,
+    }
 }
 
 /// Returns whether a blocked signal is pending.

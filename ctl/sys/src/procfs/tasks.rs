@@ -27,6 +27,15 @@ pub fn children(pid: u32, tid: u32) -> Vec<u32> {
     procfs::numbers(&text.unwrap_or_default())
 }
 
+/// Returns the system call in which a thread is blocked or stopped, and its first two arguments.
+pub fn syscall(tid: u32) -> Option<(i64, [u64; 2])> {
+    let text = procfs::read_to_string(path::of(tid, "syscall")).ok()?;
+    let mut words = text.split_ascii_whitespace();
+    let number = words.next()?.parse().ok()?;
+    let mut argument = || u64::from_str_radix(words.next()?.strip_prefix("0x")?, 16).ok();
+    Some((number, [argument()?, argument()?]))
+}
+
 fn numbered(directory: String) -> io::Result<impl Iterator<Item = io::Result<u32>>> {
     let number = |entry: fs::DirEntry| entry.file_name().to_str()?.parse().ok();
     Ok(fs::read_dir(directory)?.filter_map(move |entry| entry.map(number).transpose()))

@@ -98,13 +98,9 @@ impl Callers {
     }
 
     fn add_process(&mut self, pid: u32) {
-        let Ok(threads) = fs::read_dir(procfs::path::threads(pid)) else {
-            return;
-        };
-        for thread in threads.filter_map(Result::ok) {
-            if let Some((call, id)) = blocked_syscall(&thread.path()) {
-                self.add(call, id);
-            }
+        let threads = tasks::threads(pid).into_iter().flatten().flatten();
+        for (call, [id, _]) in threads.filter_map(tasks::syscall) {
+            self.add(call, id as u32);
         }
     }
 
@@ -130,15 +126,6 @@ fn interrupted(thread: &ThreadImage) -> Option<(i64, u32)> {
         Some(u64::from_le_bytes(*bytes))
     };
     Some((word(ORIG_RAX)? as i64, word(RDI)? as u32))
-}
-
-/// Returns the system call that a thread is blocked in, and its first argument.
-fn blocked_syscall(thread: &Path) -> Option<(i64, u32)> {
-    let text = procfs::read_to_string(thread.join("syscall")).ok()?;
-    let mut words = text.split_ascii_whitespace();
-    let call = words.next()?.parse().ok()?;
-    let first = words.next()?.strip_prefix("0x")?;
-    Some((call, u64::from_str_radix(first, 16).ok()? as u32))
 }
 
 /// Maps the host PID of each process of the tree to its PID in the image.
