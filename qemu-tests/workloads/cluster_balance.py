@@ -99,7 +99,7 @@ def ties():
     client = threading.Thread(target=talk, daemon=True)
     client.start()
     client.join(120)
-    assert not client.is_alive(), (decisions(1), ctl(1, "balance --dry-run"))
+    assert not client.is_alive(), (decisions(1), offers(1), ctl(1, "balance --dry-run"))
     assert [one["peer"] for one in poll(lambda: moved(1, "ties: "), "the record")] == ["node1"]
     job.end()
 

@@ -53,8 +53,13 @@ pub struct Cost {
 }
 
 /// Returns [`Demand::relay_cost`] for this traffic per second, at 0.5 ms a frame and 50 MB/s.
-pub fn relay_cost(frames: f32, bytes: f32) -> f32 {
-    (frames * 0.5e-3 + bytes / 50e6).min(2.0)
+///
+/// A slow relay carries little, so the share of a CPU that the proxy uses is a lower bound. The deputy and both agents do
+/// the same work again.
+pub fn relay_cost(frames: f32, bytes: f32, proxy_cpu: f32) -> f32 {
+    (frames * 0.5e-3 + bytes / 50e6)
+        .max(4.0 * proxy_cpu)
+        .min(2.0)
 }
 
 /// Returns the cost of a job on a host whose `load` and `available` memory include it.

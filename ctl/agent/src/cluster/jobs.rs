@@ -94,8 +94,8 @@ pub(super) struct Scanner {
     known: HashMap<u32, Known>,
     /// The moving average of each job's runnable threads.
     runnable: HashMap<u32, f32>,
-    /// The frames and bytes that each job had relayed, and when.
-    traffic: HashMap<u32, ([u64; 2], Instant)>,
+    /// The counters of each job's relays, and when they were read.
+    traffic: HashMap<u32, ([u64; 3], Instant)>,
 }
 
 impl Scanner {
@@ -110,13 +110,13 @@ impl Scanner {
         for (pid, total) in &now {
             let (before, at) = *self.traffic.entry(*pid).or_insert((*total, Instant::now()));
             if at.elapsed() >= TRAFFIC_WINDOW {
-                let [frames, bytes] = [0, 1].map(|index| {
+                let [frames, bytes, ticks] = [0, 1, 2].map(|index| {
                     total[index].saturating_sub(before[index]) as f32 / at.elapsed().as_secs_f32()
                 });
-                agent
-                    .cluster
-                    .residents
-                    .set_relay_cost(*pid, placement::relay_cost(frames, bytes));
+                agent.cluster.residents.set_relay_cost(
+                    *pid,
+                    placement::relay_cost(frames, bytes, ticks * TICK_MS as f32 / 1e3),
+                );
                 self.traffic.insert(*pid, (*total, Instant::now()));
             }
         }

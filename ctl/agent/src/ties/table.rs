@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The deputies and proxies of this host.
 
+use pmig_sys::procfs::stat::Stat;
 use std::collections::HashMap;
 use std::io;
 use std::path::Path;
@@ -153,17 +154,28 @@ impl TieTable {
         }
     }
 
-    /// Returns the frames and bytes that have been relayed for each process with a home elsewhere, by PID.
-    pub(crate) fn traffic(&self) -> HashMap<u32, [u64; 2]> {
-        let mut all = HashMap::<u32, [u64; 2]>::new();
+    /// Returns the frames and bytes that have been relayed for each process with a home elsewhere, and the CPU ticks of its proxy, by PID.
+    pub(crate) fn traffic(&self) -> HashMap<u32, [u64; 3]> {
+        let (mut all, mut proxies) = (HashMap::<u32, [u64; 3]>::new(), Vec::new());
         for entry in self.lock().entries.values() {
             let pid = match &entry.record.end {
-                End::Proxy { root, .. } => root.pid,
+                End::Proxy { root, .. } => {
+                    proxies.push((root.pid, entry.record.process.pid));
+                    root.pid
+                }
                 End::FileClient { root, .. } => *root,
                 _ => continue,
             };
-            let sum = all.entry(pid).or_default();
-            *sum = [0, 1].map(|index| sum[index] + entry.traffic[index]);
+            let [frames, bytes, _] = all.entry(pid).or_default();
+            *frames += entry.traffic[0];
+            *bytes += entry.traffic[1];
+        }
+        for (pid, proxy) in proxies {
+            let [.., ticks] = all.entry(pid).or_default();
+            *ticks += Stat::read(proxy)
+                .ok()
+                .and_then(|stat| stat.own_cpu_ticks())
+                .unwrap_or(0);
         }
         all
     }

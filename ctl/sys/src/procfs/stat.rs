@@ -82,6 +82,11 @@ impl Stat {
         (14..=17).map(|number| self.field::<u64>(number)).sum()
     }
 
+    /// Like [`Self::cpu_ticks`], without the children.
+    pub fn own_cpu_ticks(&self) -> Option<u64> {
+        (14..=15).map(|number| self.field::<u64>(number)).sum()
+    }
+
     fn comm_end(&self) -> Option<usize> {
         self.0.iter().rposition(|byte| *byte == b')')
     }
