@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Rolling upgrades: another kernel series, another vDSO, patched libraries.
 
+use crate::cases::copies::number;
 use crate::cases::home;
 use crate::cases::program_trees::told;
 use crate::cases::servers::start_postgres;
@@ -46,7 +47,7 @@ pub(crate) fn cases() -> Vec<Case> {
     );
     all.push(
         Case::new(
-            "m1_vdso_calls: the clock is right for a thread that runs or is stopped in the vDSO",
+            "m1_vdso_calls: the clock is right for a thread that runs, is stopped or takes a signal in the vDSO",
             calls,
         )
         .shares_agents(),
@@ -114,7 +115,7 @@ fn vdso(cluster: &Cluster, moves: usize) -> Result<()> {
 
 fn rolling(cluster: &Cluster) -> Result<()> {
     const UPGRADED: &str = "/usr/lib/x86_64-linux-gnu/lib{c.so.6,m.so.6,ssl.so.3} /usr/bin/bash /usr/lib/postgresql/*/bin/postgres \
-        /usr/lib/jvm/java-21-*/lib/server/{classes.jsa,libjvm.so}";
+        /usr/lib/jvm/java-21-*/{bin/java,lib/{modules,*.so,server/{classes.jsa,libjvm.so}}}";
     let agents = agents(cluster)?;
     let guest = |index| cluster.guest(index);
     guest(0).run_ok(&format!("ip address add {SERVICE}/24 dev eth0"))?;
@@ -145,6 +146,11 @@ fn rolling(cluster: &Cluster) -> Result<()> {
         let back = format!("{TOOL} --json migrate {pid} {}", host.name());
         let report = guest(next).run_ok_within(300, &back)?;
         ensure!(report.contains("private-copy"), "{report}");
+        println!(
+            "          back in {} ms, {} ms of them frozen",
+            number(&report, "total_us")? / 1000,
+            number(&report, "downtime_us")? / 1000
+        );
         [&java, &shell, &clients]
             .iter()
             .try_for_each(|one| one.wait_for_beat(host))?;
@@ -164,6 +170,7 @@ fn rolling(cluster: &Cluster) -> Result<()> {
 fn calls(cluster: &Cluster) -> Result<()> {
     let agents = agents(cluster)?;
     let (node1, node2) = (cluster.guest(0), cluster.guest(1));
+    travel_with(cluster, &agents, "o21_vdso", &[1])?;
     let workload = Workload::start(node1, "o21_vdso frames=0")?;
     let pid = workload.pid;
     migrate(cluster, &agents, &workload, 0, 1)?;

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: GPL-2.0 */
 /*
- * O21: every function of the vdso answers right after moves between two kernel releases.
+ * O21: every function of the vdso answers right after moves, also between two kernel releases.
  *
  * One thread calls them without pause. frames=<n> others single-step into a call, and wait in the signal handler for one move
  * or two, each time at another instruction. With entry=1 those are the first ones.
@@ -207,7 +207,7 @@ int main(int argc, char **argv)
 		CHECK_EQUAL("thread", pthread_create(&threads[i], NULL, i < frames ? step : spin, (void *)i), 0);
 	do {
 		uname(&now);
-		if (strcmp(before.release, now.release)) {
+		if (strcmp(before.nodename, now.nodename)) {
 			before = now;
 			find_vdso();
 			count_move();

@@ -145,8 +145,7 @@ impl SourceRun<'_> {
     }
 }
 
-/// Returns whether all refusals concern files on the destination, which a running process may since have removed,
-/// replaced or closed.
+/// Returns whether all refusals are the destination's, about what a running process may since have left: a file or the vDSO.
 pub(super) fn are_transient(obstacles: &[ObstacleReport]) -> bool {
     obstacles
         .iter()

@@ -5,6 +5,7 @@ use crate::arch::Context;
 use crate::capture::error::io;
 use crate::capture::error::CaptureError;
 use crate::image::process::Image;
+use crate::image::thread::ThreadImage;
 use crate::image::tree::Tree;
 use crate::resources::vdso::code::Code;
 use crate::resources::vdso::image::retired;
@@ -20,49 +21,74 @@ use std::os::unix::fs::FileExt;
 /// How far above the stack pointer signal frames are looked for, in bytes.
 const STACK_DEPTH: u64 = 1 << 20;
 
-/// Completes the image of frozen processes if the destination's vDSO `may_differ` or a thread is inside this one, and
+/// Completes the image of frozen processes if the destination's vDSO `may_differ` or a call is pending in this one, and
 /// empties it otherwise.
 pub fn describe(tree: &mut Tree, may_differ: bool) -> Result<(), CaptureError> {
-    let is_inside = |image: &Image| {
-        let code = image.memory.vdso_start.get()..image.memory.vdso_end.get();
-        image
-            .threads
-            .iter()
-            .filter_map(Context::of_interrupted)
-            .any(|one| code.contains(&one.instruction))
-    };
-    let Some(code) = Code::own().filter(|_| may_differ || tree.processes.iter().any(is_inside))
-    else {
-        tree.vdso = VdsoImage::default();
-        return Ok(());
-    };
+    let calls = pending_calls(tree, may_differ)?;
+    match Code::own().filter(|_| may_differ || !calls.is_empty()) {
+        Some(code) => {
+            tree.vdso.calls = calls;
+            tree.vdso.code = Some((code.vvar_length as u32, code.bytes.clone()));
+        }
+        None => tree.vdso = VdsoImage::default(),
+    }
+    Ok(())
+}
+
+/// Returns whether a thread has the signal mask that one of the handlers starts with.
+fn may_be_in_handler(image: &Image, thread: &ThreadImage) -> bool {
+    let mut handlers = image
+        .actions
+        .iter()
+        .filter(|one| one.handler.get() > libc::SIG_IGN as u64);
+    handlers.any(|one| {
+        one.flags.get() & libc::SA_NODEFER as u64 != 0
+            || thread.thread.blocked.get() >> (one.signal.get() - 1) & 1 != 0
+    })
+}
+
+fn pending_calls(tree: &Tree, may_differ: bool) -> Result<Vec<VdsoCall>, CaptureError> {
     let mut calls = BTreeSet::new();
     let is_vdso = |one: &Vma| one.flags.get() & vma::SPECIAL != 0 || retired(tree, one).is_some();
     for (index, image) in tree.processes.iter().enumerate() {
         let owner = &tree.processes[tree.memory_of(index)];
-        let path = procfs::path::mem(image.host_tid());
-        let memory = File::open(&path).map_err(io(format!("open {path}")))?;
-        for thread in image.threads.iter().filter_map(Context::of) {
-            let mut all = signal_frames(owner, &memory, thread.stack);
-            // A handler on the alternate stack may have interrupted one on the thread's own.
-            let outer = all
-                .iter()
-                .find(|frame| owner.mapping_at(frame.stack) != owner.mapping_at(thread.stack));
-            all.extend(outer.map_or(Vec::new(), |frame| {
-                signal_frames(owner, &memory, frame.stack)
-            }));
-            all.push(thread);
-            all.retain(|one| owner.mapping_at(one.instruction).is_some_and(is_vdso));
-            calls.extend(all.iter().map(|one| (owner.pid(), one.instruction)));
+        // In the same code, a call that has fallen back to the system call ends right.
+        let context = if may_differ {
+            Context::of
+        } else {
+            Context::of_interrupted
+        };
+        let mut all: Vec<_> = image.threads.iter().filter_map(context).collect();
+        let searched = image
+            .threads
+            .iter()
+            .filter(|one| may_differ || may_be_in_handler(image, one));
+        let stacks: Vec<_> = searched
+            .filter_map(|one| Some(Context::of(one)?.stack))
+            .collect();
+        if !stacks.is_empty() {
+            let path = procfs::path::mem(image.host_tid());
+            let memory = File::open(&path).map_err(io(format!("open {path}")))?;
+            for stack in stacks {
+                let inner = signal_frames(owner, &memory, stack);
+                // A handler on the alternate stack may have interrupted one on the thread's own.
+                let outer = inner
+                    .iter()
+                    .find(|frame| owner.mapping_at(frame.stack) != owner.mapping_at(stack));
+                all.extend(outer.map_or(Vec::new(), |frame| {
+                    signal_frames(owner, &memory, frame.stack)
+                }));
+                all.extend(inner);
+            }
         }
+        all.retain(|one| owner.mapping_at(one.instruction).is_some_and(is_vdso));
+        calls.extend(all.iter().map(|one| (owner.pid(), one.instruction)));
     }
     let record = |(pid, address): (u32, u64)| VdsoCall {
         pid: pid.into(),
         address: address.into(),
     };
-    tree.vdso.calls = calls.into_iter().map(record).collect();
-    tree.vdso.code = Some((code.vvar_length as u32, code.bytes.clone()));
-    Ok(())
+    Ok(calls.into_iter().map(record).collect())
 }
 
 fn signal_frames(image: &Image, memory: &File, stack: u64) -> Vec<Context> {
