@@ -168,10 +168,6 @@ impl Fetcher {
         of: &OpenFile,
         ask: Ask<'_>,
     ) -> io::Result<Option<PrivateCopy>> {
-        self.room = self
-            .room
-            .checked_sub(of.file.size.get())
-            .ok_or(io::ErrorKind::QuotaExceeded)?;
         let reply = ask(&encode(&Request::Open(of.id()))?)?;
         let Some(Description { digest, uid, gid }) =
             postcard::from_bytes(&reply).map_err(io::Error::other)?
@@ -180,6 +176,9 @@ impl Fetcher {
         };
         let ((.., size, mtime), digest) = (version(of), Hash::from(digest));
         let mode = of.file.mode.get() & 0o777;
+        self.room = self.room.checked_sub(size).ok_or_else(|| {
+            io::Error::other("the copies would exceed the destination's `max-memory`")
+        })?;
 
         let (writer, reader) = self.cache.create_private(path_of(&of.path))?;
         if let Some(user) = &tree.guest {
