@@ -29,6 +29,8 @@ pub(super) type ChainStamp = Vec<(u64, u64, SystemTime)>;
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Stop {
     pub(super) directory: OsString,
+    /// Tells the directory from an empty mount point at its path. Older records lack it.
+    pub(super) directory_inode: Option<u64>,
     pub(super) name: OsString,
     pub(super) inode: u64,
     pub(super) user: Option<User>,
@@ -113,8 +115,14 @@ impl Store {
             |error| io::Error::other(format!("{}: {error}", Path::new(&stop.directory).display()));
         let folder = Folder::open(stop.directory.as_ref(), stop.user.as_ref()).map_err(named)?;
         match folder.act(|path| path.join(&stop.name).metadata()) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            found => Ok((found.map_err(named)?.ino() == stop.inode).then_some((folder, stop.name))),
+            Ok(found) if found.ino() == stop.inode => return Ok(Some((folder, stop.name))),
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(named(error)),
+            _ => {}
+        }
+        let inode = folder.act(Path::metadata).map_err(named)?.ino();
+        match stop.directory_inode.is_none_or(|own| own == inode) {
+            true => Ok(None),
+            false => Err(named(io::Error::other("it has been unmounted or replaced"))),
         }
     }
 
@@ -132,5 +140,51 @@ impl Store {
         self.published(id)?.map_or(Ok(()), |(folder, name)| {
             folder.act(|path| std::fs::remove_file(path.join(name)))
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use super::*;
+    use std::fs;
+
+    #[test]
+    fn another_directory_at_the_path_does_not_prove_that_a_checkpoint_is_unpublished() {
+        let top = tempfile::tempdir().unwrap();
+        let [directory, away, partial] =
+            ["mount", "away", "partial"].map(|name| top.path().join(name));
+        let (store, id) = (
+            Store::new(Some(top.path())),
+            MigrationId::from_bytes([1; 16]),
+        );
+        fs::create_dir(&directory).unwrap();
+        let stop = Stop {
+            directory: directory.clone().into(),
+            directory_inode: Some(directory.metadata().unwrap().ino()),
+            name: "job".into(),
+            inode: File::create(&partial).unwrap().metadata().unwrap().ino(),
+            user: None,
+        };
+        store.begin_stop(id, &stop).unwrap();
+        assert!(!store.has_stopped(id).unwrap());
+        fs::rename(partial, directory.join("job")).unwrap();
+        fs::rename(&directory, &away).unwrap();
+        fs::create_dir(&directory).unwrap();
+        assert!(store
+            .has_stopped(id)
+            .unwrap_err()
+            .to_string()
+            .contains("unmounted"));
+        fs::rename(away, directory).unwrap();
+        assert!(store.has_stopped(id).unwrap());
+    }
+
+    #[test]
+    fn a_record_without_the_inode_of_its_directory_opens() {
+        let old = r#"{"directory":{"Unix":[47]},"name":{"Unix":[97]},"inode":7,"user":null}"#;
+        let stop: Stop = serde_json::from_str(old).unwrap();
+        assert_eq!((stop.inode, stop.directory_inode), (7, None));
     }
 }
