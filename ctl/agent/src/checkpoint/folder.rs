@@ -4,10 +4,13 @@
 use pmig_checkpoint::series;
 use pmig_proto::Schema;
 use pmig_state::authz::user::User;
+use pmig_sys::file;
 use pmig_sys::procfs;
 use serde::de::DeserializeOwned;
 use serde::Serialize;
+use std::ffi::CString;
 use std::ffi::OsStr;
+use std::ffi::OsString;
 use std::fs;
 use std::fs::File;
 use std::io;
@@ -70,6 +73,16 @@ impl Folder {
     /// Returns its path.
     pub(super) fn path(&self) -> PathBuf {
         fs::read_link(self.link()).unwrap_or_default()
+    }
+
+    /// Returns the nearest mount point on its path.
+    pub(super) fn mount_point(&self) -> Option<OsString> {
+        let is_mount = |path: &&Path| {
+            let name = CString::new(path.as_os_str().as_bytes()).unwrap_or_default();
+            self.act(|_| file::status_of_path(&name, true))
+                .is_ok_and(|own| own.attributes & libc::STATX_ATTR_MOUNT_ROOT as u64 != 0)
+        };
+        self.path().ancestors().find(is_mount).map(Into::into)
     }
 
     /// Runs `work` as its user, with a path that leads to it from any mount namespace.

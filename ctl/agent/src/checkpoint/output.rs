@@ -269,7 +269,7 @@ impl<'a> Output<'a> {
         };
         Ok(Some(Stop {
             directory: folder.path().into(),
-            directory_inode: Some(folder.act(Path::metadata)?.ino()),
+            mount_point: folder.mount_point(),
             name: self.name.clone(),
             inode: folder.act(|_| partial.metadata())?.ino(),
             user: folder.user.clone(),

@@ -29,8 +29,8 @@ pub(super) type ChainStamp = Vec<(u64, u64, SystemTime)>;
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Stop {
     pub(super) directory: OsString,
-    /// Tells the directory from an empty mount point at its path. Older records lack it.
-    pub(super) directory_inode: Option<u64>,
+    /// That of the directory. Older records lack it.
+    pub(super) mount_point: Option<OsString>,
     pub(super) name: OsString,
     pub(super) inode: u64,
     pub(super) user: Option<User>,
@@ -119,10 +119,11 @@ impl Store {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(named(error)),
             _ => {}
         }
-        let inode = folder.act(Path::metadata).map_err(named)?.ino();
-        match stop.directory_inode.is_none_or(|own| own == inode) {
-            true => Ok(None),
-            false => Err(named(io::Error::other("it has been unmounted or replaced"))),
+        match stop.mount_point {
+            Some(own) if folder.mount_point().as_ref() != Some(&own) => Err(io::Error::other(
+                format!("{} is not mounted", Path::new(&own).display()),
+            )),
+            _ => Ok(None),
         }
     }
 
@@ -148,43 +149,35 @@ mod tests {
     #![allow(clippy::unwrap_used)]
 
     use super::*;
-    use std::fs;
 
     #[test]
-    fn another_directory_at_the_path_does_not_prove_that_a_checkpoint_is_unpublished() {
+    fn an_empty_mount_point_does_not_prove_that_a_checkpoint_is_unpublished() {
         let top = tempfile::tempdir().unwrap();
-        let [directory, away, partial] =
-            ["mount", "away", "partial"].map(|name| top.path().join(name));
         let (store, id) = (
             Store::new(Some(top.path())),
             MigrationId::from_bytes([1; 16]),
         );
-        fs::create_dir(&directory).unwrap();
-        let stop = Stop {
-            directory: directory.clone().into(),
-            directory_inode: Some(directory.metadata().unwrap().ino()),
-            name: "job".into(),
-            inode: File::create(&partial).unwrap().metadata().unwrap().ino(),
-            user: None,
+        let has_stopped = |directory: &Path, mount_point: &Path| {
+            let stop = Stop {
+                directory: directory.into(),
+                mount_point: Some(mount_point.into()),
+                name: "job".into(),
+                inode: 7,
+                user: None,
+            };
+            store
+                .begin_stop(id, &stop)
+                .and_then(|()| store.has_stopped(id))
         };
-        store.begin_stop(id, &stop).unwrap();
-        assert!(!store.has_stopped(id).unwrap());
-        fs::rename(partial, directory.join("job")).unwrap();
-        fs::rename(&directory, &away).unwrap();
-        fs::create_dir(&directory).unwrap();
-        assert!(store
-            .has_stopped(id)
-            .unwrap_err()
-            .to_string()
-            .contains("unmounted"));
-        fs::rename(away, directory).unwrap();
-        assert!(store.has_stopped(id).unwrap());
+        assert!(!has_stopped("/proc/self".as_ref(), "/proc".as_ref()).unwrap());
+        let error = has_stopped(top.path(), top.path()).unwrap_err();
+        assert!(error.to_string().ends_with("is not mounted"), "{error}");
     }
 
     #[test]
-    fn a_record_without_the_inode_of_its_directory_opens() {
+    fn a_record_without_a_mount_point_opens() {
         let old = r#"{"directory":{"Unix":[47]},"name":{"Unix":[97]},"inode":7,"user":null}"#;
         let stop: Stop = serde_json::from_str(old).unwrap();
-        assert_eq!((stop.inode, stop.directory_inode), (7, None));
+        assert_eq!((stop.inode, stop.mount_point), (7, None));
     }
 }
