@@ -6,6 +6,7 @@ use anyhow::bail;
 use anyhow::ensure;
 use anyhow::Result;
 use qemu_tests::agents::TOOL;
+use qemu_tests::boot::DEFAULT_KERNEL;
 use qemu_tests::case::skip;
 use qemu_tests::counted::Counted;
 use qemu_tests::Case;
@@ -44,6 +45,8 @@ pub(crate) fn cases() -> Vec<Case> {
         cost,
     )
     .counting()
+    // The limits were counted on it.
+    .kernels(&[DEFAULT_KERNEL])
     .timeout(240)]
 }
 

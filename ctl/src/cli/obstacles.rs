@@ -14,6 +14,7 @@ pub(crate) fn is_routine(obstacle: &ObstacleReport) -> bool {
     let of_hosts = [
         &destination::MODULE_VERSION,
         &destination::KERNEL_BUILD,
+        &destination::VDSO_REDIRECTED,
         &destination::CPU_VENDOR,
         &destination::CPU_OLDER,
     ];
