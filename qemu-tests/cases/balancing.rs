@@ -26,6 +26,17 @@ pub(crate) fn cases() -> Vec<Case> {
     );
     let crash = "o3_crash: a parent learns that its child was lost with a host that crashed just after the thaw";
     all.push(case(crash, "cluster_soak.py crash").spoils().thorough());
+    let rare = [
+("o3_settings: cgroups, labels and an owner's load steer a job, and a late inotify watch holds it", "cluster_balance.py settings"),
+("p8_faults: if an agent dies, `run` has run its program once, or says that it has not", "cluster_run.py faults"),
+];
+    all.extend(rare.map(|(name, script)| {
+        case(name, script)
+            .guests(3)
+            .timeout(600)
+            .spoils()
+            .thorough()
+    }));
     let hour = "o3_hour: an hour of balancing with crashes, partitions and drains loses no job but with its host, and doubles none";
     all.push(
         case(hour, "cluster_soak.py soak 3600")

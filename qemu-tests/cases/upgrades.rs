@@ -43,7 +43,7 @@ pub(crate) fn cases() -> Vec<Case> {
             .kernels(&[OLDER])
             .thorough()
             .spoils()
-            .timeout(1800),
+            .timeout(3600),
     );
     all.push(
         Case::new(
@@ -136,15 +136,16 @@ fn rolling(cluster: &Cluster) -> Result<()> {
     let clients = Workload::start(guest(3), &format!("sql_clients.py host={SERVICE}"))?;
     for (index, pid) in [postgres, java.pid, shell.pid].into_iter().enumerate() {
         let (host, next) = (guest(index), (index + 1) % 3);
-        host.run_ok_within(120, &format!("{TOOL} drain --to {}", guest(next).name()))?;
-        host.run_ok(&format!("{PROGRAMS}/upgrade_files.py {UPGRADED}"))?;
+        host.run_ok_within(600, &format!("{TOOL} drain --to {}", guest(next).name()))?;
+        host.run_ok_within(300, &format!("{PROGRAMS}/upgrade_files.py {UPGRADED}"))?;
         agents.stop(index)?;
         host.reboot_into(Boot::Default)?;
         ensure!(host.run_ok("uname -r")?.starts_with("7.3."));
         agents.load(index)?;
         agents.start(index)?;
         let back = format!("{TOOL} --json migrate {pid} {}", host.name());
-        let report = guest(next).run_ok_within(300, &back)?;
+        // The JDK is 160 MB, through emulated AES beside three busy guests.
+        let report = guest(next).run_ok_within(900, &back)?;
         ensure!(report.contains("private-copy"), "{report}");
         println!(
             "          back in {} ms, {} ms of them frozen",

@@ -2,10 +2,14 @@
 # SPDX-License-Identifier: GPL-2.0
 """An administrator who switches load balancing on."""
 
+import mmap
 import os
+import re
 import signal
 import subprocess
 import threading
+import time
+from pathlib import Path
 
 from cluster_harness import (
     configure,
@@ -56,14 +60,24 @@ def load():
     os.unlink("/tmp/balanced")
 
 
+def grow(available):
+    held = []
+    for size in range(0, available * 85 // 100, 2):
+        held.append(mmap.mmap(-1, 2 << 20, mmap.MAP_PRIVATE | mmap.MAP_POPULATE))
+        time.sleep(0.02 if size < available // 2 else 0.25)
+        # The migration must have begun by now. Its speed is that of the emulator.
+        if int(re.search(r"MemAvailable: +(\d+)", Path("/proc/meminfo").read_text())[1]) < 32 << 10:
+            while "'migration'" in str(ctl(0, "status")):
+                time.sleep(2)
+
+
 def memory():
     """Two jobs together want more than the host has. The second is root's, and may not move."""
     available = offers(0)["node1"]["available_bytes"] >> 20
     job = Evaluator("/")
     job(f"len(data := b'x' * ({available // 4} << 20))", available // 4 << 20)
-    grow = f"import time\nall = [(b'y' * (2 << 20), time.sleep(0.02 if size < {available // 2} else 0.25)) for size in range(0, {available * 85 // 100}, 2)]"
     kills = run(0, "grep oom_kill /proc/vmstat")
-    subprocess.run(["python3", "-c", grow], check=True)
+    grow(available)
     assert [one["pid"] for one in poll(lambda: moved(0, "memory: "), "the record")] == [job.pid]
     assert run(0, "grep oom_kill /proc/vmstat") == kills
     job("data.count(b'x') == len(data) and os.uname().nodename != 'node1'", True)
@@ -112,6 +126,43 @@ def causes():
     ties()
 
 
+def settings():
+    ask("kill", 0)
+    ask("start", 0, "--fault source:prepare:end:delay=15000")
+    configure(2, 'labels = ["batch"]')
+    wait_for_cluster()
+    others = [spawn("exec taskset 1 sha1sum /dev/zero") for _ in range(3)]
+    job = Evaluator("/")
+    job("import ctypes; libc = ctypes.CDLL(None); threading.Thread(target=exec, args=['while True: pass'], daemon=True).start()")
+    run(0, f"mkdir /sys/fs/cgroup/batch && echo {job.pid} >/sys/fs/cgroup/batch/cgroup.procs")
+    configure(0, "[balance]", 'cgroups = ["/batch"]', 'where = ["batch"]')
+
+    # A watch that is added after the admission would be lost as well.
+    poll(lambda: "prepare" in str(ctl(0, "status")), "the admission")
+    job("libc.inotify_add_watch(watch := libc.inotify_init(), b'/usr', 0x100)", 1)
+    assert "[inotify-leaves]" in poll(lambda: decisions(0), "the refusal")[0]["reason"], decisions(0)
+    job("os.close(watch)")
+    assert [(one["pid"], one["peer"]) for one in poll(lambda: moved(0, "load: "), "the move")] == [(job.pid, "node3")]
+    configure(0, 'labels = ["batch"]', "[owner]", 'idle = "1s"')
+    wait_for_states(2, "in-use", "ready", "ready")
+
+    # The guest's own load is not the owner's.
+    configure(1, 'labels = ["batch"]')
+    configure(2, "[owner]", "max-load = 0.8")
+    poll(lambda: [one["labels"] for one in offers(0).values()] == [["batch"], ["batch"], []], "the labels")
+    job("os.uname().nodename", "node3")
+    own = start(2, "sha1sum /dev/zero")
+    assert [one["peer"] for one in poll(lambda: moved(2, "owner: "), "the eviction")] == ["node2"]
+    run(2, f"kill {own}")
+
+    for one in others:
+        one.kill()
+    wait_for_states(1, "ready", "ready", "in-use")
+    run(1, f"{TOOL} drain")
+    job("os.uname().nodename", "node1")
+    job.end()
+
+
 def units():
     """Also gossip over IPv6."""
     unit = r"[Service]\nUser=nobody\nCPUAffinity=0\nRestart=always\nExecStart=sha1sum /dev/zero\n"
@@ -132,4 +183,4 @@ def units():
     assert ctl(0, "balance --dry-run")["jobs"] == 0
 
 
-main({"load": load, "causes": causes, "units": units})
+main({"load": load, "causes": causes, "settings": settings, "units": units})

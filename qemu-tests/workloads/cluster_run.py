@@ -9,7 +9,7 @@ import tempfile
 from pathlib import Path
 
 from cluster_harness import configure, ctl, decisions, wait_for_cluster
-from home_harness import JOB, NOBODY, TOOL, main, shell
+from home_harness import JOB, NOBODY, PATIENCE, TOOL, ask, main, shell
 
 AWAY = f"{TOOL} run --on node2 --"
 
@@ -82,4 +82,22 @@ def make():
     assert {one["peer"] for one in decisions(0) if not one["failure"]} == {"node2", "node3"}, decisions(0)
 
 
-main({"basics": basics, "make": make})
+def faults():
+    log = Path("/shared/runs")
+    for host, side, phases in ((0, "source", "transfer commit commit:end release"), (1, "destination", "rebuild:end thaw thaw:end")):
+        for phase in phases.split():
+            ask("kill", host)
+            ask("start", host, f"--fault {side}:{phase}:kill")
+            wait_for_cluster()
+            log.write_text("")
+            command = [*AWAY.split(), "sh", "-c", "uname -n >>runs; exit 77"]
+            job = subprocess.Popen(command, cwd=log.parent, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
+            ask("await-death", host)
+            ask("start", host)
+            told, runs = job.communicate(timeout=PATIENCE)[0], log.read_text().split()
+            print(f"{side}:{phase}: exit {job.returncode}, ran on {runs}")
+            assert len(runs) == (job.returncode == 77), (side, phase, told)
+            assert runs == ["node2"] or b"pmigctl: " in told, (side, phase, told)
+
+
+main({"basics": basics, "faults": faults, "make": make})
