@@ -120,8 +120,10 @@ fn relayed_traffic_draws_a_job_home_and_keeps_it_there() {
     let mut own = [job(1)];
     own[0].demand.home = Some("node2".to_owned());
     assert!(plan(&nodes([1.0, 0.0, 0.0]), &own).is_empty());
+    own[0].demand.relay_cost = placement::relay_cost(40.0, 0.0, 0.0);
+    assert!(plan(&nodes([1.0, 0.0, 0.0]), &own).is_empty());
     own[0].demand.relay_cost = placement::relay_cost(40.0, 0.0, 0.15);
-    assert_eq!(plan(&nodes([1.0, 0.0, 1.0]), &own), ["1 node2 Ties"]);
+    assert_eq!(plan(&nodes([1.0, 0.0, 0.0]), &own), ["1 node2 Ties"]);
     own[0].demand.relay_cost = placement::relay_cost(3000.0, 0.0, 0.0);
     assert_eq!(plan(&nodes([1.0, 0.0, 1.0]), &own), ["1 node2 Ties"]);
     own[0].demand.home = Some("node0".to_owned());
