@@ -27,9 +27,9 @@ pub(crate) fn cases() -> Vec<Case> {
     let crash = "o3_crash: a parent learns that its child was lost with a host that crashed just after the thaw";
     all.push(case(crash, "cluster_soak.py crash").spoils().thorough());
     let rare = [
-("o3_settings: cgroups, labels and an owner's load steer a job, and a late inotify watch holds it", "cluster_balance.py settings"),
-("p8_faults: if an agent dies, `run` has run its program once, or says that it has not", "cluster_run.py faults"),
-];
+        ("o3_settings: cgroups, labels and an owner's load steer a job, and a late inotify watch holds it", "cluster_balance.py settings"),
+        ("p8_faults: if an agent dies, `run` has run its program once, or says that it has not", "cluster_run.py faults"),
+    ];
     all.extend(rare.map(|(name, script)| {
         case(name, script)
             .guests(3)

@@ -76,7 +76,8 @@ pub(crate) fn cases() -> Vec<Case> {
         .shares_agents(),
         case(
             "home_signals: signals reach the process through a small deputy with the user's rights",
-            "home_parent.py signals"),
+            "home_parent.py signals",
+        ),
         case(
             "home_c5_c6: connections of each kind go on with the same addresses, and end as they would",
             "home_streams.py sockets",
