@@ -154,6 +154,13 @@ fn inputs(cluster: &Cluster) -> Result<()> {
         same(&listing(node1)?, &listing(node2)?)?;
     }
 
+    // For a hard link, the destination has other data with the same size and mtime.
+    in_job(node1, "echo ours >one; ln one two; touch -d 2020-01-01 one")?;
+    in_job(
+        node2,
+        "echo mine >one; echo more >two; touch -d 2020-01-01 one two",
+    )?;
+
     // The destination has a file of its own, a newer one, an older one that is in use, and a symlink for a directory.
     in_job(
         node1,
@@ -181,8 +188,8 @@ fn inputs(cluster: &Cluster) -> Result<()> {
 
     // What was not copied is neither replaced nor taken for deleted on the way back.
     copy(cluster, &agents, &workload, (1, 0), "--copy-files")?;
-    let kept = in_job(node1, "cat newer busy trap/file")?;
-    ensure!(kept.split_whitespace().eq(["ours"; 3]), "{kept}");
+    let kept = in_job(node1, "cat newer busy trap/file one two")?;
+    ensure!(kept.split_whitespace().eq(["ours"; 5]), "{kept}");
     workload.finish(node1)?;
     clear(cluster)
 }

@@ -102,6 +102,11 @@ impl Status {
     pub fn kind(&self) -> u32 {
         self.mode & libc::S_IFMT
     }
+
+    /// Returns whether the file is the root of a mount.
+    pub fn is_mount(&self) -> bool {
+        self.attributes & libc::STATX_ATTR_MOUNT_ROOT as u64 != 0
+    }
 }
 
 fn statx(directory: i32, path: &CStr, flags: i32) -> io::Result<Status> {

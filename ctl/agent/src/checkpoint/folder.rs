@@ -80,7 +80,7 @@ impl Folder {
         let is_mount = |path: &&Path| {
             let name = CString::new(path.as_os_str().as_bytes()).unwrap_or_default();
             self.act(|_| file::status_of_path(&name, true))
-                .is_ok_and(|own| own.attributes & libc::STATX_ATTR_MOUNT_ROOT as u64 != 0)
+                .is_ok_and(|own| own.is_mount())
         };
         self.path().ancestors().find(is_mount).map(Into::into)
     }

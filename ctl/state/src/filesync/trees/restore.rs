@@ -219,7 +219,7 @@ impl<'a> TreePlan<'a> {
             Ok(status) if status.kind() != libc::S_IFDIR => {
                 self.conflict(path, &destination::FILE_KIND_DIFFERS, OTHER_TYPE);
             }
-            Ok(status) if !is_root && is_mount(&status) => {
+            Ok(status) if !is_root && status.is_mount() => {
                 self.keep(path, &destination::FILE_KEPT, "a mount point here");
             }
             Ok(status) if (status.mode, status.uid, status.gid) != access(one) => {
@@ -327,17 +327,19 @@ impl<'a> TreePlan<'a> {
             }
         };
         let mtime = (status.mtime_seconds, status.mtime_nanoseconds);
+        let is_same_inode = |own: &Status| (own.device, own.inode) == (status.device, status.inode);
         let is_same = match is_hard {
-            true => unchanged_target
-                .is_some_and(|own| (own.device, own.inode) == (status.device, status.inode)),
+            true => unchanged_target.is_some_and(is_same_inode),
             false => fs::read_link(path_of(path)).is_ok_and(|own| own == path_of(&one.target)),
         };
         if is_same && status.kind() == one.kind() {
             return;
         }
         let (flags, is_stale) = (one.node.flags.get(), self.is_stale(path, &status));
-        let has_same_data = is_hard && (status.size, mtime) == (one.node.size.get(), one.mtime());
-        let gives_way = has_same_data || mtime < one.mtime() && flags & CONTENTS_YIELDS == 0;
+        // A second name of this host's target shares its fate. Equal size and mtime alone would not prove that.
+        let follows_target =
+            is_hard && status_of(&one.target, false).is_ok_and(|own| is_same_inode(&own));
+        let gives_way = follows_target || mtime < one.mtime() && flags & CONTENTS_YIELDS == 0;
         let objection =
             if status.kind() == libc::S_IFDIR || status.kind() != one.kind() && !is_stale {
                 Some((&destination::FILE_KIND_DIFFERS, OTHER_TYPE))
@@ -364,10 +366,6 @@ fn access(one: &Node) -> Access {
 
 fn status_of(path: &[u8], follow: bool) -> io::Result<Status> {
     file::status_of_path(&CString::new(path)?, follow)
-}
-
-fn is_mount(status: &Status) -> bool {
-    status.attributes & libc::STATX_ATTR_MOUNT_ROOT as u64 != 0
 }
 
 /// Returns whether the stale copy is on this host, unchanged.

@@ -94,9 +94,8 @@ fn open(
     };
     // Without `AT_STATX_FORCE_SYNC`, which would wait for the server of a network file system that is mounted here.
     let status = file::status_of_cached(handle.as_fd())?;
-    let is_mount = status.attributes & libc::STATX_ATTR_MOUNT_ROOT as u64 != 0;
     let skipped = match status.kind() {
-        _ if is_mount && !is_root => Some("a mount point"),
+        _ if status.is_mount() && !is_root => Some("a mount point"),
         _ if path.len() > MAX_PATH => Some("its path is too long"),
         libc::S_IFREG if status.attributes & SPECIAL != 0 => {
             Some("immutable, append-only, encrypted or under fs-verity")

@@ -158,7 +158,7 @@ fn existing_ancestors(path: &Path) -> Vec<&Path> {
             continue;
         };
         all.push(directory);
-        if status.attributes & libc::STATX_ATTR_MOUNT_ROOT as u64 != 0 {
+        if status.is_mount() {
             break;
         }
     }
