@@ -76,6 +76,8 @@ static void on_step(int signal, siginfo_t *info, void *context)
 	if (at_entry ? stepped <= number / KINDS : stepped < steps || ip - entry < 6)
 		return;
 	registers[REG_EFL] &= ~TRAP_FLAG;
+	/* The signal mask does not show that a thread is in a handler. */
+	pthread_sigmask(SIG_SETMASK, &((ucontext_t *)context)->uc_sigmask, NULL);
 	waits_until[number] = moves + 1 + (number % 5 == 0);
 	for (int seen; (seen = moves) < waits_until[number] && !over;)
 		syscall(SYS_futex, &moves, FUTEX_WAIT_PRIVATE, seen, NULL);

@@ -5,7 +5,6 @@ use crate::arch::Context;
 use crate::capture::error::io;
 use crate::capture::error::CaptureError;
 use crate::image::process::Image;
-use crate::image::thread::ThreadImage;
 use crate::image::tree::Tree;
 use crate::resources::vdso::code::Code;
 use crate::resources::vdso::image::retired;
@@ -35,15 +34,11 @@ pub fn describe(tree: &mut Tree, may_differ: bool) -> Result<(), CaptureError> {
     Ok(())
 }
 
-/// Returns whether a thread has the signal mask that one of the handlers starts with.
-fn may_be_in_handler(image: &Image, thread: &ThreadImage) -> bool {
-    let mut handlers = image
-        .actions
-        .iter()
-        .filter(|one| one.handler.get() > libc::SIG_IGN as u64);
-    handlers.any(|one| {
-        one.flags.get() & libc::SA_NODEFER as u64 != 0
-            || thread.thread.blocked.get() >> (one.signal.get() - 1) & 1 != 0
+/// Returns whether a process may have signal frames. `SA_RESETHAND` clears the handler, but not the flags (`get_signal()`).
+fn has_handlers(image: &Image) -> bool {
+    image.actions.iter().any(|one| {
+        one.handler.get() > libc::SIG_IGN as u64
+            || one.flags.get() & u64::from(libc::SA_RESETHAND as u32) != 0
     })
 }
 
@@ -59,17 +54,10 @@ fn pending_calls(tree: &Tree, may_differ: bool) -> Result<Vec<VdsoCall>, Capture
             Context::of_interrupted
         };
         let mut all: Vec<_> = image.threads.iter().filter_map(context).collect();
-        let searched = image
-            .threads
-            .iter()
-            .filter(|one| may_differ || may_be_in_handler(image, one));
-        let stacks: Vec<_> = searched
-            .filter_map(|one| Some(Context::of(one)?.stack))
-            .collect();
-        if !stacks.is_empty() {
+        if !image.threads.is_empty() && (may_differ || has_handlers(image)) {
             let path = procfs::path::mem(image.host_tid());
             let memory = File::open(&path).map_err(io(format!("open {path}")))?;
-            for stack in stacks {
+            for Context { stack, .. } in image.threads.iter().filter_map(Context::of) {
                 let inner = signal_frames(owner, &memory, stack);
                 // A handler on the alternate stack may have interrupted one on the thread's own.
                 let outer = inner

@@ -8,7 +8,7 @@
 //! The module lets threads leave the vDSO before it freezes them, but a stopped thread or a signal frame may still resume
 //! in the old code. The memfd therefore begins with constant vvar pages from the source's module. They make such a call
 //! fall back to the system call, and give the coarse clocks their values at the freeze. A pending call gets them even
-//! on a host with the same code. To keep the downtime short, only threads with a handler's signal mask are searched then.
+//! on a host with the same code.
 //!
 //! A retired vDSO migrates like any mapped memfd. On a host with that code the real one takes its place again, unless a
 //! call is pending in it, so that moves back and forth add no mappings.
