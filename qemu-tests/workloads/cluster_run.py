@@ -40,6 +40,10 @@ def basics():
         assert "[directory-stays]" in user(top, f"{AWAY} touch /tmp/out", 4)
         assert user(top, f"mkdir sub && echo up >in && cd sub && {AWAY} sh -c 'cd ..; cat in >out; uname -n >>out'; cat ../out") == "up\nnode2\n"
         assert user(top, f"(echo a; {AWAY} sh -c 'cat; uname -n >&2'; cat; echo z) <in &>{scratch}/log; cat {scratch}/log") == "a\nup\nnode2\nz\n"
+        # Only the environment names these directories.
+        with project() as home:
+            script = "'cat $INPUT >~/out; uname -n >>~/out'"
+            assert user("/", f"export HOME={home} INPUT={top}/in; {AWAY} sh -c {script}; cat ~/out") == "up\nnode2\n"
 
     with subprocess.Popen([*AWAY.split(), "sh", "-c", "echo; exec sleep 999"], cwd="/", stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT) as job:
         assert job.stdout.readline() == b"\n"

@@ -3,8 +3,11 @@
 
 use std::collections::BTreeSet;
 use std::os::unix::ffi::OsStrExt;
+use std::os::unix::ffi::OsStringExt;
+use std::os::unix::fs::FileTypeExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
+use std::path::PathBuf;
 
 use pmig_sys::procfs;
 
@@ -33,6 +36,26 @@ fn paths_in(arguments: &[u8]) -> impl Iterator<Item = &[u8]> {
     })
 }
 
+/// Returns the absolute paths in an environment. Every host has its own programs, and `OLDPWD` is the shell's past.
+fn paths_in_environment(variables: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let all = variables.split(|byte| *byte == 0);
+    all.filter(|one| {
+        ![&b"PATH="[..], b"_=", b"OLDPWD="]
+            .iter()
+            .any(|name| one.starts_with(name))
+    })
+    .flat_map(|one| one.split(|byte| b" =:,".contains(byte)))
+    .filter(|part| part.starts_with(b"/") && !part.starts_with(b"//"))
+}
+
+/// Returns the directory that holds `path` or will hold it, or `path` itself if it is one.
+fn nearest_directory(path: &Path) -> Option<PathBuf> {
+    path.ancestors()
+        .find(|one| one.is_dir())?
+        .canonicalize()
+        .ok()
+}
+
 fn is_system(path: &Path) -> bool {
     trees::is_system(path.as_os_str().as_bytes(), Origin::Working)
 }
@@ -55,14 +78,7 @@ pub(super) fn directories(tree: &Tree) -> BTreeSet<Vec<u8>> {
         let Ok(working) = std::fs::read_link(procfs::path::of(tid, "cwd")) else {
             continue;
         };
-        let nearest = |path| {
-            working
-                .join(path_of(path))
-                .ancestors()
-                .find(|one| one.is_dir())?
-                .canonicalize()
-                .ok()
-        };
+        let nearest = |path| nearest_directory(&working.join(path_of(path)));
         let arguments = procfs::read(procfs::path::of(tid, "cmdline")).unwrap_or_default();
         all.extend(paths_in(&arguments).filter_map(nearest));
         all.extend(project(&working).map(Path::to_owned));
@@ -73,4 +89,24 @@ pub(super) fn directories(tree: &Tree) -> BTreeSet<Vec<u8>> {
         .map(|path| path.as_os_str().as_bytes().to_vec());
     all.filter(|path| manifest::is_on_local_disk(path) || manifest::is_on_tmpfs(path))
         .collect()
+}
+
+/// Returns the user's own directories that the environment names, as `HOME` and `TMPDIR` do. Most programs inherit them
+/// and never use them, so they do not hold back a process that cannot have ties.
+pub(super) fn inherited(tree: &Tree) -> BTreeSet<Vec<u8>> {
+    let mut all = BTreeSet::new();
+    for image in &tree.processes {
+        let variables =
+            procfs::read(procfs::path::of(image.host_tid(), "environ")).unwrap_or_default();
+        let named = paths_in_environment(&variables)
+            .map(|path| (path_of(path).to_owned(), image.file_user().0));
+        all.extend(named);
+    }
+    let own = |(path, uid): (PathBuf, u32)| {
+        // A served socket would not connect the hosts.
+        let is_socket = path.metadata().is_ok_and(|own| own.file_type().is_socket());
+        let directory = nearest_directory(&path).filter(|_| !is_socket)?;
+        (directory.metadata().ok()?.uid() == uid).then(|| directory.into_os_string().into_vec())
+    };
+    all.into_iter().filter_map(own).collect()
 }

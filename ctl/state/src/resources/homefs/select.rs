@@ -65,14 +65,14 @@ pub fn select(
         tree.homefs.image = is_possible.then_some(image);
         return Ok(found);
     }
-    let expected = if options.is_unattended && tree.container.is_none() {
-        expected::directories(tree)
+    let (expected, inherited) = if options.is_unattended && tree.container.is_none() {
+        (expected::directories(tree), expected::inherited(tree))
     } else {
-        BTreeSet::new()
+        Default::default()
     };
     // A drained host is about to go away, and copies go on following their processes.
     let mut found = match is_possible && options.home == HomeMode::Auto && !copies_files {
-        true => serve(tree, &expected)?,
+        true => serve(tree, &(&expected | &inherited))?,
         false => Vec::new(),
     };
     let is_left = |path: &&Vec<u8>| {
