@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The balancer's thread: feeds [`pmig_cluster::balancer`] and carries out its decisions.
 
+use crate::history::HistoryRecord;
 use std::sync::atomic::Ordering;
 use std::thread;
 use std::time::Duration;
@@ -151,6 +152,10 @@ impl BalanceLoop<'_> {
             is_unattended: !info.is_pinned,
             ..MigrateOptions::default()
         };
+        if let Err(failure) = &reservation {
+            let record = HistoryRecord::of(*pid, &to.name, &Err(failure.clone()));
+            agent.remember_with(record, Some(reason.clone()));
+        }
         let result = reservation.and_then(|_reservation| {
             tracing::info!(pid, to = to.name, reason, "balancing");
             // A migration may leave its thread in other namespaces.
