@@ -84,7 +84,8 @@ class Clogged:
             self.sent = [self.scope["fill"](own, start) for (_, own), start in zip(self.inputs, self.sent, strict=True)]
             self.job.tell(f"[fill(*one) for one in {[(fd, start) for (fd, _), start in zip(self.outputs, self.written, strict=True)]}]")
             self.written = self.job.answer()
-            return before == self.written and min(self.sent + self.written) > 320 << 10
+            # The writer's pipe and the relay's window. The reader's pipe earns no credit if it ends within a piece of data.
+            return before == self.written and min(self.sent + self.written) >= (64 + 256) << 10
 
         wait_for(is_full, "the relay to fill up")
         for size in (1, 3000, 20):
