@@ -166,6 +166,7 @@ pub(crate) fn play(cluster: &Cluster, script: &str) -> Result<()> {
     let agents = agents(cluster)?;
     let script = format!("exec {PROGRAMS}/{script} 2>&1");
     let command = cluster.guest(0).command(["/bin/bash", "-c", &script]);
+    let command = command.env("PMIG_TIMEOUT_SCALE", &qemu_tests::rig::scale().to_string());
     let mut user = command.piped_input().spawn()?;
     for number in 1.. {
         let mark = format!("REQUEST {number} ");

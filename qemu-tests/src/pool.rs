@@ -98,11 +98,11 @@ pub fn run(cases: Vec<Case>, options: &Options) -> Result<bool> {
                     cluster: None,
                     used: false,
                     ran: Vec::new(),
-                    lost: None,
+                    lost: Vec::new(),
                 };
                 // Not one of the tests that were asked for.
-                let keep = |report: Option<Report>| {
-                    if let Some(report) = report {
+                let keep = |lost: &mut Vec<Report>| {
+                    for report in lost.drain(..) {
                         report.print(total, total);
                         lock(reports).push(report);
                     }
@@ -128,10 +128,10 @@ pub fn run(cases: Vec<Case>, options: &Options) -> Result<bool> {
                     report.print(reports.len() + 1, total);
                     reports.push(report);
                     drop(reports);
-                    keep(worker.lost.take());
+                    keep(&mut worker.lost);
                 }
                 worker.retire();
-                keep(worker.lost.take());
+                keep(&mut worker.lost);
             });
         }
     });
@@ -180,8 +180,8 @@ struct Worker {
     used: bool,
     /// The tests that the cluster has seen.
     ran: Vec<String>,
-    /// What the kernels of the last cluster have lost.
-    lost: Option<Report>,
+    /// The kmemleak reports of retired clusters.
+    lost: Vec<Report>,
 }
 
 impl Worker {
@@ -231,10 +231,13 @@ impl Worker {
             self.keep_logs(case, cluster);
         }
         cluster.set_limit(None);
-        if is_failed || case.spoils {
+        let report = report(outcome, begin.elapsed());
+        if is_failed || (case.spoils && case.unclean) {
             self.cluster = None;
+        } else if case.spoils {
+            self.retire();
         }
-        report(outcome, begin.elapsed())
+        report
     }
 
     /// Sees to it that there is a cluster that fits.
@@ -274,7 +277,7 @@ impl Worker {
         };
         let begin = Instant::now();
         let mut found = String::new();
-        for guest in cluster.guests() {
+        for guest in cluster.guests().iter().filter(|guest| guest.is_alive()) {
             match kmemleak::leaks(guest) {
                 Ok(leaks) if leaks.is_empty() => {}
                 Ok(leaks) => found += &format!("{}:\n{leaks}\n", guest.name()),
@@ -282,7 +285,7 @@ impl Worker {
             }
         }
         if !found.is_empty() {
-            self.lost = Some(Report {
+            self.lost.push(Report {
                 name: "kernels lose no memory".into(),
                 outcome: Outcome::Failed(format!(
                     "lost in these tests: {}\n{found}",

@@ -129,7 +129,8 @@ impl Rig {
     }
 }
 
-fn scale() -> u32 {
+/// Returns the factor that `PMIG_TIMEOUT_SCALE` sets.
+pub fn scale() -> u32 {
     static SCALE: OnceLock<u32> = OnceLock::new();
     *SCALE.get_or_init(|| {
         let scale = std::env::var("PMIG_TIMEOUT_SCALE").ok();

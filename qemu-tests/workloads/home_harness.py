@@ -20,7 +20,7 @@ from pathlib import Path
 HERE = Path(__file__).resolve().parent
 JOB = f"{HERE}/home_job.py"
 TOOL = "/pmig/pmigctl"
-PATIENCE = 90
+PATIENCE = 90 * int(os.environ.get("PMIG_TIMEOUT_SCALE", "1"))
 NOBODY = ["setpriv", "--reuid=65534", "--regid=65534", "--clear-groups"]
 _numbers = itertools.count(1)
 
