@@ -44,7 +44,7 @@ pub enum RestartProbeError {
 }
 
 /// Returns the hidden subcommand's argument for `kind`, and the x86-64 system call number.
-fn call_of(kind: RestartKind) -> (&'static str, u32) {
+fn call_of(kind: RestartKind) -> (&'static str, i64) {
     match kind {
         RestartKind::None => ("pause", 34),
         RestartKind::Nanosleep => ("nanosleep", 230),
@@ -97,12 +97,9 @@ impl Probe {
             .stderr(Stdio::null())
             .spawn()?;
         let waiting = Self(child);
-        let path = procfs::path::of(waiting.0.id(), "syscall");
         let begin = Instant::now();
         loop {
-            // The system call number is the first field.
-            let line = procfs::read_to_string(&path)?;
-            if line.split_ascii_whitespace().next() == Some(&number.to_string()) {
+            if procfs::tasks::syscall(waiting.0.id()).is_some_and(|(own, _)| own == number) {
                 return Ok(waiting);
             }
             if begin.elapsed() > START_LIMIT {
