@@ -11,12 +11,17 @@ use crate::guest::Guest;
 /// The kernel's list of what nobody points to any more.
 const LIST: &str = "/sys/kernel/debug/kmemleak";
 
+/// The file exists then too, and refuses writes.
+const IS_OFF: &str = "grep -qw kmemleak=off /proc/cmdline";
+
 /// Looking through all memory takes long in an emulated machine.
 const PATIENCE: Duration = Duration::from_secs(120);
 
 /// Lets the kernel look for leaks only when it is asked to: a look of its own would fall into some test.
 pub fn prepare(guest: &Guest) -> Result<()> {
-    guest.run_ok(&format!("[ ! -e {LIST} ] || echo scan=off >{LIST}"))?;
+    guest.run_ok(&format!(
+        "[ ! -e {LIST} ] || {IS_OFF} || echo scan=off >{LIST}"
+    ))?;
     Ok(())
 }
 
@@ -24,7 +29,7 @@ pub fn prepare(guest: &Guest) -> Result<()> {
 pub fn leaks(guest: &Guest) -> Result<String> {
     // What is younger than five seconds is not reported, and nothing is the first time it is seen.
     let script = format!(
-        "[ -e {LIST} ] || exit 0
+        "[ -e {LIST} ] && ! {IS_OFF} || exit 0
         sleep 5
         echo scan >{LIST}
         echo scan >{LIST}

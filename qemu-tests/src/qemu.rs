@@ -285,6 +285,9 @@ impl Spec {
                 network::address(self.index),
                 self.cpus,
                  self.append);
+        if let Ok(more) = std::env::var("PMIG_GUEST_CMDLINE") {
+            line += &format!(" {more}");
+        }
         if let Some(other) = other {
             let disk = self.directory.join(format!("{name}-{other}.qcow2"));
             if !disk.exists() {
