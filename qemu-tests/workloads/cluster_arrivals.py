@@ -41,7 +41,12 @@ def job(due, lifetime, prefix):
     # `--on` fails while an agent is at its limit. Such a job runs here.
     if (code := subprocess.call(prefix + command, **nothing)) == 10:
         code = subprocess.call(command, **nothing)
-    slowdowns.append((time.monotonic() - due) / lifetime if code == 0 else f"exit {code}")
+    results.append((lifetime, (time.monotonic() - due) / lifetime) if code == 0 else f"exit {code}")
+
+
+def agent_seconds():
+    agent = subprocess.check_output(["pgrep", "-of", "^[^ ]*pmigctl .*agent"], text=True).strip()
+    return sum(map(int, Path(f"/proc/{agent}/stat").read_text().split()[13:15])) / 100
 
 
 def sample():
@@ -50,11 +55,13 @@ def sample():
         loads.append(int(Path("/proc/loadavg").read_text().split()[3].split("/")[0]) - 1)
 
 
-# With a path among the arguments, `run` would serve its directory.
+# With a path among the arguments or in HOME, `run` would serve its directory.
 os.environ["PATH"] += f":{HERE}"
+os.environ["HOME"] = "/"
+before = agent_seconds()
 print("ready", flush=True)
 input()
-begin, slowdowns, loads, jobs = time.monotonic(), [], [], []
+begin, results, loads, jobs = time.monotonic(), [], [], []
 threading.Thread(target=sample, daemon=True).start()
 for at, lifetime, prefix in arrivals(int(sys.argv[1]), sys.argv[2]):
     time.sleep(max(0, begin + at - time.monotonic()))
@@ -64,4 +71,4 @@ for one in jobs:
     one.join()
 print("done", flush=True)
 sys.stdin.read()
-print(json.dumps([slowdowns, loads]))
+print(json.dumps({"jobs": results, "loads": loads, "agent_seconds": agent_seconds() - before}))

@@ -35,6 +35,9 @@ const POLICIES: [(&str, &str, bool); 5] = [
 /// Loads are averaged over this many seconds.
 const BIN: usize = 5;
 
+/// As in the script, in seconds.
+const LONG: f64 = 3.0;
+
 #[derive(Debug, Deserialize, Serialize)]
 pub(crate) struct Outcome {
     policy: String,
@@ -43,6 +46,50 @@ pub(crate) struct Outcome {
     migrations: usize,
     /// The runnable threads of each host over time.
     loads: Vec<Vec<f64>>,
+    #[serde(default)]
+    profile: Profile,
+}
+
+/// Where the time goes.
+#[derive(Debug, Default, Deserialize, Serialize)]
+struct Profile {
+    /// The share of the summed slowdown above 1 that falls on the short jobs of the busiest host.
+    short_share: f64,
+    /// CPU seconds of all hosts.
+    job_seconds: f64,
+    agent_seconds: f64,
+}
+
+/// What the script prints.
+#[derive(Deserialize)]
+struct HostResult {
+    /// The CPU time and slowdown of each job that arrived here.
+    jobs: Vec<(f64, f64)>,
+    loads: Vec<f64>,
+    /// The agent's CPU time.
+    agent_seconds: f64,
+}
+
+impl Profile {
+    fn of(hosts: &[HostResult]) -> Self {
+        let jobs = || hosts.iter().flat_map(|host| &host.jobs);
+        let excess = |(_, slowdown): &(f64, f64)| slowdown - 1.0;
+        let short = hosts[0].jobs.iter().filter(|(seconds, _)| *seconds < LONG);
+        Self {
+            short_share: short.map(excess).sum::<f64>() / jobs().map(excess).sum::<f64>(),
+            job_seconds: jobs().map(|(seconds, _)| seconds).sum(),
+            agent_seconds: hosts.iter().map(|host| host.agent_seconds).sum(),
+        }
+    }
+
+    fn cells(&self) -> String {
+        format!(
+            "{:.0} % | {:.0}, {:.0}",
+            self.short_share.abs() * 100.0,
+            self.job_seconds,
+            self.agent_seconds
+        )
+    }
 }
 
 pub(crate) fn measure(rig: &Rig, only: &str) -> Result<Vec<Outcome>> {
@@ -98,23 +145,26 @@ fn run(cluster: &Cluster, (name, title, balances): (&str, &str, bool)) -> Result
     hosts
         .iter_mut()
         .try_for_each(|host| host.wait_for_line("done", PATIENCE).map(drop))?;
-    let (mut slowdowns, mut loads) = (Vec::new(), Vec::new());
+    let mut results: Vec<HostResult> = Vec::new();
     for host in hosts {
         host.close_input()?;
         let output = host.wait(PATIENCE)?;
         ensure!(output.errors().is_empty(), "{output}");
-        let (more, load): (Vec<f64>, Vec<f64>) =
+        results.push(
             serde_json::from_str(output.text().lines().last().unwrap_or_default())
-                .context(output)?;
-        slowdowns.extend(more);
-        loads.push(load.chunks_exact(BIN).map(mean).collect());
+                .context(output)?,
+        );
     }
+    let jobs = results.iter().flat_map(|host| &host.jobs);
+    let slowdowns: Vec<f64> = jobs.map(|(_, slowdown)| *slowdown).collect();
+    let binned = |host: &HostResult| host.loads.chunks_exact(BIN).map(mean).collect();
     let outcome = Outcome {
         policy: title.to_owned(),
         jobs: slowdowns.len(),
         slowdown: mean(&slowdowns),
         migrations: migrations(cluster)? - before,
-        loads,
+        loads: results.iter().map(binned).collect(),
+        profile: Profile::of(&results),
     };
     eprintln!("{outcome:.2?}");
     Ok(outcome)
@@ -131,15 +181,17 @@ pub(crate) fn text(all: &[Outcome]) -> String {
     let mut text = String::from(
         "\n## Load balancing\n\nFour guests with one virtual CPU each; one run of each policy, with the same seed. Jobs arrive for 150 s, \
          and the hosts get 60, 25, 10\nand 5 % of them. Their CPU times follow a Pareto distribution (α = 1) from 0.6 to 60 s. \
-         Slowdown is a job's wall time over its\nCPU time. Placement at birth is a migration too. \
+         Slowdown is a job's wall time over its\nCPU time. Placement at birth is a migration too, and no job has served directories.\n\
          The goals are ratios of 0.65 to placement at birth, and 0.60 to round robin.\n\n\
-         | policy | jobs | migrations | mean slowdown | balancing ÷ this |\n|---|---|---|---|---|\n",
+         | policy | jobs | migrations | mean slowdown | balancing ÷ this | share of node1's jobs under 3 s in the slowdown above 1 | \
+         CPU seconds: jobs, agents |\n|---|---|---|---|---|---|---|\n",
     );
     for Outcome {
         policy,
         jobs,
         migrations,
         slowdown,
+        profile,
         ..
     } in all
     {
@@ -150,7 +202,8 @@ pub(crate) fn text(all: &[Outcome]) -> String {
         };
         let _ = writeln!(
             text,
-            "| {policy} | {jobs} | {migrations} | {slowdown:.2} | {ratio} |"
+            "| {policy} | {jobs} | {migrations} | {slowdown:.2} | {ratio} | {} |",
+            profile.cells()
         );
     }
     text + "\n![load over time](performance/load.svg)\n"
