@@ -101,6 +101,8 @@ def faults():
             told, runs = job.communicate(timeout=PATIENCE)[0], log.read_text().split()
             print(f"{side}:{phase}: exit {job.returncode}, ran on {runs}")
             assert len(runs) == (job.returncode == 77), (side, phase, told)
+            if phase in ("release", "thaw:end"):
+                assert runs == ["node2"], (side, phase, told)
             assert runs == ["node2"] or b"pmigctl: " in told, (side, phase, told)
 
 
