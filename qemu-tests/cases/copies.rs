@@ -125,10 +125,15 @@ pub(crate) fn copy(
     Ok(text)
 }
 
+/// Matches temporary files, but not the markers that stay beside the checkpoints of earlier cases.
+const TEMPORARY: &str = "-name '.pmig-*' ! -name '.pmig-claim-*' ! -name .pmig-job";
+
 /// Temporary files and notes of copies.
 pub(crate) fn leftovers(guest: &Guest) -> Result<String> {
     Ok(guest
-        .run("find /root /dev/shm /tmp -name '.pmig-*'; ls -A /var/lib/pmig/copies 2>/dev/null")?
+        .run(&format!(
+            "find /root /dev/shm /tmp {TEMPORARY}; ls -A /var/lib/pmig/copies 2>/dev/null"
+        ))?
         .text())
 }
 
@@ -580,7 +585,7 @@ fn one_fault(cluster: &Cluster, agents: &Agents<'_>, fault: &str) -> Result<()> 
     // What is left may take a moment to be noticed.
     node2.wait_until(
         60,
-        "[ -z \"$(find /root /dev/shm -name '.pmig-*')$(ls -A /var/lib/pmig/copies 2>/dev/null)\" ]",
+        &format!("[ -z \"$(find /root /dev/shm {TEMPORARY})$(ls -A /var/lib/pmig/copies 2>/dev/null)\" ]"),
     )
     .with_context(|| leftovers(node2).unwrap_or_default())?;
     if here == 0 {
