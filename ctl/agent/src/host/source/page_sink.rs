@@ -19,10 +19,37 @@ use pmig_wire::pages::PAGE_MAGIC;
 use pmig_wire::PAGE_SIZE;
 use std::io;
 use std::io::Write;
+use std::time::Duration;
 use std::time::Instant;
 
 /// After this many bytes it is decided whether to compress the rest.
 pub(super) const PROBE_BYTES: u64 = 8 * 1024 * 1024;
+
+/// 100 Mbit/s, in bytes. Below that a probe takes no time to speak of, compared with its batch.
+const SLOW_RATE: f64 = 12.5e6;
+
+/// Decides after which batches to probe for compression: the first, and each on a slow link. One probe can be wrong, because
+/// its thread is preempted or its sample is untypical.
+#[derive(Default)]
+struct Probes {
+    bytes: u64,
+    time: Duration,
+}
+
+impl Probes {
+    /// Counts a batch. Returns the bytes and time of all so far if a probe is due.
+    fn after(&mut self, bytes: u64, time: Duration) -> Option<(u64, Duration)> {
+        // A smaller batch does not measure the link: it may still be in the socket buffer.
+        if bytes < PROBE_BYTES / 2 {
+            return None;
+        }
+        let is_first = self.bytes == 0;
+        self.bytes += bytes;
+        self.time += time;
+        let is_slow = (self.bytes as f64) < SLOW_RATE * self.time.as_secs_f64();
+        (is_first || is_slow).then_some((self.bytes, self.time))
+    }
+}
 
 /// A destination for the pages of processes that may be running.
 pub(super) trait PageSink {
@@ -57,8 +84,7 @@ pub(super) struct StreamSink<'a> {
     streams: &'a mut Streams,
     /// Whether the destination expects orders.
     is_ordered: bool,
-    /// Whether the compression probe has run.
-    is_probed: bool,
+    probes: Probes,
     /// How many bytes were sent before compression began.
     compressed_from: Option<u64>,
 }
@@ -68,7 +94,7 @@ impl<'a> StreamSink<'a> {
         Self {
             streams,
             is_ordered,
-            is_probed: false,
+            probes: Probes::default(),
             compressed_from: None,
         }
     }
@@ -116,10 +142,8 @@ impl PageSink for StreamSink<'_> {
             .streams
             .run(move |stream| stream.send_batch((session, pid), &ranges, is_ordered))?;
         totals.add(sent);
-        // A smaller batch does not measure the link: it may still be in the socket buffer.
-        if !self.is_probed && sent.bytes >= PROBE_BYTES / 2 {
-            self.is_probed = true;
-            let rate = (sent.bytes, begin.elapsed());
+        let rate = self.probes.after(sent.bytes, begin.elapsed());
+        if let Some(rate) = rate.filter(|_| self.compressed_from.is_none()) {
             let pays = |memory: ProcessMemory| compression_pays(&memory.sample(pid, &pages), rate);
             if ProcessMemory::open(&[pid]).and_then(pays).unwrap_or(false) {
                 self.compressed_from = Some(totals.bytes);
@@ -182,4 +206,22 @@ pub(super) fn store_error(error: io::Error) -> Failure {
 
 pub(super) fn length(range: &PageRange) -> u64 {
     range.end.get().saturating_sub(range.start.get())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_slow_link_is_probed_again() {
+        for (millis, is_slow) in [(10, false), (3000, true)] {
+            let (mut probes, time) = (Probes::default(), Duration::from_millis(millis));
+            assert_eq!(probes.after(PAGE_SIZE, time), None);
+            assert_eq!(probes.after(PROBE_BYTES, time), Some((PROBE_BYTES, time)));
+            assert_eq!(
+                probes.after(PROBE_BYTES, time),
+                is_slow.then_some((2 * PROBE_BYTES, 2 * time))
+            );
+        }
+    }
 }
