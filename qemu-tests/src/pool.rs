@@ -27,6 +27,7 @@ use crate::cluster::Builder;
 use crate::cluster::Cluster;
 use crate::cluster::Mode;
 use crate::cluster::Shape;
+use crate::guest::Guest;
 use crate::kmemleak;
 use crate::report;
 use crate::report::Report;
@@ -130,7 +131,7 @@ pub fn run(cases: Vec<Case>, options: &Options) -> Result<bool> {
                     drop(reports);
                     keep(&mut worker.lost);
                 }
-                worker.retire();
+                worker.retire(|_| true);
                 keep(&mut worker.lost);
             });
         }
@@ -235,7 +236,8 @@ impl Worker {
         if is_failed || (case.spoils && case.unclean) {
             self.cluster = None;
         } else if case.spoils {
-            self.retire();
+            // Such a case may switch guests off.
+            self.retire(Guest::is_alive);
         }
         report
     }
@@ -248,7 +250,7 @@ impl Worker {
             }
         }
         // First the old one, to have its memory.
-        self.retire();
+        self.retire(|_| true);
         let logs = self
             .logs
             .join(format!("cluster-{}-{}", self.number, self.booted));
@@ -270,14 +272,14 @@ impl Worker {
         Ok(())
     }
 
-    /// Gives the cluster up, after a look at what its kernels have lost.
-    fn retire(&mut self) {
+    /// Gives the cluster up, after a kmemleak scan of the guests that `is_scanned` selects.
+    fn retire(&mut self, is_scanned: fn(&Guest) -> bool) {
         let Some(cluster) = self.cluster.take() else {
             return;
         };
         let begin = Instant::now();
         let mut found = String::new();
-        for guest in cluster.guests().iter().filter(|guest| guest.is_alive()) {
+        for guest in cluster.guests().iter().filter(|guest| is_scanned(guest)) {
             match kmemleak::leaks(guest) {
                 Ok(leaks) if leaks.is_empty() => {}
                 Ok(leaks) => found += &format!("{}:\n{leaks}\n", guest.name()),
