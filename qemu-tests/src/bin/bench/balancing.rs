@@ -46,12 +46,11 @@ pub(crate) struct Outcome {
     migrations: usize,
     /// The runnable threads of each host over time.
     loads: Vec<Vec<f64>>,
-    #[serde(default)]
     profile: Profile,
 }
 
 /// Where the time goes.
-#[derive(Debug, Default, Deserialize, Serialize)]
+#[derive(Debug, Deserialize, Serialize)]
 struct Profile {
     /// The share of the summed slowdown above 1 that falls on the short jobs of the busiest host.
     short_share: f64,
