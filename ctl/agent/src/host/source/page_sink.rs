@@ -22,7 +22,7 @@ use std::io::Write;
 use std::time::Duration;
 use std::time::Instant;
 
-/// After this many bytes it is decided whether to compress the rest.
+/// The size of a batch that measures the link for a compression probe.
 pub(super) const PROBE_BYTES: u64 = 8 * 1024 * 1024;
 
 /// 100 Mbit/s, in bytes. Below that a probe takes no time to speak of, compared with its batch.
