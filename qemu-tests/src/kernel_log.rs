@@ -68,6 +68,11 @@ const HARMLESS: &[(&str, &str)] = &[
         "kmemleak: Automatic memory scanning thread started",
         "kmemleak's banner on the debug kernel",
     ),
+    ("kmemleak=off", "the kernel's command line"),
+    (
+        "kmemleak: Kernel memory leak detector disabled",
+        "follows kmemleak=off, or an error that has its own line",
+    ),
     ("KASAN init", "KASAN's banner on the debug kernel"),
     (
         "RCU callback double-/use-after-free debug is enabled",
@@ -117,6 +122,15 @@ mod tests {
         ));
         assert!(!is_complaint(
             "rcu: Preemptible hierarchical RCU implementation."
+        ));
+        assert!(is_complaint(
+            "kmemleak: Cannot allocate a kmemleak_object structure"
+        ));
+        assert!(!is_complaint(
+            "Kernel command line: console=ttyS0 kmemleak=off"
+        ));
+        assert!(!is_complaint(
+            "kmemleak: Kernel memory leak detector disabled"
         ));
         assert!(!is_complaint(
             "pmig: loading out-of-tree module taints kernel."
