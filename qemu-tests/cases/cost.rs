@@ -72,11 +72,7 @@ fn sweeping(counted: &Counted<'_>) -> Result<()> {
 }
 
 fn cost(cluster: &Cluster) -> Result<()> {
-    if cluster
-        .guest(0)
-        .run_ok("uname -r")?
-        .ends_with("-pmig-debug")
-    {
+    if cluster.guest(0).has_debug_kernel()? {
         return skip("the limits are those of the stock kernel");
     }
     let counted = Counted::start(cluster)?;

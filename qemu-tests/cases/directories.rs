@@ -16,6 +16,7 @@ use crate::cases::copies::number;
 use crate::cases::faults::attempt;
 use crate::cases::faults::without_fault;
 use crate::cases::refusals::exit;
+use crate::cases::releases::install_previous;
 use crate::cases::same;
 use crate::cases::workload::agents;
 use crate::cases::workload::Workload;
@@ -326,9 +327,7 @@ fn many(cluster: &Cluster) -> Result<()> {
 
 fn previous(cluster: &Cluster) -> Result<()> {
     let node2 = cluster.guest(1);
-    node2.run_ok(
-        "mount --bind /pmig/previous/pmigctl /pmig/pmigctl && insmod /pmig/previous/pmig.ko",
-    )?;
+    install_previous(node2)?;
     let agents = agents(cluster)?;
     let workload = start(cluster, "touch closed", "job=sqlite journal=wal")?;
     let pid = workload.pid;

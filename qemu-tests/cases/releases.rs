@@ -46,12 +46,21 @@ pub(crate) fn cases() -> Vec<Case> {
     ]
 }
 
+/// Gives a guest the `pmigctl` and the module of the previous release.
+pub(crate) fn install_previous(guest: &Guest) -> Result<()> {
+    if guest.has_debug_kernel()? {
+        return skip("the previous release's module is built for the stock kernel");
+    }
+    guest.run_ok(
+        "mount --bind /pmig/previous/pmigctl /pmig/pmigctl && insmod /pmig/previous/pmig.ko",
+    )?;
+    Ok(())
+}
+
 fn previous(cluster: &Cluster) -> Result<()> {
     let node2 = cluster.guest(1);
     let version = format!("{TOOL} --version");
-    node2.run_ok(
-        "mount --bind /pmig/previous/pmigctl /pmig/pmigctl && insmod /pmig/previous/pmig.ko",
-    )?;
+    install_previous(node2)?;
     ensure!(node2.run_ok(&version)? != cluster.guest(0).run_ok(&version)?);
     let mut agents = agents(cluster)?;
     let told = agents.pmigctl(0, "doctor --peer node2")?;

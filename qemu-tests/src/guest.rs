@@ -372,6 +372,11 @@ impl Guest {
             .is_some_and(|line| line.contains("initramfs:") || line.contains("pmig-runner"))
     }
 
+    /// Whether it runs the kernel of `scripts/test --debug-kernel`.
+    pub fn has_debug_kernel(&self) -> Result<bool> {
+        Ok(self.run_ok("uname -r")?.ends_with("-pmig-debug"))
+    }
+
     /// Whether it is on and its kernel has not given up.
     pub fn is_alive(&self) -> bool {
         self.command(["true"])
