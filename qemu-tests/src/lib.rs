@@ -28,6 +28,7 @@ pub mod agents;
 pub mod boot;
 pub mod case;
 pub mod children;
+mod clock;
 pub mod cluster;
 pub mod command;
 pub mod counted;

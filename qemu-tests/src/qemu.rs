@@ -27,6 +27,7 @@ use anyhow::Result;
 
 use crate::accel::Accel;
 use crate::children::Child;
+use crate::clock;
 use crate::cluster::Mode;
 use crate::kernel_log::is_fatal;
 use crate::link::Link;
@@ -209,7 +210,8 @@ impl Spec {
             Boot::Other(name) => Some(name.as_str()),
             Boot::Default | Boot::Secure => None,
         };
-        let products = self.products(other.unwrap_or(boot::DEFAULT_KERNEL))?;
+        let kernel_name = other.unwrap_or(boot::DEFAULT_KERNEL);
+        let products = self.products(kernel_name)?;
         // Without caching, so that a node sees at once what another has written.
         let shared = self.share(
             "shared",
@@ -217,6 +219,7 @@ impl Spec {
             &["--cache", "never", "--allow-mmap"],
         )?;
         let mut command = self.rig.tool("usr/bin/qemu-system-x86_64");
+        clock::slow_down(&mut command, self.accel)?;
         for path in self.rig.firmware() {
             command.arg("-L").arg(path);
         }
@@ -288,10 +291,15 @@ impl Spec {
         if let Ok(more) = std::env::var("PMIG_GUEST_CMDLINE") {
             line += &format!(" {more}");
         }
-        if let Some(other) = other {
-            let disk = self.directory.join(format!("{name}-{other}.qcow2"));
+        let modules = match other {
+            Some(other) => Some(self.other_kernel(other).join("boot/modules.ext4")),
+            // The debug kernel's. Those of the stock kernel are in the root image.
+            None => Some(self.rig.products().join("modules.ext4")).filter(|path| path.exists()),
+        };
+        if let Some(modules) = modules {
+            let disk = self.directory.join(format!("{name}-{kernel_name}.qcow2"));
             if !disk.exists() {
-                self.overlay(&self.other_kernel(other).join("boot/modules.ext4"), &disk)?;
+                self.overlay(&modules, &disk)?;
             }
             args(&[
                 "-drive",
@@ -428,6 +436,7 @@ impl Machine {
 impl Drop for Machine {
     fn drop(&mut self) {
         self.link.break_with("the guest was switched off");
+        clock::clean_up(self.id());
     }
 }
 

@@ -2,7 +2,7 @@
 # SPDX-License-Identifier: GPL-2.0
 #
 # The debug kernel: the distribution's kernel source and configuration, without what a guest does not need, and with
-# everything that finds mistakes in kernel code. Source common.sh and chroot.sh first; the tools chroot and the kernel
+# everything that finds mistakes in kernel code. Source common.sh, chroot.sh and debian.sh first; the tools chroot and the kernel
 # tree must be there.
 #
 #   PMIG_CACHE/debug-kernel -> debug-kernel-<release>-<key>/
@@ -10,8 +10,7 @@
 #     vmlinuz      the kernel
 #     release      its release
 #
-# It is built with clang, because the kernel supports Rust together with KASAN only there. Nothing is modular, so that
-# guests need no modules for it.
+# It is built with clang, because the kernel supports Rust together with KASAN only there. Nothing is modular.
 
 # What it is made from, besides the options below: raise the number when the way of making it changes.
 DEBUG_VERSION=1
@@ -93,6 +92,7 @@ debug_make() {
 # debug_kernel_build makes the debug kernel unless it is there. It takes its time. Call it under the lock `debug`.
 debug_kernel_build() {
 	local dest link
+	host_packages libfaketime
 	dest=$PMIG_CACHE/debug-kernel-$(cache_release)-$(debug_key)
 	if [ ! -d "$dest" ]; then
 		# An interrupted build goes on where it was.
@@ -159,6 +159,18 @@ debug_module_build() {
 	cp "$PMIG_REPO/target/pmig/kbuild-debug/pmig.ko" "$to/pmig.ko.new"
 	mv "$to/pmig.ko.new" "$to/pmig.ko"
 	PMIG_PRODUCTS=$to "$PMIG_REPO/scripts/package" --no-build
+	debug_modules_disk
+}
+
+# debug_modules_disk makes the guests' /usr/lib/modules/<release>, so that modprobe succeeds for what is built in.
+debug_modules_disk() {
+	local release directory to=$PMIG_REPO/target/pmig/debug
+	release=$(<"$PMIG_CACHE/debug-kernel/release")
+	directory=lib/modules/$release
+	install -D -m 644 -t "$to/$directory" "$PMIG_CACHE"/debug-kernel/tree/modules.{builtin,builtin.modinfo,order}
+	tools_run --bind "$to:/mnt" -- depmod -b /mnt "$release"
+	rm -f "$to/modules.ext4"
+	tools_run --bind "$to:/mnt" -- mke2fs -q -t ext4 -d "/mnt/$directory" /mnt/modules.ext4 256M >&2
 }
 
 # debug_environment tells the harness to use the debug kernel, and to be patient: it is several times as slow.
@@ -167,6 +179,7 @@ debug_environment() {
 	export PMIG_GUEST_KERNEL=$PMIG_CACHE/debug-kernel/vmlinuz
 	export PMIG_GUEST_EXTRA_MEMORY=${PMIG_GUEST_EXTRA_MEMORY:-768}
 	export PMIG_TIMEOUT_SCALE=${PMIG_TIMEOUT_SCALE:-10}
+	export PMIG_CLOCK_SLOWDOWN=${PMIG_CLOCK_SLOWDOWN:-4}
 	# Its guests keep the processors busy; more of them would wait for each other's locks.
 	export PMIG_TEST_JOBS=${PMIG_TEST_JOBS:-1}
 }

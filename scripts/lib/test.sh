@@ -53,7 +53,7 @@ run_stage() {
 # would go on: bash ignores -e in all that is called from a condition.
 in_new_shell() {
 	bash -euo pipefail -c '
-		for library in common chroot kernel guest guest-tests debug other-kernels releases libraries; do . "$1/$library.sh"; done
+		for library in common chroot debian kernel guest guest-tests debug other-kernels releases libraries; do . "$1/$library.sh"; done
 		shift
 		"$@"' "$0" "$PMIG_REPO/scripts/lib" "$@"
 }
