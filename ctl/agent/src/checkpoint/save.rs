@@ -183,15 +183,9 @@ impl Save<'_> {
 
     fn summary(&self, survey: &Survey) -> Result<Summary, Failure> {
         let tree = own_tree(&survey.records)?;
-        let mut family = process_tree::below(
-            &tree
-                .processes
-                .iter()
-                .map(Image::host_pid)
-                .collect::<Vec<_>>(),
-        );
+        let job: Vec<u32> = tree.processes.iter().map(Image::host_pid).collect();
         // They have passed their files on, and wait.
-        family.extend(process_tree::lineage(self.job.pid));
+        let ancestors = process_tree::lineage(self.job.pid);
         Ok(Summary {
             release: env!("CARGO_PKG_VERSION").to_owned(),
             frozen_at_ns: 0,
@@ -201,7 +195,7 @@ impl Save<'_> {
             process: self.job.clone(),
             stopped: self.request.stops,
             settings: self.request.settings.clone(),
-            shared_files: rewind::written_by_others(&tree, &family),
+            shared_files: rewind::written_by_others(&tree, &ancestors, &job),
         })
     }
 

@@ -87,9 +87,9 @@ fn written(tree: &Tree) -> Vec<ManifestEntry<'_>> {
     all
 }
 
-/// Returns those of them that a process which is not `exempt` has open for writing.
-pub fn written_by_others(tree: &Tree, exempt: &[u32]) -> Vec<Vec<u8>> {
-    let others = std::cell::LazyCell::new(|| written_files_except(exempt));
+/// Returns those of them that a process has open for writing, unless it is `exempt`, or in or below `job`.
+pub fn written_by_others(tree: &Tree, exempt: &[u32], job: &[u32]) -> Vec<Vec<u8>> {
+    let others = std::cell::LazyCell::new(|| written_files_except(exempt, job));
     let paths = written(tree)
         .into_iter()
         .map(|offer| offer.first.path.clone());

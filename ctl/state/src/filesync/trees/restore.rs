@@ -9,6 +9,7 @@ use crate::filesync::plan::Verdict;
 use crate::filesync::stale_copies;
 use crate::filesync::stale_copies::restore::StaleCopies;
 use crate::filesync::trees::image::Node;
+use crate::host::process_tree::lineage;
 use crate::image::paths::ancestor_directories;
 use crate::image::paths::path_of;
 use crate::image::tree::Tree;
@@ -174,7 +175,7 @@ impl<'a> TreePlan<'a> {
 
     fn is_written(&self, path: &[u8]) -> bool {
         self.written
-            .get_or_init(|| written_files_except(&[]))
+            .get_or_init(|| written_files_except(&[], &[]))
             .contains(path)
     }
 
@@ -375,9 +376,13 @@ fn is_here(one: &StaleCopy) -> bool {
 
 /// Returns the paths that processes of this host have open for writing. The mode of a procfs link is the access mode of
 /// its file (`tid_fd_update_inode()`, fs/proc/fd.c).
-pub(crate) fn written_files_except(exempt: &[u32]) -> HashSet<Vec<u8>> {
+///
+/// The processes `exempt` do not count, nor do those of `job` and their descendants.
+pub(crate) fn written_files_except(exempt: &[u32], job: &[u32]) -> HashSet<Vec<u8>> {
     let processes = tasks::processes().into_iter().flatten().flatten();
-    let processes = processes.filter(|pid| !exempt.contains(pid));
+    // The job runs, so a list of its descendants would lack those that are forked during the scan.
+    let is_of_job = |pid| !job.is_empty() && lineage(pid).iter().any(|one| job.contains(one));
+    let processes = processes.filter(|pid| !exempt.contains(pid) && !is_of_job(*pid));
     let tables = processes.filter_map(|pid| fs::read_dir(procfs::path::fds(pid)).ok());
     let links = tables.flatten().flatten();
     links
@@ -441,4 +446,33 @@ fn update(path: &[u8], (mode, uid, gid): Access) -> io::Result<()> {
         .open(parent.reach(path))?;
     fchown(&directory, Some(uid), Some(gid))?;
     directory.set_permissions(Permissions::from_mode(mode & 0o7777))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::io::Read;
+    use std::process::Command;
+    use std::process::Stdio;
+
+    #[test]
+    fn children_that_a_job_forks_during_the_scan_are_no_other_writers() {
+        let directory = tempfile::tempdir().unwrap();
+        let log = directory.path().canonicalize().unwrap().join("log");
+        let mut job = Command::new("sh")
+            .args(["-c", "exec 3>\"$0\"; echo; while :; do sleep 0.002; done"])
+            .arg(&log)
+            .stdout(Stdio::piped())
+            .spawn()
+            .unwrap();
+        job.stdout.take().unwrap().read_exact(&mut [0]).unwrap();
+        let log = log.into_os_string().into_vec();
+        let has_writer = |job: &[u32]| written_files_except(&[], job).contains(&log);
+        let is_seen = has_writer(&[]);
+        let mistakes = (0..500).filter(|_| has_writer(&[job.id()])).count();
+        job.kill().unwrap();
+        job.wait().unwrap();
+        assert!(is_seen);
+        assert_eq!(mistakes, 0);
+    }
 }
