@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Slows the clocks of emulated guests, by running QEMU under libfaketime.
 //!
-//! A few guests with the debug kernel spend most of two cores on their timer interrupts, and the timeouts of their programs expire.
+//! That makes their timer interrupts rarer. At the normal rate, five guests with the debug kernel make almost no progress on two cores.
 
 use std::fs;
 use std::path::Path;
