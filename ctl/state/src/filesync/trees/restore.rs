@@ -456,23 +456,26 @@ mod tests {
     use std::process::Stdio;
 
     #[test]
-    fn children_that_a_job_forks_during_the_scan_are_no_other_writers() {
-        let directory = tempfile::tempdir().unwrap();
-        let log = directory.path().canonicalize().unwrap().join("log");
+    fn children_that_a_job_forks_during_the_scan_are_no_other_writers() -> io::Result<()> {
+        let directory = tempfile::tempdir()?;
+        let log = directory.path().canonicalize()?.join("log");
         let mut job = Command::new("sh")
             .args(["-c", "exec 3>\"$0\"; echo; while :; do sleep 0.002; done"])
             .arg(&log)
             .stdout(Stdio::piped())
-            .spawn()
-            .unwrap();
-        job.stdout.take().unwrap().read_exact(&mut [0]).unwrap();
+            .spawn()?;
+        job.stdout
+            .take()
+            .ok_or(io::ErrorKind::BrokenPipe)?
+            .read_exact(&mut [0])?;
         let log = log.into_os_string().into_vec();
         let has_writer = |job: &[u32]| written_files_except(&[], job).contains(&log);
         let is_seen = has_writer(&[]);
         let mistakes = (0..500).filter(|_| has_writer(&[job.id()])).count();
-        job.kill().unwrap();
-        job.wait().unwrap();
+        job.kill()?;
+        job.wait()?;
         assert!(is_seen);
         assert_eq!(mistakes, 0);
+        Ok(())
     }
 }
