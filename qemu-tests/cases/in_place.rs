@@ -2,7 +2,7 @@
 
 //! Pre-copy into the address spaces and shmem files that the processes will have, and the wait that post-copy adds.
 
-use crate::cases::strategies::has_thp;
+use crate::cases::thp::has_thp;
 use anyhow::ensure;
 use anyhow::Context;
 use anyhow::Result;
@@ -11,7 +11,7 @@ use qemu_tests::Cluster;
 use serde_json::Value;
 use std::time::Duration;
 
-use crate::cases::strategies::collapsed_pages;
+use crate::cases::thp::collapsed_pages;
 use crate::cases::workload::agents;
 use crate::cases::workload::migrate;
 use crate::cases::workload::Workload;

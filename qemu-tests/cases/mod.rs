@@ -65,7 +65,9 @@ mod ssh;
 mod strategies;
 mod sysv;
 mod tcp_states;
+mod thp;
 mod trace;
+mod transfer_size;
 mod triggers;
 mod trust;
 mod upgrades;
@@ -105,6 +107,7 @@ pub(crate) fn all() -> Vec<Case> {
     cases.extend(podman::cases());
     cases.extend(memory::cases());
     cases.extend(strategies::cases());
+    cases.extend(transfer_size::cases());
     cases.extend(in_place::cases());
     cases.extend(prebuilt::cases());
     cases.extend(rings::cases());

@@ -12,7 +12,7 @@ use qemu_tests::Case;
 use qemu_tests::Cluster;
 use serde_json::Value;
 
-use crate::cases::strategies::collapsed_pages;
+use crate::cases::thp::collapsed_pages;
 use crate::cases::workload::agents;
 use crate::cases::workload::migrate;
 use crate::cases::workload::travel;
