@@ -372,7 +372,7 @@ impl Guest {
             .is_some_and(|line| line.contains("initramfs:") || line.contains("pmig-runner"))
     }
 
-    /// Whether it runs the kernel of `scripts/test --debug-kernel`.
+    /// Whether it runs the kernel of `scripts/test --debug-kernel` or `--leak-kernel`.
     pub fn has_debug_kernel(&self) -> Result<bool> {
         Ok(self.run_ok("uname -r")?.ends_with("-pmig-debug"))
     }

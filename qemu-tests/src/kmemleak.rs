@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Memory that a kernel with kmemleak has lost. Kernels without it lose none that anybody knows of.
+//! Runs kmemleak's scan in the guests that have it.
 
 use std::time::Duration;
 
@@ -8,35 +8,34 @@ use anyhow::Result;
 
 use crate::guest::Guest;
 
-/// The kernel's list of what nobody points to any more.
-const LIST: &str = "/sys/kernel/debug/kmemleak";
+const CONTROL: &str = "/sys/kernel/debug/kmemleak";
 
-/// The file exists then too, and refuses writes.
-const IS_OFF: &str = "grep -qw kmemleak=off /proc/cmdline";
-
-/// Looking through all memory takes long in an emulated machine.
+/// A scan of all memory is slow under TCG.
 const PATIENCE: Duration = Duration::from_secs(120);
 
-/// Lets the kernel look for leaks only when it is asked to: a look of its own would fall into some test.
+/// Does not test for [`CONTROL`]: a debug kernel without that file must fail, not pass unscanned.
+fn is_enabled(guest: &Guest) -> Result<bool> {
+    Ok(guest.has_debug_kernel()? && !guest.run_ok("cat /proc/cmdline")?.contains("kmemleak=off"))
+}
+
+/// Stops the periodic scan, which would fall into some test.
 pub fn prepare(guest: &Guest) -> Result<()> {
-    guest.run_ok(&format!(
-        "[ ! -e {LIST} ] || {IS_OFF} || echo scan=off >{LIST}"
-    ))?;
+    if is_enabled(guest)? {
+        guest.run_ok(&format!("echo scan=off >{CONTROL}"))?;
+    }
     Ok(())
 }
 
-/// What a guest's kernel has lost since it was booted, with the calls that have allocated it.
-pub fn leaks(guest: &Guest) -> Result<String> {
-    // What is younger than five seconds is not reported, and nothing is the first time it is seen.
-    let script = format!(
-        "[ -e {LIST} ] && ! {IS_OFF} || exit 0
-        sleep 5
-        echo scan >{LIST}
-        echo scan >{LIST}
-        cat {LIST}"
-    );
+/// Returns the unreferenced objects with their backtraces, or `None` without kmemleak.
+pub fn leaks(guest: &Guest) -> Result<Option<String>> {
+    if !is_enabled(guest)? {
+        return Ok(None);
+    }
+    // An object is reported once it is five seconds old, and two scans have found the same checksum.
+    let script = format!("sleep 5; echo scan >{CONTROL}; echo scan >{CONTROL}; cat {CONTROL}");
     guest
-        .command(["/bin/bash", "-c", &script])
+        .command(["/bin/bash", "-ec", &script])
         .timeout(PATIENCE)
         .output_ok()
+        .map(Some)
 }

@@ -51,6 +51,9 @@ pub struct Options {
 /// How long it may take to make a cluster ready for the next test.
 const TIDYING: Duration = Duration::from_secs(60);
 
+/// Limits the suspects of a kmemleak report.
+const CASES_PER_SCAN: usize = 15;
+
 /// What one cluster may come to need, bytes: the memory of its guests, and QEMU's own.
 const CLUSTER_BYTES: u64 = 3 << 30;
 
@@ -179,7 +182,7 @@ struct Worker {
     logs: PathBuf,
     cluster: Option<Cluster>,
     used: bool,
-    /// The tests that the cluster has seen.
+    /// The tests that the cluster has run since its last kmemleak scan.
     ran: Vec<String>,
     /// The kmemleak reports of retired clusters.
     lost: Vec<Report>,
@@ -233,9 +236,7 @@ impl Worker {
         }
         cluster.set_limit(None);
         let report = report(outcome, begin.elapsed());
-        if is_failed || (case.spoils && case.unclean) {
-            self.cluster = None;
-        } else if case.spoils {
+        if is_failed || case.spoils {
             // Such a case may switch guests off.
             self.retire(Guest::is_alive);
         }
@@ -244,6 +245,10 @@ impl Worker {
 
     /// Sees to it that there is a cluster that fits.
     fn prepare(&mut self, case: &Case) -> Result<()> {
+        // A reboot in this case would erase the leaks of the earlier ones.
+        if case.spoils || self.ran.len() >= CASES_PER_SCAN {
+            self.scan_for_leaks(|_| true);
+        }
         if let Some(cluster) = &self.cluster {
             if *cluster.shape() == case.shape && !(case.fresh && self.used) {
                 return Ok(());
@@ -274,15 +279,24 @@ impl Worker {
 
     /// Gives the cluster up, after a kmemleak scan of the guests that `is_scanned` selects.
     fn retire(&mut self, is_scanned: fn(&Guest) -> bool) {
-        let Some(cluster) = self.cluster.take() else {
+        self.scan_for_leaks(is_scanned);
+        self.cluster = None;
+    }
+
+    /// Gives the cluster up if kmemleak reports anything, because its kernel log is no longer clean.
+    fn scan_for_leaks(&mut self, is_scanned: fn(&Guest) -> bool) {
+        let ran = std::mem::take(&mut self.ran);
+        let Some(cluster) = self.cluster.as_ref().filter(|_| !ran.is_empty()) else {
             return;
         };
+        let mut clean = 0;
         let begin = Instant::now();
         let mut found = String::new();
         for guest in cluster.guests().iter().filter(|guest| is_scanned(guest)) {
             match kmemleak::leaks(guest) {
-                Ok(leaks) if leaks.is_empty() => {}
-                Ok(leaks) => found += &format!("{}:\n{leaks}\n", guest.name()),
+                Ok(None) => {}
+                Ok(Some(leaks)) if leaks.is_empty() => clean += 1,
+                Ok(Some(leaks)) => found += &format!("{}:\n{leaks}\n", guest.name()),
                 Err(error) => found += &format!("{}: {error:#}\n", guest.name()),
             }
         }
@@ -291,10 +305,17 @@ impl Worker {
                 name: "kernels lose no memory".into(),
                 outcome: Outcome::Failed(format!(
                     "lost in these tests: {}\n{found}",
-                    self.ran.join("; ")
+                    ran.join("; ")
                 )),
                 time: begin.elapsed(),
             });
+            self.cluster = None;
+        } else if clean > 0 {
+            println!(
+                "          kmemleak: no leak in {clean} guests after {} tests, in {:.1} s",
+                ran.len(),
+                begin.elapsed().as_secs_f64()
+            );
         }
     }
 

@@ -5,7 +5,9 @@
 # everything that finds mistakes in kernel code. Source common.sh, chroot.sh and debian.sh first; the tools chroot and the kernel
 # tree must be there.
 #
-#   PMIG_CACHE/debug-kernel -> debug-kernel-<release>-<key>/
+# DEBUG_KIND=leak selects a variant with kmemleak alone: together with KASAN and lockdep it is too slow under TCG for a whole tier.
+#
+#   PMIG_CACHE/<kind>-kernel -> <kind>-kernel-<release>-<key>/
 #     tree/        the source, configured, built, and ready for building modules
 #     vmlinuz      the kernel
 #     release      its release
@@ -76,6 +78,18 @@ DEBUG_DROPS=(
 	UNWINDER_ORC NO_HZ_FULL HZ_PERIODIC DEBUG_INFO_COMPRESSED_ZSTD MODULE_COMPRESS STRICT_DEVMEM
 )
 
+# The checks that olddefconfig must not have dropped.
+DEBUG_REQUIRED=(KASAN_GENERIC PROVE_LOCKING DEBUG_KMEMLEAK DEBUG_ATOMIC_SLEEP)
+
+DEBUG_KIND=${DEBUG_KIND:-debug}
+if [ "$DEBUG_KIND" = leak ]; then
+	DEBUG_LOCALVERSION=-leak$DEBUG_LOCALVERSION
+	# Stale pointers in uninitialized objects would hide leaks.
+	DEBUG_CHECKS=(DEBUG_KMEMLEAK INIT_ON_ALLOC_DEFAULT_ON)
+	DEBUG_REQUIRED=("${DEBUG_CHECKS[@]}")
+	DEBUG_NEEDS+=(NUMA)
+fi
+
 debug_key() {
 	{
 		cache_release
@@ -93,7 +107,7 @@ debug_make() {
 debug_kernel_build() {
 	local dest link
 	host_packages libfaketime
-	dest=$PMIG_CACHE/debug-kernel-$(cache_release)-$(debug_key)
+	dest=$PMIG_CACHE/$DEBUG_KIND-kernel-$(cache_release)-$(debug_key)
 	if [ ! -d "$dest" ]; then
 		# An interrupted build goes on where it was.
 		if [ ! -f "$dest.new/configured" ]; then
@@ -103,16 +117,16 @@ debug_kernel_build() {
 			DEBUG_TREE=$dest.new/tree debug_configure
 			touch "$dest.new/configured"
 		fi
-		step "building the debug kernel (this takes a while, and happens once per version)"
+		step "building the $DEBUG_KIND kernel (this takes a while, and happens once per version)"
 		DEBUG_TREE=$dest.new/tree debug_make bzImage modules
 		cp "$dest.new/tree/arch/x86/boot/bzImage" "$dest.new/vmlinuz"
 		cp "$dest.new/tree/include/config/kernel.release" "$dest.new/release"
 		mv "$dest.new" "$dest"
-		for link in "$PMIG_CACHE"/debug-kernel-*; do
+		for link in "$PMIG_CACHE/$DEBUG_KIND"-kernel-*; do
 			case $link in "$dest" | *.new) ;; *) note "an older debug kernel can be removed: $link" ;; esac
 		done
 	fi
-	ln -sfnT "${dest##*/}" "$PMIG_CACHE/debug-kernel"
+	ln -sfnT "${dest##*/}" "$PMIG_CACHE/$DEBUG_KIND-kernel"
 }
 
 # debug_tree DEST makes a clean tree of the prepared one. The source files are hard links to those, which neither build
@@ -139,24 +153,24 @@ debug_configure() {
 	# What others select to be modular is built in as well.
 	sed -i 's/^\(CONFIG_[A-Z0-9_]*\)=m$/\1=y/' "$DEBUG_TREE/.config"
 	debug_make olddefconfig
-	for option in RUST KASAN_GENERIC PROVE_LOCKING DEBUG_KMEMLEAK DEBUG_ATOMIC_SLEEP DEBUG_INFO_BTF "${DEBUG_NEEDS[@]}"; do
+	for option in "${DEBUG_REQUIRED[@]}" "${DEBUG_NEEDS[@]}"; do
 		grep -qx "CONFIG_$option=y" "$DEBUG_TREE/.config" || missing+=("$option")
 	done
 	[ ${#missing[@]} = 0 ] || die "the debug kernel's configuration lacks ${missing[*]}"
 }
 
-# debug_module_build makes target/pmig/debug/, which has the module for the debug kernel, and everything else that guests
+# debug_module_build makes target/pmig/<kind>/, which has the module for the debug kernel, and everything else that guests
 # see as it is in target/pmig/.
 debug_module_build() {
-	local to=$PMIG_REPO/target/pmig/debug file
-	mkdir -p "$to" "$PMIG_REPO/target/pmig/kbuild-debug"
-	DEBUG_TREE=$(readlink -f "$PMIG_CACHE/debug-kernel")/tree debug_make M=/pmig/repo MO=/pmig/target/kbuild-debug modules
+	local to=$PMIG_REPO/target/pmig/$DEBUG_KIND file
+	mkdir -p "$to" "$PMIG_REPO/target/pmig/kbuild-$DEBUG_KIND"
+	DEBUG_TREE=$(readlink -f "$PMIG_CACHE/$DEBUG_KIND-kernel")/tree debug_make M=/pmig/repo MO="/pmig/target/kbuild-$DEBUG_KIND" modules
 	for file in pmigctl pmig-relay guest-runner pmig.yaml workloads ynl; do
 		rm -rf "${to:?}/$file"
 		cp -a "$PMIG_REPO/target/pmig/$file" "$to/$file"
 	done
 	ln -sfnT ../kernels "$to/kernels"
-	cp "$PMIG_REPO/target/pmig/kbuild-debug/pmig.ko" "$to/pmig.ko.new"
+	cp "$PMIG_REPO/target/pmig/kbuild-$DEBUG_KIND/pmig.ko" "$to/pmig.ko.new"
 	mv "$to/pmig.ko.new" "$to/pmig.ko"
 	PMIG_PRODUCTS=$to "$PMIG_REPO/scripts/package" --no-build
 	debug_modules_disk
@@ -164,10 +178,10 @@ debug_module_build() {
 
 # debug_modules_disk makes the guests' /usr/lib/modules/<release>, so that modprobe succeeds for what is built in.
 debug_modules_disk() {
-	local release directory to=$PMIG_REPO/target/pmig/debug
-	release=$(<"$PMIG_CACHE/debug-kernel/release")
+	local release directory to=$PMIG_REPO/target/pmig/$DEBUG_KIND
+	release=$(<"$PMIG_CACHE/$DEBUG_KIND-kernel/release")
 	directory=lib/modules/$release
-	install -D -m 644 -t "$to/$directory" "$PMIG_CACHE"/debug-kernel/tree/modules.{builtin,builtin.modinfo,order}
+	install -D -m 644 -t "$to/$directory" "$PMIG_CACHE/$DEBUG_KIND"-kernel/tree/modules.{builtin,builtin.modinfo,order}
 	tools_run --bind "$to:/mnt" -- depmod -b /mnt "$release"
 	rm -f "$to/modules.ext4"
 	tools_run --bind "$to:/mnt" -- mke2fs -q -t ext4 -d "/mnt/$directory" /mnt/modules.ext4 256M >&2
@@ -175,10 +189,11 @@ debug_modules_disk() {
 
 # debug_environment tells the harness to use the debug kernel, and to be patient: it is several times as slow.
 debug_environment() {
-	export PMIG_TARGET=$PMIG_REPO/target/pmig/debug
-	export PMIG_GUEST_KERNEL=$PMIG_CACHE/debug-kernel/vmlinuz
+	export PMIG_TARGET=$PMIG_REPO/target/pmig/$DEBUG_KIND
+	export PMIG_GUEST_KERNEL=$PMIG_CACHE/$DEBUG_KIND-kernel/vmlinuz
 	export PMIG_GUEST_EXTRA_MEMORY=${PMIG_GUEST_EXTRA_MEMORY:-768}
 	export PMIG_TIMEOUT_SCALE=${PMIG_TIMEOUT_SCALE:-10}
+	[ "$DEBUG_KIND" = debug ] || return 0
 	export PMIG_CLOCK_SLOWDOWN=${PMIG_CLOCK_SLOWDOWN:-4}
 	# Its guests keep the processors busy; more of them would wait for each other's locks.
 	export PMIG_TEST_JOBS=${PMIG_TEST_JOBS:-1}
