@@ -306,12 +306,13 @@ impl Guest {
     }
 
     fn ensure_clean(&self, records: &[KmsgRecord]) -> Result<()> {
-        if kernel_log::complaints(records).is_empty() {
+        let Some(&first) = kernel_log::complaints(records).first() else {
             return Ok(());
-        }
+        };
         bail!(
-            "the kernel of {} has complained:\n{}",
+            "the kernel of {} has complained: {}\n{}",
             self.name(),
+            first.text,
             print(records)
                 .lines()
                 .take(200)

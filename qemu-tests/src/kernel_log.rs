@@ -73,6 +73,7 @@ const HARMLESS: &[(&str, &str)] = &[
         "kmemleak: Kernel memory leak detector disabled",
         "follows kmemleak=off, or an error that has its own line",
     ),
+    ("-leak-pmig-debug", "the release of the leak kernel"),
     ("KASAN init", "KASAN's banner on the debug kernel"),
     (
         "RCU callback double-/use-after-free debug is enabled",
@@ -132,6 +133,7 @@ mod tests {
         assert!(!is_complaint(
             "kmemleak: Kernel memory leak detector disabled"
         ));
+        assert!(!is_complaint("Linux version 7.3.8-leak-pmig-debug"));
         assert!(!is_complaint(
             "pmig: loading out-of-tree module taints kernel."
         ));
