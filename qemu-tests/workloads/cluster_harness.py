@@ -23,9 +23,9 @@ def offers(host):
     return {one["node"]: one["offer"] for one in ctl(host, "nodes --all").get("nodes", [])}
 
 
-def poll(condition, what):
+def poll(condition, what, extra_seconds=0):
     """Like wait_for, but slowly enough not to be load itself."""
-    return wait_for(lambda: condition() or time.sleep(0.7), what)
+    return wait_for(lambda: condition() or time.sleep(0.7), what, extra_seconds)
 
 
 def wait_for_states(host, *states):

@@ -42,8 +42,8 @@ def until(host, condition):
     run(host, f"timeout {PATIENCE} bash -c 'until {condition}; do sleep 0.1; done'")
 
 
-def wait_for(condition, what):
-    deadline = time.monotonic() + PATIENCE
+def wait_for(condition, what, extra_seconds=0):
+    deadline = time.monotonic() + PATIENCE + extra_seconds
     while not (result := condition()):
         assert time.monotonic() < deadline, f"waited in vain for {what}"
         time.sleep(0.05)
