@@ -10,7 +10,7 @@ use serde::Serialize;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub enum HomeMode {
-    /// Leave a deputy on this host if the processes have ties, and relay them
+    /// If needed, leave a stub process (deputy) here that relays I/O, signals and the exit status
     #[default]
     Auto,
     /// Leave nothing: refuse ties, and let a waiting parent see the process killed

@@ -83,7 +83,7 @@ pub struct RestoreArgs {
     /// Start another copy, although the job still runs or the checkpoint has been restored
     #[arg(long)]
     pub clone: bool,
-    /// Put all saved files back, and lose their later changes. Otherwise only what the job has appended is removed
+    /// Roll all saved files back to the checkpoint, losing later changes. By default, only the job's appends are truncated
     #[arg(long)]
     pub overwrite: bool,
     /// Leave the files that the job has open only for writing as they are, and append to them

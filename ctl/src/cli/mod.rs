@@ -200,7 +200,7 @@ pub enum Command {
     Ps,
     /// Show what the load balancer would move off this host next; [balance] in the configuration file switches it on
     Balance {
-        /// Move nothing: only the agent does that
+        /// Only print the plan (required: the agent does the balancing)
         #[arg(long, required = true)]
         dry_run: bool,
     },
@@ -241,7 +241,7 @@ pub enum Command {
         /// Migration ID as shown by `status`, or a unique prefix
         migration: String,
     },
-    /// List the processes that depend on a home node: those that left a deputy here, and those that came with ties
+    /// List migrated processes with ties: a parent, terminal, pipe, socket or directory on their original host (home node)
     Ties,
     /// Cut the ties of a migrated process for good, on its home node or where it runs
     Sever {

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! What a deputy loses while it is a vessel, and gets back if the restore fails.
+//! Saves a deputy's credentials and rlimits, to reinstate them if restoring a process into its task fails.
 
 use super::cred;
 use super::live::read_once;

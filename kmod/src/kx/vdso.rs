@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Constant vvar pages (include/vdso/datapage.h), on which a vDSO call completes wherever it was interrupted.
+//! Builds constant vvar pages (include/vdso/datapage.h) that let an interrupted vDSO call complete.
 //!
 //! Most is zero. The sequence count then makes a reader retry, and `VDSO_CLOCKMODE_NONE` sends it to the system call
 //! (`do_hres()`, lib/vdso/gettimeofday.c). What is read without such a fallback has its current value.

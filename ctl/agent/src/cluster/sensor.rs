@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Measures this host's offer.
+//! Samples the load and capacity that this host advertises to the cluster.
 
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering;

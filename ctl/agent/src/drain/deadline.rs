@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Plans a drain by a deadline: a job is not begun if it would take the time of others and still not be done.
+//! `drain --deadline`: skips jobs whose estimated transfer time exceeds the time left.
 
 use crate::commit::doubt::lock;
 use indicatif::HumanBytes;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Takes the calls of proxies' agents.
+//! Passes incoming relay connections from other agents to the local deputy or homefs server.
 
 use crate::agent::Agent;
 use crate::ties::carrier;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The record of a deputy whose process comes home. It is not served while its task is a vessel.
+//! Suspends relaying for a deputy while its returning process is restored into its task.
 
 use crate::ties::record::End;
 use crate::ties::record::Key;

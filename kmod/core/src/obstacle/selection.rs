@@ -26,7 +26,7 @@ obstacles! {
         "{object} is already part of a migration",
         "see pmigctl status";
     NOT_OWN, Refusal, Source, "O18", "not-own",
-        "{object} is not entirely yours, or was obtained with root's privileges",
+        "{object} needs credentials, privileges or file permissions that you do not have",
         "ask root to migrate it";
     SAME_HOST, Refusal, Both, "O1", "same-host",
         "source and destination are the same host",

@@ -128,8 +128,8 @@ obstacles! {
         "the destination's own directory will be used for {object}",
         "nothing to do if the destination has the files; otherwise use --copy-files";
     SERVED_DIRECTORY, Refusal, Source, "P6", "served-directory",
-        "{object} is served from the home node, and this migration cannot keep that",
-        "migrate as root with --home=auto to a host of this release, or give up those files with `pmigctl sever`";
+        "{object} is a FUSE mount from the home node, which this migration or checkpoint cannot preserve",
+        "migrate as root with --home=auto, without ssh, to this release, or give up those files with `pmigctl sever`";
     SERVED_UNREACHABLE, Refusal, Source, "P6", "served-unreachable",
         "{object} is served from the home node, which cannot be reached",
         "try again when it is back, or give up those files with `pmigctl sever`";
@@ -140,22 +140,22 @@ obstacles! {
         "{object} will accept new clients on the destination, and no longer on this host",
         "point new clients at the destination";
     TIE_UNSAVED, Refusal, Source, "O5", "tie-unsaved",
-        "{object} leads out of the processes, and cannot be saved",
+        "{object} cannot be saved: its other end is outside the checkpointed processes",
         "checkpoint both ends together, or use --sever if the restored job may find it closed";
     TIE_SEVERED, Note, Source, "O5", "tie-severed",
         "{object} is not saved: the restored job finds it closed",
         "checkpoint both ends together";
     INPUT_UNSAVED, Note, Source, "O5", "input-unsaved",
-        "what is yet to come on the standard input of {object} is not saved: it reads that of `pmigctl restore`",
+        "further input to {object} is not saved: once restored, it reads the stdin of `pmigctl restore`",
         "checkpoint the whole pipeline, or read the input from a file";
     PARENT_WAITS, Refusal, Source, "P2", "parent-waits",
-        "the parent of {object} would see it killed: ssh, own namespaces, AppArmor or several parents rule out a deputy",
-        "migrate the parent too, or use --home=never if it may see that";
+        "the parent of {object} would see it killed: no stub can stay with ssh, namespaces, AppArmor or several parents",
+        "migrate the parent too, or accept this with --home=never";
     RELAY_MISSING, Refusal, Source, "F5", "relay-missing",
         "{object} has ties, but this host lacks a static pmig-relay that starts, or has an older pmig.ko loaded",
         "install pmig-relay beside pmigctl or in /usr/libexec/pmig and reload the module, or use --home=never";
     RELAY_BUSY, Refusal, Source, "F5", "relay-busy",
-        "the relay cannot be handed over: {object}",
+        "a file or socket that is relayed from the home node is busy: {object}",
         "try again in a moment";
 
     // Threads.

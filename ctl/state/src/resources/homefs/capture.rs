@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Captures what processes have of a homefs client on this host.
+//! Captures the processes' homefs (FUSE) mounts and the file locks held through them.
 
 use crate::capture::error::io;
 use crate::capture::error::CaptureError;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Guesses the directories that processes will use later, for migrations whose notes nobody reads.
+//! Guesses from argv and the environment which directories processes will use, for unattended migrations.
 
 use std::collections::BTreeSet;
 use std::os::unix::ffi::OsStrExt;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Takes the ties out of a tree.
+//! Replaces pipes, ttys and sockets whose other end stays behind with relay channels in the process image.
 
 use crate::capture::error::io;
 use crate::capture::error::CaptureError;
