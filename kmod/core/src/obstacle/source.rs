@@ -149,7 +149,7 @@ obstacles! {
         "further input to {object} is not saved: once restored, it reads the stdin of `pmigctl restore`",
         "checkpoint the whole pipeline, or read the input from a file";
     PARENT_WAITS, Refusal, Source, "P2", "parent-waits",
-        "the parent of {object} would see it killed: no stub can stay with ssh, namespaces, AppArmor or several parents",
+        "the parent of {object} would see it killed: ssh, own namespaces, AppArmor or several parents rule out a deputy",
         "migrate the parent too, or accept this with --home=never";
     RELAY_MISSING, Refusal, Source, "F5", "relay-missing",
         "{object} has ties, but this host lacks a static pmig-relay that starts, or has an older pmig.ko loaded",
