@@ -327,7 +327,7 @@ def faults(mebibytes, count):
             with changed:
                 assert changed.wait_for(lambda n=number: reached[0] >= total * (2 * n + 1) // (2 * count), 600)
             fault(number)
-            assert state(child.pid) in "RSD", "the deputy has outlived the fault"
+            assert state(child.pid) in "RSD", f"after fault {number} the deputy has state {state(child.pid)} and status {child.poll()}"
             with changed:
                 done[0] += 1
                 changed.notify_all()
