@@ -357,6 +357,7 @@ impl Channel {
     /// Gives up writing, and tells the other end to stop reading.
     pub(crate) fn close_sink(&mut self, stream: &mut Stream) {
         self.flow.inbox.clear();
+        self.flow.written = 0;
         self.passing.discard();
         if !std::mem::replace(&mut self.flow.is_written_out, true) {
             self.tell(stream, Event::Closed);
