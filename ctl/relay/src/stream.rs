@@ -15,6 +15,7 @@ use std::collections::VecDeque;
 use std::io;
 use std::io::Read;
 use std::io::Write;
+use std::net::Shutdown;
 use std::os::fd::AsFd;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
@@ -77,6 +78,16 @@ struct Link {
     written: usize,
     /// Bytes and frames received since the last acknowledgement.
     unanswered: (usize, usize),
+}
+
+impl Link {
+    /// Gives up writing. What the agent wrote before it closed the link can still be read.
+    fn close_output(&mut self) {
+        self.output.clear();
+        self.written = 0;
+        // After `ENOBUFS` a later write could succeed, and would pass for the rest of a partly written frame.
+        let _ = self.socket.shutdown(Shutdown::Write);
+    }
 }
 
 /// One end of the stream.
@@ -218,8 +229,7 @@ impl Stream {
                     link.written = 0;
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return,
-                // What the agent wrote before it closed the link can still be read.
-                Err(_) => return link.output.clear(),
+                Err(_) => return link.close_output(),
             }
         }
     }

@@ -97,6 +97,39 @@ fn no_byte_is_lost_or_doubled_when_links_are_cut() {
 }
 
 #[test]
+fn a_stream_outlives_an_agent_that_dies_in_the_middle_of_a_frame() {
+    let (mut stream, sent) = (Stream::default(), data(4 << 20));
+    let (own, mut agent) = UnixStream::pair().expect("sockets");
+    stream.attach(own.into());
+    stream.send_with(&Message::File, &sent);
+    stream.flush();
+    assert_ne!(stream.entry().events & libc::POLLOUT, 0, "a partial write");
+    let last = Frame::of(&Notice::Stopped);
+    agent.write_all(last.bytes()).expect("written");
+    drop(agent);
+
+    // The unread notice keeps the link, so a short frame follows the failed write.
+    stream.flush();
+    assert_eq!(stream.receive(), [Incoming::Notice(Notice::Stopped)]);
+    stream.send(&Message::Finished);
+    stream.flush();
+
+    let (mut peer, mut received) = (Stream::default(), Vec::new());
+    let (one, other) = UnixStream::pair().expect("sockets");
+    stream.attach(one.into());
+    peer.attach(other.into());
+    for _ in 0..1000 {
+        stream.flush();
+        received.extend(peer.receive());
+    }
+    let expected = [
+        Incoming::Message(Message::File, sent),
+        Incoming::Message(Message::Finished, Vec::new()),
+    ];
+    assert!(received == expected, "{} messages", received.len());
+}
+
+#[test]
 fn a_reader_that_does_not_read_stops_the_writer() {
     let (mut relay, mut peer, _process) = Relay::new();
     let (piece, mut total) = (data(64 << 10), 0);
