@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Names a process in stored records.
+//! Identifies a process in stored records by PID, start time and boot ID, which is safe against PID reuse.
 
 use pmig_sys::process;
 use pmig_sys::procfs;

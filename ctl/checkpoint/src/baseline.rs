@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The digests of the pages in a chain, by which the next increment leaves out what has not changed.
+//! The page digests of a chain (a full checkpoint and its increments), with which the next incremental checkpoint skips
+//! unchanged pages.
 //!
 //! Dirty tracking would save reading the clean pages. But it would keep the program's huge pages split for its whole life,
 //! end with the agent, and not cover files.

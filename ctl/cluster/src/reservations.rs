@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Jobs on their way to this host. They count as load at once, so that sources which decide at the same time, from the
-//! same offer, do not swamp it.
+//! Capacity reservations for jobs that are migrating to this host. They count as load at once, so that sources which
+//! decide concurrently, from the same advertised load, do not overload it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! One agent's part in the gossip: membership, offers and reservations.
+//! The trader, one agent's gossip state machine. It tracks membership, the load and capacity that each host advertises
+//! (its *offer*), and capacity reservations for migrating jobs.
 //!
 //! Each packet carries the offer of its sender and no other, so a node cannot speak for another, and its traffic does not
 //! grow with the cluster. As SWIM probes in random order, each host has fresh offers of a different random sample.

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The options of a migration that the first release's request has no room for.
+//! Migration options that are not part of the base request, whose released format is fixed.
 
 use std::path::PathBuf;
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! What an agent and the two ends of homefs tell each other. The crate `pmig-homefs` has those ends.
+//! Messages between an agent and the server or FUSE client of homefs, which are in the crate `pmig-homefs`.
 
 use crate::spec::Origin;
 use serde::Deserialize;

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The frames that agents carry between a deputy and its proxy. An agent reads only their kinds, and notices.
+//! The frames that agents forward between a deputy and its proxy. An agent interprets only each frame's kind, and the
+//! bodies of `Notice` frames.
 //!
 //! A frame is its [`Kind`] as one byte, three zero bytes, the length of the body as a little-endian `u32`, a sequence
 //! number as a little-endian `u64`, and the body.

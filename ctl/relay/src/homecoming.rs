@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Ends a relay whose process comes home, and takes its deputy's place.
+//! Ends a relay when its process migrates back to the home node and replaces its deputy.
 //!
 //! The proxy is paused, and its state has come with the process. The deputy gets the proxy's last messages from the agent,
 //! and answers with its own state. Neither has given anything up by that, so both go on if the migration is aborted.

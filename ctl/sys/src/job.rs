@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Signals, children and inherited file descriptors of a single-threaded program that stands in for another.
+//! System calls on signals, children and inherited file descriptors, for a single-threaded program that stands in for
+//! another process, such as a deputy or a proxy.
 
 use crate::check_errno;
 use crate::procfs::tasks;

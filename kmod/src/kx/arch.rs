@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! x86-64: where a task is in user space.
+//! x86-64: checks whether a frozen task's user-mode instruction pointer is in the vDSO, outside a system call.
 
 use crate::kx::live::read_once;
 use crate::kx::mm::Mm;

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Turns the frozen copy of a migrated process into its deputy, by sending one of its threads into `execveat()`. In the
-//! same way a deputy becomes a vessel, and that a deputy again.
+//! Turns the frozen copy of a migrated process into its deputy, by making one of its threads call `execveat()`. The
+//! same mechanism turns a deputy into a vessel, and that vessel back into a deputy.
 //!
 //! `kernel_execve()` is not exported. So the thread gets a trampoline in a new mapping, and returns to user mode there.
 //! The kernel's own exec then kills the other threads and frees the memory, and keeps the PID, parent, process group,

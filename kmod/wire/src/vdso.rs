@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! What a host with another vDSO needs to know about that of the processes. A host with the same one ignores it.
+//! The source's vDSO, its vvar data and the calls interrupted in it, which a destination with a different vDSO needs.
+//! One with the same vDSO uses them only to complete interrupted calls.
 
 use crate::record::payload;
 use zerocopy::little_endian::U32;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Exactly one: keeps a restore from starting a second copy of a job.
+//! Claims: records of who has restored a checkpoint, which keep another restore from starting a second copy of the job.
 //!
 //! A checkpoint with `--stop` is claimed for good: beside its file for all hosts, and in the state directory for copies and
 //! streams. Any other can be restored again after a crash, so only a copy on this host stands in its way.

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Restores one checkpoint. Until the claim, which directly precedes the thaw, a failure changes nothing.
+//! Restores one checkpoint. A failure changes nothing until the checkpoint is claimed (recorded as restored), directly
+//! before the thaw.
 
 use crate::agent::Agent;
 use crate::checkpoint::api::RestoreReport;

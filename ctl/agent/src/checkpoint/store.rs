@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! What an agent keeps about checkpoints: records in `checkpoints/` of its state directory, and the baselines of series.
+//! An agent's checkpoint state: records in `checkpoints/` of its state directory, and the page digests against which
+//! each job's next incremental checkpoint is taken.
 
 use std::collections::HashMap;
 use std::ffi::OsString;

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Tells whether the owner of a workstation is using it, as LSF and Condor do: by terminal input and by the load that does
-//! not come from guests.
+//! Detects whether the owner of a workstation is using it, as LSF and Condor do: by terminal input and by load,
+//! excluding the load of processes from other hosts.
 
 use std::collections::HashSet;
 use std::fs;

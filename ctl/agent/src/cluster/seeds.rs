@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The addresses at which the trader looks for its cluster: the host that it joined through, `nodes` of the configuration,
-//! peers of migrations, and earlier members. Those are cached in the state directory, so no host is needed for good.
+//! Gossip seeds, the addresses at which this agent looks for its cluster: the host that it joined through, `nodes` in
+//! the configuration, migration peers, and previously seen members. The members are cached in the state directory, so
+//! no particular host has to stay up.
 
 use std::collections::BTreeSet;
 use std::fs;

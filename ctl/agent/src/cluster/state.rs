@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! What the threads of an agent share of the cluster, and blocking calls on the trader.
+//! The cluster state that an agent's threads share, and blocking requests to other nodes over the gossip protocol.
 
 use std::collections::BTreeSet;
 use std::fmt;

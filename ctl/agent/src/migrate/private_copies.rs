@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Carries the requests for private copies over the control link. Each request and reply is a `Wanted` message with its
-//! records, and an empty request ends the exchange.
+//! Transfers private copies of package files, such as libraries, of which the destination has another version. Each
+//! request and reply is a `Wanted` message with its records on the control link; an empty request ends the exchange.
 
 use crate::agent::Agent;
 use crate::host::common::own_tree;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The deputy of a job that is restored in the foreground: the `pmigctl restore` that has asked for it executes the relay.
+//! Turns the calling `pmigctl restore` into the deputy of a job restored in the foreground: it executes `pmig-relay`.
 
 use crate::process::Process;
 use crate::ties::record::End;

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Asks the deputy for announced input once a task waits for it.
+//! On-demand input: the deputy announces that a relayed file is readable, and the proxy requests the data only once a
+//! task waits for it.
 //!
 //! Nothing reports that a task has begun to wait, so the module is asked at growing intervals, and only while input is
 //! waiting at home.

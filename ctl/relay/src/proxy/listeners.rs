@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Gives the clients of the home node's address to a listener that has moved with its process.
+//! Forwards TCP connections accepted on the home node to a listening socket that has migrated with its process.
 //!
 //! A listener on a wildcard or loopback address is restored in the host's network namespace, so that clients here reach
 //! it. The proxy makes a connection with the client's addresses in the scratch namespace, and the module puts one end

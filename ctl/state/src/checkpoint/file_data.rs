@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Saves the data of offered files, ghost files and shared memory.
+//! Saves file data in a checkpoint: the files in the file manifest, ghost files and shared memory.
 
 use crate::filesync::blocks;
 use crate::filesync::deltas::huge_pages;

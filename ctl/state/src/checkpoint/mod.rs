@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! What a checkpoint needs beyond a migration: its source is gone, and time has passed.
+//! Saves files in a checkpoint, rolls them back, and feeds the saved data to the restore. Unlike a migration, a restore
+//! has no live source, and files may have changed since the capture.
 
 pub mod feed;
 pub mod file_data;

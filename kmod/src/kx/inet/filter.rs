@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! The netfilter hooks of a [`Hold`](super::Hold).
+//! The netfilter hooks with which a [`Hold`](super::Hold) keeps this host from answering for migrating connections.
 //!
 //! They take the packets to and from a set of addresses. Segments of TCP connections are dropped: their senders
 //! retransmit when they hear from the other end again. All other incoming packets are queued, and later reach the host

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Starts the server on the home node, and gives it the locks of the frozen processes.
+//! Starts the homefs server on the home node, and hands it the file locks of the frozen processes.
 
 use crate::capture::error::io;
 use crate::capture::error::CaptureError;

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The [`Resource`] implementation for the socket state that has records of its own.
+//! The [`Resource`] implementation for socket state with separate records: renamed unix socket files, pending unix
+//! connections, and IP sockets that were shut down.
 
 use crate::authz::demands::Violations;
 use crate::authz::user::User;

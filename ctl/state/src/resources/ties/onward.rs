@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Takes over the ties of processes that have a proxy here, so that the next one talks to their home node directly.
+//! When processes migrate again, captures their ties from this host's proxy, so that the proxy on the next host
+//! connects directly to the home node.
 
 use crate::capture::error::io;
 use crate::capture::error::CaptureError;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Parses a vDSO, and rewrites one so that it leads to another.
+//! Parses a vDSO, and patches its entry points to jump to those of another vDSO.
 
 use crate::arch::detour::Detour;
 use crate::arch::detour::Planner;

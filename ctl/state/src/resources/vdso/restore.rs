@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Retires the source's vDSO, and maps this host's.
+//! Maps this host's vDSO, and replaces the source's with a copy in a memfd whose entry points jump to the new one.
 
 use crate::arch;
 use crate::host::found::Found;
