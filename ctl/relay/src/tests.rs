@@ -27,21 +27,12 @@ struct Relay([Channels; 2]);
 impl Relay {
     /// Returns a relay of one stream socket, its peer at home and the process's end.
     fn new() -> (Self, UnixStream, UnixStream) {
-        let spec = ChannelSpec {
-            id: 1,
-            endpoint: Endpoint::Unix {
-                kind: libc::SOCK_STREAM,
-                names: Default::default(),
-                peer_ids: [0, 0],
-            },
-            is_shared: false,
-        };
         let [(home, peer), (remote, process)] = [Side::Home, Side::Remote].map(|side| {
             let (own, other) = UnixStream::pair().expect("sockets");
             other.set_nonblocking(true).expect("non-blocking");
             let mut channels = Channels::new(Stream::default());
             channels.add(Channel::new(
-                spec.clone(),
+                stream_socket(),
                 side,
                 own.into(),
                 Flow::default(),
@@ -75,7 +66,19 @@ impl Relay {
     }
 }
 
-fn data(length: u32) -> Vec<u8> {
+pub(crate) fn stream_socket() -> ChannelSpec {
+    ChannelSpec {
+        id: 1,
+        endpoint: Endpoint::Unix {
+            kind: libc::SOCK_STREAM,
+            names: Default::default(),
+            peer_ids: [0, 0],
+        },
+        is_shared: false,
+    }
+}
+
+pub(crate) fn data(length: u32) -> Vec<u8> {
     (0..length / 4).flat_map(u32::to_le_bytes).collect()
 }
 

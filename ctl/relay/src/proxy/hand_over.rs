@@ -311,34 +311,25 @@ mod tests {
     use super::*;
     use crate::channel::Side;
     use crate::message::Event;
-    use crate::spec::ChannelSpec;
     use crate::stream::Stream;
+    use crate::tests::data;
+    use crate::tests::stream_socket;
     use std::io::Read;
     use std::net::Shutdown;
     use std::os::unix::net::UnixStream;
 
     #[test]
     fn unread_input_moves_whole_after_a_failed_partial_write() -> io::Result<()> {
-        let spec = ChannelSpec {
-            id: 1,
-            endpoint: Endpoint::Unix {
-                kind: libc::SOCK_STREAM,
-                names: Default::default(),
-                peer_ids: [0, 0],
-            },
-            is_shared: false,
-        };
         let (mut stream, (own, mut process)) = (Stream::default(), UnixStream::pair()?);
-        let mut channel = Channel::new(spec.clone(), Side::Remote, own.into(), Flow::default());
-        let sent = (0..1 << 20).flat_map(u32::to_le_bytes).collect();
-        channel.receive(Event::Data, sent, &mut stream, &mut []);
+        let mut channel = Channel::new(stream_socket(), Side::Remote, own.into(), Flow::default());
+        channel.receive(Event::Data, data(4 << 20), &mut stream, &mut []);
         assert_ne!(channel.flow.written, 0, "a partial write");
         process.shutdown(Shutdown::Read)?;
         channel.flush(&mut stream);
         let flow = with_unread(&channel, unread(&channel, process.as_fd())?);
 
         let (own, mut moved) = UnixStream::pair()?;
-        Channel::new(spec, Side::Remote, own.into(), flow).flush(&mut stream);
+        Channel::new(stream_socket(), Side::Remote, own.into(), flow).flush(&mut stream);
         let (mut before, mut after) = (Vec::new(), Vec::new());
         process.read_to_end(&mut before)?;
         moved.read_to_end(&mut after)?;
