@@ -309,3 +309,27 @@ impl Stream {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::data;
+
+    #[test]
+    fn nothing_follows_a_frame_whose_write_has_failed() -> io::Result<()> {
+        let (mut stream, (own, mut agent)) = (Stream::default(), UnixStream::pair()?);
+        agent.set_nonblocking(true)?;
+        stream.attach(own.into());
+        stream.send_with(&Message::File, &data(4 << 20));
+        stream.flush();
+        let partial = io::copy(&mut agent, &mut io::sink()).expect_err("no end yet");
+        assert_eq!(partial.kind(), io::ErrorKind::WouldBlock);
+
+        // As after `ENOBUFS`: the agent lives, and reconnects at end of file.
+        stream.link.as_mut().expect("a link").close_output();
+        stream.send(&Message::Finished);
+        stream.flush();
+        assert_eq!(agent.read(&mut [0])?, 0);
+        Ok(())
+    }
+}
