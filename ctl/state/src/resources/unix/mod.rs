@@ -11,6 +11,8 @@ pub mod capture;
 pub mod codec;
 pub mod image;
 pub mod in_flight;
+mod options;
+pub(crate) mod queues;
 pub mod resource;
 pub mod restore;
 pub mod socket_paths;

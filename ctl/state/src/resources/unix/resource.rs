@@ -135,7 +135,7 @@ impl Resource for UnixResource {
         restore: &mut Restore<'_>,
     ) -> Result<(), VesselError> {
         match stage {
-            RestoreStage::Queues => unix::restore::fill(restore.helper, tree, restore.store),
+            RestoreStage::Queues => unix::queues::fill(restore.helper, tree, restore.store),
             _ => Ok(()),
         }
     }

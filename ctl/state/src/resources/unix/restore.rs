@@ -1,49 +1,31 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Restores unix sockets. They are created and connected with the other files, and filled once all processes exist.
+//! Creates, binds and connects unix sockets, when the other files are restored.
 
 use crate::image::tree::Tree;
-use crate::resources::files::opener::status_flags;
 use crate::resources::syslog;
 use crate::resources::unix::address::address;
-use crate::resources::unix::image::UnixQueuedMessage;
 use crate::resources::unix::image::UnixSocketImage;
+use crate::resources::unix::options::set_option;
+use crate::resources::unix::options::INHERITED;
 use crate::resources::unix::socket_paths::enter;
 use crate::restorer::batch::BATCH;
 use crate::restorer::error::VesselError;
-use crate::restorer::fdstore::FdStore;
 use crate::restorer::fdstore::FileRestorer;
 use crate::restorer::syscall_list::args;
 use crate::restorer::syscall_list::Argument;
 use crate::restorer::syscall_list::Call;
-use crate::restorer::syscall_list::Data;
 use crate::restorer::syscall_list::List;
-use crate::restorer::vessel::Vessel;
-use libc::SO_PASSPIDFD;
 use pmig_wire::record::Kind;
-use pmig_wire::unix::message;
 use pmig_wire::unix::property;
 use pmig_wire::unix::DATAGRAM;
 use std::cell::LazyCell;
 use std::collections::HashMap;
 use std::collections::HashSet;
 
-/// Bytes of data sent by one list.
-const BYTES: usize = 1 << 19;
-/// Temporary send buffer size: data that fitted on the source may be accounted differently here.
-const TEMPORARY_BUFFER_SIZE: u32 = 1 << 29;
 /// Temporary listen backlog during restore.
 const BACKLOG: u32 = 4096;
-const SO_PASSRIGHTS: i32 = linux_raw_sys::net::SO_PASSRIGHTS as i32;
 
-/// Options that a connection inherits from its listener: the flag, the option, and whether a new socket has it.
-const INHERITED: [(u32, i32, bool); 4] = [
-    (property::PASS_CREDENTIALS, libc::SO_PASSCRED, false),
-    (property::PASS_SECURITY, libc::SO_PASSSEC, false),
-    (property::PASS_PIDFD, SO_PASSPIDFD, false),
-    (property::PASS_RIGHTS, SO_PASSRIGHTS, true),
-];
-
-const CLOSE_ON_EXEC: u32 = libc::SOCK_CLOEXEC as u32;
+pub(super) const CLOSE_ON_EXEC: u32 = libc::SOCK_CLOEXEC as u32;
 
 /// The type of a socket, its name, and the path of its file.
 type Binding<'a> = (u32, &'a [u8], &'a [u8]);
@@ -427,286 +409,4 @@ impl<'a> Builder<'a> {
         self.restorer.restore_helper.run(&list)?;
         Ok(())
     }
-}
-
-/// Resends the queued messages and applies the socket options. The processes must exist, since messages carry their
-/// sender's PID.
-pub(crate) fn fill(
-    restore_helper: &Vessel,
-    tree: &Tree,
-    store: &FdStore,
-) -> Result<(), VesselError> {
-    let mut sender = Sender {
-        restore_helper,
-        tree,
-        store,
-        batch: Messages::default(),
-        enlarged: HashSet::new(),
-    };
-    for waiting in &tree.unix_messages {
-        sender.send(waiting)?;
-    }
-    sender.flush()?;
-    for some in tree.unix_sockets.chunks(BATCH) {
-        let mut list = List::new();
-        let is_open = |end: &&UnixSocketImage| !tree.socket_states.pending.contains_key(&end.id());
-        for end in some.iter().filter(is_open) {
-            settings(&mut list, tree, store, end)?;
-        }
-        restore_helper.run(&list)?;
-    }
-    Ok(())
-}
-
-/// A batch of messages, with the pointers to patch once the list is complete.
-#[derive(Default)]
-struct Messages {
-    list: List,
-    pointers: Vec<(Data, usize, Data)>,
-    count: usize,
-}
-
-struct Sender<'a> {
-    restore_helper: &'a Vessel,
-    tree: &'a Tree,
-    store: &'a FdStore,
-    batch: Messages,
-    /// The fds whose send buffer has been enlarged.
-    enlarged: HashSet<u32>,
-}
-
-impl Sender<'_> {
-    fn flush(&mut self) -> Result<(), VesselError> {
-        let Messages {
-            mut list, pointers, ..
-        } = std::mem::take(&mut self.batch);
-        let base = self.restore_helper.list_address();
-        for (header, offset, to) in pointers {
-            let address = list.address_of(to, base);
-            list.set_word(header, offset, address);
-        }
-        self.restore_helper.run(&list)?;
-        Ok(())
-    }
-
-    /// Returns the restore helper's fd of a message's sender, and whether it needs a destination address.
-    fn sender(&self, waiting: &UnixQueuedMessage) -> Result<Option<(u32, bool)>, VesselError> {
-        let id = waiting.message.file.get();
-        let receiver = self.tree.unix_socket(id);
-        let (Some(receiver), sender) = (receiver, waiting.message.sender.get()) else {
-            return Ok(None);
-        };
-        if receiver.socket.kind.get() == DATAGRAM {
-            if let Some(sender) = self.tree.unix_socket(sender) {
-                let number = self.store.fd_of(sender.id())?;
-                return Ok(Some((number, sender.peer() != id)));
-            }
-        }
-        if let Some(number) = self.store.temporary_peers.get(&id) {
-            return Ok(Some((*number, false)));
-        }
-        match receiver.peer() {
-            0 => Ok(None),
-            peer => Ok(Some((self.store.fd_of(peer)?, false))),
-        }
-    }
-
-    fn send(&mut self, waiting: &UnixQueuedMessage) -> Result<(), VesselError> {
-        let sender = self.sender(waiting)?;
-        let full = self.batch.list.size() + waiting.bytes.len() > BYTES;
-        if full || self.batch.count >= BATCH {
-            self.flush()?;
-        }
-        let list = &mut self.batch.list;
-        self.batch.count += 1;
-        let mut temporary_sender = None;
-        let mut header = vec![0u8; 56];
-        let mut to = None;
-        let mut number = 0;
-        match sender {
-            Some((own, names)) => {
-                number = own;
-                to = names.then_some(());
-            }
-            None => {
-                // The sender was unnamed and is closed.
-                let how = DATAGRAM | CLOSE_ON_EXEC;
-                let arguments = args![libc::AF_UNIX, how, 0];
-                let made = list.call("create a unix socket", libc::SYS_socket, arguments);
-                temporary_sender = Some(made);
-                to = to.or(Some(()));
-            }
-        }
-        let room = list.data(&TEMPORARY_BUFFER_SIZE.to_le_bytes());
-        let force = |list: &mut List, socket: Argument| {
-            let arguments = &[
-                socket,
-                libc::SOL_SOCKET.into(),
-                libc::SO_SNDBUFFORCE.into(),
-                room.into(),
-                4u32.into(),
-            ];
-            list.call(
-                "enlarge the send buffer of a unix socket",
-                libc::SYS_setsockopt,
-                arguments,
-            );
-        };
-        if let Some(made) = temporary_sender {
-            force(list, made.into());
-        } else if self.enlarged.insert(number) {
-            force(list, number.into());
-        }
-        let bytes = list.data(&waiting.bytes);
-        let vector = list.words(&[0, waiting.bytes.len() as u64]);
-        self.batch.pointers.push((vector, 0, bytes));
-        let control = control(waiting, self.store)?;
-        let mut working = None;
-        let name = match to.and(self.tree.unix_socket(waiting.message.file.get())) {
-            Some(receiver) => {
-                let name;
-                (name, working) = self.store.socket_paths.approach(list, receiver);
-                let (place, length) = address(list, name);
-                if let Some(size) = header.get_mut(8..12) {
-                    size.copy_from_slice(&(length as u32).to_le_bytes());
-                }
-                Some(place)
-            }
-            None => None,
-        };
-        for (offset, value) in [(24, 1), (40, control.len() as u64)] {
-            if let Some(word) = header.get_mut(offset..offset + 8) {
-                word.copy_from_slice(&value.to_le_bytes());
-            }
-        }
-        let header = list.data(&header);
-        if let Some(name) = name {
-            self.batch.pointers.push((header, 0, name));
-        }
-        self.batch.pointers.push((header, 16, vector));
-        if !control.is_empty() {
-            let control = list.data(&control);
-            self.batch.pointers.push((header, 32, control));
-        }
-        // The restore helper must never block, since nothing reads.
-        let how = libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL;
-        let expected = waiting.bytes.len() as u64;
-        let what = "fill a unix socket";
-        match temporary_sender {
-            Some(made) => {
-                let arguments = args![made, header, how];
-                list.expect(what, libc::SYS_sendmsg, arguments, expected);
-                list.call("close a unix socket", libc::SYS_close, args![made]);
-            }
-            None => {
-                let arguments = args![number, header, how];
-                list.expect(what, libc::SYS_sendmsg, arguments, expected);
-            }
-        }
-        if let Some(working) = working {
-            enter(list, working);
-        }
-        Ok(())
-    }
-}
-
-/// Encodes the `SCM_CREDENTIALS` and `SCM_RIGHTS` control messages.
-fn control(waiting: &UnixQueuedMessage, store: &FdStore) -> Result<Vec<u8>, VesselError> {
-    let mut bytes = Vec::new();
-    let mut add = |kind: i32, data: &[u8]| {
-        bytes.extend_from_slice(&(16 + data.len() as u64).to_le_bytes());
-        bytes.extend_from_slice(&libc::SOL_SOCKET.to_le_bytes());
-        bytes.extend_from_slice(&kind.to_le_bytes());
-        bytes.extend_from_slice(data);
-        bytes.resize(bytes.len().next_multiple_of(8), 0);
-    };
-    let own = &waiting.message;
-    if own.flags.get() & message::CREDENTIALS != 0 {
-        let words = [own.pid, own.uid, own.gid].map(|word| word.get().to_le_bytes());
-        add(libc::SCM_CREDENTIALS, words.as_flattened());
-    }
-    if !waiting.rights.is_empty() {
-        let mut numbers = Vec::new();
-        for right in &waiting.rights {
-            numbers.extend_from_slice(&store.fd_of(*right)?.to_le_bytes());
-        }
-        add(libc::SCM_RIGHTS, &numbers);
-    }
-    Ok(bytes)
-}
-
-fn set_option(list: &mut List, socket: u32, option: i32, value: &[u8]) {
-    let place = list.data(value);
-    let arguments = args![socket, libc::SOL_SOCKET, option, place, value.len()];
-    let what = format!("set option {option} of a unix socket");
-    list.call(what, libc::SYS_setsockopt, arguments);
-}
-
-/// Appends the calls that restore a socket's options and state. They must follow all sends to or through it.
-fn settings(
-    list: &mut List,
-    tree: &Tree,
-    store: &FdStore,
-    end: &UnixSocketImage,
-) -> Result<(), VesselError> {
-    let number = store.fd_of(end.id())?;
-    let own = &end.socket;
-    let set = |list: &mut List, option: i32, value: &[u8]| set_option(list, number, option, value);
-    if end.has(property::RESET) {
-        // Its peer resets the connection when it is closed with this byte unread (`unix_release_sock()`).
-        let how = libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL;
-        let arguments = args![number, list.data(&[0]), 1, how, 0, 0];
-        list.call("reset a unix socket", libc::SYS_sendto, arguments);
-    }
-    let half = |size: u32| (size / 2).to_le_bytes();
-    set(list, libc::SO_SNDBUFFORCE, &half(own.send_buffer.get()));
-    set(list, libc::SO_RCVBUFFORCE, &half(own.receive_buffer.get()));
-    if own.low_water.get() != 1 {
-        set(list, libc::SO_RCVLOWAT, &own.low_water.get().to_le_bytes());
-    }
-    for (option, time) in [
-        (libc::SO_SNDTIMEO, own.send_timeout.get()),
-        (libc::SO_RCVTIMEO, own.receive_timeout.get()),
-    ] {
-        if time != 0 {
-            let parts = [time / 1_000_000, time % 1_000_000].map(u64::to_le_bytes);
-            set(list, option, parts.as_flattened());
-        }
-    }
-    let on = |flag: u32| u32::from(end.has(flag)).to_le_bytes();
-    set(list, libc::SO_PASSCRED, &on(property::PASS_CREDENTIALS));
-    set(list, SO_PASSPIDFD, &on(property::PASS_PIDFD));
-    set(list, SO_PASSRIGHTS, &on(property::PASS_RIGHTS));
-    if end.has(property::TIME_STAMPS) {
-        let option = match end.has(property::FINE_TIME_STAMPS) {
-            true => libc::SO_TIMESTAMPNS,
-            false => libc::SO_TIMESTAMP,
-        };
-        set(list, option, &1u32.to_le_bytes());
-    }
-    if end.has(property::PASS_SECURITY) {
-        set(list, libc::SO_PASSSEC, &1u32.to_le_bytes());
-    }
-    if own.peek_offset.get() != -1 {
-        set(
-            list,
-            libc::SO_PEEK_OFF,
-            &own.peek_offset.get().to_le_bytes(),
-        );
-    }
-    if let Some(of) = tree.file(end.id()) {
-        let arguments = args![number, libc::F_SETFL, status_flags(of)];
-        list.call("set the flags of a unix socket", libc::SYS_fcntl, arguments);
-    }
-    if end.has(property::LISTENING) {
-        let arguments = args![number, own.backlog.get()];
-        list.call("listen", libc::SYS_listen, arguments);
-    }
-    // This includes directions that the peer has shut down or closed.
-    let shutdown = own.shutdown.get();
-    if shutdown != 0 {
-        let arguments = args![number, shutdown - 1];
-        list.call("shut down a unix socket", libc::SYS_shutdown, arguments);
-    }
-    Ok(())
 }
