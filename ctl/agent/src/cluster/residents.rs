@@ -194,7 +194,7 @@ impl Residents {
         }
         info.moves = info.moves.saturating_add(1);
         // Checking all at each arrival would make a drain quadratic.
-        let is_due = state.all.len() % 32 == 0;
+        let is_due = state.all.len().is_multiple_of(32);
         state
             .all
             .retain(|one| one.process.pid != pid && (!is_due || one.is_here()));

@@ -73,7 +73,7 @@ impl Sensor {
         self.runnable
             .push_front(system::runnable().unwrap_or(0).saturating_sub(1));
         self.offer.load = self.runnable.iter().sum::<u32>() as f32 / self.runnable.len() as f32;
-        if self.count % SAMPLES == 0 {
+        if self.count.is_multiple_of(SAMPLES) {
             self.read_the_rest(agent);
         }
         self.count += 1;

@@ -152,7 +152,8 @@ impl Simulation {
         let mut packets = Vec::new();
         for from in 0..self.hosts.len() {
             // All decide at the same instant, which is the worst case.
-            if self.now.as_millis() % balancer::INTERVAL.as_millis() == 0 {
+            let interval = balancer::INTERVAL.as_millis();
+            if self.now.as_millis().is_multiple_of(interval) {
                 self.balance(from);
             }
             let host = &mut self.hosts[from];

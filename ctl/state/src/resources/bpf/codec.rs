@@ -83,7 +83,7 @@ pub(crate) fn validate(tree: &Tree) -> Result<(), ImageError> {
         }
         let size = one.elements.len() as u64;
         let element = one.map.bytes(1);
-        if size != 0 && (element == 0 || size % element != 0)
+        if size != 0 && (element == 0 || !size.is_multiple_of(element))
             || size > one.map.bytes(one.map.most.get())
         {
             return invalid(

@@ -91,7 +91,7 @@ impl PendingFile {
 
     /// Extends the file to its final size.
     pub(crate) fn extend_to_size(&self) -> Result<(), VesselError> {
-        let is_odd = self.page != PAGE_SIZE && self.size % self.page != 0;
+        let is_odd = self.page != PAGE_SIZE && !self.size.is_multiple_of(self.page);
         let result = match is_odd {
             // Only `fallocate` can give a hugetlbfs file an unaligned size.
             true => allocate(&self.file, FallocateFlags::empty(), self.size - 1, 1),

@@ -26,7 +26,7 @@ const MAX_AUXV_BYTES: usize = 1024;
 const USER_END: u64 = 1 << 56;
 
 pub(crate) fn memory(tree: &Tree, image: &Image) -> Result<(), ImageError> {
-    if image.auxv.len() > MAX_AUXV_BYTES || image.auxv.len() % 8 != 0 {
+    if image.auxv.len() > MAX_AUXV_BYTES || !image.auxv.len().is_multiple_of(8) {
         return invalid(
             Kind::Memory,
             0,
