@@ -34,6 +34,9 @@ use crate::rig::Rig;
 /// What the names of temporary directories begin with.
 const PREFIX: &str = "pmig-guests-";
 
+/// QEMU's `-cpu` unless a test asks for another. Without AES, agents choose ChaCha20, which is faster to emulate.
+const DEFAULT_CPU: &str = "max,-aes,-vaes";
+
 /// What runs in a guest besides what a test starts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Mode {
@@ -73,6 +76,8 @@ impl Shape {
             cpus: 1,
             most_cpus: vec![1],
             counts: true,
+            // There an AES instruction costs as little as any other.
+            cpu: vec!["max".into()],
             ..self
         }
     }
@@ -83,7 +88,7 @@ impl Default for Shape {
         Self {
             guests: 2,
             mode: Mode::Fast,
-            cpu: vec!["max".into()],
+            cpu: vec![DEFAULT_CPU.into()],
             cpus: 2,
             most_cpus: vec![2],
             memory_mib: 1024,

@@ -385,7 +385,9 @@ fn enable_ktls(
     let secrets = secrets.map_err(link_lost)?;
     let failed = |error: Errno| {
         let text = match error {
-            Errno::ENOENT => "the kernel module tls cannot be loaded".to_owned(),
+            Errno::ENOENT => {
+                "the kernel module tls, or that of its cipher, cannot be loaded".to_owned()
+            }
             error => format!("cannot enable kTLS: {error}"),
         };
         Failure::new(FailureCode::SystemError, text)
@@ -464,10 +466,14 @@ mod tests {
 
     /// Returns an identity for a node that connects to itself.
     fn identity() -> Identity {
+        identity_with(true)
+    }
+
+    fn identity_with(fast_aes: bool) -> Identity {
         let directory = tempfile::tempdir().expect("a directory");
         let trust = Trust::new(directory.path());
         Authority::begin(&trust, "one").expect("begun");
-        trust.identity().expect("an identity")
+        trust.load(fast_aes).expect("an identity")
     }
 
     /// Delivers the pending output of `from` to `to`.
@@ -525,10 +531,37 @@ mod tests {
     }
 
     #[test]
+    fn chacha20_is_chosen_unless_both_hosts_have_aes_instructions() {
+        use rustls::CipherSuite::TLS13_AES_256_GCM_SHA384 as AES;
+        use rustls::CipherSuite::TLS13_CHACHA20_POLY1305_SHA256 as CHACHA20;
+        let directory = tempfile::tempdir().expect("a directory");
+        let trust = Trust::new(directory.path());
+        Authority::begin(&trust, "one").expect("begun");
+        for (fast_aes, expected) in [
+            ([true, true], AES),
+            ([true, false], CHACHA20),
+            ([false, true], CHACHA20),
+            ([false, false], CHACHA20),
+        ] {
+            let [here, there] = fast_aes.map(|fast| trust.load(fast).expect("an identity"));
+            let (mut caller, _) = client(&here).expect("a client");
+            let (mut called, _) = server(&there, &[ktls_keys::ALPN]).expect("a server");
+            shake(&mut caller, &mut called);
+            let suite = caller.negotiated_cipher_suite().map(|suite| suite.suite());
+            assert_eq!(suite, Some(expected), "{fast_aes:?}");
+        }
+    }
+
+    #[test]
     fn renewed_keys_are_those_of_tls() {
-        let identity = identity();
-        let (mut caller, log) = client(&identity).expect("a client");
-        let (mut called, _) = server(&identity, &[ktls_keys::ALPN]).expect("a server");
+        for fast_aes in [true, false] {
+            renews_keys(&identity_with(fast_aes));
+        }
+    }
+
+    fn renews_keys(identity: &Identity) {
+        let (mut caller, log) = client(identity).expect("a client");
+        let (mut called, _) = server(identity, &[ktls_keys::ALPN]).expect("a server");
         shake(&mut caller, &mut called);
         let keys = log.keys(&caller).expect("secrets").expect("agreed");
         let mut own = None;

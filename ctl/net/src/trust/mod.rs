@@ -3,6 +3,7 @@
 //! presents one over TLS is a member. The files are reloaded when they change, so no agent restart is needed.
 
 pub mod authority;
+mod ciphers;
 pub mod envelope;
 pub mod invitation;
 pub mod join;
@@ -25,7 +26,6 @@ use std::time::SystemTime;
 
 use rustls::client::Resumption;
 use rustls::client::WebPkiServerVerifier;
-use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::CertificateRevocationListDer;
@@ -166,12 +166,12 @@ impl Trust {
         if let Some((_, identity)) = known.as_ref().filter(|(of, _)| *of == stamps) {
             return Ok(identity.clone());
         }
-        let identity = self.load()?;
+        let identity = self.load(ciphers::has_fast_aes())?;
         *known = Some((stamps, identity.clone()));
         Ok(identity)
     }
 
-    fn load(&self) -> Result<Identity, TrustError> {
+    pub(crate) fn load(&self, fast_aes: bool) -> Result<Identity, TrustError> {
         let authority = CertificateDer::from_pem_slice(&self.read(AUTHORITY)?);
         let authority = authority.map_err(invalid("the CA certificate"))?;
         let node = CertificateDer::from_pem_slice(&self.read(NODE)?);
@@ -181,7 +181,7 @@ impl Trust {
         let mut roots = RootCertStore::empty();
         let added = roots.add(authority);
         added.map_err(invalid("the CA certificate"))?;
-        let (roots, provider) = (Arc::new(roots), Arc::new(default_provider()));
+        let (roots, provider) = (Arc::new(roots), Arc::new(ciphers::provider(fast_aes)));
         let list = self.revoked()?;
         let lists = || (!list.is_empty()).then(|| CertificateRevocationListDer::from(list.clone()));
         let callers = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone())
@@ -204,6 +204,7 @@ impl Trust {
         // kTLS takes over after the handshake and cannot handle session tickets.
         server.enable_secret_extraction = true;
         server.send_tls13_tickets = 0;
+        server.ignore_client_order = !fast_aes;
         let mut client = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&TLS13])
             .map_err(&wrong)?
