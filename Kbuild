@@ -7,7 +7,7 @@
 #   pmig        kmod/src/main.rs       the module (uses both, and sys/)
 
 obj-m := pmig.o
-pmig-y := kmod/src/main.o kmod/core/src/lib.o kmod/wire/src/lib.o kmod/src/sys/helpers.o
+pmig-y := kmod/src/main.o kmod/core/src/lib.o kmod/wire/src/lib.o kmod/src/sys/helpers.o kmod/src/sys/version.o
 
 pmig_wire := kmod/wire/src/lib
 pmig_core := kmod/core/src/lib
@@ -15,6 +15,10 @@ pmig_main := kmod/src/main
 pmig_sys  := kmod/src/sys
 
 include $(src)/kmod/src/kx/compat/probes.mk
+
+# What scripts/version prints. The scripts pass it, and the source in the DKMS package has it in a file.
+PMIG_VERSION ?= $(or $(file <$(src)/version),unknown)
+CFLAGS_$(pmig_sys)/version.o := -DPMIG_VERSION='"$(PMIG_VERSION)"'
 
 # A crate that another one of the module uses is an ordinary object that also leaves its metadata behind. Kbuild learns
 # from rustc's dep-info that the users depend on it; the explicit rules are for the first build.

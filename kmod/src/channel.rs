@@ -9,6 +9,7 @@ use crate::kx::demand;
 use crate::kx::deputy::Deputy;
 use crate::kx::fault;
 use crate::kx::file::FileRef;
+use crate::kx::host;
 use crate::kx::inet;
 use crate::kx::label;
 use crate::kx::landlock;
@@ -108,9 +109,10 @@ fn tasks(request: &Request<'_>, skip: bool) -> Result<KVVec<Task>, Failure> {
 fn hello(request: &Request<'_>) -> Result<(), Failure> {
     label::learn();
     landlock::learn();
+    let version = host::module_version().to_bytes_with_nul();
     Reply::new(request, 256)?
         .put(Attribute::Abi, &pmig_wire::ABI_VERSION.to_ne_bytes())?
-        .put(Attribute::ModuleVersion, release::MODULE_VERSION)?
+        .put(Attribute::ModuleVersion, version)?
         .put(Attribute::Release, release::RELEASE)?
         .put(Attribute::Harvested, &restart::known().to_ne_bytes())?
         .send()?;

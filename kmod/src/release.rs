@@ -16,9 +16,6 @@ pub(crate) const BUILT_FOR: &[u8] = trim(sys::PMIG_UTS_RELEASE);
 /// The same release as a NUL-terminated netlink string.
 pub(crate) const RELEASE: &[u8] = sys::PMIG_UTS_RELEASE;
 
-/// The module's version as a NUL-terminated netlink string.
-pub(crate) const MODULE_VERSION: &[u8] = b"0.3.0\0";
-
 const fn trim(text: &'static [u8]) -> &'static [u8] {
     match text.split_last() {
         Some((0, rest)) => rest,

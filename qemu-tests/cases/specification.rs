@@ -92,7 +92,12 @@ fn hello(cluster: &Cluster) -> Result<()> {
         "{reply}"
     );
     let version = reply["module-version"].as_str().unwrap_or_default();
-    ensure!(version.split('.').count() == 3, "{reply}");
+    let built = guest.run_ok(&format!("modinfo --field version {MODULE}"))?;
+    let tool = guest.run_ok("/pmig/pmigctl --version")?;
+    ensure!(
+        version == built && tool == format!("pmigctl {version}"),
+        "{reply}, {built}, {tool}"
+    );
     ensure!(reply["harvested"].is_array(), "{reply}");
     Ok(())
 }

@@ -118,7 +118,8 @@ module_build() {
 	mkdir -p "$PMIG_REPO/target/pmig/$dir"
 	[ "${V:-}" = 1 ] && quiet=(V=1) || quiet=(-s)
 	tools_run -- make "${quiet[@]}" -C /pmig/kernel -j"$(nproc)" ARCH=x86_64 CC=x86_64-linux-gnu-gcc-14 HOSTCC=gcc-14 \
-		LOCALVERSION="$localversion" M=/pmig/repo MO="/pmig/target/$dir" "$@" "${MODULE_GOAL:-modules}" >&2
+		LOCALVERSION="$localversion" M=/pmig/repo MO="/pmig/target/$dir" PMIG_VERSION="$("$PMIG_REPO/scripts/version")" \
+		"$@" "${MODULE_GOAL:-modules}" >&2
 }
 
 # module_install DIR TO puts the module that was built in target/pmig/DIR into the directory TO.

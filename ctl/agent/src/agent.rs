@@ -104,7 +104,7 @@ impl Agent {
     pub fn status(&self) -> Result<StatusReport, Failure> {
         let sessions = self.machine.sessions()?;
         Ok(StatusReport {
-            agent: env!("CARGO_PKG_VERSION").to_owned(),
+            agent: crate::VERSION.to_owned(),
             stopping: self.registry.is_stopping(),
             drained: self.options.cordon.is_set(),
             available_bytes: available_memory().unwrap_or(0),

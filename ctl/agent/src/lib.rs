@@ -33,3 +33,6 @@ pub mod survey;
 pub mod ties;
 mod users;
 mod watch;
+
+/// The release and the commit of this build, such as `0.4.0+1234.g0123abcd`.
+pub const VERSION: &str = env!("PMIG_VERSION");

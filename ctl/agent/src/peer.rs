@@ -87,7 +87,7 @@ pub(crate) fn greet(
 /// Builds the `Hello` of `agent`.
 pub(crate) fn hello(agent: &Agent, purpose: Purpose, facts: Vec<u8>) -> Hello {
     Hello {
-        agent: env!("CARGO_PKG_VERSION").to_owned(),
+        agent: crate::VERSION.to_owned(),
         purpose,
         journal: agent.journal.id(),
         port: agent.port(),
@@ -180,7 +180,7 @@ pub(crate) fn call(
 ) -> Result<Box<dyn Connection>, Failure> {
     let mut connection = transport.connect(address, CONNECT_LIMIT)?;
     let hello = Hello {
-        agent: env!("CARGO_PKG_VERSION").to_owned(),
+        agent: crate::VERSION.to_owned(),
         purpose,
         journal: JournalId(0),
         port: 0,
@@ -240,7 +240,7 @@ pub fn inspect(
 ) -> Result<Inspection, Failure> {
     let mut connection = transport.connect(address, CONNECT_LIMIT)?;
     let hello = Hello {
-        agent: env!("CARGO_PKG_VERSION").to_owned(),
+        agent: crate::VERSION.to_owned(),
         purpose: Purpose::Inspect,
         journal: JournalId(0),
         port: 0,

@@ -223,7 +223,7 @@ fn welcome(
     } else {
         Vec::new()
     };
-    let agent_version = env!("CARGO_PKG_VERSION").to_owned();
+    let agent_version = crate::VERSION.to_owned();
     Ok(write_body(
         connection,
         &Welcome {

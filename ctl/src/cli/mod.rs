@@ -65,7 +65,7 @@ pub const DEFAULT_STATE_DIR: &str = "/var/lib/pmig";
 #[derive(Parser, Debug)]
 #[command(
     name = "pmigctl",
-    version,
+    version = pmig_agent::VERSION,
     propagate_version = true,
     after_help = exit::HELP,
     max_term_width = 100

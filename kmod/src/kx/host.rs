@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Identifies the running kernel.
+//! Identifies the running kernel and this module.
 
 use super::file::FileRef;
 use crate::sys;
@@ -11,6 +11,12 @@ use kernel::prelude::*;
 pub(crate) fn release() -> &'static [u8] {
     // SAFETY: The release of the initial UTS namespace is written only at boot and ends with a zero.
     unsafe { CStr::from_char_ptr(sys::pmig_release()) }.to_bytes()
+}
+
+/// Returns the module's version, as `modinfo` does.
+pub(crate) fn module_version() -> &'static CStr {
+    // SAFETY: `pmig_version` of sys/version.c returns a string literal.
+    unsafe { CStr::from_char_ptr(sys::pmig_version()) }
 }
 
 /// Returns the CRC-32 of the BTF of the kernel that the module was built for.

@@ -126,6 +126,7 @@ bool pmig_page_is_compound(const struct page *page);
 unsigned long pmig_page_size(const struct page *page);
 pgoff_t pmig_page_pgoff(const struct page *page);
 const char *pmig_release(void);
+const char *pmig_version(void);
 bool pmig_fault_is_due(void);
 bool pmig_module_try_get(void);
 u64 pmig_local_clock(void);

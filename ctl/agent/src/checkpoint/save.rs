@@ -187,7 +187,7 @@ impl Save<'_> {
         // They have passed their files on, and wait.
         let ancestors = process_tree::lineage(self.job.pid);
         Ok(Summary {
-            release: env!("CARGO_PKG_VERSION").to_owned(),
+            release: crate::VERSION.to_owned(),
             frozen_at_ns: 0,
             host: HostFacts::from_bytes(&self.agent.machine.facts()?)
                 .map_err(failure(FailureCode::SystemError))?,
