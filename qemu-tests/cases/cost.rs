@@ -11,6 +11,7 @@ use qemu_tests::case::skip;
 use qemu_tests::counted::Counted;
 use qemu_tests::Case;
 use qemu_tests::Cluster;
+use qemu_tests::Need;
 use serde_json::Value;
 
 /// For how long a program with 1 MiB may stand still, milliseconds: an eighth more than when this was written.
@@ -45,6 +46,7 @@ pub(crate) fn cases() -> Vec<Case> {
         cost,
     )
     .counting()
+    .needs(Need::Optimized)
     // The limits were counted on it.
     .kernels(&[DEFAULT_KERNEL])
     .timeout(240)]

@@ -34,6 +34,7 @@ mod in_place;
 mod landlock;
 mod login_node;
 mod memory;
+mod merge_tier;
 mod module;
 mod mqueue;
 mod namespaces;
@@ -91,7 +92,7 @@ fn same(before: &str, after: &str) -> Result<()> {
 }
 
 /// All tests, in the order in which they run.
-pub(crate) fn all() -> Vec<Case> {
+pub(crate) fn all() -> Result<Vec<Case>> {
     let mut cases = Vec::new();
     cases.extend(cluster::cases());
     cases.extend(module::cases());
@@ -159,5 +160,5 @@ pub(crate) fn all() -> Vec<Case> {
     cases.extend(triggers::cases());
     cases.extend(usability::cases());
     cases.extend(socket_states::cases());
-    cases
+    merge_tier::select(cases)
 }

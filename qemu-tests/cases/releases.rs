@@ -15,6 +15,7 @@ use qemu_tests::extent::some_of;
 use qemu_tests::Case;
 use qemu_tests::Cluster;
 use qemu_tests::Guest;
+use qemu_tests::Need;
 use std::thread;
 use std::time::Duration;
 use std::time::Instant;
@@ -28,18 +29,21 @@ pub(crate) fn cases() -> Vec<Case> {
             previous,
         )
         .kernels(&[DEFAULT_KERNEL])
+        .needs(Need::PreviousRelease)
         .timeout(300),
         Case::new(
             "o19_dkms: the module that DKMS has built loads, and moves processes",
             dkms,
         )
         .kernels(&[DEFAULT_KERNEL])
+        .needs(Need::Dkms)
         .thorough(),
         Case::new(
             "o19_dkms_secure_boot: doctor names a rejected key, and after its enrolment processes move",
             secure_boot,
         )
         .kernels(&[DEFAULT_KERNEL])
+        .needs(Need::Dkms)
         .thorough()
         .spoils()
         .timeout(900),

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 
+use crate::boot::DEFAULT_KERNEL;
 use crate::cluster::Cluster;
 use crate::cluster::Mode;
 use crate::cluster::Shape;
@@ -15,12 +16,44 @@ use crate::cluster::Shape;
 type Body = Box<dyn Fn(&Cluster) -> Result<()> + Send + Sync>;
 
 /// Which runs a test belongs to.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
 pub enum Tier {
-    /// Every run. It fails if it cannot be tried.
+    /// Every run, within a budget. It fails if it cannot be tried.
     Merge,
-    /// Thorough runs, and those that ask for it by name.
+    /// Every feature once, and the real programs. It fails if it cannot be tried.
+    Full,
+    /// Sweeps, endurance and scale.
     Thorough,
+}
+
+/// A build product that `scripts/test` makes only if a selected test needs it.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Need {
+    /// An optimized `pmigctl`, for tests that count instructions or bytes of memory.
+    Optimized,
+    /// The Debian packages, in /pmig/packages.
+    Packages,
+    /// The programs and the module of the previous release, in /pmig/previous.
+    PreviousRelease,
+    /// Those of 0.2.0, in /pmig/0.2.0.
+    FirstRelease,
+    /// The module as DKMS builds it, and firmware for Secure Boot, in /pmig/dkms.
+    Dkms,
+    /// Another kernel, with its module.
+    Kernel(String),
+}
+
+impl fmt::Display for Need {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Optimized => f.write_str("optimized"),
+            Self::Packages => f.write_str("packages"),
+            Self::PreviousRelease => f.write_str("previous-release"),
+            Self::FirstRelease => f.write_str("first-release"),
+            Self::Dkms => f.write_str("dkms"),
+            Self::Kernel(name) => write!(f, "kernel={name}"),
+        }
+    }
 }
 
 /// A test that has not been run yet.
@@ -33,6 +66,7 @@ pub struct Case {
     pub(crate) unclean: bool,
     pub(crate) tier: Tier,
     pub(crate) shares_agents: bool,
+    needs: Vec<Need>,
     pub(crate) body: Body,
 }
 
@@ -52,8 +86,9 @@ impl Case {
             fresh: false,
             spoils: false,
             unclean: false,
-            tier: Tier::Merge,
+            tier: Tier::Full,
             shares_agents: false,
+            needs: Vec::new(),
             body: Box::new(body),
         }
     }
@@ -70,9 +105,15 @@ impl Case {
         self
     }
 
-    /// Needs the distribution's own init.
+    /// Needs the distribution's own init, and so the packages with their units.
     pub fn systemd(mut self) -> Self {
         self.shape.mode = Mode::Systemd;
+        self.needs(Need::Packages)
+    }
+
+    /// Needs a build product that most tests do without.
+    pub fn needs(mut self, need: Need) -> Self {
+        self.needs.push(need);
         self
     }
 
@@ -142,7 +183,13 @@ impl Case {
         self
     }
 
-    /// Belongs to [`Tier::Thorough`]: a merge test covers its feature, and it takes long for what it adds.
+    /// Belongs to [`Tier::Merge`].
+    pub fn merge(mut self) -> Self {
+        self.tier = Tier::Merge;
+        self
+    }
+
+    /// Belongs to [`Tier::Thorough`]: another test covers its feature, and it takes long for what it adds.
     pub fn thorough(mut self) -> Self {
         self.tier = Tier::Thorough;
         self
@@ -157,6 +204,13 @@ impl Case {
     /// Its tier.
     pub fn tier(&self) -> Tier {
         self.tier
+    }
+
+    /// All that has to be built for it.
+    pub fn products(&self) -> impl Iterator<Item = Need> + '_ {
+        let others = (self.shape.kernels.iter()).filter(|name| *name != DEFAULT_KERNEL);
+        let kernels = others.cloned().map(Need::Kernel);
+        self.needs.iter().cloned().chain(kernels)
     }
 
     /// Its name.
@@ -197,7 +251,7 @@ impl fmt::Display for Skip {
 
 impl std::error::Error for Skip {}
 
-/// `return skip("why")` in a test that cannot be tried here. In the merge tier on the stock kernel that is a failure.
+/// `return skip("why")` in a test that cannot be tried here. On the stock kernel that is a failure, except in the thorough tier.
 pub fn skip(reason: impl Into<String>) -> Result<()> {
     Err(Skip(reason.into()).into())
 }

@@ -2,8 +2,8 @@
 
 //! How much a run of the tests does.
 //!
-//! The merge tier has a quarter of an hour on two cores. So it makes series short, and leaves out the cases of
-//! [`Tier::Thorough`](crate::Tier); a thorough run, with `PMIG_THOROUGH` in the environment, does it all.
+//! The merge and full tiers make series short. A thorough run, with `PMIG_THOROUGH` in the environment, tries every point
+//! and round.
 
 use std::env;
 

@@ -48,6 +48,7 @@ mod tidy;
 pub mod wire;
 
 pub use case::Case;
+pub use case::Need;
 pub use case::Outcome;
 pub use case::Tier;
 pub use cluster::Builder;

@@ -5,13 +5,14 @@
 #[path = "../cases/mod.rs"]
 mod cases;
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+use anyhow::ensure;
 use anyhow::Result;
 use clap::Parser;
 use qemu_tests::children;
-use qemu_tests::extent;
 use qemu_tests::pool;
 use qemu_tests::Case;
 use qemu_tests::Tier;
@@ -19,8 +20,11 @@ use qemu_tests::Tier;
 /// Runs pmig's tests in guests with the stock kernel.
 #[derive(Debug, Parser)]
 struct Arguments {
-    /// Only tests whose name contains one of these, of any tier; otherwise the merge tier, or all with PMIG_THOROUGH
+    /// Only tests whose name contains one of these, of any tier
     filter: Vec<String>,
+    /// Without filters, the tests of these tiers
+    #[arg(long, value_delimiter = ',', default_value = "merge")]
+    tiers: Vec<Tier>,
     /// Filters are whole names
     #[arg(long)]
     exact: bool,
@@ -30,6 +34,9 @@ struct Arguments {
     /// Print the names and end
     #[arg(long)]
     list: bool,
+    /// Print what has to be built for them and end
+    #[arg(long, conflicts_with = "list")]
+    needs: bool,
     /// How many clusters run at the same time; otherwise as many as there are processors, if there is memory
     #[arg(long, value_name = "N", env = "PMIG_TEST_JOBS")]
     jobs: Option<usize>,
@@ -47,7 +54,7 @@ struct Arguments {
 impl Arguments {
     fn wants(&self, case: &Case) -> bool {
         let name = case.name();
-        let is_in_tier = case.tier() == Tier::Merge || extent::is_thorough();
+        let is_in_tier = self.tiers.contains(&case.tier());
         let matches = |text: &String| {
             if self.exact {
                 name == text
@@ -62,25 +69,37 @@ impl Arguments {
 
 fn main() -> Result<ExitCode> {
     let arguments = Arguments::parse();
+    let mut selected = Vec::new();
+    for _ in 0..arguments.repeat {
+        selected.extend(
+            cases::all()?
+                .into_iter()
+                .filter(|case| arguments.wants(case)),
+        );
+    }
+    for text in &arguments.filter {
+        ensure!(
+            selected.iter().any(|case| case.name().contains(text)),
+            "no test has \"{text}\" in its name"
+        );
+    }
     if arguments.list {
-        for case in cases::all() {
-            if arguments.wants(&case) {
-                println!("{}", case.name());
-            }
-        }
+        selected.iter().for_each(|case| println!("{}", case.name()));
+        return Ok(ExitCode::SUCCESS);
+    }
+    if arguments.needs {
+        let needs: BTreeSet<_> = selected.iter().flat_map(Case::products).collect();
+        needs.iter().for_each(|need| println!("{need}"));
         return Ok(ExitCode::SUCCESS);
     }
     children::end_on_signals()?;
-    let selected = (0..arguments.repeat)
-        .flat_map(|_| cases::all())
-        .filter(|case| arguments.wants(case));
     let options = pool::Options {
         jobs: arguments.jobs.unwrap_or_else(pool::fitting_jobs),
         fail_fast: arguments.fail_fast,
         may_skip: std::env::var_os("PMIG_GUEST_KERNEL").is_some(),
         summary: arguments.summary_file.clone(),
     };
-    let success = pool::run(selected.collect(), &options)?;
+    let success = pool::run(selected, &options)?;
     Ok(if success {
         ExitCode::SUCCESS
     } else {

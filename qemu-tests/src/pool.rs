@@ -44,7 +44,7 @@ pub struct Options {
     pub fail_fast: bool,
     /// A file for the result of each test.
     pub summary: Option<PathBuf>,
-    /// A merge test may be skipped, because the kernel is not the stock one and lacks what it needs.
+    /// Any test may be skipped, because the kernel is not the stock one and lacks what it needs.
     pub may_skip: bool,
 }
 
@@ -124,7 +124,7 @@ pub fn run(cases: Vec<Case>, options: &Options) -> Result<bool> {
                     drop(shapes);
                     let mut report = worker.run(&case);
                     if let Outcome::Skipped(reason) = &report.outcome {
-                        if case.tier == Tier::Merge && !options.may_skip {
+                        if case.tier != Tier::Thorough && !options.may_skip {
                             report.outcome = Outcome::Failed(format!("it did not run: {reason}"));
                         }
                     }

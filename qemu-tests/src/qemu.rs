@@ -47,11 +47,12 @@ const PRODUCTS: &[&str] = &[
     "workloads",
     "ynl",
     "previous",
+    "0.2.0",
     "dkms",
 ];
 
 /// The size of the disk for it.
-const PRODUCTS_SIZE: &str = "256M";
+const PRODUCTS_SIZE: &str = "1G";
 
 /// Runs a program of this machine that must succeed.
 fn succeed(mut command: Command) -> Result<()> {
@@ -142,9 +143,8 @@ impl Spec {
         let existing = PRODUCTS
             .iter()
             .map(|name| match *name {
-                "pmig.ko" | "packages" if kernel != boot::DEFAULT_KERNEL => {
-                    self.other_kernel(kernel).join(name)
-                }
+                "packages" => self.other_kernel(kernel).join(name),
+                "pmig.ko" if kernel != boot::DEFAULT_KERNEL => self.other_kernel(kernel).join(name),
                 _ => self.rig.products().join(name),
             })
             .filter(|path| path.exists());

@@ -29,6 +29,8 @@ impl Rig {
     ///
     /// `PMIG_CACHE` and `PMIG_TARGET` move the two directories; `PMIG_GUEST_KERNEL` names another kernel image, such as
     /// one with debugging options, whose modules must fit the guest's.
+    ///
+    /// `PMIG_GUEST` names other guest files in the cache than `guest`.
     pub fn find() -> Result<Self> {
         let cache = match std::env::var_os("PMIG_CACHE") {
             Some(path) => PathBuf::from(path),
@@ -46,7 +48,7 @@ impl Rig {
                 .with_context(|| format!("{} is missing: run scripts/setup first", path.display()))
         };
         let tools = existing(cache.join("tools"))?;
-        let guest = existing(cache.join("guest"))?;
+        let guest = existing(cache.join(std::env::var_os("PMIG_GUEST").unwrap_or("guest".into())))?;
         let kernel = match std::env::var_os("PMIG_GUEST_KERNEL") {
             Some(path) => existing(PathBuf::from(path))?,
             None => guest.join("vmlinuz"),

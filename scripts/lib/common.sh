@@ -45,6 +45,24 @@ need_commit() {
 	git -C "$PMIG_REPO" cat-file -e "$1^{commit}" 2>/dev/null || die "this clone lacks commit $1: run git fetch --unshallow"
 }
 
+# cargo_programs DIRECTORY PROGRAM… -- ARGUMENT… builds these programs, which cargo leaves in DIRECTORY, and puts them into
+# target/pmig. They are new files there, since the old ones may be in use.
+cargo_programs() {
+	local from=$1 to=$PMIG_REPO/target/pmig programs=() program
+	shift
+	while [ "$1" != -- ]; do
+		programs+=("$1")
+		shift
+	done
+	shift
+	(cd "$PMIG_REPO" && cargo build --locked "$@" "${programs[@]/#/--bin=}") >&2
+	mkdir -p "$to"
+	for program in "${programs[@]}"; do
+		strip -o "$to/$program.new" "$from/$program"
+		mv "$to/$program.new" "$to/$program"
+	done
+}
+
 # with_lock NAME COMMAND… runs COMMAND while holding the lock NAME of the cache.
 with_lock() {
 	local name=$1 fd

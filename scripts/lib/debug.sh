@@ -2,7 +2,7 @@
 # SPDX-License-Identifier: GPL-2.0
 #
 # The debug kernel: the distribution's kernel source and configuration, without what a guest does not need, and with
-# everything that finds mistakes in kernel code. Source common.sh, chroot.sh and debian.sh first; the tools chroot and the kernel
+# everything that finds mistakes in kernel code. Source common.sh, chroot.sh, debian.sh and base.sh first; the tools chroot and the kernel
 # tree must be there.
 #
 # DEBUG_KIND=leak selects a variant with kmemleak alone: together with KASAN and lockdep it is too slow under TCG for a whole tier.
@@ -107,6 +107,7 @@ debug_make() {
 debug_kernel_build() {
 	local dest link
 	host_packages libfaketime
+	with_lock setup tools_packages clang lld llvm
 	dest=$PMIG_CACHE/$DEBUG_KIND-kernel-$(cache_release)-$(debug_key)
 	if [ ! -d "$dest" ]; then
 		# An interrupted build goes on where it was.
@@ -164,7 +165,8 @@ debug_configure() {
 debug_module_build() {
 	local to=$PMIG_REPO/target/pmig/$DEBUG_KIND file
 	mkdir -p "$to" "$PMIG_REPO/target/pmig/kbuild-$DEBUG_KIND"
-	DEBUG_TREE=$(readlink -f "$PMIG_CACHE/$DEBUG_KIND-kernel")/tree debug_make M=/pmig/repo MO="/pmig/target/kbuild-$DEBUG_KIND" modules
+	DEBUG_TREE=$(readlink -f "$PMIG_CACHE/$DEBUG_KIND-kernel")/tree debug_make M=/pmig/repo MO="/pmig/target/kbuild-$DEBUG_KIND" \
+		PMIG_VERSION="$("$PMIG_REPO/scripts/version")" modules
 	for file in pmigctl pmig-relay guest-runner pmig.yaml workloads ynl; do
 		rm -rf "${to:?}/$file"
 		cp -a "$PMIG_REPO/target/pmig/$file" "$to/$file"

@@ -1,16 +1,17 @@
 # shellcheck shell=bash
 # SPDX-License-Identifier: GPL-2.0
 #
-# The root file system and the initramfs of the test guests. Source common.sh, chroot.sh and debian.sh first; the tools
-# chroot and the unpacked kernel package must be there.
+# The root file system and the initramfs of the test guests. Source common.sh, chroot.sh, debian.sh and base.sh first; the
+# tools chroot and the unpacked kernel package must be there.
 #
 #   PMIG_CACHE/guest -> guest-<key>/
 #     vmlinuz          the distribution's kernel, as it is signed and shipped
 #     release          its release
 #     root.ext4        a Debian root file system with real programs; guests write to an overlay over it
 #     initramfs.cpio   finds the root file system, starts the test runner (which the harness appends)
+#
+# PMIG_CACHE/demo-guest is the same without the real programs and systemd.
 
-GUEST_SUITE=trixie
 GUEST_PACKAGES=(
 	aardvark-dns bash bubblewrap busybox-static ca-certificates caddy coreutils criu crun curl dbus dbus-user-session
 	dnsmasq-base e2fsprogs gcc gdb gzip iperf3 iproute2 iputils-ping kmod libc6-dev libnss-myhostname libnss-systemd
@@ -42,20 +43,22 @@ GUEST_JAVA=$PMIG_REPO/qemu-tests/workloads/java_threads.java
 
 guest_key() {
 	{
-		printf '%s\n' "$GUEST_SUITE" "$(cache_release)" "${GUEST_PACKAGES[@]}"
+		printf '%s\n' "$(base_key)" "$(cache_release)"
 		cat "$PMIG_REPO/scripts/lib/guest.sh" "$GUEST_JAVA"
 	} | sha256sum | cut -c 1-12
 }
 
-# guest_build makes the guest files unless they are there. Call it under the setup lock.
+# guest_build guest|demo-guest makes these guest files unless they are there. Call it under the setup lock.
 guest_build() {
-	local key dest
+	local name=$1 key dest
 	key=$(guest_key)
-	dest=$PMIG_CACHE/guest-$key
+	dest=$PMIG_CACHE/$name-$key
 	if [ ! -d "$dest" ]; then
+		step "making the root file system of the ${name}s"
 		rm -rf "$dest.new"
 		mkdir -p "$dest.new"
-		guest_root "$dest.new/root"
+		base_copy "$dest.new/root"
+		if [ "$name" = guest ]; then guest_programs "$dest.new/root"; fi
 		guest_configure "$dest.new/root"
 		guest_initramfs "$dest.new"
 		guest_image "$dest.new"
@@ -64,7 +67,7 @@ guest_build() {
 		rm -rf "$dest.new/root"
 		mv "$dest.new" "$dest"
 	fi
-	ln -sfnT "guest-$key" "$PMIG_CACHE/guest"
+	ln -sfnT "$name-$key" "$PMIG_CACHE/$name"
 }
 
 # guest_kernel_file vmlinuz prints where the unpacked kernel package has it.
@@ -80,53 +83,16 @@ guest_kernel_file() {
 	die "no $1 in $image"
 }
 
-guest_root() {
-	local root=$1 mirror packages
-	mirror=$(debian_mirror)
-	packages=$(IFS=,; printf '%s' "${GUEST_PACKAGES[*]}")
-	host_packages debootstrap xz-utils
-	step "making the guests' root file system ($GUEST_SUITE)"
-	# In two stages, so that the settings are there when the packages are configured.
-	unshare --mount --propagation private debootstrap --foreign --variant=minbase --include="$packages" \
-		"$GUEST_SUITE" "$root" "$mirror" >&2
-	mkdir -p "$root/etc/dpkg/dpkg.cfg.d" "$root/etc/postgresql-common"
-	{
-		echo force-unsafe-io
-		printf 'path-exclude=/usr/share/%s/*\n' doc man locale info lintian
-	} >"$root/etc/dpkg/dpkg.cfg.d/pmig"
+# guest_programs ROOT installs the real programs, and systemd with the runner's unit.
+guest_programs() {
+	local root=$1 unit
+	mkdir -p "$root/etc/postgresql-common"
 	printf 'create_main_cluster = false\n' >"$root/etc/postgresql-common/createcluster.conf"
-	printf '#!/bin/sh\nexit 101\n' >"$root/usr/sbin/policy-rc.d"
-	chmod +x "$root/usr/sbin/policy-rc.d"
-	chroot_run "$root" -- /debootstrap/debootstrap --second-stage >&2
-	rm -rf "$root/usr/sbin/policy-rc.d" "$root/debootstrap" "$root"/var/cache/apt/archives/*.deb \
-		"$root"/var/lib/apt/lists/* "$root"/var/log/*.log "$root"/usr/share/{doc,man,locale,info,lintian}
-}
-
-guest_configure() {
-	local root=$1 unit release
-	release=$(cache_release)
-	step "configuring it"
-	mkdir -p "$root/pmig" "$root/shared" "$root/usr/lib/modules"
-	cp -a "$PMIG_CACHE/image/usr/lib/modules/$release" "$root/usr/lib/modules/"
-	chroot "$root" depmod "$release"
-
-	: >"$root/etc/fstab"
-	: >"$root/etc/machine-id"
-	echo node >"$root/etc/hostname"
-	cat >"$root/etc/hosts" <<-'END'
-		127.0.0.1 localhost
-		::1 localhost ip6-localhost ip6-loopback
-		10.77.0.1 host
-		10.77.0.11 node1
-		10.77.0.12 node2
-		10.77.0.13 node3
-	END
-	: >"$root/etc/resolv.conf"
+	chroot_update "$root"
+	chroot_install "$root" "${GUEST_PACKAGES[@]}"
 	cp "$GUEST_JAVA" "$root/tmp/"
 	chroot_run "$root" -- java -m jdk.compiler/com.sun.tools.javac.Main -d /usr/lib/pmig-tests /tmp/java_threads.java
 	rm "$root/tmp/java_threads.java"
-	# An ordinary user for tests that need one. Same number everywhere, as in a cluster.
-	chroot "$root" useradd --uid 1000 --create-home --shell /bin/bash user
 
 	for unit in "$root"/etc/systemd/system/*.wants/*; do
 		case ${unit##*/} in
@@ -165,6 +131,32 @@ guest_configure() {
 	ln -sfn ../pmig-runner.service "$root/etc/systemd/system/sysinit.target.wants/pmig-runner.service"
 	ln -sfn /usr/lib/systemd/system/multi-user.target "$root/etc/systemd/system/default.target"
 	printf '[Journal]\nStorage=volatile\n' >"$root/etc/systemd/journald.conf.d/pmig.conf"
+}
+
+guest_configure() {
+	local root=$1 release
+	release=$(cache_release)
+	step "configuring it"
+	rm -rf "$root/usr/sbin/policy-rc.d" "$root/etc/apt/apt.conf.d/90pmig-host" "$root"/var/cache/apt/*.bin \
+		"$root"/var/lib/apt/lists/* "$root"/var/log/*.log "$root"/usr/share/{doc,man,locale,info,lintian}
+	mkdir -p "$root/pmig" "$root/shared" "$root/usr/lib/modules"
+	cp -a "$PMIG_CACHE/image/usr/lib/modules/$release" "$root/usr/lib/modules/"
+	chroot "$root" depmod "$release"
+
+	: >"$root/etc/fstab"
+	: >"$root/etc/machine-id"
+	echo node >"$root/etc/hostname"
+	cat >"$root/etc/hosts" <<-'END'
+		127.0.0.1 localhost
+		::1 localhost ip6-localhost ip6-loopback
+		10.77.0.1 host
+		10.77.0.11 node1
+		10.77.0.12 node2
+		10.77.0.13 node3
+	END
+	: >"$root/etc/resolv.conf"
+	# An ordinary user for tests that need one. Same number everywhere, as in a cluster.
+	chroot "$root" useradd --uid 1000 --create-home --shell /bin/bash user
 }
 
 # guest_driver_files ROOT DRIVER… prints the module files to load, in order, relative to the modules directory.

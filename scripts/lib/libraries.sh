@@ -18,14 +18,23 @@ libraries_restore() {
 	fi
 }
 
-# libraries_save updates the cache if the compiler or a dependency has changed. Call it under the lock `libraries`.
-libraries_save() {
-	local key
-	key=$(rustc -V | cat - "$PMIG_REPO"/Cargo.{toml,lock} | sha256sum)
-	if [ -f "$LIBRARIES.tar" ] && grep -qsxF "$key" "$LIBRARIES.key"; then return; fi
+# libraries_pack FILE PROFILE… writes their archive.
+libraries_pack() {
+	local file=$1 profiles=("${@:2}")
 	# The POSIX format keeps nanoseconds, which cargo compares.
-	(cd "$CARGO_TARGET_DIR" && tar --format=posix -cf "$LIBRARIES.new" --exclude='*pmig[-_]*' --exclude='*qemu[-_]tests*' \
-		{debug,release}/{.fingerprint,build,deps/*.*})
+	tar -C "$CARGO_TARGET_DIR" --format=posix -cf "$file" --exclude='*pmig[-_]*' --exclude='*qemu[-_]tests*' \
+		--exclude-from=<(cd "$CARGO_TARGET_DIR" && find "${profiles[@]/%//deps}" -type f ! -name '*.*') \
+		"${profiles[@]/%//.fingerprint}" "${profiles[@]/%//build}" "${profiles[@]/%//deps}"
+}
+
+# libraries_save updates the cache if the compiler, a dependency or the set of built profiles has changed. Call it under the
+# lock `libraries`.
+libraries_save() {
+	local key profiles=(debug)
+	[ ! -d "$CARGO_TARGET_DIR/release" ] || profiles+=(release)
+	key=$({ rustc -V && echo "${profiles[@]}"; } | cat - "$PMIG_REPO"/Cargo.{toml,lock} | sha256sum)
+	if [ -f "$LIBRARIES.tar" ] && grep -qsxF "$key" "$LIBRARIES.key"; then return; fi
+	libraries_pack "$LIBRARIES.new" "${profiles[@]}"
 	mv "$LIBRARIES.new" "$LIBRARIES.tar"
 	echo "$key" >"$LIBRARIES.key"
 }

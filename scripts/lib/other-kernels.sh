@@ -67,13 +67,21 @@ other_kernel_boot_files() {
 	mv "$PMIG_CACHE/modules.new" "$PMIG_CACHE/modules.ext4"
 }
 
-# other_kernel_build NAME makes all that a guest needs to run it.
+# other_kernel_build NAME makes what a guest needs to run it, and to load the module.
 other_kernel_build() {
 	local to=$PMIG_REPO/target/pmig/kernels/$1
 	other_kernel_module "$1"
 	PMIG_CACHE=$(readlink "$to/boot") with_lock boot other_kernel_boot_files
+}
+
+# test_packages NAME packs this build for the guests that run the kernel NAME, or `default`. The packages stay out of
+# target/pmig/packages, since their programs may be unoptimized, and uncompressed, since guests unpack slowly.
+test_packages() {
+	local to=$PMIG_REPO/target/pmig/kernels/$1
+	mkdir -p "$to"
 	ln -sf ../../{pmigctl,pmig-relay} "$to/"
-	PMIG_PRODUCTS=$to "$PMIG_REPO/scripts/package" --no-build
+	[ "$1" != default ] || ln -sf ../../pmig.ko "$to/"
+	DPKG_DEB_COMPRESSOR_TYPE=none PMIG_PRODUCTS=$to "$PMIG_REPO/scripts/package" --no-build
 }
 
 # without_options_build compiles the module with the optional parts of the kernel switched off. The kernel's own crates keep them, so

@@ -1,37 +1,44 @@
 # shellcheck shell=bash
 # SPDX-License-Identifier: GPL-2.0
 #
-# Other builds of pmig that guest tests try. Source common.sh, chroot.sh, kernel.sh and guest.sh first.
+# Other builds of pmig that guest tests try. Source common.sh, chroot.sh, kernel.sh, guest.sh and libraries.sh first.
 #
-#   target/pmig/previous/       pmigctl and pmig.ko of the previous release
+#   target/pmig/previous/       the programs and the module of the previous release
+#   target/pmig/0.2.0/          those of the first release
 #   target/pmig/dkms/           the module as DKMS builds it from the package, its key, and what Secure Boot needs
 
-# The release that processes have to move to and from.
-PREVIOUS_RELEASE=ffbccd01e965db16a3b8ddb3f07e99667d986d6a
+# The release that processes have to move to and from, and the first one, whose peers lack most features.
+PREVIOUS_RELEASE=0cc5f22af15ba0d7ee6b63b131909ad03ed682d3
+FIRST_RELEASE=ffbccd01e965db16a3b8ddb3f07e99667d986d6a
 
-# previous_build builds that commit, once for each kernel.
-previous_build() {
-	local built tree
-	built=$PMIG_CACHE/previous-$PREVIOUS_RELEASE-$(cache_release)
+previous_build() { release_build "$PREVIOUS_RELEASE" previous; }
+first_build() { release_build "$FIRST_RELEASE" 0.2.0; }
+
+# release_build COMMIT NAME builds that commit, once for each kernel, and puts it into target/pmig/NAME.
+release_build() {
+	local built tree program
+	built=$PMIG_CACHE/release-$1-$(cache_release)
 	tree=$built.new
 	if [ ! -d "$built" ]; then
-		need_commit "$PREVIOUS_RELEASE"
+		need_commit "$1"
 		rm -rf "$tree"
-		mkdir -p "$tree/target"
-		git -C "$PMIG_REPO" archive "$PREVIOUS_RELEASE" | tar -xm -C "$tree"
-		# With this tree's libraries and profile, and its own code unoptimised, it builds in a fraction of the time.
-		cp -a "$PMIG_REPO"/{.cargo,Cargo.lock} "$tree/"
-		sed -i '/^\[profile\./,$d' "$tree/Cargo.toml"
+		mkdir -p "$tree"/{target,built}
+		git -C "$PMIG_REPO" archive "$1" | tar -xm -C "$tree"
+		# With this tree's profiles, versions and features, the compiled libraries fit.
+		(cd "$PMIG_REPO" && cp -a --parents .cargo Cargo.lock scripts/features "$tree/")
+		sed -i '/^\[profile\./,$d; s|^members = \[|&"scripts/features", |' "$tree/Cargo.toml"
 		sed -n '/^\[profile\./,$p' "$PMIG_REPO/Cargo.toml" >>"$tree/Cargo.toml"
-		cp -a "$PMIG_REPO/target/release" "$tree/target/"
-		(cd "$tree" && CARGO_TARGET_DIR=target cargo build --release -p pmig-ctl --bin pmigctl \
-			--config profile.release.package.pmig-ctl.opt-level=0) >&2
+		libraries_pack - debug | tar -x -C "$tree/target"
+		(cd "$tree" && CARGO_TARGET_DIR=target CARGO_INCREMENTAL=0 cargo build -p pmig-ctl -p pmig-features --bins) >&2
 		"$tree/scripts/build" module
-		install -D -t "$tree/built" "$tree"/target/{release/pmigctl,pmig/pmig.ko}
+		cp "$tree/target/pmig/pmig.ko" "$tree/built/"
+		for program in "$tree"/target/debug/{pmigctl,pmig-relay}; do
+			[ ! -f "$program" ] || strip -o "$tree/built/${program##*/}" "$program"
+		done
 		mv "$tree/built" "$built"
 		rm -rf "$tree"
 	fi
-	install -D -t "$PMIG_REPO/target/pmig/previous" "$built"/*
+	install -D -t "$PMIG_REPO/target/pmig/$2" "$built"/*
 }
 
 # dkms_build installs the package in a copy of the tools chroot, then a kernel's headers as an upgrade does, and removes it.
@@ -42,7 +49,7 @@ dkms_build() {
 	cp -a "$PMIG_CACHE/tools/" "$root"
 	# shellcheck disable=SC2016 # the inner shell expands
 	chroot_run "$root" --bind "$PMIG_REPO/target/pmig:/pmig/target" -- sh -euc '
-		apt-get -q install -y --no-install-recommends /pmig/target/packages/dkms/*.deb
+		apt-get -q install -y --no-install-recommends /pmig/target/kernels/default/packages/dkms/*.deb
 		# DKMS does not sign in a chroot by default.
 		echo try_sign_modules=true >/etc/dkms/framework.conf.d/chroot.conf
 		apt-get -q install -y --no-install-recommends "linux-headers-$1" || { cat /var/lib/dkms/pmig/*/build/make.log; exit 1; }

@@ -53,7 +53,7 @@ run_stage() {
 # would go on: bash ignores -e in all that is called from a condition.
 in_new_shell() {
 	bash -euo pipefail -c '
-		for library in common chroot debian kernel guest guest-tests debug other-kernels releases libraries; do . "$1/$library.sh"; done
+		for library in common chroot debian base kernel guest guest-tests debug other-kernels releases libraries; do . "$1/$library.sh"; done
 		shift
 		"$@"' "$0" "$PMIG_REPO/scripts/lib" "$@"
 }
@@ -116,14 +116,14 @@ unit_tests() {
 	unit_test_needs ten_thousand_threads_have_their_tids "kernel.threads-max is below 20000" \
 		test "$(cat /proc/sys/kernel/threads-max)" -ge 20000
 	if cargo nextest --version >/dev/null 2>&1; then
-		run_stage "$name" cargo nextest run --workspace --no-fail-fast --color never --status-level slow -- \
+		run_stage "$name" cargo nextest run --locked --workspace --no-fail-fast --color never --status-level slow -- \
 			--include-ignored "${UNIT_SKIPS[@]}" || true
 		count_nextest "$name"
 		# nextest runs everything but these.
 		name="documentation examples"
-		run_stage "$name" cargo test --workspace --doc --no-fail-fast --color never || true
+		run_stage "$name" cargo test --locked --workspace --doc --no-fail-fast --color never || true
 	else
-		run_stage "$name" cargo test --workspace --no-fail-fast --color never -- --include-ignored "${UNIT_SKIPS[@]}" || true
+		run_stage "$name" cargo test --locked --workspace --no-fail-fast --color never -- --include-ignored "${UNIT_SKIPS[@]}" || true
 	fi
 	count_cargo_test "$name"
 }
@@ -199,12 +199,20 @@ slowest() {
 		}' >&2
 }
 
+# against_budget SECONDS CACHE notes how long the merge tier has taken. A slow machine is no failure.
+against_budget() {
+	TEST_BUDGET="the merge tier took $SECONDS s of its budget of $1 s from $2 cache"
+	[ "$SECONDS" -le "$1" ] || TEST_BUDGET+=": OVER BUDGET by $((SECONDS - $1)) s"
+	step "$TEST_BUDGET"
+}
+
 # test_end prints where the time went, what has failed and what was skipped, and the totals; fails if anything has.
 test_end() {
 	local line
 	slowest stage
 	slowest case
 	step "all stages took $SECONDS s"
+	[ -z "${TEST_BUDGET:-}" ] || printf '%s\n' "$TEST_BUDGET"
 	for line in ${TEST_FAILURES[@]+"${TEST_FAILURES[@]}"}; do printf 'failed: %s\n' "$line"; done
 	for line in ${TEST_SKIPS[@]+"${TEST_SKIPS[@]}"}; do printf 'skipped: %s\n' "$line"; done
 	printf '%d passed, %d failed, %d skipped\n' "$TEST_PASSED" "$TEST_FAILED" ${#TEST_SKIPS[@]}

@@ -93,7 +93,8 @@ pub(crate) fn prepare(is_init: bool) {
         }
     }
     if is_init {
-        // What the distribution's init would set, for instance the highest process number.
+        // What the distribution's init would set. The demonstration's guests lack it, and need only `pid_max`.
+        let _ = fs::write("/proc/sys/kernel/pid_max", "4194304");
         let _ = Command::new("/usr/lib/systemd/systemd-sysctl").status();
     }
     if let Some(first) = option("pmig.first-pid") {
