@@ -7,6 +7,7 @@
 pub mod bpf;
 pub mod command;
 pub mod file;
+pub mod gone;
 pub mod job;
 pub mod kernel;
 pub mod landlock;
