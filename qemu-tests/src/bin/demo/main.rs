@@ -33,7 +33,7 @@ use screen::Screen;
 const PROGRAM: &str = "/pmig/workloads/demo.py";
 
 /// What it is told: live data in MiB, milliseconds between two lines and between two pieces of work.
-const OPTIONS: &str = "size=64 progress=400 pause=10";
+const OPTIONS: &str = "size=16 progress=400 pause=10";
 
 /// Where the program writes to, and where guests see that.
 const LOG: &str = "demo.log";
@@ -142,7 +142,7 @@ fn migrate(cluster: &Cluster, screen: &Screen, keep: bool) -> Result<Option<u32>
         .parse()
         .context("the program has not said its number")?;
     screen.note(&format!(
-        "it is process {pid}, and counts and hashes over 64 MiB of live data"
+        "it is process {pid}, and counts and hashes over 16 MiB of live data"
     ));
     log.show(screen, LINES)?;
 
