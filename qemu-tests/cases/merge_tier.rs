@@ -7,7 +7,49 @@ use anyhow::Result;
 use qemu_tests::Case;
 
 /// The beginnings of their names.
-const CASES: &[&str] = &["home_c2:"];
+const CASES: &[&str] = &[
+    // The harness and the module.
+    "a complaint of a kernel is noticed",
+    "the module loads into the stock kernel",
+    "the kernel's netlink tool asks the module",
+    "relations: the module refuses objects",
+    // Memory, and each strategy.
+    "m6_memfd:",
+    "x6_each:",
+    "x10_prebuilt:",
+    // Tasks.
+    "t1_threads:",
+    "t2_tree: parents",
+    "t4_signals: actions",
+    "t5_blocked_calls:",
+    "t6_timers:",
+    "t9_registers: all",
+    // Confinement.
+    "t17_credentials: another user",
+    "t19_namespaces:",
+    "o18_users:",
+    // Files and IPC.
+    "f1_files:",
+    "f2_missing:",
+    "f6_unix:",
+    "f13_events:",
+    "m5_shm:",
+    // TCP, with an address that moves and a real server.
+    "redis: no answer is lost",
+    // Ties.
+    "home_background:",
+    "home_c3_c4:",
+    "home_files_calls:",
+    "home_faults:",
+    // Checkpoints.
+    "o5_once:",
+    // Refusals, and exactly one copy.
+    "explain names all obstacles",
+    "o11_each_phase: one fault in each phase of the source",
+    "o11_each_phase: one fault in each phase of the destination",
+    // Supervisors.
+    "t20_redis:",
+];
 
 /// Puts those cases into the merge tier. Fails unless each entry names exactly one, so that a rename drops none.
 pub(super) fn select(cases: Vec<Case>) -> Result<Vec<Case>> {
