@@ -99,7 +99,7 @@ impl FileSaver {
         }
     }
 
-    /// Returns the status of `file`, if it is still that of `of` and the user could read it himself.
+    /// Returns the status of `file`, if the user could read it himself.
     fn check(&self, tree: &Tree, of: &OpenFile, file: &File) -> io::Result<Status> {
         let status = file::status_of(file.as_fd())?;
         let reads = |other: &OpenFile| {
@@ -110,16 +110,12 @@ impl FileSaver {
         let is_allowed = self
             .uid
             .is_none_or(|uid| uid == status.uid || tree.files.iter().any(reads));
-        match (status.inode == of.file.inode.get(), is_allowed) {
-            (false, _) => Err(io::Error::other(format!(
-                "{} has been replaced",
-                of.display()
-            ))),
-            (_, false) => Err(io::Error::other(format!(
+        match is_allowed {
+            false => Err(io::Error::other(format!(
                 "{} is another user's",
                 of.display()
             ))),
-            _ => Ok(status),
+            true => Ok(status),
         }
     }
 

@@ -5,6 +5,8 @@
 //! at `open`, and fails with `SQLITE_READONLY_DBMOVED` if they differ (`databaseIsUnmoved()`, pager.c). No file system
 //! lets a copy choose its number. With `journal_mode` WAL, MEMORY or OFF there is no such journal.
 
+use crate::capture::error::io;
+use crate::capture::error::CaptureError;
 use crate::filesync::manifest::is_elsewhere;
 use crate::filesync::temporary_files::started;
 use crate::image::capture_mode::CaptureMode;
@@ -12,11 +14,12 @@ use crate::image::file::OpenFile;
 use crate::image::paths::path_of;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
+use crate::resources::files::held::HeldFile;
 use crate::resources::files::identity;
-use crate::resources::ghost_files::capture::open_again;
 use crate::restorer::report::Report;
 use pmig_core::obstacle::destination;
 use pmig_sys::file;
+use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs;
 use pmig_wire::copy::Database;
 use pmig_wire::file::open;
@@ -34,27 +37,37 @@ const WRITE_VERSION: usize = 18;
 const SLACK: Duration = Duration::from_secs(1);
 
 /// Lists the offered files that a process has open as a database with a rollback journal.
-pub(crate) fn describe(tree: &mut Tree) {
+pub(crate) fn describe(tree: &mut Tree) -> Result<(), CaptureError> {
     let uses = LazyCell::new(|| tree.uses());
     let is_database = |of: &OpenFile| {
         let holder = uses.descriptors(of.id()).first();
-        let holder = holder.filter(|_| of.has(open::READ | open::WRITE))?;
+        let Some(holder) = holder.filter(|_| of.has(open::READ | open::WRITE)) else {
+            return Ok(false);
+        };
         let (tid, fd) = holder.name();
-        let file = open_again(of, &procfs::path::fd(tid, fd)).ok()?;
+        let file = HeldFile::open(of, &procfs::path::fd(tid, fd))?.reopen()?;
         let mut header = [0; WRITE_VERSION + 1];
-        file.read_exact_at(&mut header, 0).ok()?;
+        file.read_exact_at(&mut header, 0)?;
         let is_rollback = header.starts_with(MAGIC) && header[WRITE_VERSION] == 1;
-        let image = tree.processes.get(holder.place)?;
-        Some(is_rollback && has_no_journal(image, of, &file) != Some(true))
+        let has_journal = |image| has_no_journal(image, of, &file) != Some(true);
+        std::io::Result::Ok(
+            is_rollback && tree.processes.get(holder.place).is_some_and(has_journal),
+        )
     };
-    let groups = tree.offered().into_iter().map(|offer| offer.group);
-    let found =
-        groups.filter_map(|group| group.into_iter().find(|of| is_database(of) == Some(true)));
-    let found = found.map(|of| Database {
-        file: of.id().into(),
-    });
-    let found = found.collect();
+    let mut found = Vec::new();
+    for offer in tree.offered() {
+        for of in offer.group {
+            let answer = is_database(of).unless_unreadable();
+            if answer.map_err(io(format!("read {}", of.display())))? == Some(true) {
+                found.push(Database {
+                    file: of.id().into(),
+                });
+                break;
+            }
+        }
+    }
     tree.databases = found;
+    Ok(())
 }
 
 /// Returns whether the database has been written without a journal file, as with `journal_mode` MEMORY or OFF, which

@@ -150,9 +150,6 @@ impl Deltas {
             let Ok(status) = file::status_of(file.as_fd()) else {
                 continue;
             };
-            if (status.device, status.inode) != (of.file.device.get(), of.file.inode.get()) {
-                continue;
-            }
             let start =
                 |kernel: &mut &mut dyn Kernel| ShmemLog::start(*kernel, (tree, &uses), of, &file);
             if let Some(mut log) = kernel.as_mut().and_then(start) {
@@ -199,11 +196,6 @@ impl Deltas {
             };
             let file = open_again(of, &link)?;
             let status = file::status_of(file.as_fd()).map_err(what())?;
-            if status.inode != of.file.inode.get() {
-                // The file is not open, and its path has been replaced by another file or a link.
-                let text = format!("{} has been replaced by another file", of.display());
-                return Err(CaptureError::Lost(text));
-            }
             let remembered = self
                 .remembered
                 .remove(&of.path)

@@ -7,14 +7,17 @@ use crate::filesync::image::AncestorDirectory;
 use crate::image::capture_mode::CaptureMode;
 use crate::image::file::OpenFile;
 use crate::image::paths::ancestor_directories;
+use crate::image::paths::path_of;
 use crate::image::tree::Tree;
 use crate::resources::files;
 use crate::resources::files::build_ids;
+use crate::resources::files::held;
+use crate::resources::files::held::HeldFile;
 use nix::sys::statfs;
 use pmig_proto::CopyMode;
 use pmig_sys::file;
 use pmig_sys::file::Status;
-use pmig_sys::procfs::names;
+use pmig_sys::gone::UnlessGone;
 use pmig_wire::contents::Contents;
 use pmig_wire::contents::CONTENTS_OFFERED;
 use pmig_wire::contents::CONTENTS_REPLACES;
@@ -76,18 +79,10 @@ pub(crate) fn describe(
         .filter(|of| tree.copied.is_checkpoint && of.is_writable());
     let written: HashSet<_> = written.map(OpenFile::object).collect();
     for (of, link, is_mapped) in candidates(tree) {
-        let mut path = CString::new(names::unescape(&link)).unwrap_or_default();
-        if capture_mode == CaptureMode::Running && file::status_of_path(&path, true).is_err() {
-            // A process has closed the file meanwhile, and may reopen it.
-            path = CString::new(of.path.clone()).unwrap_or_default();
-        }
-        let what = || io(format!("inspect {}", of.display()));
-        let found = file::status_of_path(&path, true).map_err(what());
-        let status = match found {
-            Err(_) if capture_mode == CaptureMode::Running => continue,
-            found => found?,
+        let found = inspect(of, &link, capture_mode);
+        let Some((status, kind)) = found.map_err(io(format!("inspect {}", of.display())))? else {
+            continue;
         };
-        let kind = file_system(&path);
         if status.attributes & SPECIAL != 0 {
             continue;
         }
@@ -96,7 +91,7 @@ pub(crate) fn describe(
         let is_own =
             (kind == Some(TMPFS) && !of.has(open::CONTENT_SHARED)) || tree.is_private(&of.path);
         let follows = known.contains(&of.path) || tree.copied.contains(&of.path);
-        let migrates = (mode != CopyMode::Memory || is_own || follows) && !is_elsewhere(&path);
+        let migrates = (mode != CopyMode::Memory || is_own || follows) && !may_be_shared(kind);
         if !migrates && !written.contains(&of.object()) {
             continue;
         }
@@ -133,6 +128,24 @@ pub(crate) fn describe(
         .map(|(path, directory)| AncestorDirectory { directory, path })
         .collect();
     Ok(())
+}
+
+/// Returns the status of a file and the type of its file system, or `None` if it is gone.
+fn inspect(
+    of: &OpenFile,
+    link: &str,
+    mode: CaptureMode,
+) -> std::io::Result<Option<(Status, Option<u64>)>> {
+    let held = match held::unless_closed(HeldFile::open(of, link), mode)? {
+        // A process has closed the file meanwhile, and may reopen it.
+        None => HeldFile::at(path_of(&of.path)).unless_gone()?,
+        held => held,
+    };
+    let Some(held) = held else {
+        return Ok(None);
+    };
+    let status = held::unless_closed(held.status(), mode)?;
+    Ok(status.map(|status| (status, file_system(&held.path()))))
 }
 
 /// Returns one open file for each inode that might be offered, with its procfs link and whether it is mapped for
@@ -184,7 +197,11 @@ fn file_system(path: &CString) -> Option<u64> {
 
 /// Returns whether other hosts may share the file system that holds `path`, or its type is unknown.
 pub(crate) fn is_elsewhere(path: &CString) -> bool {
-    file_system(path).is_none_or(|kind| SHARED.contains(&kind))
+    may_be_shared(file_system(path))
+}
+
+fn may_be_shared(file_system: Option<u64>) -> bool {
+    file_system.is_none_or(|kind| SHARED.contains(&kind))
 }
 
 /// Returns whether `path` is on tmpfs.

@@ -122,7 +122,7 @@ impl Resource for FilesyncResource {
                     manifest::describe(tree, copies, capture.mode)?;
                     stale_copies::capture::leave(tree, &capture.followed);
                     trees::capture::describe(tree, copies);
-                    databases::describe(tree);
+                    databases::describe(tree)?;
                 }
                 directories::capture::describe(tree, capture.copies);
                 Ok(())

@@ -13,10 +13,8 @@ use crate::resources::files;
 use crate::resources::ghost_files::capture::open_again;
 use crate::resources::ghost_files::capture::travelling;
 use crate::resources::ghost_files::capture::Content;
-use pmig_sys::file;
 use pmig_sys::kernel::Kernel;
 use std::fs::File;
-use std::os::fd::AsFd;
 use std::os::unix::fs::FileExt;
 
 /// The pre-copy state of one shmem file.
@@ -41,10 +39,6 @@ impl PrecopyShmem {
             let link = files::capture::link(tree, &uses, &places, of)
                 .filter(|_| size >= tracking::MIN_SIZE)?;
             let file = open_again(of, &link).ok()?;
-            // The running process may have reused the fd or the address.
-            file::status_of(file.as_fd())
-                .ok()
-                .filter(|status| (status.device, status.inode) == (inode.device, inode.number))?;
             let log = ShmemLog::start(kernel, (tree, &uses), of, &file)?;
             Some(Self {
                 inode,

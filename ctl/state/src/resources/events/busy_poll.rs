@@ -4,9 +4,10 @@
 use crate::capture::error::io;
 use crate::capture::error::CaptureError;
 use crate::image::capture_mode::CaptureMode;
+use crate::image::file::OpenFile;
 use crate::image::tree::Tree;
+use crate::resources::files::held;
 use pmig_sys::file;
-use pmig_sys::process;
 use pmig_wire::event::EpollPolling;
 use pmig_wire::file::FileKind;
 use std::cell::LazyCell;
@@ -21,7 +22,7 @@ pub(crate) fn describe(tree: &mut Tree, capture_mode: CaptureMode) -> Result<(),
         let Some(holder) = uses.descriptors(of.id()).first() else {
             continue;
         };
-        match inspect(holder.name()) {
+        match inspect(of, holder.name(), capture_mode) {
             Ok(None) => {}
             Ok(Some(mut one)) => {
                 one.file.set(of.id());
@@ -36,10 +37,14 @@ pub(crate) fn describe(tree: &mut Tree, capture_mode: CaptureMode) -> Result<(),
     Ok(())
 }
 
-fn inspect(name: (u32, u32)) -> Result<Option<EpollPolling>, CaptureError> {
+fn inspect(
+    of: &OpenFile,
+    name: (u32, u32),
+    capture_mode: CaptureMode,
+) -> Result<Option<EpollPolling>, CaptureError> {
     let (_, fd) = name;
     let what = format!("duplicate file descriptor {fd}");
-    let set = process::copy_descriptor(name).map_err(io(what))?;
+    let set = held::duplicate(of, name, capture_mode).map_err(io(what))?;
     let parameters = file::epoll_polling(set.as_fd());
     let parameters = parameters.map_err(io(format!(
         "get the busy poll parameters of epoll instance {fd}"

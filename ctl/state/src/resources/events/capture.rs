@@ -22,6 +22,7 @@ use pmig_wire::event::CLOCK_MONOTONIC;
 use pmig_wire::event::EVENTFD_SEMAPHORE;
 use pmig_wire::event::TIMERFD_ABSOLUTE;
 use pmig_wire::event::TIMERFD_CANCEL_ON_SET;
+use pmig_wire::file::Descriptor;
 use pmig_wire::file::FileKind;
 use pmig_wire::process::Clocks;
 use std::cell::LazyCell;
@@ -254,7 +255,12 @@ impl<'a> Found<'a> {
         // Usually the holder of the epoll instance still has the file under the fd that it was added as.
         let image = self.tree.processes.get(set.place);
         let same = image.and_then(|image| image.descriptor(set.tid, fd));
-        if let Some(descriptor) = same {
+        // A running process may have another file there by now.
+        let is_recorded = |one: &&Descriptor| {
+            let of = self.tree.file(one.file.get());
+            self.capture_mode == CaptureMode::Frozen || of.is_some_and(|of| of.file.inode == inode)
+        };
+        if let Some(descriptor) = same.filter(is_recorded) {
             if watches(Holder { descriptor, ..set })? {
                 return Ok(descriptor.file.get());
             }

@@ -1,25 +1,26 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Captures the build IDs of the executables and libraries that the processes run.
 
+use crate::capture::error::io;
+use crate::capture::error::CaptureError;
 use crate::compat::elf;
 use crate::filesync::image::FileBuild;
 use crate::image::file::OpenFile;
 use crate::image::tree::Tree;
 use crate::image::tree::Uses;
 use crate::resources::files;
-use crate::resources::ghost_files::capture::open_again;
 use pmig_sys::file;
+use pmig_sys::gone::UnlessGone;
 use pmig_wire::copy::Build;
 use pmig_wire::file::open;
 use pmig_wire::mm::vma;
+use std::collections::hash_map::Entry;
 use std::collections::HashMap;
 use std::collections::HashSet;
-use std::ffi::CString;
-use std::io;
 
 /// Reads the build ID of each executable or library. A file that is unreadable or has none is compared by size and
 /// mtime, like any other.
-pub(crate) fn describe(tree: &mut Tree) {
+pub(crate) fn describe(tree: &mut Tree) -> Result<(), CaptureError> {
     let mut builds = Vec::new();
     {
         let (uses, places) = (tree.uses(), files::capture::places(tree));
@@ -31,12 +32,21 @@ pub(crate) fn describe(tree: &mut Tree) {
             if !is_program || of.has(open::WRITE_LEASE) {
                 continue;
             }
-            let identity = known.entry(of.object()).or_insert_with(|| {
-                let link = files::capture::link(tree, &uses, &places, of)?;
-                let status = file::status_of_path(&CString::new(link.clone()).ok()?, true).ok()?;
-                let open = || open_again(of, &link).map_err(io::Error::other);
-                elf::identity_of(&status, open).ok()?
-            });
+            let read = || {
+                let held = files::capture::hold(tree, &uses, &places, of)?;
+                elf::identity_of(&held.status()?, || held.reopen())
+            };
+            let identity = match known.entry(of.object()) {
+                Entry::Occupied(known) => known.into_mut(),
+                Entry::Vacant(new) => {
+                    let identity = read().unless_unreadable();
+                    new.insert(
+                        identity
+                            .map_err(io(format!("read {}", of.display())))?
+                            .flatten(),
+                    )
+                }
+            };
             if let Some(identity) = identity {
                 builds.push(FileBuild {
                     build: Build {
@@ -49,6 +59,7 @@ pub(crate) fn describe(tree: &mut Tree) {
         }
     }
     tree.builds = builds;
+    Ok(())
 }
 
 /// Returns the file IDs of the processes' executables.

@@ -7,8 +7,10 @@ use crate::image::file::OpenFile;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
 use crate::image::tree::Uses;
+use crate::resources::files::held::HeldFile;
 use pmig_sys::file;
 use pmig_sys::file::Status;
+use pmig_sys::gone::UnlessGone;
 use pmig_sys::process;
 use pmig_sys::procfs;
 use pmig_sys::procfs::names;
@@ -64,25 +66,29 @@ pub(crate) fn settle(tree: &mut Tree) -> Result<(), CaptureError> {
 
 /// Clears the unlinked flag of files whose dentry the kernel has dropped (see [`update`]) although their path still
 /// resolves to them. Used in surveys.
-pub(crate) fn find_names(tree: &mut Tree) {
-    let found: Vec<u32> = {
+pub(crate) fn find_names(tree: &mut Tree) -> Result<(), CaptureError> {
+    let mut found = Vec::new();
+    {
         let uses = tree.uses();
         let places = places(tree);
-        let is_forgotten = |of: &&OpenFile| {
-            let may_be = SETTLED.contains(&of.kind()) && of.has(open::UNLINKED);
+        let may_be = |of: &&OpenFile| SETTLED.contains(&of.kind()) && of.has(open::UNLINKED);
+        for of in tree.files.iter().filter(may_be) {
             // A file that has been closed meanwhile needs no name.
-            let file = || reach(tree, &uses, &places, of).ok().flatten();
-            let status = || file::status_of(file()?.as_fd()).ok();
-            may_be && status().is_some_and(|status| is_named(of, &status))
-        };
-        let forgotten = tree.files.iter().filter(is_forgotten);
-        forgotten.map(OpenFile::id).collect()
-    };
+            let status = hold(tree, &uses, &places, of).and_then(|held| held.status());
+            let status = status
+                .unless_gone()
+                .map_err(io(format!("inspect {}", of.display())))?;
+            if status.is_some_and(|status| is_named(of, &status)) {
+                found.push(of.id());
+            }
+        }
+    }
     for id in found {
         if let Some(of) = tree.file_mut(id) {
             clear_unlinked(of);
         }
     }
+    Ok(())
 }
 
 /// Names the `O_TMPFILE` files of FUSE as other file systems do (`d_mark_tmpfile()`, fs/dcache.c). Their name is `/`.
@@ -123,8 +129,21 @@ pub(crate) fn places(tree: &Tree) -> BTreeMap<u32, (u32, &'static str)> {
     places
 }
 
-/// Opens the file itself rather than its path: duplicates a file descriptor, or follows a procfs link.
-pub(crate) fn reach(
+/// Holds a file of running or frozen processes.
+pub(crate) fn hold(
+    tree: &Tree,
+    uses: &Uses<'_>,
+    places: &BTreeMap<u32, (u32, &'static str)>,
+    of: &OpenFile,
+) -> std::io::Result<HeldFile> {
+    HeldFile::open(
+        of,
+        &link(tree, uses, places, of).ok_or(ErrorKind::NotFound)?,
+    )
+}
+
+/// Opens a file of frozen processes: duplicates a file descriptor, or follows a procfs link.
+fn reach(
     tree: &Tree,
     uses: &Uses<'_>,
     places: &BTreeMap<u32, (u32, &'static str)>,
@@ -147,7 +166,7 @@ pub(crate) fn reach(
     }
 }
 
-/// Returns the procfs link to the file. Opening it creates a new open file description with its own offset. For a file
+/// Returns the procfs link to the file. It is for [`HeldFile::open`] to follow. For a file
 /// that is not open, returns its path, escaped by [`pmig_sys::procfs::names::escape`].
 pub(crate) fn link(
     tree: &Tree,

@@ -2,6 +2,8 @@
 //! Finds another hard link for files whose opened name has been unlinked, as happens to every `sem_open` semaphore.
 //! Such files migrate under the remaining name.
 
+use crate::capture::error::io;
+use crate::capture::error::CaptureError;
 use crate::image::file::OpenFile;
 use crate::image::paths::path_of;
 use crate::image::tree::Tree;
@@ -12,6 +14,7 @@ use nix::fcntl::OpenHow;
 use nix::fcntl::ResolveFlag;
 use pmig_sys::file;
 use pmig_sys::file::Status;
+use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs;
 use pmig_wire::file::open;
 use pmig_wire::file::FileKind;
@@ -36,7 +39,7 @@ const MAX_ENTRIES: usize = 100_000;
 
 /// Gives such files the path of a remaining link. If none is found, the file gets [`open::NAMED_ELSEWHERE`] and is
 /// refused.
-pub(crate) fn describe(tree: &mut Tree) {
+pub(crate) fn describe(tree: &mut Tree) -> Result<(), CaptureError> {
     let (found, hidden) = {
         let (uses, places) = (LazyCell::new(|| tree.uses()), files::capture::places(tree));
         let kinds = [
@@ -49,13 +52,12 @@ pub(crate) fn describe(tree: &mut Tree) {
         let (mut found, mut hidden) = (Vec::new(), Vec::new());
         let mut known = HashMap::new();
         for of in tree.files.iter().filter(is_unlinked) {
-            let link = files::capture::link(tree, &uses, &places, of);
-            let Some(link) = link.and_then(|link| CString::new(link).ok()) else {
-                continue;
-            };
-            // A running process may have reused the file descriptor.
-            let status = file::status_of_path(&link, true).ok();
-            let Some(status) = status.filter(|now| now.inode == of.file.inode.get()) else {
+            let held = files::capture::hold(tree, &uses, &places, of);
+            let held = held
+                .and_then(|held| Ok((held.status()?, held)))
+                .unless_gone();
+            let Some((status, held)) = held.map_err(io(format!("inspect {}", of.display())))?
+            else {
                 continue;
             };
             if status.kind() == libc::S_IFDIR {
@@ -64,7 +66,7 @@ pub(crate) fn describe(tree: &mut Tree) {
                 }
             } else if status.links != 0 {
                 let path = known.entry((status.device, status.inode));
-                match path.or_insert_with(|| find(tree, of, &link, &status)) {
+                match path.or_insert_with(|| find(tree, of, &held.path(), &status)) {
                     Some(path) => found.push((of.id(), path.clone())),
                     None => hidden.push(of.id()),
                 }
@@ -89,6 +91,7 @@ pub(crate) fn describe(tree: &mut Tree) {
             .flags
             .set(of.file.flags.get() | open::CONTENT_SHARED);
     }
+    Ok(())
 }
 
 fn add_flags(tree: &mut Tree, id: u32, flags: u32) {

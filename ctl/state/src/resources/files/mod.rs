@@ -10,6 +10,7 @@ pub mod check;
 pub mod codec;
 pub mod former_names;
 pub mod hard_links;
+pub(crate) mod held;
 pub mod identity;
 pub mod image;
 pub mod opener;

@@ -1,23 +1,27 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Captures the owner and mode of the files that non-root processes have open.
 
+use crate::capture::error::io;
+use crate::capture::error::CaptureError;
 use crate::image::file::OpenFile;
 use crate::image::tree::Tree;
 use crate::resources::files;
+use crate::resources::files::held::HeldFile;
 use pmig_sys::file;
+use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs::names;
 use pmig_wire::copy::Access;
 use pmig_wire::file::open;
 use pmig_wire::file::FileKind;
 use std::collections::HashMap;
-use std::ffi::CString;
 
 /// Records the owner and mode of each named file, unless all processes run as root.
 ///
 /// The destination opens a file that the user could not open there only if its owner and mode match the source's.
 /// Otherwise a user could reach another user's file by having one with the same path.
-pub(crate) fn describe(tree: &mut Tree) {
-    let found = {
+pub(crate) fn describe(tree: &mut Tree) -> Result<(), CaptureError> {
+    let mut found = Vec::new();
+    {
         let (uses, places) = (tree.uses(), files::capture::places(tree));
         let is_root = tree
             .processes
@@ -27,27 +31,33 @@ pub(crate) fn describe(tree: &mut Tree) {
         let is_named =
             |of: &&OpenFile| kinds.contains(&of.kind()) && !of.has(open::UNLINKED) && !is_root;
         let status = |of: &OpenFile| {
-            let link = files::capture::link(tree, &uses, &places, of)?;
-            file::status_of_path(&CString::new(names::unescape(&link)).ok()?, true).ok()
+            let held = files::capture::hold(tree, &uses, &places, of).unless_gone()?;
+            // A running process may have closed it.
+            let held = held.map_or_else(|| HeldFile::open(of, &names::escape(&of.path)), Ok);
+            held?.status()
         };
         // Workers open the same files, and on a network file system each `stat` is a round trip.
         let mut known = HashMap::new();
-        let access = |of: &OpenFile| {
+        for of in tree.files.iter().filter(is_named) {
             let key = (of.object(), of.path.clone());
-            let status = known.get(&key).copied().or_else(|| status(of))?;
+            let status = known
+                .get(&key)
+                .copied()
+                .map_or_else(|| status(of), Ok)
+                .unless_unreadable();
+            // Without a record, the user's own permissions decide.
+            let Some(status) = status.map_err(io(format!("inspect {}", of.display())))? else {
+                continue;
+            };
             known.insert(key, status);
-            Some(Access {
+            found.push(Access {
                 file: of.id().into(),
                 mode: (status.mode & file::RIGHTS).into(),
                 uid: status.uid.into(),
                 gid: status.gid.into(),
-            })
-        };
-        tree.files
-            .iter()
-            .filter(is_named)
-            .filter_map(access)
-            .collect()
-    };
+            });
+        }
+    }
     tree.access = found;
+    Ok(())
 }

@@ -94,16 +94,14 @@ impl Resource for FilesResource {
         match stage {
             CaptureStage::FileList => {
                 if capture.mode == CaptureMode::Running {
-                    files::capture::find_names(tree);
+                    files::capture::find_names(tree)?;
                 }
                 files::capture::name_temporary(tree);
-                hard_links::describe(tree);
-                Ok(())
+                hard_links::describe(tree)
             }
             CaptureStage::FileMetadata => {
-                build_ids::describe(tree);
-                ownership::describe(tree);
-                Ok(())
+                build_ids::describe(tree)?;
+                ownership::describe(tree)
             }
             _ => Ok(()),
         }

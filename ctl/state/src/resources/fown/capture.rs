@@ -5,11 +5,12 @@
 use crate::capture::error::io;
 use crate::capture::error::CaptureError;
 use crate::image::capture_mode::CaptureMode;
+use crate::image::file::OpenFile;
 use crate::image::tree::Tree;
+use crate::resources::files::held;
 use crate::resources::pidfd::capture::numbers;
 use pmig_sys::file;
 use pmig_sys::file::SigioTarget;
-use pmig_sys::process;
 use pmig_wire::file::open;
 use pmig_wire::owner::FileOwner;
 use pmig_wire::owner::Owner;
@@ -30,7 +31,7 @@ pub(crate) fn describe(tree: &mut Tree, capture_mode: CaptureMode) -> Result<(),
             continue;
         };
         let is_several = descriptors.iter().any(|other| other.fd() != first.fd());
-        match inspect(first.name(), &own) {
+        match inspect(of, first.name(), &own, capture_mode) {
             Ok(mut one) => {
                 one.file.set(of.id());
                 if is_several && of.has(open::ASYNC) {
@@ -47,9 +48,14 @@ pub(crate) fn describe(tree: &mut Tree, capture_mode: CaptureMode) -> Result<(),
     Ok(())
 }
 
-fn inspect(name: (u32, u32), own: &HashMap<u32, u32>) -> Result<FileOwner, CaptureError> {
+fn inspect(
+    of: &OpenFile,
+    name: (u32, u32),
+    own: &HashMap<u32, u32>,
+    capture_mode: CaptureMode,
+) -> Result<FileOwner, CaptureError> {
     let (_, fd) = name;
-    let copy = process::copy_descriptor(name);
+    let copy = held::duplicate(of, name, capture_mode);
     let copy = copy.map_err(io(format!("duplicate file descriptor {fd}")))?;
     let found = file::owner(copy.as_fd());
     let found = found.map_err(io(format!("get the owner of file descriptor {fd}")))?;

@@ -7,11 +7,12 @@
 use crate::capture::error::io;
 use crate::capture::error::CaptureError;
 use crate::image::capture_mode::CaptureMode;
+use crate::image::file::OpenFile;
 use crate::image::paths::path_of;
 use crate::image::tree::Tree;
+use crate::resources::files::held;
 use pmig_sys::file;
 use pmig_sys::file::Status;
-use pmig_sys::process;
 use pmig_sys::procfs;
 use pmig_sys::procfs::mountinfo;
 use pmig_sys::procfs::mountinfo::MountInfo;
@@ -52,7 +53,7 @@ pub(crate) fn watchers<T>(
         let Some(holder) = uses.descriptors(of.id()).first() else {
             continue;
         };
-        match inspect(holder.name(), &read) {
+        match inspect(of, holder.name(), capture_mode, &read) {
             Ok((waiting, shown)) => found.push(Watcher {
                 id: of.id(),
                 waiting,
@@ -67,13 +68,15 @@ pub(crate) fn watchers<T>(
 }
 
 fn inspect<T>(
+    of: &OpenFile,
     (tid, fd): (u32, u32),
+    capture_mode: CaptureMode,
     read: impl Fn(&str) -> Option<T>,
 ) -> Result<(u32, T), CaptureError> {
     let what = format!("duplicate file descriptor {fd}");
-    let copy = process::copy_descriptor((tid, fd)).map_err(io(what))?;
-    let path = procfs::path::fdinfo(tid, fd);
-    let text = procfs::read_to_string(&path).map_err(io(format!("read {path}")))?;
+    let copy = held::duplicate(of, (tid, fd), capture_mode).map_err(io(what))?;
+    let text = held::fdinfo(copy.as_fd())
+        .map_err(io(format!("read the fdinfo of file descriptor {fd}")))?;
     let waiting = file::pipe_queued_bytes(copy.as_fd());
     let waiting = waiting.map_err(io(format!(
         "count the queued events of file descriptor {fd}"

@@ -9,12 +9,11 @@ use crate::image::ranges;
 use crate::image::tree::Tree;
 use crate::image::tree::Uses;
 use crate::resources::files;
+use crate::resources::files::held;
+use crate::resources::files::held::HeldFile;
 use crate::resources::hugetlb::image::HugetlbImage;
 use pmig_sys::file;
 use pmig_sys::process;
-use pmig_sys::procfs;
-use pmig_sys::procfs::names;
-use pmig_sys::procfs::path::THREAD_SELF;
 use pmig_wire::contents::Contents;
 use pmig_wire::contents::CONTENTS_HUNG_UP;
 use pmig_wire::contents::CONTENTS_UNLINKED;
@@ -28,17 +27,11 @@ use pmig_wire::PAGE_SIZE;
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::collections::HashSet;
-use std::ffi::CString;
 use std::fs::File;
-use std::fs::OpenOptions;
 use std::io::Write;
 use std::ops::Range;
 use std::os::fd::AsFd;
-use std::os::fd::AsRawFd;
 use std::os::unix::fs::FileExt;
-use std::os::unix::fs::MetadataExt;
-use std::os::unix::fs::OpenOptionsExt;
-use std::path::Path;
 use zerocopy::FromZeros;
 use zerocopy::IntoBytes;
 
@@ -163,17 +156,12 @@ pub(crate) fn describe(tree: &mut Tree, capture_mode: CaptureMode) -> Result<(),
                 continue;
             };
             let what = || format!("inspect {}", of.display());
-            let path = CString::new(link.clone()).unwrap_or_default();
-            let status = file::status_of_path(&path, true);
-            // A running process may have reused the fd.
-            if capture_mode == CaptureMode::Running
-                && !status
-                    .as_ref()
-                    .is_ok_and(|now| now.inode == of.file.inode.get())
-            {
+            let found = HeldFile::open(of, &link).and_then(|held| Ok((held.status()?, held)));
+            let Some((status, held)) =
+                held::unless_closed(found, capture_mode).map_err(io(what()))?
+            else {
                 continue;
-            }
-            let status = status.map_err(io(what()))?;
+            };
             let mut record = Contents::new_zeroed();
             record.file.set(of.id());
             record.uid.set(status.uid);
@@ -188,7 +176,7 @@ pub(crate) fn describe(tree: &mut Tree, capture_mode: CaptureMode) -> Result<(),
                     record.flags.set(CONTENTS_HUNG_UP);
                 }
             } else if of.kind() != FileKind::Directory {
-                let file = open_again(of, &link)?;
+                let file = held.reopen().map_err(io(what()))?;
                 if of.is_memory_file() {
                     let seals = file::seals(file.as_fd()).map_err(io(what()))?;
                     record.seals.set(seals);
@@ -232,22 +220,10 @@ pub(crate) fn link_of<'a>(
     all.find_map(|of| Some((*of, files::capture::link(tree, uses, places, of)?)))
 }
 
-/// Opens a file of a process through a procfs link, without updating its atime.
-///
-/// A running process may have reused the fd, and opening a FIFO or a device has side effects, so the type is checked
-/// first.
+/// Opens a file of a process for reading, through a procfs link.
 pub(crate) fn open_again(of: &OpenFile, link: &str) -> Result<File, CaptureError> {
-    let open = |path: &Path, flags| OpenOptions::new().read(true).custom_flags(flags).open(path);
-    let reopen = |handle: File| {
-        let kind = handle.metadata()?.mode() & libc::S_IFMT;
-        if kind != libc::S_IFREG && kind != of.file.mode.get() & libc::S_IFMT {
-            return Err(std::io::Error::other("the file descriptor has been reused"));
-        }
-        let path = procfs::path::fd(THREAD_SELF, handle.as_raw_fd());
-        open(Path::new(&path), libc::O_NOATIME | libc::O_NONBLOCK)
-    };
-    open(&names::unescape_path(link), libc::O_PATH)
-        .and_then(reopen)
+    HeldFile::open(of, link)
+        .and_then(|held| held.reopen())
         .map_err(io(format!("open {} through {link}", of.display())))
 }
 

@@ -8,8 +8,9 @@ use crate::image::capture_mode::CaptureMode;
 use crate::image::file::OpenFile;
 use crate::image::tree::Tree;
 use crate::resources::files;
+use crate::resources::files::held;
+use crate::resources::files::held::HeldFile;
 use crate::resources::ghost_files::capture::link_of;
-use pmig_sys::procfs::names;
 use pmig_sys::xattr;
 use pmig_wire::copy::MAX_ATTRIBUTE;
 use pmig_wire::file::FileKind;
@@ -35,11 +36,9 @@ pub(crate) fn describe(tree: &mut Tree, capture_mode: CaptureMode) -> Result<(),
             if matches!(of.kind(), FileKind::Fifo | FileKind::Directory) {
                 continue;
             }
-            match read(of, link) {
-                Ok(attributes) => all.extend(attributes),
-                Err(_) if capture_mode == CaptureMode::Running => {}
-                Err(error) => return Err(error),
-            }
+            let attributes = held::unless_closed(read(of, &link), capture_mode);
+            let what = format!("read the extended attributes of {}", of.display());
+            all.extend(attributes.map_err(io(what))?.unwrap_or_default());
         }
     }
     all.sort_by_key(|one| one.file);
@@ -47,17 +46,17 @@ pub(crate) fn describe(tree: &mut Tree, capture_mode: CaptureMode) -> Result<(),
     Ok(())
 }
 
-fn read(of: &OpenFile, link: String) -> Result<Vec<FileAttribute>, CaptureError> {
-    let what = || io(format!("read the extended attributes of {}", of.display()));
-    let path = CString::new(names::unescape(&link)).unwrap_or_default();
-    let names = xattr::names(&path).map_err(what())?;
+fn read(of: &OpenFile, link: &str) -> std::io::Result<Vec<FileAttribute>> {
+    let held = HeldFile::open(of, link)?;
+    let path = held.path();
+    let names = xattr::names(&path)?;
     let mut attributes = Vec::new();
     for name in names
         .split(|byte| *byte == 0)
         .filter(|name| belongs_to_file(name))
     {
         let c_name = CString::new(name).unwrap_or_default();
-        let Some(value) = xattr::value(&path, &c_name).map_err(what())? else {
+        let Some(value) = xattr::value(&path, &c_name)? else {
             continue;
         };
         let fits = name.len().saturating_add(value.len()) <= MAX_ATTRIBUTE;

@@ -9,6 +9,7 @@ use crate::host::process_tree::below;
 use crate::image::capture_mode::CaptureMode;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
+use crate::resources::files::held;
 use crate::resources::inet::conntrack;
 use crate::resources::inet::conntrack::NatMapping;
 use crate::resources::inet::image::address_of;
@@ -22,7 +23,6 @@ use crate::runtime::podman::container;
 use nix::sched::CloneFlags;
 use pmig_core::obstacle::source;
 use pmig_core::obstacle::Obstacle;
-use pmig_sys::process;
 use pmig_sys::procfs;
 use pmig_sys::setns;
 use pmig_wire::inet;
@@ -60,10 +60,11 @@ pub(crate) fn describe(tree: &mut Tree, capture_mode: CaptureMode) -> Result<(),
             .filter(|end| end.id() < FIRST_WAITING)
         {
             // Only an io_uring holds it, or a running process has just received it.
-            let Some(holder) = uses.descriptors(end.id()).first() else {
+            let Some((of, holder)) = tree.file(end.id()).zip(uses.descriptors(end.id()).first())
+            else {
                 continue;
             };
-            let copy = match process::copy_descriptor(holder.name()) {
+            let copy = match held::duplicate(of, holder.name(), capture_mode) {
                 Err(_) if capture_mode == CaptureMode::Running => continue,
                 copy => copy.map_err(io(format!("duplicate file descriptor {}", holder.fd())))?,
             };

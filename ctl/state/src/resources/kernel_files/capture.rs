@@ -7,6 +7,7 @@ use crate::image::capture_mode::CaptureMode;
 use crate::image::file::OpenFile;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
+use crate::resources::files::held;
 use crate::resources::files::image::UnreadText;
 use nix::sys::statfs::fstatfs;
 use nix::sys::statfs::FsType;
@@ -29,7 +30,6 @@ use std::ffi::CString;
 use std::fs::File;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::FileExt;
-use std::os::unix::fs::MetadataExt;
 
 /// Captures the open pseudo-files.
 pub(crate) fn describe(tree: &mut Tree, capture_mode: CaptureMode) -> Result<(), CaptureError> {
@@ -83,15 +83,8 @@ fn inspect(
     capture_mode: CaptureMode,
 ) -> Result<KernelFile, CaptureError> {
     // The holding thread need not be the leader of its process.
-    let copy = process::copy_descriptor((pid, fd));
+    let copy = held::duplicate(of, (pid, fd), capture_mode);
     let copy = File::from(copy.map_err(io(format!("duplicate file descriptor {fd}")))?);
-    // If the fd has been reused, opening or reading the new file, such as a FIFO, would have side effects.
-    let is_other = |now: std::fs::Metadata| now.ino() != of.file.inode.get();
-    if capture_mode == CaptureMode::Running && copy.metadata().is_ok_and(is_other) {
-        return Err(CaptureError::Lost(format!(
-            "file descriptor {fd} has been reused"
-        )));
-    }
     let system = fstatfs(&copy).map_err(|errno| {
         io(format!("inspect the file system of {}", of.display()))(errno.into())
     })?;

@@ -35,7 +35,7 @@ pub(crate) fn describe(tree: &mut Tree, capture_mode: CaptureMode) -> Result<(),
             if !own.insert(of.id()) {
                 continue;
             }
-            let found = of_descriptor((table.host_tid, descriptor.fd.get()), capture_mode)?;
+            let found = of_descriptor(of, (table.host_tid, descriptor.fd.get()), capture_mode)?;
             let is_first = seen.insert(of.id());
             for mut lock in found {
                 let is_own = lock.kind.get() == LockKind::Process as u32;
@@ -59,6 +59,7 @@ pub(crate) fn describe(tree: &mut Tree, capture_mode: CaptureMode) -> Result<(),
 
 /// Reads the locks that a file descriptor table holds through `fd`.
 fn of_descriptor(
+    of: &OpenFile,
     (tid, fd): (u32, u32),
     capture_mode: CaptureMode,
 ) -> Result<Vec<FileLock>, CaptureError> {
@@ -69,6 +70,11 @@ fn of_descriptor(
         Err(_) if capture_mode == CaptureMode::Running => return Ok(Vec::new()),
         Err(error) => return Err(io(format!("read {path}"))(error)),
     };
+    // A duplicate would not show the POSIX locks, but one read describes one file.
+    let inode = procfs::field(&text, "ino:").and_then(|number| number.parse().ok());
+    if capture_mode == CaptureMode::Running && inode != Some(of.file.inode.get()) {
+        return Ok(Vec::new());
+    }
     text.lines()
         .filter_map(|line| line.strip_prefix("lock:"))
         .map(|line| {

@@ -4,6 +4,7 @@
 
 use crate::host::view;
 use crate::host::view::NamespaceView;
+use crate::image::file::OpenFile;
 use crate::image::paths::is_below;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
@@ -16,6 +17,7 @@ use crate::resources::nested_namespaces::image::numbers;
 use crate::resources::nested_namespaces::image::SubNamespaceImage;
 use pmig_sys::file;
 use pmig_sys::file::Status;
+use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs;
 use pmig_sys::procfs::mountinfo;
 use pmig_sys::procfs::mountinfo::MountInfo;
@@ -26,7 +28,6 @@ use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::ffi::CString;
 use std::io;
-use std::os::fd::AsFd;
 
 /// Captures the spaces. Admission refuses one that cannot be captured.
 pub(crate) fn describe(tree: &mut Tree) {
@@ -142,7 +143,7 @@ fn translate(tree: &mut Tree, first: u32) -> io::Result<()> {
         };
         let theirs = mountinfo::of(&theirs)?;
         refuse_sockets(tree, place, (&theirs, &own));
-        let found = other_names(tree, place, (&theirs, &own), first);
+        let found = other_names(tree, place, (&theirs, &own), first)?;
         for (id, path, odd) in found {
             let Some(of) = tree.file_mut(id) else {
                 continue;
@@ -197,16 +198,13 @@ fn other_names(
     place: usize,
     (theirs, own): (&[MountInfo], &[MountInfo]),
     first: u32,
-) -> Vec<(u32, Vec<u8>, bool)> {
+) -> io::Result<Vec<(u32, Vec<u8>, bool)>> {
     let (uses, places) = (LazyCell::new(|| tree.uses()), files::capture::places(tree));
     let status = |path: &[u8]| -> Option<Status> {
         let path = [procfs::path::root(first).as_bytes(), path].concat();
         file::status_of_path(&CString::new(path).ok()?, false).ok()
     };
-    let other = |id: u32| {
-        let of = tree.file(id).filter(|of| of.path.starts_with(b"/"))?;
-        let file = files::capture::reach(tree, &uses, &places, of).ok()??;
-        let found = file::status_of(file.as_fd()).ok()?;
+    let other = |of: &OpenFile, found: Status| {
         let is_it = |path: &[u8]| {
             let there = status(path);
             there.is_some_and(|there| (there.device, there.inode) == (found.device, found.inode))
@@ -215,12 +213,21 @@ fn other_names(
             return None;
         }
         let path = translate_path(&of.path, theirs, own).filter(|path| is_it(path))?;
-        Some((id, path, of.kind() == FileKind::Fifo))
+        Some((of.id(), path, of.kind() == FileKind::Fifo))
     };
-    files_of(tree, place)
+    let mut all = Vec::new();
+    let used = files_of(tree, place)
         .into_iter()
-        .filter_map(other)
-        .collect()
+        .filter_map(|id| tree.file(id));
+    for of in used.filter(|of| of.path.starts_with(b"/")) {
+        let found = files::capture::hold(tree, &uses, &places, of).and_then(|held| held.status());
+        all.extend(
+            found
+                .unless_unreadable()?
+                .and_then(|found| other(of, found)),
+        );
+    }
+    Ok(all)
 }
 
 /// Translates `path` from the mounts `theirs` to the mounts `own`.

@@ -4,7 +4,9 @@
 use crate::capture::error::io;
 use crate::capture::error::CaptureError;
 use crate::image::capture_mode::CaptureMode;
+use crate::image::file::OpenFile;
 use crate::image::tree::Tree;
+use crate::resources::files::held;
 use pmig_sys::process;
 use pmig_sys::process::PidfdInfo;
 use pmig_sys::procfs;
@@ -28,7 +30,7 @@ pub(crate) fn describe(tree: &mut Tree, capture_mode: CaptureMode) -> Result<(),
         let Some(holder) = holder.filter(|_| of.kind() == FileKind::Pidfd) else {
             continue;
         };
-        match inspect(holder.name(), &own) {
+        match inspect(of, holder.name(), &own, capture_mode) {
             Ok(mut one) => {
                 one.file.set(of.id());
                 all.push(one);
@@ -51,13 +53,18 @@ pub(crate) fn numbers(tree: &Tree) -> HashMap<u32, u32> {
     threads.chain(ended).collect()
 }
 
-fn inspect((tid, fd): (u32, u32), own: &HashMap<u32, u32>) -> Result<Pidfd, CaptureError> {
+fn inspect(
+    of: &OpenFile,
+    (tid, fd): (u32, u32),
+    own: &HashMap<u32, u32>,
+    capture_mode: CaptureMode,
+) -> Result<Pidfd, CaptureError> {
     let what = format!("duplicate file descriptor {fd}");
-    let copy = process::copy_descriptor((tid, fd)).map_err(io(what))?;
+    let copy = held::duplicate(of, (tid, fd), capture_mode).map_err(io(what))?;
     // Query first: a task that fdinfo shows as alive afterwards was alive at this point.
     let info = process::pidfd_info(copy.as_fd());
-    let path = procfs::path::fdinfo(tid, fd);
-    let text = procfs::read_to_string(&path).map_err(io(format!("read {path}")))?;
+    let text = held::fdinfo(copy.as_fd())
+        .map_err(io(format!("read the fdinfo of file descriptor {fd}")))?;
     let info = match info {
         // It may have exited between the two reads.
         Ok(info) if info.exit_status.is_none() => process::pidfd_info(copy.as_fd()).unwrap_or(info),

@@ -7,7 +7,6 @@ use crate::image::paths::path_of;
 use crate::image::tree::Tree;
 use crate::image::tree::Uses;
 use crate::resources::files;
-use crate::resources::ghost_files::capture::open_again;
 use crate::resources::ghost_files::pending_file::time;
 use crate::resources::private_copies::cache;
 use crate::resources::private_copies::cache::Cache;
@@ -97,14 +96,10 @@ impl Server {
 /// Opens a marked file of local processes, unless they have closed it.
 pub fn open_marked(tree: &Tree, uses: &Uses<'_>, id: u32) -> Option<File> {
     let of = tree.installed.mark(id).and(tree.file(id))?;
-    let link = files::capture::link(tree, uses, &files::capture::places(tree), of)?;
-    let file = open_again(of, &link).ok()?;
-    // A running process may have reused the file descriptor or the address.
-    let now = file.metadata().ok()?;
-    (of.file.inode == now.ino()
-        && of.file.size == now.len()
-        && of.file.mtime_seconds == now.mtime())
-    .then_some(file)
+    let held = files::capture::hold(tree, uses, &files::capture::places(tree), of).ok()?;
+    let now = held.status().ok()?;
+    let is_unchanged = of.file.size == now.size && of.file.mtime_seconds == now.mtime_seconds;
+    is_unchanged.then(|| held.reopen().ok())?
 }
 
 /// A file of the source, in the survey and in the capture: path, inode number, size and mtime.

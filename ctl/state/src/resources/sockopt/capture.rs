@@ -6,9 +6,9 @@ use crate::capture::error::CaptureError;
 use crate::image::capture_mode::CaptureMode;
 use crate::image::file::OpenFile;
 use crate::image::tree::Tree;
+use crate::resources::files::held;
 use crate::resources::sockopt::image::OptionValue;
 use pmig_sys::net;
-use pmig_sys::process;
 use pmig_wire::file::FileKind;
 use pmig_wire::inet::FILTER;
 use pmig_wire::inet::MAX_OPTION;
@@ -44,7 +44,7 @@ pub(crate) fn unknown(
         let Some(holder) = uses.descriptors(of.id()).first() else {
             continue;
         };
-        match process::copy_descriptor(holder.name()) {
+        match held::duplicate(of, holder.name(), capture_mode) {
             Ok(copy) => found.push((of, copy)),
             Err(_) if capture_mode == CaptureMode::Running => {}
             Err(error) => {

@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Finds unix sockets that are connected to the host's syslog or journald.
 
+use crate::image::capture_mode::CaptureMode;
 use crate::image::tree::Tree;
+use crate::resources::files::held;
 use crate::resources::unix::image::UnixSocketImage;
 use nix::sys::socket::getpeername;
 use nix::sys::socket::UnixAddr;
-use pmig_sys::process;
 use pmig_wire::log::LogService;
 use pmig_wire::log::LogSocket;
 use pmig_wire::unix::property;
@@ -33,7 +34,8 @@ pub(crate) fn describe(tree: &mut Tree) {
     let outside = outside.filter(|end| end.has(property::PEER_OUTSIDE));
     let find = |end: &UnixSocketImage| {
         let holder = uses.descriptors(end.id()).first()?;
-        let copy = process::copy_descriptor(holder.name()).ok()?;
+        let copy =
+            held::duplicate(tree.file(end.id())?, holder.name(), CaptureMode::Running).ok()?;
         let peer = getpeername::<UnixAddr>(copy.as_raw_fd()).ok()?;
         let service = service(peer.path()?, end.socket.kind.get())?;
         Some(LogSocket {

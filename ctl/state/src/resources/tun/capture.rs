@@ -5,6 +5,7 @@ use crate::capture::error::io;
 use crate::capture::error::CaptureError;
 use crate::image::capture_mode::CaptureMode;
 use crate::image::tree::Tree;
+use crate::resources::files::held;
 use crate::resources::namespaces::image::device_sysctls;
 use crate::resources::namespaces::sysctls::settings;
 use crate::resources::netns::configuration;
@@ -15,7 +16,6 @@ use crate::resources::tun::image::TunImage;
 use linux_raw_sys::if_tun;
 use linux_raw_sys::if_tun::IFF_PERSIST;
 use nix::sched::CloneFlags;
-use pmig_sys::process;
 use pmig_sys::setns;
 use pmig_sys::tun;
 use pmig_wire::file::FileKind;
@@ -50,7 +50,7 @@ pub(crate) fn describe(tree: &mut Tree, capture_mode: CaptureMode) -> Result<(),
         let Some(holder) = uses.descriptors(of.id()).first() else {
             continue;
         };
-        let copy = process::copy_descriptor(holder.name());
+        let copy = held::duplicate(of, holder.name(), capture_mode);
         match copy.and_then(|copy| inspect(copy.as_fd(), own.into())) {
             Ok(mut one) => {
                 one.tun.file.set(of.id());

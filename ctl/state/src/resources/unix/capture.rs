@@ -4,14 +4,15 @@
 //! The kernel keeps the name as `bind` got it. The file is elsewhere if the name is relative or leads through a symbolic link,
 //! if the file was renamed (the JVM), or if it was linked and then unlinked (the control socket of ssh).
 
+use crate::image::capture_mode::CaptureMode;
 use crate::image::paths::path_of;
 use crate::image::paths::split;
 use crate::image::tree::Tree;
 use crate::image::tree::Uses;
+use crate::resources::files::held;
 use crate::resources::socket_states::image::SocketFileLocation;
 use crate::resources::unix::image::UnixSocketImage;
 use pmig_sys::net;
-use pmig_sys::process;
 use pmig_sys::procfs;
 use pmig_wire::unix::property;
 use std::cell::LazyCell;
@@ -48,12 +49,7 @@ pub(crate) fn describe(tree: &mut Tree) {
 
 fn locate(tree: &Tree, uses: &Uses<'_>, end: &UnixSocketImage) -> Option<SocketFileLocation> {
     let holder = uses.descriptors(end.id()).first()?;
-    let socket = File::from(process::copy_descriptor(holder.name()).ok()?);
-    // A running process may have reused the descriptor.
-    let status = socket.metadata().ok()?;
-    if status.ino() != tree.file(end.id())?.file.inode.get() {
-        return None;
-    }
+    let socket = held::duplicate(tree.file(end.id())?, holder.name(), CaptureMode::Running).ok()?;
     let file = File::from(net::unix_file(socket.as_fd()).ok()?);
     let link = fs::read_link(procfs::path::own_fd(file.as_raw_fd())).ok()?;
     let link = link.into_os_string().into_vec();

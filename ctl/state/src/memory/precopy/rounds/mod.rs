@@ -28,7 +28,6 @@ use pmig_wire::mm::Vma;
 use pmig_wire::pages::PageRange;
 use std::cell::LazyCell;
 use std::collections::HashMap;
-use std::ffi::CString;
 use std::fs;
 use std::io;
 use std::ops::Range;
@@ -44,11 +43,11 @@ const SPLIT_AT_ONCE: u64 = 32 << 20;
 pub fn has_untracked_writes(tree: &Tree) -> bool {
     let (uses, places) = (LazyCell::new(|| tree.uses()), files::capture::places(tree));
     let is_local = |of: &OpenFile| {
-        let path = CString::new(files::capture::link(tree, &uses, &places, of)?).ok()?;
-        Some(!manifest::is_elsewhere(&path))
+        let held = files::capture::hold(tree, &uses, &places, of);
+        held.is_ok_and(|held| !manifest::is_elsewhere(&held.path()))
     };
     let mut direct = tree.files.iter().filter(|of| of.has(open::DIRECT));
-    direct.any(|of| of.kind() != FileKind::Pipe && is_local(of) != Some(true))
+    direct.any(|of| of.kind() != FileKind::Pipe && !is_local(of))
 }
 
 /// The pre-copy state of one process.
