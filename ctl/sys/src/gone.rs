@@ -34,7 +34,7 @@ pub trait UnlessGone<T> {
 
     /// Returns `None` for any error but one that [`is_shortage`]. This is for probes, and for scans of the whole host,
     /// which one process with an overlong path, a dead mount or an LSM's protection must not be able to fail. The
-    /// magic links of a task that has just been reaped also fail with `EACCES`.
+    /// namespace links of a task that has just been reaped also fail with `EACCES`.
     fn unless_unreadable(self) -> io::Result<Option<T>>;
 }
 

@@ -21,7 +21,6 @@ use pmig_wire::thread::DEADLINE_RECLAIM;
 
 use crate::check_errno;
 use crate::procfs;
-use crate::procfs::status::Status;
 
 /// Opens a pidfd for the process `pid`.
 pub fn pidfd_open(pid: u32) -> io::Result<OwnedFd> {
@@ -33,14 +32,22 @@ pub fn pidfd_open(pid: u32) -> io::Result<OwnedFd> {
 
 /// Returns the number of possible CPUs, by which the kernel sizes per-CPU data. The sysfs list, such as `0-3`, has no
 /// gaps.
-pub fn possible_cpus() -> u32 {
+pub fn try_possible_cpus() -> io::Result<u32> {
     static ALL: OnceLock<u32> = OnceLock::new();
-    *ALL.get_or_init(|| {
-        let list = procfs::read_to_string("/sys/devices/system/cpu/possible").unwrap_or_default();
-        let last = list.trim().rsplit(['-', ',']).next();
-        last.and_then(|last| last.parse::<u32>().ok())
-            .map_or(1, |last| last.saturating_add(1))
-    })
+    if let Some(all) = ALL.get() {
+        return Ok(*all);
+    }
+    let list = procfs::read_to_string("/sys/devices/system/cpu/possible")?;
+    let last = list.trim().rsplit(['-', ',']).next();
+    let last: u32 = last
+        .and_then(|last| last.parse().ok())
+        .ok_or(io::ErrorKind::InvalidData)?;
+    Ok(*ALL.get_or_init(|| last.saturating_add(1)))
+}
+
+/// Like [`try_possible_cpus`], and 1 on any error. It must not size a buffer.
+pub fn possible_cpus() -> u32 {
+    try_possible_cpus().unwrap_or(1)
 }
 
 /// Takes ownership of a descriptor that the kernel has just installed in this process, and that nothing else knows.
@@ -302,9 +309,16 @@ pub fn set_scheduling(tid: u32, scheduling: Scheduling) -> io::Result<()> {
 pub fn own_capabilities() -> (u64, u64) {
     static OWN: OnceLock<(u64, u64)> = OnceLock::new();
     *OWN.get_or_init(|| {
-        let status = Status::read(procfs::path::THREAD_SELF).unwrap_or_default();
-        let set = |key| status.capabilities(key).unwrap_or(0);
-        (set("CapEff:"), set("CapBnd:"))
+        // Unlike a read of procfs, these calls cannot fail for want of a file descriptor.
+        let mut header = [linux_raw_sys::general::_LINUX_CAPABILITY_VERSION_3, 0];
+        // Effective, permitted and inheritable set: the low words, then the high ones.
+        let mut sets = [0u32; 6];
+        // SAFETY: both arrays have the layout of this version, and outlive the call.
+        unsafe { libc::syscall(libc::SYS_capget, header.as_mut_ptr(), sets.as_mut_ptr()) };
+        // SAFETY: no pointer is passed.
+        let is_bounding = |bit: &u64| unsafe { libc::prctl(libc::PR_CAPBSET_READ, *bit) } == 1;
+        let bounding = (0..64).filter(is_bounding).map(|bit| 1u64 << bit).sum();
+        (u64::from(sets[3]) << 32 | u64::from(sets[0]), bounding)
     })
 }
 
@@ -425,4 +439,18 @@ pub fn has_fchroot() -> bool {
     // SAFETY: The call takes no pointer, and fails with these arguments.
     let result = check_errno(unsafe { libc::syscall(SYS_FCHROOT, -1, u32::MAX) });
     result.is_err_and(|error| error.raw_os_error() != Some(libc::ENOSYS))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    use crate::procfs::status::Status;
+
+    #[test]
+    fn capabilities_are_those_that_procfs_shows() {
+        let status = Status::read(procfs::path::THREAD_SELF).expect("a status");
+        let shown = ["CapEff:", "CapBnd:"].map(|key| status.capabilities(key).expect("a set"));
+        assert_eq!(own_capabilities(), shown.into());
+    }
 }

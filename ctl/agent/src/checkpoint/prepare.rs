@@ -147,7 +147,8 @@ fn plan_files(
         has_run_on: !summary.stopped || request.clones,
         is_clone: request.clones,
         shared: summary.shared_files.clone(),
-        busy: rewind::written_by_others(tree, &process_tree::lineage(caller), &[]),
+        busy: rewind::written_by_others(tree, &process_tree::lineage(caller), &[])
+            .map_err(failure(FailureCode::SystemError))?,
     };
     let since = UNIX_EPOCH + Duration::from_nanos(summary.frozen_at_ns.unsigned_abs());
     let planned = act(user, || {

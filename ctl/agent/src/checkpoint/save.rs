@@ -195,7 +195,8 @@ impl Save<'_> {
             process: self.job.clone(),
             stopped: self.request.stops,
             settings: self.request.settings.clone(),
-            shared_files: rewind::written_by_others(&tree, &ancestors, &job),
+            shared_files: rewind::written_by_others(&tree, &ancestors, &job)
+                .map_err(failure(FailureCode::SystemError))?,
         })
     }
 

@@ -11,6 +11,7 @@ use nix::fcntl::AtFlags;
 use nix::fcntl::AT_FDCWD;
 use nix::unistd;
 use nix::unistd::AccessFlags;
+use pmig_sys::gone::UnlessGone;
 use pmig_wire::file::open;
 use pmig_wire::file::FileKind;
 use std::collections::BTreeSet;
@@ -114,8 +115,8 @@ fn may_create(path: &Path) -> bool {
 fn may_replace(user: &User, path: &Path) -> bool {
     may_create(path)
         && fs::symlink_metadata(path)
-            .ok()
-            .is_none_or(|found| found.uid() == user.uid)
+            .unless_gone()
+            .is_ok_and(|found| found.is_none_or(|found| found.uid() == user.uid))
 }
 
 #[cfg(test)]

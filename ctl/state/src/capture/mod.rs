@@ -8,6 +8,8 @@
 pub mod error;
 pub mod leftovers;
 #[cfg(test)]
+mod shortage_tests;
+#[cfg(test)]
 mod tests;
 
 use crate::capture::error::CaptureError;

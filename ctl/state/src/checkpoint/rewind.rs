@@ -88,12 +88,16 @@ fn written(tree: &Tree) -> Vec<ManifestEntry<'_>> {
 }
 
 /// Returns those of them that a process has open for writing, unless it is `exempt`, or in or below `job`.
-pub fn written_by_others(tree: &Tree, exempt: &[u32], job: &[u32]) -> Vec<Vec<u8>> {
-    let others = std::cell::LazyCell::new(|| written_files_except(exempt, job));
+pub fn written_by_others(tree: &Tree, exempt: &[u32], job: &[u32]) -> io::Result<Vec<Vec<u8>>> {
     let paths = written(tree)
         .into_iter()
         .map(|offer| offer.first.path.clone());
-    paths.filter(|path| others.contains(path)).collect()
+    let mut paths: Vec<Vec<u8>> = paths.collect();
+    if !paths.is_empty() {
+        let others = written_files_except(exempt, job)?;
+        paths.retain(|path| others.contains(path));
+    }
+    Ok(paths)
 }
 
 /// Decides what happens to each file, and changes `tree` so that the restorer accepts the result.

@@ -80,7 +80,10 @@ fn has_no_journal(image: &Image, of: &OpenFile, file: &File) -> Option<bool> {
         return Some(false);
     }
     let directory = fs::metadata(path_of(&of.path).parent()?).ok()?;
-    let last = directory.modified().ok()?.max(started(image)? + SLACK);
+    let last = directory
+        .modified()
+        .ok()?
+        .max(started(image).ok()?? + SLACK);
     Some(written > last.checked_add(SLACK)?)
 }
 

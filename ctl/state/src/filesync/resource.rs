@@ -3,6 +3,7 @@
 
 use crate::authz::demands::Violations;
 use crate::authz::user::User;
+use crate::capture::error::io;
 use crate::capture::error::CaptureError;
 use crate::codec::records::Buffer;
 use crate::codec::records::ByteCounts;
@@ -114,7 +115,8 @@ impl Resource for FilesyncResource {
         match stage {
             CaptureStage::FileList => {
                 trees::capture::list(tree, capture.mode)?;
-                capture.followed = stale_copies::capture::follow(tree);
+                capture.followed = stale_copies::capture::follow(tree)
+                    .map_err(io("find the files that follow the processes"))?;
                 Ok(())
             }
             CaptureStage::FileMetadata => {

@@ -6,17 +6,19 @@
 //! directory, has the mode that mkstemp(3) sets, belongs to the process's user, is younger than the process, and has
 //! its path in the process's heap or arguments.
 
-use crate::host::process_tree::start_time;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
 use nix::time::clock_gettime;
 use nix::time::ClockId;
+use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs;
+use pmig_sys::procfs::stat::Stat;
 use std::collections::BTreeSet;
 use std::collections::HashSet;
 use std::ffi::OsStr;
 use std::fs;
 use std::fs::File;
+use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::ffi::OsStringExt;
 use std::os::unix::fs::FileExt;
@@ -43,9 +45,11 @@ struct Candidate {
 }
 
 /// Returns the paths of the processes' temporary files. The calling thread must see their mounts.
-pub(crate) fn find(tree: &Tree) -> BTreeSet<Vec<u8>> {
-    let mut candidates: Vec<Candidate> =
-        directories(tree).iter().flat_map(|one| list(one)).collect();
+pub(crate) fn find(tree: &Tree) -> io::Result<BTreeSet<Vec<u8>>> {
+    let mut candidates = Vec::new();
+    for directory in directories(tree)? {
+        candidates.extend(list(&directory)?);
+    }
     // Private mounts migrate as a whole.
     candidates.retain(|one| !tree.is_private(&one.path));
     let (mut found, mut budget) = (BTreeSet::new(), MAX_TOTAL_BYTES);
@@ -56,7 +60,7 @@ pub(crate) fn find(tree: &Tree) -> BTreeSet<Vec<u8>> {
         if left.is_empty() || budget == 0 {
             continue;
         }
-        let Some(started) = started(image) else {
+        let Some(started) = started(image)? else {
             continue;
         };
         let younger = left.iter().filter(|one| one.created >= started);
@@ -64,7 +68,7 @@ pub(crate) fn find(tree: &Tree) -> BTreeSet<Vec<u8>> {
         if younger.is_empty() {
             continue;
         }
-        let memory = strings(image, &mut budget);
+        let memory = strings(image, &mut budget)?;
         // dash keeps a variable as one string, `NAME=VALUE`, and options such as `--output=PATH` look the same.
         let paths = memory.split(|byte| *byte == 0);
         let paths =
@@ -72,26 +76,33 @@ pub(crate) fn find(tree: &Tree) -> BTreeSet<Vec<u8>> {
         let paths = paths.filter(|path| path.starts_with(b"/") && younger.contains(path));
         found.extend(paths.map(<[u8]>::to_vec));
     }
-    found
+    Ok(found)
 }
 
 /// Returns `/tmp` and the `TMPDIR` of the root process.
-fn directories(tree: &Tree) -> BTreeSet<PathBuf> {
+fn directories(tree: &Tree) -> io::Result<BTreeSet<PathBuf>> {
     let tid = tree.first().map_or(0, Image::host_tid);
-    let environment = procfs::read(procfs::path::of(tid, "environ")).unwrap_or_default();
+    let environment = procfs::read(procfs::path::of(tid, "environ"))
+        .unless_unreadable()?
+        .unwrap_or_default();
     let mut variables = environment.split(|byte| *byte == 0);
     let own = variables.find_map(|one| one.strip_prefix(b"TMPDIR="));
     let own = own.map(|path| PathBuf::from(OsStr::from_bytes(path)));
     // Paths of migrating files contain no symbolic link, `.` or `..`.
     let is_canonical = |path: &PathBuf| fs::canonicalize(path).is_ok_and(|real| real == *path);
     let all = own.into_iter().chain([PathBuf::from("/tmp")]);
-    all.filter(is_canonical)
+    Ok(all
+        .filter(is_canonical)
         .map(|path| path.components().collect())
-        .collect()
+        .collect())
 }
 
-fn list(directory: &Path) -> Vec<Candidate> {
-    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
+fn list(directory: &Path) -> io::Result<Vec<Candidate>> {
+    let entries = fs::read_dir(directory)
+        .unless_unreadable()?
+        .into_iter()
+        .flatten()
+        .flatten();
     let candidate = |entry: fs::DirEntry| {
         let status = entry.metadata().ok()?;
         if status.mode() != libc::S_IFREG | 0o600 || status.nlink() != 1 {
@@ -103,22 +114,26 @@ fn list(directory: &Path) -> Vec<Candidate> {
             created: status.created().or_else(|_| status.modified()).ok()?,
         })
     };
-    entries.take(MAX_ENTRIES).filter_map(candidate).collect()
+    Ok(entries.take(MAX_ENTRIES).filter_map(candidate).collect())
 }
 
 /// Returns a time shortly before the process started.
-pub(super) fn started(image: &Image) -> Option<SystemTime> {
-    let since_boot = Duration::from_millis(start_time(image.host_pid())?.saturating_mul(TICK_MS));
+pub(super) fn started(image: &Image) -> io::Result<Option<SystemTime>> {
+    let stat = Stat::read(image.host_pid()).unless_gone()?;
+    let Some(ticks) = stat.and_then(|stat| stat.start_time()) else {
+        return Ok(None);
+    };
+    let since_boot = Duration::from_millis(ticks.saturating_mul(TICK_MS));
     // First, so that a delay between the two readings makes the result earlier.
     let now = SystemTime::now();
-    let uptime = Duration::from(clock_gettime(ClockId::CLOCK_BOOTTIME).ok()?);
-    now.checked_sub(uptime.saturating_sub(since_boot).saturating_add(SLACK))
+    let uptime = Duration::from(clock_gettime(ClockId::CLOCK_BOOTTIME)?);
+    Ok(now.checked_sub(uptime.saturating_sub(since_boot).saturating_add(SLACK)))
 }
 
 /// Reads the arguments of a process and the start of its heap, as far as they are readable and `budget` allows.
-fn strings(image: &Image, budget: &mut u64) -> Vec<u8> {
-    let Ok(memory) = File::open(procfs::path::mem(image.host_tid())) else {
-        return Vec::new();
+fn strings(image: &Image, budget: &mut u64) -> io::Result<Vec<u8>> {
+    let Some(memory) = File::open(procfs::path::mem(image.host_tid())).unless_unreadable()? else {
+        return Ok(Vec::new());
     };
     let layout = &image.memory;
     let mut all = Vec::new();
@@ -134,8 +149,8 @@ fn strings(image: &Image, budget: &mut u64) -> Vec<u8> {
         *budget -= length;
         let mut part = vec![0; length as usize];
         // A running process may have shrunk its heap. What is not read stays zero.
-        let _ = memory.read_at(&mut part, start.get());
+        memory.read_at(&mut part, start.get()).unless_unreadable()?;
         all.append(&mut part);
     }
-    all
+    Ok(all)
 }

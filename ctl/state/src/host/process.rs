@@ -6,6 +6,8 @@ use crate::host::process_tree;
 use nix::unistd::getsid;
 use pmig_core::obstacle::selection;
 use pmig_relay::program;
+use pmig_sys::gone::is_gone;
+use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs;
 use pmig_sys::procfs::names;
 use pmig_sys::procfs::stat::Stat;
@@ -85,10 +87,9 @@ impl ProcessFacts {
         facts.command = text("cmdline")
             .map(|line| command(&line))
             .unwrap_or_default();
-        facts.executable = executable_in(&directory);
-        facts.cgroup = procfs::read_to_string(directory.join("cgroup"))
-            .map(|text| cgroup(&text))
-            .unwrap_or_default();
+        facts.executable = executable_in(&directory)?;
+        let cgroups = procfs::read_to_string(directory.join("cgroup")).unless_unreadable()?;
+        facts.cgroup = cgroup(&cgroups.unwrap_or_default());
         Ok(Some(facts))
     }
 
@@ -175,19 +176,16 @@ impl OwnProcess {
     }
 }
 
-fn executable_in(directory: &Path) -> PathBuf {
-    fs::read_link(directory.join("exe")).unwrap_or_default()
+fn executable_in(directory: &Path) -> io::Result<PathBuf> {
+    let link = fs::read_link(directory.join("exe")).unless_unreadable()?;
+    Ok(link.unwrap_or_default())
 }
 
 /// Returns whether a process runs the same executable as this one.
 pub fn is_pmig(pid: u32) -> bool {
     let own = std::env::current_exe();
-    own.is_ok_and(|own| executable_in(&PathBuf::from(procfs::path::task(pid))) == own)
-}
-
-/// Returns whether `error` means that the process exited during the read.
-fn is_gone(error: &io::Error) -> bool {
-    error.kind() == io::ErrorKind::NotFound || error.raw_os_error() == Some(nix::libc::ESRCH)
+    let theirs = executable_in(Path::new(&procfs::path::task(pid)));
+    matches!((own, theirs), (Ok(own), Ok(theirs)) if own == theirs)
 }
 
 fn command(line: &str) -> String {
@@ -204,9 +202,14 @@ fn command(line: &str) -> String {
 }
 
 /// Returns the cgroup of a process, as in [`ProcessFacts`]; empty if it has exited.
+pub fn try_cgroup_of(pid: u32) -> io::Result<String> {
+    let text = procfs::cgroup::read(pid).unless_gone()?;
+    Ok(cgroup(&text.unwrap_or_default()))
+}
+
+/// Like [`try_cgroup_of`], and empty on any error.
 pub fn cgroup_of(pid: u32) -> String {
-    let text = procfs::cgroup::read(pid);
-    text.map(|text| cgroup(&text)).unwrap_or_default()
+    try_cgroup_of(pid).unwrap_or_default()
 }
 
 /// Returns the PID of a process in its own PID namespace, or 0 if it has exited.
@@ -219,8 +222,14 @@ pub fn own_pid_of(pid: u32) -> u32 {
 pub const CGROUPS: &str = "/sys/fs/cgroup";
 
 /// Returns the cgroup directory of a process.
+pub fn try_cgroup_directory(pid: u32) -> io::Result<PathBuf> {
+    let cgroup = try_cgroup_of(pid)?;
+    Ok(Path::new(CGROUPS).join(names::unescape_path(cgroup.trim_start_matches('/'))))
+}
+
+/// Like [`try_cgroup_directory`], and the root cgroup on any error.
 pub fn cgroup_directory(pid: u32) -> PathBuf {
-    Path::new(CGROUPS).join(names::unescape_path(cgroup_of(pid).trim_start_matches('/')))
+    try_cgroup_directory(pid).unwrap_or_else(|_| CGROUPS.into())
 }
 
 /// Returns the path in the unified hierarchy, or else in the `name=systemd` hierarchy.

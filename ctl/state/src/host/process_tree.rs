@@ -3,7 +3,10 @@
 
 use std::collections::BTreeMap;
 use std::collections::HashSet;
+use std::io;
 
+use pmig_sys::gone::is_gone;
+use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs::stat::Stat;
 use pmig_sys::procfs::system;
 use pmig_sys::procfs::tasks;
@@ -19,28 +22,36 @@ pub fn is_below(path: &str, ancestor: &str) -> bool {
 }
 
 /// Returns `roots` and their descendants, parents first, without processes that have exited.
-pub fn below(roots: &[u32]) -> Vec<u32> {
+pub fn try_below(roots: &[u32]) -> io::Result<Vec<u32>> {
     let mut all: Vec<u32> = Vec::new();
     let mut seen: HashSet<u32> = HashSet::new();
     for root in roots {
-        if is_alive(*root) && seen.insert(*root) {
+        if is_alive(*root)? && seen.insert(*root) {
             all.push(*root);
         }
     }
     let mut next = 0;
     while let Some(pid) = all.get(next).copied() {
         next += 1;
-        for child in children(pid) {
-            if !seen.contains(&child) && is_alive(child) {
+        for child in try_children(pid)? {
+            if !seen.contains(&child) && is_alive(child)? {
                 seen.insert(child);
                 all.push(child);
             }
         }
     }
-    match roots {
+    Ok(match roots {
         [_] => all,
         _ => in_order(all),
-    }
+    })
+}
+
+/// Like [`try_below`], and just `roots` on an error. It cannot prove that the list is complete.
+pub fn below(roots: &[u32]) -> Vec<u32> {
+    try_below(roots).unwrap_or_else(|error| {
+        tracing::warn!(%error, ?roots, "cannot list the descendants of processes");
+        roots.to_vec()
+    })
 }
 
 /// Sorts parents first: a root may be a descendant of a later root.
@@ -68,12 +79,20 @@ fn ordered(all: impl Iterator<Item = (u32, Option<u32>)>) -> Vec<u32> {
 }
 
 /// Returns the children of all threads of a process, in creation order.
-pub fn children(pid: u32) -> Vec<u32> {
-    let threads = tasks::threads(pid).into_iter().flatten().flatten();
-    threads.flat_map(|tid| tasks::children(pid, tid)).collect()
+pub fn try_children(pid: u32) -> io::Result<Vec<u32>> {
+    let mut all = Vec::new();
+    for tid in tasks::threads_unless_gone(pid)? {
+        all.extend(tasks::try_children(pid, tid)?);
+    }
+    Ok(all)
 }
 
-/// Returns `starttime` from `/proc/PID/stat`, or `None` if the process is gone.
+/// Like [`try_children`], and empty on any error.
+pub fn children(pid: u32) -> Vec<u32> {
+    try_children(pid).unwrap_or_default()
+}
+
+/// Returns `starttime` from `/proc/PID/stat`, or `None` if the process is gone or unreadable.
 pub fn start_time(pid: u32) -> Option<u64> {
     Stat::read(pid).ok()?.start_time()
 }
@@ -84,24 +103,25 @@ pub fn last_allocated_pid() -> Option<u32> {
     system::last_pid()
 }
 
-/// Returns the parent of a process, or `None` if the process is gone.
+/// Returns the parent of a process, or `None` if the process is gone or unreadable.
 pub fn parent(pid: u32) -> Option<u32> {
     Stat::read(pid).ok()?.ppid()
 }
 
 /// Returns whether a process has a thread that has not exited.
-fn is_alive(pid: u32) -> bool {
+fn is_alive(pid: u32) -> io::Result<bool> {
     // Keep this cheap: it runs for each process of a tree during the freeze.
-    let Ok(stat) = Stat::read(pid) else {
-        return false;
+    let Some(stat) = Stat::read(pid).unless_gone()? else {
+        return Ok(false);
     };
-    let threads = || tasks::threads(pid).map_or(0, Iterator::count);
-    !stat.has_ended() || threads() > 1
+    Ok(!stat.has_ended() || tasks::threads_unless_gone(pid)?.len() > 1)
 }
 
-/// Returns whether a process is exiting or has exited. It runs no more user code, but may still hold its open files.
+/// Returns whether a process is known to be exiting or to have exited. It runs no more user code, but may still hold its
+/// open files.
 pub fn is_ending(pid: u32) -> bool {
-    is_exiting(pid) && is_exiting(first_alive(pid))
+    let are_exiting = |threads: Vec<u32>| threads.into_iter().all(is_exiting);
+    is_exiting(pid) && tasks::threads_unless_gone(pid).is_ok_and(are_exiting)
 }
 
 /// Returns the TID through which to inspect a process: the leader, or the first live thread if the leader has exited.
@@ -113,11 +133,12 @@ pub fn first_alive(pid: u32) -> u32 {
     threads.find(|tid| !is_exiting(*tid)).unwrap_or(pid)
 }
 
-/// Returns whether a thread is exiting or has exited.
+/// Returns whether a thread is known to be exiting or to have exited.
 fn is_exiting(tid: u32) -> bool {
-    Stat::read(tid).map_or(true, |stat| {
-        stat.has_any_flag(libc::PF_EXITING) == Some(true)
-    })
+    match Stat::read(tid) {
+        Ok(stat) => stat.has_any_flag(libc::PF_EXITING) == Some(true),
+        Err(error) => is_gone(&error),
+    }
 }
 
 /// Returns a process and its ancestors.
@@ -144,8 +165,8 @@ mod tests {
     #[test]
     fn this_process_is_alive() {
         let own = std::process::id();
-        assert!(is_alive(own));
-        assert!(!is_alive(0));
+        assert!(is_alive(own).expect("an answer"));
+        assert!(!is_alive(0).expect("an answer"));
         assert!(!is_ending(own));
         assert!(is_ending(0));
         assert_eq!(below(&[own]).first(), Some(&own));

@@ -8,6 +8,7 @@ use nix::mount::MsFlags;
 use nix::sched::setns;
 use nix::sched::unshare;
 use nix::sched::CloneFlags;
+use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs;
 use pmig_sys::procfs::mountinfo;
 use pmig_sys::procfs::path::SELF;
@@ -45,20 +46,31 @@ pub fn on_host(path: &Path) -> PathBuf {
     Path::new(&procfs::path::root(SELF)).join(path)
 }
 
-/// Returns whether a thread is in another mount namespace than the host.
+/// Returns whether a thread is, or may be, in another mount namespace than the host.
 pub fn has_own_mount_namespace(tid: u32) -> bool {
-    is_in_other(tid, CloneFlags::CLONE_NEWNS)
+    is_in_other(tid, CloneFlags::CLONE_NEWNS).unwrap_or(true)
 }
 
 /// Returns the inode of a thread's time namespace, unless it is the host's. Migrated processes and their descendants
 /// have their own.
+pub(crate) fn try_own_time_namespace(tid: u32) -> io::Result<Option<u64>> {
+    let host = namespace_of(SELF, "time")?;
+    Ok(namespace_of(tid, "time")?.filter(|own| Some(*own) != host))
+}
+
+/// Returns the inode of a thread's time namespace, unless it is the host's or cannot be read.
 pub fn own_time_namespace(tid: u32) -> Option<u64> {
-    let namespace = |who: &str| Some(fs::metadata(procfs::path::ns(who, "time")).ok()?.ino());
-    namespace(&tid.to_string()).filter(|own| Some(*own) != namespace("self"))
+    try_own_time_namespace(tid).ok()?
+}
+
+/// Returns the inode of a task's namespace of this type, or `None` if the task is gone or hidden.
+pub(crate) fn namespace_of(task: impl std::fmt::Display, kind: &str) -> io::Result<Option<u64>> {
+    let found = fs::metadata(procfs::path::ns(task, kind)).unless_unreadable()?;
+    Ok(found.map(|found| found.ino()))
 }
 
 /// Returns whether a thread is in another namespace of this type than the host.
-fn is_in_other(tid: u32, kind: CloneFlags) -> bool {
+fn is_in_other(tid: u32, kind: CloneFlags) -> io::Result<bool> {
     let own = HostNamespaces::own();
     let own = match kind {
         CloneFlags::CLONE_NEWIPC => own.ipc,
@@ -66,8 +78,7 @@ fn is_in_other(tid: u32, kind: CloneFlags) -> bool {
         CloneFlags::CLONE_NEWPID => own.pid,
         _ => own.mnt,
     };
-    let theirs = fs::metadata(procfs::path::ns(tid, name_of(kind)));
-    theirs.is_ok_and(|found| found.ino() != u64::from(own))
+    Ok(namespace_of(tid, name_of(kind))?.is_some_and(|theirs| theirs != u64::from(own)))
 }
 
 /// A namespace type and a file descriptor of the namespace.
@@ -106,9 +117,13 @@ impl NamespaceView {
 
     /// Opens the thread's IPC and network namespaces, where they differ from the host's.
     fn others(tid: u32) -> io::Result<Vec<Namespace>> {
-        let apart = OTHERS.into_iter().filter(|kind| is_in_other(tid, *kind));
-        let others = apart.map(|kind| Ok((kind, file(&tid.to_string(), kind)?.into())));
-        others.collect()
+        let mut others = Vec::new();
+        for kind in OTHERS {
+            if is_in_other(tid, kind)? {
+                others.push((kind, file(&tid.to_string(), kind)?.into()));
+            }
+        }
+        Ok(others)
     }
 
     /// Creates a view of these namespaces. The listed mount points are writable in it, even if they are read-only for

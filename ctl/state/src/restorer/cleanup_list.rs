@@ -126,7 +126,9 @@ pub(crate) fn clean_up<T: HostObject + DeserializeOwned>() {
 }
 
 fn replay<T: HostObject + DeserializeOwned>(list: &Path) {
-    match decode::<T>(list, &fs::read(list).unwrap_or_default()) {
+    let objects = fs::read(list)
+        .and_then(|bytes| decode::<T>(list, &bytes).map_err(|error| error.in_file(list)));
+    match objects {
         Ok(objects) => {
             objects.iter().for_each(T::remove);
             forget(list);

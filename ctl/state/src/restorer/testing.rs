@@ -143,6 +143,7 @@ pub(crate) fn add_file(tree: &mut Tree, kind: FileKind, path: &Path, flags: u32)
     if let Ok(metadata) = fs::metadata(path) {
         file.mode.set(metadata.mode());
         file.size.set(metadata.size());
+        file.device.set(metadata.dev());
         file.inode.set(metadata.ino());
         file.special.set(metadata.rdev());
         file.mtime_seconds.set(metadata.mtime());

@@ -4,6 +4,7 @@
 use ::procfs::FromRead;
 use ::procfs::LoadAverage;
 
+use crate::gone::UnlessGone;
 use crate::procfs;
 use crate::procfs::path;
 
@@ -56,10 +57,16 @@ pub fn cpuinfo_values<'a>(cpuinfo: &'a str, name: &'a str) -> impl Iterator<Item
 }
 
 /// Returns the IDs of the System V IPC objects in the calling thread's IPC namespace. `kind` is `shm`, `sem` or `msg`.
-pub fn sysvipc_ids(kind: &str) -> Vec<u32> {
-    let text = procfs::read_to_string(format!("/proc/sysvipc/{kind}")).unwrap_or_default();
+pub fn sysvipc_ids(kind: &str) -> std::io::Result<Vec<u32>> {
+    // The kernel may lack `CONFIG_SYSVIPC`.
+    let text = procfs::read_to_string(format!("/proc/sysvipc/{kind}")).unless_gone()?;
     let second = |line: &str| line.split_ascii_whitespace().nth(1)?.parse().ok();
-    text.lines().skip(1).filter_map(second).collect()
+    Ok(text
+        .unwrap_or_default()
+        .lines()
+        .skip(1)
+        .filter_map(second)
+        .collect())
 }
 
 #[cfg(test)]

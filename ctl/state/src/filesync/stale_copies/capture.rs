@@ -12,6 +12,7 @@ use crate::image::process::Image;
 use crate::image::tree::Tree;
 use pmig_sys::file;
 use pmig_sys::file::Status;
+use pmig_sys::gone::is_shortage;
 use pmig_wire::copy::REMNANT_CONFLICT;
 use pmig_wire::copy::REMNANT_ROOT;
 use pmig_wire::file::open;
@@ -26,9 +27,9 @@ use zerocopy::FromZeros;
 
 /// Adds the stale copies of earlier migrations to the tree, and as followers the files at those paths and the tree's
 /// temporary files. Returns the paths of both, including those that are open and so need no follower.
-pub(crate) fn follow(tree: &mut Tree) -> BTreeSet<Vec<u8>> {
+pub(crate) fn follow(tree: &mut Tree) -> std::io::Result<BTreeSet<Vec<u8>>> {
     let mut remnants =
-        stale_copies::restore::stale_copies_of(tree.first().map_or(0, Image::host_pid));
+        stale_copies::restore::try_stale_copies_of(tree.first().map_or(0, Image::host_pid))?;
     // The roots are recorded anew, and a conflict matters only while its tree is copied.
     remnants.retain(|one| match one.size {
         REMNANT_ROOT => false,
@@ -37,7 +38,7 @@ pub(crate) fn follow(tree: &mut Tree) -> BTreeSet<Vec<u8>> {
     });
     let files = remnants.iter().filter(|one| !one.is_marker());
     let mut paths: BTreeSet<Vec<u8>> = files.map(|one| one.path.clone()).collect();
-    paths.extend(temporary_files::find(tree));
+    paths.extend(temporary_files::find(tree)?);
     paths.retain(|path| !tree.copied.has_node(path));
     let open = tree.files.iter().filter(|of| of.can_be_offered());
     let inode = |of: &OpenFile| (of.file.device.get(), of.file.inode.get());
@@ -56,6 +57,7 @@ pub(crate) fn follow(tree: &mut Tree) -> BTreeSet<Vec<u8>> {
                 followers.push((path, status))
             }
             Err(error) if error.kind() == ErrorKind::NotFound => {}
+            Err(error) if is_shortage(&error) => return Err(error),
             // Its state is unknown, so its stale copy must be kept.
             _ => {
                 unknown.insert(path);
@@ -68,7 +70,7 @@ pub(crate) fn follow(tree: &mut Tree) -> BTreeSet<Vec<u8>> {
     let followers = followers.into_iter().zip(first..);
     let followers = followers.map(|((path, status), id)| follower(id, path, &status));
     tree.files.extend(followers);
-    paths
+    Ok(paths)
 }
 
 /// Builds the record of a follower: a file that migrates with the processes whether or not it is open.

@@ -6,15 +6,14 @@ use crate::filesync::image::StaleCopy;
 use crate::host::process_tree::first_alive;
 use crate::host::view;
 use crate::image::tree::Tree;
+use crate::resources::namespaces;
 use crate::restorer::undo_log::files::Stamp;
 use pmig_proto::Schema;
-use pmig_sys::procfs;
 use pmig_sys::procfs::tasks;
 use std::collections::HashSet;
 use std::fs;
 use std::io;
 use std::io::ErrorKind;
-use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::path::PathBuf;
 
@@ -24,25 +23,34 @@ const SCHEMA: Schema = Schema(1);
 
 /// Returns the path of the record for a migrated process and its descendants. It is named after their time namespace,
 /// which nothing else shares.
-fn record_path(pid: u32) -> Option<PathBuf> {
-    view::own_time_namespace(first_alive(pid))
-        .map(|own| PathBuf::from(format!("{RECORDS_DIRECTORY}/{own}")))
+fn record_path(pid: u32) -> io::Result<Option<PathBuf>> {
+    let namespace = view::try_own_time_namespace(first_alive(pid))?;
+    Ok(namespace.map(|own| PathBuf::from(format!("{RECORDS_DIRECTORY}/{own}"))))
 }
 
 /// Returns the stale copies that the tree of the process with this host PID has left on other hosts.
-pub fn stale_copies_of(pid: u32) -> Vec<StaleCopy> {
-    let Some(record) = record_path(pid) else {
-        return Vec::new();
+pub(crate) fn try_stale_copies_of(pid: u32) -> io::Result<Vec<StaleCopy>> {
+    let Some(record) = record_path(pid)? else {
+        return Ok(Vec::new());
     };
-    read(&record).unwrap_or_else(|error| {
-        tracing::warn!(%error, pid, "cannot read the record of stale copies; they will not be removed");
-        Vec::new()
-    })
+    match read(&record) {
+        // A record that is damaged or of a later release stays so, and must not pin the processes to this host.
+        Err(error) if error.raw_os_error().is_none() => {
+            tracing::warn!(%error, pid, "cannot read the record of stale copies; they will not be removed");
+            Ok(Vec::new())
+        }
+        copies => copies,
+    }
+}
+
+/// Returns the stale copies of the tree of the process with this host PID; none on any error.
+pub fn stale_copies_of(pid: u32) -> Vec<StaleCopy> {
+    try_stale_copies_of(pid).unwrap_or_default()
 }
 
 /// Records the stale copies of a process that is about to run here.
 pub fn record_stale_copies(pid: u32, remnants: &[StaleCopy]) -> io::Result<()> {
-    let Some(note) = record_path(pid) else {
+    let Some(note) = record_path(pid)? else {
         return Ok(());
     };
     // Namespace inode numbers are reused.
@@ -80,12 +88,12 @@ pub(crate) fn clean_up() {
     if notes.is_empty() {
         return;
     }
-    let processes = tasks::processes().into_iter().flatten().flatten();
-    let namespace = |pid| fs::metadata(procfs::path::ns(first_alive(pid), "time")).ok();
-    let alive: HashSet<String> = processes
-        .filter_map(namespace)
-        .map(|found| found.ino().to_string())
-        .collect();
+    let alive = match time_namespaces() {
+        Ok(alive) => alive,
+        Err(error) => {
+            return tracing::warn!(%error, "cannot tell which records of stale copies are outdated")
+        }
+    };
     for note in notes {
         let is_alive = note
             .file_name()
@@ -95,6 +103,15 @@ pub(crate) fn clean_up() {
             let _ = fs::remove_file(note.path());
         }
     }
+}
+
+/// Returns the inode numbers of the time namespaces of all processes.
+fn time_namespaces() -> io::Result<HashSet<String>> {
+    let mut all = HashSet::new();
+    for pid in tasks::processes()? {
+        all.extend(namespaces::capture::namespace(pid?, "time")?.map(|own| own.to_string()));
+    }
+    Ok(all)
 }
 
 /// What happens to the stale copies of a tree on this host.

@@ -23,7 +23,7 @@ use pmig_core::obstacle::source;
 use pmig_core::obstacle::Obstacle;
 use pmig_sys::file;
 use pmig_sys::file::Status;
-use pmig_sys::procfs;
+use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs::tasks;
 use pmig_wire::contents::CONTENTS_REPLACES;
 use pmig_wire::contents::CONTENTS_YIELDS;
@@ -61,7 +61,7 @@ pub(crate) struct TreePlan<'a> {
     verdicts: HashMap<u32, Verdict>,
     /// The directories that are here with another owner or mode, and whether each is a stale copy.
     differing: Vec<(&'a Node, bool)>,
-    written: OnceCell<HashSet<Vec<u8>>>,
+    written: OnceCell<io::Result<HashSet<Vec<u8>>>>,
     /// The directories to create.
     pub(crate) missing: BTreeSet<&'a [u8]>,
     /// The symlinks and hard links to create.
@@ -102,6 +102,11 @@ impl<'a> TreePlan<'a> {
         links
             .into_iter()
             .for_each(|one| plan.link(one, unchanged.get(one.target.as_slice())));
+        // Otherwise this host would keep its files in an optional tree, with only a note.
+        if let Some(Err(error)) = plan.written.get() {
+            let text = format!("a copied directory (cannot tell who writes to it: {error})");
+            plan.findings.push((&destination::FILE_BUSY, text));
+        }
         plan
     }
 
@@ -174,9 +179,8 @@ impl<'a> TreePlan<'a> {
     }
 
     fn is_written(&self, path: &[u8]) -> bool {
-        self.written
-            .get_or_init(|| written_files_except(&[], &[]))
-            .contains(path)
+        let written = self.written.get_or_init(|| written_files_except(&[], &[]));
+        written.as_ref().map_or(true, |all| all.contains(path))
     }
 
     fn keep(&mut self, path: &'a [u8], obstacle: &'static Obstacle, reason: &str) {
@@ -378,21 +382,27 @@ fn is_here(one: &StaleCopy) -> bool {
 /// its file (`tid_fd_update_inode()`, fs/proc/fd.c).
 ///
 /// The processes `exempt` do not count, nor do those of `job` and their descendants.
-pub(crate) fn written_files_except(exempt: &[u32], job: &[u32]) -> HashSet<Vec<u8>> {
-    let processes = tasks::processes().into_iter().flatten().flatten();
+pub(crate) fn written_files_except(exempt: &[u32], job: &[u32]) -> io::Result<HashSet<Vec<u8>>> {
     // The job runs, so a list of its descendants would lack those that are forked during the scan.
     let is_of_job = |pid| !job.is_empty() && lineage(pid).iter().any(|one| job.contains(one));
-    let processes = processes.filter(|pid| !exempt.contains(pid) && !is_of_job(*pid));
-    let tables = processes.filter_map(|pid| fs::read_dir(procfs::path::fds(pid)).ok());
-    let links = tables.flatten().flatten();
-    links
-        .filter(|link| {
-            link.metadata()
-                .is_ok_and(|own| own.mode() & libc::S_IWUSR != 0)
-        })
-        .filter_map(|link| fs::read_link(link.path()).ok())
-        .map(|path| path.into_os_string().into_vec())
-        .collect()
+    let mut written = HashSet::new();
+    for pid in tasks::processes()? {
+        let pid = pid?;
+        if exempt.contains(&pid) || is_of_job(pid) {
+            continue;
+        }
+        for link in tasks::fd_links(pid)? {
+            let is_written = |own: fs::Metadata| own.mode() & libc::S_IWUSR != 0;
+            if fs::symlink_metadata(&link)
+                .unless_unreadable()?
+                .is_some_and(is_written)
+            {
+                let path = fs::read_link(&link).unless_unreadable()?;
+                written.extend(path.map(|path| path.into_os_string().into_vec()));
+            }
+        }
+    }
+    Ok(written)
 }
 
 /// Creates the link `one` under the name `temporary`. A hard link names the file that is now at `target`.
@@ -469,7 +479,11 @@ mod tests {
             .ok_or(io::ErrorKind::BrokenPipe)?
             .read_exact(&mut [0])?;
         let log = log.into_os_string().into_vec();
-        let has_writer = |job: &[u32]| written_files_except(&[], job).contains(&log);
+        let has_writer = |job: &[u32]| {
+            written_files_except(&[], job)
+                .expect("a list")
+                .contains(&log)
+        };
         let is_seen = has_writer(&[]);
         let mistakes = (0..500).filter(|_| has_writer(&[job.id()])).count();
         job.kill()?;

@@ -4,7 +4,7 @@
 use crate::compat::facts::HostFacts;
 use crate::filesync::manifest::is_elsewhere;
 use crate::filesync::manifest::is_on_tmpfs;
-use crate::filesync::stale_copies::restore::stale_copies_of;
+use crate::filesync::stale_copies::restore::try_stale_copies_of;
 use crate::filesync::trees::codec::MAX_ROOTS;
 use crate::filesync::trees::image::Root;
 use crate::filesync::trees::walk::walk;
@@ -121,7 +121,14 @@ pub fn select(tree: &mut Tree, copies_files: bool, options: &MigrateOptions) -> 
             }
         }
     }
-    let earlier = stale_copies_of(tree.first().map_or(0, Image::host_pid)).into_iter();
+    let earlier = try_stale_copies_of(tree.first().map_or(0, Image::host_pid));
+    if let Err(error) = &earlier {
+        let text = format!("a directory of an earlier migration ({error})");
+        selection
+            .found
+            .push(Found::new(&source::COPY_DIR_REFUSED, text));
+    }
+    let earlier = earlier.into_iter().flatten();
     let earlier = earlier.filter(|one| one.size == REMNANT_ROOT && path_of(&one.path).is_dir());
     let earlier: BTreeSet<Vec<u8>> = earlier.map(|one| one.path).collect();
     for path in &earlier {

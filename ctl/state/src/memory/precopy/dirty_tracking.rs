@@ -12,6 +12,7 @@
 use crate::image::limits::ADDRESS_END;
 use crate::image::process::Image;
 use crate::image::ranges;
+use pmig_sys::gone::UnlessGone;
 use pmig_sys::pagemap;
 use pmig_sys::pagemap::ScanFilter;
 use pmig_sys::pagemap::HUGE_PAGE;
@@ -260,19 +261,22 @@ pub(crate) fn ensure_reliable(pid: u32) -> io::Result<()> {
     if !is_supported() {
         return Err(io::Error::other("the kernel has no soft-dirty bits"));
     }
-    let links = fs::read_dir(procfs::path::fds(pid))?.flatten();
-    let mut paths = links.flat_map(|link| fs::read_link(link.path()));
-    if paths.any(|path| path.ends_with("clear_refs")) {
-        return Err(io::Error::other(
-            "the process uses its soft-dirty bits itself",
-        ));
+    for link in fs::read_dir(procfs::path::fds(pid))? {
+        let path = fs::read_link(link?.path()).unless_unreadable()?;
+        if path.is_some_and(|path| path.ends_with("clear_refs")) {
+            return Err(io::Error::other(
+                "the process uses its soft-dirty bits itself",
+            ));
+        }
     }
-    let text = |path: &str| procfs::read_to_string(path).unwrap_or_default();
-    let is_merged = || {
-        let status = text(&procfs::path::of(pid, "ksm_stat"));
-        status.lines().any(|line| line == "ksm_mergeable: yes")
+    // The kernel may lack `CONFIG_KSM`.
+    let has_line = |path: &str, wanted: &str| {
+        let text = procfs::read_to_string(path).unless_gone()?;
+        io::Result::Ok(text.is_some_and(|text| text.lines().any(|line| line == wanted)))
     };
-    if text("/sys/kernel/mm/ksm/run").trim() == "1" && is_merged() {
+    if has_line("/sys/kernel/mm/ksm/run", "1")?
+        && has_line(&procfs::path::of(pid, "ksm_stat"), "ksm_mergeable: yes")?
+    {
         return Err(io::Error::other("KSM merges its pages"));
     }
     Ok(())

@@ -9,7 +9,6 @@ use crate::image::file::OpenFile;
 use crate::image::tree::Tree;
 use crate::image::tree::Uses;
 use crate::resources::files;
-use pmig_sys::file;
 use pmig_sys::gone::UnlessGone;
 use pmig_wire::copy::Build;
 use pmig_wire::file::open;

@@ -33,8 +33,11 @@ pub(crate) fn describe(tree: &mut Tree) -> Result<(), CaptureError> {
         let status = |of: &OpenFile| {
             let held = files::capture::hold(tree, &uses, &places, of).unless_gone()?;
             // A running process may have closed it.
-            let held = held.map_or_else(|| HeldFile::open(of, &names::escape(&of.path)), Ok);
-            held?.status()
+            let by_path = || HeldFile::open(of, &names::escape(&of.path)).unless_unreadable();
+            match held.map_or_else(by_path, |held| Ok(Some(held)))? {
+                Some(held) => held.status().unless_gone(),
+                None => Ok(None),
+            }
         };
         // Workers open the same files, and on a network file system each `stat` is a round trip.
         let mut known = HashMap::new();
@@ -43,9 +46,7 @@ pub(crate) fn describe(tree: &mut Tree) -> Result<(), CaptureError> {
             let status = known
                 .get(&key)
                 .copied()
-                .map_or_else(|| status(of), Ok)
-                .unless_unreadable();
-            // Without a record, the user's own permissions decide.
+                .map_or_else(|| status(of), |known| Ok(Some(known)));
             let Some(status) = status.map_err(io(format!("inspect {}", of.display())))? else {
                 continue;
             };

@@ -14,7 +14,7 @@ use nix::sys::statfs::TMPFS_MAGIC;
 use pmig_core::obstacle::destination;
 use pmig_sys::file;
 use pmig_sys::file::Status;
-use pmig_sys::procfs;
+use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs::system::available_memory;
 use pmig_sys::procfs::tasks;
 use pmig_wire::file::open;
@@ -22,7 +22,6 @@ use pmig_wire::file::FileKind;
 use std::collections::BTreeMap;
 use std::ffi::CString;
 use std::fs;
-use std::fs::DirEntry;
 use std::os::unix::fs::MetadataExt;
 
 /// Checks the directories of deleted files and FIFOs, and the disk space that they and the staged files need.
@@ -82,8 +81,15 @@ fn place(of: &OpenFile, plan: &Plan, report: &mut Report) -> Option<(u64, u64)> 
         if let Ok(status) = file::status_of_path(&path, false) {
             if status.kind() != libc::S_IFIFO {
                 report.add(&destination::FILE_KIND_DIFFERS, of.display());
-            } else if is_open(&status) {
-                report.add(&destination::FIFO_BUSY, of.display());
+            } else {
+                match is_open(&status) {
+                    Ok(false) => {}
+                    Ok(true) => report.add(&destination::FIFO_BUSY, of.display()),
+                    Err(error) => report.add(
+                        &destination::FIFO_BUSY,
+                        format!("{} ({error})", of.display()),
+                    ),
+                }
             }
             return None;
         }
@@ -105,19 +111,18 @@ fn place(of: &OpenFile, plan: &Plan, report: &mut Report) -> Option<(u64, u64)> 
 
 /// Returns whether a process of this host has the FIFO open. Probing with `open` would wake processes that are blocked
 /// in theirs.
-fn is_open(status: &Status) -> bool {
-    let fds = |pid| {
-        fs::read_dir(procfs::path::fds(pid))
-            .into_iter()
-            .flatten()
-            .flatten()
-    };
-    let is_it = |entry: DirEntry| {
-        let found = fs::metadata(entry.path());
-        found.is_ok_and(|found| (found.dev(), found.ino()) == (status.device, status.inode))
-    };
-    let mut processes = tasks::processes().into_iter().flatten().flatten();
-    processes.any(|pid| fds(pid).any(is_it))
+fn is_open(status: &Status) -> std::io::Result<bool> {
+    for pid in tasks::processes()? {
+        for link in tasks::fd_links(pid?)? {
+            let found = fs::metadata(link).unless_unreadable()?;
+            if found
+                .is_some_and(|found| (found.dev(), found.ino()) == (status.device, status.inode))
+            {
+                return Ok(true);
+            }
+        }
+    }
+    Ok(false)
 }
 
 #[cfg(test)]
@@ -129,8 +134,8 @@ mod tests {
     fn a_file_that_a_process_has_open_is_noticed() {
         let (reader, writer) = file::pipe().expect("pipe");
         let status = file::status_of(reader.as_fd()).expect("status");
-        assert!(is_open(&status));
+        assert!(is_open(&status).expect("an answer"));
         drop((reader, writer));
-        assert!(!is_open(&status));
+        assert!(!is_open(&status).expect("an answer"));
     }
 }

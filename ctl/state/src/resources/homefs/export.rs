@@ -12,8 +12,8 @@ use pmig_relay::mailbox;
 use pmig_relay::mailbox::Order;
 use pmig_relay::program::Spawned;
 use pmig_relay::program::FILE_SERVER;
+use pmig_sys::gone::UnlessGone;
 use pmig_sys::process;
-use pmig_sys::procfs;
 use pmig_sys::procfs::tasks;
 use pmig_wire::file::LockKind;
 use std::collections::HashSet;
@@ -23,6 +23,8 @@ use std::io;
 use std::os::fd::AsFd;
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+use std::path::PathBuf;
 
 /// A server, which ends when this is dropped unless it is [kept](Self::keep).
 #[derive(Debug)]
@@ -86,27 +88,36 @@ impl Export {
             }
         }
         // A POSIX lock is free for a moment when the frozen process ends.
-        let others = (!written.is_empty())
-            .then(tasks::processes)
-            .into_iter()
-            .flatten()
-            .flatten()
-            .flatten();
-        for pid in others.filter(|pid| !self.pids.contains(pid) && *pid != std::process::id()) {
-            let links = fs::read_dir(procfs::path::fds(pid))
-                .into_iter()
-                .flatten()
-                .flatten();
-            let mut paths = links.filter_map(|link| fs::read_link(link.path()).ok());
-            if let Some(path) = paths.find(|path| written.contains(path.as_path())) {
-                let text = format!(
-                    "{} is locked for writing, and process {pid} has it open",
-                    path.display()
-                );
-                return Err(CaptureError::Busy(text));
+        match self
+            .other_user(&written)
+            .map_err(io("find the users of locked files"))?
+        {
+            Some((pid, path)) => Err(CaptureError::Busy(format!(
+                "{} is locked for writing, and process {pid} has it open",
+                path.display()
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    /// Finds another process that has one of `paths` open.
+    fn other_user(&self, paths: &HashSet<&Path>) -> io::Result<Option<(u32, PathBuf)>> {
+        if paths.is_empty() {
+            return Ok(None);
+        }
+        for pid in tasks::processes()? {
+            let pid = pid?;
+            if self.pids.contains(&pid) || pid == std::process::id() {
+                continue;
+            }
+            for link in tasks::fd_links(pid)? {
+                let path = fs::read_link(link).unless_unreadable()?;
+                if let Some(path) = path.filter(|path| paths.contains(path.as_path())) {
+                    return Ok(Some((pid, path)));
+                }
             }
         }
-        Ok(())
+        Ok(None)
     }
 
     /// Lends the server the open files that hold locks. No capture may follow: it would count them as another process's.

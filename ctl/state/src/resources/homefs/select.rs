@@ -23,7 +23,7 @@ use crate::capture::error::io;
 use crate::capture::error::CaptureError;
 use crate::compat::facts::HostNamespaces;
 use crate::filesync::manifest;
-use crate::filesync::stale_copies::restore::stale_copies_of;
+use crate::filesync::stale_copies::restore::try_stale_copies_of;
 use crate::filesync::trees::select as trees;
 use crate::filesync::trees::select::Origin;
 use crate::host::found::Found;
@@ -94,7 +94,8 @@ pub fn select(
 fn serve(tree: &mut Tree, expected: &BTreeSet<Vec<u8>>) -> Result<Vec<Found>, CaptureError> {
     let candidates = candidates(tree, expected);
     let first = tree.first().map_or(0, Image::host_pid);
-    if candidates.is_empty() || !stale_copies_of(first).is_empty() || program::open().is_err() {
+    let stale = || try_stale_copies_of(first).map_err(io("read the record of stale copies"));
+    if candidates.is_empty() || !stale()?.is_empty() || program::open().is_err() {
         return Ok(Vec::new());
     }
     let Some(user) = user_of(tree) else {

@@ -74,7 +74,11 @@ pub(crate) fn describe(tree: &mut Tree, capture_mode: CaptureMode) -> Result<(),
             let filter = end
                 .has(property::FILTER)
                 .then(|| sockopt::capture::filter(&copy));
-            let filter = filter.and_then(|filter| filter.ok().flatten());
+            let filter = match filter.transpose() {
+                // A running process may have attached an eBPF program since.
+                Err(_) if capture_mode == CaptureMode::Running => None,
+                filter => filter.map_err(io("read the filter of a socket"))?.flatten(),
+            };
             let mut own: Vec<OptionValue> = filter.into_iter().collect();
             own.extend(defaults.changed(&copy, kind)?);
             found.insert(end.id(), own);
@@ -102,7 +106,7 @@ pub(crate) fn translate(tree: &mut Tree) -> Result<(), CaptureError> {
     let ends = &mut tree.inet_sockets;
     let found = setns::outside(|| {
         for end in ends.iter_mut().filter(|end| end.connection.is_some()) {
-            let own = NatMapping::of(end.own(), end.peer());
+            let own = NatMapping::try_of(end.own(), end.peer())?;
             end.translation = own.map(|own| {
                 let (family, address) = to_wire(own.outside.ip());
                 inet::Translation {
@@ -315,8 +319,13 @@ fn with_closed_peer(tree: &Tree, mut ends: Vec<&InetSocketImage>) -> HashSet<u32
     let look = || {
         let open = listed()?.into_iter().filter(|one| one.inode != 0);
         let open: HashSet<_> = open.map(|one| (one.end, one.peer)).collect();
-        ends.retain(|end| !open.contains(&conntrack::opposite(end.own(), end.peer())));
-        Ok(ends.iter().map(|end| end.id()).collect())
+        let mut closed = HashSet::new();
+        for end in &ends {
+            if !open.contains(&conntrack::try_opposite(end.own(), end.peer())?) {
+                closed.insert(end.id());
+            }
+        }
+        Ok(closed)
     };
     let network = setns::file(&first.host_tid().to_string(), CloneFlags::CLONE_NEWNET);
     let found = network.and_then(|network| setns::within(network.as_fd(), look));

@@ -4,6 +4,7 @@
 
 use crate::host::addresses::parse_address;
 use crate::host::modules::is_loaded;
+use pmig_sys::gone::UnlessGone;
 use pmig_sys::rtnetlink::attribute;
 use pmig_sys::rtnetlink::attributes;
 use pmig_sys::rtnetlink::exchange;
@@ -115,13 +116,13 @@ pub fn plain(end: SocketAddr) -> SocketAddr {
 }
 
 /// Looks up the conntrack entry with this tuple in the calling thread's network namespace.
-fn lookup(way: Tuple) -> Option<Vec<u8>> {
+fn lookup(way: Tuple) -> io::Result<Option<Vec<u8>>> {
     if !is_loaded("nf_nat") {
-        return None;
+        return Ok(None);
     }
     let request = [header(way.0.ip()), encode_tuple(TUPLE_ORIG, way)].concat();
     // A missing entry is reported as an error.
-    exchange(&message(GET, 0, &request)).ok()
+    exchange(&message(GET, 0, &request)).unless_unreadable()
 }
 
 /// Returns the entry's tuple other than `own`, and whether `own` is the original direction.
@@ -138,18 +139,28 @@ fn other_tuple(own: Tuple, reply: &[u8]) -> Option<(Tuple, bool)> {
 
 /// Returns the local and remote address of the socket at the other end of a connection, applying NAT in the calling
 /// thread's network namespace.
-pub fn opposite(own: SocketAddr, peer: SocketAddr) -> (SocketAddr, SocketAddr) {
+pub(crate) fn try_opposite(own: SocketAddr, peer: SocketAddr) -> io::Result<Tuple> {
     let way = (plain(own), plain(peer));
-    let known = lookup(way).and_then(|reply| other_tuple(way, &reply));
-    known.map_or((way.1, way.0), |(other, _)| other)
+    let known = lookup(way)?.and_then(|reply| other_tuple(way, &reply));
+    Ok(known.map_or((way.1, way.0), |(other, _)| other))
+}
+
+/// Returns the addresses of the socket at the other end of a connection; without NAT if conntrack cannot be asked.
+pub fn opposite(own: SocketAddr, peer: SocketAddr) -> (SocketAddr, SocketAddr) {
+    try_opposite(own, peer).unwrap_or((plain(peer), plain(own)))
 }
 
 impl NatMapping {
     /// Looks up the mapping of a connection in the calling thread's network namespace. Returns `None` unless the local
     /// endpoint, and only that, is translated.
-    pub fn of(own: SocketAddr, peer: SocketAddr) -> Option<Self> {
+    pub(crate) fn try_of(own: SocketAddr, peer: SocketAddr) -> io::Result<Option<Self>> {
         let (own, peer) = (plain(own), plain(peer));
-        Self::parse(own, peer, &lookup((own, peer))?)
+        Ok(lookup((own, peer))?.and_then(|reply| Self::parse(own, peer, &reply)))
+    }
+
+    /// Returns the mapping of a connection's local endpoint, or `None` if there is none or conntrack cannot be asked.
+    pub fn of(own: SocketAddr, peer: SocketAddr) -> Option<Self> {
+        Self::try_of(own, peer).ok()?
     }
 
     fn parse(own: SocketAddr, peer: SocketAddr, reply: &[u8]) -> Option<Self> {

@@ -15,7 +15,6 @@ use nix::sys::statfs::CGROUP2_SUPER_MAGIC;
 use nix::sys::statfs::PROC_SUPER_MAGIC;
 use nix::sys::statfs::SYSFS_MAGIC;
 use pmig_sys::file;
-use pmig_sys::process;
 use pmig_sys::procfs;
 use pmig_sys::procfs::path::THREAD_SELF;
 use pmig_wire::file::open;

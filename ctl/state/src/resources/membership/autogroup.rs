@@ -1,7 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Reads the scheduler autogroup of a session from `/proc/PID/autogroup` (sched(7)).
 
+use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs;
+use std::io;
 
 /// An autogroup of this host.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -12,8 +14,12 @@ pub(crate) struct Autogroup {
 }
 
 /// Returns the autogroup of a process, or `None` if it is in the default group or has exited.
-pub(crate) fn of(pid: &str) -> Option<Autogroup> {
-    let text = procfs::read_to_string(procfs::path::of(pid, "autogroup")).ok()?;
+pub(crate) fn of(pid: &str) -> io::Result<Option<Autogroup>> {
+    let text = procfs::read_to_string(procfs::path::of(pid, "autogroup")).unless_gone()?;
+    Ok(text.as_deref().and_then(parse))
+}
+
+fn parse(text: &str) -> Option<Autogroup> {
     let (name, nice) = text.trim_end().split_once(" nice ")?;
     Some(Autogroup {
         name: name.to_owned(),

@@ -15,14 +15,17 @@ use std::fs::File;
 
 /// Captures both. `tree.cgroup_namespace` must already be set.
 pub(crate) fn describe(tree: &mut Tree) -> Result<(), CaptureError> {
-    let autogroups = tree.processes.iter().filter_map(|image| {
-        let nice = autogroup::of(&image.host_tid().to_string())?.nice;
-        (nice != 0).then(|| Autogroup {
-            pid: image.pid().into(),
-            nice: nice.into(),
-        })
-    });
-    tree.memberships.autogroups = autogroups.collect();
+    tree.memberships.autogroups.clear();
+    for image in &tree.processes {
+        let group =
+            autogroup::of(&image.host_tid().to_string()).map_err(io("read an autogroup"))?;
+        if let Some(group) = group.filter(|group| group.nice != 0) {
+            tree.memberships.autogroups.push(Autogroup {
+                pid: image.pid().into(),
+                nice: group.nice.into(),
+            });
+        }
+    }
     tree.memberships.cgroups = cgroups(tree).map_err(io("read the cgroup v1 memberships"))?;
     Ok(())
 }

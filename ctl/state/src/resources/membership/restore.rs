@@ -16,15 +16,20 @@ pub(crate) fn set(tree: &Tree, pid: impl Fn(usize) -> Option<u32>) -> Vec<String
         let Some(here) = tree.place_of(one.pid.get()).and_then(&pid) else {
             continue;
         };
-        let group = autogroup::of(&here.to_string()).map(|group| group.name);
-        if !done.insert(group.clone()) {
+        let name_of = |pid: &str| autogroup::of(pid).map(|group| group.map(|group| group.name));
+        let groups = name_of(&here.to_string()).and_then(|group| Ok((group, name_of("self")?)));
+        if groups
+            .as_ref()
+            .is_ok_and(|(group, _)| !done.insert(group.clone()))
+        {
             continue;
         }
-        let set = match group {
+        let set = match groups {
             _ if one.nice.get() < 0 && tree.guest.is_some() => {
                 Err(io::ErrorKind::PermissionDenied.into())
             }
-            Some(name) if autogroup::of("self").is_none_or(|own| own.name != name) => {
+            Err(error) => Err(error),
+            Ok((Some(name), own)) if own.as_ref() != Some(&name) => {
                 fs::write(procfs::path::of(here, "autogroup"), one.nice.to_string())
             }
             _ => Err(io::Error::other("it has no autogroup of its own")),

@@ -2,7 +2,7 @@
 //! Captures how the tree's mount namespace differs from the host's, as for services with `PrivateTmp=`.
 
 use crate::compat::facts::HostNamespaces;
-use crate::host::process::cgroup_directory;
+use crate::host::process::try_cgroup_directory;
 use crate::host::view;
 use crate::image::paths::is_below;
 use crate::image::paths::path_of;
@@ -16,6 +16,7 @@ use crate::resources::namespaces;
 use crate::resources::namespaces::image::BOOT_ID_PATH;
 use crate::resources::nested_namespaces::image::numbers;
 use crate::runtime::podman::container::Container;
+use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs;
 use pmig_sys::procfs::mountinfo;
 use pmig_sys::procfs::mountinfo::MountInfo;
@@ -76,6 +77,14 @@ pub(crate) fn describe(tree: &mut Tree, container: Option<&Container>) {
     // A running process may exit meanwhile. Admission refuses a mount namespace without records.
     let both = (mountinfo::of("self"), mountinfo::of(&tid.to_string()));
     let (Ok(own), Ok(mut theirs)) = both else {
+        return;
+    };
+    let (Ok(of_first), Ok(of_init)) = (try_cgroup_directory(tid), try_cgroup_directory(1)) else {
+        return;
+    };
+    let boot_id = [procfs::path::root(tid).as_bytes(), BOOT_ID_PATH].concat();
+    let boot_id = container.map(|_| fs::read(path_of(&boot_id)).unless_unreadable());
+    let Ok(boot_id) = boot_id.transpose() else {
         return;
     };
     // A mount over the boot ID comes from an earlier migration.
@@ -142,8 +151,8 @@ pub(crate) fn describe(tree: &mut Tree, container: Option<&Container>) {
         }
     }
     // The tree's cgroup has another path on the destination.
-    let group = cgroup::capture::root(tree, tid).unwrap_or_else(|| cgroup_directory(tid));
-    let is_root = group == cgroup_directory(1);
+    let group = cgroup::capture::root(tree, tid).unwrap_or(of_first);
+    let is_root = group == of_init;
     let shows_group = |one: &&mut MountPoint| {
         let is_it = path_of(&one.from) == group;
         one.source == MountSource::Bind && is_it && !is_root
@@ -159,12 +168,10 @@ pub(crate) fn describe(tree: &mut Tree, container: Option<&Container>) {
         one.source = MountSource::Groups;
         one.from.clear();
     }
-    if container.is_some() {
-        let path = path_of(BOOT_ID_PATH).strip_prefix("/");
-        let text = path.map(|path| fs::read(root.join(path)).unwrap_or_default());
-        let number = text.unwrap_or_default().first_chunk().copied();
-        tree.boot = number.map(|number| Boot { number });
-    }
+    let number = boot_id
+        .flatten()
+        .and_then(|text| text.first_chunk().copied());
+    tree.boot = number.map(|number| Boot { number });
     // Only the mounts that come with a PID namespace or with homefs differed.
     // A read-only mount is listed even if the host has it alike.
     let is_as_on_host = |one: &MountPoint| {
@@ -335,8 +342,10 @@ fn unsupported_root(tree: &Tree, theirs: &[MountInfo], root: &Path) -> Option<&'
             .any(|one| one.kind == kind && one.point == point)
     };
     // The agent mounts the host's sysfs over whatever is there.
-    let has_files =
-        |name: &str| fs::read_dir(root.join(name)).is_ok_and(|mut all| all.next().is_some());
+    let has_files = |name: &str| {
+        let entries = fs::read_dir(root.join(name)).unless_unreadable();
+        entries.map_or(true, |all| all.is_some_and(|mut all| all.next().is_some()))
+    };
     if own.path != b"/" {
         Some("a chroot within another root mount")
     } else if !is_mounted("proc", b"/proc") {
@@ -356,12 +365,14 @@ pub(crate) fn refuse_common(tree: &mut Tree, pids: &[u32]) {
         return;
     }
     let tid = tree.first().map_or(0, Image::host_tid);
-    let Some(pid) = namespaces::capture::stranger(tid, "mnt", pids) else {
-        return;
+    let reason = match namespaces::capture::stranger(tid, "mnt", pids) {
+        Ok(None) => return,
+        Ok(Some(pid)) => format!("process {pid}, which stays here, uses it too"),
+        Err(error) => format!("cannot tell who else uses it: {error}"),
     };
     for one in tree.mounts.iter_mut().filter(|one| is_memory(one)) {
         one.source = MountSource::Other;
-        one.from = format!("process {pid}, which stays here, uses it too").into_bytes();
+        one.from = reason.clone().into_bytes();
     }
 }
 

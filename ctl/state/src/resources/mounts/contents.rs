@@ -167,8 +167,15 @@ impl Walk<'_> {
             let kind = found.mode() & libc::S_IFMT;
             let is_gone_below = kind == libc::S_IFCHR && found.rdev() == 0;
             let c_above = CString::new(above.as_os_str().as_bytes()).unwrap_or_default();
-            let value = |name| xattr::value(&c_above, name).ok().flatten();
-            if value(c"trusted.overlay.redirect").is_some() {
+            let value = |name| match xattr::value(&c_above, name) {
+                // That was its target.
+                _ if kind == libc::S_IFLNK => Ok(None),
+                Err(error) if is_gone(&error) || error.raw_os_error() == Some(libc::EOPNOTSUPP) => {
+                    Ok(None)
+                }
+                value => value.map_err(|error| odd(&error)),
+            };
+            if value(c"trusted.overlay.redirect")?.is_some() {
                 return Err(format!(
                     "a renamed directory of a lower layer: {}",
                     path.display()
@@ -177,7 +184,7 @@ impl Walk<'_> {
             let is_point = path != point && self.points.contains(name);
             // An upper entry replaces the lower one entirely; a directory does so only if it is opaque.
             let is_new = match kind {
-                libc::S_IFDIR => value(c"trusted.overlay.opaque").as_deref() == Some(b"y"),
+                libc::S_IFDIR => value(c"trusted.overlay.opaque")?.as_deref() == Some(b"y"),
                 _ => true,
             };
             if is_new && !is_point {
@@ -196,8 +203,9 @@ impl Walk<'_> {
             self.one(name, &status, is_point)?;
             if kind == libc::S_IFDIR {
                 let entries = fs::read_dir(&above).map_err(|error| odd(&error))?;
-                let names = entries.flatten().map(|entry| entry.file_name());
-                paths.extend(names.map(|name| path.join(name)));
+                for entry in entries {
+                    paths.push(path.join(entry.map_err(|error| odd(&error))?.file_name()));
+                }
             }
         }
         Ok(())
@@ -226,12 +234,11 @@ impl Walk<'_> {
                 }
                 return Ok(());
             }
-            libc::S_IFLNK => {
-                let link = fs::read_link(path_of(path));
-                target = link
-                    .map(|link| link.as_os_str().as_bytes().to_vec())
-                    .unwrap_or_default();
-            }
+            libc::S_IFLNK => match fs::read_link(path_of(path)) {
+                Ok(link) => target = link.into_os_string().into_vec(),
+                Err(error) if is_gone(&error) => return Ok(()),
+                Err(error) => return odd(&error.to_string()),
+            },
             // A listener recreates its socket file, and one without a listener is useless.
             libc::S_IFSOCK => return Ok(()),
             libc::S_IFCHR if is_harmless_device(status.special) => {}

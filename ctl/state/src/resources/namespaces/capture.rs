@@ -4,6 +4,7 @@
 
 use crate::compat::facts::HostNamespaces;
 use crate::host::process_tree::first_alive;
+use crate::host::view;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
 use crate::resources::namespaces::image::NamespaceImage;
@@ -16,6 +17,7 @@ use nix::sched::setns;
 use nix::sched::unshare;
 use nix::sched::CloneFlags;
 use nix::sys::utsname::uname;
+use pmig_sys::gone::UnlessGone;
 use pmig_sys::namespace;
 use pmig_sys::procfs;
 use pmig_sys::procfs::status::Status;
@@ -23,7 +25,6 @@ use pmig_sys::procfs::tasks;
 use pmig_wire::namespace::IdRange;
 use pmig_wire::process::InnerNumber;
 use std::collections::BTreeSet;
-use std::fs;
 use std::fs::File;
 use std::io;
 use std::os::fd::AsFd;
@@ -39,9 +40,24 @@ fn numbers(pid: u32) -> Vec<u32> {
     Status::read(pid).unwrap_or_default().namespace_pids()
 }
 
-fn namespace(pid: u32, kind: &str) -> Option<u64> {
-    let thread = first_alive(pid);
-    Some(fs::metadata(procfs::path::ns(thread, kind)).ok()?.ino())
+/// Returns the inode of a namespace of a process, or `None` if that is gone or hidden.
+pub(crate) fn namespace(pid: u32, kind: &str) -> io::Result<Option<u64>> {
+    if let Some(found) = view::namespace_of(pid, kind)? {
+        return Ok(Some(found));
+    }
+    // A leader that has exited has no namespaces.
+    let threads = tasks::threads_unless_gone(pid)
+        .unless_unreadable()?
+        .unwrap_or_default();
+    let found = threads.into_iter().map(|tid| view::namespace_of(tid, kind));
+    found.filter_map(Result::transpose).next().transpose()
+}
+
+/// Returns the parent of a process, or `None` if the process is gone or hidden.
+fn parent(pid: u32) -> io::Result<Option<u32>> {
+    Ok(Status::read(pid)
+        .unless_unreadable()?
+        .and_then(|status| status.ppid()))
 }
 
 /// Returns whether a thread is in a nested PID namespace.
@@ -56,19 +72,21 @@ pub(crate) fn is_pmig(pid: u32) -> bool {
         2 => {}
         _ => return false,
     }
-    let own = namespace(pid, "pid");
-    let mut parent = pid;
+    let Ok(own) = namespace(pid, "pid") else {
+        return false;
+    };
+    let mut ancestor = pid;
     // The process is a descendant of the init.
     for _ in 0..64 {
-        let Some(next) = Status::read(parent).ok().and_then(|status| status.ppid()) else {
+        let Ok(Some(next)) = parent(ancestor) else {
             return false;
         };
-        parent = next;
-        if parent == 0 || namespace(parent, "pid") != own {
+        ancestor = next;
+        if ancestor == 0 || !namespace(ancestor, "pid").is_ok_and(|theirs| theirs == own) {
             return false;
         }
-        if numbers(parent).last() == Some(&1) {
-            return is_init(parent);
+        if numbers(ancestor).last() == Some(&1) {
+            return is_init(ancestor);
         }
     }
     false
@@ -81,20 +99,31 @@ pub(crate) fn is_whole(pid: u32) -> bool {
     if !is_init || !is_of_host(pid, "pid") {
         return false;
     }
-    let own = namespace(pid, "pid");
-    let has_entered = |other: u32| {
-        let parent = || Status::read(other).ok()?.ppid();
+    matches!(is_entered(pid), Ok(false))
+}
+
+/// Returns whether a process has entered the PID namespace of `init` from outside.
+fn is_entered(init: u32) -> io::Result<bool> {
+    let own = namespace(init, "pid")?;
+    for other in tasks::processes()? {
+        let other = other?;
+        if other == init || namespace(other, "pid")? != own {
+            continue;
+        }
         // A parent that has just exited has had its children reparented inside the namespace.
-        let around = || namespace(parent()?, "pid");
-        other != pid && namespace(other, "pid") == own && around().is_some_and(|it| Some(it) != own)
-    };
-    !processes().any(has_entered)
+        let around = parent(other)?.map_or(Ok(None), |pid| namespace(pid, "pid"))?;
+        if around.is_some() && around != own {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Returns whether a process is in a time namespace created by the host's root, as a migrated process is that kept its
 /// PID. Whether pmig created it is unknown and irrelevant: it holds only two offsets, which every capture records.
 fn has_own_time_namespace(pid: u32) -> bool {
-    namespace(pid, "time") != Some(HostNamespaces::own().time.into()) && is_of_host(pid, "time")
+    let host = Some(HostNamespaces::own().time.into());
+    namespace(pid, "time").is_ok_and(|own| own != host) && is_of_host(pid, "time")
 }
 
 /// Returns whether a namespace is owned by the host's user namespace, so that root of another one has no capabilities
@@ -126,7 +155,8 @@ pub(crate) fn describe(tree: &mut Tree) {
     };
     let pids: Vec<u32> = tree.processes.iter().map(Image::host_pid).collect();
     refuse_entered(tree, &pids);
-    let is_own = |kind: &str| is_of_host(tid, kind) && stranger(tid, kind, &pids).is_none();
+    let is_own =
+        |kind: &str| is_of_host(tid, kind) && matches!(stranger(tid, kind, &pids), Ok(None));
     tree.ipc_namespace = match theirs.ipc != own.ipc && is_own("ipc") {
         true => ipc(tid).map_err(unknown).ok(),
         false => None,
@@ -157,9 +187,9 @@ fn refuse_entered(tree: &mut Tree, pids: &[u32]) {
         let mut images = tree.processes.iter().filter(|image| image.is_alive());
         let inside = images.find(|image| image.namespaces.pid.get() == *namespace);
         // A namespace with only zombies in it is gone.
-        inside
-            .map(Image::host_tid)
-            .is_some_and(|tid| is_of_host(tid, "pid") && stranger(tid, "pid", pids).is_none())
+        inside.map(Image::host_tid).is_some_and(|tid| {
+            is_of_host(tid, "pid") && matches!(stranger(tid, "pid", pids), Ok(None))
+        })
     };
     let odd: BTreeSet<u32> = all.into_iter().filter(|one| !is_own(one)).collect();
     let is_odd = |one: &InnerNumber| odd.contains(&one.namespace.get());
@@ -170,26 +200,32 @@ fn refuse_entered(tree: &mut Tree, pids: &[u32]) {
     tree.inner_numbers.retain(|_, inner| !inner.is_empty());
 }
 
-fn processes() -> impl Iterator<Item = u32> {
-    tasks::processes().into_iter().flatten().flatten()
-}
-
 /// Finds a process that shares the `kind` namespace of thread `tid` and is neither in `own` nor a descendant of one of
 /// them.
-pub(crate) fn stranger(tid: u32, kind: &str, own: &[u32]) -> Option<u32> {
-    let number = namespace(tid, kind)?;
-    let mut inside = processes().filter(|pid| namespace(*pid, kind) == Some(number));
-    inside.find(|pid| !is_below(*pid, own) && !is_keeper(*pid))
+pub(crate) fn stranger(tid: u32, kind: &str, own: &[u32]) -> io::Result<Option<u32>> {
+    let Some(number) = namespace(tid, kind)? else {
+        return Ok(None);
+    };
+    for pid in tasks::processes()? {
+        let pid = pid?;
+        if namespace(pid, kind)? == Some(number) && !is_below(pid, own) && !is_keeper(pid) {
+            return Ok(Some(pid));
+        }
+    }
+    Ok(None)
 }
 
-/// Returns whether a process is in `all`, descends from one of them (such as a child forked during the scan), or has
-/// exited.
-pub(crate) fn is_below(pid: u32, all: &[u32]) -> bool {
-    let parent = |pid: &u32| Status::read(*pid).ok().and_then(|status| status.ppid());
-    let mut line = std::iter::successors(Some(pid), parent);
+/// Returns whether a process is known to be in `all`, to descend from one of them (such as a child forked during the
+/// scan), or to have exited.
+pub(crate) fn is_below(mut pid: u32, all: &[u32]) -> bool {
     // Only init and processes that entered from another PID namespace have PPID 0.
-    line.find(|one| *one == 0 || all.contains(one))
-        .is_none_or(|found| found != 0)
+    while pid != 0 && !all.contains(&pid) {
+        match Status::read(pid).map(|status| status.ppid()).unless_gone() {
+            Ok(Some(Some(parent))) => pid = parent,
+            unknown => return matches!(unknown, Ok(None)),
+        }
+    }
+    pid != 0
 }
 
 /// Captures an IPC namespace as the sysctls that differ from those of a new one.
@@ -200,14 +236,14 @@ fn ipc(tid: u32) -> io::Result<NamespaceImage> {
     if DEFAULTS.get().is_none() {
         let found = pmig_sys::setns::aside(|| {
             unshare(kind)?;
-            Ok(settings(&paths))
+            settings(&paths)
         });
         let _ = DEFAULTS.set(found?);
     }
     let file = pmig_sys::setns::file(&tid.to_string(), kind)?;
     let mut settings = pmig_sys::setns::aside(|| {
         setns(&file, kind)?;
-        Ok(settings(&paths))
+        settings(&paths)
     })?;
     let usual = DEFAULTS.get().map_or(&[][..], Vec::as_slice);
     settings.retain(|one| !usual.contains(one));
@@ -296,10 +332,10 @@ pub(crate) fn is_keeper(pid: u32) -> bool {
 fn is_init(pid: u32) -> bool {
     let name = procfs::read_to_string(procfs::path::of(pid, "comm")).unwrap_or_default();
     let uids = Status::read(pid).unwrap_or_default().uids();
-    let root = uids.is_none_or(|all| all == [0; 4]);
+    let root = uids == Some([0; 4]);
     name.trim() == INIT_NAME
         && root
-        && namespace(pid, "user") == Some(HostNamespaces::own().user.into())
+        && namespace(pid, "user").is_ok_and(|own| own == Some(HostNamespaces::own().user.into()))
 }
 
 #[cfg(test)]

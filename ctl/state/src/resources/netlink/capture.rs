@@ -10,6 +10,7 @@ use crate::resources::netns::nftables;
 use crate::resources::sockopt;
 use crate::resources::sockopt::capture::DefaultOptions;
 use crate::resources::sockopt::image::OptionValue;
+use pmig_sys::gone::UnlessGone;
 use pmig_sys::net;
 use pmig_sys::procfs;
 use pmig_wire::netlink_socket::NetlinkSocket;
@@ -40,7 +41,7 @@ pub(crate) fn describe(tree: &mut Tree, capture_mode: CaptureMode) -> Result<(),
             Err(error) => return Err(io("read a socket")(error)),
             Ok(Some(socket)) => socket,
         };
-        if is_unread(of.file.inode.get(), capture_mode) {
+        if is_unread(of.file.inode.get(), capture_mode).map_err(io("list the netlink sockets"))? {
             socket.flags.set(UNREAD);
         }
         let kind = [NETLINK, socket.kind.get(), socket.protocol.get()];
@@ -88,9 +89,12 @@ fn read(socket: BorrowedFd<'_>, id: u32) -> std::io::Result<Option<NetlinkSocket
 fn is_used_by_netfilter(port: u32) -> std::io::Result<bool> {
     let listed = |name: &str| {
         let text = procfs::read_to_string(procfs::path::net(&format!("netfilter/{name}")));
-        is_listed(&text.unwrap_or_default(), port)
+        std::io::Result::Ok(
+            text.unless_gone()?
+                .is_some_and(|text| is_listed(&text, port)),
+        )
     };
-    let is_listed = ["nfnetlink_queue", "nfnetlink_log"].into_iter().any(listed);
+    let is_listed = listed("nfnetlink_queue")? || listed("nfnetlink_log")?;
     Ok(port != 0 && (is_listed || nftables::owners()?.contains(&port)))
 }
 
@@ -101,18 +105,21 @@ fn is_listed(text: &str, port: u32) -> bool {
 }
 
 /// Returns whether a socket has queued data that its program does not read promptly, or a dump in progress.
-fn is_unread(inode: u64, capture_mode: CaptureMode) -> bool {
+fn is_unread(inode: u64, capture_mode: CaptureMode) -> std::io::Result<bool> {
     let attempts = match capture_mode {
         CaptureMode::Running => ATTEMPTS,
         CaptureMode::Frozen => 1,
     };
-    (0..attempts).all(|attempt| {
+    for attempt in 0..attempts {
         if attempt != 0 {
             thread::sleep(PAUSE);
         }
-        let text = procfs::read_to_string(procfs::path::net("netlink")).unwrap_or_default();
-        text.lines().any(|line| is_busy(line, inode))
-    })
+        let text = procfs::read_to_string(procfs::path::net("netlink"))?;
+        if !text.lines().any(|line| is_busy(line, inode)) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 /// Returns whether a line of `/proc/thread-self/net/netlink` shows this socket with queued data or a dump in progress.

@@ -44,7 +44,7 @@ impl NetnsState {
             let paths: Vec<String> = paths.chain(of_devices).collect();
             Ok(Self {
                 setup: configuration::all()?,
-                settings: settings(&paths),
+                settings: settings(&paths)?,
                 devices,
             })
         })

@@ -19,6 +19,7 @@ use libc::RTPROT_KERNEL;
 use linux_raw_sys::netlink;
 use neli::consts::nl::NlmF;
 use neli::consts::socket::NlFamily;
+use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs;
 use pmig_sys::rtnetlink::attribute;
 use pmig_sys::rtnetlink::attributes;
@@ -272,14 +273,16 @@ fn others() -> io::Result<BTreeSet<Vec<u8>>> {
         found.extend(request(&IPSETS, content)?);
     }
     // IPVS services follow a header of three lines.
-    let ipvs = procfs::read_to_string(procfs::path::net("ip_vs")).unwrap_or_default();
+    let ipvs = procfs::read_to_string(procfs::path::net("ip_vs"))
+        .unless_gone()?
+        .unwrap_or_default();
     found.extend(ipvs.lines().skip(3).map(|line| line.as_bytes().to_vec()));
     if is_loaded("xfrm_user") {
         found.extend(dump(&POLICIES)?);
         found.extend(dump(&ASSOCIATIONS)?);
     }
     for file in ["ip_tables_names", "ip6_tables_names", "arp_tables_names"] {
-        let names = procfs::read(procfs::path::net(file)).ok();
+        let names = procfs::read(procfs::path::net(file)).unless_gone()?;
         found.extend(names.filter(|names| !names.is_empty()));
     }
     Ok(found)

@@ -28,13 +28,15 @@ impl Names {
         if self.0.is_empty() {
             return Ok(());
         }
-        let entry = |one: &Name| Entry {
-            temporary: one.path.clone(),
-            path: one.path.clone(),
-            before: None,
-            made: Stamp::of_path(&one.path).ok().flatten(),
-        };
-        undo_log.entries.extend(self.0.iter().map(entry));
+        for one in &self.0 {
+            let made = Stamp::of_path(&one.path).map_err(VesselError::agent("stat a FIFO"))?;
+            undo_log.entries.push(Entry {
+                temporary: one.path.clone(),
+                path: one.path.clone(),
+                before: None,
+                made,
+            });
+        }
         undo_log.write()?;
         self.0.clear();
         Ok(())

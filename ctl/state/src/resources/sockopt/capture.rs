@@ -8,6 +8,7 @@ use crate::image::file::OpenFile;
 use crate::image::tree::Tree;
 use crate::resources::files::held;
 use crate::resources::sockopt::image::OptionValue;
+use pmig_sys::gone::UnlessGone;
 use pmig_sys::net;
 use pmig_wire::file::FileKind;
 use pmig_wire::inet::FILTER;
@@ -315,10 +316,10 @@ impl DefaultOptions {
                     fresh => fresh,
                 };
                 let fresh = fresh.map_err(io("create a socket"))?;
-                self.0.entry(kind).or_insert(values(&fresh, kind))
+                self.0.entry(kind).or_insert(values(&fresh, kind)?)
             }
         };
-        let own = values(socket, kind).into_iter();
+        let own = values(socket, kind)?.into_iter();
         Ok(own.filter(|one| !defaults.contains(one)).collect())
     }
 }
@@ -335,7 +336,10 @@ pub(crate) fn filter(socket: &OwnedFd) -> std::io::Result<Option<OptionValue>> {
 }
 
 /// Reads all options that apply to a socket of this kind, except its filter.
-fn values(socket: &OwnedFd, [family, kind, protocol]: SocketKind) -> Vec<OptionValue> {
+fn values(
+    socket: &OwnedFd,
+    [family, kind, protocol]: SocketKind,
+) -> Result<Vec<OptionValue>, CaptureError> {
     let mut found = Vec::new();
     let is_level = |level: i32| match level {
         OF_TCP if protocol == MPTCP => true,
@@ -355,7 +359,8 @@ fn values(socket: &OwnedFd, [family, kind, protocol]: SocketKind) -> Vec<OptionV
     let all = all.flat_map(|(level, names)| names.iter().map(move |name| (level, *name)));
     for (level, name) in all.filter(has).chain(more.iter().copied()) {
         // Options of other address families fail, and are skipped.
-        if let Ok(value) = net::option(socket.as_fd(), (level, name), MAX_OPTION) {
+        let value = net::option(socket.as_fd(), (level, name), MAX_OPTION).unless_unreadable();
+        if let Some(value) = value.map_err(io("read a socket option"))? {
             found.push(OptionValue {
                 level: level as u32,
                 name: name as u32,
@@ -363,5 +368,5 @@ fn values(socket: &OwnedFd, [family, kind, protocol]: SocketKind) -> Vec<OptionV
             });
         }
     }
-    found
+    Ok(found)
 }

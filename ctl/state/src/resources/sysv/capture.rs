@@ -8,6 +8,7 @@
 
 use crate::capture::error::io;
 use crate::capture::error::CaptureError;
+use crate::host::view::namespace_of;
 use crate::image::capture_mode::CaptureMode;
 use crate::image::thread::ThreadImage;
 use crate::image::tree::Tree;
@@ -16,6 +17,7 @@ use crate::resources::sysv::image::is_attached;
 use crate::resources::sysv::image::Semaphores;
 use crate::resources::sysv::image::SysvMessage;
 use pmig_sys::procfs;
+use pmig_sys::procfs::path::THREAD_SELF;
 use pmig_sys::procfs::system;
 use pmig_sys::procfs::tasks;
 use pmig_sys::sysv;
@@ -34,11 +36,8 @@ use pmig_wire::sysv::SEGMENT_LOCKED;
 use pmig_wire::sysv::TOO_LARGE;
 use pmig_wire::sysv::UNUSED;
 use pmig_wire::thread::NOTE_PRSTATUS;
-use std::cell::LazyCell;
 use std::collections::HashMap;
 use std::collections::HashSet;
-use std::fs;
-use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 /// `SHM_DEST` and `SHM_LOCKED` of include/uapi/linux/shm.h.
@@ -49,20 +48,24 @@ const MSGMAX: usize = 8192;
 /// Maximum total size of the messages that migrate with one queue, in bytes.
 const MAX_QUEUE: u64 = 1 << 28;
 
-/// Returns the inode number of a process's IPC namespace.
-fn namespace(process: &str) -> Option<u64> {
-    let path = procfs::path::ns(process, "ipc");
-    Some(fs::metadata(path).ok()?.ino())
+/// Returns `None` for an object that has been removed since it was listed.
+fn unless_removed<T>(id: u32, found: std::io::Result<T>) -> Result<Option<T>, CaptureError> {
+    match found {
+        Err(error) if matches!(error.raw_os_error(), Some(libc::EINVAL | libc::EIDRM)) => Ok(None),
+        found => found
+            .map(Some)
+            .map_err(io(format!("inspect the System V IPC object {id}"))),
+    }
 }
 
 /// Lists the IDs of all objects of a kind from `/proc/sysvipc`.
-fn all(kind: Kind) -> Vec<u32> {
+fn all(kind: Kind) -> Result<Vec<u32>, CaptureError> {
     let name = match kind {
         Kind::SharedMemory => "shm",
         Kind::Semaphores => "sem",
         Kind::Messages => "msg",
     };
-    system::sysvipc_ids(name)
+    system::sysvipc_ids(name).map_err(io("list the System V IPC objects"))
 }
 
 /// The number of threads that are in a system call on each semaphore set and message queue.
@@ -74,34 +77,37 @@ struct Callers {
 
 impl Callers {
     /// Counts the threads of the tree. For frozen threads, the registers give the system call.
-    fn of(tree: &Tree) -> Self {
+    fn of(tree: &Tree) -> std::io::Result<Self> {
         let mut callers = Self::default();
         for image in &tree.processes {
             let mut frozen = image.threads.iter().filter_map(interrupted).peekable();
             match frozen.peek() {
                 Some(_) => frozen.for_each(|(call, id)| callers.add(call, id)),
-                None => callers.add_process(image.host_pid()),
+                None => callers.add_process(image.host_pid())?,
             }
         }
-        callers
+        Ok(callers)
     }
 
     /// Counts the threads of all other processes in IPC namespace `own`.
-    fn others(own: u64, members: &Members) -> Self {
+    fn others(own: u64, members: &Members) -> std::io::Result<Self> {
         let mut callers = Self::default();
-        for pid in tasks::processes().into_iter().flatten().flatten() {
-            if !members.has(pid) && namespace(&pid.to_string()) == Some(own) {
-                callers.add_process(pid);
+        for pid in tasks::processes()? {
+            let pid = pid?;
+            if !members.has(pid) && namespace_of(pid, "ipc")? == Some(own) {
+                callers.add_process(pid)?;
             }
         }
-        callers
+        Ok(callers)
     }
 
-    fn add_process(&mut self, pid: u32) {
-        let threads = tasks::threads(pid).into_iter().flatten().flatten();
-        for (call, [id, _]) in threads.filter_map(tasks::syscall) {
-            self.add(call, id as u32);
+    fn add_process(&mut self, pid: u32) -> std::io::Result<()> {
+        for tid in tasks::threads_unless_gone(pid)? {
+            if let Some((call, [id, _])) = tasks::try_syscall(tid)? {
+                self.add(call, id as u32);
+            }
         }
+        Ok(())
     }
 
     fn add(&mut self, call: i64, id: u32) {
@@ -143,7 +149,8 @@ impl Members {
 
     /// Returns whether the process exists and is outside the tree.
     fn is_outside(&self, pid: u32) -> bool {
-        pid != 0 && !self.has(pid) && Path::new(&procfs::path::task(pid)).exists()
+        let is_gone = || matches!(Path::new(&procfs::path::task(pid)).try_exists(), Ok(false));
+        pid != 0 && !self.has(pid) && !is_gone()
     }
 }
 
@@ -178,20 +185,22 @@ fn are_in(tree: &Tree, namespace: u64) -> bool {
 /// tree and of other processes.
 pub(crate) fn describe(tree: &mut Tree, capture_mode: CaptureMode) -> Result<(), CaptureError> {
     let undos = std::mem::take(&mut tree.sysv.undos);
+    let own = namespace_of(THREAD_SELF, "ipc").map_err(io("find the IPC namespace"))?;
     // Admission refuses processes in other IPC namespaces.
-    let Some(own) = namespace("thread-self").filter(|own| are_in(tree, *own)) else {
+    let Some(own) = own.filter(|own| are_in(tree, *own)) else {
         return Ok(());
     };
     let is_alone = tree.ipc_namespace.is_some();
     let numbers = tree.processes.iter();
     let members = Members(numbers.map(|one| (one.host_pid(), one.pid())).collect());
-    tree.sysv.segments = segments(tree, &members);
-    let (sets, queues) = (all(Kind::Semaphores), all(Kind::Messages));
+    tree.sysv.segments = segments(tree, &members)?;
+    let (sets, queues) = (all(Kind::Semaphores)?, all(Kind::Messages)?);
     if sets.is_empty() && queues.is_empty() {
         return Ok(());
     }
-    let callers = Callers::of(tree);
-    let others = LazyCell::new(|| Callers::others(own, &members));
+    let failed = || io("find the users of System V IPC objects");
+    let callers = Callers::of(tree).map_err(failed())?;
+    let mut others = None;
     let users = tree.processes.iter().flat_map(|image| &image.threads);
     let users = users.filter_map(|one| one.credentials.as_ref());
     let users: HashSet<u32> = users.map(|own| own.credentials.euid.get()).collect();
@@ -199,9 +208,10 @@ pub(crate) fn describe(tree: &mut Tree, capture_mode: CaptureMode) -> Result<(),
         capture_mode == CaptureMode::Running && users.contains(&permissions.creator_uid)
     };
     for id in sets {
-        // Skip a set that has been removed meanwhile.
-        let Ok(set) = sysv::set(id) else { continue };
-        let Ok(values) = sysv::semaphores(id, set.count) else {
+        let Some(set) = unless_removed(id, sysv::set(id))? else {
+            continue;
+        };
+        let Some(values) = unless_removed(id, sysv::semaphores(id, set.count))? else {
             continue;
         };
         let calls = callers.sets.get(&id).copied().unwrap_or(0);
@@ -251,7 +261,9 @@ pub(crate) fn describe(tree: &mut Tree, capture_mode: CaptureMode) -> Result<(),
         .undos
         .retain(|one| one.undo.tid.get() != 0 && moved.contains(&one.undo.set.get()));
     for id in queues {
-        let Ok(queue) = sysv::queue(id) else { continue };
+        let Some(queue) = unless_removed(id, sysv::queue(id))? else {
+            continue;
+        };
         let users = [queue.sender_pid, queue.receiver_pid];
         let is_used = is_alone
             || users.iter().any(|pid| members.has(*pid))
@@ -262,10 +274,15 @@ pub(crate) fn describe(tree: &mut Tree, capture_mode: CaptureMode) -> Result<(),
             continue;
         }
         let mut ipc = ipc(id, &queue.permissions, queue.changed);
-        let is_outside = !is_alone
-            && is_used
-            && (users.iter().any(|pid| members.is_outside(*pid))
-                || others.queues.contains_key(&id));
+        let mut is_outside = false;
+        if !is_alone && is_used {
+            let others = match &mut others {
+                Some(others) => others,
+                none => none.insert(Callers::others(own, &members).map_err(failed())?),
+            };
+            is_outside =
+                users.iter().any(|pid| members.is_outside(*pid)) || others.queues.contains_key(&id);
+        }
         flag(&mut ipc, OUTSIDE, is_outside);
         flag(&mut ipc, UNUSED, !is_used);
         flag(&mut ipc, TOO_LARGE, queue.bytes > MAX_QUEUE);
@@ -307,7 +324,7 @@ fn messages(tree: &mut Tree, id: u32, queue: &sysv::Queue) -> Result<(), Capture
 }
 
 /// Returns the segments that the processes have attached, and unattached ones that they created.
-fn segments(tree: &Tree, members: &Members) -> Vec<SharedMemory> {
+fn segments(tree: &Tree, members: &Members) -> Result<Vec<SharedMemory>, CaptureError> {
     let mut held: HashMap<u64, (u64, u32)> = HashMap::new();
     for image in &tree.processes {
         for one in image.vmas.iter().filter(|one| is_attached(one)) {
@@ -319,8 +336,8 @@ fn segments(tree: &Tree, members: &Members) -> Vec<SharedMemory> {
         }
     }
     let mut found = Vec::new();
-    for id in all(Kind::SharedMemory) {
-        let Ok(segment) = sysv::segment(id) else {
+    for id in all(Kind::SharedMemory)? {
+        let Some(segment) = unless_removed(id, sysv::segment(id))? else {
             continue;
         };
         let mut ipc = ipc(id, &segment.permissions, segment.changed);
@@ -351,12 +368,12 @@ fn segments(tree: &Tree, members: &Members) -> Vec<SharedMemory> {
             last_pid: members.own(segment.last_pid).into(),
         });
     }
-    found
+    Ok(found)
 }
 
 /// Returns whether the processes are in the IPC namespace of the calling thread.
 pub(crate) fn is_visible(tree: &Tree) -> bool {
-    namespace("thread-self").is_some_and(|own| are_in(tree, own))
+    matches!(namespace_of(THREAD_SELF, "ipc"), Ok(Some(own)) if are_in(tree, own))
 }
 
 /// The IDs of the objects that migrated processes leave on the source.
@@ -427,7 +444,7 @@ mod tests {
         assert_eq!(interrupted(&thread), Some((libc::SYS_semtimedop, 5)));
         let mut image = Image::empty(std::process::id());
         image.threads.push(thread);
-        let callers = Callers::of(&Tree::from(image));
+        let callers = Callers::of(&Tree::from(image)).expect("counted");
         assert_eq!(callers.sets.get(&5), Some(&1));
         assert!(callers.queues.is_empty());
     }

@@ -108,7 +108,7 @@ fn inspect(file: BorrowedFd<'_>, own: u64) -> std::io::Result<TunImage> {
             // It is configured with its network namespace, or by the host, as its counterpart on the destination is.
             Some(_) if flags != 0 => {}
             Some(device) => {
-                found.settings = settings(&device_sysctls(name));
+                found.settings = settings(&device_sysctls(name))?;
                 found.setup = configuration::of_device(device.index.get())?;
                 if found.setup.iter().any(configuration::is_default_route) {
                     flags |= TUN_EVERYWHERE;

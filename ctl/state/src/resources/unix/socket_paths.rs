@@ -29,6 +29,7 @@ use nix::errno::Errno;
 use nix::sys::socket::connect;
 use nix::sys::socket::UnixAddr;
 use pmig_core::obstacle::destination;
+use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs;
 use pmig_wire::unix::MAX_NAME;
 use std::collections::HashMap;
@@ -368,7 +369,11 @@ pub(crate) fn check(tree: &Tree, report: &mut Report) {
     if names.is_empty() {
         return;
     }
-    let taken = procfs::read(procfs::path::net("unix")).unwrap_or_default();
+    let taken = procfs::read(procfs::path::net("unix"));
+    let is_in_use = |name: &[u8]| match &taken {
+        Ok(taken) => Ok(is_bound(taken, name) || has_socket(path_of(name))?),
+        Err(error) => Err(io::Error::other(error.to_string())),
+    };
     let planned = directories::restore::missing(tree);
     for name in names {
         let path = path_of(name);
@@ -385,28 +390,32 @@ pub(crate) fn check(tree: &Tree, report: &mut Report) {
                 report.add(&destination::FILE_KIND_DIFFERS, object);
             }
             // A stale socket file is no obstacle.
-            Ok(_) if is_bound(&taken, name) || has_socket(path) => {
-                report.add(&destination::UNIX_PATH_BUSY, object);
-            }
-            _ => {}
+            Ok(_) => match is_in_use(name) {
+                Ok(false) => {}
+                Ok(true) => report.add(&destination::UNIX_PATH_BUSY, object),
+                Err(error) => {
+                    report.add(&destination::UNIX_PATH_BUSY, format!("{object} ({error})"))
+                }
+            },
+            Err(_) => {}
         }
     }
 }
 
 /// Returns whether a socket of this host is reachable through `path`, whatever name it was bound to. That socket
 /// notices nothing: the probe is already connected, which `unix_stream_connect()` checks only after the lookup.
-fn has_socket(path: &Path) -> bool {
+fn has_socket(path: &Path) -> io::Result<bool> {
     let probe = || -> io::Result<_> {
         let file = hold(path)?;
         let name = UnixAddr::new(procfs::path::own_fd(file.as_raw_fd()).as_str())?;
         let (probe, _peer) = UnixStream::pair()?;
         probe.set_nonblocking(true)?;
-        Ok(connect(probe.as_raw_fd(), &name))
+        match connect(probe.as_raw_fd(), &name) {
+            Err(Errno::EISCONN | Errno::EAGAIN | Errno::EPROTOTYPE) => Ok(true),
+            other => Ok(other.map(|()| false)?),
+        }
     };
-    matches!(
-        probe(),
-        Ok(Err(Errno::EISCONN | Errno::EAGAIN | Errno::EPROTOTYPE))
-    )
+    Ok(probe().unless_unreadable()? == Some(true))
 }
 
 /// Returns whether a line of /proc/thread-self/net/unix ends with `name`.
@@ -554,11 +563,11 @@ mod tests {
         let (first, path) = (directory.join("first"), directory.join("name"));
         let listener = UnixListener::bind(&first).expect("bind");
         fs::rename(&first, &path).expect("rename");
-        assert!(has_socket(&path));
+        assert!(has_socket(&path).expect("an answer"));
         listener.set_nonblocking(true).expect("fcntl");
         listener.accept().expect_err("no connection");
         fs::remove_dir_all(&directory).expect("rm");
-        assert!(!has_socket(&path));
+        assert!(!has_socket(&path).expect("an answer"));
     }
 
     #[test]

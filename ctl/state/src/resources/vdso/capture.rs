@@ -9,6 +9,7 @@ use crate::image::tree::Tree;
 use crate::resources::vdso::code::Code;
 use crate::resources::vdso::image::retired;
 use crate::resources::vdso::image::VdsoImage;
+use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs;
 use pmig_wire::mm::vma;
 use pmig_wire::mm::Vma;
@@ -58,14 +59,14 @@ fn pending_calls(tree: &Tree, may_differ: bool) -> Result<Vec<VdsoCall>, Capture
             let path = procfs::path::mem(image.host_tid());
             let memory = File::open(&path).map_err(io(format!("open {path}")))?;
             for Context { stack, .. } in image.threads.iter().filter_map(Context::of) {
-                let inner = signal_frames(owner, &memory, stack);
+                let inner = signal_frames(owner, &memory, stack)?;
                 // A handler on the alternate stack may have interrupted one on the thread's own.
                 let outer = inner
                     .iter()
                     .find(|frame| owner.mapping_at(frame.stack) != owner.mapping_at(stack));
-                all.extend(outer.map_or(Vec::new(), |frame| {
-                    signal_frames(owner, &memory, frame.stack)
-                }));
+                if let Some(frame) = outer {
+                    all.extend(signal_frames(owner, &memory, frame.stack)?);
+                }
                 all.extend(inner);
             }
         }
@@ -79,13 +80,14 @@ fn pending_calls(tree: &Tree, may_differ: bool) -> Result<Vec<VdsoCall>, Capture
     Ok(calls.into_iter().map(record).collect())
 }
 
-fn signal_frames(image: &Image, memory: &File, stack: u64) -> Vec<Context> {
+fn signal_frames(image: &Image, memory: &File, stack: u64) -> Result<Vec<Context>, CaptureError> {
     let start = stack & !7;
     let length = image
         .mapping_at(start)
         .map_or(0, |one| one.end.get() - start);
     let mut bytes = vec![0; length.min(STACK_DEPTH) as usize];
     // It ends early at a guard region.
-    let length = memory.read_at(&mut bytes, start).unwrap_or(0);
-    Context::of_signal_frames(&bytes[..length]).collect()
+    let length = memory.read_at(&mut bytes, start).unless_unreadable();
+    let length = length.map_err(io("read a stack"))?.unwrap_or(0);
+    Ok(Context::of_signal_frames(&bytes[..length]).collect())
 }

@@ -109,7 +109,7 @@ pub(super) fn place(one: &Entry) -> io::Result<()> {
     match renameat2(AT_FDCWD, &from, AT_FDCWD, &to, how) {
         Ok(()) => Ok(()),
         // The file system does not support `RENAME_NOREPLACE`.
-        Err(Errno::EINVAL) if !to.exists() => fs::rename(from, to),
+        Err(Errno::EINVAL) if Stamp::of_path(&one.path)?.is_none() => fs::rename(from, to),
         Err(Errno::EEXIST | Errno::EINVAL) => {
             let mut aside = one.temporary.clone();
             aside.extend(b".other");

@@ -138,7 +138,8 @@ impl UndoLog {
             Err(error) => return Err(error),
         };
         let name = |entry: fs::DirEntry| entry.file_name().into_string().ok();
-        let names = entries.flatten().filter_map(name);
+        let entries: Vec<fs::DirEntry> = entries.collect::<Result<_, _>>()?;
+        let names = entries.into_iter().filter_map(name);
         Ok(names.filter_map(|name| name.parse().ok()).collect())
     }
 

@@ -59,7 +59,10 @@ pub(super) fn remove_addresses(all: &[InterfaceAddress]) {
 }
 
 fn remove_addresses_here(all: &[InterfaceAddress]) {
-    let before = addresses::all().unwrap_or_default();
+    let before = addresses::all().unwrap_or_else(|error| {
+        tracing::error!(%error, "cannot list the addresses; removing the migrated ones anyway");
+        all.to_vec()
+    });
     let is_in = |list: &[InterfaceAddress], one: &InterfaceAddress| {
         let mut list = list.iter();
         list.any(|own| (own.address, own.interface) == (one.address, one.interface))

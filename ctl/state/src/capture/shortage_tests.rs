@@ -1,0 +1,76 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Tests that a capture without file descriptors fails, and does not find that nothing is there.
+
+use crate::compat::facts::HostNamespaces;
+use crate::filesync::manifest;
+use crate::filesync::stale_copies;
+use crate::filesync::trees::restore::written_files_except;
+use crate::host::process_tree;
+use crate::image::capture_mode::CaptureMode;
+use crate::resources::files::ownership;
+use crate::resources::membership;
+use crate::resources::namespaces;
+use crate::resources::sysv;
+use crate::restorer::testing;
+use pmig_proto::CopyMode;
+use pmig_sys::process;
+use pmig_wire::file::open;
+use pmig_wire::file::FileKind;
+use std::env;
+use std::fmt::Debug;
+use std::os::fd::AsRawFd;
+use std::process::Command;
+
+const IS_ALONE: &str = "PMIG_TEST_IS_ALONE";
+
+#[track_caller]
+fn assert_emfile<T: Debug, E: Debug>(result: Result<T, E>) {
+    let text = format!("{:?}", result.expect_err("an error"));
+    assert!(text.contains(&format!("code: {}", libc::EMFILE)), "{text}");
+}
+
+fn capture_without_file_descriptors() {
+    let own = std::process::id();
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    let mut tree = testing::image(own);
+    tree.namespaces = HostNamespaces::own().into();
+    let user = tree.threads[0].credentials.as_mut().expect("credentials");
+    user.credentials.fsuid.set(1000);
+    let id = testing::add_file(&mut tree, FileKind::Regular, file.path(), open::READ);
+    testing::add_descriptor(&mut tree, file.as_raw_fd() as u32, id, 0);
+    let resource = linux_raw_sys::general::RLIMIT_NOFILE;
+    let (_, hard) = process::limit(0, resource).expect("a limit");
+    process::set_limit(0, resource, 0, hard).expect("set");
+
+    assert!(!process_tree::is_ending(own));
+    assert!(!namespaces::capture::is_below(own, &[]));
+    assert_emfile(process_tree::try_below(&[own]));
+    assert_emfile(namespaces::capture::stranger(own, "mnt", &[]));
+    assert_emfile(namespaces::sysctls::settings(&["kernel/shmmax".to_owned()]));
+    assert_emfile(sysv::capture::describe(&mut tree, CaptureMode::Frozen));
+    assert_emfile(membership::autogroup::of("self"));
+    assert_emfile(stale_copies::capture::follow(&mut tree));
+    assert_emfile(manifest::describe(
+        &mut tree,
+        CopyMode::Update,
+        CaptureMode::Running,
+    ));
+    assert_emfile(ownership::describe(&mut tree));
+    assert_emfile(written_files_except(&[], &[]));
+    assert_emfile(process::try_possible_cpus());
+}
+
+#[test]
+fn emfile_is_not_taken_for_absence() {
+    // The limit applies to the whole process.
+    if env::var_os(IS_ALONE).is_some() {
+        return capture_without_file_descriptors();
+    }
+    let output = Command::new(env::current_exe().expect("a program"))
+        .arg("emfile_is_not_taken_for_absence")
+        .env(IS_ALONE, "1")
+        .output()
+        .expect("started");
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert!(text.contains(" 1 passed; 0 failed"), "{text}");
+}
