@@ -7,9 +7,8 @@
 //! Reading ahead from a file that other processes share would take their input. The deputy only announces it
 //! ([`Event::Readable`]), and reads when the proxy has seen a task wait for it ([`Event::Want`]).
 
+use crate::datagram;
 use crate::frame::Kind;
-use crate::frame::MAX_BODY;
-use crate::mailbox;
 use crate::message::Event;
 use crate::message::Message;
 use crate::passing::Passing;
@@ -23,7 +22,6 @@ use nix::sys::socket;
 use nix::sys::socket::sockopt;
 use nix::sys::socket::MsgFlags;
 use nix::sys::socket::Shutdown;
-use pmig_sys::job;
 use pmig_sys::net::rights;
 use pmig_sys::terminal::Termios;
 use pmig_wire::netlink::ANY_BYTES;
@@ -44,6 +42,8 @@ const TERMINAL_WINDOW: u64 = 16 << 10;
 const SLACK: u64 = 16 << 20;
 /// What each piece of data costs besides its bytes.
 const OVERHEAD: u64 = 64;
+/// The pause before a system call that has lacked memory is repeated.
+const SHORTAGE_PAUSE: Duration = Duration::from_millis(20);
 
 /// Which end of the relay a channel is at.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -100,6 +100,8 @@ pub(crate) struct Channel {
     pub(crate) passing: Passing,
     /// For a passed file: see [`crate::spec::ProxySetup::identities`].
     pub(crate) identity: Option<u64>,
+    /// For a UDP socket: how many datagrams it had dropped at the start, until more are reported.
+    pub(crate) drops: Option<u32>,
 }
 
 impl Channel {
@@ -111,7 +113,9 @@ impl Channel {
             Endpoint::Pipe { .. } => flow.is_read_out = true,
             _ => {}
         }
+        let is_udp = matches!(spec.endpoint, Endpoint::Udp(_));
         Self {
+            drops: is_udp.then(|| datagram::drops(&fd)).flatten(),
             spec,
             side,
             is_blocking: fcntl(&fd, FcntlArg::F_GETFL)
@@ -252,6 +256,7 @@ impl Channel {
             Event::Passed(spec) if matches!(self.spec.endpoint, Endpoint::Unix { .. }) => {
                 self.accept_passed(spec, stream)
             }
+            Event::PassedSendBuffer(size) => self.passing.grow_last(size, stream),
             Event::Readable | Event::Want(_) | Event::Window(_) | Event::Passed(_) => {}
         }
     }
@@ -273,15 +278,13 @@ impl Channel {
     pub(crate) fn flush(&mut self, stream: &mut Stream) {
         while let Some(item) = self.flow.inbox.pop_front() {
             let cost = match item {
-                Item::Data(data, cost) => match self.write(&data, cost) {
+                Item::Data(data, cost) => match self.deliver(&data, cost, stream) {
                     Ok(()) => cost,
                     Err(Errno::EAGAIN) => {
                         self.flow.inbox.push_front(Item::Data(data, cost));
                         break;
                     }
-                    // A datagram that nobody takes is lost.
-                    Err(_) if matches!(self.spec.endpoint, Endpoint::Udp(_)) => cost,
-                    Err(Errno::EMSGSIZE) => cost,
+                    Err(Errno::EMSGSIZE) => return self.close(stream),
                     Err(errno) => {
                         self.flow.is_reset |= errno == Errno::ECONNRESET;
                         return self.close_sink(stream);
@@ -321,8 +324,29 @@ impl Channel {
         let _ = socket::shutdown(self.fd.as_raw_fd(), how);
     }
 
+    /// Writes the rest of `data`, or reports it as lost. `EAGAIN` says to try again; any other error ends the direction.
+    fn deliver(&mut self, data: &[u8], cost: u64, stream: &mut Stream) -> nix::Result<()> {
+        let mut result = self.write(data, cost, stream);
+        if result.is_err_and(|errno| self.may_resend(data.len(), errno)) {
+            result = self.write(data, cost, stream);
+        }
+        let is_udp = matches!(self.spec.endpoint, Endpoint::Udp(_));
+        match result {
+            Err(Errno::EAGAIN | Errno::EINTR) => Err(Errno::EAGAIN),
+            Err(errno @ (Errno::ENOMEM | Errno::ENOBUFS)) => {
+                wait_out(errno, stream);
+                Err(Errno::EAGAIN)
+            }
+            Err(errno) if is_udp || errno == Errno::EMSGSIZE => {
+                self.passing.discard_at(self.flow.delivered);
+                self.lose_message(errno, stream)
+            }
+            result => result,
+        }
+    }
+
     /// Writes the rest of `data`, and counts in [`Flow::written`] how far it got.
-    fn write(&mut self, data: &[u8], cost: u64) -> nix::Result<()> {
+    fn write(&mut self, data: &[u8], cost: u64, stream: &mut Stream) -> nix::Result<()> {
         if self.is_home_terminal() {
             return self.write_output(data);
         }
@@ -331,8 +355,13 @@ impl Channel {
         match passed.flatten().map(|sent| sent.map_err(errno)) {
             Some(Ok(count)) if count >= data.len() => return Ok(()),
             Some(Ok(count)) => self.flow.written = count,
+            None => {}
             // The receiver takes no file descriptors, or too many are in flight.
-            None | Some(Err(Errno::EPERM | Errno::ETOOMANYREFS)) => {}
+            Some(Err(errno @ (Errno::EPERM | Errno::ETOOMANYREFS))) => {
+                self.passing.discard_at(self.flow.delivered);
+                let text = "a relayed message has lost its file descriptors";
+                stream.report(&format!("{text}: {}", errno.desc()));
+            }
             Some(Err(errno)) => return Err(errno),
         }
         let flags = MsgFlags::MSG_DONTWAIT | MsgFlags::MSG_NOSIGNAL;
@@ -406,6 +435,7 @@ impl Channel {
         match result {
             Ok(()) => return true,
             Err(Errno::EAGAIN | Errno::EINTR) => {}
+            Err(errno @ (Errno::ENOMEM | Errno::ENOBUFS)) => wait_out(errno, stream),
             // An ICMP error.
             Err(_) if matches!(self.spec.endpoint, Endpoint::Udp(_)) => return true,
             Err(errno) => {
@@ -434,25 +464,7 @@ impl Channel {
         Ok(())
     }
 
-    /// Reads one datagram or packet.
-    fn read_message(&mut self, stream: &mut Stream) -> nix::Result<()> {
-        let flags = MsgFlags::MSG_DONTWAIT | MsgFlags::MSG_PEEK | MsgFlags::MSG_TRUNC;
-        let length = socket::recv(self.fd.as_raw_fd(), &mut [], flags)?;
-        // An empty packet looks like end of file.
-        let mut entry = [mailbox::entry(self.fd.as_fd(), libc::POLLRDHUP)];
-        if length == 0
-            && job::poll(&mut entry, Some(Duration::ZERO)).is_ok()
-            && entry[0].revents != 0
-        {
-            return Err(Errno::ENODATA);
-        }
-        let mut message = vec![0; length.min(MAX_BODY - CHUNK)];
-        let count = self.receive_from_socket(stream, &mut message)?;
-        self.send_data(&message[..count], stream);
-        Ok(())
-    }
-
-    fn receive_from_socket(
+    pub(crate) fn receive_from_socket(
         &mut self,
         stream: &mut Stream,
         buffer: &mut [u8],
@@ -476,7 +488,13 @@ impl Channel {
     }
 }
 
-fn errno(error: std::io::Error) -> Errno {
+/// Pauses after a system call has lacked memory. That says nothing about its file, so it is repeated.
+pub(crate) fn wait_out(errno: Errno, stream: &mut Stream) {
+    stream.report(&format!("the relay has had to wait: {}", errno.desc()));
+    std::thread::sleep(SHORTAGE_PAUSE);
+}
+
+pub(crate) fn errno(error: std::io::Error) -> Errno {
     error.raw_os_error().map_or(Errno::EIO, Errno::from_raw)
 }
 

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! All channels of one end of a relay, and the stream that they share.
 
+use crate::channel::wait_out;
 use crate::channel::Channel;
 use crate::channel::CHUNK;
 use crate::mailbox;
@@ -9,6 +10,7 @@ use crate::message::Message;
 use crate::spec::ChannelId;
 use crate::stream::Incoming;
 use crate::stream::Stream;
+use nix::errno::Errno;
 use pmig_sys::job;
 use std::collections::BTreeMap;
 use std::io;
@@ -95,7 +97,12 @@ impl Channels {
                 ids.push(channel.spec.id);
             }
         }
-        job::poll(&mut entries, timeout)?;
+        if let Err(error) = job::poll(&mut entries, timeout) {
+            if error.kind() != io::ErrorKind::OutOfMemory {
+                return Err(error);
+            }
+            wait_out(Errno::ENOMEM, &mut self.stream);
+        }
         let (first, files) = entries.split_at(1 + others.len());
         others.copy_from_slice(&first[1..]);
         for (id, entry) in ids

@@ -54,6 +54,8 @@ pub enum Notice {
     Lost,
     /// From either end: it needs the other no more.
     Done,
+    /// From either end or its agent, for the users of both hosts: what has failed. It may be repeated.
+    Failed(String),
 }
 
 /// One frame, with its header.

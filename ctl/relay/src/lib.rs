@@ -15,7 +15,10 @@
 
 pub mod channel;
 mod channels;
+mod datagram;
 pub mod deputy;
+mod doorbell;
+mod failure;
 pub mod files;
 pub mod frame;
 pub mod homecoming;
@@ -51,13 +54,31 @@ pub fn run(startup: Startup, homefs: Homefs) -> io::Result<()> {
     let (own, spare, forker) = startup.keep_only(fd)?;
     // The user's other processes, which may be more confined, must not ptrace it. Nor does it dump core.
     nix::sys::prctl::set_dumpable(false)?;
-    match Mailbox::open(own, spare)? {
-        (mailbox, Setup::Deputy(setup), files) => {
-            deputy::run(mailbox, setup.into(), files, &forker)
+    failure::linger_on_panic(false);
+    let opened = match Mailbox::open(own, spare) {
+        // The agent has given up before the setup.
+        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Err(error),
+        opened => opened.unwrap_or_else(|error| failure::linger(&error, false)),
+    };
+    let deputy = |mailbox, state, files, own_terminal| {
+        deputy::run(mailbox, state, files, own_terminal, &forker)
+            .or_else(|error| failure::linger(&error, false))
+    };
+    match opened {
+        (mailbox, Setup::Deputy(setup), files) => deputy(mailbox, setup.into(), files, false),
+        (mailbox, Setup::DeputyOfOwnTerminal(setup), files) => {
+            deputy(mailbox, setup.into(), files, true)
         }
-        (mailbox, Setup::Resumed(state), files) => deputy::run(mailbox, *state, files, &forker),
-        (mailbox, Setup::Proxy(setup), files) => proxy::run(mailbox, *setup, files),
-        (mailbox, Setup::Files(setup), files) => homefs(mailbox, setup, files),
+        (mailbox, Setup::Resumed(state), files) => deputy(mailbox, *state, files, false),
+        (mailbox, Setup::Proxy(setup), files) => {
+            failure::linger_on_panic(true);
+            proxy::run(mailbox, *setup, files).or_else(|error| failure::linger(&error, true))
+        }
+        (mailbox, Setup::Files(setup), files) => {
+            // A client that stays would block every access to its mounts.
+            drop(std::panic::take_hook());
+            homefs(mailbox, setup, files)
+        }
         (mailbox, Setup::Trial, _) => {
             mailbox.sign(mailbox::STARTED);
             Ok(())

@@ -2,12 +2,15 @@
 //! How an agent reaches a deputy or a proxy of its host.
 //!
 //! A mailbox is a socket pair. The relay keeps both ends, and any later agent takes a copy of one with `pidfd_getfd`. So
-//! a relay needs no right to connect to anything, and nobody but root can reach it.
+//! a relay needs no right to connect to anything, and nobody but root can reach it. Where that call is forbidden, the
+//! agent asks the relay for the copy.
 //!
 //! A message is the count of its file descriptors as a `u32`, with as many further `u32`s as it takes to carry them. The
-//! first is a memfd with the value in postcard encoding. The relay itself writes only [`STARTED`] and [`ALONE`] there, and
+//! first is a memfd with the value in postcard encoding. The relay itself writes only [`Signs`] there, and
 //! answers on a socket that comes with the order.
 
+use crate::doorbell;
+use crate::doorbell::Doorbell;
 use crate::spec::Origin;
 use crate::spec::Setup;
 use nix::sys::socket::socketpair;
@@ -27,19 +30,27 @@ use std::io;
 use std::io::Read;
 use std::io::Seek;
 use std::io::Write;
+use std::mem::ManuallyDrop;
 use std::os::fd::AsFd;
 use std::os::fd::AsRawFd;
 use std::os::fd::BorrowedFd;
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::MetadataExt;
+use std::path::Path;
 use std::time::Duration;
 
-/// The fd at which a relay keeps the agent's end.
+/// The fds at which a relay keeps the pipe of its [`Doorbell`], its own end, and the agent's end.
+const DOORBELL: i32 = 0;
+const OWN_END: i32 = 3;
 const AGENT_END: u32 = 4;
 /// From a relay: it has taken over its file descriptors, and closed all others.
 pub const STARTED: u8 = 1;
 /// From a deputy's witness: the deputy was killed, and its process group was not.
 pub const ALONE: u8 = 2;
+/// From a deputy or a proxy: it has failed, and relays nothing any more. The cause follows.
+const FAILED: u8 = 3;
+/// From a deputy: it ends because its process has.
+pub(crate) const FINISHED: u8 = 4;
 /// The value of a `SIGCONT` that only wakes a deputy, and is not meant for its process.
 pub const WAKE: u64 = u64::from_le_bytes(*b"pmigwake");
 
@@ -84,7 +95,19 @@ pub fn pair() -> io::Result<(OwnedFd, OwnedFd)> {
 
 /// Takes the agent's end of the mailbox of the relay `pid`.
 pub fn of(pid: u32) -> io::Result<OwnedFd> {
-    process::copy_descriptor((pid, AGENT_END))
+    // Until `Startup::keep_only`, a deputy has the files of its process. The mailbox then replaces another eventfd.
+    let link = |fd| std::fs::read_link(pmig_sys::procfs::path::fd(pid, fd));
+    let spare = Path::new("anon_inode:[eventfd]");
+    if link(libc::STDERR_FILENO)? != spare || link(AGENT_END as i32)? == spare {
+        return Err(io::Error::other("it has not started"));
+    }
+    match process::copy_descriptor((pid, AGENT_END)) {
+        Err(refusal) if refusal.kind() == io::ErrorKind::PermissionDenied => {
+            let both = |error| io::Error::other(format!("pidfd_getfd: {refusal}; {error}"));
+            doorbell::ring(pid, DOORBELL).map_err(both)
+        }
+        result => result,
+    }
 }
 
 /// Returns the inode number of what [`of`] would return, without touching that file.
@@ -143,6 +166,58 @@ pub fn next_sign(mailbox: BorrowedFd<'_>) -> Option<u8> {
     (length == Ok(1)).then_some(sign[0])
 }
 
+/// What a relay has written to its mailbox.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Signs {
+    /// See [`STARTED`].
+    pub has_started: bool,
+    /// See [`ALONE`].
+    pub is_alone: bool,
+    /// Whether a deputy ends because its process has.
+    pub is_finished: bool,
+    /// Why it relays nothing any more.
+    pub failure: Option<String>,
+    /// Whether no process has its end any more: neither the relay, nor a witness.
+    pub is_closed: bool,
+}
+
+impl Signs {
+    /// Adds what has come since the last call.
+    pub fn read(&mut self, mailbox: BorrowedFd<'_>) {
+        let mut sign = [0; 512];
+        loop {
+            let flags = MsgFlags::MSG_DONTWAIT;
+            let length = nix::sys::socket::recv(mailbox.as_raw_fd(), &mut sign, flags);
+            match length.map(|length| &sign[..length]) {
+                Ok([]) => {
+                    self.is_closed = true;
+                    return;
+                }
+                Ok([STARTED]) => self.has_started = true,
+                Ok([ALONE]) => self.is_alone = true,
+                Ok([FINISHED]) => self.is_finished = true,
+                Ok([FAILED, cause @ ..]) => {
+                    self.failure = Some(String::from_utf8_lossy(cause).into_owned());
+                }
+                // A relay that ends with an order unread causes `ECONNRESET` first.
+                Ok(_) | Err(nix::errno::Errno::ECONNRESET) => {}
+                Err(_) => return,
+            }
+        }
+    }
+}
+
+/// Tells the agent why this relay has failed.
+pub(crate) fn sign_failure(cause: &str) {
+    sign(&[&[FAILED], cause.as_bytes()].concat());
+}
+
+fn sign(bytes: &[u8]) {
+    let flags = MsgFlags::MSG_DONTWAIT | MsgFlags::MSG_NOSIGNAL;
+    // The relay holds the other end itself, and writes only a few signs.
+    let _ = nix::sys::socket::send(OWN_END, bytes, flags);
+}
+
 /// Returns an entry for `poll`.
 pub fn entry(fd: BorrowedFd<'_>, events: i16) -> libc::pollfd {
     libc::pollfd {
@@ -152,34 +227,39 @@ pub fn entry(fd: BorrowedFd<'_>, events: i16) -> libc::pollfd {
     }
 }
 
-/// A relay's side of its mailbox.
+/// A relay's side of its mailbox. Both ends stay open until the process exits, so that a failure can be told.
 #[derive(Debug)]
 pub struct Mailbox {
-    own: OwnedFd,
-    _agent_end: OwnedFd,
+    own: ManuallyDrop<OwnedFd>,
+    agent_end: ManuallyDrop<OwnedFd>,
+    doorbell: Option<Doorbell>,
 }
 
 impl Mailbox {
     /// Receives the setup, which comes with the agent's end first. That end replaces `spare`, which is [`AGENT_END`].
-    pub(crate) fn open(
-        own: OwnedFd,
-        mut spare: OwnedFd,
-    ) -> io::Result<(Self, Setup, Vec<OwnedFd>)> {
+    pub(crate) fn open(own: OwnedFd, spare: OwnedFd) -> io::Result<(Self, Setup, Vec<OwnedFd>)> {
+        let (own, mut agent_end) = (ManuallyDrop::new(own), ManuallyDrop::new(spare));
         let (setup, mut files) = receive(own.as_fd())?;
         if files.is_empty() {
             return Err(io::ErrorKind::InvalidData.into());
         }
-        nix::unistd::dup2(files.remove(0), &mut spare)?;
+        nix::unistd::dup2(files.remove(0), &mut agent_end)?;
+        // Few hosts need it, and there the agent reports that it is missing.
+        let doorbell = Doorbell::new(own.as_fd()).ok();
+        let doorbell =
+            doorbell.and_then(|(new, pipe)| nix::unistd::dup2_stdin(pipe).ok().map(|()| new));
         let mailbox = Self {
             own,
-            _agent_end: spare,
+            agent_end,
+            doorbell,
         };
         Ok((mailbox, setup, files))
     }
 
     /// Returns what to wait for.
     pub fn entry(&self) -> libc::pollfd {
-        entry(self.own.as_fd(), libc::POLLIN)
+        let either = self.doorbell.as_ref().map(Doorbell::either);
+        entry(either.unwrap_or(self.own.as_fd()), libc::POLLIN)
     }
 
     /// Returns the next order and its socket. One that this version does not know is dropped.
@@ -190,13 +270,18 @@ impl Mailbox {
 
     /// Returns the next order and all its file descriptors.
     pub fn next_with_files(&self) -> Option<(Order, Vec<OwnedFd>)> {
+        if let Some(doorbell) = &self.doorbell {
+            if !wait(&[self.own.as_fd(), doorbell.either()], Duration::MAX).ok()? {
+                // The agent rings again.
+                let _ = doorbell.answer(self.agent_end.as_fd());
+                return None;
+            }
+        }
         receive(self.own.as_fd()).ok()
     }
 
-    /// Writes [`STARTED`] or [`ALONE`].
-    pub fn sign(&self, sign: u8) {
-        let flags = MsgFlags::MSG_DONTWAIT | MsgFlags::MSG_NOSIGNAL;
-        // The relay holds the other end itself, and writes at most two bytes.
-        let _ = nix::sys::socket::send(self.own.as_raw_fd(), &[sign], flags);
+    /// Writes one of the [`Signs`].
+    pub fn sign(&self, byte: u8) {
+        sign(&[byte]);
     }
 }

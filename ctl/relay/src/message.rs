@@ -82,4 +82,6 @@ pub enum Event {
     Window(Window),
     /// The next data comes with this file descriptor, or with one that cannot be relayed.
     Passed(Option<ChannelSpec>),
+    /// The socket that was last [passed](Event::Passed) has a send buffer of this size.
+    PassedSendBuffer(u32),
 }

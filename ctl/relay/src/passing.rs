@@ -8,6 +8,7 @@
 use crate::channel::Channel;
 use crate::channel::Flow;
 use crate::channel::Side;
+use crate::datagram::grow_send_buffer;
 use crate::frame::Notice;
 use crate::mailbox;
 use crate::message::Event;
@@ -77,6 +78,21 @@ impl Passing {
         self.queued.clear();
     }
 
+    /// Closes the files of the data at `position`, which are not to be sent.
+    pub(crate) fn discard_at(&mut self, position: u64) {
+        if self.queued.front().is_some_and(|(own, _)| *own == position) {
+            self.queued.pop_front();
+        }
+    }
+
+    /// Lets the socket that was last announced send messages as large as its original could.
+    pub(crate) fn grow_last(&self, size: u32, stream: &mut Stream) {
+        let last = self.announced.last().and_then(Option::as_ref);
+        if last.is_some_and(|socket| grow_send_buffer(socket, size as usize).is_err()) {
+            stream.report("a passed socket has lost the size of its send buffer");
+        }
+    }
+
     /// Sends the data at `position` with its files, and returns the count. Returns `None` if it has no files.
     pub(crate) fn send(
         &mut self,
@@ -97,10 +113,7 @@ impl Passing {
             all.resize(rights::MAX_FILES, filler.as_fd());
         }
         let sent = rights::send_some(socket.as_fd(), data, &all);
-        if !sent
-            .as_ref()
-            .is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
-        {
+        if sent.is_ok() {
             self.queued.pop_front();
         }
         Some(sent)
@@ -205,6 +218,11 @@ impl Channel {
                 is_shared: false,
             };
             self.tell(stream, Event::Passed(Some(spec.clone())));
+            // A stream socket takes data of any length.
+            let size = socket::getsockopt(&fd, sockopt::SndBuf).ok();
+            if let Some(size) = size.filter(|_| spec.endpoint.has_messages()) {
+                self.tell(stream, Event::PassedSendBuffer(size as u32));
+            }
             let mut channel = Channel::new(spec, self.side, fd, Flow::default());
             // Both ends of a pipe have one inode.
             channel.identity = fstat(&channel.fd).ok().map(|own| own.st_ino);

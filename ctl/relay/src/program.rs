@@ -7,6 +7,7 @@ use crate::spec::Setup;
 use nix::fcntl::fcntl;
 use nix::fcntl::FcntlArg;
 use nix::fcntl::SealFlag;
+use pmig_sys::gone::UnlessGone;
 use pmig_sys::memory;
 use pmig_sys::procfs;
 use pmig_sys::procfs::stat::Stat;
@@ -149,9 +150,15 @@ pub fn is_file_client(pid: u32) -> bool {
         && Status::read(pid).is_ok_and(|status| matches!(status.uids(), Some([0, ..])))
 }
 
-/// Returns whether a process runs the program.
+/// Returns whether a process is known to run the program.
 pub fn is_run_by(pid: u32) -> bool {
-    fs::read_link(procfs::path::exe(pid)).is_ok_and(|path| is_relay(&path))
+    try_is_run_by(pid).unwrap_or(false)
+}
+
+/// Returns whether a process runs the program. Fails if that cannot be told.
+pub fn try_is_run_by(pid: u32) -> io::Result<bool> {
+    let executable = fs::read_link(procfs::path::exe(pid)).unless_gone()?;
+    Ok(executable.is_some_and(|path| is_relay(&path)))
 }
 
 /// Returns whether a child of a deputy is its successor.

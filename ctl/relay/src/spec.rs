@@ -127,6 +127,8 @@ pub enum Setup {
     Trial,
     /// A deputy again, after its process has failed to take its place.
     Resumed(Box<crate::homecoming::DeputyState>),
+    /// [`Setup::Deputy`] for a process whose controlling terminal has moved with it. The pty that is left hangs up.
+    DeputyOfOwnTerminal(DeputySetup),
 }
 
 /// What a deputy needs to know.

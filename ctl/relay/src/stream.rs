@@ -30,6 +30,8 @@ const ACK_BYTES: usize = 64 << 10;
 const ACK_FRAMES: usize = 32;
 /// How much is read from the link at once.
 const READ_BYTES: usize = 96 << 10;
+/// How many different failures are reported.
+const MAX_REPORTS: usize = 16;
 
 /// The state of a stream without its link.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -98,6 +100,7 @@ pub struct Stream {
     sent: u64,
     received: u64,
     link: Option<Link>,
+    reports: Vec<String>,
 }
 
 impl From<Backlog> for Stream {
@@ -108,6 +111,7 @@ impl From<Backlog> for Stream {
             sent: backlog.sent,
             received: backlog.received,
             link: None,
+            reports: Vec::new(),
         }
     }
 }
@@ -144,6 +148,9 @@ impl Stream {
             unanswered: (0, 0),
         });
         self.acknowledge();
+        for text in self.reports.clone() {
+            self.notify(&Notice::Failed(text));
+        }
     }
 
     /// Returns whether it has a link.
@@ -185,6 +192,19 @@ impl Stream {
     /// Sends a notice, if there is a link.
     pub fn notify(&mut self, notice: &Notice) {
         self.enqueue(Rc::new(Frame::of(notice)));
+    }
+
+    /// Tells the users of a failure. Each new link repeats it, because a notice can be lost.
+    pub(crate) fn report(&mut self, text: &str) {
+        if self.reports.len() < MAX_REPORTS && self.reports.iter().all(|known| known != text) {
+            self.reports.push(text.to_owned());
+            self.notify(&Notice::Failed(text.to_owned()));
+        }
+    }
+
+    #[cfg(test)]
+    pub(crate) fn reports(&self) -> &[String] {
+        &self.reports
     }
 
     /// Forgets the unacknowledged messages, which nobody will read.
@@ -314,6 +334,20 @@ impl Stream {
 mod tests {
     use super::*;
     use crate::tests::data;
+
+    #[test]
+    fn a_failure_without_a_link_is_told_on_the_next() -> io::Result<()> {
+        let (mut stream, mut agent) = (Stream::default(), Stream::default());
+        let (one, other) = UnixStream::pair()?;
+        stream.report("lost");
+        stream.report("lost");
+        stream.attach(one.into());
+        agent.attach(other.into());
+        stream.flush();
+        let told = Incoming::Notice(Notice::Failed("lost".to_owned()));
+        assert_eq!(agent.receive(), [told]);
+        Ok(())
+    }
 
     #[test]
     fn nothing_follows_a_frame_whose_write_has_failed() -> io::Result<()> {

@@ -15,28 +15,30 @@ use crate::spec::Endpoint;
 use crate::spec::RelayState;
 use crate::stream::Incoming;
 use crate::stream::Stream;
+use nix::sys::socket;
 use std::io;
 use std::io::Read;
 use std::io::Write;
 use std::net::Shutdown;
+use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
-struct Relay([Channels; 2]);
+pub(crate) struct Relay([Channels; 2]);
 
 impl Relay {
     /// Returns a relay of one stream socket, its peer at home and the process's end.
     fn new() -> (Self, UnixStream, UnixStream) {
+        let (relay, peer, process) = Self::of(libc::SOCK_STREAM);
+        (relay, peer.into(), process.into())
+    }
+
+    /// Like [`Relay::new`], for a unix socket of any type.
+    pub(crate) fn of(kind: i32) -> (Self, OwnedFd, OwnedFd) {
         let [(home, peer), (remote, process)] = [Side::Home, Side::Remote].map(|side| {
-            let (own, other) = UnixStream::pair().expect("sockets");
-            other.set_nonblocking(true).expect("non-blocking");
+            let (own, other) = socket_pair(kind);
             let mut channels = Channels::new(Stream::default());
-            channels.add(Channel::new(
-                stream_socket(),
-                side,
-                own.into(),
-                Flow::default(),
-            ));
+            channels.add(Channel::new(unix_socket(kind), side, own, Flow::default()));
             (channels, other)
         });
         let mut relay = Self([home, remote]);
@@ -61,16 +63,27 @@ impl Relay {
         channels.stream.flush();
     }
 
-    fn settle(&mut self) {
+    pub(crate) fn settle(&mut self) {
         (0..200).for_each(|turn| self.step(turn % 2));
     }
 }
 
+/// Returns a pair of non-blocking unix sockets.
+pub(crate) fn socket_pair(kind: i32) -> (OwnedFd, OwnedFd) {
+    let kind = socket::SockType::try_from(kind).expect("a type");
+    let flags = socket::SockFlag::SOCK_NONBLOCK;
+    socket::socketpair(socket::AddressFamily::Unix, kind, None, flags).expect("sockets")
+}
+
 pub(crate) fn stream_socket() -> ChannelSpec {
+    unix_socket(libc::SOCK_STREAM)
+}
+
+fn unix_socket(kind: i32) -> ChannelSpec {
     ChannelSpec {
         id: 1,
         endpoint: Endpoint::Unix {
-            kind: libc::SOCK_STREAM,
+            kind,
             names: Default::default(),
             peer_ids: [0, 0],
         },

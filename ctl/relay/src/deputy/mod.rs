@@ -16,6 +16,7 @@ use crate::channels::Channels;
 use crate::deputy::listeners::Listeners;
 use crate::deputy::signals::Signals;
 use crate::deputy::witness::Witness;
+use crate::failure;
 use crate::frame::Notice;
 use crate::homecoming::DeputyState;
 use crate::mailbox;
@@ -71,11 +72,12 @@ struct Deputy<'a> {
     forker: &'a Forker,
 }
 
-/// Runs as a deputy.
+/// Runs as a deputy. `had_own_terminal` says that the controlling terminal has moved with the process.
 pub(crate) fn run(
     mailbox: Mailbox,
     mut state: DeputyState,
     files: Vec<OwnedFd>,
+    had_own_terminal: bool,
     forker: &Forker,
 ) -> io::Result<()> {
     let setup = state.setup;
@@ -85,7 +87,15 @@ pub(crate) fn run(
     let mut files = files.into_iter();
     for spec in setup.channels.iter().cloned() {
         let file = match setup.opens_tty == Some(spec.id) {
-            true => open_tty(),
+            true => match open_tty() {
+                Ok(terminal) => terminal,
+                // To close the channel would hang up the process.
+                Err(error) => {
+                    let text = format!("the terminal is not relayed: /dev/tty: {error}");
+                    channels.stream.report(&text);
+                    continue;
+                }
+            },
             false => files.next(),
         };
         match (file, &spec.endpoint) {
@@ -123,7 +133,12 @@ pub(crate) fn run(
         },
         _ => {}
     });
-    let mut signals = Signals::new(setup.pending, state.continues, &mut channels)?;
+    let mut signals = Signals::new(
+        setup.pending,
+        had_own_terminal,
+        state.continues,
+        &mut channels,
+    )?;
     if setup.stop != 0 {
         signals.inherit_stop();
     }
@@ -148,11 +163,14 @@ pub(crate) fn run(
     .run()
 }
 
-fn open_tty() -> Option<OwnedFd> {
+/// Opens the controlling terminal. Returns `None` if it has hung up.
+fn open_tty() -> io::Result<Option<OwnedFd>> {
     let mut options = File::options();
     options.read(true).write(true);
-    let file = options.custom_flags(libc::O_NONBLOCK).open("/dev/tty");
-    file.ok().map(OwnedFd::from)
+    match options.custom_flags(libc::O_NONBLOCK).open("/dev/tty") {
+        Err(error) if matches!(error.raw_os_error(), Some(libc::ENXIO | libc::EIO)) => Ok(None),
+        file => Ok(Some(file?.into())),
+    }
 }
 
 impl Deputy<'_> {
@@ -165,9 +183,13 @@ impl Deputy<'_> {
             let timeout = match self.state {
                 // What is pending may have made the stop obsolete.
                 State::Stopped(_) if self.are_terminals_flushed() => Some(Duration::ZERO),
+                // It may have failed to fork its successor.
+                State::Exited(_) => Some(BACKGROUND_INTERVAL),
                 _ => (is_background || self.listeners.is_pausing()).then_some(BACKGROUND_INTERVAL),
             };
-            let arrived = self.channels.step(&mut entries, timeout)?;
+            let stepped = self.channels.step(&mut entries, timeout);
+            // Returning would close the files.
+            let arrived = stepped.unwrap_or_else(|error| failure::linger(&error, false));
             let is_idle = arrived.is_empty() && entries.iter().all(|entry| entry.revents == 0);
             if is_background {
                 self.check_foreground();
@@ -185,7 +207,7 @@ impl Deputy<'_> {
             if self.is_severed {
                 return self.stand_idle();
             }
-            if !self.follow(is_idle)? {
+            if !self.follow(is_idle) {
                 return Ok(());
             }
         }
@@ -252,7 +274,13 @@ impl Deputy<'_> {
     /// Carries out an order of the agent.
     fn obey(&mut self) {
         match self.mailbox.next() {
-            Some((Order::Link, Some(socket))) => self.channels.stream.attach(socket),
+            Some((Order::Link, Some(socket))) => {
+                // Without a witness, nothing could show that its process group was spared.
+                if self.signals.witness.is_none() && self.state != State::Succeeded {
+                    self.mailbox.sign(mailbox::ALONE);
+                }
+                self.channels.stream.attach(socket);
+            }
             Some((Order::Adopted, _)) => self.predecessor = None,
             Some((Order::Sever, _)) => self.sever(),
             Some((Order::Yield, Some(socket))) => self.give_way(socket),
@@ -270,7 +298,7 @@ impl Deputy<'_> {
     }
 
     /// Does what the process has done, once its earlier output is written. Returns false when nothing is left to do.
-    fn follow(&mut self, is_idle: bool) -> io::Result<bool> {
+    fn follow(&mut self, is_idle: bool) -> bool {
         let is_flushed = self.channels.iter().all(Channel::is_flushed);
         match self.state {
             State::Stopped(signal) if is_idle && self.are_terminals_flushed() => self.stop(signal),
@@ -279,18 +307,22 @@ impl Deputy<'_> {
                 if is_flushed || libc::WIFSIGNALED(status) && self.are_terminals_flushed() =>
             {
                 self.signals.end_witness();
-                match self.is_finished && is_flushed {
-                    true => self.exit(status),
-                    false => self.leave_successor(status)?,
+                if self.is_finished && is_flushed {
+                    self.finish();
+                    end_with(status);
+                }
+                if let Err(error) = self.leave_successor(status) {
+                    let text = format!("the exit status waits for the descendants: {error}");
+                    self.channels.stream.report(&text);
                 }
             }
             State::Succeeded if self.is_finished && is_flushed => {
-                self.say(&Notice::Done);
-                return Ok(false);
+                self.finish();
+                return false;
             }
             _ => {}
         }
-        Ok(true)
+        true
     }
 
     fn say(&mut self, notice: &Notice) {
@@ -318,9 +350,10 @@ impl Deputy<'_> {
         }
     }
 
-    fn exit(&mut self, status: i32) -> ! {
+    /// Tells the agent, with or without a link, that its end is no failure.
+    fn finish(&mut self) {
+        self.mailbox.sign(mailbox::FINISHED);
         self.say(&Notice::Done);
-        end_with(status)
     }
 
     /// Exits for the parent, and lets a child go on relaying.
@@ -329,17 +362,19 @@ impl Deputy<'_> {
         let name = prctl::get_name()?;
         // The agent looks for a child of this name, perhaps before it has run.
         prctl::set_name(SUCCESSOR)?;
-        if let Ok(None) = self.forker.fork() {
+        let forked = self.forker.fork();
+        if let Ok(None) = forked {
             self.predecessor = Some(holder);
             self.state = State::Succeeded;
             self.say(&Notice::Successor);
             return Ok(());
         }
         prctl::set_name(&name)?;
+        forked?;
         drop(holder);
         self.channels.take().for_each(drop);
         self.channels.stream = Stream::default();
-        // It ends when the successor closes the pipe, or does not exist.
+        // It ends when the successor closes the pipe.
         let _ = File::from(released).read(&mut [0]);
         end_with(status)
     }

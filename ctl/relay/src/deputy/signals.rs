@@ -1,5 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Forwards the deputy's signals to its process.
+//!
+//! The kernel also sends signals for what the frozen copy has left behind: its timers, its killed children, the files that it
+//! owned, and a pty of its own that hangs up. All of those live on with the process. So of the kernel's signals only the
+//! ones of a known outside [`Cause`] are forwarded.
 
 use crate::channels::Channels;
 use crate::deputy::witness::Witness;
@@ -31,18 +35,50 @@ pub(super) struct Signals {
     has_forwarded_stop: bool,
     /// The last signal, if it was one of [`ENDINGS`].
     ending: Option<i32>,
+    /// Whether the controlling terminal has moved with the process.
+    had_own_terminal: bool,
 }
 
-/// Returns whether the agent has sent this only to wake the deputy, or the deputy has caused it itself.
-fn is_own(info: &siginfo) -> bool {
-    let is_wake = info.ssi_code == libc::SI_QUEUE && info.ssi_ptr == mailbox::WAKE;
-    is_wake || (info.ssi_code == libc::SI_USER && info.ssi_pid == std::process::id())
+/// Why the deputy has got a signal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Cause {
+    /// Another process, the terminal or job control.
+    Outside,
+    /// Signal-driven I/O, on a file of the frozen copy or on a relayed one.
+    Io,
+    /// Anything else, such as the agent's wake-up.
+    Own,
+}
+
+fn cause(info: &siginfo, had_own_terminal: bool) -> Cause {
+    let number = info.ssi_signo as i32;
+    match (info.ssi_code, number) {
+        (libc::SI_QUEUE, _) if info.ssi_ptr == mailbox::WAKE => Cause::Own,
+        (libc::SI_USER, _) if info.ssi_pid == std::process::id() => Cause::Own,
+        (libc::SI_TIMER | libc::SI_MESGQ, _) => Cause::Own,
+        (libc::SI_SIGIO, _) | (libc::SI_KERNEL, libc::SIGIO | libc::SIGURG) => Cause::Io,
+        (..=0, _) => Cause::Outside,
+        // The last close of the master sends both (`tty_signal_session_leader()`), at any time after the commit.
+        (libc::SI_KERNEL, libc::SIGHUP | libc::SIGCONT) if had_own_terminal => Cause::Own,
+        (libc::SI_KERNEL, libc::SIGCONT | libc::SIGWINCH) => Cause::Outside,
+        (libc::SI_KERNEL, _) if [&KEYS[..], &STOPS, &ENDINGS].concat().contains(&number) => {
+            Cause::Outside
+        }
+        (libc::SI_KERNEL, _) | (_, libc::SIGCHLD) => Cause::Own,
+        // `F_SETSIG`
+        _ => Cause::Io,
+    }
 }
 
 impl Signals {
-    /// Takes over from the program. Of the signals that are pending, those in `moved` have gone with it, and so have the
-    /// timers and children that the kernel sends signals for. The others were sent since the commit.
-    pub(super) fn new(moved: u64, continues: u64, channels: &mut Channels) -> io::Result<Self> {
+    /// Takes over from the program. Of the signals that are pending, those in `moved` have gone with it. The others were
+    /// sent since the commit.
+    pub(super) fn new(
+        moved: u64,
+        had_own_terminal: bool,
+        continues: u64,
+        channels: &mut Channels,
+    ) -> io::Result<Self> {
         job::disarm_timers();
         let mut signals = Self {
             fd: job::catch_signals()?,
@@ -50,13 +86,11 @@ impl Signals {
             continues,
             has_forwarded_stop: false,
             ending: None,
+            had_own_terminal,
         };
         while let Ok(Some(info)) = signals.fd.read_signal() {
-            let number = info.ssi_signo as i32;
-            let is_sent = [libc::SI_USER, libc::SI_QUEUE, libc::SI_TKILL].contains(&info.ssi_code);
-            let has_moved = moved >> (number - 1) & 1 != 0;
-            let is_of_terminal = KEYS.contains(&number) || number == libc::SIGHUP;
-            if (is_sent || is_of_terminal) && !has_moved && !is_own(&info) {
+            let has_moved = moved >> (info.ssi_signo - 1) & 1 != 0;
+            if cause(&info, had_own_terminal) == Cause::Outside && !has_moved {
                 signals.forward_one(&info, channels);
             }
         }
@@ -83,10 +117,16 @@ impl Signals {
             if let Some(witness) = self.witness.as_ref().filter(|_| number == libc::SIGCONT) {
                 witness.wake();
             }
-            if number == libc::SIGCHLD && info.ssi_code > 0 {
-                self.reap();
-            } else if !is_own(&info) {
-                self.forward_one(&info, channels);
+            match cause(&info, self.had_own_terminal) {
+                Cause::Outside => self.forward_one(&info, channels),
+                // Shared input stays at home until the process reads, so its own file cannot signal it.
+                Cause::Io if channels.iter().any(|one| one.flow.is_offered) => {
+                    self.forward_one(&info, channels)
+                }
+                // The witness's copy would be taken for that of a later signal.
+                Cause::Io => drop(self.is_for_group(number)),
+                Cause::Own if number == libc::SIGCHLD => self.reap(),
+                Cause::Own => {}
             }
             if !channels.stream.has_room() {
                 break;
@@ -173,11 +213,48 @@ impl Signals {
                 job::suffer(number, false);
             }
             job::poll(&mut [self.entry(true)], None)?;
-            next = self.fd.read_signal()?.map(|info| info.ssi_signo as i32);
+            let is_outside = |info: &siginfo| cause(info, self.had_own_terminal) == Cause::Outside;
+            let info = self.fd.read_signal()?.filter(is_outside);
+            next = info.map(|info| info.ssi_signo as i32);
         }
     }
 }
 
 fn reap_children() {
     while let Ok(Some(_)) = job::next_child_event() {}
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use nix::sys::signal;
+    use nix::sys::signal::SigSet;
+    use nix::sys::signal::Signal;
+
+    #[test]
+    fn signals_for_the_remains_of_the_frozen_copy_are_not_forwarded() -> nix::Result<()> {
+        let set = SigSet::from(Signal::SIGUSR2);
+        set.thread_block()?;
+        signal::raise(Signal::SIGUSR2)?;
+        let sample = SignalFd::new(&set)?.read_signal()?.expect("pending");
+        let of = |number: i32, code, had_own_terminal| {
+            let mut info = sample;
+            (info.ssi_signo, info.ssi_code, info.ssi_pid) = (number as u32, code, 0);
+            cause(&info, had_own_terminal)
+        };
+        for number in [libc::SIGHUP, libc::SIGCONT] {
+            assert_eq!(of(number, libc::SI_KERNEL, true), Cause::Own);
+            assert_eq!(of(number, libc::SI_KERNEL, false), Cause::Outside);
+            assert_eq!(of(number, libc::SI_USER, true), Cause::Outside);
+        }
+        for number in [libc::SIGALRM, libc::SIGPROF, libc::SIGXCPU] {
+            assert_eq!(of(number, libc::SI_KERNEL, false), Cause::Own);
+        }
+        assert_eq!(of(libc::SIGCHLD, libc::CLD_KILLED, false), Cause::Own);
+        assert_eq!(of(libc::SIGUSR1, libc::SI_TIMER, false), Cause::Own);
+        assert_eq!(of(libc::SIGIO, libc::SI_KERNEL, false), Cause::Io);
+        assert_eq!(of(libc::SIGRTMIN(), 1, false), Cause::Io);
+        assert_eq!(of(libc::SIGINT, libc::SI_KERNEL, false), Cause::Outside);
+        Ok(())
+    }
 }

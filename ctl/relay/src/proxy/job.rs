@@ -109,11 +109,14 @@ impl Children {
         let is_ambiguous = [libc::SIGKILL, libc::SIGSTOP, libc::SIGCONT].contains(&number);
         let is_for_process = scope == Scope::Process || (is_ambiguous && !is_in_group);
         if is_for_process && !self.has_exited && job::has_child(pid, false) {
-            let _ = match value {
-                Some(value) => process::pidfd_open(pid)
-                    .and_then(|pidfd| job::queue_signal(pidfd.as_fd(), number, value)),
-                None => job::kill(pid as i32, number),
+            let queue = |value| {
+                process::pidfd_open(pid)
+                    .and_then(|pidfd| job::queue_signal(pidfd.as_fd(), number, value))
             };
+            // Better without its value than not at all.
+            if value.is_none_or(|value| queue(value).is_err()) {
+                let _ = job::kill(pid as i32, number);
+            }
         }
     }
 }

@@ -17,6 +17,7 @@ use crate::channel::Channel;
 use crate::channel::Flow;
 use crate::channel::Side;
 use crate::channels::Channels;
+use crate::failure;
 use crate::frame::Kind;
 use crate::frame::Notice;
 use crate::mailbox;
@@ -153,7 +154,9 @@ impl Proxy {
             let mut entries = vec![self.mailbox.entry(), signals];
             entries.extend(self.detached.entries());
             let timeout = [probe, self.spill_output()].into_iter().flatten().min();
-            let arrived = self.channels.step(&mut entries, timeout)?;
+            let stepped = self.channels.step(&mut entries, timeout);
+            // Returning would close the files.
+            let arrived = stepped.unwrap_or_else(|error| failure::linger(&error, true));
             self.detached.serve(&entries[2..]);
             for incoming in arrived {
                 self.receive(incoming);

@@ -14,15 +14,15 @@ use crate::resources::ties::find::Connections;
 use crate::resources::ties::find::Tie;
 use crate::resources::ties::image::RelayedFile;
 use crate::resources::ties::image::TiesImage;
-use crate::resources::ties::image::OPTIONS;
 use crate::resources::ties::listeners;
 use crate::resources::ties::onward::LocalProxy;
+use crate::resources::ties::options;
 use pmig_proto::HomeMode;
 use pmig_relay::spec::ChannelId;
 use pmig_relay::spec::ChannelSpec;
 use pmig_relay::spec::Job;
+use pmig_sys::gone::is_gone;
 use pmig_sys::kernel::Kernel;
-use pmig_sys::net;
 use pmig_sys::procfs::stat::Stat;
 use pmig_wire::file::open;
 use pmig_wire::file::FileKind;
@@ -219,9 +219,15 @@ fn roots(tree: &Tree) -> impl Iterator<Item = &Image> {
 
 /// Returns whether the parent of a root may care how it ends. An init and a user's systemd only reap what they adopt.
 fn has_waiting_parent(root: &Image) -> bool {
-    let parent = || Stat::read(Stat::read(root.host_pid()).ok()?.ppid()?).ok();
-    root.process.parent_pid.get() != 1
-        && parent().is_some_and(|stat| stat.comm() != Some(b"systemd"))
+    let parent = || Stat::read(Stat::read(root.host_pid())?.ppid().unwrap_or(0));
+    // A needless deputy does no harm, and a missing one does.
+    let waits = || {
+        parent().map_or_else(
+            |error| !is_gone(&error),
+            |stat| stat.comm() != Some(b"systemd"),
+        )
+    };
+    root.process.parent_pid.get() != 1 && waits()
 }
 
 /// Returns the image for a first migration, and whether another process group of the tree has the terminal.
@@ -332,11 +338,7 @@ fn replace(tree: &mut Tree, mut image: TiesImage) -> std::io::Result<()> {
             .is_some_and(|of| of.kind() == FileKind::Socket)
         {
             let socket = find::copy(&uses, one.file)?;
-            let value = |name| Some((name, net::option(socket.as_fd(), name, 16).ok()?));
-            let all = OPTIONS.into_iter().filter_map(value);
-            one.options = all
-                .filter(|(_, value)| value.iter().any(|byte| *byte != 0))
-                .collect();
+            one.options = options::capture(socket.as_fd())?;
         }
     }
     let ids: HashSet<u32> = image.files.iter().map(|one| one.file).collect();

@@ -107,6 +107,9 @@ pub struct DeputyPlan {
     /// What the deputy is told.
     pub setup: DeputySetup,
     sources: Vec<Source>,
+    /// Whether its controlling terminal moves with the process.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    has_own_terminal: bool,
 }
 
 impl DeputyPlan {
@@ -139,6 +142,8 @@ impl DeputyPlan {
             plan.pid = root.host_pid();
             plan.setup.stop = (root.process.stop.get() & stop::SIGNAL) as i32;
             plan.setup.pending = pending_signals(root);
+            let mut inside = tree.controlling_terminals.iter();
+            plan.has_own_terminal = inside.any(|one| one.pid.get() == root.pid());
         }
         plan
     }
@@ -157,7 +162,11 @@ impl DeputyPlan {
             name: Stat::read(self.pid)?.comm().unwrap_or_default().to_vec(),
             ..self.setup.clone()
         };
-        mailbox::send(own.as_fd(), &Setup::Deputy(setup), &files)?;
+        let setup = match self.has_own_terminal {
+            true => Setup::DeputyOfOwnTerminal(setup),
+            false => Setup::Deputy(setup),
+        };
+        mailbox::send(own.as_fd(), &setup, &files)?;
         Ok((own, theirs))
     }
 

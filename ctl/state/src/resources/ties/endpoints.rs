@@ -45,6 +45,8 @@ use std::sync::PoisonError;
 
 /// The default of `fs.pipe-max-size`. A relay has buffers of its own.
 const MAX_PIPE: u32 = 1 << 20;
+/// The proxy's receive buffer for a burst of datagrams, since UDP has no back-pressure.
+const UDP_BUFFER: usize = 4 << 20;
 /// The index of `lo`.
 const LOOPBACK: u32 = 1;
 
@@ -245,6 +247,7 @@ pub(super) fn inet(endpoint: &Endpoint) -> io::Result<Ends> {
             );
             connect(&process, peer)?;
             connect(&proxy, local)?;
+            socket::setsockopt(&proxy, sockopt::RcvBufForce, &UDP_BUFFER)?;
             (process, Some(proxy))
         }
         Endpoint::Listener { address, backlog } => {

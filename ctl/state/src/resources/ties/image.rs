@@ -13,21 +13,6 @@ use serde::Serialize;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
-/// The socket options that a relayed socket keeps: those that change what its system calls do.
-pub(super) const OPTIONS: [(i32, i32); 11] = [
-    (libc::SOL_SOCKET, libc::SO_RCVTIMEO),
-    (libc::SOL_SOCKET, libc::SO_SNDTIMEO),
-    (libc::SOL_SOCKET, libc::SO_RCVLOWAT),
-    (libc::SOL_SOCKET, libc::SO_KEEPALIVE),
-    (libc::SOL_SOCKET, libc::SO_LINGER),
-    (libc::SOL_SOCKET, libc::SO_PASSCRED),
-    (libc::SOL_SOCKET, libc::SO_TIMESTAMP),
-    (libc::SOL_SOCKET, libc::SO_TIMESTAMPNS),
-    (libc::SOL_TCP, libc::TCP_NODELAY),
-    (libc::SOL_IP, libc::IP_PKTINFO),
-    (libc::SOL_IPV6, libc::IPV6_RECVPKTINFO),
-];
-
 /// An open file that is relayed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RelayedFile {

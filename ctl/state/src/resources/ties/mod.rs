@@ -21,5 +21,6 @@ pub mod image;
 pub mod listeners;
 pub mod notes;
 mod onward;
+mod options;
 pub mod resource;
 pub mod restore;

@@ -20,7 +20,7 @@ use crate::resource::Restore;
 use crate::resource::RestoreStage;
 use crate::resources::ties;
 use crate::resources::ties::image::TiesImage;
-use crate::resources::ties::image::OPTIONS;
+use crate::resources::ties::options::OPTIONS;
 use crate::restorer::error::VesselError;
 use crate::restorer::fdstore::FileRestorer;
 use pmig_core::obstacle::destination;

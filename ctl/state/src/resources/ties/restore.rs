@@ -10,7 +10,8 @@ use crate::resources::ties::endpoints;
 use crate::resources::ties::endpoints::Ends;
 use crate::resources::ties::image::DeputyPlace;
 use crate::resources::ties::image::TiesImage;
-use crate::resources::ties::image::OPTIONS;
+use crate::resources::ties::options;
+use crate::resources::ties::options::OPTIONS;
 use crate::restorer::error::VesselError;
 use crate::restorer::fd_passing::give;
 use crate::restorer::fd_passing::make_mailbox;
@@ -107,7 +108,7 @@ pub(crate) fn make(restorer: &FileRestorer<'_>, image: &TiesImage) -> Result<(),
                     FcntlArg::F_SETFL(OFlag::from_bits_retain(status_flags(of))),
                 )?;
                 for (name, value) in &one.options {
-                    net::set_option(file.as_fd(), *name, value)?;
+                    options::restore(file.as_fd(), *name, value, restorer.tree.guest.is_none())?;
                 }
                 files.push((one.file, file));
             }
@@ -192,7 +193,7 @@ pub(crate) fn inherit(
             let wanted = set.find(|(other, _)| *other == name);
             let wanted = wanted.map_or_else(|| vec![0; now.len()], |(_, value)| value.clone());
             if wanted != now {
-                net::set_option(file.as_fd(), name, &wanted)?;
+                options::restore(file.as_fd(), name, &wanted, restorer.tree.guest.is_none())?;
             }
         }
         io::Result::Ok(())
