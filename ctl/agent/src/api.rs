@@ -72,6 +72,8 @@ pub enum Request {
     Place(MigrateRequest, MigrateOptions, Placement),
     /// Ask about the cluster. The reply has a type of its own.
     Cluster(Query),
+    /// List the recent failures of this host's relays.
+    RelayFailures,
 }
 
 impl Body for Request {
@@ -154,6 +156,8 @@ pub enum Reply {
     Schedules(Vec<ScheduleReport>),
     /// This host is the best for a new process.
     Stayed,
+    /// The recent failures of relays, oldest first.
+    RelayFailures(Vec<RelayFailure>),
 }
 
 impl Body for Reply {
@@ -170,4 +174,24 @@ pub enum Event {
     Phase(ActiveMigration),
     /// A migration ended, with this history record.
     End(HistoryRecord),
+    /// A relay has failed.
+    RelayFailure(RelayFailure),
+}
+
+/// Something that has gone wrong with a deputy or a proxy after the commit.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RelayFailure {
+    /// When it was noticed, in seconds since the epoch.
+    pub time: i64,
+    /// The migration that made this host's end of the relay.
+    pub migration: MigrationId,
+    /// As in [`TieReport::pid`]; 0 if it is not known.
+    pub pid: u32,
+    /// What has failed, and what that means for the process.
+    pub message: String,
+}
+
+impl RelayFailure {
+    /// The start of a note in a [`MigrationReport`] that is the message of a failure.
+    pub const NOTE: &str = "relay failure: ";
 }

@@ -31,6 +31,7 @@ use serde::Serialize;
 
 use crate::api::Event;
 use crate::api::MigrateRequest;
+use crate::api::RelayFailure;
 use crate::api::Reply;
 use crate::api::Request;
 use crate::checkpoint::api::CheckpointReport;
@@ -263,6 +264,16 @@ impl Client {
         match self.ask(&Request::Ties)? {
             Reply::Ties(all) => Ok(all),
             other => Err(unexpected(other)),
+        }
+    }
+
+    /// Returns the recent failures of this host's relays.
+    pub fn relay_failures(self) -> Result<Vec<RelayFailure>, Failure> {
+        match self.ask(&Request::RelayFailures) {
+            Ok(Reply::RelayFailures(all)) => Ok(all),
+            // An agent of an earlier release keeps none, and closes the connection.
+            Err(failure) if failure.code == FailureCode::NoAgent => Ok(Vec::new()),
+            other => Err(unexpected(other?)),
         }
     }
 

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Identifies a process in stored records by PID, start time and boot ID, which is safe against PID reuse.
 
+use pmig_sys::gone;
 use pmig_sys::process;
 use pmig_sys::procfs;
 use pmig_sys::procfs::stat::Stat;
@@ -35,10 +36,17 @@ impl Process {
         })
     }
 
-    /// Returns its pidfd, unless it has been reaped.
+    /// Returns its pidfd, or `None` if it is proven to have been reaped.
+    pub(crate) fn find(&self) -> io::Result<Option<OwnedFd>> {
+        match self.is_of_this_boot()? {
+            true => gone::open_process(self.pid, self.start_time),
+            false => Ok(None),
+        }
+    }
+
+    /// Returns its pidfd, if that can be had. `None` does not prove that it has ended.
     pub(crate) fn open(&self) -> Option<OwnedFd> {
-        let pidfd = process::pidfd_open(self.pid).ok()?;
-        (Self::of(self.pid).ok()? == *self).then_some(pidfd)
+        self.find().ok()?
     }
 
     pub(crate) fn is_alive(&self) -> bool {
@@ -46,8 +54,8 @@ impl Process {
             .is_some_and(|pidfd| !process::pidfd_wait(pidfd.as_fd(), Duration::ZERO))
     }
 
-    pub(crate) fn is_of_this_boot(&self) -> bool {
-        boot_id().is_ok_and(|id| id == self.boot_id)
+    pub(crate) fn is_of_this_boot(&self) -> io::Result<bool> {
+        Ok(boot_id()? == self.boot_id)
     }
 }
 
@@ -58,7 +66,7 @@ mod tests {
     #[test]
     fn a_process_is_not_mistaken_for_another_with_its_pid() {
         let own = Process::of(std::process::id()).expect("this process");
-        assert!(own.open().is_some() && own.is_of_this_boot());
+        assert!(own.open().is_some() && own.is_of_this_boot().expect("known"));
         let later = Process {
             start_time: own.start_time + 1,
             ..own.clone()
@@ -68,6 +76,6 @@ mod tests {
             boot_id: "another".to_owned(),
             ..own
         };
-        assert!(rebooted.open().is_none() && !rebooted.is_of_this_boot());
+        assert!(rebooted.open().is_none() && !rebooted.is_of_this_boot().expect("known"));
     }
 }

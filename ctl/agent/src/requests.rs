@@ -163,6 +163,7 @@ fn answer(agent: &Arc<Agent>, uid: Option<u32>, mut stream: UnixStream) -> Resul
             "only root may make requests other than migrate, run, nodes, ps, checkpoint, restore, schedules and attach",
         )),
         (Request::Ties, None) => Ok(Reply::Ties(ties::requests::list(agent))),
+        (Request::RelayFailures, None) => Ok(Reply::RelayFailures(ties::requests::failures(agent))),
         (Request::Sever(pid), None) => ties::requests::sever(agent, pid).map(|()| Reply::Severed),
         (Request::Cancel(name), None) => agent.cancel(&name).map(Reply::Cancelled),
         (Request::Relay(peer), None) => {

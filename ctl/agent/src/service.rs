@@ -46,7 +46,9 @@ impl Agent {
                     .entry(migration, Role::Destination)
                     .is_some_and(|entry| entry.state == State::Running)
             };
-            ties::transition::recover(&table, &self.machine.sessions()?, has_run);
+            ties::transition::recover(&table, &self.machine.sessions()?, has_run).map_err(
+                pmig_proto::system_error("cannot tell whether a relay lives"),
+            )?;
         }
         recovery::recover(self)
     }

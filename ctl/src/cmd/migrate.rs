@@ -6,6 +6,7 @@ use std::io::Write;
 use std::time::Duration;
 
 use pmig_agent::api::MigrateRequest;
+use pmig_agent::api::RelayFailure;
 use pmig_agent::client::Client;
 use pmig_net::transport::address::PeerAddress;
 use pmig_proto::ExitStatus;
@@ -90,6 +91,8 @@ pub(super) fn run(
             report: &'a MigrationReport,
             page_wait_us: u64,
             ties: Vec<Tie>,
+            #[serde(skip_serializing_if = "Vec::is_empty")]
+            relay_failures: Vec<&'a str>,
         }
         let ties = ties::among(&report.obstacles);
         output::print_json(
@@ -98,6 +101,11 @@ pub(super) fn run(
                 report: &report,
                 page_wait_us,
                 ties,
+                relay_failures: report
+                    .notes
+                    .iter()
+                    .filter_map(|note| note.strip_prefix(RelayFailure::NOTE))
+                    .collect(),
             },
         )?;
     } else {

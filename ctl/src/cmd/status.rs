@@ -4,19 +4,38 @@
 use crate::cli::output;
 use crate::cmd::context::Context;
 use crate::cmd::table;
+use crate::cmd::ties;
+use pmig_agent::api::RelayFailure;
 use pmig_agent::client::Client;
 use pmig_proto::ExitStatus;
 use pmig_proto::StatusReport;
+use serde::Serialize;
 use std::io;
 use std::io::Write;
 
 /// Prints the agent's status. Fails if a migration is in doubt, so that scripts notice.
 pub(super) fn run(context: &Context) -> anyhow::Result<ExitStatus> {
     let report = Client::connect(&context.socket)?.status()?;
+    let relay_failures = Client::connect(&context.socket)?.relay_failures()?;
     if context.json {
-        output::print_json("status", &report)?;
+        #[derive(Serialize)]
+        struct WithFailures<'a> {
+            #[serde(flatten)]
+            report: &'a StatusReport,
+            #[serde(skip_serializing_if = "Vec::is_empty")]
+            relay_failures: Vec<RelayFailure>,
+        }
+        let report = &report;
+        output::print_json(
+            "status",
+            WithFailures {
+                report,
+                relay_failures,
+            },
+        )?;
     } else {
         write(&mut io::stdout(), &report)?;
+        ties::write_failures(&mut io::stdout(), &relay_failures)?;
     }
     Ok(if report.in_doubt.is_empty() {
         ExitStatus::Success

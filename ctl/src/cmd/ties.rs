@@ -4,6 +4,7 @@
 use crate::cli::output;
 use crate::cmd::context::Context;
 use crate::cmd::table;
+use pmig_agent::api::RelayFailure;
 use pmig_agent::client::Client;
 use pmig_core::obstacle::destination::DIRECTORY_LOCAL;
 use pmig_core::obstacle::source::TIE_FILES;
@@ -15,6 +16,8 @@ use serde::Serialize;
 use serde_json::json;
 use std::io;
 use std::io::Write;
+use std::time::Duration;
+use std::time::UNIX_EPOCH;
 
 /// Something that a process will need its home node for.
 #[derive(Debug, Serialize)]
@@ -78,13 +81,32 @@ pub(super) fn write(out: &mut dyn Write, relays: &[TieReport]) -> io::Result<()>
     table::write_rows(out, &relays.iter().map(row).collect::<Vec<_>>())
 }
 
-/// Lists this host's relays.
+/// Writes the recent failures of relays, if there are any.
+pub(super) fn write_failures(out: &mut dyn Write, failures: &[RelayFailure]) -> io::Result<()> {
+    if !failures.is_empty() {
+        writeln!(out, "Relay failures:")?;
+    }
+    failures.iter().try_for_each(|one| {
+        let time = UNIX_EPOCH + Duration::from_secs(one.time.unsigned_abs());
+        let time = humantime::format_rfc3339_seconds(time);
+        writeln!(out, "  {time}  {}  {}", one.pid, one.message)
+    })
+}
+
+/// Lists this host's relays, and their recent failures.
 pub(super) fn run(context: &Context) -> anyhow::Result<ExitStatus> {
     let relays = Client::connect(&context.socket)?.ties()?;
+    let failures = Client::connect(&context.socket)?.relay_failures()?;
     match (context.json, relays.is_empty()) {
-        (true, _) => output::print_json("ties", json!({ "relays": relays }))?,
+        (true, _) => output::print_json(
+            "ties",
+            json!({ "relays": relays, "relay_failures": failures }),
+        )?,
         (false, true) => writeln!(io::stdout(), "no process has ties from or to this host")?,
         (false, false) => write(&mut io::stdout().lock(), &relays)?,
+    }
+    if !context.json {
+        write_failures(&mut io::stdout().lock(), &failures)?;
     }
     Ok(ExitStatus::Success)
 }

@@ -195,7 +195,7 @@ impl Parked for HostParked {
         let open = |pid: &u32| Some((*pid, process::pidfd_open(*pid).ok()?));
         let mut killed: Vec<(u32, OwnedFd)> = self.pids.iter().filter_map(open).collect();
         let recalled = self.ties.before_kill();
-        let deputy = self.ties.leave_deputy(self.kernel.as_mut(), self.session);
+        let deputy = self.ties.leave_deputy(self.kernel.as_mut(), self.session)?;
         killed.retain(|(pid, _)| Some(*pid) != deputy.or(recalled));
         match deputy.map_or_else(|| self.kernel.kill(self.session), |_| Ok(())) {
             Err(error) if is_gone(self.kernel.as_mut(), self.session) => {

@@ -14,6 +14,9 @@ use std::os::unix::net::UnixStream;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering;
+use std::sync::mpsc;
+use std::sync::mpsc::Receiver;
+use std::sync::mpsc::SyncSender;
 use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
@@ -36,6 +39,8 @@ const SILENCE_LIMIT: Duration = Duration::from_secs(10);
 const READ_BYTES: usize = 256 << 10;
 /// Room for all that can be unacknowledged, so that a stopped deputy does not hold up the frame that wakes it.
 const LOCAL_BUFFER: usize = 32 << 20;
+/// More failures than a relay reports.
+const MAX_FAILURES: usize = 32;
 
 /// What the receiving thread has seen.
 #[derive(Debug, Default)]
@@ -67,6 +72,7 @@ pub(super) struct Carrier {
     is_local_closed: bool,
     sent_at: Instant,
     heard: Arc<Heard>,
+    failures: Receiver<String>,
 }
 
 fn is_last_word(frame: &Frame) -> bool {
@@ -109,7 +115,8 @@ impl Carrier {
         let heard = Arc::new(Heard::default());
         let (from, to, seen) = (connection.try_clone()?, local.try_clone()?, heard.clone());
         let thread = thread::Builder::new().name("tie input".into());
-        thread.spawn(move || receive(from, to, &seen))?;
+        let (sender, failures) = mpsc::sync_channel(MAX_FAILURES);
+        thread.spawn(move || receive(from, to, &seen, &sender))?;
         Ok(Self {
             connection,
             local,
@@ -118,6 +125,7 @@ impl Carrier {
             is_local_closed: false,
             sent_at: Instant::now(),
             heard,
+            failures,
         })
     }
 
@@ -176,6 +184,12 @@ impl Carrier {
             .map(|count| count.swap(0, Ordering::Relaxed))
     }
 
+    /// Returns the failures that the other host has told since the last call.
+    pub(super) fn take_failures(&self) -> impl Iterator<Item = String> + '_ {
+        let all = self.failures.try_iter();
+        all.map(|text| format!("on the other host, {text}"))
+    }
+
     pub(super) fn is_lost(&self) -> bool {
         self.heard.is_lost.load(Ordering::Acquire)
     }
@@ -207,7 +221,12 @@ impl Drop for Carrier {
     }
 }
 
-fn receive(connection: Box<dyn Connection>, mut local: UnixStream, heard: &Heard) {
+fn receive(
+    connection: Box<dyn Connection>,
+    mut local: UnixStream,
+    heard: &Heard,
+    failures: &SyncSender<String>,
+) {
     let mut input = BufReader::with_capacity(READ_BYTES, connection);
     while let Ok(frame) = Frame::read(&mut input) {
         if frame.kind() == Kind::Ping {
@@ -216,6 +235,10 @@ fn receive(connection: Box<dyn Connection>, mut local: UnixStream, heard: &Heard
         // The owner notices a local end that is gone, and still needs the other's last word.
         let _ = local.write_all(frame.bytes());
         heard.count(&frame);
+        if let Some(Notice::Failed(text)) = frame.notice() {
+            // Only a peer that floods fills the queue.
+            let _ = failures.try_send(text);
+        }
         let is_last = is_last_word(&frame);
         if is_last || frame.kind() == Kind::Wake {
             heard.wake.store(true, Ordering::Release);

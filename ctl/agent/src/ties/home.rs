@@ -5,6 +5,8 @@ use crate::agent::Agent;
 use crate::process::Process;
 use crate::ties::carrier;
 use crate::ties::carrier::Carrier;
+use crate::ties::liveness;
+use crate::ties::liveness::Liveness;
 use crate::ties::record::Key;
 use crate::ties::record::Record;
 use crate::ties::table::Caller;
@@ -14,8 +16,10 @@ use pmig_relay::frame::Kind;
 use pmig_relay::frame::Notice;
 use pmig_relay::mailbox;
 use pmig_relay::mailbox::Order;
+use pmig_relay::mailbox::Signs;
 use pmig_relay::program;
 use pmig_state::runtime::systemd::manager;
+use pmig_sys::gone::UnlessGone;
 use pmig_sys::job;
 use pmig_sys::process;
 use pmig_sys::procfs::stat::Stat;
@@ -24,8 +28,11 @@ use std::io;
 use std::os::fd::AsFd;
 use std::os::fd::BorrowedFd;
 use std::os::fd::OwnedFd;
+use std::os::unix::process::ExitStatusExt;
+use std::process::ExitStatus;
 use std::sync::mpsc::Receiver;
 use std::sync::mpsc::RecvTimeoutError;
+use std::sync::mpsc::TryRecvError;
 use std::time::Duration;
 use std::time::Instant;
 
@@ -34,7 +41,7 @@ const INTERVAL: Duration = Duration::from_millis(200);
 /// The shortest pause while a deputy is awaited.
 const PAUSE: Duration = Duration::from_millis(2);
 /// How long the witness may take to report that it has outlived the deputy.
-const WITNESS_LIMIT: Duration = Duration::from_secs(2);
+const WITNESS_LIMIT: Duration = Duration::from_secs(5);
 /// How long an agent that stops waits for a deputy, which may wait for its witness.
 const FLUSH_LIMIT: Duration = Duration::from_secs(10);
 /// How much later than a deputy the agent may notice the signal of a shutdown.
@@ -53,11 +60,15 @@ enum Ending {
 struct Deputy<'a> {
     agent: &'a Agent,
     table: &'a TieTable,
+    record: &'a Record,
     key: Key,
     pid: u32,
     pidfd: OwnedFd,
     mailbox: OwnedFd,
+    signs: Signs,
     carrier: Option<Carrier>,
+    /// Whether it has a successor that is not served yet.
+    has_successor: bool,
     /// Whether the proxy knows of the deputy's present stop.
     is_stop_known: bool,
     /// Whether the deputy has said its last word.
@@ -71,42 +82,74 @@ pub(super) fn serve(agent: &Agent, table: &TieTable, record: &Record, callers: &
     if !await_fallback(agent, table, record) {
         return;
     }
-    let opened = record.process.open().zip(mailbox::of(pid).ok());
+    let open = || liveness::of(&record.process);
+    let Some(found) = until_known(agent, table, record, callers, "the deputy", open) else {
+        return;
+    };
+    let mut carrier = None;
     // Unless its process group is known to have been killed, only the process is.
     let mut is_alone = true;
-    if let Some((pidfd, mailbox)) = opened {
-        let mut deputy = Deputy {
-            agent,
-            table,
-            key,
-            pid,
-            pidfd,
-            mailbox,
-            carrier: None,
-            is_stop_known: false,
-            is_done: false,
-            checked_at: Instant::now(),
-        };
-        match deputy.run(callers) {
-            Ending::Settled => return table.remove(key),
-            // It would pass the shutdown's SIGTERM to nobody, and hold that up until it is killed.
-            Ending::AgentStops if manager::is_shutting_down() => {
-                deputy.leave();
-                return table.remove(key);
+    let status = match found {
+        Liveness::Ended(status) => status,
+        Liveness::Alive { pidfd, mailbox } => {
+            let mut deputy = Deputy {
+                agent,
+                table,
+                record,
+                key,
+                pid,
+                pidfd,
+                mailbox,
+                signs: Signs::default(),
+                carrier: None,
+                has_successor: false,
+                is_stop_known: false,
+                is_done: false,
+                checked_at: Instant::now(),
+            };
+            let ending = deputy.run(callers);
+            deputy.report_failures();
+            match ending {
+                Ending::Settled => return table.remove(key),
+                // It would pass the shutdown's SIGTERM to nobody, and hold that up until it is killed.
+                Ending::AgentStops if matches!(manager::is_shutting_down(), Ok(true)) => {
+                    deputy.leave();
+                    return table.remove(key);
+                }
+                Ending::AgentStops | Ending::Withdrawn => return,
+                Ending::Died => {}
             }
-            Ending::AgentStops | Ending::Withdrawn => return,
-            Ending::Died if is_shutdown(agent) => return table.remove(key),
-            Ending::Died => is_alone = deputy.was_killed_alone(),
+            match deputy.is_shutdown() {
+                Some(true) => return table.remove(key),
+                Some(false) => {}
+                None => return,
+            }
+            let read = || liveness::exit_status(deputy.pid, deputy.pidfd.as_fd());
+            let Some(status) = until_known(agent, table, record, callers, "the deputy", read)
+            else {
+                return;
+            };
+            is_alone = deputy.was_killed_alone();
+            carrier = deputy.carrier;
+            Some(status)
         }
-        if let Some(carrier) = &mut deputy.carrier {
-            carrier.send(&[Frame::of(&Notice::Killed { is_alone })]);
-        }
+    };
+    if !table.has(key) {
+        return;
     }
-    tracing::info!(pid, "a deputy was killed, and so is its process");
+    let (text, notice) = verdict(status, is_alone);
+    table.report(record, &text);
+    if let Some(carrier) = &mut carrier {
+        carrier.send(&[Frame::of(&Notice::Failed(text)), Frame::of(&notice)]);
+    }
+    // A call without a record is answered with that.
+    if notice == Notice::Severed {
+        return table.remove(key);
+    }
     while !agent.is_ended() {
         match callers.recv_timeout(INTERVAL) {
             Ok((caller, _)) => {
-                if carrier::part(caller, &Notice::Killed { is_alone }).is_ok() {
+                if carrier::part(caller, &notice).is_ok() {
                     return table.remove(key);
                 }
             }
@@ -114,6 +157,48 @@ pub(super) fn serve(agent: &Agent, table: &TieTable, record: &Record, callers: &
             Err(RecvTimeoutError::Disconnected) => return,
         }
     }
+}
+
+/// Returns what the user and the proxy are told of a deputy that has ended before its process. It forwards each signal but
+/// `SIGKILL`, so any other end is a crash, which nobody has meant for the process.
+pub(super) fn verdict(status: Option<ExitStatus>, is_alone: bool) -> (String, Notice) {
+    match status.filter(|status| status.signal() != Some(libc::SIGKILL)) {
+        Some(status) => (
+            format!("the deputy has crashed ({status}): the process goes on without its ties, but its parent has seen it end"),
+            Notice::Severed,
+        ),
+        None => (
+            "the deputy was killed, and so is its process".to_owned(),
+            Notice::Killed { is_alone },
+        ),
+    }
+}
+
+/// Repeats `attempt` on `what`, the relay of `record`, while the other host waits. Returns `None` if it is not to be served
+/// any more.
+pub(super) fn until_known<T>(
+    agent: &Agent,
+    table: &TieTable,
+    record: &Record,
+    callers: &Receiver<Caller>,
+    what: &str,
+    attempt: impl FnMut() -> io::Result<T>,
+) -> Option<T> {
+    // A caller calls again as soon as it is dropped.
+    let mut waiting = None;
+    let is_needed = || match callers.try_recv() {
+        Ok(caller) => {
+            waiting.replace(caller);
+            !agent.is_ended()
+        }
+        Err(error) => error == TryRecvError::Empty && !agent.is_ended(),
+    };
+    liveness::until_known(attempt, is_needed, |error| {
+        table.report(
+            record,
+            &format!("cannot reach {what}, and will retry: {error}"),
+        );
+    })
 }
 
 /// Waits until a recalled deputy is one again, or has died. Returns false if it is not to be served any more.
@@ -126,9 +211,16 @@ fn await_fallback(agent: &Agent, table: &TieTable, record: &Record) -> bool {
         let has_mailbox = |inode| recall.mailboxes.contains(&inode);
         program::is_run_by(pid) && mailbox::inode_of(pid).is_ok_and(has_mailbox)
     };
-    let has_died = |pause| {
-        let pidfd = record.process.open();
-        pidfd.is_none_or(|pidfd| process::pidfd_wait(pidfd.as_fd(), pause))
+    let has_died = |pause| match record.process.find() {
+        Ok(pidfd) => pidfd.is_none_or(|pidfd| process::pidfd_wait(pidfd.as_fd(), pause)),
+        Err(error) => {
+            table.report(
+                record,
+                &format!("cannot reach the deputy, and will retry: {error}"),
+            );
+            std::thread::sleep(pause);
+            false
+        }
     };
     while !is_back() && !has_died((begin.elapsed() / 4).clamp(PAUSE, INTERVAL)) {
         let now = table.get(record.key()).and_then(|now| now.recall);
@@ -143,17 +235,10 @@ fn await_fallback(agent: &Agent, table: &TieTable, record: &Record) -> bool {
     true
 }
 
-/// Returns whether a shutdown has sent the signal that a deputy has just got. Other inits than systemd cannot be asked,
-/// but they signal all processes at once, and so this agent too.
-fn is_shutdown(agent: &Agent) -> bool {
-    if manager::is_init() {
-        return manager::is_shutting_down();
-    }
-    let deadline = Instant::now() + SHUTDOWN_LIMIT;
-    while !agent.registry.is_stopping() && Instant::now() < deadline {
-        std::thread::sleep(Duration::from_millis(10));
-    }
-    agent.registry.is_stopping()
+/// Returns what the user is told of a deputy that has failed for `cause`, and stays.
+pub(super) fn failure(cause: &str) -> String {
+    let cause = cause.replace('\n', " ");
+    format!("the deputy has failed ({cause}): the process goes on, but its ties wait until `pmigctl sever` ends them")
 }
 
 /// Continues a deputy without continuing its process.
@@ -164,7 +249,7 @@ fn wake(pidfd: BorrowedFd<'_>) {
 
 /// Makes a deputy close its files. It stays until a signal ends it.
 pub(super) fn sever(deputy: &Process) -> io::Result<()> {
-    let pidfd = deputy.open().ok_or(io::ErrorKind::NotFound)?;
+    let pidfd = deputy.find()?.ok_or(io::ErrorKind::NotFound)?;
     mailbox::send(mailbox::of(deputy.pid)?.as_fd(), &Order::Sever, &[])?;
     wake(pidfd.as_fd());
     Ok(())
@@ -213,6 +298,43 @@ impl Deputy<'_> {
         self.forward(Duration::ZERO).map(drop)
     }
 
+    /// Returns whether a shutdown has sent the signal that the deputy has just got, or `None` if the agent stops before
+    /// it knows. Other inits than systemd cannot be asked, but they signal all processes at once, and so this agent too.
+    fn is_shutdown(&self) -> Option<bool> {
+        let agent = self.agent;
+        if manager::is_init() {
+            return liveness::until_known(
+                manager::is_shutting_down,
+                || !agent.is_ended(),
+                |error| {
+                    let text = format!(
+                        "a signal waits until systemd says whether this host shuts down: {error}"
+                    );
+                    self.table.report(self.record, &text);
+                },
+            );
+        }
+        let deadline = Instant::now() + SHUTDOWN_LIMIT;
+        while !agent.registry.is_stopping() && Instant::now() < deadline {
+            std::thread::sleep(Duration::from_millis(10));
+        }
+        Some(agent.registry.is_stopping())
+    }
+
+    /// Reports a failure of the deputy, and those that the other host has told.
+    fn report_failures(&mut self) {
+        self.signs.read(self.mailbox.as_fd());
+        if let Some(text) = self.signs.failure.take().as_deref().map(failure) {
+            self.table.report(self.record, &text);
+            if let Some(carrier) = &mut self.carrier {
+                carrier.send(&[Frame::of(&Notice::Failed(text))]);
+            }
+        }
+        for text in self.carrier.iter().flat_map(Carrier::take_failures) {
+            self.table.report(self.record, &text);
+        }
+    }
+
     fn is_stopped(&self) -> bool {
         Stat::read(self.pid).is_ok_and(|stat| stat.state() == Some('T'))
     }
@@ -220,9 +342,9 @@ impl Deputy<'_> {
     fn link(&mut self, (caller, _): Caller) {
         // The deputy may have said its last word on the old link.
         while let Ok(true) = self.forward(Duration::ZERO) {}
+        self.report_failures();
         let started = Carrier::start(caller, self.mailbox.as_fd(), &Order::Link);
-        let log =
-            |error: &io::Error| tracing::debug!(pid = self.pid, %error, "cannot link a deputy");
+        let log = |error: &io::Error| tracing::warn!(pid = self.pid, %error, "cannot link a deputy; will retry");
         self.carrier = started.inspect_err(log).ok();
         self.is_stop_known = false;
         self.adopt_successor();
@@ -240,23 +362,28 @@ impl Deputy<'_> {
         };
         let is_busy = !frames.is_empty();
         // A shutdown ends every process of this host, and this one is not of this host any more.
-        if frames.iter().any(|frame| frame.kind() == Kind::Fatal) && is_shutdown(self.agent) {
+        let is_fatal = frames.iter().any(|frame| frame.kind() == Kind::Fatal);
+        if is_fatal && self.is_shutdown().ok_or(Ending::AgentStops)? {
             self.leave();
             return Err(Ending::Settled);
         }
-        let mut has_successor = false;
         frames.retain(|frame| {
             let notice = frame.notice();
             self.is_stop_known = notice == Some(Notice::Stopping);
             self.is_done |= notice == Some(Notice::Done);
-            has_successor |= notice == Some(Notice::Successor);
+            self.has_successor |= notice == Some(Notice::Successor);
             if let Some(Notice::Log(text)) = &notice {
                 tracing::warn!(pid = self.pid, "{text}");
             }
-            matches!(notice, None | Some(Notice::Done))
+            if let Some(Notice::Failed(text)) = &notice {
+                self.table.report(self.record, text);
+            }
+            matches!(notice, None | Some(Notice::Done | Notice::Failed(_)))
         });
-        carrier.send(&frames);
-        if has_successor {
+        if let Some(carrier) = &mut self.carrier {
+            carrier.send(&frames);
+        }
+        if self.has_successor {
             self.adopt_successor();
         }
         Ok(is_busy)
@@ -273,6 +400,7 @@ impl Deputy<'_> {
     }
 
     fn unlink(&mut self) {
+        self.report_failures();
         self.carrier = None;
         self.table.set_linked(self.key, false);
     }
@@ -284,7 +412,9 @@ impl Deputy<'_> {
         let is_stopped = !has_ended && self.is_stopped();
         // What it wrote before it stopped or ended says why it did.
         while (has_ended || is_stopped) && self.forward(Duration::ZERO)? {}
-        if self.is_done {
+        self.report_failures();
+        let is_severed = self.carrier.as_ref().is_some_and(Carrier::has_heard_end);
+        if self.is_done || has_ended && (self.signs.is_finished || is_severed) {
             return Err(Ending::Settled);
         }
         if has_ended {
@@ -320,29 +450,33 @@ impl Deputy<'_> {
         let Some(pid) = children.find(|pid| program::is_successor(*pid)) else {
             return;
         };
-        let Some((pidfd, process)) = Process::of(pid)
-            .ok()
-            .and_then(|new| Some((new.open()?, new)))
-        else {
-            return;
+        let adopt = || {
+            let Some(process) = Process::of(pid).unless_gone()? else {
+                return Ok(None);
+            };
+            let pidfd = process.find()?;
+            self.table
+                .update(self.key, false, |record| record.process = process)?;
+            mailbox::send(self.mailbox.as_fd(), &Order::Adopted, &[]).map(|()| pidfd)
         };
-        let adopted = self
-            .table
-            .update(self.key, false, |record| record.process = process);
-        match adopted.and_then(|()| mailbox::send(self.mailbox.as_fd(), &Order::Adopted, &[])) {
-            Ok(()) => (self.pid, self.pidfd) = (pid, pidfd),
-            Err(error) => tracing::warn!(pid, %error, "cannot adopt a deputy's successor"),
+        match adopt() {
+            Ok(Some(pidfd)) => (self.pid, self.pidfd, self.has_successor) = (pid, pidfd, false),
+            Ok(None) => self.has_successor = false,
+            Err(error) => {
+                self.has_successor = true;
+                let text = format!("cannot reach the deputy's successor, and will retry: {error}");
+                self.table.report(self.record, &text);
+            }
         }
     }
 
-    fn was_killed_alone(&self) -> bool {
-        let mailbox = self.mailbox.as_fd();
-        loop {
-            match mailbox::wait(&[mailbox], WITNESS_LIMIT).map(|_| mailbox::next_sign(mailbox)) {
-                // The agent that started it has not lived to read this.
-                Ok(Some(mailbox::STARTED)) => {}
-                sign => return matches!(sign, Ok(Some(mailbox::ALONE))),
-            }
+    /// Returns false only if the witness has died without a word.
+    fn was_killed_alone(&mut self) -> bool {
+        let (mailbox, deadline) = (self.mailbox.as_fd(), Instant::now() + WITNESS_LIMIT);
+        while !self.signs.is_alone && !self.signs.is_closed && Instant::now() < deadline {
+            std::thread::sleep(PAUSE);
+            self.signs.read(mailbox);
         }
+        self.signs.is_alone || !self.signs.is_closed
     }
 }

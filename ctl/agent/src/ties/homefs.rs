@@ -7,6 +7,9 @@
 use crate::agent::Agent;
 use crate::process::Process;
 use crate::ties::carrier::Carrier;
+use crate::ties::home;
+use crate::ties::liveness;
+use crate::ties::liveness::Liveness;
 use crate::ties::record::End;
 use crate::ties::record::Key;
 use crate::ties::record::Record;
@@ -81,9 +84,8 @@ pub(super) fn abort(table: &TieTable, migration: MigrationId) {
 
 /// Kills a server. Its clients hear that the tie is severed.
 pub(super) fn end_server(record: &Record) {
-    if let Some(pidfd) = record.process.open() {
-        // It fails only if the server has ended.
-        let _ = process::pidfd_send_signal(pidfd.as_fd(), libc::SIGKILL);
+    if let Err(error) = liveness::kill(&record.process) {
+        tracing::error!(pid = record.process.pid, %error, "cannot end a file server");
     }
 }
 
@@ -139,13 +141,13 @@ impl LinkedClient {
 
 /// Serves the server of `record` until it ends or the agent stops.
 pub(super) fn serve(agent: &Agent, table: &TieTable, record: &Record, callers: &Receiver<Caller>) {
-    let opened = record
-        .process
-        .open()
-        .zip(mailbox::of(record.process.pid).ok());
-    let Some((pidfd, mailbox)) = opened else {
-        return table.remove(record.key());
-    };
+    let open = || liveness::of(&record.process);
+    let (pidfd, mailbox) =
+        match home::until_known(agent, table, record, callers, "the file server", open) {
+            Some(Liveness::Alive { pidfd, mailbox }) => (pidfd, mailbox),
+            Some(Liveness::Ended(_)) => return table.remove(record.key()),
+            None => return,
+        };
     let (pidfd, mailbox) = (pidfd.as_fd(), mailbox.as_fd());
     thread::scope(|scope| {
         while !agent.is_ended() && !process::pidfd_wait(pidfd, Duration::ZERO) {
@@ -174,7 +176,7 @@ pub(super) fn serve(agent: &Agent, table: &TieTable, record: &Record, callers: &
             );
         }
     });
-    if agent.is_ended() && manager::is_shutting_down() {
+    if agent.is_ended() && matches!(manager::is_shutting_down(), Ok(true)) {
         end_server(record);
     } else if !process::pidfd_wait(pidfd, Duration::ZERO) {
         return;
@@ -194,7 +196,7 @@ fn carry(agent: &Agent, mut carrier: Carrier, server: BorrowedFd<'_>) -> io::Res
     // A client whose server has ended hears of that when it calls again.
     if carrier.has_heard_end() {
         carrier.send(&[Frame::of(&Notice::Done)]);
-    } else if agent.is_ended() && manager::is_shutting_down() {
+    } else if agent.is_ended() && matches!(manager::is_shutting_down(), Ok(true)) {
         carrier.send(&[Frame::of(&Notice::Severed)]);
     }
     Ok(())

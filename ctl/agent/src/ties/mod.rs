@@ -5,14 +5,17 @@
 //! that the next agent finds it, and one thread: [`home`] for a deputy, [`remote`] for a proxy. The proxy's agent
 //! connects, and a [`carrier`] copies frames in both directions. [`transition`] starts and ends relays at the commit,
 //! and [`homecoming`] suspends one whose process arrives.
-//! [`homefs`] does the same for served directories.
+//! [`homefs`] does the same for served directories. Only [`liveness`] says that an end has died, and [`failures`] tells
+//! the user.
 
 pub(crate) mod caller;
 pub(crate) mod calls;
 mod carrier;
+mod failures;
 mod home;
 pub(crate) mod homecoming;
 pub(crate) mod homefs;
+mod liveness;
 mod record;
 mod remote;
 pub(crate) mod requests;

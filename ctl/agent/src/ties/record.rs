@@ -7,6 +7,7 @@ use pmig_proto::Role;
 use pmig_proto::Schema;
 use pmig_relay::spec::Origin;
 use pmig_state::resources::ties::deputy::DeputyPlan;
+use pmig_sys::gone::UnlessGone;
 use serde::Deserialize;
 use serde::Serialize;
 use std::fs;
@@ -98,6 +99,15 @@ impl Record {
         }
     }
 
+    /// Returns the PID by which the user knows the relay.
+    pub(super) fn pid(&self) -> u32 {
+        match &self.end {
+            End::Deputy { .. } => self.process.pid,
+            End::Proxy { root, .. } => root.pid,
+            End::FileServer { root, .. } | End::FileClient { root, .. } => *root,
+        }
+    }
+
     /// Replaces its file atomically. With `sync` that outlives a crash of the host too.
     pub(super) fn write(&self, directory: &Path, sync: bool) -> io::Result<()> {
         let mut builder = DirBuilder::new();
@@ -120,15 +130,22 @@ impl Record {
         fs::remove_file(path(directory, key))
     }
 
+    /// Returns whether there is a file for `key`, even one that cannot be read.
+    pub(super) fn exists(directory: &Path, key: Key) -> io::Result<bool> {
+        path(directory, key).try_exists()
+    }
+
     /// Reads all records. A file that cannot be read is logged and left as it is.
     pub(super) fn all(directory: &Path) -> Vec<Self> {
-        let entries = fs::read_dir(directory).into_iter().flatten().flatten();
+        let log = |error: &io::Error| tracing::error!(%error, "a relay cannot be resumed");
+        let entries = fs::read_dir(directory).unless_gone().inspect_err(log);
+        let entries = entries.unwrap_or_default().into_iter().flatten();
+        let entries = entries.filter_map(|entry| entry.inspect_err(log).ok());
         let paths = entries.map(|entry| entry.path());
         let paths = paths.filter(|path| path.extension().is_some_and(|end| end == "json"));
         let read = |path: PathBuf| {
             let parse = |bytes: Vec<u8>| SCHEMA.parse(&bytes).map_err(|why| why.in_file(&path));
             let record = fs::read(&path).and_then(parse);
-            let log = |error: &io::Error| tracing::error!(%error, "a relay cannot be resumed");
             record.inspect_err(log).ok()
         };
         paths.filter_map(read).collect()

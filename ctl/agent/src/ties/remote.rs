@@ -2,9 +2,11 @@
 //! Serves a proxy or a homefs client: keeps it connected to its home node.
 
 use std::io;
+use std::io::Write;
 use std::os::fd::AsFd;
 use std::os::fd::BorrowedFd;
 use std::os::unix::net::UnixStream;
+use std::process::ExitStatus;
 use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
@@ -19,8 +21,8 @@ use pmig_proto::Purpose;
 use pmig_proto::Role;
 use pmig_relay::frame::Frame;
 use pmig_relay::frame::Notice;
-use pmig_relay::mailbox;
 use pmig_relay::mailbox::Order;
+use pmig_relay::mailbox::Signs;
 use pmig_relay::spec::Origin;
 use pmig_sys::process;
 
@@ -29,6 +31,8 @@ use crate::peer;
 use crate::ties::calls;
 use crate::ties::carrier;
 use crate::ties::carrier::Carrier;
+use crate::ties::liveness;
+use crate::ties::liveness::Liveness;
 use crate::ties::record::End;
 use crate::ties::record::Key;
 use crate::ties::record::Record;
@@ -60,6 +64,7 @@ pub(super) fn call(
 struct Proxy<'a> {
     agent: &'a Arc<Agent>,
     table: &'a TieTable,
+    record: &'a Record,
     key: Key,
     origin: &'a Origin,
     /// The PID of its process.
@@ -67,6 +72,8 @@ struct Proxy<'a> {
     /// Whether the proxy, and whether the home node, has said its last word.
     is_done: bool,
     is_home_done: bool,
+    /// A failure of the proxy, which each link tells the home node.
+    failure: Option<String>,
 }
 
 /// Serves the proxy of `record` until its relay ends, is handed over, or the agent stops.
@@ -79,31 +86,83 @@ pub(super) fn serve(agent: &Arc<Agent>, table: &TieTable, record: &Record) {
     let mut proxy = Proxy {
         agent,
         table,
+        record,
         key: record.key(),
         origin,
         pid: root.pid,
         is_done: false,
         is_home_done: false,
+        failure: None,
     };
     // After a crash of this host, the deputy must be told that its process is lost.
     if let Err(error) = table.update(proxy.key, true, |_| ()) {
         tracing::warn!(%error, "cannot sync the record of a relay");
     }
-    let opened = record
-        .process
-        .open()
-        .zip(mailbox::of(record.process.pid).ok());
-    if let Some((pidfd, mailbox)) = opened {
-        proxy.relay(pidfd.as_fd(), mailbox.as_fd());
-    }
+    let status = match proxy.until_known(|| liveness::of(&record.process)) {
+        Some(Liveness::Alive { pidfd, mailbox }) => {
+            proxy.relay(pidfd.as_fd(), mailbox.as_fd());
+            if proxy.is_done || !proxy.is_needed() {
+                return proxy.part();
+            }
+            proxy.until_known(|| liveness::exit_status(record.process.pid, pidfd.as_fd()))
+        }
+        Some(Liveness::Ended(status)) => status,
+        None => return,
+    };
+    let Some(root) = proxy.until_known(|| root.find()) else {
+        return;
+    };
     // A process that has outlived its proxy is severed. It is not lost, and its parent must go on waiting.
-    proxy.is_done |= root.open().is_some();
+    proxy.is_done = root.is_some();
+    let is_proxy = matches!(record.end, End::Proxy { .. });
+    if is_proxy && proxy.is_needed() && !status.is_some_and(|status| status.success()) {
+        proxy.fail(obituary(status, proxy.is_done));
+    }
     proxy.part();
+}
+
+fn obituary(status: Option<ExitStatus>, is_outlived: bool) -> String {
+    let how = status.map_or("while no agent ran".to_owned(), |status| {
+        format!("({status})")
+    });
+    let result = match is_outlived {
+        true => "the process has lost its ties, and its deputy stays until a signal ends it",
+        false => "the process is gone, and its parent sees it killed",
+    };
+    format!("the proxy has ended {how}: {result}")
 }
 
 impl Proxy<'_> {
     fn is_needed(&self) -> bool {
         !self.agent.is_ended() && self.table.has(self.key)
+    }
+
+    fn until_known<T>(&self, attempt: impl FnMut() -> io::Result<T>) -> Option<T> {
+        liveness::until_known(
+            attempt,
+            || self.is_needed(),
+            |error| {
+                let text = format!("cannot reach the relay, and will retry: {error}");
+                self.table.report(self.record, &text);
+            },
+        )
+    }
+
+    fn fail(&mut self, text: String) {
+        self.table.report(self.record, &text);
+        self.failure = Some(text);
+    }
+
+    /// Reports a proxy that has failed, and stays.
+    fn check(&mut self, mailbox: BorrowedFd<'_>) {
+        let mut signs = Signs::default();
+        signs.read(mailbox);
+        if let Some(cause) = signs.failure {
+            let cause = cause.replace('\n', " ");
+            self.fail(format!(
+                "the proxy has failed ({cause}): the process goes on, but its ties wait"
+            ));
+        }
     }
 
     fn connect(&self) -> Result<Box<dyn Connection>, Failure> {
@@ -141,6 +200,7 @@ impl Proxy<'_> {
     fn relay(&mut self, pidfd: BorrowedFd<'_>, mailbox: BorrowedFd<'_>) {
         let (mut lost_at, mut is_logged) = (Instant::now(), false);
         while self.is_needed() && !self.is_done {
+            self.check(mailbox);
             let start = |connection| {
                 Carrier::start(connection, mailbox, &Order::Link)
                     .map_err(pmig_proto::system_error("the proxy"))
@@ -153,7 +213,7 @@ impl Proxy<'_> {
                         "a relay is connected"
                     );
                     self.table.set_linked(self.key, true);
-                    if let Err(error) = self.carry(carrier, pidfd) {
+                    if let Err(error) = self.carry(carrier, pidfd, mailbox) {
                         tracing::warn!(pid = self.pid, %error, "a proxy broke the protocol");
                     }
                     self.table.set_linked(self.key, false);
@@ -170,7 +230,13 @@ impl Proxy<'_> {
         }
     }
 
-    fn carry(&mut self, mut carrier: Carrier, pidfd: BorrowedFd<'_>) -> io::Result<()> {
+    fn carry(
+        &mut self,
+        mut carrier: Carrier,
+        pidfd: BorrowedFd<'_>,
+        mailbox: BorrowedFd<'_>,
+    ) -> io::Result<()> {
+        let mut is_told = false;
         while self.is_needed() && !carrier.is_local_closed() && !self.is_done {
             let is_lost = carrier.is_lost();
             let limit = if is_lost { Duration::ZERO } else { INTERVAL };
@@ -182,14 +248,27 @@ impl Proxy<'_> {
             if is_lost && frames.is_empty() {
                 thread::sleep(PAUSES[0]);
             }
+            if frames.is_empty() {
+                self.check(mailbox);
+            }
             frames.retain(|frame: &Frame| {
                 let notice = frame.notice();
                 self.is_done |= notice == Some(Notice::Done);
                 if let Some(Notice::Log(text)) = &notice {
                     tracing::warn!(pid = self.pid, "{text}");
                 }
-                matches!(notice, None | Some(Notice::Done))
+                if let Some(Notice::Failed(text)) = &notice {
+                    self.table.report(self.record, text);
+                }
+                matches!(notice, None | Some(Notice::Done | Notice::Failed(_)))
             });
+            if let Some(text) = self.failure.as_ref().filter(|_| !is_told) {
+                frames.push(Frame::of(&Notice::Failed(text.clone())));
+                is_told = true;
+            }
+            for text in carrier.take_failures() {
+                self.table.report(self.record, &text);
+            }
             carrier.send(&frames);
             self.table.count_traffic(self.key, carrier.take_traffic());
         }
@@ -207,8 +286,11 @@ impl Proxy<'_> {
         let begin = Instant::now();
         while self.is_needed() {
             let tell = || {
-                self.connect()
-                    .is_ok_and(|new| carrier::part(new, &notice).is_ok())
+                self.connect().is_ok_and(|mut new| {
+                    let failure = self.failure.clone().map(Notice::Failed);
+                    failure.is_none_or(|failure| new.write_all(Frame::of(&failure).bytes()).is_ok())
+                        && carrier::part(new, &notice).is_ok()
+                })
             };
             if self.is_home_done || tell() || begin.elapsed() >= PARTING_LIMIT {
                 return self.table.remove(self.key);

@@ -2,12 +2,14 @@
 //! `pmigctl ties`, `sever` and `attach`, in the agent.
 
 use crate::agent::Agent;
+use crate::api::RelayFailure;
 use crate::ties::home;
 use crate::ties::homefs;
 use crate::ties::record::End;
 use crate::ties::record::Record;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
+use pmig_proto::MigrationId;
 use pmig_proto::TieReport;
 use pmig_relay::mailbox;
 use pmig_relay::mailbox::Order;
@@ -15,6 +17,7 @@ use pmig_relay::program;
 use pmig_state::authz::user::User;
 use pmig_state::host::process_tree;
 use pmig_state::resources::homefs::capture::client_of;
+use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs::stat::Stat;
 use std::io;
 use std::os::fd::AsFd;
@@ -38,9 +41,27 @@ pub(crate) fn list(agent: &Agent) -> Vec<TieReport> {
     table.map(|table| table.reports()).unwrap_or_default()
 }
 
+pub(crate) fn failures(agent: &Agent) -> Vec<RelayFailure> {
+    let table = agent.machine.ties();
+    table.map(|table| table.failures.list()).unwrap_or_default()
+}
+
+/// Returns the failures of the relay that `migration` has made, as notes of its report.
+pub(crate) fn notes(agent: &Agent, migration: MigrationId) -> Vec<String> {
+    let own = failures(agent)
+        .into_iter()
+        .filter(|one| one.migration == migration);
+    own.map(|one| format!("{}{}", RelayFailure::NOTE, one.message))
+        .collect()
+}
+
 /// Returns the proxy that is `pid` or its nearest such ancestor.
 fn proxy_of(pid: u32) -> Result<u32, Failure> {
-    if Stat::read(pid).is_err() {
+    let stat = Stat::read(pid).unless_gone();
+    if stat
+        .map_err(pmig_proto::system_error("the process"))?
+        .is_none()
+    {
         let text = format!("there is no process {pid}");
         return Err(Failure::new(FailureCode::NoSuchProcess, text));
     }
@@ -66,14 +87,25 @@ pub(crate) fn sever(agent: &Agent, pid: u32) -> Result<(), Failure> {
             homefs::end_server(server);
             had_files = true;
         }
-        let mut all = table.records().into_iter();
-        let deputy = all.find(|one| {
-            one.process.pid == pid && one.is_active && matches!(one.end, End::Deputy { .. })
-        });
-        if let Some(record) = deputy.filter(|record| record.process.open().is_some()) {
-            home::sever(&record.process).map_err(failed)?;
-            table.remove(record.key());
-            return Ok(());
+        for record in table.records().iter().filter(|one| one.process.pid == pid) {
+            let End::Deputy { plan, .. } = &record.end else {
+                continue;
+            };
+            // A deputy that cannot be started is given up, and the frozen copy is then killed.
+            let is_planned = plan.is_some()
+                && table
+                    .failures
+                    .list()
+                    .iter()
+                    .any(|one| one.migration == record.migration);
+            if (record.is_active || is_planned) && record.process.find().map_err(&failed)?.is_some()
+            {
+                if record.is_active {
+                    home::sever(&record.process).map_err(failed)?;
+                }
+                table.remove(record.key());
+                return Ok(());
+            }
         }
     }
     let proxy = match proxy_of(pid) {

@@ -20,23 +20,34 @@ use pmig_state::resources::ties::image::TiesImage;
 use std::sync::Arc;
 use std::thread;
 use std::thread::JoinHandle;
+use std::time::Duration;
+
+/// The pause before a thread is created again.
+const SPAWN_PAUSE: Duration = Duration::from_secs(1);
 
 /// Gives each relay its thread, until the table is closed. Then waits for those of the deputies.
 pub(crate) fn serve(agent: &Arc<Agent>, table: &Arc<TieTable>) {
+    table.failures.publish_to(agent);
     let mut deputies: Vec<JoinHandle<()>> = Vec::new();
     while let Some((record, callers)) = table.next_unserved() {
         deputies.retain(|thread| !thread.is_finished());
-        let is_deputy = record.key().1 == Role::Source;
-        let (agent, table) = (agent.clone(), table.clone());
-        let run = move || match record.end {
-            End::Deputy { .. } => home::serve(&agent, &table, &record, &callers),
-            End::FileServer { .. } => homefs::serve(&agent, &table, &record, &callers),
-            End::Proxy { .. } | End::FileClient { .. } => remote::serve(&agent, &table, &record),
+        let key = record.key();
+        let run = {
+            let (agent, table) = (agent.clone(), table.clone());
+            move || match record.end {
+                End::Deputy { .. } => home::serve(&agent, &table, &record, &callers),
+                End::FileServer { .. } => homefs::serve(&agent, &table, &record, &callers),
+                End::Proxy { .. } | End::FileClient { .. } => {
+                    remote::serve(&agent, &table, &record)
+                }
+            }
         };
         match thread::Builder::new().name("tie".into()).spawn(run) {
-            Ok(thread) => deputies.extend(is_deputy.then_some(thread)),
+            Ok(thread) => deputies.extend((key.1 == Role::Source).then_some(thread)),
             Err(error) => {
-                tracing::error!(%error, "a relay is not served until the agent is restarted")
+                tracing::error!(%error, "cannot serve a relay; will retry");
+                table.requeue(key);
+                thread::sleep(SPAWN_PAUSE);
             }
         }
     }

@@ -19,6 +19,7 @@ use pmig_net::transport::Connection;
 use pmig_proto::Role;
 use pmig_proto::TieReport;
 
+use crate::ties::failures::Failures;
 use crate::ties::record::End;
 use crate::ties::record::Key;
 use crate::ties::record::Record;
@@ -52,6 +53,7 @@ pub struct TieTable {
     directory: PathBuf,
     state: Mutex<State>,
     changed: Condvar,
+    pub(super) failures: Failures,
 }
 
 impl TieTable {
@@ -66,11 +68,18 @@ impl TieTable {
                 is_closed: false,
             }),
             changed: Condvar::new(),
+            failures: Failures::load(directory.with_file_name("relay-failures.jsonl")),
         }
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Tells the user of a failure of the relay of `record`.
+    pub(super) fn report(&self, record: &Record, message: &str) {
+        self.failures
+            .report(record.migration, record.pid(), message);
     }
 
     pub(super) fn records(&self) -> Vec<Record> {
@@ -132,6 +141,13 @@ impl TieTable {
     pub(super) fn withdraw(&self, key: Key) {
         if let Some(entry) = self.lock().entries.get_mut(&key) {
             (entry.is_parked, entry.callers, entry.links) = (true, None, 0);
+        }
+    }
+
+    /// Lets [`Self::next_unserved`] return a record again, which has got no thread.
+    pub(super) fn requeue(&self, key: Key) {
+        if let Some(entry) = self.lock().entries.get_mut(&key) {
+            entry.callers = None;
         }
     }
 
@@ -216,22 +232,25 @@ impl TieTable {
             .changed
             .wait_timeout_while(self.lock(), limit, is_pending);
         let (state, _) = waited.unwrap_or_else(PoisonError::into_inner);
+        if !state.entries.contains_key(&key) && Record::exists(&self.directory, key)? {
+            let text = "the record of a relay cannot be read, and its process waits: repair it, and restart the agent";
+            self.failures.report(key.0, 0, text);
+            return Err(io::Error::other(text));
+        }
         let queue = |entry: &Entry| entry.callers.clone().ok_or(io::ErrorKind::TimedOut.into());
         state.entries.get(&key).map(queue).transpose()
     }
 
-    /// Returns the relays whose local end is alive, by PID.
+    /// Returns the relays whose local end may be alive, by PID.
     pub(crate) fn reports(&self) -> Vec<TieReport> {
         let report = |entry: &Entry| {
-            let (role, pid, peer) = match &entry.record.end {
-                End::Deputy { peer, .. } => (Role::Source, entry.record.process.pid, peer),
-                End::Proxy { root, origin, .. } => (Role::Destination, root.pid, &origin.host),
-                End::FileServer { root, peer, .. } => (Role::Source, *root, peer),
-                End::FileClient { root, origin } => (Role::Destination, *root, &origin.host),
+            let peer = match &entry.record.end {
+                End::Deputy { peer, .. } | End::FileServer { peer, .. } => peer,
+                End::Proxy { origin, .. } | End::FileClient { origin, .. } => &origin.host,
             };
             TieReport {
-                pid,
-                is_home: role == Role::Source,
+                pid: entry.record.pid(),
+                is_home: entry.record.key().1 == Role::Source,
                 peer: peer.clone(),
                 connected: entry.links != 0,
                 ties: entry.record.ties.clone(),
@@ -239,7 +258,7 @@ impl TieTable {
         };
         let state = self.lock();
         let all = state.entries.values().filter(|entry| !entry.is_parked);
-        let all = all.filter(|entry| entry.record.process.open().is_some());
+        let all = all.filter(|entry| !matches!(entry.record.process.find(), Ok(None)));
         let mut all: Vec<_> = all.map(report).collect();
         all.retain(|one| one.pid != 0);
         all.sort_by_key(|one| (one.pid, one.is_home, one.ties == ["files"]));
@@ -264,5 +283,24 @@ impl Entry {
             links: 0,
             traffic: [0; 2],
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use pmig_proto::MigrationId;
+
+    #[test]
+    fn a_record_that_cannot_be_read_does_not_sever_its_process() -> io::Result<()> {
+        let state = tempfile::tempdir()?;
+        let directory = state.path().join("ties");
+        let key = (MigrationId::random().expect("an ID"), Role::Source);
+        let queue = || TieTable::load(&directory).queue(key, Duration::ZERO);
+        assert!(queue()?.is_none());
+        std::fs::create_dir(&directory)?;
+        std::fs::write(directory.join(format!("{}.source.json", key.0)), "{")?;
+        assert!(queue().is_err());
+        Ok(())
     }
 }

@@ -12,14 +12,19 @@
 
 use std::io;
 use std::os::fd::AsFd;
+use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::Duration;
 
 use pmig_net::transport::address::PeerAddress;
+use pmig_proto::Failure;
+use pmig_proto::FailureCode;
 use pmig_proto::MigrationId;
 use pmig_proto::Role;
+use pmig_relay::frame::Notice;
 use pmig_relay::mailbox;
 use pmig_relay::mailbox::Order;
+use pmig_relay::mailbox::Signs;
 use pmig_relay::program;
 use pmig_relay::spec::Origin;
 use pmig_state::resources::ties::capture::Duty;
@@ -33,9 +38,12 @@ use pmig_sys::process;
 use pmig_wire::netlink::SessionState;
 
 use crate::process::Process;
+use crate::ties::home;
 use crate::ties::homecoming;
 use crate::ties::homecoming::recalled_by;
 use crate::ties::homefs;
+use crate::ties::liveness;
+use crate::ties::liveness::Liveness;
 use crate::ties::record::End;
 use crate::ties::record::Key;
 use crate::ties::record::Record;
@@ -43,6 +51,8 @@ use crate::ties::table::TieTable;
 
 /// How long a deputy may take to start. `execve` has to tear down the address space first.
 const START_LIMIT: Duration = Duration::from_secs(120);
+/// How long one that has closed its files may take to exit.
+const EXIT_LIMIT: Duration = Duration::from_secs(30);
 
 /// The relay of one side of one migration, if it has any.
 #[derive(Clone, Debug)]
@@ -51,17 +61,19 @@ pub(crate) struct Transition {
     key: Key,
 }
 
+/// Gives a relay an order, unless it has ended.
 fn order(record: &Record, order: &Order) -> io::Result<()> {
-    record.process.open().ok_or(io::ErrorKind::NotFound)?;
-    mailbox::send(mailbox::of(record.process.pid)?.as_fd(), order, &[])
+    liveness::insist(|| match liveness::of(&record.process)? {
+        Liveness::Alive { mailbox, .. } => mailbox::send(mailbox.as_fd(), order, &[]),
+        Liveness::Ended(_) => Ok(()),
+    })
 }
 
 /// Forgets a proxy, so that nobody reports its end, and kills it.
 fn kill_proxy(table: &TieTable, record: &Record) {
     table.remove(record.key());
-    if let Some(pidfd) = record.process.open() {
-        // It fails only if the proxy has ended.
-        let _ = process::pidfd_send_signal(pidfd.as_fd(), libc::SIGKILL);
+    if let Err(error) = liveness::kill(&record.process) {
+        tracing::error!(pid = record.process.pid, %error, "cannot kill a proxy");
     }
 }
 
@@ -75,8 +87,11 @@ fn set_departure(table: &TieTable, key: Key, migration: Option<MigrationId>) -> 
 
 fn resume_proxy(table: &TieTable, record: &Record) {
     let resumed = order(record, &Order::Resume);
-    if let Err(error) = resumed.and(set_departure(table, record.key(), None)) {
-        tracing::error!(pid = record.process.pid, %error, "cannot resume a proxy");
+    if let Err(error) = resumed.and_then(|()| set_departure(table, record.key(), None)) {
+        let text = format!(
+            "cannot resume the proxy, whose ties wait until the agent is restarted: {error}"
+        );
+        table.report(record, &text);
     }
 }
 
@@ -88,12 +103,13 @@ fn departure(record: &Record) -> Option<MigrationId> {
 }
 
 /// Settles the records that the previous agent left, except those of the committed `sessions`, which are adopted.
-/// `has_run` tells from the journal whether this host has taken the process of a migration.
+/// `has_run` tells from the journal whether this host has taken the process of a migration. Fails if it cannot tell
+/// whether a relay lives.
 pub(crate) fn recover(
     table: &TieTable,
     sessions: &[SessionInfo],
     has_run: impl Fn(MigrationId) -> bool,
-) {
+) -> io::Result<()> {
     let is_parked = |key: Key| {
         let mut all = sessions
             .iter()
@@ -106,10 +122,10 @@ pub(crate) fn recover(
         .filter(|record| !is_parked(record.key()))
     {
         let (key, process) = (record.key(), &record.process);
-        let is_alive = process.open().is_some();
+        let is_alive = liveness::insist(|| process.find())?.is_some();
         match recalled_by(record) {
             Some(migration) if is_parked((migration, Role::Destination)) => continue,
-            Some(_) if record.is_active && process.is_of_this_boot() => {
+            Some(_) if record.is_active && process.is_of_this_boot()? => {
                 homecoming::resume(table, key);
                 continue;
             }
@@ -134,16 +150,17 @@ pub(crate) fn recover(
             (End::Proxy { .. } | End::FileServer { .. } | End::FileClient { .. }, None) => {
                 table.release(key)
             }
-            (End::Deputy { .. }, None) if is_alive && program::is_run_by(process.pid) => {
+            (End::Deputy { .. }, None) if record.is_active && process.is_of_this_boot()? => {
                 table.release(key)
             }
-            (End::Deputy { .. }, None) if record.is_active && process.is_of_this_boot() => {
+            (End::Deputy { .. }, None) if is_alive && program::try_is_run_by(process.pid)? => {
                 table.release(key)
             }
             // After a reboot the process goes on without its ties.
             (End::Deputy { .. }, None) => table.remove(key),
         }
     }
+    Ok(())
 }
 
 impl Transition {
@@ -297,23 +314,59 @@ impl Transition {
     }
 
     /// Ends the source's `session` with a deputy, if one is planned. Returns its PID, or `None` if the session is still to
-    /// be killed.
-    pub(crate) fn leave_deputy(&self, kernel: &mut dyn Kernel, session: u32) -> Option<u32> {
-        let (table, record, _) = self.records()?;
-        let Record {
-            process,
-            end: End::Deputy {
-                plan: Some(plan), ..
-            },
-            ..
-        } = record?
-        else {
-            return None;
+    /// be killed. On failure the frozen copy has to stay: its parent would take its end for that of the process.
+    pub(crate) fn leave_deputy(
+        &self,
+        kernel: &mut dyn Kernel,
+        session: u32,
+    ) -> Result<Option<u32>, Failure> {
+        let Some((table, Some(record), _)) = self.records() else {
+            return Ok(None);
         };
-        if let Err(error) = start_deputy(&plan, &process, kernel, session) {
-            tracing::error!(pid = plan.pid, %error, "cannot start the deputy: the process goes on without its ties");
+        let End::Deputy {
+            plan: Some(plan), ..
+        } = &record.end
+        else {
+            return Ok(None);
+        };
+        let started = start_deputy(plan, &record.process, kernel, session).map_err(|error| {
+            let pid = plan.pid;
+            let text = format!("the process runs on the destination, but its deputy cannot be started, which is retried until `pmigctl sever {pid}`: {error}");
+            table.report(&record, &text);
+            Failure::new(FailureCode::SystemError, text)
+        })?;
+        let Some((pidfd, own)) = started else {
+            table.report(&record, "the frozen copy was killed: the process goes on without its ties, but its parent has seen it end");
             table.remove(self.key);
-            return None;
+            return Ok(None);
+        };
+        // After the limit it is slow or stopped, and its thread waits for it.
+        let _ = liveness::insist(|| mailbox::wait(&[own.as_fd(), pidfd.as_fd()], START_LIMIT));
+        let mut signs = Signs::default();
+        signs.read(own.as_fd());
+        if let Some(cause) = &signs.failure {
+            table.report(&record, &home::failure(cause));
+        }
+        // Its thread would find no status once it is reaped, and take it for killed.
+        let limit = if signs.is_closed {
+            EXIT_LIMIT
+        } else {
+            Duration::ZERO
+        };
+        if process::pidfd_wait(pidfd.as_fd(), limit) {
+            let status = liveness::insist(|| liveness::exit_status(plan.pid, pidfd.as_fd()));
+            let (text, notice) = home::verdict(status.as_ref().ok().copied(), true);
+            if notice == Notice::Severed || status.is_err() {
+                table.report(
+                    &record,
+                    &status.map_or_else(
+                        |error| format!("the deputy has ended at once: {error}"),
+                        |_| text,
+                    ),
+                );
+                table.remove(self.key);
+                return Ok(Some(plan.pid));
+            }
         }
         let activated = table.update(self.key, false, |record| {
             record.is_active = true;
@@ -325,26 +378,24 @@ impl Transition {
             tracing::warn!(%error, "cannot update the record of a relay");
         }
         table.release(self.key);
-        Some(plan.pid)
+        Ok(Some(plan.pid))
     }
 }
 
+/// Has the frozen `process` execute its deputy. Returns its pidfd and the agent's end of its mailbox, or `None` if it is dead.
 fn start_deputy(
     plan: &DeputyPlan,
     process: &Process,
     kernel: &mut dyn Kernel,
     session: u32,
-) -> io::Result<()> {
-    let pidfd = process.open().ok_or(io::ErrorKind::NotFound)?;
-    let (own, theirs) = plan.mailbox()?;
-    plan.execute(kernel, session, theirs.as_fd())?;
-    drop(theirs);
-    let has_answered = mailbox::wait(&[own.as_fd(), pidfd.as_fd()], START_LIMIT)?;
-    let has_ended = process::pidfd_wait(pidfd.as_fd(), Duration::ZERO);
-    match mailbox::next_sign(own.as_fd()) {
-        Some(mailbox::STARTED) => Ok(()),
-        // It is slow or stopped, and finds its link in the mailbox.
-        _ if !has_answered && !has_ended => Ok(()),
-        _ => Err(io::Error::other("it has ended at once")),
+) -> io::Result<Option<(OwnedFd, OwnedFd)>> {
+    let Some(pidfd) = process.find()? else {
+        return Ok(None);
+    };
+    let execute =
+        |(own, theirs): (_, OwnedFd)| plan.execute(kernel, session, theirs.as_fd()).map(|()| own);
+    match plan.mailbox().and_then(execute) {
+        Err(_) if process::pidfd_wait(pidfd.as_fd(), Duration::ZERO) => Ok(None),
+        own => Ok(Some((pidfd, own?))),
     }
 }

@@ -77,6 +77,11 @@ impl Stat {
         self.field(22)
     }
 
+    /// Returns the wait status of a zombie.
+    pub fn exit_code(&self) -> Option<i32> {
+        self.field(52)
+    }
+
     /// Returns the CPU time of the process and of the children that it has reaped, in clock ticks.
     pub fn cpu_ticks(&self) -> Option<u64> {
         (14..=17).map(|number| self.field::<u64>(number)).sum()

@@ -58,6 +58,7 @@ use crate::migrate::phases::Phases;
 use crate::peer;
 use crate::peer::connect_for;
 use crate::survey::Survey;
+use crate::ties;
 
 /// How long to wait for the root cause of an error.
 const REASON_LIMIT: Duration = Duration::from_millis(300);
@@ -202,6 +203,8 @@ impl SourceRun<'_> {
         match self.move_to(&peer, survey, own) {
             Ok(mut report) => {
                 report.phases = self.phases.into_times();
+                let failures = ties::requests::notes(self.agent, self.migration);
+                report.notes.extend(failures);
                 if let Some(time) = self.page_wait_us.filter(|time| *time != 0) {
                     report.set_page_wait(time);
                 }

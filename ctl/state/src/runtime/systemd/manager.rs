@@ -226,8 +226,8 @@ pub(crate) fn parse(text: &str) -> Properties {
 }
 
 /// Returns whether systemd is shutting this host down.
-pub fn is_shutting_down() -> bool {
-    Manager::System.is_stopping().unwrap_or(false)
+pub fn is_shutting_down() -> io::Result<bool> {
+    Ok(is_init() && Manager::System.is_stopping()?)
 }
 
 /// Returns whether systemd is the init of this host, as sd_booted(3) does.

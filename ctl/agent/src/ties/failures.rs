@@ -1,0 +1,131 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Reports the failures of relays: in the log, as events, and in a list that outlives the agent.
+
+use crate::agent::Agent;
+use crate::api::Event;
+use crate::api::RelayFailure;
+use crate::peer::realtime_ns;
+use pmig_proto::MigrationId;
+use pmig_proto::Schema;
+use pmig_sys::gone::UnlessGone;
+use std::fs;
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::Mutex;
+use std::sync::MutexGuard;
+use std::sync::OnceLock;
+use std::sync::PoisonError;
+use std::sync::Weak;
+
+const SCHEMA: Schema = Schema(1);
+/// How many failures are kept, for how many seconds, and how many characters of each.
+const MAX_FAILURES: usize = 64;
+const MAX_AGE: i64 = 7 * 24 * 3600;
+const MAX_LENGTH: usize = 600;
+
+/// The recent failures, oldest first.
+#[derive(Debug)]
+pub(crate) struct Failures {
+    /// It has one JSON object a line.
+    path: PathBuf,
+    all: Mutex<Vec<RelayFailure>>,
+    agent: OnceLock<Weak<Agent>>,
+}
+
+fn now() -> i64 {
+    realtime_ns() / 1_000_000_000
+}
+
+impl Failures {
+    pub(super) fn load(path: PathBuf) -> Self {
+        let read = || {
+            let text = fs::read_to_string(&path).unless_gone()?.unwrap_or_default();
+            let parse = |line: &str| {
+                SCHEMA
+                    .parse(line.as_bytes())
+                    .map_err(|why| why.in_file(&path))
+            };
+            text.lines().map(parse).collect::<io::Result<Vec<_>>>()
+        };
+        let log = |error: &io::Error| tracing::warn!(%error, "cannot read the earlier failures of relays");
+        Self {
+            all: Mutex::new(read().inspect_err(log).unwrap_or_default()),
+            path,
+            agent: OnceLock::new(),
+        }
+    }
+
+    /// Makes further failures events of `agent`.
+    pub(super) fn publish_to(&self, agent: &Arc<Agent>) {
+        self.agent.get_or_init(|| Arc::downgrade(agent));
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Vec<RelayFailure>> {
+        let mut all = self.all.lock().unwrap_or_else(PoisonError::into_inner);
+        all.retain(|one| one.time > now() - MAX_AGE);
+        all
+    }
+
+    pub(crate) fn list(&self) -> Vec<RelayFailure> {
+        self.lock().clone()
+    }
+
+    /// Reports a failure, unless it is known. `message` may come from a peer.
+    pub(super) fn report(&self, migration: MigrationId, pid: u32, message: &str) {
+        let message = pmig_proto::printable(&message.chars().take(MAX_LENGTH).collect::<String>());
+        let mut all = self.lock();
+        if all
+            .iter()
+            .any(|one| one.migration == migration && one.message == message)
+        {
+            return;
+        }
+        tracing::error!(%migration, pid, "{message}");
+        let failure = RelayFailure {
+            time: now(),
+            migration,
+            pid,
+            message,
+        };
+        if all.len() >= MAX_FAILURES {
+            all.remove(0);
+        }
+        all.push(failure.clone());
+        if let Err(error) = self.store(&all) {
+            tracing::warn!(%error, "cannot store the failure of a relay");
+        }
+        if let Some(agent) = self.agent.get().and_then(Weak::upgrade) {
+            agent.events.tell(&Event::RelayFailure(failure));
+        }
+    }
+
+    fn store(&self, all: &[RelayFailure]) -> io::Result<()> {
+        let mut text = String::new();
+        for one in all {
+            text += &(serde_json::to_string(&SCHEMA.tag(one))? + "\n");
+        }
+        let temporary = self.path.with_extension("new");
+        fs::write(&temporary, text)?;
+        fs::rename(temporary, &self.path)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failure_is_listed_once_and_outlives_the_agent() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let load = || Failures::load(directory.path().join("failures"));
+        let migration = MigrationId::random().expect("an ID");
+        load().report(migration, 7, "lost\x1b");
+        load().report(migration, 7, "lost\x1b");
+        let all = load().list().into_iter();
+        let all: Vec<_> = all
+            .map(|one| (one.migration, one.pid, one.message))
+            .collect();
+        assert_eq!(all, [(migration, 7, "lost\u{fffd}".to_owned())]);
+    }
+}
