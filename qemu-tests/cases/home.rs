@@ -139,6 +139,23 @@ pub(crate) fn cases() -> Vec<Case> {
             "home_streams.py faults 8 4",
         ),
         case(
+            "home_own_terminal: the hang-up of the pty that a process leaves behind does not reach it",
+            "home_failures.py own-terminal",
+        ),
+        case(
+            "home_large_messages: messages as large as a raised send buffer arrive both ways, or their loss is reported",
+            "home_failures.py large-messages",
+        ),
+        case(
+            "home_relay_failures: a deputy or proxy that fails is reported on both hosts, and its process goes on",
+            "home_failures.py ends",
+        ),
+        case(
+            "home_ptrace_scope: relays go on under new agents that may not use pidfd_getfd",
+            "home_failures.py ptrace-scope",
+        )
+        .spoils(),
+        case(
             "home_commit: an agent that dies around the commit leaves one process with its ties",
             "home_parent.py commits",
         )
