@@ -13,6 +13,7 @@ use qemu_tests::Cluster;
 use qemu_tests::Guest;
 
 use crate::cases::drain::install;
+use crate::cases::home;
 use crate::cases::refusals::exit;
 use crate::cases::refusals::take_pid;
 use crate::cases::workload::agents;
@@ -50,6 +51,12 @@ pub(crate) fn cases() -> Vec<Case> {
         )
         .systemd()
         .timeout(300).thorough(),
+        home::case(
+            "arrivals_outlive_the_agents_unit: jobs, their relays and restored checkpoints have scopes, which go away with them",
+            "home_scopes.py outlive",
+        )
+        .systemd()
+        .timeout(400),
     ]
 }
 

@@ -6,6 +6,7 @@ use pmig_state::host::found::Found;
 use pmig_state::host::process::OwnProcess;
 use pmig_state::host::process::ProcessFacts;
 use pmig_state::host::process_tree::is_below;
+use pmig_state::resources::cgroup::scope::AGENT_UNIT;
 use std::collections::HashMap;
 use std::collections::HashSet;
 
@@ -166,7 +167,7 @@ impl Criteria {
 
 /// Returns whether a process in `cgroup` is part of the system: of the system's or a user's service manager, of a
 /// user's session, or of a non-transient service. Units created by `systemd-run` hold user workloads, and the agent's
-/// unit holds the processes that came from other hosts.
+/// unit holds the processes that arrived under an earlier release.
 pub fn is_system_daemon(cgroup: &str) -> bool {
     let mut parts = cgroup.split('/').filter(|part| !part.is_empty());
     match parts.next() {
@@ -188,9 +189,6 @@ pub(super) const SESSION_SLICE: &str = "session.slice";
 
 /// The helpers that podman runs outside its containers.
 const PODMAN_HELPERS: [&str; 2] = ["conmon", "aardvark-dns"];
-
-/// The agent's unit, see `packaging/pmig-agent.service`.
-const AGENT_UNIT: &str = "pmig-agent.service";
 
 #[cfg(test)]
 mod tests {
@@ -361,6 +359,7 @@ mod tests {
     #[test]
     fn what_came_from_another_host_is_work() {
         assert!(!is_system_daemon("/system.slice/pmig-agent.service"));
+        assert!(!is_system_daemon("/pmig.slice/run-pmig-12ab.scope"));
         assert!(!is_system_daemon("/system.slice/run-r12ab.scope"));
         assert!(is_system_daemon("/system.slice/run-parts.timer"));
         assert!(is_system_daemon("/system.slice/pmig-drain.service"));

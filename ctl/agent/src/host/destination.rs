@@ -197,6 +197,8 @@ pub(crate) struct HostDestination {
     pub(crate) container: Option<Arc<CreatedContainer>>,
     /// Their own cgroup.
     pub(crate) group: Option<PreparedCgroup>,
+    /// The scope of their proxy, and theirs too if they have no other cgroup.
+    pub(crate) scope: Option<PreparedCgroup>,
     /// Why they could not get their service, their cgroup or their deputy's place.
     pub(crate) note: Option<String>,
     /// Keeps this thread in their namespaces until the other fields are dropped.
@@ -483,6 +485,7 @@ impl Destination for HostDestination {
     }
 
     fn finish(&mut self) -> Result<(), Failure> {
+        self.place_proxy()?;
         let failed = failure(FailureCode::RestoreFailed);
         let VesselSession {
             kernel,
@@ -593,7 +596,13 @@ impl Destination for HostDestination {
             parting: None,
             ties,
             watched: Vec::new(),
-            spent: Some(Box::new((self.streams, staged, self.ahead, self.spare))),
+            spent: Some(Box::new((
+                self.streams,
+                staged,
+                self.ahead,
+                self.spare,
+                self.scope,
+            ))),
         }))
     }
 }

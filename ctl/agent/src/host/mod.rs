@@ -3,6 +3,7 @@
 //! ([`pmig_state::restorer`]).
 
 pub mod admission_retries;
+mod cgroups;
 pub(crate) mod common;
 pub mod destination;
 pub mod frozen;

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The operations of `Machine` on the local host.
 
+use crate::host::cgroups;
 use crate::host::common::allowed_tree;
 use crate::host::common::enter;
 use crate::host::common::failure;
@@ -60,7 +61,6 @@ use pmig_state::memory::page_cache::DepartingProcesses;
 use pmig_state::memory::postcopy::receiver::PostcopyReceiver;
 use pmig_state::memory::postcopy::receiver::PostcopyTransfer;
 use pmig_state::memory::precopy::rounds;
-use pmig_state::resources::cgroup::prepare::PreparedCgroup;
 use pmig_state::resources::homefs;
 use pmig_state::resources::homefs::export::Export;
 use pmig_state::resources::namespaces::prepare::HostVethMode;
@@ -219,7 +219,7 @@ impl Machine for HostMachine {
         let (homefs_client, homefs_mounts) = mounted.unzip();
         let mut options = spawn_options(&tree, clock_offset_ns)?;
         let (standby, note) = stand_by(&tree)?;
-        let (group, missed) = prepare_group(&tree);
+        let (group, missed) = cgroups::prepare_group(&tree, allowance)?;
         let note = note.or(missed);
         options.cgroup = standby
             .as_ref()
@@ -228,6 +228,7 @@ impl Machine for HostMachine {
         if let Some(group) = &group {
             options.cgroup = Some(group.directory().to_owned());
         }
+        let scope = cgroups::prepare_scope(&tree, &mut options)?;
         let own = match &tree.container {
             Some(one) => {
                 let created = CreatedContainer::make(one, container, &self.work_dir(migration)?);
@@ -283,6 +284,7 @@ impl Machine for HostMachine {
             tree,
             standby,
             group,
+            scope,
             container: options.hull.clone(),
             options,
             note,
@@ -477,20 +479,6 @@ fn stand_by(tree: &Tree) -> Result<(Option<StandbyService>, Option<String>), Fai
             (None, Some(note))
         }
     })
-}
-
-/// Creates the tree's own cgroup, or returns a note on why that failed.
-fn prepare_group(tree: &Tree) -> (Option<PreparedCgroup>, Option<String>) {
-    let Some(place) = &tree.group_place else {
-        return (None, None);
-    };
-    match PreparedCgroup::make(place, &tree.groups) {
-        Ok(group) => (Some(group), None),
-        Err(error) => {
-            let note = format!("cannot create the cgroup {} here: {error}", place.path);
-            (None, Some(note))
-        }
-    }
 }
 
 /// Returns an obstacle if the network namespace that podman created for `pid` differs from the container's original

@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Spawns the restore helper, from which all vessels descend.
 
+use crate::host::view;
+use crate::resources::cgroup::scope::is_for_arrival;
 use crate::restorer::abi;
 use crate::restorer::abi::step;
 use crate::restorer::control::Control;
@@ -62,6 +64,18 @@ pub(crate) enum Spawner {
 }
 
 impl Spawner {
+    /// Joins the vessels in the scope of an arrival. Killed together with the agent, it would leave them there for good.
+    fn leave_agent(&self, options: &SpawnOptions) -> Result<(), VesselError> {
+        match (self, &options.cgroup) {
+            (Self::Own(child), Some(scope)) if is_for_arrival(scope) => {
+                let members = view::on_host(&scope.join("cgroup.procs"));
+                fs::write(members, child.id().to_string())
+                    .map_err(VesselError::agent("move the spawner"))
+            }
+            _ => Ok(()),
+        }
+    }
+
     fn has_ended(&mut self) -> bool {
         match self {
             Self::Own(child) => !matches!(child.try_wait(), Ok(None)),
@@ -187,7 +201,8 @@ pub(crate) fn spawn(
     };
     let control = Control::new(slots, &orders)?;
     let mut spawner = start(&control, options)?;
-    match wait_until_ready(&control, &mut spawner, own, options.timeout) {
+    let moved = spawner.leave_agent(options);
+    match moved.and_then(|()| wait_until_ready(&control, &mut spawner, own, options.timeout)) {
         Ok((pid, own_pid, pidfd)) => Ok(Spawned {
             pid,
             own_pid,
@@ -225,7 +240,7 @@ fn start(control: &Control, options: &SpawnOptions) -> Result<Spawner, VesselErr
     let program = program().map_err(error())?;
     let cgroup = options.cgroup.as_ref().map(|directory| {
         let what = format!("open the cgroup {}", directory.display());
-        File::open(directory).map_err(VesselError::agent(what))
+        File::open(view::on_host(directory)).map_err(VesselError::agent(what))
     });
     let cgroup = cgroup.transpose()?;
     let cgroup = cgroup.as_ref().map(AsFd::as_fd);

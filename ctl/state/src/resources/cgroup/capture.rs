@@ -11,6 +11,7 @@ use crate::resources::cgroup::image::is_top_cgroup_setting;
 use crate::resources::cgroup::image::CgroupImage;
 use crate::resources::cgroup::image::CgroupLocation;
 use crate::resources::cgroup::image::CREATED_XATTR;
+use crate::resources::cgroup::scope::is_for_arrival;
 use crate::resources::namespaces::capture::is_below;
 use crate::resources::namespaces::capture::is_keeper;
 use crate::resources::namespaces::capture::own_cgroup;
@@ -56,7 +57,7 @@ fn place(tree: &Tree) -> Option<CgroupLocation> {
         let found = around.find(|path| other.starts_with(path));
         found.map(Path::to_owned).unwrap_or_default()
     };
-    let root = homes.reduce(common)?;
+    let root = homes.reduce(common).filter(|root| !is_for_arrival(root))?;
     let path = root.strip_prefix(CGROUPS).ok()?;
     CgroupLocation::of(&names::escape(path.as_os_str().as_bytes()))
 }

@@ -9,3 +9,4 @@ pub mod image;
 pub mod prepare;
 pub mod resource;
 pub mod restore;
+pub mod scope;

@@ -1,12 +1,15 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Recreates the cgroup that the processes had to themselves on the source, with its limits, as a systemd scope or a
-//! plain cgroup.
+//! plain cgroup. Those that had none get a new [`scope`].
 
-use crate::host::process::cgroup_directory;
 use crate::host::process::CGROUPS;
+use crate::image::tree::Tree;
 use crate::resources::cgroup::image::CgroupImage;
 use crate::resources::cgroup::image::CgroupLocation;
 use crate::resources::cgroup::image::CREATED_XATTR;
+use crate::resources::cgroup::scope;
+use crate::resources::cgroup::scope::Purpose;
+use crate::resources::cgroup::scope::INFINITY;
 use crate::resources::namespaces;
 use crate::runtime::systemd::manager::Manager;
 use crate::runtime::systemd::manager::Setting;
@@ -22,14 +25,7 @@ use std::os::fd::AsFd;
 use std::path::Path;
 use std::path::PathBuf;
 use std::process::Child;
-use std::thread;
-use std::time::Duration;
-use std::time::Instant;
 
-/// How long systemd may take to start a scope.
-const START_TIMEOUT: Duration = Duration::from_secs(10);
-/// The value of a systemd property that sets no limit.
-const INFINITY: u64 = u64::MAX;
 /// Cgroup files that systemd manages, and their property names (systemd.resource-control(5)).
 const PROPERTIES: [(&str, &str); 11] = [
     ("cpu.weight", "CPUWeight"),
@@ -64,16 +60,29 @@ impl PreparedCgroup {
             let text = format!("there are processes in {} already", place.path);
             return Err(io::Error::other(text));
         }
+        if place.is_scope && is_managed() {
+            return Self::start_scope(directory, Purpose::Subtree);
+        }
         let mut group = Self {
             directory,
             made: Vec::new(),
             placeholder: None,
         };
-        match place.is_scope && is_managed() {
-            true => group.start_scope()?,
-            false => group.make_directories(groups)?,
-        }
+        group.make_directories(groups)?;
         Ok(group)
+    }
+
+    /// Creates a scope for processes that have no other cgroup here, if this host has scopes.
+    pub fn for_arrival(tree: &Tree) -> io::Result<Option<Self>> {
+        let mut channels = tree.ties.image.iter().flat_map(|image| image.channels());
+        let has_terminal =
+            !tree.terminals.is_empty() || channels.any(|spec| spec.endpoint.is_controlling());
+        Self::new_scope(Purpose::Arrival { has_terminal })
+    }
+
+    /// Creates a scope for a proxy, if this host has scopes.
+    pub fn for_proxy() -> io::Result<Option<Self>> {
+        Self::new_scope(Purpose::Relay)
     }
 
     /// Returns the directory of the cgroup.
@@ -92,37 +101,21 @@ impl PreparedCgroup {
         self.made.clear();
     }
 
-    fn start_scope(&mut self) -> io::Result<()> {
-        let names = self
-            .directory
-            .iter()
-            .rev()
-            .map(|name| name.to_string_lossy());
-        let names: Vec<_> = names.take(2).collect();
-        let [name, slice] = names.as_slice() else {
-            return Err(io::ErrorKind::InvalidInput.into());
-        };
+    fn new_scope(purpose: Purpose) -> io::Result<Option<Self>> {
+        let start = |directory| Self::start_scope(directory, purpose);
+        purpose.new_directory()?.map(start).transpose()
+    }
+
+    fn start_scope(directory: PathBuf, purpose: Purpose) -> io::Result<Self> {
         let placeholder = namespaces::restore::start(|_| ())?;
         let pid = placeholder.id();
-        self.placeholder = Some(placeholder);
-        let settings = [
-            ("PIDs", vec![pid].into()),
-            ("Slice", slice.to_string().into()),
-            ("TasksMax", INFINITY.into()),
-            // Delegation keeps systemd from touching the child cgroups.
-            ("Delegate", true.into()),
-        ];
-        Manager::System.queue_transient(name, &settings)?;
-        let end = Instant::now() + START_TIMEOUT;
-        while cgroup_directory(pid) != self.directory {
-            if Instant::now() > end {
-                return Err(io::Error::other(format!(
-                    "systemd did not start {name} in time"
-                )));
-            }
-            thread::sleep(Duration::from_millis(5));
-        }
-        Ok(())
+        let group = Self {
+            directory,
+            made: Vec::new(),
+            placeholder: Some(placeholder),
+        };
+        scope::start(&group.directory, pid, purpose)?;
+        Ok(group)
     }
 
     fn make_directories(&mut self, groups: &[CgroupImage]) -> io::Result<()> {

@@ -6,6 +6,7 @@ use crate::capture::error::CaptureError;
 use crate::image::paths::path_of;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
+use crate::resources::cgroup::scope;
 use crate::resources::homefs::image::HomefsImage;
 use pmig_relay::files::FilesSetup;
 use pmig_relay::mailbox;
@@ -54,6 +55,7 @@ impl Export {
         let mut files = open_all(image)?;
         files.push(theirs);
         let server = Spawned::new(FILE_SERVER)?;
+        scope::adopt_relay(server.pid)?;
         server.start(FilesSetup::Server(image.user.clone()), &files)?;
         Ok(Self {
             server,

@@ -42,6 +42,7 @@ use crate::image::paths::ancestor_directories;
 use crate::image::paths::is_below;
 use crate::image::paths::path_of;
 use crate::image::tree::Tree;
+use crate::resources::cgroup::scope;
 use crate::resources::files::identity;
 use crate::resources::files::symlinks;
 use crate::resources::files::symlinks::Parent;
@@ -185,6 +186,7 @@ fn start(tree: &Tree, image: &HomefsImage) -> io::Result<(Spawned, OwnedFd)> {
     let mut files = export::open_all(image)?;
     let device = File::options().read(true).write(true).open(DEVICE)?;
     let client = Spawned::new(program::FILE_CLIENT)?;
+    scope::adopt_relay(client.pid)?;
     let system = FileSystem::new(c"fuse")?;
     let options = format!(
         "fd={},subtype={SUBTYPE}{},source=pmig,rootmode=40000,user_id=0,group_id=0,allow_other",

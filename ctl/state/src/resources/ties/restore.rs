@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Gives the processes their relayed files, and turns the restore helper into their proxy.
 
-use crate::host::process::cgroup_directory;
+use crate::host::view;
 use crate::image::tree::Tree;
 use crate::resource::Restore;
 use crate::resources::files::opener::access;
@@ -44,6 +44,7 @@ use std::fs;
 use std::io;
 use std::os::fd::AsFd;
 use std::os::fd::OwnedFd;
+use std::path::Path;
 use std::time::Duration;
 
 /// How long the proxy may take to start.
@@ -391,12 +392,11 @@ pub(crate) fn give_terminal(
 }
 
 impl PendingProxy {
-    /// Has the restore helper execute the proxy. With `leaves_cgroup` it first moves from the cgroup of the processes to
-    /// the agent's, so that theirs is still theirs alone.
-    pub(crate) fn start(&self, helper: &Vessel, leaves_cgroup: bool) -> Result<(), VesselError> {
+    /// Has the restore helper execute the proxy, after it has moved to `cgroup`.
+    pub(crate) fn start(&self, helper: &Vessel, cgroup: Option<&Path>) -> Result<(), VesselError> {
         let pid = helper.pid();
-        if leaves_cgroup {
-            let members = cgroup_directory(std::process::id()).join("cgroup.procs");
+        if let Some(cgroup) = cgroup {
+            let members = view::on_host(&cgroup.join("cgroup.procs"));
             fs::write(members, pid.to_string()).map_err(VesselError::agent("move the proxy"))?;
         }
         // It is small, and the processes would lose their ties with it.

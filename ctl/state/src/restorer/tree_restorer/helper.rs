@@ -3,6 +3,7 @@
 
 use crate::image::tree::Tree;
 use crate::resource::ResourceState;
+use crate::resources::cgroup::scope::is_for_arrival;
 use crate::resources::mounts;
 use crate::resources::namespaces::restore::Users;
 use crate::resources::nested_namespaces::restore::SubNamespaces;
@@ -157,7 +158,8 @@ impl TreeRestorer {
             mapped: BTreeSet::new(),
             store: FdStore::default(),
             state: ResourceState::default(),
-            group: options.cgroup.clone(),
+            group: options.cgroup.clone().filter(|own| !is_for_arrival(own)),
+            proxy_cgroup: None,
             spaces: SubNamespaces::default(),
             users: None,
             unlisted: Vec::new(),

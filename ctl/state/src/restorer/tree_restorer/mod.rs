@@ -10,6 +10,7 @@ pub mod steps;
 
 use crate::compat::facts::HostClocks;
 use crate::filesync::staging::StagedFiles;
+use crate::host::process::cgroup_directory;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
 use crate::image::tree::Uses;
@@ -61,6 +62,7 @@ use std::io::Read;
 use std::ops::Range;
 use std::os::fd::AsRawFd;
 use std::os::fd::OwnedFd;
+use std::path::Path;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -116,8 +118,10 @@ pub struct TreeRestorer {
     mapped: BTreeSet<usize>,
     store: FdStore,
     state: ResourceState,
-    /// Directory of the cgroup that the restore helper was created in, unless that is the agent's.
+    /// Directory of the cgroup that the restore helper was created in, unless that is the agent's or stands in for it.
     group: Option<PathBuf>,
+    /// Where the proxy goes from `group`. Defaults to the agent's cgroup.
+    proxy_cgroup: Option<PathBuf>,
     /// Mount and UTS namespaces that differ from those of the first process.
     spaces: SubNamespaces,
     /// The user namespace that the processes will be in, if that is not the host's.
@@ -379,7 +383,7 @@ impl TreeRestorer {
         })?;
         self.restore(RestoreStage::Installed, tree)?;
         match &self.store.proxy {
-            Some(proxy) => proxy.start(&self.restore_helper, self.group.is_some())?,
+            Some(proxy) => proxy.start(&self.restore_helper, self.proxy_cgroup().as_deref())?,
             None => self.restore_helper.exit()?,
         }
         let recalled = self.recalled.and_then(|pid| tree.place_of(pid));
@@ -431,6 +435,17 @@ impl TreeRestorer {
     fn wait_for_proxy(&self) -> Result<(), VesselError> {
         let proxy = self.store.proxy.as_ref();
         proxy.map_or(Ok(()), |proxy| proxy.wait(&self.restore_helper))
+    }
+
+    /// Sets the cgroup for the proxy, if it must leave that of the processes so that theirs is still theirs alone.
+    pub fn set_proxy_cgroup(&mut self, directory: &Path) {
+        self.proxy_cgroup = Some(directory.to_owned());
+    }
+
+    fn proxy_cgroup(&self) -> Option<PathBuf> {
+        let agents = || cgroup_directory(std::process::id());
+        let moves = self.group.is_some();
+        moves.then(|| self.proxy_cgroup.clone().unwrap_or_else(agents))
     }
 
     /// Takes the proxy after [`TreeRestorer::finish`], if the tree has ties. It is killed with the vessels.

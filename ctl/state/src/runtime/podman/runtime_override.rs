@@ -94,6 +94,8 @@ impl RuntimeShim {
         command
             .args(words)
             .env("CONTAINERS_CONF_OVERRIDE", settings)
+            // With it, podman leaves conmon in the caller's cgroup (`moveConmonToCgroupAndSignal()`, libpod/oci_conmon_linux.go).
+            .env_remove("INVOCATION_ID")
             .stdin(Stdio::null());
         command
     }

@@ -64,12 +64,12 @@ impl Manager {
 
     /// Starts a unit and waits for the job.
     pub(crate) fn start(self, name: &str) -> io::Result<()> {
-        self.run_job("StartUnit", name)
+        self.run_job("StartUnit", name, &(name, "replace"))
     }
 
     /// Stops a unit and waits for the job.
     pub(crate) fn stop(self, name: &str) -> io::Result<()> {
-        self.run_job("StopUnit", name)
+        self.run_job("StopUnit", name, &(name, "replace"))
     }
 
     /// Queues a job that stops a unit, and does not wait for it.
@@ -77,12 +77,18 @@ impl Manager {
         self.call("StopUnit", &(name, "replace"))
     }
 
-    /// Creates a transient unit and queues a job that starts it. Fails if the unit exists.
-    pub(crate) fn queue_transient(self, name: &str, settings: &[Setting]) -> io::Result<()> {
+    /// Creates a transient unit, starts it with this job mode, and waits for the job. Fails if the unit exists.
+    pub(crate) fn start_transient(
+        self,
+        name: &str,
+        mode: &str,
+        settings: &[Setting],
+    ) -> io::Result<()> {
         let auxiliary_units: &[(&str, &[Setting])] = &[];
-        self.call(
+        self.run_job(
             "StartTransientUnit",
-            &(name, "fail", settings, auxiliary_units),
+            name,
+            &(name, mode, settings, auxiliary_units),
         )
     }
 
@@ -96,9 +102,14 @@ impl Manager {
         reply.map(drop).map_err(failed(method))
     }
 
-    fn run_job(self, method: &str, name: &str) -> io::Result<()> {
+    fn run_job(
+        self,
+        method: &str,
+        name: &str,
+        arguments: &(impl Serialize + DynamicType),
+    ) -> io::Result<()> {
         let what = format!("{method} {name}");
-        let result = self.connect()?.run_job(method, &(name, "replace"));
+        let result = self.connect()?.run_job(method, arguments);
         match result.map_err(failed(&what))?.as_str() {
             "done" | "skipped" => Ok(()),
             result => Err(io::Error::other(format!(
