@@ -197,11 +197,8 @@ pub mod host {
         pub use pmig_state::runtime::podman::container::abandon;
         pub use pmig_state::runtime::podman::container::adopt;
         pub use pmig_state::runtime::podman::container::check_health;
-        pub use pmig_state::runtime::podman::container::container;
         pub use pmig_state::runtime::podman::container::hold;
-        pub use pmig_state::runtime::podman::container::init_pid as first_process;
         pub use pmig_state::runtime::podman::container::lacks;
-        pub use pmig_state::runtime::podman::container::ports_of_others;
         pub use pmig_state::runtime::podman::container::remove;
         pub use pmig_state::runtime::podman::container::resume_monitor as let_go;
         pub use pmig_state::runtime::podman::container::set_restart;
@@ -210,6 +207,20 @@ pub mod host {
         pub use pmig_state::runtime::podman::container::RUNTIME_VERB;
         pub use pmig_state::runtime::podman::runtime_override::export;
         pub use pmig_state::runtime::podman::runtime_override::RuntimeShim as Kit;
+
+        use pmig_state::runtime::podman::container as podman;
+
+        pub fn container(pid: u32) -> Option<Container> {
+            podman::find(pid).ok().flatten()
+        }
+
+        pub fn first_process(name: &str) -> Option<u32> {
+            podman::find_init(name).ok().flatten()
+        }
+
+        pub fn ports_of_others(id: &str) -> Vec<std::net::SocketAddr> {
+            podman::published_by_others(id).unwrap_or_default()
+        }
     }
 
     pub mod process {

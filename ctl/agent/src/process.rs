@@ -27,6 +27,11 @@ fn boot_id() -> io::Result<String> {
 }
 
 impl Process {
+    /// Returns whether it has exited. Fails if that cannot be told.
+    pub(crate) fn has_ended(&self) -> io::Result<bool> {
+        Ok(boot_id()? != self.boot_id || !pmig_sys::gone::is_alive(self.pid, self.start_time)?)
+    }
+
     pub(crate) fn of(pid: u32) -> io::Result<Self> {
         let start_time = Stat::read(pid)?.start_time();
         Ok(Self {

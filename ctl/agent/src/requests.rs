@@ -157,7 +157,8 @@ fn answer(agent: &Arc<Agent>, uid: Option<u32>, mut stream: UnixStream) -> Resul
         },
         (Request::Schedules { remove }, uid) => {
             let removed = remove.map_or(Ok(()), |pid| schedules::remove(agent, pid, uid));
-            removed.map(|()| Reply::Schedules(schedules::list(agent, uid)))
+            let list = |()| schedules::list(agent, uid).map_err(pmig_proto::system_error("the schedules"));
+removed.and_then(list).map(Reply::Schedules)
         }
         (_, Some(_)) => Err(denied(
             "only root may make requests other than migrate, run, nodes, ps, checkpoint, restore, schedules and attach",

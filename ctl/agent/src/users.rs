@@ -16,6 +16,8 @@ use pmig_state::authz::user::User;
 use pmig_state::host::process_tree;
 use pmig_state::host::targets;
 use pmig_sys::command;
+use pmig_sys::gone;
+use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs;
 
 use crate::agent::Agent;
@@ -68,14 +70,17 @@ pub(crate) fn admit<'a>(agent: &'a Agent, uid: u32, host: &str) -> Result<Admitt
 }
 
 fn ensure_own(user: &User, target: &Target) -> Result<(), Failure> {
-    let all = process_tree::below(&targets::roots(target).map_err(system_error("the processes"))?);
+    let all = targets::roots(target).and_then(|roots| process_tree::try_below(&roots));
+    let all = all.map_err(system_error("the processes"))?;
     // A child may have exited since.
-    let other = all
-        .iter()
-        .find(|pid| !user.has(**pid) && procfs::stat::Stat::read(pid).is_ok());
+    let other = all.iter().find(|pid| !user.has(**pid) && !is_reaped(**pid));
     other.map_or(Ok(()), |pid| {
         Err(denied(format!("process {pid} is not yours")))
     })
+}
+
+fn is_reaped(pid: u32) -> bool {
+    procfs::stat::Stat::read(pid).is_err_and(|error| gone::is_gone(&error))
 }
 
 pub(crate) fn for_migration<'a>(
@@ -130,8 +135,10 @@ pub(crate) fn for_checkpoint<'a>(
     {
         return Err(denied("only root may copy files or checkpoint containers"));
     }
-    let yama =
-        fs::read_to_string(procfs::path::sysctl("kernel/yama/ptrace_scope")).unwrap_or_default();
+    let yama = fs::read_to_string(procfs::path::sysctl("kernel/yama/ptrace_scope")).unless_gone();
+    let yama = yama
+        .map_err(system_error("kernel.yama.ptrace_scope"))?
+        .unwrap_or_default();
     if matches!(yama.trim(), "2" | "3") {
         return Err(denied(
             "kernel.yama.ptrace_scope forbids users to read the memory of processes",

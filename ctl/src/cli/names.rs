@@ -26,9 +26,10 @@ struct Candidate {
 
 /// Parses a [`Target`], or looks a name up among the running units and processes.
 pub(super) fn parse_target(text: &str) -> Result<Target, String> {
+    let unlisted = |error| format!("cannot list the processes: {error}");
     let error = match text.parse() {
         Ok(Target::Unit(name)) if !name.ends_with(".service") => {
-            return Ok(Target::Unit(with_suffix(name)))
+            return with_suffix(name).map(Target::Unit).map_err(unlisted)
         }
         Ok(target) => return Ok(target),
         Err(error) => error,
@@ -36,7 +37,7 @@ pub(super) fn parse_target(text: &str) -> Result<Target, String> {
     if text.contains([':', '/']) || !text.contains(char::is_alphabetic) {
         return Err(error.to_string());
     }
-    let processes = movable().map_err(|error| format!("cannot list the processes: {error}"))?;
+    let processes = movable().map_err(unlisted)?;
     let mut found = candidates(text, &processes);
     match found.len() {
         0 => Err(format!("no running unit or process is named `{text}`")),
@@ -46,16 +47,16 @@ pub(super) fn parse_target(text: &str) -> Result<Target, String> {
 }
 
 /// Completes `unit:NAME` to `NAME.service`, as systemctl does, unless a cgroup has exactly that name.
-fn with_suffix(name: String) -> String {
-    let processes = ProcessFacts::all().unwrap_or_default();
+fn with_suffix(name: String) -> io::Result<String> {
+    let processes = ProcessFacts::all()?;
     let runs = |unit: &str| {
         let mut cgroups = processes.iter().flat_map(|one| one.cgroup.split('/'));
         cgroups.any(|part| part == unit)
     };
     let service = format!("{name}.service");
     match !runs(&name) && runs(&service) {
-        true => service,
-        false => name,
+        true => Ok(service),
+        false => Ok(name),
     }
 }
 

@@ -177,12 +177,21 @@ fn user(name: &str) -> anyhow::Result<u32> {
 }
 
 /// Returns the processes on other hosts whose home node this is.
-fn dependents(context: &Context) -> Vec<TieReport> {
-    // A dry run needs no agent, and one of an earlier release has no relays.
-    let all = Client::connect(&context.socket).and_then(Client::ties);
-    let mut all = all.unwrap_or_default();
+fn dependents(context: &Context) -> Result<Vec<TieReport>, Failure> {
+    let agent = || Client::connect(&context.socket);
+    let mut all = match agent()?.ties() {
+        // An agent of a release without relays hangs up on this request, but so does one that is busy or dying.
+        Err(failure) if failure.code == FailureCode::NoAgent => {
+            agent()?.status()?;
+            match agent()?.ties() {
+                Err(failure) if failure.code == FailureCode::NoAgent => Vec::new(),
+                all => all?,
+            }
+        }
+        all => all?,
+    };
     all.retain(|one| one.is_home);
-    all
+    Ok(all)
 }
 
 fn finish(
@@ -191,7 +200,18 @@ fn finish(
     criteria: &Criteria,
     severs: bool,
 ) -> anyhow::Result<ExitStatus> {
-    let dependents = dependents(context);
+    let protects_ties = criteria.is_whole_host() && !severs;
+    let (dependents, is_unsure) = match dependents(context) {
+        Ok(all) => (all, false),
+        // A dry run needs no agent.
+        Err(failure) if protects_ties && !report.dry_run => {
+            eprintln!(
+                "pmigctl: cannot tell whether processes elsewhere depend on this host: {failure}"
+            );
+            (Vec::new(), true)
+        }
+        Err(_) => (Vec::new(), false),
+    };
     if context.json {
         #[derive(Serialize)]
         struct Totals<'a> {
@@ -223,7 +243,7 @@ fn finish(
             )?;
         }
     }
-    let would_break = criteria.is_whole_host() && !severs && dependents.iter().any(ties::is_hard);
+    let would_break = protects_ties && dependents.iter().any(ties::is_hard);
     if !context.json && !dependents.is_empty() {
         let mut out = io::stdout().lock();
         writeln!(out, "Processes elsewhere whose home node this is:")?;
@@ -235,10 +255,10 @@ fn finish(
             )?;
         }
     }
-    Ok(if would_break {
-        ExitStatus::Stayed
-    } else {
-        report.exit_status()
+    Ok(match report.exit_status() {
+        _ if would_break => ExitStatus::Stayed,
+        ExitStatus::Success if is_unsure => ExitStatus::Stayed,
+        status => status,
     })
 }
 

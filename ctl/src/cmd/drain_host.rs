@@ -215,8 +215,7 @@ impl<'a> LocalHost<'a> {
         progress: &Progress,
     ) -> Result<Outcome, Failure> {
         let process = ProcessFacts::read(pid)
-            .ok()
-            .flatten()
+            .map_err(pmig_proto::system_error("the process"))?
             .ok_or_else(|| Failure::new(FailureCode::NoSuchProcess, "it has exited"))?;
         // A checkpoint would not mind a pipe as a standard stream.
         if self.deadline.is_some() && !self.arguments.sever {

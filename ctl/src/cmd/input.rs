@@ -8,6 +8,7 @@ use pmig_checkpoint::error::ReadError;
 use pmig_checkpoint::series;
 use pmig_checkpoint::series::Member;
 use pmig_proto::Failure;
+use pmig_sys::gone::UnlessGone;
 use pmig_sys::memory;
 use std::fs::File;
 use std::io;
@@ -54,7 +55,16 @@ impl Input {
         } else {
             File::open(path)?
         };
-        let (status, real) = (file.metadata()?, path.canonicalize().unwrap_or_default());
+        let status = file.metadata()?;
+        // The claim goes beside the file, where other hosts look for it.
+        let real = match path.canonicalize() {
+            _ if is_stdin || !status.is_file() => PathBuf::new(),
+            // An ancestor of the working directory is closed to the user.
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied && !path.is_symlink() => {
+                path.to_owned()
+            }
+            real => real.unless_gone()?.unwrap_or_default(),
+        };
         if file.is_terminal() {
             return Err(io::Error::other("it is a terminal").into());
         }

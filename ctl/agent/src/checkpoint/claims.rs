@@ -54,12 +54,15 @@ fn failed(error: io::Error) -> Failure {
 }
 
 fn ensure_ended(process: &Process) -> Result<(), Failure> {
-    match process.is_alive() {
-        true => Err(claimed(&format!(
+    match process
+        .has_ended()
+        .map_err(system_error("cannot tell whether the job still runs"))?
+    {
+        false => Err(claimed(&format!(
             "the job still runs here as process {}",
             process.pid
         ))),
-        false => Ok(()),
+        true => Ok(()),
     }
 }
 

@@ -5,6 +5,7 @@ use pmig_checkpoint::series;
 use pmig_proto::Schema;
 use pmig_state::authz::user::User;
 use pmig_sys::file;
+use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs;
 use serde::de::DeserializeOwned;
 use serde::Serialize;
@@ -71,18 +72,29 @@ impl Folder {
     }
 
     /// Returns its path.
-    pub(super) fn path(&self) -> PathBuf {
-        fs::read_link(self.link()).unwrap_or_default()
+    pub(super) fn path(&self) -> io::Result<PathBuf> {
+        fs::read_link(self.link())
     }
 
-    /// Returns the nearest mount point on its path.
-    pub(super) fn mount_point(&self) -> Option<OsString> {
-        let is_mount = |path: &&Path| {
-            let name = CString::new(path.as_os_str().as_bytes()).unwrap_or_default();
-            self.act(|_| file::status_of_path(&name, true))
-                .is_ok_and(|own| own.is_mount())
-        };
-        self.path().ancestors().find(is_mount).map(Into::into)
+    /// Returns its path for a message.
+    pub(super) fn shown(&self) -> PathBuf {
+        self.path().unwrap_or_default()
+    }
+
+    /// Returns the nearest mount point on its path that its user can see.
+    pub(super) fn mount_point(&self) -> io::Result<Option<OsString>> {
+        for path in self.path()?.ancestors() {
+            let name = CString::new(path.as_os_str().as_bytes())?;
+            match self
+                .act(|_| file::status_of_path(&name, true))
+                .unless_gone()
+            {
+                Ok(Some(own)) if own.is_mount() => return Ok(Some(path.into())),
+                Err(error) if error.kind() != io::ErrorKind::PermissionDenied => return Err(error),
+                _ => {}
+            }
+        }
+        Ok(None)
     }
 
     /// Runs `work` as its user, with a path that leads to it from any mount namespace.
@@ -165,7 +177,7 @@ impl Folder {
         SCHEMA
             .parse(&bytes)
             .map(Some)
-            .map_err(|error| error.in_file(&self.path().join(name)))
+            .map_err(|error| error.in_file(&self.shown().join(name)))
     }
 
     pub(super) fn remove(&self, name: &str) {

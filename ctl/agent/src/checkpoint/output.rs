@@ -83,7 +83,7 @@ pub(super) fn ensure_own(folder: &Folder, job: &Process) -> Result<(), Failure> 
     }
     let text = format!(
         "{} has the checkpoints of another process; --force takes it over",
-        folder.path().display()
+        folder.shown().display()
     );
     Err(Failure::new(FailureCode::CheckpointExists, text))
 }
@@ -129,7 +129,7 @@ fn ensure_free(folder: &Folder, name: &OsString, forces: bool) -> Result<(), Fai
     };
     Err(Failure::new(
         FailureCode::CheckpointExists,
-        format!("{} exists{remedy}", folder.path().join(name).display()),
+        format!("{} exists{remedy}", folder.shown().join(name).display()),
     ))
 }
 
@@ -232,7 +232,7 @@ impl<'a> Output<'a> {
 
     pub(super) fn path(&self) -> String {
         self.folder()
-            .map(Folder::path)
+            .map(Folder::shown)
             .unwrap_or_default()
             .join(&self.name)
             .display()
@@ -268,8 +268,8 @@ impl<'a> Output<'a> {
             return Ok(None);
         };
         Ok(Some(Stop {
-            directory: folder.path().into(),
-            mount_point: folder.mount_point(),
+            directory: folder.path()?.into(),
+            mount_point: folder.mount_point()?,
             name: self.name.clone(),
             inode: folder.act(|_| partial.metadata())?.ino(),
             user: folder.user.clone(),

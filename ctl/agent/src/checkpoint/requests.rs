@@ -27,6 +27,7 @@ use pmig_proto::write_body;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::Target;
+use pmig_sys::gone::UnlessGone;
 use pmig_sys::net::rights;
 use std::fs::File;
 use std::io;
@@ -68,7 +69,10 @@ pub(crate) fn checkpoint(
         request.target = Target::Process(pid);
     }
     let pid = first_pid(&request.target)?;
-    let job = Process::of(pid).map_err(|_| {
+    let job = Process::of(pid)
+        .unless_gone()
+        .map_err(system_error("the process"))?;
+    let job = job.ok_or_else(|| {
         Failure::new(
             FailureCode::NoSuchProcess,
             format!("there is no process {pid}"),
@@ -90,7 +94,10 @@ pub(crate) fn checkpoint(
     };
     // One between periodic checkpoints must not lack their files or their encryption.
     if let Some(folder) = series.filter(|_| request.settings == Settings::default()) {
-        request.settings = schedules::settings_of(agent, &job, folder).unwrap_or_default();
+        let settings = schedules::settings_of(agent, &job, folder);
+        request.settings = settings
+            .map_err(system_error("the schedule"))?
+            .unwrap_or_default();
     }
     let report = watched(stream, request.timeout_ms, |cancel, observer| {
         Save {

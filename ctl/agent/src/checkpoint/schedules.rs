@@ -16,6 +16,7 @@ use crate::peer::realtime_ns;
 use crate::process::Process;
 use crate::users;
 use pmig_net::cancel::Cancel;
+use pmig_proto::system_error;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::Target;
@@ -23,6 +24,7 @@ use pmig_state::authz::user::User;
 use pmig_sys::process;
 use serde::Deserialize;
 use serde::Serialize;
+use std::collections::HashSet;
 use std::fs;
 use std::io;
 use std::os::fd::AsFd;
@@ -52,32 +54,60 @@ pub(super) struct Schedule {
     error: Option<String>,
 }
 
-fn all(agent: &Agent) -> Vec<Schedule> {
-    let names = agent
-        .checkpoints
-        .folder(KIND)
-        .and_then(|folder| folder.act(|path| fs::read_dir(path)));
-    let pids = names
-        .into_iter()
-        .flatten()
-        .flatten()
-        .filter_map(|one| one.file_name().to_str()?.parse().ok());
-    pids.filter_map(|pid| read(agent, pid)).collect()
+/// Returns the PIDs that have a record.
+fn pids(agent: &Agent) -> io::Result<Vec<u32>> {
+    let Some(folder) = agent.checkpoints.existing(KIND)? else {
+        return Ok(Vec::new());
+    };
+    let mut all = Vec::new();
+    for entry in folder.act(|path| fs::read_dir(path))? {
+        let name = entry?.file_name();
+        all.extend(name.to_str().and_then(|name| name.parse::<u32>().ok()));
+    }
+    Ok(all)
 }
 
-fn read(agent: &Agent, pid: u32) -> Option<Schedule> {
-    let found = agent
-        .checkpoints
-        .folder(KIND)
-        .and_then(|folder| folder.read(&pid.to_string()));
-    found
-        .inspect_err(|error| tracing::error!(%error, pid, "cannot read a schedule"))
-        .ok()?
+/// Returns the schedule of a job, unless it has none that this release can parse.
+fn read(agent: &Agent, pid: u32) -> io::Result<Option<Schedule>> {
+    let Some(folder) = agent.checkpoints.existing(KIND)? else {
+        return Ok(None);
+    };
+    match folder.read(&pid.to_string()) {
+        Err(error) if error.raw_os_error().is_none() => {
+            tracing::error!(%error, pid, "cannot parse a schedule");
+            Ok(None)
+        }
+        found => found,
+    }
 }
 
-/// Goes on with the schedules of the previous agent.
+/// Goes on with the schedules of the previous agent, with each as soon as it can be read.
 pub(crate) fn resume(agent: &Arc<Agent>) -> io::Result<()> {
-    all(agent).into_iter().try_for_each(|one| one.spawn(agent))
+    let (agent, mut resumed) = (agent.clone(), HashSet::new());
+    let work = move || {
+        while let Err(error) = resume_rest(&agent, &mut resumed) {
+            tracing::error!(%error, "cannot resume periodic checkpoints; will retry");
+            thread::sleep(RETRY);
+            if agent.is_ended() {
+                return;
+            }
+        }
+    };
+    let thread = thread::Builder::new().name("schedules".into());
+    thread.spawn(work).map(drop)
+}
+
+/// Tries all schedules that are not `resumed`, and returns the last error.
+fn resume_rest(agent: &Arc<Agent>, resumed: &mut HashSet<u32>) -> io::Result<()> {
+    let (mut rest, mut result) = (pids(agent)?, Ok(()));
+    rest.retain(|pid| !resumed.contains(pid));
+    for pid in rest {
+        match read(agent, pid).and_then(|own| own.map_or(Ok(()), |own| own.spawn(agent))) {
+            Ok(()) => drop(resumed.insert(pid)),
+            error => result = error,
+        }
+    }
+    result
 }
 
 /// Starts or replaces the schedule of a job.
@@ -92,13 +122,13 @@ pub(super) fn start(
         lock(&agent.checkpoints.scheduling),
         folder.user.as_ref().map(|user| user.uid),
     );
-    if uid.is_some() && list(agent, uid).len() >= MAX_PER_USER {
+    if uid.is_some() && list(agent, uid)?.len() >= MAX_PER_USER {
         return Err(io::Error::other("the user has too many"));
     }
     let own = Schedule {
         job: job.clone(),
         target,
-        directory: folder.path(),
+        directory: folder.path()?,
         settings: settings.clone(),
         uid,
         saved_at_ns: realtime_ns(),
@@ -109,22 +139,26 @@ pub(super) fn start(
 }
 
 /// Returns the settings with which a job is checkpointed to `folder`, if it is.
-pub(super) fn settings_of(agent: &Agent, job: &Process, folder: &Folder) -> Option<Settings> {
-    read(agent, job.pid)
-        .filter(|own| {
-            (&own.job, &own.directory, own.uid)
-                == (
-                    job,
-                    &folder.path(),
-                    folder.user.as_ref().map(|user| user.uid),
-                )
-        })
-        .map(|own| own.settings)
+pub(super) fn settings_of(
+    agent: &Agent,
+    job: &Process,
+    folder: &Folder,
+) -> io::Result<Option<Settings>> {
+    let wanted = (
+        job,
+        &folder.path()?,
+        folder.user.as_ref().map(|user| user.uid),
+    );
+    let own = read(agent, job.pid)?.filter(|own| (&own.job, &own.directory, own.uid) == wanted);
+    Ok(own.map(|own| own.settings))
 }
 
 /// Lists the schedules of the user `uid`, or all.
-pub(crate) fn list(agent: &Agent, uid: Option<u32>) -> Vec<ScheduleReport> {
-    let mut own = all(agent);
+pub(crate) fn list(agent: &Agent, uid: Option<u32>) -> io::Result<Vec<ScheduleReport>> {
+    let mut own = Vec::new();
+    for pid in pids(agent)? {
+        own.extend(read(agent, pid)?);
+    }
     own.retain(|one| uid.is_none() || one.uid == uid);
     own.sort_by_key(|one| one.job.pid);
     let report = |one: Schedule| ScheduleReport {
@@ -134,13 +168,14 @@ pub(crate) fn list(agent: &Agent, uid: Option<u32>) -> Vec<ScheduleReport> {
         directory: one.directory,
         error: one.error,
     };
-    own.into_iter().map(report).collect()
+    Ok(own.into_iter().map(report).collect())
 }
 
 /// Ends a schedule for the user `uid`, or for root. Its checkpoints stay.
 pub(crate) fn remove(agent: &Agent, pid: u32, uid: Option<u32>) -> Result<(), Failure> {
     let _lock = lock(&agent.checkpoints.scheduling);
-    let own = read(agent, pid).filter(|one| uid.is_none() || one.uid == uid);
+    let own = read(agent, pid).map_err(system_error("the schedule"))?;
+    let own = own.filter(|one| uid.is_none() || one.uid == uid);
     let text = format!("process {pid} has no periodic checkpoints: see `pmigctl schedules`");
     own.map(|one| one.forget(agent))
         .ok_or(Failure::new(FailureCode::NoSuchProcess, text))
@@ -173,8 +208,8 @@ impl Schedule {
             .for_each(|folder| folder.remove(&self.job.pid.to_string()));
     }
 
-    fn is_current(&self, agent: &Agent) -> bool {
-        !agent.is_ended() && read(agent, self.job.pid).as_ref() == Some(self)
+    fn is_current(&self, agent: &Agent) -> io::Result<bool> {
+        Ok(!agent.is_ended() && read(agent, self.job.pid)?.as_ref() == Some(self))
     }
 
     fn spawn(self, agent: &Arc<Agent>) -> io::Result<()> {
@@ -201,33 +236,47 @@ impl Schedule {
                 }
             }
             let _lock = lock(&agent.checkpoints.scheduling);
-            if self.is_current(agent) && next.write(agent).is_ok() {
+            // A write can fail after its rename.
+            if matches!(self.is_current(agent), Ok(true))
+                && (next.write(agent).is_ok() || matches!(next.is_current(agent), Ok(true)))
+            {
                 self = next;
             }
         }
         let _lock = lock(&agent.checkpoints.scheduling);
-        if self.is_current(agent) {
+        if matches!(self.is_current(agent), Ok(true)) {
             self.forget(agent);
         }
     }
 
-    /// Waits for `pause`. Returns false as soon as the job or the schedule has ended.
+    /// Waits for `pause`. Returns false as soon as the job or the schedule is known to have ended.
     fn wait(&self, agent: &Agent, pause: Duration) -> bool {
-        let (begin, pidfd) = (Instant::now(), self.job.open());
+        let begin = Instant::now();
         loop {
             let step = pause.saturating_sub(begin.elapsed()).min(RETRY);
-            let has_ended = pidfd
-                .as_ref()
-                .is_none_or(|own| process::pidfd_wait(own.as_fd(), step));
-            // A job that has migrated may have left its deputy.
-            if has_ended || pmig_relay::program::is_run_by(self.job.pid) || !self.is_current(agent)
-            {
-                return false;
-            }
-            if begin.elapsed() >= pause {
-                return true;
+            match self.outlasts(agent, step) {
+                Ok(true) if begin.elapsed() < pause => {}
+                Ok(goes_on) => return goes_on,
+                Err(_) if agent.is_ended() => return false,
+                Err(error) => {
+                    tracing::warn!(%error, pid = self.job.pid, "cannot check a schedule; will retry");
+                    thread::sleep(self.interval().min(RETRY));
+                }
             }
         }
+    }
+
+    /// Returns whether the job and the schedule are still there after `time`.
+    fn outlasts(&self, agent: &Agent, time: Duration) -> io::Result<bool> {
+        match self.job.open() {
+            Some(pidfd) => drop(process::pidfd_wait(pidfd.as_fd(), time)),
+            None if self.job.has_ended()? => return Ok(false),
+            None => thread::sleep(time),
+        }
+        // A job that has migrated may have left its deputy.
+        Ok(!self.job.has_ended()?
+            && !pmig_relay::program::is_run_by(self.job.pid)
+            && self.is_current(agent)?)
     }
 
     fn save(&self, agent: &Agent) -> Result<(), Failure> {

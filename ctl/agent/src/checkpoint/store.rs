@@ -17,6 +17,7 @@ use std::time::SystemTime;
 use pmig_checkpoint::baseline::Baseline;
 use pmig_proto::MigrationId;
 use pmig_state::authz::user::User;
+use pmig_sys::gone::UnlessGone;
 use serde::Deserialize;
 use serde::Serialize;
 
@@ -53,6 +54,12 @@ impl Store {
             directory: state.map(|own| own.join("checkpoints")),
             ..Self::default()
         }
+    }
+
+    /// Like [`Self::folder`], but creates nothing, and so works on a full disk. `None` means that there are no such records.
+    pub(super) fn existing(&self, kind: &str) -> io::Result<Option<Folder>> {
+        let open = |directory: &PathBuf| Folder::open(&directory.join(kind), None).unless_gone();
+        self.directory.as_ref().map_or(Ok(None), open)
     }
 
     /// Returns the directory for one kind of record.
@@ -106,7 +113,7 @@ impl Store {
     /// Returns where the checkpoint with which frozen processes are to end is, if it has got its name. Fails if that cannot be
     /// told, as when its directory is gone: it may come back.
     fn published(&self, id: MigrationId) -> io::Result<Option<(Folder, OsString)>> {
-        let Ok(stops) = self.folder("stops") else {
+        let Some(stops) = self.existing("stops")? else {
             return Ok(None);
         };
         let Some(stop): Option<Stop> = stops.read(&id.to_string())? else {
@@ -121,7 +128,7 @@ impl Store {
             _ => {}
         }
         match stop.mount_point {
-            Some(own) if folder.mount_point().as_ref() != Some(&own) => Err(io::Error::other(
+            Some(own) if folder.mount_point()?.as_ref() != Some(&own) => Err(io::Error::other(
                 format!("{} is not mounted", Path::new(&own).display()),
             )),
             _ => Ok(None),
@@ -180,5 +187,17 @@ mod tests {
         let old = r#"{"directory":{"Unix":[47]},"name":{"Unix":[97]},"inode":7,"user":null}"#;
         let stop: Stop = serde_json::from_str(old).unwrap();
         assert_eq!((stop.inode, stop.mount_point), (7, None));
+    }
+
+    #[test]
+    fn a_stop_that_cannot_be_looked_up_is_undecided() {
+        let state = tempfile::tempdir().expect("a directory");
+        let (store, id) = (Store::new(Some(state.path())), MigrationId::HIDDEN);
+        assert_eq!(store.has_stopped(id).ok(), Some(false));
+        let stops = state.path().join("checkpoints/stops");
+        std::fs::create_dir(state.path().join("checkpoints")).expect("created");
+        std::os::unix::fs::symlink("stops", &stops).expect("a loop");
+        assert!(store.has_stopped(id).is_err() && store.withdraw(id).is_err());
+        assert_eq!(Store::new(None).has_stopped(id).ok(), Some(false));
     }
 }

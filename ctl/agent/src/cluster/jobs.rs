@@ -185,11 +185,8 @@ impl Scanner {
                     continue;
                 }
             };
-            if !*known
-                .is_slurms
-                .get_or_insert_with(|| selection::is_slurms(facts))
-                && !pmig_relay::program::is_run_by(pid)
-            {
+            known.is_slurms = known.is_slurms.or_else(|| selection::is_slurms(facts).ok());
+            if known.is_slurms == Some(false) && !pmig_relay::program::is_run_by(pid) {
                 roots.push((pid, is_balanced));
             }
         }
@@ -211,12 +208,13 @@ impl Scanner {
             .map(|table| table.traffic())
             .unwrap_or_default();
         // Periodic checkpoints would end, or lack a process.
-        let saved = process_tree::below(
-            &schedules::list(agent, None)
-                .iter()
-                .map(|one| one.pid)
-                .collect::<Vec<_>>(),
-        );
+        let listed = schedules::list(agent, None);
+        let Ok(saved) = listed
+            .inspect_err(|error| tracing::warn!(%error, "cannot list the schedules; no job moves"))
+        else {
+            return Vec::new();
+        };
+        let saved = process_tree::below(&saved.iter().map(|one| one.pid).collect::<Vec<_>>());
         let (before, mut all) = (std::mem::take(&mut self.runnable), Vec::new());
         for (pid, is_balanced) in self.roots(settings, &residents) {
             let members = process_tree::below(&[pid]);

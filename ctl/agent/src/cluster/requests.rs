@@ -71,7 +71,7 @@ pub(crate) fn place(
         let facts = ProcessFacts::read(request.target.pid())
             .map_err(system_error("the process"))?
             .unwrap_or_default();
-        if selection::is_slurms(&facts) {
+        if selection::is_slurms(&facts).map_err(system_error("the process"))? {
             return Err(Failure::new(
                 FailureCode::Forbidden,
                 "jobs of Slurm are left to Slurm: use srun",

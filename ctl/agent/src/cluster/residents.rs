@@ -19,6 +19,7 @@ use pmig_proto::MigrationId;
 use pmig_proto::Schema;
 use pmig_relay::program;
 use pmig_state::host::process_tree;
+use pmig_sys::gone::UnlessGone;
 use serde::Deserialize;
 use serde::Serialize;
 use serde_json::Map;
@@ -88,7 +89,7 @@ impl Resident {
 
     /// A deputy has the PID and the start time of the process that has left.
     fn is_here(&self) -> bool {
-        self.process.is_alive() && !program::is_run_by(self.process.pid)
+        !matches!(self.process.has_ended(), Ok(true)) && !program::is_run_by(self.process.pid)
     }
 }
 
@@ -107,10 +108,14 @@ pub(crate) struct Residents {
 impl Residents {
     pub(super) fn load(state_directory: Option<&Path>) -> Self {
         let mut path = state_directory.map(|directory| directory.join(FILE_NAME));
-        let bytes = path
-            .as_ref()
-            .and_then(|path| fs::read(path).ok())
-            .filter(|bytes| !bytes.is_empty());
+        let bytes = path.as_ref().map(|path| fs::read(path).unless_gone());
+        let bytes = bytes.unwrap_or(Ok(None)).unwrap_or_else(|error| {
+            tracing::warn!(%error, "cannot read {FILE_NAME}: earlier arrivals are not listed");
+            // The next agent may be able to.
+            path = None;
+            None
+        });
+        let bytes = bytes.filter(|bytes| !bytes.is_empty());
         let all = bytes
             .map_or(Ok(Vec::new()), |bytes| SCHEMA.parse_all(&bytes))
             .unwrap_or_else(|error| {
@@ -232,5 +237,14 @@ mod tests {
             serde_json::to_string(&SCHEMA.tag_all(&all)).expect("JSON"),
             golden
         );
+    }
+
+    #[test]
+    fn a_file_that_cannot_be_read_is_not_replaced() {
+        let state = tempfile::tempdir().expect("a directory");
+        let file = state.path().join(FILE_NAME);
+        std::os::unix::fs::symlink(&file, &file).expect("a loop");
+        Residents::load(Some(state.path())).arrived(MigrationId::HIDDEN, std::process::id(), "a");
+        assert!(file.is_symlink());
     }
 }

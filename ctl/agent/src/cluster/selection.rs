@@ -2,11 +2,13 @@
 //! Which processes `[balance]` selects, and which of them are the roots of jobs.
 
 use std::collections::HashMap;
+use std::io;
 
 use pmig_state::authz::user::User;
 use pmig_state::host::process::ProcessFacts;
 use pmig_state::host::process_tree;
 use pmig_state::host::process_tree::is_below;
+use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs;
 use pmig_sys::procfs::stat::Stat;
 
@@ -38,14 +40,23 @@ pub(super) fn is_launcher(process: &ProcessFacts) -> bool {
 }
 
 /// Returns whether Slurm accounts for a process. Not every `ProctrackType` uses cgroups, and a job may daemonize.
-pub(super) fn is_slurms(process: &ProcessFacts) -> bool {
-    let is_step = |pid| Stat::read(pid).is_ok_and(|stat| stat.comm() == Some(b"slurmstepd"));
-    let environment = procfs::read(procfs::path::of(process.pid, "environ")).unwrap_or_default();
-    process.cgroup.contains("slurmstepd")
-        || environment
-            .split(|byte| *byte == 0)
-            .any(|one| one.starts_with(b"SLURM_JOB_ID="))
-        || process_tree::lineage(process.pid).into_iter().any(is_step)
+pub(super) fn is_slurms(process: &ProcessFacts) -> io::Result<bool> {
+    let environment = procfs::read(procfs::path::of(process.pid, "environ")).unless_gone()?;
+    let mut variables = environment
+        .iter()
+        .flat_map(|all| all.split(|byte| *byte == 0));
+    if process.cgroup.contains("slurmstepd")
+        || variables.any(|one| one.starts_with(b"SLURM_JOB_ID="))
+    {
+        return Ok(true);
+    }
+    for pid in process_tree::lineage(process.pid) {
+        let stat = Stat::read(pid).unless_gone()?;
+        if stat.is_some_and(|stat| stat.comm() == Some(b"slurmstepd")) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Returns whether an entry of `users` can match anybody.

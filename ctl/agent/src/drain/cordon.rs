@@ -21,9 +21,9 @@ impl Cordon {
         Self(socket.with_extension("drained"))
     }
 
-    /// Returns whether the host refuses incoming migrations.
+    /// Returns whether the host refuses incoming migrations, as it does if that cannot be told.
     pub fn is_set(&self) -> bool {
-        self.0.exists()
+        self.0.try_exists().unwrap_or(true)
     }
 
     /// Fails if the cordon is set.
@@ -46,5 +46,19 @@ impl Cordon {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
             removed => removed.map(|()| true),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_missing_marker_admits_migrations() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let cordon = Cordon::of(&directory.path().join("agent.sock"));
+        assert!(!cordon.is_set() && !Cordon::default().is_set());
+        std::os::unix::fs::symlink(&cordon.0, &cordon.0).expect("a loop");
+        assert!(cordon.ensure_lifted().is_err());
     }
 }

@@ -15,7 +15,7 @@ use pmig_state::compat::vdso;
 use pmig_state::host::admission;
 use pmig_state::host::found::Found;
 use pmig_state::host::process;
-use pmig_state::host::process::cgroup_directory;
+use pmig_state::host::process::try_cgroup_directory;
 use pmig_state::host::process::OwnProcess;
 use pmig_state::host::process::ProcessFacts;
 use pmig_state::host::view::NamespaceView;
@@ -273,11 +273,15 @@ fn device_filter_obstacles(tree: &Tree) -> Vec<Found> {
         all.get() & CAP_MKNOD != 0
     };
     let is_filtered = |one: &Image| {
-        let group = File::open(cgroup_directory(one.host_pid()));
-        // Without a mounted cgroup hierarchy, nobody has attached a filter.
-        group
-            .and_then(|group| bpf::device_filters(group.as_fd()))
-            .is_ok_and(|count| count != 0)
+        let group = try_cgroup_directory(one.host_pid()).and_then(File::open);
+        match group.and_then(|group| bpf::device_filters(group.as_fd())) {
+            Ok(count) => count != 0,
+            // Without a mounted cgroup v2 hierarchy, or without cgroup BPF, nobody has attached a filter.
+            Err(error) => !matches!(
+                error.raw_os_error(),
+                Some(libc::ENOENT | libc::EBADF | libc::EINVAL | libc::ENOSYS)
+            ),
+        }
     };
     let may = |one: &&Image| one.threads.iter().any(has) && is_filtered(one);
     let all = tree.processes.iter().filter(may);

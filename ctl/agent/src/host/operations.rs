@@ -361,7 +361,8 @@ impl HostMachine {
         let container = known
             .container
             .as_ref()
-            .and_then(|_| container::container(survey.pid));
+            .map_or(Ok(None), |_| container::find(survey.pid))
+            .map_err(failure(FailureCode::CaptureFailed))?;
         let archive = container.as_ref().map(|own| {
             let made = runtime_override::export(&own.image.id, &self.work_dir(migration)?);
             made.map_err(failure(FailureCode::CaptureFailed))

@@ -179,7 +179,8 @@ impl HostMachine {
             tree.services = services(&tree, pids)?;
             let failed = failure(FailureCode::CaptureFailed);
             let mode = copies.unwrap_or(CopyMode::Memory);
-            let container = pids.first().and_then(|pid| container::container(*pid));
+            let container = pids.first().map_or(Ok(None), |pid| container::find(*pid));
+            let container = container.map_err(failure(FailureCode::CaptureFailed))?;
             if !tree.unix_messages.is_empty() {
                 in_flight::borrow_in_flight(&mut tree, self.open()?.as_mut(), CaptureMode::Running)
                     .map_err(&failed)?;

@@ -21,6 +21,7 @@ use nix::poll::PollFlags;
 use nix::poll::PollTimeout;
 use nix::sys::socket::setsockopt;
 use nix::sys::socket::sockopt;
+use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs;
 use pmig_sys::setns;
 
@@ -75,9 +76,13 @@ impl Transport for TcpTransport {
 /// modules into the agent, from the root directory of a container that the calling thread has entered.
 fn resolve(peer: &PeerAddress) -> io::Result<Vec<SocketAddr>> {
     let look_up = || Ok((peer.host.as_str(), peer.port).to_socket_addrs()?.collect());
-    let mounts = |task: &str| Some(fs::metadata(procfs::path::ns(task, "mnt")).ok()?.ino());
+    let mounts = |task: &str| {
+        fs::metadata(procfs::path::ns(task, "mnt"))
+            .map(|own| own.ino())
+            .unless_gone()
+    };
     // `setns()` needs privileges that `pmigctl` may lack.
-    match mounts("thread-self") == mounts("self") {
+    match mounts("thread-self")? == mounts("self")? {
         true => look_up(),
         false => setns::outside(look_up),
     }

@@ -78,9 +78,7 @@ fn params(name: &str) -> CertificateParams {
 impl<'a> Authority<'a> {
     /// Creates a cluster whose first node is `name`.
     pub fn begin(trust: &'a Trust, name: &str) -> Result<Self, TrustError> {
-        if trust.path(AUTHORITY).exists() {
-            return Err(TrustError::Present(trust.directory.clone()));
-        }
+        trust.ensure_absent(AUTHORITY)?;
         let what = "the CA";
         let key = KeyPair::generate().map_err(invalid(what))?;
         let mut own = params("pmig cluster");
@@ -221,5 +219,23 @@ impl<'a> Authority<'a> {
         let list = list.map_err(invalid("the list of revoked certificates"))?;
         self.trust.write(REVOKED, list.der())?;
         self.keep(&members)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_certificate_that_cannot_be_looked_up_keeps_its_key() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let trust = Trust::new(directory.path());
+        std::fs::write(trust.path(AUTHORITY_KEY), "key").expect("written");
+        std::os::unix::fs::symlink(AUTHORITY, trust.path(AUTHORITY)).expect("a loop");
+        assert!(Authority::begin(&trust, "node1").is_err());
+        assert_eq!(
+            std::fs::read(trust.path(AUTHORITY_KEY)).expect("read"),
+            b"key"
+        );
     }
 }

@@ -147,9 +147,7 @@ pub fn join(
     name: &str,
     ask: impl FnOnce(&JoinRequest) -> Result<JoinReply, Failure>,
 ) -> Result<(), Failure> {
-    if trust.exists() {
-        return Err(TrustError::Present(trust.directory.clone()).into());
-    }
+    trust.ensure_absent(NODE)?;
     let (key, request) = request(name)?;
     let proof = invitation.proof(&[name.as_bytes(), &request]);
     let reply = ask(&JoinRequest {

@@ -126,6 +126,21 @@ impl Trust {
         self.path(NODE).exists()
     }
 
+    /// Whether this host is known to belong to no cluster. An unreadable directory proves nothing.
+    pub fn is_absent(&self) -> bool {
+        self.ensure_absent(NODE).is_ok()
+    }
+
+    /// Fails unless the file `name` is known not to exist, so that no key is overwritten.
+    fn ensure_absent(&self, name: &str) -> Result<(), TrustError> {
+        let path = self.path(name);
+        match path.try_exists() {
+            Ok(false) => Ok(()),
+            Ok(true) => Err(TrustError::Present(self.directory.clone())),
+            Err(source) => Err(TrustError::File { path, source }),
+        }
+    }
+
     pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.directory.join(name)
     }

@@ -11,7 +11,8 @@ use std::io;
 /// are unchanged.
 pub fn settled(target: &Target) -> Target {
     let found = match target {
-        Target::Container(name) => container::init_pid(name),
+        // An error comes again when the roots are looked up.
+        Target::Container(name) => container::find_init(name).ok().flatten(),
         _ => None,
     };
     found.map_or_else(|| target.clone(), Target::Process)
@@ -28,7 +29,7 @@ pub fn roots(target: &Target) -> io::Result<Vec<u32>> {
     };
     match target {
         Target::Process(pid) => return Ok(vec![*pid]),
-        Target::Container(name) => return Ok(container::init_pid(name).into_iter().collect()),
+        Target::Container(name) => return Ok(container::find_init(name)?.into_iter().collect()),
         _ => {}
     }
     let all = ProcessFacts::all()?;

@@ -63,22 +63,24 @@ fn place(tree: &Tree) -> Option<CgroupLocation> {
 }
 
 /// Returns whether a process outside the tree is in one of the cgroups at or below `root`.
-fn is_shared(tree: &Tree, root: &Path, groups: &[CgroupImage]) -> bool {
+fn is_shared(tree: &Tree, root: &Path, groups: &[CgroupImage]) -> io::Result<bool> {
     let own: Vec<u32> = tree.processes.iter().map(Image::host_pid).collect();
-    groups.iter().any(|one| {
-        let all = procfs::read_to_string(
-            root.join(names::unescape_path(&one.path))
-                .join("cgroup.procs"),
-        );
-        let all = all.unwrap_or_default();
+    for one in groups {
+        let directory = root.join(names::unescape_path(&one.path));
+        let all = match procfs::read_to_string(directory.join("cgroup.procs")) {
+            Err(error) if is_removed(&error) || is_inapplicable(&error) => continue,
+            all => all?,
+        };
         let mut all = all.lines().filter_map(|line| line.parse().ok());
-        all.any(|pid| !is_below(pid, &own) && !is_keeper(pid))
-    })
+        if all.any(|pid| !is_below(pid, &own) && !is_keeper(pid)) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
-/// Captures the tree's cgroups, if it has any. On failure none are recorded, and admission then refuses a cgroup
-/// namespace that shows them.
-pub(crate) fn describe(tree: &mut Tree) {
+/// Captures the tree's cgroups, if it has any.
+pub(crate) fn describe(tree: &mut Tree) -> io::Result<()> {
     tree.groups.clear();
     let is_managed = !tree.services.is_empty() || tree.container.is_some();
     tree.group_place = (!is_managed).then(|| place(tree)).flatten();
@@ -86,19 +88,19 @@ pub(crate) fn describe(tree: &mut Tree) {
         Some(place) => Some(Path::new(CGROUPS).join(names::unescape_path(&place.path))),
         None => root(tree, tree.first().map_or(0, Image::host_tid)),
     };
-    let Some(root) = root else { return };
+    let Some(root) = root else { return Ok(()) };
     let is_made = tree.group_place.is_some();
     match all(tree, &root) {
-        Ok(found) if is_made && is_shared(tree, &root, &found) => tree.group_place = None,
+        Ok(found) if is_made && is_shared(tree, &root, &found)? => tree.group_place = None,
         Ok(found) if is_made || found.len() > 1 || found.iter().any(|one| one.is_odd) => {
             tree.groups = found;
         }
         Ok(_) => {}
-        Err(error) => {
-            tree.group_place = None;
-            tracing::debug!(%error, "cannot capture the cgroups");
-        }
+        // No cgroup v2 hierarchy is mounted. Admission refuses a cgroup namespace that shows cgroups.
+        Err(error) if is_removed(&error) => tree.group_place = None,
+        Err(error) => return Err(error),
     }
+    Ok(())
 }
 
 /// Returns the directories of the cgroups that pmig created for the departing processes, parents first.
@@ -136,7 +138,7 @@ fn all(tree: &Tree, root: &Path) -> io::Result<Vec<CgroupImage>> {
         let is_managed = directory == root && tree.group_place.is_none();
         let (mut one, below) = match group(&directory, is_managed) {
             // The cgroup has been removed meanwhile.
-            Err(error) if is_gone(&error) && directory != root => continue,
+            Err(error) if is_removed(&error) && directory != root => continue,
             one => one?,
         };
         let path = directory.strip_prefix(root).unwrap_or(root);
@@ -149,9 +151,15 @@ fn all(tree: &Tree, root: &Path) -> io::Result<Vec<CgroupImage>> {
     Ok(found)
 }
 
-fn is_gone(error: &io::Error) -> bool {
+/// Returns whether an error proves that a cgroup, or the controller of one of its files, has been removed.
+pub(crate) fn is_removed(error: &io::Error) -> bool {
     let gone = [libc::ENOENT, libc::ENODEV];
     error.raw_os_error().is_some_and(|own| gone.contains(&own))
+}
+
+/// Returns whether an error means that an interface file has nothing to read in this kind of cgroup.
+fn is_inapplicable(error: &io::Error) -> bool {
+    matches!(error.raw_os_error(), Some(libc::EINVAL | libc::EOPNOTSUPP))
 }
 
 /// Reads the settings of a cgroup and lists its children. If `is_managed`, its limits are skipped: the service manager
@@ -160,14 +168,17 @@ fn group(directory: &Path, is_managed: bool) -> io::Result<(CgroupImage, Vec<Pat
     let (own, file) = (directory.metadata()?, directory.join("cgroup.type"));
     let kind = procfs::read_to_string(&file)?;
     let (files, below): (Vec<_>, Vec<_>) = fs::read_dir(directory)?
-        .flatten()
+        .collect::<io::Result<Vec<_>>>()?
+        .into_iter()
         .partition(|entry| entry.file_type().is_ok_and(|kind| kind.is_file()));
     let is_meant = |name: &str| is_setting(name) && (!is_managed || is_top_cgroup_setting(name));
-    let files = files.into_iter().map(|entry| entry.path());
-    let mut settings: Vec<(String, String)> = files
-        .filter_map(|path| setting(&path, &is_meant))
-        .chain(attributes(directory)?)
-        .collect();
+    let mut settings = attributes(directory)?;
+    for entry in files {
+        match setting(&entry.path(), &is_meant) {
+            Err(error) if is_removed(&error) || is_inapplicable(&error) => {}
+            found => settings.extend(found?),
+        }
+    }
     settings.sort();
     let image = CgroupImage {
         path: String::new(),
@@ -180,16 +191,18 @@ fn group(directory: &Path, is_managed: bool) -> io::Result<(CgroupImage, Vec<Pat
     Ok((image, below.into_iter().map(|entry| entry.path()).collect()))
 }
 
-fn setting(path: &Path, is_meant: &dyn Fn(&str) -> bool) -> Option<(String, String)> {
-    let name = path.file_name()?.to_str().filter(|name| is_meant(name))?;
-    let mode = path.metadata().ok()?.mode();
-    if mode & 0o200 == 0 {
-        return None;
+fn setting(path: &Path, is_meant: &dyn Fn(&str) -> bool) -> io::Result<Option<(String, String)>> {
+    let name = path.file_name().and_then(|name| name.to_str());
+    let Some(name) = name.filter(|name| is_meant(name)) else {
+        return Ok(None);
+    };
+    if path.metadata()?.mode() & 0o600 != 0o600 {
+        return Ok(None);
     }
-    let text = procfs::read_to_string(path).ok()?;
+    let text = procfs::read_to_string(path)?;
     // Multi-line files list devices of this host.
     let is_one = text.trim().lines().count() <= 1;
-    is_one.then(|| (name.to_owned(), text.trim().to_owned()))
+    Ok(is_one.then(|| (name.to_owned(), text.trim().to_owned())))
 }
 
 /// Reads the extended attributes that hold one line of text, as systemd sets them.
@@ -226,11 +239,19 @@ mod tests {
         let file = |name: &str, text: &str| {
             let path = directory.path().join(name);
             fs::write(&path, text).expect("written");
-            setting(&path, &is_setting)
+            setting(&path, &is_setting).expect("read")
         };
         let expected = Some(("pids.max".to_owned(), "5".to_owned()));
         assert_eq!(file("pids.max", "5\n"), expected);
         assert_eq!(file("rdma.max", "a 1\nb 2\n"), None);
         assert_eq!(file("memory.reclaim", ""), None);
+    }
+
+    #[test]
+    fn a_limit_that_cannot_be_read_is_an_error() {
+        let directory = testing::directory();
+        let path = directory.path().join("memory.max");
+        fs::create_dir(&path).expect("created");
+        assert!(setting(&path, &is_setting).is_err());
     }
 }

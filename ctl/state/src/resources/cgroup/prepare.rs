@@ -14,6 +14,7 @@ use crate::resources::namespaces;
 use crate::runtime::systemd::manager::Manager;
 use crate::runtime::systemd::manager::Setting;
 use crate::runtime::systemd::service::is_managed;
+use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs;
 use pmig_sys::procfs::names;
 use pmig_sys::xattr;
@@ -56,7 +57,10 @@ impl PreparedCgroup {
     pub fn make(place: &CgroupLocation, groups: &[CgroupImage]) -> io::Result<Self> {
         let directory = Path::new(CGROUPS).join(names::unescape_path(&place.path));
         let events = procfs::read_to_string(directory.join("cgroup.events"));
-        if events.is_ok_and(|text| text.contains("populated 1")) {
+        if events
+            .unless_gone()?
+            .is_some_and(|text| text.contains("populated 1"))
+        {
             let text = format!("there are processes in {} already", place.path);
             return Err(io::Error::other(text));
         }

@@ -3,6 +3,7 @@
 
 use crate::authz::demands::Violations;
 use crate::authz::user::User;
+use crate::capture::error::io;
 use crate::capture::error::CaptureError;
 use crate::codec::records::Buffer;
 use crate::codec::records::ByteCounts;
@@ -57,7 +58,7 @@ impl Resource for CgroupResource {
         _: &mut Capture<'_>,
     ) -> Result<(), CaptureError> {
         if stage == CaptureStage::Environment {
-            cgroup::capture::describe(tree);
+            self.recapture(tree)?;
         }
         Ok(())
     }
@@ -77,8 +78,7 @@ impl Resource for CgroupResource {
     }
 
     fn recapture(&self, tree: &mut Tree) -> Result<(), CaptureError> {
-        cgroup::capture::describe(tree);
-        Ok(())
+        cgroup::capture::describe(tree).map_err(io("read the cgroups"))
     }
 
     fn leftovers(&self, tree: &Tree) -> Option<Box<dyn Leftover>> {

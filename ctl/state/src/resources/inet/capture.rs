@@ -166,7 +166,7 @@ pub fn migrating_addresses(
         // Podman may hold these ports bound to reserve them.
         let others = listed()?.into_iter().map(|one| one.end);
         let others = others.filter(|end| !ports.contains(end));
-        let others = others.chain(id.map(container::ports_of_others).unwrap_or_default());
+        let others = others.chain(id.map_or(Ok(Vec::new()), container::published_by_others)?);
         let others = others.map(|end| end.ip()).collect();
         select_addresses(&here, wanted, &used, &others, OUTSIDE)
     });

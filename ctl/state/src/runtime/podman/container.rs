@@ -13,7 +13,9 @@ use nix::unistd::Pid;
 use pmig_core::obstacle::destination;
 use pmig_core::obstacle::Obstacle;
 use pmig_sys::command;
+use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs;
+use pmig_sys::procfs::stat::Stat;
 use serde_json::Value;
 use std::fs;
 use std::io;
@@ -61,12 +63,49 @@ pub(crate) fn inspect(name: &str, format: &str) -> io::Result<String> {
     Ok(found.trim().to_owned())
 }
 
-/// Returns the PID of the init process of a running container.
-pub fn init_pid(name: &str) -> Option<u32> {
-    pid_if_named(
-        &inspect(name, "{{.State.Pid}} {{.Id}} {{.Name}}").ok()?,
-        name,
-    )
+/// Like [`inspect`], but returns `None` if podman is not installed or has no such container. Its exit status does not tell
+/// that from other failures.
+fn inspect_if_known(name: &str, format: &str) -> io::Result<Option<String>> {
+    match inspect(name, format) {
+        Ok(found) => Ok(Some(found)),
+        Err(_) if !is_installed()? => Ok(None),
+        Err(error) => match list_all()?
+            .split_whitespace()
+            .any(|word| is_named(word, name))
+        {
+            true => Err(error),
+            false => Ok(None),
+        },
+    }
+}
+
+fn is_installed() -> io::Result<bool> {
+    let path = std::env::var_os("PATH").unwrap_or("/bin:/usr/bin".into());
+    for directory in std::env::split_paths(&path) {
+        match view::on_host(&directory.join("podman")).try_exists() {
+            Ok(false) => {}
+            // execvp(3) skips these too.
+            Err(error) if matches!(error.raw_os_error(), Some(libc::EACCES | libc::ENOTDIR)) => {}
+            found => return found,
+        }
+    }
+    Ok(false)
+}
+
+/// Returns the IDs and names of all containers.
+fn list_all() -> io::Result<String> {
+    let format = "--format={{.ID}} {{.Names}}";
+    command::run(&["podman", "ps", "--all", "--no-trunc", format])
+}
+
+fn is_named(word: &str, wanted: &str) -> bool {
+    word == wanted || (wanted.len() >= SHORT_ID && word.starts_with(wanted))
+}
+
+/// Returns the PID of the init process of a container, unless none of that name runs.
+pub fn find_init(name: &str) -> io::Result<Option<u32>> {
+    let answer = inspect_if_known(name, "{{.State.Pid}} {{.Id}} {{.Name}}")?;
+    Ok(answer.and_then(|answer| pid_if_named(&answer, name)))
 }
 
 /// Returns the PID in `PID ID NAME` if `wanted` is that name, or that ID as podman prints it. podman accepts any prefix
@@ -79,22 +118,29 @@ fn pid_if_named(answer: &str, wanted: &str) -> Option<u32> {
 }
 
 /// Returns the container whose init process is `pid`, or `None` if podman knows none or did not start it as root.
-pub fn container(pid: u32) -> Option<Container> {
-    let monitor = process_tree::parent(pid)?;
-    let words = procfs::read(procfs::path::of(monitor, "cmdline")).ok()?;
+pub fn find(pid: u32) -> io::Result<Option<Container>> {
+    let stat = Stat::read(pid).unless_gone()?;
+    let Some(monitor) = stat.and_then(|stat| stat.ppid()) else {
+        return Ok(None);
+    };
+    let words = procfs::read(procfs::path::of(monitor, "cmdline")).unless_gone()?;
+    let Some(id) = words.as_deref().and_then(watched_id) else {
+        return Ok(None);
+    };
+    let Some(known) = inspect_if_known(id, "json")? else {
+        return Ok(None);
+    };
+    let known: Value = serde_json::from_str(&known)?;
+    let is_it =
+        |own: &&Value| own.pointer("/State/Pid").and_then(Value::as_u64) == Some(pid.into());
+    Ok(known.get(0).filter(is_it).map(|own| describe(own, monitor)))
+}
+
+/// Returns the container ID in a command line of `conmon` (`sharedConmonArgs()`, libpod/oci_conmon_common.go).
+fn watched_id(words: &[u8]) -> Option<&str> {
     let mut words = words.split(|byte| *byte == 0);
-    if !words.next()?.ends_with(b"conmon") {
-        return None;
-    }
-    // `sharedConmonArgs()`, libpod/oci_conmon_common.go
-    let id = words.skip_while(|word| *word != b"-c").nth(1)?;
-    let id = std::str::from_utf8(id).ok()?;
-    let known = command::run(&["podman", "container", "inspect", "--", id]);
-    let known = known.map_err(|error| tracing::debug!(%error, "not a podman container"));
-    let known: Value = serde_json::from_str(&known.ok()?).ok()?;
-    let own = known.get(0)?;
-    let is_it = own.pointer("/State/Pid").and_then(Value::as_u64) == Some(pid.into());
-    is_it.then(|| describe(own, monitor))
+    words.next().filter(|name| name.ends_with(b"conmon"))?;
+    std::str::from_utf8(words.skip_while(|word| *word != b"-c").nth(1)?).ok()
 }
 
 fn describe(own: &Value, monitor: u32) -> Container {
@@ -197,18 +243,20 @@ fn ports(own: &Value) -> Vec<SocketAddr> {
 }
 
 /// Returns the host ports published by containers other than `id`, whether or not podman has bound them.
-pub fn ports_of_others(id: &str) -> Vec<SocketAddr> {
-    let all = command::run(&["podman", "container", "ls", "--quiet", "--no-trunc"]);
-    let all = all.unwrap_or_default();
-    let others: Vec<&str> = all.lines().filter(|other| *other != id).collect();
-    if others.is_empty() {
-        return Vec::new();
-    }
-    let words = ["podman", "container", "inspect", "--"];
-    let found = command::run(&[&words, others.as_slice()].concat());
-    let found = serde_json::from_str(&found.unwrap_or_default());
-    let found: Vec<Value> = found.unwrap_or_default();
-    found.iter().flat_map(ports).collect()
+pub fn published_by_others(id: &str) -> io::Result<Vec<SocketAddr>> {
+    let ask = || {
+        let all = command::run(&["podman", "container", "ls", "--quiet", "--no-trunc"])?;
+        let others: Vec<&str> = all.lines().filter(|other| *other != id).collect();
+        if others.is_empty() {
+            return Ok(Vec::new());
+        }
+        let words = ["podman", "container", "inspect", "--"];
+        let found = command::run(&[&words, others.as_slice()].concat())?;
+        let found: Vec<Value> = serde_json::from_str(&found)?;
+        io::Result::Ok(found.iter().flat_map(ports).collect())
+    };
+    // One of them may be removed between the two commands.
+    ask().or_else(|_| ask()).or_else(|_| ask())
 }
 
 /// Returns the inodes of the stdout and stderr pipes that `conmon` reads. It creates the stdout pipe first (`main()`,
@@ -262,8 +310,7 @@ pub fn lacks(one: &ContainerImage) -> Option<(&'static Obstacle, String)> {
 /// Returns the name of the container, or of one of its volumes, if it is in use on this host. `podman container exists`
 /// and `podman volume exists` cannot be used: they also match prefixes of IDs and of volume names.
 fn conflicting_name(one: &ContainerImage) -> io::Result<Option<&String>> {
-    let format = "--format={{.ID}} {{.Names}}";
-    let containers = command::run(&["podman", "ps", "--all", "--no-trunc", format])?;
+    let containers = list_all()?;
     if is_listed(&containers, &one.name) || is_listed(&containers, &one.id) {
         return Ok(Some(&one.name));
     }

@@ -14,6 +14,7 @@ use crate::runtime::podman::runtime_override::RuntimeShim;
 use nix::sys::signal::kill;
 use nix::sys::signal::Signal;
 use nix::unistd::Pid;
+use pmig_sys::gone::UnlessGone;
 use pmig_sys::process;
 use pmig_sys::setns;
 use serde::de::DeserializeOwned;
@@ -87,7 +88,10 @@ pub fn receive<T: DeserializeOwned>(stream: &UnixStream) -> io::Result<T> {
 pub fn clean_up(place: &Path, claimed: &[String]) {
     let all = fs::read_dir(place).into_iter().flatten().flatten();
     for directory in all.map(|entry| entry.path()) {
-        let id = fs::read_to_string(directory.join(ID_FILE)).ok();
+        // The next agent tries again.
+        let Ok(id) = fs::read_to_string(directory.join(ID_FILE)).unless_gone() else {
+            continue;
+        };
         if let Some(id) = id.filter(|id| !claimed.contains(id)) {
             container::remove(&id);
         }

@@ -41,6 +41,11 @@ impl DropIn {
         fs::read_to_string(&self.file).ok()
     }
 
+    /// Returns whether the drop-in is known not to exist.
+    pub(crate) fn is_absent(&self) -> bool {
+        matches!(self.file.try_exists(), Ok(false))
+    }
+
     /// Returns the services that have such a drop-in.
     pub fn all() -> Vec<String> {
         let entries = fs::read_dir(view::on_host(Path::new(MANAGED)));

@@ -2,7 +2,7 @@
 //! Finds actions that systemd would take on the source after a service has migrated, and that pmig cannot prevent.
 
 use crate::host::found::Found;
-use crate::host::process::cgroup_of;
+use crate::host::process::try_cgroup_of;
 use crate::runtime::systemd::hooks;
 use crate::runtime::systemd::hooks::HOOKS;
 use crate::runtime::systemd::manager::word;
@@ -31,8 +31,11 @@ pub fn obstacles(services: &[&str], pids: &[u32]) -> io::Result<Vec<Found>> {
             all.push(Found::new(&source::SERVICE_HOOKS, name));
         }
     }
-    let of_user = |pid: &u32| user_service(&cgroup_of(*pid));
-    for (manager, name) in pids.iter().filter_map(of_user).collect::<BTreeSet<_>>() {
+    let mut of_users = BTreeSet::new();
+    for pid in pids {
+        of_users.extend(user_service(&try_cgroup_of(*pid)?));
+    }
+    for (manager, name) in of_users {
         let wanted = format!("MainPID,Restart,{STARTERS},{HOOKS}");
         let unit = manager.properties(Some(&name), &wanted)?;
         if word(&unit, "MainPID")

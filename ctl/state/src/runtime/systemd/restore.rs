@@ -7,6 +7,7 @@
 use crate::host::process::CGROUPS;
 use crate::host::process_tree::is_ending;
 use crate::host::view;
+use crate::resources::cgroup::capture::is_removed;
 use crate::runtime::systemd::drop_in::DropIn;
 use crate::runtime::systemd::hooks::has_hooks;
 use crate::runtime::systemd::hooks::hides_hooks;
@@ -22,6 +23,7 @@ use crate::runtime::systemd::service::watchdog;
 use nix::sys::signal::kill;
 use nix::sys::signal::Signal;
 use nix::unistd::Pid;
+use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs;
 use std::fs;
 use std::fs::OpenOptions;
@@ -108,31 +110,69 @@ fn made_for(found: &Properties) -> Vec<PathBuf> {
     DIRECTORIES.into_iter().flat_map(below).collect()
 }
 
-/// Returns the cgroup directory of a running service.
-fn cgroup(name: &str) -> io::Result<PathBuf> {
+/// Returns the cgroup directory of a service, if it runs.
+fn cgroup(name: &str) -> io::Result<Option<PathBuf>> {
     let found = properties(Some(name), "ControlGroup")?;
     let path = found.get("ControlGroup").filter(|path| !path.is_empty());
-    let path = path.ok_or_else(|| io::Error::other(format!("{name} has no cgroup")))?;
-    Ok(Path::new(CGROUPS).join(path.trim_start_matches('/')))
+    Ok(path.map(|path| Path::new(CGROUPS).join(path.trim_start_matches('/'))))
 }
 
 /// Returns the processes of a service, including those in child cgroups.
 fn processes(name: &str) -> io::Result<Vec<u32>> {
     let mut found = Vec::new();
-    let mut rest = vec![cgroup(name)?];
+    let mut rest = Vec::from_iter(cgroup(name)?);
     while let Some(directory) = rest.pop() {
-        let text = procfs::read_to_string(directory.join("cgroup.procs")).unwrap_or_default();
-        found.extend(text.lines().filter_map(|line| line.parse::<u32>().ok()));
-        let below = fs::read_dir(&directory).into_iter().flatten().flatten();
-        let below = below.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
-        rest.extend(below.map(|entry| entry.path()));
+        match read_cgroup(&directory) {
+            Ok((pids, below)) => {
+                found.extend(pids);
+                rest.extend(below);
+            }
+            Err(error) if is_removed(&error) => {}
+            Err(error) => return Err(error),
+        }
     }
     Ok(found)
 }
 
-fn is_placeholder(pid: &u32) -> bool {
-    let line = procfs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-    line.starts_with(PLACEHOLDER.as_bytes())
+/// Returns the processes and the children of a cgroup.
+fn read_cgroup(directory: &Path) -> io::Result<(Vec<u32>, Vec<PathBuf>)> {
+    let text = match procfs::read_to_string(directory.join("cgroup.procs")) {
+        // The root of a threaded subtree lists all its processes.
+        Err(error) if error.raw_os_error() == Some(libc::EOPNOTSUPP) => String::new(),
+        text => text?,
+    };
+    let mut below = Vec::new();
+    for entry in fs::read_dir(directory)? {
+        let entry = entry?;
+        below.extend(entry.file_type()?.is_dir().then(|| entry.path()));
+    }
+    Ok((
+        text.lines().filter_map(|line| line.parse().ok()).collect(),
+        below,
+    ))
+}
+
+fn is_placeholder(pid: u32) -> io::Result<bool> {
+    let line = procfs::read(format!("/proc/{pid}/cmdline")).unless_gone()?;
+    Ok(line.is_some_and(|line| line.starts_with(PLACEHOLDER.as_bytes())))
+}
+
+/// Returns whether a service has a main process other than the placeholder.
+fn has_real_main(name: &str) -> io::Result<bool> {
+    let main = main_process(name)?;
+    Ok(main != 0 && !is_placeholder(main)?)
+}
+
+/// Returns the placeholder of a service, and whether any other process runs in it.
+fn members(name: &str) -> io::Result<(Option<u32>, bool)> {
+    let (mut placeholder, mut has_others) = (None, false);
+    for pid in processes(name)? {
+        match is_placeholder(pid)? {
+            true => placeholder = Some(pid),
+            false => has_others |= !is_ending(pid),
+        }
+    }
+    Ok((placeholder, has_others))
 }
 
 /// Serializes changes to services, since two migrations may want the same one.
@@ -161,8 +201,10 @@ impl StandbyService {
             let hooks = if has_hooks(name)? { NO_HOOKS } else { "" };
             let _settings = DropIn::of(name).set(&[SETTINGS, hooks].concat())?;
             Manager::System.start(name)?;
-            match is_placeholder(&main_process(name)?) {
-                true => cgroup(name),
+            match is_placeholder(main_process(name)?)? {
+                true => {
+                    cgroup(name)?.ok_or_else(|| io::Error::other(format!("{name} has no cgroup")))
+                }
                 false => Err(io::Error::other(format!("{name} was started concurrently"))),
             }
         };
@@ -210,11 +252,14 @@ pub(crate) fn dismiss(name: &str) {
 
 /// Like [`dismiss`], with the lock held. A service with a real main process is someone else's, and keeps running.
 fn end(name: &str) {
-    let is_ours = main_process(name).map_or(true, |main| main == 0 || is_placeholder(&main));
-    if is_ours {
-        if let Err(error) = Manager::System.stop(name) {
-            tracing::warn!(%error, service = name, "cannot stop the placeholder of a service");
-        }
+    let stopped = has_real_main(name).and_then(|is_foreign| match is_foreign {
+        true => Ok(()),
+        false => Manager::System.stop(name),
+    });
+    if let Err(error) = stopped {
+        // The drop-in stays, so that the next agent finds the service.
+        tracing::error!(%error, service = name, "cannot stop the placeholder of a service");
+        return;
     }
     DropIn::of(name).forget();
 }
@@ -224,7 +269,7 @@ fn end(name: &str) {
 pub(crate) fn take_over(name: &str, main: u32) {
     let _guard = lock_services();
     // A service with hooks was taken over before the thaw.
-    if DropIn::of(name).text().is_none() {
+    if DropIn::of(name).is_absent() {
         return;
     }
     let is_alive = || !is_ending(main);
@@ -247,7 +292,7 @@ pub(crate) fn take_over(name: &str, main: u32) {
     }
     // Hooks must be in force before the thaw, and the unit's own settings before it loses its main process. A watchdog must
     // not be armed while systemd takes no keep-alives.
-    if hides_hooks(name) || !is_alive() || watchdog(main).is_some() {
+    if hides_hooks(name) || !is_alive() || !matches!(watchdog(main), Ok(None)) {
         settle(name);
         watch(main, true);
     } else {
@@ -263,10 +308,12 @@ fn settle(name: &str) {
 }
 
 fn kill_placeholder(name: &str) {
-    match processes(name).map(|all| all.into_iter().find(is_placeholder)) {
-        Ok(Some(pid)) => drop(kill(Pid::from_raw(pid as i32), Signal::SIGKILL)),
-        Ok(None) => {}
-        Err(error) => tracing::debug!(%error, service = name, "the service has no processes left"),
+    match members(name) {
+        Ok((Some(pid), _)) => drop(kill(Pid::from_raw(pid as i32), Signal::SIGKILL)),
+        Ok((None, _)) => {}
+        Err(error) => {
+            tracing::warn!(%error, service = name, "cannot find the placeholder of a service")
+        }
     }
 }
 
@@ -294,19 +341,16 @@ pub fn clean_up(claimed: &[String]) {
     let _guard = lock_services();
     let left = DropIn::all().into_iter();
     for name in left.filter(|name| !claimed.contains(name)) {
-        let all = processes(&name).unwrap_or_default();
-        let mut alive = all.iter().filter(|pid| !is_ending(**pid));
-        let has_placeholder = all.iter().any(is_placeholder);
-        let has_main = main_process(&name).is_ok_and(|main| main != 0 && !is_placeholder(&main));
-        if has_placeholder && !has_main && alive.any(|pid| !is_placeholder(pid)) {
-            tracing::warn!(
+        match members(&name).and_then(|members| Ok((members, has_real_main(&name)?))) {
+            Ok(((Some(_), true), false)) => tracing::warn!(
                 service = name,
                 "systemd does not know the main process of a service that was moved here"
-            );
-        } else if has_placeholder && !has_main {
-            end(&name);
-        } else {
-            settle(&name);
+            ),
+            Ok(((Some(_), false), false)) => end(&name),
+            Ok(_) => settle(&name),
+            Err(error) => {
+                tracing::error!(%error, service = name, "cannot inspect a service; it keeps its drop-in")
+            }
         }
     }
 }

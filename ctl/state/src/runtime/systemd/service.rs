@@ -17,6 +17,7 @@ use nix::sys::socket::MsgFlags;
 use nix::sys::socket::UnixAddr;
 use nix::sys::socket::UnixCredentials;
 use pmig_proto::Target;
+use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs;
 use pmig_sys::setns;
 use std::collections::BTreeMap;
@@ -60,9 +61,11 @@ pub struct Service {
     pub is_parted: bool,
 }
 
-/// Returns whether systemd manages this host.
+/// Returns whether systemd manages this host. In doubt it does, so that what needs it fails instead of being skipped.
 pub fn is_managed() -> bool {
-    view::on_host(Path::new(MANAGED)).exists()
+    view::on_host(Path::new(MANAGED))
+        .try_exists()
+        .unwrap_or(true)
 }
 
 /// Returns the PID of the main process of a service, or 0 if it has none.
@@ -84,7 +87,7 @@ pub fn among(pids: &[u32]) -> io::Result<Vec<Service>> {
     }
     let mut names: BTreeMap<String, u32> = BTreeMap::new();
     for pid in pids {
-        if let Some(name) = name_of(&process::cgroup_of(*pid)) {
+        if let Some(name) = name_of(&process::try_cgroup_of(*pid)?) {
             names.entry(name.to_owned()).or_insert(*pid);
         }
     }
@@ -100,10 +103,10 @@ pub fn among(pids: &[u32]) -> io::Result<Vec<Service>> {
         if !pids.contains(&main) {
             continue;
         }
-        let members = process_tree::below(&targets::roots(&Target::Unit(name.clone()))?);
+        let members = process_tree::try_below(&targets::roots(&Target::Unit(name.clone()))?)?;
         let is_settled = main != 0 && matches!(active, "active" | "reloading");
         // Processes may have exited or forked since `pids` was collected.
-        let now = process_tree::below(pids);
+        let now = process_tree::try_below(pids)?;
         let is_of =
             |pid: &u32| members.contains(pid) || name_of(&process::cgroup_of(*pid)) == Some(&name);
         let is_whole = members
@@ -148,24 +151,30 @@ pub fn notify(pid: u32, words: &[&str]) -> io::Result<()> {
 }
 
 /// Returns `WATCHDOG_USEC` from the environment of a process, or `None` if the watchdog does not apply to it.
-pub(super) fn watchdog(pid: u32) -> Option<String> {
-    let all = procfs::read(format!("/proc/{pid}/environ")).ok()?;
+pub(super) fn watchdog(pid: u32) -> io::Result<Option<String>> {
+    let all = procfs::read(format!("/proc/{pid}/environ")).unless_gone()?;
     let value = |name: &str| {
-        let mut all = all.split(|byte| *byte == 0);
+        let mut all = all.as_ref()?.split(|byte| *byte == 0);
         let found = all.find_map(|one| one.strip_prefix(name.as_bytes()))?;
         String::from_utf8(found.to_vec()).ok()
     };
-    let watched_pid = value("WATCHDOG_PID=")?;
-    value("WATCHDOG_USEC=").filter(|_| watched_pid == process::own_pid_of(pid).to_string())
+    let is_watched =
+        value("WATCHDOG_PID=").is_some_and(|own| own == process::own_pid_of(pid).to_string());
+    Ok(value("WATCHDOG_USEC=").filter(|_| is_watched))
 }
 
 /// Enables or disables the watchdog of a service's main process, which sends no keep-alives while it is frozen.
-pub fn watch(main: u32, is_watched: bool) {
-    let Some(time) = watchdog(main).filter(|_| is_managed()) else {
-        return;
+fn set_watchdog(main: u32, is_watched: bool) -> io::Result<()> {
+    let Some(time) = watchdog(main)?.filter(|_| is_managed()) else {
+        return Ok(());
     };
     let time = if is_watched { time.as_str() } else { "0" };
-    if let Err(error) = notify(main, &[&format!("WATCHDOG_USEC={time}")]) {
+    notify(main, &[&format!("WATCHDOG_USEC={time}")])
+}
+
+/// Like `set_watchdog`, where it is too late to fail.
+pub fn watch(main: u32, is_watched: bool) {
+    if let Err(error) = set_watchdog(main, is_watched) {
         tracing::warn!(%error, main, "cannot update the systemd watchdog; it may kill the process");
     }
 }
@@ -206,7 +215,7 @@ impl ServiceDeparture {
         if !has_hooks {
             departure.reload = DropIn::of(name).write(LEAVING)?;
         }
-        watch(main, false);
+        set_watchdog(main, false)?;
         Ok(Some(departure))
     }
 
