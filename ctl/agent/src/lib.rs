@@ -16,6 +16,8 @@ pub mod drain;
 pub mod events;
 pub mod fake;
 pub mod faults;
+#[cfg(test)]
+mod golden;
 pub mod history;
 pub mod host;
 pub mod journal;

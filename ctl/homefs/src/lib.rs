@@ -14,6 +14,8 @@
 
 mod client;
 mod protocol;
+#[cfg(test)]
+mod released;
 mod server;
 mod store;
 

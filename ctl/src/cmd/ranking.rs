@@ -87,3 +87,31 @@ pub(super) fn print(hosts: &[Ranked]) -> io::Result<()> {
         hosts.iter().map(row),
     )
 }
+
+#[cfg(test)]
+#[path = "../../tests/released/covers.rs"]
+mod covers;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// `explain --to-best` needs the module, so this rebuilds its `hosts` from the values that the release has printed.
+    #[test]
+    fn hosts_keep_the_keys_of_release_0_3_0() -> anyhow::Result<()> {
+        let text = include_str!("../../tests/released/golden-0.3.0/verbs/explain-to-best.json");
+        let released = &serde_json::from_str::<serde_json::Value>(text)?["hosts"];
+        let host = &released[0];
+        let quote = Quote {
+            node: serde_json::from_value(host.clone())?,
+            cost: Ok(serde_json::from_value(host["cost"].clone())?),
+        };
+        let hosts = checked(vec![quote], |_| {
+            Ok(serde_json::from_value(host["obstacles"].clone())?)
+        });
+        // Through text, so that an `f32` has the digits that are printed.
+        let now = serde_json::from_str(&serde_json::to_string(&hosts)?)?;
+        covers::assert_covers("hosts", &now, released, &[]);
+        Ok(())
+    }
+}

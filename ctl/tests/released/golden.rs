@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Reads the golden files and compares with them.
 
+pub(crate) use crate::covers::assert_covers;
 use serde_json::Value;
 use std::fs;
 use std::path::Path;
@@ -47,55 +48,20 @@ pub(crate) fn assert_lines(name: &str, lines: &[String]) {
     assert_eq!(lines.len(), released.lines().count(), "{name}");
 }
 
+/// Asserts that `lines` include all those of the file `name`.
+pub(crate) fn assert_includes(name: &str, lines: &[String]) {
+    for released in text(name).lines() {
+        let is_kept = lines.iter().any(|line| line == released);
+        assert!(is_kept, "{name}: {released} is missing");
+    }
+}
+
+pub(crate) fn hex(bytes: &[u8]) -> String {
+    let digits: Vec<String> = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+    digits.concat()
+}
+
 /// Asserts that `now` covers the document in the file `name`, as [`assert_covers`] does.
 pub(crate) fn assert_json(name: &str, now: &Value, variable: &[&str]) {
     assert_covers(name, now, &json(&text(name)), variable);
-}
-
-/// Asserts that `now` has every key of `released` with the same value; it may have more keys. The values of the keys in
-/// `variable` depend on the host or are prose, so only their shape must match.
-pub(crate) fn assert_covers(at: &str, now: &Value, released: &Value, variable: &[&str]) {
-    match (now, released) {
-        (Value::Object(now), Value::Object(released)) => {
-            for (key, released) in released {
-                let at = format!("{at}.{key}");
-                let now = now.get(key).unwrap_or_else(|| panic!("{at} is missing"));
-                match variable.contains(&key.as_str()) {
-                    true => assert_shape(&at, now, released),
-                    false => assert_covers(&at, now, released, variable),
-                }
-            }
-        }
-        (Value::Array(now), Value::Array(released)) => {
-            assert_eq!(now.len(), released.len(), "{at}");
-            for (index, (now, released)) in now.iter().zip(released).enumerate() {
-                assert_covers(&format!("{at}[{index}]"), now, released, variable);
-            }
-        }
-        _ => assert_eq!(now, released, "{at}"),
-    }
-}
-
-/// Asserts that keys and JSON types match. The first element of a released array stands for all.
-fn assert_shape(at: &str, now: &Value, released: &Value) {
-    match (now, released) {
-        (Value::Object(now), Value::Object(released)) => {
-            for (key, released) in released {
-                let at = format!("{at}.{key}");
-                let now = now.get(key).unwrap_or_else(|| panic!("{at} is missing"));
-                assert_shape(&at, now, released);
-            }
-        }
-        (Value::Array(now), Value::Array(released)) => {
-            assert!(!now.is_empty(), "{at} is empty");
-            for element in now {
-                assert_shape(at, element, &released[0]);
-            }
-        }
-        _ => assert_eq!(
-            std::mem::discriminant(now),
-            std::mem::discriminant(released),
-            "{at}: {now} instead of {released}"
-        ),
-    }
 }

@@ -1,17 +1,21 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Compatibility with the release at commit ffbccd0: its files, messages, JSON output and public Rust paths.
+//! Compatibility with earlier releases: their files, messages, JSON output and public Rust paths.
 //!
-//! That release wrote everything in `golden/`; see the README there. If a test here fails, fix the code, not the file.
+//! Release 0.2.0 wrote everything in `golden/`, and 0.3.0 everything in `golden-0.3.0/`, which [`v0_3`] tests; see the
+//! READMEs there. If a test here fails, fix the code, not the file.
 #![allow(deprecated)]
 
 mod behaviour;
 mod config;
+mod covers;
 mod golden;
 mod history;
 mod journal;
 mod messages;
+#[macro_use]
 mod paths;
 mod samples;
 mod trust;
 mod undo_log;
+mod v0_3;
 mod verbs;

@@ -13,25 +13,24 @@ use serde_json::json;
 use std::fmt::Debug;
 
 /// Later failure codes follow these.
-const RELEASED_CODES: usize = 41;
+pub(crate) const RELEASED_CODES: usize = 41;
 
 /// Lines of a label and a frame in hexadecimal.
 #[derive(Default)]
-struct Frames(Vec<String>);
+pub(crate) struct Frames(pub(crate) Vec<String>);
 
 impl Frames {
     /// Also asserts that the bytes decode to `body`. Once they match the golden file, so do the released bytes.
-    fn add<T: Body + Debug + PartialEq>(&mut self, label: &str, body: T) {
+    pub(crate) fn add<T: Body + Debug + PartialEq>(&mut self, label: &str, body: T) {
         let bytes = self.add_frame(label, &Frame::of(&body).expect("encoded"));
         assert_eq!(read_body::<T>(&mut bytes.as_slice()).expect(label), body);
     }
 
-    fn add_frame(&mut self, label: &str, frame: &Frame) -> Vec<u8> {
+    pub(crate) fn add_frame(&mut self, label: &str, frame: &Frame) -> Vec<u8> {
         let mut bytes = Vec::new();
         frame.write(&mut bytes).expect("written");
-        let hex: Vec<String> = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
-        let kind = frame.kind;
-        self.0.push(format!("{kind:?}/{label} {}", hex.concat()));
+        let (kind, hex) = (frame.kind, golden::hex(&bytes));
+        self.0.push(format!("{kind:?}/{label} {hex}"));
         bytes
     }
 }

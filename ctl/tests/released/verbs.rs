@@ -20,7 +20,7 @@ use std::thread;
 use tempfile::TempDir;
 
 /// Texts for people, which may be reworded.
-const PROSE: [&str; 3] = ["message", "hint", "object"];
+pub(crate) const PROSE: [&str; 3] = ["message", "hint", "object"];
 
 /// Scratch directories for pmigctl: the released state, and no cluster.
 pub(crate) struct Host {
@@ -62,6 +62,7 @@ impl Host {
         fs::write(&config, "").expect("written");
         Command::new(env!("CARGO_BIN_EXE_pmigctl"))
             .args(arguments)
+            .current_dir(self.state.path())
             .env_remove("PMIG_LOG")
             .env("PMIG_SOCKET", self.state.path().join("agent.sock"))
             .env("PMIG_STATE_DIR", self.state.path())
@@ -73,12 +74,17 @@ impl Host {
 
     /// Compares exit code and documents with `verbs/<name>.json`, and returns the documents.
     fn check(&self, name: &str, command: &str, variable: &[&str]) -> Vec<Value> {
+        self.check_file(&format!("verbs/{name}.json"), command, variable)
+    }
+
+    /// The same for any golden file.
+    pub(crate) fn check_file(&self, file: &str, command: &str, variable: &[&str]) -> Vec<Value> {
         let arguments: Vec<&str> = ["--json"].into_iter().chain(command.split(' ')).collect();
         let output = self.run(&arguments);
         let documents = serde_json::Deserializer::from_slice(&output.stdout).into_iter();
         let documents: Vec<Value> = documents.map(|one| one.expect("JSON")).collect();
         let now = json!({"exit": output.status.code(), "stdout": documents});
-        golden::assert_json(&format!("verbs/{name}.json"), &now, variable);
+        golden::assert_json(file, &now, variable);
         documents
     }
 }

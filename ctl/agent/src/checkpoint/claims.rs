@@ -168,4 +168,12 @@ mod tests {
         );
         assert_eq!(claim.process, golden(&format!("series/{JOB_FILE}")));
     }
+
+    #[test]
+    fn the_records_of_release_0_3_0_are_read_whole() {
+        let id = "23b0fe6211d50d0f0a590e420792b0c9".parse().expect("an ID");
+        let claim: Claim = crate::golden::whole(&format!("checkpoints/series/{}", claim_file(id)));
+        let job: Process = crate::golden::whole(&format!("checkpoints/series/{JOB_FILE}"));
+        assert_eq!((claim.host.as_str(), claim.process), ("node1", job));
+    }
 }

@@ -321,4 +321,18 @@ mod tests {
             (3600, Some(2), Target::Process(own.job.pid))
         );
     }
+
+    #[test]
+    fn a_schedule_of_release_0_3_0_is_read_whole() {
+        let own: Schedule = crate::golden::whole("state/checkpoints/schedule");
+        let settings = Settings {
+            severs: true,
+            every_ms: Some(3_600_000),
+            keep: Some(5),
+            ..Settings::default()
+        };
+        assert_eq!((own.settings, own.uid), (settings, Some(65534)));
+        assert_eq!(own.target, Target::Process(own.job.pid));
+        assert_eq!(own.directory, PathBuf::from("/srv/saved/series"));
+    }
 }

@@ -200,4 +200,13 @@ mod tests {
         assert!(store.has_stopped(id).is_err() && store.withdraw(id).is_err());
         assert_eq!(Store::new(None).has_stopped(id).ok(), Some(false));
     }
+
+    #[test]
+    fn a_record_of_release_0_3_0_is_read_whole() {
+        let stop: Stop = crate::golden::whole("state/checkpoints/stop");
+        assert_eq!(stop.directory, "/srv/saved/series");
+        assert_eq!(stop.name, "000003.inc.pmig");
+        assert_eq!(stop.mount_point, Some("/".into()));
+        assert_eq!(stop.user.unwrap().name, "nobody");
+    }
 }

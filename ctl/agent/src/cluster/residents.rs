@@ -247,4 +247,25 @@ mod tests {
         Residents::load(Some(state.path())).arrived(MigrationId::HIDDEN, std::process::id(), "a");
         assert!(file.is_symlink());
     }
+
+    #[test]
+    fn those_of_release_0_3_0_are_read_whole() {
+        let all = Residents::load(Some(&crate::golden::path("state")));
+        let all = all.lock().all.clone();
+        crate::golden::assert_covers("state/residents.json", &SCHEMA.tag_all(&all));
+        assert_eq!((all[0].info.home.as_str(), all[0].info.moves), ("node1", 1));
+    }
+
+    #[test]
+    fn a_job_travels_among_the_facts_as_in_release_0_3_0() {
+        let name = "messages/job-facts.json";
+        let released = crate::golden::bytes(name);
+        let info = JobInfo::among(&released).expect("a job");
+        assert_eq!(info.home, "node1");
+        let mut facts: Map<String, Value> = serde_json::from_slice(&released).expect("JSON");
+        facts.remove(KEY);
+        let written = info.add_to(serde_json::to_vec(&facts).expect("JSON"));
+        let written: Value = serde_json::from_slice(&written).expect("JSON");
+        crate::golden::assert_covers(name, &written);
+    }
 }

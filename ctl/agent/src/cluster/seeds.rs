@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::net::SocketAddr;
 use std::net::ToSocketAddrs;
+use std::path::Path;
 use std::path::PathBuf;
 use std::time::Duration;
 use std::time::Instant;
@@ -35,10 +36,11 @@ pub(super) struct Seeds {
 
 impl Seeds {
     pub(super) fn load(agent: &Agent) -> Self {
-        let path = agent
-            .machine
-            .state_directory()
-            .map(|directory| directory.join(FILE_NAME));
+        Self::load_from(agent.machine.state_directory())
+    }
+
+    fn load_from(state_directory: Option<&Path>) -> Self {
+        let path = state_directory.map(|directory| directory.join(FILE_NAME));
         let text = path
             .as_ref()
             .and_then(|path| fs::read_to_string(path).ok())
@@ -115,5 +117,20 @@ impl Seeds {
             tracing::warn!(%error, "cannot cache the addresses of the cluster's nodes");
         }
         self.cached = all;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_cache_of_release_0_3_0_keeps_its_bytes() {
+        let released = Seeds::load_from(Some(&crate::golden::path("state"))).cached;
+        assert_eq!(format!("{released:?}"), "[10.77.0.11:7788]");
+        let state = tempfile::tempdir().expect("a directory");
+        Seeds::load_from(Some(state.path())).cache(released.into_iter());
+        let written = fs::read(state.path().join(FILE_NAME)).expect("read");
+        assert_eq!(written, crate::golden::bytes("state/seeds"));
     }
 }

@@ -98,3 +98,29 @@ impl Default for Owner {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_setting_of_release_0_3_0_is_read() {
+        let file = crate::config::ConfigFile::new(&crate::golden::path("pmig.toml"));
+        let config = file.read().expect("read");
+        assert_eq!(config.labels, ["gpu", "rack=2"]);
+        assert_eq!(config.metrics, "[::]:9788".parse().ok());
+        let (balance, owner) = (config.balance, config.owner.expect("a table"));
+        assert_eq!(balance.users, ["alice", "@batch"]);
+        assert_eq!(balance.cgroups, ["/batch.slice"]);
+        assert_eq!(balance.units, ["render.service"]);
+        assert_eq!(balance.labels, ["batch"]);
+        assert_eq!(
+            (balance.min_available_percent, balance.max_per_minute),
+            (11, 12)
+        );
+        assert_eq!(
+            (owner.idle, owner.max_load),
+            (Duration::from_secs(13 * 60), 1.5)
+        );
+    }
+}

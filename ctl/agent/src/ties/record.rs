@@ -178,4 +178,28 @@ mod tests {
             assert_eq!(json(directory.path()), json(Path::new(GOLDEN)));
         }
     }
+
+    /// Those of both hosts for a job with served directories, and those of a restore in the foreground.
+    #[test]
+    fn the_records_of_release_0_3_0_are_read_whole() {
+        let entries = fs::read_dir(crate::golden::path("state/ties")).expect("listed");
+        let mut kinds = Vec::new();
+        for name in entries.map(|entry| entry.expect("an entry").file_name()) {
+            let record: Record = crate::golden::whole(&format!("state/ties/{}", name.display()));
+            assert_eq!(path(Path::new(""), record.key()), name);
+            let kind = match record.end {
+                End::Deputy { .. } if record.is_caller => "caller",
+                End::Deputy { .. } => "deputy",
+                End::Proxy { .. } => "proxy",
+                End::FileServer { .. } => "server",
+                End::FileClient { .. } => "client",
+            };
+            kinds.push(kind);
+        }
+        kinds.sort_unstable();
+        assert_eq!(
+            kinds,
+            ["caller", "client", "deputy", "proxy", "proxy", "server"]
+        );
+    }
 }
