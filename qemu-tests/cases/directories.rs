@@ -16,7 +16,8 @@ use crate::cases::copies::number;
 use crate::cases::faults::attempt;
 use crate::cases::faults::without_fault;
 use crate::cases::refusals::exit;
-use crate::cases::releases::install_previous;
+use crate::cases::releases::with_first;
+use crate::cases::releases::with_previous;
 use crate::cases::same;
 use crate::cases::workload::agents;
 use crate::cases::workload::Workload;
@@ -73,11 +74,15 @@ pub(crate) fn cases() -> Vec<Case> {
         .timeout(300)
         .shares_agents()
         .thorough(),
-        Case::new(
-            "f2_tree_previous: a host with the previous release gets the open files alone",
+        with_previous(
+            "previous_release_copies_trees: a directory is copied to a host with the previous release, and back",
+            &[1],
             previous,
+        ),
+        with_first(
+            "first_release_gets_open_files: a host with release 0.2.0 gets the open files alone",
+            first_release,
         )
-        .timeout(180)
         .thorough(),
     ]
 }
@@ -326,8 +331,18 @@ fn many(cluster: &Cluster) -> Result<()> {
 }
 
 fn previous(cluster: &Cluster) -> Result<()> {
+    let agents = agents(cluster)?;
+    let workload = start(cluster, "echo 1 >closed", "job=sqlite journal=wal")?;
+    copy(cluster, &agents, &workload, (0, 1), "--copy-files")?;
+    in_job(cluster.guest(1), "grep -qx 1 closed; echo 2 >later")?;
+    copy(cluster, &agents, &workload, (1, 0), "--copy-files")?;
+    in_job(cluster.guest(0), "grep -qx 2 later")?;
+    workload.finish(cluster.guest(0))?;
+    clear(cluster)
+}
+
+fn first_release(cluster: &Cluster) -> Result<()> {
     let node2 = cluster.guest(1);
-    install_previous(node2)?;
     let agents = agents(cluster)?;
     let workload = start(cluster, "touch closed", "job=sqlite journal=wal")?;
     let pid = workload.pid;
@@ -339,7 +354,5 @@ fn previous(cluster: &Cluster) -> Result<()> {
     is_named(&report, "directory-not-copied")?;
     in_job(node2, "test -e database; test ! -e closed")?;
     workload.finish(node2)?;
-    agents.stop(1)?;
-    node2.run_ok("umount --lazy /pmig/pmigctl")?;
     clear(cluster)
 }

@@ -230,6 +230,7 @@ fn serve(cluster: &Cluster, agents: &Agents<'_>, request: &str) -> Result<String
         }
         "log" => return Ok(format!("0 {}", agents.log(index)?)),
         "kill" => agents.kill(index)?,
+        "stop" => drop(agents.stop(index)?),
         "start" => agents.start_with(index, &rest.split_whitespace().collect::<Vec<_>>())?,
         "await-death" => agents.wait_for_death(index, PATIENCE)?,
         "crash" => {

@@ -1,12 +1,16 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Other builds of pmig than the usual one, which scripts/lib/releases.sh makes.
 
+use crate::cases::home::play;
 use crate::cases::strategies::STRATEGIES;
+use crate::cases::triggers::rekey;
 use crate::cases::workload::agents;
 use crate::cases::workload::travel_with;
+use crate::cases::workload::PROGRAMS as WORKLOADS;
 use anyhow::anyhow;
 use anyhow::ensure;
 use anyhow::Result;
+use qemu_tests::agents::Agents;
 use qemu_tests::agents::TOOL;
 use qemu_tests::boot::Boot;
 use qemu_tests::boot::DEFAULT_KERNEL;
@@ -20,17 +24,53 @@ use std::thread;
 use std::time::Duration;
 use std::time::Instant;
 
+/// Where guests see the programs and the modules of earlier releases.
+const PREVIOUS_RELEASE: &str = "/pmig/previous";
+const FIRST_RELEASE: &str = "/pmig/0.2.0";
+
 const PROGRAMS: [&str; 4] = ["t9_registers", "t2_tree", "f6_unix", "f13_events"];
 
 pub(crate) fn cases() -> Vec<Case> {
     vec![
-        Case::new(
+        with_previous(
             "o16_previous: processes go to a host with the previous release, and come back",
+            &[1],
             previous,
-        )
-        .kernels(&[DEFAULT_KERNEL])
-        .needs(Need::PreviousRelease)
-        .timeout(300),
+        ),
+        with_previous(
+            "previous_release_renews_keys: TLS keys are renewed while memory is sent to the previous release",
+            &[1],
+            rekey,
+        ),
+        with_previous(
+            "previous_release_takes_ties: a job with ties goes to a host with the previous release, and comes home",
+            &[1],
+            |cluster| play(cluster, "home_upgrade.py mixed"),
+        ),
+        with_previous(
+            "previous_release_is_a_home_node: a job with ties leaves a host with the previous release, and comes home",
+            &[0],
+            |cluster| play(cluster, "home_upgrade.py mixed"),
+        ),
+        with_previous(
+            "upgrade_keeps_ties_home_first: a job that is away goes on while both hosts are upgraded, and comes home",
+            &[0, 1],
+            |cluster| play(cluster, "home_upgrade.py away 0"),
+        ),
+        with_previous(
+            "upgrade_keeps_ties_home_last: a job that is away goes on if its home node is upgraded last",
+            &[0, 1],
+            |cluster| play(cluster, "home_upgrade.py away 1"),
+        ),
+        with_previous(
+            "upgrade_keeps_checkpoints: the series of the previous release are restored, and its schedules go on",
+            &[0, 1],
+            |cluster| play(cluster, "home_upgrade.py checkpoints"),
+        ),
+        with_first(
+            "first_release_takes_processes: processes without ties go to a host with release 0.2.0, and come back",
+            first,
+        ),
         Case::new(
             "o19_dkms: the module that DKMS has built loads, and moves processes",
             dkms,
@@ -50,28 +90,108 @@ pub(crate) fn cases() -> Vec<Case> {
     ]
 }
 
-/// Gives a guest the `pmigctl` and the module of the previous release.
-pub(crate) fn install_previous(guest: &Guest) -> Result<()> {
-    if guest.has_debug_kernel()? {
-        return skip("the previous release's module is built for the stock kernel");
+/// Runs `body` while the guests `hosts` have the programs and the module of `release`.
+fn with_release(
+    cluster: &Cluster,
+    release: &str,
+    hosts: &[usize],
+    body: impl FnOnce(&Cluster) -> Result<()>,
+) -> Result<()> {
+    if cluster.guest(0).has_debug_kernel()? {
+        return skip("the modules of earlier releases are built for the stock kernel");
     }
-    guest.run_ok(
-        "mount --bind /pmig/previous/pmigctl /pmig/pmigctl && insmod /pmig/previous/pmig.ko",
-    )?;
-    Ok(())
+    let run = |script: &str| {
+        cluster.in_each_guest(|index, guest| match hosts.contains(&index) {
+            true => guest.run_ok(script).map(drop),
+            false => Ok(()),
+        })
+    };
+    run(&format!("{WORKLOADS}/install_release.sh {release}"))?;
+    body(cluster)?;
+    run(&format!("umount --lazy {TOOL}")).map(drop)
 }
 
-fn previous(cluster: &Cluster) -> Result<()> {
-    let node2 = cluster.guest(1);
+/// A case that begins with the previous release on the guests `hosts`.
+pub(crate) fn with_previous(
+    name: &str,
+    hosts: &'static [usize],
+    body: impl Fn(&Cluster) -> Result<()> + Send + Sync + 'static,
+) -> Case {
+    Case::new(name, move |cluster: &Cluster| {
+        with_release(cluster, PREVIOUS_RELEASE, hosts, &body)
+    })
+    .needs(Need::PreviousRelease)
+    .kernels(&[DEFAULT_KERNEL])
+    .timeout(300)
+}
+
+/// A case in which the second guest has release 0.2.0.
+pub(crate) fn with_first(name: &str, body: fn(&Cluster) -> Result<()>) -> Case {
+    Case::new(name, move |cluster: &Cluster| {
+        with_release(cluster, FIRST_RELEASE, &[1], body)
+    })
+    .needs(Need::FirstRelease)
+    .kernels(&[DEFAULT_KERNEL])
+    .timeout(300)
+}
+
+/// Starts the agents, and checks that the two guests have different releases.
+fn different_agents(cluster: &Cluster) -> Result<Agents<'_>> {
     let version = format!("{TOOL} --version");
-    install_previous(node2)?;
-    ensure!(node2.run_ok(&version)? != cluster.guest(0).run_ok(&version)?);
-    let mut agents = agents(cluster)?;
+    ensure!(cluster.guest(1).run_ok(&version)? != cluster.guest(0).run_ok(&version)?);
+    let agents = agents(cluster)?;
     let told = agents.pmigctl(0, "doctor --peer node2")?;
     ensure!(
         told.text().contains("different versions of pmig.ko"),
         "{told}"
     );
+    Ok(agents)
+}
+
+/// Migrates a program whose file an upgrade has replaced. Returns the report.
+fn move_replaced_program(
+    cluster: &Cluster,
+    agents: &Agents<'_>,
+    from: usize,
+    to: usize,
+) -> Result<String> {
+    let source = cluster.guest(from);
+    source.run_ok("cp /usr/bin/sleep /opt/replaced")?;
+    let replaced = source.start("/opt/replaced 600", "/dev/null")?;
+    source.wait_until(
+        30,
+        &format!("[ /proc/{replaced}/exe -ef /opt/replaced ] && rm /opt/replaced"),
+    )?;
+    let report = agents.migrate(from, replaced, to)?;
+    cluster.guest(to).run_ok(&format!(
+        "cmp /proc/{replaced}/exe /usr/bin/sleep && kill {replaced}"
+    ))?;
+    Ok(report)
+}
+
+/// Migrates several programs, and by each strategy, to the second guest and back.
+fn round_trips(cluster: &Cluster, mut agents: Agents<'_>) -> Result<()> {
+    for program in some_of(&PROGRAMS) {
+        travel_with(cluster, &agents, program, &[1, 0])?;
+    }
+    for strategy in some_of(&STRATEGIES[1..]).into_iter().chain([STRATEGIES[0]]) {
+        agents = agents.by(strategy);
+        travel_with(cluster, &agents, "m1_anonymous_memory large=4", &[1, 0])?;
+    }
+    Ok(())
+}
+
+fn previous(cluster: &Cluster) -> Result<()> {
+    let agents = different_agents(cluster)?;
+    for (from, to) in [(0, 1), (1, 0)] {
+        let report = move_replaced_program(cluster, &agents, from, to)?;
+        ensure!(report.contains("\"private-copy\""), "{report}");
+    }
+    round_trips(cluster, agents)
+}
+
+fn first(cluster: &Cluster) -> Result<()> {
+    let agents = different_agents(cluster)?;
     // It relays no ties.
     let node1 = cluster.guest(0);
     node1.start("sh -c 'sleep 7001 | sleep 7002'", "/dev/null")?;
@@ -84,25 +204,8 @@ fn previous(cluster: &Cluster) -> Result<()> {
     }
     node1.run_ok("pkill -fx 'sleep 700[12]'")?;
     // It takes no private copies, so a program that an upgrade has replaced is a ghost file.
-    node1.run_ok("cp /usr/bin/sleep /opt/replaced")?;
-    let replaced = node1.start("/opt/replaced 600", "/dev/null")?;
-    node1.wait_until(
-        30,
-        &format!("[ /proc/{replaced}/exe -ef /opt/replaced ] && rm /opt/replaced"),
-    )?;
-    agents.migrate(0, replaced, 1)?;
-    node2.run_ok(&format!(
-        "cmp /proc/{replaced}/exe /usr/bin/sleep && kill {replaced}"
-    ))?;
-    for program in some_of(&PROGRAMS) {
-        travel_with(cluster, &agents, program, &[1, 0])?;
-    }
-    for strategy in some_of(&STRATEGIES[1..]).into_iter().chain([STRATEGIES[0]]) {
-        agents = agents.by(strategy);
-        travel_with(cluster, &agents, "m1_anonymous_memory large=4", &[1, 0])?;
-    }
-    agents.stop(1)?;
-    node2.run_ok("umount --lazy /pmig/pmigctl").map(drop)
+    move_replaced_program(cluster, &agents, 0, 1)?;
+    round_trips(cluster, agents)
 }
 
 fn dkms(cluster: &Cluster) -> Result<()> {
