@@ -53,6 +53,8 @@ impl Host {
             for reply in replies {
                 write_body(&mut stream, &reply).expect("sent");
             }
+            drop(stream);
+            refuse_later_requests(&listener);
         });
         self
     }
@@ -86,6 +88,13 @@ impl Host {
         let now = json!({"exit": output.status.code(), "stdout": documents});
         golden::assert_json(file, &now, variable);
         documents
+    }
+}
+
+/// Closes each further connection, as a released agent does after a request that it does not know.
+pub(crate) fn refuse_later_requests(listener: &UnixListener) {
+    for mut stream in listener.incoming().flatten() {
+        drop(Frame::read(&mut stream));
     }
 }
 

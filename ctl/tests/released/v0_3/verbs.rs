@@ -5,6 +5,7 @@ use super::file;
 use super::samples;
 use super::samples::Answer;
 use crate::golden;
+use crate::verbs::refuse_later_requests;
 use crate::verbs::Host;
 use crate::verbs::PROSE;
 use pmig_agent::api::Reply;
@@ -51,6 +52,7 @@ fn check_on(
             // File descriptors may follow the request.
             drop(io::copy(&mut stream, &mut io::sink()));
         }
+        refuse_later_requests(&listener);
     });
     host.check_file(&file(&format!("verbs/{name}.json")), command, variable);
     requests.try_iter().collect()
