@@ -5,6 +5,13 @@
 use assert_cmd::cargo::cargo_bin_cmd;
 use assert_cmd::Command;
 use serde_json::Value;
+use std::fs;
+use std::fs::File;
+use std::fs::Permissions;
+use std::net::TcpListener;
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::PermissionsExt;
+use std::os::unix::process::CommandExt;
 
 /// A PID that no kernel assigns (`PID_MAX_LIMIT`).
 const NOBODY: &str = "4194304";
@@ -136,6 +143,40 @@ fn doctor_says_what_is_missing() {
         .expect("a hint")
         .contains("pmig-agent"));
     assert_eq!(document.get("peer"), None);
+    assert!(!document.to_string().contains("insecure"), "{document}");
+}
+
+#[test]
+fn doctor_does_not_take_a_denial_for_absence() {
+    let closed = tempfile::tempdir().expect("a directory");
+    let set_mode = |mode| fs::set_permissions(&closed, Permissions::from_mode(mode));
+    let peer = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let address = peer.local_addr().expect("an address").to_string();
+    std::thread::spawn(move || peer.incoming().for_each(drop));
+    // Another user may be unable to reach the program by its path.
+    let program = File::open(env!("CARGO_BIN_EXE_pmigctl")).expect("the program");
+    let mut command = std::process::Command::new(format!("/proc/self/fd/{}", program.as_raw_fd()));
+    command.args(["doctor", "--json", "--peer", &address]);
+    for variable in ["PMIG_SOCKET", "PMIG_STATE_DIR", "PMIG_TRUST_DIR"] {
+        command.env(variable, closed.path().join(variable));
+    }
+    if nix::unistd::geteuid().is_root() {
+        command.uid(65534).gid(65534);
+    }
+    set_mode(0).expect("closed");
+    let output = command.output().expect("it runs");
+    set_mode(0o700).expect("opened");
+
+    let document: Value = serde_json::from_slice(&output.stdout).expect("one JSON document");
+    let checks: Vec<&Value> = [&document["host"], &document["peer"]["checks"]]
+        .into_iter()
+        .flat_map(|list| list.as_array().expect("a list"))
+        .collect();
+    for name in ["trust", "agent", "journal", "peer"] {
+        let check = checks.iter().find(|check| check["name"] == name);
+        let hint = &check.expect("checked")["hint"];
+        assert_eq!(hint, "run pmigctl as root, outside containers", "{check:?}");
+    }
 }
 
 #[test]

@@ -60,7 +60,7 @@ impl Client {
             match error.kind() {
                 io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused => Failure::new(
                     FailureCode::NoAgent,
-                    format!("no agent runs on this host (nobody listens at {at}): start `pmigctl agent`"),
+                    format!("no agent runs on this host (nobody listens at {at}): start pmig-agent.service, or see `pmigctl doctor`"),
                 ),
                 io::ErrorKind::PermissionDenied => Failure::new(
                     FailureCode::PermissionDenied,

@@ -57,8 +57,13 @@ pub(super) fn run(context: &Context, arguments: &DoctorArgs) -> anyhow::Result<E
         Some(peer) => {
             let address = PeerAddress::parse(peer, arguments.to_port)
                 .map_err(|error| Failure::new(FailureCode::UnknownHost, error.to_string()))?;
+            let mut checks = peer_checks(context, &address, module.as_ref().ok())?;
+            // A module that does not answer this user is not absent, and the checks of this host name the problem.
+            if module.is_err() {
+                checks.retain(|check| check.name != "module-version");
+            }
             Some(PeerDiagnosis {
-                checks: peer_checks(context, &address, module.as_ref().ok())?,
+                checks,
                 address: address.to_string(),
             })
         }

@@ -67,7 +67,12 @@ fn refused(text: &str) -> Failure {
 
 impl From<TrustError> for Failure {
     fn from(error: TrustError) -> Self {
-        let code = match error {
+        let code = match &error {
+            TrustError::File { source, .. }
+                if source.kind() == std::io::ErrorKind::PermissionDenied =>
+            {
+                FailureCode::PermissionDenied
+            }
             TrustError::File { .. } => FailureCode::SystemError,
             _ => FailureCode::NotTrusted,
         };

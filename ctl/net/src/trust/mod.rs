@@ -61,7 +61,7 @@ pub enum TrustError {
     #[error("this host belongs to no cluster: `pmigctl trust init` creates one, `pmigctl trust join` joins one")]
     Missing,
     /// The host belongs to a cluster already.
-    #[error("this host belongs to a cluster already: remove {} first", .0.display())]
+    #[error("this host belongs to a cluster already: to leave it, move {} aside, which may hold that cluster's CA key", .0.display())]
     Present(PathBuf),
     /// The operation needs the CA's key, which this host lacks.
     #[error("this host does not have the cluster's CA key: use the host where `pmigctl trust init` was run")]
@@ -121,9 +121,10 @@ impl Trust {
         }
     }
 
-    /// Whether this host belongs to a cluster.
+    /// Whether this host belongs to a cluster. Only root may look, and a denial must not pass for "no".
     pub fn exists(&self) -> bool {
-        self.path(NODE).exists()
+        let found = self.path(NODE).try_exists();
+        found.unwrap_or_else(|error| error.kind() == ErrorKind::PermissionDenied)
     }
 
     /// Whether this host is known to belong to no cluster. An unreadable directory proves nothing.

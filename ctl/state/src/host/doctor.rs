@@ -6,11 +6,13 @@ use crate::compat::facts::HostFacts;
 use crate::compat::read::read;
 use crate::host::found::Found;
 use crate::host::module_file;
+use nix::errno::Errno;
 use nix::unistd::access;
 use nix::unistd::AccessFlags;
 use pmig_net::trust::Trust;
 use pmig_net::trust::TrustError;
 use pmig_proto::Failure;
+use pmig_proto::FailureCode;
 use pmig_sys::kernel::KernelError;
 use pmig_sys::kernel::ModuleInfo;
 use pmig_sys::process;
@@ -21,8 +23,15 @@ use pmig_sys::procfs::system;
 use pmig_wire::thread::RestartKind;
 use serde::Serialize;
 use std::collections::BTreeSet;
+use std::io::ErrorKind;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
+
+/// The remedy where access is denied, which says nothing about what was to be checked.
+const AS_ROOT: &str = "run pmigctl as root, outside containers";
+/// The remedy for a module of another version. The packages do not always reload it.
+const SAME_VERSION: &str =
+    "install pmig.ko and pmigctl of the same version, then: rmmod pmig; modprobe pmig";
 
 /// The outcome of a check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -86,11 +95,15 @@ pub fn check_host(
     module: &Result<ModuleInfo, KernelError>,
     places: &DoctorPaths<'_>,
 ) -> Vec<Check> {
+    let release = read(&procfs::path::sysctl("kernel/osrelease")).unwrap_or_default();
     let mut checks = vec![architecture(), capabilities(), proc_mount()];
-    checks.extend(check_module(
-        module,
-        &read(&procfs::path::sysctl("kernel/osrelease")).unwrap_or_default(),
-    ));
+    checks.extend(check_module(module, &release));
+    if !matches!(module, Err(KernelError::NotLoaded)) {
+        checks.extend(module_file::failed_build(&release).map(|(cause, hint)| {
+            let detail = format!("the loaded module may be outdated; {cause}");
+            Check::new("module-build", CheckStatus::Warn, detail, &hint)
+        }));
+    }
     checks.extend(namespaces());
     checks.push(checkpoint_restore());
     checks.push(cgroups());
@@ -101,21 +114,29 @@ pub fn check_host(
     checks
 }
 
-/// Checks cluster membership. Its absence is only a warning, because agents can also connect without certificates.
+/// Checks cluster membership. Its absence is only a warning, because hosts can also connect over ssh.
 fn trust(directory: &Path) -> Check {
     let trust = Trust::new(directory);
-    let (status, detail) = match trust.name().and_then(|name| trust.identity().map(|_| name)) {
+    let (status, detail, hint) = match trust.name().and_then(|name| trust.identity().map(|_| name))
+    {
         Ok(name) => (
             CheckStatus::Ok,
             format!("this host is {name} in its cluster"),
+            "",
         ),
         Err(TrustError::Missing) => (
             CheckStatus::Warn,
             "this host belongs to no cluster".to_owned(),
+            "pmigctl trust init creates a cluster, pmigctl trust join joins one",
         ),
-        Err(error) => (CheckStatus::Fail, error.to_string()),
+        Err(error) => {
+            let hint = match &error {
+                TrustError::File { source, .. } if source.kind() == ErrorKind::PermissionDenied => AS_ROOT,
+                _ => "restore that file from a backup; or move the directory aside, and run pmigctl trust join",
+            };
+            (CheckStatus::Fail, error.to_string(), hint)
+        }
     };
-    let hint = "pmigctl trust init creates a cluster, pmigctl trust join joins one";
     Check::new("trust", status, detail, hint)
 }
 
@@ -170,12 +191,23 @@ pub fn check_peer(here: &HostFacts, there: &HostFacts) -> Vec<Check> {
 
 /// Returns the failed check for an unreachable peer.
 pub fn unreachable_peer(failure: &Failure) -> Check {
-    Check::new(
-        "peer",
-        CheckStatus::Fail,
-        failure.message.clone(),
-        "start the agent there, open its port in the firewall, and use the same version of pmig",
-    )
+    let hint = match failure.code {
+        FailureCode::UnknownHost => "check the name, or give an address",
+        FailureCode::CannotConnect => {
+            "run pmigctl doctor there: its agent must run, and opens its port only in a cluster; check the firewall too"
+        }
+        FailureCode::PermissionDenied => AS_ROOT,
+        FailureCode::NotTrusted | FailureCode::NotEncrypted | FailureCode::CertificateMissing => {
+            "have both hosts in one cluster (pmigctl trust --help), and both agents encrypt"
+        }
+        FailureCode::CertificateUnknown => "have both hosts in the same cluster, and check their clocks",
+        FailureCode::CertificateRevoked => "find out why it was revoked before that host joins again",
+        FailureCode::PeerVersion | FailureCode::ProtocolError => {
+            "check that this is the port of an agent, and install the same version of pmig on both hosts"
+        }
+        _ => "run pmigctl doctor there, and see its agent's log",
+    };
+    Check::new("peer", CheckStatus::Fail, failure.message.clone(), hint)
 }
 
 fn architecture() -> Check {
@@ -214,12 +246,7 @@ fn capabilities() -> Check {
     } else {
         format!("missing: {}", missing.join(", "))
     };
-    Check::of(
-        "capabilities",
-        missing.is_empty(),
-        detail,
-        "run pmigctl as root, outside containers",
-    )
+    Check::of("capabilities", missing.is_empty(), detail, AS_ROOT)
 }
 
 fn proc_mount() -> Check {
@@ -232,12 +259,11 @@ fn proc_mount() -> Check {
             "/proc is not mounted",
             "mount -t proc proc /proc",
         ),
-        Some(one) if one.file_system_options.iter().any(hides) => Check::new(
-            "proc",
-            CheckStatus::Warn,
-            "/proc hides processes",
-            "run pmigctl as root, or mount /proc without hidepid",
-        ),
+        Some(one)
+            if one.file_system_options.iter().any(hides) && !nix::unistd::geteuid().is_root() =>
+        {
+            Check::new("proc", CheckStatus::Warn, "/proc hides processes", AS_ROOT)
+        }
         Some(_) => Check::new("proc", CheckStatus::Ok, "mounted", ""),
     }
 }
@@ -253,11 +279,15 @@ fn check_module(module: &Result<ModuleInfo, KernelError>, release: &str) -> Vec<
                         "module",
                         CheckStatus::Fail,
                         format!("{error}: {cause}"),
-                        hint,
+                        &hint,
                     )];
                 }
-                KernelError::Version { .. } => "install pmig.ko and pmigctl of the same version",
-                _ => "run pmigctl as root; see the kernel log",
+                KernelError::Version { .. } => SAME_VERSION,
+                KernelError::Refused {
+                    errno: libc::EPERM | libc::EACCES,
+                    ..
+                } => AS_ROOT,
+                _ => "see the kernel log",
             };
             return vec![Check::new(
                 "module",
@@ -279,7 +309,7 @@ fn check_module(module: &Result<ModuleInfo, KernelError>, release: &str) -> Vec<
                 "loaded, {}, ABI {} (pmigctl has {tool})",
                 info.version, info.abi
             ),
-            "install pmig.ko and pmigctl of the same version",
+            SAME_VERSION,
         ),
         Check::of(
             "module-release",
@@ -350,15 +380,23 @@ fn checkpoint_restore() -> Check {
 
 /// Checks what ties need. Processes without any migrate all the same.
 fn relay() -> Check {
-    let (status, detail) = match pmig_relay::program::check() {
-        Err(error) => (CheckStatus::Warn, format!("pmig-relay: {error}")),
-        Ok(()) if !Path::new("/dev/fuse").exists() => {
-            (CheckStatus::Warn, "no /dev/fuse".to_owned())
-        }
-        Ok(()) => (CheckStatus::Ok, "pmig-relay and FUSE".to_owned()),
+    let (detail, hint) = match pmig_relay::program::check() {
+        Err(error) => (
+            format!("pmig-relay: {error}"),
+            // Only root can read the copy that is executed.
+            if error.kind() == ErrorKind::PermissionDenied && !nix::unistd::geteuid().is_root() {
+                AS_ROOT
+            } else {
+                "install this version's pmig-relay in /usr/libexec/pmig: processes with ties need it"
+            },
+        ),
+        Ok(()) if !Path::new("/dev/fuse").exists() => (
+            "no /dev/fuse".to_owned(),
+            "modprobe fuse: processes that use files of their home node need it",
+        ),
+        Ok(()) => return Check::new("relay", CheckStatus::Ok, "pmig-relay and FUSE", ""),
     };
-    let hint = "install pmig-relay in /usr/libexec/pmig and load the fuse module: processes with ties need them";
-    Check::new("relay", status, detail, hint)
+    Check::new("relay", CheckStatus::Warn, detail, hint)
 }
 
 fn cgroups() -> Check {
@@ -391,7 +429,10 @@ fn agent(socket: &Path) -> Check {
             "agent",
             CheckStatus::Fail,
             format!("{}: {error}", socket.display()),
-            "start it: systemctl start pmig-agent, or pmigctl agent --insecure",
+            match error.kind() {
+                ErrorKind::PermissionDenied => AS_ROOT,
+                _ => "once the module is loaded: systemctl start pmig-agent, or without the package, pmigctl agent as root",
+            },
         ),
     }
 }
@@ -413,7 +454,10 @@ fn journal(directory: &Path) -> Check {
             "journal",
             CheckStatus::Fail,
             format!("{}: {error}", there.display()),
-            "give the agent a writable directory (--state-dir)",
+            match error {
+                Errno::EACCES => AS_ROOT,
+                _ => "give the agent a writable directory (--state-dir)",
+            },
         ),
     }
 }
@@ -474,6 +518,19 @@ mod tests {
             statuses(&check_module(&Err(KernelError::NotLoaded), "7.3.4")),
             [("module", Fail)]
         );
+    }
+
+    #[test]
+    fn an_unreachable_peer_gets_the_remedy_of_its_error() {
+        for (code, remedy) in [
+            (FailureCode::UnknownHost, "check the name"),
+            (FailureCode::CannotConnect, "only in a cluster"),
+            (FailureCode::NotEncrypted, "both agents encrypt"),
+            (FailureCode::CertificateUnknown, "clocks"),
+        ] {
+            let check = unreachable_peer(&Failure::new(code, ""));
+            assert!(check.hint.contains(remedy), "{check:?}");
+        }
     }
 
     #[test]
