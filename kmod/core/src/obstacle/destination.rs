@@ -109,13 +109,13 @@ obstacles! {
         "enable it on the destination: sysctl kernel.syscall_user_dispatch=1";
     TRACE_FORBIDDEN, Refusal, Destination, "T14", "trace-forbidden",
         "ptrace is disabled on the destination: {object}",
-        "remove kernel.yama.ptrace_scope=3 from its sysctl settings and reboot it; the value cannot be lowered";
+        "detach the tracer, or choose another host: kernel.yama.ptrace_scope=3 forbids tracing there";
     HUGEPAGES_MISSING, Refusal, Destination, "M7", "hugepages-missing",
         "the destination has too few free huge pages: {object}",
         "reserve more on the destination (sysctl vm.nr_hugepages, or /sys/kernel/mm/hugepages)";
     CAPABILITY_MISSING, Refusal, Destination, "T17", "capability-missing",
         "the destination's agent cannot grant the process {object}",
-        "run that agent as root with all capabilities, outside containers and without its sandbox";
+        "start the process without that privilege, or choose a host whose agent runs with it";
     AGENT_CONFINED, Note, Destination, "T17", "agent-confined",
         "the process inherits the sandbox of the destination's agent: {object}",
         "nothing to do unless it runs programs that gain privileges, such as sudo";
@@ -127,7 +127,7 @@ obstacles! {
         "raise the sysctl fs.nr_open on the destination";
     LOW_ADDRESS, Refusal, Destination, "M1", "low-address",
         "{object} is below the destination's vm.mmap_min_addr",
-        "lower the sysctl vm.mmap_min_addr on the destination";
+        "choose a host that allows it: a lower vm.mmap_min_addr weakens the kernel's protection";
 
     // Files on the destination.
     FILE_MISSING, Refusal, Destination, "F2", "file-missing",
@@ -243,7 +243,7 @@ obstacles! {
         "stop that program, or choose another host";
     PING_FORBIDDEN, Refusal, Destination, "F12", "ping-forbidden",
         "the destination does not allow ping sockets, such as {object}",
-        "allow them on the destination: sysctl net.ipv4.ping_group_range=\"0 2147483647\"";
+        "include the process's group in the sysctl net.ipv4.ping_group_range on the destination";
     ADDRESS_TAKEN, Refusal, Destination, "F8", "address-taken",
         "the destination already has the address {object}",
         "remove it on the destination (ip address del)";
@@ -272,7 +272,7 @@ obstacles! {
         "raise that sysctl on the destination";
     IO_URING_DISABLED, Refusal, Destination, "F19", "io-uring-disabled",
         "io_uring is disabled on the destination, but in use by {object}",
-        "enable it on the destination (sysctl kernel.io_uring_disabled=0), or disable it in the program";
+        "disable it in the program, or choose a host whose sysctl kernel.io_uring_disabled allows it";
     AIO_LIMIT, Refusal, Destination, "F19", "aio-limit",
         "the AIO contexts (io_setup) would exceed the destination's limit on requests: {object}",
         "raise the sysctl fs.aio-max-nr on the destination";
@@ -286,7 +286,7 @@ obstacles! {
     // AppArmor on the destination.
     APPARMOR_MISSING, Refusal, Destination, "T17", "apparmor-missing",
         "AppArmor on the destination cannot confine a process as {object}",
-        "load the profile on the destination (apparmor_parser -r), and run its agent unconfined";
+        "load the profile on the destination (apparmor_parser -r); if its agent is confined, choose another host";
     APPARMOR_MODE, Refusal, Destination, "T17", "apparmor-mode",
         "an AppArmor profile is in a different mode on the destination: {object}",
         "set the same mode on both hosts (aa-enforce, aa-complain)";

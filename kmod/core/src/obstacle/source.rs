@@ -167,7 +167,7 @@ obstacles! {
         "only 64-bit programs can be migrated";
     LSM_LABEL, Refusal, Source, "T17", "lsm-label",
         "{object} is confined by a security module other than AppArmor or Landlock (SELinux, Smack …)",
-        "start it unconfined; if it uses Landlock, put landlock first in the boot parameter lsm=";
+        "such a label cannot be migrated; if it uses only Landlock, put landlock first in the boot parameter lsm=";
     LANDLOCK_RULE, Refusal, Source, "T17", "landlock-rule",
         "a Landlock rule refers to a file whose path is unknown: {object}",
         "if the file still has a name, look it up (find MOUNT -xdev -inum INODE -ls) and try again";
@@ -232,7 +232,7 @@ obstacles! {
         "detach the debugger";
     SHADOW_STACK, Refusal, Source, "T11", "shadow-stack",
         "{object} has a user-mode shadow stack",
-        "start it with GLIBC_TUNABLES=glibc.cpu.x86_shstk=off";
+        "only if it may run without that protection, start it with GLIBC_TUNABLES=glibc.cpu.x86_shstk=off";
     AMX, Refusal, Source, "T10", "amx",
         "{object} has permission to use Intel AMX",
         "AMX state cannot be migrated yet; disable AMX in the program";
@@ -261,7 +261,7 @@ obstacles! {
         "userfaultfd is not supported yet; disable its use in the program";
     MAPPING_SHADOW_STACK, Refusal, Source, "T11", "mapping-shadow-stack",
         "{object} is a shadow stack",
-        "start the program with GLIBC_TUNABLES=glibc.cpu.x86_shstk=off";
+        "only if it may run without that protection, start it with GLIBC_TUNABLES=glibc.cpu.x86_shstk=off";
     MAPPING_SYNC, Refusal, Source, "M3", "mapping-sync",
         "{object} is persistent memory mapped with MAP_SYNC",
         "persistent memory cannot be migrated; the program must unmap it first";
